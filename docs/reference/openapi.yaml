@@ -1501,6 +1501,18 @@ paths:
       description: Needs the tag administrator. Refuses unknown input.
       parameters: [{name: user, in: path, required: true, schema: {type: string}}]
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+  /api/identities/{user}/revocation/matches:
+    get:
+      operationId: getIdentitiesByUserRevocationMatches
+      tags: [Access]
+      summary: Say which connections, sessions and queues the revocation of an identity would match
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters: [{name: user, in: path, required: true, schema: {type: string}}]
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MatchReport'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/kafka-groups:
     get:
       operationId: getKafkaGroups
@@ -2091,6 +2103,21 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+  /api/operator-policies/{vhost}/{name}/matches:
+    post:
+      operationId: postOperatorPoliciesByVhostByNameMatches
+      tags: [Queues and topics]
+      summary: Say what an operator policy would get, pass over and take from other operator policies
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - {name: name, in: path, required: true, schema: {type: string}}
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MatchReport'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/overview:
     get:
       operationId: getOverview
@@ -2457,6 +2484,21 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+  /api/policies/{vhost}/{name}/matches:
+    post:
+      operationId: postPoliciesByVhostByNameMatches
+      tags: [Queues and topics]
+      summary: Say what a policy would get, pass over and take from other policies
+      description: Needs the tag policymaker. Refuses unknown input.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - {name: name, in: path, required: true, schema: {type: string}}
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MatchReport'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/problems:
     get:
       operationId: getProblems
@@ -2973,6 +3015,25 @@ paths:
         "200": {$ref: '#/components/responses/Stops'}
         "204": {description: Done}
         default: {$ref: '#/components/responses/Error'}
+  /api/roles/{name}/rules/{vhost}/matches:
+    post:
+      operationId: postRolesByNameRulesByVhostMatches
+      tags: [Access]
+      summary: Say which users and objects some rules of a role would match
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}}
+        - name: vhost
+          in: path
+          description: A tenant, in whose name * matches any text.
+          required: true
+          schema: {type: string}
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/Rules'}}}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MatchReport'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/roles/{name}/rules/{vhost}/remove:
     post:
       operationId: postRolesByNameRulesByVhostRemove
@@ -3196,6 +3257,25 @@ paths:
       responses:
         "200": {$ref: '#/components/responses/Stops'}
         "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
+  /api/rules/{vhost}/{user}/matches:
+    post:
+      operationId: postRulesByVhostByUserMatches
+      tags: [Access]
+      summary: Say which users and objects some rules of a user would match
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters:
+        - name: vhost
+          in: path
+          description: A tenant. The default one is /, which is %2F in a URL.
+          required: true
+          schema: {type: string}
+        - {name: user, in: path, required: true, schema: {type: string}}
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RuleSet'}}}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MatchReport'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/rules/{vhost}/{user}/remove:
     post:
@@ -5511,6 +5591,35 @@ components:
         storage: {type: string, description: 'storage is session, share or memory.'}
         topic: {type: string, description: the log of a shared subscription, x-omitempty: true}
         topic_kind: {type: string, x-omitempty: true}
+    Match:
+      type: object
+      properties:
+        cause:
+          type: string
+          description: The other policy, the unsuitable key, or the rule.
+        count: {type: integer}
+        kind: {type: string, description: 'Such as queue, exchange, topic, group or user.'}
+        names:
+          type: array
+          nullable: true
+          description: The first five in alphabetical order.
+          items: {type: string}
+        outcome:
+          type: string
+          description: For a policy gets, takes, passes_over, outranked or releases. Otherwise matches.
+        text: {type: string, description: All of the above in words.}
+    MatchReport:
+      type: object
+      properties:
+        matches: {type: array, nullable: true, items: {$ref: '#/components/schemas/Match'}}
+        partial:
+          type: boolean
+          description: partial means that not all objects were examined, or that lines were left out. Counts are then lower bounds.
+        warnings:
+          type: array
+          nullable: true
+          description: Sentences without a capital letter or a period.
+          items: {type: string}
     Mechanism:
       type: object
       properties:

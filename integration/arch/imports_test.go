@@ -45,7 +45,7 @@ var allowedImports = []struct {
 	{"protocols/flow", []string{"kernel", "kernel/broker/packettrace", "kernel/node/alarm", "kernel/rules/account", "protocols/listener"}},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
 	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/broker/problem", "kernel/node/backup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/broker/match", "kernel/broker/problem", "kernel/node/backup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"protocols/remote", []string{"kernel", "kernel/datagroup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/rules/amqpmessage", "kernel/rules/fieldtable", "protocols/mqtt"}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},

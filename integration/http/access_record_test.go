@@ -51,7 +51,7 @@ var sampleBodies = [][2]string{
 	{`^PUT .*/leader$`, `{"node":"1"}`},
 	{`^PUT /api/exchanges/`, `{"type":"topic","durable":true}`},
 	{`^PUT /api/queues/`, `{"durable":true}`},
-	{`^PUT /api/(operator-)?policies/`, `{"pattern":"^none$","apply-to":"queues","definition":{"max-length":5}}`},
+	{`^(PUT|POST) /api/(operator-)?policies/`, `{"pattern":"^none$","apply-to":"queues","definition":{"max-length":5}}`},
 	{`^PUT /api/permissions/`, `{"configure":".*","write":".*","read":".*"}`},
 	{`^PUT /api/topic-permissions/`, `{"exchange":"x","write":".*","read":".*"}`},
 	{`^PUT /api/users/`, `{"tags":[],"keep_password":true}`},

@@ -93,17 +93,24 @@ func (c *caller) changeRoleRules(path api.RoleTenantPath, create bool, edit rule
 	})
 }
 
-func addRoleRules(c *caller, req *api.RoleRulesRequest) (api.NoContent, error) {
+// parseRoleRules returns the rules in a request, with its tenant.
+func parseRoleRules(req *api.RoleRulesRequest) (kernel.RuleSet, error) {
 	role := definitions.Role{
 		Name:        req.Name,
 		Permissions: []definitions.Rule{{VHost: req.VHost, MQTT: req.Body.MQTT, ACLs: req.Body.ACLs}},
 	}
 	parsed, err := role.Parse()
 	if err != nil {
+		return kernel.RuleSet{}, err
+	}
+	return kernel.RuleSet{Tenant: req.VHost, MQTT: parsed.Rules[0].MQTT, ACLs: parsed.Rules[0].ACLs}, nil
+}
+
+func addRoleRules(c *caller, req *api.RoleRulesRequest) (api.NoContent, error) {
+	added, err := parseRoleRules(req)
+	if err != nil {
 		return api.NoContent{}, err
 	}
-
-	added := kernel.RuleSet{MQTT: parsed.Rules[0].MQTT, ACLs: parsed.Rules[0].ACLs}
 	return api.NoContent{}, c.changeRoleRules(req.RoleTenantPath, true, adding(added))
 }
 

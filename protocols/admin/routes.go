@@ -171,6 +171,7 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.Handle(r, api.DeleteRole, deleteRole)
 	rest.HandleList(r, api.ListIdentities, listIdentities)
 	rest.Handle(r, api.RevokeIdentity, revokeIdentity)
+	rest.Handle(r, api.MatchRevocation, matchRevocation)
 	rest.Handle(r, api.RestoreIdentity, restoreIdentity)
 
 	// RabbitMQ's permissions.
@@ -196,9 +197,11 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.Handle(r, api.GetRules, getRules)
 	rest.Handle(r, api.PutRules, putRules)
 	rest.Handle(r, api.AddRules, addRules)
+	rest.Handle(r, api.MatchRules, matchRules)
 	rest.Handle(r, api.RemoveRules, removeRules)
 	rest.Handle(r, api.DeleteRules, deleteRules)
 	rest.Handle(r, api.AddRoleRules, addRoleRules)
+	rest.Handle(r, api.MatchRoleRules, matchRoleRules)
 	rest.Handle(r, api.RemoveRoleRules, removeRoleRules)
 	rest.Handle(r, api.DeleteRoleRules, deleteRoleRules)
 	rest.Handle(r, api.TestRules, testRules)
@@ -292,10 +295,12 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.HandleList(r, api.ListPolicies, listPolicies(false))
 	rest.Handle(r, api.GetPolicy, getPolicy(false))
 	rest.Handle(r, api.PutPolicy, putPolicy(false))
+	rest.Handle(r, api.MatchPolicy, matchPolicy(false))
 	rest.Handle(r, api.DeletePolicy, deletePolicy(false))
 	rest.HandleList(r, api.ListOperatorPolicies, listPolicies(true))
 	rest.Handle(r, api.GetOperatorPolicy, getPolicy(true))
 	rest.Handle(r, api.PutOperatorPolicy, putPolicy(true))
+	rest.Handle(r, api.MatchOperatorPolicy, matchPolicy(true))
 	rest.Handle(r, api.DeleteOperatorPolicy, deletePolicy(true))
 
 	// Topics.

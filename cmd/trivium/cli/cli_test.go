@@ -24,12 +24,16 @@ type asked struct{ method, path, body, user, reason string }
 
 // run executes a command line against a fake node that replies to every request
 // with status and answer. It returns the requests and the command's output. By the
-// node's previews nothing stops, and they are not among the requests.
+// node's previews nothing stops or matches, and they are not among the requests.
 func run(t *testing.T, status int, answer, input string, args ...string) (got []asked, out string, err error) {
 	t.Helper()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery == "dry_run=true" && r.Method != http.MethodPost {
 			_, _ = io.WriteString(w, "[]")
+			return
+		}
+		if strings.HasSuffix(r.URL.Path, "/matches") {
+			_, _ = io.WriteString(w, "{}")
 			return
 		}
 

@@ -74,6 +74,7 @@ func (a *app) setRole() *cobra.Command {
 		if changed("topic-write") != changed("topic-read") || (changed("exchange") && !changed("topic-read")) {
 			return usage("a topic permission needs both --topic-write and --topic-read")
 		}
+		warnOfPatterns(args[1], args[2], args[3], topic.Write, topic.Read)
 
 		patterns := api.RolePatterns{VHost: a.selectedTenant().VHost, Configure: args[1], Write: args[2], Read: args[3]}
 		if changed("topic-read") {
@@ -111,7 +112,8 @@ func (a *app) identityCommand() *cobra.Command {
 	list := a.listCommand("List external identities that are connected or revoked, or have queues or sessions", whole(api.ListIdentities),
 		column{"name", "name"}, column{"connections", "connections"}, column{"sessions", "sessions"}, column{"queues", "queues"}, column{"revoked", "revoked"})
 	revoke := a.accessVerb("revoke ext:AUTHENTICATOR:NAME", "Refuse an identity's logins, close its connections and delete its MQTT sessions", 1, 1, func(c *client, args []string) error {
-		return c.change(api.RevokeIdentity.Call(api.UserPath{User: args[0]}))
+		identity := api.UserPath{User: args[0]}
+		return a.changeAndReport(c, api.MatchRevocation.Call(identity), func() error { return c.change(api.RevokeIdentity.Call(identity)) })
 	})
 	restore := a.verb("restore ext:AUTHENTICATOR:NAME", "Let a revoked identity log in again", 1, 1, func(c *client, args []string) error {
 		return c.change(api.RestoreIdentity.Call(api.UserPath{User: args[0]}))

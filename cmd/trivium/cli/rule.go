@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 
@@ -51,7 +50,8 @@ transactional_id  a name, a prefix or *    write, describe, all
 cluster           none                     create, delete, describe, describe_configs, all
 
 Filters may contain {username} and {client_id}. The user * stands for everyone who has access to the tenant.
-The last four resources are those of Kafka's ACLs.`
+The last four resources are those of Kafka's ACLs. A name is taken literally: for 'pay.*', write --prefix pay.
+A new rule is answered with the users and objects that it matches.`
 	cmd.Example = `  trivium rule allow --role device readwrite mqtt 'dev/{username}/#'
   trivium rule deny --role device mqtt --others
   trivium rule allow billing all queue --prefix invoices.
@@ -166,19 +166,13 @@ func (e *ruleCommands) ofRole(name string, rules api.Rules) api.RoleRulesRequest
 	return api.RoleRulesRequest{RoleTenantPath: e.a.roleInTenant(name), Body: rules}
 }
 
+// addRules adds rules, and says what they match.
 func (e *ruleCommands) addRules(c *client, name string, added api.Rules) error {
+	query, change := api.MatchRules.Call(e.ofUser(name, added)), api.AddRules.Call(e.ofUser(name, added))
 	if e.isRole {
-		return c.change(api.AddRoleRules.Call(e.ofRole(name, added)))
+		query, change = api.MatchRoleRules.Call(e.ofRole(name, added)), api.AddRoleRules.Call(e.ofRole(name, added))
 	}
-	if err := c.change(api.AddRules.Call(e.ofUser(name, added))); err != nil {
-		return err
-	}
-
-	isLocal := name != kernel.AnyUser && !kernel.IsExternal(name)
-	if isLocal && isNotFound(c.do(api.GetUser.Call(api.UserPath{User: name}).Columns("name"), nil)) {
-		fmt.Fprintf(os.Stderr, "trivium: there is no user %s yet; the rules apply once it is created\n", cell(name))
-	}
-	return nil
+	return e.a.changeAndReport(c, query, func() error { return c.change(change) })
 }
 
 func (e *ruleCommands) removeRules(c *client, name string, named api.Rules) error {

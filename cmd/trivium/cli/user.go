@@ -155,6 +155,7 @@ func (a *app) tenantCommand() *cobra.Command {
 func (a *app) permissionCommand() *cobra.Command {
 	set := a.accessVerb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
 		body := api.PermissionSettings{Configure: &args[1], Write: &args[2], Read: &args[3]}
+		warnOfPatterns(args[1:]...)
 		return c.change(api.PutPermission.Call(api.PutPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
 	})
 	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
@@ -169,6 +170,7 @@ func (a *app) permissionCommand() *cobra.Command {
 func (a *app) topicPermissionCommand() *cobra.Command {
 	set := a.accessVerb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4, func(c *client, args []string) error {
 		body := api.TopicPermissionSettings{Exchange: &args[1], Write: &args[2], Read: &args[3]}
+		warnOfPatterns(args[2:]...)
 		return c.change(api.PutTopicPermission.Call(api.PutTopicPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
 	})
 	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
@@ -184,7 +186,7 @@ func (a *app) topicPermissionCommand() *cobra.Command {
 func (a *app) policyCommand() *cobra.Command {
 	var applyTo string
 	var priority int
-	var operator bool
+	var operator, dryRun bool
 	set := a.verb("set NAME PATTERN DEFINITION", "Create or update a policy; DEFINITION is a JSON object", 3, 3, func(c *client, args []string) error {
 		var definition map[string]json.RawMessage
 		if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
@@ -209,10 +211,14 @@ func (a *app) policyCommand() *cobra.Command {
 			Definition: &values,
 			Priority:   definitions.Int(priority),
 		}
-		put := policyOperation(operator, api.PutPolicy, api.PutOperatorPolicy)
-		return c.change(put.Call(api.PutPolicyRequest{ObjectPath: a.object(args[0]), Body: body}))
+		return a.setPolicy(c, api.PutPolicyRequest{ObjectPath: a.object(args[0]), Body: body}, operator, dryRun)
 	})
 
+	set.Long = set.Short + `.
+
+A queue has one policy: the matching one with the highest priority, of those whose keys all suit its type.
+The command says which queues the policy gets, passes over, and takes from other policies.`
+	set.Flags().BoolVar(&dryRun, "dry-run", false, "change nothing, and only say what the policy would match")
 	set.Example = `  trivium policy set short-lived '^jobs\.' '{"message-ttl": "1h", "max-length": 10000}' --apply-to queues`
 	set.Flags().StringVar(&applyTo, "apply-to", "all", "all, queues, classic_queues, quorum_queues, streams or exchanges")
 	set.Flags().IntVar(&priority, "priority", 0, "priority; the matching policy with the highest priority applies")
@@ -239,6 +245,26 @@ func (a *app) policyCommand() *cobra.Command {
 	cmd := noun("policy", "Manage policies for queues and exchanges", list, describe, set, withRabbitMQForms(remove, "clear"))
 	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd
+}
+
+// setPolicy sets a policy, and says what it has matched.
+func (a *app) setPolicy(c *client, req api.PutPolicyRequest, operator, dryRun bool) error {
+	var report json.RawMessage
+	queryErr := c.do(policyOperation(operator, api.MatchPolicy, api.MatchOperatorPolicy).Call(req), &report)
+	if dryRun && queryErr != nil {
+		return queryErr
+	}
+
+	if !dryRun {
+		if err := c.change(policyOperation(operator, api.PutPolicy, api.PutOperatorPolicy).Call(req)); err != nil {
+			return err
+		}
+	}
+	if queryErr != nil {
+		warnOfMissingReport(queryErr)
+		return nil
+	}
+	return a.printPolicyMatches(report)
 }
 
 // policyOperation chooses between an operation on policies and the same on operator policies.

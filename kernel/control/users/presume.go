@@ -51,3 +51,12 @@ func presumeGrant(l *link, source auth.RoleSource, roles []string) (*kernel.Gran
 	}
 	return l.Grant(&auth.Claims{Roles: roles}, netip.Addr{}), nil
 }
+
+// Authenticators returns what each authenticator of external identities may grant, by its name.
+func (m *Manager) Authenticators() map[string]auth.Allowed {
+	all := map[string]auth.Allowed{}
+	for _, l := range m.chain {
+		all[l.Name] = l.Allow
+	}
+	return all
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3gen"
 
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/broker/match"
 	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -195,6 +196,7 @@ var componentNames = map[reflect.Type]string{
 	reflect.TypeFor[definitions.Problem](): "ImportProblem",
 	reflect.TypeFor[definitions.Report]():  "ImportReport",
 	reflect.TypeFor[definitions.Rule]():    "RolePermission",
+	reflect.TypeFor[match.Report]():        "MatchReport",
 	reflect.TypeFor[predicate.Spec]():      "MessageFilter",
 	reflect.TypeFor[predicate.Condition](): "FilterCondition",
 }

@@ -8,12 +8,19 @@ const dialog = createStore(null);
 const toast = createStore(null);
 let toastTimer;
 
-addEventListener("hashchange", () => dialog.set(null));
+const isLong = (note) => Boolean(note?.warnings?.length || note?.details?.length);
 
-export function notify(text) {
-  toast.set(text);
+addEventListener("hashchange", () => {
+  dialog.set(null);
+  if (isLong(toast.get())) toast.set(null);
+});
+
+/** Shows a text for some seconds, or {text, warnings, details} until it is dismissed or the page changes. */
+export function notify(note) {
+  const { text, warnings = [], details = [] } = note?.text ? note : { text: note };
+  toast.set(text && { text, warnings, details });
   clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => toast.set(null), 5000);
+  if (!isLong(toast.get())) toastTimer = setTimeout(() => toast.set(null), 5000);
 }
 
 /**
@@ -24,6 +31,7 @@ export function notify(text) {
  * promise of the text; the action is disabled until it has settled.
  */
 export function openForm(form) {
+  if (isLong(toast.get())) toast.set(null);
   dialog.set(form);
 }
 
@@ -125,10 +133,21 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
     </dialog>`;
 }
 
+function Notification({ note }) {
+  if (!isLong(note)) return html`<div>${note.text}</div>`;
+  return html`
+    <div class="stack report" tabindex="0">
+      <strong>${note.text}</strong>
+      ${note.warnings.map((line) => html`<p><strong>Warning:</strong> ${line}</p>`)}
+      ${note.details.map((line) => html`<p>${line}</p>`)}
+      <div><${Button} onClick=${() => toast.set(null)}>Dismiss<//></div>
+    </div>`;
+}
+
 export function Dialogs() {
   const form = dialog.use();
-  const text = toast.use();
+  const note = toast.use();
   return html`
     ${form && html`<${FormDialog} key=${form} form=${form} />`}
-    <div class="notifications" role="status">${text && html`<div>${text}</div>`}</div>`;
+    <div class="notifications" role="status">${note && html`<${Notification} note=${note} />`}</div>`;
 }

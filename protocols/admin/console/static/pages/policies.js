@@ -2,6 +2,7 @@
 import { hasRole, path, request } from "../api.js";
 import { Button, List, Page, Pairs, Tabs, html, numberColumn, vhostColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
+import { withMatches } from "../matches.js";
 import { inSelectedVhost } from "../state.js";
 
 const queueTargets = { queues: "Queues", classic_queues: "Classic queues", quorum_queues: "Quorum queues", streams: "Streams" };
@@ -19,11 +20,11 @@ function editPolicy(resource, old) {
       { name: "pattern", label: "Pattern", value: old?.pattern, placeholder: "^orders\\.", required: true, help: "A regular expression over names." },
       { name: "apply-to", label: "Apply to", value: old?.["apply-to"], options: resource === "policies" ? targets : queueTargets },
       { name: "definition", label: "Definition", type: "json", required: true, value: old && JSON.stringify(old.definition), placeholder: '{"max-length": 10000, "message-ttl": 60000}' },
-      { name: "priority", label: "Priority", type: "number", required: true, value: String(old?.priority ?? 0), help: "Of the matching policies, the one with the highest priority applies." },
+      { name: "priority", label: "Priority", type: "number", required: true, value: String(old?.priority ?? 0), help: "Of the matching policies, the one with the highest priority applies, unless one of its keys does not suit the queue’s type." },
     ],
     async submit({ name = old.name, vhost = old.vhost, ...body }) {
-      await request("PUT", path`${resource}/${vhost}/${name}`, { body });
-      return `Saved ${name}.`;
+      const url = path`${resource}/${vhost}/${name}`;
+      return withMatches(`Saved ${name}.`, { url, body }, () => request("PUT", url, { body }));
     },
   });
 }

@@ -3,8 +3,9 @@ import { accessChange, accessSubmitter } from "../access.js";
 import { path, request, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
+import { withMatches } from "../matches.js";
 import { defaultVhost, navigate } from "../state.js";
-import { RuleList, RuleTest, parseACLs, parseMQTT, ruleFields } from "./rules.js";
+import { RuleList, RuleTest, addedRules, parseACLs, parseMQTT, ruleFields } from "./rules.js";
 import { Tags } from "./users.js";
 
 /** Returns the function with which a form saves a role. */
@@ -76,8 +77,9 @@ function editPermissions(role, old) {
     async submit({ restrict, exchange, topicWrite, topicRead, mqtt, acls, ...rest }) {
       const topics = restrict ? [{ exchange, write: topicWrite, read: topicRead }, ...otherTopics] : otherTopics;
       const next = { ...rest, mqtt: parseMQTT(mqtt), acls: parseACLs(acls), topics };
-      await save({ ...role, permissions: old ? role.permissions.map((p) => (p === old ? next : p)) : [...role.permissions, next] });
-      return "Saved the permissions.";
+      const permissions = old ? role.permissions.map((p) => (p === old ? next : p)) : [...role.permissions, next];
+      const query = { url: path`roles/${role.name}/rules/${next.vhost}`, body: addedRules(old, next) };
+      return withMatches("Saved the permissions.", query, () => save({ ...role, permissions }));
     },
   });
 }
@@ -132,8 +134,8 @@ function revoke(identity) {
     danger: true,
     fields: [!identity && { name: "name", label: "Name", placeholder: "ext:authenticator:name", required: true }],
     async submit({ name = identity.name }) {
-      await send("PUT", path`identities/${name}/revocation`);
-      return `Revoked ${name}.`;
+      const url = path`identities/${name}/revocation`;
+      return withMatches(`Revoked ${name}.`, { method: "GET", url }, () => send("PUT", url));
     },
   });
 }

@@ -4,6 +4,7 @@ import { accessChange, accessSubmitter } from "../access.js";
 import { path, request, useApi, withQuery } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
+import { withMatches } from "../matches.js";
 import { defaultVhost } from "../state.js";
 
 const denyOthers = "deny --others";
@@ -57,6 +58,12 @@ export function parseMQTT(text) {
   return rules;
 }
 
+/** Returns those of some rules that old, which may be undefined, does not have. */
+export function addedRules(old, { mqtt, acls }) {
+  const known = new Set([...(old?.mqtt ?? []).map((r) => mqttLines([r]).join("\n")), ...aclLines(old?.acls)]);
+  return { mqtt: mqtt.filter((r) => !known.has(mqttLines([r]).join("\n"))), acls: acls.filter((a) => !known.has(aclLines([a])[0])) };
+}
+
 export function RuleList({ rules }) {
   const all = ruleLines(rules);
   const shown = 20;
@@ -81,8 +88,8 @@ function editRules(user, old) {
     async submit({ name = user, vhost = old.vhost, mqtt, acls }) {
       const url = path`rules/${vhost}/${name}`;
       if (!old && (await request("GET", url).catch(() => null))) throw new Error(`The user has rules in ${vhost} already. Edit those.`);
-      await send("PUT", url, { mqtt: parseMQTT(mqtt), acls: parseACLs(acls) });
-      return "Saved the rules.";
+      const rules = { mqtt: parseMQTT(mqtt), acls: parseACLs(acls) };
+      return withMatches("Saved the rules.", { url, body: addedRules(old, rules) }, () => send("PUT", url, rules));
     },
   });
 }

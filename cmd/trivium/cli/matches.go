@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"github.com/trivium-mq/trivium/kernel/broker/match"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// changeAndReport makes a change, and then says what it has matched. query asks for that. It is sent first, because
+// the answer compares the change with what was there before. Only the change can fail the command.
+func (a *app) changeAndReport(c *client, query api.Call, change func() error) error {
+	var report match.Report
+	queryErr := c.do(query, &report)
+	if err := change(); err != nil {
+		return err
+	}
+
+	if queryErr != nil {
+		warnOfMissingReport(queryErr)
+		return nil
+	}
+	a.printMatches(&report)
+	return nil
+}
+
+// printMatches prints a report as sentences. They go to standard error unless the output is for people.
+func (a *app) printMatches(report *match.Report) {
+	out := a.out
+	if a.format != "table" {
+		out = os.Stderr
+	}
+
+	for _, m := range report.Matches {
+		fmt.Fprintln(out, cell(m.Text))
+	}
+	if report.Partial {
+		fmt.Fprintln(out, "Not everything was examined, so more may match.")
+	}
+	for _, warning := range report.Warnings {
+		printWarning(warning)
+	}
+}
+
+// printPolicyMatches is printMatches for a command without other output, which can give the report as JSON or YAML.
+func (a *app) printPolicyMatches(raw json.RawMessage) error {
+	if a.format != "table" {
+		return a.printOne(raw)
+	}
+
+	var report match.Report
+	if err := json.Unmarshal(raw, &report); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
+	}
+	a.printMatches(&report)
+	return nil
+}
+
+func warnOfMissingReport(err error) {
+	printWarning(fmt.Sprintf("failed to find out what the change matches: %v", err))
+}
+
+// warnOfPatterns warns of regular expressions that look like globs or filters.
+func warnOfPatterns(patterns ...string) {
+	seen := map[string]bool{}
+	for _, pattern := range patterns {
+		if problem := match.RegexpSyntax(pattern); problem != "" && !seen[pattern] {
+			printWarning(problem)
+		}
+		seen[pattern] = true
+	}
+}
+
+func printWarning(text string) { fmt.Fprintln(os.Stderr, "trivium: warning:", cell(text)) }

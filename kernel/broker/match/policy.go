@@ -1,0 +1,193 @@
+package match
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// policyChange compares the policies of a tenant before and after one is set.
+type policyChange struct {
+	*builder
+	policy        *kernel.Policy
+	before, after *policy.Set
+	alone         *policy.Set     // only the new policy
+	versions      *policy.Set     // the new policy and the one that it replaces
+	acting        map[string]bool // the keys that act on an object that the policy gets
+}
+
+// Policy returns what would change if a policy or an operator policy were set. Errors: CodeNotFound (tenant), and
+// those of policy.Check.
+func Policy(ctx context.Context, view *metacache.View, p kernel.Policy) (Report, error) {
+	p.Definition = slices.Clone(p.Definition)
+	policy.Sort(p.Definition)
+	if err := policy.Check(&p); err != nil {
+		return Report{}, err
+	}
+
+	tenant, ok := view.Tenant(p.Tenant)
+	if !ok {
+		return Report{}, topology.NoTenant(p.Tenant)
+	}
+
+	state, versions := view.State(), []*kernel.Policy{&p}
+	if old, ok := state.Policy(p.Tenant, p.Operator, p.Name); ok {
+		versions = append(versions, old)
+	}
+	before := tenant.Policies()
+	c := &policyChange{
+		builder:  newBuilder(ctx),
+		policy:   &p,
+		before:   before,
+		after:    before.With(&p),
+		alone:    policy.New(versions[:1]),
+		versions: policy.New(versions),
+		acting:   map[string]bool{},
+	}
+
+	tenant.Table().Exchanges(c.examineExchange)
+	c.examineTopics(state)
+	c.addWarnings()
+	return c.report(c.describe), nil
+}
+
+func (c *policyChange) examineExchange(x kernel.Exchange) {
+	if !c.hasTime() || c.versions.Exchange(x.Name) == nil {
+		return
+	}
+
+	// A policy for queues and exchanges usually has only keys for queues.
+	before, after := c.before.Exchange(x.Name), c.after.Exchange(x.Name)
+	if hasAlternate(c.policy) || (hasAlternate(before) && before != after) || c.policy.ApplyTo == kernel.PolicyExchanges {
+		c.compare("exchange", x.Name, before, after, c.alone.Exchange(x.Name) != nil)
+		c.acting[policy.AlternateExchange] = c.acting[policy.AlternateExchange] || after == c.policy
+	}
+}
+
+func hasAlternate(p *kernel.Policy) bool {
+	_, ok := policy.Value(p, policy.AlternateExchange)
+	return ok
+}
+
+func (c *policyChange) examineTopics(state *catalog.State) {
+	state.TopicsOf(c.policy.Tenant, func(t *kernel.Topic) {
+		if t.Internal || !c.hasTime() {
+			return
+		}
+
+		if subject := metacache.TopicSubject(t); subject.Kind == policy.Topic && t.Kind == kernel.Plain {
+			c.examine("topic", subject)
+		}
+		state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
+			if c.hasTime() {
+				c.examine("queue", metacache.GroupSubject(t, g))
+			}
+		})
+	})
+}
+
+// examine counts a queue, a share group or a topic. What is not declared as a queue counts only if a key of its
+// new or its former policy acts on it.
+func (c *policyChange) examine(kind string, subject policy.Subject) {
+	if !c.versions.Matches(subject) {
+		return
+	}
+
+	before, after := c.before.Choose(subject, c.policy.Operator), c.after.Choose(subject, c.policy.Operator)
+	if !subject.IsDeclared() && !subject.TakesAny(c.policy) && (before == after || !subject.TakesAny(before)) {
+		return
+	}
+
+	matches := c.alone.Matches(subject)
+	if key := subject.UnsuitableKey(c.policy); matches && key != "" {
+		c.add(class{subject.Type.String() + " queue", PassesOver, key}, subject.Name)
+		matches = false
+	}
+	c.compare(kind, subject.Name, before, after, matches)
+
+	if after == c.policy {
+		for _, a := range c.policy.Definition {
+			c.acting[a.Name] = c.acting[a.Name] || subject.Takes(a)
+		}
+	}
+}
+
+// compare counts an object by its policies, which may be nil. eligible means that the new policy could apply.
+func (c *policyChange) compare(kind, name string, before, after *kernel.Policy, eligible bool) {
+	hadIt := before != nil && before.Name == c.policy.Name
+	switch {
+	case after == c.policy:
+		c.add(class{kind, Gets, ""}, name)
+		if before != nil && !hadIt {
+			c.add(class{kind, Takes, before.Name}, name)
+		}
+		return
+	case eligible && after != nil:
+		c.add(class{kind, Outranked, after.Name}, name)
+	}
+
+	if hadIt {
+		c.add(class{kind, Releases, ""}, name)
+	}
+}
+
+func (c *policyChange) addWarnings() {
+	if problem := RegexpSyntax(c.policy.Pattern); problem != "" {
+		c.warn("%s", problem)
+	}
+
+	var gets, matches bool
+	for class := range c.matches {
+		gets = gets || class.outcome == Gets
+		matches = matches || class.outcome != Releases
+	}
+
+	var idle []string
+	for _, a := range c.policy.Definition {
+		if !c.acting[a.Name] {
+			idle = append(idle, a.Name)
+		}
+	}
+
+	switch {
+	case c.partial:
+	case !matches:
+		c.warn("the policy '%s' matches no %s now", c.policy.Name, targetNames[c.policy.ApplyTo])
+	case !gets:
+		c.warn("the policy '%s' applies to nothing now", c.policy.Name)
+	case len(idle) > 0:
+		c.warn("these keys have no effect on what the policy '%s' gets: %s", c.policy.Name, strings.Join(idle, ", "))
+	}
+}
+
+var targetNames = map[kernel.PolicyTarget]string{
+	kernel.PolicyAll:           "queue or exchange that it could act on",
+	kernel.PolicyQueues:        "queue",
+	kernel.PolicyClassicQueues: "classic queue",
+	kernel.PolicyQuorumQueues:  "quorum queue",
+	kernel.PolicyStreams:       "stream",
+	kernel.PolicyExchanges:     "exchange",
+}
+
+func (c *policyChange) describe(m *Match) string {
+	subject := fmt.Sprintf("The policy '%s'", c.policy.Name)
+	switch m.Outcome {
+	case Takes:
+		return fmt.Sprintf("%s takes %s from the policy '%s', whose keys no longer apply there.", subject, m.objects(), m.Cause)
+	case PassesOver:
+		return fmt.Sprintf("%s passes over %s, because its key '%s' does not suit that type. None of its keys applies there.",
+			subject, m.objects(), m.Cause)
+	case Outranked:
+		return fmt.Sprintf("%s also matches %s, where the policy '%s' has precedence.", subject, m.objects(), m.Cause)
+	case Releases:
+		return fmt.Sprintf("%s no longer applies to %s.", subject, m.objects())
+	}
+	return fmt.Sprintf("%s gets %s.", subject, m.objects())
+}

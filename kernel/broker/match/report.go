@@ -1,0 +1,133 @@
+// Package match says what a policy, a rule or a revocation matches, and warns if it matches nothing or if its
+// pattern seems to be written in another syntax. It changes nothing and checks no permissions.
+//
+// A report is for people who make a change. Its size does not grow with the number of objects, and neither
+// does the time that it takes beyond a limit.
+package match
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// maxNames is how many names a Match has.
+	maxNames = 5
+	// maxLines limits the matches of a Report, and also its warnings.
+	maxLines = 50
+	// MaxTime is for how long objects are examined.
+	MaxTime = 3 * time.Second
+)
+
+// Report says what a change matches.
+type Report struct {
+	Matches  []Match  `json:"matches"`
+	Warnings []string `json:"warnings"` // Sentences without a capital letter or a period.
+	// Partial means that not all objects were examined, or that lines were left out. Counts are then lower bounds.
+	Partial bool `json:"partial"`
+}
+
+// Match is the objects of one kind that a change affects in the same way.
+type Match struct {
+	Kind    string   `json:"kind"`    // Such as queue, exchange, topic, group or user.
+	Outcome string   `json:"outcome"` // For a policy gets, takes, passes_over, outranked or releases. Otherwise matches.
+	Cause   string   `json:"cause"`   // The other policy, the unsuitable key, or the rule.
+	Count   int      `json:"count"`
+	Names   []string `json:"names"` // The first five in alphabetical order.
+	Text    string   `json:"text"`  // All of the above in words.
+}
+
+// The outcomes, in the order of a report.
+const (
+	Gets       = "gets"        // the policy applies to the object
+	Takes      = "takes"       // it also replaces the policy Cause there
+	PassesOver = "passes_over" // its key Cause does not suit the queue's type
+	Outranked  = "outranked"   // the policy Cause has precedence
+	Releases   = "releases"    // it applied before the change, and no longer does
+	Matches    = "matches"     // the rule Cause, or the change as a whole, concerns the object
+)
+
+var outcomes = []string{Gets, Takes, PassesOver, Outranked, Releases, Matches}
+
+// class identifies a Match.
+type class struct{ kind, outcome, cause string }
+
+// builder collects a Report.
+type builder struct {
+	ctx      context.Context
+	deadline time.Time
+	matches  map[class]*Match
+	warnings []string
+	partial  bool
+}
+
+func newBuilder(ctx context.Context) *builder {
+	return &builder{
+		ctx:      ctx,
+		deadline: time.Now().Add(MaxTime),
+		matches:  map[class]*Match{},
+	}
+}
+
+// hasTime reports whether another object may be examined.
+func (b *builder) hasTime() bool {
+	if b.ctx.Err() == nil && time.Now().Before(b.deadline) {
+		return true
+	}
+	b.partial = true
+	return false
+}
+
+// add counts an object.
+func (b *builder) add(c class, name string) {
+	m := b.matches[c]
+	if m == nil {
+		m = &Match{Kind: c.kind, Outcome: c.outcome, Cause: c.cause}
+		b.matches[c] = m
+	}
+
+	m.Count++
+	if i, _ := slices.BinarySearch(m.Names, name); i < maxNames {
+		m.Names = slices.Insert(m.Names, i, name)
+		m.Names = m.Names[:min(len(m.Names), maxNames)]
+	}
+}
+
+func (b *builder) warn(format string, args ...any) {
+	b.warnings = append(b.warnings, fmt.Sprintf(format, args...))
+}
+
+// report returns the result. describe gives the text of a match.
+func (b *builder) report(describe func(*Match) string) Report {
+	matches := make([]Match, 0, len(b.matches))
+	for _, m := range b.matches {
+		m.Text = describe(m)
+		matches = append(matches, *m)
+	}
+
+	slices.SortFunc(matches, func(x, y Match) int {
+		byOutcome := cmp.Compare(slices.Index(outcomes, x.Outcome), slices.Index(outcomes, y.Outcome))
+		return cmp.Or(byOutcome, cmp.Compare(x.Cause, y.Cause), cmp.Compare(x.Kind, y.Kind))
+	})
+	return Report{
+		Matches:  matches[:min(len(matches), maxLines)],
+		Warnings: append([]string{}, b.warnings[:min(len(b.warnings), maxLines)]...),
+		Partial:  b.partial || max(len(matches), len(b.warnings)) > maxLines,
+	}
+}
+
+// objects returns text such as "7 queues (a, b, c, d, e and 2 more)".
+func (m *Match) objects() string {
+	noun, names := m.Kind, strings.Join(m.Names, ", ")
+	if m.Count > 1 {
+		noun += "s"
+	}
+	if more := m.Count - len(m.Names); more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return fmt.Sprintf("%d %s (%s)", m.Count, noun, names)
+}
