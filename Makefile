@@ -197,10 +197,11 @@ ifneq ($(PEER),rabbitmq)
 endif
 
 .PHONY: test-migration
-test-migration: build ## migrate a running RabbitMQ 4.2 and Kafka 4.4 across a kill -9; PEER=rabbitmq or kafka selects one
+test-migration: build ## migrate a running RabbitMQ 4.2 and 3.10, and Kafka 4.4 across a kill -9; PEER=rabbitmq or kafka selects one
 ifneq ($(PEER),kafka)
-	rabbitmq=$$(sh integration/differential/install.sh) && $(USE_BIN) $(GO) test -count=1 -v -timeout 20m \
-		./integration/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq"
+	rabbitmq=$$(sh integration/differential/install.sh) && rabbitmq3=$$(sh integration/differential/install.sh 3.10.8) && \
+		$(USE_BIN) $(GO) test -count=1 -v -timeout 20m \
+		./integration/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq" -rabbitmq3 "$$rabbitmq3"
 endif
 ifneq ($(PEER),rabbitmq)
 	sh integration/java/install.sh kafka

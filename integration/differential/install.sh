@@ -1,9 +1,13 @@
 #!/bin/sh
 # Prints the conda environment that holds RabbitMQ: RABBITMQ_PREFIX if it is set,
 # otherwise one in the user's cache directory, which is installed on first use.
+# An argument selects another version, for which RABBITMQ_PREFIX does not count.
 set -eu
 
-version=4.2.5
+version=${1:-4.2.5}
+if [ $# -gt 0 ]; then
+	unset RABBITMQ_PREFIX
+fi
 prefix=${RABBITMQ_PREFIX:-${XDG_CACHE_HOME:-$HOME/.cache}/trivium/rabbitmq-$version}
 
 if [ -z "${RABBITMQ_PREFIX:-}" ] && [ ! -e "$prefix/.installed" ]; then
