@@ -260,6 +260,7 @@ func (b *Broker) startServices() {
 		Cluster: n.Identity.Cluster, Node: n.Identity.Node, Schedule: cfg.Backups, Now: cfg.Now, Logger: b.log,
 	})
 	b.Problems = problem.New(problem.Config{
+		Mark: b.Topology.Mark,
 		Node: n, View: b.View, Status: b.Status, Shovels: b.Shovels, ConsumerGroups: b.ConsumerGroups, Backups: b.Backups, Ready: b.Ready,
 	})
 	b.meter = load.New(load.Config{Node: n, View: b.View, Host: b.Host, Sessions: b.Sessions})

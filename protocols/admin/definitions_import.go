@@ -18,10 +18,12 @@ import (
 // progressTimeout is how long a client that does not read interim responses delays an import.
 const progressTimeout = 5 * time.Second
 
-// importDefinitions changes nothing if the file has problems, unless the request says to skip them. A dry run only
-// reports them.
-func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
-	// A file may need more than the user's share of the memory budget, so imports take turns.
+// maxYAML limits a file in YAML, in bytes. Its parser needs far more memory than that of JSON.
+const maxYAML = 1 << 20
+
+// withDefinitions calls fn with the file in the request's body, which vhost restricts to one tenant unless it is empty.
+func (c *httpCaller) withDefinitions(vhost string, fn func(*definitions.File) error) error {
+	// A file may need more than the user's share of the memory budget, so requests with one take turns.
 	maxValues := c.Budget() / 2 * 3
 	raw, err := c.ReadBody(rest.LargestBody, maxValues)
 	if err != nil {
@@ -35,8 +37,15 @@ func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 		return rest.Unavailable("another import of definitions is in progress")
 	}
 
+	if raw, err = uploadedFile(c.r.Header.Get("Content-Type"), raw); err != nil {
+		return err
+	}
+	if !definitions.IsJSON(raw) && len(raw) > maxYAML {
+		return rest.BadRequest(fmt.Sprintf("a body that is not JSON is limited to %d bytes; the command line converts a larger YAML file", maxYAML))
+	}
+
 	var f definitions.File
-	if raw, err = uploadedFile(c.r.Header.Get("Content-Type"), raw); err == nil {
+	if raw, err = definitions.ToJSON(raw); err == nil {
 		err = c.Decode(raw, maxValues, &f)
 	}
 	if err != nil {
@@ -44,15 +53,43 @@ func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 	}
 
 	c.Keep(0) // the turn bounds the rest, and a long import must not block the user's other requests
-	if req.VHost != "" {
-		t, err := c.s.topology.Tenant(req.VHost)
+	if vhost != "" {
+		t, err := c.s.topology.Tenant(vhost)
 		if err != nil {
 			return err
 		}
 		f.RestrictTo(&t)
 	}
+	return fn(&f)
+}
 
-	p := definitions.NewPlan(c.s.broker, &f)
+// withoutTimeout runs work on a file to its end, and reports the progress. Neither a timeout nor a disconnect may
+// leave a file half applied.
+func (c *httpCaller) withoutTimeout(work func(context.Context, definitions.Importer) error) error {
+	control := http.NewResponseController(c.w) // the deadlines fail only on a closed connection
+	_ = control.SetReadDeadline(time.Time{})
+	defer func() { _ = control.SetWriteDeadline(time.Now().Add(rest.WriteTimeout)) }()
+
+	progress := c.ProgressReporter()
+	return work(context.WithoutCancel(c.ctx), definitions.Importer{
+		Audit:   c.s.cfg.Audit,
+		Actor:   c.actor(),
+		Connect: c.connectAsOperator,
+		Progress: func(done, total int64) {
+			_ = control.SetWriteDeadline(time.Now().Add(progressTimeout))
+			progress(done, total)
+		},
+	})
+}
+
+// importDefinitions changes nothing if the file has problems, unless the request says to skip them. A dry run only
+// reports them.
+func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
+	return c.withDefinitions(req.VHost, func(f *definitions.File) error { return c.importFile(req, f) })
+}
+
+func (c *httpCaller) importFile(req *api.ImportRequest, f *definitions.File) error {
+	p := definitions.NewPlan(c.s.broker, f)
 	report := p.Report()
 	c.Audit(fields{
 		"vhosts": len(f.VHosts), "queues": len(f.Queues), "exchanges": len(f.Exchanges), "bindings": len(f.Bindings),
@@ -68,31 +105,16 @@ func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 	if len(report.Problems) > 0 && !req.SkipUnsupported {
 		rest.WriteJSON(c.w, http.StatusBadRequest, api.Error{
 			Kind:     "bad_request",
-			Reason:   p.Refusal().Error(),
+			Reason:   report.Refusal().Error(),
 			Problems: report.Problems,
 		})
 		return nil
 	}
 
-	// Neither a timeout nor a disconnect may leave the file half applied. The deadlines fail only
-	// on a closed connection.
-	control := http.NewResponseController(c.w)
-	_ = control.SetReadDeadline(time.Time{})
-	progress := c.ProgressReporter()
-	err = p.Apply(context.WithoutCancel(c.ctx), definitions.Importer{
-		Audit:   c.s.cfg.Audit,
-		Actor:   c.actor(),
-		Connect: c.connectAsOperator,
-		Progress: func(done, total int64) {
-			_ = control.SetWriteDeadline(time.Now().Add(progressTimeout))
-			progress(done, total)
-		},
-	})
-
-	_ = control.SetWriteDeadline(time.Now().Add(rest.WriteTimeout))
-	if err != nil {
+	if err := c.withoutTimeout(p.Apply); err != nil {
 		return err
 	}
+	report.LogWarnings(c.s.cfg.Log) // RabbitMQ's tools do not show the response
 	if req.SkipUnsupported || len(report.Warnings) > 0 {
 		return c.Respond(&report)
 	}

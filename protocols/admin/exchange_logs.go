@@ -28,7 +28,7 @@ func (s *Server) exchangeLog(vhost, exchange string) *api.ExchangeLog {
 	}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions
-		info.Retention = retentionMillis(t.Config.Cleanup(t.Retention))
+		info.Retention = definitions.RetentionMillis(t.Config.Cleanup(t.Retention))
 	}
 	info.OutlivesUser = s.broker.View.Directory().Outlives(l.Owner, l.Tenant)
 	if d := s.broker.View.Directory().OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic); !d.Allowed {
@@ -97,21 +97,4 @@ func putExchangeLog(c *caller, req *api.PutExchangeLogRequest) (api.PutResult, e
 func deleteExchangeLog(c *caller, req *api.ObjectPath) (api.NoContent, error) {
 	err := c.withConn(req.VHost, func(conn *broker.Conn) error { return conn.DeleteExchangeLog(req.Name) })
 	return api.NoContent{}, err
-}
-
-// exchangeLogs writes the exchange logs of vhosts. tag returns the value of an element's vhost field.
-func (e *exporter) exchangeLogs(vhosts []string, tag func(string) string) {
-	e.array("exchange_logs", func(add func(any)) {
-		for _, l := range e.c.s.status.ExchangeLogs(vhosts...) {
-			kept := definitions.DescribeKept(l.Owner)
-			add(definitions.ExchangeLog{
-				Exchange: l.Exchange,
-				VHost:    tag(l.Tenant),
-				Topic:    l.Topic,
-				User:     l.Owner.User(),
-				Orphaned: definitions.Bool(l.Owner.Orphaned()),
-				Kept:     kept,
-			})
-		}
-	})
 }

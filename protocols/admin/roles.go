@@ -42,17 +42,3 @@ func deleteRole(c *caller, req *api.NamePath) (api.NoContent, error) {
 	}
 	return api.NoContent{}, c.s.broker.DropRole(c.ctx, req.Name)
 }
-
-// roles writes the sections of roles and of revoked identities.
-func (e *exporter) roles() {
-	e.array("roles", func(add func(any)) {
-		for _, r := range e.c.s.broker.Roles() {
-			add(definitions.DescribeRole(&r))
-		}
-	})
-	e.array("revoked_identities", func(add func(any)) {
-		for _, r := range e.c.s.broker.RevokedIdentities() {
-			add(definitions.Revocation{Name: r.User})
-		}
-	})
-}

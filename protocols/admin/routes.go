@@ -134,6 +134,8 @@ func addOperations(r *rest.Router[*caller]) {
 	handleRaw(r, api.ExportDefinitions, exportDefinitions)
 	handleRaw(r, api.ImportDefinitions, importDefinitions)
 	handleRaw(r, api.PutDefinitions, importDefinitions)
+	handleRaw(r, api.DiffDefinitions, diffDefinitions)
+	handleRaw(r, api.ApplyDefinitions, applyDefinitions)
 	rest.HandleList(r, api.ListGlobalParameters, listGlobalParameters)
 	rest.Handle(r, api.GetGlobalParameter, noSuchObject[api.NamePath])
 	rest.Handle(r, api.PutGlobalParameter, unsupported[api.NamePath]("global parameters"))

@@ -23,6 +23,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -75,6 +76,8 @@ type Config struct {
 	OpenFiles func() (used, limit int)
 	// Issuers are the issuers of tokens. Those with a label offer single sign-on.
 	Issuers []*oidc.Issuer
+	// Configured are the users and roles that pruning spares.
+	Configured definitions.Configured
 	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
 	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and

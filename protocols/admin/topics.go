@@ -3,6 +3,7 @@ package admin
 import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -24,7 +25,7 @@ func (c *caller) describeTopic(t *status.Topic) api.Topic {
 		Auto:        t.Auto,
 		Groups:      t.Groups,
 		Replicas:    c.placement(t.Location, t.Stats != nil),
-		Retention:   retentionMillis(t.Config.Cleanup(t.Retention)),
+		Retention:   definitions.RetentionMillis(t.Config.Cleanup(t.Retention)),
 		Compacted:   t.Config.Compacts(),
 		Migrating:   t.Migrating(),
 		SharedNames: describeNames(t.Topic),
@@ -60,17 +61,6 @@ func (c *caller) describePartitions(t *status.Topic) []api.Partition {
 func (c *caller) measureTopics(topics []status.Topic) []status.Topic {
 	c.s.status.MeasureTopics(c.ctx, topics)
 	return topics
-}
-
-// retentionMillis returns a topic's retention_ms.
-func retentionMillis(r kernel.Retention) int64 {
-	switch {
-	case r.Delete:
-		return 0
-	case r.Age > 0:
-		return r.Age.Milliseconds()
-	}
-	return -1
 }
 
 func listTopics(c *caller, req *api.TenantPath) (*rest.Rows[api.Topic], error) {
@@ -166,7 +156,7 @@ func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.Topic
 
 	// GET shows a topic that is only compacted as unlimited, whatever its retention.ms is.
 	staysCompacted := t.Config.Compacts() && valueOf(body.Compacted)
-	if staysCompacted && valueOf(body.Retention) == retentionMillis(t.Config.Cleanup(t.Retention)) {
+	if staysCompacted && valueOf(body.Retention) == definitions.RetentionMillis(t.Config.Cleanup(t.Retention)) {
 		return conn.UpdateTopic(t.Name, nil)
 	}
 	return conn.UpdateTopic(t.Name, body.Retention)

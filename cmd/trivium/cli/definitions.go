@@ -1,10 +1,15 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,76 +18,116 @@ import (
 )
 
 func (a *app) definitionsCommand() *cobra.Command {
-	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings, routes and policies", 0, 1, func(c *client, args []string) error {
-		if len(args) > 0 && a.format == "yaml" {
-			return usage("--output yaml has no effect with FILE, which is always JSON")
-		}
+	return noun("definitions", "Export, compare, apply and import definitions", a.exportCommand(), a.diffCommand(), a.applyCommand(), a.importCommand())
+}
 
+func (a *app) exportCommand() *cobra.Command {
+	const short = "Export users, tenants, permissions, queues, topics, exchanges, bindings, routes and policies"
+	cmd := a.verb("export [FILE]", short, 0, 1, func(c *client, args []string) error {
 		var all json.RawMessage
 		if err := c.do(api.ExportDefinitions.Call(a.listedTenant()), &all); err != nil {
 			return err
 		}
-		if len(args) == 0 {
-			if a.format == "table" {
-				return a.printJSON(all)
-			}
-			return a.printOne(all)
+
+		var file bytes.Buffer
+		printer := &app{out: a.out, format: a.format}
+		if len(args) > 0 {
+			printer.out = &file
 		}
-		if err := os.WriteFile(args[0], append(all, '\n'), 0o600); err != nil { // the export contains password hashes
+		if a.format == "table" {
+			printer.format = "json"
+			if len(args) > 0 && slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(filepath.Ext(args[0]))) {
+				printer.format = "yaml"
+			}
+		}
+
+		if err := printer.printOne(all); err != nil || len(args) == 0 {
+			return err
+		}
+		if err := os.WriteFile(args[0], file.Bytes(), 0o600); err != nil { // the export contains password hashes
 			return fmt.Errorf("write the definitions: %w", err)
 		}
 		return nil
 	})
 
+	cmd.Long = short + ".\nThe export is sorted and indented. It is YAML with --output yaml or if FILE ends in .yaml or .yml, and otherwise JSON."
+	return cmd
+}
+
+// readDefinitions returns a file in YAML or JSON as JSON. The path - stands for standard input.
+func (a *app) readDefinitions(path string) (text []byte, err error) {
+	if path == "-" {
+		text, err = io.ReadAll(a.in)
+	} else {
+		text, err = os.ReadFile(path)
+	}
+	if err != nil {
+		return nil, UsageError{fmt.Errorf("read the definitions: %w", err)}
+	}
+
+	if text, err = definitions.ToJSON(text); err != nil {
+		return nil, usage("%s: %v", path, err)
+	}
+	if len(bytes.TrimSpace(text)) == 0 {
+		return nil, usage("%s is empty", path)
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(struct{}))); ok {
+		return nil, usage("%s is not JSON: line %d: %v", path, bytes.Count(text[:syntax.Offset], []byte("\n"))+1, syntax)
+	}
+	return text, nil
+}
+
+func (a *app) importCommand() *cobra.Command {
 	var dryRun, skip bool
-	restore := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1, func(c *client, args []string) error {
-		var raw []byte
-		var err error
-		if args[0] == "-" {
-			raw, err = io.ReadAll(a.in)
-		} else {
-			raw, err = os.ReadFile(args[0])
-		}
+	cmd := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1, func(c *client, args []string) error {
+		text, err := a.readDefinitions(args[0])
 		if err != nil {
-			return UsageError{fmt.Errorf("read the definitions: %w", err)}
-		}
-		raw = definitions.TrimByteOrderMark(raw)
-		if !json.Valid(raw) {
-			return usage("%s is not JSON", args[0])
+			return err
 		}
 
 		call := api.ImportDefinitions.Call(api.ImportRequest{
 			TenantPath:      a.listedTenant(),
 			DryRun:          dryRun,
 			SkipUnsupported: skip,
-			Body:            raw,
+			Body:            text,
 		})
-		p := newProgress("importing", objectCount)
 		var report json.RawMessage // an ordinary import has one only with warnings
-		if err := c.doWithProgress(call, &report, p); err != nil || len(report) == 0 {
+		if err := c.doWithProgress(call, &report, newProgress("importing", objectCount)); err != nil || len(report) == 0 {
 			return err
 		}
-		return a.printImportReport(report, dryRun, skip)
+
+		warnings, err := a.printImportReport(report, dryRun, skip)
+		if err != nil || (!dryRun && warnings == 0) {
+			return err
+		}
+
+		// The user may expect the cluster to become like the file, but an import deletes nothing.
+		comparison, err := c.compare(api.DiffRequest{TenantPath: a.listedTenant(), Body: text})
+		printUnlisted(comparison.Unlisted, false)
+		return err
 	})
 
-	restore.Flags().BoolVar(&dryRun, "dry-run", false, "list every problem in the file and import nothing")
-	restore.Flags().BoolVar(&skip, "skip-unsupported", false, "import the rest of a file that has problems, and list what is left out")
-	return noun("definitions", "Export and import definitions", export, restore)
+	cmd.Long = cmd.Short + `.
+The file is YAML or JSON. As in RabbitMQ, an import changes no existing queue, topic or exchange, and deletes nothing.
+It warns of the differences that it leaves, and of unknown fields. To remove differences, use apply.`
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list every problem in the file and import nothing")
+	cmd.Flags().BoolVar(&skip, "skip-unsupported", false, "import the rest of a file that has problems, and list what is left out")
+	return cmd
 }
 
-// printImportReport prints the problems in a definitions file. It returns an error for a
-// dry run of an import that would be refused.
-func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) error {
+// printImportReport prints the problems in a definitions file, and returns the number of its warnings. It returns
+// an error for a dry run of an import that would be refused.
+func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) (warnings int, err error) {
 	var report struct {
 		Objects  map[string]int
 		Problems rawList
 		Warnings []definitions.Problem
 	}
 	if err := json.Unmarshal(raw, &report); err != nil {
-		return fmt.Errorf("unexpected response from the node: %w", err)
+		return 0, fmt.Errorf("unexpected response from the node: %w", err)
 	}
 	for _, warning := range report.Warnings {
-		fmt.Fprintln(os.Stderr, "trivium: warning:", cell(warning.String()))
+		printNotice("warning", warning.String())
 	}
 
 	objects, problems := 0, len(report.Problems)
@@ -90,7 +135,6 @@ func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) error {
 		objects += n
 	}
 
-	var err error
 	if a.format != "table" {
 		err = a.printOne(raw)
 	} else if problems > 0 {
@@ -107,5 +151,5 @@ func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) error {
 	default:
 		fmt.Fprintf(a.out, "imported %d objects, skipped %d\n", objects, problems)
 	}
-	return err
+	return len(report.Warnings), err
 }

@@ -16,12 +16,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
 	// migrationPrefix begins the names of a migration's shovels. They are its only state.
-	migrationPrefix = "migrate."
+	migrationPrefix = definitions.MigrationPrefix
 	// migrationInterval is the pause between two checks of the queues.
 	migrationInterval = time.Second
 	// switchLag is the most messages that a queue with publishers may be behind when clients switch.
@@ -41,10 +42,11 @@ type migration struct {
 
 	dryRun, overwrite, finish bool
 	acceptDeleted             bool
+	acceptDifferences         bool
 	pull                      []string
 
 	resumed  bool                 // an earlier run has imported the definitions
-	withheld bool                 // a policy was not imported; see withholdLimits
+	accepted bool                 // --accept-differences has had an effect
 	reported map[queueName]string // the latest line about each queue
 	totals   string               // the latest line about all
 	backlogs map[queueName]int64  // the messages that each queue last had, by the name of its shovel
@@ -78,6 +80,7 @@ or --finish. Run it again to resume, and with --finish when all clients have swi
 	f.StringArrayVar(&m.pull, "pull", nil, "move the messages of this `queue` now, even if its workers are still at RabbitMQ; may be repeated")
 	f.BoolVar(&m.finish, "finish", false, "pull every queue, compare both brokers, and succeed only if nothing is left behind")
 	f.BoolVar(&m.acceptDeleted, "accept-deleted", false, "with --finish, give up the messages of the queues that RabbitMQ has deleted during the migration")
+	f.BoolVar(&m.acceptDifferences, "accept-differences", false, "go on although definitions or effective policies differ from RabbitMQ's; changes nothing")
 	f.StringVar(&amqpURL, "amqp-url", "", "`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies RabbitMQ")
 	return noun("migrate", "Migrate from another broker", cmd, a.migrateKafkaCommand(), a.migrateMosquittoCommand())
@@ -110,17 +113,20 @@ func (m *migration) run() error {
 		return err
 	}
 
-	var foreign []string
+	m.printOnce(amqp10Warning)
+	foreign := m.foreignConnections()
 	if !m.finish {
-		foreign = m.foreignConnections()
-	}
-	for _, line := range foreign {
-		m.printf("cannot switch: %s", line)
+		for _, line := range foreign {
+			m.printf("cannot switch: %s", line)
+		}
 	}
 
 	switch {
 	case m.dryRun:
-		_, err := m.check()
+		if _, err := m.check(); err != nil {
+			return err
+		}
+		_, err := m.printDifferences()
 		return err
 	case m.finish:
 		return m.runFinish()
@@ -144,14 +150,35 @@ func (m *migration) run() error {
 	if err := m.printSides(); err != nil {
 		return err
 	}
-	if len(foreign) > 0 {
+	differences, err := m.printDifferences()
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case differences > 0:
+		m.printf("Trivium differs from RabbitMQ as listed above. Before clients switch, remove the differences or give --accept-differences.")
+	case len(foreign) > 0:
 		m.printf("Clients can switch to Trivium now, except those named above, which need another protocol first.")
-	} else {
+	default:
 		m.printf("Clients can switch to Trivium now.")
 	}
 	m.printf("When all clients have switched, run this command again with --finish, which moves the remaining messages.")
 	return nil
 }
+
+// printDifferences prints the differences that are not accepted, and returns their number.
+func (m *migration) printDifferences() (int, error) {
+	lines, err := m.differences()
+	for _, line := range lines {
+		m.printf("difference: %s", line)
+	}
+	return len(lines), err
+}
+
+// amqp10Warning is printed in any case, because a publisher that is offline cannot be seen.
+const amqp10Warning = "warning: messages are moved over AMQP 0-9-1, so those that were published with AMQP 1.0 lose properties such as " +
+	"subject, to and group-sequence; let their consumers empty such queues at RabbitMQ"
 
 // checkPulledExist returns an error if --pull names a queue that RabbitMQ lacks, or has in several of the
 // selected virtual hosts.
@@ -182,7 +209,8 @@ func (m *migration) checkPulledExist() error {
 	return nil
 }
 
-// foreignConnections describes RabbitMQ's connections whose protocol Trivium lacks.
+// foreignConnections describes RabbitMQ's connections whose protocol Trivium lacks. It also warns of those that
+// use AMQP 1.0.
 func (m *migration) foreignConnections() (lines []string) {
 	var connections []struct{ Name, VHost, User, Protocol string }
 	call := api.ListConnections.Call(api.ListConnectionsRequest{}).Columns("name", "vhost", "user", "protocol")
@@ -191,6 +219,9 @@ func (m *migration) foreignConnections() (lines []string) {
 	}
 
 	for _, c := range connections {
+		if m.selects(c.VHost) && strings.Contains(c.Protocol, "AMQP 1") {
+			m.printOnce(fmt.Sprintf("warning: connection '%s' of user '%s' in tenant '%s' uses AMQP 1.0", c.Name, c.User, c.VHost))
+		}
 		if m.selects(c.VHost) && !supportsProtocol(c.Protocol) {
 			lines = append(lines, fmt.Sprintf("connection '%s' of user '%s' in tenant '%s' uses %s, which Trivium does not support", c.Name, c.User, c.VHost, c.Protocol))
 		}

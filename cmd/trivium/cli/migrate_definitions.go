@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
@@ -38,91 +40,150 @@ func (f definitionsFile) edit(section string, keep func(definition) bool) {
 	f[section] = slices.DeleteFunc(f.list(section), func(d definition) bool { return !keep(d) })
 }
 
-// identityKeys lists, by section, the fields that tell one object from another.
-var identityKeys = map[string][]string{
-	"users": {"name"}, "vhosts": {"name"}, "permissions": {"vhost", "user"}, "topic_permissions": {"vhost", "user", "exchange"},
-	"policies": {"vhost", "name"}, "parameters": {"vhost", "component", "name"}, "queues": {"vhost", "name"}, "exchanges": {"vhost", "name"},
-	"bindings": {"vhost", "source", "destination_type", "destination", "routing_key", "arguments"},
+// isEmpty reports whether the file has no objects.
+func (f definitionsFile) isEmpty() bool {
+	return !slices.ContainsFunc(slices.Collect(maps.Keys(f)), func(section string) bool { return len(f.list(section)) > 0 })
 }
 
-// contentKeys lists, by section, the fields that --overwrite replaces.
-var contentKeys = map[string][]string{
-	"users": {"password_hash"}, "permissions": {"configure", "write", "read"}, "topic_permissions": {"write", "read"},
-	"policies": {"pattern", "definition"},
-}
-
-// limitKeys are the policy keys with which a queue discards messages.
-var limitKeys = []string{"max-length", "max-length-bytes", "message-ttl", "expires", "max-age", "delivery-limit"}
-
-// identity describes an object of a section. It is the same for the exports of both brokers.
-func (d definition) identity(section string) string {
-	keys, listed := identityKeys[section]
-	if !listed {
-		keys = []string{"vhost", "name"}
-	}
-	return section + " " + d.describe(keys)
-}
-
-// describe returns the given fields of an object, in a form that is the same for both brokers.
-func (d definition) describe(keys []string) string {
-	var parts []string
-	for _, key := range keys {
-		var value any
-		_ = json.Unmarshal(d[key], &value) // a missing field is nil
-		text, _ := json.Marshal(value)     // it sorts the keys of an object
-		if !slices.Contains([]string{"null", "{}", "[]"}, string(text)) {
-			parts = append(parts, key+"="+string(text))
-		}
-	}
-	return strings.Join(parts, " ")
-}
-
+// exportDefinitions returns the export of a broker.
 func exportDefinitions(c *client) (definitionsFile, error) {
 	var sections map[string]json.RawMessage
 	err := c.do(api.ExportDefinitions.Call(allTenants), &sections)
 	file := definitionsFile{}
 	for name, raw := range sections {
-		file[name] = raw
+		if bytes.HasPrefix(raw, []byte("[")) { // the other members describe the broker
+			file[name] = raw
+		}
 	}
 	return file, err
+}
+
+// sourceDefinitions returns RabbitMQ's definitions as the migration wants them in Trivium, and names the
+// migration's own changes.
+func (m *migration) sourceDefinitions() (definitionsFile, error) {
+	file, err := exportDefinitions(m.source.api)
+	if err != nil {
+		return nil, fmt.Errorf("export the definitions of RabbitMQ: %w", err)
+	}
+
+	selected := func(d definition) bool { return m.selects(d.text("vhost")) }
+	for section := range file {
+		file.edit(section, func(d definition) bool { return d["vhost"] == nil || selected(d) })
+	}
+	file.edit("vhosts", func(d definition) bool { return m.selects(d.text("name")) })
+	file.edit("queues", func(d definition) bool { return !isSubscription(d.text("name")) })
+	file.edit("bindings", func(d definition) bool {
+		return d.text("destination_type") != "queue" || !isSubscription(d.text("destination"))
+	})
+	file.edit("parameters", func(d definition) bool {
+		return d.text("component") != definitions.ComponentShovel || !strings.HasPrefix(d.text("name"), migrationPrefix)
+	})
+
+	if err := m.addQueueTypes(file); err != nil {
+		return nil, err
+	}
+	return file, m.keepOwnAccess(file)
+}
+
+// addQueueTypes gives each queue its type. An export of RabbitMQ 3 omits that of a classic queue, which would then
+// take its virtual host's default type.
+func (m *migration) addQueueTypes(file definitionsFile) error {
+	queues, err := m.source.queues()
+	if err != nil {
+		return err
+	}
+
+	types := map[queueName]string{}
+	for _, q := range queues {
+		types[queueName{q.VHost, q.Name}] = q.Type
+	}
+	file.edit("queues", func(d definition) bool {
+		if named := types[queueName{d.text("vhost"), d.text("name")}]; named != "" && d["type"] == nil {
+			d["type"], _ = json.Marshal(named) // a string
+		}
+		return true
+	})
+	return nil
+}
+
+// keepOwnAccess changes an export so that importing it does not lock out the user, as whom the shovels write.
+func (m *migration) keepOwnAccess(file definitionsFile) error {
+	var own []definitions.Permission
+	if err := m.c.do(api.ListUserPermissions.Call(api.UserPath{User: m.c.user}), &own); err != nil {
+		return err
+	}
+
+	file.edit("users", func(d definition) bool {
+		if d.text("name") == m.c.user {
+			m.printOnce(fmt.Sprintf("user '%s' keeps its password, tags and permissions, because it runs the migration", m.c.user))
+		}
+		return d.text("name") != m.c.user
+	})
+	file.edit("permissions", func(d definition) bool { return d.text("user") != m.c.user })
+
+	user, _ := json.Marshal(m.c.user) // a string
+	all := json.RawMessage(`".*"`)
+	for _, d := range file.list("vhosts") {
+		name := d.text("name")
+		if !slices.ContainsFunc(own, func(p definitions.Permission) bool { return p.VHost == name }) {
+			m.printOnce(fmt.Sprintf("user '%s' gets all permissions in tenant '%s'", m.c.user, name))
+			file["permissions"] = append(file.list("permissions"), definition{"user": user, "vhost": d["name"], "configure": all, "write": all, "read": all})
+		}
+	}
+	return nil
 }
 
 // importDefinitions copies RabbitMQ's definitions, and returns how many Trivium does not support.
 // Unless overwrite is set, it leaves the objects that Trivium has as they are, because the clients that
 // have switched may have changed them.
 func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
-	file, err := exportDefinitions(m.source.api)
+	file, err := m.sourceDefinitions()
 	if err != nil {
-		return 0, fmt.Errorf("export the definitions of RabbitMQ: %w", err)
+		return 0, err
 	}
 
-	vhosts := slices.Clone(file.list("vhosts"))
 	if !overwrite {
-		if err := m.removeExisting(file, m.reportDifference); err != nil {
-			return 0, err
-		}
 		if err := m.withholdLimits(file); err != nil {
 			return 0, err
 		}
-	}
-	if err := m.adapt(file, vhosts); err != nil {
-		return 0, err
-	}
-	if !overwrite && m.resumed && !m.listNew(file) {
-		return 0, nil
+		created, err := m.keepOnlyNew(file)
+		if err != nil {
+			return 0, err
+		}
+
+		if m.resumed {
+			for _, change := range created {
+				m.printf("only at RabbitMQ: %s", change.Object())
+			}
+		}
+		if m.resumed && file.isEmpty() {
+			return 0, nil
+		}
 	}
 
+	m.stopShovels(file)
 	report, err := m.post(file)
 	if err != nil {
 		return 0, err
 	}
-	if err := m.a.printImportReport(report, m.dryRun, true); err != nil {
+	if _, err := m.a.printImportReport(report, m.dryRun, true); err != nil {
 		return 0, err
 	}
 
 	var outcome struct{ Problems rawList }
 	err = json.Unmarshal(report, &outcome)
 	return len(outcome.Problems), err
+}
+
+// stopShovels changes an export so that importing it starts nothing.
+func (m *migration) stopShovels(file definitionsFile) {
+	file.edit("parameters", func(d definition) bool {
+		if d.text("component") == definitions.ComponentShovel {
+			m.printf("shovel '%s' in tenant '%s' is imported stopped; start it once RabbitMQ no longer runs it", d.text("name"), d.text("vhost"))
+			d["stopped"] = json.RawMessage("true")
+		}
+		return true
+	})
 }
 
 // post imports what Trivium supports of a file, and returns the report.
@@ -139,61 +200,62 @@ func (m *migration) post(file definitionsFile) (report json.RawMessage, err erro
 
 // importExpired imports the queues again that have expired between their import and that of their shovels.
 func (m *migration) importExpired() error {
-	all, err := exportDefinitions(m.source.api)
+	all, err := m.sourceDefinitions()
 	if err != nil {
-		return fmt.Errorf("export the definitions of RabbitMQ: %w", err)
+		return err
 	}
 
 	file := definitionsFile{"queues": all["queues"], "bindings": all["bindings"]}
-	if err := m.removeExisting(file, func(string, definition, definition) {}); err != nil {
+	if _, err := m.keepOnlyNew(file); err != nil || len(file.list("queues")) == 0 {
 		return err
-	}
-	m.selectQueues(file)
-	if len(file.list("queues")) == 0 {
-		return nil
 	}
 	_, err = m.post(file)
 	return err
 }
 
-// removeExisting removes the objects that Trivium has from an export, and calls found with both versions of
-// each. A later run also removes the sections that hold no objects of clients, such as global parameters.
-func (m *migration) removeExisting(file definitionsFile, found func(section string, theirs, ours definition)) error {
-	own, err := exportDefinitions(m.c)
+// keepOnlyNew removes the objects that Trivium has from an export, and returns the changes that create the others.
+// What Trivium does not support stays, so that the import names it. So do the settings of an untouched /.
+func (m *migration) keepOnlyNew(file definitionsFile) (created []definitions.Change, err error) {
+	comparison, err := m.compareDefinitions(file)
 	if err != nil {
-		return fmt.Errorf("export the definitions of Trivium: %w", err)
+		return nil, err
 	}
 
+	type place struct {
+		section string
+		index   int
+	}
+	kept := map[place]bool{}
+	for _, change := range comparison.Changes {
+		if isImported(&change) {
+			kept[place{change.Section, change.Index}] = true
+			created = append(created, change)
+		}
+	}
+
+	supported := []string{definitions.ComponentOperatorPolicy, definitions.ComponentShovel, definitions.ComponentVHostLimits}
 	for section := range file {
-		if _, listed := identityKeys[section]; !listed && (m.resumed || len(file.list(section)) == 0) {
-			delete(file, section)
-		}
-	}
-
-	for _, section := range slices.Sorted(maps.Keys(file)) {
-		known := map[string]definition{}
-		for _, d := range own.list(section) {
-			known[d.identity(section)] = d
-		}
+		index := -1
 		file.edit(section, func(d definition) bool {
-			ours, exists := known[d.identity(section)]
-			if exists {
-				found(section, d, ours)
-			}
-			return !exists
+			index++
+			isUnsupported := section == "parameters" && !slices.Contains(supported, d.text("component"))
+			return kept[place{section, index}] || isUnsupported || (section == "global_parameters" && !m.resumed)
 		})
 	}
-	return nil
+	return created, nil
 }
 
-// reportDifference names an object that Trivium keeps although it differs from RabbitMQ's.
-func (m *migration) reportDifference(section string, theirs, ours definition) {
-	keys := contentKeys[section]
-	selected := section != "users" && m.selects(theirs.text("vhost"))
-	otherUser := section == "users" && theirs.text("name") != m.c.user
-	if (selected || otherUser) && theirs.describe(keys) != ours.describe(keys) {
-		m.printOnce("kept, although it differs at RabbitMQ: " + theirs.identity(section) + "; --overwrite replaces it")
+// untouchedSettings are those of the tenant / in a new cluster, as JSON.
+var untouchedSettings = map[string]string{"description": `"Default virtual host"`, "default_queue_type": `"classic"`, "tags": ""}
+
+// isImported reports whether a migration makes a change without --overwrite.
+func isImported(change *definitions.Change) bool {
+	if change.Action == definitions.Create { // limits within a user are not worth replacing the user
+		return change.Kind != "quotas" || (change.Section != "users" && change.Section != "vhosts")
 	}
+
+	isTouched := slices.ContainsFunc(change.Differences, func(d definitions.Difference) bool { return d.Cluster != untouchedSettings[d.Field] })
+	return change.Kind == "vhost" && change.Name == defaultTenant && !isTouched
 }
 
 // printOnce prints a line unless this run has printed it.
@@ -203,22 +265,27 @@ func (m *migration) printOnce(line string) {
 	}
 }
 
-// withholdLimits removes the policies that could discard messages of queues that are in use in Trivium. Such a
+// withholdLimits removes the new policies that could discard messages of queues that are in use in Trivium. Such a
 // policy may be missing because an operator has deleted it there.
 func (m *migration) withholdLimits(file definitionsFile) error {
 	if len(file.list("policies")) == 0 {
 		return nil
 	}
 
-	var queues []sourceQueue
-	if err := m.c.do(api.ListQueues.Call(allTenants).Columns("name", "vhost", "messages"), &queues); err != nil {
+	queues, err := m.ownQueues()
+	if err != nil {
+		return err
+	}
+	var own []api.Policy
+	if err := m.c.do(api.ListPolicies.Call(allTenants), &own); err != nil {
 		return err
 	}
 
 	file.edit("policies", func(d definition) bool {
 		var keys map[string]any
 		_ = json.Unmarshal(d["definition"], &keys) // the import reports another type
-		if !m.selects(d.text("vhost")) || !slices.ContainsFunc(limitKeys, func(key string) bool { return keys[key] != nil }) {
+		exists := slices.ContainsFunc(own, func(p api.Policy) bool { return p.VHost == d.text("vhost") && p.Name == d.text("name") })
+		if exists || !slices.ContainsFunc(definitions.DiscardingKeys, func(key string) bool { return keys[key] != nil }) {
 			return true
 		}
 
@@ -228,80 +295,10 @@ func (m *migration) withholdLimits(file definitionsFile) error {
 			return inUse && (err != nil || pattern.MatchString(q.Name))
 		})
 		if i >= 0 {
-			m.withheld = true
-			m.printOnce(fmt.Sprintf("not imported, because it could discard messages of queue '%s': %s; --overwrite imports it", queues[i].Name, d.identity("policies")))
+			m.printOnce(fmt.Sprintf("not imported, because it could discard messages of queue '%s': policy '%s' in tenant '%s'; --overwrite imports it",
+				queues[i].Name, d.text("name"), d.text("vhost")))
 		}
 		return i < 0
 	})
-	return nil
-}
-
-// selectQueues removes the queues and bindings that are not migrated.
-func (m *migration) selectQueues(file definitionsFile) {
-	file.edit("queues", func(d definition) bool { return m.selects(d.text("vhost")) && !isSubscription(d.text("name")) })
-	file.edit("bindings", func(d definition) bool {
-		return m.selects(d.text("vhost")) && (d.text("destination_type") != "queue" || !isSubscription(d.text("destination")))
-	})
-}
-
-// listNew prints the objects of a file, and reports whether it has any.
-func (m *migration) listNew(file definitionsFile) (found bool) {
-	for _, section := range slices.Sorted(maps.Keys(identityKeys)) {
-		for _, d := range file.list(section) {
-			found = true
-			m.printf("only at RabbitMQ: %s", d.identity(section))
-		}
-	}
-	return found
-}
-
-// adapt changes an export so that importing it starts nothing and does not lock out the user. vhosts are
-// all of RabbitMQ's.
-func (m *migration) adapt(file definitionsFile, vhosts []definition) error {
-	var own []struct{ VHost string }
-	if err := m.c.do(api.ListUserPermissions.Call(api.UserPath{User: m.c.user}), &own); err != nil {
-		return err
-	}
-
-	granted := map[string]bool{}
-	for _, p := range own {
-		granted[p.VHost] = true
-	}
-
-	selected := func(d definition) bool { return m.selects(d.text("vhost")) }
-	file.edit("users", func(d definition) bool {
-		if d.text("name") == m.c.user {
-			m.printf("user '%s' keeps its password and tags, because it runs the migration", m.c.user)
-		}
-		return d.text("name") != m.c.user
-	})
-
-	file.edit("permissions", func(d definition) bool {
-		granted[d.text("vhost")] = granted[d.text("vhost")] || d.text("user") == m.c.user
-		return selected(d)
-	})
-	file.edit("vhosts", func(d definition) bool { return m.selects(d.text("name")) })
-	for _, d := range vhosts {
-		if name := d.text("name"); m.selects(name) && !granted[name] { // the shovels write as this user
-			m.printf("user '%s' gets all permissions in tenant '%s'", m.c.user, name)
-			user, _ := json.Marshal(m.c.user)
-			all := json.RawMessage(`".*"`)
-			file["permissions"] = append(file.list("permissions"), definition{"user": user, "vhost": d["name"], "configure": all, "write": all, "read": all})
-		}
-	}
-
-	m.selectQueues(file)
-	file.edit("parameters", func(d definition) bool {
-		if d.text("component") == "shovel" && selected(d) && !strings.HasPrefix(d.text("name"), migrationPrefix) {
-			m.printf("shovel '%s' in tenant '%s' is imported stopped; start it once RabbitMQ no longer runs it", d.text("name"), d.text("vhost"))
-			d["stopped"] = json.RawMessage("true")
-			return true
-		}
-		return selected(d) && d.text("component") != "shovel"
-	})
-
-	for _, section := range []string{"exchanges", "policies", "topic_permissions"} {
-		file.edit(section, selected)
-	}
 	return nil
 }

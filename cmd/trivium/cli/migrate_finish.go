@@ -31,6 +31,11 @@ func (m *migration) runFinish() error {
 		return err
 	}
 
+	differences, err := m.differences()
+	if err != nil {
+		return err
+	}
+
 	dead, err := m.deadLetters()
 	if err != nil {
 		return err
@@ -48,25 +53,33 @@ func (m *migration) runFinish() error {
 	}
 
 	left := slices.Concat(last.pending, lost, dead, m.foreignConnections())
-	if skipped > 0 {
+	m.accepted = m.accepted || (skipped > 0 && m.acceptDifferences)
+	if skipped > 0 && !m.acceptDifferences {
 		left = append(left, fmt.Sprintf("%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them", skipped))
 	}
 	for _, line := range left {
 		m.printf("left behind: %s", line)
 	}
 
-	if len(left) > 0 {
-		return fmt.Errorf("the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved", len(left))
+	for _, line := range differences {
+		m.printf("difference: %s", line)
+	}
+	if len(differences) > 0 {
+		m.printf("--accept-differences accepts the differences, and changes nothing.")
+	}
+
+	if problems := len(left) + len(differences); problems > 0 {
+		return fmt.Errorf("the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved", problems)
 	}
 
 	imported := "all definitions and messages"
 	switch {
-	case len(last.orphans) > 0 && m.withheld:
-		imported = "the messages of the queues that RabbitMQ still has, and all definitions except the policies named above"
+	case len(last.orphans) > 0 && m.accepted:
+		imported = "the messages of the queues that RabbitMQ still has, and the definitions with the differences accepted above"
 	case len(last.orphans) > 0:
 		imported = "all definitions and the messages of the queues that RabbitMQ still has"
-	case m.withheld:
-		imported = "all messages, and all definitions except the policies named above"
+	case m.accepted:
+		imported = "all messages, and the definitions with the differences accepted above"
 	}
 	m.printf("The migration is complete. Trivium has %s, and RabbitMQ can be stopped.", imported)
 	return nil

@@ -35,7 +35,9 @@ type sourceQueue struct {
 	Durable, Exclusive bool
 	AutoDelete         bool `json:"auto_delete"`
 	Arguments          map[string]any
-	Policy             any `json:"effective_policy_definition"` // an empty one is an array
+	Policy             any    `json:"effective_policy_definition"` // an empty one is an array
+	PolicyName         string `json:"policy"`
+	OperatorPolicyName string `json:"operator_policy"`
 	Messages           int64
 }
 

@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/broker/problem"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/metasvc"
 )
@@ -28,18 +31,31 @@ func (p *process) administrator() users.Admin {
 	return admin
 }
 
-// loadDefinitions imports definitions.file when the node starts. A single node does so at every
-// restart. A cluster and a restored node do so only if the file has changed, so that they do not
-// undo changes made through the API.
-func (p *process) loadDefinitions() error {
+// configuredNames returns the users and roles that the configuration names.
+func (p *process) configuredNames() definitions.Configured {
+	c := p.config
+	names := definitions.Configured{Admin: c.Admin.User, Users: []string{c.Settings().AnonymousUser}}
+	for _, ca := range c.ClientCAs().Authorities {
+		names.Users = append(names.Users, ca.LocalUsers...)
+		names.Roles = append(names.Roles, ca.Allow.Roles...)
+	}
+	for _, issuer := range c.Issuers() {
+		names.Roles = append(names.Roles, issuer.Roles...)
+	}
+	return names
+}
+
+// loadDefinitions imports definitions.file when the node starts, and returns its text. A single node does so at every
+// restart. A cluster and a restored node do so only if the file has changed, so that they do not undo changes made
+// through the API.
+func (p *process) loadDefinitions() (file []byte, err error) {
 	c := p.config.Definitions
 	if c.File == "" {
-		return nil
+		return nil, nil
 	}
 
-	file, err := os.ReadFile(c.File)
-	if err != nil {
-		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
+	if file, err = os.ReadFile(c.File); err != nil {
+		return nil, ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
 
 	if p.broker.Node.Cluster != nil && !p.imported() {
@@ -47,25 +63,76 @@ func (p *process) loadDefinitions() error {
 	}
 	sum := sha256.Sum256(file)
 	if bytes.Equal(p.broker.Topology.Mark(definitionsMark), sum[:]) && !p.broker.RestartedAlone() {
-		return nil
+		return file, nil
 	}
 
 	report, err := definitions.Load(p.ctx, p.broker, p.audit.Log, file, c.SkipUnsupported)
 	if errors.Is(err, definitions.ErrInvalid) {
-		return ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
+		return nil, ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
 	if err != nil {
-		return fmt.Errorf("definitions.file %s: %w", c.File, err)
+		return nil, fmt.Errorf("definitions.file %s: %w", c.File, err)
 	}
 
-	for _, problem := range report.Problems {
-		p.log.Warn().Stringer("problem", problem).Msg("skipped an unsupported definition")
+	for _, skipped := range report.Problems {
+		p.log.Warn().Stringer("problem", skipped).Msg("skipped an unsupported definition")
 	}
-	for _, warning := range report.Warnings {
-		p.log.Warn().Stringer("warning", warning).Msg("imported a definition with a change")
-	}
+	report.LogWarnings(p.log)
 	p.log.Info().Str("file", c.File).Int("skipped", len(report.Problems)).Msg("loaded definitions")
-	return p.broker.Topology.SetMark(definitionsMark, sum[:])
+	return file, p.broker.Topology.SetMark(definitionsMark, sum[:])
+}
+
+// reportDefinitions lets `trivium status` show that definitions.file was refused, or which parts of it have no
+// effect. While there are such parts, it keeps comparing the file with the cluster, so that the problem clears
+// with its cause.
+func (p *process) reportDefinitions(file []byte, refusal error) {
+	outcome := problem.DefinitionsOutcome{File: p.config.Definitions.File}
+	if refusal != nil {
+		outcome.Refusal = refusal.Error()
+	}
+
+	var compared uint64 // the revision of the catalog
+	update := func() (isFinal bool) {
+		if revision := p.broker.View.State().Revision(); file != nil && revision != compared {
+			compared = revision
+			outcome.Warnings = definitions.Warnings(p.broker, file)
+		}
+		return p.storeOutcome(outcome) == nil && len(outcome.Warnings) == 0
+	}
+
+	if update() {
+		return
+	}
+	p.wg.Go(func() {
+		for pause := recompareInterval; kernel.Sleep(p.ctx, pause); {
+			began := time.Now()
+			if update() {
+				return
+			}
+			pause = max(recompareInterval, recompareRest*time.Since(began))
+		}
+	})
+}
+
+const (
+	// recompareInterval is the least pause between two comparisons of definitions.file with the cluster.
+	recompareInterval = 2 * time.Second
+	// recompareRest times the duration of a comparison is the pause after it, so that a large file takes little CPU.
+	recompareRest = 50
+)
+
+// storeOutcome writes the node's mark, unless it is unchanged. A node without problems has none.
+func (p *process) storeOutcome(outcome problem.DefinitionsOutcome) error {
+	var value []byte
+	if outcome.Refusal != "" || len(outcome.Warnings) > 0 {
+		value, _ = json.Marshal(outcome) // strings only
+	}
+
+	name := problem.DefinitionsMark(p.broker.Node.Identity.Node)
+	if bytes.Equal(p.broker.Topology.Mark(name), value) {
+		return nil
+	}
+	return p.broker.Topology.SetMark(name, value)
 }
 
 // Limits of the wait before a cluster's first import.

@@ -279,7 +279,8 @@ func (p *process) prepare() error {
 		}
 	}
 	defer p.importing.Store(false)
-	err := p.loadDefinitions()
+	file, err := p.loadDefinitions()
+	p.reportDefinitions(file, err)
 	if err != nil && !p.broker.Node.Alone() { // a cluster must not lose a node to a bad file
 		p.log.Error().Err(err).Msg("failed to load definitions; serving without them")
 		return nil
@@ -389,8 +390,9 @@ func (p *process) newHTTP() *admin.Server {
 		Cluster: clusterName, Version: Version, Product: p.config.AMQP.Product, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType, DeleteKafkaGroup: kafka.DeleteGroup,
 		Audit: p.audit.Log, Forwarding: p.config.Proxy.Forwarding(), Issuers: p.issuers, TLSListeners: p.tlsListeners,
-		MaxBody: admin.BodyLimits{AMQP: amqp.DefaultMaxMessage, MQTT: int64(p.config.MQTT.MaxPacket), Kafka: int64(p.config.Kafka.MaxBatch)},
-		Memory:  int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
+		MaxBody:    admin.BodyLimits{AMQP: amqp.DefaultMaxMessage, MQTT: int64(p.config.MQTT.MaxPacket), Kafka: int64(p.config.Kafka.MaxBatch)},
+		Configured: p.configuredNames(),
+		Memory:     int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
 	})
 }
 

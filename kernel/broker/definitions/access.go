@@ -60,7 +60,7 @@ func HasAdministrator(text []byte) bool {
 			Tags Tags `json:"tags"`
 		} `json:"users"`
 	}
-	if json.Unmarshal(TrimByteOrderMark(text), &f) != nil {
+	if text, err := ToJSON(text); err != nil || json.Unmarshal(text, &f) != nil {
 		return false
 	}
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -23,21 +24,31 @@ import (
 type Report struct {
 	Objects  map[string]int `json:"objects"` // by section: how many are, or would be, written
 	Problems []Problem      `json:"problems"`
-	Warnings []Problem      `json:"warnings,omitempty"` // about objects that are imported
+	Warnings []Problem      `json:"warnings,omitempty"` // unknown fields, and where the cluster will differ from the file
+}
+
+// Refusal describes the problems as one error. It adds the warnings, because a misspelled field may be the cause.
+func (r *Report) Refusal() error { return describeProblems(slices.Concat(r.Problems, r.Warnings)) }
+
+// LogWarnings logs the warnings of an import that has been made.
+func (r *Report) LogWarnings(log zerolog.Logger) {
+	for _, warning := range r.Warnings {
+		log.Warn().Stringer("warning", warning).Msg("imported definitions, but the cluster differs from the file")
+	}
 }
 
 // ErrInvalid matches the error of Load for a file that must be corrected.
 var ErrInvalid = errors.New("invalid definitions")
 
-// Load imports a whole-broker definitions file on behalf of the configuration. If skipUnsupported is
-// set, the report has what it left out; otherwise any problem is an ErrInvalid and nothing is imported.
+// Load imports a whole-broker definitions file, in YAML or JSON, on behalf of the configuration. If skipUnsupported
+// is set, the report has what it left out; otherwise any problem is an ErrInvalid and nothing is imported.
 // log may be nil.
 func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, skipUnsupported bool) (Report, error) {
-	var f File
-	if err := Decode(text, &f); err != nil {
+	f, err := parseFile(text)
+	if err != nil {
 		return Report{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	p := NewPlan(b, &f)
+	p := NewPlan(b, f)
 	if (len(p.problems) > 0 && !skipUnsupported) || p.Overflowed() {
 		return Report{}, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())
 	}
@@ -90,12 +101,14 @@ func (p *Plan) Report() Report {
 const maxListedProblems = 20
 
 // Refusal describes the plan's problems as one error.
-func (p *Plan) Refusal() error {
+func (p *Plan) Refusal() error { return describeProblems(p.problems) }
+
+func describeProblems(problems []Problem) error {
 	var lines []string
-	for _, problem := range p.problems[:min(len(p.problems), maxListedProblems)] {
+	for _, problem := range problems[:min(len(problems), maxListedProblems)] {
 		lines = append(lines, fmt.Sprintf("%.500s", problem))
 	}
-	if more := len(p.problems) - len(lines); more > 0 {
+	if more := len(problems) - len(lines); more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
 	return errors.New(strings.Join(lines, "; "))
@@ -328,6 +341,24 @@ type importConns struct {
 	by   *Importer
 }
 
+func (c *importConns) get(vhost string) (conn *broker.Conn, err error) {
+	if c.open[vhost] != nil {
+		return c.open[vhost], nil
+	}
+	if conn, err = c.by.Connect(vhost); err == nil {
+		c.open[vhost] = conn
+	}
+	return conn, err
+}
+
+func (c *importConns) do(vhost string, fn func(*broker.Conn) error) error {
+	conn, err := c.get(vhost)
+	if err != nil {
+		return err
+	}
+	return fn(conn)
+}
+
 func (c *importConns) close() {
 	for _, conn := range c.open {
 		conn.Close()
@@ -346,13 +377,9 @@ func declareAll[T any](ctx context.Context, conns *importConns, objects []inVHos
 			break
 		}
 
-		conn := conns.open[o.vhost]
-		if conn == nil {
-			var err error
-			if conn, err = conns.by.Connect(o.vhost); err != nil {
-				return errors.Join(err, g.Wait())
-			}
-			conns.open[o.vhost] = conn
+		conn, err := conns.get(o.vhost)
+		if err != nil {
+			return errors.Join(err, g.Wait())
 		}
 		g.Go(func() error { return retry(ctx, func() error { return declare(conn, o.object) }) })
 		conns.by.step()

@@ -1,6 +1,8 @@
-// Package definitions imports definitions files, in RabbitMQ's format with Trivium's extensions. A
-// [Plan] validates a whole [File] before anything is written. The package also has the JSON forms of
-// the objects in a file, which the HTTP API shares.
+// Package definitions reads and writes definitions files, in RabbitMQ's format with Trivium's extensions, as JSON
+// or YAML. [Export] describes a cluster. [Compare] finds how a cluster differs from a [File], and its result can be
+// applied. A [Plan] imports a file by RabbitMQ's rules, and warns of the differences that those leave. Both validate
+// the whole file before anything is written. The package also has the JSON forms of the objects in a file, which
+// the HTTP API shares.
 //
 // It is in this layer because a file also defines shovels and quotas.
 package definitions
@@ -10,6 +12,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
@@ -34,38 +37,33 @@ type File struct {
 	Limits   Limits        `json:"limits"`
 
 	// Trivium's own sections, which RabbitMQ ignores.
-	Topics        strictList[Topic] `json:"topics"`
-	TopicBindings []bindingImport   `json:"topic_bindings"`
-	Routes        strictList[Route] `json:"routes"`
-	OwnPolicies   []policyImport    `json:"trivium_policies"` // replace Policies of the same name
+	Topics        []Topic         `json:"topics"`
+	TopicBindings []bindingImport `json:"topic_bindings"`
+	Routes        []Route         `json:"routes"`
+	OwnPolicies   []policyImport  `json:"trivium_policies"` // replace Policies of the same name
 
-	ExchangeLogs strictList[ExchangeLog] `json:"exchange_logs"`
-	Roles        strictList[Role]        `json:"roles"`
-	Revoked      strictList[Revocation]  `json:"revoked_identities"`
-	Quotas       strictList[Quotas]      `json:"quotas"`
+	ExchangeLogs []ExchangeLog `json:"exchange_logs"`
+	Roles        []Role        `json:"roles"`
+	Revoked      []Revocation  `json:"revoked_identities"`
+	Quotas       []Quotas      `json:"quotas"`
 
-	MQTTPermissions strictList[MQTTPermission] `json:"mqtt_permissions"`
-	ACLs            strictList[UserACLs]       `json:"acls"`
+	MQTTPermissions []MQTTPermission `json:"mqtt_permissions"`
+	ACLs            []UserACLs       `json:"acls"`
 
-	unknown []string // other sections, sorted
+	sections map[string]json.RawMessage // the texts of all sections, which show the fields that are omitted or unknown
+	tenant   string                     // set by RestrictTo
 }
 
-// sections are the top-level keys that an import accepts. Some only describe the file's
-// origin and are ignored.
-var sections = []string{
-	"users", "vhosts", "permissions", "topic_permissions", "policies", "parameters", "global_parameters", "queues", "exchanges", "bindings",
-	"metadata", "limits", "topics", "topic_bindings", "routes", "trivium_policies",
-	"exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions", "acls",
-	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "product_name", "product_version", "explanation",
-	"original_vhost_name", "original_cluster_name", "description",
+// parseFile decodes a file in YAML or JSON. Errors: CodeInvalid.
+func parseFile(text []byte) (*File, error) {
+	text, err := ToJSON(text)
+	if err != nil {
+		return nil, err
+	}
+
+	var f File
+	return &f, Decode(text, &f)
 }
-
-// strictList is a section that only Trivium writes. It refuses unknown fields, because a topic with a misspelled
-// "config" would be created without its settings.
-type strictList[T any] []T
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (l *strictList[T]) UnmarshalJSON(text []byte) error { return decodeStrictly(text, (*[]T)(l)) }
 
 // ignored discards a JSON value.
 type ignored struct{}
@@ -73,13 +71,18 @@ type ignored struct{}
 // UnmarshalJSON implements json.Unmarshaler.
 func (*ignored) UnmarshalJSON([]byte) error { return nil }
 
-// UnmarshalJSON implements json.Unmarshaler. It records unknown sections.
+// UnmarshalJSON implements json.Unmarshaler.
 func (f *File) UnmarshalJSON(b []byte) error {
-	var members map[string]ignored
+	var members map[string]json.RawMessage
 	if err := json.Unmarshal(b, &members); err != nil {
 		return err
 	}
-	f.unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(name string) bool { return slices.Contains(sections, name) })
+
+	f.sections = make(map[string]json.RawMessage, len(members))
+	for name, text := range members {
+		f.sections[strings.ToLower(name)] = text // package json ignores case
+	}
+
 	type plain File
 	return json.Unmarshal(b, (*plain)(f))
 }
@@ -163,7 +166,36 @@ type Topic struct {
 	Retention      *int64 `json:"retention_ms"` // as in topicInfo
 	RetentionBytes int64  `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
-	Config kernel.TopicConfig `json:"config,omitempty"`
+	Config TopicConfig `json:"config,omitempty"`
+}
+
+// TopicConfig holds settings of a topic, which are not validated.
+type TopicConfig map[string]string
+
+// UnmarshalJSON implements json.Unmarshaler. It also accepts numbers and booleans as values.
+func (c *TopicConfig) UnmarshalJSON(b []byte) error {
+	var values map[string]json.RawMessage
+	if err := json.Unmarshal(b, &values); err != nil {
+		return errors.New("the config of a topic must be an object")
+	}
+
+	*c = TopicConfig{}
+	for name, raw := range values {
+		var text string
+		if json.Unmarshal(raw, &text) != nil {
+			text = string(raw)
+		}
+		(*c)[name] = text
+	}
+	return nil
+}
+
+// changes returns the changes that set the settings, sorted by name.
+func (c TopicConfig) changes() (list []kernel.ConfigChange) {
+	for _, name := range slices.Sorted(maps.Keys(c)) {
+		list = append(list, kernel.ConfigChange{Name: name, Value: c[name]})
+	}
+	return list
 }
 
 // Limits holds the limits of a user or a virtual host.
@@ -185,6 +217,7 @@ func (l *Limits) UnmarshalJSON(b []byte) error {
 // RestrictTo moves all objects to an existing virtual host and drops those that are not
 // specific to one. The virtual host takes the file's limits and default queue type.
 func (f *File) RestrictTo(t *kernel.Tenant) {
+	f.tenant = t.Name
 	f.restrictQuotas(t.Name)
 	f.Users = nil
 	f.Roles = nil
@@ -232,7 +265,6 @@ func (f *File) RestrictTo(t *kernel.Tenant) {
 	}
 }
 
-// GlobalParameter is an element of GET /api/global-parameters.
 // GlobalParameter is a runtime parameter of the whole broker.
 type GlobalParameter struct {
 	Name  string `json:"name"`

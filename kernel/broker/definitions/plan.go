@@ -28,10 +28,7 @@ type Problem struct {
 
 // String describes the problem in one line.
 func (p Problem) String() string {
-	if p.VHost == "" {
-		return fmt.Sprintf("%s '%s': %s", p.Kind, p.Name, p.Reason)
-	}
-	return fmt.Sprintf("%s '%s' in vhost '%s': %s", p.Kind, p.Name, p.VHost, p.Reason)
+	return describeObject(p.Kind, p.VHost, p.Name) + ": " + p.Reason
 }
 
 // inVHost is an object together with its virtual host.
@@ -56,6 +53,7 @@ type Plan struct {
 	by Importer // set by Apply
 
 	b            *broker.Broker
+	exact        bool // an empty setting of a tenant replaces the stored one
 	problems     []Problem
 	warnings     []Problem // about objects that are imported
 	problemBytes int       // if it exceeds maxProblemBytes, problems is incomplete
@@ -93,13 +91,19 @@ type Plan struct {
 
 // NewPlan validates a file against the broker's current state, and changes nothing there. It may change f.
 func NewPlan(b *broker.Broker, f *File) *Plan {
+	left := importWarnings(b, f)
+	p := newPlan(b, f, false)
+	for _, warning := range left {
+		p.warnings = appendBounded(p.warnings, warning)
+	}
+	return p
+}
+
+func newPlan(b *broker.Broker, f *File, exact bool) *Plan {
 	p := &Plan{
-		b: b, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
+		b: b, exact: exact, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
 		userNames: map[string]bool{}, roleNames: map[string]bool{}, defaultTypes: map[string]kernel.QueueType{}, destinations: map[objectKey]bool{},
 		queueNames: map[objectKey]bool{}, newQueues: map[string]int64{}, exchangeTypes: map[objectKey]kernel.ExchangeType{},
-	}
-	for _, name := range f.unknown {
-		p.check("section", "", name, errUnsupported)
 	}
 
 	for _, g := range f.Globals {
@@ -159,7 +163,10 @@ func NewPlan(b *broker.Broker, f *File) *Plan {
 	return p
 }
 
-var errUnsupported = errors.New("not supported")
+var (
+	errUnsupported  = errors.New("not supported")
+	errPausedStream = errors.New("a stream cannot be paused")
+)
 
 // identityParameters are the global parameters that describe the exporting cluster. An
 // import ignores them.
@@ -193,15 +200,22 @@ const maxWarnings = 1000
 
 // warn records that an object is imported, but differs from what the file says.
 func (p *Plan) warn(kind, vhost, name, reason string) {
-	if len(p.warnings) == maxWarnings-1 {
-		reason += "; further warnings are left out"
-	}
-	if len(p.warnings) < maxWarnings {
-		p.warnings = append(p.warnings, Problem{kind, clip(vhost), clip(name), reason})
-	}
+	p.warnings = appendBounded(p.warnings, Problem{kind, clip(vhost), clip(name), reason})
 }
 
-func (p *Plan) addUser(u *userImport) error {
+// appendBounded appends to a list of up to maxWarnings elements.
+func appendBounded(list []Problem, p Problem) []Problem {
+	switch len(list) {
+	case maxWarnings:
+		return list
+	case maxWarnings - 1:
+		p.Reason += "; further ones are left out"
+	}
+	return append(list, p)
+}
+
+// spec converts a user of a file. Omitted tags and a password that is REDACTED stay as they are.
+func (u userImport) spec() (users.UserSpec, error) {
 	switch {
 	case u.Password != nil || (u.Hash != nil && *u.Hash != ""):
 	case u.Bcrypt != "":
@@ -210,7 +224,22 @@ func (p *Plan) addUser(u *userImport) error {
 		u.Hash, u.Algorithm = &u.Mosquitto, string(auth.HashMosquitto)
 	}
 
-	spec, err := u.Spec(u.Name)
+	if isRedacted(u.Password) || (u.Password == nil && isRedacted(u.Hash)) {
+		u.Password, u.Hash = nil, nil
+	}
+	u.KeepTags = u.KeepTags || u.Tags == nil
+	return u.Spec(u.Name)
+}
+
+// keepsPassword reports whether no file changes the password of a user. An export often has guest with the default
+// password, which must not work from other hosts.
+func keepsPassword(b *broker.Broker, user string) bool {
+	_, err := b.User(user)
+	return err == nil && user == auth.DefaultUser && b.Settings().RemoteGuest
+}
+
+func (p *Plan) addUser(u *userImport) error {
+	spec, err := u.spec()
 	if err == nil {
 		err = cmp.Or(spec.Check(), p.needRoles(spec.Roles), kernel.Quotas(u.Limits).Check(kernel.UserQuotas))
 	}
@@ -218,9 +247,11 @@ func (p *Plan) addUser(u *userImport) error {
 		return err
 	}
 
-	// An export often has guest with the default password, which must not work from other hosts.
-	if _, err := p.b.User(u.Name); err == nil && u.Name == auth.DefaultUser && p.b.Settings().RemoteGuest {
+	if keepsPassword(p.b, u.Name) {
 		spec.Password, spec.PasswordHash, spec.NoPassword = nil, nil, false
+	}
+	if !p.hasUser(u.Name) && slices.ContainsFunc([]*string{u.Password, u.Hash, &u.Bcrypt, &u.Mosquitto}, isRedacted) {
+		p.warn("user", "", u.Name, "it is created without a password, because the file has "+shovel.Redacted)
 	}
 
 	spec.Quotas = kernel.Quotas(u.Limits)
@@ -230,7 +261,11 @@ func (p *Plan) addUser(u *userImport) error {
 }
 
 func (p *Plan) addVHost(v *vhostImport) error {
-	old, _ := p.b.Topology.Tenant(v.Name)
+	var old kernel.Tenant
+	if !p.exact {
+		old, _ = p.b.Topology.Tenant(v.Name) // a new tenant has no settings
+	}
+
 	body := v.VHostSettings
 	body.Description = cmp.Or(body.Description, v.Metadata.Description, old.Description)
 	if body.DefaultType == "" || body.DefaultType == undefined {
@@ -405,6 +440,9 @@ func (p *Plan) addTopic(t *Topic) error {
 	if err == nil {
 		err = p.addDestination(t.VHost, t.Name)
 	}
+	if err == nil && t.Retention != nil && max(*t.Retention, -1) != RetentionMillis(spec.Retention) {
+		p.warn("topic", t.VHost, t.Name, "retention_ms has no effect, because the setting retention.ms is given too")
+	}
 	if err == nil {
 		p.topics = append(p.topics, inVHost[topology.TopicSpec]{t.VHost, spec})
 	}
@@ -422,12 +460,7 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 		return spec, fmt.Errorf("partitions must be between 1 and %d", topology.MaxPartitions)
 	}
 
-	var changes []kernel.ConfigChange
-	for _, name := range slices.Sorted(maps.Keys(t.Config)) {
-		changes = append(changes, kernel.ConfigChange{Name: name, Value: t.Config[name]})
-	}
-
-	config, err := spec.Config.With(changes)
+	config, err := spec.Config.With(t.Config.changes())
 	if err != nil {
 		return spec, err
 	}
@@ -463,6 +496,9 @@ func (p *Plan) addQueue(q *queueImport) error {
 	spec, err := q.Spec(q.Name)
 	if err == nil {
 		err = spec.Resolve(q.VHost, defaultType)
+	}
+	if err == nil && q.Paused && spec.Type == kernel.Stream {
+		err = errPausedStream
 	}
 	if err == nil {
 		spec.ByRule = bool(q.ByRule)

@@ -339,6 +339,9 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	if spec.Owner, err = p.transferOwner(v.VHost, v.Ownership, stored); err != nil {
 		return err
 	}
+	if stored == (kernel.Owner{}) && spec.LacksPassword() {
+		p.warn(ComponentShovel, v.VHost, v.Name, "it is created stopped, because the file has "+shovel.Redacted+" in place of a secret")
+	}
 	spec.Stopped = bool(v.Stopped)
 	p.shovels = append(p.shovels, inVHost[shovel.Spec]{v.VHost, spec})
 	return nil

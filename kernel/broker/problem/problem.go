@@ -81,6 +81,7 @@ const (
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
 	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
+	DefinitionsFile,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
 }
 
@@ -117,6 +118,8 @@ type Config struct {
 	Shovels        *shovel.Service
 	ConsumerGroups *consumergroup.Service
 	Backups        *backup.Service
+	// Mark is topology.Service.Mark.
+	Mark func(name string) []byte
 	// Ready returns why this node cannot serve clients, or nil.
 	Ready func() error
 }
@@ -221,6 +224,7 @@ func (s *Service) run(v *survey) {
 	defer cancel()
 
 	checks := []func(context.Context) []Problem{
+		s.ofDefinitions,
 		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 		s.ofPolicies,
 	}

@@ -42,6 +42,26 @@ var (
 		Statuses:         []int{http.StatusOK, http.StatusNoContent},
 	})
 
+	DiffDefinitions = declare[DiffRequest, definitions.Comparison](sectionDefinitions, Declaration{
+		Route:            "POST /api/definitions-diff[/{vhost}]",
+		Summary:          "Compare definitions with the cluster",
+		Description:      "Changes nothing. The response has no secrets.",
+		Role:             RoleAdministrator,
+		Tenant:           OwnTenant,
+		Audit:            AuditExport,
+		HandlerReadsBody: true,
+	})
+
+	ApplyDefinitions = declare[ApplyRequest, definitions.Comparison](sectionDefinitions, Declaration{
+		Route:            "POST /api/definitions-apply[/{vhost}]",
+		Summary:          "Change the cluster to what definitions say",
+		Description:      "Changes nothing if a change is impossible or the file has problems (400), or if a risk is not confirmed (409).",
+		Role:             RoleAdministrator,
+		Tenant:           OwnTenant,
+		Audit:            AuditChange,
+		HandlerReadsBody: true,
+	})
+
 	ListGlobalParameters = declare[NoParameters, List[definitions.GlobalParameter]](sectionDefinitions, Declaration{
 		Route:   "GET /api/global-parameters",
 		Summary: "List global parameters",
@@ -83,5 +103,20 @@ type ImportRequest struct {
 	Body            Definitions
 }
 
-// Definitions has RabbitMQ's format, with the further fields that http.md lists.
+// DiffRequest compares definitions with the cluster, or with one tenant if the path names one.
+type DiffRequest struct {
+	TenantPath
+	// The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights,
+	// policies, routes, shovels or bindings.
+	Prune string `query:"prune"`
+	Body  Definitions
+}
+
+// ApplyRequest makes the changes that a DiffRequest lists.
+type ApplyRequest struct {
+	DiffRequest
+	Confirmation string `query:"confirmation"` // That of the comparison, if a change has a risk.
+}
+
+// Definitions is JSON or YAML in RabbitMQ's format, with the further fields that http.md lists.
 type Definitions json.RawMessage

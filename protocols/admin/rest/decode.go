@@ -81,7 +81,8 @@ func (q *Request) Decode(raw []byte, limit int64, v any) error {
 	if err := refuseDryRuns("field", slices.Values(others)); err != nil {
 		return err
 	}
-	if q.Operation.Lenient || known == nil {
+	_, namesUnknownFields := v.(*definitions.File)
+	if q.Operation.Lenient || known == nil || namesUnknownFields {
 		return definitions.Decode(raw, v)
 	}
 

@@ -192,13 +192,17 @@ func jsonFields(t reflect.Type) (fields []reflect.StructField) {
 
 // componentNames has the names of the types whose own name says too little outside their package.
 var componentNames = map[reflect.Type]string{
-	reflect.TypeFor[api.Page[any]]():       "Page",
-	reflect.TypeFor[definitions.Problem](): "ImportProblem",
-	reflect.TypeFor[definitions.Report]():  "ImportReport",
-	reflect.TypeFor[definitions.Rule]():    "RolePermission",
-	reflect.TypeFor[match.Report]():        "MatchReport",
-	reflect.TypeFor[predicate.Spec]():      "MessageFilter",
-	reflect.TypeFor[predicate.Condition](): "FilterCondition",
+	reflect.TypeFor[api.Page[any]]():          "Page",
+	reflect.TypeFor[definitions.Problem]():    "ImportProblem",
+	reflect.TypeFor[definitions.Report]():     "ImportReport",
+	reflect.TypeFor[definitions.Comparison](): "DefinitionsComparison",
+	reflect.TypeFor[definitions.Change]():     "DefinitionsChange",
+	reflect.TypeFor[definitions.Difference](): "DefinitionsDifference",
+	reflect.TypeFor[definitions.Unlisted]():   "UnlistedObject",
+	reflect.TypeFor[definitions.Rule]():       "RolePermission",
+	reflect.TypeFor[predicate.Spec]():         "MessageFilter",
+	reflect.TypeFor[predicate.Condition]():    "FilterCondition",
+	reflect.TypeFor[match.Report]():           "MatchReport",
 }
 
 // componentName returns the name of a struct's component, or "" if the struct has no name.

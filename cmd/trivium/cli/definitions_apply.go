@@ -1,0 +1,192 @@
+package cli
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// errDiffers ends `definitions diff` with the exit code 1.
+var errDiffers = errors.New("the cluster differs from the file")
+
+var pruneUsage = "`kinds` of objects that only the cluster has, in the file's tenants: " + strings.Join(definitions.PruneKinds, ", ")
+
+func (a *app) diffCommand() *cobra.Command {
+	var prune []string
+	cmd := a.verb("diff FILE", "Show how the cluster differs from a definitions file; - reads standard input", 1, 1, func(c *client, args []string) error {
+		req, err := a.diffRequest(args[0], prune)
+		if err != nil {
+			return err
+		}
+		comparison, err := c.compare(req)
+		if err != nil {
+			return err
+		}
+
+		if err := a.printComparison(comparison, prune); err != nil {
+			return err
+		}
+		switch {
+		case len(comparison.Problems) > 0:
+			return fmt.Errorf("the file is invalid (problems: %d)", len(comparison.Problems))
+		case len(comparison.Changes) > 0:
+			return fmt.Errorf("%w (changes: %d)", errDiffers, len(comparison.Changes))
+		}
+		return nil
+	})
+
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		err := run(cmd, args)
+		if err != nil && !errors.Is(err, errDiffers) {
+			return UsageError{err} // as in diff(1), any trouble has the exit code 2
+		}
+		return err
+	}
+	cmd.Long = cmd.Short + `.
+The file is YAML or JSON. A field that it omits, and a secret that is REDACTED, are no differences.
+As with diff, the exit code is 0 without differences, 1 with differences, and 2 if the comparison has failed.`
+	cmd.Example = "  trivium definitions diff broker.yaml --prune users,rights,policies,bindings"
+	cmd.Flags().StringSliceVar(&prune, "prune", nil, "also count as differences these "+pruneUsage)
+	return cmd
+}
+
+func (a *app) applyCommand() *cobra.Command {
+	var prune []string
+	var yes bool
+	cmd := a.verb("apply FILE", "Change the cluster to what a definitions file says; - reads standard input", 1, 1, func(c *client, args []string) error {
+		req, err := a.diffRequest(args[0], prune)
+		if err != nil {
+			return err
+		}
+		plan, err := c.compare(req)
+		if err != nil {
+			return err
+		}
+
+		if err := a.printComparison(plan, prune); err != nil {
+			return err
+		}
+		if err := plan.Refusal(); err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		if plan.Confirmation != "" && !yes {
+			if err := a.confirmRisks(args[0] != "-"); err != nil {
+				return err
+			}
+		}
+		return a.applyPlan(c, req, plan)
+	})
+
+	cmd.Long = cmd.Short + `.
+The command shows its plan, and changes nothing if one change cannot be made in place, such as a queue's type.
+It asks before changes that can discard messages, take rights away or lift a restriction. It never deletes a queue
+or a topic, starts a stopped shovel or resumes a queue. After an interruption, run it again.`
+	cmd.Example = "  trivium definitions apply broker.yaml --prune users,rights,policies,bindings --yes"
+	cmd.Flags().StringSliceVar(&prune, "prune", nil, "delete these "+pruneUsage)
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the changes that have a risk")
+	return cmd
+}
+
+func (a *app) applyPlan(c *client, req api.DiffRequest, plan *definitions.Comparison) error {
+	result := "no changes"
+	if len(plan.Changes) > 0 {
+		var applied definitions.Comparison
+		call := api.ApplyDefinitions.Call(api.ApplyRequest{DiffRequest: req, Confirmation: plan.Confirmation})
+		if err := c.doWithProgress(call, &applied, newProgress("applying", objectCount)); err != nil {
+			return err
+		}
+		result = fmt.Sprintf("applied (changes: %d)", len(applied.Changes))
+	}
+
+	if a.format == "table" {
+		fmt.Fprintln(a.out, result)
+	}
+	return nil
+}
+
+// confirmRisks asks the user, if standard input is a terminal and free.
+func (a *app) confirmRisks(isInputFree bool) error {
+	input, isFile := a.in.(*os.File)
+	if !isInputFree || !isFile || !term.IsTerminal(int(input.Fd())) {
+		return errors.New("nothing was changed, because the plan has changes with a risk; --yes confirms them")
+	}
+
+	fmt.Fprint(os.Stderr, "The plan has changes with a risk. Apply it? [y/N] ")
+	answer, _ := bufio.NewReader(input).ReadString('\n') // no answer is a refusal
+	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
+		return errors.New("nothing was changed")
+	}
+	return nil
+}
+
+func (a *app) diffRequest(path string, prune []string) (api.DiffRequest, error) {
+	text, err := a.readDefinitions(path)
+	return api.DiffRequest{TenantPath: a.listedTenant(), Prune: strings.Join(prune, ","), Body: text}, err
+}
+
+func (c *client) compare(req api.DiffRequest) (*definitions.Comparison, error) {
+	var comparison definitions.Comparison
+	err := c.doWithProgress(api.DiffDefinitions.Call(req), &comparison, newProgress("comparing", objectCount))
+	return &comparison, err
+}
+
+// printComparison prints the changes. What is no difference goes to standard error, so that the output is empty
+// if the cluster is as the file says.
+func (a *app) printComparison(comparison *definitions.Comparison, prune []string) error {
+	if a.format != "table" {
+		raw, err := json.Marshal(comparison)
+		if err != nil {
+			return fmt.Errorf("print: %w", err)
+		}
+		return a.printOne(raw)
+	}
+
+	line := func(format string, args ...any) { fmt.Fprintln(a.out, cell(sayTenant(fmt.Sprintf(format, args...)))) }
+	for _, change := range comparison.Changes {
+		line("%s %s", change.Action, sayTenant(change.Object()))
+		for _, difference := range change.Differences {
+			line("    %s", difference)
+		}
+		if change.Risk != "" {
+			line("    risk: %s", change.Risk)
+		}
+		if change.Impossible != "" {
+			line("    cannot be applied: %s", change.Impossible)
+		}
+	}
+
+	for _, problem := range comparison.Problems {
+		printNotice("problem", problem.String())
+	}
+	for _, warning := range comparison.Warnings {
+		printNotice("warning", warning.String())
+	}
+	printUnlisted(comparison.Unlisted, len(prune) > 0)
+	return nil
+}
+
+// printUnlisted names the objects that pruning would delete, and if withSpared is set, those that it spares.
+func printUnlisted(list []definitions.Unlisted, withSpared bool) {
+	for _, u := range list {
+		switch {
+		case u.Prune != "":
+			printNotice("not in the file", fmt.Sprintf("%s; `definitions apply --prune %s` deletes it", u.Object(), u.Prune))
+		case withSpared:
+			printNotice("spared", fmt.Sprintf("%s: %s", u.Object(), u.Spared))
+		}
+	}
+}
+
+func printNotice(label, text string) {
+	fmt.Fprintf(os.Stderr, "trivium: %s: %s\n", label, cell(sayTenant(text)))
+}

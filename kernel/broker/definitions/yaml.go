@@ -1,0 +1,109 @@
+package definitions
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// IsJSON reports whether the text of a definitions file is meant as JSON. Any other text is read as YAML.
+func IsJSON(text []byte) bool {
+	text = bytes.TrimSpace(TrimByteOrderMark(text))
+	return len(text) == 0 || text[0] == '{'
+}
+
+// ToJSON returns the text of a definitions file as JSON. It does not validate a text that is JSON already, and
+// the result then shares the bytes of text. Errors: CodeInvalid.
+func ToJSON(text []byte) ([]byte, error) {
+	text = TrimByteOrderMark(text)
+	if IsJSON(text) {
+		return text, nil
+	}
+
+	converted, err := convertYAML(text)
+	if err != nil {
+		return nil, invalid("neither JSON nor valid YAML: " + strings.TrimPrefix(err.Error(), "yaml: "))
+	}
+	return converted, nil
+}
+
+// maxAliasBytes limits how much the aliases of a YAML file may add to its size.
+const maxAliasBytes = 16 << 20
+
+func convertYAML(text []byte) ([]byte, error) {
+	var root yaml.Node
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	if err := decoder.Decode(&root); errors.Is(err, io.EOF) { // only comments
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return nil, errors.New("the file must have one document")
+	}
+	if root.Content[0].Kind != yaml.MappingNode {
+		return nil, errors.New("the file must consist of sections, such as queues")
+	}
+
+	tree := yamlTree{sizes: map[*yaml.Node]int{}}
+	if _, err := tree.prepare(root.Content[0], 0); err != nil {
+		return nil, err
+	}
+
+	var value any
+	if err := root.Decode(&value); err != nil {
+		return nil, err
+	}
+	return json.Marshal(value)
+}
+
+// yamlTree prepares the nodes of a YAML file for their conversion to JSON.
+type yamlTree struct {
+	sizes      map[*yaml.Node]int // of the nodes that have an anchor, in bytes
+	aliasBytes int
+}
+
+// prepare makes keys and dates strings, as JSON needs them, and returns about how many bytes the node has.
+// depth is 0 for the mapping of the sections.
+func (t *yamlTree) prepare(node *yaml.Node, depth int) (size int, err error) {
+	if node.Kind == yaml.AliasNode {
+		size = t.sizes[node.Alias]
+		t.aliasBytes += size
+		if t.aliasBytes > maxAliasBytes {
+			return 0, fmt.Errorf("the aliases stand for more than %d bytes", maxAliasBytes)
+		}
+		return size, nil
+	}
+	if node.Tag == "!!timestamp" {
+		node.Tag = "!!str"
+	}
+
+	size = len(node.Value) + 1
+	for i, child := range node.Content {
+		isKey := node.Kind == yaml.MappingNode && i%2 == 0
+		if isKey && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
+			child.Tag = "!!str"
+		}
+
+		// In "routing_key: #", the value is a comment. Reading it as omitted would bind with another key.
+		if depth > 0 && child.Tag == "!!null" && child.Value == "" {
+			return 0, fmt.Errorf("line %d: a value is missing; put a value that begins with # in quotes", child.Line)
+		}
+
+		childSize, err := t.prepare(child, depth+1)
+		if err != nil {
+			return 0, err
+		}
+		size += childSize
+	}
+
+	if node.Anchor != "" {
+		t.sizes[node] = size
+	}
+	return size, nil
+}
