@@ -27,7 +27,7 @@ REPORT = $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt -failure
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
 # `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
 # package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
-FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp amqp10 kafka http mixed pubsub shovels quota exchangelog routes problems serve formats arch mutants bench/page) \
+FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp amqp10 kafka http mixed pubsub shovels quota exchangelog definitions routes problems serve formats arch mutants bench/page) \
 	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/amqp10/wire ./protocols/mqtt/wire ./cmd/trivium/config
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
 RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement

@@ -783,6 +783,108 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/ImportReport'}}}
         "204": {description: Done}
         default: {$ref: '#/components/responses/Error'}
+  /api/definitions-apply:
+    post:
+      operationId: postDefinitionsApply
+      tags: [Definitions]
+      summary: Change the cluster to what definitions say
+      description: Needs the tag administrator. Refuses unknown input. Changes nothing if a change is impossible or the file has problems (400), or if a risk is not confirmed (409).
+      parameters:
+        - name: prune
+          in: query
+          description: 'The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights, policies, routes, shovels or bindings.'
+          schema: {type: string}
+        - name: confirmation
+          in: query
+          description: That of the comparison, if a change has a risk.
+          schema: {type: string}
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              description: RabbitMQ's format, with the further fields that http.md lists.
+              additionalProperties: true
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/DefinitionsComparison'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/definitions-apply/{vhost}:
+    post:
+      operationId: postDefinitionsApplyByVhost
+      tags: [Definitions]
+      summary: Change the cluster to what definitions say, for one tenant
+      description: Needs the tag administrator. Refuses unknown input. Changes nothing if a change is impossible or the file has problems (400), or if a risk is not confirmed (409).
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - name: prune
+          in: query
+          description: 'The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights, policies, routes, shovels or bindings.'
+          schema: {type: string}
+        - name: confirmation
+          in: query
+          description: That of the comparison, if a change has a risk.
+          schema: {type: string}
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              description: RabbitMQ's format, with the further fields that http.md lists.
+              additionalProperties: true
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/DefinitionsComparison'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/definitions-diff:
+    post:
+      operationId: postDefinitionsDiff
+      tags: [Definitions]
+      summary: Compare definitions with the cluster
+      description: Needs the tag administrator. Refuses unknown input. Changes nothing. The response has no secrets.
+      parameters:
+        - name: prune
+          in: query
+          description: 'The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights, policies, routes, shovels or bindings.'
+          schema: {type: string}
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              description: RabbitMQ's format, with the further fields that http.md lists.
+              additionalProperties: true
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/DefinitionsComparison'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/definitions-diff/{vhost}:
+    post:
+      operationId: postDefinitionsDiffByVhost
+      tags: [Definitions]
+      summary: Compare definitions with the cluster, for one tenant
+      description: Needs the tag administrator. Refuses unknown input. Changes nothing. The response has no secrets.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - name: prune
+          in: query
+          description: 'The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights, policies, routes, shovels or bindings.'
+          schema: {type: string}
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              description: RabbitMQ's format, with the further fields that http.md lists.
+              additionalProperties: true
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/DefinitionsComparison'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/definitions/{vhost}:
     get:
       operationId: getDefinitionsByVhost
@@ -4964,6 +5066,57 @@ components:
           description: fingerprint is that of the copy that was dead-lettered.
         queue: {type: string}
         reason: {type: string}
+    DefinitionsChange:
+      type: object
+      properties:
+        action: {type: string, description: 'create, update or delete.'}
+        differences:
+          type: array
+          description: Of an update.
+          items: {$ref: '#/components/schemas/DefinitionsDifference'}
+          x-omitempty: true
+        impossible:
+          type: string
+          description: impossible says why the change cannot be made in place. With any such change, nothing is applied.
+          x-omitempty: true
+        index: {type: integer, description: Of the object in that section.}
+        kind: {type: string}
+        name: {type: string}
+        risk:
+          type: string
+          description: risk says how the change can discard messages, take rights away or lift a restriction.
+          x-omitempty: true
+        section: {type: string, description: Of the file that has the object., x-omitempty: true}
+        vhost: {type: string, x-omitempty: true}
+    DefinitionsComparison:
+      type: object
+      properties:
+        changes: {type: array, nullable: true, items: {$ref: '#/components/schemas/DefinitionsChange'}}
+        confirmation:
+          type: string
+          description: confirmation is set if a change has a risk. Applying the changes then needs this value.
+          x-omitempty: true
+        problems:
+          type: array
+          nullable: true
+          description: problems are the invalid parts of the file. With any, nothing is applied.
+          items: {$ref: '#/components/schemas/ImportProblem'}
+        unlisted:
+          type: array
+          nullable: true
+          description: unlisted are objects that only the cluster has, and that stay. They are no differences.
+          items: {$ref: '#/components/schemas/UnlistedObject'}
+        warnings:
+          type: array
+          nullable: true
+          description: warnings are about what the file says without effect. They are no differences.
+          items: {$ref: '#/components/schemas/ImportProblem'}
+    DefinitionsDifference:
+      type: object
+      properties:
+        cluster: {type: string, description: Empty if the cluster has no value., x-omitempty: true}
+        field: {type: string, description: 'Such as priority, or definition.max-length.'}
+        file: {type: string, description: Empty if the file has no value., x-omitempty: true}
     Depth:
       type: object
       properties:
@@ -5314,7 +5467,7 @@ components:
         problems: {type: array, nullable: true, items: {$ref: '#/components/schemas/ImportProblem'}}
         warnings:
           type: array
-          description: about objects that are imported
+          description: unknown fields, and where the cluster will differ from the file
           items: {$ref: '#/components/schemas/ImportProblem'}
           x-omitempty: true
     Isolation: {type: object, properties: {data_group: {type: integer, maximum: 4294967295, minimum: 0}}}
@@ -7061,6 +7214,24 @@ components:
             - type: object
               properties:
                 items: {type: array, items: {$ref: '#/components/schemas/Transaction'}}
+    UnlistedObject:
+      type: object
+      properties:
+        kind: {type: string}
+        more:
+          type: integer
+          description: more counts further objects of the kind, which are left out of the list.
+          x-omitempty: true
+        name: {type: string}
+        prune:
+          type: string
+          description: prune is the value of prune that would delete the object. It is empty if the object is spared.
+          x-omitempty: true
+        spared:
+          type: string
+          description: spared says why pruning does not delete the object.
+          x-omitempty: true
+        vhost: {type: string, x-omitempty: true}
     User:
       type: object
       properties:

@@ -45,7 +45,8 @@ func TestEveryOperationRefusesWhatItDoesNotTake(t *testing.T) {
 			if !op.Lenient {
 				refuses("invented", query+"&invented=1", body)
 			}
-			if !op.Lenient && !hasRawBody(op) && op != api.PutClusterSettings.Declaration { // a cluster checks those names
+			// A cluster checks the names of its settings, and a comparison lists the problems of a file.
+			if !op.Lenient && !hasRawBody(op) && op != api.PutClusterSettings.Declaration && op != api.DiffDefinitions.Declaration {
 				refuses("invented", query, withField(body, `"invented":1`))
 			}
 			if op.IsRead() {

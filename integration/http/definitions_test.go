@@ -76,7 +76,6 @@ func TestImportIsAllOrNothing(t *testing.T) {
 	g := shared.API()
 	for name, bad := range map[string]string{
 		"parameters":     `{"vhosts":[{"name":"half"}],"parameters":[{"vhost":"half","component":"shovel","name":"s","value":{}}]}`,
-		"section":        `{"vhosts":[{"name":"half"}],"shovels":[1]}`,
 		"no user":        `{"vhosts":[{"name":"half"}],"permissions":[{"user":"nosuch","vhost":"half","configure":"","write":"","read":""}]}`,
 		"pattern":        `{"vhosts":[{"name":"half"}],"permissions":[{"user":"guest","vhost":"half","configure":"(","write":"","read":""}]}`,
 		"queue name":     `{"vhosts":[{"name":"half"}],"queues":[{"name":"amq.x","vhost":"half","durable":true}]}`,

@@ -152,7 +152,7 @@ func TestRuleTestRefusesRolesForALocalUser(t *testing.T) {
 	command(t, 1, "rule test guest queue jobs --roles reader --url http://"+b.HTTP, "only an external identity")
 }
 
-func TestImportRefusesUnknownFieldsInTriviumsSections(t *testing.T) {
+func TestRefusedImportNamesTheUnknownFieldsInTriviumsSections(t *testing.T) {
 	b := harness.Start(t)
 	for _, section := range []string{
 		"topics", "routes", "exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions", "acls",

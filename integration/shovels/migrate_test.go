@@ -338,7 +338,7 @@ func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
 	for _, name := range queues {
 		c.publish("", name, five...)
 	}
-	harness.ExpectOutput(t, 0, migrate, `kept, although it differs at RabbitMQ: policies vhost="/" name="raised"`, "could discard messages of queue 'lifted'")
+	harness.ExpectOutput(t, 0, migrate, "difference: policy 'raised' in tenant '/' differs", "could discard messages of queue 'lifted'")
 	for _, name := range queues {
 		c.expect(name, five...)
 	}

@@ -161,7 +161,7 @@ func (r *rabbitMQ) uri(vhost string) string {
 
 func (r *rabbitMQ) queues() (list []sourceQueue, err error) {
 	call := api.ListQueues.Call(allTenants).Columns("name", "vhost", "type", "durable", "exclusive", "auto_delete", "arguments",
-		"effective_policy_definition", "messages")
+		"policy", "operator_policy", "effective_policy_definition", "messages")
 	if err := r.api.do(call, &list); err != nil {
 		return nil, fmt.Errorf("list the queues of RabbitMQ: %w", err)
 	}

@@ -29,7 +29,7 @@ type Access struct {
 
 // Definitions configures the import of definitions at startup.
 type Definitions struct {
-	File            string `key:"file" about:"definitions ''file'' exported by Trivium or RabbitMQ, imported before clients are served"`
+	File            string `key:"file" about:"definitions ''file'' in JSON or YAML, as Trivium or RabbitMQ exports it, imported before clients are served"`
 	SkipUnsupported bool   `key:"skip_unsupported" default:"false" about:"leave out and log what definitions.file has that cannot be imported, instead of refusing the file"`
 }
 
@@ -85,7 +85,9 @@ func (c *Config) checkAccess(p *problems) {
 	if file := c.Definitions.File; file != "" {
 		if raw, err := os.ReadFile(file); err != nil {
 			p.add("definitions.file", "%v", err)
-		} else if !json.Valid(definitions.TrimByteOrderMark(raw)) {
+		} else if text, err := definitions.ToJSON(raw); err != nil {
+			p.add("definitions.file", "%s: %v", file, err)
+		} else if !json.Valid(text) {
 			p.add("definitions.file", "%s is not valid JSON", file)
 		}
 	}

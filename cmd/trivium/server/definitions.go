@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -45,17 +46,24 @@ func (p *process) configuredNames() definitions.Configured {
 	return names
 }
 
-// loadDefinitions imports definitions.file when the node starts, and returns its text. A single node does so at every
-// restart. A cluster and a restored node do so only if the file has changed, so that they do not undo changes made
-// through the API.
-func (p *process) loadDefinitions() (file []byte, err error) {
+// definitionsFile is definitions.file as the node has found it at its start.
+type definitionsFile struct {
+	text     []byte   // nil if the node serves without a file
+	warnings []string // of the import, if this start has made one
+}
+
+// loadDefinitions imports definitions.file when the node starts. A single node does so at every
+// restart. A cluster and a restored node do so only if the file has changed, so that they do not
+// undo changes made through the API.
+func (p *process) loadDefinitions() (loaded definitionsFile, err error) {
 	c := p.config.Definitions
 	if c.File == "" {
-		return nil, nil
+		return loaded, nil
 	}
 
-	if file, err = os.ReadFile(c.File); err != nil {
-		return nil, ConfigError{fmt.Errorf("definitions.file: %w", err)}
+	file, err := os.ReadFile(c.File)
+	if err != nil {
+		return loaded, ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
 
 	if p.broker.Node.Cluster != nil && !p.imported() {
@@ -63,15 +71,15 @@ func (p *process) loadDefinitions() (file []byte, err error) {
 	}
 	sum := sha256.Sum256(file)
 	if bytes.Equal(p.broker.Topology.Mark(definitionsMark), sum[:]) && !p.broker.RestartedAlone() {
-		return file, nil
+		return definitionsFile{text: file}, nil
 	}
 
 	report, err := definitions.Load(p.ctx, p.broker, p.audit.Log, file, c.SkipUnsupported)
 	if errors.Is(err, definitions.ErrInvalid) {
-		return nil, ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
+		return loaded, ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("definitions.file %s: %w", c.File, err)
+		return loaded, fmt.Errorf("definitions.file %s: %w", c.File, err)
 	}
 
 	for _, skipped := range report.Problems {
@@ -79,23 +87,32 @@ func (p *process) loadDefinitions() (file []byte, err error) {
 	}
 	report.LogWarnings(p.log)
 	p.log.Info().Str("file", c.File).Int("skipped", len(report.Problems)).Msg("loaded definitions")
-	return file, p.broker.Topology.SetMark(definitionsMark, sum[:])
+
+	loaded.text = file
+	for _, warning := range report.Warnings {
+		loaded.warnings = append(loaded.warnings, warning.String())
+	}
+	return loaded, p.broker.Topology.SetMark(definitionsMark, sum[:])
 }
 
 // reportDefinitions lets `trivium status` show that definitions.file was refused, or which parts of it have no
 // effect. While there are such parts, it keeps comparing the file with the cluster, so that the problem clears
 // with its cause.
-func (p *process) reportDefinitions(file []byte, refusal error) {
+func (p *process) reportDefinitions(file definitionsFile, refusal error) {
 	outcome := problem.DefinitionsOutcome{File: p.config.Definitions.File}
 	if refusal != nil {
 		outcome.Refusal = refusal.Error()
 	}
 
+	var earlier problem.DefinitionsOutcome
+	_ = json.Unmarshal(p.broker.Topology.Mark(p.outcomeMark()), &earlier) // a node without problems has no mark
+	known := slices.Concat(file.warnings, earlier.Warnings)
+
 	var compared uint64 // the revision of the catalog
 	update := func() (isFinal bool) {
-		if revision := p.broker.View.State().Revision(); file != nil && revision != compared {
+		if revision := p.broker.View.State().Revision(); file.text != nil && revision != compared {
 			compared = revision
-			outcome.Warnings = definitions.Warnings(p.broker, file)
+			outcome.Warnings = definitions.Warnings(p.broker, file.text, known)
 		}
 		return p.storeOutcome(outcome) == nil && len(outcome.Warnings) == 0
 	}
@@ -121,6 +138,8 @@ const (
 	recompareRest = 50
 )
 
+func (p *process) outcomeMark() string { return problem.DefinitionsMark(p.broker.Node.Identity.Node) }
+
 // storeOutcome writes the node's mark, unless it is unchanged. A node without problems has none.
 func (p *process) storeOutcome(outcome problem.DefinitionsOutcome) error {
 	var value []byte
@@ -128,7 +147,7 @@ func (p *process) storeOutcome(outcome problem.DefinitionsOutcome) error {
 		value, _ = json.Marshal(outcome) // strings only
 	}
 
-	name := problem.DefinitionsMark(p.broker.Node.Identity.Node)
+	name := p.outcomeMark()
 	if bytes.Equal(p.broker.Topology.Mark(name), value) {
 		return nil
 	}

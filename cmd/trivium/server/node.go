@@ -280,7 +280,9 @@ func (p *process) prepare() error {
 	}
 	defer p.importing.Store(false)
 	file, err := p.loadDefinitions()
-	p.reportDefinitions(file, err)
+	if p.ctx.Err() == nil {
+		p.reportDefinitions(file, err)
+	}
 	if err != nil && !p.broker.Node.Alone() { // a cluster must not lose a node to a bad file
 		p.log.Error().Err(err).Msg("failed to load definitions; serving without them")
 		return nil

@@ -48,6 +48,7 @@ type document struct {
 
 	tenant     string // set if all objects belong to this tenant; see File.RestrictTo
 	isOfBroker bool   // the file has the section vhosts
+	foreign    int    // how many objects are left out because they name another tenant
 	// keeps reports whether the objects of a section are needed. The others are only checked for unknown fields.
 	keeps func(section string) bool
 	// strict is set for diff and apply. What an import only warns of is then a problem.
@@ -97,6 +98,11 @@ func (d *document) readFile(f *File) {
 		})
 	}
 	d.reportUnknownFields()
+
+	if d.foreign > 0 { // pruning by the file of another tenant would delete everything
+		isOnlyForeign := !slices.ContainsFunc(d.objects, func(o *object) bool { return o.vhost == d.tenant })
+		d.report(isOnlyForeign, Problem{Kind: "vhost", Name: d.tenant, Reason: fmt.Sprintf("%d objects name other tenants, and are left out", d.foreign)})
+	}
 }
 
 // otherSections are the top-level keys that hold no objects of a comparison. Most describe the file's origin.
@@ -191,7 +197,7 @@ type entry struct {
 }
 
 // belongsToTenant moves the entry into the document's only tenant, if there is one. An import does that with all
-// objects, as RabbitMQ does. For diff and apply, a file of a whole broker contributes only that tenant's objects.
+// objects, as RabbitMQ does. For diff and apply, the objects that name another tenant are left out.
 func (e *entry) belongsToTenant() bool {
 	d := e.d
 	if d.tenant == "" {
@@ -201,7 +207,8 @@ func (e *entry) belongsToTenant() bool {
 	if e.section == "vhosts" {
 		return d.strict && e.given["name"] == d.tenant
 	}
-	if d.strict && d.isOfBroker && e.vhost() != d.tenant {
+	if d.strict && e.vhost() != "" && e.vhost() != d.tenant {
+		d.foreign++
 		return false
 	}
 	e.given["vhost"] = d.tenant

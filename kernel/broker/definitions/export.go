@@ -24,7 +24,8 @@ type Section struct {
 }
 
 // Export returns the sections of an export in RabbitMQ's format. Whatever RabbitMQ would reject is in fields and
-// sections that RabbitMQ ignores. Exclusive and server-named queues and predeclared exchanges are left out.
+// sections that RabbitMQ ignores. Exclusive and server-named queues, the queues that shovels declare for themselves,
+// and predeclared exchanges are left out.
 //
 // If tenant is not empty, the export has only that tenant's objects, without the tenant's name and without users
 // and their rights. It can then be imported into any tenant.
@@ -54,14 +55,29 @@ type exporter struct {
 	onlyTenant string // set for the export of one tenant
 	// complete adds the objects that a file may name although no export has them, such as amq.topic.
 	complete bool
+	// shovelQueues are left out with their bindings. A copy would outlive its shovel, or miss an edit of it.
+	shovelQueues map[objectKey]bool
 }
 
 func newExporter(b *broker.Broker, tenants []string) *exporter {
-	e := &exporter{b: b, tenants: slices.Sorted(slices.Values(tenants)), selected: map[string]bool{}}
+	e := &exporter{b: b, tenants: slices.Sorted(slices.Values(tenants)), selected: map[string]bool{}, shovelQueues: shovelQueues(b)}
 	for _, name := range tenants {
 		e.selected[name] = true
 	}
 	return e
+}
+
+// shovelQueues returns the queues that shovels declare for themselves, which may be in another tenant than the shovel.
+func shovelQueues(b *broker.Broker) map[objectKey]bool {
+	queues := map[objectKey]bool{}
+	for _, tenant := range tenantNames(b) {
+		for _, spec := range b.Shovels.List(tenant) {
+			for _, q := range b.Shovels.SourceQueues(spec) {
+				queues[objectKey{q.Tenant, q.Name}] = queues[objectKey{q.Tenant, q.Name}] || q.Own
+			}
+		}
+	}
+	return queues
 }
 
 func (e *exporter) accessSections() []Section {
@@ -354,14 +370,15 @@ type queueExport struct {
 	Ownership
 }
 
-func isExportedQueue(q *status.ShareGroup) bool {
+func (e *exporter) isExportedQueue(q *status.ShareGroup) bool {
 	d := q.Queue()
-	return d != nil && !d.Exclusive && !ServerNamed(q.Name)
+	isOfShovel := e.shovelQueues[objectKey{q.Address.Tenant, q.Name}] && !e.complete
+	return d != nil && !d.Exclusive && !ServerNamed(q.Name) && !isOfShovel
 }
 
 func (e *exporter) queues(add func(any)) {
 	for _, q := range e.b.Status.Queues(e.tenants...) {
-		if !isExportedQueue(&q) {
+		if !e.isExportedQueue(&q) {
 			continue
 		}
 
@@ -421,7 +438,7 @@ func (e *exporter) sectionOf(tenant string, b *kernel.Binding) string {
 	if b.ToExchange {
 		return "bindings"
 	}
-	if q, ok := e.b.Status.Queue(tenant, b.Queue); ok && isExportedQueue(&q) {
+	if q, ok := e.b.Status.Queue(tenant, b.Queue); ok && e.isExportedQueue(&q) {
 		return "bindings"
 	}
 	if t, ok := e.b.Status.Topic(tenant, kernel.Plain, b.Queue); ok && (t.Log || e.complete) && b.Exchange != kernel.ExchangeDefault {

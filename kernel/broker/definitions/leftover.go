@@ -13,7 +13,10 @@ var leftSections = []string{"vhosts", "parameters", "policies", "trivium_policie
 // importWarnings compares a file with the cluster before an import. It returns a warning for each unknown field,
 // and for each difference that the import will leave. As in RabbitMQ, an import changes no existing queue, topic
 // or exchange, and deletes nothing.
-func importWarnings(b *broker.Broker, f *File) []Problem {
+//
+// Clients may add bindings, so an old binding gets a warning only if the import adds another between the same
+// objects, or if known has that warning from an earlier import.
+func importWarnings(b *broker.Broker, f *File, known []string) []Problem {
 	c := &Changes{b: b, file: newDocument()}
 	c.file.keeps = func(section string) bool {
 		isBindings := section == "bindings" || section == "topic_bindings" // an export chooses between the two
@@ -37,8 +40,12 @@ func importWarnings(b *broker.Broker, f *File) []Problem {
 	}
 
 	for _, o := range c.cluster.objects {
-		if o.kind == bindingKind && added[bindingEnds(o)] && c.file.byID[o.objectID] == nil {
-			c.file.report(false, o.problem("an import leaves it beside the file's binding, which has another key or other arguments"))
+		if o.kind != bindingKind || c.file.byID[o.objectID] != nil {
+			continue
+		}
+		warning := o.problem("an import leaves it beside the file's binding, which has another key or other arguments")
+		if added[bindingEnds(o)] || (len(known) > 0 && slices.Contains(known, warning.String())) {
+			c.file.report(false, warning)
 		}
 	}
 	return c.file.warnings
@@ -63,14 +70,14 @@ func bindingEnds(o *object) [4]string {
 const maxStoredWarnings = 20
 
 // Warnings describes the unknown fields of a file in YAML or JSON, and the differences from the cluster that an import
-// would leave now. An invalid file has none.
-func Warnings(b *broker.Broker, text []byte) (lines []string) {
+// would leave now. An invalid file has none. known are the warnings of the file's import.
+func Warnings(b *broker.Broker, text []byte, known []string) (lines []string) {
 	f, err := parseFile(text)
 	if err != nil {
 		return nil
 	}
 
-	all := importWarnings(b, f)
+	all := importWarnings(b, f, known)
 	for _, warning := range all[:min(len(all), maxStoredWarnings)] {
 		lines = append(lines, warning.String())
 	}

@@ -91,7 +91,7 @@ type Plan struct {
 
 // NewPlan validates a file against the broker's current state, and changes nothing there. It may change f.
 func NewPlan(b *broker.Broker, f *File) *Plan {
-	left := importWarnings(b, f)
+	left := importWarnings(b, f, nil)
 	p := newPlan(b, f, false)
 	for _, warning := range left {
 		p.warnings = appendBounded(p.warnings, warning)

@@ -117,6 +117,8 @@ type pruner struct {
 
 	heldRoles   map[string]bool // by users of the file
 	callerRoles []string
+
+	shovelQueues map[objectKey]bool
 }
 
 func newPruner(c *Changes) *pruner {
@@ -126,6 +128,8 @@ func newPruner(c *Changes) *pruner {
 		elsewhere: map[string]string{},
 		needed:    map[string]string{},
 		heldRoles: map[string]bool{},
+
+		shovelQueues: shovelQueues(c.b),
 	}
 	p.otherTenants = slices.DeleteFunc(tenantNames(c.b), func(name string) bool { return c.tenants[name] })
 
@@ -173,6 +177,10 @@ func (p *pruner) isDefinition(o *object) bool {
 	switch o.kind {
 	case quotasKind:
 		return false
+	case queueKind:
+		return !p.shovelQueues[objectKey{o.vhost, o.name}]
+	case bindingKind:
+		return !p.shovelQueues[objectKey{o.vhost, o.text("destination")}]
 	case vhostKind:
 		return p.file.tenant == ""
 	case exchangeKind:
@@ -330,29 +338,41 @@ func (p *pruner) whyShovelSpared(ctx context.Context, spec *shovel.Spec) string 
 		return ""
 	}
 
-	// A source that is a queue or a topic keeps its messages, whereas a subscription ends with its shovel.
-	hasSubscription := spec.Source.Exchange != nil || spec.Source.Protocol == shovel.MQTT || len(spec.Former) > 0
 	switch backlog := p.backlogOf(ctx, spec); {
 	case backlog > 0:
 		return fmt.Sprintf("it has a backlog (messages: %d)", backlog)
-	case backlog < 0 && hasSubscription:
+	case backlog < 0:
 		return "its backlog is unknown"
 	}
 	return ""
 }
 
-// backlogOf returns the number of messages that wait for a shovel, or -1 if that is unknown.
-func (p *pruner) backlogOf(ctx context.Context, spec *shovel.Spec) int64 {
-	lag := p.b.Shovels.Describe(ctx, []*shovel.Spec{spec})[0].Lag
-	q, isLocalQueue := p.b.Status.Queue(spec.Source.Tenant, spec.Source.Queue)
-	if lag >= 0 || !isLocalQueue {
-		return lag
+// backlogOf returns the number of messages that wait for a shovel, or -1 if some may wait.
+func (p *pruner) backlogOf(ctx context.Context, spec *shovel.Spec) (backlog int64) {
+	var groups []status.ShareGroup
+	for _, source := range p.b.Shovels.SourceQueues(spec) {
+		if q, exists := p.b.Status.Queue(source.Tenant, source.Name); exists {
+			groups = append(groups, q)
+		}
 	}
 
-	groups := []status.ShareGroup{q}
 	p.b.Status.MeasureShareGroups(ctx, groups, nil)
-	if groups[0].Stats == nil {
-		return -1
+	for _, g := range groups {
+		if g.Stats == nil {
+			return -1
+		}
+		backlog += g.Count(statuspb.Ready) + g.Count(statuspb.Unacked)
 	}
-	return groups[0].Count(statuspb.Ready) + groups[0].Count(statuspb.Unacked)
+	if backlog > 0 || !spec.Source.Remote() {
+		return backlog
+	}
+
+	// Only a running shovel knows what waits at another broker. A queue or topic there keeps its messages without the
+	// shovel, whereas a subscription is abandoned.
+	state := p.b.Shovels.Describe(ctx, []*shovel.Spec{spec})[0]
+	hasSubscription := spec.Source.Exchange != nil || spec.Source.Protocol == shovel.MQTT
+	if hasSubscription && state.State != shovel.Running { // MQTT never reports a length, but a running shovel takes what comes
+		return state.Lag
+	}
+	return max(state.Lag, 0)
 }

@@ -63,10 +63,10 @@ func (p *Plan) addRoute(route *Route) error {
 	}
 
 	owner, err := p.transferOwner(r.Tenant, Ownership{User: route.User, Orphaned: route.Orphaned, Kept: route.Kept}, stored)
-	if err := cmp.Or(topology.CheckRoute(&r), err); err != nil {
+	r.Owner = owner
+	if err := cmp.Or(err, topology.CheckRoute(&r)); err != nil {
 		return err
 	}
-	r.Owner = owner
 
 	for _, name := range []string{r.Topic, r.DeadLetter} {
 		if name != "" && !p.hasDestination(r.Tenant, name) {

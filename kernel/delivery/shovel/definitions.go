@@ -92,6 +92,23 @@ func (s *Service) Get(tenant, name string) (*Spec, bool) {
 	return specIn(s.cfg.View.State(), tenant, name)
 }
 
+// SourceQueue is a queue or share group of this cluster that a shovel reads.
+type SourceQueue struct {
+	Tenant, Name string
+	Own          bool // the shovel declares it, and deletes it when it ends
+}
+
+// SourceQueues returns the queues of a shovel's present and former sources in this cluster. They need not exist.
+func (s *Service) SourceQueues(spec *Spec) (list []SourceQueue) {
+	for _, source := range spec.sources() {
+		if !source.Source.Remote() {
+			name, own := sourceQueue(s.cfg.View.State(), source)
+			list = append(list, SourceQueue{source.Source.Tenant, name, own})
+		}
+	}
+	return list
+}
+
 func noShovel(tenant, name string) error {
 	return kernel.Errorf(kernel.CodeNotFound, kindShovel, name, "no shovel '%s' in vhost '%s'", name, tenant)
 }
