@@ -123,7 +123,8 @@ func (a *app) confirmRisks(isInputFree bool) error {
 
 	fmt.Fprint(os.Stderr, "The plan has changes with a risk. Apply it? [y/N] ")
 	answer, _ := bufio.NewReader(input).ReadString('\n') // no answer is a refusal
-	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
+	answer = strings.ToLower(strings.TrimSpace(answer))
+	if answer != "y" && answer != "yes" {
 		return errors.New("nothing was changed")
 	}
 	return nil

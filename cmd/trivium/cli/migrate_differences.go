@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
@@ -191,7 +192,7 @@ func (q *sourceQueue) actingKeys() map[string]string {
 	policy, _ := q.Policy.(map[string]any)
 	keys := map[string]string{}
 	for key, value := range policy {
-		if tmpActs(kernel.Argument{Name: key, Value: value}, queueType) {
+		if queuesettings.Acts(kernel.Argument{Name: key, Value: value}, queueType) {
 			text, _ := json.Marshal(value) // it was decoded from JSON
 			keys[key] = string(text)
 		}

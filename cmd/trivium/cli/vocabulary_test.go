@@ -28,7 +28,7 @@ var actions = map[string]string{
 	"config":         "check show",
 	"connection":     "close events",
 	"debug":          "bundle",
-	"definitions":    "export import",
+	"definitions":    "apply diff export import",
 	"exchange":       "log",
 	"group":          "rewind",
 	"identity":       "restore revoke",
