@@ -70,7 +70,10 @@ func (m *migration) sourceDefinitions() (definitionsFile, error) {
 	for section := range file {
 		file.edit(section, func(d definition) bool { return d["vhost"] == nil || selected(d) })
 	}
-	file.edit("vhosts", func(d definition) bool { return m.selects(d.text("name")) })
+	file.edit("vhosts", func(d definition) bool {
+		omitEmptyDescription(d)
+		return m.selects(d.text("name"))
+	})
 	file.edit("queues", func(d definition) bool { return !isSubscription(d.text("name")) })
 	file.edit("bindings", func(d definition) bool {
 		return d.text("destination_type") != "queue" || !isSubscription(d.text("destination"))
@@ -83,6 +86,18 @@ func (m *migration) sourceDefinitions() (definitionsFile, error) {
 		return nil, err
 	}
 	return file, m.keepOwnAccess(file)
+}
+
+// omitEmptyDescription changes a virtual host so that a description which only Trivium has is no difference.
+func omitEmptyDescription(vhost definition) {
+	var metadata definition
+	_ = json.Unmarshal(vhost["metadata"], &metadata) // RabbitMQ 3 may have none
+	for _, d := range []definition{vhost, metadata} {
+		if d.text("description") == "" {
+			delete(d, "description")
+		}
+	}
+	vhost["metadata"], _ = json.Marshal(metadata) // it was decoded from JSON
 }
 
 // addQueueTypes gives each queue its type. An export of RabbitMQ 3 omits that of a classic queue, which would then

@@ -126,6 +126,9 @@ func readUser(e *entry, v *userImport) {
 	for _, name := range append([]string{"keep_tags"}, passwordFields...) {
 		delete(o.state, name)
 	}
+	if v.Tags != nil {
+		o.state["tags"] = orEmpty(*v.Tags)
+	}
 	if v.Roles != nil {
 		o.state["roles"] = *v.Roles
 	}
