@@ -21,7 +21,8 @@ type RabbitMQConfig struct {
 	Nodes      int
 	Network    bool     // each node in a namespace of its own, with ClusterUser in place of guest; needs root
 	MQTT       bool     // enable the MQTT plugin
-	Management bool     // enable the HTTP API, without statistics
+	Management bool     // enable the HTTP API
+	Statistics bool     // let the HTTP API have statistics, without which RabbitMQ 3 reports no effective policies
 	Settings   []string // further lines of rabbitmq.conf
 }
 
@@ -111,7 +112,8 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 		n.HTTP, port = c.listener(n.id)
 		listeners = append(listeners, n.HTTP)
 		plugins = append(plugins, "rabbitmq_management")
-		settings = append(settings, "management.tcp.ip = "+host, "management.tcp.port = "+port, "management_agent.disable_metrics_collector = true")
+		settings = append(settings, "management.tcp.ip = "+host, "management.tcp.port = "+port,
+			fmt.Sprint("management_agent.disable_metrics_collector = ", !c.config.Statistics))
 	}
 	if c.config.Network {
 		settings = append(settings, "default_user = "+ClusterUser, "default_pass = "+ClusterPassword)

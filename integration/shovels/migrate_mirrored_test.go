@@ -21,7 +21,8 @@ func TestMigrationFromMirroredQueuesFindsNoDifference(t *testing.T) {
 		t.Skip("needs RabbitMQ 3; run make test-migration")
 	}
 	t.Parallel()
-	source, node := harness.StartRabbitMQ(t, *rabbitMQ3Prefix), harness.Start(t)
+	config := harness.RabbitMQConfig{Prefix: *rabbitMQ3Prefix, Nodes: 1, Management: true, Statistics: true}
+	source, node := harness.StartRabbitMQCluster(t, config).Nodes[0].Addresses, harness.Start(t)
 	awaitRabbitMQ(t, source)
 	old, admin := dial(t, source), guest(t, source)
 
@@ -48,6 +49,9 @@ func TestMigrationFromMirroredQueuesFindsNoDifference(t *testing.T) {
 		harness.Must(t, err)
 	}
 	old.publish(old.fanout("mirrored", "work", "events"), "", five...)
+	wait.Equal(t, "the queues whose statistics have their effective policy", 5, func() int {
+		return strings.Count(admin.Must(t, "GET", "queues", nil), `"effective_policy_definition"`)
+	})
 
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 	for _, run := range []struct {
@@ -60,7 +64,7 @@ func TestMigrationFromMirroredQueuesFindsNoDifference(t *testing.T) {
 	} {
 		out, code := harness.Command(t, 5*time.Minute, append(migrate, run.flags...)...)
 		t.Log(out)
-		if code != 0 || !strings.Contains(out, run.want) || strings.Contains(out, "differ") {
+		if code != 0 || !strings.Contains(out, run.want) || strings.Contains(out, "differ") || strings.Contains(out, "not compared") {
 			t.Fatalf("migrate %v: got exit code %d, want %q and no difference", run.flags, code, run.want)
 		}
 	}
