@@ -61,7 +61,7 @@ var belowProtocolState = []string{
 var adapterImports = []string{
 	"kernel", "kernel/control/audit", "kernel/rules/access", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/broker/login", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
 	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
-	"kernel/rules/amqpmessage", "kernel/rules/fieldtable", "kernel/rules/kafkaname", "kernel/rules/queuesettings",
+	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/fieldtable", "kernel/rules/kafkaname", "kernel/rules/queuesettings",
 }
 
 // maxKernelLayers is the most folders that kernel may have.

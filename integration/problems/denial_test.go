@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -55,4 +56,25 @@ func TestProblemsHideOtherUsersAndTheirTopics(t *testing.T) {
 	if !strings.Contains(got, "publish_denied") || regexp.MustCompile("thermostat|bedroom|patients").MatchString(got) {
 		t.Errorf("without the monitoring tag: got %s, want the discard without its user, client and topic", got)
 	}
+}
+
+func TestLogRouteAndShovelThatADenialStopsAreWarnings(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "user add app secret", "permission set app .* .* .*",
+		"exchange declare events", "topic create commands", "queue declare in", "queue declare out", "queue declare from", "queue declare to",
+		"exchange log events --run-as app", "route set to-devices commands dev/cmd --run-as app",
+		"shovel set reader src-queue=in dest-queue=out --run-as app", "shovel set writer src-queue=from dest-queue=to --run-as app")
+
+	run(t, b.Addresses, "rule deny app read exchange events", "rule deny app read topic commands", "rule deny app read queue in", "rule deny app write queue to")
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	for _, name := range []string{"commands", "in", "from"} {
+		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
+	}
+
+	await(t, b.API(), "exchange_log", "warning", "'events'")
+	await(t, b.API(), "route", "warning", "'to-devices'")
+	await(t, b.API(), "shovel", "warning", "'reader'")
+	await(t, b.API(), "shovel", "warning", "'writer'")
+	wantStatus(t, b.Addresses, 0, "WARNING")
 }

@@ -180,7 +180,7 @@ func TestRouteWaitsWhileAllItsMQTTTopicsAreDenied(t *testing.T) {
 		t.Errorf("a denial of all its topics: got %q, want it to list the route", out)
 	}
 	wantRouted(t, b, "amq.default", "events", true)
-	await(t, b.API(), "route", "error", "dev/#")
+	await(t, b.API(), "route", "warning", "dev/#")
 	run(t, b.Addresses, "rule remove ann write mqtt dev/#")
 
 	wait.Contains(t, "the message to arrive", `"messages":1,`, func() string { return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil) })

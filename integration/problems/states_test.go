@@ -193,6 +193,22 @@ var refusedStates = []sickState{
 		p.channel()
 		p.refused("pub -p mqtt jobs x")
 	}},
+	{name: "the quota of channels is reached", kind: "refusals", severity: "warning", text: "max-channels", cause: func(p patient) {
+		p.API().Must(p.t, http.MethodPut, "user-limits/guest/max-channels", object{"value": 1})
+		conn, _ := p.DialAMQP(p.t)
+		_, _ = conn.Channel() // it is refused
+	}},
+	{name: "the quota of channels refuses an AMQP 1.0 session", kind: "refusals", severity: "warning", text: "max-channels", cause: func(p patient) {
+		p.API().Must(p.t, http.MethodPut, "user-limits/guest/max-channels", object{"value": 1})
+		p.channel()
+		_, _, _ = p.OpenAMQP10(p.t, "guest", "guest") // it is refused
+	}},
+	{name: "a producer's topic is missing", kind: "refusals", severity: "warning", text: "topic 'misspelt'", cause: func(p patient) {
+		client, err := kgo.NewClient(kgo.SeedBrokers(p.Kafka)) // unlike the harness's, it does not create topics
+		harness.Must(p.t, err)
+		defer client.Close()
+		client.ProduceSync(p.t.Context(), &kgo.Record{Topic: "misspelt"}) // it fails
+	}},
 	{name: "a listener is full", kind: "refusals", severity: "warning", text: "too many connections", args: []string{"--mqtt-max-connections", "1"}, cause: func(p patient) {
 		p.DialMQTT(p.t, "first")
 		p.refused("pub -p mqtt jobs x")
@@ -234,6 +250,13 @@ var stuckStates = []sickState{
 		arguments := object{"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "failed.jobs"}
 		p.API().As("app", "secret").Must(p.t, http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": arguments})
 		p.run("permission set app .* ^$ .*")
+		p.rejectOne("jobs")
+	}},
+	{name: "a denial holds dead letters", kind: "stuck", severity: "warning", text: "A denial keeps", cure: commands("rule remove app write queue failed"), cause: func(p patient) {
+		p.run(appUser, "permission set app .* .* .*", "queue declare failed")
+		arguments := object{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"}
+		p.API().As("app", "secret").Must(p.t, http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": arguments})
+		p.run("rule deny app write queue failed")
 		p.rejectOne("jobs")
 	}},
 	{name: "a transaction stays open", kind: "stuck", severity: "warning", text: "orders", cure: commands("transaction abort unfinished"), cause: func(p patient) {

@@ -196,7 +196,8 @@ func (b *Broker) startServices() {
 	})
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
 		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Retention: cfg.Limits.OffsetRetention, Now: cfg.Now, Logger: b.log,
-		Storage: func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
+		Attempts: &b.events.Attempts,
+		Storage:  func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
 		WriteOffsets: func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error {
 			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // it is created below
 		},
@@ -242,7 +243,7 @@ func (b *Broker) startServices() {
 	})
 	b.Routes = topicroute.New(topicroute.Config{View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Logger: b.log})
 	b.Inboxes = inbox.New(inbox.Config{
-		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
+		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Attempts: &b.events.Attempts, Now: cfg.Now, Logger: b.log,
 		BacklogBytes: cfg.Limits.Sessions.BacklogBytes, BacklogMessages: cfg.Limits.Sessions.BacklogMessages,
 		BacklogAge: cfg.Limits.Sessions.BacklogAge, QueueQoS0: cfg.Limits.Sessions.QueueQoS0,
 	})

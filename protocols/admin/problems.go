@@ -70,11 +70,11 @@ func (c *caller) describeProblem(p *problem.Problem) (_ api.Problem, visible boo
 
 // canSeeObjectOf reports whether the listings show the user the object of a problem in its virtual host.
 func (c *caller) canSeeObjectOf(p *problem.Problem) (visible bool) {
-	switch p.Kind {
-	case problem.Shovel:
+	switch {
+	case p.Kind == problem.Shovel:
 		spec, ok := c.s.broker.Shovels.Get(p.Tenant, p.Name)
 		return ok && c.canSeeShovel(spec)
-	case problem.OvertakenGroup:
+	case p.Object.Type == problem.GroupObject:
 		_ = c.withConn(p.Tenant, func(conn *broker.Conn) error { // after an error it stays hidden
 			visible = conn.MayDo(kernel.OpDescribe, topology.KindGroup, p.Name)
 			return nil

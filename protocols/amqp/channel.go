@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
@@ -61,6 +62,7 @@ func (c *conn) openChannel(fr wire.Frame) error {
 		return asException(err)
 	}
 	if err := c.account.Admit(account.Connections, channelBytes); err != nil {
+		c.recordError(clientevent.RequestRefused, err)
 		return refuse("%v", err)
 	}
 
@@ -69,6 +71,7 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	ch.pub = c.client.publishers.Publisher(unconfirmed{ch})
 	c.addChannel(ch)
 	if err := c.client.AdmitChannel(c.ctx); err != nil {
+		c.recordError(clientevent.RequestRefused, err)
 		return refuse("%v", err)
 	}
 	ch.send(&wire.ChannelOpenOk{})

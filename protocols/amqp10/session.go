@@ -114,6 +114,7 @@ func (c *conn) onBegin(fr *wire.Frame) error {
 	c.sessions[s.channel] = s
 	c.out.Unlock()
 	if err := c.client.AdmitChannel(c.ctx); err != nil {
+		c.recordError(clientevent.RequestRefused, err)
 		return err
 	}
 

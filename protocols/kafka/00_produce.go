@@ -51,6 +51,9 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &call.resp.Topics[i]
 		t, code := c.produceTarget(req, qt)
+		if code != 0 {
+			c.recordMissingProduceTarget(qt.Topic, qt.TopicID, code)
+		}
 		for j := range qt.Partitions {
 			qp, rp := &qt.Partitions[j], &rt.Partitions[j]
 			if code != 0 {

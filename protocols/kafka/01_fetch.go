@@ -99,7 +99,8 @@ type fetchTopic struct {
 type fetchPart struct {
 	index      int32
 	code       int16
-	read       int // index into read.Parts, or -1
+	read       int   // index into read.Parts, or -1
+	offset     int64 // that the client has asked for
 	start, end int64
 	stable     int64
 	chunks     [][2]int // ranges in read.Data
@@ -118,7 +119,7 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 
 	for i := range q.Partitions {
 		qp := &q.Partitions[i]
-		p := fetchPart{index: qp.Partition, code: code, read: -1, start: -1, end: -1, stable: -1, preferred: noReplica}
+		p := fetchPart{index: qp.Partition, offset: qp.FetchOffset, code: code, read: -1, start: -1, end: -1, stable: -1, preferred: noReplica}
 		if p.code == 0 {
 			f.addPart(&p, t, qp)
 		} else {
@@ -263,6 +264,10 @@ func (f *fetch) readAll(ctx context.Context) error {
 			p.sendAway()
 		default:
 			p.code = fetchCode(part.Err)
+		}
+
+		if part.Records > 0 {
+			f.conn.recordFetched(datagroup.Partition{Topic: part.Topic, Index: p.index}, p.offset)
 		}
 
 		p.start = part.Start

@@ -28,6 +28,7 @@ import (
 func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	// Look up the topics first, so that the view shows the leader that a lookup waited for.
 	topics := c.metadataTopics(req)
+	c.recordMissingTopics(topics)
 	view := c.clusterView()
 	for _, one := range view.brokers {
 		b := kmsg.NewMetadataResponseBroker()

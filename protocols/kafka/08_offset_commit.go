@@ -33,7 +33,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 		notMember = c.checkCommitter(req, generation)
 	}
 
-	var commits []consumergroup.Offset
+	var commits, notCommitted []consumergroup.Offset
 	var stored []*int16 // error code fields of the partitions in commits
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 
@@ -58,6 +58,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 				rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
 			case notMember != 0:
 				rp.ErrorCode = notMember
+				notCommitted = append(notCommitted, consumergroup.Offset{Topic: t.ID, Partition: qp.Partition, Offset: qp.Offset})
 			case len(value(qp.Metadata)) > consumergroup.MaxOffsetMetadata:
 				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
@@ -69,10 +70,12 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 		}
 	}
 
+	c.recordRefusedCommit(req.Group, notCommitted, notMember)
 	if len(commits) == 0 {
 		return
 	}
 	err := c.client.offsets.CommitOffsets(epoch, req.Group, commits)
+	c.recordRefusedCommit(req.Group, commits, commitCode(err))
 	full, _ := errors.AsType[*consumergroup.FullError](err)
 	for i, p := range stored {
 		if full == nil || full.New[i] {

@@ -52,6 +52,7 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 		return
 	}
 
+	c.recordJoin(req.Group, req.MemberID == "")
 	if g := c.client.Identity().Grant; g != nil && g.Delegated && len(q.Protocols) > 0 { // its permission checks may block
 		q.Lookup = q.Lookup.Prefetch(q.Protocols[0].Metadata)
 	}

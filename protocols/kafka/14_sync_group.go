@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -33,6 +34,7 @@ func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
 		return
 	}
 
+	c.memberOf = strings.Clone(req.Group)
 	c.srv.groups.Sync(c.client.Identity().Tenant, q, func(s coordinator.Synced) {
 		resp.ErrorCode, resp.MemberAssignment = int16(s.Err), s.Assignment
 		if resp.MemberAssignment == nil {

@@ -58,6 +58,7 @@ func (c *conn) handleTxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kms
 		return
 	}
 	code := c.commitInTransaction(req, offsets)
+	c.recordRefusedCommit(req.Group, offsets, code)
 	for _, p := range stored {
 		*p = code
 	}

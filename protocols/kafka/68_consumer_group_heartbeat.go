@@ -37,6 +37,12 @@ func (c *conn) handleConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequ
 		return
 	}
 
+	if q.Epoch == 0 {
+		c.recordJoin(req.Group, true)
+	} else if q.Epoch > 0 && c.memberOf != req.Group {
+		c.memberOf = strings.Clone(req.Group)
+	}
+
 	c.srv.groups.ConsumerHeartbeat(c.groupKey(req.Group), q, func(s coordinator.ConsumerState) {
 		resp.ErrorCode, resp.ErrorMessage = int16(s.Err), optional(consumerErrorText[s.Err])
 		if s.Err == coordinator.OK {

@@ -80,7 +80,11 @@ type conn struct {
 	who      clientevent.Client
 	closedBy atomic.Pointer[error]
 	tap      packettrace.Tap // safe for concurrent use
-	// shareSessions belongs to the writer goroutine.
+	// memberOf is the consumer group in which the client has last acted as a member.
+	memberOf     string
+	missingTopic missingTopic
+	// fetched and shareSessions belong to the writer goroutine.
+	fetched       fetchedOffsets
 	shareSessions map[shareSessionKey]*shareSession
 }
 

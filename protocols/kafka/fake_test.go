@@ -153,6 +153,10 @@ func (n *fakeNode) PutMetadata(_ context.Context, by consumergroup.Epoch, group 
 
 func (n *fakeNode) HasOffsets(consumergroup.Epoch, string) bool { return false }
 
+func (n *fakeNode) RecordJoin(string, string) {}
+
+func (n *fakeNode) RecordFailure(string, string, []consumergroup.Offset, string) {}
+
 func (n *fakeNode) StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -67,6 +67,8 @@ type groupService interface {
 	Metadata(by consumergroup.Epoch, group string) ([]byte, error)
 	PutMetadata(ctx context.Context, by consumergroup.Epoch, group string, value []byte) error
 	HasOffsets(by consumergroup.Epoch, group string) bool
+	RecordJoin(tenant, group string)
+	RecordFailure(tenant, group string, refused []consumergroup.Offset, cause string)
 	StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, err error)
 }
 

@@ -352,11 +352,13 @@ func (c *conn) teardown() {
 	c.setUnfinished(false)
 	c.chargePublisher(0)
 
+	takeover := c.watchTakeover()
 	if c.session != nil {
 		c.flushSettlement() // acknowledged just before the end
 		c.awaitPublishes()
 		c.abandon()
 		c.out.returnUnsent()
+		takeover.beforeDetach()
 		e := session.Ending{Expiry: c.expiry, Reason: *c.reason.Load(), DropWill: c.cleanDisconnect, State: c.resumeState()}
 		if c.cleanDisconnect {
 			e.Reason = reasonDisconnect
@@ -374,26 +376,26 @@ func (c *conn) teardown() {
 	c.writer.Wait()
 	c.out.unaccount()
 	c.releaseAliases()
-	if !c.cleanDisconnect {
-		c.lingerClose()
+	if !c.cleanDisconnect && !takeover.lingered {
+		takeover.afterClose(c.lingerClose())
 	}
 	_ = c.net.Close() // nothing more to write
 }
 
 // lingerClose waits for the client to close its side, so that a TCP reset does not discard
-// output it has not read.
-func (c *conn) lingerClose() {
+// output it has not read. It reports whether the client has closed in order.
+func (c *conn) lingerClose() (answered bool) {
 	half, ok := c.net.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil {
-		return
+		return false
 	}
 	if c.net.SetReadDeadline(time.Now().Add(linger)) != nil {
-		return
+		return false
 	}
 	var scrap [512]byte
 	for {
 		if _, err := c.net.Read(scrap[:]); err != nil {
-			return
+			return errors.Is(err, io.EOF)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -95,6 +96,7 @@ func (c *conn) resume() error {
 		s := specs[i].To.(*subscriber)
 		if res.Err != nil {
 			c.server.log.Warn().Err(res.Err).Str("client", c.clientID).Str("filter", s.filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
+			c.recordRefusal(clientevent.SubscribeRefused, s.filter, res.Err)
 			s.activate(res)
 			continue
 		}

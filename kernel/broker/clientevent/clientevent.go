@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 )
 
 // Kind says what happened. The values are those of the HTTP API.
@@ -60,6 +61,8 @@ type Log struct {
 	OnRefusedLogin func(c Client, remote net.Addr, reason string)
 	// Refusals, if set before the first event, gets each refusal.
 	Refusals *kernel.Refusals
+	// Attempts holds what the clients of the node keep trying.
+	Attempts attempts.Log
 
 	connections, refusals *pool
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
@@ -41,7 +42,7 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 		return nil // a home group without a leader shows as unchecked
 	}
 
-	topics := s.measureTopicsOf(ctx, groups)
+	topics := s.measureTopicsOf(ctx, groups, func(t *kernel.Topic) bool { return t.Config.Deletes() })
 	for _, g := range groups {
 		var missed, widest int64
 		var overtaken []string
@@ -86,15 +87,15 @@ func (s *Service) topicInUse(ctx context.Context, tenant string, g *consumergrou
 	return topics[0], false
 }
 
-// measureTopicsOf returns the topics in which groups have offsets, and which delete old records.
-func (s *Service) measureTopicsOf(ctx context.Context, groups []consumergroup.Group) map[kernel.TopicID]*status.Topic {
+// measureTopicsOf returns the topics in which groups have offsets, and which want selects.
+func (s *Service) measureTopicsOf(ctx context.Context, groups []consumergroup.Group, want func(*kernel.Topic) bool) map[kernel.TopicID]*status.Topic {
 	state := s.cfg.View.State()
 	byID := map[kernel.TopicID]*status.Topic{}
 	var topics []status.Topic
 	for _, g := range groups {
 		for _, o := range g.Offsets {
 			_, seen := byID[o.Topic]
-			if t, ok := state.TopicByID(o.Topic); ok && !seen && t.Config.Deletes() {
+			if t, ok := state.TopicByID(o.Topic); ok && !seen && want(t) {
 				byID[o.Topic] = nil
 				topics = append(topics, status.Topic{Topic: t})
 			}
@@ -110,12 +111,21 @@ func (s *Service) measureTopicsOf(ctx context.Context, groups []consumergroup.Gr
 
 // missedRecords returns how far a committed offset is below the start of its partition. t may be nil.
 func missedRecords(t *status.Topic, o consumergroup.Offset) int64 {
-	if t == nil || o.Offset < 0 {
+	bounds := boundsAt(t, o)
+	if bounds == nil {
 		return 0
+	}
+	return max(bounds.Start-o.Offset, 0)
+}
+
+// boundsAt returns the bounds of the partition of a committed offset, or nil if either is unknown. t may be nil.
+func boundsAt(t *status.Topic, o consumergroup.Offset) *statuspb.Bounds {
+	if t == nil || o.Offset < 0 {
+		return nil
 	}
 	bounds := t.Stats.GetPartitions()
 	if o.Partition < 0 || int(o.Partition) >= len(bounds) {
-		return 0
+		return nil
 	}
-	return max(bounds[o.Partition].GetStart()-o.Offset, 0)
+	return bounds[o.Partition]
 }

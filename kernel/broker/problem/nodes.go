@@ -203,19 +203,37 @@ func slowDisks(cluster *kernel.ClusterStatus) (list []Problem) {
 // wrongClocks finds the nodes whose system clocks disagree with the cluster's time. That is an error only
 // if no majority agrees, because a node with a wrong clock uses the time of the others.
 func wrongClocks(cluster *kernel.ClusterStatus) (list []Problem) {
-	wrong := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n kernel.ClusterNode) bool { return !n.WrongClock() })
-	for i, text := range cluster.ClockProblems() {
-		cause, _, _ := strings.Cut(text, ";") // the rest is advice
-		p := Problem{Kind: Clock, Message: capitalized(cause) + ".", Advice: "Synchronize the nodes' clocks with NTP."}
-		if cluster.ClocksDisagree {
-			p.Severity, p.Title = Error, "The clocks disagree"
-			p.Public = Text{"The nodes' clocks disagree, so expiry and retention wait.", askOperator}
-		} else {
-			p.Severity, p.Title = Warning, "A clock is wrong"
-			p.Node = wrong[i].Name
-			p.Object = Object{NodeObject, p.Node}
+	const advice = "Synchronize the nodes' clocks with NTP."
+	if cluster.ClocksDisagree {
+		return []Problem{{
+			Kind:     Clock,
+			Severity: Error,
+			Title:    "The clocks disagree",
+			Message:  fmt.Sprintf("No majority of the nodes' clocks agrees within %v, so expiry and retention wait.", kernel.ClockTolerance),
+			Advice:   advice,
+			Public:   Text{"The nodes' clocks disagree, so expiry and retention wait.", askOperator},
+		}}
+	}
+
+	for _, n := range cluster.Nodes {
+		if !n.WrongClock() {
+			continue
 		}
-		list = append(list, p)
+
+		direction := "ahead"
+		if n.ClockOffset < 0 {
+			direction = "behind"
+		}
+		list = append(list, Problem{
+			Kind:     Clock,
+			Severity: Warning,
+			Node:     n.Name,
+			Title:    "A clock is wrong",
+			Object:   Object{NodeObject, n.Name},
+			Message: fmt.Sprintf("The clock of node %s is %v %s, so the node uses the time of the others.",
+				n.Name, n.ClockOffset.Abs().Round(time.Second), direction),
+			Advice: advice,
+		})
 	}
 	return list
 }

@@ -35,6 +35,14 @@ var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
 		"Let the queue's declarer, or the author of its policy, read the queue and write to the target. The node's log names the user. " +
 			"If that user was deleted, declare the queue or set the policy again as another.",
 	},
+	statuspb.Obstacle_KIND_DENIED_DEAD_LETTERS: {
+		Stuck, Warning, "Dead letters are denied", "A denial keeps %s from their target.",
+		"If the denial is intended, change the queue's dead-letter exchange or delete the queue. Otherwise remove it. The node's log names the user.",
+	},
+	statuspb.Obstacle_KIND_RETRIES: {
+		NoProgress, Warning, "A queue completes nothing", "", // see describeRetries
+		"See the consumers' logs, and correct them. To set a failing message aside, give the queue a delivery limit and a dead-letter exchange.",
+	},
 	statuspb.Obstacle_KIND_SESSION_LOG: {
 		Stuck, Error, "Messages of MQTT sessions are stuck", "The sessions do not get %s.",
 		"Look for another problem with stored records, and see the logs of the nodes.",
@@ -76,8 +84,14 @@ func (s *Service) describeObstacle(o *statuspb.Obstacle) (_ Problem, known bool)
 	address := o.Address.Kernel()
 	p := Problem{
 		Kind: texts.kind, Severity: texts.severity, Tenant: address.Tenant, Title: texts.title, Since: time.UnixMilli(o.Since),
-		Message: fmt.Sprintf(texts.message, messages(o.Messages)), Advice: texts.advice,
+		Advice: texts.advice,
 	}
+	if o.Kind == statuspb.Obstacle_KIND_RETRIES {
+		p.Message = describeRetries(o)
+	} else {
+		p.Message = fmt.Sprintf(texts.message, messages(o.Messages))
+	}
+
 	if address.Topic != "" {
 		p.Name = metacache.QueueName(address)
 		p.Object = cmp.Or(s.queueOrTopic(p.Tenant, p.Name), s.queueOrTopic(p.Tenant, address.Topic))

@@ -5,6 +5,7 @@
 //
 //   - Refused: kernel.Refusals has what clients were refused, and kernel.Discards what was discarded.
 //   - Stuck: the leaders of data groups find the work that waits without progress; see status.Service.Obstacles.
+//   - Futile: work is tried again and again, and nothing completes; see package attempts.
 //   - Failing: background work reports its outcomes to a background.Registry.
 //   - Exposed: a Raft group has fewer complete voters than it should.
 //
@@ -73,6 +74,8 @@ const (
 	OpenFiles      Kind = "open_files"
 	Failing        Kind = "failing"
 	Stuck          Kind = "stuck"
+	NoProgress     Kind = "no_progress"
+	SharedClientID Kind = "shared_client_id"
 	FullQueue      Kind = "full_queue"
 	Refusals       Kind = "refusals"
 	Unchecked      Kind = "unchecked"
@@ -82,7 +85,8 @@ const (
 var kinds = []Kind{
 	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
 	DefinitionsFile,
-	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
+	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
+	FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
 }
 
 // Problem is one thing that is wrong.
@@ -226,7 +230,7 @@ func (s *Service) run(v *survey) {
 	checks := []func(context.Context) []Problem{
 		s.ofDefinitions,
 		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
-		s.ofPolicies,
+		s.ofPolicies, s.ofAttempts,
 	}
 	found := make([][]Problem, len(checks))
 	var calls sync.WaitGroup

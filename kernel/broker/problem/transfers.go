@@ -3,9 +3,11 @@ package problem
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
@@ -20,7 +22,7 @@ func takeOver(owner kernel.Owner, advice string) string {
 	return advice
 }
 
-// ofExchangeLogs returns the exchange logs that lack a permission.
+// ofExchangeLogs returns the exchange logs that lack a permission. One that a denial stops is a warning.
 func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 	dir := s.cfg.View.Directory()
 	s.cfg.View.State().ExchangeLogs(func(l *catalog.ExchangeLog) {
@@ -28,10 +30,11 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 			return
 		}
 
+		denied := dir.OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic).Rule.Denies()
 		message := fmt.Sprintf("The log of exchange '%s' omits all messages, because user '%s' no longer exists, or may not read the exchange or write to topic '%s'.",
 			l.Exchange, l.Owner.User(), l.Topic)
 		list = append(list, Problem{
-			Kind: ExchangeLog, Severity: Error, Tenant: l.Tenant, Name: l.Exchange, Message: message,
+			Kind: ExchangeLog, Severity: errorIf(!denied), Tenant: l.Tenant, Name: l.Exchange, Message: message,
 			Title: "An exchange log is blocked", Object: Object{ExchangeObject, l.Exchange},
 			Public: Text{"It omits all messages, because its owner lacks a permission.", "Take it over with `trivium exchange log`."},
 			Advice: takeOver(l.Owner, "Grant the permissions, or take the log over: ") + kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
@@ -40,7 +43,7 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 	return list
 }
 
-// ofRoutes returns the topic routes that are blocked. One without a leader shows as a missing quorum.
+// ofRoutes returns the topic routes that are blocked or route nothing. One without a leader shows as a missing quorum.
 func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 	state := s.cfg.View.State()
 	var routes []status.ShareGroup
@@ -56,6 +59,9 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 	for _, g := range routes {
 		err := g.Stats.GetRoute().GetBlocked().Err()
 		if err == nil {
+			if g.Stats.GetRoute().GetRejectedSince() != 0 {
+				list = append(list, rejectingRoute(g.Spec.Route, g.Stats.Route))
+			}
 			continue
 		}
 
@@ -72,15 +78,39 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 	return list
 }
 
-// ofShovels returns the shovels and moves that are blocked, and those that wait for a password.
+// rejectingRoute describes a route that keeps rejecting records, and routes none.
+func rejectingRoute(r *kernel.TopicRoute, stats *statuspb.Route) Problem {
+	summary := fmt.Sprintf("Route '%s' rejects all records.", r.Name)
+	return Problem{
+		Kind:     Route,
+		Severity: Warning,
+		Tenant:   r.Tenant,
+		Name:     r.Name,
+		Title:    "A route completes nothing",
+		Object:   Object{RouteObject, r.Name},
+		Since:    time.UnixMilli(stats.RejectedSince),
+		Message:  fmt.Sprintf("%s Last error: %v.", summary, stats.LastRejection.Err()),
+		Public:   Text{summary, "See the cause with `trivium route describe`."},
+		Advice:   "Correct the producer or the route's template, or grant the permission. The records stay in their topic.",
+	}
+}
+
+// ofShovels returns the shovels and moves that are blocked, wait for a password, or have messages refused.
 func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 	var specs []*shovel.Spec
 	for _, t := range s.cfg.View.Tenants() {
 		specs = append(specs, s.cfg.Shovels.List(t.Name())...)
 	}
 
+	deadLetters := s.deadLettersOf(ctx, specs)
 	for i, state := range s.cfg.Shovels.States(ctx, specs) {
 		spec := specs[i]
+		if state.State == shovel.Running && state.RefusedSince != 0 {
+			list = append(list, refusedShovel(spec, &state))
+		}
+		if n := deadLetters[spec]; n > 0 && (state.DeadLettered > 0 || spec.DeadLetterQueue == "") { // a named queue may have other senders
+			list = append(list, shovelWithDeadLetters(spec, n, state.LastRefusal))
+		}
 		if state.State == shovel.Running && state.Reason != "" {
 			list = append(list, delayedShovel(spec, state.Reason))
 		}
@@ -112,5 +142,62 @@ func delayedShovel(spec *shovel.Spec, reason string) Problem {
 		Message:  fmt.Sprintf("Shovel '%s' of user '%s' cannot deliver some messages: %s.", spec.Name, spec.Owner.User(), reason),
 		Public:   Text{fmt.Sprintf("Shovel '%s' cannot deliver some messages.", spec.Name), "See the cause with `trivium shovel describe`."},
 		Advice:   "Repair the endpoint, or limit the attempts with dest-max-attempts. The shovel is blocked once src-prefetch-count messages wait.",
+	}
+}
+
+// refusedShovel describes a shovel whose target keeps refusing messages, and takes none.
+func refusedShovel(spec *shovel.Spec, state *shovel.Status) Problem {
+	summary := fmt.Sprintf("The target of shovel '%s' refuses all messages.", spec.Name)
+	return Problem{
+		Kind:     Shovel,
+		Severity: Warning,
+		Tenant:   spec.Tenant,
+		Name:     spec.Name,
+		Title:    "A shovel completes nothing",
+		Object:   Object{ShovelObject, spec.Name},
+		Since:    time.UnixMilli(state.RefusedSince),
+		Message:  fmt.Sprintf("%s Last error: %s.", summary, state.LastRefusal),
+		Public:   Text{summary, "See the cause with `trivium shovel describe`."},
+		Advice: "Check the target, and the shovel's address, secret and certificates. To keep the messages at the source meanwhile, run: " +
+			kernel.Command(spec.Tenant, []string{"shovel", "stop"}, spec.Name),
+	}
+}
+
+// deadLettersOf returns how many messages wait in the dead-letter queue of each shovel that has one.
+func (s *Service) deadLettersOf(ctx context.Context, specs []*shovel.Spec) map[*shovel.Spec]int64 {
+	var owners []*shovel.Spec
+	var queues []status.ShareGroup
+	for _, spec := range specs {
+		if queue, ok := s.cfg.Status.Queue(spec.DeadLetters()); ok {
+			owners = append(owners, spec)
+			queues = append(queues, queue)
+		}
+	}
+
+	s.cfg.Status.MeasureShareGroups(ctx, queues, nil)
+	waiting := make(map[*shovel.Spec]int64, len(queues))
+	for i, queue := range queues {
+		waiting[owners[i]] = queue.Stats.GetMeasure().Count(statuspb.Ready)
+	}
+	return waiting
+}
+
+// shovelWithDeadLetters describes a shovel whose dead-letter queue has n messages. lastRefusal may be empty.
+func shovelWithDeadLetters(spec *shovel.Spec, n int64, lastRefusal string) Problem {
+	tenant, queue := spec.DeadLetters()
+	message := fmt.Sprintf("Shovel '%s' has %s in its dead-letter queue '%s'.", spec.Name, messages(n), queue)
+	if lastRefusal != "" {
+		message += fmt.Sprintf(" Last error: %s.", lastRefusal)
+	}
+	return Problem{
+		Kind:     Shovel,
+		Severity: Warning,
+		Tenant:   spec.Tenant,
+		Name:     spec.Name,
+		Title:    "A shovel has dead letters",
+		Object:   Object{ShovelObject, spec.Name},
+		Message:  message,
+		Public:   Text{fmt.Sprintf("Shovel '%s' could not deliver %s.", spec.Name, messages(n)), "See the cause with `trivium shovel describe`."},
+		Advice:   "Remove the cause. Then purge that queue, or send its messages again: " + kernel.Command(tenant, []string{"queue", "redrive"}, queue),
 	}
 }

@@ -84,6 +84,7 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 		r := s.s.cfg.Routes.Status(addr.Tenant, name, s.l.Location()) // zero until the route runs
 		g.Route = &statuspb.Route{
 			Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection), Stuck: r.Stuck,
+			RejectedSince: r.RejectedSince,
 		}
 	}
 

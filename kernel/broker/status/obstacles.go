@@ -19,6 +19,8 @@ import (
 // leader needs no knowledge of the cause for that: each sample notes what waits and at which position, and
 // a sample that finds another position, or nothing waiting, starts the time again.
 //
+// Consumers that keep failing move that position and complete nothing. The store recognizes those itself.
+//
 // A query looks only at what the last sample has noted, so its cost does not grow with the healthy share
 // groups. It observes those objects again, so an obstacle clears at once.
 
@@ -42,8 +44,9 @@ type waitKey struct {
 type wait struct {
 	address  kernel.ShareGroupAddress
 	messages int64
-	position uint64    // changes with each progress
-	since    time.Time // when it was first observed at that position
+	position uint64         // changes with each progress
+	since    time.Time      // when it was first observed at that position
+	retries  *store.Retries // of KIND_RETRIES
 }
 
 // waits holds the observations of one round.
@@ -52,7 +55,7 @@ type waits map[waitKey]wait
 // observeShareGroup adds what waits in a share group.
 func (w waits) observeShareGroup(replica *store.Replica, id store.ShareGroupID, address kernel.ShareGroupAddress) {
 	o := replica.Obstacles(id)
-	if !o.Full && !o.Unserved && o.DeadLetters == 0 {
+	if !o.Full && !o.Unserved && o.DeadLetters == 0 && o.Retries == nil {
 		return
 	}
 
@@ -66,11 +69,17 @@ func (w waits) observeShareGroup(replica *store.Replica, id store.ShareGroupID, 
 	if o.Unserved {
 		add(statuspb.Obstacle_KIND_DELIVERY, stats.Ready, stats.Delivered)
 	}
+	if o.Retries != nil {
+		w[waitKey{statuspb.Obstacle_KIND_RETRIES, address.Tenant, id}] = wait{address: address, messages: stats.Ready, retries: o.Retries}
+	}
 
 	// Other dead letters overtake those that are held, so their progress does not count.
-	if o.HeldDeadLetters > 0 {
+	switch {
+	case o.HeldDeadLetters > 0 && o.Denied:
+		add(statuspb.Obstacle_KIND_DENIED_DEAD_LETTERS, o.HeldDeadLetters, 0)
+	case o.HeldDeadLetters > 0:
 		add(statuspb.Obstacle_KIND_HELD_DEAD_LETTERS, o.HeldDeadLetters, 0)
-	} else if o.DeadLetters > 0 {
+	case o.DeadLetters > 0:
 		add(statuspb.Obstacle_KIND_DEAD_LETTERS, o.DeadLetters, o.DeadLettered)
 	}
 }
@@ -95,6 +104,9 @@ func (w waits) follow(earlier waits, now time.Time) {
 		current.since = now
 		if before, ok := earlier[key]; ok && before.position == current.position {
 			current.since = before.since
+		}
+		if current.retries != nil {
+			current.since = current.retries.First
 		}
 		w[key] = current
 	}
@@ -162,6 +174,9 @@ func (w waits) obstacles(now time.Time) (list []*statuspb.Obstacle) {
 		}
 		o := &statuspb.Obstacle{
 			Kind: key.kind, Address: kernelpb.NewGroupAddress(observed.address), Messages: observed.messages, Since: observed.since.UnixMilli(),
+		}
+		if r := observed.retries; r != nil {
+			o.Retries = &statuspb.Retries{Partition: r.Record.Partition, Offset: r.Record.Offset, Deliveries: r.Deliveries}
 		}
 		listed[class] = append(listed[class], o)
 		list = append(list, o)

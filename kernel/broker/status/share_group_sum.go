@@ -29,7 +29,7 @@ func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 		sum.Route = &statuspb.Route{
 			Routed: sum.Route.GetRouted() + r.Routed, Rejected: sum.Route.GetRejected() + r.Rejected,
 			Blocked: cmp.Or(sum.Route.GetBlocked(), r.Blocked), LastRejection: cmp.Or(sum.Route.GetLastRejection(), r.LastRejection),
-			Stuck: sum.Route.GetStuck() || r.Stuck,
+			Stuck: sum.Route.GetStuck() || r.Stuck, RejectedSince: earlier(r.RejectedSince, sum.Route.GetRejectedSince()),
 		}
 	}
 }

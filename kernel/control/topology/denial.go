@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -14,10 +15,23 @@ type denial struct {
 	error             // a *kernel.Error with CodeAccessRefused
 	permission string // for the log, such as "write"
 	reason     string // for the log, which may name the rule of all users; may be empty
+	byRule     bool   // a rule denies the permission
 }
 
 // Unwrap returns the error that the client is told.
 func (d *denial) Unwrap() error { return d.error }
+
+// deniedByRule is the error that an Actor gets if a rule denies what it asks for.
+type deniedByRule struct{ error }
+
+// Unwrap returns the *kernel.Error.
+func (d deniedByRule) Unwrap() error { return d.error }
+
+// IsDeniedByRule reports whether an Actor has got an error from a rule that denies, and not for lack of a rule that allows.
+func IsDeniedByRule(err error) bool {
+	_, ok := errors.AsType[deniedByRule](err)
+	return ok
+}
 
 // Enforce returns nil if a decision about the user allows. Otherwise it logs and counts the denial with its
 // rule, and returns CodeAccessRefused. The error may keep the strings of the decision.
@@ -28,7 +42,7 @@ func (c *Client) refusal(d access.Decision) error {
 	if d.Allowed {
 		return nil
 	}
-	return &denial{error: c.refusalError(d), permission: d.Need.Permission, reason: d.Rule.String()}
+	return &denial{error: c.refusalError(d), permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}
 }
 
 // refusalError returns what a client is told, which is RabbitMQ's text where that has one.
@@ -67,6 +81,10 @@ func (c *Client) denied(err error) error {
 	}
 	if fn := c.onDenial.Load(); fn != nil {
 		(*fn)(d.permission, d.error)
+	}
+
+	if d.byRule && c.info.Protocol == "" {
+		return deniedByRule{d.error}
 	}
 	return d.error
 }

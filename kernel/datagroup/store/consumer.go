@@ -37,6 +37,10 @@ type Consumer struct {
 	rampUp      rampUp
 	suspended   bool  // see Suspend
 	timedOut    error // nil unless its consumer timeout has ended it
+	// browsing is set for a pull until it acquires a record after settling another. An operator who looks at a
+	// queue acquires once and returns the records, which is no failed attempt.
+	browsing   bool
+	hasSettled bool
 
 	// busy is held while the receiver is called.
 	busy    sync.Mutex

@@ -44,6 +44,8 @@ type DeadLetterBatch struct {
 	Address kernel.ShareGroupAddress
 	Limits  kernel.Limits
 	Letters []DeadLetter
+	// Denied is set by the publisher if it holds a letter because of a denial.
+	Denied bool
 	// Last means that the group is being deleted, so there is no retry.
 	Last bool
 	// Refused means that the letters are publishes that the full queue refused. They are not
@@ -237,6 +239,7 @@ func (s *shard) finishDeadLetters(sg *shareGroup, b *DeadLetterBatch, term uint6
 
 		switch {
 		case b.hold[i]:
+			sg.stat.obstacles.denied.Store(b.Denied)
 			s.holdDeadLetter(sg, g)
 		case b.keep[i]:
 			again = append(again, g)

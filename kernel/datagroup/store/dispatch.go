@@ -150,13 +150,16 @@ func (s *shard) delivered(sg *shareGroup, c *Consumer, runs []sharegroup.Run, no
 			again++
 		}
 	}
+	c.browsing = c.pull && !c.fetches && !c.hasSettled
 	if again > 0 {
+		c.countRetry(s.batch)
 		sg.stat.redelivered.Add(again)
 		s.metrics.Redelivered.Add(again)
 	}
 
 	if c.auto {
 		s.settleRuns(sg, c, runs, sharegroup.Accept, now)
+		sg.stat.retries.reset()
 		sg.stat.settled.Add(n)
 		s.metrics.Settled.Add(n)
 	}

@@ -241,6 +241,9 @@ func (s *shard) acknowledge(c *Consumer, acks []kernel.Ack) (settled int, commit
 		res, _ := w.Settle(sharegroup.Ack{Consumer: c.id, First: first, Last: a.Last, Outcome: outcomes[a.Outcome]}, now)
 		a.Stale = int64(res.Records) <= a.Last-first
 		changed = changed || res.Ticket != 0
+		if res.Records > 0 {
+			c.countOutcome(a)
+		}
 		if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
 			settled += res.Records
 		}

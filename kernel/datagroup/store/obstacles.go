@@ -15,12 +15,16 @@ type Obstacles struct {
 	DeadLetters, HeldDeadLetters int64
 	// DeadLettered counts the records that have stopped waiting since the process started.
 	DeadLettered uint64
+	// Denied is set if a denial holds those dead letters, and not a missing permission.
+	Denied bool
+	// Retries is nil unless consumers keep failing, and accept nothing. That does not occur in a healthy group.
+	Retries *Retries
 }
 
 // obstacleStat holds the Obstacles of a share group for other goroutines.
 type obstacleStat struct {
 	guard                        atomic.Pointer[maxLengthGuard]
-	unserved                     atomic.Bool
+	unserved, denied             atomic.Bool
 	deadLetters, heldDeadLetters atomic.Int64
 	deadLettered                 atomic.Uint64
 }
@@ -35,8 +39,12 @@ func (rep *Replica) Obstacles(id ShareGroupID) Obstacles {
 
 	st := &sg.stat.obstacles
 	o := Obstacles{
-		Unserved: st.unserved.Load(), DeadLetters: st.deadLetters.Load(), HeldDeadLetters: st.heldDeadLetters.Load(),
-		DeadLettered: st.deadLettered.Load(),
+		Unserved:        st.unserved.Load(),
+		DeadLetters:     st.deadLetters.Load(),
+		HeldDeadLetters: st.heldDeadLetters.Load(),
+		DeadLettered:    st.deadLettered.Load(),
+		Denied:          st.denied.Load(),
+		Retries:         sg.stat.retries.futile(),
 	}
 	if guard := st.guard.Load(); guard != nil {
 		rep.prop.mu.Lock()

@@ -146,6 +146,7 @@ func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64) (n int64
 	for _, w := range sg.windows {
 		n += w.PurgeBelow(below[w.part.ID])
 	}
+	sg.stat.retries.reset()
 
 	s.touch(sg)
 	s.collect()

@@ -94,15 +94,16 @@ func (c *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool, err 
 			return
 		}
 
-		c := w.part.Log.Cursor()
-		defer c.Release()
+		cursor := w.part.Log.Cursor()
+		defer cursor.Release()
 
-		c.SeekTo(p.Offset)
-		switch v, readErr := c.Next(); {
+		cursor.SeekTo(p.Offset)
+		switch v, readErr := cursor.Next(); {
 		case log.AsPending(readErr) != nil:
 			err = (&Partition{w.part}).translate(readErr)
 		case v != nil && v.Offset == p.Offset:
 			ok = true
+			c.share.stat.retries.add(p, resent)
 			fn(v)
 		}
 	})
@@ -216,6 +217,7 @@ func (s *shard) settleBound(c *Consumer, a *qos2Request, changes []byte, wait *q
 		Consumer: s.sessionHolder(c.share, c.session), First: a.offset, Last: a.offset, Outcome: outcome,
 	}, now)
 	if err == nil {
+		c.share.stat.retries.reset()
 		c.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}

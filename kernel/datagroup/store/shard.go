@@ -317,7 +317,12 @@ func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
 	res, err := c.share.group.Settle(a.Partition, sharegroup.Ack{
 		Consumer: c.id, First: a.First, Last: a.Last, Outcome: outcomes[a.Outcome],
 	}, now)
-	if err == nil && (a.Outcome == kernel.Accept || a.Outcome == kernel.Reject) {
+	if err != nil {
+		return
+	}
+
+	c.countOutcome(a)
+	if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
 		c.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}
@@ -460,6 +465,7 @@ func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 	}
 	if w.Apply(st) && st.Seek {
 		s.countDiscarded(sg, kernel.DiscardPurged, skipped)
+		sg.stat.retries.reset()
 		w.onSeek()
 		w.exclude(0)
 	}
@@ -560,6 +566,7 @@ func (s *shard) dropShare(sg *shareGroup) {
 	sg.stat.delayed.Store(0)
 	sg.stat.seen.Store(-1)
 	sg.stat.consumers.Store(0)
+	sg.stat.retries.reset()
 	sg.publishObstacles(false)
 }
 

@@ -74,6 +74,7 @@ type shareStat struct {
 	singleActive       atomic.Bool
 	active             atomic.Pointer[Consumer] // the single active consumer
 	obstacles          obstacleStat
+	retries            retryStat
 }
 
 // window is a share's window on one partition.
@@ -168,6 +169,9 @@ func (sg *shareGroup) publish() {
 	wanted := active && sg.group.Demand() > 0
 	sg.stat.saturated.set(active && !wanted)
 	sg.publishObstacles(wanted)
+	if sg.policy.Paused {
+		sg.stat.retries.reset()
+	}
 	sg.stat.ready.Store(ready)
 	sg.stat.seen.Store(seen)
 	sg.stat.held.Store(held + delayed)

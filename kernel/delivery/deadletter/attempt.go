@@ -77,6 +77,7 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 		route.OfferToLogs()
 	}
 
+	b.Denied = b.Denied || (!route.Routed && route.IsDenied())
 	switch {
 	case route.Routed:
 		a.routed = route.Live || len(state.Reached) > 0

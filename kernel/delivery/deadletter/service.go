@@ -80,6 +80,7 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 		case !ok:
 			a.drop()
 		case !readable.Allowed:
+			b.Denied = readable.Rule.Denies()
 			a.withhold(from)
 		default:
 			a.publish(r, t, from)

@@ -126,6 +126,19 @@ func removeCycles(m *routing.Match, deaths []kernel.Death) bool {
 	return len(m.Topics) < before
 }
 
+// IsDenied reports whether a rule that denies has kept the message from a target.
+func (r *Route) IsDenied() bool {
+	for _, skip := range r.to.skipped {
+		switch skip.Reason {
+		case routing.SkipDenied, routing.SkipDeniedAsKey, routing.SkipDeniedExchange:
+			return true
+		}
+	}
+
+	rights := r.msg.Sender.Rights
+	return r.msg.Exchange == kernel.ExchangeTopic && rights != nil && rights.UnlessKeyDenied(r.msg.Keys[0]).Rule.Denies()
+}
+
 // Denied reports whether a message without a route would have one if its sender had all permissions.
 func (r *Republisher) Denied(t *metacache.Tenant, m *Message) bool {
 	probe := Republisher{router: dynamic{s: r.router.s}} // the last Route stays valid

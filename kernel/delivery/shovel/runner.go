@@ -22,6 +22,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 )
 
 const (
@@ -41,6 +43,9 @@ const (
 // StuckTime is for how long a runner may make no progress before it is stuck. It is longer than a failover, and than
 // the retries after one failed attempt.
 const StuckTime = 20 * time.Second
+
+// maxOrdinaryPause is the longest pause that a target may ask for without making its runner stuck.
+const maxOrdinaryPause = 5 * time.Minute
 
 var errNotSent = errors.New("the target did not confirm the message")
 
@@ -68,6 +73,8 @@ type Runner struct {
 	lastError error
 	// firstFailure and lastFailure bound the current series of failures. The first is zero after progress.
 	firstFailure, lastFailure time.Time
+	// obeysUntil is when the attempt after an ordinary pause must have ended.
+	obeysUntil time.Time
 }
 
 // NewRunner returns a runner whose longest pause between two attempts is maxBackoff; 0 means a second.
@@ -161,6 +168,13 @@ func (r *Runner) noteRetryAfter(m *Message) {
 	if at := time.Now().Add(m.RetryAfter); at.After(r.resumeAt) {
 		r.resumeAt = at
 		r.pauseReason = fmt.Errorf("%v, and asked for a pause of %v", m.Err, m.RetryAfter.Round(time.Second))
+
+		r.mu.Lock()
+		r.obeysUntil = time.Time{}
+		if m.RetryAfter <= maxOrdinaryPause {
+			r.obeysUntil = at.Add(r.retry.Max + StuckTime)
+		}
+		r.mu.Unlock()
 	}
 	m.RetryAfter = 0
 }
@@ -275,10 +289,20 @@ func (r *Runner) State() (source Source, blocked, last error) {
 	return r.source, r.blocked, r.lastError
 }
 
-// MayRecover reports whether the runner is blocked by a failure that may pass by itself: one that has not lasted
-// for StuckTime, and is not a missing permission. It is safe for concurrent use.
-func (r *Runner) MayRecover() bool {
+// IsExcused reports whether the runner is blocked for a reason that needs no operator now: a rule that denies, an
+// ordinary pause that the target has asked for, or a failure that has not lasted for StuckTime. A missing permission
+// is never excused. It is safe for concurrent use.
+func (r *Runner) IsExcused() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.blocked != nil && kernel.CodeOf(r.blocked) != kernel.CodeAccessRefused && time.Since(r.firstFailure) < StuckTime
+
+	switch {
+	case r.blocked == nil:
+		return false
+	case topology.IsDeniedByRule(r.blocked), errors.Is(r.blocked, publish.ErrDenied):
+		return true
+	case kernel.CodeOf(r.blocked) == kernel.CodeAccessRefused:
+		return false
+	}
+	return time.Since(r.firstFailure) < StuckTime || time.Now().Before(r.obeysUntil)
 }

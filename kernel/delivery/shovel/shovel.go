@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -50,6 +51,7 @@ type shovelTask struct {
 
 	progressMu sync.Mutex
 	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine and a retainedSource change it
+	refused    attempts.Series    // the refusals since the target last took a message
 }
 
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
@@ -509,6 +511,10 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		p.Expired += n[outcomeExpired]
 		if refusal != nil {
 			p.LastRefusal = refusal
+			t.refused.Add(time.Now())
+		}
+		if n[outcomeMoved] > 0 {
+			t.refused = attempts.Series{}
 		}
 		if p.Remaining != nil && !t.readsFormer() {
 			*p.Remaining -= int64(len(batch))

@@ -42,8 +42,13 @@ type Status struct {
 	Expired      uint64 `json:"expired"`  // messages whose MQTT expiry passed while the shovel held them
 	// LastError is the latest failure in this term, or why the latest message was refused.
 	LastError string `json:"last_error,omitempty"`
-	// Stuck is set if it is blocked, and is not expected to recover by itself.
+	// Stuck is set if it is blocked and needs an operator; see Runner.IsExcused.
 	Stuck bool `json:"-"`
+	// RefusedSince is 0, unless the target keeps refusing messages and takes none. It is then the time of the
+	// first of those refusals, in Unix milliseconds.
+	RefusedSince int64 `json:"-"`
+	// LastRefusal is why the latest message was refused.
+	LastRefusal string `json:"-"`
 }
 
 // The outcomes of a message at a shovel.
@@ -73,6 +78,7 @@ func counts(p *shovelpb.Progress) *shovelpb.Status {
 	return &shovelpb.Status{
 		State: string(Starting), Lag: -1, Moved: p.GetMoved(), Refused: p.GetRefused(), Looped: p.GetLooped(), LastError: p.GetLastRefusal(),
 		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(), Filtered: p.GetFiltered(), Expired: p.GetExpired(),
+		LastRefusal: p.GetLastRefusal(),
 	}
 }
 
@@ -80,6 +86,7 @@ func statusOf(m *shovelpb.Status) Status {
 	return Status{
 		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
 		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered, Expired: m.Expired, Stuck: m.Stuck,
+		RefusedSince: m.RefusedSince, LastRefusal: string(m.LastRefusal),
 	}
 }
 
@@ -154,6 +161,7 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 
 	t.progressMu.Lock()
 	status := counts(t.progress)
+	status.RefusedSince = t.refused.FutileSince(time.Now())
 	t.progressMu.Unlock()
 
 	status.Lag = lag
@@ -164,10 +172,10 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 	if last != nil {
 		status.LastError = []byte(last.Error())
 	}
-	mayRecover := t.MayRecover() // the failure may end before it is read, or begin
+	excused := t.IsExcused() // the failure may end before it is read, or begin
 	if blocked := t.fault(); blocked != nil {
 		status.State, status.Reason = string(Blocked), []byte(blocked.Error())
-		status.Stuck = !mayRecover && !t.MayRecover()
+		status.Stuck = !excused && !t.IsExcused()
 	} else if source != nil {
 		status.State = string(Running)
 		if delayed := t.delay(); delayed != nil {

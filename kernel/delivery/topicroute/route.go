@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -23,8 +25,11 @@ type Status struct {
 	// Blocked is why the route is waiting, and LastRejection why the latest unusable record
 	// was rejected. Both may be nil.
 	Blocked, LastRejection error
-	// Stuck is set if it is blocked, and is not expected to recover by itself.
+	// Stuck is set if it is blocked, and needs an operator; see shovel.Runner.IsExcused.
 	Stuck bool
+	// RejectedSince is 0, unless the route keeps rejecting records and routes none. It is then the time of the
+	// first of those rejections, in Unix milliseconds.
+	RejectedSince int64
 }
 
 // routeTask runs a topic route. Its source is the route's share group. It dead-letters or discards
@@ -41,6 +46,7 @@ type routeTask struct {
 
 	countsMu sync.Mutex
 	counts   Status
+	rejected attempts.Series // the rejections since a record was last routed
 }
 
 func newRouteTask(s *Service, t *metacache.Tenant, l *leader.Leader, g *catalog.ShareGroup) *routeTask {
@@ -55,11 +61,12 @@ func (r *routeTask) Run(ctx context.Context) { r.Move(ctx) }
 func (r *routeTask) status() Status {
 	r.countsMu.Lock()
 	status := r.counts
+	status.RejectedSince = r.rejected.FutileSince(time.Now())
 	r.countsMu.Unlock()
 
-	mayRecover := r.MayRecover() // the failure may end before it is read, or begin
+	excused := r.IsExcused() // the failure may end before it is read, or begin
 	_, status.Blocked, _ = r.State()
-	status.Stuck = status.Blocked != nil && !mayRecover && !r.MayRecover()
+	status.Stuck = status.Blocked != nil && !excused && !r.IsExcused()
 	return status
 }
 
@@ -125,6 +132,7 @@ func (r *routeTask) Settled(_ context.Context, batch []*shovel.Message) error {
 	for _, m := range batch {
 		if m.Err == nil {
 			r.counts.Routed++
+			r.rejected = attempts.Series{}
 		}
 	}
 	return nil
@@ -135,6 +143,7 @@ func (r *routeTask) reject(m *shovel.Message) kernel.Outcome {
 	reason := fmt.Errorf("partition %d, offset %d: %w", m.Partition, m.Offset, m.Err)
 	r.countsMu.Lock()
 	r.counts.Rejected++
+	r.rejected.Add(time.Now())
 	r.counts.LastRejection = reason
 	r.countsMu.Unlock()
 	addr := r.route.Address()

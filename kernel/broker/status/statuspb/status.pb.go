@@ -30,13 +30,15 @@ const (
 type Obstacle_Kind int32
 
 const (
-	Obstacle_KIND_UNSPECIFIED       Obstacle_Kind = 0
-	Obstacle_KIND_FULL              Obstacle_Kind = 1
-	Obstacle_KIND_DELIVERY          Obstacle_Kind = 2
-	Obstacle_KIND_DEAD_LETTERS      Obstacle_Kind = 3
-	Obstacle_KIND_HELD_DEAD_LETTERS Obstacle_Kind = 4 // they have no permitted target
-	Obstacle_KIND_SESSION_LOG       Obstacle_Kind = 5 // the address has only a tenant
-	Obstacle_KIND_TRANSACTION       Obstacle_Kind = 6 // consumers wait behind an open Kafka transaction
+	Obstacle_KIND_UNSPECIFIED         Obstacle_Kind = 0
+	Obstacle_KIND_FULL                Obstacle_Kind = 1
+	Obstacle_KIND_DELIVERY            Obstacle_Kind = 2
+	Obstacle_KIND_DEAD_LETTERS        Obstacle_Kind = 3
+	Obstacle_KIND_HELD_DEAD_LETTERS   Obstacle_Kind = 4 // they have no permitted target
+	Obstacle_KIND_SESSION_LOG         Obstacle_Kind = 5 // the address has only a tenant
+	Obstacle_KIND_TRANSACTION         Obstacle_Kind = 6 // consumers wait behind an open Kafka transaction
+	Obstacle_KIND_RETRIES             Obstacle_Kind = 7 // consumers keep failing, and accept nothing
+	Obstacle_KIND_DENIED_DEAD_LETTERS Obstacle_Kind = 8 // a denial holds them
 )
 
 // Enum value maps for Obstacle_Kind.
@@ -49,15 +51,19 @@ var (
 		4: "KIND_HELD_DEAD_LETTERS",
 		5: "KIND_SESSION_LOG",
 		6: "KIND_TRANSACTION",
+		7: "KIND_RETRIES",
+		8: "KIND_DENIED_DEAD_LETTERS",
 	}
 	Obstacle_Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED":       0,
-		"KIND_FULL":              1,
-		"KIND_DELIVERY":          2,
-		"KIND_DEAD_LETTERS":      3,
-		"KIND_HELD_DEAD_LETTERS": 4,
-		"KIND_SESSION_LOG":       5,
-		"KIND_TRANSACTION":       6,
+		"KIND_UNSPECIFIED":         0,
+		"KIND_FULL":                1,
+		"KIND_DELIVERY":            2,
+		"KIND_DEAD_LETTERS":        3,
+		"KIND_HELD_DEAD_LETTERS":   4,
+		"KIND_SESSION_LOG":         5,
+		"KIND_TRANSACTION":         6,
+		"KIND_RETRIES":             7,
+		"KIND_DENIED_DEAD_LETTERS": 8,
 	}
 )
 
@@ -140,6 +146,7 @@ type Obstacle struct {
 	Messages      int64                       `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"` // that wait
 	Since         int64                       `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`       // Unix milliseconds
 	Omitted       int64                       `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`   // further obstacles of this kind and tenant that the list lacks
+	Retries       *Retries                    `protobuf:"bytes,6,opt,name=retries,proto3" json:"retries,omitempty"`    // of KIND_RETRIES
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -209,6 +216,74 @@ func (x *Obstacle) GetOmitted() int64 {
 	return 0
 }
 
+func (x *Obstacle) GetRetries() *Retries {
+	if x != nil {
+		return x.Retries
+	}
+	return nil
+}
+
+// Retries is the latest record of a store.Retries.
+type Retries struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     int32                  `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Deliveries    int32                  `protobuf:"varint,3,opt,name=deliveries,proto3" json:"deliveries,omitempty"` // 0 for a rejection, and -1 for a resend
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Retries) Reset() {
+	*x = Retries{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Retries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Retries) ProtoMessage() {}
+
+func (x *Retries) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Retries.ProtoReflect.Descriptor instead.
+func (*Retries) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Retries) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Retries) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Retries) GetDeliveries() int32 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
 type LossesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Accept        bool                   `protobuf:"varint,1,opt,name=accept,proto3" json:"accept,omitempty"`
@@ -218,7 +293,7 @@ type LossesRequest struct {
 
 func (x *LossesRequest) Reset() {
 	*x = LossesRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -230,7 +305,7 @@ func (x *LossesRequest) String() string {
 func (*LossesRequest) ProtoMessage() {}
 
 func (x *LossesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -243,7 +318,7 @@ func (x *LossesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossesRequest.ProtoReflect.Descriptor instead.
 func (*LossesRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LossesRequest) GetAccept() bool {
@@ -262,7 +337,7 @@ type LossList struct {
 
 func (x *LossList) Reset() {
 	*x = LossList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +349,7 @@ func (x *LossList) String() string {
 func (*LossList) ProtoMessage() {}
 
 func (x *LossList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +362,7 @@ func (x *LossList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossList.ProtoReflect.Descriptor instead.
 func (*LossList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LossList) GetLosses() []*Loss {
@@ -314,7 +389,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -326,7 +401,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -339,7 +414,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Loss) GetObject() []byte {
@@ -412,7 +487,7 @@ type Measure struct {
 
 func (x *Measure) Reset() {
 	*x = Measure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +499,7 @@ func (x *Measure) String() string {
 func (*Measure) ProtoMessage() {}
 
 func (x *Measure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +512,7 @@ func (x *Measure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Measure.ProtoReflect.Descriptor instead.
 func (*Measure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Measure) GetCounts() []int64 {
@@ -471,7 +546,7 @@ type ShareGroupsRequest struct {
 
 func (x *ShareGroupsRequest) Reset() {
 	*x = ShareGroupsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -483,7 +558,7 @@ func (x *ShareGroupsRequest) String() string {
 func (*ShareGroupsRequest) ProtoMessage() {}
 
 func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -496,7 +571,7 @@ func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ShareGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ShareGroupsRequest) GetGroups() []*datagrouppb.ShareGroup {
@@ -526,7 +601,7 @@ type Detail struct {
 
 func (x *Detail) Reset() {
 	*x = Detail{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -538,7 +613,7 @@ func (x *Detail) String() string {
 func (*Detail) ProtoMessage() {}
 
 func (x *Detail) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -551,7 +626,7 @@ func (x *Detail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detail.ProtoReflect.Descriptor instead.
 func (*Detail) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Detail) GetBacklog() bool {
@@ -592,7 +667,7 @@ type ShareGroupList struct {
 
 func (x *ShareGroupList) Reset() {
 	*x = ShareGroupList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -604,7 +679,7 @@ func (x *ShareGroupList) String() string {
 func (*ShareGroupList) ProtoMessage() {}
 
 func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -617,7 +692,7 @@ func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupList.ProtoReflect.Descriptor instead.
 func (*ShareGroupList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ShareGroupList) GetGroups() []*ShareGroup {
@@ -648,7 +723,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +735,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +748,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShareGroup) GetMeasure() *Measure {
@@ -782,7 +857,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +869,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +882,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Transaction) GetProducerId() int64 {
@@ -867,7 +942,7 @@ type QueuePoint struct {
 
 func (x *QueuePoint) Reset() {
 	*x = QueuePoint{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +954,7 @@ func (x *QueuePoint) String() string {
 func (*QueuePoint) ProtoMessage() {}
 
 func (x *QueuePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +967,7 @@ func (x *QueuePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePoint.ProtoReflect.Descriptor instead.
 func (*QueuePoint) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QueuePoint) GetTime() int64 {
@@ -948,7 +1023,7 @@ type BacklogSize struct {
 
 func (x *BacklogSize) Reset() {
 	*x = BacklogSize{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1035,7 @@ func (x *BacklogSize) String() string {
 func (*BacklogSize) ProtoMessage() {}
 
 func (x *BacklogSize) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1048,7 @@ func (x *BacklogSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogSize.ProtoReflect.Descriptor instead.
 func (*BacklogSize) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BacklogSize) GetBytes() int64 {
@@ -1006,7 +1081,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1093,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1106,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConsumerState) GetConnection() uint64 {
@@ -1090,14 +1165,15 @@ type Route struct {
 	Rejected      uint64                 `protobuf:"varint,2,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	Blocked       *kernelpb.Error        `protobuf:"bytes,3,opt,name=blocked,proto3" json:"blocked,omitempty"` // why the route is waiting
 	LastRejection *kernelpb.Error        `protobuf:"bytes,4,opt,name=last_rejection,json=lastRejection,proto3" json:"last_rejection,omitempty"`
-	Stuck         bool                   `protobuf:"varint,5,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and is not expected to recover by itself
+	Stuck         bool                   `protobuf:"varint,5,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and needs an operator
+	RejectedSince int64                  `protobuf:"varint,6,opt,name=rejected_since,json=rejectedSince,proto3" json:"rejected_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1109,7 +1185,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1122,7 +1198,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Route) GetRouted() uint64 {
@@ -1160,6 +1236,13 @@ func (x *Route) GetStuck() bool {
 	return false
 }
 
+func (x *Route) GetRejectedSince() int64 {
+	if x != nil {
+		return x.RejectedSince
+	}
+	return 0
+}
+
 type TopicsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ids           [][]byte               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
@@ -1169,7 +1252,7 @@ type TopicsRequest struct {
 
 func (x *TopicsRequest) Reset() {
 	*x = TopicsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1264,7 @@ func (x *TopicsRequest) String() string {
 func (*TopicsRequest) ProtoMessage() {}
 
 func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1277,7 @@ func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicsRequest.ProtoReflect.Descriptor instead.
 func (*TopicsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TopicsRequest) GetIds() [][]byte {
@@ -1214,7 +1297,7 @@ type TopicList struct {
 
 func (x *TopicList) Reset() {
 	*x = TopicList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1309,7 @@ func (x *TopicList) String() string {
 func (*TopicList) ProtoMessage() {}
 
 func (x *TopicList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1322,7 @@ func (x *TopicList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicList.ProtoReflect.Descriptor instead.
 func (*TopicList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TopicList) GetTopics() []*Topic {
@@ -1261,7 +1344,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1356,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1369,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Topic) GetMeasure() *Measure {
@@ -1329,7 +1412,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1424,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1437,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Space) GetDisk() int64 {
@@ -1389,7 +1472,7 @@ type Bounds struct {
 
 func (x *Bounds) Reset() {
 	*x = Bounds{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1484,7 @@ func (x *Bounds) String() string {
 func (*Bounds) ProtoMessage() {}
 
 func (x *Bounds) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1497,7 @@ func (x *Bounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bounds.ProtoReflect.Descriptor instead.
 func (*Bounds) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Bounds) GetStart() int64 {
@@ -1442,7 +1525,7 @@ type BacklogRequest struct {
 
 func (x *BacklogRequest) Reset() {
 	*x = BacklogRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1537,7 @@ func (x *BacklogRequest) String() string {
 func (*BacklogRequest) ProtoMessage() {}
 
 func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1550,7 @@ func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogRequest.ProtoReflect.Descriptor instead.
 func (*BacklogRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BacklogRequest) GetTopic() []byte {
@@ -1506,7 +1589,7 @@ type ConnectionsRequest struct {
 
 func (x *ConnectionsRequest) Reset() {
 	*x = ConnectionsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1601,7 @@ func (x *ConnectionsRequest) String() string {
 func (*ConnectionsRequest) ProtoMessage() {}
 
 func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1614,7 @@ func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ConnectionsRequest) GetIds() []uint64 {
@@ -1585,7 +1668,7 @@ type ConnectionList struct {
 
 func (x *ConnectionList) Reset() {
 	*x = ConnectionList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1597,7 +1680,7 @@ func (x *ConnectionList) String() string {
 func (*ConnectionList) ProtoMessage() {}
 
 func (x *ConnectionList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1610,7 +1693,7 @@ func (x *ConnectionList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionList.ProtoReflect.Descriptor instead.
 func (*ConnectionList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ConnectionList) GetConnections() []*Connection {
@@ -1650,7 +1733,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1745,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1758,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Connection) GetId() uint64 {
@@ -1835,7 +1918,7 @@ type Address struct {
 
 func (x *Address) Reset() {
 	*x = Address{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1930,7 @@ func (x *Address) String() string {
 func (*Address) ProtoMessage() {}
 
 func (x *Address) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +1943,7 @@ func (x *Address) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Address.ProtoReflect.Descriptor instead.
 func (*Address) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Address) GetHost() string {
@@ -1889,7 +1972,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +1984,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +1997,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TLS) GetVersion() string {
@@ -1962,7 +2045,7 @@ type Channel struct {
 
 func (x *Channel) Reset() {
 	*x = Channel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +2057,7 @@ func (x *Channel) String() string {
 func (*Channel) ProtoMessage() {}
 
 func (x *Channel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +2070,7 @@ func (x *Channel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Channel.ProtoReflect.Descriptor instead.
 func (*Channel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Channel) GetNumber() int32 {
@@ -2058,7 +2141,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2153,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2083,7 +2166,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Link) GetName() []byte {
@@ -2124,7 +2207,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2219,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2232,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
@@ -2223,7 +2306,7 @@ type ClientEventsRequest struct {
 
 func (x *ClientEventsRequest) Reset() {
 	*x = ClientEventsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2318,7 @@ func (x *ClientEventsRequest) String() string {
 func (*ClientEventsRequest) ProtoMessage() {}
 
 func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2331,7 @@ func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventsRequest.ProtoReflect.Descriptor instead.
 func (*ClientEventsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ClientEventsRequest) GetTenant() []byte {
@@ -2302,7 +2385,7 @@ type ClientEventList struct {
 
 func (x *ClientEventList) Reset() {
 	*x = ClientEventList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2397,7 @@ func (x *ClientEventList) String() string {
 func (*ClientEventList) ProtoMessage() {}
 
 func (x *ClientEventList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2410,7 @@ func (x *ClientEventList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventList.ProtoReflect.Descriptor instead.
 func (*ClientEventList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ClientEventList) GetEvents() []*ClientEvent {
@@ -2356,7 +2439,7 @@ type ClientEvent struct {
 
 func (x *ClientEvent) Reset() {
 	*x = ClientEvent{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2451,7 @@ func (x *ClientEvent) String() string {
 func (*ClientEvent) ProtoMessage() {}
 
 func (x *ClientEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2464,7 @@ func (x *ClientEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEvent.ProtoReflect.Descriptor instead.
 func (*ClientEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ClientEvent) GetTime() int64 {
@@ -2468,7 +2551,7 @@ type StartTraceRequest struct {
 
 func (x *StartTraceRequest) Reset() {
 	*x = StartTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2563,7 @@ func (x *StartTraceRequest) String() string {
 func (*StartTraceRequest) ProtoMessage() {}
 
 func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2576,7 @@ func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTraceRequest.ProtoReflect.Descriptor instead.
 func (*StartTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StartTraceRequest) GetId() string {
@@ -2550,7 +2633,7 @@ type ReadTraceRequest struct {
 
 func (x *ReadTraceRequest) Reset() {
 	*x = ReadTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2562,7 +2645,7 @@ func (x *ReadTraceRequest) String() string {
 func (*ReadTraceRequest) ProtoMessage() {}
 
 func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2575,7 +2658,7 @@ func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTraceRequest.ProtoReflect.Descriptor instead.
 func (*ReadTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReadTraceRequest) GetId() string {
@@ -2621,7 +2704,7 @@ type TracePart struct {
 
 func (x *TracePart) Reset() {
 	*x = TracePart{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2716,7 @@ func (x *TracePart) String() string {
 func (*TracePart) ProtoMessage() {}
 
 func (x *TracePart) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2729,7 @@ func (x *TracePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracePart.ProtoReflect.Descriptor instead.
 func (*TracePart) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TracePart) GetNode() string {
@@ -2711,7 +2794,7 @@ type TracedPacket struct {
 
 func (x *TracedPacket) Reset() {
 	*x = TracedPacket{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2806,7 @@ func (x *TracedPacket) String() string {
 func (*TracedPacket) ProtoMessage() {}
 
 func (x *TracedPacket) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2819,7 @@ func (x *TracedPacket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedPacket.ProtoReflect.Descriptor instead.
 func (*TracedPacket) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TracedPacket) GetTime() int64 {
@@ -2825,7 +2908,7 @@ type DiagnosticsRequest struct {
 
 func (x *DiagnosticsRequest) Reset() {
 	*x = DiagnosticsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +2920,7 @@ func (x *DiagnosticsRequest) String() string {
 func (*DiagnosticsRequest) ProtoMessage() {}
 
 func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +2933,7 @@ func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*DiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DiagnosticsRequest) GetCpu() int64 {
@@ -2869,7 +2952,7 @@ type DiagnosticFiles struct {
 
 func (x *DiagnosticFiles) Reset() {
 	*x = DiagnosticFiles{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2881,7 +2964,7 @@ func (x *DiagnosticFiles) String() string {
 func (*DiagnosticFiles) ProtoMessage() {}
 
 func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2894,7 +2977,7 @@ func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFiles.ProtoReflect.Descriptor instead.
 func (*DiagnosticFiles) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DiagnosticFiles) GetFiles() map[string][]byte {
@@ -2914,7 +2997,7 @@ type LogLevelRequest struct {
 
 func (x *LogLevelRequest) Reset() {
 	*x = LogLevelRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2926,7 +3009,7 @@ func (x *LogLevelRequest) String() string {
 func (*LogLevelRequest) ProtoMessage() {}
 
 func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2939,7 +3022,7 @@ func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
 func (*LogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LogLevelRequest) GetLevel() string {
@@ -2966,7 +3049,7 @@ type NodeLogLevel struct {
 
 func (x *NodeLogLevel) Reset() {
 	*x = NodeLogLevel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2978,7 +3061,7 @@ func (x *NodeLogLevel) String() string {
 func (*NodeLogLevel) ProtoMessage() {}
 
 func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2991,7 +3074,7 @@ func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
 func (*NodeLogLevel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *NodeLogLevel) GetNode() string {
@@ -3018,7 +3101,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3113,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3126,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -3071,7 +3154,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3166,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3179,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -3132,7 +3215,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3144,7 +3227,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3157,7 +3240,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -3191,7 +3274,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3203,7 +3286,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3216,7 +3299,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -3237,7 +3320,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3332,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3345,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -3299,7 +3382,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3394,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3407,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -3354,7 +3437,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3366,7 +3449,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3379,7 +3462,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -3424,7 +3507,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3436,7 +3519,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3449,7 +3532,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Traffic) GetNode() string {
@@ -3496,7 +3579,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3508,7 +3591,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3521,7 +3604,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -3604,7 +3687,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3699,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3712,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -3786,6 +3869,183 @@ func (x *NodeFigures) GetAlarmsSince() map[string]int64 {
 	return nil
 }
 
+type AttemptsList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Series        []*Attempts            `protobuf:"bytes,1,rep,name=series,proto3" json:"series,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttemptsList) Reset() {
+	*x = AttemptsList{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttemptsList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttemptsList) ProtoMessage() {}
+
+func (x *AttemptsList) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttemptsList.ProtoReflect.Descriptor instead.
+func (*AttemptsList) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *AttemptsList) GetSeries() []*Attempts {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
+// Attempts is an attempts.Entry.
+type Attempts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Count         int64                  `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	First         int64                  `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"` // Unix milliseconds, like the following
+	Last          int64                  `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`
+	Pause         int64                  `protobuf:"varint,7,opt,name=pause,proto3" json:"pause,omitempty"` // milliseconds
+	Position      uint64                 `protobuf:"varint,8,opt,name=position,proto3" json:"position,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,9,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition     int32                  `protobuf:"varint,10,opt,name=partition,proto3" json:"partition,omitempty"`
+	Offset        int64                  `protobuf:"varint,11,opt,name=offset,proto3" json:"offset,omitempty"`
+	Detail        []byte                 `protobuf:"bytes,12,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Attempts) Reset() {
+	*x = Attempts{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Attempts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Attempts) ProtoMessage() {}
+
+func (x *Attempts) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Attempts.ProtoReflect.Descriptor instead.
+func (*Attempts) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *Attempts) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Attempts) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *Attempts) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Attempts) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Attempts) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Attempts) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Attempts) GetPause() int64 {
+	if x != nil {
+		return x.Pause
+	}
+	return 0
+}
+
+func (x *Attempts) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Attempts) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *Attempts) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Attempts) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Attempts) GetDetail() []byte {
+	if x != nil {
+		return x.Detail
+	}
+	return nil
+}
+
 // RecentRefusals is a kernel.RecentRefusals.
 type RecentRefusals struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3805,7 +4065,7 @@ type RecentRefusals struct {
 
 func (x *RecentRefusals) Reset() {
 	*x = RecentRefusals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3817,7 +4077,7 @@ func (x *RecentRefusals) String() string {
 func (*RecentRefusals) ProtoMessage() {}
 
 func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3830,7 +4090,7 @@ func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentRefusals.ProtoReflect.Descriptor instead.
 func (*RecentRefusals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RecentRefusals) GetOperation() string {
@@ -3921,7 +4181,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3933,7 +4193,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3946,7 +4206,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Failure) GetTask() string {
@@ -4033,7 +4293,7 @@ type RecentDiscards struct {
 
 func (x *RecentDiscards) Reset() {
 	*x = RecentDiscards{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +4305,7 @@ func (x *RecentDiscards) String() string {
 func (*RecentDiscards) ProtoMessage() {}
 
 func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4058,7 +4318,7 @@ func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
 func (*RecentDiscards) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecentDiscards) GetReason() uint32 {
@@ -4156,7 +4416,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4428,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4441,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Certificate) GetFile() []byte {
@@ -4209,7 +4469,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4221,7 +4481,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4234,7 +4494,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -4264,13 +4524,14 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\n" +
 	"*kernel/broker/status/statuspb/status.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\x1a\x1ckernel/kernelpb/kernel.proto\x1a9kernel/protocolstate/mqtt/session/sessionpb/listing.proto\x1a\x1fmetasvc/catalogpb/catalog.proto\"F\n" +
 	"\fObstacleList\x126\n" +
-	"\tobstacles\x18\x01 \x03(\v2\x18.trivium.status.ObstacleR\tobstacles\"\xe6\x02\n" +
+	"\tobstacles\x18\x01 \x03(\v2\x18.trivium.status.ObstacleR\tobstacles\"\xc9\x03\n" +
 	"\bObstacle\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.trivium.status.Obstacle.KindR\x04kind\x12;\n" +
 	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x1a\n" +
 	"\bmessages\x18\x03 \x01(\x03R\bmessages\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x03R\x05since\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\x03R\aomitted\"\x9d\x01\n" +
+	"\aomitted\x18\x05 \x01(\x03R\aomitted\x121\n" +
+	"\aretries\x18\x06 \x01(\v2\x17.trivium.status.RetriesR\aretries\"\xcd\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_FULL\x10\x01\x12\x11\n" +
@@ -4278,7 +4539,15 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x11KIND_DEAD_LETTERS\x10\x03\x12\x1a\n" +
 	"\x16KIND_HELD_DEAD_LETTERS\x10\x04\x12\x14\n" +
 	"\x10KIND_SESSION_LOG\x10\x05\x12\x14\n" +
-	"\x10KIND_TRANSACTION\x10\x06\"'\n" +
+	"\x10KIND_TRANSACTION\x10\x06\x12\x10\n" +
+	"\fKIND_RETRIES\x10\a\x12\x1c\n" +
+	"\x18KIND_DENIED_DEAD_LETTERS\x10\b\"_\n" +
+	"\aRetries\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x03 \x01(\x05R\n" +
+	"deliveries\"'\n" +
 	"\rLossesRequest\x12\x16\n" +
 	"\x06accept\x18\x01 \x01(\bR\x06accept\"8\n" +
 	"\bLossList\x12,\n" +
@@ -4352,13 +4621,14 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\bactivity\x18\x04 \x01(\rR\bactivity\x12\x18\n" +
 	"\aunacked\x18\x05 \x01(\x05R\aunacked\x12\x18\n" +
 	"\atimeout\x18\x06 \x01(\x03R\atimeout\x123\n" +
-	"\x06replay\x18\a \x03(\v2\x1b.trivium.datagroup.ProgressR\x06replay\"\xc0\x01\n" +
+	"\x06replay\x18\a \x03(\v2\x1b.trivium.datagroup.ProgressR\x06replay\"\xe7\x01\n" +
 	"\x05Route\x12\x16\n" +
 	"\x06routed\x18\x01 \x01(\x04R\x06routed\x12\x1a\n" +
 	"\brejected\x18\x02 \x01(\x04R\brejected\x12/\n" +
 	"\ablocked\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\ablocked\x12<\n" +
 	"\x0elast_rejection\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\rlastRejection\x12\x14\n" +
-	"\x05stuck\x18\x05 \x01(\bR\x05stuck\"!\n" +
+	"\x05stuck\x18\x05 \x01(\bR\x05stuck\x12%\n" +
+	"\x0erejected_since\x18\x06 \x01(\x03R\rrejectedSince\"!\n" +
 	"\rTopicsRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\fR\x03ids\":\n" +
 	"\tTopicList\x12-\n" +
@@ -4598,7 +4868,23 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1a>\n" +
 	"\x10AlarmsSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf6\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"@\n" +
+	"\fAttemptsList\x120\n" +
+	"\x06series\x18\x01 \x03(\v2\x18.trivium.status.AttemptsR\x06series\"\xa0\x02\n" +
+	"\bAttempts\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x03R\x05count\x12\x14\n" +
+	"\x05first\x18\x05 \x01(\x03R\x05first\x12\x12\n" +
+	"\x04last\x18\x06 \x01(\x03R\x04last\x12\x14\n" +
+	"\x05pause\x18\a \x01(\x03R\x05pause\x12\x1a\n" +
+	"\bposition\x18\b \x01(\x04R\bposition\x12\x14\n" +
+	"\x05topic\x18\t \x01(\fR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\n" +
+	" \x01(\x05R\tpartition\x12\x16\n" +
+	"\x06offset\x18\v \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06detail\x18\f \x01(\fR\x06detail\"\xf6\x01\n" +
 	"\x0eRecentRefusals\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\tR\toperation\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x14\n" +
@@ -4650,7 +4936,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x06Topics\x12\x1d.trivium.status.TopicsRequest\x1a\x19.trivium.status.TopicList\x12F\n" +
 	"\aBacklog\x12\x1e.trivium.status.BacklogRequest\x1a\x1b.trivium.status.BacklogSize\x12A\n" +
 	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList\x12@\n" +
-	"\tObstacles\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.status.ObstacleList2\x87\a\n" +
+	"\tObstacles\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.status.ObstacleList2\xce\a\n" +
 	"\aProcess\x12Q\n" +
 	"\vConnections\x12\".trivium.status.ConnectionsRequest\x1a\x1e.trivium.status.ConnectionList\x12F\n" +
 	"\x0fCloseConnection\x12\x1c.trivium.status.CloseRequest\x1a\x15.trivium.kernel.Empty\x12B\n" +
@@ -4658,7 +4944,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tExchanges\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.status.ExchangeList\x12C\n" +
 	"\x06Totals\x12\x1d.trivium.status.TotalsRequest\x1a\x1a.trivium.status.NodeTotals\x12:\n" +
 	"\x04Node\x12\x15.trivium.kernel.Empty\x1a\x1b.trivium.status.NodeFigures\x12T\n" +
-	"\fClientEvents\x12#.trivium.status.ClientEventsRequest\x1a\x1f.trivium.status.ClientEventList\x12I\n" +
+	"\fClientEvents\x12#.trivium.status.ClientEventsRequest\x1a\x1f.trivium.status.ClientEventList\x12E\n" +
+	"\x0eFutileAttempts\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.status.AttemptsList\x12I\n" +
 	"\bLogLevel\x12\x1f.trivium.status.LogLevelRequest\x1a\x1c.trivium.status.NodeLogLevel\x12F\n" +
 	"\n" +
 	"StartTrace\x12!.trivium.status.StartTraceRequest\x1a\x15.trivium.kernel.Empty\x12H\n" +
@@ -4679,172 +4966,179 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kernel_broker_status_statuspb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(Obstacle_Kind)(0),                   // 0: trivium.status.Obstacle.Kind
 	(*ObstacleList)(nil),                 // 1: trivium.status.ObstacleList
 	(*Obstacle)(nil),                     // 2: trivium.status.Obstacle
-	(*LossesRequest)(nil),                // 3: trivium.status.LossesRequest
-	(*LossList)(nil),                     // 4: trivium.status.LossList
-	(*Loss)(nil),                         // 5: trivium.status.Loss
-	(*Measure)(nil),                      // 6: trivium.status.Measure
-	(*ShareGroupsRequest)(nil),           // 7: trivium.status.ShareGroupsRequest
-	(*Detail)(nil),                       // 8: trivium.status.Detail
-	(*ShareGroupList)(nil),               // 9: trivium.status.ShareGroupList
-	(*ShareGroup)(nil),                   // 10: trivium.status.ShareGroup
-	(*Transaction)(nil),                  // 11: trivium.status.Transaction
-	(*QueuePoint)(nil),                   // 12: trivium.status.QueuePoint
-	(*BacklogSize)(nil),                  // 13: trivium.status.BacklogSize
-	(*ConsumerState)(nil),                // 14: trivium.status.ConsumerState
-	(*Route)(nil),                        // 15: trivium.status.Route
-	(*TopicsRequest)(nil),                // 16: trivium.status.TopicsRequest
-	(*TopicList)(nil),                    // 17: trivium.status.TopicList
-	(*Topic)(nil),                        // 18: trivium.status.Topic
-	(*Space)(nil),                        // 19: trivium.status.Space
-	(*Bounds)(nil),                       // 20: trivium.status.Bounds
-	(*BacklogRequest)(nil),               // 21: trivium.status.BacklogRequest
-	(*ConnectionsRequest)(nil),           // 22: trivium.status.ConnectionsRequest
-	(*ConnectionList)(nil),               // 23: trivium.status.ConnectionList
-	(*Connection)(nil),                   // 24: trivium.status.Connection
-	(*Address)(nil),                      // 25: trivium.status.Address
-	(*TLS)(nil),                          // 26: trivium.status.TLS
-	(*Channel)(nil),                      // 27: trivium.status.Channel
-	(*Link)(nil),                         // 28: trivium.status.Link
-	(*Consumer)(nil),                     // 29: trivium.status.Consumer
-	(*ClientEventsRequest)(nil),          // 30: trivium.status.ClientEventsRequest
-	(*ClientEventList)(nil),              // 31: trivium.status.ClientEventList
-	(*ClientEvent)(nil),                  // 32: trivium.status.ClientEvent
-	(*StartTraceRequest)(nil),            // 33: trivium.status.StartTraceRequest
-	(*ReadTraceRequest)(nil),             // 34: trivium.status.ReadTraceRequest
-	(*TracePart)(nil),                    // 35: trivium.status.TracePart
-	(*TracedPacket)(nil),                 // 36: trivium.status.TracedPacket
-	(*DiagnosticsRequest)(nil),           // 37: trivium.status.DiagnosticsRequest
-	(*DiagnosticFiles)(nil),              // 38: trivium.status.DiagnosticFiles
-	(*LogLevelRequest)(nil),              // 39: trivium.status.LogLevelRequest
-	(*NodeLogLevel)(nil),                 // 40: trivium.status.NodeLogLevel
-	(*CloseRequest)(nil),                 // 41: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 42: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 43: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 44: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 45: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 46: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 47: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 48: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 49: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 50: trivium.status.NodeFigures
-	(*RecentRefusals)(nil),               // 51: trivium.status.RecentRefusals
-	(*Failure)(nil),                      // 52: trivium.status.Failure
-	(*RecentDiscards)(nil),               // 53: trivium.status.RecentDiscards
-	(*Certificate)(nil),                  // 54: trivium.status.Certificate
-	(*Listener)(nil),                     // 55: trivium.status.Listener
-	nil,                                  // 56: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 57: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 58: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 59: trivium.status.NodeFigures.AlarmsEntry
-	nil,                                  // 60: trivium.status.NodeFigures.AlarmsSinceEntry
-	(*kernelpb.ShareGroupAddress)(nil),   // 61: trivium.kernel.ShareGroupAddress
-	(*datagrouppb.ShareGroup)(nil),       // 62: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 63: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 64: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 65: trivium.catalog.Argument
-	(*kernelpb.Empty)(nil),               // 66: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 67: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 68: trivium.session.SubscriberList
+	(*Retries)(nil),                      // 3: trivium.status.Retries
+	(*LossesRequest)(nil),                // 4: trivium.status.LossesRequest
+	(*LossList)(nil),                     // 5: trivium.status.LossList
+	(*Loss)(nil),                         // 6: trivium.status.Loss
+	(*Measure)(nil),                      // 7: trivium.status.Measure
+	(*ShareGroupsRequest)(nil),           // 8: trivium.status.ShareGroupsRequest
+	(*Detail)(nil),                       // 9: trivium.status.Detail
+	(*ShareGroupList)(nil),               // 10: trivium.status.ShareGroupList
+	(*ShareGroup)(nil),                   // 11: trivium.status.ShareGroup
+	(*Transaction)(nil),                  // 12: trivium.status.Transaction
+	(*QueuePoint)(nil),                   // 13: trivium.status.QueuePoint
+	(*BacklogSize)(nil),                  // 14: trivium.status.BacklogSize
+	(*ConsumerState)(nil),                // 15: trivium.status.ConsumerState
+	(*Route)(nil),                        // 16: trivium.status.Route
+	(*TopicsRequest)(nil),                // 17: trivium.status.TopicsRequest
+	(*TopicList)(nil),                    // 18: trivium.status.TopicList
+	(*Topic)(nil),                        // 19: trivium.status.Topic
+	(*Space)(nil),                        // 20: trivium.status.Space
+	(*Bounds)(nil),                       // 21: trivium.status.Bounds
+	(*BacklogRequest)(nil),               // 22: trivium.status.BacklogRequest
+	(*ConnectionsRequest)(nil),           // 23: trivium.status.ConnectionsRequest
+	(*ConnectionList)(nil),               // 24: trivium.status.ConnectionList
+	(*Connection)(nil),                   // 25: trivium.status.Connection
+	(*Address)(nil),                      // 26: trivium.status.Address
+	(*TLS)(nil),                          // 27: trivium.status.TLS
+	(*Channel)(nil),                      // 28: trivium.status.Channel
+	(*Link)(nil),                         // 29: trivium.status.Link
+	(*Consumer)(nil),                     // 30: trivium.status.Consumer
+	(*ClientEventsRequest)(nil),          // 31: trivium.status.ClientEventsRequest
+	(*ClientEventList)(nil),              // 32: trivium.status.ClientEventList
+	(*ClientEvent)(nil),                  // 33: trivium.status.ClientEvent
+	(*StartTraceRequest)(nil),            // 34: trivium.status.StartTraceRequest
+	(*ReadTraceRequest)(nil),             // 35: trivium.status.ReadTraceRequest
+	(*TracePart)(nil),                    // 36: trivium.status.TracePart
+	(*TracedPacket)(nil),                 // 37: trivium.status.TracedPacket
+	(*DiagnosticsRequest)(nil),           // 38: trivium.status.DiagnosticsRequest
+	(*DiagnosticFiles)(nil),              // 39: trivium.status.DiagnosticFiles
+	(*LogLevelRequest)(nil),              // 40: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 41: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 42: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 43: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 44: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 45: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 46: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 47: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 48: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 49: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 50: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 51: trivium.status.NodeFigures
+	(*AttemptsList)(nil),                 // 52: trivium.status.AttemptsList
+	(*Attempts)(nil),                     // 53: trivium.status.Attempts
+	(*RecentRefusals)(nil),               // 54: trivium.status.RecentRefusals
+	(*Failure)(nil),                      // 55: trivium.status.Failure
+	(*RecentDiscards)(nil),               // 56: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 57: trivium.status.Certificate
+	(*Listener)(nil),                     // 58: trivium.status.Listener
+	nil,                                  // 59: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 60: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 61: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 62: trivium.status.NodeFigures.AlarmsEntry
+	nil,                                  // 63: trivium.status.NodeFigures.AlarmsSinceEntry
+	(*kernelpb.ShareGroupAddress)(nil),   // 64: trivium.kernel.ShareGroupAddress
+	(*datagrouppb.ShareGroup)(nil),       // 65: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 66: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 67: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 68: trivium.catalog.Argument
+	(*kernelpb.Empty)(nil),               // 69: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 70: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 71: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.ObstacleList.obstacles:type_name -> trivium.status.Obstacle
 	0,  // 1: trivium.status.Obstacle.kind:type_name -> trivium.status.Obstacle.Kind
-	61, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
-	5,  // 3: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	62, // 4: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
-	8,  // 5: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
-	10, // 6: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
-	6,  // 7: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
-	13, // 8: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
-	12, // 9: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	63, // 10: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
-	14, // 11: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
-	15, // 12: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
-	19, // 13: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
-	11, // 14: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	63, // 15: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	64, // 16: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	64, // 17: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
-	18, // 18: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
-	6,  // 19: trivium.status.Topic.measure:type_name -> trivium.status.Measure
-	20, // 20: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
-	19, // 21: trivium.status.Topic.space:type_name -> trivium.status.Space
-	11, // 22: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
-	24, // 23: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
-	25, // 24: trivium.status.Connection.remote:type_name -> trivium.status.Address
-	25, // 25: trivium.status.Connection.local:type_name -> trivium.status.Address
-	26, // 26: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	65, // 27: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
-	6,  // 28: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
-	27, // 29: trivium.status.Connection.channels:type_name -> trivium.status.Channel
-	29, // 30: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
-	6,  // 31: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	28, // 32: trivium.status.Channel.links:type_name -> trivium.status.Link
-	61, // 33: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	65, // 34: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
-	32, // 35: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
-	25, // 36: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	56, // 37: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
-	36, // 38: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	57, // 39: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
-	45, // 40: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	6,  // 41: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	48, // 42: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	49, // 43: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	58, // 44: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	59, // 45: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	55, // 46: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	53, // 47: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
-	54, // 48: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
-	51, // 49: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
-	52, // 50: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
-	60, // 51: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
-	25, // 52: trivium.status.Listener.address:type_name -> trivium.status.Address
-	6,  // 53: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	7,  // 54: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	16, // 55: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	21, // 56: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	3,  // 57: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	66, // 58: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
-	22, // 59: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	41, // 60: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	42, // 61: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	66, // 62: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	46, // 63: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	66, // 64: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	30, // 65: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	39, // 66: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	33, // 67: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	34, // 68: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	37, // 69: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	67, // 70: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	9,  // 71: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	17, // 72: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	13, // 73: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	4,  // 74: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	1,  // 75: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
-	23, // 76: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	66, // 77: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	43, // 78: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	44, // 79: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	47, // 80: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	50, // 81: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	31, // 82: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	40, // 83: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	66, // 84: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	35, // 85: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	38, // 86: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	68, // 87: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	71, // [71:88] is the sub-list for method output_type
-	54, // [54:71] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	64, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
+	3,  // 3: trivium.status.Obstacle.retries:type_name -> trivium.status.Retries
+	6,  // 4: trivium.status.LossList.losses:type_name -> trivium.status.Loss
+	65, // 5: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	9,  // 6: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
+	11, // 7: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
+	7,  // 8: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
+	14, // 9: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
+	13, // 10: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
+	66, // 11: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	15, // 12: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
+	16, // 13: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
+	20, // 14: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
+	12, // 15: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
+	66, // 16: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	67, // 17: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	67, // 18: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	19, // 19: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
+	7,  // 20: trivium.status.Topic.measure:type_name -> trivium.status.Measure
+	21, // 21: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
+	20, // 22: trivium.status.Topic.space:type_name -> trivium.status.Space
+	12, // 23: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
+	25, // 24: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
+	26, // 25: trivium.status.Connection.remote:type_name -> trivium.status.Address
+	26, // 26: trivium.status.Connection.local:type_name -> trivium.status.Address
+	27, // 27: trivium.status.Connection.tls:type_name -> trivium.status.TLS
+	68, // 28: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	7,  // 29: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
+	28, // 30: trivium.status.Connection.channels:type_name -> trivium.status.Channel
+	30, // 31: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
+	7,  // 32: trivium.status.Channel.measure:type_name -> trivium.status.Measure
+	29, // 33: trivium.status.Channel.links:type_name -> trivium.status.Link
+	64, // 34: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	68, // 35: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	33, // 36: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
+	26, // 37: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
+	59, // 38: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	37, // 39: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
+	60, // 40: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	46, // 41: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	7,  // 42: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	49, // 43: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	50, // 44: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	61, // 45: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	62, // 46: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	58, // 47: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	56, // 48: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	57, // 49: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	54, // 50: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
+	55, // 51: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
+	63, // 52: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
+	53, // 53: trivium.status.AttemptsList.series:type_name -> trivium.status.Attempts
+	26, // 54: trivium.status.Listener.address:type_name -> trivium.status.Address
+	7,  // 55: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	8,  // 56: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	17, // 57: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	22, // 58: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	4,  // 59: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	69, // 60: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
+	23, // 61: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	42, // 62: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	43, // 63: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	69, // 64: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	47, // 65: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	69, // 66: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	31, // 67: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	69, // 68: trivium.status.Process.FutileAttempts:input_type -> trivium.kernel.Empty
+	40, // 69: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	34, // 70: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	35, // 71: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	38, // 72: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	70, // 73: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	10, // 74: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	18, // 75: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	14, // 76: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	5,  // 77: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	1,  // 78: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
+	24, // 79: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	69, // 80: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	44, // 81: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	45, // 82: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	48, // 83: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	51, // 84: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	32, // 85: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	52, // 86: trivium.status.Process.FutileAttempts:output_type -> trivium.status.AttemptsList
+	41, // 87: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	69, // 88: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	36, // 89: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	39, // 90: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	71, // 91: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	74, // [74:92] is the sub-list for method output_type
+	56, // [56:74] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -4852,14 +5146,14 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 	if File_kernel_broker_status_statuspb_status_proto != nil {
 		return
 	}
-	file_kernel_broker_status_statuspb_status_proto_msgTypes[9].OneofWrappers = []any{}
+	file_kernel_broker_status_statuspb_status_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   60,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

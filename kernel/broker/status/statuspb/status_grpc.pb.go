@@ -292,6 +292,7 @@ const (
 	Process_Totals_FullMethodName          = "/trivium.status.Process/Totals"
 	Process_Node_FullMethodName            = "/trivium.status.Process/Node"
 	Process_ClientEvents_FullMethodName    = "/trivium.status.Process/ClientEvents"
+	Process_FutileAttempts_FullMethodName  = "/trivium.status.Process/FutileAttempts"
 	Process_LogLevel_FullMethodName        = "/trivium.status.Process/LogLevel"
 	Process_StartTrace_FullMethodName      = "/trivium.status.Process/StartTrace"
 	Process_ReadTrace_FullMethodName       = "/trivium.status.Process/ReadTrace"
@@ -313,6 +314,8 @@ type ProcessClient interface {
 	Totals(ctx context.Context, in *TotalsRequest, opts ...grpc.CallOption) (*NodeTotals, error)
 	Node(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*NodeFigures, error)
 	ClientEvents(ctx context.Context, in *ClientEventsRequest, opts ...grpc.CallOption) (*ClientEventList, error)
+	// FutileAttempts is attempts.Log.Futile.
+	FutileAttempts(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*AttemptsList, error)
 	// LogLevel returns the node's log level, after changing it if the request says so.
 	LogLevel(ctx context.Context, in *LogLevelRequest, opts ...grpc.CallOption) (*NodeLogLevel, error)
 	// StartTrace is packettrace.Tracer.Start.
@@ -403,6 +406,16 @@ func (c *processClient) ClientEvents(ctx context.Context, in *ClientEventsReques
 	return out, nil
 }
 
+func (c *processClient) FutileAttempts(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*AttemptsList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AttemptsList)
+	err := c.cc.Invoke(ctx, Process_FutileAttempts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *processClient) LogLevel(ctx context.Context, in *LogLevelRequest, opts ...grpc.CallOption) (*NodeLogLevel, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(NodeLogLevel)
@@ -467,6 +480,8 @@ type ProcessServer interface {
 	Totals(context.Context, *TotalsRequest) (*NodeTotals, error)
 	Node(context.Context, *kernelpb.Empty) (*NodeFigures, error)
 	ClientEvents(context.Context, *ClientEventsRequest) (*ClientEventList, error)
+	// FutileAttempts is attempts.Log.Futile.
+	FutileAttempts(context.Context, *kernelpb.Empty) (*AttemptsList, error)
 	// LogLevel returns the node's log level, after changing it if the request says so.
 	LogLevel(context.Context, *LogLevelRequest) (*NodeLogLevel, error)
 	// StartTrace is packettrace.Tracer.Start.
@@ -506,6 +521,9 @@ func (UnimplementedProcessServer) Node(context.Context, *kernelpb.Empty) (*NodeF
 }
 func (UnimplementedProcessServer) ClientEvents(context.Context, *ClientEventsRequest) (*ClientEventList, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClientEvents not implemented")
+}
+func (UnimplementedProcessServer) FutileAttempts(context.Context, *kernelpb.Empty) (*AttemptsList, error) {
+	return nil, status.Error(codes.Unimplemented, "method FutileAttempts not implemented")
 }
 func (UnimplementedProcessServer) LogLevel(context.Context, *LogLevelRequest) (*NodeLogLevel, error) {
 	return nil, status.Error(codes.Unimplemented, "method LogLevel not implemented")
@@ -668,6 +686,24 @@ func _Process_ClientEvents_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Process_FutileAttempts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(kernelpb.Empty)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProcessServer).FutileAttempts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Process_FutileAttempts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProcessServer).FutileAttempts(ctx, req.(*kernelpb.Empty))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Process_LogLevel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(LogLevelRequest)
 	if err := dec(in); err != nil {
@@ -792,6 +828,10 @@ var Process_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClientEvents",
 			Handler:    _Process_ClientEvents_Handler,
+		},
+		{
+			MethodName: "FutileAttempts",
+			Handler:    _Process_FutileAttempts_Handler,
 		},
 		{
 			MethodName: "LogLevel",

@@ -131,8 +131,10 @@ type Status struct {
 	Unroutable    uint64                 `protobuf:"varint,8,opt,name=unroutable,proto3" json:"unroutable,omitempty"`
 	DeadLettered  uint64                 `protobuf:"varint,9,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	Filtered      uint64                 `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
-	Stuck         bool                   `protobuf:"varint,11,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and is not expected to recover by itself
+	Stuck         bool                   `protobuf:"varint,11,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and needs an operator
 	Expired       uint64                 `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
+	RefusedSince  int64                  `protobuf:"varint,13,opt,name=refused_since,json=refusedSince,proto3" json:"refused_since,omitempty"`
+	LastRefusal   []byte                 `protobuf:"bytes,14,opt,name=last_refusal,json=lastRefusal,proto3" json:"last_refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +251,20 @@ func (x *Status) GetExpired() uint64 {
 		return x.Expired
 	}
 	return 0
+}
+
+func (x *Status) GetRefusedSince() int64 {
+	if x != nil {
+		return x.RefusedSince
+	}
+	return 0
+}
+
+func (x *Status) GetLastRefusal() []byte {
+	if x != nil {
+		return x.LastRefusal
+	}
+	return nil
 }
 
 type RoomRequest struct {
@@ -591,7 +607,7 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\vwithout_lag\x18\x02 \x01(\bR\n" +
 	"withoutLag\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xc0\x02\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\x88\x03\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -608,7 +624,9 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\bfiltered\x18\n" +
 	" \x01(\x04R\bfiltered\x12\x14\n" +
 	"\x05stuck\x18\v \x01(\bR\x05stuck\x12\x18\n" +
-	"\aexpired\x18\f \x01(\x04R\aexpired\"9\n" +
+	"\aexpired\x18\f \x01(\x04R\aexpired\x12#\n" +
+	"\rrefused_since\x18\r \x01(\x03R\frefusedSince\x12!\n" +
+	"\flast_refusal\x18\x0e \x01(\fR\vlastRefusal\"9\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +

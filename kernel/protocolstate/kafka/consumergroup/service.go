@@ -20,6 +20,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -36,6 +37,8 @@ type Config struct {
 	WriteOffsets func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error
 	// Storage is quota.Service.Storage.
 	Storage func(tenant string) *quota.Storage
+	// Attempts gets the failed attempts of groups. It may be nil.
+	Attempts *attempts.Log
 	// Retention is how long a group without members or commits keeps its offsets; 0 is 7 days.
 	Retention time.Duration
 	Now       func() time.Time

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -25,6 +26,7 @@ type Config struct {
 	Host     *leader.Host
 	Topology *topology.Service
 	Discards *kernel.Discards
+	Attempts *attempts.Log // may be nil
 	// BacklogBytes, BacklogMessages and BacklogAge limit the backlog of a session; 0 means no limit.
 	// Beyond them the oldest messages are dropped, within some seconds. Expired ones do not count.
 	BacklogBytes, BacklogMessages int64

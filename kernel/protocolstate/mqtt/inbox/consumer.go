@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -41,6 +42,8 @@ type consumer struct {
 	to      kernel.Receiver
 	epoch   uint64 // of the attachment that it belongs to
 	remote  bool   // its client is on another node
+
+	retried atomic.Bool // it has got a redelivery, and has acknowledged nothing since
 
 	busy  sync.Mutex // held during a delivery; acquired before box.mu
 	quiet bool       // the receiver gets no more calls; guarded by busy
@@ -219,6 +222,9 @@ func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	defer c.box.mu.Unlock()
 
 	n := c.settle(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+	if n > 0 && (o == kernel.Accept || o == kernel.Reject) {
+		c.countCompletion()
+	}
 	if o == kernel.Reject {
 		c.box.discard(kernel.DiscardRejected, n, c.session.clientID)
 	}
@@ -307,6 +313,7 @@ func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err 
 
 	v, err := b.readRecord(b.partition.Cursor(r.Offset), r.Offset, c.session.clientID)
 	if v != nil {
+		c.countRetry(v) // a resumed session reads the messages that it sends again
 		fn(v)
 	}
 	return v != nil, err
@@ -330,6 +337,7 @@ func (c *consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 func (c *consumer) AcceptQoS2(id kernel.QoS2ID, _ int32, _ int64) {
 	c.changeFlow(&outcome{packetID: id.PacketID}, func(s *session) error {
 		s.receive(id)
+		c.countCompletion()
 		return nil
 	})
 }

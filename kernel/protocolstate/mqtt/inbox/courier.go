@@ -55,6 +55,9 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 	case limited && size >= kernel.LargeDelivery && !flow.Admit(len(co.batch), size):
 		done = 0
 	default:
+		if first := &co.batch[0]; first.Redelivered { // redeliveries come first
+			c.countRetry(first.Record)
+		}
 		c.to.Deliver(co.batch)
 		b.x.service.delivered.Add(uint64(len(co.batch)))
 	}
