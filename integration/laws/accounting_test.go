@@ -5,179 +5,144 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"testing"
+	"time"
 )
 
-// denied stands for all the reasons whose names end in "_denied".
-const denied = "denied"
+// Reasons that differ from those of the metric.
+const (
+	denied   = "denied"   // stands for all the reasons whose names end in "_denied"
+	filtered = "filtered" // a copy does not match the filter of a shovel
+)
 
-// A loss is an acknowledged message that a destination has neither delivered, kept nor passed on.
+// A loss is a message that a destination has neither delivered nor passed on.
 type loss struct {
-	message message
+	message *message
 	at      *destination
-	reasons []string // those that the installation explains
-	excused bool     // by an exception
+	reasons []string // for which it may have been discarded. A loss without any is unexplained
 }
 
-// checkAccounting checks the first law. It reads all destinations, which empties the queues and sessions.
-func (r *run) checkAccounting() *violation {
-	return r.await(accounting, "a destination cannot be read", func() error {
-		if err := r.readAll(); err != nil {
-			return err
+// checkLosses checks that each acknowledged message has arrived, or was discarded for a reason that explains it and was
+// counted. All queues must have been read to their ends.
+func (l *ledger) checkLosses(counted map[string]int) *violation {
+	var toCount []loss
+	for _, lost := range l.losses() {
+		if len(lost.reasons) == 0 {
+			return broken(accounting, "an acknowledged message is lost", "%s %s lacks %s, and nothing explains that%s",
+				lost.at.kind, lost.at.name, lost.message.id, l.describe(lost.message))
 		}
-		if err := r.checkRetained(); err != nil {
-			return err
-		}
-
-		counted := r.discards()
-		l, ok := firstUncounted(r.losses(), counted)
-		if !ok {
-			return nil
-		}
-		detail := fmt.Sprintf("%s %s lacks %s; the installation explains the reasons %v, and the broker has counted %v",
-			l.at.kind, l.at.name, l.message.body, l.reasons, counted)
-		return &violation{law: accounting, kind: "an acknowledged message is lost", detail: detail}
-	})
-}
-
-// readAll reads every destination to its end.
-func (r *run) readAll() error {
-	for {
-		backlogs, err := r.backlogs()
-		if err != nil {
-			return err
-		}
-
-		var waiting []string
-		for _, name := range slices.Sorted(maps.Keys(backlogs)) {
-			if backlogs[name].size() > 0 {
-				waiting = append(waiting, name)
-			}
-		}
-		if len(waiting) == 0 {
-			break
-		}
-
-		taken := 0
-		for _, name := range waiting {
-			n, err := r.drain(name, backlogs[name])
-			if err != nil {
-				return err
-			}
-			taken += n
-		}
-		if taken == 0 {
-			return fmt.Errorf("%v have messages, and deliver none", waiting)
+		if !since(lost.message.during.from).hasAny(l.restarts) {
+			toCount = append(toCount, lost)
 		}
 	}
-	return r.readTopicsAndSessions()
-}
 
-func (r *run) readTopicsAndSessions() error {
-	for _, d := range r.destinations {
-		var result outcome
-		switch {
-		case d.life.to != forever:
-		case d.kind == topicKind:
-			result = r.readTopic(d.name)
-		case d.kind == sessionKind:
-			result = r.resume(0, d.name)
-		case d.kind == endpointKind:
-			result = r.readEndpoint(d)
-		}
-		if result.err != nil {
-			return fmt.Errorf("%s %s: %w", d.kind, d.name, result.err)
-		}
+	if lost, ok := firstUncounted(toCount, counted); ok {
+		return broken(accounting, "a discard is not counted", "%s %s lacks %s, which %v would explain; the broker has counted %v%s",
+			lost.at.kind, lost.at.name, lost.message.id, slices.Compact(lost.reasons), counted, l.describe(lost.message))
 	}
 	return nil
 }
 
-// discards returns the discards of all nodes since the run began, by reason.
-func (r *run) discards() map[string]int {
-	sums := map[string]int{}
-	add := func(counts map[string]int) {
-		for reason, count := range counts {
-			if strings.HasSuffix(reason, "_"+denied) {
-				reason = denied
-			}
-			sums[reason] += count
-		}
-	}
-
-	add(r.counted)
-	for _, n := range r.cluster.Nodes {
-		add(r.discardsOf(n))
-	}
-	return sums
-}
-
-func (r *run) losses() (all []loss) {
-	for _, m := range r.sent() {
-		if !m.acknowledged() {
+// losses returns a loss for each acknowledged message and each destination that certainly had to receive it.
+func (l *ledger) losses() (all []loss) {
+	for _, m := range l.messages {
+		if !m.isAcknowledged() {
 			continue
 		}
-		for _, d := range r.certain(m.to, m.during) {
-			if !r.arrived(m, d) {
-				l := loss{message: m, at: d}
-				r.explain(&l, d)
-				all = append(all, l)
+
+		publish := l.publish(m)
+		for _, d := range l.certain(m.to, m.during) {
+			lost, isLost := l.trace(m, d)
+			if !isLost {
+				continue
 			}
+
+			if l.mayBeWithheld(m, d) {
+				// A session counts a denial only if the message reaches its connection.
+				wasReturned := m.answer == unroutable && !m.protocol.isMQTT()
+				if wasReturned || d.kind == sessionKind || m.manner == asWill || m.to.exchange == later {
+					continue
+				}
+				lost.reasons = append(lost.reasons, denied)
+			}
+			if publish.refused != "" && l.mayRefuse(m, m.to, m.during) {
+				lost.reasons = append(lost.reasons, publish.refused)
+			}
+			all = append(all, lost)
 		}
 	}
 	return all
 }
 
-// arrived reports whether a message was read from a destination, or wherever that has passed it on.
-func (r *run) arrived(m message, d *destination) bool {
-	if r.received[d.name][m.body] {
-		return true
-	}
-
-	has := func(next *destination) bool { return r.arrived(m, next) }
-	lacks := func(next *destination) bool { return !has(next) }
-	for _, target := range d.targets() {
-		// The time of a transfer is unknown, so only what has existed ever since the publish must have it.
-		certain := r.certain(target, period{m.during.from, forever})
-
-		// Neither the copy that a route makes nor a retained message needs a subscriber.
-		retained := m.retain && target.exchange == mqttExchange
-		if len(certain) == 0 && (d.kind == routeKind || retained) {
-			return true
-		}
-		if slices.ContainsFunc(r.possible(m.during.from, target), has) && !slices.ContainsFunc(certain, lacks) {
-			return true
-		}
-	}
-	return false
+// isAccepted reports whether a client has taken a message from a destination.
+func (l *ledger) isAccepted(d *destination, id string) bool {
+	return slices.ContainsFunc(l.deliveries[d][id], func(got delivery) bool { return got.disposition == accept })
 }
 
-// explain adds the reasons for which a destination, or one behind it, may have discarded the message.
-func (r *run) explain(l *loss, d *destination) {
-	for _, reason := range slices.Sorted(maps.Keys(d.reasons)) {
-		if d.reasons[reason] >= l.message.during.from {
-			l.reasons = append(l.reasons, reason)
-			l.excused = l.excused || excused(l.message, d, reason)
+// trace follows a message from a destination that had to receive it. The message is not lost if a client has taken it
+// there, or if it is not lost behind one of its exits.
+func (l *ledger) trace(m *message, d *destination) (lost loss, isLost bool) {
+	if l.isAccepted(d, m.id) {
+		return loss{}, false
+	}
+
+	lost = loss{message: m, at: d}
+	a := l.arrivals[d][m.id]
+	if a == nil { // a denial has kept it out
+		return lost, true
+	}
+
+	for _, e := range a.exits {
+		behind, isLost := l.traceExit(m, d, e)
+		if !isLost || slices.Contains(behind.reasons, excused) {
+			return loss{}, false
+		}
+		lost.at = behind.at
+		lost.reasons = append(lost.reasons, behind.reasons...)
+	}
+	return lost, true
+}
+
+// traceExit follows a message that has left a destination by an exit.
+func (l *ledger) traceExit(m *message, from *destination, e exit) (lost loss, isLost bool) {
+	lost = loss{message: m, at: from}
+	if e.to == nil {
+		lost.reasons = []string{e.reason}
+		return lost, true
+	}
+
+	// Every certain destination needs the message. If there is none, any possible one will do.
+	certain := l.certain(*e.to, e.during)
+	for _, next := range certain {
+		behind, lacks := l.trace(m, next)
+		if !lacks {
+			continue
+		}
+
+		isLost = true
+		if len(behind.reasons) == 0 {
+			lost = behind
+			break
+		}
+		lost.at = behind.at
+		lost.reasons = append(lost.reasons, behind.reasons...)
+	}
+
+	if len(certain) == 0 {
+		isLost = true
+		for _, next := range l.possible(*e.to, e.during) {
+			behind, lacks := l.trace(m, next)
+			isLost = isLost && lacks
+			lost.reasons = append(lost.reasons, behind.reasons...)
+		}
+		if e.unroutable != "" {
+			lost.reasons = append(lost.reasons, e.unroutable)
 		}
 	}
 
-	if d.kind == queueKind && !strings.Contains(l.message.body, d.filter) {
-		l.reasons = append(l.reasons, filtered)
+	if isLost && e.refused != "" && l.mayRefuse(m, *e.to, e.during) {
+		lost.reasons = append(lost.reasons, e.refused)
 	}
-
-	users := append([]string{l.message.user}, d.users...)
-	if log := r.destination(d.log); log != nil {
-		users = append(users, log.users...)
-	}
-	if slices.ContainsFunc(users, func(user string) bool { return r.denied[user] }) {
-		l.reasons = append(l.reasons, denied)
-		l.excused = l.excused || excused(l.message, d, denied)
-	}
-
-	for _, next := range r.possible(l.message.during.from, d.targets()...) {
-		if !r.arrived(l.message, next) {
-			r.explain(l, next)
-		}
-	}
+	return lost, isLost
 }
 
 // firstUncounted gives each loss a counted discard of its own, with one of its reasons. It returns a loss
@@ -206,69 +171,181 @@ func firstUncounted(losses []loss, counted map[string]int) (loss, bool) {
 		return false
 	}
 
-	// A denial keeps a message from a log, and is counted once for all the share groups and routes of that log.
-	type denial struct{ body, log string }
-	denials := map[denial]bool{}
+	// These stop a message before it is copied, so one discard may stand for several destinations.
+	isPerMessage := func(reason string) bool {
+		return reason == denied || reason == "will_failed" || reason == "delayed_failed"
+	}
+	stopped := map[*message]bool{}
 	for _, l := range losses {
-		if slices.Contains(l.reasons, denied) {
-			key := denial{l.message.body, l.at.log}
-			if key.log == "" {
-				key.log = l.at.name
-			}
-			if denials[key] {
+		if slices.ContainsFunc(l.reasons, isPerMessage) {
+			if stopped[l.message] {
 				continue
 			}
-			denials[key] = true
+			stopped[l.message] = true
 		}
-		if !l.excused && !assign(l, map[string]bool{}) {
+		if !assign(l, map[string]bool{}) {
 			return l, true
 		}
 	}
 	return loss{}, false
 }
 
-// checkRetained checks that each MQTT topic retains its last acknowledged message, or one that may be later.
-func (r *run) checkRetained() error {
-	var list struct {
-		Messages []struct{ Topic, Payload string }
-	}
-	if err := r.get("mqtt/retained/%2F", &list); err != nil {
-		return err
-	}
-	stored := map[string]string{}
-	for _, m := range list.Messages {
-		stored[m.Topic] = m.Payload
-	}
-
-	sent := r.sent()
-	for _, m := range sent {
-		replaces := func(other message) bool {
-			later := other.to == m.to && other.during.to >= m.during.from
-			shovelled := other.to != m.to && slices.Contains(commandKeys, m.to.key)
-			return other.retain && other.body == stored[m.to.key] && (later || shovelled)
+// discards returns the discards of the running processes by reason, with the copies that shovels have filtered out.
+func (r *run) discards() map[string]int {
+	sums := map[string]int{}
+	for _, at := range r.brokers() {
+		sums[filtered] += int(at.MetricOrZero(r.t, `trivium_shovel_messages_total{outcome="filtered"}`))
+		for reason, count := range at.Discards(r.t) {
+			if strings.HasSuffix(reason, "_"+denied) {
+				reason = denied
+			}
+			sums[reason] += count
 		}
-		if m.retain && m.acknowledged() && !slices.ContainsFunc(sent, replaces) {
-			detail := fmt.Sprintf("%s retains %q, want %s or a later one", m.to.key, stored[m.to.key], m.body)
-			return &violation{law: accounting, kind: "a retained message is lost", detail: detail}
+	}
+	return sums
+}
+
+// checkDeliveries checks that no client has received what it should not have.
+func (l *ledger) checkDeliveries() *violation {
+	for _, d := range l.destinations {
+		for _, id := range slices.Sorted(maps.Keys(l.deliveries[d])) {
+			m := l.byID[id]
+			if m == nil {
+				return broken(accounting, "a message was never published", "%s %s has delivered %.100q", d.kind, d.name, id)
+			}
+
+			if found := l.checkDelivered(d, m); found != nil {
+				found.detail = fmt.Sprintf("%s %s has delivered %s %s%s", d.kind, d.name, id, found.detail, l.describe(m))
+				return found
+			}
 		}
 	}
 	return nil
 }
 
-func TestEachLossNeedsItsOwnDiscard(t *testing.T) {
-	at := &destination{name: "jobs"}
-	losses := []loss{{at: at, reasons: []string{"expired", "purged"}}, {at: at, reasons: []string{"expired"}}}
-	for _, c := range []struct {
-		counted map[string]int
-		want    bool
-	}{
-		{map[string]int{"expired": 1, "purged": 1}, false},
-		{map[string]int{"expired": 2}, false},
-		{map[string]int{"expired": 1}, true},
-		{map[string]int{"purged": 2, "rejected": 5}, true},
-	} {
-		if _, got := firstUncounted(losses, c.counted); got != c.want {
-			t.Errorf("with the discards %v, a loss is uncounted: got %v, want %v", c.counted, got, c.want)
+// checkDelivered checks the deliveries of one message from one destination.
+func (l *ledger) checkDelivered(d *destination, m *message) *violation {
+	a := l.arrivals[d][m.id]
+	switch {
+	case a == nil && slices.Contains(l.possible(m.to, m.during), d):
+		return broken(access, "a message passes a denial", "in spite of a denial")
+	case a == nil:
+		return broken(accounting, "a message goes astray", "although nothing leads there")
+	case l.isWithdrawn(m):
+		return broken(accounting, "a withdrawn message is delivered", "although its publisher has withdrawn it")
+	}
+
+	settled, requeued := 0, 0
+	for _, got := range l.deliveries[d][m.id] {
+		switch {
+		case got.body != m.body():
+			return broken(accounting, "a message is changed", "with %d bytes, want %d", len(got.body), m.size())
+		case m.to.exchange == later && got.received.Sub(m.sent) < publishDelay-10*time.Millisecond:
+			return broken(accounting, "a delayed message is early", "after %v, want %v", got.received.Sub(m.sent), publishDelay)
+		case got.attachment >= 0 && l.isDenied(l.attachments[got.attachment].user, readQueue+d.name, period{m.during.from, got.held.from}, period.covers):
+			return broken(access, "a denied consumer receives a message", "to a user who may not read it")
+		case settled >= a.copies && !l.mayRepeat(d):
+			return broken(accounting, "a settled message is delivered again", "again, although it has at most %d copies", a.copies)
+		}
+
+		if l.isFinal(d, got) {
+			settled++
+		}
+		if got.disposition == requeue {
+			requeued++
 		}
 	}
+
+	// With delayed retries, not every requeue counts. A failover may forget some.
+	limit := d.arguments.limit("delivery-limit")
+	isExact := a.copies == 1 && d.arguments["delayed-retry-type"] == nil && !l.isDisturbed(a.stay)
+	if isExact && requeued-1 > limit {
+		return broken(accounting, "a delivery limit does not hold", "and got it back %d times, with a limit of %d", requeued, limit)
+	}
+	return nil
+}
+
+// mayRepeat reports whether a destination delivers at least once, whatever its clients do.
+func (l *ledger) mayRepeat(d *destination) bool {
+	if d.kind != readerKind {
+		return false
+	}
+
+	// A member that has lost a partition may commit an old offset, and a replay begins anew on each connection.
+	var last *attachment
+	for _, at := range l.attachments {
+		if at.from != d.name {
+			continue
+		}
+		if last != nil && (at.protocol != kafka || last.life.to >= at.life.from) {
+			return true
+		}
+		last = &at
+	}
+	return false
+}
+
+// isFinal reports whether a disposition must have ended the deliveries of one copy of a message.
+func (l *ledger) isFinal(d *destination, got delivery) bool {
+	switch {
+	case got.disposition != accept && got.disposition != reject, got.certainty == unsure:
+		return false
+	case got.certainty == durable:
+		return true
+	case since(got.held.to).hasAny(l.kills):
+		return false
+	case got.certainty == confirmed:
+		return true
+	}
+
+	// The disposition has reached the broker if the connection has lasted or ended in order, or the queue was empty later.
+	at := l.attachments[got.attachment]
+	return at.life.to == forever || at.endsCleanly || period{got.held.to + 1, at.life.to - 1}.hasAny(d.emptyAt)
+}
+
+// checkAnswers checks that the publishers got the answers that the installation explains.
+func (l *ledger) checkAnswers() *violation {
+	for _, m := range l.messages {
+		// The broker may end a connection whose target is deleted, and the client learns of it with its next publish.
+		open := period{m.connected, m.during.to}
+		isInterrupted := open.hasAny(l.restarts) || period{0, open.to}.hasAny(l.deletions[m.to.object()])
+		wasDenied := slices.ContainsFunc(l.denials, func(d *denial) bool { return d.user == m.user && d.life.overlaps(open) })
+		isMandatory := m.to.exchange != "" && m.to.exchange != mqttExchange && m.to.exchange != later
+
+		switch {
+		case isInterrupted || wasDenied:
+		case isTimeout(m.err):
+			return broken(progress, "a publish gets no answer", "%v%s", m.err, l.describe(m))
+		case m.answer == refused && !l.mayRefuse(m, m.to, m.during):
+			return broken(progress, "a publish is refused without a reason", "%v%s", m.err, l.describe(m))
+		case m.answer == accepted && isMandatory && len(l.possible(m.to, m.during)) == 0:
+			return broken(accounting, "an unroutable message is not returned", "%s has no destination%s", m.id, l.describe(m))
+		}
+	}
+	return nil
+}
+
+// describe returns the history of a message, on lines of their own.
+func (l *ledger) describe(m *message) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "\n\t%s\n\twas %s in the steps %v", m.command(m.id), m.answer, m.during)
+	for _, d := range l.destinations {
+		if a := l.arrivals[d][m.id]; a != nil {
+			var reasons []string
+			for _, e := range a.exits {
+				reasons = append(reasons, e.reason)
+			}
+			fmt.Fprintf(&b, "\n\tmay be in %s in the steps %v, with the exits %v", d.name, a.stay, reasons)
+		}
+
+		for _, got := range l.deliveries[d][m.id] {
+			client := "a single read"
+			if got.attachment >= 0 {
+				at := l.attachments[got.attachment]
+				client = fmt.Sprintf("%s, connected in the steps %v", at.name, at.life)
+			}
+			fmt.Fprintf(&b, "\n\twent from %s to %s: %s in the steps %v", d.name, client, got.disposition, got.held)
+		}
+	}
+	return strings.ReplaceAll(b.String(), fmt.Sprint(forever), "end")
 }

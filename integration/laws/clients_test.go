@@ -3,60 +3,78 @@ package laws
 import (
 	"context"
 	"net"
-	"testing"
-	"time"
-
-	goamqp "github.com/Azure/go-amqp"
-	"github.com/eclipse/paho.golang/packets"
-	"github.com/eclipse/paho.golang/paho"
-	amqp "github.com/rabbitmq/amqp091-go"
-	"github.com/twmb/franz-go/pkg/kgo"
-	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
+	"sync"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// A login identifies a connection.
+// A login identifies the connection of a publisher.
 type login struct {
-	node     *harness.Node
+	at       harness.Addresses
 	user     string
 	protocol protocol
+	mode     manner // plainly, idempotent or committed, each of which needs a connection of its own
 }
 
 // clients keeps connections open between steps, so that what the broker caches for them is tested too.
 // One goroutine uses it.
 type clients struct {
-	t    *testing.T
-	open map[login]connection
+	ctx  context.Context
+	open map[login]*connection
 }
 
 type connection struct {
-	client any
-	close  func()
+	publisher
+	sockets *sockets
+	opened  int // the step
 }
 
-// connect returns the client of a login, and dials if there is none.
-func connect[T any](c *clients, l login, dial func() (client T, close func(), err error)) (T, error) {
+// connect returns the connection of a login, and dials if there is none.
+func (c *clients) connect(ctx context.Context, l login, now int) (*connection, error) {
 	if conn, ok := c.open[l]; ok {
-		return conn.client.(T), nil
+		return conn, nil
 	}
 
-	client, closeClient, err := dial()
+	conn := &connection{sockets: newSockets(c.ctx), opened: now}
+	var err error
+	switch l.protocol {
+	case amqp091:
+		conn.publisher, err = openAMQPPublisher(conn.sockets, l)
+	case amqp10:
+		conn.publisher, err = openAMQP10Publisher(ctx, conn.sockets, l)
+	case mqtt3, mqtt5:
+		conn.publisher, err = openMQTTPublisher(conn.sockets, l)
+	case kafka:
+		conn.publisher, err = openKafkaPublisher(conn.sockets, l)
+	case httpAPI:
+		conn.publisher = httpPublisher{apiOf(l.at, l.user)}
+	}
 	if err != nil {
-		return client, err
+		conn.sockets.drop()
+		return nil, err
 	}
+
 	if c.open == nil {
-		c.open = map[login]connection{}
+		c.open = map[login]*connection{}
 	}
-	c.open[l] = connection{client, closeClient}
-	return client, nil
+	c.open[l] = conn
+	return conn, nil
 }
 
-// drop closes the connection of a login, if there is one.
+// drop ends the connection of a login, if there is one.
 func (c *clients) drop(l login) {
 	if conn, ok := c.open[l]; ok {
-		conn.close()
+		conn.sockets.drop()
 		delete(c.open, l)
+	}
+}
+
+// dropAll ends the connections that were opened at a node.
+func (c *clients) dropAll(at harness.Addresses) {
+	for l := range c.open {
+		if l.at == at {
+			c.drop(l)
+		}
 	}
 }
 
@@ -66,92 +84,46 @@ func (c *clients) close() {
 	}
 }
 
-// A channel is an AMQP channel in confirm mode.
-type channel struct {
-	*amqp.Channel
-	returns chan amqp.Return
-	closed  chan *amqp.Error
+// sockets are the TCP connections of one client. It is safe for concurrent use.
+type sockets struct {
+	ctx    context.Context // ends when they are dropped
+	cancel context.CancelFunc
+
+	mu   sync.Mutex
+	open []net.Conn
 }
 
-func (c *clients) amqp(l login) (*channel, error) {
-	return connect(c, l, func() (*channel, func(), error) {
-		conn, err := amqp.Dial("amqp://" + l.user + ":" + password(l.user) + "@" + l.node.AMQP)
-		if err != nil {
-			return nil, nil, err
-		}
-		closeConn := func() { _ = conn.Close() }
-
-		ch, err := conn.Channel()
-		if err == nil {
-			err = ch.Confirm(false)
-		}
-		if err != nil {
-			closeConn()
-			return nil, nil, err
-		}
-		return &channel{ch, ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))}, closeConn, nil
-	})
+// newSockets returns sockets that are dropped when a context ends, at the latest.
+func newSockets(ctx context.Context) *sockets {
+	s := &sockets{}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	context.AfterFunc(s.ctx, s.drop)
+	return s
 }
 
-func (c *clients) amqp10(l login) (*goamqp.Session, error) {
-	return connect(c, l, func() (*goamqp.Session, func(), error) {
-		conn, session, err := l.node.OpenAMQP10(c.t, l.user, password(l.user))
-		return session, func() { _ = conn.Close() }, err
-	})
-}
-
-func (c *clients) mqtt(ctx context.Context, l login) (*paho.Client, error) {
-	return connect(c, l, func() (*paho.Client, func(), error) {
-		client, err := dialMQTT(ctx, l, "", nil)
-		return client, func() { disconnect(client) }, err
-	})
-}
-
-// dialMQTT connects an MQTT 5 client. With a client ID, its session is persistent.
-func dialMQTT(ctx context.Context, l login, id string, receive func(*paho.Publish)) (*paho.Client, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", l.node.MQTT)
+func (s *sockets) dial(address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(s.ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 
-	config := paho.ClientConfig{Conn: packets.NewThreadSafeConn(conn), PacketTimeout: harness.Timeout}
-	hello := &paho.Connect{ClientID: id, CleanStart: id == "", Username: l.user, UsernameFlag: true, Password: []byte(password(l.user)), PasswordFlag: true}
-	if id != "" {
-		hello.Properties = &paho.ConnectProperties{SessionExpiryInterval: new(uint32(3600))}
-		config.OnPublishReceived = append(config.OnPublishReceived, func(p paho.PublishReceived) (bool, error) {
-			receive(p.Packet)
-			return true, nil
-		})
-	}
-
-	client := paho.NewClient(config)
-	if _, err := client.Connect(ctx, hello); err != nil {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.ctx.Err(); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
-	return client, nil
+	s.open = append(s.open, conn)
+	return conn, nil
 }
 
-// disconnect ends a connection, which may have ended already, and waits for the client's goroutines.
-func disconnect(client *paho.Client) {
-	_ = client.Disconnect(&paho.Disconnect{})
-	<-client.Done()
-}
-
-// kafka returns a producer that reports a refusal instead of retrying for long.
-func (c *clients) kafka(l login) (*kgo.Client, error) {
-	return connect(c, l, func() (*kgo.Client, func(), error) {
-		client, err := dialKafka(l, kgo.RecordRetries(1), kgo.ProducerLinger(0), kgo.DisableIdempotentWrite())
-		return client, func() { client.Close() }, err
-	})
-}
-
-func dialKafka(l login, options ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(options,
-		kgo.SeedBrokers(l.node.Kafka),
-		kgo.SASL(saslplain.Auth{User: l.user, Pass: password(l.user)}.AsMechanism()),
-		kgo.MetadataMinAge(10*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }),
-		kgo.DisableClientMetrics(),
-	)...)
+// drop closes the sockets without a word, as the crash of the client would, and refuses new ones.
+func (s *sockets) drop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, conn := range s.open {
+		_ = conn.Close()
+	}
+	s.open = nil
+	s.cancel()
 }

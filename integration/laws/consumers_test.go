@@ -1,289 +1,412 @@
 package laws
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"net/url"
-	"sync"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
-
-	goamqp "github.com/Azure/go-amqp"
-	"github.com/eclipse/paho.golang/paho"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-func getPath(queue string) string { return "queues/%2F/" + url.PathEscape(queue) + "/get" }
+// A consumption says who consumes from a destination, and how.
+type consumption struct {
+	name     string
+	from     string
+	node     int
+	user     string
+	protocol protocol
+	prefetch int           // or the credit, the Receive Maximum or the size of a fetch
+	habit    []disposition // one of which it picks for each delivery
 
-func getBody(reject bool) string {
-	if reject {
-		return `{"count":1,"encoding":"auto","ackmode":"reject_requeue_false"}`
-	}
-	return `{"count":1,"encoding":"auto","ackmode":"ack_requeue_false"}`
+	// AMQP 0-9-1.
+	isCumulative    bool    // it settles what it holds with the flag multiple
+	isTransactional bool    // it commits each disposition, and rolls back an ack of what it holds
+	binding         address // if set, it declares a temporary queue with this binding
+	isExclusive     bool    // that queue is exclusive, and otherwise auto-delete
+
+	// MQTT.
+	qos                    byte
+	session                string // the client ID of a persistent session
+	subscribe, unsubscribe string // filters. A persistent session sends them on its first connection only
+
+	// A Kafka consumer group, or an AMQP consumer with an offset.
+	log          string
+	isServerSide bool // it uses the protocol of KIP-848
+
+	isTemporary bool // its destination ends with its connection
 }
 
-// consume takes one message from a queue, if it has one. A message that it rejects does not count as delivered.
-func (r *run) consume(node int, p protocol, queue string, reject bool) outcome {
-	l := login{r.node(node), admin, p}
-	var body string
-	var err error
-	switch p {
-	case amqp10:
-		body, err = r.takeAMQP10(l, queue, reject)
-	case httpAPI:
-		body, err = r.takeHTTP(node, queue)
-	default:
-		body, err = r.takeAMQP(l, queue, reject)
-	}
-
-	if body != "" && !reject {
-		r.receive(queue, body)
-	}
-	if err != nil {
-		r.clients.drop(l)
-	}
-	return failure(refused, err)
-}
-
-func (r *run) takeAMQP(l login, queue string, reject bool) (string, error) {
-	ch, err := r.clients.amqp(l)
-	if err != nil {
-		return "", err
-	}
-	d, ok, err := ch.Get(queue, false)
-	if !ok {
-		return "", err
-	}
-
-	if reject {
-		return string(d.Body), d.Reject(false)
-	}
-	return string(d.Body), d.Ack(false)
-}
-
-func (r *run) takeAMQP10(l login, queue string, reject bool) (string, error) {
-	ctx, cancel := context.WithTimeout(r.ctx, harness.Timeout)
-	defer cancel()
-	session, err := r.clients.amqp10(l)
-	if err != nil {
-		return "", err
-	}
-	receiver, err := session.NewReceiver(ctx, "/queues/"+url.QueryEscape(queue), &goamqp.ReceiverOptions{Credit: -1})
-	if err != nil {
-		return "", err
-	}
-	defer receiver.Close(ctx)
-
-	backlogs, err := r.backlogs()
-	if err != nil {
-		return "", err
-	}
-	// The library cannot ask for "one or none", so it waits only for a message that nothing else can take.
-	d := r.destination(queue)
-	if backlogs[queue].Ready == 0 || d.shortTTL || d.onward != nil {
-		return "", nil
-	}
-
-	if err := receiver.IssueCredit(1); err != nil {
-		return "", err
-	}
-	m, err := receiver.Receive(ctx, nil)
-	if err != nil {
-		return "", err
-	}
-	if reject {
-		return string(m.GetData()), receiver.RejectMessage(ctx, m, nil)
-	}
-	return string(m.GetData()), receiver.AcceptMessage(ctx, m)
-}
-
-func (r *run) takeHTTP(node int, queue string) (string, error) {
-	response, result := r.request(node, admin, http.MethodPost, getPath(queue), getBody(false))
-	if result.err != nil {
-		return "", result.err
-	}
-
-	var list []struct{ Payload string }
-	if err := json.Unmarshal([]byte(response), &list); err != nil || len(list) == 0 {
-		return "", err
-	}
-	return list[0].Payload, nil
-}
-
-// drain takes the ready messages of a queue, and returns their number.
-func (r *run) drain(queue string, b backlog) (int, error) {
-	l := login{r.node(0), admin, amqp091}
-	for taken := range b.Ready {
-		body, err := r.takeAMQP(l, queue, false)
-		if err != nil {
-			r.clients.drop(l)
+func (c consumption) String() string {
+	text := fmt.Sprintf("%s of %s, over %s as %s at node %d, with a prefetch of %d and the habit %v",
+		c.name, c.from, c.protocol, c.user, c.node, c.prefetch, c.habit)
+	note := func(applies bool, words ...any) {
+		if applies {
+			text += ", " + fmt.Sprint(words...)
 		}
-		if body == "" {
-			return taken, err
-		}
-		r.receive(queue, body)
 	}
-	return b.Ready, nil
+	note(c.isCumulative, "cumulative")
+	note(c.isTransactional, "transactional")
+	note(c.binding.exchange != "", "bound by ", c.binding)
+	note(c.isExclusive, "exclusive")
+	note(c.qos == 2, "QoS 2")
+	note(c.session != "", "persistent session ", c.session)
+	note(c.subscribe != "", "subscribes to ", c.subscribe)
+	note(c.unsubscribe != "", "unsubscribes from ", c.unsubscribe)
+	note(c.log != "", "reads ", c.log)
+	note(c.isServerSide, "KIP-848")
+	return text
 }
 
-// fetchWait is how long a Kafka consumer waits for records before it looks at the offsets again.
-const fetchWait = 200 * time.Millisecond
+// A departure is a way for a consumer to leave.
+type departure string
 
-// readTopic reads a topic to its end.
-func (r *run) readTopic(topic string) outcome {
-	return failure(unknown, r.fetch(0, topic, "", func(body string) { r.receive(topic, body) }))
+const (
+	closeConnection departure = "closes its connection"
+	closeChannel    departure = "closes its channel or link" // and keeps the connection, if the protocol has both
+	dropSocket      departure = "drops its socket"
+	fallSilent      departure = "falls silent" // and keeps its socket, so that another connection takes over its session
+)
+
+// A subscription is one connection of a consumer.
+type subscription struct {
+	sockets *sockets
+	parcels chan parcel // closed when the connection breaks
+
+	// leave ends the subscription in order. If it returns nil, the broker has read all dispositions.
+	leave func(departure) error
 }
 
-// replay reads a queue or topic to its end, and commits the offsets of a consumer group.
-func (r *run) replay(node int, topic string) outcome {
-	return failure(unknown, r.fetch(node, topic, "replay", func(string) {}))
+// A parcel is a message that waits for its disposition.
+type parcel struct {
+	body string
+
+	// settle sends a disposition. With cumulative, that includes the earlier parcels.
+	settle func(d disposition, cumulative bool) (certainty, error)
 }
 
-func (r *run) fetch(node int, topic, group string, each func(body string)) error {
-	ctx, cancel := context.WithTimeout(r.ctx, harness.Timeout)
-	defer cancel()
-	client, err := dialKafka(login{r.node(node), admin, kafka}, kgo.ConsumeTopics(topic), kgo.FetchMaxWait(fetchWait))
-	if err != nil {
-		return err
+// deliver passes a parcel to the consumer, unless the sockets are dropped first.
+func (s *subscription) deliver(p parcel) bool {
+	select {
+	case s.parcels <- p:
+		return true
+	case <-s.sockets.ctx.Done():
+		return false
 	}
-	defer client.Close()
-
-	offsets := kadm.NewClient(client)
-	ends, err := offsets.ListEndOffsets(ctx, topic)
-	if err != nil {
-		return err
-	}
-	if err := ends.Error(); err != nil {
-		return err
-	}
-
-	next := map[int32]int64{}
-	for {
-		// Retention may move the start meanwhile.
-		starts, err := offsets.ListStartOffsets(ctx, topic)
-		if err != nil {
-			return err
-		}
-		unread := false
-		for partition, end := range ends[topic] {
-			unread = unread || max(next[partition], starts[topic][partition].Offset) < end.Offset
-		}
-		if !unread {
-			break
-		}
-
-		poll, cancel := context.WithTimeout(ctx, fetchWait)
-		client.PollFetches(poll).EachRecord(func(record *kgo.Record) {
-			each(string(record.Value))
-			next[record.Partition] = record.Offset + 1
-		})
-		cancel()
-	}
-
-	if group == "" {
-		return nil
-	}
-	return offsets.CommitAllOffsets(ctx, group, ends.Offsets())
 }
 
-// endTopic is an MQTT topic that only one session subscribes to.
-func endTopic(session string) string { return "end/" + session }
+// A consumer is an application that receives messages while the steps are taken. It follows its habit, and connects again
+// when its connection breaks. Its goroutine owns all fields but holding, and takes orders from the run.
+type consumer struct {
+	consumption
+	ctx     context.Context
+	at      harness.Addresses
+	journal *journal
+	state   *sessionState // of a persistent MQTT session
+	orders  chan func()
+	holding atomic.Int32 // len(held)
+	hasLeft atomic.Bool
 
-// subscribe creates a persistent session, and leaves it offline.
-func (r *run) subscribe(node int, session, filter string) outcome {
-	return r.readSession(node, session, filter, endTopic(session))
+	current    *subscription // nil between connections
+	attachment int
+	held       []heldParcel
+	attempts   map[string]int // deliveries by body
+	isWilling  bool
 }
 
-// resume receives the messages that wait for a session.
-func (r *run) resume(node int, session string) outcome { return r.readSession(node, session) }
+type heldParcel struct {
+	parcel
+	delivery int
+}
 
-// readSession connects a session, adds subscriptions, and receives until a message that it has just published
-// arrives. A session receives in the order of the publishes, so nothing else is left then.
-func (r *run) readSession(node int, session string, filters ...string) outcome {
-	ctx, cancel := context.WithTimeout(r.ctx, harness.Timeout)
-	defer cancel()
+const (
+	reconnectDelay = 200 * time.Millisecond
+	// maxRequeues is the number of times that a consumer returns one message before it accepts it.
+	maxRequeues = 5
+	// parcelBuffer exceeds the largest prefetch, so that a client library never waits for the consumer.
+	parcelBuffer = 512
+)
 
-	last := harness.Name("end")
-	ended := make(chan struct{})
-	end := sync.OnceFunc(func() { close(ended) })
-	var mu sync.Mutex
-	var bodies []string
-	client, err := dialMQTT(ctx, login{r.node(node), "device", mqtt}, session, func(p *paho.Publish) {
-		mu.Lock()
-		defer mu.Unlock()
-		if p.Topic != endTopic(session) {
-			bodies = append(bodies, string(p.Payload))
-		} else if string(p.Payload) == last {
-			end()
-		}
-	})
-	if err != nil {
-		return outcome{refused, err}
+// attach starts a consumer, and returns once that has subscribed.
+func (r *run) attach(how consumption) outcome {
+	c := &consumer{
+		consumption: how,
+		ctx:         r.ctx,
+		at:          r.node(how.node).Addresses,
+		journal:     r.journal,
+		orders:      make(chan func()),
+		attempts:    map[string]int{},
 	}
-	defer func() {
-		disconnect(client)
-		mu.Lock()
-		defer mu.Unlock()
-		for _, body := range bodies {
-			r.receive(session, body)
+	if how.session != "" {
+		if r.sessionStates[how.session] == nil {
+			r.sessionStates[how.session] = &sessionState{}
 		}
-	}()
+		c.state = r.sessionStates[how.session]
+	}
 
-	// Retained messages have no order with later publishes, so the subscriptions do not ask for them.
-	const noRetained = 2
-	for _, filter := range filters {
-		subscription := paho.SubscribeOptions{Topic: filter, QoS: 1, RetainHandling: noRetained}
-		if _, err := client.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{subscription}}); err != nil {
+	if err := c.connect(); err != nil {
+		if r.isLockedOut(how) {
 			return outcome{refused, err}
 		}
+		return verdict(broken(progress, "a consumer cannot connect", "%v: %v", how, err))
 	}
-	if _, err := client.Publish(ctx, &paho.Publish{Topic: endTopic(session), QoS: 1, Payload: []byte(last)}); err != nil {
-		return outcome{refused, err}
+	r.consumers[how.name] = c
+	r.background.Go(c.run)
+	return outcome{answer: accepted}
+}
+
+// isLockedOut reports whether a denial applies to a consumer.
+func (in *installation) isLockedOut(c consumption) bool {
+	return in.isDenied(c.user, readQueue+c.from, since(in.now), period.overlaps)
+}
+
+func (c *consumer) connect() error {
+	ctx, cancel := context.WithTimeout(c.ctx, harness.Timeout)
+	defer cancel()
+
+	// A connection that fails halfway may have received messages too.
+	c.attachment = c.journal.attach(c.consumption)
+	s := &subscription{sockets: newSockets(c.ctx), parcels: make(chan parcel, parcelBuffer)}
+	l := login{at: c.at, user: c.user, protocol: c.protocol}
+
+	var err error
+	switch {
+	case c.protocol == amqp091:
+		err = subscribeAMQP(s, l, c.consumption)
+	case c.protocol == amqp10:
+		err = subscribeAMQP10(ctx, s, l, c.consumption)
+	case c.protocol.isMQTT():
+		err = subscribeMQTT(s, l, c.consumption, c.state)
+	case c.log != "":
+		err = joinConsumerGroup(ctx, s, l, c.consumption)
+	default:
+		err = joinShareGroup(s, l, c.consumption)
+	}
+	c.current = s
+	if err != nil {
+		c.disconnect(dropSocket)
+		return err
 	}
 
-	select {
-	case <-ended:
-		return outcome{answer: accepted}
-	case <-ctx.Done():
-		return outcome{unknown, fmt.Errorf("the session does not receive its own publish: %w", ctx.Err())}
+	if c.session != "" {
+		c.subscribe, c.unsubscribe = "", ""
+	}
+	return nil
+}
+
+func (c *consumer) run() {
+	for !c.hasLeft.Load() {
+		var parcels <-chan parcel
+		var retry <-chan time.Time
+		switch {
+		case c.current != nil:
+			parcels = c.current.parcels
+		case !c.isTemporary:
+			retry = time.After(reconnectDelay)
+		}
+
+		select {
+		case p, isOpen := <-parcels:
+			if isOpen {
+				c.handle(p)
+			} else {
+				c.disconnect(dropSocket)
+			}
+		case <-retry:
+			_ = c.connect() // the node may still be down, or a denial may apply
+		case order := <-c.orders:
+			order()
+		case <-c.ctx.Done():
+			return
+		}
 	}
 }
 
-// topicTreePath is the request of the console's page "Topic tree".
-const topicTreePath = "mqtt/topics/%2F?seconds=45"
+// order runs a function in the consumer's goroutine, and waits for it.
+func (c *consumer) order(do func()) {
+	done := make(chan struct{})
+	c.orders <- func() {
+		defer close(done)
+		do()
+	}
+	<-done
+}
 
-// openTopicTree keeps the topic tree open until the run ends, and returns once it has subscribed.
-func (r *run) openTopicTree(s *step) outcome {
-	opened := make(chan error, 1)
-	var once sync.Once
-	open := func(err error) { once.Do(func() { opened <- err }) }
-	api := r.node(s.node).API()
+// handle disposes of a message by the consumer's habit. The choice depends only on the message and the attempt, so that
+// a seed repeats it.
+func (c *consumer) handle(p parcel) {
+	c.attempts[p.body]++
+	attempt := c.attempts[p.body]
+	hash := fnv.New32a()
+	fmt.Fprint(hash, attempt, idOf(p.body), c.name)
+	d := c.habit[int(hash.Sum32()>>8)%len(c.habit)]
+	if c.isWilling || attempt > maxRequeues {
+		d = accept
+	}
 
-	first := r.keepDoing(s, func() {
-		resp, err := api.Open(http.MethodGet, topicTreePath, nil)
+	arrived := heldParcel{p, c.journal.receive(c.from, p.body, c.attachment)}
+	if d != hold {
+		c.settle([]heldParcel{arrived}, d, false)
+		return
+	}
+
+	c.held = append(c.held, arrived)
+	c.holding.Store(int32(len(c.held)))
+	if _, err := p.settle(hold, false); err != nil {
+		c.disconnect(dropSocket)
+	}
+}
+
+// settle sends one disposition for some parcels. The journal has it first, because the broker may act on it at once.
+func (c *consumer) settle(parcels []heldParcel, d disposition, cumulative bool) {
+	for i, p := range parcels {
+		c.journal.settle(p.delivery, d, unsure)
+		if cumulative && i+1 < len(parcels) {
+			continue
+		}
+
+		result, err := p.settle(d, cumulative)
 		if err != nil {
-			open(err)
-			return // the node restarts
+			c.disconnect(dropSocket)
+			return
 		}
-		defer resp.Body.Close()
-		defer context.AfterFunc(r.ctx, func() { _ = resp.Body.Close() })()
 
-		lines := bufio.NewReader(resp.Body)
-		line, err := lines.ReadString('\n')
-		if resp.StatusCode != http.StatusOK {
-			err = fmt.Errorf("status %d: %s", resp.StatusCode, line)
+		covered := parcels[i : i+1]
+		if cumulative {
+			covered = parcels
 		}
-		open(err)
-		_, _ = io.Copy(io.Discard, lines)
-	})
-	if first {
-		r.topicTree = failure(refused, <-opened)
+		for _, p := range covered {
+			c.journal.settle(p.delivery, d, result)
+		}
 	}
-	return r.topicTree
 }
+
+// settleHeld settles the oldest messages that the consumer holds.
+func (c *consumer) settleHeld(count int, d disposition) {
+	oldest := c.held[:min(count, len(c.held))]
+	c.held = c.held[len(oldest):]
+	c.holding.Store(int32(len(c.held)))
+	c.settle(oldest, d, c.isCumulative)
+}
+
+func (c *consumer) becomeWilling() {
+	c.order(func() {
+		c.isWilling = true
+		c.settleHeld(forever, accept)
+	})
+}
+
+// disconnect ends the current connection, with the messages that the consumer holds.
+func (c *consumer) disconnect(how departure) {
+	s := c.current
+	if s == nil {
+		return
+	}
+	c.current = nil
+	c.held = nil
+	c.holding.Store(0)
+
+	// The broker may return the messages before the client has finished closing.
+	c.journal.detach(c.attachment, false)
+	if how == closeConnection || how == closeChannel {
+		err := s.leave(how)
+		c.journal.detach(c.attachment, err == nil)
+	}
+
+	hasChannels := c.protocol == amqp091 || c.protocol == amqp10
+	if how != fallSilent && (how != closeChannel || !hasChannels) {
+		s.sockets.drop()
+	}
+}
+
+// leave ends a consumer. Its socket may stay open until the end of the run.
+func (r *run) leave(name string, how departure) {
+	c := r.consumers[name]
+	c.order(func() {
+		if c.current != nil {
+			r.abandoned = append(r.abandoned, c.current.sockets)
+		}
+		c.disconnect(how)
+		c.hasLeft.Store(true)
+	})
+	delete(r.consumers, name)
+	r.detach(name)
+}
+
+// leaveAll ends all clients.
+func (r *run) leaveAll() {
+	for i, name := range slices.Sorted(maps.Keys(r.consumers)) {
+		r.leave(name, []departure{closeConnection, dropSocket}[i%2])
+	}
+	for _, s := range r.abandoned {
+		s.drop()
+	}
+	r.clients.close()
+}
+
+// consumerStates counts the consumers of a destination that are ready for a message, and those that hold one.
+func (r *run) consumerStates(d *destination) (idle, holding int) {
+	for _, name := range r.consumersOf(d.name) {
+		switch c := r.consumers[name]; {
+		case c.holding.Load() > 0:
+			holding++
+		case !r.isLockedOut(c.consumption) && !(c.isTemporary && since(d.created).hasAny(r.restarts)):
+			idle++
+		}
+	}
+	return idle, holding
+}
+
+// consumersOf returns the names of the consumers that are attached to a destination.
+func (in *installation) consumersOf(destination string) (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(in.consumptions)) {
+		if in.consumptions[name].from == destination {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (in *installation) detach(consumer string) {
+	in.forget(consumer)
+	delete(in.consumptions, consumer)
+}
+
+// isOnline reports whether a persistent session has a consumer.
+func (in *installation) isOnline(session string) bool { return in.consumerOfSession(session) != "" }
+
+func (in *installation) consumerOfSession(session string) string {
+	for name, c := range in.consumptions {
+		if c.session == session {
+			return name
+		}
+	}
+	return ""
+}
+
+// hasOfflineMember reports whether an offline session may keep messages of a queue, which were sent to it with QoS 2.
+func (in *installation) hasOfflineMember(d *destination) bool {
+	for id, c := range in.sessions {
+		if c.from == d.name && c.qos == 2 && !in.isOnline(id) {
+			return true
+		}
+	}
+	return false
+}
+
+// shareGroup returns the names by which Kafka clients know a queue.
+func shareGroup(queue string) (group, topic string) {
+	rest, isSecond := strings.CutPrefix(queue, "$share/")
+	if !isSecond {
+		return queue, queue
+	}
+	group, topic, _ = strings.Cut(rest, "/")
+	return group, topic
+}
+
+var errUnsupported = errors.New("the protocol has no such disposition")

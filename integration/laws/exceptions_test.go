@@ -2,39 +2,51 @@ package laws
 
 import "slices"
 
-// An exception lets a destination lack a message for a reason without counting it as discarded.
+// excused takes the place of a reason where a loss needs no counted discard.
+const excused = "excused"
+
+// An exception lets a destination lack a message without counting it as discarded.
 type exception struct {
-	applies func(m message, d *destination) bool
-	reason  string
+	applies func(*ledger, *destination, *arrival) bool
 	why     string
 }
 
 // exceptions are the losses that need no counted discard. Before you add one, ask whether a user would call it a bug.
 //
-// The laws make four more allowances, which are not about one loss:
+// The laws make five more allowances, which are not about one destination:
 //
-//   - A route's copy and a retained message need no subscriber, so a transfer without one is no loss. See arrived.
-//   - A denial keeps a message from a log, so it is counted once for all readers of that log. See firstUncounted.
+//   - A copy that a route or shovel publishes to MQTT needs no subscriber, and neither does a retained message.
+//     See transfers.
+//   - A denial, and the refusal of a will or a delayed message, are counted once for the message. See firstUncounted.
+//   - A message whose destinations are all denied is returned to its publisher, and counted as that. See losses.
+//   - A node's counters end with its process, so the losses of messages that are older than the last restart must be
+//     explained, but need not be counted. See losses.
 //   - Two runs are compared only until several transfers wait for room, because timing decides between them. See
 //     racesForRoom.
-//   - Blocked webhooks are stopped before a restart, because what a node discards while it stops is counted after
-//     its counters were read. See stopBlockedWebhooks.
 var exceptions = []exception{
-	{atKind(topicKind), "retention", "Nobody waits for a record of a Kafka topic, so its deletion discards nothing."},
-	{atKind(sessionKind), "deleted", "The backlog of an ended MQTT subscription is only estimated."},
-	{wasReturned, denied, "A mandatory message whose destinations are all denied is returned to its publisher, and counted as that."},
+	{isTrimmed, "Nobody waits for a record of a log, so its deletion discards nothing."},
+	{hasUnsubscribed, "The backlog of an ended MQTT subscription is only estimated."},
+	{hasEnded, "A temporary queue or session keeps nothing beyond its connection, or through a failure."},
+	{expiresUnseen, "Only a queue has a dead-letter rule. Other readers pass over an expired message."},
 }
 
-func atKind(k kind) func(message, *destination) bool {
-	return func(_ message, d *destination) bool { return d.kind == k }
+func isTrimmed(_ *ledger, d *destination, _ *arrival) bool {
+	readsFromStart := d.log != nil && d.life.from == 0
+	return (d.kind == topicKind && d.trimmed) || (readsFromStart && d.log.trimmed)
 }
 
-// wasReturned reports whether the publisher got a message back. MQTT has no such answer.
-func wasReturned(m message, _ *destination) bool { return m.answer == unroutable && m.protocol != mqtt }
+func hasUnsubscribed(l *ledger, d *destination, a *arrival) bool {
+	stillWants := func(via address) bool { return l.subscriptions(d, via, since(a.arrives.from), period.covers) > 0 }
+	return d.kind == sessionKind && !slices.ContainsFunc(a.via, stillWants)
+}
 
-// excused reports whether an exception covers a destination that lacks a message for a reason.
-func excused(m message, d *destination, reason string) bool {
-	return slices.ContainsFunc(exceptions, func(e exception) bool { return e.reason == reason && e.applies(m, d) })
+func hasEnded(l *ledger, d *destination, a *arrival) bool {
+	hasLeft := func(at attachment) bool { return at.from == d.name && at.life.to <= a.stay.to && at.life.to != forever }
+	return d.temporary && (a.stay.hasAny(l.restarts) || slices.ContainsFunc(l.attachments, hasLeft))
+}
+
+func expiresUnseen(_ *ledger, d *destination, a *arrival) bool {
+	return a.expires && d.kind != queueKind && d.kind != topicKind
 }
 
 // A knownFault is a fault of the broker that is not fixed yet. The test avoids it, unless it has the flag

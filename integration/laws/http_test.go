@@ -1,203 +1,134 @@
 package laws
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
-	"io"
-	"maps"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-const (
-	// endpointKind is the web service of a webhook.
-	endpointKind kind = "endpoint"
-	// filtered is the reason for a copy that does not match the filter of a shovel.
-	filtered = "filtered"
-	// ownQueue begins the name of the queue through which a shovel reads an exchange.
-	ownQueue = "shovel."
-	// endpointURL stands for the address of a run's web service.
-	endpointURL = "http://localhost:8000"
-)
-
-// drawWebhook adds a shovel to a web service, from a queue or from an exchange.
-func drawWebhook(g *generator) {
-	name := g.name("webhook")
-	endpoint, deadLetters := "endpoint-"+name, "shovel-dead-letters."+name
-	source, text := g.destination(g.some("jobs")), ""
-	line := fmt.Sprintf("shovel set %s dest-uri=%s/%s dest-concurrency=%d", name, endpointURL, endpoint, pick(g, 1, 8))
-
-	var queue, needs string
-	var from pattern
-	if source != nil && !source.shortTTL && source.onward == nil && g.oneIn(3) {
-		queue, needs = source.name, source.name
-		line += " src-queue=" + queue
-	} else {
-		queue, needs, from = ownQueue+name, mqttExchange, pick(g, sensorPatterns...)
-		if g.oneIn(3) {
-			needs, from = events, pick(g, eventPatterns...)
-		}
-		line += " src-exchange=" + needs + " src-exchange-key=" + from.text
-
-		// No key or header has one of these texts.
-		text = pick(g, "", "m2", "m3", "m4")
-		if text != "" {
-			line += " --text " + text
-		}
-	}
-
-	g.add(step{
-		command: shell("trivium", strings.Split(line, " ")...),
-		needs:   []string{needs},
-		act: func(r *run, s *step) outcome {
-			return r.command(s, strings.Split(strings.Replace(line, endpointURL, r.service.url(r), 1), " "))
-		},
-		effect: func(in *installation) {
-			creates(name)(in)
-			in.create(endpointKind, endpoint).filter = text
-			in.create(queueKind, deadLetters)
-			if from.text != "" {
-				in.create(queueKind, queue).filter = text
-				in.link(admin, needs, from, queue)
-			}
-			in.destination(queue).onward = &transfer{name: name, to: []address{{key: endpoint}, {key: deadLetters}}}
-		},
-	})
+func apiOf(at harness.Addresses, user string) harness.API {
+	api := at.API().As(user, password(user))
+	api.Timeout = harness.Timeout
+	return api
 }
 
-// A webService serves the endpoints of a run. By the last digit of a message, it refuses some for good,
-// and fails the first attempt of others.
-type webService struct {
-	server *httptest.Server // nil until it is needed
-
-	mu       sync.Mutex
-	accepted map[string][]string // bodies by endpoint
-	byID     map[string]string   // endpoint and body
-	shared   string              // describes two messages with one ID, if there are any
+// request calls the HTTP API as the administrator, and returns the body of the response.
+func (r *run) request(node int, method, path, body string) (string, outcome) {
+	return call(apiOf(r.node(node).Addresses, admin), method, path, body)
 }
 
-func (s *webService) url(r *run) string {
-	if s.server == nil {
-		s.accepted, s.byID = map[string][]string{}, map[string]string{}
-		s.server = httptest.NewServer(s)
-		r.t.Cleanup(s.server.Close)
-	}
-	return s.server.URL
-}
-
-func (s *webService) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	raw, err := io.ReadAll(req.Body)
+func call(api harness.API, method, path, body string) (string, outcome) {
+	resp, err := api.Send(method, path, body)
 	if err != nil {
-		return
-	}
-	endpoint, body, id := strings.TrimPrefix(req.URL.Path, "/"), string(raw), req.Header.Get("Webhook-Id")
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	earlier, repeated := s.byID[id]
-	s.byID[id] = body + " at " + endpoint
-	if repeated && earlier != s.byID[id] {
-		s.shared = earlier + " and " + s.byID[id]
+		return "", outcome{unknown, err}
 	}
 
+	err = fmt.Errorf("%s: status %d: %s", path, resp.Status, resp.Body)
+	isBusy := slices.Contains([]int{http.StatusTooManyRequests, http.StatusServiceUnavailable}, resp.Status)
 	switch {
-	case strings.HasSuffix(body, "7"):
-		w.WriteHeader(http.StatusUnprocessableEntity)
-	case strings.HasSuffix(body, "3") && !repeated:
-		w.WriteHeader(http.StatusServiceUnavailable)
-	default:
-		s.accepted[endpoint] = append(s.accepted[endpoint], body)
+	case resp.Status < http.StatusMultipleChoices:
+		return resp.Body, outcome{answer: accepted}
+	case isBusy && !strings.Contains(resp.Body, "limit_exceeded"):
+		return "", outcome{unknown, err}
 	}
+	return "", outcome{refused, err}
 }
 
-// readEndpoint records what an endpoint has accepted, which must match its filter.
-func (r *run) readEndpoint(d *destination) outcome {
-	s := &r.service
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.shared != "" {
-		return outcome{unknown, &violation{law: accounting, kind: "two messages have one webhook ID", detail: s.shared}}
-	}
+// get decodes a response of the HTTP API.
+func (r *run) get(path string, out any) error { return getFrom(r.node(0).Addresses, path, out) }
 
-	for _, body := range s.accepted[d.name] {
-		if !strings.Contains(body, d.filter) {
-			detail := fmt.Sprintf("%s got %s, want only messages with %s", d.name, body, d.filter)
-			return outcome{unknown, &violation{law: accounting, kind: "a filter passes a message", detail: detail}}
-		}
-		r.receive(d.name, body)
+func getFrom(at harness.Addresses, path string, out any) error {
+	body, result := call(apiOf(at, admin), http.MethodGet, path, "")
+	if result.err != nil {
+		return result.err
 	}
-	return outcome{answer: accepted}
+	return json.Unmarshal([]byte(body), out)
 }
 
-// stopBlockedWebhooks stops the webhooks that hold messages at rest, and returns the function that starts
-// them again. Their queues may drop what they return, which a stopping node would count after its
-// counters were read.
-func (r *run) stopBlockedWebhooks(s *step) (start func(), found *violation) {
-	backlogs, err := r.backlogs()
-	harness.Must(r.t, err)
+// request adds a step that calls the HTTP API as the administrator.
+func (g *generator) request(method, path, body string, needs ...string) {
+	g.add(step{command: curl(admin, path, body), needs: needs, act: func(r *run, s *step) outcome {
+		_, result := r.request(s.node, method, path, body)
+		return result
+	}})
+}
 
-	var blocked []*transfer
-	for _, d := range r.destinations {
-		if d.onward != nil && strings.HasPrefix(d.onward.name, "webhook") && !d.onward.stopped && backlogs[d.name].Unacked > 0 {
-			blocked = append(blocked, d.onward)
+// An httpPublisher uses RabbitMQ's route for publishing, or the route that does what a client of another protocol would.
+type httpPublisher struct{ api harness.API }
+
+func (p httpPublisher) publish(_ context.Context, messages []*message) error {
+	for _, m := range messages {
+		var response string
+		if m.manner == overHTTP {
+			response, m.outcome = call(p.api.With("Idempotency-Key", m.id), http.MethodPost, m.protocolPath(), m.body())
+		} else {
+			response, m.outcome = call(p.api, http.MethodPost, m.exchangePath(), m.exchangeBody())
 		}
-	}
 
-	change := func(verb string) {
-		for _, webhook := range blocked {
-			harness.Must(r.t, r.command(s, []string{"shovel", verb, webhook.name}).err)
-			webhook.stopped = verb == "stop"
+		if strings.Contains(response, "false") {
+			m.answer = unroutable
 		}
 	}
-	change("stop")
-	return func() { change("start") }, r.awaitRest()
+	return nil
 }
 
-// discardsOf returns the discards of a node by reason, with the copies that its shovels have filtered out.
-func (r *run) discardsOf(n *harness.Node) map[string]int {
-	counts := map[string]int{filtered: int(n.MetricOrZero(r.t, `trivium_shovel_messages_total{outcome="filtered"}`))}
-	maps.Copy(counts, n.Discards(r.t))
-	return counts
+func (m *message) exchangePath() string {
+	if m.to.exchange == "" {
+		return "exchanges/%2F/amq.default/publish"
+	}
+	return "exchanges/%2F/" + m.to.exchange + "/publish"
 }
 
-// rawPath returns the request that does over HTTP what a client of the publication's protocol would.
-func (p publication) rawPath() string {
-	query := url.Values{"exchange": {p.to.exchange}, "routing_key": {p.routingKey()}}
+func (m *message) exchangeBody() string {
+	body, _ := json.Marshal(map[string]any{ // numbers and strings cannot fail
+		"routing_key":      m.to.routingKey(),
+		"payload":          m.body(),
+		"payload_encoding": "string",
+		"properties":       map[string]any{"delivery_mode": 2, "headers": m.headers()},
+	})
+	return string(body)
+}
+
+func (m *message) protocolPath() string {
+	query := url.Values{"exchange": {m.to.exchange}, "routing_key": {m.to.routingKey()}}
 	switch {
-	case p.protocol == mqtt:
-		query = url.Values{"mqtt_topic": {p.to.key}, "retain": {fmt.Sprint(p.retain)}}
-	case p.protocol == kafka:
-		query = url.Values{"kafka_topic": {p.to.key}}
-	case p.to.exchange == "":
-		query = url.Values{"queue": {p.to.key}}
+	case m.protocol.isMQTT():
+		query = url.Values{"mqtt_topic": {m.to.key}, "retain": {fmt.Sprint(m.retain)}}
+	case m.protocol == kafka:
+		query = url.Values{"kafka_topic": {m.to.key}}
+	case m.to.exchange == "":
+		query = url.Values{"queue": {m.to.key}}
 	}
 	return "publish/%2F?" + query.Encode()
 }
 
-// publishRaw publishes with the route that needs no tag.
-func (r *run) publishRaw(node int, p publication, body string) outcome {
-	api := r.node(node).API().As(p.user, password(p.user)).With("Idempotency-Key", body)
-	api.Timeout = harness.Timeout
-	resp, err := api.Send(http.MethodPost, p.rawPath(), body)
-	if err != nil {
-		return outcome{unknown, err}
+func getPath(queue string) string { return "queues/%2F/" + url.PathEscape(queue) + "/get" }
+
+func getBody(d disposition) string {
+	modes := map[disposition]string{accept: "ack_requeue_false", reject: "reject_requeue_false", requeue: "reject_requeue_true"}
+	return fmt.Sprintf(`{"count":1,"encoding":"auto","ackmode":%q}`, modes[d])
+}
+
+// getHTTP takes one message from a queue, and reports whether there was one.
+func (r *run) getHTTP(at harness.Addresses, queue string, d disposition) (found bool, err error) {
+	response, result := call(apiOf(at, admin), http.MethodPost, getPath(queue), getBody(d))
+	if result.answer == unknown && d != requeue {
+		return false, errInconclusive // it may have taken a message
+	}
+	if result.err != nil {
+		return false, result.err
 	}
 
-	err = fmt.Errorf("status %d: %s", resp.Status, resp.Body)
-	switch {
-	case resp.Body == `{"routed":true}`:
-		return outcome{answer: accepted}
-	case resp.Body == `{"routed":false}`:
-		return outcome{answer: unroutable}
-	case slices.Contains([]int{http.StatusForbidden, http.StatusNotFound}, resp.Status), strings.Contains(resp.Body, "limit_exceeded"):
-		return outcome{refused, err}
-	case resp.Status == http.StatusTooManyRequests, resp.Status == http.StatusServiceUnavailable:
-		return outcome{unknown, err}
+	var list []struct{ Payload string }
+	if err := json.Unmarshal([]byte(response), &list); err != nil || len(list) == 0 {
+		return false, err
 	}
-	return outcome{unknown, &violation{law: accounting, kind: "an HTTP publish has an unexpected status", detail: err.Error()}}
+	r.journal.take(queue, list[0].Payload, d)
+	return true, nil
 }

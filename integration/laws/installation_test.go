@@ -8,85 +8,89 @@ import (
 // forever is later than every step.
 const forever = math.MaxInt
 
-// A period is a range of steps, by their IDs.
+// A period is a range of steps, by their IDs. Both ends belong to it.
 type period struct{ from, to int }
 
 // covers reports whether something that was created and deleted in the steps of p existed throughout q.
 func (p period) covers(q period) bool { return p.from < q.from && (p.to == forever || p.to > q.to) }
 
-// An address is where a message is published. Without an exchange, the key names a queue or a topic.
-// An MQTT topic is a key of amq.topic, written with slashes.
-type address struct{ exchange, key string }
+// overlaps reports whether the periods have a step in common.
+func (p period) overlaps(q period) bool { return p.from <= q.to && q.from <= p.to }
 
-const mqttExchange = "amq.topic"
+// hasAny reports whether one of the steps is in the period.
+func (p period) hasAny(steps []int) bool {
+	return slices.ContainsFunc(steps, func(s int) bool { return p.from <= s && s <= p.to })
+}
+
+// since returns the period that begins with a step and does not end.
+func since(step int) period { return period{step, forever} }
 
 // A kind is a kind of destination.
 type kind string
 
 const (
-	queueKind   kind = "queue" // also a second share group
-	topicKind   kind = "topic"
-	sessionKind kind = "session"
-	routeKind   kind = "route" // holds a record until it has passed it on
+	queueKind    kind = "queue" // any share group
+	topicKind    kind = "topic"
+	sessionKind  kind = "session"  // of MQTT
+	readerKind   kind = "reader"   // a Kafka consumer group, or an AMQP consumer that replays a log
+	routeKind    kind = "route"    // holds a record until it has passed it on, as does a shovel at the second broker
+	endpointKind kind = "endpoint" // the web service of a webhook
 )
 
-// A destination is something durable that receives messages.
+// A destination is something that receives messages, and must account for each of them.
 type destination struct {
-	name string
-	kind kind
-	life period
-	log  string // the queue or topic whose messages a second share group or a route receives
-
-	users       []string       // its owner and the authors of its bindings, whose denials apply to it
-	reasons     map[string]int // the reasons to discard a message, each with the last step at which it applied
-	deadLetters []address      // where its dead letters have gone at any time
-	onward      *transfer      // the shovel or route that takes its messages, or nil
-	filter      string         // a webhook passes on only the messages with this text
-	shortTTL    bool           // it is empty at rest
-	holds       bool           // it keeps the dead letters that their target refuses
-}
-
-// A transfer is a shovel or a route.
-type transfer struct {
 	name    string
-	to      []address // its target, and its dead-letter queue if it has one
-	stopped bool
+	kind    kind
+	created int          // the step
+	life    period       // of the publishes that it receives. It begins at 0 if the destination reads a log from its start
+	log     *destination // the queue or topic whose messages it receives, or nil
+
+	arguments settings
+	eras      []era     // see queues_test.go
+	onward    *transfer // the shovel or route that takes its messages, or nil
+	moves     []move
+	filter    string // a shovel passes on only the messages with this text
+
+	temporary bool // it ends with the connection of its consumer
+	paused    bool
+	purges    []int // the steps that purged it
+	trimmed   bool  // records may be missing from the start of its log
+	emptyAt   []int // the steps at which the broker was at rest, and showed it as empty
 }
 
-// A link leads from an exchange to a destination. It is a binding, a subscription or an exchange log.
-type link struct {
-	exchange string
-	pattern  pattern
-	to       string
-	life     period
-}
+func (d *destination) exists() bool { return d.life.to == forever }
 
-// A pattern is a binding key or an MQTT filter, with all the keys that it matches.
-type pattern struct {
-	text string
-	keys []string
-}
-
-// A policy applies to the queues whose names match an expression.
-type policy struct {
-	expression string
-	apply      func(*destination)
-}
-
-// An installation is the history of what the steps have created. It has no logic of the broker: it says
-// where a message must arrive, and what may happen to it there.
+// An installation is the history of what the steps have created. It says where a message may arrive and where it
+// must, and what may happen to it there. The generator and each run have one of their own.
 type installation struct {
-	now          int      // ID of the current step
-	names        []string // of the users, exchanges and destinations that exist now
+	now   int      // ID of the current step
+	names []string // of the users, exchanges, destinations and clients that exist now
+
 	destinations []*destination
+	exchanges    map[string]string // their types
 	links        []*link
-	policies     []policy        // all that were ever set
-	denied       map[string]bool // the users who ever had a denial
-	guarded      []guarded       // see access_test.go
+	policies     map[string]policy
+	denials      []*denial
+	guarded      []guarded
+	consumptions map[string]consumption // of the consumers that are attached, by their names
+	sessions     map[string]consumption // of the persistent MQTT sessions, by client ID
+
+	restarts      []int            // the steps that stopped or killed a node
+	kills         []int            // those that killed one
+	interruptions []int            // the steps that may make a shovel or route repeat a message, without the restarts
+	deletions     map[string][]int // the steps that deleted a queue or an exchange, by its name
+	linkIsCut     bool
 }
 
 func newInstallation() *installation {
-	return &installation{names: []string{admin, mqttExchange}, denied: map[string]bool{}}
+	return &installation{
+		names:        []string{admin, mqttExchange},
+		exchanges:    map[string]string{},
+		policies:     map[string]policy{},
+		consumptions: map[string]consumption{},
+		sessions:     map[string]consumption{},
+		deletions:    map[string][]int{},
+	}
 }
 
 // has reports whether all the objects exist.
@@ -96,105 +100,60 @@ func (in *installation) has(names []string) bool {
 
 // creates returns the effect of a step that creates an object other than a destination.
 func creates(name string) func(*installation) {
-	return func(in *installation) { in.names = append(in.names, name) }
+	return func(in *installation) { in.remember(name) }
+}
+
+func (in *installation) remember(name string) {
+	if !slices.Contains(in.names, name) {
+		in.names = append(in.names, name)
+	}
+}
+
+func (in *installation) forget(name string) {
+	in.names = slices.DeleteFunc(in.names, func(other string) bool { return other == name })
 }
 
 // create adds a destination.
 func (in *installation) create(kind kind, name string) *destination {
-	d := &destination{name: name, kind: kind, life: period{in.now, forever}, reasons: map[string]int{}}
-	for _, p := range in.policies {
-		p.applyTo(d)
-	}
-	in.names = append(in.names, name)
+	d := &destination{name: name, kind: kind, created: in.now, life: since(in.now)}
+	in.remember(name)
 	in.destinations = append(in.destinations, d)
+	in.applyPolicies()
 	return d
 }
 
-// remove deletes a destination with its links.
-func (in *installation) remove(name string) {
-	d := in.destination(name)
-	d.life.to = in.now
-	d.reasons["deleted"] = in.now
-	in.names = slices.DeleteFunc(in.names, func(other string) bool { return other == name })
-	in.unlink(func(l *link) bool { return l.to == name })
+// createReader adds a destination that reads a log from its start.
+func (in *installation) createReader(kind kind, name, log string) *destination {
+	d := in.create(kind, name)
+	d.log = in.destination(log)
+	d.life.from = 0
+	return d
 }
 
-// destination returns the destination with a name, or nil. Names are never used twice.
-func (in *installation) destination(name string) *destination {
-	for _, d := range in.destinations {
-		if d.name == name {
+// remove deletes a destination or an exchange, with its links.
+func (in *installation) remove(name string) {
+	if d := in.destination(name); d != nil {
+		d.life.to = in.now
+	}
+	in.forget(name)
+	in.deletions[name] = append(in.deletions[name], in.now)
+	in.unlink(func(l *link) bool { return l.to == name || l.exchange == name })
+}
+
+// destination returns the latest destination with a name, or nil.
+func (in *installation) destination(name string) *destination { return in.destinationAt(name, forever) }
+
+// destinationAt returns the destination that had a name at a step, or nil. A queue may be deleted and declared again.
+func (in *installation) destinationAt(name string, step int) *destination {
+	for _, d := range slices.Backward(in.destinations) {
+		if d.name == name && d.created <= step {
 			return d
 		}
 	}
 	return nil
 }
 
-// link adds a link that a user has made.
-func (in *installation) link(user, exchange string, p pattern, to string) {
-	in.links = append(in.links, &link{exchange, p, to, period{in.now, forever}})
-	d := in.destination(to)
-	d.users = append(d.users, user)
-}
-
-// unlink ends the links that a function selects.
-func (in *installation) unlink(selects func(*link) bool) {
-	for _, l := range in.links {
-		if l.life.to == forever && selects(l) {
-			l.life.to = in.now
-		}
-	}
-}
-
-// addPolicy records a policy. Priorities are ignored, so every policy that matches may have applied.
-func (in *installation) addPolicy(p policy) {
-	in.policies = append(in.policies, p)
-	for _, d := range in.destinations {
-		p.applyTo(d)
-	}
-}
-
-func (p policy) applyTo(d *destination) {
-	if d.kind == queueKind && matches(p.expression, d.name) {
-		p.apply(d)
-	}
-}
-
-// certain returns the destinations to which an address led throughout a period.
-func (in *installation) certain(a address, during period) []*destination {
-	return in.reach(a, func(life period) bool { return life.covers(during) })
-}
-
-// possible returns the destinations to which any of the addresses led at some time since a step.
-func (in *installation) possible(since int, addresses ...address) (all []*destination) {
-	for _, a := range addresses {
-		all = append(all, in.reach(a, func(life period) bool { return life.to >= since })...)
-	}
-	return all
-}
-
-func (in *installation) reach(a address, counts func(life period) bool) (all []*destination) {
-	var targets []string
-	if a.exchange == "" {
-		targets = append(targets, a.key)
-	}
-	for _, l := range in.links {
-		if l.exchange == a.exchange && slices.Contains(l.pattern.keys, a.key) && counts(l.life) {
-			targets = append(targets, l.to)
-		}
-	}
-
-	for _, d := range in.destinations {
-		if counts(d.life) && (slices.Contains(targets, d.name) || slices.Contains(targets, d.log)) {
-			all = append(all, d)
-		}
-	}
-	return all
-}
-
-// targets returns the addresses to which a destination may pass a message.
-func (d *destination) targets() []address {
-	if d.onward == nil {
-		return d.deadLetters
-	}
-	return slices.Concat(d.deadLetters, d.onward.to)
+// hasReaders reports whether another destination has ever read the log of d.
+func (in *installation) hasReaders(d *destination) bool {
+	return slices.ContainsFunc(in.destinations, func(other *destination) bool { return other.log == d })
 }

@@ -18,14 +18,14 @@ type difference struct {
 // repetitions is the number of further pairs of runs in which a difference must appear.
 const repetitions = 3
 
-// interference checks the second law. Timing may decide a result in a way that racesForRoom does not know,
+// interference checks the law of no interference. Timing may decide a result in a way that racesForRoom does not know,
 // so a difference counts only if all plain runs agree, and all others do.
 func interference(t *testing.T, p plan, without, with *run) *violation {
 	lasting := differences(p, without, with)
 	for i := 0; i < repetitions && len(lasting) > 0; i++ {
 		t.Logf("repeating the runs, because of %v", lasting)
-		without = execute(t, p, plain, without.patience)
-		with = execute(t, p, added, with.patience)
+		without = execute(t, p.withoutAddition(), without.patience)
+		with = execute(t, p, with.patience)
 		if found := cmp.Or(without.violation, with.violation); found != nil {
 			return found
 		}
@@ -43,7 +43,7 @@ func interference(t *testing.T, p plan, without, with *run) *violation {
 }
 
 func (d difference) violation(p plan) *violation {
-	return &violation{law: noInterference, kind: d.kind, detail: fmt.Sprintf("with the added %s, %s %s", p.addition, d.subject, d.detail), part: added}
+	return broken(noInterference, d.kind, "with the added %s, %s %s", p.addition, d.subject, d.detail)
 }
 
 // differences compares the outcomes of the plain steps, and the messages that each destination had at rest.
@@ -93,17 +93,13 @@ func missing(one, other *run) (all []string) {
 	return all
 }
 
-// takeStock records what each destination has delivered or holds. It takes nothing from the queues, because
+// takeStock records what each queue has delivered or holds. It takes nothing from the queues, because
 // room in one of them would set shovels, routes and dead letters going again.
 func (r *run) takeStock() error {
-	if err := r.readTopicsAndSessions(); err != nil {
-		return err
-	}
-
 	r.atRest = map[string]bool{}
-	for name, bodies := range r.received {
-		for body := range bodies {
-			r.atRest[body+" in "+name] = true
+	for _, got := range r.journal.snapshot().deliveries {
+		if d := r.destination(got.from); d != nil && d.kind != sessionKind && got.disposition == accept {
+			r.atRest[got.body+" in "+got.from] = true
 		}
 	}
 

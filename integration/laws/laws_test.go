@@ -1,59 +1,75 @@
-// Package laws tests the whole broker against four laws, on random installations.
+// Package laws tests the whole broker against five laws, on random installations.
 //
-//  1. Accounting. An acknowledged message is delivered, is still stored, or is counted as discarded for a
-//     reason that the installation explains.
-//  2. No interference. A viewer, a reader, an unused rule or another tenant changes nothing for the others.
-//  3. A true status. The status names what refuses publishes or is stuck, and has no error afterwards.
-//  4. Access. No binding, dead letter, log, route or shovel moves a message that was published after a denial
-//     that stops it.
+//  1. Accounting. An acknowledged message reaches each of its destinations and no other, unchanged, and is not delivered
+//     again once it is settled. A destination may lack it only if its own limits, or what a client did to that message,
+//     explain the loss, and if the discard is counted.
+//  2. Progress. Once the faults have ended, whatever has a willing consumer or target arrives, with no operator. A publish
+//     is refused only for a reason, and what belongs to a connection ends with it.
+//  3. Access. No binding, dead letter, log, route or shovel moves a message that was published after a denial
+//     that stops it. Neither does an open connection.
+//  4. A true status. The status names what refuses publishes or is stuck, and has no error afterwards.
+//  5. No interference. A viewer, a reader, an unused rule or another tenant changes nothing for the others.
 //
-// A seed draws a plan, which is a list of steps. The plan runs three times, each on a new broker: plain,
-// with one addition, and under load. The first law holds for each run. The second compares the first two,
-// and the others are checked in the last. The test sees only what clients, the API and the metrics show.
+// The test sees only what clients, the API and the metrics show. It has four parts:
 //
-// To add a feature, add an entry to features in features_test.go. The exceptions to the laws and the
-// known faults are in exceptions_test.go.
+//   - A generator draws a plan from a seed. A plan is a list of steps, each drawn by one of the features in features_test.go.
+//   - A run takes the steps on a new broker. Its consumers are applications that go on working in the background. They hold,
+//     requeue and reject messages, leave with them, and connect again after a restart.
+//   - The installation records what the steps have created and when, and the journal what the clients have seen. Time is
+//     counted in steps.
+//   - The ledger combines the two. It does not predict the broker, because timing decides most outcomes. For each message
+//     it finds where that message must have arrived, where it may have, and how it may have left.
+//
+// Each seed has a busy plan for the first four laws. Some also have a calm plan, which runs twice for the last law.
+//
+// To add a feature, add an entry to features. If it gives a message a new way to leave a destination, add that to the exits
+// in ledger_test.go. The exceptions to the laws and the known faults are in exceptions_test.go.
 package laws
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
-	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // defaultSeeds is the number of seeds that CI runs.
-const defaultSeeds = 8
+const defaultSeeds = 16
 
 var (
 	seedCount   = flag.Uint64("seeds", defaultSeeds, "number of seeds, from TEST_SEED or 1")
-	minutes     = flag.Int("minutes", 0, "run seeds for this long instead, from TEST_SEED or a random one")
+	minutes     = flag.Int("minutes", 0, "start seeds for this long instead, from TEST_SEED or a random one")
+	atOnce      = flag.Int("at-once", 6, "number of seeds that run at the same time")
+	keepGoing   = flag.Bool("keep-going", false, "start further seeds after a failure")
 	nodeCount   = flag.Int("nodes", 0, "number of nodes; 0 gives every fourth seed three, and the others one")
-	onlyAdd     = flag.String("addition", "", "the addition of every seed: viewer, reader, rule or tenant")
+	onlyAdd     = flag.String("addition", "", "give every seed a calm plan with this addition: viewer, reader, rule or tenant")
 	knownToo    = flag.Bool("known", false, "also look for the known faults")
-	shrinkLimit = flag.Duration("shrink", 3*time.Minute, "time to spend on shrinking a failure")
+	shrinkLimit = flag.Duration("shrink", 3*time.Minute, "time to spend on shrinking the first failure")
 	patience    = flag.Duration("patience", time.Minute, "time for which a law may be false before it is broken")
 	verbose     = flag.Bool("steps", false, "log each step with its outcome")
 )
 
 // shrinkPatience replaces patience while a failure is shrunk. The result is checked again with patience.
-const shrinkPatience = 2 * time.Second
+const shrinkPatience = 3 * time.Second
 
-// A law is one of the four laws.
+// A law is one of the five laws.
 type law string
 
 const (
 	accounting     law = "accounting"
-	noInterference law = "no interference"
-	trueStatus     law = "a true status"
+	progress       law = "progress"
 	access         law = "access"
+	trueStatus     law = "a true status"
+	noInterference law = "no interference"
 )
 
 // A violation is a broken law. Shrinking keeps its law and its kind.
@@ -61,11 +77,25 @@ type violation struct {
 	law    law
 	kind   string
 	detail string
-	part   part // of the run that showed it
+}
+
+func broken(l law, kind, format string, args ...any) *violation {
+	return &violation{l, kind, fmt.Sprintf(format, args...)}
 }
 
 func (v *violation) Error() string {
 	return fmt.Sprintf("the law %q is broken: %s: %s", v.law, v.kind, v.detail)
+}
+
+// calmInterval is the distance between the seeds that have a calm plan.
+const calmInterval = 3
+
+func hasCalmPlan(seed uint64) bool { return seed%calmInterval == 0 || *onlyAdd != "" }
+
+// A campaign is the state that the seeds of a test share.
+type campaign struct {
+	steps     tally
+	hasFailed atomic.Bool
 }
 
 func TestLaws(t *testing.T) {
@@ -79,112 +109,126 @@ func TestLaws(t *testing.T) {
 	}
 
 	deadline := time.Now().Add(time.Duration(*minutes) * time.Minute)
-	more := func(done uint64) bool {
+	more := func(started uint64) bool {
 		if *minutes > 0 {
 			return time.Now().Before(deadline)
 		}
-		return done < *seedCount
+		return started < *seedCount
 	}
 
-	var done uint64
-	steps := tally{}
-	for ; more(done); done++ {
-		seed := first + done
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testSeed(t, seed, steps) })
+	// A seed mostly waits for timers and for the disk, so more seeds run at once than the machine has cores.
+	c := &campaign{steps: tally{kinds: map[string]*stepResults{}}}
+	slots := make(chan struct{}, *atOnce)
+	var seeds sync.WaitGroup
+	var started uint64
+	for slots <- struct{}{}; more(started) && (*keepGoing || !t.Failed()); slots <- struct{}{} {
+		seed := first + started
+		started++
+		seeds.Go(func() {
+			defer func() { <-slots }()
+			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { c.testSeed(t, seed) })
+		})
 	}
-	t.Logf("ran %d seeds, from %d", done, first)
+	seeds.Wait()
+	t.Logf("ran %d seeds, from %d", started, first)
 
-	if done >= defaultSeeds {
-		steps.check(t)
+	if started >= defaultSeeds {
+		c.steps.check(t)
 	}
 }
 
-func testSeed(t *testing.T, seed uint64, steps tally) {
-	p := generate(seed)
-	found := check(t, p, steps)
+func (c *campaign) testSeed(t *testing.T, seed uint64) {
+	p := busyPlan(seed)
+	r := execute(t, p, *patience)
+	c.steps.add(r)
+	found := r.violation
+
+	if found == nil && hasCalmPlan(seed) {
+		p = calmPlan(seed)
+		found = c.compare(t, p)
+	}
 	if found == nil {
 		return
 	}
 
-	p, found = shrink(t, p, found)
-	t.Errorf("%v\nTEST_SEED=%d repeats the seed. These commands reproduce the failure:\n\n%s", found, seed, p.script(found.part))
+	t.Errorf("seed %d: %v", seed, found)
+	if !c.hasFailed.Swap(true) {
+		p, found = shrink(t, p, found)
+	}
+	t.Logf("TEST_SEED=%d repeats the seed. These steps show that %v\n\n%s", seed, found, p.script())
 }
 
-// check returns the first violation in the runs of a plan, or nil.
-func check(t *testing.T, p plan, steps tally) *violation {
-	without := execute(t, p, plain, *patience)
+// compare runs a calm plan with and without its addition, and returns the first violation or nil.
+func (c *campaign) compare(t *testing.T, p plan) *violation {
+	without := execute(t, p.withoutAddition(), *patience)
 	if without.violation != nil {
 		return without.violation
 	}
 
-	with := execute(t, p, added, *patience)
+	with := execute(t, p, *patience)
 	if with.violation != nil {
 		return with.violation
 	}
-	steps.add(with)
-
-	if found := interference(t, p, without, with); found != nil {
-		return found
-	}
-
-	underLoad := execute(t, p, loaded, *patience)
-	steps.add(underLoad)
-	return underLoad.violation
+	c.steps.add(with)
+	return interference(t, p, without, with)
 }
 
-func TestSeedFixesThePlan(t *testing.T) {
-	for seed := range uint64(50) {
-		if got, want := generate(seed).script(loaded), generate(seed).script(loaded); got != want {
-			t.Fatalf("seed %d: got the plan\n%s\nwant the same as before:\n%s", seed, got, want)
-		}
-	}
-}
-
-func TestEveryFeatureIsDrawn(t *testing.T) {
-	drawn := map[string]bool{}
-	for seed := range uint64(200) {
-		for _, s := range draw(seed, nil).steps {
-			drawn[s.feature] = true
-		}
+// execute runs a plan on a new broker.
+func execute(t *testing.T, p plan, patience time.Duration) (r *run) {
+	name := "calm"
+	if p.isBusy {
+		name = "busy"
 	}
 
-	for _, f := range features {
-		if !drawn[f.name] {
-			t.Errorf("no plan of 200 has the feature %q", f.name)
-		}
-	}
-}
-
-func TestDefaultSeedsHaveEveryAddition(t *testing.T) {
-	if *onlyAdd != "" {
-		t.Skip("-addition selects one")
-	}
-
-	drawn := map[addition]bool{}
-	for seed := range uint64(defaultSeeds) {
-		drawn[generate(seed+1).addition] = true
-	}
-	for _, want := range []addition{viewer, reader, unusedRule, secondTenant} {
-		if !drawn[want] {
-			t.Errorf("none of the first %d seeds adds a %s", defaultSeeds, want)
-		}
-	}
-}
-
-// execute runs the plain steps of a plan and those of one more part, on a new broker.
-func execute(t *testing.T, p plan, with part, patience time.Duration) (r *run) {
-	ok := t.Run(strings.ReplaceAll(string(with), " ", "-"), func(t *testing.T) {
-		cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: p.nodes, Guest: true})
-		harness.Must(t, cluster.WaitHealthy(3*harness.Timeout))
-		r = newRun(t, cluster, with, patience)
+	ok := t.Run(name, func(t *testing.T) {
+		r = newRun(t, p, patience)
 		defer r.close()
-		r.violation = r.perform(p)
+
+		err := r.perform()
+		r.violation, _ = errors.AsType[*violation](err)
+		if errors.Is(err, errInconclusive) {
+			r.raceFrom = min(r.raceFrom, r.now)
+			t.Logf("the run ends at step %d without a verdict: %v", r.now, err)
+		}
 	})
 	if !ok {
-		t.Fatalf("the run failed before a law was checked; its steps are:\n\n%s", p.script(with))
+		t.Fatalf("the run failed before a law was checked; its steps are:\n\n%s", p.script())
 	}
 	if r == nil {
 		t.Skip("-run excludes a run of this seed")
 	}
 	return r
+}
+
+func TestSeedFixesThePlan(t *testing.T) {
+	for seed := range uint64(20) {
+		for _, draw := range []func(uint64) plan{busyPlan, calmPlan} {
+			if got, want := draw(seed).script(), draw(seed).script(); got != want {
+				t.Fatalf("seed %d: got the plan\n%s\nwant the same as before:\n%s", seed, got, want)
+			}
+		}
+	}
+}
+
+func TestDefaultSeedsHaveEveryFeature(t *testing.T) {
+	if *onlyAdd != "" {
+		t.Skip("-addition selects one")
+	}
+
+	drawn := map[string]bool{}
+	for seed := uint64(1); seed <= defaultSeeds; seed++ {
+		steps := busyPlan(seed).steps
+		if hasCalmPlan(seed) {
+			steps = append(steps, calmPlan(seed).steps...)
+		}
+		for _, s := range steps {
+			drawn[s.feature] = true
+		}
+	}
+
+	for _, f := range slices.Concat(features, additions) {
+		if !drawn[f.name] {
+			t.Errorf("none of the first %d seeds has the feature %q", defaultSeeds, f.name)
+		}
+	}
 }

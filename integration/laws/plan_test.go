@@ -9,34 +9,15 @@ import (
 	"strings"
 )
 
-// A part says in which runs of a plan a step is taken.
-type part string
-
-const (
-	plain  part = "plain"      // in all runs
-	added  part = "added"      // in the run with the addition
-	loaded part = "under load" // in the run that does not wait for rest, and is compared with no other
-)
-
-// An addition is what the second law adds to a plan.
-type addition string
-
-const (
-	viewer       addition = "viewer"
-	reader       addition = "reader"
-	unusedRule   addition = "rule"
-	secondTenant addition = "tenant"
-)
-
 // A step is one action of a client or an administrator. A plan stays valid when any of its steps are
 // removed: a step is skipped if an object that it needs is missing, and has no effect if it fails.
 type step struct {
 	id      int // position in the plan as it was drawn
 	feature string
-	part    part
-	node    int      // index of the node that the client connects to
-	command string   // does the same in a shell
-	needs   []string // users, exchanges and destinations
+	isAdded bool     // it belongs to the plan's addition
+	node    int      // index of the node that it concerns
+	command string   // does the same in a shell, or says in a comment what happens
+	needs   []string // users, exchanges, destinations and clients
 
 	act    func(*run, *step) outcome
 	effect func(*installation) // records a successful step; may be nil
@@ -44,30 +25,32 @@ type step struct {
 
 // A plan is a list of steps for a new broker.
 type plan struct {
-	nodes    int
+	nodes int
+	steps []*step
+
+	// A busy plan has every feature, and its clients work while the steps are taken. A calm plan waits for rest after each
+	// step, so that two runs of it can be compared: one with its addition, and one without.
+	isBusy   bool
 	addition addition
-	steps    []*step
 }
 
-// script returns the commands of a run.
-func (p plan) script(with part) string {
+// withoutAddition returns the plan that the law of no interference compares p with.
+func (p plan) withoutAddition() plan {
+	p.steps = slices.DeleteFunc(slices.Clone(p.steps), func(s *step) bool { return s.isAdded })
+	return p
+}
+
+// script returns the commands of the plan, each after the ID of its step.
+func (p plan) script() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# on a new broker of %d node(s)\n", p.nodes)
 	for _, s := range p.steps {
-		if s.part != plain && s.part != with {
-			continue
-		}
-
-		var notes []string
-		if s.part == added {
-			notes = append(notes, "the added "+string(p.addition))
+		fmt.Fprintf(&b, "%4d  %s", s.id, s.command)
+		if s.isAdded {
+			b.WriteString("  # the added " + string(p.addition))
 		}
 		if p.nodes > 1 {
-			notes = append(notes, fmt.Sprint("at node ", s.node%p.nodes+1))
-		}
-		b.WriteString(s.command)
-		if len(notes) > 0 {
-			b.WriteString("  # " + strings.Join(notes, ", "))
+			fmt.Fprint(&b, "  # node ", s.node%p.nodes)
 		}
 		b.WriteString("\n")
 	}
@@ -77,10 +60,14 @@ func (p plan) script(with part) string {
 // A feature draws steps of one kind.
 type feature struct {
 	name   string
-	weight int      // relative frequency
-	only   addition // if set, its steps are that addition
-	loaded bool     // its steps are taken only under load, because their results depend on timing
+	weight int // relative frequency
 	draw   func(*generator)
+
+	only         addition // if set, its steps are that addition
+	isBusy       bool     // only a busy plan has it, because its results depend on timing
+	isEssential  bool     // no plan leaves it out
+	isChange     bool     // publishers repeat their messages after it
+	isDefinition bool     // it creates only what an export of the definitions has
 }
 
 // A generator draws a plan. It assumes that every step succeeds.
@@ -91,43 +78,97 @@ type generator struct {
 	avoid   []knownFault
 	current feature
 	serial  int
+
+	published   []publication      // the latest is the last
+	chances     map[string]float64 // see often
+	maxPadding  int                // of a message. Byte limits are multiples of it
+	isSettingUp bool               // no client may connect yet
 }
 
-// drawsPerPlan is the number of features that are drawn after the basic ones.
-const drawsPerPlan = 70
+// The number of features that are drawn after the basic ones.
+const (
+	calmDraws  = 50
+	setUpDraws = 10
+	busyDraws  = 70
+)
 
-// generate returns the plan of a seed.
-func generate(seed uint64) plan { return draw(seed, avoidedFaults()) }
-
-// draw returns a plan without the steps that show the given faults.
-func draw(seed uint64, avoid []knownFault) plan {
-	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), installation: newInstallation(), avoid: avoid}
-	g.plan.addition = cmp.Or(addition(*onlyAdd), pick(g, viewer, viewer, secondTenant, reader, unusedRule, reader))
-	g.plan.nodes = *nodeCount
-	if g.plan.nodes == 0 {
-		g.plan.nodes = 1
-		if seed%4 == 0 {
-			g.plan.nodes = 3
-		}
+func newGenerator(seed uint64, isBusy bool) *generator {
+	stream := uint64(0)
+	if isBusy {
+		stream = 1
 	}
+
+	g := &generator{
+		Rand:         rand.New(rand.NewPCG(seed, stream)),
+		installation: newInstallation(),
+		plan:         plan{nodes: cmp.Or(*nodeCount, 1), isBusy: isBusy},
+		avoid:        avoidedFaults(),
+		chances:      map[string]float64{},
+		isSettingUp:  true,
+	}
+	if *nodeCount == 0 && seed%4 == 0 {
+		g.plan.nodes = 3
+	}
+	g.maxPadding = pick(g, 50, 50, 50, 5000, 150_000) // the last needs several AMQP frames
 
 	for _, name := range basicFeatures {
 		g.use(features[slices.IndexFunc(features, func(f feature) bool { return f.name == name })])
 	}
+	return g
+}
 
-	// Each plan leaves some features out, so that the others meet more often (swarm testing).
-	var urn []feature
-	for _, f := range features {
-		applies := f.only == "" || f.only == g.plan.addition
-		if applies && (f.name == "publish" || g.IntN(4) > 0) {
+// calmPlan returns the plan of a seed for the law of no interference. Only some seeds run it; see hasCalmPlan.
+func calmPlan(seed uint64) plan {
+	g := newGenerator(seed, false)
+	g.isSettingUp = false
+	kinds := []addition{viewer, reader, secondTenant, unusedRule, viewer}
+	g.plan.addition = cmp.Or(addition(*onlyAdd), kinds[seed/calmInterval%uint64(len(kinds))])
+
+	urn := g.urn(slices.Concat(features, additions), func(f feature) bool {
+		return !f.isBusy && (f.only == "" || f.only == g.plan.addition)
+	})
+	g.drawFrom(urn, calmDraws)
+	g.use(ending)
+	return g.plan
+}
+
+// busyPlan returns the plan of a seed for the other laws.
+func busyPlan(seed uint64) plan {
+	g := newGenerator(seed, true)
+	urn := g.urn(features, func(feature) bool { return true })
+
+	definitions := slices.DeleteFunc(slices.Clone(urn), func(f feature) bool { return !f.isDefinition })
+	g.drawFrom(definitions, setUpDraws)
+	g.use(deniedObjects)
+	if g.oneIn(4) {
+		g.use(feature{name: "relocation", draw: (*generator).relocate})
+	}
+
+	g.isSettingUp = false
+	g.drawFrom(urn, busyDraws)
+	g.use(ending)
+	return g.plan
+}
+
+// urn returns the features of a plan, each as often as its weight says. Each plan leaves some features out, so that the
+// others meet more often and explain less (swarm testing).
+func (g *generator) urn(from []feature, suits func(feature) bool) (urn []feature) {
+	for _, f := range from {
+		if suits(f) && (f.isEssential || f.only != "" || g.IntN(5) < 3) {
 			urn = append(urn, slices.Repeat([]feature{f}, f.weight)...)
 		}
 	}
-	for range drawsPerPlan {
-		g.use(pick(g, urn...))
+	return urn
+}
+
+func (g *generator) drawFrom(urn []feature, count int) {
+	for range count {
+		if f := pick(g, urn...); f.isChange {
+			g.change(f)
+		} else {
+			g.use(f)
+		}
 	}
-	g.use(deniedObjects)
-	return g.plan
 }
 
 func (g *generator) use(f feature) {
@@ -135,38 +176,51 @@ func (g *generator) use(f feature) {
 	f.draw(g)
 }
 
+// often draws whether an object gets an option. Each plan has a chance of its own for each option, which may be 0.
+func (g *generator) often(option string) bool {
+	if _, ok := g.chances[option]; !ok {
+		g.chances[option] = pick(g, 0, 0.3, 0.3, 0.7)
+	}
+	return g.Float64() < g.chances[option]
+}
+
 // add appends a step to the plan, unless it lacks an object or shows a known fault.
 func (g *generator) add(s step) {
 	s.id = len(g.plan.steps) + 1
 	s.feature = g.current.name
 	s.node = g.IntN(3)
-	switch {
-	case g.current.only != "":
-		s.part = added
-	case g.current.loaded:
-		s.part = loaded
-	default:
-		s.part = plain
-	}
+	s.isAdded = g.current.only != ""
 
 	known := slices.ContainsFunc(g.avoid, func(f knownFault) bool { return matches(f.steps, s.command) })
 	if known || !g.has(s.needs) {
 		return
 	}
 	g.plan.steps = append(g.plan.steps, &s)
+	g.now = s.id
 
-	// Other runs lack this step, so theirs must not depend on it.
-	if s.effect != nil && s.part == plain {
-		g.now = s.id
+	// The other run lacks an added step, so its steps must not depend on one.
+	if s.effect != nil && !s.isAdded {
 		s.effect(g.installation)
 	}
 }
 
-// admin adds a step that runs the command trivium. The words of line are separated by single spaces.
+// rest adds a step that waits until the broker has done all that it can.
+func (g *generator) rest() {
+	g.add(step{command: "# wait for rest", act: (*run).rest})
+}
+
+// admin adds a step that runs the command trivium.
 func (g *generator) admin(line string, effect func(*installation), needs ...string) {
+	s := adminStep(line)
+	s.needs = needs
+	s.effect = effect
+	g.add(s)
+}
+
+// adminStep returns a step that runs the command trivium. The words of line are separated by single spaces.
+func adminStep(line string) step {
 	args := strings.Split(line, " ")
-	act := func(r *run, s *step) outcome { return r.command(s, args) }
-	g.add(step{command: shell("trivium", args...), needs: needs, act: act, effect: effect})
+	return step{command: shell("trivium", args...), act: func(r *run, s *step) outcome { return r.command(s, args) }}
 }
 
 // name returns a new name.
@@ -175,13 +229,15 @@ func (g *generator) name(prefix string) string {
 	return fmt.Sprint(prefix, g.serial)
 }
 
-// some returns the name of an existing object that begins with one of the prefixes. If there is none, it
-// returns a name that does not exist, so that add drops the step.
+// some returns the name of an existing object that begins with one of the prefixes. A repeated prefix is more likely.
+// If there is no such object, some returns a name that does not exist, so that add drops the step.
 func (g *generator) some(prefixes ...string) string {
 	var names []string
-	for _, name := range g.names {
-		if slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
-			names = append(names, name)
+	for _, prefix := range prefixes {
+		for _, name := range g.names {
+			if strings.HasPrefix(name, prefix) {
+				names = append(names, name)
+			}
 		}
 	}
 	if len(names) == 0 {

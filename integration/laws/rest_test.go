@@ -18,6 +18,10 @@ type backlog struct {
 	Policy    map[string]any `json:"effective_policy_definition"`
 }
 
+func (b backlog) String() string {
+	return fmt.Sprintf("%s with %d ready and %d unacknowledged messages", b.Name, b.Ready+b.Lag, b.Unacked)
+}
+
 func (b backlog) size() int { return b.Ready + b.Unacked + b.Lag }
 
 // limit returns the length limit of a queue, which is forever if it has none, and whether it refuses publishes there.
@@ -32,50 +36,62 @@ func (b backlog) limit() (length int, refuses bool) {
 	return length, strings.HasPrefix(overflow, "reject-publish")
 }
 
-// full reports whether a queue has no room for a publish.
+// full reports whether a queue may have no room for a publish.
 func (b backlog) full() bool {
 	length, refuses := b.limit()
-	return refuses && b.size() >= length
+	hasByteLimit := b.Arguments["x-max-length-bytes"] != nil || b.Policy["max-length-bytes"] != nil
+	return refuses && (b.size() >= length || (hasByteLimit && b.size() > 0))
 }
 
 // backlogs returns the routes and the queues by name. It reads them in the direction in which messages flow.
 func (r *run) backlogs() (map[string]backlog, error) {
+	var routes, queues, remoteQueues []backlog
+	err := cmp.Or(r.get("routes/%2F", &routes), r.get("queues/%2F", &queues))
+	if r.remote != nil {
+		err = cmp.Or(err, getFrom(r.remote.Addresses, "queues/%2F", &remoteQueues))
+	}
+	if err != nil {
+		return nil, err
+	}
+
 	all := map[string]backlog{}
-	for _, path := range []string{"routes/%2F", "queues/%2F"} {
-		var list []backlog
-		if err := r.get(path, &list); err != nil {
-			return nil, err
+	for _, b := range slices.Concat(routes, queues, remoteQueues) {
+		if b.State == "down" {
+			return nil, fmt.Errorf("%s is down", b.Name)
 		}
-		for _, b := range list {
-			if b.State == "down" {
-				return nil, fmt.Errorf("%s is down", b.Name)
-			}
-			all[b.Name] = b
-		}
+		all[b.Name] = b
 	}
 	return all, nil
 }
 
 // fullQueues returns the full queues behind some addresses.
 func (r *run) fullQueues(backlogs map[string]backlog, addresses ...address) (names []string) {
-	for _, d := range r.possible(forever, addresses...) {
-		if backlogs[d.name].full() {
-			names = append(names, d.name)
+	for _, a := range addresses {
+		for _, d := range r.possible(a, since(r.now)) {
+			if backlogs[d.name].full() {
+				names = append(names, d.name)
+			}
 		}
 	}
 	return names
 }
 
-// awaitRest waits until the broker has nothing to do by itself, or lacks the room for it.
+// rest is the step that waits for the publishers in the background, and then for the broker.
+func (r *run) rest(*step) outcome {
+	r.bursts.Wait()
+	return verdict(r.awaitRest())
+}
+
+// awaitRest waits until the broker has nothing to do by itself, or lacks the room or a willing consumer for it. It notes
+// which destinations are empty then, which bounds what later steps can explain.
 func (r *run) awaitRest() *violation {
-	acts := func(d *destination) bool { return d.kind == queueKind || d.kind == routeKind }
-	if !slices.ContainsFunc(r.destinations, acts) {
+	if len(r.destinations) == 0 {
 		return nil
 	}
 
 	// A listing is no snapshot, so a message can pass from one queue to another unseen. Two must agree.
 	var last string
-	return r.await(accounting, "the broker does not come to rest", func() error {
+	return r.await(progress, "the broker does not come to rest", func() error {
 		for range 2 {
 			backlogs, err := r.backlogs()
 			if err != nil {
@@ -83,20 +99,58 @@ func (r *run) awaitRest() *violation {
 			}
 			if i := slices.IndexFunc(r.destinations, func(d *destination) bool { return r.busy(d, backlogs) }); i >= 0 {
 				last = ""
-				return fmt.Errorf("got %+v", backlogs[r.destinations[i].name])
+				return fmt.Errorf("at step %d, got %v", r.now, backlogs[r.destinations[i].name])
 			}
 
 			previous := last
 			last = fmt.Sprint(backlogs)
 			if last == previous {
-				if r.racesForRoom(backlogs) {
-					r.raceFrom = min(r.raceFrom, r.now)
-				}
-				return nil
+				return r.noteRest(backlogs)
 			}
 		}
 		return fmt.Errorf("the backlogs keep changing: %s", last)
 	})
+}
+
+// noteRest records the state at rest. It first checks the subscribers that have no backlog in the API.
+func (r *run) noteRest(backlogs map[string]backlog) error {
+	if found := r.checkSubscribers(); found != nil {
+		return found
+	}
+
+	if r.racesForRoom(backlogs) {
+		r.raceFrom = min(r.raceFrom, r.now)
+	}
+	for _, d := range r.destinations {
+		if b, isListed := backlogs[d.name]; isListed && d.exists() && b.size() == 0 {
+			d.emptyAt = append(d.emptyAt, r.now)
+		}
+	}
+	return nil
+}
+
+// checkSubscribers checks that the sessions, readers and temporary queues whose consumers are all willing have delivered
+// what was published to them.
+func (r *run) checkSubscribers() *violation {
+	var l *ledger
+	for _, d := range r.destinations {
+		idle, holding := r.consumerStates(d)
+		if (d.kind == queueKind && !d.temporary) || idle == 0 || holding > 0 {
+			continue
+		}
+
+		if l == nil {
+			l = r.ledger()
+		}
+		for _, a := range l.arrivals[d] {
+			isDue := a.isDirect && a.isAcknowledged() && len(a.exits) == 0 && !l.isAccepted(d, a.id)
+			if isDue && !l.mayBeWithheld(a.message, d) && slices.Contains(l.certain(a.to, a.during), d) {
+				return broken(progress, "a willing subscriber gets nothing", "at step %d, %s %s lacks %s%s",
+					r.now, d.kind, d.name, a.id, l.describe(a.message))
+			}
+		}
+	}
+	return nil
 }
 
 // racesForRoom reports whether, at rest, messages wait for room in more than one line. Timing then decides
@@ -109,9 +163,9 @@ func (r *run) racesForRoom(backlogs map[string]backlog) bool {
 		switch {
 		case d.kind == routeKind:
 			lines += b.Lag // each may be in another partition
-		case d.holds && shovelWaits:
+		case d.arguments.keepsDeadLetters() && shovelWaits:
 			lines += b.Unacked + 1
-		case d.holds:
+		case d.arguments.keepsDeadLetters():
 			lines += b.Unacked // each dead letter is tried again by itself
 		case shovelWaits:
 			lines++
@@ -120,25 +174,38 @@ func (r *run) racesForRoom(backlogs map[string]backlog) bool {
 	return lines > 1
 }
 
-// busy reports whether the broker is about to remove a message from a queue or route.
+// busy reports whether the broker is about to remove a message from a queue or route, or to deliver one.
 func (r *run) busy(d *destination, backlogs map[string]backlog) bool {
+	if !d.exists() {
+		return false
+	}
+
 	b := backlogs[d.name]
 	length, refuses := b.limit()
-	expires := d.shortTTL && b.Ready > 0
+	expires := d.arguments.expires() && b.Ready > 0
 	overflows := !refuses && b.Ready > length
 	if expires || overflows {
 		return true
 	}
 
-	if d.holds && len(r.fullQueues(backlogs, d.deadLetters...)) > 0 {
+	// These keep messages unacknowledged for as long as they like.
+	idle, holding := r.consumerStates(d)
+	deadLettersWait := d.arguments.keepsDeadLetters() && len(r.fullQueues(backlogs, *d.arguments.deadLetterTarget())) > 0
+	isHeld := holding > 0 || deadLettersWait || d.moves != nil || r.hasOfflineMember(d)
+	if isHeld {
 		b.Unacked = 0
 	}
-	if d.onward != nil && !d.onward.stopped {
-		// A shovel drops none of its dead letters, so it waits at their queue's limit whatever the overflow.
-		deadLetters := backlogs["shovel-dead-letters."+d.onward.name]
-		deadLetterLimit, _ := deadLetters.limit()
-		hasRoom := deadLetters.size() < deadLetterLimit && len(r.fullQueues(backlogs, d.onward.to...)) == 0
-		return b.size() > 0 && hasRoom
+
+	isDeliverable := b.Ready > 0 && !d.paused && !(isHeld && d.arguments.isSerial())
+	if d.onward == nil || d.onward.stopped {
+		return b.Unacked > 0 || (idle > 0 && isDeliverable)
 	}
-	return b.Unacked > 0
+
+	// A shovel drops none of its dead letters, so it waits at their queue's limit whatever the overflow.
+	deadLetters := backlogs[d.onward.deadLetters]
+	deadLetterLimit, _ := deadLetters.limit()
+	hasByteLimit := deadLetters.Policy["max-length-bytes"] != nil
+	hasRoom := deadLetters.size() < deadLetterLimit && !hasByteLimit && len(r.fullQueues(backlogs, d.onward.to)) == 0
+	isCutOff := d.onward.isRemote && r.linkIsCut
+	return (idle > 0 && isDeliverable) || (b.size() > 0 && hasRoom && !isCutOff && !d.paused)
 }

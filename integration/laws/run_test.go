@@ -2,21 +2,17 @@ package laws
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
-	"net/http"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // An answer is what the broker said to a client.
@@ -26,14 +22,18 @@ const (
 	accepted   answer = "accepted"
 	unroutable answer = "unroutable" // acknowledged, with the news that nothing received it
 	refused    answer = "refused"
-	unknown    answer = "unknown" // no answer, or one that asks to try again
+	withdrawn  answer = "withdrawn" // the client has taken the message back
+	unknown    answer = "unknown"   // no answer, or one that asks to try again
 )
 
 // An outcome is the result of a step.
 type outcome struct {
 	answer answer
-	err    error // explains any answer but accepted; a *violation ends the run
+	err    error // explains a refusal or an unknown outcome. A *violation or errInconclusive ends the run
 }
+
+// errInconclusive ends a run whose installation is no longer known, because a change may or may not have taken effect.
+var errInconclusive = errors.New("the outcome of a change is unknown")
 
 // failure returns the outcome of a step that ended with err, which may be nil.
 func failure(a answer, err error) outcome {
@@ -43,122 +43,193 @@ func failure(a answer, err error) outcome {
 	return outcome{a, err}
 }
 
-// A run executes a plan on one broker, and keeps what the clients saw.
+// verdict returns the outcome of a step that checks a law.
+func verdict(found *violation) outcome {
+	if found == nil {
+		return outcome{answer: accepted}
+	}
+	return outcome{unknown, found}
+}
+
+// A run executes a plan on one broker.
 type run struct {
 	*installation
 	t        *testing.T
-	cluster  *harness.Cluster
-	part     part
+	plan     plan
 	patience time.Duration
-	dir      string // working directory of commands
-	clients  *clients
-	service  webService
+	dir      string            // working directory of commands
+	hosts    map[string]string // the addresses that stand-ins in commands have in this run
 
-	outcomes  map[*step]outcome
-	received  map[string]map[string]bool // the bodies that were read from each destination
-	atRest    map[string]bool            // see takeStock
-	raceFrom  int                        // the step after which results depend on timing; see racesForRoom
-	counted   map[string]int             // by reason, the discards of the processes that have stopped
-	violation *violation
+	cluster *harness.Cluster
+	remote  *remote     // nil until a step starts it
+	service *webService // the same
 
-	clock  atomic.Int64   // installation.now, for publishers in the background
-	bursts sync.WaitGroup // those publishers
+	journal       *journal
+	clients       *clients
+	consumers     map[string]*consumer
+	sessionStates map[string]*sessionState
+	wills         map[string]will
+	abandoned     []*sockets                 // of consumers that have left
+	positions     map[string]map[int32]int64 // see readTopics
+	permitted     map[string]int             // by tenant, the messages that a guarded object has moved before its denial
 
-	// Viewers and the second tenant go on until ctx ends.
+	outcomes     map[*step]outcome
+	atRest       map[string]bool // see takeStock
+	raceFrom     int             // the step after which results depend on timing; see racesForRoom
+	checksStatus bool
+	violation    *violation
+
+	// Consumers, viewers and the second tenant go on until ctx ends.
 	ctx        context.Context
 	cancel     context.CancelFunc
+	bursts     sync.WaitGroup
 	background sync.WaitGroup
 	started    map[string]bool
 	topicTree  outcome // of the step that has opened it
-
-	mu       sync.Mutex
-	messages []message
 }
 
-func newRun(t *testing.T, cluster *harness.Cluster, with part, patience time.Duration) *run {
+func newRun(t *testing.T, p plan, patience time.Duration) *run {
 	r := &run{
-		installation: newInstallation(), t: t, cluster: cluster, part: with, patience: patience, dir: t.TempDir(), raceFrom: forever,
-		outcomes: map[*step]outcome{}, received: map[string]map[string]bool{}, counted: map[string]int{}, started: map[string]bool{},
+		installation:  newInstallation(),
+		t:             t,
+		plan:          p,
+		patience:      patience,
+		dir:           t.TempDir(),
+		hosts:         map[string]string{},
+		journal:       &journal{},
+		consumers:     map[string]*consumer{},
+		sessionStates: map[string]*sessionState{},
+		wills:         map[string]will{},
+		positions:     map[string]map[int32]int64{},
+		permitted:     map[string]int{},
+		outcomes:      map[*step]outcome{},
+		raceFrom:      forever,
+		started:       map[string]bool{},
 	}
 	r.ctx, r.cancel = context.WithCancel(t.Context())
-	r.clients = &clients{t: t}
+	r.clients = &clients{ctx: r.ctx}
+	r.startCluster(p.nodes)
 	return r
+}
+
+func (r *run) startCluster(nodes int) {
+	r.cluster = harness.StartCluster(r.t, harness.ClusterConfig{Nodes: nodes, Guest: true})
+	harness.Must(r.t, r.cluster.WaitHealthy(3*harness.Timeout))
 }
 
 func (r *run) close() {
 	r.cancel()
 	r.bursts.Wait()
 	r.background.Wait()
-	r.clients.close()
 }
 
-// perform takes the steps of the run, and then checks the first law, the fourth and the end of the third.
-func (r *run) perform(p plan) (found *violation) {
-	defer func() {
-		if found != nil {
-			found.part = r.part
-		}
-	}()
-
-	for _, s := range p.steps {
-		if (s.part != plain && s.part != r.part) || !r.has(s.needs) {
+// perform takes the steps of the plan, and then checks the laws. It returns a *violation, errInconclusive or nil.
+func (r *run) perform() error {
+	for _, s := range r.plan.steps {
+		if !r.has(s.needs) {
 			continue
 		}
-		if found := r.take(s); found != nil {
-			return found
+		if err := r.take(s); err != nil {
+			return err
 		}
 	}
-
 	r.bursts.Wait()
-	if r.part != loaded {
-		if found := r.await(accounting, "a destination cannot be read", r.takeStock); found != nil {
+
+	checks := []func() *violation{
+		r.checkStock,
+		r.finish,
+		func() *violation { return r.checkRetained(0) },
+		func() *violation {
+			r.leaveAll()
+			return r.checkReleased()
+		},
+		r.checkAccess, // after accounting, which must not see its discards
+		r.checkNoError,
+	}
+	for _, check := range checks {
+		if found := check(); found != nil {
 			return found
 		}
-		if *verbose {
-			r.t.Logf("at rest: %q", slices.Sorted(maps.Keys(r.atRest)))
-		}
-		return r.checkAccounting()
 	}
-
-	if found := r.checkSymptoms(); found != nil {
-		return found
-	}
-	if found := r.checkAccounting(); found != nil {
-		return found
-	}
-	if found := r.checkAccess(); found != nil {
-		return found
-	}
-	return r.checkNoError()
+	return nil
 }
 
-// take takes one step. Runs that are compared then wait for rest, so that their results do not depend on timing.
-func (r *run) take(s *step) *violation {
-	r.now = s.id
-	r.clock.Store(int64(s.id))
+// checkStock notes the state in which a calm plan ends.
+func (r *run) checkStock() *violation {
+	if r.plan.isBusy {
+		return nil
+	}
+
+	found := r.await(accounting, "a destination cannot be read", r.takeStock)
+	if *verbose {
+		r.t.Logf("at rest: %q", slices.Sorted(maps.Keys(r.atRest)))
+	}
+	return found
+}
+
+// take takes one step. A calm plan then waits for rest, so that its results do not depend on timing.
+func (r *run) take(s *step) error {
+	r.setStep(s.id)
+	began := time.Now()
 	result := s.act(r, s)
-	if found, ok := errors.AsType[*violation](result.err); ok {
-		return found
+	if *verbose {
+		r.t.Logf("%4d  %s: %s %v (%v)", s.id, s.command, result.answer, result.err, time.Since(began).Round(time.Millisecond))
+	}
+	if _, isViolation := errors.AsType[*violation](result.err); isViolation || errors.Is(result.err, errInconclusive) {
+		return result.err
 	}
 
 	r.outcomes[s] = result
-	if *verbose {
-		r.t.Logf("%s: %s %v", s.command, result.answer, result.err)
-	}
 	if result.answer == accepted && s.effect != nil {
 		s.effect(r.installation)
 	}
 
-	if r.part == loaded {
+	if r.plan.isBusy {
 		return nil
 	}
-	return r.awaitRest()
+	return verdict(r.awaitRest()).err
 }
+
+func (r *run) setStep(id int) {
+	r.now = id
+	r.journal.step.Store(int64(id))
+}
+
+func (r *run) nextStep() { r.setStep(r.now + 1) }
 
 func (r *run) node(index int) *harness.Node { return r.cluster.Nodes[index%len(r.cluster.Nodes)] }
 
+// addressOf returns the node at which a client finds a queue or topic.
+func (r *run) addressOf(name string, node int) harness.Addresses {
+	if isRemote(name) {
+		return r.remote.Addresses
+	}
+	return r.node(node).Addresses
+}
+
+// brokers returns all nodes, with the second broker.
+func (r *run) brokers() (all []harness.Addresses) {
+	for _, n := range r.cluster.Nodes {
+		all = append(all, n.Addresses)
+	}
+	if r.remote != nil {
+		all = append(all, r.remote.Addresses)
+	}
+	return all
+}
+
+// isUnavailable matches the errors after which a command may or may not have had its effect.
+var isUnavailable = regexp.MustCompile(`\b503\b|no leader|unavailable|outcome|timed out|deadline`)
+
 // command runs the command trivium.
 func (r *run) command(s *step, args []string) outcome {
+	args = slices.Clone(args)
+	for i := range args {
+		for standIn, address := range r.hosts {
+			args[i] = strings.Replace(args[i], standIn, address, 1)
+		}
+	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, 2*harness.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, harness.Binary(r.t), args...)
@@ -166,119 +237,48 @@ func (r *run) command(s *step, args []string) outcome {
 	cmd.Env = []string{"TRIVIUM_URL=http://" + r.node(s.node).HTTP, "HOME=" + r.dir}
 
 	out, err := cmd.CombinedOutput()
-	if err != nil && cmd.ProcessState.ExitCode() != 1 { // 1 is a refusal
-		r.t.Fatalf("%s: %v\n%s", s.command, err, out)
-	}
-	if err != nil {
-		return outcome{refused, errors.New(strings.TrimSpace(string(out)))}
-	}
-	return outcome{answer: accepted}
-}
-
-// request calls the HTTP API, and returns the body of the response.
-func (r *run) request(node int, user, method, path, body string) (string, outcome) {
-	api := r.node(node).API().As(user, password(user))
-	api.Timeout = harness.Timeout
-	resp, err := api.Send(method, path, body)
-	if err != nil {
-		return "", outcome{unknown, err}
-	}
-
-	err = fmt.Errorf("%s: status %d: %s", path, resp.Status, resp.Body)
 	switch {
-	case resp.Status < http.StatusMultipleChoices:
-		return resp.Body, outcome{answer: accepted}
-	case resp.Status == http.StatusTooManyRequests || resp.Status == http.StatusServiceUnavailable:
-		return "", outcome{unknown, err}
+	case err == nil:
+		return outcome{answer: accepted}
+	case cmd.ProcessState.ExitCode() != 1: // 1 is a refusal
+		r.t.Fatalf("%s: %v\n%s", s.command, err, out)
+	case len(r.cluster.Nodes) > 1 && isUnavailable.Match(out):
+		r.t.Logf("%s: %s", s.command, out)
+		return outcome{unknown, errInconclusive}
 	}
-	return "", outcome{refused, err}
+	return outcome{refused, errors.New(strings.TrimSpace(string(out)))}
 }
 
-// get decodes a response of the HTTP API.
-func (r *run) get(path string, out any) error {
-	body, result := r.request(0, admin, http.MethodGet, path, "")
-	if result.err != nil {
-		return result.err
-	}
-	return json.Unmarshal([]byte(body), out)
-}
+// maxExtensions is the number of times that a wait begins anew because clients still get something done.
+const maxExtensions = 3
 
 // await polls until try returns nil. If patience ends first, a law is broken. A violation from try says which.
+// An overloaded broker is slow, but does not stand still, so patience begins anew if consumers have received messages meanwhile.
 func (r *run) await(l law, kind string, try func() error) *violation {
-	const pause = 5 * time.Millisecond // leaves the CPU to the broker
-	err := wait.Poll(r.patience, func() error {
+	const firstPause, longestPause = 5 * time.Millisecond, 500 * time.Millisecond
+	deadline, received, extensions := time.Now().Add(r.patience), r.journal.received(), 0
+
+	for pause := firstPause; ; pause = min(pause*3/2, longestPause) {
+		// The last attempt begins after the deadline, so a stall of this process alone breaks no law.
+		isLast := time.Now().After(deadline)
 		err := try()
-		if err != nil {
-			<-time.After(pause)
+		if err == nil {
+			return nil
 		}
-		return err
-	})
-	if found, ok := errors.AsType[*violation](err); ok {
-		return found
-	}
-	if err != nil {
-		return &violation{law: l, kind: kind, detail: err.Error()}
-	}
-	return nil
-}
 
-// restart stops a node and starts it again. Its counters end with it, so they are read at rest before.
-func (r *run) restart(s *step) outcome {
-	r.bursts.Wait()
-	if found := r.awaitRest(); found != nil {
-		return outcome{unknown, found}
-	}
-
-	startWebhooks, found := r.stopBlockedWebhooks(s)
-	if found != nil {
-		return outcome{unknown, found}
-	}
-
-	n := r.node(s.node)
-	r.clients.close()
-	for reason, count := range r.discardsOf(n) {
-		r.counted[reason] += count
-	}
-
-	_, err := n.Stop()
-	harness.Must(r.t, err)
-	harness.Must(r.t, n.Run())
-	harness.Must(r.t, r.cluster.WaitHealthy(3*harness.Timeout))
-	startWebhooks()
-	return outcome{answer: accepted}
-}
-
-// keepDoing calls a function again and again until the run ends, unless an earlier step has the same command.
-func (r *run) keepDoing(s *step, do func()) (first bool) {
-	if r.started[s.command] {
-		return false
-	}
-	r.started[s.command] = true
-
-	r.background.Go(func() {
-		for {
-			do()
-			select {
-			case <-r.ctx.Done():
-				return
-			case <-time.After(20 * time.Millisecond):
+		now := r.journal.received()
+		isAdvancing := now > received
+		received = now
+		switch {
+		case isAdvancing && time.Until(deadline) < r.patience/2 && extensions < maxExtensions:
+			deadline = time.Now().Add(r.patience)
+			extensions++
+		case isLast:
+			if found, ok := errors.AsType[*violation](err); ok {
+				return found
 			}
+			return broken(l, kind, "%v", err)
 		}
-	})
-	return true
-}
-
-// receive records that a client has read a message from a destination.
-func (r *run) receive(name, body string) {
-	if r.received[name] == nil {
-		r.received[name] = map[string]bool{}
+		<-time.After(pause)
 	}
-	r.received[name][body] = true
-}
-
-// sent returns the messages that were published so far.
-func (r *run) sent() []message {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Clone(r.messages)
 }

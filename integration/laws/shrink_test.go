@@ -15,7 +15,7 @@ func shrink(t *testing.T, p plan, found *violation) (plan, *violation) {
 	t.Logf("shrinking the plan for up to %v, because %v", *shrinkLimit, found)
 
 	deadline := time.Now().Add(*shrinkLimit)
-	small := minimize(p, found.part, func(candidate plan) bool {
+	small := minimize(p, func(candidate plan) bool {
 		return time.Now().Before(deadline) && reproduce(t, candidate, found, shrinkPatience) != nil
 	})
 	if again := reproduce(t, small, found, *patience); again != nil {
@@ -26,10 +26,10 @@ func shrink(t *testing.T, p plan, found *violation) (plan, *violation) {
 
 // reproduce returns a violation of a plan that is like an earlier one, or nil.
 func reproduce(t *testing.T, p plan, like *violation, patience time.Duration) *violation {
-	with := execute(t, p, like.part, patience)
+	with := execute(t, p, patience)
 	found := with.violation
 	if found == nil && like.law == noInterference {
-		for _, d := range differences(p, execute(t, p, plain, patience), with) {
+		for _, d := range differences(p, execute(t, p.withoutAddition(), patience), with) {
 			if d.kind == like.kind {
 				return d.violation(p)
 			}
@@ -44,8 +44,7 @@ func reproduce(t *testing.T, p plan, like *violation, patience time.Duration) *v
 
 // minimize returns a small plan that fails. It tries one node, then leaves out whole features, and then ever
 // shorter ranges of steps.
-func minimize(p plan, with part, fails func(plan) bool) plan {
-	p = p.without(func(s *step) bool { return s.part != plain && s.part != with })
+func minimize(p plan, fails func(plan) bool) plan {
 	try := func(candidate plan) bool {
 		smaller := len(candidate.steps) < len(p.steps) || candidate.nodes < p.nodes
 		if !smaller || !fails(candidate) {
@@ -55,8 +54,10 @@ func minimize(p plan, with part, fails func(plan) bool) plan {
 		return true
 	}
 
-	try(plan{nodes: 1, addition: p.addition, steps: p.steps})
-	for _, f := range slices.Backward(features) {
+	alone := p
+	alone.nodes = 1
+	try(alone)
+	for _, f := range slices.Backward(slices.Concat(features, additions, []feature{deniedObjects})) {
 		try(p.without(func(s *step) bool { return s.feature == f.name }))
 	}
 
@@ -74,10 +75,12 @@ func (p plan) without(omit func(*step) bool) plan {
 	in := newInstallation()
 	var kept []*step
 	for _, s := range p.steps {
-		if omit(s) || !in.has(s.needs) {
+		isOptional := s.feature != ending.name // or a message could wait for an operator
+		if (isOptional && omit(s)) || !in.has(s.needs) {
 			continue
 		}
 		kept = append(kept, s)
+		in.now = s.id
 		if s.effect != nil {
 			s.effect(in)
 		}
@@ -87,12 +90,12 @@ func (p plan) without(omit func(*step) bool) plan {
 }
 
 func TestShrinkingKeepsOnlyWhatFails(t *testing.T) {
-	p := draw(1, nil)
+	p := calmPlan(1)
 	binding := slices.IndexFunc(p.steps, func(s *step) bool { return s.feature == "binding" })
 	culprit := p.steps[binding]
 
-	small := minimize(p, plain, func(candidate plan) bool { return slices.Contains(candidate.steps, culprit) })
+	small := minimize(p, func(candidate plan) bool { return slices.Contains(candidate.steps, culprit) })
 	if !slices.Contains(small.steps, culprit) || len(small.steps) > 5 {
-		t.Errorf("got the plan\n%s\nwant only `%s` and what it needs", small.script(plain), culprit.command)
+		t.Errorf("got the plan\n%s\nwant only `%s` and what it needs", small.script(), culprit.command)
 	}
 }

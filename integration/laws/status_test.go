@@ -14,15 +14,13 @@ type symptom struct {
 	names  []string // the status must have one of these
 }
 
-// checkStatus is the step that calls checkSymptoms.
+// checkStatus is the step that calls checkSymptoms. A run with such a step also checks that the status ends without an error.
 func (r *run) checkStatus(*step) outcome {
-	if found := r.checkSymptoms(); found != nil {
-		return outcome{unknown, found}
-	}
-	return outcome{answer: accepted}
+	r.checksStatus = true
+	return verdict(r.checkSymptoms())
 }
 
-// checkSymptoms checks the first half of the third law: each symptom ends, or the status names its object.
+// checkSymptoms checks the first half of the law of a true status: each symptom ends, or the status names its object.
 func (r *run) checkSymptoms() *violation {
 	r.bursts.Wait()
 	return r.await(trueStatus, "the status cannot be read", func() error {
@@ -38,8 +36,7 @@ func (r *run) checkSymptoms() *violation {
 		}
 		for _, s := range symptoms {
 			if !s.namedIn(problems) {
-				detail := fmt.Sprintf("%s; got the problems %s, want one that names any of %q", s.detail, problems, s.names)
-				return &violation{law: trueStatus, kind: s.kind, detail: detail}
+				return broken(trueStatus, s.kind, "%s; got the problems %s, want one that names any of %q", s.detail, problems, s.names)
 			}
 		}
 		return nil
@@ -56,24 +53,24 @@ func (s symptom) namedIn(problems []json.RawMessage) bool {
 // refusals repeats the last refused publish, as its client would, and returns a symptom if it is refused again.
 // The status keeps only an example of each reason, so it cannot be asked to name several objects at once.
 func (r *run) refusals(backlogs map[string]backlog) []symptom {
-	sent := r.sent()
+	sent := r.journal.snapshot().messages
 	for _, m := range slices.Backward(sent) {
-		if m.answer != refused || !r.has(m.needs()) {
+		if m.answer != refused || !r.has(m.needs()) || isRemote(m.to.key) {
 			continue
 		}
 
-		again := r.publish(m.node, m.publication, fmt.Sprint("again", len(sent)))
+		again := r.publish(r.clients, m.publication, fmt.Sprint("again", len(sent)))
 		if again.answer != refused {
 			return nil
 		}
 		names := r.fullQueues(backlogs, m.to)
-		if r.denied[m.user] {
+		if slices.ContainsFunc(r.denials, func(d *denial) bool { return d.user == m.user }) {
 			names = append(names, m.user, m.to.key)
 		}
 		if len(names) == 0 {
 			names = append(names, m.to.key)
 		}
-		return []symptom{{"refused publishes", fmt.Sprintf("`%s` fails with %v", m.command(m.body), again.err), names}}
+		return []symptom{{"refused publishes", fmt.Sprintf("`%s` fails with %v", m.command(m.id), again.err), names}}
 	}
 	return nil
 }
@@ -84,18 +81,23 @@ func (r *run) stuck(backlogs map[string]backlog) (all []symptom) {
 		b := backlogs[d.name]
 		detail := fmt.Sprintf("%s %s has %d messages", d.kind, d.name, b.size())
 		switch {
+		case !d.exists() || d.paused || len(r.consumersOf(d.name)) > 0: // the work may wait for an operator or a consumer
 		case d.onward != nil && !d.onward.stopped && b.Ready+b.Lag > 0:
 			all = append(all, symptom{"stuck transfer", detail, []string{d.onward.name, d.name}})
-		case d.onward == nil && b.Unacked > 0:
+		case d.onward == nil && d.arguments.keepsDeadLetters() && !r.hasOfflineMember(d) && b.Unacked > 0:
 			all = append(all, symptom{"stuck dead letters", detail, []string{d.name}})
 		}
 	}
 	return all
 }
 
-// checkNoError checks the second half of the third law. All queues are empty by now, and no client is
+// checkNoError checks the second half of the law. All queues are empty by now, and no client is
 // active, so nothing is refused or stuck.
 func (r *run) checkNoError() *violation {
+	if !r.checksStatus {
+		return nil
+	}
+
 	return r.await(trueStatus, "the status cannot be read", func() error {
 		problems, err := r.problems()
 		if err != nil {
@@ -108,7 +110,7 @@ func (r *run) checkNoError() *violation {
 				return err
 			}
 			if p.Severity == "error" {
-				return &violation{law: trueStatus, kind: "an error remains after its cause", detail: string(text)}
+				return broken(trueStatus, "an error remains after its cause", "%s", text)
 			}
 		}
 		return nil

@@ -4,12 +4,16 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"sync"
 	"testing"
 )
 
 // A step that fails has no effect, and breaks no law. If a command or a route changed so that its steps
 // always failed, the laws would hold without it. A tally finds such steps.
-type tally map[string]*stepResults
+type tally struct {
+	mu    sync.Mutex
+	kinds map[string]*stepResults
+}
 
 // stepResults are the results of one kind of step, in all seeds.
 type stepResults struct {
@@ -21,16 +25,20 @@ type stepResults struct {
 const maxFailures = 3
 
 // verb matches the beginning of a command, which says what it does.
-var verb = regexp.MustCompile(`^(trivium (pub -p \w+|\w+( [a-z-]+ )?)|\S+)`)
+var verb = regexp.MustCompile(`^(trivium (pub -p \w+|\w+( [a-z-]+ )?)|# \D*|\S+)`)
 
-func (all tally) add(r *run) {
+func (steps *tally) add(r *run) {
+	steps.mu.Lock()
+	defer steps.mu.Unlock()
+	all := steps.kinds
+
 	for s, result := range r.outcomes {
 		kind := s.feature + ": " + verb.FindString(s.command)
 		if all[kind] == nil {
 			all[kind] = &stepResults{failures: map[*step]error{}}
 		}
 
-		if result.answer == accepted {
+		if result.err == nil {
 			all[kind].succeeded = true
 		} else {
 			all[kind].failures[s] = result.err
@@ -39,7 +47,8 @@ func (all tally) add(r *run) {
 }
 
 // check fails the test for each kind of step that has failed repeatedly and never succeeded.
-func (all tally) check(t *testing.T) {
+func (steps *tally) check(t *testing.T) {
+	all := steps.kinds
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
 		results := all[kind]
 		if !results.succeeded && len(results.failures) > maxFailures {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/link"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
@@ -32,15 +33,15 @@ func TestBridgeSurvivesFaults(t *testing.T) {
 		"denied topic":    (*trial).publishToDeniedTopic,
 	}
 
-	for name, start := range map[string]func(*testing.T, []*link) peer{
+	for name, start := range map[string]func(*testing.T, []*link.Link) peer{
 		"Mosquitto": startMosquittoPeer,
 		"RabbitMQ":  startRabbitMQPeer,
 		"Kafka":     startKafkaPeer,
 	} {
 		t.Run(name, func(t *testing.T) {
-			links := map[string]*link{"restart": startLink(t)}
+			links := map[string]*link.Link{"restart": link.Start(t)}
 			for fault := range linkFaults {
-				links[fault] = startLink(t)
+				links[fault] = link.Start(t)
 			}
 			p := start(t, slices.Collect(maps.Values(links)))
 			p.awaitReady(t)
@@ -70,7 +71,7 @@ type trial struct {
 	t       *testing.T
 	api     api
 	peer    peer
-	link    *link
+	link    *link.Link
 	bridges []*bridge
 }
 
@@ -84,7 +85,7 @@ type bridge struct {
 
 func (b *bridge) isSource() bool { return b.publish != nil }
 
-func newTrial(t *testing.T, node harness.Addresses, p peer, l *link) *trial {
+func newTrial(t *testing.T, node harness.Addresses, p peer, l *link.Link) *trial {
 	tr := &trial{t: t, api: guest(t, node), peer: p, link: l}
 	for kind, create := range p.ends {
 		b := &bridge{kind: kind, name: harness.Name("bridge")}
@@ -218,19 +219,19 @@ func (a api) problemOf(name string) (harness.Problem, bool) {
 
 // cutLink ends the connections while messages are in flight on them.
 func (tr *trial) cutLink(reset bool) {
-	tr.link.swallow()
+	tr.link.Swallow()
 	tr.send(all)
-	tr.link.repair()
-	tr.link.cut(reset)
+	tr.link.Repair()
+	tr.link.Cut(reset)
 	tr.awaitBlocked()
-	tr.link.repair()
+	tr.link.Repair()
 }
 
 func (tr *trial) swallowLink() {
-	tr.link.swallow()
+	tr.link.Swallow()
 	tr.send(all)
 	tr.awaitBlocked()
-	tr.link.repair()
+	tr.link.Repair()
 }
 
 // narrowLink sends a message that takes longer than any heartbeat, keep alive or request timeout.
@@ -239,7 +240,7 @@ func (tr *trial) narrowLink() {
 	large := make([]byte, *largeBytes)
 	_, _ = rand.Read(large) // so that it cannot be compressed
 
-	tr.link.rate.Store(rate)
+	tr.link.Rate.Store(rate)
 	for _, b := range tr.bridges {
 		tr.publish(b, string(large), strconv.Itoa(len(b.sent)+1))
 	}
@@ -249,7 +250,7 @@ func (tr *trial) narrowLink() {
 		}
 		return hasForwardedAll(b, s)
 	})
-	tr.link.rate.Store(0)
+	tr.link.Rate.Store(0)
 }
 
 // setPermitted grants or revokes the accounts, and makes the shovels connect again.
@@ -257,8 +258,8 @@ func (tr *trial) setPermitted(permitted bool) {
 	for _, b := range tr.bridges {
 		b.permit(permitted)
 	}
-	tr.link.cut(false)
-	tr.link.repair()
+	tr.link.Cut(false)
+	tr.link.Repair()
 }
 
 func (tr *trial) revokeAccount() {

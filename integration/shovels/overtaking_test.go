@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/link"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
@@ -205,12 +206,12 @@ func TestBoundedShovelEndsOnlyAfterAMessageThatWasOvertaken(t *testing.T) {
 func TestBoundedShovelEndsOnlyAfterItsLastMessageIfAcknowledgementsAreLost(t *testing.T) {
 	t.Parallel()
 	const prefetch = 5
-	a, c, e, l := guest(t, shared), dial(t, shared), startFaultyEndpoint(t), startLink(t)
-	l.forwardTo(shared.AMQP)
+	a, c, e, l := guest(t, shared), dial(t, shared), startFaultyEndpoint(t), link.Start(t)
+	l.ForwardTo(shared.AMQP)
 	queue, bodies := c.queue(nil), readings(3*prefetch, "bad")
 	c.publish("", queue, bodies...)
 	name := a.shovel(object{
-		"src-uri":            "amqp://guest:guest@" + l.address,
+		"src-uri":            "amqp://guest:guest@" + l.Address,
 		"src-queue":          queue,
 		"src-prefetch-count": prefetch,
 		"src-delete-after":   "queue-length",
@@ -218,12 +219,12 @@ func TestBoundedShovelEndsOnlyAfterItsLastMessageIfAcknowledgementsAreLost(t *te
 	})
 	wait.Above(t, "attempts of the first message", 1, func() int { return e.attempts(bodies[0]) })
 
-	l.swallow()
+	l.Swallow()
 	e.repaired.Store(true)
 	wait.Above(t, "the accepted requests", 0, func() int { return len(e.accepted.all()) })
-	l.repair()
-	l.cut(false)
-	l.repair()
+	l.Repair()
+	l.Cut(false)
+	l.Repair()
 
 	wait.Equal(t, "the status of the shovel", http.StatusNotFound, func() int { return a.Status(t, "GET", statusPath(name)) })
 	e.await(t, bodies...)

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/link"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
@@ -29,7 +30,7 @@ type peer struct {
 	process *harness.Process
 	ready   func(t *testing.T) // waits until it serves clients; may be nil
 	// ends holds for each kind of source and target a function that creates one with a name, behind a link.
-	ends map[string]func(t *testing.T, name string, l *link) remoteEnd
+	ends map[string]func(t *testing.T, name string, l *link.Link) remoteEnd
 }
 
 // remoteEnd is a source or a target at a peer. Its functions use connections of their own, past the link.
@@ -89,7 +90,7 @@ user gateway
 topic write +/reading
 `
 
-func startMosquittoPeer(t *testing.T, links []*link) peer {
+func startMosquittoPeer(t *testing.T, links []*link.Link) peer {
 	harness.NeedProgram(t, "mosquitto", "mosquitto_passwd")
 	dir := t.TempDir()
 	rules, noRules, passwords := filepath.Join(dir, "rules"), filepath.Join(dir, "no-rules"), filepath.Join(dir, "passwords")
@@ -102,31 +103,31 @@ func startMosquittoPeer(t *testing.T, links []*link) peer {
 		revoked: harness.StartMosquitto(t, "allow_anonymous false", "password_file "+passwords, "acl_file "+noRules),
 	}
 	for _, l := range links {
-		l.forwardTo(m.MQTT)
+		l.ForwardTo(m.MQTT)
 	}
 
-	p := peer{process: &m.Process, ends: map[string]func(*testing.T, string, *link) remoteEnd{}}
+	p := peer{process: &m.Process, ends: map[string]func(*testing.T, string, *link.Link) remoteEnd{}}
 	for _, version := range []string{"5", "3.1.1"} {
-		p.ends["MQTT "+version+" source"] = func(t *testing.T, name string, l *link) remoteEnd { return m.source(t, name, version, l) }
-		p.ends["MQTT "+version+" target"] = func(t *testing.T, name string, l *link) remoteEnd { return m.target(t, name, version, l) }
+		p.ends["MQTT "+version+" source"] = func(t *testing.T, name string, l *link.Link) remoteEnd { return m.source(t, name, version, l) }
+		p.ends["MQTT "+version+" target"] = func(t *testing.T, name string, l *link.Link) remoteEnd { return m.target(t, name, version, l) }
 	}
 	return p
 }
 
 // permit returns remoteEnd.permit. It applies to all ends behind a link.
-func (m mosquitto) permit(l *link) func(bool) {
+func (m mosquitto) permit(l *link.Link) func(bool) {
 	return func(permitted bool) {
 		if permitted {
-			l.forwardTo(m.MQTT)
+			l.ForwardTo(m.MQTT)
 		} else {
-			l.forwardTo(m.revoked.MQTT)
+			l.ForwardTo(m.revoked.MQTT)
 		}
 	}
 }
 
-func (m mosquitto) source(t *testing.T, name, version string, l *link) remoteEnd {
+func (m mosquitto) source(t *testing.T, name, version string, l *link.Link) remoteEnd {
 	return remoteEnd{
-		settings: object{"src-uri": "mqtt://" + l.address + "?version=" + version, "src-topic": name + "/#"},
+		settings: object{"src-uri": "mqtt://" + l.Address + "?version=" + version, "src-topic": name + "/#"},
 		publish: func(bodies ...string) {
 			c := m.DialMQTT(t, harness.Name("publisher"))
 			defer c.Disconnect(0)
@@ -139,7 +140,7 @@ func (m mosquitto) source(t *testing.T, name, version string, l *link) remoteEnd
 }
 
 // target revokes the topics of an MQTT 5 account, and the login of an MQTT 3 account, which cannot learn of the former.
-func (m mosquitto) target(t *testing.T, name, version string, l *link) remoteEnd {
+func (m mosquitto) target(t *testing.T, name, version string, l *link.Link) remoteEnd {
 	in := new(inbox)
 	session := func(o *mqtt.ClientOptions) {
 		o.SetCleanSession(false).SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { in.add(m.Payload()) })
@@ -148,9 +149,9 @@ func (m mosquitto) target(t *testing.T, name, version string, l *link) remoteEnd
 	harness.WaitToken(t, c.Subscribe(name+"/#", 1, nil))
 	c.Disconnect(0)
 
-	uri := "mqtt://" + l.address + "?version=3.1.1"
+	uri := "mqtt://" + l.Address + "?version=3.1.1"
 	if version == "5" {
-		uri = "mqtt://gateway:secret@" + l.address
+		uri = "mqtt://gateway:secret@" + l.Address
 	}
 	return remoteEnd{
 		settings: object{"dest-uri": uri},
@@ -166,26 +167,26 @@ func (m mosquitto) target(t *testing.T, name, version string, l *link) remoteEnd
 // rabbitMQ is a peer that has a user for each end.
 type rabbitMQ struct{ *harness.RabbitMQNode }
 
-func startRabbitMQPeer(t *testing.T, links []*link) peer {
+func startRabbitMQPeer(t *testing.T, links []*link.Link) peer {
 	if *rabbitMQPrefix == "" {
 		t.Skip("needs RabbitMQ; run make test-bridges")
 	}
 	r := rabbitMQ{harness.StartRabbitMQCluster(t, harness.RabbitMQConfig{Prefix: *rabbitMQPrefix, Nodes: 1, Management: true}).Nodes[0]}
 	for _, l := range links {
-		l.forwardTo(r.AMQP)
+		l.ForwardTo(r.AMQP)
 	}
 
 	return peer{
 		process: &r.Process,
 		ready:   func(t *testing.T) { awaitRabbitMQ(t, r.Addresses) },
-		ends: map[string]func(*testing.T, string, *link) remoteEnd{
-			"queue source": func(t *testing.T, name string, l *link) remoteEnd {
+		ends: map[string]func(*testing.T, string, *link.Link) remoteEnd{
+			"queue source": func(t *testing.T, name string, l *link.Link) remoteEnd {
 				return r.source(t, name, l, "quorum", object{"src-queue": name})
 			},
-			"stream source": func(t *testing.T, name string, l *link) remoteEnd {
+			"stream source": func(t *testing.T, name string, l *link.Link) remoteEnd {
 				return r.source(t, name, l, "stream", object{"src-queue": name, "src-consumer-args": object{"x-stream-offset": "first"}})
 			},
-			"exchange source": func(t *testing.T, name string, l *link) remoteEnd {
+			"exchange source": func(t *testing.T, name string, l *link.Link) remoteEnd {
 				return r.source(t, name, l, "classic", object{"src-exchange": "amq.topic", "src-exchange-key": name + ".#"})
 			},
 			"exchange target": r.target,
@@ -205,15 +206,15 @@ func (r rabbitMQ) newEnd(t *testing.T, name, queueType string, settings object) 
 	return remoteEnd{settings: settings, permit: permit}
 }
 
-func (r rabbitMQ) source(t *testing.T, name string, l *link, queueType string, settings object) remoteEnd {
-	settings["src-uri"] = fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.address)
+func (r rabbitMQ) source(t *testing.T, name string, l *link.Link, queueType string, settings object) remoteEnd {
+	settings["src-uri"] = fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.Address)
 	e := r.newEnd(t, name, queueType, settings)
 	e.publish = func(bodies ...string) { dial(t, r.Addresses).publish("amq.topic", name+".reading", bodies...) }
 	return e
 }
 
-func (r rabbitMQ) target(t *testing.T, name string, l *link) remoteEnd {
-	e := r.newEnd(t, name, "classic", object{"dest-uri": fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.address), "dest-exchange": "amq.topic"})
+func (r rabbitMQ) target(t *testing.T, name string, l *link.Link) remoteEnd {
+	e := r.newEnd(t, name, "classic", object{"dest-uri": fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.Address), "dest-exchange": "amq.topic"})
 	guest(t, r.Addresses).Must(t, http.MethodPut, "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": "reading$", "read": ""})
 	e.collect = func() func() []string { return collectQueue(t, r.Addresses, name) }
 	e.deniesTopic = true
@@ -223,7 +224,7 @@ func (r rabbitMQ) target(t *testing.T, name string, l *link) remoteEnd {
 // kafka is a peer with a listener for each link, which it advertises. The shovels log in there as one user.
 type kafka struct{ *harness.KafkaNode }
 
-func startKafkaPeer(t *testing.T, links []*link) peer {
+func startKafkaPeer(t *testing.T, links []*link.Link) peer {
 	if *kafkaPrefix == "" {
 		t.Skip("needs Apache Kafka; run make test-bridges")
 	}
@@ -238,9 +239,9 @@ func startKafkaPeer(t *testing.T, links []*link) peer {
 	var listeners, advertised []string
 	for i, l := range links {
 		address := ports.Address(t)
-		l.forwardTo(address)
+		l.ForwardTo(address)
 		listeners = append(listeners, fmt.Sprintf("LINK%d://%s", i, address))
-		advertised = append(advertised, fmt.Sprintf("LINK%d://%s", i, l.address))
+		advertised = append(advertised, fmt.Sprintf("LINK%d://%s", i, l.Address))
 		protocols += fmt.Sprintf(",LINK%d:SASL_PLAINTEXT", i)
 		properties = append(properties, fmt.Sprintf("listener.name.link%d.plain.sasl.jaas.config=%s", i, login))
 	}
@@ -253,7 +254,7 @@ func startKafkaPeer(t *testing.T, links []*link) peer {
 		Listener:   func(int) (string, []string) { return strings.Join(listeners, ","), nil },
 		Advertised: advertised,
 	}).Nodes[0]}
-	return peer{process: &k.Process, ends: map[string]func(*testing.T, string, *link) remoteEnd{"source": k.source, "target": k.target}}
+	return peer{process: &k.Process, ends: map[string]func(*testing.T, string, *link.Link) remoteEnd{"source": k.source, "target": k.target}}
 }
 
 func (k kafka) dial(t *testing.T, options ...kgo.Opt) *kgo.Client {
@@ -265,14 +266,14 @@ func (k kafka) dial(t *testing.T, options ...kgo.Opt) *kgo.Client {
 }
 
 // newEnd creates a topic.
-func (k kafka) newEnd(t *testing.T, name, side string, l *link) remoteEnd {
+func (k kafka) newEnd(t *testing.T, name, side string, l *link.Link) remoteEnd {
 	admin := kadm.NewClient(k.dial(t))
 	_, err := admin.CreateTopic(t.Context(), 1, 1, nil, name)
 	harness.Must(t, err)
 
 	acl := kadm.NewACLs().Topics(name).ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:shovel").AllowHosts("*").Operations(kadm.OpAll)
 	return remoteEnd{
-		settings: object{side + "-uri": "kafka://shovel:secret@" + l.address, side + "-topic": name},
+		settings: object{side + "-uri": "kafka://shovel:secret@" + l.Address, side + "-topic": name},
 		permit: func(permitted bool) {
 			if permitted {
 				_, err = admin.CreateACLs(t.Context(), acl)
@@ -289,7 +290,7 @@ func (k kafka) newEnd(t *testing.T, name, side string, l *link) remoteEnd {
 	}
 }
 
-func (k kafka) source(t *testing.T, name string, l *link) remoteEnd {
+func (k kafka) source(t *testing.T, name string, l *link.Link) remoteEnd {
 	e := k.newEnd(t, name, "src", l)
 	e.publish = func(bodies ...string) {
 		var records []*kgo.Record
@@ -303,7 +304,7 @@ func (k kafka) source(t *testing.T, name string, l *link) remoteEnd {
 	return e
 }
 
-func (k kafka) target(t *testing.T, name string, l *link) remoteEnd {
+func (k kafka) target(t *testing.T, name string, l *link.Link) remoteEnd {
 	e := k.newEnd(t, name, "dest", l)
 	e.collect = func() func() []string {
 		in, c := new(inbox), k.dial(t, kgo.ConsumeTopics(name))

@@ -1,4 +1,5 @@
-package shovels
+// Package link provides a TCP proxy between a shovel and another broker, on which a test causes faults.
+package link
 
 import (
 	"net"
@@ -10,10 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// link is a TCP proxy to another broker, on which a test causes faults. It is safe for concurrent use.
-type link struct {
-	address string
-	rate    atomic.Int64 // bytes a second in each direction of a connection; 0 is no limit
+// A Link forwards the connections to its address. It is safe for concurrent use.
+type Link struct {
+	Address string       // host:port
+	Rate    atomic.Int64 // bytes a second in each direction of a connection; 0 is no limit
 
 	mu      sync.Mutex
 	server  string
@@ -28,15 +29,16 @@ type pair struct {
 	isLost         atomic.Bool // it passes neither bytes nor its end
 }
 
-func startLink(t *testing.T) *link {
+// Start returns a link that ends with the test. It leads nowhere until ForwardTo is called.
+func Start(t *testing.T) *Link {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	harness.Must(t, err)
-	l := &link{address: listener.Addr().String(), passes: make(chan struct{})}
+	l := &Link{Address: listener.Addr().String(), passes: make(chan struct{})}
 	close(l.passes)
 	t.Cleanup(func() {
 		_ = listener.Close()
-		l.cut(false)
-		l.repair()
+		l.Cut(false)
+		l.Repair()
 	})
 
 	go func() {
@@ -47,14 +49,14 @@ func startLink(t *testing.T) *link {
 	return l
 }
 
-// forwardTo sets the address to which new connections go.
-func (l *link) forwardTo(server string) {
+// ForwardTo sets the address to which new connections go.
+func (l *Link) ForwardTo(server string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.server = server
 }
 
-func (l *link) serve(client *net.TCPConn) {
+func (l *Link) serve(client *net.TCPConn) {
 	l.mu.Lock()
 	passes := l.passes
 	l.mu.Unlock()
@@ -79,7 +81,7 @@ func (l *link) serve(client *net.TCPConn) {
 }
 
 // carry forwards one direction of a pair.
-func (l *link) carry(p *pair, from, to *net.TCPConn) {
+func (l *Link) carry(p *pair, from, to *net.TCPConn) {
 	const held, chunk = 64 << 10, 4 << 10
 	_ = from.SetReadBuffer(held) // or the link would take a whole message at once
 
@@ -102,7 +104,7 @@ func (l *link) carry(p *pair, from, to *net.TCPConn) {
 			return
 		}
 
-		if rate := l.rate.Load(); rate > 0 {
+		if rate := l.Rate.Load(); rate > 0 {
 			if earliest := time.Now().Add(-time.Second); due.Before(earliest) {
 				due = earliest
 			}
@@ -112,8 +114,8 @@ func (l *link) carry(p *pair, from, to *net.TCPConn) {
 	}
 }
 
-// cut ends all connections, with a FIN or a reset, and closes new ones until repair.
-func (l *link) cut(reset bool) {
+// Cut ends all connections, with a FIN or a reset, and closes new ones until Repair.
+func (l *Link) Cut(reset bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -128,8 +130,8 @@ func (l *link) cut(reset bool) {
 	l.pairs = nil
 }
 
-// swallow makes the link a black hole. Its connections stay lost for good, and new ones wait for repair.
-func (l *link) swallow() {
+// Swallow makes the link a black hole. Its connections stay lost for good, and new ones wait for Repair.
+func (l *Link) Swallow() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -139,8 +141,8 @@ func (l *link) swallow() {
 	}
 }
 
-// repair lets new connections pass.
-func (l *link) repair() {
+// Repair lets new connections pass.
+func (l *Link) Repair() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
