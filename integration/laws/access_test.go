@@ -130,8 +130,14 @@ var movers = [][]mover{
 			name:    "shovel between exchanges",
 			create:  then(toSink, fanout, "shovel set mover src-exchange=source src-exchange-key=# dest-exchange=target"),
 			from:    fromExchange,
-			denials: []string{"read exchange source", "write exchange target"},
+			denials: []string{"write exchange target"},
 			blocked: blockedShovel,
+		},
+		{
+			name:    "binding of a shovel",
+			create:  then(sink, fanout, "shovel set mover src-exchange=source src-exchange-key=# dest-queue=sink"),
+			from:    fromExchange,
+			denials: []string{"read exchange source"},
 		},
 		{
 			name:    "shovel from a topic",
