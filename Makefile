@@ -88,10 +88,10 @@ test-follower: build ## the protocol tests, through a follower of three nodes; R
 build-checked: # the broker that checks its invariants at run time
 	$(GO) build -tags invariants -ldflags '$(LDFLAGS)' -o bin/trivium.checked ./cmd/trivium
 
-# LAWS holds further flags of the test: -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
-test-laws: build-checked ## check laws on random installations: SEEDS (default 8) seeds from TEST_SEED (1), or new ones for MINUTES
+# LAWS holds further flags of the test: -at-once N, -keep-going, -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
+test-laws: build-checked ## check laws on random installations: SEEDS (default 16) seeds from TEST_SEED (1), or new ones for MINUTES
 	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
-		-seeds $(or $(SEEDS),8) -minutes $(or $(MINUTES),0) $(LAWS)
+		-seeds $(or $(SEEDS),16) -minutes $(or $(MINUTES),0) $(LAWS)
 
 test-laws-long: # for the nightly workflow
 	$(MAKE) test-laws MINUTES=$(or $(MINUTES),60)
@@ -242,7 +242,7 @@ long-suites: # lists them for the nightly workflow
 
 .PHONY: test-mutants
 test-mutants: ## check that the simulations detect each planted bug; test-full does so too, unless TEST_SKIP_MUTANTS is set
-	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -lE 'mutants\.(Check|CheckedBroker)\(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
+	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -lE 'mutants\.(Check|CheckedBroker|SkipIfUnwanted)\(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
 
 .PHONY: test-orders
 test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders

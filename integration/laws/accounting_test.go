@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 )
 
@@ -348,4 +349,49 @@ func (l *ledger) describe(m *message) string {
 		}
 	}
 	return strings.ReplaceAll(b.String(), fmt.Sprint(forever), "end")
+}
+
+func TestEachLossNeedsItsOwnDiscard(t *testing.T) {
+	at := &destination{name: "jobs"}
+	losses := []loss{{at: at, reasons: []string{"expired", "purged"}}, {at: at, reasons: []string{"expired"}}}
+	for _, c := range []struct {
+		counted map[string]int
+		want    bool
+	}{
+		{map[string]int{"expired": 1, "purged": 1}, false},
+		{map[string]int{"expired": 2}, false},
+		{map[string]int{"expired": 1}, true},
+		{map[string]int{"purged": 2, "rejected": 5}, true},
+	} {
+		if _, got := firstUncounted(losses, c.counted); got != c.want {
+			t.Errorf("with the discards %v, a loss is uncounted: got %v, want %v", c.counted, got, c.want)
+		}
+	}
+}
+
+func TestALimitExplainsOnlyTheOldestLosses(t *testing.T) {
+	in := newInstallation()
+	in.create(queueKind, "jobs").arguments = settings{"max-length": 2}
+	in.applyPolicies()
+	j := &journal{}
+	for step := 1; step <= 3; step++ {
+		j.record(&message{
+			publication: publication{to: address{key: "jobs"}},
+			id:          fmt.Sprint("m", step),
+			during:      period{step, step},
+			order:       period{step, step},
+			outcome:     outcome{answer: accepted},
+		})
+	}
+	counted := map[string]int{"max_length": 3}
+
+	j.take("jobs", "m3", accept)
+	if found := newLedger(in, j.snapshot(), false).checkLosses(counted); found == nil {
+		t.Error("a queue with a limit of 2 has kept 1 of 3 messages: got no violation, want one")
+	}
+
+	j.take("jobs", "m2", accept)
+	if found := newLedger(in, j.snapshot(), false).checkLosses(counted); found != nil {
+		t.Errorf("a queue with a limit of 2 has kept 2 of 3 messages: got %v, want no violation", found)
+	}
 }

@@ -2,7 +2,6 @@ package laws
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"hash/fnv"
 	"maps"
@@ -408,5 +407,3 @@ func shareGroup(queue string) (group, topic string) {
 	group, topic, _ = strings.Cut(rest, "/")
 	return group, topic
 }
-
-var errUnsupported = errors.New("the protocol has no such disposition")

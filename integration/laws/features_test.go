@@ -80,7 +80,7 @@ var features = []feature{
 	// Transfers.
 	{name: "route", weight: 2, isChange: true, isDefinition: true, draw: drawRoute},
 	{name: "shovel", weight: 2, isChange: true, isDefinition: true, draw: drawShovel},
-	{name: "webhook", weight: 2, isChange: true, isDefinition: true, draw: drawWebhook},
+	{name: "webhook", weight: 3, isChange: true, draw: drawWebhook}, // an export lacks the path of its URL
 	{name: "shovel stop and start", weight: 1, isChange: true, draw: drawShovelStop},
 	{name: "move", weight: 1, isBusy: true, draw: drawMove},
 	{name: "bridge", weight: 2, isBusy: true, isChange: true, draw: drawBridge},

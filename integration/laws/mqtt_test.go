@@ -324,7 +324,7 @@ func (s *mqttSubscriber) receive(m wire.Message) error {
 		case reject:
 			code = wire.UnspecifiedError
 		case requeue, release:
-			return unsure, errUnsupported
+			return unsure, errors.ErrUnsupported
 		}
 
 		switch {

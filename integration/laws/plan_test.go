@@ -25,8 +25,9 @@ type step struct {
 
 // A plan is a list of steps for a new broker.
 type plan struct {
-	nodes int
-	steps []*step
+	nodes  int
+	binary string // of the broker; empty selects the default
+	steps  []*step
 
 	// A busy plan has every feature, and its clients work while the steps are taken. A calm plan waits for rest after each
 	// step, so that two runs of it can be compared: one with its addition, and one without.

@@ -66,8 +66,12 @@ func (r *run) makeAllWilling() *violation {
 		}
 	}
 	for _, d := range r.destinations {
-		if d.kind == readerKind && len(r.consumersOf(d.name)) == 0 {
+		switch {
+		case !d.exists() || len(r.consumersOf(d.name)) > 0:
+		case d.kind == readerKind:
 			absent = append(absent, readerOf(d))
+		case d.arguments["single-active-consumer"] != nil: // such a queue may refuse basic.get
+			absent = append(absent, consumption{from: d.name, user: admin, protocol: amqp091, prefetch: 3, habit: []disposition{accept}})
 		}
 	}
 

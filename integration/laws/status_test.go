@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"time"
 )
 
 // A symptom is something that the status must report.
@@ -98,6 +99,8 @@ func (r *run) checkNoError() *violation {
 		return nil
 	}
 
+	// The status shows discards and refusals as errors for a while after the last of them.
+	r.patience += time.Minute
 	return r.await(trueStatus, "the status cannot be read", func() error {
 		problems, err := r.problems()
 		if err != nil {

@@ -54,7 +54,7 @@ type Run struct {
 // TEST_SKIP_MUTANTS is set, because each build takes about half a minute.
 func Check(t *testing.T, run Run, names ...string) {
 	t.Helper()
-	skipIfUnwanted(t)
+	SkipIfUnwanted(t)
 
 	bin, finding := build(t, names), regexp.MustCompile(run.Finding)
 	for _, name := range names {
@@ -86,11 +86,12 @@ func Broker(t *testing.T, names ...string) string {
 // CheckedBroker is like Broker, but the binary checks its invariants. It skips t if TEST_SKIP_MUTANTS is set.
 func CheckedBroker(t *testing.T, names ...string) string {
 	t.Helper()
-	skipIfUnwanted(t)
+	SkipIfUnwanted(t)
 	return compile(t, names, "github.com/trivium-mq/trivium/cmd/trivium", "build", "-tags", "invariants", "-ldflags", "-s -w")
 }
 
-func skipIfUnwanted(t *testing.T) {
+// SkipIfUnwanted skips t if TEST_SKIP_MUTANTS is set.
+func SkipIfUnwanted(t *testing.T) {
 	t.Helper()
 	if os.Getenv("TEST_SKIP_MUTANTS") != "" {
 		t.Skip("TEST_SKIP_MUTANTS is set; make test-mutants runs this")
