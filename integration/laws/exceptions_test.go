@@ -53,9 +53,22 @@ func expiresUnseen(_ *ledger, d *destination, a *arrival) bool {
 // -known. Describe an entry in a comment, and delete it with the fix.
 type knownFault struct {
 	steps string // regular expression for the commands of the steps that plans leave out
+
+	// If set, discards says which messages the fault may discard, and reason how the broker counts them.
+	discards func(*ledger, *destination, *arrival) bool
+	reason   string
 }
 
-var knownFaults []knownFault
+var knownFaults = []knownFault{
+	// If the TTL of a message passes after a queue has given it to an MQTT consumer, and before the adapter has sent or
+	// resent it, the adapter discards the message. The queue should make it a dead letter.
+	{discards: expiresAtMQTTConsumer, reason: "expired"},
+}
+
+func expiresAtMQTTConsumer(l *ledger, d *destination, a *arrival) bool {
+	isMQTTConsumer := func(at attachment) bool { return at.from == d.name && at.protocol.isMQTT() && at.life.overlaps(a.stay) }
+	return (a.expires || slices.ContainsFunc(d.during(a.stay), settings.expires)) && slices.ContainsFunc(l.attachments, isMQTTConsumer)
+}
 
 // avoidedFaults returns the faults that the test does not look for.
 func avoidedFaults() []knownFault {

@@ -32,7 +32,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -220,15 +219,21 @@ func TestDefaultSeedsHaveEveryFeature(t *testing.T) {
 		steps := busyPlan(seed).steps
 		if hasCalmPlan(seed) {
 			steps = append(steps, calmPlan(seed).steps...)
+			drawn[string(calmPlan(seed).addition)] = true
 		}
 		for _, s := range steps {
 			drawn[s.feature] = true
 		}
 	}
 
-	for _, f := range slices.Concat(features, additions) {
+	for _, f := range features {
 		if !drawn[f.name] {
 			t.Errorf("none of the first %d seeds has the feature %q", defaultSeeds, f.name)
+		}
+	}
+	for _, f := range additions {
+		if !drawn[string(f.only)] {
+			t.Errorf("none of the first %d seeds adds a %s", defaultSeeds, f.only)
 		}
 	}
 }

@@ -264,6 +264,11 @@ func (l *ledger) removals(d *destination, a *arrival) (reasons []string) {
 	if slices.ContainsFunc(exceptions, func(e exception) bool { return e.applies(l, d, a) }) {
 		reasons = append(reasons, excused)
 	}
+	for _, f := range avoidedFaults() {
+		if f.discards != nil && f.discards(l, d, a) {
+			reasons = append(reasons, f.reason)
+		}
+	}
 	if !d.exists() && d.life.to <= a.stay.to {
 		reasons = append(reasons, "deleted")
 	}
