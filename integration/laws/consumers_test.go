@@ -317,8 +317,9 @@ func (c *consumer) disconnect(how departure) {
 		c.journal.detach(c.attachment, err == nil)
 	}
 
-	hasChannels := c.protocol == amqp091 || c.protocol == amqp10
-	if how != fallSilent && (how != closeChannel || !hasChannels) {
+	// An exclusive queue would stay with its connection, and nobody else could empty it.
+	keepsConnection := how == closeChannel && (c.protocol == amqp091 || c.protocol == amqp10) && !c.isExclusive
+	if how != fallSilent && !keepsConnection {
 		s.sockets.drop()
 	}
 }
