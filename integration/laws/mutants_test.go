@@ -2,7 +2,6 @@ package laws
 
 import (
 	"testing"
-	"time"
 
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -22,7 +21,7 @@ func TestDefaultSeedsCatchMutants(t *testing.T) {
 				p := busyPlan(seed)
 				p.nodes = 1
 				p.binary = binary
-				if found := execute(t, p, 15*time.Second).violation; found != nil && found.law != trueStatus {
+				if found := execute(t, p, *patience).violation; found != nil && found.law != trueStatus {
 					t.Logf("seed %d: %v", seed, found)
 					return
 				}
