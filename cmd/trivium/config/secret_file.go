@@ -4,8 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 )
 
 // readSecretFiles sets each secret NAME for which the setting NAME_file names a file.
@@ -30,14 +31,10 @@ func (l *Loaded) readSecretFiles(p *problems) {
 	}
 }
 
-// variableReference matches ${NAME}, and RabbitMQ's $(NAME).
-var variableReference = regexp.MustCompile(`^\$(\{[A-Za-z_]\w*(:?[-?][^}]*)?\}|\([A-Za-z_]\w*\))$`)
-
-// refuseVariableReferences reports each secret that is the reference to a variable. Nothing expands it, so
-// anyone who can read the configuration's template would know the secret.
+// refuseVariableReferences reports each secret that is the reference to a variable.
 func (l *Loaded) refuseVariableReferences(p *problems) {
 	for _, s := range l.Settings {
-		if s.Secret && variableReference.MatchString(format(s.field)) {
+		if s.Secret && definitions.IsVariableReference(format(s.field)) {
 			p.add(s.Name, "is a reference to a variable, which is not expanded; set the variable %s instead", s.Env)
 		}
 	}

@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -26,6 +27,12 @@ type UserSettings struct {
 	auth.ExportedScram
 }
 
+var variableReference = regexp.MustCompile(`^\$(\{[A-Za-z_]\w*(:?[-?][^}]*)?\}|\([A-Za-z_]\w*\))$`)
+
+// IsVariableReference reports whether a secret has the form ${NAME}, or RabbitMQ's $(NAME). Nothing expands such
+// a reference, so anyone who can read the file or its template would know the secret.
+func IsVariableReference(secret string) bool { return variableReference.MatchString(secret) }
+
 // Spec converts the settings of a user.
 func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
 	spec := users.UserSpec{Name: name, KeepTags: bool(s.KeepTags), Roles: s.Roles, HashAlgorithm: kernel.HashAlgorithm(s.Algorithm)}
@@ -39,6 +46,8 @@ func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
 	}
 
 	switch {
+	case s.Password != nil && IsVariableReference(*s.Password):
+		return users.UserSpec{}, invalid("the password is a reference to a variable, which is not expanded")
 	case s.Password != nil && *s.Password != "": // it may have been added to an export, which has a hash
 		spec.Password = s.Password
 	case s.Hash != nil && *s.Hash == "":

@@ -135,9 +135,6 @@ func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 	if err := p.applyUserQuotas(ctx); err != nil {
 		return err
 	}
-	if err := p.applyPolicies(ctx); err != nil {
-		return err
-	}
 
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
@@ -148,7 +145,7 @@ func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 		}
 	}
 
-	err := p.applyTopology(ctx)
+	err := p.applyPoliciesAndTopology(ctx)
 	for vhost, limits := range p.vhostLimits {
 		// Also after a failure or a shutdown, so that the limit does not stay lifted.
 		if failed := p.setLimits(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
@@ -200,6 +197,19 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 		p.by.record("permission.set", PermissionFields(v))
 		p.by.step()
 	})
+}
+
+// applyPoliciesAndTopology sets the policies before it declares the queues, because a policy may choose their data
+// group. Only the targets of dead letters come earlier: a new limit acts at once on the messages that a queue has.
+func (p *Plan) applyPoliciesAndTopology(ctx context.Context) error {
+	targets, rest := p.splitDeadLetterTargets()
+	if err := p.declare(ctx, &targets); err != nil {
+		return err
+	}
+	if err := p.applyPolicies(ctx); err != nil {
+		return err
+	}
+	return p.declare(ctx, &rest)
 }
 
 func (p *Plan) applyPolicies(ctx context.Context) error {
@@ -258,11 +268,12 @@ func retry(ctx context.Context, change func() error) error {
 	}
 }
 
-func (p *Plan) applyTopology(ctx context.Context) error {
+// declare writes some of the plan's declarations, in dependency order.
+func (p *Plan) declare(ctx context.Context, d *declarations) error {
 	conns := importConns{by: &p.by, open: map[string]*broker.Conn{}}
 	defer conns.close()
 
-	err := declareAll(ctx, &conns, p.topics, func(c *broker.Conn, t topology.TopicSpec) error {
+	err := declareAll(ctx, &conns, d.topics, func(c *broker.Conn, t topology.TopicSpec) error {
 		_, err := c.CreateTopic(ctx, t)
 		return withObject("topic", t.Name, err)
 	})
@@ -270,7 +281,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 	// A share group's name resolves differently once its queue exists, so queues go first.
 	for _, shares := range []bool{false, true} {
 		if err == nil {
-			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
+			queues := slices.DeleteFunc(slices.Clone(d.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
 			err = declareAll(ctx, &conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
 				q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
 				_, err := c.DeclareQueue(ctx, q)
@@ -279,19 +290,19 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 		}
 	}
 	if err == nil {
-		err = declareAll(ctx, &conns, p.paused, func(c *broker.Conn, name string) error {
+		err = declareAll(ctx, &conns, d.paused, func(c *broker.Conn, name string) error {
 			return withObject("queue", name, c.PauseQueue(name, true))
 		})
 	}
 
 	if err == nil {
-		err = declareAll(ctx, &conns, p.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
+		err = declareAll(ctx, &conns, d.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
 			return withObject("exchange", x.Name, c.DeclareExchange(ctx, x))
 		})
 	}
 
 	if err == nil {
-		err = declareAll(ctx, &conns, p.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
+		err = declareAll(ctx, &conns, d.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
 			_, err := c.PutExchangeLog(l)
 			if err == nil {
 				p.by.record("exchange_log.set", fields{"tenant": c.Tenant().Name(), "name": l.Exchange, "topic": l.Topic.Name, "log_user": l.Owner.User()})
@@ -301,7 +312,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 	}
 
 	if err == nil {
-		err = declareAll(ctx, &conns, p.bindings, func(c *broker.Conn, b ownedBinding) error {
+		err = declareAll(ctx, &conns, d.bindings, func(c *broker.Conn, b ownedBinding) error {
 			owner := b.author.Owner
 			b.author.Owner = p.departureOf(owner).Binding(owner, c.Tenant().Name(), b.Binding, b.author.ByRule)
 			return withObject("binding", b.Queue, c.ImportBinding(b.Binding, b.author))
@@ -309,7 +320,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 	}
 
 	if err == nil {
-		err = declareAll(ctx, &conns, p.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
+		err = declareAll(ctx, &conns, d.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
 			_, err := c.PutRoute(r, false)
 			if err == nil {
 				p.by.record("route.set", RouteFields(&r))
@@ -319,7 +330,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 	}
 
 	if err == nil {
-		err = declareAll(ctx, &conns, p.shovels, func(c *broker.Conn, spec shovel.Spec) error {
+		err = declareAll(ctx, &conns, d.shovels, func(c *broker.Conn, spec shovel.Spec) error {
 			_, exists := c.Broker().Shovels.Get(spec.Tenant, spec.Name)
 			if importer := c.Identity().User; spec.Owner == kernel.Unrestricted && importer != "" && !exists {
 				spec.Owner = kernel.NewOwner(importer)

@@ -283,6 +283,13 @@ func (c *Changes) obstacleToUpdate(ctx context.Context, conns *importConns, chan
 		if change.differs("topic") {
 			return "the topic of a route cannot change; use another name, or delete the route first"
 		}
+	case shovelKind:
+		old, exists := c.b.Shovels.Get(change.VHost, change.Name)
+		value, _ := change.want.given["value"].(json.RawMessage)
+		next, err := ParseShovel(change.VHost, change.Name, value) // a Plan reports the error
+		if exists && err == nil && losesSecret(&next, old) {
+			return lostSecret
+		}
 	case topicKind:
 		conn, err := conns.get(change.VHost)
 		if err == nil {

@@ -253,6 +253,7 @@ func TestYAMLBecomesTheJSONThatItsAuthorMeans(t *testing.T) {
 		"bindings:\n- routing_key: #\n":                       "line 2: a value is missing",
 		"queues: []\nqueues: []":                              "already defined",
 		"queues: []\n---\ntopics: []":                         "one document",
+		"users:\n- password: !env NAME":                       "line 2: tags are not supported",
 		"- queues":                                            "sections",
 		"a: &a " + strings.Repeat("x", 1<<20) + manyAliases(): "aliases",
 	} {

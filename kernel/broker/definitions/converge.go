@@ -18,7 +18,8 @@ import (
 // a replacement exists before what it replaces is deleted:
 //
 //  1. Add the new restrictions: revocations, topic permissions and denials.
-//  2. Create and update all objects. Rules keep their old denials, and users their old roles.
+//  2. Create and update all objects. Rules keep their old denials, and users their old roles. The targets of dead
+//     letters precede the policies.
 //  3. Delete what is pruned, except restrictions. Pruned rules and roles are reduced to their denials.
 //  4. Take the old roles from users.
 //  5. Remove the old denials, and delete the pruned restrictions.

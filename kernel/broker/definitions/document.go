@@ -77,7 +77,8 @@ func (d *document) readFile(f *File) {
 	d.tenant, d.isOfBroker = f.tenant, f.sections["vhosts"] != nil
 	for _, name := range slices.Sorted(maps.Keys(f.sections)) {
 		isRead := slices.ContainsFunc(sectionReaders, func(r sectionReader) bool { return r.section == name })
-		if !isRead && !slices.Contains(otherSections, name) {
+		isForAnchors := strings.HasPrefix(name, "x-") // as in Docker Compose
+		if !isRead && !isForAnchors && !slices.Contains(otherSections, name) {
 			d.report(d.strict, Problem{Kind: "section", Name: clip(name), Reason: "unknown section"})
 		}
 	}

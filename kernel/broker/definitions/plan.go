@@ -67,16 +67,9 @@ type Plan struct {
 	mqttPermissions  []kernel.RuleSet
 	acls             []kernel.RuleSet
 	policies         []kernel.Policy
-	topics           []inVHost[topology.TopicSpec]
-	queues           []inVHost[topology.QueueSpec]
-	paused           []inVHost[string] // among queues
-	exchanges        []inVHost[kernel.Exchange]
-	bindings         []inVHost[ownedBinding]
-	exchangeLogs     []inVHost[topology.ExchangeLogSpec]
-	routes           []inVHost[kernel.TopicRoute]
-	shovels          []inVHost[shovel.Spec]
 	vhostLimits      map[string]kernel.Quotas
 	userQuotas       []Quotas
+	declarations
 
 	// Indexes of the planned objects.
 	userNames     map[string]bool
@@ -87,6 +80,43 @@ type Plan struct {
 	newQueues     map[string]int64 // by virtual host
 	exchangeTypes map[objectKey]kernel.ExchangeType
 	policyTotals  map[string]*topology.PolicyTotals // by virtual host
+	routeCounts   objectCounts
+	shovelCounts  objectCounts
+}
+
+// declarations are the objects of a Plan that are written through a connection to their virtual host.
+type declarations struct {
+	topics       []inVHost[topology.TopicSpec]
+	queues       []inVHost[topology.QueueSpec]
+	paused       []inVHost[string] // among queues
+	exchanges    []inVHost[kernel.Exchange]
+	bindings     []inVHost[ownedBinding]
+	exchangeLogs []inVHost[topology.ExchangeLogSpec]
+	routes       []inVHost[kernel.TopicRoute]
+	shovels      []inVHost[shovel.Spec]
+}
+
+// objectCounts counts the objects of one kind that each virtual host will have. The zero value is ready to use.
+type objectCounts struct {
+	totals map[string]int
+	added  map[objectKey]bool // a file may have an object twice
+}
+
+// admit counts a new object, unless its virtual host has reached the limit. existing returns how many such
+// objects the virtual host has without the file.
+func (c *objectCounts) admit(key objectKey, existing func() int, limit int) bool {
+	if c.totals == nil {
+		c.totals, c.added = map[string]int{}, map[objectKey]bool{}
+	}
+	if _, known := c.totals[key.vhost]; !known {
+		c.totals[key.vhost] = existing()
+	}
+
+	if !c.added[key] && c.totals[key.vhost] < limit {
+		c.added[key] = true
+		c.totals[key.vhost]++
+	}
+	return c.added[key]
 }
 
 // NewPlan validates a file against the broker's current state, and changes nothing there. It may change f.

@@ -179,6 +179,10 @@ func (r *shovelReader) webhook() *shovel.Webhook {
 	hook := new(shovel.Webhook)
 	r.read(keySecret, &hook.Secret)
 	r.read(keyPreviousSecret, &hook.PreviousSecret)
+	if IsVariableReference(hook.Secret) || IsVariableReference(hook.PreviousSecret) {
+		r.fail("a secret is a reference to a variable, which is not expanded")
+	}
+
 	r.read(keyHeaders, &hook.Headers)
 	r.read("dest-cacertfile", &hook.CAFile)
 	r.read("dest-certfile", &hook.CertFile)
@@ -322,6 +326,13 @@ func DescribeShovel(spec *shovel.Spec, vhost string) ShovelParameter {
 	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.Owner.User(), spec.Stopped, Bool(spec.Owner.Orphaned()), nil}
 }
 
+const lostSecret = shovel.Redacted + " stands for a stored secret only at the same address; give the secret"
+
+// losesSecret reports whether replacing a shovel would delete a secret without which it cannot run.
+func losesSecret(next, old *shovel.Spec) bool {
+	return !old.LacksPassword() && next.LacksPasswordAfter(old)
+}
+
 // addShovel plans a shovel of a definitions file.
 func (p *Plan) addShovel(v *parameterImport) error {
 	spec, err := ParseShovel(v.VHost, v.Name, v.Value)
@@ -333,14 +344,26 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	}
 
 	var stored kernel.Owner
-	if old, ok := p.b.Shovels.Get(v.VHost, v.Name); ok {
+	old, exists := p.b.Shovels.Get(v.VHost, v.Name)
+	if exists {
 		stored = old.Owner
 	}
 	if spec.Owner, err = p.transferOwner(v.VHost, v.Ownership, stored); err != nil {
 		return err
 	}
-	if stored == (kernel.Owner{}) && spec.LacksPassword() {
+
+	if !exists {
+		count := func() int { return len(p.b.Shovels.List(v.VHost)) }
+		if !p.shovelCounts.admit(objectKey{v.VHost, v.Name}, count, shovel.MaxShovels) {
+			return fmt.Errorf("too many shovels in the tenant (limit %d)", shovel.MaxShovels)
+		}
+	}
+
+	switch {
+	case !exists && spec.LacksPassword():
 		p.warn(ComponentShovel, v.VHost, v.Name, "it is created stopped, because the file has "+shovel.Redacted+" in place of a secret")
+	case exists && losesSecret(&spec, old):
+		p.warn(ComponentShovel, v.VHost, v.Name, "it is stopped, because "+lostSecret)
 	}
 	spec.Stopped = bool(v.Stopped)
 	p.shovels = append(p.shovels, inVHost[shovel.Spec]{v.VHost, spec})

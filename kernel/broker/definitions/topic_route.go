@@ -56,9 +56,11 @@ func (r *Route) Parse() kernel.TopicRoute {
 func (p *Plan) addRoute(route *Route) error {
 	r := route.Parse()
 	var stored kernel.Owner
+	count, exists := 0, false
 	if t, ok := p.b.View.Tenant(r.Tenant); ok {
+		count = t.Routes().Len()
 		if old, ok := t.Routes().Get(r.Name); ok {
-			stored = old.Route.Owner
+			stored, exists = old.Route.Owner, true
 		}
 	}
 
@@ -83,6 +85,11 @@ func (p *Plan) addRoute(route *Route) error {
 	}
 	if len(p.b.Status.ShareGroups(other)) > 0 {
 		return errors.New("a route of that name reads another topic")
+	}
+
+	limit := p.b.Topology.Limits().Routes
+	if !exists && !p.routeCounts.admit(objectKey{r.Tenant, r.Name}, func() int { return count }, limit) {
+		return fmt.Errorf("too many routes in the tenant (limit %d, topics.max_routes)", limit)
 	}
 	p.routes = append(p.routes, inVHost[kernel.TopicRoute]{r.Tenant, r})
 	return nil

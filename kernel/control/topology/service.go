@@ -67,6 +67,9 @@ type Limits struct {
 	Routes int
 }
 
+// Limits returns the limits of each tenant, with the defaults filled in.
+func (s *Service) Limits() Limits { return s.cfg.Limits }
+
 // withDefaults returns l with the defaults filled in.
 func (l Limits) withDefaults() Limits {
 	or := func(v, d int) int { return cmp.Or(max(v, 0), d) }

@@ -18,10 +18,12 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
+// MaxShovels limits the shovels of a tenant, including its moves.
+const MaxShovels = 10000
+
 const (
-	// maxShovels limits the shovels of a tenant, and maxUserMoves the unfinished moves of a user in
-	// it, because a move needs no tag. keptMoves is how many finished moves a tenant lists.
-	maxShovels   = 10000
+	// maxUserMoves limits the unfinished moves of a user in a tenant, because a move needs no tag.
+	// keptMoves is how many finished moves a tenant lists.
 	maxUserMoves = 16
 	keptMoves    = 50
 
@@ -206,9 +208,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 			return &next, s.makeRoom(tx, &next)
 		}
 
-		next.restoreWebhookSecrets(old)
-		next.Source.restorePasswords(&old.Source)
-		next.Target.restorePasswords(&old.Target)
+		next.restoreSecrets(old)
 
 		// An import starts no stopped shovel: after a restore, it would take the messages of the original cluster.
 		staysStopped := !authorize && old.Stopped
@@ -260,8 +260,8 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 	}
 
 	switch {
-	case len(all) >= maxShovels:
-		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the tenant (limit %d)", maxShovels)
+	case len(all) >= MaxShovels:
+		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the tenant (limit %d)", MaxShovels)
 	case spec.Parameters == nil && moves >= maxUserMoves:
 		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the tenant (limit %d)", spec.Owner.User(), maxUserMoves)
 	}

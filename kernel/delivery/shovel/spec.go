@@ -397,6 +397,21 @@ func (s *Spec) LacksPassword() bool {
 	return slices.ContainsFunc(slices.Concat(s.Source.URIs, s.Target.URIs), isRedacted) || s.Webhook.lacksSecret()
 }
 
+// LacksPasswordAfter reports whether the shovel would lack a secret if it replaced old. A stored secret never
+// goes to another address, so Redacted stands for nothing in a URI that has changed.
+func (s *Spec) LacksPasswordAfter(old *Spec) bool {
+	next := *s
+	next.restoreSecrets(old)
+	return next.LacksPassword()
+}
+
+// restoreSecrets replaces Redacted by the secrets of old. It changes nothing that s shares with a copy.
+func (s *Spec) restoreSecrets(old *Spec) {
+	s.restoreWebhookSecrets(old)
+	s.Source.restorePasswords(&old.Source)
+	s.Target.restorePasswords(&old.Target)
+}
+
 // restorePasswords replaces each redacted URI by the one of old that it stands for.
 func (e *Endpoint) restorePasswords(old *Endpoint) {
 	e.URIs = slices.Clone(e.URIs)
