@@ -34,6 +34,19 @@ bindings:
 	}
 }
 
+func TestLimitingAnUndeclaredQueueNeedsAConfirmation(t *testing.T) {
+	n := start(t)
+	ch := n.channel("/")
+	publish(t, ch, "", "jobs", 5)
+
+	for _, setting := range []string{"arguments: {x-max-length: 1}", "durable: false", "auto_delete: true"} {
+		n.run(1, "apply", "queues: [{vhost: /, name: jobs, "+setting+"}]", "risk: it can discard messages", "--yes")
+	}
+	n.run(0, "apply", "queues: [{vhost: /, name: jobs}, {vhost: /, name: new, arguments: {x-max-length: 1}}]")
+
+	wait.Equal(t, "the messages of the queue", 5, func() int { return length(t, ch, "jobs") })
+}
+
 func TestPasswordThatIsAVariableReferenceIsRefused(t *testing.T) {
 	n := start(t)
 	const file = `users: [{name: app, password: "${APP_PASSWORD}"}]`

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
 // DiscardingKeys are the policy keys with which a queue or topic discards messages.
@@ -66,8 +67,39 @@ func (c *Changes) riskOfCreation(o *object) string {
 		return "it changes what clients may use"
 	case policyKind, operatorPolicyKind:
 		return c.riskOfNewPolicy(o)
+	case queueKind:
+		return c.riskOfNewQueue(o)
 	}
 	return ""
+}
+
+// riskOfNewQueue looks for a queue that clients have used without declaring it. No export has such a queue, but the
+// declaration takes over its messages.
+func (c *Changes) riskOfNewQueue(o *object) string {
+	if _, isInUse := c.b.Status.Queue(o.vhost, o.name); !isInUse {
+		return ""
+	}
+
+	declared := decodeAs[queueImport](o.given)
+	discards := bool(declared.AutoDelete) || !bool(isDurable(declared.Durable)) || hasLimit(declared.Arguments, queuesettings.ArgumentPrefix)
+
+	// The declared type decides which policy applies. A policy that the file changes has a risk of its own.
+	for _, other := range c.cluster.objects {
+		isPolicy := other.kind == policyKind || other.kind == operatorPolicyKind
+		if isPolicy && other.vhost == o.vhost && hasLimit(asMap(other.state["definition"]), "") {
+			discards = discards || matcherOf(other)(o.name)
+		}
+	}
+
+	if discards {
+		return "it can discard messages that were published before the queue was declared"
+	}
+	return ""
+}
+
+// hasLimit reports whether settings have one of DiscardingKeys, after a prefix.
+func hasLimit(settings map[string]any, prefix string) bool {
+	return slices.ContainsFunc(DiscardingKeys, func(key string) bool { return settings[prefix+key] != nil })
 }
 
 func hasDenial(rules any) bool {
@@ -83,8 +115,7 @@ func hasDenial(rules any) bool {
 // still take a queue from the policy that gave the queue its dead-letter exchange.
 func (c *Changes) riskOfNewPolicy(o *object) string {
 	matched := c.matchedBy(o)
-	definition := asMap(o.state["definition"])
-	if len(matched) > 0 && slices.ContainsFunc(DiscardingKeys, func(key string) bool { return definition[key] != nil }) {
+	if len(matched) > 0 && hasLimit(asMap(o.state["definition"]), "") {
 		return "it can discard messages of " + listNames(matched)
 	}
 
