@@ -59,16 +59,7 @@ type knownFault struct {
 	reason   string
 }
 
-var knownFaults = []knownFault{
-	// If the TTL of a message passes after a queue has given it to an MQTT consumer, and before the adapter has sent or
-	// resent it, the adapter discards the message. The queue should make it a dead letter.
-	{discards: expiresAtMQTTConsumer, reason: "expired"},
-}
-
-func expiresAtMQTTConsumer(l *ledger, d *destination, a *arrival) bool {
-	isMQTTConsumer := func(at attachment) bool { return at.from == d.name && at.protocol.isMQTT() && at.life.overlaps(a.stay) }
-	return (a.expires || slices.ContainsFunc(d.during(a.stay), settings.expires)) && slices.ContainsFunc(l.attachments, isMQTTConsumer)
-}
+var knownFaults []knownFault
 
 // avoidedFaults returns the faults that the test does not look for.
 func avoidedFaults() []knownFault {

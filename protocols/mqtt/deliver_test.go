@@ -119,6 +119,34 @@ func TestDeliverWithoutAck(t *testing.T) {
 	}
 }
 
+// Only the queue can make a dead letter, so the adapter must not discard the queue's messages as expired.
+func TestQueueDecidesAboutItsExpiredMessages(t *testing.T) {
+	const filter = "$share/workers/t"
+	r := newRig(t, Limits{})
+	p := r.durable("a", 10)
+	p.subscribe(wire.Filter{Name: filter, QoS: 1})
+	m, s := r.consumer("a", filter), r.session("a")
+	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
+	s.records = map[int64]kernel.Record{0: rec("t", "late", "mq.qos", "1", kernel.HeaderExpiresAt, "1000")}
+
+	m.deliver(t, 0, false, s.records[0])
+	if got := p.wantMessage(); string(got.Payload) != "late" {
+		t.Fatalf("the message that the queue has delivered: got %q, want %q", got.Payload, "late")
+	}
+
+	_ = p.c.Close()
+	<-s.detached
+	p = r.durable("a", 10)
+	p.send(wiretest.AppendPingreq(nil))
+	p.want(wire.Pingresp)
+
+	m = r.consumer("a", filter)
+	m.wait(t, "the message returns to the queue", func() bool { return slices.Equal(m.settled, []settlement{{putBack: true}}) })
+	if got := r.node.counters.Discards.Count(kernel.DiscardExpired); got != 0 {
+		t.Errorf("messages that the adapter has discarded as expired: got %d, want 0", got)
+	}
+}
+
 // TestWindowIsShared checks that the Receive Maximum applies across all subscriptions and
 // that idle ones do not block a busy one.
 func TestWindowIsShared(t *testing.T) {

@@ -487,7 +487,13 @@ func (m *fakeConsumer) Settle(o kernel.Outcome, partition int32, first, last int
 	if o == kernel.Cancel {
 		m.cancels++
 	} else {
-		m.settled = append(m.settled, settlement{reject: o == kernel.Reject, partition: partition, first: first, last: last})
+		m.settled = append(m.settled, settlement{
+			reject:    o == kernel.Reject,
+			putBack:   o == kernel.PutBack,
+			partition: partition,
+			first:     first,
+			last:      last,
+		})
 	}
 	m.mu.Unlock()
 	m.note()

@@ -287,8 +287,8 @@ func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 		return true
 	}
 	if d.qos == 1 && m.expired(now) { // expiry does not end a QoS 2 flow (4.3.3-7)
-		s.discard(kernel.DiscardExpired, d.subscriber.topic)
-		s.skip(d)
+		s.win.free(d.id)
+		s.expire(d.subscriber, d.partition, d.offset)
 		return true
 	}
 

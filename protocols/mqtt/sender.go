@@ -238,7 +238,7 @@ func (s *sender) deliver(sub *subscriber, d *kernel.Delivery, now int64) {
 	if m.retain && sub.maySupersede() {
 		sub.supersede(m.topic)
 	}
-	if m.expired(now) {
+	if m.expired(now) && !sub.isShared() { // a queue has just checked the expiry by its own rules
 		s.discard(kernel.DiscardExpired, sub.topic)
 		s.settleOnWrite(sub, d.Partition, d.Offset)
 		return
@@ -444,6 +444,18 @@ func (s *sender) settleOnWrite(sub *subscriber, partition int32, offset int64) {
 	s.settles = append(s.settles, settlement{subscriber: sub, partition: partition, first: offset, last: offset})
 }
 
+// expire ends a delivery whose message has expired while it waited in the connection or the session. The message of a
+// queue returns to that queue, which makes it a dead letter or counts the discard.
+func (s *sender) expire(sub *subscriber, partition int32, offset int64) {
+	if sub.isShared() && sub.settles() {
+		s.settles = append(s.settles, settlement{subscriber: sub, putBack: true, partition: partition, first: offset, last: offset})
+		return
+	}
+
+	s.discard(kernel.DiscardExpired, sub.topic)
+	s.settleOnWrite(sub, partition, offset)
+}
+
 // dequeueLocked sends queued deliveries as far as the window allows.
 func (s *sender) dequeueLocked(now int64) {
 	for !s.closed {
@@ -462,8 +474,7 @@ func (s *sender) sendQueued(p *queued, now int64) {
 	case p.subscriber.ended():
 		s.discardUnsent(p.subscriber, p.offset)
 	case p.expires != 0 && p.expires <= kernel.ExpiryTime(now):
-		s.discard(kernel.DiscardExpired, p.subscriber.topic)
-		s.settleOnWrite(p.subscriber, p.partition, p.offset)
+		s.expire(p.subscriber, p.partition, p.offset)
 	default:
 		s.transmit(p, now)
 	}
@@ -543,10 +554,6 @@ func (s *sender) flushSettlement() {
 	if st.subscriber == nil {
 		return
 	}
-	outcome := kernel.Accept
-	if st.reject {
-		outcome = kernel.Reject
-	}
-	st.subscriber.consumer.Settle(outcome, st.partition, st.first, st.last)
+	st.subscriber.consumer.Settle(st.outcome(), st.partition, st.first, st.last)
 	*st = settlement{}
 }

@@ -62,6 +62,9 @@ func (s *subscriber) withoutConsumer() *subscriber {
 
 func (s *subscriber) inInbox() bool { return s.number > 0 }
 
+// isShared reports whether the subscriber consumes from a queue, which includes the share group of a shared subscription.
+func (s *subscriber) isShared() bool { return kernel.IsShare(s.filter) }
+
 // is reports whether other is s.
 func (s *subscriber) is(other *subscriber) bool { return s == other }
 

@@ -423,13 +423,24 @@ func pop(line *[]*subscriber) *subscriber {
 type settlement struct {
 	subscriber  *subscriber
 	reject      bool
+	putBack     bool // the records return to their queue
 	partition   int32
 	first, last int64
 }
 
+func (st *settlement) outcome() kernel.Outcome {
+	switch {
+	case st.putBack:
+		return kernel.PutBack
+	case st.reject:
+		return kernel.Reject
+	}
+	return kernel.Accept
+}
+
 // extend adds a delivery to the range if it is the next offset.
 func (st *settlement) extend(s *subscriber, reject bool, partition int32, offset int64) bool {
-	if st.subscriber != s || st.reject != reject || st.partition != partition || offset != st.last+1 {
+	if st.subscriber != s || st.reject != reject || st.putBack || st.partition != partition || offset != st.last+1 {
 		return false
 	}
 	st.last = offset

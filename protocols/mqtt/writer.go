@@ -263,7 +263,7 @@ func (c *conn) afterWrite(o *output, took time.Duration, err error) {
 
 	for i := range o.settles {
 		st := &o.settles[i]
-		st.subscriber.consumer.Settle(kernel.Accept, st.partition, st.first, st.last)
+		st.subscriber.consumer.Settle(st.outcome(), st.partition, st.first, st.last)
 	}
 	c.replenish()
 }
