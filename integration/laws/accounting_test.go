@@ -291,6 +291,8 @@ func (l *ledger) isFinal(d *destination, got delivery) bool {
 	switch {
 	case got.disposition != accept && got.disposition != reject, got.certainty == unsure:
 		return false
+	case l.mayBeRevoked(d, got):
+		return false
 	case got.certainty == durable:
 		return true
 	case since(got.held.to).hasAny(l.kills):
@@ -302,6 +304,17 @@ func (l *ledger) isFinal(d *destination, got delivery) bool {
 	// The disposition has reached the broker if the connection has lasted or ended in order, or the queue was empty later.
 	at := l.attachments[got.attachment]
 	return at.life.to == forever || at.endsCleanly || period{got.held.to + 1, at.life.to - 1}.hasAny(d.emptyAt)
+}
+
+// mayBeRevoked reports whether a denial may have ended a consumer before it settled a delivery. The message has then returned
+// to its queue, although the client may still have it in a buffer.
+func (l *ledger) mayBeRevoked(d *destination, got delivery) bool {
+	if got.attachment < 0 {
+		return false
+	}
+
+	at := l.attachments[got.attachment]
+	return l.isDenied(at.user, readQueue+d.name, period{at.life.from, got.held.to}, period.overlaps)
 }
 
 // checkAnswers checks that the publishers got the answers that the installation explains.
