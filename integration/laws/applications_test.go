@@ -179,12 +179,18 @@ func (g *generator) departure() departure {
 
 // feed adds a publish that reaches a destination, if it finds one.
 func (g *generator) feed(name string) {
+	if addresses := g.addressesOf(name); len(addresses) > 0 {
+		g.publish(g.publicationTo(pick(g, addresses...)))
+	}
+}
+
+// addressesOf returns the addresses at which a client can publish to a destination.
+func (g *generator) addressesOf(name string) (addresses []address) {
 	d := g.destination(name)
 	if d == nil {
-		return
+		return nil
 	}
 
-	var addresses []address
 	if topic := d.topic(); strings.HasPrefix(topic, "jobs") || strings.HasPrefix(topic, "store") || strings.HasPrefix(topic, "history") {
 		addresses = append(addresses, address{key: topic})
 	}
@@ -193,9 +199,7 @@ func (g *generator) feed(name string) {
 			addresses = append(addresses, address{l.exchange, pick(g, l.pattern.keys...)})
 		}
 	}
-	if len(addresses) > 0 {
-		g.publish(g.publicationTo(pick(g, addresses...)))
-	}
+	return addresses
 }
 
 // visit gives a new consumer something to do. Half of the time it then leaves, with whatever it holds.
@@ -241,7 +245,11 @@ func (g *generator) settleHeld(c consumption) {
 	if from := g.destination(c.from); from.kind == queueKind {
 		d = pick(g, append(c.protocol.dispositions(), accept)...)
 	}
+	g.settleHeldAs(c, d, count)
+}
 
+// settleHeldAs is settleHeld with a given disposition, for up to count messages.
+func (g *generator) settleHeldAs(c consumption, d disposition, count int) {
 	g.add(step{
 		command: fmt.Sprintf("# %s: %s up to %d of the messages that it holds", c.name, d, count),
 		needs:   []string{c.name},

@@ -32,6 +32,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -226,7 +227,7 @@ func TestDefaultSeedsHaveEveryFeature(t *testing.T) {
 		}
 	}
 
-	for _, f := range features {
+	for _, f := range slices.Concat(features, batches) {
 		if !drawn[f.name] {
 			t.Errorf("none of the first %d seeds has the feature %q", defaultSeeds, f.name)
 		}

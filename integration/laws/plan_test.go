@@ -91,6 +91,7 @@ const (
 	calmDraws  = 50
 	setUpDraws = 10
 	busyDraws  = 70
+	batchDraws = 4
 )
 
 func newGenerator(seed uint64, isBusy bool) *generator {
@@ -147,6 +148,7 @@ func busyPlan(seed uint64) plan {
 
 	g.isSettingUp = false
 	g.drawFrom(urn, busyDraws)
+	g.drawFrom(g.urn(batches, func(feature) bool { return true }), batchDraws)
 	g.use(ending)
 	return g.plan
 }
