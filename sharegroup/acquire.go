@@ -9,7 +9,7 @@ import "math/bits"
 // An acquisition takes available records from three places, in this order; doc.go has all the states:
 //
 //	ranked    the priority index, if the group has priorities
-//	requeued  the pages' back masks, lowest offset first
+//	requeued  the pages' requeued masks, lowest offset first
 //	unread    the range that begins at inFlight.next
 //
 // A record that is taken becomes held, or settling if the consumer settles on delivery. One that has
@@ -85,12 +85,12 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 		dst, n = w.acquireRanked(dst, h, n, now, deadline)
 	}
 	for n > 0 && f.returned > 0 {
-		p, i := f.lowestBack()
+		p, i := f.lowestRequeued()
 		if !w.covers(p, i, now) {
 			return dst
 		}
 		var took bool
-		dst, took = w.takeBack(dst, h, p, i, deadline)
+		dst, took = w.takeRequeued(dst, h, p, i, deadline)
 		if took {
 			n--
 		}
@@ -111,23 +111,23 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	return dst
 }
 
-// lowestBack returns the lowest requeued record, a nil page if there is none.
-func (f *inFlight) lowestBack() (*page, int) {
+// lowestRequeued returns the lowest requeued record, a nil page if there is none.
+func (f *inFlight) lowestRequeued() (*page, int) {
 	for f.returned > 0 {
-		if p := f.dir.find(f.backs[0].key); p != nil {
-			if p.back != 0 {
-				return p, bits.TrailingZeros32(p.back)
+		if p := f.pages.find(f.requeuedPages[0].key); p != nil {
+			if p.requeued != 0 {
+				return p, bits.TrailingZeros32(p.requeued)
 			}
 			p.queued = false
 		}
-		f.backs.pop()
+		f.requeuedPages.pop()
 	}
 	return nil, 0
 }
 
-// takeBack delivers a requeued record, or marks it dead if it is over the
+// takeRequeued delivers a requeued record, or marks it dead if it is over the
 // limit.
-func (w *Window) takeBack(dst []Run, h *holder, p *page, i int, deadline int64) ([]Run, bool) {
+func (w *Window) takeRequeued(dst []Run, h *holder, p *page, i int, deadline int64) ([]Run, bool) {
 	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
 	acquired, failed := s.acquired, s.failed
@@ -214,7 +214,7 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 		w.accept(first, last)
 	} else {
 		for off := first; off <= last; {
-			p := f.dir.ensure(off)
+			p := f.pages.ensure(off)
 			to := min(last, p.base+pageMask)
 			p.held |= p.mask(off, to)
 			for ; off <= to; off++ {

@@ -21,7 +21,7 @@ func (w *Window) Check() error {
 func (w *Window) Size() int {
 	n := w.settled.spans
 	if f := w.inFlight; f != nil {
-		n += len(f.dir.live()) + f.aside.len + len(f.withheld.suspects) + len(f.withheld.last)
+		n += len(f.pages.live()) + f.waiting.len + len(f.withheld.suspects) + len(f.withheld.last)
 	}
 	return n
 }
@@ -58,15 +58,15 @@ func (w *Window) checkSettled() error {
 func (w *Window) checkSlots() error {
 	f := w.inFlight
 	held, requeued := 0, 0
-	for _, ref := range f.dir.live() {
+	for _, ref := range f.pages.live() {
 		p := ref.p
-		if p.held&p.back != 0 {
+		if p.held&p.requeued != 0 {
 			return fmt.Errorf("the page at offset %d has records that are both held and requeued", p.base)
 		}
 		held += bits.OnesCount32(p.held)
-		requeued += bits.OnesCount32(p.back)
+		requeued += bits.OnesCount32(p.requeued)
 
-		for mask := p.held | p.back; mask != 0; mask &= mask - 1 {
+		for mask := p.held | p.requeued; mask != 0; mask &= mask - 1 {
 			if offset := p.base + int64(bits.TrailingZeros32(mask)); w.Settled(offset) {
 				return fmt.Errorf("offset %d is settled, but is still held or requeued", offset)
 			}
@@ -82,7 +82,7 @@ func (w *Window) checkSlots() error {
 // checkWaiting checks that a waiting record has no slot, and that a withheld one is listed for its release.
 func (w *Window) checkWaiting() error {
 	f := w.inFlight
-	if f.aside.len == 0 {
+	if f.waiting.len == 0 {
 		return nil
 	}
 
@@ -94,8 +94,8 @@ func (w *Window) checkWaiting() error {
 	}
 
 	var withheld int64
-	for offset, r := range f.aside.all() {
-		if p := f.dir.from(offset); p != nil && (p.held|p.back)&p.mask(offset, offset) != 0 {
+	for offset, r := range f.waiting.all() {
+		if p := f.pages.from(offset); p != nil && (p.held|p.requeued)&p.mask(offset, offset) != 0 {
 			return fmt.Errorf("offset %d waits, but is also held or requeued", offset)
 		}
 		if !r.withheld {
@@ -107,8 +107,8 @@ func (w *Window) checkWaiting() error {
 		withheld++
 	}
 
-	if withheld != f.aside.withheld {
-		return fmt.Errorf("%d records are withheld, but their count is %d", withheld, f.aside.withheld)
+	if withheld != f.waiting.withheld {
+		return fmt.Errorf("%d records are withheld, but their count is %d", withheld, f.waiting.withheld)
 	}
 	return nil
 }

@@ -13,12 +13,12 @@ type reservation struct {
 	lower     bool   // it is to be lowered
 	wanted    int64  // deliveries could go on to there now
 	expected  int64  // the consumers' credit reaches there, also beyond the log end; see expect
-	waiting   int64  // blocked offset, if it is still next
+	blockedAt int64  // blocked offset, if it is still next
 	pace
 }
 
-// noneWaiting means that no delivery is blocked.
-const noneWaiting = -1
+// notBlocked means that no delivery is blocked.
+const notBlocked = -1
 
 // pace decides whether to reserve ahead of demand: only when deliveries have waited
 // again and again, so that the mark of a slow group is exact.
@@ -52,7 +52,7 @@ func (f *inFlight) reserved(w *Window) {
 	f.logged = w.deliveryMark
 	f.lowered = w.lowered
 	f.base = w.deliveryMark
-	f.waiting = noneWaiting
+	f.blockedAt = notBlocked
 }
 
 // seen returns the lowest mark that covers all deliveries by any leader.
@@ -110,7 +110,7 @@ func (g *Group) lastingCredit(most int64) (n int64) {
 
 // blocked reports whether a delivery waits for deliveryMark. It becomes false when next
 // moves, so that the delivery is retried.
-func (f *inFlight) blocked() bool { return f.waiting == f.next }
+func (f *inFlight) blocked() bool { return f.blockedAt == f.next }
 
 // covered returns the offset below which delivery is allowed: the applied mark, capped
 // by an in-flight lowering.
@@ -162,7 +162,7 @@ func (w *Window) Exact() {
 func (w *Window) dropMargin() {
 	f := w.inFlight
 	f.pace = pace{}
-	f.waiting = noneWaiting
+	f.blockedAt = notBlocked
 	f.wanted = 0
 	f.lower = true
 	if f.ranked != nil {
@@ -257,7 +257,7 @@ func (f *inFlight) wait(now int64) {
 	if f.blocked() {
 		return
 	}
-	f.waiting = f.next
+	f.blockedAt = f.next
 	f.pause(now)
 }
 

@@ -61,7 +61,7 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 	if below >= f.end {
 		f.dequeued = 0
 	}
-	n = w.purgeBack(below) + f.removeRanked(below, MaxOffset, w.archiveRange)
+	n = w.purgeRequeued(below) + f.removeRanked(below, MaxOffset, w.archiveRange)
 	f.removeWaiting(0, below-1, func(offset int64, _ waitingRecord) {
 		w.archive(offset, offset)
 		n++
@@ -85,16 +85,16 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 	return n
 }
 
-// purgeBack is PurgeBelow for requeued records.
-func (w *Window) purgeBack(below int64) (n int64) {
+// purgeRequeued is PurgeBelow for requeued records.
+func (w *Window) purgeRequeued(below int64) (n int64) {
 	f := w.inFlight
 	for {
-		p, _ := f.lowestBack()
+		p, _ := f.lowestRequeued()
 		if p == nil {
 			return n
 		}
 
-		mine := p.back & p.mask(p.base, below-1)
+		mine := p.requeued & p.mask(p.base, below-1)
 		if mine == 0 {
 			return n
 		}
@@ -108,9 +108,9 @@ func (w *Window) purgeBack(below int64) (n int64) {
 
 		n += int64(bits.OnesCount32(mine))
 		f.returned -= bits.OnesCount32(mine)
-		p.back &^= mine
-		if p.back == 0 {
-			f.backs.pop()
+		p.requeued &^= mine
+		if p.requeued == 0 {
+			f.requeuedPages.pop()
 			p.queued = false
 		}
 		f.drain(p)
@@ -154,15 +154,15 @@ func (w *Window) dropTracked(first, last int64, refund bool) {
 		f.ranked.remove(first, last)
 	}
 	for off := first; off <= last; {
-		p := f.dir.from(off)
+		p := f.pages.from(off)
 		if p == nil || p.base > last {
 			return
 		}
 
 		off = p.base + pageSize
 		mask := p.mask(first, last)
-		f.returned -= bits.OnesCount32(p.back & mask)
-		p.back &^= mask
+		f.returned -= bits.OnesCount32(p.requeued & mask)
+		p.requeued &^= mask
 
 		for todo := p.held & mask; todo != 0; todo &= todo - 1 {
 			i := bits.TrailingZeros32(todo)
@@ -187,7 +187,7 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 
 	most = min(most, MaxOffset)
 	for {
-		e, ok := f.aside.from(0)
+		e, ok := f.waiting.from(0)
 		if !ok || e.offset >= below {
 			return n + w.evictAvailable(below, most-n, why)
 		}
@@ -205,7 +205,7 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 func (w *Window) evictAvailable(below, most int64, why Reason) (n int64) {
 	f := w.inFlight
 	for n < most {
-		p, i := f.lowestBack()
+		p, i := f.lowestRequeued()
 		if p == nil || p.base+int64(i) >= below {
 			break
 		}
@@ -239,10 +239,10 @@ func (w *Window) evictRequeued(p *page, i int, why Reason) {
 // removeRequeued takes a record out of the requeued set. A page that is not on top of the
 // heap is removed from it lazily.
 func (f *inFlight) removeRequeued(p *page, i int) {
-	p.back &^= 1 << i
+	p.requeued &^= 1 << i
 	f.returned--
-	if p.back == 0 && f.backs[0].key == p.base {
-		f.backs.pop()
+	if p.requeued == 0 && f.requeuedPages[0].key == p.base {
+		f.requeuedPages.pop()
 		p.queued = false
 	}
 }
@@ -289,7 +289,7 @@ func (w *Window) Unread() int64 {
 func (w *Window) Available() iter.Seq[Span] {
 	return func(yield func(Span) bool) {
 		f := w.inFlight
-		if f == nil || !f.eachBack(yield) {
+		if f == nil || !f.eachRequeued(yield) {
 			return
 		}
 
@@ -328,14 +328,14 @@ func (w *Window) eachUnread(from int64, yield func(Span) bool) {
 	}
 }
 
-// eachBack yields the ranges of the requeued records page by page.
-func (f *inFlight) eachBack(yield func(Span) bool) bool {
+// eachRequeued yields the ranges of the requeued records page by page.
+func (f *inFlight) eachRequeued(yield func(Span) bool) bool {
 	if f.returned == 0 {
 		return true
 	}
 
-	for _, r := range f.dir.live() {
-		for todo := r.p.back; todo != 0; {
+	for _, r := range f.pages.live() {
+		for todo := r.p.requeued; todo != 0; {
 			i := bits.TrailingZeros32(todo)
 			size := bits.TrailingZeros32(^(todo >> i))
 			first := r.base + int64(i)

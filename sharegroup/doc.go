@@ -24,7 +24,7 @@
 //	state      KIP-932        representation
 //	unread     Available      at or above next, not settled, not closing
 //	ranked     Available      unread, but below next and in the priority index
-//	requeued   Available      a slot, in the page's back mask
+//	requeued   Available      a slot, in the page's requeued mask
 //	held       Acquired       a slot, in the page's held mask
 //	waiting    Available      no slot, in the waiting set: delayed, or behind a record with its key
 //	settling   -              below next, no slot, not settled: in a pending or proposed

@@ -15,7 +15,7 @@ func (w *Window) QueuedFrom(from int64) iter.Seq[Span] {
 	return func(yield func(Span) bool) {
 		clipped := func(sp Span) bool { return sp.Last < from || yield(Span{max(sp.First, from), sp.Last}) }
 		f := w.inFlight
-		if f == nil || !f.eachBack(clipped) {
+		if f == nil || !f.eachRequeued(clipped) {
 			return
 		}
 
@@ -27,7 +27,7 @@ func (w *Window) QueuedFrom(from int64) iter.Seq[Span] {
 			}
 		}
 
-		for e, ok := f.aside.from(from); ok && e.offset < f.next; e, ok = f.aside.from(e.offset + 1) {
+		for e, ok := f.waiting.from(from); ok && e.offset < f.next; e, ok = f.waiting.from(e.offset + 1) {
 			if !yield(Span{e.offset, e.offset}) {
 				return
 			}
@@ -74,7 +74,7 @@ func (w *Window) evictPassed(offset int64, why Reason) {
 
 	history, requeued := f.takeRequeued(offset)
 	if !requeued {
-		history, _ = f.aside.get(offset)
+		history, _ = f.waiting.get(offset)
 		f.removeWaiting(offset, offset, nil)
 	}
 	w.evict(Dead{offset, history.acquired, history.failed, why}, 1)

@@ -109,7 +109,7 @@ func (f *inFlight) lookup(id ConsumerID) *holder {
 
 // heldBy returns page and slot of a record if h holds it.
 func (f *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
-	p = f.dir.find(offset)
+	p = f.pages.find(offset)
 	if p == nil {
 		return nil, 0, false
 	}
@@ -157,7 +157,7 @@ func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 		return false
 	}
 
-	if r, _ := f.aside.get(offset); r.due != 0 || r.withheld { // the delivery continues, so nothing is retried
+	if r, _ := f.waiting.get(offset); r.due != 0 || r.withheld { // the delivery continues, so nothing is retried
 		w.endWait(offset, r)
 	}
 	for f.ranking() && f.next <= offset {
@@ -170,13 +170,13 @@ func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 		w.requeueUnread(offset)
 	}
 
-	p := f.dir.find(offset)
+	p := f.pages.find(offset)
 	if p == nil {
 		return false // settling, waiting for its key, or a hole
 	}
 
 	i := int(offset & pageMask)
-	if p.back&(1<<i) == 0 {
+	if p.requeued&(1<<i) == 0 {
 		return false
 	}
 
@@ -206,7 +206,7 @@ func (w *Window) passOver(offset int64) {
 	for f.next <= offset {
 		to := min(offset+1, f.gap, f.end)
 		for off := f.next; off < to; off++ {
-			p := f.dir.ensure(off)
+			p := f.pages.ensure(off)
 			failed := w.failed[off]
 			p.slots[off&pageMask] = slot{acquired: bump(failed), failed: failed}
 			f.addRequeued(p, int(off&pageMask))

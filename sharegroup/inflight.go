@@ -25,16 +25,16 @@ type inFlight struct {
 	ranked      *priorities // nil until a record is ranked
 	dequeued    int64       // unread records delivered or evicted, for Policy.Weighted
 
-	aside       waitingSet
+	waiting     waitingSet
 	withheld    withheldRecords
 	retries     markHeap // delayed records by retry time; may have stale entries
 	keys        keyIndex
 	unsentWaits bool // if blocked, then by a requeued record; see Window.covers
 
-	dir      pageDir
-	backs    markHeap // pages with requeued records, lowest first
-	acquired int      // held records
-	returned int      // requeued records
+	pages         pageDirectory
+	requeuedPages markHeap // pages with requeued records, lowest first
+	acquired      int      // held records
+	returned      int      // requeued records
 
 	acquisition uint64
 	holders     map[ConsumerID]*holder
@@ -93,8 +93,8 @@ func (w *Window) restart() {
 		acquisition:    old.acquisition, ticket: old.ticket,
 		reservation: reservation{delivered: old.delivered, pace: old.pace},
 	}
-	for _, r := range old.dir.live() {
-		pages.Put(r.p)
+	for _, r := range old.pages.live() {
+		pagePool.Put(r.p)
 	}
 	w.open()
 }
@@ -105,8 +105,8 @@ func (w *Window) Unlead() {
 	if w.inFlight == nil {
 		return
 	}
-	for _, r := range w.inFlight.dir.live() {
-		pages.Put(r.p)
+	for _, r := range w.inFlight.pages.live() {
+		pagePool.Put(r.p)
 	}
 	w.inFlight = nil
 }
@@ -125,7 +125,7 @@ func (w *Window) Term() uint64 {
 // SetPolicy replaces the policy of a leading window.
 func (w *Window) SetPolicy(p Policy) {
 	if w.inFlight != nil {
-		w.inFlight.policy, w.inFlight.waiting = p, noneWaiting
+		w.inFlight.policy, w.inFlight.blockedAt = p, notBlocked
 		w.wake()
 	}
 }
@@ -150,9 +150,9 @@ func (w *Window) advance() {
 			w.archiveClosing(f.next, sp.Last)
 			f.closing.popFront()
 			f.next = sp.Last + 1
-		} else if _, ok := f.aside.get(f.next); ok {
-			f.aside.ahead--
-			f.aside.measure(f.next, 1)
+		} else if _, ok := f.waiting.get(f.next); ok {
+			f.waiting.ahead--
+			f.waiting.measure(f.next, 1)
 			f.next++
 		} else {
 			break
@@ -166,7 +166,7 @@ func (w *Window) advance() {
 	if sp, ok := f.closing.front(); ok {
 		f.gap = min(f.gap, sp.First)
 	}
-	if e, ok := f.aside.from(f.next); ok {
+	if e, ok := f.waiting.from(f.next); ok {
 		f.gap = min(f.gap, e.offset)
 	}
 }
@@ -211,11 +211,11 @@ func (w *Window) Ready() int64 {
 	if w.inFlight == nil {
 		return 0
 	}
-	return int64(w.inFlight.returned) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.aside.undelayed()
+	return int64(w.inFlight.returned) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.waiting.undelayed()
 }
 
 func (f *inFlight) unread() int64 {
-	return max(0, f.end-f.next-f.ahead-f.closing.count-f.aside.ahead)
+	return max(0, f.end-f.next-f.ahead-f.closing.count-f.waiting.ahead)
 }
 
 // InFlight returns how many records are held by consumers.
@@ -234,7 +234,7 @@ func (w *Window) Settling() int64 {
 		return 0
 	}
 	settledBelow := w.settled.count - f.ahead
-	return f.next - w.ackFloor - settledBelow - int64(f.acquired+f.returned+f.aside.len) + f.aside.ahead - f.rankedCount()
+	return f.next - w.ackFloor - settledBelow - int64(f.acquired+f.returned+f.waiting.len) + f.waiting.ahead - f.rankedCount()
 }
 
 // HasAvailable reports whether Acquire would return a record, given ReadAhead and
@@ -257,7 +257,7 @@ func (w *Window) Peek() (offset int64, ok bool) {
 		return 0, false
 	}
 	offset = w.Unread()
-	if p, i := f.lowestBack(); p != nil {
+	if p, i := f.lowestRequeued(); p != nil {
 		offset = min(offset, p.base+int64(i))
 	}
 	return offset, offset < f.end
@@ -305,7 +305,7 @@ func (w *Window) Footprint() Footprint {
 	if inFlight == nil {
 		return f
 	}
-	f.Slots, f.Pages = inFlight.dir.count(), len(inFlight.dir.live())
+	f.Slots, f.Pages = inFlight.pages.count(), len(inFlight.pages.live())
 	f.Spans += inFlight.closing.spans + inFlight.dying.spans
 	for _, h := range inFlight.holders {
 		f.Logged += len(h.log)

@@ -54,8 +54,8 @@ func (g *Group) resetOrder() {
 	for _, w := range g.windows {
 		w.inFlight.keys = keyIndex{order: g.order}
 		var waiting []offsetEntry[waitingRecord]
-		if w.inFlight.aside.undelayed() > 0 {
-			for offset, r := range w.inFlight.aside.all() {
+		if w.inFlight.waiting.undelayed() > 0 {
+			for offset, r := range w.inFlight.waiting.all() {
 				if r.due == 0 {
 					waiting = append(waiting, offsetEntry[waitingRecord]{offset, r})
 				}
@@ -79,7 +79,7 @@ func (w *Window) Unkeyed() (offset int64, ok bool) {
 	if w.keysLag() {
 		return f.keys.end, true
 	}
-	return f.next, (f.next < f.end && f.aside.forKey() < LookAhead && f.returned < keyedAhead) || f.seeksPriorities()
+	return f.next, (f.next < f.end && f.waiting.forKey() < LookAhead && f.returned < keyedAhead) || f.seeksPriorities()
 }
 
 // keysLag reports whether next has passed records whose keys are not known. Claims, evictions and
@@ -97,7 +97,7 @@ func (w *Window) keysLag() bool {
 
 // seeksPriorities reports whether a record within the look-ahead may have a priority.
 func (f *inFlight) seeksPriorities() bool {
-	return f.policy.Levels > 1 && f.next < min(f.prioritized, f.end) && f.aside.forKey()+int64(f.returned) < LookAhead
+	return f.policy.Levels > 1 && f.next < min(f.prioritized, f.end) && f.waiting.forKey()+int64(f.returned) < LookAhead
 }
 
 // AwaitsKeys reports that the group delivers nothing until AddKey is called for more records.
@@ -159,7 +159,7 @@ func (f *inFlight) isRanked(offset int64) bool {
 }
 
 func (f *inFlight) isHeld(offset int64) bool {
-	p := f.dir.find(offset)
+	p := f.pages.find(offset)
 	return p != nil && p.held&(1<<(offset&pageMask)) != 0
 }
 
@@ -192,7 +192,7 @@ func (g *Group) WaitingForKeys() (n int64) {
 		return 0
 	}
 	for _, w := range g.windows {
-		n += w.inFlight.aside.forKey()
+		n += w.inFlight.waiting.forKey()
 	}
 	return n
 }
@@ -272,7 +272,7 @@ func (k *keyOrder) remove(i int32) {
 
 func (k *keyOrder) promote(n *keyNode) {
 	w := k.group.Window(n.partition)
-	if r, ok := w.inFlight.aside.get(n.offset); ok && r.due == 0 {
+	if r, ok := w.inFlight.waiting.get(n.offset); ok && r.due == 0 {
 		w.inFlight.removeWaiting(n.offset, n.offset, nil)
 		w.inFlight.requeueFrom(n.offset, r)
 		w.wake()

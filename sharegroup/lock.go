@@ -22,7 +22,7 @@ func (f *inFlight) sweepLocks() {
 
 // locked reports whether m is the lock of a held record.
 func (f *inFlight) locked(m mark) bool {
-	p := f.dir.find(m.offset)
+	p := f.pages.find(m.offset)
 	if p == nil {
 		return false
 	}
@@ -66,7 +66,7 @@ func (w *Window) Expire(now int64) (n int) {
 			continue
 		}
 		n++
-		p, i := f.dir.find(m.offset), int(m.offset&pageMask)
+		p, i := f.pages.find(m.offset), int(m.offset&pageMask)
 		f.unhold(p, 1<<i, f.lookup(p.slots[i].member))
 		w.requeue(p, i, Fail, false)
 		f.drain(p)

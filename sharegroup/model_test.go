@@ -38,7 +38,7 @@ type modelState int
 
 const (
 	unread modelState = iota
-	back
+	requeued
 	held
 	closing // a hole that delivery has not reached yet
 	gone    // settled, or the settlement is pending
@@ -153,7 +153,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 	m.acquisition++
 	m.locks[t.Consumer] = t.Lock
 	for n > 0 {
-		o, given := m.lowest(back)
+		o, given := m.lowest(requeued)
 		if !given {
 			var ok bool
 			if o, ok = m.lowest(unread); !ok || m.policy.ReadAhead > 0 && o >= m.covered() {
@@ -231,7 +231,7 @@ func (m *model) requeue(o int64, counted bool) {
 	if m.policy.over(r.failed) {
 		m.markDead(o, OverLimit)
 	} else {
-		r.state = back
+		r.state = requeued
 	}
 }
 
@@ -338,7 +338,7 @@ func (m *model) purgeBelow(below int64) (n int64) {
 	for o := int64(0); o < min(below, m.end); o++ {
 		r := m.recs[o]
 		switch r.state {
-		case unread, back:
+		case unread, requeued:
 			n++
 			fallthrough
 		case closing:
@@ -352,7 +352,7 @@ func (m *model) purgeBelow(below int64) (n int64) {
 
 // evictOldest models Window.EvictOldest.
 func (m *model) evictOldest(below, most int64, why Reason) (n int64) {
-	for _, state := range []modelState{back, unread} {
+	for _, state := range []modelState{requeued, unread} {
 		for ; n < most; n++ {
 			o, ok := m.lowest(state)
 			if !ok || o >= below {
@@ -377,7 +377,7 @@ func (m *model) evictOldest(below, most int64, why Reason) (n int64) {
 // available returns the offsets that are ready for delivery, in order.
 func (m *model) available() (list []int64) {
 	for o := int64(0); o < m.end; o++ {
-		if s := m.recs[o].state; s == back || s == unread {
+		if s := m.recs[o].state; s == requeued || s == unread {
 			list = append(list, o)
 		}
 	}

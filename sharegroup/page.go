@@ -22,19 +22,19 @@ type slot struct {
 }
 
 // page holds the slots of pageSize neighbouring offsets. A record has a slot
-// while its bit is in held or back; it is never in both. Pages hold no pointers,
+// while its bit is in held or requeued; it is never in both. Pages hold no pointers,
 // so the garbage collector passes them by.
 type page struct {
-	base   int64
-	held   uint32          // acquired by a consumer
-	back   uint32          // requeued, available again
-	queued bool            // base is in inFlight.backs
-	levels [pageSize]uint8 // priority levels
-	slots  [pageSize]slot
+	base     int64
+	held     uint32          // acquired by a consumer
+	requeued uint32          // available again after a delivery, or once its wait has ended
+	queued   bool            // base is in inFlight.requeuedPages
+	levels   [pageSize]uint8 // priority levels
+	slots    [pageSize]slot
 }
 
-// pages recycles pages between windows: an idle window keeps none.
-var pages = sync.Pool{New: func() any { return new(page) }}
+// pagePool recycles pages between windows: an idle window keeps none.
+var pagePool = sync.Pool{New: func() any { return new(page) }}
 
 // mask returns the bits of the offsets first..last that lie in the page.
 func (p *page) mask(first, last int64) uint32 {
@@ -45,8 +45,8 @@ func (p *page) mask(first, last int64) uint32 {
 	return ^uint32(0) << lo & (^uint32(0) >> (pageSize - 1 - hi))
 }
 
-// pageDir lists the pages of a window by base.
-type pageDir struct {
+// pageDirectory lists the pages of a window by base.
+type pageDirectory struct {
 	buf  []pageRef
 	head int // buf[head:] is in use
 	hot  *page
@@ -57,11 +57,11 @@ type pageRef struct {
 	p    *page
 }
 
-func (d *pageDir) live() []pageRef { return d.buf[d.head:] }
+func (d *pageDirectory) live() []pageRef { return d.buf[d.head:] }
 
 // search returns the index of the first page with a base >= base. While no page
 // is missing the two bounds meet and nothing is searched.
-func (d *pageDir) search(base int64) int {
+func (d *pageDirectory) search(base int64) int {
 	refs := d.live()
 	n := len(refs)
 	if n == 0 || base <= refs[0].base {
@@ -84,7 +84,7 @@ func (d *pageDir) search(base int64) int {
 }
 
 // find returns the page of an offset, or nil.
-func (d *pageDir) find(offset int64) *page {
+func (d *pageDirectory) find(offset int64) *page {
 	base := offset &^ pageMask
 	if d.hot != nil && d.hot.base == base {
 		return d.hot
@@ -98,7 +98,7 @@ func (d *pageDir) find(offset int64) *page {
 }
 
 // from returns the first page that ends behind offset, or nil.
-func (d *pageDir) from(offset int64) *page {
+func (d *pageDirectory) from(offset int64) *page {
 	if refs, i := d.live(), d.search(offset&^pageMask); i < len(refs) {
 		return refs[i].p
 	}
@@ -106,15 +106,15 @@ func (d *pageDir) from(offset int64) *page {
 }
 
 // ensure returns the page of an offset, adding it if needed.
-func (d *pageDir) ensure(offset int64) *page {
+func (d *pageDirectory) ensure(offset int64) *page {
 	if p := d.find(offset); p != nil {
 		return p
 	}
 
-	p := pages.Get().(*page)
+	p := pagePool.Get().(*page)
 	p.base = offset &^ pageMask
 	p.held = 0
-	p.back = 0
+	p.requeued = 0
 	p.queued = false
 	clear(p.levels[:])
 	if len(d.buf) == cap(d.buf) && d.head > len(d.buf)/2 {
@@ -131,7 +131,7 @@ func (d *pageDir) ensure(offset int64) *page {
 const keepDir = 64
 
 // free gives an empty page back.
-func (d *pageDir) free(p *page) {
+func (d *pageDirectory) free(p *page) {
 	refs := d.live()
 	i := d.search(p.base)
 	if i < len(refs)/2 || i == 0 { // move the shorter side
@@ -154,13 +154,13 @@ func (d *pageDir) free(p *page) {
 	if d.hot == p {
 		d.hot = nil
 	}
-	pages.Put(p)
+	pagePool.Put(p)
 }
 
 // count returns how many records have a slot, by walking all pages.
-func (d *pageDir) count() (n int) {
+func (d *pageDirectory) count() (n int) {
 	for _, r := range d.live() {
-		n += bits.OnesCount32(r.p.held | r.p.back)
+		n += bits.OnesCount32(r.p.held | r.p.requeued)
 	}
 	return n
 }

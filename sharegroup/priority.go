@@ -125,7 +125,7 @@ func (f *inFlight) choose() (c choice, ok bool) {
 	case level < 0:
 		return c, false
 	case f.returned > 0 && (level == 0 || f.policy.Weighted):
-		p, i := f.lowestBack()
+		p, i := f.lowestRequeued()
 		return choice{offset: p.base + int64(i), requeued: true}, true
 	case f.policy.Weighted && f.dequeued%(highPerNormal+1) == highPerNormal && x.levels[0].count > 0 && x.first(0) < x.first(level):
 		level = 0
@@ -135,8 +135,8 @@ func (f *inFlight) choose() (c choice, ok bool) {
 }
 
 func (f *inFlight) isRequeued(m mark) bool {
-	p := f.dir.find(m.offset)
-	return p != nil && p.back&(1<<(m.offset&pageMask)) != 0
+	p := f.pages.find(m.offset)
+	return p != nil && p.requeued&(1<<(m.offset&pageMask)) != 0
 }
 
 // requeueRanked returns a requeued record to its level. With Policy.Weighted it precedes
@@ -162,10 +162,10 @@ func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64)
 		switch {
 		case !ok:
 			return dst, n
-		case c.requeued && !w.covers(f.dir.find(c.offset), int(c.offset&pageMask), now):
+		case c.requeued && !w.covers(f.pages.find(c.offset), int(c.offset&pageMask), now):
 			return dst, 0
 		case c.requeued:
-			dst, took = w.takeBack(dst, h, f.dir.find(c.offset), int(c.offset&pageMask), deadline)
+			dst, took = w.takeRequeued(dst, h, f.pages.find(c.offset), int(c.offset&pageMask), deadline)
 		case f.policy.ReadAhead > 0 && c.offset >= w.coveredLevel(c.level):
 			if !h.Pull || n == asked {
 				w.waitForLevels(n, now)
@@ -212,7 +212,7 @@ func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]R
 	if h.Auto {
 		w.accept(c.offset, c.offset)
 	} else {
-		p, i := f.dir.ensure(c.offset), c.offset&pageMask
+		p, i := f.pages.ensure(c.offset), c.offset&pageMask
 		p.held |= 1 << i
 		p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}, uint8(c.level)
 		w.taken(h, c.offset, deadline)
@@ -234,7 +234,7 @@ func (w *Window) requeueUnread(offset int64) {
 	m := &x.marks[level]
 	m.delivered = max(m.delivered, offset+1)
 	w.wantLevel(m, m.delivered)
-	p := f.dir.ensure(offset)
+	p := f.pages.ensure(offset)
 	i := int(offset & pageMask)
 	failed := w.failed[offset]
 	p.slots[i], p.levels[i] = slot{acquired: bump(failed), failed: failed}, uint8(level)
@@ -267,7 +267,7 @@ func (w *Window) EvictHead(most int64, why Reason) (n int64) {
 			break
 		}
 		if c.requeued {
-			w.evictRequeued(f.dir.find(c.offset), int(c.offset&pageMask), why)
+			w.evictRequeued(f.pages.find(c.offset), int(c.offset&pageMask), why)
 			continue
 		}
 		f.ranked.remove(c.offset, c.offset)

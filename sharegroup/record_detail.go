@@ -28,13 +28,13 @@ func (w *Window) Detail(offset, now int64) RecordDetail {
 		return d
 	}
 
-	if r, waits := w.inFlight.aside.get(offset); waits {
+	if r, waits := w.inFlight.waiting.get(offset); waits {
 		d.Due = r.due
 		d.Failures = int(r.failed)
 		return d
 	}
 
-	if p := w.inFlight.dir.find(offset); p != nil && (p.held|p.back)&p.mask(offset, offset) != 0 {
+	if p := w.inFlight.pages.find(offset); p != nil && (p.held|p.requeued)&p.mask(offset, offset) != 0 {
 		s := &p.slots[offset&pageMask]
 		d.Failures = int(s.failed)
 		if d.State == RecordUnacked {

@@ -74,9 +74,9 @@ func (w *Window) delay(offset int64, r waitingRecord) {
 
 // schedule notes the retry time of a delayed record.
 func (f *inFlight) schedule(offset, due int64) {
-	if stale(len(f.retries), int(f.aside.delayed)) {
+	if stale(len(f.retries), int(f.waiting.delayed)) {
 		f.retries.filter(func(m mark) bool {
-			r, _ := f.aside.get(m.offset)
+			r, _ := f.waiting.get(m.offset)
 			return r.due == m.key
 		})
 	}
@@ -102,12 +102,12 @@ func (w *Window) resumeRetries() {
 
 // nextRetry returns the delayed record that is due first, unless there is no room for it.
 func (f *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
-	if len(f.dir.live()) >= maxDuePages && f.returned >= minDueRecords {
+	if len(f.pages.live()) >= maxDuePages && f.returned >= minDueRecords {
 		return 0, r, false
 	}
 	for len(f.retries) > 0 {
 		m := f.retries[0]
-		r, _ = f.aside.get(m.offset)
+		r, _ = f.waiting.get(m.offset)
 		if r.due == m.key {
 			return m.offset, r, true
 		}
@@ -151,7 +151,7 @@ func (w *Window) Delayed() int64 {
 	if w.inFlight == nil {
 		return 0
 	}
-	return w.inFlight.aside.delayed
+	return w.inFlight.waiting.delayed
 }
 
 // Delayed returns how many records wait for their retry times.

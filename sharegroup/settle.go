@@ -103,11 +103,11 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 // settleHeld walks the pages of the range.
 func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
 	f := w.inFlight
-	if p := f.dir.find(a.First); p != nil && a.Last < p.base+pageSize {
+	if p := f.pages.find(a.First); p != nil && a.Last < p.base+pageSize {
 		return w.settlePage(p, h, a, now)
 	}
 	for off := a.First; off <= a.Last && h.held > 0; {
-		p := f.dir.from(off)
+		p := f.pages.from(off)
 		if p == nil || p.base > a.Last {
 			break
 		}
@@ -134,7 +134,7 @@ func (f *inFlight) holdsAll(h *holder, a *Ack) bool {
 		return false
 	}
 	for off := a.First; off <= a.Last; {
-		p := f.dir.find(off)
+		p := f.pages.find(off)
 		if p == nil || p.mine(h, a) != p.mask(a.First, a.Last) {
 			return false
 		}
@@ -211,8 +211,8 @@ func (f *inFlight) unhold(p *page, mine uint32, h *holder) {
 
 // drain gives the page back if no record has a slot in it.
 func (f *inFlight) drain(p *page) {
-	if p.held|p.back == 0 {
-		f.dir.free(p)
+	if p.held|p.requeued == 0 {
+		f.pages.free(p)
 	}
 }
 
@@ -269,22 +269,22 @@ func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
 
 // addRequeued adds a record with a slot to the requeued set.
 func (f *inFlight) addRequeued(p *page, i int) {
-	p.back |= 1 << i
+	p.requeued |= 1 << i
 	f.returned++
 	if !p.queued {
 		p.queued = true
-		f.backs.push(mark{key: p.base})
+		f.requeuedPages.push(mark{key: p.base})
 	}
 	if p.levels[i] > 0 {
 		f.requeueRanked(p.base+int64(i), p.levels[i])
 	}
 
-	if stale(len(f.backs), len(f.dir.live())) { // priorities leave entries of freed pages
-		f.backs = f.backs[:0]
-		for _, r := range f.dir.live() {
-			r.p.queued = r.p.back != 0
+	if stale(len(f.requeuedPages), len(f.pages.live())) { // priorities leave entries of freed pages
+		f.requeuedPages = f.requeuedPages[:0]
+		for _, r := range f.pages.live() {
+			r.p.queued = r.p.requeued != 0
 			if r.p.queued {
-				f.backs.push(mark{key: r.base})
+				f.requeuedPages.push(mark{key: r.base})
 			}
 		}
 	}

@@ -182,10 +182,10 @@ func (w *Window) Archive(first, last int64) (ticket uint64) {
 		return 0
 	}
 	for off := max(first, w.ackFloor); off <= min(last, f.next-1); off++ {
-		if _, waits := f.aside.get(off); waits || f.isRanked(off) {
+		if _, waits := f.waiting.get(off); waits || f.isRanked(off) {
 			continue
 		}
-		if p := f.dir.find(off); p == nil || (p.held|p.back)&(1<<(off&pageMask)) == 0 {
+		if p := f.pages.find(off); p == nil || (p.held|p.requeued)&(1<<(off&pageMask)) == 0 {
 			w.archive(off, off)
 		}
 	}

@@ -233,9 +233,9 @@ func (w *Window) hasFailedRecords() bool {
 // and its limit on the size of a fetch.
 func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
 	failed := w.failed[offset]
-	if p, i := w.inFlight.dir.find(offset), offset&pageMask; p != nil && p.back&(1<<i) != 0 {
+	if p, i := w.inFlight.pages.find(offset), offset&pageMask; p != nil && p.requeued&(1<<i) != 0 {
 		failed = p.slots[i].failed
-	} else if r, waits := w.inFlight.aside.get(offset); waits {
+	} else if r, waits := w.inFlight.waiting.get(offset); waits {
 		failed = r.failed
 	}
 	limit := w.inFlight.policy.Limit.batchLimit(failed)

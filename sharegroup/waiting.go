@@ -35,46 +35,46 @@ func (p *page) history(i int) waitingRecord {
 
 // addWaiting adds a record that has no slot.
 func (f *inFlight) addWaiting(offset int64, r waitingRecord) {
-	f.aside.set(offset, r)
+	f.waiting.set(offset, r)
 	if r.withheld {
-		f.aside.withheld++
+		f.waiting.withheld++
 	}
 	if r.due != 0 {
-		f.aside.delayed++
+		f.waiting.delayed++
 		f.schedule(offset, r.due)
 	}
 	if offset >= f.next {
-		f.aside.ahead++
+		f.waiting.ahead++
 	} else {
-		f.aside.measure(offset, 1)
+		f.waiting.measure(offset, 1)
 	}
 }
 
 // removeWaiting removes the waiting records of first..last. Those at or above next become unread.
 // The others are passed to fn, unless that is nil.
 func (f *inFlight) removeWaiting(first, last int64, fn func(int64, waitingRecord)) {
-	if f.aside.len == 0 {
+	if f.waiting.len == 0 {
 		return
 	}
 
-	f.aside.remove(first, last, func(offset int64, r waitingRecord) {
+	f.waiting.remove(first, last, func(offset int64, r waitingRecord) {
 		if r.withheld {
-			f.aside.withheld--
+			f.waiting.withheld--
 		}
 		if r.due != 0 {
-			f.aside.delayed--
+			f.waiting.delayed--
 		}
 		if offset >= f.next {
-			f.aside.ahead--
+			f.waiting.ahead--
 			return
 		}
-		f.aside.measure(offset, -1)
+		f.waiting.measure(offset, -1)
 		if fn != nil {
 			fn(offset, r)
 		}
 	})
 
-	if f.aside.delayed == 0 {
+	if f.waiting.delayed == 0 {
 		f.retries = nil
 	}
 }
@@ -103,7 +103,7 @@ func (f *inFlight) requeueFrom(offset int64, r waitingRecord) {
 	if r.level > 0 && f.ranked == nil {
 		f.ranked = new(priorities)
 	}
-	p := f.dir.ensure(offset)
+	p := f.pages.ensure(offset)
 	i := int(offset & pageMask)
 	p.slots[i] = slot{acquired: r.acquired, failed: r.failed}
 	p.levels[i] = r.level
@@ -112,9 +112,9 @@ func (f *inFlight) requeueFrom(offset int64, r waitingRecord) {
 
 // takeRequeued frees the slot of a requeued record and returns its history.
 func (f *inFlight) takeRequeued(offset int64) (r waitingRecord, ok bool) {
-	p := f.dir.find(offset)
+	p := f.pages.find(offset)
 	i := int(offset & pageMask)
-	if p == nil || p.back&(1<<i) == 0 {
+	if p == nil || p.requeued&(1<<i) == 0 {
 		return r, false
 	}
 	r = p.history(i)
@@ -129,7 +129,7 @@ func (w *Window) Oldest() (offset int64, ok bool) {
 		return 0, false
 	}
 	offset, ok = w.Peek()
-	if e, waits := w.inFlight.aside.from(0); waits && (!ok || e.offset < offset) {
+	if e, waits := w.inFlight.waiting.from(0); waits && (!ok || e.offset < offset) {
 		return e.offset, true
 	}
 	return offset, ok
@@ -140,7 +140,7 @@ func (w *Window) Waiting() int64 {
 	if w.inFlight == nil {
 		return 0
 	}
-	return int64(w.inFlight.aside.len)
+	return int64(w.inFlight.waiting.len)
 }
 
 // Deliverable returns how many of the Ready records need not wait for their keys. Records whose
@@ -151,7 +151,7 @@ func (w *Window) Deliverable() int64 {
 		return 0
 	}
 	n := int64(f.returned) + f.rankedCount()
-	if f.aside.forKey() < LookAhead {
+	if f.waiting.forKey() < LookAhead {
 		n += f.unread()
 	}
 	return n
@@ -160,7 +160,7 @@ func (w *Window) Deliverable() int64 {
 // WaitingBytes returns the size of the waiting records that Available omits. The first call of a term
 // sums size over them. The window then keeps size to maintain the sum, until ForgetSizes.
 func (w *Window) WaitingBytes(size func(offset int64) int64) int64 {
-	s := &w.inFlight.aside
+	s := &w.inFlight.waiting
 	if s.size == nil {
 		s.size = size
 		s.bytes = 0
@@ -176,7 +176,7 @@ func (w *Window) WaitingBytes(size func(offset int64) int64) int64 {
 // ForgetSizes makes the next WaitingBytes start over.
 func (w *Window) ForgetSizes() {
 	if w.inFlight != nil {
-		w.inFlight.aside.size = nil
+		w.inFlight.waiting.size = nil
 	}
 }
 

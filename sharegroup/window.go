@@ -71,7 +71,7 @@ func (w *Window) Apply(s *Settlement) bool {
 	w.applyRetries(s.Retries)
 	if f := w.inFlight; f != nil {
 		if f.blocked() && w.covered() > f.next {
-			f.waiting = noneWaiting
+			f.blockedAt = notBlocked
 		}
 		if f.ranked != nil {
 			f.ranked.blocked = false // the next delivery checks its level's mark again

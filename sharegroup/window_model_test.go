@@ -387,7 +387,7 @@ func (h *history) check() {
 	if w.Unsettled(h.end) != unsettled || w.Settling() != settling {
 		t.Fatalf("Unsettled, Settling = %d, %d; want %d, %d", w.Unsettled(h.end), w.Settling(), unsettled, settling)
 	}
-	ready := m.count(unread) + m.count(back)
+	ready := m.count(unread) + m.count(requeued)
 	if w.Ready() != int64(ready) || w.InFlight() != m.count(held) {
 		t.Fatalf("Ready, InFlight = %d, %d; want %d, %d", w.Ready(), w.InFlight(), ready, m.count(held))
 	}
@@ -416,7 +416,7 @@ func (h *history) check() {
 // settled out of order.
 func (h *history) checkMemory() {
 	f := h.w.Footprint()
-	tracked := h.m.count(held) + h.m.count(back)
+	tracked := h.m.count(held) + h.m.count(requeued)
 	outOfOrder := tracked + h.m.count(closing)
 	for o := h.m.ackFloor(); o < h.end; o++ {
 		if h.m.settled[o] {

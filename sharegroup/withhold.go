@@ -36,7 +36,7 @@ func (w *Window) withholdSuspect(offset int64) {
 // requeuesLast reports whether a record that is settled in this way goes behind the ready ones.
 func (f *inFlight) requeuesLast(how Outcome) bool {
 	asked := how == Nack || how == Fail || how == PutBack
-	othersWait := f.returned > 0 || f.unread() > 0 || f.aside.withheld > 0
+	othersWait := f.returned > 0 || f.unread() > 0 || f.waiting.withheld > 0
 	return asked && othersWait && f.policy.RequeueLast && f.policy.OrderBy == ""
 }
 
@@ -51,7 +51,7 @@ func (f *inFlight) putLast(offset int64, r waitingRecord) {
 func (w *Window) releaseWithheld() {
 	f := w.inFlight
 	h := &f.withheld
-	if f.aside.withheld == 0 {
+	if f.waiting.withheld == 0 {
 		*h = withheldRecords{}
 		return
 	}
@@ -71,7 +71,7 @@ func (w *Window) releaseWithheld() {
 
 // release makes a record available, and returns false if it was not withheld.
 func (w *Window) release(offset int64) bool {
-	r, _ := w.inFlight.aside.get(offset)
+	r, _ := w.inFlight.waiting.get(offset)
 	if r.withheld {
 		w.endWait(offset, r)
 	}
@@ -88,7 +88,7 @@ func (g *Group) releaseWithheld() {
 // next Pump or Acquire may deliver them.
 func (g *Group) Withheld() (n int64) {
 	for _, w := range g.windows {
-		n += w.inFlight.aside.withheld
+		n += w.inFlight.waiting.withheld
 	}
 	return n
 }

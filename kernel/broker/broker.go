@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc"
 
@@ -120,8 +121,13 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	cfg.Refusals = cmp.Or(cfg.Refusals, new(kernel.Refusals))
 
 	b := &Broker{
-		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: metacache.New(cfg.Authenticators...),
-		started: make(chan struct{}), failed: make(chan struct{}), catalogChanged: make(chan struct{}, 1),
+		View:           metacache.New(cfg.Authenticators...),
+		cfg:            cfg,
+		settings:       *cmp.Or(cfg.Settings, DefaultSettings()),
+		log:            cfg.Logger,
+		started:        make(chan struct{}),
+		failed:         make(chan struct{}),
+		catalogChanged: make(chan struct{}, 1),
 	}
 	b.View.Accounts().SetLimit(cfg.Limits.MemoryBytes)
 	b.clients.init(b.log)
@@ -130,10 +136,39 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.events = clientevent.NewLog()
 	b.events.OnRefusedLogin = b.auditRefusedLogin
 	b.events.Refusals = cfg.Refusals
-	limits := cfg.Limits.Store
-	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
-	b.Host = leader.NewHost(leader.Config{
-		View: b.View, Discards: discards, Tasks: cfg.Tasks, Logger: b.log, Now: systemClock,
+
+	// The host comes before the node, because the node's configuration holds the host's callbacks.
+	b.Host = b.newHost(discards, systemClock)
+
+	var err error
+	b.Node, err = node.Open(ctx, b.nodeConfig(discards, systemClock))
+	if err != nil {
+		return nil, err
+	}
+	b.cfg.Cluster.Heartbeat = b.Node.Heartbeat()
+
+	// The services must exist before the node starts, because the node then passes them requests and leaderships.
+	b.ctx, b.cancel = context.WithCancel(context.Background())
+	b.startServices()
+	b.Node.Start()
+	b.workers.Go(b.bootstrap)
+	b.workers.Go(b.watch)
+
+	if err := b.registerMetrics(); err != nil {
+		return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
+	}
+	return b, nil
+}
+
+// newHost returns the host, which runs the services' work for the data groups that this node leads. The host's
+// callbacks use b.Controller, which startServices creates later.
+func (b *Broker) newHost(discards *kernel.Discards, systemClock func() time.Time) *leader.Host {
+	return leader.NewHost(leader.Config{
+		View:     b.View,
+		Discards: discards,
+		Tasks:    b.cfg.Tasks,
+		Logger:   b.log,
+		Now:      systemClock,
 		Barrier: func(ctx context.Context) (uint64, error) {
 			res, err := b.Controller.Submit(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
@@ -143,134 +178,419 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 			return err
 		},
 	})
+}
 
-	var err error
-	b.Node, err = node.Open(ctx, node.Config{
-		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Starting: cfg.Starting, Cluster: cfg.Cluster,
-		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: systemClock,
-		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
-		Tier: cfg.Tier, Accounts: b.View.Accounts(), Tasks: cfg.Tasks,
+// nodeConfig returns the configuration of the node. The node reports catalog changes to b.View, and the events of
+// its data groups to b.Host.
+func (b *Broker) nodeConfig(discards *kernel.Discards, systemClock func() time.Time) node.Config {
+	cfg := &b.cfg
+	limits := cfg.Limits.Store
+	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
+
+	return node.Config{
+		DataDir:     cfg.DataDir,
+		FS:          cfg.FS,
+		KV:          cfg.KV,
+		ObjectStore: cfg.ObjectStore,
+		NodeID:      cfg.NodeID,
+		Version:     cfg.Version,
+		Starting:    cfg.Starting,
+		Cluster:     cfg.Cluster,
+		Limits:      limits,
+		CacheBytes:  cmp.Or(cfg.Limits.CacheBytes, 64<<20),
+		MemoryBytes: cfg.Limits.MemoryBytes,
+		Now:         systemClock,
+		Logger:      b.log,
+		Registerer:  cfg.Registerer,
+		Traffic:     status.TrafficCollector{Traffic: b.traffic},
+		Discards:    discards,
+		Tier:        cfg.Tier,
+		Accounts:    b.View.Accounts(),
+		Tasks:       cfg.Tasks,
 		UpdateCatalog: func(ctx context.Context, change func(*controller.Tx) error) error {
 			_, err := b.Controller.Update(ctx, change)
 			return err
 		},
-		OnFailure: b.fail, OnCatalog: b.View.Apply,
-		OnLead: b.Host.Lead, OnYield: b.Host.Yield, OnDeadLetters: b.Host.DeadLetters, OnKV: b.Host.Written,
-	})
-	if err != nil {
-		return nil, err
+		OnFailure:     b.fail,
+		OnCatalog:     b.View.Apply,
+		OnLead:        b.Host.Lead,
+		OnYield:       b.Host.Yield,
+		OnDeadLetters: b.Host.DeadLetters,
+		OnKV:          b.Host.Written,
 	}
-
-	b.cfg.Cluster.Heartbeat = b.Node.Heartbeat()
-	b.ctx, b.cancel = context.WithCancel(context.Background())
-	b.startServices()
-	b.Node.Start()
-	b.workers.Go(b.bootstrap)
-	b.workers.Go(b.watch)
-	if r := cfg.Registerer; r != nil {
-		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Problems), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.ConsumerGroups.Metrics()), r.Register(b.Quotas)); err != nil {
-			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
-		}
-	}
-	return b, nil
 }
 
-// startServices creates the services, each after those that it calls.
+// collectors returns the services that export metrics.
+func (b *Broker) collectors() []prometheus.Collector {
+	return []prometheus.Collector{
+		b.Backups,
+		b.Status,
+		b.Problems,
+		b.Inboxes,
+		b.Shovels.Metrics(),
+		b.Transactions,
+		b.ConsumerGroups.Metrics(),
+		b.Quotas,
+	}
+}
+
+// registerMetrics registers the collectors, unless the configuration has no Registerer.
+func (b *Broker) registerMetrics() error {
+	if b.cfg.Registerer == nil {
+		return nil
+	}
+
+	var errs []error
+	for _, collector := range b.collectors() {
+		errs = append(errs, b.cfg.Registerer.Register(collector))
+	}
+	return errors.Join(errs...)
+}
+
+// startServices creates the services, and then starts their work.
+//
+// A service gets the services that it calls through its Config, so each step uses only what the earlier steps have
+// created. Where two services call each other, the earlier one gets a closure. For example, ConsumerGroups reaches
+// Quotas through a closure, because Quotas needs ConsumerGroups.Bytes.
 func (b *Broker) startServices() {
-	n := b.Node
+	// The router carries a call to the node that serves a data group or a process, which may be this node.
+	router := rpc.NewRouter(b.Node.ID(), locator{b.Node, b.View})
+	b.Node.ServeBroker(router.Handle)
+	b.View.Watch(b.onCatalog)
+
+	b.createClusterClients(router)
+	b.createControlServices(router)
+	b.createPublishServices(router)
+	b.createForwardingServices(router)
+	b.createMQTTServices(router)
+	b.createOperatorServices(router)
+
+	b.Host.Start(router, b.Groups)
+	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
+		b.Host.OpenProcess(ctx, id, b.Node.VolatileConfig(id))
+	})
+	b.Controller.OnAvailable(b.onAvailable)
+	b.Quotas.Start()
+}
+
+// createClusterClients creates the clients through which the services change the catalog and reach the data groups.
+func (b *Broker) createClusterClients(router *rpc.Router) {
+	discards := b.Node.Discards
+
+	b.Controller = controller.New(controller.Config{
+		Catalog:    b.Node.Catalog,
+		Router:     router,
+		Node:       b.Node.ID(),
+		Lease:      controller.LeaseFor(b.cfg.Cluster.Heartbeat),
+		PortClosed: b.Node.PortClosed,
+		Slow:       b.Node.SlowDisk,
+		AnySlow:    b.Node.AnySlowDisk,
+		OnEnded:    b.onEnded,
+		Logger:     b.log,
+	})
+
+	b.Groups = datagroup.New(datagroup.Config{
+		Router:        router,
+		View:          b.View,
+		RecoveryEpoch: b.Node.Epoch,
+		Discards:      discards,
+		Logger:        b.log,
+	})
+}
+
+// createControlServices creates the services for users and the topology, and for Kafka's consumer groups and
+// transactions.
+func (b *Broker) createControlServices(router *rpc.Router) {
 	cfg := &b.cfg
 	discards := b.Node.Discards
-	router := rpc.NewRouter(n.ID(), locator{n, b.View})
-	n.ServeBroker(router.Handle)
-	b.View.Watch(b.onCatalog)
-	b.Controller = controller.New(controller.Config{
-		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat),
-		PortClosed: n.PortClosed, Slow: n.SlowDisk, AnySlow: n.AnySlowDisk, OnEnded: b.onEnded, Logger: b.log,
-	})
-	b.Groups = datagroup.New(datagroup.Config{Router: router, View: b.View, RecoveryEpoch: n.Epoch, Discards: discards, Logger: b.log})
+
 	b.Manager = users.NewManager(b.ctx, users.Config{
-		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
-		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,
-		RemoteGuest: b.settings.RemoteGuest, Audit: cfg.Audit, Orphaners: []users.Orphaner{topology.OrphanObjects, shovel.OrphanShovels},
-		Refusals: cfg.Refusals, Tasks: cfg.Tasks,
+		Controller:     b.Controller,
+		View:           b.View,
+		Secret:         b.Node.Identity.Secret,
+		AwaitCaughtUp:  b.Node.AwaitCaughtUp,
+		Now:            cfg.Now,
+		Log:            b.log,
+		Anonymous:      b.settings.Anonymous,
+		AnonymousUser:  b.settings.AnonymousUser,
+		Logins:         b.settings.Logins,
+		Authenticators: cfg.Authenticators,
+		RemoteGuest:    b.settings.RemoteGuest,
+		Audit:          cfg.Audit,
+		Orphaners:      []users.Orphaner{topology.OrphanObjects, shovel.OrphanShovels},
+		Refusals:       cfg.Refusals,
+		Tasks:          cfg.Tasks,
 	})
+
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
-		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Retention: cfg.Limits.OffsetRetention, Now: cfg.Now, Logger: b.log,
-		Attempts: &b.events.Attempts,
-		Storage:  func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
+		Router:    router,
+		View:      b.View,
+		Host:      b.Host,
+		Members:   cfg.GroupMembers,
+		Retention: cfg.Limits.OffsetRetention,
+		Now:       cfg.Now,
+		Logger:    b.log,
+		Attempts:  &b.events.Attempts,
+		Storage:   func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
 		WriteOffsets: func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error {
-			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // it is created below
+			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // b.Transactions is created below
 		},
 	})
 
 	b.Topology = topology.New(topology.Config{
-		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
-		Audit: cfg.Audit, Loads: n.Loads, Tasks: cfg.Tasks,
-		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
-		SpreadByDefault: b.settings.SpreadByDefault, AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
+		Controller:           b.Controller,
+		View:                 b.View,
+		Groups:               b.Groups,
+		Host:                 b.Host,
+		Alarms:               b.Node.Alarms,
+		Traffic:              b.traffic,
+		Standalone:           b.Node.Alone,
+		Audit:                cfg.Audit,
+		Loads:                b.Node.Loads,
+		Tasks:                cfg.Tasks,
+		AutoCreateTopics:     b.settings.AutoCreateTopics,
+		AutoCreatePartitions: b.settings.AutoCreatePartitions,
+		HasConsumerGroup:     b.ConsumerGroups.Reads,
+		SpreadByDefault:      b.settings.SpreadByDefault,
+		AutoCreateQueues:     b.settings.AutoCreateQueues,
+		Limits:               cfg.Limits.Topology,
+		Discards:             discards,
+		Now:                  cfg.Now,
+		Logger:               b.log,
 	})
 
 	b.Transactions = transaction.New(transaction.Config{
-		Router: router, View: b.View, Host: b.Host, Groups: b.Groups, NewProducerID: b.Topology.NewProducerID,
-		ClusterID: n.Identity.Cluster, Limits: cfg.Limits.Transactions, Now: cfg.Now, Logger: b.log,
+		Router:        router,
+		View:          b.View,
+		Host:          b.Host,
+		Groups:        b.Groups,
+		NewProducerID: b.Topology.NewProducerID,
+		ClusterID:     b.Node.Identity.Cluster,
+		Limits:        cfg.Limits.Transactions,
+		Now:           cfg.Now,
+		Logger:        b.log,
 	})
-	b.Transient = transient.New(transient.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
-	b.replies = directreply.New(directreply.Config{Router: router, Controller: b.Controller, Discards: discards})
+}
+
+// createPublishServices creates the publish service, after the services that a publish passes through.
+func (b *Broker) createPublishServices(router *rpc.Router) {
+	cfg := &b.cfg
+	discards := b.Node.Discards
+
+	b.Transient = transient.New(transient.Config{
+		Router:     router,
+		View:       b.View,
+		Controller: b.Controller,
+		Discards:   discards,
+		Logger:     b.log,
+	})
+
+	b.replies = directreply.New(directreply.Config{
+		Router:     router,
+		Controller: b.Controller,
+		Discards:   discards,
+	})
+
 	b.Retained = retained.New(retained.Config{
-		Router: router, View: b.View, Controller: b.Controller, Host: b.Host,
-		Limits: cfg.Limits.Retained, Discards: discards, Now: cfg.Now, Logger: b.log,
+		Router:     router,
+		View:       b.View,
+		Controller: b.Controller,
+		Host:       b.Host,
+		Limits:     cfg.Limits.Retained,
+		Discards:   discards,
+		Now:        cfg.Now,
+		Logger:     b.log,
 	})
+
 	b.Quotas = quota.New(quota.Config{
-		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Users: b.Manager, Retained: b.Retained,
-		OffsetBytes: b.ConsumerGroups.Bytes, Count: b.countUsage, Refusals: cfg.Refusals, Logger: b.log,
+		Router:      router,
+		View:        b.View,
+		Controller:  b.Controller,
+		Host:        b.Host,
+		Topology:    b.Topology,
+		Users:       b.Manager,
+		Retained:    b.Retained,
+		OffsetBytes: b.ConsumerGroups.Bytes,
+		Count:       b.countUsage,
+		Refusals:    cfg.Refusals,
+		Logger:      b.log,
 	})
+
 	b.Publish = publish.New(publish.Config{
-		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
-		Replies: b.replies, Quotas: b.Quotas, Discards: discards, Refusals: cfg.Refusals, Logger: b.log,
+		View:       b.View,
+		Controller: b.Controller,
+		Groups:     b.Groups,
+		Host:       b.Host,
+		Topology:   b.Topology,
+		Transient:  b.Transient,
+		Alarms:     b.Node.Alarms,
+		Replies:    b.replies,
+		Quotas:     b.Quotas,
+		Discards:   discards,
+		Refusals:   cfg.Refusals,
+		Logger:     b.log,
 	})
+}
+
+// createForwardingServices creates the services that move messages without a client: dead letters, delayed
+// messages, shovels, migrations and topic routes.
+func (b *Broker) createForwardingServices(router *rpc.Router) {
+	cfg := &b.cfg
+	discards := b.Node.Discards
+
 	b.DeadLetters = deadletter.New(deadletter.Config{
-		View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Now: cfg.Now, Logger: b.log,
+		View:     b.View,
+		Host:     b.Host,
+		Topology: b.Topology,
+		Publish:  b.Publish,
+		Discards: discards,
+		Now:      cfg.Now,
+		Logger:   b.log,
 	})
-	b.delays = delay.New(delay.Config{View: b.View, Host: b.Host, Publish: b.Publish, DeadLetters: b.DeadLetters, Discards: discards, Tasks: cfg.Tasks, Logger: b.log})
+
+	b.delays = delay.New(delay.Config{
+		View:        b.View,
+		Host:        b.Host,
+		Publish:     b.Publish,
+		DeadLetters: b.DeadLetters,
+		Discards:    discards,
+		Tasks:       cfg.Tasks,
+		Logger:      b.log,
+	})
+
 	b.Shovels = shovel.New(shovel.Config{
-		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
-		Quotas: b.Quotas, Retained: b.Retained, Transient: b.Transient, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
+		View:       b.View,
+		Controller: b.Controller,
+		Router:     router,
+		Groups:     b.Groups,
+		Host:       b.Host,
+		Topology:   b.Topology,
+		Publish:    b.Publish,
+		Quotas:     b.Quotas,
+		Retained:   b.Retained,
+		Transient:  b.Transient,
+		Remote:     cfg.Remote,
+		ClusterID:  b.Node.ClusterID,
+		Discards:   discards,
+		Logger:     b.log,
 	})
+
 	b.Migrations = migration.New(migration.Config{
-		View: b.View, Groups: b.Groups, Publish: b.Publish, Quotas: b.Quotas, Shovels: b.Shovels, Users: b.Manager,
-		CopyOffsets: b.copyOffsets, ListGroups: b.listStoredGroups, MaxOffsetMetadata: consumergroup.MaxOffsetMetadata,
-		Defaults: cfg.KafkaDefaults, Dial: cfg.DialKafka, Logger: b.log,
+		View:              b.View,
+		Groups:            b.Groups,
+		Publish:           b.Publish,
+		Quotas:            b.Quotas,
+		Shovels:           b.Shovels,
+		Users:             b.Manager,
+		CopyOffsets:       b.copyOffsets,
+		ListGroups:        b.listStoredGroups,
+		MaxOffsetMetadata: consumergroup.MaxOffsetMetadata,
+		Defaults:          cfg.KafkaDefaults,
+		Dial:              cfg.DialKafka,
+		Logger:            b.log,
 	})
-	b.Routes = topicroute.New(topicroute.Config{View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Logger: b.log})
+
+	b.Routes = topicroute.New(topicroute.Config{
+		View:     b.View,
+		Host:     b.Host,
+		Topology: b.Topology,
+		Publish:  b.Publish,
+		Discards: discards,
+		Logger:   b.log,
+	})
+}
+
+// createMQTTServices creates the services that keep MQTT sessions and their messages.
+func (b *Broker) createMQTTServices(router *rpc.Router) {
+	cfg := &b.cfg
+	discards := b.Node.Discards
+
 	b.Inboxes = inbox.New(inbox.Config{
-		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Attempts: &b.events.Attempts, Now: cfg.Now, Logger: b.log,
-		BacklogBytes: cfg.Limits.Sessions.BacklogBytes, BacklogMessages: cfg.Limits.Sessions.BacklogMessages,
-		BacklogAge: cfg.Limits.Sessions.BacklogAge, QueueQoS0: cfg.Limits.Sessions.QueueQoS0,
+		View:            b.View,
+		Host:            b.Host,
+		Topology:        b.Topology,
+		Discards:        discards,
+		Now:             cfg.Now,
+		Logger:          b.log,
+		Attempts:        &b.events.Attempts,
+		BacklogBytes:    cfg.Limits.Sessions.BacklogBytes,
+		BacklogMessages: cfg.Limits.Sessions.BacklogMessages,
+		BacklogAge:      cfg.Limits.Sessions.BacklogAge,
+		QueueQoS0:       cfg.Limits.Sessions.QueueQoS0,
 	})
+
 	b.Sessions = session.New(session.Config{
-		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Transient: b.Transient,
-		Retained: b.Retained, Inboxes: b.Inboxes, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Now: cfg.Now, Logger: b.log,
+		Router:     router,
+		View:       b.View,
+		Controller: b.Controller,
+		Host:       b.Host,
+		Topology:   b.Topology,
+		Publish:    b.Publish,
+		Transient:  b.Transient,
+		Retained:   b.Retained,
+		Inboxes:    b.Inboxes,
+		Limits:     cfg.Limits.Sessions,
+		Version:    cfg.Version,
+		Discards:   discards,
+		Now:        cfg.Now,
+		Logger:     b.log,
 	})
+}
+
+// createOperatorServices creates the services that observe and back up the others.
+func (b *Broker) createOperatorServices(router *rpc.Router) {
+	cfg := &b.cfg
+
 	b.Status = status.New(status.Config{
-		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
-		Sessions: b.Sessions, Inboxes: b.Inboxes, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
-		Tracer: &b.tracer, Diagnose: cfg.Diagnose, Logger: b.log,
+		Node:        b.Node,
+		View:        b.View,
+		Router:      router,
+		Groups:      b.Groups,
+		Host:        b.Host,
+		Users:       b.Manager,
+		Publish:     b.Publish,
+		Retained:    b.Retained,
+		Sessions:    b.Sessions,
+		Inboxes:     b.Inboxes,
+		Routes:      b.Routes,
+		DeadLetters: b.DeadLetters,
+		Traffic:     b.traffic,
+		Clients:     &b.clients,
+		Events:      b.events,
+		Tracer:      &b.tracer,
+		Diagnose:    cfg.Diagnose,
+		Logger:      b.log,
 	})
+
 	b.Backups = backup.NewService(backup.Config{
-		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
-		Cluster: n.Identity.Cluster, Node: n.Identity.Node, Schedule: cfg.Backups, Now: cfg.Now, Logger: b.log,
+		Write:       b.Node.Backup,
+		HoldCommits: b.Transactions.HoldCommits,
+		Controller:  b.Controller,
+		Objects:     cfg.ObjectStore,
+		Cluster:     b.Node.Identity.Cluster,
+		Node:        b.Node.Identity.Node,
+		Schedule:    cfg.Backups,
+		Now:         cfg.Now,
+		Logger:      b.log,
 	})
+
 	b.Problems = problem.New(problem.Config{
-		Mark: b.Topology.Mark,
-		Node: n, View: b.View, Status: b.Status, Shovels: b.Shovels, ConsumerGroups: b.ConsumerGroups, Backups: b.Backups, Ready: b.Ready,
+		Mark:           b.Topology.Mark,
+		Node:           b.Node,
+		View:           b.View,
+		Status:         b.Status,
+		Shovels:        b.Shovels,
+		ConsumerGroups: b.ConsumerGroups,
+		Backups:        b.Backups,
+		Ready:          b.Ready,
 	})
-	b.meter = load.New(load.Config{Node: n, View: b.View, Host: b.Host, Sessions: b.Sessions})
-	b.Host.Start(router, b.Groups)
-	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
-		b.Host.OpenProcess(ctx, id, n.VolatileConfig(id))
+
+	b.meter = load.New(load.Config{
+		Node:     b.Node,
+		View:     b.View,
+		Host:     b.Host,
+		Sessions: b.Sessions,
 	})
-	b.Controller.OnAvailable(b.onAvailable)
-	b.Quotas.Start()
 }
 
 // onCatalog implements metacache.Watcher.
@@ -596,14 +916,9 @@ func (b *Broker) close(ctx context.Context) error {
 
 	b.workers.Wait()
 	if b.cfg.Registerer != nil {
-		b.cfg.Registerer.Unregister(b.Backups)
-		b.cfg.Registerer.Unregister(b.Status)
-		b.cfg.Registerer.Unregister(b.Problems)
-		b.cfg.Registerer.Unregister(b.Inboxes)
-		b.cfg.Registerer.Unregister(b.Shovels.Metrics())
-		b.cfg.Registerer.Unregister(b.Transactions)
-		b.cfg.Registerer.Unregister(b.ConsumerGroups.Metrics())
-		b.cfg.Registerer.Unregister(b.Quotas)
+		for _, collector := range b.collectors() {
+			b.cfg.Registerer.Unregister(collector)
+		}
 	}
 	return b.Node.Close()
 }

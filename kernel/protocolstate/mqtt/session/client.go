@@ -16,8 +16,8 @@ import (
 // connection makes skip the router and its copies of the messages.
 type managerClient struct {
 	sessionpb.ManagerClient
-	s     *Service
-	group uint32
+	service *Service
+	group   uint32
 }
 
 // managerAt returns a client for the manager of a data group.
@@ -33,7 +33,7 @@ func (s *Service) managerAt(l kernel.Location) sessionpb.ManagerClient {
 // callLocal calls a method of the group's manager if that is on this node. The router must repeat
 // the call unless done is set.
 func callLocal[Req, Res any](ctx context.Context, c *managerClient, method func(*manager, context.Context, Req) (Res, error), req Req) (res Res, done bool, err error) {
-	m, ok := c.s.managerOf(c.group)
+	m, ok := c.service.managerOf(c.group)
 	if !ok {
 		return res, false, nil
 	}
@@ -71,7 +71,7 @@ func (c *managerClient) Subscribe(ctx context.Context, req *sessionpb.SubscribeR
 // attachAtSlot sends req to the manager of the session's slot, and sets s.attachedAt. After an error
 // that is zero if no manager was called.
 func (s *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
-	cfg := &s.s.cfg
+	cfg := &s.service.cfg
 	t := s.client.Tenant()
 	for !t.Dropped() {
 		location, ok := t.SessionGroup(s.clientID)
@@ -84,7 +84,7 @@ func (s *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest
 
 		s.attachedAt = location
 		req.Revision = cfg.View.State().Revision()
-		res, err := s.s.managerAt(location).Attach(ctx, req)
+		res, err := s.service.managerAt(location).Attach(ctx, req)
 		if err != nil || res.MovedAt == 0 {
 			return res, err
 		}

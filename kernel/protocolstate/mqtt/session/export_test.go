@@ -2,9 +2,9 @@ package session
 
 // Stall makes the attachment ignore takeovers, like one on a node that is paused.
 func (s *Session) Stall() {
-	s.s.mu.Lock()
-	defer s.s.mu.Unlock()
-	delete(s.s.attached, s.holder.Attachment.Id)
+	s.service.mu.Lock()
+	defer s.service.mu.Unlock()
+	delete(s.service.attached, s.holder.Attachment.Id)
 }
 
 // Entries returns the number of sessions that the node's managers keep in memory.

@@ -42,7 +42,7 @@ func (c *overlapCheck) addShape(filter string) {
 
 // watchOverlaps prepares admitOverlap for the subscriptions of a round.
 func (s *Session) watchOverlaps(specs []Spec) {
-	limit := s.s.cfg.Limits.Overlap
+	limit := s.service.cfg.Limits.Overlap
 	if !s.durable || (s.overlaps == nil && s.subs.len()+len(specs) <= limit) {
 		return
 	}
@@ -84,7 +84,7 @@ func (s *Session) admitOverlap(sub *subscription) error {
 	if !s.overlaps.holds(sub) {
 		return nil
 	}
-	tree, limit := s.overlaps.tree, s.s.cfg.Limits.Overlap
+	tree, limit := s.overlaps.tree, s.service.cfg.Limits.Overlap
 	allowed := max(tree.overlap, limit) // the limit may have been lowered
 	tree.add(sub.Filter, 1)
 	if tree.overlap <= allowed {

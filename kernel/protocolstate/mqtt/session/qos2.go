@@ -12,94 +12,123 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 )
 
+// This file stores each QoS 2 publish exactly once (MQTT 5.0, section 4.3.3).
+//
+// A client resends a PUBLISH with the same packet ID until it gets PUBREC, possibly to another node, and then
+// frees the ID with PUBREL. One publish can make several appends in several data groups, and a failure can leave
+// only some of them stored. The appends of one publish to one data group are numbered, and are called its parts.
+// For a durable session, the data group logs the packet ID and the part together with the record, and drops an
+// append whose part it already has.
+//
+// For example, packet 7 goes to one queue in data group A and one in data group B. A stores its part, and then the
+// client's node crashes. The client attaches on another node, which learns from A that part 0 of packet 7 is stored.
+// The resend therefore appends only to B. The client's PUBREL then deletes packet 7 from both data groups.
+//
+// The invariants are:
+//
+//  1. The session's record lists a data group before that data group logs a packet ID of the session (see
+//     addGroup). The next attachment can therefore find every logged ID, and fence the earlier attachment.
+//  2. An append has the same part in the first publish and in a resend, as long as the routing is the same.
+//  3. An attachment forgets a packet ID only when no data group can hold it: after a first attempt that stored
+//     nothing, or after a durable release. Otherwise the next message with that ID would be dropped as a repeat.
+//
+// The file also reserves and completes the packet IDs of outbound deliveries that have no consumer.
+
 // addGroupWait bounds the first use of a data group, during which the publisher waits.
 const addGroupWait = 5 * time.Second
 
-// qos2 is an attachment's QoS 2 state. An inbound packet ID is in use from PUBLISH until PUBREL.
-// For a durable session each target group logs it with the record and drops repeats.
+// qos2 is the QoS 2 state of one attachment.
 type qos2 struct {
-	mu     sync.Mutex
-	groups []kernel.Location            // fenced with the attachment's epoch
-	copies map[kernel.Location][]uint32 // see store.Replica.SessionCopies
-	used   map[uint16]*use
-	rounds uint64 // of updates so far
-	// queued holds the updates for the next round. idle is nil unless a goroutine sends them,
-	// and is closed when it ends.
-	queued []update
-	idle   chan struct{}
+	mu      sync.Mutex
+	groups  []kernel.Location            // the data groups that are fenced with the attachment's epoch
+	copies  map[kernel.Location][]uint32 // see store.Replica.SessionCopies
+	inbound map[uint16]*inboundID        // the client's packet IDs that are in use
+
+	// One goroutine at a time sends updates to the data groups, in rounds; see sendUpdates.
+	rounds uint64           // the number of rounds so far
+	queued []packetIDUpdate // the updates for the next round
+	idle   chan struct{}    // closed when that goroutine ends; nil while there is no such goroutine
 }
 
-// use is one inbound packet ID. It implements publish.QoS2.
-type use struct {
-	h          *Session
+// inboundID is a packet ID of the client, from its PUBLISH until its PUBREL. It implements publish.QoS2.
+type inboundID struct {
+	session    *Session
 	packetID   uint16
-	state      useState // guarded by qos2.mu, like duplicates
-	repeat     bool     // some of its appends may have been stored before the current publish
-	matched    int
-	groups     []useGroup // those that may hold the ID
-	done       kernel.Completion
-	duplicates []uint64 // tokens of repeats that wait for the outcome
+	state      inboundState      // guarded by qos2.mu
+	isResend   bool              // an earlier attempt may have stored some of the appends
+	matched    int               // the result of Publisher.Send, which a duplicate gets too
+	groups     []targetGroup     // the data groups that may hold the packet ID
+	done       kernel.Completion // gets the outcome of the publish and of its duplicates
+	duplicates []uint64          // the tokens of duplicates that wait for the outcome; guarded by qos2.mu
 }
 
-type useState uint8
+// inboundState says what the next PUBLISH with a packet ID does.
+type inboundState uint8
 
 const (
-	usePartial useState = iota // a resend must complete it
-	useInFlight
-	useStored
+	inboundIncomplete inboundState = iota // appends may be missing, so the PUBLISH makes them
+	inboundInFlight                       // the appends are under way, so the PUBLISH waits for their outcome
+	inboundStored                         // nothing is left to store, so the PUBLISH is acknowledged at once
 )
 
-type useGroup struct {
-	location kernel.Location
-	stored   uint64 // a bit for each part that the attach found
-	parts    uint8  // appends of the current publish so far
+// targetGroup is a data group to which the publish of one packet ID appends.
+type targetGroup struct {
+	location    kernel.Location
+	storedParts uint64 // bit n is set if part n was already stored when the session was attached
+	nextPart    uint8  // the part of the current attempt's next append
 }
 
-// update is a change of packet IDs in data groups. done may be nil.
-type update struct {
-	release           []*use
-	reserve, complete []*sessionpb.Delivery
-	done              func(error)
+// packetIDUpdate is a change of the packet IDs that the data groups hold.
+type packetIDUpdate struct {
+	release  []*inboundID          // inbound IDs that the client has freed
+	reserve  []*sessionpb.Delivery // outbound IDs that retained messages take
+	complete []*sessionpb.Delivery // outbound IDs whose deliveries have ended
+	done     func(error)           // may be nil
 }
 
+// restorePacketIDs rebuilds the inbound packet IDs at an attach. An ID counts as stored only if the previous
+// attachment reported it so. An ID that only a data group reports may lack appends in other data groups.
 func (s *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
 	q := &s.qos2
-	find := func(id uint32) *use {
-		return cmp.Or(q.used[uint16(id)], &use{h: s, packetID: uint16(id), repeat: true, matched: 1})
+	find := func(id uint32) *inboundID {
+		return cmp.Or(q.inbound[uint16(id)], &inboundID{session: s, packetID: uint16(id), isResend: true, matched: 1})
 	}
 	for _, id := range res.PacketIds {
-		u := find(id)
-		u.state = useStored
-		s.putUse(u)
+		inbound := find(id)
+		inbound.state = inboundStored
+		s.addInbound(inbound)
 	}
 
-	for _, g := range res.Groups {
-		q.groups = append(q.groups, g.Group.Kernel())
-		q.noteCopies(g.Group.Kernel(), g.Copies)
-		for id, parts := range g.PacketIds {
-			u := find(id)
-			u.groups = append(u.groups, useGroup{location: g.Group.Kernel(), stored: parts})
-			s.putUse(u)
+	for _, group := range res.Groups {
+		q.groups = append(q.groups, group.Group.Kernel())
+		q.noteCopies(group.Group.Kernel(), group.Copies)
+		for id, parts := range group.PacketIds {
+			inbound := find(id)
+			inbound.groups = append(inbound.groups, targetGroup{location: group.Group.Kernel(), storedParts: parts})
+			s.addInbound(inbound)
 		}
 	}
 }
 
-// putUse and dropUse are idempotent. The caller holds qos2.mu.
-func (s *Session) putUse(u *use) {
+// addInbound marks a packet ID as in use, and counts it against the node's limit. It is idempotent.
+// The caller holds qos2.mu.
+func (s *Session) addInbound(inbound *inboundID) {
 	q := &s.qos2
-	if q.used == nil {
-		q.used = make(map[uint16]*use)
+	if q.inbound == nil {
+		q.inbound = make(map[uint16]*inboundID)
 	}
-	if q.used[u.packetID] == nil {
-		q.used[u.packetID] = u
-		s.s.packetIDs.Add(1)
+	if q.inbound[inbound.packetID] == nil {
+		q.inbound[inbound.packetID] = inbound
+		s.service.packetIDs.Add(1)
 	}
 }
 
-func (s *Session) dropUse(u *use) {
-	if s.qos2.used[u.packetID] == u {
-		delete(s.qos2.used, u.packetID)
-		s.s.packetIDs.Add(-1)
+// removeInbound undoes addInbound. It leaves a later publish with the same packet ID alone. The caller holds
+// qos2.mu.
+func (s *Session) removeInbound(inbound *inboundID) {
+	if s.qos2.inbound[inbound.packetID] == inbound {
+		delete(s.qos2.inbound, inbound.packetID)
+		s.service.packetIDs.Add(-1)
 	}
 }
 
@@ -110,11 +139,11 @@ func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	for id, u := range q.used {
-		if u.state == useStored {
+	for id, inbound := range q.inbound {
+		if inbound.state == inboundStored {
 			stored = append(stored, uint32(id))
 		}
-		s.dropUse(u)
+		s.removeInbound(inbound)
 	}
 
 	if q.idle == nil {
@@ -124,11 +153,12 @@ func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
 	return q.idle, stored
 }
 
-// addGroup prepares a data group for the session's QoS 2 state.
-func (s *Session) addGroup(ctx context.Context, l kernel.Location) error {
+// addGroup has the session's manager list a data group in the session's record, and fence that data group with
+// the attachment's epoch. Only the first call for a data group waits.
+func (s *Session) addGroup(ctx context.Context, location kernel.Location) error {
 	q := &s.qos2
 	q.mu.Lock()
-	known := slices.Contains(q.groups, l)
+	known := slices.Contains(q.groups, location)
 	q.mu.Unlock()
 
 	if known {
@@ -137,7 +167,8 @@ func (s *Session) addGroup(ctx context.Context, l kernel.Location) error {
 	ctx, cancel := context.WithTimeout(ctx, addGroupWait)
 	defer cancel()
 
-	_, err := callManager(ctx, s, sessionpb.ManagerClient.AddGroup, &sessionpb.AddGroupRequest{Holder: s.holder, Group: sessionpb.NewLocation(l)})
+	req := &sessionpb.AddGroupRequest{Holder: s.holder, Group: sessionpb.NewLocation(location)}
+	_, err := callManager(ctx, s, sessionpb.ManagerClient.AddGroup, req)
 	if kernel.UnavailableOrUnknown(err) {
 		return kernel.NewError(kernel.CodeUnavailable, "%v", err) // nothing depends on the group yet
 	}
@@ -145,172 +176,190 @@ func (s *Session) addGroup(ctx context.Context, l kernel.Location) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if err == nil && !slices.Contains(q.groups, l) {
-		q.groups = append(q.groups, l)
+	if err == nil && !slices.Contains(q.groups, location) {
+		q.groups = append(q.groups, location)
 	}
 	return err
 }
 
-// PublishQoS2 is p.Send with exactly-once storage. Until Release frees the packet ID, a repeat on
-// any connection stores only what the earlier ones have not. done gets the outcome instead of the
-// publisher's Completion, and must be the same in all calls.
+// PublishQoS2 publishes a record through p, and stores it exactly once. Until Release frees the packet ID, a
+// resend on any connection stores only the appends that earlier attempts have not stored. The outcome goes to done
+// instead of the publisher's Completion. All calls must pass the same done.
 //
-// After CodeUnknown or CodeFenced a data group may hold the ID, so the client must reconnect and
-// resend. After any other failure none does. Errors include CodeLimit (too many unreleased IDs).
+// After CodeUnknown or CodeFenced a data group may hold the packet ID, so the client must reconnect and resend.
+// After any other failure no data group holds the ID. Errors include CodeLimit (too many unreleased IDs).
 func (s *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic string, r *kernel.Record, opt publish.Options, done kernel.Completion, token uint64) (matched int, err error) {
 	q := &s.qos2
 	q.mu.Lock()
-	u, err := s.findUse(packetID)
+	inbound, err := s.inboundFor(packetID)
 	if err != nil {
 		q.mu.Unlock()
 		return 0, err
 	}
 
-	state, matched := u.state, u.matched
+	state, matched := inbound.state, inbound.matched
 	switch state {
-	case usePartial:
-		u.state, u.done = useInFlight, done
-		for i := range u.groups {
-			u.groups[i].parts = 0
+	case inboundIncomplete:
+		inbound.state = inboundInFlight
+		inbound.done = done
+
+		// Every attempt numbers its parts from 0, so that a data group recognizes the parts that it has.
+		for i := range inbound.groups {
+			inbound.groups[i].nextPart = 0
 		}
-	case useInFlight:
-		u.duplicates = append(u.duplicates, token)
+	case inboundInFlight:
+		inbound.duplicates = append(inbound.duplicates, token)
 	}
 	q.mu.Unlock()
 
-	if state == usePartial {
-		opt.QoS2 = u
-		repeat := u.repeat
-		if matched, err = p.Send(topic, r, opt, token); err == nil {
+	if state == inboundIncomplete {
+		opt.QoS2 = inbound
+		isResend := inbound.isResend
+		matched, err = p.Send(topic, r, opt, token)
+		if err == nil { // inbound.Completed reports the outcome
 			q.mu.Lock()
-			u.matched = matched
+			inbound.matched = matched
 			q.mu.Unlock()
 			return matched, nil
 		}
 
-		if code := kernel.CodeOf(err); repeat && (code == kernel.CodeAccessRefused || code == kernel.CodeTooLarge) {
-			err = nil // it was allowed at the time, and no resend could succeed
+		// The first attempt was allowed and may be stored in part, but no resend can succeed any more. An error
+		// would make the client resend for ever, so the publish counts as complete.
+		code := kernel.CodeOf(err)
+		if isResend && (code == kernel.CodeAccessRefused || code == kernel.CodeTooLarge) {
+			err = nil
 		}
-		if _, err = u.finish(err); err != nil {
+		if _, err := inbound.finish(err); err != nil {
 			return 0, err
 		}
 	}
 
-	if state != useInFlight {
+	// Nothing was appended. A duplicate of a publish in flight gets its answer from inbound.Completed.
+	if state != inboundInFlight {
 		done.Completed(token, kernel.Result{Offset: -1})
 		done.Flush()
 	}
 	return matched, nil
 }
 
-// findUse returns the use of a packet ID, which is new if the ID was free. The caller holds
+// inboundFor returns the state of a packet ID, and creates that state if the ID was free. The caller holds
 // qos2.mu.
-func (s *Session) findUse(packetID uint16) (*use, error) {
-	u, client := s.qos2.used[packetID], s.clientID
-	switch l := &s.s.cfg.Limits; {
+func (s *Session) inboundFor(packetID uint16) (*inboundID, error) {
+	inbound, client := s.qos2.inbound[packetID], s.clientID
+	switch limits := &s.service.cfg.Limits; {
 	case s.detached.Load():
 		return nil, errTakenOver(client)
-	case u != nil:
-		return u, nil
-	case len(s.qos2.used) >= l.PacketIDs:
-		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", l.PacketIDs)
-	case s.s.packetIDs.Load() >= int64(l.AllPacketIDs):
-		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL on this node (limit %d, mqtt.max_awaiting_pubrel_total)", l.AllPacketIDs)
+	case inbound != nil:
+		return inbound, nil
+	case len(s.qos2.inbound) >= limits.PacketIDs:
+		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", limits.PacketIDs)
+	case s.service.packetIDs.Load() >= int64(limits.AllPacketIDs):
+		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL on this node (limit %d, mqtt.max_awaiting_pubrel_total)", limits.AllPacketIDs)
 	}
 
-	u = &use{h: s, packetID: packetID, matched: 1}
-	s.putUse(u)
-	return u, nil
+	inbound = &inboundID{session: s, packetID: packetID, matched: 1}
+	s.addInbound(inbound)
+	return inbound, nil
 }
 
-// inboxPart is the kernel.IdempotencyKey.Part of an append to an inbox topic.
+// inboxPart is the kernel.IdempotencyKey.Part of an append to an inbox topic. The part is fixed because a
+// resend may gain or lose that append, which must not renumber the other parts.
 const inboxPart = 63
 
-// Key implements publish.QoS2. In-memory groups do not log packet IDs.
-func (u *use) Key(l kernel.Location, inbox bool) (key kernel.IdempotencyKey, skip bool, err error) {
-	s := u.h
-	if !s.durable || l.IsProcess() {
+// Key implements publish.QoS2. It returns the zero key if the session is not durable or the data group is in
+// memory, because no packet ID is logged then.
+func (inbound *inboundID) Key(location kernel.Location, inbox bool) (key kernel.IdempotencyKey, skip bool, err error) {
+	s := inbound.session
+	if !s.durable || location.IsProcess() {
 		return key, false, nil
 	}
-	if err := s.addGroup(s.s.ctx, l); err != nil {
+	if err := s.addGroup(s.service.ctx, location); err != nil {
 		return key, false, err
 	}
 
-	i := slices.IndexFunc(u.groups, func(g useGroup) bool { return g.location == l })
+	i := slices.IndexFunc(inbound.groups, func(group targetGroup) bool { return group.location == location })
 	if i < 0 {
-		i, u.groups = len(u.groups), append(u.groups, useGroup{location: l})
+		i = len(inbound.groups)
+		inbound.groups = append(inbound.groups, targetGroup{location: location})
 	}
-	g := &u.groups[i]
-	key = kernel.IdempotencyKey{Session: s.logName, PacketID: u.packetID, Part: g.parts, Epoch: s.epoch}
+	group := &inbound.groups[i]
+	key = kernel.IdempotencyKey{Session: s.logName, PacketID: inbound.packetID, Part: group.nextPart, Epoch: s.epoch}
 
 	switch {
 	case inbox:
 		key.Part = inboxPart
-	case g.parts == inboxPart:
-		key.Part = inboxPart + 1 // not checked for duplicates
+	case group.nextPart == inboxPart:
+		key.Part = inboxPart + 1 // the 64 parts are used up, so this append is not checked for duplicates
 	default:
-		g.parts++
+		group.nextPart++
 	}
 
-	// A part that is stored is skipped, because a queue that it has filled would refuse the repeat.
-	return key, g.stored>>key.Part&1 != 0, nil
+	// The data group would drop a stored part by itself. But if the first attempt has filled a queue, that
+	// queue would refuse the resend, so the append is not even made.
+	isStored := group.storedParts>>key.Part&1 != 0
+	return key, isStored, nil
 }
 
 // Repeat implements publish.QoS2.
-func (u *use) Repeat() bool { return u.repeat }
+func (inbound *inboundID) Repeat() bool { return inbound.isResend }
 
 // finish records the outcome of a publish. It returns the waiting duplicates and the error for
 // the client.
-func (u *use) finish(err error) ([]uint64, error) {
-	u.h.qos2.mu.Lock()
-	defer u.h.qos2.mu.Unlock()
+func (inbound *inboundID) finish(err error) ([]uint64, error) {
+	inbound.session.qos2.mu.Lock()
+	defer inbound.session.qos2.mu.Unlock()
 
-	duplicates := u.duplicates
-	u.duplicates = nil
+	duplicates := inbound.duplicates
+	inbound.duplicates = nil
 	switch code := kernel.CodeOf(err); {
 	case err == nil:
-		u.state = useStored
+		inbound.state = inboundStored
 	case code == kernel.CodeUnknown || code == kernel.CodeFenced:
-		u.state, u.repeat = usePartial, true
-	case u.repeat:
-		u.state = usePartial
+		inbound.state = inboundIncomplete
+		inbound.isResend = true
+	case inbound.isResend:
+		// This attempt stored nothing, but an earlier attempt may have, so the client must not see a refusal.
+		inbound.state = inboundIncomplete
 		err = kernel.NewError(kernel.CodeUnknown, "failed to complete a resent QoS 2 publish: %v", err)
 	default:
-		u.h.dropUse(u)
+		// The first attempt stored nothing, so the packet ID is free again.
+		inbound.session.removeInbound(inbound)
 	}
 	return duplicates, err
 }
 
 // Completed implements kernel.Completion.
-func (u *use) Completed(token uint64, res kernel.Result) {
+func (inbound *inboundID) Completed(token uint64, res kernel.Result) {
 	var duplicates []uint64
-	duplicates, res.Err = u.finish(res.Err)
-	u.done.Completed(token, res)
+	duplicates, res.Err = inbound.finish(res.Err)
+	inbound.done.Completed(token, res)
 	for _, token := range duplicates {
-		u.done.Completed(token, res)
+		inbound.done.Completed(token, res)
 	}
 }
 
 // Flush implements kernel.Completion.
-func (u *use) Flush() { u.done.Flush() }
+func (inbound *inboundID) Flush() { inbound.done.Flush() }
 
-// Release frees packet IDs on PUBREL; it is idempotent. done is called exactly once, possibly
-// within the call, and must not block. It reports the IDs that were not in use, after the release
-// is durable. After an error the client must reconnect.
+// Release frees packet IDs on PUBREL, and is idempotent. Release calls done exactly once, after the release is
+// durable and possibly before returning. done must not block, and gets the IDs that were not in use. After an
+// error the client must reconnect.
 func (s *Session) Release(packetIDs []uint16, done func(unknown []uint16, err error)) {
 	var unknown []uint16
-	var logged []*use
+	var logged []*inboundID
 	q := &s.qos2
 
 	q.mu.Lock()
 	for _, id := range packetIDs {
-		switch u := q.used[id]; {
-		case u == nil || u.state == useInFlight:
+		switch inbound := q.inbound[id]; {
+		case inbound == nil || inbound.state == inboundInFlight:
 			unknown = append(unknown, id)
-		case len(u.groups) == 0:
-			s.dropUse(u)
+		case len(inbound.groups) == 0:
+			s.removeInbound(inbound)
 		default:
-			u.state, logged = useStored, append(logged, u)
+			// The ID stays in use until the data groups have released it; see sendUpdates.
+			inbound.state = inboundStored
+			logged = append(logged, inbound)
 		}
 	}
 	q.mu.Unlock()
@@ -319,30 +368,32 @@ func (s *Session) Release(packetIDs []uint16, done func(unknown []uint16, err er
 		done(unknown, nil)
 		return
 	}
-	s.enqueue(update{release: logged, done: func(err error) { done(unknown, err) }})
+	s.enqueue(packetIDUpdate{release: logged, done: func(err error) { done(unknown, err) }})
 }
 
 // ReservePacketID durably reserves an outbound packet ID for a retained message, which belongs to
-// no share group, and then calls done. Until CompleteQoS2 it is resumed as a received Delivery.
+// no share group, and then calls done. Until CompleteQoS2, an attach resumes the ID as a received Delivery.
 func (s *Session) ReservePacketID(id kernel.QoS2ID, done func(error)) {
-	s.enqueue(update{reserve: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}, done: done})
+	s.enqueue(packetIDUpdate{reserve: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}, done: done})
 }
 
 // CompleteQoS2 ends an outbound delivery that has no consumer. An unsettled record is rejected,
 // because the client may have received it. If that fails, the delivery is resumed later.
 func (s *Session) CompleteQoS2(id kernel.QoS2ID) {
 	if m := s.inbox.joined(); m != nil {
-		m.CompleteQoS2(id) // it may belong to a removed subscription
+		m.CompleteQoS2(id) // the delivery may belong to a removed subscription
 	}
-	s.enqueue(update{complete: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}})
+	s.enqueue(packetIDUpdate{complete: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}})
 }
 
-func (s *Session) enqueue(u update) {
+// enqueue adds an update to the next round, and starts sendUpdates unless that is running. The update fails if the
+// session is detached.
+func (s *Session) enqueue(update packetIDUpdate) {
 	q := &s.qos2
 	q.mu.Lock()
 	detached := s.detached.Load()
 	if !detached {
-		q.queued = append(q.queued, u)
+		q.queued = append(q.queued, update)
 		if q.idle == nil {
 			q.idle = make(chan struct{})
 			go s.sendUpdates()
@@ -350,14 +401,15 @@ func (s *Session) enqueue(u update) {
 	}
 	q.mu.Unlock()
 
-	if detached && u.done != nil {
-		u.done(errTakenOver(s.clientID))
+	if detached && update.done != nil {
+		update.done(errTakenOver(s.clientID))
 	}
 }
 
 // sendUpdates sends the queued updates in rounds, with one call to each data group.
 func (s *Session) sendUpdates() {
-	for q := &s.qos2; ; {
+	q := &s.qos2
+	for {
 		q.mu.Lock()
 		round := q.queued
 		q.queued = nil
@@ -374,63 +426,74 @@ func (s *Session) sendUpdates() {
 			again, err = s.sendRound(round)
 		}
 
-		for _, u := range round {
+		for _, update := range round {
 			q.mu.Lock()
-			for i := 0; i < len(u.release) && err == nil; i++ {
-				s.dropUse(u.release[i])
+			for i := 0; i < len(update.release) && err == nil; i++ {
+				s.removeInbound(update.release[i])
 			}
 			q.mu.Unlock()
-			if u.done != nil {
-				u.done(err)
+			if update.done != nil {
+				update.done(err)
 			}
 		}
 	}
 }
 
-// sendRound reports whether the round must be repeated, because a split has made a copy that it missed.
-func (s *Session) sendRound(round []update) (again bool, _ error) {
+// sendRound sends the updates of one round to the data groups. again is true if the round must be repeated,
+// because a split has copied the session's packet IDs to a data group that the round did not reach.
+func (s *Session) sendRound(round []packetIDUpdate) (again bool, _ error) {
+	// A retained message belongs to no share group, so the session's own data group holds its packet ID.
 	home := s.location()
-	if slices.ContainsFunc(round, func(u update) bool { return u.reserve != nil }) {
-		if err := s.addGroup(s.s.ctx, home); err != nil {
+	if slices.ContainsFunc(round, func(update packetIDUpdate) bool { return update.reserve != nil }) {
+		if err := s.addGroup(s.service.ctx, home); err != nil {
 			return false, err
 		}
 	}
 
 	var groups []kernel.Location
 	requests := make(map[kernel.Location]*sessionpb.PacketIDRequest)
-	at := func(l kernel.Location) *sessionpb.PacketIDRequest {
-		if requests[l] == nil {
-			groups, requests[l] = append(groups, l), &sessionpb.PacketIDRequest{Session: []byte(s.logName), Epoch: s.epoch, Sequence: s.qos2.rounds}
+	requestFor := func(location kernel.Location) *sessionpb.PacketIDRequest {
+		if requests[location] == nil {
+			groups = append(groups, location)
+			requests[location] = &sessionpb.PacketIDRequest{
+				Session:  []byte(s.logName),
+				Epoch:    s.epoch,
+				Sequence: s.qos2.rounds,
+			}
 		}
-		return requests[l]
+		return requests[location]
 	}
 
 	s.qos2.mu.Lock()
 	s.qos2.rounds++
-	for _, u := range round {
-		for _, use := range u.release {
+	for _, update := range round {
+		for _, inbound := range update.release {
 			// A repeated PUBREL must not free the ID again after PUBCOMP has let the client reuse it.
-			for i := 0; i < len(use.groups) && s.qos2.used[use.packetID] == use; i++ {
-				s.qos2.withCopies(use.groups[i].location, func(l kernel.Location) {
-					at(l).Release = append(at(l).Release, uint32(use.packetID))
+			for i := 0; i < len(inbound.groups) && s.qos2.inbound[inbound.packetID] == inbound; i++ {
+				s.qos2.withCopies(inbound.groups[i].location, func(location kernel.Location) {
+					requestFor(location).Release = append(requestFor(location).Release, uint32(inbound.packetID))
 				})
 			}
 		}
 
-		if u.reserve != nil {
-			at(home).Reserve = append(at(home).Reserve, u.reserve...)
+		if update.reserve != nil {
+			requestFor(home).Reserve = append(requestFor(home).Reserve, update.reserve...)
 		}
-		for i := 0; i < len(s.qos2.groups) && u.complete != nil; i++ {
-			s.qos2.withCopies(s.qos2.groups[i], func(l kernel.Location) { at(l).Complete = append(at(l).Complete, u.complete...) })
+
+		// The update does not say which data group holds a completed delivery, so every data group gets the ID.
+		for i := 0; i < len(s.qos2.groups) && update.complete != nil; i++ {
+			s.qos2.withCopies(s.qos2.groups[i], func(location kernel.Location) {
+				requestFor(location).Complete = append(requestFor(location).Complete, update.complete...)
+			})
 		}
 	}
 	s.qos2.mu.Unlock()
 
-	err := forEach(groups, func(_ int, l kernel.Location) error {
-		state, err := s.s.packetIDsAt(l).Update(s.s.ctx, requests[l])
+	err := forEach(groups, func(_ int, location kernel.Location) error {
+		state, err := s.service.packetIDsAt(location).Update(s.service.ctx, requests[location])
 		s.qos2.mu.Lock()
 		defer s.qos2.mu.Unlock()
-		again = s.qos2.noteCopies(l, state.GetCopies()) || again
+		again = s.qos2.noteCopies(location, state.GetCopies()) || again
 		return unlessGone(err)
 	})
 	return again, err

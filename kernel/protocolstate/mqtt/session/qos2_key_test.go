@@ -12,11 +12,11 @@ func TestInboxDoesNotChangeOtherParts(t *testing.T) {
 	partsOf := func(inboxes ...bool) map[bool]uint8 {
 		s := &Session{durable: true}
 		s.qos2.groups = []kernel.Location{group}
-		s.s = &Service{}
-		u := &use{h: s, packetID: 1}
+		s.service = &Service{}
+		inbound := &inboundID{session: s, packetID: 1}
 		parts := make(map[bool]uint8)
 		for _, inbox := range inboxes {
-			key, _, err := u.Key(group, inbox)
+			key, _, err := inbound.Key(group, inbox)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -20,9 +20,9 @@ type Cursor struct {
 // Retained opens a cursor for the filter of a subscription that is not shared.
 func (s *Session) Retained(filter string) *Cursor {
 	t := s.client.Tenant()
-	c := &Cursor{stored: s.s.cfg.Retained.Open(t, filter)}
+	c := &Cursor{stored: s.service.cfg.Retained.Open(t, filter)}
 	if strings.HasPrefix(filter, "$SYS/") {
-		c.load = func() ([]kernel.Retained, error) { return s.s.figures(t, retained.NewFilter(filter).Matches) }
+		c.load = func() ([]kernel.Retained, error) { return s.service.figures(t, retained.NewFilter(filter).Matches) }
 	}
 	return c
 }
@@ -46,7 +46,7 @@ func (s *Session) probeRetained(ctx context.Context, specs []Spec, out []Subscri
 		return
 	}
 
-	for i, empty := range s.s.cfg.Retained.Probe(ctx, s.client.Tenant(), filters) {
+	for i, empty := range s.service.cfg.Retained.Probe(ctx, s.client.Tenant(), filters) {
 		out[indexes[i]].NoRetained = empty
 	}
 }
@@ -78,5 +78,5 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 // RetainedAgain rereads one version of a retained message. ok is false if it was replaced or
 // deleted.
 func (s *Session) RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error) {
-	return s.s.cfg.Retained.Again(s.client.Tenant(), name, version)
+	return s.service.cfg.Retained.Again(s.client.Tenant(), name, version)
 }

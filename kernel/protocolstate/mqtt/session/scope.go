@@ -71,7 +71,7 @@ func (s *Session) startLive(sub, old *subscription, to kernel.TransientSubscribe
 	if old.scope == sub.scope {
 		spec.Replaces = old.live
 	}
-	sub.live = s.s.cfg.Transient.Subscribe(s.client, spec)
+	sub.live = s.service.cfg.Transient.Subscribe(s.client, spec)
 }
 
 func liveSpec(sub *subscription, to kernel.TransientSubscriber, overlap *transient.Overlap) transient.Spec {
@@ -89,12 +89,12 @@ func (s *Session) widen(sub *subscription) {
 	switch scope := s.widerScope(sub); {
 	case scope == sub.scope:
 	case sub.inbox:
-		s.s.widener.add(s)
+		s.service.widener.add(s)
 	default:
 		feed := sub.scoped
 		feed.narrower = append(feed.narrower, sub.live)
 		sub.scope = scope
-		sub.live = s.s.cfg.Transient.Subscribe(s.client, liveSpec(sub, feed.to, feed.overlap))
+		sub.live = s.service.cfg.Transient.Subscribe(s.client, liveSpec(sub, feed.to, feed.overlap))
 	}
 }
 
@@ -172,14 +172,14 @@ func (w *widener) next() *Session {
 
 func (w *widener) work() {
 	for s := w.next(); s != nil; s = w.next() {
-		err := s.widenInbox(s.s.ctx)
-		if err == nil || kernel.CodeOf(err) == kernel.CodeFenced || s.s.ctx.Err() != nil {
+		err := s.widenInbox(s.service.ctx)
+		if err == nil || kernel.CodeOf(err) == kernel.CodeFenced || s.service.ctx.Err() != nil {
 			continue
 		}
 
-		s.s.limitLog.Warn().Err(err).Str("client", s.clientID).
+		s.service.limitLog.Warn().Err(err).Str("client", s.clientID).
 			Msg("failed to apply a wider MQTT rule to a session; it misses the newly allowed topics until a retry succeeds")
-		if kernel.Sleep(s.s.ctx, time.Second) {
+		if kernel.Sleep(s.service.ctx, time.Second) {
 			w.add(s)
 		}
 	}

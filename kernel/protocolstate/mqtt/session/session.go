@@ -36,7 +36,7 @@ type Request struct {
 // Session is an attachment to a client ID's session. It is safe for concurrent use.
 type Session struct {
 	name
-	s          *Service
+	service    *Service
 	client     *topology.Client
 	consumers  *consume.Set    // of the connection
 	attachedAt kernel.Location // the data group that was asked to attach it; see location
@@ -110,7 +110,7 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 
 	t := c.Tenant()
 	sess = &Session{
-		name: name{t.Name(), req.ClientID}, s: s, client: c, consumers: consumers, expiry: req.Expiry,
+		name: name{t.Name(), req.ClientID}, service: s, client: c, consumers: consumers, expiry: req.Expiry,
 		released: make(chan struct{}), onTakeover: taken,
 	}
 	if req.OneCopy {
@@ -215,7 +215,7 @@ func (s *Session) Resume() (r Resumed) {
 }
 
 // Expiry returns Request.Expiry, reduced to the maximum. That also limits Ending.Expiry.
-func (s *Session) Expiry() time.Duration { return s.s.limitExpiry(s.expiry) }
+func (s *Session) Expiry() time.Duration { return s.service.limitExpiry(s.expiry) }
 
 // Close is Detach with the expiry given at Attach.
 func (s *Session) Close() { s.Detach(Ending{Expiry: s.expiry}) }
@@ -249,7 +249,7 @@ func (s *Session) Detach(e Ending) {
 		req.ResumeState, req.PacketIds = e.State, packetIDs
 	}
 
-	ctx, cancel := context.WithTimeout(s.s.ctx, detachWait)
+	ctx, cancel := context.WithTimeout(s.service.ctx, detachWait)
 	defer cancel()
 
 	go func() {
@@ -257,13 +257,13 @@ func (s *Session) Detach(e Ending) {
 		growStack()
 		_ = await(ctx, updated) // the next attachment repeats updates that it fences
 
-		for s.s.ctx.Err() == nil && !s.client.Tenant().Dropped() {
-			_, err := callManager(s.s.ctx, s, sessionpb.ManagerClient.Detach, req)
+		for s.service.ctx.Err() == nil && !s.client.Tenant().Dropped() {
+			_, err := callManager(s.service.ctx, s, sessionpb.ManagerClient.Detach, req)
 			if err == nil || kernel.CodeOf(err) == kernel.CodeFenced {
 				return
 			}
 			if !kernel.UnavailableOrUnknown(err) {
-				s.s.limitLog.Error().Err(err).Str("session", s.clientID).Msg("failed to detach an MQTT session; it counts as connected until its client returns")
+				s.service.limitLog.Error().Err(err).Str("session", s.clientID).Msg("failed to detach an MQTT session; it counts as connected until its client returns")
 				return
 			}
 		}
@@ -272,9 +272,9 @@ func (s *Session) Detach(e Ending) {
 }
 
 func (s *Session) release() {
-	s.s.mu.Lock()
-	delete(s.s.attached, s.holder.Attachment.Id)
-	s.s.mu.Unlock()
+	s.service.mu.Lock()
+	delete(s.service.attached, s.holder.Attachment.Id)
+	s.service.mu.Unlock()
 	close(s.released)
 }
 

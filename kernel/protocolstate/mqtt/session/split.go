@@ -42,7 +42,7 @@ func (s *Session) location() kernel.Location {
 func callManager[Req, Res any](ctx context.Context, s *Session, method func(sessionpb.ManagerClient, context.Context, Req, ...grpc.CallOption) (Res, error), req Req) (Res, error) {
 	retry := kernel.Backoff{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 	for deadline := time.Now().Add(rpc.Timeout); ; {
-		res, err := method(s.s.managerAt(s.location()), ctx, req)
+		res, err := method(s.service.managerAt(s.location()), ctx, req)
 		if !errors.Is(err, rpc.ErrMoved) || s.client.Tenant().Dropped() || time.Now().After(deadline) || !retry.Wait(ctx) {
 			return res, err
 		}

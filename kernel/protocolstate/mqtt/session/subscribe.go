@@ -144,7 +144,7 @@ func (s *Session) sync(ctx context.Context, specs []Spec, out []Subscribed) erro
 	var readsRetained, isNew bool
 	for i, r := range out {
 		if r.isTransient() && !r.routed {
-			return s.s.cfg.Transient.Sync(ctx)
+			return s.service.cfg.Transient.Sync(ctx)
 		}
 		if r.Err == nil && r.Consumer == nil && !specs[i].SkipsRetained {
 			readsRetained = true
@@ -154,9 +154,9 @@ func (s *Session) sync(ctx context.Context, specs []Spec, out []Subscribed) erro
 
 	switch {
 	case isNew:
-		return s.s.cfg.Transient.SyncRetained(ctx)
+		return s.service.cfg.Transient.SyncRetained(ctx)
 	case readsRetained:
-		return s.s.cfg.Transient.SyncLocal(ctx)
+		return s.service.cfg.Transient.SyncLocal(ctx)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (s *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, 
 	if slices.ContainsFunc(out, Subscribed.isTransient) {
 		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
 		defer cancel()
-		_ = s.s.cfg.Transient.Sync(ctx) // a slow node learns the filters later
+		_ = s.service.cfg.Transient.Sync(ctx) // a slow node learns the filters later
 	}
 	return out, err
 }
@@ -302,7 +302,7 @@ func (sess *Session) isSuspended(s *subscription) bool {
 		return false
 	}
 	addr := sess.shareGroup(s)
-	_, g := metacache.Lookup(sess.s.cfg.View.State(), addr)
+	_, g := metacache.Lookup(sess.service.cfg.View.State(), addr)
 	return g != nil && g.Auto && !sess.client.Rights().UnlessGroupDenied(kernel.OpRead, addr).Allowed
 }
 
@@ -313,7 +313,7 @@ func (s *Session) checkLimits(sub *subscription, count, bytes int) error {
 	if sub.shared() {
 		topic = s.shareGroup(sub).Topic
 	}
-	switch l := &s.s.cfg.Limits; {
+	switch l := &s.service.cfg.Limits; {
 	case count > l.Subscriptions:
 		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID, "too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
 	case bytes > l.SubscriptionBytes:
@@ -362,7 +362,7 @@ func (s *Session) isStored(c change) bool {
 	if !c.next.shared() {
 		return !c.next.inbox || c.old.scope == c.next.scope
 	}
-	state, addr := s.s.cfg.View.State(), s.shareGroup(c.next)
+	state, addr := s.service.cfg.View.State(), s.shareGroup(c.next)
 	_, g := metacache.Lookup(state, addr)
 	return g != nil && state.Holds(g.Topic, addr.Group, s.clientID)
 }
@@ -459,11 +459,11 @@ func (s *Session) put(sub *subscription) {
 // leave.
 func (s *Session) stopFeed(sub *subscription) []*consume.Consumer {
 	if sub.live != nil {
-		s.s.cfg.Transient.Unsubscribe(sub.live)
+		s.service.cfg.Transient.Unsubscribe(sub.live)
 	}
 	if sub.scoped != nil {
 		for _, narrower := range sub.scoped.narrower {
-			s.s.cfg.Transient.Unsubscribe(narrower)
+			s.service.cfg.Transient.Unsubscribe(narrower)
 		}
 	}
 
@@ -523,7 +523,7 @@ func (s *Session) drain(consumers []*consume.Consumer) {
 		c.Drain()
 		s.draining = append(s.draining, c)
 		if len(s.draining) > maxDraining {
-			s.s.limitLog.Warn().Str("client", s.clientID).Int("limit", maxDraining).
+			s.service.limitLog.Warn().Str("client", s.clientID).Int("limit", maxDraining).
 				Msg("too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
 			s.draining[0].Leave()
 			s.draining = slices.Delete(s.draining, 0, 1)
