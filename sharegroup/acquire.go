@@ -76,6 +76,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	if h.Lock > 0 && !h.Auto {
 		deadline = now + h.Lock
 	}
+	// Nothing is delivered until the new records are ranked, because one of them may have a higher priority.
 	if f.ranking() {
 		return dst
 	}
@@ -84,6 +85,8 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	if f.ranked != nil {
 		dst, n = w.acquireRanked(dst, h, n, now, deadline)
 	}
+	// Requeued records go before unread ones. If the lowest has to wait for the delivery mark, no later
+	// record may overtake it.
 	for n > 0 && f.returned > 0 {
 		p, i := f.lowestRequeued()
 		if !w.covers(p, i, now) {
@@ -96,7 +99,9 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 		}
 	}
 
+	// With Policy.OrderBy, unread records are delivered only after AddKey has made them requeued records.
 	for n > 0 && f.next < f.end && f.keys.order == nil {
+		// A pull consumer that has got something returns, and does not wait for the delivery mark to rise.
 		if h.Pull && n < asked && !w.nextIsCovered() {
 			break
 		}

@@ -158,6 +158,8 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 	f.unhold(p, mine, h)
 	switch a.Outcome {
 	case Accept, Gap:
+		// Each run of adjacent bits is settled as one range. For example, the mask 0b1101 gives the ranges
+		// 0..0 and 2..3 within the page.
 		for todo := mine; todo != 0; {
 			i := bits.TrailingZeros32(todo)
 			size := bits.TrailingZeros32(^(todo >> i))
@@ -178,6 +180,7 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 				w.markDead(Dead{p.base + int64(i), s.acquired, s.failed, max(a.Reason, Rejected)})
 				continue
 			}
+			// A canceled record never reached the consumer, so its delivery does not count.
 			if a.Outcome == Cancel {
 				p.slots[i].acquired--
 			}

@@ -177,6 +177,7 @@ func (c *consumer) joinAt(ctx context.Context, l *link) error {
 	done := !c.needsLeader()
 	outdated := c.outdatedAt(l)
 	req := c.request(l)
+	// A consumer that has left may still have unconfirmed acks. Such a consumer joins only to send them.
 	a := &attachment{consumer: c, link: l, acksOnly: c.left}
 	c.mu.Unlock()
 
@@ -199,6 +200,7 @@ func (c *consumer) joinAt(ctx context.Context, l *link) error {
 	}
 
 	a.inner = inner
+	// Only the first join sets the time, so that the consumer keeps its age when it joins another leader.
 	if c.since == 0 {
 		c.since = time.Now().UnixNano()
 	}

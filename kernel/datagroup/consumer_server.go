@@ -85,6 +85,7 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 func (c *consumerServer) watch(client, stream uint64) {
 	s := c.server
 	for c.ctx.Err() == nil {
+		// The channel is taken before the check, so that a change in between ends the wait below.
 		changed := s.router.Changed()
 		if id := kernel.ProcessID(c.process.Load()); id != 0 {
 			if _, _, gone := s.router.Locate(kernel.Location{Process: id}); gone {
@@ -109,12 +110,15 @@ func (c *consumerServer) watch(client, stream uint64) {
 	close(c.done)
 
 	s.mu.Lock()
+	// A newer stream of the same client may have replaced this one already.
 	if s.consumerServers[client] == c {
 		delete(s.consumerServers, client)
 		s.changed.Broadcast()
 	}
 	s.mu.Unlock()
 
+	// A suspended consumer keeps its records, so that a broken stream causes no redelivery if the client
+	// joins again. Abandon does nothing to a consumer that such a join has taken over.
 	var suspended []Suspender
 	for _, served := range consumers {
 		if inner, ok := served.inner.(Suspender); ok {

@@ -196,6 +196,7 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 		onReply(e.GetReply())
 	} else if e, ok := e.Event.(*datagrouppb.ConsumerEvent_Paused); ok {
 		s.link.setPaused(e.Paused)
+		// setPaused has held back the acks and QoS 2 calls, so the leader can be told that none will follow.
 		if e.Paused {
 			s.mu.Lock()
 			s.start(action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_PAUSED), nil)
@@ -203,6 +204,7 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 		}
 	}
 
+	// The event is about the whole stream, or about a consumer that this side has forgotten.
 	if c == nil {
 		return nil
 	}

@@ -28,6 +28,8 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 		b.Reset()
 		b.Append(a.Record)
 		msg.Record = b.Bytes()
+		// A small record is copied out, in one allocation with the names, so that the builder can be reused.
+		// A large record keeps the builder's buffer, which saves the copy.
 		if len(msg.Record) <= kernel.LargeDelivery {
 			n := len(msg.Record)
 			both := append(append(make([]byte, 0, n+len(names)), msg.Record...), names...)

@@ -107,6 +107,8 @@ func (t *topicConsumer) divide() {
 		t.checkMembers()
 		defer t.checkDivision(t.busyCredit())
 	}
+	// Only the credit of busy members counts as spent. An idle member gets credit on top, so that it can
+	// deliver a new record without taking credit from the busy members.
 	free, busy := t.credit, 0
 	for _, m := range t.members {
 		switch {
@@ -121,6 +123,8 @@ func (t *topicConsumer) divide() {
 		return
 	}
 
+	// Each busy member is filled up to an equal part, rounded up. The credit may not reach all members, so
+	// the next division begins after the last member that got some.
 	part, first := (t.credit+busy-1)/busy, t.turn
 	for i := first; i < first+len(t.members) && free > 0; i++ {
 		m := t.members[i%len(t.members)]

@@ -122,6 +122,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	}
 
 	f, seeds := &n.Identity, c.Join
+	// A node that rejoins may have no seeds configured, so it also asks the members that it knew.
 	if n.rejoin != nil {
 		seeds = append(slices.Clone(seeds), cluster.Addresses(fsys, dir, n.rejoin.Former.Cluster)...)
 	}
@@ -139,6 +140,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
 	}
 
+	// A node that has a cluster ID is a member already.
 	if f.Cluster != "" {
 		return n.Cluster.Announce(ctx)
 	}
@@ -154,6 +156,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		f.ClusterVersion = w.Version
 	}
 
+	// The identity is stored before the Raft groups open. Until then, a crash only repeats the join.
 	if r := n.rejoin; r != nil {
 		n.log.Warn().Str("dir", r.Aside).Msg("rejoined the cluster; the former data was moved to this directory and can be deleted")
 		err = r.Complete(fsys, dir, *f)

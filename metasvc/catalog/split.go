@@ -158,6 +158,7 @@ func (s *State) checkSplit(split *Split) error {
 		return kernel.NewError(kernel.CodePrecondition, "data group %d is not ready", split.Source)
 	case pending:
 		return kernel.NewError(kernel.CodePrecondition, "data group %d is already being split", split.Source)
+	// A split is planned against an earlier state, in which another ID may have been free.
 	case split.Group != s.NextDataGroupID():
 		return kernel.NewError(kernel.CodePrecondition, "the next data group is %d, not %d", s.NextDataGroupID(), split.Group)
 	case len(split.Topics)+len(split.Slots) == 0:
@@ -181,6 +182,7 @@ func (s *State) checkSplit(split *Split) error {
 			return kernel.Errorf(kernel.CodeInvalid, "vhost", slots.Tenant, "listed twice or without slots")
 		}
 		tenants[slots.Tenant] = true
+		// A slot may have moved since the split was planned.
 		value, ok := s.Value(SlotsKey(slots.Tenant))
 		for _, slot := range slots.Slots {
 			if !ok || binary.BigEndian.Uint32(slotItem(value, slot)) != split.Source {

@@ -48,6 +48,7 @@ type JoinResponse struct {
 // now or during an earlier start. Errors are a [*Refusal] (see [Final]) or [ErrBootstrap].
 func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 	others, first := mgr.seeds()
+	// Only the first seed may create the cluster, so that nodes that start together do not create one each.
 	first = first && mgr.cfg.Former == nil
 	if len(others) == 0 && mgr.cfg.Former != nil {
 		return JoinResponse{}, errors.New("cluster: cannot rejoin: no seeds are configured (cluster.join)")
@@ -74,6 +75,7 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 			return JoinResponse{}, err
 		}
 
+		// A member that has contacted this node proves that a cluster exists, even if no seed answers.
 		select {
 		case p := <-mgr.contacted:
 			if err := mgr.peerCache.meet(p); err != nil {
@@ -88,6 +90,9 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		} else if mgr.peerCache.hasMet() {
 			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; to start a new cluster instead, empty its data directory", err)
 		} else if first && !memberAnswered(err) {
+			// The node creates a cluster at once if all other seeds say that they are in none. If some seeds
+			// are unreachable, it waits for them first, and then needs a majority of the seeds, including
+			// itself.
 			n := countNonMembers(err)
 			most := n+1 > (len(others)+1)/2
 			if n == len(others) || (most && time.Since(start) >= bootstrapAfter) {
@@ -278,6 +283,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", err
 	}
 
+	// A rejoining node's former identity is removed first, so that the check below sees the result.
 	if req.Former != nil {
 		if err := mgr.replace(ctx, from, req.Former); err != nil {
 			return "", err
@@ -286,6 +292,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 	if err := mgr.checkMembership(from); err != nil {
 		return "", err
 	}
+	// The leaders will dial the advertised address, so a node that is unreachable there is not admitted.
 	if err := mgr.reach(ctx, from); err != nil {
 		return "", unreachable(from, err)
 	}

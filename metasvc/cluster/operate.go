@@ -163,6 +163,7 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 	if leads, _ := replica.Raft.Leader(); !leads {
 		return nil, errLeaderChanged
 	}
+	// Operations change the cluster, so only this node and the members in the catalog may ask for them.
 	if from != mgr.Self().Raft && mgr.view().node(from) == nil {
 		return nil, kernel.NewError(kernel.CodeAccessRefused, "%v", errNotMember(Identity{Node: from}))
 	}

@@ -102,6 +102,8 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 		g, leader := v.group(d.ID)
 		own := v.replica(c.Raft, d.ID)
 		assigned := slices.Contains(d.Replicas, c.Raft)
+		// A replica is listed if any source knows it: the catalog's assignment, the node's own report, or the
+		// Raft configuration. The three differ while a replica moves.
 		if d.ID != metasvc.CatalogGroup && !assigned && own == nil && !isMember(g, c.Raft) {
 			continue
 		}
@@ -115,6 +117,8 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 		out.Replicas = append(out.Replicas, r)
 	}
 
+	// A node has one state for all its replicas, so the first case that applies wins. For example, a node
+	// that leads one group and lags in another is shown as a leader.
 	switch {
 	case !v.answers(c.Raft):
 		out.State = kernel.NodeUnreachable

@@ -58,12 +58,15 @@ func newGrants(cfg *Config) *grants {
 func (g *grants) track() (revision uint64, now time.Time) {
 	state := g.cfg.Catalog.State()
 	revision = state.Revision()
+	// The time is read after the state, so the revision was committed no later than now.
 	now = time.Now()
+	// Once the longest lease has passed since a commit, no lease from before that commit is left.
 	for len(g.commits) > 0 && now.Sub(g.commits[0].at) >= g.cfg.longestLease() {
 		g.expired = g.commits[0].revision
 		g.commits = g.commits[1:]
 	}
 
+	// The revision has been tracked already, so the processes have not changed.
 	if n := len(g.commits); revision == g.expired || (n > 0 && revision == g.commits[n-1].revision) {
 		return revision, now
 	}
@@ -77,6 +80,8 @@ func (g *grants) track() (revision uint64, now time.Time) {
 
 	state.Processes(func(id kernel.ProcessID, node string) {
 		p := g.all[id]
+		// An earlier controller may just have renewed the lease of a process that is new to this controller,
+		// so that lease counts as beginning now.
 		if p == nil {
 			p = &grant{node: node, local: node == g.cfg.Node, renewed: now, heard: now}
 			g.all[id] = p

@@ -157,6 +157,7 @@ func readMeta(f vfs.File) (Meta, error) {
 	if err != nil {
 		return Meta{}, err
 	}
+	// The length of the configuration is not verified yet, so the file's size must bound the allocation.
 	if size < int64(headerSize+configuration+footerSize) {
 		return Meta{}, fmt.Errorf("%w: truncated header", ErrCorrupt)
 	}

@@ -126,6 +126,7 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 
 	m = &Manifest{Index: binary.BigEndian.Uint64(b[1:]), Aborted: binary.BigEndian.Uint64(b[9:])}
 	b = b[17:]
+	// The rest consists of three lists of the same shape: a count, and then three numbers for each item.
 	items := func(add func(a, b, c uint64)) error {
 		if len(b) < 4 {
 			return fmt.Errorf("%w: truncated", ErrManifest)

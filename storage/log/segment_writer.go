@@ -46,6 +46,8 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 			}
 
 			for _, e := range page {
+				// A run may begin with batches that were trimmed since, or hold batches that are lost.
+				// Neither is copied.
 				if e.Last() < c.start || c.loss.covers(e.Base, e.Base) {
 					continue
 				}
@@ -55,6 +57,8 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 			}
 		}
 
+		// If the run's last batch is lost, an empty batch takes its last offset, so that readers still reach
+		// the end of the run.
 		if c.loss.covers(r.End-1, r.End-1) {
 			if err := fn(source{seg: r.seg, pos: emptyPos}, emptyEntry(&r.Run)); err != nil {
 				return err
@@ -229,6 +233,8 @@ func (lay *layout) flush() error {
 
 // fillWindow copies the pieces into the window. It reads each log entry and each block once.
 func (lay *layout) fillWindow() error {
+	// The pieces are in the order of the new segment. They are copied in the order of their sources instead,
+	// so that the pieces of one log entry or block follow each other.
 	lay.order = lay.order[:0]
 	for i := range lay.pieces {
 		lay.order = append(lay.order, int32(i))

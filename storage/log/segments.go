@@ -393,6 +393,8 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 
 	var dead []*segmentFile
 	l.mu.Lock()
+	// A segment is removed only if it was unused when the manifests were searched, and still is. named says
+	// nothing about a segment that became unused later.
 	l.segments = slices.DeleteFunc(slices.Clone(l.segments), func(s *segmentFile) bool {
 		if inManifest, unused := named[s.meta.ID]; !unused || inManifest || !s.isUnused() {
 			return false
@@ -413,6 +415,7 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 	})
 	l.mu.Unlock()
 
+	// The files are closed and removed without the lock, so that readers do not wait for the disk.
 	var errs []error
 	for _, s := range dead {
 		errs = append(errs, s.file().Close())

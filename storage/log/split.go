@@ -23,6 +23,7 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 			continue
 		}
 		for _, r := range p.snapshot().runs {
+			// Many partitions share an index file, so its members are collected first and resolved once.
 			if r.span != nil {
 				spanned[r.span.index] = spanned[r.span.index].or(r.span.members)
 			} else {
@@ -42,6 +43,7 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 	known := make(map[uint64]bool)
 	for _, s := range l.segments {
 		known[s.meta.ID] = true
+		// The content of a missing segment is unknown, so that segment counts as used.
 		if holds[s.meta.ID] || s.file() == nil {
 			used = append(used, s.meta)
 		} else {
@@ -49,6 +51,7 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 		}
 	}
 
+	// A remote segment that the log no longer lists is unused, unless a plan is still about to install it.
 	for _, plan := range l.plans {
 		known[plan.index] = true
 	}

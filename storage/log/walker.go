@@ -320,6 +320,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 			return batch, batch[record.HeaderSize:], nil
 		}
 
+		// Decompressed records are cached, so that further readers of the batch do not decompress it again.
 		r := &w.head[w.i]
 		records, err = l.cache.block(blockKey{l, blockRecords, r.body.index, int64(r.off)}, func() ([]byte, error) {
 			return record.Records(batch, l.decomp)
@@ -352,6 +353,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 		if err != nil {
 			return nil, w.undecodable(err)
 		}
+		// The cached value is the header followed by the decompressed records, like an uncompressed batch.
 		return append(batch[:record.HeaderSize:record.HeaderSize], records...), nil
 	})
 	if err != nil {

@@ -48,6 +48,7 @@ var _ raft.BatchingFSM = (*fsm)(nil)
 // The library counts a leader's entries toward the quorum before they are synced, so ApplyBatch first
 // waits for that sync. If it fails, the response to each entry is the error.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
+	// After a failed sync nothing is applied any more, because later entries would follow a gap.
 	if f.halted == nil {
 		f.halted = f.sync(logs[len(logs)-1].Index)
 	}
@@ -80,10 +81,12 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	f.dispatched.Store(applied)
 	if len(f.entries) > 0 {
 		f.machine.Apply(f.entries)
+		// The slice is reused, and must not keep the entries' data alive.
 		clear(f.entries)
 	}
 
 	f.applied.Store(applied)
+	// The library requires one response for each log. All responses are nil, so the slice is shared.
 	if n := len(logs); n > len(f.responses) {
 		f.responses = make([]any, n)
 	}

@@ -57,6 +57,7 @@ func (m *Manager) unreferenced(l *log.Log, list []garbage) (_ []garbage, current
 // collect deletes the objects that are due, and audits the store from time to time.
 func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 	c := &m.collector
+	// Another leader may have referred to the objects in between, so their delays begin again in a new term.
 	if c.term != term {
 		*c = collector{term: term, unrecorded: c.unrecorded}
 	}
@@ -78,6 +79,8 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 	}
 	unlisted, _ = m.unreferenced(l, unlisted)
 
+	// The map is rebuilt in each pass, so an object that is referred to again loses the time that it has
+	// waited.
 	dead := make(map[uint64]time.Time)
 	var due []garbage
 	for _, g := range unlisted {
@@ -92,6 +95,7 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 	}
 
 	c.dead = dead
+	// The orphans have waited in audit already. They fill what is left of this pass's limit.
 	n := min(len(c.orphans), maxDeleted-len(due))
 	due = append(due, c.orphans[:n]...)
 	c.orphans = c.orphans[n:]
@@ -131,6 +135,8 @@ func (m *Manager) deleteObjects(ctx context.Context, l *log.Log, term uint64, li
 // audit lists the objects of the data group. It finds the orphans, and the remote segments whose
 // objects are absent or have the wrong size.
 func (m *Manager) audit(ctx context.Context, l *log.Log) error {
+	// The expected objects are read before the listing. Otherwise a segment that is uploaded and recorded
+	// during the listing would look absent.
 	expected := make(map[string]log.SegmentMeta)
 	recorded := make(map[uint64]bool)
 	for _, r := range l.RemoteSegments() {
@@ -158,6 +164,7 @@ func (m *Manager) audit(ctx context.Context, l *log.Log) error {
 		}
 
 		unrecorded[o.Key] = since
+		// An unrecorded object may be an upload whose command is still to come, so a recent object stays.
 		if now.Sub(since) >= orphanAge && now.Sub(o.Modified) >= orphanAge {
 			orphans = append(orphans, garbage{id, o.Key})
 		}
@@ -173,6 +180,7 @@ func (m *Manager) audit(ctx context.Context, l *log.Log) error {
 	}
 	m.collector.unrecorded = unrecorded
 	m.collector.orphans, _ = m.unreferenced(l, orphans)
+	// The listing only raises a suspicion. Each of these segments gets a check of its own.
 	for _, meta := range expected {
 		m.suspect(meta, errors.New("the store does not list the object with its size"))
 	}

@@ -114,6 +114,8 @@ func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error
 	}
 
 	if err != nil {
+		// Only a file of zeros is an interrupted creation. Any other bad header is corruption, because the
+		// file may hold frames that were acknowledged.
 		zero, zerr := isZero(h, 0, size)
 		if zerr != nil {
 			return nil, false, fmt.Errorf("wal: %s: %w", name, zerr)
@@ -124,6 +126,7 @@ func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error
 		return nil, false, corrupt(name, 0, err.Error())
 	}
 
+	// A file gets its full size when it is created, so a shorter file has lost its end.
 	if want := reservedSize(head); size < want {
 		return nil, false, corrupt(name, size, fmt.Sprintf("the file ends here, but was created with %d bytes", want))
 	}

@@ -290,6 +290,7 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	if err := s.fs.MkdirAll(dir); err != nil {
 		return err
 	}
+	// An interrupted salvage may have left files here.
 	if err := s.clear(dir); err != nil {
 		return err
 	}
@@ -312,6 +313,7 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 				return errors.Join(err, w.Close())
 			}
 		}
+		// The loss is reported if the old log had entries beyond both the checkpoint and what was kept.
 		if last := max(base, next-1); g.next > g.floor && g.next-1 > last {
 			s.loss.Groups = append(s.loss.Groups, GroupLoss{Group: id, Last: last, Seen: g.next - 1})
 		}
@@ -320,6 +322,8 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
+	// The new files move in before the old ones move out, so a crash never leaves a directory that looks like
+	// an empty log.
 	if !empty {
 		err = s.moveIn(dir)
 	}

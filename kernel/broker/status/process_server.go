@@ -61,6 +61,7 @@ func (s *processServer) Connections(_ context.Context, req *statuspb.Connections
 			Closing: c.Closing, ConsumerCount: int32(len(consumers)),
 		}
 
+		// Name is always the pair of addresses. The adapter's own name is sent only if it differs.
 		if info.Name != name {
 			x.GivenName = []byte(info.Name)
 		}

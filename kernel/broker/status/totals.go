@@ -97,6 +97,8 @@ func (c *totalsCache) merge(now time.Time, responses []*statuspb.NodeTotals, loc
 
 		c.remember(r.Traffic)
 		for name, m := range r.Traffic[0].Protocols {
+			// Rates come only from this response. Counts are added below from all remembered runs, so that
+			// the totals do not fall when a node restarts or does not answer.
 			t.Measure.Add(&statuspb.Measure{Rates: m.Rates})
 			if p := kernel.Protocol(name); p != "" {
 				t.Protocols[p] = cmp.Or(t.Protocols[p], &statuspb.Measure{})
@@ -113,6 +115,8 @@ func (c *totalsCache) merge(now time.Time, responses []*statuspb.NodeTotals, loc
 
 	var depth counts
 	for _, loc := range locations {
+		// A data group that did not answer keeps its last figures, so that its messages do not seem to
+		// vanish.
 		if groups[loc] == nil {
 			groups[loc] = c.groups[loc]
 			if loc.Group != 0 {

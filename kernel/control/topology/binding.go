@@ -81,6 +81,7 @@ func authorOf(b *catalog.Binding) routing.Author {
 func (c *Client) bind(b kernel.Binding, choose func(stored kernel.Binding, old *catalog.Binding) routing.Author) error {
 	var added bool
 	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
+		// The change may run more than once, so each run starts afresh.
 		added, b = false, binding.Binding
 		x, err := c.bindingSource(ch, &b)
 		if err != nil {
@@ -92,6 +93,7 @@ func (c *Client) bind(b kernel.Binding, choose func(stored kernel.Binding, old *
 
 		old, exists := ch.state.StoredBinding(&binding)
 		author := choose(b, old)
+		// An existing binding is written again only if its author changes.
 		if exists && author == authorOf(old) {
 			ch.found(bindingKey(&binding))
 			return nil
@@ -107,6 +109,7 @@ func (c *Client) bind(b kernel.Binding, choose func(stored kernel.Binding, old *
 
 		binding.Author, binding.ByRule = author.Owner, author.ByRule
 		ch.add(catalog.PutBinding{Binding: binding})
+		// A provisional queue must not expire once a binding leads to it.
 		if t, ok := ch.state.Topic(binding.Tenant, kernel.Plain, b.Queue); ok && !b.ToExchange {
 			ch.keep(t.ID)
 		}

@@ -56,6 +56,8 @@ func (c *Client) allowExchangeLog(exchange, topic string) error {
 // CreateTopic, CodeNotFound, and CodePrecondition if the topic is a queue.
 func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) {
 	l := catalog.ExchangeLog{Tenant: c.tenant.Name(), Exchange: spec.Exchange, Topic: spec.Topic.Name, Owner: cmp.Or(spec.Owner, c.Owner())}
+	// A log acts with its owner's permissions, so only an administrator may name another owner. Only the name
+	// is taken over, because an owner can also carry permissions of its own.
 	if !c.operator && l.Owner != c.Owner() {
 		if err := c.AllowTag(kernel.TagAdministrator); err != nil {
 			return false, err
@@ -89,6 +91,7 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 			return err
 		}
 
+		// A repeated import must not stop a log that runs with the kept rules of a disabled administrator.
 		if c.operator && sameTopic && c.s.view.Directory().StaysKept(old.Owner, l.Owner, l.Tenant) {
 			l.Owner = old.Owner
 		}

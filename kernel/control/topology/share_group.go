@@ -109,6 +109,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 
 	err = c.s.update(ctx, c.tenant, func(ch *change) (err error) {
 		ch.lock(lockTopic, addr.Topic)
+		// The catalog may have changed since the check above, so the lookup is repeated under the lock.
 		if addr, err = c.shareGroupAddress(ch.state, consuming, spec.Group, spec.Topic); err != nil {
 			return err
 		}
@@ -134,6 +135,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		return shareGroup{}, err
 	}
 
+	// The group may have been deleted again since the commit.
 	g, ok := findGroup(c.s.view.State(), addr)
 	if !ok {
 		return g, errClosed

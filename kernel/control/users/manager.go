@@ -212,6 +212,8 @@ func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
 	if !known && spec.Password == nil && spec.PasswordHash == nil {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User, "admin.user requires admin.password or admin.password_hash")
 	}
+	// Hashing a password gives a new salt each time, so the password is checked against the stored hash.
+	// Otherwise every start would write the user again.
 	if known && old.HasTag(kernel.TagAdministrator) && spec.PasswordHash == nil &&
 		(spec.Password == nil || (len(old.Scram) > 0 && auth.CheckPassword(old.Password, admin.Password))) {
 		return nil, nil
@@ -224,6 +226,7 @@ func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
 	}
 
 	if known {
+		// The configuration sets only the password and the administrator tag. The user keeps everything else.
 		u.Tags, u.Quotas = old.Tags, old.Quotas
 		u.Roles = old.Roles
 		if !old.HasTag(kernel.TagAdministrator) {

@@ -41,6 +41,7 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 
 	if !s.asked {
 		s.asked = true
+		// The first answer has the user's salt, so this node's copy of the users must be current.
 		if err := s.m.awaitLease(ctx); err != nil {
 			return nil, false, err
 		}
@@ -68,8 +69,10 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 		attempt.Cancel()
 		return nil, false, errLoginCanceled(canceled)
 	case err != nil:
+		// A malformed proof counts as a failed attempt, so that it cannot be used to avoid the throttle.
 		_ = s.m.logins.failed(ctx, attempt, s.user, s.remote)
 		return nil, false, kernel.NewError(kernel.CodeInvalid, "%v", err)
+	// The user may have been deleted or restricted since the first message.
 	case !ok || !s.stillAllowed():
 		return nil, false, s.m.logins.failed(ctx, attempt, s.user, s.remote)
 	}

@@ -66,12 +66,14 @@ func (l *Leader) run() {
 
 	h := l.host
 	start := h.startLock(l.location.Group)
+	// A leadership transfer may hold the lock for a while, so the leadership is checked again afterwards.
 	start.Lock()
 	if l.ctx.Err() != nil || !leads(l.store) {
 		start.Unlock()
 		return
 	}
 
+	// Consumers of an earlier leader on another node may be about to join this one.
 	if h.hasPeers(l.store) {
 		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
 	}
@@ -82,6 +84,7 @@ func (l *Leader) run() {
 		fn(l)
 	}
 
+	// The leader becomes reachable last, so that no request arrives before the services have seen it.
 	h.router.Register(l.ctx, l.location, &datagrouppb.Group_ServiceDesc, service{l})
 	h.groups.SetLocal(l.ctx, l.location, l)
 	start.Unlock()
@@ -95,6 +98,7 @@ func (l *Leader) run() {
 		h.workers.Go(l.forwarding.run)
 	}
 
+	// verify returns only when the term ends.
 	l.verify()
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,6 +22,8 @@ type RecordState struct {
 // up to maxReplays of its stream and replay consumers. It waits for the store's shard once.
 func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []int64, maxReplays int) [][]RecordState {
 	details := l.store.Details(id, partition, offsets, kernel.Millis())
+	// The store names the holder of a record only by its store.Consumer. The connection and the tag are in
+	// the leader's consumer, which the loop below finds.
 	holders := make(map[*store.Consumer]*consumer)
 	for _, d := range details {
 		holders[d.Consumer] = nil
@@ -53,6 +55,7 @@ func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []
 		}
 		states[i] = append(states[i], s)
 	}
+	// A replay consumer does not use the share group's window, so its own floor gives the state.
 	for _, r := range readers {
 		for _, p := range r.progress() {
 			if p.Partition != partition {

@@ -247,6 +247,7 @@ func (r *replayReader) run() {
 		var retry <-chan time.Time
 		switch r.round() {
 		case waitNothing:
+			// More can be read at once. Waking instead of looping lets the checks below run between rounds.
 			r.Wake()
 		case waitRetry:
 			retry = time.After(replayRetry)
@@ -269,6 +270,7 @@ func (r *replayReader) run() {
 		}
 		unwatch = unwatch[:0]
 
+		// A select picks any ready case, so the wait above may have missed the end of the reader.
 		select {
 		case <-r.stop:
 			return

@@ -153,9 +153,12 @@ func (b *Backup) list() error {
 			b.Files[len(b.Files)-1].Checksum = s.Checksum
 			continue
 		}
+		// Another replica may still have the missing segment. A backup without that segment would lose
+		// records that the cluster has not lost.
 		if !b.group.alone() && !b.group.fetcher.NoCopy(s.ID) {
 			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
 		}
+		// An operator has accepted this loss, so the backup carries the marker in place of the segment.
 		if slices.Contains(records.MarkedLost(), s.ID) {
 			add(0, "segments", log.LostName(s.ID))
 			continue

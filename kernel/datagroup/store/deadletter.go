@@ -182,6 +182,7 @@ func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending [
 		}
 
 		w := sg.window(g.partition)
+		// The partition or the record has gone since the record died, so there is nothing to forward.
 		if w == nil || w.Settled(g.offset) {
 			taken++
 			sg.deadLetterBytes -= g.size
@@ -195,6 +196,8 @@ func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending [
 
 		v, err := w.peekCursor.Next()
 		if err != nil {
+			// The record is not known to be corrupt, and a later read may succeed, so the record stays in the
+			// list.
 			if log.AsDecodeError(err) == nil {
 				w.part.awaitReadable(err)
 				s.postpone(sg)
@@ -204,6 +207,7 @@ func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending [
 		}
 
 		taken++
+		// The cursor passes over deleted records, so another offset means that this record no longer exists.
 		if err != nil || v == nil || v.Offset != g.offset {
 			sg.deadLetterBytes -= g.size
 			s.archiveAll(sg, []pendingDeadLetter{g})

@@ -98,6 +98,7 @@ func newReplica(cfg Config) *Replica {
 	rep.fetcher.Peers = func() bool { return !rep.alone() }
 	rep.fetcher.IsLeader = func() bool { return rep.leading.Load() != 0 }
 	rep.fetcher.Now = rep.clock.mono
+	// The state machine needs the shards for its dispatcher, so the shards get its methods only now.
 	for _, s := range rep.shards {
 		s.isFenced = rep.fsm.IsFenced
 		s.shareGroupInfo = rep.fsm.ShareGroupInfo

@@ -122,6 +122,7 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	if opt.Replay != nil {
 		size += filterBytes(opt.Replay.Filter)
 	}
+	// The tenant is charged before the join, so that a refused consumer never receives a message.
 	memory := s.client.Tenant().Account()
 	if err := memory.Charge(account.Consumers, size); err != nil {
 		return nil, err
@@ -131,6 +132,7 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	c.SetPrefetch(opt.Prefetch)
 	if to != nil {
 		c.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle, pacer: pacer{meter: s.meter}}
+		// The wrapper must implement kernel.Holder exactly if the receiver does.
 		if h, ok := to.(kernel.Holder); ok {
 			to = countingHolder{c.receiver, h}
 		} else {
@@ -143,6 +145,7 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	if err != nil {
 		memory.Add(account.Consumers, -size)
 	}
+	// The leader refuses a join with this code because of an exclusive consumer. The text is RabbitMQ's.
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		name := metacache.QueueName(t.Address)
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, s.client.Tenant().Name())

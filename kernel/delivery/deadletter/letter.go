@@ -34,6 +34,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 		l.more = amqpmessage.CC(a.table)
 	}
 
+	// The history records the address that the message had before the dead-letter key replaces it.
 	death := kernel.Death{
 		Queue: metacache.QueueName(f.Address), Reason: from.Reason, Time: now,
 		Exchange: a.exchange, RoutingKeys: append([]string{a.key}, l.more...), Expiration: a.ttl(v),
@@ -56,12 +57,14 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 		l.add(kernel.HeaderTable, l.table)
 	}
 
+	// The dead letter is stored in a batch that the broker encodes, which would hide where it came from.
 	if !v.IsBrokerEncoded() {
 		l.add(kernel.HeaderFromKafka, []byte("1"))
 	}
 	first := l.copy(v)
 	l.deaths = kernel.AddDeath(l.deaths, death)
 	l.add(kernel.HeaderDeath, kernel.AppendDeaths(nil, l.deaths))
+	// first is true if the message has died before. The headers of its first death were then copied.
 	if !first {
 		l.add(kernel.HeaderFirstDeathQueue, []byte(death.Queue))
 		l.add(kernel.HeaderFirstDeathReason, []byte(death.Reason))

@@ -118,6 +118,8 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	req.Forward = a.forward
 
 	err := a.group.Append(req, done, token)
+	// Other publishers may take the room that this one has waited for. That is a reason to wait again, and
+	// not to fail the publish.
 	for app.mayRetry(err) {
 		if err = app.awaitRoom(a.group); err != nil {
 			break
@@ -125,6 +127,7 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 		err = a.group.Append(req, done, token)
 	}
 
+	// The request is reused, and must not keep the publisher's buffers alive.
 	req.Record = nil
 	req.Batch = nil
 	req.Puts = nil

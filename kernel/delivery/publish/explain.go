@@ -50,6 +50,7 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	}
 
 	table := t.Table()
+	// A delayed message is routed again when it is due. Without the header, the probe shows that later route.
 	r := *p.Record
 	r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kernel.Header) bool { return h.Key == kernel.HeaderDelay })
 
@@ -84,6 +85,7 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 		x.Logs = append(x.Logs, ExplainedLog{l.ExchangeLog, slices.Contains(logs.withheld, l.ExchangeLog)})
 	}
 
+	// The topics of the exchange logs themselves are in x.Logs already.
 	x.Topics = append(m.Topics, slices.DeleteFunc(logs.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })...)
 	x.Inboxes = m.Inboxes
 	for _, inbox := range logs.Inboxes {

@@ -200,6 +200,7 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		p.sink.confirmed.Store(&p.counters.Confirmed)
 	}
 
+	// The route of the key is not enough if the message's content or further keys also decide.
 	if route.dynamic || len(opt.Keys) > 0 {
 		if err := p.client.AllowKeys(table, exchange, opt.Keys...); err != nil {
 			return 0, err
@@ -214,6 +215,8 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		route = p.existingReplies(route, opt.Mandatory)
 	}
 	routed := route.matched > 0 || p.opt.Retain
+	// Only the leader of an inbox knows whether a subscription matches. Asking takes a round trip, so only a
+	// mandatory publish asks, which must be returned if nothing matches.
 	if opt.Mandatory && route.onlyInboxes() && !p.opt.Retain {
 		if routed, err = p.s.askInboxes(route.inboxes); err != nil {
 			return 0, err
@@ -232,6 +235,8 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		return 0, nil
 	}
 
+	// A publish to a queue that nobody has declared may create a provisional queue; see Client.Provision. The
+	// message is then routed again, with the table that has the new queue.
 	if route.noQueue && !opt.Mandatory && p.client.May(kernel.Configure, topology.KindQueue, key) {
 		if err := p.client.Provision(key); err != nil {
 			return 0, err

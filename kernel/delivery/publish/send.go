@@ -15,6 +15,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	p.retry, done = p.checkRetry(route, done)
 	p.appends = route.appends(p.appends, p.s, r, p.opt.ID)
 	awaitsNodes := route.reliableLink && p.sink.confirms && !transient.AtMostOnce(r)
+	// The appends come first, so that no subscriber receives a message whose publish is refused at once.
 	j, err := p.store(route, r, awaitsNodes, done, token)
 	appends := len(p.appends)
 	clear(p.appends)
@@ -30,6 +31,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	if len(route.logs.withheld) > 0 {
 		p.s.reportWithheld(route.logs.withheld)
 	}
+	// Non-durable subscribers cannot drop duplicates, so they do not get a resent or retried publish again.
 	if len(route.live)+len(route.replies) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
 		var receipt transient.Receipt
 		if awaitsNodes {
@@ -46,6 +48,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	}
 	p.observe(route, r)
 
+	// Without a joint and without an append, nothing else would report the outcome.
 	if j != nil {
 		j.Release()
 	} else if appends == 0 {

@@ -123,6 +123,7 @@ func (s *Service) Close() {
 // watch implements metacache.Watcher.
 func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	var scopes []Scope
+	// nil stands for a new snapshot of the catalog, in which anything may have changed.
 	if changes == nil {
 		clear(s.withRate)
 		eachScope(after, func(scope Scope, _ kernel.Quotas) { scopes = append(scopes, scope) })
@@ -170,6 +171,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 		}
 	}
 
+	// The catalog's revision serves as the version. nil lets publishers skip the rates altogether.
 	if len(s.withRate) == 0 {
 		s.rateVersion.Store(nil)
 	} else {

@@ -40,11 +40,14 @@ func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *M
 			continue
 		}
 		m.Err = c.classify(err)
+		// A refusal concerns one message. Any other failure ends the batch, so that later messages do not
+		// overtake this one.
 		if !isRefusal(m.Err) {
 			break
 		}
 	}
 
+	// The publishes are counted only now, and once. Outcomes that came earlier have made the count negative.
 	for c.add(started) > 0 {
 		started = 0
 		select {

@@ -347,6 +347,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	isLog := limits != nil && (limits.Stream || (limits.KeepExpired && t.spec.Source.Protocol != MQTT))
 	t.sourceTopic, t.checksExpiry = topic.ID, !isLog && !t.spec.IsMove()
 
+	// A shovel joins its source as a consumer. A move scans the log instead; see scanSource.
 	switch {
 	case t.spec.IsMove():
 	case topic.Spread != nil:
@@ -372,6 +373,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	if err := scan.start(ctx, t.progress.Next, t.progress.End); err != nil {
 		return nil, err
 	}
+	// The end is remembered, so that a move that is opened again does not take messages that came later.
 	t.update(func() { t.progress.End = scan.end })
 	return scan, nil
 }

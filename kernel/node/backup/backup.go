@@ -244,6 +244,7 @@ func (j *job) run() error {
 	for _, in := range created {
 		j.meter.total += in.Size
 	}
+	// The total is complete now, and is reported before the first file is copied.
 	j.meter.advance(0)
 
 	for _, in := range created {
@@ -262,6 +263,7 @@ func (j *job) run() error {
 	encoded, err := m.encode()
 	if err != nil {
 		return err
+	// The manifest comes last, so that an interrupted backup cannot be taken for a complete one.
 	}
 	return j.to.commit(encoded)
 }

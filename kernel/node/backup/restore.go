@@ -135,12 +135,14 @@ func (r *restoreJob) run() error {
 		}
 	}
 
+	// These segments were corrupt or missing at the source already, so no replica could supply them.
 	for _, name := range r.from.manifest.Corrupt {
 		if err := log.MarkLost(r.FS, path.Join(r.Dir, name)); err != nil {
 			return fmt.Errorf("data directory: %w", err)
 		}
 	}
 
+	// The files must be durable before node.json says that the restore is complete.
 	for dir := range dirs {
 		if err := r.FS.SyncDir(dir); err != nil {
 			return fmt.Errorf("data directory: %w", err)

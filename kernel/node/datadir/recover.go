@@ -340,6 +340,8 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 		return err
 	}
 
+	// index is that of the newest usable checkpoint, and aside describes the corrupt ones. The group cannot
+	// be rebuilt if entries are missing between the checkpoint and the log, or if neither is left.
 	broken := first > index+1 || (first == 0 && index == 0 && len(aside) > 0)
 	for _, a := range aside {
 		lost := ""
@@ -359,6 +361,7 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 		}
 
 		for _, sub := range []string{"", "checkpoints", "keys", "segments"} {
+			// The catalog keeps its files in dir itself, and a data group in the subdirectories.
 			if (group == metasvc.CatalogGroup && sub != "") || (group != metasvc.CatalogGroup && sub == "") {
 				continue
 			}
@@ -367,10 +370,13 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 			}
 		}
 	case last > 0 && last < index:
+		// The checkpoint contains all of these entries, and the log could not continue after it without a
+		// gap.
 		r.found(path.Join(r.dir, WALDir), fmt.Sprintf("the log of %s ends at %d, before its checkpoint at %d: newer files are missing", name, last, index),
 			fmt.Sprintf("%s: entries from %d on", name, index+1))
 		return g.DeleteRange(first, last)
 	case last == 0 && index == 0 && len(r.out.Findings) > 0:
+		// An empty log is normal by itself. It counts as a loss, here and below, only beside other findings.
 		lost := name + ": everything"
 		if group == metasvc.CatalogGroup {
 			lost += ", and with it all messages"

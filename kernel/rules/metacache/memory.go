@@ -142,6 +142,8 @@ func bindingSize(b *catalog.Binding) int64 {
 // eachGrowth calls fn with the bytes by which changes grow or shrink the objects of a tenant. changes
 // is a catalog.Result's, and leads from before to after.
 func eachGrowth(before, after *catalog.State, changes []catalog.Op, fn func(tenant string, bytes int64)) {
+	// An operation on a binding has all that gives the binding's size. Other operations may replace an
+	// object, or change one twice, so those objects are collected and measured once in each state.
 	changed := make(map[object]struct{})
 	add := func(o object) { changed[o] = struct{}{} }
 	for _, op := range changes {
@@ -157,6 +159,7 @@ func eachGrowth(before, after *catalog.State, changes []catalog.Op, fn func(tena
 		case catalog.PutTopic:
 			id := op.Topic.ID
 			add(object{kind: topicObject, topic: id})
+			// The size of a share group depends on the number of its topic's partitions.
 			if old, ok := before.TopicByID(id); ok && old.Partitions != op.Topic.Partitions {
 				before.ShareGroupsOf(id, func(g *catalog.ShareGroup) { add(object{kind: shareGroupObject, topic: id, name: g.Address.Group}) })
 			}

@@ -59,6 +59,7 @@ func (f *file) parseLists(content []byte, issuers []*x509.Certificate) error {
 		return err
 	}
 
+	// A file without PEM blocks holds one list in DER.
 	if blocks == nil {
 		blocks = [][]byte{content}
 	}
@@ -81,6 +82,7 @@ func (f *file) parseLists(content []byte, issuers []*x509.Certificate) error {
 		lists[key].add(list)
 	}
 
+	// Losing a list, or going back to an older one, would make revoked certificates valid again.
 	for _, c := range issuers {
 		switch old, next := f.lists[keyOf(c)], lists[keyOf(c)]; {
 		case old == nil:

@@ -90,6 +90,7 @@ func (s *Store) Reload() error {
 			s.files[path] = f
 		}
 
+		// The stamp is taken before the read, so that a change during the read is noticed later.
 		f.stamp = filestamp.Of(path)
 		content, err := os.ReadFile(path)
 		if err == nil {
@@ -113,6 +114,7 @@ func (s *Store) Reload() error {
 		}
 	}
 
+	// The cluster's CA signs the certificates of nodes, which must not be able to log in as clients.
 	if s.cfg.ClusterCA != "" {
 		for _, c := range load(s.cfg.ClusterCA, (*file).parseCertificates).certificates {
 			t.barred[keyOf(c)] = errClusterCA

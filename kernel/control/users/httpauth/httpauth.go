@@ -325,6 +325,7 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 	}
 
 	resp, err := b.client.Do(req)
+	// The text of a url.Error has the URL, whose query may hold the password.
 	if withURL, ok := errors.AsType[*url.Error](err); ok {
 		err = withURL.Err
 	}
@@ -333,6 +334,8 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 	}
 
 	b.answered.Store(new(time.Now()))
+	// The extra byte shows that an answer is too long. Such an answer allows nothing, because its list of
+	// tags would be cut off.
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err = cmp.Or(err, resp.Body.Close()); err != nil {
 		return answer{}, fmt.Errorf("response of %s: %w", req.URL.Host, err)

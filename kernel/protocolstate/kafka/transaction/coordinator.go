@@ -62,6 +62,7 @@ func (c *coordinator) load() error {
 			return err
 		}
 
+		// New offsets must be ordered after all that earlier terms have stored.
 		for _, g := range r.Groups {
 			for _, o := range g.Offsets {
 				c.order.Store(max(c.order.Load(), o.Order))
@@ -70,6 +71,7 @@ func (c *coordinator) load() error {
 
 		c.ids.replace(e, r, false)
 		c.ids.release(e)
+		// A decision is final, but the earlier coordinator may not have written all of its markers.
 		if decided(r) {
 			if err := c.commits.begin(ctx, r); err != nil {
 				return err

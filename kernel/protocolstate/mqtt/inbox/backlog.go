@@ -31,6 +31,7 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 		return nil, nil
 	}
 
+	// The session may change its subscriptions while mu is released.
 	subs = slices.Clone(subs)
 	b.mu.Unlock()
 	err := b.awaitIndex(ctx)
@@ -58,6 +59,7 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 	}
 
 	for i, sub := range subs {
+		// countUnread releases mu, so the loop needs its own copy of the parts.
 		for _, part := range slices.Clone(s.parts(sub.Number)) {
 			all, plain, err := b.countUnread(s, part, p)
 			if err != nil {

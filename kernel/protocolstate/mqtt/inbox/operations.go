@@ -373,11 +373,13 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 			b.done(s)
 		}
 		b.mu.Unlock()
+		// Consumers are ended last, because consumer.end must not be called with mu held.
 		for _, c := range ended {
 			c.end(errFenced)
 		}
 	}()
 
+	// The backlogs are counted before any session is changed, because counting releases mu and can fail.
 	for _, clientID := range clientIDs {
 		s, err := b.use(clientID)
 		if err != nil {
@@ -422,6 +424,7 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 		delete(b.moved, s)
 	}
 
+	// The writes have no values, so they delete their keys.
 	if err := b.commit(writes, more); err != nil {
 		return 0, err
 	}

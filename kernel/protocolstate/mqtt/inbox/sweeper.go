@@ -348,6 +348,7 @@ func (sw *sweeper) scan(now int64) (first int64, expiring []*filter) {
 	sw.changed = false
 	sw.nextDue = never
 
+	// The log is needed from the watermark on, because the stored blocks lack the later records.
 	first = sw.watermark.Load()
 	if len(sw.passed) > 0 {
 		first = min(first, sw.passed[0].First)
@@ -385,6 +386,8 @@ func (sw *sweeper) scan(now int64) (first int64, expiring []*filter) {
 	sw.grown = sw.grown || sw.added
 	sw.added = false
 	widest := int64(sw.widest)
+	// largest is an upper bound. No session has more than all lists together, or more than the longest list
+	// once for each of its subscriptions.
 	sw.largest = usage{min(total.entries, widest*longest.entries), min(total.bytes, widest*longest.bytes)}
 	return first, expiring
 }

@@ -145,6 +145,7 @@ func (m *manager) answers(ctx context.Context, id kernel.ProcessID) bool {
 
 // attach makes the caller the session's holder, unless it already is.
 func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
+	// The caller repeats a request whose answer was lost. That must not end the caller's own attachment.
 	repeated := r.Attachment.Is(req.Holder.Attachment)
 	epoch := r.Epoch
 	if !repeated {
@@ -159,6 +160,8 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		return nil, err
 	}
 
+	// The data groups are fenced before the new epoch is stored, so that the previous attachment can no
+	// longer change the QoS 2 state that the response reports.
 	groups, err := r.fence(ctx, epoch, r.Groups)
 	if err != nil {
 		return nil, err
@@ -184,6 +187,7 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 	}
 
 	var state inbox.State
+	// The record and the inbox's new epoch are stored in one commit, so that a crash cannot separate them.
 	if r.Durable {
 		err = r.commitWith(func(more []kernel.KV) (err error) {
 			state, err = r.m.inboxes.Attach(r.m.ctx, r.inbox(), epoch, more)

@@ -107,6 +107,8 @@ func (l listing) Describe(ctx context.Context, req *sessionpb.DescribeRequest) (
 	if req.Subscriptions {
 		wait = singleBacklogWait
 	}
+	// Counting a large backlog is slow, so all counts share one deadline. A session whose count is late is
+	// still described, and marked as incomplete.
 	counting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 

@@ -141,6 +141,8 @@ func (r *record) admit(ctx context.Context, what resource, owner string, n int64
 		admitted = n
 		err = nil
 		for _, q := range quotas {
+			// If the room in a quota is not known yet, the request waits and then checks all quotas again. It
+			// need not wait if another quota admits nothing anyway.
 			room, wait := m.room(q, n, arrival)
 			if wait != nil {
 				pending = wait

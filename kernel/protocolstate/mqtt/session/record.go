@@ -65,12 +65,15 @@ func (r *record) commit(more ...kernel.KV) error {
 // commitWith stores the record, its entry in the index of due work, and more. write may be nil.
 func (r *record) commitWith(write writer, more []kernel.KV) error {
 	for {
+		// RetryAt puts a record with an outbox or a cleanup into the index, so that the work survives this
+		// term.
 		if !r.Ended && len(r.Outbox) == 0 {
 			r.RetryAt = 0
 		} else if r.RetryAt == 0 {
 			r.RetryAt = r.m.cfg.Now().UnixMilli()
 		}
 
+		// A record without an epoch and without an outbox is empty, so its key is deleted.
 		put := kernel.KV{Key: r.key()}
 		if r.Epoch != 0 || len(r.Outbox) > 0 {
 			put = encode(put.Key, r.Session)
@@ -84,6 +87,7 @@ func (r *record) commitWith(write writer, more []kernel.KV) error {
 			puts = append(puts, kernel.KV{Key: next.key(r.name), Value: []byte{}})
 		}
 
+		// If the write fails, the stored record is unknown and must be read again.
 		r.entry.stored = nil
 		err := r.put(write, puts)
 		switch tooLarge := kernel.CodeOf(err) == kernel.CodeTooLarge; {
@@ -96,6 +100,8 @@ func (r *record) commitWith(write writer, more []kernel.KV) error {
 			}
 			return nil
 		case tooLarge && len(r.ResumeState)+len(r.PacketIds) > 0:
+			// A record that is too large is written again with less: first without the resume state, and then
+			// without the oldest messages of its outbox.
 			r.dropResumeState()
 		case tooLarge && len(r.Outbox) > 1:
 			r.dropMessage(err)

@@ -174,6 +174,8 @@ func (s *Session) restore(res *sessionpb.AttachResponse) {
 
 	s.resumed = &Resumed{State: res.ResumeState}
 	s.inbox.locate(res.InboxTopic, res.InboxRevision)
+	// A delivery names its subscription only by a share group or by a number in the inbox. These maps lead
+	// from both to the filter.
 	filters := make(map[kernel.ShareGroupAddress]string)
 	numbered := make(map[int32]string)
 	s.subs.grow(len(res.Subscriptions))
@@ -201,6 +203,7 @@ func (s *Session) restore(res *sessionpb.AttachResponse) {
 			s.resumed.Deliveries = append(s.resumed.Deliveries, Delivery{d.Kernel(), filters[d.Group.Kernel()]})
 		}
 	}
+	// The deliveries come from several data groups, and must be resent in their original order.
 	slices.SortFunc(s.resumed.Deliveries, func(a, b Delivery) int { return cmp.Compare(a.Count, b.Count) })
 }
 

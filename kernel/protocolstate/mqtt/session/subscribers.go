@@ -71,6 +71,7 @@ func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 		return err
 	}
 
+	// The session records are read after the scan, and only for the subscriptions that match.
 	for _, sub := range matches {
 		r := record{m: s.m, name: name{string(s.req.Tenant), string(sub.ClientId)}, entry: &entry{}}
 		if err := r.read(); err != nil {

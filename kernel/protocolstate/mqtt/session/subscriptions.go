@@ -234,6 +234,7 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 		return r.commit(puts...)
 	}
 
+	// The record is written in the inbox's commit, so that a crash cannot leave the two in disagreement.
 	var state inbox.State
 	err := r.commitWith(func(more []kernel.KV) (err error) {
 		state, err = r.m.inboxes.Subscribe(r.m.ctx, r.inbox(), r.Epoch, private, more)
@@ -245,6 +246,7 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 
 	res.InboxTopic = state.Topic[:]
 	res.InboxRevision = state.Revision
+	// The inbox returns only the private subscriptions, in the order in which it got them.
 	numbered := state.Subscriptions
 	for i, sub := range subs {
 		if sub.GetInbox() {

@@ -222,6 +222,8 @@ func (m *Machine) applyCommand(body []byte) error {
 	case cmdQoS2:
 		m.applyQoS2(d)
 	case cmdPutIfStored:
+		// An entry's earlier batch may have been dropped as a duplicate or as fenced. The writes that belong
+		// to that batch are then dropped too.
 		if _, dropped := slices.BinarySearch(m.dropped, d.Uint()); !dropped && d.Err() == nil {
 			m.writeKV(d.B)
 		}

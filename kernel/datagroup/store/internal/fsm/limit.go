@@ -88,6 +88,7 @@ func (t *Topic) measure(now int64) {
 			continue
 		}
 		include(l.MessageTTL)
+		// Earlier TTLs count too, because records that arrived under them may still be in the queue.
 		for _, s := range g.ttlHistory {
 			include(s.TTL)
 		}
@@ -95,6 +96,7 @@ func (t *Topic) measure(now int64) {
 		provisional = provisional || l.Provisional
 	}
 
+	// A provisional queue may get any TTL when it is declared, so arrival times are tracked already.
 	switch {
 	case !provisional:
 	case ttl.marks == 0:
@@ -108,6 +110,7 @@ func (t *Topic) measure(now int64) {
 		case ttl.marks == 0:
 			p.Arrivals.reset(untimed)
 		case p.Arrivals.last == untimed:
+			// The records that exist have no tracked arrival time, so they count as arriving now.
 			p.Arrivals.reset(now)
 		}
 		p.ttl = ttl
