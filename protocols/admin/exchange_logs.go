@@ -50,6 +50,7 @@ func getExchangeLog(c *caller, req *api.ObjectPath) (*api.ExchangeLog, error) {
 // replaces another user's. Partitions and retention also apply to an existing topic.
 func putExchangeLog(c *caller, req *api.PutExchangeLogRequest) (api.PutResult, error) {
 	vhost, exchange := req.VHost, definitions.ExchangeName(req.Name)
+	// A request without a topic keeps the log's current topic, and does not go back to the default.
 	if old := c.s.exchangeLog(vhost, exchange); old != nil {
 		req.Body.Topic = cmp.Or(req.Body.Topic, old.Topic)
 	}
@@ -68,6 +69,7 @@ func putExchangeLog(c *caller, req *api.PutExchangeLogRequest) (api.PutResult, e
 	err = c.withConn(vhost, func(conn *broker.Conn) (err error) {
 		topic, existed := conn.Topic(spec.Name)
 		grow := existed && req.Body.Partitions != nil && topic.Partitions != spec.Partitions
+		// The new count is only checked here, so that an invalid count fails before the log is changed.
 		if grow && topic.Log {
 			if err := conn.AddPartitions(spec.Name, spec.Partitions, true); err != nil {
 				return err

@@ -42,6 +42,7 @@ func findMessages(c *httpCaller, req *api.FindRequest) error {
 		return err
 	}
 
+	// Without the monitoring tag, the result names only the user's own MQTT sessions.
 	if !c.hasRole(api.RoleMonitoring) {
 		query.SessionOwner = c.user.Name
 	}
@@ -50,6 +51,7 @@ func findMessages(c *httpCaller, req *api.FindRequest) error {
 		if err != nil {
 			return err
 		}
+		// The copies use the result's memory, so the response is written within this function.
 		defer result.Release()
 
 		copies := make([]api.FoundCopy, len(result.Copies))

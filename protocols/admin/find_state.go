@@ -12,6 +12,7 @@ import (
 
 // addCopyStates sets the groups of copies, which describe found.
 func (c *caller) addCopyStates(vhost string, copies []api.FoundCopy, found []status.Copy) {
+	// The connections and the Kafka groups are fetched once for all copies, because that asks other nodes.
 	var ids []uint64
 	for i := range found {
 		for _, g := range found[i].Groups {
@@ -47,6 +48,7 @@ func (c *caller) addCopyStates(vhost string, copies []api.FoundCopy, found []sta
 			})
 		}
 		if hasKafkaReaders(found[i]) {
+			// The copy is still listed if the Kafka groups are unavailable, and is marked as incomplete.
 			fc.Incomplete = fc.Incomplete || kafkaErr != nil
 			addKafkaStates(fc, kafkaGroups)
 		}

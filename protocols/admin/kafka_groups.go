@@ -51,6 +51,8 @@ func (c *caller) allKafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 		return nil, err
 	}
 
+	// Each topic is measured once, however many groups have offsets in it. Offsets of deleted topics are
+	// ignored.
 	var topics []status.Topic
 	index := map[kernel.TopicID]int{}
 	for _, g := range stored {
@@ -83,6 +85,7 @@ func (c *caller) allKafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 		if g.Metadata != nil && c.s.cfg.KafkaMembers != nil {
 			members = c.s.cfg.KafkaMembers(g.Metadata)
 		}
+		// Without metadata and without an offset in an existing topic, nothing of the group is left to show.
 		if g.Metadata != nil || len(d.offsets) > 0 {
 			d.fill(members)
 			groups = append(groups, d)

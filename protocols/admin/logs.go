@@ -57,9 +57,11 @@ func getLog(c *caller, req *api.LogPath) (*api.Log, error) {
 
 	t = c.measureTopics([]status.Topic{t})[0]
 	info := api.Log{Topic: c.describeTopic(&t), Bounds: c.describePartitions(&t), Groups: []api.LogGroup{}}
+	// Topics of different kinds can have the same name. Only a plain topic lists the groups of them all.
 	groups := slices.DeleteFunc(c.s.status.ShareGroupsOfTopic(addr.Tenant, addr.Topic), func(g status.ShareGroup) bool {
 		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
 	})
+	// Omitted counts the groups beyond the limit, and below also those that could not be measured.
 	info.Omitted = max(len(groups)-maxLogGroups, 0)
 
 	groups = c.measure(groups[:len(groups)-info.Omitted], &statuspb.Detail{Progress: true, Consumers: maxLogGroups})

@@ -50,6 +50,7 @@ func publishJSON(c *caller, req *api.PublishToExchangeRequest) (_ *api.Published
 	defer conn.Close()
 	defer func() { c.recordRefusedPublish(req.VHost, err) }()
 
+	// The caller is authorized before the body is read, so that a refused user cannot make the node hold it.
 	if err := conn.AllowPublisher(definitions.ExchangeName(req.Name)); err != nil {
 		return nil, err
 	}
@@ -86,12 +87,14 @@ func publishJSON(c *caller, req *api.PublishToExchangeRequest) (_ *api.Published
 		return nil, err
 	}
 
+	// Only a mandatory publish finds out for certain whether the message is routed.
 	opt.Mandatory = true
 	out := make(publishResult, 1)
 	p := conn.Publisher(out)
 	defer p.Close()
 
 	matched, err := p.ToExchange(x.Name, *b.Key, r, opt, 0)
+	// An unroutable message is returned at once, and has no outcome to wait for.
 	if err == nil && matched > 0 {
 		err = out.wait(c)
 	}
@@ -179,6 +182,8 @@ func getMessages(c *httpCaller, req *api.GetMessagesRequest) error {
 	if metacache.QueueType(q.Topic, q.Spec) == kernel.Stream {
 		return rest.BadRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", req.Name, req.VHost))
 	}
+	// The memory is reserved before any message is taken, so that a lack of memory changes nothing in the
+	// queue.
 	if err := c.Reserve(messagesMemory); err != nil {
 		return err
 	}
@@ -191,6 +196,8 @@ func getMessages(c *httpCaller, req *api.GetMessagesRequest) error {
 		}
 		defer consumer.Leave()
 		list, err = c.acquireMessages(consumer, b, q.Address.Topic)
+		// The messages are settled only after all are acquired. Otherwise a requeued one would be fetched
+		// again.
 		for i := range list {
 			consumer.Settle(mode.outcome, list[i].partition, list[i].offset, list[i].offset)
 		}

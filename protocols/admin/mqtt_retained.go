@@ -28,6 +28,7 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	more := false
 	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
 		return c.s.broker.Retained.Browse(c.ctx, conn.Client, cmp.Or(req.Filter, "#"), req.After, func(topic string, r *kernel.Record) bool {
+			// The limits are checked at the next message, so more is set only if another message exists.
 			more = len(messages) == limits.count || bytes >= maxBrowseBytes
 			if more {
 				return false
@@ -45,6 +46,7 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 					info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
 				case h.Key == kernel.HeaderContentEncoding:
 					info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
+				// The remaining headers are numbers.
 				case err != nil:
 				case h.Key == kernel.HeaderQoS:
 					info.QoS = int(n)

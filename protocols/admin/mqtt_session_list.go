@@ -205,6 +205,7 @@ func (l *sessionList) readPage(p rest.Pagination, count bool) (sessions []status
 }
 
 func (l *sessionList) sendPage(p rest.Pagination) error {
+	// Sessions can only be read in order, so a page number costs reading all the sessions before it.
 	if (p.Number-1)*p.Size > maxSkippedSessions {
 		return rest.BadRequest(fmt.Sprintf("a page number can skip at most %d sessions; follow the cursor of each page instead", maxSkippedSessions))
 	}
@@ -217,14 +218,18 @@ func (l *sessionList) sendPage(p rest.Pagination) error {
 	out := api.Page[json.RawMessage]{Items: []json.RawMessage{}, Page: p.Number, PageSize: p.Size, Cursor: cursor, MissingGroups: l.markMissing()}
 	p.Filtered = seen
 	p.Total = seen
+	// The cluster's count includes the sessions of all users, so only monitors get it.
 	if l.c.hasRole(api.RoleMonitoring) {
 		p.Total = max(seen, int(l.counts.Sessions))
 	}
+	// Without a filter, the total is the better figure if this request has not read the list from start to
+	// end.
 	if !l.filtered() && (!l.done() || valueOf(l.req.Cursor) != "") {
 		p.Filtered = p.Total
 	}
 
 	out.Partial = len(out.MissingGroups) > 0 || (!l.done() && (l.filtered() || l.counts.Incomplete))
+	// The counts of a partial list are too low, so a page beyond them may well exist.
 	if err := p.SetCount(); err != nil && !out.Partial {
 		return err
 	}

@@ -175,6 +175,7 @@ func (c *caller) describeQueue(q *status.ShareGroup) api.Queue {
 		info.LimitIgnored = t.IgnoresLengthLimit(q.Topic, q.Spec)
 	}
 
+	// A queue whose leader did not answer is listed without figures, and not with zeros.
 	g := q.Stats
 	if g == nil {
 		return info
@@ -201,6 +202,7 @@ func (c *caller) describeQueue(q *status.ShareGroup) api.Queue {
 	if since := g.Measure.GetIdleSince(); since != 0 {
 		info.IdleSince = time.UnixMilli(since).UTC().Format(idleSinceLayout)
 	}
+	// As in RabbitMQ, only a quorum queue has this field, which is a number or the text "unlimited".
 	if d := q.Queue(); d != nil && d.Type == kernel.Quorum {
 		info.DeliveryLimit = g.DeliveryLimit
 		if g.DeliveryLimit < 0 {

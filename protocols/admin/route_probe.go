@@ -49,6 +49,7 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The roles of an external identity are known only at its login, so this refusal may be wrong.
 	if x.Refused != "" && !complete {
 		x.Refused += " " + askForRoles
 	}
@@ -163,6 +164,7 @@ func (c *caller) probeDestinations(x *publishing.Explanation) []api.RouteDestina
 		list = append(list, api.RouteDestination{Kind: "exchange_log", Name: l.Topic, Via: l.Exchange, Withheld: l.Withheld})
 	}
 
+	// A topic is reached either by a binding or by its own name. Only the steps of the route tell which.
 	bound := map[string]bool{}
 	for _, step := range x.Steps {
 		bound[step.Queue] = bound[step.Queue] || !step.ToExchange
@@ -185,6 +187,8 @@ func (c *caller) probeDestinations(x *publishing.Explanation) []api.RouteDestina
 		first := len(list)
 		for _, g := range groups {
 			switch {
+			// The rows of one topic begin with its queue, if it has one, and go on with its other share
+			// groups.
 			case g.Topic.ID != t.ID || g.Address.IsPrivate():
 			case g.Address.IsOwn():
 				list = slices.Insert(list, first, api.RouteDestination{Kind: "queue", Name: g.Name, Via: via})
@@ -192,6 +196,7 @@ func (c *caller) probeDestinations(x *publishing.Explanation) []api.RouteDestina
 				list = append(list, api.RouteDestination{Kind: "share", Name: g.Name, Via: via})
 			}
 		}
+		// A plain topic stores the message even if it is no queue, so it gets a row of its own.
 		if t.Kind == kernel.Plain && (len(list) == first || list[first].Kind != "queue") {
 			list = slices.Insert(list, first, api.RouteDestination{Kind: "topic", Name: t.Name, Via: via})
 		}

@@ -51,6 +51,7 @@ func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 	if err != nil {
 		return nil, err
 	}
+	// An external identity has no stored user, so only a local user can be missing.
 	if _, err := c.s.broker.User(id.User); err != nil && id.Grant == nil {
 		return nil, rest.ErrNotFound
 	}
@@ -67,6 +68,7 @@ func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 		checks = checkResource(client, resource, req.Name)
 	}
 
+	// More roles could supply a missing permission, but could not lift a denial.
 	for i, check := range checks {
 		if isDenial := check.Rule != nil || check.ACL != nil; !complete && !check.Allowed && !isDenial {
 			checks[i].Reason += ". " + askForRoles

@@ -73,10 +73,12 @@ func (c *caller) describeShovels(specs []*shovel.Spec) []api.Shovel {
 		case spec.Parameters == nil:
 			info.Type = "move"
 		}
+		// A negative lag is unknown, and is left out.
 		if status.Lag >= 0 {
 			info.Lag = &status.Lag
 		}
 
+		// A shovel that has a result has finished, and runs on no node.
 		if leader, _ := c.s.status.Placement(c.s.broker.Shovels.Location(spec)); leader != "" && spec.Result == nil {
 			info.Node = nodeName(leader)
 		}

@@ -47,6 +47,7 @@ func (c *conn) asksForVersion10() bool {
 
 // handshake runs the protocol from the header to connection.open-ok.
 func (c *conn) handshake() error {
+	// One deadline covers the whole handshake, so that a client cannot extend it by sending slowly.
 	c.in.SetDeadline(c.openBy)
 
 	ready, cancel := context.WithDeadline(c.login, c.openBy)
@@ -62,6 +63,7 @@ func (c *conn) handshake() error {
 		ServerProperties: wire.Table{
 			{Name: "capabilities", Value: capabilities},
 			{Name: "product", Value: c.srv.cfg.Product},
+			// Clients enable features by this property, so it holds a version of RabbitMQ.
 			{Name: "version", Value: compatibleVersion},
 			{Name: "trivium_version", Value: c.srv.cfg.Version},
 			{Name: "platform", Value: "Go"},
@@ -127,6 +129,7 @@ func await[M any, P interface {
 		case errors.Is(err, io.EOF):
 			return nil, err
 		case errors.Is(err, os.ErrDeadlineExceeded) && !c.in.Closing():
+			// A connection that is being closed also gets this error, which is then no timeout of the client.
 			c.logRefused(sprintf("handshake timed out after %v waiting for %v", c.srv.cfg.HandshakeTimeout, want.ID()))
 			return nil, err
 		case err != nil:
@@ -144,6 +147,7 @@ func await[M any, P interface {
 		if err != nil {
 			return nil, asException(err)
 		}
+		// The client may close the connection in place of any step, and then waits for close-ok.
 		if _, ok := m.(*wire.ConnectionClose); ok && fr.Channel == 0 {
 			c.sendCloseOk()
 			return nil, errClosed

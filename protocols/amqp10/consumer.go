@@ -215,6 +215,7 @@ func (l *consumer) resume() {
 // caller holds the lock of the Outbox.
 func (l *consumer) transfer(m *outgoing) bool {
 	s, out := l.s, l.s.c.out
+	// Only the start of a message takes link credit. Every frame takes a unit of the session's window.
 	if !m.deliveryID.Set {
 		if l.credit == 0 || s.window == 0 {
 			return false
@@ -245,6 +246,7 @@ func (l *consumer) transfer(m *outgoing) bool {
 	if !l.management {
 		out.Pushed(len(out.Buf) - before)
 	}
+	// The window has closed within the message. This link goes first when the window opens again.
 	if t.More {
 		s.unfinished = l
 		return false

@@ -34,6 +34,7 @@ const (
 )
 
 func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+	// As in Kafka, a partition that is named twice gets an error each time, so the names are counted first.
 	named := make(map[topicPartition]int)
 	for _, qt := range req.Topics {
 		for i := range qt.Partitions {
@@ -69,6 +70,8 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 				rp.ErrorCode = code
 				continue
 			}
+			// The lookups run together after the loop. rp stays valid until then, because rt.Partitions has
+			// its final length.
 			queries.add(t, q.Partition, point, q.Timestamp, func(a *datagroup.LogAnswer) { fillListedOffset(rp, q, req.Version, a) })
 		}
 		resp.Topics = append(resp.Topics, rt)

@@ -77,10 +77,12 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 	if err == nil {
 		offsets, err = c.committedOffsets(q.Group)
 	}
+	// A group that does not exist is no error. It has no offsets, so each partition gets the offset -1.
 	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 		out.ErrorCode = groupCode(err)
 	}
 	slices.SortFunc(offsets, func(a, b consumergroup.Offset) int { return compareOffsets(a, b.Topic, b.Partition) })
+	// A null list of topics asks for all offsets, unlike an empty list.
 	if q.Topics == nil {
 		out.Topics = c.allOffsets(offsets)
 		return out
@@ -97,6 +99,8 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 			rp.Partition = index
 			rp.Offset = -1
 			rp.Metadata = new(string)
+			// Before version 10, an unknown topic only has no offsets. From then on topics are named by ID,
+			// and an unknown ID is an error.
 			if version >= 10 || code == kerr.TopicAuthorizationFailed.Code {
 				rp.ErrorCode = code
 			}

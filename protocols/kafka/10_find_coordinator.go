@@ -37,6 +37,8 @@ const (
 )
 
 func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
+	// All keys have the same coordinator. Locating it may wait for an election, so that happens at most once,
+	// and only for a key that is authorized.
 	locate := sync.OnceValues(c.awaitCoordinator)
 	find := func(key string) kmsg.FindCoordinatorResponseCoordinator {
 		one := kmsg.NewFindCoordinatorResponseCoordinator()
@@ -67,6 +69,7 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 		return one
 	}
 
+	// Version 4 has replaced the single key with a list (KIP-699).
 	if req.Version < 4 {
 		one := find(req.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage = one.ErrorCode, one.ErrorMessage

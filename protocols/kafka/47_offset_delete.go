@@ -29,11 +29,14 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		resp.ErrorCode = code
 		return
 	case len(d.Members) > 0 && d.ProtocolType != coordinator.ConsumerProtocolType:
+		// Only the consumer protocol tells which topics the members read, so no offset is known to be unused.
 		resp.ErrorCode = kerr.NonEmptyGroup.Code
 		return
 	}
 
 	subscribed := subscribedTopics(d.Members)
+	// A group of the KIP-848 protocol has its subscriptions in the coordinator, and not in the members'
+	// metadata.
 	if g, ok := c.srv.groups.DescribeConsumers(c.groupKey(req.Group)); ok {
 		subscribed = consumedTopics(g.Members)
 	}
@@ -64,6 +67,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		return
 	}
 	resp.ErrorCode = commitCode(c.client.offsets.DeletePartitionOffsets(epoch, req.Group, list))
+	// The partitions above have no error code, which would say that their offsets were deleted.
 	if resp.ErrorCode != 0 {
 		resp.Topics = nil
 	}

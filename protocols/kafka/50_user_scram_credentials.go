@@ -31,6 +31,7 @@ func (c *conn) handleDescribeUserSCRAMCredentials(req *kmsg.DescribeUserSCRAMCre
 	keys := make(map[string][]kernel.ScramKey)
 	var names []string
 	for _, u := range c.client.users.Users() {
+		// A user whom the caller may not see gets the same answer as one that does not exist.
 		if !c.client.access.MaySeeUser(u.Name) {
 			continue
 		}
@@ -40,6 +41,7 @@ func (c *conn) handleDescribeUserSCRAMCredentials(req *kmsg.DescribeUserSCRAMCre
 		}
 	}
 
+	// As in Kafka, a name that the request repeats gets one result, which is an error.
 	named := make(map[string]int)
 	for _, q := range req.Users {
 		named[q.Name]++

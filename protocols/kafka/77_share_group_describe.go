@@ -48,6 +48,7 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 		return kernel.CodeOf(err) == kernel.CodeAccessRefused
 	}
 	for _, m := range members {
+		// A partial list would misrepresent the group, so one hidden topic refuses the whole description.
 		if slices.ContainsFunc(m.topics, refused) {
 			out.Members, out.ErrorMessage = nil, optional("the group subscribes to a topic that the user may not describe")
 			return kerr.TopicAuthorizationFailed.Code

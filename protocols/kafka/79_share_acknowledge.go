@@ -30,6 +30,8 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 		return newShareError(kerr.InvalidShareSessionEpoch, "only ShareFetch can open a share session")
 	}
 
+	// The size is checked before the session is looked up, so that an oversized request leaves the session as
+	// it is.
 	var acks []partitionAcks
 	for _, t := range req.Topics {
 		if len(acks)+len(t.Partitions) > maxSharePartitions {
@@ -49,6 +51,7 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 		return e
 	}
 
+	// The response has each partition's outcome, so this call waits until the acknowledgements are committed.
 	s.acknowledge(acks, req.IsRenewAck)(ctx)
 	if req.ShareSessionEpoch == closeSessionEpoch {
 		s.close()
@@ -58,6 +61,7 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 
 	resp.AcquisitionLockTimeoutMillis = int32(s.config.number(configLockDuration))
 	for i, a := range acks {
+		// acks is in the order of the request, so the partitions of a topic follow each other.
 		if i == 0 || acks[i-1].topic != a.topic {
 			resp.Topics = append(resp.Topics, kmsg.ShareAcknowledgeResponseTopic{TopicID: a.topic})
 		}

@@ -266,6 +266,8 @@ func (c *conn) handle(frame []byte) error {
 
 	c.clientID = h.clientID
 	a, known := apis[h.key]
+	// A newer client tries its own highest version first. It needs an answer from which it can choose
+	// another.
 	if h.key == keyApiVersions && h.version > a.max {
 		return c.unsupportedApiVersions(h)
 	}
@@ -275,10 +277,13 @@ func (c *conn) handle(frame []byte) error {
 	if limit := frameLimit(h.key); len(frame) > limit {
 		return fmt.Errorf("%w: %s of %d bytes, the limit is %d", errFrame, apiName(h.key), len(frame), limit)
 	}
+	// The checks up to here need only the header, so a client without a login cannot have a large request
+	// decoded.
 	if err := c.requireLogin(h.key); err != nil {
 		return err
 	}
 
+	// Responses must leave in the order of the requests, but some handlers finish later.
 	r, err := c.queue(h)
 	if err != nil {
 		return err
@@ -287,6 +292,7 @@ func (c *conn) handle(frame []byte) error {
 		return nil
 	}
 
+	// A decoded request can be far larger than its frame, so its memory is reserved first.
 	if cost := decodedSize(h.key, len(frame)); cost > 0 {
 		if err := c.srv.decoded.Acquire(c.ctx, cost); err != nil {
 			return fmt.Errorf("wait for request memory: %w", err)

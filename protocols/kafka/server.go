@@ -87,6 +87,7 @@ func (cfg *Config) defaults() {
 		cfg.LoginTimeout = loginTimeout
 	}
 	if cfg.MaxBatchBytes <= 0 {
+		// This is the default of Kafka's message.max.bytes: 1 MiB and the 12 bytes before a batch.
 		cfg.MaxBatchBytes = 1048588
 	}
 	if cfg.MaxFetchBytes <= 0 {
@@ -99,6 +100,7 @@ func (cfg *Config) defaults() {
 	if cfg.FetchMemory <= 0 {
 		cfg.FetchMemory = 256 << 20
 	}
+	// The functions below default to the answers of a single node.
 	if cfg.Brokers == nil {
 		cfg.Brokers = func() []Broker { return nil }
 	}

@@ -131,6 +131,7 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	// Members expire without a timer. Without this sweep, a group that nobody asks for again would stay.
 	if now.Sub(s.swept) > shareSweepInterval {
 		s.swept = now
 		for key := range s.groups {
@@ -140,6 +141,7 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 
 	g := s.groups[key]
 	if g == nil {
+		// The group is stored only at the end, so that a refused first member leaves no empty group.
 		g = &shareMembership{account: s.accounts.Of(key.Tenant), members: map[string]shareMember{}}
 	}
 	bytes := m.size()
@@ -155,6 +157,7 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 		return 0, err
 	}
 	if changed || !known {
+		// The member may bring a higher epoch from an earlier coordinator, and its epoch must not go back.
 		g.epoch = max(g.epoch, m.epoch) + 1
 	}
 	if m.epoch != g.epoch {

@@ -208,6 +208,7 @@ func (c *conn) auth(body []byte) error {
 	case a.Method != e.method:
 		return newError(wire.BadAuthMethod, "AUTH with a different authentication method than CONNECT")
 	case first && isTokenMethod(e.method):
+		// A token takes one packet. The other cases are the steps of a SCRAM exchange.
 		return c.renewToken(a.Data)
 	case first && e.scram == nil:
 		err = c.beginExchange(e.method)
@@ -233,6 +234,7 @@ func (c *conn) auth(body []byte) error {
 
 	id := e.scram.Identity()
 	e.scram = nil
+	// The connection's session and permissions belong to the user who logged in.
 	if id != c.identity {
 		return newError(wire.NotAuthorized, "re-authentication as a different user is not allowed")
 	}

@@ -99,9 +99,12 @@ func (m *message) header(name, value []byte) {
 	case kernel.HeaderReplyToTopic:
 		id = wire.PropResponseTopic
 	case kernel.HeaderDedup:
+		// The header is renamed, so that a subscriber that publishes the message again is not dropped as a
+		// duplicate.
 		m.hasID = true
 		name = bytesOf(kernel.HeaderOriginalDedup)
 	case kernel.HeaderOriginalDedup:
+		// The position is kept for dropCopiedIDs, because the record's own ID may still follow.
 		start := len(m.props)
 		m.user(name, value)
 		m.copiedIDs = append(m.copiedIDs, [2]int{start, len(m.props)})
@@ -117,6 +120,7 @@ func (m *message) header(name, value []byte) {
 		}
 	}
 
+	// A response topic must be a valid topic name. Any other value becomes a user property.
 	if id == wire.PropResponseTopic && (len(value) == 0 || bytes.ContainsAny(value, "+#")) {
 		id = 0
 	}

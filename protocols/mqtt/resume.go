@@ -137,6 +137,7 @@ func (c *conn) resume() error {
 // reacquire restores the previous connection's retained deliveries, and those of its QoS 1
 // deliveries that no other consumer has received since.
 func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) {
+	// The resume state is dispensable. Without it the messages are delivered again, under new packet IDs.
 	r, err := decodeResumeState(state)
 	if err != nil {
 		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("failed to decode MQTT resume state; in-flight messages get new packet IDs")
@@ -150,6 +151,7 @@ func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) 
 	slots = r.reacquire(c, qos2s)
 	c.out.mu.Unlock()
 
+	// The retained messages that were being sent continue after the last topic that was sent.
 	for _, st := range r.streams {
 		if s := c.subscribers[st.filter]; s != nil {
 			c.startRetained(s, st.last)
@@ -164,6 +166,7 @@ func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) 
 		}
 	}
 
+	// A delivery keeps its packet ID only if the consumer gets its record back.
 	for m, list := range byConsumer {
 		records := make([]kernel.RecordID, len(list))
 		for i, d := range list {
@@ -353,6 +356,8 @@ func (state *resumeState) encode(limit int) (b []byte, complete bool) {
 	b = append(b, resumeStateVersion)
 	b = binary.AppendUvarint(b, uint64(state.last))
 	b = binary.AppendUvarint(b, state.count)
+	// Many deliveries share a filter, so each filter is stored once, and the deliveries refer to it by
+	// number.
 	index := make(map[string]int)
 	var filters []string
 	n, size := 0, 0
@@ -360,6 +365,7 @@ func (state *resumeState) encode(limit int) (b []byte, complete bool) {
 		if _, ok := index[filter]; !ok {
 			more += len(filter)
 		}
+		// size keeps what did not fit. After the first refusal everything is refused, and complete is false.
 		size += more + maxSlotSize
 		return size <= limit
 	}
@@ -373,6 +379,7 @@ func (state *resumeState) encode(limit int) (b []byte, complete bool) {
 		return uint64(i)
 	}
 
+	// The items are encoded apart, because the list of filters precedes them and is known only afterwards.
 	var slots []byte
 	for i := range state.retained {
 		r := &state.retained[i]

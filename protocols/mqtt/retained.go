@@ -357,6 +357,7 @@ func (s *sender) hasSpace() bool { return !s.closed && s.backlog()+s.heldBytes <
 // retained writes one retained message, with RETAIN set (3.3.1-8). It returns false
 // if it has to wait for the window. mu is held.
 func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) bool {
+	// A superseded message is skipped, because it would arrive after a newer message of its topic.
 	if _, outdated := (*st.parent.supersededTopics())[r.Name]; outdated || s.withholds(st.parent, r.Name) {
 		return true
 	}
@@ -384,6 +385,8 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 		}
 	}
 
+	// A persistent QoS 2 delivery may leave only after its packet ID is committed. Any other message must
+	// wait behind the held ones, so that the order is kept.
 	binds := s.qos2s && fr.QoS == 2
 	if !binds && len(s.held) == 0 {
 		s.append(&fr, m, now)

@@ -95,6 +95,8 @@ func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 		specs = slices.Grow(specs, len(req.subs))
 		for _, sub := range req.subs {
 			s := newSubscriber(c, sub)
+			// This must precede the subscription, or a message that arrives meanwhile would not supersede a
+			// retained one.
 			s.expectRetained(&sub)
 			specs = append(specs, session.Spec{Subscription: sub, To: s, Live: s, SkipsRetained: !s.awaitsRetained})
 		}
@@ -109,6 +111,7 @@ func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 		return c.sessionError("failed to subscribe", err)
 	}
 
+	// results has the subscriptions of all packets in one list, in the order of the batch.
 	rest := results
 	for _, req := range batch {
 		c.sendSuback(req.id, req.subs, rest[:len(req.subs)])

@@ -118,6 +118,7 @@ func (c kafkaCluster) listOffsets(ctx context.Context, topics []*migration.Sourc
 		return
 	}
 
+	// The client sends each partition to its leader, so one broker's failure affects only some partitions.
 	var failure error
 	for _, shard := range c.client.RequestSharded(ctx, req) {
 		if shard.Err != nil {
@@ -135,6 +136,7 @@ func (c kafkaCluster) listOffsets(ctx context.Context, topics []*migration.Sourc
 			}
 		}
 	}
+	// No response has mentioned these partitions, which must not look as if they had the offset 0.
 	for _, p := range pending {
 		p.Err = cmp.Or(failure, errNoAnswer)
 	}

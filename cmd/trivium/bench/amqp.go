@@ -320,10 +320,12 @@ func (c *amqpClient) readDeliveries(ackEvery int, got func(payload []byte) (more
 			return nil
 		}
 		unacked = 0
+		// The final 1 is the flag "multiple", so one ack covers all deliveries up to the tag.
 		return c.send(1, basicAck, append(binary.BigEndian.AppendUint64(nil, tag), 1))
 	}
 
 	for {
+		// An empty buffer means that the next read may block, while the broker may be waiting for these acks.
 		if unacked >= ackEvery || c.r.Buffered() == 0 {
 			if err := ack(); err != nil {
 				return err
@@ -341,6 +343,8 @@ func (c *amqpClient) readDeliveries(ackEvery int, got func(payload []byte) (more
 				return err
 			}
 			if binary.BigEndian.Uint32(p) == basicDeliver {
+				// The delivery tag follows the class and method IDs (4 bytes) and the consumer tag, a short
+				// string.
 				at := 5 + int(p[4])
 				tag = binary.BigEndian.Uint64(p[at:])
 			}

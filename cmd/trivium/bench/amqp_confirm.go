@@ -44,6 +44,7 @@ func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error
 		return Result{}, err
 	}
 
+	// The queue is always drained, because only reading the messages shows whether a confirmed one was lost.
 	res, confirmed := countWindows(publishers.windows)
 	s := newReceivedSet(o.Publishers)
 	if err := drainQueue(ctx, o, s, res.Published); err != nil {
@@ -51,6 +52,7 @@ func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error
 	}
 
 	if timeDrain {
+		// The clock has kept running, so the result covers both phases, and the note gives the rate of each.
 		filled := elapsed
 		if elapsed, used, err = stopClock(o, cpu, start); err != nil {
 			return res, err
@@ -125,12 +127,15 @@ func publish(ctx context.Context, o Options, w *window, conn net.Conn, read func
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { w.close(read()) })
+	// Deferred calls run in reverse order. The connection closes first, which ends the read that Wait waits
+	// for.
 	defer wg.Wait()
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { w.close(ctx.Err()) })
 	defer stop()
 
 	pace, share := newPacer(o.Rate, o.Publishers), o.Messages/max(o.Publishers, 1)
+	// One write holds about writeLimit bytes, counting 64 bytes of framing for each message.
 	limit := max(writeLimit/(o.Size+64), 1)
 	if o.Batch > 0 {
 		limit = min(limit, o.Batch)

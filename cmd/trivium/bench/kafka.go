@@ -88,6 +88,8 @@ func produceAll(ctx context.Context, o Options, h *histogram) (Result, error) {
 			payloads.fill(value)
 			stamp(value, uint32(i), uint64(seq), sent)
 			published.Add(1)
+			// The record gets ctx and not run, so that the end of the duration does not fail the records in
+			// flight.
 			c.Produce(ctx, &kgo.Record{Topic: o.Name, Value: value}, func(_ *kgo.Record, err error) {
 				if err != nil {
 					failed.CompareAndSwap(nil, &err)
@@ -134,6 +136,7 @@ func kafkaConsume(ctx context.Context, o Options) (Result, error) {
 	defer c.Close()
 
 	s := newReceivedSet(o.Publishers)
+	// The clock starts only now, so that the rate is that of reading alone.
 	cpu, start := startClock(o)
 	deadline, cancel := context.WithTimeout(ctx, 30*time.Second+o.Duration)
 	defer cancel()
@@ -152,6 +155,7 @@ func kafkaConsume(ctx context.Context, o Options) (Result, error) {
 
 	elapsed, used, cerr := stopClock(o, cpu, start)
 	res.Received, res.Duplicates, _ = s.result(nil)
+	// Confirms are counted only in total, so the loss is the difference of the totals.
 	res.Lost = res.Confirmed - min(res.Confirmed, s.total())
 	res.Checked = true
 	res.finish(s.total(), o, elapsed, &h, used)

@@ -95,7 +95,9 @@ func publishMQTT(ctx context.Context, o Options, target string, s *receivedSet, 
 			func(b []byte, seq uint64) []byte { return p.append(b, uint32(i), seq) })
 	})
 	res, confirmed := countWindows(windows)
+	// The reader takes 0 to mean that the publishers are still running.
 	stop.want.Store(max(res.Confirmed, 1))
+	// The reader may have got its last message before it knew the total, and would then wait for another.
 	if err != nil || s.total() >= res.Confirmed {
 		hangUp()
 	}
@@ -103,6 +105,7 @@ func publishMQTT(ctx context.Context, o Options, target string, s *receivedSet, 
 	awaitReader(ctx, &stop, finished, hangUp)
 	reading.Wait()
 	elapsed, used, cerr := stopClock(o, cpu, start)
+	// hangUp causes this error, so it is no failure.
 	if errors.Is(readErr, net.ErrClosed) {
 		readErr = nil
 	}

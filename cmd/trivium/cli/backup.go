@@ -49,6 +49,8 @@ func (a *app) backupCommand() *cobra.Command {
 		case to == "" || bucket || file != "":
 			return usage("give one of --bucket, --file and --to")
 		case !filepath.IsAbs(to):
+			// The node writes the directory, and would resolve a relative path against its own working
+			// directory.
 			return usage("--to %q must be an absolute path on the node's machine", to)
 		default:
 			body.Directory = to

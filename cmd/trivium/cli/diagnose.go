@@ -36,6 +36,7 @@ func (a *app) explainCommand() *cobra.Command {
 			PublisherID: publisherID,
 			ClientID:    clientID,
 		}
+		// The default exchange has the empty name, so the flag's presence decides, and not its value.
 		if cmd.Flags().Changed("exchange") {
 			probe.Exchange, probe.RoutingKey = &exchange, &args[0]
 		} else {

@@ -16,6 +16,7 @@ func (a *app) logExchange() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.verb("log NAME", "Keep everything that is published to an exchange in a Kafka topic", 1, 1, func(c *client, args []string) error {
 		body := api.ExchangeLogSettings{Topic: topic, User: user}
+		// The flag's default must not be sent, because it would be applied to an existing topic too.
 		if cmd.Flags().Changed("partitions") {
 			body.Partitions = new(definitions.Int(partitions))
 		}

@@ -326,6 +326,8 @@ func (m *migration) check() (now survey, err error) {
 		if s, ok := shovels[shovel]; ok {
 			status = &s
 			now.moved += s.Moved
+			// Each queue removes its shovel from the map. The shovels that remain below have lost their
+			// queues.
 			delete(shovels, shovel)
 		}
 
@@ -357,6 +359,7 @@ func (m *migration) check() (now survey, err error) {
 		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
 	})
 
+	// The totals are printed only when they change, because check runs repeatedly.
 	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues", now.moved, now.left, len(now.pending)); totals != m.totals && !m.dryRun {
 		m.totals = totals
 		m.printf("%s", totals)

@@ -261,6 +261,7 @@ func (m *kafkaMigration) printImport(report *kafkamigration.Report) {
 // awaitCopy prints the progress until the topics that an earlier report shows as being copied have reached
 // its ends. It fails if one of them cannot.
 func (m *kafkaMigration) awaitCopy(earlier *kafkamigration.Report) error {
+	// The goals stay fixed, because a copy would never reach the current end while producers are writing.
 	goals := map[string][]int64{}
 	for _, t := range earlier.Topics {
 		if t.State == kafkamigration.Copying {
@@ -324,6 +325,7 @@ func (m *kafkaMigration) runFinish() error {
 	}
 	quietUntil := time.Now().Add(quietTime)
 
+	// An obstacle of a topic that is not being copied does not go away by waiting, so it is reported at once.
 	lasting := func(t *kafkamigration.TopicReport) bool {
 		return t.State != kafkamigration.Copying && len(t.Obstacles) > 0
 	}

@@ -113,6 +113,7 @@ func (m *mosquittoImport) run() error {
 	if err := access.CheckMQTTRules(patterns); err != nil {
 		return fmt.Errorf("%s: %w", m.aclFile, err)
 	}
+	// The role comes first, because the users refer to it.
 	if err := m.sendRole(patterns); err != nil {
 		return err
 	}
@@ -215,6 +216,8 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 	}
 
 	for _, p := range passwords {
+		// An empty hash stands for a user without a password. "none" is no valid hash, so an entry of the
+		// password file that lacks one is reported and left out.
 		add(p.User, cmp.Or(p.Hash, "none"), m.acl.Users[p.User])
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.acl.Users)) {

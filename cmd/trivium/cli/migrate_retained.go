@@ -51,6 +51,7 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 		return err
 	}
 
+	// A message that Trivium has too is removed from theirs, which leaves the missing and the differing ones.
 	total, here, differing := len(theirs), 0, map[string]bool{}
 	err = m.eachRetained(func(topic string, ours payloadDigest) {
 		here++

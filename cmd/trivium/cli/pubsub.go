@@ -257,6 +257,8 @@ func pubCommand() *cobra.Command {
 					return usage("over HTTP, --header takes only %s", strings.Join(httpHeaders, ", "))
 				}
 				if server.Protocol == pubsub.HTTP && strings.EqualFold(name, idempotencyKey) && len(args) == 1 && file == "" {
+					// With one key for all lines of standard input, every line after the first would be
+					// dropped as a duplicate.
 					return usage("%s identifies one message; give MESSAGE or --file", name)
 				}
 				to.Headers = append(to.Headers, [2]string{name, convertHeader(name, value)})
@@ -265,6 +267,7 @@ func pubCommand() *cobra.Command {
 			ctx, cancel := context.WithCancelCause(cmd.Context())
 			defer cancel(nil)
 
+			// The buffer lets the cases below send their one message before anything receives.
 			payloads := make(chan []byte, 100)
 			switch {
 			case len(args) == 2 && file != "":
@@ -284,6 +287,7 @@ func pubCommand() *cobra.Command {
 			}
 
 			confirmed, err := pubsub.Publish(ctx, &server.Server, &to, payloads)
+			// If reading the input has failed, that cause says more than the publisher's "context canceled".
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
 			}

@@ -134,6 +134,7 @@ func (a *app) bindingCommand() *cobra.Command {
 			return err
 		}
 
+		// Keys at this exchange also match MQTT topics, in ways that are easy to get wrong.
 		if args[0] == kernel.ExchangeTopic {
 			explanation := broker.ExplainTopicKey(key)
 			fmt.Fprintln(create.ErrOrStderr(), cell(explanation.Matches))
@@ -151,6 +152,8 @@ func (a *app) bindingCommand() *cobra.Command {
 			list, unbind = api.ListBindingsToExchange, api.UnbindExchange
 		}
 
+		// The API names a binding by its properties key, which users rarely know, so it is looked up by the
+		// routing key.
 		if propertiesKey == "" {
 			var err error
 			if propertiesKey, err = c.findBinding(list.Call(between(args)), key); err != nil {

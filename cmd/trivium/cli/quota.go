@@ -41,6 +41,7 @@ func (a *app) quotaCommand() *cobra.Command {
 		case user != "" && (eachUser || a.tenant != ""):
 			return usage("--for-user cannot be combined with --each-user or --tenant")
 		case user == "" && !eachUser:
+			// The default tenant applies only here. With --each-user, no tenant means all tenants.
 			scope.VHost = a.selectedTenant().VHost
 		}
 		return c.change(api.PutQuotas.Call(api.PutQuotasRequest{Body: api.QuotaSettings{QuotaScope: scope, Limits: limits}}))
@@ -60,6 +61,7 @@ func (a *app) quotaCommand() *cobra.Command {
 	clearCmd := a.verb("clear QUOTA...", "Remove quotas of a tenant, a user or each user", 1, maxQuotaArguments, func(c *client, args []string) error {
 		limits := make(map[string]*int64)
 		for _, name := range args {
+			// A null value removes the quota.
 			limits[name] = nil
 		}
 		return put(c, limits)

@@ -56,6 +56,8 @@ func recoverCommand(out io.Writer) *cobra.Command {
 				found, err = datadir.Recover(vfs.OS(), dir, strconv.Itoa(node), accept, time.Now())
 				return err
 			})
+			// The findings are printed before the error is looked at, because --check reports corruption as
+			// an error.
 			printFindings(out, found.Findings)
 
 			switch {

@@ -236,6 +236,7 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 			return fmt.Errorf("follow shovel '%s': %w", name, a.findShovel(name, err))
 		}
 
+		// Unmarshal leaves absent fields as they are, so the previous status must be cleared.
 		move = shovelStatus{}
 		if err := json.Unmarshal(row, &move); err != nil {
 			return fmt.Errorf("unexpected response from the node: %w", err)
@@ -252,6 +253,7 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 	} else if err := a.printOne(row); err != nil {
 		return err
 	}
+	// The move has finished, but the exit code must show that messages were left behind.
 	if move.Refused > 0 {
 		return fmt.Errorf("left %s in the queue; the last refusal: %s", messageCount(move.Refused), cell(move.LastError))
 	}

@@ -35,6 +35,7 @@ func (a *app) alterTopic() *cobra.Command {
 		}
 
 		for _, name := range unset {
+			// A null value restores the setting's default.
 			config[name] = nil
 		}
 		body := api.TopicConfig{Config: encodeValues(config)}

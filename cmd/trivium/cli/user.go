@@ -193,6 +193,8 @@ func (a *app) policyCommand() *cobra.Command {
 			return usage("the definition is not a JSON object: %v", err)
 		}
 
+		// The API takes durations in RabbitMQ's forms. The command also accepts forms such as "1h", and
+		// converts them.
 		for key, value := range definition {
 			text := strings.Trim(string(value), `"`)
 			if number, ok := convertDuration(key, text); ok {

@@ -63,6 +63,8 @@ func (c *Config) checkCluster(p *problems) {
 		if len(k.Join) > 0 {
 			p.add("cluster.join", "needs cluster.listen, which is off")
 		}
+		// These settings suggest that the operator has forgotten the listener. An explicit "off" is
+		// respected.
 		if p.loaded.byName["cluster.listen"].Origin == FromDefault && (k.Advertise != "" || k.Certificates() != nil) {
 			p.add("cluster.listen", "must be set (--cluster) to use cluster.advertise or cluster certificates")
 		}
@@ -87,6 +89,8 @@ func (c *Config) checkCluster(p *problems) {
 		p.add("cluster.listen", "other nodes cannot connect to %s; set cluster.advertise", k.Listen)
 	}
 
+	// Without certificates nothing authenticates a peer, so the listener must not be reachable from other
+	// machines.
 	switch files := k.Certificates(); {
 	case files == nil && (wildcard(host) || (ip != nil && !ip.IsLoopback())):
 		p.add("cluster.listen", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Listen)

@@ -119,6 +119,8 @@ func publishAMQP10(ctx context.Context, s *Server, to *Target, payloads <-chan [
 		}
 
 		pending = append(pending, receipt)
+		// Confirms are awaited when the window is full, and also when the input pauses, so that a refusal
+		// shows without waiting for the next line.
 		if len(pending) == window || len(payloads) == 0 {
 			if err := flush(); err != nil {
 				return confirmed, err

@@ -61,6 +61,7 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 	if err != nil {
 		c.cancel(err)
 		_ = socket.Close()
+		// The broker has refused the login. Its reason code says more than the library's error.
 		if ack != nil {
 			err = errors.New((&packets.Connack{ReasonCode: ack.ReasonCode}).Reason())
 		}

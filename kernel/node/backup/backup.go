@@ -259,11 +259,11 @@ func (j *job) run() error {
 		}
 	}
 
+	// The manifest comes last, so that an interrupted backup cannot be taken for a complete one.
 	m.Ended = j.node.Now().UTC()
 	encoded, err := m.encode()
 	if err != nil {
 		return err
-	// The manifest comes last, so that an interrupted backup cannot be taken for a complete one.
 	}
 	return j.to.commit(encoded)
 }

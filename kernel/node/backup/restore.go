@@ -135,7 +135,7 @@ func (r *restoreJob) run() error {
 		}
 	}
 
-	// These segments were corrupt or missing at the source already, so no replica could supply them.
+	// These segments were corrupt or missing at the source already, so their loss is accepted.
 	for _, name := range r.from.manifest.Corrupt {
 		if err := log.MarkLost(r.FS, path.Join(r.Dir, name)); err != nil {
 			return fmt.Errorf("data directory: %w", err)

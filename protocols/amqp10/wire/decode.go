@@ -101,6 +101,7 @@ func scalar(code byte, data []byte) any {
 		return UUID(data)
 	case codeDecimal32, codeDecimal64, codeDecimal128:
 		return append(Value{code}, data...)
+	// Go has no decimal type, so these values stay encoded.
 	}
 
 	switch n := bigEndian(data); code {

@@ -260,6 +260,8 @@ func (g *consumerGroup) update(c, next *consumer, fits func(bytes int) bool) Err
 		growth += g.partitionGrowth(next.topics)
 	}
 
+	// The group's own limits give a final refusal. Memory may become free again, so the client may retry
+	// then.
 	switch {
 	case isNew && len(g.members) >= g.limits.Members, growth > 0 && g.size+growth > g.limits.GroupBytes:
 		return Full
@@ -267,6 +269,8 @@ func (g *consumerGroup) update(c, next *consumer, fits func(bytes int) bool) Err
 		return NotAvailable
 	}
 
+	// The same subscription now yields other topics, for example because a topic was created. The other
+	// members would each find that later, and each cause a rebalance.
 	if moved && !isNew && !resubscribed && !slices.Equal(c.resolved, next.topics) {
 		g.predict(c, next.topics)
 	}
@@ -276,6 +280,7 @@ func (g *consumerGroup) update(c, next *consumer, fits func(bytes int) bool) Err
 		g.dirty = true
 	}
 
+	// The member is overwritten in place, because g.members points to it. Its ID may change.
 	delete(g.byID, c.id)
 	*c = *next
 	c.resolved = c.topics

@@ -272,6 +272,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	case !e.idle():
 		e.expireAt = time.Time{}
 	case !e.exists():
+		// Clients cannot see this group, so there is no reason to retain it.
 		e.expireAt = now
 	case e.expireAt.IsZero():
 		e.expireAt = now.Add(c.limits.EmptyRetention)
@@ -280,6 +281,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	c.scheduleSave(e, now)
 	out, e.out = e.out, nil
 	e.charge()
+	// A group with stored metadata stays until scheduleSave has deleted that metadata.
 	if e.expired(now) && !e.stored {
 		c.drop(e)
 		c.markAbsent(e.key)
@@ -287,6 +289,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	}
 
 	e.at = e.machine.next()
+	// An idle group needs its timer only to save or to expire, and in neither case before retryAt.
 	if e.idle() && e.saving == nil {
 		e.at = e.retryAt
 		if !e.emptied && e.at.Before(e.expireAt) {
@@ -299,6 +302,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	} else {
 		heap.Fix(&c.timers, e.index)
 	}
+	// This timer is now the earliest, so the goroutine that waits for the timers may have to wake sooner.
 	if e.index == 0 {
 		select {
 		case c.wake <- struct{}{}:

@@ -212,6 +212,8 @@ func (g *consumerGroup) admit(q *Join, fits func(bytes int) bool, now time.Time)
 	case !g.compatible(q):
 		return refuse(InconsistentProtocol)
 	case id == "" && q.Instance == "" && q.RequireKnownID:
+		// The member must first learn its ID, so that a lost response leaves no unknown member behind
+		// (KIP-394).
 		return Joined{Err: MemberIDRequired, Generation: -1, Member: q.NewID}
 	case id == "":
 		id = q.NewID
@@ -226,6 +228,7 @@ func (g *consumerGroup) admit(q *Join, fits func(bytes int) bool, now time.Time)
 		return refuse(err)
 	}
 
+	// The changes go into a copy, so that a refused join leaves the member as it was.
 	next := *c
 	next.id = id
 	next.clientID, next.clientHost = q.ClientID, q.ClientHost
@@ -243,6 +246,7 @@ func (g *consumerGroup) admit(q *Join, fits func(bytes int) bool, now time.Time)
 	g.restart(c)
 	g.reconcile(c, owned, true, now)
 	c.seen = now
+	// A classic member gets its assignment from SyncGroup, which must follow before this deadline.
 	c.syncing = true
 	c.deadline = now.Add(max(c.rebalance, time.Second))
 	return Joined{Generation: c.epoch, ProtocolType: ConsumerProtocolType, Protocol: c.protocols[0].Name, Member: c.id}

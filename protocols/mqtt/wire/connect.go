@@ -117,6 +117,7 @@ func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, er
 	case flags&flagWillQoS1 != 0 && flags&flagWillQoS2 != 0:
 		return nil, malformed("will QoS 3")
 	case level != V5 && flags&flagPassword != 0 && flags&flagUser == 0:
+		// MQTT 5 allows a password alone, such as a token.
 		return nil, malformed("password without user name")
 	}
 
@@ -146,6 +147,7 @@ func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, er
 		if err = checkTopic(topic); err != nil {
 			return nil, err
 		}
+		// The will payload and the password are binary data, so they are not checked as UTF-8.
 		if rest, err = skipText(rest, "will payload", false); err != nil {
 			return nil, err
 		}

@@ -54,6 +54,7 @@ func (m *Message) Parse(version, first byte, body []byte) error {
 			return err
 		}
 	} else if len(topic) == 0 {
+		// Only MQTT 5 has topic aliases, which stand for an empty topic name.
 		return malformed("empty topic name")
 	}
 	m.Topic, m.Payload = topic, rest
