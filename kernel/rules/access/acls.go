@@ -9,15 +9,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
-// MaxACLs and MaxACLBytes limit the ACLs of one user in a tenant, or of one role, and their names.
+// MaxACLs and MaxACLBytes limit the number of ACLs, and the total length of their names, that one role has,
+// or one user in a tenant.
 const (
 	MaxACLs     = 16384
 	MaxACLBytes = 1 << 20
 	maxACLName  = 4096
 )
 
-// CheckACL returns CodeInvalid unless an ACL can be stored. As in Kafka, it may have an operation
-// that has no effect on its resource type.
+// CheckACL returns CodeInvalid unless an ACL can be stored. As in Kafka, an ACL may name an operation that
+// has no effect on its resource type.
 func CheckACL(acl kernel.ACL) error {
 	var problem string
 	switch {
@@ -69,8 +70,9 @@ func (r *Rights) addACLs(s aclSource) {
 	}
 }
 
-// aclFor returns an ACL that denies an operation on a resource, or else one that allows it. A topic is given by
-// its own name, and ACLs may have either that or the one that Kafka clients see. It does not block.
+// aclFor returns an ACL that denies an operation on a resource, or else an ACL that allows the operation. The
+// caller passes a topic's own name. An ACL may have either that name or the escaped name that Kafka clients
+// see. aclFor does not block.
 func (r *Rights) aclFor(op kernel.Operation, resource kernel.ResourceType, name string) (rule Rule, found bool) {
 	if r == nil || len(r.acls) == 0 {
 		return rule, false
@@ -91,7 +93,8 @@ func (r *Rights) aclFor(op kernel.Operation, resource kernel.ResourceType, name 
 		s := &r.acls[i]
 		for _, text := range names {
 			for acl := range s.acls.Matching(resource, text) {
-				// An ACL with a name that Kafka allows is about the topics that Kafka clients see under it.
+				// An allowing ACL whose name is legal in Kafka applies only to the name that Kafka clients
+				// see.
 				mayAllow := !acl.Deny && !s.onlyDenials && (text == escaped || !kafkaname.Legal(acl.Name))
 				switch {
 				case acl.Deny && (acl.Operation == op || acl.Operation == kernel.OpAll):
@@ -109,8 +112,8 @@ func (s *aclSource) rule(acl *kernel.ACL) Rule {
 	return Rule{Source: ACL, ACL: acl, Role: s.role, AnyUser: s.anyUser}
 }
 
-// implies reports whether an ACL that allows its operation also allows op, as in Kafka. Any right on a queue
-// or an exchange allows describing it, as in RabbitMQ. A denial implies nothing.
+// implies reports whether an allowing ACL also allows op. As in Kafka, a right such as read implies describe.
+// As in RabbitMQ, any right on a queue or an exchange implies describe. A denial implies nothing.
 func implies(acl kernel.ACL, op kernel.Operation) bool {
 	switch acl.Operation {
 	case op, kernel.OpAll:
@@ -123,14 +126,15 @@ func implies(acl kernel.ACL, op kernel.Operation) bool {
 	return op == kernel.OpDescribe && !acl.Resource.IsKafka()
 }
 
-// denial is aclFor for denials only.
+// denial returns an ACL that denies an operation on a resource, if there is one.
 func (r *Rights) denial(op kernel.Operation, resource kernel.ResourceType, name string) (Rule, bool) {
 	rule, _ := r.aclFor(op, resource, name)
 	return rule, rule.Denies()
 }
 
-// logDenial returns an ACL that denies an operation on the queue or the Kafka topic of a name. They are one
-// log, so a denial on either covers both. The settings of a queue count as a part of altering it.
+// logDenial returns an ACL that denies an operation on the queue or on the Kafka topic with a name. The queue
+// and the topic are one log, so a denial on either covers both. Changing a queue's settings counts as
+// altering the queue.
 func (r *Rights) logDenial(op kernel.Operation, name string) (Rule, bool) {
 	if rule, denied := r.denial(op, kernel.ResourceTopic, name); denied {
 		return rule, true
@@ -141,8 +145,9 @@ func (r *Rights) logDenial(op kernel.Operation, name string) (Rule, bool) {
 	return r.denial(op, kernel.ResourceQueue, name)
 }
 
-// queueDenial is logDenial for a queue or a share address. Whether an ACL on a topic or a group denies reading
-// a share address depends on what feeds it, so that takes groupDenial.
+// queueDenial returns an ACL that denies an operation on a queue or a share address. For reading a share
+// address, only ACLs on queues count here. Whether ACLs on topics and groups apply depends on what feeds the
+// address, so the caller must also ask groupDenial.
 func (r *Rights) queueDenial(op kernel.Operation, name string) (Rule, bool) {
 	switch {
 	case r == nil || len(r.acls) == 0:
@@ -160,8 +165,9 @@ func (r *Rights) queueDenial(op kernel.Operation, name string) (Rule, bool) {
 	return rule, denied
 }
 
-// groupDenial returns an ACL that denies an operation on a share group, or on the log that it reads. A queue's
-// own group counts only as that log. Kafka's ACLs do not apply to a group that has only the messages of an MQTT filter.
+// groupDenial returns an ACL that denies an operation on a share group, or on the log that the group reads.
+// For a queue's own group, only the ACLs on the log count. Kafka's ACLs do not apply to a group that has only
+// the messages of an MQTT filter.
 func (r *Rights) groupDenial(op kernel.Operation, addr kernel.ShareGroupAddress) (Rule, bool) {
 	switch {
 	case r == nil || len(r.acls) == 0:
@@ -175,7 +181,7 @@ func (r *Rights) groupDenial(op kernel.Operation, addr kernel.ShareGroupAddress)
 	if rule, denied := r.denial(op, kernel.ResourceGroup, addr.Group); denied {
 		return rule, true
 	}
-	if op == kernel.OpDelete { // it leaves the topic as it is
+	if op == kernel.OpDelete { // deleting a group leaves its topic alone
 		return r.denial(op, kernel.ResourceQueue, addr.String())
 	}
 	if rule, denied := r.logDenial(op, addr.Topic); denied {
@@ -184,7 +190,7 @@ func (r *Rights) groupDenial(op kernel.Operation, addr kernel.ShareGroupAddress)
 	return r.logDenial(op, addr.String())
 }
 
-// hasAllowACL reports whether an ACL that is no denial satisfies a condition.
+// hasAllowACL reports whether wanted returns true for one of the allowing ACLs.
 func (r *Rights) hasAllowACL(wanted func(kernel.ACL) bool) bool {
 	for _, s := range r.acls {
 		for acl := range s.acls.All() {

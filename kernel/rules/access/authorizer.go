@@ -9,10 +9,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// An Authorizer decides each permission of the identities of an authenticator, in place of their patterns.
+// An Authorizer takes the place of the patterns for the identities of one authenticator. It is asked about
+// each permission.
 type Authorizer interface {
-	// Decide answers a question, or returns false and an error if it cannot. It may block, but
-	// only briefly if shared is set: the caller then also works for other clients.
+	// Decide answers a question, or returns false and an error if no answer is available. Decide may block,
+	// but only briefly if shared is set, because the caller then also works for other clients.
 	Decide(q Question, shared bool) (allowed bool, err error)
 }
 
@@ -52,7 +53,7 @@ type delegation struct {
 	owner  *Rights // records the unanswered questions
 }
 
-// ask completes a question with the identity of r, and passes it to the Authorizer.
+// ask adds the identity of r to a question, and passes the question to the Authorizer.
 func (r *Rights) ask(q Question) bool {
 	q.User = r.id.Name()
 	q.Tags = strings.Join(r.id.Grant.Tags, " ")
@@ -67,8 +68,8 @@ func (r *Rights) ask(q Question) bool {
 
 var errUnanswered = kernel.NewError(kernel.CodeUnavailable, "cannot check a permission: the authentication service is unavailable")
 
-// Err returns CodeUnavailable if r, or a result of Other, has denied something only because an
-// Authorizer gave no answer. A caller that skips what is denied must then fail or retry instead.
+// Err returns CodeUnavailable if r, or Rights that Other has returned, refused something only because an
+// Authorizer gave no answer. A caller that normally skips refused objects must then fail or retry instead.
 func (r *Rights) Err() error {
 	if r != nil && r.unanswered.Load() {
 		return errUnanswered
@@ -79,13 +80,13 @@ func (r *Rights) Err() error {
 // Delegated reports whether an Authorizer decides the permissions, so that checks may block.
 func (r *Rights) Delegated() bool { return r != nil && r.delegation != nil }
 
-// Stale reports whether results of r must no longer be cached, although its directory is current.
+// Stale reports whether the decisions of r must no longer be cached, even if the Directory is current.
 func (r *Rights) Stale() bool {
 	return r.Err() != nil || (r.Delegated() && time.Now().After(r.delegation.until))
 }
 
-// WillSubject returns the subject that publishes a will to an MQTT topic, which the caller has
-// authorized. It does not depend on an Authorizer, which may be unreachable when the will is due.
+// WillSubject returns the subject that publishes a will to an MQTT topic. The caller must have authorized the
+// will. The subject does not depend on an Authorizer, which may be unreachable when the will is due.
 func (r *Rights) WillSubject(topic string) string {
 	if !r.Delegated() {
 		return Subject(r.id)

@@ -9,11 +9,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// Author holds the rules of the owner of a binding, a policy or a queue's dead letters. Such an object stops only for
-// its owner's denials or lost MQTT rules. It does not stop for lost patterns or lost access, or because its owner
-// is deleted or revoked, and none of these lifts a denial. No Authorizer is asked, so the methods do not block.
+// Author holds the rules of the owner of a binding, a policy or a queue's dead letters. Such an object stops
+// only if its owner gets a denial or loses an MQTT rule. The object goes on if the owner loses a pattern or
+// access to the tenant, or is deleted or revoked. None of these changes lifts a denial.
+//
+// For example, a binding that alice made from the exchange "hr" survives the removal of her read pattern, but
+// stops once she has the rule "deny read exchange hr".
+//
+// An Author never asks an Authorizer, so its methods do not block.
 type Author struct {
-	nobody bool    // it is the zero kernel.Owner
+	nobody bool    // the owner is the zero kernel.Owner
 	rules  *Rights // nil for kernel.Unrestricted
 }
 
@@ -67,7 +72,8 @@ type refuser struct{}
 // Decide implements Authorizer.
 func (refuser) Decide(Question, bool) (bool, error) { return false, nil }
 
-// Author is Directory.Author in the directory of r. If r is nil, the result allows nothing.
+// Author returns the rules of an owner from the directory of r. If r is nil, the result allows nothing,
+// unless the owner is kernel.Unrestricted.
 func (r *Rights) Author(owner kernel.Owner, tenant string) Author {
 	if r == nil {
 		return Author{nobody: owner != kernel.Unrestricted}
@@ -75,8 +81,8 @@ func (r *Rights) Author(owner kernel.Owner, tenant string) Author {
 	return r.dir.Author(owner, tenant)
 }
 
-// Limits returns the author's rules, which is nil for kernel.Unrestricted. The author may have no access, so
-// the caller may use them to refuse, but not to allow.
+// Limits returns the author's rules, or nil for kernel.Unrestricted. The author may have no access to the
+// tenant, so the caller may use the rules to refuse, but not to allow.
 func (a Author) Limits() *Rights { return a.rules }
 
 // Source decides whether the author's binding or policy may take any message from an exchange.
@@ -93,7 +99,8 @@ func (a Author) Message(topic string, byRule bool) Decision {
 	return a.filter(literal(topic), byRule)
 }
 
-// filter decides about all that a filter matches, by the MQTT rules alone.
+// filter decides whether the author's object may take every topic that a filter matches. Only MQTT rules can
+// refuse.
 func (a Author) filter(filter string, byRule bool) Decision {
 	n := Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: filter}
 	if rule, found := a.rules.mqttRuleFor(kernel.Read, filter); found {
@@ -104,7 +111,7 @@ func (a Author) filter(filter string, byRule bool) Decision {
 	return Decision{Allowed: !a.nobody && !lostRule, Need: n}
 }
 
-// Binding decides whether the author's binding may take all that it matches.
+// Binding decides whether the author's binding may take every message that the binding matches.
 func (a Author) Binding(b kernel.Binding, byRule bool) Decision {
 	if d := a.Source(b.Exchange); !d.Allowed || b.Exchange != kernel.ExchangeTopic {
 		return d
@@ -127,7 +134,9 @@ func filterOfBinding(b kernel.Binding) (filter string, exact bool) {
 	return filterOfKey(b.Key), false
 }
 
-// PartOfBinding decides whether the author's binding may take anything. If it refuses, the binding has stopped.
+// PartOfBinding decides whether the author's binding may take any message at all. A refusal means that the
+// binding has stopped. For example, "deny read mqtt dev/1" stops a binding of "dev/1", but only restricts one
+// of "dev/#".
 func (a Author) PartOfBinding(b kernel.Binding, byRule bool) Decision {
 	whole := a.Binding(b, byRule)
 	if whole.Allowed || a.nobody || whole.Rule.Source == ACL {

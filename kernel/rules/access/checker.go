@@ -7,14 +7,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// Checker decides requests, which may need several permissions and depend on what exists in the tenant. It
-// reports nothing, and is cheap to make.
+// Checker decides requests. A request may need several permissions, and may depend on what exists in the
+// tenant. A Checker neither logs nor counts its refusals, and is cheap to create.
 type Checker struct {
 	Rights *Rights
 	Table  *routing.Table
 	// IgnoresTopicDenials lets the patterns decide where an ACL denies an operation on a Kafka topic.
 	IgnoresTopicDenials bool
-	// ShovelGroup is the name of its own share group if a shovel asks, and otherwise empty.
+	// ShovelGroup is the name of the shovel's own share group if a shovel asks, and is otherwise empty.
 	ShovelGroup string
 }
 
@@ -37,7 +37,7 @@ func (c Checker) Operation(op kernel.Operation, kind, name string) Decision {
 	return c.Rights.Resource(op, resourceOf(kind), name)
 }
 
-// canonicalQueue returns the name that rules are matched against, which for "$queue/q" is "q".
+// canonicalQueue returns the name that rules are matched against. For example, "$queue/q" gives "q".
 func canonicalQueue(name string) string {
 	if !kernel.IsShare(name) {
 		return name
@@ -48,7 +48,8 @@ func canonicalQueue(name string) string {
 	return name
 }
 
-// topic decides an operation on a Kafka topic, which the permissions on the MQTT topic of its name may prevent.
+// topic decides an operation on a Kafka topic. The permissions on the MQTT topic with the same name can
+// refuse the operation too.
 func (c Checker) topic(op kernel.Operation, name string) Decision {
 	r, actions := c.Rights, actionsFor(op, kernel.ResourceTopic)
 	d := r.byKafkaRule(op, kernel.ResourceTopic, name)
@@ -73,7 +74,9 @@ func (c Checker) topic(op kernel.Operation, name string) Decision {
 	return refusal
 }
 
-// leftByMQTT returns d, unless the permissions on the MQTT topic with the name of its object withhold the action.
+// leftByMQTT applies the permissions on MQTT topics to a decision about a queue or a Kafka topic. It returns
+// d, unless those permissions refuse the action on the MQTT topic with the same name. For example, "deny
+// write mqtt dev/#" refuses producing to the topic "dev/1", although a pattern allows that.
 func (c Checker) leftByMQTT(d Decision, act kernel.Action) Decision {
 	name := d.Need.Name
 	mqtt := Decision{Allowed: true}
@@ -98,14 +101,15 @@ func (c Checker) leftByMQTT(d Decision, act kernel.Action) Decision {
 	return d
 }
 
-// HasLevels reports whether a name is written like an MQTT topic. The permissions on MQTT topics
-// follow such names into the other protocols. They cannot follow all names: a user limited to some MQTT
-// topics would lose every ordinary queue.
+// HasLevels reports whether a name is written like an MQTT topic. The permissions on MQTT topics apply to
+// such names in the other protocols too. Those permissions cannot apply to all names, because a user who is
+// limited to some MQTT topics would then lose every ordinary queue.
 func HasLevels(name string) bool { return strings.Contains(name, "/") }
 
-// unlessWithheld refuses if MQTT rules keep the user from reading a queue or Kafka topic whose name has no
-// levels, and which receives the MQTT topic of that name. Most such names are ordinary queues, so
-// kernel.DenyOtherTopics counts only if the topic exists just for its subscribers.
+// unlessWithheld decides reading a queue or Kafka topic whose name has no levels, such as "alarm". If that
+// log receives the MQTT topic of the same name, an MQTT denial of that topic refuses the read. Most such
+// names are ordinary queues, so kernel.DenyOtherTopics counts only if the log exists just for MQTT
+// subscribers.
 func (c Checker) unlessWithheld(name string) Decision {
 	d := Decision{Allowed: true, Need: Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: name}}
 	if !c.Rights.HasMQTTRules() || kernel.HasWildcard(name) {
@@ -129,8 +133,9 @@ func (c Checker) IsGuardedAsMQTT(name string) bool {
 	return ok && !topic.Isolated && (HasLevels(name) || !c.unlessWithheld(name).Allowed)
 }
 
-// Keep decides making a permanent queue or Kafka topic of t. If t exists only for the subscribers of an MQTT
-// topic, that would end what unlessWithheld does for them.
+// Keep decides whether the user may turn t into a permanent queue or Kafka topic. If t exists only for the
+// subscribers of an MQTT topic, that change would end the protection that unlessWithheld gives their
+// messages.
 func (c Checker) Keep(t *kernel.Topic) Decision {
 	if t.Auto && !HasLevels(t.Name) && c.Rights.Log(kernel.OpRead, t.Name).Allowed {
 		return c.unlessWithheld(t.Name)
@@ -138,8 +143,8 @@ func (c Checker) Keep(t *kernel.Topic) Decision {
 	return Decision{Allowed: true}
 }
 
-// ByCluster is Operation for what an ACL on the cluster allows too: creating and deleting topics, and
-// listing groups. Unlike in Kafka, a denial on the resource overrides that ACL.
+// ByCluster decides an operation that an ACL on the cluster can allow too: creating or deleting a topic, or
+// listing groups. Unlike in Kafka, a denial on the resource overrides the ACL on the cluster.
 func (c Checker) ByCluster(op kernel.Operation, kind, name string) Decision {
 	r, resource := c.Rights, resourceOf(kind)
 	own := r.byKafkaRule(op, resource, name)
@@ -157,8 +162,9 @@ func (c Checker) ByCluster(op kernel.Operation, kind, name string) Decision {
 	return c.Operation(op, kind, name)
 }
 
-// Monitor decides seeing what all tenants share, such as the nodes' settings. That takes a tag, or an ACL on the
-// cluster that allows op. A denial of op there overrides the monitoring tag.
+// Monitor decides whether the user may see what all tenants share, such as the nodes' settings. The user
+// needs a tag, or an ACL on the cluster that allows op. A denial of op on the cluster overrides the
+// monitoring tag.
 func (c Checker) Monitor(op kernel.Operation) Decision {
 	d := c.Rights.byKafkaRule(op, kernel.ResourceCluster, kernel.ClusterName)
 	if c.Rights.HasTag(kernel.TagAdministrator) || (c.Rights.HasTag(kernel.TagMonitoring) && !d.Rule.Denies()) {

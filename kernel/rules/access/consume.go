@@ -25,7 +25,8 @@ func (c Checker) ReadTopic(kind kernel.TopicKind, name string) Decision {
 	return d
 }
 
-// Group decides consuming in a share group: by the name that it has as a queue, and the topic under it.
+// Group decides consuming in a share group. The user must be allowed to read both the group, under its name
+// as a queue, and the group's topic.
 func (c Checker) Group(addr kernel.ShareGroupAddress) Decision {
 	return c.Operation(kernel.OpRead, KindQueue, queueName(addr)).
 		and(func() Decision { return c.ReadTopic(addr.Kind, addr.Topic) }).
@@ -35,8 +36,9 @@ func (c Checker) Group(addr kernel.ShareGroupAddress) Decision {
 // ShovelPrefix begins the name of a queue or share group that a shovel declares to read its source.
 const ShovelPrefix = "shovel."
 
-// unlessOfShovel refuses to take messages from the share group of a shovel. Rules that let a user read a topic
-// in any group must not reach it, so it is left to that shovel, and to those who may delete it anyway.
+// unlessOfShovel refuses to take messages from the share group of a shovel. A rule that lets a user read a
+// topic in any group must not open a shovel's group. Only that shovel may read the group, and users who may
+// delete the group anyway.
 func (c Checker) unlessOfShovel(addr kernel.ShareGroupAddress) Decision {
 	if addr.IsOwn() || !strings.HasPrefix(addr.Group, ShovelPrefix) || addr.Group == c.ShovelGroup {
 		return Decision{Allowed: true}
@@ -53,9 +55,13 @@ func (c Checker) SharedSubscription(addr kernel.ShareGroupAddress) Decision {
 	return d.and(func() Decision { return c.Rights.UnlessMQTTDenied(kernel.Read, addr.Topic) })
 }
 
-// UnlessGroupWithheld refuses only if ACLs keep the user from consuming in a share group. Apart from a denial,
-// they do if only an ACL on the topic lets the user read it, and only an MQTT rule lets it read the group.
-// Otherwise MQTT rules, which permit any group name, would open the share groups of other applications.
+// UnlessGroupWithheld refuses only if ACLs keep the user from consuming in a share group. A denial does so.
+// The group is also refused if only an ACL on the topic allows reading the topic, and only an MQTT rule
+// allows reading the group. MQTT rules permit any group name, so they would otherwise open the share groups
+// of other applications.
+//
+// For example, "allow read topic t" together with "allow read mqtt t" does not open the group "billing" on t.
+// Adding "allow read group billing" does.
 func (c Checker) UnlessGroupWithheld(addr kernel.ShareGroupAddress) Decision {
 	r := c.Rights
 	d := r.UnlessGroupDenied(kernel.OpRead, addr)
@@ -72,14 +78,15 @@ func (c Checker) UnlessGroupWithheld(addr kernel.ShareGroupAddress) Decision {
 
 // GroupUse is what a Kafka client does with a share group.
 type GroupUse struct {
-	Group, Topic kernel.Operation // what ACLs must allow on each
-	// Queue is what the user must also be allowed on the group's name as a queue, unless an ACL allows Group.
-	// It is zero if reading is enough.
+	Group, Topic kernel.Operation // what ACLs must allow on the group and on the topic
+	// Queue is the operation that the user must also be allowed on the group's name as a queue, unless an ACL
+	// allows Group. Queue is zero if reading is enough.
 	Queue kernel.Operation
 }
 
-// KafkaGroup decides a request of a Kafka client for a share group. isQueue is set for the own group of a queue,
-// whose consumers settle messages for everyone, so that Kafka's ACLs only allow describing it.
+// KafkaGroup decides a Kafka client's request for a share group. isQueue is set if the group is a queue's
+// own. The consumers of that group settle messages for everyone, so Kafka's ACLs can only allow describing
+// the group.
 func (c Checker) KafkaGroup(use GroupUse, addr kernel.ShareGroupAddress, isQueue bool) Decision {
 	r := c.Rights
 	d := r.Resource(use.Group, kernel.ResourceGroup, addr.Group).and(func() Decision { return r.UnlessGroupDenied(use.Group, addr) })
@@ -101,7 +108,7 @@ func (c Checker) KafkaGroup(use GroupUse, addr kernel.ShareGroupAddress, isQueue
 	return c.Group(addr).and(func() Decision { return c.Operation(use.Queue, KindQueue, queueName(addr)) })
 }
 
-// OnlyDescribes reports whether an ACL or a tag lets the user describe a topic that it may not read.
+// OnlyDescribes reports whether an ACL or a tag lets the user describe a topic that the user may not read.
 func (r *Rights) OnlyDescribes(topic string) bool {
 	return r.byKafkaRule(kernel.OpDescribe, kernel.ResourceTopic, topic).Allowed && !r.Log(kernel.OpRead, topic).Allowed
 }

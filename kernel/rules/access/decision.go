@@ -38,8 +38,8 @@ func resourceOf(kind string) kernel.ResourceType {
 // Decision is the answer to a question of access. The zero value refuses.
 type Decision struct {
 	Allowed bool
-	// Need is the permission that Rule has decided about. If a request needs several, it is the first that
-	// is missing.
+	// Need is the permission that Rule has decided about. If a request needs several permissions, Need is the
+	// first missing one.
 	Need Need
 	Rule Rule
 }
@@ -68,14 +68,15 @@ const (
 	Backend                       // an Authorizer
 )
 
-// Rule is what has decided. What it points to must not be modified.
+// Rule identifies the rule that has made a decision. The values that its fields point to must not be
+// modified.
 type Rule struct {
 	Source  Source
-	AnyUser bool // it is a rule of kernel.AnyUser
+	AnyUser bool // the rule belongs to kernel.AnyUser
 	MQTT    *kernel.MQTTRule
 	ACL     *kernel.ACL
 	Pattern string
-	Role    *kernel.Role // nil unless it is a rule of that role
+	Role    *kernel.Role // the role that has the rule, or nil
 }
 
 // Denies reports whether the rule is a denial, which no other rule can override.
@@ -127,8 +128,8 @@ func FormatMQTTRule(rule *kernel.MQTTRule) string {
 	return strings.Join([]string{effect, access, "mqtt", rule.Filter}, " ")
 }
 
-// Explain returns text such as "write on MQTT topic 'a/b': no rule allows it". It is for operators, because
-// the rule may be that of all users.
+// Explain returns text such as "write on MQTT topic 'a/b': no rule allows it". The text is meant for
+// operators, because it may reveal a rule that applies to all users.
 func (d Decision) Explain() string {
 	object := fmt.Sprintf("%s '%.300s'", d.Need.Kind, d.Need.Name)
 	if d.Need.Kind == KindKey {
@@ -137,7 +138,8 @@ func (d Decision) Explain() string {
 	return fmt.Sprintf("%s on %s: %s", d.Need.Permission, object, d.Rule)
 }
 
-// and returns d, unless it allows and next, which is asked only then, refuses.
+// and combines two decisions that must both allow. It returns the first refusal, or else d. It calls next
+// only if d allows.
 func (d Decision) and(next func() Decision) Decision {
 	if !d.Allowed {
 		return d

@@ -20,8 +20,8 @@ type Catalog interface {
 	Revocation(user string) (*kernel.Revocation, bool)
 }
 
-// Directory is an immutable snapshot of users and permissions, so results can be cached
-// for as long as it is current. It is safe for concurrent use.
+// Directory is an immutable snapshot of users and permissions. Its results can be cached for as long as the
+// snapshot is current. A Directory is safe for concurrent use.
 type Directory struct {
 	src         Catalog
 	compiled    *patterns
@@ -29,8 +29,8 @@ type Directory struct {
 	authors     authorCache
 }
 
-// NewDirectory returns the directory of a source. It asks the authorizers, which are given by the names of
-// their authenticators and may be nil, about their identities.
+// NewDirectory returns the directory of a catalog. authorizers maps the name of an authenticator to the
+// Authorizer that decides for the authenticator's identities. The map may be nil.
 func NewDirectory(src Catalog, authorizers map[string]Authorizer) *Directory {
 	return &Directory{src: src, compiled: &patterns{}, authorizers: authorizers}
 }
@@ -49,7 +49,8 @@ func (d *Directory) Rights(user, tenant, clientID string) *Rights {
 	return d.RightsOf(kernel.Identity{User: user, Tenant: tenant}, clientID)
 }
 
-// OwnerRights is Rights for an owner, and for callers that work for many clients.
+// OwnerRights returns the permissions of an owner in a tenant, or nil without access. Its callers work for
+// many clients, so an Authorizer may block them only briefly.
 func (d *Directory) OwnerRights(owner kernel.Owner, tenant, clientID string) *Rights {
 	switch owner {
 	case kernel.Unrestricted:
@@ -65,7 +66,7 @@ func (d *Directory) OwnerRights(owner kernel.Owner, tenant, clientID string) *Ri
 	return r
 }
 
-// RightsOf is Rights for any identity.
+// RightsOf returns the permissions of a local or external identity in its tenant, or nil without access.
 func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 	if !d.isValid(id) {
 		return nil
@@ -76,7 +77,8 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 	return nil
 }
 
-// isValid reports whether an identity and its tenant exist, and its grant, if any, holds there.
+// isValid reports whether an identity's tenant exists, and either its local user exists or its grant is valid
+// in that tenant.
 func (d *Directory) isValid(id kernel.Identity) bool {
 	if _, ok := d.src.Tenant(id.Tenant); !ok {
 		return false
@@ -91,8 +93,8 @@ func (d *Directory) isValid(id kernel.Identity) bool {
 	return answerable && !d.Revoked(id) && MatchAny(g.Tenants, id.Tenant)
 }
 
-// rulesOf returns the rules of an identity, also if it is not valid or has no access to the tenant. The
-// result is never nil, so the denials of kernel.AnyUser always apply.
+// rulesOf returns the rules of an identity, even if the identity is not valid or has no access to the tenant.
+// The result is never nil, so the denials of kernel.AnyUser always apply.
 func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 	r := &Rights{dir: d, id: id, client: clientID}
 	switch g := id.Grant; {
@@ -125,7 +127,8 @@ func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 	return r
 }
 
-// MQTTRightsOf is RightsOf for an MQTT client. Only there do MQTT rules with {client_id} allow anything.
+// MQTTRightsOf returns the permissions of an MQTT client, or nil without access. MQTT rules with {client_id}
+// allow something only in Rights that come from this method.
 func (d *Directory) MQTTRightsOf(id kernel.Identity, clientID string) *Rights {
 	r := d.RightsOf(id, clientID)
 	if r != nil {

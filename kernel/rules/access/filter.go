@@ -53,7 +53,8 @@ func Overlaps(x, y string) bool {
 	}
 }
 
-// hidesDollar reports whether filter begins with a wildcard and other with "$", which that does not match.
+// hidesDollar reports whether filter begins with a wildcard and other begins with "$". A leading wildcard
+// does not match such a topic.
 func hidesDollar(filter, other string) bool {
 	return strings.HasPrefix(other, "$") && (strings.HasPrefix(filter, "+") || strings.HasPrefix(filter, "#"))
 }

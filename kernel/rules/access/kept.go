@@ -6,14 +6,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// When an administrator is deleted or disabled, its exchange logs, routes and local shovels get a copy of the
-// user's rules and go on. They never do more than the user could at that moment. Denials that are later added
-// under the user's name, or for all users, apply to them too.
+// When an administrator is deleted or disabled, the administrator's exchange logs, routes and local shovels
+// go on. Each gets a kept owner, which holds a copy of the user's rules. Such an object never does more than
+// the user could at that moment. Denials that are later added under the user's name, or for all users, apply
+// to the object too.
 
-// AnyTenant is the tenant of a kept rule that applies wherever its object is.
+// AnyTenant is the tenant of a kept rule that applies in whichever tenant the object is.
 const AnyTenant = "*"
 
-// maxKeptSubject limits the subject of a kept owner in bytes, because the delayed messages of its object store it.
+// maxKeptSubject limits the subject of a kept owner in bytes, because each delayed message of the owner's
+// object stores that subject.
 const maxKeptSubject = 32 << 10
 
 // IsAdministrator reports whether a local user has the administrator tag.
@@ -30,10 +32,14 @@ func IsKept(owner kernel.Owner) bool {
 	return g != nil && len(g.Tenants) > 0
 }
 
-// Keep returns the owner of an object in some tenants after its user is deleted or disabled. If the user is an
-// administrator, that has a copy of its rules there. If owner is already kept, it gets the denials that would
-// end with the user. ok is false if the object stops, which includes a user with no or too many rules. With one
-// tenant, the rules apply in any, so the caller must use them only there.
+// Keep returns the owner that an object gets when its user is deleted or disabled. tenants are those in which
+// the object acts.
+//
+// If the user is an administrator, the new owner has a copy of the user's rules in those tenants. If the
+// owner is already kept, the new owner also has the denials that would end with the user. ok is false if the
+// object must stop, which includes a user with no rules or too many.
+//
+// With a single tenant, the copied rules apply in any tenant, so the caller must use them only in that one.
 func (d *Directory) Keep(owner kernel.Owner, tenants ...string) (_ kernel.Owner, ok bool) {
 	user := owner.User()
 	wasKept := IsKept(owner)
@@ -73,13 +79,15 @@ func (d *Directory) Outlives(owner kernel.Owner, tenants ...string) bool {
 	return kept || owner == kernel.Unrestricted
 }
 
-// StaysKept reports whether an object that is imported again unchanged keeps its stored owner. It does if the
-// definitions still name the disabled administrator whose rules it has, because it would stop otherwise.
+// StaysKept reports whether an object keeps its stored owner when it is imported again unchanged. That is so
+// if the definitions still name the disabled administrator whose rules the stored owner has. With the
+// imported owner, the object would stop.
 func (d *Directory) StaysKept(stored, imported kernel.Owner, tenant string) bool {
 	return IsKept(stored) && imported == kernel.NewOwner(stored.User()) && d.Rights(stored.User(), tenant, "") == nil
 }
 
-// KeptOwner returns the owner of a name that has exactly these rules. Without rules, it is the user of that name.
+// KeptOwner returns an owner with a user's name and exactly these rules. Without rules, the result is the
+// user of that name.
 func KeptOwner(user string, rules []kernel.Rule) kernel.Owner {
 	if len(rules) == 0 {
 		return kernel.NewOwner(user)
@@ -87,7 +95,7 @@ func KeptOwner(user string, rules []kernel.Rule) kernel.Owner {
 	return OwnerOf(kernel.Identity{User: user, Grant: &kernel.Grant{Rules: rules, Tenants: []string{AnyTenant}}})
 }
 
-// KeptRules is the inverse of KeptOwner and of Orphan.
+// KeptRules returns the rules that KeptOwner or Orphan has put into an owner.
 func KeptRules(owner kernel.Owner) []kernel.Rule {
 	if g := ParseSubject(owner.Subject(), "").Grant; g != nil {
 		return g.Rules
@@ -95,7 +103,7 @@ func KeptRules(owner kernel.Owner) []kernel.Rule {
 	return nil
 }
 
-// addLaterDenials adds to the rules of a kept owner the denials that its name now has.
+// addLaterDenials adds to the rules of a kept owner the current denials of the user with the same name.
 func (r *Rights) addLaterDenials() {
 	if set, ok := r.dir.src.RuleSet(r.id.Tenant, r.id.User); ok {
 		r.addACLs(aclSource{acls: set.ACLs, onlyDenials: true})
@@ -116,7 +124,7 @@ func (r *Rights) addLaterDenials() {
 	})
 }
 
-// denialsOf is copyRules for only the denials.
+// denialsOf returns a copy of the denials that a local user has in a tenant.
 func (d *Directory) denialsOf(user, tenant string) (rules []kernel.Rule) {
 	for _, rule := range d.copyRules(user, tenant) {
 		acls := slices.DeleteFunc(slices.Collect(rule.ACLs.All()), func(acl kernel.ACL) bool { return !acl.Deny })

@@ -9,7 +9,8 @@ import (
 )
 
 // This file decides about MQTT topics, and about the keys of topic exchanges. An MQTT rule decides if one
-// applies. Otherwise a topic counts as a key of kernel.ExchangeTopic, which needs a right on that exchange.
+// applies. Otherwise the topic counts as a key of kernel.ExchangeTopic, and the user needs a right on that
+// exchange.
 
 // MQTT decides publishing to an MQTT topic name (kernel.Write), or reading all that a name or filter
 // matches (kernel.Read).
@@ -23,19 +24,19 @@ func (r *Rights) MQTT(act kernel.Action, name string) Decision {
 	}
 
 	d := r.withoutMQTTRules(act, name)
-	if r.HasMQTTRules() { // its user thinks in topics
+	if r.HasMQTTRules() { // name the topic, as the user's rules do
 		d.Need = n
 	}
 	return d
 }
 
-// withoutMQTTRules is MQTT for a user who has no MQTT rules.
+// withoutMQTTRules decides about an MQTT topic or filter as if the user had no MQTT rules.
 func (r *Rights) withoutMQTTRules(act kernel.Action, name string) Decision {
 	return r.WholeExchange(act.Operation(), kernel.ExchangeTopic).narrow(func() Decision { return r.nameByPattern(act, name) })
 }
 
-// narrow applies a topic permission to the right on an exchange. It is a part of a pattern, so it leaves what an
-// ACL allows.
+// narrow applies a topic permission to d, the decision about an exchange. A topic permission is part of a
+// pattern, so it does not restrict what an ACL has allowed.
 func (d Decision) narrow(byKey func() Decision) Decision {
 	if !d.Allowed || d.Rule.Source == ACL {
 		return d
@@ -46,8 +47,8 @@ func (d Decision) narrow(byKey func() Decision) Decision {
 	return d
 }
 
-// UnlessMQTTDenied is MQTT for a request that needs no right on kernel.ExchangeTopic, such as one for the Kafka
-// topic of the same name. It refuses only what a denial or a topic permission keeps from the user.
+// UnlessMQTTDenied decides about an MQTT topic in a request that needs no right on kernel.ExchangeTopic, such
+// as a request for the Kafka topic of the same name. Only a denial or a topic permission can refuse.
 func (r *Rights) UnlessMQTTDenied(act kernel.Action, name string) Decision {
 	if rule, found := r.mqttRuleFor(act, name); found {
 		return Need{Permission: act.String(), Kind: KindMQTT, Name: name}.decide(rule)
@@ -58,8 +59,9 @@ func (r *Rights) UnlessMQTTDenied(act kernel.Action, name string) Decision {
 	return r.nameByPattern(act, name)
 }
 
-// UnlessDeniedAsKey refuses only if an MQTT rule denies writing a topic name when dots separate levels too, as they
-// do for the bindings and the log of kernel.ExchangeTopic. It does not block.
+// UnlessDeniedAsKey refuses only if an MQTT rule denies writing a topic name once dots count as level
+// separators too. The bindings and the log of kernel.ExchangeTopic treat dots in that way. For example, "deny
+// write mqtt admin/#" refuses "admin.reset". UnlessDeniedAsKey does not block.
 func (r *Rights) UnlessDeniedAsKey(name string) Decision {
 	rule, denied := r.denialAsKey(kernel.Write, literal(name))
 	return Decision{Allowed: !denied, Need: Need{Permission: kernel.Write.String(), Kind: KindMQTT, Name: name}, Rule: rule}
@@ -113,7 +115,7 @@ func (r *Rights) RoutingKey(exchange, key string) Decision {
 		return d
 	}
 
-	if !whole.Allowed && r.HasMQTTRules() { // it may have the implied right on the exchange
+	if !whole.Allowed && r.HasMQTTRules() { // an MQTT rule may imply the right on the exchange, so name the key
 		whole.Need = Need{Permission: kernel.Write.String(), Kind: KindKey, Name: key, Exchange: exchange}
 	}
 	return whole.narrow(func() Decision {
@@ -139,7 +141,8 @@ func (r *Rights) MayReceiveKey(exchange, key string) bool {
 	return r.keyOfExchange(exchange, key).Allowed
 }
 
-// MayReceive implements routing.Reader. It is MQTT for reading a message, in whose topic "+" and "#" are no wildcards.
+// MayReceive implements routing.Reader. It reports whether the user may read a message on an MQTT topic. In
+// that topic, "+" and "#" are ordinary characters.
 func (r *Rights) MayReceive(topic string) bool {
 	if r.HasMQTTRules() {
 		topic = literal(topic)
@@ -149,8 +152,9 @@ func (r *Rights) MayReceive(topic string) bool {
 
 // BindingKey decides the key of a binding from a topic exchange, and returns the binding to store.
 //
-// At kernel.ExchangeTopic the dots of a key match both "/" and ".", so the key would match topics that an
-// MQTT rule with the same words does not allow. If only such a rule allows it, the key is written as a filter.
+// At kernel.ExchangeTopic, the dots of a key match both "/" and ".". The key "dev.#" therefore also matches
+// the topic "dev.x", which "allow read mqtt dev/#" does not allow. If only such a rule allows the binding,
+// the stored binding has the filter "dev/#" as its key.
 func (r *Rights) BindingKey(b kernel.Binding) (kernel.Binding, Decision) {
 	switch {
 	case b.Exchange != kernel.ExchangeTopic:
@@ -177,7 +181,7 @@ func (r *Rights) BindingKey(b kernel.Binding) (kernel.Binding, Decision) {
 	return exact, r.MQTT(kernel.Read, exact.Key)
 }
 
-// keyDenial returns an MQTT denial that may cover some of what a binding key with dots matches.
+// keyDenial returns an MQTT denial that may cover some of the topics that a binding key with dots matches.
 func (r *Rights) keyDenial(b kernel.Binding) (Rule, bool) {
 	if rule, denied := r.othersDenial(); denied {
 		return rule, true
@@ -185,7 +189,8 @@ func (r *Rights) keyDenial(b kernel.Binding) (Rule, bool) {
 	return r.denialAsKey(kernel.Read, filterOfKey(b.Key))
 }
 
-// filterOfKey returns a filter that matches at least what a binding key with dots does, if dots count as "/".
+// filterOfKey returns a filter that matches at least the topics that a binding key matches, if dots count as
+// "/". For example, "a.*.#.b" gives "a/+/#".
 func filterOfKey(key string) string {
 	levels := strings.Split(key, ".")
 	if rest := slices.Index(levels, "#"); rest >= 0 {
@@ -199,8 +204,9 @@ func filterOfKey(key string) string {
 	return strings.Join(levels, "/")
 }
 
-// NeedsMQTTRule reports whether only an MQTT rule lets the identity make a binding that BindingKey has allowed.
-// b is the binding that was asked for, and stored the result.
+// NeedsMQTTRule reports whether only an MQTT rule lets the identity make a binding that BindingKey has
+// allowed. b is the binding that was passed to BindingKey, and stored is the binding that BindingKey
+// returned.
 func (r *Rights) NeedsMQTTRule(b, stored kernel.Binding) bool {
 	if b.Exchange != kernel.ExchangeTopic || !r.HasMQTTRules() {
 		return false
@@ -215,10 +221,12 @@ func (r *Rights) NeedsMQTTRule(b, stored kernel.Binding) bool {
 	return !r.keyOfExchange(b.Exchange, b.Key).Allowed
 }
 
-// PrivateSubscription decides an MQTT subscription that is not shared. Each of its messages must pass
-// Delivery, so a user with a rule that allows may use any filter. An Authorizer cannot be asked about each
-// message, so its users need the right on the whole filter. Any kind but kernel.Filter also gets what is written
-// to the queue or Kafka topic of that name.
+// PrivateSubscription decides an MQTT subscription that is not shared. Each message must also pass Delivery,
+// so a user with any allowing MQTT rule may use any filter. An Authorizer cannot be asked about each message,
+// so its users need the right on the whole filter.
+//
+// Unless kind is kernel.Filter, the subscription also gets what is written to the queue or Kafka topic with
+// the filter's name, and needs the right to read that log.
 func (c Checker) PrivateSubscription(kind kernel.TopicKind, filter string) Decision {
 	r := c.Rights
 	if kind != kernel.Filter {

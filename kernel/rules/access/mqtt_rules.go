@@ -21,7 +21,7 @@ const (
 	escapedBrace      = "{{"
 )
 
-// QuoteFilter returns the text in a rule's filter that stands for text itself.
+// QuoteFilter escapes text, so that no part of it counts as a placeholder in a rule's filter.
 func QuoteFilter(text string) string { return strings.ReplaceAll(text, "{", escapedBrace) }
 
 var (
@@ -117,8 +117,8 @@ func invalidRule(filter, problem string) error {
 	return kernel.NewError(kernel.CodeInvalid, "MQTT rule '%.200s': %s", filter, problem)
 }
 
-// mqttRules refers to the rules of a role, of kernel.AnyUser, or else of the identity itself. They are
-// shared between connections, so placeholders are replaced at each check.
+// mqttRules refers to the rules of a role, of kernel.AnyUser, or else of the identity itself. Connections
+// share the rules, so placeholders are replaced at each check.
 type mqttRules struct {
 	list        []kernel.MQTTRule
 	role        *kernel.Role
@@ -154,9 +154,9 @@ func (r *Rights) mqttRules(act kernel.Action) iter.Seq2[*mqttRules, *kernel.MQTT
 	}
 }
 
-// mqttRuleFor returns the MQTT rule that decides about writing a topic name, or about reading all that a name
-// or filter matches. That is a denial that overlaps it, else one rule that allows all of it, else
-// kernel.DenyOtherTopics. It does not block.
+// mqttRuleFor returns the MQTT rule that decides about writing a topic name, or about reading every topic
+// that a name or filter matches. The first choice is a denial of any of those topics. The second is a single
+// rule that allows all of them, and the third is kernel.DenyOtherTopics. mqttRuleFor does not block.
 func (r *Rights) mqttRuleFor(act kernel.Action, name string) (decided Rule, found bool) {
 	if act == kernel.Write {
 		name = literal(name)
@@ -176,7 +176,7 @@ func (r *Rights) mqttRuleFor(act kernel.Action, name string) (decided Rule, foun
 	return decided, found
 }
 
-// literal returns the name of a message's topic, in which "+" and "#" are no wildcards.
+// literal returns a message's topic with "+" and "#" replaced by "*", so that they do not act as wildcards.
 func literal(topic string) string {
 	if kernel.HasWildcard(topic) {
 		return literalWildcards.Replace(topic)
@@ -194,7 +194,7 @@ func (r *Rights) someAllowRule(act kernel.Action) (Rule, bool) {
 	return Rule{}, false
 }
 
-// othersDenial returns kernel.DenyOtherTopics if the identity has it.
+// othersDenial returns kernel.DenyOtherTopics if the identity has that rule.
 func (r *Rights) othersDenial() (Rule, bool) {
 	for s, rule := range r.mqttRules(kernel.Read) {
 		if rule.Others {
@@ -213,8 +213,9 @@ func (r *Rights) covers(filter, name string) bool {
 	return exact && Covers(unsafe.String(unsafe.SliceData(own), len(own)), name)
 }
 
-// denialAsKey returns an MQTT rule that denies an action on a topic name or filter if dots separate levels too.
-// They do for AMQP bindings, so "admin.reset" would reach the same queues as "admin/reset".
+// denialAsKey returns an MQTT rule that denies an action on a topic name or filter once dots count as level
+// separators too. AMQP bindings treat dots in that way, so "admin.reset" would reach the same queues as
+// "admin/reset".
 func (r *Rights) denialAsKey(act kernel.Action, name string) (Rule, bool) {
 	for s, rule := range r.mqttRules(act) {
 		if rule.Deny && !rule.Others && r.denies(rule, name, true) {
@@ -224,7 +225,7 @@ func (r *Rights) denialAsKey(act kernel.Action, name string) (Rule, bool) {
 	return Rule{}, false
 }
 
-// denies reports whether a denial applies to a name, or with asKey to its routing key.
+// denies reports whether a denial applies to a name. With asKey, dots may count as level separators too.
 func (r *Rights) denies(rule *kernel.MQTTRule, name string, asKey bool) bool {
 	filter := rule.Filter
 	var buffer [128]byte
@@ -272,9 +273,9 @@ func (r *Rights) appendFilter(dst []byte, filter string) (_ []byte, exact bool) 
 	return dst, exact
 }
 
-// appendLevel is appendFilter for one level. As in Mosquitto, a value may have several levels but no
-// wildcard. An external name may have neither, because its holder may have chosen it to lie below
-// another's.
+// appendLevel appends one level of a filter with its placeholders replaced. ok is false if a placeholder has
+// no usable value. As in Mosquitto, a value may have several levels but no wildcard. The name of an external
+// identity may have neither, because a holder who chose the name "alice/x" would reach topics of alice.
 func (r *Rights) appendLevel(dst []byte, level string) (_ []byte, ok bool) {
 	for {
 		i := strings.IndexByte(level, '{')

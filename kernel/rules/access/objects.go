@@ -2,10 +2,10 @@ package access
 
 import "github.com/trivium-mq/trivium/kernel"
 
-// This file decides operations on one named object, from its ACLs, the tags and the patterns. An ACL that allows
-// is about its own kind of object only. See "Queues and exchanges" in docs/reference/access.md.
+// This file decides operations on one named object, from the ACLs, the tags and the patterns. An allowing ACL
+// applies only to its own kind of object. See "Queues and exchanges" in docs/reference/access.md.
 
-// needOf returns the Need of an operation, which names the pattern that would permit it.
+// needOf returns the Need of an operation. The Need names the pattern that would permit the operation.
 func needOf(op kernel.Operation, kind, name string) Need {
 	n := Need{Permission: op.String(), Kind: kind, Name: name}
 	switch actions := actionsFor(op, resourceOf(kind)); len(actions) {
@@ -18,7 +18,7 @@ func needOf(op kernel.Operation, kind, name string) Need {
 	return n
 }
 
-// deny returns the refusal of an operation by an ACL, which names that operation.
+// deny returns a refusal by an ACL. The refusal names the operation, as the ACL does, instead of a pattern.
 func (n Need) deny(op kernel.Operation, rule Rule) Decision {
 	n.Permission = op.String()
 	return Decision{Need: n, Rule: rule}
@@ -40,8 +40,9 @@ func (r *Rights) Exchange(op kernel.Operation, name string) Decision {
 	return d
 }
 
-// WholeExchange is Exchange without the right that MQTT rules imply. The destination of a binding and an alternate
-// exchange need it, because they get the messages of others with any key.
+// WholeExchange decides an operation on an exchange, without the right that MQTT rules imply. The destination
+// of a binding and an alternate exchange need this stricter check, because they get other users' messages
+// with any key.
 func (r *Rights) WholeExchange(op kernel.Operation, name string) Decision {
 	if name == kernel.ExchangeDefault {
 		name = kernel.DefaultExchangeResource
@@ -74,7 +75,7 @@ func (r *Rights) queue(op kernel.Operation, name string) Decision {
 	return d
 }
 
-// namedQueue is queue without the right that MQTT rules imply.
+// namedQueue decides an operation on a queue by its name alone, without the right that MQTT rules imply.
 func (r *Rights) namedQueue(op kernel.Operation, name string) Decision {
 	n := needOf(op, KindQueue, name)
 	if rule, denied := r.queueDenial(op, name); denied {
@@ -96,8 +97,8 @@ func (r *Rights) Resource(op kernel.Operation, resource kernel.ResourceType, nam
 	return r.byPattern(d.Need, ResourceQueue, actionsFor(op, resource)...)
 }
 
-// byKafkaRule is Resource without the patterns. The monitoring and administrator tags allow
-// kernel.OpDescribe. It does not block.
+// byKafkaRule decides an operation on a resource of Kafka from the ACLs and the tags, without the patterns.
+// The monitoring and administrator tags allow kernel.OpDescribe. byKafkaRule does not block.
 func (r *Rights) byKafkaRule(op kernel.Operation, resource kernel.ResourceType, name string) Decision {
 	n := needOf(op, KindOf(resource), name)
 	rule, found := r.aclFor(op, resource, name)
@@ -123,7 +124,7 @@ func (r *Rights) byKafkaRule(op kernel.Operation, resource kernel.ResourceType, 
 }
 
 // Log decides reading or writing the messages of a queue or Kafka topic from another protocol. A right on
-// either will do.
+// either the queue or the topic is enough.
 func (r *Rights) Log(op kernel.Operation, name string) Decision {
 	d := r.Resource(op, kernel.ResourceTopic, name)
 	if rule, found := r.aclFor(op, kernel.ResourceQueue, name); found && !d.Allowed && !d.Rule.Denies() {
@@ -132,15 +133,15 @@ func (r *Rights) Log(op kernel.Operation, name string) Decision {
 	return d
 }
 
-// UnlessQueueDenied refuses only if an ACL denies an operation on a queue. It is for the further effects of a
-// request that is otherwise authorized. It does not block.
+// UnlessQueueDenied refuses only if an ACL denies an operation on a queue. Callers use it for the further
+// effects of a request that is otherwise authorized. It does not block.
 func (r *Rights) UnlessQueueDenied(op kernel.Operation, name string) Decision {
 	n := Need{Permission: op.String(), Kind: KindQueue, Name: name}
 	rule, denied := r.queueDenial(op, name)
 	return Decision{Allowed: !denied, Need: n, Rule: rule}
 }
 
-// UnlessExchangeDenied is UnlessQueueDenied for an exchange.
+// UnlessExchangeDenied refuses only if an ACL denies an operation on an exchange. It does not block.
 func (r *Rights) UnlessExchangeDenied(op kernel.Operation, name string) Decision {
 	if name == kernel.ExchangeDefault {
 		name = kernel.DefaultExchangeResource
@@ -151,7 +152,8 @@ func (r *Rights) UnlessExchangeDenied(op kernel.Operation, name string) Decision
 	return Decision{Allowed: true}
 }
 
-// UnlessGroupDenied is UnlessQueueDenied for a share group and the log that it reads.
+// UnlessGroupDenied refuses only if an ACL denies an operation on a share group, or on the log that the group
+// reads. It does not block.
 func (r *Rights) UnlessGroupDenied(op kernel.Operation, addr kernel.ShareGroupAddress) Decision {
 	if rule, denied := r.groupDenial(op, addr); denied {
 		return Need{Kind: KindQueue, Name: queueName(addr)}.deny(op, rule)

@@ -7,19 +7,24 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// An owner is a name, and a later user may have the same one. The deletion of a user therefore gives each of its
-// objects an orphaned owner. That has no access to any tenant, so it allows nothing. It holds a copy of the rules
-// that limited the object, so the deletion lifts no denial. The rules of kernel.AnyUser apply to it as to anyone.
+// An owner is a name, and a later user may have the same name. The deletion of a user therefore gives each of
+// the user's objects an orphaned owner. An orphaned owner has no access to any tenant, so it allows nothing.
+// It holds a copy of the rules that limited the object, so the deletion lifts no denial. The rules of
+// kernel.AnyUser apply to an orphaned owner as to anyone.
+//
+// For example, alice has "deny read mqtt dev/1" and a binding of "dev/#". After alice is deleted, the binding
+// still omits "dev/1", whatever the rules of a new user named alice are.
 
-// maxOrphanBytes limits the copies that the deletion of one user stores, so that it always fits in one command.
+// maxOrphanBytes limits the copies of rules that the deletion of one user stores, so that the deletion always
+// fits in one command.
 const maxOrphanBytes = 32 << 20
 
-// Orphan returns the orphaned owner with a name and the rules that limit it.
+// Orphan returns an orphaned owner with a user's name and the rules that limit the owner's object.
 func Orphan(user string, rules []kernel.Rule) kernel.Owner {
 	return OwnerOf(kernel.Identity{User: user, Grant: &kernel.Grant{Rules: rules}})
 }
 
-// denyAll takes the place of a copy that is too large. Its object stops.
+// denyAll takes the place of a copy of rules that is too large. The object that gets denyAll stops.
 var denyAll = []kernel.Rule{{
 	Tenant: AnyTenant,
 	ACLs: kernel.NewACLs(
@@ -39,13 +44,14 @@ type Departure struct {
 	bytes     int                     // of the owners so far
 }
 
-// Departure returns the departure of a user from d. A user who is only disabled still owns what is not kept.
+// Departure returns the departure of a user from d. A user who is only disabled still owns the objects that
+// do not get a kept owner.
 func (d *Directory) Departure(user string, deleted bool) *Departure {
 	return &Departure{dir: d, user: user, deleted: deleted, declarers: map[string]kernel.Owner{}}
 }
 
-// DepartureTo returns the departure of an owner's user, if a change from d to next deletes it. Otherwise the result
-// changes no owner.
+// DepartureTo returns the departure of an owner's user, if the change from d to next deletes that user.
+// Otherwise the result changes no owner.
 func (d *Directory) DepartureTo(next *Directory, owner kernel.Owner) *Departure {
 	_, existed := d.User(owner.User())
 	if _, exists := next.User(owner.User()); exists || !existed {
@@ -54,7 +60,7 @@ func (d *Directory) DepartureTo(next *Directory, owner kernel.Owner) *Departure 
 	return d.Departure(owner.User(), true)
 }
 
-// Deletes reports whether owner is the user, and that is deleted.
+// Deletes reports whether owner is the departing user, and that user is deleted rather than disabled.
 func (p *Departure) Deletes(owner kernel.Owner) bool {
 	return p.deleted && owner == kernel.NewOwner(p.user)
 }
@@ -83,8 +89,8 @@ func (p *Departure) Stop(owner kernel.Owner) kernel.Owner {
 	return owner
 }
 
-// Binding returns the next owner of a binding, with which that carries what it carries now. byRule is as for
-// Author.Message.
+// Binding returns the next owner of a binding. Under that owner, the binding carries the same messages as
+// now. byRule is set if only an MQTT rule allowed the binding.
 func (p *Departure) Binding(owner kernel.Owner, tenant string, b kernel.Binding, byRule bool) kernel.Owner {
 	if !p.Deletes(owner) {
 		return owner
@@ -117,7 +123,8 @@ func (p *Departure) Binding(owner kernel.Owner, tenant string, b kernel.Binding,
 	return p.charge(Orphan(p.user, rules))
 }
 
-// literalPrefix returns a text with which the routing key of every topic begins that a filter or binding key matches.
+// literalPrefix returns a prefix of the routing keys of all topics that a filter or binding key matches. For
+// example, "dev/a/+/cmd" gives "dev.a".
 func literalPrefix(filter string) string {
 	if i := strings.IndexAny(filter, "+#*{"); i >= 0 {
 		filter = filter[:i]
@@ -143,8 +150,8 @@ func (p *Departure) Declarer(owner kernel.Owner, tenant string) kernel.Owner {
 	return p.charge(next)
 }
 
-// copyOf returns the parts of the user's rules in a tenant that are not empty. With forMQTT, the MQTT rules of
-// kernel.AnyUser allow as much for the copy as for the user.
+// copyOf applies part to each of the user's rules in a tenant, and returns the results that are not empty.
+// With forMQTT, the MQTT rules of kernel.AnyUser allow as much for the copy as for the user.
 func (p *Departure) copyOf(tenant string, forMQTT bool, part func(kernel.Rule) kernel.Rule) (rules []kernel.Rule) {
 	givesAccess := false
 	for _, whole := range p.dir.copyRules(p.user, tenant) {
@@ -162,7 +169,8 @@ func (p *Departure) copyOf(tenant string, forMQTT bool, part func(kernel.Rule) k
 	return rules
 }
 
-// charge returns an orphaned owner if it is within the limits, and otherwise one that is denied everything.
+// charge counts an orphaned owner against the limits on size, and returns that owner. Beyond the limits it
+// returns an owner that is denied everything.
 func (p *Departure) charge(owner kernel.Owner) kernel.Owner {
 	size := len(owner.Subject())
 	if size > maxKeptSubject || p.bytes+size > maxOrphanBytes {

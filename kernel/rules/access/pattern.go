@@ -31,7 +31,8 @@ type matcher struct {
 	deferred func() matcher // replaces the other fields if set
 }
 
-// match reports whether the pattern matches s. One that takes too long is aborted and does not.
+// match reports whether the pattern matches s. A match that takes too long is aborted, and counts as no
+// match.
 func (m matcher) match(s string) (matched, aborted bool) {
 	if m.deferred != nil {
 		m = m.deferred()
@@ -58,8 +59,8 @@ func CheckPattern(text string) error {
 
 func matchesAll(text string) bool { return text == ".*" || text == "^.*" || text == ".*$" }
 
-// compile gives a pattern its meaning as a permission (RabbitMQ's): it matches
-// anywhere in a name, the empty one the empty name only.
+// compile compiles the pattern of a permission. As in RabbitMQ, a pattern matches anywhere in a name, and the
+// empty pattern matches only the empty name.
 func compile(text string) (matcher, error) {
 	if matchesAll(text) {
 		return matcher{all: true}, nil
@@ -81,7 +82,7 @@ type patterns struct {
 	bytes int
 }
 
-// get returns a pattern that the caller may keep. An invalid one matches nothing.
+// get returns a matcher that the caller may keep. An invalid pattern matches nothing.
 func (ps *patterns) get(text string) matcher {
 	m := ps.load(text)
 	if m.size() > maxHeld {
@@ -148,9 +149,9 @@ func expand(text, user, tenant, client string, quote func(string) string) string
 // matchNothing is a regular expression that no text matches.
 const matchNothing = `(?:\b\B)`
 
-// levelKey converts an MQTT topic name or filter to the text that topic permissions
-// are matched against. It is the routing key, except that a literal "." or "*" stays
-// distinct from a level separator or "+". MQTT names contain no NUL.
+// levelKey converts an MQTT topic name or filter to the text that topic permissions are matched against. That
+// text is the routing key, except that a literal "." or "*" stays distinct from a level separator or "+". For
+// example, "dev/1.2/+" gives "dev.1/2.*". A literal "*" becomes NUL, which no MQTT name contains.
 var levelKey = strings.NewReplacer("/", ".", ".", "/", "+", "*", "*", "\x00")
 
 // quoteLevel returns an expression that matches value within one level of a levelKey.

@@ -40,8 +40,8 @@ func (r *Rights) byPattern(n Need, kind Resource, actions ...kernel.Action) Deci
 	return n.refuse(NoRule)
 }
 
-// keyByPattern decides whether the topic permission at an exchange leaves the user a routing key
-// (kernel.Write) or a binding key (kernel.Read).
+// keyByPattern decides whether the topic permission at an exchange allows a routing key (kernel.Write) or a
+// binding key (kernel.Read).
 func (r *Rights) keyByPattern(act kernel.Action, exchange, key string) Decision {
 	n := Need{Permission: act.String(), Kind: KindKey, Name: key, Exchange: exchange}
 	if act == kernel.Read {
@@ -50,8 +50,8 @@ func (r *Rights) keyByPattern(act kernel.Action, exchange, key string) Decision 
 	return r.byTopicPermission(n, act, key, regexp.QuoteMeta)
 }
 
-// nameByPattern is keyByPattern for an MQTT topic name or filter. Only "/" separates levels, so `^dev\.d1\.`
-// does not cover "dev/d1.x/cmd".
+// nameByPattern decides whether the topic permission at kernel.ExchangeTopic allows an MQTT topic name or
+// filter. Only "/" separates levels, so `^dev\.d1\.` does not cover "dev/d1.x/cmd".
 func (r *Rights) nameByPattern(act kernel.Action, name string) Decision {
 	n := Need{Permission: act.String(), Kind: KindKey, Name: name, Exchange: kernel.ExchangeTopic}
 	d := r.byTopicPermission(n, act, levelKey.Replace(name), quoteLevel)
@@ -63,12 +63,12 @@ func (r *Rights) nameByPattern(act kernel.Action, name string) Decision {
 	return d
 }
 
-// byTopicPermission matches key against the topic permissions at the exchange of n; see expand for quote.
-// If none narrows the keys, it allows with the zero Rule.
+// byTopicPermission matches key against the topic permissions at the exchange of n; see expand for quote. If
+// no topic permission narrows the keys, the decision allows, with the zero Rule.
 //
-// Only the patterns that allow the action on the exchange count, so that an unrelated one without
-// topic permissions lifts no restriction. If there is none, the key is a name with levels in
-// another protocol, and all that restrict keys count.
+// Only the patterns that allow the action on the exchange count, so that an unrelated pattern without topic
+// permissions lifts no restriction. If no pattern allows the action, the key is a name with levels in another
+// protocol, and every pattern that restricts keys counts.
 func (r *Rights) byTopicPermission(n Need, act kernel.Action, key string, quote func(string) string) Decision {
 	switch {
 	case r == nil:
@@ -102,8 +102,8 @@ func (r *Rights) byTopicPermission(n Need, act kernel.Action, key string, quote 
 	return d
 }
 
-// topicPattern returns the pattern for the keys of a rule at an exchange. A local user's own topic
-// permission applies to every rule that has none.
+// topicPattern returns the pattern that narrows the keys of a rule at an exchange. A local user's own topic
+// permission applies to every rule that has no topic permission for that exchange.
 func (r *Rights) topicPattern(p *patternRule, act kernel.Action, exchange string) (text string, ok bool) {
 	var found kernel.TopicRule
 	for _, t := range p.topics {
@@ -139,7 +139,8 @@ var (
 	onlyRead      = anyAction[2:3]
 )
 
-// actionsFor returns the actions whose patterns each permit an operation. The result must not be modified.
+// actionsFor returns the actions that permit an operation. A matching pattern for any one of them is enough.
+// The result must not be modified.
 func actionsFor(op kernel.Operation, resource kernel.ResourceType) []kernel.Action {
 	switch {
 	case resource == kernel.ResourceCluster:

@@ -36,8 +36,9 @@ func (c Checker) Keys(exchange string, keys ...string) Decision {
 	return d
 }
 
-// queueKey decides a key at the default exchange. A rule on the queue allows just that key, which no pattern can.
-// A direct reply-to address and the address of an MQTT reply are no queues.
+// queueKey decides a routing key at the default exchange. An ACL on a queue allows just the key with that
+// queue's name, which no pattern can express. A direct reply-to address and the address of an MQTT reply are
+// not queues, so denials on queues do not apply to them.
 func (c Checker) queueKey(key string) Decision {
 	r := c.Rights
 	_, toMQTT := kernel.TopicOfReplyKey(key)
@@ -85,7 +86,8 @@ func (c Checker) MQTTName(name string) Decision {
 	return c.Rights.MQTT(kernel.Write, name)
 }
 
-// MQTTPublish is MQTTName, and for the address of a queue also Reply.
+// MQTTPublish decides a publish to an MQTT topic, as MQTTName does. If the topic is the address of a queue,
+// the publish must also pass Reply.
 func (c Checker) MQTTPublish(name string) Decision {
 	d := c.MQTTName(name)
 	if queue, isReply := strings.CutPrefix(name, kernel.QueueAddressPrefix); isReply {
@@ -108,8 +110,8 @@ func (c Checker) Reply(queue string) Decision {
 	return c.Publish(kernel.ExchangeDefault, queue)
 }
 
-// Bind decides adding or removing a binding, and returns the binding to store; see Rights.BindingKey. It takes
-// write on the destination, read on the source and, for a topic exchange, read on the key.
+// Bind decides adding or removing a binding, and returns the binding to store; see Rights.BindingKey. The
+// user needs write on the destination, read on the source and, for a topic exchange, read on the key.
 func (c Checker) Bind(b kernel.Binding) (kernel.Binding, Decision) {
 	var d Decision
 	if b.ToExchange {

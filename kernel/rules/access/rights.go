@@ -24,8 +24,9 @@ type Rights struct {
 	aborted    atomic.Bool // a pattern took too long
 }
 
-// patternRule is the compiled patterns of a kernel.Permission or a kernel.Rule. Each source of access to the
-// tenant has one, which may match nothing, so that the user's topic permissions apply to it.
+// patternRule holds the compiled patterns of a kernel.Permission or a kernel.Rule. Everything that gives
+// access to the tenant has a patternRule, even one that matches nothing, so that the user's topic permissions
+// apply.
 type patternRule struct {
 	acts   [3]matcher // by kernel.Action
 	texts  [3]string
@@ -33,7 +34,7 @@ type patternRule struct {
 	role   *kernel.Role
 }
 
-// addRules adds those of rules that apply to the tenant. role is nil for those of a grant.
+// addRules adds the rules that apply to the identity's tenant. role is nil if the rules come from a grant.
 func (r *Rights) addRules(role *kernel.Role, rules []kernel.Rule) {
 	for i := range rules {
 		p := &rules[i]
@@ -56,8 +57,8 @@ func (r *Rights) addPatterns(p patternRule, compile func(text string) matcher) {
 	r.patterns = append(r.patterns, p)
 }
 
-// onlyDenies reports whether a rule has nothing but denials. It then gives no access to the tenant, with
-// which the rules of kernel.AnyUser would apply.
+// onlyDenies reports whether a rule has nothing but denials. Such a rule gives no access to the tenant. If it
+// did, adding a denial would give the user the allowing rules of kernel.AnyUser.
 func onlyDenies(p *kernel.Rule) bool {
 	hasPattern := slices.ContainsFunc([]string{p.Configure, p.Write, p.Read}, func(text string) bool { return text != "" && text != "^$" })
 	set := kernel.RuleSet{MQTT: p.MQTT, ACLs: p.ACLs}
@@ -81,8 +82,8 @@ func (r *Rights) addRuleSet() {
 // hasAccess reports whether anything lets the identity enter the tenant.
 func (r *Rights) hasAccess() bool { return r != nil && (len(r.patterns) > 0 || r.delegation != nil) }
 
-// matcher returns the matcher of a rule's pattern. One with variables is specific to the connection,
-// so it is compiled at its first use and kept out of the shared cache.
+// matcher returns the matcher of a rule's pattern. A pattern with variables is specific to the connection, so
+// it is compiled at its first use and kept out of the shared cache.
 func (r *Rights) matcher(text string) matcher {
 	expanded := expand(text, r.id.Name(), r.id.Tenant, r.client, regexp.QuoteMeta)
 	if expanded == text {
@@ -105,8 +106,8 @@ func (r *Rights) match(m matcher, s string) bool {
 	return matched
 }
 
-// Definite reports whether all that r has denied so far is known to be forbidden: an Authorizer gave
-// every answer, and no pattern took too long.
+// Definite reports whether everything that r has refused so far is known to be forbidden. That is so if the
+// Authorizer answered every question, and no pattern took too long.
 func (r *Rights) Definite() bool { return r != nil && r.Err() == nil && !r.aborted.Load() }
 
 // Owner returns the arguments of Directory.OwnerRights that yield r.
@@ -135,8 +136,8 @@ func (r *Rights) Other(owner kernel.Owner, tenant string) *Rights {
 // HasTag reports whether the identity or one of its roles has a tag.
 func (r *Rights) HasTag(tag string) bool { return r != nil && slices.Contains(r.dir.Tags(r.id), tag) }
 
-// MayNothing reports whether no rule allows the action on any queue, exchange or MQTT topic. Of patterns it
-// recognizes only the usual ways to allow no name, the empty one and "^$".
+// MayNothing reports whether no rule allows the action on any queue, exchange or MQTT topic. Only the empty
+// pattern and "^$" are recognized as patterns that allow nothing.
 func (r *Rights) MayNothing(act kernel.Action) bool {
 	if r == nil || r.all || r.delegation != nil {
 		return r == nil

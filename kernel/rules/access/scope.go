@@ -6,12 +6,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// A device may subscribe to dev/+/cmd while a rule allows it only dev/{username}/cmd. If the subscription were routed
-// by its filter, the device would store the commands of the whole fleet. It is routed by its scope instead, a filter
-// that has all that the user may read of it. The scope only saves work: Delivery still decides about each message.
+// A device may subscribe to dev/+/cmd while a rule allows only dev/{username}/cmd. If the subscription were
+// routed by its filter, the device's session would store the commands of the whole fleet. The subscription is
+// routed by its scope instead. The scope is a narrower filter that still matches every topic of the
+// subscription that the user may read, here dev/d1/cmd for the user d1. The scope only saves work: Delivery
+// still decides about each message.
 
-// Scope returns the scope of a private subscription. That is the filter itself, unless one MQTT rule allows
-// all that the user may read of it. It does not block.
+// Scope returns the scope of a private subscription. The scope is the filter itself, unless a single MQTT
+// rule covers every topic of the filter that the user may read. Scope does not block.
 func (r *Rights) Scope(filter string) string {
 	if !r.HasMQTTRules() || r.Delegated() || !kernel.HasWildcard(filter) {
 		return filter
@@ -49,8 +51,9 @@ func (r *Rights) Scope(filter string) string {
 	return widest
 }
 
-// WiderScope returns the scope that a subscription needs now, if it has had another. A scope never shrinks, because
-// the subscription may have a backlog that a restored rule lets it read. It does not block.
+// WiderScope returns the scope that a subscription needs now, given the scope that it has had. A scope never
+// shrinks, because the subscription may have a backlog that becomes readable when a rule is restored.
+// WiderScope does not block.
 func (r *Rights) WiderScope(filter, scope string) string {
 	if scope == filter {
 		return scope

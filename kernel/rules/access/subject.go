@@ -10,10 +10,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 )
 
-// Subject returns the stored form of an identity, for what acts on its behalf without its
-// connection: wills, dead letters, delayed messages, moves, and requests to other nodes. That of a
-// local user is its name. That of an external identity is its user name, a NUL, and its
-// kernelpb.Grant in unpadded URL-safe base64, so the catalog needs no entry for it.
+// Subject returns the stored form of an identity. Whatever acts for the identity without its connection
+// carries the subject: wills, dead letters, delayed messages, moves, and requests to other nodes.
+//
+// The subject of a local user is the user's name. The subject of an external identity is its user name, a
+// NUL, and its kernelpb.Grant in unpadded URL-safe base64, so the catalog needs no entry for such an
+// identity.
 //
 // A subject carries permissions. Never take one from a client.
 func Subject(id kernel.Identity) string {
