@@ -51,7 +51,7 @@ func findMessages(c *httpCaller, req *api.FindRequest) error {
 		if err != nil {
 			return err
 		}
-		// The copies use the result's memory, so the response is written within this function.
+		// The memory of the copies stays charged until the response is written.
 		defer result.Release()
 
 		copies := make([]api.FoundCopy, len(result.Copies))

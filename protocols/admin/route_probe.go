@@ -184,11 +184,10 @@ func (c *caller) probeDestinations(x *publishing.Explanation) []api.RouteDestina
 		}
 
 		groups := c.s.status.ShareGroupsOfTopic(t.Tenant, t.Name)
+		// The rows of one topic begin with its queue, if it has one, and go on with its other share groups.
 		first := len(list)
 		for _, g := range groups {
 			switch {
-			// The rows of one topic begin with its queue, if it has one, and go on with its other share
-			// groups.
 			case g.Topic.ID != t.ID || g.Address.IsPrivate():
 			case g.Address.IsOwn():
 				list = slices.Insert(list, first, api.RouteDestination{Kind: "queue", Name: g.Name, Via: via})

@@ -277,8 +277,7 @@ func (c *conn) handle(frame []byte) error {
 	if limit := frameLimit(h.key); len(frame) > limit {
 		return fmt.Errorf("%w: %s of %d bytes, the limit is %d", errFrame, apiName(h.key), len(frame), limit)
 	}
-	// The checks up to here need only the header, so a client without a login cannot have a large request
-	// decoded.
+	// The login is checked before the body is decoded, so that a refused client costs no decoding.
 	if err := c.requireLogin(h.key); err != nil {
 		return err
 	}

@@ -100,8 +100,8 @@ func scalar(code byte, data []byte) any {
 	case codeUUID:
 		return UUID(data)
 	case codeDecimal32, codeDecimal64, codeDecimal128:
+		// Go has no decimal type, so these values stay encoded.
 		return append(Value{code}, data...)
-	// Go has no decimal type, so these values stay encoded.
 	}
 
 	switch n := bigEndian(data); code {

@@ -223,8 +223,8 @@ func (s *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic strin
 			return matched, nil
 		}
 
-		// The first attempt was allowed and may be stored in part, but no resend can succeed any more. An error
-		// would make the client resend for ever, so the publish counts as complete.
+		// A resend can be refused although the first attempt was allowed, and may be stored in part. No later
+		// resend could succeed, and an error would make the client resend for ever, so the publish counts as complete.
 		code := kernel.CodeOf(err)
 		if isResend && (code == kernel.CodeAccessRefused || code == kernel.CodeTooLarge) {
 			err = nil
