@@ -242,6 +242,7 @@ func (f *fetch) readAll(ctx context.Context) error {
 		return f.waitEmpty(ctx)
 	}
 
+	// A shutdown ends only the wait and not ctx, so that the client still gets a response.
 	calling, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(f.conn.drain, cancel)()
