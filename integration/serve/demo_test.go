@@ -2,6 +2,7 @@ package serve
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"testing"
@@ -26,6 +27,23 @@ func TestDemoIgnoresTheConfigurationAndLeavesNothing(t *testing.T) {
 	if regexp.MustCompile(`INF|WRN|ERR`).MatchString(out) {
 		t.Errorf("the output: got lines of the log, want none:\n%s", out)
 	}
+	if left, _ := os.ReadDir(temp); len(left) > 0 {
+		t.Errorf("temporary files after the demo: got %v, want none", left)
+	}
+}
+
+func TestDemoLeavesNothingWhenItsOutputIsClosed(t *testing.T) {
+	temp := t.TempDir()
+	reader, writer, err := os.Pipe()
+	harness.Must(t, err)
+	defer writer.Close()
+	harness.Must(t, reader.Close())
+
+	demo := exec.CommandContext(t.Context(), harness.Binary(t), "demo", "--count", "10")
+	demo.Env = append(os.Environ(), "TMPDIR="+temp)
+	demo.Stdout = writer
+	harness.Must(t, demo.Run())
+
 	if left, _ := os.ReadDir(temp); len(left) > 0 {
 		t.Errorf("temporary files after the demo: got %v, want none", left)
 	}

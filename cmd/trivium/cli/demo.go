@@ -27,6 +27,7 @@ func demoCommand() *cobra.Command {
 				return usage("--count must be from 1 to %d", maxDemoCount)
 			}
 
+			signal.Ignore(syscall.SIGPIPE) // so that the data is also deleted in `trivium demo | head`
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 			defer stop()
 			return demo.Run(ctx, cmd.OutOrStdout(), options)
