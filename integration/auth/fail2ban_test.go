@@ -14,9 +14,9 @@ import (
 )
 
 // A user name is chosen by the client, and must not make the filter ban another address.
-func TestFail2banFilterOfTheGuideMatchesOnlyGuesses(t *testing.T) {
+func TestDocumentedFail2banFilterMatchesOnlyGuesses(t *testing.T) {
 	slow.Skip(t)
-	guide, err := os.ReadFile("../../docs/guides/production.md")
+	guide, err := os.ReadFile("../../docs/reference/node.md")
 	must(t, err)
 	expression := regexp.MustCompile(`failregex = (.*)`).FindSubmatch(guide)[1]
 	filter := regexp.MustCompile("(?m)" + strings.Replace(string(expression), "<ADDR>", `([0-9a-f.:]+?)`, 1))

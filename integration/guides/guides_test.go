@@ -10,10 +10,13 @@
 //     a line of the output, in order. Runs of spaces are equal, and "..." matches any text.
 //   - A yaml block whose first line is "# trivium.yaml" is merged into that file. The node is
 //     then restarted, and the following blocks get a new shell.
+//   - A yaml block whose first line is "# node1.yaml" or an absolute path is saved under that name.
 //   - Other blocks are ignored, and so are indented ones outside the first two pages.
 //
 // The default ports are replaced by the node's, and https://login.example.com by the URL of an
 // identity provider. The trivium command and the Mosquitto clients need no address.
+//
+// The tutorial and the deployment guides start nodes of their own; see own_nodes_test.go.
 package guides
 
 import (
@@ -28,6 +31,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -146,6 +150,7 @@ func startNode(t *testing.T) *node {
 	n.ports = map[string]string{
 		"5672": n.AMQP, "1883": n.MQTT, "9092": n.Kafka, "15672": n.HTTP,
 		"8883": ports.Address(t), "8000": ports.Address(t),
+		"5681": ports.Address(t), "15681": ports.Address(t),
 	}
 	return n
 }
@@ -194,7 +199,8 @@ var (
 	settingsBlock = regexp.MustCompile("(?ms)^```yaml\n# trivium.yaml\n(.*?)^```$")
 	pythonFile    = regexp.MustCompile(`^# (\w+\.py)\n`)
 	sourceFile    = regexp.MustCompile(`^// (\w+\.(?:go|js))\n`)
-	defaultPort   = regexp.MustCompile(`\b(5672|1883|8883|9092|15672|8000)\b`)
+	nodeFile      = regexp.MustCompile(`^# (node\d\.yaml|/\S+\.yaml)\n`)
+	defaultPort   = regexp.MustCompile(`\b(5672|1883|8883|9092|15672|8000|5681|15681)\b`)
 )
 
 func parse(page string) (steps []step) {
@@ -210,6 +216,8 @@ func parse(page string) (steps []step) {
 			steps = append(steps, step{script: command + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
 		case sourceFile.MatchString(body):
 			steps = append(steps, step{script: "cat >" + sourceFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
+		case language == "yaml" && nodeFile.MatchString(body):
+			steps = append(steps, step{script: "cat >" + nodeFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
 		case language == "text" && len(steps) > 0:
 			steps[len(steps)-1].want += body
 		}
@@ -245,7 +253,13 @@ func (n *node) wrappers(t *testing.T) string {
 			scripts[name] = fmt.Sprintf(`exec %q -p %s "$@"`, path, port(n.MQTT))
 		}
 	}
+	return writeCommands(t, scripts)
+}
+
+// writeCommands returns a directory with one shell script for each name.
+func writeCommands(t *testing.T, scripts map[string]string) string {
 	dir := t.TempDir()
+
 	// A concurrent fork would inherit the open file and make its execution fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -255,18 +269,23 @@ func (n *node) wrappers(t *testing.T) string {
 	return dir
 }
 
-// run runs steps in one shell, and checks their output.
+// run runs steps in a shell whose commands connect to the node.
 func (n *node) run(t *testing.T, steps []step) {
+	runSteps(t, steps, 6*harness.Timeout, "PATH="+n.wrappers(t)+":"+os.Getenv("PATH"), "TRIVIUM_URL=http://"+n.HTTP)
+}
+
+// runSteps runs steps in one shell with further environment variables, and checks their output.
+func runSteps(t *testing.T, steps []step, limit time.Duration, env ...string) {
 	logs := t.TempDir()
 	logOf := func(i int) string { return filepath.Join(logs, fmt.Sprint(i)) }
 	var script strings.Builder
 	for i, s := range steps {
 		fmt.Fprintf(&script, "exec >%q 2>&1\n%s", logOf(i), s.script)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 6*harness.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script.String())
-	cmd.Env = append(os.Environ(), "PATH="+n.wrappers(t)+":"+os.Getenv("PATH"), "TRIVIUM_URL=http://"+n.HTTP)
+	cmd.Env = append(os.Environ(), env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	harness.Must(t, cmd.Start())
 	failure := cmd.Wait()

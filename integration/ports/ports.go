@@ -40,26 +40,66 @@ func Address(t testing.TB) string {
 // Reserve returns a loopback address, as host:port, that no other test gets while this process runs.
 // It is safe for concurrent use.
 func Reserve() (string, error) {
+	port, err := reserveRange(1)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprint("127.0.0.1:", port), nil
+}
+
+// Prefix reserves ten loopback ports that differ only in their last digit, and returns their other digits.
+func Prefix(t testing.TB) string {
+	t.Helper()
+	first, err := reserveRange(10)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strconv.Itoa(first / 10)
+}
+
+// reserveRange reserves count consecutive ports, and returns the first, which is a multiple of count.
+func reserveRange(count int) (int, error) {
 	reserved.Lock()
 	defer reserved.Unlock()
+
 	dir := filepath.Join(os.TempDir(), fmt.Sprint("trivium-test-ports-", os.Getuid()))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", fmt.Errorf("reserve a port: %w", err)
+		return 0, fmt.Errorf("reserve a port: %w", err)
 	}
+
 	for range 1000 {
-		port := strconv.Itoa(firstPort + rand.IntN(lastPort-firstPort))
-		lock, err := os.OpenFile(filepath.Join(dir, port), os.O_CREATE|os.O_RDWR, 0o600)
+		first := (firstPort + rand.IntN(lastPort-firstPort)) / count * count
+		locks, err := lockRange(dir, first, count)
 		if err != nil {
-			return "", fmt.Errorf("reserve a port: %w", err)
+			return 0, fmt.Errorf("reserve a port: %w", err)
 		}
-		if syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil || !unused(port) {
-			_ = lock.Close()
-			continue
+		if locks != nil {
+			reserved.locks = append(reserved.locks, locks...)
+			return first, nil
 		}
-		reserved.locks = append(reserved.locks, lock)
-		return "127.0.0.1:" + port, nil
 	}
-	return "", fmt.Errorf("no free port from %d to %d", firstPort, lastPort)
+	return 0, fmt.Errorf("no free port from %d to %d", firstPort, lastPort)
+}
+
+// lockRange locks the files of count ports in dir. It returns no locks if one of the ports is taken.
+func lockRange(dir string, first, count int) (locks []*os.File, err error) {
+	for i := range count {
+		port := strconv.Itoa(first + i)
+		var lock *os.File
+		lock, err = os.OpenFile(filepath.Join(dir, port), os.O_CREATE|os.O_RDWR, 0o600)
+		if err == nil {
+			locks = append(locks, lock)
+		}
+
+		isFree := err == nil && syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil && unused(port)
+		if !isFree {
+			for _, lock := range locks {
+				_ = lock.Close()
+			}
+			return nil, err
+		}
+	}
+	return locks, nil
 }
 
 // unused reports whether the port can be bound.
