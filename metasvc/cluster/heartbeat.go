@@ -313,14 +313,23 @@ func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.K
 // checkMembership returns an error if the catalog contradicts a node's identity. A node
 // that is unknown, or known only under an earlier Raft ID, is accepted because the local
 // catalog may be stale, unless this node leads the catalog. A removal is permanent, so it
-// is never stale.
+// is never stale, except in the history before a recovery.
 func (mgr *Manager) checkMembership(id Identity) error {
 	r := mgr.replicas.Load()
 	if r == nil {
 		return nil
 	}
 
-	s := r.Catalog.State()
+	// A new member replays the catalog's log, which after a recovery begins with the history of the former cluster.
+	// There the recovered node had another incarnation, and its Raft ID may have been removed. A refusal would
+	// stop that node, so the new member judges no peer until its catalog has reached its own join.
+	s, self := r.Catalog.State(), mgr.Self()
+	listed, ok := s.Node(self.Node)
+	hasOwnJoin := (ok && listed.Raft == self.Raft) || s.Removed(self.Raft)
+	if !hasOwnJoin && id.Raft != self.Raft {
+		return nil
+	}
+
 	if s.Removed(id.Raft) {
 		return &Refusal{Code: transport.CodeRemoved, Reason: fmt.Sprintf("node %s was removed from the cluster: it can join again with an empty data directory", id.Node)}
 	}
