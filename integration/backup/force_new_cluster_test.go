@@ -67,6 +67,27 @@ func TestForceNewCluster(t *testing.T) {
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 }
 
+// New members replay the former cluster's history, in which the survivor had another incarnation.
+// That must not make them refuse the survivor, which would stop it.
+func TestSurvivorKeepsRunningWhileNewMembersReplayItsHistory(t *testing.T) {
+	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
+	for _, n := range cluster.Nodes {
+		n.Kill()
+	}
+	survivor, lost := cluster.Nodes[0], cluster.Nodes[1:]
+	for _, n := range lost {
+		must(t, os.RemoveAll(n.Dir))
+	}
+
+	expectOutput(t, 0, []string{"recover", "--data", survivor.Dir, "--force-new-cluster", "--yes"}, "is now the only member")
+	must(t, survivor.Run())
+	must(t, cluster.RunAll(lost...))
+
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
+	must(t, cluster.SameChecksums(harness.Timeout))
+}
+
 // On request, a survivor with a corrupt log continues with the entries before the
 // corruption.
 func TestForceNewClusterWithCorruption(t *testing.T) {
