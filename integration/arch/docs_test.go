@@ -22,6 +22,7 @@ func pages(t *testing.T) map[string]string {
 	t.Helper()
 	root := filepath.Join("..", "..")
 	paths, _ := filepath.Glob(filepath.Join(root, "*.md"))
+	paths = append(paths, filepath.Join(root, "integration", "README.md"))
 	err := filepath.WalkDir(filepath.Join(root, "docs"), func(path string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(path, ".md") {
 			paths = append(paths, path)
@@ -82,6 +83,40 @@ func TestDocumentedTestsExist(t *testing.T) {
 			if !declared[name[1]] {
 				t.Errorf("%s names %s, which does not exist", path, name[1])
 			}
+		}
+	}
+}
+
+func TestArchitectureNamesEveryPackage(t *testing.T) {
+	page := pages(t)[filepath.Join("..", "..", "docs", "internals", "architecture.md")]
+	_, tree, _ := strings.Cut(page, "```text\n")
+	tree, _, _ = strings.Cut(tree, "```")
+
+	named := make(map[string]bool)
+	for _, word := range regexp.MustCompile(`\w+`).FindAllString(tree, -1) {
+		named[word] = true
+	}
+
+	for _, s := range sources(t) {
+		name := filepath.Base(s.folder)
+		isCovered := under(s.folder, "integration") || strings.HasSuffix(name, "pb") || strings.HasSuffix(s.path, "_test.go")
+		if !isCovered && !named[name] {
+			t.Errorf("the package tree of architecture.md: got no entry for %s", s.folder)
+			named[name] = true
+		}
+	}
+}
+
+func TestIntegrationReadmeListsEveryFolder(t *testing.T) {
+	readme := pages(t)[filepath.Join("..", "..", "integration", "README.md")]
+	entries, err := os.ReadDir("..")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, entry := range entries {
+		if entry.IsDir() && !strings.Contains(readme, "]("+entry.Name()+")") {
+			t.Errorf("integration/README.md: got no link to the folder %s", entry.Name())
 		}
 	}
 }
