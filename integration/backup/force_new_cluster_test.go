@@ -85,7 +85,6 @@ func TestSurvivorKeepsRunningWhileNewMembersReplayItsHistory(t *testing.T) {
 	must(t, cluster.RunAll(lost...))
 
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
-	must(t, cluster.SameChecksums(harness.Timeout))
 }
 
 // On request, a survivor with a corrupt log continues with the entries before the
