@@ -60,7 +60,7 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 func TestReleaseVersionsSort(t *testing.T) {
 	needDist(t)
 	dir := t.TempDir()
-	run(t, nil, "env", "--chdir", "../..", "cp", "--recursive", "--parents", "Makefile", ".gitignore", "LICENSE", "README.md", "CHANGELOG.md",
+	run(t, nil, "env", "--chdir", "../..", "cp", "--recursive", "--parents", "Makefile", ".ci/make", ".gitignore", "LICENSE", "README.md", "CHANGELOG.md",
 		"docs/guides/install.md", "cmd/trivium/deploy", "protocols/admin/console/static/lib/LICENSES.txt", dir)
 	t.Chdir(dir)
 	write(t, "go.mod", "module empty\n")

@@ -1,0 +1,66 @@
+##@ Further suites that CI runs
+
+# test-ci leaves the rest of test-full to a job of its own, because all of it takes half an hour on two cores.
+# race-short runs the unit tests of RACE_PACKAGES, so test-ci does not run them again.
+CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)) $(RACE_PACKAGES),$(shell $(GO) list ./...))
+# These cluster tests have found faults, or cover a failover, a split or growth from end to end.
+CI_CLUSTER_TESTS := LedgerOverPausesAndACrash AddedNodesTakeOverLoad SplitKeepsTheStateOfClients AMQPSurvivesFailover MQTTSurvivesFailover \
+	QoS2RepeatedBeforeItsAnswer QoS2RepeatedBeforeItsRelease SettledBeforeAPlannedChange \
+	InputPrecedesWillAndTakeover PublishAcrossDataGroups PublishDoesNotRecreateQueueDeletedOnAnotherNode \
+	SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
+CI_FOLLOWER_TESTS := RequeueKeepsOrder DeadLetterHops Overflow BindingsRoute TxPublish OutcomesOfPublishes OutcomesOfDeliveries \
+	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics
+empty :=
+any_of = '^Test($(subst $(empty) $(empty),|,$(strip $1)))$$'
+
+.PHONY: test-ci
+test-ci: build clients ## the fast tests of the other packages, and a sample of the crash, cluster, tiered and follower tests
+	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
+	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
+	$(GOTEST) -timeout 15m ./integration/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
+	$(GOTEST) -timeout 15m ./integration/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)
+	$(GOTEST) -timeout 15m ./integration/cluster -run $(call any_of,$(CI_CLUSTER_TESTS))
+	$(MAKE) test-follower PACKAGES='$(filter-out %/mixed,$(PROTOCOL_PACKAGES))' RUN=$(subst $$,$$$$,$(call any_of,$(CI_FOLLOWER_TESTS)))
+
+# The tests of each protocol, and of what connects them.
+PROTOCOL_PACKAGES := $(addprefix ./integration/,amqp amqp10 mqtt kafka mixed)
+
+.PHONY: test-follower
+test-follower: build ## the protocol tests, through a follower of three nodes; RUN selects tests
+	TEST_FOLLOWER=1 $(GOTEST) -timeout 1h -run '$(RUN)' $(or $(PACKAGES),$(PROTOCOL_PACKAGES))
+
+.PHONY: build-checked test-laws test-laws-long
+build-checked: # the broker that checks its invariants at run time
+	$(GO) build -tags invariants -ldflags '$(LDFLAGS)' -o bin/trivium.checked ./cmd/trivium
+
+# LAWS holds further flags of the test: -at-once N, -keep-going, -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
+test-laws: build-checked ## check laws on random installations: SEEDS (default 16) seeds from TEST_SEED (1), or new ones for MINUTES
+	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
+		-seeds $(or $(SEEDS),16) -minutes $(or $(MINUTES),0) $(LAWS)
+
+test-laws-long: # for the nightly workflow
+	$(MAKE) test-laws MINUTES=$(or $(MINUTES),60)
+
+##@ The race detector
+
+# race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
+RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
+RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
+RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
+
+.PHONY: race race-short
+race: ## all unit tests under the race detector; needs a C compiler
+	CGO_ENABLED=1 $(GO) test -race -timeout 60m $(RACE_ROOTS)
+
+.PHONY: race-compile
+race-compile: ## only compile the packages of `make race-short`, into Go's build cache
+	@CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACE_PACKAGES) >/dev/null
+
+race-short: ## the part of `make race` that CI runs
+	CGO_ENABLED=1 $(GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
+
+.PHONY: race-binary
+race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
+	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp amqp10 kafka mixed shovels routes)
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

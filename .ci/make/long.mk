@@ -1,0 +1,78 @@
+##@ Long runs
+
+# The suites that CI skips. The nightly workflow runs each in a job of its own.
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-bridges test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate soak
+
+.PHONY: test-long long-suites crash simulate test-cluster chaos fuzz
+test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
+	$(MAKE) --keep-going --jobs=1 $(LONG_SUITES)
+
+long-suites: # lists them for the nightly workflow
+	@echo $(LONG_SUITES)
+
+.PHONY: test-mutants
+test-mutants: ## check that the simulations detect each planted bug; test-full does so too, unless TEST_SKIP_MUTANTS is set
+	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -lE 'mutants\.(Check|CheckedBroker|SkipIfUnwanted)\(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
+
+.PHONY: test-orders
+test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders
+	$(USE_BIN) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^Test(OnlyOwnersDeleteRecords|SharedNameRules)$$' ./integration/names
+
+crash: build ## long crash run: many rounds of kill -9, many more simulated histories
+	$(USE_BIN) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
+	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run '^TestHistories$$' -v ./kernel/datagroup/store
+
+simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000), DISKS with storage faults (20000) and STREAMS stream histories (1000), from seed FIRST (1)
+	TEST_HISTORIES=$(or $(SEEDS),200000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
+	TEST_HISTORIES=$(or $(SPLITS),10000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestSplitHistories$$' -v ./kernel/datagroup/store
+	TEST_HISTORIES=$(or $(DISKS),20000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestStorageFaultHistories$$' -v ./kernel/datagroup/store
+	TEST_HISTORIES=$(or $(STREAMS),1000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
+
+test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
+	export $(USE_BIN) TEST_NEMESES=1; status=0; \
+	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness || status=1; \
+	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/backup ./integration/mixed ./integration/pressure \
+		-run 'BackupAfterADeletedGroup|OrderByKeyAcrossLeaderKill|HostileTenantInACluster' || status=1; \
+	exit $$status
+
+.PHONY: test-tiered
+test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)
+	$(USE_BIN) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/tiered -size $(or $(SIZE),5120)
+
+# The black-box tests stay native. They start the emulated broker through a script.
+# TestResponsesMatchKfake expects no throttle time, which the broker reports when a produce request is slow.
+EMULATED_BIN := $(call absolute,bin/trivium.emulated)
+
+.PHONY: test-arm64
+test-arm64: build ## fast unit, format and protocol tests on arm64 under QEMU, and a cluster of both architectures; needs qemu-user-static, or root to install it
+	command -v qemu-aarch64-static >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends qemu-user-static; }
+	GOARCH=arm64 $(MAKE) build BIN=bin/trivium.arm64
+	printf '#!/bin/sh\nexec qemu-aarch64-static "%s" "$$@"\n' $(call absolute,bin/trivium.arm64) >$(EMULATED_BIN) && chmod +x $(EMULATED_BIN)
+	$(REPORT) env GOARCH=arm64 $(GO) test -json -count=1 -p 1 -exec qemu-aarch64-static -short -timeout 30m $(filter-out ./integration/%,$(FAST_PACKAGES))
+	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m -skip ResponsesMatchKfake ./integration/formats $(PROTOCOL_PACKAGES)
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/cluster -other-architecture $(EMULATED_BIN)
+
+chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round
+	$(USE_BIN) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
+
+.PHONY: test-ordinary
+test-ordinary: build ## an ordinary installation with 3,000 devices; fails on any refusal, discard or disconnect; with DURATION=40m also on growth
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
+
+.PHONY: soak
+soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/soak -duration $(or $(DURATION),10m)
+
+fuzz: ## every fuzz target for FUZZTIME (default 1m) each
+	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
+
+##@ Benchmarks
+
+# docs/reference/benchmarks.md lists the parts and the variables. A trial uses TRIVIUM_BIN if that is set.
+TRIAL_BIN := $(if $(TRIAL),$(TRIVIUM_BIN))
+
+.PHONY: bench
+bench: $(if $(TRIAL_BIN)$(filter none,$(ONLY)),,build) ## compare with the peers on an idle machine and write the figures (40 minutes; needs root); takes ONLY, RUNS, BASELINE, ARGS and TRIAL
+	$(GO) run ./integration/bench/run -bin $(call absolute,$(or $(TRIAL_BIN),$(BIN))) -only '$(ONLY)' -runs $(or $(RUNS),$(if $(TRIAL),1,3)) \
+		$(if $(BASELINE),-baseline $(call absolute,$(BASELINE))) $(if $(TRIAL),-trial) -- $(ARGS)
