@@ -408,10 +408,12 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 
 	var remove []uint64
 	l.spare = slices.DeleteFunc(l.spare, func(id uint64) bool {
-		if !named[id] {
-			remove = append(remove, id)
+		inManifest, searched := named[id]
+		if !searched || inManifest {
+			return false
 		}
-		return !named[id]
+		remove = append(remove, id)
+		return true
 	})
 	l.mu.Unlock()
 
