@@ -216,9 +216,14 @@ const pollInterval = 200 * time.Millisecond
 
 // runMove starts a move and waits until it has finished.
 func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
-	var move shovelStatus
-	if err := c.do(start, &move); err != nil {
+	var row json.RawMessage
+	if err := c.do(start, &row); err != nil {
 		return err
+	}
+
+	var move shovelStatus
+	if err := json.Unmarshal(row, &move); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 
 	name := move.Name
@@ -227,7 +232,6 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 		return err
 	}
 
-	var row json.RawMessage
 	for reason := ""; move.State != "finished"; {
 		if !kernel.Sleep(c.ctx, pollInterval) {
 			return c.ctx.Err()
