@@ -188,7 +188,10 @@ func TestImportOneVHost(t *testing.T) {
 	_, report := g.With("Content-Type", form.FormDataContentType()).Call(t, "POST", "/api/definitions/"+vhost+"?skip_unsupported=true", body.String())
 	wantSkipped(t, report)
 	got := harness.Get[object](t, g, "/api/definitions/"+vhost)
-	if n, kind, limit := len(got["queues"].([]any)), got["metadata"].(object)["default_queue_type"], got["limits"].(object)["max-queues"]; n != 8 || kind != "quorum" || limit != 500.0 {
+	n := len(got["queues"].([]any))
+	kind := got["metadata"].(object)["default_queue_type"]
+	limit := got["limits"].(object)["max-queues"]
+	if n != 8 || kind != "quorum" || limit != 500.0 {
 		t.Errorf("got %d queues, default type %v and max-queues %v; want 8, quorum and 500", n, kind, limit)
 	}
 }

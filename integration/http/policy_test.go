@@ -49,8 +49,9 @@ func TestPolicies(t *testing.T) {
 		t.Helper()
 		wait.Equal(t, fmt.Sprintf("%s has %d messages", queue, n), n, func() int { return depth(t, ch, queue) })
 	}
-	if status, _ := g.Call(t, "PUT", "/api/policies/%2F/trim",
-		`{"pattern":"^orders","apply-to":"queues","priority":"1","definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","queue-version":2}}`); status != 201 {
+	trim := `{"pattern":"^orders","apply-to":"queues","priority":"1",
+		"definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","queue-version":2}}`
+	if status, _ := g.Call(t, "PUT", "/api/policies/%2F/trim", trim); status != 201 {
 		t.Errorf("a new policy: %d", status)
 	}
 	becomes("orders", 4)

@@ -26,7 +26,8 @@ func TestLenientJSONTypes(t *testing.T) {
 	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &o); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := fmt.Sprintf("%#v", o), `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
+	want := `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`
+	if got := fmt.Sprintf("%#v", o); got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
 	var tags definitions.Tags

@@ -166,7 +166,8 @@ func (tx *transaction) addPublish(ct *content, reply, body []byte) error {
 
 	b.bytes += size
 	p := txPublish{method: ct.method, reply: reply, header: b.copyBytes(ct.rawHeader), body: b.copyBytes(body), copies: len(c.rec.Keys()) > 0}
-	p.method.Exchange, p.method.RoutingKey = alias(b.copyBytes(bytesOf(ct.method.Exchange))), alias(b.copyBytes(bytesOf(ct.method.RoutingKey)))
+	p.method.Exchange = alias(b.copyBytes(bytesOf(ct.method.Exchange)))
+	p.method.RoutingKey = alias(b.copyBytes(bytesOf(ct.method.RoutingKey)))
 	b.publishes = append(b.publishes, p)
 	return nil
 }

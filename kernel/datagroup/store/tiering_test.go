@@ -640,7 +640,8 @@ func TestNewReplicaFetchesOnlySummaries(t *testing.T) {
 	back := c.nodes[away]
 	wait.For(t, "the replica to catch up", func() bool { return back.TierStatus().RemoteSegments == 5 && back.FullyReplicated() })
 	m := &back.cfg.Bucket.Metrics
-	if got, all := m.DownloadedBytes.Load()+m.VerifiedBytes.Load()+back.metrics.Repair.PulledBytes.Load(), g.TierStatus().RemoteBytes; got == 0 || got > uint64(all)/4 {
+	got := m.DownloadedBytes.Load() + m.VerifiedBytes.Load() + back.metrics.Repair.PulledBytes.Load()
+	if all := g.TierStatus().RemoteBytes; got == 0 || got > uint64(all)/4 {
 		t.Errorf("the replica downloaded %d of %d bytes, want only the summaries", got, all)
 	}
 	c.sameState(lead, away)
