@@ -23,3 +23,12 @@ linters:
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0
+
+# `make fmt` applies these. Struct tags and long strings cannot be wrapped, and stay as they are.
+formatters:
+  enable: [gofmt, golines]
+  settings:
+    golines:
+      max-len: 140
+      tab-len: 4
+      reformat-tags: false

@@ -51,8 +51,13 @@ const QuotaConsumeByteRate = "max-consume-byte-rate"
 
 // The quotas that tenants and users may have, and those that may be a default for each user.
 var (
-	TenantQuotas   = []string{QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaStoredBytes, QuotaMemory, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions}
-	UserQuotas     = []string{QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaConnections, QuotaChannels, QuotaSessions, QuotaSubscriptions}
+	TenantQuotas = []string{
+		QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaStoredBytes,
+		QuotaMemory, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions,
+	}
+	UserQuotas = []string{
+		QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaConnections, QuotaChannels, QuotaSessions, QuotaSubscriptions,
+	}
 	EachUserQuotas = []string{QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaConnections, QuotaChannels}
 )
 

@@ -29,8 +29,12 @@ const (
 func (t ResourceType) IsKafka() bool { return t < ResourceQueue }
 
 var resourceNames = [...]string{
-	ResourceQueue: "queue", ResourceExchange: "exchange",
-	ResourceTopic: "topic", ResourceGroup: "group", ResourceCluster: "cluster", ResourceTransactionalID: "transactional_id",
+	ResourceQueue:           "queue",
+	ResourceExchange:        "exchange",
+	ResourceTopic:           "topic",
+	ResourceGroup:           "group",
+	ResourceCluster:         "cluster",
+	ResourceTransactionalID: "transactional_id",
 }
 
 // String returns the name of the type, or "" if it is invalid.
@@ -63,10 +67,20 @@ const (
 )
 
 var operationNames = [...]string{
-	OpAll: "all", OpRead: "read", OpWrite: "write", OpCreate: "create", OpDelete: "delete", OpAlter: "alter", OpDescribe: "describe",
-	OpClusterAction: "cluster_action", OpDescribeConfigs: "describe_configs", OpAlterConfigs: "alter_configs",
-	OpIdempotentWrite: "idempotent_write", OpCreateTokens: "create_tokens", OpDescribeTokens: "describe_tokens",
-	OpTwoPhaseCommit: "two_phase_commit",
+	OpAll:             "all",
+	OpRead:            "read",
+	OpWrite:           "write",
+	OpCreate:          "create",
+	OpDelete:          "delete",
+	OpAlter:           "alter",
+	OpDescribe:        "describe",
+	OpClusterAction:   "cluster_action",
+	OpDescribeConfigs: "describe_configs",
+	OpAlterConfigs:    "alter_configs",
+	OpIdempotentWrite: "idempotent_write",
+	OpCreateTokens:    "create_tokens",
+	OpDescribeTokens:  "describe_tokens",
+	OpTwoPhaseCommit:  "two_phase_commit",
 }
 
 // String returns the name of the operation, or "" if it is invalid.
@@ -148,7 +162,8 @@ func compareACLs(a, b ACL) int {
 		}
 		return n
 	}
-	return cmp.Or(cmp.Compare(a.Resource, b.Resource), strings.Compare(a.Name, b.Name), cmp.Compare(flags(a), flags(b)), cmp.Compare(a.Operation, b.Operation))
+	return cmp.Or(cmp.Compare(a.Resource, b.Resource), strings.Compare(a.Name, b.Name),
+		cmp.Compare(flags(a), flags(b)), cmp.Compare(a.Operation, b.Operation))
 }
 
 // ACLs is an immutable set of ACLs. The zero value is empty.

@@ -12,7 +12,13 @@ func TestMatchingFindsExactlyTheACLsOfAName(t *testing.T) {
 	name := rapid.StringOfN(rapid.SampledFrom([]rune("*ab!")), 1, 4, -1)
 	resource := rapid.SampledFrom([]ResourceType{ResourceTopic, ResourceGroup, ResourceTransactionalID})
 	acl := rapid.Custom(func(t *rapid.T) ACL {
-		return ACL{Deny: rapid.Bool().Draw(t, "deny"), Resource: resource.Draw(t, "resource"), Operation: OpRead, Name: name.Draw(t, "name"), Prefix: rapid.Bool().Draw(t, "prefix")}
+		return ACL{
+			Deny:      rapid.Bool().Draw(t, "deny"),
+			Resource:  resource.Draw(t, "resource"),
+			Operation: OpRead,
+			Name:      name.Draw(t, "name"),
+			Prefix:    rapid.Bool().Draw(t, "prefix"),
+		}
 	})
 
 	rapid.Check(t, func(t *rapid.T) {

@@ -23,7 +23,9 @@ type ClusterStatus struct {
 // ClockProblems describes the wrong clocks, and what to do about them.
 func (s *ClusterStatus) ClockProblems() (list []string) {
 	if s.ClocksDisagree {
-		return []string{fmt.Sprintf("no majority of the nodes' clocks agrees within %v, so expiry and retention wait; synchronize the clocks with NTP", ClockTolerance)}
+		return []string{fmt.Sprintf(
+			"no majority of the nodes' clocks agrees within %v, so expiry and retention wait; synchronize the clocks with NTP",
+			ClockTolerance)}
 	}
 
 	for _, n := range s.Nodes {
@@ -34,7 +36,8 @@ func (s *ClusterStatus) ClockProblems() (list []string) {
 		if n.ClockOffset < 0 {
 			direction = "behind"
 		}
-		list = append(list, fmt.Sprintf("the clock of node %s is %v %s, so the node uses the time of the others; synchronize it with NTP",
+		list = append(list, fmt.Sprintf(
+			"the clock of node %s is %v %s, so the node uses the time of the others; synchronize it with NTP",
 			n.Name, n.ClockOffset.Abs().Round(time.Second), direction))
 	}
 	return list

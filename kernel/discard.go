@@ -64,8 +64,9 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardNoSubscribers: {"no_subscribers", ""},
 	DiscardReadDenied:    {"read_denied", ""},
 
-	DiscardUnroutable:     {"unroutable", "no queue matches the routing key and the publish is not mandatory"},
-	DiscardDeliveryLimit:  {"delivery_limit", "delivery limit (x-delivery-limit or share.delivery.count.limit) reached and the queue has no dead-letter exchange"},
+	DiscardUnroutable: {"unroutable", "no queue matches the routing key and the publish is not mandatory"},
+	DiscardDeliveryLimit: {"delivery_limit",
+		"delivery limit (x-delivery-limit or share.delivery.count.limit) reached and the queue has no dead-letter exchange"},
 	DiscardDeadLetter:     {"dead_letter_failed", "dead-letter target is missing, full or part of a cycle"},
 	DiscardRetention:      {"retention", "topic retention deleted them before the group consumed them"},
 	DiscardSessionBacklog: {"session_backlog", "session backlog exceeds backlog.bytes, backlog.messages or backlog.age"},
@@ -75,16 +76,23 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
 	DiscardPublishDenied:  {"publish_denied", "the user may not publish to the topic, which MQTT 3 and QoS 0 cannot report"},
 	DiscardWill:           {"will_failed", "failed to publish a will"},
-	DiscardDelayed:        {"delayed_failed", "the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
-	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
-	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber or exclusive queue is unreachable or too slow"},
-	DiscardLost:           {"lost", "an operator accepted the loss of their segment"},
-	DiscardCorrupt:        {"corrupt", "data is corrupt"},
-	DiscardWriteDenied:    {"write_denied", "the publisher of an MQTT topic may not write to the queue or Kafka topic of that name, which is skipped"},
-	DiscardRuleDenied:     {"rule_denied", "a deny rule of the publisher keeps the message from a queue, exchange or log that a binding leads to"},
-	DiscardOwnerDenied:    {"owner_denied", "the user who made a binding or an exchange log may not read the message, so that destination is skipped"},
-	DiscardMigrating:      {"migrating", "a binding or the name of an MQTT topic leads to a topic that is read-only during its migration from Kafka, which is skipped"},
-	DiscardMQTTOff:        {"mqtt_off", "a queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that"},
+	DiscardDelayed: {"delayed_failed",
+		"the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
+	DiscardRouteFailed: {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
+	DiscardUnreachable: {"node_unreachable",
+		"the node of a non-durable subscriber or exclusive queue is unreachable or too slow"},
+	DiscardLost:    {"lost", "an operator accepted the loss of their segment"},
+	DiscardCorrupt: {"corrupt", "data is corrupt"},
+	DiscardWriteDenied: {"write_denied",
+		"the publisher of an MQTT topic may not write to the queue or Kafka topic of that name, which is skipped"},
+	DiscardRuleDenied: {"rule_denied",
+		"a deny rule of the publisher keeps the message from a queue, exchange or log that a binding leads to"},
+	DiscardOwnerDenied: {"owner_denied",
+		"the user who made a binding or an exchange log may not read the message, so that destination is skipped"},
+	DiscardMigrating: {"migrating",
+		"a binding or the name of an MQTT topic leads to a topic that is read-only during its migration from Kafka, which is skipped"},
+	DiscardMQTTOff: {"mqtt_off",
+		"a queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that"},
 }
 
 // String returns the reason's metric label.
@@ -167,7 +175,8 @@ func (d *Discards) Add(reason DiscardReason, n int64, from DiscardSource) {
 
 	e := d.log.Warn().Err(from.Err).Stringer("reason", reason)
 	for _, field := range [][2]string{
-		{"vhost", from.Tenant}, {"client", from.Client}, {"user", from.User}, {"queue", from.Queue}, {"exchange", from.Exchange}, {"topic", from.Topic},
+		{"vhost", from.Tenant}, {"client", from.Client}, {"user", from.User},
+		{"queue", from.Queue}, {"exchange", from.Exchange}, {"topic", from.Topic},
 	} {
 		if field[1] != "" {
 			e = e.Str(field[0], field[1])

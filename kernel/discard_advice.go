@@ -14,15 +14,16 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardAbandoned:      "Give the client a persistent session.",
 	DiscardSlowSubscriber: "Let the client read faster or use a persistent session, or raise mqtt.subscriber_buffer.",
 	DiscardTooLarge:       "Raise the client's Maximum Packet Size, or publish smaller messages.",
-	DiscardRuleDenied:     "If the message should arrive, find the denial with `trivium rule list` and remove it. `trivium explain --as USER` explains the skip.",
-	DiscardMigrating:      "If the topic should get these messages, end its migration with `trivium migrate kafka --finish` or `--abort`.",
-	DiscardPublishFailed:  "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
-	DiscardWill:           "Remove the cause, which the log gives, such as a full queue or a missing permission.",
-	DiscardDelayed:        "Keep the exchange and a bound queue with room until the delayed messages are due.",
-	DiscardRouteFailed:    "See the latest rejection with `trivium route describe`, and set the route again with --dead-letter.",
-	DiscardUnreachable:    "Check the network between the nodes, or use persistent sessions and durable queues.",
-	DiscardLost:           "Restore a backup if the messages are needed.",
-	DiscardCorrupt:        "The messages match their checksums but cannot be decoded. See the node's log, and check their publisher.",
+	DiscardRuleDenied: "If the message should arrive, find the denial with `trivium rule list` and remove it. " +
+		"`trivium explain --as USER` explains the skip.",
+	DiscardMigrating:     "If the topic should get these messages, end its migration with `trivium migrate kafka --finish` or `--abort`.",
+	DiscardPublishFailed: "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
+	DiscardWill:          "Remove the cause, which the log gives, such as a full queue or a missing permission.",
+	DiscardDelayed:       "Keep the exchange and a bound queue with room until the delayed messages are due.",
+	DiscardRouteFailed:   "See the latest rejection with `trivium route describe`, and set the route again with --dead-letter.",
+	DiscardUnreachable:   "Check the network between the nodes, or use persistent sessions and durable queues.",
+	DiscardLost:          "Restore a backup if the messages are needed.",
+	DiscardCorrupt:       "The messages match their checksums but cannot be decoded. See the node's log, and check their publisher.",
 }
 
 // Advice says how to stop the discards of a reason that is logged, given one of their sources.
@@ -32,16 +33,19 @@ func (r DiscardReason) Advice(from *DiscardSource) string {
 		if strings.ContainsAny(from.Queue, "*#+") { // as a binding key, the name would match other users' topics
 			return "Give the user write permission on the name."
 		}
-		return "Give the user write permission on the name. Or, if the queue's readers may have the topic, also with slashes for its dots, run: " +
+		return "Give the user write permission on the name. " +
+			"Or, if the queue's readers may have the topic, also with slashes for its dots, run: " +
 			Command(from.Tenant, []string{"binding", "create", "--key=" + from.Queue}, ExchangeTopic, from.Queue)
 	case DiscardPublishDenied:
 		return "Correct the topic in the client, or allow it. To see which rule or permission decides, run: " +
 			Command(from.Tenant, []string{"rule", "test"}, cmp.Or(from.User, "USER"), "mqtt", from.Topic)
 	case DiscardOwnerDenied:
-		return "If the message should arrive, give the user the right to read it, or make the binding or log again as another user. To see the user's rules, run: " +
+		return "If the message should arrive, give the user the right to read it, " +
+			"or make the binding or log again as another user. To see the user's rules, run: " +
 			Command(from.Tenant, []string{"rule", "list"}, cmp.Or(from.User, "USER"))
 	case DiscardMQTTOff:
-		return "If the queue's readers may have the MQTT topic, run: " + Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
+		return "If the queue's readers may have the MQTT topic, run: " +
+			Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
 	case DiscardUnroutable:
 		return "Bind a queue, or correct the routing key. To see where it leads, run: " +
 			Command(from.Tenant, []string{"explain", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)

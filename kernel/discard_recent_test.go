@@ -16,7 +16,8 @@ func TestRecentDiscardsEndAfterAPause(t *testing.T) {
 		d.Add(DiscardWriteDenied, 2, DiscardSource{Tenant: "a", Queue: "lost"})
 		time.Sleep(RecentDiscardTime - time.Second)
 		d.Add(DiscardWriteDenied, 1, DiscardSource{Tenant: "a", Queue: "copied", Copy: true})
-		if got := d.Recent(); len(got) != 1 || got[0].Count != 3 || got[0].Harmless || got[0].Losing || got[0].Example.Queue != "lost" {
+		if got := d.Recent(); len(got) != 1 || got[0].Count != 3 ||
+			got[0].Harmless || got[0].Losing || got[0].Example.Queue != "lost" {
 			t.Fatalf("within the time: got %+v, want 3 messages with the lost one as the example", got)
 		}
 

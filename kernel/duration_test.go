@@ -6,7 +6,12 @@ import (
 )
 
 func TestParseDuration(t *testing.T) {
-	for text, want := range map[string]time.Duration{"7d": 168 * time.Hour, "1d12h": 36 * time.Hour, "0d": 0, "90s": 90 * time.Second} {
+	for text, want := range map[string]time.Duration{
+		"7d":    168 * time.Hour,
+		"1d12h": 36 * time.Hour,
+		"0d":    0,
+		"90s":   90 * time.Second,
+	} {
 		if got, err := ParseDuration(text); err != nil || got != want {
 			t.Errorf("ParseDuration(%q) = %v, %v, want %v", text, got, err, want)
 		}

@@ -44,8 +44,12 @@ type Error struct {
 // Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also
 // matches a copy from another node, and one that names the queue.
 var (
-	ErrQueueFull = &Error{Code: CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
-	ErrBusy      = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
+	ErrQueueFull = &Error{
+		Code:   CodeLimit,
+		Object: "queue",
+		Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)",
+	}
+	ErrBusy = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
 )
 
 // Error implements error.

@@ -14,7 +14,14 @@ func TestBatchWriter(t *testing.T) {
 		offset, timestamp int64
 		attributes        int16
 	}
-	want := []stored{{5, 100, 0}, {7, 90, 0}, {8, 200, record.AttrLogAppendTime}, {9, 300, record.AttrLogAppendTime}, {10, 50, 0}, {1 << 40, 60, 0}}
+	want := []stored{
+		{5, 100, 0},
+		{7, 90, 0},
+		{8, 200, record.AttrLogAppendTime},
+		{9, 300, record.AttrLogAppendTime},
+		{10, 50, 0},
+		{1 << 40, 60, 0},
+	}
 	var w BatchWriter
 	for range 2 { // the second round reuses the buffers
 		for _, s := range want {

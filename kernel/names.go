@@ -53,7 +53,8 @@ func CheckNewName(object, name string) error {
 		return err
 	}
 	if Reserved(name) {
-		return Errorf(CodeAccessRefused, object, name, "%s name '%s' contains reserved prefix '%s*'", object, name, reservedPrefix)
+		return Errorf(CodeAccessRefused, object, name, "%s name '%s' contains reserved prefix '%s*'",
+			object, name, reservedPrefix)
 	}
 	if IsShare(name) || isPrivateGroup(name) {
 		return Errorf(CodeInvalidName, object, name, "%s name '%s' is a share address", object, name)

@@ -34,7 +34,8 @@ func TestCheckNewName(t *testing.T) {
 // TestReplyName checks that reply names are reserved and unique.
 func TestReplyName(t *testing.T) {
 	a, b := ReplyName(7), ReplyName(7)
-	if a == b || ProcessOfReply(a) != 7 || ProcessOfReply("7-x") != 0 || !IsReply(a) || !Reserved(a) || CheckName("queue", a) != nil || IsReply("amq.rabbitmq.reply-to") {
+	if a == b || ProcessOfReply(a) != 7 || ProcessOfReply("7-x") != 0 || !IsReply(a) ||
+		!Reserved(a) || CheckName("queue", a) != nil || IsReply("amq.rabbitmq.reply-to") {
 		t.Errorf("%s and %s", a, b)
 	}
 }

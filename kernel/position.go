@@ -32,7 +32,12 @@ type Position struct {
 }
 
 var ageUnits = map[byte]time.Duration{
-	'Y': 365 * 24 * time.Hour, 'M': 30 * 24 * time.Hour, 'D': 24 * time.Hour, 'h': time.Hour, 'm': time.Minute, 's': time.Second,
+	'Y': 365 * 24 * time.Hour,
+	'M': 30 * 24 * time.Hour,
+	'D': 24 * time.Hour,
+	'h': time.Hour,
+	'm': time.Minute,
+	's': time.Second,
 }
 
 // ParseAge parses an age in the syntax of RabbitMQ's max-age: a non-negative integer

@@ -33,7 +33,12 @@ type PrefetchWaiter interface {
 // NewSharedPrefetch returns a limit of that many units; 0 means unlimited.
 func NewSharedPrefetch(limit int) *SharedPrefetch {
 	limit = poolLimit(limit)
-	return &SharedPrefetch{limit: limit, free: limit, woken: make(map[PrefetchWaiter]struct{}), deferred: make(map[PrefetchWaiter]struct{})}
+	return &SharedPrefetch{
+		limit:    limit,
+		free:     limit,
+		woken:    make(map[PrefetchWaiter]struct{}),
+		deferred: make(map[PrefetchWaiter]struct{}),
+	}
 }
 
 // NewPrefetchProxy returns a limit without units of its own, for one consumer whose

@@ -62,7 +62,10 @@ func TestSeparateFailoversAreNotOneOutage(t *testing.T) {
 }
 
 func TestClientThatLeavesIsNoOutage(t *testing.T) {
-	for cause, want := range map[error]RefusalReason{context.Canceled: RefusalOther, context.DeadlineExceeded: RefusalUnavailable} {
+	for cause, want := range map[error]RefusalReason{
+		context.Canceled:         RefusalOther,
+		context.DeadlineExceeded: RefusalUnavailable,
+	} {
 		err := fmt.Errorf("%w: %w", NewError(CodeUnavailable, "login canceled"), cause)
 		if got := RefusalReasonOf(err); got != want {
 			t.Errorf("the reason of %q: got %s, want %s", err, got, want)

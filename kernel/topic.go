@@ -223,7 +223,8 @@ func (t *Topic) PartitionsAt(l Location) (indexes []int32) {
 
 // ErrNeedsOneLeader returns the CodePrecondition for a feature of a queue that a spread topic cannot have.
 func (t *Topic) ErrNeedsOneLeader(queue, feature string) error {
-	return Errorf(CodePrecondition, "queue", queue, "%s needs one leader for all partitions, so queue '%s' cannot have it while topic '%s' has %s=%s",
+	return Errorf(CodePrecondition, "queue", queue,
+		"%s needs one leader for all partitions, so queue '%s' cannot have it while topic '%s' has %s=%s",
 		feature, queue, t.Name, Placement, PlacementSpread)
 }
 

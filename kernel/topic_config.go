@@ -77,15 +77,33 @@ const maxSettingBytes = 4096
 // TopicSettings lists all topic settings, sorted by name. It must not be modified.
 var TopicSettings = []TopicSetting{
 	{Name: CleanupPolicy, Type: ListSetting, Default: "delete", choices: []string{"compact", "delete"}},
-	{Name: "compression.gzip.level", Type: Int32Setting, Default: "-1", min: -1, max: 9, valid: func(v string) bool { return v != "0" }, want: "-1 or 1 to 9"},
+	{
+		Name:    "compression.gzip.level",
+		Type:    Int32Setting,
+		Default: "-1",
+		min:     -1,
+		max:     9,
+		valid:   func(v string) bool { return v != "0" },
+		want:    "-1 or 1 to 9",
+	},
 	{Name: "compression.lz4.level", Type: Int32Setting, Default: "9", min: 1, max: 17},
-	{Name: "compression.type", Type: StringSetting, Default: "producer", choices: []string{"uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"}},
+	{
+		Name:    "compression.type",
+		Type:    StringSetting,
+		Default: "producer",
+		choices: []string{"uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"},
+	},
 	{Name: "compression.zstd.level", Type: Int32Setting, Default: "3", min: -131072, max: 22},
 	{Name: DeleteRetentionMs, Type: Int64Setting, Default: "86400000"},
 	{Name: "file.delete.delay.ms", Type: Int64Setting, Default: "60000"},
 	{Name: "flush.messages", Type: Int64Setting, Default: "1", min: 1}, // nothing is acknowledged before it is synced
 	{Name: "flush.ms", Type: Int64Setting, Default: "0"},
-	{Name: "follower.replication.throttled.replicas", Type: ListSetting, valid: isThrottledReplica, want: "* or PARTITION:BROKER"},
+	{
+		Name:  "follower.replication.throttled.replicas",
+		Type:  ListSetting,
+		valid: isThrottledReplica,
+		want:  "* or PARTITION:BROKER",
+	},
 	{Name: "index.interval.bytes", Type: Int32Setting, Default: "4096"},
 	{Name: "leader.replication.throttled.replicas", Type: ListSetting, valid: isThrottledReplica, want: "* or PARTITION:BROKER"},
 	{Name: "local.retention.bytes", Type: Int64Setting, Default: "-2", min: -2},
@@ -123,7 +141,9 @@ func isThrottledReplica(item string) bool {
 
 // topicSetting returns the definition of a setting, or nil.
 func topicSetting(name string) *TopicSetting {
-	i, ok := slices.BinarySearchFunc(TopicSettings, name, func(s TopicSetting, name string) int { return strings.Compare(s.Name, name) })
+	i, ok := slices.BinarySearchFunc(TopicSettings, name, func(s TopicSetting, name string) int {
+		return strings.Compare(s.Name, name)
+	})
 	if !ok {
 		return nil
 	}
@@ -319,9 +339,13 @@ func (c TopicConfig) Cleanup(r Retention) Retention {
 	if c.Compacts() {
 		ratio, _ := strconv.ParseFloat(c.Get(MinDirtyRatio), 64) // the value was validated
 		r.Compaction = Compaction{
-			Enabled: true, DirtyRatio: ratio, TombstoneAge: c.duration(DeleteRetentionMs),
-			MinLag: c.duration(MinCompactionLagMs), MaxLag: c.duration(MaxCompactionLagMs),
-			FlushAge: c.duration(SegmentMs), FlushBytes: c.Int(SegmentBytes),
+			Enabled:      true,
+			DirtyRatio:   ratio,
+			TombstoneAge: c.duration(DeleteRetentionMs),
+			MinLag:       c.duration(MinCompactionLagMs),
+			MaxLag:       c.duration(MaxCompactionLagMs),
+			FlushAge:     c.duration(SegmentMs),
+			FlushBytes:   c.Int(SegmentBytes),
 		}
 	}
 	return r

@@ -121,12 +121,20 @@ func Open(cfg Config) (*Catalog, error) {
 	}
 
 	c.group, err = raftgroup.Open(raftgroup.Config{
-		Group: cfg.WAL.Group(CatalogGroup), NodeID: cfg.NodeID, Checkpoints: c.store, Machine: machine{c},
-		Restored:  start.Index,
-		Bootstrap: cfg.Bootstrap,
-		Transport: cfg.Transport, Timing: cfg.Timing,
-		Watch: c.watch, OnFailure: c.fail, Logger: cfg.Logger,
-		KeepBytes: keepBytes, MaxAppendEntries: batch, Mono: c.now,
+		Group:            cfg.WAL.Group(CatalogGroup),
+		NodeID:           cfg.NodeID,
+		Checkpoints:      c.store,
+		Machine:          machine{c},
+		Restored:         start.Index,
+		Bootstrap:        cfg.Bootstrap,
+		Transport:        cfg.Transport,
+		Timing:           cfg.Timing,
+		Watch:            c.watch,
+		OnFailure:        c.fail,
+		Logger:           cfg.Logger,
+		KeepBytes:        keepBytes,
+		MaxAppendEntries: batch,
+		Mono:             c.now,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
@@ -140,9 +148,14 @@ func Open(cfg Config) (*Catalog, error) {
 // load creates a Catalog from its newest checkpoint, without a log or goroutines.
 func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 	c := &Catalog{
-		cfg: cfg, waiting: make(map[uint64]chan<- outcome), leadChanged: make(chan struct{}),
-		tracked: make(map[uint64]*Tracker), changed: make(chan struct{}), start: time.Now(),
-		due: make(chan *view, 1), done: make(chan struct{}),
+		cfg:         cfg,
+		waiting:     make(map[uint64]chan<- outcome),
+		leadChanged: make(chan struct{}),
+		tracked:     make(map[uint64]*Tracker),
+		changed:     make(chan struct{}),
+		start:       time.Now(),
+		due:         make(chan *view, 1),
+		done:        make(chan struct{}),
 	}
 	var boot [8]byte
 	_, _ = rand.Read(boot[:]) // never fails
@@ -224,7 +237,8 @@ func (c *Catalog) Commit(ctx context.Context, cmd catalog.Command) (catalog.Resu
 		c.mu.Lock()
 		delete(c.waiting, seq)
 		c.mu.Unlock()
-		return catalog.Result{}, kernel.NewError(kernel.CodeUnknown, "timed out waiting for the catalog; the change may still be applied: %v", ctx.Err())
+		return catalog.Result{}, kernel.NewError(kernel.CodeUnknown,
+			"timed out waiting for the catalog; the change may still be applied: %v", ctx.Err())
 	}
 }
 
@@ -428,7 +442,10 @@ func (m machine) Restore(meta checkpoint.Meta, payload io.Reader) error {
 }
 
 var checkpointTask = background.Task{
-	Name: "flush", Title: "Checkpoints of the catalog fail", Patience: background.Retried, Advice: "Free disk space, or check the disk.",
+	Name:     "flush",
+	Title:    "Checkpoints of the catalog fail",
+	Patience: background.Retried,
+	Advice:   "Free disk space, or check the disk.",
 }
 
 // checkpoints writes requested checkpoints, and periodic ones while the catalog is small.

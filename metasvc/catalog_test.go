@@ -33,7 +33,14 @@ func open(t *testing.T, fs vfs.FS) (*Catalog, func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := Open(Config{WAL: log, FS: fs, Dir: "/catalog", NodeID: "n1", Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}}, Logger: zerolog.Nop()})
+	c, err := Open(Config{
+		WAL:       log,
+		FS:        fs,
+		Dir:       "/catalog",
+		NodeID:    "n1",
+		Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}},
+		Logger:    zerolog.Nop(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +59,9 @@ func open(t *testing.T, fs vfs.FS) (*Catalog, func()) {
 }
 
 func exchange(i int) catalog.PutExchange {
-	return catalog.PutExchange{Exchange: kernel.Exchange{Tenant: "/", Name: fmt.Sprintf("x%d", i), Type: kernel.Direct, Durable: true}}
+	return catalog.PutExchange{
+		Exchange: kernel.Exchange{Tenant: "/", Name: fmt.Sprintf("x%d", i), Type: kernel.Direct, Durable: true},
+	}
 }
 
 func TestCatalog(t *testing.T) {

@@ -61,7 +61,15 @@ func Replay(fsys vfs.FS, dir string, log *wal.Group) (*catalog.State, error) {
 // It removes all node records, assigns the ready data groups to the node and abandons the
 // others, records a recovery at now, and applies more. It writes a checkpoint, so that the next start sees
 // the recovery and none of the old members.
-func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, nodeID string, now time.Time, more ...catalog.Op) error {
+func Isolate(
+	fsys vfs.FS,
+	dir string,
+	log *wal.Group,
+	state *catalog.State,
+	nodeID string,
+	now time.Time,
+	more ...catalog.Op,
+) error {
 	store, err := checkpoint.Open(fsys, dir)
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
@@ -69,7 +77,8 @@ func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, node
 
 	forget := catalog.Command{Ops: append([]catalog.Op{catalog.ForgetNodes{}, state.AddRecovery(now)}, more...)}
 	state.DataGroups(func(old *catalog.DataGroup) {
-		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Dedicated: old.Dedicated, Epoch: old.Epoch} // new members replay the log, so the epoch must not fall
+		// new members replay the log, so the epoch must not fall
+		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Dedicated: old.Dedicated, Epoch: old.Epoch}
 		if g.Ready {
 			g.Replicas = []string{nodeID}
 		}

@@ -14,5 +14,6 @@ func TestCatalogHistoriesCatch(t *testing.T) {
 		Test:    "TestCatalogHistories",
 		Env:     []string{"TEST_HISTORIES=300", "TEST_SEED=1"},
 		Finding: `(?s)--- FAIL: TestCatalogHistories.*?TEST_SEED=\d+`,
-	}, "catalog-reply-before-commit", "catalog-reject-unknown", "catalog-foreign-reply", "catalog-apply-twice", "catalog-stale-restore", "no-fsync")
+	}, "catalog-reply-before-commit", "catalog-reject-unknown", "catalog-foreign-reply",
+		"catalog-apply-twice", "catalog-stale-restore", "no-fsync")
 }

@@ -64,11 +64,15 @@ func (n *simNode) start() {
 	s := n.s
 	n.fault = vfstest.NewFault(n.disk)
 	if !s.last && s.rng.Intn(2) == 0 {
-		n.fault.Add(vfstest.Rule{After: s.rng.Intn(250), Err: errors.New("power lost"), Before: func(vfstest.Op, string) {
-			if n.left == nil {
-				n.left = n.disk.CrashClone(s.rng)
-			}
-		}})
+		n.fault.Add(vfstest.Rule{
+			After: s.rng.Intn(250),
+			Err:   errors.New("power lost"),
+			Before: func(vfstest.Op, string) {
+				if n.left == nil {
+					n.left = n.disk.CrashClone(s.rng)
+				}
+			},
+		})
 	}
 	if err := n.open(); err != nil {
 		if n.left == nil {
@@ -83,16 +87,29 @@ func (n *simNode) open() error {
 	if err != nil {
 		return err
 	}
-	c, meta, err := load(Config{WAL: log, FS: n.fault, Dir: "catalog", NodeID: fmt.Sprint(n.i), Logger: zerolog.Nop(),
-		OnFailure: func(err error) { n.s.failf("node %d has failed: %v", n.i, err) }})
+	c, meta, err := load(Config{
+		WAL:       log,
+		FS:        n.fault,
+		Dir:       "catalog",
+		NodeID:    fmt.Sprint(n.i),
+		Logger:    zerolog.Nop(),
+		OnFailure: func(err error) { n.s.failf("node %d has failed: %v", n.i, err) },
+	})
 	if err != nil {
 		return err
 	}
 	n.s.boots++
 	c.boot = n.s.boots
 	began, rate := n.s.net.Now(), 960+n.s.rng.Int63n(81)
-	n.log, err = n.s.net.Start(n.i, raftsim.SimConfig{Log: log.Group(CatalogGroup), Checkpoints: c.store, Machine: machine{c}, Restored: meta,
-		KeepBytes: 1, Watch: c.watch, Mono: func() int64 { return int64(n.s.net.Now()-began) * rate / 1000 }})
+	n.log, err = n.s.net.Start(n.i, raftsim.SimConfig{
+		Log:         log.Group(CatalogGroup),
+		Checkpoints: c.store,
+		Machine:     machine{c},
+		Restored:    meta,
+		KeepBytes:   1,
+		Watch:       c.watch,
+		Mono:        func() int64 { return int64(n.s.net.Now()-began) * rate / 1000 },
+	})
 	if err != nil {
 		return err
 	}
@@ -133,7 +150,12 @@ func (n *simNode) ask() {
 		a.count = 1 + s.rng.Int63n(10)
 		ops = []catalog.Op{catalog.TakeProducers{Count: a.count}}
 	} else {
-		a.topic = kernel.Topic{ID: kernel.TopicID{0: byte(len(s.asked) >> 8), 1: byte(len(s.asked))}, Tenant: "/", Name: fmt.Sprint("t", s.rng.Intn(40)), Partitions: 1}
+		a.topic = kernel.Topic{
+			ID:         kernel.TopicID{0: byte(len(s.asked) >> 8), 1: byte(len(s.asked))},
+			Tenant:     "/",
+			Name:       fmt.Sprint("t", s.rng.Intn(40)),
+			Partitions: 1,
+		}
 		ops = []catalog.Op{catalog.PutTopic{Topic: a.topic}, catalog.PutValue{Key: a.topic.ID.String(), Value: []byte{}}}
 	}
 	a.tracker = n.c.Track()
@@ -222,7 +244,11 @@ func (s *simulation) act() {
 	case k < 90:
 		n.crash()
 	case k < 92:
-		*s.net.Link(n.i, s.rng.Intn(len(s.nodes))) = raftsim.SimLink{Cut: s.rng.Intn(2) == 0, Loss: s.rng.Intn(50), Delay: time.Duration(s.rng.Intn(100)) * time.Millisecond}
+		*s.net.Link(n.i, s.rng.Intn(len(s.nodes))) = raftsim.SimLink{
+			Cut:   s.rng.Intn(2) == 0,
+			Loss:  s.rng.Intn(50),
+			Delay: time.Duration(s.rng.Intn(100)) * time.Millisecond,
+		}
 	default:
 		s.net.Heal()
 	}

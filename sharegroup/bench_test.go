@@ -201,7 +201,12 @@ func benchmarkGroup(b *testing.B, consumers int) {
 		outs, _ := g.Pump(0, 1000)
 		for _, out := range outs {
 			for _, r := range out.Runs {
-				if _, err := g.Settle(0, Ack{Consumer: out.Consumer, First: r.First, Last: r.Last, Outcome: Accept}, 0); err != nil {
+				if _, err := g.Settle(0, Ack{
+					Consumer: out.Consumer,
+					First:    r.First,
+					Last:     r.Last,
+					Outcome:  Accept,
+				}, 0); err != nil {
 					b.Fatal(err)
 				}
 				_ = g.Grant(out.Consumer, r.Len())

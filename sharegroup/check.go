@@ -74,7 +74,8 @@ func (w *Window) checkSlots() error {
 	}
 
 	if held != f.acquired || requeued != f.returned {
-		return fmt.Errorf("%d records are held and %d requeued, but their counts are %d and %d", held, requeued, f.acquired, f.returned)
+		return fmt.Errorf("%d records are held and %d requeued, but their counts are %d and %d",
+			held, requeued, f.acquired, f.returned)
 	}
 	return nil
 }

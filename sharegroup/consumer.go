@@ -87,9 +87,14 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 
 	c := &consumer{
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
-		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
-		wasActive: opt.WasActive && g.policy.DeferElection, joined: 1<<63 | g.joins, batch: opt.Batch,
-		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
+		exclusive: opt.Exclusive && !opt.Pull,
+		pull:      opt.Pull,
+		priority:  opt.Priority,
+		timeout:   opt.Timeout,
+		wasActive: opt.WasActive && g.policy.DeferElection,
+		joined:    1<<63 | g.joins,
+		batch:     opt.Batch,
+		throttle:  throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
 	}
 
 	if opt.Since > 0 {

@@ -128,9 +128,13 @@ func (w *Window) SeekTo(offset int64) (Settlement, error) {
 	}
 	f.ticket++
 	return Settlement{
-		Term: f.term, SeekEpoch: w.seekEpoch + 1, Seq: f.ticket,
-		DeliveryMark: max(f.delivered, f.ranked.seen(), w.deliveryMark), Lowered: f.lowered,
-		Seek: true, SeekTo: min(max(offset, 0), f.end),
+		Term:         f.term,
+		SeekEpoch:    w.seekEpoch + 1,
+		Seq:          f.ticket,
+		DeliveryMark: max(f.delivered, f.ranked.seen(), w.deliveryMark),
+		Lowered:      f.lowered,
+		Seek:         true,
+		SeekTo:       min(max(offset, 0), f.end),
 	}, nil
 }
 

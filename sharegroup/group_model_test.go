@@ -31,17 +31,35 @@ func TestGroupAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := Policy{ReadAhead: rapid.SampledFrom([]int{0, 0, 10}).Draw(t, "readAhead")}
 		c := &groupModel{
-			t: t, g: NewGroup(p), ends: map[int32]int64{}, holder: map[position]ConsumerID{}, done: map[position]bool{},
-			credit: map[ConsumerID]int{}, options: map[ConsumerID]Options{}, stopped: map[ConsumerID]bool{},
+			t:       t,
+			g:       NewGroup(p),
+			ends:    map[int32]int64{},
+			holder:  map[position]ConsumerID{},
+			done:    map[position]bool{},
+			credit:  map[ConsumerID]int{},
+			options: map[ConsumerID]Options{},
+			stopped: map[ConsumerID]bool{},
 		}
 		for i := range rapid.Int32Range(1, 3).Draw(t, "partitions") {
 			c.g.Lead(i, New(0), 1, 0)
 			c.ends[i] = 0
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"": func(t *rapid.T) { c.t = t; c.check() }, "join": c.join, "grant": c.grant, "grant2": c.grant, "extend": c.extend,
-			"settle": c.settle, "stop": c.stop, "leave": c.leave, "pump": c.pump, "pull": c.pull, "expire": c.expire, "log": c.log, "decay": c.decay,
-			"reacquire": c.reacquire, "pass": c.pass,
+			"":          func(t *rapid.T) { c.t = t; c.check() },
+			"join":      c.join,
+			"grant":     c.grant,
+			"grant2":    c.grant,
+			"extend":    c.extend,
+			"settle":    c.settle,
+			"stop":      c.stop,
+			"leave":     c.leave,
+			"pump":      c.pump,
+			"pull":      c.pull,
+			"expire":    c.expire,
+			"log":       c.log,
+			"decay":     c.decay,
+			"reacquire": c.reacquire,
+			"pass":      c.pass,
 		})
 		c.finish()
 	})
@@ -127,16 +145,19 @@ func (c *groupModel) pump(t *rapid.T) {
 		opt := c.options[out.Consumer]
 		switch {
 		case n == 0, seen[out.Consumer], n > c.credit[out.Consumer]:
-			t.Fatalf("Pump assigned %d records to consumer %d with credit %d (already assigned: %v), want one non-empty assignment within the credit", n, out.Consumer, c.credit[out.Consumer], seen)
+			t.Fatalf("Pump assigned %d records to consumer %d with credit %d (already assigned: "+
+				"%v), want one non-empty assignment within the credit", n, out.Consumer, c.credit[out.Consumer], seen)
 		case opt.Pull, c.stopped[out.Consumer], opt.Auto != out.Auto:
-			t.Fatalf("Pump assigned records to a consumer with options %+v, want an active push consumer with a matching Auto flag", opt)
+			t.Fatalf(
+				"Pump assigned records to a consumer with options %+v, want an active push consumer with a matching Auto flag", opt)
 		}
 		seen[out.Consumer] = true
 		c.credit[out.Consumer] -= n
 		total += n
 	}
 	if total > budget || more && total != budget {
-		t.Fatalf("Pump assigned %d records with budget %d, more = %v; want at most the budget, and more only if it is used up", total, budget, more)
+		t.Fatalf("Pump assigned %d records with budget %d, more = %v; want at most the budget, and more only if it is used up",
+			total, budget, more)
 	}
 	if more {
 		return
@@ -328,7 +349,12 @@ func (c *groupModel) finish() {
 		c.credit[id] += 10
 		c.pump(c.t)
 		for at := range c.holder {
-			if _, err := c.g.Settle(at.partition, Ack{Consumer: id, First: at.offset, Last: at.offset, Outcome: Accept}, c.now); err != nil {
+			if _, err := c.g.Settle(at.partition, Ack{
+				Consumer: id,
+				First:    at.offset,
+				Last:     at.offset,
+				Outcome:  Accept,
+			}, c.now); err != nil {
 				c.t.Fatal(err)
 			}
 			delete(c.holder, at)

@@ -267,7 +267,8 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	}
 	for range 100 {
 		if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.inFlight.delivered)
+			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d",
+				waits, w.DeliveryMark(), w.inFlight.delivered)
 		}
 	}
 	for i := range maxStreak {
@@ -298,7 +299,8 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	}
 	w.Apply(&s)
 	if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-		t.Fatalf("after an idle period: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.inFlight.delivered)
+		t.Fatalf("after an idle period: %d waits, delivery mark %d; want 1 wait, mark %d",
+			waits, w.DeliveryMark(), w.inFlight.delivered)
 	}
 
 	for range 100 {

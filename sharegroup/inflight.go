@@ -88,10 +88,14 @@ func (w *Window) open() {
 func (w *Window) restart() {
 	old := w.inFlight
 	w.inFlight = &inFlight{
-		term: old.term, policy: old.policy, end: old.end, prioritized: old.prioritized,
+		term:           old.term,
+		policy:         old.policy,
+		end:            old.end,
+		prioritized:    old.prioritized,
 		redeliverBelow: max(old.redeliverBelow, old.delivered, old.ranked.seen(), min(w.deliveryMark, old.end)),
-		acquisition:    old.acquisition, ticket: old.ticket,
-		reservation: reservation{delivered: old.delivered, pace: old.pace},
+		acquisition:    old.acquisition,
+		ticket:         old.ticket,
+		reservation:    reservation{delivered: old.delivered, pace: old.pace},
 	}
 	for _, r := range old.pages.live() {
 		pagePool.Put(r.p)

@@ -344,8 +344,11 @@ func TestOrderAndRetryModel(t *testing.T) {
 				p.Retry = RetryPolicy{Returned: true, Failed: true, Min: 100, Max: 300}
 			}
 			m := &orderModel{
-				keyedGroup: newKeyedGroup(t, p, make([][]Key, 1+seed/12%2)...), rng: rand.New(rand.NewPCG(seed, 0)),
-				held: map[place]int{}, notBefore: map[place]int64{}, seen: map[place]bool{},
+				keyedGroup: newKeyedGroup(t, p, make([][]Key, 1+seed/12%2)...),
+				rng:        rand.New(rand.NewPCG(seed, 0)),
+				held:       map[place]int{},
+				notBefore:  map[place]int64{},
+				seen:       map[place]bool{},
 			}
 			m.levels = func(offset int64) int { return int(offset % 3 % 2) }
 			m.joinAll()
@@ -355,7 +358,9 @@ func TestOrderAndRetryModel(t *testing.T) {
 					m.checkCounts(w)
 				}
 			}
-			for round := 0; slices.ContainsFunc(m.leaders, func(w *Window) bool { return w.Unsettled(w.inFlight.end) > 0 }); round++ {
+			for round := 0; slices.ContainsFunc(m.leaders, func(w *Window) bool {
+				return w.Unsettled(w.inFlight.end) > 0
+			}); round++ {
 				if round > 2000 {
 					t.Fatalf("delivery stopped with %d ready and %d delayed records", m.g.Ready(), m.g.Delayed())
 				}
@@ -367,7 +372,8 @@ func TestOrderAndRetryModel(t *testing.T) {
 				m.commit()
 			}
 			for i, w := range m.leaders {
-				if !bytes.Equal(w.AppendTo(nil), m.followers[i].AppendTo(nil)) || w.HasRetries() || w.Waiting() > 0 || w.inFlight.keys.nodes.len > 0 {
+				if !bytes.Equal(w.AppendTo(nil), m.followers[i].AppendTo(nil)) ||
+					w.HasRetries() || w.Waiting() > 0 || w.inFlight.keys.nodes.len > 0 {
 					t.Errorf("partition %d differs from its follower, or has state for settled records", i)
 				}
 			}

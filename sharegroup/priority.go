@@ -127,7 +127,8 @@ func (f *inFlight) choose() (c choice, ok bool) {
 	case f.returned > 0 && (level == 0 || f.policy.Weighted):
 		p, i := f.lowestRequeued()
 		return choice{offset: p.base + int64(i), requeued: true}, true
-	case f.policy.Weighted && f.dequeued%(highPerNormal+1) == highPerNormal && x.levels[0].count > 0 && x.first(0) < x.first(level):
+	case f.policy.Weighted && f.dequeued%(highPerNormal+1) == highPerNormal &&
+		x.levels[0].count > 0 && x.first(0) < x.first(level):
 		level = 0
 	}
 

@@ -132,7 +132,8 @@ func TestPurgeOfPriorityQueueIsFewRanges(t *testing.T) {
 	q.receive(join(t, q.g, Options{Auto: true}, 0), 3*chunkSize)
 	n := q.w.PurgeBelow(MaxOffset)
 	if s, _ := q.take(); n != 3*chunkSize || len(s.Archived) != 1 || len(q.w.inFlight.ranked.chunks) != 0 {
-		t.Errorf("purged %d records in %d ranges, leaving %d chunks; want %d in 1, leaving 0", n, len(s.Archived), len(q.w.inFlight.ranked.chunks), 3*chunkSize)
+		t.Errorf("purged %d records in %d ranges, leaving %d chunks; want %d in 1, leaving 0",
+			n, len(s.Archived), len(q.w.inFlight.ranked.chunks), 3*chunkSize)
 	}
 }
 
@@ -165,8 +166,10 @@ func TestPrioritiesAgainstModel(t *testing.T) {
 		m.crash()
 		for range 400 {
 			m.step()
-			if ready, held := m.w.Ready(), m.w.InFlight(); ready != int64(len(m.ready)) || held != len(m.held) || m.w.Settling() < 0 || t.Failed() {
-				t.Fatalf("seed %d: %d ready, %d held and %d settling; want %d and %d", seed, ready, held, m.w.Settling(), len(m.ready), len(m.held))
+			if ready, held := m.w.Ready(), m.w.InFlight(); ready != int64(len(m.ready)) ||
+				held != len(m.held) || m.w.Settling() < 0 || t.Failed() {
+				t.Fatalf("seed %d: %d ready, %d held and %d settling; want %d and %d",
+					seed, ready, held, m.w.Settling(), len(m.ready), len(m.held))
 			}
 		}
 		m.applyAll()

@@ -80,7 +80,8 @@ func (g *Group) demand(w *Window) {
 		}
 		return
 	}
-	if most := min(w.inFlight.unread(), int64(g.policy.ReadAhead)); w.inFlight.logged < w.inFlight.next+most && !w.inFlight.ranking() {
+	if most := min(w.inFlight.unread(), int64(g.policy.ReadAhead)); w.inFlight.logged < w.inFlight.next+most &&
+		!w.inFlight.ranking() {
 		w.want(int(g.credit(most)))
 	}
 }

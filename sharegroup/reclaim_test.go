@@ -18,7 +18,8 @@ func TestReclaimContinuesTheDelivery(t *testing.T) {
 		want, unclaimed bool
 	}{{1, true, true}, {1, false, true}, {2, false, true}, {0, true, false}} {
 		if got := g.Reclaim(id, 0, claim.offset); got != claim.want || g.Unclaimed() != claim.unclaimed {
-			t.Fatalf("Reclaim(%d) = %v, Unclaimed = %v; want %v, %v", claim.offset, got, g.Unclaimed(), claim.want, claim.unclaimed)
+			t.Fatalf("Reclaim(%d) = %v, Unclaimed = %v; want %v, %v",
+				claim.offset, got, g.Unclaimed(), claim.want, claim.unclaimed)
 		}
 	}
 	mustSettle(t, w, id, 1, 1, Fail)

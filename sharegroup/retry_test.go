@@ -26,7 +26,8 @@ func TestRetryTypeSelectsDelayedOutcomes(t *testing.T) {
 		mustSettle(t, k.leaders[0], id, 0, 0, c.how)
 		k.commit()
 		if delayed, failed := k.g.Delayed(), k.followers[0].Failed(0); delayed != c.delayed || failed != c.failed {
-			t.Errorf("%+v, outcome %d: %d delayed and %d failures, want %d and %d", c.retry, c.how, delayed, failed, c.delayed, c.failed)
+			t.Errorf("%+v, outcome %d: %d delayed and %d failures, want %d and %d",
+				c.retry, c.how, delayed, failed, c.delayed, c.failed)
 		}
 	}
 }
@@ -101,7 +102,8 @@ func TestMultiplierMakesRetryDelayExponential(t *testing.T) {
 		deliveries uint16
 		want       int64
 	}{
-		{2, 0, 100}, {2, 1, 100}, {2, 2, 200}, {2, 4, 800}, {2, 5, 1000}, {3, 3, 900}, {1, 9, 100}, {2, 65535, 1000}, {1 << 62, 3, 1000},
+		{2, 0, 100}, {2, 1, 100}, {2, 2, 200}, {2, 4, 800}, {2, 5, 1000},
+		{3, 3, 900}, {1, 9, 100}, {2, 65535, 1000}, {1 << 62, 3, 1000},
 	} {
 		p := RetryPolicy{Min: 100, Max: 1000, Multiplier: c.multiplier}
 		if got := p.delay(c.deliveries, 0); got != c.want {

@@ -37,7 +37,13 @@ func (s *Settlement) Empty() bool {
 
 // reset empties s and keeps its memory.
 func (s *Settlement) reset() {
-	*s = Settlement{LevelMarks: s.LevelMarks[:0], Accepted: s.Accepted[:0], Archived: s.Archived[:0], Failed: s.Failed[:0], Retries: s.Retries[:0]}
+	*s = Settlement{
+		LevelMarks: s.LevelMarks[:0],
+		Accepted:   s.Accepted[:0],
+		Archived:   s.Archived[:0],
+		Failed:     s.Failed[:0],
+		Retries:    s.Retries[:0],
+	}
 }
 
 // normalize brings lists gathered in arrival order into the order of offsets.

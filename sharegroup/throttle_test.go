@@ -189,7 +189,10 @@ func TestRequeueLastLetsReadyRecordsPass(t *testing.T) {
 		offset int64
 		want   string
 		how    Outcome
-	}{{0, "0 ", Nack}, {1, "1 ", Fail}, {2, "2 ", Accept}, {0, "0r ", Nack}, {1, "1r ", Accept}, {0, "0r ", Nack}, {0, "0r ", Accept}} {
+	}{
+		{0, "0 ", Nack}, {1, "1 ", Fail}, {2, "2 ", Accept}, {0, "0r ", Nack},
+		{1, "1r ", Accept}, {0, "0r ", Nack}, {0, "0r ", Accept},
+	} {
 		if err := g.Grant(id, 1); err != nil {
 			t.Fatal(err)
 		}

@@ -192,7 +192,8 @@ func TestPurgeBelowDoesNotDeadLetter(t *testing.T) {
 		t.Fatalf("PurgeBelow(40) = %d, leaving %d ready and %d in flight; want 30, 1999930, 40", n, w.Ready(), w.InFlight())
 	}
 	if n := w.PurgeBelow(below); n != below-100+30 || w.Ready() != end-below || w.InFlight() != 40 {
-		t.Fatalf("second PurgeBelow = %d, leaving %d ready and %d in flight; want 1499930, 500000, 40", n, w.Ready(), w.InFlight())
+		t.Fatalf("second PurgeBelow = %d, leaving %d ready and %d in flight; want 1499930, 500000, 40",
+			n, w.Ready(), w.InFlight())
 	}
 	if n := w.PurgeBelow(below); n != 0 {
 		t.Fatalf("repeated PurgeBelow = %d, want 0", n)
@@ -368,7 +369,12 @@ func FuzzDecode(f *testing.F) {
 }
 
 func FuzzDecodeSettlement(f *testing.F) {
-	f.Add((&Settlement{Term: 1, Accepted: []Span{{3, 4}, {7, 9}}, Archived: []Span{{5, 5}}, Failed: []FailedCount{{5, 2}}}).AppendTo(nil))
+	f.Add((&Settlement{
+		Term:     1,
+		Accepted: []Span{{3, 4}, {7, 9}},
+		Archived: []Span{{5, 5}},
+		Failed:   []FailedCount{{5, 2}},
+	}).AppendTo(nil))
 	f.Add((&Settlement{Term: 1, SeekEpoch: 1, Seek: true, SeekTo: 4}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var s, again Settlement

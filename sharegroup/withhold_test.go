@@ -13,8 +13,10 @@ func TestWithheldRecordsAreNeverStranded(t *testing.T) {
 		drawPolicy := func() Policy {
 			limited := rapid.Bool().Draw(t, "limited")
 			return Policy{
-				Limit: Limit{Enabled: limited, Max: 3}, RequeueLast: !limited, Levels: 2,
-				OrderBy: rapid.SampledFrom([]string{"", "", "key"}).Draw(t, "order"),
+				Limit:       Limit{Enabled: limited, Max: 3},
+				RequeueLast: !limited,
+				Levels:      2,
+				OrderBy:     rapid.SampledFrom([]string{"", "", "key"}).Draw(t, "order"),
 			}
 		}
 		g, w := NewGroup(drawPolicy()), New(0)
@@ -72,7 +74,8 @@ func TestWithheldRecordsAreNeverStranded(t *testing.T) {
 			pump(id, end)
 		}
 		if w.AckFloor() != end || g.Ready() != 0 || g.Withheld() != 0 {
-			t.Fatalf("ack floor %d with %d ready and %d withheld records, want %d and none", w.AckFloor(), g.Ready(), g.Withheld(), end)
+			t.Fatalf("ack floor %d with %d ready and %d withheld records, want %d and none",
+				w.AckFloor(), g.Ready(), g.Withheld(), end)
 		}
 	})
 }

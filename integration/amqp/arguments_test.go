@@ -25,9 +25,17 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 	own := args{"owner": "billing", "x-unheard-of": int32(1), "tags": []any{"a", true}}
 	for _, kind := range []string{"classic", "quorum", "stream"} {
 		given := args{
-			"x-queue-type": kind, "x-queue-mode": "lazy", "x-queue-version": 2, "x-queue-master-locator": "client-local",
-			"x-queue-leader-locator": "balanced", "x-quorum-initial-group-size": 3, "x-max-in-memory-length": 1000,
-			"x-initial-cluster-size": 3, "x-stream-max-segment-size-bytes": 100_000, "x-ha-policy": "all", "owner": "billing",
+			"x-queue-type":                    kind,
+			"x-queue-mode":                    "lazy",
+			"x-queue-version":                 2,
+			"x-queue-master-locator":          "client-local",
+			"x-queue-leader-locator":          "balanced",
+			"x-quorum-initial-group-size":     3,
+			"x-max-in-memory-length":          1000,
+			"x-initial-cluster-size":          3,
+			"x-stream-max-segment-size-bytes": 100_000,
+			"x-ha-policy":                     "all",
+			"owner":                           "billing",
 		}
 		q := name(kind)
 		_, err := ch.QueueDeclare(q, true, false, false, false, given)
@@ -97,7 +105,8 @@ func TestInvalidKnownArgument(t *testing.T) {
 		{"classic", "x-retention", "-3h", "expected milliseconds"},
 		{"classic", "x-retention", "", "expected milliseconds"},
 	} {
-		_, err := channel(t, c).QueueDeclare(name("queue"), true, false, false, false, args{"x-queue-type": tc.kind, tc.name: tc.value})
+		_, err := channel(t, c).QueueDeclare(name("queue"), true, false, false, false,
+			args{"x-queue-type": tc.kind, tc.name: tc.value})
 		wantException(t, fmt.Sprintf("%s queue with %s=%v", tc.kind, tc.name, tc.value), err, 406, tc.text)
 	}
 	ch := channel(t, c)

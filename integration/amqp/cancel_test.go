@@ -19,7 +19,9 @@ func TestDeleteOkPrecedesConsumerCancel(t *testing.T) {
 	l := &lean{b: t, nc: nc, frames: wire.NewFrameReader(nc, 131072), out: []byte(wire.ProtocolHeader)}
 	l.call(0, nil)
 	l.call(0, &wire.ConnectionStartOk{
-		Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US",
+		Mechanism:        "PLAIN",
+		Response:         "\x00guest\x00guest",
+		Locale:           "en_US",
 		ClientProperties: wire.Table{{Name: "capabilities", Value: wire.Table{{Name: "consumer_cancel_notify", Value: true}}}},
 	})
 	l.out = wire.AppendMethod(l.out, 0, &wire.ConnectionTuneOk{ChannelMax: 2047, FrameMax: 131072})

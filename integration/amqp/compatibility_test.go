@@ -39,7 +39,8 @@ func TestChangedPrefetch(t *testing.T) {
 func TestCeleryCountdownsAndPriorities(t *testing.T) {
 	harness.NeedPython(t, "celery")
 	t.Parallel()
-	out := harness.Client(t, 3*time.Minute, harness.Python, "celery_eta.py", fmt.Sprintf("amqp://guest:guest@%s//", shared.AMQP), name("celery"))
+	out := harness.Client(t, 3*time.Minute, harness.Python, "celery_eta.py",
+		fmt.Sprintf("amqp://guest:guest@%s//", shared.AMQP), name("celery"))
 	if !strings.HasSuffix(out, "ok\n") {
 		t.Errorf("output = %q, want ok", out)
 	}

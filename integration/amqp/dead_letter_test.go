@@ -22,12 +22,19 @@ func TestDeadLetterByHeaders(t *testing.T) {
 	must(t, ch.QueueBind(two, "", x, false, amqp091.Table{"x-match": "all", "n": int32(2)}))
 	must(t, ch.QueueBind(died, "", x, false, amqp091.Table{"x-match": "all-with-x", "x-first-death-reason": "expired"}))
 	from := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": x})
-	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("typed"), Headers: amqp091.Table{"n": int64(1), "ok": true, "x-first-death-reason": "forged"}})
-	if d := getSoon(t, ch, one); string(d.Body) != "typed" || d.Headers["n"] != int64(1) || d.Headers["ok"] != true || d.Headers["x-first-death-reason"] != "expired" {
+	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{
+		Body:    []byte("typed"),
+		Headers: amqp091.Table{"n": int64(1), "ok": true, "x-first-death-reason": "forged"},
+	})
+	if d := getSoon(t, ch, one); string(d.Body) != "typed" || d.Headers["n"] != int64(1) ||
+		d.Headers["ok"] != true || d.Headers["x-first-death-reason"] != "expired" {
 		t.Errorf("unexpected dead letter: %+v", d)
 	}
 	getSoon(t, ch, died)
-	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("text"), Headers: amqp091.Table{"n": "1", "ok": true}})
+	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{
+		Body:    []byte("text"),
+		Headers: amqp091.Table{"n": "1", "ok": true},
+	})
 	getSoon(t, ch, died) // it was routed, and the text is no number
 	if n := count(t, ch, one) + count(t, ch, two); n != 0 {
 		t.Errorf("%d more messages", n)
@@ -76,7 +83,11 @@ func TestDeadLetterKeys(t *testing.T) {
 	b := limitedQueue(t, ch, nil)
 	c := limitedQueue(t, ch, nil)
 	from := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": x})
-	over := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": x, "x-dead-letter-routing-key": "c"})
+	over := limitedQueue(t, ch, amqp091.Table{
+		"x-message-ttl":             int32(30),
+		"x-dead-letter-exchange":    x,
+		"x-dead-letter-routing-key": "c",
+	})
 	for queue, key := range map[string]string{a: "a", b: "b", c: "c"} {
 		must(t, ch.QueueBind(queue, key, x, false, nil))
 	}

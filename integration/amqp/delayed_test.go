@@ -70,7 +70,8 @@ func TestDelayedMessageIsNeverEarly(t *testing.T) {
 			t.Errorf("%q arrived after %v, which is too early", d.Body, after)
 		}
 		if d.Exchange != x || d.RoutingKey != "order.new" || d.Headers["x-delay"] != c.delivered || len(d.Headers) != 1 {
-			t.Errorf("%q: got exchange %q, key %q, headers %#v; want %q, order.new and x-delay %#v", d.Body, d.Exchange, d.RoutingKey, d.Headers, x, c.delivered)
+			t.Errorf("%q: got exchange %q, key %q, headers %#v; want %q, order.new and x-delay %#v",
+				d.Body, d.Exchange, d.RoutingKey, d.Headers, x, c.delivered)
 		}
 	}
 	if len(returned) > 0 {
@@ -151,7 +152,10 @@ func TestDelayedRouting(t *testing.T) {
 	})
 	run("dead letter", func(t *testing.T, ch *amqp.Channel) {
 		x, q := delayedQueue(t, ch, "fanout", "", nil)
-		source, err := ch.QueueDeclare(name("source"), true, false, false, false, amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": x})
+		source, err := ch.QueueDeclare(name("source"), true, false, false, false, amqp.Table{
+			"x-message-ttl":          0,
+			"x-dead-letter-exchange": x,
+		})
 		must(t, err)
 		must(t, ch.Publish("", source.Name, false, false, delayedBy(100, "retry")))
 		if d := want(t, ch, q, "retry"); d.Headers["x-delay"] != int32(-100) || d.Headers["x-first-death-queue"] != source.Name {
@@ -185,7 +189,10 @@ func TestRetainWithContentRoutedExchange(t *testing.T) {
 
 			device := shared.DialMQTT(t, name("device"))
 			harness.WaitToken(t, device.Publish(root+"/mqtt", 1, true, "m"))
-			confirmed(t, ch, "amq.topic", root+".amqp", amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-mqtt-retain": true, "x-delay": 10}})
+			confirmed(t, ch, "amq.topic", root+".amqp", amqp.Publishing{
+				Body:    []byte("a"),
+				Headers: amqp.Table{"x-mqtt-retain": true, "x-delay": 10},
+			})
 			wantBodies(t, "bound queue", consumeWith(t, ch, q, 2, nil), "ma")
 
 			messages := make(chan mqtt.Message, 2)
@@ -207,7 +214,8 @@ func TestDelayedExchangeDeclaration(t *testing.T) {
 		exchange string
 		kind     any
 	}{{name("x"), nil}, {name("x"), 5}, {name("x"), "none"}, {name("x"), "x-delayed-message"}, {existing, "topic"}} {
-		err := newChannel(t).ExchangeDeclare(tc.exchange, "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": tc.kind})
+		err := newChannel(t).ExchangeDeclare(tc.exchange, "x-delayed-message",
+			true, false, false, false, amqp.Table{"x-delayed-type": tc.kind})
 		if e, ok := err.(*amqp.Error); !ok || e.Code != amqp.PreconditionFailed {
 			t.Errorf("declare with x-delayed-type %v: got %v, want 406", tc.kind, err)
 		}
@@ -300,14 +308,18 @@ func BenchmarkDelayed(b *testing.B) {
 	// Messages are due between two and three windows after the start, in milliseconds.
 	window := b.N/20 + 100
 	start := time.Now()
-	publishDelayed(b, ch, x, b.N, 100, func(i int) int { return 2*window - int(time.Since(start).Milliseconds()) + rand.N(window) })
+	publishDelayed(b, ch, x, b.N, 100, func(i int) int {
+		return 2*window - int(time.Since(start).Milliseconds()) + rand.N(window)
+	})
 	published := time.Since(start)
 	if published.Milliseconds() > int64(2*window) {
 		b.Log("publishing was slower than 10,000 messages per second, so not all messages waited at once")
 	}
 	waiting, _, _ := node.Memory()
 	deliveries := autoAck(b, ch, q)
-	wait.AtLeast(wait.Within(b, time.Hour), "the first messages are due", int64(2*window), func() int64 { return time.Since(start).Milliseconds() })
+	wait.AtLeast(wait.Within(b, time.Hour), "the first messages are due", int64(2*window), func() int64 {
+		return time.Since(start).Milliseconds()
+	})
 	if duplicates := receiveAll(b, deliveries, b.N); duplicates > 0 {
 		b.Errorf("got %d duplicates, want none", duplicates)
 	}

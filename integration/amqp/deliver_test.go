@@ -52,7 +52,9 @@ func TestSharedBacklog(t *testing.T) {
 	must(t, ch.Confirm(false))
 	confirms := ch.NotifyPublish(make(chan amqp091.Confirmation, total))
 	for i := range total {
-		must(t, ch.PublishWithContext(t.Context(), "", q, false, false, amqp091.Publishing{Body: binary.BigEndian.AppendUint32(nil, uint32(i))}))
+		must(t, ch.PublishWithContext(t.Context(), "", q, false, false, amqp091.Publishing{
+			Body: binary.BigEndian.AppendUint32(nil, uint32(i)),
+		}))
 	}
 	for i := range total {
 		if f := harness.Receive(t, confirms); !f.Ack || f.DeliveryTag != uint64(i+1) {
@@ -257,20 +259,53 @@ func TestPropertiesComeBack(t *testing.T) {
 	must(t, ch.Confirm(false))
 	q := newQueue(t, ch)
 	full := amqp091.Publishing{
-		Headers:     args{"n": int64(5), "t": args{"x": []any{int32(1), "a"}}, "s": "é", "b": []byte{0xff}, "v": nil, "f": 1.5, "ts": time.Unix(5, 0)},
-		ContentType: "a/b", ContentEncoding: "c", DeliveryMode: 2, Priority: 3, CorrelationId: "d", ReplyTo: "e", MessageId: "f",
-		Timestamp: time.Unix(1_700_000_000, 0), Type: "g", UserId: "guest", AppId: "h", Body: []byte("body"),
+		Headers: args{
+			"n":  int64(5),
+			"t":  args{"x": []any{int32(1), "a"}},
+			"s":  "é",
+			"b":  []byte{0xff},
+			"v":  nil,
+			"f":  1.5,
+			"ts": time.Unix(5, 0),
+		},
+		ContentType:     "a/b",
+		ContentEncoding: "c",
+		DeliveryMode:    2,
+		Priority:        3,
+		CorrelationId:   "d",
+		ReplyTo:         "e",
+		MessageId:       "f",
+		Timestamp:       time.Unix(1_700_000_000, 0),
+		Type:            "g",
+		UserId:          "guest",
+		AppId:           "h",
+		Body:            []byte("body"),
 	}
-	for _, p := range []amqp091.Publishing{full, {}, {DeliveryMode: 1, Headers: args{"content-type": "mine", "x-kafka-key": "key"}}} {
+	for _, p := range []amqp091.Publishing{
+		full,
+		{},
+		{DeliveryMode: 1, Headers: args{"content-type": "mine", "x-kafka-key": "key"}},
+	} {
 		confirmed(t, ch, "", q, p)
 		m, ok, err := ch.Get(q, true)
 		if err != nil || !ok {
 			t.Fatal(ok, err)
 		}
 		back := amqp091.Publishing{
-			Headers: m.Headers, ContentType: m.ContentType, ContentEncoding: m.ContentEncoding, DeliveryMode: m.DeliveryMode, Priority: m.Priority,
-			CorrelationId: m.CorrelationId, ReplyTo: m.ReplyTo, Expiration: m.Expiration, MessageId: m.MessageId, Timestamp: m.Timestamp,
-			Type: m.Type, UserId: m.UserId, AppId: m.AppId, Body: m.Body,
+			Headers:         m.Headers,
+			ContentType:     m.ContentType,
+			ContentEncoding: m.ContentEncoding,
+			DeliveryMode:    m.DeliveryMode,
+			Priority:        m.Priority,
+			CorrelationId:   m.CorrelationId,
+			ReplyTo:         m.ReplyTo,
+			Expiration:      m.Expiration,
+			MessageId:       m.MessageId,
+			Timestamp:       m.Timestamp,
+			Type:            m.Type,
+			UserId:          m.UserId,
+			AppId:           m.AppId,
+			Body:            m.Body,
 		}
 		if len(p.Headers) == 0 {
 			back.Headers = nil

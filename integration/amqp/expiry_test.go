@@ -49,7 +49,10 @@ func TestExpiresArgument(t *testing.T) {
 			t.Errorf("%v: %v, want %q", v, err, want)
 		}
 	}
-	_, err := newChannel(t).QueueDeclare(name("q"), true, false, false, false, amqp091.Table{"x-queue-type": "stream", "x-expires": int32(5)})
+	_, err := newChannel(t).QueueDeclare(name("q"), true, false, false, false, amqp091.Table{
+		"x-queue-type": "stream",
+		"x-expires":    int32(5),
+	})
 	if e, ok := err.(*amqp091.Error); !ok || !strings.HasSuffix(e.Reason, "' of queue type rabbit_stream_queue") {
 		t.Errorf("declare stream = %v, want an invalid argument error", err)
 	}
@@ -78,10 +81,12 @@ func TestUnusedQueuesExpire(t *testing.T) {
 		kind                           string
 		durable, autoDelete, exclusive bool
 	}{
-		{"classic", true, false, false}, {"quorum", true, false, false}, {"classic", false, true, false}, {"classic", false, false, true},
+		{"classic", true, false, false}, {"quorum", true, false, false},
+		{"classic", false, true, false}, {"classic", false, false, true},
 	} {
 		n := name("q")
-		_, err := ch.QueueDeclare(n, q.durable, q.autoDelete, q.exclusive, false, amqp091.Table{"x-queue-type": q.kind, "x-expires": life})
+		_, err := ch.QueueDeclare(n, q.durable, q.autoDelete, q.exclusive, false,
+			amqp091.Table{"x-queue-type": q.kind, "x-expires": life})
 		must(t, err)
 		must(t, ch.QueueBind(n, n, "amq.direct", false, nil))
 		unused = append(unused, n)
@@ -121,7 +126,8 @@ func TestExpiryAfterKill(t *testing.T) {
 // reply queues x-expires.
 func TestCelery(t *testing.T) {
 	harness.NeedPython(t, "celery")
-	out := harness.Client(t, 2*time.Minute, harness.Python, "celery_events.py", fmt.Sprintf("amqp://guest:guest@%s//", shared.AMQP), name("celery"))
+	out := harness.Client(t, 2*time.Minute, harness.Python, "celery_events.py",
+		fmt.Sprintf("amqp://guest:guest@%s//", shared.AMQP), name("celery"))
 	if !strings.Contains(out, "ok") {
 		t.Error(out)
 	}

@@ -33,8 +33,12 @@ func newFailoverNode(t *testing.T) *failoverNode {
 	config := func(id string, join ...string) broker.Config {
 		address, err := ports.Reserve()
 		must(t, err)
-		return broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(),
-			Cluster: node.Cluster{Listen: address, Join: join, DataGroups: 1, Heartbeat: 500 * time.Millisecond}}
+		return broker.Config{
+			DataDir: t.TempDir(),
+			NodeID:  id,
+			Logger:  zerolog.Nop(),
+			Cluster: node.Cluster{Listen: address, Join: join, DataGroups: 1, Heartbeat: 500 * time.Millisecond},
+		}
 	}
 	s := &failoverNode{t: t}
 	own := config("1")

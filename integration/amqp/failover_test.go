@@ -46,7 +46,10 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 				published <- i
 				return
 			}
-			if err := pub.Publish("", "q", true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: fmt.Append(nil, i)}); err != nil {
+			if err := pub.Publish("", "q", true, false, amqp.Publishing{
+				DeliveryMode: amqp.Persistent,
+				Body:         fmt.Append(nil, i),
+			}); err != nil {
 				t.Errorf("publish %d: %v", i, err)
 				published <- i
 				return

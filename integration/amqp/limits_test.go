@@ -65,8 +65,13 @@ func TestDeadLetterHops(t *testing.T) {
 	must(t, ch.QueueBind(b, "", x1, false, nil))
 	must(t, ch.QueueBind(d, "final", x2, false, nil))
 	harness.PublishConfirmed(t, ch, "", a, amqp091.Publishing{
-		Body: []byte("one"), ContentType: "text/plain", MessageId: "m1", Priority: 3, Expiration: "60000", DeliveryMode: 2,
-		Headers: amqp091.Table{"k": int32(1), "s": "x", "x-death": "forged", "x-first-death-queue": "forged"},
+		Body:         []byte("one"),
+		ContentType:  "text/plain",
+		MessageId:    "m1",
+		Priority:     3,
+		Expiration:   "60000",
+		DeliveryMode: 2,
+		Headers:      amqp091.Table{"k": int32(1), "s": "x", "x-death": "forged", "x-first-death-queue": "forged"},
 	})
 	var first amqp091.Delivery
 	wait.For(t, "the expired message", func() bool {
@@ -76,7 +81,8 @@ func TestDeadLetterHops(t *testing.T) {
 		must(t, err)
 		return ok
 	})
-	if got, want := deaths(first), fmt.Sprintf("%s expired 1  [%s];", a, a); got != want || first.Expiration != "" || first.Exchange != x1 || first.RoutingKey != a {
+	if got, want := deaths(first), fmt.Sprintf("%s expired 1  [%s];", a, a); got != want ||
+		first.Expiration != "" || first.Exchange != x1 || first.RoutingKey != a {
 		t.Errorf("first hop: %q, want %q; %+v", got, want, first)
 	}
 	must(t, first.Reject(false))
@@ -85,7 +91,8 @@ func TestDeadLetterHops(t *testing.T) {
 		t.Errorf("second hop: %q, want %q", got, want)
 	}
 	h := last.Headers
-	if string(last.Body) != "one" || last.ContentType != "text/plain" || last.MessageId != "m1" || last.Priority != 3 || last.DeliveryMode != 2 ||
+	if string(last.Body) != "one" || last.ContentType != "text/plain" ||
+		last.MessageId != "m1" || last.Priority != 3 || last.DeliveryMode != 2 ||
 		h["k"] != int32(1) || h["s"] != "x" || last.Exchange != x2 || last.RoutingKey != "final" {
 		t.Errorf("dead letter has wrong properties: %+v", last)
 	}
@@ -112,9 +119,16 @@ func TestDeadLetterCycle(t *testing.T) {
 		t.Errorf("queue has %d messages, want 0", n)
 	}
 	retry, work := name("wait"), name("work")
-	_, err := ch.QueueDeclare(work, true, false, false, false, amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": retry})
+	_, err := ch.QueueDeclare(work, true, false, false, false, amqp091.Table{
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": retry,
+	})
 	must(t, err)
-	_, err = ch.QueueDeclare(retry, true, false, false, false, amqp091.Table{"x-message-ttl": int32(20), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": work})
+	_, err = ch.QueueDeclare(retry, true, false, false, false, amqp091.Table{
+		"x-message-ttl":             int32(20),
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": work,
+	})
 	must(t, err)
 	harness.PublishConfirmed(t, ch, "", work, amqp091.Publishing{Body: []byte("again")})
 	for round := range 4 {
@@ -140,7 +154,11 @@ func TestDeadLetterCycle(t *testing.T) {
 func TestPoisonMessage(t *testing.T) {
 	ch := confirming(t)
 	dead := limitedQueue(t, ch, nil)
-	q := limitedQueue(t, ch, amqp091.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
+	q := limitedQueue(t, ch, amqp091.Table{
+		"x-queue-type":              "quorum",
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": dead,
+	})
 	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("poison")})
 	n := 0
 	for count(t, ch, dead) == 0 {
@@ -178,7 +196,10 @@ func TestOverflow(t *testing.T) {
 			ch := confirming(t)
 			dead := limitedQueue(t, ch, nil)
 			q := limitedQueue(t, ch, amqp091.Table{
-				"x-max-length": int32(2), "x-overflow": mode, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead,
+				"x-max-length":              int32(2),
+				"x-overflow":                mode,
+				"x-dead-letter-exchange":    "",
+				"x-dead-letter-routing-key": dead,
 			})
 			acks := ""
 			for i := range 4 {

@@ -14,7 +14,11 @@ func TestPublishIsSeen(t *testing.T) {
 		durable bool
 		args    args
 	}
-	for kind, q := range map[string]queue{"durable": {true, nil}, "quorum": {true, args{"x-queue-type": "quorum"}}, "in memory": {false, nil}} {
+	for kind, q := range map[string]queue{
+		"durable":   {true, nil},
+		"quorum":    {true, args{"x-queue-type": "quorum"}},
+		"in memory": {false, nil},
+	} {
 		if external && kind == "quorum" {
 			continue // there it is stored a little later
 		}

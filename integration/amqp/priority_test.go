@@ -153,7 +153,12 @@ func TestPriorityWithLengthLimit(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []string{"x-max-length", "x-max-length-bytes"} {
 		dead := newTestQueue(t, shared, nil)
-		q := newTestQueue(t, shared, args{"x-max-priority": 5, limit: 2, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.name})
+		q := newTestQueue(t, shared, args{
+			"x-max-priority":            5,
+			limit:                       2,
+			"x-dead-letter-exchange":    "",
+			"x-dead-letter-routing-key": dead.name,
+		})
 		q.publish("abc", 1, 3, 2)
 		dead.awaitReady(1)
 		dead.drain("b")

@@ -61,7 +61,15 @@ func newQueue(t testing.TB, ch *amqp091.Channel) string {
 
 func TestDeclareAgain(t *testing.T) {
 	ch := newChannel(t)
-	for i, a := range []args{nil, {"x-queue-type": "classic"}, {"x-queue-type": "quorum"}, {"x-queue-type": "stream"}, {"x-retention": int32(0)}, {"x-retention": "36h"}, {"x-retention": "7D"}} {
+	for i, a := range []args{
+		nil,
+		{"x-queue-type": "classic"},
+		{"x-queue-type": "quorum"},
+		{"x-queue-type": "stream"},
+		{"x-retention": int32(0)},
+		{"x-retention": "36h"},
+		{"x-retention": "7D"},
+	} {
 		n := name("queue")
 		for range 2 {
 			if _, err := ch.QueueDeclare(n, true, false, false, false, a); err != nil {

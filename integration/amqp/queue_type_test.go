@@ -16,7 +16,8 @@ func TestDeliveryCount(t *testing.T) {
 		q := name(kind)
 		_, err := ch.QueueDeclare(q, true, false, false, false, args{"x-queue-type": kind})
 		must(t, err)
-		must(t, ch.PublishWithContext(t.Context(), "", q, false, false, amqp091.Publishing{Headers: args{"a": int32(1), "b": "text"}}))
+		must(t, ch.PublishWithContext(t.Context(), "", q, false, false,
+			amqp091.Publishing{Headers: args{"a": int32(1), "b": "text"}}))
 		deliveries, err := ch.Consume(q, "", false, false, false, false, nil)
 		must(t, err)
 		for i := range 4 {
@@ -25,7 +26,8 @@ func TestDeliveryCount(t *testing.T) {
 			if kind == "classic" || i == 0 && !external {
 				want = nil
 			}
-			if d.Headers["x-delivery-count"] != want || d.Headers["a"] != int32(1) || d.Headers["b"] != "text" || d.Redelivered != (i > 0) {
+			if d.Headers["x-delivery-count"] != want || d.Headers["a"] != int32(1) ||
+				d.Headers["b"] != "text" || d.Redelivered != (i > 0) {
 				t.Errorf("%s, delivery %d: wrong redelivered flag or headers %v", kind, i, d.Headers)
 			}
 			must(t, d.Nack(false, true))
@@ -40,23 +42,27 @@ func TestStreamRefusals(t *testing.T) {
 		text string
 		do   func(ch *amqp091.Channel, q string) error
 	}{
-		"get": {540, "basic.get not supported by stream queues queue '%s' in vhost '/'", func(ch *amqp091.Channel, q string) error {
-			_, _, err := ch.Get(q, true)
-			return err
-		}},
-		"purge": {540, "queue.purge not supported by stream queues queue '%s' in vhost '/'", func(ch *amqp091.Channel, q string) error {
-			_, err := ch.QueuePurge(q, false)
-			return err
-		}},
-		"no ack": {540, "automatic acknowledgement not supported by stream queues queue '%s' in vhost '/'", func(ch *amqp091.Channel, q string) error {
-			must(t, ch.Qos(10, 0, false))
-			_, err := ch.Consume(q, "", true, false, false, false, nil)
-			return err
-		}},
-		"no prefetch": {406, "consumer prefetch count is not set for stream queue '%s' in vhost '/'", func(ch *amqp091.Channel, q string) error {
-			_, err := ch.Consume(q, "", false, false, false, false, nil)
-			return err
-		}},
+		"get": {540, "basic.get not supported by stream queues queue '%s' in vhost '/'",
+			func(ch *amqp091.Channel, q string) error {
+				_, _, err := ch.Get(q, true)
+				return err
+			}},
+		"purge": {540, "queue.purge not supported by stream queues queue '%s' in vhost '/'",
+			func(ch *amqp091.Channel, q string) error {
+				_, err := ch.QueuePurge(q, false)
+				return err
+			}},
+		"no ack": {540, "automatic acknowledgement not supported by stream queues queue '%s' in vhost '/'",
+			func(ch *amqp091.Channel, q string) error {
+				must(t, ch.Qos(10, 0, false))
+				_, err := ch.Consume(q, "", true, false, false, false, nil)
+				return err
+			}},
+		"no prefetch": {406, "consumer prefetch count is not set for stream queue '%s' in vhost '/'",
+			func(ch *amqp091.Channel, q string) error {
+				_, err := ch.Consume(q, "", false, false, false, false, nil)
+				return err
+			}},
 	} {
 		ch := newChannel(t)
 		q := name("stream")
@@ -93,7 +99,8 @@ func TestQueueNames(t *testing.T) {
 		t.Errorf("queue name = %q, %v; want CR and LF removed", q.Name, err)
 	}
 	_, err := channel(t, c).QueueDeclare("a\x00b", true, false, false, false, nil)
-	if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 || e.Reason != "PRECONDITION_FAILED - queue 'a\x00b' in vhost '/': queue name holds a NUL character" {
+	if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 ||
+		e.Reason != "PRECONDITION_FAILED - queue 'a\x00b' in vhost '/': queue name holds a NUL character" {
 		t.Errorf("declare with NUL = %v, want 406", err)
 	}
 }

@@ -69,9 +69,11 @@ func TestReplyTo(t *testing.T) {
 				}
 				name, answers := replyName(t, ch)
 				for i := range 20 {
-					must(t, server.PublishWithContext(context.Background(), "", name, false, false, amqp091.Publishing{CorrelationId: fmt.Sprint(i)}))
+					must(t, server.PublishWithContext(context.Background(), "", name, false, false,
+						amqp091.Publishing{CorrelationId: fmt.Sprint(i)}))
 				}
-				must(t, server.PublishWithContext(context.Background(), "amq.direct", name, false, false, amqp091.Publishing{CorrelationId: "no"}))
+				must(t, server.PublishWithContext(context.Background(), "amq.direct", name, false, false,
+					amqp091.Publishing{CorrelationId: "no"}))
 				var tag string
 				for i := range 20 {
 					d := harness.Receive(t, answers)

@@ -35,7 +35,8 @@ func TestRestart(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	if e := harness.Receive(t, closed); e.Code != 320 || e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'shutdown'" {
+	if e := harness.Receive(t, closed); e.Code != 320 ||
+		e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'shutdown'" {
 		t.Errorf("close reason = %v, want 320 shutdown", e)
 	}
 

@@ -99,7 +99,8 @@ func TestConsumerTimeout(t *testing.T) {
 			t.Parallel()
 			q, ch := hold(t)
 			e := harness.Receive(t, ch.NotifyClose(make(chan *amqp091.Error, 1)))
-			if e == nil || e.Code != amqp091.PreconditionFailed || !strings.Contains(e.Reason, "delivery acknowledgement on channel 1 timed out") {
+			if e == nil || e.Code != amqp091.PreconditionFailed ||
+				!strings.Contains(e.Reason, "delivery acknowledgement on channel 1 timed out") {
 				t.Fatalf("channel closed with %v, want a 406 timeout", e)
 			}
 			q.awaitReady(1)

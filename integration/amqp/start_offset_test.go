@@ -89,17 +89,30 @@ func TestStartOffsetRefused(t *testing.T) {
 		args  args
 		want  string
 	}{
-		{share, args{"x-start-offset": "soon"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': expected first, last, next, an offset, a timestamp or a duration such as '7D'"},
-		{share, args{"x-start-offset": int32(-1)}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': {value_negative,-1}"},
-		{share, args{"x-start-offset": true}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': {unacceptable_type,bool}"},
-		{share, args{"x-start-offset": 1.5}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': {unacceptable_type,double}"},
-		{share, args{"x-retention": "1h"}, "invalid arg 'x-retention' for queue '%s' in vhost '/': not valid for a share address; set it on the queue that owns the topic"},
-		{share, args{"x-retention-bytes": int32(1)}, "invalid arg 'x-retention-bytes' for queue '%s' in vhost '/': not valid for a share address; set it on the queue that owns the topic"},
-		{name("queue"), args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': valid only for an additional share group ($share/<group>/<queue>)"},
-		{"$queue/" + q, args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': valid only for an additional share group ($share/<group>/<queue>)"},
-		{made, args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': a subscription has made the group already"},
-		{group, args{"x-start-offset": int32(4)}, "inequivalent arg 'x-start-offset' for queue '%s' in vhost '/': received '4' but current is '3'"},
-		{group, nil, "inequivalent arg 'x-start-offset' for queue '%s' in vhost '/': received none but current is the value '3' of type 'signedint'"},
+		{share, args{"x-start-offset": "soon"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': " +
+			"expected first, last, next, an offset, a timestamp or a duration such as '7D'"},
+		{share, args{"x-start-offset": int32(-1)},
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '/': {value_negative,-1}"},
+		{share, args{"x-start-offset": true},
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '/': {unacceptable_type,bool}"},
+		{share, args{"x-start-offset": 1.5},
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '/': {unacceptable_type,double}"},
+		{share, args{"x-retention": "1h"}, "invalid arg 'x-retention' for queue '%s' in vhost '/': " +
+			"not valid for a share address; set it on the queue that owns the topic"},
+		{share, args{"x-retention-bytes": int32(1)}, "invalid arg 'x-retention-bytes' for queue '%s' in vhost '/': " +
+			"not valid for a share address; set it on the queue that owns the topic"},
+		{name("queue"), args{"x-start-offset": "first"},
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '/': " +
+				"valid only for an additional share group ($share/<group>/<queue>)"},
+		{"$queue/" + q, args{"x-start-offset": "first"},
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '/': " +
+				"valid only for an additional share group ($share/<group>/<queue>)"},
+		{made, args{"x-start-offset": "first"},
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '/': a subscription has made the group already"},
+		{group, args{"x-start-offset": int32(4)},
+			"inequivalent arg 'x-start-offset' for queue '%s' in vhost '/': received '4' but current is '3'"},
+		{group, nil, "inequivalent arg 'x-start-offset' for queue '%s' in vhost '/': " +
+			"received none but current is the value '3' of type 'signedint'"},
 	} {
 		_, err := channel(t, c).QueueDeclare(tc.queue, true, false, false, false, tc.args)
 		want := "PRECONDITION_FAILED - " + fmt.Sprintf(tc.want, tc.queue)
@@ -155,7 +168,9 @@ func TestRetentionBytes(t *testing.T) {
 		}
 	}
 	_, err = channel(t, c).QueueDeclare(q, true, false, false, false, args{"x-retention-bytes": int64(1), "x-retention": "7D"})
-	want := fmt.Sprintf("PRECONDITION_FAILED - inequivalent arg 'x-retention-bytes' for queue '%s' in vhost '/': received '1' but current is '102400'", q)
+	want := fmt.Sprintf(
+		"PRECONDITION_FAILED - inequivalent arg 'x-retention-bytes' for queue '%s' in vhost '/': "+
+			"received '1' but current is '102400'", q)
 	if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 || e.Reason != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}

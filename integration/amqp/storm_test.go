@@ -38,7 +38,9 @@ func TestConnectionsCut(t *testing.T) {
 		})
 	}
 	for i := range total {
-		c, err := ch.PublishWithDeferredConfirm("", q, false, false, amqp091.Publishing{Body: binary.BigEndian.AppendUint32(nil, uint32(i))})
+		c, err := ch.PublishWithDeferredConfirm("", q, false, false, amqp091.Publishing{
+			Body: binary.BigEndian.AppendUint32(nil, uint32(i)),
+		})
 		must(t, err)
 		if i%100 == 99 && !c.Wait() {
 			t.Fatal("not confirmed")

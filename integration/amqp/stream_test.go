@@ -118,7 +118,11 @@ func TestStreamOffsetUsesArrivalTime(t *testing.T) {
 	publish := func(bodies string, timestamp time.Time) {
 		for _, q := range queues {
 			confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte(bodies[:1]), Timestamp: timestamp})
-			must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: q, Value: []byte(bodies[1:]), Timestamp: timestamp}).FirstErr())
+			must(t, producer.ProduceSync(t.Context(), &kgo.Record{
+				Topic:     q,
+				Value:     []byte(bodies[1:]),
+				Timestamp: timestamp,
+			}).FirstErr())
 		}
 	}
 	yesterday := time.Now().Add(-24 * time.Hour)
@@ -162,7 +166,8 @@ func TestStreamSettlementsKeepMessages(t *testing.T) {
 			must(t, d.Nack(false, offset%2 == 1))
 		}
 	}
-	if info, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil || info.Messages != 4 || info.Consumers != 1 {
+	if info, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil ||
+		info.Messages != 4 || info.Consumers != 1 {
 		t.Errorf("stream = %+v, %v; want 4 messages and 1 consumer", info, err)
 	}
 	cancelled := ch.NotifyCancel(make(chan string, 1))
@@ -196,12 +201,17 @@ func TestStreamFilter(t *testing.T) {
 	ch := newChannel(t)
 	q := newStream(t, ch, nil)
 	for _, value := range "abca" {
-		confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte{byte(value)}, Headers: args{"x-stream-filter-value": string(value)}})
+		confirmed(t, ch, "", q, amqp091.Publishing{
+			Body:    []byte{byte(value)},
+			Headers: args{"x-stream-filter-value": string(value)},
+		})
 		publishEach(t, ch, q, "-")
 	}
 	wantBodies(t, "one value", consumeWith(t, ch, q, 1, args{"x-stream-offset": "first", "x-stream-filter": "a"}), "aa")
 	wantBodies(t, "two values and unfiltered", consumeWith(t, ch, q, 1, args{
-		"x-stream-offset": "first", "x-stream-filter": []any{"b", "c"}, "x-stream-match-unfiltered": true,
+		"x-stream-offset":           "first",
+		"x-stream-filter":           []any{"b", "c"},
+		"x-stream-match-unfiltered": true,
 	}), "-b-c--")
 }
 
@@ -226,7 +236,8 @@ func TestReplayDoesNotDisturbQueue(t *testing.T) {
 	must(t, ch.Cancel("worker", false))
 	publishEach(t, ch, q, "d")
 	wantBodies(t, "replay of a ready message", replay, "d")
-	if info, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil || info.Messages != 1 || info.Consumers != 0 {
+	if info, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil ||
+		info.Messages != 1 || info.Consumers != 0 {
 		t.Errorf("queue = %+v, %v; want 1 message and no consumer", info, err)
 	}
 
@@ -247,7 +258,8 @@ func TestStreamOfKafkaTopic(t *testing.T) {
 	producer := shared.DialKafka(t, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	padding := []byte(strings.Repeat("k", 1000))
 	must(t, producer.ProduceSync(t.Context(),
-		&kgo.Record{Topic: q, Key: padding, Value: []byte("a")}, &kgo.Record{Topic: q, Key: padding, Value: []byte("b")}).FirstErr())
+		&kgo.Record{Topic: q, Key: padding, Value: []byte("a")},
+		&kgo.Record{Topic: q, Key: padding, Value: []byte("b")}).FirstErr())
 	ch := newChannel(t)
 	_, err := ch.QueueDeclare(q, true, false, false, false, args{"x-queue-type": "stream"})
 	must(t, err)
@@ -276,13 +288,15 @@ func TestStreamRetention(t *testing.T) {
 				confirmed(t, ch, "", q, amqp091.Publishing{Body: make([]byte, 1000)})
 			}
 			if tc.policy != "" {
-				shared.API().Must(t, http.MethodPut, "policies/%2F/"+q, `{"pattern":"^`+q+`$","apply-to":"streams","definition":`+tc.policy+`}`)
+				shared.API().Must(t, http.MethodPut, "policies/%2F/"+q,
+					`{"pattern":"^`+q+`$","apply-to":"streams","definition":`+tc.policy+`}`)
 			}
 			wait.For(t, "retention to delete the oldest messages", func() bool { return count(t, ch, q) <= tc.keeps })
 			first := int64(10 - count(t, ch, q))
 			deliveries := consumeWith(t, ch, q, 1, args{"x-stream-offset": "first"})
 			publishEach(t, ch, q, "n")
-			if got := harness.Receive(t, deliveries).Headers["x-stream-offset"].(int64); got < first || tc.keeps > 0 && got == 10 {
+			if got := harness.Receive(t, deliveries).Headers["x-stream-offset"].(int64); got < first ||
+				tc.keeps > 0 && got == 10 {
 				t.Errorf("first offset = %d, want %d", got, first)
 			}
 		})

@@ -69,18 +69,28 @@ func (c *client) tryManage(method, path string, body any) (*amqp.Message, error)
 	if c.requests == nil {
 		paired := map[string]any{"paired": true}
 		c.responses = c.receiver("/management", &amqp.ReceiverOptions{
-			Name: "pair", Properties: paired, Credit: 100, RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
+			Name:                      "pair",
+			Properties:                paired,
+			Credit:                    100,
+			RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
 		})
 
 		var err error
-		c.requests, err = c.NewSender(soon(c.t), "/management", &amqp.SenderOptions{Name: "pair", Properties: paired, SettlementMode: amqp.SenderSettleModeSettled.Ptr()})
+		c.requests, err = c.NewSender(soon(c.t), "/management", &amqp.SenderOptions{
+			Name:           "pair",
+			Properties:     paired,
+			SettlementMode: amqp.SenderSettleModeSettled.Ptr(),
+		})
 		harness.Must(c.t, err)
 	}
 	if body == nil {
 		body = amqp.Null{}
 	}
 
-	request := &amqp.Message{Value: body, Properties: &amqp.MessageProperties{MessageID: "id", To: &path, Subject: &method, ReplyTo: new("$me")}}
+	request := &amqp.Message{
+		Value:      body,
+		Properties: &amqp.MessageProperties{MessageID: "id", To: &path, Subject: &method, ReplyTo: new("$me")},
+	}
 	if err := c.requests.Send(soon(c.t), request, nil); err != nil {
 		return nil, err
 	}

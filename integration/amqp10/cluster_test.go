@@ -58,7 +58,9 @@ func consumeOverAllProtocols(t *testing.T, at harness.Addresses, queue string, g
 	}()
 
 	device := at.DialMQTT(t, harness.Name("worker"))
-	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) { got.add("MQTT", m.Payload()) }))
+	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) {
+		got.add("MQTT", m.Payload())
+	}))
 
 	k := at.DialKafka(t, kgo.ShareGroup(queue), kgo.ConsumeTopics(queue), kgo.MetadataMinAge(100*time.Millisecond))
 	go func() {
@@ -106,7 +108,8 @@ func TestFourProtocolsShareAQueueThroughALeaderKill(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
-	records, err := harness.Records(ctx, other.DialKafka(t, kgo.ConsumeTopics(queue), kgo.MetadataMinAge(100*time.Millisecond)), sent)
+	records, err := harness.Records(ctx,
+		other.DialKafka(t, kgo.ConsumeTopics(queue), kgo.MetadataMinAge(100*time.Millisecond)), sent)
 	harness.Must(t, err)
 	for i, r := range records {
 		want(t, "replayed value", string(r.Value), strconv.Itoa(i))

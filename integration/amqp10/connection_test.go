@@ -15,7 +15,11 @@ func TestLoginsTenantsAndPermissions(t *testing.T) {
 	api, name := shared.API(), harness.Name("user")
 	api.Must(t, "PUT", "/api/vhosts/"+name, map[string]any{})
 	api.Must(t, "PUT", "/api/users/"+name, map[string]any{"password": "secret", "tags": ""})
-	api.Must(t, "PUT", "/api/permissions/"+name+"/"+name, map[string]any{"configure": "^mine", "write": "^amq.default$", "read": "^$"})
+	api.Must(t, "PUT", "/api/permissions/"+name+"/"+name, map[string]any{
+		"configure": "^mine",
+		"write":     "^amq.default$",
+		"read":      "^$",
+	})
 	as := func(password, host string) *amqp.ConnOptions {
 		return &amqp.ConnOptions{SASLType: amqp.SASLTypePlain(name, password), HostName: host}
 	}
@@ -50,7 +54,9 @@ func TestLoginsTenantsAndPermissions(t *testing.T) {
 	want(t, "another user-id", condition(s.Send(soon(t), from("guest"), nil)), amqp.ErrCondUnauthorizedAccess)
 	want(t, "messages", c.ready("mine"), 1)
 
-	wait.Contains(t, "connections", `"AMQP 1.0"`, func() string { return api.Must(t, "GET", "/api/vhosts/"+name+"/connections", nil) })
+	wait.Contains(t, "connections", `"AMQP 1.0"`, func() string {
+		return api.Must(t, "GET", "/api/vhosts/"+name+"/connections", nil)
+	})
 	dial(t, shared, func(o *amqp.ConnOptions) { o.SASLType = amqp.SASLTypeAnonymous() }).declare(nil)
 }
 
@@ -93,7 +99,12 @@ func TestManagementOfExchangesAndBindings(t *testing.T) {
 	c.expect(400, "PUT", "/exchanges/other", map[string]any{"type": "unknown"})
 
 	const key = "a b;c+d/e"
-	c.expect(204, "POST", "/bindings", map[string]any{"source": exchange, "destination_queue": queue, "binding_key": key, "arguments": map[string]any{"n": 1}})
+	c.expect(204, "POST", "/bindings", map[string]any{
+		"source":            exchange,
+		"destination_queue": queue,
+		"binding_key":       key,
+		"arguments":         map[string]any{"n": 1},
+	})
 	s := c.sender("/exchanges/" + exchange + "/" + url.PathEscape(key))
 	want(t, "with the binding", c.send(s, text("")), "accepted")
 
@@ -105,7 +116,8 @@ func TestManagementOfExchangesAndBindings(t *testing.T) {
 	want(t, "without the binding", c.send(s, text("")), "released")
 
 	c.expect(204, "DELETE", "/exchanges/"+exchange, nil)
-	want(t, "deleted messages", c.expect(200, "DELETE", queueAddress(queue), nil).(map[string]any)["message_count"], any(uint64(1)))
+	want(t, "deleted messages", c.expect(200, "DELETE", queueAddress(queue), nil).(map[string]any)["message_count"],
+		any(uint64(1)))
 	c.expect(404, "GET", queueAddress(queue), nil)
 }
 
@@ -116,7 +128,12 @@ func TestJavaClientFindsABindingWithAnIntOrALong(t *testing.T) {
 	listing := "/bindings?src=amq.direct&dstq=" + queue + "&key=k"
 
 	for _, n := range []any{int32(1), int64(1), int64(1 << 40)} {
-		c.expect(204, "POST", "/bindings", map[string]any{"source": "amq.direct", "destination_queue": queue, "binding_key": "k", "arguments": map[string]any{"n": n}})
+		c.expect(204, "POST", "/bindings", map[string]any{
+			"source":            "amq.direct",
+			"destination_queue": queue,
+			"binding_key":       "k",
+			"arguments":         map[string]any{"n": n},
+		})
 		for _, entry := range c.expect(200, "GET", listing, nil).([]any) {
 			binding := entry.(map[string]any)
 			if binding["arguments"].(map[string]any)["n"] == n {

@@ -20,8 +20,14 @@ func fullMessage() *amqp.Message {
 		Header:      &amqp.MessageHeader{Durable: true, Priority: 5, TTL: time.Hour},
 		Annotations: amqp.Annotations{"x-mine": "a", "x-exchange": "forged"},
 		Properties: &amqp.MessageProperties{
-			MessageID: uint64(17), CorrelationID: amqp.UUID{1, 15: 2}, Subject: new("subject"), ReplyTo: new("/queues/a%20b"),
-			ContentType: new("text/plain"), CreationTime: &created, GroupID: new("group"), GroupSequence: new(uint32(3)),
+			MessageID:     uint64(17),
+			CorrelationID: amqp.UUID{1, 15: 2},
+			Subject:       new("subject"),
+			ReplyTo:       new("/queues/a%20b"),
+			ContentType:   new("text/plain"),
+			CreationTime:  &created,
+			GroupID:       new("group"),
+			GroupSequence: new(uint32(3)),
 		},
 		ApplicationProperties: map[string]any{"text": "t", "number": int16(-2), "large": uint64(1 << 63), "CC": "someone"},
 		Data:                  [][]byte{[]byte("body")},
@@ -71,7 +77,10 @@ func TestConversionToAndFromAMQP091(t *testing.T) {
 	}
 
 	const uuid = "urn:uuid:01000000-0000-0000-0000-000000000002"
-	got := []any{string(d.Body), d.DeliveryMode, d.Priority, d.Expiration, d.MessageId, d.CorrelationId, d.ReplyTo, d.ContentType, d.Timestamp.Unix(), d.AppId, d.Headers}
+	got := []any{
+		string(d.Body), d.DeliveryMode, d.Priority, d.Expiration, d.MessageId,
+		d.CorrelationId, d.ReplyTo, d.ContentType, d.Timestamp.Unix(), d.AppId, d.Headers,
+	}
 	expected := []any{"body", uint8(2), uint8(5), "3600000", "17", uuid, "a b", "text/plain", created.Unix(), "group",
 		amqp091.Table{"text": "t", "number": int16(-2), "large": "9223372036854775808", "x-mine": "a"}}
 	if !reflect.DeepEqual(got, expected) {
@@ -79,12 +88,20 @@ func TestConversionToAndFromAMQP091(t *testing.T) {
 	}
 
 	harness.Must(t, ch.Publish("", queue, false, false, amqp091.Publishing{
-		Body: []byte("back"), CorrelationId: uuid, ReplyTo: "a b", Type: "kind", UserId: "guest", Timestamp: created,
-		Headers: amqp091.Table{"n": int32(1), "table": amqp091.Table{}, "x-list": []any{"a"}},
+		Body:          []byte("back"),
+		CorrelationId: uuid,
+		ReplyTo:       "a b",
+		Type:          "kind",
+		UserId:        "guest",
+		Timestamp:     created,
+		Headers:       amqp091.Table{"n": int32(1), "table": amqp091.Table{}, "x-list": []any{"a"}},
 	}))
 	m := c.receive(c.receiver(queueAddress(queue), nil))
 	p := m.Properties
-	got = []any{string(m.GetData()), p.CorrelationID, *p.ReplyTo, string(p.UserID), p.CreationTime.Unix(), m.ApplicationProperties, m.Annotations}
+	got = []any{
+		string(m.GetData()), p.CorrelationID, *p.ReplyTo, string(p.UserID),
+		p.CreationTime.Unix(), m.ApplicationProperties, m.Annotations,
+	}
 	expected = []any{"back", amqp.UUID{1, 15: 2}, "/queues/a%20b", "guest", created.Unix(), map[string]any{"n": int32(1)},
 		amqp.Annotations{"x-exchange": "", "x-routing-key": queue, "x-basic-type": "kind", "x-list": []any{"a"}}}
 	if !reflect.DeepEqual(got, expected) {
@@ -95,10 +112,16 @@ func TestConversionToAndFromAMQP091(t *testing.T) {
 func TestMQTTAndKafkaReadThePlainBody(t *testing.T) {
 	c := dial(t, shared)
 	queue := c.declare(nil)
-	c.expect(204, "POST", "/bindings", map[string]any{"source": "amq.topic", "destination_queue": queue, "binding_key": queue + ".#"})
+	c.expect(204, "POST", "/bindings", map[string]any{
+		"source":            "amq.topic",
+		"destination_queue": queue,
+		"binding_key":       queue + ".#",
+	})
 	fromMQTT := make(chan string, 2)
 	device := shared.DialMQTT(t, queue)
-	harness.WaitToken(t, device.Subscribe(queue+"/down", 1, func(_ mqtt.Client, m mqtt.Message) { fromMQTT <- string(m.Payload()) }))
+	harness.WaitToken(t, device.Subscribe(queue+"/down", 1, func(_ mqtt.Client, m mqtt.Message) {
+		fromMQTT <- string(m.Payload())
+	}))
 
 	want(t, "outcome", c.send(c.sender("/exchanges/amq.topic/"+queue+".down"), &amqp.Message{Value: "text"}), "accepted")
 	want(t, "MQTT payload", harness.Receive(t, fromMQTT), "text")
@@ -110,7 +133,11 @@ func TestMQTTAndKafkaReadThePlainBody(t *testing.T) {
 	want(t, "Kafka value", string(records[0].Value), "text")
 
 	// The same headers from a Kafka producer must not make the value a string body.
-	harness.Must(t, k.ProduceSync(soon(t), &kgo.Record{Topic: queue, Value: []byte("fake"), Headers: records[0].Headers}).FirstErr())
+	harness.Must(t, k.ProduceSync(soon(t), &kgo.Record{
+		Topic:   queue,
+		Value:   []byte("fake"),
+		Headers: records[0].Headers,
+	}).FirstErr())
 	r := c.receiver(queueAddress(queue), &amqp.ReceiverOptions{Credit: 3})
 	want(t, "from AMQP 1.0", c.receive(r).Value, any("text"))
 	want(t, "from MQTT", string(c.receive(r).GetData()), "reading")

@@ -65,7 +65,12 @@ func newSequence(t *testing.T, at harness.Addresses, queue string, seed uint64) 
 	arguments := map[string]any{"x-queue-type": oneOf(s, "classic", "quorum")}
 	s.expect(201, "PUT", queueAddress(s.queue), map[string]any{"durable": true, "arguments": arguments})
 	s.expect(204, "PUT", "/exchanges/"+s.queue, map[string]any{"type": oneOf(s, "direct", "topic"), "durable": true})
-	s.expect(204, "POST", "/bindings", map[string]any{"source": s.queue, "destination_queue": s.queue, "binding_key": "bound", "arguments": map[string]any{}})
+	s.expect(204, "POST", "/bindings", map[string]any{
+		"source":            s.queue,
+		"destination_queue": s.queue,
+		"binding_key":       "bound",
+		"arguments":         map[string]any{},
+	})
 	return s
 }
 
@@ -109,11 +114,12 @@ func (s *sequence) publishNew() string {
 		UserID:        oneOf(s, nil, []byte("guest")),
 	}
 	m := &amqp.Message{
-		Header:                &amqp.MessageHeader{Durable: s.random.IntN(2) == 0, Priority: 4, TTL: oneOf(s, 0, time.Hour)},
-		Annotations:           oneOf(s, nil, amqp.Annotations{"x-mine": "a"}),
-		Properties:            p,
-		ApplicationProperties: oneOf(s, nil, map[string]any{"text": "t", "flag": true}, map[string]any{"long": int64(-1), "double": 1.5}),
-		Data:                  [][]byte{fmt.Append(nil, s.serial)},
+		Header:      &amqp.MessageHeader{Durable: s.random.IntN(2) == 0, Priority: 4, TTL: oneOf(s, 0, time.Hour)},
+		Annotations: oneOf(s, nil, amqp.Annotations{"x-mine": "a"}),
+		Properties:  p,
+		ApplicationProperties: oneOf(s, nil, map[string]any{"text": "t", "flag": true},
+			map[string]any{"long": int64(-1), "double": 1.5}),
+		Data: [][]byte{fmt.Append(nil, s.serial)},
 	}
 
 	address := oneOf(s, queueAddress(s.queue), "/exchanges/"+s.queue+"/bound", "/exchanges/"+s.queue+"/other")
@@ -134,10 +140,22 @@ func (s *sequence) publishOld() string {
 	s.serial++
 	s.depth++
 	harness.PublishConfirmed(s.t, s.old, s.queue, "bound", amqp091.Publishing{
-		Body: fmt.Append(nil, s.serial), DeliveryMode: oneOf[uint8](s, 1, 2), MessageId: oneOf(s, "", "id"), CorrelationId: oneOf(s, "", "request"),
-		ReplyTo: oneOf(s, "", "replies"), ContentType: oneOf(s, "", "text/plain"), Type: oneOf(s, "", "kind"), AppId: oneOf(s, "", "app"),
-		Timestamp: oneOf(s, time.Time{}, created), Expiration: oneOf(s, "", "3600000"),
-		Headers: oneOf(s, nil, amqp091.Table{"text": "t", "x-mine": "a"}, amqp091.Table{"long": int64(1), "table": amqp091.Table{"a": "b"}}),
+		Body: fmt.Append(nil, s.serial),
+		DeliveryMode: oneOf[uint8](s, 1,
+			2),
+		MessageId:     oneOf(s, "", "id"),
+		CorrelationId: oneOf(s, "", "request"),
+		ReplyTo:       oneOf(s, "", "replies"),
+		ContentType: oneOf(s, "",
+			"text/plain"),
+		Type:       oneOf(s, "", "kind"),
+		AppId:      oneOf(s, "", "app"),
+		Timestamp:  oneOf(s, time.Time{}, created),
+		Expiration: oneOf(s, "", "3600000"),
+		Headers: oneOf(s, nil, amqp091.Table{"text": "t", "x-mine": "a"}, amqp091.Table{
+			"long":  int64(1),
+			"table": amqp091.Table{"a": "b"},
+		}),
 	})
 	return "publish over 0-9-1"
 }
@@ -173,9 +191,13 @@ func describeNew(m *amqp.Message) string {
 	if p.CreationTime != nil {
 		created = p.CreationTime.Unix()
 	}
-	return fmt.Sprintf("receive %s: durable %v, ttl %v, first-acquirer %v, annotations %v, application %v, properties %v", m.GetData(),
+	return fmt.Sprintf("receive %s: durable %v, ttl %v, first-acquirer %v, annotations %v, application %v, properties %v",
+		m.GetData(),
 		m.Header.Durable, m.Header.TTL, m.Header.FirstAcquirer, m.Annotations, m.ApplicationProperties,
-		[]any{p.MessageID, p.CorrelationID, textOf(p.To), textOf(p.Subject), textOf(p.ReplyTo), textOf(p.ContentType), textOf(p.GroupID), p.UserID, created})
+		[]any{
+			p.MessageID, p.CorrelationID, textOf(p.To), textOf(p.Subject), textOf(p.ReplyTo),
+			textOf(p.ContentType), textOf(p.GroupID), p.UserID, created,
+		})
 }
 
 func textOf(text *string) string { return *cmp.Or(text, new("none")) }
@@ -185,7 +207,10 @@ func (s *sequence) receiveOld() string {
 	harness.Must(s.t, err)
 	s.depth--
 	return fmt.Sprintf("get %v %s: %q, mode %d, headers %v", ok, d.Body,
-		[]string{d.Exchange, d.RoutingKey, d.MessageId, d.CorrelationId, d.ReplyTo, d.ContentType, d.AppId, d.UserId, d.Type, d.Expiration, d.Timestamp.UTC().String()},
+		[]string{
+			d.Exchange, d.RoutingKey, d.MessageId, d.CorrelationId, d.ReplyTo, d.ContentType,
+			d.AppId, d.UserId, d.Type, d.Expiration, d.Timestamp.UTC().String(),
+		},
 		d.DeliveryMode, d.Headers)
 }
 
@@ -212,7 +237,11 @@ func (s *sequence) request() string {
 	purge := request{"DELETE", queueAddress(s.queue) + "/messages", nil}
 	r := oneOf(s, purge, request{"GET", "/queues/missing", nil}, request{"GET", queueAddress(s.queue), nil},
 		request{"PUT", queueAddress(s.queue), map[string]any{"durable": true, "auto_delete": true}},
-		request{"PUT", "/exchanges/" + s.queue, map[string]any{"type": "fanout", "durable": true}}, request{"DELETE", "/exchanges/missing", nil})
+		request{
+			"PUT",
+			"/exchanges/" + s.queue,
+			map[string]any{"type": "fanout", "durable": true},
+		}, request{"DELETE", "/exchanges/missing", nil})
 
 	status, body := s.manage(r.method, r.path, r.body)
 	if r.path == purge.path {

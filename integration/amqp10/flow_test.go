@@ -167,7 +167,8 @@ func TestNestedAnnotationsStayWithinTheMemoryLimit(t *testing.T) {
 	b := harness.Start(t, "--memory-limit", "256MiB")
 	c := dial(t, b.Addresses)
 	queue := c.declare(nil)
-	payload := wire.Append(wire.AppendKind(nil, wire.KindMessageAnnotations), wire.Map{{Key: wire.Symbol("x-a"), Value: arraysOfNulls(129_000)}})
+	payload := wire.Append(wire.AppendKind(nil, wire.KindMessageAnnotations),
+		wire.Map{{Key: wire.Symbol("x-a"), Value: arraysOfNulls(129_000)}})
 
 	for range senders {
 		raw := dialRawAt(t, b.Addresses, 100)
@@ -192,7 +193,8 @@ func TestUnreadManagementResponsesStayWithinTheMemoryLimit(t *testing.T) {
 	raw.attachManagement()
 	raw.flow(0, 1<<30, requests, false)
 	raw.write([]byte(strings.Repeat(wire.Heartbeat, 30_000))) // they enlarge the read buffer
-	raw.transfer(1, true, wire.Composite(wire.KindProperties, "1", nil, "/bindings?src=amq.direct&dstq=q&key=k", "GET", "$me"), requests)
+	raw.transfer(1, true, wire.Composite(wire.KindProperties, "1", nil, "/bindings?src=amq.direct&dstq=q&key=k", "GET", "$me"),
+		requests)
 
 	awaitSteady(t, "the broker waits for the client", func() int64 { return int64(b.CPU() / (200 * time.Millisecond)) })
 	wantPeakWithin(t, b)

@@ -113,14 +113,16 @@ func (c *rawClient) expectError(kind wire.Kind) wire.Symbol {
 // attachReceiver attaches handle 0 to a queue.
 func (c *rawClient) attachReceiver(queue string) {
 	c.t.Helper()
-	c.send(wire.KindAttach, "link", uint32(0), true, nil, nil, wire.Composite(wire.KindSource, queueAddress(queue)), wire.Composite(wire.KindTarget))
+	c.send(wire.KindAttach, "link", uint32(0), true, nil, nil,
+		wire.Composite(wire.KindSource, queueAddress(queue)), wire.Composite(wire.KindTarget))
 	c.expect(wire.KindAttach)
 }
 
 // attachSender attaches a handle to an address, and returns the fields of the answer.
 func (c *rawClient) attachSender(handle uint32, address string) (answer wire.Attach) {
 	c.t.Helper()
-	c.send(wire.KindAttach, "link", handle, false, nil, nil, wire.Composite(wire.KindSource), wire.Composite(wire.KindTarget, address), nil, nil, uint32(0))
+	c.send(wire.KindAttach, "link", handle, false, nil, nil, wire.Composite(wire.KindSource),
+		wire.Composite(wire.KindTarget, address), nil, nil, uint32(0))
 	harness.Must(c.t, answer.Parse(slices.Clone(c.expect(wire.KindAttach))))
 	c.expect(wire.KindFlow)
 	return answer
@@ -129,7 +131,8 @@ func (c *rawClient) attachSender(handle uint32, address string) (answer wire.Att
 // attachManagement attaches handle 0 for responses and handle 1 for requests.
 func (c *rawClient) attachManagement() {
 	c.t.Helper()
-	c.send(wire.KindAttach, "link", uint32(0), true, nil, nil, wire.Composite(wire.KindSource, "/management"), wire.Composite(wire.KindTarget))
+	c.send(wire.KindAttach, "link", uint32(0), true, nil, nil,
+		wire.Composite(wire.KindSource, "/management"), wire.Composite(wire.KindTarget))
 	c.expect(wire.KindAttach)
 	c.attachSender(1, "/management")
 }
@@ -198,10 +201,14 @@ func TestBadInputGetsAConditionAndRequeuesMessages(t *testing.T) {
 		"frame too large": {[]byte("\x7f\xff\xff\xff\x02\x00\x00\x00"), wire.KindClose, "amqp:connection:framing-error"},
 		"frame too small": {[]byte("\x00\x00\x00\x00\x02\x00\x00\x00"), wire.KindClose, "amqp:connection:framing-error"},
 		"no performative": {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Value{0x40}), wire.KindClose, "amqp:decode-error"},
-		"missing field":   {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindFlow)), wire.KindClose, "amqp:decode-error"},
-		"unknown channel": {wire.AppendFrame(nil, wire.FrameAMQP, 9, wire.Composite(wire.KindEnd)), wire.KindClose, "amqp:illegal-state"},
-		"unknown handle":  {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindDetach, uint32(9))), wire.KindEnd, "amqp:session:unattached-handle"},
-		"wrong direction": {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindTransfer, uint32(0))), wire.KindEnd, "amqp:illegal-state"},
+		"missing field": {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindFlow)),
+			wire.KindClose, "amqp:decode-error"},
+		"unknown channel": {wire.AppendFrame(nil, wire.FrameAMQP, 9, wire.Composite(wire.KindEnd)),
+			wire.KindClose, "amqp:illegal-state"},
+		"unknown handle": {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindDetach, uint32(9))), wire.KindEnd,
+			"amqp:session:unattached-handle"},
+		"wrong direction": {wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindTransfer, uint32(0))),
+			wire.KindEnd, "amqp:illegal-state"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := dial(t, shared)
@@ -221,7 +228,8 @@ func TestBadInputGetsAConditionAndRequeuesMessages(t *testing.T) {
 
 func TestTransactionsAreRefused(t *testing.T) {
 	raw := dialRaw(t, 100)
-	raw.send(wire.KindAttach, "link", uint32(0), false, nil, nil, wire.Composite(wire.KindSource), wire.Composite(wire.KindCoordinator))
+	raw.send(wire.KindAttach, "link", uint32(0), false, nil, nil,
+		wire.Composite(wire.KindSource), wire.Composite(wire.KindCoordinator))
 	raw.expect(wire.KindAttach)
 	want(t, "condition", raw.expectError(wire.KindDetach), "amqp:not-implemented")
 }
@@ -275,7 +283,8 @@ func TestAnnotationWithABinaryKeyIsRejected(t *testing.T) {
 	raw := dialRaw(t, 100)
 	raw.attachSender(0, queueAddress(queue))
 
-	raw.transfer(0, false, wire.Append(wire.AppendKind(nil, wire.KindMessageAnnotations), wire.Map{{Key: []byte("key"), Value: true}}), 1)
+	raw.transfer(0, false, wire.Append(wire.AppendKind(nil, wire.KindMessageAnnotations),
+		wire.Map{{Key: []byte("key"), Value: true}}), 1)
 	var d wire.Disposition
 	harness.Must(t, d.Parse(raw.expect(wire.KindDisposition)))
 	outcome, _ := d.State.Kind()

@@ -14,7 +14,10 @@ import (
 
 func TestMessagesBeyondOneCreditArriveInOrder(t *testing.T) {
 	const count = 3000
-	for name, mode := range map[string]amqp.SenderSettleMode{"settled": amqp.SenderSettleModeSettled, "mixed": amqp.SenderSettleModeMixed} {
+	for name, mode := range map[string]amqp.SenderSettleMode{
+		"settled": amqp.SenderSettleModeSettled,
+		"mixed":   amqp.SenderSettleModeMixed,
+	} {
 		t.Run(name, func(t *testing.T) {
 			c := dial(t, shared)
 			queue := c.declare(nil)
@@ -155,12 +158,15 @@ func TestRefusedLinkLeavesItsSessionOpen(t *testing.T) {
 		options *amqp.ReceiverOptions
 		want    amqp.ErrCond
 	}{
-		"missing queue":     {"/queues/missing", nil, amqp.ErrCondNotFound},
-		"invalid address":   {"/queues/a/b", nil, amqp.ErrCondInvalidField},
-		"mode second":       {queue, &amqp.ReceiverOptions{SettlementMode: amqp.ReceiverSettleModeSecond.Ptr()}, amqp.ErrCondNotImplemented},
-		"selector":          {stream, filter(amqp.NewSelectorFilter("a = 1")), amqp.ErrCondNotImplemented},
-		"SQL filter":        {stream, filter(amqp.NewLinkFilter("sql-filter", 0x120, "a = 1")), amqp.ErrCondNotImplemented},
-		"filter on a queue": {queue, filter(amqp.NewLinkFilter("amqp:application-properties-filter", 0, map[string]any{"a": 1})), amqp.ErrCondNotImplemented},
+		"missing queue":   {"/queues/missing", nil, amqp.ErrCondNotFound},
+		"invalid address": {"/queues/a/b", nil, amqp.ErrCondInvalidField},
+		"mode second": {queue, &amqp.ReceiverOptions{
+			SettlementMode: amqp.ReceiverSettleModeSecond.Ptr(),
+		}, amqp.ErrCondNotImplemented},
+		"selector":   {stream, filter(amqp.NewSelectorFilter("a = 1")), amqp.ErrCondNotImplemented},
+		"SQL filter": {stream, filter(amqp.NewLinkFilter("sql-filter", 0x120, "a = 1")), amqp.ErrCondNotImplemented},
+		"filter on a queue": {queue, filter(amqp.NewLinkFilter("amqp:application-properties-filter", 0, map[string]any{"a": 1})),
+			amqp.ErrCondNotImplemented},
 	} {
 		_, err := c.NewReceiver(soon(t), tc.address, tc.options)
 		want(t, name, condition(err), tc.want)
@@ -201,9 +207,14 @@ func TestRequestAndReply(t *testing.T) {
 			requester, service := dial(t, shared), dial(t, shared)
 			queue := requester.declare(nil)
 			replies := requester.receiver("", &amqp.ReceiverOptions{
-				DynamicAddress: true, SourceCapabilities: []string{capability}, RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
+				DynamicAddress:            true,
+				SourceCapabilities:        []string{capability},
+				RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
 			})
-			requester.publish(queue, &amqp.Message{Value: "ping", Properties: &amqp.MessageProperties{ReplyTo: new(replies.Address())}})
+			requester.publish(queue, &amqp.Message{
+				Value:      "ping",
+				Properties: &amqp.MessageProperties{ReplyTo: new(replies.Address())},
+			})
 
 			request := service.receive(service.receiver(queueAddress(queue), nil))
 			reply := &amqp.Message{Value: "pong", Properties: &amqp.MessageProperties{To: request.Properties.ReplyTo}}

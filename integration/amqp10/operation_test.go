@@ -22,10 +22,15 @@ func TestClientCertificateNamesTheUser(t *testing.T) {
 		certificates []string
 		admitted     bool
 	}{"a user": {[]string{"device"}, true}, "a stranger": {[]string{"stranger"}, false}, "no certificate": {}} {
-		conn, err := amqp.Dial(soon(t), "amqps://"+secure.AMQP, &amqp.ConnOptions{SASLType: amqp.SASLTypeExternal(""), TLSConfig: ca.Trust(tc.certificates...)})
+		conn, err := amqp.Dial(soon(t), "amqps://"+secure.AMQP, &amqp.ConnOptions{
+			SASLType:  amqp.SASLTypeExternal(""),
+			TLSConfig: ca.Trust(tc.certificates...),
+		})
 		want(t, name+" is admitted", err == nil, tc.admitted)
 		if err == nil {
-			wait.Contains(t, "connections", `"user":"device"`, func() string { return b.API().Must(t, "GET", "connections", nil) })
+			wait.Contains(t, "connections", `"user":"device"`, func() string {
+				return b.API().Must(t, "GET", "connections", nil)
+			})
 			conn.Close()
 		}
 	}
@@ -63,11 +68,15 @@ func TestOperatorsSeeLinksAndMessages(t *testing.T) {
 	c.receive(c.receiver(queueAddress(queue), &amqp.ReceiverOptions{Name: "invoices"}))
 
 	for path, text := range map[string]string{
-		"connections": `"container_id":"billing"`, "channels": `"messages_unacknowledged":1`, "consumers": `"consumer_tag":"invoices"`,
+		"connections": `"container_id":"billing"`,
+		"channels":    `"messages_unacknowledged":1`,
+		"consumers":   `"consumer_tag":"invoices"`,
 	} {
 		wait.Contains(t, path, text, func() string { return b.API().Must(t, "GET", path, nil) })
 	}
-	wait.Contains(t, "links", `{"name":"invoices","role":"receiver","address":"/queues/`+queue, func() string { return b.API().Must(t, "GET", "channels", nil) })
+	wait.Contains(t, "links", `{"name":"invoices","role":"receiver","address":"/queues/`+queue, func() string {
+		return b.API().Must(t, "GET", "channels", nil)
+	})
 	wait.Contains(t, "metrics", `trivium_connections_opened_total{protocol="amqp10"} 1`, func() string { return b.Metrics(t) })
 
 	command := func(line string) []string { return append(strings.Fields(line), "--url", "http://"+b.HTTP) }
@@ -92,7 +101,9 @@ func TestDetachWaitsForMessagesThatARateQuotaHolds(t *testing.T) {
 	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-message-rate":20}}`)
 
 	other := dial(t, b.Addresses)
-	s, err := other.NewSender(soon(t), queueAddress(queue), &amqp.SenderOptions{SettlementMode: amqp.SenderSettleModeSettled.Ptr()})
+	s, err := other.NewSender(soon(t), queueAddress(queue), &amqp.SenderOptions{
+		SettlementMode: amqp.SenderSettleModeSettled.Ptr(),
+	})
 	harness.Must(t, err)
 	for _, m := range numbered(60) {
 		harness.Must(t, s.Send(soon(t), m, nil))

@@ -45,7 +45,9 @@ func receiveOnSession(number int) startConsumer {
 // consumeWithPrefetch consumes with the prefetch first, and then changes it to capacity, as Celery does.
 func consumeWithPrefetch(first int, global bool) startConsumer {
 	return func(t *testing.T, at harness.Addresses, queue string, got func()) {
-		conn, err := amqp091.DialConfig("amqp://guest:guest@"+at.AMQP, amqp091.Config{Properties: amqp091.Table{"product": "py-amqp"}})
+		conn, err := amqp091.DialConfig("amqp://guest:guest@"+at.AMQP, amqp091.Config{
+			Properties: amqp091.Table{"product": "py-amqp"},
+		})
 		harness.Must(t, err)
 		t.Cleanup(func() { conn.Close() })
 		ch, err := conn.Channel()
@@ -70,7 +72,8 @@ func subscribeShared(t *testing.T, at harness.Addresses, queue string, got func(
 
 // fetchShared differs from the others, because Kafka's client accepts its records when it polls again.
 func fetchShared(t *testing.T, at harness.Addresses, queue string, got func()) {
-	k := at.DialKafka(t, kgo.ShareGroup(queue), kgo.ConsumeTopics(queue), kgo.ShareMaxRecords(capacity), kgo.MetadataMinAge(100*time.Millisecond))
+	k := at.DialKafka(t, kgo.ShareGroup(queue), kgo.ConsumeTopics(queue),
+		kgo.ShareMaxRecords(capacity), kgo.MetadataMinAge(100*time.Millisecond))
 	go func() {
 		for f := k.PollFetches(t.Context()); t.Context().Err() == nil && !f.IsClientClosed(); f = k.PollFetches(t.Context()) {
 			f.EachRecord(func(*kgo.Record) { got() })
@@ -102,7 +105,12 @@ func sendBurst(t *testing.T, s *amqp.Sender, count int) (accepted int64) {
 func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 	slow.Skip(t)
 	const limit, burst = 10, 100
-	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1, Args: []string{"--mqtt-max-in-flight-v3", "120"}})
+	cluster := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:      3,
+		Guest:      true,
+		DataGroups: 1,
+		Args:       []string{"--mqtt-max-in-flight-v3", "120"},
+	})
 	leader := cluster.Nodes[0]
 	harness.Must(t, cluster.WaitHealthy(3*harness.Timeout))
 	harness.Must(t, wait.Poll(harness.Timeout, leader.Lead))
@@ -137,7 +145,8 @@ func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 					var probes int64
 					for deadline := time.Now().Add(harness.Timeout); got.Load() == 0 && time.Now().Before(deadline); {
 						probes += sendBurst(t, s, 1)
-						_ = wait.Poll(time.Second, func() error { return errUnless(got.Load() > 0) }) // the next probe tries again
+						// the next probe tries again
+						_ = wait.Poll(time.Second, func() error { return errUnless(got.Load() > 0) })
 					}
 					if kind != "TTL of 0" {
 						wait.Equal(t, "probes", min(probes, limit), got.Load)

@@ -26,7 +26,8 @@ func TestAttachAnswersWithWhatWasCreated(t *testing.T) {
 		"exchange": {"/exchanges/amq.topic/news", 0, 0, wire.Symbol("link-detach"), "topic"},
 	} {
 		raw := dialRaw(t, 100)
-		source := wire.Composite(wire.KindSource, tc.address, tc.durability, wire.Symbol("never"), uint32(60), false, nil, nil, nil, nil, nil, asked)
+		source := wire.Composite(wire.KindSource, tc.address, tc.durability,
+			wire.Symbol("never"), uint32(60), false, nil, nil, nil, nil, nil, asked)
 		raw.send(wire.KindAttach, "link", uint32(0), true, nil, nil, source, wire.Composite(wire.KindTarget))
 
 		var answer wire.Attach
@@ -34,7 +35,9 @@ func TestAttachAnswersWithWhatWasCreated(t *testing.T) {
 		decoded, err := answer.Source.Encoded.Decode()
 		harness.Must(t, err)
 		fields := decoded.(wire.Described).Value.(wire.List)
-		want(t, name+": address, durable, expiry-policy and timeout", [4]any(fields), [4]any{tc.address, tc.durable, tc.expiry, uint32(0)})
+		want(t, name+": address, durable, expiry-policy and timeout", [4]any(fields), [4]any{
+			tc.address, tc.durable, tc.expiry, uint32(0),
+		})
 		if got := answer.Source.Capabilities; !slices.Equal(got, []wire.Symbol{tc.capability}) {
 			t.Errorf("%s: got the capabilities %v, want only %s", name, got, tc.capability)
 		}
@@ -51,11 +54,14 @@ func TestRefusalsSayWhatIsMissing(t *testing.T) {
 		receives       bool
 		source, target wire.Value
 	}{
-		"durable subscriptions":   {true, wire.Composite(wire.KindSource, "/exchanges/amq.topic/news", uint32(2), wire.Symbol("never")), target},
-		"a durable subscription":  {true, nil, target},
-		"QueueBrowser":            {true, wire.Composite(wire.KindSource, queue, nil, nil, nil, nil, nil, wire.Symbol("copy")), target},
+		"durable subscriptions": {true,
+			wire.Composite(wire.KindSource, "/exchanges/amq.topic/news", uint32(2), wire.Symbol("never")), target},
+		"a durable subscription": {true, nil, target},
+		"QueueBrowser": {true,
+			wire.Composite(wire.KindSource, queue, nil, nil, nil, nil, nil, wire.Symbol("copy")), target},
 		"transacted JMS sessions": {false, source, wire.Composite(wire.KindCoordinator)},
-		"temporary topics":        {false, source, wire.Composite(wire.KindTarget, nil, nil, nil, nil, true, nil, wire.Symbol("temporary-topic"))},
+		"temporary topics": {false, source,
+			wire.Composite(wire.KindTarget, nil, nil, nil, nil, true, nil, wire.Symbol("temporary-topic"))},
 	} {
 		raw := dialRaw(t, 100)
 		raw.send(wire.KindAttach, "link", uint32(0), tc.receives, nil, nil, tc.source, tc.target)

@@ -42,26 +42,62 @@ var allowedImports = []struct {
 	{"metasvc", []string{"kernel", "kernel/kernelpb", "metasvc", "storage"}},
 	{"protocols/amqp", append([]string{"protocols/amqp", "protocols/flow"}, adapterImports...)},
 	{"protocols/amqp10", append([]string{"protocols/amqp10", "protocols/flow"}, adapterImports...)},
-	{"protocols/flow", []string{"kernel", "kernel/broker/packettrace", "kernel/node/alarm", "kernel/rules/account", "protocols/listener"}},
+	{"protocols/flow", []string{
+		"kernel",
+		"kernel/broker/packettrace",
+		"kernel/node/alarm",
+		"kernel/rules/account",
+		"protocols/listener",
+	}},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
-	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/broker/match", "kernel/broker/problem", "kernel/node/backup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/kafka", append([]string{
+		"protocols/kafka",
+		"kernel/rules/access/pattern",
+		"kernel/datagroup/datagrouppb",
+	}, adapterImports...)},
+	{"protocols/admin", append([]string{
+		"protocols/admin",
+		"kernel/broker/definitions",
+		"kernel/broker/match",
+		"kernel/broker/problem",
+		"kernel/node/backup",
+		"kernel/delivery/migration",
+		"kernel/delivery/shovel",
+		"kernel/control/users/oidc",
+		"kernel/rules/access/pattern",
+		"kernel/datagroup/datagrouppb",
+	}, adapterImports...)},
 	{"protocols/listener", nil},
-	{"protocols/remote", []string{"kernel", "kernel/datagroup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/rules/amqpmessage", "kernel/rules/fieldtable", "protocols/mqtt"}},
+	{"protocols/remote", []string{
+		"kernel",
+		"kernel/datagroup",
+		"kernel/delivery/migration",
+		"kernel/delivery/shovel",
+		"kernel/rules/amqpmessage",
+		"kernel/rules/fieldtable",
+		"protocols/mqtt",
+	}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 }
 
 // belowProtocolState are the imports of one protocol's state, which does not use another's.
 var belowProtocolState = []string{
-	"kernel/delivery", "kernel/control", "kernel/node", "kernel/datagroup", "kernel/rules", "kernel/kernelpb", "metasvc", "sharegroup", "storage",
+	"kernel/delivery", "kernel/control", "kernel/node", "kernel/datagroup",
+	"kernel/rules", "kernel/kernelpb", "metasvc", "sharegroup", "storage",
 }
 
 // adapterImports are the packages whose types appear in the broker's API.
 var adapterImports = []string{
-	"kernel", "kernel/control/audit", "kernel/rules/access", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/broker/login", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
-	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
-	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/fieldtable", "kernel/rules/kafkaname", "kernel/rules/queuesettings",
+	"kernel", "kernel/control/audit", "kernel/rules/access", "kernel/rules/auth", "kernel/broker/clientevent",
+	"kernel/broker/login", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker",
+	"kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup",
+	"kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
+	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
+	"kernel/control/topology", "kernel/protocolstate/kafka/transaction",
+	"kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
+	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/fieldtable",
+	"kernel/rules/kafkaname", "kernel/rules/queuesettings",
 }
 
 // maxKernelLayers is the most folders that kernel may have.
@@ -84,7 +120,9 @@ func kernelLayer(folder string) int {
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
 	"kernel/broker/brokertest", "kernel/node", "kernel/datagroup/store",
-	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader", "kernel/protocolstate/mqtt/inbox", "kernel/delivery/deadletter", "kernel/delivery/delay", "kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
+	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader",
+	"kernel/protocolstate/mqtt/inbox", "kernel/delivery/deadletter", "kernel/delivery/delay",
+	"kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
 	"kernel/delivery/shovel", "kernel/protocolstate/kafka/transaction",
 }
 
@@ -96,7 +134,12 @@ var storeLayers = []string{"storepb", "entry", "dedup", "kvstate", "repair", "sn
 // their subpackages.
 var (
 	publicKernelOnly = []string{"metasvc", "protocols"}
-	exact            = map[string]bool{"kernel": true, "kernel/broker": true, "kernel/datagroup": true, "protocols/listener": true}
+	exact            = map[string]bool{
+		"kernel":             true,
+		"kernel/broker":      true,
+		"kernel/datagroup":   true,
+		"protocols/listener": true,
+	}
 )
 
 var forbiddenNames = []string{"common", "util", "utils", "helper", "helpers", "types", "interfaces", "pkg"}
@@ -124,7 +167,8 @@ var parseSources = sync.OnceValues(func() ([]source, error) {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && d.Name() != ".." || d.Name() == "node_modules" || d.Name() == "testdata") {
+		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && d.Name() != ".." ||
+			d.Name() == "node_modules" || d.Name() == "testdata") {
 			return filepath.SkipDir
 		}
 		if d.IsDir() || !strings.HasSuffix(path, ".go") {
@@ -141,7 +185,10 @@ var parseSources = sync.OnceValues(func() ([]source, error) {
 		}
 		rel, _ := filepath.Rel(root, path)
 		out = append(out, source{
-			folder: filepath.ToSlash(filepath.Dir(rel)), path: filepath.ToSlash(rel), file: f, set: set,
+			folder: filepath.ToSlash(filepath.Dir(rel)),
+			path:   filepath.ToSlash(rel),
+			file:   f,
+			set:    set,
 		})
 		return nil
 	})

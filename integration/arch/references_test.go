@@ -12,7 +12,9 @@ import (
 
 var (
 	// treePath matches a path that starts at a top-level folder, with a list such as {a,b} in it.
-	treePath = regexp.MustCompile(`(?:^|[\s(\x60"'\[])(?:\./)?((?:kernel|protocols|storage|metasvc|sharegroup|cmd|integration|docs|internal)/(?:[\w./*-]|\{[\w,]+\})*)`)
+	treePath = regexp.MustCompile(
+		`(?:^|[\s(\x60"'\[])(?:\./)?((?:kernel|protocols|storage|metasvc|sharegroup|cmd|integration|docs|internal)/(?:[\w./*-]|\{[\w,]+\})*)`,
+	)
 	// fileName matches a source file or page that is named without its folder.
 	fileName = regexp.MustCompile(`(?:^|[\s(\x60])(\w[\w-]*\.(?:go|md|proto))\b`)
 	// packageName matches "package x" after a preposition, where x is a name and not a verb.

@@ -14,7 +14,8 @@ func TestCommandsAndConsoleSayTenant(t *testing.T) {
 	explained := regexp.MustCompile(`RabbitMQ|AMQP`)
 	for _, pattern := range []string{
 		"docs/reference/commands.md", "docs/reference/configuration.md", // generated from the program's help
-		"protocols/admin/console/static/*.js", "protocols/admin/console/static/pages/*.js", "cmd/trivium/deploy/monitoring/*.json",
+		"protocols/admin/console/static/*.js", "protocols/admin/console/static/pages/*.js",
+		"cmd/trivium/deploy/monitoring/*.json",
 	} {
 		paths, _ := filepath.Glob(filepath.Join("..", "..", pattern))
 		if len(paths) == 0 {

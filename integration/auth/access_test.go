@@ -49,7 +49,8 @@ func TestAccess(t *testing.T) {
 		if _, reason := n.openMQTT(t, "access", tc.tenant+":"+tc.user, tc.password); reason != tc.mqtt {
 			t.Errorf("MQTT, %s: 0x%02x", what, reason)
 		}
-		_, err = n.openKafka(t, tc.tenant+":"+tc.user, tc.password, kgo.RetryTimeout(1)).Request(soon(t), kmsg.NewPtrMetadataRequest())
+		_, err = n.openKafka(t, tc.tenant+":"+tc.user, tc.password,
+			kgo.RetryTimeout(1)).Request(soon(t), kmsg.NewPtrMetadataRequest())
 		if (err == nil) != (tc.amqp == 0) {
 			t.Errorf("Kafka, %s: %v", what, err)
 		}
@@ -137,7 +138,11 @@ func TestClientID(t *testing.T) {
 	n.user(t, "u")
 	n.grant(t, "/", "u", "", ".*", ".*")
 	must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{
-		Tenant: "/", User: "u", Exchange: "amq.topic", Write: "^{username}\\.{client_id}\\.", Read: "^{client_id}\\.",
+		Tenant:   "/",
+		User:     "u",
+		Exchange: "amq.topic",
+		Write:    "^{username}\\.{client_id}\\.",
+		Read:     "^{client_id}\\.",
 	}))
 	c := n.dialMQTT(t, "c.1", "u")
 	for _, tc := range []struct {

@@ -55,7 +55,8 @@ func (c *clients) channel(user string) *amqp.Channel {
 func (n *node) openKafka(t testing.TB, user, password string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	c, err := n.OpenKafka(append([]kgo.Opt{
-		kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()), kgo.RequestRetries(0), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()),
+		kgo.RequestRetries(0), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 	}, opts...)...)
 	must(t, err)
 	t.Cleanup(c.Close)
@@ -83,11 +84,18 @@ func (n *node) openMQTT(t testing.TB, id, user, password string) (c *mqtt5, reas
 	must(t, err)
 	c = &mqtt5{messages: make(chan *paho.Publish, 100), goodbye: make(chan *paho.Disconnect, 1)}
 	c.Client = paho.NewClient(paho.ClientConfig{
-		Conn: conn, Session: harness.NewAckedSession(c.messages),
+		Conn:               conn,
+		Session:            harness.NewAckedSession(c.messages),
 		OnServerDisconnect: func(d *paho.Disconnect) { c.goodbye <- d },
 	})
 	ack, err := c.Connect(soon(t), &paho.Connect{
-		ClientID: id, KeepAlive: 30, CleanStart: true, UsernameFlag: true, Username: user, PasswordFlag: true, Password: []byte(password),
+		ClientID:     id,
+		KeepAlive:    30,
+		CleanStart:   true,
+		UsernameFlag: true,
+		Username:     user,
+		PasswordFlag: true,
+		Password:     []byte(password),
 	})
 	if ack == nil {
 		t.Fatalf("no CONNACK: %v", err)

@@ -73,7 +73,10 @@ func TestExternalIdentityInheritsNothingFromNamesake(t *testing.T) {
 	n, p := startWithProvider(t)
 	password := "anna"
 	must(t, n.PutUser(soon(t), users.UserSpec{
-		Name: "anna", Password: &password, Tags: []string{kernel.TagAdministrator}, Quotas: kernel.Quotas{kernel.QuotaConnections: 1},
+		Name:     "anna",
+		Password: &password,
+		Tags:     []string{kernel.TagAdministrator},
+		Quotas:   kernel.Quotas{kernel.QuotaConnections: 1},
 	}))
 	n.grant(t, "/", "anna", ".*", ".*", ".*")
 	n.resume(t, "phone", "anna", "anna")
@@ -217,7 +220,9 @@ func TestDeadLettersKeepGrantUntilRevocation(t *testing.T) {
 	p.issue("token", auth.Claims{Name: "app", Rules: rules(".*")})
 	ch := n.channelOf(t, "", "token")
 	_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{
-		"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "dead.q", "x-message-ttl": 0,
+		"x-dead-letter-exchange":    "amq.topic",
+		"x-dead-letter-routing-key": "dead.q",
+		"x-message-ttl":             0,
 	})
 	must(t, err)
 	n.stop()
@@ -278,7 +283,8 @@ func TestRevocationEndsConnectionsSessionsAndOldTokens(t *testing.T) {
 		t.Error("a console session from before the revocation is accepted, want a refusal")
 	}
 	if _, ack := n.resume(t, "d", "any", "new"); ack.ReasonCode != 0 || ack.SessionPresent {
-		t.Errorf("CONNACK after the restore = 0x%02x, session present %v; want success and a new session", ack.ReasonCode, ack.SessionPresent)
+		t.Errorf("CONNACK after the restore = 0x%02x, session present %v; want success and a new session",
+			ack.ReasonCode, ack.SessionPresent)
 	}
 }
 
@@ -313,8 +319,11 @@ func TestHangingBackendDelaysNoOtherClient(t *testing.T) {
 	external := n.openKafka(t, "app", "app", kgo.MaxVersions(kversion.V2_1_0()))
 	go func() {
 		_, _ = external.Broker(1).Request(t.Context(), &kmsg.JoinGroupRequest{ // it ends with the test
-			Group: "g", SessionTimeoutMillis: 60000, RebalanceTimeoutMillis: 60000, ProtocolType: "consumer",
-			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: metadata.AppendTo(nil)}},
+			Group:                  "g",
+			SessionTimeoutMillis:   60000,
+			RebalanceTimeoutMillis: 60000,
+			ProtocolType:           "consumer",
+			Protocols:              []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: metadata.AppendTo(nil)}},
 		})
 	}()
 	within(t, asked, "the request to the service")
@@ -331,8 +340,12 @@ func TestHangingBackendDelaysNoOtherClient(t *testing.T) {
 // withHTTPBackend configures the service at a URL as an authenticator without a timeout.
 func withHTTPBackend(t *testing.T, base string) func(*broker.Config) {
 	backend, err := httpauth.New(t.Context(), httpauth.Config{
-		UserURL: base + "/user", VHostURL: base + "/vhost", ResourceURL: base + "/resource", TopicURL: base + "/topic",
-		CacheTTL: time.Minute, CacheEntries: 100,
+		UserURL:      base + "/user",
+		VHostURL:     base + "/vhost",
+		ResourceURL:  base + "/resource",
+		TopicURL:     base + "/topic",
+		CacheTTL:     time.Minute,
+		CacheEntries: 100,
 	})
 	must(t, err)
 	return withAuthenticator(backend)

@@ -30,7 +30,13 @@ func (n *node) loginFrom(ctx context.Context, host byte, user, password string) 
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	req := wiretest.ConnectRequest{
-		Version: wire.V311, Clean: true, ClientID: user, User: user, HasUser: true, Password: []byte(password), HasPassword: true,
+		Version:     wire.V311,
+		Clean:       true,
+		ClientID:    user,
+		User:        user,
+		HasUser:     true,
+		Password:    []byte(password),
+		HasPassword: true,
 	}
 	if _, err := conn.Write(req.Append(nil)); err != nil {
 		return 0, err

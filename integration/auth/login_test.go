@@ -32,8 +32,12 @@ var mechanisms = []struct {
 	of       func(user, password string) sasl.Mechanism
 }{
 	{"PLAIN", "plain", func(u, p string) sasl.Mechanism { return plain.Auth{User: u, Pass: p}.AsMechanism() }},
-	{"SCRAM-SHA-256", "scram-sha-256", func(u, p string) sasl.Mechanism { return scram.Auth{User: u, Pass: p}.AsSha256Mechanism() }},
-	{"SCRAM-SHA-512", "scram-sha-512", func(u, p string) sasl.Mechanism { return scram.Auth{User: u, Pass: p}.AsSha512Mechanism() }},
+	{"SCRAM-SHA-256", "scram-sha-256", func(u, p string) sasl.Mechanism {
+		return scram.Auth{User: u, Pass: p}.AsSha256Mechanism()
+	}},
+	{"SCRAM-SHA-512", "scram-sha-512", func(u, p string) sasl.Mechanism {
+		return scram.Auth{User: u, Pass: p}.AsSha512Mechanism()
+	}},
 }
 
 // closed starts a node without anonymous access and with the user "u,=".
@@ -78,7 +82,8 @@ func TestKafkaMechanisms(t *testing.T) {
 			}
 			t.Run("kcat", func(t *testing.T) {
 				harness.NeedProgram(t, "kcat")
-				out := harness.Client(t, time.Minute, "kcat", "-b", n.Kafka, "-X", "security.protocol=sasl_plaintext", "-X", "sasl.mechanism="+m.name,
+				out := harness.Client(t, time.Minute, "kcat", "-b", n.Kafka, "-X",
+					"security.protocol=sasl_plaintext", "-X", "sasl.mechanism="+m.name,
 					"-X", "sasl.username=other:u,=", "-X", "sasl.password=u,=", "-L")
 				if !strings.Contains(out, "broker 1 at "+n.Kafka) {
 					t.Errorf("kcat says\n%s", out)
@@ -143,7 +148,8 @@ func TestAMQPMechanisms(t *testing.T) {
 c=pika.BlockingConnection(pika.ConnectionParameters(sys.argv[1],int(sys.argv[2]),sys.argv[3],pika.PlainCredentials(sys.argv[4],sys.argv[5])))
 c.channel(); c.close(); print("ok")`
 		host, port, _ := net.SplitHostPort(n.AMQP)
-		if out := harness.Client(t, time.Minute, harness.Python, "-c", script, host, port, "other", "u,=", "u,="); strings.TrimSpace(out) != "ok" {
+		if out := harness.Client(t, time.Minute, harness.Python,
+			"-c", script, host, port, "other", "u,=", "u,="); strings.TrimSpace(out) != "ok" {
 			t.Error(out)
 		}
 	})
@@ -173,7 +179,9 @@ func TestCertificates(t *testing.T) {
 	trivium("permission", "set", "device", ".*", ".*", ".*")
 	external := func(names ...string) error {
 		c, err := amqp.DialConfig("amqps://"+at.AMQP+"/", amqp.Config{
-			TLSClientConfig: a.Trust(names...), SASL: []amqp.Authentication{&amqp.ExternalAuth{}}, Dial: amqp.DefaultDial(harness.Timeout),
+			TLSClientConfig: a.Trust(names...),
+			SASL:            []amqp.Authentication{&amqp.ExternalAuth{}},
+			Dial:            amqp.DefaultDial(harness.Timeout),
 		})
 		if err == nil {
 			_ = c.Close()
@@ -209,7 +217,8 @@ func TestCertificates(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]bool{"device": true, "stranger": false} {
-		c, err := harness.Addresses{Kafka: at.Kafka}.OpenKafka(kgo.DialTLSConfig(a.Trust(name)), kgo.RetryTimeout(time.Millisecond))
+		c, err := harness.Addresses{Kafka: at.Kafka}.OpenKafka(kgo.DialTLSConfig(a.Trust(name)),
+			kgo.RetryTimeout(time.Millisecond))
 		must(t, err)
 		_, err = c.Request(soon(t), kmsg.NewPtrMetadataRequest())
 		c.Close()
@@ -229,7 +238,9 @@ func TestAdministratorOfConfiguration(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "trivium.yaml")
 	must(t, os.WriteFile(file, []byte(fmt.Sprintf("admin:\n  user: root\n  password_hash: %q\n", hash)), 0o600))
 	for name, args := range map[string][]string{
-		"flags": {"--admin-user", "root", "--admin-password-hash", hash}, "variables": nil, "file": {"--config", file},
+		"flags":     {"--admin-user", "root", "--admin-password-hash", hash},
+		"variables": nil,
+		"file":      {"--config", file},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "variables" {
@@ -269,7 +280,8 @@ func TestCredentialBruteForce(t *testing.T) {
 		if _, reason := n.openMQTT(t, "x", "u", fmt.Sprint("mqtt", i)); reason != 0x86 {
 			t.Fatalf("CONNACK 0x%02x, want 0x86", reason)
 		}
-		if err := n.ask(t, scram.Auth{User: "u", Pass: "wrong"}.AsSha256Mechanism()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+		if err := n.ask(t, scram.Auth{User: "u", Pass: "wrong"}.AsSha256Mechanism()); !errors.Is(err,
+			kerr.SaslAuthenticationFailed) {
 			t.Fatalf("Kafka login = %v, want SASL_AUTHENTICATION_FAILED", err)
 		}
 	}

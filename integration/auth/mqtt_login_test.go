@@ -27,7 +27,15 @@ func (c *raw5) next() (kind byte, body []byte) {
 // connect begins with CONNECT and goes on with AUTH until CONNACK.
 func (c *raw5) connect(method string, session sasl.Session, data []byte) *wire.ConnectAnswer {
 	c.T.Helper()
-	req := wiretest.ConnectRequest{Version: wire.V5, Clean: true, ClientID: "scram", ReceiveMaximum: 10, RequestProblem: true, AuthMethod: method, AuthData: data}
+	req := wiretest.ConnectRequest{
+		Version:        wire.V5,
+		Clean:          true,
+		ClientID:       "scram",
+		ReceiveMaximum: 10,
+		RequestProblem: true,
+		AuthMethod:     method,
+		AuthData:       data,
+	}
 	c.Send(req.Append(nil))
 	kind, body := c.answer(method, session)
 	if kind != wire.Connack {
@@ -134,9 +142,17 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 		auth wire.AuthExchange
 		want wire.Code
 	}{
-		"another method":        {wire.AuthExchange{Code: wire.ReAuthenticate, Method: "SCRAM-SHA-512"}, wire.BadAuthMethod},
-		"a continuation":        {wire.AuthExchange{Code: wire.ContinueAuth, Method: m.name, Data: []byte("x")}, wire.ProtocolError},
-		"nonsense":              {wire.AuthExchange{Code: wire.ReAuthenticate, Method: m.name, Data: []byte("x")}, wire.NotAuthorized},
+		"another method": {wire.AuthExchange{Code: wire.ReAuthenticate, Method: "SCRAM-SHA-512"}, wire.BadAuthMethod},
+		"a continuation": {wire.AuthExchange{
+			Code:   wire.ContinueAuth,
+			Method: m.name,
+			Data:   []byte("x"),
+		}, wire.ProtocolError},
+		"nonsense": {wire.AuthExchange{
+			Code:   wire.ReAuthenticate,
+			Method: m.name,
+			Data:   []byte("x"),
+		}, wire.NotAuthorized},
 		"the server's last one": {wire.AuthExchange{Code: wire.Success, Method: m.name}, wire.ProtocolError},
 	} {
 		c := n.raw5(t)

@@ -99,5 +99,11 @@ func (n *node) user(t testing.TB, name string) {
 // grant gives a user access to a tenant.
 func (n *node) grant(t testing.TB, tenant, user, configure, write, read string) {
 	t.Helper()
-	must(t, n.PutPermission(soon(t), kernel.Permission{Tenant: tenant, User: user, Configure: configure, Write: write, Read: read}))
+	must(t, n.PutPermission(soon(t), kernel.Permission{
+		Tenant:    tenant,
+		User:      user,
+		Configure: configure,
+		Write:     write,
+		Read:      read,
+	}))
 }

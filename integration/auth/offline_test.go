@@ -17,13 +17,19 @@ func (n *node) resume(t testing.TB, id, user, password string, change ...func(*p
 	must(t, err)
 	c = &mqtt5{messages: make(chan *paho.Publish, 100), goodbye: make(chan *paho.Disconnect, 1)}
 	c.Client = paho.NewClient(paho.ClientConfig{
-		Conn: conn, Session: harness.NewAckedSession(c.messages),
+		Conn:               conn,
+		Session:            harness.NewAckedSession(c.messages),
 		OnServerDisconnect: func(d *paho.Disconnect) { c.goodbye <- d },
 	})
 	forever := uint32(3600)
 	connect := &paho.Connect{
-		ClientID: id, KeepAlive: 30, UsernameFlag: true, Username: user, PasswordFlag: true, Password: []byte(password),
-		Properties: &paho.ConnectProperties{SessionExpiryInterval: &forever},
+		ClientID:     id,
+		KeepAlive:    30,
+		UsernameFlag: true,
+		Username:     user,
+		PasswordFlag: true,
+		Password:     []byte(password),
+		Properties:   &paho.ConnectProperties{SessionExpiryInterval: &forever},
 	}
 	for _, fn := range change {
 		fn(connect)
@@ -59,7 +65,13 @@ func TestRevokeWhileAway(t *testing.T) {
 	subscribe5(t, c, "$share/g/a/#", 1)
 	subscribe5(t, c, "b", 1)
 	must(t, c.Disconnect(&paho.Disconnect{}))
-	must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "/", User: "u", Exchange: "amq.topic", Write: ".*", Read: "^b"}))
+	must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{
+		Tenant:   "/",
+		User:     "u",
+		Exchange: "amq.topic",
+		Write:    ".*",
+		Read:     "^b",
+	}))
 	other := n.dialMQTT(t, "other", "guest")
 	publish5(t, other, "a/1", "kept from him", 2)
 	publish5(t, other, "b", "allowed", 1)

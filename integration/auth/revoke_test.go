@@ -83,7 +83,12 @@ func TestRevokeMQTT(t *testing.T) {
 		{"stored", "a/#", 100, func(user string) { n.grant(t, "/", user, "", ".*", "") }},
 		{"shared", "$share/g/a/#", 0, func(user string) { n.grant(t, "/", user, "", ".*", "^amq\\.topic$") }},
 		{"key", "a/#", 100, func(user string) {
-			must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "/", User: user, Exchange: "amq.topic", Read: "^b"}))
+			must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{
+				Tenant:   "/",
+				User:     user,
+				Exchange: "amq.topic",
+				Read:     "^b",
+			}))
 		}},
 		{"user", "a/#", 0, func(user string) { must(t, n.DropUser(soon(t), user)) }},
 		{"access", "a/#", 0, func(user string) { must(t, n.DropPermission(soon(t), "/", user)) }},
@@ -95,7 +100,9 @@ func TestRevokeMQTT(t *testing.T) {
 			c := n.dialMQTT(t, "revoke-"+tc.name, user)
 			bystander := n.dialMQTT(t, "bystander-"+tc.name, "guest")
 			for _, client := range []*mqtt5{c, bystander} {
-				_, err := client.Subscribe(soon(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: tc.filter, QoS: 1}}})
+				_, err := client.Subscribe(soon(t), &paho.Subscribe{
+					Subscriptions: []paho.SubscribeOptions{{Topic: tc.filter, QoS: 1}},
+				})
 				must(t, err)
 			}
 			tc.withdraw(user)
@@ -167,7 +174,8 @@ func TestRevokeKafka(t *testing.T) {
 	if code := fetch(); code != refusedTopic {
 		t.Errorf("fetch = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 	}
-	if code := kafkaCode(t, c.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: []byte("2")}).FirstErr()); code != refusedTopic {
+	if code := kafkaCode(t, c.ProduceSync(soon(t),
+		&kgo.Record{Topic: "t", Value: []byte("2")}).FirstErr()); code != refusedTopic {
 		t.Errorf("produce = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 	}
 	must(t, n.DropUser(soon(t), "u"))

@@ -27,9 +27,15 @@ func TestShareGroupPermissions(t *testing.T) {
 		return resp
 	}
 	fetch := func(epoch int32) int16 {
-		resp := request(&kmsg.ShareFetchRequest{GroupID: &group, MemberID: &member, ShareSessionEpoch: epoch, MaxRecords: 1, Topics: []kmsg.ShareFetchRequestTopic{
-			{TopicID: id, Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}},
-		}}).(*kmsg.ShareFetchResponse)
+		resp := request(&kmsg.ShareFetchRequest{
+			GroupID:           &group,
+			MemberID:          &member,
+			ShareSessionEpoch: epoch,
+			MaxRecords:        1,
+			Topics: []kmsg.ShareFetchRequestTopic{
+				{TopicID: id, Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}},
+			},
+		}).(*kmsg.ShareFetchResponse)
 		if resp.ErrorCode != 0 || len(resp.Topics) == 0 {
 			return resp.ErrorCode
 		}
@@ -39,11 +45,16 @@ func TestShareGroupPermissions(t *testing.T) {
 		"ShareFetch": func() int16 { return fetch(0) },
 		"ShareGroupHeartbeat": func() int16 {
 			defer request(&kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: member, MemberEpoch: -1})
-			return request(&kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: member, SubscribedTopicNames: []string{"t"}}).(*kmsg.ShareGroupHeartbeatResponse).ErrorCode
+			return request(&kmsg.ShareGroupHeartbeatRequest{
+				GroupID:              group,
+				MemberID:             member,
+				SubscribedTopicNames: []string{"t"},
+			}).(*kmsg.ShareGroupHeartbeatResponse).ErrorCode
 		},
 		"DescribeShareGroupOffsets": func() int16 {
 			g := request(&kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
-				GroupID: group, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}},
+				GroupID: group,
+				Topics:  []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}},
 			}}}).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0]
 			if g.ErrorCode != 0 {
 				return g.ErrorCode
@@ -51,9 +62,12 @@ func TestShareGroupPermissions(t *testing.T) {
 			return g.Topics[0].Partitions[0].ErrorCode
 		},
 		"AlterShareGroupOffsets": func() int16 {
-			resp := request(&kmsg.AlterShareGroupOffsetsRequest{GroupID: group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
-				{Topic: "t", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}}},
-			}}).(*kmsg.AlterShareGroupOffsetsResponse)
+			resp := request(&kmsg.AlterShareGroupOffsetsRequest{
+				GroupID: group,
+				Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+					{Topic: "t", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}}},
+				},
+			}).(*kmsg.AlterShareGroupOffsetsResponse)
 			if resp.ErrorCode != 0 {
 				return resp.ErrorCode
 			}
@@ -79,11 +93,13 @@ func TestShareGroupPermissions(t *testing.T) {
 	}
 	value := "earliest"
 	altered := request(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &value}},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: group,
+		Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &value}},
 	}}}).(*kmsg.IncrementalAlterConfigsResponse)
 	if got := altered.Resources[0].ErrorCode; got != kerr.GroupAuthorizationFailed.Code {
-		t.Errorf("IncrementalAlterConfigs without configure permission: got %v, want GROUP_AUTHORIZATION_FAILED", kerr.ErrorForCode(got))
+		t.Errorf("IncrementalAlterConfigs without configure permission: got %v, want GROUP_AUTHORIZATION_FAILED",
+			kerr.ErrorForCode(got))
 	}
 	n.grant(t, "/", "u", "", "", `^(g|t)$`)
 	epoch := int32(0)

@@ -140,7 +140,14 @@ var rows = []row{
 	{"kafka", "rd", "log dirs", "", "", refusedNode},
 	{"kafka", "rd", "operations", "x-t", "", 1<<kmsg.ACLOperationRead | describeOperations},
 	{"kafka", "wr", "operations", "x-t", "", 1<<kmsg.ACLOperationWrite | describeOperations},
-	{"kafka", "conf", "operations", "x-t", "", 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs | describeOperations},
+	{
+		"kafka",
+		"conf",
+		"operations",
+		"x-t",
+		"",
+		1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs | describeOperations,
+	},
 	{"kafka", "rd", "delete", "x-t2", "", refusedTopic},
 	{"kafka", "conf", "delete", "x-t2", "", 0},
 	{"kafka", "rd", "commit", "x-g", "x-t", 0},
@@ -167,7 +174,15 @@ var tableUsers = map[string]kernel.Rule{
 	"both": {Tenant: "/", Write: "^x-", Read: "^x-"},
 	"none": {Tenant: "/"},
 	"topical": {
-		Tenant: "/", Configure: ".*", Write: ".*", Read: ".*", Topics: []kernel.TopicRule{{Exchange: "amq.topic", Write: `^own\.`, Read: `^own\.`}},
+		Tenant:    "/",
+		Configure: ".*",
+		Write:     ".*",
+		Read:      ".*",
+		Topics: []kernel.TopicRule{{
+			Exchange: "amq.topic",
+			Write:    `^own\.`,
+			Read:     `^own\.`,
+		}},
 	},
 }
 
@@ -191,7 +206,13 @@ func (n *node) userWithRule(t *testing.T, user string, rule kernel.Rule) {
 	n.user(t, user)
 	n.grant(t, "/", user, rule.Configure, rule.Write, rule.Read)
 	for _, r := range rule.Topics {
-		must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "/", User: user, Exchange: r.Exchange, Write: r.Write, Read: r.Read}))
+		must(t, n.PutTopicPermission(soon(t), kernel.TopicPermission{
+			Tenant:   "/",
+			User:     user,
+			Exchange: r.Exchange,
+			Write:    r.Write,
+			Read:     r.Read,
+		}))
 	}
 }
 
@@ -209,7 +230,10 @@ func TestTable(t *testing.T) {
 			p.issue(user, auth.Claims{Name: user, Rules: []kernel.Rule{rule}})
 		},
 		"external with two roles": func(t *testing.T, n *node, p *provider, user string, rule kernel.Rule) {
-			must(t, n.PutRoles(soon(t), []kernel.Role{{Name: user, Rules: []kernel.Rule{rule}}, {Name: "unrelated", Rules: rules("^unrelated$")}}))
+			must(t, n.PutRoles(soon(t), []kernel.Role{
+				{Name: user, Rules: []kernel.Rule{rule}},
+				{Name: "unrelated", Rules: rules("^unrelated$")},
+			}))
 			p.issue(user, auth.Claims{Name: user, Roles: []string{user, "unrelated"}})
 		},
 	} {
@@ -382,26 +406,47 @@ func actKafka(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 		err := n.openKafka(t, r.user, r.user).ProduceSync(ctx, &kgo.Record{Topic: r.name, Value: []byte("m")}).FirstErr()
 		return kafkaCode(t, err)
 	case "list offsets":
-		return one(c.Broker(1).Request(ctx, &kmsg.ListOffsetsRequest{ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
-			Topic: r.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: -1}}}}})).(*kmsg.ListOffsetsResponse).
+		return one(c.Broker(1).Request(ctx, &kmsg.ListOffsetsRequest{
+			ReplicaID: -1,
+			Topics: []kmsg.ListOffsetsRequestTopic{{
+				Topic:      r.name,
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: -1}},
+			}},
+		})).(*kmsg.ListOffsetsResponse).
 			Topics[0].Partitions[0].ErrorCode
 	case "fetch":
-		return one(c.Broker(1).Request(ctx, fetchRequest(t, n, r.name, 0))).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
+		return one(c.Broker(1).Request(ctx,
+			fetchRequest(t, n, r.name, 0))).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
 	case "metadata":
-		return one(c.Broker(1).Request(ctx, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &r.name}}})).(*kmsg.MetadataResponse).
+		return one(c.Broker(1).Request(ctx, &kmsg.MetadataRequest{
+			Topics: []kmsg.MetadataRequestTopic{{Topic: &r.name}},
+		})).(*kmsg.MetadataResponse).
 			Topics[0].ErrorCode
 	case "create":
-		return one(c.Broker(1).Request(ctx, &kmsg.CreateTopicsRequest{TimeoutMillis: 5000, Topics: []kmsg.CreateTopicsRequestTopic{{
-			Topic: r.name, NumPartitions: 1, ReplicationFactor: 1}}})).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
+		return one(c.Broker(1).Request(ctx, &kmsg.CreateTopicsRequest{
+			TimeoutMillis: 5000,
+			Topics: []kmsg.CreateTopicsRequestTopic{{
+				Topic:             r.name,
+				NumPartitions:     1,
+				ReplicationFactor: 1,
+			}},
+		})).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
 	case "delete":
-		return one(c.Broker(1).Request(ctx, &kmsg.DeleteTopicsRequest{TimeoutMillis: 5000, TopicNames: []string{r.name},
-			Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &r.name}}})).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorCode
+		return one(c.Broker(1).Request(ctx, &kmsg.DeleteTopicsRequest{
+			TimeoutMillis: 5000,
+			TopicNames:    []string{r.name},
+			Topics:        []kmsg.DeleteTopicsRequestTopic{{Topic: &r.name}},
+		})).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorCode
 	case "add partitions":
 		return one(c.Broker(1).Request(ctx, &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{
-			Topic: r.name, Count: 2}}})).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode
+			Topic: r.name,
+			Count: 2,
+		}}})).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode
 	case "describe partitions", "operations":
-		topic := one(c.Broker(1).Request(ctx, &kmsg.DescribeTopicPartitionsRequest{Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{
-			Topic: r.name}}})).(*kmsg.DescribeTopicPartitionsResponse).Topics[0]
+		topic := one(c.Broker(1).Request(ctx, &kmsg.DescribeTopicPartitionsRequest{
+			Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{
+				Topic: r.name}},
+		})).(*kmsg.DescribeTopicPartitionsResponse).Topics[0]
 		if r.act == "operations" {
 			return int16(topic.AuthorizedOperations)
 		}
@@ -410,7 +455,9 @@ func actKafka(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 		return one(c.Broker(1).Request(ctx, &kmsg.DescribeLogDirsRequest{})).(*kmsg.DescribeLogDirsResponse).ErrorCode
 	case "broker config":
 		return one(c.Broker(1).Request(ctx, &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: r.name}}})).(*kmsg.DescribeConfigsResponse).Resources[0].ErrorCode
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			ResourceName: r.name,
+		}}})).(*kmsg.DescribeConfigsResponse).Resources[0].ErrorCode
 	}
 	return actGroup(t, n, c, r)
 }
@@ -425,21 +472,40 @@ func actGroup(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 	}
 	switch r.act {
 	case "commit":
-		return send(&kmsg.OffsetCommitRequest{Group: r.name, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
-			Topic: r.key, TopicID: topicID(t, n, r.key), Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1}}}}}).(*kmsg.OffsetCommitResponse).
+		return send(&kmsg.OffsetCommitRequest{
+			Group:      r.name,
+			Generation: -1,
+			Topics: []kmsg.OffsetCommitRequestTopic{{
+				Topic: r.key,
+				TopicID: topicID(t, n,
+					r.key),
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1}},
+			}},
+		}).(*kmsg.OffsetCommitResponse).
 			Topics[0].Partitions[0].ErrorCode
 	case "offsets":
-		return send(&kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: r.name, MemberEpoch: -1}}}).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode
+		return send(&kmsg.OffsetFetchRequest{
+			Groups: []kmsg.OffsetFetchRequestGroup{{Group: r.name, MemberEpoch: -1}},
+		}).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode
 	case "coordinator":
 		return send(&kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{r.name}}).(*kmsg.FindCoordinatorResponse).Coordinators[0].ErrorCode
 	case "join":
-		return send(&kmsg.JoinGroupRequest{Group: r.name, SessionTimeoutMillis: 10000, ProtocolType: "consumer",
-			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}}).(*kmsg.JoinGroupResponse).ErrorCode
+		return send(&kmsg.JoinGroupRequest{
+			Group:                r.name,
+			SessionTimeoutMillis: 10000,
+			ProtocolType:         "consumer",
+			Protocols:            []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
+		}).(*kmsg.JoinGroupResponse).ErrorCode
 	case "describe group":
 		return send(&kmsg.DescribeGroupsRequest{Groups: []string{r.name}}).(*kmsg.DescribeGroupsResponse).Groups[0].ErrorCode
 	case "delete offsets":
-		resp := send(&kmsg.OffsetDeleteRequest{Group: r.name, Topics: []kmsg.OffsetDeleteRequestTopic{{
-			Topic: r.key, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}}}).(*kmsg.OffsetDeleteResponse)
+		resp := send(&kmsg.OffsetDeleteRequest{
+			Group: r.name,
+			Topics: []kmsg.OffsetDeleteRequestTopic{{
+				Topic:      r.key,
+				Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}},
+			}},
+		}).(*kmsg.OffsetDeleteResponse)
 		if resp.ErrorCode != 0 {
 			return resp.ErrorCode
 		}

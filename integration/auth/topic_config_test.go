@@ -31,7 +31,11 @@ func TestTopicConfigAndDeleteRecordsPermissions(t *testing.T) {
 		} else if err == nil {
 			err = deleted.Error()
 		}
-		for api, got := range map[string]error{"AlterConfigs": replaced[0].Err, "IncrementalAlterConfigs": changed[0].Err, "DeleteRecords": err} {
+		for api, got := range map[string]error{
+			"AlterConfigs":            replaced[0].Err,
+			"IncrementalAlterConfigs": changed[0].Err,
+			"DeleteRecords":           err,
+		} {
 			if !errors.Is(got, want) {
 				t.Errorf("%s with configure permission %s: got %v, want %v", api, configure, got, want)
 			}

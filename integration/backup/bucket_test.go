@@ -26,7 +26,8 @@ type written struct {
 
 func backUpToBucket(t *testing.T, http string, more ...string) (w written) {
 	t.Helper()
-	out := expectOutput(t, 0, append([]string{"backup", "--url", "http://" + http, "--bucket", "--rate", "0", "-o", "json"}, more...))
+	out := expectOutput(t, 0,
+		append([]string{"backup", "--url", "http://" + http, "--bucket", "--rate", "0", "-o", "json"}, more...))
 	must(t, json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &w)) // progress lines may precede it
 	return w
 }
@@ -78,7 +79,8 @@ func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 		awaitEvicted(t, n.Addresses)
 	}
 	var last written
-	wait.For(wait.Within(t, 6*harness.Timeout), "a backup by another node reuses the stored messages", func() bool { // segments may be merged between two
+	wait.For(wait.Within(t, 6*harness.Timeout), "a backup by another node reuses the stored messages", func() bool {
+		// segments may be merged between two
 		last = backUpToBucket(t, nodes[2].HTTP)
 		return last.Bytes-last.Stored >= load.confirmed().amqp*filler/2
 	})
@@ -186,7 +188,11 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 	expectOutput(t, 0, append([]string{"restore", "--check", "--backup", "latest"}, s3.Args()...), "is intact")
 
 	metrics := survivor.Metrics(t)
-	for _, name := range []string{"trivium_backup_last_success_timestamp_seconds", "trivium_backup_failures_total", "trivium_backup_interval_seconds"} {
+	for _, name := range []string{
+		"trivium_backup_last_success_timestamp_seconds",
+		"trivium_backup_failures_total",
+		"trivium_backup_interval_seconds",
+	} {
 		if !regexp.MustCompile(`(?m)^` + name + ` [1-9]`).MatchString(metrics) {
 			t.Errorf("%s is missing or 0", name)
 		}

@@ -32,8 +32,12 @@ func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, w
 // guest creates the workload's user.
 func guest(t *testing.T, n *harness.Node) {
 	t.Helper()
-	for _, args := range [][]string{{"user", "add", "guest", "guest", "--tags", "administrator"}, {"permission", "set", "guest", ".*", ".*", ".*"}} {
-		expectOutput(t, 0, append(args, "--url", "http://"+n.HTTP, "--user", harness.ClusterUser, "--password", harness.ClusterPassword))
+	for _, args := range [][]string{
+		{"user", "add", "guest", "guest", "--tags", "administrator"},
+		{"permission", "set", "guest", ".*", ".*", ".*"},
+	} {
+		expectOutput(t, 0, append(args, "--url", "http://"+n.HTTP,
+			"--user", harness.ClusterUser, "--password", harness.ClusterPassword))
 	}
 }
 
@@ -43,7 +47,8 @@ func TestForceNewCluster(t *testing.T) {
 	cluster, left, want := lostMajority(t)
 	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster"}, "--yes")
 	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--check"}, "--force-new-cluster")
-	out := expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "node 3 is now the only member of the new cluster", "are lost", "Never start the other nodes")
+	out := expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"},
+		"node 3 is now the only member of the new cluster", "are lost", "Never start the other nodes")
 	if !strings.Contains(out, "with nodes 1, 2-") {
 		t.Errorf("the others are not named:\n%s", out)
 	}
@@ -101,7 +106,9 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	data[at] ^= 1
 	must(t, os.WriteFile(log, data, 0o600))
 	expectOutput(t, 1, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "corrupt", "--accept-loss")
-	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--accept-loss", "--yes"}, "corrupt at", "messages and sessions of data group", "lost+", "is now the only member")
+	expectOutput(t, 0, []string{
+		"recover", "--data", left.Dir, "--force-new-cluster", "--accept-loss", "--yes",
+	}, "corrupt at", "messages and sessions of data group", "lost+", "is now the only member")
 	must(t, left.Run())
 	checkState(t, left.Addresses, counts{150, 150, 150})
 }

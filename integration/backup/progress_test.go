@@ -22,7 +22,8 @@ func TestProgress(t *testing.T) {
 	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: make([]byte, 2<<20), DeliveryMode: amqp.Persistent})
 	dir := filepath.Join(t.TempDir(), "backup")
 	out := expectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", dir, "--rate", "4MiB"})
-	if !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ of 3\.0 MiB\)$`).MatchString(out) { // the message, and a log file of 1 MiB
+	if !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ of 3\.0 MiB\)$`).MatchString(out) {
+		// the message, and a log file of 1 MiB
 		t.Errorf("backup: got %q, want a progress line", out)
 	}
 
@@ -35,6 +36,7 @@ func TestProgress(t *testing.T) {
 	}
 	r, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), dir), to)
 	if err != nil || calls < 2 || done != r.Bytes || total != r.Bytes {
-		t.Errorf("restore: got %d reports ending at %d of %d, error %v; want several ending at %d", calls, done, total, err, r.Bytes)
+		t.Errorf("restore: got %d reports ending at %d of %d, error %v; want several ending at %d",
+			calls, done, total, err, r.Bytes)
 	}
 }

@@ -43,7 +43,9 @@ func TestRestoredCopyLeavesTheRemoteQueueOfAShovelAlone(t *testing.T) {
 	wait.Equal(t, "the shovel consumes", 1, func() int { return queueOf(t, source, "orders").Consumers })
 
 	dir := t.TempDir()
-	expectOutput(t, 0, []string{"restore", "--from", backupOf(t, production.HTTP), "--data", dir}, "trivium shovel start --tenant '/' -- 'pull'")
+	expectOutput(t, 0, []string{
+		"restore", "--from", backupOf(t, production.HTTP), "--data", dir,
+	}, "trivium shovel start --tenant '/' -- 'pull'")
 	drill := harness.Start(t, "--data", dir)
 	wait.Contains(t, "the local shovel runs", "running", func() string { return shovel(drill, "describe", "local") })
 	if got := shovel(drill, "describe", "pull"); !strings.Contains(got, "stopped") {
@@ -86,8 +88,14 @@ func backUpBeforeExpiry(t *testing.T, age time.Duration, flags []string) (dir st
 	_, ch := b.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	for name, arguments := range map[string]amqp.Table{
-		"ttl": {"x-message-ttl": age.Milliseconds()}, "expiration": nil, "stream": {"x-queue-type": "stream", "x-max-age": fmt.Sprint(age.Seconds(), "s")},
-		"expires": nil, "auto-delete": nil,
+		"ttl":        {"x-message-ttl": age.Milliseconds()},
+		"expiration": nil,
+		"stream": {
+			"x-queue-type": "stream",
+			"x-max-age":    fmt.Sprint(age.Seconds(), "s"),
+		},
+		"expires":     nil,
+		"auto-delete": nil,
 	} {
 		p := amqp.Publishing{DeliveryMode: amqp.Persistent}
 		if name == "expiration" {
@@ -119,7 +127,9 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 		start := time.Now()
 		if dir := backUpBeforeExpiry(t, age, flags); time.Since(start) < age {
 			from = dir
-			wait.Above(wait.Within(t, 3*age), "the backup is older than the limits", 2*age, func() time.Duration { return time.Since(start) })
+			wait.Above(wait.Within(t, 3*age), "the backup is older than the limits", 2*age, func() time.Duration {
+				return time.Since(start)
+			})
 		}
 	}
 	// The restore ends in the future, so the messages have not aged however slow the rest is.
@@ -128,7 +138,8 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 	must(t, err)
 	b := harness.Start(t, append(flags, "--data", to.Dir)...)
 	_, ch := b.DialAMQP(t)
-	_, err = ch.QueueDeclare("new", true, false, false, false, amqp.Table{"x-expires": 2500}) // the other rules are applied every second
+	// the other rules are applied every second
+	_, err = ch.QueueDeclare("new", true, false, false, false, amqp.Table{"x-expires": 2500})
 	must(t, err)
 	wait.Equal(t, "a new queue expires", 404, func() int { return b.API().Status(t, "GET", "queues/%2F/new") })
 	for _, name := range []string{"ttl", "expiration", "stream", "expires", "auto-delete"} {

@@ -132,7 +132,9 @@ func TestBackupAfterADeletedGroup(t *testing.T) {
 	must(t, err)
 	wait.For(wait.Within(t, 12*harness.Timeout), fmt.Sprint("the deletion of data group ", deleted), func() bool {
 		s, err := first.Status()
-		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool { return g.Group == deleted && g.Ready })
+		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool {
+			return g.Group == deleted && g.Ready
+		})
 	})
 	from := backupOf(t, first.HTTP)
 	killAll(cluster)

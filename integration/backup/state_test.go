@@ -117,7 +117,9 @@ func checkRetained(t *testing.T, at harness.Addresses, want int64) {
 	}
 	harness.WaitToken(t, c.Publish("retained/0", 1, true, "replaced"))
 	again := make(chan string, 1)
-	harness.WaitToken(t, at.DialMQTT(t, harness.Name("reader")).Subscribe("retained/0", 1, func(_ mqtt.Client, m mqtt.Message) { again <- string(m.Payload()) }))
+	harness.WaitToken(t, at.DialMQTT(t, harness.Name("reader")).Subscribe("retained/0", 1, func(_ mqtt.Client, m mqtt.Message) {
+		again <- string(m.Payload())
+	}))
 	if s := harness.Receive(t, again); s != "replaced" {
 		t.Errorf("retained message after replacement = %.20q", s)
 	}

@@ -76,7 +76,10 @@ func startWorkload(t *testing.T, at harness.Addresses) *workload {
 	m := at.DialMQTT(t, harness.Name("publisher"))
 	k := at.DialKafka(t, kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0))
 	c.publish(t, &c.amqp, func(i int64) error {
-		conf, err := ch.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body(i)})
+		conf, err := ch.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{
+			DeliveryMode: amqp.Persistent,
+			Body:         body(i),
+		})
 		if err != nil {
 			return err
 		}

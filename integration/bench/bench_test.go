@@ -19,7 +19,8 @@ func TestEveryScenario(t *testing.T) {
 	node := target{name: "Trivium", Addresses: b.Addresses, Process: &b.Process}
 	for _, scenario := range []string{"amqp-confirm", "amqp-live", "mqtt-qos1", "kafka-produce", "kafka-consume", "mixed"} {
 		t.Run(scenario, func(t *testing.T) {
-			r := node.run(t, scenario, "--messages", strconv.Itoa(messages), "--publishers", "2", "--consumers", "2", "--queues", "3", "--name", "bench-"+scenario)
+			r := node.run(t, scenario, "--messages", strconv.Itoa(messages), "--publishers", "2",
+				"--consumers", "2", "--queues", "3", "--name", "bench-"+scenario)
 			if r.Published != messages || r.Confirmed != messages || r.Lost != 0 || r.Duplicates != 0 {
 				t.Errorf("got %+v", r)
 			}

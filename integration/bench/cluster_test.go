@@ -26,7 +26,8 @@ func BenchmarkSixNodes(b *testing.B) {
 	var messages atomic.Int64
 	for i, n := range c.Nodes {
 		// Nodes that declare at the same time may choose the same group.
-		harness.Must(b, n.Put(fmt.Sprint("/api/policies/%2F/q", i), fmt.Sprintf(`{"pattern":"^q%d$","definition":{"data-group":%d}}`, i, i+1)))
+		harness.Must(b, n.Put(fmt.Sprint("/api/policies/%2F/q", i),
+			fmt.Sprintf(`{"pattern":"^q%d$","definition":{"data-group":%d}}`, i, i+1)))
 		cpu[i], stored[i] = -n.CPU().Seconds(), -float64(n.WrittenBytes())
 	}
 	for b.Loop() {

@@ -11,8 +11,10 @@ import (
 )
 
 var (
-	syncDelay = flag.Duration("sync-delay", 0, "time that BenchmarkPeerClusters and BenchmarkSyncs add to each sync of both brokers; needs Linux 5.7")
-	journal   = flag.Bool("journal", false, "run BenchmarkPeerClusters on an ext4 file system with a journal, on a loop device; needs root")
+	syncDelay = flag.Duration("sync-delay", 0,
+		"time that BenchmarkPeerClusters and BenchmarkSyncs add to each sync of both brokers; needs Linux 5.7")
+	journal = flag.Bool("journal", false,
+		"run BenchmarkPeerClusters on an ext4 file system with a journal, on a loop device; needs root")
 )
 
 // prepareDisk applies -journal and -sync-delay. It must precede the first call of b.TempDir and the start of

@@ -52,9 +52,16 @@ func rabbitMQTargets(b *testing.B, nodes int) (targets []target) {
 		b.Fatal("-rabbitmq does not name an installation")
 	}
 	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: nodes, MQTT: true})
-	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has all nodes and a leader", 0, func() int { return c.MetadataLeader() })
+	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has all nodes and a leader", 0, func() int {
+		return c.MetadataLeader()
+	})
 	for _, n := range c.Nodes {
-		targets = append(targets, target{results.RabbitMQ, n.Addresses, &n.Process, []string{"--user", "guest", "--password", "guest"}})
+		targets = append(targets, target{
+			results.RabbitMQ,
+			n.Addresses,
+			&n.Process,
+			[]string{"--user", "guest", "--password", "guest"},
+		})
 	}
 	return targets
 }
@@ -131,7 +138,11 @@ func recordLoad(b *testing.B, row, broker string, r bench.Result) {
 		b.Fatalf("%s, %s: got %d lost messages, want none", broker, row, r.Lost)
 	}
 	record(b, row, broker, results.Figures{
-		results.Rate: r.Rate, results.P50: r.P50, results.P99: r.P99, results.CPUPerMessage: r.CPUMicros, results.Repeats: float64(r.Duplicates),
+		results.Rate:          r.Rate,
+		results.P50:           r.P50,
+		results.P99:           r.P99,
+		results.CPUPerMessage: r.CPUMicros,
+		results.Repeats:       float64(r.Duplicates),
 	})
 }
 

@@ -140,7 +140,11 @@ func ledgerFigures(r ledger.Result) results.Figures {
 	if r.TimedOut {
 		longest = waitLimit
 	}
-	return results.Figures{results.LongestWait: longest.Seconds(), results.Errors: float64(len(r.Errors)), results.Repeats: float64(r.Repeats)}
+	return results.Figures{
+		results.LongestWait: longest.Seconds(),
+		results.Errors:      float64(len(r.Errors)),
+		results.Repeats:     float64(r.Repeats),
+	}
 }
 
 func startTrivium(b *testing.B, binary string) *failingCluster {

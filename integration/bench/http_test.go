@@ -113,7 +113,13 @@ func fillWithKeys(b *testing.B, broker *harness.Broker, messages, keys int) (que
 
 // drainToWebhook returns how long a signed webhook takes for some deliveries from a queue. Its endpoint answers 500 if
 // fails says so.
-func drainToWebhook(b *testing.B, broker *harness.Broker, queue string, fails func(key string) bool, deliveries int64) time.Duration {
+func drainToWebhook(
+	b *testing.B,
+	broker *harness.Broker,
+	queue string,
+	fails func(key string) bool,
+	deliveries int64,
+) time.Duration {
 	var delivered atomic.Int64
 	finished := make(chan struct{}, 1)
 	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

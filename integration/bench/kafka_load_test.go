@@ -53,8 +53,12 @@ func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size 
 
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: l.topic + "-share",
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: l.topic + "-share",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{
+			Name:  "share.auto.offset.reset",
+			Value: new("earliest"),
+		}},
 	}}
 	resp, err := req.RequestWith(b.Context(), s.request)
 	harness.Must(b, err)
@@ -78,7 +82,13 @@ func (l *kafkaLoad) createTopic(b *testing.B, name string, partitions int, confi
 }
 
 // tool runs a tool, and returns the numbers that total captures and the brokers' CPU time in microseconds.
-func (l *kafkaLoad) tool(b *testing.B, total *regexp.Regexp, class string, records int, args ...string) (figures []float64, cpu float64) {
+func (l *kafkaLoad) tool(
+	b *testing.B,
+	total *regexp.Regexp,
+	class string,
+	records int,
+	args ...string,
+) (figures []float64, cpu float64) {
 	syscall.Sync() // what an earlier run left in the page cache would delay the fsyncs of this one
 	before := l.cpu()
 	command := []string{"org.apache.kafka.tools." + class, "--num-records", strconv.Itoa(records)}
@@ -189,11 +199,19 @@ func (l *kafkaLoad) shareConsume(b *testing.B, records int) kafkaResult {
 	records = min(records, l.fillBacklog(b))
 	group := []string{"--topic", l.backlog, "--group", l.topic + "-share"}
 	if l.joined {
-		rewind := []string{"org.apache.kafka.tools.consumer.group.ShareGroupCommand", "--bootstrap-server", l.bootstrap, "--reset-offsets", "--to-earliest", "--execute"}
+		rewind := []string{
+			"org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+			"--bootstrap-server",
+			l.bootstrap,
+			"--reset-offsets",
+			"--to-earliest",
+			"--execute",
+		}
 		l.tools.Run(b, append(rewind, group...)...)
 	}
 	if l.joined && l.flush != nil { // the first share group has created the topic of the acknowledgements
-		altered, err := l.admin.AlterTopicConfigs(b.Context(), []kadm.AlterConfig{{Name: "flush.messages", Value: l.flush}}, "__share_group_state")
+		altered, err := l.admin.AlterTopicConfigs(b.Context(),
+			[]kadm.AlterConfig{{Name: "flush.messages", Value: l.flush}}, "__share_group_state")
 		harness.Must(b, err)
 		harness.Must(b, altered[0].Err)
 	}

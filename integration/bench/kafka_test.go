@@ -19,8 +19,9 @@ import (
 
 var (
 	kafkaPrefix = flag.String("kafka", "", "directory of the Apache Kafka to compare with")
-	warmup      = flag.Duration("warmup", 10*time.Second, "time per node for which Kafka runs each tool of BenchmarkKafka before runs count")
-	partitions  = flag.Int("partitions", 6, "partitions of a topic in BenchmarkKafka")
+	warmup      = flag.Duration("warmup", 10*time.Second,
+		"time per node for which Kafka runs each tool of BenchmarkKafka before runs count")
+	partitions = flag.Int("partitions", 6, "partitions of a topic in BenchmarkKafka")
 )
 
 // kafkaProperties shorten the time that Kafka takes to assign partitions, which is not what the rows

@@ -23,7 +23,11 @@ func newKafkaTLS(b *testing.B) *kafkaTLS {
 	address, err := ports.Reserve()
 	harness.Must(b, err)
 	dir := b.TempDir()
-	l := &kafkaTLS{address: address, keyStore: filepath.Join(dir, "keystore.pem"), clientConfig: filepath.Join(dir, "client.properties")}
+	l := &kafkaTLS{
+		address:      address,
+		keyStore:     filepath.Join(dir, "keystore.pem"),
+		clientConfig: filepath.Join(dir, "client.properties"),
+	}
 
 	authority := harness.NewAuthority(b)
 	l.cert, l.key = authority.Server("bench")

@@ -138,7 +138,8 @@ func startClusters(b *testing.B) []threeNodes {
 func clusterTargets(b *testing.B, binary string) func(distance int) target {
 	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true, Binary: binary})
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
-	harness.Must(b, c.Nodes[0].Put("/api/policies/%2F/bench", fmt.Sprintf(`{"pattern":"","definition":{"data-group":%d}}`, harness.HomeGroup)))
+	harness.Must(b, c.Nodes[0].Put("/api/policies/%2F/bench",
+		fmt.Sprintf(`{"pattern":"","definition":{"data-group":%d}}`, harness.HomeGroup)))
 	return func(distance int) target {
 		leader, err := c.Leader(clusterTimeout)
 		harness.Must(b, err)

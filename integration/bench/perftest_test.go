@@ -31,7 +31,8 @@ func BenchmarkPerfTest(b *testing.B) {
 		}
 		alternate(len(pair), func(i int) {
 			queue := harness.Name("perftest")
-			args := fmt.Sprintf("com.rabbitmq.perf.PerfTest --uri amqp://%s --quorum-queue --queue %s --time %d %s", pair[i].AMQP, queue, seconds, row.args)
+			args := fmt.Sprintf("com.rabbitmq.perf.PerfTest --uri amqp://%s --quorum-queue --queue %s --time %d %s",
+				pair[i].AMQP, queue, seconds, row.args)
 			argv := harness.Java(b, "perftest", []string{"-Xmx1g", "-XX:+UseParallelGC"}, strings.Fields(args)...)
 			output := harness.Client(b, time.Duration(seconds)*time.Second+recoveryLimit, argv...)
 			_, ch := pair[i].DialAMQP(b)

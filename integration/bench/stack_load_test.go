@@ -112,8 +112,9 @@ func (f *fleet) run(rate int, length time.Duration) []time.Duration {
 			pause := func() time.Duration { return time.Duration(rand.ExpFloat64() * mean) }
 			for due := pause(); due < length; due += pause() {
 				<-time.After(due - time.Since(begin))
-				device.Publish(fmt.Sprintf("sensors/%d/climate", i), fmt.Sprintf(`{"device":"device-%d","time":%d,"temperature":%.1f,"humidity":%d,"battery":%d}`,
-					i, time.Now().UnixMicro(), 21+rand.NormFloat64(), 40+rand.IntN(20), 50+i%50))
+				device.Publish(fmt.Sprintf("sensors/%d/climate", i),
+					fmt.Sprintf(`{"device":"device-%d","time":%d,"temperature":%.1f,"humidity":%d,"battery":%d}`,
+						i, time.Now().UnixMicro(), 21+rand.NormFloat64(), 40+rand.IntN(20), 50+i%50))
 				f.sent.Add(1)
 			}
 		})
@@ -135,7 +136,9 @@ func (f *fleet) run(rate int, length time.Duration) []time.Duration {
 
 // replay reads the readings since the last call over Kafka.
 func (f *fleet) replay() {
-	c, err := f.at.OpenKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{readingsName: {0: kgo.NewOffset().At(f.replayed)}}))
+	c, err := f.at.OpenKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		readingsName: {0: kgo.NewOffset().At(f.replayed)},
+	}))
 	harness.Must(f.b, err)
 	defer c.Close()
 

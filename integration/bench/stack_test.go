@@ -94,7 +94,8 @@ func startPeerStack(b *testing.B) *stack {
 	if *rabbitMQ == "" || *kafkaPrefix == "" || *bridge == "" {
 		b.Fatal("needs -rabbitmq, -kafka and -bridge")
 	}
-	mosquitto := harness.StartMosquitto(b, "persistence true", "max_inflight_messages 0", "max_queued_messages 0", "log_type error")
+	mosquitto := harness.StartMosquitto(b, "persistence true",
+		"max_inflight_messages 0", "max_queued_messages 0", "log_type error")
 	rabbit := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: 1}).Nodes[0]
 	kafka := harness.StartKafkaCluster(b, harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: 1}).Nodes[0]
 
@@ -105,14 +106,24 @@ func startPeerStack(b *testing.B) *stack {
 		return err
 	})
 
-	copier := &harness.Process{Argv: []string{*bridge, "-mqtt", mosquitto.MQTT, "-amqp", rabbit.AMQP, "-kafka", kafka.Kafka, "-filter", "sensors/#", "-name", readingsName}}
+	copier := &harness.Process{
+		Argv: []string{
+			*bridge, "-mqtt", mosquitto.MQTT, "-amqp", rabbit.AMQP,
+			"-kafka", kafka.Kafka, "-filter", "sensors/#", "-name", readingsName,
+		},
+	}
 	copier.Ready = func() bool { return strings.Contains(copier.Output(), "subscribed") }
 	copier.KillOnCleanup(b)
 	harness.Must(b, copier.Start())
 
 	return &stack{
 		Addresses: harness.Addresses{MQTT: mosquitto.MQTT, AMQP: rabbit.AMQP, Kafka: kafka.Kafka},
-		parts:     []part{{results.Mosquitto, &mosquitto.Process}, {results.RabbitMQ, &rabbit.Process}, {results.Kafka, &kafka.Process}, {"Bridge", copier}},
+		parts: []part{
+			{results.Mosquitto, &mosquitto.Process},
+			{results.RabbitMQ, &rabbit.Process},
+			{results.Kafka, &kafka.Process},
+			{"Bridge", copier},
+		},
 	}
 }
 

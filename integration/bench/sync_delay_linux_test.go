@@ -50,7 +50,8 @@ func delaySyncs(delay time.Duration) error {
 	go func() { // ends with the process, like the filter
 		for {
 			var call seccompNotification
-			if _, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&call))); errno == 0 {
+			if _, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV,
+				uintptr(unsafe.Pointer(&call))); errno == 0 {
 				go continueAfter(delay, listener, call.id)
 			}
 		}
@@ -65,5 +66,6 @@ func continueAfter(delay time.Duration, listener uintptr, id uint64) {
 	}
 
 	response := seccompResponse{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-	_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&response))) // the caller may have ended
+	// the caller may have ended
+	_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&response)))
 }

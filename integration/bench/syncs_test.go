@@ -71,7 +71,9 @@ func BenchmarkSyncs(b *testing.B) {
 				}
 
 				slices.Sort(times)
-				record(b, row.title, clusters[i].name, results.Figures{results.Syncs: times[repetitions/4].Seconds() / syncDelay.Seconds()})
+				record(b, row.title, clusters[i].name, results.Figures{
+					results.Syncs: times[repetitions/4].Seconds() / syncDelay.Seconds(),
+				})
 			})
 		})
 	}

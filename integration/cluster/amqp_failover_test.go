@@ -94,7 +94,10 @@ func (k *amqpClient) publish(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
 		window <- struct{}{}
 		body := fmt.Sprintf("%d-%d", k.node.ID, i)
-		confirm, err := k.pub.PublishWithDeferredConfirm("", "work", true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(body)})
+		confirm, err := k.pub.PublishWithDeferredConfirm("", "work", true, false, amqp.Publishing{
+			DeliveryMode: amqp.Persistent,
+			Body:         []byte(body),
+		})
 		if err != nil {
 			if !k.doomed.Load() {
 				k.t.Errorf("node %d: publish: %v", k.node.ID, err)
@@ -244,7 +247,8 @@ func consumed(t *testing.T, clients []*amqpClient, seen *sync.Map) {
 					return true
 				}
 				if !progresses() {
-					t.Errorf("%s was confirmed, and is lost: no new message arrived for %v after %d", body, recoveryTimeout, distinct)
+					t.Errorf("%s was confirmed, and is lost: no new message arrived for %v after %d",
+						body, recoveryTimeout, distinct)
 					return false
 				}
 				pause(context.Background(), 10*time.Millisecond)

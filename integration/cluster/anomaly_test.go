@@ -140,7 +140,10 @@ func TestPoisonAcrossNodes(t *testing.T) {
 	conn, err := dialAMQP(a.c.Nodes[0])
 	harness.Must(t, err)
 	_, err = conn.ch.QueueDeclare("poison", true, false, false, false, amqp.Table{
-		"x-queue-type": "quorum", "x-delivery-limit": 6, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead",
+		"x-queue-type":              "quorum",
+		"x-delivery-limit":          6,
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "dead",
 	})
 	harness.Must(t, err)
 	harness.Declare(t, conn.ch, "dead")

@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-var otherArchitecture = flag.String("other-architecture", "", "command that runs this program on another architecture, for TestTwoArchitecturesFormOneCluster")
+var otherArchitecture = flag.String("other-architecture", "",
+	"command that runs this program on another architecture, for TestTwoArchitecturesFormOneCluster")
 
 // emulatedTimeout replaces recoveryTimeout for nodes that run in an emulator.
 const emulatedTimeout = 2 * time.Minute
@@ -69,7 +70,11 @@ func (l *load) startLight() {
 	l.pace = 500 * time.Millisecond
 
 	type clients map[string]func(context.Context, *client)
-	for name, run := range (clients{"amqp-publisher": l.publishAMQP, "mqtt-publisher": l.publishMQTT, "kafka-producer": l.produceKafka}) {
+	for name, run := range (clients{
+		"amqp-publisher": l.publishAMQP,
+		"mqtt-publisher": l.publishMQTT,
+		"kafka-producer": l.produceKafka,
+	}) {
 		c := l.client(name)
 		l.publishers.Go(func() { run(publishing, c) })
 	}

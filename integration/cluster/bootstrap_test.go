@@ -71,7 +71,8 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 	for _, n := range empty {
 		go func() { // like a supervisor, which restarts a node that was refused
 			err := n.Run()
-			for err != nil && strings.Contains(err.Error(), "is a member with another data directory") && t.Context().Err() == nil {
+			for err != nil && strings.Contains(err.Error(), "is a member with another data directory") &&
+				t.Context().Err() == nil {
 				err = n.Run()
 			}
 			started <- err
@@ -80,7 +81,8 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 	for _, n := range empty {
 		wait.For(wait.Within(t, recoveryTimeout), "the empty node has met the survivor", func() bool {
 			log, _ := os.ReadFile(n.Logs) // it may not exist yet
-			return strings.Contains(string(log), "has met a member") || strings.Contains(string(log), "is a member with another data directory")
+			return strings.Contains(string(log), "has met a member") ||
+				strings.Contains(string(log), "is a member with another data directory")
 		})
 	}
 	_, err := survivor.Stop()
@@ -90,7 +92,8 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 		t.Fatalf("an empty node stopped waiting while the survivor was down; error: %v", err)
 	case <-time.After(6 * time.Second): // twice as long as a first seed waits for the other seeds
 	}
-	if out, err := exec.Command(harness.Binary(t), "recover", "--data", survivor.Dir, "--force-new-cluster", "--yes").CombinedOutput(); err != nil {
+	if out, err := exec.Command(harness.Binary(t), "recover", "--data", survivor.Dir,
+		"--force-new-cluster", "--yes").CombinedOutput(); err != nil {
 		t.Fatalf("trivium recover: %v\n%s", err, out)
 	}
 	harness.Must(t, survivor.Run())

@@ -73,7 +73,13 @@ func TestChaos(t *testing.T) {
 		left -= length
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TEST_SEED=%d", s+round)
-			a := newSplittingCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1, Args: smallFlushes}, s+round)
+			a := newSplittingCluster(t, harness.ClusterConfig{
+				Nodes:        3,
+				Network:      true,
+				Faults:       true,
+				LoseUnsynced: (s+round)%2 == 1,
+				Args:         smallFlushes,
+			}, s+round)
 			produceBulk(t, a.nodes(), 0, bulkRecords)
 			a.checksStatus = true
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)

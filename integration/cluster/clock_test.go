@@ -18,7 +18,11 @@ import (
 // transfers.
 func TestClockJumps(t *testing.T) {
 	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
+	a := &testCluster{
+		t:   t,
+		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
+		rng: rand.New(rand.NewPCG(11, 1)),
+	}
 	a.waitHealthy()
 	c := openAMQP(t, a.leader(), true)
 	declare := func(queue string, ttl int) {
@@ -72,11 +76,17 @@ type clockClient struct {
 func openClockClient(t *testing.T, n *harness.Node) clockClient {
 	t.Helper()
 	c := clockClient{t, openAMQP(t, n, true).ch}
-	for queue, args := range map[string]amqp.Table{"long": {"x-message-ttl": 600_000}, "short": {"x-message-ttl": 1000}, "own": nil, "delayed": nil} {
+	for queue, args := range map[string]amqp.Table{
+		"long":    {"x-message-ttl": 600_000},
+		"short":   {"x-message-ttl": 1000},
+		"own":     nil,
+		"delayed": nil,
+	} {
 		_, err := c.ch.QueueDeclare(queue, true, false, false, false, args)
 		harness.Must(t, err)
 	}
-	harness.Must(t, c.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	harness.Must(t, c.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "fanout"}))
 	harness.Must(t, c.ch.QueueBind("delayed", "", "later", false, nil))
 	return c
 }
@@ -88,7 +98,10 @@ func (c clockClient) publish(queue, expiration string) {
 
 func (c clockClient) delay(milliseconds int) {
 	c.t.Helper()
-	harness.PublishConfirmed(c.t, c.ch, "later", "", amqp.Publishing{DeliveryMode: amqp.Persistent, Headers: amqp.Table{"x-delay": milliseconds}})
+	harness.PublishConfirmed(c.t, c.ch, "later", "", amqp.Publishing{
+		DeliveryMode: amqp.Persistent,
+		Headers:      amqp.Table{"x-delay": milliseconds},
+	})
 }
 
 func (c clockClient) count(queue string) int {
@@ -139,7 +152,11 @@ func TestSingleNodeFollowsCorrectedClock(t *testing.T) {
 
 func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
 	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
+	a := &testCluster{
+		t:   t,
+		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
+		rng: rand.New(rand.NewPCG(11, 1)),
+	}
 	a.waitHealthy()
 	leader, follower := a.leader(), a.follower()
 	c := openClockClient(t, follower)

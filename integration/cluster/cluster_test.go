@@ -88,7 +88,8 @@ func (a *testCluster) inject(n nemesis) {
 	a.waitHealthy()
 	a.l.waitProgress(recoveryTimeout)
 	after := a.l.work.Counts()
-	a.t.Logf("%s %-30s (group %d) %5.1f s, healed after %4.1f s; %d confirmed, %d unknown", begin.Format(time.TimeOnly), n.name, a.aim, broken.Seconds(),
+	a.t.Logf("%s %-30s (group %d) %5.1f s, healed after %4.1f s; %d confirmed, %d unknown",
+		begin.Format(time.TimeOnly), n.name, a.aim, broken.Seconds(),
 		(time.Since(begin) - broken).Seconds(), after.Confirmed-before.Confirmed, after.Unknown-before.Unknown)
 }
 

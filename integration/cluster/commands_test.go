@@ -16,7 +16,8 @@ import (
 // command runs one of our own commands against a node, as its administrator.
 func command(t *testing.T, n *harness.Node, line string) (out string, code int) {
 	t.Helper()
-	args := append(strings.Fields(line), "--url", "http://"+n.HTTP, "--user", harness.ClusterUser, "--password", harness.ClusterPassword)
+	args := append(strings.Fields(line), "--url", "http://"+n.HTTP,
+		"--user", harness.ClusterUser, "--password", harness.ClusterPassword)
 	cmd := exec.Command(harness.Binary(t), args...)
 	cmd.Env = os.Environ()
 	said, err := cmd.CombinedOutput()

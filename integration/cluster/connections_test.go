@@ -30,8 +30,14 @@ func dialRaw(t *testing.T, addr string, hello string) net.Conn {
 // connectPacket is MQTT 5's CONNECT of a client.
 func connectPacket(id string) string {
 	req := wiretest.ConnectRequest{
-		Version: wire.V5, ClientID: id, Clean: true, KeepAlive: 60,
-		HasUser: true, User: harness.ClusterUser, HasPassword: true, Password: []byte(harness.ClusterPassword),
+		Version:     wire.V5,
+		ClientID:    id,
+		Clean:       true,
+		KeepAlive:   60,
+		HasUser:     true,
+		User:        harness.ClusterUser,
+		HasPassword: true,
+		Password:    []byte(harness.ClusterPassword),
 	}
 	return string(req.Append(nil))
 }
@@ -58,7 +64,8 @@ func TestDisconnectReasonIsDelivered(t *testing.T) {
 			second := dialRaw(t, n.MQTT, connectPacket(id))
 			said, err := io.ReadAll(first)
 			if !strings.Contains(string(said), "session taken over") {
-				t.Errorf("node %d: last bytes = %q, %v; want a session takeover DISCONNECT", n.ID, said[max(len(said)-100, 0):], err)
+				t.Errorf("node %d: last bytes = %q, %v; want a session takeover DISCONNECT",
+					n.ID, said[max(len(said)-100, 0):], err)
 			}
 			_, _ = first.Close(), second.Close()
 			<-flooding

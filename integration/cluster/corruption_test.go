@@ -37,7 +37,8 @@ func bulk(n int) []byte {
 // produceBulk appends the records from to to of the topic bulk.
 func produceBulk(t *testing.T, nodes []*harness.Node, from, to int) {
 	t.Helper()
-	c, err := kafkaClient(nodes, kgo.DefaultProduceTopic("bulk"), kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	c, err := kafkaClient(nodes, kgo.DefaultProduceTopic("bulk"),
+		kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	harness.Must(t, err)
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

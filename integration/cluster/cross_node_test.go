@@ -157,20 +157,21 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 		for i, n := range c.Nodes {
 			one, err := kafkaClient([]*harness.Node{n})
 			harness.Must(t, err)
-			wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node %d tells a leader of a later epoch than %d", n.ID, last), func() bool {
-				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-				defer cancel()
-				list, err := kadm.NewClient(one).ListTopics(ctx, topic)
-				if err != nil || list[topic].Err != nil {
-					return false
-				}
-				p := list[topic].Partitions[0]
-				if i > 0 && (p.Leader != leader || p.LeaderEpoch != epoch) {
-					return false
-				}
-				leader, epoch = p.Leader, p.LeaderEpoch
-				return p.Err == nil && leader > 0 && epoch > last
-			})
+			wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node %d tells a leader of a later epoch than %d", n.ID, last),
+				func() bool {
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+					defer cancel()
+					list, err := kadm.NewClient(one).ListTopics(ctx, topic)
+					if err != nil || list[topic].Err != nil {
+						return false
+					}
+					p := list[topic].Partitions[0]
+					if i > 0 && (p.Leader != leader || p.LeaderEpoch != epoch) {
+						return false
+					}
+					leader, epoch = p.Leader, p.LeaderEpoch
+					return p.Err == nil && leader > 0 && epoch > last
+				})
 			one.Close()
 		}
 		return leader, epoch

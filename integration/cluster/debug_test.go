@@ -39,7 +39,8 @@ func TestTraceCommandShowsAClientOfAnotherNode(t *testing.T) {
 			t.Fatalf("exit code: got %d, want 0:\n%.2000s", code, out)
 		}
 		return strings.Contains(out, `mqtt client "pump-1", user "`+harness.ClusterUser+`", tenant "/", node 3`) &&
-			strings.Contains(out, `-> PUBLISH topic="dev/1" qos=1`) && strings.Contains(out, `payload="reading"`) && strings.Contains(out, "<- PUBACK id=")
+			strings.Contains(out, `-> PUBLISH topic="dev/1" qos=1`) &&
+			strings.Contains(out, `payload="reading"`) && strings.Contains(out, "<- PUBACK id=")
 	})
 }
 
@@ -74,10 +75,14 @@ func readBundle(t *testing.T, name string) map[string]string {
 
 func TestDebugBundleHasAllNodesAndNoSecrets(t *testing.T) {
 	const secret = "s3cr3t"
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Args: []string{
-		"--log-level", "debug", "--auth-http-user-path", "http://127.0.0.1:1/user?key=" + secret,
-		"--auth-http-vhost-path", "http://127.0.0.1:1/v", "--auth-http-resource-path", "http://127.0.0.1:1/r", "--auth-http-topic-path", "http://127.0.0.1:1/t",
-	}})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes: 3,
+		Args: []string{
+			"--log-level", "debug", "--auth-http-user-path", "http://127.0.0.1:1/user?key=" + secret,
+			"--auth-http-vhost-path", "http://127.0.0.1:1/v", "--auth-http-resource-path", "http://127.0.0.1:1/r",
+			"--auth-http-topic-path", "http://127.0.0.1:1/t",
+		},
+	})
 	asked := c.Nodes[0]
 	asked.API().Must(t, "PUT", "users/watcher", `{"password": "`+secret+`", "tags": "monitoring"}`)
 	asked.API().Must(t, "PUT", "queues/%2F/orders", `{"durable": true}`)
@@ -105,10 +110,21 @@ func TestDebugBundleHasAllNodesAndNoSecrets(t *testing.T) {
 		}
 	}
 	collect("3", map[string]string{
-		"status/cluster.json": "replicas", "status/queues.json": "orders", "node-1/process.txt": "version", "node-2/config.yaml": "id: 2",
-		"node-2/metrics.txt": "trivium_ready", "node-3/log.txt": "startup complete", "node-3/goroutines.txt": "raft", "node-3/cpu.pprof": "cpu", "node-3/heap.pprof": "inuse_space",
+		"status/cluster.json":   "replicas",
+		"status/queues.json":    "orders",
+		"node-1/process.txt":    "version",
+		"node-2/config.yaml":    "id: 2",
+		"node-2/metrics.txt":    "trivium_ready",
+		"node-3/log.txt":        "startup complete",
+		"node-3/goroutines.txt": "raft",
+		"node-3/cpu.pprof":      "cpu",
+		"node-3/heap.pprof":     "inuse_space",
 	})
 	c.Nodes[1].Kill()
 	c.Nodes[2].Kill()
-	collect("1", map[string]string{"status/cluster.json": "replicas", "node-1/log.txt": "startup complete", "errors.txt": "node 3"})
+	collect("1", map[string]string{
+		"status/cluster.json": "replicas",
+		"node-1/log.txt":      "startup complete",
+		"errors.txt":          "node 3",
+	})
 }

@@ -52,7 +52,8 @@ func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 		inside = append(inside, n.Kafka)
 		outside = append(outside, "localhost:"+strconv.Itoa(n.ID))
 		n.Args = []string{
-			"--kafka-external-listen", external.Kafka, "--kafka-external-advertise", outside[n.ID-1], "--kafka-external-tls", "--tls-cert", cert, "--tls-key", key,
+			"--kafka-external-listen", external.Kafka, "--kafka-external-advertise", outside[n.ID-1],
+			"--kafka-external-tls", "--tls-cert", cert, "--tls-key", key,
 		}
 		n.Kill()
 	}
@@ -76,7 +77,8 @@ func TestShrinkRemovesNodesThatReturnOnlyAsNewInstances(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 4, DataGroups: 1, Args: []string{"--cluster-instance", "first"}})
 	stays, surplus := c.Nodes[0], c.Nodes[2:]
 	for size, passes := range map[string]bool{"4": true, "3": false} { // a refused login matters only if nodes must go
-		cmd := exec.Command(harness.Binary(t), "cluster", "shrink", size, "--if-reachable", "--url", "http://"+stays.HTTP, "--user", harness.ClusterUser, "--password", "wrong")
+		cmd := exec.Command(harness.Binary(t), "cluster", "shrink", size,
+			"--if-reachable", "--url", "http://"+stays.HTTP, "--user", harness.ClusterUser, "--password", "wrong")
 		if out, err := cmd.CombinedOutput(); (err == nil) != passes {
 			t.Errorf("shrink to %s with a wrong password: got %q and error %v, want success: %t", size, out, err, passes)
 		}

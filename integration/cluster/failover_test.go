@@ -151,7 +151,10 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 	harness.Must(t, err)
 	defer socket.Close()
 	idle := &pausableConn{Conn: socket}
-	conn, err := amqp.Open(idle, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}}})
+	conn, err := amqp.Open(idle, amqp.Config{
+		Vhost: "/",
+		SASL:  []amqp.Authentication{&amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}},
+	})
 	harness.Must(t, err)
 	ch, err := conn.Channel()
 	harness.Must(t, err)
@@ -187,7 +190,10 @@ type waiter struct {
 func (w *waiter) run(ctx context.Context, t *testing.T) {
 	for ctx.Err() == nil {
 		w.since.Store(time.Now().UnixNano())
-		one, err := w.c.ch.PublishWithDeferredConfirm("", w.queue, false, false, amqp.Publishing{Body: []byte("m"), DeliveryMode: amqp.Persistent})
+		one, err := w.c.ch.PublishWithDeferredConfirm("", w.queue, false, false, amqp.Publishing{
+			Body:         []byte("m"),
+			DeliveryMode: amqp.Persistent,
+		})
 		if err != nil {
 			t.Errorf("publish: %v", err)
 			return
@@ -275,7 +281,9 @@ func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
 	_, err := a.c.NextLeader(victim, ledgerTimeout)
 	harness.Must(t, err)
 	wait.For(wait.Within(t, ledgerTimeout), "changes stop waiting for the slow node", func() bool {
-		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool { return strings.Contains(n.Output(), "node has a slow disk") })
+		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool {
+			return strings.Contains(n.Output(), "node has a slow disk")
+		})
 	})
 	a.hold(12 * time.Second) // longer than cluster.node_timeout
 	harness.Must(t, victim.ClearFaults())

@@ -82,7 +82,12 @@ func TestConnectionsShowTheirNode(t *testing.T) {
 // The clients of a leader that is cut off for less than the node timeout only wait. Their publishes
 // are stored once when the partition heals.
 func TestClientsOfLeaderCutOff(t *testing.T) {
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, DataGroups: 1, Args: []string{"--cluster-node-timeout", "20s"}})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:      3,
+		Network:    true,
+		DataGroups: 1,
+		Args:       []string{"--cluster-node-timeout", "20s"},
+	})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	last, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)

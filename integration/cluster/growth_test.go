@@ -92,7 +92,9 @@ func TestBalancingOutlastsElections(t *testing.T) {
 	requireNemeses(t)
 	g := ledger.StartGrowth(t, ledger.Fill{Queues: 60, Sessions: 240, Messages: 2, Size: 100})
 	g.Resize(2)
-	wait.Contains(t, "the status", `"step":`, func() string { return g.Cluster.Nodes[0].API().Must(t, "GET", "/api/cluster", nil) })
+	wait.Contains(t, "the status", `"step":`, func() string {
+		return g.Cluster.Nodes[0].API().Must(t, "GET", "/api/cluster", nil)
+	})
 
 	for _, n := range g.Cluster.Nodes {
 		harness.Must(t, n.Pause())
@@ -151,7 +153,8 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 	group, err := first.QueueGroup("hot")
 	harness.Must(t, err)
 	pinned := amqp.Table{"x-data-group": int32(group)}
-	if _, err := openAMQP(t, first, false).ch.QueueDeclare("pinned", true, false, false, false, pinned); !answered(err, amqp.PreconditionFailed) {
+	if _, err := openAMQP(t, first, false).ch.QueueDeclare("pinned", true,
+		false, false, false, pinned); !answered(err, amqp.PreconditionFailed) {
 		t.Errorf("declare in the group of an isolated queue: got %v, want 406", err)
 	}
 	_, err = ch.QueueDelete("hot", false, false, false)

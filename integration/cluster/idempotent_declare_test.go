@@ -56,7 +56,11 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 }
 
 func newNetworkCluster(t *testing.T, seed uint64) *testCluster {
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true}), rng: rand.New(rand.NewPCG(seed, 0))}
+	a := &testCluster{
+		t:   t,
+		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true}),
+		rng: rand.New(rand.NewPCG(seed, 0)),
+	}
 	a.waitHealthy()
 	return a
 }
@@ -81,7 +85,14 @@ type retriedOp struct {
 
 // newRetriedOp connects the two clients.
 func (a *testCluster) newRetriedOp(deletes bool, mine, theirs *harness.Node) *retriedOp {
-	o := &retriedOp{t: a.t, deletes: deletes, queue: harness.Name("once"), mine: dialLongHeartbeat(a.t, mine), theirs: dialLongHeartbeat(a.t, theirs), done: make(chan error, 1)}
+	o := &retriedOp{
+		t:       a.t,
+		deletes: deletes,
+		queue:   harness.Name("once"),
+		mine:    dialLongHeartbeat(a.t, mine),
+		theirs:  dialLongHeartbeat(a.t, theirs),
+		done:    make(chan error, 1),
+	}
 	if deletes {
 		harness.Declare(a.t, o.mine.ch, o.queue)
 	}
@@ -126,7 +137,10 @@ func (o *retriedOp) undo() {
 		return
 	}
 	harness.Declare(o.t, o.theirs.ch, o.queue)
-	confirm, err := o.theirs.ch.PublishWithDeferredConfirm("", o.queue, false, false, amqp.Publishing{Body: []byte("theirs"), DeliveryMode: amqp.Persistent})
+	confirm, err := o.theirs.ch.PublishWithDeferredConfirm("", o.queue, false, false, amqp.Publishing{
+		Body:         []byte("theirs"),
+		DeliveryMode: amqp.Persistent,
+	})
 	harness.Must(o.t, err)
 	if !confirm.Wait() {
 		o.t.Fatal("the publish is not confirmed")

@@ -91,7 +91,10 @@ func publishMany(t *testing.T, n *harness.Node) {
 	c := openAMQP(t, n, true)
 	var last []*amqp.DeferredConfirmation
 	for i := range restQueues {
-		d, err := c.ch.PublishWithDeferredConfirm("", restQueue(i), true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")})
+		d, err := c.ch.PublishWithDeferredConfirm("", restQueue(i), true, false, amqp.Publishing{
+			DeliveryMode: amqp.Persistent,
+			Body:         []byte("x"),
+		})
 		harness.Must(t, err)
 		last = append(last, d)
 	}

@@ -25,8 +25,12 @@ func TestConsumerProtocolSurvivesCoordinatorFailover(t *testing.T) {
 	const group = "readers"
 	configured := askKafka[*kmsg.IncrementalAlterConfigsResponse](k, k.c.Nodes[0], &kmsg.IncrementalAlterConfigsRequest{
 		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "consumer.heartbeat.interval.ms", Value: new("200")}},
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+			ResourceName: group,
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{
+				Name:  "consumer.heartbeat.interval.ms",
+				Value: new("200"),
+			}},
 		}},
 	})
 	harness.Must(t, kerr.ErrorForCode(configured.Resources[0].ErrorCode))
@@ -94,7 +98,9 @@ func (k *kafkaNodes) replicaCounts() {
 	topic, n := "counted", k.c.Nodes[0]
 	expect := func(after string, want int) {
 		k.t.Helper()
-		meta := askKafka[*kmsg.MetadataResponse](k, k.c.Nodes[1], &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
+		meta := askKafka[*kmsg.MetadataResponse](k, k.c.Nodes[1], &kmsg.MetadataRequest{
+			Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}},
+		})
 		for _, p := range meta.Topics[0].Partitions {
 			if len(p.Replicas) != want || !slices.Contains(p.Replicas, p.Leader) {
 				k.t.Errorf("after %s: got replicas %v with leader %d, want %d that include it", after, p.Replicas, p.Leader, want)
@@ -112,7 +118,11 @@ func (k *kafkaNodes) replicaCounts() {
 		return askKafka[*kmsg.AlterPartitionAssignmentsResponse](k, n, &kmsg.AlterPartitionAssignmentsRequest{
 			AllowReplicationFactorChange: true,
 			Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{
-				Topic: topic, Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: 0, Replicas: replicas}, {Partition: 1, Replicas: replicas}},
+				Topic: topic,
+				Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{
+					{Partition: 0, Replicas: replicas},
+					{Partition: 1, Replicas: replicas},
+				},
 			}},
 		}).Topics[0].Partitions[0].ErrorCode
 	}
@@ -124,7 +134,9 @@ func (k *kafkaNodes) replicaCounts() {
 				refused++
 				continue
 			}
-			meta := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
+			meta := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{
+				Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}},
+			})
 			if got := meta.Topics[0].Partitions[0].Replicas; len(got) != len(replicas) || got[0] != replicas[0] {
 				k.t.Errorf("after a reassignment to %v: got replicas %v", replicas, got)
 			}

@@ -100,7 +100,8 @@ func TestKafkaCoordinators(t *testing.T) {
 		want := k.misdirected(coordinator, group+"-direct", "t", id)
 		others := k.others(coordinator)
 		for _, n := range others {
-			if got := k.misdirected(n, fmt.Sprint(group, "-", n.ID), "t", id); !maps.Equal(got, want) || got["join"] != kerr.MemberIDRequired.Code {
+			if got := k.misdirected(n, fmt.Sprint(group, "-", n.ID), "t", id); !maps.Equal(got, want) ||
+				got["join"] != kerr.MemberIDRequired.Code {
 				t.Errorf("error codes of node %d: got %v, want those of the coordinator, %v", n.ID, got, want)
 			}
 		}
@@ -156,7 +157,13 @@ type stream struct {
 func newStream(k *kafkaNodes, topic string, partitions int32) *stream {
 	k.t.Helper()
 	k.topic(k.c.Nodes[0], topic, partitions)
-	return &stream{k: k, topic: topic, wrote: make([]atomic.Int64, partitions), next: make([]int64, partitions), kept: make([]int64, partitions)}
+	return &stream{
+		k:     k,
+		topic: topic,
+		wrote: make([]atomic.Int64, partitions),
+		next:  make([]int64, partitions),
+		kept:  make([]int64, partitions),
+	}
 }
 
 // write produces until ctx is done and then flushes.
@@ -289,8 +296,10 @@ func (s *stream) complete() {
 func (s *stream) member(group string, opts ...kgo.Opt) *kgo.Client {
 	s.k.t.Helper()
 	return s.k.client(s.k.c.Nodes, append([]kgo.Opt{
-		kgo.ConsumerGroup(group), kgo.ConsumeTopics(s.topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(),
-		kgo.HeartbeatInterval(300 * time.Millisecond), kgo.SessionTimeout(6 * time.Second), kgo.AutoCommitInterval(200 * time.Millisecond),
+		kgo.ConsumerGroup(group), kgo.ConsumeTopics(s.topic),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(),
+		kgo.HeartbeatInterval(300 * time.Millisecond), kgo.SessionTimeout(6 * time.Second),
+		kgo.AutoCommitInterval(200 * time.Millisecond),
 	}, opts...)...)
 }
 
@@ -300,7 +309,8 @@ func (s *stream) shared(group string, members int) {
 	wait.For(wait.Within(s.k.t, recoveryTimeout), fmt.Sprintf("%d members share the partitions", members), func() bool {
 		groups, err := s.k.adm.DescribeGroups(s.k.ctx, group)
 		g := groups[group]
-		return err == nil && g.Err == nil && g.State == "Stable" && len(g.Members) == members && len(g.AssignedPartitions()[s.topic]) == len(s.wrote)
+		return err == nil && g.Err == nil && g.State == "Stable" &&
+			len(g.Members) == members && len(g.AssignedPartitions()[s.topic]) == len(s.wrote)
 	})
 }
 

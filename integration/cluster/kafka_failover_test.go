@@ -87,7 +87,8 @@ func (w *kafkaConn) checkMetadata(topic string, partitions int) {
 	metadata := kmsg.NewPtrMetadataRequest()
 	metadata.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	answer := exchange[*kmsg.MetadataResponse](w, metadata, 12)
-	if len(answer.Brokers) != 3 || len(answer.Topics) != 1 || answer.Topics[0].ErrorCode != 0 || len(answer.Topics[0].Partitions) != partitions {
+	if len(answer.Brokers) != 3 || len(answer.Topics) != 1 ||
+		answer.Topics[0].ErrorCode != 0 || len(answer.Topics[0].Partitions) != partitions {
 		w.t.Errorf("node %d: unexpected metadata %+v", w.node.ID, answer)
 	}
 }
@@ -157,7 +158,9 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 		reads.Go(func() { s.read(reading, m) })
 	}
 	s.shared(group, 3)
-	producer := k.client(k.c.Nodes, append(patient, failOnDisconnect(t, "the producer"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond))...)
+	producer := k.client(k.c.Nodes,
+		append(patient, failOnDisconnect(t, "the producer"),
+			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond))...)
 	writing.Go(func() { s.write(ctx, producer) })
 	s.waitProgress()
 	begun := generations(members)
@@ -193,7 +196,8 @@ func TestLibrdkafkaDuringLeaderTransfers(t *testing.T) {
 			pause(moving, 500*time.Millisecond)
 		}
 	})
-	out := harness.Client(t, 2*recoveryTimeout, harness.Python, "confluent_transfers.py", k.c.Nodes[0].Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
+	out := harness.Client(t, 2*recoveryTimeout, harness.Python, "confluent_transfers.py",
+		k.c.Nodes[0].Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
 		strconv.Itoa(partitions), strconv.Itoa(seconds))
 	over()
 	moves.Wait()
@@ -259,8 +263,9 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 			harness.Must(t, leader.Run())
 		}
 	})
-	out := harness.Client(t, 4*recoveryTimeout, slices.Concat([]string{harness.Python, "confluent_kills.py", strings.Join(seeds, ","),
-		harness.ClusterUser, harness.ClusterPassword}, topics, []string{"9", "25"})...)
+	out := harness.Client(t, 4*recoveryTimeout,
+		slices.Concat([]string{harness.Python, "confluent_kills.py", strings.Join(seeds, ","),
+			harness.ClusterUser, harness.ClusterPassword}, topics, []string{"9", "25"})...)
 	over()
 	faults.Wait()
 	if !strings.HasPrefix(out, "ok ") {
@@ -288,10 +293,13 @@ func TestKafkaOverCuts(t *testing.T) {
 		begin := time.Now()
 		for _, n := range k.others(lonely) {
 			for topic, id := range k.probes {
-				wait.For(wait.Within(t, recoveryTimeout), "the others write to "+topic, func() bool { return k.accepts(n, topic, id) })
+				wait.For(wait.Within(t, recoveryTimeout), "the others write to "+topic, func() bool {
+					return k.accepts(n, topic, id)
+				})
 			}
 		}
-		t.Logf("the others write %v after node %d, coordinating: %v, was cut off", time.Since(begin).Round(time.Millisecond), lonely.ID, leads)
+		t.Logf("the others write %v after node %d, coordinating: %v, was cut off",
+			time.Since(begin).Round(time.Millisecond), lonely.ID, leads)
 		pause(k.ctx, 5*time.Second)
 		k.c.Net.Heal()
 	})

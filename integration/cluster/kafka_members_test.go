@@ -23,7 +23,12 @@ func failOnRevoke(t *testing.T, watched *atomic.Bool) []kgo.Opt {
 			}
 		}
 	}
-	return []kgo.Opt{kgo.OnPartitionsRevoked(gone("to give up")), kgo.OnPartitionsLost(gone("lost")), kgo.SessionTimeout(30 * time.Second), harness.RetryRefusedDials()}
+	return []kgo.Opt{
+		kgo.OnPartitionsRevoked(gone("to give up")),
+		kgo.OnPartitionsLost(gone("lost")),
+		kgo.SessionTimeout(30 * time.Second),
+		harness.RetryRefusedDials(),
+	}
 }
 
 // reached waits until the nodes answer the client, which may not have noticed yet that it has lost its
@@ -72,7 +77,8 @@ func TestKafkaMembersStay(t *testing.T) {
 		s.waitCommitted(group)
 		commits := time.Since(begin)
 		s.waitProgress()
-		t.Logf("%s: it commits again after %v, all is read after %v", what, commits.Round(time.Millisecond), time.Since(begin).Round(time.Millisecond))
+		t.Logf("%s: it commits again after %v, all is read after %v",
+			what, commits.Round(time.Millisecond), time.Since(begin).Round(time.Millisecond))
 		if now := generations(members); now != begun {
 			t.Errorf("%s: the group is at %s, was at %s", what, now, begun)
 		}

@@ -140,7 +140,13 @@ func (k *kafkaNodes) topic(n *harness.Node, name string, partitions int32) (id [
 }
 
 // produceAt stores a batch through a node.
-func (k *kafkaNodes) produceAt(n *harness.Node, topic string, id [16]byte, partition int32, records ...record.Record) kmsg.ProduceResponseTopicPartition {
+func (k *kafkaNodes) produceAt(
+	n *harness.Node,
+	topic string,
+	id [16]byte,
+	partition int32,
+	records ...record.Record,
+) kmsg.ProduceResponseTopicPartition {
 	k.t.Helper()
 	return askKafka[*kmsg.ProduceResponse](k, n, produceRequest(topic, id, partition, records...)).Topics[0].Partitions[0]
 }
@@ -189,7 +195,11 @@ func (k *kafkaNodes) fetchAt(n *harness.Node, topic string, id [16]byte, partiti
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	answer := askKafka[*kmsg.FetchResponse](k, n, q).Topics[0].Partitions[0]
-	out, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset, Topic: topic, Partition: partition}, &answer, kgo.DefaultDecompressor(), nil)
+	out, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
+		Offset:    offset,
+		Topic:     topic,
+		Partition: partition,
+	}, &answer, kgo.DefaultDecompressor(), nil)
 	return out
 }
 
@@ -242,7 +252,8 @@ func TestKafkaAtEveryNode(t *testing.T) {
 		name string
 		run  func(*kafkaNodes)
 	}{
-		{"leaders", (*kafkaNodes).spreadLeaders}, {"share", (*kafkaNodes).shareConsumers}, {"topic", (*kafkaNodes).topicLife}, {"ends", (*kafkaNodes).freshEnds},
+		{"leaders", (*kafkaNodes).spreadLeaders}, {"share", (*kafkaNodes).shareConsumers},
+		{"topic", (*kafkaNodes).topicLife}, {"ends", (*kafkaNodes).freshEnds},
 		{"groups", (*kafkaNodes).groupAdmin}, {"log", (*kafkaNodes).longLog}, {"replicas", (*kafkaNodes).replicaCounts},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -294,8 +305,12 @@ func (k *kafkaNodes) spreadLeaders() {
 func (k *kafkaNodes) shareConsumers() {
 	const group = "sharers"
 	_, err := k.cl.Request(k.ctx, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: group,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{
+			Name:  "share.auto.offset.reset",
+			Value: new("earliest"),
+		}},
 	}}})
 	harness.Must(k.t, err)
 	var topics []string
@@ -304,7 +319,8 @@ func (k *kafkaNodes) shareConsumers() {
 		topics = append(topics, topic)
 		k.produceAt(n, topic, k.topic(n, topic, 1), 0, record.Record{Value: []byte(topic)})
 	}
-	consumer := k.client(k.c.Nodes, kgo.ShareGroup(group), kgo.ConsumeTopics(topics...), kgo.FetchMaxWait(fetchWait*time.Millisecond))
+	consumer := k.client(k.c.Nodes, kgo.ShareGroup(group),
+		kgo.ConsumeTopics(topics...), kgo.FetchMaxWait(fetchWait*time.Millisecond))
 	var got []string
 	for len(got) < len(topics) {
 		fetches := consumer.PollFetches(k.ctx)
@@ -343,7 +359,8 @@ func (k *kafkaNodes) topicLife() {
 			}
 			for _, n := range k.c.Nodes {
 				got := k.readAt(n, topic, id, partition, 0, 3)
-				offsets := []int64{k.offsetAt(n, topic, partition, earliest), k.offsetAt(n, topic, partition, latest), k.offsetAt(n, topic, partition, 1500),
+				offsets := []int64{k.offsetAt(n, topic, partition, earliest),
+					k.offsetAt(n, topic, partition, latest), k.offsetAt(n, topic, partition, 1500),
 					k.offsetAt(n, topic, partition, 3001), k.offsetAt(n, topic, partition, newest)}
 				if strings.Join(got, ",") != "0 1000 a,1 3000 b,2 2000 c" || !slices.Equal(offsets, []int64{0, 3, 1, -1, 1}) {
 					k.t.Errorf("node %d: %v, offsets %v", n.ID, got, offsets)
@@ -374,7 +391,8 @@ func (k *kafkaNodes) freshEnds() {
 	id := k.topic(k.c.Nodes[0], topic, 1)
 	for i := range 60 {
 		at, other := k.c.Nodes[i%3], k.c.Nodes[(i+1+i/3%2)%3]
-		if stored := k.produceAt(at, topic, id, 0, record.Record{Value: fmt.Append(nil, i)}); stored.ErrorCode != 0 || stored.BaseOffset != int64(i) {
+		if stored := k.produceAt(at, topic, id, 0, record.Record{Value: fmt.Append(nil, i)}); stored.ErrorCode != 0 ||
+			stored.BaseOffset != int64(i) {
 			k.t.Fatalf("node %d: offset %d, not %d: %v", at.ID, stored.BaseOffset, i, kerr.ErrorForCode(stored.ErrorCode))
 		}
 		if end := k.offsetAt(other, topic, 0, latest); end != int64(i)+1 {
@@ -403,7 +421,8 @@ func (k *kafkaNodes) groupAdmin() {
 		harness.Must(k.t, err)
 		for _, group := range groups {
 			if _, ok := listed[group]; !ok || described[group].Err != nil || described[group].State != "Empty" {
-				k.t.Errorf("by node %d: %s listed: %v, described as %v, %v", n.ID, group, ok, described[group].State, described[group].Err)
+				k.t.Errorf("by node %d: %s listed: %v, described as %v, %v",
+					n.ID, group, ok, described[group].State, described[group].Err)
 			}
 		}
 		mine := groups[:4]
@@ -427,7 +446,8 @@ func (k *kafkaNodes) groupAdmin() {
 func (k *kafkaNodes) longLog() {
 	const topic, count, size = "long", 6000, 1024
 	id := k.topic(k.c.Nodes[0], topic, 1)
-	producer := k.client(k.c.Nodes, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10))
+	producer := k.client(k.c.Nodes, kgo.DefaultProduceTopic(topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10))
 	var records []*kgo.Record
 	for i := range count {
 		value := fmt.Sprint(i, " ")
@@ -445,7 +465,8 @@ func (k *kafkaNodes) longLog() {
 				k.t.Errorf("node %d: %d records from %d, not those of node 1", n.ID, len(got), from)
 			}
 			for i, line := range got {
-				if offset := from + int64(i); !strings.HasPrefix(line, fmt.Sprintf("%d %d %d x", offset, records[offset].Timestamp.UnixMilli(), offset)) {
+				if offset := from + int64(i); !strings.HasPrefix(line,
+					fmt.Sprintf("%d %d %d x", offset, records[offset].Timestamp.UnixMilli(), offset)) {
 					k.t.Fatalf("node %d: offset %d: %.40s", n.ID, offset, line)
 				}
 			}

@@ -86,7 +86,8 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	go func() { began <- c.ProduceSync(k.ctx, &kgo.Record{Topic: "t", Value: []byte("y")}).FirstErr() }()
 	metadata, topic := kmsg.NewPtrMetadataRequest(), "t"
 	metadata.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
-	if answer := exchange[*kmsg.MetadataResponse](w, metadata, 12).Topics[0].ErrorCode; answer == 0 || !kerr.IsRetriable(kerr.ErrorForCode(answer)) {
+	if answer := exchange[*kmsg.MetadataResponse](w, metadata, 12).Topics[0].ErrorCode; answer == 0 ||
+		!kerr.IsRetriable(kerr.ErrorForCode(answer)) {
 		t.Errorf("metadata = %v, want a retriable error", kerr.ErrorForCode(answer))
 	}
 	harness.Must(t, k.c.Nodes[1].Run())

@@ -76,8 +76,11 @@ func TestSpreadTopic(t *testing.T) {
 func (s *spreadTopic) waitLeaders() {
 	wait.For(wait.Within(s.t, recoveryTimeout), "each node leads two partitions", func() bool {
 		for _, n := range s.c.Nodes {
-			meta := askKafka[*kmsg.MetadataResponse](s.kafkaNodes, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new(spreadName)}}})
-			described := askKafka[*kmsg.DescribeTopicPartitionsResponse](s.kafkaNodes, n, kmsg.NewPtrDescribeTopicPartitionsRequest())
+			meta := askKafka[*kmsg.MetadataResponse](s.kafkaNodes, n, &kmsg.MetadataRequest{
+				Topics: []kmsg.MetadataRequestTopic{{Topic: new(spreadName)}},
+			})
+			described := askKafka[*kmsg.DescribeTopicPartitionsResponse](s.kafkaNodes, n,
+				kmsg.NewPtrDescribeTopicPartitionsRequest())
 			shown := listed[struct {
 				Partitions []struct{ Leader string } `json:"partition_details"`
 			}](s.t, n, "/api/topics/%2F/"+spreadName)
@@ -87,7 +90,8 @@ func (s *spreadTopic) waitLeaders() {
 			var leaders []int32
 			for i, p := range meta.Topics[0].Partitions {
 				d := described.Topics[0].Partitions[i]
-				if d.LeaderID != p.Leader || d.LeaderEpoch != p.LeaderEpoch || len(p.Replicas) != 3 || shown.Partitions[i].Leader != fmt.Sprint("trivium@", p.Leader) {
+				if d.LeaderID != p.Leader || d.LeaderEpoch != p.LeaderEpoch || len(p.Replicas) != 3 ||
+					shown.Partitions[i].Leader != fmt.Sprint("trivium@", p.Leader) {
 					return false
 				}
 				leaders = append(leaders, p.Leader)
@@ -106,7 +110,9 @@ func (s *spreadTopic) checkRefusals() {
 	t := s.t
 	configs, err := s.adm.DescribeTopicConfigs(s.ctx, spreadName)
 	harness.Must(t, err)
-	if !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool { return c.Key == "placement" && c.MaybeValue() == "spread" }) {
+	if !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool {
+		return c.Key == "placement" && c.MaybeValue() == "spread"
+	}) {
 		t.Errorf("configs = %v, want placement=spread", configs[0].Configs)
 	}
 	altered, err := s.adm.AlterTopicConfigs(s.ctx, []kadm.AlterConfig{{Name: "placement", Value: new("single")}}, spreadName)
@@ -120,7 +126,8 @@ func (s *spreadTopic) checkRefusals() {
 	ch, err := conn.Channel()
 	harness.Must(t, err)
 	_, err = ch.QueueDeclare(spreadName, true, false, false, false, amqp.Table{"x-max-length": 5})
-	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.PreconditionFailed || !strings.Contains(e.Reason, "placement=spread") {
+	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.PreconditionFailed ||
+		!strings.Contains(e.Reason, "placement=spread") {
 		t.Errorf("declare a length limit: got %v, want 406 with the setting", err)
 	}
 }
@@ -134,7 +141,10 @@ func (s *spreadTopic) produce(midway func()) {
 	results := make(chan error, spreadRound*s.partitions)
 	for i := range spreadRound {
 		for p := range s.partitions {
-			s.producer.Produce(s.ctx, &kgo.Record{Partition: p, Value: strconv.AppendInt(nil, s.end, 10)}, func(_ *kgo.Record, err error) { results <- err })
+			s.producer.Produce(s.ctx, &kgo.Record{
+				Partition: p,
+				Value:     strconv.AppendInt(nil, s.end, 10),
+			}, func(_ *kgo.Record, err error) { results <- err })
 		}
 		s.end++
 		if i == spreadRound/2 {
@@ -170,7 +180,8 @@ func (s *spreadTopic) checkListings(n *harness.Node) {
 	lag := int64(spreadRound * s.partitions)
 	wait.For(wait.Within(s.t, recoveryTimeout), "Kafka and HTTP report the lag of all partitions", func() bool {
 		lags, err := s.adm.Lag(s.ctx, "readers")
-		return err == nil && lags["readers"].Lag.Total() == lag && listed[struct{ Lag int64 }](s.t, n, "/api/kafka-groups/%2F/readers").Lag == lag
+		return err == nil && lags["readers"].Lag.Total() == lag &&
+			listed[struct{ Lag int64 }](s.t, n, "/api/kafka-groups/%2F/readers").Lag == lag
 	})
 	wait.For(wait.Within(s.t, recoveryTimeout), "the node has data in all partitions", func() bool {
 		dirs := askKafka[*kmsg.DescribeLogDirsResponse](s.kafkaNodes, n, kmsg.NewPtrDescribeLogDirsRequest()).Dirs
@@ -178,9 +189,11 @@ func (s *spreadTopic) checkListings(n *harness.Node) {
 			return false
 		}
 		parts := dirs[0].Topics[0].Partitions
-		return len(parts) == int(s.partitions) && !slices.ContainsFunc(parts, func(p kmsg.DescribeLogDirsResponseDirTopicPartition) bool { return p.Size == 0 })
+		return len(parts) == int(s.partitions) &&
+			!slices.ContainsFunc(parts, func(p kmsg.DescribeLogDirsResponseDirTopicPartition) bool { return p.Size == 0 })
 	})
-	browsed := listed[struct{ Messages []struct{} }](s.t, n, fmt.Sprintf("/api/logs/%%2F/%s/messages?from=%d", spreadName, s.end-1))
+	browsed := listed[struct{ Messages []struct{} }](s.t, n,
+		fmt.Sprintf("/api/logs/%%2F/%s/messages?from=%d", spreadName, s.end-1))
 	if got := len(browsed.Messages); got != int(s.partitions) {
 		s.t.Errorf("browsed %d messages at the last offset, want %d", got, s.partitions)
 	}

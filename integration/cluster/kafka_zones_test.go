@@ -48,7 +48,8 @@ func TestTopicThatAsksForSeveralLeadersIsSpread(t *testing.T) {
 	topic := kmsg.CreateTopicsRequestTopic{Topic: spreadName, NumPartitions: -1, ReplicationFactor: -1}
 	for i := range s.partitions {
 		replicas := []int32{i%3 + 1, (i+1)%3 + 1, (i+2)%3 + 1}
-		topic.ReplicaAssignment = append(topic.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: i, Replicas: replicas})
+		topic.ReplicaAssignment = append(topic.ReplicaAssignment,
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: i, Replicas: replicas})
 	}
 
 	req := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{topic}}

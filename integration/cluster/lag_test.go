@@ -39,7 +39,10 @@ func TestBacklogBeyondTheCacheReachesFollowersAndConsumers(t *testing.T) {
 	}
 	var confirms []*amqp.DeferredConfirmation
 	for i := range messages {
-		confirm, err := ch.PublishWithDeferredConfirm("", queue(i), false, false, amqp.Publishing{Body: body(i), DeliveryMode: amqp.Persistent})
+		confirm, err := ch.PublishWithDeferredConfirm("", queue(i), false, false, amqp.Publishing{
+			Body:         body(i),
+			DeliveryMode: amqp.Persistent,
+		})
 		harness.Must(t, err)
 		confirms = append(confirms, confirm)
 	}

@@ -24,7 +24,11 @@ const longHeartbeat = 1500 * time.Millisecond
 // startWithDrainedNode starts three nodes, of which the third leads nothing.
 func startWithDrainedNode(t *testing.T) *harness.Cluster {
 	t.Helper()
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--cluster-heartbeat", longHeartbeat.String()}})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes: 3,
+		Guest: true,
+		Args:  []string{"--cluster-heartbeat", longHeartbeat.String()},
+	})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, c.Nodes[2].Drain())
 	wait.For(wait.Within(t, recoveryTimeout), "the node is drained", func() bool {
@@ -149,7 +153,8 @@ func checkDelays(t *testing.T, c *harness.Cluster, lease time.Duration, name str
 		return err
 	}
 	redeclare := func(ch *amqp.Channel) error {
-		return errors.Join(declare(ch, existing), ch.ExchangeDeclare(existing, "fanout", true, false, false, false, nil), ch.QueueBind(existing, "", existing, false, nil))
+		return errors.Join(declare(ch, existing), ch.ExchangeDeclare(existing, "fanout", true, false, false, false, nil),
+			ch.QueueBind(existing, "", existing, false, nil))
 	}
 	subscribe := func(s *topicSubscriber) error {
 		token := s.Subscribe(name, 1, nil)

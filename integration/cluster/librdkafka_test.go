@@ -21,7 +21,8 @@ func TestLibrdkafkaAtEveryNode(t *testing.T) {
 	for i, n := range k.c.Nodes {
 		topic := fmt.Sprint("foreign-", i)
 		k.topic(n, topic, partitions)
-		out := harness.Client(t, 2*recoveryTimeout, harness.Python, "confluent_group.py", n.Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
+		out := harness.Client(t, 2*recoveryTimeout, harness.Python, "confluent_group.py",
+			n.Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
 			strconv.Itoa(partitions), strconv.Itoa(count))
 		if strings.TrimSpace(out) != "ok" {
 			t.Errorf("node %d: confluent-kafka says %q", n.ID, out)
@@ -38,8 +39,9 @@ func kcatAt(t *testing.T, k *kafkaNodes, n *harness.Node) {
 	k.topic(n, topic, 6)
 	kcat := func(stdin string, args ...string) string {
 		t.Helper()
-		cmd := exec.CommandContext(k.ctx, "kcat", append([]string{"-b", n.Kafka, "-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanisms=PLAIN",
-			"-X", "sasl.username=" + harness.ClusterUser, "-X", "sasl.password=" + harness.ClusterPassword}, args...)...)
+		cmd := exec.CommandContext(k.ctx, "kcat",
+			append([]string{"-b", n.Kafka, "-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanisms=PLAIN",
+				"-X", "sasl.username=" + harness.ClusterUser, "-X", "sasl.password=" + harness.ClusterPassword}, args...)...)
 		cmd.Stdin = strings.NewReader(stdin)
 		out, err := cmd.CombinedOutput()
 		if err != nil {

@@ -27,7 +27,9 @@ func subscribeTo(t *testing.T, n *harness.Node, clean bool, filters ...string) *
 	s.Client = n.DialMQTT(t, harness.Name("client"), func(o *mqtt311.ClientOptions) {
 		o.SetCleanSession(clean).SetAutoReconnect(false)
 		o.SetConnectionLostHandler(func(_ mqtt311.Client, err error) { s.lost <- err })
-		o.SetDefaultPublishHandler(func(_ mqtt311.Client, m mqtt311.Message) { s.messages <- m.Topic() + "=" + string(m.Payload()) })
+		o.SetDefaultPublishHandler(func(_ mqtt311.Client, m mqtt311.Message) {
+			s.messages <- m.Topic() + "=" + string(m.Payload())
+		})
 	})
 	for _, filter := range filters {
 		done(t, s.Subscribe(filter, 1, nil))
@@ -81,8 +83,12 @@ func TestLiveAndRetainedAcrossNodes(t *testing.T) {
 		_, ch := c.Nodes[0].DialAMQP(t)
 		harness.Declare(t, ch, "orders")
 		limited := &topicSubscriber{t: t, messages: make(chan string, 10)}
-		device := c.Nodes[1].DialMQTT(t, "device", func(o *mqtt311.ClientOptions) { o.SetUsername("device").SetPassword("secret").SetCleanSession(true) })
-		done(t, device.Subscribe("orders", 1, func(_ mqtt311.Client, m mqtt311.Message) { limited.messages <- string(m.Payload()) }))
+		device := c.Nodes[1].DialMQTT(t, "device", func(o *mqtt311.ClientOptions) {
+			o.SetUsername("device").SetPassword("secret").SetCleanSession(true)
+		})
+		done(t, device.Subscribe("orders", 1, func(_ mqtt311.Client, m mqtt311.Message) {
+			limited.messages <- string(m.Payload())
+		}))
 		full := subscribeTo(t, c.Nodes[1], true, "orders")
 		harness.Must(t, ch.Confirm(false))
 		harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{Body: []byte("queue")})

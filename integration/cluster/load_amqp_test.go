@@ -70,7 +70,10 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 			payload = c.payload()
 		}
 		outcome := l.work.Publish(payload, c.name, c.epoch, n2seq(n))
-		confirm, err := conn.ch.PublishWithDeferredConfirm("", "work", false, false, amqp.Publishing{Body: []byte(payload), DeliveryMode: amqp.Persistent})
+		confirm, err := conn.ch.PublishWithDeferredConfirm("", "work", false, false, amqp.Publishing{
+			Body:         []byte(payload),
+			DeliveryMode: amqp.Persistent,
+		})
 		if err != nil {
 			outcome(history.Unknown) // the message may have been sent
 			again = append(again, payload)

@@ -44,7 +44,9 @@ func (l *load) nameOnce(c *client, conn *connection) error {
 			return err
 		}
 	}
-	name, verb := fmt.Sprint("name-", c.rng.IntN(3)), []history.Verb{history.Declare, history.Delete, history.Look, history.Look}[c.rng.IntN(4)]
+	name, verb := fmt.Sprint("name-", c.rng.IntN(3)), []history.Verb{
+		history.Declare, history.Delete, history.Look, history.Look,
+	}[c.rng.IntN(4)]
 	done := l.objects.Begin(name, memberName(c), verb)
 	var err error
 	switch verb {

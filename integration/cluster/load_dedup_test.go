@@ -135,7 +135,9 @@ func (r *repeater) overAMQP(fresh, ctx context.Context) error {
 		}
 		outcome := publishTo(r.targets, payload, r.client, n2seq(n))
 		confirm, err := conn.ch.PublishWithDeferredConfirm(r.exchange, r.key, false, false, amqp.Publishing{
-			Body: []byte(payload), DeliveryMode: amqp.Persistent, Headers: amqp.Table{dedupID: idOf(payload)},
+			Body:         []byte(payload),
+			DeliveryMode: amqp.Persistent,
+			Headers:      amqp.Table{dedupID: idOf(payload)},
 		})
 		if err != nil {
 			outcome(history.Unknown)
@@ -159,7 +161,12 @@ func (r *repeater) overMQTT(fresh, ctx context.Context) error {
 		if !ok {
 			return nil
 		}
-		p := &paho.Publish{Topic: r.key, QoS: byte(1 + r.client.rng.IntN(2)), Payload: []byte(payload), Properties: &paho.PublishProperties{}}
+		p := &paho.Publish{
+			Topic:      r.key,
+			QoS:        byte(1 + r.client.rng.IntN(2)),
+			Payload:    []byte(payload),
+			Properties: &paho.PublishProperties{},
+		}
 		p.Properties.User.Add(dedupID, idOf(payload))
 		outcome := publishTo(r.targets, payload, r.client, n2seq(n))
 		try, cancel := context.WithTimeout(ctx, 10*time.Second)

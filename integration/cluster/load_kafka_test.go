@@ -32,7 +32,8 @@ func (l *load) produceKafka(ctx context.Context, c *client) {
 }
 
 func (l *load) produce(ctx context.Context, c *client, topic historyOf, opts ...kgo.Opt) {
-	opts = append(opts, kgo.RequiredAcks(kgo.AllISRAcks()), kgo.MaxBufferedRecords(4*window), kgo.ProducerLinger(2*time.Millisecond), kgo.RecordDeliveryTimeout(60*time.Second))
+	opts = append(opts, kgo.RequiredAcks(kgo.AllISRAcks()), kgo.MaxBufferedRecords(4*window),
+		kgo.ProducerLinger(2*time.Millisecond), kgo.RecordDeliveryTimeout(60*time.Second))
 	for ctx.Err() == nil {
 		c.epoch++
 		producer, err := kafkaClient(l.nodes(), opts...)
@@ -66,7 +67,8 @@ func (l *load) produceOn(ctx context.Context, c *client, topic historyOf, produc
 			outcome(history.Unknown)
 			select {
 			case failed <- err: // the first one: all behind it fail alike
-				if !errors.Is(err, kgo.ErrRecordTimeout) && !errors.Is(err, kgo.ErrClientClosed) && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+				if !errors.Is(err, kgo.ErrRecordTimeout) && !errors.Is(err, kgo.ErrClientClosed) &&
+					!errors.Is(err, kerr.UnknownTopicOrPartition) {
 					l.t.Logf("%s: %v", c.name, err)
 				}
 			default:

@@ -72,7 +72,8 @@ func (s *locks) wasSettled(number int64) bool {
 func (s *locks) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return fmt.Sprintf("%d tokens; %d settlements of former holders, after which %d records came again", s.fence.Taken(), s.after, s.again)
+	return fmt.Sprintf("%d tokens; %d settlements of former holders, after which %d records came again",
+		s.fence.Taken(), s.after, s.again)
 }
 
 // token reads a record of the lock's queue.
@@ -85,8 +86,9 @@ func token(body string) (history.Token, error) {
 // tokenRecord makes one.
 func tokenRecord(t history.Token) amqp.Publishing {
 	return amqp.Publishing{
-		DeliveryMode: amqp.Persistent, Body: fmt.Appendf(nil, "%d %s", t.Number, t.Owner),
-		Headers: amqp.Table{dedupID: fmt.Sprint("token ", t.Number)},
+		DeliveryMode: amqp.Persistent,
+		Body:         fmt.Appendf(nil, "%d %s", t.Number, t.Owner),
+		Headers:      amqp.Table{dedupID: fmt.Sprint("token ", t.Number)},
 	}
 }
 

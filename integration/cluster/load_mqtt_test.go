@@ -17,7 +17,12 @@ func memberName(c *client) string { return fmt.Sprintf("%s#%d", c.name, c.epoch)
 
 // dialMQTT connects a client without a session that is kept. broken is closed when
 // its connection has ended.
-func dialMQTT(ctx context.Context, n *harness.Node, id string, set func(*paho.ClientConfig)) (c *paho.Client, broken <-chan struct{}, err error) {
+func dialMQTT(
+	ctx context.Context,
+	n *harness.Node,
+	id string,
+	set func(*paho.ClientConfig),
+) (c *paho.Client, broken <-chan struct{}, err error) {
 	conn, err := net.DialTimeout("tcp", n.MQTT, 3*time.Second)
 	if err != nil {
 		return nil, nil, err
@@ -25,8 +30,11 @@ func dialMQTT(ctx context.Context, n *harness.Node, id string, set func(*paho.Cl
 	gone, once := make(chan struct{}), sync.Once{}
 	end := func() { once.Do(func() { close(gone) }) }
 	config := paho.ClientConfig{
-		ClientID: id, Conn: conn, PacketTimeout: 5 * time.Second,
-		OnClientError: func(error) { end() }, OnServerDisconnect: func(*paho.Disconnect) { end() },
+		ClientID:           id,
+		Conn:               conn,
+		PacketTimeout:      5 * time.Second,
+		OnClientError:      func(error) { end() },
+		OnServerDisconnect: func(*paho.Disconnect) { end() },
 	}
 	if set != nil {
 		set(&config)
@@ -36,8 +44,14 @@ func dialMQTT(ctx context.Context, n *harness.Node, id string, set func(*paho.Cl
 	defer cancel()
 	window := uint16(20)
 	answer, err := c.Connect(ctx, &paho.Connect{
-		ClientID: id, CleanStart: true, KeepAlive: 3, Properties: &paho.ConnectProperties{ReceiveMaximum: &window},
-		UsernameFlag: true, Username: harness.ClusterUser, PasswordFlag: true, Password: []byte(harness.ClusterPassword),
+		ClientID:     id,
+		CleanStart:   true,
+		KeepAlive:    3,
+		Properties:   &paho.ConnectProperties{ReceiveMaximum: &window},
+		UsernameFlag: true,
+		Username:     harness.ClusterUser,
+		PasswordFlag: true,
+		Password:     []byte(harness.ClusterPassword),
 	})
 	if err == nil && answer.ReasonCode != 0 {
 		err = fmt.Errorf("CONNACK 0x%02x", answer.ReasonCode)
@@ -119,7 +133,8 @@ func (l *load) subscribeOn(ctx context.Context, c *client, topic historyOf, grou
 	var mu sync.Mutex
 	var held []*history.Delivery
 	receive := func(p paho.PublishReceived) (bool, error) {
-		h := topic(string(p.Packet.Payload)).Deliver(string(p.Packet.Payload), group, member, true) // MQTT marks nothing for another client
+		// MQTT marks nothing for another client
+		h := topic(string(p.Packet.Payload)).Deliver(string(p.Packet.Payload), group, member, true)
 		mu.Lock()
 		held = append(held, h)
 		mu.Unlock()

@@ -58,9 +58,14 @@ func (r *roamer) connect() error {
 	r.until = time.Now().Add(r.lifetime())
 	expiry, window := uint32(math.MaxUint32), uint16(20)
 	if err := r.write(&packets.Connect{
-		ProtocolName: "MQTT", ProtocolVersion: 5, ClientID: r.name,
-		Properties:   &packets.Properties{SessionExpiryInterval: &expiry, ReceiveMaximum: &window},
-		UsernameFlag: true, Username: harness.ClusterUser, PasswordFlag: true, Password: []byte(harness.ClusterPassword),
+		ProtocolName:    "MQTT",
+		ProtocolVersion: 5,
+		ClientID:        r.name,
+		Properties:      &packets.Properties{SessionExpiryInterval: &expiry, ReceiveMaximum: &window},
+		UsernameFlag:    true,
+		Username:        harness.ClusterUser,
+		PasswordFlag:    true,
+		Password:        []byte(harness.ClusterPassword),
 	}); err != nil {
 		return err
 	}
@@ -185,7 +190,14 @@ func (p *qos2Publisher) send(f *qos2Publish) error {
 	}
 	p.sent++
 	f.outcome = publishTo(p.load.exact, f.payload, p.client, p.sent)
-	return p.write(&packets.Publish{Topic: exactTopic, QoS: 2, PacketID: f.id, Duplicate: resent, Payload: []byte(f.payload), Properties: &packets.Properties{}})
+	return p.write(&packets.Publish{
+		Topic:      exactTopic,
+		QoS:        2,
+		PacketID:   f.id,
+		Duplicate:  resent,
+		Payload:    []byte(f.payload),
+		Properties: &packets.Properties{},
+	})
 }
 
 // receive handles one packet.
@@ -235,9 +247,19 @@ type qos2Subscriber struct {
 // from it.
 func (l *load) subscribeQoS2(c *client, topic *history.Topic, group, filter string) func(context.Context) {
 	l.t.Helper()
-	s := &qos2Subscriber{roamer: roamer{client: c}, topic: topic, group: group, held: map[uint16]string{}, seen: map[string]bool{}}
+	s := &qos2Subscriber{
+		roamer: roamer{client: c},
+		topic:  topic,
+		group:  group,
+		held:   map[uint16]string{},
+		seen:   map[string]bool{},
+	}
 	harness.Must(l.t, s.connect())
-	harness.Must(l.t, s.write(&packets.Subscribe{PacketID: 1, Subscriptions: []packets.SubOptions{{Topic: filter, QoS: 2}}, Properties: &packets.Properties{}}))
+	harness.Must(l.t, s.write(&packets.Subscribe{
+		PacketID:      1,
+		Subscriptions: []packets.SubOptions{{Topic: filter, QoS: 2}},
+		Properties:    &packets.Properties{},
+	}))
 	p, err := s.read(recoveryTimeout)
 	if ack, ok := p.(*packets.Suback); !ok || !slices.Equal(ack.Reasons, []byte{2}) {
 		l.t.Fatalf("subscribe to %s: got %v, %v; want QoS 2", filter, p, err)
@@ -267,9 +289,11 @@ func (s *qos2Subscriber) receive() error {
 		case p.QoS != 2:
 			s.load.t.Errorf("%s: got %s with QoS %d, want 2", s.name, idOf(payload), p.QoS)
 		case ok && held != payload:
-			s.load.t.Errorf("%s: got %s with packet ID %d, which %s has until PUBREL", s.name, idOf(payload), p.PacketID, idOf(held))
+			s.load.t.Errorf("%s: got %s with packet ID %d, which %s has until PUBREL",
+				s.name, idOf(payload), p.PacketID, idOf(held))
 		case !ok && s.seen[payload]:
-			s.load.t.Errorf("%s: got %s again at %s, from node %d with packet ID %d", s.name, idOf(payload), time.Now().Format(time.StampMilli), s.at.ID, p.PacketID)
+			s.load.t.Errorf("%s: got %s again at %s, from node %d with packet ID %d",
+				s.name, idOf(payload), time.Now().Format(time.StampMilli), s.at.ID, p.PacketID)
 		case !ok:
 			d := s.topic.Deliver(payload, s.group, s.name, true)
 			d.Settle()

@@ -22,7 +22,8 @@ const (
 func (l *load) prepareSpread() {
 	l.t.Helper()
 	n := l.nodes()[0]
-	n.API().Must(l.t, http.MethodPut, "/api/topics/%2F/"+spreadQueue, map[string]any{"partitions": spreadQueuePartitions, "placement": "spread"})
+	n.API().Must(l.t, http.MethodPut, "/api/topics/%2F/"+spreadQueue,
+		map[string]any{"partitions": spreadQueuePartitions, "placement": "spread"})
 	c, err := dialAMQP(n)
 	harness.Must(l.t, err)
 	defer c.close()
@@ -45,7 +46,8 @@ func (l *load) spreadHistory(payload string) *history.Topic {
 
 // produceSpread is produceKafka for spreadQueue.
 func (l *load) produceSpread(ctx context.Context, c *client) {
-	l.produce(ctx, c, l.spreadHistory, kgo.DefaultProduceTopic(spreadQueue), kgo.RecordPartitioner(kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
-		return func(r *kgo.Record, _ int) int { return int(spreadPartition(string(r.Value))) }
-	})))
+	l.produce(ctx, c, l.spreadHistory, kgo.DefaultProduceTopic(spreadQueue),
+		kgo.RecordPartitioner(kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
+			return func(r *kgo.Record, _ int) int { return int(spreadPartition(string(r.Value))) }
+		})))
 }

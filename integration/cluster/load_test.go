@@ -65,7 +65,11 @@ type load struct {
 
 // groups maps each topic to its share groups. "session" is the MQTT subscription to exactTopic.
 var groups = map[string][]string{
-	"work": {"work", "audit"}, "events": {"events"}, "once": {"once"}, "exact-a": {"session"}, "exact-b": {"exact-b"},
+	"work":      {"work", "audit"},
+	"events":    {"events"},
+	"once":      {"once"},
+	"exact-a":   {"session"},
+	"exact-b":   {"exact-b"},
 	spreadQueue: {spreadQueue},
 }
 
@@ -77,11 +81,18 @@ const (
 
 func newLoad(t testing.TB, nodes []*harness.Node, seed uint64) *load {
 	return &load{
-		t: t, all: slices.Clone(nodes), seed: seed, work: history.NewTopic("work"), events: history.NewTopic("events"),
-		once: history.NewTopic("once"), objects: history.NewObjects(), locks: newLocks(), progress: map[string]*atomic.Int64{},
-		fan:   []*history.Topic{history.NewTopic("fan-a"), history.NewTopic("fan-b")},
-		exact: []*history.Topic{history.NewTopic("exact-a"), history.NewTopic("exact-b")},
-		pace:  5 * time.Millisecond,
+		t:        t,
+		all:      slices.Clone(nodes),
+		seed:     seed,
+		work:     history.NewTopic("work"),
+		events:   history.NewTopic("events"),
+		once:     history.NewTopic("once"),
+		objects:  history.NewObjects(),
+		locks:    newLocks(),
+		progress: map[string]*atomic.Int64{},
+		fan:      []*history.Topic{history.NewTopic("fan-a"), history.NewTopic("fan-b")},
+		exact:    []*history.Topic{history.NewTopic("exact-a"), history.NewTopic("exact-b")},
+		pace:     5 * time.Millisecond,
 	}
 }
 
@@ -306,7 +317,8 @@ func (l *load) describe(topic *history.Topic, group string, left []string) {
 	_ = l.nodes()[0].Get("/api/queues", &queues) // only for the log
 	for _, q := range queues {
 		if name := fmt.Sprint(q["name"]); strings.HasSuffix(name, topic.Name) {
-			l.t.Logf("%s: leader %v, %v ready, %v unacked, %v consumers", name, q["leader"], q["messages_ready"], q["messages_unacknowledged"], q["consumers"])
+			l.t.Logf("%s: leader %v, %v ready, %v unacked, %v consumers",
+				name, q["leader"], q["messages_ready"], q["messages_unacknowledged"], q["consumers"])
 		}
 	}
 }
@@ -397,7 +409,8 @@ type connection struct {
 
 func dialAMQP(n *harness.Node) (*connection, error) {
 	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/", amqp.Config{
-		Heartbeat: 2 * time.Second, Dial: amqp.DefaultDial(3 * time.Second),
+		Heartbeat: 2 * time.Second,
+		Dial:      amqp.DefaultDial(3 * time.Second),
 	})
 	if err != nil {
 		return nil, err
@@ -419,7 +432,8 @@ func replay(n *harness.Node, topic string) ([]string, error) { return replayPart
 func replayPartition(n *harness.Node, topic string, partition int32) ([]string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
-	c, err := kafkaClient([]*harness.Node{n}, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
+	c, err := kafkaClient([]*harness.Node{n},
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
 	if err != nil {
 		return nil, err
 	}

@@ -44,7 +44,8 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 	}
 	long := func(s string) string { return string(binary.BigEndian.AppendUint32(nil, uint32(len(s)))) + s }
 	ask([]byte("AMQP\x00\x00\x09\x01"))
-	startOk := "\x00\x0a\x00\x0b" + long("") + "\x05PLAIN" + long("\x00"+harness.ClusterUser+"\x00"+harness.ClusterPassword) + "\x05en_US"
+	startOk := "\x00\x0a\x00\x0b" + long("") + "\x05PLAIN" +
+		long("\x00"+harness.ClusterUser+"\x00"+harness.ClusterPassword) + "\x05en_US"
 	answer := ask([]byte("\x01\x00\x00" + long(startOk) + "\xce"))
 	return binary.BigEndian.Uint16(answer[2:]), binary.BigEndian.Uint16(answer[4:])
 }
@@ -100,7 +101,9 @@ func TestLoginWithoutAMajority(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
 	defer cancel()
-	_, err := amqp10.Dial(ctx, "amqp://"+last.AMQP, &amqp10.ConnOptions{SASLType: amqp10.SASLTypePlain(harness.ClusterUser, harness.ClusterPassword)})
+	_, err := amqp10.Dial(ctx, "amqp://"+last.AMQP, &amqp10.ConnOptions{
+		SASLType: amqp10.SASLTypePlain(harness.ClusterUser, harness.ClusterPassword),
+	})
 	if err == nil || !strings.Contains(err.Error(), "code 0x4") {
 		t.Errorf("AMQP 1.0: got %v, want the SASL outcome sys-temp", err)
 	}

@@ -79,7 +79,8 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 	_, err := channels[2].QueueDeclare("private", false, false, true, false, nil)
 	harness.Must(t, err)
 	for i := range c.Nodes { // at least two of the queues are led by another node
-		deliveries, err := channels[1].Consume(fmt.Sprint("group-", i+1), fmt.Sprint("tag-", i+1), false, false, false, false, nil)
+		deliveries, err := channels[1].Consume(fmt.Sprint("group-", i+1),
+			fmt.Sprint("tag-", i+1), false, false, false, false, nil)
 		harness.Must(t, err)
 		harness.Receive(t, deliveries)
 	}
@@ -96,7 +97,8 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 	leaders := map[string]bool{}
 	for i, q := range queues[:3] {
 		leaders[q.Leader] = true
-		if q.State != "running" || q.DataGroup != i+1 || *q.Messages != 1 || *q.Consumers != 1 || len(q.Members) != 3 || len(q.Online) != 3 {
+		if q.State != "running" || q.DataGroup != i+1 || *q.Messages != 1 ||
+			*q.Consumers != 1 || len(q.Members) != 3 || len(q.Online) != 3 {
 			t.Errorf("got %+v, want a running queue in group %d with 1 message, 1 consumer and 3 members online", q, i+1)
 		}
 	}
@@ -111,14 +113,17 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		if got := listed[[]connection](t, n, "/api/connections"); !slices.Equal(got, conns) {
 			t.Errorf("connections on node %d: got %+v, want %+v", n.ID, got, conns)
 		}
-		if got, want := listed[[]consumer](t, n, "/api/consumers"), []consumer{{"tag-1", "up"}, {"tag-2", "up"}, {"tag-3", "up"}}; !slices.Equal(got, want) {
+		if got, want := listed[[]consumer](t, n, "/api/consumers"), []consumer{
+			{"tag-1", "up"}, {"tag-2", "up"}, {"tag-3", "up"},
+		}; !slices.Equal(got, want) {
 			t.Errorf("consumers on node %d: got %+v, want %+v", n.ID, got, want)
 		}
 		if got := listed[struct{ Messages []any }](t, n, "/api/logs/%2F/group-1/messages"); len(got.Messages) != 1 {
 			t.Errorf("browsing on node %d: got %v, want 1 message", n.ID, got)
 		}
 		o := listed[listedOverview](t, n, "/api/overview")
-		if o.Stats.Publish != 3 || o.Depth.Messages != 3 || o.Objects.Connections != 3 || o.Objects.Consumers != 3 || o.Objects.Queues != 4 || o.MissingNodes != nil {
+		if o.Stats.Publish != 3 || o.Depth.Messages != 3 || o.Objects.Connections != 3 ||
+			o.Objects.Consumers != 3 || o.Objects.Queues != 4 || o.MissingNodes != nil {
 			t.Errorf("overview on node %d: got %+v, want 3 publishes, messages, connections and consumers, and 4 queues", n.ID, o)
 		}
 		queueSum, unackedSum = queueSum+n.Metric(t, "trivium_queues"), unackedSum+n.Metric(t, "trivium_queue_messages_unacked")
@@ -178,10 +183,12 @@ func TestDeadGroupIsMarked(t *testing.T) {
 		var queues []listedQueue
 		start := time.Now()
 		err := survivor.Get("/api/queues", &queues)
-		return err == nil && time.Since(start) < time.Second && len(queues) == 5 && queues[0].State == "down" && queues[0].Messages == nil &&
+		return err == nil && time.Since(start) < time.Second && len(queues) == 5 &&
+			queues[0].State == "down" && queues[0].Messages == nil &&
 			len(queues[0].Online) == 1 && slices.ContainsFunc(queues, func(q listedQueue) bool { return q.State == "running" })
 	})
-	if o := listed[listedOverview](t, survivor, "/api/overview"); o.Stats.Publish != 5 || o.Depth.Messages != 5 || !slices.Contains(o.MissingGroups, 1) {
+	if o := listed[listedOverview](t, survivor, "/api/overview"); o.Stats.Publish != 5 ||
+		o.Depth.Messages != 5 || !slices.Contains(o.MissingGroups, 1) {
 		t.Errorf("overview: got %+v, want 5 publishes, 5 messages and group 1 missing", o)
 	}
 }

@@ -38,7 +38,13 @@ type mqttSubscriber struct {
 }
 
 func newMQTTSubscriber(t *testing.T, n *harness.Node, version string) *mqttSubscriber {
-	return &mqttSubscriber{t: t, name: homeClientID(t, n, fmt.Sprintf("hearer-%s-%d", version, n.ID)), node: n, last: map[string]int{}, seen: map[string]map[int]bool{}}
+	return &mqttSubscriber{
+		t:    t,
+		name: homeClientID(t, n, fmt.Sprintf("hearer-%s-%d", version, n.ID)),
+		node: n,
+		last: map[string]int{},
+		seen: map[string]map[int]bool{},
+	}
 }
 
 // record checks per-publisher order and that QoS 2 messages arrive once. The QoS 2 check
@@ -100,9 +106,14 @@ func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 			return nil, err
 		}
 		c := paho.NewClient(paho.ClientConfig{
-			ClientID: h.name, Conn: conn, PacketTimeout: recoveryTimeout, Session: session,
-			OnClientError:      func(err error) { h.lost(err) },
-			OnServerDisconnect: func(d *paho.Disconnect) { h.lost(fmt.Sprintf("0x%02x %s", d.ReasonCode, d.Properties.ReasonString)) },
+			ClientID:      h.name,
+			Conn:          conn,
+			PacketTimeout: recoveryTimeout,
+			Session:       session,
+			OnClientError: func(err error) { h.lost(err) },
+			OnServerDisconnect: func(d *paho.Disconnect) {
+				h.lost(fmt.Sprintf("0x%02x %s", d.ReasonCode, d.Properties.ReasonString))
+			},
 			OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
 				h.record(p.Packet.Topic, p.Packet.Payload)
 				return true, nil
@@ -110,8 +121,14 @@ func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 		})
 		expiry := uint32(3600)
 		_, err = c.Connect(context.Background(), &paho.Connect{
-			ClientID: h.name, CleanStart: clean, KeepAlive: 10, Properties: &paho.ConnectProperties{SessionExpiryInterval: &expiry},
-			UsernameFlag: true, Username: harness.ClusterUser, PasswordFlag: true, Password: []byte(harness.ClusterPassword),
+			ClientID:     h.name,
+			CleanStart:   clean,
+			KeepAlive:    10,
+			Properties:   &paho.ConnectProperties{SessionExpiryInterval: &expiry},
+			UsernameFlag: true,
+			Username:     harness.ClusterUser,
+			PasswordFlag: true,
+			Password:     []byte(harness.ClusterPassword),
 		})
 		return c, err
 	}
@@ -179,7 +196,8 @@ type mqttPublisher struct {
 // waitProgress waits until more is confirmed.
 func (s *mqttPublisher) waitProgress() {
 	s.t.Helper()
-	for n, until := s.count.Load()+30, time.Now().Add(recoveryTimeout); s.count.Load() < n; pause(context.Background(), 10*time.Millisecond) {
+	for n, until := s.count.Load()+30, time.Now().Add(recoveryTimeout); s.count.Load() < n; pause(context.Background(),
+		10*time.Millisecond) {
 		if time.Now().After(until) {
 			s.t.Fatalf("%s: nothing is confirmed any more", s.topic)
 		}
@@ -274,7 +292,11 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 		subscribers = append(subscribers, subscribeV5(t, n), subscribe311(t, n))
 	}
 	for _, n := range c.Nodes {
-		one, two := &mqttPublisher{t: t, node: n, topic: fmt.Sprintf("work/%d/1", n.ID)}, &mqttPublisher{t: t, node: n, topic: fmt.Sprintf("work/%d/2", n.ID)}
+		one, two := &mqttPublisher{
+			t:     t,
+			node:  n,
+			topic: fmt.Sprintf("work/%d/1", n.ID),
+		}, &mqttPublisher{t: t, node: n, topic: fmt.Sprintf("work/%d/2", n.ID)}
 		one.id, two.id = homeClientID(t, n, one.topic), homeClientID(t, n, two.topic)
 		publishers = append(publishers, one, two)
 		speaking.Go(func() { one.publishV5(ctx) })
@@ -352,7 +374,9 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	defer stop()
 	// The broker holds a publish for this long before it refuses it.
 	const leaderWait = 30 * time.Second
-	p, broken, err := dialMQTT(ctx, last, "work/9/1", func(c *paho.ClientConfig) { c.PacketTimeout = leaderWait + recoveryTimeout })
+	p, broken, err := dialMQTT(ctx, last, "work/9/1", func(c *paho.ClientConfig) {
+		c.PacketTimeout = leaderWait + recoveryTimeout
+	})
 	harness.Must(t, err)
 	defer leave(p)
 	publish := func(n int) error {

@@ -27,7 +27,9 @@ func TestSessionOrderAcrossNodes(t *testing.T) {
 			id, received := harness.Name("device"), make(chan string)
 			device := connectOrdered(t, c.Nodes[2], id, received)
 			for i := range filters {
-				_, err := device.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: fmt.Sprint(id, "/", i), QoS: qos}}})
+				_, err := device.Subscribe(t.Context(), &paho.Subscribe{
+					Subscriptions: []paho.SubscribeOptions{{Topic: fmt.Sprint(id, "/", i), QoS: qos}},
+				})
 				harness.Must(t, err)
 			}
 			harness.Must(t, device.Disconnect(&paho.Disconnect{}))
@@ -69,7 +71,8 @@ func connectOrdered(t *testing.T, n *harness.Node, id string, received chan<- st
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	_, err = client.Connect(ctx, &paho.Connect{
-		ClientID: id, KeepAlive: 60,
+		ClientID:   id,
+		KeepAlive:  60,
 		Properties: &paho.ConnectProperties{SessionExpiryInterval: paho.Uint32(600), ReceiveMaximum: paho.Uint16(20)},
 	})
 	harness.Must(t, err)

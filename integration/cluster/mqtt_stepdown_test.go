@@ -68,8 +68,13 @@ func (s *streamer) connection(ctx context.Context) error {
 	defer func() { _ = conn.Close() }()
 	rd := packet.NewReader(conn, 1<<20)
 	connect := wiretest.ConnectRequest{
-		Version: packet.V5, ClientID: s.id, SessionExpiry: 600, HasUser: true, User: harness.ClusterUser,
-		HasPassword: true, Password: []byte(harness.ClusterPassword),
+		Version:       packet.V5,
+		ClientID:      s.id,
+		SessionExpiry: 600,
+		HasUser:       true,
+		User:          harness.ClusterUser,
+		HasPassword:   true,
+		Password:      []byte(harness.ClusterPassword),
 	}
 	out := connect.Append(nil)
 	for i := range s.under {
@@ -101,7 +106,13 @@ func (s *streamer) appendTo(b []byte, p *streamed, again bool) []byte {
 		return packet.AppendAck(b, packet.Pubrel, packet.V5, p.id, packet.Success)
 	}
 	f := packet.Frame{
-		Version: packet.V5, QoS: s.qos, Dup: again, ID: p.id, Topic: []byte(s.topic), Payload: fmt.Appendf(nil, "%s:%d", s.topic, p.n),
+		Version: packet.V5,
+		QoS:     s.qos,
+		Dup:     again,
+		ID:      p.id,
+		Topic:   []byte(s.topic),
+		Payload: fmt.Appendf(nil, "%s:%d",
+			s.topic, p.n),
 	}
 	whole, _, _ := f.Append(nil)
 	return append(b, whole...)
@@ -195,7 +206,14 @@ func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	var running sync.WaitGroup
 	for _, n := range c.Nodes {
 		for qos := byte(1); qos <= 2; qos++ {
-			s := &streamer{t: t, node: n, topic: fmt.Sprintf("down/%d/%d", n.ID, qos), qos: qos, refused: map[string]int{}, ended: map[string]int{}}
+			s := &streamer{
+				t:       t,
+				node:    n,
+				topic:   fmt.Sprintf("down/%d/%d", n.ID, qos),
+				qos:     qos,
+				refused: map[string]int{},
+				ended:   map[string]int{},
+			}
 			s.id = homeClientID(t, n, s.topic)
 			list = append(list, s)
 			running.Go(func() { s.run(ctx) })

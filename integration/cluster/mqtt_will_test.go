@@ -27,7 +27,8 @@ func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
 		conn := wiretest.Dial(t, n.MQTT, wire.V311)
 		const flags = "\xce" // credentials, a will with QoS 1, and a clean session
 		conn.SendRaw(wiretest.Packet(0x10, wiretest.Text("MQTT")+"\x04"+flags+"\x00\x00"+wiretest.Text(id)+
-			wiretest.Text("will")+wiretest.Text("will of "+id)+wiretest.Text(harness.ClusterUser)+wiretest.Text(harness.ClusterPassword)))
+			wiretest.Text("will")+wiretest.Text("will of "+id)+
+			wiretest.Text(harness.ClusterUser)+wiretest.Text(harness.ClusterPassword)))
 		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		return conn
 	}
@@ -83,7 +84,8 @@ func TestLateWillLeavesANewerStatus(t *testing.T) {
 	watcher.WantRaw(wiretest.Packet(0x31, wiretest.Text("status/gone")+"online"))
 
 	lost.Kill()
-	for deadline := time.Now().Add(recoveryTimeout); discardedWills(t, c.Nodes[:2]) == 0; pause(t.Context(), 100*time.Millisecond) {
+	for deadline := time.Now().Add(recoveryTimeout); discardedWills(t, c.Nodes[:2]) == 0; pause(t.Context(),
+		100*time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("no will was discarded, want that of the device that is back")
 		}

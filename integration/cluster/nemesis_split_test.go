@@ -67,7 +67,9 @@ func newSplittingCluster(t *testing.T, config harness.ClusterConfig, seed uint64
 	a.unsplit = append(a.unsplit, "work", "events", "once", lockQueue)
 	a.rng.Shuffle(len(a.unsplit), func(i, j int) { a.unsplit[i], a.unsplit[j] = a.unsplit[j], a.unsplit[i] })
 	wantCommand(t, a.c.Nodes[0], "cluster set data_groups 0", 0, "data_groups")
-	wait.For(wait.Within(t, recoveryTimeout), "each node has a data group", func() bool { return len(a.groupIDs()) > len(a.c.Nodes) })
+	wait.For(wait.Within(t, recoveryTimeout), "each node has a data group", func() bool {
+		return len(a.groupIDs()) > len(a.c.Nodes)
+	})
 	a.waitHealthy()
 	a.l.waitProgress(recoveryTimeout)
 	return a
@@ -80,7 +82,10 @@ func (a *testCluster) eachIdleSession(resumes bool) {
 	for w := range workers {
 		all.Go(func() {
 			for i := w; i < idleSessions; i += workers {
-				r := roamer{client: &client{name: fmt.Sprint("idle-", i), load: a.l, rng: rand.New(rand.NewPCG(uint64(i), 0))}, resumes: resumes}
+				r := roamer{
+					client:  &client{name: fmt.Sprint("idle-", i), load: a.l, rng: rand.New(rand.NewPCG(uint64(i), 0))},
+					resumes: resumes,
+				}
 				err := r.connect()
 				if err == nil {
 					err = r.write(&packets.Disconnect{Properties: &packets.Properties{}})

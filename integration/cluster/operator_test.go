@@ -59,7 +59,9 @@ func (f *firewall) forward(to, from net.Conn) {
 func awaitMetrics(t *testing.T, n *harness.Node, samples ...string) {
 	t.Helper()
 	for _, sample := range samples {
-		wait.Contains(wait.Within(t, recoveryTimeout), "the metric "+sample, "\n"+sample+"\n", func() string { return n.Metrics(t) })
+		wait.Contains(wait.Within(t, recoveryTimeout), "the metric "+sample, "\n"+sample+"\n", func() string {
+			return n.Metrics(t)
+		})
 	}
 }
 
@@ -77,12 +79,15 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	const check = "/api/health/checks/node-is-quorum-critical"
 	wait.NoError(wait.Within(t, recoveryTimeout), "the quorum check succeeds", func() error { return third.Get(check, nil) })
-	awaitMetrics(t, first, "trivium_ready 1", `trivium_cluster_members{state="missing"} 0`, `trivium_raft_voters_lagging{data_group="1"} 0`)
+	awaitMetrics(t, first, "trivium_ready 1", `trivium_cluster_members{state="missing"} 0`,
+		`trivium_raft_voters_lagging{data_group="1"} 0`)
 
 	wall.closed.Store(true)
-	awaitMetrics(t, first, `trivium_cluster_members{state="missing"} 1`, `trivium_raft_voters_lagging{data_group="1"} 1`, `trivium_raft_quorum{data_group="1"} 1`)
+	awaitMetrics(t, first, `trivium_cluster_members{state="missing"} 1`,
+		`trivium_raft_voters_lagging{data_group="1"} 1`, `trivium_raft_quorum{data_group="1"} 1`)
 	for _, n := range []*harness.Node{first, third} {
-		if err := n.Get(check, nil); err == nil || !strings.Contains(err.Error(), "503") || !strings.Contains(err.Error(), "data group 1 has") {
+		if err := n.Get(check, nil); err == nil || !strings.Contains(err.Error(), "503") ||
+			!strings.Contains(err.Error(), "data group 1 has") {
 			t.Errorf("quorum check on node %d: got %v, want 503 that names data group 1", n.ID, err)
 		}
 	}
@@ -95,7 +100,8 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 		s, err := first.Status()
 		return err == nil && (s.Groups[0].Leader == "1" || s.Groups[0].Leader == "3")
 	})
-	if out, code := command(t, first, "cluster drain 3 --wait"); code != 1 || !strings.Contains(out, "the catalog would lose its quorum without node 3") {
+	if out, code := command(t, first, "cluster drain 3 --wait"); code != 1 ||
+		!strings.Contains(out, "the catalog would lose its quorum without node 3") {
 		t.Errorf("cluster drain 3: got exit code %d and %q, want a refusal that names the catalog", code, out)
 	}
 	if out, code := command(t, first, "cluster drain 3 --force"); code != 0 {

@@ -20,14 +20,20 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 	a := openAMQP(t, c.Nodes[0], true)
 	home, other := int32(harness.HomeGroup), int32(harness.HomeGroup+1)
 	for name, args := range map[string]amqp.Table{
-		"expiring": {"x-data-group": home, "x-message-ttl": int32(0), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"},
-		"dead":     {"x-data-group": home},
-		"arrived":  {"x-data-group": other},
+		"expiring": {
+			"x-data-group":              home,
+			"x-message-ttl":             int32(0),
+			"x-dead-letter-exchange":    "",
+			"x-dead-letter-routing-key": "dead",
+		},
+		"dead":    {"x-data-group": home},
+		"arrived": {"x-data-group": other},
 	} {
 		_, err := a.ch.QueueDeclare(name, true, false, false, false, args)
 		harness.Must(t, err)
 	}
-	harness.Must(t, a.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	harness.Must(t, a.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "fanout"}))
 	harness.Must(t, a.ch.QueueBind("expiring", "", "later", false, nil))
 	harness.Must(t, c.Nodes[0].Put("/api/parameters/shovel/%2F/on", `{"value":{"src-queue":"dead","dest-queue":"arrived"}}`))
 
@@ -42,7 +48,10 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 	}()
 	sent := 0
 	publish := func(body string) {
-		harness.Must(t, a.ch.Publish("later", "", false, false, amqp.Publishing{Headers: amqp.Table{"x-delay": int32(200)}, Body: []byte(body)}))
+		harness.Must(t, a.ch.Publish("later", "", false, false, amqp.Publishing{
+			Headers: amqp.Table{"x-delay": int32(200)},
+			Body:    []byte(body),
+		}))
 	}
 	for ; kernel.Sleep(moving, 2*time.Millisecond); sent++ {
 		publish(strconv.Itoa(sent))

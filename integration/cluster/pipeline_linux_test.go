@@ -93,7 +93,8 @@ func runPipelineWorker(ctx context.Context, brokers []string, id string) error {
 		kgo.SeedBrokers(brokers...), kgo.TransactionalID(id), kgo.TransactionTimeout(8*time.Second),
 		kgo.ConsumerGroup("pipeline"), kgo.ConsumeTopics("input"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
-		kgo.MetadataMinAge(50*time.Millisecond), kgo.FetchMaxWait(100*time.Millisecond), kgo.RequestTimeoutOverhead(3*time.Second),
+		kgo.MetadataMinAge(50*time.Millisecond), kgo.FetchMaxWait(100*time.Millisecond),
+		kgo.RequestTimeoutOverhead(3*time.Second),
 	)
 	for err == nil {
 		records := s.PollRecords(ctx, 500).Records()
@@ -225,7 +226,9 @@ func (p *pipeline) feed(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 10*time.Millisecond) {
 		value := []byte(strconv.Itoa(p.inputs))
 		p.inputs++
-		p.client.Produce(p.ctx, &kgo.Record{Topic: "input", Key: value, Value: value}, func(_ *kgo.Record, err error) { p.must(err, "produce input") })
+		p.client.Produce(p.ctx, &kgo.Record{Topic: "input", Key: value, Value: value}, func(_ *kgo.Record, err error) {
+			p.must(err, "produce input")
+		})
 	}
 }
 

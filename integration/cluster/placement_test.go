@@ -68,7 +68,11 @@ func TestImportedQueuesAreSpread(t *testing.T) {
 		harness.Must(t, os.WriteFile(file, []byte(`{"queues":[`+strings.Join(queues, ",")+`]}`), 0o600))
 		return file
 	}
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Seeded: true, Args: []string{"--definitions-file", definitions("file")}})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:  3,
+		Seeded: true,
+		Args:   []string{"--definitions-file", definitions("file")},
+	})
 	check := func(prefix string) {
 		counts := map[uint32]int{}
 		for i := range 30 {
@@ -158,7 +162,9 @@ func TestLossOfAZone(t *testing.T) {
 	publishBody(t, near, "before", queues...)
 	session := func(n *harness.Node, id int, received chan<- string) mqtt311.Client {
 		options := options311(n, "session"+strconv.Itoa(id)).SetCleanSession(false)
-		c := mqtt311.NewClient(options.SetDefaultPublishHandler(func(_ mqtt311.Client, m mqtt311.Message) { received <- string(m.Payload()) }))
+		c := mqtt311.NewClient(options.SetDefaultPublishHandler(func(_ mqtt311.Client, m mqtt311.Message) {
+			received <- string(m.Payload())
+		}))
 		done(t, c.Connect())
 		t.Cleanup(func() { c.Disconnect(0) })
 		return c
@@ -201,7 +207,9 @@ func (a *testCluster) awaitLeaders(n *harness.Node, dead ...*harness.Node) {
 	wait.For(wait.Within(a.t, recoveryTimeout), "every group has a live leader", func() bool {
 		s, err := n.Status()
 		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool {
-			return g.Leader == "" || slices.ContainsFunc(dead, func(d *harness.Node) bool { return g.Leader == strconv.Itoa(d.ID) })
+			return g.Leader == "" || slices.ContainsFunc(dead, func(d *harness.Node) bool {
+				return g.Leader == strconv.Itoa(d.ID)
+			})
 		})
 	})
 }

@@ -23,7 +23,10 @@ func TestLeaderRejoinsAfterPowerLossInSync(t *testing.T) {
 	harness.Declare(t, ch, "q")
 	harness.Must(t, ch.Confirm(false))
 	publish := func(body string) *amqp.DeferredConfirmation {
-		confirm, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(body)})
+		confirm, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{
+			DeliveryMode: amqp.Persistent,
+			Body:         []byte(body),
+		})
 		harness.Must(t, err)
 		return confirm
 	}

@@ -18,7 +18,10 @@ func TestSchedulingSurvivesFailover(t *testing.T) {
 	followers := a.without(leader)
 	consume := func(n *harness.Node, arguments amqp.Table) (*amqp.Channel, <-chan amqp.Delivery) {
 		c := dialLongHeartbeat(t, n)
-		_, err := c.ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-max-priority": 9, "x-single-active-consumer": true})
+		_, err := c.ch.QueueDeclare("work", true, false, false, false, amqp.Table{
+			"x-max-priority":           9,
+			"x-single-active-consumer": true,
+		})
 		harness.Must(t, err)
 		harness.Must(t, c.ch.Qos(1, 0, false))
 		deliveries, err := c.ch.Consume("work", "", false, false, false, false, arguments)

@@ -30,7 +30,8 @@ func startSpreadCluster(t *testing.T) *harness.Cluster {
 		for group := 1; group <= 3; group++ {
 			var q struct{ Leader string }
 			name := fmt.Sprint("probe-", group)
-			if _, err := ch.QueueDeclare(name, true, false, false, false, amqp.Table{"x-data-group": group}); err != nil || c.Nodes[0].Get("/api/queues/%2F/"+name, &q) != nil {
+			if _, err := ch.QueueDeclare(name, true, false, false, false, amqp.Table{"x-data-group": group}); err != nil ||
+				c.Nodes[0].Get("/api/queues/%2F/"+name, &q) != nil {
 				return false
 			}
 			leaders[q.Leader] = true
@@ -71,7 +72,10 @@ func publishNumbers(t *testing.T, ch *amqp.Channel, exchange, key string, n int,
 	harness.Must(t, ch.Confirm(false))
 	var confirms []*amqp.DeferredConfirmation
 	for i := range n {
-		confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, amqp.Publishing{Body: []byte(strconv.Itoa(i)), Headers: headers})
+		confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, amqp.Publishing{
+			Body:    []byte(strconv.Itoa(i)),
+			Headers: headers,
+		})
 		harness.Must(t, err)
 		confirms = append(confirms, confirm)
 	}
@@ -142,7 +146,11 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 			_, ch := c.Nodes[0].DialAMQP(t)
 			exchange, queues := declareFanOut(t, ch, "fanout", nil)
 			source := declareInGroup(t, ch, 2, "", amqp.Table{
-				"x-queue-type": "quorum", "x-overflow": "reject-publish", "x-message-ttl": 1, "x-dead-letter-exchange": exchange, "x-dead-letter-strategy": strategy,
+				"x-queue-type":           "quorum",
+				"x-overflow":             "reject-publish",
+				"x-message-ttl":          1,
+				"x-dead-letter-exchange": exchange,
+				"x-dead-letter-strategy": strategy,
 			})
 			publishNumbers(t, ch, "", source, count, nil)
 			expectNumbers(t, c.Nodes[1], count, queues...)
@@ -166,7 +174,8 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 			bounded := declareInGroup(t, ch, group, exchange, amqp.Table{"x-max-length": 5, "x-overflow": "reject-publish"})
 			publishNumbers(t, ch, "", source, 20, nil)
 			path := "/api/routes/%2F/" + source
-			harness.Must(t, c.Nodes[2].Put(path, fmt.Sprintf(`{"topic": %q, "exchange": %q, "template": "key", "from_beginning": true}`, source, exchange)))
+			harness.Must(t, c.Nodes[2].Put(path,
+				fmt.Sprintf(`{"topic": %q, "exchange": %q, "template": "key", "from_beginning": true}`, source, exchange)))
 			wait.For(t, "a blocked route", func() bool {
 				var route struct{ State string }
 				return c.Nodes[0].Get(path, &route) == nil && route.State == "blocked"

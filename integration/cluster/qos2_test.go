@@ -20,8 +20,13 @@ func connectRaw(t *testing.T, n *harness.Node, id string) *wiretest.Client {
 	conn := wiretest.Dial(t, n.MQTT, wire.V311)
 	conn.Timeout = max(conn.Timeout, recoveryTimeout)
 	req := wiretest.ConnectRequest{
-		Version: wire.V311, ClientID: id, Clean: id == "",
-		HasUser: true, User: harness.ClusterUser, HasPassword: true, Password: []byte(harness.ClusterPassword),
+		Version:     wire.V311,
+		ClientID:    id,
+		Clean:       id == "",
+		HasUser:     true,
+		User:        harness.ClusterUser,
+		HasPassword: true,
+		Password:    []byte(harness.ClusterPassword),
 	}
 	conn.Send(req.Append(nil))
 	return conn
@@ -35,7 +40,8 @@ func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
 	for topic, n := range map[string]*harness.Node{"work/near/2": a.leader(), "work/far/2": a.follower()} {
 		conn := connectRaw(t, n, homeClientID(t, n, topic))
 		first, second := wiretest.Text(topic)+"\x00\x01"+"0", wiretest.Text(topic)+"\x00\x02"+"1"
-		conn.SendRaw(wiretest.Packet(0x34, first) + wiretest.Packet(0x3c, first) + wiretest.Packet(0x3c, first) + wiretest.Packet(0x34, second))
+		conn.SendRaw(wiretest.Packet(0x34, first) + wiretest.Packet(0x3c,
+			first) + wiretest.Packet(0x3c, first) + wiretest.Packet(0x34, second))
 		one := wiretest.Packet(0x50, "\x00\x01")
 		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00") + one + one + one + wiretest.Packet(0x50, "\x00\x02"))
 		h.has(topic, 2)

@@ -142,7 +142,8 @@ var holdings = map[string]func(t *testing.T, n *harness.Node) (check func()){
 		c := newHoldingClient(t, n, nil)
 		deliveries := c.consume(c.channel(0, false), true)
 		return func() {
-			if _, err := c.channel(0, false).Consume(c.queue, "", false, false, false, false, nil); !answered(err, amqp.AccessRefused) {
+			if _, err := c.channel(0, false).Consume(c.queue, "", false,
+				false, false, false, nil); !answered(err, amqp.AccessRefused) {
 				t.Errorf("second consumer: got %v, want 403", err)
 			}
 			c.publish("a")

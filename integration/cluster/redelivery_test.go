@@ -58,7 +58,10 @@ func TestStaleHolderSettlesNothing(t *testing.T) {
 // Stale acks also have no effect when the consumer's node is partitioned.
 func TestStaleHolderCutOff(t *testing.T) {
 	requireNemeses(t)
-	for _, p := range []isolation{cut("the leader is cut off", (*testCluster).leader), cut("a follower is cut off", (*testCluster).follower)} {
+	for _, p := range []isolation{
+		cut("the leader is cut off", (*testCluster).leader),
+		cut("a follower is cut off", (*testCluster).follower),
+	} {
 		stale(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true}, p)
 	}
 }
@@ -77,7 +80,8 @@ func stale(t *testing.T, config harness.ClusterConfig, p isolation) {
 func dialLongHeartbeat(t *testing.T, n *harness.Node) *connection {
 	t.Helper()
 	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/", amqp.Config{
-		Heartbeat: time.Minute, Dial: amqp.DefaultDial(recoveryTimeout),
+		Heartbeat: time.Minute,
+		Dial:      amqp.DefaultDial(recoveryTimeout),
 	})
 	harness.Must(t, err)
 	c := &connection{conn: conn, closed: conn.NotifyClose(make(chan *amqp.Error, 1))}
@@ -99,7 +103,10 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	mine, err := first.ch.Consume(queue, "", false, exclusive, false, false, nil)
 	harness.Must(a.t, err)
 	for i := range 2 {
-		harness.PublishConfirmed(a.t, second.ch, "", queue, amqp.Publishing{Body: fmt.Append(nil, i), DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(a.t, second.ch, "", queue, amqp.Publishing{
+			Body:         fmt.Append(nil, i),
+			DeliveryMode: amqp.Persistent,
+		})
 	}
 	old := []amqp.Delivery{harness.Receive(a.t, mine), harness.Receive(a.t, mine)}
 	var theirs <-chan amqp.Delivery
@@ -186,7 +193,11 @@ func (a *testCluster) expectRedelivery(theirs <-chan amqp.Delivery) {
 // The leader commits batched acks before a planned transfer, so acked messages are not
 // redelivered.
 func TestSettledBeforeAPlannedChange(t *testing.T) {
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}), rng: rand.New(rand.NewPCG(17, 0))}
+	a := &testCluster{
+		t:   t,
+		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}),
+		rng: rand.New(rand.NewPCG(17, 0)),
+	}
 	a.waitHealthy()
 	move := func(n *harness.Node) { a.lead(a.others(n)[0]) }
 	stop := func(n *harness.Node) {
@@ -273,10 +284,12 @@ func TestReplacedLeaderAdmitsNoExclusiveConsumer(t *testing.T) {
 	late, holder := dialLongHeartbeat(t, old), dialLongHeartbeat(t, a.others(old)[0])
 	harness.Declare(t, holder.ch, "lock")
 	harness.Must(t, old.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 8 * time.Second, Times: 1}))
-	harness.Must(t, dialLongHeartbeat(t, a.others(old)[1]).ch.Publish("", "lock", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent}))
+	harness.Must(t, dialLongHeartbeat(t, a.others(old)[1]).ch.Publish("", "lock", false, false,
+		amqp.Publishing{DeliveryMode: amqp.Persistent}))
 	wait.For(wait.Within(t, recoveryTimeout), "another node leads the queue", func() bool {
 		var q struct{ Leader string }
-		return a.others(old)[0].Get("/api/queues/%2F/lock", &q) == nil && q.Leader != "" && !strings.HasSuffix(q.Leader, fmt.Sprint(old.ID))
+		return a.others(old)[0].Get("/api/queues/%2F/lock", &q) == nil &&
+			q.Leader != "" && !strings.HasSuffix(q.Leader, fmt.Sprint(old.ID))
 	})
 	_, err := holder.ch.Consume("lock", "", false, true, false, false, nil)
 	harness.Must(t, err)

@@ -86,7 +86,8 @@ func TestJobsOfACrashedNodeReturnInOrderAndCountNoFailure(t *testing.T) {
 	for _, want := range []string{"a", "b"} {
 		d := harness.Receive(t, deliveries)
 		if string(d.Body) != want || !d.Redelivered || d.Headers["x-delivery-count"] != nil {
-			t.Errorf("got %q, redelivered %v, with headers %v; want %q, redelivered and no x-delivery-count", d.Body, d.Redelivered, d.Headers, want)
+			t.Errorf("got %q, redelivered %v, with headers %v; want %q, redelivered and no x-delivery-count",
+				d.Body, d.Redelivered, d.Headers, want)
 		}
 	}
 	t.Logf("the jobs returned after %v", time.Since(begin))

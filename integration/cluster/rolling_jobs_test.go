@@ -155,7 +155,9 @@ func startWorker(t *testing.T, protocol string, c *holdingClient, runs *jobRuns)
 		harness.Must(t, err)
 		defer admin.Close()
 		res, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: c.queue, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{lock},
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+			ResourceName: c.queue,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{lock},
 		}}}).RequestWith(t.Context(), admin)
 		harness.Must(t, err)
 		harness.Must(t, kerr.ErrorForCode(res.Resources[0].ErrorCode))

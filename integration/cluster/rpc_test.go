@@ -80,7 +80,8 @@ func (k *rpcWorkload) serve(n *harness.Node, queue string) {
 	go func() {
 		for r := range requests {
 			k.asked.Store(r.CorrelationId, true)
-			if c.ch.PublishWithContext(context.Background(), "", r.ReplyTo, false, false, amqp.Publishing{CorrelationId: r.CorrelationId}) != nil {
+			if c.ch.PublishWithContext(context.Background(), "", r.ReplyTo, false, false,
+				amqp.Publishing{CorrelationId: r.CorrelationId}) != nil {
 				return
 			}
 		}
@@ -118,7 +119,8 @@ func (k *rpcWorkload) ask(n *harness.Node, name string, queues []string) {
 	k.waiting.Go(func() {
 		for i := 0; k.asking.Err() == nil; i++ {
 			to, id := queues[i%len(queues)], fmt.Sprint(name, "-", i)
-			if err := c.ch.PublishWithContext(k.asking, "", to, false, false, amqp.Publishing{CorrelationId: id, ReplyTo: back}); err != nil {
+			if err := c.ch.PublishWithContext(k.asking, "", to, false, false,
+				amqp.Publishing{CorrelationId: id, ReplyTo: back}); err != nil {
 				if k.asking.Err() == nil {
 					k.recordFailure("%s: %v", id, err)
 				}

@@ -52,7 +52,8 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 			var longest time.Duration
 			for ; ctx.Err() == nil; pause(ctx, 5*time.Millisecond) {
 				begun := time.Now()
-				confirm, err := c.ch.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{DeliveryMode: amqp.Persistent})
+				confirm, err := c.ch.PublishWithDeferredConfirm("", queue, true, false,
+					amqp.Publishing{DeliveryMode: amqp.Persistent})
 				if err != nil || !confirm.Wait() {
 					t.Errorf("a publish to %s was not confirmed: %v", queue, err)
 					return
@@ -109,7 +110,10 @@ func TestGrowToSixNodes(t *testing.T) {
 	c := openAMQP(t, a.c.Nodes[0], true)
 	for _, names := range queues {
 		for range messages {
-			harness.PublishConfirmed(t, c.ch, "", names[0], amqp.Publishing{DeliveryMode: amqp.Persistent, Body: make([]byte, size)})
+			harness.PublishConfirmed(t, c.ch, "", names[0], amqp.Publishing{
+				DeliveryMode: amqp.Persistent,
+				Body:         make([]byte, size),
+			})
 		}
 	}
 	a.must(a.c.SameChecksums(recoveryTimeout), "wait for the followers")
@@ -152,7 +156,9 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 func TestReplicasMoveWithSegments(t *testing.T) {
 	a := newBulkCluster(t, behind)
 	first := a.c.Nodes[:3:3]
-	wait.Above(wait.Within(t, recoveryTimeout), "records are flushed to segments", 0, func() int { return len(files(t, first[0], ".seg")) })
+	wait.Above(wait.Within(t, recoveryTimeout), "records are flushed to segments", 0, func() int {
+		return len(files(t, first[0], ".seg"))
+	})
 	for range first {
 		a.c.Add()
 	}
@@ -161,7 +167,9 @@ func TestReplicasMoveWithSegments(t *testing.T) {
 		wait.For(wait.Within(t, 4*recoveryTimeout), fmt.Sprintf("node %d is removed", n.ID), func() bool {
 			_ = a.c.Nodes[5].RemoveNode(n) // it fails while the move takes long, and after it
 			s, err := a.c.Nodes[5].Status()
-			return err == nil && !slices.ContainsFunc(s.Nodes, func(m harness.StatusNode) bool { return m.Name == strconv.Itoa(n.ID) })
+			return err == nil && !slices.ContainsFunc(s.Nodes, func(m harness.StatusNode) bool {
+				return m.Name == strconv.Itoa(n.ID)
+			})
 		})
 		n.Kill()
 		n.Removed = true

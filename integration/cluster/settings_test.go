@@ -26,7 +26,9 @@ func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 	}
 	wantMismatches := func(n *harness.Node, want float64) {
 		t.Helper()
-		wait.Equal(wait.Within(t, recoveryTimeout), "the metric counts the mismatches", want, func() float64 { return n.Metric(t, "trivium_cluster_settings_mismatches") })
+		wait.Equal(wait.Within(t, recoveryTimeout), "the metric counts the mismatches", want, func() float64 {
+			return n.Metric(t, "trivium_cluster_settings_mismatches")
+		})
 	}
 	wantMismatches(odd, 3) // it runs with the cluster's heartbeat
 	wantMismatches(first, 0)

@@ -124,7 +124,10 @@ func TestFollowerCatchesUpOverANarrowLink(t *testing.T) {
 
 			a.stop(follower)
 			for range c.count {
-				harness.PublishConfirmed(t, client.ch, "", "files", amqp.Publishing{Body: incompressible(c.size), DeliveryMode: amqp.Persistent})
+				harness.PublishConfirmed(t, client.ch, "", "files", amqp.Publishing{
+					Body:         incompressible(c.size),
+					DeliveryMode: amqp.Persistent,
+				})
 			}
 			for _, n := range a.without(follower) {
 				a.c.Net.Set(n.ID, follower.ID, harness.Link{Rate: c.mbit * megabit})

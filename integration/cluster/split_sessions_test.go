@@ -42,7 +42,9 @@ func (l *listener) connect(n *harness.Node) mqtt.Client {
 }
 
 func (l *listener) await(count int64) {
-	wait.AtLeast(wait.Within(l.t, recoveryTimeout), fmt.Sprintf("%s has %d broadcasts", l.id, count), count, func() int64 { return l.received.Load() })
+	wait.AtLeast(wait.Within(l.t, recoveryTimeout), fmt.Sprintf("%s has %d broadcasts", l.id, count), count, func() int64 {
+		return l.received.Load()
+	})
 }
 
 // unfinishedQoS2 is a session that has published to itself. It has sent neither PUBREL nor PUBREC.
@@ -155,7 +157,8 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 	t.Cleanup(publishing.Wait)
 	publishing.Go(func() {
 		for ; ctx.Err() == nil && sent < 900; pause(ctx, 100*time.Millisecond) { // an offline session keeps 1,000
-			if token := publisher.Publish(broadcastTopic, 2, false, strconv.FormatInt(sent, 10)); !token.WaitTimeout(ledgerTimeout) || token.Error() != nil {
+			if token := publisher.Publish(broadcastTopic, 2, false,
+				strconv.FormatInt(sent, 10)); !token.WaitTimeout(ledgerTimeout) || token.Error() != nil {
 				t.Errorf("broadcast %d: got no PUBCOMP: %v", sent, token.Error())
 				return
 			}

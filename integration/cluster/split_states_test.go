@@ -54,7 +54,8 @@ type splitClients struct {
 
 // channel returns a channel whose connection stays open during a stall of the test.
 func (s *splitClients) channel(n *harness.Node) *amqp.Channel {
-	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/", amqp.Config{Heartbeat: time.Minute})
+	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/",
+		amqp.Config{Heartbeat: time.Minute})
 	harness.Must(s.t, err)
 	s.t.Cleanup(func() { _ = conn.CloseDeadline(time.Now().Add(time.Second)) })
 	ch, err := conn.Channel()
@@ -77,7 +78,10 @@ func (s *splitClients) publish(name string, bodies ...string) {
 	ch := s.channel(s.near)
 	harness.Must(s.t, ch.Confirm(false))
 	for _, body := range bodies {
-		harness.PublishConfirmed(s.t, ch, "amq.topic", "to."+name, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{dedupID: body}})
+		harness.PublishConfirmed(s.t, ch, "amq.topic", "to."+name, amqp.Publishing{
+			Body:    []byte(body),
+			Headers: amqp.Table{dedupID: body},
+		})
 	}
 }
 
@@ -157,7 +161,8 @@ func (s *splitClients) pipelinedPublishes(name string) func() {
 		publishers.Go(func() {
 			var confirms []*amqp.DeferredConfirmation
 			for ; ctx.Err() == nil; pause(ctx, 2*time.Millisecond) {
-				confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "to."+name, false, false, amqp.Publishing{Body: fmt.Append(nil, i, sent[i])})
+				confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "to."+name, false, false,
+					amqp.Publishing{Body: fmt.Append(nil, i, sent[i])})
 				confirms = append(confirms, confirm)
 				if err != nil || len(confirms) > window && !confirms[len(confirms)-1-window].Wait() {
 					s.t.Errorf("publisher %d near message %d: got a nack or error %v, want a confirm", i, sent[i], err)
@@ -239,7 +244,9 @@ func (s *splitClients) activeConsumer(name string) func() {
 		harness.Must(s.t, first.Close())
 		s.next(waiting, "a")
 		harness.Must(s.t, second.Close())
-		wait.Equal(wait.Within(s.t, recoveryTimeout), "the queue is deleted", 404, func() int { return s.near.API().Status(s.t, "GET", "/api/queues/%2F/"+name) })
+		wait.Equal(wait.Within(s.t, recoveryTimeout), "the queue is deleted", 404, func() int {
+			return s.near.API().Status(s.t, "GET", "/api/queues/%2F/"+name)
+		})
 	}
 }
 
@@ -247,7 +254,8 @@ func (s *splitClients) activeConsumer(name string) func() {
 func (s *splitClients) shovel(name string) func() {
 	s.declarePair(name, nil)
 	harness.Must(s.t, s.channel(s.near).QueueUnbind(name+".stays", "to."+name, "amq.topic", nil))
-	s.near.API().Must(s.t, "PUT", "/api/parameters/shovel/%2F/"+name, map[string]any{"value": map[string]string{"src-queue": name, "dest-queue": name + ".stays"}})
+	s.near.API().Must(s.t, "PUT", "/api/parameters/shovel/%2F/"+name,
+		map[string]any{"value": map[string]string{"src-queue": name, "dest-queue": name + ".stays"}})
 	s.publish(name, "a")
 	s.waitDepth(name+".stays", 1)
 	return func() {
@@ -312,7 +320,8 @@ func (s *splitClients) kafkaTransactions(name string) func() {
 		harness.Must(s.t, aborted.EndTransaction(s.ctx, kgo.TryAbort))
 		harness.Must(s.t, committed.EndTransaction(s.ctx, kgo.TryCommit))
 		for _, topic := range topics {
-			records, err := harness.Records(s.ctx, s.client(nodes, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())), 2)
+			records, err := harness.Records(s.ctx,
+				s.client(nodes, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())), 2)
 			harness.Must(s.t, err)
 			var got []string
 			for _, r := range records {
@@ -327,7 +336,12 @@ func (s *splitClients) kafkaTransactions(name string) func() {
 
 // A message fails before and after the split. At its limit it becomes a dead letter in the other half.
 func (s *splitClients) failureCounts(name string) func() {
-	s.declarePair(name, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 2, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": name + ".stays"})
+	s.declarePair(name, amqp.Table{
+		"x-queue-type":              "quorum",
+		"x-delivery-limit":          2,
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": name + ".stays",
+	})
 	s.publish(name, "poison")
 	s.wantQueue(name+".stays", "poison")
 	fail := func(wantCount int64) {

@@ -245,19 +245,28 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 	s.declarePair("routed", nil)
 	s.declarePair("dead", nil)
 	ch := s.channel(s.far)
-	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "dead",
+	})
 	harness.Must(t, err)
 	api.Must(t, "PUT", "/api/routes/%2F/r", map[string]string{"topic": topic, "template": "to.routed", "exchange": "amq.topic"})
 	api.Must(t, "POST", queuePath+"/pause", nil)
 	deliveries := s.consume(ch, queue, 5, nil)
 	produce := func() {
 		for i := range count / 2 {
-			harness.Must(t, s.cl.ProduceSync(s.ctx, &kgo.Record{Topic: topic, Key: fmt.Append(nil, i), Value: []byte(`{"kind":"order"}`)}).FirstErr())
+			harness.Must(t, s.cl.ProduceSync(s.ctx, &kgo.Record{
+				Topic: topic,
+				Key:   fmt.Append(nil, i),
+				Value: []byte(`{"kind":"order"}`),
+			}).FirstErr())
 		}
 	}
 	produce()
 	api.Must(t, "PUT", "/api/topics/%2F/"+topic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
-	wait.Equal(wait.Within(t, 4*recoveryTimeout), "each node leads partitions", 3, func() int { return len(partitionLeaders(t, s.near, topic)) })
+	wait.Equal(wait.Within(t, 4*recoveryTimeout), "each node leads partitions", 3, func() int {
+		return len(partitionLeaders(t, s.near, topic))
+	})
 	harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 	produce()
 	s.waitDepth(queue, count)

@@ -52,21 +52,29 @@ func TestWorkersShareSpreadTopic(t *testing.T) {
 			if tc.subscribedFirst {
 				requireNemeses(t)
 			}
-			s := &telemetry{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true}), shares: map[string]int{}}
+			s := &telemetry{
+				t:      t,
+				c:      harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true}),
+				shares: map[string]int{},
+			}
 			harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 			api, victim := s.c.Nodes[0].API(), s.c.Nodes[2]
 			if tc.subscribedFirst {
 				s.subscribe()
 			}
-			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic, map[string]any{"partitions": 12, "placement": tc.placement})
+			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic,
+				map[string]any{"partitions": 12, "placement": tc.placement})
 			s.start()
 			if !tc.subscribedFirst {
 				s.subscribe()
 			}
 			s.publishUntil("all protocols get readings", s.allWork)
 
-			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
-			s.publishUntil("each node leads partitions", func() bool { return len(partitionLeaders(t, s.c.Nodes[0], telemetryTopic)) == 3 })
+			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic+"/config",
+				map[string]any{"config": map[string]string{"placement": "spread"}})
+			s.publishUntil("each node leads partitions", func() bool {
+				return len(partitionLeaders(t, s.c.Nodes[0], telemetryTopic)) == 3
+			})
 			s.publishUntil("all protocols get readings of the spread topic", s.allWork)
 
 			for range 5 { // so that the workers have a backlog
@@ -98,7 +106,8 @@ func (s *telemetry) start() {
 		}
 	}()
 
-	member := nodes[0].DialKafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics(telemetryTopic), kgo.FetchMaxWait(fetchWait*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond))
+	member := nodes[0].DialKafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics(telemetryTopic),
+		kgo.FetchMaxWait(fetchWait*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond))
 	go func() {
 		for t.Context().Err() == nil {
 			member.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) {
@@ -202,7 +211,8 @@ func (s *telemetry) waitEmpty() {
 func (s *telemetry) replay() {
 	ctx, cancel := context.WithTimeout(s.t.Context(), recoveryTimeout)
 	defer cancel()
-	records, err := harness.Records(ctx, s.c.Nodes[0].DialKafka(s.t, kgo.ConsumeTopics(telemetryTopic)), s.published*telemetryDevices)
+	records, err := harness.Records(ctx,
+		s.c.Nodes[0].DialKafka(s.t, kgo.ConsumeTopics(telemetryTopic)), s.published*telemetryDevices)
 	harness.Must(s.t, err)
 	var next [telemetryDevices]int
 	for _, r := range records {

@@ -50,7 +50,8 @@ func TestQueuePlacement(t *testing.T) {
 			t.Errorf("queue %s with x-data-group 2 is in group %d", name, got)
 		}
 	}
-	if _, err := c.ch.QueueDeclare("nowhere", true, false, false, false, amqp.Table{"x-data-group": int32(9)}); !answered(err, amqp.PreconditionFailed) {
+	if _, err := c.ch.QueueDeclare("nowhere", true, false, false, false,
+		amqp.Table{"x-data-group": int32(9)}); !answered(err, amqp.PreconditionFailed) {
 		t.Errorf("declare in a missing data group = %v, want 406", err)
 	}
 }

@@ -62,7 +62,12 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 		harness.Must(t, err)
 	}
 	for name, by := range map[string][2]*connection{
-		"left": {gone, gone}, "bound": {stays, gone}, "unbound": {stays, stays}, "deleted": {stays, stays}, "remade": {stays, stays},
+		"left":  {gone, gone},
+		"bound": {stays, gone},
+		"unbound": {stays,
+			stays},
+		"deleted": {stays, stays},
+		"remade":  {stays, stays},
 	} {
 		declare(by[0], name, false)
 		harness.Must(t, by[1].ch.QueueBind(name, "", "amq.fanout", false, nil))
@@ -83,7 +88,8 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 			return confirm.Wait()
 		})
 		for name, want := range map[string]int{"left": published, "bound": published, "unbound": 0, "remade": 0} {
-			if q, err := stays.ch.QueueDeclarePassive(name, false, false, false, false, nil); err != nil || q.Messages < want || want == 0 && q.Messages > 0 {
+			if q, err := stays.ch.QueueDeclarePassive(name, false, false, false, false, nil); err != nil ||
+				q.Messages < want || want == 0 && q.Messages > 0 {
 				t.Fatalf("queue %s has %d messages, want %d: %v", name, q.Messages, want, err)
 			}
 		}

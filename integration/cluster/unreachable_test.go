@@ -27,7 +27,8 @@ type exclusiveListener struct {
 
 func listenExclusively(t *testing.T, n *harness.Node, key string, args amqp.Table) *exclusiveListener {
 	t.Helper()
-	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/", amqp.Config{Heartbeat: time.Minute})
+	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/",
+		amqp.Config{Heartbeat: time.Minute})
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = conn.CloseDeadline(time.Now().Add(time.Second)) })
 	ch, err := conn.Channel()
@@ -87,7 +88,8 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 				amqp.Table{"x-message-ttl": int32(0), "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "dead"})
 			harness.Must(t, err)
 			harness.Must(t, from.Put("/api/topics/%2F/commands", `{"partitions": 1}`))
-			harness.Must(t, from.Put("/api/routes/%2F/commands", `{"topic": "commands", "template": "routed", "exchange": "amq.topic"}`))
+			harness.Must(t, from.Put("/api/routes/%2F/commands",
+				`{"topic": "commands", "template": "routed", "exchange": "amq.topic"}`))
 			device := from.DialMQTT(t, "device", clusterLogin)
 			producer, err := kafkaClient([]*harness.Node{from})
 			harness.Must(t, err)
@@ -100,7 +102,8 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 				{"mqtt", func() { done(t, device.Publish("mqtt", 1, false, "x")) }},
 				{"dead", func() { harness.PublishConfirmed(t, c.ch, "", "expiring", amqp.Publishing{Body: []byte("x")}) }},
 				{"routed", func() {
-					harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "commands", Value: []byte("x")}).FirstErr())
+					harness.Must(t, producer.ProduceSync(t.Context(),
+						&kgo.Record{Topic: "commands", Value: []byte("x")}).FirstErr())
 				}},
 			}
 			var last *exclusiveListener
@@ -118,7 +121,9 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 			if queueExists(t, from, last.queue) {
 				t.Error("a publish was confirmed while its exclusive queue still existed")
 			}
-			wait.Above(wait.Within(t, recoveryTimeout), "a dropped message is counted", 0, func() int { return from.Discards(t)["node_unreachable"] })
+			wait.Above(wait.Within(t, recoveryTimeout), "a dropped message is counted", 0, func() int {
+				return from.Discards(t)["node_unreachable"]
+			})
 			wait.For(wait.Within(t, recoveryTimeout), "the durable queue has every message once", func() bool {
 				q, err := c.ch.QueueDeclarePassive("orders", true, false, false, false, nil)
 				harness.Must(t, err)
@@ -191,7 +196,8 @@ func TestCutLinkIsRelayed(t *testing.T) {
 			reached := from.Metric(t, "trivium_cluster_relayed_peers") == relayed
 			var confirms []*amqp.DeferredConfirmation
 			for i := range 20 {
-				confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: fmt.Append(nil, sent+i)})
+				confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false,
+					amqp.Publishing{Body: fmt.Append(nil, sent+i)})
 				harness.Must(t, err)
 				confirms = append(confirms, confirm)
 			}
@@ -240,7 +246,8 @@ func TestLeaderBehindCutLinkIsFound(t *testing.T) {
 	c := openAMQP(t, from, true)
 	harness.Declare(t, c.ch, "orders", "key")
 	a.c.Net.Both(from.ID, leader.ID, harness.Link{Cut: true})
-	for begun := time.Now(); time.Since(begun) < 12*time.Second; pause(t.Context(), 100*time.Millisecond) { // until its status has expired
+	for begun := time.Now(); time.Since(begun) < 12*time.Second; pause(t.Context(), 100*time.Millisecond) {
+		// until its status has expired
 		publishTopic(t, c, "key", "x")
 	}
 }

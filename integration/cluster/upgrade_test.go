@@ -65,10 +65,11 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 			wantCommand(t, n, "cluster finalize", 1, "not all nodes support cluster version 2")
 		}
 	}
-	wait.Contains(wait.Within(t, recoveryTimeout), "the status asks to finalize", "cluster version 1; all nodes support version 2", func() string {
-		out, _ := command(t, first, "cluster status")
-		return out
-	})
+	wait.Contains(wait.Within(t, recoveryTimeout), "the status asks to finalize",
+		"cluster version 1; all nodes support version 2", func() string {
+			out, _ := command(t, first, "cluster status")
+			return out
+		})
 	for _, n := range a.c.Nodes {
 		if times := upgradeTimes(t, n.Addresses); len(times) == 0 || slices.Max(times) != 0 {
 			t.Errorf("node %d has the upgrade times %v before the upgrade is finalized, want zeros", n.ID, times)
@@ -120,10 +121,11 @@ func testFinalizeWithNodeDown(t *testing.T, present, next string) {
 	wantCommand(t, first, "cluster finalize", 1, "node 3 runs")
 	last.Binary = next
 	harness.Must(t, last.Run())
-	wait.Contains(wait.Within(t, recoveryTimeout), "the catalog knows the new release of node 3", "all nodes support version 2", func() string {
-		out, _ := command(t, first, "cluster version")
-		return out
-	})
+	wait.Contains(wait.Within(t, recoveryTimeout), "the catalog knows the new release of node 3", "all nodes support version 2",
+		func() string {
+			out, _ := command(t, first, "cluster version")
+			return out
+		})
 	a.halt(last)
 	wantCommand(t, first, "cluster finalize", 0, "the cluster version is 2")
 	recorded := awaitUpgradeTimes(t, first.Addresses, nil)
@@ -162,7 +164,8 @@ func testSingleNodeUpgrade(t *testing.T, present, next string) {
 	awaitUpgradeTimes(t, b.Addresses, recorded)
 
 	harness.ExpectOutput(t, 0, []string{"restore", "--from", before, "--data", t.TempDir()})
-	if out, code := harness.Command(t, recoveryTimeout, "restore", "--from", after, "--data", t.TempDir()); code == 0 || !strings.Contains(out, installNext) {
+	if out, code := harness.Command(t, recoveryTimeout, "restore", "--from", after, "--data", t.TempDir()); code == 0 ||
+		!strings.Contains(out, installNext) {
 		t.Errorf("restoring a later backup: exit code %d, want a failure with %q\n%s", code, installNext, out)
 	}
 }
@@ -295,10 +298,11 @@ func holdJobs(t *testing.T, nodes []*harness.Node) (finish func() int) {
 	}
 	awaitStarted := func(want int) {
 		for _, w := range workers {
-			wait.Equal(wait.Within(t, recoveryTimeout), fmt.Sprintf("the %s worker of node %d has %d jobs", w.protocol, w.node.ID, want), want, func() int {
-				started, _ := w.totals()
-				return started
-			})
+			wait.Equal(wait.Within(t, recoveryTimeout),
+				fmt.Sprintf("the %s worker of node %d has %d jobs", w.protocol, w.node.ID, want), want, func() int {
+					started, _ := w.totals()
+					return started
+				})
 		}
 	}
 	awaitStarted(jobs)
@@ -394,14 +398,23 @@ func (a *testCluster) trySettings(name string) error {
 	q := "settings " + name
 	dead := "dead " + name
 	exchange := "exchange " + name
-	limits := amqp.Table{"x-max-length": 50, "x-message-ttl": 60_000, "x-retention": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead}
+	limits := amqp.Table{
+		"x-max-length":              50,
+		"x-message-ttl":             60_000,
+		"x-retention":               0,
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": dead,
+	}
 	_, err1 := c.ch.QueueDeclare(dead, true, false, false, false, nil)
 	_, err2 := c.ch.QueueDeclare(q, true, false, false, false, limits)
 	err = errors.Join(c.ch.Confirm(false), err1, err2, c.ch.ExchangeDeclare(exchange, "topic", true, false, false, false, nil),
 		c.ch.QueueBind(q, "a.#", exchange, false, nil))
 	for i := 0; err == nil && i < 100; i++ { // half of them die
 		var confirm *amqp.DeferredConfirmation
-		confirm, err = c.ch.PublishWithDeferredConfirm(exchange, "a.b", false, false, amqp.Publishing{Body: []byte("x"), DeliveryMode: amqp.Persistent})
+		confirm, err = c.ch.PublishWithDeferredConfirm(exchange, "a.b", false, false, amqp.Publishing{
+			Body:         []byte("x"),
+			DeliveryMode: amqp.Persistent,
+		})
 		if err == nil && !confirm.Wait() {
 			err = errors.New("a publish is not confirmed")
 		}

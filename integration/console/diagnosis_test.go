@@ -64,13 +64,16 @@ func TestRouteTestFollowsBindingsAndPublishesNothing(t *testing.T) {
 	t.Parallel()
 	x := harness.Name("x")
 	for _, command := range []string{
-		"exchange create X-rest --type fanout", "exchange declare X --type headers --argument alternate-exchange=X-rest", "queue create X-q",
+		"exchange create X-rest --type fanout",
+		"exchange declare X --type headers --argument alternate-exchange=X-rest", "queue create X-q",
 		"topic create X-t", "binding create X X-q --argument n=1", "binding declare X-rest X-t", "exchange log X",
 	} {
 		trivium(t, 0, strings.ReplaceAll(command, "X", x))
 	}
-	expectRoute(t, guest(), "exchange=X&headers="+url.QueryEscape(`{"n":1}`), x, "{[{X X-q  false}] [{exchange_log X.log X} {queue X-q binding}] []}")
-	expectRoute(t, guest(), "exchange=X&routing_key=k", x, "{[{X X-rest  true} {X-rest X-t  false}] [{exchange_log X.log X} {topic X-t binding}] []}")
+	expectRoute(t, guest(), "exchange=X&headers="+url.QueryEscape(`{"n":1}`), x,
+		"{[{X X-q  false}] [{exchange_log X.log X} {queue X-q binding}] []}")
+	expectRoute(t, guest(), "exchange=X&routing_key=k", x,
+		"{[{X X-rest  true} {X-rest X-t  false}] [{exchange_log X.log X} {topic X-t binding}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-q", x, "{[] [{queue X-q name}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-missing", x, "{[] [] []}")
 	trivium(t, 0, "explain k -H n=1 --exchange "+x, x+"-q", "exchange_log")
@@ -109,7 +112,9 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	id := harness.Name("client")
 	query := "client_id=" + id
 
-	if _, _, err := shared.OpenMQTT(id, func(o *mqtt.ClientOptions) { o.SetUsername(user).SetPassword("wrong").SetProtocolVersion(4) }); err == nil {
+	if _, _, err := shared.OpenMQTT(id, func(o *mqtt.ClientOptions) {
+		o.SetUsername(user).SetPassword("wrong").SetProtocolVersion(4)
+	}); err == nil {
 		t.Fatal("MQTT login with a wrong password: got success, want a refusal")
 	}
 	device := shared.DialMQTT(t, id, func(o *mqtt.ClientOptions) { o.SetUsername(user).SetPassword("secret") })
@@ -119,7 +124,9 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	device.Disconnect(1000)
 
 	dial := func(password string) (*amqp.Connection, error) {
-		return amqp.DialConfig("amqp://"+user+":"+password+"@"+shared.AMQP, amqp.Config{Properties: amqp.Table{"connection_name": id}})
+		return amqp.DialConfig("amqp://"+user+":"+password+"@"+shared.AMQP, amqp.Config{
+			Properties: amqp.Table{"connection_name": id},
+		})
 	}
 	if _, err := dial("wrong"); err == nil {
 		t.Fatal("AMQP login with a wrong password: got success, want a refusal")
@@ -202,7 +209,9 @@ func TestQueueHistoryAndDescription(t *testing.T) {
 		t.Errorf("history: got %v, want it to end with 2 ready messages", points)
 	}
 
-	conn, err := amqp.DialConfig("amqp://guest:guest@"+shared.AMQP, amqp.Config{Properties: amqp.Table{"connection_name": "billing-7"}})
+	conn, err := amqp.DialConfig("amqp://guest:guest@"+shared.AMQP, amqp.Config{
+		Properties: amqp.Table{"connection_name": "billing-7"},
+	})
 	harness.Must(t, err)
 	defer conn.Close()
 	ch, err := conn.Channel()
@@ -221,7 +230,8 @@ func TestTopicAlter(t *testing.T) {
 	trivium(t, 1, "topic alter "+topic+" --partitions 4 --config missing=1", "unknown topic setting")
 	check := func(want string) {
 		t.Helper()
-		if got := guest().Expect(t, http.StatusOK, "GET", "topics/%2F/"+topic+"?columns=compacted,partitions,retention_ms", ""); strings.TrimSpace(got) != want {
+		if got := guest().Expect(t, http.StatusOK, "GET", "topics/%2F/"+topic+"?columns=compacted,partitions,retention_ms",
+			""); strings.TrimSpace(got) != want {
 			t.Errorf("topic: got %s, want %s", got, want)
 		}
 	}

@@ -41,7 +41,8 @@ func findAll(t *testing.T, query string, apis ...harness.API) (all findPage) {
 	for i := 0; ; i++ {
 		page := harness.Get[findPage](t, apis[i%len(apis)], "find/%2F?"+query+"&cursor="+all.Cursor)
 		if page.Position > page.Total || page.Cursor == "" && page.Position != page.Total {
-			t.Errorf("%s: got position %v of %v with cursor %q, want the total only at the end", query, page.Position, page.Total, page.Cursor)
+			t.Errorf("%s: got position %v of %v with cursor %q, want the total only at the end",
+				query, page.Position, page.Total, page.Cursor)
 		}
 		page.Messages = append(all.Messages, page.Messages...)
 		page.Skipped = append(all.Skipped, page.Skipped...)
@@ -110,15 +111,27 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 	harness.Declare(t, ch, "orders")
 	api.Expect(t, http.StatusCreated, "PUT", "topics/%2F/events", `{"partitions":3}`)
 	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{
-		Body: []byte("order 4711"), MessageId: "m1", CorrelationId: "c1", Timestamp: lastYear,
-		Headers: amqp.Table{"traceparent": "00-" + trace + "-00f067aa0ba902b7-01"},
+		Body:          []byte("order 4711"),
+		MessageId:     "m1",
+		CorrelationId: "c1",
+		Timestamp:     lastYear,
+		Headers:       amqp.Table{"traceparent": "00-" + trace + "-00f067aa0ba902b7-01"},
 	})
 	between := time.Now().Add(2 * time.Millisecond) // arrival times are in milliseconds
 	wait.Above(t, "the clock advances", time.Millisecond, func() time.Duration { return time.Since(between) })
-	produce(t, b.DialKafka(t), &kgo.Record{Topic: "events", Key: []byte("k"), Value: []byte("paid 4711"), Timestamp: lastYear, Headers: []kgo.RecordHeader{
-		{Key: "correlation-id", Value: []byte("c1")}, {Key: "traceparent", Value: []byte("00-" + trace + "-b7ad6b7169203331-01")},
-		{Key: "x-death", Value: []byte(`[{"queue":"orders","reason":"rejected","count":1}]`)},
-	}})
+	produce(t, b.DialKafka(t), &kgo.Record{
+		Topic:     "events",
+		Key:       []byte("k"),
+		Value:     []byte("paid 4711"),
+		Timestamp: lastYear,
+		Headers: []kgo.RecordHeader{
+			{Key: "correlation-id", Value: []byte("c1")}, {
+				Key:   "traceparent",
+				Value: []byte("00-" + trace + "-b7ad6b7169203331-01"),
+			},
+			{Key: "x-death", Value: []byte(`[{"queue":"orders","reason":"rejected","count":1}]`)},
+		},
+	})
 
 	const event, order = "topic events kafka", "queue orders amqp; queue orders ready"
 	at := func(t time.Time) string { return t.UTC().Format(time.RFC3339Nano) }
@@ -148,7 +161,13 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 			}
 		}
 	}
-	for _, query := range []string{"", "traceparent=x", "text=a&cursor=x", "text=a&cursor=0.-1.0.0.AAAAAAAAAAAAAAAAAAAAAA", "text=a&count=0"} {
+	for _, query := range []string{
+		"",
+		"traceparent=x",
+		"text=a&cursor=x",
+		"text=a&cursor=0.-1.0.0.AAAAAAAAAAAAAAAAAAAAAA",
+		"text=a&count=0",
+	} {
 		api.Expect(t, http.StatusBadRequest, "GET", "find/%2F?"+query, "")
 	}
 }
@@ -158,14 +177,20 @@ func TestFindShowsHoldersRetriesAndDeadLetters(t *testing.T) {
 	b, api, ch := startForFind(t)
 	harness.Declare(t, ch, "failed")
 	for queue, arguments := range map[string]amqp.Table{
-		"acked": nil, "held": nil, "pulled": nil, "stream": {"x-queue-type": "stream"},
+		"acked":    nil,
+		"held":     nil,
+		"pulled":   nil,
+		"stream":   {"x-queue-type": "stream"},
 		"rejected": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"},
 		"retried":  {"x-delayed-retry-type": "all", "x-delayed-retry-min": 3_600_000},
 	} {
 		declareWith(t, ch, queue, arguments)
 		harness.Must(t, ch.QueueBind(queue, "", "amq.fanout", false, nil))
 	}
-	harness.PublishConfirmed(t, ch, "amq.fanout", "", amqp.Publishing{Body: []byte("order 4711\x1b"), DeliveryMode: amqp.Persistent})
+	harness.PublishConfirmed(t, ch, "amq.fanout", "", amqp.Publishing{
+		Body:         []byte("order 4711\x1b"),
+		DeliveryMode: amqp.Persistent,
+	})
 	get := func(queue string) amqp.Delivery {
 		d, _, err := ch.Get(queue, false)
 		harness.Must(t, err)
@@ -191,13 +216,16 @@ func TestFindShowsHoldersRetriesAndDeadLetters(t *testing.T) {
 	}
 	expectCopies(t, api, "text=4711", want...)
 	harness.ExpectOutput(t, 0, []string{"find", "4711", "--since", "1h", "--url", "http://" + b.HTTP},
-		"published over AMQP", "payload: order 4711?", "queue acked: settled", "queue held: held by held-worker (amqp, guest, 127.0.0.1)",
-		"queue rejected: dead-lettered (rejected) to queue failed", "dead letter from rejected (rejected)", "queue retried: waiting for a retry at 2")
+		"published over AMQP", "payload: order 4711?", "queue acked: settled",
+		"queue held: held by held-worker (amqp, guest, 127.0.0.1)",
+		"queue rejected: dead-lettered (rejected) to queue failed",
+		"dead letter from rejected (rejected)", "queue retried: waiting for a retry at 2")
 	harness.ExpectOutput(t, 0, []string{"find", "--message-id", "none", "--url", "http://" + b.HTTP}, "No copy found")
 
 	b.Stop()
 	b.Run()
-	if got := findAll(t, "text=4711", basic(b.HTTP, "guest", "guest")).summary(); !slices.Contains(got, want[5]) || !slices.Contains(got, want[0]) {
+	if got := findAll(t, "text=4711", basic(b.HTTP, "guest", "guest")).summary(); !slices.Contains(got, want[5]) ||
+		!slices.Contains(got, want[0]) {
 		t.Errorf("after a restart: got %q, want also %q and %q", got, want[0], want[5])
 	}
 }
@@ -221,8 +249,12 @@ func TestFindCoversSessionsAndDelayedMessages(t *testing.T) {
 	harness.WaitToken(t, b.DialMQTT(t, "sender").Publish("dev/1/cmd", 1, false, "order 4711"))
 	harness.Receive(t, messages).Ack()
 	subscribePersistently(t, b.Addresses, "d-late", "dev/#")
-	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
-	harness.PublishConfirmed(t, ch, "later", "k", amqp.Publishing{Body: []byte("order 4711"), Headers: amqp.Table{"x-delay": 3_600_000}})
+	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "fanout"}))
+	harness.PublishConfirmed(t, ch, "later", "k", amqp.Publishing{
+		Body:    []byte("order 4711"),
+		Headers: amqp.Table{"x-delay": 3_600_000},
+	})
 
 	found := expectCopies(t, api, "text=4711",
 		"delayed later amqp",
@@ -292,7 +324,8 @@ func TestFindShowsOnlyWhatTheUserMayRead(t *testing.T) {
 	for _, owner := range []string{"bert", "anna"} {
 		harness.Declare(t, ch, owner+"-queue")
 		harness.PublishConfirmed(t, ch, "", owner+"-queue", secret)
-		harness.Must(t, ch.ExchangeDeclare(owner+"-later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+		harness.Must(t, ch.ExchangeDeclare(owner+"-later", "x-delayed-message",
+			true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
 		harness.PublishConfirmed(t, ch, owner+"-later", "", secret)
 		harness.WaitToken(t, sender.Publish(owner+"/cmd", 1, false, "4711"))
 	}
@@ -328,7 +361,8 @@ func TestFindIsChargedToTheTenant(t *testing.T) {
 	api.Must(t, "PUT", "vhost-limits/%2F/max-memory", `{"value":3000000}`)
 	const query = "text=4711&truncate=100000"
 	if page := harness.Get[findPage](t, api, "find/%2F?"+query); len(page.Messages) > 10 || page.Cursor == "" {
-		t.Errorf("one response within a small quota: got %d copies and cursor %q, want at most 10 and a cursor", len(page.Messages), page.Cursor)
+		t.Errorf("one response within a small quota: got %d copies and cursor %q, want at most 10 and a cursor",
+			len(page.Messages), page.Cursor)
 	}
 	if got := len(findAll(t, query, api).Messages); got != 20 {
 		t.Errorf("all responses: got %d copies, want 20", got)
@@ -358,7 +392,11 @@ func TestFindWorksOnEveryNode(t *testing.T) {
 	apis[0].Expect(t, http.StatusCreated, "PUT", "topics/%2F/spread", `{"partitions":3,"placement":"spread"}`)
 	producer := c.Nodes[0].DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for partition := range int32(3) {
-		produce(t, producer, &kgo.Record{Topic: "spread", Partition: partition}, &kgo.Record{Topic: "spread", Partition: partition, Value: []byte("4711")})
+		produce(t, producer, &kgo.Record{Topic: "spread", Partition: partition}, &kgo.Record{
+			Topic:     "spread",
+			Partition: partition,
+			Value:     []byte("4711"),
+		})
 		want = append(want, "topic spread kafka")
 	}
 	subscribePersistently(t, c.Nodes[1].Addresses, "device", "orders/#")

@@ -63,7 +63,8 @@ func TestBrowserTimes(t *testing.T) {
 
 	begin := time.Now()
 	for n := range readings {
-		sent := gateway.Publish(fmt.Sprintf("dev/%d/state", n%devices), 1, false, fmt.Sprintf(`{"celsius":%.1f,"n":%d}`, 18+float64(n%97)/10, n))
+		sent := gateway.Publish(fmt.Sprintf("dev/%d/state", n%devices), 1, false,
+			fmt.Sprintf(`{"celsius":%.1f,"n":%d}`, 18+float64(n%97)/10, n))
 		if n%1000 == 999 {
 			harness.WaitToken(t, sent)
 			<-time.After(time.Until(begin.Add(period / readings * time.Duration(n)))) // the pace of the devices
@@ -73,6 +74,8 @@ func TestBrowserTimes(t *testing.T) {
 	t.Log(harness.Client(t, 10*time.Minute, "node", "console_times.js", b.HTTP))
 
 	cpu := b.CPU()
-	harness.ExpectOutput(t, 0, []string{"topic", "search", "history", "--topic", "dev/7/state", "--limit", "0", "--url", "http://" + b.HTTP})
+	harness.ExpectOutput(t, 0, []string{
+		"topic", "search", "history", "--topic", "dev/7/state", "--limit", "0", "--url", "http://" + b.HTTP,
+	})
 	t.Logf("a search scans %.0f records per CPU second", readings/(b.CPU()-cpu).Seconds())
 }

@@ -64,7 +64,11 @@ func TestBrowseDoesNotConsume(t *testing.T) {
 	for _, m := range page.Messages {
 		got = append(got, fmt.Sprint(m.Protocol, " ", m.Payload, " ", m.Encoding, " ", m.Truncated, *m.Settled))
 	}
-	if want := []string{"amqp a string true true", "mqtt /wA= base64 false false", "kafka k string false false"}; !slices.Equal(got, want) {
+	if want := []string{
+		"amqp a string true true",
+		"mqtt /wA= base64 false false",
+		"kafka k string false false",
+	}; !slices.Equal(got, want) {
 		t.Errorf("protocol, payload, encoding, truncated and settled: got %q, want %q", got, want)
 	}
 	if d, ok, err := ch.Get(queue, true); err != nil || !ok || d.Redelivered || d.MessageCount != 1 {
@@ -80,10 +84,16 @@ func TestBrowsePositions(t *testing.T) {
 	var records []*kgo.Record
 	for i := range 10 { // compressed batches in partitions 0 and 1; partition 2 stays empty
 		records = append(records, &kgo.Record{
-			Topic: topic, Partition: int32(i % 2), Key: make([]byte, 200), Value: []byte(strconv.Itoa(i)), Timestamp: start.Add(time.Duration(i) * time.Second),
+			Topic:     topic,
+			Partition: int32(i % 2),
+			Key: make([]byte,
+				200),
+			Value:     []byte(strconv.Itoa(i)),
+			Timestamp: start.Add(time.Duration(i) * time.Second),
 		})
 	}
-	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	harness.Must(t, producer.ProduceSync(t.Context(), records...).FirstErr())
 
 	path := "logs/%2F/" + topic + "/messages?"
@@ -152,7 +162,14 @@ func TestBrowseAndSearchNeedReadPermission(t *testing.T) {
 	guest().Expect(t, http.StatusCreated, "PUT", "users/"+monitor, `{"password":"secret","tags":"monitoring"}`)
 
 	for _, action := range []string{"/messages", "/search"} {
-		for name, want := range map[string]int{mine: 200, theirs: 401, share: 401, filter: 401, mine + "-exclusive": 400, mine + "-missing": 404} {
+		for name, want := range map[string]int{
+			mine:                200,
+			theirs:              401,
+			share:               401,
+			filter:              401,
+			mine + "-exclusive": 400,
+			mine + "-missing":   404,
+		} {
 			user.Expect(t, want, "GET", "logs/%2F/"+url.PathEscape(name)+action, "")
 		}
 		guest().Expect(t, http.StatusOK, "GET", "logs/%2F/"+url.PathEscape(filter)+action, "")
@@ -213,7 +230,8 @@ func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 	stranger, _ := addUser(t, "^other$")
 	awaitGroups(t, stranger, queue, "[{queue 5 []}]")
 	stranger.Expect(t, http.StatusNotFound, "GET", "kafka-groups/%2F/"+queue, "")
-	if got, want := guest().Expect(t, http.StatusOK, "GET", "kafka-groups?columns=members,lag&name="+queue, ""), `[{"lag":4,"members":1}]`; got != want {
+	if got, want := guest().Expect(t, http.StatusOK, "GET",
+		"kafka-groups?columns=members,lag&name="+queue, ""), `[{"lag":4,"members":1}]`; got != want {
 		t.Errorf("Kafka groups: got %s, want %s", got, want)
 	}
 

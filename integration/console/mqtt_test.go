@@ -21,9 +21,10 @@ func TestMQTTSessions(t *testing.T) {
 	harness.WaitToken(t, shared.DialMQTT(t, harness.Name("publisher")).Publish(id+"/a", 1, false, "m"))
 
 	list := "mqtt/sessions?columns=connected,subscriptions,messages_ready&name=" + id
-	wait.Equal(t, "the session is offline with one message", `[{"connected":false,"messages_ready":1,"subscriptions":1}]`, func() string {
-		return guest().Expect(t, http.StatusOK, "GET", list, "")
-	})
+	wait.Equal(t, "the session is offline with one message", `[{"connected":false,"messages_ready":1,"subscriptions":1}]`,
+		func() string {
+			return guest().Expect(t, http.StatusOK, "GET", list, "")
+		})
 	stranger, _ := addUser(t, ".*")
 	if got := stranger.Expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
 		t.Errorf("another user's list: got %s, want none", got)
@@ -83,7 +84,8 @@ func TestRetainedMessages(t *testing.T) {
 	stranger, _ := addUser(t, "^other$")
 	stranger.Expect(t, http.StatusUnauthorized, "GET", path, "")
 	limited, name := addUser(t, ".*")
-	guest().Expect(t, http.StatusCreated, "PUT", "topic-permissions/%2F/"+name, `{"exchange":"amq.topic","write":"^$","read":"\\.b$"}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topic-permissions/%2F/"+name,
+		`{"exchange":"amq.topic","write":"^$","read":"\\.b$"}`)
 	check(limited, "&count=1", "b", false)
 
 	retained := "mqtt/retained/%2F/" + url.PathEscape(root+"/b")

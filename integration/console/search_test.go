@@ -42,7 +42,8 @@ func searchAll(t testing.TB, c harness.API, name, query string) (all searchPage)
 	for {
 		page := harness.Get[searchPage](t, c, searchPath(name, query+"&cursor="+all.Cursor))
 		if page.Position < all.Position || page.Position > page.Total || page.Cursor == "" && page.Position != page.Total {
-			t.Errorf("%s: position %d of %d with cursor %q, after position %d", query, page.Position, page.Total, page.Cursor, all.Position)
+			t.Errorf("%s: position %d of %d with cursor %q, after position %d",
+				query, page.Position, page.Total, page.Cursor, all.Position)
 		}
 		page.Messages = append(all.Messages, page.Messages...)
 		page.Scanned += all.Scanned
@@ -72,10 +73,20 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 	queue, ch := harness.Name("search"), confirmedChannel(t)
 	harness.Declare(t, ch, queue)
 	harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{
-		Body: []byte(`{"order":{"id":"A-1"}}`), MessageId: "m1", Headers: amqp.Table{"big": int64(math.MaxInt64), "nested": amqp.Table{"a": "deep"}},
+		Body:      []byte(`{"order":{"id":"A-1"}}`),
+		MessageId: "m1",
+		Headers: amqp.Table{
+			"big":    int64(math.MaxInt64),
+			"nested": amqp.Table{"a": "deep"},
+		},
 	})
 	harness.WaitToken(t, shared.DialMQTT(t, queue).Publish(queue, 1, false, `{"order":{"id":"A-2"}}`))
-	produce(t, shared.DialKafka(t), &kgo.Record{Topic: queue, Key: []byte("k"), Value: []byte("A-3"), Headers: []kgo.RecordHeader{{Key: "big", Value: []byte("1")}}})
+	produce(t, shared.DialKafka(t), &kgo.Record{
+		Topic:   queue,
+		Key:     []byte("k"),
+		Value:   []byte("A-3"),
+		Headers: []kgo.RecordHeader{{Key: "big", Value: []byte("1")}},
+	})
 
 	for query, want := range map[string]string{
 		"":                               "0:0 0:1 0:2",
@@ -97,13 +108,17 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 	if m := searchAll(t, guest(), queue, "text=A-1&truncate=3").Messages[0]; m.Payload != `{"o` || !m.Truncated || m.Bytes != 22 {
 		t.Errorf("a match at the end of a truncated payload: got %+v, want 3 of 22 bytes", m)
 	}
-	for _, query := range []string{"count=0", "since=soon", "cursor=x", "cursor=1:0:0", "cursor=0:-1:0", "field=a..b", "header==1", "text=%FF"} {
+	for _, query := range []string{
+		"count=0", "since=soon", "cursor=x", "cursor=1:0:0", "cursor=0:-1:0", "field=a..b", "header==1", "text=%FF",
+	} {
 		guest().Expect(t, http.StatusBadRequest, "GET", searchPath(queue, query), "")
 	}
 
-	out, code := harness.Command(t, harness.Timeout, "queue", "search", queue, "A-", "--header", "message-id", "--since", "1h", "-o", "json", "--url", "http://"+shared.HTTP)
+	out, code := harness.Command(t, harness.Timeout, "queue", "search", queue, "A-",
+		"--header", "message-id", "--since", "1h", "-o", "json", "--url", "http://"+shared.HTTP)
 	var listed []foundMessage
-	if err := json.Unmarshal([]byte(out), &listed); err != nil || code != 0 || len(listed) != 1 || !strings.Contains(out, "9223372036854775807") {
+	if err := json.Unmarshal([]byte(out), &listed); err != nil || code != 0 ||
+		len(listed) != 1 || !strings.Contains(out, "9223372036854775807") {
 		t.Errorf("queue search: got exit code %d and %s, want one message with its exact header", code, out)
 	}
 	out, code = harness.Command(t, harness.Timeout, "topic", "search", queue, "--limit", "2", "--url", "http://"+shared.HTTP)
@@ -136,7 +151,9 @@ func TestSearchByTopicIgnoresForgedKeys(t *testing.T) {
 		root + "/+":       "",
 	} {
 		var found []struct{ Payload string }
-		out := harness.ExpectOutput(t, 0, []string{"queue", "search", name, "--topic", filter, "-o", "json", "--url", "http://" + shared.HTTP})
+		out := harness.ExpectOutput(t, 0, []string{
+			"queue", "search", name, "--topic", filter, "-o", "json", "--url", "http://" + shared.HTTP,
+		})
 		harness.Must(t, json.Unmarshal([]byte(out), &found))
 
 		var payloads []string
@@ -201,7 +218,8 @@ func TestSearchCoversPartitionsAndTimeRanges(t *testing.T) {
 	// A search does not follow a partition that grows.
 	first := harness.Get[searchPage](t, guest(), searchPath(topic, "count=1"))
 	produce(t, producer, &kgo.Record{Topic: topic})
-	if got, want := harness.Get[searchPage](t, guest(), searchPath(topic, "cursor="+first.Cursor)).places(), "0:1 0:2 0:3 0:4 2:0 2:1"; got != want {
+	if got, want := harness.Get[searchPage](t, guest(),
+		searchPath(topic, "cursor="+first.Cursor)).places(), "0:1 0:2 0:3 0:4 2:0 2:1"; got != want {
 		t.Errorf("resumed search: got %q, want %q", got, want)
 	}
 }
@@ -239,7 +257,8 @@ func TestSearchBoundsWorkOnCompressedRecords(t *testing.T) {
 	}
 	produce(t, producer, append(records, &kgo.Record{Topic: topic, Value: []byte("needle")})...)
 
-	if page := harness.Get[searchPage](t, guest(), searchPath(topic, "text=needle")); page.Cursor == "" || page.Scanned == 0 || page.ScannedBytes > 330<<20 {
+	if page := harness.Get[searchPage](t, guest(), searchPath(topic, "text=needle")); page.Cursor == "" ||
+		page.Scanned == 0 || page.ScannedBytes > 330<<20 {
 		t.Errorf("first response: got %d bytes and cursor %q, want at most 330 MiB and a cursor", page.ScannedBytes, page.Cursor)
 	}
 	if found := searchAll(t, guest(), topic, "text=needle"); found.places() != "0:400" || found.Scanned != 401 {
@@ -255,15 +274,22 @@ func TestSearchWorksOnEveryNode(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 	first := c.Nodes[0]
-	basic(first.HTTP, "guest", "guest").Expect(t, http.StatusCreated, "PUT", "topics/%2F/spread", `{"partitions":3,"placement":"spread"}`)
+	basic(first.HTTP, "guest", "guest").Expect(t, http.StatusCreated, "PUT", "topics/%2F/spread",
+		`{"partitions":3,"placement":"spread"}`)
 	producer := first.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for partition := range int32(3) {
-		produce(t, producer, &kgo.Record{Topic: "spread", Partition: partition}, &kgo.Record{Topic: "spread", Partition: partition, Value: []byte("needle")})
+		produce(t, producer, &kgo.Record{Topic: "spread", Partition: partition}, &kgo.Record{
+			Topic:     "spread",
+			Partition: partition,
+			Value:     []byte("needle"),
+		})
 	}
 	var page searchPage
 	for i, n := range c.Nodes { // each continues at the cursor of the one before
 		node := basic(n.HTTP, "guest", "guest")
-		wait.Equal(t, "the node knows the topic", http.StatusOK, func() int { return node.Status(t, "GET", searchPath("spread", "")) })
+		wait.Equal(t, "the node knows the topic", http.StatusOK, func() int {
+			return node.Status(t, "GET", searchPath("spread", ""))
+		})
 		page = harness.Get[searchPage](t, node, searchPath("spread", "text=needle&count=1&cursor="+page.Cursor))
 		if want := fmt.Sprintf("%d:1", i); page.places() != want {
 			t.Errorf("node %d: got %q, want %q", n.ID, page.places(), want)
@@ -280,7 +306,11 @@ func TestAllowedReportsOwnPermissions(t *testing.T) {
 		`["/","read","queue","` + mine + `"]`, `["/","configure","vhost",""]`, `["/","write","exchange","amq.default"]`,
 		`["/","write","mqtt","a/b"]`, `["missing","read","queue","` + mine + `"]`,
 	}}
-	for want, c := range map[string]harness.API{"[true,true,true,true,false]": guest(), "[true,true,false,false,false]": user, "[false,false,false,false,false]": nobody} {
+	for want, c := range map[string]harness.API{
+		"[true,true,true,true,false]":     guest(),
+		"[true,true,false,false,false]":   user,
+		"[false,false,false,false,false]": nobody,
+	} {
 		if got := c.Expect(t, http.StatusOK, "GET", "allowed?"+query.Encode(), ""); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -297,12 +327,21 @@ func BenchmarkSearch(b *testing.B) {
 	records := make([]*kgo.Record, 10_000)
 	for n := 0; n < messages; n += len(records) {
 		for i := range records {
-			text := fmt.Sprintf(`{"customer":{"id":%d,"name":"Anna Example"},"items":[{"sku":"B-17","quantity":2}],"order":"A-%07d","note":"`, i, n+i)
-			records[i] = &kgo.Record{Topic: topic, Value: []byte(text + strings.Repeat("Leave at the door. ", 9)[:198-len(text)] + `"}`)}
+			text := fmt.Sprintf(
+				`{"customer":{"id":%d,"name":"Anna Example"},"items":[{"sku":"B-17","quantity":2}],"order":"A-%07d","note":"`,
+				i, n+i)
+			records[i] = &kgo.Record{
+				Topic: topic,
+				Value: []byte(text + strings.Repeat("Leave at the door. ", 9)[:198-len(text)] + `"}`),
+			}
 		}
 		produce(b, producer, records...)
 	}
-	for _, search := range [][2]string{{"text", "text=A-0999999"}, {"ignore-case", "text=a-0999999&ignore_case=true"}, {"field", "field=order=A-0999999"}} {
+	for _, search := range [][2]string{
+		{"text", "text=A-0999999"},
+		{"ignore-case", "text=a-0999999&ignore_case=true"},
+		{"field", "field=order=A-0999999"},
+	} {
 		b.Run(search[0], func(b *testing.B) {
 			for b.Loop() {
 				if found := searchAll(b, guest(), topic, search[1]); len(found.Messages) != 1 || found.Scanned != messages {

@@ -18,8 +18,10 @@ func logIn(t *testing.T, c harness.API) harness.API {
 	resp, err := c.Send("POST", "session", nil)
 	harness.Must(t, err)
 	cookies := (&http.Response{Header: resp.Header}).Cookies()
-	if resp.Status != http.StatusOK || len(cookies) != 1 || !cookies[0].HttpOnly || cookies[0].SameSite != http.SameSiteStrictMode {
-		t.Fatalf("login: got %d %s with cookies %v, want 200 with an HttpOnly, SameSite=Strict cookie", resp.Status, resp.Body, cookies)
+	if resp.Status != http.StatusOK || len(cookies) != 1 ||
+		!cookies[0].HttpOnly || cookies[0].SameSite != http.SameSiteStrictMode {
+		t.Fatalf("login: got %d %s with cookies %v, want 200 with an HttpOnly, SameSite=Strict cookie",
+			resp.Status, resp.Body, cookies)
 	}
 	var session struct {
 		Token string `json:"csrf_token"`
@@ -86,7 +88,8 @@ func TestSessionInCluster(t *testing.T) {
 	follower := basic(cluster.Nodes[leader.ID%3].HTTP, "guest", "guest")
 	active, ended := logIn(t, follower), logIn(t, follower)
 	active.Expect(t, http.StatusCreated, "PUT", "queues/%2F/q", `{"durable":true}`)
-	active.Expect(t, http.StatusOK, "POST", "exchanges/%2F/amq.default/publish", `{"routing_key":"q","payload":"m","payload_encoding":"string","properties":{}}`)
+	active.Expect(t, http.StatusOK, "POST", "exchanges/%2F/amq.default/publish",
+		`{"routing_key":"q","payload":"m","payload_encoding":"string","properties":{}}`)
 	ended.Expect(t, http.StatusNoContent, "DELETE", "session", "")
 
 	leader.Kill()

@@ -91,7 +91,11 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 
 	// These administrators may not read every message.
 	var limited []*packetTrace
-	for user, permissions := range map[string]string{"none": "", "some": `{"configure":"","write":"","read":"^other"}`, "keys": all} {
+	for user, permissions := range map[string]string{
+		"none": "",
+		"some": `{"configure":"","write":"","read":"^other"}`,
+		"keys": all,
+	} {
 		root.Must(t, "PUT", "users/"+user, `{"password":"secret","tags":"administrator"}`)
 		if permissions != "" {
 			root.Must(t, "PUT", "permissions/%2F/"+user, permissions)
@@ -113,7 +117,8 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 	if _, _, err := b.OpenMQTT("refused", login("wrong-"+tracedPassword)); err == nil {
 		t.Fatal("a wrong password was accepted")
 	}
-	trace.await(t, `mqtt in SUBSCRIBE*filter="dev/#" qos=1`, `mqtt out SUBACK*code=0x01`, `mqtt in PUBLISH topic="dev/1"*payload="reading-1"`, "mqtt out PUBLISH*reading-1",
+	trace.await(t, `mqtt in SUBSCRIBE*filter="dev/#" qos=1`, `mqtt out SUBACK*code=0x01`,
+		`mqtt in PUBLISH topic="dev/1"*payload="reading-1"`, "mqtt out PUBLISH*reading-1",
 		`mqtt in CONNECT*client_id="refused"*with_password`, "mqtt event login_refused", "mqtt out CONNACK code=0x0")
 
 	conn, err := amqp.Dial("amqp://device:" + tracedPassword + "@" + b.AMQP)
@@ -123,18 +128,29 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "orders")
-	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{Body: []byte("reading-2"), Headers: amqp.Table{"tag": "reading-3"}})
+	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{
+		Body:    []byte("reading-2"),
+		Headers: amqp.Table{"tag": "reading-3"},
+	})
 	_, _, err = ch.Get("orders", true)
 	harness.Must(t, err)
 	_ = conn.UpdateSecret(tracedPassword, "test") // only its packet matters
-	trace.await(t, "amqp in connection.start-ok*response=(hidden)", `amqp in queue.declare*queue="orders"`, `amqp in header*headers={tag="reading-3"}`,
-		"amqp out basic.ack channel=1 delivery_tag=1", "amqp out body*reading-2", "amqp in connection.update-secret new_secret=(hidden)")
+	trace.await(t, "amqp in connection.start-ok*response=(hidden)",
+		`amqp in queue.declare*queue="orders"`, `amqp in header*headers={tag="reading-3"}`,
+		"amqp out basic.ack channel=1 delivery_tag=1", "amqp out body*reading-2",
+		"amqp in connection.update-secret new_secret=(hidden)")
 
 	kafka := b.DialKafka(t, kgo.SASL(plain.Auth{User: "device", Pass: tracedPassword}.AsMechanism()), kgo.ConsumeTopics("orders"))
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
-	harness.Must(t, kafka.ProduceSync(ctx, &kgo.Record{Topic: "orders", Key: []byte("reading-4"), Value: []byte("reading-5")}).FirstErr())
-	trace.await(t, "kafka in SASLAuthenticate*bytes)", `kafka in Produce*topic_id="orders"*record={key="reading-4" value="reading-5"}`, "kafka out Produce*base_offset=1", "kafka out Fetch*reading-2")
+	harness.Must(t, kafka.ProduceSync(ctx, &kgo.Record{
+		Topic: "orders",
+		Key:   []byte("reading-4"),
+		Value: []byte("reading-5"),
+	}).FirstErr())
+	trace.await(t, "kafka in SASLAuthenticate*bytes)",
+		`kafka in Produce*topic_id="orders"*record={key="reading-4" value="reading-5"}`,
+		"kafka out Produce*base_offset=1", "kafka out Fetch*reading-2")
 	trace.lacks(t, tracedPassword, "bystander", "unrelated")
 
 	for _, other := range limited {

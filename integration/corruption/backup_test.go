@@ -32,7 +32,8 @@ func TestBackupsAreIncompleteUntilTheLossOfASegmentIsAccepted(t *testing.T) {
 	if got := b.Discards(t)["lost"]; got != len(lost) {
 		t.Errorf("%d records count as lost, want %d", got, len(lost))
 	}
-	rest(t, count, offsets(t, b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())), count-len(lost)))
+	rest(t, count, offsets(t,
+		b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())), count-len(lost)))
 	backUp(b, 0)
 
 	b.Stop()

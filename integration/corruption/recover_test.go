@@ -21,7 +21,9 @@ var expectOutput = harness.ExpectOutput
 // expectStartRefused checks that startup fails with recovery instructions.
 func expectStartRefused(t *testing.T, b *harness.Broker, want ...string) {
 	t.Helper()
-	expectOutput(t, 1, []string{"serve", "--data", b.Dir, "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off"}, want...)
+	expectOutput(t, 1, []string{
+		"serve", "--data", b.Dir, "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off",
+	}, want...)
 }
 
 // recovers checks that a dry run of `recover` reports the loss without changes, and that

@@ -21,7 +21,8 @@ func TestScrub(t *testing.T) {
 	const pass = `trivium_log_scrub_passes_total{data_group="1"} `
 	wait.For(t, "a pass", func() bool {
 		text := b.Metrics(t)
-		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{data_group="1"} 0`)
+		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") &&
+			!strings.Contains(text, `trivium_log_scrub_bytes_total{data_group="1"} 0`)
 	})
 	expectMetrics(t, b, `trivium_log_scrub_corrupt_segments{data_group="1"} 0`)
 	if code := b.Stop(); code != 0 {

@@ -83,7 +83,10 @@ func publishAMQP(ctx context.Context, b *harness.Broker, h *history, round int) 
 		body := fmt.Sprintf("amqp-%d-%d", round, i)
 		h.publish(body)
 		begun := time.Now()
-		ack, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "work", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(body)})
+		ack, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "work", false, false, amqp.Publishing{
+			DeliveryMode: amqp.Persistent,
+			Body:         []byte(body),
+		})
 		if err != nil {
 			break
 		}

@@ -51,7 +51,9 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 	defer settle(0)
 	send := func(id string) bool {
 		ack, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "work", false, false, amqp.Publishing{
-			DeliveryMode: amqp.Persistent, Body: []byte(id), Headers: amqp.Table{"x-deduplication-id": id},
+			DeliveryMode: amqp.Persistent,
+			Body:         []byte(id),
+			Headers:      amqp.Table{"x-deduplication-id": id},
 		})
 		if err != nil {
 			r.unsure = append(r.unsure, id)

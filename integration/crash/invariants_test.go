@@ -30,5 +30,7 @@ func TestInvariantsCatchAnEarlyConfirm(t *testing.T) {
 	}
 
 	// This is the error that fails each test whose broker has crashed.
-	wait.Contains(t, "the broker's crash", "invariant violated: a proposal succeeds", func() string { return fmt.Sprint(b.Crashes()) })
+	wait.Contains(t, "the broker's crash", "invariant violated: a proposal succeeds", func() string {
+		return fmt.Sprint(b.Crashes())
+	})
 }

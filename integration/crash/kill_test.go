@@ -30,7 +30,12 @@ type history struct {
 }
 
 func newHistory() *history {
-	return &history{published: map[string]bool{}, confirmed: map[string]bool{}, acked: map[string]time.Time{}, settled: map[string]bool{}}
+	return &history{
+		published: map[string]bool{},
+		confirmed: map[string]bool{},
+		acked:     map[string]time.Time{},
+		settled:   map[string]bool{},
+	}
 }
 
 func (h *history) publish(body string) {
@@ -107,7 +112,8 @@ func (h *history) check(t *testing.T, topic string, log map[string]int) {
 	if len(h.returned) > 0 {
 		t.Errorf("%s: %d messages acked long before a kill were redelivered, e.g. %s", topic, len(h.returned), h.returned[0])
 	}
-	t.Logf("%s: %d published, %d confirmed, %d acked, %d in the log; %d missing, %d invented", topic, len(h.published), len(h.confirmed), len(h.acked), len(log), missing, invented)
+	t.Logf("%s: %d published, %d confirmed, %d acked, %d in the log; %d missing, %d invented",
+		topic, len(h.published), len(h.confirmed), len(h.acked), len(log), missing, invented)
 }
 
 func rounds() int {

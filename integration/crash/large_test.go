@@ -41,7 +41,10 @@ func TestLargeMessagesSurviveKillsInLinkedSegments(t *testing.T) {
 		harness.Must(t, ch.Confirm(false))
 		var confirms []*amqp.DeferredConfirmation
 		for range n {
-			c, err := ch.PublishWithDeferredConfirm("", "large", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: largeBody(published)})
+			c, err := ch.PublishWithDeferredConfirm("", "large", false, false, amqp.Publishing{
+				DeliveryMode: amqp.Persistent,
+				Body:         largeBody(published),
+			})
 			harness.Must(t, err)
 			confirms = append(confirms, c)
 			published++

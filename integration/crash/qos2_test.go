@@ -60,7 +60,8 @@ func (l *link) next() (first byte, body []byte, err error) {
 func disconnectError(body []byte) error {
 	if len(body) > 0 {
 		switch wire.Code(body[0]) {
-		case wire.ServerShuttingDown, wire.SessionTakenOver, wire.ServerUnavailable, wire.UnspecifiedError: // the last two: an outcome that is not known
+		case wire.ServerShuttingDown, wire.SessionTakenOver, wire.ServerUnavailable, wire.UnspecifiedError:
+			// the last two: an outcome that is not known
 			return errGone
 		}
 	}
@@ -163,7 +164,14 @@ type flight struct {
 const leaderWait = 5 * time.Second
 
 func (s *sender) packet(f flight, dup bool) []byte {
-	fr := wire.Frame{Version: s.version, QoS: 2, ID: f.id, Dup: dup, Topic: fmt.Appendf(nil, "once/%d", f.number%7), Payload: fmt.Appendf(nil, "%d", f.number)}
+	fr := wire.Frame{
+		Version: s.version,
+		QoS:     2,
+		ID:      f.id,
+		Dup:     dup,
+		Topic:   fmt.Appendf(nil, "once/%d", f.number%7),
+		Payload: fmt.Appendf(nil, "%d", f.number),
+	}
 	b, _, _ := fr.Append(nil)
 	return b
 }
@@ -363,8 +371,9 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 		return endpoint{t: t, at: at, id: id, version: version, reached: make(chan struct{}, 1)}
 	}
 	from := &sender{
-		endpoint: point("from", wire.V5), done: make(chan struct{}),
-		arrived: func() int { return min(private.len(), group.len()) },
+		endpoint: point("from", wire.V5),
+		done:     make(chan struct{}),
+		arrived:  func() int { return min(private.len(), group.len()) },
 	}
 	var to []*receiver
 	for i, c := range []struct {
@@ -377,8 +386,11 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 		{"two", "$share/g/once/+", wire.V311, group},
 	} {
 		to = append(to, &receiver{
-			endpoint: point(c.id, c.version), filter: c.filter, got: c.tally.add,
-			pending: map[uint16]bool{}, rng: rand.New(rand.NewPCG(s, uint64(10+i))),
+			endpoint: point(c.id, c.version),
+			filter:   c.filter,
+			got:      c.tally.add,
+			pending:  map[uint16]bool{},
+			rng:      rand.New(rand.NewPCG(s, uint64(10+i))),
 		})
 	}
 	ctx, cancel := context.WithCancel(t.Context())

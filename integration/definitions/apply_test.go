@@ -26,7 +26,8 @@ bindings: [{source: events, vhost: /, destination: orders, destination_type: que
 
 // editedShop has a longer retention, more partitions, a topic setting, another binding key, and no intern.
 var editedShop = strings.NewReplacer(
-	"partitions: 2, retention_ms: 2592000000", "partitions: 4, retention_ms: 7776000000, config: {max.compaction.lag.ms: 9223372036854775807, segment.ms: 1000}",
+	"partitions: 2, retention_ms: 2592000000",
+	"partitions: 4, retention_ms: 7776000000, config: {max.compaction.lag.ms: 9223372036854775807, segment.ms: 1000}",
 	"order.*", "order.#",
 	"  - {name: intern, password: intern-secret}\n", "",
 	`  - {user: intern, vhost: /, configure: "", write: "", read: ".*"}`+"\n", "",
@@ -39,7 +40,8 @@ func TestApplyMakesEveryEditOfAFile(t *testing.T) {
 	before := n.export()
 
 	n.run(1, "diff "+pruneAll, editedShop,
-		"retention_ms: 2592000000 -> 7776000000", "partitions: 2 -> 4", "config.segment.ms", "delete user 'intern'", `key "order.*"`)
+		"retention_ms: 2592000000 -> 7776000000", "partitions: 2 -> 4",
+		"config.segment.ms", "delete user 'intern'", `key "order.*"`)
 	n.run(1, "apply "+pruneAll, editedShop, "risk:", "--yes")
 	if got := n.export(); got != before {
 		t.Errorf("export after a plan that was not confirmed:\ngot  %s\nwant %s", got, before)
@@ -49,7 +51,8 @@ func TestApplyMakesEveryEditOfAFile(t *testing.T) {
 	n.API().Expect(t, http.StatusOK, "GET", "users/intern", nil)
 	n.run(0, "apply --yes "+pruneAll, editedShop, "spared: user 'guest': it gives you your access")
 	n.API().Expect(t, http.StatusNotFound, "GET", "users/intern", nil)
-	if got := harness.Get[object](t, n.API(), "topics/%2F/telemetry"); got["retention_ms"] != 7776000000.0 || got["partitions"] != 4.0 {
+	if got := harness.Get[object](t, n.API(), "topics/%2F/telemetry"); got["retention_ms"] != 7776000000.0 ||
+		got["partitions"] != 4.0 {
 		t.Errorf("topic: got %v, want 90 days and 4 partitions", got)
 	}
 	if out := n.run(0, "diff", editedShop); out != "" {
@@ -63,7 +66,8 @@ func TestApplyChangesNothingIfOneChangeIsImpossible(t *testing.T) {
 	before := n.export()
 
 	for want, edit := range map[string][2]string{
-		"type of a queue cannot change":     {"{name: orders, vhost: /}", "{name: orders, vhost: /, arguments: {x-queue-type: quorum}}"},
+		"type of a queue cannot change": {"{name: orders, vhost: /}",
+			"{name: orders, vhost: /, arguments: {x-queue-type: quorum}}"},
 		"type of an exchange cannot change": {"type: topic", "type: fanout"},
 		"can only increase":                 {"partitions: 2", "partitions: 1"},
 		"no exchange 'typo'":                {"source: events", "source: typo"},
@@ -111,7 +115,8 @@ parameters:
   - {vhost: /, component: shovel, name: pull, stopped: true,
      value: {src-uri: "amqp://app:hunter2@elsewhere.invalid", src-queue: orders, dest-queue: orders}}`
 	n.run(0, "apply", file)
-	edited := strings.NewReplacer("true", "false", "hunter2", "REDACTED", "src-queue", "src-prefetch-count: 5, src-queue").Replace(file)
+	edited := strings.NewReplacer("true", "false", "hunter2", "REDACTED", "src-queue",
+		"src-prefetch-count: 5, src-queue").Replace(file)
 
 	n.run(0, "apply", edited, "value.src-prefetch-count: + 5", "stays stopped", "stays paused")
 	n.run(0, "diff", strings.Replace(edited, "REDACTED", "hunter2", 1))
@@ -167,7 +172,8 @@ parameters:
 	publish(t, n.channel("/"), "", "unlisted", 3)
 
 	out := n.run(0, "apply --yes "+pruneAll, "queues: [{name: kept, vhost: /}]",
-		"delete user 'gone'", "delete role 'local'", "delete shovel 'idle'", "delete binding 'amq.fanout", "delete permission 'shared' in tenant '/'",
+		"delete user 'gone'", "delete role 'local'", "delete shovel 'idle'",
+		"delete binding 'amq.fanout", "delete permission 'shared' in tenant '/'",
 		"spared: queue 'unlisted'", "spared: topic 'history'", "spared: binding 'amq.direct", "spared: permission 'guest'",
 		"spared: user 'visitor': the node's configuration", "spared: user 'shared': it has rights in tenant 'other'",
 		"spared: user 'theirs'", "spared: user 'operator'", "spared: role 'everywhere'",
@@ -176,7 +182,12 @@ parameters:
 	if strings.Contains(out, "in tenant 'other'\n") {
 		t.Errorf("plan: got %s, want no change in the other tenant", out)
 	}
-	for _, path := range []string{"policies/other/theirs", "permissions/other/shared", "users/visitor", "parameters/shovel/%2F/behind"} {
+	for _, path := range []string{
+		"policies/other/theirs",
+		"permissions/other/shared",
+		"users/visitor",
+		"parameters/shovel/%2F/behind",
+	} {
 		n.API().Expect(t, http.StatusOK, "GET", path, nil)
 	}
 }
@@ -190,9 +201,11 @@ vhosts: [{name: staging, description: Staging}, {name: new}]
 users: [{name: app, tags: [administrator]}]
 queues: [{name: staged, vhost: staging}, {name: live, vhost: /}]`
 
-	out := n.run(0, "apply --tenant staging --prune policies,bindings", file, "create queue 'staged'", "description", "section 'users'")
+	out := n.run(0, "apply --tenant staging --prune policies,bindings",
+		file, "create queue 'staged'", "description", "section 'users'")
 
-	if strings.Contains(out, "orders") || strings.Contains(out, "live") || strings.Contains(out, "'new'") || strings.Contains(out, "'app'") {
+	if strings.Contains(out, "orders") || strings.Contains(out, "live") ||
+		strings.Contains(out, "'new'") || strings.Contains(out, "'app'") {
 		t.Errorf("plan: got %s, want only objects of the tenant staging", out)
 	}
 	n.run(0, "diff", shop)
@@ -226,12 +239,19 @@ func TestImportNamesEachDifferenceThatItLeaves(t *testing.T) {
 	n := start(t)
 	n.run(0, "import", shop)
 	edited := strings.Replace(editedShop, "type: topic", "type: fanout", 1)
-	want := []string{"topic 'telemetry'", "retention_ms: 2592000000 -> 7776000000", "exchange 'events'", `key "order.*"`, "user 'intern'"}
+	want := []string{
+		"topic 'telemetry'",
+		"retention_ms: 2592000000 -> 7776000000",
+		"exchange 'events'",
+		`key "order.*"`,
+		"user 'intern'",
+	}
 
 	n.run(0, "import --dry-run", edited, want...)
 	n.run(0, "import", edited, want...)
 
-	if got := n.API().Expect(t, http.StatusOK, "POST", "definitions", edited); !strings.Contains(got, "partitions: 2 -\\u003e 4") {
+	if got := n.API().Expect(t, http.StatusOK, "POST", "definitions",
+		edited); !strings.Contains(got, "partitions: 2 -\\u003e 4") {
 		t.Errorf("response: got %s, want a warning of the partitions", got)
 	}
 	wait.For(t, "the log has the warning", func() bool { return strings.Contains(n.Output(), "7776000000") })
@@ -241,7 +261,8 @@ func TestImportWarnsOfUnknownFieldsUnlessARuleHasThem(t *testing.T) {
 	n := start(t)
 
 	n.run(0, "import", `{"topics": [{"name": "telemetry", "vhost": "/", "retention": "90d"}]}`, `unknown field "retention"`)
-	n.run(0, "import", "\uFEFF"+`{"queues": [{"name": "q", "vhost": "/", "newer": 1}], "future": []}`, `unknown field "newer"`, "section 'future'")
+	n.run(0, "import", "\uFEFF"+`{"queues": [{"name": "q", "vhost": "/", "newer": 1}], "future": []}`,
+		`unknown field "newer"`, "section 'future'")
 	n.run(1, "import", `roles: [{name: r, permissions: [{vhost: /, write: ".*", topic: []}]}]`, `unknown field "topic"`)
 
 	n.API().Expect(t, http.StatusOK, "GET", "topics/%2F/telemetry", nil)

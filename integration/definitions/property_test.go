@@ -69,8 +69,14 @@ func (g *generator) next(edits int) map[string][]object {
 	g.addAccess()
 
 	for _, name := range []string{"p0", "p1", "p2"} {
-		definition := pick(g, object{"max-length": g.IntN(8)}, object{"dead-letter-exchange": "x"}, object{"retention-age": 60000})
-		g.put("policies", name, object{"vhost": v, "name": name, "pattern": pick(g, "^q0$", "^q[12]$", "^q", "^none$"), "definition": definition},
+		definition := pick(g, object{"max-length": g.IntN(8)},
+			object{"dead-letter-exchange": "x"}, object{"retention-age": 60000})
+		g.put("policies", name, object{
+			"vhost":      v,
+			"name":       name,
+			"pattern":    pick(g, "^q0$", "^q[12]$", "^q", "^none$"),
+			"definition": definition,
+		},
 			object{"priority": g.IntN(3), "apply-to": pick(g, "all", "queues")})
 	}
 	limit := object{"pattern": pick(g, "^q2$", "^none$"), "definition": object{"max-length": 3 + g.IntN(5)}}
@@ -84,7 +90,13 @@ func (g *generator) next(edits int) map[string][]object {
 		"config":          object{"cleanup.policy": pick(g, "delete", "compact,delete"), "segment.ms": 1000 + g.IntN(2)},
 	})
 	if hasTopic {
-		g.put("routes", "r", object{"vhost": v, "name": "r", "topic": "t", "user": "guest", "template": pick(g, "a", "b")}, object{"qos": g.IntN(2), "retain": g.IntN(2) == 0})
+		g.put("routes", "r", object{
+			"vhost":    v,
+			"name":     "r",
+			"topic":    "t",
+			"user":     "guest",
+			"template": pick(g, "a", "b"),
+		}, object{"qos": g.IntN(2), "retain": g.IntN(2) == 0})
 	}
 
 	g.file["exchanges"] = []object{{"vhost": v, "name": "x", "type": "topic"}}
@@ -94,7 +106,11 @@ func (g *generator) next(edits int) map[string][]object {
 		if g.IntN(20) == 0 {
 			queueType = "quorum"
 		}
-		if !g.put("queues", name, object{"vhost": v, "name": name}, object{"type": queueType, "durable": true, "paused": g.IntN(4) == 0}) {
+		if !g.put("queues", name, object{"vhost": v, "name": name}, object{
+			"type":    queueType,
+			"durable": true,
+			"paused":  g.IntN(4) == 0,
+		}) {
 			continue
 		}
 
@@ -102,7 +118,11 @@ func (g *generator) next(edits int) map[string][]object {
 		g.put("bindings", name, binding, object{"routing_key": pick(g, "a.#", "a/+/b", "*"), "arguments": object{"n": g.IntN(2)}})
 	}
 
-	shovel := object{"src-uri": "amqp://u:" + pick(g, "one", "two") + "@elsewhere.invalid", "src-queue": pick(g, "a", "b"), "dest-queue": "moved"}
+	shovel := object{
+		"src-uri":    "amqp://u:" + pick(g, "one", "two") + "@elsewhere.invalid",
+		"src-queue":  pick(g, "a", "b"),
+		"dest-queue": "moved",
+	}
 	g.put("parameters", "s", object{"vhost": v, "component": "shovel", "name": "s", "value": shovel, "stopped": true}, nil)
 	return g.file
 }
@@ -112,7 +132,12 @@ func (g *generator) addAccess() {
 	pattern := func() string { return pick(g, "", ".*", "^q0$") }
 	acls := func() []object {
 		return []object{
-			{"effect": pick(g, "allow", "deny"), "access": pick(g, "read", "readwrite"), "resource": "queue", "name": pick(g, queueNames...)},
+			{
+				"effect":   pick(g, "allow", "deny"),
+				"access":   pick(g, "read", "readwrite"),
+				"resource": "queue",
+				"name":     pick(g, queueNames...),
+			},
 			{"effect": "deny", "access": "write", "resource": "exchange", "name": "x"},
 		}[:g.IntN(3)]
 	}
@@ -121,17 +146,32 @@ func (g *generator) addAccess() {
 	}
 
 	role := v + "-role"
-	g.file["roles"] = []object{{"name": role, "permissions": []object{{"vhost": v, "read": pattern(), "acls": acls(), "mqtt": mqtt()}}}}
-	g.put("roles", "spare", object{"name": v + "-spare", "permissions": []object{{"vhost": v, "write": pattern(), "acls": acls()}}}, nil)
+	g.file["roles"] = []object{{
+		"name":        role,
+		"permissions": []object{{"vhost": v, "read": pattern(), "acls": acls(), "mqtt": mqtt()}},
+	}}
+	g.put("roles", "spare", object{
+		"name":        v + "-spare",
+		"permissions": []object{{"vhost": v, "write": pattern(), "acls": acls()}},
+	}, nil)
 	g.file["permissions"] = []object{{"vhost": v, "user": "guest", "configure": ".*", "write": ".*", "read": ".*"}}
 
 	for _, user := range []string{v + "-u0", v + "-u1"} {
 		hash := pick(g, "", "REDACTED", "c2FsdL7ekDhtRQzqi3e4IviIcGXk5avxMsL53M/Mf71Mul41")
-		if !g.put("users", user, object{"name": user}, object{"password_hash": hash, "tags": pick(g, "", "management"), "roles": []string{role}[:g.IntN(2)]}) {
+		if !g.put("users", user, object{"name": user}, object{
+			"password_hash": hash,
+			"tags":          pick(g, "", "management"),
+			"roles":         []string{role}[:g.IntN(2)],
+		}) {
 			continue
 		}
-		g.put("permissions", user, object{"vhost": v, "user": user}, object{"configure": pattern(), "write": pattern(), "read": pattern()})
-		g.put("topic_permissions", user, object{"vhost": v, "user": user, "exchange": "x"}, object{"write": pattern(), "read": pattern()})
+		g.put("permissions", user, object{"vhost": v, "user": user}, object{
+			"configure": pattern(),
+			"write":     pattern(),
+			"read":      pattern(),
+		})
+		g.put("topic_permissions", user, object{"vhost": v, "user": user, "exchange": "x"},
+			object{"write": pattern(), "read": pattern()})
 		g.put("acls", user, object{"vhost": v, "user": user, "rules": acls()}, nil)
 		g.put("mqtt_permissions", user, object{"vhost": v, "user": user, "rules": mqtt()}, nil)
 	}

@@ -18,7 +18,8 @@ const (
 func checkKafka(t *testing.T, network, inside, outside string) {
 	t.Helper()
 	container := func(command, args string) string {
-		return fmt.Sprintf("timeout 60 podman run --rm --network %s trivium %s --protocol kafka --server %s %s %s", network, command, inside, login, args)
+		return fmt.Sprintf("timeout 60 podman run --rm --network %s trivium %s --protocol kafka --server %s %s %s",
+			network, command, inside, login, args)
 	}
 	host := func(command, args string) string {
 		return fmt.Sprintf("timeout 60 /share/src/trivium %s --protocol kafka --server %s %s %s", command, outside, login, args)
@@ -36,7 +37,8 @@ func TestImageServesClientsInsideAndOutside(t *testing.T) {
 	cleanUp(t, "podman logs broker", "podman rm --force broker; podman volume rm data; podman network rm apps")
 	// These are the options of the install guide.
 	start := `podman run --detach --name broker --network apps --volume data:/var/lib/trivium -p 5672:5672 -p 1883:1883 -p 9092:19092 -p 15672:15672 ` +
-		`--env TRIVIUM_KAFKA_EXTERNAL_LISTEN=0.0.0.0:19092 --env TRIVIUM_KAFKA_EXTERNAL_ADVERTISE=localhost:9092 ` + adminEnv + ` trivium`
+		`--env TRIVIUM_KAFKA_EXTERNAL_LISTEN=0.0.0.0:19092 --env TRIVIUM_KAFKA_EXTERNAL_ADVERTISE=localhost:9092 ` +
+		adminEnv + ` trivium`
 	const healthy = `podman inspect --format '{{.State.Health.Status}}' broker | grep -x healthy`
 	sh(t, "podman network create apps; %s", start)
 	await(t, healthy)
@@ -65,14 +67,16 @@ func TestImageHealthCheckFollowsAMountedConfiguration(t *testing.T) {
 
 func TestImageNamesItsUserIfTheVolumeIsUnwritable(t *testing.T) {
 	needImage(t)
-	wantFailure(t, "user ID 65532", "mkdir -p /unwritable; podman run --rm --network none --volume /unwritable:/var/lib/trivium trivium")
+	wantFailure(t, "user ID 65532",
+		"mkdir -p /unwritable; podman run --rm --network none --volume /unwritable:/var/lib/trivium trivium")
 }
 
 func TestComposeRunsACluster(t *testing.T) {
 	needImage(t)
 	const compose = "TRIVIUM_ADMIN_PASSWORD=first docker-compose --file " + deployDir + "/docker/compose.yaml"
 	const up = compose + " up --no-build --wait"
-	cleanUp(t, compose+" ps --all; "+compose+" logs --tail 30", compose+" down --volumes; systemctl stop podman.socket podman.service")
+	cleanUp(t, compose+" ps --all; "+compose+" logs --tail 30",
+		compose+" down --volumes; systemctl stop podman.socket podman.service")
 	sh(t, "systemctl start podman.socket; %s", up)
 	var nodes []harness.Addresses
 	for i := range 3 {

@@ -28,7 +28,8 @@ func TestHelmChartRendersValidConfiguration(t *testing.T) {
 replicas: 1
 admin: {existingSecret: own}
 config: {memory: {limit: 2Gi}, retention: {budget: 10000000000}}
-externalKafka: {address: "k8s.example.com:3009{id}", type: NodePort}`, "amqp http kafka kafka-external mqtt", []string{"k8s.example.com:30091"}},
+externalKafka: {address: "k8s.example.com:3009{id}", type: NodePort}`,
+			"amqp http kafka kafka-external mqtt", []string{"k8s.example.com:30091"}},
 		{"restore", `
 replicas: 1
 objectStore: {bucket: backups, existingSecret: own}
@@ -42,7 +43,8 @@ config: {backlog: {age: 7d}}`, plain, []string{"6h"}},
 		{"TLS only", exposed + `
 replicas: 5
 tls: {existingSecret: server, only: true}
-externalKafka: {address: "kafka-{id}.example.com:9093"}`, "amqps https kafka-external kafka-tls mqtts", []string{"kafka-5.example.com:9093"}},
+externalKafka: {address: "kafka-{id}.example.com:9093"}`,
+			"amqps https kafka-external kafka-tls mqtts", []string{"kafka-5.example.com:9093"}},
 		{"unquoted off", exposed + `
 tls: {existingSecret: server}
 config:
@@ -166,7 +168,8 @@ func TestHelmChartRefusesValuesThatCannotWork(t *testing.T) {
 // OpenShift refuses pods with a fixed user.
 func TestHelmChartLetsThePlatformChooseTheUser(t *testing.T) {
 	slow.Skip(t)
-	if out := string(run(t, nil, helm(t, "podSecurityContext: {runAsUser: null, fsGroup: null}")...)); strings.Contains(out, "65532") {
+	if out := string(run(t, nil, helm(t, "podSecurityContext: {runAsUser: null, fsGroup: null}")...)); strings.Contains(out,
+		"65532") {
 		t.Errorf("got a fixed ID, want none:\n%s", out)
 	}
 }

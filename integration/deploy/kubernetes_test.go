@@ -33,8 +33,13 @@ func newInstallation(t *testing.T, namespace, values string) installation {
 	t.Helper()
 	in := installation{namespace, t.TempDir() + "/values.yaml"}
 	write(t, in.values, baseValues+values)
-	sh(t, "kubectl create namespace %s; %s", namespace, in.kubectl("create secret generic login --from-literal password="+harness.ClusterPassword))
-	diagnose := []string{in.kubectl("get pods"), in.kubectl("events --types Warning"), in.kubectl("logs --prefix --tail 25 --selector app.kubernetes.io/instance")}
+	sh(t, "kubectl create namespace %s; %s",
+		namespace, in.kubectl("create secret generic login --from-literal password="+harness.ClusterPassword))
+	diagnose := []string{
+		in.kubectl("get pods"),
+		in.kubectl("events --types Warning"),
+		in.kubectl("logs --prefix --tail 25 --selector app.kubernetes.io/instance"),
+	}
 	cleanUp(t, strings.Join(diagnose, "; "), in.kubectl("delete statefulsets,jobs,pods --all"))
 	return in
 }
@@ -45,7 +50,8 @@ func (in installation) kubectl(args string) string {
 
 // upgrade returns the command that installs or upgrades the release.
 func (in installation) upgrade(set string) string {
-	return fmt.Sprintf("helm upgrade --install trivium %s --namespace %s --values %s --set %s --wait --timeout 5m", chart, in.namespace, in.values, set)
+	return fmt.Sprintf("helm upgrade --install trivium %s --namespace %s --values %s --set %s --wait --timeout 5m",
+		chart, in.namespace, in.values, set)
 }
 
 // cli returns a command that runs in a pod.
@@ -98,7 +104,8 @@ func TestKubernetes(t *testing.T) {
 }
 
 func testChartRestartsGrowsAndShrinks(t *testing.T) {
-	in := newInstallation(t, "three", "serviceMonitor: {enabled: true}\nnetworkPolicy: {enabled: true}\ningress: {host: mq.example.com}\n")
+	in := newInstallation(t, "three",
+		"serviceMonitor: {enabled: true}\nnetworkPolicy: {enabled: true}\ningress: {host: mq.example.com}\n")
 	in.resize(t, 3)
 	secrets := in.secrets(t)
 	first := in.nodes(1)[0]
@@ -120,7 +127,9 @@ func testChartRestartsGrowsAndShrinks(t *testing.T) {
 	const pods = "get pods --output jsonpath={.items[*].metadata.uid}"
 	before := strings.Fields(sh(t, "%s", in.kubectl(pods)))
 	sh(t, "%s; %s", in.upgrade("config.log.level=warn"), in.kubectl("rollout status statefulset/trivium"))
-	if after := sh(t, "%s", in.kubectl(pods)); slices.ContainsFunc(before, func(id string) bool { return strings.Contains(after, id) }) {
+	if after := sh(t, "%s", in.kubectl(pods)); slices.ContainsFunc(before, func(id string) bool {
+		return strings.Contains(after, id)
+	}) {
 		t.Errorf("pods after a change of the configuration: got %s, want none of %s", after, before)
 	}
 	in.wantSize(t, 3)
@@ -134,7 +143,9 @@ func testChartRestartsGrowsAndShrinks(t *testing.T) {
 func testChartGrowsFromOneNode(t *testing.T) {
 	in := newInstallation(t, "one", "podSecurityContext: {runAsUser: 4321, fsGroup: 4321}\n")
 	in.resize(t, 1)
-	wantOutput(t, "4321", "%s", in.kubectl("get pod trivium-1 --output jsonpath={.status.containerStatuses[0].user.linux.uid}{.spec.securityContext.runAsUser}"))
+	wantOutput(t, "4321", "%s",
+		in.kubectl(
+			"get pod trivium-1 --output jsonpath={.status.containerStatuses[0].user.linux.uid}{.spec.securityContext.runAsUser}"))
 	only := in.nodes(1)
 	storeBacklog(t, only[0], "one")
 	underLedger(t, "grow to 3", only, func(t *testing.T) { in.resize(t, 3) })
@@ -149,7 +160,8 @@ func testChartGrowsFromOneNode(t *testing.T) {
 	in.wantSize(t, 3)
 
 	// Without a quorum no node can be removed, so the upgrade must fail and change nothing.
-	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 1"), in.kubectl("wait --for delete pod/trivium-2 pod/trivium-3 --timeout 2m"))
+	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 1"),
+		in.kubectl("wait --for delete pod/trivium-2 pod/trivium-3 --timeout 2m"))
 	wantFailure(t, "trivium-shrink", "%s", in.upgrade("replicas=1"))
 	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 3"), in.kubectl("rollout status statefulset/trivium"))
 	in.wantSize(t, 3)
@@ -191,7 +203,8 @@ definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": tru
 	}
 	for port, wantExternal := range map[int]bool{9093: false, 19092: true} {
 		login := plain.Auth{User: harness.ClusterUser, Pass: harness.ClusterPassword}
-		client := harness.Addresses{Kafka: fmt.Sprint(host, ":", port)}.DialKafka(t, kgo.SASL(login.AsMechanism()), kgo.DialTLSConfig(ca.Trust()))
+		client := harness.Addresses{Kafka: fmt.Sprint(host, ":", port)}.DialKafka(t,
+			kgo.SASL(login.AsMechanism()), kgo.DialTLSConfig(ca.Trust()))
 		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
 		harness.Must(t, err)
 		if got := resp.Brokers[0].Host; (got == "kafka-1.example.com") != wantExternal {
@@ -202,12 +215,17 @@ definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": tru
 	// Scrape as the ServiceMonitor says.
 	for i, want := range []string{`trivium_vhost_memory_bytes{`, `rabbitmq_queue_messages{queue="orders"`} {
 		field := func(path string) string {
-			return sh(t, "%s", in.kubectl(fmt.Sprintf("get servicemonitor trivium --output jsonpath={.spec.endpoints[%d].%s}", i, path)))
+			return sh(t, "%s", in.kubectl(fmt.Sprintf("get servicemonitor trivium --output jsonpath={.spec.endpoints[%d].%s}",
+				i, path)))
 		}
 		secret := func(ref string) string {
-			return sh(t, "%s %s --output jsonpath={.data.%s} | base64 --decode", in.kubectl("get secret"), field(ref+".name"), field(ref+".key"))
+			return sh(t, "%s %s --output jsonpath={.data.%s} | base64 --decode",
+				in.kubectl("get secret"), field(ref+".name"), field(ref+".key"))
 		}
-		api := harness.API{URL: field("scheme") + "://" + host + ":15671", Transport: &http.Transport{TLSClientConfig: ca.Trust()}}
+		api := harness.API{
+			URL:       field("scheme") + "://" + host + ":15671",
+			Transport: &http.Transport{TLSClientConfig: ca.Trust()},
+		}
 		page := api.As(secret("basicAuth.username"), secret("basicAuth.password")).Must(t, http.MethodGet, field("path"), nil)
 		if !strings.Contains(page, want) {
 			t.Errorf("scrape of %s: got no %s", field("path"), want)

@@ -44,7 +44,9 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 
 	dir := t.TempDir()
 	run(t, nil, "tar", "--extract", "--strip-components=1", "--directory", dir, "--file", oneFile(t, *dist+"/*.tar.gz"))
-	for _, name := range []string{"LICENSE", "LICENSES-go.txt", "console/LICENSES.txt", "docs/guides/install.md", "monitoring/alerts.yml"} {
+	for _, name := range []string{
+		"LICENSE", "LICENSES-go.txt", "console/LICENSES.txt", "docs/guides/install.md", "monitoring/alerts.yml",
+	} {
 		if read(t, filepath.Join(dir, name)) == "" {
 			t.Errorf("%s in the archive is empty", name)
 		}
@@ -60,7 +62,8 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 func TestReleaseVersionsSort(t *testing.T) {
 	needDist(t)
 	dir := t.TempDir()
-	run(t, nil, "env", "--chdir", "../..", "cp", "--recursive", "--parents", "Makefile", ".ci/make", ".gitignore", "LICENSE", "README.md", "CHANGELOG.md",
+	run(t, nil, "env", "--chdir", "../..", "cp", "--recursive", "--parents", "Makefile",
+		".ci/make", ".gitignore", "LICENSE", "README.md", "CHANGELOG.md",
 		"docs/guides/install.md", "cmd/trivium/deploy", "protocols/admin/console/static/lib/LICENSES.txt", dir)
 	t.Chdir(dir)
 	write(t, "go.mod", "module empty\n")
@@ -109,7 +112,8 @@ func TestReleaseVersionsSort(t *testing.T) {
 func TestChangelogHasNotesForTheChartsVersion(t *testing.T) {
 	version := regexp.MustCompile(`appVersion: (\S+)`).FindStringSubmatch(read(t, chart+"/Chart.yaml"))[1]
 	t.Chdir("../..")
-	if notes := run(t, nil, "sh", "cmd/trivium/deploy/release/notes.sh", "v"+version+"-rc.1"); !strings.Contains(string(notes), "\n- ") {
+	if notes := run(t, nil, "sh", "cmd/trivium/deploy/release/notes.sh",
+		"v"+version+"-rc.1"); !strings.Contains(string(notes), "\n- ") {
 		t.Errorf("release notes of %s: got %q, want a list of changes", version, notes)
 	}
 }

@@ -145,7 +145,10 @@ func render(t *testing.T, values string) *release {
 	cert, key := authority.Server("server")
 	r.addSecret("server", map[string]string{"tls.crt": read(t, cert), "tls.key": read(t, key)})
 	r.addSecret("own", map[string]string{
-		"username": "prometheus", "password": "secret", "definitions.json": "{}", "ca.pem": read(t, authority.CA),
+		"username":         "prometheus",
+		"password":         "secret",
+		"definitions.json": "{}",
+		"ca.pem":           read(t, authority.CA),
 	})
 	for dec := yaml.NewDecoder(bytes.NewReader(run(t, nil, helm(t, values)...))); ; {
 		var m manifest

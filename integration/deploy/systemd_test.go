@@ -19,7 +19,8 @@ var (
 	deb = packageCommands{"dpkg --install /share/dist/*.deb", "dpkg --remove trivium", "dpkg --purge trivium"}
 	// Debian's rpm needs --force-debian, and does not know the packages that dpkg has installed.
 	rpm = packageCommands{
-		"rpm --force-debian --nodeps --upgrade --replacepkgs /share/dist/*.rpm", "rpm --force-debian --erase trivium", "rpm --force-debian --erase trivium",
+		"rpm --force-debian --nodeps --upgrade --replacepkgs /share/dist/*.rpm",
+		"rpm --force-debian --erase trivium", "rpm --force-debian --erase trivium",
 	}
 )
 
@@ -42,7 +43,8 @@ func TestSystemdPackageLifecycle(t *testing.T) {
 			before := sh(t, mainPID)
 			sh(t, "%s", p.install)
 			if after := sh(t, mainPID); after != before || read(t, packagedConfig) != edited {
-				t.Errorf("after an upgrade: got %s and\n%s\nwant %s and the edited configuration", after, read(t, packagedConfig), before)
+				t.Errorf("after an upgrade: got %s and\n%s\nwant %s and the edited configuration",
+					after, read(t, packagedConfig), before)
 			}
 			sh(t, "systemctl stop trivium; %s", p.install)
 			wantFailure(t, "inactive", "systemctl is-active trivium")
@@ -57,7 +59,8 @@ func TestSystemdPackageLifecycle(t *testing.T) {
 
 func TestSystemdReportsTheResultOfARestart(t *testing.T) {
 	installPackage(t, deb)
-	sh(t, "printf 'TRIVIUM_ADMIN_USER=%s\nTRIVIUM_ADMIN_PASSWORD=%s\n' >/etc/trivium/environment", harness.ClusterUser, harness.ClusterPassword)
+	sh(t, "printf 'TRIVIUM_ADMIN_USER=%s\nTRIVIUM_ADMIN_PASSWORD=%s\n' >/etc/trivium/environment",
+		harness.ClusterUser, harness.ClusterPassword)
 	sh(t, "systemctl restart trivium")
 	local := standardPorts("127.0.0.1")
 	storeBacklog(t, local, "restart")

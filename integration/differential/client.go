@@ -78,7 +78,10 @@ func dial(at harness.Addresses, prefix string) (*client, error) {
 		return nil, err
 	}
 	return &client{
-		at: at, prefix: prefix, conn: conn, policies: map[string]amqp.Table{},
+		at:       at,
+		prefix:   prefix,
+		conn:     conn,
+		policies: map[string]amqp.Table{},
 		watchdog: time.AfterFunc(sequenceTimeout, func() { _ = socket.Close() }),
 	}, nil
 }
@@ -235,5 +238,6 @@ func describe(d amqp.Delivery) string {
 		}
 	}
 	return fmt.Sprintf("%s tag=%d via=%s/%s redelivered=%t mode=%d priority=%d id=%s expiration=%s %v",
-		d.Body, d.DeliveryTag, d.Exchange, d.RoutingKey, d.Redelivered, d.DeliveryMode, d.Priority, d.MessageId, d.Expiration, d.Headers)
+		d.Body, d.DeliveryTag, d.Exchange, d.RoutingKey, d.Redelivered,
+		d.DeliveryMode, d.Priority, d.MessageId, d.Expiration, d.Headers)
 }

@@ -12,10 +12,11 @@ import (
 
 var (
 	installation = flag.String("rabbitmq", "", "conda environment from which to start RabbitMQ")
-	running      = flag.String("running", "", "AMQP and HTTP addresses of a running RabbitMQ to use instead, separated by a comma")
-	firstSeed    = flag.Uint64("first", 1, "first seed")
-	seeds        = flag.Uint64("seeds", 300, "number of sequences")
-	attempts     = flag.Int("attempts", len(paces), "runs of a differing sequence before it fails")
+	running      = flag.String("running", "",
+		"AMQP and HTTP addresses of a running RabbitMQ to use instead, separated by a comma")
+	firstSeed = flag.Uint64("first", 1, "first seed")
+	seeds     = flag.Uint64("seeds", 300, "number of sequences")
+	attempts  = flag.Int("attempts", len(paces), "runs of a differing sequence before it fails")
 )
 
 // startRabbitMQ returns the RabbitMQ that the flags select, or skips the test.

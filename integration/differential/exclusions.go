@@ -63,7 +63,8 @@ func (c *client) policyDiffers(definition amqp.Table) bool {
 	}
 	// A policy that sets a length limit together with reject-publish first trims the
 	// backlog as if it were drop-head.
-	return c.ready > 0 && rejectsPublishes(definition) && (definition["max-length"] != nil || definition["max-length-bytes"] != nil)
+	return c.ready > 0 && rejectsPublishes(definition) &&
+		(definition["max-length"] != nil || definition["max-length-bytes"] != nil)
 }
 
 func limitsDeliveries(limit any) bool {

@@ -41,12 +41,39 @@ var settings = []struct {
 	operator   bool // allowed in operator policies
 	value      func(*generator) any
 }{
-	{key: "message-ttl", percent: 35, operator: true, value: func(g *generator) any { return pick(g, g.ttl, g.ttl, g.ttl, longTTL, g.shortestTTL) }},
+	{
+		key:      "message-ttl",
+		percent:  35,
+		operator: true,
+		value: func(g *generator) any {
+			return pick(g, g.ttl, g.ttl, g.ttl, longTTL, g.shortestTTL)
+		},
+	},
 	{key: "max-length", percent: 30, operator: true, value: func(g *generator) any { return pick(g, 0, 1, 2, 3, 5, 100) }},
 	{key: "max-length-bytes", percent: 15, operator: true, value: func(g *generator) any { return pick(g, 0, 10, 25, 60) }},
-	{key: "overflow", percent: 25, value: func(g *generator) any { return pick(g, "drop-head", "reject-publish", "reject-publish-dlx") }},
-	{key: "delivery-limit", percent: 55, quorumOnly: true, operator: true, value: func(g *generator) any { return pick(g, -1, -1, 0, 1, 3, 22) }},
-	{key: "dead-letter-exchange", percent: 60, value: func(g *generator) any { return g.prefix + pick(g, deadExchange, deadExchange, deadExchange, "missing") }},
+	{
+		key:     "overflow",
+		percent: 25,
+		value: func(g *generator) any {
+			return pick(g, "drop-head", "reject-publish", "reject-publish-dlx")
+		},
+	},
+	{
+		key:        "delivery-limit",
+		percent:    55,
+		quorumOnly: true,
+		operator:   true,
+		value: func(g *generator) any {
+			return pick(g, -1, -1, 0, 1, 3, 22)
+		},
+	},
+	{
+		key:     "dead-letter-exchange",
+		percent: 60,
+		value: func(g *generator) any {
+			return g.prefix + pick(g, deadExchange, deadExchange, deadExchange, "missing")
+		},
+	},
 	{key: "dead-letter-routing-key", percent: 25, value: func(*generator) any { return "failed" }},
 	{key: "expires", percent: 5, operator: true, value: func(*generator) any { return longTTL }},
 }

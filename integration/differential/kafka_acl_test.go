@@ -48,12 +48,18 @@ func TestACLsMatchKafka(t *testing.T) {
 	if *kafkaPrefix == "" {
 		t.Skip("needs Apache Kafka; run make test-differential")
 	}
-	config := harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: 1, Properties: slices.Concat(kafkaProperties, authorizerProperties), JVM: harness.SmallJVM}
+	config := harness.KafkaConfig{
+		Prefix:     *kafkaPrefix,
+		Nodes:      1,
+		Properties: slices.Concat(kafkaProperties, authorizerProperties),
+		JVM:        harness.SmallJVM,
+	}
 	kafka := harness.StartKafkaCluster(t, config).Nodes[0].Kafka
 	trivium := harness.Start(t)
 	for user, pattern := range map[string]string{aclUser: "^$", patternUser: ".*"} {
 		trivium.API().Must(t, http.MethodPut, "users/"+user, `{"password":"guest","tags":"management"}`)
-		trivium.API().Must(t, http.MethodPut, "permissions/%2F/"+user, map[string]string{"configure": pattern, "write": pattern, "read": pattern})
+		trivium.API().Must(t, http.MethodPut, "permissions/%2F/"+user,
+			map[string]string{"configure": pattern, "write": pattern, "read": pattern})
 	}
 
 	newACLRun(t, kafka, 0).createTopics()
@@ -97,7 +103,9 @@ func newACLRun(t *testing.T, address string, seed uint64) *aclRun {
 
 func (c *kafkaConn) login(user string) *kafkaConn {
 	c.request(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
-	resp := call[*kmsg.SASLAuthenticateResponse](c, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00guest")})
+	resp := call[*kmsg.SASLAuthenticateResponse](c, &kmsg.SASLAuthenticateRequest{
+		SASLAuthBytes: []byte("\x00" + user + "\x00guest"),
+	})
 	harness.Must(c.t, kerr.ErrorForCode(resp.ErrorCode))
 	return c
 }
@@ -114,7 +122,11 @@ func (r *aclRun) createTopics() {
 }
 
 func (r *aclRun) ensureTopic(name string) {
-	r.request(&kmsg.CreateTopicsRequest{Version: 5, TimeoutMillis: 30_000, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}}})
+	r.request(&kmsg.CreateTopicsRequest{
+		Version:       5,
+		TimeoutMillis: 30_000,
+		Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}},
+	})
 	r.await("the topic exists", func() bool {
 		req := &kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}
 		return call[*kmsg.MetadataResponse](r.kafkaConn, req).Topics[0].ErrorCode == 0
@@ -122,30 +134,39 @@ func (r *aclRun) ensureTopic(name string) {
 }
 
 func findCoordinator(c *kafkaConn, keyType int8, key string) int16 {
-	return call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: keyType, CoordinatorKey: key}).ErrorCode
+	return call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{
+		Version:         3,
+		CoordinatorType: keyType,
+		CoordinatorKey:  key,
+	}).ErrorCode
 }
 
 var anyACL = kmsg.DeleteACLsRequestFilter{
-	ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-	Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+	ResourceType:        kmsg.ACLResourceTypeAny,
+	ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+	Operation:           kmsg.ACLOperationAny,
+	PermissionType:      kmsg.ACLPermissionTypeAny,
 }
 
 // randomACL returns an ACL. A run has either ACLs on the cluster or denials on other resources, because in
 // Kafka the former override the latter.
 func (r *aclRun) randomACL(onCluster bool) kmsg.CreateACLsRequestCreation {
 	acl := kmsg.CreateACLsRequestCreation{
-		ResourceType:        oneOf(r.kafkaRun, kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId),
+		ResourceType: oneOf(r.kafkaRun, kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeTopic,
+			kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId),
 		ResourceName:        oneOf(r.kafkaRun, aclNames...),
 		ResourcePatternType: oneOf(r.kafkaRun, kmsg.ACLResourcePatternTypeLiteral, kmsg.ACLResourcePatternTypePrefixed),
 		Principal:           "User:" + oneOf(r.kafkaRun, aclUser, aclUser, patternUser, "*", "nobody"),
 		Host:                "*",
 		Operation:           kmsg.ACLOperationAll + kmsg.ACLOperation(r.rand.IntN(11)),
-		PermissionType:      oneOf(r.kafkaRun, kmsg.ACLPermissionTypeAllow, kmsg.ACLPermissionTypeAllow, kmsg.ACLPermissionTypeDeny),
+		PermissionType: oneOf(r.kafkaRun, kmsg.ACLPermissionTypeAllow,
+			kmsg.ACLPermissionTypeAllow, kmsg.ACLPermissionTypeDeny),
 	}
 	switch {
 	case onCluster && r.rand.IntN(4) == 0:
 		acl.ResourceType, acl.ResourceName = kmsg.ACLResourceTypeCluster, "kafka-cluster"
-		if acl.Operation == kmsg.ACLOperationAll || acl.Operation == kmsg.ACLOperationClusterAction { // it allows what brokers ask each other
+		if acl.Operation == kmsg.ACLOperationAll || acl.Operation == kmsg.ACLOperationClusterAction {
+			// it allows what brokers ask each other
 			acl.Operation = kmsg.ACLOperationDescribe
 		}
 	case onCluster:
@@ -156,10 +177,19 @@ func (r *aclRun) randomACL(onCluster bool) kmsg.CreateACLsRequestCreation {
 
 func (r *aclRun) randomACLs() *kmsg.CreateACLsRequest {
 	req := &kmsg.CreateACLsRequest{Version: 2}
-	for _, resource := range []kmsg.ACLResourceType{kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId} {
+	for _, resource := range []kmsg.ACLResourceType{
+		kmsg.ACLResourceTypeTopic,
+		kmsg.ACLResourceTypeGroup,
+		kmsg.ACLResourceTypeTransactionalId,
+	} {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
-			ResourceType: resource, ResourceName: "*", ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
-			Principal: "User:" + patternUser, Host: "*", Operation: kmsg.ACLOperationAll, PermissionType: kmsg.ACLPermissionTypeAllow,
+			ResourceType:        resource,
+			ResourceName:        "*",
+			ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			Principal:           "User:" + patternUser,
+			Host:                "*",
+			Operation:           kmsg.ACLOperationAll,
+			PermissionType:      kmsg.ACLPermissionTypeAllow,
 		})
 	}
 	onCluster := r.rand.IntN(4) == 0
@@ -190,13 +220,20 @@ func (r *aclRun) reset(req *kmsg.CreateACLsRequest) {
 
 func (r *aclRun) describeACLs(f kmsg.DeleteACLsRequestFilter) (list []string) {
 	resp := call[*kmsg.DescribeACLsResponse](r.kafkaConn, &kmsg.DescribeACLsRequest{
-		Version: 2, ResourceType: f.ResourceType, ResourceName: f.ResourceName, ResourcePatternType: f.ResourcePatternType,
-		Principal: f.Principal, Host: f.Host, Operation: f.Operation, PermissionType: f.PermissionType,
+		Version:             2,
+		ResourceType:        f.ResourceType,
+		ResourceName:        f.ResourceName,
+		ResourcePatternType: f.ResourcePatternType,
+		Principal:           f.Principal,
+		Host:                f.Host,
+		Operation:           f.Operation,
+		PermissionType:      f.PermissionType,
 	})
 	harness.Must(r.t, kerr.ErrorForCode(resp.ErrorCode))
 	for _, res := range resp.Resources {
 		for _, acl := range res.ACLs {
-			list = append(list, fmt.Sprintln(acl.Principal, acl.Host, acl.PermissionType, acl.Operation, res.ResourceType, res.ResourcePatternType, res.ResourceName))
+			list = append(list, fmt.Sprintln(acl.Principal, acl.Host, acl.PermissionType,
+				acl.Operation, res.ResourceType, res.ResourcePatternType, res.ResourceName))
 		}
 	}
 	for i := range list {
@@ -209,13 +246,14 @@ func (r *aclRun) describeACLs(f kmsg.DeleteACLsRequestFilter) (list []string) {
 func (r *aclRun) randomFilter() kmsg.DeleteACLsRequestFilter {
 	acl := r.randomACL(r.rarely())
 	return kmsg.DeleteACLsRequestFilter{
-		ResourceType:        oneOf(r.kafkaRun, kmsg.ACLResourceTypeAny, acl.ResourceType),
-		ResourceName:        oneOf(r.kafkaRun, nil, &acl.ResourceName, &acl.ResourceName),
-		ResourcePatternType: oneOf(r.kafkaRun, kmsg.ACLResourcePatternTypeAny, kmsg.ACLResourcePatternTypeMatch, acl.ResourcePatternType),
-		Principal:           oneOf(r.kafkaRun, nil, nil, &acl.Principal),
-		Host:                oneOf(r.kafkaRun, nil, nil, nil, &acl.Host, new("10.0.0.1")),
-		Operation:           oneOf(r.kafkaRun, kmsg.ACLOperationAny, kmsg.ACLOperationAny, acl.Operation),
-		PermissionType:      oneOf(r.kafkaRun, kmsg.ACLPermissionTypeAny, acl.PermissionType),
+		ResourceType: oneOf(r.kafkaRun, kmsg.ACLResourceTypeAny, acl.ResourceType),
+		ResourceName: oneOf(r.kafkaRun, nil, &acl.ResourceName, &acl.ResourceName),
+		ResourcePatternType: oneOf(r.kafkaRun, kmsg.ACLResourcePatternTypeAny,
+			kmsg.ACLResourcePatternTypeMatch, acl.ResourcePatternType),
+		Principal:      oneOf(r.kafkaRun, nil, nil, &acl.Principal),
+		Host:           oneOf(r.kafkaRun, nil, nil, nil, &acl.Host, new("10.0.0.1")),
+		Operation:      oneOf(r.kafkaRun, kmsg.ACLOperationAny, kmsg.ACLOperationAny, acl.Operation),
+		PermissionType: oneOf(r.kafkaRun, kmsg.ACLPermissionTypeAny, acl.PermissionType),
 	}
 }
 
@@ -227,7 +265,10 @@ func (r *aclRun) filterACLs() {
 
 	filter := r.randomFilter()
 	left := len(r.describeACLs(anyACL))
-	result := call[*kmsg.DeleteACLsResponse](r.kafkaConn, &kmsg.DeleteACLsRequest{Version: 2, Filters: []kmsg.DeleteACLsRequestFilter{filter}}).Results[0]
+	result := call[*kmsg.DeleteACLsResponse](r.kafkaConn, &kmsg.DeleteACLsRequest{
+		Version: 2,
+		Filters: []kmsg.DeleteACLsRequestFilter{filter},
+	}).Results[0]
 	r.await("the ACLs are deleted", func() bool { return len(r.describeACLs(anyACL)) == left-len(result.MatchingACLs) })
 	r.note("delete -> %s, leaves %q", codeName(result.ErrorCode), r.describeACLs(anyACL))
 }
@@ -235,7 +276,9 @@ func (r *aclRun) filterACLs() {
 // verdict notes which authorization failed, if one of the codes says so. The first such code counts.
 func (r *aclRun) verdict(what string, codes ...int16) {
 	result := "allowed"
-	if i := slices.IndexFunc(codes, func(code int16) bool { return strings.HasSuffix(codeName(code), "AUTHORIZATION_FAILED") }); i >= 0 {
+	if i := slices.IndexFunc(codes, func(code int16) bool {
+		return strings.HasSuffix(codeName(code), "AUTHORIZATION_FAILED")
+	}); i >= 0 {
 		result = codeName(codes[i])
 	}
 	r.allowed[what] = result == "allowed"
@@ -256,7 +299,11 @@ func (r *aclRun) probe(user string) {
 	r.note("%s lists %q", user, slices.Sorted(slices.Values(listed)))
 
 	acls := &kmsg.DescribeACLsRequest{
-		Version: 2, ResourceType: anyACL.ResourceType, ResourcePatternType: anyACL.ResourcePatternType, Operation: anyACL.Operation, PermissionType: anyACL.PermissionType,
+		Version:             2,
+		ResourceType:        anyACL.ResourceType,
+		ResourcePatternType: anyACL.ResourcePatternType,
+		Operation:           anyACL.Operation,
+		PermissionType:      anyACL.PermissionType,
 	}
 	r.verdict(user+" DescribeAcls", call[*kmsg.DescribeACLsResponse](c, acls).ErrorCode)
 	for _, topic := range []string{missingTopic, doomedTopic} {
@@ -275,7 +322,9 @@ func (r *aclRun) probe(user string) {
 func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 	verdict := func(request string, codes ...int16) { r.verdict(user+" "+request+" "+topic, codes...) }
 	metadata := call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{
-		Version: 9, IncludeTopicAuthorizedOperations: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}},
+		Version:                          9,
+		IncludeTopicAuthorizedOperations: true,
+		Topics:                           []kmsg.MetadataRequestTopic{{Topic: &topic}},
 	}).Topics[0]
 	verdict("Metadata", metadata.ErrorCode)
 	if metadata.ErrorCode == 0 {
@@ -283,79 +332,142 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 	}
 
 	batch := r.encodeBatch(plainProducer(), -1, []kmsg.Record{{Value: []byte("v")}})
-	verdict("Produce", call[*kmsg.ProduceResponse](c, &kmsg.ProduceRequest{Version: 9, Acks: 1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
-	}}).Topics[0].Partitions[0].ErrorCode)
-	verdict("Fetch", call[*kmsg.FetchResponse](c, &kmsg.FetchRequest{Version: 11, ReplicaID: -1, SessionEpoch: -1, MaxBytes: 1, Topics: []kmsg.FetchRequestTopic{
-		{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{{CurrentLeaderEpoch: -1, PartitionMaxBytes: 1}}},
-	}}).Topics[0].Partitions[0].ErrorCode)
-	verdict("ListOffsets", call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{Version: 6, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{
-		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: -1}}},
-	}}).Topics[0].Partitions[0].ErrorCode)
-	verdict("OffsetForLeaderEpoch", call[*kmsg.OffsetForLeaderEpochResponse](c, &kmsg.OffsetForLeaderEpochRequest{Version: 4, ReplicaID: -1,
-		Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: -1}}}},
+	verdict("Produce", call[*kmsg.ProduceResponse](c, &kmsg.ProduceRequest{
+		Version:       9,
+		Acks:          1,
+		TimeoutMillis: 30_000,
+		Topics: []kmsg.ProduceRequestTopic{
+			{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
+		},
 	}).Topics[0].Partitions[0].ErrorCode)
+	verdict("Fetch", call[*kmsg.FetchResponse](c, &kmsg.FetchRequest{
+		Version:      11,
+		ReplicaID:    -1,
+		SessionEpoch: -1,
+		MaxBytes:     1,
+		Topics: []kmsg.FetchRequestTopic{
+			{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{{CurrentLeaderEpoch: -1, PartitionMaxBytes: 1}}},
+		},
+	}).Topics[0].Partitions[0].ErrorCode)
+	verdict("ListOffsets", call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{
+		Version:   6,
+		ReplicaID: -1,
+		Topics: []kmsg.ListOffsetsRequestTopic{
+			{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: -1}}},
+		},
+	}).Topics[0].Partitions[0].ErrorCode)
+	verdict("OffsetForLeaderEpoch",
+		call[*kmsg.OffsetForLeaderEpochResponse](c, &kmsg.OffsetForLeaderEpochRequest{
+			Version:   4,
+			ReplicaID: -1,
+			Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{
+				Topic:      topic,
+				Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: -1}},
+			}},
+		}).Topics[0].Partitions[0].ErrorCode)
 	verdict("DescribeProducers", call[*kmsg.DescribeProducersResponse](c, &kmsg.DescribeProducersRequest{
 		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0}}},
 	}).Topics[0].Partitions[0].ErrorCode)
-	verdict("DeleteRecords", call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: 30_000,
-		Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}},
+	verdict("DeleteRecords", call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{
+		Version:       2,
+		TimeoutMillis: 30_000,
+		Topics: []kmsg.DeleteRecordsRequestTopic{{
+			Topic:      topic,
+			Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}},
+		}},
 	}).Topics[0].Partitions[0].ErrorCode)
-	verdict("CreateTopics", call[*kmsg.CreateTopicsResponse](c, &kmsg.CreateTopicsRequest{Version: 5, ValidateOnly: true, TimeoutMillis: 30_000,
-		Topics: []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
+	verdict("CreateTopics", call[*kmsg.CreateTopicsResponse](c, &kmsg.CreateTopicsRequest{
+		Version:       5,
+		ValidateOnly:  true,
+		TimeoutMillis: 30_000,
+		Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
 	}).Topics[0].ErrorCode)
-	verdict("CreatePartitions", call[*kmsg.CreatePartitionsResponse](c, &kmsg.CreatePartitionsRequest{Version: 3, ValidateOnly: true, TimeoutMillis: 30_000,
-		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: 2}},
+	verdict("CreatePartitions", call[*kmsg.CreatePartitionsResponse](c, &kmsg.CreatePartitionsRequest{
+		Version:       3,
+		ValidateOnly:  true,
+		TimeoutMillis: 30_000,
+		Topics:        []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: 2}},
 	}).Topics[0].ErrorCode)
 	r.probeConfigs(c, user, kmsg.ConfigResourceTypeTopic, topic, "retention.ms")
 }
 
 func (r *aclRun) probeConfigs(c *kafkaConn, user string, kind kmsg.ConfigResourceType, name, config string) {
-	r.verdict(fmt.Sprint(user, " DescribeConfigs ", kind, " ", name), call[*kmsg.DescribeConfigsResponse](c, &kmsg.DescribeConfigsRequest{Version: 4,
-		Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kind, ResourceName: name, ConfigNames: []string{config}}},
-	}).Resources[0].ErrorCode)
-	r.verdict(fmt.Sprint(user, " AlterConfigs ", kind, " ", name), call[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
-		Version: 1, ValidateOnly: true, Resources: []kmsg.IncrementalAlterConfigsRequestResource{
-			{ResourceType: kind, ResourceName: name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: config, Value: new("50000")}}},
-		},
-	}).Resources[0].ErrorCode)
+	r.verdict(fmt.Sprint(user, " DescribeConfigs ", kind, " ", name),
+		call[*kmsg.DescribeConfigsResponse](c, &kmsg.DescribeConfigsRequest{
+			Version: 4,
+			Resources: []kmsg.DescribeConfigsRequestResource{{
+				ResourceType: kind,
+				ResourceName: name,
+				ConfigNames:  []string{config},
+			}},
+		}).Resources[0].ErrorCode)
+	r.verdict(fmt.Sprint(user, " AlterConfigs ", kind, " ", name),
+		call[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
+			Version:      1,
+			ValidateOnly: true,
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{
+				{
+					ResourceType: kind,
+					ResourceName: name,
+					Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: config, Value: new("50000")}},
+				},
+			},
+		}).Resources[0].ErrorCode)
 }
 
 func commitOffset(c *kafkaConn, group, topic string) int16 {
-	return call[*kmsg.OffsetCommitResponse](c, &kmsg.OffsetCommitRequest{Version: 8, Group: group, Generation: -1,
-		Topics: []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{LeaderEpoch: -1}}}},
+	return call[*kmsg.OffsetCommitResponse](c, &kmsg.OffsetCommitRequest{
+		Version:    8,
+		Group:      group,
+		Generation: -1,
+		Topics: []kmsg.OffsetCommitRequestTopic{{
+			Topic:      topic,
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{LeaderEpoch: -1}},
+		}},
 	}).Topics[0].Partitions[0].ErrorCode
 }
 
 func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 	verdict := func(request string, codes ...int16) { r.verdict(user+" "+request+" "+group+" on "+topic, codes...) }
 	verdict("FindCoordinator", findCoordinator(c, 0, group))
-	verdict("Heartbeat", call[*kmsg.HeartbeatResponse](c, &kmsg.HeartbeatRequest{Version: 4, Group: group, MemberID: "m"}).ErrorCode)
+	verdict("Heartbeat", call[*kmsg.HeartbeatResponse](c,
+		&kmsg.HeartbeatRequest{Version: 4, Group: group, MemberID: "m"}).ErrorCode)
 	verdict("OffsetCommit", commitOffset(c, group, topic))
 
-	described := call[*kmsg.DescribeGroupsResponse](c, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{group}, IncludeAuthorizedOperations: true}).Groups[0]
+	described := call[*kmsg.DescribeGroupsResponse](c, &kmsg.DescribeGroupsRequest{
+		Version:                     5,
+		Groups:                      []string{group},
+		IncludeAuthorizedOperations: true,
+	}).Groups[0]
 	verdict("DescribeGroups", described.ErrorCode)
 	if described.ErrorCode == 0 {
 		r.note("operations %b", described.AuthorizedOperations)
 	}
-	verdict("ConsumerGroupDescribe", call[*kmsg.ConsumerGroupDescribeResponse](c, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}}).Groups[0].ErrorCode)
+	verdict("ConsumerGroupDescribe",
+		call[*kmsg.ConsumerGroupDescribeResponse](c,
+			&kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}}).Groups[0].ErrorCode)
 
-	fetched := call[*kmsg.OffsetFetchResponse](c, &kmsg.OffsetFetchRequest{Version: 7, Group: group, RequireStable: r.rarely(),
-		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
+	fetched := call[*kmsg.OffsetFetchResponse](c, &kmsg.OffsetFetchRequest{
+		Version:       7,
+		Group:         group,
+		RequireStable: r.rarely(),
+		Topics:        []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
 	})
 	if fetched.ErrorCode == 0 {
 		fetched.ErrorCode = fetched.Topics[0].Partitions[0].ErrorCode
 	}
 	verdict("OffsetFetch", fetched.ErrorCode)
 
-	deleted := call[*kmsg.OffsetDeleteResponse](c, &kmsg.OffsetDeleteRequest{Group: group,
+	deleted := call[*kmsg.OffsetDeleteResponse](c, &kmsg.OffsetDeleteRequest{
+		Group:  group,
 		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}},
 	})
 	if deleted.ErrorCode == 0 {
 		deleted.ErrorCode = deleted.Topics[0].Partitions[0].ErrorCode
 	}
 	verdict("OffsetDelete", deleted.ErrorCode)
-	verdict("DeleteGroups", call[*kmsg.DeleteGroupsResponse](c, &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{group}}).Groups[0].ErrorCode)
+	verdict("DeleteGroups", call[*kmsg.DeleteGroupsResponse](c,
+		&kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{group}}).Groups[0].ErrorCode)
 	r.probeConfigs(c, user, kmsg.ConfigResourceTypeGroupConfig, group, "share.record.lock.duration.ms")
 
 	// Kafka has one name space for all groups, so these get other names.
@@ -364,17 +476,26 @@ func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 
 func (r *aclRun) probeShareGroup(c *kafkaConn, user, group, topic string) {
 	verdict := func(request string, codes ...int16) { r.verdict(user+" "+request+" "+group+" on "+topic, codes...) }
-	verdict("ShareGroupDescribe", call[*kmsg.ShareGroupDescribeResponse](c, &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{group}}).Groups[0].ErrorCode)
-	offsets := call[*kmsg.DescribeShareGroupOffsetsResponse](c, &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{
-		{GroupID: group, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: topic, Partitions: []int32{0}}}},
-	}}).Groups[0]
+	verdict("ShareGroupDescribe",
+		call[*kmsg.ShareGroupDescribeResponse](c,
+			&kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{group}}).Groups[0].ErrorCode)
+	offsets := call[*kmsg.DescribeShareGroupOffsetsResponse](c, &kmsg.DescribeShareGroupOffsetsRequest{
+		Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{
+			{GroupID: group, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: topic, Partitions: []int32{0}}}},
+		},
+	}).Groups[0]
 	if offsets.ErrorCode == 0 {
 		offsets.ErrorCode = offsets.Topics[0].Partitions[0].ErrorCode
 	}
 	verdict("DescribeShareGroupOffsets", offsets.ErrorCode)
 
 	// A failed heartbeat of an unknown member leaves no group behind.
-	heartbeat := &kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: group, MemberID: fmt.Sprintf("m%d", rand.Uint64()), MemberEpoch: -1}
+	heartbeat := &kmsg.ShareGroupHeartbeatRequest{
+		Version:     1,
+		GroupID:     group,
+		MemberID:    fmt.Sprintf("m%d", rand.Uint64()),
+		MemberEpoch: -1,
+	}
 	verdict("ShareGroupHeartbeat", call[*kmsg.ShareGroupHeartbeatResponse](c, heartbeat).ErrorCode)
 }
 
@@ -382,11 +503,26 @@ func (r *aclRun) probeTransactionalID(c *kafkaConn, user, id, group string) {
 	verdict := func(request string, codes ...int16) { r.verdict(user+" "+request+" of "+id, codes...) }
 	verdict("FindCoordinator", findCoordinator(c, 1, id))
 	verdict("InitProducerId", call[*kmsg.InitProducerIDResponse](c, &kmsg.InitProducerIDRequest{
-		Version: 4, TransactionalID: &id, TransactionTimeoutMillis: 10_000, ProducerID: -1, ProducerEpoch: -1,
+		Version:                  4,
+		TransactionalID:          &id,
+		TransactionTimeoutMillis: 10_000,
+		ProducerID:               -1,
+		ProducerEpoch:            -1,
 	}).ErrorCode)
-	verdict("AddOffsetsToTxn "+group, call[*kmsg.AddOffsetsToTxnResponse](c, &kmsg.AddOffsetsToTxnRequest{Version: 3, TransactionalID: id, ProducerID: 1 << 40, Group: group}).ErrorCode)
-	verdict("EndTxn", call[*kmsg.EndTxnResponse](c, &kmsg.EndTxnRequest{Version: 3, TransactionalID: id, ProducerID: 1 << 40}).ErrorCode)
-	verdict("DescribeTransactions", call[*kmsg.DescribeTransactionsResponse](c, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).TransactionStates[0].ErrorCode)
+	verdict("AddOffsetsToTxn "+group, call[*kmsg.AddOffsetsToTxnResponse](c, &kmsg.AddOffsetsToTxnRequest{
+		Version:         3,
+		TransactionalID: id,
+		ProducerID:      1 << 40,
+		Group:           group,
+	}).ErrorCode)
+	verdict("EndTxn", call[*kmsg.EndTxnResponse](c, &kmsg.EndTxnRequest{
+		Version:         3,
+		TransactionalID: id,
+		ProducerID:      1 << 40,
+	}).ErrorCode)
+	verdict("DescribeTransactions",
+		call[*kmsg.DescribeTransactionsResponse](c,
+			&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).TransactionStates[0].ErrorCode)
 }
 
 // checkOtherProtocols checks that the users reach nothing over AMQP, MQTT or HTTP that Kafka has refused
@@ -413,7 +549,8 @@ func checkOtherProtocols(t *testing.T, at harness.Addresses, kafka *aclRun) {
 			reads, writes := kafka.allowed[user+" Fetch "+name], kafka.allowed[user+" Produce "+name]
 			deletes, hasPatterns := kafka.allowed[user+" DeleteRecords "+name], user == patternUser
 
-			check("browsing over HTTP", at.API().As(user, "guest").Status(t, http.MethodGet, "logs/%2F/"+name+"/messages") == http.StatusOK, reads)
+			check("browsing over HTTP",
+				at.API().As(user, "guest").Status(t, http.MethodGet, "logs/%2F/"+name+"/messages") == http.StatusOK, reads)
 			check("basic.get", overAMQP(func(ch *amqp.Channel) error {
 				_, _, err := ch.Get(name, true)
 				return err
@@ -428,7 +565,8 @@ func checkOtherProtocols(t *testing.T, at harness.Addresses, kafka *aclRun) {
 
 			subscription := device.Subscribe("$queue/"+name, 1, nil)
 			harness.WaitToken(t, subscription)
-			check("$queue", !slices.Contains(slices.Collect(maps.Values(subscription.(*mqtt.SubscribeToken).Result())), 0x80), hasPatterns && reads)
+			check("$queue", !slices.Contains(slices.Collect(maps.Values(subscription.(*mqtt.SubscribeToken).Result())), 0x80),
+				hasPatterns && reads)
 		}
 	}
 }

@@ -16,16 +16,26 @@ var topicConfigs = []string{
 	"segment.ms=0", "segment.bytes=1", "min.insync.replicas=0", "delete.retention.ms=-1", "unknown=1",
 }
 
-func (r *kafkaRun) createTopic(name string, partitions int32, replicas int16, validate bool, configs ...string) kmsg.CreateTopicsResponseTopic {
+func (r *kafkaRun) createTopic(
+	name string,
+	partitions int32,
+	replicas int16,
+	validate bool,
+	configs ...string,
+) kmsg.CreateTopicsResponseTopic {
 	topic := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: partitions, ReplicationFactor: replicas}
 	for _, config := range configs {
 		key, value, _ := strings.Cut(config, "=")
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
 	}
 	got := r.request(&kmsg.CreateTopicsRequest{
-		Version: 7, TimeoutMillis: 30_000, ValidateOnly: validate, Topics: []kmsg.CreateTopicsRequestTopic{topic},
+		Version:       7,
+		TimeoutMillis: 30_000,
+		ValidateOnly:  validate,
+		Topics:        []kmsg.CreateTopicsRequestTopic{topic},
 	}).(*kmsg.CreateTopicsResponse).Topics[0]
-	r.note("create %s partitions=%d replicas=%d validate=%t %v -> %s %d", name, partitions, replicas, validate, configs, codeName(got.ErrorCode), got.NumPartitions)
+	r.note("create %s partitions=%d replicas=%d validate=%t %v -> %s %d",
+		name, partitions, replicas, validate, configs, codeName(got.ErrorCode), got.NumPartitions)
 	return got
 }
 
@@ -40,22 +50,39 @@ func (r *kafkaRun) createOwnTopic(configs ...string) {
 
 func (r *kafkaRun) deleteTopic(name string) string {
 	return codeName(r.request(&kmsg.DeleteTopicsRequest{
-		Version: 6, TimeoutMillis: 30_000, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &name}},
+		Version:       6,
+		TimeoutMillis: 30_000,
+		Topics:        []kmsg.DeleteTopicsRequestTopic{{Topic: &name}},
 	}).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorCode)
 }
 
-func (r *kafkaRun) alterConfig(kind kmsg.ConfigResourceType, name string, op kmsg.IncrementalAlterConfigOp, key, value string) string {
+func (r *kafkaRun) alterConfig(
+	kind kmsg.ConfigResourceType,
+	name string,
+	op kmsg.IncrementalAlterConfigOp,
+	key, value string,
+) string {
 	defer r.awaitMetadata()
-	return codeName(r.request(&kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kind, ResourceName: name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: key, Op: op, Value: &value}},
-	}}}).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)
+	return codeName(r.request(&kmsg.IncrementalAlterConfigsRequest{
+		Version: 1,
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kind,
+			ResourceName: name,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: key, Op: op, Value: &value}},
+		}},
+	}).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)
 }
 
 // describeConfig returns a setting, and whether the resource has its own value.
 func (r *kafkaRun) describeConfig(kind kmsg.ConfigResourceType, name, key string) string {
-	got := r.request(&kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kind, ResourceName: name, ConfigNames: []string{key},
-	}}}).(*kmsg.DescribeConfigsResponse).Resources[0]
+	got := r.request(&kmsg.DescribeConfigsRequest{
+		Version: 4,
+		Resources: []kmsg.DescribeConfigsRequestResource{{
+			ResourceType: kind,
+			ResourceName: name,
+			ConfigNames:  []string{key},
+		}},
+	}).(*kmsg.DescribeConfigsResponse).Resources[0]
 	result := codeName(got.ErrorCode)
 	for _, c := range got.Configs {
 		result += fmt.Sprintf(" %s own=%t", text(c.Value), c.Source == kmsg.ConfigSourceDynamicTopicConfig)
@@ -68,10 +95,14 @@ func (r *kafkaRun) describeConfig(kind kmsg.ConfigResourceType, name, key string
 func (r *kafkaRun) awaitMetadata() {
 	r.changes++
 	key, value := "consumer.session.timeout.ms", fmt.Sprint(46_000+r.changes)
-	r.request(&kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: r.name + "-changes",
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: key, Value: &value}},
-	}}})
+	r.request(&kmsg.IncrementalAlterConfigsRequest{
+		Version: 1,
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+			ResourceName: r.name + "-changes",
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: key, Value: &value}},
+		}},
+	})
 	r.await("the broker has the metadata", func() bool {
 		return strings.Contains(r.describeConfig(kmsg.ConfigResourceTypeGroupConfig, r.name+"-changes", key), value)
 	})
@@ -100,7 +131,8 @@ func (r *kafkaRun) adminSequence() {
 			key, value, op = "retention.ms", "1", kmsg.IncrementalAlterConfigOpSet
 		}
 		code := r.alterConfig(kmsg.ConfigResourceTypeTopic, name, op, key, value)
-		r.note("alter %s %s %s=%s -> %s, %s", name, op, key, value, code, r.describeConfig(kmsg.ConfigResourceTypeTopic, name, key))
+		r.note("alter %s %s %s=%s -> %s, %s",
+			name, op, key, value, code, r.describeConfig(kmsg.ConfigResourceTypeTopic, name, key))
 	}
 	r.steps(alter, alter,
 		func() { create(someName(), oneOf[int32](r, 1, 2, -1), oneOf[int16](r, 1, -1)) },
@@ -111,7 +143,9 @@ func (r *kafkaRun) adminSequence() {
 		},
 		func() {
 			name := r.name + "-invalid"
-			oneOf(r, func() { create(name, 0, 1) }, func() { create(name, 1, 0) }, func() { create(name+" x", 1, 1) }, func() { create("..", 1, 1) })()
+			oneOf(r, func() {
+				create(name, 0, 1)
+			}, func() { create(name, 1, 0) }, func() { create(name+" x", 1, 1) }, func() { create("..", 1, 1) })()
 		},
 		func() {
 			if name := someName(); r.rand.IntN(2) == 0 {
@@ -121,13 +155,20 @@ func (r *kafkaRun) adminSequence() {
 		},
 		func() {
 			topic := kmsg.CreatePartitionsRequestTopic{Topic: someName(), Count: r.rand.Int32N(4)}
-			got := r.request(&kmsg.CreatePartitionsRequest{Version: 3, TimeoutMillis: 30_000, Topics: []kmsg.CreatePartitionsRequestTopic{topic}}).(*kmsg.CreatePartitionsResponse)
+			got := r.request(&kmsg.CreatePartitionsRequest{
+				Version:       3,
+				TimeoutMillis: 30_000,
+				Topics:        []kmsg.CreatePartitionsRequestTopic{topic},
+			}).(*kmsg.CreatePartitionsResponse)
 			r.note("create partitions %s count=%d -> %s", topic.Topic, topic.Count, codeName(got.Topics[0].ErrorCode))
 		},
 		func() {
 			r.awaitMetadata()
 			name := someName()
-			got := r.request(&kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}).(*kmsg.MetadataResponse).Topics[0]
+			got := r.request(&kmsg.MetadataRequest{
+				Version: 12,
+				Topics:  []kmsg.MetadataRequestTopic{{Topic: &name}},
+			}).(*kmsg.MetadataResponse).Topics[0]
 			r.note("metadata %s -> %s partitions=%d", name, codeName(got.ErrorCode), len(got.Partitions))
 		},
 	)

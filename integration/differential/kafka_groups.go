@@ -15,9 +15,21 @@ var generationField = regexp.MustCompile(` generation=\d+`)
 
 func (r *kafkaRun) commit(member string, generation, partition int32, offset int64) {
 	code := r.retry(func() int16 {
-		return r.request(&kmsg.OffsetCommitRequest{Version: 9, Group: r.group, MemberID: member, Generation: generation, Topics: []kmsg.OffsetCommitRequestTopic{{
-			Topic: r.name, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: partition, Offset: offset, LeaderEpoch: -1, Metadata: new(fmt.Sprint("m", offset))}},
-		}}}).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
+		return r.request(&kmsg.OffsetCommitRequest{
+			Version:    9,
+			Group:      r.group,
+			MemberID:   member,
+			Generation: generation,
+			Topics: []kmsg.OffsetCommitRequestTopic{{
+				Topic: r.name,
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{
+					Partition:   partition,
+					Offset:      offset,
+					LeaderEpoch: -1,
+					Metadata:    new(fmt.Sprint("m", offset)),
+				}},
+			}},
+		}).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
 	})
 	r.note("commit member=%t generation=%d partition=%d offset=%d -> %s", member != "", generation, partition, offset, code)
 }
@@ -27,9 +39,15 @@ func (r *kafkaRun) fetchOffsets(stable bool) (none bool) {
 	none = true
 	var got kmsg.OffsetFetchResponseGroup
 	result := r.retry(func() int16 {
-		got = r.request(&kmsg.OffsetFetchRequest{Version: 9, RequireStable: stable, Groups: []kmsg.OffsetFetchRequestGroup{{
-			Group: r.group, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: r.name, Partitions: []int32{0, 1}}},
-		}}}).(*kmsg.OffsetFetchResponse).Groups[0]
+		got = r.request(&kmsg.OffsetFetchRequest{
+			Version:       9,
+			RequireStable: stable,
+			Groups: []kmsg.OffsetFetchRequestGroup{{
+				Group:       r.group,
+				MemberEpoch: -1,
+				Topics:      []kmsg.OffsetFetchRequestGroupTopic{{Topic: r.name, Partitions: []int32{0, 1}}},
+			}},
+		}).(*kmsg.OffsetFetchResponse).Groups[0]
 		return got.ErrorCode
 	})
 	for _, t := range got.Topics {
@@ -58,9 +76,13 @@ func (r *kafkaRun) deleteGroup() {
 func (r *kafkaRun) deleteOffset() {
 	partition := r.anyPartition()
 	r.note("delete offset partition=%d -> %s", partition, r.retry(func() int16 {
-		got := r.request(&kmsg.OffsetDeleteRequest{Group: r.group, Topics: []kmsg.OffsetDeleteRequestTopic{{
-			Topic: r.name, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: partition}},
-		}}}).(*kmsg.OffsetDeleteResponse)
+		got := r.request(&kmsg.OffsetDeleteRequest{
+			Group: r.group,
+			Topics: []kmsg.OffsetDeleteRequestTopic{{
+				Topic:      r.name,
+				Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: partition}},
+			}},
+		}).(*kmsg.OffsetDeleteResponse)
 		if got.ErrorCode != 0 {
 			return got.ErrorCode
 		}
@@ -117,8 +139,13 @@ type classicMember struct {
 func (g *classicGroup) joinRequest(member, protocol string) *kmsg.JoinGroupRequest {
 	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{g.name}}
 	return &kmsg.JoinGroupRequest{
-		Version: 9, Group: g.group, SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 60_000, MemberID: member, ProtocolType: "consumer",
-		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: protocol, Metadata: subscription.AppendTo(nil)}},
+		Version:                9,
+		Group:                  g.group,
+		SessionTimeoutMillis:   300_000,
+		RebalanceTimeoutMillis: 60_000,
+		MemberID:               member,
+		ProtocolType:           "consumer",
+		Protocols:              []kmsg.JoinGroupRequestProtocol{{Name: protocol, Metadata: subscription.AppendTo(nil)}},
 	}
 }
 
@@ -164,7 +191,14 @@ func (g *classicGroup) rebalance(waiting []classicMember) {
 		g.commit(leader, g.generation, 0, 1)
 	}
 	for _, m := range g.members {
-		req := &kmsg.SyncGroupRequest{Version: 5, Group: g.group, Generation: g.generation, MemberID: m.id, ProtocolType: new("consumer"), Protocol: new("range")}
+		req := &kmsg.SyncGroupRequest{
+			Version:      5,
+			Group:        g.group,
+			Generation:   g.generation,
+			MemberID:     m.id,
+			ProtocolType: new("consumer"),
+			Protocol:     new("range"),
+		}
 		if m.id == leader {
 			req.GroupAssignment = assignments
 		}
@@ -177,7 +211,12 @@ func (g *classicGroup) rebalance(waiting []classicMember) {
 }
 
 func (g *classicGroup) heartbeat(member string, generation int32) {
-	got := g.request(&kmsg.HeartbeatRequest{Version: 4, Group: g.group, Generation: generation, MemberID: member}).(*kmsg.HeartbeatResponse)
+	got := g.request(&kmsg.HeartbeatRequest{
+		Version:    4,
+		Group:      g.group,
+		Generation: generation,
+		MemberID:   member,
+	}).(*kmsg.HeartbeatResponse)
 	g.note("heartbeat known=%t generation=%d -> %s", member != "unknown", generation, codeName(got.ErrorCode))
 }
 
@@ -194,7 +233,11 @@ func (g *classicGroup) someGeneration() int32 {
 
 func (g *classicGroup) leave() {
 	id := g.someMember()
-	got := g.request(&kmsg.LeaveGroupRequest{Version: 5, Group: g.group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}}}).(*kmsg.LeaveGroupResponse)
+	got := g.request(&kmsg.LeaveGroupRequest{
+		Version: 5,
+		Group:   g.group,
+		Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}},
+	}).(*kmsg.LeaveGroupResponse)
 	result := codeName(got.ErrorCode)
 	for _, m := range got.Members {
 		result += " " + codeName(m.ErrorCode)
@@ -217,7 +260,8 @@ func (r *kafkaRun) classicSequence() {
 		func() { r.commit(g.someMember(), g.someGeneration(), r.anyPartition(), r.rand.Int64N(100)) },
 		func() {
 			got := g.describeClassic()
-			r.note("describe -> %s %s type=%s protocol=%s members=%d", codeName(got.ErrorCode), got.State, got.ProtocolType, got.Protocol, len(got.Members))
+			r.note("describe -> %s %s type=%s protocol=%s members=%d",
+				codeName(got.ErrorCode), got.State, got.ProtocolType, got.Protocol, len(got.Members))
 		},
 		func() {
 			if len(g.members) == 0 {
@@ -228,7 +272,8 @@ func (r *kafkaRun) classicSequence() {
 				req.SessionTimeoutMillis = 1
 			}
 			got := r.request(req).(*kmsg.JoinGroupResponse)
-			r.note("join member=%q protocol=%s timeout=%d -> %s", req.MemberID, req.Protocols[0].Name, req.SessionTimeoutMillis, codeName(got.ErrorCode))
+			r.note("join member=%q protocol=%s timeout=%d -> %s",
+				req.MemberID, req.Protocols[0].Name, req.SessionTimeoutMillis, codeName(got.ErrorCode))
 		},
 	)...)
 }
@@ -242,8 +287,14 @@ type consumerMember struct {
 // consumerHeartbeat reports the member's partitions, and takes its new ones.
 func (r *kafkaRun) consumerHeartbeat(id string, m *consumerMember) string {
 	req := &kmsg.ConsumerGroupHeartbeatRequest{
-		Version: 1, Group: r.group, MemberID: id, MemberEpoch: m.epoch, RebalanceTimeoutMillis: 60_000,
-		SubscribedTopicNames: []string{r.name}, ServerAssignor: new("range"), Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+		Version:                1,
+		Group:                  r.group,
+		MemberID:               id,
+		MemberEpoch:            m.epoch,
+		RebalanceTimeoutMillis: 60_000,
+		SubscribedTopicNames:   []string{r.name},
+		ServerAssignor:         new("range"),
+		Topics:                 []kmsg.ConsumerGroupHeartbeatRequestTopic{},
 	}
 	if len(m.owned) > 0 {
 		req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: r.topicID, Partitions: m.owned})

@@ -53,8 +53,14 @@ func (r *kafkaRun) records() []kmsg.Record {
 
 func (r *kafkaRun) encodeBatch(p *producer, sequence int32, records []kmsg.Record) []byte {
 	b := kmsg.RecordBatch{
-		PartitionLeaderEpoch: -1, Magic: 2, LastOffsetDelta: int32(len(records) - 1), FirstTimestamp: r.start,
-		ProducerID: p.id, ProducerEpoch: p.epoch, FirstSequence: sequence, NumRecords: int32(len(records)),
+		PartitionLeaderEpoch: -1,
+		Magic:                2,
+		LastOffsetDelta:      int32(len(records) - 1),
+		FirstTimestamp:       r.start,
+		ProducerID:           p.id,
+		ProducerEpoch:        p.epoch,
+		FirstSequence:        sequence,
+		NumRecords:           int32(len(records)),
 	}
 	if p.transactionalID != nil {
 		b.Attributes = attrTransactional
@@ -75,8 +81,14 @@ func (r *kafkaRun) encodeBatch(p *producer, sequence int32, records []kmsg.Recor
 func (r *kafkaRun) sendBatch(p *producer, partition int32, batch []byte) (code string, offset int64) {
 	code = r.retry(func() int16 {
 		got := r.request(&kmsg.ProduceRequest{
-			Version: p.version(12), TransactionID: p.transactionalID, Acks: -1, TimeoutMillis: 30_000,
-			Topics: []kmsg.ProduceRequestTopic{{Topic: r.name, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}}}},
+			Version:       p.version(12),
+			TransactionID: p.transactionalID,
+			Acks:          -1,
+			TimeoutMillis: 30_000,
+			Topics: []kmsg.ProduceRequestTopic{{
+				Topic:      r.name,
+				Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}},
+			}},
 		}).(*kmsg.ProduceResponse).Topics[0].Partitions[0]
 		offset = got.BaseOffset
 		return got.ErrorCode
@@ -120,8 +132,13 @@ func (r *kafkaRun) read(partition int32, offset int64, isolation int8) (first km
 		part.FetchOffset = offset
 		part.PartitionMaxBytes = 1 << 20
 		got := r.request(&kmsg.FetchRequest{
-			Version: 12, ReplicaID: -1, ReplicaState: kmsg.NewFetchRequestReplicaState(), MaxBytes: 1 << 20, IsolationLevel: isolation, SessionEpoch: -1,
-			Topics: []kmsg.FetchRequestTopic{{Topic: r.name, Partitions: []kmsg.FetchRequestTopicPartition{part}}},
+			Version:        12,
+			ReplicaID:      -1,
+			ReplicaState:   kmsg.NewFetchRequestReplicaState(),
+			MaxBytes:       1 << 20,
+			IsolationLevel: isolation,
+			SessionEpoch:   -1,
+			Topics:         []kmsg.FetchRequestTopic{{Topic: r.name, Partitions: []kmsg.FetchRequestTopicPartition{part}}},
 		}).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if round == 0 {
 			first = got
@@ -181,15 +198,26 @@ func (r *kafkaRun) fetch() {
 	got, list := r.read(partition, offset, isolation)
 	result := codeName(got.ErrorCode)
 	if got.ErrorCode == 0 {
-		result = fmt.Sprintf("start=%d stable=%d end=%d%s", got.LogStartOffset, got.LastStableOffset, got.HighWatermark, joinFetched(list))
+		result = fmt.Sprintf("start=%d stable=%d end=%d%s",
+			got.LogStartOffset, got.LastStableOffset, got.HighWatermark, joinFetched(list))
 	}
 	r.note("fetch partition=%d offset=%d isolation=%d -> %s", partition, offset, isolation, result)
 }
 
 func (r *kafkaRun) queryOffset(partition int32, timestamp int64, isolation int8) kmsg.ListOffsetsResponseTopicPartition {
-	return r.request(&kmsg.ListOffsetsRequest{Version: 8, ReplicaID: -1, IsolationLevel: isolation, Topics: []kmsg.ListOffsetsRequestTopic{{
-		Topic: r.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Partition: partition, CurrentLeaderEpoch: -1, Timestamp: timestamp}},
-	}}}).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
+	return r.request(&kmsg.ListOffsetsRequest{
+		Version:        8,
+		ReplicaID:      -1,
+		IsolationLevel: isolation,
+		Topics: []kmsg.ListOffsetsRequestTopic{{
+			Topic: r.name,
+			Partitions: []kmsg.ListOffsetsRequestTopicPartition{{
+				Partition:          partition,
+				CurrentLeaderEpoch: -1,
+				Timestamp:          timestamp,
+			}},
+		}},
+	}).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
 }
 
 // listOffsets asks for one of the given special timestamps, or for a time after r.start.
@@ -202,13 +230,19 @@ func (r *kafkaRun) listOffsets(choices ...int64) {
 		timestamp += r.start
 	}
 	got := r.queryOffset(partition, timestamp, isolation)
-	r.note("list offsets partition=%d time=%d isolation=%d -> %s %d@%d", partition, which, isolation, codeName(got.ErrorCode), got.Offset, max(got.Timestamp-r.start, -1))
+	r.note("list offsets partition=%d time=%d isolation=%d -> %s %d@%d",
+		partition, which, isolation, codeName(got.ErrorCode), got.Offset, max(got.Timestamp-r.start, -1))
 }
 
 func (r *kafkaRun) deleteRecords(partition int32, offset int64) {
-	got := r.request(&kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: 30_000, Topics: []kmsg.DeleteRecordsRequestTopic{{
-		Topic: r.name, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: partition, Offset: offset}},
-	}}}).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0]
+	got := r.request(&kmsg.DeleteRecordsRequest{
+		Version:       2,
+		TimeoutMillis: 30_000,
+		Topics: []kmsg.DeleteRecordsRequestTopic{{
+			Topic:      r.name,
+			Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: partition, Offset: offset}},
+		}},
+	}).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0]
 	r.note("delete records partition=%d offset=%d -> %s %d", partition, offset, codeName(got.ErrorCode), got.LowWatermark)
 }
 

@@ -56,8 +56,12 @@ type kafkaRun struct {
 func newKafkaRun(t testing.TB, address string, seed uint64) *kafkaRun {
 	name := fmt.Sprintf("diff-%016x", rand.Uint64())
 	return &kafkaRun{
-		kafkaConn: dialKafka(t, address), rand: rand.New(rand.NewPCG(seed, 0)), address: address,
-		name: name, group: name + "-group", start: time.Now().UnixMilli() - 60_000,
+		kafkaConn: dialKafka(t, address),
+		rand:      rand.New(rand.NewPCG(seed, 0)),
+		address:   address,
+		name:      name,
+		group:     name + "-group",
+		start:     time.Now().UnixMilli() - 60_000,
 	}
 }
 
@@ -99,7 +103,12 @@ func (r *kafkaRun) await(what string, done func() bool) {
 // retry repeats a request while its error code says that the coordinator is busy, and returns the
 // name of the last code.
 func (r *kafkaRun) retry(request func() int16) string {
-	busy := []int16{kerr.CoordinatorLoadInProgress.Code, kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code, kerr.ConcurrentTransactions.Code}
+	busy := []int16{
+		kerr.CoordinatorLoadInProgress.Code,
+		kerr.CoordinatorNotAvailable.Code,
+		kerr.NotCoordinator.Code,
+		kerr.ConcurrentTransactions.Code,
+	}
 	var code int16
 	r.await("the coordinator answers", func() bool {
 		code = request()
@@ -122,7 +131,8 @@ func firstDifference(trivium, kafka []string) error {
 	trivium = append(trivium, "the end")
 	for i, want := range append(kafka, "the end") {
 		if trivium[i] != want {
-			return fmt.Errorf("step %d differs\nTrivium: %s\n  Kafka: %s\nearlier steps:\n%s", i, trivium[i], want, strings.Join(kafka[:i], "\n"))
+			return fmt.Errorf("step %d differs\nTrivium: %s\n  Kafka: %s\nearlier steps:\n%s",
+				i, trivium[i], want, strings.Join(kafka[:i], "\n"))
 		}
 	}
 	return nil

@@ -30,8 +30,19 @@ func (m *shareMember) acquire() {
 	acquired := make(map[int64]int16)
 	m.await("the available records are acquired", func() bool {
 		got := m.request(&kmsg.ShareFetchRequest{
-			Version: 1, GroupID: &m.group, MemberID: m.id, ShareSessionEpoch: m.epoch, MaxWaitMillis: 20, MinBytes: 1, MaxBytes: 1 << 20, MaxRecords: 500, BatchSize: 500,
-			Topics: []kmsg.ShareFetchRequestTopic{{TopicID: m.topicID, Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}}},
+			Version:           1,
+			GroupID:           &m.group,
+			MemberID:          m.id,
+			ShareSessionEpoch: m.epoch,
+			MaxWaitMillis:     20,
+			MinBytes:          1,
+			MaxBytes:          1 << 20,
+			MaxRecords:        500,
+			BatchSize:         500,
+			Topics: []kmsg.ShareFetchRequestTopic{{
+				TopicID:    m.topicID,
+				Partitions: []kmsg.ShareFetchRequestTopicPartition{{}},
+			}},
 		}).(*kmsg.ShareFetchResponse)
 		m.epoch++
 		if got.ErrorCode != 0 {
@@ -55,11 +66,22 @@ func (m *shareMember) acquire() {
 }
 
 func (m *shareMember) acknowledge(offset int64, kind int8, epoch int32) {
-	got := m.request(&kmsg.ShareAcknowledgeRequest{Version: 1, GroupID: &m.group, MemberID: m.id, ShareSessionEpoch: epoch, Topics: []kmsg.ShareAcknowledgeRequestTopic{{
-		TopicID: m.topicID, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
-			AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: offset, LastOffset: offset, AcknowledgeTypes: []int8{kind}}},
+	got := m.request(&kmsg.ShareAcknowledgeRequest{
+		Version:           1,
+		GroupID:           &m.group,
+		MemberID:          m.id,
+		ShareSessionEpoch: epoch,
+		Topics: []kmsg.ShareAcknowledgeRequestTopic{{
+			TopicID: m.topicID,
+			Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
+				AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{
+					FirstOffset:      offset,
+					LastOffset:       offset,
+					AcknowledgeTypes: []int8{kind},
+				}},
+			}},
 		}},
-	}}}).(*kmsg.ShareAcknowledgeResponse)
+	}).(*kmsg.ShareAcknowledgeResponse)
 	code := got.ErrorCode
 	current := epoch == m.epoch
 	if code == 0 {
@@ -95,7 +117,11 @@ func (m *shareMember) settle() {
 func (m *shareMember) heartbeat(epoch int32) (got *kmsg.ShareGroupHeartbeatResponse) {
 	m.retry(func() int16 {
 		got = m.request(&kmsg.ShareGroupHeartbeatRequest{
-			Version: 1, GroupID: m.group, MemberID: *m.id, MemberEpoch: epoch, SubscribedTopicNames: []string{m.name},
+			Version:              1,
+			GroupID:              m.group,
+			MemberID:             *m.id,
+			MemberEpoch:          epoch,
+			SubscribedTopicNames: []string{m.name},
 		}).(*kmsg.ShareGroupHeartbeatResponse)
 		return got.ErrorCode
 	})
@@ -111,8 +137,15 @@ func (m *shareMember) describe() {
 func (r *kafkaRun) shareSequence() {
 	r.createOwnTopic()
 	r.findCoordinator(0, r.group)
-	r.note("start at the earliest offset -> %s", r.alterConfig(kmsg.ConfigResourceTypeGroupConfig, r.group, kmsg.IncrementalAlterConfigOpSet, "share.auto.offset.reset", "earliest"))
-	m := &shareMember{kafkaRun: r, id: new(fmt.Sprintf("%021dA", r.rand.Uint32())), held: make(map[int64]bool), releases: make(map[int64]int)}
+	r.note("start at the earliest offset -> %s",
+		r.alterConfig(kmsg.ConfigResourceTypeGroupConfig, r.group,
+			kmsg.IncrementalAlterConfigOpSet, "share.auto.offset.reset", "earliest"))
+	m := &shareMember{
+		kafkaRun: r,
+		id:       new(fmt.Sprintf("%021dA", r.rand.Uint32())),
+		held:     make(map[int64]bool),
+		releases: make(map[int64]int),
+	}
 	m.describe()
 	var epoch int32
 	r.await("the member has partitions", func() bool {

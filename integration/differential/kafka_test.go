@@ -22,7 +22,8 @@ var kafkaProperties = []string{
 	"group.initial.rebalance.delay.ms=0", "group.coordinator.append.linger.ms=0", "share.coordinator.append.linger.ms=0",
 	"group.consumer.assignment.interval.ms=0", "group.share.assignment.interval.ms=0",
 	"group.consumer.assignor.offload.enable=false", "group.share.assignor.offload.enable=false",
-	"log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=4000000", "log.index.size.max.bytes=4096", "log.initial.task.delay.ms=0",
+	"log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=4000000",
+	"log.index.size.max.bytes=4096", "log.initial.task.delay.ms=0",
 }
 
 func TestSequencesMatchKafka(t *testing.T) {
@@ -91,7 +92,8 @@ func TestKafkaRules(t *testing.T) {
 			r.expect("0:OK/-1/ 1:OK/-1/")
 		},
 		"DeletingUnknownConfigSucceeds": func(r *kafkaRun, _, _ *producer) {
-			r.note("delete config -> %s", r.alterConfig(kmsg.ConfigResourceTypeTopic, r.name, kmsg.IncrementalAlterConfigOpDelete, "unknown", ""))
+			r.note("delete config -> %s",
+				r.alterConfig(kmsg.ConfigResourceTypeTopic, r.name, kmsg.IncrementalAlterConfigOpDelete, "unknown", ""))
 			r.expect(noError)
 		},
 		"CommitToMissingGroupIsNotFound": func(r *kafkaRun, _, _ *producer) {

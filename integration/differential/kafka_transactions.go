@@ -11,7 +11,11 @@ import (
 // findCoordinator makes Kafka create the internal topic of a kind of coordinator.
 func (r *kafkaRun) findCoordinator(kind int8, key string) {
 	r.retry(func() int16 {
-		return r.request(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: kind, CoordinatorKey: key}).(*kmsg.FindCoordinatorResponse).ErrorCode
+		return r.request(&kmsg.FindCoordinatorRequest{
+			Version:         3,
+			CoordinatorType: kind,
+			CoordinatorKey:  key,
+		}).(*kmsg.FindCoordinatorResponse).ErrorCode
 	})
 	if kind == 0 { // it is named before it has loaded its groups
 		r.retry(func() int16 { return r.describeClassic().ErrorCode })
@@ -27,7 +31,13 @@ func (r *kafkaRun) newTransactional(label string) *producer {
 
 // initProducer starts a new instance of a producer, or with renew asks for its next epoch.
 func (r *kafkaRun) initProducer(p *producer, renew bool) {
-	req := &kmsg.InitProducerIDRequest{Version: p.version(5), TransactionalID: p.transactionalID, TransactionTimeoutMillis: 600_000, ProducerID: -1, ProducerEpoch: -1}
+	req := &kmsg.InitProducerIDRequest{
+		Version:                  p.version(5),
+		TransactionalID:          p.transactionalID,
+		TransactionTimeoutMillis: 600_000,
+		ProducerID:               -1,
+		ProducerEpoch:            -1,
+	}
 	if renew {
 		req.ProducerID = p.id
 		req.ProducerEpoch = p.epoch
@@ -48,8 +58,11 @@ func (r *kafkaRun) produceInTransaction(p *producer, partition int32) {
 	if p.older {
 		code := r.retry(func() int16 {
 			return r.request(&kmsg.AddPartitionsToTxnRequest{
-				Version: 3, TransactionalID: *p.transactionalID, ProducerID: p.id, ProducerEpoch: p.epoch,
-				Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: r.name, Partitions: []int32{partition}}},
+				Version:         3,
+				TransactionalID: *p.transactionalID,
+				ProducerID:      p.id,
+				ProducerEpoch:   p.epoch,
+				Topics:          []kmsg.AddPartitionsToTxnRequestTopic{{Topic: r.name, Partitions: []int32{partition}}},
 			}).(*kmsg.AddPartitionsToTxnResponse).Topics[0].Partitions[0].ErrorCode
 		})
 		r.note("add partition %s partition=%d -> %s", p.label, partition, code)
@@ -62,16 +75,30 @@ func (r *kafkaRun) commitInTransaction(p *producer, partition int32, offset int6
 	if p.older {
 		code := r.retry(func() int16 {
 			return r.request(&kmsg.AddOffsetsToTxnRequest{
-				Version: 3, TransactionalID: *p.transactionalID, ProducerID: p.id, ProducerEpoch: p.epoch, Group: r.group,
+				Version:         3,
+				TransactionalID: *p.transactionalID,
+				ProducerID:      p.id,
+				ProducerEpoch:   p.epoch,
+				Group:           r.group,
 			}).(*kmsg.AddOffsetsToTxnResponse).ErrorCode
 		})
 		r.note("add group %s -> %s", p.label, code)
 	}
 	code := r.retry(func() int16 {
 		return r.request(&kmsg.TxnOffsetCommitRequest{
-			Version: p.version(5), TransactionalID: *p.transactionalID, Group: r.group, ProducerID: p.id, ProducerEpoch: p.epoch, Generation: -1,
+			Version:         p.version(5),
+			TransactionalID: *p.transactionalID,
+			Group:           r.group,
+			ProducerID:      p.id,
+			ProducerEpoch:   p.epoch,
+			Generation:      -1,
 			Topics: []kmsg.TxnOffsetCommitRequestTopic{{
-				Topic: r.name, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: partition, Offset: offset, LeaderEpoch: -1}},
+				Topic: r.name,
+				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{
+					Partition:   partition,
+					Offset:      offset,
+					LeaderEpoch: -1,
+				}},
 			}},
 		}).(*kmsg.TxnOffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
 	})
@@ -82,7 +109,11 @@ func (r *kafkaRun) commitInTransaction(p *producer, partition int32, offset int6
 func (r *kafkaRun) endTransaction(p *producer, commit bool) {
 	code := r.retry(func() int16 {
 		got := r.request(&kmsg.EndTxnRequest{
-			Version: p.version(5), TransactionalID: *p.transactionalID, ProducerID: p.id, ProducerEpoch: p.epoch, Commit: commit,
+			Version:         p.version(5),
+			TransactionalID: *p.transactionalID,
+			ProducerID:      p.id,
+			ProducerEpoch:   p.epoch,
+			Commit:          commit,
 		}).(*kmsg.EndTxnResponse)
 		if got.ErrorCode == 0 && !p.older {
 			p.id = got.ProducerID
@@ -98,7 +129,9 @@ func (r *kafkaRun) endTransaction(p *producer, commit bool) {
 func (r *kafkaRun) transactionState(p *producer) string {
 	var got kmsg.DescribeTransactionsResponseTransactionState
 	r.await("the markers are written", func() bool {
-		got = r.request(&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{*p.transactionalID}}).(*kmsg.DescribeTransactionsResponse).TransactionStates[0]
+		got = r.request(&kmsg.DescribeTransactionsRequest{
+			TransactionalIDs: []string{*p.transactionalID},
+		}).(*kmsg.DescribeTransactionsResponse).TransactionStates[0]
 		return !strings.HasPrefix(got.State, "Prepare")
 	})
 	var partitions []int32

@@ -42,7 +42,8 @@ func (g *generator) declare() {
 				c.ch.ExchangeDeclare(c.prefix+exchange, kind, true, false, false, false, nil),
 				c.ch.QueueBind(c.prefix+queue, "job.*", c.prefix+exchange, false, nil))
 		}
-		return "ok", errors.Join(declare(deadQueue, nil, deadExchange, "fanout"), declare(workQueue, g.arguments, workExchange, "topic"))
+		return "ok", errors.Join(declare(deadQueue, nil, deadExchange, "fanout"),
+			declare(workQueue, g.arguments, workExchange, "topic"))
 	})
 }
 
@@ -117,7 +118,8 @@ func (g *generator) publish() {
 	if g.chance(40) {
 		exchange, key = g.prefix+workExchange, pick(g, "job.a", "job.b", "job.c", "unroutable")
 	}
-	name := fmt.Sprintf("publish %s to %s/%s expiration=%s priority=%d", message.Body, exchange, key, message.Expiration, message.Priority)
+	name := fmt.Sprintf("publish %s to %s/%s expiration=%s priority=%d",
+		message.Body, exchange, key, message.Expiration, message.Priority)
 	g.add(name, func(c *client) (string, error) {
 		if c.publishDiffers() {
 			return skipped, nil

@@ -81,7 +81,9 @@ func effectivePolicies(t *testing.T, api harness.API, onlyActing bool) string {
 	var lines []string
 	for _, q := range harness.Get[[]queuePolicies](t, api, "queues/choice") {
 		definition, _ := q.Definition.(object)
-		maps.DeleteFunc(definition, func(key string, _ any) bool { return onlyActing && slices.Contains(policyKeys[key].idleOn, q.Type) })
+		maps.DeleteFunc(definition, func(key string, _ any) bool {
+			return onlyActing && slices.Contains(policyKeys[key].idleOn, q.Type)
+		})
 		lines = append(lines, fmt.Sprintf("\n%s (%s): %q %q %v", q.Name, q.Type, q.Policy, q.Operator, definition))
 	}
 	slices.Sort(lines)
@@ -98,7 +100,9 @@ func (r policyRun) compare(t *testing.T) {
 
 // randomPolicy returns a policy with up to three keys.
 func randomPolicy(random *rand.Rand, operator bool, priority int) object {
-	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(policyKeys)), func(key string) bool { return operator && !policyKeys[key].operator })
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(policyKeys)), func(key string) bool {
+		return operator && !policyKeys[key].operator
+	})
 	definition := object{}
 	for range 1 + random.IntN(3) {
 		key := keys[random.IntN(len(keys))]
@@ -122,13 +126,18 @@ func randomPolicy(random *rand.Rand, operator bool, priority int) object {
 // Each policy has a priority of its own, because RabbitMQ breaks ties arbitrarily.
 func TestEffectivePoliciesMatchRabbitMQ(t *testing.T) {
 	run := policyRun{rabbitMQ: startRabbitMQ(t).API(), trivium: harness.Start(t).API()}
-	wait.For(t, "RabbitMQ to have booted", func() bool { return run.rabbitMQ.Status(t, http.MethodGet, "vhosts/%2F") == http.StatusOK })
+	wait.For(t, "RabbitMQ to have booted", func() bool {
+		return run.rabbitMQ.Status(t, http.MethodGet, "vhosts/%2F") == http.StatusOK
+	})
 	run.do(t, http.MethodPut, "vhosts/choice", object{"default_queue_type": "quorum"})
 	run.do(t, http.MethodPut, "permissions/choice/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	run.do(t, http.MethodPut, "queues/choice/a.default", object{"durable": true})
 	for _, queueType := range queueTypes {
 		for _, prefix := range []string{"a.", "b."} {
-			run.do(t, http.MethodPut, "queues/choice/"+prefix+queueType, object{"durable": true, "arguments": object{"x-queue-type": queueType}})
+			run.do(t, http.MethodPut, "queues/choice/"+prefix+queueType, object{
+				"durable":   true,
+				"arguments": object{"x-queue-type": queueType},
+			})
 		}
 	}
 

@@ -32,8 +32,11 @@ func (g *generator) streamSequence() []step {
 func (g *generator) publishToStream() {
 	g.published++
 	message := amqp.Publishing{
-		Body: []byte("m" + strconv.Itoa(g.published)), DeliveryMode: pick(g, amqp.Transient, amqp.Persistent),
-		MessageId: pick(g, "", "id"), Expiration: pick(g, "", "", "0"), Headers: pick(g, nil, amqp.Table{"n": "text"}),
+		Body:         []byte("m" + strconv.Itoa(g.published)),
+		DeliveryMode: pick(g, amqp.Transient, amqp.Persistent),
+		MessageId:    pick(g, "", "id"),
+		Expiration:   pick(g, "", "", "0"),
+		Headers:      pick(g, nil, amqp.Table{"n": "text"}),
 	}
 	exchange, key := "", g.prefix+workQueue
 	if g.chance(40) {

@@ -38,11 +38,13 @@ func TestMandatoryMessageIsReturnedAndLoggedBeforeItsConfirm(t *testing.T) {
 		harness.Must(t, err)
 		acked := confirm.Wait()
 		if _, total := a.ends(x + ".log"); !acked || len(returns) != 1 || total != i+1 {
-			t.Fatalf("publish %d: got ack %v after %d returns and %d records, want an ack after 1 and %d", i, acked, len(returns), total, i+1)
+			t.Fatalf("publish %d: got ack %v after %d returns and %d records, want an ack after 1 and %d",
+				i, acked, len(returns), total, i+1)
 		}
 		<-returns
 	}
-	response := a.Must(t, "POST", "exchanges/%2F/"+x+"/publish", object{"routing_key": "k", "payload": "", "payload_encoding": "string", "properties": object{}})
+	response := a.Must(t, "POST", "exchanges/%2F/"+x+"/publish",
+		object{"routing_key": "k", "payload": "", "payload_encoding": "string", "properties": object{}})
 	if _, total := a.ends(x + ".log"); !strings.Contains(response, "false") || total != 21 {
 		t.Fatalf("HTTP publish: got %s and %d records, want unrouted and 21", response, total)
 	}
@@ -68,8 +70,12 @@ func TestDeadLetterIsLoggedOnceAcrossRetries(t *testing.T) {
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("fanout", nil)
 	source := boundQueue(t, ch, "amq.direct", harness.Name("key"), amqp.Table{
-		"x-queue-type": "quorum", "x-message-ttl": 1, "x-dead-letter-exchange": x, "x-dead-letter-routing-key": "dead",
-		"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
+		"x-queue-type":              "quorum",
+		"x-message-ttl":             1,
+		"x-dead-letter-exchange":    x,
+		"x-dead-letter-routing-key": "dead",
+		"x-dead-letter-strategy":    "at-least-once",
+		"x-overflow":                "reject-publish",
 	})
 	publish(t, ch, "", source, "a")
 	a.expectLog(x+".log", "dead=a")
@@ -93,7 +99,8 @@ func TestDelayedMessageIsLoggedOnceAtPublish(t *testing.T) {
 func TestMQTTPublishIsLoggedWithinTheUsersTopicPermissions(t *testing.T) {
 	a := guest(t, shared)
 	user := a.addUser(".*", ".*", ".*")
-	a.Must(t, "PUT", "topic-permissions/%2F/"+user.User, object{"exchange": "amq.topic", "write": ".*", "read": `^(open\.|\$SYS)`})
+	a.Must(t, "PUT", "topic-permissions/%2F/"+user.User,
+		object{"exchange": "amq.topic", "write": ".*", "read": `^(open\.|\$SYS)`})
 	user.Must(t, "PUT", logPath("amq.topic"), nil)
 	defer a.Must(t, "DELETE", "topics/%2F/amq.topic.log", nil)
 
@@ -213,7 +220,8 @@ func TestCommandLineDefinitionsAndRestart(t *testing.T) {
 	a.Must(t, "PUT", "vhosts/"+vhost, nil)
 	a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	command := []string{"exchange", "log", "amq.fanout", "--url", "http://" + shared.HTTP, "-t", vhost}
-	harness.ExpectOutput(t, 0, append(command, "--topic", "history", "--partitions", "2", "--retention", "1h"), "history", "3600000")
+	harness.ExpectOutput(t, 0,
+		append(command, "--topic", "history", "--partitions", "2", "--retention", "1h"), "history", "3600000")
 	a.Must(t, "PUT", "queues/"+vhost+"/history", object{"durable": true})
 	definitions := json.RawMessage(a.Must(t, "GET", "definitions/"+vhost, nil))
 	harness.ExpectOutput(t, 0, append(command, "--off"))

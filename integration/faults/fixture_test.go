@@ -53,7 +53,8 @@ func newFixture(t *testing.T, growth int64, args ...string) *fixture {
 		_, peak, _ := s.Memory()
 		p.finish(t)
 		if grown := peak - before; measured {
-			t.Logf("%d KiB of memory, at most %d KiB more; %d messages beside, the slowest after %v", before>>10, grown>>10, p.n, p.slowest)
+			t.Logf("%d KiB of memory, at most %d KiB more; %d messages beside, the slowest after %v",
+				before>>10, grown>>10, p.n, p.slowest)
 			if grown > growth {
 				t.Errorf("memory grew by %d bytes, more than %d", grown, growth)
 			}
@@ -139,7 +140,10 @@ func newPair(t *testing.T, at harness.Addresses) *pair {
 }
 
 func (p *pair) turn(out *amqp.Channel, queue string, deliveries <-chan amqp.Delivery) error {
-	c, err := out.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{DeliveryMode: 2, Body: []byte(strconv.Itoa(p.n))})
+	c, err := out.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{
+		DeliveryMode: 2,
+		Body:         []byte(strconv.Itoa(p.n)),
+	})
 	if err != nil {
 		return err
 	}

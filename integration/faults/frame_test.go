@@ -47,7 +47,8 @@ func TestFrameTooLarge(t *testing.T) {
 	r := s.rawOpen(0)
 	r.send(1, &wire.QueueDeclare{Queue: "slack"})
 	want[wire.QueueDeclareOk](r)
-	r.bytes(join(method(&wire.BasicPublish{RoutingKey: "slack"}), header(60, 1, frameMax, 0), frame(wire.FrameBody, 1, make([]byte, frameMax))))
+	r.bytes(join(method(&wire.BasicPublish{RoutingKey: "slack"}),
+		header(60, 1, frameMax, 0), frame(wire.FrameBody, 1, make([]byte, frameMax))))
 	r.send(1, &wire.BasicGet{Queue: "slack", NoAck: true})
 	want[wire.BasicGetOk](r)
 }
@@ -81,10 +82,18 @@ func TestUnexpectedFrames(t *testing.T) {
 		refusal{"heartbeat on a channel", frame(8, 1, nil), ""},
 		refusal{"header without method", header(60, 1, 0, 0), noMethod},
 		refusal{"body without method", frame(3, 1, []byte("x")), noMethod},
-		refusal{"header of another class", join(publish, header(50, 1, 0, 0)), "expected content header for class 60, got one for class 50 instead"},
+		refusal{
+			"header of another class",
+			join(publish, header(50, 1, 0, 0)),
+			"expected content header for class 60, got one for class 50 instead",
+		},
 		refusal{"body before header", join(publish, frame(3, 1, []byte("x"))), "expected content header for class 60"},
 		refusal{"method before header", join(publish, publish), "expected content header for class 60"},
-		refusal{"method in a body", join(publish, header(60, 1, 5, 0), publish), "expected content body, got non content body frame instead"},
+		refusal{
+			"method in a body",
+			join(publish, header(60, 1, 5, 0), publish),
+			"expected content body, got non content body frame instead",
+		},
 		refusal{"second header", join(publish, header(60, 1, 5, 0), header(60, 1, 5, 0)), "expected content body"},
 		refusal{"content on channel 0", frame(2, 0, []byte{0, 60}), ""},
 	)
@@ -97,7 +106,11 @@ func TestUnexpectedFrames(t *testing.T) {
 func TestAnnouncedBodies(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	for _, size := range []uint64{1<<29 + 1, 1 << 31, 1 << 32, 1<<63 - 1, 1 << 63, 1<<64 - 1} {
-		s.refused(501, refusal{fmt.Sprint(size, " bytes"), join(publish, header(60, 1, size, 0)), "exceeds the limit of 536870912"})
+		s.refused(501, refusal{
+			fmt.Sprint(size, " bytes"),
+			join(publish, header(60, 1, size, 0)),
+			"exceeds the limit of 536870912",
+		})
 	}
 	var silent []*raw // until the end of the test
 	for range 50 {
@@ -107,7 +120,8 @@ func TestAnnouncedBodies(t *testing.T) {
 				r.send(channel, &wire.ChannelOpen{})
 				want[wire.ChannelOpenOk](r)
 			}
-			r.bytes(join(wire.AppendMethod(nil, channel, &wire.BasicPublish{RoutingKey: kept}), header(60, channel, 16<<20, 0), frame(3, channel, []byte("x"))))
+			r.bytes(join(wire.AppendMethod(nil, channel, &wire.BasicPublish{RoutingKey: kept}),
+				header(60, channel, 16<<20, 0), frame(3, channel, []byte("x"))))
 		}
 		silent = append(silent, r)
 	}
@@ -133,12 +147,29 @@ func TestBodyFrames(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	s.refused(501,
 		refusal{"one byte more", join(publish, header(60, 1, 3, 0), frame(3, 1, []byte("four"))), "longer than the 3 bytes"},
-		refusal{"in the second frame", join(publish, header(60, 1, 3, 0), frame(3, 1, []byte("fo")), frame(3, 1, []byte("ur"))), "longer than the 3 bytes"},
-		refusal{"empty ones for ever", join(publish, header(60, 1, 3, 0), bytes.Repeat(frame(3, 1, nil), 5000)), "empty body frames"},
-		refusal{"empty ones in between", join(publish, header(60, 1, 1<<20, 0), bytes.Repeat(join(frame(3, 1, nil), frame(3, 1, nil), frame(3, 1, []byte("x"))), 5000)), "empty body frames"},
+		refusal{
+			"in the second frame",
+			join(publish, header(60, 1, 3, 0), frame(3, 1, []byte("fo")), frame(3, 1, []byte("ur"))),
+			"longer than the 3 bytes",
+		},
+		refusal{
+			"empty ones for ever",
+			join(publish, header(60, 1, 3, 0), bytes.Repeat(frame(3, 1, nil), 5000)),
+			"empty body frames",
+		},
+		refusal{
+			"empty ones in between",
+			join(publish, header(60, 1, 1<<20, 0),
+				bytes.Repeat(join(frame(3, 1, nil), frame(3, 1, nil), frame(3, 1, []byte("x"))), 5000)),
+			"empty body frames",
+		},
 	)
 	empty := method(&wire.BasicPublish{RoutingKey: "empty"})
-	s.refused(505, refusal{"body of an empty content", join(empty, header(60, 1, 0, 0), frame(3, 1, nil)), "expected method frame"})
+	s.refused(505, refusal{
+		"body of an empty content",
+		join(empty, header(60, 1, 0, 0), frame(3, 1, nil)),
+		"expected method frame",
+	})
 	if n := s.count(kept); n != keptSize {
 		t.Errorf("unexpected queue length %d", n)
 	}

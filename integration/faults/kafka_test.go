@@ -217,7 +217,10 @@ func TestUnknownRequests(t *testing.T) {
 		p.send(request(18, 0)) // the connection stays usable
 		p.answer()
 	}
-	for _, b := range [][]byte{request(999, 0), request(-1, 0), request(24, 0), request(3, 99), request(0, 2), request(18, -1), request(76, 1), request(78, 1)} {
+	for _, b := range [][]byte{
+		request(999, 0), request(-1, 0), request(24, 0), request(3, 99),
+		request(0, 2), request(18, -1), request(76, 1), request(78, 1),
+	} {
 		p := s.producer()
 		p.send(b)
 		p.closed()

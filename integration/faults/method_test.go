@@ -115,7 +115,11 @@ func TestFieldTables(t *testing.T) {
 		refusal{"arrays of arrays", arguments(encoded(nested(10_000, true))), "too deep"},
 		refusal{"65 levels", arguments(encoded(nested(66, false))), "too deep"},
 		refusal{"deep headers", join(publish, header(60, 1, 0, headersFlag, encoded(nested(5_000, false))...)), "too deep"},
-		refusal{"deep arrays in headers", join(publish, header(60, 1, 0, headersFlag, encoded(nested(5_000, true))...)), "too deep"},
+		refusal{
+			"deep arrays in headers",
+			join(publish, header(60, 1, 0, headersFlag, encoded(nested(5_000, true))...)),
+			"too deep",
+		},
 		refusal{"length past the end", arguments([]byte{0x7f, 0xff, 0xff, 0xff, 1, 'k', 'V'}), "malformed"},
 		refusal{"string past the end", arguments(sized("\x01kS\x7f\xff\xff\xff")), "malformed"},
 		refusal{"array past its table", arguments(sized("\x01kA\x00\x00\x00\x05t")), "malformed"},
@@ -144,7 +148,10 @@ func TestHeadersComeBack(t *testing.T) {
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, "q")
 	for name, table := range map[string]wire.Table{
-		"deep": nested(fieldtable.MaxDepth-1, false), "deep arrays": nested(fieldtable.MaxDepth-1, true), "equal keys": {{Name: "k", Value: "a"}, {Name: "k", Value: "b"}},
+		"deep": nested(fieldtable.MaxDepth-1, false),
+		"deep arrays": nested(fieldtable.MaxDepth-1,
+			true),
+		"equal keys": {{Name: "k", Value: "a"}, {Name: "k", Value: "b"}},
 	} {
 		r := s.rawOpen(0)
 		encoded := fieldtable.Append(nil, table)

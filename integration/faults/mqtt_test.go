@@ -58,7 +58,8 @@ func (s *fixture) ends(cases ...malformed) {
 			s.t.Run(fmt.Sprintf("%s/%d", c.name, version), func(t *testing.T) {
 				d := s.connected(fresh(version))
 				d.T = t
-				go func() { _, _ = d.Write(append(c.send(version), packet(version, 0, 0, "after", "x")...)) }() // may be cut off half way
+				// may be cut off half way
+				go func() { _, _ = d.Write(append(c.send(version), packet(version, 0, 0, "after", "x")...)) }()
 				d.WantEnd(c.code)
 			})
 		}
@@ -95,7 +96,9 @@ func TestMQTTLengths(t *testing.T) {
 		malformed{"not minimal", 0, fixed(0x30, 0x80, 0), wire.MalformedPacket},
 		malformed{"not minimal in three bytes", 0, fixed(0x30, 0x87, 0x80, 0), wire.MalformedPacket},
 		malformed{"256 MiB", 0, fixed(0x30, 0xFF, 0xFF, 0xFF, 0x7F), wire.PacketTooLarge},
-		malformed{"one byte more than 16 MiB", 0, func(byte) []byte { return wire.AppendVarint([]byte{0x30}, 16<<20) }, wire.PacketTooLarge},
+		malformed{"one byte more than 16 MiB", 0, func(byte) []byte {
+			return wire.AppendVarint([]byte{0x30}, 16<<20)
+		}, wire.PacketTooLarge},
 	)
 	for _, length := range []int{256 << 10, 1 << 20, 256<<20 - 1} { // of CONNECT: with its header more than 256 KiB
 		d := s.device(0)
@@ -144,8 +147,16 @@ func TestMalformedMQTTSubscribe(t *testing.T) {
 		return func(v byte) []byte { return (&wiretest.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, v) }
 	}
 	var bad []malformed
-	for _, f := range []string{"", "a#", "a/#/b", "#a", "a+", "+a/b", "a/b+/c", "$share//x", "$share/g", "$share/g/", "$share/+/x", "$share/g#/x", "$share/g/a#"} {
-		bad = append(bad, malformed{"filter " + strings.ReplaceAll(f, "/", "."), 0, to(wire.Filter{Name: f, QoS: 1}), wire.TopicFilterInvalid})
+	for _, f := range []string{
+		"", "a#", "a/#/b", "#a", "a+", "+a/b", "a/b+/c", "$share//x",
+		"$share/g", "$share/g/", "$share/+/x", "$share/g#/x", "$share/g/a#",
+	} {
+		bad = append(bad, malformed{
+			"filter " + strings.ReplaceAll(f, "/", "."),
+			0,
+			to(wire.Filter{Name: f, QoS: 1}),
+			wire.TopicFilterInvalid,
+		})
 	}
 	s.ends(append(bad,
 		malformed{"no filter", wire.V311, fixed(0x82, 2, 0, 1), wire.ProtocolError},
@@ -158,9 +169,19 @@ func TestMalformedMQTTSubscribe(t *testing.T) {
 		malformed{"reserved options", wire.V5, fixed(0x82, 7, 0, 1, 0, 0, 1, 'a', 0x41), wire.MalformedPacket},
 		malformed{"retain handling 3", wire.V5, fixed(0x82, 7, 0, 1, 0, 0, 1, 'a', 0x31), wire.ProtocolError},
 		malformed{"NUL in a filter", 0, to(wire.Filter{Name: "a\x00", QoS: 1}), wire.MalformedPacket},
-		malformed{"No Local on a share", wire.V5, to(wire.Filter{Name: "$share/g/x", Options: wire.OptionNoLocal}), wire.ProtocolError},
+		malformed{
+			"No Local on a share",
+			wire.V5,
+			to(wire.Filter{Name: "$share/g/x", Options: wire.OptionNoLocal}),
+			wire.ProtocolError,
+		},
 		malformed{"100,000 filters", 0, to(slices.Repeat([]wire.Filter{{Name: "a"}}, 100_000)...), wire.QuotaExceeded},
-		malformed{"2,000,000 filters", wire.V311, to(slices.Repeat([]wire.Filter{{Name: "a"}}, 2_000_000)...), wire.QuotaExceeded},
+		malformed{
+			"2,000,000 filters",
+			wire.V311,
+			to(slices.Repeat([]wire.Filter{{Name: "a"}}, 2_000_000)...),
+			wire.QuotaExceeded,
+		},
 	)...)
 }
 
@@ -235,7 +256,8 @@ func TestReceiveMaximum(t *testing.T) {
 		}
 		d.Send(all)
 		for id := first; id < min(first+step, flows); id++ {
-			if n, code, err := wire.ParseAck(wire.Pubrec, wire.V5, d.Want(wire.Pubrec)); err != nil || int(n) != id+1 || code >= wire.UnspecifiedError {
+			if n, code, err := wire.ParseAck(wire.Pubrec, wire.V5, d.Want(wire.Pubrec)); err != nil ||
+				int(n) != id+1 || code >= wire.UnspecifiedError {
 				t.Fatalf("PUBREC %d 0x%02x %v", n, code, err)
 			}
 			watch.WantMessages(true, fmt.Sprint(id))

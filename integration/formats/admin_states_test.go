@@ -14,7 +14,10 @@ import (
 
 // login opens an AMQP channel with the password "secret".
 func (c *clients) login(user, tenant string) (*amqp.Channel, error) {
-	conn, err := amqp.DialConfig("amqp://"+c.AMQP, amqp.Config{Vhost: tenant, SASL: []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: "secret"}}})
+	conn, err := amqp.DialConfig("amqp://"+c.AMQP, amqp.Config{
+		Vhost: tenant,
+		SASL:  []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: "secret"}},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -32,12 +35,15 @@ func asCarol(c *clients) func(*packets.ConnectPacket) {
 var adminStates = []state{
 	{"users and roles", version.V1, func(c *clients) {
 		c.api(http.MethodPut, "vhosts/shop@", `{"description": "a tenant", "default_queue_type": "quorum"}`)
-		c.api(http.MethodPut, "roles/clerk@", `{"permissions": [{"vhost": "shop@", "configure": "^mine$", "write": "", "read": ""}]}`)
+		c.api(http.MethodPut, "roles/clerk@",
+			`{"permissions": [{"vhost": "shop@", "configure": "^mine$", "write": "", "read": ""}]}`)
 		c.api(http.MethodPut, "users/alice@", `{"password": "secret", "tags": "management", "roles": ["clerk@"]}`)
 		c.api(http.MethodPut, "permissions/%2F/alice@", `{"configure": "", "write": "^w", "read": ".*"}`)
 		c.api(http.MethodPut, "topic-permissions/%2F/alice@", `{"exchange": "amq.topic", "write": "^alice", "read": ".*"}`)
-		c.api(http.MethodPut, "rules/shop@/alice@", `{"mqtt": [{"effect": "deny", "access": "read", "filter": "a/#", "except": ["a/b"]}, {"effect": "deny", "others": true}]}`)
-		c.api(http.MethodPost, "rules/shop@/alice@", `{"acls": [{"effect": "deny", "access": "write", "resource": "topic", "name": "pay", "prefix": true}]}`)
+		c.api(http.MethodPut, "rules/shop@/alice@",
+			`{"mqtt": [{"effect": "deny", "access": "read", "filter": "a/#", "except": ["a/b"]}, {"effect": "deny", "others": true}]}`)
+		c.api(http.MethodPost, "rules/shop@/alice@",
+			`{"acls": [{"effect": "deny", "access": "write", "resource": "topic", "name": "pay", "prefix": true}]}`)
 	}, func(c *clients) {
 		ch, err := c.login(c.name("alice"), c.name("shop"))
 		c.must(err)
@@ -73,8 +79,10 @@ var adminStates = []state{
 		c.await("quotas/small@", `"limit":11`, `"limit":1000012`, `"limit":13`)
 	}},
 	{"policies", version.V1, func(c *clients) {
-		c.api(http.MethodPut, "policies/%2F/short@", `{"pattern": "^short@$", "apply-to": "queues", "definition": {"max-length": 2}}`)
-		c.api(http.MethodPut, "operator-policies/%2F/short@", `{"pattern": "^short@$", "apply-to": "queues", "definition": {"delivery-limit": 9}}`)
+		c.api(http.MethodPut, "policies/%2F/short@",
+			`{"pattern": "^short@$", "apply-to": "queues", "definition": {"max-length": 2}}`)
+		c.api(http.MethodPut, "operator-policies/%2F/short@",
+			`{"pattern": "^short@$", "apply-to": "queues", "definition": {"delivery-limit": 9}}`)
 		c.declare("short", nil, "dropped", "1", "2")
 		c.declare("paused", nil)
 		c.api(http.MethodPost, "queues/%2F/paused@/pause", "")
@@ -86,7 +94,8 @@ var adminStates = []state{
 	}},
 	{"shovel", version.V1, func(c *clients) {
 		source, target := c.declare("source", nil, "before"), c.declare("target", nil)
-		c.api(http.MethodPut, "parameters/shovel/%2F/shovel@", `{"value": {"src-uri": "amqp://", "src-queue": "source@", "dest-uri": "amqp://", "dest-queue": "target@"}}`)
+		c.api(http.MethodPut, "parameters/shovel/%2F/shovel@",
+			`{"value": {"src-uri": "amqp://", "src-queue": "source@", "dest-uri": "amqp://", "dest-queue": "target@"}}`)
 		target.get("before")
 		source.commit(0)
 		target.get("last")

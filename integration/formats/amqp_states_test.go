@@ -111,19 +111,37 @@ var amqpStates = []state{
 	{"properties and priorities", version.V1, func(c *clients) {
 		q := c.declare("priority", amqp.Table{"x-max-priority": 5}, "low")
 		c.declare("expiring", amqp.Table{"x-message-ttl": 3600 * 1000}, "gives the checkpoint a time index")
-		q.send("", q.name, amqp.Publishing{Body: []byte("high"), Priority: 5, ContentType: "text/plain", CorrelationId: "c", Headers: amqp.Table{"n": int32(7), "list": []any{"a", true}}})
+		q.send("", q.name, amqp.Publishing{
+			Body:          []byte("high"),
+			Priority:      5,
+			ContentType:   "text/plain",
+			CorrelationId: "c",
+			Headers:       amqp.Table{"n": int32(7), "list": []any{"a", true}},
+		})
 	}, func(c *clients) {
 		d := c.queue("priority").has("high", "low")
-		c.want("properties", []string{d.ContentType, d.CorrelationId, fmt.Sprintf("%T %[1]v %v", d.Headers["n"], d.Headers["list"])}, "text/plain", "c", "int32 7 [a true]")
+		c.want("properties", []string{
+			d.ContentType,
+			d.CorrelationId,
+			fmt.Sprintf("%T %[1]v %v", d.Headers["n"], d.Headers["list"]),
+		}, "text/plain", "c", "int32 7 [a true]")
 	}},
 	{"retries and dead letters", version.V1, func(c *clients) {
 		dead := c.declare("dead", nil)
-		q := c.declare("failing", amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.name}, "rejected", "failed")
+		q := c.declare("failing", amqp.Table{
+			"x-queue-type":              "quorum",
+			"x-dead-letter-exchange":    "",
+			"x-dead-letter-routing-key": dead.name,
+		}, "rejected", "failed")
 		c.must(q.get("rejected").Reject(false))
 		c.must(q.get("failed").Reject(true))
 		dead.get("rejected")
 		q.commit(1)
-		retry := c.declare("retry", amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": centuryMillis, "x-order-by": "header:key"}, "waiting")
+		retry := c.declare("retry", amqp.Table{
+			"x-delayed-retry-type": "all",
+			"x-delayed-retry-min":  centuryMillis,
+			"x-order-by":           "header:key",
+		}, "waiting")
 		c.must(retry.get("waiting").Reject(true))
 		c.await("queues/%2F/retry@", `"messages_delayed":1,`)
 		retry.commit(1)
@@ -143,11 +161,18 @@ var amqpStates = []state{
 		c.must(q.ch.Qos(10, 0, false))
 		deliveries, err := q.ch.Consume(q.name, "", false, false, false, false, amqp.Table{"x-stream-offset": 1})
 		c.must(err)
-		c.want("replay", []string{string(harness.Receive(c.T, deliveries).Body), string(harness.Receive(c.T, deliveries).Body)}, "1", "2")
+		c.want("replay", []string{
+			string(harness.Receive(c.T, deliveries).Body),
+			string(harness.Receive(c.T, deliveries).Body),
+		}, "1", "2")
 	}},
 	{"deduplication", version.V1, func(c *clients) {
 		q := c.declare("once", amqp.Table{"x-deduplication-window": longestWindow.Milliseconds()})
-		q.send("", q.name, amqp.Publishing{Body: []byte("first"), Timestamp: time.Now(), Headers: amqp.Table{"x-deduplication-id": "id"}})
+		q.send("", q.name, amqp.Publishing{
+			Body:      []byte("first"),
+			Timestamp: time.Now(),
+			Headers:   amqp.Table{"x-deduplication-id": "id"},
+		})
 	}, func(c *clients) {
 		q := c.queue("once")
 		q.send("", q.name, amqp.Publishing{Body: []byte("repeat"), Headers: amqp.Table{"x-deduplication-id": "id"}})
@@ -171,12 +196,14 @@ var amqpStates = []state{
 	}},
 	{"delayed message", version.V1, func(c *clients) {
 		q := c.declare("later", nil)
-		c.must(q.ch.ExchangeDeclare(q.name, "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "direct"}))
+		c.must(q.ch.ExchangeDeclare(q.name, "x-delayed-message", true, false, false, false,
+			amqp.Table{"x-delayed-type": "direct"}))
 		c.must(q.ch.QueueBind(q.name, "k", q.name, false, nil))
 		q.send(q.name, "k", amqp.Publishing{Body: []byte("due"), Headers: amqp.Table{"x-delay": 24 * 3600 * 1000}})
 	}, func(c *clients) {
 		wait.For(wait.Within(c.T, 6*harness.Timeout), "the message waits or has arrived", func() bool {
-			return strings.Contains(c.Metrics(c.T), "\ntrivium_delayed_messages 2\n") || strings.Contains(c.api(http.MethodGet, "queues/%2F/later@", ""), `"messages":1,`)
+			return strings.Contains(c.Metrics(c.T), "\ntrivium_delayed_messages 2\n") ||
+				strings.Contains(c.api(http.MethodGet, "queues/%2F/later@", ""), `"messages":1,`)
 		})
 	}},
 }

@@ -45,7 +45,12 @@ func sampleBatch(n int) []byte {
 		for range 8 {
 			value = fmt.Appendf(value, "%s %d ", words[rng.Uint64()%uint64(len(words))], rng.Uint64()%1000)
 		}
-		b.Append(&record.Record{Key: fmt.Append(nil, "key", i), Value: value, Timestamp: int64(1000 + i), Headers: []record.Header{{Key: "h", Value: []byte("v")}}})
+		b.Append(&record.Record{
+			Key:       fmt.Append(nil, "key", i),
+			Value:     value,
+			Timestamp: int64(1000 + i),
+			Headers:   []record.Header{{Key: "h", Value: []byte("v")}},
+		})
 	}
 	return b.Finish(nil)
 }
@@ -53,17 +58,30 @@ func sampleBatch(n int) []byte {
 func TestFormatOfFiles(t *testing.T) {
 	Golden(t, "files", func(version.Number) map[string][]byte {
 		dir, fsys := t.TempDir(), vfs.OS()
-		log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{FileSize: 1 << 20, NoPrecreate: true, Rand: rand.NewChaCha8([32]byte{})})
+		log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{
+			FileSize:    1 << 20,
+			NoPrecreate: true,
+			Rand:        rand.NewChaCha8([32]byte{}),
+		})
 		harness.Must(t, err)
 		g := log.Group(3)
 		harness.Must(t, errors.Join(
 			g.SetUint64([]byte("CurrentTerm"), 2),
-			g.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Type: raft.LogNoop}, {Index: 2, Term: 2, Data: []byte("a")}, {Index: 3, Term: 2, Data: []byte("b")}}),
+			g.StoreLogs([]*raft.Log{
+				{Index: 1, Term: 1, Type: raft.LogNoop},
+				{Index: 2, Term: 2, Data: []byte("a")},
+				{Index: 3, Term: 2, Data: []byte("b")},
+			}),
 			g.DeleteRange(3, 3), g.DeleteRange(1, 1), log.Close()))
 
 		store, err := checkpoint.Open(fsys, filepath.Join(dir, "checkpoints"))
 		harness.Must(t, err)
-		harness.Must(t, store.Write(checkpoint.Meta{Index: 7, Term: 2, Configuration: raftgroup.SoleConfiguration("1"), ConfigurationIndex: 1}, func(w io.Writer) error {
+		harness.Must(t, store.Write(checkpoint.Meta{
+			Index:              7,
+			Term:               2,
+			Configuration:      raftgroup.SoleConfiguration("1"),
+			ConfigurationIndex: 1,
+		}, func(w io.Writer) error {
 			_, err := io.WriteString(w, "payload")
 			return err
 		}))
@@ -71,7 +89,8 @@ func TestFormatOfFiles(t *testing.T) {
 		harness.Must(t, fsys.MkdirAll(filepath.Join(dir, "keys")))
 		keys, err := keyfile.Create(fsys, filepath.Join(dir, "keys"), keyfile.Delta, 7)
 		harness.Must(t, err)
-		harness.Must(t, errors.Join(keys.Add(keyfile.Entry{Key: []byte("k1"), Value: []byte("v"), Index: 5}), keys.Add(keyfile.Entry{Key: []byte("k2"), Index: 6, Deleted: true})))
+		harness.Must(t, errors.Join(keys.Add(keyfile.Entry{Key: []byte("k1"), Value: []byte("v"), Index: 5}),
+			keys.Add(keyfile.Entry{Key: []byte("k2"), Index: 6, Deleted: true})))
 		_, err = keys.Finish()
 		harness.Must(t, err)
 
@@ -79,7 +98,15 @@ func TestFormatOfFiles(t *testing.T) {
 		file, err := fsys.Create(filepath.Join(dir, "segments", "7.seg"))
 		harness.Must(t, err)
 		w, batch := segment.NewWriter(file, 7), sampleBatch(2)
-		entry := segment.Entry{Base: 10, Length: int32(len(batch)), LastDelta: 1, MaxTime: 1001, Appended: 2000, Shared: true, LogAppendTime: true}
+		entry := segment.Entry{
+			Base:          10,
+			Length:        int32(len(batch)),
+			LastDelta:     1,
+			MaxTime:       1001,
+			Appended:      2000,
+			Shared:        true,
+			LogAppendTime: true,
+		}
 		harness.Must(t, w.Append(batch, nil))
 		w.BeginRun(4)
 		w.SetCompacted(11, 3000)
@@ -99,9 +126,16 @@ func TestFormatOfFiles(t *testing.T) {
 func TestFormatOfMessages(t *testing.T) {
 	Golden(t, "messages", func(version.Number) map[string][]byte {
 		settlement := sharegroup.Settlement{
-			Term: 1, SeekEpoch: 2, Seq: 3, DeliveryMark: 40, Lowered: 5, LevelMarks: []int64{6, 7},
-			Accepted: []sharegroup.Span{{First: 8, Last: 9}}, Archived: []sharegroup.Span{{First: 11, Last: 12}},
-			Failed: []sharegroup.FailedCount{{Offset: 13, Count: 2}}, Retries: []sharegroup.Retry{{Offset: 13, Due: 5000, Level: 1}},
+			Term:         1,
+			SeekEpoch:    2,
+			Seq:          3,
+			DeliveryMark: 40,
+			Lowered:      5,
+			LevelMarks:   []int64{6, 7},
+			Accepted:     []sharegroup.Span{{First: 8, Last: 9}},
+			Archived:     []sharegroup.Span{{First: 11, Last: 12}},
+			Failed:       []sharegroup.FailedCount{{Offset: 13, Count: 2}},
+			Retries:      []sharegroup.Retry{{Offset: 13, Due: 5000, Level: 1}},
 		}
 		seek := sharegroup.Settlement{Term: 1, SeekEpoch: 3, Seek: true, SeekTo: 4}
 		return map[string][]byte{
@@ -110,7 +144,11 @@ func TestFormatOfMessages(t *testing.T) {
 			"settlement": settlement.AppendTo(nil),
 			"seek":       seek.AppendTo(nil),
 			"hello":      hello(t),
-			"retained":   retained.AppendMessage(nil, &kernel.Record{Value: []byte("v"), Timestamp: 1, Headers: []kernel.Header{{Key: "h", Value: []byte{}}}}),
+			"retained": retained.AppendMessage(nil, &kernel.Record{
+				Value:     []byte("v"),
+				Timestamp: 1,
+				Headers:   []kernel.Header{{Key: "h", Value: []byte{}}},
+			}),
 		}
 	})
 }
@@ -119,11 +157,20 @@ func TestFormatOfMessages(t *testing.T) {
 func hello(t *testing.T) []byte {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	harness.Must(t, err)
-	mux := transport.NewMux(transport.MuxConfig{Listener: l, Self: func() transport.Identity {
-		return transport.Identity{
-			Cluster: "c", Node: "n", Raft: "r", Incarnation: "i", Boot: 1, Address: "a", Versions: transport.Versions{Min: 2, Max: 4, Current: 3, Release: "v"},
-		}
-	}})
+	mux := transport.NewMux(transport.MuxConfig{
+		Listener: l,
+		Self: func() transport.Identity {
+			return transport.Identity{
+				Cluster:     "c",
+				Node:        "n",
+				Raft:        "r",
+				Incarnation: "i",
+				Boot:        1,
+				Address:     "a",
+				Versions:    transport.Versions{Min: 2, Max: 4, Current: 3, Release: "v"},
+			}
+		},
+	})
 	defer mux.Close()
 	near, far := net.Pipe()
 	sent := make(chan []byte)
@@ -134,20 +181,34 @@ func hello(t *testing.T) []byte {
 		sent <- b[:n]
 	}()
 	dial := func(context.Context, string) (net.Conn, error) { return near, nil }
-	_, _, _ = mux.DialWith(t.Context(), dial, "", transport.Hello{Kind: transport.KindGroup, Group: 5, Epoch: 6, To: "t", Target: "u"}) // nothing answers
+	// nothing answers
+	_, _, _ = mux.DialWith(t.Context(), dial, "", transport.Hello{
+		Kind:   transport.KindGroup,
+		Group:  5,
+		Epoch:  6,
+		To:     "t",
+		Target: "u",
+	})
 	return <-sent
 }
 
 // Each replica compresses the batches that compaction rewrites, and they must get the same bytes. A new
 // version of Go or of a compression library can break that. No other format depends on a compressor's output.
 func TestFormatOfCompactedBatches(t *testing.T) {
-	codecs := map[string]kgo.CompressionCodec{"gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression()}
+	codecs := map[string]kgo.CompressionCodec{
+		"gzip":   kgo.GzipCompression(),
+		"snappy": kgo.SnappyCompression(),
+		"lz4":    kgo.Lz4Compression(),
+		"zstd":   kgo.ZstdCompression(),
+	}
 	Golden(t, "compaction", func(version.Number) map[string][]byte {
 		samples := map[string][]byte{}
 		var filter record.Filter
 		for name, codec := range codecs {
 			for _, records := range []int{10, 300, 5000} {
-				out, _, err := filter.Apply(compress(t, sampleBatch(records), codec), 0, func(v *record.View) bool { return v.Timestamp%3 != 0 })
+				out, _, err := filter.Apply(compress(t, sampleBatch(records), codec), 0, func(v *record.View) bool {
+					return v.Timestamp%3 != 0
+				})
 				harness.Must(t, err)
 				if record.BatchCodec(out) == record.None {
 					t.Errorf("%d records with %s: the result is not compressed", records, name)
@@ -188,7 +249,8 @@ func sampleSegment(t *testing.T, perBatch, noise int) []byte {
 		var b record.Builder
 		b.SetAttributes(record.AttrBrokerEncoded)
 		for i := base; i < base+perBatch; i++ {
-			value := fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d,"status":"ok"}`, i%200, 1798400000000+50*int64(i), random.Uint64()%100)
+			value := fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d,"status":"ok"}`,
+				i%200, 1798400000000+50*int64(i), random.Uint64()%100)
 			for range noise / 8 {
 				value = binary.BigEndian.AppendUint64(value, random.Uint64())
 			}
@@ -196,7 +258,13 @@ func sampleSegment(t *testing.T, perBatch, noise int) []byte {
 		}
 		batch := b.Finish(nil)
 		harness.Must(t, w.Append(batch, nil))
-		entries = append(entries, segment.Entry{Base: int64(base), Length: int32(len(batch)), LastDelta: int32(perBatch - 1), MaxTime: int64(base), Appended: int64(base / 3)})
+		entries = append(entries, segment.Entry{
+			Base:      int64(base),
+			Length:    int32(len(batch)),
+			LastDelta: int32(perBatch - 1),
+			MaxTime:   int64(base),
+			Appended:  int64(base / 3),
+		})
 	}
 
 	w.BeginRun(1)
@@ -267,7 +335,8 @@ func TestFormatOfCatalog(t *testing.T) {
 			harness.Must(t, err)
 			last, err := log.Group(id).LastIndex()
 			if at := raftgroup.NewestCheckpoint(store).Index; err != nil || at == 0 || last < at+20 {
-				t.Errorf("data group %d of the fixture has its checkpoint at %d and its log to %d (%v), want state in both", id, at, last, err)
+				t.Errorf("data group %d of the fixture has its checkpoint at %d and its log to %d (%v), want state in both",
+					id, at, last, err)
 			}
 		}
 		harness.Must(t, log.Close())

@@ -142,7 +142,8 @@ func Unpack(t testing.TB, v version.Number, archive string) string {
 	for name, data := range Files(t, v, archive, "") {
 		file := filepath.Join(dir, filepath.FromSlash(name))
 		// Most of a log file is preallocated zeros, which need no disk space here.
-		err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, bytes.TrimRight(data, "\x00"), 0o600), os.Truncate(file, int64(len(data))))
+		err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700),
+			os.WriteFile(file, bytes.TrimRight(data, "\x00"), 0o600), os.Truncate(file, int64(len(data))))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,7 +176,11 @@ func RoundTripKV(t *testing.T, prefix string, reencode func(v version.Number, ke
 
 func keyEntries(t *testing.T, name string, data []byte) (entries []keyfile.Entry) {
 	t.Helper()
-	meta := keyfile.Meta{Kind: keyfile.Delta, Size: int64(len(data)), Sum: crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))}
+	meta := keyfile.Meta{
+		Kind: keyfile.Delta,
+		Size: int64(len(data)),
+		Sum:  crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)),
+	}
 	index, kind, _ := strings.Cut(name, ".")
 	if kind == "base" {
 		meta.Kind = keyfile.Base

@@ -69,7 +69,11 @@ func consumerGroup(groupType string, opts ...kgo.Opt) state {
 	return state{groupType + " group", version.V1, func(c *clients) {
 		c.createTopic(base, 2)
 		c.produce(c.producer(), base, "committed", "next")
-		member, err := c.OpenKafka(append([]kgo.Opt{kgo.ConsumerGroup(c.name(base)), kgo.ConsumeTopics(c.name(base)), kgo.DisableAutoCommit()}, opts...)...)
+		member, err := c.OpenKafka(append([]kgo.Opt{
+			kgo.ConsumerGroup(c.name(base)),
+			kgo.ConsumeTopics(c.name(base)),
+			kgo.DisableAutoCommit(),
+		}, opts...)...)
 		c.must(err)
 		c.Cleanup(func() { go member.Close() }) // the broker is gone by then, and leaving would wait for it
 		records, err := harness.Records(c.context(), member, 1)
@@ -93,7 +97,13 @@ var kafkaStates = []state{
 	consumerGroup("consumer", kgo.ServerSideBalancer()),
 	{"topic and producers", version.V1, func(c *clients) {
 		c.createTopic("topic", 3, "placement", "spread")
-		for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+		for _, codec := range []kgo.CompressionCodec{
+			kgo.NoCompression(),
+			kgo.GzipCompression(),
+			kgo.SnappyCompression(),
+			kgo.Lz4Compression(),
+			kgo.ZstdCompression(),
+		} {
 			c.produce(c.producer(kgo.ProducerBatchCompression(codec)), "topic", compressible)
 		}
 	}, func(c *clients) {
@@ -101,7 +111,9 @@ var kafkaStates = []state{
 		c.must(err)
 		for i, r := range c.records("topic", 5) {
 			if string(r.Value) != compressible || int(r.Attrs.CompressionType()) != i || r.ProducerID >= id {
-				c.Errorf("record %d: got %.20q with codec %d from producer %d, want codec %[1]d and a producer before the new %[5]d", i, r.Value, r.Attrs.CompressionType(), r.ProducerID, id)
+				c.Errorf(
+					"record %d: got %.20q with codec %d from producer %d, want codec %[1]d and a producer before the new %[5]d",
+					i, r.Value, r.Attrs.CompressionType(), r.ProducerID, id)
 			}
 		}
 	}},
@@ -111,7 +123,9 @@ var kafkaStates = []state{
 		}
 		c.createTopic("compacted", 1, "cleanup.policy", "compact", "segment.ms", "100", "min.cleanable.dirty.ratio", "0.01")
 		c.produce(c.producer(kgo.ProducerBatchCompression(kgo.ZstdCompression())), "compacted", "a=1", "b="+compressible, "a=2")
-		wait.For(wait.Within(c.T, 6*harness.Timeout), "the topic is compacted", func() bool { return c.values("compacted", 1)[0] != "a=1" })
+		wait.For(wait.Within(c.T, 6*harness.Timeout), "the topic is compacted", func() bool {
+			return c.values("compacted", 1)[0] != "a=1"
+		})
 	}, func(c *clients) {
 		if c.suffix == checkpointed {
 			c.want("records", c.values("compacted", 2), "b="+compressible, "a=2")

@@ -60,7 +60,12 @@ func (d device) subscribe(filter string, qos byte) {
 // publish sends a message with packet ID 7, and waits for PUBACK or PUBREC.
 func (d device) publish(topic, payload string, header packets.FixedHeader) {
 	header.MessageType = packets.Publish
-	d.c.must((&packets.PublishPacket{FixedHeader: header, TopicName: topic, MessageID: 7, Payload: []byte(payload)}).Write(d.conn))
+	d.c.must((&packets.PublishPacket{
+		FixedHeader: header,
+		TopicName:   topic,
+		MessageID:   7,
+		Payload:     []byte(payload),
+	}).Write(d.conn))
 	expect[packets.ControlPacket](d)
 }
 
@@ -110,7 +115,10 @@ var mqttStates = []state{
 		topic := c.name("outbound") + "/x"
 		d.subscribe(topic, 2)
 		sender.publish(topic, "received", packets.FixedHeader{Qos: 2})
-		c.must((&packets.PubrecPacket{FixedHeader: packets.FixedHeader{MessageType: packets.Pubrec}, MessageID: d.receive("received").MessageID}).Write(d.conn))
+		c.must((&packets.PubrecPacket{
+			FixedHeader: packets.FixedHeader{MessageType: packets.Pubrec},
+			MessageID:   d.receive("received").MessageID,
+		}).Write(d.conn))
 		expect[*packets.PubrelPacket](d)
 		c.connect("outbound-other", false).publish(topic, "sent", packets.FixedHeader{Qos: 2})
 		d.receive("sent")

@@ -60,7 +60,8 @@ func wireElements(set *descriptorpb.FileDescriptorSet) (list []string) {
 		for _, m := range messages {
 			name := scope + "." + m.GetName()
 			for _, f := range m.Field {
-				list = append(list, fmt.Sprintf("%s field %d: %v %v %s oneof=%t", name, f.GetNumber(), f.GetLabel(), f.GetType(), f.GetTypeName(), f.OneofIndex != nil))
+				list = append(list, fmt.Sprintf("%s field %d: %v %v %s oneof=%t",
+					name, f.GetNumber(), f.GetLabel(), f.GetType(), f.GetTypeName(), f.OneofIndex != nil))
 			}
 			add(name, m.NestedType, m.EnumType)
 		}

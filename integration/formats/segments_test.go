@@ -54,7 +54,9 @@ func writeLinkedFixture(t *testing.T) {
 	backUp(t, b) // waits for the flush
 	b.Kill()
 	files := readTree(t, b.Dir)
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(files)), func(name string) bool { return strings.HasSuffix(name, ".seg.0") }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(files)), func(name string) bool {
+		return strings.HasSuffix(name, ".seg.0")
+	}) {
 		t.Fatal("no segment is linked")
 	}
 	writeArchive(t, "linked", files)

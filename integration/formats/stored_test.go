@@ -97,7 +97,9 @@ func (c *clients) await(path string, texts ...string) {
 	wait.For(wait.Within(c.T, 6*harness.Timeout), fmt.Sprintf("%s has %q", path, texts), func() bool {
 		var status int
 		status, answer = c.request(http.MethodGet, path, "")
-		found = status == http.StatusOK && !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(answer, strings.ReplaceAll(text, "@", "-"+c.suffix)) })
+		found = status == http.StatusOK && !slices.ContainsFunc(texts, func(text string) bool {
+			return !strings.Contains(answer, strings.ReplaceAll(text, "@", "-"+c.suffix))
+		})
 		return found
 	})
 }
@@ -112,7 +114,9 @@ func (c *clients) want(what string, got []string, want ...string) {
 // startNode starts a broker with the settings of the fixtures.
 func startNode(t *testing.T, binary, dir string) *harness.Broker {
 	t.Helper()
-	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "allow") }))
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "allow")
+	}))
 	t.Cleanup(backend.Close)
 	peers := ports.Address(t)
 	args := []string{
@@ -201,7 +205,8 @@ func TestRollback(t *testing.T) {
 	var status struct {
 		Version version.Number `json:"cluster_version"`
 	}
-	harness.Must(t, json.Unmarshal([]byte((&clients{T: t, Addresses: old.Addresses}).api(http.MethodGet, "cluster/version", "")), &status))
+	harness.Must(t, json.Unmarshal([]byte((&clients{T: t, Addresses: old.Addresses}).api(http.MethodGet, "cluster/version", "")),
+		&status))
 	old.Stop()
 	populate(t, startNode(t, harness.Binary(t), dir), status.Version)
 	verify(t, startNode(t, *previous, dir), status.Version)

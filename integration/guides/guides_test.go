@@ -61,7 +61,8 @@ func TestIndexListsEveryGuide(t *testing.T) {
 
 func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 	slow.Skip(t)
-	harness.NeedProgram(t, "bash", "curl", "openssl", "kcat", "mosquitto", "mosquitto_passwd", "mosquitto_pub", "mosquitto_sub", "mosquitto_rr")
+	harness.NeedProgram(t, "bash", "curl", "openssl", "kcat", "mosquitto",
+		"mosquitto_passwd", "mosquitto_pub", "mosquitto_sub", "mosquitto_rr")
 	for _, module := range []string{"pika", "paho.mqtt", "confluent_kafka", "flask"} {
 		harness.NeedPython(t, module)
 	}
@@ -148,9 +149,14 @@ func startNode(t *testing.T) *node {
 	n.Broker = harness.StartBinary(t, n.binary)
 	n.AddArgs("--config", configFile) // each restart follows a change of the file
 	n.ports = map[string]string{
-		"5672": n.AMQP, "1883": n.MQTT, "9092": n.Kafka, "15672": n.HTTP,
-		"8883": ports.Address(t), "8000": ports.Address(t),
-		"5681": ports.Address(t), "15681": ports.Address(t),
+		"5672":  n.AMQP,
+		"1883":  n.MQTT,
+		"9092":  n.Kafka,
+		"15672": n.HTTP,
+		"8883":  ports.Address(t),
+		"8000":  ports.Address(t),
+		"5681":  ports.Address(t),
+		"15681": ports.Address(t),
 	}
 	return n
 }
@@ -215,9 +221,13 @@ func parse(page string) (steps []step) {
 			}
 			steps = append(steps, step{script: command + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
 		case sourceFile.MatchString(body):
-			steps = append(steps, step{script: "cat >" + sourceFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
+			steps = append(steps, step{
+				script: "cat >" + sourceFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n",
+			})
 		case language == "yaml" && nodeFile.MatchString(body):
-			steps = append(steps, step{script: "cat >" + nodeFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
+			steps = append(steps, step{
+				script: "cat >" + nodeFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n",
+			})
 		case language == "text" && len(steps) > 0:
 			steps[len(steps)-1].want += body
 		}

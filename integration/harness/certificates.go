@@ -38,7 +38,10 @@ func NewAuthority(t testing.TB) *Authority {
 	Must(t, err)
 	a := &Authority{t: t, dir: t.TempDir(), key: key}
 	a.cert = a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: "test authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		Subject:               pkix.Name{CommonName: "test authority"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}, key)
 	a.CA = a.write("ca.pem", "CERTIFICATE", a.cert.Raw)
 	return a
@@ -96,8 +99,10 @@ func (a *Authority) Server(name string) (cert, key string) {
 func (a *Authority) ServerUntil(name string, expires time.Time) (cert, key string) {
 	a.t.Helper()
 	return a.issue("server", &x509.Certificate{
-		NotAfter: expires,
-		Subject:  pkix.Name{CommonName: name}, DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotAfter:    expires,
+		Subject:     pkix.Name{CommonName: name},
+		DNSNames:    []string{"localhost"},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 }
@@ -106,7 +111,8 @@ func (a *Authority) ServerUntil(name string, expires time.Time) (cert, key strin
 func (a *Authority) ClientFiles(name string) (cert, key string) {
 	a.t.Helper()
 	return a.issue("client-"+name, &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:     pkix.Name{CommonName: name},
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 }
 
@@ -115,7 +121,8 @@ func (a *Authority) ClientFiles(name string) (cert, key string) {
 func (a *Authority) Node(id, host string) (cert, key string) {
 	a.t.Helper()
 	return a.issue("node-"+id, &x509.Certificate{
-		Subject: pkix.Name{CommonName: "trivium-node-" + id}, IPAddresses: []net.IP{net.ParseIP(host)},
+		Subject:     pkix.Name{CommonName: "trivium-node-" + id},
+		IPAddresses: []net.IP{net.ParseIP(host)},
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	})
@@ -149,7 +156,12 @@ func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 		flags = []string{"--tls-client-ca", a.CA}
 	}
 	for name, addr := range map[string]*string{
-		"amqp-tls": &at.AMQP, "mqtt-tls": &at.MQTT, "kafka-tls": &at.Kafka, "http-tls": &at.HTTP, "mqtt-ws": &at.WS, "mqtt-wss": &at.WSS,
+		"amqp-tls":  &at.AMQP,
+		"mqtt-tls":  &at.MQTT,
+		"kafka-tls": &at.Kafka,
+		"http-tls":  &at.HTTP,
+		"mqtt-ws":   &at.WS,
+		"mqtt-wss":  &at.WSS,
 	} {
 		var err error
 		*addr, err = ports.Reserve()

@@ -113,7 +113,8 @@ func done(tok mqtt.Token) error {
 // topics.
 func (a Addresses) OpenKafka(opts ...kgo.Opt) (*kgo.Client, error) {
 	c, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(a.Kafka), kgo.MetadataMinAge(10 * time.Millisecond), kgo.AllowAutoTopicCreation(), kgo.FetchMaxWait(2 * time.Second),
+		kgo.SeedBrokers(a.Kafka), kgo.MetadataMinAge(10 * time.Millisecond),
+		kgo.AllowAutoTopicCreation(), kgo.FetchMaxWait(2 * time.Second),
 	}, opts...)...)
 	if err != nil {
 		return nil, fmt.Errorf("client of %s: %w", a.Kafka, err)

@@ -195,7 +195,8 @@ func (n *Node) Run() error {
 		argv = n.cluster.Net.Command(n.ID, argv...)
 	}
 	n.Argv = argv
-	n.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // the settings of the caller must not reach the nodes
+	// the settings of the caller must not reach the nodes
+	n.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") })
 	user, password := n.login()
 	n.Env = append(n.Env, "TRIVIUM_ADMIN_USER="+user, "TRIVIUM_ADMIN_PASSWORD="+password)
 	if n.cluster.config.Faults {

@@ -90,11 +90,13 @@ func steppedTime(dir string) (overlay string, err error) {
 		"// TriviumStep sets the clock of the process ahead, in whole seconds.\n" +
 		"func TriviumStep(d Duration) { triviumStep.Store(int64(d / Second)) }\n"
 	changedAt, addedAt := filepath.Join(dir, "time.go"), filepath.Join(dir, "step.go")
-	if err := errors.Join(os.WriteFile(changedAt, []byte(changed), 0o644), os.WriteFile(addedAt, []byte(added), 0o644)); err != nil {
+	if err := errors.Join(os.WriteFile(changedAt, []byte(changed), 0o644),
+		os.WriteFile(addedAt, []byte(added), 0o644)); err != nil {
 		return "", err
 	}
 	b, err := json.Marshal(map[string]map[string]string{"Replace": {
-		original: changedAt, filepath.Join(filepath.Dir(original), "trivium_step.go"): addedAt,
+		original: changedAt,
+		filepath.Join(filepath.Dir(original), "trivium_step.go"): addedAt,
 	}})
 	if err != nil {
 		return "", err

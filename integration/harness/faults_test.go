@@ -32,7 +32,8 @@ func TestFaultyBinary(t *testing.T) {
 	Must(t, n.InjectFault(Rule{Op: "sync", Name: "*.wal", Error: "EIO"}))
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
-	if sent, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "q", false, false, amqp.Publishing{Body: []byte("lost")}); err == nil && sent.Wait() {
+	if sent, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "q", false, false,
+		amqp.Publishing{Body: []byte("lost")}); err == nil && sent.Wait() {
 		t.Error("publish was confirmed although fsync fails")
 	}
 	n.Kill()

@@ -107,7 +107,11 @@ func (n *KafkaNode) format(t testing.TB, config KafkaConfig, id int, voters []st
 	for _, name := range []string{"default", "offsets.topic", "transaction.state.log", "share.coordinator.state.topic"} {
 		properties = append(properties, fmt.Sprintf("%s.replication.factor=%d", name, min(config.Nodes, 3)))
 	}
-	for _, name := range []string{"min.insync.replicas", "transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"} {
+	for _, name := range []string{
+		"min.insync.replicas",
+		"transaction.state.log.min.isr",
+		"share.coordinator.state.topic.min.isr",
+	} {
 		properties = append(properties, fmt.Sprintf("%s=%d", name, min(config.Nodes, 3)/2+1))
 	}
 	if config.Listener != nil {
@@ -121,7 +125,8 @@ func (n *KafkaNode) format(t testing.TB, config KafkaConfig, id int, voters []st
 	file := filepath.Join(dir, "server.properties")
 	Must(t, os.WriteFile(file, []byte(strings.Join(properties, "\n")+"\n"), 0o600))
 
-	argv := KafkaCommand(config.Prefix, SmallJVM, "kafka.tools.StorageTool", "format", "--cluster-id", "dHJpdml1bS1wZWVyLTAwMQ", "--config", file)
+	argv := KafkaCommand(config.Prefix, SmallJVM, "kafka.tools.StorageTool", "format",
+		"--cluster-id", "dHJpdml1bS1wZWVyLTAwMQ", "--config", file)
 	out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("format Kafka's data directory: %v\n%s", err, out)

@@ -37,7 +37,8 @@ func NewMosquitto(bin, dir string, config ...string) (*Broker, error) {
 		return nil, err
 	}
 	file := filepath.Join(dir, "mosquitto.conf")
-	text := fmt.Sprintf("user %s\npersistence_location %s/\nlistener %s %s\nallow_anonymous true\n%s\n", me.Username, dir, port, host, strings.Join(config, "\n"))
+	text := fmt.Sprintf("user %s\npersistence_location %s/\nlistener %s %s\nallow_anonymous true\n%s\n",
+		me.Username, dir, port, host, strings.Join(config, "\n"))
 	b := &Broker{Addresses: Addresses{MQTT: addr}, Dir: dir}
 	b.Argv = []string{bin, "-c", file}
 	b.Ready = Listening(addr)

@@ -42,8 +42,11 @@ func (p *Provider) Start(consoles ...string) {
 // Token returns an access token of the client "orders".
 func (p *Provider) Token(scope string, lifetime time.Duration) (string, error) {
 	form := url.Values{
-		"grant_type": {"client_credentials"}, "client_id": {"orders"}, "client_secret": {"orders-secret"},
-		"scope": {scope}, "lifetime": {fmt.Sprint(int(lifetime.Seconds()))},
+		"grant_type":    {"client_credentials"},
+		"client_id":     {"orders"},
+		"client_secret": {"orders-secret"},
+		"scope":         {scope},
+		"lifetime":      {fmt.Sprint(int(lifetime.Seconds()))},
 	}
 	api := API{URL: p.URL}.With("Content-Type", "application/x-www-form-urlencoded")
 	response, err := api.Try(http.MethodPost, "/token", form.Encode())

@@ -67,7 +67,11 @@ func StartRabbitMQCluster(t testing.TB, config RabbitMQConfig) *RabbitMQCluster 
 	for _, n := range c.Nodes {
 		c.configure(n, home, epmdPort)
 		if config.Network || n.id == 1 { // Erlang would otherwise start a daemon that outlives the test
-			epmd := &Process{Argv: c.command(n, "lib/erlang/bin/epmd"), Env: n.Env, Ready: Listening(c.host(n.id) + ":" + epmdPort)}
+			epmd := &Process{
+				Argv:  c.command(n, "lib/erlang/bin/epmd"),
+				Env:   n.Env,
+				Ready: Listening(c.host(n.id) + ":" + epmdPort),
+			}
 			epmd.KillOnCleanup(t)
 			Must(t, epmd.Start())
 		}
@@ -98,7 +102,11 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 	host := c.host(n.id)
 	n.AMQP, _ = c.listener(n.id)
 	listeners := []string{n.AMQP}
-	settings := []string{"listeners.tcp.1 = " + n.AMQP, "distribution.listener.interface = " + host, "log.console.level = warning"}
+	settings := []string{
+		"listeners.tcp.1 = " + n.AMQP,
+		"distribution.listener.interface = " + host,
+		"log.console.level = warning",
+	}
 	settings = append(settings, c.config.Settings...)
 	var plugins []string
 	if c.config.MQTT {
@@ -166,7 +174,8 @@ func (c *RabbitMQCluster) command(n *RabbitMQNode, program string, args ...strin
 // MetadataLeader returns the index in Nodes of the node that leads the metadata store, or -1 while
 // there is none or a node is missing.
 func (c *RabbitMQCluster) MetadataLeader() int {
-	expression := fmt.Sprintf("%d = length(rabbit_nodes:list_serving()), ra_leaderboard:lookup_leader(rabbitmq_metadata).", len(c.Nodes))
+	expression := fmt.Sprintf("%d = length(rabbit_nodes:list_serving()), ra_leaderboard:lookup_leader(rabbitmq_metadata).",
+		len(c.Nodes))
 	argv := c.command(c.Nodes[0], "lib/rabbitmq/sbin/rabbitmqctl", "eval", expression)
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = c.Nodes[0].Env

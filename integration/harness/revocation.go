@@ -18,7 +18,10 @@ func (a *Authority) Intermediate(name string) *Authority {
 	Must(a.t, err)
 	sub := &Authority{t: a.t, dir: a.t.TempDir(), key: key}
 	sub.cert = a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		Subject:               pkix.Name{CommonName: name},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}, key)
 	sub.CA = sub.write("ca.pem", "CERTIFICATE", sub.cert.Raw)
 	return sub
@@ -33,7 +36,11 @@ func (a *Authority) Client(subject pkix.Name, expiry time.Time) tls.Certificate 
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	Must(a.t, err)
-	leaf := a.sign(&x509.Certificate{Subject: subject, NotAfter: expiry, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}, key)
+	leaf := a.sign(&x509.Certificate{
+		Subject:     subject,
+		NotAfter:    expiry,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}, key)
 	return tls.Certificate{Certificate: [][]byte{leaf.Raw, a.cert.Raw}, PrivateKey: key, Leaf: leaf}
 }
 
@@ -42,7 +49,10 @@ func (a *Authority) RevocationList(nextUpdate time.Time, revoked ...*x509.Certif
 	a.t.Helper()
 	list := &x509.RevocationList{Number: big.NewInt(a.next.Add(1)), ThisUpdate: a.cert.NotBefore, NextUpdate: nextUpdate}
 	for _, c := range revoked {
-		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, x509.RevocationListEntry{SerialNumber: c.SerialNumber, RevocationTime: time.Now()})
+		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, x509.RevocationListEntry{
+			SerialNumber:   c.SerialNumber,
+			RevocationTime: time.Now(),
+		})
 	}
 	der, err := x509.CreateRevocationList(rand.Reader, list, a.cert, a.key)
 	Must(a.t, err)

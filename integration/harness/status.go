@@ -111,7 +111,8 @@ func (n *Node) Undrain() error {
 
 // LeadGroup makes the node the leader of a group. It stays a data group's preferred leader.
 func (n *Node) LeadGroup(group uint32) error {
-	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/groups/%d/leader", group), fmt.Sprintf(`{"node": "%d"}`, n.ID), nil)
+	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/groups/%d/leader", group),
+		fmt.Sprintf(`{"node": "%d"}`, n.ID), nil)
 }
 
 // Lead makes the node the leader of all groups in which it votes, including the catalog.
@@ -336,7 +337,8 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 					first[id] = list
 				}
 				if len(list) != len(first[id]) {
-					return fmt.Errorf("group %d: node %d has %d checksums, another one has %d", id, n.ID, len(list), len(first[id]))
+					return fmt.Errorf("group %d: node %d has %d checksums, another one has %d",
+						id, n.ID, len(list), len(first[id]))
 				}
 				for i, s := range list {
 					if !s.same(first[id][i]) {

@@ -59,7 +59,8 @@ var sampleBodies = [][2]string{
 	{`^PUT /api/quotas`, `{"vhost":"own","limits":{"max-queues":1000}}`},
 	{`^PUT /api/routes/`, `{"topic":"events","template":"out"}`},
 	{`^PUT /api/log-level`, `{"level":"info"}`},
-	{`^PUT /api/parameters/`, `{"value":{"src-uri":"amqp:///TENANT","src-queue":"from","dest-uri":"amqp:///TENANT","dest-queue":"to"}}`},
+	{`^PUT /api/parameters/`,
+		`{"value":{"src-uri":"amqp:///TENANT","src-queue":"from","dest-uri":"amqp:///TENANT","dest-queue":"to"}}`},
 	{`^(PUT|POST) /api/(roles/.*/)?rules/`, `{"mqtt":[{"effect":"allow","access":"read","filter":"#"}]}`},
 }
 

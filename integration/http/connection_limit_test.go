@@ -65,8 +65,13 @@ func beginPublish(t *testing.T, at harness.Addresses, user, tenant, body string)
 	t.Cleanup(func() { _ = c.Close() })
 
 	login := base64.StdEncoding.EncodeToString([]byte(user + ":secret"))
-	_, err = fmt.Fprintf(c, "POST /api/publish/%s?mqtt_topic=a HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: 2\r\n\r\n%s",
-		tenant, login, body)
+	_, err = fmt.Fprintf(
+		c,
+		"POST /api/publish/%s?mqtt_topic=a HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: 2\r\n\r\n%s",
+		tenant,
+		login,
+		body,
+	)
 	harness.Must(t, err)
 	return keptConnection{c, bufio.NewReader(c)}
 }

@@ -38,8 +38,14 @@ func TestConnections(t *testing.T) {
 	}
 	at := "/api/connections/" + url.PathEscape(name)
 	wanted := object{
-		"user": "guest", "vhost": "/", "state": "running", "protocol": "AMQP 0-9-1", "consumer_count": 1.0, "ssl": false, "auth_mechanism": "PLAIN",
-		"channels": 1.0,
+		"user":           "guest",
+		"vhost":          "/",
+		"state":          "running",
+		"protocol":       "AMQP 0-9-1",
+		"consumer_count": 1.0,
+		"ssl":            false,
+		"auth_mechanism": "PLAIN",
+		"channels":       1.0,
 	}
 	for field, want := range wanted {
 		if got := harness.Get[object](t, g, at)[field]; got != want {
@@ -50,7 +56,8 @@ func TestConnections(t *testing.T) {
 		t.Errorf("client property: %v", got)
 	}
 	channels := harness.Get[[]object](t, g, at+"/channels")
-	if len(channels) != 1 || channels[0]["number"] != 1.0 || channels[0]["consumer_count"] != 1.0 || channels[0]["name"] != name+" (1)" {
+	if len(channels) != 1 || channels[0]["number"] != 1.0 ||
+		channels[0]["consumer_count"] != 1.0 || channels[0]["name"] != name+" (1)" {
 		t.Errorf("channels: %v", channels)
 	}
 	consumers := harness.Get[[]object](t, g, "/api/consumers/%2F?name=watched")
@@ -58,10 +65,12 @@ func TestConnections(t *testing.T) {
 		consumers[0]["channel_details"].(object)["connection_name"] != name {
 		t.Errorf("consumers: %v", consumers)
 	}
-	if got := harness.Get[object](t, g, "/api/queues/%2F/watched"); len(got["consumer_details"].([]any)) != 1 || got["consumers"] != 1.0 {
+	if got := harness.Get[object](t, g, "/api/queues/%2F/watched"); len(got["consumer_details"].([]any)) != 1 ||
+		got["consumers"] != 1.0 {
 		t.Errorf("the queue: %v", got)
 	}
-	if got := harness.Get[object](t, g, "/api/queues/%2F/own"); got["exclusive"] != true || got["owner_pid_details"].(object)["name"] != name {
+	if got := harness.Get[object](t, g, "/api/queues/%2F/own"); got["exclusive"] != true ||
+		got["owner_pid_details"].(object)["name"] != name {
 		t.Errorf("the exclusive queue: %v", got)
 	}
 

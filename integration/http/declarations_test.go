@@ -37,7 +37,8 @@ func TestEveryOperationRefusesWhatItDoesNotTake(t *testing.T) {
 			route := op.Method() + " " + template
 			method, path, query, body := sampleRequest(route, "own")
 			refuses := func(name, query, body string) {
-				if status, text := admin.Call(t, method, path+"?"+query, body); status != http.StatusBadRequest || !strings.Contains(text, name) {
+				if status, text := admin.Call(t, method, path+"?"+query, body); status != http.StatusBadRequest ||
+					!strings.Contains(text, name) {
 					t.Errorf("%s?%s %s: got %d %.200s, want 400 with %q", route, query, body, status, text, name)
 				}
 			}
@@ -46,7 +47,8 @@ func TestEveryOperationRefusesWhatItDoesNotTake(t *testing.T) {
 				refuses("invented", query+"&invented=1", body)
 			}
 			// A cluster checks the names of its settings, and a comparison lists the problems of a file.
-			if !op.Lenient && !hasRawBody(op) && op != api.PutClusterSettings.Declaration && op != api.DiffDefinitions.Declaration {
+			if !op.Lenient && !hasRawBody(op) && op != api.PutClusterSettings.Declaration &&
+				op != api.DiffDefinitions.Declaration {
 				refuses("invented", query, withField(body, `"invented":1`))
 			}
 			if op.IsRead() {
@@ -84,7 +86,8 @@ func TestNoOperationServesAForeignTenant(t *testing.T) {
 		}
 
 		method, path, query, body := sampleRequest(route, "foreign")
-		if status, text := stranger.Call(t, method, path+"?"+query, body); status != http.StatusUnauthorized && status != http.StatusForbidden {
+		if status, text := stranger.Call(t, method, path+"?"+query, body); status != http.StatusUnauthorized &&
+			status != http.StatusForbidden {
 			t.Errorf("%s: got %d %.200s, want 401 or 403", route, status, text)
 		}
 	}
@@ -100,7 +103,8 @@ func TestRabbitMQOperationsIgnoreUnknownInput(t *testing.T) {
 		}
 
 		method, path, query, body := sampleRequest(route, "own")
-		if _, text := admin.Call(t, method, path+"?"+query+"&invented=1", withField(body, `"invented":1`)); strings.Contains(text, "invented") {
+		if _, text := admin.Call(t, method, path+"?"+query+"&invented=1",
+			withField(body, `"invented":1`)); strings.Contains(text, "invented") {
 			t.Errorf("%s: got %.200s, want no word about the unknown input", route, text)
 		}
 	}

@@ -51,7 +51,9 @@ func TestImportFromRabbitMQ(t *testing.T) {
 	var x, y object
 	harness.Must(t, json.Unmarshal([]byte(exported), &x))
 	harness.Must(t, json.Unmarshal([]byte(again), &y))
-	for _, part := range []string{"users", "vhosts", "permissions", "topic_permissions", "queues", "exchanges", "bindings", "policies"} {
+	for _, part := range []string{
+		"users", "vhosts", "permissions", "topic_permissions", "queues", "exchanges", "bindings", "policies",
+	} {
 		if !reflect.DeepEqual(x[part], y[part]) {
 			t.Errorf("%s:\n%v\nbecame\n%v", part, x[part], y[part])
 		}
@@ -134,11 +136,15 @@ func TestImportFromRabbitMQ42(t *testing.T) {
 	wantSkipped(t, g.Must(t, "POST", "/api/definitions?dry_run=true", file))
 	status, refusal := g.Call(t, "POST", "/api/definitions", file)
 	wantSkipped(t, refusal)
-	harness.ExpectOutput(t, 1, []string{"definitions", "import", "--dry-run", brokerExport, "--url", g.URL}, "federation-upstream", "federation-upstream-set")
+	harness.ExpectOutput(t, 1, []string{
+		"definitions", "import", "--dry-run", brokerExport, "--url", g.URL,
+	}, "federation-upstream", "federation-upstream-set")
 	if missing, _ := g.Call(t, "GET", "/api/vhosts/shop", ""); status != 400 || missing != 404 {
 		t.Fatalf("import = %d and then GET vhost = %d, want 400 and 404", status, missing)
 	}
-	harness.ExpectOutput(t, 0, []string{"definitions", "import", "--skip-unsupported", brokerExport, "--url", g.URL}, "federate", "skipped 2")
+	harness.ExpectOutput(t, 0, []string{
+		"definitions", "import", "--skip-unsupported", brokerExport, "--url", g.URL,
+	}, "federate", "skipped 2")
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
@@ -149,13 +155,17 @@ func TestImportFromRabbitMQ42(t *testing.T) {
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(file), &want))
 	got := harness.Get[object](t, g, "/api/definitions")
-	for _, section := range []string{"users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "queues", "exchanges", "bindings"} {
+	for _, section := range []string{
+		"users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "queues", "exchanges", "bindings",
+	} {
 		for _, element := range want[section].([]any) {
 			skipped := slices.Contains([]any{"us", "federate"}, element.(object)["name"])
 			if element.(object)["component"] == "shovel" {
 				element.(object)["user"] = "guest" // the importer
 			}
-			if found := slices.ContainsFunc(got[section].([]any), func(e any) bool { return reflect.DeepEqual(e, element) }); found == skipped {
+			if found := slices.ContainsFunc(got[section].([]any), func(e any) bool {
+				return reflect.DeepEqual(e, element)
+			}); found == skipped {
 				t.Errorf("%s: %v exported = %v, want %v; section: %v", section, element, found, !skipped, got[section])
 			}
 		}
@@ -184,8 +194,10 @@ func TestImportOneVHost(t *testing.T) {
 
 	var body strings.Builder
 	form := multipart.NewWriter(&body)
-	harness.Must(t, errors.Join(form.WriteField("redirect", "/"), form.WriteField("file", readFile(t, vhostExport)), form.Close()))
-	_, report := g.With("Content-Type", form.FormDataContentType()).Call(t, "POST", "/api/definitions/"+vhost+"?skip_unsupported=true", body.String())
+	harness.Must(t, errors.Join(form.WriteField("redirect", "/"),
+		form.WriteField("file", readFile(t, vhostExport)), form.Close()))
+	_, report := g.With("Content-Type", form.FormDataContentType()).Call(t, "POST",
+		"/api/definitions/"+vhost+"?skip_unsupported=true", body.String())
 	wantSkipped(t, report)
 	got := harness.Get[object](t, g, "/api/definitions/"+vhost)
 	n := len(got["queues"].([]any))
@@ -216,13 +228,16 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	a := newAccount(t, source.Addresses, "")
 	a.admin.Must(t, "PUT", "/api/topics/"+a.name+"/clicks", `{"partitions":3,"retention_ms":60000}`)
 	a.admin.Must(t, "POST", "/api/definitions/"+a.name, `{"topics":[{"name":"state","config":{"cleanup.policy":"compact"}}]}`)
-	a.admin.Must(t, "PUT", "/api/exchanges/"+a.name+"/later", `{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"topic"}}`)
+	a.admin.Must(t, "PUT", "/api/exchanges/"+a.name+"/later",
+		`{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"topic"}}`)
 	a.admin.Must(t, "POST", "/api/bindings/"+a.name+"/e/later/q/clicks", `{"routing_key":"click.#"}`)
-	a.admin.Must(t, "PUT", "/api/policies/"+a.name+"/replay", `{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
+	a.admin.Must(t, "PUT", "/api/policies/"+a.name+"/replay",
+		`{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
 	exported := a.admin.Must(t, "GET", "/api/definitions", "")
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(exported), &want))
-	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 2 || !strings.Contains(exported, `"cleanup.policy":"compact"`) ||
+	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 2 ||
+		!strings.Contains(exported, `"cleanup.policy":"compact"`) ||
 		len(bindings) != 1 || len(want["bindings"].([]any)) != 0 {
 		t.Errorf("export = %s, want two topics with their settings, one topic binding and no other binding", exported)
 	}
@@ -253,7 +268,8 @@ func TestUnsupportedDefinitionsAtStartup(t *testing.T) {
 	file, err := filepath.Abs(brokerExport)
 	harness.Must(t, err)
 	harness.ExpectOutput(t, 2, []string{"serve", "--data", t.TempDir(), "--definitions-file", file,
-		"--amqp", "127.0.0.1:0", "--mqtt", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"}, "federation-upstream 'us'")
+		"--amqp", "127.0.0.1:0", "--mqtt", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"},
+		"federation-upstream 'us'")
 	b := harness.Start(t, "--definitions-file", file, "--definitions-skip-unsupported")
 	b.API().Must(t, "GET", "/api/queues/shop/orders.new", "")
 }
@@ -263,7 +279,8 @@ func TestClusterLoadsDefinitionsOnce(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "definitions.json")
-	harness.Must(t, os.WriteFile(file, []byte(`{"queues":[{"name":"kept","vhost":"/","durable":true},{"name":"deleted","vhost":"/","durable":true}]}`), 0o600))
+	harness.Must(t, os.WriteFile(file,
+		[]byte(`{"queues":[{"name":"kept","vhost":"/","durable":true},{"name":"deleted","vhost":"/","durable":true}]}`), 0o600))
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--definitions-file", file}})
 	leader, err := c.Leader(harness.Timeout)
 	harness.Must(t, err)

@@ -26,9 +26,14 @@ func devices(n int) string {
 	for i := range n {
 		name := fmt.Sprintf("device-%06d", i)
 		users = append(users, fmt.Sprintf(
-			`{"name":%q,"password_hash":%q,"hashing_algorithm":"rabbit_password_hashing_sha256","tags":["management"],"limits":{"max-connections":2}}`, name, hash))
-		permissions = append(permissions, fmt.Sprintf(`{"user":%q,"vhost":"/","configure":"^%[1]s$","write":"^(amq\\.topic|%[1]s)$","read":"^%[1]s$"}`, name))
-		topics = append(topics, fmt.Sprintf(`{"user":%q,"vhost":"/","exchange":"amq.topic","write":"^%[1]s\\.","read":"^%[1]s\\."}`, name))
+			`{"name":%q,"password_hash":%q,"hashing_algorithm":"rabbit_password_hashing_sha256","tags":["management"],"limits":{"max-connections":2}}`,
+			name,
+			hash,
+		))
+		permissions = append(permissions,
+			fmt.Sprintf(`{"user":%q,"vhost":"/","configure":"^%[1]s$","write":"^(amq\\.topic|%[1]s)$","read":"^%[1]s$"}`, name))
+		topics = append(topics, fmt.Sprintf(
+			`{"user":%q,"vhost":"/","exchange":"amq.topic","write":"^%[1]s\\.","read":"^%[1]s\\."}`, name))
 	}
 	return fmt.Sprintf(`{"users":[%s],"permissions":[%s],"topic_permissions":[%s]}`,
 		strings.Join(users, ","), strings.Join(permissions, ","), strings.Join(topics, ","))
@@ -66,7 +71,8 @@ func writeDevices(t testing.TB, n int) (file string) {
 func wantDevices(t testing.TB, at harness.Addresses, n int) {
 	t.Helper()
 	for _, section := range []string{"users", "permissions", "topic-permissions"} {
-		if got := harness.Get[object](t, at.API(), "/api/"+section+"?page=1&page_size=1&name=device-")["filtered_count"]; got != float64(n) {
+		if got := harness.Get[object](t, at.API(),
+			"/api/"+section+"?page=1&page_size=1&name=device-")["filtered_count"]; got != float64(n) {
 			t.Errorf("got %v %s, want %d", got, section, n)
 		}
 	}
@@ -100,7 +106,8 @@ func TestImportOutlivesItsClient(t *testing.T) {
 	conn := send(t, g, "POST", "/api/definitions", file, len(file))
 	wait.For(wait.Within(t, 4*harness.Timeout), "the import has begun", exists("/api/users/device-000000"))
 	conn.Close()
-	wait.For(wait.Within(t, 4*harness.Timeout), "the import has ended", exists(fmt.Sprintf("/api/permissions/%%2F/device-%06d", n-1)))
+	wait.For(wait.Within(t, 4*harness.Timeout), "the import has ended",
+		exists(fmt.Sprintf("/api/permissions/%%2F/device-%06d", n-1)))
 	wantDevices(t, b.Addresses, n)
 }
 
@@ -143,7 +150,8 @@ func TestImportOfManyVHosts(t *testing.T) {
 		queues = append(queues, fmt.Sprintf(`{"name":"q","vhost":"tenant-%d","durable":true}`, i))
 	}
 	g := harness.Start(t).API()
-	g.Must(t, "POST", "/api/definitions", fmt.Sprintf(`{"vhosts":[%s],"queues":[%s]}`, strings.Join(vhosts, ","), strings.Join(queues, ",")))
+	g.Must(t, "POST", "/api/definitions",
+		fmt.Sprintf(`{"vhosts":[%s],"queues":[%s]}`, strings.Join(vhosts, ","), strings.Join(queues, ",")))
 	if got := len(harness.Get[struct{ VHosts []object }](t, g, "/api/definitions").VHosts); got != n+1 {
 		t.Errorf("got %d vhosts, want %d", got, n+1)
 	}

@@ -114,7 +114,8 @@ func TestKEDAReadsConsumerGroupLag(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, ends.Error())
 		if at, end := committed[name][partition].At, ends[name][partition].Offset; at != wantCommitted || end != wantEnd {
-			t.Errorf("partition %d: got committed offset %d and end %d, want %d and %d", partition, at, end, wantCommitted, wantEnd)
+			t.Errorf("partition %d: got committed offset %d and end %d, want %d and %d",
+				partition, at, end, wantCommitted, wantEnd)
 		}
 	}
 

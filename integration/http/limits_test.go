@@ -121,7 +121,8 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		harness.Declare(t, ch, "one")
 		harness.Declare(t, ch, "one")
 		_, err := ch.QueueDeclare("two", false, false, true, false, nil)
-		wantException(t, err, amqp.PreconditionFailed, "cannot declare queue 'two': queue limit in vhost '"+a.name+"' (1) is reached")
+		wantException(t, err, amqp.PreconditionFailed,
+			"cannot declare queue 'two': queue limit in vhost '"+a.name+"' (1) is reached")
 		a.admin.Must(t, "DELETE", "/api/queues/"+a.name+"/one", "")
 		_, ch = b.channel(t)
 		harness.Declare(t, ch, "two")
@@ -148,8 +149,10 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		} {
 			_, err := ch.QueueDeclare(q.name, q.durable, false, false, false, q.args)
 			harness.Must(t, err)
-			if got := harness.Get[object](t, a.admin, "/api/queues/"+a.name+"/"+q.name); got["type"] != q.want || got["delivery_limit"] != q.limit {
-				t.Errorf("queue %s: got type %v and delivery_limit %v, want %s and %v", q.name, got["type"], got["delivery_limit"], q.want, q.limit)
+			if got := harness.Get[object](t, a.admin, "/api/queues/"+a.name+"/"+q.name); got["type"] != q.want ||
+				got["delivery_limit"] != q.limit {
+				t.Errorf("queue %s: got type %v and delivery_limit %v, want %s and %v",
+					q.name, got["type"], got["delivery_limit"], q.want, q.limit)
 			}
 		}
 	})
@@ -175,10 +178,14 @@ func TestDelayedMessageKeepsPublisherPermissions(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, shared, "")
 	_, ch := a.channel(t)
-	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "fanout"}))
 	harness.Must(t, ch.ExchangeBind("amq.topic", "", "later", false, nil))
-	a.admin.Must(t, "PUT", "/api/topic-permissions/"+a.name+"/"+a.name, `{"exchange":"amq.topic","write":"^(?!secret\\.)","read":".*"}`)
-	subscriber := shared.DialMQTT(t, a.name, func(o *mqtt.ClientOptions) { o.SetUsername(a.name + ":" + a.name).SetPassword("secret") })
+	a.admin.Must(t, "PUT", "/api/topic-permissions/"+a.name+"/"+a.name,
+		`{"exchange":"amq.topic","write":"^(?!secret\\.)","read":".*"}`)
+	subscriber := shared.DialMQTT(t, a.name, func(o *mqtt.ClientOptions) {
+		o.SetUsername(a.name + ":" + a.name).SetPassword("secret")
+	})
 	topics := make(chan string, 2)
 	harness.WaitToken(t, subscriber.Subscribe("#", 1, func(_ mqtt.Client, m mqtt.Message) { topics <- m.Topic() }))
 	for _, key := range []string{"secret.door", "public.door"} {

@@ -48,7 +48,8 @@ func TestPages(t *testing.T) {
 	}
 	seen := 0
 	for number := 1; ; number++ {
-		p := harness.Get[page](t, g, fmt.Sprintf("/api/exchanges/pages?page=%d&page_size=50&name=%%5Ex&use_regex=true&columns=name", number))
+		p := harness.Get[page](t, g,
+			fmt.Sprintf("/api/exchanges/pages?page=%d&page_size=50&name=%%5Ex&use_regex=true&columns=name", number))
 		if p.Filtered != count || p.Count != 3 {
 			t.Fatalf("page %d: %+v", number, p)
 		}

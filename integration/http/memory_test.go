@@ -210,7 +210,8 @@ func TestLargePatternsAreRefused(t *testing.T) {
 		{"POST", "/api/definitions/" + a.name, `{"policies":[{"name":"p",` + policy(huge)[1:] + `]}`},
 		{"GET", "/api/queues?use_regex=true&name=(?:" + strings.Repeat("ab", 500) + ")%7B1000%7D", ""},
 	} {
-		if status, answer := a.admin.Call(t, r[0], r[1], r[2]); status != 400 || !strings.Contains(answer, "compiled expression") {
+		if status, answer := a.admin.Call(t, r[0], r[1], r[2]); status != 400 ||
+			!strings.Contains(answer, "compiled expression") {
 			t.Errorf("%s %.40s: got %d %.200s, want 400 for the compiled size", r[0], r[1], status, answer)
 		}
 	}
@@ -221,11 +222,13 @@ func TestLargePatternsAreRefused(t *testing.T) {
 		policies = append(policies, fmt.Sprintf(`{"name":"p%d",%s`, i, policy("(?:abcdefg){1000}")[1:]))
 	}
 	file := `{"policies":[` + strings.Join(policies, ",") + `]}`
-	if status, _ := a.admin.Call(t, "POST", "/api/definitions/"+a.name, file); status != 400 || len(harness.Get[[]object](t, a.admin, "/api/policies/"+a.name)) > 0 {
+	if status, _ := a.admin.Call(t, "POST", "/api/definitions/"+a.name, file); status != 400 ||
+		len(harness.Get[[]object](t, a.admin, "/api/policies/"+a.name)) > 0 {
 		t.Errorf("an import beyond the total: got %d, want 400 and no policies", status)
 	}
 	a.admin.Must(t, "POST", "/api/definitions/"+a.name+"?skip_unsupported=true", file)
-	if status, answer := a.admin.Call(t, "PUT", "/api/policies/"+both, policy("(?:abcdefg){1000}")); status != 400 || !strings.Contains(answer, "16 MiB") {
+	if status, answer := a.admin.Call(t, "PUT", "/api/policies/"+both, policy("(?:abcdefg){1000}")); status != 400 ||
+		!strings.Contains(answer, "16 MiB") {
 		t.Errorf("a policy beyond the total: got %d %s, want 400", status, answer)
 	}
 }

@@ -37,20 +37,24 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 	g := shared.API()
 	g.Must(t, "PUT", "/api/queues/%2F/both", `{"durable":true}`)
 	_, ch := shared.DialAMQP(t)
-	g.Must(t, "POST", "/api/exchanges/%2F/amq.default/publish", `{"properties":{"delivery_mode":2,"content_type":"text/plain","priority":3,
+	g.Must(t, "POST", "/api/exchanges/%2F/amq.default/publish",
+		`{"properties":{"delivery_mode":2,"content_type":"text/plain","priority":3,
 		"headers":{"a":1,"b":"x","c":[1,"2"],"d":{"e":true}}},"routing_key":"both","payload":"aGk=","payload_encoding":"base64"}`)
 	d, ok, err := ch.Get("both", true)
 	if err != nil || !ok {
 		t.Fatal(ok, err)
 	}
 	want := amqp.Table{"a": int64(1), "b": "x", "c": []any{int64(1), "2"}, "d": amqp.Table{"e": true}}
-	if string(d.Body) != "hi" || d.DeliveryMode != 2 || d.ContentType != "text/plain" || d.Priority != 3 || !reflect.DeepEqual(d.Headers, want) {
+	if string(d.Body) != "hi" || d.DeliveryMode != 2 || d.ContentType != "text/plain" ||
+		d.Priority != 3 || !reflect.DeepEqual(d.Headers, want) {
 		t.Errorf("over AMQP: %+v", d)
 	}
 	harness.Must(t, ch.Publish("amq.direct", "k", false, false, amqp.Publishing{Body: []byte("lost")}))
 	harness.Must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "both", amqp.Publishing{
-		Body: []byte{0xff, 1}, MessageId: "m", Headers: amqp.Table{"n": int32(5), "t": "x"},
+		Body:      []byte{0xff, 1},
+		MessageId: "m",
+		Headers:   amqp.Table{"n": int32(5), "t": "x"},
 	})
 	got := take(t, "both", "ack_requeue_false", 10, noPayloadChange)
 	if len(got) != 1 || got[0].Encoding != "base64" || got[0].Payload != base64.StdEncoding.EncodeToString([]byte{0xff, 1}) ||
@@ -86,9 +90,11 @@ func TestGet(t *testing.T) {
 	}
 	check(take(t, "gets", "ack_requeue_true", 2, noPayloadChange), false, "message 0", "message 1")
 	check(take(t, "gets", "reject_requeue_true", 1, `"encoding":"auto","truncate":4`), true, "mess")
-	check(take(t, "gets", "reject_requeue_false", 1, `"encoding":"base64"`), true, base64.StdEncoding.EncodeToString([]byte("message 0")))
+	check(take(t, "gets", "reject_requeue_false", 1, `"encoding":"base64"`), true,
+		base64.StdEncoding.EncodeToString([]byte("message 0")))
 	list := take(t, "gets", "ack_requeue_false", 5, noPayloadChange)
-	if len(list) != 2 || list[0].Payload != "message 1" || list[1].Payload != "message 2" || list[0].Count != 1 || list[1].Count != 0 {
+	if len(list) != 2 || list[0].Payload != "message 1" ||
+		list[1].Payload != "message 2" || list[0].Count != 1 || list[1].Count != 0 {
 		t.Errorf("the rest: %+v", list)
 	}
 	for body, want := range map[string]int{

@@ -149,7 +149,8 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 		page := harness.Get[sessionPage](t, c.as, "/api/mqtt/sessions"+c.query)
 		check(c.query, page.Items, c.want)
 		if page.Filtered != c.filtered || page.Total != c.total || page.Partial {
-			t.Errorf("%s as %s: got %d of %d sessions, partial=%v; want %d of %d", c.query, c.as.User, page.Filtered, page.Total, page.Partial, c.filtered, c.total)
+			t.Errorf("%s as %s: got %d of %d sessions, partial=%v; want %d of %d",
+				c.query, c.as.User, page.Filtered, page.Total, page.Partial, c.filtered, c.total)
 		}
 	}
 	for query, want := range map[string]string{
@@ -158,7 +159,8 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 		"cursor=%21":                     "cursor must be",
 		"page=1&name=%28&use_regex=true": "regular expression",
 	} {
-		if status, body := g.Call(t, "GET", "/api/mqtt/sessions?"+query, ""); status != http.StatusBadRequest || !strings.Contains(body, want) {
+		if status, body := g.Call(t, "GET", "/api/mqtt/sessions?"+query, ""); status != http.StatusBadRequest ||
+			!strings.Contains(body, want) {
 			t.Errorf("%s: got %d %s, want 400 with %q", query, status, body, want)
 		}
 	}

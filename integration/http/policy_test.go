@@ -57,17 +57,31 @@ func TestPolicies(t *testing.T) {
 	becomes("orders", 4)
 	becomes("orders.q", 4)
 	becomes("dead", 12)
-	if status, _ := g.Call(t, "PUT", "/api/operator-policies/%2F/bound", `{"pattern":"^orders$","definition":{"max-length":2}}`); status != 201 {
+	if status, _ := g.Call(t, "PUT", "/api/operator-policies/%2F/bound",
+		`{"pattern":"^orders$","definition":{"max-length":2}}`); status != 201 {
 		t.Errorf("a new operator policy: %d", status)
 	}
 	becomes("orders", 2)
 	q := harness.Get[object](t, g, "/api/queues/%2F/orders")
 	effective := object{"dead-letter-exchange": "", "dead-letter-routing-key": "dead", "max-length": 2.0}
-	if q["policy"] != "trim" || q["operator_policy"] != "bound" || !reflect.DeepEqual(q["effective_policy_definition"], effective) {
-		t.Errorf("wrong policy %v, operator policy %v or effective definition %v", q["policy"], q["operator_policy"], q["effective_policy_definition"])
+	if q["policy"] != "trim" || q["operator_policy"] != "bound" ||
+		!reflect.DeepEqual(q["effective_policy_definition"], effective) {
+		t.Errorf("wrong policy %v, operator policy %v or effective definition %v",
+			q["policy"], q["operator_policy"], q["effective_policy_definition"])
 	}
-	want := object{"vhost": "/", "name": "trim", "pattern": "^orders", "apply-to": "queues", "priority": 1.0,
-		"definition": object{"max-length": 4.0, "dead-letter-exchange": "", "dead-letter-routing-key": "dead", "queue-version": 2.0}}
+	want := object{
+		"vhost":    "/",
+		"name":     "trim",
+		"pattern":  "^orders",
+		"apply-to": "queues",
+		"priority": 1.0,
+		"definition": object{
+			"max-length":              4.0,
+			"dead-letter-exchange":    "",
+			"dead-letter-routing-key": "dead",
+			"queue-version":           2.0,
+		},
+	}
 	for _, path := range []string{"/api/policies", "/api/policies/%2F"} {
 		if got := harness.Get[[]object](t, g, path); len(got) != 1 || !reflect.DeepEqual(got[0], want) {
 			t.Errorf("GET %s: unexpected policies %v", path, got)
@@ -80,7 +94,8 @@ func TestPolicies(t *testing.T) {
 	becomes("orders", 2)
 	dead, err := ch.Consume("dead", "", true, false, false, false, nil)
 	harness.Must(t, err)
-	for d := harness.Receive(t, dead); string(d.Body) != "8"; d = harness.Receive(t, dead) { // the crash may have caused duplicates
+	for d := harness.Receive(t, dead); string(d.Body) != "8"; d = harness.Receive(t, dead) {
+		// the crash may have caused duplicates
 		continue
 	}
 	for _, path := range []string{"/api/policies/%2F/trim", "/api/operator-policies/%2F/bound"} {
@@ -120,7 +135,8 @@ func TestPoliciesRefused(t *testing.T) {
 			t.Errorf("policy %s: got %d %s, want 400 with the reason", body, status, answer)
 		}
 	}
-	if status, answer := g.Call(t, "PUT", "/api/operator-policies/%2F/bad", `{"pattern":"^x","definition":{"dead-letter-exchange":"x"}}`); status != 400 {
+	if status, answer := g.Call(t, "PUT", "/api/operator-policies/%2F/bad",
+		`{"pattern":"^x","definition":{"dead-letter-exchange":"x"}}`); status != 400 {
 		t.Errorf("operator: %d %s", status, answer)
 	}
 	if status, _ := g.Call(t, "PUT", "/api/policies/none/p", `{"pattern":"^x","definition":{"max-length":1}}`); status != 404 {
@@ -182,7 +198,8 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	fill(t, ch, q, 0, nil)
 	harness.Must(t, ch.QueueBind(q, "", rest, false, nil))
 	path := "/api/policies/%2F/" + url.PathEscape(x)
-	g.Must(t, "PUT", path, fmt.Sprintf(`{"pattern":"^%s$","apply-to":"exchanges","definition":{"alternate-exchange":%q}}`, x, rest))
+	g.Must(t, "PUT", path, fmt.Sprintf(`{"pattern":"^%s$","apply-to":"exchanges","definition":{"alternate-exchange":%q}}`,
+		x, rest))
 	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("kept")})
 	if n := depth(t, ch, q); n != 1 {
 		t.Errorf("queue has %d messages, want 1", n)

@@ -48,7 +48,8 @@ func TestRawPublishReachesEachKindOfDestination(t *testing.T) {
 		expectRouted(t, api, query, payload, true)
 		d, _, err := ch.Get("orders", true)
 		harness.Must(t, err)
-		if string(d.Body) != payload || d.ContentType != "a/b" || d.DeliveryMode != 2 || d.Headers["traceparent"] != trace || d.Headers["x-kafka-key"] != "k" {
+		if string(d.Body) != payload || d.ContentType != "a/b" || d.DeliveryMode != 2 ||
+			d.Headers["traceparent"] != trace || d.Headers["x-kafka-key"] != "k" {
 			t.Errorf("%s: got %+v, want the persistent message with its headers", query, d)
 		}
 	}
@@ -57,7 +58,8 @@ func TestRawPublishReachesEachKindOfDestination(t *testing.T) {
 	expectRouted(t, api, "mqtt_topic=lamps/v1.0&qos=2&retain=true", payload, true)
 	received := make(chan mqtt.Message, 2)
 	harness.WaitToken(t, b.DialMQTT(t, "lamp").Subscribe("lamps/#", 2, func(_ mqtt.Client, m mqtt.Message) { received <- m }))
-	if m := harness.Receive(t, received); string(m.Payload()) != payload || m.Topic() != "lamps/v1.0" || m.Qos() != 2 || !m.Retained() {
+	if m := harness.Receive(t, received); string(m.Payload()) != payload ||
+		m.Topic() != "lamps/v1.0" || m.Qos() != 2 || !m.Retained() {
 		t.Errorf("got %+v, want the retained message with QoS 2", m)
 	}
 	expectRouted(t, api, "mqtt_topic=lamps/v1.0&qos=0", "", true)
@@ -70,7 +72,8 @@ func TestRawPublishReachesEachKindOfDestination(t *testing.T) {
 	harness.Must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "events", Key: []byte("user-7")}).FirstErr())
 	records, err := harness.Records(t.Context(), client, 2)
 	harness.Must(t, err)
-	if r := records[0]; r.Partition != records[1].Partition || string(r.Key) != "user-7" || r.Value == nil || len(r.Headers) != 2 {
+	if r := records[0]; r.Partition != records[1].Partition ||
+		string(r.Key) != "user-7" || r.Value == nil || len(r.Headers) != 2 {
 		t.Errorf("got %+v, want an empty value with two headers in partition %d", r, records[1].Partition)
 	}
 
@@ -114,7 +117,9 @@ func TestIdempotencyKeyBelongsToItsUserAndDestination(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		received := make(chan string, 100)
 		client := b.DialMQTT(t, fmt.Sprint(clean), func(o *mqtt.ClientOptions) { o.SetCleanSession(clean) })
-		harness.WaitToken(t, client.Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
+		harness.WaitToken(t, client.Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) {
+			received <- string(m.Payload())
+		}))
 		subscribers = append(subscribers, received)
 	}
 
@@ -203,7 +208,9 @@ func TestRawPublishRefusals(t *testing.T) {
 	})
 
 	admin.Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-message-rate":1}}`)
-	wait.Equal(t, "the status beyond a rate quota", http.StatusTooManyRequests, func() int { return app.Status(t, "POST", rawPublish+"mqtt_topic=a") })
+	wait.Equal(t, "the status beyond a rate quota", http.StatusTooManyRequests, func() int {
+		return app.Status(t, "POST", rawPublish+"mqtt_topic=a")
+	})
 
 	events := admin.Must(t, "GET", "client-events", nil)
 	for _, want := range []string{"foreign", "full queue", "exceeds the limit", "rate quota"} {
@@ -222,7 +229,8 @@ func TestRawPublishWaitsForASlowLink(t *testing.T) {
 
 	const guest = "Z3Vlc3Q6Z3Vlc3Q="
 	half := strings.Repeat("x", 50<<10)
-	_, err = fmt.Fprintf(conn, "POST /api/%smqtt_topic=camera HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: %d\r\n\r\n%s",
+	_, err = fmt.Fprintf(conn,
+		"POST /api/%smqtt_topic=camera HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: %d\r\n\r\n%s",
 		rawPublish, guest, 2*len(half), half)
 	harness.Must(t, err)
 

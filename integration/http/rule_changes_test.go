@@ -82,7 +82,8 @@ func TestRemovalOfRulesIsAllOrNothing(t *testing.T) {
 	guest.Expect(t, 200, "POST", path+"/remove?dry_run=true", `{"mqtt":[{"others":true}]}`)
 	expect("refused removals and a dry run", all...)
 
-	guest.Must(t, "POST", path+"/remove", `{"mqtt":[{"others":true}],"acls":[{"access":"configure","resource":"exchange","name":"x"}]}`)
+	guest.Must(t, "POST", path+"/remove",
+		`{"mqtt":[{"others":true}],"acls":[{"access":"configure","resource":"exchange","name":"x"}]}`)
 	expect("a removal", "deny read mqtt a/#")
 
 	guest.Must(t, "POST", path+"/remove", `{"mqtt":[{"access":"read","filter":"a/#"}]}`)
@@ -98,7 +99,8 @@ func TestPatchOfARoleKeepsTheRest(t *testing.T) {
 		"topics":[{"exchange":"a","write":"1","read":"1"},{"exchange":"b","write":"1","read":"1"}],
 		"mqtt":[{"effect":"allow","access":"read","filter":"#"}]}]}`)
 
-	guest.Must(t, "PATCH", path, `{"permissions":[{"vhost":"/","read":"new","topics":[{"exchange":"b","write":"2","read":"2"}]}]}`)
+	guest.Must(t, "PATCH", path,
+		`{"permissions":[{"vhost":"/","read":"new","topics":[{"exchange":"b","write":"2","read":"2"}]}]}`)
 
 	want := `"description":"d","tags":["management"],"permissions":[{"vhost":"/","configure":"","write":"","read":"new",` +
 		`"topics":[{"exchange":"a","write":"1","read":"1"},{"exchange":"b","write":"2","read":"2"}],` +

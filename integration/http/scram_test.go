@@ -19,7 +19,11 @@ import (
 func wantLogins(t *testing.T, b *harness.Broker, user, password string, wantPlain, wantScram bool) {
 	t.Helper()
 	keys := scram.Auth{User: user, Pass: password}
-	for _, m := range []sasl.Mechanism{plain.Auth{User: user, Pass: password}.AsMechanism(), keys.AsSha256Mechanism(), keys.AsSha512Mechanism()} {
+	for _, m := range []sasl.Mechanism{
+		plain.Auth{User: user, Pass: password}.AsMechanism(),
+		keys.AsSha256Mechanism(),
+		keys.AsSha512Mechanism(),
+	} {
 		client, err := kgo.NewClient(kgo.SeedBrokers(b.Kafka), kgo.SASL(m), kgo.RequestRetries(0))
 		harness.Must(t, err)
 		err = client.Ping(t.Context())
@@ -78,8 +82,11 @@ func TestEditedExportEndsTheOldPassword(t *testing.T) {
 		edit         object
 		plain, scram bool // with the new password
 	}{
-		"password":      {object{"password": "test12"}, true, true},
-		"both":          {object{"password": "test12", "password_hash": exportedUser(t, api, "guest")["password_hash"]}, true, true},
+		"password": {object{"password": "test12"}, true, true},
+		"both": {object{
+			"password":      "test12",
+			"password_hash": exportedUser(t, api, "guest")["password_hash"],
+		}, true, true},
 		"password_hash": {object{"password_hash": rabbitHash}, true, false},
 		"bcrypt_hash":   {object{"bcrypt_hash": exportedUser(t, api, "new")["bcrypt_hash"]}, true, false},
 		"no_hash":       {object{"bcrypt_hash": ""}, false, false},

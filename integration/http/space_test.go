@@ -30,12 +30,17 @@ func TestPurgedQueueShowsItsSizeUntilSettledRecordsAreDeleted(t *testing.T) {
 	api.Must(t, "DELETE", queue+"/contents", nil)
 	awaitFields(t, api, queue, map[string]float64{"messages": 0, "message_bytes": 0})
 	for _, path := range []string{queue, topic} {
-		wait.AtLeast(t, "disk_bytes of "+path, 10*size, func() float64 { return number(harness.Get[object](t, api, path), "disk_bytes") })
-		wait.Above(t, "oldest_record_age_ms of "+path, 0, func() float64 { return number(harness.Get[object](t, api, path), "oldest_record_age_ms") })
+		wait.AtLeast(t, "disk_bytes of "+path, 10*size, func() float64 {
+			return number(harness.Get[object](t, api, path), "disk_bytes")
+		})
+		wait.Above(t, "oldest_record_age_ms of "+path, 0, func() float64 {
+			return number(harness.Get[object](t, api, path), "oldest_record_age_ms")
+		})
 	}
 	disk := number(harness.Get[object](t, api, topic), "disk_bytes")
 	labels := fmt.Sprintf(`{kind="plain",topic=%q,vhost="/"} `, name)
-	wantLines(t, scrape(t, []harness.Addresses{shared}), fmt.Sprint("trivium_topic_disk_bytes", labels, disk), "trivium_topic_records_published_total"+labels+"10")
+	wantLines(t, scrape(t, []harness.Addresses{shared}),
+		fmt.Sprint("trivium_topic_disk_bytes", labels, disk), "trivium_topic_records_published_total"+labels+"10")
 
 	publish(2)
 	var offsets kadm.Offsets
@@ -50,7 +55,8 @@ func TestPurgedQueueShowsItsSizeUntilSettledRecordsAreDeleted(t *testing.T) {
 
 	api.Must(t, "PUT", "/api/users/"+name, object{"password": "secret-password", "tags": "management"})
 	api.Must(t, "PUT", "/api/permissions/%2F/"+name, object{"configure": "^$", "write": ".*", "read": ".*"})
-	if status, body := api.As(name, "secret-password").Call(t, "DELETE", topic+"/settled?force=true", nil); !strings.Contains(body, "refused") {
+	if status, body := api.As(name, "secret-password").Call(t, "DELETE",
+		topic+"/settled?force=true", nil); !strings.Contains(body, "refused") {
 		t.Errorf("deletion without configure permission: got %d %s, want a refusal", status, body)
 	}
 	api.Must(t, "DELETE", "/api/users/"+name, nil)

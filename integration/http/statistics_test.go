@@ -93,14 +93,18 @@ func TestStatisticsThroughFollower(t *testing.T) {
 	harness.Must(t, follower.Drain())
 	wait.For(t, "the drained node is out of service", func() bool {
 		status, _ := u.Call(t, "GET", inService, "")
-		return status == 503 && harness.Get[object](t, u, fmt.Sprintf("/api/nodes/trivium@%d", follower.ID))["being_drained"] == true
+		return status == 503 && harness.Get[object](t, u,
+			fmt.Sprintf("/api/nodes/trivium@%d", follower.ID))["being_drained"] == true
 	})
 	leader.API().Must(t, "GET", inService, "")
 
 	// Depth, age and lag come from replicated state, so a new leader reports them too.
 	leader.Kill()
 	nodes = slices.Delete(nodes, leader.ID-1, leader.ID)
-	lines := []string{`rabbitmq_queue_messages{queue="copy",vhost="/"} 10`, `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`}
+	lines := []string{
+		`rabbitmq_queue_messages{queue="copy",vhost="/"} 10`,
+		`trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`,
+	}
 	wait.For(t, "metrics from the new leaders", func() bool {
 		page := ""
 		for _, at := range nodes {
@@ -124,7 +128,10 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 	harness.Must(t, ch.Confirm(false))
 	sent := time.Now().Add(-time.Hour).Truncate(time.Second)
 	for i := range 10 {
-		harness.PublishConfirmed(t, ch, "amq.topic", "job.new", amqp.Publishing{Body: make([]byte, 1000), Timestamp: sent.Add(time.Duration(i) * time.Second)})
+		harness.PublishConfirmed(t, ch, "amq.topic", "job.new", amqp.Publishing{
+			Body:      make([]byte, 1000),
+			Timestamp: sent.Add(time.Duration(i) * time.Second),
+		})
 	}
 	harness.PublishConfirmed(t, ch, "amq.topic", "dropped", amqp.Publishing{})
 	harness.Must(t, ch.Publish("amq.topic", "returned", true, false, amqp.Publishing{}))
@@ -136,8 +143,11 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 	harness.Receive(t, deliveries)
 
 	q := awaitFields(t, u, "/api/queues/%2F/work", map[string]float64{
-		"messages_ready": 8, "messages_unacknowledged": 1, "message_stats.publish": 10, "message_stats.redeliver": 1,
-		"head_message_timestamp": float64(sent.Unix() + 1),
+		"messages_ready":          8,
+		"messages_unacknowledged": 1,
+		"message_stats.publish":   10,
+		"message_stats.redeliver": 1,
+		"head_message_timestamp":  float64(sent.Unix() + 1),
 	})
 	if n := number(q, "message_bytes"); n < 9000 || n > 11000 {
 		t.Errorf("message_bytes of nine messages of 1,000 bytes: got %v, want 9,000 plus framing", n)
@@ -145,23 +155,34 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 	if age := number(q, "oldest_message_age_ms"); age < 3_599_000 || age > 3_900_000 {
 		t.Errorf("oldest_message_age_ms: got %v, want about an hour", age)
 	}
-	awaitFields(t, u, "/api/exchanges/%2F/amq.topic", map[string]float64{"message_stats.publish_in": 12, "message_stats.publish_out": 20})
+	awaitFields(t, u, "/api/exchanges/%2F/amq.topic",
+		map[string]float64{"message_stats.publish_in": 12, "message_stats.publish_out": 20})
 	awaitFields(t, u, "/api/vhosts/%2F", map[string]float64{"messages": 19, "message_stats.deliver_get": 3})
 	awaitFields(t, u, "/api/overview", map[string]float64{
-		"object_totals.channels": 1, "message_stats.confirm": 11, "message_stats.redeliver": 1,
-		"message_stats.return_unroutable": 1, "message_stats.drop_unroutable": 1,
+		"object_totals.channels":          1,
+		"message_stats.confirm":           11,
+		"message_stats.redeliver":         1,
+		"message_stats.return_unroutable": 1,
+		"message_stats.drop_unroutable":   1,
 	})
 	channel := harness.Get[[]object](t, u, "/api/channels")[0]["name"].(string)
 	awaitFields(t, u, "/api/channels/"+url.PathEscape(channel), map[string]float64{
-		"messages_unconfirmed": 0, "message_stats.publish": 12, "message_stats.confirm": 12, "message_stats.deliver_get": 3, "message_stats.ack": 2,
+		"messages_unconfirmed":      0,
+		"message_stats.publish":     12,
+		"message_stats.confirm":     12,
+		"message_stats.deliver_get": 3,
+		"message_stats.ack":         2,
 	})
-	if conn := harness.Get[[]object](t, u, "/api/connections")[0]; number(conn, "recv_oct") < 10_000 || number(conn, "send_oct") < 2000 {
-		t.Errorf("connection: got recv_oct %v and send_oct %v, want at least 10,000 and 2,000", conn["recv_oct"], conn["send_oct"])
+	if conn := harness.Get[[]object](t, u, "/api/connections")[0]; number(conn, "recv_oct") < 10_000 ||
+		number(conn, "send_oct") < 2000 {
+		t.Errorf("connection: got recv_oct %v and send_oct %v, want at least 10,000 and 2,000",
+			conn["recv_oct"], conn["send_oct"])
 	}
 	if consumer := harness.Get[[]object](t, u, "/api/consumers")[0]; number(consumer, "consumer_timeout") != 600_000 {
 		t.Errorf("consumer_timeout: got %v, want 600000", consumer["consumer_timeout"])
 	}
-	if node := harness.Get[[]object](t, u, "/api/nodes")[0]; number(node, "fd_used") < 5 || number(node, "fd_total") < number(node, "fd_used") {
+	if node := harness.Get[[]object](t, u, "/api/nodes")[0]; number(node, "fd_used") < 5 ||
+		number(node, "fd_total") < number(node, "fd_used") {
 		t.Errorf("node: got fd_used %v of fd_total %v, want plausible counts", node["fd_used"], node["fd_total"])
 	}
 	wantLines(t, scrape(t, nodes),
@@ -186,7 +207,8 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 	harness.Must(t, client.CommitRecords(ctx, records[1]))
 
 	rows := harness.Get[[]object](t, u, "/api/groups?name=billing")
-	if len(rows) != 1 || number(rows[0], "messages_ready") != 3 || number(rows[0], "lag") != 3 || number(rows[0], "members") != 1 {
+	if len(rows) != 1 || number(rows[0], "messages_ready") != 3 ||
+		number(rows[0], "lag") != 3 || number(rows[0], "members") != 1 {
 		t.Errorf("group list: got %v, want one group with 1 member and a lag of 3", rows)
 	}
 	wantLines(t, scrape(t, nodes), `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 3`)
@@ -269,7 +291,8 @@ func TestMonitoringEndpointsCheckAccess(t *testing.T) {
 	if strings.Contains(page, `vhost="/"`) {
 		t.Errorf("a management user sees another virtual host:\n%s", page)
 	}
-	wantLines(t, users["monitoring"].Must(t, "GET", "/metrics/per-object", ""), own, `rabbitmq_queue_messages{queue="`+name+`",vhost="/"} 0`)
+	wantLines(t, users["monitoring"].Must(t, "GET", "/metrics/per-object", ""), own,
+		`rabbitmq_queue_messages{queue="`+name+`",vhost="/"} 0`)
 }
 
 func TestConnectionTLSDetails(t *testing.T) {
@@ -280,7 +303,8 @@ func TestConnectionTLSDetails(t *testing.T) {
 	harness.Must(t, err)
 	defer conn.Close()
 	got := harness.Get[[]object](t, b.API(), "/api/connections")[0]
-	if subject, _ := got["peer_cert_subject"].(string); got["ssl_protocol"] != "tlsv1.3" || got["ssl_cipher"] == nil || !strings.Contains(subject, "CN=device-7") || number(got, "recv_oct") <= 0 {
+	if subject, _ := got["peer_cert_subject"].(string); got["ssl_protocol"] != "tlsv1.3" ||
+		got["ssl_cipher"] == nil || !strings.Contains(subject, "CN=device-7") || number(got, "recv_oct") <= 0 {
 		t.Errorf("got %v, want TLS 1.3, a cipher, the subject CN=device-7 and byte counts", got)
 	}
 }

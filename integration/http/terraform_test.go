@@ -26,7 +26,8 @@ type terraformResource struct {
 
 var errGone = errors.New("the object is not listed")
 
-// TestTerraformProviderFindsWhatItDeclared applies, refreshes and destroys each kind of resource with the provider's client library.
+// TestTerraformProviderFindsWhatItDeclared applies, refreshes and destroys each kind of resource with the provider's
+// client library.
 func TestTerraformProviderFindsWhatItDeclared(t *testing.T) {
 	t.Parallel()
 	c, err := rabbithole.NewClient("http://"+shared.HTTP, "guest", "guest")
@@ -43,7 +44,11 @@ func TestTerraformProviderFindsWhatItDeclared(t *testing.T) {
 		exchangeResource(c, vhost, "events", "topic", object{"alternate-exchange": "amq.fanout"}),
 		exchangeResource(c, vhost, "matched", "headers", object{}),
 		queueResource(c, vhost, "plain", object{}),
-		queueResource(c, vhost, "orders", object{"x-queue-type": "quorum", "x-message-ttl": 60000, "x-dead-letter-exchange": "events"}),
+		queueResource(c, vhost, "orders", object{
+			"x-queue-type":           "quorum",
+			"x-message-ttl":          60000,
+			"x-dead-letter-exchange": "events",
+		}),
 		bindingResource(c, vhost, "events", "queue", "orders", "orders.#", object{}),
 		bindingResource(c, vhost, "events", "queue", "plain", "eu/a b~%", object{}),
 		bindingResource(c, vhost, "events", "exchange", "matched", "", object{}),
@@ -168,7 +173,11 @@ func topicPermissionsResource(c *rabbithole.Client, vhost, user string) terrafor
 	return terraformResource{
 		name: "topic permissions",
 		create: func() (*http.Response, error) {
-			return c.UpdateTopicPermissionsIn(vhost, user, rabbithole.TopicPermissions{Exchange: "amq.topic", Write: "^a", Read: ".*"})
+			return c.UpdateTopicPermissionsIn(vhost, user, rabbithole.TopicPermissions{
+				Exchange: "amq.topic",
+				Write:    "^a",
+				Read:     ".*",
+			})
 		},
 		read:   func() (any, error) { return c.GetTopicPermissionsIn(vhost, user) },
 		want:   []rabbithole.TopicPermissionInfo{{User: user, Vhost: vhost, Exchange: "amq.topic", Write: "^a", Read: ".*"}},
@@ -210,7 +219,13 @@ func queueResource(c *rabbithole.Client, vhost, name string, arguments object) t
 
 // The provider identifies a binding by the properties key in the Location header of its creation.
 func bindingResource(c *rabbithole.Client, vhost, source, kind, destination, key string, arguments object) terraformResource {
-	binding := rabbithole.BindingInfo{Source: source, Destination: destination, DestinationType: kind, RoutingKey: key, Arguments: arguments}
+	binding := rabbithole.BindingInfo{
+		Source:          source,
+		Destination:     destination,
+		DestinationType: kind,
+		RoutingKey:      key,
+		Arguments:       arguments,
+	}
 	list := c.ListQueueBindingsBetween
 	if kind == "exchange" {
 		list = c.ListExchangeBindingsBetween
@@ -243,7 +258,11 @@ func bindingResource(c *rabbithole.Client, vhost, source, kind, destination, key
 
 func policyResource(c *rabbithole.Client, vhost string) terraformResource {
 	policy := rabbithole.Policy{
-		Vhost: vhost, Name: "bounded", Pattern: "^orders$", ApplyTo: "queues", Priority: 2,
+		Vhost:      vhost,
+		Name:       "bounded",
+		Pattern:    "^orders$",
+		ApplyTo:    "queues",
+		Priority:   2,
 		Definition: rabbithole.PolicyDefinition{"max-length": 1000, "overflow": "reject-publish"},
 	}
 	return terraformResource{
@@ -257,7 +276,11 @@ func policyResource(c *rabbithole.Client, vhost string) terraformResource {
 
 func operatorPolicyResource(c *rabbithole.Client, vhost string) terraformResource {
 	policy := rabbithole.OperatorPolicy{
-		Vhost: vhost, Name: "short", Pattern: ".*", ApplyTo: "queues", Priority: 1,
+		Vhost:      vhost,
+		Name:       "short",
+		Pattern:    ".*",
+		ApplyTo:    "queues",
+		Priority:   1,
 		Definition: rabbithole.PolicyDefinition{"message-ttl": 3600000},
 	}
 	return terraformResource{
@@ -285,7 +308,9 @@ func shovelResource(c *rabbithole.Client, vhost string) terraformResource {
 		name:   "shovel",
 		create: func() (*http.Response, error) { return c.DeclareShovel(vhost, "out", definition) },
 		read: func() (any, error) {
-			return fields(c.GetShovel(vhost, "out"))(func(s *rabbithole.ShovelInfo) any { return []any{s.Name, s.Vhost, s.Definition} })
+			return fields(c.GetShovel(vhost, "out"))(func(s *rabbithole.ShovelInfo) any {
+				return []any{s.Name, s.Vhost, s.Definition}
+			})
 		},
 		want:   []any{"out", vhost, definition},
 		delete: func() (*http.Response, error) { return c.DeleteShovel(vhost, "out") },

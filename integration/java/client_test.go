@@ -64,7 +64,8 @@ func TestKafkaTools(t *testing.T) {
 	run("kafka-topics.sh --list", "clicks orders")
 	run("kafka-configs.sh --alter --topic orders --add-config retention.ms=3600000", "Completed updating")
 	run("kafka-configs.sh --describe --topic orders", "retention.ms=3600000")
-	run("kafka-configs.sh --alter --group audit --add-config share.auto.offset.reset=earliest,share.order.by=none", "Completed updating")
+	run("kafka-configs.sh --alter --group audit --add-config share.auto.offset.reset=earliest,share.order.by=none",
+		"Completed updating")
 	run("kafka-configs.sh --describe --group audit", "share.auto.offset.reset=earliest")
 
 	producer := b.DialKafka(t, kgo.DefaultProduceTopic("orders"), kgo.TransactionalID("shop"))
@@ -85,11 +86,17 @@ func TestKafkaTools(t *testing.T) {
 	run("kafka-share-groups.sh --delete --group audit", "successful")
 	run("kafka-consumer-groups.sh --delete --group billing", "successful")
 
-	run("kafka-configs.sh --alter --user billing --add-config SCRAM-SHA-512=[iterations=8192,password=secret]", "Completed updating")
+	run("kafka-configs.sh --alter --user billing --add-config SCRAM-SHA-512=[iterations=8192,password=secret]",
+		"Completed updating")
 	run("kafka-configs.sh --describe --user billing", "SCRAM-SHA-512=iterations=8192")
-	run("kafka-acls.sh --add --allow-principal User:billing --consumer --topic ord --group billing --resource-pattern-type prefixed", "Adding ACLs")
-	run("kafka-acls.sh --list --topic orders --resource-pattern-type match", `name=ord, patternType=PREFIXED.*User:billing, host=\*, operation=READ`)
-	billing := b.DialKafka(t, kgo.SASL(scram.Auth{User: "billing", Pass: "secret"}.AsSha512Mechanism()), kgo.ConsumeTopics("orders"))
+	run(
+		"kafka-acls.sh --add --allow-principal User:billing --consumer --topic ord --group billing --resource-pattern-type prefixed",
+		"Adding ACLs",
+	)
+	run("kafka-acls.sh --list --topic orders --resource-pattern-type match",
+		`name=ord, patternType=PREFIXED.*User:billing, host=\*, operation=READ`)
+	billing := b.DialKafka(t, kgo.SASL(scram.Auth{User: "billing", Pass: "secret"}.AsSha512Mechanism()),
+		kgo.ConsumeTopics("orders"))
 	_, err := harness.Records(t.Context(), billing, 2)
 	harness.Must(t, err)
 	run("kafka-acls.sh --remove --force --topic ord --resource-pattern-type prefixed", "")

@@ -55,7 +55,10 @@ type counters struct {
 }
 
 func (c cluster) readCounters(t *testing.T, topic string) *counters {
-	return &counters{client: c.dial(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())), last: map[string]int{}}
+	return &counters{
+		client: c.dial(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())),
+		last:   map[string]int{},
+	}
 }
 
 // await reads until there are total records, which the process writes.
@@ -69,7 +72,8 @@ func (c *counters) await(t *testing.T, p *harness.Process, total int) {
 			c.last[key]++
 			c.total++
 			if string(r.Value) != strconv.Itoa(c.last[key]) {
-				t.Fatalf("key %q at offset %d of partition %d has the value %s, want %d", key, r.Offset, r.Partition, r.Value, c.last[key])
+				t.Fatalf("key %q at offset %d of partition %d has the value %s, want %d",
+					key, r.Offset, r.Partition, r.Value, c.last[key])
 			}
 		}
 		return c.total >= total
@@ -161,8 +165,15 @@ func TestConnectContinuesAfterLeaderKill(t *testing.T) {
 	worker := start(t, "kafka", "org.apache.kafka.connect.cli.ConnectDistributed", config)
 	waitWhileRunning(t, worker, "the worker is healthy", harness.Healthy(address, "/health"))
 	api := harness.API{URL: "http://" + address, Timeout: patience}.With("Content-Type", "application/json")
-	api.Must(t, http.MethodPut, "/connectors/source/config", map[string]string{"connector.class": "NumberSource", "exactly.once.support": "required"})
-	api.Must(t, http.MethodPut, "/connectors/sink/config", map[string]string{"connector.class": "LineSink", "topics": "numbers", "file": lines})
+	api.Must(t, http.MethodPut, "/connectors/source/config", map[string]string{
+		"connector.class":      "NumberSource",
+		"exactly.once.support": "required",
+	})
+	api.Must(t, http.MethodPut, "/connectors/sink/config", map[string]string{
+		"connector.class": "LineSink",
+		"topics":          "numbers",
+		"file":            lines,
+	})
 
 	numbers.await(t, worker, 500)
 	c.killLeader(t)

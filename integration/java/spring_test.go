@@ -15,7 +15,8 @@ var fencedBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
 func TestSpringBootGuide(t *testing.T) {
 	needJava(t)
 	b := harness.Start(t)
-	source := squeeze(read(t, "spring/src/main/java/example/Sensors.java") + read(t, "spring/src/main/resources/application.properties") + read(t, "spring/pom.xml"))
+	source := squeeze(read(t, "spring/src/main/java/example/Sensors.java") + read(t,
+		"spring/src/main/resources/application.properties") + read(t, "spring/pom.xml"))
 	var output []string
 	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "../../docs/guides/spring-boot.md"), -1) {
 		switch language, body := block[1], block[2]; language {

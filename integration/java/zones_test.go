@@ -11,7 +11,8 @@ import (
 func TestConsumerReadsInItsZone(t *testing.T) {
 	needJava(t)
 	zones.Check(t, func(bootstrap string) func() string {
-		return zones.StartProcess(t, "", harness.Java(t, "kafka", harness.SmallJVM, "ZoneConsumer", bootstrap, harness.ClusterUser, harness.ClusterPassword,
-			zones.Topic, strconv.Itoa(zones.Partitions), zones.Zone))
+		return zones.StartProcess(t, "",
+			harness.Java(t, "kafka", harness.SmallJVM, "ZoneConsumer", bootstrap, harness.ClusterUser, harness.ClusterPassword,
+				zones.Topic, strconv.Itoa(zones.Partitions), zones.Zone))
 	})
 }

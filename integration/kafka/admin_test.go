@@ -56,8 +56,11 @@ func TestCreatePartitionsReachesExistingConsumers(t *testing.T) {
 	fromAMQP, err := ch.Consume("$share/active/"+topic, "", true, false, false, false, nil)
 	must(t, err)
 	fromMQTT := make(chan []byte, 100)
-	harness.WaitToken(t, b.DialMQTT(t, "m").Subscribe("$share/m/"+topic, 1, func(_ mqtt.Client, m mqtt.Message) { fromMQTT <- m.Payload() }))
-	member := b.DialKafka(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(100*time.Millisecond), kgo.HeartbeatInterval(100*time.Millisecond))
+	harness.WaitToken(t, b.DialMQTT(t, "m").Subscribe("$share/m/"+topic, 1, func(_ mqtt.Client, m mqtt.Message) {
+		fromMQTT <- m.Payload()
+	}))
+	member := b.DialKafka(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic),
+		kgo.MetadataMaxAge(100*time.Millisecond), kgo.HeartbeatInterval(100*time.Millisecond))
 	produceToEach(ctx, t, b.Addresses, topic, 1)
 	consume(ctx, t, member, 1)
 	must(t, member.CommitUncommittedOffsets(ctx))
@@ -73,7 +76,10 @@ func TestCreatePartitionsReachesExistingConsumers(t *testing.T) {
 
 	must(t, ch.Confirm(false))
 	for i := range 20 {
-		harness.PublishConfirmed(t, ch, "", topic, amqp.Publishing{Body: []byte("x"), Headers: amqp.Table{"x-kafka-key": fmt.Sprint(i)}})
+		harness.PublishConfirmed(t, ch, "", topic, amqp.Publishing{
+			Body:    []byte("x"),
+			Headers: amqp.Table{"x-kafka-key": fmt.Sprint(i)},
+		})
 	}
 	b.Kill()
 	b.Run()
@@ -104,7 +110,11 @@ func TestCreatePartitionsOnQueues(t *testing.T) {
 
 	_, err = adm.CreateTopic(ctx, 1, 1, nil, topic)
 	must(t, err)
-	_, err = ch.QueueDeclare(topic, true, false, false, false, amqp.Table{"x-max-length": 2, "x-overflow": "reject-publish", "x-message-ttl": 600_000})
+	_, err = ch.QueueDeclare(topic, true, false, false, false, amqp.Table{
+		"x-max-length":  2,
+		"x-overflow":    "reject-publish",
+		"x-message-ttl": 600_000,
+	})
 	must(t, err)
 	grown, err = adm.UpdatePartitions(ctx, 2, topic)
 	must(t, errors.Join(err, grown.Error()))
@@ -131,7 +141,12 @@ func TestCreatePartitionsOnPriorityQueue(t *testing.T) {
 	must(t, err)
 	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	send := func(partition int32, priority string) {
-		produce(ctx, t, producer, &kgo.Record{Topic: topic, Partition: partition, Value: []byte(priority), Headers: []kgo.RecordHeader{{Key: "priority", Value: []byte(priority)}}})
+		produce(ctx, t, producer, &kgo.Record{
+			Topic:     topic,
+			Partition: partition,
+			Value:     []byte(priority),
+			Headers:   []kgo.RecordHeader{{Key: "priority", Value: []byte(priority)}},
+		})
 	}
 	send(0, "2")
 	grown, err := adm.UpdatePartitions(ctx, 2, topic)
@@ -172,9 +187,16 @@ func TestFetchStaysWithinMaxBytes(t *testing.T) {
 		{1 << 20, 1000, []int{len(large), 0, len(small)}},
 		{int32(2 * len(large)), 1 << 20, []int{len(large), len(large), 0}},
 	} {
-		req := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MinBytes: 1, MaxBytes: test.total, Topics: []kmsg.FetchRequestTopic{{Topic: topic}}}
+		req := &kmsg.FetchRequest{
+			Version:   4,
+			ReplicaID: -1,
+			MinBytes:  1,
+			MaxBytes:  test.total,
+			Topics:    []kmsg.FetchRequestTopic{{Topic: topic}},
+		}
 		for p := range int32(3) {
-			req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.FetchRequestTopicPartition{Partition: p, PartitionMaxBytes: test.each})
+			req.Topics[0].Partitions = append(req.Topics[0].Partitions,
+				kmsg.FetchRequestTopicPartition{Partition: p, PartitionMaxBytes: test.each})
 		}
 		var got []int
 		for _, p := range c.request(req).(*kmsg.FetchResponse).Topics[0].Partitions {

@@ -50,13 +50,15 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 	for _, limit := range []int32{1, 500} {
 		f.group = harness.Name("share")
 		f.want("IncrementalAlterConfigs", f.configure("share.auto.offset.reset", "earliest"), nil)
-		cl, got := b.DialKafka(t, kgo.ShareGroup(f.group), kgo.ConsumeTopics(f.topic), kgo.ShareMaxRecords(limit)), map[string]int64{}
+		cl, got := b.DialKafka(t, kgo.ShareGroup(f.group), kgo.ConsumeTopics(f.topic),
+			kgo.ShareMaxRecords(limit)), map[string]int64{}
 		for len(got) < len(want) {
 			fetches := cl.PollFetches(f.ctx)
 			must(t, fetches.Err())
 			for r := range fetches.RecordsAll() {
 				if _, again := got[string(r.Key)]; again || (r.Value == nil) != (string(r.Key) == "deleted") {
-					t.Fatalf("key %s: got value %q, seen before: %v; want one delivery, and a null value only for the tombstone", r.Key, r.Value, again)
+					t.Fatalf("key %s: got value %q, seen before: %v; want one delivery, and a null value only for the tombstone",
+						r.Key, r.Value, again)
 				}
 				got[string(r.Key)] = r.Offset
 				r.Ack(kgo.AckAccept)

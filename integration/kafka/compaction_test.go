@@ -45,7 +45,8 @@ func keyedRecords(topic, list string) (records []*kgo.Record) {
 // readTo calls fn for the records of partition 0 from the start to offset last, which must
 // hold a record.
 func readTo(ctx context.Context, at harness.Addresses, topic string, last int64, fn func(*kgo.Record)) error {
-	cl, err := at.OpenKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}), kgo.FetchMaxWait(100*time.Millisecond))
+	cl, err := at.OpenKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}),
+		kgo.FetchMaxWait(100*time.Millisecond))
 	if err != nil {
 		return err
 	}
@@ -77,7 +78,8 @@ func awaitContents(ctx context.Context, t *testing.T, at harness.Addresses, topi
 	wait.Equal(wait.Within(t, longTimeout), "the topic holds "+want, want, func() string {
 		got = nil
 		must(t, readTo(ctx, at, topic, last, func(r *kgo.Record) {
-			got = append(got, strings.TrimSuffix(fmt.Sprintf("%d:%s=%s", r.Offset, r.Key, strings.TrimRight(string(r.Value), " ")), "="))
+			got = append(got, strings.TrimSuffix(fmt.Sprintf("%d:%s=%s",
+				r.Offset, r.Key, strings.TrimRight(string(r.Value), " ")), "="))
 		}))
 		return strings.Join(got, " ")
 	})
@@ -89,17 +91,25 @@ func TestCompactionOfEveryCodec(t *testing.T) {
 	ctx, adm := limited(t), admin(t, shared)
 	topic := compactedTopic(ctx, t, adm)
 	var want []string
-	for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+	for i, codec := range []kgo.CompressionCodec{
+		kgo.NoCompression(),
+		kgo.GzipCompression(),
+		kgo.SnappyCompression(),
+		kgo.Lz4Compression(),
+		kgo.ZstdCompression(),
+	} {
 		records := keyedRecords(topic, fmt.Sprintf("a%[1]d=old b%[1]d=old a%[1]d=new b%[1]d", i))
 		for _, r := range records[:3] {
 			r.Value = append(r.Value, strings.Repeat(" ", 500)...) // compressible
 		}
-		produce(ctx, t, shared.DialKafka(t, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(50*time.Millisecond)), records...)
+		produce(ctx, t, shared.DialKafka(t, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(50*time.Millisecond)),
+			records...)
 		want = append(want, fmt.Sprintf("%d:a%d=new %d:b%[2]d", 4*i+2, i, 4*i+3))
 	}
 	awaitContents(ctx, t, shared, topic, 19, strings.Join(want, " "))
 	harness.NeedPython(t, "confluent_kafka")
-	wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent_compacted.py"), shared.Kafka, topic, "2,3,6,7,10,11,14,15,18,19", "20"))
+	wantOK(t, harness.Client(t, longTimeout, harness.Python,
+		script(t, "confluent_compacted.py"), shared.Kafka, topic, "2,3,6,7,10,11,14,15,18,19", "20"))
 }
 
 // Tombstones expire, except that the last record stays until another follows: kafka-go starts
@@ -116,7 +126,8 @@ func TestTombstonesExpireExceptLastRecord(t *testing.T) {
 	awaitContents(ctx, t, shared, topic, 3, "3:b")
 	t.Run("librdkafka", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
-		wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent_compacted.py"), shared.Kafka, topic, "3", "4"))
+		wantOK(t, harness.Client(t, longTimeout, harness.Python,
+			script(t, "confluent_compacted.py"), shared.Kafka, topic, "3", "4"))
 	})
 	produce(ctx, t, cl, keyedRecords(topic, "c=1")...)
 	awaitContents(ctx, t, shared, topic, 4, "4:c=1")
@@ -129,7 +140,8 @@ func TestFutureTimestampDoesNotStopCompaction(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	ctx, cl := limited(t), shared.DialKafka(t)
-	topic := compactedTopic(ctx, t, kadm.NewClient(cl), "min.compaction.lag.ms", "1", "message.timestamp.after.max.ms", "9000000000000")
+	topic := compactedTopic(ctx, t, kadm.NewClient(cl), "min.compaction.lag.ms", "1",
+		"message.timestamp.after.max.ms", "9000000000000")
 	records := keyedRecords(topic, "a=1 a=2")
 	records[0].Timestamp = time.Now().AddDate(50, 0, 0)
 	produce(ctx, t, cl, records...)
@@ -140,7 +152,8 @@ func TestMinCompactionLag(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	ctx, cl := limited(t), shared.DialKafka(t)
-	topic := configuredTopic(ctx, t, kadm.NewClient(cl), "cleanup.policy", "compact", "segment.ms", "1", "min.cleanable.dirty.ratio", "0.01", "min.compaction.lag.ms", "3600000")
+	topic := configuredTopic(ctx, t, kadm.NewClient(cl), "cleanup.policy", "compact",
+		"segment.ms", "1", "min.cleanable.dirty.ratio", "0.01", "min.compaction.lag.ms", "3600000")
 	records := keyedRecords(topic, "a=1 a=2 a=3 a=4")
 	records[0].Timestamp, records[1].Timestamp = time.Now().Add(-2*time.Hour), time.Now().Add(-2*time.Hour)
 	produce(ctx, t, cl, records...)
@@ -157,7 +170,9 @@ func TestCompactAndDelete(t *testing.T) {
 	produce(ctx, t, cl, keyedRecords(topic, "a=1 a=2")...)
 	awaitContents(ctx, t, shared, topic, 1, "1:a=2")
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("cleanup.policy", "compact,delete")}, topic)))
-	wait.Equal(wait.Within(t, longTimeout), "retention deletes the records", 2, func() int64 { return startOffset(ctx, t, adm, topic) })
+	wait.Equal(wait.Within(t, longTimeout), "retention deletes the records", 2, func() int64 {
+		return startOffset(ctx, t, adm, topic)
+	})
 }
 
 // Compaction stops at a queue's first unacknowledged record, and a group that starts later
@@ -296,7 +311,8 @@ func TestCompactionInCluster(t *testing.T) {
 	follower := c.Nodes[leader.ID%3]
 	cl := follower.DialKafka(t)
 	topic := configuredTopic(ctx, t, kadm.NewClient(cl), "segment.ms", "1")
-	resp, err := incrementalAlter(topic, "cleanup.policy", "compact", "max.compaction.lag.ms", "1").RequestWith(ctx, cl.SeedBrokers()[0])
+	resp, err := incrementalAlter(topic, "cleanup.policy", "compact",
+		"max.compaction.lag.ms", "1").RequestWith(ctx, cl.SeedBrokers()[0])
 	must(t, err)
 	must(t, kerr.ErrorForCode(resp.Resources[0].ErrorCode))
 
@@ -346,7 +362,8 @@ func BenchmarkCompaction(b *testing.B) {
 
 func benchmarkCompaction(b *testing.B, keys int) {
 	node, ctx := harness.Start(b), b.Context()
-	_, err := kadm.NewClient(node.DialKafka(b)).CreateTopic(ctx, 1, 1, configMap("cleanup.policy", "compact", "segment.ms", "10000"), "changelog")
+	_, err := kadm.NewClient(node.DialKafka(b)).CreateTopic(ctx, 1, 1,
+		configMap("cleanup.policy", "compact", "segment.ms", "10000"), "changelog")
 	must(b, err)
 	var peak int64
 	crash := func() {

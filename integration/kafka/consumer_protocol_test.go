@@ -36,8 +36,13 @@ type watchedGroup struct {
 func newWatchedGroup(t *testing.T) *watchedGroup {
 	client := shared.DialKafka(t)
 	g := &watchedGroup{
-		t: t, ctx: limited(t), client: client, adm: kadm.NewClient(client), name: harness.Name("kip848"),
-		owners: map[string]*kgo.Client{}, seen: map[string]int{},
+		t:      t,
+		ctx:    limited(t),
+		client: client,
+		adm:    kadm.NewClient(client),
+		name:   harness.Name("kip848"),
+		owners: map[string]*kgo.Client{},
+		seen:   map[string]int{},
 	}
 	_, err := g.adm.CreateTopic(g.ctx, 6, 1, nil, g.name)
 	must(t, err)
@@ -46,10 +51,13 @@ func newWatchedGroup(t *testing.T) *watchedGroup {
 }
 
 func (g *watchedGroup) configure(name, value string) {
-	resp := dialRaw(g.t, shared.Kafka).request(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: g.name,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
-	}}})
+	resp := dialRaw(g.t, shared.Kafka).request(&kmsg.IncrementalAlterConfigsRequest{
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+			ResourceName: g.name,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
+		}},
+	})
 	must(g.t, kerr.ErrorForCode(resp.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode))
 }
 
@@ -75,9 +83,13 @@ func (g *watchedGroup) join(opts ...kgo.Opt) (leave func()) {
 	}
 	cl := shared.DialKafka(g.t, append([]kgo.Opt{
 		kgo.ConsumerGroup(g.name), kgo.ConsumeTopics(g.name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.HeartbeatInterval(100 * time.Millisecond), kgo.MetadataMinAge(100 * time.Millisecond), kgo.FetchMaxWait(100 * time.Millisecond),
-		kgo.BlockRebalanceOnPoll(), kgo.DisableAutoCommit(), kgo.OnPartitionsAssigned(track(true)), kgo.OnPartitionsRevoked(track(false)),
-		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { g.t.Errorf("a member lost %v", lost) }),
+		kgo.HeartbeatInterval(100 * time.Millisecond),
+		kgo.MetadataMinAge(100 * time.Millisecond), kgo.FetchMaxWait(100 * time.Millisecond),
+		kgo.BlockRebalanceOnPoll(), kgo.DisableAutoCommit(),
+		kgo.OnPartitionsAssigned(track(true)), kgo.OnPartitionsRevoked(track(false)),
+		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
+			g.t.Errorf("a member lost %v", lost)
+		}),
 	}, opts...)...)
 	polling, stop := context.WithCancel(g.ctx)
 	var done sync.WaitGroup
@@ -128,7 +140,10 @@ func (g *watchedGroup) waitListed(kind, state string) {
 	g.t.Helper()
 	what := fmt.Sprintf("brokers that list the group as %s and %s", kind, state)
 	wait.Equal(wait.Within(g.t, longTimeout), what, 1, func() (brokers int) {
-		for _, shard := range g.client.RequestSharded(g.ctx, &kmsg.ListGroupsRequest{TypesFilter: []string{kind}, StatesFilter: []string{state}}) {
+		for _, shard := range g.client.RequestSharded(g.ctx, &kmsg.ListGroupsRequest{
+			TypesFilter:  []string{kind},
+			StatesFilter: []string{state},
+		}) {
 			must(g.t, shard.Err)
 			listed := shard.Resp.(*kmsg.ListGroupsResponse).Groups
 			if slices.ContainsFunc(listed, func(l kmsg.ListGroupsResponseGroup) bool { return l.Group == g.name }) {
@@ -154,7 +169,8 @@ func (g *watchedGroup) flow() {
 	producer := shared.DialKafka(g.t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	var results kgo.ProduceResults
 	for p := range int32(6) {
-		results = append(results, producer.ProduceSync(g.ctx, &kgo.Record{Topic: g.name, Partition: p, Value: []byte(harness.Name("record"))})...)
+		results = append(results,
+			producer.ProduceSync(g.ctx, &kgo.Record{Topic: g.name, Partition: p, Value: []byte(harness.Name("record"))})...)
 	}
 	must(g.t, results.FirstErr())
 	wait.For(wait.Within(g.t, longTimeout), "all records are committed", func() bool {
@@ -192,7 +208,8 @@ func TestConsumerProtocolSharesPartitions(t *testing.T) {
 			g.flow()
 			g.waitListed("consumer", "Stable")
 			if d := g.describe(); d.AssignorName != assignor || len(d.Members) != 2 {
-				t.Errorf("ConsumerGroupDescribe: got assignor %q and %d members, want %q and 2", d.AssignorName, len(d.Members), assignor)
+				t.Errorf("ConsumerGroupDescribe: got assignor %q and %d members, want %q and 2",
+					d.AssignorName, len(d.Members), assignor)
 			}
 			g.checkHTTP(2, 3)
 
@@ -310,11 +327,16 @@ func TestAdminToolsFindTheirResources(t *testing.T) {
 		}
 	}
 	for version := range int16(3) {
-		resp := conn.request(&kmsg.DescribeQuorumRequest{Version: version, Topics: []kmsg.DescribeQuorumRequestTopic{{
-			Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}},
-		}}}).(*kmsg.DescribeQuorumResponse)
+		resp := conn.request(&kmsg.DescribeQuorumRequest{
+			Version: version,
+			Topics: []kmsg.DescribeQuorumRequestTopic{{
+				Topic:      "__cluster_metadata",
+				Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}},
+			}},
+		}).(*kmsg.DescribeQuorumResponse)
 		p := resp.Topics[0].Partitions[0]
-		if p.ErrorCode != 0 || p.HighWatermark <= 0 || len(p.CurrentVoters) != harness.NodeCount() || p.CurrentVoters[0].ReplicaID != p.LeaderID {
+		if p.ErrorCode != 0 || p.HighWatermark <= 0 || len(p.CurrentVoters) != harness.NodeCount() ||
+			p.CurrentVoters[0].ReplicaID != p.LeaderID {
 			t.Errorf("DescribeQuorum v%d: got %+v, want %d voters, of which the first leads", version, p, harness.NodeCount())
 		}
 	}

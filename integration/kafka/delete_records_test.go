@@ -44,7 +44,8 @@ func TestDeleteRecordsKeepsProtectedRecords(t *testing.T) {
 	t.Parallel()
 	ctx, cl := limited(t), shared.DialKafka(t)
 	adm := kadm.NewClient(cl)
-	if _, err := deleteBelow(ctx, adm, configuredTopic(ctx, t, adm, "cleanup.policy", "compact"), 0); !errors.Is(err, kerr.PolicyViolation) {
+	if _, err := deleteBelow(ctx, adm,
+		configuredTopic(ctx, t, adm, "cleanup.policy", "compact"), 0); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("delete from a compacted topic: got %v, want POLICY_VIOLATION", err)
 	}
 	queue := harness.Name("queue")

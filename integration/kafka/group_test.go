@@ -26,8 +26,10 @@ func TestGroupRebalance(t *testing.T) {
 	defer stop()
 	var members sync.WaitGroup
 	join := func() *kgo.Client {
-		cl := shared.DialKafka(t, kgo.ConsumerGroup("flow"), kgo.ConsumeTopics("flow"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-			kgo.HeartbeatInterval(50*time.Millisecond), kgo.SessionTimeout(6*time.Second), kgo.BlockRebalanceOnPoll(), kgo.DisableAutoCommit())
+		cl := shared.DialKafka(t, kgo.ConsumerGroup("flow"), kgo.ConsumeTopics("flow"),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+			kgo.HeartbeatInterval(50*time.Millisecond), kgo.SessionTimeout(6*time.Second),
+			kgo.BlockRebalanceOnPoll(), kgo.DisableAutoCommit())
 		members.Go(func() {
 			for running.Err() == nil && !closed(cl) {
 				fetches := cl.PollFetches(running)
@@ -44,7 +46,8 @@ func TestGroupRebalance(t *testing.T) {
 		wait.For(wait.Within(t, longTimeout), fmt.Sprintf("%d members share the partitions", want), func() bool {
 			gs, err := adm.DescribeGroups(ctx, "flow")
 			g := gs["flow"]
-			return err == nil && g.State == "Stable" && len(g.Members) == want && len(g.AssignedPartitions()["flow"]) == partitions
+			return err == nil && g.State == "Stable" && len(g.Members) == want &&
+				len(g.AssignedPartitions()["flow"]) == partitions
 		})
 	}
 	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))

@@ -59,8 +59,18 @@ func newComparison(t *testing.T, level int16, results *coverage) *comparison {
 	t.Cleanup(fake.Close)
 	c := &comparison{t: t, prefix: harness.Name("diff") + "-", level: level, results: results}
 	for i, address := range []string{shared.Kafka, fake.ListenAddrs()[0]} {
-		s := &side{rawConn: dialRaw(t, address), address: address, ids: map[string][16]byte{}, members: map[string]string{}, aliases: map[string]string{}}
-		meta := s.request(&kmsg.MetadataRequest{Version: 7, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new(harness.Name("probe"))}}}).(*kmsg.MetadataResponse)
+		s := &side{
+			rawConn: dialRaw(t, address),
+			address: address,
+			ids:     map[string][16]byte{},
+			members: map[string]string{},
+			aliases: map[string]string{},
+		}
+		meta := s.request(&kmsg.MetadataRequest{
+			Version:                7,
+			AllowAutoTopicCreation: true,
+			Topics:                 []kmsg.MetadataRequestTopic{{Topic: new(harness.Name("probe"))}},
+		}).(*kmsg.MetadataResponse)
 		s.node, s.epoch = meta.Brokers[0].NodeID, meta.Topics[0].Partitions[0].LeaderEpoch
 		s.aliases[*meta.ClusterID], s.aliases[fmt.Sprint(meta.Brokers[0].Port)] = "<cluster>", "<port>"
 		c.sides[i] = s
@@ -184,12 +194,16 @@ func (c *comparison) flatten(s *side, out map[string]string, path string, v refl
 // identity returns the key of a list element. ours is false for the topics and groups of
 // other tests on the shared broker.
 func (c *comparison) identity(s *side, element reflect.Value) (key string, ours bool) {
-	for _, field := range []string{"Topic", "Group", "GroupID", "TopicID", "Partition", "ApiKey", "ResourceName", "Name", "MemberID", "Key", "FirstOffset", "TransactionalID"} {
+	for _, field := range []string{
+		"Topic", "Group", "GroupID", "TopicID", "Partition", "ApiKey", "ResourceName",
+		"Name", "MemberID", "Key", "FirstOffset", "TransactionalID",
+	} {
 		v := reflect.Indirect(element.FieldByName(field))
 		if !v.IsValid() || v.IsZero() && !v.CanInt() {
 			continue
 		}
-		foreign := (field == "Topic" || field == "Group" || field == "TransactionalID") && !strings.HasPrefix(v.String(), c.prefix)
+		foreign := (field == "Topic" || field == "Group" || field == "TransactionalID") &&
+			!strings.HasPrefix(v.String(), c.prefix)
 		return strings.Trim(c.text(s, field, v), `"`), !foreign
 	}
 	return "", true

@@ -94,7 +94,11 @@ func (c *comparison) fetchSessions() {
 				p := kmsg.NewFetchRequestTopicPartition()
 				p.Partition, p.FetchOffset = index, offset
 				p.PartitionMaxBytes = 1 << 20
-				req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: t, TopicID: s.id(t), Partitions: []kmsg.FetchRequestTopicPartition{p}})
+				req.Topics = append(req.Topics, kmsg.FetchRequestTopic{
+					Topic:      t,
+					TopicID:    s.id(t),
+					Partitions: []kmsg.FetchRequestTopicPartition{p},
+				})
 			}
 			if forget != nil {
 				req.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{Topic: t, TopicID: s.id(t), Partitions: forget}}
@@ -121,13 +125,17 @@ func (c *comparison) fetchSessions() {
 // scramCredentials sets, describes and deletes the credential of a new user.
 func (c *comparison) scramCredentials() {
 	user := c.prefix + "user"
-	describe := constant(&kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: user}}})
+	describe := constant(&kmsg.DescribeUserSCRAMCredentialsRequest{
+		Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: user}},
+	})
 	c.check("set", constant(&kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
 		{Name: user, Mechanism: 1, Iterations: 8192, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)},
 	}}))
 	c.check("set", describe)
 	for _, step := range []string{"delete", "delete again"} {
-		c.check(step, constant(&kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: user, Mechanism: 1}}}))
+		c.check(step, constant(&kmsg.AlterUserSCRAMCredentialsRequest{
+			Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: user, Mechanism: 1}},
+		}))
 	}
 	c.check("deleted", describe)
 }
@@ -136,32 +144,50 @@ func (c *comparison) scramCredentials() {
 func (c *comparison) tools() {
 	t, missing := c.prefix+"t", c.prefix+"missing"
 	c.check("one", constant(&kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{{
-		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: t, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
-		Principal: "User:a", Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow,
+		ResourceType:        kmsg.ACLResourceTypeTopic,
+		ResourceName:        t,
+		ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+		Principal:           "User:a",
+		Host:                "*",
+		Operation:           kmsg.ACLOperationRead,
+		PermissionType:      kmsg.ACLPermissionTypeAllow,
 	}}}))
 	for step, topic := range map[string]string{"one": t, "none": missing} {
 		c.check(step, constant(&kmsg.DescribeACLsRequest{
-			ResourceType: kmsg.ACLResourceTypeAny, ResourceName: &topic, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+			ResourceType:        kmsg.ACLResourceTypeAny,
+			ResourceName:        &topic,
+			ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+			Operation:           kmsg.ACLOperationAny,
+			PermissionType:      kmsg.ACLPermissionTypeAny,
 		}))
 		c.check(step, constant(&kmsg.DeleteACLsRequest{Filters: []kmsg.DeleteACLsRequestFilter{{
-			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: &topic, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
-			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+			ResourceType:        kmsg.ACLResourceTypeTopic,
+			ResourceName:        &topic,
+			ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			Operation:           kmsg.ACLOperationAny,
+			PermissionType:      kmsg.ACLPermissionTypeAny,
 		}}}))
 	}
 	c.scramCredentials()
 	for step, topic := range map[string]string{"existing": t, "missing topic": missing} {
-		c.check(step, constant(&kmsg.ElectLeadersRequest{Topics: []kmsg.ElectLeadersRequestTopic{{Topic: topic, Partitions: []int32{0, 99}}}}))
+		c.check(step, constant(&kmsg.ElectLeadersRequest{
+			Topics: []kmsg.ElectLeadersRequestTopic{{Topic: topic, Partitions: []int32{0, 99}}},
+		}))
 		c.check(step, func(s *side) kmsg.Request {
-			return &kmsg.AlterPartitionAssignmentsRequest{AllowReplicationFactorChange: true, Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{
-				Topic: topic, Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{
-					{Partition: 0, Replicas: []int32{s.node}}, {Partition: 1}, {Partition: 99, Replicas: []int32{s.node}},
-				},
-			}}}
+			return &kmsg.AlterPartitionAssignmentsRequest{
+				AllowReplicationFactorChange: true,
+				Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{
+					Topic: topic,
+					Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{
+						{Partition: 0, Replicas: []int32{s.node}}, {Partition: 1}, {Partition: 99, Replicas: []int32{s.node}},
+					},
+				}},
+			}
 		})
 	}
 	c.check("all", constant(&kmsg.ListPartitionReassignmentsRequest{}))
-	c.check("client metrics", constant(&kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(kmsg.ConfigResourceTypeClientMetrics)}}))
+	c.check("client metrics",
+		constant(&kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(kmsg.ConfigResourceTypeClientMetrics)}}))
 	c.check("unknown type", constant(&kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{3}}))
 }
 
@@ -169,13 +195,22 @@ func (c *comparison) tools() {
 func (c *comparison) quotas() {
 	user := "ext:test:" + c.prefix
 	describe := func(*side) kmsg.Request {
-		return &kmsg.DescribeClientQuotasRequest{Components: []kmsg.DescribeClientQuotasRequestComponent{{EntityType: "user", Match: &user}}}
+		return &kmsg.DescribeClientQuotasRequest{
+			Components: []kmsg.DescribeClientQuotasRequestComponent{{EntityType: "user", Match: &user}},
+		}
 	}
 	for _, step := range []string{"validate", "set", "remove"} {
-		c.check(step, constant(&kmsg.AlterClientQuotasRequest{ValidateOnly: step == "validate", Entries: []kmsg.AlterClientQuotasRequestEntry{{
-			Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: &user}},
-			Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Value: 1 << 20, Remove: step == "remove"}},
-		}}}))
+		c.check(step, constant(&kmsg.AlterClientQuotasRequest{
+			ValidateOnly: step == "validate",
+			Entries: []kmsg.AlterClientQuotasRequestEntry{{
+				Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: &user}},
+				Ops: []kmsg.AlterClientQuotasRequestEntryOp{{
+					Key:    "producer_byte_rate",
+					Value:  1 << 20,
+					Remove: step == "remove",
+				}},
+			}},
+		}))
 		c.check(step, describe)
 	}
 }

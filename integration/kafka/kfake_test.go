@@ -19,55 +19,89 @@ import (
 // marks the cases in which kfake departs from the Apache Kafka broker.
 var knownDifferences = []difference{
 	differs(`.*ErrorMessage = .*`, "error messages are free text"),
-	differs(`ApiVersions/.*: (ApiKeys\[\d+\]( = <absent>|\.M..Version =)|\w+Features).*`, "the supported APIs and features are those of docs/reference/kafka.md"),
-	differs(`ApiVersions/versions: ApiKeys\[55\] = {}, kfake <absent>`, "kfake has no DescribeQuorum; TestAdminToolsFindTheirResources covers it"),
-	differs(`ApiVersions/invalid software name: (ErrorCode = 0|ApiKeys).*`, "the client's software name is not used, so it is not validated"),
+	differs(`ApiVersions/.*: (ApiKeys\[\d+\]( = <absent>|\.M..Version =)|\w+Features).*`,
+		"the supported APIs and features are those of docs/reference/kafka.md"),
+	differs(`ApiVersions/versions: ApiKeys\[55\] = {}, kfake <absent>`,
+		"kfake has no DescribeQuorum; TestAdminToolsFindTheirResources covers it"),
+	differs(`ApiVersions/invalid software name: (ErrorCode = 0|ApiKeys).*`,
+		"the client's software name is not used, so it is not validated"),
 	differs(`.*Brokers\[\].Rack = null, .*`, "a node without node.zone has no rack"),
-	differs(`(DescribeCluster|Metadata)/.*: (Cluster)?AuthorizedOperations = 5504, kfake 8184`, "an administrator can describe the cluster and change its ACLs, but not its settings"),
-	differs(`.*Groups\[\w+\].AuthorizedOperations = 3400, kfake 328`, "as in Kafka, the operations of a group include those on its configs"),
+	differs(`(DescribeCluster|Metadata)/.*: (Cluster)?AuthorizedOperations = 5504, kfake 8184`,
+		"an administrator can describe the cluster and change its ACLs, but not its settings"),
+	differs(`.*Groups\[\w+\].AuthorizedOperations = 3400, kfake 328`,
+		"as in Kafka, the operations of a group include those on its configs"),
 	differs(`DescribeLogDirs/.*: Dirs\[\]\.(Dir = "/.+"|(Total|Usable)Bytes = [1-9]\d*), .*`, "kfake has no disk"),
-	differs(`FindCoordinator/(group|transaction): NodeID = 0, kfake <node>`, "the field is not sent from v4, and kfake's node ID is its zero value"),
+	differs(`FindCoordinator/(group|transaction): NodeID = 0, kfake <node>`,
+		"the field is not sent from v4, and kfake's node ID is its zero value"),
 	differs(`Fetch/.*session.*: SessionID = [1-9]\d*, kfake [1-9]\d*`, "each broker chooses its session IDs"),
-	differs(`ShareGroupDescribe/(empty|altered): .*(Group|Assignment)Epoch = 0, .*`, "a share group's epoch is not kept without Kafka members"),
-	differs(`DescribeShareGroupOffsets/(deleted|missing group): .*LeaderEpoch = 0, kfake <epoch>`, "both return 0, which is also kfake's leader epoch"),
+	differs(`ShareGroupDescribe/(empty|altered): .*(Group|Assignment)Epoch = 0, .*`,
+		"a share group's epoch is not kept without Kafka members"),
+	differs(`DescribeShareGroupOffsets/(deleted|missing group): .*LeaderEpoch = 0, kfake <epoch>`,
+		"both return 0, which is also kfake's leader epoch"),
 
 	differs(`ElectLeaders/existing: .*ErrorCode = 84, kfake 0`, "as in Kafka, a preferred leader needs no election"),
-	differs(`ConsumerGroupDescribe/empty: .*(AssignmentEpoch = 4|AssignorName = "uniform"), .*`, "an empty group has an empty target assignment of its epoch and, as in Kafka, the default assignor"),
-	differs(`ConsumerGroupDescribe/missing: .*AuthorizedOperations = -2147483648, .*`, "as in Kafka, a missing group has no operations"),
+	differs(`ConsumerGroupDescribe/empty: .*(AssignmentEpoch = 4|AssignorName = "uniform"), .*`,
+		"an empty group has an empty target assignment of its epoch and, as in Kafka, the default assignor"),
+	differs(`ConsumerGroupDescribe/missing: .*AuthorizedOperations = -2147483648, .*`,
+		"as in Kafka, a missing group has no operations"),
 	differs(`ConsumerGroupDescribe/.*\.Topic = "t", kfake ""`, "as in Kafka, assignments have topic names"),
-	differs(`ConsumerGroupHeartbeat/(leave|future epoch|invalid regex|unknown \w+): HeartbeatIntervalMillis = 0, .*`, "as in Kafka, only a current consumer gets a heartbeat interval"),
-	differs(`ConsumerGroupHeartbeat/invalid regex: ErrorCode = 128, kfake 42`, "as in Kafka, an invalid regular expression has its own code"),
-	differs(`ConsumerGroupHeartbeat/revoked: Assignment.*, kfake (null|<absent>)`, "a response that raises the member epoch repeats the assignment"),
-	differs(`ListGroups/consumers .*ProtocolType = "consumer", kfake ""`, "as in Kafka, the consumer protocol has the protocol type consumer"),
+	differs(`ConsumerGroupHeartbeat/(leave|future epoch|invalid regex|unknown \w+): HeartbeatIntervalMillis = 0, .*`,
+		"as in Kafka, only a current consumer gets a heartbeat interval"),
+	differs(`ConsumerGroupHeartbeat/invalid regex: ErrorCode = 128, kfake 42`,
+		"as in Kafka, an invalid regular expression has its own code"),
+	differs(`ConsumerGroupHeartbeat/revoked: Assignment.*, kfake (null|<absent>)`,
+		"a response that raises the member epoch repeats the assignment"),
+	differs(`ListGroups/consumers .*ProtocolType = "consumer", kfake ""`,
+		"as in Kafka, the consumer protocol has the protocol type consumer"),
 	differs(`SASLHandshake/plain: SupportedMechanisms = \[PLAIN .*`, "as in Kafka, the mechanisms are listed on success too"),
-	differs(`CreateTopics/.*Configs\[.*\]( = {}, kfake <absent>|.Source = 1, kfake -1)`, "as in Kafka, the response has all configs with their source"),
-	differs(`DescribeConfigs/all: .*Configs\[[a-z0-9.]+\]( = {}, kfake <absent>|.Value = "1073741824", kfake "104857600")`, "as in Kafka, all configs are listed, and segment.bytes is 1 GiB"),
-	differs(`DescribeConfigs/(all|incremental|replaced): .*ConfigSynonyms\[.*\] = <absent>, .*`, "as in Kafka, synonyms are sent only on request"),
-	differs(`DescribeConfigs/synonyms: .*(\[log.retention.ms\] = {}|Source = DYNAMIC_TOPIC_CONFIG|Value = "-1"), .*`, "as in Kafka, synonyms are the topic's value and then the broker's"),
-	differs(`(Incremental)?AlterConfigs/(unknown key|invalid value): .*ErrorCode = 40, kfake 0`, "as in Kafka, configs are validated"),
-	differs(`DeleteRecords/below the start: .*(ErrorCode = 0|LowWatermark = 3), .*`, "as in Kafka, deleting deleted records succeeds"),
-	differs(`DeleteRecords/(beyond the end|missing \w+): .*LowWatermark = -1, kfake 0`, "as in Kafka, a failed deletion has no low watermark"),
-	differs(`ShareFetch/(no session|wrong epoch): AcquisitionLockTimeoutMillis = 0, .*`, "as in Kafka, a failed share fetch has no lock timeout"),
-	differs(`ShareGroupHeartbeat/(leave|unknown member|wrong epoch): HeartbeatIntervalMillis = 0, .*`, "as in Kafka, only a current member gets a heartbeat interval"),
+	differs(`CreateTopics/.*Configs\[.*\]( = {}, kfake <absent>|.Source = 1, kfake -1)`,
+		"as in Kafka, the response has all configs with their source"),
+	differs(`DescribeConfigs/all: .*Configs\[[a-z0-9.]+\]( = {}, kfake <absent>|.Value = "1073741824", kfake "104857600")`,
+		"as in Kafka, all configs are listed, and segment.bytes is 1 GiB"),
+	differs(`DescribeConfigs/(all|incremental|replaced): .*ConfigSynonyms\[.*\] = <absent>, .*`,
+		"as in Kafka, synonyms are sent only on request"),
+	differs(`DescribeConfigs/synonyms: .*(\[log.retention.ms\] = {}|Source = DYNAMIC_TOPIC_CONFIG|Value = "-1"), .*`,
+		"as in Kafka, synonyms are the topic's value and then the broker's"),
+	differs(`(Incremental)?AlterConfigs/(unknown key|invalid value): .*ErrorCode = 40, kfake 0`,
+		"as in Kafka, configs are validated"),
+	differs(`DeleteRecords/below the start: .*(ErrorCode = 0|LowWatermark = 3), .*`,
+		"as in Kafka, deleting deleted records succeeds"),
+	differs(`DeleteRecords/(beyond the end|missing \w+): .*LowWatermark = -1, kfake 0`,
+		"as in Kafka, a failed deletion has no low watermark"),
+	differs(`ShareFetch/(no session|wrong epoch): AcquisitionLockTimeoutMillis = 0, .*`,
+		"as in Kafka, a failed share fetch has no lock timeout"),
+	differs(`ShareGroupHeartbeat/(leave|unknown member|wrong epoch): HeartbeatIntervalMillis = 0, .*`,
+		"as in Kafka, only a current member gets a heartbeat interval"),
 	differs(`InitProducerID/long timeout: ProducerEpoch = -1, kfake 0`, "as in Kafka, a refused producer has no epoch"),
 	differs(`DescribeTransactions/ongoing: .*StartTimestamp = \d{13}, kfake \d{13}`, "the transactions begin at different times"),
-	differs(`DescribeProducers/ongoing: .*(CoordinatorEpoch = -1|LastTimestamp = 1700000000000), .*`, "as in Kafka, the coordinator epoch is that of the last marker, and the time that of the last batch"),
-	differs(`(AddPartitionsToTxn|AddOffsetsToTxn|EndTxn|TxnOffsetCommit)/fenced: .*ErrorCode = 47, kfake 90`, "as in Kafka, versions without PRODUCER_FENCED get INVALID_PRODUCER_EPOCH"),
-	differs(`EndTxn/fenced: ErrorCode = 90, kfake 48`, "as in Kafka, the request of a replaced producer is not taken for a retry"),
-	differs(`Fetch/read committed: .*AbortedTransactions = list, kfake null`, "as in Kafka, a committed read has a list of aborted transactions, which may be empty"),
+	differs(`DescribeProducers/ongoing: .*(CoordinatorEpoch = -1|LastTimestamp = 1700000000000), .*`,
+		"as in Kafka, the coordinator epoch is that of the last marker, and the time that of the last batch"),
+	differs(`(AddPartitionsToTxn|AddOffsetsToTxn|EndTxn|TxnOffsetCommit)/fenced: .*ErrorCode = 47, kfake 90`,
+		"as in Kafka, versions without PRODUCER_FENCED get INVALID_PRODUCER_EPOCH"),
+	differs(`EndTxn/fenced: ErrorCode = 90, kfake 48`,
+		"as in Kafka, the request of a replaced producer is not taken for a retry"),
+	differs(`Fetch/read committed: .*AbortedTransactions = list, kfake null`,
+		"as in Kafka, a committed read has a list of aborted transactions, which may be empty"),
 	differs(`CreatePartitions/same: .*ErrorCode = 37, kfake 0`, "as in Kafka, the count must increase"),
 	differs(`DeleteTopics/by ID: .*Topic = null, kfake ""`, "as in Kafka, an unknown topic ID has no name"),
 	differs(`Produce/.*BaseOffset = -1, kfake 0`, "as in Kafka, a refused batch has no offset"),
 	differs(`Produce/duplicate: .*LogStartOffset = 0, kfake -1`, "as in Kafka, a duplicate gets the log start offset"),
-	differs(`Fetch/(future epoch|missing \w+|out of range): .*(HighWatermark|Offset) = -1, .*`, "as in Kafka, a failed partition has no offsets"),
+	differs(`Fetch/(future epoch|missing \w+|out of range): .*(HighWatermark|Offset) = -1, .*`,
+		"as in Kafka, a failed partition has no offsets"),
 	differs(`OffsetFetch/.*Metadata = "", kfake null`, "as in Kafka, a missing offset has empty metadata"),
-	differs(`OffsetFetch/missing group: .*(ErrorCode = 0, kfake 69|Topics\[t\] = {}, .*)`, "as in Kafka, a missing group has no offsets and no error"),
-	differs(`(OffsetFetch|OffsetDelete|OffsetCommit)/missing (topic|partition): .*ErrorCode = (3|100), kfake 0`, "as in Kafka, topics and partitions must exist"),
-	differs(`OffsetCommit/generation of a missing group: .*ErrorCode = 69, kfake 22`, "as in Kafka, version 9 and later get GROUP_ID_NOT_FOUND"),
-	differs(`(DescribeGroups|(Share|Consumer)GroupDescribe)/.*ClientHost = "/127.0.0.1", .*`, "as in Kafka, a client host has a slash and no port"),
-	differs(`(Heartbeat|SyncGroup|LeaveGroup)/missing group: (ErrorCode = (25|0), kfake 69|Members\[<stranger>\] = {}, .*)`, "as in Kafka, a missing group means an unknown member"),
+	differs(`OffsetFetch/missing group: .*(ErrorCode = 0, kfake 69|Topics\[t\] = {}, .*)`,
+		"as in Kafka, a missing group has no offsets and no error"),
+	differs(`(OffsetFetch|OffsetDelete|OffsetCommit)/missing (topic|partition): .*ErrorCode = (3|100), kfake 0`,
+		"as in Kafka, topics and partitions must exist"),
+	differs(`OffsetCommit/generation of a missing group: .*ErrorCode = 69, kfake 22`,
+		"as in Kafka, version 9 and later get GROUP_ID_NOT_FOUND"),
+	differs(`(DescribeGroups|(Share|Consumer)GroupDescribe)/.*ClientHost = "/127.0.0.1", .*`,
+		"as in Kafka, a client host has a slash and no port"),
+	differs(`(Heartbeat|SyncGroup|LeaveGroup)/missing group: (ErrorCode = (25|0), kfake 69|Members\[<stranger>\] = {}, .*)`,
+		"as in Kafka, a missing group means an unknown member"),
 	differs(`JoinGroup/(fenced|unknown member): MemberID = <\w+>, kfake ""`, "as in Kafka, a refused join echoes the member ID"),
-	differs(`JoinGroup/static restart: (LeaderID = <old>|Members\[<new>\] = <absent>), .*`, "as in Kafka, a static leader before v9 is not asked to assign again"),
+	differs(`JoinGroup/static restart: (LeaderID = <old>|Members\[<new>\] = <absent>), .*`,
+		"as in Kafka, a static leader before v9 is not asked to assign again"),
 	differs(`LeaveGroup/by instance: Members\[(<new>)?\] = .*`, "as in Kafka, the response echoes the request's empty member ID"),
 }
 
@@ -83,7 +117,10 @@ func TestResponsesMatchKfake(t *testing.T) {
 		runs.Go(func() {
 			t.Run(fmt.Sprint("v", level), func(t *testing.T) {
 				c := newComparison(t, level, results)
-				for _, part := range []func(){c.cluster, c.topics, c.records, c.offsets, c.groups, c.configs, c.shareGroups, c.fetchSessions, c.consumerGroups, c.tools, c.quotas, c.deleteRecords, c.transactions, c.deletion} {
+				for _, part := range []func(){
+					c.cluster, c.topics, c.records, c.offsets, c.groups, c.configs, c.shareGroups, c.fetchSessions,
+					c.consumerGroups, c.tools, c.quotas, c.deleteRecords, c.transactions, c.deletion,
+				} {
 					part()
 				}
 			})
@@ -121,12 +158,19 @@ func constant(req kmsg.Request) func(*side) kmsg.Request {
 func (c *comparison) cluster() {
 	c.check("versions", constant(&kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1.0"}))
 	if c.version(kmsg.ApiVersions) >= 3 {
-		c.check("invalid software name", constant(&kmsg.ApiVersionsRequest{ClientSoftwareName: "a b", ClientSoftwareVersion: "1.0"}))
+		c.check("invalid software name",
+			constant(&kmsg.ApiVersionsRequest{ClientSoftwareName: "a b", ClientSoftwareVersion: "1.0"}))
 	}
 	for _, operations := range []bool{false, true} {
-		c.check("cluster", constant(&kmsg.DescribeClusterRequest{EndpointType: 1, IncludeClusterAuthorizedOperations: operations}))
+		c.check("cluster", constant(&kmsg.DescribeClusterRequest{
+			EndpointType:                       1,
+			IncludeClusterAuthorizedOperations: operations,
+		}))
 	}
-	c.check("group", constant(&kmsg.FindCoordinatorRequest{CoordinatorKey: c.prefix + "g", CoordinatorKeys: []string{c.prefix + "g", c.prefix + "h"}}))
+	c.check("group", constant(&kmsg.FindCoordinatorRequest{
+		CoordinatorKey:  c.prefix + "g",
+		CoordinatorKeys: []string{c.prefix + "g", c.prefix + "h"},
+	}))
 	c.sasl()
 }
 
@@ -154,9 +198,16 @@ func (c *comparison) learnTopic(topic string) {
 func (c *comparison) topics() {
 	t, missing := c.prefix+"t", c.prefix+"missing"
 	create := func(name string, partitions int32, factor int16, validate bool) func(*side) kmsg.Request {
-		return constant(&kmsg.CreateTopicsRequest{TimeoutMillis: 10_000, ValidateOnly: validate, Topics: []kmsg.CreateTopicsRequestTopic{{
-			Topic: name, NumPartitions: partitions, ReplicationFactor: factor, Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new("-1")}},
-		}}})
+		return constant(&kmsg.CreateTopicsRequest{
+			TimeoutMillis: 10_000,
+			ValidateOnly:  validate,
+			Topics: []kmsg.CreateTopicsRequestTopic{{
+				Topic:             name,
+				NumPartitions:     partitions,
+				ReplicationFactor: factor,
+				Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new("-1")}},
+			}},
+		})
 	}
 	created := c.exchange(create(t, 2, 1, false))
 	c.learnTopic(t)
@@ -174,7 +225,11 @@ func (c *comparison) topics() {
 			if replicas != nil {
 				q.Assignment = []kmsg.CreatePartitionsRequestTopicAssignment{{Replicas: replicas(s)}}
 			}
-			return &kmsg.CreatePartitionsRequest{TimeoutMillis: 10_000, ValidateOnly: validate, Topics: []kmsg.CreatePartitionsRequestTopic{q}}
+			return &kmsg.CreatePartitionsRequest{
+				TimeoutMillis: 10_000,
+				ValidateOnly:  validate,
+				Topics:        []kmsg.CreatePartitionsRequestTopic{q},
+			}
 		}
 	}
 	self := func(s *side) []int32 { return []int32{s.node} }
@@ -188,11 +243,16 @@ func (c *comparison) topics() {
 
 	for _, operations := range []bool{false, true} {
 		c.check("by name", constant(&kmsg.MetadataRequest{
-			IncludeClusterAuthorizedOperations: operations, IncludeTopicAuthorizedOperations: operations, Topics: []kmsg.MetadataRequestTopic{{Topic: &t}, {Topic: &t}},
+			IncludeClusterAuthorizedOperations: operations,
+			IncludeTopicAuthorizedOperations:   operations,
+			Topics:                             []kmsg.MetadataRequestTopic{{Topic: &t}, {Topic: &t}},
 		}))
 	}
 	if c.version(kmsg.Metadata) >= 4 {
-		c.check("missing", constant(&kmsg.MetadataRequest{IncludeTopicAuthorizedOperations: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &missing}}}))
+		c.check("missing", constant(&kmsg.MetadataRequest{
+			IncludeTopicAuthorizedOperations: true,
+			Topics:                           []kmsg.MetadataRequestTopic{{Topic: &missing}},
+		}))
 	}
 	if c.version(kmsg.Metadata) >= 1 {
 		c.check("all", constant(&kmsg.MetadataRequest{}))
@@ -200,22 +260,34 @@ func (c *comparison) topics() {
 	}
 	if c.version(kmsg.Metadata) >= 12 {
 		c.check("by ID", func(s *side) kmsg.Request {
-			return &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new(""), TopicID: s.id(t)}, {TopicID: unknownID}}}
+			return &kmsg.MetadataRequest{
+				Topics: []kmsg.MetadataRequestTopic{{Topic: new(""), TopicID: s.id(t)}, {TopicID: unknownID}},
+			}
 		})
 	}
 	auto := c.prefix + "auto"
-	created = c.exchange(constant(&kmsg.MetadataRequest{AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &auto}}}))
+	created = c.exchange(constant(&kmsg.MetadataRequest{
+		AllowAutoTopicCreation: true,
+		Topics:                 []kmsg.MetadataRequestTopic{{Topic: &auto}},
+	}))
 	if c.version(kmsg.Metadata) >= 4 { // kfake does not create topics for earlier versions
 		c.learnTopic(auto)
 		c.compare("create", created)
 	} else {
-		c.sides[1].request(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &auto}}})
+		c.sides[1].request(&kmsg.MetadataRequest{
+			Version:                4,
+			AllowAutoTopicCreation: true,
+			Topics:                 []kmsg.MetadataRequestTopic{{Topic: &auto}},
+		})
 		c.learnTopic(auto)
 	}
 
 	page := func(limit int32, cursor *kmsg.DescribeTopicPartitionsRequestCursor) func(*side) kmsg.Request {
 		return constant(&kmsg.DescribeTopicPartitionsRequest{
-			ResponsePartitionLimit: limit, Cursor: cursor, Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: t}, {Topic: missing}, {Topic: auto}},
+			ResponsePartitionLimit: limit,
+			Cursor:                 cursor,
+			Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: t},
+				{Topic: missing}, {Topic: auto}},
 		})
 	}
 	c.check("whole", page(100, nil))
@@ -233,9 +305,15 @@ func (c *comparison) records() {
 	produce := func(step, topic string, partition int32, acks int16, batch func(*side) []byte) {
 		c.t.Helper()
 		c.check(step, func(s *side) kmsg.Request {
-			return &kmsg.ProduceRequest{Acks: acks, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
-				Topic: topic, TopicID: s.id(topic), Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch(s)}},
-			}}}
+			return &kmsg.ProduceRequest{
+				Acks:          acks,
+				TimeoutMillis: 10_000,
+				Topics: []kmsg.ProduceRequestTopic{{
+					Topic:      topic,
+					TopicID:    s.id(topic),
+					Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch(s)}},
+				}},
+			}
 		})
 	}
 	plain := func(millis int64) func(*side) []byte {
@@ -272,7 +350,11 @@ func (c *comparison) records() {
 			p.Partition = partition
 			p.FetchOffset = offset
 			p.PartitionMaxBytes = 1 << 20
-			req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, TopicID: s.id(topic), Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+			req.Topics = []kmsg.FetchRequestTopic{{
+				Topic:      topic,
+				TopicID:    s.id(topic),
+				Partitions: []kmsg.FetchRequestTopicPartition{p},
+			}}
 			req.MaxWaitMillis = 1
 			if change != nil {
 				change(s, req)
@@ -290,13 +372,18 @@ func (c *comparison) records() {
 	fetch("one batch", t, 0, 0, func(_ *side, req *kmsg.FetchRequest) { req.MaxBytes = 1 })
 	fetch("read committed", t, 0, 0, func(_ *side, req *kmsg.FetchRequest) { req.IsolationLevel = 1 })
 	fetch("unknown session", t, 0, 0, func(_ *side, req *kmsg.FetchRequest) { req.SessionID, req.SessionEpoch = 12345, 1 })
-	fetch("future epoch", t, 0, 0, func(s *side, req *kmsg.FetchRequest) { req.Topics[0].Partitions[0].CurrentLeaderEpoch = s.epoch + 1 })
+	fetch("future epoch", t, 0, 0, func(s *side, req *kmsg.FetchRequest) {
+		req.Topics[0].Partitions[0].CurrentLeaderEpoch = s.epoch + 1
+	})
 
 	list := func(step, topic string, partition int32, timestamp int64) {
 		c.t.Helper()
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.Timestamp = partition, timestamp
-		c.check(step, constant(&kmsg.ListOffsetsRequest{ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}}))
+		c.check(step, constant(&kmsg.ListOffsetsRequest{
+			ReplicaID: -1,
+			Topics:    []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}},
+		}))
 	}
 	list("latest", t, 0, -1)
 	list("earliest", t, 0, -2)
@@ -320,23 +407,49 @@ func (c *comparison) records() {
 		ahead int32
 	}{"current": {t, 0}, "future": {t, 1}, "missing topic": {missing, 0}} {
 		c.check(step, func(s *side) kmsg.Request {
-			return &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{
-				Topic: q.topic, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: -1, LeaderEpoch: s.epoch + q.ahead}},
-			}}}
+			return &kmsg.OffsetForLeaderEpochRequest{
+				ReplicaID: -1,
+				Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{
+					Topic: q.topic,
+					Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{
+						CurrentLeaderEpoch: -1,
+						LeaderEpoch:        s.epoch + q.ahead,
+					}},
+				}},
+			}
 		})
 	}
 
 	c.check("all", constant(&kmsg.DescribeLogDirsRequest{}))
-	c.check("some", constant(&kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: t, Partitions: []int32{0, 9}}, {Topic: missing, Partitions: []int32{0}}}}))
+	c.check("some", constant(&kmsg.DescribeLogDirsRequest{
+		Topics: []kmsg.DescribeLogDirsRequestTopic{
+			{Topic: t, Partitions: []int32{0, 9}},
+			{Topic: missing, Partitions: []int32{0}},
+		},
+	}))
 }
 
 // commit compares an OffsetCommit by the member with a label, or by no member for "".
 func (c *comparison) commit(step, group, member string, generation int32, topic string, partition int32) {
 	c.t.Helper()
 	c.check(step, func(s *side) kmsg.Request {
-		return &kmsg.OffsetCommitRequest{Group: group, MemberID: s.members[member], Generation: generation, RetentionTimeMillis: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
-			Topic: topic, TopicID: s.id(topic), Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: partition, Offset: 2, Timestamp: -1, LeaderEpoch: 77, Metadata: new("note")}},
-		}}}
+		return &kmsg.OffsetCommitRequest{
+			Group:               group,
+			MemberID:            s.members[member],
+			Generation:          generation,
+			RetentionTimeMillis: -1,
+			Topics: []kmsg.OffsetCommitRequestTopic{{
+				Topic:   topic,
+				TopicID: s.id(topic),
+				Partitions: []kmsg.OffsetCommitRequestTopicPartition{{
+					Partition:   partition,
+					Offset:      2,
+					Timestamp:   -1,
+					LeaderEpoch: 77,
+					Metadata:    new("note"),
+				}},
+			}},
+		}
 	})
 }
 
@@ -347,7 +460,11 @@ func (c *comparison) fetchOffsets(step, group, topic string) {
 		req := &kmsg.OffsetFetchRequest{Group: group, Groups: []kmsg.OffsetFetchRequestGroup{{Group: group, MemberEpoch: -1}}}
 		if topic != "" {
 			req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0, 1}}}
-			req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, TopicID: s.id(topic), Partitions: []int32{0, 1}}}
+			req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{{
+				Topic:      topic,
+				TopicID:    s.id(topic),
+				Partitions: []int32{0, 1},
+			}}
 		}
 		return req
 	})
@@ -355,7 +472,10 @@ func (c *comparison) fetchOffsets(step, group, topic string) {
 
 func (c *comparison) deleteOffset(step, group, topic string) {
 	c.t.Helper()
-	c.check(step, constant(&kmsg.OffsetDeleteRequest{Group: group, Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}}}))
+	c.check(step, constant(&kmsg.OffsetDeleteRequest{
+		Group:  group,
+		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}},
+	}))
 }
 
 // describe compares how a group is described and listed.
@@ -406,8 +526,15 @@ func (c *comparison) joinRequest(label string, change func(*kmsg.JoinGroupReques
 	return func(s *side) kmsg.Request {
 		subscription := kmsg.ConsumerMemberMetadata{Topics: []string{c.prefix + "t"}}
 		req := &kmsg.JoinGroupRequest{
-			Group: c.prefix + "g", MemberID: s.members[label], SessionTimeoutMillis: 60_000, RebalanceTimeoutMillis: 60_000,
-			ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
+			Group:                  c.prefix + "g",
+			MemberID:               s.members[label],
+			SessionTimeoutMillis:   60_000,
+			RebalanceTimeoutMillis: 60_000,
+			ProtocolType:           "consumer",
+			Protocols: []kmsg.JoinGroupRequestProtocol{{
+				Name:     "range",
+				Metadata: subscription.AppendTo(nil),
+			}},
 		}
 		if change != nil {
 			change(req)
@@ -428,8 +555,16 @@ func (c *comparison) sync(step, group, label string, instance *string, generatio
 	c.t.Helper()
 	c.check(step, func(s *side) kmsg.Request {
 		return &kmsg.SyncGroupRequest{
-			Group: group, MemberID: s.members[label], InstanceID: instance, Generation: generation, ProtocolType: new("consumer"), Protocol: new("range"),
-			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: s.members[label], MemberAssignment: []byte("work")}},
+			Group:        group,
+			MemberID:     s.members[label],
+			InstanceID:   instance,
+			Generation:   generation,
+			ProtocolType: new("consumer"),
+			Protocol:     new("range"),
+			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{
+				MemberID:         s.members[label],
+				MemberAssignment: []byte("work"),
+			}},
 		}
 	})
 }
@@ -444,7 +579,11 @@ func (c *comparison) heartbeat(step, group, label string, instance *string, gene
 func (c *comparison) leave(step, group, label string, instance *string) {
 	c.t.Helper()
 	c.check(step, func(s *side) kmsg.Request {
-		return &kmsg.LeaveGroupRequest{Group: group, MemberID: s.members[label], Members: []kmsg.LeaveGroupRequestMember{{MemberID: s.members[label], InstanceID: instance}}}
+		return &kmsg.LeaveGroupRequest{
+			Group:    group,
+			MemberID: s.members[label],
+			Members:  []kmsg.LeaveGroupRequestMember{{MemberID: s.members[label], InstanceID: instance}},
+		}
 	})
 }
 
@@ -548,7 +687,10 @@ func (c *comparison) configs() {
 	const topic = kmsg.ConfigResourceTypeTopic
 	describe := func(step, name string, synonyms bool, keys ...string) {
 		c.t.Helper()
-		c.check(step, constant(&kmsg.DescribeConfigsRequest{IncludeSynonyms: synonyms, Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: topic, ResourceName: name, ConfigNames: keys}}}))
+		c.check(step, constant(&kmsg.DescribeConfigsRequest{
+			IncludeSynonyms: synonyms,
+			Resources:       []kmsg.DescribeConfigsRequestResource{{ResourceType: topic, ResourceName: name, ConfigNames: keys}},
+		}))
 	}
 	changed := []string{"retention.ms", "retention.bytes", "cleanup.policy"}
 	describe("all", t, false)
@@ -559,17 +701,31 @@ func (c *comparison) configs() {
 		validate               bool
 	}{
 		{"validate", t, "retention.bytes", "5000000", true}, {"missing topic", missing, "retention.bytes", "1", false},
-		{"unknown key", t, "no.such.key", "1", false}, {"invalid value", t, "retention.bytes", "many", false}, {"set", t, "retention.bytes", "7000000", false},
+		{"unknown key", t, "no.such.key", "1", false}, {"invalid value", t, "retention.bytes", "many", false},
+		{"set", t, "retention.bytes", "7000000", false},
 	} {
-		c.check(q.step, constant(&kmsg.IncrementalAlterConfigsRequest{ValidateOnly: q.validate, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: topic, ResourceName: q.name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: q.key, Value: &q.value}},
-		}}}))
+		c.check(q.step, constant(&kmsg.IncrementalAlterConfigsRequest{
+			ValidateOnly: q.validate,
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+				ResourceType: topic,
+				ResourceName: q.name,
+				Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: q.key, Value: &q.value}},
+			}},
+		}))
 		if q.step == "set" {
 			describe("incremental", t, false, changed...)
 		}
-		c.check(q.step, constant(&kmsg.AlterConfigsRequest{ValidateOnly: q.validate, Resources: []kmsg.AlterConfigsRequestResource{{
-			ResourceType: topic, ResourceName: q.name, Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: q.key, Value: &q.value}, {Name: "retention.ms", Value: new("-1")}},
-		}}}))
+		c.check(q.step, constant(&kmsg.AlterConfigsRequest{
+			ValidateOnly: q.validate,
+			Resources: []kmsg.AlterConfigsRequestResource{{
+				ResourceType: topic,
+				ResourceName: q.name,
+				Configs: []kmsg.AlterConfigsRequestResourceConfig{
+					{Name: q.key, Value: &q.value},
+					{Name: "retention.ms", Value: new("-1")},
+				},
+			}},
+		}))
 	}
 	describe("replaced", t, false, changed...)
 }
@@ -584,14 +740,27 @@ func (c *comparison) deleteRecords() {
 		{"inside a batch", t, 1, 3}, {"below the start", t, 1, 1}, {"beyond the end", t, 1, 99}, {"to the end", t, 1, -1},
 		{"missing partition", t, 9, 0}, {"missing topic", c.prefix + "missing", 0, 0},
 	} {
-		c.check(q.step, constant(&kmsg.DeleteRecordsRequest{TimeoutMillis: 10_000, Topics: []kmsg.DeleteRecordsRequestTopic{{
-			Topic: q.topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: q.partition, Offset: q.offset}},
-		}}}))
+		c.check(q.step, constant(&kmsg.DeleteRecordsRequest{
+			TimeoutMillis: 10_000,
+			Topics: []kmsg.DeleteRecordsRequestTopic{{
+				Topic:      q.topic,
+				Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: q.partition, Offset: q.offset}},
+			}},
+		}))
 	}
 	c.check("after DeleteRecords", func(s *side) kmsg.Request {
-		return &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
-			Topic: t, TopicID: s.id(t), Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: 1, Records: makeBatch(baseTime, "a")}},
-		}}}
+		return &kmsg.ProduceRequest{
+			Acks:          -1,
+			TimeoutMillis: 10_000,
+			Topics: []kmsg.ProduceRequestTopic{{
+				Topic:   t,
+				TopicID: s.id(t),
+				Partitions: []kmsg.ProduceRequestTopicPartition{{
+					Partition: 1,
+					Records:   makeBatch(baseTime, "a"),
+				}},
+			}},
+		}
 	})
 }
 
@@ -600,7 +769,11 @@ func (c *comparison) shareGroups() {
 	g := c.prefix + "share"
 	member := "member"
 	for _, s := range c.sides {
-		s.request(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &t}}})
+		s.request(&kmsg.MetadataRequest{
+			Version:                4,
+			AllowAutoTopicCreation: true,
+			Topics:                 []kmsg.MetadataRequestTopic{{Topic: &t}},
+		})
 		s.produce(t, 0, makeBatch(baseTime, "a", "b", "c"))
 	}
 	c.learnTopic(t)
@@ -608,39 +781,76 @@ func (c *comparison) shareGroups() {
 		c.t.Helper()
 		c.check(step, constant(&kmsg.ShareGroupDescribeRequest{GroupIDs: []string{g}, IncludeAuthorizedOperations: true}))
 		c.check(step, constant(&kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
-			GroupID: g, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: t, Partitions: []int32{0}}},
+			GroupID: g,
+			Topics:  []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: t, Partitions: []int32{0}}},
 		}}}))
 		c.check("share "+step, constant(&kmsg.ListGroupsRequest{}))
 	}
-	alter := constant(&kmsg.AlterShareGroupOffsetsRequest{GroupID: g, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
-		Topic: t, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 1}},
-	}}})
-	remove := constant(&kmsg.DeleteShareGroupOffsetsRequest{GroupID: g, Topics: []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: t}}})
+	alter := constant(&kmsg.AlterShareGroupOffsetsRequest{
+		GroupID: g,
+		Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic:      t,
+			Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 1}},
+		}},
+	})
+	remove := constant(&kmsg.DeleteShareGroupOffsetsRequest{
+		GroupID: g,
+		Topics:  []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: t}},
+	})
 	heartbeat := func(id string, epoch int32, topics ...string) func(*side) kmsg.Request {
-		return constant(&kmsg.ShareGroupHeartbeatRequest{GroupID: g, MemberID: id, MemberEpoch: epoch, SubscribedTopicNames: topics})
+		return constant(&kmsg.ShareGroupHeartbeatRequest{
+			GroupID:              g,
+			MemberID:             id,
+			MemberEpoch:          epoch,
+			SubscribedTopicNames: topics,
+		})
 	}
 	fetch := func(epoch int32) func(*side) kmsg.Request {
 		return func(s *side) kmsg.Request {
 			return &kmsg.ShareFetchRequest{
-				GroupID: &g, MemberID: &member, ShareSessionEpoch: epoch, MaxWaitMillis: 10_000, MinBytes: 1, MaxBytes: 1 << 20, MaxRecords: 100, BatchSize: 100,
-				Topics: []kmsg.ShareFetchRequestTopic{{TopicID: s.id(t), Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}}},
+				GroupID:           &g,
+				MemberID:          &member,
+				ShareSessionEpoch: epoch,
+				MaxWaitMillis:     10_000,
+				MinBytes:          1,
+				MaxBytes:          1 << 20,
+				MaxRecords:        100,
+				BatchSize:         100,
+				Topics: []kmsg.ShareFetchRequestTopic{{
+					TopicID:    s.id(t),
+					Partitions: []kmsg.ShareFetchRequestTopicPartition{{}},
+				}},
 			}
 		}
 	}
 	accept := func(epoch int32, first, last int64) func(*side) kmsg.Request {
 		return func(s *side) kmsg.Request {
-			return &kmsg.ShareAcknowledgeRequest{GroupID: &g, MemberID: &member, ShareSessionEpoch: epoch, Topics: []kmsg.ShareAcknowledgeRequestTopic{{
-				TopicID: s.id(t), Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
-					AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: first, LastOffset: last, AcknowledgeTypes: []int8{1}}},
+			return &kmsg.ShareAcknowledgeRequest{
+				GroupID:           &g,
+				MemberID:          &member,
+				ShareSessionEpoch: epoch,
+				Topics: []kmsg.ShareAcknowledgeRequestTopic{{
+					TopicID: s.id(t),
+					Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
+						AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{
+							FirstOffset:      first,
+							LastOffset:       last,
+							AcknowledgeTypes: []int8{1},
+						}},
+					}},
 				}},
-			}}}
+			}
 		}
 	}
 
 	describe("missing group")
 	c.check("group", constant(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: g,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: g,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{
+			Name:  "share.auto.offset.reset",
+			Value: new("earliest"),
+		}},
 	}}}))
 	c.check("join", heartbeat(member, 0, t))
 	c.check("unknown member", heartbeat("other", 1))
@@ -666,11 +876,18 @@ func (c *comparison) shareGroups() {
 
 func (c *comparison) deletion() {
 	remove := func(name string) func(*side) kmsg.Request {
-		return constant(&kmsg.DeleteTopicsRequest{TimeoutMillis: 10_000, TopicNames: []string{name}, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &name}}})
+		return constant(&kmsg.DeleteTopicsRequest{
+			TimeoutMillis: 10_000,
+			TopicNames:    []string{name},
+			Topics:        []kmsg.DeleteTopicsRequestTopic{{Topic: &name}},
+		})
 	}
 	if auto := c.prefix + "auto"; c.version(kmsg.DeleteTopics) >= 6 {
 		c.check("by ID", func(s *side) kmsg.Request {
-			return &kmsg.DeleteTopicsRequest{TimeoutMillis: 10_000, Topics: []kmsg.DeleteTopicsRequestTopic{{TopicID: s.id(auto)}, {TopicID: unknownID}}}
+			return &kmsg.DeleteTopicsRequest{
+				TimeoutMillis: 10_000,
+				Topics:        []kmsg.DeleteTopicsRequestTopic{{TopicID: s.id(auto)}, {TopicID: unknownID}},
+			}
 		})
 	}
 	c.check("by name", remove(c.prefix+"t"))

@@ -12,11 +12,19 @@ func (c *comparison) transactions() {
 	id := c.prefix + "txn"
 	topic := c.prefix + "txn-topic"
 	group := c.prefix + "txn-group"
-	c.exchange(constant(&kmsg.CreateTopicsRequest{TimeoutMillis: 10_000, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}}}))
+	c.exchange(constant(&kmsg.CreateTopicsRequest{
+		TimeoutMillis: 10_000,
+		Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
+	}))
 	c.learnTopic(topic)
 	producers := map[*side]*rawProducer{}
 	initRequest := func(timeout int32) func(*side) kmsg.Request {
-		return constant(&kmsg.InitProducerIDRequest{TransactionalID: &id, TransactionTimeoutMillis: timeout, ProducerID: -1, ProducerEpoch: -1})
+		return constant(&kmsg.InitProducerIDRequest{
+			TransactionalID:          &id,
+			TransactionTimeoutMillis: timeout,
+			ProducerID:               -1,
+			ProducerEpoch:            -1,
+		})
 	}
 	start := func(step string) {
 		responses := c.exchange(initRequest(60_000))
@@ -46,8 +54,18 @@ func (c *comparison) transactions() {
 	fetchOffset := func(step string) {
 		c.check(step, func(s *side) kmsg.Request {
 			return &kmsg.OffsetFetchRequest{
-				RequireStable: true, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
-				Groups: []kmsg.OffsetFetchRequestGroup{{Group: group, MemberEpoch: -1, Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, TopicID: s.id(topic), Partitions: []int32{0}}}}},
+				RequireStable: true,
+				Group:         group,
+				Topics:        []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
+				Groups: []kmsg.OffsetFetchRequestGroup{{
+					Group:       group,
+					MemberEpoch: -1,
+					Topics: []kmsg.OffsetFetchRequestGroupTopic{{
+						Topic:      topic,
+						TopicID:    s.id(topic),
+						Partitions: []int32{0},
+					}},
+				}},
 			}
 		})
 	}
@@ -56,7 +74,11 @@ func (c *comparison) transactions() {
 		c.check(step, constant(&kmsg.ListTransactionsRequest{DurationFilterMillis: -1}))
 	}
 
-	c.check("transaction", constant(&kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKey: id, CoordinatorKeys: []string{id}}))
+	c.check("transaction", constant(&kmsg.FindCoordinatorRequest{
+		CoordinatorType: 1,
+		CoordinatorKey:  id,
+		CoordinatorKeys: []string{id},
+	}))
 	c.check("long timeout", initRequest(3_600_000))
 	start("transactional")
 	describe("empty")
@@ -67,7 +89,9 @@ func (c *comparison) transactions() {
 	addGroup("add")
 	commit("commit")
 	describe("ongoing")
-	c.check("ongoing", constant(&kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0, 7}}}}))
+	c.check("ongoing", constant(&kmsg.DescribeProducersRequest{
+		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0, 7}}},
+	}))
 	end("commit", true)
 	fetchOffset("committed transaction")
 	add("next", 0)

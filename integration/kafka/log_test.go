@@ -16,8 +16,11 @@ import (
 )
 
 var codecs = map[string]kgo.CompressionCodec{
-	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
-	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+	"none":   kgo.NoCompression(),
+	"gzip":   kgo.GzipCompression(),
+	"snappy": kgo.SnappyCompression(),
+	"lz4":    kgo.Lz4Compression(),
+	"zstd":   kgo.ZstdCompression(),
 }
 
 func TestEveryCodecComesBack(t *testing.T) {
@@ -29,7 +32,9 @@ func TestEveryCodecComesBack(t *testing.T) {
 			var records []*kgo.Record
 			for i := range count {
 				records = append(records, &kgo.Record{
-					Topic: topic, Key: []byte(fmt.Sprint("k", i)), Value: []byte(strings.Repeat(fmt.Sprint(i), 50)),
+					Topic:   topic,
+					Key:     []byte(fmt.Sprint("k", i)),
+					Value:   []byte(strings.Repeat(fmt.Sprint(i), 50)),
 					Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("v")}, {Key: "h", Value: nil}},
 				})
 			}
@@ -74,7 +79,12 @@ func TestRestart(t *testing.T) {
 	for i := range 90 {
 		produce(ctx, t, producer, &kgo.Record{Topic: "kept", Partition: int32(i % 3), Value: []byte(fmt.Sprint(i))})
 	}
-	member := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics("kept"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
+	member := []kgo.Opt{
+		kgo.ConsumerGroup("g"),
+		kgo.ConsumeTopics("kept"),
+		kgo.DisableAutoCommit(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	}
 	first := b.DialKafka(t, member...)
 	consume(ctx, t, first, 90)
 	must(t, first.CommitUncommittedOffsets(ctx))
@@ -146,7 +156,8 @@ func TestIdempotentProducer(t *testing.T) {
 		code   int16
 		offset int64
 	}{
-		{"first", 0, 0, 0, 0}, {"second", 0, 2, 0, 2}, {"first again", 0, 0, 0, 0}, {"second again", 0, 2, 0, 2}, {"gap", 0, 9, 45, -1},
+		{"first", 0, 0, 0, 0}, {"second", 0, 2, 0, 2}, {"first again", 0, 0, 0, 0},
+		{"second again", 0, 2, 0, 2}, {"gap", 0, 9, 45, -1},
 		{"next epoch", 1, 0, 0, 4}, {"old epoch", 0, 4, 47, -1},
 	} {
 		req := kmsg.NewPtrProduceRequest()

@@ -18,7 +18,10 @@ func declareWithDeadLetters(t *testing.T, ch *amqp.Channel) (queue, dead string)
 	t.Helper()
 	queue, dead = harness.Name("queue"), harness.Name("dead")
 	harness.Declare(t, ch, dead)
-	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
+	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": dead,
+	})
 	must(t, err)
 	return queue, dead
 }
@@ -55,9 +58,11 @@ func TestKafkaRecordOverAMQP(t *testing.T) {
 		produce(limited(t), t, shared.DialKafka(t), r)
 		checkAndReject(t, ch, func(queue string, d amqp.Delivery) {
 			if d.Timestamp.Unix() != millis/1000 || d.Headers["timestamp_in_ms"] != int64(millis) {
-				t.Errorf("%s: got timestamp %d and timestamp_in_ms %v, want %d ms", queue, d.Timestamp.Unix(), d.Headers["timestamp_in_ms"], millis)
+				t.Errorf("%s: got timestamp %d and timestamp_in_ms %v, want %d ms",
+					queue, d.Timestamp.Unix(), d.Headers["timestamp_in_ms"], millis)
 			}
-			if got := fmt.Sprintln(d.Headers["plain"], d.MessageId, d.CorrelationId, d.Priority, d.Headers["x-kafka-key"]); got != "1 1 1 1 key\n" {
+			if got := fmt.Sprintln(d.Headers["plain"], d.MessageId, d.CorrelationId,
+				d.Priority, d.Headers["x-kafka-key"]); got != "1 1 1 1 key\n" {
 				t.Errorf("%s: got values %q, want the first of each header and the record key", queue, got)
 			}
 		}, queue, dead)
@@ -75,9 +80,14 @@ func TestDuplicateUserPropertiesOverAMQP(t *testing.T) {
 	_, err = client.Connect(limited(t), &paho.Connect{ClientID: harness.Name("client"), CleanStart: true})
 	must(t, err)
 	defer func() { _ = client.Disconnect(&paho.Disconnect{}) }()
-	_, err = client.Publish(limited(t), &paho.Publish{Topic: queue, QoS: 1, Payload: []byte("v"), Properties: &paho.PublishProperties{
-		User: paho.UserProperties{{Key: "a", Value: "1"}, {Key: "b", Value: "1"}, {Key: "a", Value: "2"}},
-	}})
+	_, err = client.Publish(limited(t), &paho.Publish{
+		Topic:   queue,
+		QoS:     1,
+		Payload: []byte("v"),
+		Properties: &paho.PublishProperties{
+			User: paho.UserProperties{{Key: "a", Value: "1"}, {Key: "b", Value: "1"}, {Key: "a", Value: "2"}},
+		},
+	})
 	must(t, err)
 	checkAndReject(t, ch, func(queue string, d amqp.Delivery) {
 		if d.Headers["a"] != "1" || d.Headers["b"] != "1" || d.Headers["timestamp_in_ms"] != nil || !d.Timestamp.IsZero() {

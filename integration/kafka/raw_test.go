@@ -60,9 +60,15 @@ func (c *rawConn) receive(req kmsg.Request) kmsg.Response {
 
 func (c *rawConn) produce(topic string, partition int32, batch []byte) kmsg.ProduceResponseTopicPartition {
 	c.t.Helper()
-	return c.request(&kmsg.ProduceRequest{Version: 7, Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
-		Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}},
-	}}}).(*kmsg.ProduceResponse).Topics[0].Partitions[0]
+	return c.request(&kmsg.ProduceRequest{
+		Version:       7,
+		Acks:          -1,
+		TimeoutMillis: 10_000,
+		Topics: []kmsg.ProduceRequestTopic{{
+			Topic:      topic,
+			Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}},
+		}},
+	}).(*kmsg.ProduceResponse).Topics[0].Partitions[0]
 }
 
 // makeBatch encodes one record per value, with timestamps that count up from millis.
@@ -74,8 +80,15 @@ func makeBatch(millis int64, values ...string) []byte {
 func makeProducerBatch(producer int64, epoch int16, sequence int32, millis int64, values ...string) []byte {
 	n := int32(len(values))
 	batch := kmsg.RecordBatch{
-		PartitionLeaderEpoch: -1, Magic: 2, LastOffsetDelta: n - 1, FirstTimestamp: millis, MaxTimestamp: millis + int64(n) - 1,
-		ProducerID: producer, ProducerEpoch: epoch, FirstSequence: sequence, NumRecords: n,
+		PartitionLeaderEpoch: -1,
+		Magic:                2,
+		LastOffsetDelta:      n - 1,
+		FirstTimestamp:       millis,
+		MaxTimestamp:         millis + int64(n) - 1,
+		ProducerID:           producer,
+		ProducerEpoch:        epoch,
+		FirstSequence:        sequence,
+		NumRecords:           n,
 	}
 	for i, value := range values {
 		r := kmsg.Record{OffsetDelta: int32(i), TimestampDelta64: int64(i), Value: []byte(value)}

@@ -20,7 +20,10 @@ func TestTimestampFarInFutureIsRefused(t *testing.T) {
 	ctx, cl := limited(t), shared.DialKafka(t)
 	topic := configuredTopic(ctx, t, kadm.NewClient(cl))
 	for ahead, want := range map[time.Duration]error{50 * time.Minute: nil, 70 * time.Minute: kerr.InvalidTimestamp} {
-		if err := cl.ProduceSync(ctx, &kgo.Record{Topic: topic, Timestamp: time.Now().Add(ahead)}).FirstErr(); !errors.Is(err, want) {
+		if err := cl.ProduceSync(ctx, &kgo.Record{
+			Topic:     topic,
+			Timestamp: time.Now().Add(ahead),
+		}).FirstErr(); !errors.Is(err, want) {
 			t.Errorf("produce %v ahead: got %v, want %v", ahead, err, want)
 		}
 	}
@@ -59,7 +62,8 @@ func TestEveryInvalidRecordIsNamed(t *testing.T) {
 			named = append(named, r.RelativeOffset)
 		}
 		if err := kerr.ErrorForCode(result.ErrorCode); !errors.Is(err, c.err) || !slices.Equal(named, c.named) {
-			t.Errorf("%s: got %v for %d records, from %v; want %v for %d", name, err, len(named), named[:min(len(named), 3)], c.err, len(c.named))
+			t.Errorf("%s: got %v for %d records, from %v; want %v for %d",
+				name, err, len(named), named[:min(len(named), 3)], c.err, len(c.named))
 		}
 	}
 }
@@ -89,10 +93,12 @@ func TestLogAppendTimeAppliesToAllProtocols(t *testing.T) {
 
 	for _, r := range consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(appendTime)), 2) {
 		if r.Timestamp.Before(before) || r.Attrs.TimestampType() != 1 {
-			t.Errorf("LogAppendTime, offset %d: got %v of type %d, want the time of the publish and type 1", r.Offset, r.Timestamp, r.Attrs.TimestampType())
+			t.Errorf("LogAppendTime, offset %d: got %v of type %d, want the time of the publish and type 1",
+				r.Offset, r.Timestamp, r.Attrs.TimestampType())
 		}
 	}
-	if r := consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(createTime)), 1)[0]; r.Timestamp.Before(before) || r.Attrs.TimestampType() != 0 {
+	if r := consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(createTime)), 1)[0]; r.Timestamp.Before(before) ||
+		r.Attrs.TimestampType() != 0 {
 		t.Errorf("CreateTime: got %v of type %d, want the time of the publish and type 0", r.Timestamp, r.Attrs.TimestampType())
 	}
 	found, err := adm.ListOffsetsAfterMilli(ctx, before.UnixMilli(), appendTime)

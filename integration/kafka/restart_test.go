@@ -49,7 +49,8 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		out := map[string]string{}
 		groups, err := adm.DescribeGroups(ctx, names...)
 		for _, g := range groups {
-			if err == nil && g.Err == nil && g.State == "Stable" && len(g.Members) == 1 && len(g.AssignedPartitions()[topic]) == partitions {
+			if err == nil && g.Err == nil && g.State == "Stable" &&
+				len(g.Members) == 1 && len(g.AssignedPartitions()[topic]) == partitions {
 				out[g.Group] = g.Members[0].MemberID
 			}
 		}
@@ -65,7 +66,9 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		b.Run()
 		wait.For(wait.Within(t, longTimeout), "all groups are there", func() bool { return len(ids()) == len(names) })
 		writes(t, b, topic, partitions, "again")
-		wait.For(wait.Within(t, longTimeout), "all groups commit", func() bool { return committed(ctx, adm, names, topic, int64(2*round+2)) })
+		wait.For(wait.Within(t, longTimeout), "all groups commit", func() bool {
+			return committed(ctx, adm, names, topic, int64(2*round+2))
+		})
 		if now := ids(); fmt.Sprint(now) != fmt.Sprint(begun) {
 			t.Errorf("round %d: the members are %v, were %v", round, now, begun)
 		}
@@ -80,7 +83,9 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		}
 	}
 	writes(t, b, topic, partitions, "end")
-	wait.For(wait.Within(t, longTimeout), "all is committed", func() bool { return committed(ctx, adm, []string{"franz-go"}, topic, 5) })
+	wait.For(wait.Within(t, longTimeout), "all is committed", func() bool {
+		return committed(ctx, adm, []string{"franz-go"}, topic, 5)
+	})
 	end()
 	clients.Wait()
 }
@@ -98,8 +103,10 @@ func newLasting(t *testing.T, b *harness.Broker, topic string) *groupMember {
 			t.Errorf("franz-go has lost %v", what)
 		}
 	}
-	m.cl = b.DialKafka(t, kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.HeartbeatInterval(300*time.Millisecond), kgo.SessionTimeout(45*time.Second), kgo.AutoCommitInterval(200*time.Millisecond),
+	m.cl = b.DialKafka(t, kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics(topic),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.HeartbeatInterval(300*time.Millisecond), kgo.SessionTimeout(45*time.Second),
+		kgo.AutoCommitInterval(200*time.Millisecond),
 		kgo.OnPartitionsLost(gone), kgo.OnPartitionsRevoked(gone), harness.RetryRefusedDials())
 	return m
 }

@@ -22,10 +22,14 @@ func TestShorterRetentionAppliesToExistingRecords(t *testing.T) {
 	topic, clock := configuredTopic(ctx, t, adm, "retention.ms", "-1"), configuredTopic(ctx, t, adm, "retention.ms", "6000")
 	produce(ctx, t, cl, &kgo.Record{Topic: topic})
 	produce(ctx, t, cl, &kgo.Record{Topic: clock})
-	wait.Equal(wait.Within(t, longTimeout), "the records are six seconds old", 1, func() int64 { return startOffset(ctx, t, adm, clock) })
+	wait.Equal(wait.Within(t, longTimeout), "the records are six seconds old", 1, func() int64 {
+		return startOffset(ctx, t, adm, clock)
+	})
 	produce(ctx, t, cl, &kgo.Record{Topic: clock})
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.ms", "6000")}, topic)))
-	wait.Equal(wait.Within(t, longTimeout), "retention deletes the old record", 1, func() int64 { return startOffset(ctx, t, adm, topic) })
+	wait.Equal(wait.Within(t, longTimeout), "retention deletes the old record", 1, func() int64 {
+		return startOffset(ctx, t, adm, topic)
+	})
 	if startOffset(ctx, t, adm, clock) != 1 {
 		t.Error("the old record lasted as long as a new one, want its age to count from its append")
 	}
@@ -42,7 +46,9 @@ func TestSizeRetentionKeepsAtLeastTheLimit(t *testing.T) {
 			produce(ctx, t, cl, &kgo.Record{Topic: topic, Value: make([]byte, 150_000)})
 		}
 		must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.bytes", limit)}, topic)))
-		wait.Above(wait.Within(t, longTimeout), "retention deletes records", 0, func() int64 { return startOffset(ctx, t, adm, topic) })
+		wait.Above(wait.Within(t, longTimeout), "retention deletes records", 0, func() int64 {
+			return startOffset(ctx, t, adm, topic)
+		})
 		if got := startOffset(ctx, t, adm, topic); got != want {
 			t.Errorf("start offset with retention.bytes=%s: got %d, want %d", limit, got, want)
 		}

@@ -61,7 +61,14 @@ func newQueueFixture(t *testing.T, args amqp.Table) (*shareFixture, *amqp.Channe
 	_, ch := shared.DialAMQP(t)
 	_, err := ch.QueueDeclare(name, true, false, false, false, args)
 	must(t, err)
-	f := &shareFixture{t: t, ctx: limited(t), at: shared, group: name, topic: name, cl: shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))}
+	f := &shareFixture{
+		t:     t,
+		ctx:   limited(t),
+		at:    shared,
+		group: name,
+		topic: name,
+		cl:    shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner())),
+	}
 	topics, err := admin(t, shared).ListTopics(f.ctx, name)
 	must(t, err)
 	f.id = topics[name].ID
@@ -78,11 +85,17 @@ func (f *shareFixture) want(what string, code int16, want error) {
 // configure sets group configs, given as pairs of name and value.
 func (f *shareFixture) configure(pairs ...string) int16 {
 	f.t.Helper()
-	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: f.group}
-	for pair := range slices.Chunk(pairs, 2) {
-		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: pair[0], Value: &pair[1]})
+	resource := kmsg.IncrementalAlterConfigsRequestResource{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: f.group,
 	}
-	resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}}).RequestWith(f.ctx, f.cl)
+	for pair := range slices.Chunk(pairs, 2) {
+		resource.Configs = append(resource.Configs,
+			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: pair[0], Value: &pair[1]})
+	}
+	resp, err := (&kmsg.IncrementalAlterConfigsRequest{
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource},
+	}).RequestWith(f.ctx, f.cl)
 	must(f.t, err)
 	return resp.Resources[0].ErrorCode
 }
@@ -101,7 +114,11 @@ func (f *shareFixture) produce(partition int32, n int) {
 func (f *shareFixture) position(partition int32) [2]int64 {
 	f.t.Helper()
 	resp, err := (&kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
-		GroupID: f.group, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: f.topic, Partitions: []int32{partition}}},
+		GroupID: f.group,
+		Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{
+			Topic:      f.topic,
+			Partitions: []int32{partition},
+		}},
 	}}}).RequestWith(f.ctx, f.cl)
 	must(f.t, err)
 	f.want("DescribeShareGroupOffsets", resp.Groups[0].ErrorCode, nil)
@@ -119,9 +136,13 @@ func (f *shareFixture) wantPosition(partition int32, start, lag int64) {
 // seek sets the start offset of a partition and returns the error code.
 func (f *shareFixture) seek(partition int32, offset int64) int16 {
 	f.t.Helper()
-	resp, err := (&kmsg.AlterShareGroupOffsetsRequest{GroupID: f.group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
-		Topic: f.topic, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{Partition: partition, StartOffset: offset}},
-	}}}).RequestWith(f.ctx, f.cl)
+	resp, err := (&kmsg.AlterShareGroupOffsetsRequest{
+		GroupID: f.group,
+		Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic:      f.topic,
+			Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{Partition: partition, StartOffset: offset}},
+		}},
+	}).RequestWith(f.ctx, f.cl)
 	must(f.t, err)
 	if resp.ErrorCode != 0 {
 		return resp.ErrorCode
@@ -185,10 +206,12 @@ func (m *shareMember) send(req *kmsg.ShareFetchRequest) (got []string) {
 			var acquired, stored []int64
 			for _, r := range p.AcquiredRecords {
 				for offset := r.FirstOffset; offset <= r.LastOffset; offset++ {
-					acquired, got = append(acquired, offset), append(got, fmt.Sprintf("%d/%d#%d", p.Partition, offset, r.DeliveryCount))
+					acquired, got = append(acquired, offset), append(got,
+						fmt.Sprintf("%d/%d#%d", p.Partition, offset, r.DeliveryCount))
 				}
 			}
-			decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, &kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, kgo.DefaultDecompressor(), nil)
+			decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{},
+				&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, kgo.DefaultDecompressor(), nil)
 			must(m.t, decoded.Err)
 			for _, r := range decoded.Records {
 				stored = append(stored, r.Offset)
@@ -228,9 +251,16 @@ func (m *shareMember) ack(first, last int64, types ...int8) int16 {
 	req.MemberID = &m.member
 	req.ShareSessionEpoch = m.epoch
 	req.IsRenewAck = slices.Contains(types, renew)
-	req.Topics = []kmsg.ShareAcknowledgeRequestTopic{{TopicID: m.id, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
-		AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: first, LastOffset: last, AcknowledgeTypes: types}},
-	}}}}
+	req.Topics = []kmsg.ShareAcknowledgeRequestTopic{{
+		TopicID: m.id,
+		Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
+			AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{
+				FirstOffset:      first,
+				LastOffset:       last,
+				AcknowledgeTypes: types,
+			}},
+		}},
+	}}
 	m.epoch++
 	resp := m.request(req).(*kmsg.ShareAcknowledgeResponse)
 	m.want("ShareAcknowledge", resp.ErrorCode, nil)
@@ -241,7 +271,10 @@ func (m *shareMember) ack(first, last int64, types ...int8) int16 {
 // below the number of topics.
 func TestShareConsumers(t *testing.T) {
 	t.Parallel()
-	for name, opts := range map[string][]kgo.Opt{"default": nil, "one at a time": {kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict()}} {
+	for name, opts := range map[string][]kgo.Opt{
+		"default":       nil,
+		"one at a time": {kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict()},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const each = 20
@@ -254,7 +287,8 @@ func TestShareConsumers(t *testing.T) {
 			for range 2 {
 				cl := shared.DialKafka(t, append(opts, kgo.ShareGroup(a.group), kgo.ConsumeTopics(a.topic, b.topic))...)
 				go func() {
-					for fetches := cl.PollFetches(a.ctx); a.ctx.Err() == nil && !fetches.IsClientClosed(); fetches = cl.PollFetches(a.ctx) {
+					for fetches := cl.PollFetches(a.ctx); a.ctx.Err() == nil &&
+						!fetches.IsClientClosed(); fetches = cl.PollFetches(a.ctx) {
 						fetches.EachRecord(func(r *kgo.Record) { received <- r })
 					}
 				}()
@@ -264,7 +298,8 @@ func TestShareConsumers(t *testing.T) {
 				r := harness.Receive(t, received)
 				key := fmt.Sprint(r.Topic, r.Partition, "/", r.Offset)
 				if seen[key] || r.DeliveryCount() != 1 || string(r.Value) != fmt.Sprint(r.Offset) {
-					t.Fatalf("record %s: seen before %v, delivery %d, value %q; want a first delivery of its offset", key, seen[key], r.DeliveryCount(), r.Value)
+					t.Fatalf("record %s: seen before %v, delivery %d, value %q; want a first delivery of its offset",
+						key, seen[key], r.DeliveryCount(), r.Value)
 				}
 				seen[key] = true
 			}
@@ -303,7 +338,8 @@ func TestShareAcknowledgeTypes(t *testing.T) {
 
 func TestShareLockExpiryAndRenewal(t *testing.T) {
 	t.Parallel()
-	f := newShareFixture(t, shared, 1, "share.auto.offset.reset", "by_duration:PT1H", "share.record.lock.duration.ms", "600000", "share.delivery.count.limit", "2")
+	f := newShareFixture(t, shared, 1, "share.auto.offset.reset", "by_duration:PT1H",
+		"share.record.lock.duration.ms", "600000", "share.delivery.count.limit", "2")
 	produce(f.ctx, t, f.cl, &kgo.Record{Topic: f.topic, Timestamp: time.Now().Add(-2 * time.Hour)})
 	f.produce(0, 2)
 	m, other := f.newMember(), f.newMember()
@@ -372,7 +408,12 @@ func TestShareMaxRecordLocks(t *testing.T) {
 func TestShareMemberOfQueue(t *testing.T) {
 	t.Parallel()
 	dead := harness.Name("dead")
-	f, ch := newQueueFixture(t, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
+	f, ch := newQueueFixture(t, amqp.Table{
+		"x-queue-type":              "quorum",
+		"x-delivery-limit":          1,
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": dead,
+	})
 	harness.Declare(t, ch, dead)
 	f.produce(0, 3)
 	d, _, err := ch.Get(f.topic, false)
@@ -384,7 +425,8 @@ func TestShareMemberOfQueue(t *testing.T) {
 	m.wantRecords("0/0#2") // a last attempt is made alone
 	f.want("release", m.ack(0, 0, release), nil)
 	m.wantRecords("0/1#1 0/2#1")
-	if q, err := ch.QueueDeclarePassive(f.topic, true, false, false, false, nil); err != nil || q.Consumers != 1 || q.Messages != 0 {
+	if q, err := ch.QueueDeclarePassive(f.topic, true, false, false, false, nil); err != nil ||
+		q.Consumers != 1 || q.Messages != 0 {
 		t.Fatalf("queue is %+v, %v; want one consumer and no ready messages", q, err)
 	}
 	f.want("ack", m.ack(1, 2, reject, accept), nil)
@@ -397,7 +439,9 @@ func TestShareMemberOfQueue(t *testing.T) {
 	}
 	f.want("DeleteGroups with a consumer", f.deleteGroup(), kerr.NonEmptyGroup)
 	m.client.Close()
-	wait.For(wait.Within(t, longTimeout), "the consumer has left", func() bool { return f.deleteGroup() != kerr.NonEmptyGroup.Code })
+	wait.For(wait.Within(t, longTimeout), "the consumer has left", func() bool {
+		return f.deleteGroup() != kerr.NonEmptyGroup.Code
+	})
 	f.want("DeleteGroups on a queue", f.deleteGroup(), kerr.PolicyViolation)
 }
 
@@ -437,7 +481,12 @@ func TestShareGroupAdministration(t *testing.T) {
 	}
 
 	heartbeat := func(epoch int32, topics ...string) *kmsg.ShareGroupHeartbeatResponse {
-		resp, err := (&kmsg.ShareGroupHeartbeatRequest{GroupID: f.group, MemberID: "m", MemberEpoch: epoch, SubscribedTopicNames: topics}).RequestWith(f.ctx, f.cl)
+		resp, err := (&kmsg.ShareGroupHeartbeatRequest{
+			GroupID:              f.group,
+			MemberID:             "m",
+			MemberEpoch:          epoch,
+			SubscribedTopicNames: topics,
+		}).RequestWith(f.ctx, f.cl)
 		must(t, err)
 		return resp
 	}
@@ -445,10 +494,12 @@ func TestShareGroupAdministration(t *testing.T) {
 	f.want("join without topics", heartbeat(0).ErrorCode, kerr.InvalidRequest)
 	joined := heartbeat(0, f.topic, harness.Name("missing"))
 	f.want("join", joined.ErrorCode, nil)
-	if a := joined.Assignment.TopicPartitions; len(a) != 1 || a[0].TopicID != f.id || !slices.Equal(a[0].Partitions, []int32{0, 1}) {
+	if a := joined.Assignment.TopicPartitions; len(a) != 1 ||
+		a[0].TopicID != f.id || !slices.Equal(a[0].Partitions, []int32{0, 1}) {
 		t.Errorf("assigned %+v, want both partitions of the existing topic", a)
 	}
-	if again := heartbeat(joined.MemberEpoch); again.ErrorCode != 0 || again.MemberEpoch != joined.MemberEpoch || again.Assignment != nil {
+	if again := heartbeat(joined.MemberEpoch); again.ErrorCode != 0 ||
+		again.MemberEpoch != joined.MemberEpoch || again.Assignment != nil {
 		t.Errorf("heartbeat returned %+v, want the same epoch and no assignment", again)
 	}
 	f.want("heartbeat with a future epoch", heartbeat(joined.MemberEpoch+1).ErrorCode, kerr.FencedMemberEpoch)
@@ -461,7 +512,10 @@ func TestShareGroupAdministration(t *testing.T) {
 	f.want("DeleteGroups with a member", f.deleteGroup(), kerr.NonEmptyGroup)
 	f.want("leave", heartbeat(-1).ErrorCode, nil)
 
-	deleted, err := (&kmsg.DeleteShareGroupOffsetsRequest{GroupID: f.group, Topics: []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: f.topic}}}).RequestWith(f.ctx, f.cl)
+	deleted, err := (&kmsg.DeleteShareGroupOffsetsRequest{
+		GroupID: f.group,
+		Topics:  []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: f.topic}},
+	}).RequestWith(f.ctx, f.cl)
 	must(t, err)
 	f.want("DeleteShareGroupOffsets", deleted.ErrorCode|deleted.Topics[0].ErrorCode, nil)
 	f.wantPosition(0, -1, -1)
@@ -479,7 +533,11 @@ func TestShareGroupSurvivesCrash(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	f := newShareFixture(t, b.Addresses, 1, "share.auto.offset.reset", "earliest")
-	for _, pair := range [][]string{{"share.auto.offset.reset", "by_duration:1h"}, {"share.record.lock.duration.ms", "0"}, {"no.such.config", "1"}} {
+	for _, pair := range [][]string{
+		{"share.auto.offset.reset", "by_duration:1h"},
+		{"share.record.lock.duration.ms", "0"},
+		{"no.such.config", "1"},
+	} {
 		f.want(fmt.Sprint("config ", pair), f.configure(pair...), kerr.InvalidConfig)
 	}
 	f.produce(0, 4)
@@ -490,7 +548,12 @@ func TestShareGroupSurvivesCrash(t *testing.T) {
 	b.Run()
 	f.newMember().wantRecords("0/0#2 0/3#1")
 	resp, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: f.group, ConfigNames: []string{"share.auto.offset.reset", "share.record.lock.duration.ms"},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: f.group,
+		ConfigNames: []string{
+			"share.auto.offset.reset",
+			"share.record.lock.duration.ms",
+		},
 	}}}).RequestWith(f.ctx, b.DialKafka(t))
 	must(t, err)
 	var got []string
@@ -512,7 +575,11 @@ func TestShareGroupPolicy(t *testing.T) {
 	harness.Declare(t, ch, dead)
 	m := f.newMember()
 	m.wantNothing()
-	policy := fmt.Sprintf(`{"pattern": "/%s/", "definition": {"dead-letter-exchange": "", "dead-letter-routing-key": %q, "max-length": 0, "overflow": "reject-publish"}}`, f.group, dead)
+	policy := fmt.Sprintf(
+		`{"pattern": "/%s/", "definition": {"dead-letter-exchange": "", "dead-letter-routing-key": %q, "max-length": 0, "overflow": "reject-publish"}}`,
+		f.group,
+		dead,
+	)
 	shared.API().Must(t, http.MethodPut, "policies/%2F/"+f.group, policy)
 	f.produce(0, 2)
 	m.wantRecords("0/0#1 0/1#1")
@@ -529,7 +596,9 @@ func TestShareGroupPolicy(t *testing.T) {
 	}
 	var consumers []consumer
 	shared.API().Get(t, "consumers", &consumers)
-	if name := "$share/" + f.group + "/" + f.topic; !slices.ContainsFunc(consumers, func(c consumer) bool { return c.Protocol == "kafka" && c.Queue.Name == name }) {
+	if name := "$share/" + f.group + "/" + f.topic; !slices.ContainsFunc(consumers, func(c consumer) bool {
+		return c.Protocol == "kafka" && c.Queue.Name == name
+	}) {
 		t.Errorf("the HTTP API lists consumers %+v, want a Kafka consumer of %s", consumers, name)
 	}
 }
@@ -544,7 +613,9 @@ func TestShareMemberOfSubscription(t *testing.T) {
 			m.wantNothing()
 		}
 		subscriber := shared.DialMQTT(t, harness.Name("subscriber"), func(o *mqtt.ClientOptions) { o.SetAutoAckDisabled(true) })
-		harness.WaitToken(t, subscriber.Subscribe("$share/"+f.group+"/"+f.topic, 1, func(_ mqtt.Client, m mqtt.Message) { held <- m }))
+		harness.WaitToken(t, subscriber.Subscribe("$share/"+f.group+"/"+f.topic, 1, func(_ mqtt.Client, m mqtt.Message) {
+			held <- m
+		}))
 		f.produce(0, 1)
 		harness.Receive(t, held)
 		m.wantNothing()
@@ -579,17 +650,25 @@ func TestShareGroupThroughFollower(t *testing.T) {
 	f := newShareFixture(t, follower.Addresses, 1)
 	m, value := f.newMember(), "earliest"
 	altered := m.request(&kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: f.group,
-		Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &value}},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: f.group,
+		Configs:      []kmsg.AlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &value}},
 	}}}).(*kmsg.AlterConfigsResponse)
 	f.want("AlterConfigs", altered.Resources[0].ErrorCode, nil)
 	described := m.request(&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: f.group, ConfigNames: []string{"share.auto.offset.reset"},
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: f.group,
+		ConfigNames:  []string{"share.auto.offset.reset"},
 	}}}).(*kmsg.DescribeConfigsResponse)
 	if got := *described.Resources[0].Configs[0].Value; got != value {
 		t.Errorf("the follower describes share.auto.offset.reset as %s, want %s", got, value)
 	}
-	f.want("ShareGroupHeartbeat", m.request(&kmsg.ShareGroupHeartbeatRequest{GroupID: f.group, MemberID: "m", MemberEpoch: 1}).(*kmsg.ShareGroupHeartbeatResponse).ErrorCode, kerr.NotCoordinator)
+	f.want("ShareGroupHeartbeat",
+		m.request(&kmsg.ShareGroupHeartbeatRequest{
+			GroupID:     f.group,
+			MemberID:    "m",
+			MemberEpoch: 1,
+		}).(*kmsg.ShareGroupHeartbeatResponse).ErrorCode, kerr.NotCoordinator)
 	f.produce(0, 2)
 	code := func() int16 {
 		return m.request(m.fetchRequest(1, 0, 0)).(*kmsg.ShareFetchResponse).Topics[0].Partitions[0].ErrorCode

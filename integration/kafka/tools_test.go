@@ -22,7 +22,8 @@ func TestKcatGroupListAndLogin(t *testing.T) {
 		if out, err := produce.CombinedOutput(); err != nil {
 			t.Fatalf("produce: %v\n%s", err, out)
 		}
-		out, err := exec.CommandContext(ctx, kcat, "-b", shared.Kafka, "-G", "kcat", "-c", "2", "-q", "-X", "auto.offset.reset=earliest", "kcat-group").Output()
+		out, err := exec.CommandContext(ctx, kcat, "-b", shared.Kafka, "-G", "kcat",
+			"-c", "2", "-q", "-X", "auto.offset.reset=earliest", "kcat-group").Output()
 		if err != nil || string(out) != "one\ntwo\n" {
 			t.Errorf("group: %v, %q", err, out)
 		}
@@ -35,12 +36,17 @@ func TestKcatGroupListAndLogin(t *testing.T) {
 	})
 	t.Run("sasl", func(t *testing.T) {
 		ctx := limited(t)
-		login := []string{"-b", shared.Kafka, "-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanisms=PLAIN", "-X", "sasl.username=guest"}
+		login := []string{
+			"-b", shared.Kafka, "-X", "security.protocol=SASL_PLAINTEXT",
+			"-X", "sasl.mechanisms=PLAIN", "-X", "sasl.username=guest",
+		}
 		out, err := exec.CommandContext(ctx, kcat, append(login, "-X", "sasl.password=guest", "-L")...).Output()
-		if want := fmt.Sprintf("broker %d at %s", harness.NodeCount(), shared.Kafka); err != nil || !strings.Contains(string(out), want) {
+		if want := fmt.Sprintf("broker %d at %s", harness.NodeCount(), shared.Kafka); err != nil ||
+			!strings.Contains(string(out), want) {
 			t.Errorf("with a password: %v\n%s", err, out)
 		}
-		if out, err := exec.CommandContext(ctx, kcat, append(login, "-X", "sasl.password=wrong", "-L", "-m", "3")...).CombinedOutput(); err == nil {
+		if out, err := exec.CommandContext(ctx, kcat,
+			append(login, "-X", "sasl.password=wrong", "-L", "-m", "3")...).CombinedOutput(); err == nil {
 			t.Errorf("a wrong password was accepted:\n%s", out)
 		}
 	})
@@ -62,7 +68,8 @@ func TestKcatProducesInATransaction(t *testing.T) {
 func TestConfluentPythonTransactions(t *testing.T) {
 	t.Parallel()
 	harness.NeedPython(t, "confluent_kafka")
-	wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent_transactions.py"), shared.Kafka, harness.Name("confluent-tx")))
+	wantOK(t, harness.Client(t, longTimeout, harness.Python,
+		script(t, "confluent_transactions.py"), shared.Kafka, harness.Name("confluent-tx")))
 }
 
 func TestConfluentPython(t *testing.T) {

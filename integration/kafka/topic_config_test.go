@@ -78,18 +78,27 @@ func TestTopicConfigsAreAlteredAndPersisted(t *testing.T) {
 	t.Parallel()
 	b, ctx := harness.Start(t), limited(t)
 	adm := admin(t, b.Addresses)
-	topic := configuredTopic(ctx, t, adm, "segment.bytes", "52428800", "min.insync.replicas", "2", "retention.ms", "604800000", "preallocate", " TRUE")
+	topic := configuredTopic(ctx, t, adm, "segment.bytes", "52428800",
+		"min.insync.replicas", "2", "retention.ms", "604800000", "preallocate", " TRUE")
 	wantConfigs(ctx, t, adm, topic, "map[min.insync.replicas:2 preallocate:true retention.ms:604800000 segment.bytes:52428800]")
 
-	must(t, altered(adm.AlterTopicConfigsState(ctx, []kadm.AlterConfig{setConfig("retention.bytes", "0"), setConfig("segment.ms", "10")}, topic)))
+	must(t, altered(adm.AlterTopicConfigsState(ctx, []kadm.AlterConfig{
+		setConfig("retention.bytes", "0"),
+		setConfig("segment.ms", "10"),
+	}, topic)))
 	wantConfigs(ctx, t, adm, topic, "map[retention.bytes:0 segment.ms:10]")
 
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{
-		{Op: kadm.AppendConfig, Name: "cleanup.policy", Value: new("compact")}, {Op: kadm.DeleteConfig, Name: "retention.bytes"}, setConfig("retention.ms", "-1"),
+		{
+			Op:    kadm.AppendConfig,
+			Name:  "cleanup.policy",
+			Value: new("compact"),
+		}, {Op: kadm.DeleteConfig, Name: "retention.bytes"}, setConfig("retention.ms", "-1"),
 	}, topic)))
 	wantConfigs(ctx, t, adm, topic, "map[cleanup.policy:delete,compact retention.ms:-1 segment.ms:10]")
 
-	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SubtractConfig, Name: "cleanup.policy", Value: new("delete")}}, topic)))
+	must(t, altered(adm.AlterTopicConfigs(ctx,
+		[]kadm.AlterConfig{{Op: kadm.SubtractConfig, Name: "cleanup.policy", Value: new("delete")}}, topic)))
 	must(t, altered(adm.ValidateAlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("segment.ms", "20")}, topic)))
 	b.Kill()
 	b.Run()
@@ -116,7 +125,8 @@ func TestInvalidTopicConfigsChangeNothing(t *testing.T) {
 		{kadm.AlterConfig{Op: kadm.SetConfig, Name: "retention.ms"}, kerr.InvalidRequest},
 		{setConfig("segment.ms", "2"), kerr.InvalidRequest}, // named twice
 	} {
-		if err := altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("segment.ms", "1"), c.change}, topic)); !errors.Is(err, c.want) {
+		if err := altered(adm.AlterTopicConfigs(ctx,
+			[]kadm.AlterConfig{setConfig("segment.ms", "1"), c.change}, topic)); !errors.Is(err, c.want) {
 			t.Errorf("changing %s: got %v, want %v", c.change.Name, err, c.want)
 		}
 	}
@@ -157,7 +167,9 @@ func TestAlterConfigsOfQueue(t *testing.T) {
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.ms", "1")}, queue)))
 	_, _, err := ch.Get(queue, true)
 	must(t, err)
-	wait.Equal(wait.Within(t, longTimeout), "retention deletes the acknowledged message only", 1, func() int64 { return startOffset(ctx, t, adm, queue) })
+	wait.Equal(wait.Within(t, longTimeout), "retention deletes the acknowledged message only", 1, func() int64 {
+		return startOffset(ctx, t, adm, queue)
+	})
 }
 
 func startOffset(ctx context.Context, t *testing.T, adm *kadm.Client, topic string) int64 {
@@ -198,7 +210,13 @@ func TestProduceHonorsTopicConfigs(t *testing.T) {
 }
 
 // produceUnsetMaxTimestamp sends a batch whose header leaves the maximum timestamp at -1.
-func produceUnsetMaxTimestamp(ctx context.Context, t *testing.T, cl *kgo.Client, topic string, timestamps ...int64) kmsg.ProduceResponseTopicPartition {
+func produceUnsetMaxTimestamp(
+	ctx context.Context,
+	t *testing.T,
+	cl *kgo.Client,
+	topic string,
+	timestamps ...int64,
+) kmsg.ProduceResponseTopicPartition {
 	t.Helper()
 	var b record.Builder
 	for _, ts := range timestamps {
@@ -212,13 +230,23 @@ func produceUnsetMaxTimestamp(ctx context.Context, t *testing.T, cl *kgo.Client,
 }
 
 // produceBatch sends an encoded batch to partition 0.
-func produceBatch(ctx context.Context, t *testing.T, cl *kgo.Client, topic string, batch []byte) kmsg.ProduceResponseTopicPartition {
+func produceBatch(
+	ctx context.Context,
+	t *testing.T,
+	cl *kgo.Client,
+	topic string,
+	batch []byte,
+) kmsg.ProduceResponseTopicPartition {
 	t.Helper()
 	topics, err := kadm.NewClient(cl).ListTopics(ctx, topic)
 	must(t, err)
-	req := kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 9000, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: topic, TopicID: topics[topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
-	}}
+	req := kmsg.ProduceRequest{
+		Acks:          -1,
+		TimeoutMillis: 9000,
+		Topics: []kmsg.ProduceRequestTopic{
+			{Topic: topic, TopicID: topics[topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
+		},
+	}
 	resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0])
 	must(t, err)
 	return resp.Topics[0].Partitions[0]
@@ -251,7 +279,8 @@ func TestLogAppendTime(t *testing.T) {
 	}
 	for _, r := range consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(topic)), 2) {
 		if r.Timestamp.UnixMilli() != appended || r.Attrs.TimestampType() != 1 {
-			t.Errorf("offset %d: got time %d of type %d, want %d of type 1", r.Offset, r.Timestamp.UnixMilli(), r.Attrs.TimestampType(), appended)
+			t.Errorf("offset %d: got time %d of type %d, want %d of type 1",
+				r.Offset, r.Timestamp.UnixMilli(), r.Attrs.TimestampType(), appended)
 		}
 	}
 }

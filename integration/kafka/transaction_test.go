@@ -31,13 +31,22 @@ type rawProducer struct {
 
 func (p *rawProducer) addRequest(topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
 	return &kmsg.AddPartitionsToTxnRequest{
-		Version: 3, TransactionalID: p.id, ProducerID: p.producer, ProducerEpoch: p.epoch,
-		Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: topic, Partitions: partitions}},
+		Version:         3,
+		TransactionalID: p.id,
+		ProducerID:      p.producer,
+		ProducerEpoch:   p.epoch,
+		Topics:          []kmsg.AddPartitionsToTxnRequestTopic{{Topic: topic, Partitions: partitions}},
 	}
 }
 
 func (p *rawProducer) addGroupRequest(group string) *kmsg.AddOffsetsToTxnRequest {
-	return &kmsg.AddOffsetsToTxnRequest{Version: 3, TransactionalID: p.id, ProducerID: p.producer, ProducerEpoch: p.epoch, Group: group}
+	return &kmsg.AddOffsetsToTxnRequest{
+		Version:         3,
+		TransactionalID: p.id,
+		ProducerID:      p.producer,
+		ProducerEpoch:   p.epoch,
+		Group:           group,
+	}
 }
 
 // version returns first, the first version of an API with KIP-890, or the one before.
@@ -52,20 +61,42 @@ func (p *rawProducer) produceRequest(topic string, topicID [16]byte, value strin
 	batch := makeProducerBatch(p.producer, p.epoch, p.sequence, 1_700_000_000_000, value)
 	batch[22] |= 0x10 // transactional
 	binary.BigEndian.PutUint32(batch[17:], crc32.Checksum(batch[21:], crc32.MakeTable(crc32.Castagnoli)))
-	return &kmsg.ProduceRequest{Version: p.version(12), TransactionID: &p.id, Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
-		Topic: topic, TopicID: topicID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}},
-	}}}
+	return &kmsg.ProduceRequest{
+		Version:       p.version(12),
+		TransactionID: &p.id,
+		Acks:          -1,
+		TimeoutMillis: 10_000,
+		Topics: []kmsg.ProduceRequestTopic{{
+			Topic:      topic,
+			TopicID:    topicID,
+			Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}},
+		}},
+	}
 }
 
 func (p *rawProducer) offsetRequest(group, topic string, offset int64) *kmsg.TxnOffsetCommitRequest {
 	return &kmsg.TxnOffsetCommitRequest{
-		Version: p.version(5), TransactionalID: p.id, ProducerID: p.producer, ProducerEpoch: p.epoch, Group: group, Generation: -1,
-		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1, Metadata: new("m")}}}},
+		Version:         p.version(5),
+		TransactionalID: p.id,
+		ProducerID:      p.producer,
+		ProducerEpoch:   p.epoch,
+		Group:           group,
+		Generation:      -1,
+		Topics: []kmsg.TxnOffsetCommitRequestTopic{{
+			Topic:      topic,
+			Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1, Metadata: new("m")}},
+		}},
 	}
 }
 
 func (p *rawProducer) endRequest(commit bool) *kmsg.EndTxnRequest {
-	return &kmsg.EndTxnRequest{Version: p.version(5), TransactionalID: p.id, ProducerID: p.producer, ProducerEpoch: p.epoch, Commit: commit}
+	return &kmsg.EndTxnRequest{
+		Version:         p.version(5),
+		TransactionalID: p.id,
+		ProducerID:      p.producer,
+		ProducerEpoch:   p.epoch,
+		Commit:          commit,
+	}
 }
 
 // ended takes the next epoch from a response that has one.
@@ -95,7 +126,11 @@ func startProducer(t *testing.T, at harness.Addresses) (p *rawProducer, topic st
 
 func (p *rawProducer) init(timeoutMillis int32) error {
 	resp := p.request(&kmsg.InitProducerIDRequest{
-		Version: 4, TransactionalID: &p.id, TransactionTimeoutMillis: timeoutMillis, ProducerID: p.producer, ProducerEpoch: p.epoch,
+		Version:                  4,
+		TransactionalID:          &p.id,
+		TransactionTimeoutMillis: timeoutMillis,
+		ProducerID:               p.producer,
+		ProducerEpoch:            p.epoch,
 	}).(*kmsg.InitProducerIDResponse)
 	if resp.ErrorCode == 0 {
 		p.producer, p.epoch = resp.ProducerID, resp.ProducerEpoch
@@ -105,7 +140,8 @@ func (p *rawProducer) init(timeoutMillis int32) error {
 }
 
 func (p *rawProducer) add(topic string) error {
-	return kerr.ErrorForCode(p.request(p.addRequest(topic, 0)).(*kmsg.AddPartitionsToTxnResponse).Topics[0].Partitions[0].ErrorCode)
+	return kerr.ErrorForCode(p.request(p.addRequest(topic,
+		0)).(*kmsg.AddPartitionsToTxnResponse).Topics[0].Partitions[0].ErrorCode)
 }
 
 func (p *rawProducer) write(topic, value string) error {
@@ -134,7 +170,10 @@ func (p *rawProducer) state() string {
 // stableOffset is OffsetFetch with require_stable for partition 0.
 func (c *rawConn) stableOffset(group, topic string) (int64, error) {
 	p := c.request(&kmsg.OffsetFetchRequest{
-		Version: 7, RequireStable: true, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
+		Version:       7,
+		RequireStable: true,
+		Group:         group,
+		Topics:        []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
 	}).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0]
 	return p.Offset, kerr.ErrorForCode(p.ErrorCode)
 }
@@ -168,7 +207,8 @@ func TestTransactionsCommitAndAbortAcrossTopics(t *testing.T) {
 	cl := shared.DialKafka(t, kgo.TransactionalID(topics[0]))
 	for _, value := range []string{"one", "aborted", "two"} {
 		must(t, cl.BeginTransaction())
-		produce(ctx, t, cl, &kgo.Record{Topic: topics[0], Value: []byte(value)}, &kgo.Record{Topic: topics[1], Value: []byte(value)})
+		produce(ctx, t, cl, &kgo.Record{Topic: topics[0], Value: []byte(value)},
+			&kgo.Record{Topic: topics[1], Value: []byte(value)})
 		must(t, cl.EndTransaction(ctx, value != "aborted"))
 	}
 	if _, epoch, _ := cl.ProducerID(ctx); epoch != 3 {
@@ -328,7 +368,9 @@ func producerOfNewUser(t *testing.T, id, write string) (p *rawProducer, user str
 	shared.API().Must(t, "PUT", "permissions/%2F/"+user, fmt.Sprintf(`{"configure":".*","read":".*","write":%q}`, write))
 	p = newProducer(t, shared, id)
 	p.request(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
-	must(t, kerr.ErrorForCode(p.request(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00guest")}).(*kmsg.SASLAuthenticateResponse).ErrorCode))
+	must(t, kerr.ErrorForCode(p.request(&kmsg.SASLAuthenticateRequest{
+		SASLAuthBytes: []byte("\x00" + user + "\x00guest"),
+	}).(*kmsg.SASLAuthenticateResponse).ErrorCode))
 	return p, user
 }
 

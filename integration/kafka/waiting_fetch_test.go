@@ -18,7 +18,10 @@ func largeFetch(topic string, minBytes int32, wait time.Duration) *kmsg.FetchReq
 		MinBytes:      minBytes,
 		MaxBytes:      size,
 		MaxWaitMillis: int32(wait.Milliseconds()),
-		Topics:        []kmsg.FetchRequestTopic{{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: size}}}},
+		Topics: []kmsg.FetchRequestTopic{{
+			Topic:      topic,
+			Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: size}},
+		}},
 	}
 }
 

@@ -81,8 +81,9 @@ var movers = [][]mover{
 			holds:   true,
 		},
 		{
-			name:    "dead letter to MQTT",
-			create:  then(mqttToSink, expiring+" --argument x-dead-letter-exchange=amq.topic --argument x-dead-letter-routing-key=out/key"),
+			name: "dead letter to MQTT",
+			create: then(mqttToSink,
+				expiring+" --argument x-dead-letter-exchange=amq.topic --argument x-dead-letter-routing-key=out/key"),
 			from:    fromQueue,
 			denials: []string{"write mqtt out/#", "write exchange amq.topic"},
 			holds:   true,
@@ -165,17 +166,24 @@ type guarded struct {
 // guardedPerPlan is the number of kinds of object that one plan stops.
 const guardedPerPlan = 2
 
-var deniedObjects = feature{name: "denied object", draw: func(g *generator) {
-	for _, i := range g.Perm(len(movers))[:guardedPerPlan] {
-		g.guard(guarded{pick(g, movers[i]...), g.name("guarded")})
-	}
-}}
+var deniedObjects = feature{
+	name: "denied object",
+	draw: func(g *generator) {
+		for _, i := range g.Perm(len(movers))[:guardedPerPlan] {
+			g.guard(guarded{pick(g, movers[i]...), g.name("guarded")})
+		}
+	},
+}
 
 // guard adds the steps that create an object, show that it works, and stop it. Further steps take rights from its
 // owner, which must not start it again. The object is probed after the denial, and again at the end of the run.
 func (g *generator) guard(o guarded) {
 	name, in := o.tenant, " --tenant "+o.tenant
-	lines := []string{"tenant add " + name, "role set " + name + " .* .* .*" + in, "user add " + name + " secret --tags policymaker --roles " + name}
+	lines := []string{
+		"tenant add " + name,
+		"role set " + name + " .* .* .*" + in,
+		"user add " + name + " secret --tags policymaker --roles " + name,
+	}
 	for _, line := range o.create {
 		lines = append(lines, line+in)
 	}
@@ -202,7 +210,9 @@ func (g *generator) guard(o guarded) {
 	chain(step{command: o.probeCommand(), act: func(r *run, s *step) outcome { return verdict(r.showMoves(s.node, o)) }}, nil)
 
 	holder := pick(g, name, "--role "+name, "*")
-	chain(adminStep("rule deny "+holder+" "+pick(g, o.denials...)+in), func(all *installation) { all.guarded = append(all.guarded, o) })
+	chain(adminStep("rule deny "+holder+" "+pick(g, o.denials...)+in), func(all *installation) {
+		all.guarded = append(all.guarded, o)
+	})
 	chain(step{command: o.probeCommand(), act: func(r *run, s *step) outcome { return verdict(r.showStops(s.node, o)) }}, nil)
 
 	deletion, namesake := "user delete "+name, "user add "+name+" secret --tags administrator --roles "+name

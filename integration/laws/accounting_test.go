@@ -37,7 +37,8 @@ func (l *ledger) checkLosses(counted map[string]int) *violation {
 	}
 
 	if lost, ok := firstUncounted(toCount, counted); ok {
-		return broken(accounting, "a discard is not counted", "%s %s lacks %s, which %v would explain; the broker has counted %v%s",
+		return broken(accounting, "a discard is not counted",
+			"%s %s lacks %s, which %v would explain; the broker has counted %v%s",
 			lost.at.kind, lost.at.name, lost.message.id, slices.Compact(lost.reasons), counted, l.describe(lost.message))
 	}
 	return nil
@@ -243,10 +244,12 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 			return broken(accounting, "a message is changed", "with %d bytes, want %d", len(got.body), m.size())
 		case m.to.exchange == later && got.received.Sub(m.sent) < publishDelay-10*time.Millisecond:
 			return broken(accounting, "a delayed message is early", "after %v, want %v", got.received.Sub(m.sent), publishDelay)
-		case got.attachment >= 0 && l.isDenied(l.attachments[got.attachment].user, readQueue+d.name, period{m.during.from, got.held.from}, period.covers):
+		case got.attachment >= 0 &&
+			l.isDenied(l.attachments[got.attachment].user, readQueue+d.name, period{m.during.from, got.held.from}, period.covers):
 			return broken(access, "a denied consumer receives a message", "to a user who may not read it")
 		case settled >= a.copies && !l.mayRepeat(d):
-			return broken(accounting, "a settled message is delivered again", "again, although it has at most %d copies", a.copies)
+			return broken(accounting, "a settled message is delivered again", "again, although it has at most %d copies",
+				a.copies)
 		}
 
 		if l.isFinal(d, got) {
@@ -261,7 +264,8 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 	limit := d.arguments.limit("delivery-limit")
 	isExact := a.copies == 1 && d.arguments["delayed-retry-type"] == nil && !l.isDisturbed(a.stay)
 	if isExact && requeued-1 > limit {
-		return broken(accounting, "a delivery limit does not hold", "and got it back %d times, with a limit of %d", requeued, limit)
+		return broken(accounting, "a delivery limit does not hold", "and got it back %d times, with a limit of %d",
+			requeued, limit)
 	}
 	return nil
 }

@@ -25,38 +25,82 @@ const (
 
 // additions are the features whose steps only one of two runs takes.
 var additions = []feature{
-	{name: "topic tree", weight: 6, only: viewer, draw: func(g *generator) {
-		g.add(step{command: curl(admin, topicTreePath, "") + " &", act: (*run).openTopicTree})
-	}},
-	{name: "browsing", weight: 3, only: viewer, draw: func(g *generator) {
-		name := g.some("jobs", "store", "history")
-		g.request("GET", "logs/%2F/"+url.PathEscape(name)+"/messages?from=start", "", name)
-	}},
+	{
+		name:   "topic tree",
+		weight: 6,
+		only:   viewer,
+		draw: func(g *generator) {
+			g.add(step{command: curl(admin, topicTreePath, "") + " &", act: (*run).openTopicTree})
+		},
+	},
+	{
+		name:   "browsing",
+		weight: 3,
+		only:   viewer,
+		draw: func(g *generator) {
+			name := g.some("jobs", "store", "history")
+			g.request("GET", "logs/%2F/"+url.PathEscape(name)+"/messages?from=start", "", name)
+		},
+	},
 	{name: "find", weight: 2, only: viewer, draw: func(g *generator) { g.admin("find m", nil) }},
-	{name: "trace", weight: 1, only: viewer, draw: func(g *generator) {
-		g.request("POST", "packet-traces", fmt.Sprintf(`{"user":%q,"seconds":60}`, g.some("backend", "device", admin)))
-	}},
-	{name: "backup", weight: 1, only: viewer, draw: func(g *generator) { g.admin("backup --file "+g.name("backup")+".tar", nil) }},
-	{name: "Kafka reader", weight: 4, only: reader, draw: func(g *generator) {
-		name := g.some("jobs", "store", "history")
-		command := shell("trivium", "sub", "-p", "kafka", name, "--group", "replay", "--from-beginning", "--timeout", "5s")
-		g.add(step{command: command, needs: []string{name}, act: func(r *run, s *step) outcome { return r.replay(s.node, name) }})
-	}},
+	{
+		name:   "trace",
+		weight: 1,
+		only:   viewer,
+		draw: func(g *generator) {
+			g.request("POST", "packet-traces", fmt.Sprintf(`{"user":%q,"seconds":60}`, g.some("backend", "device", admin)))
+		},
+	},
+	{
+		name:   "backup",
+		weight: 1,
+		only:   viewer,
+		draw: func(g *generator) {
+			g.admin("backup --file "+g.name("backup")+".tar", nil)
+		},
+	},
+	{
+		name:   "Kafka reader",
+		weight: 4,
+		only:   reader,
+		draw: func(g *generator) {
+			name := g.some("jobs", "store", "history")
+			command := shell("trivium", "sub", "-p", "kafka", name, "--group", "replay", "--from-beginning", "--timeout", "5s")
+			g.add(step{
+				command: command,
+				needs:   []string{name},
+				act: func(r *run, s *step) outcome {
+					return r.replay(s.node, name)
+				},
+			})
+		},
+	},
 	{name: "reading group", weight: 6, only: reader, draw: drawSecondGroup},
-	{name: "unused rule", weight: 5, only: unusedRule, draw: func(g *generator) {
-		who := pick(g, "backend", "backend", "device", "--role fleet")
-		g.admin("rule allow "+who+" "+pick(g, "write mqtt unused/#", "read mqtt unused/#", "read topic unused", "read group unused", "all queue unused", "all exchange unused"), nil, "backend", "device")
-	}},
-	{name: "second tenant", weight: 5, only: secondTenant, draw: func(g *generator) {
-		// It uses the same names, and fills its quota.
-		name := g.some("jobs", "store")
-		g.admin("tenant add other", nil)
-		g.admin("quota set --tenant other max-stored-bytes="+pick(g, "64KiB", "1GiB"), nil)
-		g.admin("queue declare --tenant other "+name, nil)
-		g.admin("binding create --tenant other amq.topic "+name+" --key #", nil)
-		command := "yes | trivium pub --tenant other --exchange amq.topic sensors.a.temp &"
-		g.add(step{command: command, act: (*run).keepTenantBusy})
-	}},
+	{
+		name:   "unused rule",
+		weight: 5,
+		only:   unusedRule,
+		draw: func(g *generator) {
+			who := pick(g, "backend", "backend", "device", "--role fleet")
+			g.admin("rule allow "+who+" "+pick(g, "write mqtt unused/#", "read mqtt unused/#", "read topic unused",
+				"read group unused", "all queue unused", "all exchange unused"), nil, "backend", "device")
+		},
+	},
+	{
+		name:   "second tenant",
+		weight: 5,
+		only:   secondTenant,
+		draw: func(g *generator) {
+			// It uses the same names, and fills its quota.
+			name := g.some("jobs", "store")
+			g.admin("tenant add other", nil)
+			g.admin("quota set --tenant other max-stored-bytes="+pick(g, "64KiB", "1GiB"), nil)
+			g.admin("queue declare --tenant other "+name, nil)
+			g.admin("binding create --tenant other amq.topic "+name+" --key #", nil)
+			command := "yes | trivium pub --tenant other --exchange amq.topic sensors.a.temp &"
+			g.add(step{command: command, act: (*run).keepTenantBusy})
+		},
+	},
 }
 
 // keepDoing calls a function again and again until the run ends, unless an earlier step has the same command.
@@ -125,7 +169,10 @@ func (r *run) keepTenantBusy(s *step) outcome {
 
 		ch, err := conn.Channel()
 		for i := 0; i < 50 && err == nil; i++ {
-			err = ch.Publish(mqttExchange, "sensors.a.temp", false, false, amqp.Publishing{Body: make([]byte, 1024), DeliveryMode: amqp.Persistent})
+			err = ch.Publish(mqttExchange, "sensors.a.temp", false, false, amqp.Publishing{
+				Body:         make([]byte, 1024),
+				DeliveryMode: amqp.Persistent,
+			})
 		}
 	})
 	return outcome{answer: accepted}

@@ -102,7 +102,8 @@ func subscribeAMQP10(ctx context.Context, s *subscription, l login, c consumptio
 	if err != nil {
 		return err
 	}
-	receiver, err := session.NewReceiver(ctx, "/queues/"+url.QueryEscape(c.from), &goamqp.ReceiverOptions{Credit: int32(c.prefetch)})
+	receiver, err := session.NewReceiver(ctx, "/queues/"+url.QueryEscape(c.from),
+		&goamqp.ReceiverOptions{Credit: int32(c.prefetch)})
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,12 @@ func openAMQPPublisher(s *sockets, l login) (*amqpPublisher, error) {
 	} else {
 		err = ch.Confirm(false)
 	}
-	return &amqpPublisher{ch, s, ch.NotifyReturn(make(chan amqp.Return, parcelBuffer)), ch.NotifyClose(make(chan *amqp.Error, 1))}, err
+	return &amqpPublisher{
+		ch,
+		s,
+		ch.NotifyReturn(make(chan amqp.Return, parcelBuffer)),
+		ch.NotifyClose(make(chan *amqp.Error, 1)),
+	}, err
 }
 
 func (p *amqpPublisher) publish(ctx context.Context, messages []*message) error {
@@ -55,7 +60,12 @@ func (p *amqpPublisher) publish(ctx context.Context, messages []*message) error 
 	var confirms []*amqp.DeferredConfirmation
 	var err error
 	for _, m := range messages {
-		content := amqp.Publishing{Body: []byte(m.body()), DeliveryMode: amqp.Persistent, Headers: m.headers(), Priority: m.priority}
+		content := amqp.Publishing{
+			Body:         []byte(m.body()),
+			DeliveryMode: amqp.Persistent,
+			Headers:      m.headers(),
+			Priority:     m.priority,
+		}
 		if m.ttl > 0 {
 			content.Expiration = strconv.Itoa(m.ttl)
 		}

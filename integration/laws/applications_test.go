@@ -191,7 +191,8 @@ func (g *generator) addressesOf(name string) (addresses []address) {
 		return nil
 	}
 
-	if topic := d.topic(); strings.HasPrefix(topic, "jobs") || strings.HasPrefix(topic, "store") || strings.HasPrefix(topic, "history") {
+	if topic := d.topic(); strings.HasPrefix(topic, "jobs") ||
+		strings.HasPrefix(topic, "store") || strings.HasPrefix(topic, "history") {
 		addresses = append(addresses, address{key: topic})
 	}
 	for _, l := range g.links {

@@ -33,16 +33,22 @@ var features = []feature{
 
 	// Users, roles and rules.
 	{name: "backend", draw: drawBackend},
-	{name: "device", draw: func(g *generator) {
-		g.admin("rule allow --role fleet readwrite mqtt sensors/# cmd/# state/#", nil)
-		g.admin("user add device secret --roles fleet", creates("device"))
-	}},
-	{name: "worker", draw: func(g *generator) {
-		if g.plan.isBusy {
-			g.admin("role set consumers .* .* .*", nil)
-			g.admin("user add worker secret --roles consumers", creates(workerUser))
-		}
-	}},
+	{
+		name: "device",
+		draw: func(g *generator) {
+			g.admin("rule allow --role fleet readwrite mqtt sensors/# cmd/# state/#", nil)
+			g.admin("user add device secret --roles fleet", creates("device"))
+		},
+	},
+	{
+		name: "worker",
+		draw: func(g *generator) {
+			if g.plan.isBusy {
+				g.admin("role set consumers .* .* .*", nil)
+				g.admin("user add worker secret --roles consumers", creates(workerUser))
+			}
+		},
+	},
 	{name: "denial", weight: 3, isChange: true, isDefinition: true, draw: drawDenial},
 	{name: "quota", weight: 1, isDefinition: true, draw: drawQuota},
 
@@ -51,22 +57,37 @@ var features = []feature{
 	{name: "store", weight: 1, isDefinition: true, draw: drawStore},
 	{name: "second group", weight: 2, isChange: true, isDefinition: true, draw: drawSecondGroup},
 	{name: "topic", weight: 1, isDefinition: true, draw: drawTopic},
-	{name: "partitions", weight: 1, isBusy: true, isChange: true, draw: func(g *generator) {
-		name := g.some("history")
-		g.admin("topic alter "+name+" --partitions "+pick(g, "4", "5"), nil, name)
-	}},
+	{
+		name:     "partitions",
+		weight:   1,
+		isBusy:   true,
+		isChange: true,
+		draw: func(g *generator) {
+			name := g.some("history")
+			g.admin("topic alter "+name+" --partitions "+pick(g, "4", "5"), nil, name)
+		},
+	},
 	{name: "policy", weight: 2, isChange: true, isDefinition: true, draw: drawPolicy},
 	{name: "pause", weight: 1, isBusy: true, isChange: true, draw: drawPause},
 	{name: "purge", weight: 1, isChange: true, draw: drawPurge},
 	{name: "deletion", weight: 1, isChange: true, draw: drawDeletion},
-	{name: "deletion of settled records", weight: 1, draw: func(g *generator) {
-		name := g.some("jobs", "store")
-		g.admin("queue delete-settled --force "+name, trims(name), name)
-	}},
-	{name: "retention", weight: 1, isBusy: true, draw: func(g *generator) {
-		name := g.some("history")
-		g.admin("topic alter "+name+" --retention 1s", trims(name), name)
-	}},
+	{
+		name:   "deletion of settled records",
+		weight: 1,
+		draw: func(g *generator) {
+			name := g.some("jobs", "store")
+			g.admin("queue delete-settled --force "+name, trims(name), name)
+		},
+	},
+	{
+		name:   "retention",
+		weight: 1,
+		isBusy: true,
+		draw: func(g *generator) {
+			name := g.some("history")
+			g.admin("topic alter "+name+" --retention 1s", trims(name), name)
+		},
+	},
 
 	// Routing.
 	{name: "exchange", draw: func(g *generator) { g.exchange(events, "topic", "") }},
@@ -90,11 +111,16 @@ var features = []feature{
 	{name: "restart", weight: 2, isChange: true, draw: drawRestart},
 	{name: "import", weight: 1, isChange: true, draw: drawImport},
 	{name: "rest", weight: 4, isBusy: true, isEssential: true, draw: (*generator).rest},
-	{name: "status", weight: 2, isBusy: true, draw: func(g *generator) {
-		if g.often("status checks") {
-			g.add(step{command: "trivium status", act: (*run).checkStatus})
-		}
-	}},
+	{
+		name:   "status",
+		weight: 2,
+		isBusy: true,
+		draw: func(g *generator) {
+			if g.often("status checks") {
+				g.add(step{command: "trivium status", act: (*run).checkStatus})
+			}
+		},
+	},
 }
 
 // drawBacklog repeats one publication, which takes a queue beyond its limit if nothing consumes it.

@@ -53,10 +53,14 @@ func getFrom(at harness.Addresses, path string, out any) error {
 
 // request adds a step that calls the HTTP API as the administrator.
 func (g *generator) request(method, path, body string, needs ...string) {
-	g.add(step{command: curl(admin, path, body), needs: needs, act: func(r *run, s *step) outcome {
-		_, result := r.request(s.node, method, path, body)
-		return result
-	}})
+	g.add(step{
+		command: curl(admin, path, body),
+		needs:   needs,
+		act: func(r *run, s *step) outcome {
+			_, result := r.request(s.node, method, path, body)
+			return result
+		},
+	})
 }
 
 // An httpPublisher uses RabbitMQ's route for publishing, or the route that does what a client of another protocol would.

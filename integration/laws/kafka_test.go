@@ -206,7 +206,12 @@ func shortenGroupTimeouts(ctx context.Context, l login, group string) error {
 }
 
 // poll passes a client's records to a subscription, up to limit at a time if that is not 0. It polls again when all are settled.
-func poll(s *subscription, client *kgo.Client, limit int, settle func(context.Context, *kgo.Record, disposition) (certainty, error)) {
+func poll(
+	s *subscription,
+	client *kgo.Client,
+	limit int,
+	settle func(context.Context, *kgo.Record, disposition) (certainty, error),
+) {
 	ctx, stop := context.WithCancel(s.sockets.ctx)
 	s.leave = func(departure) error {
 		stop()
@@ -258,7 +263,9 @@ func (r *run) readTopics() error {
 		if r.positions[d.name] == nil {
 			r.positions[d.name] = map[int32]int64{}
 		}
-		err := r.fetch(r.addressOf(d.name, 0), d.name, "", r.positions[d.name], func(body string) { r.journal.take(d.name, body, accept) })
+		err := r.fetch(r.addressOf(d.name, 0), d.name, "", r.positions[d.name], func(body string) {
+			r.journal.take(d.name, body, accept)
+		})
 		if err != nil {
 			return fmt.Errorf("topic %s: %w", d.name, err)
 		}

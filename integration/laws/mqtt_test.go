@@ -131,7 +131,14 @@ func (p *mqttPublisher) publish(ctx context.Context, messages []*message) error 
 }
 
 func (c *mqttClient) frame(m *message, id uint16) wire.Frame {
-	frame := wire.Frame{Version: c.Version, QoS: m.qos, Retain: m.retain, ID: id, Topic: []byte(m.to.key), Payload: []byte(m.body())}
+	frame := wire.Frame{
+		Version: c.Version,
+		QoS:     m.qos,
+		Retain:  m.retain,
+		ID:      id,
+		Topic:   []byte(m.to.key),
+		Payload: []byte(m.body()),
+	}
 	if m.ttl > 0 {
 		frame.Properties = wire.AppendFour(frame.Properties, wire.PropMessageExpiry, uint32(m.ttl+999)/1000)
 	}

@@ -10,17 +10,20 @@ import (
 
 // ending adds the steps that end a plan's faults, and undo what an operator has stopped. Nothing else helps the broker
 // afterwards.
-var ending = feature{name: "ending", draw: func(g *generator) {
-	g.setLink("repair")
-	for _, d := range g.destinations {
-		if d.onward != nil && d.onward.stopped {
-			g.setStopped(d, false)
+var ending = feature{
+	name: "ending",
+	draw: func(g *generator) {
+		g.setLink("repair")
+		for _, d := range g.destinations {
+			if d.onward != nil && d.onward.stopped {
+				g.setStopped(d, false)
+			}
+			if d.paused {
+				g.setPaused(d.name, false)
+			}
 		}
-		if d.paused {
-			g.setPaused(d.name, false)
-		}
-	}
-}}
+	},
+}
 
 // finish makes all clients willing, waits until every message has arrived, and checks the ledger. The consumers that are
 // attached keep their connections, and nobody else reads their queues, because a new consumer could hide a stall.
@@ -44,7 +47,8 @@ func (r *run) finish() *violation {
 		}
 
 		l := r.ledger()
-		if found := cmp.Or(l.checkDeliveries(), l.checkAnswers(), l.checkLosses(r.discards()), r.checkWebhookIDs()); found != nil {
+		if found := cmp.Or(l.checkDeliveries(), l.checkAnswers(),
+			l.checkLosses(r.discards()), r.checkWebhookIDs()); found != nil {
 			return found
 		}
 		return nil
@@ -71,7 +75,13 @@ func (r *run) makeAllWilling() *violation {
 		case d.kind == readerKind:
 			absent = append(absent, readerOf(d))
 		case d.arguments["single-active-consumer"] != nil: // such a queue may refuse basic.get
-			absent = append(absent, consumption{from: d.name, user: admin, protocol: amqp091, prefetch: 3, habit: []disposition{accept}})
+			absent = append(absent, consumption{
+				from:     d.name,
+				user:     admin,
+				protocol: amqp091,
+				prefetch: 3,
+				habit:    []disposition{accept},
+			})
 		}
 	}
 
@@ -122,7 +132,8 @@ func (r *run) emptyQueues() error {
 			return nil
 		}
 		if taken == 0 {
-			return broken(progress, "messages do not move", "all faults have ended and all consumers are willing; got %+v", waiting)
+			return broken(progress, "messages do not move", "all faults have ended and all consumers are willing; got %+v",
+				waiting)
 		}
 	}
 }

@@ -231,17 +231,21 @@ const burstSize = 15
 // burst returns a step that publishes on a connection of its own, while the following steps are taken.
 func (p publication) burst(prefix string) step {
 	command := fmt.Sprintf("%s  # %d times, in the background", p.command(prefix+"-N"), burstSize)
-	return step{command: command, needs: p.needs(), act: func(r *run, _ *step) outcome {
-		at := r.addressOf(p.to.key, p.node)
-		r.bursts.Go(func() {
-			own := &clients{ctx: r.ctx}
-			defer own.close()
-			for i := 1; i <= burstSize && r.ctx.Err() == nil; i++ {
-				r.publishAt(at, own, p, fmt.Sprint(prefix, "-", i))
-			}
-		})
-		return outcome{answer: accepted}
-	}}
+	return step{
+		command: command,
+		needs:   p.needs(),
+		act: func(r *run, _ *step) outcome {
+			at := r.addressOf(p.to.key, p.node)
+			r.bursts.Go(func() {
+				own := &clients{ctx: r.ctx}
+				defer own.close()
+				for i := 1; i <= burstSize && r.ctx.Err() == nil; i++ {
+					r.publishAt(at, own, p, fmt.Sprint(prefix, "-", i))
+				}
+			})
+			return outcome{answer: accepted}
+		},
+	}
 }
 
 func (p publication) needs() []string { return []string{p.user, p.to.object()} }

@@ -66,7 +66,8 @@ func (r *run) checkRetained(node int) *violation {
 		case isHidden && stored[key] != "":
 			return broken(access, "a retained message passes a denial", "at step %d, the device has read %s", r.now, key)
 		case !isHidden && !slices.Contains(candidates, stored[key]):
-			return broken(accounting, "a retained message is wrong", "at step %d, %s retains %q, want one of %q", r.now, key, stored[key], candidates)
+			return broken(accounting, "a retained message is wrong", "at step %d, %s retains %q, want one of %q",
+				r.now, key, stored[key], candidates)
 		}
 	}
 	return nil

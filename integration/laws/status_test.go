@@ -37,7 +37,8 @@ func (r *run) checkSymptoms() *violation {
 		}
 		for _, s := range symptoms {
 			if !s.namedIn(problems) {
-				return broken(trueStatus, s.kind, "%s; got the problems %s, want one that names any of %q", s.detail, problems, s.names)
+				return broken(trueStatus, s.kind, "%s; got the problems %s, want one that names any of %q",
+					s.detail, problems, s.names)
 			}
 		}
 		return nil

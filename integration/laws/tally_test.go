@@ -52,7 +52,8 @@ func (steps *tally) check(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
 		results := all[kind]
 		if !results.succeeded && len(results.failures) > maxFailures {
-			t.Errorf("the laws have not tested %q, because all these steps failed: %v", kind, slices.Collect(maps.Values(results.failures)))
+			t.Errorf("the laws have not tested %q, because all these steps failed: %v",
+				kind, slices.Collect(maps.Values(results.failures)))
 		}
 	}
 }

@@ -70,7 +70,14 @@ func (r *run) connectWithWill(p publication, id string, delay uint32) outcome {
 	}
 
 	// Until the test ends the connection, it does not know whether a restart has.
-	w.message = &message{publication: p, id: id, during: since(r.now), connected: r.now, sent: time.Now(), order: since(r.journal.tick())}
+	w.message = &message{
+		publication: p,
+		id:          id,
+		during:      since(r.now),
+		connected:   r.now,
+		sent:        time.Now(),
+		order:       since(r.journal.tick()),
+	}
 	w.message.answer = unknown
 	r.journal.record(w.message)
 	r.wills[id] = w

@@ -68,8 +68,10 @@ func StartGrowth(t testing.TB, fill Fill) *Growth {
 func growthQueue(i int) string { return fmt.Sprint("filled-", i) }
 
 func (g *Growth) connect(n *harness.Node, device int) (_ mqtt311.Client, resumed bool) {
-	options := mqtt311.NewClientOptions().AddBroker("tcp://" + n.MQTT).SetClientID(fmt.Sprint("filled-", device)).SetCleanSession(false)
-	client := mqtt311.NewClient(options.SetUsername(harness.ClusterUser).SetPassword(harness.ClusterPassword).SetAutoReconnect(false))
+	options := mqtt311.NewClientOptions().AddBroker("tcp://" + n.MQTT).
+		SetClientID(fmt.Sprint("filled-", device)).SetCleanSession(false)
+	client := mqtt311.NewClient(options.SetUsername(harness.ClusterUser).SetPassword(harness.ClusterPassword).
+		SetAutoReconnect(false))
 	token := client.Connect()
 	harness.Must(g.t, g.f.awaitToken(token))
 	return client, token.(*mqtt311.ConnectToken).SessionPresent()
@@ -151,7 +153,12 @@ func (g *Growth) Check(n *harness.Node) {
 func LargestShares(nodes []NodeLoad) map[string]int {
 	most, sum := map[string]float64{}, map[string]float64{}
 	for _, n := range nodes {
-		for kind, v := range map[string]float64{"queues": n.Load.Queues, "partitions": n.Load.Partitions, "sessions": n.Load.Sessions, "bytes": n.StoredBytes} {
+		for kind, v := range map[string]float64{
+			"queues":     n.Load.Queues,
+			"partitions": n.Load.Partitions,
+			"sessions":   n.Load.Sessions,
+			"bytes":      n.StoredBytes,
+		} {
 			most[kind] = max(most[kind], v)
 			sum[kind] += v
 		}

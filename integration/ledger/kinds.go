@@ -55,7 +55,12 @@ func (f *flow) dial(at harness.Addresses) *amqp.Connection {
 	harness.Must(f.t, err)
 	f.t.Cleanup(func() { _ = socket.Close() })
 	login := &amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}
-	conn, err := amqp.Open(socket, amqp.Config{SASL: []amqp.Authentication{login}, Vhost: "/", Locale: "en_US", Heartbeat: time.Minute})
+	conn, err := amqp.Open(socket, amqp.Config{
+		SASL:      []amqp.Authentication{login},
+		Vhost:     "/",
+		Locale:    "en_US",
+		Heartbeat: time.Minute,
+	})
 	harness.Must(f.t, err)
 	return conn
 }
@@ -115,7 +120,11 @@ func (f *flow) publisher(exchange string, headers amqp.Table) sender {
 	ch := f.channel(f.from)
 	harness.Must(f.t, ch.Confirm(false))
 	return func(body []byte) error {
-		confirm, err := ch.PublishWithDeferredConfirm(exchange, f.name, false, false, amqp.Publishing{Body: body, Headers: headers, DeliveryMode: amqp.Persistent})
+		confirm, err := ch.PublishWithDeferredConfirm(exchange, f.name, false, false, amqp.Publishing{
+			Body:         body,
+			Headers:      headers,
+			DeliveryMode: amqp.Persistent,
+		})
 		if err != nil {
 			return err
 		}
@@ -204,7 +213,8 @@ func (f *flow) declarations() sender {
 func (f *flow) delayedMessages() sender {
 	f.unordered = true
 	ch := f.queueAt(f.to)
-	harness.Must(f.t, ch.ExchangeDeclare(f.name, "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "direct"}))
+	harness.Must(f.t, ch.ExchangeDeclare(f.name, "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "direct"}))
 	harness.Must(f.t, ch.QueueBind(f.name, f.name, f.name, false, nil))
 	f.consume(ch, false, f.accept)
 	return f.publisher(f.name, amqp.Table{"x-delay": int32(200)})
@@ -264,7 +274,8 @@ func (f *flow) subscriptions() sender {
 func (f *flow) kafkaClient(at harness.Addresses, opts ...kgo.Opt) *kgo.Client {
 	login := plain.Auth{User: harness.ClusterUser, Pass: harness.ClusterPassword}
 	return at.DialKafka(f.t, append(opts,
-		kgo.SASL(login.AsMechanism()), kgo.MetadataMinAge(50*time.Millisecond), kgo.MetadataMaxAge(5*time.Second), kgo.FetchMaxWait(time.Second),
+		kgo.SASL(login.AsMechanism()), kgo.MetadataMinAge(50*time.Millisecond),
+		kgo.MetadataMaxAge(5*time.Second), kgo.FetchMaxWait(time.Second),
 		kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(3*time.Second), kgo.RetryTimeout(time.Minute))...)
 }
 

@@ -82,9 +82,18 @@ func Start(t testing.TB, config Config) *Ledger {
 func (l *Ledger) newFlow(kind string, from int) *flow {
 	nodes := l.config.Nodes
 	return &flow{
-		t: l.t, ctx: l.t.Context(), name: harness.Name("ledger"), from: nodes[from], to: nodes[(from+1)%len(nodes)], victim: l.config.Victim,
-		timeout: l.config.Timeout, pace: 100 * time.Millisecond,
-		result: Result{Kind: kind}, received: map[int]bool{}, pending: map[int]bool{}, progress: time.Now(),
+		t:        l.t,
+		ctx:      l.t.Context(),
+		name:     harness.Name("ledger"),
+		from:     nodes[from],
+		to:       nodes[(from+1)%len(nodes)],
+		victim:   l.config.Victim,
+		timeout:  l.config.Timeout,
+		pace:     100 * time.Millisecond,
+		result:   Result{Kind: kind},
+		received: map[int]bool{},
+		pending:  map[int]bool{},
+		progress: time.Now(),
 	}
 }
 

@@ -53,7 +53,8 @@ func TestCertificateExpirationCheck(t *testing.T) {
 	for _, l := range report.Expired {
 		got = append(got, fmt.Sprintf("%s %s:%d %d %d %s", l.Protocol, l.Interface, l.Port, len(l.Cert), len(l.CA), l.Cacertfile))
 		for _, text := range append(l.Cert, l.CA...) {
-			if expiry, err := time.Parse(time.DateTime, text); err != nil || (time.Until(expiry)-30*24*time.Hour).Abs() > time.Hour {
+			if expiry, err := time.Parse(time.DateTime, text); err != nil ||
+				(time.Until(expiry)-30*24*time.Hour).Abs() > time.Hour {
 				t.Errorf("%s: got expiry %q, want one in 30 days", l.Protocol, text)
 			}
 		}

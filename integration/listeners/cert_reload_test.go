@@ -38,7 +38,8 @@ func amqpClient(addr string, config *tls.Config, i int) (client, error) {
 		err = ch.Confirm(false)
 	}
 	use := func() error {
-		confirm, err := ch.PublishWithDeferredConfirm("", fmt.Sprintf("crowd-%d", i%10), false, false, amqp.Publishing{DeliveryMode: 2})
+		confirm, err := ch.PublishWithDeferredConfirm("",
+			fmt.Sprintf("crowd-%d", i%10), false, false, amqp.Publishing{DeliveryMode: 2})
 		if err != nil {
 			return err
 		}
@@ -212,7 +213,11 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 		t.Errorf("traffic afterwards: %v", err)
 	}
 	metrics := b.Metrics(t)
-	for _, want := range []string{`trivium_tls_reloads_total{result="kept"} 1`, "trivium_tls_certificate_expiry_timestamp_seconds 1.", `trivium_listener_connections{listener="kafka/ssl"} 250`} {
+	for _, want := range []string{
+		`trivium_tls_reloads_total{result="kept"} 1`,
+		"trivium_tls_certificate_expiry_timestamp_seconds 1.",
+		`trivium_listener_connections{listener="kafka/ssl"} 250`,
+	} {
 		if !strings.Contains(metrics, want) {
 			t.Errorf("/metrics lacks %s", want)
 		}
@@ -224,7 +229,8 @@ func TestClusterCertificateExpiry(t *testing.T) {
 	a := harness.NewAuthority(t)
 	address := ports.Address(t)
 	cert, key := a.Node("1", "127.0.0.1")
-	b := harness.Start(t, "--node-id", "1", "--cluster", address, "--cluster-ca", a.CA, "--cluster-cert", cert, "--cluster-key", key)
+	b := harness.Start(t, "--node-id", "1", "--cluster", address,
+		"--cluster-ca", a.CA, "--cluster-cert", cert, "--cluster-key", key)
 	until := time.Unix(int64(metric(t, b.HTTP, "trivium_cluster_certificate_expiry_timestamp_seconds")), 0)
 	if left := time.Until(until); left < 29*24*time.Hour || left > 31*24*time.Hour {
 		t.Errorf("certificate expires at %v, want in 30 days", until)

@@ -20,7 +20,10 @@ import (
 
 // dialAMQPS connects as guest over TLS.
 func dialAMQPS(addr string, config *tls.Config) (*amqp.Connection, error) {
-	return amqp.DialConfig("amqps://guest:guest@"+addr+"/", amqp.Config{TLSClientConfig: config, Dial: amqp.DefaultDial(harness.Timeout)})
+	return amqp.DialConfig("amqps://guest:guest@"+addr+"/", amqp.Config{
+		TLSClientConfig: config,
+		Dial:            amqp.DefaultDial(harness.Timeout),
+	})
 }
 
 // dialMQTT connects without credentials.
@@ -63,7 +66,10 @@ func TestClientsOverEveryListener(t *testing.T) {
 		}
 	})
 	for name, url := range map[string]string{
-		"MQTT": "ssl://" + at.MQTT, "MQTT over WebSocket": "ws://" + at.WS + "/mqtt", "MQTT over WebSocket over TLS": "wss://" + at.WSS + "/mqtt",
+		"MQTT": "ssl://" + at.MQTT,
+		"MQTT over WebSocket": "ws://" + at.WS +
+			"/mqtt",
+		"MQTT over WebSocket over TLS": "wss://" + at.WSS + "/mqtt",
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := dialMQTT(url, harness.Name("paho"), a.Trust())
@@ -97,7 +103,8 @@ func TestClientsOverEveryListener(t *testing.T) {
 	t.Run("kcat", func(t *testing.T) {
 		harness.NeedProgram(t, "kcat")
 		cert, key := a.ClientFiles("guest") // the user that it names
-		out := harness.Client(t, time.Minute, "kcat", "-b", at.Kafka, "-X", "security.protocol=ssl", "-X", "ssl.ca.location="+a.CA,
+		out := harness.Client(t, time.Minute, "kcat", "-b", at.Kafka,
+			"-X", "security.protocol=ssl", "-X", "ssl.ca.location="+a.CA,
 			"-X", "ssl.certificate.location="+cert, "-X", "ssl.key.location="+key, "-L")
 		if !strings.Contains(out, "broker 1 at "+at.Kafka) {
 			t.Errorf("kcat says\n%s", out)

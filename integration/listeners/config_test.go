@@ -33,11 +33,15 @@ func command(t *testing.T, env []string, args ...string) (stdout, stderr string,
 
 func TestConfigCheck(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "trivium.yaml")
-	harness.Must(t, os.WriteFile(file, []byte("amqp:\n  listen: 127.0.0.1:1\n  tls_listen: 127.0.0.1:1\n  lisen: x\nmqtt:\n  max_packet: 0\n"), 0o600))
-	out, complaints, code := command(t, []string{"TRIVIUM_KAFKA_ADVERTISE=0.0.0.0:9092"}, "config", "check", "--config", file, "--log-level", "loud")
+	harness.Must(t, os.WriteFile(file,
+		[]byte("amqp:\n  listen: 127.0.0.1:1\n  tls_listen: 127.0.0.1:1\n  lisen: x\nmqtt:\n  max_packet: 0\n"), 0o600))
+	out, complaints, code := command(t, []string{"TRIVIUM_KAFKA_ADVERTISE=0.0.0.0:9092"}, "config", "check",
+		"--config", file, "--log-level", "loud")
 	for _, want := range []string{
-		"amqp.tls_listen: 127.0.0.1:1 is already used by amqp.listen (" + file + ":3)", file + ":4: unknown key amqp.lisen", "mqtt.max_packet: 0 is not between 1024 and 268435455 (" + file + ":6)",
-		"kafka.advertise: clients cannot connect to 0.0.0.0:9092 (TRIVIUM_KAFKA_ADVERTISE)", "log.level: \"loud\" is not one of debug, info, warn, error (--log-level)",
+		"amqp.tls_listen: 127.0.0.1:1 is already used by amqp.listen (" + file + ":3)",
+		file + ":4: unknown key amqp.lisen", "mqtt.max_packet: 0 is not between 1024 and 268435455 (" + file + ":6)",
+		"kafka.advertise: clients cannot connect to 0.0.0.0:9092 (TRIVIUM_KAFKA_ADVERTISE)",
+		"log.level: \"loud\" is not one of debug, info, warn, error (--log-level)",
 		"amqp.tls_listen: needs tls.cert and tls.key (" + file + ":3)",
 	} {
 		if !strings.Contains(out, want+"\n") {
@@ -87,7 +91,8 @@ func TestAccessSettings(t *testing.T) {
 func TestConfigShow(t *testing.T) {
 	env := []string{"TRIVIUM_ADMIN_USER=root", "TRIVIUM_ADMIN_PASSWORD=hush"}
 	out, _, code := command(t, env, "config", "show", "--mqtt", "off")
-	if code != 0 || strings.Contains(out, "hush") || !strings.Contains(out, `  listen: "off" # --mqtt`) || !strings.Contains(out, "  listen: localhost:5672 # default") {
+	if code != 0 || strings.Contains(out, "hush") || !strings.Contains(out, `  listen: "off" # --mqtt`) ||
+		!strings.Contains(out, "  listen: localhost:5672 # default") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
 	out, _, code = command(t, env, "config", "show", "-o", "json")

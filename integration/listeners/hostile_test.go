@@ -58,7 +58,11 @@ func TestForeignBytes(t *testing.T) {
 	const header = "AMQP\x00\x00\x09\x01"
 	hello := "\x16\x03\x01\x00\xc8\x01\x00\x00\xc4\x03\x03" + strings.Repeat("x", 100)
 	for name, first := range map[string]string{
-		"TLS": hello, "HTTP": "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "AMQP 1.1": "AMQP\x00\x01\x01\x00", "AMQP 0-9": "AMQP\x01\x01\x00\x09", "short": "AM",
+		"TLS":      hello,
+		"HTTP":     "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+		"AMQP 1.1": "AMQP\x00\x01\x01\x00",
+		"AMQP 0-9": "AMQP\x01\x01\x00\x09",
+		"short":    "AM",
 	} {
 		c := dial(t, b.AMQP)
 		_, err := io.WriteString(c, first)
@@ -69,7 +73,14 @@ func TestForeignBytes(t *testing.T) {
 		}
 	}
 	for name, addr := range map[string]string{
-		"amqps": at.AMQP, "mqtts": at.MQTT, "kafka over TLS": at.Kafka, "https": at.HTTP, "ws": at.WS, "wss": at.WSS, "mqtt": b.MQTT, "kafka": b.Kafka,
+		"amqps":          at.AMQP,
+		"mqtts":          at.MQTT,
+		"kafka over TLS": at.Kafka,
+		"https":          at.HTTP,
+		"ws":             at.WS,
+		"wss":            at.WSS,
+		"mqtt":           b.MQTT,
+		"kafka":          b.Kafka,
 	} {
 		_ = dial(t, addr).Close() // a port scan
 		for _, first := range []string{"\x00\x01\x02\x03\x04\x05\x06\x07", header, "GET / HTTP/1.0\r\n\r\n"} {
@@ -97,11 +108,22 @@ func TestSlowLoris(t *testing.T) {
 	b, at := harness.StartSecure(t, a, "--connections-handshake-timeout", timeout.String())
 	before := metric(t, b.HTTP, "go_goroutines")
 	addrs := map[string]string{
-		"amqp": b.AMQP, "mqtt": b.MQTT, "kafka": b.Kafka, "amqps": at.AMQP, "mqtts": at.MQTT, "kafkas": at.Kafka, "ws": at.WS, "wss": at.WSS,
+		"amqp":   b.AMQP,
+		"mqtt":   b.MQTT,
+		"kafka":  b.Kafka,
+		"amqps":  at.AMQP,
+		"mqtts":  at.MQTT,
+		"kafkas": at.Kafka,
+		"ws":     at.WS,
+		"wss":    at.WSS,
 	}
 	starts := map[string]string{
-		"nothing": "", "amqp": "AMQP\x00\x00\x09", "mqtt": "\x10\xff\xff\x01\x00\x04MQTT\x05", "kafka": "\x00\x00\x04\x00\x00\x12\x00\x00",
-		"tls": "\x16\x03\x01\x20\x00\x01\x00\x1f\xfc\x03\x03", "http": "GET /mqtt HTTP/1.1\r\nHost: ",
+		"nothing": "",
+		"amqp":    "AMQP\x00\x00\x09",
+		"mqtt":    "\x10\xff\xff\x01\x00\x04MQTT\x05",
+		"kafka":   "\x00\x00\x04\x00\x00\x12\x00\x00",
+		"tls":     "\x16\x03\x01\x20\x00\x01\x00\x1f\xfc\x03\x03",
+		"http":    "GET /mqtt HTTP/1.1\r\nHost: ",
 	}
 	var g errgroup.Group
 	for name, addr := range addrs {

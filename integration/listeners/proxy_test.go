@@ -36,12 +36,14 @@ const (
 // The loopback restriction on guest uses the address in the PROXY header.
 func TestProxiedAddressIsTheClients(t *testing.T) {
 	slow.Skip(t)
-	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8", "--amqp-proxy-protocol", "required", "--mqtt-proxy-protocol", "optional")
+	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8",
+		"--amqp-proxy-protocol", "required", "--mqtt-proxy-protocol", "optional")
 	for _, test := range []struct {
 		name, header string
 		ok           bool
 	}{
-		{"v1 from the loopback", nearV1, true}, {"v2 LOCAL", lone, true}, {"v1 from afar", farV1, false}, {"v2 from afar", farV2, false}, {"no header", "", false},
+		{"v1 from the loopback", nearV1, true}, {"v2 LOCAL", lone, true},
+		{"v1 from afar", farV1, false}, {"v2 from afar", farV2, false}, {"no header", "", false},
 	} {
 		conn, err := amqp.DialConfig("amqp://guest:guest@"+b.AMQP+"/", amqp.Config{Dial: dialProxied(test.header)})
 		if (err == nil) != test.ok {
@@ -70,7 +72,10 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 func TestProxyBeforeTLS(t *testing.T) {
 	a := harness.NewAuthority(t)
 	_, at := harness.StartSecure(t, a, "--proxy-trusted", "127.0.0.1", "--amqp-proxy-protocol", "required")
-	conn, err := amqp.DialConfig("amqps://guest:guest@"+at.AMQP+"/", amqp.Config{TLSClientConfig: a.Trust(), Dial: dialProxied(nearV1)})
+	conn, err := amqp.DialConfig("amqps://guest:guest@"+at.AMQP+"/", amqp.Config{
+		TLSClientConfig: a.Trust(),
+		Dial:            dialProxied(nearV1),
+	})
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())
 }

@@ -27,7 +27,13 @@ func fill(s *side) (topics []string) {
 	}
 
 	create("compressed", 3, "retention.ms=-1")
-	for _, codec := range []kgo.CompressionCodec{kgo.ZstdCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.NoCompression()} {
+	for _, codec := range []kgo.CompressionCodec{
+		kgo.ZstdCompression(),
+		kgo.GzipCompression(),
+		kgo.SnappyCompression(),
+		kgo.Lz4Compression(),
+		kgo.NoCompression(),
+	} {
 		s.produce(records("compressed", 2, 400), kgo.ProducerBatchCompression(codec))
 	}
 
@@ -61,20 +67,26 @@ func TestCopyHasTheOffsetsAndSettingsOfItsSource(t *testing.T) {
 	topics := fill(source)
 	source.commit("readers", "trimmed", 50)
 
-	target.migrate(0, source.uri()+" --dry-run", "topic 'trimmed': would copy 58 offsets", "group 'readers'", "Retention counts from", "passwords")
+	target.migrate(0, source.uri()+" --dry-run",
+		"topic 'trimmed': would copy 58 offsets", "group 'readers'", "Retention counts from", "passwords")
 	if listed, err := target.admin.ListTopics(t.Context()); err != nil || len(listed) > 0 {
 		t.Fatalf("topics after a dry run: got %v, %v, want none", listed.Names(), err)
 	}
 
 	target.migrate(0, source.uri(), "caught up")
 	expectSame(source, target, topics...)
-	for _, check := range [][3]string{{"keyed", "cleanup.policy", "compact"}, {"compressed", "retention.ms", "-1"}, {"stamped", "message.timestamp.type", "LogAppendTime"}} {
+	for _, check := range [][3]string{
+		{"keyed", "cleanup.policy", "compact"},
+		{"compressed", "retention.ms", "-1"},
+		{"stamped", "message.timestamp.type", "LogAppendTime"},
+	} {
 		if got := target.setting(check[0], check[1]); got != check[2] {
 			t.Errorf("%s of %s: got %s, want %s", check[1], check[0], got, check[2])
 		}
 	}
 
-	first, err := harness.Records(t.Context(), target.dial(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"compressed": {0: kgo.NewOffset().AtStart()}})), 1)
+	first, err := harness.Records(t.Context(),
+		target.dial(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"compressed": {0: kgo.NewOffset().AtStart()}})), 1)
 	harness.Must(t, err)
 	if r := first[0]; r.Attrs.CompressionType() != 4 || r.ProducerID != -1 {
 		t.Errorf("the first record: got codec %d and producer %d, want zstd and none", r.Attrs.CompressionType(), r.ProducerID)
@@ -98,24 +110,29 @@ func TestCopyIsReadOnlyUntilItIsAborted(t *testing.T) {
 	source.produce(records("events", 1, 3))
 	target.migrate(0, source.uri())
 
-	if err := target.dial().ProduceSync(t.Context(), records("events", 1, 1)...).FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
+	if err := target.dial().ProduceSync(t.Context(), records("events", 1, 1)...).
+		FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("produce: got %v, want %v", err, kerr.PolicyViolation)
 	}
 	transactional := target.dial(kgo.TransactionalID("writer"))
 	harness.Must(t, transactional.BeginTransaction())
-	if err := transactional.ProduceSync(t.Context(), records("events", 1, 1)...).FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
+	if err := transactional.ProduceSync(t.Context(),
+		records("events", 1, 1)...).FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("produce in a transaction: got %v, want %v", err, kerr.PolicyViolation)
 	}
 
 	_, ch := target.at.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
-	if confirm, err := ch.PublishWithDeferredConfirm("", "events", false, false, amqp.Publishing{}); err == nil && confirm.Wait() {
+	if confirm, err := ch.PublishWithDeferredConfirm("", "events", false, false, amqp.Publishing{}); err == nil &&
+		confirm.Wait() {
 		t.Error("AMQP publish: got an ack, want a refusal")
 	}
 	harness.ExpectOutput(t, 1, []string{"shovel", "delete", "migrate-kafka", "--url", "http://" + target.at.HTTP}, "--abort")
 
 	received := make(chan string, 1)
-	harness.WaitToken(t, target.at.DialMQTT(t, "reader").Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
+	harness.WaitToken(t, target.at.DialMQTT(t, "reader").Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) {
+		received <- string(m.Payload())
+	}))
 	source.produce([]*kgo.Record{{Topic: "events", Value: []byte("copied")}})
 	expectSame(source, target, "events")
 
@@ -141,7 +158,9 @@ func TestCopyFollowsItsSource(t *testing.T) {
 	target.commit("readers", "events", 12)
 	source.commit("readers", "events", 20)
 	source.commit("others", "events", 20)
-	wait.Equal(t, "the offset of a group that has not switched", "20 (at 20)", func() string { return target.committed("others", "events") })
+	wait.Equal(t, "the offset of a group that has not switched", "20 (at 20)", func() string {
+		return target.committed("others", "events")
+	})
 
 	target.migrate(0, "--abort")
 	source.deleteBelow("events", 5)
@@ -180,7 +199,12 @@ func TestFinishNamesWhatIsLeftBehind(t *testing.T) {
 	source.produce(records("written", 1, 1))
 	source.create("late", 1)
 	got := target.finishWith(finishRequest{Reading: earlier})
-	for _, want := range []string{"open transaction at offset 3", "group 'readers' has members", "a producer has written", "is not being migrated"} {
+	for _, want := range []string{
+		"open transaction at offset 3",
+		"group 'readers' has members",
+		"a producer has written",
+		"is not being migrated",
+	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the obstacles: got %q, want %q among them", got, want)
 		}
@@ -215,7 +239,9 @@ func TestRecreatedSourceStopsOnlyItsCopy(t *testing.T) {
 	source.create("recreated", 1)
 	source.produce(records("recreated", 1, 10))
 	wait.Contains(t, "the status", `"state":"failed"`, target.status)
-	wait.Contains(t, "the problems", "recreated", func() string { return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/migrate-kafka", nil) })
+	wait.Contains(t, "the problems", "recreated", func() string {
+		return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/migrate-kafka", nil)
+	})
 
 	source.produce(records("kept", 1, 3))
 	expectSame(source, target, "kept")

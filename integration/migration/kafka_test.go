@@ -20,7 +20,10 @@ import (
 // startWordCount runs the Streams application of integration/java with an empty state directory.
 func startWordCount(s *side) *harness.Process {
 	t := s.t
-	p := &harness.Process{Argv: harness.Java(t, "kafka", harness.SmallJVM, "WordCount", strings.Join(s.brokers, ","), t.TempDir()), Ready: func() bool { return true }}
+	p := &harness.Process{
+		Argv:  harness.Java(t, "kafka", harness.SmallJVM, "WordCount", strings.Join(s.brokers, ","), t.TempDir()),
+		Ready: func() bool { return true },
+	}
 	p.Env = append(os.Environ(), "ROCKSDB_SHAREDLIB_DIR="+t.TempDir()) // a killed JVM leaves the unpacked library behind
 	p.KillOnCleanup(t)
 	harness.Must(t, p.Start())
@@ -59,7 +62,8 @@ func expectCounts(s *side, n int) {
 func consume(s *side, topic string, n int, seen map[string]bool) {
 	t := s.t
 	t.Helper()
-	c := s.dial(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	c := s.dial(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics(topic),
+		kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -93,7 +97,8 @@ func compact(s *side, topic string) {
 	})
 
 	// Neither side may remove more.
-	_, err := s.admin.AlterTopicConfigs(s.t.Context(), []kadm.AlterConfig{{Name: "min.compaction.lag.ms", Value: new("86400000")}}, topic)
+	_, err := s.admin.AlterTopicConfigs(s.t.Context(),
+		[]kadm.AlterConfig{{Name: "min.compaction.lag.ms", Value: new("86400000")}}, topic)
 	harness.Must(s.t, err)
 }
 
@@ -109,7 +114,12 @@ func TestRunningKafkaMovesToThreeNodesAcrossALeaderKill(t *testing.T) {
 	source.produce(words(700))
 	expectCounts(source, 700)
 
-	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 2, Args: []string{"--topics-placement", "spread"}})
+	cluster := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:      3,
+		Guest:      true,
+		DataGroups: 2,
+		Args:       []string{"--topics-placement", "spread"},
+	})
 	harness.Must(t, cluster.WaitHealthy(patience))
 	target := connect(t, cluster.Nodes[0].Addresses, cluster.Nodes[1].Kafka, cluster.Nodes[2].Kafka)
 	target.migrate(0, source.uri(), "word-count-KSTREAM-AGGREGATE-STATE-STORE")
@@ -202,20 +212,26 @@ func TestTruncatedSourceStopsItsCopy(t *testing.T) {
 }
 
 func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
-	source := startKafka(t, "offsets.retention.minutes=43200", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS;User:migrator")
+	source := startKafka(t, "offsets.retention.minutes=43200",
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"super.users=User:ANONYMOUS;User:migrator")
 	target := connect(t, harness.Start(t).Addresses)
 	source.create("orders", 1)
 	for _, acls := range []*kadm.ACLBuilder{
-		kadm.NewACLs().Allow("User:alice").Topics("orders").Groups("billing").ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpRead),
-		kadm.NewACLs().Allow("User:bob").Topics("ord").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpRead, kadm.OpWrite),
-		kadm.NewACLs().Deny("User:bob").DenyHosts("10.0.0.1").Topics("orders").ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpWrite),
+		kadm.NewACLs().Allow("User:alice").Topics("orders").Groups("billing").
+			ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpRead),
+		kadm.NewACLs().Allow("User:bob").Topics("ord").
+			ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpRead, kadm.OpWrite),
+		kadm.NewACLs().Deny("User:bob").DenyHosts("10.0.0.1").Topics("orders").
+			ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpWrite),
 	} {
 		_, err := source.admin.CreateACLs(t.Context(), acls)
 		harness.Must(t, err)
 	}
 
 	list := func(s *side) (lines []string) {
-		all := kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Allow().AllowHosts().Deny().DenyHosts().Operations(kadm.OpAny)
+		all := kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).
+			Allow().AllowHosts().Deny().DenyHosts().Operations(kadm.OpAny)
 		results, err := s.admin.DescribeACLs(t.Context(), all)
 		harness.Must(t, err)
 		for _, result := range results {
@@ -229,8 +245,10 @@ func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
 	wait.Equal(t, "the ACLs in Kafka", 5, func() int { return len(list(source)) })
 
 	target.migrate(0, source.uri(), "imported 3 ACLs", "it has a host", "'allow write topic-prefix ord' of User:bob: it overlaps",
-		"trivium user create alice", "trivium user create bob", "trivium rule deny bob write topic orders", "trivium serve --kafka-offsets-retention=43200m")
-	if got, want := strings.Join(list(target), ", "), "User:alice READ billing, User:alice READ orders, User:bob READ ord"; got != want {
+		"trivium user create alice", "trivium user create bob",
+		"trivium rule deny bob write topic orders", "trivium serve --kafka-offsets-retention=43200m")
+	if got, want := strings.Join(list(target),
+		", "), "User:alice READ billing, User:alice READ orders, User:bob READ ord"; got != want {
 		t.Errorf("the imported ACLs: got %s, want %s", got, want)
 	}
 }

@@ -39,8 +39,10 @@ func kafkaConfig(t *testing.T, nodes int, properties ...string) harness.KafkaCon
 	if *kafkaPrefix == "" {
 		t.Skip("needs Apache Kafka; make test-migration runs it")
 	}
-	properties = append(properties, "offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
-		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=8000000", "broker.session.timeout.ms=60000")
+	properties = append(properties, "offsets.topic.num.partitions=2",
+		"transaction.state.log.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
+		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=200",
+		"log.cleaner.dedupe.buffer.size=8000000", "broker.session.timeout.ms=60000")
 	return harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: nodes, JVM: harness.SmallJVM, Properties: properties}
 }
 
@@ -65,16 +67,19 @@ func startKafka(t *testing.T, properties ...string) *side {
 	}
 
 	s := connect(t, harness.StartKafkaCluster(t, config).Nodes[0].Addresses)
-	s.secureURI = "kafkas://migrator:secret@" + strings.Join(addresses, ",") + "?mechanism=scram-sha-512&cacertfile=" + authority.CA
+	s.secureURI = "kafkas://migrator:secret@" + strings.Join(addresses, ",") +
+		"?mechanism=scram-sha-512&cacertfile=" + authority.CA
 	wait.NoError(wait.Within(t, patience), "the credentials of the migration", func() error {
-		altered, err := s.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "migrator", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "secret"}})
+		altered, err := s.admin.AlterUserSCRAMs(t.Context(), nil,
+			[]kadm.UpsertSCRAM{{User: "migrator", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "secret"}})
 		return errors.Join(err, altered.Error())
 	})
 
 	for _, address := range addresses {
 		trust := authority.Trust()
 		trust.ServerName = ""
-		c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DialTLSConfig(trust), kgo.SASL(scram.Auth{User: "migrator", Pass: "secret"}.AsSha512Mechanism()))
+		c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DialTLSConfig(trust),
+			kgo.SASL(scram.Auth{User: "migrator", Pass: "secret"}.AsSha512Mechanism()))
 		harness.Must(t, err)
 		wait.NoError(wait.Within(t, patience), "a login at "+address, func() error { return c.Ping(t.Context()) })
 		c.Close()
@@ -116,7 +121,12 @@ func startSides(t *testing.T) (source, target *side) {
 }
 
 func (s *side) dial(opts ...kgo.Opt) *kgo.Client {
-	base := []kgo.Opt{kgo.SeedBrokers(s.brokers...), harness.RetryRefusedDials(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(50 * time.Millisecond)}
+	base := []kgo.Opt{
+		kgo.SeedBrokers(s.brokers...),
+		harness.RetryRefusedDials(),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.MetadataMinAge(50 * time.Millisecond),
+	}
 	return s.at.DialKafka(s.t, append(base, opts...)...)
 }
 
@@ -169,8 +179,16 @@ func (s *side) awaitPartitions(topic string, n int) {
 func records(topic string, partitions, n int) (list []*kgo.Record) {
 	for i := range n {
 		list = append(list, &kgo.Record{
-			Topic: topic, Partition: int32(i % partitions), Key: fmt.Appendf(nil, "key-%d", i%50), Value: fmt.Appendf(nil, "value of record %d", i),
-			Headers: []kgo.RecordHeader{{Key: "n", Value: fmt.Append(nil, i)}, {Key: "null"}}, Timestamp: time.Now().Add(-time.Hour),
+			Topic:     topic,
+			Partition: int32(i % partitions),
+			Key: fmt.Appendf(nil, "key-%d",
+				i%50),
+			Value: fmt.Appendf(nil, "value of record %d", i),
+			Headers: []kgo.RecordHeader{
+				{Key: "n", Value: fmt.Append(nil, i)},
+				{Key: "null"},
+			},
+			Timestamp: time.Now().Add(-time.Hour),
 		})
 	}
 	return list
@@ -276,7 +294,8 @@ func (s *side) read(topic string, bounds [][2]int64) (list []*kgo.Record) {
 		return nil
 	}
 
-	c := s.dial(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: offsets}), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
+	c := s.dial(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: offsets}),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Timeout)
 	defer cancel()
@@ -301,7 +320,9 @@ func expectSame(source, target *side, topics ...string) {
 	t := source.t
 	t.Helper()
 	for _, topic := range topics {
-		wait.Equal(t, "the bounds of "+topic, fmt.Sprint(source.bounds(topic)), func() string { return fmt.Sprint(target.bounds(topic)) })
+		wait.Equal(t, "the bounds of "+topic, fmt.Sprint(source.bounds(topic)), func() string {
+			return fmt.Sprint(target.bounds(topic))
+		})
 		got, want := target.dump(topic), source.dump(topic)
 		for i := range min(len(got), len(want)) {
 			if got[i] != want[i] {
@@ -328,7 +349,8 @@ func (s *side) setting(topic, name string) string {
 // migrate runs the command against a target, and checks its exit code and parts of its output.
 func (s *side) migrate(code int, args string, want ...string) string {
 	s.t.Helper()
-	return harness.ExpectOutput(s.t, code, slices.Concat([]string{"migrate", "kafka", "--url", "http://" + s.at.HTTP}, strings.Fields(args)), want...)
+	return harness.ExpectOutput(s.t, code,
+		slices.Concat([]string{"migrate", "kafka", "--url", "http://" + s.at.HTTP}, strings.Fields(args)), want...)
 }
 
 const apiPath = "kafka-migration/%2F"

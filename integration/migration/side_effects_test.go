@@ -41,7 +41,9 @@ func TestPublishesSkipACopyUnlessTheyNameIt(t *testing.T) {
 	target.migrate(0, source.uri())
 
 	received := make(chan string, 1)
-	harness.WaitToken(t, target.at.DialMQTT(t, "reader").Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
+	harness.WaitToken(t, target.at.DialMQTT(t, "reader").Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) {
+		received <- string(m.Payload())
+	}))
 	harness.WaitToken(t, target.at.DialMQTT(t, "writer").Publish("events", 1, false, "live"))
 	if got := harness.Receive(t, received); got != "live" {
 		t.Errorf("the MQTT subscriber: got %q, want live", got)
@@ -82,7 +84,8 @@ func TestFinishRespectsACLsThatWereRemovedOnEitherSide(t *testing.T) {
 	if got := target.finish(); got != "" {
 		t.Fatalf("finish: got %s, want no obstacle", got)
 	}
-	if got := target.run("rule list"); strings.Contains(got, "eve ") || strings.Contains(got, "bob") || !strings.Contains(got, "local") {
+	if got := target.run("rule list"); strings.Contains(got, "eve ") ||
+		strings.Contains(got, "bob") || !strings.Contains(got, "local") {
 		t.Errorf("the rules: got %s, want only that of the user local", got)
 	}
 }
@@ -103,7 +106,8 @@ func TestImportedDenialsDoNotStopTheMigration(t *testing.T) {
 	if got := target.finish(); got != "" {
 		t.Fatalf("finish: got %s, want no obstacle", got)
 	}
-	if err := target.dial().ProduceSync(t.Context(), records("events", 1, 1)...).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	if err := target.dial().ProduceSync(t.Context(), records("events", 1, 1)...).
+		FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("produce: got %v, want %v", err, kerr.TopicAuthorizationFailed)
 	}
 }
@@ -111,7 +115,8 @@ func TestImportedDenialsDoNotStopTheMigration(t *testing.T) {
 func TestSettingsOfACopyCannotBeChanged(t *testing.T) {
 	source, target := startNodes(t)
 	target.migrate(0, source.uri())
-	altered, err := target.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "retention.ms", Value: new("-1")}}, "events")
+	altered, err := target.admin.AlterTopicConfigs(t.Context(),
+		[]kadm.AlterConfig{{Name: "retention.ms", Value: new("-1")}}, "events")
 	harness.Must(t, err)
 	if !errors.Is(altered[0].Err, kerr.PolicyViolation) {
 		t.Errorf("a change of retention.ms: got %v, want %v", altered[0].Err, kerr.PolicyViolation)
@@ -143,5 +148,7 @@ func TestDeletingTheLastCopyEndsTheMigration(t *testing.T) {
 
 	target.migrate(0, source.uri())
 	deleteCopy()
-	wait.Equal(t, "the status of the running shovel", http.StatusNotFound, func() int { return target.at.API().Status(t, http.MethodGet, shovel) })
+	wait.Equal(t, "the status of the running shovel", http.StatusNotFound, func() int {
+		return target.at.API().Status(t, http.MethodGet, shovel)
+	})
 }

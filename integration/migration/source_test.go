@@ -20,7 +20,8 @@ func startAdvertising(t *testing.T, host string) (*side, string) {
 	authority, address := harness.NewAuthority(t), reserveOn(t, "127.0.0.2")
 	port := strings.TrimPrefix(address, "127.0.0.2")
 	cert, key := authority.Node("1", host)
-	node := harness.Start(t, "--kafka-tls-listen", "0.0.0.0"+port, "--kafka-tls-advertise", address, "--tls-cert", cert, "--tls-key", key)
+	node := harness.Start(t, "--kafka-tls-listen", "0.0.0.0"+port,
+		"--kafka-tls-advertise", address, "--tls-cert", cert, "--tls-key", key)
 
 	source := connect(t, node.Addresses)
 	source.create("events", 1)
@@ -37,7 +38,9 @@ func TestEachBrokerIsVerifiedUnderItsOwnName(t *testing.T) {
 	expectSame(source, target, "events")
 
 	target.run("shovel set mirror src-uri=" + uri + " src-topic=events dest-protocol=kafka dest-topic=mirror")
-	wait.Contains(t, "the shovel", `"forwarded":3`, func() string { return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/mirror", nil) })
+	wait.Contains(t, "the shovel", `"forwarded":3`, func() string {
+		return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/mirror", nil)
+	})
 }
 
 func TestDryRunFailsIfALeaderCannotBeRead(t *testing.T) {
@@ -51,7 +54,8 @@ func TestDryRunFailsWithoutThePermissionToRead(t *testing.T) {
 	source, target := startNodes(t)
 	source.run("user add migrator secret")
 	source.run("rule allow migrator describe,describe_configs topic events")
-	target.migrate(1, "kafka://migrator:secret@"+source.at.Kafka+" --dry-run", "topic 'events': refused: partition 0 in Kafka: TOPIC_AUTHORIZATION_FAILED")
+	target.migrate(1, "kafka://migrator:secret@"+source.at.Kafka+" --dry-run",
+		"topic 'events': refused: partition 0 in Kafka: TOPIC_AUTHORIZATION_FAILED")
 }
 
 func TestDryRunFailsIfTheTopicsExceedTheQuota(t *testing.T) {
@@ -60,7 +64,8 @@ func TestDryRunFailsIfTheTopicsExceedTheQuota(t *testing.T) {
 	target.run("queue declare jobs")
 
 	target.run("quota set max-queues=2")
-	target.migrate(1, source.uri()+" --dry-run", "topic 'news': refused: the tenant would have 3 queues and topics, and its quota max-queues is 2")
+	target.migrate(1, source.uri()+" --dry-run",
+		"topic 'news': refused: the tenant would have 3 queues and topics, and its quota max-queues is 2")
 
 	target.run("quota set max-queues=3")
 	target.migrate(0, source.uri()+" --dry-run")
@@ -72,7 +77,8 @@ func TestDryRunSaysWhatClientsWouldMiss(t *testing.T) {
 	source := connect(t, harness.Start(t, "--kafka-offsets-retention", "720h", "--kafka-max-transaction-timeout", "1h").Addresses)
 	target := connect(t, harness.Start(t).Addresses)
 	source.create("news", 1)
-	for _, line := range []string{"user add migrator secret", "rule allow migrator all cluster", "rule allow migrator all topic *", "user add reader secret",
+	for _, line := range []string{"user add migrator secret", "rule allow migrator all cluster",
+		"rule allow migrator all topic *", "user add reader secret",
 		"permission set reader ^$ ^$ ^$", "rule allow * read topic news"} {
 		source.run(line)
 	}

@@ -27,7 +27,10 @@ func (s *side) setShareStart(group, topic string, offset int64) {
 	s.t.Helper()
 	req := kmsg.NewPtrAlterShareGroupOffsetsRequest()
 	req.GroupID = group
-	req.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}}}}
+	req.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{
+		Topic:      topic,
+		Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}},
+	}}
 	c := s.dial()
 	defer c.Close()
 
@@ -76,7 +79,8 @@ func TestMisspelledGroupGetsAWarning(t *testing.T) {
 
 	report := target.compare(finishRequest{Keep: []string{"billing", "biling"}, Take: []string{"shiping"}})
 	notes := strings.Join(report.Notes, "; ")
-	expectParts(t, "the notes", notes, "--keep-offsets has no effect on group 'biling'", "--take-offsets has no effect on group 'shiping'")
+	expectParts(t, "the notes", notes, "--keep-offsets has no effect on group 'biling'",
+		"--take-offsets has no effect on group 'shiping'")
 	if strings.Contains(notes, "'billing'") {
 		t.Errorf("the notes: got %q, want none about a group that exists", notes)
 	}
@@ -104,7 +108,8 @@ func TestGroupsThatDifferOrMoveNeedADecision(t *testing.T) {
 	target.commit("local", "orders", 70)
 
 	got := target.finishWith(req)
-	expectParts(t, "the obstacles", got, "group 'billing' has offset 20 in Kafka and offset 100 here", "group 'deleted' has no offset in Kafka",
+	expectParts(t, "the obstacles", got, "group 'billing' has offset 20 in Kafka and offset 100 here",
+		"group 'deleted' has no offset in Kafka",
 		"group 'job' have moved in Kafka", "moved the offsets of group 'moved' here")
 	if strings.Contains(got, "local") {
 		t.Errorf("the obstacles: got %q, want no group that Kafka never had", got)
@@ -119,7 +124,12 @@ func TestGroupsThatDifferOrMoveNeedADecision(t *testing.T) {
 	wait.Equal(t, "the obstacles", "", func() string { return target.finishWith(req) })
 
 	for group, want := range map[string]string{
-		"billing": "20 (at 20)", "moved": "52 (at 52)", "deleted": "none: <nil>", "job": "11 (at 11)", "local": "70 (at 70)", long: "10 (at 10)",
+		"billing": "20 (at 20)",
+		"moved":   "52 (at 52)",
+		"deleted": "none: <nil>",
+		"job":     "11 (at 11)",
+		"local":   "70 (at 70)",
+		long:      "10 (at 10)",
 	} {
 		if got := target.committed(group, "orders"); got != want {
 			t.Errorf("the offset of group %.20s: got %s, want %s", group, got, want)
@@ -137,7 +147,13 @@ func TestGroupsThatDifferOrMoveNeedADecision(t *testing.T) {
 }
 
 // eagerCompaction holds the settings of a topic that soon loses its superseded records and its tombstones.
-var eagerCompaction = []string{"cleanup.policy=compact", "segment.ms=100", "max.compaction.lag.ms=100", "min.cleanable.dirty.ratio=0.01", "delete.retention.ms=1"}
+var eagerCompaction = []string{
+	"cleanup.policy=compact",
+	"segment.ms=100",
+	"max.compaction.lag.ms=100",
+	"min.cleanable.dirty.ratio=0.01",
+	"delete.retention.ms=1",
+}
 
 // awaitRemoval waits until compaction has removed every record of a key.
 func (s *side) awaitRemoval(topic, key string) {
@@ -156,7 +172,10 @@ func TestTombstoneThatTheCopyHasMissedIsAnObstacle(t *testing.T) {
 	target.migrate(0, source.uri())
 
 	target.run("shovel stop migrate-kafka")
-	source.produce([]*kgo.Record{{Topic: "prices", Key: []byte("key-3")}, {Topic: "prices", Key: []byte("key-4"), Value: []byte("new")}})
+	source.produce([]*kgo.Record{
+		{Topic: "prices", Key: []byte("key-3")},
+		{Topic: "prices", Key: []byte("key-4"), Value: []byte("new")},
+	})
 	source.awaitRemoval("prices", "key-3")
 	target.migrate(0, "", "caught up")
 	target.migrate(1, "--finish --dry-run", "1 keys that Kafka has deleted, the first at offset 3")
@@ -315,7 +334,9 @@ func (r *randomRound) verify() {
 	// A start that lies before a gap stands for the first record after it.
 	jobs := func(s *side) int {
 		start := s.shareStart(r.share, r.plain)
-		return len(slices.DeleteFunc(s.read(r.plain, s.bounds(r.plain)), func(record *kgo.Record) bool { return record.Partition > 0 || record.Offset < start }))
+		return len(slices.DeleteFunc(s.read(r.plain, s.bounds(r.plain)), func(record *kgo.Record) bool {
+			return record.Partition > 0 || record.Offset < start
+		}))
 	}
 	if source.shareStart(r.share, r.plain) < 0 {
 		return
@@ -338,8 +359,14 @@ func TestFinishSucceedsOnlyIfBothSidesAgree(t *testing.T) {
 	for round := range uint64(rounds) {
 		name := func(kind string) string { return fmt.Sprint(kind, "-", round) }
 		r := &randomRound{
-			Rand: rand.New(rand.NewPCG(seed, round)), source: source, target: target, inKafka: map[string]bool{},
-			plain: name("plain"), keyed: name("keyed"), groups: []string{name("first"), name("second")}, share: name("workers"),
+			Rand:    rand.New(rand.NewPCG(seed, round)),
+			source:  source,
+			target:  target,
+			inKafka: map[string]bool{},
+			plain:   name("plain"),
+			keyed:   name("keyed"),
+			groups:  []string{name("first"), name("second")},
+			share:   name("workers"),
 		}
 		t.Log("round ", round)
 		r.run()

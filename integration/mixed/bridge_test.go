@@ -31,8 +31,13 @@ func connectAs(t *testing.T, at harness.Addresses, user, clientID string) *mqttU
 	c := &mqttUser{t: t, got: make(chan *paho.Publish, 10)}
 	c.Client = paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(c.got)})
 	_, err = c.Connect(within(t), &paho.Connect{
-		ClientID: clientID, CleanStart: true, Properties: &paho.ConnectProperties{SessionExpiryInterval: new(uint32(600))},
-		UsernameFlag: true, Username: user, PasswordFlag: true, Password: []byte(user),
+		ClientID:     clientID,
+		CleanStart:   true,
+		Properties:   &paho.ConnectProperties{SessionExpiryInterval: new(uint32(600))},
+		UsernameFlag: true,
+		Username:     user,
+		PasswordFlag: true,
+		Password:     []byte(user),
 	})
 	harness.Must(t, err)
 	return c
@@ -126,7 +131,8 @@ func testFilterBinding(t *testing.T, devices, backend harness.Addresses) {
 	deliveries := consumeAll(t, ch, "spark")
 	device.publish(&paho.Publish{Topic: "spBv1/0/g/data"}, 0x10)
 	device.publish(&paho.Publish{Topic: "spBv1.0/g/data/1"}, 0)
-	if d := harness.Receive(t, deliveries); d.RoutingKey != "spBv1.0.g.data.1" || d.Headers["x-mqtt-topic"] != "spBv1.0/g/data/1" {
+	if d := harness.Receive(t, deliveries); d.RoutingKey != "spBv1.0.g.data.1" ||
+		d.Headers["x-mqtt-topic"] != "spBv1.0/g/data/1" {
 		t.Errorf("delivery has key %q and headers %v, want those of spBv1.0/g/data/1", d.RoutingKey, d.Headers)
 	}
 
@@ -169,7 +175,8 @@ func testFilterPermissions(t *testing.T, devices, backend harness.Addresses) {
 		t.Errorf("routing key = %q, want dev/d1/v1.2", d.RoutingKey)
 	}
 	for _, key := range []string{"dev/+/cmd", "dev/d1.x/#", "dev.d1./#", "dev/d1/x.#.y"} {
-		if err := channelAs(t, backend, "d1").QueueBind("d1", key, "amq.topic", false, nil); err == nil || !strings.Contains(err.Error(), "403") {
+		if err := channelAs(t, backend, "d1").QueueBind("d1", key, "amq.topic", false, nil); err == nil ||
+			!strings.Contains(err.Error(), "403") {
 			t.Errorf("bind %s: got %v, want 403", key, err)
 		}
 	}
@@ -182,7 +189,8 @@ func testFilterPermissions(t *testing.T, devices, backend harness.Addresses) {
 
 func readTopic(t *testing.T, at harness.Addresses, topic string, n int) []*kgo.Record {
 	t.Helper()
-	records, err := harness.Records(within(t), at.DialKafka(t, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())), n)
+	records, err := harness.Records(within(t),
+		at.DialKafka(t, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())), n)
 	harness.Must(t, err)
 	return records
 }
@@ -221,7 +229,8 @@ func testPartitionKey(t *testing.T, devices, backend harness.Addresses) {
 		partition := kgo.StickyKeyPartitioner(nil).ForTopic("").Partition(&kgo.Record{Key: []byte(key)}, partitions)
 		for i, r := range readTopic(t, backend, topicOf(source), len(publishes)) {
 			if string(r.Key) != key || int(r.Partition) != partition || r.Value[0] != byte(i) {
-				t.Errorf("%s: record %d has key %q, partition %d, value %v; want key %q, partition %d", source, i, r.Key, r.Partition, r.Value, key, partition)
+				t.Errorf("%s: record %d has key %q, partition %d, value %v; want key %q, partition %d",
+					source, i, r.Key, r.Partition, r.Value, key, partition)
 			}
 		}
 	}
@@ -233,7 +242,8 @@ func testPartitionKey(t *testing.T, devices, backend harness.Addresses) {
 		{"amq.topic", amqp.Table{"x-publisher-identity": "yes"}},
 		{"amq.direct", amqp.Table{"x-publisher-identity": true}},
 	} {
-		if err := channelAs(t, backend, "guest").QueueBind("user", "k", bad.exchange, false, bad.args); err == nil || !strings.Contains(err.Error(), "406") {
+		if err := channelAs(t, backend, "guest").QueueBind("user", "k", bad.exchange, false, bad.args); err == nil ||
+			!strings.Contains(err.Error(), "406") {
 			t.Errorf("bind %v: got %v, want 406", bad, err)
 		}
 	}
@@ -245,7 +255,10 @@ func testSeveralRoutingKeys(t *testing.T, devices, backend harness.Addresses) {
 	harness.Declare(t, ch, "cc")
 	harness.Must(t, ch.QueueBind("cc", "cc/+", "amq.topic", false, amqp.Table{"x-partition-key": "level:2"}))
 	for _, key := range []string{"cc.a", "unbound.a"} {
-		harness.PublishConfirmed(t, ch, "amq.topic", key, amqp.Publishing{Body: []byte("v"), Headers: amqp.Table{"CC": []any{"other"}, "x-mqtt-retain": true}})
+		harness.PublishConfirmed(t, ch, "amq.topic", key, amqp.Publishing{
+			Body:    []byte("v"),
+			Headers: amqp.Table{"CC": []any{"other"}, "x-mqtt-retain": true},
+		})
 	}
 	if r := readTopic(t, backend, "cc", 1)[0]; string(r.Key) != "a" {
 		t.Errorf("record key = %q, want a", r.Key)
@@ -293,7 +306,8 @@ func testRoutedIdentity(t *testing.T, devices, backend harness.Addresses) {
 	admin(t, backend, "route", "set", "relay", "first", "second/x")
 	connectAs(t, devices, "sensor", "s1").publish(&paho.Publish{Topic: "first/x"}, 0)
 	r := readTopic(t, backend, "second", 1)[0]
-	if user, client := headerValues(r, "mq.publisher.user"), headerValues(r, "mq.publisher.client-id"); user != "guest" || client != "" {
+	if user, client := headerValues(r, "mq.publisher.user"), headerValues(r, "mq.publisher.client-id"); user != "guest" ||
+		client != "" {
 		t.Errorf("routed record has user %q and client ID %q, want only the route's user guest", user, client)
 	}
 }
@@ -352,8 +366,14 @@ func testMQTTCallsAMQP(t *testing.T, devices, backend harness.Addresses) {
 	requests := consumeAll(t, ch, "service")
 	for qos := range byte(2) { // a transient and a durable subscription
 		caller.subscribe(responseTopic, qos)
-		for _, id := range [][]byte{nil, []byte("text"), {0, 0xff, 0xfe}, []byte("base64:AA"), bytes.Repeat([]byte{0xff}, 186), bytes.Repeat([]byte{0xff}, 1000)} {
-			caller.publish(&paho.Publish{Topic: "rpc/service", Properties: &paho.PublishProperties{ResponseTopic: responseTopic, CorrelationData: id}}, 0)
+		for _, id := range [][]byte{
+			nil, []byte("text"), {0, 0xff, 0xfe}, []byte("base64:AA"),
+			bytes.Repeat([]byte{0xff}, 186), bytes.Repeat([]byte{0xff}, 1000),
+		} {
+			caller.publish(&paho.Publish{
+				Topic:      "rpc/service",
+				Properties: &paho.PublishProperties{ResponseTopic: responseTopic, CorrelationData: id},
+			}, 0)
 			d := harness.Receive(t, requests)
 			reply := amqp.Publishing{CorrelationId: strings.ToValidUTF8(d.CorrelationId, "?")} // as clients that decode text do
 			if len(id) > 186 {
@@ -384,9 +404,14 @@ func testAMQPCallsMQTT(t *testing.T, devices, backend harness.Addresses) {
 		replies := consumeAll(t, ch, queue)
 		harness.PublishConfirmed(t, ch, "amq.topic", "rpc.device", amqp.Publishing{ReplyTo: queue, CorrelationId: id})
 		request := harness.Receive(t, device.got).Properties
-		device.publish(&paho.Publish{Topic: request.ResponseTopic, Properties: &paho.PublishProperties{CorrelationData: request.CorrelationData}}, 0)
-		if d := harness.Receive(t, replies); d.CorrelationId != id || d.Exchange != "" || !strings.HasPrefix(d.RoutingKey, queue) {
-			t.Errorf("reply has correlation ID %q, exchange %q, key %q; want %q from the default exchange to %s", d.CorrelationId, d.Exchange, d.RoutingKey, id, queue)
+		device.publish(&paho.Publish{
+			Topic:      request.ResponseTopic,
+			Properties: &paho.PublishProperties{CorrelationData: request.CorrelationData},
+		}, 0)
+		if d := harness.Receive(t, replies); d.CorrelationId != id ||
+			d.Exchange != "" || !strings.HasPrefix(d.RoutingKey, queue) {
+			t.Errorf("reply has correlation ID %q, exchange %q, key %q; want %q from the default exchange to %s",
+				d.CorrelationId, d.Exchange, d.RoutingKey, id, queue)
 		}
 	}
 	device.publish(&paho.Publish{Topic: "$reply-to/missing"}, 0x10)
@@ -423,11 +448,13 @@ func TestBindingOptionsSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	admin(t, b.Addresses, "topic", "create", "kept")
-	admin(t, b.Addresses, "binding", "create", "amq.topic", "kept", "--key", "k/+", "--argument", "x-partition-key=level:2", "--argument", "x-publisher-identity=true")
+	admin(t, b.Addresses, "binding", "create", "amq.topic", "kept", "--key", "k/+",
+		"--argument", "x-partition-key=level:2", "--argument", "x-publisher-identity=true")
 	b.Kill()
 	b.Run()
 	connectAs(t, b.Addresses, "guest", "c").publish(&paho.Publish{Topic: "k/7"}, 0)
-	if r := readTopic(t, b.Addresses, "kept", 1)[0]; string(r.Key) != "7" || headerValues(r, "mq.rk") != "k/7" || headerValues(r, "mq.publisher.user") != "guest" {
+	if r := readTopic(t, b.Addresses, "kept", 1)[0]; string(r.Key) != "7" ||
+		headerValues(r, "mq.rk") != "k/7" || headerValues(r, "mq.publisher.user") != "guest" {
 		t.Errorf("record has key %q and headers %q, want key 7, topic k/7 and user guest", r.Key, r.Headers)
 	}
 }

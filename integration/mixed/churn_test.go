@@ -67,7 +67,9 @@ func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 	_, ch := leader.DialAMQP(t)
 	harness.Declare(t, ch, deadQueue)
 	_, err = ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
-		"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadQueue,
+		"x-queue-type":              "quorum",
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": deadQueue,
 	})
 	harness.Must(t, err)
 
@@ -90,13 +92,17 @@ func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 		publishers.Go(func() { c.publishBatches(publish, killed) })
 	}
 
-	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is done", churnMessages/3, func() int64 { return c.done.Load() })
+	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is done", churnMessages/3, func() int64 {
+		return c.done.Load()
+	})
 	leader.Kill()
 	c.killed.Store(true)
 	close(killed)
 	leader, err = cluster.NextLeader(leader, harness.Timeout)
 	harness.Must(t, err)
-	wait.Equal(wait.Within(t, 6*harness.Timeout), "every message is accepted or dead-lettered", churnMessages, func() int64 { return c.done.Load() })
+	wait.Equal(wait.Within(t, 6*harness.Timeout), "every message is accepted or dead-lettered", churnMessages, func() int64 {
+		return c.done.Load()
+	})
 	wait.For(t, "the queue is empty", func() bool {
 		q := struct{ Messages int }{-1}
 		return leader.Get("/api/queues/%2F/"+queue, &q) == nil && q.Messages == 0
@@ -237,7 +243,8 @@ func (c *churn) seeds() kgo.Opt {
 func (c *churn) consumeKafka(at harness.Addresses) {
 	alive, die := context.WithCancel(c.ctx)
 	defer die()
-	cl, err := at.OpenKafka(c.seeds(), kgo.WithContext(alive), kgo.ShareGroup(queue), kgo.ConsumeTopics(queue), kgo.ShareMaxRecords(100),
+	cl, err := at.OpenKafka(c.seeds(), kgo.WithContext(alive),
+		kgo.ShareGroup(queue), kgo.ConsumeTopics(queue), kgo.ShareMaxRecords(100),
 		kgo.Dialer(func(_ context.Context, network, addr string) (net.Conn, error) {
 			socket, err := new(net.Dialer).DialContext(alive, network, addr)
 			if err == nil {

@@ -21,7 +21,10 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
-		"x-queue-type": "quorum", "x-delivery-limit": int64(1), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead",
+		"x-queue-type":              "quorum",
+		"x-delivery-limit":          int64(1),
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "dead",
 	})
 	harness.Must(t, err)
 	harness.Declare(t, ch, "dead")
@@ -56,7 +59,8 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 		}
 		x := deaths[0].(amqp.Table)
 		if x["reason"] != w.reason || x["queue"] != "work" || x["count"] != int64(1) || x["exchange"] != w.exchange ||
-			fmt.Sprint(x["routing-keys"]) != "["+w.key+"]" || d.Headers["x-first-death-reason"] != w.reason || d.Headers["x-last-death-queue"] != "work" {
+			fmt.Sprint(x["routing-keys"]) != "["+w.key+"]" ||
+			d.Headers["x-first-death-reason"] != w.reason || d.Headers["x-last-death-queue"] != "work" {
 			t.Errorf("dead letter %s has wrong headers %v", w.body, d.Headers)
 		}
 		if _, ok := x["time"].(time.Time); !ok {
@@ -78,7 +82,8 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 				harness.Must(t, json.Unmarshal(h.Value, &deaths))
 			}
 		}
-		if string(records[i].Value) != w.body || len(deaths) != 1 || deaths[0].Reason != w.reason || deaths[0].Queue != "work" || deaths[0].Count != 1 {
+		if string(records[i].Value) != w.body || len(deaths) != 1 ||
+			deaths[0].Reason != w.reason || deaths[0].Queue != "work" || deaths[0].Count != 1 {
 			t.Errorf("%s over Kafka: %s %+v", w.body, records[i].Value, deaths)
 		}
 	}

@@ -41,13 +41,20 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		harness.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
 		got := make(chan *paho.Publish, 1)
-		c := paho.NewClient(paho.ClientConfig{Conn: conn, OnPublishReceived: []func(paho.PublishReceived) (bool, error){
-			func(r paho.PublishReceived) (bool, error) {
-				got <- r.Packet
-				return true, nil
+		c := paho.NewClient(paho.ClientConfig{
+			Conn: conn,
+			OnPublishReceived: []func(paho.PublishReceived) (bool, error){
+				func(r paho.PublishReceived) (bool, error) {
+					got <- r.Packet
+					return true, nil
+				},
 			},
-		}})
-		_, err = c.Connect(ctx, &paho.Connect{ClientID: harness.Name("reader"), CleanStart: true, Properties: &paho.ConnectProperties{SessionExpiryInterval: &sessionExpiry, RequestProblemInfo: true}})
+		})
+		_, err = c.Connect(ctx, &paho.Connect{
+			ClientID:   harness.Name("reader"),
+			CleanStart: true,
+			Properties: &paho.ConnectProperties{SessionExpiryInterval: &sessionExpiry, RequestProblemInfo: true},
+		})
 		harness.Must(t, err)
 		_, err = c.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: filter, QoS: 1}}})
 		harness.Must(t, err)
@@ -62,17 +69,27 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		harness.Must(t, ch.QueueBind(kind, "orders", "amq.topic", false, nil))
 	}
 	subscribers := map[string]<-chan *paho.Publish{
-		"in memory": subscribe("orders", 0), "persistent": subscribe("orders", 60), "shared": subscribe("$share/g/orders", 0),
+		"in memory":  subscribe("orders", 0),
+		"persistent": subscribe("orders", 60),
+		"shared":     subscribe("$share/g/orders", 0),
 	}
 	harness.PublishConfirmed(t, ch, "amq.topic", "orders", amqp.Publishing{
-		Body: []byte("order"), Expiration: "600000", Headers: amqp.Table{dedupID: "new", originalDedupID: "copied", "x-mqtt-retain": true},
+		Body:       []byte("order"),
+		Expiration: "600000",
+		Headers: amqp.Table{
+			dedupID:         "new",
+			originalDedupID: "copied",
+			"x-mqtt-retain": true,
+		},
 	})
 	subscribers["retained"] = subscribe("orders", 0)
 
 	for kind, messages := range subscribers {
 		p := harness.Receive(t, messages).Properties
-		if p.User.GetAll(dedupID) != nil || !slices.Equal(p.User.GetAll(originalDedupID), []string{"new"}) || p.MessageExpiry == nil || *p.MessageExpiry > 600 {
-			t.Errorf("MQTT, %s: got user properties %v and expiry %v, want only %s=new and at most 600 s", kind, p.User, p.MessageExpiry, originalDedupID)
+		if p.User.GetAll(dedupID) != nil || !slices.Equal(p.User.GetAll(originalDedupID), []string{"new"}) ||
+			p.MessageExpiry == nil || *p.MessageExpiry > 600 {
+			t.Errorf("MQTT, %s: got user properties %v and expiry %v, want only %s=new and at most 600 s",
+				kind, p.User, p.MessageExpiry, originalDedupID)
 		}
 	}
 	harness.Must(t, ch.Qos(10, 0, false))
@@ -89,7 +106,9 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 	}
 	records, err := harness.Records(ctx, b.DialKafka(t, kgo.ConsumeTopics("classic")), 1)
 	harness.Must(t, err)
-	if !slices.ContainsFunc(records[0].Headers, func(h kgo.RecordHeader) bool { return h.Key == dedupID && string(h.Value) == "new" }) {
+	if !slices.ContainsFunc(records[0].Headers, func(h kgo.RecordHeader) bool {
+		return h.Key == dedupID && string(h.Value) == "new"
+	}) {
 		t.Errorf("Kafka: got headers %q, want %s=new as it was published", records[0].Headers, dedupID)
 	}
 }

@@ -24,7 +24,9 @@ func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 
 	topics := []string{"admin.reset", "admin.users/add", "v1/0/keys", "dev/1.2/state"}
 	received := make(chan string, len(topics))
-	harness.WaitToken(t, b.DialMQTT(t, "subscriber").Subscribe("#", 1, func(_ mqtt.Client, m mqtt.Message) { received <- m.Topic() }))
+	harness.WaitToken(t, b.DialMQTT(t, "subscriber").Subscribe("#", 1, func(_ mqtt.Client, m mqtt.Message) {
+		received <- m.Topic()
+	}))
 	device := b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) { o.SetUsername("device").SetPassword("secret") })
 	for _, topic := range topics {
 		harness.WaitToken(t, device.Publish(topic, 1, false, topic))
@@ -34,11 +36,14 @@ func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 	if d := get(t, ch, "backend"); string(d.Body) != "dev/1.2/state" {
 		t.Errorf("the queue got a message on %s, want only dev/1.2/state", d.Body)
 	}
-	if logged := b.API().Must(t, "GET", "logs/%2F/all/messages", nil); strings.Contains(logged, "admin") || !strings.Contains(logged, "state") {
+	if logged := b.API().Must(t, "GET", "logs/%2F/all/messages", nil); strings.Contains(logged, "admin") ||
+		!strings.Contains(logged, "state") {
 		t.Errorf("the exchange log: got %s, want only dev/1.2/state", logged)
 	}
 	if got := b.Discards(t)["rule_denied"]; got != 6 {
 		t.Errorf("rule_denied: got %d, want 6: three messages, each for the queue and the log", got)
 	}
-	harness.ExpectOutput(t, 0, []string{"explain", "admin.reset", "--as", "device", "--url", "http://" + b.HTTP}, "backend", "Dots separate levels")
+	harness.ExpectOutput(t, 0, []string{
+		"explain", "admin.reset", "--as", "device", "--url", "http://" + b.HTTP,
+	}, "backend", "Dots separate levels")
 }

@@ -23,7 +23,10 @@ func sessionV5(t *testing.T, addr, id string, clean bool) (*paho.Client, <-chan 
 	c := paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(got)})
 	expiry := uint32(600)
 	_, err = c.Connect(within(t), &paho.Connect{
-		ClientID: id, CleanStart: clean, KeepAlive: 60, Properties: &paho.ConnectProperties{SessionExpiryInterval: &expiry},
+		ClientID:   id,
+		CleanStart: clean,
+		KeepAlive:  60,
+		Properties: &paho.ConnectProperties{SessionExpiryInterval: &expiry},
 	})
 	harness.Must(t, err)
 	return c, got
@@ -53,7 +56,11 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 	harness.Must(t, err)
 	send := func(body, expiration string) {
 		t.Helper()
-		harness.PublishConfirmed(t, ch, "amq.topic", "a.b", amqp.Publishing{Body: []byte(body), Expiration: expiration, DeliveryMode: 2})
+		harness.PublishConfirmed(t, ch, "amq.topic", "a.b", amqp.Publishing{
+			Body:         []byte(body),
+			Expiration:   expiration,
+			DeliveryMode: 2,
+		})
 	}
 	check := func(body string, least, most uint32) {
 		t.Helper()
@@ -87,7 +94,10 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 func TestMessageExpiryToExpiration(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
-	_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "dead",
+	})
 	harness.Must(t, err)
 	harness.Must(t, ch.QueueBind("q", "a.b", "amq.topic", false, nil))
 	harness.Declare(t, ch, "dead")
@@ -134,7 +144,12 @@ func TestExpirationAcrossHops(t *testing.T) {
 	_, err := c.Subscribe(within(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "out/#", QoS: 1}}})
 	harness.Must(t, err)
 	seconds := uint32(100)
-	_, err = c.Publish(within(t), &paho.Publish{Topic: "in/x", QoS: 1, Payload: []byte("m"), Properties: &paho.PublishProperties{MessageExpiry: &seconds}})
+	_, err = c.Publish(within(t), &paho.Publish{
+		Topic:      "in/x",
+		QoS:        1,
+		Payload:    []byte("m"),
+		Properties: &paho.PublishProperties{MessageExpiry: &seconds},
+	})
 	harness.Must(t, err)
 	letPass(t, 2*time.Second)
 	d := get(t, ch, "q")

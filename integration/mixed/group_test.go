@@ -152,7 +152,8 @@ func publishAMQP(b *harness.Broker, n int) error {
 	confirms := ch.NotifyPublish(make(chan amqp.Confirmation, n))
 	for i := range n {
 		body := fmt.Appendf(nil, "amqp-%d", i)
-		if err := ch.PublishWithContext(context.Background(), "", queue, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}); err != nil {
+		if err := ch.PublishWithContext(context.Background(), "", queue, false, false,
+			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}); err != nil {
 			return err
 		}
 	}
@@ -285,7 +286,9 @@ func TestKilledMemberLosesNothing(t *testing.T) {
 	harness.Must(t, err)
 	subscribe(t, deadMQTT, "$share/"+queue+"/"+queue)
 	publishThirds(t, b, n)
-	wait.For(wait.Within(t, 20*time.Second), "the dead members hold messages", func() bool { return holding.Load() >= 100 && heldMQTT.Load() >= 10 })
+	wait.For(wait.Within(t, 20*time.Second), "the dead members hold messages", func() bool {
+		return holding.Load() >= 100 && heldMQTT.Load() >= 10
+	})
 
 	y := newAckCounter()
 	consumeAMQP(t, ch, 100, y, "amqp")
@@ -307,7 +310,9 @@ func TestSecondGroupIsIndependent(t *testing.T) {
 	own := newAckCounter()
 	consumeAMQP(t, ch, 100, own, "amqp")
 	publishThirds(t, b, n)
-	wait.For(wait.Within(t, 20*time.Second), "both groups have settled all", func() bool { return own.total.Load() >= n && audit.total.Load() >= n })
+	wait.For(wait.Within(t, 20*time.Second), "both groups have settled all", func() bool {
+		return own.total.Load() >= n && audit.total.Load() >= n
+	})
 	own.exactlyOnce(t, n)
 	audit.exactlyOnce(t, n)
 }
@@ -322,14 +327,19 @@ func TestMQTTToAMQPProperties(t *testing.T) {
 	if err != nil || !ok {
 		t.Fatalf("get: %v %v", ok, err)
 	}
-	if d.Exchange != "amq.topic" || d.RoutingKey != "room.7.temp" || d.DeliveryMode != amqp.Persistent || string(d.Body) != "21.5" || d.Redelivered {
-		t.Errorf("got exchange %q, key %q, mode %d, body %q, redelivered %v", d.Exchange, d.RoutingKey, d.DeliveryMode, d.Body, d.Redelivered)
+	if d.Exchange != "amq.topic" || d.RoutingKey != "room.7.temp" ||
+		d.DeliveryMode != amqp.Persistent || string(d.Body) != "21.5" || d.Redelivered {
+		t.Errorf("got exchange %q, key %q, mode %d, body %q, redelivered %v",
+			d.Exchange, d.RoutingKey, d.DeliveryMode, d.Body, d.Redelivered)
 	}
 
 	got := make(chan mqtt.Message, 1)
 	listener := b.DialMQTT(t, "listener", byHand(func(_ mqtt.Client, m mqtt.Message) { got <- m }))
 	subscribe(t, listener, "room/#")
-	err = ch.PublishWithContext(t.Context(), "amq.topic", "room.8.temp", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("19")})
+	err = ch.PublishWithContext(t.Context(), "amq.topic", "room.8.temp", false, false, amqp.Publishing{
+		DeliveryMode: amqp.Persistent,
+		Body:         []byte("19"),
+	})
 	harness.Must(t, err)
 	if m := harness.Receive(t, got); m.Topic() != "room/8/temp" || string(m.Payload()) != "19" {
 		t.Errorf("got %s %s", m.Topic(), m.Payload())

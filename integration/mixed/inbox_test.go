@@ -84,7 +84,8 @@ func testNameWithoutSession(t *testing.T, at, backend harness.Addresses) {
 		confirm, err := ch.PublishWithDeferredConfirm(tc.exchange, tc.key, true, false, amqp.Publishing{Body: []byte(tc.key)})
 		harness.Must(t, err)
 		if acked, err := confirm.WaitContext(within(t)); !acked || len(returns) != tc.returned {
-			t.Fatalf("mandatory publish to %s: got ack %v, %v and %d returns, want an ack and %d", tc.key, acked, err, len(returns), tc.returned)
+			t.Fatalf("mandatory publish to %s: got ack %v, %v and %d returns, want an ack and %d",
+				tc.key, acked, err, len(returns), tc.returned)
 		}
 		if tc.returned > 0 {
 			<-returns
@@ -107,7 +108,8 @@ func testNameWithoutSession(t *testing.T, at, backend harness.Addresses) {
 
 func testKafkaToSessions(t *testing.T, at, backend harness.Addresses) {
 	devices := fleet(t, at, 6, func(int) string { return "prices" })
-	k := backend.DialKafka(t, kgo.AllowAutoTopicCreation(), kgo.ProducerBatchMaxBytes(1024), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	k := backend.DialKafka(t, kgo.AllowAutoTopicCreation(),
+		kgo.ProducerBatchMaxBytes(1024), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	var records []*kgo.Record
 	for i := range 300 {
 		records = append(records, &kgo.Record{Topic: "prices", Key: []byte("key"), Value: []byte(strconv.Itoa(i))})
@@ -126,7 +128,8 @@ func testAMQPToSessions(t *testing.T, at, backend harness.Addresses) {
 	devices := fleet(t, at, 6, func(int) string { return "notices" })
 	const count = 100
 	for i := range count {
-		harness.Must(t, ch.Publish([]string{"", "amq.topic"}[i%2], "notices", false, false, amqp.Publishing{Body: []byte(strconv.Itoa(i))}))
+		harness.Must(t, ch.Publish([]string{"", "amq.topic"}[i%2], "notices", false, false,
+			amqp.Publishing{Body: []byte(strconv.Itoa(i))}))
 	}
 	for _, device := range devices {
 		for i := range count {
@@ -139,7 +142,8 @@ func testDeadLetterToSession(t *testing.T, at, backend harness.Addresses) {
 	device := fleet(t, at, 1, func(int) string { return "failed/+" })[0]
 	ch := channelAs(t, backend, "guest")
 	_, err := ch.QueueDeclare("jobs", true, false, false, false, amqp.Table{
-		"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "failed.jobs",
+		"x-dead-letter-exchange":    "amq.topic",
+		"x-dead-letter-routing-key": "failed.jobs",
 	})
 	harness.Must(t, err)
 	harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{Body: []byte("job")})
@@ -150,8 +154,12 @@ func testDeadLetterToSession(t *testing.T, at, backend harness.Addresses) {
 func testDelayedToSession(t *testing.T, at, backend harness.Addresses) {
 	device := fleet(t, at, 1, func(int) string { return "timers/#" })[0]
 	ch := channelAs(t, backend, "guest")
-	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "topic"}))
+	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "topic"}))
 	harness.Must(t, ch.ExchangeBind("amq.topic", "#", "later", false, nil))
-	harness.PublishConfirmed(t, ch, "later", "timers.a", amqp.Publishing{Body: []byte("due"), Headers: amqp.Table{"x-delay": int32(20)}})
+	harness.PublishConfirmed(t, ch, "later", "timers.a", amqp.Publishing{
+		Body:    []byte("due"),
+		Headers: amqp.Table{"x-delay": int32(20)},
+	})
 	device.expect("timers/a", "due")
 }

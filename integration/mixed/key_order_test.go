@@ -164,7 +164,9 @@ func (w *orderWorker) runAMQP() {
 
 func (w *orderWorker) runMQTT() {
 	messages := make(chan mqtt.Message, 2*orderKeys)
-	c, socket, err := w.node.OpenMQTT(fmt.Sprint("worker", rand.Uint32()), byHand(func(_ mqtt.Client, m mqtt.Message) { messages <- m }))
+	c, socket, err := w.node.OpenMQTT(fmt.Sprint("worker", rand.Uint32()), byHand(func(_ mqtt.Client, m mqtt.Message) {
+		messages <- m
+	}))
 	if err != nil {
 		return
 	}
@@ -177,7 +179,8 @@ func (w *orderWorker) runMQTT() {
 }
 
 func (w *orderWorker) runKafka() {
-	cl, err := w.node.OpenKafka(kgo.ShareGroup(queue), kgo.ConsumeTopics(queue), kgo.ShareMaxRecords(100), kgo.FetchMaxWait(20*time.Millisecond))
+	cl, err := w.node.OpenKafka(kgo.ShareGroup(queue), kgo.ConsumeTopics(queue),
+		kgo.ShareMaxRecords(100), kgo.FetchMaxWait(20*time.Millisecond))
 	if err != nil {
 		return
 	}
@@ -232,7 +235,11 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	leader, err := cluster.Leader(harness.Timeout)
 	harness.Must(t, err)
 	_, ch := leader.DialAMQP(t)
-	_, err = ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-order-by": "key", "x-delayed-retry-type": "all", "x-delayed-retry-min": 10})
+	_, err = ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-order-by":           "key",
+		"x-delayed-retry-type": "all",
+		"x-delayed-retry-min":  10,
+	})
 	harness.Must(t, err)
 	publishKeyed(t, leader.Addresses, queue, messages)
 
@@ -256,7 +263,9 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 		}
 	}
 
-	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is processed", messages/3, func() int { return c.processed() })
+	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is processed", messages/3, func() int {
+		return c.processed()
+	})
 	group, err := leader.QueueGroup(queue)
 	harness.Must(t, err)
 	leader, err = cluster.GroupLeader(group, harness.Timeout)
@@ -265,7 +274,9 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	c.killed = leader
 	leader.Kill()
 	c.mu.Unlock()
-	wait.For(wait.Within(t, 12*harness.Timeout), "all messages are processed", func() bool { return t.Failed() || c.processed() == messages })
+	wait.For(wait.Within(t, 12*harness.Timeout), "all messages are processed", func() bool {
+		return t.Failed() || c.processed() == messages
+	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t.Logf("AMQP, MQTT and Kafka consumers processed %v messages after the kill", c.afterKill)
@@ -298,7 +309,11 @@ func TestOrderingKeys(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, deadQueue)
 	declare := func(name, orderBy string) {
-		_, err := ch.QueueDeclare(name, true, false, false, false, amqp.Table{"x-order-by": orderBy, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadQueue})
+		_, err := ch.QueueDeclare(name, true, false, false, false, amqp.Table{
+			"x-order-by":                orderBy,
+			"x-dead-letter-exchange":    "",
+			"x-dead-letter-routing-key": deadQueue,
+		})
 		harness.Must(t, err)
 	}
 	publish := func(exchange, key, body string, headers amqp.Table) {
@@ -354,14 +369,25 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
-	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-order-by": "header:k", "x-max-priority": 9, "x-single-active-consumer": true})
+	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-order-by":               "header:k",
+		"x-max-priority":           9,
+		"x-single-active-consumer": true,
+	})
 	harness.Must(t, err)
 	for i := range uint8(5) {
-		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte{'a' + i}, Priority: i, Headers: amqp.Table{"k": "v"}, DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{
+			Body:         []byte{'a' + i},
+			Priority:     i,
+			Headers:      amqp.Table{"k": "v"},
+			DeliveryMode: amqp.Persistent,
+		})
 	}
 	received := make(chan string, 8)
 	device := b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
-	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 2, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
+	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 2, func(_ mqtt.Client, m mqtt.Message) {
+		received <- string(m.Payload())
+	}))
 	var got string
 	for range 5 {
 		got += harness.Receive(t, received)
@@ -375,7 +401,9 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	for _, body := range []string{"1", "2", "3"} { // the topic name is the key
 		harness.WaitToken(t, device.Publish("exact", 2, false, body))
 	}
-	harness.WaitToken(t, device.Subscribe("$queue/exact", 2, func(_ mqtt.Client, m mqtt.Message) { received <- fmt.Sprintf("%s@%d ", m.Payload(), m.Qos()) }))
+	harness.WaitToken(t, device.Subscribe("$queue/exact", 2, func(_ mqtt.Client, m mqtt.Message) {
+		received <- fmt.Sprintf("%s@%d ", m.Payload(), m.Qos())
+	}))
 	if got := harness.Receive(t, received) + harness.Receive(t, received) + harness.Receive(t, received); got != "1@2 2@2 3@2 " {
 		t.Errorf("received %q, want 1 to 3 with QoS 2", got)
 	}

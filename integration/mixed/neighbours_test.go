@@ -35,7 +35,12 @@ func onOneNodeAndThree(t *testing.T, test func(t *testing.T, clients, viewer har
 // publishOverHTTP reports whether the message was routed.
 func publishOverHTTP(t *testing.T, at harness.Addresses, exchange, key, payload string, headers map[string]any) bool {
 	t.Helper()
-	message := map[string]any{"routing_key": key, "payload": payload, "payload_encoding": "string", "properties": map[string]any{"headers": headers}}
+	message := map[string]any{
+		"routing_key":      key,
+		"payload":          payload,
+		"payload_encoding": "string",
+		"properties":       map[string]any{"headers": headers},
+	}
 	return strings.Contains(at.API().Must(t, "POST", "exchanges/%2F/"+exchange+"/publish", message), "true")
 }
 
@@ -45,7 +50,8 @@ func TestOnlyTheOwnGroupOfAQueueRefusesPublishes(t *testing.T) {
 			for _, overflow := range []string{"reject-publish", "reject-publish-dlx"} {
 				for _, limit := range []string{"x-max-length", "x-max-length-bytes"} {
 					declaration := map[string]any{"durable": true, "arguments": map[string]any{limit: 1, "x-overflow": overflow}}
-					if got := at.API().Expect(t, 400, "PUT", "queues/%2F/"+url.PathEscape(name), declaration); !strings.Contains(got, "x-overflow") {
+					if got := at.API().Expect(t, 400, "PUT", "queues/%2F/"+url.PathEscape(name),
+						declaration); !strings.Contains(got, "x-overflow") {
 						t.Errorf("%s with %s and %s: got %s, want the argument named", name, limit, overflow, got)
 					}
 				}
@@ -58,7 +64,8 @@ func TestOnlyTheOwnGroupOfAQueueRefusesPublishes(t *testing.T) {
 		for _, name := range readers {
 			harness.Declare(t, ch, name)
 		}
-		at.API().Must(t, "PUT", "policies/%2F/all", `{"pattern": ".*", "definition": {"max-length": 3, "overflow": "reject-publish"}}`)
+		at.API().Must(t, "PUT", "policies/%2F/all",
+			`{"pattern": ".*", "definition": {"max-length": 3, "overflow": "reject-publish"}}`)
 
 		const rounds = 10
 		device, producer := at.DialMQTT(t, "device"), at.DialKafka(t)
@@ -143,7 +150,8 @@ func TestPublishesAddressedToTheTopicExchangeAreRetained(t *testing.T) {
 		_, ch := at.DialAMQP(t)
 		harness.Must(t, ch.Confirm(false))
 		returned := ch.NotifyReturn(make(chan amqp.Return, 1))
-		confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "state.mandatory", true, false, amqp.Publishing{Body: []byte("1"), Headers: flag})
+		confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "state.mandatory", true, false,
+			amqp.Publishing{Body: []byte("1"), Headers: flag})
 		harness.Must(t, err)
 		if !confirm.Wait() || len(returned) > 0 {
 			t.Error("a retained mandatory publish without subscribers: got a nack or a return, want a confirm")
@@ -153,7 +161,10 @@ func TestPublishesAddressedToTheTopicExchangeAreRetained(t *testing.T) {
 		for queue, key := range map[string]string{"by-header": "state.shovel-header", "by-flag": "state.shovel-flag"} {
 			harness.Declare(t, ch, queue, "in."+queue)
 			at.API().Must(t, "PUT", "parameters/shovel/%2F/"+queue, fmt.Sprintf(
-				`{"value": {"src-uri": "amqp://", "src-queue": %q, "dest-uri": "amqp://", "dest-exchange": "amq.topic", "dest-exchange-key": %q}}`, queue, key))
+				`{"value": {"src-uri": "amqp://", "src-queue": %q, "dest-uri": "amqp://", "dest-exchange": "amq.topic", "dest-exchange-key": %q}}`,
+				queue,
+				key,
+			))
 		}
 		device := at.DialMQTT(t, "device")
 		harness.PublishConfirmed(t, ch, "", "by-header", amqp.Publishing{Body: []byte("1"), Headers: flag})
@@ -178,7 +189,9 @@ func TestPublishesAddressedToTheTopicExchangeAreRetained(t *testing.T) {
 		})
 
 		values := make(chan mqtt.Message, 1)
-		harness.WaitToken(t, other.DialMQTT(t, "dashboard").Subscribe("state/http", 1, func(_ mqtt.Client, m mqtt.Message) { values <- m }))
+		harness.WaitToken(t, other.DialMQTT(t, "dashboard").Subscribe("state/http", 1, func(_ mqtt.Client, m mqtt.Message) {
+			values <- m
+		}))
 		if m := harness.Receive(t, values); !m.Retained() || string(m.Payload()) != "1" {
 			t.Errorf("a later subscriber: got %q with retain %t, want the retained value", m.Payload(), m.Retained())
 		}

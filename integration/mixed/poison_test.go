@@ -66,7 +66,10 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 			b := harness.Start(t)
 			_, ch := b.DialAMQP(t)
 			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
-				"x-queue-type": "quorum", "x-delivery-limit": 1, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead",
+				"x-queue-type":              "quorum",
+				"x-delivery-limit":          1,
+				"x-dead-letter-exchange":    "",
+				"x-dead-letter-routing-key": "dead",
 			})
 			harness.Must(t, err)
 			harness.Declare(t, ch, "dead")
@@ -181,7 +184,9 @@ func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
 			b := harness.Start(t)
 			conn, ch := b.DialAMQP(t)
 			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
-				"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead",
+				"x-queue-type":              "quorum",
+				"x-dead-letter-exchange":    "",
+				"x-dead-letter-routing-key": "dead",
 			})
 			harness.Must(t, err)
 			harness.Declare(t, ch, "dead")
@@ -205,7 +210,8 @@ func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
 				}
 				harness.Must(t, worker.Cancel("worker", false))
 				if d, ok, err := worker.Get("work", false); ok || err != nil {
-					t.Fatalf("after %d failures the worker got %q, %v beyond %d messages; want nothing", failures, d.Body, err, len(held))
+					t.Fatalf("after %d failures the worker got %q, %v beyond %d messages; want nothing",
+						failures, d.Body, err, len(held))
 				}
 				for _, d := range held[1:] {
 					harness.Must(t, d.Reject(true))

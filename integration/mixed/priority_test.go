@@ -32,7 +32,9 @@ func TestPriorityQueueAcrossProtocols(t *testing.T) {
 
 	received := make(chan string, 4)
 	device := b.DialMQTT(t, "device")
-	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
+	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) {
+		received <- string(m.Payload())
+	}))
 	standby, err := ch.Consume(queue, "", true, false, false, false, nil)
 	harness.Must(t, err)
 	harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte("e")})

@@ -40,14 +40,20 @@ type sender struct {
 }
 
 func (s sender) amqp(exchange, key string) {
-	harness.PublishConfirmed(s.t, s.ch, exchange, key, amqp.Publishing{Body: []byte(s.name), Headers: amqp.Table{"x-kafka-key": recordKey, "x-delay": int32(10)}})
+	harness.PublishConfirmed(s.t, s.ch, exchange, key, amqp.Publishing{
+		Body:    []byte(s.name),
+		Headers: amqp.Table{"x-kafka-key": recordKey, "x-delay": int32(10)},
+	})
 }
 
 var userProperties = paho.UserProperties{{Key: "x-kafka-key", Value: recordKey}, {Key: "x-delay", Value: "10"}}
 
 func (s sender) mqtt(topic string, qos byte) {
 	connectAs(s.t, s.at, "guest", s.name).publish(&paho.Publish{
-		Topic: topic, QoS: qos, Payload: []byte(s.name), Properties: &paho.PublishProperties{User: userProperties},
+		Topic:      topic,
+		QoS:        qos,
+		Payload:    []byte(s.name),
+		Properties: &paho.PublishProperties{User: userProperties},
 	}, 0)
 }
 
@@ -56,7 +62,9 @@ func (s sender) topic() string { return "in/" + s.name + "/dev7" }
 // expiring declares a queue whose messages become dead letters at once.
 func (s sender) expiring(exchange string) {
 	_, err := s.ch.QueueDeclare(s.name, true, false, false, false, amqp.Table{
-		"x-message-ttl": int32(0), "x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": s.key,
+		"x-message-ttl":             int32(0),
+		"x-dead-letter-exchange":    exchange,
+		"x-dead-letter-routing-key": s.key,
 	})
 	harness.Must(s.t, err)
 }
@@ -65,7 +73,12 @@ func (s sender) route(definition map[string]any) {
 	s.at.API().Must(s.t, "PUT", "topics/%2F/"+s.name, nil)
 	definition["topic"] = s.name
 	s.at.API().Must(s.t, "PUT", "routes/%2F/"+s.name, definition)
-	r := &kgo.Record{Topic: s.name, Key: []byte(recordKey), Value: []byte(s.name), Headers: []kgo.RecordHeader{{Key: "x-delay", Value: []byte("10")}}}
+	r := &kgo.Record{
+		Topic:   s.name,
+		Key:     []byte(recordKey),
+		Value:   []byte(s.name),
+		Headers: []kgo.RecordHeader{{Key: "x-delay", Value: []byte("10")}},
+	}
 	harness.Must(s.t, s.at.DialKafka(s.t).ProduceSync(within(s.t), r).FirstErr())
 }
 
@@ -79,52 +92,107 @@ func (s sender) shovel(value map[string]any) {
 
 var publishSources = []publishSource{
 	{name: "amqp", user: "guest", send: func(s sender) { s.amqp("amq.topic", s.key) }},
-	{name: "amqp-transaction", user: "guest", send: func(s sender) {
-		_, ch := s.at.DialAMQP(s.t)
-		harness.Must(s.t, ch.Tx())
-		harness.Must(s.t, ch.Publish("amq.topic", s.key, false, false, amqp.Publishing{
-			Body: []byte(s.name), Headers: amqp.Table{"x-kafka-key": recordKey, "x-delay": int32(10)},
-		}))
-		harness.Must(s.t, ch.TxCommit())
-	}},
+	{
+		name: "amqp-transaction",
+		user: "guest",
+		send: func(s sender) {
+			_, ch := s.at.DialAMQP(s.t)
+			harness.Must(s.t, ch.Tx())
+			harness.Must(s.t, ch.Publish("amq.topic", s.key, false, false, amqp.Publishing{
+				Body:    []byte(s.name),
+				Headers: amqp.Table{"x-kafka-key": recordKey, "x-delay": int32(10)},
+			}))
+			harness.Must(s.t, ch.TxCommit())
+		},
+	},
 	{name: "qos1", user: "guest", client: "qos1", send: func(s sender) { s.mqtt(s.topic(), 1) }},
 	{name: "qos2", user: "guest", client: "qos2", send: func(s sender) { s.mqtt(s.topic(), 2) }},
-	{name: "will", user: "guest", client: "will", send: func(s sender) {
-		conn, err := net.Dial("tcp", s.at.MQTT)
-		harness.Must(s.t, err)
-		defer conn.Close()
-		_, err = paho.NewClient(paho.ClientConfig{Conn: conn}).Connect(within(s.t), &paho.Connect{
-			ClientID: s.name, CleanStart: true, UsernameFlag: true, Username: "guest", PasswordFlag: true, Password: []byte("guest"),
-			WillMessage: &paho.WillMessage{Topic: s.topic(), QoS: 1, Payload: []byte(s.name)}, WillProperties: &paho.WillProperties{User: userProperties},
-		})
-		harness.Must(s.t, err)
-	}},
-	{name: "http", user: "guest", send: func(s sender) {
-		s.at.API().Must(s.t, "POST", "exchanges/%2F/amq.topic/publish", map[string]any{
-			"routing_key": s.key, "payload": s.name, "payload_encoding": "string",
-			"properties": map[string]any{"headers": map[string]any{"x-kafka-key": recordKey, "x-delay": 10}},
-		})
-	}},
-	{name: "route-to-exchange", user: "guest", send: func(s sender) { s.route(map[string]any{"exchange": "amq.topic", "template": s.key}) }},
+	{
+		name:   "will",
+		user:   "guest",
+		client: "will",
+		send: func(s sender) {
+			conn, err := net.Dial("tcp", s.at.MQTT)
+			harness.Must(s.t, err)
+			defer conn.Close()
+			_, err = paho.NewClient(paho.ClientConfig{Conn: conn}).Connect(within(s.t), &paho.Connect{
+				ClientID:     s.name,
+				CleanStart:   true,
+				UsernameFlag: true,
+				Username:     "guest",
+				PasswordFlag: true,
+				Password: []byte(
+					"guest"),
+				WillMessage: &paho.WillMessage{
+					Topic:   s.topic(),
+					QoS:     1,
+					Payload: []byte(s.name),
+				},
+				WillProperties: &paho.WillProperties{User: userProperties},
+			})
+			harness.Must(s.t, err)
+		},
+	},
+	{
+		name: "http",
+		user: "guest",
+		send: func(s sender) {
+			s.at.API().Must(s.t, "POST", "exchanges/%2F/amq.topic/publish", map[string]any{
+				"routing_key":      s.key,
+				"payload":          s.name,
+				"payload_encoding": "string",
+				"properties":       map[string]any{"headers": map[string]any{"x-kafka-key": recordKey, "x-delay": 10}},
+			})
+		},
+	},
+	{
+		name: "route-to-exchange",
+		user: "guest",
+		send: func(s sender) {
+			s.route(map[string]any{"exchange": "amq.topic", "template": s.key})
+		},
+	},
 	{name: "route-to-mqtt", user: "guest", send: func(s sender) { s.route(map[string]any{"template": s.topic()}) }},
-	{name: "shovel-to-exchange", user: "guest", send: func(s sender) {
-		s.shovel(map[string]any{"dest-uri": "amqp://", "dest-exchange": "amq.topic", "dest-exchange-key": s.key})
-	}},
-	{name: "shovel-to-mqtt", user: "guest", send: func(s sender) { s.shovel(map[string]any{"dest-uri": "mqtt://", "dest-topic": s.topic()}) }},
+	{
+		name: "shovel-to-exchange",
+		user: "guest",
+		send: func(s sender) {
+			s.shovel(map[string]any{"dest-uri": "amqp://", "dest-exchange": "amq.topic", "dest-exchange-key": s.key})
+		},
+	},
+	{
+		name: "shovel-to-mqtt",
+		user: "guest",
+		send: func(s sender) {
+			s.shovel(map[string]any{"dest-uri": "mqtt://", "dest-topic": s.topic()})
+		},
+	},
 	{name: "delayed", user: "guest", send: func(s sender) { s.amqp("before", s.key) }},
-	{name: "dead-letter", send: func(s sender) {
-		s.expiring("amq.topic")
-		s.amqp("", s.name)
-	}},
-	{name: "delayed-dead-letter", send: func(s sender) {
-		s.expiring("before")
-		s.amqp("", s.name)
-	}},
-	{name: "identified-dead-letter", user: "guest", client: "identified-dead-letter", stored: true, send: func(s sender) {
-		s.expiring("before")
-		harness.Must(s.t, s.ch.QueueBind(s.name, "first", "amq.topic", false, amqp.Table{"x-publisher-identity": true}))
-		s.mqtt("first", 1)
-	}},
+	{
+		name: "dead-letter",
+		send: func(s sender) {
+			s.expiring("amq.topic")
+			s.amqp("", s.name)
+		},
+	},
+	{
+		name: "delayed-dead-letter",
+		send: func(s sender) {
+			s.expiring("before")
+			s.amqp("", s.name)
+		},
+	},
+	{
+		name:   "identified-dead-letter",
+		user:   "guest",
+		client: "identified-dead-letter",
+		stored: true,
+		send: func(s sender) {
+			s.expiring("before")
+			harness.Must(s.t, s.ch.QueueBind(s.name, "first", "amq.topic", false, amqp.Table{"x-publisher-identity": true}))
+			s.mqtt("first", 1)
+		},
+	},
 }
 
 // bindingOption is the arguments of a binding, and the record key that they give a source's message.
@@ -170,7 +238,8 @@ func storedTarget(at harness.Addresses, name string, partitions int, o *bindingO
 		name: name,
 		read: func(t *testing.T, n int) (got []string) {
 			for _, r := range readTopic(t, at, name, n) {
-				got = append(got, fmt.Sprintf(format, r.Value, r.Key, r.Partition, headerValues(r, "mq.publisher.user")+"/"+headerValues(r, "mq.publisher.client-id")))
+				got = append(got, fmt.Sprintf(format, r.Value, r.Key, r.Partition,
+					headerValues(r, "mq.publisher.user")+"/"+headerValues(r, "mq.publisher.client-id")))
 			}
 			return got
 		},
@@ -261,7 +330,8 @@ func testEverySourceReachesEveryTarget(t *testing.T, consumers, producers harnes
 
 	// One delayed exchange leads to amq.topic, and one follows it.
 	for _, name := range []string{"before", "after"} {
-		harness.Must(t, ch.ExchangeDeclare(name, "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+		harness.Must(t, ch.ExchangeDeclare(name, "x-delayed-message", true, false, false, false,
+			amqp.Table{"x-delayed-type": "fanout"}))
 	}
 	harness.Must(t, ch.ExchangeBind("amq.topic", "", "before", false, nil))
 	harness.Must(t, ch.ExchangeBind("after", "in.#", "amq.topic", false, nil))
@@ -284,7 +354,8 @@ func testEverySourceReachesEveryTarget(t *testing.T, consumers, producers harnes
 // A Kafka batch passes no exchange. It stays in the producer's partition, and reaches the subscribers to the topic's name.
 func testBatchesReachEveryTarget(t *testing.T, consumers, producers harness.Addresses) {
 	consumers.API().Must(t, "PUT", "topics/%2F/batches", map[string]any{"partitions": topicPartitions})
-	targets := append(subscriberTargets(t, consumers, "batches"), storedTarget(consumers, "batches", topicPartitions, &bindingOptions[0]))
+	targets := append(subscriberTargets(t, consumers, "batches"),
+		storedTarget(consumers, "batches", topicPartitions, &bindingOptions[0]))
 	sources := []publishSource{{name: "batch"}, {name: "transaction"}}
 	record := func(s publishSource) *kgo.Record {
 		return &kgo.Record{Topic: "batches", Key: []byte(recordKey), Value: []byte(s.name)}

@@ -39,7 +39,9 @@ func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	k := b.DialKafka(t, kgo.ConsumeTopics("calls"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	records, err := harness.Records(within(t), k, 1)
 	harness.Must(t, err)
-	if !slices.ContainsFunc(records[0].Headers, func(h kgo.RecordHeader) bool { return h.Key == "reply-to" && string(h.Value) == name }) {
+	if !slices.ContainsFunc(records[0].Headers, func(h kgo.RecordHeader) bool {
+		return h.Key == "reply-to" && string(h.Value) == name
+	}) {
 		t.Errorf("Kafka sees %v", records[0].Headers)
 	}
 }

@@ -17,15 +17,20 @@ func TestKafkaProducersCannotForgeProperties(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "forged")
 	k := b.DialKafka(t)
-	forged := &kgo.Record{Topic: "forged", Key: []byte("key"), Value: []byte("body"), Headers: []kgo.RecordHeader{
-		{Key: "mq.amqp", Value: []byte("\xff\xff\xff\xffgarbage")},
-		{Key: "mq.expires-at", Value: []byte("1000")},
-		{Key: "mq.exchange", Value: []byte("\xff\xfe")},
-		{Key: "mq.rk", Value: []byte("a.#\x00")},
-		{Key: "mq.user.x", Value: []byte("y")},
-		{Key: "content-type", Value: []byte("\xff\xfe")},
-		{Key: "mine", Value: []byte("kept")},
-	}}
+	forged := &kgo.Record{
+		Topic: "forged",
+		Key:   []byte("key"),
+		Value: []byte("body"),
+		Headers: []kgo.RecordHeader{
+			{Key: "mq.amqp", Value: []byte("\xff\xff\xff\xffgarbage")},
+			{Key: "mq.expires-at", Value: []byte("1000")},
+			{Key: "mq.exchange", Value: []byte("\xff\xfe")},
+			{Key: "mq.rk", Value: []byte("a.#\x00")},
+			{Key: "mq.user.x", Value: []byte("y")},
+			{Key: "content-type", Value: []byte("\xff\xfe")},
+			{Key: "mine", Value: []byte("kept")},
+		},
+	}
 	for range 2 {
 		if err := k.ProduceSync(t.Context(), forged).FirstErr(); err != nil {
 			t.Fatal(err)

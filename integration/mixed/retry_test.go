@@ -87,12 +87,17 @@ func TestDelayedRetry(t *testing.T) {
 			awaitState(t, b, kind, deliveryState{Messages: 3, Unacked: 2, Delayed: 1})
 		}
 		// Only the leader of a queue reports it, so that a sum over the nodes counts it once.
-		if _, page := b.Leader().API().Call(t, http.MethodGet, "/metrics/per-object", nil); !strings.Contains(page, `trivium_queue_messages_delayed{queue="failed",vhost="/"} 1`) {
+		if _, page := b.Leader().API().Call(t, http.MethodGet, "/metrics/per-object", nil); !strings.Contains(page,
+			`trivium_queue_messages_delayed{queue="failed",vhost="/"} 1`) {
 			t.Error("the metrics lack the delayed message")
 		}
 	})
 	run("the delay grows and only reject counts", func(t *testing.T, ch *amqp.Channel) {
-		retryQueue(t, ch, "grows", "all", 100, amqp.Table{"x-delayed-retry-max": 1000, "x-queue-type": "quorum", "x-delivery-limit": 2}, "m")
+		retryQueue(t, ch, "grows", "all", 100, amqp.Table{
+			"x-delayed-retry-max": 1000,
+			"x-queue-type":        "quorum",
+			"x-delivery-limit":    2,
+		}, "m")
 		deliveries, err := ch.Consume("grows", "", false, false, false, false, nil)
 		harness.Must(t, err)
 		d := harness.Receive(t, deliveries)
@@ -121,7 +126,11 @@ func TestDelayedRetry(t *testing.T) {
 	run("limits apply to delayed messages", func(t *testing.T, ch *amqp.Channel) {
 		harness.Declare(t, ch, deadQueue)
 		for name, limit := range map[string]int{"x-message-ttl": 1000, "x-max-length": 1, "x-max-length-bytes": 3} {
-			retryQueue(t, ch, name, "all", hour, amqp.Table{name: limit, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadQueue}, "old")
+			retryQueue(t, ch, name, "all", hour, amqp.Table{
+				name:                        limit,
+				"x-dead-letter-exchange":    "",
+				"x-dead-letter-routing-key": deadQueue,
+			}, "old")
 			if body, d := pull(t, ch, name); body != "" { // an overloaded machine may let it expire
 				harness.Must(t, d.Nack(false, true))
 				wantPull(t, ch, name, "")
@@ -152,7 +161,8 @@ func TestDelayedRetry(t *testing.T) {
 		}
 	})
 	run("a policy delays the messages of a lost MQTT subscriber", func(t *testing.T, _ *amqp.Channel) {
-		admin(t, b.Addresses, "policy", "set", "retry", `^\$share/g/`, `{"delayed-retry-type": "failed", "delayed-retry-min": 3600000}`)
+		admin(t, b.Addresses, "policy", "set", "retry", `^\$share/g/`,
+			`{"delayed-retry-type": "failed", "delayed-retry-min": 3600000}`)
 		received := make(chan mqtt.Message, 1)
 		c, socket, err := b.OpenMQTT("lost", byHand(func(_ mqtt.Client, m mqtt.Message) { received <- m }))
 		harness.Must(t, err)
@@ -165,13 +175,21 @@ func TestDelayedRetry(t *testing.T) {
 	})
 	run("group configs delay a Kafka release and block its key", func(t *testing.T, _ *amqp.Channel) {
 		producer := b.DialKafka(t, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("events"))
-		alter := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "workers"}
+		alter := kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+			ResourceName: "workers",
+		}
 		for name, value := range map[string]string{
-			"share.auto.offset.reset": "earliest", "share.order.by": "key", "share.delayed.retry.type": "returned", "share.delayed.retry.min.ms": "3600000",
+			"share.auto.offset.reset":    "earliest",
+			"share.order.by":             "key",
+			"share.delayed.retry.type":   "returned",
+			"share.delayed.retry.min.ms": "3600000",
 		} {
 			alter.Configs = append(alter.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 		}
-		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{alter}}).RequestWith(within(t), producer)
+		resp, err := (&kmsg.IncrementalAlterConfigsRequest{
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{alter},
+		}).RequestWith(within(t), producer)
 		if err != nil || resp.Resources[0].ErrorCode != 0 {
 			t.Fatalf("setting the group configs: %+v, %v", resp, err)
 		}
@@ -195,7 +213,8 @@ func TestDelayedRetry(t *testing.T) {
 			{"purged", amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": 1}},
 		} {
 			_, ch := b.DialAMQP(t)
-			if _, err := ch.QueueDeclare(c.name, true, false, false, false, c.arguments); err == nil || !strings.Contains(err.Error(), "406") {
+			if _, err := ch.QueueDeclare(c.name, true, false, false, false, c.arguments); err == nil ||
+				!strings.Contains(err.Error(), "406") {
 				t.Errorf("declaring %s with %v: %v, want 406", c.name, c.arguments, err)
 			}
 		}
@@ -283,7 +302,8 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 
 	admin(t, b.Addresses, "user", "add", "reader", "reader", "--tags", "management")
 	admin(t, b.Addresses, "permission", "set", "reader", "^$", ".*", ".*")
-	if status, _ := b.API().As("reader", "reader").Call(t, http.MethodPost, "/api/queues/%2F/"+queue+"/pause", nil); status != http.StatusUnauthorized && status != http.StatusForbidden {
+	if status, _ := b.API().As("reader", "reader").Call(t, http.MethodPost, "/api/queues/%2F/"+queue+"/pause",
+		nil); status != http.StatusUnauthorized && status != http.StatusForbidden {
 		t.Errorf("pausing without the configure permission: status %d, want a refusal", status)
 	}
 	admin(t, b.Addresses, "queue", "pause", queue)
@@ -295,10 +315,13 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 			received <- string(d.Body)
 		}
 	}()
-	harness.WaitToken(t, b.DialMQTT(t, "device").Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
+	harness.WaitToken(t, b.DialMQTT(t, "device").Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) {
+		received <- string(m.Payload())
+	}))
 	kafka := b.DialKafka(t, kgo.ShareGroup(queue), kgo.ConsumeTopics(queue), kgo.FetchMaxWait(50*time.Millisecond))
 	go func() {
-		for f := kafka.PollFetches(t.Context()); t.Context().Err() == nil && !f.IsClientClosed(); f = kafka.PollFetches(t.Context()) {
+		for f := kafka.PollFetches(t.Context()); t.Context().Err() == nil &&
+			!f.IsClientClosed(); f = kafka.PollFetches(t.Context()) {
 			f.EachRecord(func(r *kgo.Record) { received <- string(r.Value) })
 		}
 	}()
@@ -357,7 +380,10 @@ func drain(b *testing.B, broker *harness.Broker, name string, n int, settle func
 func BenchmarkWaitingRetries(b *testing.B) {
 	broker := harness.Start(b)
 	_, ch := broker.DialAMQP(b)
-	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": hour})
+	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-delayed-retry-type": "all",
+		"x-delayed-retry-min":  hour,
+	})
 	harness.Must(b, err)
 	publishKeyed(b, broker.Addresses, queue, b.N)
 	drain(b, broker, queue, b.N, func(d amqp.Delivery) error { return d.Reject(true) })

@@ -49,7 +49,10 @@ func TestGroupRewind(t *testing.T) {
 			mark = time.Now().Add(3 * time.Millisecond)
 			wait.Above(t, "the clock", 3*time.Millisecond, func() time.Duration { return time.Since(mark) })
 		}
-		harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{Body: fmt.Appendf(nil, "m%d", i), DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{
+			Body:         fmt.Appendf(nil, "m%d", i),
+			DeliveryMode: amqp.Persistent,
+		})
 	}
 	const all = "m0 m1 m2 m3 m4 m5 m6 m7 m8 m9"
 	if got := takeAll(t, b, "jobs"); got != all {
@@ -65,7 +68,10 @@ func TestGroupRewind(t *testing.T) {
 			t.Errorf("after a rewind to %s: %s", c.to, got)
 		}
 	}
-	for _, c := range []struct{ group, to, want string }{{"jobs", "yesterday", "expected start, end, an offset or a time"}, {"none", "start", "exit 1"}} {
+	for _, c := range []struct{ group, to, want string }{
+		{"jobs", "yesterday", "expected start, end, an offset or a time"},
+		{"none", "start", "exit 1"},
+	} {
 		if out := rewound(t, b, c.group, c.to); !strings.Contains(out, c.want) || !strings.HasSuffix(out, "exit 1\n") {
 			t.Errorf("rewind %s to %s: %s", c.group, c.to, out)
 		}

@@ -23,7 +23,11 @@ var tracedPublishers = map[string]func(t *testing.T, at harness.Addresses, queue
 		})
 	},
 	"mqtt": func(t *testing.T, at harness.Addresses, queue string, c traceContext) {
-		user := paho.UserProperties{{Key: "traceparent", Value: c.parent}, {Key: "tracestate", Value: c.state}, {Key: "x-delay", Value: "10"}}
+		user := paho.UserProperties{
+			{Key: "traceparent", Value: c.parent},
+			{Key: "tracestate", Value: c.state},
+			{Key: "x-delay", Value: "10"},
+		}
 		connectAs(t, at, "guest", "to-"+queue).publish(&paho.Publish{
 			Topic:      queue,
 			Payload:    []byte("mqtt"),
@@ -31,11 +35,15 @@ var tracedPublishers = map[string]func(t *testing.T, at harness.Addresses, queue
 		}, 0)
 	},
 	"kafka": func(t *testing.T, at harness.Addresses, queue string, c traceContext) {
-		r := &kgo.Record{Topic: queue, Value: []byte("kafka"), Headers: []kgo.RecordHeader{
-			{Key: "traceparent", Value: []byte(c.parent)},
-			{Key: "tracestate", Value: []byte(c.state)},
-			{Key: "x-delay", Value: []byte("10")},
-		}}
+		r := &kgo.Record{
+			Topic: queue,
+			Value: []byte("kafka"),
+			Headers: []kgo.RecordHeader{
+				{Key: "traceparent", Value: []byte(c.parent)},
+				{Key: "tracestate", Value: []byte(c.state)},
+				{Key: "x-delay", Value: []byte("10")},
+			},
+		}
 		harness.Must(t, at.DialKafka(t).ProduceSync(within(t), r).FirstErr())
 	},
 }
@@ -70,7 +78,8 @@ var tracePaths = map[string]func(p tracePath){
 	"direct":      nil,
 	"dead-letter": func(p tracePath) { p.expireTo("") },
 	"delayed": func(p tracePath) {
-		harness.Must(p.t, p.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+		harness.Must(p.t, p.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+			amqp.Table{"x-delayed-type": "fanout"}))
 		harness.Must(p.t, p.ch.QueueBind(p.out, "", "later", false, nil))
 		p.expireTo("later")
 	},

@@ -151,7 +151,8 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 	// The nodes lead, follow or only forward, and each response holds one batch or all.
 	for i, node := range []harness.Addresses{at, backend} {
 		for _, size := range []int32{1, 1 << 20} {
-			readers[fmt.Sprintf("Kafka consumer %d of %d bytes", i, size)] = kafkaValues(t, node, committed, kgo.ConsumeTopics("events"), kgo.FetchMaxPartitionBytes(size))
+			readers[fmt.Sprintf("Kafka consumer %d of %d bytes",
+				i, size)] = kafkaValues(t, node, committed, kgo.ConsumeTopics("events"), kgo.FetchMaxPartitionBytes(size))
 		}
 	}
 	expect("a", "b", "c", "d")
@@ -240,7 +241,8 @@ func testDepthAndPurgeCoverMessagesBehindTransaction(t *testing.T, at, backend h
 	if n := ready(t, ch, "behind"); n != 2 {
 		t.Errorf("depth = %d, want 2", n)
 	}
-	if _, err := channelAs(t, at, "guest").QueuePurge("behind", false); err == nil || !strings.Contains(err.Error(), "open Kafka transaction") {
+	if _, err := channelAs(t, at, "guest").QueuePurge("behind", false); err == nil ||
+		!strings.Contains(err.Error(), "open Kafka transaction") {
 		t.Errorf("queue.purge = %v, want a refusal that names the cause", err)
 	}
 	harness.Must(t, k.EndTransaction(within(t), kgo.TryAbort))

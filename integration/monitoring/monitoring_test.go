@@ -41,7 +41,8 @@ func TestAlertRules(t *testing.T) {
 	harness.NeedProgram(t, "promtool")
 	tests := filepath.Join(deployDir, "alerts_test.yml")
 	harness.Client(t, 5*time.Minute, "promtool", "test", "rules", tests)
-	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, filepath.Join(deployDir, "alerts.yml")), -1) {
+	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t,
+		filepath.Join(deployDir, "alerts.yml")), -1) {
 		if !strings.Contains(read(t, tests), "alertname: "+alert[1]+"\n") {
 			t.Errorf("alert %s has no test", alert[1])
 		}
@@ -57,12 +58,16 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	args := append(s3server.Start(t).Args(), "--tiered-storage-enabled", "--tls-client-crl", ca.Revoke())
 	b, _ := harness.StartSecure(t, ca, args...)
-	harness.ExpectOutput(t, 0, []string{"user", "add", "prometheus", "secret", "--tags", "monitoring", "--url", "http://" + b.HTTP})
+	harness.ExpectOutput(t, 0, []string{
+		"user", "add", "prometheus", "secret", "--tags", "monitoring", "--url", "http://" + b.HTTP,
+	})
 	prometheus := startPrometheus(t, b.HTTP)
 	load := startLoad(t, b.Addresses)
 
 	queries := dashboardQueries(t)
-	queries = append(queries, regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")), -1)...)
+	queries = append(queries,
+		regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")),
+			-1)...)
 	var failure error
 	defer func() {
 		if failure != nil {
@@ -85,13 +90,23 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 // startPrometheus returns the address of a Prometheus that scrapes target.
 func startPrometheus(t *testing.T, target string) string {
 	dir := t.TempDir()
-	config := strings.NewReplacer("127.0.0.1:15672", target, "15s", "1s").Replace(read(t, filepath.Join(deployDir, "prometheus.yml")))
-	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": read(t, filepath.Join(deployDir, "alerts.yml")), "trivium-password": "secret"} {
+	config := strings.NewReplacer("127.0.0.1:15672", target, "15s",
+		"1s").Replace(read(t, filepath.Join(deployDir, "prometheus.yml")))
+	for name, text := range map[string]string{
+		"prometheus.yml":   config,
+		"alerts.yml":       read(t, filepath.Join(deployDir, "alerts.yml")),
+		"trivium-password": "secret",
+	} {
 		harness.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	address := ports.Address(t)
 	p := &harness.Process{
-		Argv:    []string{"prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=" + address},
+		Argv: []string{
+			"prometheus",
+			"--config.file=prometheus.yml",
+			"--storage.tsdb.path=data",
+			"--web.listen-address=" + address,
+		},
 		WorkDir: dir,
 		Ready:   harness.Healthy(address, "/-/ready"),
 	}
@@ -105,7 +120,10 @@ func startPrometheus(t *testing.T, target string) string {
 func startLoad(t *testing.T, at harness.Addresses) func() {
 	_, ch := at.DialAMQP(t)
 	harness.Declare(t, ch, "readings", "sensors.#")
-	_, err := ch.QueueDeclare("alerts", true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "readings"})
+	_, err := ch.QueueDeclare("alerts", true, false, false, false, amqp.Table{
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "readings",
+	})
 	harness.Must(t, err)
 	harness.Must(t, ch.Confirm(false))
 	deliveries, err := ch.Consume("readings", "", false, false, false, false, nil)
@@ -133,7 +151,8 @@ func dashboardQueries(t *testing.T) (queries []string) {
 		Templating struct{ List []struct{ Query string } }
 	}
 	harness.Must(t, json.Unmarshal([]byte(read(t, filepath.Join(deployDir, "dashboard.json"))), &dashboard))
-	variables := strings.NewReplacer("$job", "trivium", "$objects_job", "trivium-objects", "$vhost", ".*", "$queue", ".*", "$__rate_interval", "1m")
+	variables := strings.NewReplacer("$job", "trivium", "$objects_job",
+		"trivium-objects", "$vhost", ".*", "$queue", ".*", "$__rate_interval", "1m")
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			queries = append(queries, variables.Replace(target.Expr))

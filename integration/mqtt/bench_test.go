@@ -21,7 +21,8 @@ func BenchmarkDelivery(b *testing.B) {
 			subscriber.Subscribe(wire.Filter{Name: c.filter, QoS: c.qos})
 			var batches [2 * window][]byte // packet IDs are reused only after their PUBACK
 			for i := range len(batches) * batch {
-				batches[i/batch] = append(batches[i/batch], packet(wire.V5, c.qos, uint16(i+1), "bench/t", strings.Repeat("x", 100))...)
+				batches[i/batch] = append(batches[i/batch],
+					packet(wire.V5, c.qos, uint16(i+1), "bench/t", strings.Repeat("x", 100))...)
 			}
 			rounds := (b.N + batch - 1) / batch
 			acks := new(bytes.Buffer)

@@ -90,7 +90,14 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 // life is one connection: some messages, some of them acknowledged, then cut. Its time counts from the first
 // message. Otherwise, on a slow machine, the client would give up each connection before its CONNACK, and be
 // refused for too many takeovers.
-func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *rand.Rand, note func(string, []byte), over func() bool) {
+func life(
+	t *testing.T,
+	req wiretest.ConnectRequest,
+	share, kind string,
+	rnd *rand.Rand,
+	note func(string, []byte),
+	over func() bool,
+) {
 	c, err := net.Dial("tcp", shared.MQTT)
 	if err != nil {
 		t.Error(err)

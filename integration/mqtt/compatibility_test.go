@@ -56,7 +56,8 @@ func TestMosquittoBridge(t *testing.T) {
 	harness.NeedProgram(t, "mosquitto")
 	here := open(t, shared, clean(wire.V5))
 	here.Subscribe(wire.Filter{Name: "$SYS/broker/connection/+/state", QoS: 1})
-	there := open(t, harness.StartMosquitto(t, "connection edge", "address "+shared.MQTT, "topic bridged/# both 1").Addresses, clean(wire.V5))
+	there := open(t, harness.StartMosquitto(t, "connection edge", "address "+shared.MQTT, "topic bridged/# both 1").Addresses,
+		clean(wire.V5))
 	here.WantMessages(true, "1")
 	here.Subscribe(wire.Filter{Name: "bridged/#", QoS: 1})
 	there.Subscribe(wire.Filter{Name: "bridged/down", QoS: 1, Options: wire.OptionRetainAsPublished})

@@ -134,7 +134,12 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 			topic := fmt.Sprintf("t/%d/%d", version, qos)
 			want := make(chan int, 2)
 			for _, kept := range []uint32{0, 600} {
-				req := wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("c%d%d%d", version, qos, kept), Clean: kept == 0, SessionExpiry: kept}
+				req := wiretest.ConnectRequest{
+					Version:       version,
+					ClientID:      fmt.Sprintf("c%d%d%d", version, qos, kept),
+					Clean:         kept == 0,
+					SessionExpiry: kept,
+				}
 				filter := topic
 				if kept == 0 {
 					filter = "$share/g/" + topic
@@ -143,7 +148,12 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 				c.Subscribe(wire.Filter{Name: filter, QoS: qos})
 				consuming.Go(func() { drainer(c, want) })
 			}
-			p := open(t, nodes[version%3].Addresses, wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("p%d%d", version, qos), Clean: qos == 1, SessionExpiry: 600})
+			p := open(t, nodes[version%3].Addresses, wiretest.ConnectRequest{
+				Version:       version,
+				ClientID:      fmt.Sprintf("p%d%d", version, qos),
+				Clean:         qos == 1,
+				SessionExpiry: 600,
+			})
 			publishing.Go(func() {
 				n := pump(p, qos, topic, over, &progress)
 				t.Logf("version %d, QoS %d: %d messages", version, qos, n)
@@ -182,7 +192,9 @@ func TestMQTTWithoutLeader(t *testing.T) {
 				must(t, n.Pause())
 			}
 		}
-		wait.Equal(t, fmt.Sprint("readiness is ", ready), ready, func() bool { return (nodes[0].Get("/health/ready", nil) == nil) })
+		wait.Equal(t, fmt.Sprint("readiness is ", ready), ready, func() bool {
+			return (nodes[0].Get("/health/ready", nil) == nil)
+		})
 	}
 	c := open(t, at, v5("c"))
 	other := open(t, at, v5("o"))
@@ -236,7 +248,8 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	c.Ping()
 	oldest.Ping()
 	old.WantEnd(0)
-	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.Want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
+	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.Want(wire.Suback)); err != nil ||
+		wire.Code(codes[0]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
 	}
 	setQuorum(true)

@@ -34,7 +34,11 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 
 	// Only one data group can refuse a message as a whole.
 	home := int32(harness.HomeGroup)
-	_, err := ch.QueueDeclare(full, durable, false, false, false, amqp.Table{"x-max-length": int32(1), "x-overflow": "reject-publish", "x-data-group": home})
+	_, err := ch.QueueDeclare(full, durable, false, false, false, amqp.Table{
+		"x-max-length": int32(1),
+		"x-overflow":   "reject-publish",
+		"x-data-group": home,
+	})
 	must(t, err)
 	_, err = ch.QueueDeclare(other, true, false, false, false, amqp.Table{"x-data-group": home})
 	must(t, err)

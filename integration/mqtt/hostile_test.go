@@ -55,7 +55,13 @@ func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 	topic := name("t")
 	sub := open(t, shared, clean(wire.V5))
 	sub.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	for _, s := range []string{"GET / HTTP/1.1\r\n\r\n", "\x16\x03\x01\x02\x00\x01\x00", "AMQP\x00\x00\x09\x01", "\x00\x00", "\xff\xff\xff\xff\xff\xff"} {
+	for _, s := range []string{
+		"GET / HTTP/1.1\r\n\r\n",
+		"\x16\x03\x01\x02\x00\x01\x00",
+		"AMQP\x00\x00\x09\x01",
+		"\x00\x00",
+		"\xff\xff\xff\xff\xff\xff",
+	} {
 		c := dial(t, shared)
 		c.Send([]byte(s))
 		c.WantEnd(0)

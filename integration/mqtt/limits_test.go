@@ -129,9 +129,15 @@ func TestTenThousandSubscriptions(t *testing.T) {
 func TestLimitsNameTheirSetting(t *testing.T) {
 	t.Parallel()
 	settings := map[string]string{
-		"max_subscriptions": "2", "max_subscription_bytes": "100", "max_filter_levels": "3", "max_client_id": "64",
-		"max_user_properties": "1", "max_packet": "2048", "max_connect_packet": "1024", "max_awaiting_pubrel": "1",
-		"max_takeovers": "1",
+		"max_subscriptions":      "2",
+		"max_subscription_bytes": "100",
+		"max_filter_levels":      "3",
+		"max_client_id":          "64",
+		"max_user_properties":    "1",
+		"max_packet":             "2048",
+		"max_connect_packet":     "1024",
+		"max_awaiting_pubrel":    "1",
+		"max_takeovers":          "1",
 	}
 	var args []string
 	for key, value := range settings {
@@ -159,7 +165,8 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 	}
 	p.Send(packet(wire.V5, 0, 0, "t", strings.Repeat("x", 2048)))
 	p.WantEnd(wire.PacketTooLarge)
-	if _, a := connect(t, b.Addresses, v5(strings.Repeat("c", 65))); a.Code != wire.ClientIDNotValid || !strings.Contains(a.Reason, "mqtt.max_client_id") {
+	if _, a := connect(t, b.Addresses, v5(strings.Repeat("c", 65))); a.Code != wire.ClientIDNotValid ||
+		!strings.Contains(a.Reason, "mqtt.max_client_id") {
 		t.Errorf("CONNACK for a long client ID: got 0x%02x %q, want 0x85 and the setting", a.Code, a.Reason)
 	}
 	large := v5(strings.Repeat("c", 1024))

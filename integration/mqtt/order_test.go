@@ -107,7 +107,8 @@ func (p *peer) burst(n int, message func(i int) (topic string, qos byte)) {
 
 func testOverlappingFilters(t *testing.T, c orderCase) {
 	sub := open(t, c.subAt, c.req)
-	sub.Subscribe(wire.Filter{Name: c.topic + "/a", QoS: 1}, wire.Filter{Name: c.topic + "/#", QoS: 1}, wire.Filter{Name: c.topic + "/+"})
+	sub.Subscribe(wire.Filter{Name: c.topic + "/a", QoS: 1},
+		wire.Filter{Name: c.topic + "/#", QoS: 1}, wire.Filter{Name: c.topic + "/+"})
 	c.pub.burst(50, func(int) (string, byte) { return c.topic + "/a", 1 })
 	if sub.Version == wire.V5 {
 		sub.wantSeries(50, 3)
@@ -142,8 +143,14 @@ func testPipelinedSubscribes(t *testing.T, c orderCase) {
 	var subscribes, unsubscribes []byte
 	for i := range n {
 		filter := fmt.Sprint(c.topic, "/", i)
-		subscribes = (&wiretest.SubscribeRequest{ID: uint16(i + 1), Filters: []wire.Filter{{Name: filter, QoS: 1}}}).Append(subscribes, sub.Version)
-		unsubscribes = (&wiretest.UnsubscribeRequest{ID: uint16(i + 1), Filters: []string{filter}}).Append(unsubscribes, sub.Version)
+		subscribes = (&wiretest.SubscribeRequest{
+			ID:      uint16(i + 1),
+			Filters: []wire.Filter{{Name: filter, QoS: 1}},
+		}).Append(subscribes, sub.Version)
+		unsubscribes = (&wiretest.UnsubscribeRequest{
+			ID:      uint16(i + 1),
+			Filters: []string{filter},
+		}).Append(unsubscribes, sub.Version)
 	}
 	wantAnswers := func(pt byte) {
 		for i := range n {

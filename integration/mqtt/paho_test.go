@@ -44,7 +44,8 @@ func TestPaho311(t *testing.T) {
 	c = client(id, false)
 	for i := range 50 {
 		m := harness.Receive(t, messages)
-		for m.Duplicate() && !strings.HasPrefix(string(m.Payload()), "away") { // the DISCONNECT was faster than its acknowledgement
+		for m.Duplicate() && !strings.HasPrefix(string(m.Payload()), "away") {
+			// the DISCONNECT was faster than its acknowledgement
 			m = harness.Receive(t, messages)
 		}
 		if string(m.Payload()) != fmt.Sprint("away ", i) {
@@ -64,26 +65,42 @@ func TestPaho5(t *testing.T) {
 	client := func(cp *paho.Connect) (*paho.Client, *paho.Connack) {
 		conn, err := net.Dial("tcp", shared.MQTT)
 		must(t, err)
-		c := paho.NewClient(paho.ClientConfig{Conn: conn, OnPublishReceived: []func(paho.PublishReceived) (bool, error){
-			func(m paho.PublishReceived) (bool, error) { messages <- m.Packet; return true, nil }}})
+		c := paho.NewClient(paho.ClientConfig{
+			Conn: conn,
+			OnPublishReceived: []func(paho.PublishReceived) (bool, error){
+				func(m paho.PublishReceived) (bool, error) { messages <- m.Packet; return true, nil }},
+		})
 		a, err := c.Connect(ctx, cp)
 		must(t, err)
 		return c, a
 	}
-	c, a := client(&paho.Connect{ClientID: name("paho"), KeepAlive: 30, CleanStart: true,
-		UsernameFlag: true, Username: "guest", PasswordFlag: true, Password: []byte("guest")})
+	c, a := client(&paho.Connect{
+		ClientID:     name("paho"),
+		KeepAlive:    30,
+		CleanStart:   true,
+		UsernameFlag: true,
+		Username:     "guest",
+		PasswordFlag: true,
+		Password:     []byte("guest"),
+	})
 	if p := a.Properties; p.MaximumQoS != nil || !p.RetainAvailable || !p.SharedSubAvailable || !p.WildcardSubAvailable ||
 		!p.SubIDAvailable || *p.ReceiveMaximum != 4096 || *p.MaximumPacketSize != 16<<20 || *p.TopicAliasMaximum != 64 {
 		t.Errorf("unexpected CONNACK properties: %+v", p)
 	}
-	s, err := c.Subscribe(ctx, &paho.Subscribe{Properties: &paho.SubscribeProperties{SubscriptionIdentifier: new(9)},
-		Subscriptions: []paho.SubscribeOptions{{Topic: topic, QoS: 2}, {Topic: "$share/g/" + topic, QoS: 1}}})
+	s, err := c.Subscribe(ctx, &paho.Subscribe{
+		Properties:    &paho.SubscribeProperties{SubscriptionIdentifier: new(9)},
+		Subscriptions: []paho.SubscribeOptions{{Topic: topic, QoS: 2}, {Topic: "$share/g/" + topic, QoS: 1}},
+	})
 	must(t, err)
 	if s.Reasons[0] != 2 || s.Reasons[1] != 1 {
 		t.Errorf("SUBACK %v, want [2 1]", s.Reasons)
 	}
-	props := &paho.PublishProperties{ContentType: "text/x", CorrelationData: []byte{1}, ResponseTopic: "re",
-		User: paho.UserProperties{{Key: "b", Value: "1"}, {Key: "a", Value: "2"}}}
+	props := &paho.PublishProperties{
+		ContentType:     "text/x",
+		CorrelationData: []byte{1},
+		ResponseTopic:   "re",
+		User:            paho.UserProperties{{Key: "b", Value: "1"}, {Key: "a", Value: "2"}},
+	}
 	pub, _ := client(&paho.Connect{ClientID: name("paho"), CleanStart: true})
 	r, err := pub.Publish(ctx, &paho.Publish{Topic: topic, QoS: 1, Payload: []byte("x"), Properties: props})
 	must(t, err)

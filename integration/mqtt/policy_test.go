@@ -47,11 +47,13 @@ func TestSessionAndSubscriptionLimitsFromTheAPI(t *testing.T) {
 	setLimit(t, b.Addresses, "vhost-limits/%2F/max-queues", "0")
 	setLimit(t, b.Addresses, "user-limits/guest/max-subscriptions", "1")
 	p := open(t, b.Addresses, v5("first"))
-	if codes := p.Subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 1}); codes[0] != 1 || wire.Code(codes[1]) != wire.QuotaExceeded {
+	if codes := p.Subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 1}); codes[0] != 1 ||
+		wire.Code(codes[1]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK: got % x, want 01 97", codes)
 	}
 	p.Disconnect()
-	if _, a := connect(t, b.Addresses, v5("second")); a.Code != wire.QuotaExceeded || !strings.Contains(a.Reason, "max-sessions") {
+	if _, a := connect(t, b.Addresses, v5("second")); a.Code != wire.QuotaExceeded ||
+		!strings.Contains(a.Reason, "max-sessions") {
 		t.Errorf("CONNACK of a second session: got 0x%02x %q, want 0x97 with the limit's name", a.Code, a.Reason)
 	}
 	if _, a := connect(t, b.Addresses, v5("first")); !a.SessionPresent {

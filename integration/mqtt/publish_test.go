@@ -209,7 +209,8 @@ func TestNotSupported(t *testing.T) {
 		}
 	}
 	p.Send(wire.AppendAck(nil, wire.Pubrel, wire.V5, 5, wire.Success))
-	if id, code, err := wire.ParseAck(wire.Pubcomp, wire.V5, p.Want(wire.Pubcomp)); id != 5 || code != wire.PacketIDNotFound || err != nil {
+	if id, code, err := wire.ParseAck(wire.Pubcomp, wire.V5, p.Want(wire.Pubcomp)); id != 5 ||
+		code != wire.PacketIDNotFound || err != nil {
 		t.Errorf("PUBCOMP %d 0x%02x, %v; want ID 5 not found", id, code, err)
 	}
 }
@@ -220,12 +221,18 @@ func TestAcrossAMQP(t *testing.T) {
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, queue, topic+".*")
 	p := open(t, shared, clean(wire.V5))
-	if got := p.Subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1}, wire.Filter{Name: topic + "/+", QoS: 1}); !slices.Equal(got, []byte{1, 1}) {
+	if got := p.Subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1},
+		wire.Filter{Name: topic + "/+", QoS: 1}); !slices.Equal(got, []byte{1, 1}) {
 		t.Fatalf("SUBACK % x, want 01 01", got)
 	}
 	must(t, ch.Publish("amq.topic", topic+".x", false, false, amqp091.Publishing{
-		ContentType: "text/x", CorrelationId: "c", ReplyTo: "rpc", MessageId: "7", DeliveryMode: 2,
-		Headers: amqp091.Table{"k": "v"}, Body: []byte("from amqp"),
+		ContentType:   "text/x",
+		CorrelationId: "c",
+		ReplyTo:       "rpc",
+		MessageId:     "7",
+		DeliveryMode:  2,
+		Headers:       amqp091.Table{"k": "v"},
+		Body:          []byte("from amqp"),
 	}))
 	for range 2 { // through the queue and a non-durable subscription
 		m := p.WantMessages(true, "from amqp")[0]
@@ -245,7 +252,8 @@ func TestAcrossAMQP(t *testing.T) {
 	deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 	must(t, err)
 	d := harness.Receive(t, deliveries)
-	if string(d.Body) != "from mqtt" || d.RoutingKey != topic+".y" || d.Exchange != "amq.topic" || d.ContentType != "text/y" || d.Headers["k"] != "v" {
+	if string(d.Body) != "from mqtt" || d.RoutingKey != topic+".y" ||
+		d.Exchange != "amq.topic" || d.ContentType != "text/y" || d.Headers["k"] != "v" {
 		t.Errorf("AMQP delivery does not match the MQTT publish: %+v", d)
 	}
 }

@@ -48,7 +48,8 @@ func TestRetainedRedelivery(t *testing.T) {
 				switch first, body := q.Next(); first >> 4 {
 				case wire.Publish:
 					m := q.parse(first, body)
-					if topic := string(m.Payload); !left[topic] || m.ID != ids[topic] || !m.Dup || !m.Retain || string(m.Topic) != base+topic {
+					if topic := string(m.Payload); !left[topic] || m.ID != ids[topic] ||
+						!m.Dup || !m.Retain || string(m.Topic) != base+topic {
 						t.Errorf("%+v, the identifier was %d", m, ids[topic])
 					}
 					delete(left, string(m.Payload))

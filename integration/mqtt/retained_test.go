@@ -85,7 +85,8 @@ func TestRetained(t *testing.T) {
 			p.Publish(base+"/b", "passes") // 3.3.1-8
 			p.retain(0, "$x/"+base, "hidden")
 			// 3.3.1-9: RETAIN is cleared for established subscriptions.
-			live.wantArrive(base+"/a=0 0", base+"/b=1 1", base+"/b=old 1", base+"/b=passes 1", base+"/c/d=2 1", base+"/gone= 1", base+"/gone=x 1", base+"=top 1")
+			live.wantArrive(base+"/a=0 0", base+"/b=1 1", base+"/b=old 1", base+"/b=passes 1",
+				base+"/c/d=2 1", base+"/gone= 1", base+"/gone=x 1", base+"=top 1")
 
 			q := open(t, at, clean(version))
 			q.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
@@ -182,10 +183,19 @@ func TestRetainedOverAMQP(t *testing.T) {
 	_, ch := shared.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".a", amqp.Publishing{
-		Body: []byte("1"), DeliveryMode: 2, ContentType: "text/x", Headers: amqp.Table{"x-mqtt-retain": true, "k": "v"},
+		Body:         []byte("1"),
+		DeliveryMode: 2,
+		ContentType:  "text/x",
+		Headers:      amqp.Table{"x-mqtt-retain": true, "k": "v"},
 	})
-	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Body: []byte("2"), Headers: amqp.Table{"x-mqtt-retain": "true"}})
-	harness.PublishConfirmed(t, ch, "amq.topic", base+".c", amqp.Publishing{Body: []byte("3"), Headers: amqp.Table{"x-mqtt-retain": false}})
+	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{
+		Body:    []byte("2"),
+		Headers: amqp.Table{"x-mqtt-retain": "true"},
+	})
+	harness.PublishConfirmed(t, ch, "amq.topic", base+".c", amqp.Publishing{
+		Body:    []byte("3"),
+		Headers: amqp.Table{"x-mqtt-retain": false},
+	})
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Headers: amqp.Table{"x-mqtt-retain": true}})
 	p := open(t, shared, clean(wire.V5))
 	p.Subscribe(wire.Filter{Name: base + "/+", QoS: 1})

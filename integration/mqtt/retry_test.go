@@ -116,7 +116,11 @@ func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
-	options := map[string]amqp.Table{"plain": nil, "keyed": {"x-partition-key": "client-id"}, "identified": {"x-publisher-identity": true}}
+	options := map[string]amqp.Table{
+		"plain":      nil,
+		"keyed":      {"x-partition-key": "client-id"},
+		"identified": {"x-publisher-identity": true},
+	}
 	for queue := range options {
 		harness.Declare(t, ch, queue)
 	}

@@ -173,7 +173,11 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 	b := harness.Start(t)
 	for name, restart := range map[string]func(){"killed": b.Kill, "stopped": func() { b.Stop() }} {
 		t.Run(name, func(t *testing.T) {
-			reqs := []wiretest.ConnectRequest{v5(name + "-five"), {Version: wire.V311, ClientID: name + "-four"}, v5(name + "-shared")}
+			reqs := []wiretest.ConnectRequest{
+				v5(name + "-five"),
+				{Version: wire.V311, ClientID: name + "-four"},
+				v5(name + "-shared"),
+			}
 			filters := []string{name + "/+", name + "/x", "$share/" + name + "/" + name + "/x"}
 			pub := open(t, b.Addresses, clean(wire.V5))
 			var sent []*peer

@@ -54,7 +54,8 @@ func TestFiltersMatchNames(t *testing.T) {
 func TestResubscribe(t *testing.T) {
 	topic := name("t")
 	p := open(t, shared, v5(name("c")))
-	got := p.SubscribeID(1, wire.Filter{Name: topic, QoS: 1}, wire.Filter{Name: topic + "/#", QoS: 0}, wire.Filter{Name: "$queue/" + name("none"), QoS: 1})
+	got := p.SubscribeID(1, wire.Filter{Name: topic, QoS: 1},
+		wire.Filter{Name: topic + "/#", QoS: 0}, wire.Filter{Name: "$queue/" + name("none"), QoS: 1})
 	if !slices.Equal(got, []byte{1, 0, 0x80}) {
 		t.Errorf("SUBACK % x, want 01 00 80", got)
 	}

@@ -96,7 +96,12 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 	b.Kill()
 	b.Run()
 
-	want := []string{"watcher connected", "device connected", "watcher disconnected disconnect", "device disconnected node_failure"}
+	want := []string{
+		"watcher connected",
+		"device connected",
+		"watcher disconnected disconnect",
+		"device disconnected node_failure",
+	}
 	_, ch = b.DialAMQP(t)
 	deliveries, err := ch.Consume("presence", "", false, false, false, false, nil)
 	must(t, err)
@@ -188,7 +193,11 @@ func TestSystemStatistics(t *testing.T) {
 		got[strings.TrimPrefix(string(m.Topic), "$SYS/broker/")] = string(m.Payload)
 	}
 	for topic, want := range map[string]string{
-		"clients/total": "2", "subscriptions/count": "1", "retained messages/count": "1", "messages/received": "1", "connection/edge.1/state": "1",
+		"clients/total":           "2",
+		"subscriptions/count":     "1",
+		"retained messages/count": "1",
+		"messages/received":       "1",
+		"connection/edge.1/state": "1",
 	} {
 		if got[topic] != want {
 			t.Errorf("%s: got %q, want %q", topic, got[topic], want)

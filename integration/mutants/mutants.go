@@ -149,7 +149,8 @@ func parse(name string) ([]edit, error) {
 		case line[0] == '-' && last >= 0:
 			edits[last].old = rest
 		case line[0] == '+' && last >= 0:
-			edits[last].new = append(edits[last].new, strings.ReplaceAll(rest, "MUTANT", fmt.Sprintf("(selectedMutant == %q)", name)))
+			edits[last].new = append(edits[last].new,
+				strings.ReplaceAll(rest, "MUTANT", fmt.Sprintf("(selectedMutant == %q)", name)))
 		}
 	}
 	if len(edits) == 0 {
@@ -199,7 +200,8 @@ func (e edit) apply(root string, files map[string]string) error {
 		if n := strings.Count(source, e.old); n > 0 {
 			matches += n
 			files[path] = strings.Replace(source, e.old, strings.Join(e.new, "\n"), 1)
-			files[filepath.Join(root, e.dir, selectorFile)] = fmt.Sprintf(selectorSource, packageClause.FindStringSubmatch(source)[1])
+			files[filepath.Join(root, e.dir, selectorFile)] = fmt.Sprintf(selectorSource,
+				packageClause.FindStringSubmatch(source)[1])
 		}
 	}
 	if matches != 1 {

@@ -59,7 +59,8 @@ func TestBarredUserCannotWriteMQTTTopic(t *testing.T) {
 	dev := newUser(t, "dev", ".*", `^dev\.`)
 	// send publishes and waits for the outcome, which may be a refusal.
 	send := func(ch *amqp.Channel, exchange, key string, headers amqp.Table) {
-		if confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, amqp.Publishing{Body: []byte("forbidden"), Headers: headers}); err == nil {
+		if confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false,
+			amqp.Publishing{Body: []byte("forbidden"), Headers: headers}); err == nil {
 			confirm.Wait()
 		}
 	}
@@ -79,7 +80,12 @@ func TestBarredUserCannotWriteMQTTTopic(t *testing.T) {
 		},
 		"HTTP": func(t *testing.T, door string) {
 			status, _ := dev.api().Call(t, http.MethodPost, "exchanges/%2F/amq.default/publish",
-				object{"routing_key": door + "/cmd", "payload": "forbidden", "payload_encoding": "string", "properties": object{}})
+				object{
+					"routing_key":      door + "/cmd",
+					"payload":          "forbidden",
+					"payload_encoding": "string",
+					"properties":       object{},
+				})
 			if status != http.StatusOK {
 				t.Errorf("publish: got status %d, want 200", status)
 			}
@@ -111,7 +117,8 @@ func TestBarredUserCannotWriteMQTTTopic(t *testing.T) {
 		},
 		"alternate exchange": func(t *testing.T, door string) {
 			ch := dev.channel(t)
-			if refusal(t, ch.ExchangeDeclare(door, "direct", false, false, false, false, amqp.Table{"alternate-exchange": "amq.topic"})) == nil {
+			if refusal(t, ch.ExchangeDeclare(door, "direct", false, false, false, false,
+				amqp.Table{"alternate-exchange": "amq.topic"})) == nil {
 				send(ch, door, door+".cmd", nil)
 			}
 		},
@@ -147,7 +154,8 @@ func TestBarredUserCannotReadSessionBacklog(t *testing.T) {
 	full.subscriber(t, "$share/g/"+name, false).Disconnect(1000)
 	full.publish(t, name, "secret")
 
-	if _, err := harness.Records(limited(t), dev.kafka(t, kgo.ConsumeTopics(kafkaName(name))), 1); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	if _, err := harness.Records(limited(t),
+		dev.kafka(t, kgo.ConsumeTopics(kafkaName(name))), 1); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("fetch: got %v, want TOPIC_AUTHORIZATION_FAILED", err)
 	}
 	equal(t, "share group over AMQP", dev.drain(t, "$share/g/"+name))
@@ -209,7 +217,8 @@ func TestMQTTAcksDoNotDeleteKafkaRecords(t *testing.T) {
 		if got := retention(t, name); got != week {
 			t.Fatalf("retention of %s: got %v, want %v", name, got, week)
 		}
-		_, err := harness.Records(limited(t), full.kafka(t, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.FetchMaxWait(50*time.Millisecond)), len(want))
+		_, err := harness.Records(limited(t),
+			full.kafka(t, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.FetchMaxWait(50*time.Millisecond)), len(want))
 		harness.Must(t, err)
 	}
 }

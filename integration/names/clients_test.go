@@ -58,8 +58,10 @@ type object = map[string]any
 func newUser(t *testing.T, name, resources, topics string) user {
 	t.Helper()
 	full.api().Must(t, http.MethodPut, "users/"+name, object{"password": name, "tags": "management"})
-	full.api().Must(t, http.MethodPut, "permissions/%2F/"+name, object{"configure": resources, "write": resources, "read": resources})
-	full.api().Must(t, http.MethodPut, "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": topics, "read": topics})
+	full.api().Must(t, http.MethodPut, "permissions/%2F/"+name,
+		object{"configure": resources, "write": resources, "read": resources})
+	full.api().Must(t, http.MethodPut, "topic-permissions/%2F/"+name,
+		object{"exchange": "amq.topic", "write": topics, "read": topics})
 	return user(name)
 }
 
@@ -101,7 +103,10 @@ func (u user) enqueue(t *testing.T, queue, body string) error {
 	t.Helper()
 	ch := u.channel(t)
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	confirm, err := ch.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{Body: []byte(body), DeliveryMode: amqp.Persistent})
+	confirm, err := ch.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{
+		Body:         []byte(body),
+		DeliveryMode: amqp.Persistent,
+	})
 	harness.Must(t, err)
 	if confirm.Wait() {
 		return nil
@@ -127,7 +132,8 @@ func kafkaName(name string) string { return strings.ReplaceAll(name, "/", "_x2F"
 func (u user) kafka(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	login := kgo.SASL(plain.Auth{User: string(u), Pass: string(u)}.AsMechanism())
-	return shared.DialKafka(t, append(opts, login, kgo.DisableIdempotentWrite(), kgo.ProducerLinger(0), kgo.DisableClientMetrics())...)
+	return shared.DialKafka(t,
+		append(opts, login, kgo.DisableIdempotentWrite(), kgo.ProducerLinger(0), kgo.DisableClientMetrics())...)
 }
 
 // produce writes one record with acks=all, creating the topic if it is missing.

@@ -51,7 +51,8 @@ func TestSkippedQueueIsCountedAndTheAdviceFixesIt(t *testing.T) {
 		runAdvice(t, route.Skipped[0].Advice)
 		device.publish(t, name, "bound")
 		equal(t, "messages of "+name, full.drain(t, name), "bound")
-		if got := shared.Discards(t); got["write_denied"] != want["write_denied"] || got["no_subscribers"] != want["no_subscribers"] {
+		if got := shared.Discards(t); got["write_denied"] != want["write_denied"] ||
+			got["no_subscribers"] != want["no_subscribers"] {
 			t.Errorf("discards: got %v, want %v", got, want)
 		}
 		if route := device.testRoute(t, url.Values{"mqtt_topic": {name}}); len(route.Skipped) != 0 {
@@ -92,7 +93,8 @@ func TestOnlyItsCreatorTurnsMQTTOnByDeclaring(t *testing.T) {
 func TestAdministratorTurnsMQTTOnAndDenialsApply(t *testing.T) {
 	name := harness.Name("temperature")
 	app := userWith(t, harness.Name("app"), name, grant{configure: "^temp", write: "^temp", read: "^temp"})
-	full.api().Must(t, http.MethodPut, "rules/%2F/"+string(app), object{"mqtt": []object{{"effect": "deny", "access": "read", "filter": name}}})
+	full.api().Must(t, http.MethodPut, "rules/%2F/"+string(app),
+		object{"mqtt": []object{{"effect": "deny", "access": "read", "filter": name}}})
 	harness.Must(t, app.declare(t, name, nil))
 	ch := app.channel(t)
 	cancelled := ch.NotifyCancel(make(chan string, 1))
@@ -119,7 +121,8 @@ func TestQueueShowsItsNamesAndTheCommandsEscapeThem(t *testing.T) {
 	for _, spelling := range []string{name, kafkaName(name)} {
 		harness.Must(t, exec.Command(harness.Binary(t), "pub", "-p", "kafka", "-s", shared.Kafka, spelling, "21.5").Run())
 	}
-	out, err := exec.Command(harness.Binary(t), "sub", "-p", "kafka", "-s", shared.Kafka, name, "--count", "2", "--from-beginning").CombinedOutput()
+	out, err := exec.Command(harness.Binary(t), "sub", "-p", "kafka",
+		"-s", shared.Kafka, name, "--count", "2", "--from-beginning").CombinedOutput()
 	if err != nil || string(out) != "21.5\n21.5\n" {
 		t.Errorf("sub: got %q and error %v, want both messages", out, err)
 	}
@@ -152,7 +155,8 @@ func TestAcknowledgedMessageOfDefaultQueueCanBeReplayed(t *testing.T) {
 	harness.Must(t, full.enqueue(t, name, "world"))
 	equal(t, "messages", full.drain(t, name), "world")
 	equal(t, "records", full.fetch(t, name), "world")
-	if got := harness.Get[object](t, full.api(), "topics/%2F/"+name)["retention_ms"]; got != float64(24*time.Hour/time.Millisecond) {
+	if got := harness.Get[object](t,
+		full.api(), "topics/%2F/"+name)["retention_ms"]; got != float64(24*time.Hour/time.Millisecond) {
 		t.Errorf("retention_ms: got %v, want a day", got)
 	}
 }
@@ -201,7 +205,10 @@ func TestMQTTTopicHasOnePartitionFromBothProtocols(t *testing.T) {
 		id := strconv.Itoa(i)
 		harness.WaitToken(t, device.Publish(name+"/"+id, 1, false, id))
 		harness.PublishConfirmed(t, ch, "amq.topic", name+"."+id, amqp.Publishing{Body: []byte(id)})
-		harness.PublishConfirmed(t, ch, "amq.topic", name+"."+id, amqp.Publishing{Body: []byte(id), Headers: amqp.Table{"CC": []any{"elsewhere"}}})
+		harness.PublishConfirmed(t, ch, "amq.topic", name+"."+id, amqp.Publishing{
+			Body:    []byte(id),
+			Headers: amqp.Table{"CC": []any{"elsewhere"}},
+		})
 	}
 	for id, partitions := range partitionsByValue(t, name, 3*devices) {
 		if len(partitions) != 1 {
@@ -220,19 +227,28 @@ func TestPartitionsOfPublishesToTheDefaultExchange(t *testing.T) {
 	}{
 		{"channels take turns", "spread", "delete", func(string) amqp.Table { return nil }, partitions},
 		{"a key decides", "spread", "delete", func(string) amqp.Table { return keyed }, 1},
-		{"also the queue's name as a key", "spread", "delete", func(queue string) amqp.Table { return amqp.Table{"x-kafka-key": queue} }, 1},
+		{"also the queue's name as a key", "spread", "delete", func(queue string) amqp.Table {
+			return amqp.Table{"x-kafka-key": queue}
+		}, 1},
 		{"not spread", "single", "delete", func(string) amqp.Table { return nil }, 1},
 		{"compacted", "spread", "compact", func(string) amqp.Table { return nil }, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			name := harness.Name("jobs")
 			full.api().Must(t, http.MethodPost, "definitions/%2F", object{"topics": []object{
-				{"name": name, "partitions": partitions, "config": object{"placement": tt.placement, "cleanup.policy": tt.cleanup}},
+				{
+					"name":       name,
+					"partitions": partitions,
+					"config":     object{"placement": tt.placement, "cleanup.policy": tt.cleanup},
+				},
 			}})
 			for i := range channels {
 				ch := full.channel(t)
 				for range 2 {
-					harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte(strconv.Itoa(i)), Headers: tt.headers(name)})
+					harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{
+						Body:    []byte(strconv.Itoa(i)),
+						Headers: tt.headers(name),
+					})
 				}
 			}
 
@@ -255,7 +271,10 @@ func TestRetryOnAnotherChannelOfASpreadQueueIsDropped(t *testing.T) {
 	full.api().Must(t, http.MethodPut, "topics/%2F/"+name, object{"partitions": 3, "placement": "spread"})
 	harness.Must(t, full.declare(t, name, nil))
 	for range 3 {
-		harness.PublishConfirmed(t, full.channel(t), "", name, amqp.Publishing{Body: []byte("job"), Headers: amqp.Table{"x-deduplication-id": "7"}})
+		harness.PublishConfirmed(t, full.channel(t), "", name, amqp.Publishing{
+			Body:    []byte("job"),
+			Headers: amqp.Table{"x-deduplication-id": "7"},
+		})
 	}
 	equal(t, "messages", full.drain(t, name), "job")
 }

@@ -125,7 +125,10 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 			name := harness.Name("door")
 			devices := []*session{full.subscriber(t, name, true), full.subscriber(t, name, false)}
 			send := func(body string) {
-				harness.PublishConfirmed(t, u.channel(t), "", source, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"x-delay": 10}})
+				harness.PublishConfirmed(t, u.channel(t), "", source, amqp.Publishing{
+					Body:    []byte(body),
+					Headers: amqp.Table{"x-delay": 10},
+				})
 			}
 			expect := func(bodies ...string) {
 				t.Helper()
@@ -153,9 +156,14 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 // expireByPolicy has the messages of a queue expire at once to amq.topic.
 func expireByPolicy(t *testing.T, queue, key string) {
 	t.Helper()
-	full.api().Must(t, http.MethodPut, "policies/%2F/"+queue, object{"pattern": "^" + queue + "$", "definition": object{
-		"message-ttl": 0, "dead-letter-exchange": "amq.topic", "dead-letter-routing-key": key,
-	}})
+	full.api().Must(t, http.MethodPut, "policies/%2F/"+queue, object{
+		"pattern": "^" + queue + "$",
+		"definition": object{
+			"message-ttl":             0,
+			"dead-letter-exchange":    "amq.topic",
+			"dead-letter-routing-key": key,
+		},
+	})
 }
 
 func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
@@ -163,7 +171,10 @@ func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
 	ownBroker(t)
 	u, device := unlimitedUser(t), full.subscriber(t, "door", true)
 	u.grant(t, notTopic)
-	full.api().Must(t, http.MethodPut, "policies/%2F/dead", object{"pattern": "workers", "definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"}})
+	full.api().Must(t, http.MethodPut, "policies/%2F/dead", object{
+		"pattern":    "workers",
+		"definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"},
+	})
 	harness.Must(t, full.produce(t, "jobs", "first"))
 	consumer := u.kafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	wait.Equal(t, "the share group exists", http.StatusOK, func() int {
@@ -222,7 +233,8 @@ func TestKeptDeadLettersDelayNeitherOrdinaryBindingsNorDeletion(t *testing.T) {
 func TestQueueImportedAtStartupDeadLettersToMQTT(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "definitions.json")
 	harness.Must(t, os.WriteFile(file, []byte(`{"queues": [{"name": "source", "vhost": "/", "durable": true, "auto_delete": false,
-		"arguments": {"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "door"}}]}`), 0o600))
+		"arguments": {"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "door"}}]}`),
+		0o600))
 	ownBroker(t, "--definitions-file", file)
 	device := full.subscriber(t, "door", true)
 	harness.Must(t, full.enqueue(t, "source", "open"))
@@ -274,7 +286,10 @@ func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
 			}
 			device := full.subscriber(t, "door", true)
 			send := func(key, body string) {
-				harness.PublishConfirmed(t, ch, entry, key, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"x-delay": 10}})
+				harness.PublishConfirmed(t, ch, entry, key, amqp.Publishing{
+					Body:    []byte(body),
+					Headers: amqp.Table{"x-delay": 10},
+				})
 			}
 			author.grant(t, notTopic)
 			author.setPolicy(t, target, object{c.key: c.value})
@@ -339,7 +354,8 @@ func policymaker(t *testing.T) user {
 // setPolicy sets a policy for the queue or exchange of a name.
 func (u user) setPolicy(t *testing.T, name string, definition object) {
 	t.Helper()
-	status, _ := u.api().Call(t, http.MethodPut, "policies/%2F/"+name, object{"pattern": "^" + name + "$", "definition": definition})
+	status, _ := u.api().Call(t, http.MethodPut, "policies/%2F/"+name,
+		object{"pattern": "^" + name + "$", "definition": definition})
 	if status >= 300 {
 		t.Fatalf("setting policy %s: got status %d, want success", name, status)
 	}

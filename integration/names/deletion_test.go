@@ -274,10 +274,12 @@ func (h *history) deleteTopic() {
 func (h *history) alterConfig() {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: h.name,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: new("-1")}},
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: h.name,
+		Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: new("-1")}},
 	}}
-	h.wantCode(h.request(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode, !h.exists, kerr.UnknownTopicOrPartition)
+	h.wantCode(h.request(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode,
+		!h.exists, kerr.UnknownTopicOrPartition)
 	h.permanent = h.exists
 }
 
@@ -290,8 +292,12 @@ func (h *history) putTopic() {
 func (h *history) commit() {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group = h.name
-	req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: h.name, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{LeaderEpoch: -1}}}}
-	h.wantCode(h.request(req).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode, !h.exists, kerr.UnknownTopicOrPartition)
+	req.Topics = []kmsg.OffsetCommitRequestTopic{{
+		Topic:      h.name,
+		Partitions: []kmsg.OffsetCommitRequestTopicPartition{{LeaderEpoch: -1}},
+	}}
+	h.wantCode(h.request(req).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode,
+		!h.exists, kerr.UnknownTopicOrPartition)
 	h.committed = h.exists
 }
 
@@ -326,7 +332,8 @@ func (h *history) checkCounts() {
 	for timestamp, want := range map[int64]int{-2: 0, -1: len(h.log)} { // the start and the end
 		req := kmsg.NewPtrListOffsetsRequest()
 		req.Topics = []kmsg.ListOffsetsRequestTopic{{
-			Topic: h.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: timestamp}},
+			Topic:      h.name,
+			Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: timestamp}},
 		}}
 		got := h.request(req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
 		h.wantCode(got.ErrorCode, !h.exists, kerr.UnknownTopicOrPartition)
@@ -361,7 +368,8 @@ func (h *history) checkRecords() {
 	partition.PartitionMaxBytes = 1 << 20
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: h.name, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
 	resp := h.request(req).(*kmsg.FetchResponse)
-	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: h.name}, &resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: h.name},
+		&resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
 	harness.Must(h.t, fetched.Err)
 	var got []string
 	for _, r := range fetched.Records {
@@ -373,7 +381,8 @@ func (h *history) checkRecords() {
 func TestGroupMemberWithoutOffsetsKeepsTopic(t *testing.T) {
 	name := harness.Name("orders/eu")
 	harness.Must(t, full.enqueue(t, name, "order"))
-	member := full.kafka(t, kgo.ConsumerGroup(harness.Name("billing")), kgo.ConsumeTopics(kafkaName(name)), kgo.DisableAutoCommit(),
+	member := full.kafka(t, kgo.ConsumerGroup(harness.Name("billing")),
+		kgo.ConsumeTopics(kafkaName(name)), kgo.DisableAutoCommit(),
 		kgo.FetchMaxWait(50*time.Millisecond))
 	_, err := harness.Records(limited(t), member, 1)
 	harness.Must(t, err)
@@ -432,7 +441,8 @@ func TestKafkaReaderDoesNotLockOutNonDurableQueue(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		name := harness.Name("orders")
 		harness.Must(t, full.enqueue(t, name, "order"))
-		member := full.kafka(t, kgo.ConsumerGroup(harness.Name("billing")), kgo.ConsumeTopics(name), kgo.FetchMaxWait(50*time.Millisecond))
+		member := full.kafka(t, kgo.ConsumerGroup(harness.Name("billing")),
+			kgo.ConsumeTopics(name), kgo.FetchMaxWait(50*time.Millisecond))
 		_, err := harness.Records(limited(t), member, 1)
 		harness.Must(t, err)
 		ch := full.channel(t)
@@ -445,7 +455,8 @@ func TestKafkaReaderDoesNotLockOutNonDurableQueue(t *testing.T) {
 		for range 2 {
 			q, err := ch.QueueDeclare(name, false, false, false, false, nil)
 			if err != nil || q.Messages != want {
-				t.Fatalf("non-durable declaration (deleted before: %v): got %d messages and error %v, want %d", deleted, q.Messages, err, want)
+				t.Fatalf("non-durable declaration (deleted before: %v): got %d messages and error %v, want %d",
+					deleted, q.Messages, err, want)
 			}
 		}
 		equal(t, "records under the non-durable queue", full.fetch(t, name), "order")

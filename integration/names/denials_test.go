@@ -52,7 +52,8 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, u.declare(t, "orders", nil))
 	device := u.subscriber(t, "sensor/1", false)
-	if n := logLines(b, "permission denied") + int(shared.MetricOrZero(t, denials("kafka"))) + int(shared.MetricOrZero(t, denials("mqtt"))) + int(shared.MetricOrZero(t, denials("amqp"))); n > 0 {
+	if n := logLines(b, "permission denied") + int(shared.MetricOrZero(t, denials("kafka"))) + int(shared.MetricOrZero(t,
+		denials("mqtt"))) + int(shared.MetricOrZero(t, denials("amqp"))); n > 0 {
 		t.Fatalf("got %d denials for permitted requests, want none:\n%s", n, b.Output())
 	}
 
@@ -73,7 +74,8 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 	}
 	awaitLog(t, b, "permission denied", "kafka", "clerk", "payroll")
 	awaitLog(t, b, "permission denied", "amqp", "clerk", "configure", "payroll")
-	if kafka, amqp := int(shared.MetricOrZero(t, denials("kafka"))), int(shared.MetricOrZero(t, denials("amqp"))); kafka == 0 || amqp != 1 {
+	if kafka, amqp := int(shared.MetricOrZero(t, denials("kafka"))), int(shared.MetricOrZero(t, denials("amqp"))); kafka == 0 ||
+		amqp != 1 {
 		t.Errorf("got %d Kafka and %d AMQP denials, want at least 1 and exactly 1", kafka, amqp)
 	}
 	if same, all := logLines(b, "permission denied", "door"), logLines(b, "permission denied", "shop"); same != 1 || all != 10 {
@@ -113,7 +115,14 @@ func TestExportOfPasswordHashesIsAudited(t *testing.T) {
 	for _, path := range []string{"users?columns=name,tags", "users/guest?columns=name", "definitions/%2F", "whoami"} {
 		full.api().Call(t, http.MethodGet, path, nil)
 	}
-	revealing := []string{"users", "users?columns=name,password_hash", "users?columns=scram_keys", "users/guest", "users/without-permissions", "definitions"}
+	revealing := []string{
+		"users",
+		"users?columns=name,password_hash",
+		"users?columns=scram_keys",
+		"users/guest",
+		"users/without-permissions",
+		"definitions",
+	}
 	for _, path := range revealing {
 		full.api().Call(t, http.MethodGet, path, nil)
 	}
@@ -130,7 +139,10 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 	alter := func(group string) error {
 		req := kmsg.NewPtrAlterShareGroupOffsetsRequest()
 		req.GroupID = group
-		req.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: queue, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}}}}
+		req.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic:      queue,
+			Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}},
+		}}
 		resp, err := req.RequestWith(limited(t), u.kafka(t))
 		harness.Must(t, err)
 		harness.Must(t, kerr.ErrorForCode(resp.ErrorCode))
@@ -159,7 +171,11 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 	if status := rewind(queue); status != http.StatusUnauthorized {
 		t.Errorf("rewind without configure: got status %d, want 401", status)
 	}
-	for what, err := range map[string]error{"alter the queue": alter(queue), "alter a group": alter("audit"), "delete offsets": deleteOffsets("audit")} {
+	for what, err := range map[string]error{
+		"alter the queue": alter(queue),
+		"alter a group":   alter("audit"),
+		"delete offsets":  deleteOffsets("audit"),
+	} {
 		if !errors.Is(err, kerr.TopicAuthorizationFailed) {
 			t.Errorf("%s without configure: got %v, want TOPIC_AUTHORIZATION_FAILED", what, err)
 		}

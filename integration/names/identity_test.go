@@ -12,15 +12,19 @@ import (
 
 func TestKafkaCannotForgeUserID(t *testing.T) {
 	for name, codec := range map[string]kgo.CompressionCodec{
-		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
-		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+		"none":   kgo.NoCompression(),
+		"gzip":   kgo.GzipCompression(),
+		"snappy": kgo.SnappyCompression(),
+		"lz4":    kgo.Lz4Compression(),
+		"zstd":   kgo.ZstdCompression(),
 	} {
 		t.Run(name, func(t *testing.T) {
 			orders, dead := harness.Name("orders"), harness.Name("dead")
 			harness.Must(t, full.declare(t, dead, nil))
 			harness.Must(t, full.declare(t, orders, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead}))
 			harness.Must(t, full.kafka(t, kgo.ProducerBatchCompression(codec)).ProduceSync(limited(t), &kgo.Record{
-				Topic: orders, Value: []byte(strings.Repeat("compressible", 100)),
+				Topic:   orders,
+				Value:   []byte(strings.Repeat("compressible", 100)),
 				Headers: []kgo.RecordHeader{{Key: "user-id", Value: []byte("al")}},
 			}).FirstErr())
 			for _, queue := range []string{orders, dead} {
@@ -28,7 +32,8 @@ func TestKafkaCannotForgeUserID(t *testing.T) {
 				harness.Must(t, err)
 				d := harness.Receive(t, deliveries)
 				if d.UserId != "" || d.Headers["user-id"] != "al" {
-					t.Errorf("%s: got property user-id %q and header %v, want only the header al", queue, d.UserId, d.Headers["user-id"])
+					t.Errorf("%s: got property user-id %q and header %v, want only the header al",
+						queue, d.UserId, d.Headers["user-id"])
 				}
 				harness.Must(t, d.Reject(false))
 			}

@@ -14,7 +14,9 @@ func TestLegalKafkaNamesAreDistinctTopics(t *testing.T) {
 	ctx := limited(t)
 	admin := kadm.NewClient(full.kafka(t))
 	suffix := harness.Name("")
-	names := []string{"ad", "a_x64", "a_x5Fx64", "builds_x86_64", "a_x00", "a_x2F", "a_x5Fx2F", "a_x23", "_x24share_x2Fg_x2Ft", "amq.events"}
+	names := []string{
+		"ad", "a_x64", "a_x5Fx64", "builds_x86_64", "a_x00", "a_x2F", "a_x5Fx2F", "a_x23", "_x24share_x2Fg_x2Ft", "amq.events",
+	}
 	for _, name := range names {
 		name += suffix
 		if _, err := admin.DeleteTopic(ctx, name); !errors.Is(err, kerr.UnknownTopicOrPartition) {

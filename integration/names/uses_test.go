@@ -44,7 +44,8 @@ func userWith(t *testing.T, login, name string, g grant) user {
 	api.Must(t, http.MethodPut, "users/"+login, object{"password": login, "tags": "management"})
 	api.Must(t, http.MethodPut, "permissions/%2F/"+login, object{"configure": g.configure, "write": g.write, "read": g.read})
 	if g.mqtt != "" {
-		api.Must(t, http.MethodPut, "rules/%2F/"+login, object{"mqtt": []object{{"effect": "allow", "access": g.mqtt, "filter": name}}})
+		api.Must(t, http.MethodPut, "rules/%2F/"+login,
+			object{"mqtt": []object{{"effect": "allow", "access": g.mqtt, "filter": name}}})
 	}
 	return user(login)
 }
@@ -111,7 +112,10 @@ var crossings = []crossing{
 		enough: func(only string) (grant, grant) {
 			return grant{write: `^amq\.default$`, mqtt: "write"}, grant{configure: only, read: only, mqtt: "read"}
 		},
-		address: toQueue, publish: enqueueMessage, declare: declareWithDefaults, needsConsumer: true,
+		address:       toQueue,
+		publish:       enqueueMessage,
+		declare:       declareWithDefaults,
+		needsConsumer: true,
 		consume: func(t *testing.T, u user, name string) (func() bool, error) {
 			device := u.connect(t, harness.Name("device"), true)
 			if !device.subscribe(t, name) {
@@ -125,7 +129,11 @@ var crossings = []crossing{
 		least: func(only string) (grant, grant) {
 			return grant{write: `^amq\.default$`}, grant{configure: only, read: only}
 		},
-		address: toQueue, publish: enqueueMessage, declare: declareWithDefaults, consume: fetchMessage, consumerCreates: true,
+		address:         toQueue,
+		publish:         enqueueMessage,
+		declare:         declareWithDefaults,
+		consume:         fetchMessage,
+		consumerCreates: true,
 	},
 }
 
@@ -153,7 +161,8 @@ func TestNoUseLosesAMessageSilently(t *testing.T) {
 							return
 						}
 						p, c := grants("^" + regexp.QuoteMeta(name) + "$")
-						u.run(t, userWith(t, publisher, name, p), userWith(t, consumer, name, c), name, order, users == "enough" || u.enough == nil)
+						u.run(t, userWith(t, publisher, name, p),
+							userWith(t, consumer, name, c), name, order, users == "enough" || u.enough == nil)
 					})
 				}
 			}

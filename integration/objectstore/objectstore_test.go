@@ -40,7 +40,8 @@ func checkStore(t *testing.T, s objectstore.Store) {
 		offset, length int64
 		want           string
 	}{
-		{"b/copy", 0, -1, digits}, {"b/copy", 0, 1, "0"}, {"b/copy", 3, 2, "34"}, {"b/copy", 7, -1, "789"}, {"b/copy", 8, 5, "89"},
+		{"b/copy", 0, -1, digits}, {"b/copy", 0, 1, "0"}, {"b/copy", 3, 2, "34"},
+		{"b/copy", 7, -1, "789"}, {"b/copy", 8, 5, "89"},
 		{"b/copy", 3, 0, ""}, {"b/copy", 10, 1, ""}, {"a/empty", 0, -1, ""}, {"a/empty", 0, 5, ""},
 	} {
 		r, err := s.Get(ctx, c.key, c.offset, c.length)
@@ -54,7 +55,8 @@ func checkStore(t *testing.T, s objectstore.Store) {
 	if err != nil || info.Size != 10 || info.Checksum != sha256.Sum256([]byte(digits)) || info.Modified.IsZero() {
 		t.Errorf("Stat of a copy = %+v, %v, want the size and checksum of its source", info, err)
 	}
-	wantError(t, "Put with a wrong checksum", s.Put(ctx, "a/bad", strings.NewReader(digits), 10, objectstore.Checksum{1}), objectstore.ErrChecksum)
+	wantError(t, "Put with a wrong checksum",
+		s.Put(ctx, "a/bad", strings.NewReader(digits), 10, objectstore.Checksum{1}), objectstore.ErrChecksum)
 	var keys []string
 	harness.Must(t, s.List(ctx, "a/", func(i objectstore.Info) error {
 		keys = append(keys, i.Key)
@@ -99,7 +101,9 @@ func TestS3(t *testing.T) {
 	})
 	t.Run("credentials from the shared file", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "credentials")
-		harness.Must(t, os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", s3server.AccessKey, s3server.SecretKey), 0o600))
+		harness.Must(t, os.WriteFile(file,
+			fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n",
+				s3server.AccessKey, s3server.SecretKey), 0o600))
 		t.Setenv("AWS_ACCESS_KEY_ID", "")
 		t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 		t.Setenv("AWS_PROFILE", "")
@@ -108,7 +112,8 @@ func TestS3(t *testing.T) {
 	})
 	t.Run("credentials of the container", func(t *testing.T) {
 		role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": %q, "Expiration": "2100-01-01T00:00:00Z"}`, s3server.AccessKey, s3server.SecretKey)
+			fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": %q, "Expiration": "2100-01-01T00:00:00Z"}`,
+				s3server.AccessKey, s3server.SecretKey)
 		}))
 		defer role.Close()
 		t.Setenv("AWS_ACCESS_KEY_ID", "")
@@ -143,7 +148,9 @@ func TestBrokenDownloadIsNotTheEndOfTheObject(t *testing.T) {
 }
 
 func TestEndpointIsVerifiedWithTheCAFile(t *testing.T) {
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	}))
 	defer server.Close()
 	t.Setenv("AWS_ACCESS_KEY_ID", s3server.AccessKey)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", s3server.SecretKey)

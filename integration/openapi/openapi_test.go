@@ -40,8 +40,16 @@ type checker struct {
 
 func newChecker(t *testing.T, api harness.API) *checker {
 	c := &checker{t: t, doc: load(t), api: api}
-	c.arguments = map[string]string{"vhost": "/", "node": "1", "nodes/node": "trivium@1", "protocol": "amqp", "within": "1", "unit": "days",
-		"component": "federation", "kafka-groups/name": "readers"}
+	c.arguments = map[string]string{
+		"vhost":             "/",
+		"node":              "1",
+		"nodes/node":        "trivium@1",
+		"protocol":          "amqp",
+		"within":            "1",
+		"unit":              "days",
+		"component":         "federation",
+		"kafka-groups/name": "readers",
+	}
 
 	for _, schema := range c.doc.Components.Schemas {
 		refuseUnknownFields(schema.Value)
@@ -89,7 +97,8 @@ func (c *checker) call(method, template, body string) (response any) {
 		described = operation.Responses.Default()
 	}
 	if described == nil {
-		c.t.Errorf("%s: got status %d (%.200s), want one of %v", what, status, text, slices.Sorted(maps.Keys(operation.Responses.Map())))
+		c.t.Errorf("%s: got status %d (%.200s), want one of %v",
+			what, status, text, slices.Sorted(maps.Keys(operation.Responses.Map())))
 		return nil
 	}
 	return c.validate(what+": response", described.Value.Content, text)
@@ -107,9 +116,10 @@ func (c *checker) validate(what string, content openapi3.Content, text string) (
 		}
 		err := json.NewDecoder(strings.NewReader(text)).Decode(&value) // the first line of a stream
 		if err == nil {
-			err = media.Schema.Value.VisitJSON(value, openapi3.SetSchemaErrorMessageCustomizer(func(e *openapi3.SchemaError) string {
-				return fmt.Sprint(e.JSONPointer(), " ", e.Reason, " ", e.Origin)
-			}))
+			err = media.Schema.Value.VisitJSON(value,
+				openapi3.SetSchemaErrorMessageCustomizer(func(e *openapi3.SchemaError) string {
+					return fmt.Sprint(e.JSONPointer(), " ", e.Reason, " ", e.Origin)
+				}))
 		}
 		if err != nil {
 			c.t.Errorf("%s: %.600v", what, err)
@@ -125,7 +135,8 @@ func (c *checker) createSamples() {
 		{"PUT", "users/{user}", `{"password":"secret","tags":[],"roles":["sample"]}`},
 		{"PUT", "permissions/{vhost}/{user}", `{"configure":".*","write":".*","read":".*"}`},
 		{"PUT", "topic-permissions/{vhost}/{user}", `{"exchange":"sample","write":".*","read":".*"}`},
-		{"PUT", "rules/{vhost}/{user}", `{"mqtt":[{"effect":"allow","access":"readwrite","filter":"#"},{"effect":"deny","others":true}]}`},
+		{"PUT", "rules/{vhost}/{user}",
+			`{"mqtt":[{"effect":"allow","access":"readwrite","filter":"#"},{"effect":"deny","others":true}]}`},
 		{"POST", "rules/{vhost}/{user}", `{"acls":[{"effect":"allow","access":"read","resource":"topic","name":"a"}]}`},
 		{"PUT", "user-limits/{user}/{name}", `{"value":10}`},
 		{"PUT", "quotas", `{"vhost":"/","limits":{"max-queues":100}}`},
@@ -137,8 +148,10 @@ func (c *checker) createSamples() {
 		{"POST", "bindings/{vhost}/e/{source}/q/{destination}", `{"routing_key":"sample"}`},
 		{"POST", "bindings/{vhost}/e/{source}/e/{destination}", `{"routing_key":"sample"}`},
 		{"PUT", "routes/{vhost}/{name}", `{"topic":"events","template":"out/{key}"}`},
-		{"PUT", "parameters/shovel/{vhost}/{name}", `{"value":{"src-uri":"amqp://","src-queue":"from","dest-uri":"amqp://","dest-queue":"to"}}`},
-		{"POST", "exchanges/{vhost}/{name}/publish", `{"routing_key":"sample","payload":"text","payload_encoding":"string","properties":{}}`},
+		{"PUT", "parameters/shovel/{vhost}/{name}",
+			`{"value":{"src-uri":"amqp://","src-queue":"from","dest-uri":"amqp://","dest-queue":"to"}}`},
+		{"POST", "exchanges/{vhost}/{name}/publish",
+			`{"routing_key":"sample","payload":"text","payload_encoding":"string","properties":{}}`},
 		{"POST", "queues/{vhost}/{name}/get", `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`},
 	} {
 		c.call(r[0], r[1], r[2])
@@ -174,8 +187,12 @@ func (c *checker) connectSamples(at harness.Addresses) {
 
 // queries are those that a GET needs, by the end of its path.
 var queries = map[string]string{
-	"/test": "topic=a", "route-test/{vhost}": "exchange=sample&routing_key=sample", "/search": "text=text", "find/{vhost}": "text=text",
-	"allowed": "check=" + url.QueryEscape(`["/","read","queue","sample"]`), "mqtt/topics/{vhost}": "seconds=2",
+	"/test":               "topic=a",
+	"route-test/{vhost}":  "exchange=sample&routing_key=sample",
+	"/search":             "text=text",
+	"find/{vhost}":        "text=text",
+	"allowed":             "check=" + url.QueryEscape(`["/","read","queue","sample"]`),
+	"mqtt/topics/{vhost}": "seconds=2",
 }
 
 // readAll sends every GET below /api whose path does not match skip, and asks each list for a page too.
@@ -209,7 +226,12 @@ func checkResponses(t *testing.T, at harness.Addresses, skip string) {
 	c.createSamples()
 	c.connectSamples(at)
 	c.readAll(regexp.MustCompile(skip))
-	for _, path := range []string{"routes/{vhost}/{name}", "mqtt/retained/{vhost}/{topic}", "mqtt/sessions/{vhost}/{client}", "users/{user}"} {
+	for _, path := range []string{
+		"routes/{vhost}/{name}",
+		"mqtt/retained/{vhost}/{topic}",
+		"mqtt/sessions/{vhost}/{client}",
+		"users/{user}",
+	} {
 		c.call("DELETE", path, "")
 	}
 }

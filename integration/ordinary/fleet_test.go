@@ -44,7 +44,12 @@ type fleet struct {
 func newFleet(t *testing.T, in *installation) *fleet {
 	f := &fleet{t: t, in: in}
 	for i := range *deviceCount {
-		f.devices = append(f.devices, &device{id: fmt.Sprint("d", i), node: i % len(in.nodes), slow: i%10 == 0, firmware: make(chan int, 1)})
+		f.devices = append(f.devices, &device{
+			id:       fmt.Sprint("d", i),
+			node:     i % len(in.nodes),
+			slow:     i%10 == 0,
+			firmware: make(chan int, 1),
+		})
 	}
 
 	t.Cleanup(func() {

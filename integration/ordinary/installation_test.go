@@ -100,7 +100,12 @@ func (in *installation) define(t *testing.T) {
 		"failed":    {},
 		"orders":    {},
 		"latest":    {"x-max-length": 10},
-		"jobs":      {"x-queue-type": "quorum", "x-delivery-limit": 3, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"},
+		"jobs": {
+			"x-queue-type":              "quorum",
+			"x-delivery-limit":          3,
+			"x-dead-letter-exchange":    "",
+			"x-dead-letter-routing-key": "failed",
+		},
 	} {
 		api.Must(t, "PUT", "queues/%2F/"+queue, map[string]any{"durable": true, "arguments": arguments})
 	}

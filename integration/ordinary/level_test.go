@@ -72,7 +72,8 @@ func wantLevel(t *testing.T, samples []sample) {
 		before, after := mean(third, figure.of), mean(last, figure.of)
 		t.Logf("%s: %.1f in the third quarter, %.1f in the last", figure.name, before, after)
 		if after > before*figure.factor {
-			t.Errorf("%s: got %.1f in the last quarter, want at most %v times the %.1f of the third", figure.name, after, figure.factor, before)
+			t.Errorf("%s: got %.1f in the last quarter, want at most %v times the %.1f of the third",
+				figure.name, after, figure.factor, before)
 		}
 	}
 }
@@ -134,7 +135,8 @@ func (in *installation) wantNoUnexplainedWarnings(t *testing.T, stalls []diskSta
 			}
 
 			if stall, found := stallBehind(line, stalls); found {
-				t.Logf("node %d has logged a warning while the disk of all nodes stalled for %v: %s", i+1, stall.end.Sub(stall.begin), line)
+				t.Logf("node %d has logged a warning while the disk of all nodes stalled for %v: %s",
+					i+1, stall.end.Sub(stall.begin), line)
 			} else {
 				t.Errorf("node %d has logged a warning that the scenario does not explain: %s", i+1, line)
 			}

@@ -14,7 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-var idleMachine = flag.Bool("idle-machine", false, "nothing else runs, so the status may not even report an unavailable node or quorum")
+var idleMachine = flag.Bool("idle-machine", false,
+	"nothing else runs, so the status may not even report an unavailable node or quorum")
 
 // stallKinds are the problems that a cluster really has while other work starves it of the processor or the disk.
 var stallKinds = []string{"not_ready", "missing_node", "no_quorum", "missing_replica"}

@@ -18,7 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-var duration = flag.Duration("duration", 0, "how long the installation goes on working after the scenario; its resources must be level in the second half")
+var duration = flag.Duration("duration", 0,
+	"how long the installation goes on working after the scenario; its resources must be level in the second half")
 
 const (
 	roundLength = 30 * time.Second
@@ -41,7 +42,9 @@ type reading struct {
 func (in *installation) keepWorking(t *testing.T, f *fleet) {
 	in.drain(t, "telemetry", f.reports)
 	in.nodes[0].API().Must(t, "PUT", "policies/%2F/short", map[string]any{
-		"pattern": ".*", "apply-to": "queues", "definition": map[string]any{"retention-age": retention.Milliseconds()},
+		"pattern":    ".*",
+		"apply-to":   "queues",
+		"definition": map[string]any{"retention-age": retention.Milliseconds()},
 	})
 
 	worker := in.startTelemetryWorker(t)

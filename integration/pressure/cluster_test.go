@@ -52,7 +52,8 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			if status == http.StatusServiceUnavailable != (n == low) {
 				return body
 			}
-			if status, body := n.API().Call(t, http.MethodGet, all, nil); status != http.StatusServiceUnavailable || !strings.Contains(body, row[len("/api/nodes/"):]) {
+			if status, body := n.API().Call(t, http.MethodGet, all, nil); status != http.StatusServiceUnavailable ||
+				!strings.Contains(body, row[len("/api/nodes/"):]) {
 				return body
 			}
 			var node struct {
@@ -66,7 +67,8 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			if n == low {
 				want = "1"
 			}
-			if _, body := n.API().Call(t, http.MethodGet, "/metrics", nil); !strings.Contains(body, `trivium_alarm{resource="disk"} `+want) || !strings.Contains(body, "trivium_disk_free_bytes ") {
+			if _, body := n.API().Call(t, http.MethodGet, "/metrics", nil); !strings.Contains(body,
+				`trivium_alarm{resource="disk"} `+want) || !strings.Contains(body, "trivium_disk_free_bytes ") {
 				return "no metrics of its disk"
 			}
 		}
@@ -103,7 +105,12 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 
 func TestAddedNodesUnblockAFullCluster(t *testing.T) {
 	slow.Skip(t)
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Growing: true, Args: []string{"--disk-low", "48MiB"}})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:   3,
+		Guest:   true,
+		Growing: true,
+		Args:    []string{"--disk-low", "48MiB"},
+	})
 	for _, n := range c.Nodes {
 		harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 		onSmallVolume(t, n, "300m")

@@ -113,7 +113,8 @@ func TestBlockedWorker(t *testing.T) {
 		unconfirmed(t, r)
 	}
 	for range 10 {
-		if _, err := ch.PublishWithDeferredConfirm("", "out", false, false, amqp.Publishing{Body: make([]byte, 20<<10)}); err != nil {
+		if _, err := ch.PublishWithDeferredConfirm("", "out", false, false,
+			amqp.Publishing{Body: make([]byte, 20<<10)}); err != nil {
 			break
 		}
 	}
@@ -141,7 +142,10 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	got := make(chan string, 1)
 	c := b.DialMQTT(t, "drainer")
-	if tok := c.Subscribe("$queue/q", 1, func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) }); !tok.WaitTimeout(harness.Timeout) || tok.Error() != nil {
+	if tok := c.Subscribe("$queue/q", 1,
+		func(_ mqtt.Client, m mqtt.Message) {
+			got <- string(m.Payload())
+		}); !tok.WaitTimeout(harness.Timeout) || tok.Error() != nil {
 		t.Fatalf("failed to subscribe: %v", tok.Error())
 	}
 	if m := harness.Receive(t, got); m != "m" {

@@ -47,8 +47,13 @@ func openFaultyWith(t *testing.T, dir string, limits store.Limits) (n *faulty, e
 	log := zerolog.New(os.Stderr).Level(zerolog.Disabled)
 	n = &faulty{fault: vfstest.NewFault(vfs.OS()), served: make(chan error, 3)}
 	var err error
-	n.broker, err = broker.Open(t.Context(), broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
-		Limits: broker.Limits{Store: limits}})
+	n.broker, err = broker.Open(t.Context(), broker.Config{
+		DataDir: dir,
+		FS:      n.fault,
+		Logger:  log,
+		Version: "test",
+		Limits:  broker.Limits{Store: limits},
+	})
 	harness.Must(t, err)
 	harness.Must(t, n.broker.WaitReady(t.Context()))
 	k, err := kafka.NewServer(n.broker, kafka.Config{NodeID: 1, Node: n.broker.Node.ID(), ClusterID: "test", Log: log})

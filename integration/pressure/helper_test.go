@@ -128,7 +128,8 @@ func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 // refusedKafka checks the error of a producer that does not try again.
 func refusedKafka(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
-	c := at.DialKafka(t, kgo.DefaultProduceTopic(topic), kgo.RecordRetries(0), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
+	c := at.DialKafka(t, kgo.DefaultProduceTopic(topic), kgo.RecordRetries(0),
+		kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
 	ctx, cancel := context.WithTimeout(context.Background(), 2*harness.Timeout)
 	defer cancel()
 	if err := c.ProduceSync(ctx, kgo.StringRecord("m")).FirstErr(); !errors.Is(err, kerr.KafkaStorageError) {

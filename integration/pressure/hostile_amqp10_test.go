@@ -37,9 +37,15 @@ func amqp10Attacks() (list []attack) {
 			return frame(b, i+2, wire.KindBegin, nil, uint32(0), uint32(1), uint32(1))
 		},
 		"links with long names": func(_ *attacker, b []byte, i uint32) []byte { return attach(b, large, i, true, "q", false) },
-		"refused links":         func(_ *attacker, b []byte, i uint32) []byte { return attach(b, large, i, true, "/queues/none", false) },
-		"dynamic queues":        func(a *attacker, b []byte, i uint32) []byte { return attach(b, a.newName(), i, true, nil, true) },
-		"declaring addresses":   func(a *attacker, b []byte, i uint32) []byte { return attach(b, "link", i, false, a.newName(), false) },
+		"refused links": func(_ *attacker, b []byte, i uint32) []byte {
+			return attach(b, large, i, true, "/queues/none", false)
+		},
+		"dynamic queues": func(a *attacker, b []byte, i uint32) []byte {
+			return attach(b, a.newName(), i, true, nil, true)
+		},
+		"declaring addresses": func(a *attacker, b []byte, i uint32) []byte {
+			return attach(b, "link", i, false, a.newName(), false)
+		},
 		"incomplete messages": func(a *attacker, b []byte, i uint32) []byte {
 			return transfer(attach(b, a.newName(), i, false, "q", false), i, i, true, message[:len(message)-1])
 		},

@@ -115,8 +115,15 @@ func (a *attacker) fill(v reflect.Value, known map[string]any) {
 // amqpAttacks returns one attack for each method that the adapter decodes.
 func amqpAttacks() (list []attack) {
 	known := map[string]any{
-		"Queue": "q", "Exchange": "amq.topic", "Source": "amq.topic", "Destination": "amq.fanout", "Type": "topic", "Durable": true,
-		"QueueDeclare.Queue": "", "BasicPublish.Exchange": "", "BasicPublish.RoutingKey": "q",
+		"Queue":                    "q",
+		"Exchange":                 "amq.topic",
+		"Source":                   "amq.topic",
+		"Destination":              "amq.fanout",
+		"Type":                     "topic",
+		"Durable":                  true,
+		"QueueDeclare.Queue":       "",
+		"BasicPublish.Exchange":    "",
+		"BasicPublish.RoutingKey":  "q",
 		"ExchangeDeclare.Exchange": struct{}{}, // a new name
 	}
 	for class := range uint32(100) {
@@ -164,11 +171,26 @@ func kafkaAttacks(t *testing.T, at harness.Addresses) (list []attack) {
 	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(t.Context(), at.DialKafka(t))
 	harness.Must(t, err)
 	known := map[string]any{
-		"Topic": "t", "CreateTopicsRequestTopic.Topic": struct{}{}, "NumPartitions": 200, "ReplicationFactor": -1, "ReplicaAssignment": nil,
-		"CreateTopicsRequestTopic.Configs": nil, "TimeoutMillis": 10_000, "TransactionTimeoutMillis": 600_000, "ProtocolType": "consumer",
-		"SessionTimeoutMillis": 1_800_000, "RebalanceTimeoutMillis": 1_800_000, "JoinGroupRequest.MemberID": "", "Acks": -1,
-		"ServerAssignor": nil, "SubscribedTopicRegex": nil, "ConsumerGroupHeartbeatRequest.Topics": []kmsg.ConsumerGroupHeartbeatRequestTopic{},
-		"OffsetCommitRequest.MemberID": "", "OffsetCommitRequest.InstanceID": nil, "Generation": -1, "MaxBytes": 1 << 30,
+		"Topic":                                "t",
+		"CreateTopicsRequestTopic.Topic":       struct{}{},
+		"NumPartitions":                        200,
+		"ReplicationFactor":                    -1,
+		"ReplicaAssignment":                    nil,
+		"CreateTopicsRequestTopic.Configs":     nil,
+		"TimeoutMillis":                        10_000,
+		"TransactionTimeoutMillis":             600_000,
+		"ProtocolType":                         "consumer",
+		"SessionTimeoutMillis":                 1_800_000,
+		"RebalanceTimeoutMillis":               1_800_000,
+		"JoinGroupRequest.MemberID":            "",
+		"Acks":                                 -1,
+		"ServerAssignor":                       nil,
+		"SubscribedTopicRegex":                 nil,
+		"ConsumerGroupHeartbeatRequest.Topics": []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+		"OffsetCommitRequest.MemberID":         "",
+		"OffsetCommitRequest.InstanceID":       nil,
+		"Generation":                           -1,
+		"MaxBytes":                             1 << 30,
 	}
 	for _, api := range versions.ApiKeys {
 		list = append(list, attack{"Kafka " + kmsg.NameForKey(api.ApiKey), func(a *attacker) {
@@ -215,8 +237,18 @@ func mqttAttacks() (list []attack) {
 
 func (a *attacker) sendMQTT(packet byte) {
 	connect := wiretest.ConnectRequest{
-		Version: mqttwire.V5, ClientID: a.newName(), HasUser: true, User: "noisy:noisy", HasPassword: true, Password: []byte("pw"),
-		SessionExpiry: uint32(a.rand.IntN(2)) * 3600, ReceiveMaximum: 100, Will: &mqttwire.Will{Topic: "will", Payload: make([]byte, 60_000)},
+		Version:        mqttwire.V5,
+		ClientID:       a.newName(),
+		HasUser:        true,
+		User:           "noisy:noisy",
+		HasPassword:    true,
+		Password:       []byte("pw"),
+		SessionExpiry:  uint32(a.rand.IntN(2)) * 3600,
+		ReceiveMaximum: 100,
+		Will: &mqttwire.Will{
+			Topic:   "will",
+			Payload: make([]byte, 60_000),
+		},
 	}
 	b := connect.Append(nil)
 	for id := uint16(1); id <= burst; id++ {
@@ -224,7 +256,10 @@ func (a *attacker) sendMQTT(packet byte) {
 		case mqttwire.Subscribe:
 			subscribe := wiretest.SubscribeRequest{ID: id}
 			for range 5 {
-				subscribe.Filters = append(subscribe.Filters, mqttwire.Filter{Name: a.newName() + strings.Repeat("/level", 150), QoS: 1})
+				subscribe.Filters = append(subscribe.Filters, mqttwire.Filter{
+					Name: a.newName() + strings.Repeat("/level", 150),
+					QoS:  1,
+				})
 			}
 			b = subscribe.Append(b, mqttwire.V5)
 		case mqttwire.Publish: // retained, with QoS 2 and no PUBREL

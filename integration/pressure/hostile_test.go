@@ -97,7 +97,9 @@ func (v *victim) run() {
 	attacks := slices.Concat(amqpAttacks(), amqp10Attacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks())
 	a.rand.Shuffle(len(attacks), func(i, j int) { attacks[i], attacks[j] = attacks[j], attacks[i] })
 	// The last one leaves durable objects for the restart.
-	attacks = append(attacks, attacks[slices.IndexFunc(attacks, func(x attack) bool { return x.name == "AMQP exchange.declare" })])
+	attacks = append(attacks, attacks[slices.IndexFunc(attacks, func(x attack) bool {
+		return x.name == "AMQP exchange.declare"
+	})])
 	for _, attack := range attacks {
 		if v.held() > 4<<20 {
 			v.recreate()
@@ -133,7 +135,14 @@ func TestHostileTenant(t *testing.T) {
 				b.Kill()
 				b.Run()
 			}
-			v := victim{t: t, at: b.Addresses, processes: []*harness.Process{&b.Process}, restart: restart, quota: quota, most: 2 * time.Second}
+			v := victim{
+				t:         t,
+				at:        b.Addresses,
+				processes: []*harness.Process{&b.Process},
+				restart:   restart,
+				quota:     quota,
+				most:      2 * time.Second,
+			}
 			v.run()
 		})
 	}
@@ -145,7 +154,11 @@ func TestHostileTenantInACluster(t *testing.T) {
 	}
 	for name, quota := range map[string]int64{"without a quota": -1, "with a quota": 16 << 20} {
 		t.Run(name, func(t *testing.T) {
-			c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--memory-limit", fmt.Sprint(hostileLimit)}})
+			c := harness.StartCluster(t, harness.ClusterConfig{
+				Nodes: 3,
+				Guest: true,
+				Args:  []string{"--memory-limit", fmt.Sprint(hostileLimit)},
+			})
 			v := victim{t: t, at: c.Nodes[0].Addresses, quota: quota, least: 200 * time.Millisecond, most: 20 * time.Second}
 			for _, n := range c.Nodes {
 				v.processes = append(v.processes, &n.Process)
@@ -171,7 +184,8 @@ func TestMemoryQuotaRefusesObjectsButNotDeletions(t *testing.T) {
 	harness.PublishConfirmed(t, ch, "", "backlog", amqp.Publishing{})
 	api.Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":1048576}}`)
 	declare := func(ch *amqp.Channel, i int) error {
-		return ch.ExchangeDeclare(fmt.Sprint("x", i), "direct", true, false, false, false, amqp.Table{"note": strings.Repeat("n", largeArgument)})
+		return ch.ExchangeDeclare(fmt.Sprint("x", i), "direct", true, false, false, false,
+			amqp.Table{"note": strings.Repeat("n", largeArgument)})
 	}
 	var err error
 	for i := 0; err == nil && i < 20; i++ {

@@ -45,7 +45,8 @@ func TestConnectionsDoNotKeepTheirLastMessage(t *testing.T) {
 			wait.NoError(t, "the heap is small", func() error {
 				b.API().Must(t, "GET", "/debug/pprof/heap?gc=1", nil)
 				if heap := b.Metric(t, "go_memstats_heap_alloc_bytes"); heap > clients*size*2/3 {
-					return fmt.Errorf("got %.0f MiB, want far less than the %d MiB of the messages", heap/(1<<20), clients*size>>20)
+					return fmt.Errorf("got %.0f MiB, want far less than the %d MiB of the messages",
+						heap/(1<<20), clients*size>>20)
 				}
 				return nil
 			})

@@ -134,7 +134,11 @@ func TestDeadLettersFillNonDurableQueue(t *testing.T) {
 	b := harness.Start(t, "--memory-volatile", "4MiB")
 	p := newProducer(t, b.Addresses)
 	nonDurable(t, p.ch, "dead", false, nil)
-	nonDurable(t, p.ch, "short", false, amqp.Table{"x-max-length": 10, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	nonDurable(t, p.ch, "short", false, amqp.Table{
+		"x-max-length":              10,
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "dead",
+	})
 	publishMiB(t, p, "", "short", 30)
 	consumeMiB(t, p.ch, "dead", 20)
 }

@@ -142,7 +142,8 @@ func drainAll(t *testing.T, at harness.Addresses, backlog int) *amqp091.Channel 
 	if _, err := ch.QueueDelete("dropped", false, false, false); err != nil {
 		t.Error(err)
 	}
-	reader := at.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumerGroup("g"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
+	reader := at.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumerGroup("g"),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
 	if got, err := harness.Records(context.Background(), reader, 1); err != nil || string(got[0].Value) != "before" {
 		t.Errorf("Kafka read %v: %v", got, err)
 	}

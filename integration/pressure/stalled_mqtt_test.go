@@ -109,7 +109,8 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 		harness.Must(t, err)
 		defer c.Close()
 		name := fmt.Sprintf("r%02d", i)
-		_, err = c.Write(append([]byte("\x10\x0f\x00\x04MQTT\x04\x02\x00\x00\x00\x03"+name), "\x82\x0b\x00\x01\x00\x06kept/#\x01"...))
+		_, err = c.Write(append([]byte("\x10\x0f\x00\x04MQTT\x04\x02\x00\x00\x00\x03"+name),
+			"\x82\x0b\x00\x01\x00\x06kept/#\x01"...))
 		harness.Must(t, err)
 	}
 

@@ -53,14 +53,16 @@ func (s *stalledConsumers) consume(ctx context.Context, ready func()) {
 }
 
 func (s *stalledConsumers) once(ctx context.Context, ready func()) error {
-	conn, err := amqp.DialConfig("amqp://guest:guest@"+s.at.AMQP, amqp.Config{Heartbeat: 10 * time.Minute,
+	conn, err := amqp.DialConfig("amqp://guest:guest@"+s.at.AMQP, amqp.Config{
+		Heartbeat: 10 * time.Minute,
 		Dial: func(network, addr string) (net.Conn, error) {
 			nc, err := net.Dial(network, addr)
 			if err == nil {
 				err = nc.(*net.TCPConn).SetReadBuffer(64 << 10)
 			}
 			return pausableConn{nc, &s.gate}, err
-		}})
+		},
+	})
 	if err != nil {
 		return err
 	}

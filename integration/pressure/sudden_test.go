@@ -40,7 +40,12 @@ func untilRefused(t *testing.T, name string, running *sync.WaitGroup, publish fu
 // When all disks fill at once, MQTT and Kafka publishes that were accepted before the alarm are
 // answered, on whichever node they arrived.
 func TestDisksFillAtOnce(t *testing.T) {
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Guest: true, Args: []string{"--disk-low", "48MiB"}})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:      3,
+		DataGroups: 1,
+		Guest:      true,
+		Args:       []string{"--disk-low", "48MiB"},
+	})
 	for _, n := range c.Nodes {
 		harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 		onSmallVolume(t, n, "200m")
@@ -53,25 +58,32 @@ func TestDisksFillAtOnce(t *testing.T) {
 			v5 := dialV5(t, n.Addresses)
 			running.Add(1)
 			refused.Go(func() {
-				untilRefused(t, fmt.Sprintf("MQTT on node %d, QoS %d, retain %t", n.ID, m.QoS, m.Retain), &running, func(ctx context.Context) error {
-					ctx, cancel := context.WithCancel(ctx)
-					defer cancel()
-					go func() { // the client keeps waiting after a disconnect
-						select {
-						case <-v5.Done():
-							cancel()
-						case <-ctx.Done():
+				untilRefused(t, fmt.Sprintf("MQTT on node %d, QoS %d, retain %t", n.ID, m.QoS, m.Retain), &running,
+					func(ctx context.Context) error {
+						ctx, cancel := context.WithCancel(ctx)
+						defer cancel()
+						go func() { // the client keeps waiting after a disconnect
+							select {
+							case <-v5.Done():
+								cancel()
+							case <-ctx.Done():
+							}
+						}()
+						resp, err := v5.Publish(ctx, &paho.Publish{
+							Topic:   "log",
+							QoS:     m.QoS,
+							Retain:  m.Retain,
+							Payload: []byte("m"),
+						})
+						if err == nil && resp.ReasonCode >= 0x80 {
+							err = fmt.Errorf("reason code %#x", resp.ReasonCode)
 						}
-					}()
-					resp, err := v5.Publish(ctx, &paho.Publish{Topic: "log", QoS: m.QoS, Retain: m.Retain, Payload: []byte("m")})
-					if err == nil && resp.ReasonCode >= 0x80 {
-						err = fmt.Errorf("reason code %#x", resp.ReasonCode)
-					}
-					return err
-				})
+						return err
+					})
 			})
 		}
-		kafka := n.DialKafka(t, kgo.DefaultProduceTopic("log"), kgo.RecordRetries(0), kgo.DisableIdempotentWrite(), kgo.ProduceRequestTimeout(2*answerTimeout))
+		kafka := n.DialKafka(t, kgo.DefaultProduceTopic("log"), kgo.RecordRetries(0),
+			kgo.DisableIdempotentWrite(), kgo.ProduceRequestTimeout(2*answerTimeout))
 		running.Add(1)
 		refused.Go(func() {
 			untilRefused(t, fmt.Sprint("Kafka on node ", n.ID), &running, func(ctx context.Context) error {

@@ -102,8 +102,11 @@ func TestPublishersWaitForAStalledDisk(t *testing.T) {
 	for i := range clients {
 		_, ch := n.at.DialAMQP(t)
 		harness.Must(t, ch.Confirm(false))
-		device := n.at.DialMQTT(t, fmt.Sprint("camera", i), func(o *mqtt.ClientOptions) { o.SetKeepAlive(2 * time.Second).SetPingTimeout(6 * time.Second) })
-		producer := n.at.DialKafka(t, kgo.DisableIdempotentWrite(), kgo.RecordRetries(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
+		device := n.at.DialMQTT(t, fmt.Sprint("camera", i), func(o *mqtt.ClientOptions) {
+			o.SetKeepAlive(2 * time.Second).SetPingTimeout(6 * time.Second)
+		})
+		producer := n.at.DialKafka(t, kgo.DisableIdempotentWrite(),
+			kgo.RecordRetries(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
 
 		publishers = append(publishers,
 			func() error {
@@ -155,10 +158,15 @@ func TestWaitingPublishEndsWithItsConnection(t *testing.T) {
 	stalled, resumed := make(chan struct{}, 1), make(chan struct{})
 	resume := sync.OnceFunc(func() { close(resumed) })
 	defer resume()
-	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Before: func(vfstest.Op, string) {
-		stalled <- struct{}{}
-		<-resumed
-	}})
+	n.fault.Add(vfstest.Rule{
+		Op:    vfstest.OpSync,
+		Name:  "*.wal",
+		Times: 1,
+		Before: func(vfstest.Op, string) {
+			stalled <- struct{}{}
+			<-resumed
+		},
+	})
 	image := camera.Publish("q", 1, false, make([]byte, 3*size))
 	harness.Receive(t, stalled)
 
@@ -214,10 +222,15 @@ func TestQoS0DoesNotWaitForTheCommitsOfOthers(t *testing.T) {
 
 	stalled, resumed := make(chan struct{}, 1), make(chan struct{})
 	defer close(resumed)
-	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Before: func(vfstest.Op, string) {
-		stalled <- struct{}{}
-		<-resumed
-	}})
+	n.fault.Add(vfstest.Rule{
+		Op:    vfstest.OpSync,
+		Name:  "*.wal",
+		Times: 1,
+		Before: func(vfstest.Op, string) {
+			stalled <- struct{}{}
+			<-resumed
+		},
+	})
 	camera.Publish("q", 1, false, "image")
 	harness.Receive(t, stalled)
 

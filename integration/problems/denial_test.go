@@ -18,7 +18,10 @@ func TestDeniedPublishIsAWarningThatNamesItsRule(t *testing.T) {
 		qos   byte
 		want  string
 	}{
-		"a deny rule":       {[]string{"allow d1 write mqtt dev/#", "deny d1 write mqtt dev/+/key"}, 1, "an MQTT rule denies write access to 'dev/+/key'"},
+		"a deny rule": {[]string{
+			"allow d1 write mqtt dev/#",
+			"deny d1 write mqtt dev/+/key",
+		}, 1, "an MQTT rule denies write access to 'dev/+/key'"},
 		"QoS 0":             {[]string{"allow d1 write mqtt other"}, 0, "no MQTT rule allows write access to it"},
 		"no rule for write": {[]string{"allow d1 read mqtt #"}, 1, "no MQTT rule allows write access to it"},
 	} {
@@ -33,7 +36,9 @@ func TestDeniedPublishIsAWarningThatNamesItsRule(t *testing.T) {
 			harness.WaitToken(t, device.Publish("dev/1/key", c.qos, false, "x"))
 			p := await(t, b.API(), "discards", "warning", c.want)
 			wantStatus(t, b.Addresses, 0, "publish_denied")
-			wait.Contains(t, "the client events", c.want, func() string { return b.API().Expect(t, 200, "GET", "client-events", "") })
+			wait.Contains(t, "the client events", c.want, func() string {
+				return b.API().Expect(t, 200, "GET", "client-events", "")
+			})
 
 			_, command, _ := strings.Cut(p.Advice, "run: trivium ")
 			if out := run(t, b.Addresses, command); !strings.Contains(out, "rule") {
@@ -61,11 +66,14 @@ func TestProblemsHideOtherUsersAndTheirTopics(t *testing.T) {
 func TestLogRouteAndShovelThatADenialStopsAreWarnings(t *testing.T) {
 	b := harness.Start(t)
 	run(t, b.Addresses, "user add app secret", "permission set app .* .* .*",
-		"exchange declare events", "topic create commands", "queue declare in", "queue declare out", "queue declare from", "queue declare to",
+		"exchange declare events", "topic create commands", "queue declare in",
+		"queue declare out", "queue declare from", "queue declare to",
 		"exchange log events --run-as app", "route set to-devices commands dev/cmd --run-as app",
-		"shovel set reader src-queue=in dest-queue=out --run-as app", "shovel set writer src-queue=from dest-queue=to --run-as app")
+		"shovel set reader src-queue=in dest-queue=out --run-as app",
+		"shovel set writer src-queue=from dest-queue=to --run-as app")
 
-	run(t, b.Addresses, "rule deny app read exchange events", "rule deny app read topic commands", "rule deny app read queue in", "rule deny app write queue to")
+	run(t, b.Addresses, "rule deny app read exchange events",
+		"rule deny app read topic commands", "rule deny app read queue in", "rule deny app write queue to")
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	for _, name := range []string{"commands", "in", "from"} {

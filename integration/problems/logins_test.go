@@ -129,7 +129,14 @@ func TestLoginIsNotCheckedAfterItsClientHasGivenUp(t *testing.T) {
 		conn, err := net.Dial("tcp", b.MQTT)
 		harness.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
-		request := wiretest.ConnectRequest{Version: wire.V311, Clean: true, HasUser: true, User: "device", HasPassword: true, Password: []byte(password)}
+		request := wiretest.ConnectRequest{
+			Version:     wire.V311,
+			Clean:       true,
+			HasUser:     true,
+			User:        "device",
+			HasPassword: true,
+			Password:    []byte(password),
+		}
 		_, err = conn.Write(request.Append(nil))
 		harness.Must(t, err)
 		return conn
@@ -156,7 +163,9 @@ func TestLoginIsNotCheckedAfterItsClientHasGivenUp(t *testing.T) {
 		harness.Must(t, err)
 		return q.Messages
 	})
-	wait.Contains(t, "the client events", "while its login waited", func() string { return b.API().Must(t, "GET", "client-events", nil) })
+	wait.Contains(t, "the client events", "while its login waited", func() string {
+		return b.API().Must(t, "GET", "client-events", nil)
+	})
 	if got := harness.Receive(t, checked); got != "publisher" || len(checked) > 0 {
 		t.Errorf("further checks: got %q and %d more, want only that of the publisher", got, len(checked))
 	}

@@ -83,9 +83,12 @@ func TestOrphanedBindingCarriesTheSameAfterAnImportAndBesideANamesake(t *testing
 
 	run(t, b.Addresses, "user delete ann", "user add ann secret --roles team")
 	orphaned := b.API().Must(t, http.MethodGet, "definitions", nil)
-	unowned := object{"bindings": []object{{"vhost": "/", "source": "amq.fanout", "destination": "team", "destination_type": "queue"}}}
+	unowned := object{
+		"bindings": []object{{"vhost": "/", "source": "amq.fanout", "destination": "team", "destination_type": "queue"}},
+	}
 	b.API().Must(t, http.MethodPost, "definitions", unowned)
-	if found := await(t, b.API(), "binding", "warning", "the deleted user 'ann'"); !strings.Contains(found.Advice, "binding create") {
+	if found := await(t, b.API(), "binding", "warning",
+		"the deleted user 'ann'"); !strings.Contains(found.Advice, "binding create") {
 		t.Errorf("the advice: got %q, want the command that takes the binding over", found.Advice)
 	}
 
@@ -107,8 +110,14 @@ func TestOrphanedBindingCarriesTheSameAfterAnImportAndBesideANamesake(t *testing
 func TestObjectOfAnUnknownUserIsImportedAsOrphaned(t *testing.T) {
 	b := harness.Start(t)
 	file := object{
-		"queues":   []object{{"vhost": "/", "name": "q", "durable": true, "user": "gone"}},
-		"bindings": []object{{"vhost": "/", "source": "amq.fanout", "destination": "q", "destination_type": "queue", "user": "gone"}},
+		"queues": []object{{"vhost": "/", "name": "q", "durable": true, "user": "gone"}},
+		"bindings": []object{{
+			"vhost":            "/",
+			"source":           "amq.fanout",
+			"destination":      "q",
+			"destination_type": "queue",
+			"user":             "gone",
+		}},
 	}
 
 	report := b.API().Must(t, http.MethodPost, "definitions", file)
@@ -116,7 +125,8 @@ func TestObjectOfAnUnknownUserIsImportedAsOrphaned(t *testing.T) {
 	if got := strings.Count(report, "imported as orphaned"); got != 2 {
 		t.Errorf("the report: got %s, want two warnings", report)
 	}
-	if export := b.API().Must(t, http.MethodGet, "definitions", nil); strings.Count(export, `"user":"gone","orphaned":true`) != 2 {
+	if export := b.API().Must(t, http.MethodGet, "definitions",
+		nil); strings.Count(export, `"user":"gone","orphaned":true`) != 2 {
 		t.Errorf("the export: got %s, want two orphans", export)
 	}
 	wantRouted(t, b, "amq.fanout", "k", true)
@@ -159,19 +169,24 @@ func TestRouteAndShovelWaitForADenialBehindTheirExchange(t *testing.T) {
 			wait.For(t, "the shovel to bind its queue", func() bool { return isRouted(t, b.API(), "amq.fanout", "k") })
 			wantRouted(t, b, "amq.default", "events", true)
 			for _, path := range []string{"routes", "shovels"} {
-				wait.Contains(t, "the state of the "+path, "a rule denies writing", func() string { return b.API().Must(t, http.MethodGet, path, nil) })
+				wait.Contains(t, "the state of the "+path, "a rule denies writing", func() string {
+					return b.API().Must(t, http.MethodGet, path, nil)
+				})
 			}
 
 			run(t, b.Addresses, "rule remove ann write "+denied)
 
-			wait.Contains(t, "both messages to arrive", `"messages":2,`, func() string { return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil) })
+			wait.Contains(t, "both messages to arrive", `"messages":2,`, func() string {
+				return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil)
+			})
 		})
 	}
 }
 
 func TestRouteWaitsWhileAllItsMQTTTopicsAreDenied(t *testing.T) {
 	b := startWithTeam(t)
-	run(t, b.Addresses, "topic create events", "binding create amq.topic team --key dev.#", "route set commands events dev/{key}/cmd --run-as ann")
+	run(t, b.Addresses, "topic create events", "binding create amq.topic team --key dev.#",
+		"route set commands events dev/{key}/cmd --run-as ann")
 	if out := run(t, b.Addresses, "rule deny ann write mqtt dev/other/#"); strings.Contains(out, "commands") {
 		t.Errorf("a denial of some of its topics: got %q, want the route to go on", out)
 	}
@@ -183,7 +198,9 @@ func TestRouteWaitsWhileAllItsMQTTTopicsAreDenied(t *testing.T) {
 	await(t, b.API(), "route", "warning", "dev/#")
 	run(t, b.Addresses, "rule remove ann write mqtt dev/#")
 
-	wait.Contains(t, "the message to arrive", `"messages":1,`, func() string { return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil) })
+	wait.Contains(t, "the message to arrive", `"messages":1,`, func() string {
+		return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil)
+	})
 }
 
 func TestTakingARightAwayReleasesNoHeldDeadLetter(t *testing.T) {
@@ -191,7 +208,8 @@ func TestTakingARightAwayReleasesNoHeldDeadLetter(t *testing.T) {
 		t.Run(change, func(t *testing.T) {
 			t.Parallel()
 			b := harness.Start(t)
-			run(t, b.Addresses, "user add ann secret --tags management", "rule allow ann all queue jobs", "rule allow ann write mqtt dev/ann/#",
+			run(t, b.Addresses, "user add ann secret --tags management",
+				"rule allow ann all queue jobs", "rule allow ann write mqtt dev/ann/#",
 				"queue declare commands", "binding create amq.topic commands --key dev.#",
 				"queue declare jobs --argument x-message-ttl=1 --argument x-dead-letter-exchange=amq.topic "+
 					"--argument x-dead-letter-routing-key=dev.bob.cmd"+asAnn)
@@ -199,14 +217,17 @@ func TestTakingARightAwayReleasesNoHeldDeadLetter(t *testing.T) {
 			run(t, b.Addresses, change)
 			wantRouted(t, b, "amq.default", "jobs", true)
 
-			wait.Equal(t, "the dead letter to be held", 1, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
+			wait.Equal(t, "the dead letter to be held", 1, func() float64 {
+				return b.MetricOrZero(t, "trivium_dead_letters_denied_total")
+			})
 		})
 	}
 }
 
 func TestNamesakeRevivesNothingThatHasStopped(t *testing.T) {
 	b := harness.Start(t)
-	run(t, b.Addresses, "role set all .* .* .*", "user add boss secret --tags policymaker --roles all", "topic create commands", "queue declare in",
+	run(t, b.Addresses, "role set all .* .* .*",
+		"user add boss secret --tags policymaker --roles all", "topic create commands", "queue declare in",
 		"exchange log amq.topic --topic history"+asBoss, "route set to-devices commands dev/cmd"+asBoss,
 		"shovel set relay src-queue=in dest-queue=commands"+asBoss)
 

@@ -20,7 +20,9 @@ const asBoss = " --user boss --password secret"
 // below secret, has set a log of amq.topic, a route from commands to it, and a shovel from in to commands.
 func startWithObjectsOfBoss(t *testing.T) *harness.Broker {
 	b := harness.Start(t)
-	b.API().Must(t, http.MethodPut, "roles/all", object{"permissions": []object{{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}}})
+	b.API().Must(t, http.MethodPut, "roles/all", object{
+		"permissions": []object{{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}},
+	})
 	run(t, b.Addresses, "user add boss secret --tags administrator --roles all",
 		"rule deny boss read mqtt secret/#",
 		"topic create commands", "queue declare in",
@@ -70,7 +72,11 @@ func TestUserWhoChangesAnObjectBecomesItsOwner(t *testing.T) {
 	const asApp = " --user app --password secret"
 	b := startWithObjectsOfBoss(t)
 	run(t, b.Addresses, "user add app secret --tags policymaker", "permission set app ^$ ^$ ^$")
-	changes := []string{"exchange log amq.topic" + asApp, "route set to-devices commands dev/cmd" + asApp, "shovel set relay src-queue=in dest-queue=commands" + asApp}
+	changes := []string{
+		"exchange log amq.topic" + asApp,
+		"route set to-devices commands dev/cmd" + asApp,
+		"shovel set relay src-queue=in dest-queue=commands" + asApp,
+	}
 	for _, line := range changes {
 		if out, code := trivium(t, b.Addresses, strings.Fields(line)...); code != 1 {
 			t.Errorf("%s without permissions: got exit code %d and %q, want a refusal", line, code, out)
@@ -92,7 +98,9 @@ func TestRemoteShovelStopsWithItsOwner(t *testing.T) {
 		"shovel set outbound src-queue=in dest-uri="+uri+" dest-queue=out"+asBoss,
 		"shovel set between src-uri="+uri+" src-queue=a dest-uri="+uri+" dest-queue=b"+asBoss)
 	wait.For(t, "both shovels to run", func() bool {
-		return !slices.ContainsFunc(harness.Get[[]object](t, b.API(), "shovels"), func(s object) bool { return s["state"] != "running" })
+		return !slices.ContainsFunc(harness.Get[[]object](t, b.API(), "shovels"), func(s object) bool {
+			return s["state"] != "running"
+		})
 	})
 
 	if out := run(t, b.Addresses, "user delete boss"); strings.Count(out, "stops") != 2 {
@@ -115,7 +123,8 @@ func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
 	b.Run()
 
 	api := b.API().As("admin", "secret")
-	api.Must(t, http.MethodPost, "exchanges/%2F/events/publish", object{"routing_key": "", "payload": "two", "payload_encoding": "string", "properties": object{}})
+	api.Must(t, http.MethodPost, "exchanges/%2F/events/publish",
+		object{"routing_key": "", "payload": "two", "payload_encoding": "string", "properties": object{}})
 	if got := harness.Get[object](t, api, "topics/%2F/events.log")["messages"]; got != 1.0 {
 		t.Errorf("records in the log: got %v, want 1", got)
 	}
@@ -123,12 +132,17 @@ func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
 
 func TestObjectsOfAnAdministratorStopWithItsPermissions(t *testing.T) {
 	b := startWithObjectsOfBoss(t)
-	for _, line := range []string{"user roles boss --dry-run", "role delete all --dry-run", "role clear all --tenant * --dry-run"} {
+	for _, line := range []string{
+		"user roles boss --dry-run",
+		"role delete all --dry-run",
+		"role clear all --tenant * --dry-run",
+	} {
 		if out := run(t, b.Addresses, line); strings.Count(out, "stops") != 3 {
 			t.Errorf("%s: got %q, want three objects that stop", line, out)
 		}
 	}
-	if out := run(t, b.Addresses, "rule deny boss read queue in --dry-run"); strings.Count(out, "stops") != 1 || !strings.Contains(out, "relay") {
+	if out := run(t, b.Addresses, "rule deny boss read queue in --dry-run"); strings.Count(out, "stops") != 1 ||
+		!strings.Contains(out, "relay") {
 		t.Errorf("a denial of the shovel's source: got %q, want only the shovel to stop", out)
 	}
 	checkObjectsOfBoss(t, b)
@@ -186,5 +200,7 @@ func TestBindingThatItsAuthorMayNotReadIsCountedAndListed(t *testing.T) {
 
 	run(t, b.Addresses, "rule remove app mqtt --others")
 	publish()
-	wait.Equal(t, "the messages in the queue", any(2.0), func() any { return harness.Get[object](t, b.API(), "queues/%2F/readings")["messages"] })
+	wait.Equal(t, "the messages in the queue", any(2.0), func() any {
+		return harness.Get[object](t, b.API(), "queues/%2F/readings")["messages"]
+	})
 }

@@ -43,14 +43,16 @@ func TestQueueThatPassesOverItsDeadLetterExchangeIsAWarning(t *testing.T) {
 
 	out := run(t, b.Addresses, `policy set retry ^emails {"delivery-limit":3,`+deadLetterKeys+`}`)
 
-	if want := "passes over 2 classic queues (emails, emails.own), because its key 'delivery-limit'"; !strings.Contains(out, want) {
+	if want := "passes over 2 classic queues (emails, emails.own), because its key 'delivery-limit'"; !strings.Contains(out,
+		want) {
 		t.Errorf("policy set: got %q, want %q", out, want)
 	}
 	got := b.API().Must(t, "GET", "queues/%2F/emails?columns=effective_policy_definition", nil)
 	if strings.Contains(got, "delivery-limit") {
 		t.Errorf("the effective policy: got %s, want no delivery-limit", got)
 	}
-	await(t, b.API(), "policy", "warning", "'retry' does not apply to 1 queue, because its key 'delivery-limit' does not suit classic queues")
+	await(t, b.API(), "policy", "warning",
+		"'retry' does not apply to 1 queue, because its key 'delivery-limit' does not suit classic queues")
 	wantStatus(t, b.Addresses, 0, "queue 'emails'")
 
 	run(t, b.Addresses, `policy set classic ^emails {`+deadLetterKeys+`} --priority -1`)

@@ -71,7 +71,9 @@ func await(t *testing.T, api harness.API, kind, severity, text string) problem {
 
 func awaitNone(t *testing.T, api harness.API) {
 	t.Helper()
-	wait.Value(wait.Within(t, clearTime), "the problems to clear", problemsAt(t, api), func(list []problem) bool { return len(list) == 0 })
+	wait.Value(wait.Within(t, clearTime), "the problems to clear", problemsAt(t, api), func(list []problem) bool {
+		return len(list) == 0
+	})
 }
 
 func problemsAt(t *testing.T, api harness.API) func() []problem {
@@ -96,7 +98,8 @@ func TestAlarm(t *testing.T) {
 	harness.FillVolume(t, filler, 20<<20)
 
 	await(t, b.API(), "alarm", "error", "disk.low")
-	if p := await(t, b.API().As("app", "secret"), "alarm", "error", "disk alarm"); p.Node != "" || strings.Contains(p.Message, "MiB") {
+	if p := await(t, b.API().As("app", "secret"), "alarm", "error", "disk alarm"); p.Node != "" ||
+		strings.Contains(p.Message, "MiB") {
 		t.Errorf("without the monitoring tag: got %+v, want no details", p)
 	}
 	wantStatus(t, b.Addresses, 1, "disk alarm")
@@ -203,7 +206,8 @@ func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 	await(t, b.API(), "discards", "warning", "exchange 'logged', routing key 'misspelt'")
 	wantStatus(t, b.Addresses, 0, "unroutable")
 
-	harness.Must(t, exec.Command(harness.Binary(t), "pub", "-p", "mqtt", "-s", b.MQTT, "--user", "d1", "--password", "secret", "temperature", "21.5").Run())
+	harness.Must(t, exec.Command(harness.Binary(t), "pub", "-p", "mqtt", "-s", b.MQTT,
+		"--user", "d1", "--password", "secret", "temperature", "21.5").Run())
 	const fix = "trivium binding create amq.topic temperature --key=temperature"
 	wantStatus(t, b.Addresses, 0, fix)
 	wait.Contains(t, "the log", fix, b.Output)

@@ -50,12 +50,34 @@ var failingApplications = []application{
 	{name: "shared", start: crashOverMQTT("$share/workers/"), kind: "no_progress", text: "offset 0 of partition 0"},
 	{name: "session", start: crashOverMQTT(""), kind: "no_progress", text: "topic 'session'"},
 	{name: "fenced", start: commitAsAStranger, kind: "no_progress", text: "for offset 5 in partition 0 of topic 'fenced'"},
-	{name: "crashing", start: restartAtTheSameRecord(true), kind: "no_progress", text: "offset 1 in partition 0 of topic 'crashing'"},
-	{name: "seeking", start: seekBack, kind: "no_progress", text: "offset 1 in partition 0 of topic 'seeking', which has been fetched again"},
+	{
+		name:  "crashing",
+		start: restartAtTheSameRecord(true),
+		kind:  "no_progress",
+		text:  "offset 1 in partition 0 of topic 'crashing'",
+	},
+	{
+		name:  "seeking",
+		start: seekBack,
+		kind:  "no_progress",
+		text:  "offset 1 in partition 0 of topic 'seeking', which has been fetched again",
+	},
 	{name: "evicted", start: loseTheMembership, kind: "no_progress", text: "lost its membership"},
 	{name: "twins", start: shareAClientID, kind: "shared_client_id", text: "user 'guest' at"},
-	{name: "refusing", start: webhook(http.StatusBadRequest, ""), kind: "shovel", text: "refuses all messages. Last error", cure: "queue purge shovel-dead-letters.refusing"},
-	{name: "throttled", start: webhook(http.StatusTooManyRequests, "120"), kind: "shovel", text: "429", cure: "shovel stop throttled"},
+	{
+		name:  "refusing",
+		start: webhook(http.StatusBadRequest, ""),
+		kind:  "shovel",
+		text:  "refuses all messages. Last error",
+		cure:  "queue purge shovel-dead-letters.refusing",
+	},
+	{
+		name:  "throttled",
+		start: webhook(http.StatusTooManyRequests, "120"),
+		kind:  "shovel",
+		text:  "429",
+		cure:  "shovel stop throttled",
+	},
 	{name: "keyless", start: routeRecordsWithoutKeys, kind: "route", text: "rejects all records. Last error: partition 0"},
 }
 
@@ -112,7 +134,9 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 		}
 		return names
 	}
-	wait.Value(wait.Within(t, 2*wait.Timeout), "a warning for each failing application", unnamed, func(names []string) bool { return len(names) == 0 })
+	wait.Value(wait.Within(t, 2*wait.Timeout), "a warning for each failing application", unnamed, func(names []string) bool {
+		return len(names) == 0
+	})
 
 	await(t, c.Nodes[1].API(), "shovel", "warning", "in its dead-letter queue 'shovel-dead-letters.refusing'. Last error")
 	await(t, c.Nodes[2].API().As("own", "secret"), "no_progress", "warning", "'fenced'")
@@ -140,7 +164,8 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 }
 
 func (app *application) isNamedBy(p problem) bool {
-	return p.Kind == app.kind && p.Severity == "warning" && strings.Contains(p.Name, app.name) && strings.Contains(p.Message, app.text) && p.Advice != ""
+	return p.Kind == app.kind && p.Severity == "warning" && strings.Contains(p.Name, app.name) &&
+		strings.Contains(p.Message, app.text) && p.Advice != ""
 }
 
 func TestAcknowledgementPauseOrPurgeEndsTheWarningOfAQueueAtOnce(t *testing.T) {
@@ -162,7 +187,9 @@ func TestAcknowledgementPauseOrPurgeEndsTheWarningOfAQueueAtOnce(t *testing.T) {
 	harness.Must(t, getOne(t, ch, "acknowledged").Ack(false))
 	run(t, b.Addresses, "queue pause paused", "queue purge purged")
 
-	wait.Equal(wait.Within(t, kernel.SymptomTime/2), "the number of warnings", 0, func() int { return len(problemsAt(t, b.API())()) })
+	wait.Equal(wait.Within(t, kernel.SymptomTime/2), "the number of warnings", 0, func() int {
+		return len(problemsAt(t, b.API())())
+	})
 }
 
 func getOne(t *testing.T, ch *amqp.Channel, queue string) amqp.Delivery {
@@ -232,7 +259,8 @@ func requeueSomeAndAcknowledgeOthers(s site) func(context.Context) {
 func browseOverHTTP(s site) func(context.Context) {
 	s.fillQueue(nil)
 	return func(context.Context) {
-		_, _ = s.API().Try(http.MethodPost, "queues/%2F/"+s.name+"/get", object{"count": 3, "ackmode": "ack_requeue_true", "encoding": "auto"})
+		_, _ = s.API().Try(http.MethodPost, "queues/%2F/"+s.name+"/get",
+			object{"count": 3, "ackmode": "ack_requeue_true", "encoding": "auto"})
 	}
 }
 
@@ -337,7 +365,12 @@ func (s site) offset(at int64) kadm.Offsets {
 }
 
 func (s site) memberOptions() []kgo.Opt {
-	return []kgo.Opt{kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.name), kgo.DisableAutoCommit(), kgo.FetchMaxWait(200 * time.Millisecond)}
+	return []kgo.Opt{
+		kgo.ConsumerGroup(s.name),
+		kgo.ConsumeTopics(s.name),
+		kgo.DisableAutoCommit(),
+		kgo.FetchMaxWait(200 * time.Millisecond),
+	}
 }
 
 // joinAndLeave is a step in which a new member polls once.
@@ -398,7 +431,11 @@ func seekBack(s site) func(context.Context) {
 		partition.FetchOffset = 1
 		partition.PartitionMaxBytes = 1 << 20
 		fetch := kmsg.NewPtrFetchRequest()
-		fetch.Topics = []kmsg.FetchRequestTopic{{Topic: s.name, TopicID: topic.ID, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
+		fetch.Topics = []kmsg.FetchRequestTopic{{
+			Topic:      s.name,
+			TopicID:    topic.ID,
+			Partitions: []kmsg.FetchRequestTopicPartition{partition},
+		}}
 		_, _ = fetch.RequestWith(ctx, leader)
 	}
 }
@@ -428,8 +465,15 @@ func loseTheMembership(s site) func(context.Context) {
 			return
 		}
 
-		_, _ = (&kmsg.SyncGroupRequest{Group: s.name, Generation: joined.Generation, MemberID: joined.MemberID}).RequestWith(ctx, client)
-		_, _ = (&kmsg.LeaveGroupRequest{Group: s.name, Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}}}).RequestWith(ctx, client)
+		_, _ = (&kmsg.SyncGroupRequest{
+			Group:      s.name,
+			Generation: joined.Generation,
+			MemberID:   joined.MemberID,
+		}).RequestWith(ctx, client)
+		_, _ = (&kmsg.LeaveGroupRequest{
+			Group:   s.name,
+			Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}},
+		}).RequestWith(ctx, client)
 	}
 }
 
@@ -451,7 +495,8 @@ func webhook(status int, retryAfter string) func(site) func(context.Context) {
 }
 
 func routeRecordsWithoutKeys(s site) func(context.Context) {
-	run(s.t, s.Addresses, "topic create "+s.name, "topic create unrouted", fmt.Sprintf("route set %s %s dev/{key} --dead-letter unrouted", s.name, s.name))
+	run(s.t, s.Addresses, "topic create "+s.name, "topic create unrouted",
+		fmt.Sprintf("route set %s %s dev/{key} --dead-letter unrouted", s.name, s.name))
 	client := s.DialKafka(s.t, kgo.DefaultProduceTopic(s.name))
 	return func(ctx context.Context) { client.ProduceSync(ctx, &kgo.Record{}) }
 }

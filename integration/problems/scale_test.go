@@ -58,7 +58,8 @@ func TestCostInALargeCluster(t *testing.T) {
 
 	slices.Sort(status)
 	slices.Sort(scrape)
-	t.Logf("status: median %v, longest %v; scrape: median %v, longest %v", status[rounds/2], status[rounds-1], scrape[rounds/2], scrape[rounds-1])
+	t.Logf("status: median %v, longest %v; scrape: median %v, longest %v",
+		status[rounds/2], status[rounds-1], scrape[rounds/2], scrape[rounds-1])
 }
 
 // leaveSession creates a persistent session with a subscription, and disconnects.

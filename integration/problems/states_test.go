@@ -132,187 +132,435 @@ var smallSegments = []string{"--storage-flush-size", "1MiB"}
 
 const appUser = "user add app secret --tags management"
 
-var unreachableStore = []string{"--object-store-bucket", "b", "--object-store-endpoint", "http://127.0.0.1:1", "--object-store-region", "local"}
+var unreachableStore = []string{
+	"--object-store-bucket", "b", "--object-store-endpoint", "http://127.0.0.1:1", "--object-store-region", "local",
+}
 
 var refusedStates = []sickState{
-	{name: "a queue is full", kind: "full_queue", severity: "warning", text: "jobs", cure: commands("queue purge jobs"), cause: func(p patient) {
-		p.declare(p.channel(), "jobs", amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
-		p.publish("jobs", 1)
-	}},
-	{name: "a queue lacks room for a message", kind: "refusals", severity: "warning", text: "jobs", cause: func(p patient) {
-		p.declare(p.channel(), "jobs", amqp.Table{"x-max-length-bytes": 3, "x-overflow": "reject-publish"})
-		p.refused("pub -p mqtt jobs too-long")
-	}},
-	{name: "an AMQP password is wrong", kind: "refusals", severity: "warning", text: "stranger", cause: func(p patient) {
-		p.refused("pub -p amqp jobs x --user stranger --password wrong")
-	}},
-	{name: "an MQTT password is wrong", kind: "refusals", severity: "warning", text: "stranger", cause: func(p patient) {
-		p.refused("pub -p mqtt jobs x --user stranger --password wrong")
-	}},
-	{name: "a Kafka password is wrong", kind: "refusals", severity: "warning", text: "Logins are denied", cause: func(p patient) {
-		p.refused("pub -p kafka jobs x --user stranger --password wrong")
-	}},
-	{name: "an HTTP password is wrong", kind: "refusals", severity: "warning", text: "stranger", cause: func(p patient) {
-		_, _ = p.API().As("stranger", "wrong").Try(http.MethodGet, "whoami", nil) // it is refused
-	}},
-	{name: "a declaration over HTTP differs", kind: "refusals", severity: "warning", text: "x-max-length", cause: func(p patient) {
-		p.run("queue declare jobs")
-		_, _ = p.API().Try(http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": object{"x-max-length": 1}}) // it is refused
-	}},
-	{name: "a Kafka topic has an invalid config", kind: "refusals", severity: "warning", text: "retention.ms", cause: func(p patient) {
-		client, err := kgo.NewClient(kgo.SeedBrokers(p.Kafka))
-		harness.Must(p.t, err)
-		defer client.Close()
-		_, _ = kadm.NewClient(client).CreateTopic(p.t.Context(), 1, 1, map[string]*string{"retention.ms": new("soon")}, "orders") // it is refused
-	}},
-	{name: "a rate delays a publish for long", kind: "refusals", severity: "warning", text: "quota", cure: commands("quota clear --tenant / max-byte-rate"), cause: func(p patient) {
-		p.run("queue declare jobs", "quota set --tenant / max-byte-rate=1000")
-		ch := p.channel()
-		for range 2 {
-			harness.Must(p.t, ch.Publish("", "jobs", false, false, amqp.Publishing{Body: make([]byte, 60_000)}))
-		}
-	}},
-	{name: "a publish is denied", kind: "refusals", severity: "warning", text: "Publishes are denied", cause: func(p patient) {
-		p.run(appUser, "permission set app .* ^$ .*", "queue declare jobs")
-		p.refused("pub -p amqp jobs x --user app --password secret")
-	}},
-	{name: "a subscription is denied", kind: "refusals", severity: "warning", text: "Subscriptions are denied", cause: func(p patient) {
-		p.run(appUser, "permission set app .* .* ^$", "queue declare jobs")
-		p.refused("sub -p amqp jobs --user app --password secret")
-	}},
-	{name: "a declaration differs", kind: "refusals", severity: "warning", text: "x-max-length", cause: func(p patient) {
-		p.run("queue declare jobs")
-		_, _ = p.channel().QueueDeclare("jobs", true, false, false, false, amqp.Table{"x-max-length": 1}) // it is refused
-	}},
-	{name: "the quota of queues is reached", kind: "refusals", severity: "warning", text: "by a limit", cause: func(p patient) {
-		p.run("quota set --tenant / max-queues=1", "queue declare first")
-		_, _ = p.channel().QueueDeclare("second", true, false, false, false, nil) // it is refused
-	}},
-	{name: "the quota of connections is reached", kind: "refusals", severity: "warning", text: "connection limit", cause: func(p patient) {
-		p.run("quota set --tenant / max-connections=1")
-		p.channel()
-		p.refused("pub -p mqtt jobs x")
-	}},
-	{name: "the quota of channels is reached", kind: "refusals", severity: "warning", text: "max-channels", cause: func(p patient) {
-		p.API().Must(p.t, http.MethodPut, "user-limits/guest/max-channels", object{"value": 1})
-		conn, _ := p.DialAMQP(p.t)
-		_, _ = conn.Channel() // it is refused
-	}},
-	{name: "the quota of channels refuses an AMQP 1.0 session", kind: "refusals", severity: "warning", text: "max-channels", cause: func(p patient) {
-		p.API().Must(p.t, http.MethodPut, "user-limits/guest/max-channels", object{"value": 1})
-		p.channel()
-		_, _, _ = p.OpenAMQP10(p.t, "guest", "guest") // it is refused
-	}},
-	{name: "a producer's topic is missing", kind: "refusals", severity: "warning", text: "topic 'misspelt'", cause: func(p patient) {
-		client, err := kgo.NewClient(kgo.SeedBrokers(p.Kafka)) // unlike the harness's, it does not create topics
-		harness.Must(p.t, err)
-		defer client.Close()
-		client.ProduceSync(p.t.Context(), &kgo.Record{Topic: "misspelt"}) // it fails
-	}},
-	{name: "a listener is full", kind: "refusals", severity: "warning", text: "too many connections", args: []string{"--mqtt-max-connections", "1"}, cause: func(p patient) {
-		p.DialMQTT(p.t, "first")
-		p.refused("pub -p mqtt jobs x")
-	}},
+	{
+		name:     "a queue is full",
+		kind:     "full_queue",
+		severity: "warning",
+		text:     "jobs",
+		cure:     commands("queue purge jobs"),
+		cause: func(p patient) {
+			p.declare(p.channel(), "jobs", amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+			p.publish("jobs", 1)
+		},
+	},
+	{
+		name:     "a queue lacks room for a message",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "jobs",
+		cause: func(p patient) {
+			p.declare(p.channel(), "jobs", amqp.Table{"x-max-length-bytes": 3, "x-overflow": "reject-publish"})
+			p.refused("pub -p mqtt jobs too-long")
+		},
+	},
+	{
+		name:     "an AMQP password is wrong",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "stranger",
+		cause: func(p patient) {
+			p.refused("pub -p amqp jobs x --user stranger --password wrong")
+		},
+	},
+	{
+		name:     "an MQTT password is wrong",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "stranger",
+		cause: func(p patient) {
+			p.refused("pub -p mqtt jobs x --user stranger --password wrong")
+		},
+	},
+	{
+		name:     "a Kafka password is wrong",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "Logins are denied",
+		cause: func(p patient) {
+			p.refused("pub -p kafka jobs x --user stranger --password wrong")
+		},
+	},
+	{
+		name:     "an HTTP password is wrong",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "stranger",
+		cause: func(p patient) {
+			_, _ = p.API().As("stranger", "wrong").Try(http.MethodGet, "whoami", nil) // it is refused
+		},
+	},
+	{
+		name:     "a declaration over HTTP differs",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "x-max-length",
+		cause: func(p patient) {
+			p.run("queue declare jobs")
+			// it is refused
+			_, _ = p.API().Try(http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": object{"x-max-length": 1}})
+		},
+	},
+	{
+		name:     "a Kafka topic has an invalid config",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "retention.ms",
+		cause: func(p patient) {
+			client, err := kgo.NewClient(kgo.SeedBrokers(p.Kafka))
+			harness.Must(p.t, err)
+			defer client.Close()
+			// it is refused
+			_, _ = kadm.NewClient(client).CreateTopic(p.t.Context(), 1, 1,
+				map[string]*string{"retention.ms": new("soon")}, "orders")
+		},
+	},
+	{
+		name:     "a rate delays a publish for long",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "quota",
+		cure:     commands("quota clear --tenant / max-byte-rate"),
+		cause: func(p patient) {
+			p.run("queue declare jobs", "quota set --tenant / max-byte-rate=1000")
+			ch := p.channel()
+			for range 2 {
+				harness.Must(p.t, ch.Publish("", "jobs", false, false, amqp.Publishing{Body: make([]byte, 60_000)}))
+			}
+		},
+	},
+	{
+		name:     "a publish is denied",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "Publishes are denied",
+		cause: func(p patient) {
+			p.run(appUser, "permission set app .* ^$ .*", "queue declare jobs")
+			p.refused("pub -p amqp jobs x --user app --password secret")
+		},
+	},
+	{
+		name:     "a subscription is denied",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "Subscriptions are denied",
+		cause: func(p patient) {
+			p.run(appUser, "permission set app .* .* ^$", "queue declare jobs")
+			p.refused("sub -p amqp jobs --user app --password secret")
+		},
+	},
+	{
+		name:     "a declaration differs",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "x-max-length",
+		cause: func(p patient) {
+			p.run("queue declare jobs")
+			_, _ = p.channel().QueueDeclare("jobs", true, false, false, false, amqp.Table{"x-max-length": 1}) // it is refused
+		},
+	},
+	{
+		name:     "the quota of queues is reached",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "by a limit",
+		cause: func(p patient) {
+			p.run("quota set --tenant / max-queues=1", "queue declare first")
+			_, _ = p.channel().QueueDeclare("second", true, false, false, false, nil) // it is refused
+		},
+	},
+	{
+		name:     "the quota of connections is reached",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "connection limit",
+		cause: func(p patient) {
+			p.run("quota set --tenant / max-connections=1")
+			p.channel()
+			p.refused("pub -p mqtt jobs x")
+		},
+	},
+	{
+		name:     "the quota of channels is reached",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "max-channels",
+		cause: func(p patient) {
+			p.API().Must(p.t, http.MethodPut, "user-limits/guest/max-channels", object{"value": 1})
+			conn, _ := p.DialAMQP(p.t)
+			_, _ = conn.Channel() // it is refused
+		},
+	},
+	{
+		name:     "the quota of channels refuses an AMQP 1.0 session",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "max-channels",
+		cause: func(p patient) {
+			p.API().Must(p.t, http.MethodPut, "user-limits/guest/max-channels", object{"value": 1})
+			p.channel()
+			_, _, _ = p.OpenAMQP10(p.t, "guest", "guest") // it is refused
+		},
+	},
+	{
+		name:     "a producer's topic is missing",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "topic 'misspelt'",
+		cause: func(p patient) {
+			client, err := kgo.NewClient(kgo.SeedBrokers(p.Kafka)) // unlike the harness's, it does not create topics
+			harness.Must(p.t, err)
+			defer client.Close()
+			client.ProduceSync(p.t.Context(), &kgo.Record{Topic: "misspelt"}) // it fails
+		},
+	},
+	{
+		name:     "a listener is full",
+		kind:     "refusals",
+		severity: "warning",
+		text:     "too many connections",
+		args:     []string{"--mqtt-max-connections", "1"},
+		cause: func(p patient) {
+			p.DialMQTT(p.t, "first")
+			p.refused("pub -p mqtt jobs x")
+		},
+	},
 }
 
 var stuckStates = []sickState{
-	{name: "a consumer waits at a corrupt message", kind: "stuck", severity: "error", text: "Delivery is stuck", args: smallSegments, cause: func(p patient) {
-		p.run("queue declare jobs")
-		p.publishFlushable("jobs")
-		p.corruptFirstMessage()
-		_, err := p.channel().Consume("jobs", "", true, false, false, false, nil)
-		harness.Must(p.t, err)
-	}, cure: commands("accept-loss --yes")},
-	{name: "delayed messages have no room", kind: "failing", severity: "error", text: "Delayed messages are stuck", cause: func(p patient) {
-		ch := p.channel()
-		harness.Must(p.t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
-		p.run("queue declare first", "queue declare second", "binding create later first", "binding create later second")
-		harness.PublishConfirmed(p.t, ch, "later", "", amqp.Publishing{Headers: amqp.Table{"x-delay": 15_000}, Body: make([]byte, 100_000)})
-		p.run("quota set --tenant / max-stored-bytes=1000")
-	}, cure: commands("quota clear --tenant / max-stored-bytes")},
-	{name: "the target of a shovel confirms nothing", kind: "shovel", severity: "error", text: "does not confirm", cause: func(p patient) {
-		p.run("queue declare in", "tenant add far", "permission set guest .* .* .* -t far", "quota set --tenant far max-byte-rate=1000")
-		ch := p.channel()
-		for range 2 {
-			harness.PublishConfirmed(p.t, ch, "", "in", amqp.Publishing{Body: make([]byte, 200_000)})
-		}
-		p.run("shovel set relay src-queue=in dest-queue=out dest-uri=amqp://guest:guest@" + p.AMQP + "/far")
-	}, cure: commands("quota clear --tenant far max-byte-rate")},
-	{name: "dead letters have no target", kind: "stuck", severity: "error", text: "jobs", cure: commands("queue declare failed", "binding create amq.fanout failed"), cause: func(p patient) {
-		p.declare(p.channel(), "jobs", amqp.Table{
-			"x-queue-type": "quorum", "x-overflow": "reject-publish", "x-dead-letter-strategy": "at-least-once", "x-dead-letter-exchange": "amq.fanout",
-		})
-		p.rejectOne("jobs")
-	}},
-	{name: "dead letters lack a permission", kind: "stuck", severity: "error", text: "Permissions", cure: commands("permission set app .* .* .*"), cause: func(p patient) {
-		p.run(appUser, "permission set app .* .* .*")
-		harness.WaitToken(p.t, p.DialMQTT(p.t, "pager").Subscribe("failed/jobs", 1, nil))
-		arguments := object{"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "failed.jobs"}
-		p.API().As("app", "secret").Must(p.t, http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": arguments})
-		p.run("permission set app .* ^$ .*")
-		p.rejectOne("jobs")
-	}},
-	{name: "a denial holds dead letters", kind: "stuck", severity: "warning", text: "A denial keeps", cure: commands("rule remove app write queue failed"), cause: func(p patient) {
-		p.run(appUser, "permission set app .* .* .*", "queue declare failed")
-		arguments := object{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"}
-		p.API().As("app", "secret").Must(p.t, http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": arguments})
-		p.run("rule deny app write queue failed")
-		p.rejectOne("jobs")
-	}},
-	{name: "a transaction stays open", kind: "stuck", severity: "warning", text: "orders", cure: commands("transaction abort unfinished"), cause: func(p patient) {
-		p.run("queue declare orders")
-		producer := p.DialKafka(p.t, kgo.TransactionalID("unfinished"), kgo.TransactionTimeout(10*time.Minute))
-		harness.Must(p.t, producer.BeginTransaction())
-		harness.Must(p.t, producer.ProduceSync(p.t.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
-	}},
-	{name: "an exchange log lacks a permission", kind: "exchange_log", severity: "error", text: "amq.fanout", cure: commands("permission set app .* .* .*"),
-		cause: commands(appUser, "permission set app .* .* .*", "exchange log amq.fanout --run-as app", "permission set app ^$ ^$ ^$")},
-	{name: "a route lacks a permission", kind: "route", severity: "error", text: "down", cure: commands("permission set app .* .* .*"), cause: func(p patient) {
-		p.run(appUser, "permission set app .* .* .*", "topic create commands", "route set down commands dev/cmd --run-as app", "permission set app ^$ ^$ ^$")
-		p.publish("commands", 1)
-	}},
-	{name: "the target of a shovel is down", kind: "shovel", severity: "error", text: "relay", cure: commands("shovel delete relay"), cause: func(p patient) {
-		p.run("queue declare in", "shovel set relay src-queue=in dest-uri=amqp://guest:guest@127.0.0.1:1 dest-queue=out")
-		p.publish("in", 1)
-	}},
+	{
+		name:     "a consumer waits at a corrupt message",
+		kind:     "stuck",
+		severity: "error",
+		text:     "Delivery is stuck",
+		args:     smallSegments,
+		cause: func(p patient) {
+			p.run("queue declare jobs")
+			p.publishFlushable("jobs")
+			p.corruptFirstMessage()
+			_, err := p.channel().Consume("jobs", "", true, false, false, false, nil)
+			harness.Must(p.t, err)
+		},
+		cure: commands("accept-loss --yes"),
+	},
+	{
+		name:     "delayed messages have no room",
+		kind:     "failing",
+		severity: "error",
+		text:     "Delayed messages are stuck",
+		cause: func(p patient) {
+			ch := p.channel()
+			harness.Must(p.t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+				amqp.Table{"x-delayed-type": "fanout"}))
+			p.run("queue declare first", "queue declare second", "binding create later first", "binding create later second")
+			harness.PublishConfirmed(p.t, ch, "later", "", amqp.Publishing{
+				Headers: amqp.Table{"x-delay": 15_000},
+				Body:    make([]byte, 100_000),
+			})
+			p.run("quota set --tenant / max-stored-bytes=1000")
+		},
+		cure: commands("quota clear --tenant / max-stored-bytes"),
+	},
+	{
+		name:     "the target of a shovel confirms nothing",
+		kind:     "shovel",
+		severity: "error",
+		text:     "does not confirm",
+		cause: func(p patient) {
+			p.run("queue declare in", "tenant add far", "permission set guest .* .* .* -t far",
+				"quota set --tenant far max-byte-rate=1000")
+			ch := p.channel()
+			for range 2 {
+				harness.PublishConfirmed(p.t, ch, "", "in", amqp.Publishing{Body: make([]byte, 200_000)})
+			}
+			p.run("shovel set relay src-queue=in dest-queue=out dest-uri=amqp://guest:guest@" + p.AMQP + "/far")
+		},
+		cure: commands("quota clear --tenant far max-byte-rate"),
+	},
+	{
+		name:     "dead letters have no target",
+		kind:     "stuck",
+		severity: "error",
+		text:     "jobs",
+		cure:     commands("queue declare failed", "binding create amq.fanout failed"),
+		cause: func(p patient) {
+			p.declare(p.channel(), "jobs", amqp.Table{
+				"x-queue-type":           "quorum",
+				"x-overflow":             "reject-publish",
+				"x-dead-letter-strategy": "at-least-once",
+				"x-dead-letter-exchange": "amq.fanout",
+			})
+			p.rejectOne("jobs")
+		},
+	},
+	{
+		name:     "dead letters lack a permission",
+		kind:     "stuck",
+		severity: "error",
+		text:     "Permissions",
+		cure:     commands("permission set app .* .* .*"),
+		cause: func(p patient) {
+			p.run(appUser, "permission set app .* .* .*")
+			harness.WaitToken(p.t, p.DialMQTT(p.t, "pager").Subscribe("failed/jobs", 1, nil))
+			arguments := object{"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "failed.jobs"}
+			p.API().As("app", "secret").Must(p.t, http.MethodPut, "queues/%2F/jobs",
+				object{"durable": true, "arguments": arguments})
+			p.run("permission set app .* ^$ .*")
+			p.rejectOne("jobs")
+		},
+	},
+	{
+		name:     "a denial holds dead letters",
+		kind:     "stuck",
+		severity: "warning",
+		text:     "A denial keeps",
+		cure:     commands("rule remove app write queue failed"),
+		cause: func(p patient) {
+			p.run(appUser, "permission set app .* .* .*", "queue declare failed")
+			arguments := object{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"}
+			p.API().As("app", "secret").Must(p.t, http.MethodPut, "queues/%2F/jobs",
+				object{"durable": true, "arguments": arguments})
+			p.run("rule deny app write queue failed")
+			p.rejectOne("jobs")
+		},
+	},
+	{
+		name:     "a transaction stays open",
+		kind:     "stuck",
+		severity: "warning",
+		text:     "orders",
+		cure:     commands("transaction abort unfinished"),
+		cause: func(p patient) {
+			p.run("queue declare orders")
+			producer := p.DialKafka(p.t, kgo.TransactionalID("unfinished"), kgo.TransactionTimeout(10*time.Minute))
+			harness.Must(p.t, producer.BeginTransaction())
+			harness.Must(p.t, producer.ProduceSync(p.t.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
+		},
+	},
+	{
+		name:     "an exchange log lacks a permission",
+		kind:     "exchange_log",
+		severity: "error",
+		text:     "amq.fanout",
+		cure:     commands("permission set app .* .* .*"),
+		cause: commands(appUser, "permission set app .* .* .*",
+			"exchange log amq.fanout --run-as app", "permission set app ^$ ^$ ^$"),
+	},
+	{
+		name:     "a route lacks a permission",
+		kind:     "route",
+		severity: "error",
+		text:     "down",
+		cure:     commands("permission set app .* .* .*"),
+		cause: func(p patient) {
+			p.run(appUser, "permission set app .* .* .*", "topic create commands",
+				"route set down commands dev/cmd --run-as app", "permission set app ^$ ^$ ^$")
+			p.publish("commands", 1)
+		},
+	},
+	{
+		name:     "the target of a shovel is down",
+		kind:     "shovel",
+		severity: "error",
+		text:     "relay",
+		cure:     commands("shovel delete relay"),
+		cause: func(p patient) {
+			p.run("queue declare in", "shovel set relay src-queue=in dest-uri=amqp://guest:guest@127.0.0.1:1 dest-queue=out")
+			p.publish("in", 1)
+		},
+	},
 }
 
 var lossStates = []sickState{
-	{name: "dead letters are dropped", kind: "discards", severity: "error", text: "dead_letter_failed", cause: func(p patient) {
-		p.declare(p.channel(), "jobs", amqp.Table{"x-dead-letter-exchange": "missing"})
-		p.rejectOne("jobs")
-	}},
-	{name: "delayed messages have no queue", kind: "discards", severity: "error", text: "delayed_failed", cause: func(p patient) {
-		ch := p.channel()
-		harness.Must(p.t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
-		harness.PublishConfirmed(p.t, ch, "later", "", amqp.Publishing{Headers: amqp.Table{"x-delay": 100}})
-	}},
-	{name: "retention overtakes a running group", kind: "overtaken_group", severity: "error", text: "readers", cause: func(p patient) {
-		p.run("topic create orders")
-		p.publish("orders", 10)
-		member := p.DialKafka(p.t, kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
-		records, err := harness.Records(p.t.Context(), member, 1)
-		harness.Must(p.t, err)
-		harness.Must(p.t, member.CommitRecords(p.t.Context(), records[0]))
-		_, err = kadm.NewClient(member).DeleteRecords(p.t.Context(), kadm.OffsetsList{{Topic: "orders", At: 10}}.Offsets())
-		harness.Must(p.t, err)
-	}, cure: commands("topic delete orders")},
+	{
+		name:     "dead letters are dropped",
+		kind:     "discards",
+		severity: "error",
+		text:     "dead_letter_failed",
+		cause: func(p patient) {
+			p.declare(p.channel(), "jobs", amqp.Table{"x-dead-letter-exchange": "missing"})
+			p.rejectOne("jobs")
+		},
+	},
+	{
+		name:     "delayed messages have no queue",
+		kind:     "discards",
+		severity: "error",
+		text:     "delayed_failed",
+		cause: func(p patient) {
+			ch := p.channel()
+			harness.Must(p.t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+				amqp.Table{"x-delayed-type": "fanout"}))
+			harness.PublishConfirmed(p.t, ch, "later", "", amqp.Publishing{Headers: amqp.Table{"x-delay": 100}})
+		},
+	},
+	{
+		name:     "retention overtakes a running group",
+		kind:     "overtaken_group",
+		severity: "error",
+		text:     "readers",
+		cause: func(p patient) {
+			p.run("topic create orders")
+			p.publish("orders", 10)
+			member := p.DialKafka(p.t, kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
+			records, err := harness.Records(p.t.Context(), member, 1)
+			harness.Must(p.t, err)
+			harness.Must(p.t, member.CommitRecords(p.t.Context(), records[0]))
+			_, err = kadm.NewClient(member).DeleteRecords(p.t.Context(), kadm.OffsetsList{{Topic: "orders", At: 10}}.Offsets())
+			harness.Must(p.t, err)
+		},
+		cure: commands("topic delete orders"),
+	},
 }
 
 var failingStates = []sickState{
-	{name: "flushes fail", kind: "failing", severity: "error", text: "Checkpoints fail", args: smallSegments, cause: func(p patient) {
-		p.run("queue declare jobs")
-		harness.Must(p.t, os.Rename(p.segments(), p.segments()+".moved"))
-		p.publishFlushable("jobs")
-	}, cure: func(p patient) { harness.Must(p.t, os.Rename(p.segments()+".moved", p.segments())) }},
-	{name: "backups fail", kind: "failing", severity: "error", text: "backups", args: append([]string{"--backup-interval", "2s"}, unreachableStore...),
-		cause: func(patient) {}, cure: restartWith("--backup-interval", "0")},
-	{name: "the object store is down", kind: "failing", severity: "error", text: "object store", args: append([]string{"--tiered-storage-enabled"}, unreachableStore...),
-		cause: func(patient) {}, cure: restartWith("--tiered-storage-enabled=false")},
-	{name: "the login backend is down", kind: "failing", severity: "error", text: "Logins cannot be checked", args: []string{
-		"--auth-http-user-path", "http://127.0.0.1:1/", "--auth-http-vhost-path", "http://127.0.0.1:1/", "--auth-http-resource-path", "http://127.0.0.1:1/",
-		"--auth-http-topic-path", "http://127.0.0.1:1/", "--auth-http-tenants", "*",
-	}, cause: func(p patient) { p.refused("pub -p mqtt a x --user device --password secret") }},
+	{
+		name:     "flushes fail",
+		kind:     "failing",
+		severity: "error",
+		text:     "Checkpoints fail",
+		args:     smallSegments,
+		cause: func(p patient) {
+			p.run("queue declare jobs")
+			harness.Must(p.t, os.Rename(p.segments(), p.segments()+".moved"))
+			p.publishFlushable("jobs")
+		},
+		cure: func(p patient) { harness.Must(p.t, os.Rename(p.segments()+".moved", p.segments())) },
+	},
+	{
+		name:     "backups fail",
+		kind:     "failing",
+		severity: "error",
+		text:     "backups",
+		args:     append([]string{"--backup-interval", "2s"}, unreachableStore...),
+		cause:    func(patient) {},
+		cure:     restartWith("--backup-interval", "0"),
+	},
+	{
+		name:     "the object store is down",
+		kind:     "failing",
+		severity: "error",
+		text:     "object store",
+		args:     append([]string{"--tiered-storage-enabled"}, unreachableStore...),
+		cause:    func(patient) {},
+		cure:     restartWith("--tiered-storage-enabled=false"),
+	},
+	{
+		name:     "the login backend is down",
+		kind:     "failing",
+		severity: "error",
+		text:     "Logins cannot be checked",
+		args: []string{
+			"--auth-http-user-path", "http://127.0.0.1:1/", "--auth-http-vhost-path", "http://127.0.0.1:1/",
+			"--auth-http-resource-path", "http://127.0.0.1:1/",
+			"--auth-http-topic-path", "http://127.0.0.1:1/", "--auth-http-tenants", "*",
+		},
+		cause: func(p patient) { p.refused("pub -p mqtt a x --user device --password secret") },
+	},
 }
 
 // TestSickStatesAreNamedAndClear has a node for each state. They mostly wait, so all run at once.
@@ -339,7 +587,8 @@ func TestSickStatesAreNamedAndClear(t *testing.T) {
 func (s *sickState) check(p patient) {
 	named := func(list []problem) bool {
 		return slices.ContainsFunc(list, func(found problem) bool {
-			return found.Kind == s.kind && found.Severity == s.severity && strings.Contains(found.Title+found.Object+found.Message, s.text)
+			return found.Kind == s.kind && found.Severity == s.severity &&
+				strings.Contains(found.Title+found.Object+found.Message, s.text)
 		})
 	}
 
@@ -367,7 +616,10 @@ func checkWithTLS(t *testing.T, ca *harness.Authority, s sickState) {
 func testInvalidCertificate(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	checkWithTLS(t, ca, sickState{
-		kind: "failing", severity: "error", text: "server.pem", cure: func(patient) { ca.Server("broker") },
+		kind:     "failing",
+		severity: "error",
+		text:     "server.pem",
+		cure:     func(patient) { ca.Server("broker") },
 		cause: func(p patient) {
 			file := p.Argv[slices.Index(p.Argv, "--tls-cert")+1]
 			harness.Must(t, os.WriteFile(file, []byte("no certificate"), 0o600))
@@ -378,9 +630,11 @@ func testInvalidCertificate(t *testing.T) {
 func testExpiredCertificate(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	checkWithTLS(t, ca, sickState{
-		kind: "certificate", severity: "error", text: "expired",
-		cause: func(patient) { ca.ServerUntil("broker", time.Now().Add(10*time.Second)) },
-		cure:  func(patient) { ca.Server("broker") },
+		kind:     "certificate",
+		severity: "error",
+		text:     "expired",
+		cause:    func(patient) { ca.ServerUntil("broker", time.Now().Add(10*time.Second)) },
+		cure:     func(patient) { ca.Server("broker") },
 	})
 }
 
@@ -391,16 +645,24 @@ func testOverdueRevocationList(t *testing.T) {
 		return func(patient) { harness.Must(t, os.WriteFile(file, ca.RevocationList(time.Now().Add(d)), 0o600)) }
 	}
 	checkWithTLS(t, ca, sickState{
-		kind: "failing", severity: "error", text: "was due", args: []string{"--tls-client-crl", file}, cause: dueIn(2 * time.Second), cure: dueIn(time.Hour),
+		kind:     "failing",
+		severity: "error",
+		text:     "was due",
+		args: []string{"--tls-client-crl",
+			file},
+		cause: dueIn(2 * time.Second),
+		cure:  dueIn(time.Hour),
 	})
 }
 
 func testFailingKeyRefresh(t *testing.T) {
 	issuer := oidctest.Start(t)
 	s := sickState{
-		kind: "failing", severity: "error", text: "keys of an identity provider",
-		cause: func(patient) { issuer.Down.Store(true) },
-		cure:  func(patient) { issuer.Down.Store(false) },
+		kind:     "failing",
+		severity: "error",
+		text:     "keys of an identity provider",
+		cause:    func(patient) { issuer.Down.Store(true) },
+		cure:     func(patient) { issuer.Down.Store(false) },
 	}
 	s.check(patient{harness.Start(t, "--oidc-issuer", issuer.URL, "--oidc-tenants", "/", "--oidc-keys-refresh", "1s"), t})
 }
@@ -446,14 +708,16 @@ func testOrdinaryTroubles(t *testing.T) {
 	p.run("topic create replayed")
 	p.publish("replayed", 3)
 	admin := kadm.NewClient(p.DialKafka(t))
-	harness.Must(t, admin.CommitAllOffsets(t.Context(), "finished", kadm.OffsetsList{{Topic: "replayed", At: 1, LeaderEpoch: -1}}.Offsets()))
+	harness.Must(t, admin.CommitAllOffsets(t.Context(), "finished",
+		kadm.OffsetsList{{Topic: "replayed", At: 1, LeaderEpoch: -1}}.Offsets()))
 	_, err := admin.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: "replayed", At: 3}}.Offsets())
 	harness.Must(t, err)
 
 	// A group has moved on from that topic to another.
 	p.run("topic create current")
 	p.publish("current", 1)
-	harness.Must(t, admin.CommitAllOffsets(t.Context(), "moved", kadm.OffsetsList{{Topic: "replayed", At: 1, LeaderEpoch: -1}}.Offsets()))
+	harness.Must(t, admin.CommitAllOffsets(t.Context(), "moved",
+		kadm.OffsetsList{{Topic: "replayed", At: 1, LeaderEpoch: -1}}.Offsets()))
 	_, err = harness.Records(t.Context(), p.DialKafka(t, kgo.ConsumerGroup("moved"), kgo.ConsumeTopics("current")), 1)
 	harness.Must(t, err)
 
@@ -463,7 +727,8 @@ func testOrdinaryTroubles(t *testing.T) {
 	harness.Must(t, producer.BeginTransaction())
 	harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "ledger"}).FirstErr())
 	harness.Must(t, producer.EndTransaction(t.Context(), kgo.TryCommit))
-	reader := p.DialKafka(t, kgo.ConsumerGroup("auditor"), kgo.ConsumeTopics("ledger"), kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	reader := p.DialKafka(t, kgo.ConsumerGroup("auditor"), kgo.ConsumeTopics("ledger"),
+		kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	records, err := harness.Records(t.Context(), reader, 1)
 	harness.Must(t, err)
 	harness.Must(t, reader.CommitRecords(t.Context(), records[0]))

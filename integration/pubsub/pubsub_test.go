@@ -76,12 +76,19 @@ func TestEveryPair(t *testing.T) {
 			name := harness.Name(in + "-" + out)
 			manage(t, "queue", "declare", name)
 			publishLines(t, numbers(1, 150), arguments("pub", in, name, "-H", "origin=test"))
-			source := map[string][]string{"amqp": {name}, "amqp10": {name}, "mqtt": {"$queue/" + name}, "kafka": {name, "--from-beginning"}}[out]
+			source := map[string][]string{
+				"amqp":   {name},
+				"amqp10": {name},
+				"mqtt":   {"$queue/" + name},
+				"kafka":  {name, "--from-beginning"},
+			}[out]
 			got := harness.ExpectOutput(t, 0, arguments("sub", out, append(source, "-n", "150", "-o", "json")...))
 			lines := strings.Split(strings.TrimSpace(got), "\n")
 			for i, line := range lines {
-				if len(lines) != 150 || !strings.Contains(line, fmt.Sprintf(`"payload":"%d"`, i+1)) || !strings.Contains(line, `"origin":"test"`) {
-					t.Fatalf("%s to %s: line %d of %d is %s, want 150 messages in order with their header", in, out, i+1, len(lines), line)
+				if len(lines) != 150 || !strings.Contains(line, fmt.Sprintf(`"payload":"%d"`, i+1)) ||
+					!strings.Contains(line, `"origin":"test"`) {
+					t.Fatalf("%s to %s: line %d of %d is %s, want 150 messages in order with their header",
+						in, out, i+1, len(lines), line)
 				}
 			}
 		}
@@ -96,7 +103,12 @@ func TestCountLeavesTheRest(t *testing.T) {
 		name := harness.Name(protocol)
 		manage(t, "queue", "declare", name)
 		publishLines(t, numbers(1, 300), arguments("pub", "amqp", name))
-		source := map[string][]string{"amqp": {name}, "amqp10": {name}, "mqtt": {"$queue/" + name}, "kafka": {name, "-g", name + "-group", "--from-beginning"}}[protocol]
+		source := map[string][]string{
+			"amqp":   {name},
+			"amqp10": {name},
+			"mqtt":   {"$queue/" + name},
+			"kafka":  {name, "-g", name + "-group", "--from-beginning"},
+		}[protocol]
 		for _, part := range [][2]int{{1, 3}, {4, 133}, {134, 134}} {
 			args := arguments("sub", protocol, append(source, "-n", fmt.Sprint(part[1]-part[0]+1))...)
 			if got, want := harness.ExpectOutput(t, 0, args), numbers(part[0], part[1]); got != want {
@@ -105,8 +117,10 @@ func TestCountLeavesTheRest(t *testing.T) {
 		}
 		_, ch := shared.DialAMQP(t)
 		d, _, err := ch.Get(name, true)
-		if want := map[bool]string{true: "1", false: "135"}[protocol == "kafka"]; err != nil || string(d.Body) != want || d.Redelivered && protocol == "amqp" {
-			t.Errorf("after sub over %s: got message %q, redelivered %t, error %v; want %s", protocol, d.Body, d.Redelivered, err, want)
+		if want := map[bool]string{true: "1", false: "135"}[protocol == "kafka"]; err != nil ||
+			string(d.Body) != want || d.Redelivered && protocol == "amqp" {
+			t.Errorf("after sub over %s: got message %q, redelivered %t, error %v; want %s",
+				protocol, d.Body, d.Redelivered, err, want)
 		}
 	}
 }
@@ -138,8 +152,12 @@ func TestTenantsAndTLS(t *testing.T) {
 		harness.ExpectOutput(t, 0, append(args, "--url", "http://"+b.HTTP))
 	}
 	for protocol, server := range map[string]string{"amqp": at.AMQP, "mqtt": at.MQTT, "kafka": at.Kafka} {
-		harness.ExpectOutput(t, 0, []string{"pub", "-p", protocol, "-s", server, "--ca-file", ca.CA, "-t", "shop", "orders", "\xff" + protocol})
-		harness.ExpectOutput(t, 0, []string{"sub", "-s", b.AMQP, "-t", "shop", "orders", "-n", "1", "-o", "json"}, `"payload_encoding":"base64"`)
+		harness.ExpectOutput(t, 0, []string{
+			"pub", "-p", protocol, "-s", server, "--ca-file", ca.CA, "-t", "shop", "orders", "\xff" + protocol,
+		})
+		harness.ExpectOutput(t, 0, []string{
+			"sub", "-s", b.AMQP, "-t", "shop", "orders", "-n", "1", "-o", "json",
+		}, `"payload_encoding":"base64"`)
 	}
 }
 
@@ -154,10 +172,18 @@ func TestClientCertificateLogsIn(t *testing.T) {
 	cert, key := ca.ClientFiles("device")
 	unknownCert, unknownKey := ca.ClientFiles("unknown")
 
-	for protocol, server := range map[string]string{"amqp": at.AMQP, "amqp10": at.AMQP, "mqtt": at.MQTT, "kafka": at.Kafka, "http": at.HTTP} {
+	for protocol, server := range map[string]string{
+		"amqp":   at.AMQP,
+		"amqp10": at.AMQP,
+		"mqtt":   at.MQTT,
+		"kafka":  at.Kafka,
+		"http":   at.HTTP,
+	} {
 		pub := []string{"pub", "-p", protocol, "-s", server, "--ca-file", ca.CA, "orders", protocol}
 		harness.ExpectOutput(t, 0, append(pub, "--cert-file", cert, "--key-file", key))
-		harness.ExpectOutput(t, 0, []string{"sub", "-s", at.AMQP, "--ca-file", ca.CA, "--cert-file", cert, "--key-file", key, "orders", "-n", "1"}, protocol)
+		harness.ExpectOutput(t, 0, []string{
+			"sub", "-s", at.AMQP, "--ca-file", ca.CA, "--cert-file", cert, "--key-file", key, "orders", "-n", "1",
+		}, protocol)
 
 		if protocol != "kafka" { // whose client retries for ten seconds
 			harness.ExpectOutput(t, 1, append(pub, "--cert-file", unknownCert, "--key-file", unknownKey))
@@ -215,7 +241,9 @@ func TestWrongPassword(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--access-max-delay", "100ms") // failed logins delay later ones
 	for protocol, server := range map[string]string{"amqp": b.AMQP, "mqtt": b.MQTT, "kafka": b.Kafka} {
-		out := harness.ExpectOutput(t, 1, []string{"pub", "-p", protocol, "-s", server, "--user", "guest", "--password", "wrong", "q", "m"})
+		out := harness.ExpectOutput(t, 1, []string{
+			"pub", "-p", protocol, "-s", server, "--user", "guest", "--password", "wrong", "q", "m",
+		})
 		out = strings.ToLower(out)
 		if !strings.Contains(out, "log in") && !strings.Contains(out, "authentication") {
 			t.Errorf("%s: got %q, want a login error", protocol, out)

@@ -59,11 +59,16 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		{VHost: v.name, Name: "max-queues", Limit: 6, Usage: 1},
 		{VHost: v.name, Name: "max-sessions", Limit: 7, Usage: 1},
 	}
-	wait.For(t, "the user to see only the tenant's quotas, with their usage", func() bool { return slices.Equal(user.rows("quotas"), want) })
+	wait.For(t, "the user to see only the tenant's quotas, with their usage", func() bool {
+		return slices.Equal(user.rows("quotas"), want)
+	})
 	if status, body := user.api().Call(t, "GET", "quotas/"+hidden.name, nil); status < 400 {
 		t.Errorf("quotas of another tenant: got %d %s, want a refusal", status, body)
 	}
-	if status, _ := user.api().Call(t, "PUT", "quotas", object{"vhost": v.name, "limits": object{"max-queues": nil}}); status != http.StatusUnauthorized {
+	if status, _ := user.api().Call(t, "PUT", "quotas", object{
+		"vhost":  v.name,
+		"limits": object{"max-queues": nil},
+	}); status != http.StatusUnauthorized {
 		t.Errorf("PUT by a policymaker: got %d, want 401", status)
 	}
 	for _, body := range []object{
@@ -82,7 +87,10 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		t.Error("the metrics name a tenant without a login")
 	}
 	metrics := shared.API().Must(t, "GET", "/metrics", nil)
-	for _, line := range []string{`trivium_quota_limit{quota="max-queues",vhost="` + v.name + `"} 6`, `trivium_quota_usage{quota="max-queues",vhost="` + v.name + `"} 1`} {
+	for _, line := range []string{
+		`trivium_quota_limit{quota="max-queues",vhost="` + v.name + `"} 6`,
+		`trivium_quota_usage{quota="max-queues",vhost="` + v.name + `"} 1`,
+	} {
 		if !strings.Contains(metrics, line) {
 			t.Errorf("the metrics lack %s", line)
 		}
@@ -91,7 +99,12 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 
 func TestDefinitionsCarryQuotas(t *testing.T) {
 	v := newTenant(t, harness.Start(t).Addresses, object{"max-stored-bytes": 1000, "max-queues": 5})
-	for _, scope := range []object{{"each_user": true}, {"vhost": v.name, "each_user": true}, {"user": v.newUser("").user}, {"user": "ext:company:anna"}} {
+	for _, scope := range []object{
+		{"each_user": true},
+		{"vhost": v.name, "each_user": true},
+		{"user": v.newUser("").user},
+		{"user": "ext:company:anna"},
+	} {
 		scope["limits"] = object{"max-byte-rate": 100, "max-connections": 10}
 		v.api().Must(t, "PUT", "quotas", scope)
 	}
@@ -127,7 +140,8 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 	alter := func(c *kadm.Client, entityType string, name *string, op kadm.AlterClientQuotaOp) error {
 		t.Helper()
 		results, err := c.AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
-			Entity: kadm.ClientQuotaEntity{{Type: entityType, Name: name}}, Ops: []kadm.AlterClientQuotaOp{op},
+			Entity: kadm.ClientQuotaEntity{{Type: entityType, Name: name}},
+			Ops:    []kadm.AlterClientQuotaOp{op},
 		}})
 		harness.Must(t, err)
 		return results[0].Err
@@ -135,7 +149,10 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 	rate := kadm.AlterClientQuotaOp{Key: "producer_byte_rate", Value: 1 << 20}
 	harness.Must(t, alter(admin, "user", &user.user, rate))
 	harness.Must(t, alter(admin, "user", nil, rate))
-	want := []row{{EachUser: true, Name: "max-byte-rate", Limit: 1 << 20}, {User: user.user, Name: "max-byte-rate", Limit: 1 << 20}}
+	want := []row{
+		{EachUser: true, Name: "max-byte-rate", Limit: 1 << 20},
+		{User: user.user, Name: "max-byte-rate", Limit: 1 << 20},
+	}
 	if got := v.rows("quotas"); len(got) != 2 || !slices.Contains(got, want[0]) || !slices.Contains(got, want[1]) {
 		t.Errorf("quotas: got %v, want %v", got, want)
 	}
@@ -156,10 +173,12 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 	_, describeErr := plain.DescribeClientQuotas(t.Context(), false, nil)
 	for what, c := range map[string]struct{ got, want error }{
 		"describe without a tag": {describeErr, kerr.ClusterAuthorizationFailed},
-		"alter without a tag":    {alter(plain, "user", &user.user, kadm.AlterClientQuotaOp{Key: rate.Key, Remove: true}), kerr.ClusterAuthorizationFailed},
-		"a client ID":            {alter(admin, "client-id", nil, rate), kerr.InvalidRequest},
-		"an unknown user":        {alter(admin, "user", new("nobody"), rate), kerr.InvalidRequest},
-		"a request percentage":   {alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "request_percentage", Value: 1}), kerr.InvalidRequest},
+		"alter without a tag": {alter(plain, "user", &user.user, kadm.AlterClientQuotaOp{Key: rate.Key, Remove: true}),
+			kerr.ClusterAuthorizationFailed},
+		"a client ID":     {alter(admin, "client-id", nil, rate), kerr.InvalidRequest},
+		"an unknown user": {alter(admin, "user", new("nobody"), rate), kerr.InvalidRequest},
+		"a request percentage": {alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "request_percentage", Value: 1}),
+			kerr.InvalidRequest},
 	} {
 		if !errors.Is(c.got, c.want) {
 			t.Errorf("%s: got %v, want %v", what, c.got, c.want)
@@ -170,7 +189,8 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 		t.Errorf("quotas after the removal: got %v, want %v", got, want[1:])
 	}
 	harness.Must(t, alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 5000}))
-	if got, want := v.rows("quotas"), (row{EachUser: true, Name: "max-consume-byte-rate", Limit: 5000}); !slices.ContainsFunc(got, func(r row) bool { return r.Name == want.Name && r.Limit == want.Limit }) {
+	if got, want := v.rows("quotas"), (row{EachUser: true, Name: "max-consume-byte-rate", Limit: 5000}); !slices.ContainsFunc(got,
+		func(r row) bool { return r.Name == want.Name && r.Limit == want.Limit }) {
 		t.Errorf("quotas: got %v, want one like %v", got, want)
 	}
 }

@@ -37,7 +37,10 @@ func TestDeadLettersInARingStopAtTwiceTheQuota(t *testing.T) {
 	_, ch := v.amqp()
 	harness.Must(t, ch.ExchangeDeclare("all", "fanout", true, false, false, false, nil))
 	for i := range 10 {
-		q, err := ch.QueueDeclare(fmt.Sprint("q", i), true, false, false, false, amqp.Table{"x-message-ttl": 10, "x-dead-letter-exchange": "all"})
+		q, err := ch.QueueDeclare(fmt.Sprint("q", i), true, false, false, false, amqp.Table{
+			"x-message-ttl":          10,
+			"x-dead-letter-exchange": "all",
+		})
 		harness.Must(t, err)
 		harness.Must(t, ch.QueueBind(q.Name, "", "all", false, nil))
 	}
@@ -60,7 +63,10 @@ func TestOnlyTransfersPassBeyondTwiceTheQuota(t *testing.T) {
 		harness.Must(t, ch.QueueBind(name, "", "amq.fanout", false, nil))
 	}
 	for queue, exchange := range map[string]string{"one": "", "two": "amq.fanout"} {
-		_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "dead"})
+		_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
+			"x-dead-letter-exchange":    exchange,
+			"x-dead-letter-routing-key": "dead",
+		})
 		harness.Must(t, err)
 		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{})
 	}
@@ -86,7 +92,8 @@ func TestDelayedMessageWaitsBeyondTwiceTheQuota(t *testing.T) {
 	t.Parallel()
 	v := newSmallTenant(t)
 	_, ch := v.amqp()
-	harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false,
+		amqp.Table{"x-delayed-type": "fanout"}))
 	for _, name := range []string{"a", "b"} {
 		harness.Declare(t, ch, name)
 		harness.Must(t, ch.QueueBind(name, "", "x", false, nil))
@@ -122,7 +129,10 @@ func TestLocalShovelKeepsToTheRate(t *testing.T) {
 	v.limit(object{"max-message-rate": rate})
 	begin := time.Now()
 	v.api().Must(t, "PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
-		"src-uri": "amqp:///" + v.name, "src-queue": "from", "dest-uri": "amqp:///" + v.name, "dest-queue": "to",
+		"src-uri":    "amqp:///" + v.name,
+		"src-queue":  "from",
+		"dest-uri":   "amqp:///" + v.name,
+		"dest-queue": "to",
 	}})
 	deliveries, err := ch.Consume("to", "", true, false, false, false, nil)
 	harness.Must(t, err)
@@ -158,7 +168,8 @@ func TestNewOffsetsStopAtTwiceTheQuota(t *testing.T) {
 	}
 	results := commit(0, 11)["t"]
 	if results[0].Err != nil || !errors.Is(results[10].Err, kerr.PolicyViolation) {
-		t.Errorf("got %v for an existing offset and %v for a new one, want success and POLICY_VIOLATION", results[0].Err, results[10].Err)
+		t.Errorf("got %v for an existing offset and %v for a new one, want success and POLICY_VIOLATION",
+			results[0].Err, results[10].Err)
 	}
 	_, err = admin.DeleteGroups(t.Context(), "g0", "g1", "g2", "g3")
 	harness.Must(t, err)
@@ -261,7 +272,10 @@ func TestConsumersKeepToTheirRate(t *testing.T) {
 			consume := prepare(t, v, ch)
 			begin := time.Now()
 			for range messages {
-				harness.PublishConfirmed(t, ch, "amq.topic", "q", amqp.Publishing{Body: make([]byte, size), DeliveryMode: amqp.Persistent})
+				harness.PublishConfirmed(t, ch, "amq.topic", "q", amqp.Publishing{
+					Body:         make([]byte, size),
+					DeliveryMode: amqp.Persistent,
+				})
 			}
 			consume()
 			// The burst and the last read each take a second off.

@@ -245,7 +245,9 @@ func (f *flood) runKafka(c *kgo.Client) {
 	results := make(chan error, floodWindow)
 	for inFlight := 0; ; inFlight-- {
 		for ; inFlight < floodWindow; inFlight++ {
-			c.Produce(context.Background(), &kgo.Record{Topic: "flood", Value: f.payload}, func(_ *kgo.Record, err error) { results <- err })
+			c.Produce(context.Background(), &kgo.Record{Topic: "flood", Value: f.payload}, func(_ *kgo.Record, err error) {
+				results <- err
+			})
 		}
 		select {
 		case err := <-results:

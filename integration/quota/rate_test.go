@@ -21,7 +21,8 @@ import (
 func awaitAtRate(t *testing.T, f *flood, begin time.Time, n, rate, slack int64) {
 	t.Helper()
 	wait.For(t, "the flood's messages", func() bool {
-		return sum(&f.accepted) >= n && min(f.accepted[overAMQP].Load(), f.accepted[overMQTT].Load(), f.accepted[overKafka].Load()) > 0
+		return sum(&f.accepted) >= n &&
+			min(f.accepted[overAMQP].Load(), f.accepted[overMQTT].Load(), f.accepted[overKafka].Load()) > 0
 	})
 	got := sum(&f.accepted)
 	elapsed := time.Since(begin)
@@ -40,7 +41,11 @@ func TestProtocolsAndConnectionsShareTheRate(t *testing.T) {
 		"messages of a tenant": func(v tenant) { v.limit(object{"max-message-rate": rate}) },
 		"bytes of a tenant":    func(v tenant) { v.limit(object{"max-byte-rate": rate * 1000}) },
 		"messages of each user": func(v tenant) {
-			v.api().Must(t, "PUT", "quotas", object{"vhost": v.name, "each_user": true, "limits": object{"max-message-rate": rate}})
+			v.api().Must(t, "PUT", "quotas", object{
+				"vhost":     v.name,
+				"each_user": true,
+				"limits":    object{"max-message-rate": rate},
+			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -209,7 +214,8 @@ func (h throttleHook) OnBrokerThrottle(_ kgo.BrokerMetadata, d time.Duration, _ 
 func TestKafkaGetsThrottleTimeAndNewConnectionsGainNothing(t *testing.T) {
 	v := newTenant(t, shared, object{"max-byte-rate": 1})
 	hook := make(throttleHook, 1)
-	harness.Must(t, v.kafka(kgo.WithHooks(hook)).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: make([]byte, 20_000)}).FirstErr())
+	harness.Must(t, v.kafka(kgo.WithHooks(hook)).ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: make([]byte, 20_000)}).
+		FirstErr())
 	if got := harness.Receive(t, hook); got != 10*time.Second {
 		t.Errorf("throttle time: got %v, want the maximum of 10s", got)
 	}

@@ -57,7 +57,11 @@ func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 	v.api().Must(t, "PUT", "queues/"+v.name+"/q", object{"durable": true})
 	reader := v.newReader()
 	device := v.newUser("management")
-	v.api().Must(t, "PUT", "topic-permissions/"+v.name+"/"+device.user, object{"exchange": "amq.topic", "write": "^own$", "read": ".*"})
+	v.api().Must(t, "PUT", "topic-permissions/"+v.name+"/"+device.user, object{
+		"exchange": "amq.topic",
+		"write":    "^own$",
+		"read":     ".*",
+	})
 	for _, u := range []tenant{reader, device} {
 		conn, _ := u.amqp()
 		awaitAMQPRefusal(t, conn, 20_000)
@@ -65,11 +69,13 @@ func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 		awaitMQTTRefusal(u, 1_000_000)
 	}
 	record := &kgo.Record{Topic: "q", Value: make([]byte, 20_000)}
-	if err := reader.kafka(kgo.DisableIdempotentWrite()).ProduceSync(t.Context(), record).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	if err := reader.kafka(kgo.DisableIdempotentWrite()).ProduceSync(t.Context(), record).
+		FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("produce: got %v, want %v", err, kerr.TopicAuthorizationFailed)
 	}
 	message := object{"routing_key": "q", "payload": "x", "payload_encoding": "string", "properties": object{}}
-	if status, body := device.api().Call(t, "POST", "exchanges/"+v.name+"/amq.topic/publish", message); status != http.StatusUnauthorized {
+	if status, body := device.api().Call(t, "POST",
+		"exchanges/"+v.name+"/amq.topic/publish", message); status != http.StatusUnauthorized {
 		t.Errorf("HTTP publish without the topic permission: got %d %s, want 401", status, body)
 	}
 	if status, _, body := v.publishHTTP("q"); status != http.StatusOK {
@@ -81,7 +87,11 @@ func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 func (v tenant) newDevice(keys string) tenant {
 	v.t.Helper()
 	u := v.newUser("management")
-	v.api().Must(v.t, "PUT", "permissions/"+v.name+"/"+u.user, object{"configure": "", "write": `^(amq\.topic|hidden)$`, "read": ".*"})
+	v.api().Must(v.t, "PUT", "permissions/"+v.name+"/"+u.user, object{
+		"configure": "",
+		"write":     `^(amq\.topic|hidden)$`,
+		"read":      ".*",
+	})
 	v.api().Must(v.t, "PUT", "topic-permissions/"+v.name+"/"+u.user, object{"exchange": "amq.topic", "write": keys, "read": ".*"})
 	return u
 }
@@ -94,7 +104,13 @@ func publishMQTT5(v tenant, want byte, publishes ...*paho.Publish) {
 	defer conn.Close()
 	c := paho.NewClient(paho.ClientConfig{Conn: conn})
 	_, err = c.Connect(v.t.Context(), &paho.Connect{
-		ClientID: harness.Name("client"), CleanStart: true, UsernameFlag: true, Username: v.name + ":" + v.user, PasswordFlag: true, Password: []byte(v.user),
+		ClientID:     harness.Name("client"),
+		CleanStart:   true,
+		UsernameFlag: true,
+		Username: v.name +
+			":" + v.user,
+		PasswordFlag: true,
+		Password:     []byte(v.user),
 	})
 	harness.Must(v.t, err)
 	for _, p := range publishes {

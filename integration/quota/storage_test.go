@@ -70,7 +70,13 @@ func TestFullTenantIsRefusedAndItsConsumersFreeIt(t *testing.T) {
 	defer socket.Close()
 	v5 := paho.NewClient(paho.ClientConfig{Conn: socket})
 	_, err = v5.Connect(t.Context(), &paho.Connect{
-		ClientID: "v5", CleanStart: true, Username: v.name + ":guest", UsernameFlag: true, Password: []byte("guest"), PasswordFlag: true,
+		ClientID:   "v5",
+		CleanStart: true,
+		Username: v.name +
+			":guest",
+		UsernameFlag: true,
+		Password:     []byte("guest"),
+		PasswordFlag: true,
 	})
 	harness.Must(t, err)
 	if ack, err := v5.Publish(t.Context(), &paho.Publish{Topic: "q", QoS: 1}); ack == nil || ack.ReasonCode != 0x97 {
@@ -82,7 +88,8 @@ func TestFullTenantIsRefusedAndItsConsumersFreeIt(t *testing.T) {
 	if err := v.kafka().ProduceSync(t.Context(), &kgo.Record{Topic: "q"}).FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("Kafka: got %v, want POLICY_VIOLATION", err)
 	}
-	if status, _, body := v.publishHTTP("q"); status != http.StatusInsufficientStorage || !strings.Contains(string(body), "max-stored-bytes") {
+	if status, _, body := v.publishHTTP("q"); status != http.StatusInsufficientStorage ||
+		!strings.Contains(string(body), "max-stored-bytes") {
 		t.Errorf("HTTP: got %d %s, want 507 with the quota's name", status, body)
 	}
 	_, other := neighbor.amqp()
@@ -125,7 +132,8 @@ func TestEverythingThatATenantStoresCounts(t *testing.T) {
 			fill(t, ch, "x", "", amqp.Publishing{})
 		},
 		"delayed messages": func(t *testing.T, _ tenant, ch *amqp.Channel) {
-			harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+			harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false,
+				amqp.Table{"x-delayed-type": "fanout"}))
 			fill(t, ch, "x", "", amqp.Publishing{Headers: amqp.Table{"x-delay": int32(3_600_000)}})
 		},
 		"offline session": func(t *testing.T, v tenant, ch *amqp.Channel) {
@@ -200,7 +208,10 @@ func TestDeadLettersAndTransactionMarkersPassInAFullTenant(t *testing.T) {
 	v := newSmallTenant(t)
 	_, ch := v.amqp()
 	harness.Declare(t, ch, "dead")
-	_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "dead",
+	})
 	harness.Must(t, err)
 	producer := v.kafka(kgo.TransactionalID("tx"))
 	harness.Must(t, producer.BeginTransaction())
@@ -234,11 +245,21 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 	fill(t, ch, "", "ballast", amqp.Publishing{})
 	v.limit(object{"max-stored-bytes": storedLimit / 4}) // a route stops at twice the quota
 	v.api().Must(t, "PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
-		"src-uri": "amqp:///" + source.name, "src-queue": "q", "dest-uri": "amqp:///" + v.name, "dest-queue": "shoveled",
+		"src-uri":    "amqp:///" + source.name,
+		"src-queue":  "q",
+		"dest-uri":   "amqp:///" + v.name,
+		"dest-queue": "shoveled",
 	}})
-	v.api().Must(t, "PUT", "routes/"+v.name+"/r", object{"topic": "t", "exchange": "amq.topic", "template": "routed", "from_beginning": true})
+	v.api().Must(t, "PUT", "routes/"+v.name+"/r", object{
+		"topic":          "t",
+		"exchange":       "amq.topic",
+		"template":       "routed",
+		"from_beginning": true,
+	})
 	for _, path := range []string{"shovels/" + v.name, "routes/" + v.name} {
-		wait.Contains(t, path+" to name the quota", "max-stored-bytes", func() string { return string(v.api().Must(t, "GET", path, nil)) })
+		wait.Contains(t, path+" to name the quota", "max-stored-bytes", func() string {
+			return string(v.api().Must(t, "GET", path, nil))
+		})
 	}
 	v.api().Must(t, "DELETE", "queues/"+v.name+"/ballast", nil)
 	for _, queue := range []string{"shoveled", "routed"} {

@@ -137,9 +137,11 @@ func TestMosquittoToKcat(t *testing.T) {
 	harness.Declare(t, ch, "greenhouse", "house.#")
 	host, port, _ := strings.Cut(b.MQTT, ":")
 	for _, version := range []string{"mqttv311", "mqttv5"} {
-		harness.Client(t, timeout, "mosquitto_pub", "-h", host, "-p", port, "-V", version, "-q", "1", "-t", "house/1", "-m", version)
+		harness.Client(t, timeout, "mosquitto_pub", "-h", host, "-p", port,
+			"-V", version, "-q", "1", "-t", "house/1", "-m", version)
 	}
-	out := harness.Client(t, timeout, "kcat", "-C", "-q", "-b", b.Kafka, "-t", "greenhouse", "-o", "beginning", "-e", "-f", "%k=%s\n")
+	out := harness.Client(t, timeout, "kcat", "-C", "-q", "-b", b.Kafka,
+		"-t", "greenhouse", "-o", "beginning", "-e", "-f", "%k=%s\n")
 	if out != "house/1=mqttv311\nhouse/1=mqttv5\n" {
 		t.Errorf("kcat replayed %q", out)
 	}

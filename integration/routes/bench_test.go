@@ -72,7 +72,8 @@ func publishAMQP(b *testing.B, at harness.Addresses, body []byte) {
 		if i < b.N {
 			var err error
 			key := "dev." + strconv.Itoa(i%benchDevices) + ".cmd"
-			if *slot, err = ch.PublishWithDeferredConfirm("amq.topic", key, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}); err != nil {
+			if *slot, err = ch.PublishWithDeferredConfirm("amq.topic", key, false, false,
+				amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -83,7 +84,11 @@ func produceRouted(b *testing.B, at harness.Addresses, body []byte) {
 	c := at.DialKafka(b, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	failed := kgo.AbortingFirstErrPromise(c)
 	for i := range b.N {
-		c.Produce(b.Context(), &kgo.Record{Topic: "commands", Key: []byte(strconv.Itoa(i % benchDevices)), Value: body}, failed.Promise())
+		c.Produce(b.Context(), &kgo.Record{
+			Topic: "commands",
+			Key:   []byte(strconv.Itoa(i % benchDevices)),
+			Value: body,
+		}, failed.Promise())
 	}
 	harness.Must(b, failed.Err())
 	for routed := 0; routed < b.N; {

@@ -42,7 +42,8 @@ func (d *fleetDevice) receive(_ mqtt.Client, m mqtt.Message) {
 	defer d.mu.Unlock()
 	var id string
 	var n int
-	if _, err := fmt.Sscan(string(m.Payload()), &id, &n); err != nil || id != d.id || m.Topic() != "dev/"+d.id+"/cmd" || n > d.next {
+	if _, err := fmt.Sscan(string(m.Payload()), &id, &n); err != nil ||
+		id != d.id || m.Topic() != "dev/"+d.id+"/cmd" || n > d.next {
 		d.err = fmt.Errorf("%s got %q on %s, want its own command %d or a duplicate", d.id, m.Payload(), m.Topic(), d.next)
 	}
 	d.next = max(d.next, n+1)
@@ -51,7 +52,13 @@ func (d *fleetDevice) receive(_ mqtt.Client, m mqtt.Message) {
 // subscribe also asks for the commands of others, which must be refused.
 func (d *fleetDevice) subscribe(neighbor string) error {
 	own := "dev/" + d.id + "/cmd"
-	token := d.client.SubscribeMultiple(map[string]byte{own: 1, "dev/" + neighbor + "/cmd": 1, "dev/+/cmd": 1, "#": 1, "commands": 1}, nil)
+	token := d.client.SubscribeMultiple(map[string]byte{
+		own:                        1,
+		"dev/" + neighbor + "/cmd": 1,
+		"dev/+/cmd":                1,
+		"#":                        1,
+		"commands":                 1,
+	}, nil)
 	if err := awaitToken(token); err != nil {
 		return err
 	}
@@ -90,21 +97,53 @@ func fleetDefinitions(devices []fleetDevice) object {
 		id := devices[i].id
 		sum := sha256.Sum256([]byte("salt" + id)) // RabbitMQ's hash is much cheaper than bcrypt
 		hash := base64.StdEncoding.EncodeToString(append([]byte("salt"), sum[:]...))
-		users = append(users, object{"name": id, "tags": "", "password_hash": hash, "hashing_algorithm": "rabbit_password_hashing_sha256"})
-		permissions = append(permissions, object{"user": id, "vhost": "/", "configure": "^$", "write": `^amq\.topic$`, "read": `^amq\.topic$`})
+		users = append(users, object{
+			"name":              id,
+			"tags":              "",
+			"password_hash":     hash,
+			"hashing_algorithm": "rabbit_password_hashing_sha256",
+		})
+		permissions = append(permissions, object{
+			"user":      id,
+			"vhost":     "/",
+			"configure": "^$",
+			"write":     `^amq\.topic$`,
+			"read":      `^amq\.topic$`,
+		})
 		topicPermissions = append(topicPermissions, object{
-			"user": id, "vhost": "/", "exchange": "amq.topic", "write": `^dev\.{username}\.telemetry$`, "read": `^dev\.{username}\.cmd$`,
+			"user":     id,
+			"vhost":    "/",
+			"exchange": "amq.topic",
+			"write":    `^dev\.{username}\.telemetry$`,
+			"read":     `^dev\.{username}\.cmd$`,
 		})
 	}
 	bind := func(to string) object {
-		return object{"vhost": "/", "source": "amq.topic", "destination": to, "destination_type": "queue", "routing_key": "dev.*.telemetry"}
+		return object{
+			"vhost":            "/",
+			"source":           "amq.topic",
+			"destination":      to,
+			"destination_type": "queue",
+			"routing_key":      "dev.*.telemetry",
+		}
 	}
 	return object{
-		"users": users, "permissions": permissions, "topic_permissions": topicPermissions,
-		"topics":   []object{{"vhost": "/", "name": "telemetry", "partitions": 8}, {"vhost": "/", "name": "commands", "partitions": 8}},
+		"users":             users,
+		"permissions":       permissions,
+		"topic_permissions": topicPermissions,
+		"topics": []object{
+			{"vhost": "/", "name": "telemetry", "partitions": 8},
+			{"vhost": "/", "name": "commands", "partitions": 8},
+		},
 		"queues":   []object{{"vhost": "/", "name": "alerts", "durable": true}},
 		"bindings": []object{bind("telemetry"), bind("alerts")},
-		"routes":   []object{{"vhost": "/", "name": "commands", "topic": "commands", "template": "dev/{key}/cmd", "user": "guest"}},
+		"routes": []object{{
+			"vhost":    "/",
+			"name":     "commands",
+			"topic":    "commands",
+			"template": "dev/{key}/cmd",
+			"user":     "guest",
+		}},
 	}
 }
 
@@ -183,6 +222,7 @@ func TestFleet(t *testing.T) {
 		inQueue[string(harness.Receive(t, deliveries).Body)] = true
 	}
 	if len(inKafka) != size*reports || len(inQueue) != size*reports || len(partitions) != 8 {
-		t.Errorf("got %d reports in %d partitions and %d in the queue, want %d each and 8 partitions", len(inKafka), len(partitions), len(inQueue), size*reports)
+		t.Errorf("got %d reports in %d partitions and %d in the queue, want %d each and 8 partitions",
+			len(inKafka), len(partitions), len(inQueue), size*reports)
 	}
 }

@@ -69,7 +69,8 @@ func TestOrderPerPartition(t *testing.T) {
 		if got := strings.TrimSpace(string(d.Body)); got != strconv.Itoa(next[d.RoutingKey]) {
 			t.Fatalf("%s: got message %s, want %d", d.RoutingKey, got, next[d.RoutingKey])
 		}
-		if d.Exchange != "amq.topic" || d.DeliveryMode != amqp.Persistent || d.RoutingKey != fmt.Sprint(name, ".", d.Headers["x-kafka-key"]) {
+		if d.Exchange != "amq.topic" || d.DeliveryMode != amqp.Persistent ||
+			d.RoutingKey != fmt.Sprint(name, ".", d.Headers["x-kafka-key"]) {
 			t.Fatalf("got %+v, want a persistent message from amq.topic with its Kafka key", d)
 		}
 		next[d.RoutingKey]++
@@ -130,7 +131,10 @@ func TestFullQueueBlocksWithoutDuplicates(t *testing.T) {
 	name := harness.Name("full")
 	a := guest(t, shared)
 	_, ch := shared.DialAMQP(t)
-	_, err := ch.QueueDeclare(name+"-small", true, false, false, false, amqp.Table{"x-max-length": 2, "x-overflow": "reject-publish"})
+	_, err := ch.QueueDeclare(name+"-small", true, false, false, false, amqp.Table{
+		"x-max-length": 2,
+		"x-overflow":   "reject-publish",
+	})
 	harness.Must(t, err)
 	harness.Must(t, ch.QueueBind(name+"-small", name, "amq.topic", false, nil))
 	harness.Declare(t, ch, name+"-large", name)
@@ -201,7 +205,8 @@ func TestClientsCannotUseTheGroupOfARoute(t *testing.T) {
 			t.Errorf("declaring %s succeeded, want an error", queue)
 		}
 	}
-	if status, response := a.Call(t, "DELETE", "topics/%2F/"+name, nil); !strings.Contains(response, "route '"+name+"' reads it") {
+	if status, response := a.Call(t, "DELETE", "topics/%2F/"+name,
+		nil); !strings.Contains(response, "route '"+name+"' reads it") {
 		t.Errorf("deleting the topic of a route: got %d %s, want a refusal that names the route", status, response)
 	}
 	a.Must(t, "DELETE", "routes/%2F/"+name, nil)
@@ -222,7 +227,13 @@ func TestDefinitions(t *testing.T) {
 	}
 	a.Must(t, "PUT", "topics/"+from+"/t", object{})
 	a.Must(t, "PUT", "queues/"+from+"/dead", object{"durable": true})
-	a.Must(t, "PUT", "routes/"+from+"/a", object{"topic": "t", "template": "dev/{key}", "qos": 0, "retain": true, "dead_letter": "dead"})
+	a.Must(t, "PUT", "routes/"+from+"/a", object{
+		"topic":       "t",
+		"template":    "dev/{key}",
+		"qos":         0,
+		"retain":      true,
+		"dead_letter": "dead",
+	})
 	a.Must(t, "PUT", "routes/"+from+"/b", object{"topic": "t", "template": "{key}", "exchange": ""})
 	exported := a.Must(t, "GET", "definitions/"+from, nil)
 	a.Must(t, "POST", "definitions/"+to, json.RawMessage(exported))
@@ -280,13 +291,17 @@ func TestFullQueueDoesNotBlockARouteToMQTT(t *testing.T) {
 	t.Parallel()
 	name := harness.Name("stuck")
 	_, ch := shared.DialAMQP(t)
-	_, err := ch.QueueDeclare(name+"-full", false, false, true, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	_, err := ch.QueueDeclare(name+"-full", false, false, true, false, amqp.Table{
+		"x-max-length": 1,
+		"x-overflow":   "reject-publish",
+	})
 	harness.Must(t, err)
 	harness.Must(t, ch.QueueBind(name+"-full", name+".*", "amq.topic", false, nil))
 	_, messages := device(t, shared, name, name+"/d1")
 	a := guest(t, shared)
 	a.route(name, 1, object{"template": name + "/{key}"})
-	produce(t, shared.DialKafka(t), record(name, "d1", "a"), record(name, "d2", "b"), record(name, "d1", "c"), record(name, "d1", "d"))
+	produce(t, shared.DialKafka(t), record(name, "d1", "a"),
+		record(name, "d2", "b"), record(name, "d1", "c"), record(name, "d1", "d"))
 	for _, payload := range []string{"a", "c", "d"} {
 		expect(t, messages, name+"/d1", payload)
 	}

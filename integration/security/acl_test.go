@@ -48,7 +48,8 @@ func (b aclBroker) addBareUser(name, tags string) {
 }
 
 func (b aclBroker) kafka(user string, opts ...kgo.Opt) *kgo.Client {
-	return b.DialKafka(b.t, append(opts, kgo.SASL(plain.Auth{User: user, Pass: "secret-" + user[strings.LastIndex(user, ":")+1:]}.AsMechanism()))...)
+	return b.DialKafka(b.t, append(opts,
+		kgo.SASL(plain.Auth{User: user, Pass: "secret-" + user[strings.LastIndex(user, ":")+1:]}.AsMechanism()))...)
 }
 
 func (b aclBroker) produce(c *kgo.Client, topic string) error {
@@ -81,8 +82,9 @@ func expectAllowed(t *testing.T, what string, got, want bool) {
 // createACL returns the result of a request with one ACL that allows reading a topic.
 func createACL(t *testing.T, c *kgo.Client, principal, host, topic string) error {
 	t.Helper()
-	results, err := kadm.NewClient(c).CreateACLs(t.Context(), kadm.NewACLs().Topics(topic).ResourcePatternType(kadm.ACLPatternLiteral).
-		Operations(kadm.OpRead).Allow(principal).AllowHosts(host))
+	results, err := kadm.NewClient(c).CreateACLs(t.Context(),
+		kadm.NewACLs().Topics(topic).ResourcePatternType(kadm.ACLPatternLiteral).
+			Operations(kadm.OpRead).Allow(principal).AllowHosts(host))
 	harness.Must(t, err)
 	return results[0].Err
 }
@@ -90,7 +92,10 @@ func createACL(t *testing.T, c *kgo.Client, principal, host, topic string) error
 func listACLs(t *testing.T, c *kgo.Client) (list []string) {
 	t.Helper()
 	resp, err := (&kmsg.DescribeACLsRequest{
-		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+		ResourceType:        kmsg.ACLResourceTypeAny,
+		ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation:           kmsg.ACLOperationAny,
+		PermissionType:      kmsg.ACLPermissionTypeAny,
 	}).RequestWith(t.Context(), c)
 	harness.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
 	for _, r := range resp.Resources {
@@ -121,7 +126,8 @@ func TestOnlyAdministratorsChangeACLsAndOnlyInTheirTenant(t *testing.T) {
 
 	b.run("rule allow anna all cluster")
 	anna := b.kafka("anna")
-	expectError(t, "CreateAcls with all operations on the cluster", createACL(t, anna, "User:anna", "*", "secret"), kerr.ClusterAuthorizationFailed)
+	expectError(t, "CreateAcls with all operations on the cluster",
+		createACL(t, anna, "User:anna", "*", "secret"), kerr.ClusterAuthorizationFailed)
 	b.api.As("anna", "secret-anna").Expect(t, 401, "GET", "rules", "")
 	b.run("rule test anna topic news", "the rule allow read topic news of all users", "the rule allow all cluster")
 
@@ -158,7 +164,8 @@ func TestReadOnATopicDoesNotSettleItsQueue(t *testing.T) {
 	root.publish("", "orders", "first")
 	b.addBareUser("anna", "management")
 	b.run("rule allow anna all group *")
-	expectError(t, "a produce with an ACL on the group of that name", b.produce(b.kafka("anna"), "orders"), kerr.TopicAuthorizationFailed)
+	expectError(t, "a produce with an ACL on the group of that name",
+		b.produce(b.kafka("anna"), "orders"), kerr.TopicAuthorizationFailed)
 
 	b.run("rule allow anna read,write topic --prefix ord")
 	_, err := harness.Records(t.Context(), b.kafka("anna", kgo.ConsumerGroup("orders"), kgo.ConsumeTopics("orders")), 1)
@@ -166,11 +173,16 @@ func TestReadOnATopicDoesNotSettleItsQueue(t *testing.T) {
 	anna := connectAMQP(t, b.Addresses, "anna")
 	expectAllowed(t, "basic.get", anna.drain("orders") != nil, false)
 	expectAllowed(t, "queue.bind", anna.bind("orders", "amq.topic", "#"), false)
-	expectAllowed(t, "a purge over HTTP", b.api.As("anna", "secret-anna").Status(t, "DELETE", "queues/%2F/orders/contents") == http.StatusNoContent, false)
+	expectAllowed(t, "a purge over HTTP",
+		b.api.As("anna", "secret-anna").Status(t, "DELETE", "queues/%2F/orders/contents") == http.StatusNoContent, false)
 
 	client := b.kafka("anna")
 	for group, want := range map[string]error{"orders": kerr.TopicAuthorizationFailed, "audit": nil} {
-		resp, err := (&kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: "m", SubscribedTopicNames: []string{"orders"}}).RequestWith(t.Context(), client)
+		resp, err := (&kmsg.ShareGroupHeartbeatRequest{
+			GroupID:              group,
+			MemberID:             "m",
+			SubscribedTopicNames: []string{"orders"},
+		}).RequestWith(t.Context(), client)
 		harness.Must(t, err)
 		expectError(t, "joining the share group "+group, kerr.ErrorForCode(resp.ErrorCode), want)
 	}
@@ -228,13 +240,18 @@ func TestWriteDenialHoldsInEveryProtocol(t *testing.T) {
 		root.bind(queue, "amq.topic", "pay.#")
 	}
 	subscriber := connectDevice(t, b.Addresses, "root", "root").subscribe("ledger", "pay/#", "done")
-	anna.declare("mine", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "pay.dead"})
+	anna.declare("mine", amqp.Table{
+		"x-message-ttl":             0,
+		"x-dead-letter-exchange":    "amq.topic",
+		"x-dead-letter-routing-key": "pay.dead",
+	})
 	b.run("rule deny anna write topic --prefix led")
 
 	expectError(t, "Produce", b.produce(b.kafka("anna"), "ledger"), kerr.TopicAuthorizationFailed)
 	expectAllowed(t, "a publish to the default exchange", anna.publish("", "ledger", "direct"), false)
 	expectAllowed(t, "a publish with CC", anna.try(func(ch *amqp.Channel) error {
-		harness.Must(t, ch.PublishWithContext(t.Context(), "", "open", false, false, amqp.Publishing{Headers: amqp.Table{"CC": []any{"ledger"}}}))
+		harness.Must(t, ch.PublishWithContext(t.Context(), "", "open", false, false,
+			amqp.Publishing{Headers: amqp.Table{"CC": []any{"ledger"}}}))
 		return ch.Qos(1, 0, false)
 	}), false)
 	expectAllowed(t, "a binding", anna.bind("ledger", "amq.fanout", ""), false)
@@ -302,7 +319,9 @@ func TestReadDenialHoldsInEveryProtocol(t *testing.T) {
 		found := api.As(user, "secret-"+user).Must(t, "GET", "find/%2F?text=salary", nil)
 		expectAllowed(t, "find by "+user, strings.Contains(found, "payroll"), want)
 	}
-	wait.For(t, "the refusal of the running shovel", func() bool { return strings.Contains(b.api.Must(t, "GET", "shovels", nil), "refused") })
+	wait.For(t, "the refusal of the running shovel", func() bool {
+		return strings.Contains(b.api.Must(t, "GET", "shovels", nil), "refused")
+	})
 	if got := root.drain("mine"); got != nil {
 		t.Errorf("the shovel's target: got %q, want nothing", got)
 	}
@@ -329,14 +348,16 @@ func TestReadDenialKeepsTheBacklogOfASharedSubscription(t *testing.T) {
 
 func TestRuleRemoveTakesBackWhatAllowAdds(t *testing.T) {
 	b := startACLBroker(t)
-	b.api.Must(t, "PUT", "roles/r", `{"permissions":[{"vhost":"/","mqtt":[{"effect":"allow","access":"read","filter":"a"}],"acls":[
+	b.api.Must(t, "PUT", "roles/r",
+		`{"permissions":[{"vhost":"/","mqtt":[{"effect":"allow","access":"read","filter":"a"}],"acls":[
 		{"effect":"allow","access":"read","resource":"queue","name":"a"},
 		{"effect":"allow","access":"write","resource":"queue","name":"a","prefix":true}]}]}`)
 	want := b.api.Must(t, "GET", "roles/r", nil)
 
 	for verb, list := range map[string][]string{
-		"allow": {"write mqtt a b", "readwrite mqtt a", "write,describe queue a", "read queue a --prefix", "configure queue a", "all cluster"},
-		"deny":  {"mqtt --others", "all queue a"},
+		"allow": {"write mqtt a b", "readwrite mqtt a", "write,describe queue a",
+			"read queue a --prefix", "configure queue a", "all cluster"},
+		"deny": {"mqtt --others", "all queue a"},
 	} {
 		for _, arguments := range list {
 			remove := "rule remove --role r " + arguments
@@ -356,7 +377,8 @@ func TestPolicyCannotBypassADenial(t *testing.T) {
 	api := addUser(t, b.api, "anna", "policymaker", "%2F")
 	connectAMQP(t, b.Addresses, "root").declare("kept", nil)
 	put := func(pattern, key string) bool {
-		status, _ := api.Call(t, "PUT", "policies/%2F/p", map[string]any{"pattern": pattern, "definition": map[string]any{key: 600000}})
+		status, _ := api.Call(t, "PUT", "policies/%2F/p",
+			map[string]any{"pattern": pattern, "definition": map[string]any{key: 600000}})
 		return status < http.StatusMultipleChoices
 	}
 
@@ -394,7 +416,8 @@ func TestACLsKnowATopicByBothOfItsNames(t *testing.T) {
 		anna.declare(queue, nil)
 		b.run("rule deny anna write topic " + denied)
 		expectAllowed(t, "a publish to "+queue, anna.publish("", queue, "x"), false)
-		expectError(t, "Produce to "+queue, b.produce(b.kafka("anna"), strings.Replace(queue, "/", "_x2F", 1)), kerr.TopicAuthorizationFailed)
+		expectError(t, "Produce to "+queue,
+			b.produce(b.kafka("anna"), strings.Replace(queue, "/", "_x2F", 1)), kerr.TopicAuthorizationFailed)
 	}
 }
 
@@ -409,7 +432,11 @@ func TestACLsOnTheClusterShowItWithoutOtherTenants(t *testing.T) {
 	root := kadm.NewClient(b.kafka("root"))
 	for _, user := range []string{"ui", "stranger"} {
 		entity := kadm.ClientQuotaEntity{{Type: "user", Name: &user}}
-		_, err := root.AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{Entity: entity, Ops: []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1e6}}}})
+		_, err := root.AlterClientQuotas(t.Context(),
+			[]kadm.AlterClientQuotaEntry{{
+				Entity: entity,
+				Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1e6}},
+			}})
 		harness.Must(t, err)
 	}
 
@@ -439,7 +466,8 @@ func TestACLsOnTheClusterShowItWithoutOtherTenants(t *testing.T) {
 
 	look(kerr.ClusterAuthorizationFailed)
 	b.run("rule allow ui describe,describe_configs cluster")
-	if got := look(nil); !strings.Contains(got, "credential:ui") || !strings.Contains(got, "quota:ui") || strings.Contains(got, "stranger") {
+	if got := look(nil); !strings.Contains(got, "credential:ui") ||
+		!strings.Contains(got, "quota:ui") || strings.Contains(got, "stranger") {
 		t.Errorf("the listings: got %q, want the user ui and not the user of another tenant", got)
 	}
 
@@ -454,7 +482,8 @@ func TestUserNameMayHaveAColon(t *testing.T) {
 	b.addBareUser("svc:orders", "")
 	b.run("rule allow svc:orders read topic orders")
 	logsIn := func(login string) bool {
-		c := b.DialKafka(t, kgo.SASL(scram.Auth{User: login, Pass: "secret-svc:orders"}.AsSha512Mechanism()), kgo.RequestRetries(0))
+		c := b.DialKafka(t, kgo.SASL(scram.Auth{User: login, Pass: "secret-svc:orders"}.AsSha512Mechanism()),
+			kgo.RequestRetries(0))
 		return c.Ping(t.Context()) == nil
 	}
 	expectAllowed(t, "a login to the default tenant", logsIn("svc:orders"), true)
@@ -481,7 +510,8 @@ func TestMonitoringTagShowsLagButNoRecord(t *testing.T) {
 		t.Errorf("the lag: got %d, want 1", got)
 	}
 	expectError(t, "Fetch", exporter.PollFetches(t.Context()).Err(), kerr.TopicAuthorizationFailed)
-	expectError(t, "OffsetCommit", kadm.NewClient(exporter).CommitAllOffsets(t.Context(), "billing", offsets), kerr.GroupAuthorizationFailed)
+	expectError(t, "OffsetCommit",
+		kadm.NewClient(exporter).CommitAllOffsets(t.Context(), "billing", offsets), kerr.GroupAuthorizationFailed)
 }
 
 func TestNewestSCRAMCredentialIsThePassword(t *testing.T) {
@@ -514,11 +544,19 @@ func TestNewestSCRAMCredentialIsThePassword(t *testing.T) {
 	expectError(t, "the credentials after the password was removed", errors.Join(err, described.Error()), kerr.ResourceNotFound)
 	b.api.Expect(t, 204, "POST", "definitions", exported)
 	expectAllowed(t, "SCRAM with the first credential", logsIn(scram.Auth{User: "anna", Pass: "first"}.AsSha256Mechanism()), true)
-	expectAllowed(t, "SCRAM with the second credential", logsIn(scram.Auth{User: "anna", Pass: "second"}.AsSha512Mechanism()), true)
+	expectAllowed(t, "SCRAM with the second credential",
+		logsIn(scram.Auth{User: "anna", Pass: "second"}.AsSha512Mechanism()), true)
 	b.DialMQTT(t, "anna", as("anna", "second"))
 	api.As("anna", "first").Expect(t, 401, "GET", "whoami", "")
 
-	expectError(t, "too few iterations", alter(nil, kadm.UpsertSCRAM{User: "ben", Mechanism: kadm.ScramSha256, Iterations: 4095, Salt: []byte("s"), SaltedPassword: []byte("p")}), kerr.UnacceptableCredential)
+	expectError(t, "too few iterations",
+		alter(nil, kadm.UpsertSCRAM{
+			User:           "ben",
+			Mechanism:      kadm.ScramSha256,
+			Iterations:     4095,
+			Salt:           []byte("s"),
+			SaltedPassword: []byte("p"),
+		}), kerr.UnacceptableCredential)
 	harness.Must(t, alter(nil, kadm.UpsertSCRAM{User: "ben", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "new"}))
 	expectAllowed(t, "a new user", b.mayEnter("ben", "new"), false)
 	b.run("rule allow ben describe topic *")

@@ -46,7 +46,8 @@ func startPKI(t *testing.T, config string) *pki {
 	var audit string
 	audit, p.audit = auditFile(t)
 	p.Broker, p.at = harness.StartSecure(t, p.local, "--tls-client-auth", "request", "--audit-output", audit,
-		"--tls-client-crl", p.local.Revoke(), "--config", writeFile(t, filepath.Join(t.TempDir(), "trivium.yaml"), []byte(config)))
+		"--tls-client-crl", p.local.Revoke(),
+		"--config", writeFile(t, filepath.Join(t.TempDir(), "trivium.yaml"), []byte(config)))
 	g := guest(p.Addresses)
 	g.Expect(t, 201, "PUT", "vhosts/fleet", "")
 	g.Expect(t, 201, "PUT", "roles/device", deviceRole)
@@ -85,7 +86,11 @@ type login func(p *pki, c *tls.Config) (closed func() bool, err error)
 var logins = map[string]login{"amqp": (*pki).amqp, "mqtt": (*pki).mqtt, "kafka": (*pki).kafka, "http": (*pki).http}
 
 func (p *pki) amqpIn(tenant string, c *tls.Config) (*amqp.Connection, error) {
-	conn, err := amqp.DialConfig("amqps://"+p.at.AMQP, amqp.Config{TLSClientConfig: c, Vhost: tenant, SASL: []amqp.Authentication{&amqp.ExternalAuth{}}})
+	conn, err := amqp.DialConfig("amqps://"+p.at.AMQP, amqp.Config{
+		TLSClientConfig: c,
+		Vhost:           tenant,
+		SASL:            []amqp.Authentication{&amqp.ExternalAuth{}},
+	})
 	if err == nil {
 		p.t.Cleanup(func() { _ = conn.Close() })
 	}
@@ -98,7 +103,8 @@ func (p *pki) amqp(c *tls.Config) (func() bool, error) {
 }
 
 func (p *pki) mqtt(c *tls.Config) (func() bool, error) {
-	client := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("ssl://" + p.at.MQTT).SetTLSConfig(c).SetAutoReconnect(false).SetProtocolVersion(4))
+	client := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("ssl://" + p.at.MQTT).
+		SetTLSConfig(c).SetAutoReconnect(false).SetProtocolVersion(4))
 	token := client.Connect()
 	token.Wait()
 	if token.Error() == nil {
@@ -111,14 +117,15 @@ func (p *pki) mqtt(c *tls.Config) (func() bool, error) {
 func (p *pki) kafka(c *tls.Config) (func() bool, error) {
 	first := make(chan struct{}, 1)
 	first <- struct{}{}
-	client, err := kgo.NewClient(kgo.SeedBrokers(p.at.Kafka), kgo.RequestRetries(0), kgo.Dialer(func(_ context.Context, network, address string) (net.Conn, error) {
-		select {
-		case <-first:
-			return tls.Dial(network, address, c)
-		default:
-			return nil, net.ErrClosed
-		}
-	}))
+	client, err := kgo.NewClient(kgo.SeedBrokers(p.at.Kafka), kgo.RequestRetries(0),
+		kgo.Dialer(func(_ context.Context, network, address string) (net.Conn, error) {
+			select {
+			case <-first:
+				return tls.Dial(network, address, c)
+			default:
+				return nil, net.ErrClosed
+			}
+		}))
 	harness.Must(p.t, err)
 	p.t.Cleanup(client.Close)
 	ask := func() error {
@@ -239,7 +246,8 @@ func TestCertificateGetsOnlyWhatItsCAMayGrant(t *testing.T) {
 	p.expectIdentity(issue(inner, "guest"), "ext:inner:guest [management]")
 	p.expectIdentity(issue(inner, "anna"), "anna [administrator]")
 	p.expectIdentity(issue(p.local, "anna"), "anna [administrator]")
-	p.expectIdentity(units.Client(pkix.Name{CommonName: "d1", OrganizationalUnit: []string{"device"}}, time.Time{}), "ext:units:d1 [management]")
+	p.expectIdentity(units.Client(pkix.Name{CommonName: "d1", OrganizationalUnit: []string{"device"}}, time.Time{}),
+		"ext:units:d1 [management]")
 	p.expectRefused("certificate without a role", p.client(issue(units, "anna")))
 	p.expectRefused("certificate of a CA that grants nothing", p.client(issue(bare, "anna")))
 	p.expectRefused("external name from the CA of local users", p.client(issue(p.local, "ext:outer:d1")))
@@ -254,7 +262,8 @@ func TestDiagnosisKnowsCertificates(t *testing.T) {
 	rulesCommand(t, p.Broker, "test ext:devices:d1 mqtt dev/d1/state --tenant fleet", "of the role device")
 	rulesCommand(t, p.Broker, "test ext:devices:d1 mqtt dev/d1/state", "no access to the tenant")
 	rulesCommand(t, p.Broker, "test ext:units:d1 mqtt dev/d1/state --tenant fleet --roles device", "of the role device")
-	contains(t, "a test without the roles", g.Expect(t, 400, "GET", "route-test/fleet?mqtt_topic=a&user=ext:units:d1", ""), "--roles")
+	contains(t, "a test without the roles",
+		g.Expect(t, 400, "GET", "route-test/fleet?mqtt_topic=a&user=ext:units:d1", ""), "--roles")
 	for _, publisher := range []string{"user=ext:devices:d1", "user=ext:units:d1&role=device"} {
 		if got := g.Expect(t, 200, "GET", "route-test/fleet?mqtt_topic=a&"+publisher, ""); strings.Contains(got, "User '") {
 			t.Errorf("explaining a publish with %s: got %s, want no refusal", publisher, got)
@@ -307,12 +316,17 @@ func TestRevokedCertificateIsRefusedOnEveryProtocol(t *testing.T) {
 	dir := t.TempDir()
 	next := time.Now().Add(time.Hour)
 	der := writeFile(t, filepath.Join(dir, "plant.crl"), plant.RevocationList(next))
-	p := startPKI(t, caSection("devices", writeFile(t, filepath.Join(dir, "ca.pem"), bundle), "crl: ["+root.Revoke()+", "+der+"]"))
+	p := startPKI(t, caSection("devices",
+		writeFile(t, filepath.Join(dir, "ca.pem"), bundle), "crl: ["+root.Revoke()+", "+der+"]"))
 
 	stolen, anna := issue(plant, "stolen"), issue(p.local, "anna")
 	orphan := issue(closedPlant, "orphan")
 	orphan.Certificate = orphan.Certificate[:1] // the verified chain ends at the intermediate
-	revoked := map[string]*tls.Config{"device": p.client(stolen), "local user": p.client(anna), "revoked intermediate": p.client(orphan)}
+	revoked := map[string]*tls.Config{
+		"device":               p.client(stolen),
+		"local user":           p.client(anna),
+		"revoked intermediate": p.client(orphan),
+	}
 	var open []map[string]func() bool
 	for _, c := range revoked {
 		open = append(open, p.connectAll(c))
@@ -349,7 +363,11 @@ func TestBadRevocationListKeepsTheLastGoodOne(t *testing.T) {
 	p.expectStale(list, 0)
 
 	forged := harness.NewAuthority(t).RevocationList(next) // its issuer has the same name
-	for reason, content := range map[string][]byte{"is older": older, "is not signed": forged, "is damaged": []byte("-----BEGIN X509 CRL-----\nMII")} {
+	for reason, content := range map[string][]byte{
+		"is older":      older,
+		"is not signed": forged,
+		"is damaged":    []byte("-----BEGIN X509 CRL-----\nMII"),
+	} {
 		writeFile(t, list, content)
 		expectLog(t, p.Output, "keeping its last good content", reason)
 		p.expectStale(list, 1)

@@ -38,7 +38,8 @@ func TestAddingADenialWithAnExceptionGivesNoRight(t *testing.T) {
 		b.run("rule deny " + holder + " read mqtt " + level + "/#")
 		b.run("rule deny " + holder + " read mqtt " + level + "/# --except " + level + "/key")
 
-		answers := harness.Get[[]struct{ Allowed bool }](t, b.API().As("root", "secret-root"), "rules/%2F/app/test?topic="+level+"/key")
+		answers := harness.Get[[]struct{ Allowed bool }](t,
+			b.API().As("root", "secret-root"), "rules/%2F/app/test?topic="+level+"/key")
 		if answers[0].Allowed {
 			t.Errorf("reading the exception of a second denial for %s: got a permission, want a refusal", holder)
 		}

@@ -110,7 +110,9 @@ func TestWillAndRevocationSurviveFailover(t *testing.T) {
 		o.SetUsername("device").SetPassword("p").SetCleanSession(false).SetWill("will/device", "gone", 1, true)
 	})
 	wills := make(chan string, 10)
-	harness.WaitToken(t, other.DialMQTT(t, "watcher").Subscribe("will/#", 1, func(_ mqtt.Client, m mqtt.Message) { wills <- m.Topic() }))
+	harness.WaitToken(t, other.DialMQTT(t, "watcher").Subscribe("will/#", 1, func(_ mqtt.Client, m mqtt.Message) {
+		wills <- m.Topic()
+	}))
 	down.Store(true)
 	leader.Kill()
 	harness.Must(t, leader.Run()) // its new process ends the old one without a timeout

@@ -47,7 +47,10 @@ func newACLCase(r *rand.Rand) *aclCase {
 		}
 		return strings.Join(levels, "/")
 	}
-	c := &aclCase{text: "pattern read " + doneTopic + "\nuser root\ntopic #\ntopic $x/#\ntopic " + doneTopic + "\n", filters: map[string][]string{}}
+	c := &aclCase{
+		text:    "pattern read " + doneTopic + "\nuser root\ntopic #\ntopic $x/#\ntopic " + doneTopic + "\n",
+		filters: map[string][]string{},
+	}
 	var all []string
 	lines := func(kind string, more ...string) {
 		for range 3 + r.IntN(3) {
@@ -63,7 +66,8 @@ func newACLCase(r *rand.Rand) *aclCase {
 	for len(c.topics) < 30 {
 		user := pick(aclUsers...)
 		topic := strings.NewReplacer(
-			"%u", user, "%c", user+clientIDs[pick("all", "live", "queued", "retained")], "+", pick(aclLevels...), "/#", pick("", "/a", "/b.c/a"), "#", pick("a", "b/c", "$x/a"),
+			"%u", user, "%c", user+clientIDs[pick("all", "live", "queued", "retained")], "+",
+			pick(aclLevels...), "/#", pick("", "/a", "/b.c/a"), "#", pick("a", "b/c", "$x/a"),
 		).Replace(pick(all...))
 		switch r.IntN(6) {
 		case 0:
@@ -89,8 +93,10 @@ func (c *aclCase) run(t *testing.T, at harness.Addresses) map[string][]string {
 	clients := map[string]*device{"root": root}
 	for _, user := range aclUsers {
 		clients[user+" all"] = connectDevice(t, at, user, user+clientIDs["all"]).subscribe("#", "$x/#", doneTopic)
-		clients[user+" live"] = connectDevice(t, at, user, user+clientIDs["live"]).subscribe(c.filters[user]...).subscribe(doneTopic)
-		connectDevice(t, at, user, user+clientIDs["queued"], persistent).subscribe(c.filters[user]...).subscribe(doneTopic).Disconnect(1000)
+		clients[user+" live"] = connectDevice(t, at, user,
+			user+clientIDs["live"]).subscribe(c.filters[user]...).subscribe(doneTopic)
+		connectDevice(t, at, user, user+clientIDs["queued"], persistent).subscribe(c.filters[user]...).subscribe(doneTopic).
+			Disconnect(1000)
 	}
 	for i, topic := range c.topics {
 		root.publish(topic, "root", true)
@@ -100,7 +106,8 @@ func (c *aclCase) run(t *testing.T, at harness.Addresses) map[string][]string {
 	}
 	for _, user := range aclUsers {
 		clients[user+" queued"] = connectDevice(t, at, user, user+clientIDs["queued"], persistent)
-		clients[user+" retained"] = connectDevice(t, at, user, user+clientIDs["retained"]).subscribe(c.filters[user]...).subscribe(doneTopic)
+		clients[user+" retained"] = connectDevice(t, at, user,
+			user+clientIDs["retained"]).subscribe(c.filters[user]...).subscribe(doneTopic)
 	}
 	root.publish(doneTopic, "mqtt", false)
 	got := map[string][]string{}
@@ -205,7 +212,11 @@ func fetchesRecords(t *testing.T, c *kgo.Client, topic kadm.CreateTopicResponse)
 	partition := kmsg.NewFetchRequestTopicPartition()
 	partition.PartitionMaxBytes = 1 << 20
 	req := kmsg.NewPtrFetchRequest()
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: topic.Topic, TopicID: topic.ID, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
+	req.Topics = []kmsg.FetchRequestTopic{{
+		Topic:      topic.Topic,
+		TopicID:    topic.ID,
+		Partitions: []kmsg.FetchRequestTopicPartition{partition},
+	}}
 	res, err := req.RequestWith(t.Context(), c.SeedBrokers()[0])
 	harness.Must(t, err)
 	return len(res.Topics) > 0 && len(res.Topics[0].Partitions[0].RecordBatches) > 0
@@ -223,10 +234,13 @@ func TestImportedACLDeliversWhatMosquittoDoes(t *testing.T) {
 		c := newACLCase(r)
 		t.Logf("ACL file:\n%s\nfilters: %q", c.text, c.filters)
 		acl := writeFile(t, filepath.Join(t.TempDir(), "acl"), []byte(c.text))
-		peer := harness.StartMosquitto(t, "password_file "+passwords, "acl_file "+acl, "max_inflight_messages 0", "set_tcp_nodelay true")
+		peer := harness.StartMosquitto(t, "password_file "+passwords,
+			"acl_file "+acl, "max_inflight_messages 0", "set_tcp_nodelay true")
 		want := c.run(t, peer.Addresses)
 		b := harness.Start(t)
-		harness.ExpectOutput(t, 0, []string{"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords, "--acl-file", acl}, "problems: 0")
+		harness.ExpectOutput(t, 0, []string{
+			"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords, "--acl-file", acl,
+		}, "problems: 0")
 		for name, got := range c.run(t, b.Addresses) {
 			if !slices.Equal(got, want[name]) {
 				t.Errorf("client %s: got %q, want %q", name, got, want[name])

@@ -38,7 +38,10 @@ func TestMosquittoUsersKeepTheirPasswordsAndLimits(t *testing.T) {
 	g := guest(b.Addresses)
 	boss := addUser(t, g, "boss", "administrator", "%2F")
 	addUser(t, g, "taken", "", "%2F")
-	migrate := []string{"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords, "--acl-file", acl, "--anonymous-user", "visitor"}
+	migrate := []string{
+		"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords,
+		"--acl-file", acl, "--anonymous-user", "visitor",
+	}
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import 3 users")
 	g.Expect(t, 404, "GET", "users/d1", "")
 	harness.ExpectOutput(t, 0, migrate, "imported 3 users", "user boss is left out", "user taken is left out")
@@ -51,7 +54,15 @@ func TestMosquittoUsersKeepTheirPasswordsAndLimits(t *testing.T) {
 	g.Expect(t, 204, "POST", "definitions", exported)
 
 	for user, filters := range map[string]map[string]bool{
-		"d1":       {"devices/d1/#": true, "clients/id-d1": true, "$share/g/devices/d1/x": true, "$share/g/devices/d2/x": false, "$share/g/devices/+/x": false, "$share/g/public/a": false, "#": true},
+		"d1": {
+			"devices/d1/#":          true,
+			"clients/id-d1":         true,
+			"$share/g/devices/d1/x": true,
+			"$share/g/devices/d2/x": false,
+			"$share/g/devices/+/x":  false,
+			"$share/g/public/a":     false,
+			"#":                     true,
+		},
 		"taken":    {"$share/g/devices/taken/x": true, "$share/g/devices/d1/x": false},
 		"operator": {"$share/g/devices/+/state": true, "$share/g/devices/operator/key": false, "$share/g/devices/#": false},
 		"":         {"$share/g/public/#": true, "$share/g/clients/id-": true, "$share/g/devices/visitor/x": false},
@@ -90,7 +101,8 @@ func BenchmarkMosquittoImport(b *testing.B) {
 	node := harness.Start(b, "--audit-output", dir+"/audit")
 	for _, unit := range []string{"s/import", "s/repeat"} {
 		begin := time.Now()
-		out, _ := harness.Command(b, 10*time.Minute, "migrate", "mosquitto", "--url", "http://"+node.HTTP, "--password-file", dir+"/passwd", "--acl-file", dir+"/acl")
+		out, _ := harness.Command(b, 10*time.Minute, "migrate", "mosquitto",
+			"--url", "http://"+node.HTTP, "--password-file", dir+"/passwd", "--acl-file", dir+"/acl")
 		if !strings.Contains(out, "imported 100000 users") {
 			b.Fatalf("got %s, want 100000 users", out)
 		}

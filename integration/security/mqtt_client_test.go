@@ -119,7 +119,10 @@ func (u amqpUser) bind(queue, exchange, key string) bool {
 func (u amqpUser) publish(exchange, key, body string) (confirmed bool) {
 	u.try(func(ch *amqp.Channel) error {
 		harness.Must(u.t, ch.Confirm(false))
-		c, err := ch.PublishWithDeferredConfirmWithContext(context.Background(), exchange, key, false, false, amqp.Publishing{Body: []byte(body), DeliveryMode: amqp.Persistent})
+		c, err := ch.PublishWithDeferredConfirmWithContext(context.Background(), exchange, key, false, false, amqp.Publishing{
+			Body:         []byte(body),
+			DeliveryMode: amqp.Persistent,
+		})
 		confirmed = err == nil && c.Wait()
 		return err
 	})

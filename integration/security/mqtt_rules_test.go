@@ -68,7 +68,9 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 
 	root = connectDevice(t, b.Addresses, "root", "root").subscribe("#")
 	for _, topic := range []string{"later/will", "dev/d1/key"} {
-		_, socket, err := b.OpenMQTT("will", as("d1", "secret-d1"), func(o *mqtt.ClientOptions) { o.SetWill(topic, "gone", 1, false) })
+		_, socket, err := b.OpenMQTT("will", as("d1", "secret-d1"), func(o *mqtt.ClientOptions) {
+			o.SetWill(topic, "gone", 1, false)
+		})
 		harness.Must(t, err)
 		rulesCommand(t, b, "allow d1 write mqtt later/#")
 		harness.Must(t, socket.Close())
@@ -124,12 +126,21 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	for _, queue := range []string{"alarm", "orders", "secret/q"} {
 		admin.declare(queue, nil)
 	}
-	for key, want := range map[string]bool{"own.#": true, "#": false, "*": false, "own.#.x": false, "own/x.#": false, "id/+": false, "secret/#": false} {
+	for key, want := range map[string]bool{
+		"own.#":    true,
+		"#":        false,
+		"*":        false,
+		"own.#.x":  false,
+		"own/x.#":  false,
+		"id/+":     false,
+		"secret/#": false,
+	} {
 		must("bind with "+key, u.bind("bound", "amq.topic", key), want)
 	}
 	must("share a wide filter", u.declare("$share/g/#", nil), false)
 	u.bind("unrouted", "amq.fanout", "")
-	api.Must(t, "PUT", "policies/%2F/ae", `{"pattern":"^amq\\.topic$","apply-to":"exchanges","definition":{"alternate-exchange":"amq.fanout"}}`)
+	api.Must(t, "PUT", "policies/%2F/ae",
+		`{"pattern":"^amq\\.topic$","apply-to":"exchanges","definition":{"alternate-exchange":"amq.fanout"}}`)
 	api.Must(t, "PUT", "exchanges/%2F/amq.topic/log", `{"topic":"log"}`)
 	root := connectDevice(t, b.Addresses, "root", "root")
 	for _, topic := range []string{"own/a", "own.x/a", "secret/q", "alarm"} {
@@ -141,7 +152,12 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	holds(u, "alarm")
 	holds(u, "secret/q")
 	holds(u, "orders", "order")
-	for path, want := range map[string]int{"mqtt/retained/%2F": 1, "logs/%2F/log/messages": 1, "logs/%2F/alarm/messages": 0, "logs/%2F/" + url.PathEscape("secret/q") + "/messages": 0} {
+	for path, want := range map[string]int{
+		"mqtt/retained/%2F":                                    1,
+		"logs/%2F/log/messages":                                1,
+		"logs/%2F/alarm/messages":                              0,
+		"logs/%2F/" + url.PathEscape("secret/q") + "/messages": 0,
+	} {
 		status, body := api.Call(t, "GET", path, "")
 		if got := strings.Count(body, `"from `); got != want || status == 404 {
 			t.Errorf("GET %s: got %d messages (%d %s), want %d", path, got, status, body, want)
@@ -158,14 +174,19 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	admin.bind("watch", "amq.topic", "secret.w")
 	must("publish with a client ID's rule", u.publish("amq.topic", "id.w", "direct"), false)
 	u.try(func(ch *amqp.Channel) error { return ch.ExchangeBind("amq.topic", "", "amq.match", false, nil) })
-	u.declare("dying", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "secret.w"})
+	u.declare("dying", amqp.Table{
+		"x-message-ttl":             0,
+		"x-dead-letter-exchange":    "amq.topic",
+		"x-dead-letter-routing-key": "secret.w",
+	})
 	u.publish("", "dying", "dead letter")
 	wait.Above(t, "the denied dead letter", 0, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
 	api.Must(t, "PUT", "topics/%2F/commands", `{}`)
 	api.Must(t, "PUT", "routes/%2F/r", `{"topic":"commands","template":"secret/w"}`)
 	u.publish("", "commands", "route")
 	wait.Contains(t, "the denied route", `"state":"blocked"`, func() string { return g.Must(t, "GET", "routes/%2F/r", "") })
-	api.Must(t, "PUT", "parameters/shovel/%2F/s", `{"value":{"src-uri":"amqp://","src-exchange":"amq.topic","src-exchange-key":"own.in.#",
+	api.Must(t, "PUT", "parameters/shovel/%2F/s",
+		`{"value":{"src-uri":"amqp://","src-exchange":"amq.topic","src-exchange-key":"own.in.#",
 		"dest-uri":"amqp://","dest-exchange":"amq.topic","dest-exchange-key":"own.w"}}`)
 	wait.Contains(t, "the shovel's binding", "own/in/#", func() string { return g.Must(t, "GET", "bindings", "") })
 	root.publish("own.in/x", "too wide", false)
@@ -181,7 +202,8 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	denied := b.Metric(t, "trivium_dead_letters_denied_total")
 	admin.declare("$share/g/hidden/#", amqp.Table{"x-message-ttl": 0})
 	api.Must(t, "DELETE", "policies/%2F/ae", "")
-	api.Must(t, "PUT", "policies/%2F/dlx", `{"pattern":"hidden","apply-to":"queues","definition":{"dead-letter-exchange":"amq.fanout"}}`)
+	api.Must(t, "PUT", "policies/%2F/dlx",
+		`{"pattern":"hidden","apply-to":"queues","definition":{"dead-letter-exchange":"amq.fanout"}}`)
 	wait.Above(t, "the withheld dead letter", denied, func() float64 {
 		root.publish("hidden/x", "hidden", false)
 		return b.Metric(t, "trivium_dead_letters_denied_total")
@@ -206,7 +228,11 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 	u.try(func(ch *amqp.Channel) error { return ch.ExchangeBind("amq.fanout", "dev.#", "amq.topic", false, nil) })
 	u.declare("dead", nil)
 	u.bind("dead", "amq.direct", "dead")
-	u.declare("$share/g/dev/key", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": "dead"})
+	u.declare("$share/g/dev/key", amqp.Table{
+		"x-message-ttl":             0,
+		"x-dead-letter-exchange":    "amq.direct",
+		"x-dead-letter-routing-key": "dead",
+	})
 
 	check := func(when string, want ...string) {
 		t.Helper()

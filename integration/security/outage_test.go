@@ -84,16 +84,20 @@ func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 	}
 	for name, send := range map[string]func(t *testing.T, b *harness.Broker, admin *amqp.Channel){
 		"delayed message": func(t *testing.T, b *harness.Broker, admin *amqp.Channel) {
-			harness.Must(t, admin.ExchangeDeclare("x", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+			harness.Must(t, admin.ExchangeDeclare("x", "x-delayed-message", true, false, false, false,
+				amqp.Table{"x-delayed-type": "fanout"}))
 			harness.Must(t, admin.ExchangeBind("amq.topic", "", "x", false, nil))
-			harness.Must(t, channel(t, b).Publish("x", "events", false, false, amqp.Publishing{Headers: amqp.Table{"x-delay": int32(50)}}))
+			harness.Must(t, channel(t, b).Publish("x", "events", false, false,
+				amqp.Publishing{Headers: amqp.Table{"x-delay": int32(50)}}))
 		},
 		"dead letter with another target": func(t *testing.T, b *harness.Broker, admin *amqp.Channel) {
 			harness.Declare(t, admin, "dead")
 			harness.Must(t, admin.QueueBind("dead", "", "amq.fanout", false, nil))
 			harness.Must(t, admin.ExchangeBind("amq.topic", "", "amq.fanout", false, nil))
 			_, err := channel(t, b).QueueDeclare("q", true, false, false, false, amqp.Table{
-				"x-dead-letter-exchange": "amq.fanout", "x-dead-letter-routing-key": "events", "x-message-ttl": 0,
+				"x-dead-letter-exchange":    "amq.fanout",
+				"x-dead-letter-routing-key": "events",
+				"x-message-ttl":             0,
 			})
 			harness.Must(t, err)
 			harness.Must(t, admin.Publish("", "q", false, false, amqp.Publishing{}))
@@ -108,10 +112,13 @@ func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b, admin := startFailingBackend(t, func(v url.Values) bool {
-				return v.Get("name") == "amq.topic" && v.Get("permission") == "write" && !v.Has("client_id") && !v.Has("variable_map.client_id")
+				return v.Get("name") == "amq.topic" && v.Get("permission") == "write" &&
+					!v.Has("client_id") && !v.Has("variable_map.client_id")
 			})
 			received := make(chan struct{}, 10)
-			harness.WaitToken(t, b.DialMQTT(t, "watcher").Subscribe("events", 1, func(mqtt.Client, mqtt.Message) { received <- struct{}{} }))
+			harness.WaitToken(t, b.DialMQTT(t, "watcher").Subscribe("events", 1, func(mqtt.Client, mqtt.Message) {
+				received <- struct{}{}
+			}))
 			send(t, b, admin)
 			harness.Receive(t, received)
 		})

@@ -89,7 +89,11 @@ func mayFetch(t *testing.T, c *kgo.Client, topic string) bool {
 
 	fetch, partition := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
 	partition.PartitionMaxBytes = 1024
-	fetch.Topics = []kmsg.FetchRequestTopic{{Topic: topic, TopicID: metadata.Topics[0].TopicID, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
+	fetch.Topics = []kmsg.FetchRequestTopic{{
+		Topic:      topic,
+		TopicID:    metadata.Topics[0].TopicID,
+		Partitions: []kmsg.FetchRequestTopicPartition{partition},
+	}}
 	resp, err := fetch.RequestWith(t.Context(), c)
 	harness.Must(t, err)
 	return resp.Topics[0].Partitions[0].ErrorCode != kerr.TopicAuthorizationFailed.Code
@@ -116,7 +120,9 @@ func (d *device) maySubscribe(filter string) bool {
 	token := d.Subscribe(filter, 1, nil)
 	harness.WaitToken(d.t, token)
 	harness.WaitToken(d.t, d.Unsubscribe(filter))
-	return !slices.ContainsFunc(slices.Collect(maps.Values(token.(*mqtt.SubscribeToken).Result())), func(code byte) bool { return code >= 0x80 })
+	return !slices.ContainsFunc(slices.Collect(maps.Values(token.(*mqtt.SubscribeToken).Result())), func(code byte) bool {
+		return code >= 0x80
+	})
 }
 
 func TestRuleTestAgreesWithRealClients(t *testing.T) {
@@ -137,7 +143,8 @@ func TestRuleTestAgreesWithRealClients(t *testing.T) {
 				t.Errorf("%s with %s: got allowed=%t, but rule test says %t", fmt.Sprintf(format, args...), given, got, predicted)
 			}
 		}
-		u, device, kafka := connectAMQP(t, b.Addresses, "u"), connectDevice(t, b.Addresses, "u", "u"), b.kafka("u", kgo.RecordRetries(0))
+		u, device, kafka := connectAMQP(t, b.Addresses, "u"), connectDevice(t,
+			b.Addresses, "u", "u"), b.kafka("u", kgo.RecordRetries(0))
 
 		for _, name := range testedQueues {
 			queue, topic := b.predict("u", "queue", name), b.predict("u", "topic", name)
@@ -153,7 +160,8 @@ func TestRuleTestAgreesWithRealClients(t *testing.T) {
 			})
 			compare(queue["read"], gets, "AMQP get from %s", name)
 			compare(queue["read"], b.mayAttach("u", "/queues/"+name, false), "AMQP 1.0 receive from %s", name)
-			compare(b.predict("u", "mqtt", "$queue/"+name)["read"], device.maySubscribe("$queue/"+name), "MQTT subscription to $queue/%s", name)
+			compare(b.predict("u", "mqtt", "$queue/"+name)["read"],
+				device.maySubscribe("$queue/"+name), "MQTT subscription to $queue/%s", name)
 
 			compare(topic["write"], b.produce(kafka, name) == nil, "Kafka produce to %s", name)
 			compare(topic["read"], mayFetch(t, kafka, name), "Kafka fetch from %s", name)
@@ -163,7 +171,8 @@ func TestRuleTestAgreesWithRealClients(t *testing.T) {
 		for _, name := range testedTopics {
 			topic := b.predict("u", "mqtt", name)
 			device.publish(name, "mqtt", false)
-			compare(topic["write"], u.publish("amq.topic", strings.ReplaceAll(name, "/", "."), "amqp"), "AMQP publish to %s", name)
+			compare(topic["write"], u.publish("amq.topic", strings.ReplaceAll(name, "/", "."), "amqp"),
+				"AMQP publish to %s", name)
 			watcher.publish("done", "", false)
 			compare(topic["write"], slices.Contains(watcher.until("done "), name+" mqtt"), "MQTT publish to %s", name)
 
@@ -198,7 +207,8 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 		api := addUser(t, b.api, user, []string{"policymaker", "administrator"}[seed%2], "%2F")
 		api.Must(t, "PUT", "exchanges/%2F/amq.topic/log", object{"topic": log})
 		api.Must(t, "PUT", "routes/%2F/r", object{"topic": "orders", "exchange": "", "template": routed})
-		api.Must(t, "PUT", "parameters/shovel/%2F/s", object{"value": object{"src-uri": "amqp://", "src-queue": "jobs", "dest-uri": "amqp://", "dest-queue": moved}})
+		api.Must(t, "PUT", "parameters/shovel/%2F/s",
+			object{"value": object{"src-uri": "amqp://", "src-queue": "jobs", "dest-uri": "amqp://", "dest-queue": moved}})
 
 		// Writing is never the obstacle.
 		rules := drawRules(r)
@@ -213,7 +223,10 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 		b.api.Must(t, "PUT", "permissions/%2F/"+user, patterns)
 		b.api.Must(t, "PUT", "rules/%2F/"+user, rules)
 
-		mayRead := map[string]bool{"orders": b.predict(user, "topic", "orders")["read"], "jobs": b.predict(user, "queue", "jobs")["read"]}
+		mayRead := map[string]bool{
+			"orders": b.predict(user, "topic", "orders")["read"],
+			"jobs":   b.predict(user, "queue", "jobs")["read"],
+		}
 		for _, topic := range testedTopics {
 			mayRead[topic] = b.predict(user, "mqtt", topic)["read"]
 		}
@@ -243,10 +256,17 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 
 		for source, got := range arrived {
 			if got != mayRead[source] {
-				t.Errorf("a message from %s reached the objects of a user with %v %v: got %t, want %t", source, patterns, rules, got, mayRead[source])
+				t.Errorf("a message from %s reached the objects of a user with %v %v: got %t, want %t",
+					source, patterns, rules, got, mayRead[source])
 			}
 		}
-		for _, path := range []string{"exchanges/%2F/amq.topic/log", "routes/%2F/r", "parameters/shovel/%2F/s", "queues/%2F/orders", "queues/%2F/jobs"} {
+		for _, path := range []string{
+			"exchanges/%2F/amq.topic/log",
+			"routes/%2F/r",
+			"parameters/shovel/%2F/s",
+			"queues/%2F/orders",
+			"queues/%2F/jobs",
+		} {
 			b.api.Must(t, "DELETE", path, nil)
 		}
 	}
@@ -270,7 +290,10 @@ func TestWriteOnAQueueAllowsOnlyThatKeyOfTheDefaultExchange(t *testing.T) {
 	expectAllowed(t, "another declaration", shop.declare("other", nil), false)
 	for _, header := range []string{"CC", "BCC"} {
 		copied := shop.try(func(ch *amqp.Channel) error {
-			harness.Must(t, ch.Publish("", "orders", false, false, amqp.Publishing{Headers: amqp.Table{header: []any{"payroll"}}, Body: []byte(header)}))
+			harness.Must(t, ch.Publish("", "orders", false, false, amqp.Publishing{
+				Headers: amqp.Table{header: []any{"payroll"}},
+				Body:    []byte(header),
+			}))
 			_, err := ch.QueueDeclarePassive("orders", true, false, false, false, nil)
 			return err
 		})

@@ -14,13 +14,18 @@ import (
 // isRouted publishes to a key of amq.topic, and reports whether any subscription has matched.
 func isRouted(t *testing.T, b *harness.Broker, key, body string) bool {
 	t.Helper()
-	message := fmt.Sprintf(`{"routing_key":%q,"payload":%q,"payload_encoding":"string","properties":{"delivery_mode":2}}`, key, body)
-	return strings.Contains(guest(b.Addresses).Expect(t, 200, "POST", "exchanges/%2F/amq.topic/publish", message), `"routed":true`)
+	message := fmt.Sprintf(`{"routing_key":%q,"payload":%q,"payload_encoding":"string","properties":{"delivery_mode":2}}`,
+		key, body)
+	return strings.Contains(guest(b.Addresses).Expect(t, 200, "POST", "exchanges/%2F/amq.topic/publish", message),
+		`"routed":true`)
 }
 
 func TestWideFilterIsRoutedByWhatItsRuleAllowsAndGrowsWithIt(t *testing.T) {
 	t.Parallel()
-	for name, session := range map[string]func(*mqtt.ClientOptions){"persistent": persistent, "clean": func(*mqtt.ClientOptions) {}} {
+	for name, session := range map[string]func(*mqtt.ClientOptions){
+		"persistent": persistent,
+		"clean":      func(*mqtt.ClientOptions) {},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := harness.Start(t)

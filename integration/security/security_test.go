@@ -53,11 +53,18 @@ func TestGuestIsRefusedAfterDNSRebinding(t *testing.T) {
 		harness.API
 		host   string
 		status int
-	}{{g, "evil.example:80", 401}, {g, "localhost.evil.example", 401}, {g, "localhost:80", 200}, {g, "[::1]:80", 200}, {anna, "evil.example:80", 200}} {
+	}{
+		{g, "evil.example:80", 401},
+		{g, "localhost.evil.example", 401},
+		{g, "localhost:80", 200},
+		{g, "[::1]:80", 200},
+		{anna, "evil.example:80", 200},
+	} {
 		tt.With("Host", tt.host).Expect(t, tt.status, "GET", "whoami", "")
 
 		c := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("ws://" + ws + "/mqtt").SetProtocolVersion(4).
-			SetUsername(tt.User).SetPassword(tt.Password).SetHTTPHeaders(http.Header{"Host": {tt.host}, "Origin": {"http://" + tt.host}}))
+			SetUsername(tt.User).SetPassword(tt.Password).
+			SetHTTPHeaders(http.Header{"Host": {tt.host}, "Origin": {"http://" + tt.host}}))
 		connect := c.Connect()
 		connect.Wait()
 		c.Disconnect(0)
@@ -125,7 +132,8 @@ func TestAuditLog(t *testing.T) {
 	anna := addUser(t, g, "anna", "management", "%2F")
 	anna.Expect(t, 401, "DELETE", "users/guest", "")
 	g.Expect(t, 200, "GET", "whoami", "")
-	g.Expect(t, 200, "POST", "exchanges/%2F/amq.direct/publish", `{"properties":{},"routing_key":"k","payload":"x","payload_encoding":"string"}`)
+	g.Expect(t, 200, "POST", "exchanges/%2F/amq.direct/publish",
+		`{"properties":{},"routing_key":"k","payload":"x","payload_encoding":"string"}`)
 	g.Expect(t, 204, "POST", "definitions", `{"users":[{"name":"bob","password_hash":"`+hash+`","tags":"administrator"}]}`)
 	g.Expect(t, 204, "POST", "users/bulk-delete", `{"users":["bob"]}`)
 	g.Expect(t, 201, "PUT", "policies/%2F/short", `{"pattern":"^x","definition":{"max-length":1}}`)
@@ -178,7 +186,8 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 	g.Expect(t, 201, "PUT", "vhosts/shop", "")
 	anna, monitor := addUser(t, g, "anna", "management", "shop"), addUser(t, g, "monitor", "monitoring", "shop")
 	anna.Expect(t, 201, "PUT", "queues/shop/own", `{"durable":true}`)
-	anna.Expect(t, 200, "POST", "exchanges/shop/amq.default/publish", `{"properties":{},"routing_key":"own","payload":"x","payload_encoding":"string"}`)
+	anna.Expect(t, 200, "POST", "exchanges/shop/amq.default/publish",
+		`{"properties":{},"routing_key":"own","payload":"x","payload_encoding":"string"}`)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "hidden")
 	harness.Must(t, ch.Confirm(false))
@@ -195,12 +204,16 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 			Listeners []any
 		}
 		harness.Must(t, json.Unmarshal([]byte(c.Expect(t, 200, "GET", "overview", "")), &o))
-		got := totals{o.Objects.Queues, o.Objects.Connections, o.Objects.Consumers, o.Depth.Messages, o.Stats.Publish, len(o.Listeners)}
+		got := totals{
+			o.Objects.Queues, o.Objects.Connections, o.Objects.Consumers, o.Depth.Messages, o.Stats.Publish, len(o.Listeners),
+		}
 		if got != want {
 			t.Errorf("overview for %s: got %+v, want %+v", c.User, got, want)
 		}
 	}
-	for _, list := range []string{"vhosts", "queues", "exchanges", "bindings", "topics", "groups", "connections", "channels", "consumers"} {
+	for _, list := range []string{
+		"vhosts", "queues", "exchanges", "bindings", "topics", "groups", "connections", "channels", "consumers",
+	} {
 		if got := anna.Expect(t, 200, "GET", list, ""); strings.Contains(got, `"/"`) {
 			t.Errorf("%s for anna: got %s, want nothing of tenant /", list, got)
 		}

@@ -168,7 +168,12 @@ func TestRoleThatGainsASecondTenantSaysSo(t *testing.T) {
 	b := harness.Start(t)
 	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
 	const notice = "also has rights in the tenant acme"
-	for _, line := range []string{"tenant create acme", "tenant create globex", "rule allow --role backend read queue a -t acme", "rule allow --role backend read queue b -t acme"} {
+	for _, line := range []string{
+		"tenant create acme",
+		"tenant create globex",
+		"rule allow --role backend read queue a -t acme",
+		"rule allow --role backend read queue b -t acme",
+	} {
 		if out := command(t, 0, line); strings.Contains(out, notice) {
 			t.Errorf("%s: got %q, want no notice", line, out)
 		}

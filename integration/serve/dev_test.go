@@ -22,7 +22,9 @@ import (
 )
 
 // behindProxy are the flags with which admitted can pose as clients on another host.
-var behindProxy = []string{"--proxy-trusted", "127.0.0.1/32", "--amqp-proxy-protocol", "optional", "--mqtt-proxy-protocol", "optional"}
+var behindProxy = []string{
+	"--proxy-trusted", "127.0.0.1/32", "--amqp-proxy-protocol", "optional", "--mqtt-proxy-protocol", "optional",
+}
 
 // dialFromElsewhere returns a connection that the broker attributes to another host.
 func dialFromElsewhere(t *testing.T, address string) net.Conn {
@@ -38,7 +40,10 @@ func dialFromElsewhere(t *testing.T, address string) net.Conn {
 // admitted reports whether guest and an anonymous client can log in from another host.
 func admitted(t *testing.T, at harness.Addresses) (guest, anonymous bool) {
 	t.Helper()
-	conn, err := amqp.Open(dialFromElsewhere(t, at.AMQP), amqp.Config{Vhost: "/", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: "guest", Password: "guest"}}})
+	conn, err := amqp.Open(dialFromElsewhere(t, at.AMQP), amqp.Config{
+		Vhost: "/",
+		SASL:  []amqp.Authentication{&amqp.PlainAuth{Username: "guest", Password: "guest"}},
+	})
 	guest = err == nil
 	if guest {
 		harness.Must(t, conn.Close())
@@ -127,12 +132,15 @@ func TestKafkaOverTLSAdvertisesANameOfItsCertificate(t *testing.T) {
 func writeDefinitions(t *testing.T, user, password string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "definitions.json")
-	harness.Must(t, os.WriteFile(path, fmt.Appendf(nil, `{"users":[{"name":%q,"password":%q,"tags":["administrator"]}]}`, user, password), 0o600))
+	harness.Must(t, os.WriteFile(path,
+		fmt.Appendf(nil, `{"users":[{"name":%q,"password":%q,"tags":["administrator"]}]}`, user, password), 0o600))
 	return path
 }
 
 func TestImportDoesNotResetThePasswordOfARemoteGuest(t *testing.T) {
-	args := []string{"--admin-user", "guest", "--admin-password", "configured", "--definitions-file", writeDefinitions(t, "guest", "guest")}
+	args := []string{
+		"--admin-user", "guest", "--admin-password", "configured", "--definitions-file", writeDefinitions(t, "guest", "guest"),
+	}
 	b := harness.Start(t, slices.Concat(behindProxy, args)...)
 
 	if guest, _ := admitted(t, b.Addresses); guest {
@@ -142,7 +150,8 @@ func TestImportDoesNotResetThePasswordOfARemoteGuest(t *testing.T) {
 }
 
 func TestDevModeKeepsGuestBesideAnImportedAdministrator(t *testing.T) {
-	b, err := harness.NewBroker(harness.Binary(t), "", slices.Concat(behindProxy, []string{"--dev", "--definitions-file", writeDefinitions(t, "boss", "secret")})...)
+	b, err := harness.NewBroker(harness.Binary(t), "",
+		slices.Concat(behindProxy, []string{"--dev", "--definitions-file", writeDefinitions(t, "boss", "secret")})...)
 	harness.Must(t, err)
 	data := slices.Index(b.Argv, "--data")
 	b.Argv = slices.Delete(b.Argv, data, data+2)

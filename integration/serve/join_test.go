@@ -18,7 +18,8 @@ import (
 
 // A node that is waiting to join stops on the first SIGTERM.
 func TestSIGTERMStopsJoiningNode(t *testing.T) {
-	cmd := exec.CommandContext(t.Context(), harness.Binary(t), quiet(t, "--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1")...)
+	cmd := exec.CommandContext(t.Context(), harness.Binary(t),
+		quiet(t, "--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1")...)
 	cmd.Env = os.Environ()
 	stderr, err := cmd.StderrPipe()
 	harness.Must(t, err)
@@ -54,7 +55,13 @@ func TestJoiningNodeIsLive(t *testing.T) {
 	}
 	api := harness.API{URL: "http://" + web, Timeout: harness.Timeout}
 	for path, want := range map[string]int{
-		"/health/live": 200, "/health/ready": 503, "/metrics": 200, "/api/cluster": 503, "/api/overview": 503, "/": 200, // the console is static
+		// the console is static
+		"/health/live":  200,
+		"/health/ready": 503,
+		"/metrics":      200,
+		"/api/cluster":  503,
+		"/api/overview": 503,
+		"/":             200,
 	} {
 		status, body := api.Call(t, http.MethodGet, path, nil)
 		if status != want || want == 503 && !strings.Contains(body, "waiting to join its cluster") {

@@ -26,17 +26,21 @@ func TestPolicySetSaysWhatItMatched(t *testing.T) {
 
 	expectReport(t, b, `policy set short ^jobs {"max-length":5}`, "'short' gets 3 queues (jobs.a, jobs.b, jobs.q)")
 	expectReport(t, b, `policy set retry ^jobs {"delivery-limit":3} --priority 1`, "gets 1 queue (jobs.q)",
-		"takes 1 queue (jobs.q) from the policy 'short'", "passes over 2 classic queues (jobs.a, jobs.b), because its key 'delivery-limit'")
+		"takes 1 queue (jobs.q) from the policy 'short'",
+		"passes over 2 classic queues (jobs.a, jobs.b), because its key 'delivery-limit'")
 	expectReport(t, b, `policy set short ^jobs.[aq] {"max-length":5}`, "gets 1 queue (jobs.a)",
 		"also matches 1 queue (jobs.q), where the policy 'retry' has precedence", "no longer applies to 1 queue (jobs.b)")
 	expectReport(t, b, `policy set cap ^jobs {"max-length":9} --operator`, "gets 3 queues")
 	expectReport(t, b, `policy set rest ^amq.fanout$ {"alternate-exchange":"x"}`, "gets 1 exchange (amq.fanout)")
-	expectReport(t, b, `policy set lazy ^other {"queue-mode":"lazy","max-length":1}`, "warning: these keys have no effect", ": queue-mode\n")
-	expectReport(t, b, `policy set filter jobs.# {"max-length":1}`, "warning: the pattern 'jobs.#' is a regular expression", "matches no queue")
+	expectReport(t, b, `policy set lazy ^other {"queue-mode":"lazy","max-length":1}`,
+		"warning: these keys have no effect", ": queue-mode\n")
+	expectReport(t, b, `policy set filter jobs.# {"max-length":1}`,
+		"warning: the pattern 'jobs.#' is a regular expression", "matches no queue")
 
 	out := expectReport(t, b, `policy set trial ^jobs.b {"max-length":1} --dry-run -o json`)
 	var report struct{ Matches []struct{ Outcome string } }
-	if err := json.Unmarshal([]byte(out), &report); err != nil || len(report.Matches) != 1 || report.Matches[0].Outcome != "gets" {
+	if err := json.Unmarshal([]byte(out), &report); err != nil ||
+		len(report.Matches) != 1 || report.Matches[0].Outcome != "gets" {
 		t.Errorf("a dry run as JSON: got %s, want one match", out)
 	}
 	b.API().Expect(t, 404, "GET", "policies/%2F/trial", nil)
@@ -51,9 +55,11 @@ func TestRuleSaysWhatItMatched(t *testing.T) {
 	harness.WaitToken(t, b.DialMQTT(t, "device").Publish("secret/1", 1, true, "x"))
 
 	expectReport(t, b, "rule allow app read queue *", "apply to 1 user (app)", "matches 2 queues (pay.eu, pay.us)")
-	expectReport(t, b, "rule deny app configure queue pay. --prefix", "deny queue-prefix 'pay.' matches 2 queues (pay.eu, pay.us)")
+	expectReport(t, b, "rule deny app configure queue pay. --prefix",
+		"deny queue-prefix 'pay.' matches 2 queues (pay.eu, pay.us)")
 	expectReport(t, b, "rule deny * delete topic events", "apply to 2 users (app, guest)", "matches 1 topic (events)")
-	expectReport(t, b, "rule deny --role backend write exchange amq.fanout", "apply to 1 user (app)", "matches 1 exchange (amq.fanout)")
+	expectReport(t, b, "rule deny --role backend write exchange amq.fanout",
+		"apply to 1 user (app)", "matches 1 exchange (amq.fanout)")
 	expectReport(t, b, "rule deny app read mqtt secret/#", "matches 1 retained message (secret/1)")
 	expectReport(t, b, "rule allow app read mqtt dev/{username}/#", "apply to 1 user (app)")
 

@@ -137,7 +137,8 @@ func TestCommandsFindTheLocalNode(t *testing.T) {
 }
 
 func TestHealthFailsWhileANodeWaitsToJoin(t *testing.T) {
-	b, err := harness.NewBroker(harness.Binary(t), t.TempDir(), "--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1")
+	b, err := harness.NewBroker(harness.Binary(t), t.TempDir(),
+		"--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1")
 	harness.Must(t, err)
 	b.Ready = harness.Healthy(b.HTTP, "/health/live")
 	b.KillOnCleanup(t)

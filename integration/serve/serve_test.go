@@ -48,7 +48,9 @@ func refused(t *testing.T, env []string, want string, args ...string) {
 
 // quiet are arguments of a second node that collides with nothing.
 func quiet(t *testing.T, args ...string) []string {
-	return append([]string{"serve", "--data", t.TempDir(), "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off"}, args...)
+	return append([]string{
+		"serve", "--data", t.TempDir(), "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off",
+	}, args...)
 }
 
 func TestUsageErrorsAreOneLineAndExitCode2(t *testing.T) {
@@ -191,7 +193,8 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	var metrics string
 	wait.For(t, "trivium_queue_messages_ready 4", func() bool { // gauges are updated after the delivery
 		metrics = b.API().Must(t, http.MethodGet, "/metrics", nil)
-		return strings.Contains(metrics, "trivium_queue_messages_ready 4\n") && strings.Contains(metrics, "trivium_queue_messages_unacked 0\n")
+		return strings.Contains(metrics, "trivium_queue_messages_ready 4\n") &&
+			strings.Contains(metrics, "trivium_queue_messages_unacked 0\n")
 	})
 	for _, want := range []string{
 		`trivium_messages_received_total{protocol="amqp"} 5`, `trivium_messages_delivered_total{protocol="amqp"} 1`,
@@ -209,7 +212,8 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 		Ready                    int `json:"messages_ready"`
 	}
 	b.API().Get(t, "queues", &queues)
-	if len(queues) != 1 || queues[0].Name != "depth" || queues[0].Vhost != "/" || queues[0].Ready != 4 || queues[0].Messages != 4 || !queues[0].Durable {
+	if len(queues) != 1 || queues[0].Name != "depth" || queues[0].Vhost != "/" ||
+		queues[0].Ready != 4 || queues[0].Messages != 4 || !queues[0].Durable {
 		t.Errorf("/api/queues: %+v", queues)
 	}
 	var overview map[string]any

@@ -10,7 +10,8 @@ import (
 
 func TestAdjustedSettingsAreLogged(t *testing.T) {
 	b, err := harness.NewBroker(harness.Binary(t), t.TempDir(), "--log-format", "json",
-		"--memory-http", "1MiB", "--audit-max-size", "1536KiB", "--mqtt-max-session-expiry", "1500ms", "--connections-max", "5000")
+		"--memory-http", "1MiB", "--audit-max-size", "1536KiB",
+		"--mqtt-max-session-expiry", "1500ms", "--connections-max", "5000")
 	harness.Must(t, err)
 	b.Argv = append([]string{"/bin/sh", "-c", `ulimit -n 256 && exec "$0" "$@"`}, b.Argv...)
 	b.KillOnCleanup(t)

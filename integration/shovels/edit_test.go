@@ -54,7 +54,8 @@ func TestEditKeepsTheBacklog(t *testing.T) {
 			c.publish("amq.topic", second, "e")
 			c.expect(to, "e")
 			a.Must(t, "DELETE", statusPath(shovel), nil)
-			if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, shovel+`"`) || strings.Contains(queues, shovel+"/") {
+			if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, shovel+`"`) ||
+				strings.Contains(queues, shovel+"/") {
 				t.Errorf("queues after the deletion: got %s, want none of shovel %s", queues, shovel)
 			}
 		})
@@ -107,7 +108,9 @@ func TestShovelReadsAnExchangeThatIsDeclaredAgain(t *testing.T) {
 		name := a.shovel(object{"src-uri": uri, "src-exchange": from, "dest-queue": to})
 		a.awaitState(name, "running")
 		harness.Must(t, c.ExchangeDelete(from, false, false))
-		a.await(name, "the missing exchange", func(s status) bool { return s.State == "blocked" && strings.Contains(s.Reason, "no exchange") })
+		a.await(name, "the missing exchange", func(s status) bool {
+			return s.State == "blocked" && strings.Contains(s.Reason, "no exchange")
+		})
 		harness.Must(t, c.ExchangeDeclare(from, "fanout", true, false, false, false, nil))
 		a.awaitState(name, "running")
 		c.publish(from, "", "1")
@@ -137,10 +140,15 @@ func TestOrderByKeySurvivesBinaryHeadersAndShovels(t *testing.T) {
 			t.Errorf("queue %s: got %s, want ac, because b has the key of a", queue, got)
 		}
 	}
-	for _, key := range []func(b byte) any{func(b byte) any { return []byte{b} }, func(b byte) any { return string([]byte{0xff, b}) }} {
+	for _, key := range []func(b byte) any{func(b byte) any {
+		return []byte{b}
+	}, func(b byte) any { return string([]byte{0xff, b}) }} {
 		queue := c.queue(amqp.Table{"x-order-by": "header:id"})
 		for i, body := range []string{"a", "b", "c"} {
-			harness.PublishConfirmed(t, c.Channel, "", queue, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"id": key(byte(i / 2))}})
+			harness.PublishConfirmed(t, c.Channel, "", queue, amqp.Publishing{
+				Body:    []byte(body),
+				Headers: amqp.Table{"id": key(byte(i / 2))},
+			})
 		}
 		secondWaits(queue)
 	}

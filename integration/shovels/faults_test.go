@@ -210,7 +210,9 @@ func (a api) problemOf(name string) (harness.Problem, bool) {
 	a.t.Helper()
 	list, err := a.Problems()
 	harness.Must(a.t, err)
-	i := slices.IndexFunc(list, func(p harness.Problem) bool { return p.Kind == "shovel" && strings.Contains(p.Message, "'"+name+"'") })
+	i := slices.IndexFunc(list, func(p harness.Problem) bool {
+		return p.Kind == "shovel" && strings.Contains(p.Message, "'"+name+"'")
+	})
 	if i < 0 {
 		return harness.Problem{}, false
 	}
@@ -269,7 +271,8 @@ func (tr *trial) revokeAccount() {
 	// A denial must not turn into dead letters with time, so wait until the status calls it an error.
 	tr.awaitAll("an error", time.Minute, func(b *bridge, _ status) bool {
 		problem, _ := tr.api.problemOf(b.name)
-		return problem.Severity == "error" && (!b.deniesTopic || strings.Contains(problem.Message, "wait until they are permitted"))
+		return problem.Severity == "error" &&
+			(!b.deniesTopic || strings.Contains(problem.Message, "wait until they are permitted"))
 	})
 	tr.setPermitted(true)
 }

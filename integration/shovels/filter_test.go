@@ -20,7 +20,8 @@ func TestFilterSelectsCopiesAndCountsTheOthers(t *testing.T) {
 		"mqtt_topic=" + name + "/1": {"src-protocol=mqtt", "src-topic=" + name + "/+"},
 	} {
 		shovel, target := harness.Name("shovel"), c.queue(nil)
-		trivium(t, shared, 0, "", append([]string{"shovel", "set", shovel, "dest-queue=" + target, "--field", "level=high"}, source...)...)
+		trivium(t, shared, 0, "",
+			append([]string{"shovel", "set", shovel, "dest-queue=" + target, "--field", "level=high"}, source...)...)
 		for _, body := range []string{`{"level":"low"}`, `{"level":"high"}`, "no JSON"} {
 			a.Must(t, "POST", "publish/%2F?"+destination, body)
 		}
@@ -55,7 +56,8 @@ func TestFilterCannotDiscardTheOnlyCopy(t *testing.T) {
 		`"src-uri":"mqtt://host","src-topic":"$share/g/a","src-filter":{"text":"a"}`,
 		`"src-exchange":"amq.topic","src-filter":{"txet":"a"}`,
 	} {
-		guest(t, shared).Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/invalid", `{"value":{"dest-queue":"target",`+source+`}}`)
+		guest(t, shared).Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/invalid",
+			`{"value":{"dest-queue":"target",`+source+`}}`)
 	}
 }
 

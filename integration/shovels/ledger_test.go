@@ -48,32 +48,91 @@ type transfer struct {
 }
 
 var transfers = []transfer{
-	{name: "move", moves: true, waitsForRoom: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "move", object{"queue": x.target}) }},
-	{name: "move to exchange", moves: true, waitsForRoom: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "move", object{"exchange": x.out}) }},
-	{name: "redrive", moves: true, waitsForRoom: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "redrive", object{}) }},
+	{
+		name:         "move",
+		moves:        true,
+		waitsForRoom: true,
+		begin: func(x *crossing) {
+			x.shovel = x.api.start(x.source, "move", object{"queue": x.target})
+		},
+	},
+	{
+		name:         "move to exchange",
+		moves:        true,
+		waitsForRoom: true,
+		begin: func(x *crossing) {
+			x.shovel = x.api.start(x.source, "move", object{"exchange": x.out})
+		},
+	},
+	{
+		name:         "redrive",
+		moves:        true,
+		waitsForRoom: true,
+		begin: func(x *crossing) {
+			x.shovel = x.api.start(x.source, "redrive", object{})
+		},
+	},
 	{name: "shovel", settings: func(x *crossing) object { return object{"src-queue": x.source, "dest-queue": x.target} }},
-	{name: "shovel from exchange", copies: true, settings: func(x *crossing) object { return object{"src-exchange": x.in, "dest-queue": x.target} }},
-	{name: "pull", remoteSource: true, settings: func(x *crossing) object {
-		return object{"src-uri": amqpURI(shared), "src-queue": x.source, "dest-queue": x.target}
-	}},
-	{name: "pull to exchange", remoteSource: true, settings: func(x *crossing) object {
-		return object{"src-uri": amqpURI(shared), "src-queue": x.source, "dest-exchange": x.out}
-	}},
-	{name: "push", remoteTarget: true, settings: func(x *crossing) object {
-		return object{"src-queue": x.source, "dest-uri": amqpURI(shared), "dest-queue": x.target}
-	}},
-	{name: "migrate", remoteSource: true, waitsForRoom: true, settings: func(x *crossing) object {
-		return object{
-			"src-uri": amqpURI(shared), "src-queue": x.source, "src-predeclared": true, "dest-queue": x.target,
-			"dest-keep-address": true, "dest-wait-for-room": true, "prevent-loops": false,
-		}
-	}},
-	{name: "route", copies: true, begin: func(x *crossing) {
-		path := "routes/%2F/" + x.source
-		x.unusable = x.queue(nil)
-		x.api.Must(x.t, "PUT", path, object{"topic": x.source, "exchange": x.out, "template": "key", "dead_letter": x.refusals(), "from_beginning": true})
-		x.t.Cleanup(func() { x.api.Must(x.t, "DELETE", path, nil) })
-	}},
+	{
+		name:   "shovel from exchange",
+		copies: true,
+		settings: func(x *crossing) object {
+			return object{"src-exchange": x.in, "dest-queue": x.target}
+		},
+	},
+	{
+		name:         "pull",
+		remoteSource: true,
+		settings: func(x *crossing) object {
+			return object{"src-uri": amqpURI(shared), "src-queue": x.source, "dest-queue": x.target}
+		},
+	},
+	{
+		name:         "pull to exchange",
+		remoteSource: true,
+		settings: func(x *crossing) object {
+			return object{"src-uri": amqpURI(shared), "src-queue": x.source, "dest-exchange": x.out}
+		},
+	},
+	{
+		name:         "push",
+		remoteTarget: true,
+		settings: func(x *crossing) object {
+			return object{"src-queue": x.source, "dest-uri": amqpURI(shared), "dest-queue": x.target}
+		},
+	},
+	{
+		name:         "migrate",
+		remoteSource: true,
+		waitsForRoom: true,
+		settings: func(x *crossing) object {
+			return object{
+				"src-uri":            amqpURI(shared),
+				"src-queue":          x.source,
+				"src-predeclared":    true,
+				"dest-queue":         x.target,
+				"dest-keep-address":  true,
+				"dest-wait-for-room": true,
+				"prevent-loops":      false,
+			}
+		},
+	},
+	{
+		name:   "route",
+		copies: true,
+		begin: func(x *crossing) {
+			path := "routes/%2F/" + x.source
+			x.unusable = x.queue(nil)
+			x.api.Must(x.t, "PUT", path, object{
+				"topic":          x.source,
+				"exchange":       x.out,
+				"template":       "key",
+				"dead_letter":    x.refusals(),
+				"from_beginning": true,
+			})
+			x.t.Cleanup(func() { x.api.Must(x.t, "DELETE", path, nil) })
+		},
+	},
 }
 
 // declare creates the queues with further arguments, and defines a shovel without starting it.
@@ -91,7 +150,8 @@ func (x *crossing) declare(source, target amqp.Table) {
 	}
 	// It must run once to subscribe to an exchange.
 	x.shovel = harness.Name("shovel")
-	x.api.Must(x.t, "PUT", "parameters/shovel/%2F/"+x.shovel, object{"value": x.transfer.settings(x), "stopped": !x.transfer.copies})
+	x.api.Must(x.t, "PUT", "parameters/shovel/%2F/"+x.shovel,
+		object{"value": x.transfer.settings(x), "stopped": !x.transfer.copies})
 	x.t.Cleanup(func() { x.api.Must(x.t, "DELETE", statusPath(x.shovel), nil) })
 	x.api.Must(x.t, "POST", statusPath(x.shovel)+"/stop", nil)
 	if x.transfer.copies {
@@ -212,12 +272,18 @@ var deletionRules = map[string]func(x *crossing){
 		if !x.transfer.remoteSource && !x.transfer.copies {
 			queues = append(queues, x.source)
 		}
-		if !x.transfer.remoteTarget && !strings.HasSuffix(x.transfer.name, "to exchange") && !slices.Contains([]string{"route", "redrive"}, x.transfer.name) {
+		if !x.transfer.remoteTarget && !strings.HasSuffix(x.transfer.name, "to exchange") &&
+			!slices.Contains([]string{"route", "redrive"}, x.transfer.name) {
 			queues = append(queues, x.target, "shovel."+x.shovel)
 		}
 		policy := "policies/%2F/" + witness
-		x.api.Must(x.t, "PUT", policy, object{"pattern": "^(" + strings.Join(queues, "|") + ")$", "definition": object{"expires": 100}})
-		wait.Equal(x.t, "an unused queue to expire", http.StatusNotFound, func() int { return x.api.Status(x.t, "GET", "queues/%2F/"+witness) })
+		x.api.Must(x.t, "PUT", policy, object{
+			"pattern":    "^(" + strings.Join(queues, "|") + ")$",
+			"definition": object{"expires": 100},
+		})
+		wait.Equal(x.t, "an unused queue to expire", http.StatusNotFound, func() int {
+			return x.api.Status(x.t, "GET", "queues/%2F/"+witness)
+		})
 		x.api.Must(x.t, "DELETE", policy, nil)
 		x.expectIn(x.target, five...)
 	},

@@ -18,7 +18,8 @@ func TestShovelStopsAndStartsWithoutCountingDeliveries(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	from, to := c.queue(amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1}), c.queue(nil)
 	name := harness.Name("shovel")
-	trivium(t, shared, 0, "", "shovel", "set", name, "src-queue="+from, "dest-uri="+amqpURI(shared), "dest-exchange="+to, "dest-add-forward-headers=true")
+	trivium(t, shared, 0, "", "shovel", "set", name, "src-queue="+from,
+		"dest-uri="+amqpURI(shared), "dest-exchange="+to, "dest-add-forward-headers=true")
 	c.publish("", from, "1", "2")
 	for range 3 {
 		a.await(name, "no exchange", func(s status) bool { return strings.Contains(s.Reason, "no exchange") && *s.Lag == 2 })
@@ -69,7 +70,8 @@ func TestShovelCopiesExchangesAndStreamsThroughAQueueOfItsOwn(t *testing.T) {
 	c.expect(to, "new")
 	for _, name := range []string{fromStream, fromExchange} {
 		a.Must(t, "DELETE", "parameters/shovel/%2F/"+name, nil)
-		if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, name+`"`) || strings.Contains(queues, name+"/") {
+		if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, name+`"`) ||
+			strings.Contains(queues, name+"/") {
 			t.Errorf("queues after the deletion: got %s, want none of shovel %s", queues, name)
 		}
 	}
@@ -104,11 +106,20 @@ func TestSecretsAreOnlyReadBackByAdministrators(t *testing.T) {
 	value := object{"src-uri": "amqp://peer:" + secret + "@" + b.AMQP, "src-queue": from, "dest-uri": "amqp://", "dest-queue": to}
 	a.addUser("policymaker", ".*").Expect(t, http.StatusUnauthorized, "PUT", "parameters/shovel/%2F/s", object{"value": value})
 	name := a.shovel(value)
-	a.awaitState(a.shovel(object{"src-uri": []string{"amqp://nobody:" + secret + "@" + b.AMQP}, "src-queue": from, "dest-queue": to}), "blocked")
+	a.awaitState(a.shovel(object{
+		"src-uri":    []string{"amqp://nobody:" + secret + "@" + b.AMQP},
+		"src-queue":  from,
+		"dest-queue": to,
+	}), "blocked")
 
 	var shown []byte
-	for _, uri := range []string{"amqp://u:" + secret + "/x@host", "amqp://u:1/" + secret + "@host", "http://u:" + secret + "@host"} {
-		code, response := a.Call(t, "PUT", "parameters/shovel/%2F/bad", object{"value": object{"src-uri": uri, "src-queue": from, "dest-uri": "amqp://"}})
+	for _, uri := range []string{
+		"amqp://u:" + secret + "/x@host",
+		"amqp://u:1/" + secret + "@host",
+		"http://u:" + secret + "@host",
+	} {
+		code, response := a.Call(t, "PUT", "parameters/shovel/%2F/bad",
+			object{"value": object{"src-uri": uri, "src-queue": from, "dest-uri": "amqp://"}})
 		shown = append(shown, response...)
 		if code != http.StatusBadRequest {
 			t.Errorf("URI %s: got status %d, want 400", uri, code)
@@ -177,7 +188,11 @@ func TestShovelsOfOneNameInTwoTenantsEachGetAllMessages(t *testing.T) {
 		a.Must(t, "PUT", "vhosts/"+vhost, nil)
 		a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 		a.Must(t, "PUT", "parameters/shovel/"+vhost+"/"+name, object{"value": object{
-			"src-uri": "amqp://", "src-exchange": "amq.direct", "src-exchange-key": name, "dest-uri": "amqp://", "dest-queue": to,
+			"src-uri":          "amqp://",
+			"src-exchange":     "amq.direct",
+			"src-exchange-key": name,
+			"dest-uri":         "amqp://",
+			"dest-queue":       to,
 		}})
 		targets = append(targets, to)
 	}

@@ -40,7 +40,11 @@ func TestPolicyForQueuesDoesNotShortenTheCopyOfAStream(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	from, to := c.queue(streamArguments), c.queue(nil)
 	policy := "policies/%2F/" + from
-	a.Must(t, "PUT", policy, object{"pattern": from + "$", "apply-to": "queues", "definition": object{"message-ttl": 1, "max-length": 1}})
+	a.Must(t, "PUT", policy, object{
+		"pattern":    from + "$",
+		"apply-to":   "queues",
+		"definition": object{"message-ttl": 1, "max-length": 1},
+	})
 	defer a.Must(t, "DELETE", policy, nil)
 	name := a.shovel(object{"src-queue": from, "dest-queue": to})
 	a.Must(t, "POST", statusPath(name)+"/stop", nil)

@@ -111,7 +111,8 @@ func (a api) run(queue, verb string, body object, moved, refused int) status {
 	a.t.Helper()
 	s := a.awaitState(a.start(queue, verb, body), "finished")
 	if s.Forwarded != moved || s.Refused != refused {
-		a.t.Fatalf("%s: got %d moved and %d refused (%s), want %d and %d", verb, s.Forwarded, s.Refused, s.LastError, moved, refused)
+		a.t.Fatalf("%s: got %d moved and %d refused (%s), want %d and %d",
+			verb, s.Forwarded, s.Refused, s.LastError, moved, refused)
 	}
 	return s
 }
@@ -162,7 +163,10 @@ func (c client) publish(exchange, key string, bodies ...string) {
 	c.t.Helper()
 	var confirms []*amqp.DeferredConfirmation
 	for _, body := range bodies {
-		confirm, err := c.PublishWithDeferredConfirm(exchange, key, false, false, amqp.Publishing{Body: []byte(body), DeliveryMode: amqp.Persistent})
+		confirm, err := c.PublishWithDeferredConfirm(exchange, key, false, false, amqp.Publishing{
+			Body:         []byte(body),
+			DeliveryMode: amqp.Persistent,
+		})
 		harness.Must(c.t, err)
 		confirms = append(confirms, confirm)
 	}

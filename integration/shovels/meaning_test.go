@@ -48,14 +48,20 @@ func TestExpiredMQTTMessageIsNotSent(t *testing.T) {
 			a.Must(t, "POST", "publish/%2F?mqtt_topic=door/1&expiry=2s", "bad/open")
 		}
 		harness.PublishConfirmed(t, c.Channel, "amq.topic", "door.1", amqp.Publishing{Body: []byte("bad/lock")})
-		wait.Equal(t, "expired messages", commands*len(names), func() int { return node.Discards(t)["expired"] + c.length(expired) })
+		wait.Equal(t, "expired messages", commands*len(names), func() int {
+			return node.Discards(t)["expired"] + c.length(expired)
+		})
 		e.repaired.Store(true)
 
 		for _, name := range names {
-			a.await(name, "expired messages", func(s status) bool { return s.State == "running" && s.Reason == "" && s.Expired > 0 })
+			a.await(name, "expired messages", func(s status) bool {
+				return s.State == "running" && s.Reason == "" && s.Expired > 0
+			})
 		}
 		wait.For(t, "the later message from each shovel", func() bool {
-			return len(slices.DeleteFunc(slices.Clone(e.accepted.all()), func(body string) bool { return body != "bad/lock" })) == len(names)
+			return len(slices.DeleteFunc(slices.Clone(e.accepted.all()), func(body string) bool {
+				return body != "bad/lock"
+			})) == len(names)
 		})
 		if slices.Contains(e.accepted.all(), "bad/open") {
 			t.Errorf("concurrency %d: got the bodies %q, want no expired command", concurrency, e.accepted.all())
@@ -96,7 +102,11 @@ func TestWebhookRequestDescribesItsContent(t *testing.T) {
 		{body: "text", encoding: "gzip\r\nEvil: 1"},
 	}
 	for _, m := range cases {
-		harness.PublishConfirmed(t, c.Channel, "", queue, amqp.Publishing{Body: []byte(m.body), ContentType: m.contentType, ContentEncoding: m.encoding})
+		harness.PublishConfirmed(t, c.Channel, "", queue, amqp.Publishing{
+			Body:            []byte(m.body),
+			ContentType:     m.contentType,
+			ContentEncoding: m.encoding,
+		})
 	}
 	published := time.UnixMilli(1_700_000_000_123)
 	harness.Must(t, shared.DialKafka(t).ProduceSync(t.Context(), &kgo.Record{Topic: queue, Timestamp: published}).FirstErr())
@@ -142,16 +152,28 @@ func TestWebhookSignsWithBothSecretsDuringARotation(t *testing.T) {
 // The endpoint gets a certificate of a new authority, and trusts only that one.
 func TestWebhookReadsItsCertificatesForEachConnection(t *testing.T) {
 	dir := t.TempDir()
-	files := object{"dest-cacertfile": filepath.Join(dir, "ca"), "dest-certfile": filepath.Join(dir, "cert"), "dest-keyfile": filepath.Join(dir, "key")}
+	files := object{
+		"dest-cacertfile": filepath.Join(dir, "ca"),
+		"dest-certfile":   filepath.Join(dir, "cert"),
+		"dest-keyfile":    filepath.Join(dir, "key"),
+	}
 	var current atomic.Pointer[tls.Config]
 	renew := func() {
 		authority := harness.NewAuthority(t)
 		pair, err := tls.LoadX509KeyPair(authority.Server("endpoint"))
 		harness.Must(t, err)
-		current.Store(&tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: authority.Trust().RootCAs})
+		current.Store(&tls.Config{
+			Certificates: []tls.Certificate{pair},
+			ClientAuth:   tls.RequireAndVerifyClientCert,
+			ClientCAs:    authority.Trust().RootCAs,
+		})
 
 		cert, key := authority.ClientFiles("broker")
-		for setting, from := range map[string]string{"dest-cacertfile": authority.CA, "dest-certfile": cert, "dest-keyfile": key} {
+		for setting, from := range map[string]string{
+			"dest-cacertfile": authority.CA,
+			"dest-certfile":   cert,
+			"dest-keyfile":    key,
+		} {
 			pem, err := os.ReadFile(from)
 			harness.Must(t, err)
 			harness.Must(t, os.WriteFile(files[setting].(string), pem, 0o600))
@@ -185,7 +207,9 @@ func TestWebhookRefusesACertificateForAnotherHost(t *testing.T) {
 
 	name := a.webhook(object{"src-queue": queue, "dest-uri": e.URL, "dest-cacertfile": authority.CA})
 
-	a.await(name, "a certificate for another host", func(s status) bool { return strings.Contains(s.Reason, "valid for 192.0.2.1") })
+	a.await(name, "a certificate for another host", func(s status) bool {
+		return strings.Contains(s.Reason, "valid for 192.0.2.1")
+	})
 }
 
 func TestSourceThatCanNeverDeliverIsRefused(t *testing.T) {
@@ -198,7 +222,8 @@ func TestSourceThatCanNeverDeliverIsRefused(t *testing.T) {
 		{"src-uri": "kafka://host", "src-topic": "dev/#"},
 		{"src-exchange": ""},
 	} {
-		a.Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/never", object{"value": with(source, object{"dest-queue": "target"})})
+		a.Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/never",
+			object{"value": with(source, object{"dest-queue": "target"})})
 	}
 
 	// The refusal of a shared subscription names this way to read it.

@@ -15,7 +15,9 @@ import (
 func migrator(t *testing.T, source, target harness.Addresses) func(code int, flags string, want ...string) string {
 	return func(code int, flags string, want ...string) string {
 		t.Helper()
-		args := append([]string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + target.HTTP}, strings.Fields(flags)...)
+		args := append([]string{
+			"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + target.HTTP,
+		}, strings.Fields(flags)...)
 		out, got := harness.Command(t, 5*time.Minute, args...)
 
 		for _, text := range want {
@@ -70,8 +72,10 @@ func TestMigrationNamesAQueueThatLosesItsPolicy(t *testing.T) {
 		_, err := dial(t, source).QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 		harness.Must(t, err)
 	}
-	guest(t, source).Must(t, "PUT", "policies/%2F/dlx", object{"pattern": "^orders$", "definition": object{"dead-letter-exchange": "amq.fanout"}})
-	guest(t, node.Addresses).Must(t, "PUT", "policies/%2F/own", object{"pattern": ".*", "priority": 9, "definition": object{"max-length": 1000}})
+	guest(t, source).Must(t, "PUT", "policies/%2F/dlx",
+		object{"pattern": "^orders$", "definition": object{"dead-letter-exchange": "amq.fanout"}})
+	guest(t, node.Addresses).Must(t, "PUT", "policies/%2F/own",
+		object{"pattern": ".*", "priority": 9, "definition": object{"max-length": 1000}})
 
 	migrator(t, source, node.Addresses)(1, "--finish",
 		`difference: queue 'orders' in tenant '/' has the effective policy 'own' (max-length=1000) in Trivium, and 'dlx'`,

@@ -64,7 +64,8 @@ func TestMigrationFromMirroredQueuesFindsNoDifference(t *testing.T) {
 	} {
 		out, code := harness.Command(t, 5*time.Minute, append(migrate, run.flags...)...)
 		t.Log(out)
-		if code != 0 || !strings.Contains(out, run.want) || strings.Contains(out, "differ") || strings.Contains(out, "not compared") {
+		if code != 0 || !strings.Contains(out, run.want) ||
+			strings.Contains(out, "differ") || strings.Contains(out, "not compared") {
 			t.Fatalf("migrate %v: got exit code %d, want %q and no difference", run.flags, code, run.want)
 		}
 	}

@@ -87,7 +87,8 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 	migrate = slices.Clip(append(migrate, "--pull", "classic", "--pull", "quorum", "--pull", "limited"))
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import", "'classic' in tenant '/': would pull 10000 messages",
-		"'busy' in tenant '/': left for --finish", "'retry' in tenant '/': left for --finish", "skipped: it is an MQTT subscription")
+		"'busy' in tenant '/': left for --finish",
+		"'retry' in tenant '/': left for --finish", "skipped: it is an MQTT subscription")
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/classic", nil)
 
 	stop, published := make(chan struct{}), make(chan int, 1)
@@ -101,7 +102,10 @@ func TestMigrationAcrossAKill(t *testing.T) {
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
-			confirm, err := live.PublishWithDeferredConfirm("orders", "order.new", false, false, amqp.Publishing{Body: []byte(strconv.Itoa(n)), DeliveryMode: amqp.Persistent})
+			confirm, err := live.PublishWithDeferredConfirm("orders", "order.new", false, false, amqp.Publishing{
+				Body:         []byte(strconv.Itoa(n)),
+				DeliveryMode: amqp.Persistent,
+			})
 			if err != nil || !confirm.Wait() {
 				return
 			}
@@ -163,8 +167,10 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		}
 	}
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/mqtt-subscription-xqos1", nil)
-	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Count(shovels, "migrate.") != 1 || strings.Count(shovels, `"stopped"`) != strings.Count(shovels, `"name"`)-1 {
-		t.Errorf("shovels: got %s, want the redrive and stopped ones: that of the stream, and those from the definitions", shovels)
+	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Count(shovels, "migrate.") != 1 ||
+		strings.Count(shovels, `"stopped"`) != strings.Count(shovels, `"name"`)-1 {
+		t.Errorf("shovels: got %s, want the redrive and stopped ones: that of the stream, and those from the definitions",
+			shovels)
 	}
 }
 
@@ -206,11 +212,14 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	}
 	finish := []string{"--finish"}
 
-	run(0, []string{"--pull", "limited"}, "Clients can switch", "'work' in tenant '/': left for --finish: it has a message TTL", "'retry' in tenant '/': left for --finish")
+	run(0, []string{"--pull", "limited"}, "Clients can switch",
+		"'work' in tenant '/': left for --finish: it has a message TTL", "'retry' in tenant '/': left for --finish")
 	_, err = c.QueueDeclare("witness", true, false, false, false, nil)
 	harness.Must(t, err)
 	a.Must(t, "PUT", "policies/%2F/expires", object{"pattern": "^(expiring|witness)$", "definition": object{"expires": 100}})
-	wait.Equal(t, "an unused queue to expire", http.StatusNotFound, func() int { return a.Status(t, "GET", "queues/%2F/witness") })
+	wait.Equal(t, "an unused queue to expire", http.StatusNotFound, func() int {
+		return a.Status(t, "GET", "queues/%2F/witness")
+	})
 	a.Must(t, "DELETE", "policies/%2F/expires", nil)
 	for range 3 {
 		a.awaitState("migrate.limited", "blocked")
@@ -219,7 +228,8 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	declare("late", false, nil, five...)
 	exchange := old.fanout("late")
 
-	run(1, finish, "left behind: queue 'mqtt-subscription-xqos1' in tenant '/': it holds 1 message", "left behind: queue 'work' in tenant '/': it still has consumers",
+	run(1, finish, "left behind: queue 'mqtt-subscription-xqos1' in tenant '/': it holds 1 message",
+		"left behind: queue 'work' in tenant '/': it still has consumers",
 		"left behind: queue 'limited' in tenant '/': its shovel is blocked")
 	c.expectSequence("limited", len(five), nil)
 	harness.Must(t, worker.Close())
@@ -264,7 +274,9 @@ func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
 	c.publish("amq.fanout", "", five...)
 	_, err = c.QueueDeclare("witness", true, false, false, false, amqp.Table{"x-expires": 4000})
 	harness.Must(t, err)
-	wait.For(t, "an unused queue to expire", func() bool { return a.Status(t, "GET", "queues/%2F/witness") == http.StatusNotFound })
+	wait.For(t, "an unused queue to expire", func() bool {
+		return a.Status(t, "GET", "queues/%2F/witness") == http.StatusNotFound
+	})
 	old.publish("", "work", "polled")
 	old.expect("work", "polled")
 
@@ -310,7 +322,8 @@ func TestMigrationNamesAQueueThatTheSourceHasDeleted(t *testing.T) {
 	_, err = old.QueueDelete("auto", false, false, false)
 	harness.Must(t, err)
 	for range 2 { // a failed run must not forget it
-		harness.ExpectOutput(t, 1, append(migrate, "--finish"), "left behind: queue 'auto' in tenant '/': RabbitMQ has deleted it", "RABBITMQ", "no queue")
+		harness.ExpectOutput(t, 1, append(migrate, "--finish"),
+			"left behind: queue 'auto' in tenant '/': RabbitMQ has deleted it", "RABBITMQ", "no queue")
 	}
 	harness.ExpectOutput(t, 0, append(migrate, "--finish", "--accept-deleted"),
 		"queue 'auto' in tenant '/': RabbitMQ has deleted it", "the messages of the queues that RabbitMQ still has")
@@ -338,7 +351,8 @@ func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
 	for _, name := range queues {
 		c.publish("", name, five...)
 	}
-	harness.ExpectOutput(t, 0, migrate, "difference: policy 'raised' in tenant '/' differs", "could discard messages of queue 'lifted'")
+	harness.ExpectOutput(t, 0, migrate, "difference: policy 'raised' in tenant '/' differs",
+		"could discard messages of queue 'lifted'")
 	for _, name := range queues {
 		c.expect(name, five...)
 	}
@@ -372,7 +386,8 @@ func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
 	compare := func(at harness.Addresses) []string {
 		return []string{"migrate", "mosquitto", "--compare", "mqtt://" + peer.MQTT, "--url", "http://" + at.HTTP}
 	}
-	harness.ExpectOutput(t, 1, compare(shared), "config/0: missing in Trivium", "3000 of Mosquitto's 3000 retained messages are left behind")
+	harness.ExpectOutput(t, 1, compare(shared), "config/0: missing in Trivium",
+		"3000 of Mosquitto's 3000 retained messages are left behind")
 	node.Run()
 	wait.For(wait.Within(t, 2*time.Minute), "all retained messages", func() bool {
 		out, code := harness.Command(t, harness.Timeout, compare(node.Addresses)...)

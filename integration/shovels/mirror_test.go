@@ -40,7 +40,8 @@ func expectCompacted(t *testing.T, c *kgo.Client, topic string) {
 		got[config.Key] = config.MaybeValue()
 	}
 	if got["cleanup.policy"] != "compact" || got["retention.ms"] != "-1" {
-		t.Errorf("the target: got cleanup.policy=%s and retention.ms=%s, want compact and -1", got["cleanup.policy"], got["retention.ms"])
+		t.Errorf("the target: got cleanup.policy=%s and retention.ms=%s, want compact and -1",
+			got["cleanup.policy"], got["retention.ms"])
 	}
 }
 
@@ -83,13 +84,17 @@ func TestMirrorNamesTheSettingsThatItsTargetRefuses(t *testing.T) {
 		topic := request.(*kmsg.CreateTopicsRequest).Topics[0]
 		resp := request.ResponseKind().(*kmsg.CreateTopicsResponse)
 		resp.Topics = []kmsg.CreateTopicsResponseTopic{{Topic: topic.Topic, ErrorCode: kerr.PolicyViolation.Code}}
-		return resp, nil, slices.ContainsFunc(topic.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return c.Name == "segment.ms" })
+		return resp, nil, slices.ContainsFunc(topic.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool {
+			return c.Name == "segment.ms"
+		})
 	})
 
 	at := harness.Addresses{Kafka: other.ListenAddrs()[0]}
 	a, topic := guest(t, shared), mirrorSource(t, shared, 1, map[string]*string{"segment.ms": new("1000")})
 	name := a.shovel(object{"src-uri": "kafka://", "src-topic": topic, "dest-uri": "kafka://" + at.Kafka, "dest-topic": topic})
-	a.await(name, "the refused setting", func(s status) bool { return s.Forwarded == 1 && strings.Contains(s.LastError, "segment.ms=1000") })
+	a.await(name, "the refused setting", func(s status) bool {
+		return s.Forwarded == 1 && strings.Contains(s.LastError, "segment.ms=1000")
+	})
 	expectCompacted(t, at.DialKafka(t), topic)
 	a.Must(t, "DELETE", statusPath(name), nil)
 }
@@ -105,8 +110,15 @@ func TestMirrorOfALogAppendTimeTopicKeepsTheTimestamps(t *testing.T) {
 	}
 	want := first(topic).Timestamp
 
-	name := a.shovel(object{"src-uri": "kafka://" + shared.Kafka, "src-topic": topic, "dest-uri": "kafka://", "dest-topic": target})
-	a.await(name, "the omitted setting", func(s status) bool { return s.Forwarded == 1 && strings.Contains(s.LastError, "LogAppendTime") })
+	name := a.shovel(object{
+		"src-uri":    "kafka://" + shared.Kafka,
+		"src-topic":  topic,
+		"dest-uri":   "kafka://",
+		"dest-topic": target,
+	})
+	a.await(name, "the omitted setting", func(s status) bool {
+		return s.Forwarded == 1 && strings.Contains(s.LastError, "LogAppendTime")
+	})
 	if got := first(target).Timestamp; !got.Equal(want) {
 		t.Errorf("the timestamp of the copy: got %v, want %v", got, want)
 	}

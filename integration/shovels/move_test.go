@@ -28,13 +28,20 @@ func TestMoveKeepsOrderAndAddress(t *testing.T) {
 func TestFilteredMoveLeavesOtherMessagesUntouched(t *testing.T) {
 	t.Parallel()
 	for name, arguments := range map[string]amqp.Table{
-		"quorum": {"x-queue-type": "quorum", "x-delivery-limit": 1}, "priority": {"x-max-priority": 5}, "single active": {"x-single-active-consumer": true},
+		"quorum": {
+			"x-queue-type":     "quorum",
+			"x-delivery-limit": 1,
+		},
+		"priority":      {"x-max-priority": 5},
+		"single active": {"x-single-active-consumer": true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, c := guest(t, shared), dial(t, shared)
 			from, to := c.queue(arguments), c.queue(nil)
-			for _, body := range []string{`{"id":2,"held":1}`, `{"id":1}`, `{"id":2}`, `{"id":3}`, `{"id":2,"last":1}`, `{"id":4}`} {
+			for _, body := range []string{
+				`{"id":2,"held":1}`, `{"id":1}`, `{"id":2}`, `{"id":3}`, `{"id":2,"last":1}`, `{"id":4}`,
+			} {
 				harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte(body), Priority: 1})
 			}
 			held := c.next(from)
@@ -74,7 +81,8 @@ func TestMoveLeavesUnroutableMessagesAtTheSource(t *testing.T) {
 	c.publish("amq.topic", from+".good", "1")
 	c.publish("amq.topic", from+".bad", "2")
 	c.publish("amq.topic", from+".good", "3")
-	if s := a.run(from, "move", object{"exchange": "amq.direct"}, 2, 1); !strings.Contains(s.LastError, "offset 1: no queue matches") {
+	if s := a.run(from, "move", object{"exchange": "amq.direct"}, 2,
+		1); !strings.Contains(s.LastError, "offset 1: no queue matches") {
 		t.Errorf("last error: got %q, want it to name offset 1 as unroutable", s.LastError)
 	}
 	trivium(t, shared, 1, "left 1 message in the queue", "queue", "move", from, "amq.direct", "--to-exchange")
@@ -85,7 +93,12 @@ func TestMoveLeavesUnroutableMessagesAtTheSource(t *testing.T) {
 func TestMoveWaitsInsteadOfOverflowing(t *testing.T) {
 	t.Parallel()
 	for name, arguments := range map[string]amqp.Table{
-		"drop-head": {"x-max-length": 2}, "bytes": {"x-max-length-bytes": 2}, "reject": {"x-max-length": 2, "x-overflow": "reject-publish"},
+		"drop-head": {"x-max-length": 2},
+		"bytes":     {"x-max-length-bytes": 2},
+		"reject": {
+			"x-max-length": 2,
+			"x-overflow":   "reject-publish",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -142,7 +155,11 @@ func TestWaitingMovePassesOverMessagesThatConsumersTook(t *testing.T) {
 func TestMoveFromPausedQueueWithOrderByKey(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
-	from, to := c.queue(amqp.Table{"x-order-by": "header:k", "x-delayed-retry-type": "all", "x-delayed-retry-min": 3600000}), c.queue(nil)
+	from, to := c.queue(amqp.Table{
+		"x-order-by":           "header:k",
+		"x-delayed-retry-type": "all",
+		"x-delayed-retry-min":  3600000,
+	}), c.queue(nil)
 	for _, body := range []string{"stuck", "second", "stuck too", "fourth"} {
 		harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"k": "a"}})
 	}
@@ -175,7 +192,10 @@ func TestRedriveReturnsOnlyToTheOriginAsOftenAsAsked(t *testing.T) {
 	for _, queue := range []string{first, other} {
 		harness.Must(t, c.QueueBind(queue, first, "amq.direct", false, nil))
 	}
-	harness.PublishConfirmed(t, c.Channel, "amq.direct", first, amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-deduplication-id": "once"}})
+	harness.PublishConfirmed(t, c.Channel, "amq.direct", first, amqp.Publishing{
+		Body:    []byte("a"),
+		Headers: amqp.Table{"x-deduplication-id": "once"},
+	})
 	c.publish("", second, "b")
 	c.publish("", dead, "never died")
 	for range 3 {
@@ -184,7 +204,8 @@ func TestRedriveReturnsOnlyToTheOriginAsOftenAsAsked(t *testing.T) {
 		a.run(dead, "redrive", object{}, 2, 1)
 	}
 	d := c.expect(first, "a")[0]
-	if count := d.Headers["x-death"].([]any)[0].(amqp.Table)["count"]; d.Exchange != "amq.direct" || d.RoutingKey != first || count != int64(3) {
+	if count := d.Headers["x-death"].([]any)[0].(amqp.Table)["count"]; d.Exchange != "amq.direct" ||
+		d.RoutingKey != first || count != int64(3) {
 		t.Errorf("got exchange %q, key %q and %v deaths, want amq.direct, %q and 3", d.Exchange, d.RoutingKey, count, first)
 	}
 	c.expect(second, "b")
@@ -198,7 +219,10 @@ func TestForgedDeathNeedsTheCreatorsPermissions(t *testing.T) {
 	dead, allowed, secret := c.queue(nil), c.queue(nil), c.queue(nil)
 	for _, queue := range []string{secret, allowed} {
 		death := amqp.Table{"queue": queue, "reason": "rejected", "count": int64(1)}
-		harness.PublishConfirmed(t, c.Channel, "", dead, amqp.Publishing{Body: []byte(queue), Headers: amqp.Table{"x-death": []any{death}}})
+		harness.PublishConfirmed(t, c.Channel, "", dead, amqp.Publishing{
+			Body:    []byte(queue),
+			Headers: amqp.Table{"x-death": []any{death}},
+		})
 	}
 	user := a.addUser("management", "^("+dead+"|"+allowed+")$")
 	if s := user.run(dead, "redrive", object{}, 1, 1); !strings.Contains(s.LastError, "refused for user") {
@@ -246,9 +270,18 @@ func TestRedriveTakesNoAddressFromAClient(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	before, dead, queue := c.queue(nil), c.queue(nil), c.queue(nil)
 	a.shovel(object{"src-queue": before, "dest-queue": dead, "dest-add-forward-headers": true}) // it encodes the headers again
-	death := amqp.Table{"queue": queue, "reason": "rejected", "count": int64(1), "exchange": "amq.topic", "routing-keys": []any{"secret"}}
+	death := amqp.Table{
+		"queue":        queue,
+		"reason":       "rejected",
+		"count":        int64(1),
+		"exchange":     "amq.topic",
+		"routing-keys": []any{"secret"},
+	}
 	for _, first := range []string{dead, before} {
-		harness.PublishConfirmed(t, c.Channel, "", first, amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-death": []any{death}}})
+		harness.PublishConfirmed(t, c.Channel, "", first, amqp.Publishing{
+			Body:    []byte("a"),
+			Headers: amqp.Table{"x-death": []any{death}},
+		})
 	}
 	wait.Equal(t, "both messages", 2, func() int { return c.length(dead) })
 	a.run(dead, "redrive", object{}, 2, 0)

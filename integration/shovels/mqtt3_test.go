@@ -115,7 +115,13 @@ func TestShovelSendsExistingRetainedMessagesOnce(t *testing.T) {
 	}
 	harness.WaitToken(t, here.Publish("other", 1, true, "other"))
 	_, atPeer := subscribe(t, peer.Addresses, "#")
-	out := a.shovel(object{"src-uri": "mqtt://", "src-topic": "dev/#", "src-retained": true, "src-prefetch-count": 3, "dest-uri": "mqtt://" + peer.MQTT})
+	out := a.shovel(object{
+		"src-uri":            "mqtt://",
+		"src-topic":          "dev/#",
+		"src-retained":       true,
+		"src-prefetch-count": 3,
+		"dest-uri":           "mqtt://" + peer.MQTT,
+	})
 	harness.WaitToken(t, here.Publish("dev/live", 1, false, "live"))
 	for _, n := range numbers(10, 20) {
 		expectMQTT(t, atPeer, "dev/v1.0/"+n, n)

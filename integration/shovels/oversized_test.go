@@ -24,7 +24,11 @@ func TestOversizedMessageForARemoteQueueIsDeadLettered(t *testing.T) {
 	other := otherBroker(t)
 	a, c, remote := guest(t, shared), dial(t, shared), dial(t, other)
 	for _, more := range []amqp.Table{nil, {
-		"x-expires": 3600000, "x-message-ttl": 3600000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "7", "x-max-length": 100,
+		"x-expires":                 3600000,
+		"x-message-ttl":             3600000,
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": "7",
+		"x-max-length":              100,
 	}} {
 		arguments := amqp.Table{"x-max-length-bytes": 4, "x-overflow": "reject-publish"}
 		maps.Copy(arguments, more)
@@ -55,15 +59,30 @@ func TestOversizedDeadLetterStaysAtTheRemoteBroker(t *testing.T) {
 	from, to, dead := remote.queue(nil), c.queue(limit), c.queue(limit)
 	in := remote.fanout(from)
 	remote.publish(in, "key", "1")
-	harness.PublishConfirmed(t, remote.Channel, in, "key", amqp.Publishing{Body: []byte(large), Headers: amqp.Table{"CC": []any{from}, "n": int32(2)}})
+	harness.PublishConfirmed(t, remote.Channel, in, "key", amqp.Publishing{
+		Body:    []byte(large),
+		Headers: amqp.Table{"CC": []any{from}, "n": int32(2)},
+	})
 	remote.publish(in, "key", "3")
 	name := a.shovel(object{
-		"src-uri": amqpURI(other), "src-queue": from, "src-predeclared": true, "dest-queue": to, "dest-wait-for-room": true, "dead-letter-queue": dead,
+		"src-uri":            amqpURI(other),
+		"src-queue":          from,
+		"src-predeclared":    true,
+		"dest-queue":         to,
+		"dest-wait-for-room": true,
+		"dead-letter-queue":  dead,
 	})
-	a.await(name, "blocked by the missing queue", func(s status) bool { return strings.Contains(s.Reason, "at the source's broker did not take it") })
+	a.await(name, "blocked by the missing queue", func(s status) bool {
+		return strings.Contains(s.Reason, "at the source's broker did not take it")
+	})
 
 	a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": object{
-		"src-uri": amqpURI(other), "src-queue": from, "dest-uri": "amqp://", "dest-queue": to, "dest-wait-for-room": true, "dead-letter-queue": dead,
+		"src-uri":            amqpURI(other),
+		"src-queue":          from,
+		"dest-uri":           "amqp://",
+		"dest-queue":         to,
+		"dest-wait-for-room": true,
+		"dead-letter-queue":  dead,
 	}})
 	s := a.await(name, "a dead letter", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
 	if !strings.Contains(s.LastError, "is in queue '"+dead+"' at the source's broker") {
@@ -71,7 +90,8 @@ func TestOversizedDeadLetterStaysAtTheRemoteBroker(t *testing.T) {
 	}
 	c.expectBodies(to, []string{"1", "3"})
 	h := remote.expect(dead, large)[0].Headers
-	if h["x-shovel-exchange"] != in || h["x-shovel-routing-key"] != "key" || h["x-shovel-error"] == nil || h["n"] != int32(2) || h["CC"] != nil {
+	if h["x-shovel-exchange"] != in || h["x-shovel-routing-key"] != "key" ||
+		h["x-shovel-error"] == nil || h["n"] != int32(2) || h["CC"] != nil {
 		t.Errorf("headers: got %v, want the address, the reason, n and no CC", h)
 	}
 }

@@ -93,11 +93,13 @@ func keyedSources(t *testing.T, node harness.Addresses) map[string]keyedSource {
 
 	limited := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 3}
 	return map[string]keyedSource{
-		"queue":           queue("amqp://", limited, nil),
-		"topic":           topic("kafka://"),
-		"filter":          filter("mqtt://"),
-		"remote queue":    queue(amqpURI(node), limited, nil),
-		"remote stream":   queue(amqpURI(node), amqp.Table{"x-queue-type": "stream"}, object{"src-consumer-args": object{"x-stream-offset": "first"}}),
+		"queue":        queue("amqp://", limited, nil),
+		"topic":        topic("kafka://"),
+		"filter":       filter("mqtt://"),
+		"remote queue": queue(amqpURI(node), limited, nil),
+		"remote stream": queue(amqpURI(node), amqp.Table{"x-queue-type": "stream"}, object{
+			"src-consumer-args": object{"x-stream-offset": "first"},
+		}),
 		"remote topic":    topic("kafka://guest:guest@" + node.Kafka),
 		"remote filter":   filter("mqtt://guest:guest@" + node.MQTT),
 		"remote filter 3": filter("mqtt://guest:guest@" + node.MQTT + "?version=3.1.1"),
@@ -158,13 +160,17 @@ func TestStatusNamesAFailingKeyAndTheOneThatFillsTheWindow(t *testing.T) {
 	a.awaitState(name, "blocked")
 	source.publish(a, good...)
 	e.await(t, good...)
-	a.await(name, "running, with the key", func(s status) bool { return s.State == "running" && strings.Contains(s.Reason, `/bad"`) })
+	a.await(name, "running, with the key", func(s status) bool {
+		return s.State == "running" && strings.Contains(s.Reason, `/bad"`)
+	})
 	if problem, _ := a.problemOf(name); problem.Severity != "warning" || !strings.Contains(problem.Message, `/bad"`) {
 		t.Errorf("got the problem %+v, want a warning with the key", problem)
 	}
 
 	source.publish(a, bad[1:]...)
-	a.await(name, "blocked, with the key", func(s status) bool { return s.State == "blocked" && strings.Contains(s.Reason, `/bad"`) })
+	a.await(name, "blocked, with the key", func(s status) bool {
+		return s.State == "blocked" && strings.Contains(s.Reason, `/bad"`)
+	})
 	e.repaired.Store(true)
 	e.await(t, bad...)
 	a.await(name, "no dead letter", func(s status) bool { return s.idle() && s.Reason == "" && s.DeadLettered == 0 })
@@ -196,7 +202,9 @@ func TestBoundedShovelEndsOnlyAfterAMessageThatWasOvertaken(t *testing.T) {
 			a.Must(t, "DELETE", statusPath(name)+"/restart", nil)
 			e.repaired.Store(true)
 
-			wait.Equal(t, "the status of the shovel", http.StatusNotFound, func() int { return a.Status(t, "GET", statusPath(name)) })
+			wait.Equal(t, "the status of the shovel", http.StatusNotFound, func() int {
+				return a.Status(t, "GET", statusPath(name))
+			})
 			e.await(t, bodies...)
 		})
 	}

@@ -108,8 +108,12 @@ func startMosquittoPeer(t *testing.T, links []*link.Link) peer {
 
 	p := peer{process: &m.Process, ends: map[string]func(*testing.T, string, *link.Link) remoteEnd{}}
 	for _, version := range []string{"5", "3.1.1"} {
-		p.ends["MQTT "+version+" source"] = func(t *testing.T, name string, l *link.Link) remoteEnd { return m.source(t, name, version, l) }
-		p.ends["MQTT "+version+" target"] = func(t *testing.T, name string, l *link.Link) remoteEnd { return m.target(t, name, version, l) }
+		p.ends["MQTT "+version+" source"] = func(t *testing.T, name string, l *link.Link) remoteEnd {
+			return m.source(t, name, version, l)
+		}
+		p.ends["MQTT "+version+" target"] = func(t *testing.T, name string, l *link.Link) remoteEnd {
+			return m.target(t, name, version, l)
+		}
 	}
 	return p
 }
@@ -171,7 +175,11 @@ func startRabbitMQPeer(t *testing.T, links []*link.Link) peer {
 	if *rabbitMQPrefix == "" {
 		t.Skip("needs RabbitMQ; run make test-bridges")
 	}
-	r := rabbitMQ{harness.StartRabbitMQCluster(t, harness.RabbitMQConfig{Prefix: *rabbitMQPrefix, Nodes: 1, Management: true}).Nodes[0]}
+	r := rabbitMQ{harness.StartRabbitMQCluster(t, harness.RabbitMQConfig{
+		Prefix:     *rabbitMQPrefix,
+		Nodes:      1,
+		Management: true,
+	}).Nodes[0]}
 	for _, l := range links {
 		l.ForwardTo(r.AMQP)
 	}
@@ -184,7 +192,10 @@ func startRabbitMQPeer(t *testing.T, links []*link.Link) peer {
 				return r.source(t, name, l, "quorum", object{"src-queue": name})
 			},
 			"stream source": func(t *testing.T, name string, l *link.Link) remoteEnd {
-				return r.source(t, name, l, "stream", object{"src-queue": name, "src-consumer-args": object{"x-stream-offset": "first"}})
+				return r.source(t, name, l, "stream", object{
+					"src-queue":         name,
+					"src-consumer-args": object{"x-stream-offset": "first"},
+				})
 			},
 			"exchange source": func(t *testing.T, name string, l *link.Link) remoteEnd {
 				return r.source(t, name, l, "classic", object{"src-exchange": "amq.topic", "src-exchange-key": name + ".#"})
@@ -214,8 +225,12 @@ func (r rabbitMQ) source(t *testing.T, name string, l *link.Link, queueType stri
 }
 
 func (r rabbitMQ) target(t *testing.T, name string, l *link.Link) remoteEnd {
-	e := r.newEnd(t, name, "classic", object{"dest-uri": fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.Address), "dest-exchange": "amq.topic"})
-	guest(t, r.Addresses).Must(t, http.MethodPut, "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": "reading$", "read": ""})
+	e := r.newEnd(t, name, "classic", object{
+		"dest-uri":      fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.Address),
+		"dest-exchange": "amq.topic",
+	})
+	guest(t, r.Addresses).Must(t, http.MethodPut, "topic-permissions/%2F/"+name,
+		object{"exchange": "amq.topic", "write": "reading$", "read": ""})
 	e.collect = func() func() []string { return collectQueue(t, r.Addresses, name) }
 	e.deniesTopic = true
 	return e
@@ -254,7 +269,10 @@ func startKafkaPeer(t *testing.T, links []*link.Link) peer {
 		Listener:   func(int) (string, []string) { return strings.Join(listeners, ","), nil },
 		Advertised: advertised,
 	}).Nodes[0]}
-	return peer{process: &k.Process, ends: map[string]func(*testing.T, string, *link.Link) remoteEnd{"source": k.source, "target": k.target}}
+	return peer{
+		process: &k.Process,
+		ends:    map[string]func(*testing.T, string, *link.Link) remoteEnd{"source": k.source, "target": k.target},
+	}
 }
 
 func (k kafka) dial(t *testing.T, options ...kgo.Opt) *kgo.Client {
@@ -271,7 +289,8 @@ func (k kafka) newEnd(t *testing.T, name, side string, l *link.Link) remoteEnd {
 	_, err := admin.CreateTopic(t.Context(), 1, 1, nil, name)
 	harness.Must(t, err)
 
-	acl := kadm.NewACLs().Topics(name).ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:shovel").AllowHosts("*").Operations(kadm.OpAll)
+	acl := kadm.NewACLs().Topics(name).ResourcePatternType(kadm.ACLPatternLiteral).
+		Allow("User:shovel").AllowHosts("*").Operations(kadm.OpAll)
 	return remoteEnd{
 		settings: object{side + "-uri": "kafka://shovel:secret@" + l.Address, side + "-topic": name},
 		permit: func(permitted bool) {

@@ -23,7 +23,10 @@ func largeBodies() (list []string) {
 func (a api) fullQueue(c client) (queue string, open func()) {
 	queue = c.queue(nil)
 	policy := "policies/%2F/" + queue
-	a.Must(a.t, "PUT", policy, object{"pattern": "^" + queue + "$", "definition": object{"max-length": 1, "overflow": "reject-publish"}})
+	a.Must(a.t, "PUT", policy, object{
+		"pattern":    "^" + queue + "$",
+		"definition": object{"max-length": 1, "overflow": "reject-publish"},
+	})
 	wait.For(c.t, "the queue to refuse messages", func() bool {
 		confirm, err := c.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{})
 		harness.Must(c.t, err)
@@ -56,7 +59,13 @@ func TestRemoteQueueWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 	from, bodies := c.queue(nil), largeBodies()
 	to, open := a.fullQueue(c)
 	c.publish("", from, bodies...)
-	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "src-delete-after": "queue-length", "dest-uri": amqpURI(shared), "dest-queue": to})
+	name := a.shovel(object{
+		"src-uri":          amqpURI(shared),
+		"src-queue":        from,
+		"src-delete-after": "queue-length",
+		"dest-uri":         amqpURI(shared),
+		"dest-queue":       to,
+	})
 	a.await(name, "blocked with all messages as its lag", func(s status) bool {
 		return s.State == "blocked" && s.Lag != nil && *s.Lag > len(bodies)/2
 	})

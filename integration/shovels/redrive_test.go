@@ -22,7 +22,10 @@ func TestDeadLettersOfEveryKindOfSourceAreRedriven(t *testing.T) {
 			a, c := guest(t, shared), dial(t, shared)
 			target := c.queue(nil)
 			policy := "policies/%2F/" + target
-			a.Must(t, "PUT", policy, object{"pattern": "^" + target + "$", "definition": object{"max-length-bytes": 50, "overflow": "reject-publish"}})
+			a.Must(t, "PUT", policy, object{
+				"pattern":    "^" + target + "$",
+				"definition": object{"max-length-bytes": 50, "overflow": "reject-publish"},
+			})
 			name := a.webhook(with(source.settings, object{"dest-queue": target}))
 			a.awaitState(name, "running")
 
@@ -50,13 +53,19 @@ func TestDeniedMessageIsRedrivenToItsOwnTopic(t *testing.T) {
 	a, peer := guest(t, shared), harness.Start(t)
 	root := harness.Name("devices")
 	allow := func(filter string) {
-		peer.API().Must(t, "PUT", "rules/%2F/gateway", object{"mqtt": []object{{"effect": "allow", "access": "write", "filter": filter}}})
+		peer.API().Must(t, "PUT", "rules/%2F/gateway",
+			object{"mqtt": []object{{"effect": "allow", "access": "write", "filter": filter}}})
 	}
 	peer.API().Must(t, "PUT", "users/gateway", object{"password": "secret", "tags": ""})
 	allow("site/" + root + "/reading")
 	_, atPeer := subscribe(t, peer.Addresses, "site/#")
 
-	name := a.webhook(object{"src-uri": "mqtt://", "src-topic": root + "/#", "dest-uri": "mqtt://gateway:secret@" + peer.MQTT, "dest-topic-prefix": "site/"})
+	name := a.webhook(object{
+		"src-uri":           "mqtt://",
+		"src-topic":         root + "/#",
+		"dest-uri":          "mqtt://gateway:secret@" + peer.MQTT,
+		"dest-topic-prefix": "site/",
+	})
 	a.Must(t, "POST", "publish/%2F?mqtt_topic="+root+"/v1.0/debug", "denied")
 	a.Must(t, "POST", "publish/%2F?mqtt_topic="+root+"/reading", "allowed")
 	expectMQTT(t, atPeer, "site/"+root+"/reading", "allowed")
@@ -81,7 +90,12 @@ func TestRedrivenRecordHasTheHeadersOfItsProducer(t *testing.T) {
 	}
 	limit("1500")
 	client := shared.DialKafka(t, kgo.ConsumeTopics(to), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	sent := &kgo.Record{Topic: from, Key: []byte("k"), Value: make([]byte, 2000), Headers: []kgo.RecordHeader{{Key: "mq.qos", Value: []byte("2")}, {Key: "a"}}}
+	sent := &kgo.Record{
+		Topic:   from,
+		Key:     []byte("k"),
+		Value:   make([]byte, 2000),
+		Headers: []kgo.RecordHeader{{Key: "mq.qos", Value: []byte("2")}, {Key: "a"}},
+	}
 	harness.Must(t, client.ProduceSync(t.Context(), sent).FirstErr())
 
 	name := a.shovel(object{
@@ -114,7 +128,8 @@ func TestRedriveToAWebhookPassesAFailingKey(t *testing.T) {
 	bodies := readings(3, "bad", "a", "b")
 	source.publish(a, bodies...)
 	dead := a.await(name, "dead letters", func(s status) bool { return s.DeadLettered == len(bodies) }).DeadLetterQueue
-	a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": with(source.settings, object{"dest-uri": e.URL, "dest-concurrency": 4})})
+	a.Must(t, "PUT", "parameters/shovel/%2F/"+name,
+		object{"value": with(source.settings, object{"dest-uri": e.URL, "dest-concurrency": 4})})
 
 	redrive := a.start(dead, "redrive", object{})
 	e.await(t, readings(3, "a", "b")...)

@@ -24,12 +24,34 @@ import (
 func fullMessage() amqp.Publishing {
 	return amqp.Publishing{
 		Headers: amqp.Table{
-			"text": "a", "bytes": []byte{0xff}, "bool": true, "int8": int8(-1), "int16": int16(2), "int32": int32(3), "int64": int64(1<<62 + 1),
-			"float": float32(1.5), "double": 2.5, "decimal": amqp.Decimal{Scale: 2, Value: 314}, "time": time.Unix(1700000000, 0),
-			"array": []any{"x", int32(1)}, "table": amqp.Table{"void": nil},
+			"text":    "a",
+			"bytes":   []byte{0xff},
+			"bool":    true,
+			"int8":    int8(-1),
+			"int16":   int16(2),
+			"int32":   int32(3),
+			"int64":   int64(1<<62 + 1),
+			"float":   float32(1.5),
+			"double":  2.5,
+			"decimal": amqp.Decimal{Scale: 2, Value: 314},
+			"time":    time.Unix(1700000000, 0),
+			"array":   []any{"x", int32(1)},
+			"table":   amqp.Table{"void": nil},
 		},
-		ContentType: "text/plain", ContentEncoding: "identity", DeliveryMode: amqp.Persistent, Priority: 3, CorrelationId: "c", ReplyTo: "r",
-		Expiration: "3600000", MessageId: "m", Timestamp: time.Unix(1700000000, 0), Type: "t", UserId: "guest", AppId: "app", Body: []byte("full"),
+		ContentType:     "text/plain",
+		ContentEncoding: "identity",
+		DeliveryMode:    amqp.Persistent,
+		Priority:        3,
+		CorrelationId:   "c",
+		ReplyTo:         "r",
+		Expiration:      "3600000",
+		MessageId:       "m",
+		Timestamp: time.Unix(1700000000,
+			0),
+		Type:   "t",
+		UserId: "guest",
+		AppId:  "app",
+		Body:   []byte("full"),
 	}
 }
 
@@ -37,9 +59,20 @@ func expectFullMessage(t *testing.T, d amqp.Delivery) {
 	t.Helper()
 	delete(d.Headers, "x-shovel-path")
 	got := amqp.Publishing{
-		Headers: d.Headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: d.DeliveryMode, Priority: d.Priority,
-		CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Expiration: d.Expiration, MessageId: d.MessageId, Timestamp: d.Timestamp,
-		Type: d.Type, UserId: d.UserId, AppId: d.AppId, Body: d.Body,
+		Headers:         d.Headers,
+		ContentType:     d.ContentType,
+		ContentEncoding: d.ContentEncoding,
+		DeliveryMode:    d.DeliveryMode,
+		Priority:        d.Priority,
+		CorrelationId:   d.CorrelationId,
+		ReplyTo:         d.ReplyTo,
+		Expiration:      d.Expiration,
+		MessageId:       d.MessageId,
+		Timestamp:       d.Timestamp,
+		Type:            d.Type,
+		UserId:          d.UserId,
+		AppId:           d.AppId,
+		Body:            d.Body,
 	}
 	if want := fullMessage(); !reflect.DeepEqual(got, want) {
 		t.Errorf("message: got %+v, want %+v", got, want)
@@ -54,7 +87,8 @@ func TestRemoteAMQPOverTLSKeepsProperties(t *testing.T) {
 	first, last, middle := here.queue(nil), here.queue(nil), harness.Name("queue")
 	untrusted := "amqps://guest:guest@" + secure.AMQP
 	uri := untrusted + "?cacertfile=" + url.QueryEscape(authority.CA)
-	if s := a.awaitState(a.shovel(object{"src-queue": first, "dest-uri": untrusted, "dest-queue": middle}), "blocked"); !strings.Contains(s.Reason, "certificate") {
+	if s := a.awaitState(a.shovel(object{"src-queue": first, "dest-uri": untrusted, "dest-queue": middle}),
+		"blocked"); !strings.Contains(s.Reason, "certificate") {
 		t.Errorf("reason without the CA: got %q, want a certificate error", s.Reason)
 	}
 	a.shovel(object{"src-queue": first, "dest-uri": uri, "dest-queue": middle})
@@ -111,7 +145,13 @@ func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 	c.publish("", to, "0")
 	c.publish("", from, numbers(1, 5)...)
 	relay, accepted := startRelay(t, shared.AMQP)
-	name := a.shovel(object{"src-uri": "amqp://guest:guest@" + relay, "src-queue": from, "src-prefetch-count": 2, "dest-uri": amqpURI(shared), "dest-queue": to})
+	name := a.shovel(object{
+		"src-uri":            "amqp://guest:guest@" + relay,
+		"src-queue":          from,
+		"src-prefetch-count": 2,
+		"dest-uri":           amqpURI(shared),
+		"dest-queue":         to,
+	})
 	a.awaitState(name, "blocked")
 	lost := harness.Receive(t, accepted)
 	harness.Must(t, lost.client.Close())
@@ -131,7 +171,12 @@ func TestRemoteStreamResumesAfterRestarts(t *testing.T) {
 	a, there := guest(t, node.Addresses), dial(t, peer.Addresses)
 	stream := there.queue(amqp.Table{"x-queue-type": "stream"})
 	there.publish("", stream, "1", "2")
-	name := a.shovel(object{"src-uri": amqpURI(peer.Addresses), "src-queue": stream, "src-consumer-args": object{"x-stream-offset": "first"}, "dest-queue": "copy"})
+	name := a.shovel(object{
+		"src-uri":           amqpURI(peer.Addresses),
+		"src-queue":         stream,
+		"src-consumer-args": object{"x-stream-offset": "first"},
+		"dest-queue":        "copy",
+	})
 	a.await(name, "no lag", func(s status) bool { return s.idle() && s.Forwarded == 2 })
 	node.Kill()
 	peer.Kill()
@@ -162,17 +207,24 @@ func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 				var records []*kgo.Record
 				for n := range count {
 					r := &kgo.Record{
-						Topic: topic, Partition: int32(n % 3), Key: fmt.Appendf(nil, "%d-%03d", i, n), Timestamp: time.UnixMilli(time.Now().UnixMilli() - 5000),
-						Headers: []kgo.RecordHeader{{Key: "mq.qos", Value: []byte("2")}, {Key: "null"}},
+						Topic:     topic,
+						Partition: int32(n % 3),
+						Key: fmt.Appendf(nil, "%d-%03d",
+							i, n),
+						Timestamp: time.UnixMilli(time.Now().UnixMilli() - 5000),
+						Headers:   []kgo.RecordHeader{{Key: "mq.qos", Value: []byte("2")}, {Key: "null"}},
 					}
 					if n > 0 { // the first is a tombstone
 						r.Value = r.Key
 					}
 					records, sent[string(r.Key)] = append(records, r), r
 				}
-				harness.Must(t, node.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), records...).FirstErr())
+				harness.Must(t, node.DialKafka(t,
+					kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), records...).FirstErr())
 				for k, node := range nodes { // each record is copied once, and recognized on its way back
-					guest(t, node.Addresses).await(names[k], "all records", func(s status) bool { return s.idle() && s.Forwarded+s.Looped == (i+1)*count })
+					guest(t, node.Addresses).await(names[k], "all records", func(s status) bool {
+						return s.idle() && s.Forwarded+s.Looped == (i+1)*count
+					})
 				}
 			}
 			for _, node := range nodes {
@@ -181,7 +233,8 @@ func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 				last := map[int32]string{}
 				for _, r := range got {
 					want := sent[string(r.Key)]
-					if r.Partition != want.Partition || !r.Timestamp.Equal(want.Timestamp) || !reflect.DeepEqual(r.Value, want.Value) ||
+					if r.Partition != want.Partition || !r.Timestamp.Equal(want.Timestamp) ||
+						!reflect.DeepEqual(r.Value, want.Value) ||
 						!reflect.DeepEqual(r.Headers[:2], want.Headers) || string(r.Key) <= last[r.Partition] {
 						t.Fatalf("record after %q: got %+v, want %+v", last[r.Partition], r, want)
 					}
@@ -220,8 +273,18 @@ func TestMosquittoIsBridgedBothWays(t *testing.T) {
 	c := dial(t, node.Addresses)
 	harness.Declare(t, c.Channel, "properties", "dev.v5")
 
-	out := a.shovel(object{"src-uri": "mqtt://", "src-topic": "dev/#", "dest-uri": "mqtt://" + peer.MQTT, "dest-topic-prefix": "site/"})
-	in := a.shovel(object{"src-uri": "mqtt://" + peer.MQTT, "src-topic": "site/dev/#", "src-topic-prefix": "site/", "dest-uri": "mqtt://"})
+	out := a.shovel(object{
+		"src-uri":           "mqtt://",
+		"src-topic":         "dev/#",
+		"dest-uri":          "mqtt://" + peer.MQTT,
+		"dest-topic-prefix": "site/",
+	})
+	in := a.shovel(object{
+		"src-uri":          "mqtt://" + peer.MQTT,
+		"src-topic":        "site/dev/#",
+		"src-topic-prefix": "site/",
+		"dest-uri":         "mqtt://",
+	})
 	expectMQTT(t, atNode, "dev/state", "retained")
 	for _, body := range numbers(0, 100) {
 		here.Publish("dev/up", 1, false, body)
@@ -231,8 +294,10 @@ func TestMosquittoIsBridgedBothWays(t *testing.T) {
 		expectMQTT(t, atPeer, "site/dev/up", body)
 	}
 	host, port, _ := strings.Cut(peer.MQTT, ":")
-	harness.Client(t, harness.Timeout, "mosquitto_pub", "-h", host, "-p", port, "-V", "5", "-q", "1", "-t", "site/dev/v5", "-m", "v5",
-		"-D", "publish", "content-type", "text/plain", "-D", "publish", "correlation-data", "7", "-D", "publish", "user-property", "unit", "K")
+	harness.Client(t, harness.Timeout, "mosquitto_pub", "-h", host,
+		"-p", port, "-V", "5", "-q", "1", "-t", "site/dev/v5", "-m", "v5",
+		"-D", "publish", "content-type", "text/plain", "-D", "publish", "correlation-data", "7",
+		"-D", "publish", "user-property", "unit", "K")
 	expectMQTT(t, atPeer, "site/dev/v5", "v5")
 	expectMQTT(t, atNode, "dev/v5", "v5")
 	if d := c.expect("properties", "v5")[0]; d.ContentType != "text/plain" || d.CorrelationId != "7" || d.Headers["unit"] != "K" {

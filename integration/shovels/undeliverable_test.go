@@ -27,7 +27,9 @@ func TestUnroutableCopyIsCountedAndPassed(t *testing.T) {
 		c.publish(from, "unwanted", "b")
 		c.publish(from, to, "c")
 		c.expect(to, "a", "c")
-		a.await(name, "counts", func(s status) bool { return s.idle() && s.Forwarded == 2 && s.Unroutable == 1 && s.DeadLettered == 0 })
+		a.await(name, "counts", func(s status) bool {
+			return s.idle() && s.Forwarded == 2 && s.Unroutable == 1 && s.DeadLettered == 0
+		})
 		a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/shovel-dead-letters."+name, nil)
 	}
 }
@@ -42,12 +44,17 @@ func TestUnroutableMessageOfAQueueIsDeadLettered(t *testing.T) {
 		name := a.shovel(object{"src-queue": from, "dest-uri": uri, "dest-exchange": "amq.direct"})
 		dead := "shovel-dead-letters." + name
 		c.publish(in, to, "1")
-		harness.PublishConfirmed(t, c.Channel, in, from, amqp.Publishing{Body: []byte("2"), Expiration: "3600000", Headers: amqp.Table{"n": int32(2)}})
+		harness.PublishConfirmed(t, c.Channel, in, from, amqp.Publishing{
+			Body:       []byte("2"),
+			Expiration: "3600000",
+			Headers:    amqp.Table{"n": int32(2)},
+		})
 		c.publish(in, to, "3")
 		c.expect(to, "1", "3")
 		s := a.await(name, "counts", func(s status) bool { return s.idle() && s.Forwarded == 2 && s.DeadLettered == 1 })
 		d := c.next(dead)
-		if why := fmt.Sprint(d.Headers["x-shovel-error"]); !strings.Contains(why, "no queue matches") || s.LastError != why || d.RoutingKey != from || d.Expiration != "" {
+		if why := fmt.Sprint(d.Headers["x-shovel-error"]); !strings.Contains(why, "no queue matches") ||
+			s.LastError != why || d.RoutingKey != from || d.Expiration != "" {
 			t.Errorf("got last error %q and dead letter %+v, want the reason, the routing key and no expiration", s.LastError, d)
 		}
 		harness.Must(t, d.Nack(false, true))
@@ -67,7 +74,12 @@ func TestDeadLetterQueueOutlivesItsShovel(t *testing.T) {
 	for _, named := range []string{"", harness.Name("queue")} {
 		from := c.queue(nil)
 		c.publish("", from, "1")
-		name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-exchange": "amq.direct", "dead-letter-queue": named})
+		name := a.shovel(object{
+			"src-uri":           amqpURI(shared),
+			"src-queue":         from,
+			"dest-exchange":     "amq.direct",
+			"dead-letter-queue": named,
+		})
 		s := a.await(name, "a dead letter", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
 		a.Must(t, "DELETE", statusPath(name), nil)
 		if named != "" && s.DeadLetterQueue != named {
@@ -103,7 +115,8 @@ func TestShovelWaitsForAMissingTarget(t *testing.T) {
 			_, err := c.QueueDeclare(to, true, false, false, false, nil)
 			harness.Must(t, err)
 			// The exchange routes from its first moment.
-			harness.Must(t, c.ExchangeDeclare(to, "direct", true, false, false, false, amqp.Table{"alternate-exchange": c.fanout(to)}))
+			harness.Must(t, c.ExchangeDeclare(to, "direct", true, false, false, false,
+				amqp.Table{"alternate-exchange": c.fanout(to)}))
 			c.expect(to, "1")
 		}
 	}
@@ -115,9 +128,15 @@ func TestRemoteTargetsRefusalDoesNotReconnectTheSource(t *testing.T) {
 	from, to := c.queue(amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0}), c.queue(rejectsAfter2)
 	exchange := harness.Name("exchange")
 	c.publish("", from, five...)
-	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-uri": amqpURI(shared), "dest-exchange": exchange})
+	name := a.shovel(object{
+		"src-uri":       amqpURI(shared),
+		"src-queue":     from,
+		"dest-uri":      amqpURI(shared),
+		"dest-exchange": exchange,
+	})
 	a.await(name, "a closed channel", func(s status) bool { return strings.Contains(s.Reason, "NOT_FOUND") })
-	harness.Must(t, c.ExchangeDeclare(exchange, "direct", true, false, false, false, amqp.Table{"alternate-exchange": c.fanout(to)}))
+	harness.Must(t, c.ExchangeDeclare(exchange, "direct", true, false, false, false,
+		amqp.Table{"alternate-exchange": c.fanout(to)}))
 	a.await(name, "a nack", func(s status) bool { return strings.Contains(s.Reason, "rejected the message") })
 	c.expectBodies(to, five)
 }

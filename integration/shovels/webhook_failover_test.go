@@ -115,7 +115,13 @@ func TestWebhookGetsEveryConfirmedMessageAcrossALeaderKill(t *testing.T) {
 	address := ports.Address(t)
 	killEndpoint := e.serve(address)
 	name := a.shovel(object{
-		"src-uri": "mqtt://", "src-topic": "alarms/+", "dest-uri": "http://" + address, "dest-secret": signingSecret, "dest-concurrency": 4, "dest-timeout": "500ms",
+		"src-uri":   "mqtt://",
+		"src-topic": "alarms/+",
+		"dest-uri": "http://" +
+			address,
+		"dest-secret":      signingSecret,
+		"dest-concurrency": 4,
+		"dest-timeout":     "500ms",
 	})
 
 	// The publishers repeat a request until it is confirmed. Their last third waits for the kill.
@@ -131,7 +137,8 @@ func TestWebhookGetsEveryConfirmedMessageAcrossALeaderKill(t *testing.T) {
 				if n == perKey*2/3 {
 					<-nearKill.Done()
 				}
-				if _, err := a.With("Idempotency-Key", fmt.Sprint(n)).Try("POST", fmt.Sprint("publish/%2F?mqtt_topic=alarms/", key), fmt.Sprint(key, n)); err == nil {
+				if _, err := a.With("Idempotency-Key", fmt.Sprint(n)).Try("POST",
+					fmt.Sprint("publish/%2F?mqtt_topic=alarms/", key), fmt.Sprint(key, n)); err == nil {
 					n++
 				}
 			}
@@ -190,12 +197,18 @@ func killWebhookOfSpreadTopic(t *testing.T, partitions int) {
 	harness.Must(t, err)
 	e := &unreliableEndpoint{t: t, verifier: verifier, next: map[int]int{}, ids: map[string]string{}, bodies: map[string]string{}}
 	address := ports.Address(t)
-	name := a.shovel(object{"src-uri": "kafka://", "src-topic": "events", "dest-uri": "http://" + address, "dest-secret": signingSecret})
+	name := a.shovel(object{
+		"src-uri":     "kafka://",
+		"src-topic":   "events",
+		"dest-uri":    "http://" + address,
+		"dest-secret": signingSecret,
+	})
 
 	publish := func(n int) {
 		for key := range keys {
 			harness.Must(t, wait.Poll(time.Minute, func() error {
-				_, err := a.With("Idempotency-Key", fmt.Sprint(key, n)).Try("POST", fmt.Sprint("publish/%2F?kafka_topic=events&key=", key), fmt.Sprint(key, n))
+				_, err := a.With("Idempotency-Key", fmt.Sprint(key, n)).Try("POST",
+					fmt.Sprint("publish/%2F?kafka_topic=events&key=", key), fmt.Sprint(key, n))
 				return err
 			}))
 		}

@@ -111,25 +111,47 @@ func TestWebhookRequestHasOnlyTheDocumentedHeaders(t *testing.T) {
 	a, c, e := guest(t, shared), dial(t, shared), startEndpoint(t, nil)
 	exchange := c.fanout()
 	a.webhook(object{
-		"src-exchange": exchange, "dest-uri": strings.Replace(e.URL, "//", "//user:p%40ss@", 1) + "/in?token=1&verify=x",
-		"dest-secret": signingSecret, "dest-headers": object{"X-Token": "fixed"},
+		"src-exchange": exchange,
+		"dest-uri":     strings.Replace(e.URL, "//", "//user:p%40ss@", 1) + "/in?token=1&verify=x",
+		"dest-secret":  signingSecret,
+		"dest-headers": object{"X-Token": "fixed"},
 	})
 
-	harness.PublishConfirmed(t, c.Channel, exchange, "a.b", amqp.Publishing{Body: []byte("valid"), ContentType: "application/json", Headers: amqp.Table{"traceparent": trace}})
+	harness.PublishConfirmed(t, c.Channel, exchange, "a.b", amqp.Publishing{
+		Body:        []byte("valid"),
+		ContentType: "application/json",
+		Headers:     amqp.Table{"traceparent": trace},
+	})
 	harness.PublishConfirmed(t, c.Channel, exchange, "../x y+é\r\nEvil: 1", amqp.Publishing{
-		ContentType: "text/plain\r\nEvil: 1", ContentEncoding: "gzip", MessageId: "chosen",
-		Headers: amqp.Table{"traceparent": trace + "\r\nEvil: 1", "X-Token": "forged", "webhook-id": "forged", "Host": "evil", "x-kafka-key": "k\n%"},
+		ContentType:     "text/plain\r\nEvil: 1",
+		ContentEncoding: "gzip",
+		MessageId:       "chosen",
+		Headers: amqp.Table{
+			"traceparent": trace + "\r\nEvil: 1",
+			"X-Token":     "forged",
+			"webhook-id":  "forged",
+			"Host":        "evil",
+			"x-kafka-key": "k\n%",
+		},
 	})
 
 	verifier, err := webhooks.NewWebhook(signingSecret)
 	harness.Must(t, err)
 	for i, want := range []http.Header{
 		{"Content-Length": {"5"}, "Content-Type": {"application/json"}, "Traceparent": {trace}, "Trivium-Topic": {"a.b"}},
-		{"Content-Length": {"0"}, "Content-Encoding": {"gzip"}, "Trivium-Topic": {"../x%20y%2B%C3%A9%0D%0AEvil%3A%201"}, "Trivium-Key": {"k%0A%25"}},
+		{
+			"Content-Length":   {"0"},
+			"Content-Encoding": {"gzip"},
+			"Trivium-Topic":    {"../x%20y%2B%C3%A9%0D%0AEvil%3A%201"},
+			"Trivium-Key":      {"k%0A%25"},
+		},
 	} {
 		r := e.await(t, 2)[i]
-		if err := verifier.Verify([]byte(r.body), r.header); err != nil || r.uri != "/in?token=1&verify=x" || !strings.HasPrefix(r.id(), "msg_") {
-			t.Errorf("request %d: got the URI %s, the ID %s and the signature error %v, want the shovel's URI, its own ID and none", i, r.uri, r.id(), err)
+		if err := verifier.Verify([]byte(r.body), r.header); err != nil ||
+			r.uri != "/in?token=1&verify=x" || !strings.HasPrefix(r.id(), "msg_") {
+			t.Errorf(
+				"request %d: got the URI %s, the ID %s and the signature error %v, want the shovel's URI, its own ID and none",
+				i, r.uri, r.id(), err)
 		}
 
 		want["Authorization"], want["X-Token"], want["User-Agent"] = []string{"Basic dXNlcjpwQHNz"}, []string{"fixed"}, []string{"Trivium"}
@@ -180,7 +202,8 @@ func TestWebhookAnswersFollowOneRule(t *testing.T) {
 
 		attempts := slices.DeleteFunc(e.received(), func(r hookRequest) bool { return r.body != strconv.Itoa(code) })
 		if len(attempts) != wantAttempts || (s.DeadLettered == 1) != wantDead {
-			t.Errorf("status %d: got %d attempts and %d dead letters, want %d attempts and a dead letter = %v", code, len(attempts), s.DeadLettered, wantAttempts, wantDead)
+			t.Errorf("status %d: got %d attempts and %d dead letters, want %d attempts and a dead letter = %v",
+				code, len(attempts), s.DeadLettered, wantAttempts, wantDead)
 		} else if wantDead {
 			letter := c.expect(s.DeadLetterQueue, strconv.Itoa(code))[0]
 			if reason, _ := letter.Headers["x-shovel-error"].(string); !strings.Contains(reason, strconv.Itoa(code)) {
@@ -207,7 +230,9 @@ func TestWebhookWaitsForRetryAfterAndSaysWhy(t *testing.T) {
 	c.publish("", queue, "0", "1", "2")
 	name := a.webhook(object{"src-queue": queue, "dest-uri": e.URL})
 
-	a.await(name, "a pause of an hour", func(s status) bool { return s.State == "blocked" && strings.Contains(s.Reason, "pause of 1h") })
+	a.await(name, "a pause of an hour", func(s status) bool {
+		return s.State == "blocked" && strings.Contains(s.Reason, "pause of 1h")
+	})
 	requests := e.received()
 	if got, want := bodiesOf(requests), []string{"0", "1", "1"}; !slices.Equal(got, want) {
 		t.Fatalf("got the requests %q, want %q", got, want)
@@ -215,13 +240,19 @@ func TestWebhookWaitsForRetryAfterAndSaysWhy(t *testing.T) {
 	if pause := requests[2].at.Sub(requests[1].at); pause < time.Second {
 		t.Errorf("got a pause of %v, want the second of Retry-After", pause)
 	}
-	wait.For(t, "the status to name the answer", func() bool { return strings.Contains(a.Must(t, "GET", "problems", nil), "429 Too Many Requests") })
+	wait.For(t, "the status to name the answer", func() bool {
+		return strings.Contains(a.Must(t, "GET", "problems", nil), "429 Too Many Requests")
+	})
 }
 
 func TestWebhookDeadLettersARequestThatCannotBeBuilt(t *testing.T) {
 	a, c, e := guest(t, shared), dial(t, shared), startEndpoint(t, nil)
 	queue := c.queue(nil)
-	harness.Must(t, shared.DialKafka(t).ProduceSync(t.Context(), &kgo.Record{Topic: queue, Key: make([]byte, 100_000), Value: []byte("huge")}).FirstErr())
+	harness.Must(t, shared.DialKafka(t).ProduceSync(t.Context(), &kgo.Record{
+		Topic: queue,
+		Key:   make([]byte, 100_000),
+		Value: []byte("huge"),
+	}).FirstErr())
 	c.publish("", queue, "next")
 
 	name := a.webhook(object{"src-queue": queue, "dest-uri": e.URL})
@@ -324,7 +355,11 @@ func TestWebhookVerifiesTLS(t *testing.T) {
 	a, c, e, authority := guest(t, shared), dial(t, shared), newEndpoint(t, nil), harness.NewAuthority(t)
 	pair, err := tls.LoadX509KeyPair(authority.Server("endpoint"))
 	harness.Must(t, err)
-	e.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: authority.Trust().RootCAs}
+	e.TLS = &tls.Config{
+		Certificates: []tls.Certificate{pair},
+		ClientAuth:   tls.RequireAndVerifyClientCert,
+		ClientCAs:    authority.Trust().RootCAs,
+	}
 	e.StartTLS()
 
 	queue := c.queue(nil)
@@ -385,24 +420,31 @@ func TestWebhookUsesTheProxyOfTheEnvironment(t *testing.T) {
 	queue = c.queue(nil)
 	c.publish("", queue, "encrypted")
 	name = a.shovel(object{"src-queue": queue, "dest-uri": "https://service.invalid/in"})
-	a.await(name, "the refusal of the proxy", func(s status) bool { return strings.Contains(s.Reason, "proxy") && strings.Contains(s.Reason, "407") })
+	a.await(name, "the refusal of the proxy", func(s status) bool {
+		return strings.Contains(s.Reason, "proxy") && strings.Contains(s.Reason, "407")
+	})
 }
 
 func TestWebhookNeedsAnAdministratorAndValidSettings(t *testing.T) {
 	a := guest(t, shared)
 	policymaker := a.addUser("policymaker", ".*")
 	path := "parameters/shovel/%2F/" + harness.Name("shovel")
-	policymaker.Expect(t, http.StatusUnauthorized, "PUT", path, object{"value": object{"src-queue": "q", "dest-uri": "http://127.0.0.1:1"}})
+	policymaker.Expect(t, http.StatusUnauthorized, "PUT", path, object{
+		"value": object{"src-queue": "q", "dest-uri": "http://127.0.0.1:1"},
+	})
 
 	for _, value := range []string{
 		`"dest-uri":"http:///a"`, `"dest-uri":"http://host","dest-protocol":"local"`, `"dest-uri":["amqp://host","http://host"]`,
-		`"dest-uri":["http://host","http://other"]`, `"dest-uri":"amqp://host","dest-secret":"hidden"`, `"dest-uri":"http://host","dest-queue":"q"`,
+		`"dest-uri":["http://host","http://other"]`, `"dest-uri":"amqp://host","dest-secret":"hidden"`,
+		`"dest-uri":"http://host","dest-queue":"q"`,
 		`"dest-uri":"http://host","dest-secret":"hidden"`, `"dest-uri":"http://host","dest-headers":{"A":"hidden\r\nB: 1"}`,
 		`"dest-uri":"http://host","dest-headers":{"Webhook-ID":"hidden"}`, `"dest-uri":"http://host","dest-concurrency":257`,
-		`"dest-uri":"http://host","dest-timeout":"soon"`, `"dest-uri":"http://user:1/hidden@host"`, `"dest-uri":"http://user:a@b/hidden@host"`,
+		`"dest-uri":"http://host","dest-timeout":"soon"`,
+		`"dest-uri":"http://user:1/hidden@host"`, `"dest-uri":"http://user:a@b/hidden@host"`,
 		`"src-uri":"http://host/hidden"`,
 	} {
-		if text := a.Expect(t, http.StatusBadRequest, "PUT", path, `{"value":{"src-queue":"q",`+value+`}}`); strings.Contains(text, "hidden") {
+		if text := a.Expect(t, http.StatusBadRequest, "PUT", path,
+			`{"value":{"src-queue":"q",`+value+`}}`); strings.Contains(text, "hidden") {
 			t.Errorf("%s: got the error %s, want none that quotes a secret", value, text)
 		}
 	}
@@ -411,7 +453,8 @@ func TestWebhookNeedsAnAdministratorAndValidSettings(t *testing.T) {
 func TestWebhookTimeoutWithoutAUnitIsExplained(t *testing.T) {
 	for _, timeout := range []any{30, "30"} {
 		value := object{"src-queue": "q", "dest-uri": "http://host", "dest-timeout": timeout}
-		text := guest(t, shared).Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/"+harness.Name("shovel"), object{"value": value})
+		text := guest(t, shared).Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/"+harness.Name("shovel"),
+			object{"value": value})
 		if !strings.Contains(text, "such as 30s") {
 			t.Errorf("dest-timeout %#v: got the error %s, want one with an example", timeout, text)
 		}
@@ -435,7 +478,12 @@ func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
 				w.WriteHeader(http.StatusBadRequest)
 			}
 		}), startEndpoint(t, nil)
-		name := a.webhook(object{"src-uri": source.uri, "src-topic": root + source.filter, "dest-uri": e.URL, "dest-headers": object{"X-Token": "fixed"}})
+		name := a.webhook(object{
+			"src-uri":      source.uri,
+			"src-topic":    root + source.filter,
+			"dest-uri":     e.URL,
+			"dest-headers": object{"X-Token": "fixed"},
+		})
 		a.webhook(object{"src-uri": source.uri, "src-topic": root + source.filter, "dest-uri": other.URL})
 		for _, body := range []string{"1", "bad", "2"} {
 			publish(body)
@@ -459,7 +507,8 @@ func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
 		}
 		for i, r := range requests[3:6] {
 			h, first := r.header, requests[i]
-			if h.Get("Trivium-Topic") != topic || h.Get("Trivium-Key") != first.header.Get("Trivium-Key") || h.Get("X-Token") != "fixed" || r.id() == first.id() {
+			if h.Get("Trivium-Topic") != topic || h.Get("Trivium-Key") != first.header.Get("Trivium-Key") ||
+				h.Get("X-Token") != "fixed" || r.id() == first.id() {
 				t.Errorf("%s: got the headers %v, want those of %v with a new ID", topic, h, first.header)
 			}
 		}
@@ -493,14 +542,24 @@ func TestWebhookSecretsAppearOnlyInTheParameter(t *testing.T) {
 
 	queue := c.queue(nil)
 	c.publish("", queue, "accepted", "refused", "malformed")
-	name := a.shovel(object{"src-queue": queue, "dest-uri": e.URL + "/hidden1?a=hidden2", "dest-secret": signingSecret, "dest-headers": object{"X-Token": "hidden3"}})
+	name := a.shovel(object{
+		"src-queue":    queue,
+		"dest-uri":     e.URL + "/hidden1?a=hidden2",
+		"dest-secret":  signingSecret,
+		"dest-headers": object{"X-Token": "hidden3"},
+	})
 	s := a.await(name, "both failures", func(s status) bool { return s.DeadLettered == 1 && s.State == "blocked" })
 	wait.For(t, "the failure in the log", func() bool { return strings.Contains(b.Output(), "failed to move messages") })
 
 	exported := a.Must(t, "GET", "definitions", nil)
 	for where, text := range map[string]string{
-		"export": exported, "status": a.Must(t, "GET", "shovels", nil), "problems": a.Must(t, "GET", "problems", nil), "log": b.Output(),
-		"metrics": a.Must(t, "GET", "/metrics/per-object", nil), "dead letter": fmt.Sprint(c.next(s.DeadLetterQueue).Headers),
+		"export": exported,
+		"status": a.Must(t, "GET", "shovels",
+			nil),
+		"problems":                   a.Must(t, "GET", "problems", nil),
+		"log":                        b.Output(),
+		"metrics":                    a.Must(t, "GET", "/metrics/per-object", nil),
+		"dead letter":                fmt.Sprint(c.next(s.DeadLetterQueue).Headers),
 		"parameter of a policymaker": a.addUser("policymaker", ".*").Must(t, "GET", "parameters/shovel/%2F/"+name, nil),
 	} {
 		if strings.Contains(text, "hidden") || strings.Contains(text, signingSecret) {
@@ -512,7 +571,8 @@ func TestWebhookSecretsAppearOnlyInTheParameter(t *testing.T) {
 	path := "parameters/shovel/%2F/" + name
 	before := a.Must(t, "GET", path, nil)
 	a.Must(t, "POST", "definitions", exported)
-	if after := a.Must(t, "GET", path, nil); after != before || strings.Count(after, "hidden") != 3 || !strings.Contains(after, signingSecret) {
+	if after := a.Must(t, "GET", path, nil); after != before ||
+		strings.Count(after, "hidden") != 3 || !strings.Contains(after, signingSecret) {
 		t.Errorf("after an import: got %s, want %s with all secrets", after, before)
 	}
 

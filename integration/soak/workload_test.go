@@ -92,7 +92,10 @@ func (w *workload) queues(round int) {
 	deliveries, err := ch.Consume(name, "", false, false, false, false, nil)
 	harness.Must(t, err)
 	for range 2 {
-		harness.PublishConfirmed(t, ch, "amq.topic", name, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: w.payload[:16<<10]})
+		harness.PublishConfirmed(t, ch, "amq.topic", name, amqp.Publishing{
+			DeliveryMode: amqp.Persistent,
+			Body:         w.payload[:16<<10],
+		})
 	}
 	harness.Must(t, harness.Receive(t, deliveries).Ack(false))
 	harness.Receive(t, deliveries)

@@ -33,13 +33,17 @@ func TestBackupsOutliveTheObjectsOfTheirCluster(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	_, err := ch.QueueDelete("history", false, false, false)
 	harness.Must(t, err)
-	wait.For(wait.Within(t, patience), "the deletion of the objects", func() bool { return !slices.Contains(segmentKeys(t, s3), key) })
+	wait.For(wait.Within(t, patience), "the deletion of the objects", func() bool {
+		return !slices.Contains(segmentKeys(t, s3), key)
+	})
 	b.Kill()
 
 	fromBucket := filepath.Join(t.TempDir(), "data")
 	harness.ExpectOutput(t, 0, append([]string{"restore", "--backup", "latest", "--data", fromBucket}, s3.Args()...))
 	source, _, _ := strings.Cut(key, "/")
-	harness.Must(t, s3.Store().List(t.Context(), source, func(o objectstore.Info) error { return s3.Store().Delete(t.Context(), o.Key) }))
+	harness.Must(t, s3.Store().List(t.Context(), source, func(o objectstore.Info) error {
+		return s3.Store().Delete(t.Context(), o.Key)
+	}))
 	restored := harness.Start(t, append(evictAtOnce(s3), "--data", fromBucket)...)
 	replayKafka(t, restored.Addresses, "history", n)
 	restored.Kill()

@@ -31,7 +31,9 @@ func BenchmarkRemoteReplay(b *testing.B) {
 			awaitEvicted(b, node.Addresses, mib-1)
 		}
 	}
-	wait.For(wait.Within(b, patience), "the uploads", func() bool { return metric(b, node.Addresses, "local_only_bytes") < 32<<20 })
+	wait.For(wait.Within(b, patience), "the uploads", func() bool {
+		return metric(b, node.Addresses, "local_only_bytes") < 32<<20
+	})
 
 	_, ch := node.DialAMQP(b)
 	harness.Declare(b, ch, "live")

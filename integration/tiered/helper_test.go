@@ -36,13 +36,16 @@ var noise = func() []byte {
 
 // message returns the body of message n.
 func message(n int) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, messageSize), uint64(n)), noise[n%messageSize:][:messageSize-8]...)
+	return append(binary.BigEndian.AppendUint64(make([]byte, 0, messageSize), uint64(n)),
+		noise[n%messageSize:][:messageSize-8]...)
 }
 
 func checkMessage(t testing.TB, reader string, n int, body []byte) {
 	t.Helper()
-	if len(body) != messageSize || binary.BigEndian.Uint64(body) != uint64(n) || !bytes.Equal(body[8:], noise[n%messageSize:][:messageSize-8]) {
-		t.Fatalf("%s: message %d has %d bytes and starts with %x, want the published body", reader, n, len(body), body[:min(8, len(body))])
+	if len(body) != messageSize || binary.BigEndian.Uint64(body) != uint64(n) ||
+		!bytes.Equal(body[8:], noise[n%messageSize:][:messageSize-8]) {
+		t.Fatalf("%s: message %d has %d bytes and starts with %x, want the published body",
+			reader, n, len(body), body[:min(8, len(body))])
 	}
 }
 
@@ -69,7 +72,8 @@ type producer struct {
 }
 
 func newProducer(t testing.TB, at harness.Addresses, topic string) *producer {
-	client := at.DialKafka(t, harness.RetryRefusedDials(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1),
+	client := at.DialKafka(t, harness.RetryRefusedDials(),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1),
 		kgo.ProducerBatchMaxBytes(256<<10), kgo.MaxBufferedRecords(4*perMiB), kgo.MetadataMinAge(100*time.Millisecond))
 	return &producer{client: client, topic: topic}
 }
@@ -91,7 +95,9 @@ func (p *producer) send(ctx context.Context, n int) {
 func (p *producer) await(t testing.TB, n int) {
 	t.Helper()
 	for at := p.acked.Load(); at < int64(n); at = p.acked.Load() {
-		wait.Above(wait.Within(t, patience), fmt.Sprintf("an acknowledgement after %d of %d", at, n), at, func() int64 { return p.acked.Load() })
+		wait.Above(wait.Within(t, patience), fmt.Sprintf("an acknowledgement after %d of %d", at, n), at, func() int64 {
+			return p.acked.Load()
+		})
 	}
 	if err := p.failed.Load(); err != nil {
 		t.Fatalf("produce: %v", *err)
@@ -112,7 +118,8 @@ func (p *producer) write(t testing.TB, n int) {
 }
 
 func consumeKafka(t testing.TB, at harness.Addresses, topic string) *kgo.Client {
-	return at.DialKafka(t, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))
+	return at.DialKafka(t, kgo.ConsumeTopics(topic),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))
 }
 
 // expectKafka checks that a client's next records are the messages from next to end.

@@ -26,7 +26,9 @@ func TestLinkedSegmentIsUploadedBackedUpAndEvicted(t *testing.T) {
 	}
 	declareStream(t, b.Addresses, "history")
 	newProducer(t, b.Addresses, "history").write(t, n)
-	wait.Above(wait.Within(t, patience), "the upload of a segment", 0, func() float64 { return metric(t, b.Addresses, "remote_bytes") })
+	wait.Above(wait.Within(t, patience), "the upload of a segment", 0, func() float64 {
+		return metric(t, b.Addresses, "remote_bytes")
+	})
 	if links() == 0 {
 		t.Skip("the log was written too slowly for a segment to link it")
 	}

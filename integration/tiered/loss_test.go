@@ -85,7 +85,8 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			if state := harness.Get[struct{ State string }](t, b.API(), "queues/%2F/jobs").State; state != "blocked" {
 				t.Errorf("the state of the queue is %s, want blocked", state)
 			}
-			if log := b.Output(); !strings.Contains(log, fmt.Sprint("first=", lost.First)) || !strings.Contains(log, "topic=jobs") {
+			if log := b.Output(); !strings.Contains(log, fmt.Sprint("first=", lost.First)) ||
+				!strings.Contains(log, "topic=jobs") {
 				t.Errorf("the log does not name the queue and its %s:\n%s", offsets, log)
 			}
 
@@ -94,7 +95,8 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			harness.ExpectOutput(t, 1, []string{"restore", "--check", "--from", archive}, "incomplete")
 			harness.ExpectOutput(t, 1, cli(b.Addresses, "backup", "--bucket", "--rate", "0"), "incomplete")
 			harness.ExpectOutput(t, 1, cli(b.Addresses, "backup", "verify"), "incomplete")
-			if success, failures := b.Metric(t, "trivium_backup_last_success_timestamp_seconds"), b.Metric(t, "trivium_backup_failures_total"); success != 0 || failures != 1 {
+			if success, failures := b.Metric(t, "trivium_backup_last_success_timestamp_seconds"), b.Metric(t,
+				"trivium_backup_failures_total"); success != 0 || failures != 1 {
 				t.Errorf("the last success is at %v and %v backups have failed, want 0 and 1", success, failures)
 			}
 			for _, from := range [][]string{{"--from", archive}, {"--backup", "latest"}} {
@@ -106,7 +108,8 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 				harness.ExpectOutput(t, 1, restore, "--accept-loss")
 				harness.ExpectOutput(t, 0, append(restore, "--accept-loss"))
 				restored := harness.Start(t, args...)
-				wait.Contains(wait.Within(t, patience), "the restored node gives up the messages", "accepted the loss", func() string { return restored.Output() })
+				wait.Contains(wait.Within(t, patience), "the restored node gives up the messages", "accepted the loss",
+					func() string { return restored.Output() })
 				expectAllBut(t, restored.Addresses, n, lost)
 				harness.ExpectOutput(t, 0, cli(restored.Addresses, "backup", "--to", t.TempDir(), "--rate", "0"))
 				restored.Kill()
@@ -116,7 +119,9 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "accept-loss", "--yes"), "jobs", key)
 			expectAllBut(t, b.Addresses, n, lost)
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "tiered-storage", "status"))
-			wait.Value(t, "the problems without the loss", problems, func(list string) bool { return !strings.Contains(list, "lost_records") })
+			wait.Value(t, "the problems without the loss", problems, func(list string) bool {
+				return !strings.Contains(list, "lost_records")
+			})
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "backup", "--bucket", "--rate", "0"))
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "backup", "verify"), "intact")
 		})
@@ -174,7 +179,9 @@ func TestDeletedQueueLeavesTheBucketAlthoughAStreamSharesItsSegments(t *testing.
 	awaitEvicted(t, b.Addresses, 4)
 	_, err := ch.QueueDelete("bulk", false, false, false)
 	harness.Must(t, err)
-	wait.For(wait.Within(t, patience), "less than 64 KiB of remote segments", func() bool { return metric(t, b.Addresses, "remote_bytes") < 64<<10 })
+	wait.For(wait.Within(t, patience), "less than 64 KiB of remote segments", func() bool {
+		return metric(t, b.Addresses, "remote_bytes") < 64<<10
+	})
 	deliveries := consumeAMQP(t, ch, "heartbeat", "first")
 	for i := range uint32(ticks) {
 		if got := binary.BigEndian.Uint32(harness.Receive(t, deliveries).Body); got != i {

@@ -20,7 +20,12 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 	const n = rounds * perRound
 	t.Parallel()
 	s3 := s3server.Start(t)
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Guest: true, Args: append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s")})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:      3,
+		DataGroups: 1,
+		Guest:      true,
+		Args:       append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s"),
+	})
 	harness.Must(t, c.WaitHealthy(patience))
 	at := c.Nodes[0].Addresses
 	var producers []*producer

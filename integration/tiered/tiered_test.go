@@ -47,7 +47,9 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	p := newProducer(t, b.Addresses, "history")
 	p.write(t, n/2)
 	middle := time.Now().Truncate(time.Second).Add(time.Second) // AMQP timestamps are seconds
-	wait.Above(wait.Within(t, patience), "the next second", 100*time.Millisecond, func() time.Duration { return time.Since(middle) })
+	wait.Above(wait.Within(t, patience), "the next second", 100*time.Millisecond, func() time.Duration {
+		return time.Since(middle)
+	})
 	p.write(t, n/2)
 	declareStream(t, b.Addresses, "filler") // so that all the above is checkpointed
 	newProducer(t, b.Addresses, "filler").write(t, n)
@@ -70,7 +72,9 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	b.DialMQTT(t, "device", persistent, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { received <- m.Payload() })
 	})
-	wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 { return metric(t, b.Addresses, "store_up") })
+	wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 {
+		return metric(t, b.Addresses, "store_up")
+	})
 	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status"), "readers of remote segments wait")
 
 	// The same connections still serve other queues and topics, whose segments stay local.
@@ -114,7 +118,12 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	began := time.Now().Add(-time.Hour).Truncate(time.Second)
 	client := b.DialKafka(t, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
 	for i := range n {
-		r := &kgo.Record{Topic: "orders", Key: fmt.Append(nil, "order-", i), Value: message(i), Timestamp: began.Add(time.Duration(i) * time.Second)}
+		r := &kgo.Record{
+			Topic:     "orders",
+			Key:       fmt.Append(nil, "order-", i),
+			Value:     message(i),
+			Timestamp: began.Add(time.Duration(i) * time.Second),
+		}
 		harness.Must(t, client.ProduceSync(t.Context(), r).FirstErr())
 	}
 	awaitEvicted(t, b.Addresses, 4)
@@ -143,16 +152,21 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	restart()
 	conn, ch = b.DialAMQP(t)
 	deliveries := consumeAMQP(t, ch, "orders", nil)
-	wait.Equal(wait.Within(t, patience), "the report of the damage", 1, func() float64 { return metric(t, b.Addresses, "damaged_objects") })
+	wait.Equal(wait.Within(t, patience), "the report of the damage", 1, func() float64 {
+		return metric(t, b.Addresses, "damaged_objects")
+	})
 	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status", "-o", "json"), key)
 	cluster, _, _ := strings.Cut(key, "/")
-	harness.Must(t, objectstore.PutBytes(t.Context(), s3.Store(), objectstore.BackupFileKey(cluster, sha256.Sum256(intact)), intact))
+	harness.Must(t, objectstore.PutBytes(t.Context(), s3.Store(),
+		objectstore.BackupFileKey(cluster, sha256.Sum256(intact)), intact))
 	expectAMQP(t, deliveries, 0, n)
 
 	_, err = ch.QueueDelete("orders", false, false, false)
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())
-	wait.For(wait.Within(t, patience), "the deletion of the objects", func() bool { return !slices.Contains(segmentKeys(t, s3), key) })
+	wait.For(wait.Within(t, patience), "the deletion of the objects", func() bool {
+		return !slices.Contains(segmentKeys(t, s3), key)
+	})
 }
 
 func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
@@ -161,7 +175,10 @@ func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
 	s3 := s3server.Start(t)
 	b := harness.Start(t, evictAtOnce(s3)...)
 	admin := kadm.NewClient(b.DialKafka(t))
-	_, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"remote.storage.enable": new("true"), "local.retention.ms": new("-1")}, "events")
+	_, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{
+		"remote.storage.enable": new("true"),
+		"local.retention.ms":    new("-1"),
+	}, "events")
 	harness.Must(t, err)
 	newProducer(t, b.Addresses, "events").write(t, 3*perMiB)
 	wait.Above(wait.Within(t, patience), "a local segment", 0, func() float64 { return metric(t, b.Addresses, "local_bytes") })

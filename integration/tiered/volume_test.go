@@ -35,7 +35,12 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			s3 := s3server.Start(t)
-			config := harness.ClusterConfig{Nodes: nodes, Guest: true, DataGroups: 1, Args: append(s3.Args(), "--tiered-storage-enabled")}
+			config := harness.ClusterConfig{
+				Nodes:      nodes,
+				Guest:      true,
+				DataGroups: 1,
+				Args:       append(s3.Args(), "--tiered-storage-enabled"),
+			}
 			for range nodes {
 				config.Dirs = append(config.Dirs, mountVolume(t, volume))
 			}
@@ -55,7 +60,9 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 
 			p.await(t, total*4/6)
 			s3.Stop()
-			wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 { return metric(t, at, "store_up") })
+			wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 {
+				return metric(t, at, "store_up")
+			})
 			wait.For(wait.Within(t, 5*patience), "the disk alarm or the last message", func() bool {
 				return p.acked.Load() == int64(total) || at.MetricOrZero(t, "trivium_alarm") > 0
 			})

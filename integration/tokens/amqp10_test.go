@@ -38,7 +38,10 @@ func dialAMQP10(t *testing.T, at harness.Addresses, token string) (*session, err
 // putToken renews the login with a management request.
 func putToken(t *testing.T, links *amqp10.Session, token string) error {
 	ctx, pair := t.Context(), harness.Name("pair")
-	requests, err := links.NewSender(ctx, "/management", &amqp10.SenderOptions{Name: pair, SettlementMode: amqp10.SenderSettleModeSettled.Ptr()})
+	requests, err := links.NewSender(ctx, "/management", &amqp10.SenderOptions{
+		Name:           pair,
+		SettlementMode: amqp10.SenderSettleModeSettled.Ptr(),
+	})
 	if err != nil {
 		return err
 	}

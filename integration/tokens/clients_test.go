@@ -64,7 +64,9 @@ var dialers = map[string]dialer{
 }
 
 func dialAMQP(t *testing.T, at harness.Addresses, token string) (*session, error) {
-	conn, err := amqp.DialConfig("amqp://"+at.AMQP+"/", amqp.Config{SASL: []amqp.Authentication{&amqp.PlainAuth{Password: token}}})
+	conn, err := amqp.DialConfig("amqp://"+at.AMQP+"/", amqp.Config{
+		SASL: []amqp.Authentication{&amqp.PlainAuth{Password: token}},
+	})
 	if err != nil {
 		return nil, refusedIf(errors.Is(err, amqp.ErrCredentials), err)
 	}
@@ -118,7 +120,9 @@ func dialMQTT5(method string) dialer {
 		t.Cleanup(func() { _ = socket.Close() })
 		s := &session{ended: make(chan string, 1)}
 		c := paho.NewClient(paho.ClientConfig{
-			Conn: packets.NewThreadSafeConn(socket), PacketTimeout: time.Minute, AuthHandler: oneStep{},
+			Conn:               packets.NewThreadSafeConn(socket),
+			PacketTimeout:      time.Minute,
+			AuthHandler:        oneStep{},
 			OnServerDisconnect: func(d *paho.Disconnect) { s.ended <- fmt.Sprintf("DISCONNECT %#x", d.ReasonCode) },
 		})
 		connect := &paho.Connect{ClientID: harness.Name("device"), CleanStart: true}
@@ -150,7 +154,8 @@ func reauthenticate(c *paho.Client, method, token string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	answer, err := c.Authenticate(ctx, &paho.Auth{
-		ReasonCode: packets.AuthReauthenticate, Properties: &paho.AuthProperties{AuthMethod: method, AuthData: []byte(token)},
+		ReasonCode: packets.AuthReauthenticate,
+		Properties: &paho.AuthProperties{AuthMethod: method, AuthData: []byte(token)},
 	})
 	if err == nil && answer.ReasonCode != packets.AuthSuccess {
 		err = fmt.Errorf("reason code %#x", answer.ReasonCode)
@@ -221,7 +226,8 @@ func basic(user, password string) string {
 func request(at harness.Addresses, authorization, method, path, body string) (string, error) {
 	resp, err := at.API().With("Authorization", authorization).Send(method, path, body)
 	if resp.Status >= http.StatusMultipleChoices {
-		return "", refusedIf(resp.Status == http.StatusUnauthorized, fmt.Errorf("%s %s: %d %s", method, path, resp.Status, resp.Body))
+		return "", refusedIf(resp.Status == http.StatusUnauthorized,
+			fmt.Errorf("%s %s: %d %s", method, path, resp.Status, resp.Body))
 	}
 	return resp.Body, err
 }

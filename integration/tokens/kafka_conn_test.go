@@ -67,7 +67,8 @@ func (c *kafkaConn) call(req kmsg.Request, resp kmsg.Response) error {
 // authenticate logs in or re-authenticates, and checks that the session has a lifetime.
 func (c *kafkaConn) authenticate(m sasl.Mechanism) error {
 	var handshake kmsg.SASLHandshakeResponse
-	if err := c.call(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: m.Name()}, &handshake); err != nil || handshake.ErrorCode != 0 {
+	if err := c.call(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: m.Name()}, &handshake); err != nil ||
+		handshake.ErrorCode != 0 {
 		return errors.Join(err, kerr.ErrorForCode(handshake.ErrorCode))
 	}
 	_, message, err := m.Authenticate(context.Background(), "")
@@ -92,7 +93,13 @@ func (c *kafkaConn) authenticate(m sasl.Mechanism) error {
 func (c *kafkaConn) createTopic(name string) error {
 	var resp kmsg.CreateTopicsResponse
 	err := c.call(&kmsg.CreateTopicsRequest{
-		Version: 4, TimeoutMillis: 60000, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: -1}},
+		Version:       4,
+		TimeoutMillis: 60000,
+		Topics: []kmsg.CreateTopicsRequestTopic{{
+			Topic:             name,
+			NumPartitions:     1,
+			ReplicationFactor: -1,
+		}},
 	}, &resp)
 	if err != nil || resp.Topics[0].ErrorCode == kerr.TopicAlreadyExists.Code {
 		return err

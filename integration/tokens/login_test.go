@@ -69,11 +69,15 @@ func TestBadTokensAreRefusedOnEveryProtocol(t *testing.T) {
 func TestPermissionsComeFromScopesAndRoles(t *testing.T) {
 	// By default an MQTT 3 client cannot tell that its publish was refused.
 	p, b := start(t, "--oidc-role-claims", "realm_access.roles", "--mqtt-close-on-denial")
-	put(t, b.Addresses, "roles/operator", `{"tags":["management"],"permissions":[{"vhost":"/","configure":"^alice$","write":".*","read":"",
+	put(t, b.Addresses, "roles/operator",
+		`{"tags":["management"],"permissions":[{"vhost":"/","configure":"^alice$","write":".*","read":"",
 		"topics":[{"exchange":"amq.topic","write":"^{username}$","read":""}]}]}`)
-	put(t, b.Addresses, "roles/root", `{"tags":["administrator"],"permissions":[{"vhost":"/","configure":".*","write":".*","read":".*"}]}`)
+	put(t, b.Addresses, "roles/root",
+		`{"tags":["administrator"],"permissions":[{"vhost":"/","configure":".*","write":".*","read":".*"}]}`)
 	for _, claims := range []oidctest.Claims{
-		{"scope": "trivium.tag:management trivium.configure:%2F/ali* trivium.write:%2F/amq.topic/{sub} trivium.write:%2F/alice other.write:*/*"},
+		{
+			"scope": "trivium.tag:management trivium.configure:%2F/ali* trivium.write:%2F/amq.topic/{sub} trivium.write:%2F/alice other.write:*/*",
+		},
 		{"realm_access": map[string]any{"roles": []string{"operator", "root"}}},
 	} {
 		eachDialer(t, func(t *testing.T, dial dialer) {
@@ -120,10 +124,12 @@ func TestIssuerGrantsOnlyItsTenantsAndTags(t *testing.T) {
 // Many clients send the user name guest unless they are given another.
 func TestUserNameBesideATokenIsIgnored(t *testing.T) {
 	p, b := start(t)
-	if got, err := request(b.Addresses, basic("guest", p.Token(permitted("sub", "bob"))), "GET", "whoami", ""); !strings.Contains(got, `"ext:oidc:bob"`) {
+	if got, err := request(b.Addresses, basic("guest", p.Token(permitted("sub", "bob"))),
+		"GET", "whoami", ""); !strings.Contains(got, `"ext:oidc:bob"`) {
 		t.Errorf("whoami: got %s, %v; want ext:oidc:bob", got, err)
 	}
-	if _, err := request(b.Addresses, basic("guest", p.Token(permitted("sub", "guest"))), "GET", "users", ""); !errors.Is(err, errRefused) {
+	if _, err := request(b.Addresses,
+		basic("guest", p.Token(permitted("sub", "guest"))), "GET", "users", ""); !errors.Is(err, errRefused) {
 		t.Errorf("listing users as the namesake of an administrator: got %v, want it refused", err)
 	}
 }
@@ -136,11 +142,13 @@ func TestIssuersAreSeparate(t *testing.T) {
 	second.Down.Store(true)
 	dir := t.TempDir()
 	harness.Must(t, os.WriteFile(filepath.Join(dir, "key.pem"), second.PublicKey(), 0o600))
-	config := "oidc.partner: {issuer: '" + second.URL + "', keys_file: " + filepath.Join(dir, "key.pem") + ", tenants: [/], tags: [management]}"
+	config := "oidc.partner: {issuer: '" + second.URL + "', keys_file: " +
+		filepath.Join(dir, "key.pem") + ", tenants: [/], tags: [management]}"
 	harness.Must(t, os.WriteFile(filepath.Join(dir, "trivium.yaml"), []byte(config), 0o600))
 	b := harness.Start(t, append(issuerArgs(first.URL), "--config", filepath.Join(dir, "trivium.yaml"))...)
 	for name, p := range map[string]*oidctest.Issuer{"ext:oidc:alice": first, "ext:partner:alice": second} {
-		if got, err := request(b.Addresses, bearer(p.Token(permitted("jti", name))), "GET", "whoami", ""); !strings.Contains(got, name) {
+		if got, err := request(b.Addresses,
+			bearer(p.Token(permitted("jti", name))), "GET", "whoami", ""); !strings.Contains(got, name) {
 			t.Errorf("whoami: got %s, %v; want %s", got, err, name)
 		}
 	}

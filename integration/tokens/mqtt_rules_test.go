@@ -20,7 +20,8 @@ func TestMQTTRulesHoldForTokensAndCertificates(t *testing.T) {
 	t.Parallel()
 	p, ca := oidctest.Start(t), harness.NewAuthority(t)
 	b, secure := harness.StartSecure(t, ca, append(issuerArgs(p.URL), "--oidc-role-claims", "roles",
-		"--tls-client-ca=", "--mqtt-client-auth", "require", "--ca-file", ca.CA, "--ca-tenants", "/", "--ca-roles", "operator")...)
+		"--tls-client-ca=", "--mqtt-client-auth", "require", "--ca-file", ca.CA,
+		"--ca-tenants", "/", "--ca-roles", "operator")...)
 	put(t, b.Addresses, "roles/operator", `{"permissions":[{"vhost":"/","configure":"","write":"","read":"","mqtt":[
 		{"effect":"allow","access":"readwrite","filter":"dev/{username}/#"},{"effect":"deny","access":"readwrite","filter":"dev/+/key"}]}]}`)
 	withToken := func(claims oidctest.Claims) func(*mqtt.ClientOptions) {
@@ -28,7 +29,9 @@ func TestMQTTRulesHoldForTokensAndCertificates(t *testing.T) {
 	}
 	logins := map[string]func(*mqtt.ClientOptions){
 		"scopes": withToken(oidctest.Claims{
-			"sub": "d.1", "scope": allScopes + " trivium.mqtt:allow:readwrite:%2F/dev/{sub}/# trivium.mqtt:deny:readwrite:%2F/dev/+/key",
+			"sub": "d.1",
+			"scope": allScopes +
+				" trivium.mqtt:allow:readwrite:%2F/dev/{sub}/# trivium.mqtt:deny:readwrite:%2F/dev/+/key",
 		}),
 		"role": withToken(oidctest.Claims{"sub": "d.1", "roles": []string{"operator"}}),
 		"certificate": func(o *mqtt.ClientOptions) {

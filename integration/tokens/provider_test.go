@@ -87,6 +87,7 @@ func TestBrowserLogsInAtRealProvider(t *testing.T) {
 	harness.NeedProgram(t, "chromium")
 	harness.NeedNode(t, "playwright-core")
 	p, b := startWithProvider(t)
-	put(t, b.Addresses, "roles/operator", `{"tags":["management"],"permissions":[{"vhost":"/","configure":".*","write":".*","read":".*"}]}`)
+	put(t, b.Addresses, "roles/operator",
+		`{"tags":["management"],"permissions":[{"vhost":"/","configure":".*","write":".*","read":".*"}]}`)
 	harness.Client(t, 5*time.Minute, "node", "console_sso.js", "http://"+b.HTTP, p.URL)
 }

@@ -62,7 +62,11 @@ func TestExpiryEndsConnectionsUnlessRenewed(t *testing.T) {
 		reason := outlastToken(t, dial, b.Addresses, func(lifetime time.Duration) string {
 			return p.Token(permitted("exp", time.Now().Add(lifetime).Unix()))
 		})
-		for protocol, want := range map[string]string{"AMQP_0": "(320)", "AMQP_1": "amqp:connection:forced", "MQTT_5": "DISCONNECT 0x87"} {
+		for protocol, want := range map[string]string{
+			"AMQP_0": "(320)",
+			"AMQP_1": "amqp:connection:forced",
+			"MQTT_5": "DISCONNECT 0x87",
+		} {
 			if strings.Contains(t.Name(), protocol) && !strings.Contains(reason, want) {
 				t.Errorf("reason: got %q, want %q", reason, want)
 			}
@@ -85,7 +89,10 @@ func TestRenewalKeepsTheSubjectAndReplacesPermissions(t *testing.T) {
 			t.Error("a permission of the previous token is still in force")
 		}
 		for name, next := range map[string]string{
-			"another user": p.Token(permitted("sub", "bob")), "wrong signature": p.BadTokens(permitted("jti", "2"))["wrong signature"], "no token": "guest",
+			"another user": p.Token(permitted("sub", "bob")),
+			"wrong signature": p.BadTokens(permitted("jti",
+				"2"))["wrong signature"],
+			"no token": "guest",
 		} {
 			s := mustDial(t, dial, b.Addresses, token)
 			if s.renew(next) == nil {

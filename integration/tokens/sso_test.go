@@ -64,7 +64,11 @@ func (b *browser) awaitLoggedOut(n *harness.Node) {
 func TestSingleSignOnWorksThroughAnyNode(t *testing.T) {
 	t.Parallel()
 	p := oidctest.Start(t)
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 2, DataGroups: 1, Args: append(issuerArgs(p.URL), "--oidc-client-id", "console")})
+	c := harness.StartCluster(t, harness.ClusterConfig{
+		Nodes:      2,
+		DataGroups: 1,
+		Args:       append(issuerArgs(p.URL), "--oidc-client-id", "console"),
+	})
 	first, second := c.Nodes[0], c.Nodes[1]
 	b := &browser{t, http.Header{}}
 	flow := b.authorize(first, p, permitted("jti", "1"))
@@ -72,7 +76,8 @@ func TestSingleSignOnWorksThroughAnyNode(t *testing.T) {
 	stolen := b.authorize(first, p, permitted("jti", "2"))
 	stolen["secret"] = flow["secret"]
 	b.expect(http.StatusUnauthorized, second, "POST", "/sso/finish", stolen)
-	b.expect(http.StatusUnauthorized, second, "POST", "/sso/finish", b.authorize(first, p, oidctest.Claims{"scope": "trivium.read:*/*"}))
+	b.expect(http.StatusUnauthorized, second, "POST", "/sso/finish",
+		b.authorize(first, p, oidctest.Claims{"scope": "trivium.read:*/*"}))
 	foreign := &browser{t, http.Header{"Sec-Fetch-Site": {"cross-site"}}}
 	foreign.expect(http.StatusForbidden, second, "POST", "/sso/finish", flow)
 

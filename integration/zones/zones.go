@@ -40,7 +40,14 @@ type Consumer func(bootstrap string) (output func() string)
 // StartProcess runs a client until the test ends, and returns the result for a Consumer.
 func StartProcess(t *testing.T, dir string, argv []string) (output func() string) {
 	// Process.Output keeps only the end.
-	p := &harness.Process{Argv: argv, WorkDir: dir, Logs: filepath.Join(t.TempDir(), "output"), Ready: func() bool { return true }}
+	p := &harness.Process{
+		Argv:    argv,
+		WorkDir: dir,
+		Logs:    filepath.Join(t.TempDir(), "output"),
+		Ready: func() bool {
+			return true
+		},
+	}
 	p.KillOnCleanup(t)
 	harness.Must(t, p.Start())
 
@@ -114,7 +121,10 @@ func (s *scenario) transact(first int, outcome kgo.TransactionEndTry) {
 	s.t.Helper()
 	var records []*kgo.Record
 	for i := range roundRecords * Partitions {
-		records = append(records, &kgo.Record{Partition: int32(i % Partitions), Value: []byte(strconv.Itoa(first + i/Partitions))})
+		records = append(records, &kgo.Record{
+			Partition: int32(i % Partitions),
+			Value:     []byte(strconv.Itoa(first + i/Partitions)),
+		})
 	}
 
 	harness.Must(s.t, s.producer.BeginTransaction())

@@ -27,15 +27,28 @@ func (b *Broker) auditLogin(id kernel.Identity, info *kernel.ConnectionInfo) {
 	}
 
 	b.cfg.Audit.Write(audit.Entry{
-		Event: audit.Login, Action: "login", By: audit.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
-		Tenant: id.Tenant, Client: info.ClientID, Details: details,
+		Event:   audit.Login,
+		Action:  "login",
+		By:      audit.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
+		Tenant:  id.Tenant,
+		Client:  info.ClientID,
+		Details: details,
 	})
 }
 
 // auditRefusedLogin records a login that an adapter has refused.
 func (b *Broker) auditRefusedLogin(c clientevent.Client, remote net.Addr, reason string) {
 	b.cfg.Audit.Write(audit.Entry{
-		Event: audit.LoginFailed, Action: "login", By: audit.Actor{User: c.User, Peer: remote, Protocol: c.Protocol}, Failed: true,
-		Tenant: c.Tenant, Client: c.ID, Reason: reason,
+		Event:  audit.LoginFailed,
+		Action: "login",
+		By: audit.Actor{
+			User:     c.User,
+			Peer:     remote,
+			Protocol: c.Protocol,
+		},
+		Failed: true,
+		Tenant: c.Tenant,
+		Client: c.ID,
+		Reason: reason,
 	})
 }

@@ -332,7 +332,14 @@ func (b *Broker) createControlServices(router *rpc.Router) {
 		Logger:    b.log,
 		Attempts:  &b.events.Attempts,
 		Storage:   func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
-		WriteOffsets: func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error {
+		WriteOffsets: func(
+			ctx context.Context,
+			l *leader.Leader,
+			tenant string,
+			created uint64,
+			group string,
+			entries []kernel.KV,
+		) error {
 			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // b.Transactions is created below
 		},
 	})

@@ -151,7 +151,8 @@ func (cs *clients) CloseConnection(id kernel.ConnectionID, reason string) error 
 	if c == nil {
 		return kernel.Errorf(kernel.CodeNotFound, "connection", "", "there is no such connection")
 	}
-	cs.log.Info().Uint64("connection", uint64(id)).Str("user", c.Identity().User).Str("reason", reason).Msg("connection closed by an operator")
+	cs.log.Info().Uint64("connection", uint64(id)).Str("user", c.Identity().User).Str("reason", reason).
+		Msg("connection closed by an operator")
 	c.askToEnd(kernel.NewError(kernel.CodeNotAllowed, "%s", reason))
 	return nil
 }

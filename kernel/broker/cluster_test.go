@@ -50,11 +50,21 @@ func TestClonedDirectory(t *testing.T) {
 	joined := t.TempDir()
 	second := brokertest.OpenPeer(t, joined, "2", ports.Address(t), at)
 	second.Stop(t)
-	_, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: ports.Address(t), Join: []string{at}}})
+	_, err := broker.Open(brokertest.Soon(t), broker.Config{
+		DataDir: t.TempDir(),
+		NodeID:  "2",
+		Logger:  zerolog.Nop(),
+		Cluster: node.Cluster{Listen: ports.Address(t), Join: []string{at}},
+	})
 	if err == nil {
 		t.Error("an empty directory took the place of node 2")
 	}
-	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: ports.Address(t)}}); !errors.Is(err, datadir.ErrIdentity) {
+	if _, err := broker.Open(brokertest.Soon(t), broker.Config{
+		DataDir: joined,
+		NodeID:  "3",
+		Logger:  zerolog.Nop(),
+		Cluster: node.Cluster{Listen: ports.Address(t)},
+	}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("as another node: %v", err)
 	}
 	second = brokertest.OpenPeer(t, joined, "2", ports.Address(t), at)

@@ -80,7 +80,13 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 		return nil, err
 	}
 
-	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host, b.Quotas.Meter(client)), since: b.cfg.Now(), ended: end}
+	c := &Conn{
+		Client:    client,
+		b:         b,
+		consumers: consume.NewSet(client, b.Groups, b.Host, b.Quotas.Meter(client)),
+		since:     b.cfg.Now(),
+		ended:     end,
+	}
 	if err := b.clients.add(c); err != nil {
 		return nil, err
 	}
@@ -169,7 +175,12 @@ func (c *Conn) CheckDestinations(list []kernel.Destination) error {
 }
 
 // Join is consume.Set.Join for this connection. The consumer leaves when the connection closes.
-func (c *Conn) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (*consume.Consumer, error) {
+func (c *Conn) Join(
+	ctx context.Context,
+	addr kernel.ShareGroupAddress,
+	opt kernel.ConsumerOptions,
+	to kernel.Receiver,
+) (*consume.Consumer, error) {
 	return c.consumers.Join(ctx, addr, opt, to)
 }
 
@@ -192,7 +203,11 @@ func (c *Conn) Consumers() []*consume.Consumer { return c.consumers.List() }
 
 // AttachSession is session.Service.Attach for this connection, which detaches the session when
 // it closes.
-func (c *Conn) AttachSession(ctx context.Context, req session.Request, taken func()) (s *session.Session, present bool, err error) {
+func (c *Conn) AttachSession(
+	ctx context.Context,
+	req session.Request,
+	taken func(),
+) (s *session.Session, present bool, err error) {
 	if s, present, err = c.b.Sessions.Attach(ctx, c.Client, c.consumers, req, taken); err != nil {
 		return nil, false, err
 	}

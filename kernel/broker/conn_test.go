@@ -27,7 +27,8 @@ func TestOperatorClosesConnection(t *testing.T) {
 	}
 	defer c.Close()
 	list, _ := b.Status.Connections(t.Context(), &statuspb.ConnectionsRequest{Traffic: true})
-	if len(list) != 1 || list[0].Id != uint64(c.ID()) || string(list[0].GivenName) != "x" || len(list[0].Channels) != 1 || list[0].Connected == 0 {
+	if len(list) != 1 || list[0].Id != uint64(c.ID()) || string(list[0].GivenName) != "x" ||
+		len(list[0].Channels) != 1 || list[0].Connected == 0 {
 		t.Fatalf("connections: %+v", list)
 	}
 	if err := b.Status.CloseConnection(t.Context(), c.ID(), "maintenance"); err != nil {

@@ -77,7 +77,8 @@ func (c *Conn) Offsets(ctx context.Context, group string) ([]consumergroup.Offse
 // CodeNotFound, CodeInvalid, CodeAccessRefused.
 func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position) error {
 	if to.Value < 0 {
-		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
+		return kernel.Errorf(kernel.CodeInvalid, "position", "",
+			"the position must be start, end, or a non-negative offset or time")
 	}
 
 	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
@@ -88,7 +89,8 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 		return err
 	}
 	if len(current) == 0 {
-		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'", group, c.Tenant().Name())
+		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'",
+			group, c.Tenant().Name())
 	}
 
 	var commits []consumergroup.Offset
@@ -105,11 +107,17 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 			return err
 		}
 		for partition, offset := range offsets {
-			commits = append(commits, consumergroup.Offset{Topic: o.Topic, Partition: int32(partition), Offset: offset, LeaderEpoch: -1})
+			commits = append(commits, consumergroup.Offset{
+				Topic:       o.Topic,
+				Partition:   int32(partition),
+				Offset:      offset,
+				LeaderEpoch: -1,
+			})
 		}
 	}
 	if len(commits) == 0 {
-		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'", group, only)
+		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'",
+			group, only)
 	}
 	return c.b.ConsumerGroups.Reset(ctx, c.Tenant().Name(), group, commits)
 }

@@ -55,7 +55,8 @@ func snapshot(t *testing.T, b *broker.Broker) string {
 	for _, g := range store.ShareGroups() {
 		limits, _ := store.Limits(g.ID)
 		ready, held, _ := store.Count(g.ID)
-		add("group", fmt.Sprintf("%s %v %v %+v ready %d", g.Spec.Address.Tenant, g.Spec.Address, g.Spec.Owner, limits, ready+held))
+		add("group", fmt.Sprintf("%s %v %v %+v ready %d",
+			g.Spec.Address.Tenant, g.Spec.Address, g.Spec.Owner, limits, ready+held))
 	}
 	for _, name := range store.Sessions() {
 		add("numbers", fmt.Sprintf("%q %v", name, store.QoS2Deliveries(name)))
@@ -75,10 +76,32 @@ func fillAll(t *testing.T, b *broker.Broker) {
 	t.Helper()
 	password := "pw"
 	brokertest.Must(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
-	brokertest.Must(t, b.PutUser(brokertest.Soon(t), users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
-	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "two", User: "u", Configure: ".*", Write: "w.*", Read: ""}))
-	brokertest.Must(t, b.PutTopicPermission(brokertest.Soon(t), kernel.TopicPermission{Tenant: "two", User: "u", Exchange: "amq.topic", Write: "a", Read: "b"}))
-	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "two", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}))
+	brokertest.Must(t, b.PutUser(brokertest.Soon(t), users.UserSpec{
+		Name:     "u",
+		Password: &password,
+		Tags:     []string{"management"},
+	}))
+	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{
+		Tenant:    "two",
+		User:      "u",
+		Configure: ".*",
+		Write:     "w.*",
+		Read:      "",
+	}))
+	brokertest.Must(t, b.PutTopicPermission(brokertest.Soon(t), kernel.TopicPermission{
+		Tenant:   "two",
+		User:     "u",
+		Exchange: "amq.topic",
+		Write:    "a",
+		Read:     "b",
+	}))
+	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{
+		Tenant:    "two",
+		User:      "guest",
+		Configure: ".*",
+		Write:     ".*",
+		Read:      ".*",
+	}))
 	other, err := b.Connect(kernel.Identity{User: "guest", Tenant: "two"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	brokertest.Must(t, err)
 	for _, c := range []*broker.Conn{brokertest.Connect(t, b), other} {
@@ -89,17 +112,45 @@ func fillAll(t *testing.T, b *broker.Broker) {
 
 func fillTenant(t *testing.T, c *broker.Conn) {
 	t.Helper()
-	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "h", Type: kernel.Headers, Durable: true,
-		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "amq.fanout"}}}))
-	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "hash", Type: kernel.ConsistentHash, Durable: true}))
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Arguments: []kernel.Argument{
-		{Name: "x-dead-letter-exchange", Value: "h"}, {Name: "x-max-length", Value: int64(100)}, {Name: "x-message-ttl", Value: int64(1e9)}}})
-	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "h", Queue: "q", Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}}}))
-	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "hash", Key: "k", ToExchange: true}))
+	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
+		Name:      "h",
+		Type:      kernel.Headers,
+		Durable:   true,
+		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "amq.fanout"}},
+	}))
+	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
+		Name:    "hash",
+		Type:    kernel.ConsistentHash,
+		Durable: true,
+	}))
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:    "q",
+		Durable: true,
+		Arguments: []kernel.Argument{
+			{Name: "x-dead-letter-exchange", Value: "h"}, {Name: "x-max-length", Value: int64(100)},
+			{Name: "x-message-ttl", Value: int64(1e9)}},
+	})
+	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{
+		Exchange:  "h",
+		Queue:     "q",
+		Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}},
+	}))
+	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{
+		Exchange:   "amq.direct",
+		Queue:      "hash",
+		Key:        "k",
+		ToExchange: true,
+	}))
 	brokertest.Bind(t, c, "hash", "q", "1")
 	s, _, err := c.AttachSession(brokertest.Soon(t), session.Request{
-		ClientID: "client", Clean: true, Expiry: 1000 * time.Hour,
-		Will: &kernel.Will{Topic: "w", Delay: 1000 * time.Hour, Record: kernel.Record{Key: []byte("w"), Value: []byte("will")}},
+		ClientID: "client",
+		Clean:    true,
+		Expiry:   1000 * time.Hour,
+		Will: &kernel.Will{
+			Topic:  "w",
+			Delay:  1000 * time.Hour,
+			Record: kernel.Record{Key: []byte("w"), Value: []byte("will")},
+		},
 	}, nil)
 	brokertest.Must(t, err)
 	brokertest.Subscribe(t, s, "s/#", 2)
@@ -208,7 +259,11 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 // power loss before any of its syncs.
 func TestCrashDuringChange(t *testing.T) {
 	topic := func(t *testing.T, c *broker.Conn) {
-		if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+		if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+			Name:       "q",
+			Partitions: 1,
+			Retention:  kernel.RetainWeek,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		brokertest.NewPublisher(t, c).ToTopic("q", "1")
@@ -231,43 +286,75 @@ func TestCrashDuringChange(t *testing.T) {
 		before        func(t *testing.T, c *broker.Conn)
 		change, check func(t *testing.T, c *broker.Conn)
 	}{
-		{name: "declare", change: func(t *testing.T, c *broker.Conn) {
-			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
-		}, check: ready(0)},
-		{name: "adopt", before: topic, change: func(t *testing.T, c *broker.Conn) {
-			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
-		}, check: ready(1)},
-		{name: "adopt a subscription's", before: func(t *testing.T, c *broker.Conn) {
-			s, _ := brokertest.AttachSession(t, c, "client", true, kernel.SessionForever)
-			brokertest.Subscribe(t, s, "$share/q/q", 1)
-			brokertest.NewPublisher(t, c).ToTopic("q", "1")
-			s.Close()
-		}, change: func(t *testing.T, c *broker.Conn) {
-			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
-		}, check: ready(1)},
-		{name: "adopt a provisional", before: func(t *testing.T, c *broker.Conn) { brokertest.NewPublisher(t, c).ToExchange("", "q", "1") },
+		{
+			name: "declare",
 			change: func(t *testing.T, c *broker.Conn) {
 				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
-			}, check: ready(1)},
-		{name: "bind", before: queue, change: func(t *testing.T, c *broker.Conn) { brokertest.Bind(t, c, "amq.fanout", "q", "") }, check: func(t *testing.T, c *broker.Conn) {
-			brokertest.NewPublisher(t, c).ToExchange("amq.fanout", "", "2")
-			ready(2)(t, c)
-		}},
-		{name: "delete", before: queue, change: func(t *testing.T, c *broker.Conn) {
-			if _, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
-				t.Error(err)
-			}
-		}, check: func(t *testing.T, c *broker.Conn) {
-			_, err := c.Queue("q")
-			brokertest.WantCode(t, err, kernel.CodeNotFound)
-			if info, err := c.Queue("$share/other/q"); err != nil || info.Ready != 1 {
-				t.Errorf("%+v, %v", info, err)
-			}
-			if n := brokertest.NewPublisher(t, c).ToExchange("amq.direct", "k", "2"); n != 0 {
-				t.Errorf("the binding matches %d", n)
-			}
-			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
-		}},
+			},
+			check: ready(0),
+		},
+		{
+			name:   "adopt",
+			before: topic,
+			change: func(t *testing.T, c *broker.Conn) {
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+			},
+			check: ready(1),
+		},
+		{
+			name: "adopt a subscription's",
+			before: func(t *testing.T, c *broker.Conn) {
+				s, _ := brokertest.AttachSession(t, c, "client", true, kernel.SessionForever)
+				brokertest.Subscribe(t, s, "$share/q/q", 1)
+				brokertest.NewPublisher(t, c).ToTopic("q", "1")
+				s.Close()
+			},
+			change: func(t *testing.T, c *broker.Conn) {
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+			},
+			check: ready(1),
+		},
+		{
+			name: "adopt a provisional",
+			before: func(t *testing.T, c *broker.Conn) {
+				brokertest.NewPublisher(t, c).ToExchange("", "q", "1")
+			},
+			change: func(t *testing.T, c *broker.Conn) {
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+			},
+			check: ready(1),
+		},
+		{
+			name:   "bind",
+			before: queue,
+			change: func(t *testing.T, c *broker.Conn) {
+				brokertest.Bind(t, c, "amq.fanout", "q", "")
+			},
+			check: func(t *testing.T, c *broker.Conn) {
+				brokertest.NewPublisher(t, c).ToExchange("amq.fanout", "", "2")
+				ready(2)(t, c)
+			},
+		},
+		{
+			name:   "delete",
+			before: queue,
+			change: func(t *testing.T, c *broker.Conn) {
+				if _, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
+					t.Error(err)
+				}
+			},
+			check: func(t *testing.T, c *broker.Conn) {
+				_, err := c.Queue("q")
+				brokertest.WantCode(t, err, kernel.CodeNotFound)
+				if info, err := c.Queue("$share/other/q"); err != nil || info.Ready != 1 {
+					t.Errorf("%+v, %v", info, err)
+				}
+				if n := brokertest.NewPublisher(t, c).ToExchange("amq.direct", "k", "2"); n != 0 {
+					t.Errorf("the binding matches %d", n)
+				}
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+			},
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			disk := vfstest.NewMem()
@@ -279,11 +366,15 @@ func TestCrashDuringChange(t *testing.T) {
 			}
 			var mu sync.Mutex
 			var gaps []*vfstest.MemFS
-			fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-				mu.Lock()
-				defer mu.Unlock()
-				gaps = append(gaps, disk.CrashClone(nil))
-			}})
+			fault.Add(vfstest.Rule{
+				Op:   vfstest.OpSync,
+				Name: "*.wal",
+				Before: func(vfstest.Op, string) {
+					mu.Lock()
+					defer mu.Unlock()
+					gaps = append(gaps, disk.CrashClone(nil))
+				},
+			})
 			tt.change(t, c)
 			fault.Clear()
 			mu.Lock()

@@ -11,9 +11,18 @@ import (
 )
 
 // logTopic creates a topic and returns a function that appends batches to its partitions.
-func logTopic(t *testing.T, c *broker.Conn, name string, partitions int32) (kt *kernel.Topic, put func(partition int32, values ...string)) {
+func logTopic(
+	t *testing.T,
+	c *broker.Conn,
+	name string,
+	partitions int32,
+) (kt *kernel.Topic, put func(partition int32, values ...string)) {
 	t.Helper()
-	kt, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: name, Partitions: partitions, Retention: kernel.RetainWeek})
+	kt, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       name,
+		Partitions: partitions,
+		Retention:  kernel.RetainWeek,
+	})
 	brokertest.Must(t, err)
 	p := brokertest.NewPublisher(t, c)
 	n := 0
@@ -48,6 +57,7 @@ func TestReadLogsChecksPermissions(t *testing.T) {
 	brokertest.WantCode(t, r.Parts[0].Err, kernel.CodeAccessRefused)
 	a := c.LogOffsets(brokertest.Soon(t), []datagroup.LogQuery{{Topic: kt.ID}})
 	brokertest.Must(t, a[0].Err) // any permission implies Describe
-	a = brokertest.ConnectAs(t, b, "stranger", "", "other", "").LogOffsets(brokertest.Soon(t), []datagroup.LogQuery{{Topic: kt.ID}})
+	a = brokertest.ConnectAs(t, b, "stranger", "", "other", "").LogOffsets(brokertest.Soon(t),
+		[]datagroup.LogQuery{{Topic: kt.ID}})
 	brokertest.WantCode(t, a[0].Err, kernel.CodeAccessRefused)
 }

@@ -18,7 +18,11 @@ func TestNodeReportsTraffic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]float64{"trivium_messages_received_total": 2, "trivium_messages_received_bytes_total": 30, "trivium_messages_delivered_total": 0}
+	want := map[string]float64{
+		"trivium_messages_received_total":       2,
+		"trivium_messages_received_bytes_total": 30,
+		"trivium_messages_delivered_total":      0,
+	}
 	for _, f := range families {
 		if v, ok := want[f.GetName()]; ok && len(f.GetMetric()) == 1 && f.GetMetric()[0].GetCounter().GetValue() == v {
 			delete(want, f.GetName())
@@ -41,10 +45,24 @@ func TestNodeReportsStoreMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	series := map[string]int{"trivium_alarm": 3, "trivium_alarms_total": 3, "trivium_disk_free_bytes": 1, "trivium_wal_syncs_total": 1,
-		"trivium_wal_sync_seconds_total": 1, "trivium_wal_appended_bytes_total": 1, "trivium_wal_files": 1, "trivium_log_cache_bytes": 1,
-		"trivium_log_records_total": 2, "trivium_commit_seconds": 2}
-	gauges := map[string]float64{"trivium_data_groups_led": 1, "trivium_data_group_replicas": 1, "trivium_queues": 1, "trivium_connections": 1}
+	series := map[string]int{
+		"trivium_alarm":                    3,
+		"trivium_alarms_total":             3,
+		"trivium_disk_free_bytes":          1,
+		"trivium_wal_syncs_total":          1,
+		"trivium_wal_sync_seconds_total":   1,
+		"trivium_wal_appended_bytes_total": 1,
+		"trivium_wal_files":                1,
+		"trivium_log_cache_bytes":          1,
+		"trivium_log_records_total":        2,
+		"trivium_commit_seconds":           2,
+	}
+	gauges := map[string]float64{
+		"trivium_data_groups_led":     1,
+		"trivium_data_group_replicas": 1,
+		"trivium_queues":              1,
+		"trivium_connections":         1,
+	}
 	for _, f := range families {
 		if series[f.GetName()] == len(f.GetMetric()) {
 			delete(series, f.GetName())

@@ -58,10 +58,12 @@ func (c *Conn) checkConnectionQuotas() error {
 
 	switch used := c.b.Status.Usage(c.b.ctx, id.Tenant, id.User, subject.Tenant != ""); {
 	case byTenant && used.TenantConnections > tenantLimit:
-		return kernel.NewError(kernel.CodeLimit, "access to vhost '%s' refused for user '%s': connection limit (%d) is reached (vhost limit %s)",
+		return kernel.NewError(kernel.CodeLimit,
+			"access to vhost '%s' refused for user '%s': connection limit (%d) is reached (vhost limit %s)",
 			id.Tenant, id.User, tenantLimit, kernel.QuotaConnections)
 	case byUser && used.UserConnections > userLimit:
-		return kernel.NewError(kernel.CodeLimit, "connection refused for user '%s': user connection limit (%d) is reached (user limit %s)",
+		return kernel.NewError(kernel.CodeLimit,
+			"connection refused for user '%s': user connection limit (%d) is reached (user limit %s)",
 			id.User, userLimit, kernel.QuotaConnections)
 	}
 	return nil
@@ -73,7 +75,8 @@ func (c *Conn) AdmitChannel(ctx context.Context) error {
 	id := c.Identity()
 	limit, subject, ok := c.b.Quotas.OfUser(id.Tenant, id.User, kernel.QuotaChannels)
 	if ok && c.b.Status.Usage(ctx, id.Tenant, id.User, subject.Tenant != "").UserChannels > limit {
-		return kernel.NewError(kernel.CodeLimit, "number of channels opened for user '%s' has reached the maximum allowed user limit of (%d) (user limit %s)",
+		return kernel.NewError(kernel.CodeLimit,
+			"number of channels opened for user '%s' has reached the maximum allowed user limit of (%d) (user limit %s)",
 			id.User, limit, kernel.QuotaChannels)
 	}
 	return nil
@@ -91,8 +94,10 @@ func (b *Broker) countUsage(of quota.Subject) map[string]int64 {
 	clients := b.clients.Usage(of.Tenant, of.User, false)
 	sessions, subscriptions := b.Sessions.LocalUsage(of.Tenant, of.User)
 	usage := map[string]int64{
-		kernel.QuotaConnections: clients.UserConnections, kernel.QuotaChannels: clients.UserChannels,
-		kernel.QuotaSessions: sessions, kernel.QuotaSubscriptions: subscriptions,
+		kernel.QuotaConnections:   clients.UserConnections,
+		kernel.QuotaChannels:      clients.UserChannels,
+		kernel.QuotaSessions:      sessions,
+		kernel.QuotaSubscriptions: subscriptions,
 	}
 	if of.User == "" {
 		usage[kernel.QuotaConnections] = clients.TenantConnections

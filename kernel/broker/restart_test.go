@@ -37,7 +37,12 @@ func TestRestart(t *testing.T) {
 func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	t.Helper()
 	c := brokertest.Connect(t, b)
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:      "q",
+		Durable:   true,
+		Type:      kernel.Quorum,
+		Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}},
+	})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "volatile"})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/audit/q", Durable: true})
 	for _, x := range []kernel.Exchange{
@@ -50,7 +55,12 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	}
 	brokertest.Bind(t, c, "x", "q", "a.#")
 	brokertest.Bind(t, c, "gone", "q", "k")
-	if err := c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "q", Key: "k", Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}}}); err != nil {
+	if err := c.Bind(brokertest.Soon(t), kernel.Binding{
+		Exchange:  "amq.direct",
+		Queue:     "q",
+		Key:       "k",
+		Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	p := brokertest.NewPublisher(t, c)
@@ -90,7 +100,12 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, producer int64) {
 	t.Helper()
 	c := brokertest.Connect(t, b)
-	info := brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
+	info := brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:      "q",
+		Durable:   true,
+		Type:      kernel.Quorum,
+		Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}},
+	})
 	if info.Ready != 1 {
 		t.Errorf("%+v", info)
 	}
@@ -149,7 +164,10 @@ func TestPowerLoss(t *testing.T) {
 }
 
 func TestClusterListener(t *testing.T) {
-	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: t.TempDir(), Cluster: node.Cluster{Listen: "0.0.0.0:0"}}); err == nil {
+	if _, err := broker.Open(brokertest.Soon(t), broker.Config{
+		DataDir: t.TempDir(),
+		Cluster: node.Cluster{Listen: "0.0.0.0:0"},
+	}); err == nil {
 		t.Error("an open cluster listener is not protected by anything")
 	}
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Cluster.Listen = "127.0.0.1:0" })

@@ -65,7 +65,11 @@ func TestStandaloneAfterFailedFirstStart(t *testing.T) {
 	}
 	defer taken.Close()
 	dir := t.TempDir()
-	_, err = broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true}})
+	_, err = broker.Open(brokertest.Soon(t), broker.Config{
+		DataDir: dir,
+		NodeID:  "1",
+		Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true},
+	})
 	if !errors.Is(err, datadir.ErrCluster) {
 		t.Fatal(err)
 	}

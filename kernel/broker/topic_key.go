@@ -47,7 +47,9 @@ func ExplainTopicKey(key string) KeyExplanation {
 			example[i] = "y/z"
 		}
 	}
-	return KeyExplanation{Matches: fmt.Sprintf("The key matches the MQTT topics '%s', such as '%s'.", filter, strings.Join(example, "/"))}
+	return KeyExplanation{
+		Matches: fmt.Sprintf("The key matches the MQTT topics '%s', such as '%s'.", filter, strings.Join(example, "/")),
+	}
 }
 
 // keyWarning explains a key whose wildcards are misplaced, and suggests a filter if that is a valid one.

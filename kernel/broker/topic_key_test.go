@@ -21,7 +21,8 @@ func TestTopicKeysAreExplained(t *testing.T) {
 		{"sensor*", "nothing", "whole level"},
 	} {
 		got := broker.ExplainTopicKey(c.key)
-		if !strings.Contains(got.Matches, c.matches) || !strings.Contains(got.Warning, c.warning) || (got.Warning == "") != (c.warning == "") {
+		if !strings.Contains(got.Matches, c.matches) ||
+			!strings.Contains(got.Warning, c.warning) || (got.Warning == "") != (c.warning == "") {
 			t.Errorf("key %s: got %+v, want %q and the warning %q", c.key, got, c.matches, c.warning)
 		}
 	}

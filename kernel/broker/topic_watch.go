@@ -95,7 +95,8 @@ func (c *Conn) watchTopics(ctx context.Context, filter string, whole bool) (*Top
 		return nil, err
 	}
 	if len(filter) > maxWatchedName || kernel.IsShare(filter) {
-		return nil, kernel.Errorf(kernel.CodeInvalidName, "filter", "", "the filter must have at most %d bytes, and must not be shared", maxWatchedName)
+		return nil, kernel.Errorf(kernel.CodeInvalidName, "filter", "",
+			"the filter must have at most %d bytes, and must not be shared", maxWatchedName)
 	}
 	if err := c.AllowPrivateSubscription(kernel.Filter, filter); err != nil {
 		return nil, err

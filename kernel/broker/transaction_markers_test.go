@@ -29,7 +29,15 @@ type markedProducer struct {
 
 func newMarkedProducer(t *testing.T, b *broker.Broker, topic *kernel.Topic, id int64) *markedProducer {
 	c := brokertest.Connect(t, b)
-	return &markedProducer{t: t, b: b, publisher: brokertest.NewPublisher(t, c), topic: topic, user: c.Identity().User, id: id, number: 1}
+	return &markedProducer{
+		t:         t,
+		b:         b,
+		publisher: brokertest.NewPublisher(t, c),
+		topic:     topic,
+		user:      c.Identity().User,
+		id:        id,
+		number:    1,
+	}
 }
 
 // send appends one batch for each value.
@@ -52,7 +60,10 @@ func (p *markedProducer) end(commit bool) {
 	deleted := datagroup.Partition{Topic: kernel.TopicID{1}}
 	_, err := p.b.Groups.Ops(p.topic.Location).WriteMarkers(brokertest.Soon(p.t), &datagrouppb.WriteMarkersRequest{
 		Partitions: []*datagrouppb.TopicPartition{deleted.Proto(), datagroup.Partition{Topic: p.topic.ID}.Proto()},
-		ProducerId: p.id, Number: p.number, Commit: commit, User: p.user,
+		ProducerId: p.id,
+		Number:     p.number,
+		Commit:     commit,
+		User:       p.user,
 	})
 	brokertest.Must(p.t, err)
 	p.number++
@@ -77,8 +88,11 @@ func TestCommittedReadListsAbortedTransactions(t *testing.T) {
 
 	read := func(offset int64, maxBytes int, wait time.Duration) (*datagroup.LogPart, []datagroup.AbortedTransaction) {
 		r := &datagroup.LogRead{
-			Committed: true, MaxBytes: maxBytes, MinBytes: 1, Wait: wait,
-			Parts: []datagroup.LogPart{{Topic: topic.ID, Offset: offset, MaxBytes: maxBytes}},
+			Committed: true,
+			MaxBytes:  maxBytes,
+			MinBytes:  1,
+			Wait:      wait,
+			Parts:     []datagroup.LogPart{{Topic: topic.ID, Offset: offset, MaxBytes: maxBytes}},
 		}
 		c.ReadLogs(t.Context(), r)
 		return &r.Parts[0], r.Parts[0].AbortedTransactions(r.Data)
@@ -99,15 +113,17 @@ func TestCommittedReadListsAbortedTransactions(t *testing.T) {
 	} {
 		part, aborted := read(tc.offset, tc.maxBytes, 0)
 		if part.Err != nil || part.Offset != tc.next || part.Stable != 7 || part.End != 10 || fmt.Sprint(aborted) != tc.aborted {
-			t.Errorf("read of %d bytes at %d = %+v with aborted %v, want next offset %d, stable 7, end 10 and %s", tc.maxBytes, tc.offset, part, aborted, tc.next, tc.aborted)
+			t.Errorf("read of %d bytes at %d = %+v with aborted %v, want next offset %d, stable 7, end 10 and %s",
+				tc.maxBytes, tc.offset, part, aborted, tc.next, tc.aborted)
 		}
 	}
 
 	var browsed []string
-	_, err := b.Groups.Browse(brokertest.Soon(t), topic.Location, datagroup.Partition{Topic: topic.ID}, 0, kernel.Position{Kind: kernel.AtStart}, func(v *kernel.View) bool {
-		browsed = append(browsed, string(v.Value))
-		return true
-	})
+	_, err := b.Groups.Browse(brokertest.Soon(t), topic.Location, datagroup.Partition{Topic: topic.ID}, 0,
+		kernel.Position{Kind: kernel.AtStart}, func(v *kernel.View) bool {
+			browsed = append(browsed, string(v.Value))
+			return true
+		})
 	if want := []string{"committed"}; err != nil || !slices.Equal(browsed, want) {
 		t.Errorf("Browse = %q, %v, want %q", browsed, err, want)
 	}

@@ -26,7 +26,12 @@ func (c *Conn) transactionCaller(id string, p transaction.Producer) (transaction
 }
 
 // InitTransactions is transaction.Service.Init.
-func (c *Conn) InitTransactions(ctx context.Context, id string, p transaction.Producer, timeout time.Duration) (transaction.Producer, error) {
+func (c *Conn) InitTransactions(
+	ctx context.Context,
+	id string,
+	p transaction.Producer,
+	timeout time.Duration,
+) (transaction.Producer, error) {
 	by, err := c.transactionCaller(id, p)
 	if err != nil {
 		return transaction.Producer{}, err
@@ -35,7 +40,13 @@ func (c *Conn) InitTransactions(ctx context.Context, id string, p transaction.Pr
 }
 
 // AddToTransaction is transaction.Service.AddPartitions. The caller must authorize the topics.
-func (c *Conn) AddToTransaction(ctx context.Context, id string, p transaction.Producer, partitions []datagroup.Partition, verify bool) (datagroup.Transaction, error) {
+func (c *Conn) AddToTransaction(
+	ctx context.Context,
+	id string,
+	p transaction.Producer,
+	partitions []datagroup.Partition,
+	verify bool,
+) (datagroup.Transaction, error) {
 	by, err := c.transactionCaller(id, p)
 	if err != nil {
 		return datagroup.Transaction{}, err
@@ -100,7 +111,12 @@ func (c *Conn) CommitInTransaction(ctx context.Context, id string, p transaction
 }
 
 // EndTransaction is transaction.Service.End.
-func (c *Conn) EndTransaction(ctx context.Context, id string, p transaction.Producer, commit, newEpoch bool) (transaction.Producer, error) {
+func (c *Conn) EndTransaction(
+	ctx context.Context,
+	id string,
+	p transaction.Producer,
+	commit, newEpoch bool,
+) (transaction.Producer, error) {
 	by, err := c.transactionCaller(id, p)
 	if err != nil {
 		return transaction.Producer{}, err
@@ -130,7 +146,8 @@ func (c *Conn) Producers(ctx context.Context, topic kernel.TopicID, partition in
 		return nil, err
 	}
 	resp, err := c.b.Groups.Ops(loc).DescribeProducers(ctx, &datagrouppb.DescribeProducersRequest{
-		Partitions: []*datagrouppb.TopicPartition{datagroup.Partition{Topic: topic, Index: partition}.Proto()}, Revision: c.b.View.Revision(),
+		Partitions: []*datagrouppb.TopicPartition{datagroup.Partition{Topic: topic, Index: partition}.Proto()},
+		Revision:   c.b.View.Revision(),
 	})
 	if err != nil {
 		return nil, err

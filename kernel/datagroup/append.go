@@ -184,10 +184,19 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	g.calls.RUnlock()
 
-	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now(), process: g.client.process.Load(), failFast: a.FailFast, sequence: a.Sequence}
+	e := &entry{
+		targets:  a.Targets,
+		done:     done,
+		token:    token,
+		queued:   time.Now(),
+		process:  g.client.process.Load(),
+		failFast: a.FailFast,
+		sequence: a.Sequence,
+	}
 	e.size = encodeAppend(&e.msg, a)
 	if e.size > maxAppendBytes {
-		return kernel.NewError(kernel.CodeTooLarge, "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
+		return kernel.NewError(kernel.CodeTooLarge, "the message is larger than the %d MiB that can be sent to another node",
+			maxAppendBytes>>20)
 	}
 	return g.enqueue(e)
 }
@@ -307,7 +316,8 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 	g.queue.trim()
 	g.mu.Unlock()
 	if len(list) > 0 && err != nil && err != error(errClosed) {
-		g.client.cfg.Logger.Debug().Err(err).Int("messages", len(list)).Msg("failed to reach a data group in time; the publishes fail")
+		g.client.cfg.Logger.Debug().Err(err).Int("messages", len(list)).
+			Msg("failed to reach a data group in time; the publishes fail")
 	}
 	g.reportUnanswered(list)
 }

@@ -77,12 +77,21 @@ type appendServer struct {
 // openAppends accepts an append stream that lasts until ctx ends, and returns the outcomes that its
 // first message asks for. It replaces the node's previous stream, whose end this node may not have
 // noticed yet.
-func (s *server) openAppends(ctx context.Context, hello *datagrouppb.AppendBatch) (*appendServer, *datagrouppb.AppendOutcomes, error) {
+func (s *server) openAppends(
+	ctx context.Context,
+	hello *datagrouppb.AppendBatch,
+) (*appendServer, *datagrouppb.AppendOutcomes, error) {
 	if hello.Floor == 0 || hello.Floor > hello.First {
 		return nil, nil, kernel.NewError(kernel.CodeInvalid, "invalid append numbers %d and %d", hello.Floor, hello.First)
 	}
 
-	a := &appendServer{server: s, stream: ctx, wake: make(chan struct{}, 1), slots: make(map[uint32]*Targets), number: hello.First}
+	a := &appendServer{
+		server: s,
+		stream: ctx,
+		wake:   make(chan struct{}, 1),
+		slots:  make(map[uint32]*Targets),
+		number: hello.First,
+	}
 	a.sender = s.group.NewSender(hello.Client, hello.First, a)
 	s.mu.Lock()
 	a.ctx, a.stop = context.WithCancel(s.admit)
@@ -245,6 +254,12 @@ func (o *outcomeRuns) add(number uint64, res kernel.Result) {
 			return
 		}
 	}
-	o.runs = append(o.runs, &datagrouppb.AppendRun{First: number, Count: 1, Offset: res.Offset, Error: kernelpb.NewError(res.Err), Unmatched: res.Unmatched})
+	o.runs = append(o.runs, &datagrouppb.AppendRun{
+		First:     number,
+		Count:     1,
+		Offset:    res.Offset,
+		Error:     kernelpb.NewError(res.Err),
+		Unmatched: res.Unmatched,
+	})
 	o.lastErr = res.Err
 }

@@ -14,7 +14,10 @@ import (
 
 func appendValue(t testing.TB, g Group, size int, done kernel.Completion, token uint64) {
 	t.Helper()
-	if err := g.Append(&Append{Targets: testTargets, Record: &kernel.Record{Value: make([]byte, size)}}, done, token); err != nil {
+	if err := g.Append(&Append{
+		Targets: testTargets,
+		Record:  &kernel.Record{Value: make([]byte, size)},
+	}, done, token); err != nil {
 		t.Fatalf("Append: %v", err)
 	}
 }
@@ -102,7 +105,11 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 			var waiting, refused outcomes
 			for i := range uint64(5) {
 				appendValue(t, g, 1, &waiting, i)
-				if err := g.Append(&Append{Targets: testTargets, Record: &kernel.Record{}, FailFast: true}, &refused, i); err != nil {
+				if err := g.Append(&Append{
+					Targets:  testTargets,
+					Record:   &kernel.Record{},
+					FailFast: true,
+				}, &refused, i); err != nil {
 					t.Fatalf("Append: %v", err)
 				}
 			}
@@ -268,7 +275,10 @@ func TestTargetsAreSentOnce(t *testing.T) {
 	const sets = maxSlots + 100
 	var out outcomes
 	for i := range uint64(sets) {
-		a := &Append{Targets: &Targets{Partitions: testTargets.Partitions, Revision: i}, Record: &kernel.Record{Timestamp: int64(i)}}
+		a := &Append{
+			Targets: &Targets{Partitions: testTargets.Partitions, Revision: i},
+			Record:  &kernel.Record{Timestamp: int64(i)},
+		}
 		for j := range uint64(2) {
 			if err := c.nodes[1].Group(group1).Append(a, &out, 2*i+j); err != nil {
 				t.Fatal(err)
@@ -295,7 +305,14 @@ func BenchmarkRemoteAppend(b *testing.B) {
 	c.lead(group1, 0, func(context.Context) Leader { return groupFunc(confirm) })
 	var done counter
 	g := c.nodes[1].Group(group1)
-	a := &Append{Targets: testTargets, Record: &kernel.Record{Key: []byte("key"), Value: make([]byte, 100), Headers: []kernel.Header{{Key: "h", Value: []byte("v")}}}}
+	a := &Append{
+		Targets: testTargets,
+		Record: &kernel.Record{
+			Key:     []byte("key"),
+			Value:   make([]byte, 100),
+			Headers: []kernel.Header{{Key: "h", Value: []byte("v")}},
+		},
+	}
 	b.ReportAllocs()
 	for range b.N {
 		if err := g.Wait(nil); err != nil || g.Append(a, &done, 0) != nil {

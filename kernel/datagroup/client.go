@@ -68,7 +68,13 @@ type Client struct {
 
 // New returns a client. It starts goroutines only for the groups that are used.
 func New(cfg Config) *Client {
-	c := &Client{cfg: cfg, id: rand.Uint64(), leaderWait: rpc.Timeout, confirmWait: confirmInterval, groups: make(map[kernel.Location]*group)}
+	c := &Client{
+		cfg:         cfg,
+		id:          rand.Uint64(),
+		leaderWait:  rpc.Timeout,
+		confirmWait: confirmInterval,
+		groups:      make(map[kernel.Location]*group),
+	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	if cfg.View != nil {
 		context.AfterFunc(c.ctx, cfg.View.Watch(c.followTopics))

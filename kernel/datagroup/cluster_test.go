@@ -51,7 +51,10 @@ var group1 = kernel.Location{Group: 1}
 
 func newCluster(t testing.TB) *testCluster {
 	c := &testCluster{
-		t: t, leaders: map[kernel.Location]string{}, terms: map[kernel.Location]context.CancelFunc{}, ended: map[kernel.Location]bool{},
+		t:       t,
+		leaders: map[kernel.Location]string{},
+		terms:   map[kernel.Location]context.CancelFunc{},
+		ended:   map[kernel.Location]bool{},
 	}
 	var conns [3]*grpc.ClientConn
 	for i := range c.nodes {
@@ -61,7 +64,8 @@ func newCluster(t testing.TB) *testCluster {
 		n.confirmWait = 5 * time.Millisecond
 		n.process.Store(uint32(i + 1))
 		listener := bufconn.Listen(1 << 16)
-		server := grpc.NewServer(grpc.UnknownServiceHandler(router.Handle), grpc.MaxRecvMsgSize(rpc.MaxMessage), grpc.StaticStreamWindowSize(1<<20))
+		server := grpc.NewServer(grpc.UnknownServiceHandler(router.Handle),
+			grpc.MaxRecvMsgSize(rpc.MaxMessage), grpc.StaticStreamWindowSize(1<<20))
 		go server.Serve(listener) //nolint:errcheck // it ends with Stop
 		conn, err := grpc.NewClient("passthrough:///node", grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithStaticStreamWindowSize(1<<20), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(rpc.MaxMessage)),
@@ -152,7 +156,12 @@ type faultyConn struct {
 	node *testNode
 }
 
-func (c faultyConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c faultyConn) NewStream(
+	ctx context.Context,
+	desc *grpc.StreamDesc,
+	method string,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	c.node.streamMu.Lock()
 	c.node.streams = append(c.node.streams, cancel)
@@ -207,11 +216,22 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 	}
 	batch := replica.NewBatch(store.VolatileTerm)
 	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, []int32{0}, kernel.Retention{}, 1)
-	batch.CreateShareGroup(store.ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
+	batch.CreateShareGroup(store.ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", "q"),
+		Topic:     topic,
+		Owner:     true,
+		FromStart: true,
+	}, 1)
 	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)
 	}
-	q := &testQueue{testCluster: c, loc: loc, store: replica, set: replica.Targets(replica.Topics()[0].Partitions[0].ID), id: replica.ShareGroups()[0].ID}
+	q := &testQueue{
+		testCluster: c,
+		loc:         loc,
+		store:       replica,
+		set:         replica.Targets(replica.Topics()[0].Partitions[0].ID),
+		id:          replica.ShareGroups()[0].ID,
+	}
 	q.moveTo(leader)
 	return q
 }

@@ -43,7 +43,8 @@ func stableSize(run []byte, stable int64) (size int) {
 func appendAborted(offsets []int64, run []byte, isAborted func(int64) bool) []int64 {
 	for batch := range batches(run) {
 		// Compaction may leave an empty batch after it has removed the marker.
-		if record.IsTransactional(batch) && !record.IsControl(batch) && record.Count(batch) > 0 && isAborted(record.BaseOffset(batch)) {
+		if record.IsTransactional(batch) && !record.IsControl(batch) &&
+			record.Count(batch) > 0 && isAborted(record.BaseOffset(batch)) {
 			offsets = append(offsets, record.BaseOffset(batch))
 		}
 	}

@@ -15,7 +15,8 @@ import (
 
 // A client's consumer must survive a change of the leader, but a leader logs neither who holds a
 // record nor how much credit a consumer has. The consumer's own node therefore keeps that state, and
-// gives it to each new leader, or to the same one after a broken stream. DESIGN.md follows a delivery and its ack through such a change.
+// gives it to each new leader, or to the same one after a broken stream. DESIGN.md follows a delivery and its ack
+// through such a change.
 //
 // Towards its leader, a consumer is in one of three states:
 //
@@ -47,8 +48,9 @@ import (
 const qos2Linger = time.Minute
 
 var (
-	errFailover = kernel.NewError(kernel.CodeUnavailable, "the message was requeued because this node lost contact with the leader of the queue")
-	errLeft     = kernel.NewError(kernel.CodeDropped, "the consumer has ended")
+	errFailover = kernel.NewError(kernel.CodeUnavailable,
+		"the message was requeued because this node lost contact with the leader of the queue")
+	errLeft = kernel.NewError(kernel.CodeDropped, "the consumer has ended")
 )
 
 // consumer implements Consumer across leaders. It joins at each one with the credit that is left
@@ -126,7 +128,14 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 }
 
 func (g *group) newConsumer(req *JoinRequest, to kernel.Receiver) *consumer {
-	c := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive, inbox: req.IsInbox()}
+	c := &consumer{
+		group:     g,
+		to:        to,
+		req:       *req,
+		auto:      req.Options.AutoSettle,
+		exclusive: req.Options.Exclusive,
+		inbox:     req.IsInbox(),
+	}
 	c.qos2Methods.caller = c
 	c.req.ID = rand.Uint64()
 	return c
@@ -212,7 +221,8 @@ func (c *consumer) joinAt(ctx context.Context, l *link) error {
 	return nil
 }
 
-var errRecovered = kernel.NewError(kernel.CodeFenced, "consumer cancelled: its data group was recovered from a replica that may lack its messages")
+var errRecovered = kernel.NewError(kernel.CodeFenced,
+	"consumer cancelled: its data group was recovered from a replica that may lack its messages")
 
 // outdatedAt reports whether the consumer refers to offsets from before a recovery of its data group.
 // Its acks could then settle other records, or it could skip them. The caller holds mu.

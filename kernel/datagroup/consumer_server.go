@@ -39,7 +39,12 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 	if err != nil {
 		return err
 	}
-	c := &consumerServer{server: s, wake: make(chan struct{}, 1), done: make(chan struct{}), consumers: make(map[uint64]*servedConsumer)}
+	c := &consumerServer{
+		server:    s,
+		wake:      make(chan struct{}, 1),
+		done:      make(chan struct{}),
+		consumers: make(map[uint64]*servedConsumer),
+	}
 	c.process.Store(hello.Process)
 	c.ctx, c.cancel = context.WithCancel(stream.Context())
 	defer c.cancel()
@@ -317,7 +322,12 @@ func (served *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
 	case *datagrouppb.ConsumerRequest_Commit:
 		var acks []kernel.Ack
 		for _, a := range call.Commit.GetAcks() {
-			acks = append(acks, kernel.Ack{Outcome: kernel.Outcome(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
+			acks = append(acks, kernel.Ack{
+				Outcome:   kernel.Outcome(a.Outcome),
+				Partition: a.Partition,
+				First:     a.First,
+				Last:      a.Last,
+			})
 		}
 		err = served.inner.Commit(c.ctx, acks)
 	case *datagrouppb.ConsumerRequest_Reacquire:
@@ -330,7 +340,9 @@ func (served *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
 		c.mu.Unlock()
 	case *datagrouppb.ConsumerRequest_Read:
 		for _, id := range decodeIDs(call.Read) {
-			_, err = served.inner.Read(id, func(v *kernel.View) { reply.Deliveries = encodeDeliveries([]kernel.Delivery{{Record: v}}) })
+			_, err = served.inner.Read(id, func(v *kernel.View) {
+				reply.Deliveries = encodeDeliveries([]kernel.Delivery{{Record: v}})
+			})
 		}
 	case *datagrouppb.ConsumerRequest_Action:
 		switch call.Action {
@@ -403,9 +415,15 @@ func (served *servedConsumer) newProxy() *kernel.SharedPrefetch {
 	c := served.stream
 	proxy := kernel.NewPrefetchProxy(func(unused, wanted int) {
 		if unused > 0 {
-			c.emit(&datagrouppb.ConsumerEvent{Consumer: served.id, Event: &datagrouppb.ConsumerEvent_PrefetchUnused{PrefetchUnused: uint32(unused)}})
+			c.emit(&datagrouppb.ConsumerEvent{
+				Consumer: served.id,
+				Event:    &datagrouppb.ConsumerEvent_PrefetchUnused{PrefetchUnused: uint32(unused)},
+			})
 		} else {
-			c.emit(&datagrouppb.ConsumerEvent{Consumer: served.id, Event: &datagrouppb.ConsumerEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)}})
+			c.emit(&datagrouppb.ConsumerEvent{
+				Consumer: served.id,
+				Event:    &datagrouppb.ConsumerEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)},
+			})
 		}
 	})
 	c.mu.Lock()
@@ -449,7 +467,10 @@ func (served *servedConsumer) throttle() bool {
 
 // Ended implements kernel.Receiver.
 func (c *servedConsumer) Ended(reason error) {
-	c.stream.emit(&datagrouppb.ConsumerEvent{Consumer: c.id, Event: &datagrouppb.ConsumerEvent_Ended{Ended: kernelpb.NewError(reason)}})
+	c.stream.emit(&datagrouppb.ConsumerEvent{
+		Consumer: c.id,
+		Event:    &datagrouppb.ConsumerEvent_Ended{Ended: kernelpb.NewError(reason)},
+	})
 }
 
 // SetActive implements kernel.RoleReceiver.

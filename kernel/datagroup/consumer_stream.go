@@ -13,7 +13,8 @@ import (
 // maxRequests is the number of requests in one message on a consumer stream.
 const maxRequests = 1024
 
-var errStreamEnded = kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: the connection to the leader of the data group was lost")
+var errStreamEnded = kernel.NewError(kernel.CodeUnknown,
+	"the outcome is unknown: the connection to the leader of the data group was lost")
 
 // consumerStream is the client's side of a consumer stream. One goroutine receives its events and
 // calls all Receivers, which never block, so a slow consumer delays no other.
@@ -42,7 +43,8 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	number := c.streams.Add(1)
 	stream, err := g.streams().Consume(ctx)
 	if err == nil {
-		_ = stream.Send(&datagrouppb.ConsumerRequests{Client: c.id, Process: c.process.Load(), Stream: number}) // Recv gets the cause
+		// Recv gets the cause
+		_ = stream.Send(&datagrouppb.ConsumerRequests{Client: c.id, Process: c.process.Load(), Stream: number})
 		hello, err = stream.Recv()
 	}
 	if err != nil {
@@ -51,8 +53,10 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	}
 
 	s := &consumerStream{
-		cancel: cancel, wake: make(chan struct{}, 1),
-		consumers: make(map[uint64]*remoteConsumer), calls: make(map[uint64]func(*datagrouppb.ConsumerReply)),
+		cancel:    cancel,
+		wake:      make(chan struct{}, 1),
+		consumers: make(map[uint64]*remoteConsumer),
+		calls:     make(map[uint64]func(*datagrouppb.ConsumerReply)),
 	}
 	linked, unlink := context.WithCancel(context.Background())
 	s.link = c.newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
@@ -124,7 +128,11 @@ func (s *consumerStream) start(req *datagrouppb.ConsumerRequest, onReply func(*d
 
 // call is start that waits for the reply and returns its error. onReply, which may be nil, gets
 // only a successful one, and may still run after ctx has ended.
-func (s *consumerStream) call(ctx context.Context, req *datagrouppb.ConsumerRequest, onReply func(*datagrouppb.ConsumerReply) error) error {
+func (s *consumerStream) call(
+	ctx context.Context,
+	req *datagrouppb.ConsumerRequest,
+	onReply func(*datagrouppb.ConsumerReply) error,
+) error {
 	done := make(chan error, 1)
 	s.mu.Lock()
 	s.start(req, func(reply *datagrouppb.ConsumerReply) {

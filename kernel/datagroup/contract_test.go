@@ -16,10 +16,18 @@ import (
 // TestContract runs each case on the leader's node and on another one.
 func TestContract(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, *testQueue, int){
-		"append": contractAppend, "credit": contractCredit, "auto settle": contractAutoSettle, "admit": contractAdmit,
-		"acquire": contractAcquire, "stop": contractStop, "exclusive": contractExclusive, "deletion": contractDeletion,
-		"shared prefetch": contractSharedPrefetch, "QoS 2": contractQoS2, "join request": contractJoinRequest,
-		"append fields": contractAppendFields,
+		"append":          contractAppend,
+		"credit":          contractCredit,
+		"auto settle":     contractAutoSettle,
+		"admit":           contractAdmit,
+		"acquire":         contractAcquire,
+		"stop":            contractStop,
+		"exclusive":       contractExclusive,
+		"deletion":        contractDeletion,
+		"shared prefetch": contractSharedPrefetch,
+		"QoS 2":           contractQoS2,
+		"join request":    contractJoinRequest,
+		"append fields":   contractAppendFields,
 	} {
 		for node, where := range []string{"local", "remote"} {
 			t.Run(name+"/"+where, func(t *testing.T) { run(t, newCluster(t).newQueue(group1, 0), node) })
@@ -33,7 +41,10 @@ func contractAppend(t *testing.T, q *testQueue, node int) {
 	buffer := []byte{0}
 	for i := range n {
 		buffer[0] = byte(i)
-		a := &Append{Targets: testTargets, Record: &kernel.Record{Value: buffer, Headers: []kernel.Header{{Key: "h", Value: buffer}}}}
+		a := &Append{
+			Targets: testTargets,
+			Record:  &kernel.Record{Value: buffer, Headers: []kernel.Header{{Key: "h", Value: buffer}}},
+		}
 		if err := q.nodes[node].Group(group1).Append(a, &out, uint64(i)); err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +58,8 @@ func contractAppend(t *testing.T, q *testQueue, node int) {
 	c.Credit(n)
 	c.until("all records are delivered", func() bool { return len(c.got) == n })
 	for i, d := range c.got {
-		if h, _ := d.Record.Header("h"); d.Offset != int64(i) || d.Record.Value[0] != byte(i) || h[0] != byte(i) || d.Record.Key != nil {
+		if h, _ := d.Record.Header("h"); d.Offset != int64(i) ||
+			d.Record.Value[0] != byte(i) || h[0] != byte(i) || d.Record.Key != nil {
 			t.Fatalf("delivery %d has offset %d and record %+v", i, d.Offset, d.Record.Record())
 		}
 	}
@@ -91,7 +103,15 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 		{Targets: testTargets, Batch: []byte("batch"), More: true},
 		{Targets: testTargets, Record: &kernel.Record{Key: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "\xff"}}}},
 		{
-			Key:  kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Atomic: true, Retried: true, ID: kernel.DedupID{4}},
+			Key: kernel.IdempotencyKey{
+				Session:  "s",
+				PacketID: 1,
+				Part:     2,
+				Epoch:    3,
+				Atomic:   true,
+				Retried:  true,
+				ID:       kernel.DedupID{4},
+			},
 			Puts: []kernel.KV{{Key: []byte("deleted")}, {Key: []byte("empty"), Value: []byte{}}},
 		},
 	} {
@@ -115,10 +135,30 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 
 func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 	want := JoinRequest{
-		Topic: kernel.TopicID{1}, Group: "\xff", Revision: 2, Connection: 3, SessionEpoch: 4, Rejoin: LaterJoin, Held: []kernel.RecordID{{Partition: 5, Offset: 6}},
+		Topic:        kernel.TopicID{1},
+		Group:        "\xff",
+		Revision:     2,
+		Connection:   3,
+		SessionEpoch: 4,
+		Rejoin:       LaterJoin,
+		Held:         []kernel.RecordID{{Partition: 5, Offset: 6}},
 		Options: kernel.ConsumerOptions{
-			AutoSettle: true, Exclusive: true, Priority: -7, Timeout: time.Hour, WasActive: true, Since: 12, Session: "s", Tag: "t", Channel: 8, Prefetch: 9,
-			Replay: &kernel.Replay{From: kernel.Position{Kind: 1, Value: 10}, Resume: []int64{11}, Filter: []string{"f"}, Unfiltered: true},
+			AutoSettle: true,
+			Exclusive:  true,
+			Priority:   -7,
+			Timeout:    time.Hour,
+			WasActive:  true,
+			Since:      12,
+			Session:    "s",
+			Tag:        "t",
+			Channel:    8,
+			Prefetch:   9,
+			Replay: &kernel.Replay{
+				From:       kernel.Position{Kind: 1, Value: 10},
+				Resume:     []int64{11},
+				Filter:     []string{"f"},
+				Unfiltered: true,
+			},
 		},
 	}
 	m, err := q.nodes[node].Group(group1).Join(t.Context(), &want, q.newConsumer())
@@ -236,7 +276,8 @@ func contractStop(t *testing.T, q *testQueue, node int) {
 	c.Leave()
 	c.Leave()
 	if ready, held, consumers := q.store.Count(q.id); ready != 2 || held != 0 || consumers != 0 || q.abandoned != 0 {
-		t.Errorf("after Leave: %d ready, %d held, %d consumers, %d abandoned; want 2, 0, 0, 0", ready, held, consumers, q.abandoned)
+		t.Errorf("after Leave: %d ready, %d held, %d consumers, %d abandoned; want 2, 0, 0, 0",
+			ready, held, consumers, q.abandoned)
 	}
 	c.expect(0, 1)
 }

@@ -54,7 +54,13 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 	}
 	if k := a.Key; k != (kernel.IdempotencyKey{}) {
 		msg.Key = &datagrouppb.IdempotencyKey{
-			Session: []byte(k.Session), PacketId: uint32(k.PacketID), Part: uint32(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Retried: k.Retried, Id: bytes.Clone(k.ID[:]),
+			Session:  []byte(k.Session),
+			PacketId: uint32(k.PacketID),
+			Part:     uint32(k.Part),
+			Epoch:    k.Epoch,
+			Atomic:   k.Atomic,
+			Retried:  k.Retried,
+			Id:       bytes.Clone(k.ID[:]),
 		}
 		size += len(k.Session)
 	}
@@ -108,7 +114,14 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		a.Transaction = Transaction{ID: string(msg.TransactionalId), Number: msg.TransactionNumber}
 	}
 	if k := msg.Key; k != nil {
-		a.Key = kernel.IdempotencyKey{Session: string(k.Session), PacketID: uint16(k.PacketId), Part: uint8(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Retried: k.Retried}
+		a.Key = kernel.IdempotencyKey{
+			Session:  string(k.Session),
+			PacketID: uint16(k.PacketId),
+			Part:     uint8(k.Part),
+			Epoch:    k.Epoch,
+			Atomic:   k.Atomic,
+			Retried:  k.Retried,
+		}
 		copy(a.Key.ID[:], k.Id)
 	}
 
@@ -148,7 +161,11 @@ func encodeTargets(t *Targets) *datagrouppb.Targets {
 }
 
 func decodeTargets(msg *datagrouppb.Targets) *Targets {
-	t := &Targets{Revision: msg.Revision, Copies: int(msg.Copies), Partitions: make([]Partition, min(len(msg.Topics), len(msg.Indexes)))}
+	t := &Targets{
+		Revision:   msg.Revision,
+		Copies:     int(msg.Copies),
+		Partitions: make([]Partition, min(len(msg.Topics), len(msg.Indexes))),
+	}
 	for i := range t.Partitions {
 		t.Partitions[i] = Partition{Topic: kernelpb.TopicID(msg.Topics[i]), Index: msg.Indexes[i]}
 	}
@@ -158,12 +175,28 @@ func decodeTargets(msg *datagrouppb.Targets) *Targets {
 func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 	o := &req.Options
 	msg := &datagrouppb.ConsumerJoin{
-		Topic: bytes.Clone(req.Topic[:]), Group: []byte(req.Group), Revision: req.Revision, Connection: uint64(req.Connection),
-		Epoch: req.SessionEpoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
-		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
-		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag), OneCopy: o.OneCopy,
-		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Rejoin: uint32(req.Rejoin), Since: o.Since, Partitions: req.Partitions,
-		Id: req.ID,
+		Topic:          bytes.Clone(req.Topic[:]),
+		Group:          []byte(req.Group),
+		Revision:       req.Revision,
+		Connection:     uint64(req.Connection),
+		Epoch:          req.SessionEpoch,
+		Held:           encodeIDs(req.Held),
+		AutoSettle:     o.AutoSettle,
+		Exclusive:      o.Exclusive,
+		SharedPrefetch: o.SharedPrefetch != nil,
+		Pull:           o.Pull,
+		Priority:       int64(o.Priority),
+		Timeout:        int64(o.Timeout),
+		WasActive:      o.WasActive,
+		Session:        []byte(o.Session),
+		Tag:            []byte(o.Tag),
+		OneCopy:        o.OneCopy,
+		Channel:        int64(o.Channel),
+		Prefetch:       int64(o.Prefetch),
+		Rejoin:         uint32(req.Rejoin),
+		Since:          o.Since,
+		Partitions:     req.Partitions,
+		Id:             req.ID,
 	}
 
 	if r := o.Replay; r != nil {
@@ -178,13 +211,29 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 // decodeJoin leaves Options.SharedPrefetch to the caller.
 func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 	req := &JoinRequest{
-		Topic: kernelpb.TopicID(msg.Topic), Group: string(msg.Group), Revision: msg.Revision,
-		Connection: kernel.ConnectionID(msg.Connection), SessionEpoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
-		ID: msg.Id, Rejoin: Rejoin(msg.Rejoin), Partitions: msg.Partitions,
+		Topic:        kernelpb.TopicID(msg.Topic),
+		Group:        string(msg.Group),
+		Revision:     msg.Revision,
+		Connection:   kernel.ConnectionID(msg.Connection),
+		SessionEpoch: msg.Epoch,
+		Held:         decodeIDs(msg.Held),
+		Remote:       true,
+		ID:           msg.Id,
+		Rejoin:       Rejoin(msg.Rejoin),
+		Partitions:   msg.Partitions,
 		Options: kernel.ConsumerOptions{
-			AutoSettle: msg.AutoSettle, Exclusive: msg.Exclusive, Pull: msg.Pull, Priority: int(msg.Priority),
-			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Session: string(msg.Session), OneCopy: msg.OneCopy,
-			Tag: string(msg.Tag), Channel: int(msg.Channel), Prefetch: int(msg.Prefetch), Since: msg.Since,
+			AutoSettle: msg.AutoSettle,
+			Exclusive:  msg.Exclusive,
+			Pull:       msg.Pull,
+			Priority:   int(msg.Priority),
+			Timeout:    time.Duration(msg.Timeout),
+			WasActive:  msg.WasActive,
+			Session:    string(msg.Session),
+			OneCopy:    msg.OneCopy,
+			Tag:        string(msg.Tag),
+			Channel:    int(msg.Channel),
+			Prefetch:   int(msg.Prefetch),
+			Since:      msg.Since,
 		},
 	}
 
@@ -222,7 +271,12 @@ func encodeDeliveries(batch []kernel.Delivery) *datagrouppb.Deliveries {
 
 	ints := make([]int32, 3*n)
 	msg := &datagrouppb.Deliveries{
-		Records: make([]byte, 0, size), Partitions: ints[:n], Acquired: ints[n : 2*n], Failed: ints[2*n:], Redelivered: make([]bool, n),
+		Records: make([]byte, 0,
+			size),
+		Partitions:  ints[:n],
+		Acquired:    ints[n : 2*n],
+		Failed:      ints[2*n:],
+		Redelivered: make([]bool, n),
 	}
 	for i, d := range batch {
 		msg.Records = d.Record.AppendWire(msg.Records)
@@ -256,8 +310,12 @@ func (d *decodedDeliveries) decode(msg *datagrouppb.Deliveries) (_ []kernel.Deli
 			return nil, err
 		}
 		d.batch = append(d.batch, kernel.Delivery{
-			Record: v, Partition: msg.Partitions[i], Offset: v.Offset,
-			Acquired: msg.Acquired[i], Failed: msg.Failed[i], Redelivered: msg.Redelivered[i],
+			Record:      v,
+			Partition:   msg.Partitions[i],
+			Offset:      v.Offset,
+			Acquired:    msg.Acquired[i],
+			Failed:      msg.Failed[i],
+			Redelivered: msg.Redelivered[i],
 		})
 	}
 	return d.batch, nil

@@ -301,7 +301,8 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 
 	next, records, ok := stampRun(data[at:], part.Epoch)
 	if !ok || next <= part.Offset {
-		part.fail(kernel.Errorf(kernel.CodeCorrupt, "topic", part.Topic.String(), "partition %d: malformed record batches after offset %d", part.Index, part.Offset))
+		part.fail(kernel.Errorf(kernel.CodeCorrupt, "topic", part.Topic.String(),
+			"partition %d: malformed record batches after offset %d", part.Index, part.Offset))
 		return false
 	}
 
@@ -358,10 +359,17 @@ func stampRun(run []byte, epoch int32) (next int64, records int, ok bool) {
 
 // request describes what remains to be read of some parts.
 func (l *logReader) request(parts []*LogPart) *datagrouppb.ReadRequest {
-	req := &datagrouppb.ReadRequest{Revision: l.r.Revision, MaxBytes: int64(l.r.MaxBytes - l.total), Strict: l.strict, Committed: l.r.Committed}
+	req := &datagrouppb.ReadRequest{
+		Revision:  l.r.Revision,
+		MaxBytes:  int64(l.r.MaxBytes - l.total),
+		Strict:    l.strict,
+		Committed: l.r.Committed,
+	}
 	for _, p := range parts {
 		req.Parts = append(req.Parts, &datagrouppb.ReadRequest_Part{
-			Partition: Partition{p.Topic, p.Index}.Proto(), Offset: p.Offset, MaxBytes: int64(p.MaxBytes - p.Bytes),
+			Partition: Partition{p.Topic, p.Index}.Proto(),
+			Offset:    p.Offset,
+			MaxBytes:  int64(p.MaxBytes - p.Bytes),
 		})
 	}
 	return req
@@ -407,7 +415,10 @@ func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts [
 
 // openRequest opens the partitions that another node asks for.
 func openRequest(ctx context.Context, source LogSource, req *datagrouppb.ReadRequest) *logReader {
-	l := &logReader{r: &LogRead{Revision: req.Revision, MaxBytes: int(min(req.MaxBytes, maxRemoteRead)), Committed: req.Committed}, strict: req.Strict}
+	l := &logReader{
+		r:      &LogRead{Revision: req.Revision, MaxBytes: int(min(req.MaxBytes, maxRemoteRead)), Committed: req.Committed},
+		strict: req.Strict,
+	}
 	for _, p := range req.Parts {
 		id := PartitionOf(p.Partition)
 		l.r.Parts = append(l.r.Parts, LogPart{Topic: id.Topic, Index: id.Index, Offset: p.Offset, MaxBytes: int(p.MaxBytes)})
@@ -421,7 +432,13 @@ func ServeRead(ctx context.Context, source LogSource, req *datagrouppb.ReadReque
 	l, res := openRequest(ctx, source, req), &datagrouppb.ReadResponse{}
 	l.read(ctx)
 	for _, p := range l.r.Parts {
-		part := &datagrouppb.ReadResponse_Part{Next: p.Offset, Start: p.Start, End: p.End, Records: int64(p.Records), Error: kernelpb.NewError(p.Err)}
+		part := &datagrouppb.ReadResponse_Part{
+			Next:    p.Offset,
+			Start:   p.Start,
+			End:     p.End,
+			Records: int64(p.Records),
+			Error:   kernelpb.NewError(p.Err),
+		}
 		part.Stable = p.Stable
 		part.Aborted = p.aborted
 		if len(p.Chunks) > 0 { // one read gives one chunk
@@ -462,7 +479,9 @@ func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location
 	}
 	if behind {
 		l.read(ctx)
-		behind = l.total > 0 && !slices.ContainsFunc(r.Parts, func(p LogPart) bool { return p.Err != nil || p.Offset >= r.limit(&p) })
+		behind = l.total > 0 && !slices.ContainsFunc(r.Parts, func(p LogPart) bool {
+			return p.Err != nil || p.Offset >= r.limit(&p)
+		})
 	}
 
 	if behind {

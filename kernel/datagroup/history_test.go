@@ -102,7 +102,9 @@ func (l *modelLog) resolve(leaderFails bool, fate func(at float64) error) {
 	for i, a := range l.inFlight {
 		err := fate(float64(i) / float64(len(l.inFlight)))
 		if err == nil {
-			err = l.queue.store.Append(l.queue.set, &kernel.Record{Value: binary.BigEndian.AppendUint64(nil, a.id)}, a.done, a.token)
+			err = l.queue.store.Append(l.queue.set, &kernel.Record{
+				Value: binary.BigEndian.AppendUint64(nil, a.id),
+			}, a.done, a.token)
 		}
 		if err != nil {
 			a.done.Completed(a.token, kernel.Result{Offset: -1, Err: err})
@@ -378,6 +380,11 @@ func TestMutants(t *testing.T) {
 	histories := []string{"TEST_HISTORIES=100"}
 	mutants.Check(t, mutants.Run{Test: "TestAppendHistories", Env: histories, Finding: "violation: .*"},
 		"confirm-on-broken-link", "resend-unknown", "resend-out-of-order", "sender-confirms-refusals")
-	mutants.Check(t, mutants.Run{Test: "(TestConsumerHistories|TestReclaimHistories)", Env: []string{"TEST_HISTORIES=3"}, Finding: "violation: .*"},
-		"credit-twice", "lost-acks", "acks-not-resent", "acks-confirmed-early", "rejoins-not-awaited", "stopped-consumer-claims-nothing")
+	mutants.Check(t, mutants.Run{
+		Test:    "(TestConsumerHistories|TestReclaimHistories)",
+		Env:     []string{"TEST_HISTORIES=3"},
+		Finding: "violation: .*",
+	},
+		"credit-twice", "lost-acks", "acks-not-resent", "acks-confirmed-early",
+		"rejoins-not-awaited", "stopped-consumer-claims-nothing")
 }

@@ -19,9 +19,11 @@ func (e *entry) checkUnfinished() {
 // checkMembers checks that there is exactly one member for each data group of the topic. The caller holds mu.
 func (t *topicConsumer) checkMembers() {
 	locations := t.topic.Locations()
-	invariants.Check(len(t.members) == len(locations), "a consumer has %d members in %d data groups", len(t.members), len(locations))
+	invariants.Check(len(t.members) == len(locations), "a consumer has %d members in %d data groups",
+		len(t.members), len(locations))
 	for i, m := range t.members {
-		invariants.Check(m.location() == locations[i], "member %d of a consumer is in %v instead of %v", i, m.location(), locations[i])
+		invariants.Check(m.location() == locations[i], "member %d of a consumer is in %v instead of %v",
+			i, m.location(), locations[i])
 	}
 }
 
@@ -39,5 +41,6 @@ func (t *topicConsumer) busyCredit() (sum int) {
 // before at its start. The caller holds mu.
 func (t *topicConsumer) checkDivision(before int) {
 	after := t.busyCredit()
-	invariants.Check(after <= max(before, t.credit), "the busy members have the credit %d, and their consumer %d", after, t.credit)
+	invariants.Check(after <= max(before, t.credit), "the busy members have the credit %d, and their consumer %d",
+		after, t.credit)
 }

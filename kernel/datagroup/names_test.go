@@ -26,7 +26,11 @@ func TestNamesAndUnmatchedReachOtherNodes(t *testing.T) {
 	var out outcomes
 	for i := range int64(100) {
 		r := &kernel.Record{Timestamp: i, Value: make([]byte, i%5/4*kernel.LargeDelivery)}
-		if err := c.nodes[1].Group(group1).Append(&Append{Targets: testTargets, Record: r, Names: namesOf(i)}, &out, uint64(i)); err != nil {
+		if err := c.nodes[1].Group(group1).Append(&Append{
+			Targets: testTargets,
+			Record:  r,
+			Names:   namesOf(i),
+		}, &out, uint64(i)); err != nil {
 			t.Fatal(err)
 		}
 	}

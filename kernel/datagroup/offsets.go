@@ -76,7 +76,10 @@ func (c *Client) offsetsOnce(ctx context.Context, revision uint64, queries []Log
 		for _, i := range indexes {
 			q := &queries[i]
 			req.Queries = append(req.Queries, &datagrouppb.OffsetsRequest_Query{
-				Partition: Partition{q.Topic, q.Index}.Proto(), Point: uint32(q.Point), Time: q.Time, Committed: q.Committed,
+				Partition: Partition{q.Topic, q.Index}.Proto(),
+				Point:     uint32(q.Point),
+				Time:      q.Time,
+				Committed: q.Committed,
 			})
 		}
 
@@ -96,9 +99,17 @@ func (c *Client) offsetsOnce(ctx context.Context, revision uint64, queries []Log
 // or the last stable offset is reached. It consumes nothing. A position outside the log is clamped to it. For AtLast,
 // Value is the number of offsets before the end. The view is valid only during the call. Browse
 // returns the offset of the first record that fn did not accept.
-func (c *Client) Browse(ctx context.Context, loc kernel.Location, p Partition, revision uint64, from kernel.Position, fn func(*kernel.View) bool) (next int64, err error) {
+func (c *Client) Browse(
+	ctx context.Context,
+	loc kernel.Location,
+	p Partition,
+	revision uint64,
+	from kernel.Position,
+	fn func(*kernel.View) bool,
+) (next int64, err error) {
 	resolve := func(point LogPoint) int64 {
-		a := c.Offsets(ctx, revision, []LogQuery{{Location: loc, Topic: p.Topic, Index: p.Index, Point: point, Time: from.Value, Committed: true}})[0]
+		a := c.Offsets(ctx, revision,
+			[]LogQuery{{Location: loc, Topic: p.Topic, Index: p.Index, Point: point, Time: from.Value, Committed: true}})[0]
 		if err == nil {
 			err = a.Err
 		}

@@ -94,7 +94,10 @@ func (s *recordSet) sorted() (records []kernel.RecordID) {
 		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.index, b.index))
 	}) {
 		for word := s.words[id]; word != 0; word &= word - 1 {
-			records = append(records, kernel.RecordID{Partition: int32(id.partition), Offset: id.index<<6 + int64(bits.TrailingZeros64(word))})
+			records = append(records, kernel.RecordID{
+				Partition: int32(id.partition),
+				Offset:    id.index<<6 + int64(bits.TrailingZeros64(word)),
+			})
 		}
 	}
 	return records

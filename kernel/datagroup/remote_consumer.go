@@ -132,7 +132,10 @@ func (c *remoteConsumer) deliver(batch []kernel.Delivery) {
 	first := len(rest) > 0 && !c.returning && !c.closed
 	if first && c.replayStart == nil {
 		c.returning = true
-		s.start(&datagrouppb.ConsumerRequest{Consumer: c.id, Call: &datagrouppb.ConsumerRequest_Recall{Recall: &kernelpb.Empty{}}}, c.recalled)
+		s.start(&datagrouppb.ConsumerRequest{
+			Consumer: c.id,
+			Call:     &datagrouppb.ConsumerRequest_Recall{Recall: &kernelpb.Empty{}},
+		}, c.recalled)
 	}
 	c.settleAll(kernel.Cancel, rest)
 	s.mu.Unlock()
@@ -229,22 +232,31 @@ func (c *remoteConsumer) do(a datagrouppb.ConsumerAction) {
 func (c *remoteConsumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
 	// The reply separates the deliveries that held counts from those that use lent units. If there
 	// is none, the caller counts them.
-	_ = c.stream.call(context.Background(), action(c.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH), func(*datagrouppb.ConsumerReply) error {
-		pool.Add(held())
-		c.stream.mu.Lock()
-		defer c.stream.mu.Unlock()
-		c.pool = cmp.Or(c.pool, pool)
-		return nil
-	})
+	_ = c.stream.call(context.Background(), action(c.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH),
+		func(*datagrouppb.ConsumerReply) error {
+			pool.Add(held())
+			c.stream.mu.Lock()
+			defer c.stream.mu.Unlock()
+			c.pool = cmp.Or(c.pool, pool)
+			return nil
+		})
 }
 
 // Commit implements Consumer.
 func (c *remoteConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	msg := &datagrouppb.ConsumerAcks{}
 	for _, a := range acks {
-		msg.Acks = append(msg.Acks, &datagrouppb.ConsumerAck{Outcome: uint32(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
+		msg.Acks = append(msg.Acks, &datagrouppb.ConsumerAck{
+			Outcome:   uint32(a.Outcome),
+			Partition: a.Partition,
+			First:     a.First,
+			Last:      a.Last,
+		})
 	}
-	return c.stream.call(ctx, &datagrouppb.ConsumerRequest{Consumer: c.id, Call: &datagrouppb.ConsumerRequest_Commit{Commit: msg}}, nil)
+	return c.stream.call(ctx, &datagrouppb.ConsumerRequest{
+		Consumer: c.id,
+		Call:     &datagrouppb.ConsumerRequest_Commit{Commit: msg},
+	}, nil)
 }
 
 // Acquire implements Consumer.
@@ -276,7 +288,10 @@ func (c *remoteConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready
 // Reacquire implements Consumer.
 func (c *remoteConsumer) Reacquire(records []kernel.RecordID) []bool {
 	held := make([]bool, len(records))
-	call := &datagrouppb.ConsumerRequest{Consumer: c.id, Call: &datagrouppb.ConsumerRequest_Reacquire{Reacquire: encodeIDs(records)}}
+	call := &datagrouppb.ConsumerRequest{
+		Consumer: c.id,
+		Call:     &datagrouppb.ConsumerRequest_Reacquire{Reacquire: encodeIDs(records)},
+	}
 	_ = c.stream.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error { // after an error none is held
 		copy(held, reply.Held)
 		return nil
@@ -286,7 +301,10 @@ func (c *remoteConsumer) Reacquire(records []kernel.RecordID) []bool {
 
 // Read implements Consumer.
 func (c *remoteConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
-	call := &datagrouppb.ConsumerRequest{Consumer: c.id, Call: &datagrouppb.ConsumerRequest_Read{Read: encodeIDs([]kernel.RecordID{r})}}
+	call := &datagrouppb.ConsumerRequest{
+		Consumer: c.id,
+		Call:     &datagrouppb.ConsumerRequest_Read{Read: encodeIDs([]kernel.RecordID{r})},
+	}
 	err = c.stream.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error {
 		batch, err := c.stream.decoded.decode(reply.Deliveries)
 		ok = len(batch) > 0
@@ -308,7 +326,11 @@ func (remote *remoteConsumer) qos2(c qos2Call) {
 	s.acked++
 	r := s.request(remote.id)
 	r.Qos2 = append(r.Qos2, &datagrouppb.QoS2Call{
-		Kind: c.kind, PacketId: uint32(c.id.PacketID), Count: c.id.Count, Partition: c.record.Partition, Offset: c.record.Offset,
+		Kind:      c.kind,
+		PacketId:  uint32(c.id.PacketID),
+		Count:     c.id.Count,
+		Partition: c.record.Partition,
+		Offset:    c.record.Offset,
 	})
 }
 

@@ -141,7 +141,13 @@ func (g *group) divide(e *entry, parts []part) []routed {
 		return []routed{{parts[0].location, e.copyFor(parts[0].targets, e.msg.Puts, e.done, e.token)}}
 	}
 
-	outcome := &dividedAppend{client: g.client, done: e.done, token: e.token, qos2: len(e.msg.Key.GetSession()) > 0, pending: len(parts)}
+	outcome := &dividedAppend{
+		client:  g.client,
+		done:    e.done,
+		token:   e.token,
+		qos2:    len(e.msg.Key.GetSession()) > 0,
+		pending: len(parts),
+	}
 	outcome.result = kernel.Result{Offset: -1, Unmatched: true}
 	list := make([]routed, len(parts))
 	for i, p := range parts {
@@ -168,7 +174,16 @@ func (g *group) divide(e *entry, parts []part) []routed {
 
 // copyFor returns an entry for the same message. targets is nil if it has only the puts.
 func (e *entry) copyFor(targets *Targets, puts []*datagrouppb.AppendPut, done kernel.Completion, token uint64) *entry {
-	c := &entry{targets: targets, done: done, token: token, size: e.size, queued: e.queued, process: e.process, failFast: e.failFast, sequence: e.sequence}
+	c := &entry{
+		targets:  targets,
+		done:     done,
+		token:    token,
+		size:     e.size,
+		queued:   e.queued,
+		process:  e.process,
+		failFast: e.failFast,
+		sequence: e.sequence,
+	}
 	c.msg.Puts = puts
 	c.msg.Key = e.msg.Key
 	if targets != nil {

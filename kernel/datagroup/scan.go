@@ -56,11 +56,13 @@ func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) 
 		}
 
 		if r.loading() {
-			return kernel.Errorf(kernel.CodeUnavailable, "topic", p.Topic.String(), "partition %d, offset %d: the records cannot be read now", p.Index, part.Offset)
+			return kernel.Errorf(kernel.CodeUnavailable, "topic", p.Topic.String(),
+				"partition %d, offset %d: the records cannot be read now", p.Index, part.Offset)
 		}
 
 		if part.Err != nil {
-			start := c.Offsets(ctx, s.Revision, []LogQuery{{Location: s.Location, Topic: p.Topic, Index: p.Index, Point: LogStart}})[0]
+			start := c.Offsets(ctx, s.Revision,
+				[]LogQuery{{Location: s.Location, Topic: p.Topic, Index: p.Index, Point: LogStart}})[0]
 			if at := c.locationOf(p, s.Location); at != s.Location {
 				s.Location = at
 				continue
@@ -102,7 +104,8 @@ func (s *Scan) visit(part *LogPart, run []byte, fn func(*kernel.View) bool) (mor
 				}
 			}
 			if err := records.Err(); err != nil {
-				return false, kernel.Errorf(kernel.CodeCorrupt, "topic", part.Topic.String(), "partition %d, offset %d: %v", part.Index, s.Next, err)
+				return false, kernel.Errorf(kernel.CodeCorrupt, "topic", part.Topic.String(), "partition %d, offset %d: %v",
+					part.Index, s.Next, err)
 			}
 		}
 		s.Next = max(s.Next, batch.LastOffset()+1)

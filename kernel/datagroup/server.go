@@ -33,8 +33,14 @@ type server struct {
 
 func newServer(ctx context.Context, g *group, local Leader) *server {
 	s := &server{
-		group: local, location: g.loc, client: g.client, router: g.client.cfg.Router, link: g.client.newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
-		appenders: make(map[uint64]*appendServer), consumerServers: make(map[uint64]*consumerServer),
+		group:    local,
+		location: g.loc,
+		client:   g.client,
+		router:   g.client.cfg.Router,
+		link: g.client.newLink(ctx,
+			rand.Uint64(), local.Join, local.SyncAcks),
+		appenders:       make(map[uint64]*appendServer),
+		consumerServers: make(map[uint64]*consumerServer),
 	}
 	if epoch := g.client.cfg.RecoveryEpoch; epoch != nil {
 		s.link.recoveryEpoch = epoch(g.loc.Group)

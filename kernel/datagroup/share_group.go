@@ -33,13 +33,21 @@ func (c *Client) ShareGroup(topic *kernel.Topic, name string, created, revision 
 // At names the share group in a request to one of its data groups.
 func (g ShareGroup) At(loc kernel.Location) *datagrouppb.ShareGroup {
 	return &datagrouppb.ShareGroup{
-		Topic: g.topic.ID[:], Group: []byte(g.name), Revision: g.revision, Created: g.created, Partitions: g.topic.PartitionsAt(loc),
+		Topic:      g.topic.ID[:],
+		Group:      []byte(g.name),
+		Revision:   g.revision,
+		Created:    g.created,
+		Partitions: g.topic.PartitionsAt(loc),
 	}
 }
 
 // ask makes one call to each of the data groups, and returns the responses in their order. That of
 // a call that failed is nil.
-func ask[R any](g ShareGroup, locations []kernel.Location, call func(datagrouppb.GroupClient, *datagrouppb.ShareGroup) (*R, error)) ([]*R, error) {
+func ask[R any](
+	g ShareGroup,
+	locations []kernel.Location,
+	call func(datagrouppb.GroupClient, *datagrouppb.ShareGroup) (*R, error),
+) ([]*R, error) {
 	responses := make([]*R, len(locations))
 	return responses, each(locations, func(i int, loc kernel.Location) error {
 		res, err := call(g.client.Ops(loc), g.At(loc))
@@ -90,13 +98,22 @@ func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.Close
 		if err != nil {
 			return nil, err
 		}
-		res := &datagrouppb.CloseResponse{Counts: n, InUse: when.Unused && n.Consumers > 0, NotEmpty: when.Empty && n.Ready+n.Held > 0}
+		res := &datagrouppb.CloseResponse{
+			Counts:   n,
+			InUse:    when.Unused && n.Consumers > 0,
+			NotEmpty: when.Empty && n.Ready+n.Held > 0,
+		}
 		if res.InUse || res.NotEmpty {
 			return res, nil
 		}
 	}
 
-	res, err := g.client.Ops(locations[0]).Close(ctx, &datagrouppb.CloseRequest{Group: g.At(locations[0]), IfUnused: when.Unused, IfEmpty: when.Empty, IgnoreUnacked: when.IgnoreUnacked})
+	res, err := g.client.Ops(locations[0]).Close(ctx, &datagrouppb.CloseRequest{
+		Group:         g.At(locations[0]),
+		IfUnused:      when.Unused,
+		IfEmpty:       when.Empty,
+		IgnoreUnacked: when.IgnoreUnacked,
+	})
 	if err != nil || res.InUse || res.NotEmpty {
 		return res, err
 	}
@@ -108,9 +125,10 @@ func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.Close
 
 // CloseOthers is Close without conditions for all data groups but the first. It returns their counts.
 func (g ShareGroup) CloseOthers(ctx context.Context) (*datagrouppb.Counts, error) {
-	list, err := ask(g, g.topic.Locations()[1:], func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.CloseResponse, error) {
-		return ops.Close(ctx, &datagrouppb.CloseRequest{Group: ref})
-	})
+	list, err := ask(g, g.topic.Locations()[1:],
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.CloseResponse, error) {
+			return ops.Close(ctx, &datagrouppb.CloseRequest{Group: ref})
+		})
 	sum := &datagrouppb.Counts{}
 	for _, res := range list {
 		addCounts(sum, res.GetCounts())
@@ -126,9 +144,10 @@ func (g ShareGroup) DeleteIdle(ctx context.Context) error {
 
 // Progress returns the position in each partition, in ascending order.
 func (g ShareGroup) Progress(ctx context.Context) (partitions []*datagrouppb.Progress, err error) {
-	list, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.ProgressResponse, error) {
-		return ops.Progress(ctx, ref)
-	})
+	list, err := ask(g, g.topic.Locations(),
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.ProgressResponse, error) {
+			return ops.Progress(ctx, ref)
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -142,9 +161,10 @@ func (g ShareGroup) Progress(ctx context.Context) (partitions []*datagrouppb.Pro
 // Purge discards the ready records below an offset in each partition. It returns their number, also
 // with an error.
 func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged int64, err error) {
-	list, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.PurgeResponse, error) {
-		return ops.Purge(ctx, &datagrouppb.PurgeRequest{Group: ref, Below: below})
-	})
+	list, err := ask(g, g.topic.Locations(),
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.PurgeResponse, error) {
+			return ops.Purge(ctx, &datagrouppb.PurgeRequest{Group: ref, Below: below})
+		})
 	for _, res := range list {
 		purged += res.GetPurged()
 	}
@@ -154,43 +174,57 @@ func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged in
 // Rewind moves the share group in all partitions. It is not repeated after a leader change, because
 // a second move to the end would skip the records published in between.
 func (g ShareGroup) Rewind(ctx context.Context, to kernel.Position) error {
-	_, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
-		return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to)}, rpc.Once)
-	})
+	_, err := ask(g, g.topic.Locations(),
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+			return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to)}, rpc.Once)
+		})
 	return err
 }
 
 // SetOffsets moves the share group in the given partitions, and ignores those that do not exist. It
 // returns CodePrecondition if the share group has consumers.
 func (g ShareGroup) SetOffsets(ctx context.Context, offsets map[int32]int64) error {
-	_, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
-		for _, p := range ref.Partitions {
-			if _, ok := offsets[p]; ok {
-				return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, Offsets: offsets, IfUnused: true})
+	_, err := ask(g, g.topic.Locations(),
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+			for _, p := range ref.Partitions {
+				if _, ok := offsets[p]; ok {
+					return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, Offsets: offsets, IfUnused: true})
+				}
 			}
-		}
-		return nil, nil
-	})
+			return nil, nil
+		})
 	return err
 }
 
 // Available reports for each offset of a partition whether its record waits for a consumer.
 func (g ShareGroup) Available(ctx context.Context, partition int32, offsets []int64) ([]bool, error) {
 	loc := g.topic.LocationOf(partition)
-	res, err := g.client.Ops(loc).Available(ctx, &datagrouppb.RecordsRequest{Group: g.At(loc), Partition: partition, Offsets: offsets})
+	res, err := g.client.Ops(loc).Available(ctx, &datagrouppb.RecordsRequest{
+		Group:     g.At(loc),
+		Partition: partition,
+		Offsets:   offsets,
+	})
 	return res.GetAvailable(), err
 }
 
 // Withdraw durably settles those of a partition's records that are available.
 func (g ShareGroup) Withdraw(ctx context.Context, partition int32, offsets []int64) error {
 	loc := g.topic.LocationOf(partition)
-	_, err := g.client.Ops(loc).Withdraw(ctx, &datagrouppb.RecordsRequest{Group: g.At(loc), Partition: partition, Offsets: offsets})
+	_, err := g.client.Ops(loc).Withdraw(ctx, &datagrouppb.RecordsRequest{
+		Group:     g.At(loc),
+		Partition: partition,
+		Offsets:   offsets,
+	})
 	return err
 }
 
 // States returns the sharegroup.RecordState of each offset of a partition, or nil for a stream.
 func (g ShareGroup) States(ctx context.Context, partition int32, offsets []int64) ([]string, error) {
 	loc := g.topic.LocationOf(partition)
-	res, err := g.client.Ops(loc).States(ctx, &datagrouppb.RecordsRequest{Group: g.At(loc), Partition: partition, Offsets: offsets})
+	res, err := g.client.Ops(loc).States(ctx, &datagrouppb.RecordsRequest{
+		Group:     g.At(loc),
+		Partition: partition,
+		Offsets:   offsets,
+	})
 	return res.GetStates(), err
 }

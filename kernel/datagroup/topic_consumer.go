@@ -240,7 +240,8 @@ func (t *topicConsumer) acquireFrom(members []*member, topic *kernel.Topic, max 
 	counts := make([]*datagrouppb.Counts, len(members))
 	_ = each(members, func(i int, m *member) error { // a member's own Acquire reports what is wrong
 		g := t.client.ShareGroup(topic, t.req.Group, 0, t.req.Revision)
-		if n, err := t.client.Ops(m.location()).Count(ctx, &datagrouppb.CountRequest{Group: g.At(m.location()), Touch: true}); err == nil {
+		if n, err := t.client.Ops(m.location()).Count(ctx,
+			&datagrouppb.CountRequest{Group: g.At(m.location()), Touch: true}); err == nil {
 			counts[i] = n
 		}
 		return nil

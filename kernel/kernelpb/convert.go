@@ -37,7 +37,10 @@ func NewGroupAddress(a kernel.ShareGroupAddress) *ShareGroupAddress {
 // Kernel converts a, which may be nil.
 func (a *ShareGroupAddress) Kernel() kernel.ShareGroupAddress {
 	return kernel.ShareGroupAddress{
-		Tenant: string(a.GetTenant()), Kind: kernel.TopicKind(a.GetKind()), Group: string(a.GetGroup()), Topic: string(a.GetTopic()),
+		Tenant: string(a.GetTenant()),
+		Kind:   kernel.TopicKind(a.GetKind()),
+		Group:  string(a.GetGroup()),
+		Topic:  string(a.GetTopic()),
 	}
 }
 

@@ -15,7 +15,8 @@ const (
 	catchUpTimeout = 5 * time.Second
 )
 
-var errCatchingUp = kernel.NewError(kernel.CodeUnavailable, "the node is still catching up with the catalog; its user list may be incomplete")
+var errCatchingUp = kernel.NewError(kernel.CodeUnavailable,
+	"the node is still catching up with the catalog; its user list may be incomplete")
 
 // catchUp waits until the local catalog has applied everything committed before the node
 // started.

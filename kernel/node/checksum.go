@@ -54,7 +54,15 @@ func (n *Node) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) 
 
 func checksumOf(group uint32, t *kernel.Topic, id store.PartitionID, c store.Checksum) kernel.ReplicaChecksum {
 	return kernel.ReplicaChecksum{
-		Group: group, Tenant: t.Tenant, Topic: t.Name, Kind: t.Kind, Partition: uint64(id),
-		Index: c.Index, Start: c.Start, End: c.End, Records: c.Records, Windows: c.Windows,
+		Group:     group,
+		Tenant:    t.Tenant,
+		Topic:     t.Name,
+		Kind:      t.Kind,
+		Partition: uint64(id),
+		Index:     c.Index,
+		Start:     c.Start,
+		End:       c.End,
+		Records:   c.Records,
+		Windows:   c.Windows,
 	}
 }

@@ -49,10 +49,14 @@ func startCluster(t *testing.T, nodes int, settings Cluster) *testCluster {
 func testConfig(t *testing.T, id, dir string) Config {
 	log := zerolog.Nop()
 	if os.Getenv("CLUSTER_TEST_LOG") != "" {
-		log = zerolog.New(zerolog.ConsoleWriter{Out: os.Stderr, NoColor: true, TimeFormat: "05.000"}).With().Timestamp().Str("self", id).Logger()
+		log = zerolog.New(zerolog.ConsoleWriter{Out: os.Stderr, NoColor: true, TimeFormat: "05.000"}).With().
+			Timestamp().Str("self", id).Logger()
 	}
 	return Config{
-		DataDir: dir, NodeID: id, Logger: log, Discards: kernel.NewDiscards(log),
+		DataDir:       dir,
+		NodeID:        id,
+		Logger:        log,
+		Discards:      kernel.NewDiscards(log),
 		OnFailure:     func(error) {},
 		OnLead:        func(uint32, *store.Replica, uint64) {},
 		OnYield:       func(context.Context, uint32) func() { return func() {} },
@@ -120,7 +124,8 @@ func (c *testCluster) awaitBalanced(groups int) {
 			n.Catalog.State().DataGroups(func(g *catalog.DataGroup) {
 				if slices.Contains(g.Replicas, n.ID()) {
 					assigned = append(assigned, g.ID)
-				} else if _, serr := os.Stat(filepath.Join(n.cfg.DataDir, datadir.GroupDir(g.ID))); !errors.Is(serr, fs.ErrNotExist) {
+				} else if _, serr := os.Stat(filepath.Join(n.cfg.DataDir, datadir.GroupDir(g.ID))); !errors.Is(serr,
+					fs.ErrNotExist) {
 					err = fmt.Errorf("node %s still has the directory of group %d", n.ID(), g.ID)
 				}
 				if leader, _ := n.Leader(g.ID); !g.Ready || len(g.Replicas) == 0 || leader != g.Replicas[0] {
@@ -133,7 +138,8 @@ func (c *testCluster) awaitBalanced(groups int) {
 				}
 				open = append(open, r.ID)
 			}
-			if fair := min(3, len(nodes)) * groups / len(nodes); !slices.Equal(open, assigned) || len(open) < fair || len(open) > fair+1 {
+			if fair := min(3, len(nodes)) * groups / len(nodes); !slices.Equal(open, assigned) ||
+				len(open) < fair || len(open) > fair+1 {
 				err = fmt.Errorf("node %s has the replicas %v and is assigned %v, want about %d", n.ID(), open, assigned, fair)
 			}
 			total += len(open)
@@ -154,7 +160,8 @@ func put(t *testing.T, nodes []*Node, groups uint32, key string) {
 	for id := uint32(1); id <= groups; id++ {
 		wait.NoError(t, "the cluster settles", func() error {
 			for _, n := range nodes {
-				if replica, ok := n.Replica(id); ok && replica.Put(t.Context(), []kernel.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
+				if replica, ok := n.Replica(id); ok &&
+					replica.Put(t.Context(), []kernel.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
 					return nil
 				}
 			}
@@ -170,7 +177,8 @@ func wantKey(t *testing.T, nodes []*Node, groups uint32, key string) {
 		for _, r := range n.Replicas() {
 			wait.NoError(t, "the cluster settles", func() error {
 				if value, err := r.Store.Get([]byte(key)); r.ID <= groups && string(value) != fmt.Sprint(r.ID) {
-					return fmt.Errorf("key %s in group %d on node %s = %q, %v; want the group's ID", key, r.ID, n.ID(), value, err)
+					return fmt.Errorf("key %s in group %d on node %s = %q, %v; want the group's ID",
+						key, r.ID, n.ID(), value, err)
 				}
 				return nil
 			})
@@ -188,7 +196,8 @@ func TestJoinCreatesGroup(t *testing.T) {
 		n := c.nodes[id-1]
 		g, _ := n.Catalog.State().DataGroup(id)
 		if leader, _ := n.Leader(id); leader != n.ID() || !g.Ready || len(n.Replicas()) != int(id) {
-			t.Errorf("node %d has %d replicas, and its group %+v is led by %q; want all replicas and a ready group led by it", id, len(n.Replicas()), g, leader)
+			t.Errorf("node %d has %d replicas, and its group %+v is led by %q; want all replicas and a ready group led by it",
+				id, len(n.Replicas()), g, leader)
 		}
 	}
 }
@@ -289,7 +298,8 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 	if _, err := c.nodes[0].Backup(t.Context(), backup.Request{Dir: to}); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), to), backup.Target{FS: vfs.OS(), Dir: restored, NodeID: "9"}); err != nil {
+	if _, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), to),
+		backup.Target{FS: vfs.OS(), Dir: restored, NodeID: "9"}); err != nil {
 		t.Fatal(err)
 	}
 	alone := []*Node{openNode(t, testConfig(t, "9", restored))}
@@ -305,7 +315,8 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 	if _, err := backup.VerifyArchive(&archive); err != nil {
 		t.Error(err)
 	}
-	if _, damaged, err := backup.Verify(t.Context(), backup.FromBucket(c.configs[0].ObjectStore, backup.Latest), nil); err != nil || len(damaged) > 0 {
+	if _, damaged, err := backup.Verify(t.Context(),
+		backup.FromBucket(c.configs[0].ObjectStore, backup.Latest), nil); err != nil || len(damaged) > 0 {
 		t.Errorf("Verify of the second backup to the bucket = %q, %v; want no damage", damaged, err)
 	}
 

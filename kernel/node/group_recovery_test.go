@@ -54,7 +54,8 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 	if _, err := c.nodes[4].Backup(t.Context(), backup.Request{Dir: to}); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), to), backup.Target{FS: vfs.OS(), Dir: restored, NodeID: "1"}); err != nil {
+	if _, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), to),
+		backup.Target{FS: vfs.OS(), Dir: restored, NodeID: "1"}); err != nil {
 		t.Fatal(err)
 	}
 	for i := 2; i < 5; i++ {

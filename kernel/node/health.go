@@ -133,8 +133,13 @@ func (n *Node) Failures() []background.Failure {
 	list := n.cfg.Tasks.Failures()
 	if took := n.WAL.WriteDuration(); took >= stalledWrite {
 		list = append(list, background.Failure{
-			Task:  background.Task{Name: "disk", Title: "The disk does not answer", Advice: "Check the disk. In a cluster, stop the node until it works again."},
-			Error: fmt.Sprintf("a write to the log has taken %v so far", took.Round(time.Second)), Since: time.Now().Add(-took),
+			Task: background.Task{
+				Name:   "disk",
+				Title:  "The disk does not answer",
+				Advice: "Check the disk. In a cluster, stop the node until it works again.",
+			},
+			Error: fmt.Sprintf("a write to the log has taken %v so far", took.Round(time.Second)),
+			Since: time.Now().Add(-took),
 		})
 	}
 	return list

@@ -16,19 +16,26 @@ import (
 type replicaCollector struct{ n *Node }
 
 var (
-	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
-	descRelayed         = newDesc("cluster_relayed_peers", "Nodes that this node calls through a third one, because the direct link has failed.")
-	descLeaving         = newDesc("cluster_removals", "Nodes that are being removed.")
-	descLoad            = newDesc("cluster_load", "Load of the data groups that this node leads, by which the cluster is balanced.", "kind")
-	descStored          = newDesc("cluster_stored_bytes", "Record bytes of the data groups in which this node votes.")
-	descRebalancing     = newDesc("cluster_rebalance_active", "1 until the balancing of the cluster has come to rest.")
-	descPaused          = newDesc("cluster_rebalance_paused", "1 while an operator has paused the balancing of the cluster.")
-	descQuorum          = newDesc("raft_quorum", "1 if the group has a leader and a majority of its voters can store entries, as seen from this node.", "data_group")
-	descLagging         = newDesc("raft_voters_lagging", "Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
-	descLag             = newDesc("replica_lag_entries", "Committed log entries that this replica has yet to apply.", "data_group")
-	descMissing         = newDesc("replica_missing_bytes", "Segment bytes that this replica has yet to fetch.", "data_group")
-	descClockOffset     = newDesc("clock_offset_seconds", "Seconds by which this node's system clock is ahead of the cluster's time.")
-	descClockAgreed     = newDesc("clock_agreed", "1 if a majority of the nodes' clocks agrees. Otherwise expiry and retention wait.")
+	descMembers = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
+	descRelayed = newDesc("cluster_relayed_peers",
+		"Nodes that this node calls through a third one, because the direct link has failed.")
+	descLeaving = newDesc("cluster_removals", "Nodes that are being removed.")
+	descLoad    = newDesc("cluster_load",
+		"Load of the data groups that this node leads, by which the cluster is balanced.", "kind")
+	descStored      = newDesc("cluster_stored_bytes", "Record bytes of the data groups in which this node votes.")
+	descRebalancing = newDesc("cluster_rebalance_active", "1 until the balancing of the cluster has come to rest.")
+	descPaused      = newDesc("cluster_rebalance_paused", "1 while an operator has paused the balancing of the cluster.")
+	descQuorum      = newDesc("raft_quorum",
+		"1 if the group has a leader and a majority of its voters can store entries, as seen from this node.", "data_group")
+	descLagging = newDesc("raft_voters_lagging",
+		"Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
+	descLag = newDesc("replica_lag_entries",
+		"Committed log entries that this replica has yet to apply.", "data_group")
+	descMissing     = newDesc("replica_missing_bytes", "Segment bytes that this replica has yet to fetch.", "data_group")
+	descClockOffset = newDesc("clock_offset_seconds",
+		"Seconds by which this node's system clock is ahead of the cluster's time.")
+	descClockAgreed = newDesc("clock_agreed",
+		"1 if a majority of the nodes' clocks agrees. Otherwise expiry and retention wait.")
 	descMismatches      = newDesc("cluster_settings_mismatches", "Settings in which this node disagrees with the cluster.")
 	descVersion         = newDesc("cluster_version", "The cluster version, as this node has applied it.")
 	descSupported       = newDesc("cluster_version_supported", "The highest cluster version that this node's program supports.")
@@ -42,25 +49,30 @@ var (
 	descPulled          = newDesc("replica_segments_pulled_total", "Segments fetched from other nodes.", "data_group")
 	descPulledB         = newDesc("replica_pulled_bytes_total", "Segment bytes fetched from other nodes.", "data_group")
 	descLapses          = newDesc("lease_lapses_total", "How often deliveries have waited for the leader's lease.", "data_group")
-	descExpiry          = newDesc("cluster_certificate_expiry_timestamp_seconds", "Expiry time of the node's cluster certificate.")
-	descAlarm           = newDesc("alarm", "1 while the resource alarm is on.", "resource")
-	descRaised          = newDesc("alarms_total", "Number of times the resource alarm was raised.", "resource")
-	descDiskFree        = newDesc("disk_free_bytes", "Free bytes of the volume of the data directory.")
-	descSyncs           = newDesc("wal_syncs_total", "Syncs of the write-ahead log.")
-	descSyncTime        = newDesc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
-	descWALBytes        = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
-	descWALFiles        = newDesc("wal_files", "Files of the write-ahead log.")
-	descLogCache        = newDesc("log_cache_bytes", "Memory for cached log entries and blocks of segments.")
-	descDiscards        = newDesc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
-	descRebased         = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.", "data_group")
+	descExpiry          = newDesc("cluster_certificate_expiry_timestamp_seconds",
+		"Expiry time of the node's cluster certificate.")
+	descAlarm    = newDesc("alarm", "1 while the resource alarm is on.", "resource")
+	descRaised   = newDesc("alarms_total", "Number of times the resource alarm was raised.", "resource")
+	descDiskFree = newDesc("disk_free_bytes", "Free bytes of the volume of the data directory.")
+	descSyncs    = newDesc("wal_syncs_total", "Syncs of the write-ahead log.")
+	descSyncTime = newDesc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
+	descWALBytes = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
+	descWALFiles = newDesc("wal_files", "Files of the write-ahead log.")
+	descLogCache = newDesc("log_cache_bytes", "Memory for cached log entries and blocks of segments.")
+	descDiscards = newDesc("messages_discarded_total",
+		"Messages discarded, once per queue or subscriber that lost them.", "reason")
+	descRebased = newDesc("replica_rebased_total",
+		"Checkpoints installed from a peer because no peer had a missing segment.", "data_group")
 )
 
 // Describe implements prometheus.Collector.
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descMembers, descRelayed, descLeaving, descQuorum, descLagging, descLag, descMissing,
-		descLoad, descStored, descRebalancing, descPaused, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
+		descLoad, descStored, descRebalancing, descPaused, descLeads,
+		descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
-		descVersion, descSupported, descMismatches, descClockOffset, descClockAgreed, descSyncs, descSyncTime, descWALBytes, descWALFiles,
+		descVersion, descSupported, descMismatches, descClockOffset,
+		descClockAgreed, descSyncs, descSyncTime, descWALBytes, descWALFiles,
 		descLogCache, descDiscards} {
 		ch <- d
 	}
@@ -113,7 +125,12 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		id, m := strconv.Itoa(int(r.ID)), r.Store.Metrics()
 		collectRaft(ch, id, r.Store.Raft())
 		gauge(descFullyReplicated, flag(r.Store.FullyReplicated()), id)
-		for d, v := range map[*prometheus.Desc]uint64{descPulled: m.Repair.Pulled.Load(), descPulledB: m.Repair.PulledBytes.Load(), descRebased: m.Repair.Rebased.Load(), descLapses: m.Lapses.Load()} {
+		for d, v := range map[*prometheus.Desc]uint64{
+			descPulled:  m.Repair.Pulled.Load(),
+			descPulledB: m.Repair.PulledBytes.Load(),
+			descRebased: m.Repair.Rebased.Load(),
+			descLapses:  m.Lapses.Load(),
+		} {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), id)
 		}
 	}
@@ -168,8 +185,14 @@ func collectRaft(ch chan<- prometheus.Metric, id string, g *raftgroup.Group) {
 	for _, s := range g.Servers() {
 		voters += flag(!s.Learner)
 	}
-	for d, v := range map[*prometheus.Desc]float64{descLeads: flag(leads), descTerm: float64(stats.Term), descCommitAt: float64(stats.CommitIndex),
-		descApplied: float64(stats.AppliedIndex), descLogBytes: float64(stats.LogBytes), descVoters: voters} {
+	for d, v := range map[*prometheus.Desc]float64{
+		descLeads:    flag(leads),
+		descTerm:     float64(stats.Term),
+		descCommitAt: float64(stats.CommitIndex),
+		descApplied:  float64(stats.AppliedIndex),
+		descLogBytes: float64(stats.LogBytes),
+		descVoters:   voters,
+	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, id)
 	}
 }
@@ -177,7 +200,11 @@ func collectRaft(ch chan<- prometheus.Metric, id string, g *raftgroup.Group) {
 // collectStorage exports the metrics of the WAL and the cache, which all groups share.
 func (n *Node) collectStorage(ch chan<- prometheus.Metric) {
 	s := n.WAL.Stats()
-	for d, v := range map[*prometheus.Desc]float64{descSyncs: float64(s.Syncs), descSyncTime: s.SyncTime.Seconds(), descWALBytes: float64(s.AppendedBytes)} {
+	for d, v := range map[*prometheus.Desc]float64{
+		descSyncs:    float64(s.Syncs),
+		descSyncTime: s.SyncTime.Seconds(),
+		descWALBytes: float64(s.AppendedBytes),
+	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v)
 	}
 	ch <- prometheus.MustNewConstMetric(descWALFiles, prometheus.GaugeValue, float64(s.Files))

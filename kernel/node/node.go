@@ -167,8 +167,13 @@ type Node struct {
 // *cluster.Refusal.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{
-		cfg: cfg, fs: cfg.FS, log: cfg.Logger, Discards: cfg.Discards,
-		now: cfg.Now, Alarms: alarm.NewMonitor(cfg.Logger), caughtUp: make(chan struct{}),
+		cfg:      cfg,
+		fs:       cfg.FS,
+		log:      cfg.Logger,
+		Discards: cfg.Discards,
+		now:      cfg.Now,
+		Alarms:   alarm.NewMonitor(cfg.Logger),
+		caughtUp: make(chan struct{}),
 	}
 	if n.fs == nil {
 		n.fs = vfs.OS()
@@ -291,8 +296,18 @@ func (n *Node) Backup(ctx context.Context, request backup.Request) (backup.Repor
 	defer context.AfterFunc(n.ctx, cancel)()
 
 	source := &backup.Source{
-		FS: n.fs, DataDir: n.cfg.DataDir, Version: n.cfg.Version, Identity: n.Identity, Objects: n.cfg.ObjectStore, DeleteDelay: n.cfg.Tier.DeleteDelay,
-		Catalog: n.Catalog, Replica: n.Replica, Fetch: n.fetchBackup, Barrier: n.barrier, Now: n.now, Log: n.log,
+		FS:          n.fs,
+		DataDir:     n.cfg.DataDir,
+		Version:     n.cfg.Version,
+		Identity:    n.Identity,
+		Objects:     n.cfg.ObjectStore,
+		DeleteDelay: n.cfg.Tier.DeleteDelay,
+		Catalog:     n.Catalog,
+		Replica:     n.Replica,
+		Fetch:       n.fetchBackup,
+		Barrier:     n.barrier,
+		Now:         n.now,
+		Log:         n.log,
 	}
 	return source.Write(ctx, request)
 }

@@ -63,7 +63,11 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	unit := datadir.LogUnit(fsys, dir)
 	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
 	n.bucket = n.openBucket()
-	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.Heartbeat() / 5}); err != nil {
+	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{
+		FileSize:  unit,
+		OnFailure: n.Fail,
+		SlowWrite: 2 * n.Heartbeat() / 5,
+	}); err != nil {
 		return err
 	}
 
@@ -71,7 +75,8 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	for _, t := range n.WAL.Recovery().Truncations {
 		n.log.Warn().Str("file", t.File).Int64("offset", t.Offset).Int64("bytes", t.Bytes).
 			Str("saved_as", t.SavedAs).AnErr("save_error", t.SaveErr).
-			Msg("truncated the write-ahead log at an incomplete or corrupt frame; confirmed messages may be lost if the cause is disk corruption")
+			Msg("truncated the write-ahead log at an incomplete or corrupt frame; " +
+				"confirmed messages may be lost if the cause is disk corruption")
 	}
 
 	if err := n.awaitDurableLog(ctx); err != nil {
@@ -81,10 +86,21 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		return err
 	}
 	n.Catalog, err = metasvc.Open(metasvc.Config{
-		WAL: n.WAL, FS: fsys, Dir: path.Join(dir, datadir.CatalogDir), NodeID: n.ID(), Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
-		Transport: n.transport(metasvc.CatalogGroup), Timing: n.timing(),
-		OnApply: n.onCatalog, OnLead: func(l raftgroup.Leadership) { n.leaders.SetLocal(metasvc.CatalogGroup, l) }, OnFailure: n.Fail, Logger: n.log,
-		Tasks: n.cfg.Tasks,
+		WAL: n.WAL,
+		FS:  fsys,
+		Dir: path.Join(dir,
+			datadir.CatalogDir),
+		NodeID:    n.ID(),
+		Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
+		Transport: n.transport(metasvc.CatalogGroup),
+		Timing:    n.timing(),
+		OnApply:   n.onCatalog,
+		OnLead: func(l raftgroup.Leadership) {
+			n.leaders.SetLocal(metasvc.CatalogGroup, l)
+		},
+		OnFailure: n.Fail,
+		Logger:    n.log,
+		Tasks:     n.cfg.Tasks,
 	})
 	if err != nil {
 		return err
@@ -120,7 +136,8 @@ func (n *Node) awaitDurableLog(ctx context.Context) error {
 
 		if time.Since(logged) >= rewriteLogInterval {
 			logged = time.Now()
-			n.log.Error().Err(err).Msg("failed to make the write-ahead log durable; the node confirms nothing until its disk has free space")
+			n.log.Error().Err(err).Msg(
+				"failed to make the write-ahead log durable; the node confirms nothing until its disk has free space")
 		}
 		if !kernel.Sleep(ctx, rewritePause) {
 			return fmt.Errorf("%w (%w)", ctx.Err(), err)
@@ -208,7 +225,8 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 	free, err := fsys.Free(dir)
 	if low := err == nil && free < kv.MinFreeBytes+unit; n.cfg.FS != nil || low {
 		if low {
-			n.log.Warn().Int64("free", free).Msg("low disk space; keeping the session and offset index in memory until the next start")
+			n.log.Warn().Int64("free", free).
+				Msg("low disk space; keeping the session and offset index in memory until the next start")
 		}
 		n.kv, err = kv.OpenMemory()
 		return err
@@ -260,19 +278,27 @@ func (n *Node) resumeRejoin(fsys vfs.FS, dir string) error {
 		return err
 	case r.Raft == n.Identity.RaftID(): // only the last step was left
 		return r.Archive(fsys, dir)
-	case r.Former.Raft != n.Identity.RaftID() || r.Former.Incarnation != n.Identity.Incarnation || r.Former.Cluster != n.Identity.Cluster:
+	case r.Former.Raft != n.Identity.RaftID() ||
+		r.Former.Incarnation != n.Identity.Incarnation || r.Former.Cluster != n.Identity.Cluster:
 		n.log.Warn().Str("file", datadir.RejoinName).Msg("removing a rejoin file that belongs to another node")
 		return errors.Join(fsys.Remove(path.Join(dir, datadir.RejoinName)), fsys.SyncDir(dir))
 	case r.AfterRemoval():
-		n.log.Warn().Str("was", r.Former.Raft).Str("is", r.Raft).Msg("this node was removed and has a new cluster.instance; rejoining the cluster as an empty node")
+		n.log.Warn().Str("was", r.Former.Raft).Str("is", r.Raft).
+			Msg("this node was removed and has a new cluster.instance; rejoining the cluster as an empty node")
 	case !n.cfg.Cluster.Rejoin:
 		return nil
 	default:
-		n.log.Warn().Str("corruption", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).Msg("local data is corrupt; rejoining the cluster as an empty node; " +
-			"local files stay untouched until the node is admitted")
+		n.log.Warn().Str("corruption", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).
+			Msg("local data is corrupt; rejoining the cluster as an empty node; " +
+				"local files stay untouched until the node is admitted")
 	}
 
 	n.rejoin = r
-	n.Identity = datadir.Identity{ClusterVersion: n.Identity.ClusterVersion, Node: n.Identity.Node, Raft: r.Raft, Incarnation: r.Incarnation}
+	n.Identity = datadir.Identity{
+		ClusterVersion: n.Identity.ClusterVersion,
+		Node:           n.Identity.Node,
+		Raft:           r.Raft,
+		Incarnation:    r.Incarnation,
+	}
 	return nil
 }

@@ -45,7 +45,10 @@ func TestRejoinInterrupted(t *testing.T) {
 		if err := datadir.Unused(disk, ""); err != nil {
 			t.Fatalf("step %d: %v", step, err)
 		}
-		for _, name := range []string{"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "group-1/checkpoints/1.ckpt", "group-1/segments/1.seg", datadir.RejoinName} {
+		for _, name := range []string{
+			"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "group-1/checkpoints/1.ckpt",
+			"group-1/segments/1.seg", datadir.RejoinName,
+		} {
 			if _, err := disk.Size(filepath.Join(r.Aside, name)); err != nil {
 				t.Errorf("step %d: %v", step, err)
 			}
@@ -102,11 +105,22 @@ func TestRejoinTurnedOff(t *testing.T) {
 // has been planned.
 func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identity) {
 	t.Helper()
-	old := datadir.Identity{ClusterVersion: version.Latest, Release: version.Latest.Release(), Node: "2", Raft: "2-old", Incarnation: "old", Cluster: "c", Secret: []byte("s"), Used: true}
+	old := datadir.Identity{
+		ClusterVersion: version.Latest,
+		Release:        version.Latest.Release(),
+		Node:           "2",
+		Raft:           "2-old",
+		Incarnation:    "old",
+		Cluster:        "c",
+		Secret:         []byte("s"),
+		Used:           true,
+	}
 	if err := datadir.WriteIdentity(fsys, "", old); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "group-1/checkpoints/1.ckpt", "group-1/segments/1.seg"} {
+	for _, name := range []string{
+		"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "group-1/checkpoints/1.ckpt", "group-1/segments/1.seg",
+	} {
 		if err := fsys.MkdirAll(filepath.Dir(name)); err != nil {
 			t.Fatal(err)
 		}
@@ -114,10 +128,23 @@ func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identit
 			t.Fatal(err)
 		}
 	}
-	r = &datadir.Rejoin{Raft: "2-new", Incarnation: "new", Aside: datadir.AsidePrefix + "1", Found: "rot",
-		Former: cluster.Former{Raft: old.Raft, Incarnation: old.Incarnation, Cluster: old.Cluster}}
+	r = &datadir.Rejoin{
+		Raft:        "2-new",
+		Incarnation: "new",
+		Aside:       datadir.AsidePrefix + "1",
+		Found:       "rot",
+		Former:      cluster.Former{Raft: old.Raft, Incarnation: old.Incarnation, Cluster: old.Cluster},
+	}
 	if err := statefile.Write(fsys, datadir.RejoinName, r); err != nil {
 		t.Fatal(err)
 	}
-	return r, datadir.Identity{ClusterVersion: version.Latest, Release: version.Latest.Release(), Node: "2", Raft: r.Raft, Incarnation: r.Incarnation, Cluster: "c", Secret: []byte("s")}
+	return r, datadir.Identity{
+		ClusterVersion: version.Latest,
+		Release:        version.Latest.Release(),
+		Node:           "2",
+		Raft:           r.Raft,
+		Incarnation:    r.Incarnation,
+		Cluster:        "c",
+		Secret:         []byte("s"),
+	}
 }

@@ -129,12 +129,36 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity:       cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		ClusterVersion: f.ClusterVersion,
-		Listener:       l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
+		Listener:       l,
+		Advertise:      c.Advertise,
+		Seeds:          seeds,
+		Former:         n.rejoin.Previous(),
+		TLS:            c.TLS,
+		FS:             fsys,
+		Dir:            dir,
+		Listeners:      c.Listeners,
 		Settings: catalog.Settings{
-			DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat, NodeTimeout: c.NodeTimeout,
+			DataGroups:        c.DataGroups,
+			ReplicationFactor: c.ReplicationFactor,
+			ReplaceAfter:      c.ReplaceAfter,
+			Heartbeat:         c.Heartbeat,
+			NodeTimeout:       c.NodeTimeout,
 		},
-		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone, Tasks: n.cfg.Tasks,
-		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, Disk: n.volume(fsys, dir), VolatileLow: n.volatileLow, Slow: n.SlowDisk, OnClock: c.OnClock, OnRefused: n.onRejected, Logger: n.log,
+		Defaulted:   c.Defaulted,
+		Compared:    c.Compared,
+		Zone:        c.Zone,
+		Tasks:       n.cfg.Tasks,
+		Leaders:     &n.leaders,
+		Secret:      f.Secret,
+		Version:     n.cfg.Version,
+		Starting:    n.cfg.Starting,
+		Low:         n.lowOnDisk,
+		Disk:        n.volume(fsys, dir),
+		VolatileLow: n.volatileLow,
+		Slow:        n.SlowDisk,
+		OnClock:     c.OnClock,
+		OnRefused:   n.onRejected,
+		Logger:      n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
@@ -158,7 +182,8 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 
 	// The identity is stored before the Raft groups open. Until then, a crash only repeats the join.
 	if r := n.rejoin; r != nil {
-		n.log.Warn().Str("dir", r.Aside).Msg("rejoined the cluster; the former data was moved to this directory and can be deleted")
+		n.log.Warn().Str("dir", r.Aside).
+			Msg("rejoined the cluster; the former data was moved to this directory and can be deleted")
 		err = r.Complete(fsys, dir, *f)
 	} else {
 		err = datadir.WriteIdentity(fsys, dir, *f)
@@ -189,10 +214,21 @@ func (n *Node) attach(groups []cluster.Replica) {
 	if n.Cluster == nil {
 		return
 	}
-	first := cluster.Replica{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), FullyReplicated: n.Catalog.Raft().MayVote, Barrier: n.catalogBarrier}
+	first := cluster.Replica{
+		ID:              metasvc.CatalogGroup,
+		Raft:            n.Catalog.Raft(),
+		FullyReplicated: n.Catalog.Raft().MayVote,
+		Barrier:         n.catalogBarrier,
+	}
 	n.Cluster.Attach(cluster.Replicas{
-		Catalog: n.Catalog, Groups: append([]cluster.Replica{first}, groups...), WAL: n.WAL, Open: n.openReplica, Drop: n.dropReplica,
-		StartEpoch: n.startEpoch, AwaitsSplit: n.awaitsSplit,
+		Catalog: n.Catalog,
+		Groups: append([]cluster.Replica{first},
+			groups...),
+		WAL:         n.WAL,
+		Open:        n.openReplica,
+		Drop:        n.dropReplica,
+		StartEpoch:  n.startEpoch,
+		AwaitsSplit: n.awaitsSplit,
 	})
 }
 

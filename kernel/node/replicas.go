@@ -164,7 +164,10 @@ func (n *Node) startEpoch(id, epoch uint32) error {
 // clusterGroup describes a replica to the cluster.
 func (n *Node) clusterGroup(r Replica) *cluster.Replica {
 	return &cluster.Replica{
-		ID: r.ID, Epoch: n.Epoch(r.ID), Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
+		ID:              r.ID,
+		Epoch:           n.Epoch(r.ID),
+		Raft:            r.Store.Raft(),
+		Barrier:         r.Store.Checkpoint,
 		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
 		MissingBytes:    r.Store.MissingBytes,
 		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },
@@ -180,17 +183,36 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 		limits.FlushBytes = n.logUnit
 	}
 	return store.Config{
-		ID: id, FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.GroupDir(id)),
-		WAL: n.WAL.Group(id), KV: n.kv, Cache: n.cache, Budget: &n.budget,
-		Bucket: n.bucket, TopicConfig: n.topicConfig, TopicName: n.topicName, Account: n.topicAccount, Restores: n.Catalog.State().Restores(),
+		ID:          id,
+		FS:          n.fs,
+		Dir:         path.Join(n.cfg.DataDir, datadir.GroupDir(id)),
+		WAL:         n.WAL.Group(id),
+		KV:          n.kv,
+		Cache:       n.cache,
+		Budget:      &n.budget,
+		Bucket:      n.bucket,
+		TopicConfig: n.topicConfig,
+		TopicName:   n.topicName,
+		Account:     n.topicAccount,
+		Restores:    n.Catalog.State().Restores(),
 		Raft: store.Raft{
-			NodeID: n.ID(), Bootstrap: n.bootstrapServers(bootstrap),
-			Transport: n.transport(id), Source: n.source(), Timing: n.timing(),
+			NodeID:    n.ID(),
+			Bootstrap: n.bootstrapServers(bootstrap),
+			Transport: n.transport(id),
+			Source:    n.source(),
+			Timing:    n.timing(),
 			KeepBytes: 1,             // the log from the older checkpoint on is enough
 			KeepPeers: n.logUnit / 2, // several groups share the WAL
 		},
-		Logger: n.log, Now: n.cfg.Now, Limits: limits, Discards: n.Discards, Tasks: n.cfg.Tasks,
-		OnFailure: n.Fail, Hold: n.Alarms.PublishError, AwaitClaims: true, CreateReplica: n.createReplica,
+		Logger:        n.log,
+		Now:           n.cfg.Now,
+		Limits:        limits,
+		Discards:      n.Discards,
+		Tasks:         n.cfg.Tasks,
+		OnFailure:     n.Fail,
+		Hold:          n.Alarms.PublishError,
+		AwaitClaims:   true,
+		CreateReplica: n.createReplica,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {
 				include(d.low, id, low)
@@ -213,9 +235,19 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 // VolatileConfig returns the configuration of a process's in-memory group.
 func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 	return store.Config{
-		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache, TopicName: n.topicName, Account: n.topicAccount,
-		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards, Tasks: n.cfg.Tasks,
-		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
+		FS: n.fs,
+		Dir: path.Join(n.cfg.DataDir,
+			datadir.ScratchDir(id)),
+		Cache:     n.cache,
+		TopicName: n.topicName,
+		Account:   n.topicAccount,
+		Logger:    n.log,
+		Now:       n.cfg.Now,
+		Limits:    n.cfg.Limits,
+		Discards:  n.Discards,
+		Tasks:     n.cfg.Tasks,
+		OnFailure: n.Fail,
+		Hold:      n.Alarms.PublishError,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {
 				// No other node can take this group over, so it blocks publishers like a leader.

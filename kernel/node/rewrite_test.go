@@ -25,11 +25,17 @@ func TestNodeWaitsForSpaceToRewriteItsLog(t *testing.T) {
 	// The node can be stopped while it waits.
 	ctx, stop := context.WithCancel(t.Context())
 	var syncs atomic.Int32
-	disk.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 6, Err: vfs.ErrNoSpace, Before: func(vfstest.Op, string) {
-		if syncs.Add(1) == 2 {
-			stop()
-		}
-	}})
+	disk.Add(vfstest.Rule{
+		Op:    vfstest.OpSync,
+		Name:  "*.wal",
+		Times: 6,
+		Err:   vfs.ErrNoSpace,
+		Before: func(vfstest.Op, string) {
+			if syncs.Add(1) == 2 {
+				stop()
+			}
+		},
+	})
 	if _, err := Open(ctx, cfg); !errors.Is(err, context.Canceled) || !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Open on a full disk = %v, want it to wait until it is canceled", err)
 	}

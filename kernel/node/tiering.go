@@ -22,8 +22,13 @@ func (n *Node) openBucket() *tier.Bucket {
 		return nil
 	}
 	return tier.NewBucket(tier.Config{
-		Settings: n.cfg.Tier, Store: n.cfg.ObjectStore, Cluster: n.Identity.Cluster, Former: n.Identity.FormerClusters, Home: objectHome{n}, Logger: n.log,
-		Tasks: n.cfg.Tasks,
+		Settings: n.cfg.Tier,
+		Store:    n.cfg.ObjectStore,
+		Cluster:  n.Identity.Cluster,
+		Former:   n.Identity.FormerClusters,
+		Home:     objectHome{n},
+		Logger:   n.log,
+		Tasks:    n.cfg.Tasks,
 	})
 }
 
@@ -88,7 +93,8 @@ func (n *Node) RelocateObjects(ctx context.Context, force bool) (location string
 		absent = append(absent, keys...)
 	}
 	if len(absent) > 0 && !force {
-		return "", kernel.NewError(kernel.CodePrecondition, "%s lacks %d objects, such as %s; copy them first", location, len(absent), absent[0])
+		return "", kernel.NewError(kernel.CodePrecondition, "%s lacks %d objects, such as %s; copy them first",
+			location, len(absent), absent[0])
 	}
 	return location, objectHome{n}.record(ctx, location, true)
 }
@@ -122,7 +128,8 @@ func (n *Node) TierStatus() TierStatus {
 }
 
 var (
-	descTierUp         = newDesc("tier_store_up", "0 while the object store does not answer this node, or is not the one that holds the segments.")
+	descTierUp = newDesc("tier_store_up",
+		"0 while the object store does not answer this node, or is not the one that holds the segments.")
 	descTierErrors     = newDesc("tier_errors_total", "Failed reads, probes, uploads, evictions, repairs and deletions.")
 	descTierUploaded   = newDesc("tier_uploaded_bytes_total", "Segment bytes written to the object store.")
 	descTierDownloaded = newDesc("tier_downloaded_bytes_total", "Bytes read from the object store for readers and run tables.")
@@ -133,10 +140,13 @@ var (
 	descTierCache      = newDesc("tier_cache_bytes", "Memory for data read from the object store.")
 	descTierRemote     = newDesc("tier_remote_bytes", "Size of the group's live segments in the object store.", "data_group")
 	descTierLocal      = newDesc("tier_local_bytes", "Size of the group's live segments on this node's disk.", "data_group")
-	descTierLocalOnly  = newDesc("tier_local_only_bytes", "Size of the local segments that are not in the object store.", "data_group")
-	descTierDamaged    = newDesc("tier_damaged_objects", "Damaged or absent objects of which no intact copy was found.", "data_group")
+	descTierLocalOnly  = newDesc("tier_local_only_bytes",
+		"Size of the local segments that are not in the object store.", "data_group")
+	descTierDamaged = newDesc("tier_damaged_objects",
+		"Damaged or absent objects of which no intact copy was found.", "data_group")
 
-	tierDescs = []*prometheus.Desc{descTierUp, descTierErrors, descTierUploaded, descTierDownloaded, descTierVerified, descTierEvicted,
+	tierDescs = []*prometheus.Desc{descTierUp, descTierErrors,
+		descTierUploaded, descTierDownloaded, descTierVerified, descTierEvicted,
 		descTierDeleted, descTierRepaired, descTierCache, descTierRemote, descTierLocal, descTierLocalOnly, descTierDamaged}
 )
 
@@ -148,8 +158,13 @@ func (n *Node) collectTier(ch chan<- prometheus.Metric, gauge func(*prometheus.D
 
 	m := &n.bucket.Metrics
 	for d, v := range map[*prometheus.Desc]uint64{
-		descTierErrors: m.Errors.Load(), descTierUploaded: m.UploadedBytes.Load(), descTierDownloaded: m.DownloadedBytes.Load(),
-		descTierVerified: m.VerifiedBytes.Load(), descTierEvicted: m.Evicted.Load(), descTierDeleted: m.Deleted.Load(), descTierRepaired: m.Repaired.Load(),
+		descTierErrors:     m.Errors.Load(),
+		descTierUploaded:   m.UploadedBytes.Load(),
+		descTierDownloaded: m.DownloadedBytes.Load(),
+		descTierVerified:   m.VerifiedBytes.Load(),
+		descTierEvicted:    m.Evicted.Load(),
+		descTierDeleted:    m.Deleted.Load(),
+		descTierRepaired:   m.Repaired.Load(),
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
 	}

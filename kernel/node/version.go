@@ -99,9 +99,11 @@ func (n *Node) followVersion(v version.Number) {
 		n.Cluster.SetVersion(v)
 	}
 	if err := datadir.RaiseVersion(n.fs, n.cfg.DataDir, v); err != nil {
-		n.log.Error().Err(err).Msg("failed to record the cluster version in the data directory; retrying at the next catalog change")
+		n.log.Error().Err(err).Msg(
+			"failed to record the cluster version in the data directory; retrying at the next catalog change")
 		return
 	}
 	n.storedVersion = v
-	n.log.Info().Uint32("cluster_version", uint32(v)).Msgf("the upgrade is finalized; releases before %s can no longer run in this cluster", v.Release())
+	n.log.Info().Uint32("cluster_version", uint32(v)).
+		Msgf("the upgrade is finalized; releases before %s can no longer run in this cluster", v.Release())
 }

@@ -22,7 +22,12 @@ func (v volume) Capacity(string) (int64, error) { return v.capacity, v.err }
 func (v volume) Free(string) (int64, error)     { return v.free, v.err }
 
 func TestLogUnitFollowsTheVolume(t *testing.T) {
-	for capacity, want := range map[int64]int64{100 << 20: 32 << 20, 400 << 20: 32 << 20, 800 << 20: 50 << 20, 1 << 40: 64 << 20} {
+	for capacity, want := range map[int64]int64{
+		100 << 20: 32 << 20,
+		400 << 20: 32 << 20,
+		800 << 20: 50 << 20,
+		1 << 40:   64 << 20,
+	} {
 		if got := datadir.LogUnit(volume{FS: vfs.OS(), capacity: capacity}, "."); got != want {
 			t.Errorf("%d MiB: %d, want %d", capacity>>20, got, want)
 		}
@@ -35,7 +40,10 @@ func TestLogUnitFollowsTheVolume(t *testing.T) {
 // TestNodeStartsOnALowDisk checks that the KV state is kept in memory if the disk has no space
 // for its files, so that the node starts and can be drained.
 func TestNodeStartsOnALowDisk(t *testing.T) {
-	for free, onDisk := range map[int64]bool{kv.MinFreeBytes + datadir.MaxLogUnit - 1: false, kv.MinFreeBytes + 2*datadir.MaxLogUnit: true} {
+	for free, onDisk := range map[int64]bool{
+		kv.MinFreeBytes + datadir.MaxLogUnit - 1: false,
+		kv.MinFreeBytes + 2*datadir.MaxLogUnit:   true,
+	} {
 		dir := t.TempDir()
 		b := &Node{log: zerolog.Nop()}
 		if err := b.openKV(volume{FS: vfs.OS(), free: free}, dir, datadir.MaxLogUnit); err != nil {

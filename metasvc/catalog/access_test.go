@@ -17,7 +17,8 @@ func TestAccess(t *testing.T) {
 	if !s.Unclaimed() {
 		t.Error("a new catalog reports that it is initialized")
 	}
-	s = apply(t, s, PutTenant{kernel.Tenant{Name: "/"}}, PutTenant{kernel.Tenant{Name: "/b"}}, PutUser{kernel.User{Name: "u"}}, PutUser{kernel.User{Name: "v"}})
+	s = apply(t, s, PutTenant{kernel.Tenant{Name: "/"}}, PutTenant{kernel.Tenant{Name: "/b"}},
+		PutUser{kernel.User{Name: "u"}}, PutUser{kernel.User{Name: "v"}})
 	_, _, err := s.Apply([]Op{PutPermission{kernel.Permission{Tenant: "none", User: "u"}}})
 	wantCode(t, err, kernel.CodeNotFound)
 	_, _, err = s.Apply([]Op{PutTopicPermission{kernel.TopicPermission{Tenant: "/", User: "none"}}})
@@ -70,15 +71,33 @@ func accessOps(t *rapid.T) []Op {
 			user := kernel.User{Name: u, Tags: tags.Draw(t, "tags")}
 			if rapid.Bool().Draw(t, "password") {
 				user.Password = kernel.PasswordHash{Algorithm: kernel.HashSHA256, Hash: "\x00\xff"}
-				user.Scram = []kernel.ScramKey{{Mechanism: "SCRAM-SHA-256", Iterations: 4096, Salt: []byte{1}, StoredKey: []byte{0, 2}, ServerKey: []byte{3}}}
+				user.Scram = []kernel.ScramKey{{
+					Mechanism:  "SCRAM-SHA-256",
+					Iterations: 4096,
+					Salt:       []byte{1},
+					StoredKey:  []byte{0, 2},
+					ServerKey:  []byte{3},
+				}}
 			}
 			return PutUser{user}
 		case 5:
 			return DropUser{u}
 		case 6:
-			return PutPermission{kernel.Permission{Tenant: n, User: u, Configure: text.Draw(t, "c"), Write: text.Draw(t, "w"), Read: text.Draw(t, "r")}}
+			return PutPermission{kernel.Permission{
+				Tenant:    n,
+				User:      u,
+				Configure: text.Draw(t, "c"),
+				Write:     text.Draw(t, "w"),
+				Read:      text.Draw(t, "r"),
+			}}
 		case 7:
-			return PutTopicPermission{kernel.TopicPermission{Tenant: n, User: u, Exchange: "amq.topic", Write: text.Draw(t, "w"), Read: text.Draw(t, "r")}}
+			return PutTopicPermission{kernel.TopicPermission{
+				Tenant:   n,
+				User:     u,
+				Exchange: "amq.topic",
+				Write:    text.Draw(t, "w"),
+				Read:     text.Draw(t, "r"),
+			}}
 		default:
 			if rapid.Bool().Draw(t, "topic") {
 				return DropTopicPermission{n, u, "amq.topic"}

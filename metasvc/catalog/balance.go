@@ -48,7 +48,9 @@ func (s *State) NamesDataGroup(id uint32) bool {
 	s.Tenants(func(t *kernel.Tenant) { named = named || t.Home == id })
 	s.Values(SlotsPrefix, func(_ string, slots []byte) { named = named || slices.Contains(slotGroups(slots), id) })
 	s.Policies(func(p *kernel.Policy) {
-		named = named || slices.ContainsFunc(p.Definition, func(a kernel.Argument) bool { return a.Name == DataGroupPolicy && a.Value == int64(id) })
+		named = named || slices.ContainsFunc(p.Definition, func(a kernel.Argument) bool {
+			return a.Name == DataGroupPolicy && a.Value == int64(id)
+		})
 	})
 	return named
 }

@@ -26,7 +26,13 @@ func apply(t *testing.T, s *State, ops ...Op) *State {
 }
 
 func queueTopic(id byte, name string) PutTopic {
-	return PutTopic{kernel.Topic{ID: kernel.TopicID{id}, Tenant: "/", Name: name, Partitions: 1, Queue: &kernel.Queue{Durable: true}}}
+	return PutTopic{kernel.Topic{
+		ID:         kernel.TopicID{id},
+		Tenant:     "/",
+		Name:       name,
+		Partitions: 1,
+		Queue:      &kernel.Queue{Durable: true},
+	}}
 }
 
 func binding(exchange, queue, key string) Binding {
@@ -49,7 +55,10 @@ func TestTopics(t *testing.T) {
 	filter := queueTopic(3, "q")
 	filter.Topic.Kind = kernel.Filter
 	s = apply(t, s, filter, PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "q"), Topic: kernel.TopicID{1}}},
-		PutShareGroup{ShareGroup{Address: kernel.ShareGroupAddress{Tenant: "/", Group: "other", Topic: "q"}, Topic: kernel.TopicID{1}}},
+		PutShareGroup{ShareGroup{
+			Address: kernel.ShareGroupAddress{Tenant: "/", Group: "other", Topic: "q"},
+			Topic:   kernel.TopicID{1},
+		}},
 		PutBinding{binding(kernel.ExchangeTopic, "q", "a.#")})
 	_, _, err = s.Apply([]Op{PutShareGroup{ShareGroup{Topic: kernel.TopicID{9}}}})
 	wantCode(t, err, kernel.CodeNotFound)
@@ -83,7 +92,14 @@ func TestSpreadTopicIsIndexedInEachGroup(t *testing.T) {
 			t.Errorf("topics/partitions by data group = %q, want %q", got, want)
 		}
 	}
-	topic := kernel.Topic{ID: kernel.TopicID{1}, Tenant: "/", Name: "t", Partitions: 2, Location: kernel.Location{Group: 2}, Spread: []uint32{2, 1}}
+	topic := kernel.Topic{
+		ID:         kernel.TopicID{1},
+		Tenant:     "/",
+		Name:       "t",
+		Partitions: 2,
+		Location:   kernel.Location{Group: 2},
+		Spread:     []uint32{2, 1},
+	}
 	s := apply(t, &State{}, PutTopic{topic})
 	check(s, "1/1 1/1 0/0 ")
 	topic.Partitions, topic.Spread = 4, []uint32{2, 1, 3, 2}
@@ -105,7 +121,8 @@ func TestBindings(t *testing.T) {
 	wantCode(t, err, kernel.CodeExists)
 	with := binding("x", "q", "k")
 	with.Arguments = []kernel.Argument{{Name: "n", Value: int64(1)}}
-	s = apply(t, s, PutBinding{binding("x", "q", "k")}, PutBinding{binding("x", "q", "k")}, PutBinding{with}, PutBinding{binding("x", "q2", "k\x00")})
+	s = apply(t, s, PutBinding{binding("x", "q", "k")}, PutBinding{binding("x", "q", "k")},
+		PutBinding{with}, PutBinding{binding("x", "q2", "k\x00")})
 	count := func(s *State) (n int) {
 		s.Bindings(func(*Binding) { n++ })
 		return n
@@ -140,7 +157,8 @@ func TestEndProcess(t *testing.T) {
 	}
 	outer := binding("outer", "inner", "")
 	outer.ToExchange = true
-	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, own, queueTopic(2, "durable"), auto("inner"), auto("outer"),
+	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, own,
+		queueTopic(2, "durable"), auto("inner"), auto("outer"),
 		PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "own"), Topic: id}}, PutHolder{id, "own", "h"},
 		PutBinding{binding("inner", "own", "")}, PutBinding{outer})
 
@@ -166,7 +184,8 @@ func TestEndProcess(t *testing.T) {
 
 func TestFencedOrEndedProcessHasLostItsLease(t *testing.T) {
 	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, RegisterProcess{"c"},
-		FenceProcess{ID: 1, Fenced: true}, FenceProcess{ID: 2, Fenced: true}, FenceProcess{ID: 2}, EndProcess{3}, FenceProcess{ID: 3})
+		FenceProcess{ID: 1, Fenced: true}, FenceProcess{ID: 2, Fenced: true},
+		FenceProcess{ID: 2}, EndProcess{3}, FenceProcess{ID: 3})
 	for id, want := range map[kernel.ProcessID]bool{1: true, 2: false, 3: true, 4: false} {
 		if got := s.LeaseLost(id); got != want {
 			t.Errorf("LeaseLost(%d) = %v, want %v", id, got, want)
@@ -185,7 +204,9 @@ func TestCreationRevisions(t *testing.T) {
 	check := func(s *State, want uint64) {
 		t.Helper()
 		g, _ := s.ShareGroup(id, "q")
-		if got := [...]uint64{s.TenantCreated("/"), s.UserCreated("u"), s.TopicCreated(id), g.Created}; got != [...]uint64{want, want, want, want} {
+		if got := [...]uint64{
+			s.TenantCreated("/"), s.UserCreated("u"), s.TopicCreated(id), g.Created,
+		}; got != [...]uint64{want, want, want, want} {
 			t.Errorf("creation revisions of tenant, user, topic and group = %v, want %d", got, want)
 		}
 	}
@@ -233,21 +254,52 @@ func ops(t *rapid.T) []Op {
 	}})
 	queue := func() *kernel.Queue {
 		if rapid.Bool().Draw(t, "queue") {
-			return &kernel.Queue{Type: kernel.QueueType(rapid.IntRange(0, 2).Draw(t, "type")), Durable: true, Owner: 1<<32 | 1, AutoDelete: rapid.Bool().Draw(t, "auto"), Arguments: args.Draw(t, "args")}
+			return &kernel.Queue{
+				Type:       kernel.QueueType(rapid.IntRange(0, 2).Draw(t, "type")),
+				Durable:    true,
+				Owner:      1<<32 | 1,
+				AutoDelete: rapid.Bool().Draw(t, "auto"),
+				Arguments:  args.Draw(t, "args"),
+			}
 		}
 		return nil
 	}
 	id := func(n string) kernel.TopicID { return kernel.TopicID{n[0], 0, 1} }
 	draw := func() Op {
 		n := name.Draw(t, "name")
-		bd := Binding{Tenant: "/", Binding: kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: n, Key: name.Draw(t, "key"), Arguments: args.Draw(t, "args")}}
+		bd := Binding{
+			Tenant: "/",
+			Binding: kernel.Binding{
+				Exchange:  kernel.ExchangeTopic,
+				Queue:     n,
+				Key:       name.Draw(t, "key"),
+				Arguments: args.Draw(t, "args"),
+			},
+		}
 		switch rapid.IntRange(0, 15).Draw(t, "op") {
 		case 0:
-			return PutExchange{kernel.Exchange{Tenant: "/", Name: n, Type: kernel.Direct, AutoDelete: true, Internal: true, Arguments: args.Draw(t, "args")}}
+			return PutExchange{kernel.Exchange{
+				Tenant:     "/",
+				Name:       n,
+				Type:       kernel.Direct,
+				AutoDelete: true,
+				Internal:   true,
+				Arguments:  args.Draw(t, "args"),
+			}}
 		case 1:
 			return DropExchange{"/", n}
 		case 2, 3:
-			top := kernel.Topic{ID: id(n), Tenant: "/", Name: n, Partitions: 3, Location: kernel.Location{Group: 2}, Config: kernel.TopicConfig{"a": "", "b": "1"}, Auto: rapid.Bool().Draw(t, "auto"), Queue: queue(), Retention: kernel.RetainDay}
+			top := kernel.Topic{
+				ID:         id(n),
+				Tenant:     "/",
+				Name:       n,
+				Partitions: 3,
+				Location:   kernel.Location{Group: 2},
+				Config:     kernel.TopicConfig{"a": "", "b": "1"},
+				Auto:       rapid.Bool().Draw(t, "auto"),
+				Queue:      queue(),
+				Retention:  kernel.RetainDay,
+			}
 			if rapid.Bool().Draw(t, "expires") {
 				top.ExpiresAt = time.UnixMilli(1_700_000_000_123)
 			}
@@ -260,7 +312,17 @@ func ops(t *rapid.T) []Op {
 		case 4:
 			return DropTopic{id(n)}
 		case 5:
-			return PutShareGroup{ShareGroup{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: name.Draw(t, "group"), Topic: n}, Topic: id(n), Owner: true, AcquiredLimit: 20, Start: kernel.Position{Kind: kernel.PositionKind(rapid.IntRange(1, 5).Draw(t, "start")), Value: rapid.Int64Range(0, 1<<40).Draw(t, "place")}, Queue: queue()}}
+			return PutShareGroup{ShareGroup{
+				Address:       kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: name.Draw(t, "group"), Topic: n},
+				Topic:         id(n),
+				Owner:         true,
+				AcquiredLimit: 20,
+				Start: kernel.Position{
+					Kind:  kernel.PositionKind(rapid.IntRange(1, 5).Draw(t, "start")),
+					Value: rapid.Int64Range(0, 1<<40).Draw(t, "place"),
+				},
+				Queue: queue(),
+			}}
 		case 6:
 			return DropShareGroup{id(n), "a"}
 		case 7:
@@ -275,12 +337,31 @@ func ops(t *rapid.T) []Op {
 			return RegisterProcess{n}
 		case 12:
 			id := kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))
-			return rapid.SampledFrom([]Op{EndProcess{id}, FenceProcess{ID: id, Fenced: true}, FenceProcess{ID: id, Slow: true}, FenceProcess{ID: id}}).Draw(t, "op")
+			return rapid.SampledFrom([]Op{
+				EndProcess{id},
+				FenceProcess{ID: id, Fenced: true},
+				FenceProcess{ID: id, Slow: true},
+				FenceProcess{ID: id},
+			}).Draw(t, "op")
 		case 13:
 			epoch := rapid.Uint32Range(0, 2).Draw(t, "epoch")
 			return rapid.SampledFrom([]Op{
-				PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b", n}, Bootstrap: n, Ready: true, Pinned: true, Epoch: epoch, Survivor: n}},
-				PutSettings{Settings{DataGroups: int(epoch), ReplicationFactor: 5, ReplaceAfter: 7, Heartbeat: 9, NodeTimeout: 11}},
+				PutDataGroup{DataGroup{
+					ID:        2,
+					Replicas:  []string{"b", n},
+					Bootstrap: n,
+					Ready:     true,
+					Pinned:    true,
+					Epoch:     epoch,
+					Survivor:  n,
+				}},
+				PutSettings{Settings{
+					DataGroups:        int(epoch),
+					ReplicationFactor: 5,
+					ReplaceAfter:      7,
+					Heartbeat:         9,
+					NodeTimeout:       11,
+				}},
 			}).Draw(t, "op")
 		case 14:
 			return DropBinding{bd}
@@ -329,7 +410,12 @@ func TestReplay(t *testing.T) {
 		}
 		direct.Topics(func(topic *kernel.Topic) {
 			derived := func(s *State) [4]int {
-				return [...]int{int(s.TopicCreated(topic.ID)), s.ShareGroupCount(topic.ID), s.Holders(topic.ID, "a"), int(s.WithCounts(2, kernel.Load{})[kernel.LoadPartitions])}
+				return [...]int{
+					int(s.TopicCreated(topic.ID)),
+					s.ShareGroupCount(topic.ID),
+					s.Holders(topic.ID, "a"),
+					int(s.WithCounts(2, kernel.Load{})[kernel.LoadPartitions]),
+				}
 			}
 			if got, want := derived(restored), derived(direct); got != want {
 				t.Fatalf("restored creation revision and counts of topic %s = %v, want %v", topic.Name, got, want)
@@ -370,7 +456,8 @@ func TestVersions(t *testing.T) {
 
 func FuzzDecodeCommand(f *testing.F) {
 	seeds := []Op{
-		queueTopic(1, "q"), DropTopic{}, PutShareGroup{ShareGroup{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
+		queueTopic(1, "q"), DropTopic{},
+		PutShareGroup{ShareGroup{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
 		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RegisterProcess{"a"}, PutValue{"k", []byte{1}},
 	}
 	for i := range seeds {

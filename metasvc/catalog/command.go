@@ -43,8 +43,12 @@ func (c *Command) Apply(s *State, term uint64) (*State, Result, error) {
 func (c *Command) Append(b []byte) []byte {
 	// Marshaling cannot fail, because the schema has no string fields.
 	b, _ = proto.MarshalOptions{}.MarshalAppend(append(b, Version), &catalogpb.Command{
-		Boot: c.ID.Boot, Seq: c.ID.Seq, OriginBoot: c.Origin.Boot, OriginSeq: c.Origin.Seq, Term: c.Term,
-		Ops: convert(c.Ops, encodeOp),
+		Boot:       c.ID.Boot,
+		Seq:        c.ID.Seq,
+		OriginBoot: c.Origin.Boot,
+		OriginSeq:  c.Origin.Seq,
+		Term:       c.Term,
+		Ops:        convert(c.Ops, encodeOp),
 	})
 	return b
 }
@@ -65,7 +69,12 @@ func DecodeCommand(data []byte) (Command, error) {
 		return Command{}, fmt.Errorf("catalog command: %w: %w", codec.ErrCorrupt, err)
 	}
 
-	c := Command{ID: CommandID{m.Boot, m.Seq}, Origin: CommandID{m.OriginBoot, m.OriginSeq}, Term: m.Term, Ops: convert(m.Ops, decodeOp)}
+	c := Command{
+		ID:     CommandID{m.Boot, m.Seq},
+		Origin: CommandID{m.OriginBoot, m.OriginSeq},
+		Term:   m.Term,
+		Ops:    convert(m.Ops, decodeOp),
+	}
 	for i, op := range c.Ops {
 		if op == nil {
 			return Command{}, fmt.Errorf("%w of op %d of a command", ErrVersion, i)

@@ -58,8 +58,10 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_DropPermission{DropPermission: &pb.Permission{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
 	case PutRuleSet:
 		m.Op = &pb.Op_PutRuleSet{PutRuleSet: &pb.RuleSet{
-			Tenant: []byte(op.Set.Tenant), User: []byte(op.Set.User),
-			Mqtt: kernelpb.NewMQTTRules(op.Set.MQTT), Acls: kernelpb.NewACLs(op.Set.ACLs),
+			Tenant: []byte(op.Set.Tenant),
+			User:   []byte(op.Set.User),
+			Mqtt:   kernelpb.NewMQTTRules(op.Set.MQTT),
+			Acls:   kernelpb.NewACLs(op.Set.ACLs),
 		}}
 	case DropRuleSet:
 		m.Op = &pb.Op_DropRuleSet{DropRuleSet: &pb.RuleSet{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
@@ -67,7 +69,9 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_PutTopicPermission{PutTopicPermission: encodeTopicPermission(&op.Permission)}
 	case DropTopicPermission:
 		m.Op = &pb.Op_DropTopicPermission{DropTopicPermission: &pb.Permission{
-			Tenant: []byte(op.Tenant), User: []byte(op.User), Exchange: []byte(op.Exchange),
+			Tenant:   []byte(op.Tenant),
+			User:     []byte(op.User),
+			Exchange: []byte(op.Exchange),
 		}}
 	case PutRole:
 		m.Op = &pb.Op_PutRole{PutRole: encodeRole(&op.Role)}
@@ -114,7 +118,9 @@ func encodeOp(op Op) *pb.Op {
 	case RaiseVersion:
 		m.Op = &pb.Op_RaiseVersion{RaiseVersion: encodeVersion(op)}
 	case putRemoved:
-		m.Op = &pb.Op_RemovedNode{RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number}}
+		m.Op = &pb.Op_RemovedNode{
+			RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number},
+		}
 	case Process:
 		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.ID), Node: []byte(op.Node), Fenced: op.Fenced, Slow: op.Slow}}
 	default:
@@ -169,14 +175,21 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_PutRuleSet:
 		p := m.PutRuleSet
 		return PutRuleSet{kernel.RuleSet{
-			Tenant: string(p.Tenant), User: string(p.User), MQTT: kernelpb.KernelMQTTRules(p.Mqtt), ACLs: kernelpb.KernelACLs(p.Acls),
+			Tenant: string(p.Tenant),
+			User:   string(p.User),
+			MQTT:   kernelpb.KernelMQTTRules(p.Mqtt),
+			ACLs:   kernelpb.KernelACLs(p.Acls),
 		}}
 	case *pb.Op_DropRuleSet:
 		return DropRuleSet{string(m.DropRuleSet.Tenant), string(m.DropRuleSet.User)}
 	case *pb.Op_PutTopicPermission:
 		return PutTopicPermission{decodeTopicPermission(m.PutTopicPermission)}
 	case *pb.Op_DropTopicPermission:
-		return DropTopicPermission{string(m.DropTopicPermission.Tenant), string(m.DropTopicPermission.User), string(m.DropTopicPermission.Exchange)}
+		return DropTopicPermission{
+			string(m.DropTopicPermission.Tenant),
+			string(m.DropTopicPermission.User),
+			string(m.DropTopicPermission.Exchange),
+		}
 	case *pb.Op_PutRole:
 		return PutRole{decodeRole(m.PutRole)}
 	case *pb.Op_DropRole:
@@ -224,46 +237,91 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_RemovedNode:
 		return putRemoved{RemovedNode{string(m.RemovedNode.Id), string(m.RemovedNode.Raft), m.RemovedNode.Number}}
 	case *pb.Op_Process:
-		return Process{ID: kernel.ProcessID(m.Process.Id), Node: string(m.Process.Node), Fenced: m.Process.Fenced, Slow: m.Process.Slow}
+		return Process{
+			ID:     kernel.ProcessID(m.Process.Id),
+			Node:   string(m.Process.Node),
+			Fenced: m.Process.Fenced,
+			Slow:   m.Process.Slow,
+		}
 	}
 	return nil
 }
 
 func encodeExchange(v *kernel.Exchange) *pb.Exchange {
 	return &pb.Exchange{
-		Tenant: []byte(v.Tenant), Name: []byte(v.Name), Type: []byte(v.Type), Durable: v.Durable,
-		AutoDelete: v.AutoDelete, Internal: v.Internal, Arguments: pb.NewArguments(v.Arguments),
+		Tenant:     []byte(v.Tenant),
+		Name:       []byte(v.Name),
+		Type:       []byte(v.Type),
+		Durable:    v.Durable,
+		AutoDelete: v.AutoDelete,
+		Internal:   v.Internal,
+		Arguments:  pb.NewArguments(v.Arguments),
 	}
 }
 
 func decodeExchange(m *pb.Exchange) kernel.Exchange {
 	return kernel.Exchange{
-		Tenant: string(m.Tenant), Name: string(m.Name), Type: kernel.ExchangeType(m.Type), Durable: m.Durable,
-		AutoDelete: m.AutoDelete, Internal: m.Internal, Arguments: pb.KernelArguments(m.Arguments),
+		Tenant:     string(m.Tenant),
+		Name:       string(m.Name),
+		Type:       kernel.ExchangeType(m.Type),
+		Durable:    m.Durable,
+		AutoDelete: m.AutoDelete,
+		Internal:   m.Internal,
+		Arguments:  pb.KernelArguments(m.Arguments),
 	}
 }
 
 func encodeBinding(v *Binding) *pb.Binding {
 	return &pb.Binding{
-		Tenant: []byte(v.Tenant), Exchange: []byte(v.Exchange), Destination: []byte(v.Queue), ToExchange: v.ToExchange,
-		Key: []byte(v.Key), Arguments: pb.NewArguments(v.Arguments), Author: []byte(v.Author.Encode()), ByRule: v.ByRule,
+		Tenant:      []byte(v.Tenant),
+		Exchange:    []byte(v.Exchange),
+		Destination: []byte(v.Queue),
+		ToExchange:  v.ToExchange,
+		Key:         []byte(v.Key),
+		Arguments:   pb.NewArguments(v.Arguments),
+		Author:      []byte(v.Author.Encode()),
+		ByRule:      v.ByRule,
 	}
 }
 
 func decodeBinding(m *pb.Binding) Binding {
-	return Binding{Tenant: string(m.Tenant), Author: decodeOwner(m.Author), ByRule: m.ByRule, Binding: kernel.Binding{
-		Exchange: string(m.Exchange), Queue: string(m.Destination), ToExchange: m.ToExchange,
-		Key: string(m.Key), Arguments: pb.KernelArguments(m.Arguments),
-	}}
+	return Binding{
+		Tenant: string(m.Tenant),
+		Author: decodeOwner(m.Author),
+		ByRule: m.ByRule,
+		Binding: kernel.Binding{
+			Exchange:   string(m.Exchange),
+			Queue:      string(m.Destination),
+			ToExchange: m.ToExchange,
+			Key:        string(m.Key),
+			Arguments:  pb.KernelArguments(m.Arguments),
+		},
+	}
 }
 
 func encodeTopic(v *kernel.Topic) *pb.Topic {
 	m := &pb.Topic{
-		Id: v.ID[:], Tenant: []byte(v.Tenant), Name: []byte(v.Name), Kind: uint32(v.Kind), Partitions: v.Partitions,
-		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated, Creator: []byte(v.Creator),
-		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted, Transactional: v.Transactional,
-		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread, Filters: v.Filters,
-		Copies: convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }), DefaultPlacement: v.DefaultPlacement,
+		Id:               v.ID[:],
+		Tenant:           []byte(v.Tenant),
+		Name:             []byte(v.Name),
+		Kind:             uint32(v.Kind),
+		Partitions:       v.Partitions,
+		Retention:        encodeRetention(v.Retention),
+		Internal:         v.Internal,
+		Auto:             v.Auto,
+		Log:              v.Log,
+		Isolated:         v.Isolated,
+		Creator:          []byte(v.Creator),
+		Queue:            encodeQueue(v.Queue),
+		Fetched:          v.Fetched,
+		QueueDeleted:     v.QueueDeleted,
+		Transactional:    v.Transactional,
+		DataGroup:        v.Location.Group,
+		Process:          uint32(v.Location.Process),
+		Spread:           v.Spread,
+		Filters:          v.Filters,
+		Copies:           convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }),
+		DefaultPlacement: v.DefaultPlacement,
 	}
 
 	if from := v.Migration; from != nil {
@@ -280,15 +338,35 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 
 func decodeTopic(m *pb.Topic) kernel.Topic {
 	v := kernel.Topic{
-		ID: kernelpb.TopicID(m.Id), Tenant: string(m.Tenant), Name: string(m.Name), Kind: kernel.TopicKind(m.Kind),
-		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
-		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted, Transactional: m.Transactional,
-		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
-		Creator: string(m.Creator), Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID), DefaultPlacement: m.DefaultPlacement,
+		ID:            kernelpb.TopicID(m.Id),
+		Tenant:        string(m.Tenant),
+		Name:          string(m.Name),
+		Kind:          kernel.TopicKind(m.Kind),
+		Partitions:    m.Partitions,
+		Retention:     decodeRetention(m.Retention),
+		Internal:      m.Internal,
+		Auto:          m.Auto,
+		Log:           m.Log,
+		Isolated:      m.Isolated,
+		Queue:         decodeQueue(m.Queue),
+		Fetched:       m.Fetched,
+		QueueDeleted:  m.QueueDeleted,
+		Transactional: m.Transactional,
+		Location:      kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)},
+		Spread:        m.Spread,
+		Creator:       string(m.Creator),
+		Filters:       m.Filters,
+		Copies: convert(m.Copies,
+			kernelpb.TopicID),
+		DefaultPlacement: m.DefaultPlacement,
 	}
 
 	if from := m.Migration; from != nil {
-		v.Migration = &kernel.TopicMigration{Source: string(from.Source), State: kernel.MigrationState(from.State), Failure: string(from.Failure)}
+		v.Migration = &kernel.TopicMigration{
+			Source:  string(from.Source),
+			State:   kernel.MigrationState(from.State),
+			Failure: string(from.Failure),
+		}
 	}
 	if m.ExpiresAt != 0 {
 		v.ExpiresAt = time.UnixMilli(m.ExpiresAt)
@@ -305,13 +383,20 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 
 func encodeRetention(v kernel.Retention) *pb.Retention {
 	return &pb.Retention{
-		Delete: v.Delete, Age: int64(v.Age), Bytes: v.Bytes, Dedup: int64(v.Dedup), Evictable: v.Evictable,
+		Delete:    v.Delete,
+		Age:       int64(v.Age),
+		Bytes:     v.Bytes,
+		Dedup:     int64(v.Dedup),
+		Evictable: v.Evictable,
 	}
 }
 
 func decodeRetention(m *pb.Retention) kernel.Retention {
 	return kernel.Retention{
-		Delete: m.GetDelete(), Age: time.Duration(m.GetAge()), Bytes: m.GetBytes(), Dedup: time.Duration(m.GetDedup()),
+		Delete:    m.GetDelete(),
+		Age:       time.Duration(m.GetAge()),
+		Bytes:     m.GetBytes(),
+		Dedup:     time.Duration(m.GetDedup()),
 		Evictable: m.GetEvictable(),
 	}
 }
@@ -321,8 +406,15 @@ func encodeQueue(v *kernel.Queue) *pb.Queue {
 		return nil
 	}
 	return &pb.Queue{
-		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive, Implicit: v.Implicit,
-		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer.Encode()), ByRule: v.ByRule,
+		Type:       uint32(v.Type),
+		Durable:    v.Durable,
+		AutoDelete: v.AutoDelete,
+		Exclusive:  v.Exclusive,
+		Implicit:   v.Implicit,
+		Owner:      uint64(v.Owner),
+		Arguments:  pb.NewArguments(v.Arguments),
+		Declarer:   []byte(v.Declarer.Encode()),
+		ByRule:     v.ByRule,
 	}
 }
 
@@ -331,21 +423,41 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 		return nil
 	}
 	return &kernel.Queue{
-		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive, Implicit: m.Implicit,
-		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: decodeOwner(m.Declarer), ByRule: m.ByRule,
+		Type:       kernel.QueueType(m.Type),
+		Durable:    m.Durable,
+		AutoDelete: m.AutoDelete,
+		Exclusive:  m.Exclusive,
+		Implicit:   m.Implicit,
+		Owner:      kernel.ConnectionID(m.Owner),
+		Arguments:  pb.KernelArguments(m.Arguments),
+		Declarer:   decodeOwner(m.Declarer),
+		ByRule:     m.ByRule,
 	}
 }
 
 func encodeGroup(v *ShareGroup) *pb.Group {
 	m := &pb.Group{
-		Topic: v.Topic[:], Owner: v.Owner, FromStart: v.FromStart, Auto: v.Auto, AcquiredLimit: int64(v.AcquiredLimit),
-		Queue: encodeQueue(v.Queue), Creator: []byte(v.Creator.Encode()), Paused: v.Paused, Arguments: pb.NewArguments(v.Arguments),
-		Address: kernelpb.NewGroupAddress(v.Address), Start: kernelpb.NewPosition(v.Start),
+		Topic:         v.Topic[:],
+		Owner:         v.Owner,
+		FromStart:     v.FromStart,
+		Auto:          v.Auto,
+		AcquiredLimit: int64(v.AcquiredLimit),
+		Queue:         encodeQueue(v.Queue),
+		Creator:       []byte(v.Creator.Encode()),
+		Paused:        v.Paused,
+		Arguments:     pb.NewArguments(v.Arguments),
+		Address:       kernelpb.NewGroupAddress(v.Address),
+		Start:         kernelpb.NewPosition(v.Start),
 	}
 	if r := v.Route; r != nil {
 		m.Route = &pb.Route{
-			Exchange: []byte(r.Exchange), Template: []byte(r.Template), DeadLetter: []byte(r.DeadLetter), Owner: []byte(r.Owner.Encode()),
-			Qos: uint32(r.QoS), ToExchange: r.ToExchange, Retain: r.Retain,
+			Exchange:   []byte(r.Exchange),
+			Template:   []byte(r.Template),
+			DeadLetter: []byte(r.DeadLetter),
+			Owner:      []byte(r.Owner.Encode()),
+			Qos:        uint32(r.QoS),
+			ToExchange: r.ToExchange,
+			Retain:     r.Retain,
 		}
 	}
 	return m
@@ -353,18 +465,32 @@ func encodeGroup(v *ShareGroup) *pb.Group {
 
 func decodeGroup(m *pb.Group) ShareGroup {
 	v := ShareGroup{
-		Topic: kernelpb.TopicID(m.Topic), Owner: m.Owner, FromStart: m.FromStart, Auto: m.Auto,
-		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue), Creator: decodeOwner(m.Creator),
-		Paused: m.Paused, Arguments: pb.KernelArguments(m.Arguments),
-		Address: m.Address.Kernel(), Start: m.Start.Kernel(),
+		Topic:         kernelpb.TopicID(m.Topic),
+		Owner:         m.Owner,
+		FromStart:     m.FromStart,
+		Auto:          m.Auto,
+		AcquiredLimit: int(m.AcquiredLimit),
+		Queue:         decodeQueue(m.Queue),
+		Creator:       decodeOwner(m.Creator),
+		Paused:        m.Paused,
+		Arguments:     pb.KernelArguments(m.Arguments),
+		Address:       m.Address.Kernel(),
+		Start:         m.Start.Kernel(),
 	}
 
 	if r := m.Route; r != nil {
 		name, _ := v.Address.Route()
 		v.Route = &kernel.TopicRoute{
-			Tenant: v.Address.Tenant, Name: name, Topic: v.Address.Topic,
-			Exchange: string(r.Exchange), Template: string(r.Template), DeadLetter: string(r.DeadLetter), Owner: decodeOwner(r.Owner),
-			QoS: uint8(r.Qos), ToExchange: r.ToExchange, Retain: r.Retain,
+			Tenant:     v.Address.Tenant,
+			Name:       name,
+			Topic:      v.Address.Topic,
+			Exchange:   string(r.Exchange),
+			Template:   string(r.Template),
+			DeadLetter: string(r.DeadLetter),
+			Owner:      decodeOwner(r.Owner),
+			QoS:        uint8(r.Qos),
+			ToExchange: r.ToExchange,
+			Retain:     r.Retain,
 		}
 	}
 	return v
@@ -372,62 +498,89 @@ func decodeGroup(m *pb.Group) ShareGroup {
 
 func encodeHolder(v PutHolder) *pb.Holder {
 	return &pb.Holder{
-		Topic: v.Topic[:], Group: []byte(v.Group), Holder: []byte(v.Holder),
+		Topic:  v.Topic[:],
+		Group:  []byte(v.Group),
+		Holder: []byte(v.Holder),
 	}
 }
 
 func decodeHolder(m *pb.Holder) PutHolder {
 	return PutHolder{
-		Topic: kernelpb.TopicID(m.Topic), Group: string(m.Group), Holder: string(m.Holder),
+		Topic:  kernelpb.TopicID(m.Topic),
+		Group:  string(m.Group),
+		Holder: string(m.Holder),
 	}
 }
 
 func encodeTenant(v *kernel.Tenant) *pb.Tenant {
 	return &pb.Tenant{
-		Name: []byte(v.Name), Description: []byte(v.Description), Tags: convert(v.Tags, toBytes),
-		DefaultQueueType: uint32(v.DefaultQueueType), Quotas: encodeQuotas(v.Quotas), Home: v.Home,
+		Name:             []byte(v.Name),
+		Description:      []byte(v.Description),
+		Tags:             convert(v.Tags, toBytes),
+		DefaultQueueType: uint32(v.DefaultQueueType),
+		Quotas:           encodeQuotas(v.Quotas),
+		Home:             v.Home,
 	}
 }
 
 func decodeTenant(m *pb.Tenant) kernel.Tenant {
 	return kernel.Tenant{
-		Name: string(m.Name), Description: string(m.Description), Tags: convert(m.Tags, toString),
-		DefaultQueueType: kernel.QueueType(m.DefaultQueueType), Quotas: decodeQuotas(m.Quotas), Home: m.Home,
+		Name:             string(m.Name),
+		Description:      string(m.Description),
+		Tags:             convert(m.Tags, toString),
+		DefaultQueueType: kernel.QueueType(m.DefaultQueueType),
+		Quotas:           decodeQuotas(m.Quotas),
+		Home:             m.Home,
 	}
 }
 
 func encodeUser(v *kernel.User) *pb.User {
 	return &pb.User{
-		Name: []byte(v.Name), Tags: convert(v.Tags, toBytes), Scram: convert(v.Scram, encodeScramKey),
-		Quotas: encodeQuotas(v.Quotas), Roles: convert(v.Roles, toBytes),
-		HashAlgorithm: []byte(v.Password.Algorithm), PasswordHash: []byte(v.Password.Hash),
+		Name:          []byte(v.Name),
+		Tags:          convert(v.Tags, toBytes),
+		Scram:         convert(v.Scram, encodeScramKey),
+		Quotas:        encodeQuotas(v.Quotas),
+		Roles:         convert(v.Roles, toBytes),
+		HashAlgorithm: []byte(v.Password.Algorithm),
+		PasswordHash:  []byte(v.Password.Hash),
 	}
 }
 
 func decodeUser(m *pb.User) kernel.User {
 	return kernel.User{
-		Name: string(m.Name), Tags: convert(m.Tags, toString), Scram: convert(m.Scram, decodeScramKey),
-		Quotas: decodeQuotas(m.Quotas), Roles: convert(m.Roles, toString),
+		Name:     string(m.Name),
+		Tags:     convert(m.Tags, toString),
+		Scram:    convert(m.Scram, decodeScramKey),
+		Quotas:   decodeQuotas(m.Quotas),
+		Roles:    convert(m.Roles, toString),
 		Password: kernel.PasswordHash{Algorithm: kernel.HashAlgorithm(m.HashAlgorithm), Hash: string(m.PasswordHash)},
 	}
 }
 
 func encodeScramKey(v kernel.ScramKey) *pb.ScramKey {
 	return &pb.ScramKey{
-		Mechanism: []byte(v.Mechanism), Iterations: int64(v.Iterations), Salt: v.Salt, StoredKey: v.StoredKey,
-		ServerKey: v.ServerKey,
+		Mechanism:  []byte(v.Mechanism),
+		Iterations: int64(v.Iterations),
+		Salt:       v.Salt,
+		StoredKey:  v.StoredKey,
+		ServerKey:  v.ServerKey,
 	}
 }
 
 func decodeScramKey(m *pb.ScramKey) kernel.ScramKey {
 	return kernel.ScramKey{
-		Mechanism: string(m.Mechanism), Iterations: int(m.Iterations), Salt: m.Salt, StoredKey: m.StoredKey,
-		ServerKey: m.ServerKey,
+		Mechanism:  string(m.Mechanism),
+		Iterations: int(m.Iterations),
+		Salt:       m.Salt,
+		StoredKey:  m.StoredKey,
+		ServerKey:  m.ServerKey,
 	}
 }
 
 func encodeQuotas(v kernel.Quotas) []*pb.Quota {
-	return convert(slices.Sorted(maps.Keys(v)), func(name string) *pb.Quota { return &pb.Quota{Name: []byte(name), Limit: v[name]} })
+	return convert(slices.Sorted(maps.Keys(v)), func(name string) *pb.Quota {
+		return &pb.Quota{Name: []byte(name), Limit: v[name]}
+	})
 }
 
 func decodeQuotas(m []*pb.Quota) kernel.Quotas {
@@ -443,87 +596,145 @@ func decodeQuotas(m []*pb.Quota) kernel.Quotas {
 
 func encodePermission(v *kernel.Permission) *pb.Permission {
 	return &pb.Permission{
-		Tenant: []byte(v.Tenant), User: []byte(v.User), Configure: []byte(v.Configure), Write: []byte(v.Write),
-		Read: []byte(v.Read),
+		Tenant:    []byte(v.Tenant),
+		User:      []byte(v.User),
+		Configure: []byte(v.Configure),
+		Write:     []byte(v.Write),
+		Read:      []byte(v.Read),
 	}
 }
 
 func decodePermission(m *pb.Permission) kernel.Permission {
 	return kernel.Permission{
-		Tenant: string(m.Tenant), User: string(m.User), Configure: string(m.Configure), Write: string(m.Write),
-		Read: string(m.Read),
+		Tenant:    string(m.Tenant),
+		User:      string(m.User),
+		Configure: string(m.Configure),
+		Write:     string(m.Write),
+		Read:      string(m.Read),
 	}
 }
 
 func encodeTopicPermission(v *kernel.TopicPermission) *pb.Permission {
 	return &pb.Permission{
-		Tenant: []byte(v.Tenant), User: []byte(v.User), Exchange: []byte(v.Exchange), Write: []byte(v.Write),
-		Read: []byte(v.Read),
+		Tenant:   []byte(v.Tenant),
+		User:     []byte(v.User),
+		Exchange: []byte(v.Exchange),
+		Write:    []byte(v.Write),
+		Read:     []byte(v.Read),
 	}
 }
 
 func decodeTopicPermission(m *pb.Permission) kernel.TopicPermission {
 	return kernel.TopicPermission{
-		Tenant: string(m.Tenant), User: string(m.User), Exchange: string(m.Exchange), Write: string(m.Write),
-		Read: string(m.Read),
+		Tenant:   string(m.Tenant),
+		User:     string(m.User),
+		Exchange: string(m.Exchange),
+		Write:    string(m.Write),
+		Read:     string(m.Read),
 	}
 }
 
 func encodePolicy(v *kernel.Policy) *pb.Policy {
 	return &pb.Policy{
-		Tenant: []byte(v.Tenant), Name: []byte(v.Name), Operator: v.Operator, Pattern: []byte(v.Pattern),
-		ApplyTo: []byte(v.ApplyTo), Priority: int64(v.Priority), Definition: pb.NewArguments(v.Definition),
-		Author: []byte(v.Author.Encode()),
+		Tenant:     []byte(v.Tenant),
+		Name:       []byte(v.Name),
+		Operator:   v.Operator,
+		Pattern:    []byte(v.Pattern),
+		ApplyTo:    []byte(v.ApplyTo),
+		Priority:   int64(v.Priority),
+		Definition: pb.NewArguments(v.Definition),
+		Author:     []byte(v.Author.Encode()),
 	}
 }
 
 func decodePolicy(m *pb.Policy) kernel.Policy {
 	return kernel.Policy{
-		Tenant: string(m.Tenant), Name: string(m.Name), Operator: m.Operator, Pattern: string(m.Pattern),
-		ApplyTo: kernel.PolicyTarget(m.ApplyTo), Priority: int(m.Priority),
-		Definition: pb.KernelArguments(m.Definition), Author: decodeOwner(m.Author),
+		Tenant:     string(m.Tenant),
+		Name:       string(m.Name),
+		Operator:   m.Operator,
+		Pattern:    string(m.Pattern),
+		ApplyTo:    kernel.PolicyTarget(m.ApplyTo),
+		Priority:   int(m.Priority),
+		Definition: pb.KernelArguments(m.Definition),
+		Author:     decodeOwner(m.Author),
 	}
 }
 
 func encodeNode(v *Node) *pb.Node {
 	return &pb.Node{
-		Id: []byte(v.ID), Raft: []byte(v.Raft), Incarnation: []byte(v.Incarnation), Address: []byte(v.Address), Zone: []byte(v.Zone),
-		Listeners: convert(v.Listeners, encodeListener), Version: []byte(v.Version), Draining: v.Draining,
-		Leaving: v.Leaving, MinClusterVersion: uint32(v.Supports.Min), MaxClusterVersion: uint32(v.Supports.Max),
+		Id:                []byte(v.ID),
+		Raft:              []byte(v.Raft),
+		Incarnation:       []byte(v.Incarnation),
+		Address:           []byte(v.Address),
+		Zone:              []byte(v.Zone),
+		Listeners:         convert(v.Listeners, encodeListener),
+		Version:           []byte(v.Version),
+		Draining:          v.Draining,
+		Leaving:           v.Leaving,
+		MinClusterVersion: uint32(v.Supports.Min),
+		MaxClusterVersion: uint32(v.Supports.Max),
 	}
 }
 
 func decodeNode(m *pb.Node) Node {
 	return Node{
-		ID: string(m.Id), Raft: string(m.Raft), Incarnation: string(m.Incarnation), Address: string(m.Address), Zone: string(m.Zone),
-		Listeners: convert(m.Listeners, decodeListener), Version: string(m.Version), Draining: m.Draining,
-		Leaving: m.Leaving, Supports: version.Range{Min: version.Number(m.MinClusterVersion), Max: version.Number(m.MaxClusterVersion)},
+		ID:          string(m.Id),
+		Raft:        string(m.Raft),
+		Incarnation: string(m.Incarnation),
+		Address:     string(m.Address),
+		Zone:        string(m.Zone),
+		Listeners:   convert(m.Listeners, decodeListener),
+		Version:     string(m.Version),
+		Draining:    m.Draining,
+		Leaving:     m.Leaving,
+		Supports: version.Range{
+			Min: version.Number(m.MinClusterVersion),
+			Max: version.Number(m.MaxClusterVersion),
+		},
 	}
 }
 
 func encodeListener(v Listener) *pb.Listener {
 	return &pb.Listener{
-		Name: []byte(v.Name), Address: []byte(v.Address),
+		Name:    []byte(v.Name),
+		Address: []byte(v.Address),
 	}
 }
 
 func decodeListener(m *pb.Listener) Listener {
 	return Listener{
-		Name: string(m.Name), Address: string(m.Address),
+		Name:    string(m.Name),
+		Address: string(m.Address),
 	}
 }
 
 func encodeDataGroup(v *DataGroup) *pb.DataGroup {
 	return &pb.DataGroup{
-		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready, Pinned: v.Pinned, Dedicated: v.Dedicated,
-		Epoch: v.Epoch, Survivor: []byte(v.Survivor), Source: v.Source,
+		Id: v.ID,
+		Replicas: convert(v.Replicas,
+			toBytes),
+		Bootstrap: []byte(v.Bootstrap),
+		Ready:     v.Ready,
+		Pinned:    v.Pinned,
+		Dedicated: v.Dedicated,
+		Epoch:     v.Epoch,
+		Survivor:  []byte(v.Survivor),
+		Source:    v.Source,
 	}
 }
 
 func decodeDataGroup(m *pb.DataGroup) DataGroup {
 	return DataGroup{
-		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready, Pinned: m.Pinned, Dedicated: m.Dedicated,
-		Epoch: m.Epoch, Survivor: string(m.Survivor), Source: m.Source,
+		ID: m.Id,
+		Replicas: convert(m.Replicas,
+			toString),
+		Bootstrap: string(m.Bootstrap),
+		Ready:     m.Ready,
+		Pinned:    m.Pinned,
+		Dedicated: m.Dedicated,
+		Epoch:     m.Epoch,
+		Survivor:  string(m.Survivor),
+		Source:    m.Source,
 	}
 }
 
@@ -567,15 +778,21 @@ func decodeFinishSplit(m *pb.FinishSplit) FinishSplit {
 
 func encodeSettings(v *Settings) *pb.Settings {
 	return &pb.Settings{
-		DataGroups: uint32(v.DataGroups), ReplicationFactor: uint32(v.ReplicationFactor), ReplaceAfter: int64(v.ReplaceAfter), Heartbeat: int64(v.Heartbeat),
-		NodeTimeout: int64(v.NodeTimeout),
+		DataGroups:        uint32(v.DataGroups),
+		ReplicationFactor: uint32(v.ReplicationFactor),
+		ReplaceAfter:      int64(v.ReplaceAfter),
+		Heartbeat:         int64(v.Heartbeat),
+		NodeTimeout:       int64(v.NodeTimeout),
 	}
 }
 
 func decodeSettings(m *pb.Settings) Settings {
 	return Settings{
-		DataGroups: int(m.DataGroups), ReplicationFactor: int(m.ReplicationFactor), ReplaceAfter: time.Duration(m.ReplaceAfter), Heartbeat: time.Duration(m.Heartbeat),
-		NodeTimeout: time.Duration(m.NodeTimeout),
+		DataGroups:        int(m.DataGroups),
+		ReplicationFactor: int(m.ReplicationFactor),
+		ReplaceAfter:      time.Duration(m.ReplaceAfter),
+		Heartbeat:         time.Duration(m.Heartbeat),
+		NodeTimeout:       time.Duration(m.NodeTimeout),
 	}
 }
 

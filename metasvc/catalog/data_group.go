@@ -42,7 +42,9 @@ type PutDataGroup struct{ Group DataGroup }
 func (op PutDataGroup) apply(s *State, res *Result) error {
 	g := op.Group
 	old, ok := s.dataGroups.Get(numberKey(g.ID))
-	if (ok && (old.Epoch > g.Epoch || (old.Deleted() && !g.Deleted()))) || (ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || (old.Ready && !g.Ready) || (len(old.Replicas) == 0 && len(g.Replicas) > 0))) {
+	if (ok && (old.Epoch > g.Epoch || (old.Deleted() && !g.Deleted()))) ||
+		(ok && old.Bootstrap != "" &&
+			(old.Bootstrap != g.Bootstrap || (old.Ready && !g.Ready) || (len(old.Replicas) == 0 && len(g.Replicas) > 0))) {
 		return kernel.NewError(kernel.CodePrecondition, "data group %d has changed", g.ID)
 	}
 	if ok {

@@ -59,9 +59,19 @@ func (s *State) ExchangeLogsTo(tenant, topic string, fn func(*ExchangeLog)) {
 }
 
 func encodeExchangeLog(l *ExchangeLog) *pb.ExchangeLog {
-	return &pb.ExchangeLog{Tenant: []byte(l.Tenant), Exchange: []byte(l.Exchange), Topic: []byte(l.Topic), Owner: []byte(l.Owner.Encode())}
+	return &pb.ExchangeLog{
+		Tenant:   []byte(l.Tenant),
+		Exchange: []byte(l.Exchange),
+		Topic:    []byte(l.Topic),
+		Owner:    []byte(l.Owner.Encode()),
+	}
 }
 
 func decodeExchangeLog(m *pb.ExchangeLog) ExchangeLog {
-	return ExchangeLog{Tenant: string(m.Tenant), Exchange: string(m.Exchange), Topic: string(m.Topic), Owner: decodeOwner(m.Owner)}
+	return ExchangeLog{
+		Tenant:   string(m.Tenant),
+		Exchange: string(m.Exchange),
+		Topic:    string(m.Topic),
+		Owner:    decodeOwner(m.Owner),
+	}
 }

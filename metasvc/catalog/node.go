@@ -75,7 +75,8 @@ func (op PutNode) apply(s *State, res *Result) error {
 		return kernel.Errorf(kernel.CodeNotAllowed, "node", n.ID, "node was removed from the cluster")
 	}
 	if n.Supports.Max < s.raised.Version {
-		return kernel.Errorf(kernel.CodePrecondition, "node", n.ID, "%v", n.Supports.Check("node "+n.ID, s.raised.Version, s.raised.Release))
+		return kernel.Errorf(kernel.CodePrecondition, "node", n.ID, "%v",
+			n.Supports.Check("node "+n.ID, s.raised.Version, s.raised.Release))
 	}
 
 	old, ok := s.nodes.Get(n.ID)

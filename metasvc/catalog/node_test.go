@@ -36,7 +36,14 @@ func refused(t *testing.T, s *State, code kernel.Code, op Op) {
 // TestNodes checks that a node ID is bound to one data directory and that a removed
 // incarnation cannot return.
 func TestNodes(t *testing.T) {
-	one := Node{ID: "1", Raft: "1", Incarnation: "aaaa", Address: "h:1", Version: "1", Listeners: []Listener{{"amqp", "h:5672"}, {"kafka", "h:9092"}}}
+	one := Node{
+		ID:          "1",
+		Raft:        "1",
+		Incarnation: "aaaa",
+		Address:     "h:1",
+		Version:     "1",
+		Listeners:   []Listener{{"amqp", "h:5672"}, {"kafka", "h:9092"}},
+	}
 	s := with(t, &State{}, PutNode{one}, DrainNode{"1", true})
 	moved := one
 	moved.Address = "h:2"
@@ -58,8 +65,10 @@ func TestNodes(t *testing.T) {
 }
 
 func TestNodesSurviveASnapshot(t *testing.T) {
-	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1", Listeners: []Listener{{"amqp", "x"}}}}, PutNode{Node{ID: "2", Raft: "2-x"}},
-		PutNode{Node{ID: "3", Raft: "3-x"}}, DrainNode{"2", true}, LeaveNode{ID: "2"}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"3"})
+	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1", Listeners: []Listener{{"amqp", "x"}}}},
+		PutNode{Node{ID: "2", Raft: "2-x"}},
+		PutNode{Node{ID: "3", Raft: "3-x"}}, DrainNode{"2", true},
+		LeaveNode{ID: "2"}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"3"})
 	var file bytes.Buffer
 	if err := s.Write(&file); err != nil {
 		t.Fatal(err)

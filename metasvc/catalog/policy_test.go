@@ -26,7 +26,8 @@ func TestPoliciesSurviveASnapshot(t *testing.T) {
 	}
 	for _, want := range []kernel.Policy{own, operator} {
 		got, ok := s.Policy("/", want.Operator, "p")
-		if !ok || got.Priority != -3 || got.Pattern != "^a" || len(got.Definition) != 2 || got.Definition[0] != limit[0] || got.Operator != want.Operator {
+		if !ok || got.Priority != -3 || got.Pattern != "^a" || len(got.Definition) != 2 ||
+			got.Definition[0] != limit[0] || got.Operator != want.Operator {
 			t.Errorf("restored policy (operator: %v) = %+v, want it unchanged", want.Operator, got)
 		}
 	}

@@ -45,6 +45,7 @@ func (s *State) AddRecovery(now time.Time) Op {
 		first = next + producerGap
 	}
 
-	value, _ := json.Marshal(Recovery{Count: last.Count + 1, Time: now.UTC(), FirstProducer: first}) // it fails only after the year 9999
+	// it fails only after the year 9999
+	value, _ := json.Marshal(Recovery{Count: last.Count + 1, Time: now.UTC(), FirstProducer: first})
 	return PutValue{Key: recoveryKey, Value: value}
 }

@@ -19,6 +19,7 @@ func (s *State) Restores() (list kernel.Restores) {
 
 // AddRestore returns the op that records the restore of s. Times are Unix milliseconds.
 func (s *State) AddRestore(taken, restored int64) Op {
-	value, _ := json.Marshal(append(s.Restores(), kernel.Restore{Taken: taken, Restored: restored, Revision: s.Revision()})) // numbers cannot fail
+	// numbers cannot fail
+	value, _ := json.Marshal(append(s.Restores(), kernel.Restore{Taken: taken, Restored: restored, Revision: s.Revision()}))
 	return PutValue{Key: restoresKey, Value: value}
 }

@@ -37,9 +37,19 @@ func (s *State) Role(name string) (*kernel.Role, bool) { return s.roles.Get(name
 func (s *State) Roles(fn func(*kernel.Role)) { s.roles.Each(fn) }
 
 func encodeRole(v *kernel.Role) *pb.Role {
-	return &pb.Role{Name: []byte(v.Name), Description: []byte(v.Description), Tags: convert(v.Tags, toBytes), Rules: kernelpb.NewRules(v.Rules)}
+	return &pb.Role{
+		Name:        []byte(v.Name),
+		Description: []byte(v.Description),
+		Tags:        convert(v.Tags, toBytes),
+		Rules:       kernelpb.NewRules(v.Rules),
+	}
 }
 
 func decodeRole(m *pb.Role) kernel.Role {
-	return kernel.Role{Name: string(m.Name), Description: string(m.Description), Tags: convert(m.Tags, toString), Rules: kernelpb.KernelRules(m.Rules)}
+	return kernel.Role{
+		Name:        string(m.Name),
+		Description: string(m.Description),
+		Tags:        convert(m.Tags, toString),
+		Rules:       kernelpb.KernelRules(m.Rules),
+	}
 }

@@ -9,13 +9,26 @@ import (
 )
 
 func TestSnapshotKeepsRolesAndRevocations(t *testing.T) {
-	role := kernel.Role{Name: "r", Description: "d", Tags: []string{"t"}, Rules: []kernel.Rule{{
-		Tenant: "*", Configure: "c", Write: "w", Read: "r", Topics: []kernel.TopicRule{{Exchange: "x", Write: "tw", Read: "tr"}},
-	}}}
+	role := kernel.Role{
+		Name:        "r",
+		Description: "d",
+		Tags:        []string{"t"},
+		Rules: []kernel.Rule{{
+			Tenant:    "*",
+			Configure: "c",
+			Write:     "w",
+			Read:      "r",
+			Topics:    []kernel.TopicRule{{Exchange: "x", Write: "tw", Read: "tr"}},
+		}},
+	}
 	s := &State{}
 	for _, op := range []Op{
 		PutRole{role}, PutUser{kernel.User{Name: "u", Roles: []string{"gone", "r"}}}, DropRole{"gone"},
-		PutRevocation{User: "ext:a:restored", Time: 1}, PutRevocation{User: "ext:a:revoked", Time: 2}, PutRevocation{User: "ext:a:restored", Time: 1, Lifted: true},
+		PutRevocation{User: "ext:a:restored", Time: 1}, PutRevocation{User: "ext:a:revoked", Time: 2}, PutRevocation{
+			User:   "ext:a:restored",
+			Time:   1,
+			Lifted: true,
+		},
 	} {
 		s.revision++
 		if err := decodeOp(encodeOp(op)).apply(s, &Result{}); err != nil {

@@ -38,7 +38,12 @@ func (s *State) Write(w io.Writer) error {
 		write(m)
 	}
 	put := func(op Op) { putCreated(op, 0) }
-	write(&pb.SnapshotHeader{Revision: s.revision, NextProducer: s.producers, LastProcess: uint32(s.lastProcess), Version: encodeVersion(s.raised)})
+	write(&pb.SnapshotHeader{
+		Revision:     s.revision,
+		NextProducer: s.producers,
+		LastProcess:  uint32(s.lastProcess),
+		Version:      encodeVersion(s.raised),
+	})
 	if s.settings != nil {
 		put(PutSettings{*s.settings})
 	}
@@ -92,7 +97,11 @@ func read(r *bufio.Reader) (*State, error) {
 	messages := messageReader{r: r}
 	var head pb.SnapshotHeader
 	err := messages.next(&head)
-	s := &State{producers: head.NextProducer, lastProcess: kernel.ProcessID(head.LastProcess), raised: decodeVersion(head.Version)}
+	s := &State{
+		producers:   head.NextProducer,
+		lastProcess: kernel.ProcessID(head.LastProcess),
+		raised:      decodeVersion(head.Version),
+	}
 	if err := cmp.Or(s.CheckSupported(), err); err != nil { // a later version explains an unknown field
 		return nil, err
 	}

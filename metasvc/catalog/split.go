@@ -186,7 +186,8 @@ func (s *State) checkSplit(split *Split) error {
 		value, ok := s.Value(SlotsKey(slots.Tenant))
 		for _, slot := range slots.Slots {
 			if !ok || binary.BigEndian.Uint32(slotItem(value, slot)) != split.Source {
-				return kernel.Errorf(kernel.CodePrecondition, "vhost", slots.Tenant, "session slot %d is not in data group %d", slot, split.Source)
+				return kernel.Errorf(kernel.CodePrecondition, "vhost", slots.Tenant, "session slot %d is not in data group %d",
+					slot, split.Source)
 			}
 		}
 	}
@@ -202,7 +203,8 @@ func (s *State) checkSplitTopic(source uint32, leaving SplitTopic) error {
 	case !s.CanLeave(t):
 		return kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "cannot move to another data group")
 	case len(leaving.Partitions) > 0 && t.Spread == nil:
-		return kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "only the partitions of a topic with %s=%s can be separated", kernel.Placement, kernel.PlacementSpread)
+		return kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "only the partitions of a topic with %s=%s can be separated",
+			kernel.Placement, kernel.PlacementSpread)
 	case !t.StoredAt(at):
 		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "not in %v", at)
 	}
@@ -230,7 +232,14 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 	if pending, ok := s.PendingSplit(split.Source); ok && pending.Group == split.Group {
 		s.splits = s.splits.Delete(numberKey(split.Source))
 	}
-	g := DataGroup{ID: split.Group, Replicas: op.Replicas, Ready: true, Dedicated: split.Dedicated, Epoch: op.Epoch, Source: split.Source}
+	g := DataGroup{
+		ID:        split.Group,
+		Replicas:  op.Replicas,
+		Ready:     true,
+		Dedicated: split.Dedicated,
+		Epoch:     op.Epoch,
+		Source:    split.Source,
+	}
 	if source, ok := s.DataGroup(split.Source); ok && s.anyOfFormerCluster(g.Replicas, source) {
 		g.Replicas = source.Replicas
 	}

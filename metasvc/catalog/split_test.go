@@ -25,7 +25,14 @@ func applyAll(t *testing.T, s *State, ops ...Op) *State {
 var (
 	wholeTopic  = kernel.Topic{ID: kernel.TopicID{1}, Tenant: "/", Name: "whole", Partitions: 2}
 	spreadTopic = kernel.Topic{ID: kernel.TopicID{2}, Tenant: "/", Name: "spread", Partitions: 3, Spread: []uint32{1, 1, 1}}
-	inboxTopic  = kernel.Topic{ID: kernel.TopicID{3}, Tenant: "/", Name: "inbox.1", Kind: kernel.Inbox, Partitions: 1, Filters: []string{"a/#"}}
+	inboxTopic  = kernel.Topic{
+		ID:         kernel.TopicID{3},
+		Tenant:     "/",
+		Name:       "inbox.1",
+		Kind:       kernel.Inbox,
+		Partitions: 1,
+		Filters:    []string{"a/#"},
+	}
 )
 
 func splittable(t *testing.T) *State {
@@ -50,7 +57,8 @@ func TestNewClusterDropsARequestedSplitAndTakesOverALoggedOne(t *testing.T) {
 
 func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 	s := applyAll(t, splittable(t), BeginSplit{Split{
-		Source: 1, Group: 2,
+		Source: 1,
+		Group:  2,
 		Topics: []SplitTopic{{ID: wholeTopic.ID}, {ID: spreadTopic.ID, Partitions: []int32{0, 2}}},
 		Slots:  []SplitSlots{{Tenant: "/", Slots: []uint8{255}}},
 	}})
@@ -64,17 +72,23 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 	}
 	pending, ok := s.PendingSplit(1)
 	if !ok || s.SplitDone(2) || s.HasTopics(2) || s.NextDataGroupID() != 3 {
-		t.Fatalf("after BeginSplit: pending %v, done %v, topics moved %v, next ID %d; want true, false, false, 3", ok, s.SplitDone(2), s.HasTopics(2), s.NextDataGroupID())
+		t.Fatalf("after BeginSplit: pending %v, done %v, topics moved %v, next ID %d; want true, false, false, 3",
+			ok, s.SplitDone(2), s.HasTopics(2), s.NextDataGroupID())
 	}
 	if _, _, err := s.Apply([]Op{PutDataGroup{DataGroup{ID: 2}}}); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("creating the reserved group: got %v, want CodePrecondition", err)
 	}
 
 	copied := kernel.TopicID{4}
-	finish := FinishSplit{Split: *pending, Replicas: []string{"a"}, Inboxes: []InboxCopy{{From: inboxTopic.ID, ID: copied, Name: "inbox.2"}}}
+	finish := FinishSplit{
+		Split:    *pending,
+		Replicas: []string{"a"},
+		Inboxes:  []InboxCopy{{From: inboxTopic.ID, ID: copied, Name: "inbox.2"}},
+	}
 	s = applyAll(t, s, finish)
 	// Neither a repeat nor changes that were computed before the split undo it.
-	s = applyAll(t, s, finish, PutTopic{wholeTopic}, PutTopic{spreadTopic}, PutTopic{inboxTopic}, PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b"}, Ready: true}})
+	s = applyAll(t, s, finish, PutTopic{wholeTopic}, PutTopic{spreadTopic}, PutTopic{inboxTopic},
+		PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b"}, Ready: true}})
 
 	if _, ok := s.PendingSplit(1); ok || !s.SplitDone(2) {
 		t.Errorf("after FinishSplit: pending %v, done %v; want false, true", ok, s.SplitDone(2))
@@ -82,7 +96,12 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 	if g, _ := s.DataGroup(2); g.Source != 1 {
 		t.Errorf("source of the new group: got %d, want 1", g.Source)
 	}
-	for id, want := range map[kernel.TopicID][]int32{wholeTopic.ID: {0, 1}, spreadTopic.ID: {0, 2}, inboxTopic.ID: nil, copied: {0}} {
+	for id, want := range map[kernel.TopicID][]int32{
+		wholeTopic.ID:  {0, 1},
+		spreadTopic.ID: {0, 2},
+		inboxTopic.ID:  nil,
+		copied:         {0},
+	} {
 		topic, _ := s.TopicByID(id)
 		if got := topic.PartitionsAt(kernel.Location{Group: 2}); !slices.Equal(got, want) {
 			t.Errorf("partitions of %s in the new group: got %v, want %v", topic.Name, got, want)
@@ -103,14 +122,30 @@ func TestBeginSplitRefusesWhatCannotLeave(t *testing.T) {
 		split Split
 		want  kernel.Code
 	}{
-		"nothing":               {Split{Source: 1, Group: 2}, kernel.CodeInvalid},
-		"an inbox":              {Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: inboxTopic.ID}}}, kernel.CodeInvalid},
-		"a part of a topic":     {Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: wholeTopic.ID, Partitions: []int32{1}}}}, kernel.CodeInvalid},
-		"a missing partition":   {Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: spreadTopic.ID, Partitions: []int32{3}}}}, kernel.CodePrecondition},
-		"a missing topic":       {Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: kernel.TopicID{9}}}}, kernel.CodePrecondition},
-		"a missing source":      {Split{Source: 5, Group: 2, Topics: whole}, kernel.CodePrecondition},
-		"a used ID":             {Split{Source: 1, Group: 1, Topics: whole}, kernel.CodePrecondition},
-		"slots of other tenant": {Split{Source: 1, Group: 2, Slots: []SplitSlots{{Tenant: "x", Slots: []uint8{1}}}}, kernel.CodePrecondition},
+		"nothing":  {Split{Source: 1, Group: 2}, kernel.CodeInvalid},
+		"an inbox": {Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: inboxTopic.ID}}}, kernel.CodeInvalid},
+		"a part of a topic": {Split{
+			Source: 1,
+			Group:  2,
+			Topics: []SplitTopic{{ID: wholeTopic.ID, Partitions: []int32{1}}},
+		}, kernel.CodeInvalid},
+		"a missing partition": {Split{
+			Source: 1,
+			Group:  2,
+			Topics: []SplitTopic{{ID: spreadTopic.ID, Partitions: []int32{3}}},
+		}, kernel.CodePrecondition},
+		"a missing topic": {Split{
+			Source: 1,
+			Group:  2,
+			Topics: []SplitTopic{{ID: kernel.TopicID{9}}},
+		}, kernel.CodePrecondition},
+		"a missing source": {Split{Source: 5, Group: 2, Topics: whole}, kernel.CodePrecondition},
+		"a used ID":        {Split{Source: 1, Group: 1, Topics: whole}, kernel.CodePrecondition},
+		"slots of other tenant": {Split{
+			Source: 1,
+			Group:  2,
+			Slots:  []SplitSlots{{Tenant: "x", Slots: []uint8{1}}},
+		}, kernel.CodePrecondition},
 	} {
 		if _, _, err := splittable(t).Apply([]Op{BeginSplit{c.split}}); err == nil || kernel.CodeOf(err) != c.want {
 			t.Errorf("%s: got %v, want code %d", name, err, c.want)
@@ -123,7 +158,11 @@ func TestLinkedTopicsLeaveWithTheirPlainTopics(t *testing.T) {
 	linkedWhole.ID, linkedWhole.Kind = kernel.TopicID{11}, kernel.Linked
 	linkedSpread.ID, linkedSpread.Kind = kernel.TopicID{12}, kernel.Linked
 	s := applyAll(t, splittable(t), PutTopic{linkedWhole}, PutTopic{linkedSpread},
-		BeginSplit{Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: wholeTopic.ID}, {ID: spreadTopic.ID, Partitions: []int32{1}}}}})
+		BeginSplit{Split{
+			Source: 1,
+			Group:  2,
+			Topics: []SplitTopic{{ID: wholeTopic.ID}, {ID: spreadTopic.ID, Partitions: []int32{1}}},
+		}})
 	pending, _ := s.PendingSplit(1)
 	s = applyAll(t, s, FinishSplit{Split: *pending, Replicas: []string{"a"}})
 	for id, want := range map[kernel.TopicID][]int32{linkedWhole.ID: {0, 1}, linkedSpread.ID: {1}} {

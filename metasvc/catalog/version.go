@@ -27,7 +27,8 @@ func (op RaiseVersion) apply(s *State, res *Result) error {
 		}
 	})
 	if len(behind) > 0 {
-		return kernel.NewError(kernel.CodePrecondition, "not all nodes support cluster version %d: %s; upgrade or remove them first",
+		return kernel.NewError(kernel.CodePrecondition,
+			"not all nodes support cluster version %d: %s; upgrade or remove them first",
 			op.Version, strings.Join(behind, ", "))
 	}
 	s.raised = op

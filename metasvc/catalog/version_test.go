@@ -20,7 +20,8 @@ func supporting(id string, latest version.Number) Node {
 
 func TestFinalizeNeedsEveryMember(t *testing.T) {
 	s := with(t, &State{}, PutNode{supporting("1", 2)}, PutNode{supporting("2", 3)}, PutNode{supporting("3", 1)})
-	if _, err := s.Finalize(); kernel.CodeOf(err) != kernel.CodePrecondition || !strings.Contains(err.Error(), "node 3 runs program 3") {
+	if _, err := s.Finalize(); kernel.CodeOf(err) != kernel.CodePrecondition ||
+		!strings.Contains(err.Error(), "node 3 runs program 3") {
 		t.Errorf("Finalize with an old member: got %v, want CodePrecondition that names node 3", err)
 	}
 	ops, err := s.Finalize(supporting("3", 2))
@@ -51,7 +52,9 @@ func TestSnapshotOfALaterVersionIsRefused(t *testing.T) {
 func TestUnknownFieldOfACommandIsRefused(t *testing.T) {
 	tenant := &catalogpb.Tenant{Name: []byte("t")}
 	tenant.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1))
-	b, err := proto.MarshalOptions{}.MarshalAppend([]byte{Version}, &catalogpb.Command{Ops: []*catalogpb.Op{{Op: &catalogpb.Op_PutTenant{PutTenant: tenant}}}})
+	b, err := proto.MarshalOptions{}.MarshalAppend([]byte{Version}, &catalogpb.Command{
+		Ops: []*catalogpb.Op{{Op: &catalogpb.Op_PutTenant{PutTenant: tenant}}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,8 @@ func (mgr *Manager) drain(ctx context.Context, op *clusterpb.Operation) error {
 	case !ok:
 		return unknownNode(node)
 	case op.Undo && m.Leaving:
-		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node %s is being removed: cancel that with trivium cluster remove %[1]s --cancel", node)
+		return kernel.Errorf(kernel.CodePrecondition, "node", node,
+			"node %s is being removed: cancel that with trivium cluster remove %[1]s --cancel", node)
 	case !op.Undo && !op.Force && (!op.Again || !m.Draining): // a retry must not report a committed drain as refused
 		if err := mgr.awaitStoppable(ctx, m); err != nil {
 			return err

@@ -108,8 +108,11 @@ func (s *slowDisks) endRun(nodes int, now time.Time) {
 
 // balanceTask expires, because another node may take over the work.
 var balanceTask = background.Task{
-	Name: "balance", Title: "The cluster cannot be balanced", Patience: 3 * changeTime, Expiry: changeTime + 2*changePause,
-	Advice: "See `trivium cluster status`, and check the network and the disks of the nodes.",
+	Name:     "balance",
+	Title:    "The cluster cannot be balanced",
+	Patience: 3 * changeTime,
+	Expiry:   changeTime + 2*changePause,
+	Advice:   "See `trivium cluster status`, and check the network and the disks of the nodes.",
 }
 
 // run runs until Close.
@@ -350,7 +353,15 @@ func (b *balancer) start(v *view, c placement.Change, phase placement.Phase) err
 		b.moves[c.Group]++
 	}
 	step := v.named(c.RebalanceStep)
-	b.step = &clusterpb.Step{Kind: string(step.Kind), Group: step.Group, NewGroup: step.NewGroup, From: step.From, To: step.To, Leader: step.Leader, Load: step.Load[:]}
+	b.step = &clusterpb.Step{
+		Kind:     string(step.Kind),
+		Group:    step.Group,
+		NewGroup: step.NewGroup,
+		From:     step.From,
+		To:       step.To,
+		Leader:   step.Leader,
+		Load:     step.Load[:],
+	}
 	b.steps++
 	mgr.wakeReconciler()
 	return nil
@@ -366,7 +377,9 @@ func (mgr *Manager) prepare(ctx context.Context, v *view, p *placement.Planner) 
 	p.Units = func(group uint32) []placement.Unit {
 		units, err := mgr.units(ctx, group)
 		if err != nil {
-			*failed = cmp.Or[error](*failed, kernel.NewError(kernel.CodeUnavailable, "failed to list the topics and sessions of data group %d: %v", group, err))
+			*failed = cmp.Or[error](*failed,
+				kernel.NewError(kernel.CodeUnavailable, "failed to list the topics and sessions of data group %d: %v",
+					group, err))
 		}
 		return units
 	}
@@ -430,13 +443,27 @@ func (v *view) named(s kernel.RebalanceStep) kernel.RebalanceStep {
 func (v *view) rebalancing() kernel.Rebalancing {
 	_, leader := v.group(metasvc.CatalogGroup)
 	r := v.infos[leader].GetRebalancing()
-	out := kernel.Rebalancing{Paused: v.state.RebalancePaused(), Waiting: r.GetWaiting(), Held: r.GetHeld(), Imbalance: r.GetImbalance(), Steps: int(r.GetSteps())}
+	out := kernel.Rebalancing{
+		Paused:    v.state.RebalancePaused(),
+		Waiting:   r.GetWaiting(),
+		Held:      r.GetHeld(),
+		Imbalance: r.GetImbalance(),
+		Steps:     int(r.GetSteps()),
+	}
 	out.Active = r == nil || r.Active || storedRun(v.state).Phase != placement.AtRest
 	if leader == "" {
 		out.Waiting = "the catalog has no leader"
 	}
 	if s := r.GetStep(); s != nil {
-		out.Step = &kernel.RebalanceStep{Kind: kernel.RebalanceKind(s.Kind), Group: s.Group, NewGroup: s.NewGroup, From: s.From, To: s.To, Leader: s.Leader, Load: decodeLoad(s.Load)}
+		out.Step = &kernel.RebalanceStep{
+			Kind:     kernel.RebalanceKind(s.Kind),
+			Group:    s.Group,
+			NewGroup: s.NewGroup,
+			From:     s.From,
+			To:       s.To,
+			Leader:   s.Leader,
+			Load:     decodeLoad(s.Load),
+		}
 	}
 	return out
 }

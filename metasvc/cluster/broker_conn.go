@@ -56,7 +56,8 @@ func newBrokerConns(n *Manager) *brokerConns {
 	b := &brokerConns{node: n, dials: map[string]*brokerDial{}}
 	b.open, b.stop = context.WithCancel(context.Background())
 	b.links = newLinks(b.connect, func(c net.Conn) (*grpc.ClientConn, error) {
-		return newClient(c, grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow), grpc.WithDisableRetry(),
+		return newClient(c, grpc.WithInitialWindowSize(streamWindow),
+			grpc.WithInitialConnWindowSize(connWindow), grpc.WithDisableRetry(),
 			grpc.WithReadBufferSize(brokerBuffer), grpc.WithWriteBufferSize(brokerBuffer),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(rpc.MaxMessage), grpc.MaxCallSendMsgSize(rpc.MaxMessage)))
 	})

@@ -56,7 +56,8 @@ func TestBrokerConn(t *testing.T) {
 					t.Fatal(err)
 				}
 				var got clusterpb.Chunk
-				if err := conn.Invoke(t.Context(), "/any.Service/Method", sent, &got); err != nil || !bytes.Equal(got.Data, sent.Data) {
+				if err := conn.Invoke(t.Context(), "/any.Service/Method", sent, &got); err != nil ||
+					!bytes.Equal(got.Data, sent.Data) {
 					t.Fatalf("echo returned %d bytes and error %v, want the request", len(got.Data), err)
 				}
 				_ = conn.(*grpc.ClientConn).Close()

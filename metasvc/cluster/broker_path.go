@@ -84,7 +84,11 @@ func (k *pathKeeper) run(ctx context.Context) {
 }
 
 // move dials a path, and moves the connection there if that is still needed.
-func (k *pathKeeper) move(ctx context.Context, dial func(ctx context.Context, raftID, address string) (brokerPath, error), needed func() bool) {
+func (k *pathKeeper) move(
+	ctx context.Context,
+	dial func(ctx context.Context, raftID, address string) (brokerPath, error),
+	needed func() bool,
+) {
 	ctx, cancel := context.WithTimeout(ctx, pathDialTimeout)
 	defer cancel()
 	path, err := dial(ctx, k.who.Raft, k.address)
@@ -108,7 +112,8 @@ func (k *pathKeeper) setRelay(via string) {
 		k.node.log.Info().Str("peer", k.who.Node).Msg("the direct link to the peer works again; calls are no longer relayed")
 	default:
 		k.node.brokers.relayed.Store(k, nil)
-		k.node.log.Warn().Str("peer", k.who.Node).Str("relay", via).Msg("failed to reach the peer directly; calls are relayed through another node")
+		k.node.log.Warn().Str("peer", k.who.Node).Str("relay", via).
+			Msg("failed to reach the peer directly; calls are relayed through another node")
 	}
 	k.via = via
 }

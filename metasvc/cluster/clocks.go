@@ -134,7 +134,8 @@ func (mgr *Manager) compareClocks() {
 	case c.last.disagree && !before.disagree:
 		mgr.log.Error().Msg("no majority of the nodes' clocks agrees; expiry and retention wait until they are synchronized")
 	case wrong(c.last) && !wrong(before):
-		mgr.log.Warn().Dur("offset", c.last.offsets[self]).Msg("the system clock differs from those of the other nodes; this node uses their time")
+		mgr.log.Warn().Dur("offset", c.last.offsets[self]).
+			Msg("the system clock differs from those of the other nodes; this node uses their time")
 	case (before.disagree || wrong(before)) && !c.last.InDoubt && !wrong(c.last):
 		mgr.log.Info().Msg("the system clock agrees with the cluster's time again")
 	}

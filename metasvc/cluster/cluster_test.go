@@ -113,8 +113,23 @@ func start(t *testing.T, d *dir, address string, seeds ...string) (*member, erro
 	var err error
 	m := &member{t: t, dir: d, listener: l, fsm: &countingFSM{}, refused: make(chan *Refusal, 1)}
 	m.node, err = Open(Config{
-		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Listeners: map[string]string{"kafka": "k" + d.identity.Node},
-		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, Settings: catalog.Settings{DataGroups: 1}, Leaders: &m.leaders, Low: d.low.Load, Slow: d.slow.Load,
+		Identity: d.identity,
+		Listener: l,
+		Seeds:    seeds,
+		FS:       d.disk,
+		Dir:      "",
+		Listeners: map[string]string{"kafka": "k" +
+			d.identity.Node},
+		Secret:    []byte("secret"),
+		Version:   "1",
+		TLS:       d.tls,
+		Former:    d.former,
+		Logger:    testLog(d.identity.Node),
+		OnRefused: func(r *Refusal) { m.refused <- r },
+		Settings:  catalog.Settings{DataGroups: 1},
+		Leaders:   &m.leaders,
+		Low:       d.low.Load,
+		Slow:      d.slow.Load,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -162,12 +177,23 @@ func (m *member) open() {
 	}
 	var bootstrap []raftgroup.Server
 	if d.founder {
-		bootstrap = []raftgroup.Server{{ID: d.identity.Raft, Address: d.identity.Raft}} // the reconciler sets the real address later
+		// the reconciler sets the real address later
+		bootstrap = []raftgroup.Server{{ID: d.identity.Raft, Address: d.identity.Raft}}
 	}
 	timing := raftgroup.Timing{Heartbeat: 300 * time.Millisecond, Lease: 250 * time.Millisecond, Commit: 20 * time.Millisecond}
-	m.catalog, err = metasvc.Open(metasvc.Config{WAL: m.wal, FS: d.disk, Dir: "catalog", NodeID: d.identity.Raft, Bootstrap: bootstrap,
-		Transport: func() (raft.Transport, error) { return m.node.Transport(metasvc.CatalogGroup, 0) }, Timing: timing, Logger: testLog(d.identity.Node),
-		OnLead: func(l raftgroup.Leadership) { m.leaders.SetLocal(metasvc.CatalogGroup, l) }})
+	m.catalog, err = metasvc.Open(metasvc.Config{
+		WAL:       m.wal,
+		FS:        d.disk,
+		Dir:       "catalog",
+		NodeID:    d.identity.Raft,
+		Bootstrap: bootstrap,
+		Transport: func() (raft.Transport, error) {
+			return m.node.Transport(metasvc.CatalogGroup, 0)
+		},
+		Timing: timing,
+		Logger: testLog(d.identity.Node),
+		OnLead: func(l raftgroup.Leadership) { m.leaders.SetLocal(metasvc.CatalogGroup, l) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,16 +201,31 @@ func (m *member) open() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.dataGroup, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.fsm,
-		Watch:     func(l raftgroup.Leadership) { m.leaders.SetLocal(placedGroup, l) },
-		Bootstrap: bootstrap, Transport: func() (raft.Transport, error) { return m.node.Transport(placedGroup, 0) }, Timing: timing, Logger: testLog(d.identity.Node)})
+	m.dataGroup, err = raftgroup.Open(raftgroup.Config{
+		Group:       m.wal.Group(placedGroup),
+		NodeID:      d.identity.Raft,
+		Checkpoints: store,
+		Machine:     m.fsm,
+		Watch:       func(l raftgroup.Leadership) { m.leaders.SetLocal(placedGroup, l) },
+		Bootstrap:   bootstrap,
+		Transport: func() (raft.Transport, error) {
+			return m.node.Transport(placedGroup, 0)
+		},
+		Timing: timing,
+		Logger: testLog(d.identity.Node),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	data := Replica{ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}
-	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Replica{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, data},
-		Drop: func(uint32, uint32, uint64, uint64) error { return nil }, // the replica stays open even while it is not assigned
-		Open: func(uint32, bool) (*Replica, error) { return &data, nil }})
+	m.node.Attach(Replicas{
+		Catalog: m.catalog,
+		WAL:     m.wal,
+		Groups:  []Replica{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, data},
+		// the replica stays open even while it is not assigned
+		Drop: func(uint32, uint32, uint64, uint64) error { return nil },
+		Open: func(uint32, bool) (*Replica, error) { return &data, nil },
+	})
 }
 
 // stop shuts the node down. It is idempotent.
@@ -431,7 +472,9 @@ func TestDrain(t *testing.T) {
 	if err := list[2].node.Undrain(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "leadership returns to the node", func() bool { return list[0].node.Move(t.Context(), placedGroup, leader) == nil && find() == leader })
+	until(t, "leadership returns to the node", func() bool {
+		return list[0].node.Move(t.Context(), placedGroup, leader) == nil && find() == leader
+	})
 }
 
 // TestRemovePreservesQuorum checks that a removal that would lose quorum is rejected.

@@ -35,7 +35,8 @@ func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss, start
 		return none, errStarting
 	}
 	if group == metasvc.CatalogGroup {
-		return none, kernel.NewError(kernel.CodePrecondition, "the catalog cannot be recovered in a running cluster: use trivium recover --force-new-cluster")
+		return none, kernel.NewError(kernel.CodePrecondition,
+			"the catalog cannot be recovered in a running cluster: use trivium recover --force-new-cluster")
 	}
 
 	d, ok := r.Catalog.State().DataGroup(group)
@@ -44,7 +45,13 @@ func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss, start
 	}
 
 	epoch := d.Epoch + 1
-	op := &clusterpb.Operation{Kind: clusterpb.Operation_RECOVER, Target: group, Epoch: epoch, AcceptLoss: acceptLoss, Force: startEmpty}
+	op := &clusterpb.Operation{
+		Kind:       clusterpb.Operation_RECOVER,
+		Target:     group,
+		Epoch:      epoch,
+		AcceptLoss: acceptLoss,
+		Force:      startEmpty,
+	}
 	out, err := mgr.operate(ctx, op)
 	if err != nil {
 		return none, err
@@ -58,7 +65,8 @@ func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss, start
 		return leader != "" && g.Epoch >= epoch
 	}
 	if !mgr.await(ctx, led) {
-		return none, kernel.NewError(kernel.CodeUnavailable, "data group %d continues from node %s, but has no leader yet; see that node's log", group, out.Node)
+		return none, kernel.NewError(kernel.CodeUnavailable,
+			"data group %d continues from node %s, but has no leader yet; see that node's log", group, out.Node)
 	}
 	return kernel.GroupRecovery{Node: string(out.Node), Index: out.Index}, nil
 }
@@ -89,8 +97,16 @@ func (mgr *Manager) recoverGroup(ctx context.Context, op *clusterpb.Operation) (
 	}
 
 	out := outcome(survivor)
-	next := catalog.DataGroup{ID: d.ID, Replicas: []string{survivor}, Bootstrap: d.Bootstrap, Ready: true, Epoch: d.Epoch + 1, Survivor: survivor}
-	if _, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PutDataGroup{Group: next}, v.state.AddRecovery(kernel.Now())); err != nil {
+	next := catalog.DataGroup{
+		ID:        d.ID,
+		Replicas:  []string{survivor},
+		Bootstrap: d.Bootstrap,
+		Ready:     true,
+		Epoch:     d.Epoch + 1,
+		Survivor:  survivor,
+	}
+	if _, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PutDataGroup{Group: next},
+		v.state.AddRecovery(kernel.Now())); err != nil {
 		return nil, err
 	}
 
@@ -113,11 +129,13 @@ func (v *view) approvedSurvivor(d *catalog.DataGroup, acceptLoss, startEmpty boo
 		}
 		return survivor, err
 	case startEmpty:
-		return "", kernel.NewError(kernel.CodePrecondition, "node %s has a replica of data group %d, so the group need not start empty; leave out --start-empty",
+		return "", kernel.NewError(kernel.CodePrecondition,
+			"node %s has a replica of data group %d, so the group need not start empty; leave out --start-empty",
 			v.name(survivor), d.ID)
 	case !acceptLoss:
-		return "", kernel.NewError(kernel.CodePrecondition, "data group %d would continue from node %s, whose log ends at index %d; "+
-			"confirmed messages that it lacks would be lost, even if the other replicas return; pass --accept-loss to proceed",
+		return "", kernel.NewError(kernel.CodePrecondition,
+			"data group %d would continue from node %s, whose log ends at index %d; "+
+				"confirmed messages that it lacks would be lost, even if the other replicas return; pass --accept-loss to proceed",
 			d.ID, v.name(survivor), v.anyReplica(survivor, d.ID).GetLast())
 	}
 	return survivor, nil
@@ -179,7 +197,8 @@ func (mgr *Manager) staleStep(v *view, d *catalog.DataGroup, r *Replica) step {
 
 	if d.Survivor == v.self {
 		return func(context.Context) error {
-			mgr.log.Warn().Uint32("data_group", d.ID).Uint64("index", r.Raft.LastIndex()).Msg("continuing a data group from this node's replica")
+			mgr.log.Warn().Uint32("data_group", d.ID).Uint64("index", r.Raft.LastIndex()).
+				Msg("continuing a data group from this node's replica")
 			r.Close()
 			err := mgr.replicas.Load().StartEpoch(d.ID, d.Epoch)
 			return errors.Join(err, mgr.openReplica(d.ID, false))

@@ -22,10 +22,14 @@ func TestSurvivorHasTheMostData(t *testing.T) {
 		{"a quorum during an election", &GroupInfo{Last: 6, Voters: []string{"a", "b", "c"}}, &GroupInfo{Last: 5}, ""},
 	} {
 		tt.a.Group, tt.b.Group = 1, 1
-		v := &view{self: "a", nodes: []*catalog.Node{{Raft: "a"}, {Raft: "b"}, {Raft: "c"}}, infos: map[string]*Info{
-			"a": {Attached: true, Groups: []*GroupInfo{tt.a}},
-			"b": {Attached: true, Groups: []*GroupInfo{tt.b}},
-		}}
+		v := &view{
+			self:  "a",
+			nodes: []*catalog.Node{{Raft: "a"}, {Raft: "b"}, {Raft: "c"}},
+			infos: map[string]*Info{
+				"a": {Attached: true, Groups: []*GroupInfo{tt.a}},
+				"b": {Attached: true, Groups: []*GroupInfo{tt.b}},
+			},
+		}
 		if got, err := v.survivor(&catalog.DataGroup{ID: 1}); got != tt.want {
 			t.Errorf("%s: got survivor %q (%v), want %q", tt.name, got, err, tt.want)
 		}
@@ -39,12 +43,15 @@ func TestGroupStartsEmptyOnlyWithBothConsentsAndNoReplica(t *testing.T) {
 		acceptLoss, startEmpty bool
 		want                   string // part of the error
 	}{
-		"both":              {&Info{Attached: true}, true, true, ""},
-		"neither":           {&Info{Attached: true}, false, false, "unreachable nodes: c"},
-		"only the loss":     {&Info{Attached: true}, true, false, "--start-empty"},
-		"only the start":    {&Info{Attached: true}, false, true, "--accept-loss"},
-		"a node starts":     {&Info{}, true, true, "node b is starting"},
-		"a replica remains": {&Info{Attached: true, Groups: []*GroupInfo{{Group: 1, Last: 5, Voters: []string{"b", "c"}}}}, true, true, "node b has a replica"},
+		"both":           {&Info{Attached: true}, true, true, ""},
+		"neither":        {&Info{Attached: true}, false, false, "unreachable nodes: c"},
+		"only the loss":  {&Info{Attached: true}, true, false, "--start-empty"},
+		"only the start": {&Info{Attached: true}, false, true, "--accept-loss"},
+		"a node starts":  {&Info{}, true, true, "node b is starting"},
+		"a replica remains": {&Info{
+			Attached: true,
+			Groups:   []*GroupInfo{{Group: 1, Last: 5, Voters: []string{"b", "c"}}},
+		}, true, true, "node b has a replica"},
 	} {
 		v := &view{
 			self:  "a",

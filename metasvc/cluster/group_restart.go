@@ -27,7 +27,8 @@ func (v *view) emptySurvivor(d *catalog.DataGroup) (string, error) {
 	for _, c := range v.nodes {
 		info := v.infos[c.Raft]
 		if info != nil && !info.Attached {
-			return "", kernel.NewError(kernel.CodePrecondition, "node %s is starting and may have a replica of data group %d; try again when it is up", c.ID, d.ID)
+			return "", kernel.NewError(kernel.CodePrecondition,
+				"node %s is starting and may have a replica of data group %d; try again when it is up", c.ID, d.ID)
 		}
 		if info != nil && !c.Leaving && !info.Stopping && !info.Low && isMember(v.replica(v.self, metasvc.CatalogGroup), c.Raft) {
 			candidates = append(candidates, c.Raft)
@@ -49,8 +50,10 @@ func (v *view) previewEmptyStart(d *catalog.DataGroup) error {
 		}
 	}
 
-	lines := []string{fmt.Sprintf("no reachable node has a replica of data group %d (unreachable nodes: %s). Giving the group up deletes for good, "+
-		"even if those nodes return:", d.ID, listNames(unreachable))}
+	lines := []string{
+		fmt.Sprintf("no reachable node has a replica of data group %d (unreachable nodes: %s). Giving the group up deletes for good, "+
+			"even if those nodes return:", d.ID, listNames(unreachable)),
+	}
 	lines = append(lines, groupContents(v.state, d.ID)...)
 	lines = append(lines, "The queues and topics remain, empty. To proceed, pass --accept-loss and --start-empty")
 	return kernel.NewError(kernel.CodePrecondition, "%s", strings.Join(lines, "\n"))
@@ -118,13 +121,15 @@ func (mgr *Manager) startsEmpty(v *view, d *catalog.DataGroup) bool {
 	// A node that replays the catalog's log sees earlier recoveries, also those of a former node with its ID.
 	self := v.node(v.self)
 	newest, _ := v.group(d.ID)
-	return self != nil && self.Incarnation == mgr.Self().Incarnation && d.Epoch >= v.infos[v.self].Epochs[d.ID] && newest.GetLast() == 0
+	return self != nil && self.Incarnation == mgr.Self().Incarnation &&
+		d.Epoch >= v.infos[v.self].Epochs[d.ID] && newest.GetLast() == 0
 }
 
 // emptyStartStep returns the step that creates the first replica of a group that was given up.
 func (mgr *Manager) emptyStartStep(d *catalog.DataGroup) step {
 	return func(context.Context) error {
-		mgr.log.Warn().Uint32("data_group", d.ID).Msg("starting a data group empty, because an operator has given up its replicas")
+		mgr.log.Warn().Uint32("data_group", d.ID).
+			Msg("starting a data group empty, because an operator has given up its replicas")
 		if err := mgr.replicas.Load().StartEpoch(d.ID, d.Epoch); err != nil {
 			return err
 		}

@@ -250,17 +250,27 @@ func checkRaftID(id Identity) error {
 	if id.Node != "" && (id.Raft == id.Node || id.Raft == RaftName(id.Node, id.Incarnation)) {
 		return nil
 	}
-	return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("%.64q is not a valid Raft ID for node %.64q", id.Raft, id.Node)}
+	return &Refusal{
+		Code:   transport.CodeOther,
+		Reason: fmt.Sprintf("%.64q is not a valid Raft ID for node %.64q", id.Raft, id.Node),
+	}
 }
 
 func errClusterMismatch(here, there Identity) error {
-	return &Refusal{Code: transport.CodeCluster, Reason: fmt.Sprintf("node %s belongs to cluster %s, but the data directory of node %s belongs to cluster %s",
-		here.Node, here.Cluster, there.Node, there.Cluster)}
+	return &Refusal{
+		Code: transport.CodeCluster,
+		Reason: fmt.Sprintf("node %s belongs to cluster %s, but the data directory of node %s belongs to cluster %s",
+			here.Node, here.Cluster, there.Node, there.Cluster),
+	}
 }
 
 func errDuplicateNode(running, other Identity) error {
-	return &Refusal{Code: transport.CodeDuplicate, Reason: fmt.Sprintf("node %s is already running with this data directory at %s: a copied directory cannot be used for another node (at %s)",
-		running.Node, running.Address, other.Address)}
+	return &Refusal{
+		Code: transport.CodeDuplicate,
+		Reason: fmt.Sprintf(
+			"node %s is already running with this data directory at %s: a copied directory cannot be used for another node (at %s)",
+			running.Node, running.Address, other.Address),
+	}
 }
 
 // admitPeer decides whether to accept a connection with a presumed member. Raft
@@ -294,7 +304,10 @@ func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.K
 		if r, ok := errors.AsType[*Refusal](err); ok && r.From != "" && expelled(r) {
 			// The peer refuses this node. Returning its code would make the peer stop.
 			mgr.expel(r)
-			return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %s is no longer a member of the cluster", mgr.Self().Node)}
+			return &Refusal{
+				Code:   transport.CodeOther,
+				Reason: fmt.Sprintf("node %s is no longer a member of the cluster", mgr.Self().Node),
+			}
 		} else if err != nil {
 			return err
 		}
@@ -331,7 +344,10 @@ func (mgr *Manager) checkMembership(id Identity) error {
 	}
 
 	if s.Removed(id.Raft) {
-		return &Refusal{Code: transport.CodeRemoved, Reason: fmt.Sprintf("node %s was removed from the cluster: it can join again with an empty data directory", id.Node)}
+		return &Refusal{
+			Code:   transport.CodeRemoved,
+			Reason: fmt.Sprintf("node %s was removed from the cluster: it can join again with an empty data directory", id.Node),
+		}
 	}
 
 	if m, ok := s.Node(id.Node); ok && (m.Raft != id.Raft || m.Incarnation != id.Incarnation) {
@@ -343,7 +359,10 @@ func (mgr *Manager) checkMembership(id Identity) error {
 	var taken *Refusal
 	s.Nodes(func(m *catalog.Node) {
 		if m.Raft == id.Raft && m.ID != id.Node {
-			taken = &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("Raft ID %.64q already belongs to node %s", id.Raft, m.ID)}
+			taken = &Refusal{
+				Code:   transport.CodeOther,
+				Reason: fmt.Sprintf("Raft ID %.64q already belongs to node %s", id.Raft, m.ID),
+			}
 		}
 	})
 	if taken != nil {
@@ -363,14 +382,18 @@ func (mgr *Manager) knows(id Identity) bool {
 }
 
 func errNotMember(id Identity) error {
-	return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %.64q is not a member of the cluster: it must join first", id.Node)}
+	return &Refusal{
+		Code:   transport.CodeOther,
+		Reason: fmt.Sprintf("node %.64q is not a member of the cluster: it must join first", id.Node),
+	}
 }
 
 // errIncarnation refuses a node whose ID belongs to a member with a different data
 // directory.
 func errIncarnation(m *catalog.Node, id Identity) error {
 	reason := fmt.Sprintf("node %s is a member with another data directory (last seen at %s) that may hold confirmed messages: "+
-		"if that directory is lost, remove the node first (trivium cluster remove %s); if it is in use, give this node a unique node.id",
+		"if that directory is lost, remove the node first (trivium cluster remove %s); "+
+		"if it is in use, give this node a unique node.id",
 		id.Node, m.Address, id.Node)
 	return &Refusal{Code: transport.CodeIncarnation, Reason: reason}
 }
@@ -478,8 +501,21 @@ func (mgr *Manager) info() *Info {
 
 	mgr.sequence++
 	self := mgr.Self()
-	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: mgr.sequence,
-		Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Low: mgr.low(), Slow: mgr.slow(), Joining: !mgr.joinDone(), Stopping: mgr.stopping.Load(), Placed: mgr.placed.Load()}
+	info := &Info{
+		Node:        self.Node,
+		Raft:        self.Raft,
+		Incarnation: self.Incarnation,
+		Address:     self.Address,
+		Boot:        self.Boot,
+		Sequence:    mgr.sequence,
+		Listeners:   mgr.cfg.Listeners,
+		Version:     mgr.cfg.Version,
+		Low:         mgr.low(),
+		Slow:        mgr.slow(),
+		Joining:     !mgr.joinDone(),
+		Stopping:    mgr.stopping.Load(),
+		Placed:      mgr.placed.Load(),
+	}
 	info.VolatileLow = mgr.cfg.VolatileLow != nil && mgr.cfg.VolatileLow()
 	info.Starting = mgr.cfg.Starting != nil && mgr.cfg.Starting()
 	if mgr.cfg.Disk != nil {
@@ -524,8 +560,18 @@ func (mgr *Manager) groupInfo(r *Replica) *GroupInfo {
 	term := r.Raft.Term() // read first, so that a leader never claims a later term
 	leads, _ := r.Raft.Leader()
 	servers, committed := r.Raft.Configuration() // before the commit index, which then covers it
-	one := &GroupInfo{Group: r.ID, Epoch: r.Epoch, Leads: leads && term == r.Raft.Leadership().Term, Term: term, Last: r.Raft.LastIndex(), Commit: r.Raft.CommitIndex(),
-		Applied: r.Raft.AppliedIndex(), FullyReplicated: r.fullyReplicated(), Floor: r.Raft.Floor(), Committed: committed}
+	one := &GroupInfo{
+		Group:           r.ID,
+		Epoch:           r.Epoch,
+		Leads:           leads && term == r.Raft.Leadership().Term,
+		Term:            term,
+		Last:            r.Raft.LastIndex(),
+		Commit:          r.Raft.CommitIndex(),
+		Applied:         r.Raft.AppliedIndex(),
+		FullyReplicated: r.fullyReplicated(),
+		Floor:           r.Raft.Floor(),
+		Committed:       committed,
+	}
 	for _, s := range servers {
 		if s.Learner {
 			one.Learners = append(one.Learners, s.ID)

@@ -134,7 +134,9 @@ func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 func TestRebalanceWithFailedLeader(t *testing.T) {
 	list := startThreeNodes(t)
 	gone, asked := list[0], list[1].node
-	until(t, "the first node leads", func() bool { return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone })
+	until(t, "the first node leads", func() bool {
+		return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone
+	})
 	asked.heartbeatAll()
 	gone.stop()
 	if err := asked.Rebalance(t.Context()); err != nil {

@@ -62,7 +62,8 @@ func Removed(err error) bool {
 // expelled reports whether a refusal rejects the node's data directory or its program.
 func expelled(r *Refusal) bool {
 	switch r.Code {
-	case transport.CodeIncarnation, transport.CodeDuplicate, transport.CodeRemoved, transport.CodeRolledBack, transport.CodeVersion:
+	case transport.CodeIncarnation, transport.CodeDuplicate,
+		transport.CodeRemoved, transport.CodeRolledBack, transport.CodeVersion:
 		return true
 	}
 	return false

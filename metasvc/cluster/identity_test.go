@@ -30,7 +30,9 @@ func TestRaftNameCannotBeSpoofed(t *testing.T) {
 				t.Errorf("dial as %q, kind %d: got %v, want a Raft ID mismatch", name, kind, err)
 			}
 		}
-		if _, _, err := a.mux.Dial(t.Context(), thief.Self().Address, transport.Hello{Kind: transport.KindRPC, To: name}); err == nil || !strings.Contains(err.Error(), "is not a valid Raft ID for node") {
+		if _, _, err := a.mux.Dial(t.Context(), thief.Self().Address,
+			transport.Hello{Kind: transport.KindRPC, To: name}); err == nil ||
+			!strings.Contains(err.Error(), "is not a valid Raft ID for node") {
 			t.Errorf("dial to a peer posing as %q: got %v, want a Raft ID mismatch", name, err)
 		}
 	}
@@ -66,7 +68,10 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 		refused := false
 		for _, m := range all { // any of them may be the leader
 			id := m.node.Self()
-			reply, _, err := call(t.Context(), stranger, id.Raft, id.Address, clusterpb.NodeClient.Operate, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte("2")})
+			reply, _, err := call(t.Context(), stranger, id.Raft, id.Address, clusterpb.NodeClient.Operate, &clusterpb.Operation{
+				Kind: clusterpb.Operation_DRAIN,
+				Node: []byte("2"),
+			})
 			if err == nil && reply.Error == nil {
 				t.Fatal("a drain request from a non-member succeeded")
 			}
@@ -77,7 +82,8 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 	if m, _ := all[0].catalog.State().Node("2"); m.Draining {
 		t.Error("a non-member drained node 2")
 	}
-	if _, err := openStream(t.Context(), stranger, self.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: placedGroup, Id: 1}); err == nil || !strings.Contains(err.Error(), "is not a member") {
+	if _, err := openStream(t.Context(), stranger, self.Raft, clusterpb.NodeClient.Segment,
+		&clusterpb.SegmentRequest{Group: placedGroup, Id: 1}); err == nil || !strings.Contains(err.Error(), "is not a member") {
 		t.Errorf("segment request from a non-member: got %v, want a membership error", err)
 	}
 }

@@ -45,9 +45,11 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 			_, _ = mgr.awaitLeader(ctx, group) // the split is done even if the election takes longer
 			return group, nil
 		case requested:
-			return 0, kernel.NewError(kernel.CodePrecondition, "the split was withdrawn; the log of the data group's leader has the reason")
+			return 0, kernel.NewError(kernel.CodePrecondition,
+				"the split was withdrawn; the log of the data group's leader has the reason")
 		case time.Since(begun) > settleTime:
-			return 0, kernel.NewError(kernel.CodeUnavailable, "the topic's data group is changing its replicas; try again when trivium cluster status shows that it is done")
+			return 0, kernel.NewError(kernel.CodeUnavailable,
+				"the topic's data group is changing its replicas; try again when trivium cluster status shows that it is done")
 		}
 		kernel.Sleep(ctx, operatePause)
 	}
@@ -77,9 +79,11 @@ func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) 
 	_, pending := state.PendingSplit(t.Location.Group)
 	switch {
 	case !state.CanLeave(t):
-		return 0, kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is stored on the node of its connection, not in a data group", t.Name)
+		return 0, kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
+			"'%s' is stored on the node of its connection, not in a data group", t.Name)
 	case len(t.Locations()) > 1:
-		return 0, kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "the partitions of '%s' are in several data groups, and groups do not merge", t.Name)
+		return 0, kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
+			"the partitions of '%s' are in several data groups, and groups do not merge", t.Name)
 	case pending || dedicatedGroup(state, t) != 0:
 		return state.Revision(), nil
 	}
@@ -88,7 +92,12 @@ func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) 
 		return state.Revision(), err
 	}
 
-	split := catalog.Split{Source: t.Location.Group, Group: state.NextDataGroupID(), Topics: []catalog.SplitTopic{{ID: topic}}, Dedicated: true}
+	split := catalog.Split{
+		Source:    t.Location.Group,
+		Group:     state.NextDataGroupID(),
+		Topics:    []catalog.SplitTopic{{ID: topic}},
+		Dedicated: true,
+	}
 	res, err := cat.Do(ctx, catalog.BeginSplit{Split: split})
 	return res.Revision, err
 }
@@ -102,7 +111,9 @@ func (mgr *Manager) readyToSplit(group uint32) (bool, error) {
 			continue
 		}
 		if id := p.Cramped(g); id != "" {
-			return false, kernel.NewError(kernel.CodePrecondition, "node %s has no room to split data group %d, which takes up to %d MiB for a while", v.name(id), group, g.Peak()>>20)
+			return false, kernel.NewError(kernel.CodePrecondition,
+				"node %s has no room to split data group %d, which takes up to %d MiB for a while",
+				v.name(id), group, g.Peak()>>20)
 		}
 		return g.Settled(), nil
 	}

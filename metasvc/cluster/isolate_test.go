@@ -14,9 +14,17 @@ func TestIsolateWaitsForASettledGroup(t *testing.T) {
 	slowtest.Skip(t)
 	all := startThreeNodes(t)
 	first := all[0]
-	topic := kernel.Topic{ID: kernel.TopicID{1}, Tenant: kernel.DefaultTenant, Name: "t", Partitions: 1, Location: kernel.Location{Group: placedGroup}}
+	topic := kernel.Topic{
+		ID:         kernel.TopicID{1},
+		Tenant:     kernel.DefaultTenant,
+		Name:       "t",
+		Partitions: 1,
+		Location:   kernel.Location{Group: placedGroup},
+	}
 	until(t, "the topic is created", func() bool {
-		_, _ = first.catalog.Do(t.Context(), catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant}}, catalog.PutTopic{Topic: topic})
+		_, _ = first.catalog.Do(t.Context(), catalog.PutTenant{
+			Tenant: kernel.Tenant{Name: kernel.DefaultTenant},
+		}, catalog.PutTopic{Topic: topic})
 		_, created := first.catalog.State().TopicByID(topic.ID)
 		return created
 	})

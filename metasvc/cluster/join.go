@@ -85,10 +85,12 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		}
 
 		if mgr.cfg.Former != nil {
-			err = fmt.Errorf("%w; this node waits to rejoin and keeps its former data; do not empty its data directory, which may hold the last copy; "+
+			err = fmt.Errorf("%w; this node waits to rejoin and keeps its former data; "+
+				"do not empty its data directory, which may hold the last copy; "+
 				"if a majority of the nodes waits like this, stop one and run trivium recover --force-new-cluster --accept-loss", err)
 		} else if mgr.peerCache.hasMet() {
-			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; to start a new cluster instead, empty its data directory", err)
+			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; "+
+				"to start a new cluster instead, empty its data directory", err)
 		} else if first && !memberAnswered(err) {
 			// The node creates a cluster at once if all other seeds say that they are in none. If some seeds
 			// are unreachable, it waits for them first, and then needs a majority of the seeds, including
@@ -220,7 +222,8 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 	case err == nil && reply.Leader != "":
 		return JoinResponse{}, reply.Leader, nil
 	case err == nil: // the leader gets this node's first heartbeats
-		err = mgr.peerCache.set(reply.Cluster, []peer{{Node: who.Node, Raft: who.Raft, Incarnation: who.Incarnation, Address: who.Address}})
+		err = mgr.peerCache.set(reply.Cluster,
+			[]peer{{Node: who.Node, Raft: who.Raft, Incarnation: who.Incarnation, Address: who.Address}})
 		mgr.settings.heartbeat.Store(reply.Heartbeat)
 		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret, Version: version.Number(reply.ClusterVersion)}, "", err
 	}
@@ -251,7 +254,12 @@ func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*cluster
 
 	settings := s.settings.effective(s.replicas.Load().Catalog.State())
 	self := s.Self()
-	return &clusterpb.JoinReply{Cluster: self.Cluster, Secret: s.sharedSecret(), Heartbeat: int64(settings.Heartbeat), ClusterVersion: self.Versions.Current}, nil
+	return &clusterpb.JoinReply{
+		Cluster:        self.Cluster,
+		Secret:         s.sharedSecret(),
+		Heartbeat:      int64(settings.Heartbeat),
+		ClusterVersion: self.Versions.Current,
+	}, nil
 }
 
 // answerJoin admits a node if this node leads the catalog, and otherwise returns the leader's
@@ -297,8 +305,16 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", unreachable(from, err)
 	}
 
-	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
-		Address: from.Address, Listeners: sortedListeners(req.Listeners), Version: req.Version, Supports: supported(from), Zone: req.Zone}})
+	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{
+		ID:          from.Node,
+		Raft:        from.Raft,
+		Incarnation: from.Incarnation,
+		Address:     from.Address,
+		Listeners:   sortedListeners(req.Listeners),
+		Version:     req.Version,
+		Supports:    supported(from),
+		Zone:        req.Zone,
+	}})
 	return "", err
 }
 
@@ -318,7 +334,9 @@ func checkJoin(r *clusterpb.JoinRequest, from Identity) error {
 		reported = append(reported, name, address)
 	}
 	for _, s := range reported {
-		if len(s) > maxFieldBytes || strings.ContainsFunc(s, func(c rune) bool { return c == unicode.ReplacementChar || !unicode.IsPrint(c) }) {
+		if len(s) > maxFieldBytes || strings.ContainsFunc(s, func(c rune) bool {
+			return c == unicode.ReplacementChar || !unicode.IsPrint(c)
+		}) {
 			return fmt.Errorf("%.64q is too long or has unprintable characters", s)
 		}
 	}
@@ -358,7 +376,11 @@ func (mgr *Manager) reach(ctx context.Context, id Identity) error {
 }
 
 func unreachable(id Identity, err error) *Refusal {
-	return &Refusal{Code: transport.CodeUnreachable, Reason: fmt.Sprintf("node %s is unreachable at its advertised address %s (cluster.advertise): %v", id.Node, id.Address, err)}
+	return &Refusal{
+		Code: transport.CodeUnreachable,
+		Reason: fmt.Sprintf("node %s is unreachable at its advertised address %s (cluster.advertise): %v",
+			id.Node, id.Address, err),
+	}
 }
 
 // Announce tells the peers that this member has restarted, and at which address. It
@@ -413,7 +435,9 @@ func (mgr *Manager) checkForeignSeeds(refused error, foreign []error, seeds int)
 		return foreign[0]
 	}
 	for _, err := range foreign {
-		mgr.log.Error().Err(err).Msg("a seed in cluster.join belongs to another cluster, probably after it started with an empty data directory; stop it and check which data is current")
+		mgr.log.Error().Err(err).
+			Msg("a seed in cluster.join belongs to another cluster, probably after it started with an empty data directory; " +
+				"stop it and check which data is current")
 	}
 	return refused
 }
@@ -496,7 +520,8 @@ func (mgr *Manager) noteForeignHello(h transport.Hello) {
 
 	if mgr.mayLog(self.Raft) {
 		mgr.log.Error().Str("peer", h.From.Node).Str("address", h.From.Address).Str("cluster", h.From.Cluster).
-			Msg("a node of another cluster considers this node a member, probably after a start with an empty data directory; stop one of the two and check which data is current")
+			Msg("a node of another cluster considers this node a member, probably after a start with an empty data directory; " +
+				"stop one of the two and check which data is current")
 	}
 }
 
@@ -507,7 +532,8 @@ func (mgr *Manager) awaitExistingCluster(ctx context.Context) (addresses []strin
 	if len(mgr.peerCache.list()) == 0 {
 		select {
 		case p := <-mgr.contacted:
-			mgr.log.Warn().Str("peer", p.Node).Str("address", p.Address).Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
+			mgr.log.Warn().Str("peer", p.Node).Str("address", p.Address).
+				Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
 			err = mgr.peerCache.meet(p)
 		case <-time.After(bootstrapGuardTime):
 			err = ErrBootstrap

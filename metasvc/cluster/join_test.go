@@ -76,7 +76,13 @@ func TestNodeThatMetMemberNeverBootstraps(t *testing.T) {
 	}
 	open := func(d *dir, seeds func(own string) []string) *Manager {
 		l := listen(t, "")
-		n, err := Open(Config{Identity: d.identity, Listener: l, Seeds: seeds(l.Addr().String()), FS: d.disk, Logger: zerolog.Nop()})
+		n, err := Open(Config{
+			Identity: d.identity,
+			Listener: l,
+			Seeds:    seeds(l.Addr().String()),
+			FS:       d.disk,
+			Logger:   zerolog.Nop(),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,7 +24,8 @@ func TestConnectionIsClosedOnlyWhenItsPeerIsSilent(t *testing.T) {
 
 		n, _ := io.Copy(io.Discard, c)
 		if took := time.Since(start); n != 10 || took > (11+dialerPatience)*pingInterval {
-			t.Errorf("the connection was closed after %d answers and %v, want 10 answers and then %d intervals", n, took, dialerPatience)
+			t.Errorf("the connection was closed after %d answers and %v, want 10 answers and then %d intervals",
+				n, took, dialerPatience)
 		}
 	})
 }

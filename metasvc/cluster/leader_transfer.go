@@ -67,7 +67,9 @@ func (mgr *Manager) transferStep(v *view, r *Replica, l *leadership) step {
 	// miss all changes. For the catalog, connectivity therefore outranks a drain.
 	isCatalog := r.ID == metasvc.CatalogGroup
 	if c := v.node(v.self); c.Draining || c.Leaving {
-		if isCatalog && !c.Leaving && !slices.ContainsFunc(v.successors(r.ID), func(id string) bool { return v.infos[id].Reach >= own.Reach }) {
+		if isCatalog && !c.Leaving && !slices.ContainsFunc(v.successors(r.ID), func(id string) bool {
+			return v.infos[id].Reach >= own.Reach
+		}) {
 			return nil
 		}
 		return func(ctx context.Context) error { return mgr.transferAway(ctx, v, r) }
@@ -193,7 +195,8 @@ func (mgr *Manager) Resign(ctx context.Context) {
 		}
 		transfers.Go(func() {
 			if err := mgr.transferAway(ctx, v, replica); err != nil {
-				mgr.log.Warn().Err(err).Uint32("data_group", replica.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
+				mgr.log.Warn().Err(err).Uint32("data_group", replica.ID).
+					Msg("failed to transfer leadership; the other nodes will hold an election")
 			}
 		})
 	}

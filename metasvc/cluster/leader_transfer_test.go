@@ -52,10 +52,16 @@ func TestUnreachableLeaderTransfersLeadership(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
 	var first *member
-	until(t, "the leader reaches both peers", func() bool { first = leading(list); return first != nil && first.node.reached() == 2 })
+	until(t, "the leader reaches both peers", func() bool {
+		first = leading(list)
+		return first != nil && first.node.reached() == 2
+	})
 	first.listener.shut()
 	until(t, "another node leads", func() bool { now := leading(list); return now != nil && now != first })
-	until(t, "the unreachable node does not lead the catalog", func() bool { leads, _ := first.catalog.Raft().Leader(); return !leads })
+	until(t, "the unreachable node does not lead the catalog", func() bool {
+		leads, _ := first.catalog.Raft().Leader()
+		return !leads
+	})
 	propose(t, list...)
 }
 
@@ -104,7 +110,16 @@ func TestStatusReportsLowDisk(t *testing.T) {
 // TestDiskShortage checks which combinations of low and unreachable voters leave no quorum.
 func TestDiskShortage(t *testing.T) {
 	for voters, want := range map[string]bool{ // h is healthy, l low, d down
-		"l": false, "hh": false, "hl": true, "hhl": false, "hhd": false, "hll": true, "hld": true, "hdd": false, "hhhll": false, "hhlld": true,
+		"l":     false,
+		"hh":    false,
+		"hl":    true,
+		"hhl":   false,
+		"hhd":   false,
+		"hll":   true,
+		"hld":   true,
+		"hdd":   false,
+		"hhhll": false,
+		"hhlld": true,
 	} {
 		g := &GroupInfo{Group: 1}
 		v := &view{self: "0", state: &catalog.State{}, infos: map[string]*Info{}}
@@ -125,7 +140,11 @@ func TestDiskShortage(t *testing.T) {
 // only while its in-memory group needs the disk.
 func TestLowInMemoryGroupBlocksOtherNodes(t *testing.T) {
 	for _, backlog := range []bool{false, true} {
-		v := &view{self: "0", state: &catalog.State{}, infos: map[string]*Info{"0": {}, "1": {Node: "1", Low: true, VolatileLow: backlog}}}
+		v := &view{
+			self:  "0",
+			state: &catalog.State{},
+			infos: map[string]*Info{"0": {}, "1": {Node: "1", Low: true, VolatileLow: backlog}},
+		}
 		if got := v.diskShortage().Leader != ""; got != backlog {
 			t.Errorf("with a backlog: %v: got shortage %v, want %v", backlog, got, backlog)
 		}

@@ -80,7 +80,9 @@ func (l *Leaders) report(raftID string, groups []*GroupInfo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, g := range l.groups {
-		if g.reported.raft == raftID && !slices.ContainsFunc(groups, func(i *GroupInfo) bool { return i.Group == id && i.Leads }) {
+		if g.reported.raft == raftID && !slices.ContainsFunc(groups, func(i *GroupInfo) bool {
+			return i.Group == id && i.Leads
+		}) {
 			l.setLocked(id, groupLeader{g.local, leader{term: g.reported.term}})
 		}
 	}

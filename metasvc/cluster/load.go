@@ -153,7 +153,14 @@ func (mgr *Manager) units(ctx context.Context, group uint32) ([]placement.Unit, 
 	reply, err := client.Units(ctx, &clusterpb.UnitsRequest{Group: group})
 	var units []placement.Unit
 	for _, u := range reply.GetUnits() {
-		units = append(units, placement.Unit{Kind: placement.UnitKind(u.Kind), Topic: kernelpb.TopicID(u.Topic), Tenant: string(u.Tenant), Index: u.Index, Empty: u.Empty, Load: decodeLoad(u.Load)})
+		units = append(units, placement.Unit{
+			Kind:   placement.UnitKind(u.Kind),
+			Topic:  kernelpb.TopicID(u.Topic),
+			Tenant: string(u.Tenant),
+			Index:  u.Index,
+			Empty:  u.Empty,
+			Load:   decodeLoad(u.Load),
+		})
 	}
 	return units, err
 }
@@ -173,7 +180,14 @@ func (s peerService) Units(ctx context.Context, req *clusterpb.UnitsRequest) (*c
 	units, out := s.node.localUnits(req.Group), new(clusterpb.UnitList)
 	for i := range units {
 		u := &units[i]
-		out.Units = append(out.Units, &clusterpb.Unit{Kind: uint32(u.Kind), Topic: u.Topic[:], Tenant: []byte(u.Tenant), Index: u.Index, Empty: u.Empty, Load: u.Load[:]})
+		out.Units = append(out.Units, &clusterpb.Unit{
+			Kind:   uint32(u.Kind),
+			Topic:  u.Topic[:],
+			Tenant: []byte(u.Tenant),
+			Index:  u.Index,
+			Empty:  u.Empty,
+			Load:   u.Load[:],
+		})
 	}
 	return out, nil
 }

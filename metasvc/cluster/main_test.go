@@ -17,7 +17,8 @@ func testLog(node string) zerolog.Logger {
 	if os.Getenv("CLUSTER_TEST_LOG") == "" {
 		return zerolog.Nop()
 	}
-	return zerolog.New(zerolog.ConsoleWriter{Out: os.Stderr, NoColor: true, TimeFormat: "05.000"}).With().Timestamp().Str("self", node).Logger()
+	return zerolog.New(zerolog.ConsoleWriter{Out: os.Stderr, NoColor: true, TimeFormat: "05.000"}).With().
+		Timestamp().Str("self", node).Logger()
 }
 
 // dumpStacks prints all goroutine stacks if CLUSTER_TEST_LOG is set.

@@ -62,13 +62,14 @@ type Manager struct {
 	sends        sync.WaitGroup
 	stall        time.Duration // segmentStall
 
-	replicasMu sync.Mutex                       // serializes changes of replicas
-	planning   sync.Mutex                       // serializes changes of the catalog's data groups and settings, and the end of a removal with its cancellation
-	placed     atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
-	joined     atomic.Bool                      // this process was admitted by Join
-	stopping   atomic.Bool                      // see Resign
-	infoMu     sync.Mutex                       // keeps statuses in sequence
-	sequence   uint64
+	replicasMu sync.Mutex // serializes changes of replicas
+	// serializes changes of the catalog's data groups and settings, and the end of a removal with its cancellation
+	planning sync.Mutex
+	placed   atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
+	joined   atomic.Bool                      // this process was admitted by Join
+	stopping atomic.Bool                      // see Resign
+	infoMu   sync.Mutex                       // keeps statuses in sequence
+	sequence uint64
 
 	replacing   sync.Mutex // serializes the replacement of former members
 	lastLogTime sync.Map   // time of the last logged problem, by Raft ID
@@ -96,8 +97,16 @@ func Open(cfg Config) (*Manager, error) {
 	}
 
 	n.mux = transport.NewMux(transport.MuxConfig{
-		Listener: l, Advertise: n.Self().Address, Dial: n.dial, Self: n.Self,
-		Admit: n.admit, Verify: n.verify, Resolve: n.resolve, AckObserver: n.rollback, Timeout: callTime, Logger: n.log,
+		Listener:    l,
+		Advertise:   n.Self().Address,
+		Dial:        n.dial,
+		Self:        n.Self,
+		Admit:       n.admit,
+		Verify:      n.verify,
+		Resolve:     n.resolve,
+		AckObserver: n.rollback,
+		Timeout:     callTime,
+		Logger:      n.log,
 	})
 	n.rpc = serveRPC(n, n.mux.Listener(transport.KindRPC))
 	n.brokers.serve(n.mux)
@@ -109,8 +118,18 @@ func newNode(cfg Config) (*Manager, error) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
 
-	n := &Manager{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
-		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
+	n := &Manager{
+		cfg:          cfg,
+		log:          cfg.Logger,
+		peers:        newPeerTable(),
+		wake:         make(chan struct{}, 1),
+		heartbeatNow: make(chan struct{}, 1),
+		contacted:    make(chan peer, 1),
+		joinComplete: make(chan struct{}),
+		sending: make(chan struct{},
+			maxSegmentStreams),
+		stall: segmentStall,
+	}
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
 	n.transfers = newLinks(n.dialRPC, newCaller)
 	n.idle = &idleConns{node: n, peers: map[string]idleState{}}

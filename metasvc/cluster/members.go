@@ -53,8 +53,19 @@ func (mgr *Manager) Members() (out []Member) {
 }
 
 func (v *view) member(c *catalog.Node) Member {
-	m := Member{Node: c.ID, Raft: c.Raft, Incarnation: c.Incarnation, Address: c.Address, Version: c.Version, Zone: c.Zone, Draining: c.Draining || c.Leaving,
-		Listeners: map[string]string{}, Self: c.Raft == v.self, Reachable: v.up(c.Raft), Low: v.infos[c.Raft].GetLow()}
+	m := Member{
+		Node:        c.ID,
+		Raft:        c.Raft,
+		Incarnation: c.Incarnation,
+		Address:     c.Address,
+		Version:     c.Version,
+		Zone:        c.Zone,
+		Draining:    c.Draining || c.Leaving,
+		Listeners:   map[string]string{},
+		Self:        c.Raft == v.self,
+		Reachable:   v.up(c.Raft),
+		Low:         v.infos[c.Raft].GetLow(),
+	}
 	for _, f := range c.Listeners {
 		m.Listeners[f.Name] = f.Address
 	}

@@ -65,7 +65,8 @@ func (mgr *Manager) operate(ctx context.Context, op *clusterpb.Operation) (*clus
 		case retry && kernel.Sleep(ctx, operatePause):
 			op.Again = true
 		case unknown:
-			return nil, kernel.NewError(kernel.CodeUnknown, "the outcome is unknown, and the operation may still complete; check trivium cluster status: %v", err)
+			return nil, kernel.NewError(kernel.CodeUnknown,
+				"the outcome is unknown, and the operation may still complete; check trivium cluster status: %v", err)
 		default:
 			return nil, err
 		}
@@ -89,7 +90,8 @@ func (mgr *Manager) operateAt(ctx context.Context, op *clusterpb.Operation) (*cl
 
 	out, _, err := call(ctx, mgr, leader, address, clusterpb.NodeClient.Operate, op)
 	if err != nil {
-		return nil, kernel.NewError(kernel.CodeUnknown, "no response from the leader of %s: %v", kernel.Location{Group: op.Group}, err)
+		return nil, kernel.NewError(kernel.CodeUnknown, "no response from the leader of %s: %v",
+			kernel.Location{Group: op.Group}, err)
 	}
 	return out, out.Error.Err()
 }
@@ -115,7 +117,8 @@ func (v *view) leaderless(group uint32) error {
 		remedy = fmt.Sprintf("trivium cluster force-quorum %d continues with one replica", group)
 	}
 	return leaderless{kernel.NewError(kernel.CodeUnavailable, "%s has no leader: of its %d voters, %d are reachable%s; "+
-		"changes require a quorum; if the quorum is lost permanently, %s", kernel.Location{Group: group}, len(g.GetVoters()), up, including, remedy)}
+		"changes require a quorum; if the quorum is lost permanently, %s",
+		kernel.Location{Group: group}, len(g.GetVoters()), up, including, remedy)}
 }
 
 // awaitLeader waits until a group has a leader and returns its Raft ID.

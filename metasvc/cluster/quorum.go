@@ -70,8 +70,9 @@ func (v *view) checkStoppable(m *catalog.Node) error {
 		if len(lagging) > 0 {
 			cause = "; unreachable or not caught up: " + strings.Join(v.names(lagging), ", ")
 		}
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "%s would lose its quorum without node %s: %d of %d voters would remain, %d needed%s; "+
-			"use --force to drain it anyway", kernel.Location{Group: d.ID}, m.ID, left, len(voters), needed, cause)
+		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID,
+			"%s would lose its quorum without node %s: %d of %d voters would remain, %d needed%s; "+
+				"use --force to drain it anyway", kernel.Location{Group: d.ID}, m.ID, left, len(voters), needed, cause)
 	}
 	return nil
 }

@@ -158,8 +158,11 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 }
 
 var membershipTask = background.Task{
-	Name: "membership", Title: "The replicas of a Raft group cannot be changed", Patience: 3 * changeTime, Expiry: changeTime + 2*changePause,
-	Advice: "See `trivium cluster status`, and check the network and the disks of the group's nodes.",
+	Name:     "membership",
+	Title:    "The replicas of a Raft group cannot be changed",
+	Patience: 3 * changeTime,
+	Expiry:   changeTime + 2*changePause,
+	Advice:   "See `trivium cluster status`, and check the network and the disks of the group's nodes.",
 }
 
 // start runs a step, which may be nil, in the background.
@@ -236,7 +239,8 @@ func (mgr *Manager) wanted(v *view, group uint32, d *catalog.DataGroup, l *leade
 
 	for _, c := range v.nodes {
 		// A leaving node needs the catalog until it has handed over its replicas.
-		if (d == nil && (!c.Leaving || (v.up(c.Raft) && v.inDataGroups(c.Raft)))) || (d != nil && slices.Contains(d.Replicas, c.Raft)) {
+		if (d == nil && (!c.Leaving || (v.up(c.Raft) && v.inDataGroups(c.Raft)))) ||
+			(d != nil && slices.Contains(d.Replicas, c.Raft)) {
 			w.members = append(w.members, raftgroup.Server{ID: c.Raft, Address: c.Address})
 		}
 	}
@@ -289,8 +293,17 @@ func (mgr *Manager) recordsStep(v *view) step {
 // recordOf returns the catalog record of the node that has sent a status.
 func recordOf(i *Info) catalog.Node {
 	return catalog.Node{
-		ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: sortedListeners(i.Listeners), Zone: i.Zone,
-		Version: i.Version, Supports: version.Range{Min: version.Number(i.MinClusterVersion), Max: version.Number(i.MaxClusterVersion)},
+		ID:          i.Node,
+		Raft:        i.Raft,
+		Incarnation: i.Incarnation,
+		Address:     i.Address,
+		Listeners:   sortedListeners(i.Listeners),
+		Zone:        i.Zone,
+		Version:     i.Version,
+		Supports: version.Range{
+			Min: version.Number(i.MinClusterVersion),
+			Max: version.Number(i.MaxClusterVersion),
+		},
 	}
 }
 

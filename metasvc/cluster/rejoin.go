@@ -48,7 +48,10 @@ func (mgr *Manager) replace(ctx context.Context, from Identity, f *clusterpb.For
 		err = errors.New("it is still in a Raft group")
 	}
 	if err != nil {
-		return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("cannot yet remove node %s to let it rejoin after data corruption: %v", from.Node, err)}
+		return &Refusal{
+			Code:   transport.CodeOther,
+			Reason: fmt.Sprintf("cannot yet remove node %s to let it rejoin after data corruption: %v", from.Node, err),
+		}
 	}
 	return nil
 }

@@ -158,7 +158,14 @@ func TestRejoinAnotherCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := Open(Config{Identity: d.identity, Listener: l, Seeds: []string{list[0].address()}, Former: d.former, FS: d.disk, Logger: testLog("4")})
+	n, err := Open(Config{
+		Identity: d.identity,
+		Listener: l,
+		Seeds:    []string{list[0].address()},
+		Former:   d.former,
+		FS:       d.disk,
+		Logger:   testLog("4"),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

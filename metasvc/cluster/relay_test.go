@@ -13,7 +13,8 @@ import (
 func startRelayedNodes(t *testing.T, change func(*Config)) (from, to, relay *Manager, via peer) {
 	from, to, relay = startNode(t, "1", change), startNode(t, "2", change), startNode(t, "3", change)
 	via = peer{Node: "3", Raft: "3", Address: relay.Self().Address}
-	err := errors.Join(from.peerCache.set("c", []peer{via}), relay.peerCache.set("c", []peer{{Node: "2", Raft: "2", Address: to.Self().Address}}))
+	err := errors.Join(from.peerCache.set("c", []peer{via}),
+		relay.peerCache.set("c", []peer{{Node: "2", Raft: "2", Address: to.Self().Address}}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,7 +38,12 @@ func (mgr *Manager) StartRemoval(ctx context.Context, node string, force bool) e
 // report unless that is nil. It returns nil and no error once the node has left every group. If
 // the removal stalls or ctx ends, it returns the last progress, and the removal continues. It
 // fails with CodePrecondition if the removal is canceled.
-func (mgr *Manager) Remove(ctx context.Context, node string, force bool, report func(*kernel.NodeRemoval)) (pending *kernel.NodeRemoval, err error) {
+func (mgr *Manager) Remove(
+	ctx context.Context,
+	node string,
+	force bool,
+	report func(*kernel.NodeRemoval),
+) (pending *kernel.NodeRemoval, err error) {
 	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_REMOVE, Node: []byte(node), Force: force})
 	if err != nil {
 		return nil, err
@@ -111,9 +116,11 @@ func (mgr *Manager) startRemoval(ctx context.Context, op *clusterpb.Operation) (
 	}
 	if m.Raft == v.self { // the error makes the caller retry at the next leader
 		if err := mgr.transferAway(ctx, v, r.group(metasvc.CatalogGroup)); err != nil {
-			return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node, "failed to transfer leadership before removal: %v", err)
+			return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node,
+				"failed to transfer leadership before removal: %v", err)
 		}
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node, "leadership was transferred so that the new leader can remove this node: try again")
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node,
+			"leadership was transferred so that the new leader can remove this node: try again")
 	}
 	if _, err := r.Catalog.Do(ctx, catalog.LeaveNode{ID: node}); err != nil {
 		return nil, err
@@ -174,7 +181,8 @@ func (v *view) removal(m *catalog.Node) *kernel.NodeRemoval {
 
 		for _, id := range slices.Concat(g.GetVoters(), d.Replicas) {
 			if id != m.Raft && !v.answers(id) {
-				out.Blocked = cmp.Or(out.Blocked, fmt.Sprintf("node %s of %s is unreachable", v.name(id), kernel.Location{Group: d.ID}))
+				out.Blocked = cmp.Or(out.Blocked,
+					fmt.Sprintf("node %s of %s is unreachable", v.name(id), kernel.Location{Group: d.ID}))
 			}
 		}
 	}
@@ -235,10 +243,13 @@ func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
 	case !v.answers(m.Raft) && alive*2 <= left+1: // the leader has lost its quorum and is about to step down
 		return v.leaderless(group)
 	case alive*2 <= left: // force does not apply: the remaining voters must commit the removal
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "of the %d remaining voters in %s only %d are reachable and caught up, which is not a quorum, "+
-			"so the removal could not be committed; remove the unreachable nodes first", left, kernel.Location{Group: group}, alive)
+		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID,
+			"of the %d remaining voters in %s only %d are reachable and caught up, which is not a quorum, "+
+				"so the removal could not be committed; remove the unreachable nodes first",
+			left, kernel.Location{Group: group}, alive)
 	case whole == 0 && !force:
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "no other reachable node has all data of %s", kernel.Location{Group: group})
+		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "no other reachable node has all data of %s",
+			kernel.Location{Group: group})
 	}
 	return nil
 }

@@ -93,7 +93,8 @@ func TestRemoveWithoutQuorum(t *testing.T) {
 	until(t, "the node is not the leader", func() bool { leads, _ := all[0].catalog.Raft().Leader(); return !leads })
 	begin := time.Now()
 	err := all[0].remove("2", true)
-	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "the catalog has no leader: of its 3 voters, 1 are reachable, including this node") {
+	if kernel.CodeOf(err) != kernel.CodeUnavailable ||
+		!strings.Contains(err.Error(), "the catalog has no leader: of its 3 voters, 1 are reachable, including this node") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 3 voters reachable", err)
 	}
 	if !strings.Contains(err.Error(), "recover --force-new-cluster") {
@@ -113,7 +114,8 @@ func TestRemoveFailedNodeOfTwo(t *testing.T) {
 	lead(t, all[0], all[1], catalogOf) // a request to a leader that has failed has an unknown outcome
 	all[1].stop()
 	err := all[0].remove("2", true)
-	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "the catalog has no leader: of its 2 voters, 1 are reachable, including this node") {
+	if kernel.CodeOf(err) != kernel.CodeUnavailable ||
+		!strings.Contains(err.Error(), "the catalog has no leader: of its 2 voters, 1 are reachable, including this node") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 2 voters reachable", err)
 	}
 	if m, ok := all[0].catalog.State().Node("2"); !ok || m.Leaving {
@@ -153,7 +155,8 @@ func TestCancelRemoval(t *testing.T) {
 	until(t, "the data group has settled, and node 3 votes in the catalog", func() bool {
 		s := all[0].node.Status()
 		g := s.Groups[1]
-		return len(g.Learners) == 0 && len(g.Voters) == 3 && len(s.Nodes) == 4 && s.Nodes[2].Removal == nil && slices.Contains(s.Groups[0].Voters, "3")
+		return len(g.Learners) == 0 && len(g.Voters) == 3 && len(s.Nodes) == 4 &&
+			s.Nodes[2].Removal == nil && slices.Contains(s.Groups[0].Voters, "3")
 	})
 	if err := all[2].node.Refused(); err != nil {
 		t.Errorf("node 3 was refused after the cancellation: %v", err)

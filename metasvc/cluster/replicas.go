@@ -25,10 +25,22 @@ func (mgr *Manager) lost(raftID string, leadSince time.Time) bool {
 // newPlanner returns the planner of the catalog leader.
 func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner {
 	settings := mgr.settings.effective(v.state)
-	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor, NextID: v.state.NextDataGroupID(), Paused: v.state.RebalancePaused()}
+	p := &placement.Planner{
+		Count:  settings.DataGroups,
+		Factor: settings.ReplicationFactor,
+		NextID: v.state.NextDataGroupID(),
+		Paused: v.state.RebalancePaused(),
+	}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
-		one := placement.Node{ID: c.Raft, Name: c.ID, Zone: c.Zone, Disk: v.disk(c.Raft), Low: v.infos[c.Raft].GetLow(), Slow: v.infos[c.Raft].GetSlow()}
+		one := placement.Node{
+			ID:   c.Raft,
+			Name: c.ID,
+			Zone: c.Zone,
+			Disk: v.disk(c.Raft),
+			Low:  v.infos[c.Raft].GetLow(),
+			Slow: v.infos[c.Raft].GetSlow(),
+		}
 		switch i := v.infos[c.Raft]; {
 		case c.Leaving:
 			one.State = placement.Leaving
@@ -44,7 +56,9 @@ func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner 
 		one := &placement.Group{DataGroup: *d}
 		_, one.Splitting = v.state.PendingSplit(d.ID)
 		if g, leader := v.group(d.ID); leader != "" {
-			one.Voters = append([]string{leader}, slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return id == leader })...)
+			one.Voters = append([]string{leader}, slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool {
+				return id == leader
+			})...)
 			one.Pending = len(g.Learners) > 0 || !g.Committed
 		}
 		p.Groups = append(p.Groups, one)
@@ -74,7 +88,8 @@ func (mgr *Manager) planStep(v *view, leadSince time.Time) step {
 		}
 	}
 
-	if old := mgr.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) { // a joining node must be able to reach the revision
+	if old := mgr.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) {
+		// a joining node must be able to reach the revision
 		mgr.placed.Store(placed)
 	}
 	return nil
@@ -88,7 +103,8 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 	v, c := mgr.view(), mgr.replicas.Load().Catalog
 	var ops []catalog.Op
 	for _, g := range change(v) {
-		mgr.log.Info().Uint32("data_group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).Msg("assigning the replicas of a data group")
+		mgr.log.Info().Uint32("data_group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).
+			Msg("assigning the replicas of a data group")
 		ops = append(ops, catalog.PutDataGroup{Group: g})
 	}
 	if len(ops) == 0 {

@@ -122,9 +122,13 @@ func (d *rollbackDetector) check(info *Info) *Refusal {
 			}
 		}
 		if want := w.committed(mine.Raft); term < w.term || last < want {
-			return &Refusal{Code: transport.CodeRolledBack, Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
-				"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. Remove the node and let it join with an empty directory",
-				info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, w.term, want)}
+			return &Refusal{
+				Code: transport.CodeRolledBack,
+				Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
+					"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. "+
+					"Remove the node and let it join with an empty directory",
+					info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, w.term, want),
+			}
 		}
 	}
 	return nil
@@ -200,7 +204,9 @@ func (d *rollbackDetector) load(fsys vfs.FS, dir, cluster string) error {
 	}
 
 	for _, e := range file.Watermarks {
-		d.update(watermarkKey{e.Group, e.Epoch, e.Raft}, func(w *watermark) { w.term, w.floor = max(w.term, e.Term), max(w.floor, e.Floor) })
+		d.update(watermarkKey{e.Group, e.Epoch, e.Raft}, func(w *watermark) {
+			w.term, w.floor = max(w.term, e.Term), max(w.floor, e.Floor)
+		})
 	}
 	return nil
 }

@@ -174,7 +174,13 @@ func TestUnsyncedEntryOfLeaderIsNotRollback(t *testing.T) {
 	followers := slices.DeleteFunc(slices.Clone(list), func(m *member) bool { return m == lead })
 
 	powerOff := make(chan struct{})
-	lead.logFaults.Add(vfstest.Rule{Op: vfstest.OpSync, Err: errors.New("power lost"), Before: func(vfstest.Op, string) { <-powerOff }})
+	lead.logFaults.Add(vfstest.Rule{
+		Op:  vfstest.OpSync,
+		Err: errors.New("power lost"),
+		Before: func(vfstest.Op, string) {
+			<-powerOff
+		},
+	})
 	index := lead.dataGroup.LastIndex() + 1
 	lead.dataGroup.Propose([]byte("unsynced"), func(error) {})
 	for _, m := range followers {
@@ -202,7 +208,10 @@ func TestUnsyncedEntryOfLeaderIsNotRollback(t *testing.T) {
 
 func TestRollbackMutants(t *testing.T) {
 	slowtest.Skip(t)
-	mutants.Check(t, mutants.Run{Test: "TestUnsyncedEntryOfLeaderIsNotRollback", Finding: "the former leader is refused: .*"}, "leader-has-what-it-sent")
+	mutants.Check(t, mutants.Run{
+		Test:    "TestUnsyncedEntryOfLeaderIsNotRollback",
+		Finding: "the former leader is refused: .*",
+	}, "leader-has-what-it-sent")
 }
 
 // placedLeader returns the leader of the data group, or nil.

@@ -87,11 +87,14 @@ func serveRPC(n *Manager, l net.Listener) *rpcServer {
 
 // serveGRPC serves a service on a listener, with messages of at most limit bytes.
 func serveGRPC(l net.Listener, limit int, desc *grpc.ServiceDesc, impl any, more ...grpc.ServerOption) *rpcServer {
-	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append([]grpc.ServerOption{
-		grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
-		grpc.MaxHeaderListSize(16 << 10), grpc.ConnectionTimeout(5 * time.Second), grpc.WaitForHandlers(true),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: math.MaxInt64}), // off; see pingInterval
-	}, more...)...)}
+	s := &rpcServer{
+		done: make(chan struct{}),
+		grpc: grpc.NewServer(append([]grpc.ServerOption{
+			grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
+			grpc.MaxHeaderListSize(16 << 10), grpc.ConnectionTimeout(5 * time.Second), grpc.WaitForHandlers(true),
+			grpc.KeepaliveParams(keepalive.ServerParameters{Time: math.MaxInt64}), // off; see pingInterval
+		}, more...)...),
+	}
 	s.grpc.RegisterService(desc, impl)
 	go func() {
 		defer close(s.done)

@@ -41,7 +41,12 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	errs := []error{ErrNoSegment}
 	for i := range list {
 		p := list[(turn+i)%len(list)]
-		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: group, Epoch: mgr.rollback.epoch(group), Id: id, From: from})
+		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{
+			Group: group,
+			Epoch: mgr.rollback.epoch(group),
+			Id:    id,
+			From:  from,
+		})
 		if err == nil {
 			return r, nil
 		}
@@ -76,7 +81,8 @@ func (mgr *Manager) holders(group uint32) []peer {
 	v := mgr.view()
 	d, _ := v.state.DataGroup(group)
 	return slices.DeleteFunc(mgr.others(), func(p peer) bool {
-		return v.replica(p.Raft, group) == nil && !isMember(v.replica(v.self, group), p.Raft) && (d == nil || !slices.Contains(d.Replicas, p.Raft))
+		return v.replica(p.Raft, group) == nil && !isMember(v.replica(v.self, group), p.Raft) &&
+			(d == nil || !slices.Contains(d.Replicas, p.Raft))
 	})
 }
 

@@ -141,7 +141,8 @@ func TestStalledSegmentStreamsTimeOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range maxSegmentStreams {
-		if _, err := clusterpb.NewNodeClient(k.conn).Segment(t.Context(), &clusterpb.SegmentRequest{Group: placedGroup, Id: 7}); err != nil {
+		if _, err := clusterpb.NewNodeClient(k.conn).Segment(t.Context(),
+			&clusterpb.SegmentRequest{Group: placedGroup, Id: 7}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -43,35 +43,45 @@ type setting struct {
 }
 
 var settings = []setting{
-	{"cluster.data_groups", func(s catalog.Settings) string { return strconv.Itoa(s.DataGroups) }, func(s *catalog.Settings, text string) (err error) {
+	{"cluster.data_groups", func(s catalog.Settings) string {
+		return strconv.Itoa(s.DataGroups)
+	}, func(s *catalog.Settings, text string) (err error) {
 		s.DataGroups, err = strconv.Atoi(text)
 		if err != nil || s.DataGroups < 0 || s.DataGroups > maxDataGroups {
 			return fmt.Errorf("want a number from 0 to %d", maxDataGroups)
 		}
 		return nil
 	}},
-	{"cluster.replication_factor", func(s catalog.Settings) string { return strconv.Itoa(s.ReplicationFactor) }, func(s *catalog.Settings, text string) error {
+	{"cluster.replication_factor", func(s catalog.Settings) string {
+		return strconv.Itoa(s.ReplicationFactor)
+	}, func(s *catalog.Settings, text string) error {
 		s.ReplicationFactor, _ = strconv.Atoi(text)
 		if s.ReplicationFactor != 3 && s.ReplicationFactor != 5 {
 			return errors.New("want 3 or 5")
 		}
 		return nil
 	}},
-	{"cluster.replace_after", func(s catalog.Settings) string { return s.ReplaceAfter.String() }, func(s *catalog.Settings, text string) error {
+	{"cluster.replace_after", func(s catalog.Settings) string {
+		return s.ReplaceAfter.String()
+	}, func(s *catalog.Settings, text string) error {
 		s.ReplaceAfter, _ = time.ParseDuration(text)
 		if s.ReplaceAfter < minReplaceAfter {
 			return fmt.Errorf("want a duration such as 10m, at least %v", minReplaceAfter)
 		}
 		return nil
 	}},
-	{settingHeartbeat, func(s catalog.Settings) string { return s.Heartbeat.String() }, func(s *catalog.Settings, text string) error {
+	{settingHeartbeat, func(s catalog.Settings) string {
+		return s.Heartbeat.String()
+	}, func(s *catalog.Settings, text string) error {
 		s.Heartbeat, _ = time.ParseDuration(text)
 		if s.Heartbeat < minHeartbeat || s.Heartbeat > maxHeartbeat {
 			return fmt.Errorf("want a duration from %v to %v", minHeartbeat, maxHeartbeat)
 		}
 		return nil
 	}},
-	{"cluster.node_timeout", func(s catalog.Settings) string { return cmp.Or(s.NodeTimeout, catalog.DefaultNodeTimeout).String() }, func(s *catalog.Settings, text string) error {
+	{"cluster.node_timeout", func(s catalog.Settings) string {
+		return cmp.Or(s.NodeTimeout, catalog.DefaultNodeTimeout).String()
+	}, func(s *catalog.Settings, text string) error {
 		s.NodeTimeout, _ = time.ParseDuration(text)
 		if s.NodeTimeout < minNodeTimeout || s.NodeTimeout > maxNodeTimeout {
 			return fmt.Errorf("want a duration from %v to %v", minNodeTimeout, maxNodeTimeout)
@@ -194,12 +204,14 @@ func (v *view) mismatches(raftID string, cluster catalog.Settings) (list []strin
 
 	for _, one := range settings {
 		if text, ok := info.Configured[one.name]; ok && text != one.format(cluster) {
-			list = append(list, fmt.Sprintf("%s is configured as %s, which is ignored: the cluster has %s", one.name, text, one.format(cluster)))
+			list = append(list, fmt.Sprintf("%s is configured as %s, which is ignored: the cluster has %s",
+				one.name, text, one.format(cluster)))
 		}
 	}
 
 	if running := time.Duration(info.Heartbeat); running != cluster.Heartbeat {
-		list = append(list, fmt.Sprintf("%s is %v until the node restarts: the cluster has %v", settingHeartbeat, running, cluster.Heartbeat))
+		list = append(list, fmt.Sprintf("%s is %v until the node restarts: the cluster has %v",
+			settingHeartbeat, running, cluster.Heartbeat))
 	}
 	if !slices.ContainsFunc(v.nodes, func(c *catalog.Node) bool {
 		return v.up(c.Raft) && !maps.Equal(v.infos[c.Raft].Compared, info.Compared)

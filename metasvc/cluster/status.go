@@ -65,9 +65,19 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 func (v *view) describeGroup(d *catalog.DataGroup) kernel.ClusterGroup {
 	g, leader := v.group(d.ID)
 	voters := v.voters(d)
-	out := kernel.ClusterGroup{Group: d.ID, Leader: v.name(leader), Term: g.GetTerm(), Commit: g.GetCommit(),
-		Voters: v.names(voters), Learners: v.names(g.GetLearners()), Lagging: v.names(v.lagging(d)),
-		Replicas: v.names(d.Replicas), Pinned: d.Pinned, Dedicated: d.Dedicated, Ready: d.Ready}
+	out := kernel.ClusterGroup{
+		Group:     d.ID,
+		Leader:    v.name(leader),
+		Term:      g.GetTerm(),
+		Commit:    g.GetCommit(),
+		Voters:    v.names(voters),
+		Learners:  v.names(g.GetLearners()),
+		Lagging:   v.names(v.lagging(d)),
+		Replicas:  v.names(d.Replicas),
+		Pinned:    d.Pinned,
+		Dedicated: d.Dedicated,
+		Ready:     d.Ready,
+	}
 	storing := 0
 	for _, id := range voters {
 		storing += count(v.stores(id, d.ID))
@@ -91,8 +101,16 @@ func (v *view) names(raftIDs []string) (out []string) {
 // describe builds a member's status.
 func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.ClusterNode {
 	m := v.member(c)
-	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Zone: m.Zone, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners,
-		Low: m.Low, Slow: v.infos[c.Raft].GetSlow()}
+	out := kernel.ClusterNode{
+		Name:      m.Node,
+		Address:   m.Address,
+		Zone:      m.Zone,
+		Draining:  m.Draining,
+		Version:   m.Version,
+		Listeners: m.Listeners,
+		Low:       m.Low,
+		Slow:      v.infos[c.Raft].GetSlow(),
+	}
 	if c.Leaving {
 		out.Removal = v.removal(c)
 	}
@@ -108,9 +126,16 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 			continue
 		}
 
-		r := kernel.ClusterReplica{Group: d.ID, Leads: leader == c.Raft, Votes: slices.Contains(g.GetVoters(), c.Raft),
-			FullyReplicated: own.GetFullyReplicated(), Behind: slices.Contains(g.GetBehind(), c.Raft), Applied: own.GetApplied(),
-			Lag: v.lag(c.Raft, d.ID), MissingBytes: own.GetMissingBytes()}
+		r := kernel.ClusterReplica{
+			Group:           d.ID,
+			Leads:           leader == c.Raft,
+			Votes:           slices.Contains(g.GetVoters(), c.Raft),
+			FullyReplicated: own.GetFullyReplicated(),
+			Behind:          slices.Contains(g.GetBehind(), c.Raft),
+			Applied:         own.GetApplied(),
+			Lag:             v.lag(c.Raft, d.ID),
+			MissingBytes:    own.GetMissingBytes(),
+		}
 		leads = leads || r.Leads
 		votes = votes || r.Votes
 		lags = lags || !r.FullyReplicated || r.Behind || (assigned && !r.Votes)

@@ -41,8 +41,10 @@ const reloadInterval = 10 * time.Second
 
 // reloadTask has patience, because the files of a new certificate are replaced one by one.
 var reloadTask = background.Task{
-	Name: "reload", Title: "The cluster's TLS files cannot be loaded", Patience: reloadInterval,
-	Advice: "Correct the files. The node uses their previous content until then, and cannot start with these.",
+	Name:     "reload",
+	Title:    "The cluster's TLS files cannot be loaded",
+	Patience: reloadInterval,
+	Advice:   "Correct the files. The node uses their previous content until then, and cannot start with these.",
 }
 
 // keys holds the loaded TLS files.
@@ -149,7 +151,12 @@ func (k *keys) config() *tls.Config {
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 			cert, roots := k.current()
-			return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*cert}, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert}, nil
+			return &tls.Config{
+				MinVersion:   tls.VersionTLS13,
+				Certificates: []tls.Certificate{*cert},
+				ClientCAs:    roots,
+				ClientAuth:   tls.RequireAndVerifyClientCert,
+			}, nil
 		},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			cert, _ := k.current()
@@ -188,7 +195,10 @@ func checkCertName(leaf *x509.Certificate, node string) error {
 	if leaf.Subject.CommonName == name || slices.Contains(leaf.DNSNames, name) {
 		return nil
 	}
-	return &Refusal{Code: transport.CodeCertificate, Reason: fmt.Sprintf("certificate %q is not valid for node %s: it does not name %s", leaf.Subject.CommonName, node, name)}
+	return &Refusal{
+		Code:   transport.CodeCertificate,
+		Reason: fmt.Sprintf("certificate %q is not valid for node %s: it does not name %s", leaf.Subject.CommonName, node, name),
+	}
 }
 
 // checkPeerCert checks that a peer's certificate matches the node ID it claims.
@@ -256,7 +266,8 @@ func (k *keys) warn(now time.Time) {
 
 	k.lastWarning = now
 	if left <= 0 {
-		k.log.Error().Time("until", until).Str("file", k.files.Cert).Msg("cluster TLS certificate has expired; new connections between nodes will fail")
+		k.log.Error().Time("until", until).Str("file", k.files.Cert).
+			Msg("cluster TLS certificate has expired; new connections between nodes will fail")
 		return
 	}
 	k.log.Warn().Time("until", until).Str("file", k.files.Cert).Msg("cluster TLS certificate expires soon")

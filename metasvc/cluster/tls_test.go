@@ -38,7 +38,12 @@ func newAuthority(t *testing.T) *testAuthority {
 	t.Helper()
 	a := &testAuthority{t: t, dir: t.TempDir()}
 	a.key = a.newKey()
-	der := a.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, a.key)
+	der := a.sign(&x509.Certificate{
+		Subject:               pkix.Name{CommonName: "ca"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	}, a.key)
 	a.write("ca.pem", "CERTIFICATE", der)
 	a.cert, _ = x509.ParseCertificate(der)
 	return a
@@ -78,13 +83,20 @@ func (a *testAuthority) write(name, kind string, der []byte) string {
 // node writes a certificate and key for the given node ID.
 func (a *testAuthority) node(id string) *TLS {
 	key := a.newKey()
-	der := a.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "x"}, DNSNames: []string{CertificateName(id)},
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}, key)
+	der := a.sign(&x509.Certificate{
+		Subject:     pkix.Name{CommonName: "x"},
+		DNSNames:    []string{CertificateName(id)},
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}, key)
 	raw, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	return &TLS{CA: filepath.Join(a.dir, "ca.pem"), Cert: a.write(id+".pem", "CERTIFICATE", der), Key: a.write(id+"-key.pem", "PRIVATE KEY", raw)}
+	return &TLS{
+		CA:   filepath.Join(a.dir, "ca.pem"),
+		Cert: a.write(id+".pem", "CERTIFICATE", der),
+		Key:  a.write(id+"-key.pem", "PRIVATE KEY", raw),
+	}
 }
 
 func (a *testAuthority) change(c *Config) { c.TLS = a.node(c.Identity.Node) }
@@ -96,7 +108,10 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	a := startNode(t, "1", ours.change)
 	reach := func(from, to *Manager) error {
-		c, _, err := from.mux.Dial(t.Context(), to.Self().Address, transport.Hello{Kind: transport.KindBroker, To: to.Self().Raft})
+		c, _, err := from.mux.Dial(t.Context(), to.Self().Address, transport.Hello{
+			Kind: transport.KindBroker,
+			To:   to.Self().Raft,
+		})
 		if err == nil {
 			_ = c.Close()
 		}
@@ -111,7 +126,8 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 			t.Errorf("peer certificate (%s): connection succeeded, want it rejected", name)
 		}
 	}
-	if err := reach(plain, a); err == nil || !strings.Contains(err.Error(), a.Self().Address+": connection closed without an answer; the peer may require TLS") {
+	if err := reach(plain, a); err == nil ||
+		!strings.Contains(err.Error(), a.Self().Address+": connection closed without an answer; the peer may require TLS") {
 		t.Errorf("plaintext dial to a TLS node: got %v, want a hint that the peer uses TLS", err)
 	}
 	if err := reach(foreign, a); err == nil || !strings.Contains(err.Error(), "TLS with "+a.Self().Address) {
@@ -172,7 +188,11 @@ func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 	ours.life = -time.Minute
 	expired := *ours.node("2")
 	ours.life = 0
-	for name, files := range map[string]TLS{"expired": expired, "wrong node": *ours.node("3"), "wrong CA": {CA: files.CA, Cert: theirs.node("1").Cert, Key: filepath.Join(theirs.dir, "1-key.pem")}} {
+	for name, files := range map[string]TLS{
+		"expired":    expired,
+		"wrong node": *ours.node("3"),
+		"wrong CA":   {CA: files.CA, Cert: theirs.node("1").Cert, Key: filepath.Join(theirs.dir, "1-key.pem")},
+	} {
 		k.files = files
 		k.read = time.Time{}
 		k.lastError = time.Time{}
@@ -270,7 +290,10 @@ func TestHandshakeLimiter(t *testing.T) {
 		}
 	}
 	work.Wait()
-	for name, slots := range map[string]handshakeLimiter{"the dialing node": a.keys.outgoing, "the accepting node": b.keys.incoming} {
+	for name, slots := range map[string]handshakeLimiter{
+		"the dialing node":   a.keys.outgoing,
+		"the accepting node": b.keys.incoming,
+	} {
 		until(t, name+" releases all handshake slots", func() bool { return len(slots) == 0 })
 	}
 }

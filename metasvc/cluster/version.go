@@ -13,7 +13,12 @@ import (
 // versions returns the part of this program's Identity that describes versions. current is the
 // cluster version of the data directory, or 0 until the node has joined.
 func versions(current version.Number) transport.Versions {
-	return transport.Versions{Min: uint32(version.Oldest), Max: uint32(version.Latest), Current: uint32(current), Release: current.Release()}
+	return transport.Versions{
+		Min:     uint32(version.Oldest),
+		Max:     uint32(version.Latest),
+		Current: uint32(current),
+		Release: current.Release(),
+	}
 }
 
 // SetVersion records that the cluster has reached a version that this program supports. Peers

@@ -44,7 +44,8 @@ func TestPeerOutsideTheClusterVersionIsRefused(t *testing.T) {
 	}
 	wantRefused := func(what string, err error) {
 		t.Helper()
-		if !Final(err) || !strings.Contains(err.Error(), "install a release that supports cluster version 90, such as Trivium 9.0.0") {
+		if !Final(err) || !strings.Contains(err.Error(),
+			"install a release that supports cluster version 90, such as Trivium 9.0.0") {
 			t.Errorf("%s: got %v, want a final refusal that says what to install", what, err)
 		}
 	}

@@ -24,8 +24,13 @@ func (mgr *Manager) view() *view { return mgr.viewSince(time.Now().Add(-statusTT
 // viewSince returns the statuses received since the given time.
 func (mgr *Manager) viewSince(since time.Time) *view {
 	own := mgr.info()
-	v := &view{self: own.Raft, state: mgr.replicas.Load().Catalog.State(),
-		infos: map[string]*Info{own.Raft: own}, at: map[string]time.Time{own.Raft: time.Now()}, mute: map[string]bool{}}
+	v := &view{
+		self:  own.Raft,
+		state: mgr.replicas.Load().Catalog.State(),
+		infos: map[string]*Info{own.Raft: own},
+		at:    map[string]time.Time{own.Raft: time.Now()},
+		mute:  map[string]bool{},
+	}
 	v.state.Nodes(func(c *catalog.Node) {
 		v.nodes = append(v.nodes, c)
 		if s := mgr.peers.get(c.Raft); s.reportedSince(since) {
@@ -89,7 +94,8 @@ func (v *view) anyReplica(raftID string, group uint32) *GroupInfo {
 func (v *view) group(id uint32) (best *GroupInfo, leader string) {
 	for raftID := range v.infos {
 		g := v.replica(raftID, id)
-		if g == nil || (best != nil && (g.Term < best.Term || (g.Term == best.Term && (best.Leads || (!g.Leads && g.Last <= best.Last))))) {
+		if g == nil || (best != nil &&
+			(g.Term < best.Term || (g.Term == best.Term && (best.Leads || (!g.Leads && g.Last <= best.Last))))) {
 			continue
 		}
 		best, leader = g, ""

@@ -40,10 +40,17 @@ func TestCatalogSurvivesTheLossOfAZoneInAnyJoinOrder(t *testing.T) {
 	for _, layout := range zoneLayouts {
 		for seed := range uint64(30) {
 			zones := shuffled(layout, seed)
-			w := wanted{self: "0", up: yes, ready: yes, lost: no, gone: yes, zone: func(id string) string {
-				i, _ := strconv.Atoi(id)
-				return string(zones[i])
-			}}
+			w := wanted{
+				self:  "0",
+				up:    yes,
+				ready: yes,
+				lost:  no,
+				gone:  yes,
+				zone: func(id string) string {
+					i, _ := strconv.Atoi(id)
+					return string(zones[i])
+				},
+			}
 			have := []raftgroup.Server{{ID: "0"}}
 			for i := range zones {
 				w.members = append(w.members, raftgroup.Server{ID: fmt.Sprint(i)})
@@ -53,7 +60,8 @@ func TestCatalogSurvivesTheLossOfAZoneInAnyJoinOrder(t *testing.T) {
 			voters := slices.DeleteFunc(have, func(s raftgroup.Server) bool { return s.Learner })
 			for _, s := range voters {
 				if inZone := 1 + w.votersBeside(s.ID, voters); len(voters) != w.maxVoters || 2*inZone >= len(voters) {
-					t.Fatalf("zones %s: %d of the voters %v share a zone, want a minority of %d", zones, inZone, voters, w.maxVoters)
+					t.Fatalf("zones %s: %d of the voters %v share a zone, want a minority of %d",
+						zones, inZone, voters, w.maxVoters)
 				}
 			}
 		}

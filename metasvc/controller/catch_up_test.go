@@ -83,7 +83,8 @@ func TestLaggingNodeOfASlowMajorityKeepsServing(t *testing.T) {
 		c.pass(6 * DefaultLease)
 
 		if fenced := leader.State().ProcessFenced(process); fenced || !lagging.Available() || lagging.HasLease() {
-			t.Errorf("got fenced %v, available %v and lease %v; want only available", fenced, lagging.Available(), lagging.HasLease())
+			t.Errorf("got fenced %v, available %v and lease %v; want only available",
+				fenced, lagging.Available(), lagging.HasLease())
 		}
 		lagging.rejoin()
 		if !lagging.AwaitRenewal(nil) || lagging.State().Revision() < res.Revision {

@@ -92,7 +92,12 @@ func (n *testNode) openCatalog(servers []raftgroup.Server) {
 		t.Fatal(err)
 	}
 	n.catalog, err = metasvc.Open(metasvc.Config{
-		WAL: log, FS: fs, Dir: "/catalog", NodeID: n.id, Bootstrap: servers, Logger: zerolog.Nop(),
+		WAL:       log,
+		FS:        fs,
+		Dir:       "/catalog",
+		NodeID:    n.id,
+		Bootstrap: servers,
+		Logger:    zerolog.Nop(),
 		Transport: func() (raft.Transport, error) { return n.transport, nil },
 		OnApply: func(_, after *catalog.State, _ []catalog.Op) {
 			if fn := n.onNextApply.Swap(nil); fn != nil {
@@ -111,9 +116,15 @@ func (n *testNode) openCatalog(servers []raftgroup.Server) {
 
 func (n *testNode) start() {
 	n.Client = New(Config{
-		Catalog: n.catalog, Router: n.router, Node: n.id, Lease: n.ownLease, Logger: zerolog.Nop(),
+		Catalog: n.catalog,
+		Router:  n.router,
+		Node:    n.id,
+		Lease:   n.ownLease,
+		Logger:  zerolog.Nop(),
 		PortClosed: func(_ context.Context, id string) bool {
-			return slices.ContainsFunc(n.cluster.nodes, func(peer *testNode) bool { return peer.id == id && peer.portClosed.Load() })
+			return slices.ContainsFunc(n.cluster.nodes, func(peer *testNode) bool {
+				return peer.id == id && peer.portClosed.Load()
+			})
 		},
 		Slow:    n.slow.Load,
 		OnEnded: func(id kernel.ProcessID) { n.endedAs.Store(uint32(id)) },
@@ -236,7 +247,12 @@ func (c testConn) Invoke(ctx context.Context, method string, req, reply any, _ .
 }
 
 // NewStream supports only unary calls, which it makes when their response is read.
-func (c testConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c testConn) NewStream(
+	ctx context.Context,
+	_ *grpc.StreamDesc,
+	method string,
+	_ ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	return &testCall{conn: c, ctx: ctx, method: method}, nil
 }
 

@@ -137,7 +137,10 @@ func TestRefusedOp(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		n, topic := c.nodes[0], kernel.Topic{ID: kernel.TopicID{1}, Name: "t"}
 		group := catalog.PutShareGroup{Group: catalog.ShareGroup{Topic: topic.ID}}
-		if _, err := n.Update(t.Context(), func(tx *Tx) error { tx.Add(group); return nil }); kernel.CodeOf(err) != kernel.CodeNotFound {
+		if _, err := n.Update(t.Context(), func(tx *Tx) error {
+			tx.Add(group)
+			return nil
+		}); kernel.CodeOf(err) != kernel.CodeNotFound {
 			t.Errorf("Update with a group of a missing topic: got %v, want CodeNotFound", err)
 		}
 		if _, err := n.Do(t.Context(), group); kernel.CodeOf(err) != kernel.CodeNotFound {
@@ -171,7 +174,8 @@ func TestCommandIsAppliedOnceAfterLostResponse(t *testing.T) {
 					return first
 				})
 				for _, want := range []int64{0, 10} {
-					if res, err := others[0].Do(t.Context(), catalog.TakeProducers{Count: 10}); err != nil || res.Producers != want {
+					if res, err := others[0].Do(t.Context(), catalog.TakeProducers{Count: 10}); err != nil ||
+						res.Producers != want {
 						t.Errorf("first producer ID = %d, %v; want %d", res.Producers, err, want)
 					}
 				}
@@ -183,7 +187,10 @@ func TestCommandIsAppliedOnceAfterLostResponse(t *testing.T) {
 // TestLeaseImpliesFreshCatalog checks that a change completes only after a node that cannot
 // apply it has lost its lease, and that the node gets no lease until it has caught up.
 func TestLeaseImpliesFreshCatalog(t *testing.T) {
-	for name, fault := range map[string]func(*testNode){"isolated": (*testNode).isolate, "not replicating": (*testNode).stopReplication} {
+	for name, fault := range map[string]func(*testNode){
+		"isolated":        (*testNode).isolate,
+		"not replicating": (*testNode).stopReplication,
+	} {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, 3, func(t *testing.T, c *testCluster) {
 				leader, others := c.roles()
@@ -277,7 +284,9 @@ func TestLeaseImpliesFreshCatalogWhileHeartbeatsDiffer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, 3, func(t *testing.T, c *testCluster) {
 				leader, others := c.roles()
-				if _, err := leader.Do(t.Context(), catalog.PutSettings{Settings: catalog.Settings{Heartbeat: setting}}); err != nil {
+				if _, err := leader.Do(t.Context(), catalog.PutSettings{
+					Settings: catalog.Settings{Heartbeat: setting},
+				}); err != nil {
 					t.Fatal(err)
 				}
 				n := others[0]
@@ -348,7 +357,9 @@ func TestNewControllerProbesAtOnce(t *testing.T) {
 			return first.Leader || second.Leader
 		})
 		elected := time.Now()
-		wait.For(c.t, "the former one is fenced", func() bool { return others[0].State().ProcessFenced(id) || others[1].State().ProcessFenced(id) })
+		wait.For(c.t, "the former one is fenced", func() bool {
+			return others[0].State().ProcessFenced(id) || others[1].State().ProcessFenced(id)
+		})
 
 		if took := time.Since(elected); took >= DefaultLease/2 {
 			t.Errorf("the process was fenced %v after the election, want less than half a lease", took)
@@ -359,7 +370,9 @@ func TestNewControllerProbesAtOnce(t *testing.T) {
 func TestNodeTimeoutIsASetting(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, others := c.roles()
-		if _, err := leader.Do(t.Context(), catalog.PutSettings{Settings: catalog.Settings{NodeTimeout: 20 * time.Second}}); err != nil {
+		if _, err := leader.Do(t.Context(), catalog.PutSettings{
+			Settings: catalog.Settings{NodeTimeout: 20 * time.Second},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		id := others[0].Process()

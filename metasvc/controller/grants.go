@@ -259,7 +259,8 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 		}
 		silent := func() bool {
 			if p.slow || state.ProcessSlow(id) { // its replica may stand still for most of the node timeout
-				return !pending(p.heard, leasesUntilFence*g.cfg.longestLease()) || !pending(p.renewed, g.cfg.nodeTimeout()-g.cfg.longestLease())
+				return !pending(p.heard, leasesUntilFence*g.cfg.longestLease()) ||
+					!pending(p.renewed, g.cfg.nodeTimeout()-g.cfg.longestLease())
 			}
 			return !pending(p.renewed, leasesUntilFence*g.cfg.longestLease())
 		}

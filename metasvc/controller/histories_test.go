@@ -52,7 +52,8 @@ func (h *leaseHistory) check() {
 	for _, n := range h.nodes {
 		// A fence that the process has applied is complete at the latest with the next change.
 		state := n.State()
-		if state.ProcessFenced(n.Process()) && state.Revision() <= complete && n.HasLease() && n.State() == state && n.catalog.Ready() != nil {
+		if state.ProcessFenced(n.Process()) && state.Revision() <= complete &&
+			n.HasLease() && n.State() == state && n.catalog.Ready() != nil {
 			h.t.Errorf("stale lease: %s has one although it is fenced at revision %d", n.id, state.Revision())
 		}
 	}
@@ -144,6 +145,7 @@ func TestLeaseHistories(t *testing.T) {
 func TestLeaseHistoriesCatchMutants(t *testing.T) {
 	slow.Skip(t)
 	mutants.Check(t, mutants.Run{Test: "TestLeaseHistories", Env: []string{"TEST_HISTORIES=200"}, Finding: `stale lease: .*`},
-		"controller-no-lease-check", "controller-no-sync", "controller-short-wait", "controller-stale-grant", "controller-lease-from-response",
+		"controller-no-lease-check", "controller-no-sync", "controller-short-wait",
+		"controller-stale-grant", "controller-lease-from-response",
 		"controller-minority-lease", "controller-unapplied-entry", "controller-early-fence", "controller-fenced-lease")
 }

@@ -59,7 +59,8 @@ func (c *Client) runProcesses(ctx context.Context) {
 		c.lease.drop(0)
 		cancel()
 		if ctx.Err() == nil {
-			c.cfg.Logger.Warn().Uint32("process", uint32(id)).Msg("the cluster has declared this node lost; closing all client connections")
+			c.cfg.Logger.Warn().Uint32("process", uint32(id)).
+				Msg("the cluster has declared this node lost; closing all client connections")
 		}
 	}
 }
@@ -147,7 +148,12 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease)
 	defer cancel()
 
-	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: state.Revision(), Synced: c.Synced(), Slow: slow})
+	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{
+		Process: uint32(id),
+		Applied: state.Revision(),
+		Synced:  c.Synced(),
+		Slow:    slow,
+	})
 	c.observe(resp.GetProgress().GetSynced())
 
 	// The other nodes must know a process that has clients.

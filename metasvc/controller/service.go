@@ -60,13 +60,15 @@ func (s *service) changeProcess(op catalog.Op) {
 	}
 	switch op := op.(type) {
 	case catalog.EndProcess:
-		log(s.cfg.Logger.Warn(), op.ID, "node did not renew its lease; its exclusive queues are deleted and its sessions are disconnected")
+		log(s.cfg.Logger.Warn(), op.ID,
+			"node did not renew its lease; its exclusive queues are deleted and its sessions are disconnected")
 	case catalog.FenceProcess:
 		switch {
 		case op.Fenced:
 			log(s.cfg.Logger.Info(), op.ID, "node did not renew its lease; it is fenced, and changes stop waiting for it")
 		case op.Slow:
-			log(s.cfg.Logger.Warn(), op.ID, "node has a slow disk; changes stop waiting for it, and its publishes and logins wait for them")
+			log(s.cfg.Logger.Warn(), op.ID,
+				"node has a slow disk; changes stop waiting for it, and its publishes and logins wait for them")
 		case before.ProcessSlow(op.ID):
 			log(s.cfg.Logger.Info(), op.ID, "node's disk is no longer slower than the others; it gets a lease again")
 		default:
@@ -148,7 +150,10 @@ func (s *service) Renew(_ context.Context, req *controllerpb.RenewRequest) (*con
 	if !s.leads() {
 		return nil, rpc.ErrNotLeader
 	}
-	return &controllerpb.RenewResponse{Progress: s.grants.progress(), Ended: s.cfg.Catalog.State().ProcessEnded(kernel.ProcessID(req.Process))}, nil
+	return &controllerpb.RenewResponse{
+		Progress: s.grants.progress(),
+		Ended:    s.cfg.Catalog.State().ProcessEnded(kernel.ProcessID(req.Process)),
+	}, nil
 }
 
 // leads reports whether no later controller can exist yet.

@@ -144,7 +144,10 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 
 	cmd := catalog.Command{Origin: tracker.ID, Ops: tx.ops}
 	resp, err := c.remote.Commit(ctx, &controllerpb.CommitRequest{
-		Command: cmd.Append(nil), Base: tx.State.Revision(), Locks: tx.locks, Sync: sync,
+		Command: cmd.Append(nil),
+		Base:    tx.State.Revision(),
+		Locks:   tx.locks,
+		Sync:    sync,
 	})
 	if err != nil {
 		return nil, nil, err

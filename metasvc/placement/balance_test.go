@@ -23,9 +23,15 @@ func queues(n int, seed uint64) (units []Unit) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for i := range n {
 		rate := 100 + 900*rng.Float64()
-		units = append(units, Unit{Topic: topicID(i), Load: kernel.Load{
-			kernel.LoadQueues: 1, kernel.LoadBytes: (10 + 90*rng.Float64()) * (1 << 20), kernel.LoadMessageRate: rate, kernel.LoadByteRate: 1000 * rate,
-		}})
+		units = append(units, Unit{
+			Topic: topicID(i),
+			Load: kernel.Load{
+				kernel.LoadQueues:      1,
+				kernel.LoadBytes:       (10 + 90*rng.Float64()) * (1 << 20),
+				kernel.LoadMessageRate: rate,
+				kernel.LoadByteRate:    1000 * rate,
+			},
+		})
 	}
 	return units
 }
@@ -41,7 +47,12 @@ func idleQueues(n int) (units []Unit) {
 // partitions returns the n empty partitions of a spread topic.
 func partitions(topic, n int) (units []Unit) {
 	for i := range n {
-		units = append(units, Unit{Kind: Partition, Topic: topicID(1<<30 + topic), Index: int32(i), Load: kernel.Load{kernel.LoadPartitions: 1}})
+		units = append(units, Unit{
+			Kind:  Partition,
+			Topic: topicID(1<<30 + topic),
+			Index: int32(i),
+			Load:  kernel.Load{kernel.LoadPartitions: 1},
+		})
 	}
 	return units
 }
@@ -49,7 +60,12 @@ func partitions(topic, n int) (units []Unit) {
 // slots returns a tenant's 256 slots.
 func slots(tenant string, sessions float64) (units []Unit) {
 	for i := range 256 {
-		units = append(units, Unit{Kind: Slot, Tenant: tenant, Index: int32(i), Load: kernel.Load{kernel.LoadSessions: sessions / 256}})
+		units = append(units, Unit{
+			Kind:   Slot,
+			Tenant: tenant,
+			Index:  int32(i),
+			Load:   kernel.Load{kernel.LoadSessions: sessions / 256},
+		})
 	}
 	return units
 }
@@ -95,7 +111,9 @@ func (p *Planner) rest(t *testing.T) (changes []Change) {
 			return changes
 		}
 		old := p.Groups[c.Group-1].Replicas
-		if added := slices.DeleteFunc(slices.Clone(c.Replicas), func(id string) bool { return slices.Contains(old, id) }); len(added) > 1 {
+		if added := slices.DeleteFunc(slices.Clone(c.Replicas), func(id string) bool {
+			return slices.Contains(old, id)
+		}); len(added) > 1 {
 			t.Fatalf("group %d moves from %v to %v, want one replica at a time", c.Group, old, c.Replicas)
 		}
 		p.Apply(c)
@@ -168,7 +186,8 @@ func TestGrowthToThreeTakesTwoSplits(t *testing.T) {
 		t.Errorf("Imbalance() = %+v, want all, with a report of the queues", got)
 	}
 	changes := p.rest(t)
-	if splits, deletions := countKind(changes, kernel.RebalanceSplit), countKind(changes, kernel.RebalanceDelete); splits != 2 || deletions != 2 {
+	if splits, deletions := countKind(changes, kernel.RebalanceSplit), countKind(changes, kernel.RebalanceDelete); splits != 2 ||
+		deletions != 2 {
 		t.Errorf("got %d splits and %d deletions, want 2 of each", splits, deletions)
 	}
 	p.checkEven(t, 1.02)
@@ -185,14 +204,16 @@ func TestTwoHundredNodesComeToRestBalancedOverZones(t *testing.T) {
 				slow.Skip(t)
 			}
 			p := newTestPlanner(0, 3)
-			p.store(0, queues(15*last, 1), partitions(0, 5*last), slots("a", 1e5), slots("b", 1e5), slots("c", 1e5), slots("d", 1e5))
+			p.store(0, queues(15*last, 1), partitions(0, 5*last), slots("a", 1e5),
+				slots("b", 1e5), slots("c", 1e5), slots("d", 1e5))
 			for _, n := range sizes {
 				p.grow(n)
 				for i := range p.Nodes[:min(zones, 1)*n] {
 					p.Nodes[i].Zone = fmt.Sprint(i % zones)
 				}
 				changes := p.rest(t)
-				t.Logf("%d nodes: %d changes, %d of them splits; %d groups", n, len(changes), countKind(changes, kernel.RebalanceSplit), p.sharedGroups())
+				t.Logf("%d nodes: %d changes, %d of them splits; %d groups",
+					n, len(changes), countKind(changes, kernel.RebalanceSplit), p.sharedGroups())
 				p.checkEven(t, 1.5)
 				if groups := p.sharedGroups(); groups > GroupsPerNode*n {
 					t.Fatalf("%d nodes have %d groups, want at most %d each", n, groups, GroupsPerNode)

@@ -18,8 +18,12 @@ const (
 
 // floors holds the differences between a node and the mean that never count, however low the mean is.
 var floors = kernel.Load{
-	kernel.LoadQueues: 1, kernel.LoadPartitions: 1, kernel.LoadSessions: 25,
-	kernel.LoadBytes: 4 << 20, kernel.LoadMessageRate: 100, kernel.LoadByteRate: 256 << 10,
+	kernel.LoadQueues:      1,
+	kernel.LoadPartitions:  1,
+	kernel.LoadSessions:    25,
+	kernel.LoadBytes:       4 << 20,
+	kernel.LoadMessageRate: 100,
+	kernel.LoadByteRate:    256 << 10,
 }
 
 // lightBytes and lightSessions limit the groups that are moved without a throttle.
@@ -262,8 +266,12 @@ const (
 )
 
 var loadNames = [len(floors)]string{
-	kernel.LoadQueues: "queues", kernel.LoadPartitions: "partitions", kernel.LoadSessions: "sessions",
-	kernel.LoadBytes: "bytes", kernel.LoadMessageRate: "messages per second", kernel.LoadByteRate: "bytes per second",
+	kernel.LoadQueues:      "queues",
+	kernel.LoadPartitions:  "partitions",
+	kernel.LoadSessions:    "sessions",
+	kernel.LoadBytes:       "bytes",
+	kernel.LoadMessageRate: "messages per second",
+	kernel.LoadByteRate:    "bytes per second",
 }
 
 // Imbalance compares the nodes that are up.

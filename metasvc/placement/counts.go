@@ -63,7 +63,11 @@ func (p *Planner) countMoveOf(g *Group, i int) countMove {
 	if to == nil || !to.takes(g) || (i == 0 && g.Pinned) {
 		return countMove{}
 	}
-	m := countMove{move{g, replaced(g.Replicas, i, to.ID)}, p.neighbors(g, from.ID) - p.inZone(g, to.Zone, from.ID), from.replicas - to.replicas}
+	m := countMove{
+		move{g, replaced(g.Replicas, i, to.ID)},
+		p.neighbors(g, from.ID) - p.inZone(g, to.Zone, from.ID),
+		from.replicas - to.replicas,
+	}
 	evensOut := m.zones == 0 && m.balance >= 2 && p.gain(m.move) >= -negligible && mayBalanceTo(g, from, to)
 	if m.zones <= 0 && !evensOut {
 		return countMove{}

@@ -93,7 +93,9 @@ func (m *member) name() string { return cmp.Or(m.Name, m.ID) }
 // reliefMove returns a move of a whole group off the shortest disk that another node can relieve.
 func (p *Planner) reliefMove() move {
 	short := slices.DeleteFunc(slices.Clone(p.up), func(m *member) bool { return !m.short() })
-	slices.SortStableFunc(short, func(a, b *member) int { return cmp.Compare(a.Disk.Free-a.Disk.Floor, b.Disk.Free-b.Disk.Floor) })
+	slices.SortStableFunc(short, func(a, b *member) int {
+		return cmp.Compare(a.Disk.Free-a.Disk.Floor, b.Disk.Free-b.Disk.Floor)
+	})
 
 	for _, from := range short {
 		if m := p.reliefMoveOf(from); m.group != nil {

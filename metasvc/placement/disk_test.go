@@ -181,7 +181,8 @@ func TestUnchangedClusterWithRoomCopiesNothingInTwoWeeks(t *testing.T) {
 			reported = reported || s.Imbalance().Report != ""
 		}
 		if s.copied != 0 || s.splits != 0 || !reported {
-			t.Errorf("seed %d: got %d bytes copied, %d splits, imbalance reported %v; want 0, 0, true", seed, s.copied, s.splits, reported)
+			t.Errorf("seed %d: got %d bytes copied, %d splits, imbalance reported %v; want 0, 0, true",
+				seed, s.copied, s.splits, reported)
 		}
 	}
 }
@@ -217,7 +218,8 @@ func TestNoStepRaisesAnAlarmInTwoWeeks(t *testing.T) {
 			stored += g.DiskBytes
 		}
 		if late := s.copied - copiedBefore; late > stored/2 {
-			t.Errorf("seed %d: %d bytes were copied in the last four days, want at most half of the %d that are stored", seed, late, stored)
+			t.Errorf("seed %d: %d bytes were copied in the last four days, want at most half of the %d that are stored",
+				seed, late, stored)
 		}
 	}
 }

@@ -79,7 +79,8 @@ func newCandidates(groups []*Group, placed []uint32) (list []candidate, busiest 
 // compare orders two loads by how well they can take a partition, best first.
 func (l *placedLoad) compare(other *placedLoad, kind kernel.LoadKind, busiest *kernel.Load) int {
 	objects := func(l *placedLoad) float64 { return l.load[kernel.LoadQueues] + l.load[kernel.LoadPartitions] }
-	return cmp.Or(l.partitions-other.partitions, cmp.Compare(l.weighted(kind, busiest), other.weighted(kind, busiest)), cmp.Compare(objects(l), objects(other)))
+	return cmp.Or(l.partitions-other.partitions,
+		cmp.Compare(l.weighted(kind, busiest), other.weighted(kind, busiest)), cmp.Compare(objects(l), objects(other)))
 }
 
 func (l *placedLoad) weighted(kind kernel.LoadKind, busiest *kernel.Load) float64 {

@@ -173,7 +173,9 @@ func (g *Group) Settled() bool {
 
 // movable reports whether a group is settled, is not being split, and has all its replicas up.
 func (p *Planner) movable(g *Group) bool {
-	return g.Settled() && !g.Splitting && !slices.ContainsFunc(g.Replicas, func(id string) bool { return p.member(id).State != Up })
+	return g.Settled() && !g.Splitting && !slices.ContainsFunc(g.Replicas, func(id string) bool {
+		return p.member(id).State != Up
+	})
 }
 
 // available reports whether Next may move or split a group to balance the load.

@@ -29,7 +29,9 @@ func (p *Planner) converge(t *testing.T) {
 	for range 100 {
 		changed := p.Plan()
 		for _, g := range p.Groups {
-			left := slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return slices.Contains(g.Replicas, id) || p.member(id).State >= Lost })
+			left := slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool {
+				return slices.Contains(g.Replicas, id) || p.member(id).State >= Lost
+			})
 			if len(left) > 1 && g.Ready {
 				t.Fatalf("group %d moves from %v to %v, want one replica at a time", g.ID, g.Voters, g.Replicas)
 			}

@@ -55,7 +55,12 @@ func (p *Planner) unitsOf(g *Group) []Unit {
 
 // part returns the group that a split of units from g creates.
 func (g *Group) part(id uint32, units []Unit) *Group {
-	part := &Group{DataGroup: catalog.DataGroup{ID: id, Replicas: g.Replicas, Ready: true}, Voters: g.Voters, Spread: map[kernel.TopicID]int{}, units: units}
+	part := &Group{
+		DataGroup: catalog.DataGroup{ID: id, Replicas: g.Replicas, Ready: true},
+		Voters:    g.Voters,
+		Spread:    map[kernel.TopicID]int{},
+		units:     units,
+	}
 	for _, u := range units {
 		part.Load = part.Load.Plus(u.Load)
 		if u.Kind == Partition {
@@ -113,7 +118,15 @@ func (p *Planner) bestSplit() (_ Change, ok bool) {
 		}
 
 		if part := best.group; part != nil {
-			return Change{RebalanceStep: kernel.RebalanceStep{Kind: kernel.RebalanceSplit, Group: source.ID, NewGroup: part.ID, Load: part.Load}, Units: part.units}, true
+			return Change{
+				RebalanceStep: kernel.RebalanceStep{
+					Kind:     kernel.RebalanceSplit,
+					Group:    source.ID,
+					NewGroup: part.ID,
+					Load:     part.Load,
+				},
+				Units: part.units,
+			}, true
 		}
 	}
 	return Change{}, false
@@ -139,7 +152,8 @@ func (p *Planner) bestSplitOf(g *Group, from *member) (best choice) {
 	for _, aim := range []aim{upToMean, halfDifference} {
 		for _, to := range targets {
 			part := g.part(p.nextID(), p.divide(units, from, to, aim))
-			remains := len(part.units) < len(units) || p.sizable(g.Load.Plus(part.Load.Times(-1))) // or the group can move as it is
+			// or the group can move as it is
+			remains := len(part.units) < len(units) || p.sizable(g.Load.Plus(part.Load.Times(-1)))
 			if remains && (p.sizable(part.Load) || p.crowded(from, part)) {
 				p.offerLeader(&best, part, to, true)
 			}

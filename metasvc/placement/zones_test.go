@@ -19,7 +19,9 @@ func shuffled(layout string, seed uint64) []byte {
 func (p *Planner) checkSpread(t *testing.T, what string) {
 	t.Helper()
 	for _, g := range p.Groups {
-		if !g.Deleted() && (len(g.Replicas) != 3 || slices.ContainsFunc(g.Replicas, func(id string) bool { return p.neighbors(g, id) > 0 })) {
+		if !g.Deleted() && (len(g.Replicas) != 3 || slices.ContainsFunc(g.Replicas, func(id string) bool {
+			return p.neighbors(g, id) > 0
+		})) {
 			t.Fatalf("%s: group %d has the replicas %v, want three in different zones", what, g.ID, g.Replicas)
 		}
 	}

@@ -297,7 +297,13 @@ func (c conn) attempt(ctx context.Context, method string, req, reply proto.Messa
 
 // invokeWatched makes a unary call, and stops the watchdog while the response arrives. gRPC sends the header
 // of a response when the handler has returned, and a failed call has none.
-func invokeWatched(ctx context.Context, remote grpc.ClientConnInterface, method string, req, reply proto.Message, watchdog *Watchdog) error {
+func invokeWatched(
+	ctx context.Context,
+	remote grpc.ClientConnInterface,
+	method string,
+	req, reply proto.Message,
+	watchdog *Watchdog,
+) error {
 	stream, err := remote.NewStream(ctx, &grpc.StreamDesc{}, method)
 	if err != nil {
 		return err
@@ -316,7 +322,12 @@ func invokeWatched(ctx context.Context, remote grpc.ClientConnInterface, method 
 }
 
 // NewStream implements grpc.ClientConnInterface. The caller must cancel ctx when it is done.
-func (c conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c conn) NewStream(
+	ctx context.Context,
+	desc *grpc.StreamDesc,
+	method string,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	ctx, remote, err := c.dial(ctx)
 	if err != nil {
 		return nil, err

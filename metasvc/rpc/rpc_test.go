@@ -88,7 +88,10 @@ type testService struct {
 	handle func(context.Context) error
 }
 
-func (s testService) Check(ctx context.Context, _ *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
+func (s testService) Check(
+	ctx context.Context,
+	_ *grpc_health_v1.HealthCheckRequest,
+) (*grpc_health_v1.HealthCheckResponse, error) {
 	return &grpc_health_v1.HealthCheckResponse{}, s.handle(ctx)
 }
 
@@ -122,7 +125,8 @@ func TestCallLeavesPausedLeader(t *testing.T) {
 				t.Errorf("got error %v and %d calls at the next leader, want none and 1", err, repeats.Load())
 			}
 		} else if err := c.call(t.Context(), group, Once); kernel.CodeOf(err) != kernel.CodeUnknown || repeats.Load() != 0 {
-			t.Errorf("with Once: got error %v and %d calls at the next leader, want an unknown outcome and 0", err, repeats.Load())
+			t.Errorf("with Once: got error %v and %d calls at the next leader, want an unknown outcome and 0",
+				err, repeats.Load())
 		}
 	}
 }

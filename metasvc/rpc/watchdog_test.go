@@ -83,7 +83,8 @@ func TestTimeoutSparesAResponseThatIsArriving(t *testing.T) {
 			c, err := listener.Dial()
 			return narrowConn{c}, err
 		}
-		conn, err := grpc.NewClient("passthrough:///b", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(dial))
+		conn, err := grpc.NewClient("passthrough:///b",
+			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(dial))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -52,7 +52,8 @@ func (r Range) String() string {
 var ErrUnsupported = errors.New("unsupported cluster version")
 
 // ErrDevelopment refuses data that was written before the formats of V1 were final. It matches ErrUnsupported.
-var ErrDevelopment = fmt.Errorf("%w: the data is from a development build before %s, which no release can read", ErrUnsupported, V1.Release())
+var ErrDevelopment = fmt.Errorf("%w: the data is from a development build before %s, which no release can read",
+	ErrUnsupported, V1.Release())
 
 // Check returns an error that says what to install, unless r contains n. program names the one
 // that supports r, such as "node 2". release is the first release that supports n, if the writer of n

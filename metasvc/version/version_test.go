@@ -20,7 +20,8 @@ func TestCheckSaysWhatToInstall(t *testing.T) {
 		{5, "", "install a release that supports cluster version 5"},
 	} {
 		err := supported.Check("node 7", tt.n, tt.release)
-		if tt.want == "" && err != nil || tt.want != "" && (!errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), tt.want)) {
+		if tt.want == "" && err != nil ||
+			tt.want != "" && (!errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("Check(%d) = %v, want %q", tt.n, err, tt.want)
 		}
 	}

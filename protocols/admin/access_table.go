@@ -37,7 +37,9 @@ func userAccess(c *caller, req *api.UserPath) (*rest.Rows[definitions.AccessRow]
 	}
 
 	dir := c.s.broker.View.Directory()
-	rows = slices.DeleteFunc(rows, func(r definitions.AccessRow) bool { return r.User != name && dir.Rights(name, r.VHost, "") == nil })
+	rows = slices.DeleteFunc(rows, func(r definitions.AccessRow) bool {
+		return r.User != name && dir.Rights(name, r.VHost, "") == nil
+	})
 	rows = append(rows, definitions.TagRows(definitions.AccessRow{User: name}, u.Tags)...)
 	for _, role := range u.Roles {
 		if r, err := c.s.broker.Role(role); err == nil {

@@ -22,7 +22,9 @@ const (
 )
 
 var (
-	checkedKinds   = []string{topology.KindQueue, topology.KindExchange, topology.KindTopic, topology.KindGroup, kindMQTT, kindVHost}
+	checkedKinds = []string{
+		topology.KindQueue, topology.KindExchange, topology.KindTopic, topology.KindGroup, kindMQTT, kindVHost,
+	}
 	checkedActions = map[string]kernel.Action{"configure": kernel.Configure, "write": kernel.Write, "read": kernel.Read}
 )
 

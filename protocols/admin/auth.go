@@ -202,7 +202,12 @@ func (c *caller) checkVHost(vhost string) error {
 	if c.hasAccess(vhost) || (reads && c.hasRole(api.RoleMonitoring)) {
 		return nil
 	}
-	return c.deny(users.Denial{Tenant: vhost, Permission: "any", Kind: "vhost", Name: vhost}, "User not authorised to access virtual host")
+	return c.deny(users.Denial{
+		Tenant:     vhost,
+		Permission: "any",
+		Kind:       "vhost",
+		Name:       vhost,
+	}, "User not authorised to access virtual host")
 }
 
 // hasAccess reports whether the user has permissions in vhost.

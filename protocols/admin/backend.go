@@ -31,8 +31,15 @@ type backend struct {
 
 func newBackend(b *broker.Broker) backend {
 	be := backend{
-		id: b.Node.Identity.Node, broker: b, topology: b.Topology, status: b.Status,
-		waitReady: b.WaitReady, logins: b, refused: &b.Counters(protocol).Refused, node: b.Node, writeBackup: b.Backups.Write,
+		id:          b.Node.Identity.Node,
+		broker:      b,
+		topology:    b.Topology,
+		status:      b.Status,
+		waitReady:   b.WaitReady,
+		logins:      b,
+		refused:     &b.Counters(protocol).Refused,
+		node:        b.Node,
+		writeBackup: b.Backups.Write,
 	}
 	if b.Node.Cluster != nil {
 		be.cluster = b.Node.Cluster
@@ -50,7 +57,12 @@ type localNode interface {
 // clusterAdmin is the part of cluster.Manager that the API uses.
 type clusterAdmin interface {
 	Status() kernel.ClusterStatus
-	Remove(ctx context.Context, node string, force bool, report func(*kernel.NodeRemoval)) (pending *kernel.NodeRemoval, err error)
+	Remove(
+		ctx context.Context,
+		node string,
+		force bool,
+		report func(*kernel.NodeRemoval),
+	) (pending *kernel.NodeRemoval, err error)
 	StartRemoval(ctx context.Context, node string, force bool) error
 	CancelRemoval(ctx context.Context, node string) error
 	Drain(ctx context.Context, node string, force bool) error

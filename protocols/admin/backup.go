@@ -41,7 +41,11 @@ func postBackup(c *caller, req *api.BackupRequest) (*api.WrittenBackup, error) {
 	}
 
 	r, err := c.s.writeBackup(c.ctx, backup.Request{
-		Dir: req.Body.Directory, Bucket: req.Body.Bucket, Full: req.Body.Full, Rate: req.Body.Rate, Progress: c.ProgressReporter(),
+		Dir:      req.Body.Directory,
+		Bucket:   req.Body.Bucket,
+		Full:     req.Body.Full,
+		Rate:     req.Body.Rate,
+		Progress: c.ProgressReporter(),
 	})
 	if err != nil {
 		return nil, err

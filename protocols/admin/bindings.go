@@ -82,7 +82,8 @@ func matchesPropertiesKey(given, propertiesKey string) bool {
 // sortedBindings returns the response with some bindings.
 func (c *caller) sortedBindings(rows []bindingRow) *rest.Rows[api.Binding] {
 	slices.SortFunc(rows, func(a, b bindingRow) int {
-		return cmp.Or(cmp.Compare(a.vhost, b.vhost), cmp.Compare(a.Exchange, b.Exchange), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Key, b.Key))
+		return cmp.Or(cmp.Compare(a.vhost, b.vhost), cmp.Compare(a.Exchange, b.Exchange),
+			cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Key, b.Key))
 	})
 	return rest.List(rows, func(b *bindingRow) string { return b.Exchange }, c.s.bindingInfo)
 }

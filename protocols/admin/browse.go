@@ -155,12 +155,19 @@ func browseMessages(c *httpCaller, req *api.BrowseRequest) error {
 		}
 
 		page := api.BrowsedMessages{Cursor: strings.Join(cursor, ",")}
-		return writeMessages(c, page, slices.Clone(messages), browsedMemory, browsedPayload) // the copy frees those that were trimmed
+		// the copy frees those that were trimmed
+		return writeMessages(c, page, slices.Clone(messages), browsedMemory, browsedPayload)
 	})
 }
 
 // readPartition reads messages within the limits, and returns the offset to continue at.
-func (c *caller) readPartition(b *status.Browser, topic string, partition int32, from kernel.Position, limits browseLimits) (list []api.BrowsedMessage, next int64, err error) {
+func (c *caller) readPartition(
+	b *status.Browser,
+	topic string,
+	partition int32,
+	from kernel.Position,
+	limits browseLimits,
+) (list []api.BrowsedMessage, next int64, err error) {
 	bytes := 0
 	next, err = b.Read(c.ctx, partition, from, func(v *kernel.View) bool {
 		if len(list) == limits.count || bytes >= maxBrowseBytes {

@@ -51,12 +51,26 @@ func (f *fakeCluster) Status() kernel.ClusterStatus {
 	if f.groups != nil {
 		return kernel.ClusterStatus{Nodes: f.nodes, Groups: f.groups}
 	}
-	return kernel.ClusterStatus{Cluster: "c", Node: "2", Nodes: []kernel.ClusterNode{
-		{Name: "1", State: kernel.NodeLeader, Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, FullyReplicated: true, Applied: 7}}},
-	}, Groups: []kernel.ClusterGroup{{Group: 1, Leader: "1", Voters: []string{"1"}}}}
+	return kernel.ClusterStatus{
+		Cluster: "c",
+		Node:    "2",
+		Nodes: []kernel.ClusterNode{
+			{
+				Name:     "1",
+				State:    kernel.NodeLeader,
+				Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, FullyReplicated: true, Applied: 7}},
+			},
+		},
+		Groups: []kernel.ClusterGroup{{Group: 1, Leader: "1", Voters: []string{"1"}}},
+	}
 }
 
-func (f *fakeCluster) Remove(ctx context.Context, node string, force bool, _ func(*kernel.NodeRemoval)) (*kernel.NodeRemoval, error) {
+func (f *fakeCluster) Remove(
+	ctx context.Context,
+	node string,
+	force bool,
+	_ func(*kernel.NodeRemoval),
+) (*kernel.NodeRemoval, error) {
 	if node == "4" {
 		return &kernel.NodeRemoval{Groups: []uint32{2}, Blocked: "data group 2 has no leader"}, nil
 	}
@@ -98,7 +112,11 @@ func (f *fakeCluster) Move(_ context.Context, group uint32, node string) error {
 }
 
 func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, error) {
-	return []kernel.ReplicaChecksum{{Catalog: true, Index: 5, Records: 2}, {Index: 7, Records: 1}, {Tenant: "/", Topic: "q", Partition: 3, End: 9, Records: 10, Windows: 11}}, nil
+	return []kernel.ReplicaChecksum{
+		{Catalog: true, Index: 5, Records: 2},
+		{Index: 7, Records: 1},
+		{Tenant: "/", Topic: "q", Partition: 3, End: 9, Records: 10, Windows: 11},
+	}, nil
 }
 
 func (f *fakeCluster) Rebalance(context.Context) error {
@@ -114,7 +132,12 @@ func (f *fakeCluster) WithdrawSplits(context.Context) error {
 }
 
 func (f *fakeCluster) PreviewRebalance(context.Context) ([]kernel.RebalanceStep, string, error) {
-	return []kernel.RebalanceStep{{Kind: kernel.RebalanceSplit, Group: 1, NewGroup: 4, Load: kernel.Load{kernel.LoadQueues: 12}}}, "no room", nil
+	return []kernel.RebalanceStep{{
+		Kind:     kernel.RebalanceSplit,
+		Group:    1,
+		NewGroup: 4,
+		Load:     kernel.Load{kernel.LoadQueues: 12},
+	}}, "no room", nil
 }
 
 func (f *fakeCluster) PauseRebalance(_ context.Context, paused bool) error {
@@ -161,7 +184,8 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "DELETE", "cluster/nodes/2?force=x", "", 400, "", ""},
 		{"administrator", "DELETE", "cluster/nodes/2", "", 400, "no majority", ""},
 		{"administrator", "DELETE", "cluster/nodes/9", "", 404, "not a cluster member", ""},
-		{"administrator", "DELETE", "cluster/nodes/4", "", 202, `{"data_groups":[2],"lag":0,"missing_bytes":0,"blocked":"data group 2 has no leader"}`, ""},
+		{"administrator", "DELETE", "cluster/nodes/4", "", 202,
+			`{"data_groups":[2],"lag":0,"missing_bytes":0,"blocked":"data group 2 has no leader"}`, ""},
 		{"administrator", "PUT", "cluster/nodes/2/removal?force=true", "", 204, "", "remove 2"},
 		{"administrator", "DELETE", "cluster/nodes/2/removal", "", 204, "", "keep 2"},
 		{"monitoring", "DELETE", "cluster/nodes/2/removal", "", 401, "", ""},
@@ -171,14 +195,17 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "PUT", "cluster/groups/1/leader", `{"node":"2"}`, 204, "", "move 2"},
 		{"administrator", "PUT", "cluster/groups/1/leader", `{}`, 400, "", ""},
 		{"administrator", "PUT", "cluster/groups/x/leader", `{"node":"2"}`, 400, "", ""},
-		{"administrator", "GET", "cluster/checksums", "", 200, `{"vhost":"/","topic":"q","partition":3,"index":0,"start":0,"end":9,"records":"000000000000000a","share_groups":"000000000000000b"}`, ""},
-		{"administrator", "GET", "cluster/checksums", "", 200, `{"catalog":true,"vhost":"","topic":"","partition":0,"index":5,`, ""},
+		{"administrator", "GET", "cluster/checksums", "", 200,
+			`{"vhost":"/","topic":"q","partition":3,"index":0,"start":0,"end":9,"records":"000000000000000a","share_groups":"000000000000000b"}`, ""},
+		{"administrator", "GET", "cluster/checksums", "", 200,
+			`{"catalog":true,"vhost":"","topic":"","partition":0,"index":5,`, ""},
 		{"monitoring", "GET", "cluster/checksums", "", 401, "", ""},
 		{"monitoring", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 401, "", ""},
 		{"administrator", "POST", "cluster/groups/1/recover", `{}`, 400, "would be lost", ""},
 		{"administrator", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 200, `"node":"3"`, "recover"},
 		{"administrator", "GET", "cluster/settings", "", 200, `"cluster.heartbeat":"1s"`, ""},
-		{"administrator", "GET", "cluster/rebalance/plan", "", 200, `{"held":"no room","steps":[{"kind":"split","data_group":1,"new_data_group":4,"load":{"queues":12,`, ""},
+		{"administrator", "GET", "cluster/rebalance/plan", "", 200,
+			`{"held":"no room","steps":[{"kind":"split","data_group":1,"new_data_group":4,"load":{"queues":12,`, ""},
 		{"monitoring", "DELETE", "cluster/splits", "", 401, "", ""},
 		{"administrator", "DELETE", "cluster/splits", "", 204, "", "withdraw"},
 		{"monitoring", "POST", "cluster/isolate", `{"vhost":"/","name":"q"}`, 401, "", ""},
@@ -200,7 +227,8 @@ func TestClusterResources(t *testing.T) {
 		f.lastOp = ""
 		status, b := send(t, tt.method, node.url+"/api/"+tt.path, tt.user, "secret", tt.body)
 		if status != tt.status || !strings.Contains(b, tt.wantBody) || f.lastOp != tt.lastOp {
-			t.Errorf("%s %s as %q: got %d %s and operation %q, want %d with %q and operation %q", tt.method, tt.path, tt.user, status, b, f.lastOp, tt.status, tt.wantBody, tt.lastOp)
+			t.Errorf("%s %s as %q: got %d %s and operation %q, want %d with %q and operation %q",
+				tt.method, tt.path, tt.user, status, b, f.lastOp, tt.status, tt.wantBody, tt.lastOp)
 		}
 	}
 }

@@ -119,7 +119,9 @@ func (c *caller) searchConnections(all []*statuspb.Connection, search string) *r
 // matchesSearch reports whether a connection's address, client name or user contains a
 // lower-case text.
 func matchesSearch(x *statuspb.Connection, text string) bool {
-	return text == "" || slices.ContainsFunc([]string{string(x.ClientId), string(x.GivenName), string(x.User), x.Name}, func(field string) bool {
+	return text == "" || slices.ContainsFunc([]string{
+		string(x.ClientId), string(x.GivenName), string(x.User), x.Name,
+	}, func(field string) bool {
 		return strings.Contains(strings.ToLower(field), text)
 	})
 }

@@ -21,7 +21,8 @@ func applyDefinitions(c *httpCaller, req *api.ApplyRequest) error {
 			return rest.BadRequest("nothing was changed: " + err.Error())
 		}
 		if changes.Confirmation != "" && req.Confirmation != changes.Confirmation {
-			reason := "nothing was changed, because changes with a risk are not confirmed, or are no longer those that were; compare the file again"
+			reason := "nothing was changed, because changes with a risk are not confirmed, " +
+				"or are no longer those that were; compare the file again"
 			return rest.NewError(http.StatusConflict, "conflict", reason)
 		}
 

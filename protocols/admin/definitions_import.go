@@ -41,7 +41,8 @@ func (c *httpCaller) withDefinitions(vhost string, fn func(*definitions.File) er
 		return err
 	}
 	if !definitions.IsJSON(raw) && len(raw) > maxYAML {
-		return rest.BadRequest(fmt.Sprintf("a body that is not JSON is limited to %d bytes; the command line converts a larger YAML file", maxYAML))
+		return rest.BadRequest(fmt.Sprintf(
+			"a body that is not JSON is limited to %d bytes; the command line converts a larger YAML file", maxYAML))
 	}
 
 	var f definitions.File
@@ -92,8 +93,12 @@ func (c *httpCaller) importFile(req *api.ImportRequest, f *definitions.File) err
 	p := definitions.NewPlan(c.s.broker, f)
 	report := p.Report()
 	c.Audit(fields{
-		"vhosts": len(f.VHosts), "queues": len(f.Queues), "exchanges": len(f.Exchanges), "bindings": len(f.Bindings),
-		"dry_run": req.DryRun, "problems": len(report.Problems),
+		"vhosts":    len(f.VHosts),
+		"queues":    len(f.Queues),
+		"exchanges": len(f.Exchanges),
+		"bindings":  len(f.Bindings),
+		"dry_run":   req.DryRun,
+		"problems":  len(report.Problems),
 	})
 	if p.Overflowed() {
 		return rest.BadRequest("too many problems to list: " + p.Refusal().Error())

@@ -33,7 +33,8 @@ func (s *Server) exchangeLog(vhost, exchange string) *api.ExchangeLog {
 	info.OutlivesUser = s.broker.View.Directory().Outlives(l.Owner, l.Tenant)
 	if d := s.broker.View.Directory().OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic); !d.Allowed {
 		info.State = "blocked"
-		info.Reason = fmt.Sprintf("user '%s' no longer exists, or lacks %s on %s '%s'", l.Owner.User(), d.Need.Permission, d.Need.Kind, d.Need.Name)
+		info.Reason = fmt.Sprintf("user '%s' no longer exists, or lacks %s on %s '%s'",
+			l.Owner.User(), d.Need.Permission, d.Need.Kind, d.Need.Name)
 	}
 	return info
 }

@@ -100,14 +100,18 @@ func parseFindQuery(req *api.FindRequest, limits browseLimits) (query status.Fin
 		return query, err
 	}
 
-	for header, id := range map[string]string{kernel.HeaderMessageID: req.MessageID, kernel.HeaderCorrelationID: req.CorrelationID} {
+	for header, id := range map[string]string{
+		kernel.HeaderMessageID:     req.MessageID,
+		kernel.HeaderCorrelationID: req.CorrelationID,
+	} {
 		if id != "" {
 			query.Predicate.Headers = append(query.Predicate.Headers, predicate.Condition{Name: header, Value: &id})
 		}
 	}
 
 	if query.Predicate.IsZero() {
-		return query, rest.BadRequest("give at least one of text, message_id, correlation_id, key, traceparent, header, field, since and until")
+		return query, rest.BadRequest(
+			"give at least one of text, message_id, correlation_id, key, traceparent, header, field, since and until")
 	}
 	query.From, err = parseFindCursor(req.Cursor)
 	return query, err
@@ -149,7 +153,9 @@ func (c *caller) describeCopy(found *status.Copy, truncate int) api.FoundCopy {
 	fc.Bytes = found.PayloadBytes
 
 	// An inbox stores a Kafka record as the broker's own, under the name of its topic.
-	if fc.Protocol == "mqtt" && len(found.Names) > 0 && !slices.ContainsFunc(found.Names, func(n kernel.InboxName) bool { return !n.Plain }) {
+	if fc.Protocol == "mqtt" && len(found.Names) > 0 && !slices.ContainsFunc(found.Names, func(n kernel.InboxName) bool {
+		return !n.Plain
+	}) {
 		fc.Protocol = "kafka"
 	}
 	var deaths []kernel.Death

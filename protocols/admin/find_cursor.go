@@ -24,7 +24,8 @@ func parseFindCursor(text string) (at status.FindCursor, err error) {
 	}
 
 	var encoded string
-	if _, err := fmt.Sscan(strings.ReplaceAll(text, ".", " "), &at.Kind, &at.Partition, &at.Offset, &at.End, &encoded); err != nil {
+	if _, err := fmt.Sscan(strings.ReplaceAll(text, ".", " "), &at.Kind,
+		&at.Partition, &at.Offset, &at.End, &encoded); err != nil {
 		return at, errFindCursor
 	}
 

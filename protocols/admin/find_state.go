@@ -61,11 +61,19 @@ func hasKafkaReaders(found status.Copy) bool {
 }
 
 // shareGroupState describes a state in a share group of a topic. conn is its consumer's, or nil.
-func (c *caller) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *statuspb.Connection) (s api.CopyState, visible bool) {
+func (c *caller) shareGroupState(
+	t *kernel.Topic,
+	g *statuspb.RecordState,
+	conn *statuspb.Connection,
+) (s api.CopyState, visible bool) {
 	s = api.CopyState{State: g.State, RetryAt: g.Due, Failures: g.Failures}
 	if conn != nil && c.canSeeConnection(conn) {
 		consumer := &statuspb.Consumer{Tag: g.Tag, Pull: g.Pull}
-		s.Consumer = new(describeLogConsumer(&status.Consumer{Consumer: consumer, Connection: conn, State: &statuspb.ConsumerState{}}))
+		s.Consumer = new(describeLogConsumer(&status.Consumer{
+			Consumer:   consumer,
+			Connection: conn,
+			State:      &statuspb.ConsumerState{},
+		}))
 	}
 	if g.Replay {
 		s.Kind = "replay"
@@ -73,7 +81,12 @@ func (c *caller) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn 
 		return s, s.Consumer != nil
 	}
 
-	group, exists := c.s.status.ShareGroup(kernel.ShareGroupAddress{Tenant: t.Tenant, Kind: t.Kind, Topic: t.Name, Group: string(g.Group)})
+	group, exists := c.s.status.ShareGroup(kernel.ShareGroupAddress{
+		Tenant: t.Tenant,
+		Kind:   t.Kind,
+		Topic:  t.Name,
+		Group:  string(g.Group),
+	})
 	if exists {
 		info := describeGroup(&group)
 		s.Kind = info.Kind

@@ -12,7 +12,8 @@ import (
 func FuzzPolicy(f *testing.F) {
 	for _, s := range []string{
 		`{"pattern":"^a","definition":{"max-length":5},"priority":1,"apply-to":"queues"}`, `{"pattern":"(","definition":[]}`,
-		`{"pattern":"","definition":{"a":{"b":[1,1.5,1e400,9223372036854775808,null]}},"priority":"7"}`, `{"definition":{"x":-0}}`, `[]`, `{`,
+		`{"pattern":"","definition":{"a":{"b":[1,1.5,1e400,9223372036854775808,null]}},"priority":"7"}`,
+		`{"definition":{"x":-0}}`, `[]`, `{`,
 	} {
 		f.Add([]byte(s))
 	}

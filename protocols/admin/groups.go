@@ -96,7 +96,9 @@ func getGroup(c *caller, req *api.ObjectPath) (*api.GroupDetails, error) {
 // describeKafkaGroup returns the committed offsets of a Kafka consumer group.
 func (c *caller) describeKafkaGroup(vhost, name string) (*api.GroupDetails, error) {
 	if !c.hasRole(api.RoleMonitoring) {
-		if err := c.withConn(vhost, func(conn *broker.Conn) error { return conn.AllowOperation(kernel.OpDescribe, topology.KindGroup, name) }); err != nil {
+		if err := c.withConn(vhost, func(conn *broker.Conn) error {
+			return conn.AllowOperation(kernel.OpDescribe, topology.KindGroup, name)
+		}); err != nil {
 			return nil, err
 		}
 	}
@@ -143,7 +145,8 @@ func parsePosition(to string) (p kernel.Position, err error) {
 	}
 	at, err := time.Parse(time.RFC3339, to)
 	if err != nil {
-		return p, kernel.Errorf(kernel.CodeInvalid, "to", to, "expected start, end, an offset or a time such as 2026-01-31T12:00:00Z")
+		return p, kernel.Errorf(kernel.CodeInvalid, "to", to,
+			"expected start, end, an offset or a time such as 2026-01-31T12:00:00Z")
 	}
 	return kernel.Position{Kind: kernel.AtTime, Value: at.UnixMilli()}, nil
 }
@@ -168,7 +171,8 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 			return err
 		}
 		if len(groups) > 0 && groups[0].Members > 0 {
-			return rest.BadRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, groups[0].Members))
+			return rest.BadRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it",
+				name, groups[0].Members))
 		}
 		return conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
 	})

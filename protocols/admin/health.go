@@ -117,7 +117,8 @@ func checkQuorumCritical(c *caller, _ *api.NoParameters) (*api.HealthCheck, erro
 	for _, g := range s.Groups {
 		if g.Serves() && !g.Survives() {
 			critical = append(critical, g.Group)
-			details = append(details, fmt.Sprintf("%s has %d of %d voters caught up", kernel.Location{Group: g.Group}, len(g.Voters)-len(g.Lagging), len(g.Voters)))
+			details = append(details, fmt.Sprintf("%s has %d of %d voters caught up",
+				kernel.Location{Group: g.Group}, len(g.Voters)-len(g.Lagging), len(g.Voters)))
 		}
 	}
 	if len(critical) == 0 {
@@ -144,7 +145,13 @@ func checkPort(c *caller, req *api.PortPath) (*api.HealthCheck, error) {
 
 // listenerNames maps RabbitMQ's protocol names to Trivium's listener names.
 var listenerNames = map[string]string{
-	"amqp091": "amqp", "amqp0.9.1": "amqp", "amqp0-9-1": "amqp", "mqtt3.1.1": "mqtt", "mqtt311": "mqtt", "http/management": "http", "management": "http",
+	"amqp091":         "amqp",
+	"amqp0.9.1":       "amqp",
+	"amqp0-9-1":       "amqp",
+	"mqtt3.1.1":       "mqtt",
+	"mqtt311":         "mqtt",
+	"http/management": "http",
+	"management":      "http",
 }
 
 func checkProtocol(c *caller, req *api.ProtocolPath) (*api.HealthCheck, error) {
@@ -194,7 +201,8 @@ func checkAliveness(c *caller, req *api.TenantPath) (*api.HealthCheck, error) {
 			return err
 		}
 
-		consumer, err := conn.Join(c.ctx, kernel.QueueAddress(req.VHost, alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
+		consumer, err := conn.Join(c.ctx, kernel.QueueAddress(req.VHost, alivenessQueue),
+			kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
 		if err != nil {
 			return err
 		}

@@ -58,8 +58,16 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 func TestNodesListsAllMembers(t *testing.T) {
 	votes := []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: true}}
 	peers := []kernel.ClusterNode{
-		{Name: "1", State: kernel.NodeLeader, Replicas: votes}, {Name: "2", State: kernel.NodeFollower, Replicas: votes, Version: "0.2"},
-		{Name: "3", State: kernel.NodeFollower, Replicas: votes}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
+		{
+			Name:     "1",
+			State:    kernel.NodeLeader,
+			Replicas: votes,
+		}, {Name: "2", State: kernel.NodeFollower, Replicas: votes, Version: "0.2"},
+		{
+			Name:     "3",
+			State:    kernel.NodeFollower,
+			Replicas: votes,
+		}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
 	}
 	url := startWithPeers(t, &fakeCluster{nodes: peers}).url
 
@@ -68,7 +76,8 @@ func TestNodesListsAllMembers(t *testing.T) {
 		Name    string
 		Running bool
 	}
-	if err := json.Unmarshal([]byte(body), &nodes); err != nil || len(nodes) != 4 || nodes[1].Name != "trivium@2" || !nodes[1].Running {
+	if err := json.Unmarshal([]byte(body), &nodes); err != nil ||
+		len(nodes) != 4 || nodes[1].Name != "trivium@2" || !nodes[1].Running {
 		t.Errorf("nodes: %s, %v", body, err)
 	}
 	if status, body := get(t, url, "/api/nodes/trivium@2"); status != http.StatusOK {
@@ -84,14 +93,24 @@ func TestQuorumCheckIsPerRaftGroup(t *testing.T) {
 		status int
 		body   string
 	}{
-		"all caught up":       {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:3]}, http.StatusOK, `"ok"`},
-		"one of three lags":   {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:3], Lagging: five[:1]}, http.StatusServiceUnavailable, "data group 1 has 2 of 3 voters caught up"},
-		"two voters":          {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:2]}, http.StatusServiceUnavailable, `"data_groups":[1]`},
+		"all caught up": {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:3]}, http.StatusOK, `"ok"`},
+		"one of three lags": {kernel.ClusterGroup{
+			Group:   1,
+			Ready:   true,
+			Voters:  five[:3],
+			Lagging: five[:1],
+		}, http.StatusServiceUnavailable, "data group 1 has 2 of 3 voters caught up"},
+		"two voters": {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:2]},
+			http.StatusServiceUnavailable, `"data_groups":[1]`},
 		"group being created": {kernel.ClusterGroup{Group: 1, Voters: five[:1]}, http.StatusOK, `"ok"`},
 	} {
-		f := &fakeCluster{nodes: make([]kernel.ClusterNode, 5), groups: []kernel.ClusterGroup{{Voters: five, Lagging: five[:1]}, tt.group}}
+		f := &fakeCluster{
+			nodes:  make([]kernel.ClusterNode, 5),
+			groups: []kernel.ClusterGroup{{Voters: five, Lagging: five[:1]}, tt.group},
+		}
 		url := start(t, func(b *backend) { b.cluster = f }).url
-		if status, body := get(t, url, "/api/health/checks/node-is-quorum-critical"); status != tt.status || !strings.Contains(body, tt.body) {
+		if status, body := get(t, url, "/api/health/checks/node-is-quorum-critical"); status != tt.status ||
+			!strings.Contains(body, tt.body) {
 			t.Errorf("%s: got %d %s, want %d with %s", name, status, body, tt.status, tt.body)
 		}
 	}

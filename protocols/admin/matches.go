@@ -82,7 +82,9 @@ func (s storedObjects) RetainedTopics(ctx context.Context, tenant, filter string
 	}
 	defer conn.Close()
 
-	err = s.c.s.broker.Retained.Browse(ctx, conn.Client, filter, "", func(topic string, _ *kernel.Record) bool { return fn(topic) })
+	err = s.c.s.broker.Retained.Browse(ctx, conn.Client, filter, "", func(topic string, _ *kernel.Record) bool {
+		return fn(topic)
+	})
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		return nil
 	}

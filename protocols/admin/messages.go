@@ -64,7 +64,8 @@ func publishJSON(c *caller, req *api.PublishToExchangeRequest) (_ *api.Published
 		return nil, err
 	}
 
-	err = definitions.RequireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
+	err = definitions.RequireKeys("properties", b.Properties == nil, "routing_key",
+		b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +84,8 @@ func publishJSON(c *caller, req *api.PublishToExchangeRequest) (_ *api.Published
 	if err != nil {
 		return nil, err
 	}
-	if err := c.awaitTurn(conn, quota.ToExchange(topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}), len(raw)); err != nil {
+	if err := c.awaitTurn(conn,
+		quota.ToExchange(topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}), len(raw)); err != nil {
 		return nil, err
 	}
 
@@ -128,7 +130,10 @@ func (r publishResult) receive(ctx context.Context) kernel.Result {
 		return res
 	case <-ctx.Done():
 	}
-	return kernel.Result{Err: kernel.NewError(kernel.CodeUnknown, "timed out waiting for the publish to be confirmed; the message may have been stored")}
+	return kernel.Result{
+		Err: kernel.NewError(kernel.CodeUnknown,
+			"timed out waiting for the publish to be confirmed; the message may have been stored"),
+	}
 }
 
 // ackModes maps the ackmode parameter to the outcome of the fetched messages.
@@ -136,8 +141,10 @@ var ackModes = map[string]struct {
 	outcome kernel.Outcome
 	requeue bool
 }{
-	"ack_requeue_true": {kernel.Release, true}, "reject_requeue_true": {kernel.Release, true},
-	"ack_requeue_false": {kernel.Accept, false}, "reject_requeue_false": {kernel.Reject, false},
+	"ack_requeue_true":     {kernel.Release, true},
+	"reject_requeue_true":  {kernel.Release, true},
+	"ack_requeue_false":    {kernel.Accept, false},
+	"reject_requeue_false": {kernel.Reject, false},
 }
 
 const (
@@ -158,7 +165,8 @@ func (m *fetched) memory() int { return messageBytes + len(m.Key) + len(m.Proper
 
 func getMessages(c *httpCaller, req *api.GetMessagesRequest) error {
 	b := &req.Body
-	if err := definitions.RequireKeys("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
+	if err := definitions.RequireKeys("count", b.Count == nil, "ackmode",
+		b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
 		return err
 	}
 
@@ -177,10 +185,12 @@ func getMessages(c *httpCaller, req *api.GetMessagesRequest) error {
 	c.Audit(fields{"ackmode": *b.AckMode, "count": *b.Count})
 	q, ok := c.s.status.Queue(req.VHost, req.Name)
 	if !ok {
-		return rest.NewError(http.StatusNotFound, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", req.Name, req.VHost))
+		return rest.NewError(http.StatusNotFound, "not_found",
+			fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", req.Name, req.VHost))
 	}
 	if metacache.QueueType(q.Topic, q.Spec) == kernel.Stream {
-		return rest.BadRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", req.Name, req.VHost))
+		return rest.BadRequest(fmt.Sprintf(
+			"540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", req.Name, req.VHost))
 	}
 	// The memory is reserved before any message is taken, so that a lack of memory changes nothing in the
 	// queue.

@@ -25,33 +25,41 @@ func total(name, help string) *objectMetric { return &objectMetric{name, "counte
 
 // A metric has its rabbitmq_prometheus name if the meaning is the same.
 var (
-	metricMessages    = gauge("rabbitmq_queue_messages", "Ready and unacknowledged messages.")
-	metricReady       = gauge("rabbitmq_queue_messages_ready", "Messages ready to be delivered.")
-	metricDelayed     = gauge("trivium_queue_messages_delayed", "Messages that wait for a delayed retry; absent if there are none.")
+	metricMessages = gauge("rabbitmq_queue_messages", "Ready and unacknowledged messages.")
+	metricReady    = gauge("rabbitmq_queue_messages_ready", "Messages ready to be delivered.")
+	metricDelayed  = gauge("trivium_queue_messages_delayed",
+		"Messages that wait for a delayed retry; absent if there are none.")
 	metricPaused      = gauge("trivium_queue_paused", "1 if delivery is paused; absent otherwise.")
-	metricDeadLetters = gauge("trivium_queue_dead_letter_target", "1 if the dead letters of a queue can be routed to this one; absent otherwise.")
+	metricDeadLetters = gauge("trivium_queue_dead_letter_target",
+		"1 if the dead letters of a queue can be routed to this one; absent otherwise.")
 	metricUnacked     = gauge("rabbitmq_queue_messages_unacked", "Messages delivered but not yet acknowledged.")
 	metricConsumers   = gauge("rabbitmq_queue_consumers", "Consumers of all protocols.")
-	metricUtilisation = gauge("rabbitmq_queue_consumer_utilisation", "Fraction of time in which consumers could take more messages.")
-	metricHead        = gauge("rabbitmq_queue_head_message_timestamp", "Timestamp of the oldest message in Unix seconds, if there is one.")
+	metricUtilisation = gauge("rabbitmq_queue_consumer_utilisation",
+		"Fraction of time in which consumers could take more messages.")
+	metricHead = gauge("rabbitmq_queue_head_message_timestamp",
+		"Timestamp of the oldest message in Unix seconds, if there is one.")
 	metricPublished   = total("rabbitmq_queue_messages_published_total", "Messages published into the queue.")
 	metricRedelivered = total("rabbitmq_queue_messages_redelivered_total", "Deliveries that were marked as redelivered.")
 	metricDelivered   = total("trivium_queue_messages_delivered_total", "Deliveries in all acknowledgement modes.")
 	metricSettled     = total("trivium_queue_messages_settled_total", "Messages acknowledged, rejected or auto-acknowledged.")
 	metricBytes       = gauge("trivium_queue_stored_bytes", "Stored size of the ready and unacknowledged messages.")
-	metricAge         = gauge("trivium_queue_oldest_message_age_seconds", "Age of the oldest ready or unacknowledged message; 0 if the queue is empty.")
+	metricAge         = gauge("trivium_queue_oldest_message_age_seconds",
+		"Age of the oldest ready or unacknowledged message; 0 if the queue is empty.")
 
 	metricExchangeIn  = total("rabbitmq_exchange_messages_published_total", "Messages published to the exchange.")
-	metricExchangeOut = total("trivium_exchange_messages_routed_total", "Copies routed by the exchange to queues and subscribers.")
+	metricExchangeOut = total("trivium_exchange_messages_routed_total",
+		"Copies routed by the exchange to queues and subscribers.")
 
 	metricSessions          = gauge("trivium_vhost_mqtt_sessions", "MQTT sessions, connected or not.")
 	metricSessionsConnected = gauge("trivium_vhost_mqtt_sessions_connected", "MQTT sessions with a connection.")
 	metricSubscriptions     = gauge("trivium_vhost_mqtt_subscriptions", "Subscriptions of MQTT sessions.")
-	metricSessionMessages   = gauge("trivium_vhost_mqtt_session_messages", "Unacknowledged messages that are stored for MQTT sessions, once per subscription.")
+	metricSessionMessages   = gauge("trivium_vhost_mqtt_session_messages",
+		"Unacknowledged messages that are stored for MQTT sessions, once per subscription.")
 
-	metricMembers   = gauge("trivium_consumer_group_members", "Members of the Kafka consumer group.")
-	metricLag       = gauge("trivium_consumer_group_lag", "Records after the Kafka consumer group's committed offset.")
-	metricLagAge    = gauge("trivium_consumer_group_lag_seconds", "Age of the first record after the committed offset; 0 without lag.")
+	metricMembers = gauge("trivium_consumer_group_members", "Members of the Kafka consumer group.")
+	metricLag     = gauge("trivium_consumer_group_lag", "Records after the Kafka consumer group's committed offset.")
+	metricLagAge  = gauge("trivium_consumer_group_lag_seconds",
+		"Age of the first record after the committed offset; 0 without lag.")
 	metricCommitted = gauge("trivium_consumer_group_committed_offset", "Committed offset of the Kafka consumer group.")
 )
 

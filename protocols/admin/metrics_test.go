@@ -21,10 +21,14 @@ func TestDeadLetterTargetsAreMarked(t *testing.T) {
 	n := start(t)
 	var queues []string
 	for name, arguments := range map[string]string{
-		"by-name":  `"x-dead-letter-exchange":"","x-dead-letter-routing-key":"named"`,
-		"by-key":   `"x-dead-letter-exchange":"amq.direct","x-dead-letter-routing-key":"failed"`,
-		"dangling": `"x-dead-letter-exchange":"missing","x-dead-letter-routing-key":"unrelated"`,
-		"work":     "", "named": "", "keyed": "", "nested": "", "unrelated": "",
+		"by-name":   `"x-dead-letter-exchange":"","x-dead-letter-routing-key":"named"`,
+		"by-key":    `"x-dead-letter-exchange":"amq.direct","x-dead-letter-routing-key":"failed"`,
+		"dangling":  `"x-dead-letter-exchange":"missing","x-dead-letter-routing-key":"unrelated"`,
+		"work":      "",
+		"named":     "",
+		"keyed":     "",
+		"nested":    "",
+		"unrelated": "",
 	} {
 		queues = append(queues, fmt.Sprintf(`{"name":%q,"vhost":"/","durable":true,"arguments":{%s}}`, name, arguments))
 	}
@@ -65,7 +69,11 @@ func BenchmarkManyQueues(b *testing.B) {
 	}
 	n.mustSend(b, http.MethodPost, "definitions", `{"queues":[`+strings.Join(queues, ",")+`]}`)
 	for name, path := range map[string]string{
-		"metrics": "/metrics/per-object", "all": "/api/queues", "page": "/api/queues?page=1", "sorted": "/api/queues?page=1&sort=messages", "overview": "/api/overview",
+		"metrics":  "/metrics/per-object",
+		"all":      "/api/queues",
+		"page":     "/api/queues?page=1",
+		"sorted":   "/api/queues?page=1&sort=messages",
+		"overview": "/api/overview",
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

@@ -27,43 +27,46 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	bytes := 0
 	more := false
 	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
-		return c.s.broker.Retained.Browse(c.ctx, conn.Client, cmp.Or(req.Filter, "#"), req.After, func(topic string, r *kernel.Record) bool {
-			// The limits are checked at the next message, so more is set only if another message exists.
-			more = len(messages) == limits.count || bytes >= maxBrowseBytes
-			if more {
-				return false
-			}
-
-			info := api.Retained{
-				Topic:     topic,
-				QoS:       1,
-				Timestamp: max(r.Timestamp, 0),
-				Excerpt:   describePayload(r.Value, limits.truncate),
-			}
-			for _, h := range r.Headers {
-				switch n, err := strconv.ParseInt(string(h.Value), 10, 64); {
-				case h.Key == kernel.HeaderContentType:
-					info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
-				case h.Key == kernel.HeaderContentEncoding:
-					info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
-				// The remaining headers are numbers.
-				case err != nil:
-				case h.Key == kernel.HeaderQoS:
-					info.QoS = int(n)
-				case h.Key == kernel.HeaderExpiresAt:
-					info.ExpiresAt = n
+		return c.s.broker.Retained.Browse(c.ctx, conn.Client, cmp.Or(req.Filter, "#"), req.After,
+			func(topic string, r *kernel.Record) bool {
+				// The limits are checked at the next message, so more is set only if another message exists.
+				more = len(messages) == limits.count || bytes >= maxBrowseBytes
+				if more {
+					return false
 				}
-			}
 
-			messages = append(messages, info)
-			bytes += retainedMemory(&info)
-			return true
-		})
+				info := api.Retained{
+					Topic:     topic,
+					QoS:       1,
+					Timestamp: max(r.Timestamp, 0),
+					Excerpt:   describePayload(r.Value, limits.truncate),
+				}
+				for _, h := range r.Headers {
+					switch n, err := strconv.ParseInt(string(h.Value), 10, 64); {
+					case h.Key == kernel.HeaderContentType:
+						info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
+					case h.Key == kernel.HeaderContentEncoding:
+						info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
+					// The remaining headers are numbers.
+					case err != nil:
+					case h.Key == kernel.HeaderQoS:
+						info.QoS = int(n)
+					case h.Key == kernel.HeaderExpiresAt:
+						info.ExpiresAt = n
+					}
+				}
+
+				messages = append(messages, info)
+				bytes += retainedMemory(&info)
+				return true
+			})
 	})
 	if err != nil {
 		return err
 	}
-	return writeMessages(c, api.RetainedMessages{More: more}, messages, retainedMemory, func(m *api.Retained) *string { return &m.Payload })
+	return writeMessages(c, api.RetainedMessages{More: more}, messages, retainedMemory, func(m *api.Retained) *string {
+		return &m.Payload
+	})
 }
 
 // deleteRetained publishes an empty retained message as in MQTT, which current subscribers receive.

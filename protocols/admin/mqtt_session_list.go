@@ -149,7 +149,9 @@ func (l *sessionList) markMissing() (groups []uint32) {
 
 // sendSorted responds with a short list in any order.
 func (l *sessionList) sendSorted() error {
-	tooMany := rest.BadRequest(fmt.Sprintf("more than %d sessions can be listed only in the order of their client IDs; omit sort and sort_reverse, or add a filter", maxSortedSessions))
+	tooMany := rest.BadRequest(fmt.Sprintf(
+		"more than %d sessions can be listed only in the order of their client IDs; omit sort and sort_reverse, or add a filter",
+		maxSortedSessions))
 	if valueOf(l.req.Cursor) != "" {
 		return rest.BadRequest("cursor cannot be combined with sort or sort_reverse")
 	}
@@ -207,7 +209,8 @@ func (l *sessionList) readPage(p rest.Pagination, count bool) (sessions []status
 func (l *sessionList) sendPage(p rest.Pagination) error {
 	// Sessions can only be read in order, so a page number costs reading all the sessions before it.
 	if (p.Number-1)*p.Size > maxSkippedSessions {
-		return rest.BadRequest(fmt.Sprintf("a page number can skip at most %d sessions; follow the cursor of each page instead", maxSkippedSessions))
+		return rest.BadRequest(fmt.Sprintf("a page number can skip at most %d sessions; follow the cursor of each page instead",
+			maxSkippedSessions))
 	}
 
 	sessions, cursor, seen, err := l.readPage(p, l.filtered() && l.c.Options.Page != nil)
@@ -215,7 +218,13 @@ func (l *sessionList) sendPage(p rest.Pagination) error {
 		return err
 	}
 
-	out := api.Page[json.RawMessage]{Items: []json.RawMessage{}, Page: p.Number, PageSize: p.Size, Cursor: cursor, MissingGroups: l.markMissing()}
+	out := api.Page[json.RawMessage]{
+		Items:         []json.RawMessage{},
+		Page:          p.Number,
+		PageSize:      p.Size,
+		Cursor:        cursor,
+		MissingGroups: l.markMissing(),
+	}
 	p.Filtered = seen
 	p.Total = seen
 	// The cluster's count includes the sessions of all users, so only monitors get it.

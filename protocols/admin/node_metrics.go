@@ -68,6 +68,8 @@ func withoutTenants(g prometheus.Gatherer) prometheus.Gatherer {
 	}
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := g.Gather()
-		return slices.DeleteFunc(families, func(f *dto.MetricFamily) bool { return slices.ContainsFunc(f.Metric, namesTenant) }), err
+		return slices.DeleteFunc(families, func(f *dto.MetricFamily) bool {
+			return slices.ContainsFunc(f.Metric, namesTenant)
+		}), err
 	})
 }

@@ -27,10 +27,16 @@ func (s *Server) figures() *statuspb.NodeFigures {
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(memory)
 	f := &statuspb.NodeFigures{
-		Version: s.cfg.Version, Ready: s.cfg.Ready() == nil, Pid: int64(os.Getpid()),
-		Processors: int64(runtime.GOMAXPROCS(0)), Goroutines: int64(runtime.NumGoroutine()),
-		MemoryUsed: int64(memory[0].Value.Uint64() - memory[1].Value.Uint64()), MemoryLimit: debug.SetMemoryLimit(-1),
-		Alarms: s.activeAlarms(), Listeners: s.listeners(), Certificates: s.certificates(),
+		Version:      s.cfg.Version,
+		Ready:        s.cfg.Ready() == nil,
+		Pid:          int64(os.Getpid()),
+		Processors:   int64(runtime.GOMAXPROCS(0)),
+		Goroutines:   int64(runtime.NumGoroutine()),
+		MemoryUsed:   int64(memory[0].Value.Uint64() - memory[1].Value.Uint64()),
+		MemoryLimit:  debug.SetMemoryLimit(-1),
+		Alarms:       s.activeAlarms(),
+		Listeners:    s.listeners(),
+		Certificates: s.certificates(),
 	}
 
 	_, _, f.DiskFree = s.broker.Node.DiskUsage()
@@ -50,7 +56,11 @@ func (s *Server) listeners() (list []*statuspb.Listener) {
 		return nil
 	}
 	for _, l := range s.cfg.Listeners() {
-		list = append(list, &statuspb.Listener{Protocol: l.Protocol, Address: status.NewAddress(l.Address), Advertised: l.Advertised})
+		list = append(list, &statuspb.Listener{
+			Protocol:   l.Protocol,
+			Address:    status.NewAddress(l.Address),
+			Advertised: l.Advertised,
+		})
 	}
 	return list
 }

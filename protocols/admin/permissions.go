@@ -44,7 +44,8 @@ func getPermission(c *caller, req *api.TenantUserPath) (*definitions.Permission,
 
 func putPermission(c *caller, req *api.PutPermissionRequest) (api.PutResult, error) {
 	body := req.Body
-	if err := definitions.RequireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
+	if err := definitions.RequireKeys("configure", body.Configure == nil,
+		"write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return api.PutResult{}, err
 	}
 
@@ -122,7 +123,8 @@ func getTopicPermissions(c *caller, req *api.TenantUserPath) (*rest.Rows[definit
 
 func putTopicPermission(c *caller, req *api.PutTopicPermissionRequest) (api.PutResult, error) {
 	body := req.Body
-	if err := definitions.RequireKeys("exchange", body.Exchange == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
+	if err := definitions.RequireKeys("exchange", body.Exchange == nil,
+		"write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return api.PutResult{}, err
 	}
 

@@ -59,7 +59,8 @@ func (c *caller) describeProblem(p *problem.Problem) (_ api.Problem, visible boo
 	}
 
 	switch p.Object.Type {
-	case problem.QueueObject, problem.TopicObject, problem.ExchangeObject, problem.RouteObject, problem.ShovelObject, problem.GroupObject:
+	case problem.QueueObject, problem.TopicObject, problem.ExchangeObject,
+		problem.RouteObject, problem.ShovelObject, problem.GroupObject:
 		info.ObjectType, info.Object = p.Object.Type, p.Object.Name
 	}
 	if p.Name == info.Object || p.Kind == problem.Discards || p.Kind == problem.Refusals { // those are named by their reason
@@ -94,7 +95,12 @@ func (c *caller) recordRefusal(operation kernel.RefusedOperation, vhost string, 
 
 	c.refusalRecorded = true
 	c.s.broker.ClientEvents().Refusals.Add(kernel.Refusal{
-		Operation: operation, Reason: kernel.RefusalReasonOf(err), Tenant: vhost, User: c.user.Name, Object: e.Name, Text: err.Error(),
+		Operation: operation,
+		Reason:    kernel.RefusalReasonOf(err),
+		Tenant:    vhost,
+		User:      c.user.Name,
+		Object:    e.Name,
+		Text:      err.Error(),
 	})
 }
 
@@ -118,7 +124,10 @@ func (c *caller) recordFailure(err error) {
 func (c *caller) recordRefusedLogin(user string, err error) {
 	if c.ctx.Err() == nil {
 		c.s.broker.ClientEvents().Refusals.Add(kernel.Refusal{
-			Operation: kernel.RefusedLogin, Reason: kernel.RefusalReasonOf(err), User: user, Text: "HTTP API: " + err.Error(),
+			Operation: kernel.RefusedLogin,
+			Reason:    kernel.RefusalReasonOf(err),
+			User:      user,
+			Text:      "HTTP API: " + err.Error(),
 		})
 	}
 }

@@ -145,8 +145,11 @@ func (c *caller) publishError(err error) error {
 
 // refusalCodes classifies the refusals that the API makes itself.
 var refusalCodes = map[int]kernel.Code{
-	http.StatusBadRequest: kernel.CodeInvalid, http.StatusRequestTimeout: kernel.CodeInvalid, http.StatusRequestEntityTooLarge: kernel.CodeTooLarge,
-	http.StatusTooManyRequests: kernel.CodeLimit, http.StatusServiceUnavailable: kernel.CodeUnavailable,
+	http.StatusBadRequest:            kernel.CodeInvalid,
+	http.StatusRequestTimeout:        kernel.CodeInvalid,
+	http.StatusRequestEntityTooLarge: kernel.CodeTooLarge,
+	http.StatusTooManyRequests:       kernel.CodeLimit,
+	http.StatusServiceUnavailable:    kernel.CodeUnavailable,
 }
 
 // recordRefusedPublish adds the error of a publish, which may be nil, to the client events and with them to

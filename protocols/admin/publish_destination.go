@@ -103,10 +103,18 @@ func (to *toMQTTTopic) publish(p *publish.Publisher, m *rawMessage, wait func() 
 		headers = append(headers, kernel.Header{Key: kernel.HeaderRetain, Value: []byte("1")})
 	}
 	if to.expiry > 0 {
-		headers = append(headers, kernel.Header{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, kernel.Millis()+to.expiry, 10)})
+		headers = append(headers, kernel.Header{
+			Key:   kernel.HeaderExpiresAt,
+			Value: strconv.AppendInt(nil, kernel.Millis()+to.expiry, 10),
+		})
 	}
 
-	r := &kernel.Record{Key: []byte(to.name), Value: m.payload, Timestamp: kernel.Millis(), Headers: append(headers, m.headers...)}
+	r := &kernel.Record{
+		Key:       []byte(to.name),
+		Value:     m.payload,
+		Timestamp: kernel.Millis(),
+		Headers:   append(headers, m.headers...),
+	}
 	matched, err := p.Send(to.name, r, publish.Options{Retain: to.retain, ID: m.id}, 0)
 	if err != nil {
 		return false, err

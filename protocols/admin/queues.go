@@ -215,7 +215,9 @@ func (c *caller) describeQueue(q *status.ShareGroup) api.Queue {
 // isBriefColumn reports whether briefQueue has a column. Queues are usually sorted by these.
 func isBriefColumn(column string) bool {
 	return strings.HasPrefix(column, "message_stats.") ||
-		slices.Contains([]string{"name", "vhost", "consumers", "messages", "messages_ready", "messages_unacknowledged", "messages_delayed"}, column)
+		slices.Contains([]string{
+			"name", "vhost", "consumers", "messages", "messages_ready", "messages_unacknowledged", "messages_delayed",
+		}, column)
 }
 
 // briefQueue is describeQueue without the policies and the backlog, which is read from the log.

@@ -136,5 +136,6 @@ func (c *caller) awaitTurn(conn *broker.Conn, to quota.Destination, size int) er
 		return nil
 	}
 	c.Header().Set("Retry-After", strconv.Itoa(int(throttle.Backlog()/time.Second)+1))
-	return rest.NewError(http.StatusTooManyRequests, "rate_exceeded", "the publish rate quota is exceeded (max-message-rate or max-byte-rate)")
+	return rest.NewError(http.StatusTooManyRequests, "rate_exceeded",
+		"the publish rate quota is exceeded (max-message-rate or max-byte-rate)")
 }

@@ -35,6 +35,8 @@ func newDepth(m *statuspb.Measure) (d api.Depth) {
 	d.MessagesUnacknowledged, d.MessagesUnacknowledgedDetails = counter(m, statuspb.Unacked)
 	d.MessagesDelayed = m.Count(statuspb.Delayed)
 	d.Messages = d.MessagesReady + d.MessagesUnacknowledged + d.MessagesDelayed
-	d.MessagesDetails = api.Rate{Rate: d.MessagesReadyDetails.Rate + d.MessagesUnacknowledgedDetails.Rate + m.Rate(statuspb.Delayed)}
+	d.MessagesDetails = api.Rate{
+		Rate: d.MessagesReadyDetails.Rate + d.MessagesUnacknowledgedDetails.Rate + m.Rate(statuspb.Delayed),
+	}
 	return d
 }

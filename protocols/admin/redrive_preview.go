@@ -59,7 +59,10 @@ func (c *caller) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (
 	}
 
 	records, bytes := 0, 0
-	_, err = b.Read(c.ctx, progress[i].Partition, kernel.Position{Kind: kernel.AtOffset, Value: progress[i].Floor}, func(v *kernel.View) bool {
+	_, err = b.Read(c.ctx, progress[i].Partition, kernel.Position{
+		Kind:  kernel.AtOffset,
+		Value: progress[i].Floor,
+	}, func(v *kernel.View) bool {
 		_, died := v.Header(kernel.HeaderDeath)
 		_, refused := v.Header(shovel.HeaderError) // one from another broker has no death
 		found = (died || refused) && v.IsBrokerEncoded()

@@ -83,7 +83,10 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 
 	x.Names = x.Names[:min(len(x.Names), maxProbeRows)]
 	list := c.s.status.Subscribers(c.ctx, x, &sessionpb.SubscribersRequest{
-		Tenant: []byte(req.VHost), User: []byte(c.visibleUser()), ClientId: []byte(req.ClientID), Limit: maxProbeSubscribers,
+		Tenant:   []byte(req.VHost),
+		User:     []byte(c.visibleUser()),
+		ClientId: []byte(req.ClientID),
+		Limit:    maxProbeSubscribers,
 	})
 	info.Incomplete = info.Incomplete || list.Incomplete
 
@@ -140,7 +143,8 @@ func (c *caller) newProbe(req *api.TestRouteRequest) (p publishing.Probe, err er
 		return p, rest.BadRequest("headers must be a JSON object of at most 16 KiB")
 	}
 	if p.Name == "" {
-		p.Record, p.Options, err = amqpmessage.FromJSON(p.Exchange, p.Key, map[string]any{"headers": map[string]any(headers)}, nil, c.bareName())
+		p.Record, p.Options, err = amqpmessage.FromJSON(p.Exchange, p.Key,
+			map[string]any{"headers": map[string]any(headers)}, nil, c.bareName())
 		return p, err
 	}
 

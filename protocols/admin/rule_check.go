@@ -103,7 +103,8 @@ func checkResource(client *topology.Client, resource kernel.ResourceType, name s
 	}
 
 	if resource == kernel.ResourceQueue { // RabbitMQ's write pattern on a queue allows only this
-		checks = append(checks, describeDecision("bind", name, client.Checker().Operation(kernel.OpWrite, access.KindQueue, name)))
+		checks = append(checks, describeDecision("bind", name,
+			client.Checker().Operation(kernel.OpWrite, access.KindQueue, name)))
 	}
 	return checks
 }

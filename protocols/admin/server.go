@@ -131,9 +131,13 @@ func NewServer(cfg Config) *Server {
 
 	s.http = &http.Server{
 		Handler:           withForwarding(withoutChallenge(s.router), cfg.Forwarding),
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: rest.ReadTimeout, WriteTimeout: rest.WriteTimeout, IdleTimeout: idleTimeout,
-		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(cfg.Log),
-		ConnState: func(c net.Conn, state http.ConnState) { listener.SetIdle(c, state == http.StateIdle) },
+		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       rest.ReadTimeout,
+		WriteTimeout:      rest.WriteTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeader,
+		ErrorLog:          errorLog(cfg.Log),
+		ConnState:         func(c net.Conn, state http.ConnState) { listener.SetIdle(c, state == http.StateIdle) },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), connKey{}, c)
 		},

@@ -46,7 +46,9 @@ func newTestNode(t testing.TB) *testNode {
 	n := &testNode{url: "http://" + l.Addr().String()}
 	n.setReady(nil)
 	n.Server = NewServer(Config{
-		Ready: func() error { return *n.notReady.Load() }, Gatherer: registry, Log: zerolog.Nop(),
+		Ready:     func() error { return *n.notReady.Load() },
+		Gatherer:  registry,
+		Log:       zerolog.Nop(),
 		Listeners: func() []Listener { return []Listener{{Protocol: "http", Address: l.Addr()}} },
 	})
 	served := make(chan error, 1)
@@ -100,7 +102,8 @@ func startWithQueues(t *testing.T) *testNode {
 		n.mustSend(t, http.MethodPut, change[0], change[1])
 	}
 	for range 10 {
-		n.mustSend(t, http.MethodPost, "exchanges/%2F/amq.default/publish", `{"routing_key":"b/c","properties":{},"payload":"x","payload_encoding":"string"}`)
+		n.mustSend(t, http.MethodPost, "exchanges/%2F/amq.default/publish",
+			`{"routing_key":"b/c","properties":{},"payload":"x","payload_encoding":"string"}`)
 	}
 	conn, err := n.broker.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "amqp"}, nil)
 	if err != nil {
@@ -272,9 +275,21 @@ func TestQueueShape(t *testing.T) {
 		t.Fatal(err)
 	}
 	for field, want := range map[string]any{
-		"name": "b/c", "vhost": "/", "durable": true, "auto_delete": false, "exclusive": false, "type": "quorum", "state": "running",
-		"leader": "trivium@1", "data_group": 1.0,
-		"messages": 9.0, "messages_ready": 7.0, "messages_unacknowledged": 2.0, "consumers": 1.0, "node": "trivium@1", "policy": nil,
+		"name":                    "b/c",
+		"vhost":                   "/",
+		"durable":                 true,
+		"auto_delete":             false,
+		"exclusive":               false,
+		"type":                    "quorum",
+		"state":                   "running",
+		"leader":                  "trivium@1",
+		"data_group":              1.0,
+		"messages":                9.0,
+		"messages_ready":          7.0,
+		"messages_unacknowledged": 2.0,
+		"consumers":               1.0,
+		"node":                    "trivium@1",
+		"policy":                  nil,
 	} {
 		if got, ok := q[field]; !ok || got != want {
 			t.Errorf("%s = %v, want %v", field, got, want)
@@ -339,7 +354,8 @@ func TestHealthBeforeOpen(t *testing.T) {
 // TestMalformedBody checks that a broken chunked encoding is reported as the client's fault.
 func TestMalformedBody(t *testing.T) {
 	n := start(t)
-	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
+	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: localhost\r\n" +
+		"Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for _, body := range []string{"ZZZ\r\n{}\r\n", "2\r\n{}XX0\r\n\r\n"} {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(n.url, "http://"))
 		if err != nil {

@@ -68,8 +68,13 @@ func sessionCookie(r *http.Request) string {
 // setSessionCookie sets the session cookie, or deletes it if token is empty.
 func setSessionCookie(w http.ResponseWriter, r *http.Request, token string) {
 	c := &http.Cookie{
-		Name: cookieName(r), Value: token, Path: "/", MaxAge: int(users.TokenLifetime.Seconds()), HttpOnly: true, SameSite: http.SameSiteStrictMode,
-		Secure: strings.HasPrefix(r.Header.Get("Origin"), "https://"), // TLS may end at a proxy
+		Name:     cookieName(r),
+		Value:    token,
+		Path:     "/",
+		MaxAge:   int(users.TokenLifetime.Seconds()),
+		HttpOnly: true,
+		SameSite: http.SameSiteStrictMode,
+		Secure:   strings.HasPrefix(r.Header.Get("Origin"), "https://"), // TLS may end at a proxy
 	}
 	if token == "" {
 		c.MaxAge = -1

@@ -124,7 +124,8 @@ func (c *caller) requireRemoteShovels() error {
 	if c.hasRole(api.RoleAdministrator) {
 		return nil
 	}
-	return c.denyTag(kernel.TagAdministrator, "Only an administrator may manage a shovel that connects to another broker or calls a webhook")
+	return c.denyTag(kernel.TagAdministrator,
+		"Only an administrator may manage a shovel that connects to another broker or calls a webhook")
 }
 
 // changeableShovel returns the shovel that the path names, if the user may stop or delete it. With
@@ -168,10 +169,11 @@ func setShovelStopped(steps ...bool) handler[api.ObjectPath, api.NoContent] {
 var (
 	metricShovelMoved        = total("trivium_shovel_forwarded_total", "Messages that the shovel's target has confirmed.")
 	metricShovelUnroutable   = total("trivium_shovel_unroutable_total", "Copies that the shovel's target exchange did not route.")
-	metricShovelDeadLettered = total("trivium_shovel_dead_lettered_total", "Messages that went to the shovel's dead-letter queue.")
-	metricShovelFiltered     = total("trivium_shovel_filtered_total", "Copies that did not match the shovel's filter.")
-	metricShovelLag          = gauge("trivium_shovel_lag", "Messages that wait at the shovel's source.")
-	metricShovelBlocked      = gauge("trivium_shovel_blocked", "1 if the shovel repeats an attempt that fails.")
+	metricShovelDeadLettered = total("trivium_shovel_dead_lettered_total",
+		"Messages that went to the shovel's dead-letter queue.")
+	metricShovelFiltered = total("trivium_shovel_filtered_total", "Copies that did not match the shovel's filter.")
+	metricShovelLag      = gauge("trivium_shovel_lag", "Messages that wait at the shovel's source.")
+	metricShovelBlocked  = gauge("trivium_shovel_blocked", "1 if the shovel repeats an attempt that fails.")
 )
 
 // addShovels adds the shovels that are placed at this node.

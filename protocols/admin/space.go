@@ -27,9 +27,12 @@ func newSpaceInfo(s *statuspb.Space) api.Space {
 }
 
 var (
-	metricTopicDisk      = gauge("trivium_topic_disk_bytes", "Size of the log of a topic or queue on the disk of one replica, with acknowledged messages.")
-	metricTopicBucket    = gauge("trivium_topic_bucket_bytes", "Size of the log of a topic or queue in the object store; absent if it has nothing there.")
-	metricTopicAge       = gauge("trivium_topic_oldest_record_age_seconds", "Time since the oldest record in the log was appended; 0 if the log is empty.")
+	metricTopicDisk = gauge("trivium_topic_disk_bytes",
+		"Size of the log of a topic or queue on the disk of one replica, with acknowledged messages.")
+	metricTopicBucket = gauge("trivium_topic_bucket_bytes",
+		"Size of the log of a topic or queue in the object store; absent if it has nothing there.")
+	metricTopicAge = gauge("trivium_topic_oldest_record_age_seconds",
+		"Time since the oldest record in the log was appended; 0 if the log is empty.")
 	metricTopicPublished = total("trivium_topic_records_published_total", "Records appended to the log of a topic or queue.")
 )
 
@@ -72,7 +75,9 @@ func (c *caller) settledRecords(vhost, name string) (*settledRecords, error) {
 	}
 
 	t = c.measureTopics([]status.Topic{t})[0]
-	groups := slices.DeleteFunc(c.s.status.ShareGroupsOfTopic(t.Tenant, t.Name), func(g status.ShareGroup) bool { return g.Topic.ID != t.ID })
+	groups := slices.DeleteFunc(c.s.status.ShareGroupsOfTopic(t.Tenant, t.Name), func(g status.ShareGroup) bool {
+		return g.Topic.ID != t.ID
+	})
 	groups = c.measure(groups, &statuspb.Detail{Progress: true, Consumers: math.MaxInt32})
 	if t.Stats == nil || slices.ContainsFunc(groups, func(g status.ShareGroup) bool { return g.Stats == nil }) {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "topic", t.Name, "the leader of topic '%s' is not available", t.Name)
@@ -243,7 +248,8 @@ func deleteSettled(c *caller, req *api.DeleteSettledRequest) (*api.SettledRecord
 			for i, r := range s.Readers {
 				names[i] = describeReader(r)
 			}
-			return rest.BadRequest("nothing was deleted, because these readers would lose records: " + strings.Join(names, ", ") + "; use force to delete them anyway")
+			return rest.BadRequest("nothing was deleted, because these readers would lose records: " +
+				strings.Join(names, ", ") + "; use force to delete them anyway")
 		}
 
 		for partition, end := range s.end {

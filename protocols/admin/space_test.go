@@ -12,7 +12,10 @@ import (
 func TestHiddenAndUncommittedKafkaGroupsWouldLoseSettledRecords(t *testing.T) {
 	topic := &status.Topic{Topic: &kernel.Topic{ID: kernel.TopicID{1}, Name: "orders"}}
 	group := func(name string, assignment map[string][]int32, offsets ...kafkaOffset) kafkaGroup {
-		details := api.KafkaGroupDetails{KafkaGroup: api.KafkaGroup{Name: name}, MemberDetails: []api.KafkaMember{{Assignment: assignment}}}
+		details := api.KafkaGroupDetails{
+			KafkaGroup:    api.KafkaGroup{Name: name},
+			MemberDetails: []api.KafkaMember{{Assignment: assignment}},
+		}
 		return kafkaGroup{KafkaGroupDetails: details, offsets: offsets}
 	}
 	all := []kafkaGroup{

@@ -27,7 +27,10 @@ func getTopicConfig(c *caller, req *api.ObjectPath) ([]api.TopicSetting, error) 
 func (s *Server) describeConfig(t *kernel.Topic) (list []api.TopicSetting) {
 	// Queues and their policies set these without the setting.
 	limits := s.broker.View.RetentionLimits(t)
-	effective := map[string]int64{kernel.RetentionMs: definitions.RetentionMillis(limits), kernel.RetentionBytes: cmp.Or(limits.Bytes, -1)}
+	effective := map[string]int64{
+		kernel.RetentionMs:    definitions.RetentionMillis(limits),
+		kernel.RetentionBytes: cmp.Or(limits.Bytes, -1),
+	}
 
 	for _, setting := range kernel.TopicSettings {
 		name := setting.Name

@@ -138,9 +138,11 @@ func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.Topic
 	case body.Partitions != nil && t.Partitions != body.Partitions.Int32():
 		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %d partitions", t.Name, t.Partitions)
 	case body.Placement != "" && t.Config.Spreads() != (body.Placement == kernel.PlacementSpread):
-		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s", t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
+		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s",
+			t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
 	case !topology.IsLog(t):
-		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is an exclusive or a non-durable auto-delete queue", t.Name)
+		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is an exclusive or a non-durable auto-delete queue",
+			t.Name)
 	}
 
 	body.Placement = "" // it matches
@@ -168,7 +170,8 @@ func topicRetention(ms *int64) (kernel.Retention, error) {
 	case ms == nil:
 		return kernel.RetainWeek, nil
 	case *ms < -1:
-		return kernel.Retention{}, rest.BadRequest("retention_ms must be positive, -1 (unlimited) or 0 (delete when acknowledged)")
+		return kernel.Retention{}, rest.BadRequest(
+			"retention_ms must be positive, -1 (unlimited) or 0 (delete when acknowledged)")
 	}
 	return kernel.RetainMillis(*ms), nil
 }

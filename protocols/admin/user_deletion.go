@@ -69,7 +69,8 @@ func (s *Server) redirectsOf(user string, vhosts []string) (rows []api.Owned) {
 
 	for _, g := range s.status.Queues(vhosts...) {
 		q := g.Queue()
-		if q != nil && q.Declarer == kernel.NewOwner(user) && queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
+		if q != nil && q.Declarer == kernel.NewOwner(user) &&
+			queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
 			rows = append(rows, api.Owned{
 				VHost:  g.Address.Tenant,
 				Kind:   "queue",

@@ -30,7 +30,9 @@ func (c *caller) measureVHosts(vhosts ...string) map[string]*vhostTotals {
 		sum.incomplete = sum.incomplete || q.Stats == nil
 	}
 
-	for _, t := range c.measureTopics(c.s.status.Topics(func(t *kernel.Topic) bool { return t.Kind == kernel.Delay && all[t.Tenant] != nil })) {
+	for _, t := range c.measureTopics(c.s.status.Topics(func(t *kernel.Topic) bool {
+		return t.Kind == kernel.Delay && all[t.Tenant] != nil
+	})) {
 		sum := all[t.Tenant]
 		sum.delayed, sum.incomplete = sum.delayed+t.Length(), sum.incomplete || t.Stats == nil
 	}
@@ -110,7 +112,13 @@ func putVHost(c *caller, req *api.PutVHostRequest) (api.PutResult, error) {
 	}
 
 	if created && c.user.Grant == nil {
-		err := c.s.broker.PutPermission(ctx, kernel.Permission{Tenant: name, User: c.user.Name, Configure: ".*", Write: ".*", Read: ".*"})
+		err := c.s.broker.PutPermission(ctx, kernel.Permission{
+			Tenant:    name,
+			User:      c.user.Name,
+			Configure: ".*",
+			Write:     ".*",
+			Read:      ".*",
+		})
 		if err != nil {
 			return api.PutResult{}, err
 		}

@@ -55,9 +55,11 @@ func benchConn(src *loop) *conn {
 }
 
 var benchProps = wire.Properties{
-	Flags: wire.HasDeliveryMode | wire.HasContentType | wire.HasHeaders | wire.HasMessageID, DeliveryMode: 2,
-	ContentType: []byte("application/json"), MessageID: []byte("0123456789abcdef"),
-	Headers: fieldtable.AppendLongstrField(nil, "trace", "0123456789abcdef"),
+	Flags:        wire.HasDeliveryMode | wire.HasContentType | wire.HasHeaders | wire.HasMessageID,
+	DeliveryMode: 2,
+	ContentType:  []byte("application/json"),
+	MessageID:    []byte("0123456789abcdef"),
+	Headers:      fieldtable.AppendLongstrField(nil, "trace", "0123456789abcdef"),
 }
 
 // BenchmarkPublishConfirm is the front-end's part of a publish of 100 bytes:
@@ -65,7 +67,8 @@ var benchProps = wire.Properties{
 func BenchmarkPublishConfirm(b *testing.B) {
 	var stream []byte
 	for range 512 {
-		stream = wire.AppendPublish(stream, 1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"}, &benchProps, make([]byte, 100), DefaultFrameMax)
+		stream = wire.AppendPublish(stream, 1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"},
+			&benchProps, make([]byte, 100), DefaultFrameMax)
 	}
 	c := benchConn(&loop{b: stream})
 	ch := &channel{c: c, id: 1, consumers: map[string]*consumer{}}
@@ -128,7 +131,8 @@ func BenchmarkDeliverAck(b *testing.B) {
 	bld.Reset()
 	bld.SetAttributes(record.AttrBrokerEncoded)
 	var rec builder
-	if err := rec.build(&wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"}, &benchProps, make([]byte, 100), "guest"); err != nil {
+	if err := rec.build(&wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"},
+		&benchProps, make([]byte, 100), "guest"); err != nil {
 		b.Fatal(err)
 	}
 	bld.Append(&rec.Record)

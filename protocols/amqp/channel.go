@@ -97,7 +97,10 @@ func (ch *channel) fail(e *exception) {
 	ch.release()
 	ch.closing = true
 	ch.send(&wire.ChannelClose{
-		ReplyCode: uint16(e.code), ReplyText: e.Error(), ClassID: e.id.Class(), MethodID: e.id.Method(),
+		ReplyCode: uint16(e.code),
+		ReplyText: e.Error(),
+		ClassID:   e.id.Class(),
+		MethodID:  e.id.Method(),
 	})
 }
 
@@ -355,8 +358,14 @@ func (c *conn) Channels() []kernel.ChannelStatus {
 	list := make([]kernel.ChannelStatus, 0, len(c.channels))
 	for _, ch := range c.channels {
 		s := kernel.ChannelStatus{
-			Number: int(ch.id), Consumers: len(ch.consumers), Unsettled: ch.unacked.len(), Confirms: ch.confirming.Load(),
-			Published: ch.published.Load(), Confirmed: ch.confirmed, Delivered: ch.lastTag, Settled: ch.settled,
+			Number:    int(ch.id),
+			Consumers: len(ch.consumers),
+			Unsettled: ch.unacked.len(),
+			Confirms:  ch.confirming.Load(),
+			Published: ch.published.Load(),
+			Confirmed: ch.confirmed,
+			Delivered: ch.lastTag,
+			Settled:   ch.settled,
 		}
 		if s.Confirms {
 			s.Unconfirmed = int(max(int64(ch.sequenced.Load()-ch.confirmed), 0))

@@ -67,7 +67,8 @@ func TestConfirmsCoalesce(t *testing.T) {
 	for _, done := range n.held {
 		done(nil)
 	}
-	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true}, &wire.Properties{}, []byte("back"), 4096))
+	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true},
+		&wire.Properties{}, []byte("back"), 4096))
 	m, body, err := r.next()
 	if ret, ok := m.(*wire.BasicReturn); err != nil || !ok || ret.ReplyCode != 312 || string(body) != "back" {
 		t.Fatalf("got %+v with body %q, error %v; want basic.return 312", m, body, err)
@@ -128,7 +129,10 @@ func TestContentInPieces(t *testing.T) {
 	for i := range streams {
 		streams[i] = wire.AppendPublish(nil, uint16(i+1), &wire.BasicPublish{RoutingKey: "q"}, props, bodies[i], 4096)
 	}
-	frames := [2]*wire.FrameReader{wire.NewFrameReader(bytes.NewReader(streams[0]), 4096), wire.NewFrameReader(bytes.NewReader(streams[1]), 4096)}
+	frames := [2]*wire.FrameReader{
+		wire.NewFrameReader(bytes.NewReader(streams[0]), 4096),
+		wire.NewFrameReader(bytes.NewReader(streams[1]), 4096),
+	}
 	for range 5 { // method, header, three bodies
 		for i, f := range frames {
 			fr, err := f.Next()
@@ -183,7 +187,8 @@ func TestPublishNotStored(t *testing.T) {
 	n.refuse = kernel.NewError(kernel.CodeUnavailable, "no leader")
 	r := rawOpen(t, addr, 0)
 	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
-	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: no leader" {
+	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
+		m.ReplyText != "RESOURCE_ERROR - the message was not stored: no leader" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
 }
@@ -217,7 +222,8 @@ func TestLowDisk(t *testing.T) {
 	n.mu.Unlock()
 	r = rawOpen(t, addr, 0)
 	publish()
-	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
+	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
+		m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
 }

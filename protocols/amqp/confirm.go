@@ -96,10 +96,15 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 		return
 	}
 	c := u.ch.c
-	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Client: c.nc.RemoteAddr().String(), Err: res.Err})
+	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{
+		Tenant: c.vhost,
+		Client: c.nc.RemoteAddr().String(),
+		Err:    res.Err,
+	})
 	switch {
 	case kernel.UnavailableOrUnknown(res.Err):
-		u.ch.reportAsyncError(exceptionf(wire.ConnectionForced, "the leader failed; messages published without confirms may be lost"))
+		u.ch.reportAsyncError(exceptionf(wire.ConnectionForced,
+			"the leader failed; messages published without confirms may be lost"))
 	case !errors.Is(res.Err, kernel.ErrQueueFull):
 		u.ch.reportAsyncError(res.Err)
 	default:

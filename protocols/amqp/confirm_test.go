@@ -83,7 +83,8 @@ func TestPublishError(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	missing := func(m *wire.ChannelClose) {
 		t.Helper()
-		if m.ReplyCode != 404 || m.ReplyText != "NOT_FOUND - no exchange 'none' in vhost '/'" || m.ClassID != 60 || m.MethodID != 40 {
+		if m.ReplyCode != 404 || m.ReplyText != "NOT_FOUND - no exchange 'none' in vhost '/'" ||
+			m.ClassID != 60 || m.MethodID != 40 {
 			t.Errorf("channel.close = %+v, want 404 for basic.publish", m)
 		}
 	}
@@ -131,7 +132,8 @@ func TestAsyncTransientPublishError(t *testing.T) {
 	}
 	r = rawOpen(t, addr, 0)
 	publishRaw(r, "", "q")
-	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
+	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
+		m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
 }

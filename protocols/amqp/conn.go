@@ -79,9 +79,13 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
-		srv: s, nc: nc, log: s.log, out: flow.NewOutbox(s.out.Of(nil), &framing),
-		frameMax: s.cfg.FrameMax, channelMax: s.cfg.ChannelMax,
-		channels: make(map[uint16]*channel),
+		srv:        s,
+		nc:         nc,
+		log:        s.log,
+		out:        flow.NewOutbox(s.out.Of(nil), &framing),
+		frameMax:   s.cfg.FrameMax,
+		channelMax: s.cfg.ChannelMax,
+		channels:   make(map[uint16]*channel),
 	}
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
 	c.openBy = time.Now().Add(s.cfg.HandshakeTimeout)
@@ -153,11 +157,15 @@ func (c *conn) closeWithError(err error) {
 	if c.counters == nil { // the handshake did not complete
 		c.logRefused(e.Error())
 	} else {
-		c.log.Info().Str("error", e.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed with an error")
+		c.log.Info().Str("error", e.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
+			Msg("AMQP connection closed with an error")
 	}
 
 	c.setClosing(&wire.ConnectionClose{
-		ReplyCode: uint16(e.code), ReplyText: e.Error(), ClassID: e.id.Class(), MethodID: e.id.Method(),
+		ReplyCode: uint16(e.code),
+		ReplyText: e.Error(),
+		ClassID:   e.id.Class(),
+		MethodID:  e.id.Method(),
 	})
 	if !errors.Is(err, errLostSync) {
 		c.awaitCloseOk()
@@ -296,7 +304,8 @@ func (c *conn) frame(fr wire.Frame) error {
 func checkHeartbeat(fr wire.Frame) error {
 	switch {
 	case len(fr.Payload) != 0:
-		return exceptionf(wire.FrameErrorCode, "%v", &wire.FrameError{Type: fr.Type, Octets: fr.Payload, Problem: "unknown_frame"})
+		return exceptionf(wire.FrameErrorCode, "%v",
+			&wire.FrameError{Type: fr.Type, Octets: fr.Payload, Problem: "unknown_frame"})
 	case fr.Channel != 0:
 		return exceptionf(wire.UnexpectedFrame, "a heartbeat on channel %d", fr.Channel)
 	}
@@ -441,8 +450,17 @@ func (c *conn) info() kernel.ConnectionInfo {
 		name = c.nc.RemoteAddr().String() + " -> " + c.nc.LocalAddr().String()
 	}
 	return kernel.ConnectionInfo{
-		Protocol: protocol, Name: name, Remote: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Version: "0-9-1", Mechanism: c.mechanism,
-		Secure: listener.Secure(c.nc), Properties: c.properties, Heartbeat: c.heartbeatTimeout / 2, Channels: c,
-		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.nc)), Socket: listener.Traffic{Conn: c.nc},
+		Protocol:   protocol,
+		Name:       name,
+		Remote:     c.nc.RemoteAddr(),
+		Local:      c.nc.LocalAddr(),
+		Version:    "0-9-1",
+		Mechanism:  c.mechanism,
+		Secure:     listener.Secure(c.nc),
+		Properties: c.properties,
+		Heartbeat:  c.heartbeatTimeout / 2,
+		Channels:   c,
+		TLS:        kernel.TLSInfo(listener.TLSInfoOf(c.nc)),
+		Socket:     listener.Traffic{Conn: c.nc},
 	}
 }

@@ -107,11 +107,27 @@ func TestRoundTrip(t *testing.T) {
 	must(t, ch.Confirm(false))
 	sent := amqp.Publishing{
 		Headers: amqp.Table{
-			"text": "é", "int": int32(5), "void": nil, "list": []any{"a", int64(1)}, "type": "mine", "mq.exchange": "no",
-			"nested": amqp.Table{"k": true}, "bytes": []byte{255},
+			"text":        "é",
+			"int":         int32(5),
+			"void":        nil,
+			"list":        []any{"a", int64(1)},
+			"type":        "mine",
+			"mq.exchange": "no",
+			"nested":      amqp.Table{"k": true},
+			"bytes":       []byte{255},
 		},
-		ContentType: "text/plain", ContentEncoding: "gzip", DeliveryMode: 1, Priority: 7, CorrelationId: "c", ReplyTo: "r",
-		MessageId: "m", Timestamp: time.Unix(1700000000, 0), Type: "t", UserId: "guest", AppId: "a", Body: []byte("hello"),
+		ContentType:     "text/plain",
+		ContentEncoding: "gzip",
+		DeliveryMode:    1,
+		Priority:        7,
+		CorrelationId:   "c",
+		ReplyTo:         "r",
+		MessageId:       "m",
+		Timestamp:       time.Unix(1700000000, 0),
+		Type:            "t",
+		UserId:          "guest",
+		AppId:           "a",
+		Body:            []byte("hello"),
 	}
 	confirm, err := ch.PublishWithDeferredConfirm("", q.Name, false, false, sent)
 	must(t, err)
@@ -131,7 +147,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("headers %v", got.Headers)
 	}
 	if got.ContentType != "text/plain" || got.ContentEncoding != "gzip" || got.DeliveryMode != 1 || got.Priority != 7 ||
-		got.CorrelationId != "c" || got.ReplyTo != "r" || got.MessageId != "m" || !got.Timestamp.Equal(sent.Timestamp) || got.Type != "t" ||
+		got.CorrelationId != "c" || got.ReplyTo != "r" || got.MessageId != "m" ||
+		!got.Timestamp.Equal(sent.Timestamp) || got.Type != "t" ||
 		got.UserId != "guest" || got.AppId != "a" || string(got.Body) != "hello" || got.RoutingKey != "q" || got.Exchange != "" {
 		t.Errorf("delivery = %+v, want the published properties", got)
 	}
@@ -338,7 +355,8 @@ func TestLargeMessages(t *testing.T) {
 	}
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	publish(t, ch, "q", amqp.Publishing{Body: append(body, 0)})
-	if e := receive(t, closed); e.Code != 406 || e.Reason != "PRECONDITION_FAILED - message size 1048577 is larger than configured max size 1048576" {
+	if e := receive(t, closed); e.Code != 406 ||
+		e.Reason != "PRECONDITION_FAILED - message size 1048577 is larger than configured max size 1048576" {
 		t.Errorf("close = %v, want 406 for the message size", e)
 	}
 }
@@ -400,7 +418,8 @@ func TestForcedClose(t *testing.T) {
 	end := n.end
 	n.mu.Unlock()
 	end(kernel.NewError(kernel.CodeUnavailable, "operator"))
-	if e := receive(t, closed); e.Code != 320 || e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'operator'" {
+	if e := receive(t, closed); e.Code != 320 ||
+		e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'operator'" {
 		t.Errorf("close = %v, want 320 with the reason", e)
 	}
 }

@@ -146,7 +146,8 @@ func (c *consumer) assignTag(d *kernel.Delivery) uint64 {
 // consumer_cancel_notify capability. A consumer timeout closes the channel instead.
 func (cons *consumer) Ended(reason error) {
 	if kernel.CodeOf(reason) == kernel.CodeTimeout {
-		cons.ch.reportAsyncError(exceptionf(wire.PreconditionFailed, "delivery acknowledgement on channel %d timed out: %v", cons.ch.id, reason))
+		cons.ch.reportAsyncError(exceptionf(wire.PreconditionFailed, "delivery acknowledgement on channel %d timed out: %v",
+			cons.ch.id, reason))
 		return
 	}
 
@@ -279,7 +280,13 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	}
 
 	c := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch}
-	opt := kernel.ConsumerOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
+	opt := kernel.ConsumerOptions{
+		AutoSettle: m.NoAck,
+		Exclusive:  m.Exclusive,
+		Tag:        tag,
+		Channel:    int(ch.id),
+		Prefetch:   ch.prefetch,
+	}
 	if err := ch.consumerArguments(m.Arguments, name, &opt); err != nil {
 		return err
 	}

@@ -18,7 +18,11 @@ func (e *encoder) appendDelivery(b []byte, c *consumer, tag uint64, d *kernel.De
 	e.Read(d.Record, c.topic)
 	e.finish(c, d)
 	e.deliver = wire.BasicDeliver{
-		ConsumerTag: c.tag, DeliveryTag: tag, Redelivered: d.Redelivered, Exchange: e.Exchange, RoutingKey: e.Key,
+		ConsumerTag: c.tag,
+		DeliveryTag: tag,
+		Redelivered: d.Redelivered,
+		Exchange:    e.Exchange,
+		RoutingKey:  e.Key,
 	}
 	b = wire.AppendMethod(b, c.ch.id, &e.deliver)
 	b = wire.AppendContent(b, c.ch.id, &e.Properties, d.Record.Value, c.ch.c.frameMax)
@@ -31,7 +35,11 @@ func (e *encoder) appendGetOk(b []byte, c *consumer, tag uint64, d *kernel.Deliv
 	e.Read(d.Record, c.topic)
 	e.finish(c, d)
 	e.getOk = wire.BasicGetOk{
-		DeliveryTag: tag, Redelivered: d.Redelivered, Exchange: e.Exchange, RoutingKey: e.Key, MessageCount: count32(ready),
+		DeliveryTag:  tag,
+		Redelivered:  d.Redelivered,
+		Exchange:     e.Exchange,
+		RoutingKey:   e.Key,
+		MessageCount: count32(ready),
 	}
 	b = wire.AppendMethod(b, c.ch.id, &e.getOk)
 	b = wire.AppendContent(b, c.ch.id, &e.Properties, d.Record.Value, c.ch.c.frameMax)

@@ -84,12 +84,48 @@ func TestHeaderFrameFits(t *testing.T) {
 		cut      bool
 	}{
 		{name: "all fit", headers: over("big", "a"), value: []byte("x"), frameMax: 131072, want: "big a x-kafka-key"},
-		{name: "one is too large", headers: over("a", "big", "b"), value: []byte("x"), frameMax: 4096, want: "a b x-kafka-key x-headers-dropped", cut: true},
-		{name: "the broker's own stay", headers: over("a", "big", "x-tombstone"), failed: 2, frameMax: 4096, want: "a x-kafka-key x-tombstone x-delivery-count x-headers-dropped", cut: true},
+		{
+			name:     "one is too large",
+			headers:  over("a", "big", "b"),
+			value:    []byte("x"),
+			frameMax: 4096,
+			want:     "a b x-kafka-key x-headers-dropped",
+			cut:      true,
+		},
+		{
+			name:     "the broker's own stay",
+			headers:  over("a", "big", "x-tombstone"),
+			failed:   2,
+			frameMax: 4096,
+			want:     "a x-kafka-key x-tombstone x-delivery-count x-headers-dropped",
+			cut:      true,
+		},
 		{name: "too many", headers: over(many...), value: []byte("x"), frameMax: 4096, cut: true},
-		{name: "an AMQP table goes as a whole", headers: own("a", "big", "b"), value: []byte("x"), frameMax: 4096, want: "x-headers-dropped", cut: true},
-		{name: "an exact table, too", headers: exact("a", "b"), value: []byte("x"), failed: 1, frameMax: 4096, want: "x-delivery-count x-headers-dropped", cut: true},
-		{name: "an exact table that fits", headers: exact("a", "x-delivery-count"), value: []byte("x"), failed: 7, frameMax: 131072, want: "a x-delivery-count"},
+		{
+			name:     "an AMQP table goes as a whole",
+			headers:  own("a", "big", "b"),
+			value:    []byte("x"),
+			frameMax: 4096,
+			want:     "x-headers-dropped",
+			cut:      true,
+		},
+		{
+			name:     "an exact table, too",
+			headers:  exact("a", "b"),
+			value:    []byte("x"),
+			failed:   1,
+			frameMax: 4096,
+			want:     "x-delivery-count x-headers-dropped",
+			cut:      true,
+		},
+		{
+			name:     "an exact table that fits",
+			headers:  exact("a", "x-delivery-count"),
+			value:    []byte("x"),
+			failed:   7,
+			frameMax: 131072,
+			want:     "a x-delivery-count",
+		},
 		{name: "not come back", headers: exact("a", "x-delivery-count"), value: []byte("x"), frameMax: 131072, want: "a"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -98,7 +134,11 @@ func TestHeaderFrameFits(t *testing.T) {
 			c := benchConn(&loop{})
 			c.nc, c.frameMax = server, tc.frameMax
 			for range 2 {
-				size, names, _ := delivered(t, c, &kernel.Record{Key: []byte("k"), Value: tc.value, Headers: tc.headers}, tc.failed)
+				size, names, _ := delivered(t, c, &kernel.Record{
+					Key:     []byte("k"),
+					Value:   tc.value,
+					Headers: tc.headers,
+				}, tc.failed)
 				if size > tc.frameMax {
 					t.Errorf("a header frame of %d bytes, frame_max is %d", size, tc.frameMax)
 				}

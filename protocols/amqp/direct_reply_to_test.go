@@ -34,11 +34,13 @@ func TestReplyTo(t *testing.T) {
 		t.Errorf("the name is %q", name)
 	}
 	publish(t, server, name, amqp.Publishing{CorrelationId: "c", Body: []byte("answer")})
-	if d := receive(t, answers); d.CorrelationId != "c" || d.ConsumerTag != "tag" || d.Exchange != "" || d.RoutingKey != name || d.Redelivered {
+	if d := receive(t, answers); d.CorrelationId != "c" || d.ConsumerTag != "tag" ||
+		d.Exchange != "" || d.RoutingKey != name || d.Redelivered {
 		t.Errorf("reply = %+v, want the published one", d)
 	}
 	must(t, ch.Cancel("tag", false))
-	if _, err := openChannel(t, dial(t, addr)).QueueDeclarePassive(name, false, false, false, false, nil); err.(*amqp.Error).Code != amqp.NotFound {
+	if _, err := openChannel(t, dial(t, addr)).QueueDeclarePassive(name, false,
+		false, false, false, nil); err.(*amqp.Error).Code != amqp.NotFound {
 		t.Error(err)
 	}
 	_, err = ch.Consume(replyToQueue, "", true, false, false, false, nil)
@@ -101,7 +103,8 @@ func TestRequestAfterCancelIsRejected(t *testing.T) {
 	must(t, ch.Cancel("tag", false))
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	publish(t, ch, "q", amqp.Publishing{ReplyTo: replyToQueue})
-	if e := receive(t, closed); e.Code != amqp.PreconditionFailed || !strings.HasSuffix(e.Reason, " - fast reply consumer does not exist") {
+	if e := receive(t, closed); e.Code != amqp.PreconditionFailed ||
+		!strings.HasSuffix(e.Reason, " - fast reply consumer does not exist") {
 		t.Errorf("close = %v, want 406 for a missing reply consumer", e)
 	}
 }

@@ -49,7 +49,8 @@ var replyCodes = [...]wire.Code{
 	kernel.CodeFenced:         wire.InternalError,
 	kernel.CodeTimeout:        wire.PreconditionFailed,
 	kernel.CodeDropped:        wire.NotFound,
-	kernel.CodePressure:       wire.PreconditionFailed, // RabbitMQ has no code for this: it never rejects declarations during an alarm
+	// RabbitMQ has no code for this: it never rejects declarations during an alarm
+	kernel.CodePressure: wire.PreconditionFailed,
 }
 
 // fromKernelError converts a kernel error to an exception. A detail that already names

@@ -10,9 +10,15 @@ import (
 
 // exchangeTypes maps the supported exchange types to the kernel's.
 var exchangeTypes = map[string]kernel.ExchangeType{
-	"direct": kernel.Direct, "fanout": kernel.Fanout, "topic": kernel.Topics, "headers": kernel.Headers,
-	"x-consistent-hash": kernel.ConsistentHash, "x-modulus-hash": kernel.ModulusHash,
-	"x-random": kernel.Random, "x-local-random": kernel.LocalRandom, "x-delayed-message": kernel.Delayed,
+	"direct":            kernel.Direct,
+	"fanout":            kernel.Fanout,
+	"topic":             kernel.Topics,
+	"headers":           kernel.Headers,
+	"x-consistent-hash": kernel.ConsistentHash,
+	"x-modulus-hash":    kernel.ModulusHash,
+	"x-random":          kernel.Random,
+	"x-local-random":    kernel.LocalRandom,
+	"x-delayed-message": kernel.Delayed,
 }
 
 // unsupportedExchangeTypes are RabbitMQ plugin types that are not implemented.
@@ -57,8 +63,12 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 	}
 
 	err := ch.c.client.exchanges.DeclareExchange(ch.c.ctx, kernel.Exchange{
-		Name: name, Type: kind, Durable: m.Durable, AutoDelete: m.AutoDelete, Internal: m.Internal,
-		Arguments: fieldtable.Arguments(m.Arguments),
+		Name:       name,
+		Type:       kind,
+		Durable:    m.Durable,
+		AutoDelete: m.AutoDelete,
+		Internal:   m.Internal,
+		Arguments:  fieldtable.Arguments(m.Arguments),
 	})
 	if err != nil {
 		return ch.c.kernelException(err)
@@ -84,7 +94,13 @@ func (ch *channel) onExchangeDelete(m *wire.ExchangeDelete) error {
 
 // exchangeBinding builds an exchange-to-exchange binding.
 func exchangeBinding(source, destination, key string, args wire.Table) (kernel.Binding, error) {
-	b := kernel.Binding{Exchange: stripNewlines(source), Queue: stripNewlines(destination), Key: key, Arguments: fieldtable.Arguments(args), ToExchange: true}
+	b := kernel.Binding{
+		Exchange:   stripNewlines(source),
+		Queue:      stripNewlines(destination),
+		Key:        key,
+		Arguments:  fieldtable.Arguments(args),
+		ToExchange: true,
+	}
 	if err := checkNotDefault(b.Queue); err != nil {
 		return b, err
 	}

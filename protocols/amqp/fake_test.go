@@ -73,7 +73,8 @@ func newFakeNode() *fakeNode {
 			"amq.topic": {Name: "amq.topic", Type: kernel.Topics, Durable: true},
 			"secret":    {Name: "secret", Type: kernel.Direct, Internal: true},
 		},
-		queues: map[string]*fakeQueue{}, bindings: map[[2]string][]string{},
+		queues:   map[string]*fakeQueue{},
+		bindings: map[[2]string][]string{},
 	}
 }
 
@@ -247,7 +248,12 @@ func (l *fakeClient) Address(name string) (kernel.ShareGroupAddress, error) {
 	return kernel.QueueAddress("/", name), nil
 }
 
-func (l *fakeClient) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error) {
+func (l *fakeClient) Join(
+	_ context.Context,
+	addr kernel.ShareGroupAddress,
+	opt kernel.ConsumerOptions,
+	to kernel.Receiver,
+) (kernelConsumer, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(addr.Topic)
@@ -343,7 +349,8 @@ func (p *fakePublisher) publish(exchange, key string, r *kernel.Record, opt kern
 		return 0, kernel.Errorf(kernel.CodeNotFound, "exchange", exchange, "")
 	}
 	if x.Internal {
-		return 0, kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange, "cannot publish to internal exchange '%s' in vhost '/'", exchange)
+		return 0, kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
+			"cannot publish to internal exchange '%s' in vhost '/'", exchange)
 	}
 	matched := 0
 	if exchange == "" {
@@ -415,7 +422,13 @@ func (m *fakeConsumer) hand() []kernel.Delivery {
 	if !m.opt.AutoSettle {
 		m.holds[at] = true
 	}
-	m.one[0] = kernel.Delivery{Record: m.iter.View(), Offset: at, Acquired: q.failed[at] + 1, Failed: q.failed[at], Redelivered: q.failed[at] > 0}
+	m.one[0] = kernel.Delivery{
+		Record:      m.iter.View(),
+		Offset:      at,
+		Acquired:    q.failed[at] + 1,
+		Failed:      q.failed[at],
+		Redelivered: q.failed[at] > 0,
+	}
 	return m.one[:]
 }
 

@@ -16,10 +16,13 @@ import (
 // Any combination of properties is delivered with the bytes that were published.
 func TestPropertiesArriveByteForByte(t *testing.T) {
 	names := rapid.SampledFrom([]string{
-		"", "a", "priority", "content-type", "timestamp", "user-id", "mq.qos", "mq.user.a", "mq.amqp", "x-death", "x-first-death-queue",
+		"", "a", "priority", "content-type", "timestamp", "user-id", "mq.qos",
+		"mq.user.a", "mq.amqp", "x-death", "x-first-death-queue",
 		"x-kafka-key", "x-tombstone", "x-mqtt-retain", "x-correlation-id", "x-reply-to-topic", "x-original-deduplication-id",
 	})
-	values := rapid.SampledFrom([]any{nil, "", "text", "\xff", true, int8(-1), uint16(2), int64(3), 1.5, []byte{1}, wire.Array{"a"}, wire.Table{{Name: "b"}}})
+	values := rapid.SampledFrom([]any{
+		nil, "", "text", "\xff", true, int8(-1), uint16(2), int64(3), 1.5, []byte{1}, wire.Array{"a"}, wire.Table{{Name: "b"}},
+	})
 	rapid.Check(t, func(rt *rapid.T) {
 		p := wire.Properties{
 			Flags:        rapid.Uint16().Draw(rt, "flags") &^ 3,
@@ -28,7 +31,10 @@ func TestPropertiesArriveByteForByte(t *testing.T) {
 			Timestamp:    rapid.SampledFrom([]uint64{0, 1_700_000_000, math.MaxUint64}).Draw(rt, "timestamp"),
 			Expiration:   []byte(rapid.SampledFrom([]string{"0", "60000", "+5", "007"}).Draw(rt, "expiration")),
 		}
-		for _, text := range []*[]byte{&p.ContentType, &p.ContentEncoding, &p.CorrelationID, &p.ReplyTo, &p.MessageID, &p.Type, &p.UserID, &p.AppID, &p.ClusterID} {
+		for _, text := range []*[]byte{
+			&p.ContentType, &p.ContentEncoding, &p.CorrelationID, &p.ReplyTo,
+			&p.MessageID, &p.Type, &p.UserID, &p.AppID, &p.ClusterID,
+		} {
 			*text = append([]byte{}, rapid.SliceOfN(rapid.Byte(), 0, math.MaxUint8).Draw(rt, "text property")...)
 		}
 		var headers wire.Table

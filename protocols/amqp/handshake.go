@@ -59,7 +59,9 @@ func (c *conn) handshake() error {
 	}
 
 	c.send(0, &wire.ConnectionStart{
-		VersionMinor: 9, Mechanisms: c.mechanisms(), Locales: "en_US",
+		VersionMinor: 9,
+		Mechanisms:   c.mechanisms(),
+		Locales:      "en_US",
 		ServerProperties: wire.Table{
 			{Name: "capabilities", Value: capabilities},
 			{Name: "product", Value: c.srv.cfg.Product},
@@ -114,7 +116,8 @@ func (c *conn) protocolHeader() error {
 // logRefused logs why the handshake failed. The log is rate limited, because
 // unauthenticated clients can trigger it.
 func (c *conn) logRefused(reason string) {
-	c.srv.refusals.Info().Str("reason", reason).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection refused")
+	c.srv.refusals.Info().Str("reason", reason).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
+		Msg("AMQP connection refused")
 }
 
 // await reads the next method, which must be an M.
@@ -188,7 +191,9 @@ func (c *conn) readClientProperties(t wire.Table) {
 func (c *conn) tune() error {
 	cfg := &c.srv.cfg
 	c.send(0, &wire.ConnectionTune{
-		ChannelMax: uint16(cfg.ChannelMax), FrameMax: uint32(cfg.FrameMax), Heartbeat: uint16(cfg.Heartbeat / time.Second),
+		ChannelMax: uint16(cfg.ChannelMax),
+		FrameMax:   uint32(cfg.FrameMax),
+		Heartbeat:  uint16(cfg.Heartbeat / time.Second),
 	})
 	m, err := await[wire.ConnectionTuneOk](c)
 	if err != nil {
@@ -213,11 +218,23 @@ func (c *conn) tune() error {
 func checkTuned(name string, got, low, high uint32) error {
 	switch {
 	case got == 0:
-		return &exception{code: wire.NotAllowed, text: sprintf("negotiated %s = 0 (no limit) is higher than the maximum allowed value (%d)", name, high), id: wire.IDConnectionTuneOk}
+		return &exception{
+			code: wire.NotAllowed,
+			text: sprintf("negotiated %s = 0 (no limit) is higher than the maximum allowed value (%d)", name, high),
+			id:   wire.IDConnectionTuneOk,
+		}
 	case got > high:
-		return &exception{code: wire.NotAllowed, text: sprintf("negotiated %s = %d is higher than the maximum allowed value (%d)", name, got, high), id: wire.IDConnectionTuneOk}
+		return &exception{
+			code: wire.NotAllowed,
+			text: sprintf("negotiated %s = %d is higher than the maximum allowed value (%d)", name, got, high),
+			id:   wire.IDConnectionTuneOk,
+		}
 	case got < low:
-		return &exception{code: wire.NotAllowed, text: sprintf("negotiated %s = %d is lower than the minimum allowed value (%d)", name, got, low), id: wire.IDConnectionTuneOk}
+		return &exception{
+			code: wire.NotAllowed,
+			text: sprintf("negotiated %s = %d is lower than the minimum allowed value (%d)", name, got, low),
+			id:   wire.IDConnectionTuneOk,
+		}
 	}
 	return nil
 }
@@ -314,7 +331,12 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 		// The response is ignored, as in RabbitMQ.
 		if name, shown := listener.PeerUser(c.nc); shown {
 			c.events.claimedUser = name
-			return c.srv.backend.Identify(c.ready, auth.Credentials{Tenant: kernel.DefaultTenant, User: name, Chains: listener.PeerChains(c.nc), Remote: remote})
+			return c.srv.backend.Identify(c.ready, auth.Credentials{
+				Tenant: kernel.DefaultTenant,
+				User:   name,
+				Chains: listener.PeerChains(c.nc),
+				Remote: remote,
+			})
 		}
 		return kernel.Identity{}, unknownMechanism(mechanism)
 	case mechanismAnonymous:
@@ -384,7 +406,8 @@ func (c *conn) loginRefused(mechanism string, err error) error {
 		return exceptionf(wire.InternalError, "authentication is temporarily unavailable, try again")
 	}
 	if c.supportsAuthClose {
-		return exceptionf(wire.AccessRefused, "Login was refused using authentication mechanism %s. For details see the broker logfile.", mechanism)
+		return exceptionf(wire.AccessRefused,
+			"Login was refused using authentication mechanism %s. For details see the broker logfile.", mechanism)
 	}
 	c.logRefused(err.Error())
 	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.FailureDelay))

@@ -58,45 +58,130 @@ var hostile = []struct {
 	text string // part of the reply text
 	soft bool   // channel.close, and the connection lives on
 }{
-	{name: "14 bad end octet", send: append(frame(1, 1, []byte{0, 20, 0, 20, 1})[:12], 0), code: 501, text: "invalid_frame_end_marker,0"},
+	{
+		name: "14 bad end octet",
+		send: append(frame(1, 1, []byte{0, 20, 0, 20, 1})[:12], 0),
+		code: 501,
+		text: "invalid_frame_end_marker,0",
+	},
 	{name: "15 frame too large", send: []byte{3, 0, 1, 0x7f, 0, 0, 0}, code: 501, text: "{frame_too_large,2130706432,131064}"},
 	{name: "16 unknown type", send: frame(9, 1, nil), code: 501, text: "unknown_frame"},
-	{name: "16 method cut short", send: frame(1, 1, []byte{0, 60, 0, 40, 0, 0, 5, 'a'}), code: 501, text: "basic.publish: malformed"},
+	{
+		name: "16 method cut short",
+		send: frame(1, 1, []byte{0, 60, 0, 40, 0, 0, 5, 'a'}),
+		code: 501,
+		text: "basic.publish: malformed",
+	},
 	{name: "16 method of three bytes", send: frame(1, 1, []byte{0, 60, 0}), code: 501},
 	{name: "16 name not UTF-8", send: methodFrame(&wire.QueueDeclare{Queue: "\xff"}), code: 501, text: "not UTF-8"},
 	{name: "16 header cut short", send: join(pub, frame(2, 1, []byte{0, 60})), code: 501},
 	{name: "17 heartbeat on a channel", send: frame(8, 1, nil), code: 505},
-	{name: "17 heartbeat with payload", send: frame(8, 0, []byte{1}), code: 501, text: "type 8, all octets = <<1>>: unknown_frame"},
-	{name: "17 header without method", send: headerFrame(60, 0, 0), code: 505, text: "expected method frame, got non method frame instead"},
-	{name: "17 body without method", send: frame(3, 1, []byte("x")), code: 505, text: "expected method frame, got non method frame instead"},
-	{name: "17 header of another class", send: join(pub, headerFrame(50, 0, 0)), code: 505, text: "expected content header for class 60, got one for class 50 instead"},
-	{name: "17 body before header", send: join(pub, frame(3, 1, []byte("x"))), code: 505, text: "expected content header for class 60, got non content header frame instead"},
-	{name: "17 method before header", send: join(pub, pub), code: 505, text: "expected content header for class 60, got non content header frame instead"},
-	{name: "17 method in a body", send: join(pub, headerFrame(60, 5, 0), pub), code: 505, text: "expected content body, got non content body frame instead"},
+	{
+		name: "17 heartbeat with payload",
+		send: frame(8, 0, []byte{1}),
+		code: 501,
+		text: "type 8, all octets = <<1>>: unknown_frame",
+	},
+	{
+		name: "17 header without method",
+		send: headerFrame(60, 0, 0),
+		code: 505,
+		text: "expected method frame, got non method frame instead",
+	},
+	{
+		name: "17 body without method",
+		send: frame(3, 1, []byte("x")),
+		code: 505,
+		text: "expected method frame, got non method frame instead",
+	},
+	{
+		name: "17 header of another class",
+		send: join(pub, headerFrame(50, 0, 0)),
+		code: 505,
+		text: "expected content header for class 60, got one for class 50 instead",
+	},
+	{
+		name: "17 body before header",
+		send: join(pub, frame(3, 1, []byte("x"))),
+		code: 505,
+		text: "expected content header for class 60, got non content header frame instead",
+	},
+	{
+		name: "17 method before header",
+		send: join(pub, pub),
+		code: 505,
+		text: "expected content header for class 60, got non content header frame instead",
+	},
+	{
+		name: "17 method in a body",
+		send: join(pub, headerFrame(60, 5, 0), pub),
+		code: 505,
+		text: "expected content body, got non content body frame instead",
+	},
 	{name: "17 content on channel 0", send: frame(2, 0, []byte{0, 60}), code: 505},
 	{name: "18 body of 2^63", send: join(pub, headerFrame(60, 1<<63, 0)), code: 501, text: "the limit of 536870912"},
-	{name: "18 body above the limit", send: join(pub, headerFrame(60, 20<<20, 0), frame(3, 1, make([]byte, 1000))), code: 406, soft: true,
-		text: "PRECONDITION_FAILED - message size 20971520 is larger than configured max size 16777216"},
-	{name: "19 body longer than announced", send: join(pub, headerFrame(60, 3, 0), frame(3, 1, []byte("four"))), code: 501, text: "longer than the 3 bytes"},
-	{name: "19 second frame too long", send: join(pub, headerFrame(60, 3, 0), frame(3, 1, []byte("fo")), frame(3, 1, []byte("ur"))), code: 501},
-	{name: "19 empty body frames", send: join(pub, headerFrame(60, 3, 0), bytes.Repeat(frame(3, 1, nil), 100)), code: 501, text: "empty body frames"},
+	{
+		name: "18 body above the limit",
+		send: join(pub, headerFrame(60, 20<<20, 0), frame(3, 1, make([]byte, 1000))),
+		code: 406,
+		soft: true,
+		text: "PRECONDITION_FAILED - message size 20971520 is larger than configured max size 16777216",
+	},
+	{
+		name: "19 body longer than announced",
+		send: join(pub, headerFrame(60, 3, 0), frame(3, 1, []byte("four"))),
+		code: 501,
+		text: "longer than the 3 bytes",
+	},
+	{
+		name: "19 second frame too long",
+		send: join(pub, headerFrame(60, 3, 0), frame(3, 1, []byte("fo")), frame(3, 1, []byte("ur"))),
+		code: 501,
+	},
+	{
+		name: "19 empty body frames",
+		send: join(pub, headerFrame(60, 3, 0), bytes.Repeat(frame(3, 1, nil), 100)),
+		code: 501,
+		text: "empty body frames",
+	},
 	{name: "20 unknown method", send: frame(1, 1, []byte{0, 60, 0, 99}), code: 540, text: "unknown method 60.99"},
 	{name: "20 unknown class", send: frame(1, 1, []byte{1, 0, 0, 1}), code: 540, text: "unknown method 256.1"},
 	{name: "20 unknown method on channel 0", send: frame(1, 0, []byte{0, 10, 0, 99}), code: 540},
-	{name: "21 channel never opened", send: wire.AppendMethod(nil, 2, &wire.BasicQos{}), code: 504, text: "expected 'channel.open'"},
+	{
+		name: "21 channel never opened",
+		send: wire.AppendMethod(nil, 2, &wire.BasicQos{}),
+		code: 504,
+		text: "expected 'channel.open'",
+	},
 	{name: "21 content on a channel never opened", send: frame(3, 7, []byte("x")), code: 504},
 	{name: "21 second open", send: methodFrame(&wire.ChannelOpen{}), code: 504, text: "second 'channel.open' seen"},
 	{name: "22 channel number", send: wire.AppendMethod(nil, 2048, &wire.ChannelOpen{}), code: 530, text: "channel_max (2047)"},
-	{name: "23 deep table", send: methodFrame(&wire.QueueDeclare{Queue: "q", Arguments: deepTable(10_000)}), code: 501, text: "too deep"},
-	{name: "23 deep headers", send: join(pub, frame(2, 1, append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint64([]byte{0, 60, 0, 0}, 0), 1<<13),
-		fieldtable.Append(nil, deepTable(5_000))...))), code: 501, text: "too deep"},
+	{
+		name: "23 deep table",
+		send: methodFrame(&wire.QueueDeclare{Queue: "q", Arguments: deepTable(10_000)}),
+		code: 501,
+		text: "too deep",
+	},
+	{
+		name: "23 deep headers",
+		send: join(pub, frame(2, 1,
+			append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint64([]byte{0, 60, 0, 0}, 0), 1<<13),
+				fieldtable.Append(nil, deepTable(5_000))...))),
+		code: 501,
+		text: "too deep",
+	},
 	{name: "server's method", send: methodFrame(&wire.BasicDeliver{}), code: 503},
 	{name: "connection method on a channel", send: methodFrame(&wire.ConnectionClose{}), code: 503},
 	{name: "channel method on channel 0", send: wire.AppendMethod(nil, 0, &wire.ChannelOpen{}), code: 504, text: notNow},
 	{name: "reserved flags", send: join(pub, headerFrame(60, 0, 1)), code: 501},
 	{name: "two hosts", send: wire.AppendMethod(nil, 0, &wire.ConnectionOpen{VirtualHost: "/"}), code: 504, text: notNow},
 	{name: "two logins", send: wire.AppendMethod(nil, 0, rawStartOk("guest")), code: 504, text: notNow},
-	{name: "limits agreed twice", send: wire.AppendMethod(nil, 0, &wire.ConnectionTuneOk{ChannelMax: 1, FrameMax: 4096}), code: 504, text: notNow},
+	{
+		name: "limits agreed twice",
+		send: wire.AppendMethod(nil, 0, &wire.ConnectionTuneOk{ChannelMax: 1, FrameMax: 4096}),
+		code: 504,
+		text: notNow,
+	},
 	{name: "answer to no close", send: wire.AppendMethod(nil, 0, &wire.ConnectionCloseOk{}), code: 504, text: notNow},
 	{name: "queue method on channel 0", send: wire.AppendMethod(nil, 0, &wire.QueueDeclare{Queue: "q"}), code: 504, text: notNow},
 }
@@ -136,7 +221,8 @@ func TestHostile(t *testing.T) {
 			default:
 				t.Fatalf("got %v, want a close method", m.ID())
 			}
-			if wire.Code(code) != tc.code || !strings.HasPrefix(text, tc.code.String()+" - ") || !strings.Contains(text, tc.text) {
+			if wire.Code(code) != tc.code || !strings.HasPrefix(text, tc.code.String()+" - ") ||
+				!strings.Contains(text, tc.text) {
 				t.Errorf("closed with %d %q, want the code and text of the table", code, text)
 			}
 			must(t, beside.PublishWithContext(t.Context(), "", "beside", false, false, amqp.Publishing{}))
@@ -190,7 +276,10 @@ func TestIncompleteBodies(t *testing.T) {
 func TestOtherProtocols(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	for name, hello := range map[string]string{
-		"http": "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "tls": "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "amqp 1.0": "AMQP\x00\x01\x00\x00", "0-8": "AMQP\x01\x01\x08\x00",
+		"http":     "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+		"tls":      "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
+		"amqp 1.0": "AMQP\x00\x01\x00\x00",
+		"0-8":      "AMQP\x01\x01\x08\x00",
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := rawDial(t, addr)

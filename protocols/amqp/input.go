@@ -13,8 +13,12 @@ func (c *conn) limitInput() {
 	cfg := &c.srv.cfg
 	c.in.Reservation = c.srv.in.Reserve(c.account, c)
 	c.gate.GateConfig = flow.GateConfig{
-		Input: c.in, Alarms: c.client.alarms.Alarms, Budget: c.srv.in.Large(c.account), Limit: cfg.BlockedBuffer,
-		HoldsDeliveries: c.holdsDeliveries, Flush: c.flush,
+		Input:           c.in,
+		Alarms:          c.client.alarms.Alarms,
+		Budget:          c.srv.in.Large(c.account),
+		Limit:           cfg.BlockedBuffer,
+		HoldsDeliveries: c.holdsDeliveries,
+		Flush:           c.flush,
 	}
 	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(cfg.InTotal, 2*cfg.MaxMessage)}
 }
@@ -41,5 +45,6 @@ func (c *conn) Evict() {
 }
 
 func (c *conn) logSlowHolder() {
-	c.log.Warn().Err(account.ErrSlowHolder).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP client is too slow; closing the connection")
+	c.log.Warn().Err(account.ErrSlowHolder).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
+		Msg("AMQP client is too slow; closing the connection")
 }

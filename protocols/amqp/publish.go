@@ -79,10 +79,12 @@ func (ct *content) headerFrame(payload []byte) error {
 		return err
 	}
 	if class != wire.ClassBasic {
-		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got one for class %d instead", wire.ClassBasic, class))
+		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got one for class %d instead",
+			wire.ClassBasic, class))
 	}
 	if size > hardMaxMessage {
-		return ct.abort(exceptionf(wire.FrameErrorCode, "announced body size %d exceeds the limit of %d bytes", size, hardMaxMessage))
+		return ct.abort(exceptionf(wire.FrameErrorCode, "announced body size %d exceeds the limit of %d bytes",
+			size, hardMaxMessage))
 	}
 	if limit := ct.ch.c.srv.cfg.MaxMessage; size > uint64(limit) {
 		return ct.abort(exceptionf(wire.PreconditionFailed, "message size %d is larger than configured max size %d", size, limit))
@@ -215,7 +217,8 @@ func (ct *content) detach() {
 func (ct *content) unexpected(fr wire.Frame) error {
 	switch ct.state {
 	case contentHeader:
-		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got non content header frame instead", wire.ClassBasic))
+		return ct.abort(exceptionf(wire.UnexpectedFrame,
+			"expected content header for class %d, got non content header frame instead", wire.ClassBasic))
 	case contentBody:
 		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content body, got non content body frame instead"))
 	}
@@ -255,7 +258,12 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		return flow.ErrBlocked
 	case err != nil:
 		if confirms == nil {
-			ch.c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: ch.c.vhost, Exchange: m.Exchange, Topic: m.RoutingKey, Err: err})
+			ch.c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{
+				Tenant:   ch.c.vhost,
+				Exchange: m.Exchange,
+				Topic:    m.RoutingKey,
+				Err:      err,
+			})
 		}
 		return ch.publishFailed(confirms, seq, err)
 	case matched == 0 && m.Mandatory:
@@ -341,7 +349,8 @@ func (ch *channel) publishFailed(confirms *confirms, seq uint64, err error) erro
 // isTransient reports whether a publish failed through no fault of the client.
 func isTransient(err error) bool {
 	switch kernel.CodeOf(err) {
-	case kernel.CodeUnavailable, kernel.CodeUnknown, kernel.CodeLimit, kernel.CodePressure, kernel.CodeInternal, kernel.CodeDropped:
+	case kernel.CodeUnavailable, kernel.CodeUnknown, kernel.CodeLimit,
+		kernel.CodePressure, kernel.CodeInternal, kernel.CodeDropped:
 		return true
 	}
 	return false
@@ -397,7 +406,10 @@ func (ch *channel) returnMessage(m *wire.BasicPublish, p *wire.Properties, body 
 			props.Headers = fieldtable.AppendBoolField(nil, amqpmessage.HeaderDropped, true)
 		}
 		out.Buf = wire.AppendMethod(out.Buf, ch.id, &wire.BasicReturn{
-			ReplyCode: uint16(wire.NoRoute), ReplyText: wire.NoRoute.String(), Exchange: m.Exchange, RoutingKey: m.RoutingKey,
+			ReplyCode:  uint16(wire.NoRoute),
+			ReplyText:  wire.NoRoute.String(),
+			Exchange:   m.Exchange,
+			RoutingKey: m.RoutingKey,
 		})
 		out.Buf = wire.AppendContent(out.Buf, ch.id, &props, body, ch.c.frameMax)
 	}

@@ -36,7 +36,13 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return nil
 	}
 
-	spec := topology.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Arguments: m.Arguments}
+	spec := topology.QueueSpec{
+		Name:       name,
+		Durable:    m.Durable,
+		Exclusive:  m.Exclusive,
+		AutoDelete: m.AutoDelete,
+		Arguments:  m.Arguments,
+	}
 	info, err := ch.c.client.queues.DeclareQueue(ch.c.ctx, spec)
 	if err != nil {
 		return ch.c.kernelException(err)
@@ -49,7 +55,9 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 func (ch *channel) declared(noWait bool, name string, info topology.QueueInfo) {
 	ch.lastQueue = name
 	ch.respond(noWait, &wire.QueueDeclareOk{
-		Queue: name, MessageCount: count32(info.Ready), ConsumerCount: uint32(info.Consumers),
+		Queue:         name,
+		MessageCount:  count32(info.Ready),
+		ConsumerCount: uint32(info.Consumers),
 	})
 }
 

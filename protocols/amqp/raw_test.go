@@ -46,7 +46,9 @@ var rawCapabilities = wire.Table{
 func rawStartOk(password string) *wire.ConnectionStartOk {
 	return &wire.ConnectionStartOk{
 		ClientProperties: wire.Table{{Name: "capabilities", Value: rawCapabilities}},
-		Mechanism:        "PLAIN", Response: "\x00guest\x00" + password, Locale: "en_US",
+		Mechanism:        "PLAIN",
+		Response:         "\x00guest\x00" + password,
+		Locale:           "en_US",
 	}
 }
 

@@ -123,9 +123,13 @@ func NewServer(cfg Config) *Server { return newServer(cfg, brokerBackend{cfg.Bro
 func newServer(cfg Config, b backend) *Server {
 	cfg.setDefaults()
 	s := &Server{
-		cfg: cfg, backend: b, log: cfg.Logger, conns: make(map[*conn]struct{}),
+		cfg:      cfg,
+		backend:  b,
+		log:      cfg.Logger,
+		conns:    make(map[*conn]struct{}),
 		refusals: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: refusalLogLines, Period: time.Minute}),
-		out:      &account.Pool{Limit: cfg.OutTotal}, in: account.NewInput(cfg.InTotal),
+		out:      &account.Pool{Limit: cfg.OutTotal},
+		in:       account.NewInput(cfg.InTotal),
 	}
 	if cfg.Version10 != nil {
 		s.v10 = cfg.Version10(&s.cfg, s.out, s.in)
@@ -236,7 +240,12 @@ type queueAdmin interface {
 // consumerSource starts consumers.
 type consumerSource interface {
 	Address(name string) (kernel.ShareGroupAddress, error)
-	Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error)
+	Join(
+		ctx context.Context,
+		addr kernel.ShareGroupAddress,
+		opt kernel.ConsumerOptions,
+		to kernel.Receiver,
+	) (kernelConsumer, error)
 }
 
 // replyRouter serves direct reply-to.
@@ -288,13 +297,27 @@ func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, e
 		return nil, err
 	}
 	all := brokerClient{c}
-	return &client{connection: all, account: c.Tenant().Account(), alarms: all, exchanges: all, queues: all, consumers: all, replies: all, publishers: all}, nil
+	return &client{
+		connection: all,
+		account:    c.Tenant().Account(),
+		alarms:     all,
+		exchanges:  all,
+		queues:     all,
+		consumers:  all,
+		replies:    all,
+		publishers: all,
+	}, nil
 }
 
 // brokerClient adapts a broker connection to the parts of a client.
 type brokerClient struct{ *broker.Conn }
 
-func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error) {
+func (c brokerClient) Join(
+	ctx context.Context,
+	addr kernel.ShareGroupAddress,
+	opt kernel.ConsumerOptions,
+	to kernel.Receiver,
+) (kernelConsumer, error) {
 	consumer, err := c.Conn.Join(ctx, addr, opt, to)
 	if err != nil {
 		return nil, err

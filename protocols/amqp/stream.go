@@ -64,7 +64,8 @@ func (ch *channel) checkReplay(c *consumer, replay *kernel.Replay, queue string)
 	case c.noAck:
 		return ch.notOnStream("automatic acknowledgement", queue)
 	case c.prefetch == 0:
-		return exceptionf(wire.PreconditionFailed, "consumer prefetch count is not set for stream queue '%s' in vhost '%s'", queue, ch.c.vhost)
+		return exceptionf(wire.PreconditionFailed, "consumer prefetch count is not set for stream queue '%s' in vhost '%s'",
+			queue, ch.c.vhost)
 	}
 	return nil
 }

@@ -41,7 +41,12 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 	}
 
 	if ch.confirms == nil && ch.tx == nil {
-		source := kernel.DiscardSource{Tenant: c.vhost, Exchange: strings.Clone(m.Exchange), Topic: strings.Clone(m.RoutingKey), Err: refusal}
+		source := kernel.DiscardSource{
+			Tenant:   c.vhost,
+			Exchange: strings.Clone(m.Exchange),
+			Topic:    strings.Clone(m.RoutingKey),
+			Err:      refusal,
+		}
 		c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, source)
 	}
 	return false, ch.content.abort(asException(c.kernelException(refusal)))

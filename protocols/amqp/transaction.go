@@ -146,7 +146,8 @@ func (tx *transaction) failure(err error) *exception {
 		e.id = wire.IDBasicPublish
 		return e
 	}
-	c.log.Info().Err(err).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP transaction failed to commit; part of it may have taken effect")
+	c.log.Info().Err(err).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
+		Msg("AMQP transaction failed to commit; part of it may have taken effect")
 	return &exception{code: wire.PreconditionFailed, text: "partial tx completion", id: wire.IDTxCommit}
 }
 
@@ -165,7 +166,13 @@ func (tx *transaction) addPublish(ct *content, reply, body []byte) error {
 	}
 
 	b.bytes += size
-	p := txPublish{method: ct.method, reply: reply, header: b.copyBytes(ct.rawHeader), body: b.copyBytes(body), copies: len(c.rec.Keys()) > 0}
+	p := txPublish{
+		method: ct.method,
+		reply:  reply,
+		header: b.copyBytes(ct.rawHeader),
+		body:   b.copyBytes(body),
+		copies: len(c.rec.Keys()) > 0,
+	}
 	p.method.Exchange = alias(b.copyBytes(bytesOf(ct.method.Exchange)))
 	p.method.RoutingKey = alias(b.copyBytes(bytesOf(ct.method.RoutingKey)))
 	b.publishes = append(b.publishes, p)
@@ -331,7 +338,8 @@ func (tx *transaction) commitAcks(b *txBuffer) error {
 			switch last := len(runs) - 1; {
 			case a.consumer != c:
 				return false
-			case last >= 0 && runs[last].Outcome == a.outcome && runs[last].Partition == a.partition && runs[last].Last+1 == a.offset:
+			case last >= 0 && runs[last].Outcome == a.outcome &&
+				runs[last].Partition == a.partition && runs[last].Last+1 == a.offset:
 				runs[last].Last++
 			default:
 				runs = append(runs, kernel.Ack{Outcome: a.outcome, Partition: a.partition, First: a.offset, Last: a.offset})

@@ -20,7 +20,8 @@ func TestCommitDuringAlarm(t *testing.T) {
 			r.send(1, &wire.TxSelect{})
 			want[wire.TxSelectOk](r)
 			n.alarm(true)
-			r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("m"), DefaultFrameMax))
+			r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"},
+				&wire.Properties{}, []byte("m"), DefaultFrameMax))
 			r.send(1, &wire.TxCommit{})
 			r.send(2, &wire.ChannelOpen{})
 			want[wire.ChannelOpenOk](r)
@@ -36,7 +37,8 @@ func TestCommitDuringAlarm(t *testing.T) {
 			}
 			synctest.Wait()
 			if len(q.batches) != stored || s.in.Large(nil).Used() != 0 {
-				t.Errorf("close=%v: %d messages stored and %d bytes held, want %d and 0", closes, len(q.batches), s.in.Large(nil).Used(), stored)
+				t.Errorf("close=%v: %d messages stored and %d bytes held, want %d and 0",
+					closes, len(q.batches), s.in.Large(nil).Used(), stored)
 			}
 		})
 	}

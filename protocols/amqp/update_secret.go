@@ -17,7 +17,11 @@ func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) error {
 		if err := c.client.Renew(ctx, auth.Credentials{Token: m.NewSecret, Remote: c.nc.RemoteAddr()}); err != nil {
 			login.RefuseRenewal(c.srv.backend, &c.out.Tap, c.nc.RemoteAddr(), c.who(), err)
 			if isUnavailable(err) {
-				return &exception{code: wire.InternalError, text: "authentication is temporarily unavailable, try again", id: m.ID()}
+				return &exception{
+					code: wire.InternalError,
+					text: "authentication is temporarily unavailable, try again",
+					id:   m.ID(),
+				}
 			}
 			return &exception{code: wire.NotAllowed, text: "New secret was refused by one of the backends", id: m.ID()}
 		}

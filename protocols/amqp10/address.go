@@ -39,7 +39,8 @@ func parseAddress(text string) (a address, err error) {
 	}
 
 	if !ok || len(a.Exchange) > maxName || len(a.Key) > maxName || (a.isQueue && a.Key == "") {
-		return a, errorf(condInvalidField, "invalid address %.300q; want /queues/QUEUE, /exchanges/EXCHANGE or /exchanges/EXCHANGE/KEY", text)
+		return a, errorf(condInvalidField,
+			"invalid address %.300q; want /queues/QUEUE, /exchanges/EXCHANGE or /exchanges/EXCHANGE/KEY", text)
 	}
 	return a, nil
 }

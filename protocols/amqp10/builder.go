@@ -55,7 +55,8 @@ func (b *builder) build(l *publisher, payload []byte) (address, error) {
 		return address{}, err
 	}
 	if size := len(payload) - len(m.Body); size > maxSections {
-		return address{}, errorf(condMessageSize, "the sections outside the body have %d bytes, but the limit is %d", size, maxSections)
+		return address{}, errorf(condMessageSize, "the sections outside the body have %d bytes, but the limit is %d",
+			size, maxSections)
 	}
 	to, err := b.destination(l)
 	if err != nil {
@@ -85,8 +86,11 @@ func (b *builder) convert(to address, user string) error {
 	}
 
 	form := storedForm{
-		annotations: m.Annotations, sections: b.bareSections(), footer: m.Footer,
-		bodyPrefix: m.Body[:len(m.Body)-len(body)], valueSize: uint64(len(body)),
+		annotations: m.Annotations,
+		sections:    b.bareSections(),
+		footer:      m.Footer,
+		bodyPrefix:  m.Body[:len(m.Body)-len(body)],
+		valueSize:   uint64(len(body)),
 	}
 	b.stored = form.append(b.stored[:0])
 	b.Record.Headers = append(b.Record.Headers, kernel.Header{Key: headerStored, Value: b.stored})

@@ -156,7 +156,8 @@ func (l *consumer) usable() bool {
 // Outbox.
 func (l *consumer) offer(m *outgoing) {
 	if l.maxMessage > 0 && uint64(m.size()) > l.maxMessage {
-		l.abort(errorf(condMessageSize, "a message of %d bytes exceeds the link's max-message-size of %d", m.size(), l.maxMessage))
+		l.abort(errorf(condMessageSize, "a message of %d bytes exceeds the link's max-message-size of %d",
+			m.size(), l.maxMessage))
 		return
 	}
 	if len(l.waiting) == 0 && l.transfer(m) {

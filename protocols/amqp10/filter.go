@@ -24,7 +24,12 @@ const (
 )
 
 // filterCodes are the numeric descriptors of AMQP Filter Expressions 1.0, section 4.2.
-var filterCodes = map[uint64]string{0x120: "amqp:sql-filter", 0x173: filterProperties, 0x174: filterApplication, 0x468c00000004: filterSelector}
+var filterCodes = map[uint64]string{
+	0x120:          "amqp:sql-filter",
+	0x173:          filterProperties,
+	0x174:          filterApplication,
+	0x468c00000004: filterSelector,
+}
 
 // propertyFilter selects the messages that meet all of its conditions.
 type propertyFilter []condition
@@ -60,7 +65,8 @@ func parseFilters(set wire.Value) (*kernel.Replay, propertyFilter, error) {
 		case filterProperties, filterApplication:
 			valid = filter.add(value, name == filterProperties)
 		case filterSelector:
-			return nil, nil, errorf(condNotImplemented, "JMS message selectors are not supported; route with a headers exchange, or filter a stream by its properties")
+			return nil, nil, errorf(condNotImplemented,
+				"JMS message selectors are not supported; route with a headers exchange, or filter a stream by its properties")
 		default:
 			return nil, nil, errorf(condNotImplemented, "the filter %.100q is not supported", name)
 		}

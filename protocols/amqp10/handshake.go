@@ -156,7 +156,8 @@ func (c *conn) logIn(attempt *login.Attempt) (id kernel.Identity, mechanism stri
 
 // isTemporary reports whether err means that the broker could not decide on a login.
 func isTemporary(err error) bool {
-	return err != nil && (kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodeLimit || errors.Is(err, context.DeadlineExceeded))
+	return err != nil && (kernel.UnavailableOrUnknown(err) ||
+		kernel.CodeOf(err) == kernel.CodeLimit || errors.Is(err, context.DeadlineExceeded))
 }
 
 func (c *conn) mechanisms() []wire.Symbol {
@@ -190,14 +191,21 @@ func (c *conn) authenticate(request *wire.SASLInit) (kernel.Identity, error) {
 		return b.Anonymous(ctx, kernel.DefaultTenant, remote)
 	case request.Mechanism == mechanismExternal && hasCertificate:
 		c.who.User = certified
-		return b.Identify(ctx, auth.Credentials{Tenant: kernel.DefaultTenant, User: certified, Chains: listener.PeerChains(c.nc), Remote: remote})
+		return b.Identify(ctx, auth.Credentials{
+			Tenant: kernel.DefaultTenant,
+			User:   certified,
+			Chains: listener.PeerChains(c.nc),
+			Remote: remote,
+		})
 	case request.Mechanism != mechanismPlain:
-		return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "the SASL mechanism %.20q is not offered", request.Mechanism)
+		return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "the SASL mechanism %.20q is not offered",
+			request.Mechanism)
 	}
 
 	parts := bytes.SplitN(request.Response, []byte{0}, 3)
 	if len(parts) != 3 || (len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1])) {
-		return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "the response for the SASL mechanism PLAIN is malformed")
+		return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused,
+			"the response for the SASL mechanism PLAIN is malformed")
 	}
 	c.who.User = string(parts[1])
 	return b.Authenticate(ctx, kernel.DefaultTenant, c.who.User, string(parts[2]), remote)
@@ -233,8 +241,12 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 	c.in.Reservation = cfg.Input.Reserve(c.account(), c)
 	c.out.ChargeTo(cfg.Output.Of(c.account()))
 	c.gate.GateConfig = flow.GateConfig{
-		Input: c.in, Alarms: client.Alarms, Budget: cfg.Input.Large(c.account()), Limit: cfg.BlockedBuffer,
-		HoldsDeliveries: c.holdsDeliveries, Flush: c.flush,
+		Input:           c.in,
+		Alarms:          client.Alarms,
+		Budget:          cfg.Input.Large(c.account()),
+		Limit:           cfg.BlockedBuffer,
+		HoldsDeliveries: c.holdsDeliveries,
+		Flush:           c.flush,
 	}
 	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(c.gate.Budget.Limit(), 2*c.maxPayload())}
 	client.WatchAlarms(c.gate.AlarmsChanged)
@@ -255,10 +267,19 @@ func (c *conn) info(open *wire.Open, mechanism string) kernel.ConnectionInfo {
 	}
 
 	return kernel.ConnectionInfo{
-		Protocol: protocol, Version: "1.0", Name: name, ClientID: open.Container, Mechanism: mechanism,
-		Remote: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Socket: listener.Traffic{Conn: c.nc},
-		Secure: listener.Secure(c.nc), TLS: kernel.TLSInfo(listener.TLSInfoOf(c.nc)),
-		Properties: fieldtable.Arguments(table), Heartbeat: c.srv.cfg.Heartbeat, Channels: c,
+		Protocol:   protocol,
+		Version:    "1.0",
+		Name:       name,
+		ClientID:   open.Container,
+		Mechanism:  mechanism,
+		Remote:     c.nc.RemoteAddr(),
+		Local:      c.nc.LocalAddr(),
+		Socket:     listener.Traffic{Conn: c.nc},
+		Secure:     listener.Secure(c.nc),
+		TLS:        kernel.TLSInfo(listener.TLSInfoOf(c.nc)),
+		Properties: fieldtable.Arguments(table),
+		Heartbeat:  c.srv.cfg.Heartbeat,
+		Channels:   c,
 	}
 }
 
@@ -278,7 +299,8 @@ func (c *conn) openFrame(refused bool) []byte {
 		properties = append(properties, wire.Pair{Key: wire.Symbol("amqp:connection-establishment-failed"), Value: true})
 	}
 
-	open := wire.Composite(wire.KindOpen, node, nil, uint32(cfg.FrameMax), uint16(cfg.ChannelMax), uint32(cfg.Heartbeat.Milliseconds()),
+	open := wire.Composite(wire.KindOpen, node, nil, uint32(cfg.FrameMax),
+		uint16(cfg.ChannelMax), uint32(cfg.Heartbeat.Milliseconds()),
 		nil, nil, capabilities, nil, properties)
 	return wire.AppendFrame(nil, wire.FrameAMQP, 0, open)
 }

@@ -25,7 +25,10 @@ func TestAnnotationsBecomeHeaders(t *testing.T) {
 	}{
 		"nested": {
 			wire.Map{{Key: "k", Value: wire.List{uint64(1), []string{"s"}, math.NaN()}}, {Key: int8(1), Value: "no name"}},
-			fieldtable.Table{{Name: "x-a", Value: fieldtable.Table{{Name: "k", Value: fieldtable.Array{int64(1), fieldtable.Array{"s"}, nil}}}}},
+			fieldtable.Table{{
+				Name:  "x-a",
+				Value: fieldtable.Table{{Name: "k", Value: fieldtable.Array{int64(1), fieldtable.Array{"s"}, nil}}},
+			}},
 		},
 		"described":  {wire.Described{Descriptor: uint64(1), Value: true}, fieldtable.Table{{Name: "x-a", Value: true}}},
 		"some nulls": {wire.Value{0xe0, 2, 200, 0x40}, fieldtable.Table{{Name: "x-a", Value: make(fieldtable.Array, 200)}}},
@@ -48,8 +51,16 @@ func TestAnnotationsBecomeHeaders(t *testing.T) {
 // in proportion to its size.
 func FuzzConversion(f *testing.F) {
 	properties := wire.Composite(wire.KindProperties, wire.UUID{}, nil, "to", "subject", "/queues/r")
-	application := wire.Append(wire.AppendKind(nil, wire.KindApplicationProperties), wire.Map{{Key: "BCC", Value: 1.5}, {Key: "b", Value: []byte{1}}})
-	f.Add(bytes.Join([][]byte{annotated(wire.Map{{Key: "k", Value: wire.List{int8(1)}}}), properties, application, wire.AppendDataHeader(nil, 0)}, nil))
+	application := wire.Append(wire.AppendKind(nil, wire.KindApplicationProperties), wire.Map{
+		{Key: "BCC", Value: 1.5},
+		{Key: "b", Value: []byte{1}},
+	})
+	f.Add(bytes.Join([][]byte{
+		annotated(wire.Map{{Key: "k", Value: wire.List{int8(1)}}}),
+		properties,
+		application,
+		wire.AppendDataHeader(nil, 0),
+	}, nil))
 	f.Add(annotated(manyNulls))
 	f.Add(annotated(make(wire.List, 2000)))
 

@@ -56,7 +56,8 @@ func TestWindowIsTakenBackOnlyIfFramesGrow(t *testing.T) {
 
 		w.received(tc.held, 0)
 		if closed != tc.want || w.allowed() != tc.want || held > testBuffer+testMaxFrame {
-			t.Errorf("frames of %d, then %d bytes: got taken back=%v, one more allowed=%v and %d bytes held, want %v, %[6]v and at most the buffer",
+			t.Errorf("frames of %d, then %d bytes: got taken back=%v, "+
+				"one more allowed=%v and %d bytes held, want %v, %[6]v and at most the buffer",
 				tc.before, tc.held, closed, w.allowed(), held, tc.want)
 		}
 	}

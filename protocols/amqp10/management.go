@@ -83,7 +83,8 @@ func (l *consumer) serve(r *request, id wire.Value) error {
 	c.flush()
 	c.out.WaitDrained()
 	if c.awaitsResponseCredit() {
-		return sessionError{errorf(condLimit, "more than %d bytes of management responses wait for link credit", maxWaitingResponses)}
+		return sessionError{errorf(condLimit, "more than %d bytes of management responses wait for link credit",
+			maxWaitingResponses)}
 	}
 
 	for {

@@ -191,7 +191,11 @@ func (s *session) discardAfterDetach(t *wire.Transfer) {
 
 func (s *session) countDiscard(reason error) {
 	c := s.c
-	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.who.Tenant, Client: c.who.ID, Err: reason})
+	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{
+		Tenant: c.who.Tenant,
+		Client: c.who.ID,
+		Err:    reason,
+	})
 }
 
 // fail detaches the link after the outcomes of its earlier messages.
@@ -377,7 +381,11 @@ func (m *message) store(to address) error {
 	s := m.link.s
 	b := &s.c.builder
 	b.returned = nil
-	opt := kernel.PublishOptions{Mandatory: !m.settled || to.Exchange == kernel.ExchangeDefault, Confirm: !m.settled, Returned: &b.returned}
+	opt := kernel.PublishOptions{
+		Mandatory: !m.settled || to.Exchange == kernel.ExchangeDefault,
+		Confirm:   !m.settled,
+		Returned:  &b.returned,
+	}
 	b.SetOptions(&opt)
 
 	token := m.token()

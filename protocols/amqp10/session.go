@@ -369,9 +369,10 @@ func checkAttach(a *wire.Attach) error {
 }
 
 var (
-	errNoTransactions = errorf(condNotImplemented, "transactions, such as transacted JMS sessions, are not supported over AMQP 1.0; AMQP 0-9-1 has them")
-	errNoSecondMode   = errorf(condNotImplemented, "the receiver settle mode second is not supported")
-	errNoResumption   = errorf(condNotImplemented, "resuming a link is not supported")
+	errNoTransactions = errorf(condNotImplemented,
+		"transactions, such as transacted JMS sessions, are not supported over AMQP 1.0; AMQP 0-9-1 has them")
+	errNoSecondMode = errorf(condNotImplemented, "the receiver settle mode second is not supported")
+	errNoResumption = errorf(condNotImplemented, "resuming a link is not supported")
 )
 
 // refuse answers an attach frame with one without a terminus, and detaches the link (section 2.6.3).
@@ -473,8 +474,13 @@ func (s *session) onDetach(fields wire.Value) error {
 // status describes the session for listings. The caller holds the lock of the Outbox.
 func (s *session) status() kernel.ChannelStatus {
 	status := kernel.ChannelStatus{
-		Number: int(s.channel), Unsettled: s.unsettled.len(), Published: s.published.Load(), Delivered: uint64(s.delivered), Settled: s.settled,
-		Confirmed: s.outcomes.sent.Load(), Unconfirmed: int(s.outcomes.pending.Load()),
+		Number:      int(s.channel),
+		Unsettled:   s.unsettled.len(),
+		Published:   s.published.Load(),
+		Delivered:   uint64(s.delivered),
+		Settled:     s.settled,
+		Confirmed:   s.outcomes.sent.Load(),
+		Unconfirmed: int(s.outcomes.pending.Load()),
 	}
 	for _, handle := range slices.Sorted(maps.Keys(s.links)) {
 		l := s.links[handle]

@@ -116,8 +116,10 @@ func (l *consumer) findQueue(t *wire.Terminus) (name string, created terminus, e
 var (
 	errFilterNeedsLog = errorf(condNotImplemented, "filters need a stream, or the filter %s", filterOffset)
 	errNoBrowser      = errorf(condNotImplemented,
-		"browsing a queue, as a JMS QueueBrowser does with the distribution mode copy, is not supported; it needs a stream, or the filter %s", filterOffset)
-	errNoSubscription = errorf(condNotFound, "the attach has no source, so it names a durable subscription, as in JMS; those are not supported")
+		"browsing a queue, as a JMS QueueBrowser does with the distribution mode copy, is not supported; "+
+			"it needs a stream, or the filter %s", filterOffset)
+	errNoSubscription = errorf(condNotFound,
+		"the attach has no source, so it names a durable subscription, as in JMS; those are not supported")
 )
 
 // join adds the consumer to the share group of a queue.

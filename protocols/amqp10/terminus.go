@@ -23,7 +23,8 @@ var (
 	errNoDurableSubscription = errorf(condNotImplemented,
 		"durable subscriptions to an exchange, as in JMS, are not supported; bind a durable queue to it and receive from that queue")
 	errNoTemporaryTopic = errorf(condNotImplemented,
-		"temporary topics are not supported, because each message would reach only one subscriber; use a temporary queue or an exchange")
+		"temporary topics are not supported, because each message would reach only one subscriber; "+
+			"use a temporary queue or an exchange")
 )
 
 // hasQueue reports whether a publish to the default exchange has something to reach under that name.
@@ -98,7 +99,13 @@ type terminus struct {
 
 // dynamicTerminus returns the terminus that tells a client the address of a new queue.
 func dynamicTerminus(kind wire.Kind, queue string, capability wire.Symbol) terminus {
-	return terminus{kind: kind, address: string(appendQueueAddress(nil, queue)), dynamic: true, temporary: true, capability: capability}
+	return terminus{
+		kind:       kind,
+		address:    string(appendQueueAddress(nil, queue)),
+		dynamic:    true,
+		temporary:  true,
+		capability: capability,
+	}
 }
 
 // terminusAt returns the terminus at an address that a client has named.
@@ -145,5 +152,6 @@ func (t *terminus) answer(asked *wire.Terminus) wire.Value {
 	if t.copies {
 		distribution = wire.Symbol("copy")
 	}
-	return wire.Composite(t.kind, address, durability, expiry, uint32(0), t.dynamic, nil, distribution, asked.Filter, nil, consumerOutcomes, capabilities)
+	return wire.Composite(t.kind, address, durability, expiry,
+		uint32(0), t.dynamic, nil, distribution, asked.Filter, nil, consumerOutcomes, capabilities)
 }

@@ -20,8 +20,11 @@ import (
 func (c *conn) declareQueue(name string, body wire.Value) (response, error) {
 	f := newForm(body)
 	spec := topology.QueueSpec{
-		Name: name, Durable: field(f, "durable", true), Exclusive: field(f, "exclusive", false),
-		AutoDelete: field(f, "auto_delete", false), Arguments: field[fieldtable.Table](f, "arguments", nil),
+		Name:       name,
+		Durable:    field(f, "durable", true),
+		Exclusive:  field(f, "exclusive", false),
+		AutoDelete: field(f, "auto_delete", false),
+		Arguments:  field[fieldtable.Table](f, "arguments", nil),
 	}
 	if f.err != nil {
 		return response{}, f.err
@@ -97,9 +100,12 @@ var errDefaultExchange = kernel.NewError(kernel.CodeAccessRefused, "operation no
 func (c *conn) declareExchange(name string, body wire.Value) error {
 	f := newForm(body)
 	x := kernel.Exchange{
-		Name: name, Type: kernel.ExchangeType(field(f, "type", string(kernel.Direct))), Durable: field(f, "durable", true),
-		AutoDelete: field(f, "auto_delete", false), Internal: field(f, "internal", false),
-		Arguments: fieldtable.Arguments(field[fieldtable.Table](f, "arguments", nil)),
+		Name:       name,
+		Type:       kernel.ExchangeType(field(f, "type", string(kernel.Direct))),
+		Durable:    field(f, "durable", true),
+		AutoDelete: field(f, "auto_delete", false),
+		Internal:   field(f, "internal", false),
+		Arguments:  fieldtable.Arguments(field[fieldtable.Table](f, "arguments", nil)),
 	}
 
 	switch {
@@ -115,14 +121,16 @@ func (c *conn) declareExchange(name string, body wire.Value) error {
 
 func (c *conn) deleteExchange(name string) error {
 	if name == kernel.ExchangeDefault || strings.HasPrefix(name, "amq.") {
-		return kernel.NewError(kernel.CodeAccessRefused, "deletion of system exchange '%s' in vhost '%s' not allowed", name, c.who.Tenant)
+		return kernel.NewError(kernel.CodeAccessRefused, "deletion of system exchange '%s' in vhost '%s' not allowed",
+			name, c.who.Tenant)
 	}
 	return c.client.DeleteExchange(c.ctx, name, false)
 }
 
 func (c *conn) bind(body wire.Value) error {
 	f := newForm(body)
-	b, err := newBinding(field(f, "source", ""), field(f, "destination_queue", ""), field(f, "destination_exchange", ""), field(f, "binding_key", ""))
+	b, err := newBinding(field(f, "source", ""), field(f, "destination_queue", ""),
+		field(f, "destination_exchange", ""), field(f, "binding_key", ""))
 	b.Arguments = fieldtable.Arguments(field[fieldtable.Table](f, "arguments", nil))
 	if err := cmp.Or(f.err, err); err != nil {
 		return err
@@ -213,7 +221,8 @@ func (c *conn) listBindings(query string) (response, error) {
 	}
 	list := wire.List{}
 	for _, b := range c.bindingsLike(like) {
-		location := "/bindings/src=" + escape(b.Exchange) + ";" + parameter + "=" + escape(b.Queue) + ";key=" + escape(b.Key) + ";args=" + argumentsID(&b)
+		location := "/bindings/src=" + escape(b.Exchange) + ";" + parameter + "=" +
+			escape(b.Queue) + ";key=" + escape(b.Key) + ";args=" + argumentsID(&b)
 		for _, arguments := range c.argumentForms(&b) {
 			list = append(list, wire.Map{
 				{Key: "source", Value: b.Exchange},

@@ -10,10 +10,13 @@ import (
 // fieldNames are the names of the fields of the types that a trace shows. A field with an empty name is
 // hidden.
 var fieldNames = map[wire.Kind][]string{
-	wire.KindOpen:        {"container_id", "hostname", "max_frame_size", "channel_max", "idle_time_out", "", "", "offered", "desired", "properties"},
-	wire.KindBegin:       {"remote_channel", "next_outgoing_id", "incoming_window", "outgoing_window", "handle_max"},
-	wire.KindAttach:      {"name", "handle", "receiver", "snd_settle_mode", "rcv_settle_mode", "source", "target", "", "", "delivery_count", "max_message_size"},
-	wire.KindFlow:        {"next_incoming_id", "incoming_window", "next_outgoing_id", "", "handle", "delivery_count", "link_credit", "available", "drain", "echo"},
+	wire.KindOpen: {"container_id", "hostname", "max_frame_size",
+		"channel_max", "idle_time_out", "", "", "offered", "desired", "properties"},
+	wire.KindBegin: {"remote_channel", "next_outgoing_id", "incoming_window", "outgoing_window", "handle_max"},
+	wire.KindAttach: {"name", "handle", "receiver", "snd_settle_mode",
+		"rcv_settle_mode", "source", "target", "", "", "delivery_count", "max_message_size"},
+	wire.KindFlow: {"next_incoming_id", "incoming_window", "next_outgoing_id",
+		"", "handle", "delivery_count", "link_credit", "available", "drain", "echo"},
 	wire.KindTransfer:    {"handle", "delivery_id", "", "", "settled", "more"},
 	wire.KindDisposition: {"receiver", "first", "last", "settled", "state"},
 	wire.KindDetach:      {"handle", "closed", "error"},

@@ -174,10 +174,16 @@ func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTo
 
 // prepareBatch verifies that the records of one partition are exactly one batch that the
 // topic accepts, and sets its maximum timestamp.
-func (call *produceCall) prepareBatch(version int16, config kernel.TopicConfig, batch kernel.Batch, rp *kmsg.ProduceResponseTopicPartition) (int16, error) {
+func (call *produceCall) prepareBatch(
+	version int16,
+	config kernel.TopicConfig,
+	batch kernel.Batch,
+	rp *kmsg.ProduceResponseTopicPartition,
+) (int16, error) {
 	c := call.conn
 	if limit := c.srv.maxBatchBytes(config); len(batch) > limit {
-		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)", len(batch), limit, kernel.MaxMessageBytes)
+		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)",
+			len(batch), limit, kernel.MaxMessageBytes)
 	}
 
 	sum, code, err := c.validateBatch(version, batch)
@@ -204,7 +210,12 @@ const maxRecordErrors = 10_000
 
 // refuseRecords names the records of a batch that break the rules (KIP-467), and returns the
 // batch's error.
-func (call *produceCall) refuseRecords(rules *recordRules, sum kernel.BatchSummary, batch kernel.Batch, rp *kmsg.ProduceResponseTopicPartition) (int16, error) {
+func (call *produceCall) refuseRecords(
+	rules *recordRules,
+	sum kernel.BatchSummary,
+	batch kernel.Batch,
+	rp *kmsg.ProduceResponseTopicPartition,
+) (int16, error) {
 	if !call.conn.beginDecode(batch) {
 		return kerr.UnknownServerError.Code, nil
 	}
@@ -213,7 +224,10 @@ func (call *produceCall) refuseRecords(rules *recordRules, sum kernel.BatchSumma
 	err := batch.EachRecord(func(v *kernel.View) bool {
 		if reason := rules.violation(v); reason != nil && call.recordErrors < maxRecordErrors {
 			call.recordErrors++
-			rp.ErrorRecords = append(rp.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{RelativeOffset: int32(v.Offset), ErrorMessage: reason})
+			rp.ErrorRecords = append(rp.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{
+				RelativeOffset: int32(v.Offset),
+				ErrorMessage:   reason,
+			})
 		}
 		return call.recordErrors < maxRecordErrors
 	})
@@ -338,7 +352,13 @@ func (p *producer) append(call *produceCall, b producedBatch, txn datagroup.Tran
 	if start, _, ok := p.conn.srv.node.disk.PartitionUsage(t, q.Partition); ok {
 		part.LogStartOffset = start
 	}
-	token := p.allocSlot(produceSlot{call: call, part: part, topic: t.Name, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})
+	token := p.allocSlot(produceSlot{
+		call:    call,
+		part:    part,
+		topic:   t.Name,
+		records: kernel.Batch(q.Records).Count(),
+		bytes:   len(q.Records),
+	})
 	call.left.Add(1)
 	if err := p.publish(t, q, txn, token); err != nil {
 		call.countDiscarded(t.Name, p.freeSlot(token).records, err)
@@ -360,7 +380,8 @@ func (p *producer) publish(t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition
 }
 
 // errAfterUnknownOutcome refuses the batches that follow one with an unknown outcome.
-var errAfterUnknownOutcome = kernel.NewError(kernel.CodeUnavailable, "outcome of an earlier batch is unknown; closing the connection")
+var errAfterUnknownOutcome = kernel.NewError(kernel.CodeUnavailable,
+	"outcome of an earlier batch is unknown; closing the connection")
 
 // Completed implements kernel.Completion. It records the result of one batch.
 func (p *producer) Completed(token uint64, res kernel.Result) {
@@ -430,7 +451,8 @@ func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code i
 // countDiscarded counts the records of a failed batch if the producer gets no response.
 func (call *produceCall) countDiscarded(topic string, records int, err error) {
 	if call.acksZero {
-		call.conn.client.Counters().Discards.Add(kernel.DiscardPublishFailed, int64(records), kernel.DiscardSource{Topic: topic, Err: err})
+		call.conn.client.Counters().Discards.Add(kernel.DiscardPublishFailed,
+			int64(records), kernel.DiscardSource{Topic: topic, Err: err})
 	}
 }
 

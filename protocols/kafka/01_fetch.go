@@ -119,7 +119,16 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 
 	for i := range q.Partitions {
 		qp := &q.Partitions[i]
-		p := fetchPart{index: qp.Partition, offset: qp.FetchOffset, code: code, read: -1, start: -1, end: -1, stable: -1, preferred: noReplica}
+		p := fetchPart{
+			index:     qp.Partition,
+			offset:    qp.FetchOffset,
+			code:      code,
+			read:      -1,
+			start:     -1,
+			end:       -1,
+			stable:    -1,
+			preferred: noReplica,
+		}
 		if p.code == 0 {
 			f.addPart(&p, t, qp)
 		} else {

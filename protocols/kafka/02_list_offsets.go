@@ -72,7 +72,9 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			}
 			// The lookups run together after the loop. rp stays valid until then, because rt.Partitions has
 			// its final length.
-			queries.add(t, q.Partition, point, q.Timestamp, func(a *datagroup.LogAnswer) { fillListedOffset(rp, q, req.Version, a) })
+			queries.add(t, q.Partition, point, q.Timestamp, func(a *datagroup.LogAnswer) {
+				fillListedOffset(rp, q, req.Version, a)
+			})
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
@@ -95,7 +97,12 @@ func noOffset(partition int32, code int16) kmsg.ListOffsetsResponseTopicPartitio
 }
 
 // fillListedOffset copies a lookup result into the response.
-func fillListedOffset(rp *kmsg.ListOffsetsResponseTopicPartition, q *kmsg.ListOffsetsRequestTopicPartition, version int16, a *datagroup.LogAnswer) {
+func fillListedOffset(
+	rp *kmsg.ListOffsetsResponseTopicPartition,
+	q *kmsg.ListOffsetsRequestTopicPartition,
+	version int16,
+	a *datagroup.LogAnswer,
+) {
 	rp.ErrorCode = topicCode(a.Err)
 	if rp.ErrorCode != 0 || a.Offset < 0 {
 		return

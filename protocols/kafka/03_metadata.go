@@ -21,9 +21,9 @@ import (
 // v13: top-level error code, always 0
 //
 // A new topic has a leader at once; LEADER_NOT_AVAILABLE means that the partition's data
-// group has none, or that this node cannot reach a majority. A listing contains the topics on which the user has any permission; naming
-// another one returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics
-// and topics whose name is too long are hidden.
+// group has none, or that this node cannot reach a majority. A listing contains the topics on which the user has any
+// permission; naming another one returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics and topics
+// whose name is too long are hidden.
 
 func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	// Look up the topics first, so that the view shows the leader that a lookup waited for.

@@ -27,7 +27,8 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if req.Version < 1 {
 		generation = -1
 	}
-	epoch, refused := c.coordinateGroup(kernel.OpRead, req.Group) // before the membership check, so that a later epoch fences the commit
+	// before the membership check, so that a later epoch fences the commit
+	epoch, refused := c.coordinateGroup(kernel.OpRead, req.Group)
 	var notMember int16
 	if refused == 0 {
 		notMember = c.checkCommitter(req, generation)
@@ -63,7 +64,11 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
 				commits = append(commits, consumergroup.Offset{
-					Topic: t.ID, Partition: qp.Partition, Offset: qp.Offset, LeaderEpoch: qp.LeaderEpoch, Metadata: value(qp.Metadata),
+					Topic:       t.ID,
+					Partition:   qp.Partition,
+					Offset:      qp.Offset,
+					LeaderEpoch: qp.LeaderEpoch,
+					Metadata:    value(qp.Metadata),
 				})
 				stored = append(stored, &rp.ErrorCode)
 			}

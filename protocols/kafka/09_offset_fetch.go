@@ -130,7 +130,12 @@ func (c *conn) checkFetchingMember(q *kmsg.OffsetFetchRequestGroup) int16 {
 
 // findOffset sets rp to the committed offset of a partition, if there is one. offsets
 // must be sorted.
-func findOffset(offsets []consumergroup.Offset, topic kernel.TopicID, index int32, rp *kmsg.OffsetFetchResponseGroupTopicPartition) {
+func findOffset(
+	offsets []consumergroup.Offset,
+	topic kernel.TopicID,
+	index int32,
+	rp *kmsg.OffsetFetchResponseGroupTopicPartition,
+) {
 	at := func(o consumergroup.Offset, index int32) int { return compareOffsets(o, topic, index) }
 	if i, ok := slices.BinarySearchFunc(offsets, index, at); ok {
 		fillOffset(rp, &offsets[i])

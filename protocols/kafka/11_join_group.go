@@ -22,10 +22,15 @@ import (
 
 func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 	q := coordinator.Join{
-		Group: req.Group, Member: req.MemberID, ProtocolType: req.ProtocolType, ClientID: c.clientID,
-		Session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
+		Group:        req.Group,
+		Member:       req.MemberID,
+		ProtocolType: req.ProtocolType,
+		ClientID:     c.clientID,
+		Session:      time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
 		// Clients below version 4 do not understand MEMBER_ID_REQUIRED (KIP-394).
-		RequireKnownID: req.Version >= 4, CanSkip: req.Version >= 9, Lookup: c.lookupPermitted,
+		RequireKnownID: req.Version >= 4,
+		CanSkip:        req.Version >= 9,
+		Lookup:         c.lookupPermitted,
 	}
 
 	q.Rebalance = time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond

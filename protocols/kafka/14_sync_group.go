@@ -16,8 +16,12 @@ import (
 
 func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
 	q := coordinator.Sync{
-		Group: req.Group, Member: req.MemberID, Instance: value(req.InstanceID), Generation: req.Generation,
-		ProtocolType: req.ProtocolType, Protocol: req.Protocol,
+		Group:        req.Group,
+		Member:       req.MemberID,
+		Instance:     value(req.InstanceID),
+		Generation:   req.Generation,
+		ProtocolType: req.ProtocolType,
+		Protocol:     req.Protocol,
 	}
 	if len(req.GroupAssignment) > 0 {
 		q.Assignments = make(map[string][]byte, len(req.GroupAssignment))

@@ -47,12 +47,17 @@ func (c *conn) listConsumerGroups(epoch uint64, req *kmsg.ListGroupsRequest, res
 
 	for _, name := range withOffsets {
 		if !listed[name] { // a group that never had members has no protocol type
-			list = append(list, coordinator.Description{Key: c.groupKey(name), Type: coordinator.ClassicType, State: coordinator.Empty})
+			list = append(list, coordinator.Description{
+				Key:   c.groupKey(name),
+				Type:  coordinator.ClassicType,
+				State: coordinator.Empty,
+			})
 		}
 	}
 
 	for _, d := range list {
-		if !matchesFilter(req.StatesFilter, d.State.String()) || !matchesFilter(req.TypesFilter, d.Type) || !c.mayListGroup(d.Group) {
+		if !matchesFilter(req.StatesFilter, d.State.String()) ||
+			!matchesFilter(req.TypesFilter, d.Type) || !c.mayListGroup(d.Group) {
 			continue
 		}
 		out := kmsg.NewListGroupsResponseGroup()

@@ -32,11 +32,31 @@ func (c *conn) handleApiVersions(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVer
 
 	slices.SortFunc(resp.ApiKeys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })
 	resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: "share.version", MinVersion: 1, MaxVersion: 1}}
-	resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "share.version", MinVersionLevel: 1, MaxVersionLevel: 1}}
-	resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{Name: "transaction.version", MinVersion: 1, MaxVersion: 2})
-	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{Name: "transaction.version", MinVersionLevel: 2, MaxVersionLevel: 2})
-	resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{Name: "group.version", MinVersion: 1, MaxVersion: 1})
-	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{Name: "group.version", MinVersionLevel: 1, MaxVersionLevel: 1})
+	resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{
+		Name:            "share.version",
+		MinVersionLevel: 1,
+		MaxVersionLevel: 1,
+	}}
+	resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
+		Name:       "transaction.version",
+		MinVersion: 1,
+		MaxVersion: 2,
+	})
+	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
+		Name:            "transaction.version",
+		MinVersionLevel: 2,
+		MaxVersionLevel: 2,
+	})
+	resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
+		Name:       "group.version",
+		MinVersion: 1,
+		MaxVersion: 1,
+	})
+	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
+		Name:            "group.version",
+		MinVersionLevel: 1,
+		MaxVersionLevel: 1,
+	})
 	resp.FinalizedFeaturesEpoch = 0
 }
 

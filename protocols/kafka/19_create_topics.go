@@ -182,14 +182,16 @@ func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code i
 			return 0, kerr.InvalidReplicaAssignment.Code, "duplicate partition in the replica assignment"
 		}
 	} else if r := int(q.ReplicationFactor); r != -1 && (r < 1 || r > len(nodes)) {
-		return 0, kerr.InvalidReplicationFactor.Code, fmt.Sprintf("replication factor %d is not between 1 and the number of brokers, %d", r, len(nodes))
+		return 0, kerr.InvalidReplicationFactor.Code, fmt.Sprintf(
+			"replication factor %d is not between 1 and the number of brokers, %d", r, len(nodes))
 	}
 
 	if n == -1 {
 		n = c.srv.auto.AutoCreatePartitions
 	}
 	if n < 1 || n > topology.MaxPartitions {
-		return 0, kerr.InvalidPartitions.Code, fmt.Sprintf("the number of partitions must be between 1 and %d", topology.MaxPartitions)
+		return 0, kerr.InvalidPartitions.Code, fmt.Sprintf("the number of partitions must be between 1 and %d",
+			topology.MaxPartitions)
 	}
 	return n, 0, ""
 }

@@ -29,7 +29,8 @@ func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.
 
 	// Bumping the epoch needs no coordination: an ID belongs to a single producer, and
 	// a partition accepts a higher epoch whose sequence starts at 0.
-	if req.ProducerID >= 0 && req.ProducerEpoch >= 0 && req.ProducerEpoch < math.MaxInt16-1 && !transaction.IsTransactional(req.ProducerID) {
+	if req.ProducerID >= 0 && req.ProducerEpoch >= 0 &&
+		req.ProducerEpoch < math.MaxInt16-1 && !transaction.IsTransactional(req.ProducerID) {
 		resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch+1
 		return
 	}
@@ -58,7 +59,8 @@ func (c *conn) initTransactions(req *kmsg.InitProducerIDRequest, resp *kmsg.Init
 	}
 
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
-		p, err = c.client.transactions.InitTransactions(ctx, *req.TransactionalID, p, time.Duration(req.TransactionTimeoutMillis)*time.Millisecond)
+		p, err = c.client.transactions.InitTransactions(ctx, *req.TransactionalID,
+			p, time.Duration(req.TransactionTimeoutMillis)*time.Millisecond)
 		return err
 	})
 	if err == nil {
@@ -67,7 +69,8 @@ func (c *conn) initTransactions(req *kmsg.InitProducerIDRequest, resp *kmsg.Init
 	}
 
 	resp.ErrorCode = transactionCode(err, req.Version >= 4)
-	if code := kernel.CodeOf(err); code == kernel.CodeLimit || code == kernel.CodeInvalid || code == kernel.CodeAccessRefused { // the response has no message
+	if code := kernel.CodeOf(err); code == kernel.CodeLimit || code == kernel.CodeInvalid || code == kernel.CodeAccessRefused {
+		// the response has no message
 		c.srv.clientLog.Info().Err(err).Str("client", c.clientID).Msg("refused to start a transactional producer")
 	}
 }

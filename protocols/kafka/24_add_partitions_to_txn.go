@@ -53,7 +53,10 @@ func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, res
 	code := kerr.OperationNotAttempted.Code
 	if allValid && len(partitions) > 0 {
 		code = transactionCode(c.callCoordinator(func(ctx context.Context) error {
-			_, err := c.client.transactions.AddToTransaction(ctx, req.TransactionalID, transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, partitions, false)
+			_, err := c.client.transactions.AddToTransaction(ctx, req.TransactionalID, transaction.Producer{
+				ID:    req.ProducerID,
+				Epoch: req.ProducerEpoch,
+			}, partitions, false)
 			return err
 		}), req.Version >= 2)
 	}

@@ -22,7 +22,10 @@ func (c *conn) handleAddOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest, resp *kms
 		return
 	}
 	resp.ErrorCode = transactionCode(c.callCoordinator(func(ctx context.Context) error {
-		return c.client.transactions.AddGroupToTransaction(ctx, req.TransactionalID, transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, req.Group)
+		return c.client.transactions.AddGroupToTransaction(ctx, req.TransactionalID, transaction.Producer{
+			ID:    req.ProducerID,
+			Epoch: req.ProducerEpoch,
+		}, req.Group)
 	}), req.Version >= 2)
 }
 

@@ -47,7 +47,11 @@ func (c *conn) handleTxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kms
 				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
 				offsets = append(offsets, consumergroup.Offset{
-					Topic: t.ID, Partition: qp.Partition, Offset: qp.Offset, LeaderEpoch: qp.LeaderEpoch, Metadata: value(qp.Metadata),
+					Topic:       t.ID,
+					Partition:   qp.Partition,
+					Offset:      qp.Offset,
+					LeaderEpoch: qp.LeaderEpoch,
+					Metadata:    value(qp.Metadata),
 				})
 				stored = append(stored, &rp.ErrorCode)
 			}
@@ -70,12 +74,20 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 	}
 
 	var refused int16
-	commit := broker.OffsetCommit{Group: req.Group, Offsets: offsets, Verify: req.Version < 5, IsMember: func() error {
-		refused = c.checkTransactionalMember(req)
-		return kerr.ErrorForCode(refused)
-	}}
+	commit := broker.OffsetCommit{
+		Group:   req.Group,
+		Offsets: offsets,
+		Verify:  req.Version < 5,
+		IsMember: func() error {
+			refused = c.checkTransactionalMember(req)
+			return kerr.ErrorForCode(refused)
+		},
+	}
 	code := transactionCode(c.callCoordinator(func(ctx context.Context) error {
-		return c.client.transactions.CommitInTransaction(ctx, req.TransactionalID, transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, commit)
+		return c.client.transactions.CommitInTransaction(ctx, req.TransactionalID, transaction.Producer{
+			ID:    req.ProducerID,
+			Epoch: req.ProducerEpoch,
+		}, commit)
 	}), false)
 
 	switch {

@@ -29,8 +29,14 @@ const (
 
 func (c *conn) handleDescribeACLs(req *kmsg.DescribeACLsRequest, resp *kmsg.DescribeACLsResponse) {
 	filter := aclFilter{
-		ResourceType: req.ResourceType, ResourceName: req.ResourceName, ResourcePatternType: patternTypeIn(req.Version, req.ResourcePatternType),
-		Principal: req.Principal, Host: req.Host, Operation: req.Operation, PermissionType: req.PermissionType,
+		ResourceType: req.ResourceType,
+		ResourceName: req.ResourceName,
+		ResourcePatternType: patternTypeIn(req.Version,
+			req.ResourcePatternType),
+		Principal:      req.Principal,
+		Host:           req.Host,
+		Operation:      req.Operation,
+		PermissionType: req.PermissionType,
 	}
 	err := c.allowMonitor(kernel.OpDescribe)
 	if err == nil {
@@ -54,11 +60,16 @@ func (c *conn) handleDescribeACLs(req *kmsg.DescribeACLsRequest, resp *kmsg.Desc
 			i = len(resp.Resources)
 			indexes[key] = i
 			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
-				ResourceType: m.ResourceType, ResourceName: m.ResourceName, ResourcePatternType: m.ResourcePatternType,
+				ResourceType:        m.ResourceType,
+				ResourceName:        m.ResourceName,
+				ResourcePatternType: m.ResourcePatternType,
 			})
 		}
 		resp.Resources[i].ACLs = append(resp.Resources[i].ACLs, kmsg.DescribeACLsResponseResourceACL{
-			Principal: m.Principal, Host: m.Host, Operation: m.Operation, PermissionType: m.PermissionType,
+			Principal:      m.Principal,
+			Host:           m.Host,
+			Operation:      m.Operation,
+			PermissionType: m.PermissionType,
 		})
 	}
 }
@@ -85,7 +96,10 @@ func (c *conn) handleCreateACLs(req *kmsg.CreateACLsRequest, resp *kmsg.CreateAC
 		if err == nil {
 			err = refusal
 		}
-		resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: clusterAdminCode(err), ErrorMessage: message(err)})
+		resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{
+			ErrorCode:    clusterAdminCode(err),
+			ErrorMessage: message(err),
+		})
 	}
 }
 
@@ -142,10 +156,16 @@ func patternTypeIn(version int16, given kmsg.ACLResourcePatternType) kmsg.ACLRes
 func decodeACL(version int16, q *kmsg.CreateACLsRequestCreation) (acl users.UserACL, err error) {
 	user, isUser := strings.CutPrefix(q.Principal, principalPrefix)
 	pattern := patternTypeIn(version, q.ResourcePatternType)
-	acl = users.UserACL{User: strings.Clone(user), ACL: kernel.ACL{
-		Deny: q.PermissionType == kmsg.ACLPermissionTypeDeny, Operation: kernel.Operation(q.Operation),
-		Resource: kernel.ResourceType(q.ResourceType), Name: strings.Clone(q.ResourceName), Prefix: pattern == kmsg.ACLResourcePatternTypePrefixed,
-	}}
+	acl = users.UserACL{
+		User: strings.Clone(user),
+		ACL: kernel.ACL{
+			Deny:      q.PermissionType == kmsg.ACLPermissionTypeDeny,
+			Operation: kernel.Operation(q.Operation),
+			Resource:  kernel.ResourceType(q.ResourceType),
+			Name:      strings.Clone(q.ResourceName),
+			Prefix:    pattern == kmsg.ACLResourcePatternTypePrefixed,
+		},
+	}
 
 	switch {
 	case !acl.Resource.IsKafka():
@@ -164,8 +184,13 @@ func decodeACL(version int16, q *kmsg.CreateACLsRequestCreation) (acl users.User
 
 func encodeACL(acl *users.UserACL) kmsg.DeleteACLsResponseResultMatchingACL {
 	return kmsg.DeleteACLsResponseResultMatchingACL{
-		ResourceType: kmsg.ACLResourceType(acl.Resource), ResourceName: acl.Name, ResourcePatternType: patternTypeOf(acl),
-		Principal: principalPrefix + acl.User, Host: anyHost, Operation: kmsg.ACLOperation(acl.Operation), PermissionType: permissionTypeOf(acl),
+		ResourceType:        kmsg.ACLResourceType(acl.Resource),
+		ResourceName:        acl.Name,
+		ResourcePatternType: patternTypeOf(acl),
+		Principal:           principalPrefix + acl.User,
+		Host:                anyHost,
+		Operation:           kmsg.ACLOperation(acl.Operation),
+		PermissionType:      permissionTypeOf(acl),
 	}
 }
 

@@ -46,7 +46,8 @@ var settingDocs = map[string]string{
 	"remote.log.copy.disable":      "Has no effect; see remote.storage.enable.",
 	"remote.log.delete.on.disable": "Has no effect; see remote.storage.enable.",
 	"local.retention.ms": "With tiered storage, how long uploaded records also stay on the brokers' disks; -2 is the broker setting " +
-		"tiered_storage.local_retention and -1 is no limit. A segment stays while any of its topics keeps it, unless the disk fills up.",
+		"tiered_storage.local_retention and -1 is no limit. " +
+		"A segment stays while any of its topics keeps it, unless the disk fills up.",
 	"local.retention.bytes": "With tiered storage, the size of a partition beyond which its uploaded records need not stay on the brokers' " +
 		"disks; -2 and -1 are no limit. A segment stays while any of its topics keeps it, unless the disk fills up.",
 }

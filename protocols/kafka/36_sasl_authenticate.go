@@ -171,7 +171,8 @@ func (c *conn) scram(ctx context.Context, msg []byte) (challenge []byte, done bo
 	if c.auth.scram == nil {
 		s, ok := c.srv.node.logins.BeginScram(c.auth.mechanism, "", c.net.RemoteAddr())
 		if !ok {
-			return nil, false, kernel.Errorf(kernel.CodeNotImplemented, "user", "", "unsupported SASL mechanism %s", c.auth.mechanism)
+			return nil, false, kernel.Errorf(kernel.CodeNotImplemented, "user", "", "unsupported SASL mechanism %s",
+				c.auth.mechanism)
 		}
 		c.auth.scram = s
 	}

@@ -50,7 +50,8 @@ func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate b
 
 	if len(q.Assignment) > 0 && q.Count > t.Partitions {
 		if added := int(q.Count - t.Partitions); len(q.Assignment) != added {
-			return kerr.InvalidReplicaAssignment.Code, new(fmt.Sprintf("%d partitions are added, but %d are assigned", added, len(q.Assignment)))
+			return kerr.InvalidReplicaAssignment.Code, new(fmt.Sprintf("%d partitions are added, but %d are assigned",
+				added, len(q.Assignment)))
 		}
 		nodes := c.clusterView().nodeIDs()
 		for _, a := range q.Assignment {

@@ -13,7 +13,10 @@ import (
 // The request sets or deletes configs, or appends to or subtracts from lists. Other
 // configs keep their values. Otherwise it behaves like AlterConfigs.
 
-func (c *conn) handleIncrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse) {
+func (c *conn) handleIncrementalAlterConfigs(
+	req *kmsg.IncrementalAlterConfigsRequest,
+	resp *kmsg.IncrementalAlterConfigsResponse,
+) {
 	named := make(map[configResource]int, len(req.Resources))
 	for _, q := range req.Resources {
 		named[configResource{q.ResourceType, q.ResourceName}]++

@@ -20,7 +20,10 @@ import (
 // number of replicas that are listed for the topic, at once and for all its partitions. An assignment
 // that Metadata would not list afterwards is refused. It needs the configure permission on the topic.
 
-func (c *conn) handleAlterPartitionReassignments(req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
+func (c *conn) handleAlterPartitionReassignments(
+	req *kmsg.AlterPartitionAssignmentsRequest,
+	resp *kmsg.AlterPartitionAssignmentsResponse,
+) {
 	mayChange := req.Version < 1 || req.AllowReplicationFactorChange
 	resp.AllowReplicationFactorChange = mayChange
 	for i := range req.Topics {
@@ -29,8 +32,14 @@ func (c *conn) handleAlterPartitionReassignments(req *kmsg.AlterPartitionAssignm
 }
 
 // reassign handles the partitions of one topic.
-func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange bool) kmsg.AlterPartitionAssignmentsResponseTopic {
-	out := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: q.Topic, Partitions: make([]kmsg.AlterPartitionAssignmentsResponseTopicPartition, len(q.Partitions))}
+func (c *conn) reassign(
+	q *kmsg.AlterPartitionAssignmentsRequestTopic,
+	mayChange bool,
+) kmsg.AlterPartitionAssignmentsResponseTopic {
+	out := kmsg.AlterPartitionAssignmentsResponseTopic{
+		Topic:      q.Topic,
+		Partitions: make([]kmsg.AlterPartitionAssignmentsResponseTopicPartition, len(q.Partitions)),
+	}
 	t, code := c.topicFor(kernel.OpAlterConfigs, false, kernel.TopicID{}, q.Topic)
 	view := c.clusterView()
 	nodes := view.nodeIDs()
@@ -48,11 +57,14 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 		case qp.Replicas == nil: // a cancellation
 			rp.ErrorCode = kerr.NoReassignmentInProgress.Code
 		case !assignable(qp.Replicas, nodes):
-			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicaAssignment.Code, new("partitions must be assigned to distinct, existing brokers")
+			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicaAssignment.Code, new(
+				"partitions must be assigned to distinct, existing brokers")
 		case !mayChange && len(qp.Replicas) != len(view.partition(t, qp.Partition).replicas):
-			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicationFactor.Code, new("the request does not allow changing the replication factor")
+			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicationFactor.Code, new(
+				"the request does not allow changing the replication factor")
 		case !sameAssignment(qp.Replicas, view.listed(t, qp.Partition, len(qp.Replicas))):
-			text := fmt.Sprintf("the cluster places partitions by itself, so the only possible assignment of this size is %v; see `trivium cluster rebalance`",
+			text := fmt.Sprintf("the cluster places partitions by itself, so the only possible assignment of this size is %v; "+
+				"see `trivium cluster rebalance`",
 				view.listed(t, qp.Partition, len(qp.Replicas)))
 			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicaAssignment.Code, &text
 		default:
@@ -67,7 +79,9 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 	case mixed:
 		code, text = kerr.InvalidReplicaAssignment.Code, new("all partitions of a topic must have the same number of replicas")
 	case factor != 0 && factor != len(view.partition(t, 0).replicas):
-		err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: []kernel.ConfigChange{setReplicationFactor(factor)}})
+		err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{
+			Changes: []kernel.ConfigChange{setReplicationFactor(factor)},
+		})
 		code, text = controllerCode(err), message(err)
 	}
 

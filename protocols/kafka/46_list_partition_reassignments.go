@@ -9,5 +9,8 @@ import (
 // The list is always empty, because AlterPartitionReassignments completes before it responds. It
 // reveals nothing, so it needs no permission.
 
-func (c *conn) handleListPartitionReassignments(*kmsg.ListPartitionReassignmentsRequest, *kmsg.ListPartitionReassignmentsResponse) {
+func (c *conn) handleListPartitionReassignments(
+	*kmsg.ListPartitionReassignmentsRequest,
+	*kmsg.ListPartitionReassignmentsResponse,
+) {
 }

@@ -27,7 +27,10 @@ const (
 )
 
 // clientQuotas maps Kafka's names of quotas to the kernel's.
-var clientQuotas = map[string]string{"consumer_byte_rate": kernel.QuotaConsumeByteRate, "producer_byte_rate": kernel.QuotaByteRate}
+var clientQuotas = map[string]string{
+	"consumer_byte_rate": kernel.QuotaConsumeByteRate,
+	"producer_byte_rate": kernel.QuotaByteRate,
+}
 
 func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest, resp *kmsg.DescribeClientQuotasResponse) {
 	if err := c.awaitLease(); err != nil {
@@ -81,7 +84,8 @@ func checkQuotaFilter(filter []kmsg.DescribeClientQuotasRequestComponent) (code 
 		case f.MatchType < kmsg.QuotasMatchTypeExact || f.MatchType > kmsg.QuotasMatchTypeAny:
 			return kerr.InvalidRequest.Code, fmt.Errorf("unknown match type %d", f.MatchType)
 		case (f.MatchType == kmsg.QuotasMatchTypeExact) != (f.Match != nil):
-			return kerr.InvalidRequest.Code, fmt.Errorf("the filter for entity type %s must have a name if and only if its match type is exact", f.EntityType)
+			return kerr.InvalidRequest.Code, fmt.Errorf(
+				"the filter for entity type %s must have a name if and only if its match type is exact", f.EntityType)
 		}
 		seen[f.EntityType] = true
 	}

@@ -19,11 +19,15 @@ import (
 // scramMechanisms maps Kafka's codes to names.
 var scramMechanisms = map[int8]string{1: auth.ScramSHA256, 2: auth.ScramSHA512}
 
-func (c *conn) handleDescribeUserSCRAMCredentials(req *kmsg.DescribeUserSCRAMCredentialsRequest, resp *kmsg.DescribeUserSCRAMCredentialsResponse) {
+func (c *conn) handleDescribeUserSCRAMCredentials(
+	req *kmsg.DescribeUserSCRAMCredentialsRequest,
+	resp *kmsg.DescribeUserSCRAMCredentialsResponse,
+) {
 	if err := c.allowMonitor(kernel.OpDescribe); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = clusterAdminCode(err), message(err)
 		for _, q := range req.Users {
-			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{User: q.Name, ErrorCode: resp.ErrorCode})
+			resp.Results = append(resp.Results,
+				kmsg.DescribeUserSCRAMCredentialsResponseResult{User: q.Name, ErrorCode: resp.ErrorCode})
 		}
 		return
 	}
@@ -68,7 +72,10 @@ func describeScramKeys(keys []kernel.ScramKey) (list []kmsg.DescribeUserSCRAMCre
 	for code := int8(1); scramMechanisms[code] != ""; code++ {
 		for _, key := range keys {
 			if key.Mechanism == scramMechanisms[code] {
-				list = append(list, kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{Mechanism: code, Iterations: int32(key.Iterations)})
+				list = append(list, kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{
+					Mechanism:  code,
+					Iterations: int32(key.Iterations),
+				})
 			}
 		}
 	}
@@ -132,7 +139,10 @@ func scramChanges(req *kmsg.AlterUserSCRAMCredentialsRequest) (list []*scramChan
 	return list
 }
 
-func (c *conn) handleAlterUserSCRAMCredentials(req *kmsg.AlterUserSCRAMCredentialsRequest, resp *kmsg.AlterUserSCRAMCredentialsResponse) {
+func (c *conn) handleAlterUserSCRAMCredentials(
+	req *kmsg.AlterUserSCRAMCredentialsRequest,
+	resp *kmsg.AlterUserSCRAMCredentialsResponse,
+) {
 	refusal := c.allowAdministrator()
 	for _, s := range scramChanges(req) {
 		err := refusal
@@ -142,7 +152,11 @@ func (c *conn) handleAlterUserSCRAMCredentials(req *kmsg.AlterUserSCRAMCredentia
 		if err != nil {
 			s.code, s.text = scramCode(err), err.Error()
 		}
-		resp.Results = append(resp.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{User: s.user, ErrorCode: s.code, ErrorMessage: optional(s.text)})
+		resp.Results = append(resp.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{
+			User:         s.user,
+			ErrorCode:    s.code,
+			ErrorMessage: optional(s.text),
+		})
 	}
 }
 

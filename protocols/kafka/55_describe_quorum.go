@@ -25,7 +25,8 @@ const quorumTopic = "__cluster_metadata"
 
 func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.DescribeQuorumResponse) {
 	if c.client.access.AllowMonitor(kernel.OpDescribe) != nil {
-		resp.ErrorCode, resp.ErrorMessage = kerr.ClusterAuthorizationFailed.Code, new("describing the quorum requires Describe on the cluster, or the monitoring tag")
+		resp.ErrorCode, resp.ErrorMessage = kerr.ClusterAuthorizationFailed.Code, new(
+			"describing the quorum requires Describe on the cluster, or the monitoring tag")
 		return
 	}
 	if len(req.Topics) != 1 || len(req.Topics[0].Partitions) != 1 {
@@ -41,7 +42,10 @@ func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.
 		rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
 	}
 
-	resp.Topics = []kmsg.DescribeQuorumResponseTopic{{Topic: req.Topics[0].Topic, Partitions: []kmsg.DescribeQuorumResponseTopicPartition{rp}}}
+	resp.Topics = []kmsg.DescribeQuorumResponseTopic{{
+		Topic:      req.Topics[0].Topic,
+		Partitions: []kmsg.DescribeQuorumResponseTopicPartition{rp},
+	}}
 	name := "PLAINTEXT"
 	if listener.Secure(c.net) {
 		name = "SSL"
@@ -49,7 +53,8 @@ func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.
 
 	for _, b := range c.knownBrokers() {
 		resp.Nodes = append(resp.Nodes, kmsg.DescribeQuorumResponseNode{
-			NodeID: b.id, Listeners: []kmsg.DescribeQuorumResponseNodeListener{{Name: name, Host: b.host, Port: uint16(b.port)}},
+			NodeID:    b.id,
+			Listeners: []kmsg.DescribeQuorumResponseNodeListener{{Name: name, Host: b.host, Port: uint16(b.port)}},
 		})
 	}
 }
@@ -66,7 +71,12 @@ func (c *conn) describeQuorum(out *kmsg.DescribeQuorumResponseTopicPartition) {
 	out.HighWatermark = int64(c.srv.cfg.Revision())
 	now := time.Now().UnixMilli()
 	for _, b := range view.nodes {
-		state := kmsg.DescribeQuorumResponseTopicPartitionReplicaState{ReplicaID: b.ID, LogEndOffset: -1, LastFetchTimestamp: -1, LastCaughtUpTimestamp: -1}
+		state := kmsg.DescribeQuorumResponseTopicPartitionReplicaState{
+			ReplicaID:             b.ID,
+			LogEndOffset:          -1,
+			LastFetchTimestamp:    -1,
+			LastCaughtUpTimestamp: -1,
+		}
 		if slices.Contains(g.isr, b.ID) {
 			state.LogEndOffset = out.HighWatermark
 			state.LastFetchTimestamp, state.LastCaughtUpTimestamp = now, now

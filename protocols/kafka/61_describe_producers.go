@@ -43,8 +43,12 @@ func (c *conn) describeProducers(ctx context.Context, t *kernel.Topic, rp *kmsg.
 	rp.ErrorCode, rp.ErrorMessage = topicCode(err), message(err)
 	for _, p := range producers {
 		rp.ActiveProducers = append(rp.ActiveProducers, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
-			ProducerID: p.Id, ProducerEpoch: p.Epoch, LastSequence: p.LastSequence, LastTimestamp: p.LastTimestamp,
-			CoordinatorEpoch: p.CoordinatorEpoch, CurrentTxnStartOffset: p.TransactionOffset,
+			ProducerID:            p.Id,
+			ProducerEpoch:         p.Epoch,
+			LastSequence:          p.LastSequence,
+			LastTimestamp:         p.LastTimestamp,
+			CoordinatorEpoch:      p.CoordinatorEpoch,
+			CurrentTxnStartOffset: p.TransactionOffset,
 		})
 	}
 }

@@ -33,7 +33,9 @@ func (c *conn) handleDescribeTransactions(req *kmsg.DescribeTransactionsRequest,
 		out.TransactionalID = id
 		out.ErrorCode = cmp.Or(c.authorize(kernel.OpDescribe, topology.KindTransaction, id), failed)
 
-		i, found := slices.BinarySearchFunc(list, id, func(d transaction.Description, id string) int { return cmp.Compare(d.ID, id) })
+		i, found := slices.BinarySearchFunc(list, id, func(d transaction.Description, id string) int {
+			return cmp.Compare(d.ID, id)
+		})
 		switch {
 		case out.ErrorCode != 0:
 		case found:

@@ -60,7 +60,9 @@ func (c *conn) handleListTransactions(req *kmsg.ListTransactionsRequest, resp *k
 		case !matches(d.ID):
 		default:
 			resp.TransactionStates = append(resp.TransactionStates, kmsg.ListTransactionsResponseTransactionState{
-				TransactionalID: d.ID, ProducerID: d.Producer.ID, TransactionState: d.State,
+				TransactionalID:  d.ID,
+				ProducerID:       d.Producer.ID,
+				TransactionState: d.State,
 			})
 		}
 	}

@@ -71,7 +71,9 @@ var consumerErrorText = map[coordinator.Error]string{
 }
 
 // consumerHeartbeat validates and authorizes a request, and converts it for the coordinator.
-func (c *conn) consumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) (q coordinator.ConsumerHeartbeat, interval time.Duration, code int16, text string) {
+func (c *conn) consumerHeartbeat(
+	req *kmsg.ConsumerGroupHeartbeatRequest,
+) (q coordinator.ConsumerHeartbeat, interval time.Duration, code int16, text string) {
 	if problem := checkConsumerHeartbeat(req); problem != "" {
 		return q, 0, kerr.InvalidRequest.Code, problem
 	}
@@ -83,10 +85,18 @@ func (c *conn) consumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) (q coo
 	}
 
 	q = coordinator.ConsumerHeartbeat{
-		Member: req.MemberID, Instance: value(req.InstanceID), Epoch: req.MemberEpoch, ClientID: c.clientID, ClientHost: c.host,
-		Rebalance: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond, Rack: req.RackID, Assignor: req.ServerAssignor,
-		Owned: ownedPartitions(req.Topics), Lookup: c.lookupTopic,
-		Full: req.RebalanceTimeoutMillis >= 0 && req.Topics != nil && (req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil),
+		Member:     req.MemberID,
+		Instance:   value(req.InstanceID),
+		Epoch:      req.MemberEpoch,
+		ClientID:   c.clientID,
+		ClientHost: c.host,
+		Rebalance:  time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
+		Rack:       req.RackID,
+		Assignor:   req.ServerAssignor,
+		Owned:      ownedPartitions(req.Topics),
+		Lookup:     c.lookupTopic,
+		Full: req.RebalanceTimeoutMillis >= 0 && req.Topics != nil &&
+			(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil),
 	}
 	if q.Epoch < 0 {
 		return q, 0, 0, ""
@@ -149,7 +159,8 @@ func (c *conn) subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) (s coordi
 	}
 
 	for _, k := range req.SubscribedTopicNames {
-		if name, ok := kafkaname.ToTopic(k); ok && c.client.access.AllowOperation(kernel.OpDescribe, topology.KindTopic, name) != nil {
+		if name, ok := kafkaname.ToTopic(k); ok &&
+			c.client.access.AllowOperation(kernel.OpDescribe, topology.KindTopic, name) != nil {
 			return s, kerr.TopicAuthorizationFailed.Code
 		}
 	}

@@ -46,7 +46,8 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 	}
 	for _, m := range d.Members {
 		if slices.ContainsFunc(m.Assignment, hidden) || slices.ContainsFunc(m.Target, hidden) {
-			out.ErrorCode, out.ErrorMessage = kerr.TopicAuthorizationFailed.Code, new("the group reads a topic on which the user has no permission")
+			out.ErrorCode, out.ErrorMessage = kerr.TopicAuthorizationFailed.Code, new(
+				"the group reads a topic on which the user has no permission")
 			return
 		}
 	}
@@ -75,7 +76,11 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 
 func describedAssignment(topics []coordinator.TopicPartitions) (a kmsg.Assignment) {
 	for _, t := range topics {
-		a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: t.ID, Topic: t.Name, Partitions: t.Partitions})
+		a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{
+			TopicID:    t.ID,
+			Topic:      t.Name,
+			Partitions: t.Partitions,
+		})
 	}
 	return a
 }

@@ -40,7 +40,8 @@ func (c *conn) handleListConfigResources(req *kmsg.ListConfigResourcesRequest, r
 			continue
 		}
 		for _, name := range c.configResources(kind) {
-			resp.ConfigResources = append(resp.ConfigResources, kmsg.ListConfigResourcesResponseConfigResource{Name: name, Type: int8(kind)})
+			resp.ConfigResources = append(resp.ConfigResources,
+				kmsg.ListConfigResourcesResponseConfigResource{Name: name, Type: int8(kind)})
 		}
 	}
 }

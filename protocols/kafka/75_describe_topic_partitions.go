@@ -17,7 +17,10 @@ import (
 // maxDescribedPartitions is Kafka's max.request.partition.size.limit.
 const maxDescribedPartitions = 2000
 
-func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse) {
+func (c *conn) handleDescribeTopicPartitions(
+	req *kmsg.DescribeTopicPartitionsRequest,
+	resp *kmsg.DescribeTopicPartitionsResponse,
+) {
 	var cursor kmsg.DescribeTopicPartitionsRequestCursor
 	if req.Cursor != nil {
 		cursor = *req.Cursor
@@ -71,7 +74,10 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 
 // topicsFromCursor looks up the requested topics from the cursor on, sorted by name. An
 // invalid cursor fails all of them.
-func (c *conn) topicsFromCursor(req *kmsg.DescribeTopicPartitionsRequest, cursor kmsg.DescribeTopicPartitionsRequestCursor) (list []foundTopic) {
+func (c *conn) topicsFromCursor(
+	req *kmsg.DescribeTopicPartitionsRequest,
+	cursor kmsg.DescribeTopicPartitionsRequestCursor,
+) (list []foundTopic) {
 	if len(req.Topics) == 0 {
 		if cursor.Partition < 0 {
 			return []foundTopic{{name: &cursor.Topic, code: kerr.InvalidRequest.Code}}

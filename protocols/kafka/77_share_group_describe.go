@@ -63,7 +63,11 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 		member.SubscribedTopicNames = m.topics
 		for _, a := range m.assignment {
 			member.Assignment.TopicPartitions = append(member.Assignment.TopicPartitions,
-				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{TopicID: a.id, Topic: a.name, Partitions: a.indexes()})
+				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{
+					TopicID:    a.id,
+					Topic:      a.name,
+					Partitions: a.indexes(),
+				})
 		}
 		out.Members = append(out.Members, member)
 	}

@@ -199,7 +199,10 @@ func (f *shareFetch) prepare() {
 		}
 
 		if e.code == 0 {
-			f.topics = append(f.topics, &topicFetch{shareTopic: t, reservation: datagroup.FetchReservation{Of: s.conn.srv.fetches}})
+			f.topics = append(f.topics, &topicFetch{
+				shareTopic:  t,
+				reservation: datagroup.FetchReservation{Of: s.conn.srv.fetches},
+			})
 		}
 	}
 }
@@ -267,8 +270,11 @@ func (f *shareFetch) fetchRound(ctx context.Context, topics []*topicFetch, recor
 	for _, t := range topics {
 		t.maxBytes = t.bytes + bytes
 		t.consumer.StartFetch(kernel.Fetch{
-			Partitions: t.partitions, MaxRecords: records, MaxHeld: config.number(configMaxLocks) * int(t.count),
-			Lock: config.duration(configLockDuration), Take: t.take,
+			Partitions: t.partitions,
+			MaxRecords: records,
+			MaxHeld:    config.number(configMaxLocks) * int(t.count),
+			Lock:       config.duration(configLockDuration),
+			Take:       t.take,
 			Done: func(err error) {
 				t.err = err
 				done <- struct{}{}
@@ -372,10 +378,15 @@ func (t *topicFetch) take(batch []kernel.Delivery) (n int) {
 
 		t.records, t.bytes = t.records+1, t.bytes+d.Record.Size
 		count := int16(min(d.Acquired, math.MaxInt16))
-		if last := len(p.ranges) - 1; last >= 0 && p.ranges[last].LastOffset+1 == d.Offset && p.ranges[last].DeliveryCount == count {
+		if last := len(p.ranges) - 1; last >= 0 && p.ranges[last].LastOffset+1 == d.Offset &&
+			p.ranges[last].DeliveryCount == count {
 			p.ranges[last].LastOffset++
 		} else {
-			p.ranges = append(p.ranges, kmsg.ShareFetchResponseTopicPartitionAcquiredRecord{FirstOffset: d.Offset, LastOffset: d.Offset, DeliveryCount: count})
+			p.ranges = append(p.ranges, kmsg.ShareFetchResponseTopicPartitionAcquiredRecord{
+				FirstOffset:   d.Offset,
+				LastOffset:    d.Offset,
+				DeliveryCount: count,
+			})
 		}
 	}
 	return n

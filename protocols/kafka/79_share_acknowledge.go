@@ -25,7 +25,12 @@ func (c *conn) handleShareAcknowledge(req *kmsg.ShareAcknowledgeRequest, r *repl
 	})
 }
 
-func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeRequest, resp *kmsg.ShareAcknowledgeResponse, clientID string) shareError {
+func (c *conn) shareAcknowledge(
+	ctx context.Context,
+	req *kmsg.ShareAcknowledgeRequest,
+	resp *kmsg.ShareAcknowledgeResponse,
+	clientID string,
+) shareError {
 	if req.ShareSessionEpoch == openSessionEpoch {
 		return newShareError(kerr.InvalidShareSessionEpoch, "only ShareFetch can open a share session")
 	}
@@ -77,5 +82,6 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 }
 
 func tooManySharePartitions() shareError {
-	return newShareError(kerr.InvalidRequest, "too many partitions in the share session (limit %d, in %d topics)", maxSharePartitions, maxShareTopics)
+	return newShareError(kerr.InvalidRequest, "too many partitions in the share session (limit %d, in %d topics)",
+		maxSharePartitions, maxShareTopics)
 }

@@ -14,7 +14,10 @@ import (
 // The start offset is the ack floor and the lag is the number of unsettled records,
 // whichever protocols consume them. Both are -1 where the group does not exist.
 
-func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffsetsRequest, resp *kmsg.DescribeShareGroupOffsetsResponse) {
+func (c *conn) handleDescribeShareGroupOffsets(
+	req *kmsg.DescribeShareGroupOffsetsRequest,
+	resp *kmsg.DescribeShareGroupOffsetsResponse,
+) {
 	describedAll := map[string]bool{} // repeating a large group would multiply the response
 	for _, q := range req.Groups {
 		if q.Topics == nil && describedAll[q.GroupID] {
@@ -30,7 +33,10 @@ func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffse
 				describedAll[q.GroupID] = true
 				for _, g := range c.shareTopics(q.GroupID) {
 					k, _ := visible(g.Topic)
-					q.Topics = append(q.Topics, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: k, Partitions: shareAssignment{partitions: g.Topic.Partitions}.indexes()})
+					q.Topics = append(q.Topics, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{
+						Topic:      k,
+						Partitions: shareAssignment{partitions: g.Topic.Partitions}.indexes(),
+					})
 				}
 			}
 			for _, t := range q.Topics {

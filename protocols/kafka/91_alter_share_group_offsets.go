@@ -33,7 +33,11 @@ func (c *conn) handleAlterShareGroupOffsets(req *kmsg.AlterShareGroupOffsetsRequ
 	}
 }
 
-func (c *conn) alterShareOffsets(group string, config groupConfig, q *kmsg.AlterShareGroupOffsetsRequestTopic) kmsg.AlterShareGroupOffsetsResponseTopic {
+func (c *conn) alterShareOffsets(
+	group string,
+	config groupConfig,
+	q *kmsg.AlterShareGroupOffsetsRequestTopic,
+) kmsg.AlterShareGroupOffsetsResponseTopic {
 	out := kmsg.NewAlterShareGroupOffsetsResponseTopic()
 	out.Topic = q.Topic
 	offsets := map[int32]int64{}

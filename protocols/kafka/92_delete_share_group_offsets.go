@@ -12,7 +12,10 @@ import (
 // It deletes the group from the given topics. The group must have no consumers of any
 // protocol. A queue or an MQTT subscription gets POLICY_VIOLATION.
 
-func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, resp *kmsg.DeleteShareGroupOffsetsResponse) {
+func (c *conn) handleDeleteShareGroupOffsets(
+	req *kmsg.DeleteShareGroupOffsetsRequest,
+	resp *kmsg.DeleteShareGroupOffsetsResponse,
+) {
 	resp.ErrorCode = c.checkShareCoordinator(kernel.OpDelete, req.GroupID)
 	if resp.ErrorCode != 0 {
 		return

@@ -92,7 +92,8 @@ func (c *conn) recordMissingTopics(topics []foundTopic) {
 		}
 
 		if c.countMissingTopic(*found.name, time.Now()) {
-			c.record(clientevent.RequestRefused, fmt.Sprintf("the client keeps asking for topic '%s', which does not exist", *found.name))
+			c.record(clientevent.RequestRefused,
+				fmt.Sprintf("the client keeps asking for topic '%s', which does not exist", *found.name))
 		}
 		return
 	}

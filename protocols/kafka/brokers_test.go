@@ -13,7 +13,11 @@ import (
 func TestClusterBrokerList(t *testing.T) {
 	addr, _ := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
-			return []Broker{{ID: 5, Node: "5-b", Plain: "10.0.0.5:9092"}, {ID: 3, Node: "3", Plain: "10.0.0.3:9092"}, {ID: 4, Node: "4-a"}}
+			return []Broker{
+				{ID: 5, Node: "5-b", Plain: "10.0.0.5:9092"},
+				{ID: 3, Node: "3", Plain: "10.0.0.3:9092"},
+				{ID: 4, Node: "4-a"},
+			}
 		}
 	})
 	var got []string
@@ -73,11 +77,18 @@ func TestClusterReplicationFactor(t *testing.T) {
 func TestDeadNodeLeavesOnlyTheISR(t *testing.T) {
 	addr, _ := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
-			return []Broker{{ID: 5, Node: "5", Plain: "e:1", Down: true}, {ID: 3, Node: "3", Plain: "c:1"}, {ID: 4, Node: "4", Plain: "d:1", Lagging: true}}
+			return []Broker{
+				{ID: 5, Node: "5", Plain: "e:1", Down: true},
+				{ID: 3, Node: "3", Plain: "c:1"},
+				{ID: 4, Node: "4", Plain: "d:1", Lagging: true},
+			}
 		}
 	})
 	p := dial(t, addr)
-	created := ask[*kmsg.CreateTopicsResponse](p, &kmsg.CreateTopicsRequest{Version: 7, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 1, ReplicationFactor: 3}}}).Topics[0]
+	created := ask[*kmsg.CreateTopicsResponse](p, &kmsg.CreateTopicsRequest{
+		Version: 7,
+		Topics:  []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 1, ReplicationFactor: 3}},
+	}).Topics[0]
 	if created.ErrorCode != 0 || created.ReplicationFactor != 3 {
 		t.Fatalf("create with factor 3: got error %d and factor %d, want 0 and 3", created.ErrorCode, created.ReplicationFactor)
 	}
@@ -91,7 +102,11 @@ func TestDeadNodeLeavesOnlyTheISR(t *testing.T) {
 	if got := fmt.Sprint(d.Replicas, d.ISR, d.OfflineReplicas); got != want {
 		t.Errorf("DescribeTopicPartitions: got replicas, ISR and offline %s, want %s", got, want)
 	}
-	all := ask[*kmsg.DescribeClusterResponse](p, &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1, IncludeFencedBrokers: true}).Brokers
+	all := ask[*kmsg.DescribeClusterResponse](p, &kmsg.DescribeClusterRequest{
+		Version:              2,
+		EndpointType:         1,
+		IncludeFencedBrokers: true,
+	}).Brokers
 	if len(all) != 3 || all[1].IsFenced || !all[2].IsFenced {
 		t.Errorf("DescribeCluster: got %+v, want 3 brokers with the last one fenced", all)
 	}
@@ -105,7 +120,13 @@ func TestReplicasAreListedAsRequested(t *testing.T) {
 		Replicas: func(uint32) []string { return []string{"3", "2", "1"} },
 	}
 	cfg.defaults()
-	for factor, want := range map[int]string{0: "[3 2 1] [3 2 1]", 1: "[1] [1]", 2: "[3 1] [3 1]", 4: "[3 2 1 4] [3 2 1]", 5: "[3 2 1 4] [3 2 1]"} {
+	for factor, want := range map[int]string{
+		0: "[3 2 1] [3 2 1]",
+		1: "[1] [1]",
+		2: "[3 1] [3 1]",
+		4: "[3 2 1 4] [3 2 1]",
+		5: "[3 2 1 4] [3 2 1]",
+	} {
 		view := &clusterView{cfg: &cfg, groups: map[placementKey]*groupView{}}
 		for id := range int32(4) {
 			view.nodes = append(view.nodes, Broker{ID: id + 1, Node: fmt.Sprint(id + 1)})

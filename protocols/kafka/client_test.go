@@ -25,7 +25,8 @@ import (
 func kgoClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(addr), kgo.FetchMaxWait(time.Second), kgo.MetadataMinAge(10 * time.Millisecond), kgo.AllowAutoTopicCreation(),
+		kgo.SeedBrokers(addr), kgo.FetchMaxWait(time.Second),
+		kgo.MetadataMinAge(10 * time.Millisecond), kgo.AllowAutoTopicCreation(),
 	}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
@@ -44,8 +45,11 @@ func TestClientCodecs(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	ctx := testContext(t)
 	for name, codec := range map[string]kgo.CompressionCodec{
-		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
-		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+		"none":   kgo.NoCompression(),
+		"gzip":   kgo.GzipCompression(),
+		"snappy": kgo.SnappyCompression(),
+		"lz4":    kgo.Lz4Compression(),
+		"zstd":   kgo.ZstdCompression(),
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl := kgoClient(t, addr, kgo.ProducerBatchCompression(codec), kgo.ConsumeTopics(name))
@@ -84,7 +88,8 @@ func TestClientGroup(t *testing.T) {
 	}
 	member := func(opts ...kgo.Opt) *kgo.Client {
 		return kgoClient(t, addr, append(opts, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
-			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(50*time.Millisecond), kgo.SessionTimeout(6*time.Second))...)
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+			kgo.HeartbeatInterval(50*time.Millisecond), kgo.SessionTimeout(6*time.Second))...)
 	}
 	var seen atomic.Int64
 	consume := func(ctx context.Context, cl *kgo.Client) {
@@ -201,7 +206,8 @@ func TestClientSASL(t *testing.T) {
 	if err := good.Ping(ctx); err != nil {
 		t.Errorf("with a password: %v", err)
 	}
-	bad := kgoClient(t, addr, kgo.SASL(saslplain.Auth{User: "guest", Pass: "wrong"}.AsMechanism()), kgo.RetryTimeout(time.Millisecond))
+	bad := kgoClient(t, addr, kgo.SASL(saslplain.Auth{User: "guest", Pass: "wrong"}.AsMechanism()),
+		kgo.RetryTimeout(time.Millisecond))
 	if err := bad.Ping(ctx); err == nil {
 		t.Error("a wrong password was accepted")
 	}

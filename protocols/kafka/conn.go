@@ -98,8 +98,18 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	drain, finish := context.WithCancel(s.drain)
 	defer finish()
 	c := &conn{
-		srv: s, net: nc, external: external, ctx: ctx, end: end, drain: drain, finish: finish, pending: make(chan *reply, maxPending),
-		log: s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(), started: time.Now(), host: remoteHost(nc),
+		srv:      s,
+		net:      nc,
+		external: external,
+		ctx:      ctx,
+		end:      end,
+		drain:    drain,
+		finish:   finish,
+		pending: make(chan *reply,
+			maxPending),
+		log:     s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(),
+		started: time.Now(),
+		host:    remoteHost(nc),
 	}
 	c.produce.init(c)
 	c.tap.Init(s.node.monitor.Tracer())
@@ -369,7 +379,11 @@ func (c *conn) identify() (id kernel.Identity, mechanism string, err error) {
 	ctx, cancel := context.WithTimeout(c.drain, readyWaitTimeout)
 	defer cancel()
 	if user, ok := listener.PeerUser(c.net); ok {
-		id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{User: user, Chains: listener.PeerChains(c.net), Remote: c.net.RemoteAddr()})
+		id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{
+			User:   user,
+			Chains: listener.PeerChains(c.net),
+			Remote: c.net.RemoteAddr(),
+		})
 		return id, mechanismCertificate, err
 	}
 	id, err = c.srv.node.logins.Anonymous(ctx, "", c.net.RemoteAddr())
@@ -404,10 +418,15 @@ func (c *conn) closeGracefully(reason error) {
 // anonymous access.
 func (c *conn) login(id kernel.Identity, mechanism string) error {
 	info := kernel.ConnectionInfo{
-		Protocol: protocol, ClientID: c.clientID, Remote: c.net.RemoteAddr(), Local: c.net.LocalAddr(),
+		Protocol:  protocol,
+		ClientID:  c.clientID,
+		Remote:    c.net.RemoteAddr(),
+		Local:     c.net.LocalAddr(),
 		Name:      fmt.Sprintf("%s -> %s", c.net.RemoteAddr(), c.net.LocalAddr()),
-		Mechanism: mechanism, Secure: listener.Secure(c.net),
-		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
+		Mechanism: mechanism,
+		Secure:    listener.Secure(c.net),
+		TLS:       kernel.TLSInfo(listener.TLSInfoOf(c.net)),
+		Socket:    listener.Traffic{Conn: c.net},
 	}
 
 	c.identifyAs(id)

@@ -55,7 +55,8 @@ func TestHomeLeaderCoordinates(t *testing.T) {
 		p := dial(t, addr)
 		find := kmsg.NewPtrFindCoordinatorRequest()
 		find.Version, find.CoordinatorKeys = 4, []string{name}
-		if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != 0 || got.NodeID != id || got.Port == 0 {
+		if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != 0 ||
+			got.NodeID != id || got.Port == 0 {
 			t.Errorf("%s: %+v", name, got)
 		}
 		code := int16(0)
@@ -100,7 +101,8 @@ func TestFindCoordinatorWaitsForAnElection(t *testing.T) {
 			got := ask[*kmsg.FindCoordinatorResponse](p, req).Coordinators[1]
 			wait := time.Since(start)
 			if got.ErrorCode != wantCode || got.NodeID != wantNode || wait < wantWait || wait > wantWait+coordinatorPoll {
-				t.Errorf("%s: got error %d and node %d after %v, want %d and %d after %v", what, got.ErrorCode, got.NodeID, wait, wantCode, wantNode, wantWait)
+				t.Errorf("%s: got error %d and node %d after %v, want %d and %d after %v",
+					what, got.ErrorCode, got.NodeID, wait, wantCode, wantNode, wantWait)
 			}
 		}
 		elect := func() {
@@ -189,7 +191,8 @@ func stableGroup(t *testing.T, p *peer, name string) *kmsg.JoinGroupResponse {
 	sync.MemberID = joined.MemberID
 	sync.Generation = joined.Generation
 	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("work")}}
-	if got := ask[*kmsg.SyncGroupResponse](p, sync); joined.ErrorCode != 0 || got.ErrorCode != 0 || string(got.MemberAssignment) != "work" {
+	if got := ask[*kmsg.SyncGroupResponse](p, sync); joined.ErrorCode != 0 ||
+		got.ErrorCode != 0 || string(got.MemberAssignment) != "work" {
 		t.Fatalf("join %d, sync %+v", joined.ErrorCode, got)
 	}
 	return joined
@@ -208,7 +211,10 @@ func commitOffset(p *peer, name, topic string) int16 {
 	commit.Version = 7
 	commit.Group = name
 	commit.Generation = -1
-	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}}}
+	commit.Topics = []kmsg.OffsetCommitRequestTopic{{
+		Topic:      topic,
+		Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}},
+	}}
 	return ask[*kmsg.OffsetCommitResponse](p, commit).Topics[0].Partitions[0].ErrorCode
 }
 
@@ -235,7 +241,8 @@ func TestNextCoordinatorLoadsGroups(t *testing.T) {
 			describe := kmsg.NewPtrDescribeGroupsRequest()
 			describe.Groups = []string{"g"}
 			g := ask[*kmsg.DescribeGroupsResponse](p, describe).Groups[0]
-			return g.State == "Stable" && len(g.Members) == 1 && g.Members[0].MemberID == as.MemberID && string(g.Members[0].MemberAssignment) == "work"
+			return g.State == "Stable" && len(g.Members) == 1 &&
+				g.Members[0].MemberID == as.MemberID && string(g.Members[0].MemberAssignment) == "work"
 		},
 		"delete": func(p *peer, _ *kmsg.JoinGroupResponse) bool {
 			remove := kmsg.NewPtrDeleteGroupsRequest()

@@ -51,7 +51,14 @@ type fakeNode struct {
 }
 
 func newFake() *fakeNode {
-	n := &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]consumergroup.Offset{}, stored: map[string][]byte{}}
+	n := &fakeNode{
+		settings: *broker.DefaultSettings(),
+		watching: make(chan struct{}, 100),
+		topics:   map[string]*kernel.Topic{},
+		logs:     map[kernel.TopicID][]*fakeLog{},
+		offsets:  map[string][]consumergroup.Offset{},
+		stored:   map[string][]byte{},
+	}
 	n.setEpoch(1)
 	return n
 }
@@ -191,8 +198,18 @@ func (n *fakeNode) node() node { return node{logins: n, monitor: n, disk: n, lea
 
 func (c *fakeClient) client() *client {
 	return &client{
-		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c, users: c,
-		writes: c, reads: c, offsets: c, transactions: noTransactions{}, shares: c,
+		connection:   c,
+		access:       c,
+		topics:       c,
+		admin:        c,
+		configs:      c,
+		quotas:       c,
+		users:        c,
+		writes:       c,
+		reads:        c,
+		offsets:      c,
+		transactions: noTransactions{},
+		shares:       c,
 	}
 }
 
@@ -249,7 +266,11 @@ func (c *fakeClient) CreateTopic(_ context.Context, s topology.TopicSpec) (*kern
 }
 
 func (c *fakeClient) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error) {
-	return c.CreateTopic(ctx, topology.TopicSpec{Name: name, Partitions: c.settings.AutoCreatePartitions, Retention: kernel.RetainWeek})
+	return c.CreateTopic(ctx, topology.TopicSpec{
+		Name:       name,
+		Partitions: c.settings.AutoCreatePartitions,
+		Retention:  kernel.RetainWeek,
+	})
 }
 
 func (c *fakeClient) AlterConfig(context.Context, string, string, kernel.ConfigUpdate) error {

@@ -16,11 +16,22 @@ type noTransactions struct{}
 
 var errNoTransactions = kernel.NewError(kernel.CodeNotFound, "no such transactional ID")
 
-func (noTransactions) InitTransactions(context.Context, string, transaction.Producer, time.Duration) (transaction.Producer, error) {
+func (noTransactions) InitTransactions(
+	context.Context,
+	string,
+	transaction.Producer,
+	time.Duration,
+) (transaction.Producer, error) {
 	return transaction.Producer{}, errNoTransactions
 }
 
-func (noTransactions) AddToTransaction(context.Context, string, transaction.Producer, []datagroup.Partition, bool) (datagroup.Transaction, error) {
+func (noTransactions) AddToTransaction(
+	context.Context,
+	string,
+	transaction.Producer,
+	[]datagroup.Partition,
+	bool,
+) (datagroup.Transaction, error) {
 	return datagroup.Transaction{}, errNoTransactions
 }
 

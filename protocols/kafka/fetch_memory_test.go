@@ -17,7 +17,8 @@ func TestWaitingFetchHoldsOnlyWhatItHasFilled(t *testing.T) {
 	f.shrink()
 
 	if !bytes.Equal(f.read.Data, batch) || cap(f.read.Data) > 2*len(batch) {
-		t.Errorf("the buffer has %d bytes and room for %d, want the batch of %d and little more", len(f.read.Data), cap(f.read.Data), len(batch))
+		t.Errorf("the buffer has %d bytes and room for %d, want the batch of %d and little more",
+			len(f.read.Data), cap(f.read.Data), len(batch))
 	}
 	if !s.fetches.TryAcquire(memory - 2*int64(len(batch))) {
 		t.Error("the fetch has kept its reservation, want the rest to be free")

@@ -255,7 +255,12 @@ func (s *fetchSession) topics() (topics []kmsg.FetchRequestTopic) {
 	all := make([]kmsg.FetchRequestTopicPartition, len(s.order))
 	from := 0
 	for i, p := range s.order {
-		all[i] = kmsg.FetchRequestTopicPartition{Partition: p.index, FetchOffset: p.offset, CurrentLeaderEpoch: p.leaderEpoch, PartitionMaxBytes: p.maxBytes}
+		all[i] = kmsg.FetchRequestTopicPartition{
+			Partition:          p.index,
+			FetchOffset:        p.offset,
+			CurrentLeaderEpoch: p.leaderEpoch,
+			PartitionMaxBytes:  p.maxBytes,
+		}
 		if i+1 == len(s.order) || s.order[i+1].name != p.name || s.order[i+1].id != p.id {
 			topics = append(topics, kmsg.FetchRequestTopic{Topic: p.name, TopicID: p.id, Partitions: all[from : i+1]})
 			from = i + 1

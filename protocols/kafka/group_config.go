@@ -174,7 +174,13 @@ func (g groupConfig) duration(name string) time.Duration {
 // spec returns the settings for opening the group on a topic.
 func (g groupConfig) spec(group string, topic kernel.TopicID) topology.ShareGroupSpec {
 	start, _ := parseOffsetReset(g.value(configOffsetReset), kernel.Millis())
-	return topology.ShareGroupSpec{Group: group, Topic: topic, Start: start, MaxDeliveries: g.number(configDeliveryLimit), Arguments: g.arguments()}
+	return topology.ShareGroupSpec{
+		Group:         group,
+		Topic:         topic,
+		Start:         start,
+		MaxDeliveries: g.number(configDeliveryLimit),
+		Arguments:     g.arguments(),
+	}
 }
 
 // arguments returns the queue arguments for the configs that are set, sorted by name.

@@ -14,7 +14,8 @@ func GroupMembers(metadata []byte) (members []kernel.GroupMember) {
 	coordinator.StoredMembers(metadata, func(protocolType, id, clientID, host string, assignment []byte) {
 		m := kernel.GroupMember{ID: id, ClientID: clientID, Host: host, Assignment: map[string][]int32{}}
 		var a kmsg.ConsumerMemberAssignment
-		if protocolType == coordinator.ConsumerProtocolType && a.ReadFrom(assignment) == nil { // other types, such as "connect", have other formats
+		if protocolType == coordinator.ConsumerProtocolType && a.ReadFrom(assignment) == nil {
+			// other types, such as "connect", have other formats
 			for _, t := range a.Topics {
 				if name, ok := kafkaname.ToTopic(t.Topic); ok {
 					m.Assignment[name] = t.Partitions

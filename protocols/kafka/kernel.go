@@ -175,7 +175,13 @@ type offsetStore interface {
 // transactionService runs and describes transactions.
 type transactionService interface {
 	InitTransactions(ctx context.Context, id string, p transaction.Producer, timeout time.Duration) (transaction.Producer, error)
-	AddToTransaction(ctx context.Context, id string, p transaction.Producer, partitions []datagroup.Partition, verify bool) (datagroup.Transaction, error)
+	AddToTransaction(
+		ctx context.Context,
+		id string,
+		p transaction.Producer,
+		partitions []datagroup.Partition,
+		verify bool,
+	) (datagroup.Transaction, error)
 	AddGroupToTransaction(ctx context.Context, id string, p transaction.Producer, group string) error
 	CommitInTransaction(ctx context.Context, id string, p transaction.Producer, commit broker.OffsetCommit) error
 	EndTransaction(ctx context.Context, id string, p transaction.Producer, commit, newEpoch bool) (transaction.Producer, error)
@@ -208,8 +214,18 @@ func nodeOf(b *broker.Broker) node {
 func clientOf(conn *broker.Conn) *client {
 	c := brokerClient{conn}
 	return &client{
-		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c, users: c,
-		writes: c, reads: c, offsets: c, transactions: c, shares: c,
+		connection:   c,
+		access:       c,
+		topics:       c,
+		admin:        c,
+		configs:      c,
+		quotas:       c,
+		users:        c,
+		writes:       c,
+		reads:        c,
+		offsets:      c,
+		transactions: c,
+		shares:       c,
 	}
 }
 

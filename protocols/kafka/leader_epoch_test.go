@@ -77,7 +77,8 @@ func TestLeaderEpochsAgree(t *testing.T) {
 	lp.CurrentLeaderEpoch, lp.Timestamp = leaderEpoch, -1
 	lt.Partitions = append(lt.Partitions, lp)
 	list.Topics = append(list.Topics, lt)
-	if got := ask[*kmsg.ListOffsetsResponse](p, list).Topics[0].Partitions[0]; got.LeaderEpoch != leaderEpoch || got.ErrorCode != 0 {
+	if got := ask[*kmsg.ListOffsetsResponse](p, list).Topics[0].Partitions[0]; got.LeaderEpoch != leaderEpoch ||
+		got.ErrorCode != 0 {
 		t.Errorf("list offsets: %+v", got)
 	}
 }

@@ -20,8 +20,11 @@ import (
 // loginTimeout is a total: sending bytes slowly does not extend it. A silent client that needs no SASL may idle.
 func TestLoginTimeLimit(t *testing.T) {
 	for name, drip := range map[string][]byte{
-		"silent": {}, "silent without SASL": {}, "half a size field": {0, 0}, "half a frame": {0, 0, 0, 20, 0, 18},
-		"a slow frame": append([]byte{0, 0, 1, 0, 0, 18, 0, 0}, make([]byte, 200)...),
+		"silent":              {},
+		"silent without SASL": {},
+		"half a size field":   {0, 0},
+		"half a frame":        {0, 0, 0, 20, 0, 18},
+		"a slow frame":        append([]byte{0, 0, 1, 0, 0, 18, 0, 0}, make([]byte, 200)...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -64,7 +67,11 @@ func TestLoginTimeLimit(t *testing.T) {
 func TestClientErrorLogsAreLimited(t *testing.T) {
 	var log lines
 	addr, s := start(t, newFake(), func(cfg *Config) { cfg.Log = zerolog.New(&log).Level(zerolog.InfoLevel) })
-	for _, garbage := range []string{"GET / HTTP/1.1\r\nHost: a\r\n\r\n", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "\xff\xff\xff\xff"} {
+	for _, garbage := range []string{
+		"GET / HTTP/1.1\r\nHost: a\r\n\r\n",
+		"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
+		"\xff\xff\xff\xff",
+	} {
 		p := dial(t, addr)
 		p.write([]byte(garbage))
 		p.wantClosed()

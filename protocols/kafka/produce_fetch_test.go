@@ -81,7 +81,11 @@ func TestProduceRefusals(t *testing.T) {
 		{"control bit", "t", -1, change(func(b []byte) { b[22] |= 32 }), kerr.InvalidRecord},
 		{"codec 7", "t", -1, change(func(b []byte) { b[22] |= 7 }), kerr.InvalidRecord},
 		{"gzip that is none", "t", -1, change(func(b []byte) { b[22] |= 1 }), kerr.InvalidRecord},
-		{"transactional without an ID", "t", -1, change(func(b []byte) { b[22] |= 16; b[50] = 1; clear(b[43:57]) }), kerr.TransactionalIDAuthorizationFailed},
+		{"transactional without an ID", "t", -1, change(func(b []byte) {
+			b[22] |= 16
+			b[50] = 1
+			clear(b[43:57])
+		}), kerr.TransactionalIDAuthorizationFailed},
 		{"two batches", "t", -1, append(makeBatch("a"), makeBatch("b")...), kerr.InvalidRecord},
 		{"bomb", "t", -1, bomb, kerr.MessageTooLarge},
 		{"too large", "t", -1, makeBatch(string(noise)), kerr.MessageTooLarge},
@@ -189,7 +193,8 @@ func TestFetchLongPoll(t *testing.T) {
 
 	began := time.Now()
 	empty := ask[*kmsg.FetchResponse](reader, fetchRequest(12, "t", id, 0, 50*time.Millisecond))
-	if got := empty.Topics[0].Partitions[0]; got.ErrorCode != 0 || len(got.RecordBatches) != 0 || time.Since(began) < 50*time.Millisecond {
+	if got := empty.Topics[0].Partitions[0]; got.ErrorCode != 0 ||
+		len(got.RecordBatches) != 0 || time.Since(began) < 50*time.Millisecond {
 		t.Errorf("after %v: %+v", time.Since(began), got)
 	}
 

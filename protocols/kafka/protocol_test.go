@@ -55,7 +55,15 @@ func TestApiVersions(t *testing.T) {
 	for _, k := range old.ApiKeys {
 		ranges[k.ApiKey] = [2]int16{k.MinVersion, k.MaxVersion}
 	}
-	for key, want := range map[int16][2]int16{0: {0, 13}, 1: {4, 18}, 3: {0, 13}, 11: {0, 9}, 17: {0, 1}, 18: {0, 4}, 22: {0, 5}} {
+	for key, want := range map[int16][2]int16{
+		0:  {0, 13},
+		1:  {4, 18},
+		3:  {0, 13},
+		11: {0, 9},
+		17: {0, 1},
+		18: {0, 4},
+		22: {0, 5},
+	} {
 		if ranges[key] != want {
 			t.Errorf("key %d: range %v, want %v", key, ranges[key], want)
 		}
@@ -208,13 +216,15 @@ func TestSASL(t *testing.T) {
 	})
 	t.Run("plain", func(t *testing.T) {
 		p := dial(t, addr)
-		if resp := handshake(p, 1, "SCRAM-SHA-1"); resp.ErrorCode != kerr.UnsupportedSaslMechanism.Code || !slices.Equal(resp.SupportedMechanisms, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}) {
+		if resp := handshake(p, 1, "SCRAM-SHA-1"); resp.ErrorCode != kerr.UnsupportedSaslMechanism.Code ||
+			!slices.Equal(resp.SupportedMechanisms, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}) {
 			t.Errorf("unexpected response %+v", resp)
 		}
 		if resp := authenticate(p, "\x00guest\x00guest"); resp.ErrorCode != kerr.IllegalSaslState.Code {
 			t.Errorf("without a mechanism: error %d", resp.ErrorCode)
 		}
-		if resp := handshake(p, 1, "PLAIN"); resp.ErrorCode != 0 || !slices.Equal(resp.SupportedMechanisms, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}) {
+		if resp := handshake(p, 1, "PLAIN"); resp.ErrorCode != 0 ||
+			!slices.Equal(resp.SupportedMechanisms, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}) {
 			t.Errorf("unexpected response %+v", resp)
 		}
 		if resp := authenticate(p, "\x00guest\x00guest"); resp.ErrorCode != 0 {
@@ -226,7 +236,9 @@ func TestSASL(t *testing.T) {
 		}
 	})
 	for name, msg := range map[string]string{
-		"wrong password": "\x00guest\x00wrong", "other authorization id": "root\x00guest\x00guest", "malformed": "guest",
+		"wrong password":         "\x00guest\x00wrong",
+		"other authorization id": "root\x00guest\x00guest",
+		"malformed":              "guest",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -313,7 +325,8 @@ func TestDecodedSizes(t *testing.T) {
 		size int
 		want int64
 	}{
-		{3, smallFrame, 0}, {3, smallFrame + 1, 50 * (smallFrame + 1)}, {19, maxPlainFrame, 50 << 20}, {keyJoinGroup, maxGroupFrame, decodedMemory}, {keyProduce, maxFrame, 0},
+		{3, smallFrame, 0}, {3, smallFrame + 1, 50 * (smallFrame + 1)}, {19, maxPlainFrame, 50 << 20},
+		{keyJoinGroup, maxGroupFrame, decodedMemory}, {keyProduce, maxFrame, 0},
 	} {
 		if got := decodedSize(c.key, c.size); got != c.want || got > decodedMemory {
 			t.Errorf("key %d, %d bytes: %d, want %d", c.key, c.size, got, c.want)

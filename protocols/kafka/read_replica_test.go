@@ -23,7 +23,11 @@ func startZonedNode(t *testing.T) *zonedNode {
 	addr, _ := start(t, newFake(), func(cfg *Config) {
 		cfg.Rack = "c"
 		cfg.Brokers = func() []Broker {
-			return []Broker{{ID: 1, Node: "1", Rack: "a", Plain: "a:1"}, {ID: 2, Node: "2", Rack: "b", Plain: "b:1"}, {ID: 3, Node: "3", Rack: "c"}}
+			return []Broker{
+				{ID: 1, Node: "1", Rack: "a", Plain: "a:1"},
+				{ID: 2, Node: "2", Rack: "b", Plain: "b:1"},
+				{ID: 3, Node: "3", Rack: "c"},
+			}
 		}
 		cfg.Leader = func(uint32) (string, uint64) { return n.leader.Load().(string), 0 }
 		cfg.FollowerServes = func(uint32) bool { return n.readable.Load() }
@@ -76,7 +80,8 @@ func TestFetchIsRoutedByRack(t *testing.T) {
 		got := n.fetch(step.rack, step.offset)
 
 		if got.ErrorCode != step.code || got.PreferredReadReplica != step.preferred {
-			t.Errorf("%s: got code %d and replica %d, want %d and %d", step.name, got.ErrorCode, got.PreferredReadReplica, step.code, step.preferred)
+			t.Errorf("%s: got code %d and replica %d, want %d and %d",
+				step.name, got.ErrorCode, got.PreferredReadReplica, step.code, step.preferred)
 		}
 		if served, want := len(got.RecordBatches) > 0, step.preferred == noReplica; served != want {
 			t.Errorf("%s: the response has records: got %v, want %v", step.name, served, want)

@@ -52,6 +52,7 @@ func (m *requestMemory) Awaited() bool { return m.reading.Load() || m.writing.Lo
 // Evict implements account.Sender.
 func (m *requestMemory) Evict() {
 	c := m.conn
-	c.srv.clientLog.Warn().Err(account.ErrSlowHolder).Stringer("peer", c.net.RemoteAddr()).Msg("Kafka client is too slow; closing the connection")
+	c.srv.clientLog.Warn().Err(account.ErrSlowHolder).Stringer("peer", c.net.RemoteAddr()).
+		Msg("Kafka client is too slow; closing the connection")
 	c.end(account.ErrSlowHolder)
 }

@@ -25,7 +25,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // start serves a node on loopback for the duration of the test.
 func start(t testing.TB, n interface{ node() node }, change func(*Config)) (addr string, s *Server) {
 	t.Helper()
-	cfg := Config{NodeID: 3, ClusterID: "test-cluster", Log: zerolog.Nop(), Groups: coordinator.Limits{InitialDelay: time.Millisecond}}
+	cfg := Config{
+		NodeID:    3,
+		ClusterID: "test-cluster",
+		Log:       zerolog.Nop(),
+		Groups:    coordinator.Limits{InitialDelay: time.Millisecond},
+	}
 	if change != nil {
 		change(&cfg)
 	}

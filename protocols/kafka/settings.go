@@ -33,8 +33,12 @@ const (
 
 // configTypes maps the kernel's setting types to Kafka's.
 var configTypes = [...]kmsg.ConfigType{
-	kernel.BoolSetting: boolean, kernel.StringSetting: text, kernel.Int32Setting: integer,
-	kernel.Int64Setting: long, kernel.FloatSetting: double, kernel.ListSetting: list,
+	kernel.BoolSetting:   boolean,
+	kernel.StringSetting: text,
+	kernel.Int32Setting:  integer,
+	kernel.Int64Setting:  long,
+	kernel.FloatSetting:  double,
+	kernel.ListSetting:   list,
 }
 
 // brokerSynonyms names the broker config that holds the default of a topic config
@@ -145,7 +149,11 @@ func brokerSettings(c *conn) []setting {
 		{name: "auto.create.topics.enable", value: strconv.FormatBool(c.srv.auto.AutoCreateTopics), kind: boolean},
 		{name: "broker.id", value: strconv.Itoa(int(cfg.NodeID)), kind: integer},
 		{name: "compression.type", value: "producer", kind: text},
-		{name: "default.replication.factor", value: strconv.Itoa(len(c.clusterView().group(c.client.Home()).replicas)), kind: integer},
+		{
+			name:  "default.replication.factor",
+			value: strconv.Itoa(len(c.clusterView().group(c.client.Home()).replicas)),
+			kind:  integer,
+		},
 		{name: "delete.topic.enable", value: "true", kind: boolean},
 		{name: "fetch.max.bytes", value: strconv.Itoa(cfg.MaxFetchBytes), kind: integer},
 		{name: "log.cleanup.policy", value: "delete", kind: list},
@@ -158,7 +166,11 @@ func brokerSettings(c *conn) []setting {
 		{name: "offset.metadata.max.bytes", value: strconv.Itoa(consumergroup.MaxOffsetMetadata), kind: integer},
 		{name: "offsets.retention.minutes", value: strconv.Itoa(int(cfg.OffsetRetention.Minutes())), kind: integer},
 		{name: "socket.request.max.bytes", value: strconv.Itoa(maxFrame), kind: integer},
-		{name: "transaction.max.timeout.ms", value: strconv.FormatInt(cfg.MaxTransactionTimeout.Milliseconds(), 10), kind: integer},
+		{
+			name:  "transaction.max.timeout.ms",
+			value: strconv.FormatInt(cfg.MaxTransactionTimeout.Milliseconds(), 10),
+			kind:  integer,
+		},
 	}
 
 	for i := range out {

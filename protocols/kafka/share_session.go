@@ -85,7 +85,8 @@ func sharePartitionError(err error) shareError {
 
 // shareSession opens, continues or prepares to close the session of a request.
 func (c *conn) shareSession(group, member *string, epoch int32, clientID string) (*shareSession, shareError) {
-	if group == nil || kernel.CheckName(topology.KindGroup, *group) != nil || member == nil || *member == "" || len(*member) > maxShareMemberID {
+	if group == nil || kernel.CheckName(topology.KindGroup, *group) != nil ||
+		member == nil || *member == "" || len(*member) > maxShareMemberID {
 		return nil, newShareError(kerr.InvalidRequest, "the group ID or member ID is invalid")
 	}
 	if c.client.access.AllowOperation(kernel.OpRead, topology.KindGroup, *group) != nil {
@@ -100,12 +101,17 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 			s.close()
 		}
 		if len(c.shareSessions) >= maxShareSessions {
-			return nil, newShareError(kerr.ShareSessionLimitReached, "too many share sessions on the connection (limit %d)", maxShareSessions)
+			return nil, newShareError(kerr.ShareSessionLimitReached, "too many share sessions on the connection (limit %d)",
+				maxShareSessions)
 		}
 		if c.shareSessions == nil {
 			c.shareSessions = map[shareSessionKey]*shareSession{}
 		}
-		s = &shareSession{conn: c, shareSessionKey: key, tag: strings.TrimPrefix(clientID[:min(len(clientID), kernel.MaxName)]+"-"+key.member, "-")}
+		s = &shareSession{
+			conn:            c,
+			shareSessionKey: key,
+			tag:             strings.TrimPrefix(clientID[:min(len(clientID), kernel.MaxName)]+"-"+key.member, "-"),
+		}
 		c.shareSessions[key] = s
 	case s == nil:
 		return nil, newShareError(kerr.ShareSessionNotFound, "the connection has no share session for this member")
@@ -126,7 +132,8 @@ func (s *shareSession) refresh() {
 		if t.consumer == nil {
 			continue
 		}
-		if node, term := s.conn.srv.cfg.Leader(t.consumer.Location().Group); node != s.conn.srv.cfg.Node || int32(term) != t.epoch {
+		if node, term := s.conn.srv.cfg.Leader(t.consumer.Location().Group); node != s.conn.srv.cfg.Node ||
+			int32(term) != t.epoch {
 			t.leave()
 		}
 	}
@@ -298,7 +305,8 @@ func (p *partitionAcks) appendTo(acks []kernel.Ack, mayRenew bool) ([]kernel.Ack
 	before, previous := len(acks), int64(-1)
 	for _, b := range p.batches {
 		if b.first <= previous || b.last < b.first || (len(b.types) != 1 && int64(len(b.types))-1 != b.last-b.first) {
-			return acks[:before], newShareError(kerr.InvalidRequest, "acknowledgement batches must be ascending, with one type or one type per offset")
+			return acks[:before], newShareError(kerr.InvalidRequest,
+				"acknowledgement batches must be ascending, with one type or one type per offset")
 		}
 
 		previous = b.last
@@ -307,7 +315,12 @@ func (p *partitionAcks) appendTo(acks []kernel.Ack, mayRenew bool) ([]kernel.Ack
 				return acks[:before], newShareError(kerr.InvalidRequest, "unknown acknowledgement type %d", kind)
 			}
 
-			a := kernel.Ack{Partition: p.partition, First: b.first + int64(i), Last: b.first + int64(i), Outcome: ackOutcomes[kind]}
+			a := kernel.Ack{
+				Partition: p.partition,
+				First:     b.first + int64(i),
+				Last:      b.first + int64(i),
+				Outcome:   ackOutcomes[kind],
+			}
 			if a.Outcome == kernel.Renew && !mayRenew {
 				return acks[:before], newShareError(kerr.InvalidRequest, "renewing requires IsRenewAck and %s", configRenew)
 			}

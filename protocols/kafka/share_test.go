@@ -13,12 +13,20 @@ import (
 // The durations are examples from the documentation of java.time.Duration.parse.
 func TestParseOffsetResetByDuration(t *testing.T) {
 	const now = 1 << 40
-	for value, want := range map[string]int64{"PT20.345S": 20345, "PT15M": 900000, "P2D": 172800000, "P2DT3H4M": 183840000, "P99999999999999999999D": now} {
+	for value, want := range map[string]int64{
+		"PT20.345S":              20345,
+		"PT15M":                  900000,
+		"P2D":                    172800000,
+		"P2DT3H4M":               183840000,
+		"P99999999999999999999D": now,
+	} {
 		if got, ok := parseOffsetReset("by_duration:"+value, now); !ok || now-got.Value != want {
 			t.Errorf("%s is %d ms ago (valid: %v), want %d", value, now-got.Value, ok, want)
 		}
 	}
-	for _, value := range []string{"", "none", "PT1H", "by_duration:", "by_duration:P", "by_duration:P1DT", "by_duration:PT-6H", "by_duration:P1M"} {
+	for _, value := range []string{
+		"", "none", "PT1H", "by_duration:", "by_duration:P", "by_duration:P1DT", "by_duration:PT-6H", "by_duration:P1M",
+	} {
 		if _, ok := parseOffsetReset(value, now); ok {
 			t.Errorf("%q was accepted", value)
 		}

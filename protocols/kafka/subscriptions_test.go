@@ -40,7 +40,9 @@ func TestRegexSelectsWholeNamesThatTheUserMayRead(t *testing.T) {
 			t.Errorf("%s: got %v and error %v, want %v", pattern, got, err, want)
 		}
 	}
-	for _, pattern := range []string{"(", "a)|(b", `(a)\1`, strings.Repeat("(ab){1000}", 20), strings.Repeat("a", maxRegexBytes+1)} {
+	for _, pattern := range []string{
+		"(", "a)|(b", `(a)\1`, strings.Repeat("(ab){1000}", 20), strings.Repeat("a", maxRegexBytes+1),
+	} {
 		if _, err := c.resolve(coordinator.Subscription{Regex: pattern}); err == nil {
 			t.Errorf("%.30s: got no error, want one", pattern)
 		}

@@ -19,7 +19,8 @@ import (
 const maxThrottle = 10 * time.Second
 
 // errOverRate refuses a request whose client would give up before its turn.
-var errOverRate = kernel.NewError(kernel.CodeLimit, "the publish rate quota is exceeded (%s or %s)", kernel.QuotaMessageRate, kernel.QuotaByteRate)
+var errOverRate = kernel.NewError(kernel.CodeLimit, "the publish rate quota is exceeded (%s or %s)",
+	kernel.QuotaMessageRate, kernel.QuotaByteRate)
 
 // awaitTurn applies the rate quotas to a request. It reports false if the request must be refused.
 func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {

@@ -29,7 +29,12 @@ func (c *conn) topicFor(op kernel.Operation, useID bool, id kernel.TopicID, k st
 }
 
 // findTopic is topicByIDOrName with any authorization. For a name, that is checked before existence.
-func (c *conn) findTopic(useID bool, id kernel.TopicID, k string, authorize func(name string) int16) (t *kernel.Topic, code int16) {
+func (c *conn) findTopic(
+	useID bool,
+	id kernel.TopicID,
+	k string,
+	authorize func(name string) int16,
+) (t *kernel.Topic, code int16) {
 	if useID {
 		if err := c.awaitLease(); err != nil {
 			return nil, topicCode(err)

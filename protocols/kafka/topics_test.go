@@ -28,7 +28,8 @@ func TestMetadata(t *testing.T) {
 		req.Topics = append(req.Topics, qt)
 		return ask[*kmsg.MetadataResponse](p, req).Topics[0]
 	}
-	if got := topic("orders", false); len(got.Partitions) != 3 || got.Partitions[2].Leader != 3 || got.Partitions[2].LeaderEpoch != 0 {
+	if got := topic("orders", false); len(got.Partitions) != 3 ||
+		got.Partitions[2].Leader != 3 || got.Partitions[2].LeaderEpoch != 0 {
 		t.Errorf("orders: %+v", got)
 	}
 	if got := topic("missing", false); got.ErrorCode != kerr.UnknownTopicOrPartition.Code {
@@ -193,7 +194,8 @@ func TestCreateTopics(t *testing.T) {
 	}{
 		{"a", 3, 1, "", "", nil}, {"b", -1, -1, "retention.ms", "60000", nil}, {"c", 1, 1, "cleanup.policy", "delete", nil},
 		{"d", 1, 1, "cleanup.policy", "shred", kerr.InvalidConfig}, {"e", 1, 1, "no.such", "1", kerr.InvalidConfig},
-		{"f", 1, 1, "retention.ms", "soon", kerr.InvalidConfig}, {"g", 0, 1, "", "", kerr.InvalidPartitions}, {"g", topology.MaxPartitions + 1, 1, "", "", kerr.InvalidPartitions},
+		{"f", 1, 1, "retention.ms", "soon", kerr.InvalidConfig}, {"g", 0, 1, "", "", kerr.InvalidPartitions},
+		{"g", topology.MaxPartitions + 1, 1, "", "", kerr.InvalidPartitions},
 		{"h", 1, 3, "", "", kerr.InvalidReplicationFactor}, {"there", 1, 1, "", "", kerr.TopicAlreadyExists},
 		{"no/slash", 1, 1, "", "", kerr.InvalidTopicException}, {"_x41", 1, 1, "", "", nil},
 		{strings.Repeat("x", 250), 1, 1, "", "", kerr.InvalidTopicException}, {"_x2F", 1, 1, "", "", nil},
@@ -214,7 +216,8 @@ func TestCreateTopics(t *testing.T) {
 		if err := kerr.ErrorForCode(got.ErrorCode); err == nil && c.want != nil || err != nil && err != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
-		if c.want == kerr.InvalidPartitions && *got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", topology.MaxPartitions) {
+		if c.want == kerr.InvalidPartitions &&
+			*got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", topology.MaxPartitions) {
 			t.Errorf("%d partitions: %s", c.partitions, *got.ErrorMessage)
 		}
 		if got.ErrorCode == 0 && len(got.Configs) != len(topicSettings(&Server{}, &kernel.Topic{})) {
@@ -229,7 +232,10 @@ func TestDescribeConfigs(t *testing.T) {
 	p.createTopic("t", 1)
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version, req.IncludeSynonyms = 4, true
-	for kind, name := range map[kmsg.ConfigResourceType]string{kmsg.ConfigResourceTypeTopic: "t", kmsg.ConfigResourceTypeBroker: "3"} {
+	for kind, name := range map[kmsg.ConfigResourceType]string{
+		kmsg.ConfigResourceTypeTopic:  "t",
+		kmsg.ConfigResourceTypeBroker: "3",
+	} {
 		q := kmsg.NewDescribeConfigsRequestResource()
 		q.ResourceType, q.ResourceName = kind, name
 		req.Resources = append(req.Resources, q)
@@ -239,7 +245,8 @@ func TestDescribeConfigs(t *testing.T) {
 			t.Errorf("%s: error %d, %d settings", res.ResourceName, res.ErrorCode, len(res.Configs))
 		}
 		for _, c := range res.Configs {
-			if c.Value == nil || c.Name == "cleanup.policy" && *c.Value != "delete" || c.Name == "retention.ms" && *c.Value != "604800000" {
+			if c.Value == nil || c.Name == "cleanup.policy" && *c.Value != "delete" ||
+				c.Name == "retention.ms" && *c.Value != "604800000" {
 				t.Errorf("%s = %v", c.Name, c.Value)
 			}
 		}
@@ -252,11 +259,17 @@ func TestTopicByIDWithEmptyName(t *testing.T) {
 	p := dial(t, addr)
 	for _, name := range []*string{nil, new("")} {
 		id := p.createTopic("t", 1)
-		meta := ask[*kmsg.MetadataResponse](p, &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: name, TopicID: id}, {Topic: new("t")}}}).Topics
+		meta := ask[*kmsg.MetadataResponse](p, &kmsg.MetadataRequest{
+			Version: 12,
+			Topics:  []kmsg.MetadataRequestTopic{{Topic: name, TopicID: id}, {Topic: new("t")}},
+		}).Topics
 		if len(meta) != 1 || meta[0].ErrorCode != 0 || value(meta[0].Topic) != "t" {
 			t.Errorf("Metadata: got %+v, want topic t once", meta)
 		}
-		deleted := ask[*kmsg.DeleteTopicsResponse](p, &kmsg.DeleteTopicsRequest{Version: 6, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: name, TopicID: id}}}).Topics[0]
+		deleted := ask[*kmsg.DeleteTopicsResponse](p, &kmsg.DeleteTopicsRequest{
+			Version: 6,
+			Topics:  []kmsg.DeleteTopicsRequestTopic{{Topic: name, TopicID: id}},
+		}).Topics[0]
 		if deleted.ErrorCode != 0 || value(deleted.Topic) != "t" {
 			t.Fatalf("DeleteTopics: got %+v, want topic t without an error", deleted)
 		}

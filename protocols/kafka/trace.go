@@ -36,7 +36,8 @@ func (c *conn) traceRequest(frame []byte) {
 
 		describeHeader(d, h)
 		a, known := apis[h.key]
-		if !known || h.version < a.min || h.version > a.max || decodedSize(h.key, len(frame)) > 0 || (c.client == nil && len(frame) > smallFrame) {
+		if !known || h.version < a.min || h.version > a.max ||
+			decodedSize(h.key, len(frame)) > 0 || (c.client == nil && len(frame) > smallFrame) {
 			return
 		}
 

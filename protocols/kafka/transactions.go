@@ -128,8 +128,10 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 // Reasons for refusing a batch before its verification.
 var (
 	errOutsideTransaction = kernel.NewError(kernel.CodePrecondition, "the producer ID is reserved for transactional batches")
-	errNoTransactionalID  = kernel.NewError(kernel.CodeAccessRefused, "the batch is transactional, but the request has no transactional ID")
-	errSeveralProducers   = kernel.NewError(kernel.CodeFenced, "the transactional batches of a request must have one producer ID and epoch")
+	errNoTransactionalID  = kernel.NewError(kernel.CodeAccessRefused,
+		"the batch is transactional, but the request has no transactional ID")
+	errSeveralProducers = kernel.NewError(kernel.CodeFenced,
+		"the transactional batches of a request must have one producer ID and epoch")
 )
 
 // fetchStable is fetchGroup that withholds the offsets which a transaction may change, if the

@@ -30,7 +30,10 @@ func newAuthority(t testing.TB) *authority {
 	t.Helper()
 	a := &authority{t: t, key: newKey(t), pool: x509.NewCertPool(), dir: t.TempDir(), next: 1}
 	a.cert = a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: "test authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject:               pkix.Name{CommonName: "test authority"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}, a.key)
 	a.pool.AddCert(a.cert)
 	return a
@@ -86,14 +89,19 @@ func (a *authority) files(name string, until time.Time) Files {
 	a.t.Helper()
 	key := newKey(a.t)
 	cert := a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, NotAfter: until,
+		Subject:  pkix.Name{CommonName: name},
+		DNSNames: []string{"localhost"},
+		IPAddresses: []net.IP{net.IPv4(127,
+			0, 0, 1)},
+		NotAfter: until,
 	}, key)
 	der, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
 		a.t.Fatal(err)
 	}
 	return Files{
-		Cert: a.write("cert.pem", "CERTIFICATE", cert.Raw), Key: a.write("key.pem", "EC PRIVATE KEY", der),
+		Cert: a.write("cert.pem", "CERTIFICATE", cert.Raw),
+		Key:  a.write("key.pem", "EC PRIVATE KEY", der),
 	}
 }
 
@@ -111,7 +119,9 @@ func (a *authority) client(subject pkix.Name, names ...string) tls.Certificate {
 	a.t.Helper()
 	key := newKey(a.t)
 	cert := a.sign(&x509.Certificate{
-		Subject: subject, DNSNames: names, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:     subject,
+		DNSNames:    names,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, key)
 	return tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key}
 }

@@ -42,7 +42,10 @@ func TestAcceptLimiter(t *testing.T) {
 
 func TestClientOf(t *testing.T) {
 	for in, want := range map[string]string{
-		"192.0.2.7:1": "192.0.2.7", "[::ffff:192.0.2.7]:1": "192.0.2.7", "[2001:db8:1:2:3::4]:1": "2001:db8:1:2::", "[::1]:1": "::1",
+		"192.0.2.7:1":           "192.0.2.7",
+		"[::ffff:192.0.2.7]:1":  "192.0.2.7",
+		"[2001:db8:1:2:3::4]:1": "2001:db8:1:2::",
+		"[::1]:1":               "::1",
 	} {
 		if got := clientOf(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(in))); got.String() != want {
 			t.Errorf("%s: %s, want %s", in, got, want)
@@ -95,7 +98,9 @@ func TestOldestConnectionOfTheLargestSourceGivesWayAtAConnectionLimit(t *testing
 	user := l.open("192.0.2.9")
 	Authenticated(user)
 
-	conns := []net.Conn{user, l.open("192.0.2.1"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.2")}
+	conns := []net.Conn{
+		user, l.open("192.0.2.1"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.2"),
+	}
 	for i, nc := range conns {
 		if got, want := isClosed(nc), i == 2; got != want {
 			t.Errorf("connection %d: got closed = %t, want %t", i, got, want)
@@ -114,7 +119,8 @@ func TestFleetWaitsForItsTurn(t *testing.T) {
 	}
 
 	if s := l.Stats(); s.Displaced.Load()+s.Refused.Load() != 0 || s.Open.Load() != fleet {
-		t.Errorf("got %d displaced, %d refused and %d open connections, want 0, 0 and %d", s.Displaced.Load(), s.Refused.Load(), s.Open.Load(), fleet)
+		t.Errorf("got %d displaced, %d refused and %d open connections, want 0, 0 and %d",
+			s.Displaced.Load(), s.Refused.Load(), s.Open.Load(), fleet)
 	}
 	if u := l.opt.Unauthenticated; u.used != 0 || u.count != 0 || len(u.sources) != 0 {
 		t.Errorf("got %d bytes for %d connections of %d sources after all logins, want none", u.used, u.count, len(u.sources))
@@ -260,8 +266,9 @@ func TestCloseEndsHandshakesAndWaitingConnections(t *testing.T) {
 func TestHandshakeTimeout(t *testing.T) {
 	refused := make(chan error, 8)
 	l := listen(t, Options{
-		Proxy: &Proxy{Trusted: loopback, Required: true}, HandshakeTimeout: 50 * time.Millisecond,
-		OnError: func(err error) { refused <- err },
+		Proxy:            &Proxy{Trusted: loopback, Required: true},
+		HandshakeTimeout: 50 * time.Millisecond,
+		OnError:          func(err error) { refused <- err },
 	})
 	c := dial(t, l)
 	_, _ = io.WriteString(c, "PRO")

@@ -77,7 +77,13 @@ func (cc *ClientCertificates) Sweep() {
 	for _, c := range cc.due() {
 		if err := cc.check(c); err != nil {
 			_ = c.Close() // the protocol server sees a lost connection
-			cc.onRejection(Rejection{Protocol: c.opt.TLS.opt.Protocol, Remote: c.RemoteAddr(), Certificate: c.chains[0][0], Open: true, Err: err})
+			cc.onRejection(Rejection{
+				Protocol:    c.opt.TLS.opt.Protocol,
+				Remote:      c.RemoteAddr(),
+				Certificate: c.chains[0][0],
+				Open:        true,
+				Err:         err,
+			})
 		}
 	}
 }

@@ -100,7 +100,11 @@ func TestIncompleteFirstMessageEndsWithItsInputOrItsTimeout(t *testing.T) {
 	}
 
 	failed := make(chan error, 1)
-	l = listenWithRoom(t, 1, Options{FirstMessage: HTTPRequest, HandshakeTimeout: 50 * time.Millisecond, OnError: func(err error) { failed <- err }})
+	l = listenWithRoom(t, 1, Options{
+		FirstMessage:     HTTPRequest,
+		HandshakeTimeout: 50 * time.Millisecond,
+		OnError:          func(err error) { failed <- err },
+	})
 	_, _ = io.WriteString(dial(t, l.Listener), "GET")
 	if err := <-failed; !errors.Is(err, ErrNoHandshake) {
 		t.Errorf("after the timeout: got %v, want ErrNoHandshake", err)

@@ -30,7 +30,8 @@ func FuzzWebSocket(f *testing.F) {
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
 	f.Add([]byte(request), []byte{})
 	f.Add([]byte(request), frame(0x02|fin, []byte("hello")))
-	f.Add([]byte(request), append(frame(0x02, []byte("he")), append(frame(0x09|fin, []byte("p")), frame(0x00|fin, []byte("llo"))...)...))
+	f.Add([]byte(request), append(frame(0x02, []byte("he")),
+		append(frame(0x09|fin, []byte("p")), frame(0x00|fin, []byte("llo"))...)...))
 	f.Add([]byte(request), append([]byte{0x02 | fin, 0xff, 0x7f}, bytes.Repeat([]byte{0xff}, 11)...))
 	f.Add([]byte("GET / HTTP/1.0\r\n\r\n"), []byte{})
 	f.Add([]byte("\x16\x03\x01"), []byte{})

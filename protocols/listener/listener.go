@@ -58,7 +58,8 @@ type Options struct {
 	// WebSocket enables WebSocket framing if not nil.
 	WebSocket *WebSocket
 	// HandshakeTimeout limits the wait for the first bytes and the PROXY header, again that for the rest of the
-	// FirstMessage, and again the TLS and WebSocket handshakes; 0 means 10 s. Time in which a connection waits for its turn does not count.
+	// FirstMessage, and again the TLS and WebSocket handshakes; 0 means 10 s. Time in which a connection waits for
+	// its turn does not count.
 	HandshakeTimeout time.Duration
 	// SilenceLimit, if not nil, returns how much longer a client may stay when it has sent nothing within
 	// HandshakeTimeout. It holds only its socket meanwhile, and can be displaced. The function may block.
@@ -106,7 +107,10 @@ type Listener struct {
 func Listen(addr string, opt Options) (*Listener, error) {
 	opt.setDefaults()
 	config := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
-		Enable: true, Idle: opt.KeepAlive, Interval: opt.KeepAlive, Count: 4,
+		Enable:   true,
+		Idle:     opt.KeepAlive,
+		Interval: opt.KeepAlive,
+		Count:    4,
 	}}
 	tcp, err := listenTCP(&config, addr)
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -71,7 +71,11 @@ type acceptResult struct {
 }
 
 func newListenerPair(first, second *net.TCPListener) *listenerPair {
-	p := &listenerPair{sockets: [...]*net.TCPListener{first, second}, results: make(chan acceptResult), closed: make(chan struct{})}
+	p := &listenerPair{
+		sockets: [...]*net.TCPListener{first, second},
+		results: make(chan acceptResult),
+		closed:  make(chan struct{}),
+	}
 	for _, socket := range p.sockets {
 		p.accepting.Go(func() { p.acceptFrom(socket) })
 	}

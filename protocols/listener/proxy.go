@@ -162,7 +162,8 @@ func proxyV2(r io.Reader, head []byte) (from, to netip.AddrPort, err error) {
 
 	// The addresses of LOCAL connections and of non-TCP transports must be ignored.
 	transport := proxyproto.AddressFamilyAndProtocol(head[13])
-	if proxyproto.ProtocolVersionAndCommand(head[12]).IsLocal() || (transport != proxyproto.TCPv4 && transport != proxyproto.TCPv6) {
+	if proxyproto.ProtocolVersionAndCommand(head[12]).IsLocal() ||
+		(transport != proxyproto.TCPv4 && transport != proxyproto.TCPv6) {
 		return from, to, nil
 	}
 	return parseProxy(append(head, body...))

@@ -55,7 +55,12 @@ func TestProxyHeaders(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			failed := make(chan error, 1)
-			l := listen(t, Options{Proxy: &Proxy{Trusted: loopback, Required: test.required}, OnError: func(err error) { failed <- err }})
+			l := listen(t, Options{
+				Proxy: &Proxy{Trusted: loopback, Required: test.required},
+				OnError: func(err error) {
+					failed <- err
+				},
+			})
 			c := dial(t, l)
 			// Send the header byte by byte, followed by application data.
 			for _, b := range []byte(test.header + "AMQP\x00\x00\x09\x01") {
@@ -143,7 +148,9 @@ func TestProxyClaimsLoopback(t *testing.T) {
 	mapped := append(append(net.ParseIP("::ffff:127.0.0.1"), net.ParseIP("::1")...), 0, 1, 0, 2)
 	for host, headers := range map[string]map[string]string{
 		ip: {
-			"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n": ip, "PROXY TCP6 ::1 ::1 1 2\r\n": ip, v2(0x21, 0x21, mapped): ip,
+			"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n": ip,
+			"PROXY TCP6 ::1 ::1 1 2\r\n":             ip,
+			v2(0x21, 0x21, mapped):                   ip,
 			"PROXY TCP4 192.0.2.7 127.0.0.1 1 2\r\n": "192.0.2.7",
 		},
 		"127.0.0.1": {"PROXY TCP4 127.0.0.2 127.0.0.1 1 2\r\n": "127.0.0.2"},
@@ -172,7 +179,15 @@ func TestProxyClaimsLoopback(t *testing.T) {
 // FuzzProxy checks that the parser never panics, exceeds its limits or reads past the
 // header.
 func FuzzProxy(f *testing.F) {
-	for _, s := range []string{"PROXY TCP4 192.0.2.7 198.51.100.1 40000 5672\r\nrest", "PROXY UNKNOWN\r\n", v2(0x21, 0x11, ip4) + "rest", v2(0x21, 0x21, ip6), "AMQP", "\r\n\r\n", "P"} {
+	for _, s := range []string{
+		"PROXY TCP4 192.0.2.7 198.51.100.1 40000 5672\r\nrest",
+		"PROXY UNKNOWN\r\n",
+		v2(0x21, 0x11, ip4) + "rest",
+		v2(0x21, 0x21, ip6),
+		"AMQP",
+		"\r\n\r\n",
+		"P",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {

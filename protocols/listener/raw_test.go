@@ -25,7 +25,9 @@ func TestRawSocketReportsTheErrorsOfPackageNet(t *testing.T) {
 		"the client closes": {func(client, _ net.Conn) { _ = client.Close() }, io.EOF, nil},
 		"the client resets": {reset, syscall.ECONNRESET, syscall.EPIPE},
 		"the server closes": {func(_, server net.Conn) { _ = server.Close() }, net.ErrClosed, net.ErrClosed},
-		"a deadline passes": {func(_, server net.Conn) { _ = server.SetDeadline(time.Now()) }, os.ErrDeadlineExceeded, os.ErrDeadlineExceeded},
+		"a deadline passes": {func(_, server net.Conn) {
+			_ = server.SetDeadline(time.Now())
+		}, os.ErrDeadlineExceeded, os.ErrDeadlineExceeded},
 	} {
 		client, server := connectedPair(t, l)
 		test.cause(client, server)

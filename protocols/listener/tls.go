@@ -60,7 +60,11 @@ func NewTLS(c *Certificates, opt TLSOptions) (*TLS, error) {
 	if t.requestsClientCert() && opt.Clients == nil {
 		return nil, errors.New("verifying client certificates requires a CA")
 	}
-	t.outer = &tls.Config{GetConfigForClient: t.configFor, MinVersion: opt.MinVersion, SessionTicketsDisabled: t.requestsClientCert()}
+	t.outer = &tls.Config{
+		GetConfigForClient:     t.configFor,
+		MinVersion:             opt.MinVersion,
+		SessionTicketsDisabled: t.requestsClientCert(),
+	}
 	return t, nil
 }
 
@@ -85,14 +89,20 @@ func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return d.config, nil
 	}
 
-	d := &cachedConfig{from: m, clients: clients, config: &tls.Config{
-		Certificates: []tls.Certificate{m.pair}, MinVersion: t.opt.MinVersion, CipherSuites: t.opt.CipherSuites,
-		DynamicRecordSizingDisabled: true, // records are batched into one write anyway
-		// A session ticket would stay valid after the client's certificate is revoked or its
-		// CA is removed.
-		SessionTicketsDisabled: t.requestsClientCert(),
-		VerifyConnection:       t.verify,
-	}}
+	d := &cachedConfig{
+		from:    m,
+		clients: clients,
+		config: &tls.Config{
+			Certificates:                []tls.Certificate{m.pair},
+			MinVersion:                  t.opt.MinVersion,
+			CipherSuites:                t.opt.CipherSuites,
+			DynamicRecordSizingDisabled: true, // records are batched into one write anyway
+			// A session ticket would stay valid after the client's certificate is revoked or its
+			// CA is removed.
+			SessionTicketsDisabled: t.requestsClientCert(),
+			VerifyConnection:       t.verify,
+		},
+	}
 
 	switch t.opt.ClientAuth {
 	case ClientAuthRequest:
@@ -124,7 +134,12 @@ func (t *TLS) handshake(c *conn, deadline time.Time) (net.Conn, error) {
 	err := inner.Handshake()
 	s.finish()
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(bad.UnverifiedCertificates) > 0 {
-		t.opt.Clients.onRejection(Rejection{Protocol: t.opt.Protocol, Remote: c.RemoteAddr(), Certificate: bad.UnverifiedCertificates[0], Err: bad.Err})
+		t.opt.Clients.onRejection(Rejection{
+			Protocol:    t.opt.Protocol,
+			Remote:      c.RemoteAddr(),
+			Certificate: bad.UnverifiedCertificates[0],
+			Err:         bad.Err,
+		})
 	}
 	if err != nil {
 		return nil, err

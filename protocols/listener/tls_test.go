@@ -74,14 +74,24 @@ func TestTLSRefuses(t *testing.T) {
 		config *tls.Config
 		noise  bool
 	}{
-		"TLS 1.1":                        {&tls.Config{RootCAs: a.pool, ServerName: "localhost", MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}, false},
+		"TLS 1.1": {&tls.Config{
+			RootCAs:    a.pool,
+			ServerName: "localhost",
+			MinVersion: tls.VersionTLS10,
+			MaxVersion: tls.VersionTLS11,
+		}, false},
 		"no certificate":                 {a.trust(), false},
 		"certificate of another":         {a.trust(stranger.client(pkix.Name{CommonName: "sensor"})), false},
 		"plain text, as of a port check": {nil, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			failed := make(chan error, 1)
-			l := listen(t, Options{TLS: a.tls(TLSOptions{ClientAuth: ClientAuthRequire}), OnError: func(err error) { failed <- err }})
+			l := listen(t, Options{
+				TLS: a.tls(TLSOptions{ClientAuth: ClientAuthRequire}),
+				OnError: func(err error) {
+					failed <- err
+				},
+			})
 			c := dial(t, l)
 			if test.config == nil {
 				_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n\r\n")

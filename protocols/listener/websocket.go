@@ -80,8 +80,10 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 	}
 
 	up := websocket.Upgrader{
-		WriteBufferSize: wsBuffer, WriteBufferPool: wsWriteBuffers, // the request's read buffer is reused
-		Subprotocols: w.Subprotocols, CheckOrigin: w.allows,
+		WriteBufferSize: wsBuffer,
+		WriteBufferPool: wsWriteBuffers, // the request's read buffer is reused
+		Subprotocols:    w.Subprotocols,
+		CheckOrigin:     w.allows,
 	}
 	below := &deadlineConn{Conn: nc}
 	answer.conn = below

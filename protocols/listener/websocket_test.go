@@ -22,7 +22,13 @@ func web(t *testing.T, w WebSocket) *Listener {
 }
 
 // upgrade connects a client; server is nil if it was refused.
-func upgrade(t *testing.T, l *Listener, path string, header http.Header, protocols ...string) (server net.Conn, client *websocket.Conn, status int) {
+func upgrade(
+	t *testing.T,
+	l *Listener,
+	path string,
+	header http.Header,
+	protocols ...string,
+) (server net.Conn, client *websocket.Conn, status int) {
 	t.Helper()
 	dialer := websocket.Dialer{Subprotocols: protocols, EnableCompression: true}
 	client, resp, err := dialer.DialContext(t.Context(), "ws://"+l.Addr().String()+path, header)
@@ -113,7 +119,9 @@ func TestRebinding(t *testing.T) {
 // TestNotHTTP checks that other protocols and oversized requests are disconnected.
 func TestNotHTTP(t *testing.T) {
 	for name, first := range map[string]string{
-		"MQTT": "\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00\r\n\r\n", "a large header": "GET /mqtt HTTP/1.1\r\nX: " + strings.Repeat("x", 2*maxRequest),
+		"MQTT": "\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00\r\n\r\n",
+		"a large header": "GET /mqtt HTTP/1.1\r\nX: " +
+			strings.Repeat("x", 2*maxRequest),
 	} {
 		failed := make(chan error, 1)
 		l := listen(t, Options{WebSocket: &WebSocket{Path: "/mqtt"}, OnError: func(err error) { failed <- err }})
@@ -148,7 +156,8 @@ func TestFrameBoundariesAreIgnored(t *testing.T) {
 	var sent []byte
 	for _, b := range [][]byte{
 		frame(0x02, []byte("ab")), frame(0x09|fin, []byte("ping")), frame(0x00, nil), frame(0x00|fin, []byte("c")), // fragments
-		frame(0x02|fin, nil), frame(0x02|fin, []byte("defghi")), frame(0x0a|fin, nil), frame(0x02|fin, bytes.Repeat([]byte("j"), 200)),
+		frame(0x02|fin, nil), frame(0x02|fin, []byte("defghi")),
+		frame(0x0a|fin, nil), frame(0x02|fin, bytes.Repeat([]byte("j"), 200)),
 	} {
 		sent = append(sent, b...)
 	}
@@ -183,8 +192,10 @@ func TestFramesRefused(t *testing.T) {
 	}{
 		{"text", frame(0x01|fin, []byte("hello")), websocket.CloseUnsupportedData},
 		{"too large", frame(0x02|fin, make([]byte, 2000)), websocket.CloseMessageTooBig},
-		{"too large in fragments", append(frame(0x02, make([]byte, 600)), frame(0x00|fin, make([]byte, 600))...), websocket.CloseMessageTooBig},
-		{"2^63-1 bytes announced", append([]byte{0x02 | fin, 0xff, 0x7f}, bytes.Repeat([]byte{0xff}, 11)...), websocket.CloseMessageTooBig},
+		{"too large in fragments",
+			append(frame(0x02, make([]byte, 600)), frame(0x00|fin, make([]byte, 600))...), websocket.CloseMessageTooBig},
+		{"2^63-1 bytes announced",
+			append([]byte{0x02 | fin, 0xff, 0x7f}, bytes.Repeat([]byte{0xff}, 11)...), websocket.CloseMessageTooBig},
 		{"compressed", frame(0x42|fin, []byte{0}), websocket.CloseProtocolError},
 		{"not masked", []byte{0x02 | fin, 1, 'a'}, websocket.CloseProtocolError},
 		{"unknown kind", frame(0x03|fin, nil), websocket.CloseProtocolError},

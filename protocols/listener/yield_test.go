@@ -39,6 +39,7 @@ func TestLongWritesToManyClientsDoNotDelayOtherGoroutines(t *testing.T) {
 
 	slices.Sort(waits)
 	if got, want := waits[len(waits)/2], int64(4*cap(runnableWriters)); got > want {
-		t.Errorf("median of the parts that %d writers sent between two turns of another goroutine: got %d, want at most %d", writers, got, want)
+		t.Errorf("median of the parts that %d writers sent between two turns of another goroutine: got %d, want at most %d",
+			writers, got, want)
 	}
 }

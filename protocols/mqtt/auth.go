@@ -37,17 +37,23 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 		err = c.exchange(req)
 	case shown && (!given || c.server.certificateFirst):
 		given, c.mechanism = false, "EXTERNAL"
-		c.identity, err = c.server.node.Identify(ctx, auth.Credentials{User: certified, Chains: listener.PeerChains(c.net), Remote: remote})
+		c.identity, err = c.server.node.Identify(ctx, auth.Credentials{
+			User:   certified,
+			Chains: listener.PeerChains(c.net),
+			Remote: remote,
+		})
 	case given:
 		c.identity, err = c.checkPassword(req)
 	case listener.Rebindable(c.net):
-		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required: the host name is not in mqtt.ws_origins")
+		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "",
+			"credentials are required: the host name is not in mqtt.ws_origins")
 	default:
 		c.identity, err = c.server.node.Anonymous(ctx, kernel.DefaultTenant, remote)
 	}
 
 	if err == nil && listener.Rebindable(c.net) && users.LoopbackOnly(c.identity.User) {
-		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User, "may connect only from localhost: the host name is not in mqtt.ws_origins")
+		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User,
+			"may connect only from localhost: the host name is not in mqtt.ws_origins")
 	}
 	return loginError(err, given)
 }
@@ -98,7 +104,10 @@ func loginError(err error, given bool) error {
 	case code == kernel.CodeAccessRefused && given:
 		return loginRefusal{newError(wire.BadCredentials, "bad user name or password"), err}
 	case code == kernel.CodeLimit:
-		return loginRefusal{newError(wire.ServerBusy, "too many logins of this user from this address have failed; try again later"), err}
+		return loginRefusal{
+			newError(wire.ServerBusy, "too many logins of this user from this address have failed; try again later"),
+			err,
+		}
 	case code == kernel.CodeInvalid:
 		return loginRefusal{newError(wire.NotAuthorized, reasonString(err)), err}
 	default:

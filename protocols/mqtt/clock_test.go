@@ -42,7 +42,10 @@ func TestExpiryUsesProcessClock(t *testing.T) {
 	m.deliver(t, 1, false, s.records[1])
 	m.commit(t, 1)
 	left(p, 2, false)
-	s.qos2s = []session.Delivery{{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"}}
+	s.qos2s = []session.Delivery{{
+		QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1},
+		Filter:       "t",
+	}}
 	_ = p.c.Close()
 	<-s.detached
 	p = r.durable("a", 10)

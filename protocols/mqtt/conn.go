@@ -418,7 +418,8 @@ func (c *conn) checkControl() error {
 	n := s.control
 	s.mu.Unlock()
 	if n > maxUnreadAcks {
-		return newError(wire.QuotaExceeded, fmt.Sprintf("client is not reading its acknowledgements (limit %d bytes)", maxUnreadAcks))
+		return newError(wire.QuotaExceeded,
+			fmt.Sprintf("client is not reading its acknowledgements (limit %d bytes)", maxUnreadAcks))
 	}
 	return nil
 }

@@ -107,8 +107,16 @@ func TestFaults(t *testing.T) {
 		send func(v byte) []byte
 		want wire.Code
 	}{
-		{"QoS 3 publish", 0, func(v byte) []byte { b := publishPacket(v, 2, 1, "t", "x"); b[0] |= 6; return b }, wire.MalformedPacket},
-		{"DUP with QoS 0", 0, func(v byte) []byte { b := publishPacket(v, 0, 0, "t", "x"); b[0] |= 8; return b }, wire.MalformedPacket},
+		{"QoS 3 publish", 0, func(v byte) []byte {
+			b := publishPacket(v, 2, 1, "t", "x")
+			b[0] |= 6
+			return b
+		}, wire.MalformedPacket},
+		{"DUP with QoS 0", 0, func(v byte) []byte {
+			b := publishPacket(v, 0, 0, "t", "x")
+			b[0] |= 8
+			return b
+		}, wire.MalformedPacket},
 		{"packet id 0", 0, func(v byte) []byte { return publishPacket(v, 1, 0, "t", "x") }, wire.ProtocolError},
 		{"no packet id", wire.V311, func(v byte) []byte { return []byte{0x32, 3, 0, 1, 't'} }, wire.MalformedPacket},
 		{"topic past the end", 0, func(v byte) []byte { return []byte{0x30, 3, 0, 9, 't'} }, wire.MalformedPacket},
@@ -116,17 +124,32 @@ func TestFaults(t *testing.T) {
 		{"empty topic", wire.V311, func(v byte) []byte { return publishPacket(v, 0, 0, "", "x") }, wire.MalformedPacket},
 		{"wildcard in topic", 0, func(v byte) []byte { return publishPacket(v, 0, 0, "a/+", "x") }, wire.TopicNameInvalid},
 		{"alias 0", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 0x23, 0, 0) }, wire.TopicAliasInvalid},
-		{"alias too high", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 0x23, 0, 65) }, wire.TopicAliasInvalid},
-		{"alias unknown", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "", "x", 0x23, 0, 9) }, wire.ProtocolError},
-		{"subscription id from client", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 0x0B, 1) }, wire.ProtocolError},
-		{"duplicate property", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 1, 1, 1, 1) }, wire.ProtocolError},
-		{"property of another packet", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 0x21, 0, 1) }, wire.ProtocolError},
-		{"unknown property", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 0x7F, 0, 1) }, wire.MalformedPacket},
+		{"alias too high", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "a", "x", 0x23, 0, 65)
+		}, wire.TopicAliasInvalid},
+		{"alias unknown", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "", "x", 0x23, 0, 9)
+		}, wire.ProtocolError},
+		{"subscription id from client", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "a", "x", 0x0B, 1)
+		}, wire.ProtocolError},
+		{"duplicate property", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "a", "x", 1, 1, 1, 1)
+		}, wire.ProtocolError},
+		{"property of another packet", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "a", "x", 0x21, 0, 1)
+		}, wire.ProtocolError},
+		{"unknown property", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "a", "x", 0x7F, 0, 1)
+		}, wire.MalformedPacket},
 		{"payload format 2", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 1, 2) }, wire.ProtocolError},
 		{"too many user properties", wire.V5, func(v byte) []byte {
-			return publishPacket(v, 0, 0, "a", "x", bytes.Repeat([]byte{0x26, 0, 0, 0, 0}, Limits{}.withDefaults().UserProperties+1)...)
+			return publishPacket(v, 0, 0, "a", "x",
+				bytes.Repeat([]byte{0x26, 0, 0, 0, 0}, Limits{}.withDefaults().UserProperties+1)...)
 		}, wire.PacketTooLarge},
-		{"response topic with wildcard", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 8, 0, 1, '#') }, wire.ProtocolError},
+		{"response topic with wildcard", wire.V5, func(v byte) []byte {
+			return publishPacket(v, 0, 0, "a", "x", 8, 0, 1, '#')
+		}, wire.ProtocolError},
 		{"five byte length", 0, func(v byte) []byte { return []byte{0x30, 0xFF, 0xFF, 0xFF, 0xFF, 1} }, wire.MalformedPacket},
 		{"length not minimal", 0, func(v byte) []byte { return []byte{0x30, 0x80, 0} }, wire.MalformedPacket},
 		{"too large", 0, func(v byte) []byte { return []byte{0x30, 0xFF, 0xFF, 0xFF, 0x7F} }, wire.PacketTooLarge},
@@ -138,13 +161,25 @@ func TestFaults(t *testing.T) {
 		{"SUBSCRIBE without filter", wire.V311, func(v byte) []byte { return []byte{0x82, 2, 0, 1} }, wire.ProtocolError},
 		{"SUBSCRIBE without filter", wire.V5, func(v byte) []byte { return []byte{0x82, 3, 0, 1, 0} }, wire.ProtocolError},
 		{"SUBSCRIBE flags", 0, func(v byte) []byte { return []byte{0x80, 2, 0, 1} }, wire.MalformedPacket},
-		{"SUBSCRIBE without options", wire.V5, func(v byte) []byte { return []byte{0x82, 6, 0, 1, 0, 0, 1, 'a'} }, wire.MalformedPacket},
-		{"SUBSCRIBE without options", wire.V311, func(v byte) []byte { return []byte{0x82, 5, 0, 1, 0, 1, 'a'} }, wire.MalformedPacket},
-		{"SUBSCRIBE reserved options", wire.V5, func(v byte) []byte { return []byte{0x82, 7, 0, 1, 0, 0, 1, 'a', 0x41} }, wire.MalformedPacket},
-		{"SUBSCRIBE retain handling 3", wire.V5, func(v byte) []byte { return []byte{0x82, 7, 0, 1, 0, 0, 1, 'a', 0x31} }, wire.ProtocolError},
+		{"SUBSCRIBE without options", wire.V5, func(v byte) []byte {
+			return []byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}
+		}, wire.MalformedPacket},
+		{"SUBSCRIBE without options", wire.V311, func(v byte) []byte {
+			return []byte{0x82, 5, 0, 1, 0, 1, 'a'}
+		}, wire.MalformedPacket},
+		{"SUBSCRIBE reserved options", wire.V5, func(v byte) []byte {
+			return []byte{0x82, 7, 0, 1, 0, 0, 1, 'a', 0x41}
+		}, wire.MalformedPacket},
+		{"SUBSCRIBE retain handling 3", wire.V5, func(v byte) []byte {
+			return []byte{0x82, 7, 0, 1, 0, 0, 1, 'a', 0x31}
+		}, wire.ProtocolError},
 		{"SUBSCRIBE QoS 3", wire.V5, func(v byte) []byte { return []byte{0x82, 7, 0, 1, 0, 0, 1, 'a', 3} }, wire.ProtocolError},
-		{"SUBSCRIBE packet id 0", wire.V5, func(v byte) []byte { return []byte{0x82, 7, 0, 0, 0, 0, 1, 'a', 1} }, wire.ProtocolError},
-		{"SUBSCRIBE identifier 0", wire.V5, func(v byte) []byte { return []byte{0x82, 9, 0, 1, 2, 0x0B, 0, 0, 1, 'a', 1} }, wire.ProtocolError},
+		{"SUBSCRIBE packet id 0", wire.V5, func(v byte) []byte {
+			return []byte{0x82, 7, 0, 0, 0, 0, 1, 'a', 1}
+		}, wire.ProtocolError},
+		{"SUBSCRIBE identifier 0", wire.V5, func(v byte) []byte {
+			return []byte{0x82, 9, 0, 1, 2, 0x0B, 0, 0, 1, 'a', 1}
+		}, wire.ProtocolError},
 		{"bad filter", 0, subscribeTo("a/b#"), wire.TopicFilterInvalid},
 		{"# not last", 0, subscribeTo("#/a"), wire.TopicFilterInvalid},
 		{"empty filter", 0, subscribeTo(""), wire.TopicFilterInvalid},
@@ -152,14 +187,22 @@ func TestFaults(t *testing.T) {
 		{"share without filter", 0, subscribeTo("$share/g"), wire.TopicFilterInvalid},
 		{"share with wildcard group", 0, subscribeTo("$share/g+/x"), wire.TopicFilterInvalid},
 		{"no local on share", wire.V5, func(v byte) []byte {
-			return (&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$share/g/x", Options: wire.OptionNoLocal}}}).Append(nil, v)
+			return (&wiretest.SubscribeRequest{
+				ID:      1,
+				Filters: []wire.Filter{{Name: "$share/g/x", Options: wire.OptionNoLocal}},
+			}).Append(nil, v)
 		}, wire.ProtocolError},
 		{"too many filters", 0, func(v byte) []byte {
-			return (&wiretest.SubscribeRequest{ID: 1, Filters: slices.Repeat([]wire.Filter{{Name: "a"}}, Limits{}.withDefaults().Filters+1)}).Append(nil, v)
+			return (&wiretest.SubscribeRequest{
+				ID:      1,
+				Filters: slices.Repeat([]wire.Filter{{Name: "a"}}, Limits{}.withDefaults().Filters+1),
+			}).Append(nil, v)
 		}, wire.QuotaExceeded},
 		{"UNSUBSCRIBE without filter", wire.V5, func(v byte) []byte { return []byte{0xA2, 3, 0, 1, 0} }, wire.ProtocolError},
 		{"PUBACK cut short", 0, func(v byte) []byte { return []byte{0x40, 1, 0} }, wire.MalformedPacket},
-		{"DISCONNECT raises expiry", wire.V5, func(v byte) []byte { return []byte{0xE0, 7, 0, 5, 0x11, 0, 0, 0, 1} }, wire.ProtocolError},
+		{"DISCONNECT raises expiry", wire.V5, func(v byte) []byte {
+			return []byte{0xE0, 7, 0, 5, 0x11, 0, 0, 0, 1}
+		}, wire.ProtocolError},
 	}
 	for _, c := range cases {
 		for _, v := range []byte{wire.V311, wire.V5} {
@@ -255,7 +298,8 @@ func TestPubackReasons(t *testing.T) {
 			p.send(publishPacket(wire.V5, 1, 9, "t", "x"))
 			if c.ends {
 				p.wantEnd(c.want)
-			} else if id, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); err != nil || id != 9 || code != c.want {
+			} else if id, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); err != nil ||
+				id != 9 || code != c.want {
 				t.Errorf("PUBACK %d 0x%x %v", id, code, err)
 			}
 			p, _ = r.connect(v4("b"))
@@ -295,7 +339,8 @@ func TestRefusalByAFullQueueSaysSoWithoutItsName(t *testing.T) {
 
 			hasReason := bytes.Contains(body, []byte("full queue"))
 			if hasReason != wantReason || bytes.Contains(body, []byte(full.Name)) {
-				t.Errorf("QoS %d with a maximum packet size of %d: got %q, want no name, and a reason: %v", qos, maxPacket, body, wantReason)
+				t.Errorf("QoS %d with a maximum packet size of %d: got %q, want no name, and a reason: %v",
+					qos, maxPacket, body, wantReason)
 			}
 		}
 	}
@@ -444,8 +489,12 @@ func TestWills(t *testing.T) {
 	})
 	run("shutdown", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 0))
-		q, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "b", SessionExpiry: 100,
-			Will: &wire.Will{Topic: "will", Payload: []byte("gone"), QoS: 1, Delay: 50}})
+		q, _ := r.connect(wiretest.ConnectRequest{
+			Version:       wire.V5,
+			ClientID:      "b",
+			SessionExpiry: 100,
+			Will:          &wire.Will{Topic: "will", Payload: []byte("gone"), QoS: 1, Delay: 50},
+		})
 		_ = q.c.Close()
 		go func() { _ = r.srv.Shutdown(context.Background()) }()
 		p.wantEnd(wire.ServerShuttingDown)

@@ -134,7 +134,8 @@ func (c *conn) refuseConnect(req *wire.ConnectRequest, err error) error {
 	}
 
 	c.recordRefusedConnect(req, err)
-	c.server.refusals.Warn().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).Msg("MQTT connection refused")
+	c.server.refusals.Warn().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).
+		Msg("MQTT connection refused")
 	answer := wire.ConnectAnswer{Version: c.version, Code: e.Code, Reason: e.Text}
 	if c.version == wire.V311 {
 		if answer.Code, ok = returnCode(e.Code); !ok {
@@ -197,10 +198,17 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	}
 
 	info := kernel.ConnectionInfo{
-		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", c.net.RemoteAddr(), c.net.LocalAddr()),
-		ClientID: c.clientID, Remote: c.net.RemoteAddr(), Local: c.net.LocalAddr(),
-		Version: "3.1.1", Mechanism: c.mechanism, Secure: listener.Secure(c.net), Heartbeat: c.keepAlive,
-		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
+		Protocol:  protocol,
+		Name:      fmt.Sprintf("%v -> %v", c.net.RemoteAddr(), c.net.LocalAddr()),
+		ClientID:  c.clientID,
+		Remote:    c.net.RemoteAddr(),
+		Local:     c.net.LocalAddr(),
+		Version:   "3.1.1",
+		Mechanism: c.mechanism,
+		Secure:    listener.Secure(c.net),
+		Heartbeat: c.keepAlive,
+		TLS:       kernel.TLSInfo(listener.TLSInfoOf(c.net)),
+		Socket:    listener.Traffic{Conn: c.net},
 	}
 
 	if c.version == wire.V5 {
@@ -238,7 +246,13 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 		c.retainedWill = strings.Clone(will.Topic)
 	}
 	var present bool
-	c.session, present, err = client.Attach(c.ctx, session.Request{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Will: will, OneCopy: c.getsOneCopy()}, c, c.takeOver)
+	c.session, present, err = client.Attach(c.ctx, session.Request{
+		ClientID: c.clientID,
+		Clean:    req.Clean,
+		Expiry:   c.expiry,
+		Will:     will,
+		OneCopy:  c.getsOneCopy(),
+	}, c, c.takeOver)
 	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Code == kernel.CodeInvalidName && e.Object == "topic" {
 		return newError(wire.TopicNameInvalid, reasonString(err))
 	} else if err != nil {
@@ -259,7 +273,8 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 // negotiate applies the client's CONNECT parameters and refuses unsupported ones.
 func (c *conn) negotiate(req *wire.ConnectRequest) error {
 	if limit := c.server.limits.ClientID; len(req.ClientID) > limit {
-		return newError(wire.ClientIDNotValid, fmt.Sprintf("the client ID is too long (limit %d bytes, mqtt.max_client_id)", limit))
+		return newError(wire.ClientIDNotValid,
+			fmt.Sprintf("the client ID is too long (limit %d bytes, mqtt.max_client_id)", limit))
 	}
 
 	c.clientID = req.ClientID
@@ -315,11 +330,15 @@ func (c *conn) evict(reason error) {
 func (c *conn) sendConnack(req *wire.ConnectRequest, present bool) {
 	l := &c.server.limits
 	a := wire.ConnectAnswer{
-		Version: c.version, SessionPresent: present && !c.legacy,
-		MaximumQoS: 2, RetainAvailable: true,
-		ReceiveMaximum: uint16(l.ReceiveMaximum), MaximumPacketSize: uint32(l.MaximumPacketSize),
+		Version:           c.version,
+		SessionPresent:    present && !c.legacy,
+		MaximumQoS:        2,
+		RetainAvailable:   true,
+		ReceiveMaximum:    uint16(l.ReceiveMaximum),
+		MaximumPacketSize: uint32(l.MaximumPacketSize),
 		TopicAliasMaximum: uint16(l.TopicAliases),
-		AuthMethod:        c.enhanced.method, AuthData: c.enhanced.proof,
+		AuthMethod:        c.enhanced.method,
+		AuthData:          c.enhanced.proof,
 	}
 
 	if req.ClientID == "" {

@@ -241,7 +241,8 @@ func TestSessionResumes(t *testing.T) {
 	}
 	u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"t", "nothing"}}
 	p.send(u.Append(nil, wire.V5))
-	if _, codes, err := wiretest.ParseSuback(wire.Unsuback, wire.V5, p.want(wire.Unsuback)); err != nil || !slices.Equal(codes, []byte{0, 0x11}) {
+	if _, codes, err := wiretest.ParseSuback(wire.Unsuback, wire.V5, p.want(wire.Unsuback)); err != nil ||
+		!slices.Equal(codes, []byte{0, 0x11}) {
 		t.Errorf("% x %v", codes, err)
 	}
 }

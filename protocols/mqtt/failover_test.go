@@ -107,12 +107,14 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 	p.quiet()
 	batchAck(false)
 	for want := uint16(1); want <= 2; want++ {
-		if id, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); id != want || code != wire.Success || err != nil {
+		if id, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); id != want ||
+			code != wire.Success || err != nil {
 			t.Errorf("PUBACK of %d: 0x%02x, %v", id, code, err)
 		}
 	}
 	list := r.node.messages()
-	if len(list) != 2 || string(list[0].rec.Value) != "v" || string(list[0].rec.Key) != "t" || list[0].header(kernel.HeaderQoS) != "1" {
+	if len(list) != 2 || string(list[0].rec.Value) != "v" ||
+		string(list[0].rec.Key) != "t" || list[0].header(kernel.HeaderQoS) != "1" {
 		t.Errorf("unexpected publishes %+v", list)
 	}
 	p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))

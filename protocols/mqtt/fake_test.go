@@ -132,7 +132,12 @@ func (c *fakeClient) WatchAlarms(fn func()) {
 	c.onAlarm = fn
 }
 
-func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Completion, onTakeover func()) (*attachment, bool, error) {
+func (c *fakeClient) Attach(
+	_ context.Context,
+	a session.Request,
+	done kernel.Completion,
+	onTakeover func(),
+) (*attachment, bool, error) {
 	id := a.ClientID
 	clean := a.Clean
 	expiry := a.Expiry
@@ -155,7 +160,13 @@ func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Co
 		}
 	}
 	if clean || !present {
-		s, present = &fakeSession{node: n, ids: map[uint16]bool{}, id: id, subs: map[string]kernel.Subscription{}, subscribers: map[string]*fakeConsumer{}}, false
+		s, present = &fakeSession{
+			node:        n,
+			ids:         map[uint16]bool{},
+			id:          id,
+			subs:        map[string]kernel.Subscription{},
+			subscribers: map[string]*fakeConsumer{},
+		}, false
 		n.sessions[id] = s
 	}
 	s.expiry = expiry

@@ -33,7 +33,12 @@ func FuzzConn(f *testing.F) {
 			r.srv.handle(b, func() {})
 		})
 		if version == wire.V311 || version == wire.V5 {
-			req := wiretest.ConnectRequest{Version: version, ClientID: "c", SessionExpiry: 9, Will: &wire.Will{Topic: "w", Payload: []byte("x")}}
+			req := wiretest.ConnectRequest{
+				Version:       version,
+				ClientID:      "c",
+				SessionExpiry: 9,
+				Will:          &wire.Will{Topic: "w", Payload: []byte("x")},
+			}
 			data = append(req.Append(nil), data...)
 		}
 		go func() {

@@ -108,7 +108,12 @@ type brokerClient struct{ *broker.Conn }
 
 func (c brokerClient) Account() *account.Account { return c.Tenant().Account() }
 
-func (c brokerClient) Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (*attachment, bool, error) {
+func (c brokerClient) Attach(
+	ctx context.Context,
+	req session.Request,
+	done kernel.Completion,
+	taken func(),
+) (*attachment, bool, error) {
 	s, present, err := c.AttachSession(ctx, req, taken)
 	if err != nil {
 		return nil, false, err

@@ -156,7 +156,8 @@ func (m *message) offerReply() {
 	if m.replyTo == nil || (m.hasQoS && !m.hasExchange && !m.fromKafka) {
 		return
 	}
-	if topic, ok := kernel.ResponseTopic(stringOf(m.replyTo)); ok && wire.ValidText(bytesOf(topic)) && m.once(wire.PropResponseTopic) {
+	if topic, ok := kernel.ResponseTopic(stringOf(m.replyTo)); ok &&
+		wire.ValidText(bytesOf(topic)) && m.once(wire.PropResponseTopic) {
 		m.props = wire.AppendText(m.props, wire.PropResponseTopic, bytesOf(topic))
 	}
 }

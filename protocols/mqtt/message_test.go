@@ -108,9 +108,14 @@ func TestRecordToMessage(t *testing.T) {
 		{"escaped names", "t", []string{"mq.qos", "1", "mq.user.content-type", "mine"}, "t", "t q1 content-type=mine"},
 		{"hidden", "t", []string{"mq.qos", "1", "mq.amqp", "table", "mq.future", "x", "mq.origin", "c"}, "t", "t q1"},
 		{"not text", "t", []string{"bin", "\xff", "ok", "1"}, "t", "t q1 ok=1 x-kafka-key=t"},
-		{"single property twice", "t", []string{"mq.qos", "1", "content-type", "a", "content-type", "b"}, "t", "t q1 type:a content-type=b"},
-		{"reply-to of a routed Kafka record", "t", []string{"reply-to", "q", "mq.qos", "1", "mq.kafka", "1"}, "t", "t q1 reply-to=q response:$reply-to/q"},
-		{"response topic with wildcard", "t", []string{"mq.qos", "1", "x-reply-to-topic", "a/#"}, "t", "t q1 x-reply-to-topic=a/#"},
+		{"single property twice", "t", []string{
+			"mq.qos", "1", "content-type", "a", "content-type", "b",
+		}, "t", "t q1 type:a content-type=b"},
+		{"reply-to of a routed Kafka record", "t", []string{
+			"reply-to", "q", "mq.qos", "1", "mq.kafka", "1",
+		}, "t", "t q1 reply-to=q response:$reply-to/q"},
+		{"response topic with wildcard", "t",
+			[]string{"mq.qos", "1", "x-reply-to-topic", "a/#"}, "t", "t q1 x-reply-to-topic=a/#"},
 		{"expiry that is no number", "t", []string{"mq.qos", "1", "mq.expires-at", "soon"}, "t", "t q1"},
 	}
 	for _, c := range cases {
@@ -163,7 +168,8 @@ func TestMessageToRecord(t *testing.T) {
 		{"names within the prefix", user("mq.", "a", "mq.user.b", "c", "mq.user.mq.user.d", "e"),
 			"key=t mq.qos=1 mq.user.mq.=a mq.user.mq.user.b=c mq.user.mq.user.mq.user.d=e",
 			"t q1 mq.=a mq.user.b=c mq.user.mq.user.d=e"},
-		{"AMQP names", user("message-id", "7", "reply-to", "q"), "key=t mq.qos=1 message-id=7 reply-to=q", "t q1 message-id=7 reply-to=q"},
+		{"AMQP names", user("message-id", "7", "reply-to", "q"),
+			"key=t mq.qos=1 message-id=7 reply-to=q", "t q1 message-id=7 reply-to=q"},
 		{"record key", user("x-kafka-key", "k7"), "key=k7 mq.qos=1 mq.rk=t", "t q1 x-kafka-key=k7"},
 		{"record keys in order", user("a", "1", "x-kafka-key", "K", "b", "2", "x-kafka-key", "L", "x-kafka-key", "K", "c", "3"),
 			"key=K mq.qos=1 a=1 mq.rk=t b=2 mq.user.x-kafka-key=L mq.user.x-kafka-key=K c=3",

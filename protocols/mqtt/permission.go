@@ -40,6 +40,10 @@ func (c *conn) acknowledgeDenial(token uint64, topic string, err error) {
 func (c *conn) discardDenied(topic string, err error) {
 	c.recordRefusal(clientevent.PublishRefused, topic, err)
 	c.out.discards.Add(kernel.DiscardPublishDenied, 1, kernel.DiscardSource{
-		Tenant: c.out.tenant, Client: c.clientID, User: c.identity.User, Topic: topic, Err: err,
+		Tenant: c.out.tenant,
+		Client: c.clientID,
+		User:   c.identity.User,
+		Topic:  topic,
+		Err:    err,
 	})
 }

@@ -111,7 +111,8 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 
 	alias := int(c.in.alias)
 	if alias == 0 || alias > c.server.limits.TopicAliases {
-		return "", newError(wire.TopicAliasInvalid, fmt.Sprintf("topic alias %d is not between 1 and %d (mqtt.topic_aliases)", alias, c.server.limits.TopicAliases))
+		return "", newError(wire.TopicAliasInvalid,
+			fmt.Sprintf("topic alias %d is not between 1 and %d (mqtt.topic_aliases)", alias, c.server.limits.TopicAliases))
 	}
 	if len(m.Topic) == 0 {
 		if alias >= len(c.aliases) || c.aliases[alias] == "" {
@@ -138,7 +139,8 @@ func (c *conn) queueAck(m *wire.Message) (token uint64, duplicate bool, err erro
 			return token, duplicate, nil
 		}
 		if c.version == wire.V5 {
-			return noToken, false, newError(wire.ReceiveMaximumExceeded, fmt.Sprintf("too many unacknowledged publishes (mqtt.receive_maximum is %d)", c.server.limits.ReceiveMaximum))
+			return noToken, false, newError(wire.ReceiveMaximumExceeded,
+				fmt.Sprintf("too many unacknowledged publishes (mqtt.receive_maximum is %d)", c.server.limits.ReceiveMaximum))
 		}
 		if c.acks.wait(c.ctx, c.server.limits.ReceiveMaximum) != nil {
 			return noToken, false, errEnded
@@ -198,7 +200,12 @@ func (c *conn) Completed(token uint64, res kernel.Result) {
 // discardPublish counts a failed QoS 0 publish. topic is empty if no longer known.
 func (c *conn) discardPublish(topic string, err error) {
 	c.recordRefusal(clientevent.PublishRefused, topic, err)
-	c.out.discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.out.tenant, Client: c.clientID, Topic: topic, Err: err})
+	c.out.discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{
+		Tenant: c.out.tenant,
+		Client: c.clientID,
+		Topic:  topic,
+		Err:    err,
+	})
 }
 
 // outcomeUnknown reports whether a failed publish must not be acknowledged at all. That

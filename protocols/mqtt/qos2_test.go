@@ -76,7 +76,8 @@ func TestQoS2Refused(t *testing.T) {
 		kernel kernel.Code
 		want   wire.Code
 	}{
-		{kernel.CodeAccessRefused, wire.NotAuthorized}, {kernel.CodeLimit, wire.QuotaExceeded}, {kernel.CodeTooLarge, wire.ImplementationError},
+		{kernel.CodeAccessRefused, wire.NotAuthorized}, {kernel.CodeLimit, wire.QuotaExceeded},
+		{kernel.CodeTooLarge, wire.ImplementationError},
 	} {
 		r := newRig(t, Limits{ReceiveMaximum: 1})
 		reject := true

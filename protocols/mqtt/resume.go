@@ -95,7 +95,8 @@ func (c *conn) resume() error {
 	for i, res := range results {
 		s := specs[i].To.(*subscriber)
 		if res.Err != nil {
-			c.server.log.Warn().Err(res.Err).Str("client", c.clientID).Str("filter", s.filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
+			c.server.log.Warn().Err(res.Err).Str("client", c.clientID).Str("filter", s.filter).
+				Msg("failed to resume MQTT subscription; it receives no messages on this connection")
 			c.recordRefusal(clientevent.SubscribeRefused, s.filter, res.Err)
 			s.activate(res)
 			continue
@@ -140,7 +141,8 @@ func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) 
 	// The resume state is dispensable. Without it the messages are delivered again, under new packet IDs.
 	r, err := decodeResumeState(state)
 	if err != nil {
-		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("failed to decode MQTT resume state; in-flight messages get new packet IDs")
+		c.server.log.Warn().Err(err).Str("client", c.clientID).
+			Msg("failed to decode MQTT resume state; in-flight messages get new packet IDs")
 	}
 	if err != nil || r == nil {
 		return nil
@@ -186,8 +188,14 @@ func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) 
 // received it.
 func (c *conn) qos2Slot(p session.Delivery) slot {
 	d := slot{
-		subscriber: c.subscribers[p.Filter], id: p.PacketID, count: p.Count, qos: 2, persisted: true,
-		partition: p.Partition, offset: p.Offset, stage: due,
+		subscriber: c.subscribers[p.Filter],
+		id:         p.PacketID,
+		count:      p.Count,
+		qos:        2,
+		persisted:  true,
+		partition:  p.Partition,
+		offset:     p.Offset,
+		stage:      due,
 	}
 	if p.Received || p.Filter == "" || d.subscriber == nil || d.subscriber.consumer == nil {
 		d.stage = released

@@ -42,7 +42,11 @@ func TestResumeStateIsBounded(t *testing.T) {
 	r, filter := &resumeState{}, strings.Repeat("x", 60_000)
 	for i := range maxInFlight {
 		r.slots = append(r.slots, savedSlot{slot{id: uint16(i + 1), qos: 1}, filter})
-		r.retained = append(r.retained, savedRetained{savedSlot{slot{id: uint16(i + 1), qos: 1}, "f"}, retainedRef{strings.Repeat("y", 100), 1, ""}, 0})
+		r.retained = append(r.retained, savedRetained{
+			savedSlot{slot{id: uint16(i + 1), qos: 1}, "f"},
+			retainedRef{strings.Repeat("y", 100), 1, ""},
+			0,
+		})
 	}
 	const limit = 1 << 20
 	b, complete := r.encode(limit)

@@ -137,7 +137,9 @@ func (st *retainedStream) pending(topic string) bool {
 		return false
 	}
 	rest := st.page[st.at:]
-	i, found := slices.BinarySearchFunc(rest, topic, func(r kernel.Retained, name string) int { return kernel.CompareTopics(r.Name, name) })
+	i, found := slices.BinarySearchFunc(rest, topic, func(r kernel.Retained, name string) int {
+		return kernel.CompareTopics(r.Name, name)
+	})
 	return found || (i == len(rest) && st.more)
 }
 
@@ -256,7 +258,8 @@ func (c *conn) prefetch(list []*retainedStream) {
 	var wg sync.WaitGroup
 	for _, st := range list {
 		wg.Go(func() {
-			_ = c.readPage(st, prefetchPage, prefetchBytes, func(int) bool { return false }) // streamSome reads again after an error
+			// streamSome reads again after an error
+			_ = c.readPage(st, prefetchPage, prefetchBytes, func(int) bool { return false })
 		})
 	}
 	wg.Wait()
@@ -501,7 +504,8 @@ func (c *conn) resendRetained(d *slot) bool {
 	}
 
 	if err != nil {
-		c.server.log.Warn().Err(err).Str("client", c.clientID).Str("topic", as.name).Msg("failed to read retained message; it is not resent")
+		c.server.log.Warn().Err(err).Str("client", c.clientID).Str("topic", as.name).
+			Msg("failed to read retained message; it is not resent")
 	}
 
 	s.mu.Lock()

@@ -14,7 +14,10 @@ import (
 
 // kept returns a retained message in the kernel's form.
 func kept(name, value, qos string, headers ...kernel.Header) kernel.Retained {
-	hs := append([]kernel.Header{{Key: kernel.HeaderQoS, Value: []byte(qos)}, {Key: kernel.HeaderRetain, Value: value1}}, headers...)
+	hs := append([]kernel.Header{
+		{Key: kernel.HeaderQoS, Value: []byte(qos)},
+		{Key: kernel.HeaderRetain, Value: value1},
+	}, headers...)
 	return kernel.Retained{Name: name, Record: kernel.Record{Key: []byte(name), Value: []byte(value), Headers: hs}}
 }
 
@@ -95,7 +98,8 @@ func TestRetainHandling(t *testing.T) {
 			if c.want {
 				for i, topic := range []string{"a", "a/1", "a/2"} {
 					m := p.wantMessage()
-					if string(m.Topic) != topic || !m.Retain || m.Dup || m.QoS != min(byte(i), c.qos, 1) || m.QoS > 0 && m.ID == 0 {
+					if string(m.Topic) != topic || !m.Retain || m.Dup ||
+						m.QoS != min(byte(i), c.qos, 1) || m.QoS > 0 && m.ID == 0 {
 						t.Errorf("unexpected message %+v", m)
 					}
 				}
@@ -121,14 +125,25 @@ func TestRetainedProperties(t *testing.T) {
 			return kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, time.Now().Add(d).UnixMilli())}
 		}
 		r.node.retained = map[string][]kernel.Retained{"#": {
-			kept("t", "v", "1", in(2500*time.Millisecond), kernel.Header{Key: "b", Value: []byte("1")}, kernel.Header{Key: "a", Value: []byte("2")}, kernel.Header{Key: "b", Value: []byte("3")},
-				kernel.Header{Key: kernel.HeaderUTF8, Value: value1}, kernel.Header{Key: kernel.HeaderContentType, Value: []byte("x/y")},
-				kernel.Header{Key: kernel.HeaderReplyToTopic, Value: []byte("re")}, kernel.Header{Key: kernel.HeaderCorrelationID, Value: []byte{0, 1}}),
+			kept("t", "v", "1", in(2500*time.Millisecond), kernel.Header{Key: "b", Value: []byte("1")},
+				kernel.Header{Key: "a", Value: []byte("2")}, kernel.Header{Key: "b", Value: []byte("3")},
+				kernel.Header{Key: kernel.HeaderUTF8, Value: value1}, kernel.Header{
+					Key:   kernel.HeaderContentType,
+					Value: []byte("x/y"),
+				},
+				kernel.Header{
+					Key:   kernel.HeaderReplyToTopic,
+					Value: []byte("re"),
+				}, kernel.Header{Key: kernel.HeaderCorrelationID, Value: []byte{0, 1}}),
 			kept("old", "v", "1", in(0)),
 			kept("last", "", "0"),
 		}}
 		p, _ := r.connect(v5("c"))
-		p.send((&wiretest.SubscribeRequest{ID: 7, Identifier: 9, Filters: []wire.Filter{{Name: "#", QoS: 1}}}).Append(nil, wire.V5))
+		p.send((&wiretest.SubscribeRequest{
+			ID:         7,
+			Identifier: 9,
+			Filters:    []wire.Filter{{Name: "#", QoS: 1}},
+		}).Append(nil, wire.V5))
 		p.want(wire.Suback)
 		m := p.wantMessage()
 		var got []string
@@ -215,7 +230,12 @@ func testRetainedBackPressure(t *testing.T) {
 	r.srv.mu.Unlock()
 	e := &endless{}
 	c.out.mu.Lock()
-	c.streams.list = append(c.streams.list, &retainedStream{parent: c.subscribers["t"], subscriber: &subscriber{conn: c}, cursor: e, more: true})
+	c.streams.list = append(c.streams.list, &retainedStream{
+		parent:     c.subscribers["t"],
+		subscriber: &subscriber{conn: c},
+		cursor:     e,
+		more:       true,
+	})
 	c.streams.some.Store(true)
 	c.out.mu.Unlock()
 	c.replenish()
@@ -234,7 +254,9 @@ func testRetainedBackPressure(t *testing.T) {
 // that replaced it.
 func TestRetainedSuperseded(t *testing.T) {
 	r := newRig(t, Limits{})
-	r.node.retained = map[string][]kernel.Retained{"#": {kept("a", "old", "1"), kept("b", "old", "1"), kept("c", "old", "1"), kept("d", "old", "1")}}
+	r.node.retained = map[string][]kernel.Retained{
+		"#": {kept("a", "old", "1"), kept("b", "old", "1"), kept("c", "old", "1"), kept("d", "old", "1")},
+	}
 	req := v5("c")
 	req.ReceiveMaximum = 1
 	p, _ := r.connect(req)

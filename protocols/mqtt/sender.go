@@ -265,7 +265,14 @@ func (s *sender) deliver(sub *subscriber, d *kernel.Delivery, now int64) {
 // has one.
 func (s *sender) send(sub *subscriber, fr *wire.Frame, m *message, partition int32, offset, now int64) {
 	if !s.isOpen(fr.QoS) || len(s.held) > 0 || s.persists(sub, fr.QoS) {
-		s.sendEncoded(&queued{frame: s.encode(fr, m), subscriber: sub, qos: fr.QoS, partition: partition, offset: offset, expires: m.expires}, now)
+		s.sendEncoded(&queued{
+			frame:      s.encode(fr, m),
+			subscriber: sub,
+			qos:        fr.QoS,
+			partition:  partition,
+			offset:     offset,
+			expires:    m.expires,
+		}, now)
 		return
 	}
 	if fr.QoS > 0 {
@@ -347,8 +354,12 @@ func (s *sender) tooLarge(size int) bool { return s.maxPacket > 0 && size > s.ma
 // frameOf returns the PUBLISH packet for m on a subscription.
 func (s *sender) frameOf(sub *subscriber, m *message) wire.Frame {
 	fr := wire.Frame{
-		Version: s.version, QoS: min(sub.qos, m.qos), Retain: m.retain && sub.asRetained,
-		Topic: m.topic, Properties: m.props, Payload: m.payload,
+		Version:    s.version,
+		QoS:        min(sub.qos, m.qos),
+		Retain:     m.retain && sub.asRetained,
+		Topic:      m.topic,
+		Properties: m.props,
+		Payload:    m.payload,
 	}
 	if m.v5 {
 		fr.Identifier = sub.identifier
@@ -448,7 +459,13 @@ func (s *sender) settleOnWrite(sub *subscriber, partition int32, offset int64) {
 // queue returns to that queue, which makes it a dead letter or counts the discard.
 func (s *sender) expire(sub *subscriber, partition int32, offset int64) {
 	if sub.isShared() && sub.settles() {
-		s.settles = append(s.settles, settlement{subscriber: sub, putBack: true, partition: partition, first: offset, last: offset})
+		s.settles = append(s.settles, settlement{
+			subscriber: sub,
+			putBack:    true,
+			partition:  partition,
+			first:      offset,
+			last:       offset,
+		})
 		return
 	}
 
@@ -497,7 +514,8 @@ func (s *sender) overtake() {
 // wakePublishersLocked wakes the publishers blocked on this connection if its buffer has
 // space again.
 func (s *sender) wakePublishersLocked() {
-	if s.space != nil && (s.closed || (s.fits(max(s.memory.size, min(s.bufferLimit(), baseBuffer)/2)) && s.canReserve(s.memory.live))) {
+	if s.space != nil && (s.closed ||
+		(s.fits(max(s.memory.size, min(s.bufferLimit(), baseBuffer)/2)) && s.canReserve(s.memory.live))) {
 		s.memory.live, s.memory.size = 0, 0
 		close(s.space)
 		s.space = nil

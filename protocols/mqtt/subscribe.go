@@ -376,7 +376,8 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 	var m message
 	for _, e := range slots {
 		s := e.subscriber
-		_, _ = s.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) { // without a copy it is not resent
+		_, _ = s.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) {
+			// without a copy it is not resent
 			if v.Size > space {
 				exceeded = true
 				return

@@ -42,7 +42,11 @@ type subscriber struct {
 
 func newSubscriber(c *conn, sub kernel.Subscription) *subscriber {
 	s := &subscriber{
-		conn: c, filter: sub.Filter, topic: sub.Filter, qos: sub.QoS, identifier: sub.Identifier,
+		conn:       c,
+		filter:     sub.Filter,
+		topic:      sub.Filter,
+		qos:        sub.QoS,
+		identifier: sub.Identifier,
 		noLocal:    sub.Options&wire.OptionNoLocal != 0,
 		asRetained: sub.Options&wire.OptionRetainAsPublished != 0,
 	}
@@ -156,7 +160,9 @@ func (sub *subscriber) Writable() <-chan struct{} {
 func (sub *subscriber) Overflow() {
 	s := &sub.conn.out
 	s.overflowed.Store(true)
-	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, max-memory leaves the tenant %d bytes)", s.bufferBytes, s.total.Limit())
+	text := fmt.Sprintf(
+		"subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, max-memory leaves the tenant %d bytes)",
+		s.bufferBytes, s.total.Limit())
 	sub.conn.end(wire.QuotaExceeded, text, newError(wire.QuotaExceeded, text))
 }
 

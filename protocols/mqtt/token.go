@@ -30,7 +30,11 @@ func (c *conn) identifyToken(data []byte, tenant string) (id kernel.Identity, er
 		return id, badCredentials("the authentication data has no token")
 	}
 
-	id, err = c.server.node.Identify(c.ctx, auth.Credentials{Tenant: cmp.Or(o.Tenant, tenant), Token: o.Token, Remote: c.net.RemoteAddr()})
+	id, err = c.server.node.Identify(c.ctx, auth.Credentials{
+		Tenant: cmp.Or(o.Tenant, tenant),
+		Token:  o.Token,
+		Remote: c.net.RemoteAddr(),
+	})
 	if err != nil {
 		return id, err
 	}

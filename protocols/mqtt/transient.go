@@ -105,7 +105,8 @@ func (s *sender) encoding(sh *frameCache, sub *subscriber, lm *kernel.TransientM
 		want.identifier = sub.identifier
 	}
 	for i := range sh.encodings {
-		if h := &sh.encodings[i]; h.version == want.version && h.qos == want.qos && h.retain == want.retain && h.identifier == want.identifier {
+		if h := &sh.encodings[i]; h.version == want.version && h.qos == want.qos &&
+			h.retain == want.retain && h.identifier == want.identifier {
 			return h
 		}
 	}

@@ -11,7 +11,13 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-func live(t *testing.T, r *rig, id, filter string, origin kernel.ConnectionID, rc kernel.Record) (*kernel.TransientMessage, bool) {
+func live(
+	t *testing.T,
+	r *rig,
+	id, filter string,
+	origin kernel.ConnectionID,
+	rc kernel.Record,
+) (*kernel.TransientMessage, bool) {
 	t.Helper()
 	lm := &kernel.TransientMessage{Name: string(rc.Key), Record: &rc, Origin: origin}
 	return lm, r.consumer(id, filter).subscriber.Offer(lm, 0)
@@ -20,8 +26,12 @@ func live(t *testing.T, r *rig, id, filter string, origin kernel.ConnectionID, r
 func TestTransient(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("a"))
-	p.send((&wiretest.SubscribeRequest{ID: 7, Identifier: 300, Filters: []wire.Filter{
-		{Name: "x/#", QoS: 1}, {Name: "own", QoS: 0, Options: wire.OptionNoLocal}}}).Append(nil, wire.V5))
+	p.send((&wiretest.SubscribeRequest{
+		ID:         7,
+		Identifier: 300,
+		Filters: []wire.Filter{
+			{Name: "x/#", QoS: 1}, {Name: "own", QoS: 0, Options: wire.OptionNoLocal}},
+	}).Append(nil, wire.V5))
 	p.want(wire.Suback)
 	origin := r.node.lastID
 	if _, ok := live(t, r, "a", "own", origin, rec("own", "mine", "mq.qos", "0")); !ok {
@@ -77,7 +87,8 @@ func TestTransientSharedEncoding(t *testing.T) {
 			if p.version == wire.V5 {
 				var got []string
 				for m.Properties.Next() {
-					got = append(got, fmt.Sprintf("%d %d %s=%s", m.Properties.ID, m.Properties.Num, m.Properties.Data, m.Properties.Val))
+					got = append(got, fmt.Sprintf("%d %d %s=%s",
+						m.Properties.ID, m.Properties.Num, m.Properties.Data, m.Properties.Val))
 				}
 				if len(got) != 2 || got[0] != "38 0 k=v" || got[1] != "2 5 k=v" {
 					t.Errorf("%q", got)

@@ -138,7 +138,8 @@ func TestWindowModel(t *testing.T) {
 					sum += s.credit
 				}
 				if sum != w.credit || w.inFlight != len(wire2) || w.queuedShared != len(queuedItems) {
-					t.Fatalf("window/model mismatch: credit %d/%d, in flight %d/%d, queued %d/%d", w.credit, sum, w.inFlight, len(wire2), w.queuedShared, len(queuedItems))
+					t.Fatalf("window/model mismatch: credit %d/%d, in flight %d/%d, queued %d/%d",
+						w.credit, sum, w.inFlight, len(wire2), w.queuedShared, len(queuedItems))
 				}
 				for _, s := range subscribers { // a consumer may lack credit only while the window is full
 					if s.credit <= 0 && w.inFlight+w.queuedShared < w.quota {

@@ -21,7 +21,8 @@ const heartbeat = 10 * time.Second
 // withShortHeartbeat returns a URI without a heartbeat parameter that would let an idle link be silent for longer.
 func withShortHeartbeat(u url.URL) string {
 	query := u.Query()
-	if seconds, err := strconv.Atoi(query.Get("heartbeat")); err == nil && (seconds <= 0 || seconds > int(heartbeat/time.Second)) {
+	if seconds, err := strconv.Atoi(query.Get("heartbeat")); err == nil &&
+		(seconds <= 0 || seconds > int(heartbeat/time.Second)) {
 		query.Del("heartbeat")
 		u.RawQuery = query.Encode()
 	}
@@ -59,8 +60,10 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 	defer c.interruptAfter(ctx)()
 
 	config := amqp091.Config{
-		Heartbeat: heartbeat, TLSClientConfig: secure, Properties: amqp091.NewConnectionProperties(),
-		Dial: func(_, _ string) (net.Conn, error) { return c.socket, nil },
+		Heartbeat:       heartbeat,
+		TLSClientConfig: secure,
+		Properties:      amqp091.NewConnectionProperties(),
+		Dial:            func(_, _ string) (net.Conn, error) { return c.socket, nil },
 	}
 	config.Properties.SetClientConnectionName("Trivium shovel " + spec.Name)
 	if c.Connection, err = amqp091.DialConfig(withShortHeartbeat(*u), config); err != nil {

@@ -45,7 +45,8 @@ func (t *amqpTarget) rejection(m *shovel.Message) error {
 	if size <= t.limit.bytes {
 		return errNack
 	}
-	return shovel.Refusal(fmt.Errorf("the message has %d bytes, and queue '%s' has an %s of %d", size, m.Key, argumentMaxBytes, t.limit.bytes))
+	return shovel.Refusal(fmt.Errorf("the message has %d bytes, and queue '%s' has an %s of %d",
+		size, m.Key, argumentMaxBytes, t.limit.bytes))
 }
 
 // difference matches the name, the value and, if it is stated, the type of a queue's setting in the refusal

@@ -72,9 +72,14 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 		arguments[headerStreamOffset] = next
 	}
 	s := &amqpSource{
-		name: clientName(spec, ""), arguments: arguments, prefetch: spec.PrefetchCount(),
-		queue: e.Queue, stream: e.Stream, buffer: newPrefetch(spec.PrefetchCount()),
-		failure: failure{lost: make(chan struct{})}, asking: make(chan struct{}, 1),
+		name:      clientName(spec, ""),
+		arguments: arguments,
+		prefetch:  spec.PrefetchCount(),
+		queue:     e.Queue,
+		stream:    e.Stream,
+		buffer:    newPrefetch(spec.PrefetchCount()),
+		failure:   failure{lost: make(chan struct{})},
+		asking:    make(chan struct{}, 1),
 	}
 	if e.Poll && spec.Consumes() {
 		s.polls, s.lifetime = true, lasting // no consumer keeps the queue
@@ -122,7 +127,9 @@ func (s *amqpSource) declare(spec *shovel.Spec) error {
 	}
 
 	s.queue = s.name
-	if _, err := s.channel.QueueDeclare(s.queue, true, false, false, false, amqp091.Table{"x-expires": subscriptionExpiry.Milliseconds()}); err != nil {
+	if _, err := s.channel.QueueDeclare(s.queue, true, false, false, false, amqp091.Table{
+		"x-expires": subscriptionExpiry.Milliseconds(),
+	}); err != nil {
 		return err
 	}
 
@@ -185,13 +192,28 @@ func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
 	}
 
 	m.View, m.Invalid = viewOfAMQP(d.Exchange, d.RoutingKey, &amqp091.Publishing{
-		Headers: d.Headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: d.DeliveryMode, Priority: d.Priority,
-		CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Expiration: d.Expiration, MessageId: d.MessageId, Timestamp: d.Timestamp,
-		Type: d.Type, UserId: d.UserId, AppId: d.AppId, Body: d.Body,
+		Headers:         d.Headers,
+		ContentType:     d.ContentType,
+		ContentEncoding: d.ContentEncoding,
+		DeliveryMode:    d.DeliveryMode,
+		Priority:        d.Priority,
+		CorrelationId:   d.CorrelationId,
+		ReplyTo:         d.ReplyTo,
+		Expiration:      d.Expiration,
+		MessageId:       d.MessageId,
+		Timestamp:       d.Timestamp,
+		Type:            d.Type,
+		UserId:          d.UserId,
+		AppId:           d.AppId,
+		Body:            d.Body,
 	})
 	if m.Invalid != nil { // the dead-letter queue gets its payload; without a view it blocks the shovel
 		m.View, _ = viewOfAMQP(d.Exchange, d.RoutingKey, &amqp091.Publishing{
-			ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: amqp091.Persistent, MessageId: d.MessageId, Body: d.Body,
+			ContentType:     d.ContentType,
+			ContentEncoding: d.ContentEncoding,
+			DeliveryMode:    amqp091.Persistent,
+			MessageId:       d.MessageId,
+			Body:            d.Body,
 		})
 	}
 	return m

@@ -80,7 +80,9 @@ func (t *amqpTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 			t.noteDenial(part, e)
 			return t.openChannel()
 		}
-		if err != nil || slices.ContainsFunc(part, func(m *shovel.Message) bool { return m.Err != nil && m.Err != shovel.ErrUnroutable }) {
+		if err != nil || slices.ContainsFunc(part, func(m *shovel.Message) bool {
+			return m.Err != nil && m.Err != shovel.ErrUnroutable
+		}) {
 			return err
 		}
 		delete(t.denied, addressOf(part[0]))
@@ -161,7 +163,8 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {
 	exchange, key, p, err := amqpOf(m)
 	// The name of the queue replaces the routing key, by which a queue of Trivium may order messages.
-	if t.isTrivium && m.Exchange == kernel.ExchangeDefault && exchange != kernel.ExchangeDefault && p.Headers[kernel.HeaderKey] == nil {
+	if t.isTrivium && m.Exchange == kernel.ExchangeDefault &&
+		exchange != kernel.ExchangeDefault && p.Headers[kernel.HeaderKey] == nil {
 		p.Headers[kernel.HeaderKey] = key
 	}
 	if p.UserId != "" && p.UserId != t.conn.user {

@@ -49,7 +49,8 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 	}
 
 	c := &kafkaConn{topic: topic, tenant: kernel.DefaultTenant}
-	options = append(options, kgo.SeedBrokers(seedBrokers(u)...), kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second),
+	options = append(options, kgo.SeedBrokers(seedBrokers(u)...),
+		kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, u, address) }))
 	if u.User != nil {
 		user := u.User.Username()
@@ -272,7 +273,13 @@ func (s *kafkaSource) countMissed(batch []*shovel.Message) error {
 }
 
 func (s *kafkaSource) message(r *kgo.Record) *shovel.Message {
-	m := &shovel.Message{Topic: s.topic, Partition: r.Partition, Partitions: s.assigned.Load(), Offset: r.Offset, Omit: r.Attrs.IsControl()}
+	m := &shovel.Message{
+		Topic:      s.topic,
+		Partition:  r.Partition,
+		Partitions: s.assigned.Load(),
+		Offset:     r.Offset,
+		Omit:       r.Attrs.IsControl(),
+	}
 	m.Codec = kernel.Codec(r.Attrs.CompressionType())
 	record := kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp.UnixMilli()}
 	for _, h := range r.Headers {
@@ -339,7 +346,8 @@ func openKafkaTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 		return nil, err
 	}
 	conn, err := dialKafka(spec, u, spec.Target.Topic,
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond), kgo.ProducerBatchMaxBytes(probe.maxBatchBytes(ctx)),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond),
+		kgo.ProducerBatchMaxBytes(probe.maxBatchBytes(ctx)),
 		kgo.RecordRetries(produceRetries))
 	if err != nil {
 		return nil, err
@@ -400,7 +408,13 @@ func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	outcomes := make(chan outcome, len(batch))
 	for _, m := range batch {
 		v := m.View
-		r := &kgo.Record{Topic: t.topic, Partition: m.PartitionIn(t.count), Key: v.Key, Value: v.Value, Timestamp: time.UnixMilli(v.Timestamp)}
+		r := &kgo.Record{
+			Topic:     t.topic,
+			Partition: m.PartitionIn(t.count),
+			Key:       v.Key,
+			Value:     v.Value,
+			Timestamp: time.UnixMilli(v.Timestamp),
+		}
 		it := v.Headers()
 		for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 			r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(name), Value: value})

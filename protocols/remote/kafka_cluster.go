@@ -65,7 +65,12 @@ func (c kafkaCluster) Topics(ctx context.Context) (cluster string, topics []*mig
 		if t.IsInternal || t.Topic == nil {
 			continue
 		}
-		topic := &migration.SourceTopic{Name: *t.Topic, ID: t.TopicID, Err: kerr.ErrorForCode(t.ErrorCode), Partitions: make([]migration.SourcePartition, len(t.Partitions))}
+		topic := &migration.SourceTopic{
+			Name:       *t.Topic,
+			ID:         t.TopicID,
+			Err:        kerr.ErrorForCode(t.ErrorCode),
+			Partitions: make([]migration.SourcePartition, len(t.Partitions)),
+		}
 		for _, p := range t.Partitions {
 			if p.Partition < 0 || int(p.Partition) >= len(t.Partitions) {
 				topic.Err = fmt.Errorf("it has %d partitions, and one with the number %d", len(t.Partitions), p.Partition)
@@ -91,11 +96,19 @@ type topicPartition struct {
 func (c kafkaCluster) ListOffsets(ctx context.Context, topics []*migration.SourceTopic) {
 	c.listOffsets(ctx, topics, earliestOffset, 0, func(p *migration.SourcePartition, offset int64) { p.Start = offset })
 	c.listOffsets(ctx, topics, latestOffset, 0, func(p *migration.SourcePartition, offset int64) { p.End = offset })
-	c.listOffsets(ctx, topics, latestOffset, readCommitted, func(p *migration.SourcePartition, offset int64) { p.Stable = min(offset, p.End) })
+	c.listOffsets(ctx, topics, latestOffset, readCommitted, func(p *migration.SourcePartition, offset int64) {
+		p.Stable = min(offset, p.End)
+	})
 }
 
 // listOffsets passes one kind of offset to set for each partition without an error, or sets its error.
-func (c kafkaCluster) listOffsets(ctx context.Context, topics []*migration.SourceTopic, timestamp int64, isolation int8, set func(*migration.SourcePartition, int64)) {
+func (c kafkaCluster) listOffsets(
+	ctx context.Context,
+	topics []*migration.SourceTopic,
+	timestamp int64,
+	isolation int8,
+	set func(*migration.SourcePartition, int64),
+) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel = isolation
 	pending := map[topicPartition]*migration.SourcePartition{}
@@ -148,7 +161,10 @@ func (c kafkaCluster) DescribeSettings(ctx context.Context, topics []*migration.
 	for chunk := range slices.Chunk(topics, perRequest) {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		for _, t := range chunk {
-			req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.Name})
+			req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+				ResourceType: kmsg.ConfigResourceTypeTopic,
+				ResourceName: t.Name,
+			})
 		}
 
 		resp, err := req.RequestWith(ctx, c.client)
@@ -276,10 +292,17 @@ func (c kafkaCluster) ACLs(ctx context.Context) (acls []migration.ACL, err error
 
 	for _, r := range resp.Resources {
 		for _, a := range r.ACLs {
-			acls = append(acls, migration.ACL{Principal: a.Principal, Host: a.Host, ACL: kernel.ACL{
-				Deny: a.PermissionType != kmsg.ACLPermissionTypeAllow, Operation: kernel.Operation(a.Operation), Resource: kernel.ResourceType(r.ResourceType),
-				Name: r.ResourceName, Prefix: r.ResourcePatternType == kmsg.ACLResourcePatternTypePrefixed,
-			}})
+			acls = append(acls, migration.ACL{
+				Principal: a.Principal,
+				Host:      a.Host,
+				ACL: kernel.ACL{
+					Deny:      a.PermissionType != kmsg.ACLPermissionTypeAllow,
+					Operation: kernel.Operation(a.Operation),
+					Resource:  kernel.ResourceType(r.ResourceType),
+					Name:      r.ResourceName,
+					Prefix:    r.ResourcePatternType == kmsg.ACLResourcePatternTypePrefixed,
+				},
+			})
 		}
 	}
 	return acls, kerr.ErrorForCode(resp.ErrorCode)

@@ -123,7 +123,12 @@ func (c kafkaCluster) fetchOffsets(ctx context.Context, groups []migration.Group
 			if o.Err != nil {
 				g.Unread = append(g.Unread, o.Topic)
 			} else if o.At >= 0 {
-				g.Offsets = append(g.Offsets, migration.GroupOffset{Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata})
+				g.Offsets = append(g.Offsets, migration.GroupOffset{
+					Topic:     o.Topic,
+					Partition: o.Partition,
+					Offset:    o.At,
+					Metadata:  o.Metadata,
+				})
 			}
 		})
 	}

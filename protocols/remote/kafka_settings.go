@@ -19,7 +19,8 @@ import (
 // inheritedSettings decide which records a topic accepts and keeps. A copy needs their values also if they
 // are defaults of the source's brokers.
 var inheritedSettings = []string{
-	kernel.CleanupPolicy, kernel.RetentionMs, kernel.RetentionBytes, kernel.DeleteRetentionMs, kernel.MinCompactionLagMs, kernel.MaxCompactionLagMs,
+	kernel.CleanupPolicy, kernel.RetentionMs, kernel.RetentionBytes,
+	kernel.DeleteRetentionMs, kernel.MinCompactionLagMs, kernel.MaxCompactionLagMs,
 	kernel.MaxMessageBytes, kernel.TimestampType, kernel.TimestampAfterMs, kernel.TimestampBeforeMs,
 }
 

@@ -88,7 +88,11 @@ func TestLinkThatNobodyWaitsForStaysOpenAndCanBeInterrupted(t *testing.T) {
 }
 
 func TestURICannotMakeAnIdleAMQPLinkSilent(t *testing.T) {
-	for query, want := range map[string]string{"heartbeat=60": "", "heartbeat=0&verify=x": "verify=x", "heartbeat=5": "heartbeat=5"} {
+	for query, want := range map[string]string{
+		"heartbeat=60":         "",
+		"heartbeat=0&verify=x": "verify=x",
+		"heartbeat=5":          "heartbeat=5",
+	} {
 		_, got, _ := strings.Cut(withShortHeartbeat(url.URL{Scheme: "amqp", Host: "host", RawQuery: query}), "?")
 		if got != want {
 			t.Errorf("query %s: got %q, want %q", query, got, want)

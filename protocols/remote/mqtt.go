@@ -82,7 +82,12 @@ var errMQTTVersion = errors.New("the broker does not support this version of MQT
 
 // openMQTT opens an endpoint with the version that its URI names. By default that is 5, or 3.1.1 if
 // the broker says that it lacks 5. Other failures must not cost the messages their properties.
-func openMQTT[T any](ctx context.Context, spec *shovel.Spec, u *url.URL, v5, v3 func(context.Context, *shovel.Spec, *url.URL) (T, error)) (T, error) {
+func openMQTT[T any](
+	ctx context.Context,
+	spec *shovel.Spec,
+	u *url.URL,
+	v5, v3 func(context.Context, *shovel.Spec, *url.URL) (T, error),
+) (T, error) {
 	version := u.Query().Get(shovel.ParameterVersion)
 	if version != shovel.MQTT311 {
 		opened, err := v5(ctx, spec, u)
@@ -127,7 +132,13 @@ func (c *connackWatch) Read(b []byte) (int, error) {
 }
 
 // dial connects. It completes config and connect. buffer is nil for a target.
-func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, config paho.ClientConfig, connect *paho.Connect) error {
+func (c *mqttConn) dial(
+	ctx context.Context,
+	u *url.URL,
+	buffer *prefetch,
+	config paho.ClientConfig,
+	connect *paho.Connect,
+) error {
 	conn, socket, err := dialMQTTSocket(ctx, u, &c.traffic)
 	if err != nil {
 		return err
@@ -187,11 +198,19 @@ type mqttSource struct {
 func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Source, error) {
 	s := &mqttSource{filter: spec.Source.Topic, buffer: newPrefetch(spec.PrefetchCount())}
 	config := paho.ClientConfig{
-		EnableManualAcknowledgment: true, SendAcksInterval: ackInterval, OnPublishReceived: []func(paho.PublishReceived) (bool, error){s.arrive},
+		EnableManualAcknowledgment: true,
+		SendAcksInterval:           ackInterval,
+		OnPublishReceived:          []func(paho.PublishReceived) (bool, error){s.arrive},
 	}
-	connect := &paho.Connect{ClientID: clientName(spec, "In"), KeepAlive: keepAliveSeconds, Properties: &paho.ConnectProperties{
-		SessionExpiryInterval: new(uint32(subscriptionExpiry / time.Second)), ReceiveMaximum: new(uint16(spec.PrefetchCount())), RequestProblemInfo: true,
-	}}
+	connect := &paho.Connect{
+		ClientID:  clientName(spec, "In"),
+		KeepAlive: keepAliveSeconds,
+		Properties: &paho.ConnectProperties{
+			SessionExpiryInterval: new(uint32(subscriptionExpiry / time.Second)),
+			ReceiveMaximum:        new(uint16(spec.PrefetchCount())),
+			RequestProblemInfo:    true,
+		},
+	}
 	if err := s.dial(ctx, u, s.buffer, config, connect); err != nil {
 		return nil, err
 	}
@@ -201,7 +220,9 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 	go func() {
 		// Retain Handling 1 asks for the retained messages only if the subscription is new.
 		options := paho.SubscribeOptions{Topic: s.filter, QoS: bridgeQoS, RetainAsPublished: true, RetainHandling: 1}
-		if _, err := s.client.Subscribe(context.WithoutCancel(ctx), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{options}}); err != nil {
+		if _, err := s.client.Subscribe(context.WithoutCancel(ctx), &paho.Subscribe{
+			Subscriptions: []paho.SubscribeOptions{options},
+		}); err != nil {
 			s.fail(fmt.Errorf("subscribe to '%s': %w", s.filter, err))
 		}
 		for _, old := range spec.Cancelled {
@@ -228,7 +249,10 @@ func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 	p := received.Packet
 	properties := p.Packet().Properties.Pack(packets.PUBLISH)
 	publication := mqtt.Publication{
-		Topic: p.Topic, QoS: min(p.QoS, bridgeQoS), Retain: p.Retain, Payload: p.Payload,
+		Topic:      p.Topic,
+		QoS:        min(p.QoS, bridgeQoS),
+		Retain:     p.Retain,
+		Payload:    p.Payload,
 		Properties: append(binary.AppendUvarint(nil, uint64(len(properties))), properties...),
 	}
 	m := &shovel.Message{Topic: p.Topic, Receipt: p, Redelivered: p.Duplicate()}
@@ -367,11 +391,18 @@ func (t *mqttTarget) awaitLoss() {
 
 func (t *mqttTarget) packet(m *shovel.Message) (*packets.Publish, error) {
 	from := mqtt.NewPublication(m.View, m.Topic)
-	p := &packets.Publish{Topic: m.Key, QoS: bridgeQoS, Retain: from.Retain, Payload: from.Payload, Properties: &packets.Properties{}}
+	p := &packets.Publish{
+		Topic:      m.Key,
+		QoS:        bridgeQoS,
+		Retain:     from.Retain,
+		Payload:    from.Payload,
+		Properties: &packets.Properties{},
+	}
 	if t.limits != nil {
 		p.Retain = p.Retain && t.limits.RetainAvailable
 		const framing = 9 // the fixed header, the topic's length and the packet ID
-		if limit := t.limits.MaximumPacketSize; limit != nil && framing+len(p.Topic)+len(from.Properties)+len(p.Payload) > int(*limit) {
+		if limit := t.limits.MaximumPacketSize; limit != nil &&
+			framing+len(p.Topic)+len(from.Properties)+len(p.Payload) > int(*limit) {
 			return nil, fmt.Errorf("the message exceeds the broker's maximum packet size of %d bytes", *limit)
 		}
 	}

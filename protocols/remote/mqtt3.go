@@ -55,9 +55,16 @@ func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID s
 	c.lost = make(chan struct{})
 	password, hasPassword := u.User.Password()
 	err = c.write(&packets.ConnectPacket{
-		FixedHeader: packets.FixedHeader{MessageType: packets.Connect}, ProtocolName: "MQTT", ProtocolVersion: level,
-		CleanSession: buffer == nil, Keepalive: keepAliveSeconds, ClientIdentifier: cmp.Or(u.Query().Get("client_id"), clientID),
-		UsernameFlag: u.User != nil, Username: u.User.Username(), PasswordFlag: hasPassword, Password: []byte(password),
+		FixedHeader:      packets.FixedHeader{MessageType: packets.Connect},
+		ProtocolName:     "MQTT",
+		ProtocolVersion:  level,
+		CleanSession:     buffer == nil,
+		Keepalive:        keepAliveSeconds,
+		ClientIdentifier: cmp.Or(u.Query().Get("client_id"), clientID),
+		UsernameFlag:     u.User != nil,
+		Username:         u.User.Username(),
+		PasswordFlag:     hasPassword,
+		Password:         []byte(password),
 	})
 	if err == nil {
 		err = c.readConnack()
@@ -163,12 +170,17 @@ func openMQTT3Source(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 
 	go s.serve(s.handle)
 	requests := []packets.ControlPacket{&packets.SubscribePacket{
-		FixedHeader: packets.FixedHeader{MessageType: packets.Subscribe, Qos: 1}, MessageID: 1, Topics: []string{s.filter}, Qoss: []byte{bridgeQoS},
+		FixedHeader: packets.FixedHeader{MessageType: packets.Subscribe, Qos: 1},
+		MessageID:   1,
+		Topics:      []string{s.filter},
+		Qoss:        []byte{bridgeQoS},
 	}}
 	for _, old := range spec.Cancelled {
 		if old.Filter != "" {
 			requests = append(requests, &packets.UnsubscribePacket{
-				FixedHeader: packets.FixedHeader{MessageType: packets.Unsubscribe, Qos: 1}, MessageID: uint16(len(requests) + 1), Topics: []string{old.Filter},
+				FixedHeader: packets.FixedHeader{MessageType: packets.Unsubscribe, Qos: 1},
+				MessageID:   uint16(len(requests) + 1),
+				Topics:      []string{old.Filter},
 			})
 		}
 	}
@@ -198,13 +210,20 @@ func (s *mqtt3Source) handle(p packets.ControlPacket) error {
 		}
 	case *packets.PublishPacket:
 		if p.Qos > bridgeQoS {
-			return errors.New("the broker has sent a message with QoS 2; the session of this client ID has a subscription of another client")
+			return errors.New(
+				"the broker has sent a message with QoS 2; the session of this client ID has a subscription of another client")
 		}
 		m := &shovel.Message{Topic: p.TopicName, Redelivered: p.Dup}
 		if p.Qos > 0 {
 			m.Receipt = p.MessageID
 		}
-		m.View, m.Invalid = viewOfMQTT(&mqtt.Publication{Topic: p.TopicName, QoS: p.Qos, Retain: p.Retain, Payload: p.Payload, Properties: []byte{0}})
+		m.View, m.Invalid = viewOfMQTT(&mqtt.Publication{
+			Topic:      p.TopicName,
+			QoS:        p.Qos,
+			Retain:     p.Retain,
+			Payload:    p.Payload,
+			Properties: []byte{0},
+		})
 		s.buffer.add(m, 0)
 	}
 	return nil
@@ -221,7 +240,10 @@ func (s *mqtt3Source) Settle(ctx context.Context, batch []*shovel.Message) error
 	var acks []packets.ControlPacket
 	for _, m := range batch {
 		if id, ok := m.Receipt.(uint16); ok {
-			acks = append(acks, &packets.PubackPacket{FixedHeader: packets.FixedHeader{MessageType: packets.Puback}, MessageID: id})
+			acks = append(acks, &packets.PubackPacket{
+				FixedHeader: packets.FixedHeader{MessageType: packets.Puback},
+				MessageID:   id,
+			})
 		}
 	}
 	return s.write(acks...)
@@ -287,7 +309,9 @@ func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
 		waiting[t.lastID] = m
 		list = append(list, &packets.PublishPacket{
 			FixedHeader: packets.FixedHeader{MessageType: packets.Publish, Qos: bridgeQoS, Retain: from.Retain},
-			TopicName:   m.Key, MessageID: t.lastID, Payload: from.Payload,
+			TopicName:   m.Key,
+			MessageID:   t.lastID,
+			Payload:     from.Payload,
 		})
 	}
 

@@ -1,6 +1,6 @@
 // Package remote connects shovels to other brokers, as a client: AMQP 0-9-1 with amqp091-go, MQTT 5
-// with paho.golang, MQTT 3.1.1 with the packets of paho.mqtt.golang, and Kafka with franz-go. It converts messages as the adapters do.
-// It also calls webhooks.
+// with paho.golang, MQTT 3.1.1 with the packets of paho.mqtt.golang, and Kafka with franz-go. It converts messages as
+// the adapters do. It also calls webhooks.
 package remote
 
 import (
@@ -102,7 +102,8 @@ func givenServerName(u *url.URL) string {
 }
 
 // tlsConfig returns the TLS configuration of a URI, or nil for a plain connection. It reads the files, so it is
-// called for each connection. The query parameters are those of RabbitMQ's URI specification. Unlike there, the server is verified by default.
+// called for each connection. The query parameters are those of RabbitMQ's URI specification. Unlike there, the
+// server is verified by default.
 func tlsConfig(u *url.URL) (*tls.Config, error) {
 	if !usesTLS(u) {
 		return nil, nil
@@ -110,7 +111,10 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 
 	query := u.Query()
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS12, ServerName: cmp.Or(givenServerName(u), u.Hostname()), InsecureSkipVerify: query.Get("verify") == "verify_none",
+		MinVersion: tls.VersionTLS12,
+		ServerName: cmp.Or(givenServerName(u),
+			u.Hostname()),
+		InsecureSkipVerify: query.Get("verify") == "verify_none",
 	}
 
 	var err error

@@ -8,7 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
-var errUnconfirmed = errors.New("the broker does not confirm the messages; it may have a disk or memory alarm, or the link may be dead")
+var errUnconfirmed = errors.New(
+	"the broker does not confirm the messages; it may have a disk or memory alarm, or the link may be dead")
 
 // stallWatch notices a target that waits for confirms in vain. A broker with an alarm keeps the connection open
 // and confirms nothing, so no attempt fails. It is safe for concurrent use.

@@ -17,7 +17,8 @@ var (
 	codingName = regexp.MustCompile(`^[0-9a-z._+-]+$`)
 	// noCoding matches what AMQP clients such as Celery and Spring put into content_encoding for a body that is
 	// not encoded. Web frameworks refuse it as a Content-Encoding.
-	noCoding = regexp.MustCompile(`^(identity|binary|[78]bit|(us-)?ascii|utf[-_]?\d+([-_]?[bl]e)?|iso[-_]?8859[-_]\d+|latin-?\d+|(windows-|cp)\d+)$`)
+	noCoding = regexp.MustCompile(
+		`^(identity|binary|[78]bit|(us-)?ascii|utf[-_]?\d+([-_]?[bl]e)?|iso[-_]?8859[-_]\d+|latin-?\d+|(windows-|cp)\d+)$`)
 )
 
 // describeContent sets the headers of a request that say how to read the payload of a record.
@@ -43,7 +44,9 @@ func contentCodings(encoding []byte) (codings []string) {
 		return nil
 	}
 
-	for name := range strings.FieldsFuncSeq(strings.ToLower(string(encoding)), func(r rune) bool { return r == ',' || r == ':' || r == ' ' }) {
+	for name := range strings.FieldsFuncSeq(strings.ToLower(string(encoding)), func(r rune) bool {
+		return r == ',' || r == ':' || r == ' '
+	}) {
 		if !codingName.MatchString(name) {
 			return nil
 		}

@@ -62,7 +62,12 @@ func newEndpoint(hook *shovel.Webhook, u *url.URL) (*endpoint, error) {
 		return nil, err
 	}
 
-	e := &endpoint{url: u.String(), headers: http.Header{"User-Agent": {"Trivium"}}, keys: keys, timeout: cmp.Or(hook.Timeout, defaultRequestTimeout)}
+	e := &endpoint{
+		url:     u.String(),
+		headers: http.Header{"User-Agent": {"Trivium"}},
+		keys:    keys,
+		timeout: cmp.Or(hook.Timeout, defaultRequestTimeout),
+	}
 	secure := webhookTLS{hook, e.timeout}
 	if err := secure.check(); err != nil && usesTLS(u) {
 		return nil, err
@@ -119,7 +124,8 @@ func verdictOf(status int) verdict {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType, http.StatusUnprocessableEntity,
 		http.StatusRequestHeaderFieldsTooLarge:
 		return refused
-	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusRequestTimeout, http.StatusTooManyRequests,
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound,
+		http.StatusRequestTimeout, http.StatusTooManyRequests,
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return unavailable
 	}
@@ -159,7 +165,8 @@ func (e *endpoint) post(ctx context.Context, m *shovel.Message) answer {
 
 	a := answer{verdict: verdictOf(resp.StatusCode)}
 	if a.verdict != delivered {
-		a.reason = errors.New(strings.TrimSpace(fmt.Sprintf("the endpoint answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))))
+		a.reason = errors.New(strings.TrimSpace(fmt.Sprintf("the endpoint answered %d %s",
+			resp.StatusCode, http.StatusText(resp.StatusCode))))
 		a.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
 	}
 	return a

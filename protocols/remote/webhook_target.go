@@ -62,7 +62,8 @@ func (t *webhookTarget) record(m *shovel.Message, a answer) {
 	}
 	m.Call.Failures++
 	if m.Call.Failures == t.maxAttempts {
-		m.Invalid = fmt.Errorf("%w, which was failure %d of %d (%w)", a.reason, m.Call.Failures, t.maxAttempts, shovel.ErrTooManyAttempts)
+		m.Invalid = fmt.Errorf("%w, which was failure %d of %d (%w)",
+			a.reason, m.Call.Failures, t.maxAttempts, shovel.ErrTooManyAttempts)
 		m.Err = shovel.Refusal(m.Invalid)
 	}
 }

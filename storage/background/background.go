@@ -144,7 +144,13 @@ func (r *Registry) Failures() (list []Failure) {
 	for k, s := range r.states {
 		failing := !s.firstFailure.IsZero() && s.lastFailure.Sub(s.firstFailure) >= k.task.Patience
 		if failing && s.ctx.Err() == nil && !s.expired(&k.task, now) {
-			list = append(list, Failure{Task: k.task, Object: k.object, Error: s.err, Since: s.firstFailure, LastSuccess: s.lastSuccess})
+			list = append(list, Failure{
+				Task:        k.task,
+				Object:      k.object,
+				Error:       s.err,
+				Since:       s.firstFailure,
+				LastSuccess: s.lastSuccess,
+			})
 		}
 	}
 	return list

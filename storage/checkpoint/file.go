@@ -34,7 +34,8 @@ type Writer struct {
 // Create starts a checkpoint whose payload is written incrementally.
 func (s *Store) Create(m Meta) (*Writer, error) {
 	if len(m.Configuration) > maxConfiguration {
-		return nil, fmt.Errorf("checkpoint %s: configuration of %d bytes exceeds the limit of %d", m.ID(), len(m.Configuration), maxConfiguration)
+		return nil, fmt.Errorf("checkpoint %s: configuration of %d bytes exceeds the limit of %d",
+			m.ID(), len(m.Configuration), maxConfiguration)
 	}
 
 	m.Configuration = append([]byte(nil), m.Configuration...)

@@ -68,7 +68,8 @@ func TestSend(t *testing.T) {
 	}
 	defer r.Close()
 	b, err := io.ReadAll(r)
-	if err != nil || string(b) != string(payload)+"beside" || got.ID() != meta.ID() || got.ConfigurationIndex != 5 || string(got.Configuration) != "who is in it" {
+	if err != nil || string(b) != string(payload)+"beside" || got.ID() != meta.ID() ||
+		got.ConfigurationIndex != 5 || string(got.Configuration) != "who is in it" {
 		t.Fatalf("received checkpoint = %+v, %d bytes, %v; want the sent metadata, payload and attachment", got, len(b), err)
 	}
 	for _, n := range []int{0, 7, 20, headerSize + 9, len(all) - 1} {

@@ -30,7 +30,9 @@ func TestHostile(t *testing.T) {
 		"count":  func(r *Reader) { r.Count() },
 		"bytes":  func(r *Reader) { r.Bytes(1 << 30) },
 	} {
-		for _, b := range [][]byte{nil, {0xff}, {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}, {200, 1}, {1, 1, 'x', 99}} {
+		for _, b := range [][]byte{
+			nil, {0xff}, {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}, {200, 1}, {1, 1, 'x', 99},
+		} {
 			r := &Reader{B: b}
 			read(r)
 			if err := r.Done(); !errors.Is(err, ErrCorrupt) {

@@ -85,7 +85,8 @@ func TestRoundTrip(t *testing.T) {
 		left := fs.CrashClone(nil) // a finished file survives a power loss
 		i := 0
 		err := readFile(left, "d", m, func(e Entry) error {
-			if w := want[i]; !bytes.Equal(e.Key, w.Key) || !bytes.Equal(e.Value, w.Value) || e.Index != w.Index || e.Deleted != w.Deleted {
+			if w := want[i]; !bytes.Equal(e.Key, w.Key) || !bytes.Equal(e.Value, w.Value) ||
+				e.Index != w.Index || e.Deleted != w.Deleted {
 				t.Fatalf("entry %d: %+v, want %+v", i, e, w)
 			}
 			i++
@@ -145,7 +146,11 @@ func TestCorruption(t *testing.T) {
 
 // A failed write leaves no file behind.
 func TestFailedWrite(t *testing.T) {
-	for _, rule := range []vfstest.Rule{{Op: vfstest.OpWrite, After: 2, Err: vfs.ErrNoSpace}, {Op: vfstest.OpSync, Err: vfs.ErrNoSpace}, {Op: vfstest.OpRename, Err: vfs.ErrNoSpace}} {
+	for _, rule := range []vfstest.Rule{
+		{Op: vfstest.OpWrite, After: 2, Err: vfs.ErrNoSpace},
+		{Op: vfstest.OpSync, Err: vfs.ErrNoSpace},
+		{Op: vfstest.OpRename, Err: vfs.ErrNoSpace},
+	} {
 		mem := newDir(t)
 		w, err := Create(vfstest.NewFault(mem, rule), "d", Base, 1)
 		if err != nil {
@@ -210,7 +215,12 @@ func TestChain(t *testing.T) {
 				if rng.Intn(3) > 0 {
 					continue
 				}
-				e := Entry{Key: fmt.Appendf(nil, "%05d", key), Value: fmt.Append(nil, i, round), Index: uint64(i), Deleted: i > 0 && rng.Intn(3) == 0}
+				e := Entry{
+					Key:     fmt.Appendf(nil, "%05d", key),
+					Value:   fmt.Append(nil, i, round),
+					Index:   uint64(i),
+					Deleted: i > 0 && rng.Intn(3) == 0,
+				}
 				want[string(e.Key)] = string(e.Value)
 				if e.Deleted {
 					delete(want, string(e.Key))

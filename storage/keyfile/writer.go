@@ -48,7 +48,8 @@ func (w *Writer) temp() string { return w.path() + TempSuffix }
 // Add copies an entry into the file. Keys must ascend.
 func (w *Writer) Add(e Entry) error {
 	if len(e.Key) > MaxKey || len(e.Value) > MaxValue {
-		return fmt.Errorf("keyfile %s: key of %d bytes or value of %d bytes exceeds the limit (%d and %d)", w.path(), len(e.Key), len(e.Value), MaxKey, MaxValue)
+		return fmt.Errorf("keyfile %s: key of %d bytes or value of %d bytes exceeds the limit (%d and %d)",
+			w.path(), len(e.Key), len(e.Value), MaxKey, MaxValue)
 	}
 	w.buf = appendEntry(w.buf, &e)
 	w.count++

@@ -91,8 +91,10 @@ func TestAppendTimeOfSharedBatch(t *testing.T) {
 				if b, rest, err = record.Split(rest); err != nil {
 					break
 				}
-				if got := record.MaxTimestamp(b); got != want || (record.Attributes(b)&record.AttrLogAppendTime != 0) != (p == stamped) {
-					t.Errorf("%s: batch of partition %d has timestamp %d and attributes %#x, want %d", when, p.ID(), got, record.Attributes(b), want)
+				if got := record.MaxTimestamp(b); got != want ||
+					(record.Attributes(b)&record.AttrLogAppendTime != 0) != (p == stamped) {
+					t.Errorf("%s: batch of partition %d has timestamp %d and attributes %#x, want %d",
+						when, p.ID(), got, record.Attributes(b), want)
 				}
 				err = record.CheckCRC(b)
 			}

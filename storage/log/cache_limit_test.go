@@ -90,7 +90,8 @@ func TestCacheGrowsWhileLaggingPartitionsShareEntries(t *testing.T) {
 			entries := b.write(lag * scaledMiB)
 			b.drain(entries)
 			if b.wal.reads > 4*entries {
-				t.Errorf("got %d reads of %d entries for %d partitions, want at most four each", b.wal.reads, entries, len(b.parts))
+				t.Errorf("got %d reads of %d entries for %d partitions, want at most four each",
+					b.wal.reads, entries, len(b.parts))
 			}
 			if got := b.log.cache.Bytes(); got > 64*scaledMiB {
 				t.Errorf("the cache holds %d bytes, want at most %d", got, 64*scaledMiB)

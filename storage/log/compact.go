@@ -143,7 +143,11 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 	}
 
 	due.CompactionStep = CompactionStep{
-		Partition: p.id, First: s.runs[first].Base, Limit: target, Now: policy.Now, Horizon: policy.Now + policy.TombstoneAge,
+		Partition: p.id,
+		First:     s.runs[first].Base,
+		Limit:     target,
+		Now:       policy.Now,
+		Horizon:   policy.Now + policy.TombstoneAge,
 	}
 
 	batches := 0
@@ -224,7 +228,13 @@ type compaction struct {
 // Compact begins a compaction step at the given log index, which becomes the ID of the new
 // file. The plan is used like that of Merge. Writer only.
 func (l *Log) Compact(index uint64, step CompactionStep) *Plan {
-	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}, merge: true, compaction: &compaction{CompactionStep: step}}
+	plan := &Plan{
+		log:        l,
+		index:      index,
+		manifest:   Manifest{Index: index},
+		merge:      true,
+		compaction: &compaction{CompactionStep: step},
+	}
 	if p := l.parts[step.Partition]; p != nil {
 		plan.parts = []capture{{p: p, start: p.start.Load()}}
 		plan.compaction.last = p.End() - 1
@@ -514,8 +524,11 @@ type runWriter struct {
 // add writes what remains of the batch that e describes.
 func (w *runWriter) add(e *segment.Entry, batch []byte) error {
 	w.index = append(w.index, segment.Entry{
-		Base: e.Base, Length: int32(len(batch)), LastDelta: e.LastDelta,
-		MaxTime: record.MaxTimestamp(batch), Appended: e.Appended,
+		Base:      e.Base,
+		Length:    int32(len(batch)),
+		LastDelta: e.LastDelta,
+		MaxTime:   record.MaxTimestamp(batch),
+		Appended:  e.Appended,
 	})
 	if err := w.Append(batch, nil); err != nil {
 		return err

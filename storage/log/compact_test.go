@@ -63,7 +63,11 @@ type compactionReplica struct {
 type compactionCommand func(l *Log, index uint64) *Plan
 
 func newCompactionReplica(t *testing.T, w *wal, segmentsDue int) *compactionReplica {
-	r := &compactionReplica{fixture: open(t, vfstest.NewMem(), w, 0, &Manifest{}), checkpoint: &Manifest{}, files: make(map[uint64]uint64)}
+	r := &compactionReplica{
+		fixture:    open(t, vfstest.NewMem(), w, 0, &Manifest{}),
+		checkpoint: &Manifest{},
+		files:      make(map[uint64]uint64),
+	}
 	r.log.compactionKeys = 6
 	r.segmentsDue = segmentsDue
 	return r
@@ -154,7 +158,12 @@ func (m *compactionModel) publish(id uint64) {
 // compact runs the partition's next step and reports whether one was due.
 func (m *compactionModel) compact(id uint64, limit int64, ratio float64) bool {
 	due, ok := m.leader.log.Partition(id).NextCompaction(CompactionPolicy{
-		Limit: limit, DirtyRatio: ratio, Overdue: -1, Now: m.now, TombstoneAge: 20, StepBytes: int64(m.rng.Intn(1500)),
+		Limit:        limit,
+		DirtyRatio:   ratio,
+		Overdue:      -1,
+		Now:          m.now,
+		TombstoneAge: 20,
+		StepBytes:    int64(m.rng.Intn(1500)),
 	})
 	if ok {
 		m.protected[id] = max(m.protected[id], min(limit, int64(len(m.written[id]))))
@@ -186,7 +195,8 @@ func (m *compactionModel) check() {
 			p := r.log.Partition(id)
 			got, all := readKeyed(m.t, p), m.written[id]
 			if want := lastValues(all[p.Start():]); !maps.Equal(lastValues(got), want) {
-				m.t.Fatalf("partition %d after %d commands: last values = %v, want %v", id, len(m.commands), lastValues(got), want)
+				m.t.Fatalf("partition %d after %d commands: last values = %v, want %v",
+					id, len(m.commands), lastValues(got), want)
 			}
 			want := all[max(p.Start(), m.protected[id]):]
 			if len(got) < len(want) || !slices.Equal(got[len(got)-len(want):], want) {
@@ -203,7 +213,13 @@ func TestCompactionModel(t *testing.T) {
 	for seed := range int64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := newWAL()
-			m := &compactionModel{t: t, rng: rand.New(rand.NewSource(seed)), leader: newCompactionReplica(t, w, 5), follower: newCompactionReplica(t, w, 1+int(seed%3)), now: 1000}
+			m := &compactionModel{
+				t:        t,
+				rng:      rand.New(rand.NewSource(seed)),
+				leader:   newCompactionReplica(t, w, 5),
+				follower: newCompactionReplica(t, w, 1+int(seed%3)),
+				now:      1000,
+			}
 			m.run(nil, func(l *Log, _ uint64) *Plan {
 				for id := range uint64(3) {
 					if _, err := l.Create(id+1, 0); err != nil {
@@ -253,7 +269,8 @@ func TestCompactionModel(t *testing.T) {
 					t.Errorf("partition %d after full compaction: got %v, want one record per live key", id, got)
 				}
 				if tail, err := p.Read(max(p.End()-1, p.Start()), 1, nil); p.Start() < p.End() && (err != nil || len(tail) == 0) {
-					t.Errorf("read at the last offset = %d bytes, %v; want a batch that takes consumers to the end", len(tail), err)
+					t.Errorf("read at the last offset = %d bytes, %v; want a batch that takes consumers to the end",
+						len(tail), err)
 				}
 			}
 			m.follower.finish(len(m.follower.pending))
@@ -281,8 +298,19 @@ func TestCompactionKeepsTombstonesAndOtherPartitions(t *testing.T) {
 		now  int64
 		due  bool
 		want string
-	}{{1000, true, "[{1 k } {2  no key}]"}, {1099, false, "[{1 k } {2  no key}]"}, {1100, true, "[{2  no key}]"}, {9999, false, "[{2  no key}]"}} {
-		due, ok := p.NextCompaction(CompactionPolicy{Limit: math.MaxInt64, DirtyRatio: 0.5, Overdue: -1, Now: c.now, TombstoneAge: 100})
+	}{
+		{1000, true, "[{1 k } {2  no key}]"},
+		{1099, false, "[{1 k } {2  no key}]"},
+		{1100, true, "[{2  no key}]"},
+		{9999, false, "[{2  no key}]"},
+	} {
+		due, ok := p.NextCompaction(CompactionPolicy{
+			Limit:        math.MaxInt64,
+			DirtyRatio:   0.5,
+			Overdue:      -1,
+			Now:          c.now,
+			TombstoneAge: 100,
+		})
 		if ok {
 			plan := f.log.Compact(f.wal.append(nil), due.CompactionStep)
 			if err := errors.Join(plan.Write(), f.log.Install(plan)); err != nil || plan.seg.meta.Size > 1000 {
@@ -315,7 +343,13 @@ func TestCompactionKeepsLastRecord(t *testing.T) {
 	compact := func(now int64, want string) {
 		t.Helper()
 		for steps := 0; ; steps++ {
-			due, ok := p.NextCompaction(CompactionPolicy{Limit: math.MaxInt64, Overdue: -1, Now: now, TombstoneAge: 100, StepBytes: 1 << 20})
+			due, ok := p.NextCompaction(CompactionPolicy{
+				Limit:        math.MaxInt64,
+				Overdue:      -1,
+				Now:          now,
+				TombstoneAge: 100,
+				StepBytes:    1 << 20,
+			})
 			if !ok {
 				break
 			}
@@ -363,7 +397,8 @@ func TestSupersededRunsDoNotGrowTheManifest(t *testing.T) {
 
 	m := f.flush()
 	if len(m.Segments) <= rounds || len(m.Superseded) != 1 {
-		t.Errorf("the manifest has %d segments and the superseded ranges %v, want over %d and one range", len(m.Segments), m.Superseded, rounds)
+		t.Errorf("the manifest has %d segments and the superseded ranges %v, want over %d and one range",
+			len(m.Segments), m.Superseded, rounds)
 	}
 
 	f.log.Close()

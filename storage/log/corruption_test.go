@@ -122,13 +122,17 @@ func TestCorruption(t *testing.T) {
 		pos         func(segment.Run, []segment.Entry) []int64
 		first, last int64
 	}{
-		{"block", func(_ segment.Run, e []segment.Entry) []int64 { return []int64{e[500].Pos + 70} }, block[0].Base, block[len(block)-1].Last()},
+		{"block", func(_ segment.Run, e []segment.Entry) []int64 {
+			return []int64{e[500].Pos + 70}
+		}, block[0].Base, block[len(block)-1].Last()},
 		{"first block", func(_ segment.Run, e []segment.Entry) []int64 { return []int64{e[0].Pos + 70} }, 0, 255},
 		{"first page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{r.IndexPos} }, 0, 255},
 		{"page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{inPage(r, 4)} }, 1024, 1279},
 		{"two pages", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{inPage(r, 4), inPage(r, 3)} }, 768, 1279},
 		{"last page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{inPage(r, 7)} }, 1792, 1999},
-		{"position of the last page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{r.IndexPos + int64(r.IndexBytes) - 1} }, 1536, 1999},
+		{"position of the last page", func(r segment.Run, _ []segment.Entry) []int64 {
+			return []int64{r.IndexPos + int64(r.IndexBytes) - 1}
+		}, 1536, 1999},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -289,7 +293,8 @@ func TestReadersWaitForMissingSegmentsUntilTheyAreDropped(t *testing.T) {
 		if last, known := UnreadableEnd(err, lost.First); !known || last != lost.Last {
 			t.Fatalf("Read(%d) = %v, want to wait for the offsets up to %d", lost.First, err, lost.Last)
 		}
-		if got, err := l.WholeLosses(m.Segments[i].ID); err != nil || fmt.Sprint(got) != fmt.Sprint([]Loss{{Partition: 1, Ranges: []OffsetRange{lost}}}) {
+		if got, err := l.WholeLosses(m.Segments[i].ID); err != nil ||
+			fmt.Sprint(got) != fmt.Sprint([]Loss{{Partition: 1, Ranges: []OffsetRange{lost}}}) {
 			t.Fatalf("WholeLosses of segment %d = %+v, %v; want %v", i, got, err, lost)
 		}
 	}

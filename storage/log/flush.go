@@ -68,7 +68,12 @@ func (l *Log) BeginFlush(index uint64) *Plan {
 		from, _ := slices.BinarySearchFunc(p.head, p.captured, func(r ref, end int64) int { return cmp.Compare(r.base, end) })
 		if refs := p.head[from:]; len(refs) > 0 {
 			p.captured = p.end.Load()
-			plan.parts = append(plan.parts, capture{p: p, start: p.start.Load(), end: p.captured, refs: refs[:len(refs):len(refs)]})
+			plan.parts = append(plan.parts, capture{
+				p:     p,
+				start: p.start.Load(),
+				end:   p.captured,
+				refs:  refs[:len(refs):len(refs)],
+			})
 			if l.source == nil {
 				plan.retain(refs)
 			}

@@ -92,7 +92,9 @@ func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64)
 				continue
 			}
 
-			at, found := slices.BinarySearchFunc(files, name, func(f *sourceFile, name string) int { return strings.Compare(f.name, name) })
+			at, found := slices.BinarySearchFunc(files, name, func(f *sourceFile, name string) int {
+				return strings.Compare(f.name, name)
+			})
 			if !found {
 				files = slices.Insert(files, at, &sourceFile{name: name, offsets: make(map[*Body]int64)})
 			}

@@ -185,7 +185,8 @@ func (r *replica) wantRecords(want []rec) {
 		got := scan(r.t, p, p.Start())
 		want := want[min(int(p.Start()), len(want)):]
 		if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
-			r.t.Fatalf("partition %d has %d records from %d, which differ from the %d confirmed ones", id, len(got), p.Start(), len(want))
+			r.t.Fatalf("partition %d has %d records from %d, which differ from the %d confirmed ones",
+				id, len(got), p.Start(), len(want))
 		}
 	}
 	for _, s := range r.log.Segments() {
@@ -444,6 +445,7 @@ func TestLinkOverheadCountsEachLinkedFileOnce(t *testing.T) {
 		stored += int64(len(data))
 	}
 	if len(files) >= len(r.links()) || counted > stored || counted < stored-1024 { // the link tables are not counted
-		t.Errorf("%d links to %d files count as %d bytes, want a shared file and about %d", len(r.links()), len(files), counted, stored)
+		t.Errorf("%d links to %d files count as %d bytes, want a shared file and about %d",
+			len(r.links()), len(files), counted, stored)
 	}
 }

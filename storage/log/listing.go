@@ -78,8 +78,14 @@ func (l *Log) Segment(id uint64) (st SegmentStat, ok bool) {
 // stat describes a segment. The caller holds Log.mu.
 func (s *segmentFile) stat() SegmentStat {
 	st := SegmentStat{
-		SegmentMeta: s.meta, RawSize: s.meta.Size, Runs: int(s.runs.Load()), LiveBytes: s.live.Load(), LiveStored: s.stored.Load(),
-		Missing: s.file() == nil, Remote: s.remote, Evicted: s.evicted.Load(),
+		SegmentMeta: s.meta,
+		RawSize:     s.meta.Size,
+		Runs:        int(s.runs.Load()),
+		LiveBytes:   s.live.Load(),
+		LiveStored:  s.stored.Load(),
+		Missing:     s.file() == nil,
+		Remote:      s.remote,
+		Evicted:     s.evicted.Load(),
 	}
 	if info := s.info.Load(); info != nil {
 		st.RawSize += info.saved

@@ -167,9 +167,16 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 }
 
 func newLog(opts Options) *Log {
-	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor, compactionKeys: defaultCompactionKeys,
-		parts: make(map[uint64]*Partition), byID: make(map[uint64]*segmentFile), missing: make(map[uint64]*segmentFile),
-		superseded: make(map[uint64]supersededRanges)}
+	l := &Log{
+		cache:          opts.Cache,
+		source:         opts.Source,
+		decomp:         opts.Decompressor,
+		compactionKeys: defaultCompactionKeys,
+		parts:          make(map[uint64]*Partition),
+		byID:           make(map[uint64]*segmentFile),
+		missing:        make(map[uint64]*segmentFile),
+		superseded:     make(map[uint64]supersededRanges),
+	}
 	l.indexes.segmentsDue = indexSegments
 	l.repairer = opts.Repairer
 	if l.repairer == nil {

@@ -238,7 +238,8 @@ func TestHeadThenSegment(t *testing.T) {
 	}
 	needed := f.flush().Index + 1
 	if f.log.HeadBytes() != 0 || needed != f.wal.last+1 {
-		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d", f.log.HeadBytes(), needed, f.wal.last)
+		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d",
+			f.log.HeadBytes(), needed, f.wal.last)
 	}
 	f.wal.cut(needed)
 	check()
@@ -270,7 +271,8 @@ func TestOutOfRangeAndDrop(t *testing.T) {
 		t.Errorf("Next after Drop = %v, want ErrDropped", err)
 	}
 	if f.log.Partition(1) != nil || f.log.HeadBytes() != 0 || f.log.cache.Bytes() != 0 {
-		t.Errorf("after Drop: %d head bytes, %d cached bytes; want none and the partition removed", f.log.HeadBytes(), f.log.cache.Bytes())
+		t.Errorf("after Drop: %d head bytes, %d cached bytes; want none and the partition removed",
+			f.log.HeadBytes(), f.log.cache.Bytes())
 	}
 }
 

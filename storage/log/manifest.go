@@ -102,7 +102,11 @@ func (m *Manifest) DecodeRemote(b []byte) error {
 		return fmt.Errorf("%w: %d bytes of remote segments", ErrManifest, len(b))
 	}
 	for item := range slices.Chunk(b, remoteItem) {
-		meta := SegmentMeta{binary.BigEndian.Uint64(item), int64(binary.BigEndian.Uint64(item[8:])), binary.BigEndian.Uint64(item[16:])}
+		meta := SegmentMeta{
+			binary.BigEndian.Uint64(item),
+			int64(binary.BigEndian.Uint64(item[8:])),
+			binary.BigEndian.Uint64(item[16:]),
+		}
 		m.Remote = append(m.Remote, RemoteSegment{meta, [32]byte(item[manifestItem:])})
 	}
 	return nil
@@ -181,7 +185,8 @@ func (m *Manifest) check() error {
 	}
 
 	for i, r := range m.Superseded {
-		ascending := i == 0 || cmp.Or(cmp.Compare(m.Superseded[i-1].Partition, r.Partition), cmp.Compare(m.Superseded[i-1].Last, r.First)) < 0
+		ascending := i == 0 || cmp.Or(cmp.Compare(m.Superseded[i-1].Partition, r.Partition),
+			cmp.Compare(m.Superseded[i-1].Last, r.First)) < 0
 		if !ascending || r.Last < r.First {
 			return fmt.Errorf("%w: superseded segments %x to %x of partition %d", ErrManifest, r.First, r.Last, r.Partition)
 		}

@@ -8,7 +8,11 @@ import (
 )
 
 func TestManifestCodec(t *testing.T) {
-	m := &Manifest{Index: 9, Segments: []SegmentMeta{{3, 100, 0xdead}, {1, 5, 6}}, Partitions: []PartitionMeta{{1, 0, 4}, {8, 2, 2}}}
+	m := &Manifest{
+		Index:      9,
+		Segments:   []SegmentMeta{{3, 100, 0xdead}, {1, 5, 6}},
+		Partitions: []PartitionMeta{{1, 0, 4}, {8, 2, 2}},
+	}
 	m.Superseded = []SupersededRange{{1, 0, 2}, {1, 4, 4}, {8, 0, 6}}
 	b := m.Append(nil)
 	got, rest, err := DecodeManifest(append(b, "rest"...))

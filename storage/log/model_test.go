@@ -298,7 +298,8 @@ func (m *machine) checkRead(p *Partition, want *modelPart, from int64) {
 			m.t.Fatal(err)
 		}
 		if record.BaseOffset(b) > from || record.LastOffset(b) < from {
-			m.t.Fatalf("Read returned batch [%d,%d], want one that contains offset %d", record.BaseOffset(b), record.LastOffset(b), from)
+			m.t.Fatalf("Read returned batch [%d,%d], want one that contains offset %d",
+				record.BaseOffset(b), record.LastOffset(b), from)
 		}
 		from, raw = record.LastOffset(b)+1, rest
 	}

@@ -27,8 +27,12 @@ func (r *ref) last() int64 { return r.base + int64(r.lastDelta) }
 // entry returns the batch's index entry, without Pos and Shared.
 func (r *ref) entry() segment.Entry {
 	return segment.Entry{
-		Base: r.base, Length: int32(r.length), LastDelta: r.lastDelta,
-		MaxTime: r.maxTS, Appended: r.body.time, LogAppendTime: r.logAppendTime,
+		Base:          r.base,
+		Length:        int32(r.length),
+		LastDelta:     r.lastDelta,
+		MaxTime:       r.maxTS,
+		Appended:      r.body.time,
+		LogAppendTime: r.logAppendTime,
 	}
 }
 
@@ -112,7 +116,8 @@ func (p *Partition) LinkWithAppendTime(base int64, body *Body, off, length int, 
 
 func (p *Partition) link(base int64, body *Body, off, length int, lastDelta int32, maxTS int64, logAppendTime bool) {
 	if base < p.end.Load() || lastDelta < 0 || off < 0 || length <= 0 || off+length > body.size {
-		panic(fmt.Sprintf("log: link of offset %d, end %d, batch [%d,+%d) of %d bytes", base, p.end.Load(), off, length, body.size))
+		panic(fmt.Sprintf("log: link of offset %d, end %d, batch [%d,+%d) of %d bytes",
+			base, p.end.Load(), off, length, body.size))
 	}
 	body.link(off)
 	if !p.dirty && p.log.source != nil { // see Log.unflushed
@@ -128,7 +133,15 @@ func (p *Partition) link(base int64, body *Body, off, length int, lastDelta int3
 	if len(p.head) == cap(p.head) {
 		p.trimmed = 0 // append moves the head to a new array
 	}
-	p.head = append(p.head, ref{base: base, maxTS: maxTS, body: body, off: uint32(off), length: uint32(length), lastDelta: lastDelta, logAppendTime: logAppendTime})
+	p.head = append(p.head, ref{
+		base:          base,
+		maxTS:         maxTS,
+		body:          body,
+		off:           uint32(off),
+		length:        uint32(length),
+		lastDelta:     lastDelta,
+		logAppendTime: logAppendTime,
+	})
 	end := base + int64(lastDelta) + 1
 	p.end.Store(end)
 	if p.watches != nil {

@@ -180,7 +180,9 @@ func (l *Log) hasObject(s *segmentFile) bool {
 func (l *Log) Refers(id uint64) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.byID[id] != nil || slices.Contains(l.spare, id) || slices.ContainsFunc(l.plans, func(p *Plan) bool { return p.index == id })
+	return l.byID[id] != nil || slices.Contains(l.spare, id) || slices.ContainsFunc(l.plans, func(p *Plan) bool {
+		return p.index == id
+	})
 }
 
 // LiveRuns reads the run table of a segment and returns the runs that hold live records.

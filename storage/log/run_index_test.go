@@ -74,7 +74,11 @@ func checkCounters(t interface{ Fatalf(string, ...any) }, l *Log) {
 		var size int64
 		for _, r := range runs {
 			st := want[r.seg.meta.ID]
-			want[r.seg.meta.ID] = SegmentStat{Runs: st.Runs + 1, LiveBytes: st.LiveBytes + r.Bytes, LiveStored: st.LiveStored + r.Stored}
+			want[r.seg.meta.ID] = SegmentStat{
+				Runs:       st.Runs + 1,
+				LiveBytes:  st.LiveBytes + r.Bytes,
+				LiveStored: st.LiveStored + r.Stored,
+			}
 			size += r.Bytes
 		}
 		for _, r := range p.head {
@@ -95,9 +99,16 @@ func TestOldRunsAreNeitherInMemoryNorOpened(t *testing.T) {
 	const segments = 2*maxMembers + 100
 	h := newHistory(t, segments)
 	opened := 0
-	h.restart(vfstest.NewFault(h.fs, vfstest.Rule{Op: vfstest.OpOpen, Name: "*.seg", Before: func(vfstest.Op, string) { opened++ }}))
+	h.restart(vfstest.NewFault(h.fs, vfstest.Rule{
+		Op:   vfstest.OpOpen,
+		Name: "*.seg",
+		Before: func(vfstest.Op, string) {
+			opened++
+		},
+	}))
 	if inMemory := len(h.log.Partition(1).runs); opened >= indexSegments || inMemory >= indexSegments+8 {
-		t.Errorf("Open read %d of %d segments and keeps %d items for a partition, want about %d at most", opened, segments, inMemory, indexSegments)
+		t.Errorf("Open read %d of %d segments and keeps %d items for a partition, want about %d at most",
+			opened, segments, inMemory, indexSegments)
 	}
 
 	h.wantRecords()
@@ -248,7 +259,8 @@ func TestMissingOldSegmentIsFoundAtOpenAndRestored(t *testing.T) {
 	h.restart(h.fs)
 
 	var gap *MissingError
-	if _, err := h.log.Partition(1).Read(20, 1, nil); !errors.As(err, &gap) || *gap != (MissingError{20, 21}) || len(h.log.Missing()) != 1 {
+	if _, err := h.log.Partition(1).Read(20, 1, nil); !errors.As(err, &gap) ||
+		*gap != (MissingError{20, 21}) || len(h.log.Missing()) != 1 {
 		t.Fatalf("Read = %v and Missing = %v, want offsets 20 to 21 in one missing segment", err, h.log.Missing())
 	}
 	h.replace(id, content)
@@ -388,15 +400,21 @@ func TestSingleReadingsTakeLittleDisk(t *testing.T) {
 	const n = 5000
 	for i := range int64(n) {
 		var b record.Builder
-		value := fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d.%d,"humidity":%d,"status":"ok"}`, i%200, 1798400000000+50*i, 18+i*i%7, i*i%11, 40+i*i%23)
-		b.Append(&record.Record{Key: fmt.Appendf(nil, "sensors.pump-%03d.state", i%200), Value: value, Timestamp: 1798400000000 + 3*i})
+		value := fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d.%d,"humidity":%d,"status":"ok"}`,
+			i%200, 1798400000000+50*i, 18+i*i%7, i*i%11, 40+i*i%23)
+		b.Append(&record.Record{
+			Key:       fmt.Appendf(nil, "sensors.pump-%03d.state", i%200),
+			Value:     value,
+			Timestamp: 1798400000000 + 3*i,
+		})
 		f.publish(stamped(b.Finish(nil)), p, other)
 	}
 	before := p.Bytes()
 	size := f.flush().Segments[0].Size
 
 	if size > 45*n || p.Bytes() != before {
-		t.Errorf("%d bytes on disk for each reading, and Bytes = %d; want at most 45, and %d as before", size/n, p.Bytes(), before)
+		t.Errorf("%d bytes on disk for each reading, and Bytes = %d; want at most 45, and %d as before",
+			size/n, p.Bytes(), before)
 	}
 	for _, p := range []*Partition{p, other} {
 		if got := p.Usage().Disk; got > size || got < size*3/4 || len(fetch(t, p, 0, 10_000)) != n {

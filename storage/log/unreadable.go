@@ -99,7 +99,8 @@ func AsDecodeError(err error) *DecodeError {
 
 // readerError converts the final error of a read for the caller; nil stays nil.
 func (l *Log) readerError(err error) error {
-	if err == nil || errors.Is(err, ErrDropped) || errors.Is(err, ErrOutOfRange) || AsDecodeError(err) != nil || AsPending(err) != nil {
+	if err == nil || errors.Is(err, ErrDropped) || errors.Is(err, ErrOutOfRange) ||
+		AsDecodeError(err) != nil || AsPending(err) != nil {
 		return err
 	}
 

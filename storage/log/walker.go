@@ -383,7 +383,9 @@ func (w *walker) batchError(err error) error {
 	}
 	corrupt, ok := errors.AsType[*CorruptionError](err)
 	if ok && !errors.Is(err, record.ErrCorrupt) { // which is about one batch
-		at, found := slices.BinarySearchFunc(w.entries, corrupt.First, func(e segment.Entry, base int64) int { return cmp.Compare(e.Base, base) })
+		at, found := slices.BinarySearchFunc(w.entries, corrupt.First, func(e segment.Entry, base int64) int {
+			return cmp.Compare(e.Base, base)
+		})
 		for i := at; found && i >= 0 && w.entries[i].Pos == corrupt.Pos; i-- {
 			corrupt.First = w.entries[i].Base
 		}

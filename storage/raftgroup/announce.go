@@ -42,7 +42,12 @@ func (g *Group) AnnounceCommit() {
 
 // announce sends req to a follower in the background, and tries for about as long as patience. Each
 // follower has one announcement in flight, and only the newest one waits.
-func (t *catchUpTransport) announce(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, patience time.Duration) {
+func (t *catchUpTransport) announce(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	patience time.Duration,
+) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -16,7 +16,12 @@ type inspected struct {
 	inspect func(*raft.AppendEntriesRequest) error
 }
 
-func (t inspected) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t inspected) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	if err := t.inspect(req); err != nil {
 		return err
 	}
@@ -33,7 +38,10 @@ type inspectedPipeline struct {
 	inspect func(*raft.AppendEntriesRequest) error
 }
 
-func (p inspectedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p inspectedPipeline) AppendEntries(
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	if err := p.inspect(req); err != nil {
 		return nil, err
 	}
@@ -51,7 +59,8 @@ func TestAppendsAreBoundedInBytes(t *testing.T) {
 				size += len(e.Data)
 			}
 			if len(req.Entries) > 1 && size > maxAppendBytes {
-				t.Errorf("got an append of %d entries and %d bytes, want at most %d bytes", len(req.Entries), size, maxAppendBytes)
+				t.Errorf("got an append of %d entries and %d bytes, want at most %d bytes",
+					len(req.Entries), size, maxAppendBytes)
 			}
 			if last := req.PrevLogEntry + uint64(len(req.Entries)); req.LeaderCommitIndex > last {
 				t.Errorf("got commit index %d in an append that ends at %d, want no higher one", req.LeaderCommitIndex, last)
@@ -62,7 +71,9 @@ func TestAppendsAreBoundedInBytes(t *testing.T) {
 			}
 			return nil
 		}
-		c := newCluster(t, nodeOptions{wire: func(w raft.Transport) raft.Transport { return inspected{w.(peerTransport), inspect} }})
+		c := newCluster(t, nodeOptions{wire: func(w raft.Transport) raft.Transport {
+			return inspected{w.(peerTransport), inspect}
+		}})
 		defer c.close(t)
 		lead := c.anyLeader(t)
 		away := c.nodes[(lead+1)%3]
@@ -92,7 +103,8 @@ func TestShortenedAppendIsNotTheEndOfTheLog(t *testing.T) {
 
 	follower := tr.known("b")
 	if err != nil || len(req.Entries) != 2 || follower.has != 12 {
-		t.Errorf("after two of three parts: got error %v, %d entries and index %d, want none, 2 and 12", err, len(req.Entries), follower.has)
+		t.Errorf("after two of three parts: got error %v, %d entries and index %d, want none, 2 and 12",
+			err, len(req.Entries), follower.has)
 	}
 	if follower.lastSent != (time.Time{}) {
 		t.Error("the follower counts as keeping up, although it lacks an entry")

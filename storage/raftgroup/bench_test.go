@@ -39,13 +39,19 @@ func BenchmarkPropose(b *testing.B) {
 			}
 			outstanding := make(release, 4)
 			lead := make(chan struct{}, 1)
-			g, err := Open(Config{Group: w.Group(1), NodeID: "a", Checkpoints: store, Machine: outstanding,
-				Bootstrap: []Server{{ID: "a", Address: "a"}}, Logger: zerolog.Nop(),
+			g, err := Open(Config{
+				Group:       w.Group(1),
+				NodeID:      "a",
+				Checkpoints: store,
+				Machine:     outstanding,
+				Bootstrap:   []Server{{ID: "a", Address: "a"}},
+				Logger:      zerolog.Nop(),
 				Watch: func(l Leadership) {
 					if l.Leader {
 						lead <- struct{}{}
 					}
-				}})
+				},
+			})
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -45,7 +45,12 @@ type campaignTransport struct {
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *campaignTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *campaignTransport) RequestPreVote(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
 	if t.g.raft.Load() == nil { // Open has not returned yet
 		return nil
 	}
@@ -149,7 +154,12 @@ func (t *campaignTransport) restartTimer(extended bool) {
 }
 
 // RequestVote implements raft.Transport.
-func (t *campaignTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *campaignTransport) RequestVote(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse,
+) error {
 	t.mu.Lock()
 	if t.extended {
 		t.restartTimer(false)

@@ -67,10 +67,23 @@ var (
 	_ raft.WithClose   = (*catchUpTransport)(nil)
 )
 
-func newCatchUpTransport(t *leaseTransport, last func() uint64, extendBatch func(*raft.AppendEntriesRequest, int), cfg *Config) *catchUpTransport {
-	return &catchUpTransport{leaseTransport: t, last: last, extendBatch: extendBatch, synced: cfg.Group.LimitToSynced,
-		most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / heartbeatDivisor,
-		timeout: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*followerState{}, released: make(chan struct{})}
+func newCatchUpTransport(
+	t *leaseTransport,
+	last func() uint64,
+	extendBatch func(*raft.AppendEntriesRequest, int),
+	cfg *Config,
+) *catchUpTransport {
+	return &catchUpTransport{
+		leaseTransport: t,
+		last:           last,
+		extendBatch:    extendBatch,
+		synced:         cfg.Group.LimitToSynced,
+		most:           uint64(cfg.MaxAppendEntries),
+		period:         cfg.Timing.Heartbeat / heartbeatDivisor,
+		timeout:        cfg.Timing.Heartbeat,
+		peers:          map[raft.ServerID]*followerState{},
+		released:       make(chan struct{}),
+	}
 }
 
 // of returns a follower's state, creating it if needed. The caller holds mu.
@@ -91,7 +104,12 @@ func (t *catchUpTransport) known(id raft.ServerID) followerState {
 }
 
 // AppendEntries implements raft.Transport.
-func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *catchUpTransport) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	beat := isHeartbeat(req)
 	if beat {
 		t.pace(id)
@@ -141,7 +159,12 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 
 // appendInParts sends an append in parts of a limited size. If it stops after the follower has accepted some,
 // it shortens req to those and reports success, so that the library continues after them. complete is then false.
-func (t *catchUpTransport) appendInParts(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (complete bool, err error) {
+func (t *catchUpTransport) appendInParts(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) (complete bool, err error) {
 	t.mu.Lock()
 	released := t.released
 	t.mu.Unlock()
@@ -222,7 +245,13 @@ func (t *catchUpTransport) release(over bool) {
 }
 
 // InstallSnapshot implements raft.Transport.
-func (t *catchUpTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *catchUpTransport) InstallSnapshot(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	if !t.awaitReachable(id) {
 		return errUnreachable
 	}
@@ -300,7 +329,8 @@ func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
 	for _, e := range entries {
 		size += len(e.Data)
 	}
-	for next := entries[len(entries)-1].Index + 1; next <= req.LeaderCommitIndex && len(entries) < limit && size < catchUpBytes; next++ {
+	for next := entries[len(entries)-1].Index + 1; next <= req.LeaderCommitIndex &&
+		len(entries) < limit && size < catchUpBytes; next++ {
 		e := new(raft.Log)
 		if g.store.GetLog(next, e) != nil {
 			break // the library hits the same error on its next append

@@ -23,7 +23,12 @@ type faulty struct {
 	sent  int
 }
 
-func (f *faulty) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (f *faulty) AppendEntries(
+	_ raft.ServerID,
+	_ raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	f.sent++
 	time.Sleep(f.takes) // synctest fake time
 	if f.away {
@@ -99,7 +104,8 @@ func TestLaggingFollowerIsNotPipelined(t *testing.T) {
 	}{{4986, 5000, 14, false}, {5000, 5100, 16, false}, {5016, 5200, 16, true}, {5016, 9000, 3, false}} {
 		last = c.last
 		if _, err := p.AppendEntries(entries(c.after, c.n), nil); errors.Is(err, errBehind) != c.behind {
-			t.Errorf("append of %d entries after index %d of %d: got %v, want an error only for a lagging follower", c.n, c.after, c.last, err)
+			t.Errorf("append of %d entries after index %d of %d: got %v, want an error only for a lagging follower",
+				c.n, c.after, c.last, err)
 		}
 	}
 }
@@ -119,7 +125,8 @@ func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	}
 	begin := time.Now()
 	if err := tr.send(entries(1, 1)); !errors.Is(err, errUnreachable) || time.Since(begin) != unreachableWait || f.sent != 1 {
-		t.Fatalf("append returned after %v with %d requests sent and error %v; want a timeout with 1 sent", time.Since(begin), f.sent, err)
+		t.Fatalf("append returned after %v with %d requests sent and error %v; want a timeout with 1 sent",
+			time.Since(begin), f.sent, err)
 	}
 	got := make(chan error, 1)
 	go func() { got <- tr.send(entries(1, 1)) }()
@@ -156,7 +163,13 @@ func TestCatchUpBatchesSmallEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var syncs atomic.Int64
 		c := newCluster(t, nodeOptions{disk: func(_ string, fs vfs.FS) vfs.FS {
-			return vfstest.NewFault(fs, vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) { syncs.Add(1) }})
+			return vfstest.NewFault(fs, vfstest.Rule{
+				Op:   vfstest.OpSync,
+				Name: "*.wal",
+				Before: func(vfstest.Op, string) {
+					syncs.Add(1)
+				},
+			})
 		}})
 		lead := c.leader(t, 0, 1, 2)
 		away := (lead + 1) % 3

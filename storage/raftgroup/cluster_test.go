@@ -191,9 +191,13 @@ func TestOverTCP(t *testing.T) {
 	}
 	c := &cluster{nodes: make([]*node, 3)}
 	for i := range opts {
-		opts[i] = nodeOptions{servers: servers, keep: 1, fileSize: 32 << 10,
+		opts[i] = nodeOptions{
+			servers:   servers,
+			keep:      1,
+			fileSize:  32 << 10,
 			timing:    Timing{Heartbeat: 300 * time.Millisecond},
-			transport: func() (raft.Transport, error) { return muxes[i].Group(7, 0) }}
+			transport: func() (raft.Transport, error) { return muxes[i].Group(7, 0) },
+		}
 		c.nodes[i] = startNode(t, servers[i].ID, vfstest.NewMem(), opts[i])
 	}
 	lead := c.leader(t, 0, 1, 2)

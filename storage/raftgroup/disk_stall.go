@@ -75,11 +75,17 @@ func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
 }
 
 func (g *Group) logDiskStall() {
-	g.cfg.Logger.Error().Uint32("data_group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).Msg("log write has stalled; giving up leadership")
+	g.cfg.Logger.Error().Uint32("data_group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).
+		Msg("log write has stalled; giving up leadership")
 }
 
 // AppendEntries implements raft.Transport.
-func (t *muteTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *muteTransport) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	if t.now() {
 		return errDiskStalled
 	}
@@ -105,7 +111,10 @@ type mutePipeline struct {
 }
 
 // AppendEntries implements raft.AppendPipeline.
-func (p *mutePipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *mutePipeline) AppendEntries(
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	if p.now() {
 		return nil, errDiskStalled
 	}

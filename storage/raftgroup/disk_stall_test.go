@@ -26,11 +26,15 @@ func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 	var hung atomic.Pointer[node]
 	proceed := make(chan struct{}, 1)
 	c := newCluster(t, nodeOptions{disk: func(id string, fs vfs.FS) vfs.FS {
-		return vfstest.NewFault(fs, vfstest.Rule{Op: op, Name: "*.wal", Before: func(vfstest.Op, string) {
-			if n := hung.Load(); n != nil && n.id == id {
-				<-proceed
-			}
-		}})
+		return vfstest.NewFault(fs, vfstest.Rule{
+			Op:   op,
+			Name: "*.wal",
+			Before: func(vfstest.Op, string) {
+				if n := hung.Load(); n != nil && n.id == id {
+					<-proceed
+				}
+			},
+		})
 	}})
 	lead := c.leader(t, 0, 1, 2)
 	old := c.nodes[lead]
@@ -73,11 +77,15 @@ func TestDiskStallOnFirstLeaderWrite(t *testing.T) {
 		var hung atomic.Pointer[node]
 		proceed := make(chan struct{})
 		c := newCluster(t, nodeOptions{disk: func(id string, fs vfs.FS) vfs.FS {
-			return vfstest.NewFault(fs, vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-				if n := hung.Load(); n != nil && n.id == id && n.group.raft.Load().State() == raft.Leader {
-					<-proceed
-				}
-			}})
+			return vfstest.NewFault(fs, vfstest.Rule{
+				Op:   vfstest.OpSync,
+				Name: "*.wal",
+				Before: func(vfstest.Op, string) {
+					if n := hung.Load(); n != nil && n.id == id && n.group.raft.Load().State() == raft.Leader {
+						<-proceed
+					}
+				},
+			})
 		}})
 		first := c.leader(t, 0, 1, 2)
 		second := (first + 1) % 3
@@ -99,11 +107,15 @@ func TestSingleVoterDiskStall(t *testing.T) { synctest.Test(t, testSingleVoterDi
 func testSingleVoterDiskStall(t *testing.T) {
 	var diskStalled atomic.Bool
 	proceed := make(chan struct{})
-	n := startNode(t, "a", vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-		if diskStalled.Load() {
-			<-proceed
-		}
-	}}), nodeOptions{timing: fastTiming})
+	n := startNode(t, "a", vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{
+		Op:   vfstest.OpSync,
+		Name: "*.wal",
+		Before: func(vfstest.Op, string) {
+			if diskStalled.Load() {
+				<-proceed
+			}
+		},
+	}), nodeOptions{timing: fastTiming})
 	n.waitLeader(t)
 	diskStalled.Store(true)
 	n.group.Propose([]byte("hangs"), func(err error) { t.Errorf("proposal failed: %v", err) })

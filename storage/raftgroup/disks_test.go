@@ -43,17 +43,21 @@ func (d *disks) attach(id string, mem vfs.FS) vfs.FS {
 	}
 	d.of[id] = one
 
-	return vfstest.NewFault(one.fault, vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-		d.mu.Lock()
-		held := one.held
-		d.mu.Unlock()
-		if held != nil {
-			<-held
-		}
-		if d.beforeSync != nil {
-			d.beforeSync()
-		}
-	}})
+	return vfstest.NewFault(one.fault, vfstest.Rule{
+		Op:   vfstest.OpSync,
+		Name: "*.wal",
+		Before: func(vfstest.Op, string) {
+			d.mu.Lock()
+			held := one.held
+			d.mu.Unlock()
+			if held != nil {
+				<-held
+			}
+			if d.beforeSync != nil {
+				d.beforeSync()
+			}
+		},
+	})
 }
 
 func (d *disks) disk(id string) *disk {
@@ -117,7 +121,12 @@ func withoutPipelines(t raft.Transport) raft.Transport {
 	return &plainTransport{Transport: t, WithPreVote: t.(raft.WithPreVote), WithClose: t.(raft.WithClose)}
 }
 
-func (t *plainTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *plainTransport) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	if t.before != nil {
 		t.before(id, req)
 	}

@@ -121,7 +121,8 @@ func (g *Group) start(c checkpoint.Meta) error {
 	}
 
 	g.current.Store(&trans)
-	if term, _ := Retired(g.cfg.Group); (term > 0 || c.Index > 0) && !g.AwaitsFirstElection() { // a new replica has supported no lease
+	if term, _ := Retired(g.cfg.Group); (term > 0 || c.Index > 0) && !g.AwaitsFirstElection() {
+		// a new replica has supported no lease
 		g.store.quiet.Store(g.lease.now() + g.lease.length)
 	}
 	g.store.self = trans.EncodePeer(raft.ServerID(g.cfg.NodeID), trans.LocalAddr())

@@ -45,8 +45,13 @@ type acceptance struct {
 
 // NewLease returns an inactive lease that uses the clock, timing and node ID of cfg.
 func NewLease(cfg *Config) *Lease {
-	l := &Lease{now: cfg.Mono, length: int64(cfg.Timing.Lease), self: cfg.NodeID, renewed: cfg.OnLease,
-		accepted: make(map[string]acceptance)}
+	l := &Lease{
+		now:      cfg.Mono,
+		length:   int64(cfg.Timing.Lease),
+		self:     cfg.NodeID,
+		renewed:  cfg.OnLease,
+		accepted: make(map[string]acceptance),
+	}
 	if l.now == nil {
 		start := time.Now()
 		l.now = func() int64 { return int64(time.Since(start)) }
@@ -166,7 +171,12 @@ type leaseTransport struct {
 }
 
 // AppendEntries implements raft.Transport.
-func (t *leaseTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *leaseTransport) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	sent := t.lease.now()
 	err := t.peerTransport.AppendEntries(id, addr, req, resp)
 	if err == nil && resp.Success && resp.Term == req.Term {

@@ -25,7 +25,14 @@ func voters(ids ...string) (c raft.Configuration) {
 // transfer.
 func TestLease(t *testing.T) {
 	now, renewals := int64(1000), 0
-	l := NewLease(&Config{NodeID: "a", Timing: Timing{Lease: 100}, Mono: func() int64 { return now }, OnLease: func() { renewals++ }})
+	l := NewLease(&Config{
+		NodeID: "a",
+		Timing: Timing{Lease: 100},
+		Mono: func() int64 {
+			return now
+		},
+		OnLease: func() { renewals++ },
+	})
 	is := func(want int64) {
 		t.Helper()
 		if got := l.Until.Load(); got != want {
@@ -115,7 +122,8 @@ func TestSingleVoterLease(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	n.waitLeader(t)
 	if n.group.Lease() != Forever || !n.group.Alone() || !n.group.MayVote() {
-		t.Fatalf("lease = %d, single voter = %v, may vote = %v; want Forever, true, true", n.group.Lease(), n.group.Alone(), n.group.MayVote())
+		t.Fatalf("lease = %d, single voter = %v, may vote = %v; want Forever, true, true",
+			n.group.Lease(), n.group.Alone(), n.group.MayVote())
 	}
 	n.close(t)
 }
@@ -140,7 +148,8 @@ func TestNoVoteAfterStart(t *testing.T) {
 	if !s.mayVote() {
 		t.Error("voting is still blocked after the lease period")
 	}
-	if err := errors.Join(s.SetUint64([]byte(keyVoteTerm), 3), s.Set([]byte("LastVoteCand"), []byte("b")), log.Close()); err != nil {
+	if err := errors.Join(s.SetUint64([]byte(keyVoteTerm), 3),
+		s.Set([]byte("LastVoteCand"), []byte("b")), log.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -161,7 +170,8 @@ func TestCandidacy(t *testing.T) {
 		err := errors.Join(g.store.SetUint64([]byte(KeyCurrentTerm), vote.term),
 			g.store.SetUint64([]byte(keyVoteTerm), vote.term), g.store.Set([]byte(keyVoteFor), []byte(vote.whom)))
 		if got := g.Candidacy(); err != nil || got != vote.want {
-			t.Errorf("after voting for %s in term %d: Candidacy() = %d, want %d (error: %v)", vote.whom, vote.term, got, vote.want, err)
+			t.Errorf("after voting for %s in term %d: Candidacy() = %d, want %d (error: %v)",
+				vote.whom, vote.term, got, vote.want, err)
 		}
 	}
 	if err := log.Close(); err != nil {

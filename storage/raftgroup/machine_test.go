@@ -188,10 +188,20 @@ func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) 
 		o.servers = []Server{{ID: id, Address: id}}
 	}
 	n.group, err = Open(Config{
-		Group: n.wal.Group(7), NodeID: id, Checkpoints: n.store, Machine: observedFSM{n.machine, id, o.applying}, Restored: meta.Index,
-		Bootstrap: o.servers, Transport: o.transport, KeepBytes: o.keep, KeepPeers: o.keep, Timing: o.timing, Recovered: o.recovered,
-		Logger: zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
-		Watch:  func(l Leadership) { n.watch <- l },
+		Group:       n.wal.Group(7),
+		NodeID:      id,
+		Checkpoints: n.store,
+		Machine: observedFSM{n.machine,
+			id, o.applying},
+		Restored:  meta.Index,
+		Bootstrap: o.servers,
+		Transport: o.transport,
+		KeepBytes: o.keep,
+		KeepPeers: o.keep,
+		Timing:    o.timing,
+		Recovered: o.recovered,
+		Logger:    zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
+		Watch:     func(l Leadership) { n.watch <- l },
 	})
 	if err != nil {
 		return nil, errors.Join(err, n.wal.Close())

@@ -40,7 +40,8 @@ func (s retryingStore) GetLog(index uint64, l *raft.Log) error {
 	if r := s.group.raft.Load(); r != nil && r.AppliedIndex() < index && index <= r.CommitIndex() {
 		s.group.cfg.Logger.Error().Err(err).Uint32("data_group", s.ID()).Uint64("index", index).
 			Msgf("failed to read a committed entry; the node stops unless a read succeeds within %v", readPatience)
-		for waited := time.Duration(0); err != nil && !errors.Is(err, wal.ErrFailed) && waited < readPatience; waited += readPause {
+		for waited := time.Duration(0); err != nil && !errors.Is(err, wal.ErrFailed) &&
+			waited < readPatience; waited += readPause {
 			time.Sleep(readPause)
 			err = s.store.GetLog(index, l)
 		}

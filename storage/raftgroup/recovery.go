@@ -72,8 +72,12 @@ func bootstrap(s *store, c checkpoint.Meta, servers []Server) error {
 	if err := s.Group.SetUint64([]byte(KeyCurrentTerm), 1); err != nil {
 		return err
 	}
-	return s.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration,
-		Data: EncodeServers(servers)})
+	return s.StoreLog(&raft.Log{
+		Index: 1,
+		Term:  1,
+		Type:  raft.LogConfiguration,
+		Data:  EncodeServers(servers),
+	})
 }
 
 func configurationOf(servers []Server) raft.Configuration {
@@ -83,8 +87,11 @@ func configurationOf(servers []Server) raft.Configuration {
 		if srv.Learner {
 			suffrage = raft.Nonvoter
 		}
-		conf.Servers = append(conf.Servers, raft.Server{Suffrage: suffrage,
-			ID: raft.ServerID(srv.ID), Address: raft.ServerAddress(srv.Address)})
+		conf.Servers = append(conf.Servers, raft.Server{
+			Suffrage: suffrage,
+			ID:       raft.ServerID(srv.ID),
+			Address:  raft.ServerAddress(srv.Address),
+		})
 	}
 	return conf
 }
@@ -124,7 +131,9 @@ func SoleConfiguration(nodeID string) []byte { return raft.EncodeConfiguration(s
 
 func sole(nodeID string) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{
-		Suffrage: raft.Voter, ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID),
+		Suffrage: raft.Voter,
+		ID:       raft.ServerID(nodeID),
+		Address:  raft.ServerAddress(nodeID),
 	}}}
 }
 

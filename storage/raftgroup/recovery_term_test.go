@@ -16,7 +16,8 @@ func TestTermsRiseAndFitInLeaderEpochsForDecades(t *testing.T) {
 		term := termAfterRecovery(backup, now, now)
 		continued = termAfterRecovery(continued, now, now)
 		if term <= last || continued != term || term > math.MaxInt32 {
-			t.Fatalf("terms after a recovery at %v = %d and %d, want one term above %d and below 2^31", now, term, continued, last)
+			t.Fatalf("terms after a recovery at %v = %d and %d, want one term above %d and below 2^31",
+				now, term, continued, last)
 		}
 		last = term + 1000 // elections
 	}

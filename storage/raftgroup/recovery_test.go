@@ -26,7 +26,8 @@ func TestIsolate(t *testing.T) {
 	}
 	three := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "1"}, {ID: "2-a"}, {ID: "3-b"}}})
 	at := checkpoint.Meta{Index: 7, Term: 2, Configuration: three}
-	if err := errors.Join(Begin(g, 5), g.StoreLogs([]*raft.Log{{Index: 8, Term: 2, Data: []byte("a")}, {Index: 9, Term: 4, Data: []byte("b")}})); err != nil {
+	if err := errors.Join(Begin(g, 5),
+		g.StoreLogs([]*raft.Log{{Index: 8, Term: 2, Data: []byte("a")}, {Index: 9, Term: 4, Data: []byte("b")}})); err != nil {
 		t.Fatal(err)
 	}
 	if names, err := Members(g, at); err != nil || !slices.Equal(names, []string{"1", "2-a", "3-b"}) {

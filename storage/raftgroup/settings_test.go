@@ -27,7 +27,8 @@ func TestSettings(t *testing.T) {
 		"metric names contain no peer names":                      c.NoLegacyTelemetry,
 		"group commits and messages are bounded: 16 entries":      c.MaxAppendEntries == 16,
 		"a 200 ms disk stall causes no failover":                  c.LeaderLeaseTimeout >= 400*time.Millisecond,
-		"a leader steps down before another can be elected":       c.LeaderLeaseTimeout < c.HeartbeatTimeout && c.HeartbeatTimeout == c.ElectionTimeout,
+		"a leader steps down before another can be elected": c.LeaderLeaseTimeout < c.HeartbeatTimeout &&
+			c.HeartbeatTimeout == c.ElectionTimeout,
 		"the log keeps entries for briefly unreachable followers": n.group.cfg.KeepPeers >= 64<<20,
 	} {
 		if !ok {

@@ -33,11 +33,15 @@ type slowCluster struct {
 func newSlowCluster(t *testing.T, size int, syncTime func() time.Duration) *slowCluster {
 	c := &slowCluster{}
 	disk := func(id string, fs vfs.FS) vfs.FS {
-		return vfstest.NewFault(fs, vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-			if _, slow := c.slow.Load(id); slow {
-				time.Sleep(syncTime())
-			}
-		}})
+		return vfstest.NewFault(fs, vfstest.Rule{
+			Op:   vfstest.OpSync,
+			Name: "*.wal",
+			Before: func(vfstest.Op, string) {
+				if _, slow := c.slow.Load(id); slow {
+					time.Sleep(syncTime())
+				}
+			},
+		})
 	}
 	c.cluster = newCluster(t, nodeOptions{size: size, timing: nodeTiming, callTimeout: 30 * time.Second, disk: disk})
 	return c
@@ -185,7 +189,12 @@ type watchedAppends struct {
 	rejected func()
 }
 
-func (t watchedAppends) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t watchedAppends) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	err := t.peerTransport.AppendEntries(id, addr, req, resp)
 	if err == nil && !resp.Success && len(req.Entries) > 0 {
 		t.rejected()
@@ -228,7 +237,11 @@ func testHeartbeatAnswerOutlastsAFailedAppend(t *testing.T) {
 	onRejection.Store(&isolate)
 
 	// The entry needs a larger log file, for which the follower turns out to have no space.
-	d.disk(follower.id).fault.Add(vfstest.Rule{Op: vfstest.OpPreallocate, Delay: time.Second + rand.N(time.Second), Err: vfs.ErrNoSpace})
+	d.disk(follower.id).fault.Add(vfstest.Rule{
+		Op:    vfstest.OpPreallocate,
+		Delay: time.Second + rand.N(time.Second),
+		Err:   vfs.ErrNoSpace,
+	})
 	leader.group.Propose(make([]byte, 4*smallFile), func(error) {})
 	c.leader(t, c.without(lead)...)
 
@@ -255,7 +268,8 @@ func TestHeartbeatOfAnotherTermWaitsForTheLibrary(t *testing.T) {
 			req := &raft.AppendEntriesRequest{RPCHeader: leader.group.header(other), Term: sent}
 			err := other.AppendEntries(raft.ServerID(follower.id), raft.ServerAddress(follower.id), req, &resp)
 			if accepted := err == nil && resp.Success; accepted != (sent == term) {
-				t.Errorf("violation: heartbeat of term %d during an append of term %d: got accepted %v, want %v", sent, term, accepted, !accepted)
+				t.Errorf("violation: heartbeat of term %d during an append of term %d: got accepted %v, want %v",
+					sent, term, accepted, !accepted)
 			}
 		}
 	})

@@ -28,8 +28,11 @@ func snapshotMeta(m checkpoint.Meta) (meta *raft.SnapshotMeta, err error) {
 		}
 	}()
 	return &raft.SnapshotMeta{
-		Version: raft.SnapshotVersionMax,
-		ID:      m.ID(), Index: m.Index, Term: m.Term, Size: m.Size,
+		Version:            raft.SnapshotVersionMax,
+		ID:                 m.ID(),
+		Index:              m.Index,
+		Term:               m.Term,
+		Size:               m.Size,
 		Configuration:      raft.DecodeConfiguration(m.Configuration),
 		ConfigurationIndex: m.ConfigurationIndex,
 	}, nil
@@ -66,8 +69,12 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 func (s snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration,
 	configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
-	w, err := s.store.Create(checkpoint.Meta{Index: index, Term: term,
-		Configuration: raft.EncodeConfiguration(c), ConfigurationIndex: configurationIndex})
+	w, err := s.store.Create(checkpoint.Meta{
+		Index:              index,
+		Term:               term,
+		Configuration:      raft.EncodeConfiguration(c),
+		ConfigurationIndex: configurationIndex,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +103,9 @@ func (g *Group) Install(w *checkpoint.Writer) error {
 	meta, old := w.Meta(), g.raft.Load()
 	_ = old.VerifyLeader().Error() // wait for the library's current work; see restart
 	if old.State() == raft.Leader || meta.Index < NewestCheckpoint(g.cfg.Checkpoints).Index {
-		return errors.Join(fmt.Errorf("raftgroup: group %d cannot install checkpoint %s: the node is the leader or has a newer one", g.cfg.Group.ID(), meta.ID()), w.Abort())
+		return errors.Join(fmt.Errorf(
+			"raftgroup: group %d cannot install checkpoint %s: the node is the leader or has a newer one",
+			g.cfg.Group.ID(), meta.ID()), w.Abort())
 	}
 	if err := old.Shutdown().Error(); err != nil {
 		return g.broken(errors.Join(err, w.Abort()))

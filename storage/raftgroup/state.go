@@ -66,7 +66,8 @@ func (g *Group) Stats() Stats {
 // the log or belong to an existing checkpoint.
 func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	if dispatched := g.fsm.dispatched.Load(); index > dispatched {
-		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d", index, dispatched)
+		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d",
+			index, dispatched)
 	}
 
 	for _, m := range g.cfg.Checkpoints.List() {
@@ -92,7 +93,8 @@ func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 // entry at index and at least Config.KeepBytes before it. Pass a lower index to keep more.
 func (g *Group) TruncatePrefix(index uint64) error {
 	if index > NewestCheckpoint(g.cfg.Checkpoints).Index {
-		return fmt.Errorf("raftgroup: cannot truncate to %d: the newest checkpoint is at %d", index, NewestCheckpoint(g.cfg.Checkpoints).Index)
+		return fmt.Errorf("raftgroup: cannot truncate to %d: the newest checkpoint is at %d",
+			index, NewestCheckpoint(g.cfg.Checkpoints).Index)
 	}
 	g.fsm.forget(index)
 	g.startMu.Lock()

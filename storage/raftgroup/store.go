@@ -39,7 +39,8 @@ type store struct {
 	candidacy atomic.Uint64 // highest term with a vote for itself; see Group.Candidacy
 }
 
-var errVotingDisabled = errors.New("raftgroup: voting is disabled while a leader's lease may last and until a new replica has caught up")
+var errVotingDisabled = errors.New(
+	"raftgroup: voting is disabled while a leader's lease may last and until a new replica has caught up")
 
 var errTerm = errors.New("raftgroup: failed to persist the current term")
 

@@ -72,8 +72,11 @@ func wantUncommitted(t *testing.T, index uint64, nodes ...*node) {
 	for _, n := range nodes {
 		g := n.group
 		for name, got := range map[string]uint64{
-			"AppliedIndex": g.AppliedIndex(), "DispatchedIndex": g.DispatchedIndex(), "CommitIndex": g.CommitIndex(),
-			"Stats.CommitIndex": g.Stats().CommitIndex, "CommittedIn": g.CommittedIn(g.Term(), index),
+			"AppliedIndex":      g.AppliedIndex(),
+			"DispatchedIndex":   g.DispatchedIndex(),
+			"CommitIndex":       g.CommitIndex(),
+			"Stats.CommitIndex": g.Stats().CommitIndex,
+			"CommittedIn":       g.CommittedIn(g.Term(), index),
 		} {
 			if got >= index {
 				t.Errorf("violation: %s of %s = %d, but no majority has synced entry %d", name, n.id, got, index)
@@ -302,8 +305,14 @@ func TestSyncHistories(t *testing.T) {
 	}
 
 	for seed := first; seed < first+histories; seed++ {
-		h := &syncHistory{t: t, rng: rand.New(rand.NewSource(seed)), delays: rand.New(rand.NewSource(-seed)),
-			size: 3 + 2*int(seed&1), applied: map[string]bool{}, refused: map[string]bool{}}
+		h := &syncHistory{
+			t:       t,
+			rng:     rand.New(rand.NewSource(seed)),
+			delays:  rand.New(rand.NewSource(-seed)),
+			size:    3 + 2*int(seed&1),
+			applied: map[string]bool{},
+			refused: map[string]bool{},
+		}
 		synctest.Test(t, h.run)
 		if t.Failed() {
 			t.Fatalf("TEST_SEED=%d TEST_HISTORIES=1", seed)
@@ -433,7 +442,8 @@ func (h *syncHistory) checkCommit(n *node) {
 	}
 	term, _ := n.wal.Group(7).Term(index)
 	if got := h.disks.copies(h.t, index, term); term == 0 || got <= h.size/2 {
-		h.t.Errorf("violation: %s reports entry %d of term %d as committed, which %d of %d disks have", n.id, index, term, got, h.size)
+		h.t.Errorf("violation: %s reports entry %d of term %d as committed, which %d of %d disks have",
+			n.id, index, term, got, h.size)
 	}
 }
 
@@ -468,7 +478,8 @@ func TestSafeguardMutants(t *testing.T) {
 	const finding = `violation: .*`
 	mutants.Check(t, mutants.Run{Test: "Test(Sync(Of|Precedes|Failure|Error)|Announce|FollowerCommits).*", Finding: finding},
 		"apply-before-sync", "apply-after-gap", "commit-index-unsynced", "append-reports-unsynced", "pipeline-reports-unsynced",
-		"follower-defers-sync", "every-entry-deferred", "failed-sync-keeps-leading", "failed-sync-no-outcome", "failed-sync-not-applied",
+		"follower-defers-sync", "every-entry-deferred", "failed-sync-keeps-leading",
+		"failed-sync-no-outcome", "failed-sync-not-applied",
 		"announce-without-position", "commit-beyond-match")
 	mutants.Check(t, mutants.Run{Test: "TestSyncHistories", Env: []string{"TEST_HISTORIES=100"}, Finding: finding},
 		"apply-before-sync", "commit-index-unsynced", "pipeline-reports-unsynced", "follower-defers-sync")

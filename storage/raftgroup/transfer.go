@@ -136,7 +136,12 @@ func (t *catchUpTransport) endTransfer(id raft.ServerID) {
 
 // TimeoutNow implements raft.Transport. After a timeout the call continues in the
 // background, at most until Close.
-func (t *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse) error {
+func (t *catchUpTransport) TimeoutNow(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.TimeoutNowRequest,
+	_ *raft.TimeoutNowResponse,
+) error {
 	answer := make(chan error, 1)
 	t.mu.Lock()
 	late := time.NewTimer(t.timeout)
@@ -145,7 +150,8 @@ func (t *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress,
 	if t.over {
 		answer <- errUnreachable
 	} else {
-		t.calls.Go(func() { answer <- t.leaseTransport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{}) }) // the response is empty
+		// the response is empty
+		t.calls.Go(func() { answer <- t.leaseTransport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{}) })
 	}
 	t.mu.Unlock()
 

@@ -22,7 +22,12 @@ type unanswered struct {
 	lost   bool // drop the request instead of delivering it
 }
 
-func (u unanswered) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (u unanswered) TimeoutNow(
+	id raft.ServerID,
+	to raft.ServerAddress,
+	req *raft.TimeoutNowRequest,
+	resp *raft.TimeoutNowResponse,
+) error {
 	defer func() { <-u.answer }()
 	if u.lost {
 		return errUnreachable
@@ -51,8 +56,11 @@ func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.T
 		for _, other := range wires {
 			wire.Connect(other.LocalAddr(), other)
 		}
-		c.nodes[i] = startNode(t, servers[i].ID, vfstest.NewMem(), nodeOptions{servers: servers, timing: timing,
-			transport: func() (raft.Transport, error) { return before(wire), nil }})
+		c.nodes[i] = startNode(t, servers[i].ID, vfstest.NewMem(), nodeOptions{
+			servers:   servers,
+			timing:    timing,
+			transport: func() (raft.Transport, error) { return before(wire), nil },
+		})
 	}
 	return c
 }
@@ -163,7 +171,12 @@ type stalling struct {
 	until <-chan struct{}
 }
 
-func (s stalling) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (s stalling) AppendEntries(
+	id raft.ServerID,
+	to raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	if !isHeartbeat(req) && s.who.Load() == string(id) {
 		<-s.until
 	}
@@ -181,7 +194,9 @@ func TestTransferToStalledFollower(t *testing.T) {
 	for _, tries := range []int{0, 2} {
 		synctest.Test(t, func(t *testing.T) {
 			who, until := new(atomic.Value), make(chan struct{})
-			c := wired(t, Timing{Heartbeat: 100 * time.Millisecond}, func(w *raft.InmemTransport) raft.Transport { return stalling{w, who, until} })
+			c := wired(t, Timing{Heartbeat: 100 * time.Millisecond}, func(w *raft.InmemTransport) raft.Transport {
+				return stalling{w, who, until}
+			})
 			leader := c.nodes[c.leader(t, 0, 1, 2)]
 			stalled := leader.group.voters()[0].ID
 			synctest.Wait()

@@ -130,7 +130,8 @@ func TestDecompressionBombs(t *testing.T) {
 			if got := after.TotalAlloc - before.TotalAlloc; got > 40<<20 {
 				t.Fatalf("Decompress allocated %d bytes, want at most 40 MiB", got)
 			}
-			if out, err := d.Decompress(c, compress(t, c, zeros[:8<<20])); c != Snappy && (err != nil && !errors.Is(err, ErrTooLarge) || err == nil && len(out) != 8<<20) {
+			if out, err := d.Decompress(c, compress(t, c, zeros[:8<<20])); c != Snappy &&
+				(err != nil && !errors.Is(err, ErrTooLarge) || err == nil && len(out) != 8<<20) {
 				t.Fatalf("Decompress at the limit = %d bytes, %v; want 8 MiB or ErrTooLarge", len(out), err)
 			}
 		})

@@ -175,7 +175,8 @@ func (f *Filter) encoder(codec Codec) (w io.WriteCloser, err error) {
 		f.lz4.Reset(&f.out)
 		return f.lz4, nil
 	case f.zstd == nil:
-		f.zstd, err = zstd.NewWriter(&f.out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20), zstd.WithEncoderLevel(zstd.SpeedFastest))
+		f.zstd, err = zstd.NewWriter(&f.out, zstd.WithEncoderConcurrency(1),
+			zstd.WithWindowSize(1<<20), zstd.WithEncoderLevel(zstd.SpeedFastest))
 		return f.zstd, err
 	default:
 		f.zstd.Reset(&f.out)

@@ -33,7 +33,12 @@ func fixHeader(batch []byte) []byte {
 
 func sample() []Record {
 	return []Record{
-		{Key: []byte("k"), Value: []byte("v"), Timestamp: 1_700_000_000_000, Headers: []Header{{"a", []byte("1")}, {"b", nil}, {"", []byte{}}}},
+		{
+			Key:       []byte("k"),
+			Value:     []byte("v"),
+			Timestamp: 1_700_000_000_000,
+			Headers:   []Header{{"a", []byte("1")}, {"b", nil}, {"", []byte{}}},
+		},
 		{Timestamp: 1_700_000_000_500},
 		{Key: []byte{}, Value: bytes.Repeat([]byte("x"), 300), Timestamp: 1_699_999_999_999},
 	}
@@ -43,7 +48,8 @@ func sameBytes(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equa
 
 func sameRecord(t rapid.TB, got, want Record) {
 	t.Helper()
-	if !sameBytes(got.Key, want.Key) || !sameBytes(got.Value, want.Value) || got.Timestamp != want.Timestamp || len(got.Headers) != len(want.Headers) {
+	if !sameBytes(got.Key, want.Key) || !sameBytes(got.Value, want.Value) ||
+		got.Timestamp != want.Timestamp || len(got.Headers) != len(want.Headers) {
 		t.Fatalf("got %+v, want %+v", got, want)
 	}
 	for i, h := range want.Headers {
@@ -104,7 +110,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if Count(batch) != 3 || LastOffsetDelta(batch) != 2 || FirstTimestamp(batch) != recs[0].Timestamp ||
-		MaxTimestamp(batch) != recs[1].Timestamp || ProducerID(batch) != -1 || BaseSequence(batch) != -1 || ProducerEpoch(batch) != -1 {
+		MaxTimestamp(batch) != recs[1].Timestamp || ProducerID(batch) != -1 ||
+		BaseSequence(batch) != -1 || ProducerEpoch(batch) != -1 {
 		t.Fatalf("batch header %x does not match the appended records", batch[:HeaderSize])
 	}
 	for i, got := range walkAll(t, batch) {
@@ -195,8 +202,14 @@ func TestValidate(t *testing.T) {
 		{"count -1", put32(posCount, -1), ErrInvalid},
 		{"count too high", put32(posCount, 4), ErrInvalid},
 		{"last delta", put32(posLastDelta, 5), ErrInvalid},
-		{"count and last delta too high", func(b []byte) []byte { put32(posCount, 4)(b); return put32(posLastDelta, 3)(b) }, ErrInvalid},
-		{"count and last delta too low", func(b []byte) []byte { put32(posCount, 2)(b); return put32(posLastDelta, 1)(b) }, ErrInvalid},
+		{"count and last delta too high", func(b []byte) []byte {
+			put32(posCount, 4)(b)
+			return put32(posLastDelta, 3)(b)
+		}, ErrInvalid},
+		{"count and last delta too low", func(b []byte) []byte {
+			put32(posCount, 2)(b)
+			return put32(posLastDelta, 1)(b)
+		}, ErrInvalid},
 		{"huge count", func(b []byte) []byte { put32(posCount, 1<<30)(b); return put32(posLastDelta, 1<<30-1)(b) }, ErrInvalid},
 		{"control", attr(AttrControl), ErrInvalid},
 		{"log append time", attr(AttrLogAppendTime), ErrInvalid},
@@ -205,7 +218,10 @@ func TestValidate(t *testing.T) {
 		{"internal attribute AttrPrioritized", attr(AttrPrioritized), ErrInvalid},
 		{"codec 7", attr(7), ErrInvalid},
 		{"transactional without id", attr(AttrTransactional), ErrInvalid},
-		{"id without sequence", func(b []byte) []byte { clear(b[posProducerID : posProducerID+8]); return fixHeader(b) }, ErrInvalid},
+		{"id without sequence", func(b []byte) []byte {
+			clear(b[posProducerID : posProducerID+8])
+			return fixHeader(b)
+		}, ErrInvalid},
 		{"record length", record(0, 0xfe), ErrInvalid},
 		{"record offset delta", record(3, 2), ErrInvalid},
 		{"key length", record(4, 0x7f), ErrInvalid},
@@ -245,7 +261,8 @@ func TestBuilderProducerAndAttributes(t *testing.T) {
 	b.SetAttributes(AttrTransactional | 2)
 	b.Append(&Record{Value: []byte("x")})
 	batch := b.Bytes()
-	if ProducerID(batch) != 77 || ProducerEpoch(batch) != 3 || BaseSequence(batch) != 40 || Attributes(batch) != AttrTransactional {
+	if ProducerID(batch) != 77 || ProducerEpoch(batch) != 3 ||
+		BaseSequence(batch) != 40 || Attributes(batch) != AttrTransactional {
 		t.Fatalf("batch = %x, want producer 77, epoch 3, sequence 40 and only AttrTransactional", batch)
 	}
 	if err := validateUncompressed(batch); err != nil {
@@ -363,8 +380,12 @@ func TestVarint(t *testing.T) {
 func BenchmarkAppend(b *testing.B) {
 	for _, size := range []int{100, 1024} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
-			r := Record{Key: []byte("orders.1"), Value: make([]byte, size), Timestamp: 1_700_000_000_000,
-				Headers: []Header{{"content-type", []byte("application/json")}}}
+			r := Record{
+				Key:       []byte("orders.1"),
+				Value:     make([]byte, size),
+				Timestamp: 1_700_000_000_000,
+				Headers:   []Header{{"content-type", []byte("application/json")}},
+			}
 			var bld Builder
 			b.ReportAllocs()
 			for b.Loop() {
@@ -381,8 +402,12 @@ func BenchmarkAppend(b *testing.B) {
 func BenchmarkWalk(b *testing.B) {
 	var bld Builder
 	for range 1000 {
-		bld.Append(&Record{Key: []byte("orders.1"), Value: make([]byte, 100), Timestamp: 1_700_000_000_000,
-			Headers: []Header{{"content-type", []byte("application/json")}}})
+		bld.Append(&Record{
+			Key:       []byte("orders.1"),
+			Value:     make([]byte, 100),
+			Timestamp: 1_700_000_000_000,
+			Headers:   []Header{{"content-type", []byte("application/json")}},
+		})
 	}
 	batch := bld.Bytes()
 	var it Iter
@@ -397,8 +422,12 @@ func BenchmarkWalk(b *testing.B) {
 func BenchmarkValidate(b *testing.B) {
 	var bld Builder
 	for range 1000 {
-		bld.Append(&Record{Key: []byte("orders.1"), Value: make([]byte, 100), Timestamp: 1_700_000_000_000,
-			Headers: []Header{{"content-type", []byte("application/json")}}})
+		bld.Append(&Record{
+			Key:       []byte("orders.1"),
+			Value:     make([]byte, 100),
+			Timestamp: 1_700_000_000_000,
+			Headers:   []Header{{"content-type", []byte("application/json")}},
+		})
 	}
 	batch := bld.Bytes()
 	b.ReportAllocs()

@@ -11,7 +11,12 @@ func TestViewEncodingRoundTrip(t *testing.T) {
 	for _, r := range []Record{
 		{},
 		{Key: []byte{}, Value: []byte{}, Timestamp: -5},
-		{Key: []byte("k"), Value: bytes.Repeat([]byte("v"), 1<<17), Timestamp: 1 << 41, Headers: []Header{{Key: "a"}, {Key: "", Value: []byte{}}, {Key: "a", Value: []byte("1")}}},
+		{
+			Key:       []byte("k"),
+			Value:     bytes.Repeat([]byte("v"), 1<<17),
+			Timestamp: 1 << 41,
+			Headers:   []Header{{Key: "a"}, {Key: "", Value: []byte{}}, {Key: "a", Value: []byte("1")}},
+		},
 	} {
 		var b Builder
 		b.SetAttributes(AttrBrokerEncoded)
@@ -32,7 +37,8 @@ func TestViewEncodingRoundTrip(t *testing.T) {
 		}
 		want := *it.View()
 		if !reflect.DeepEqual(got.Record(), want.Record()) || got.Offset != want.Offset || got.Size != want.Size ||
-			got.IsBrokerEncoded() != want.IsBrokerEncoded() || got.ProducerID != want.ProducerID || got.HeaderCount() != want.HeaderCount() {
+			got.IsBrokerEncoded() != want.IsBrokerEncoded() ||
+			got.ProducerID != want.ProducerID || got.HeaderCount() != want.HeaderCount() {
 			t.Errorf("view %+v was decoded as %+v", want, got)
 		}
 		for n := range min(len(wire)-len("before"), 100) {

@@ -63,7 +63,8 @@ func (c *compressor) compress(plain []byte) ([]byte, error) {
 	if c.encoder == nil {
 		var err error
 		c.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(128<<10), zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true))
+			zstd.WithWindowSize(128<<10), zstd.WithEncoderCRC(false),
+			zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true))
 		if err != nil {
 			return nil, fmt.Errorf("segment: create the encoder: %w", err)
 		}
@@ -87,7 +88,8 @@ func (c *compressor) compress(plain []byte) ([]byte, error) {
 
 // decoder decompresses the blocks of all files, as many at once as there are processors.
 // It is not created on first use, because its channel must not belong to a testing/synctest bubble.
-var decoder, errDecoder = zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecoderMaxMemory(maxBlockBytes), zstd.WithDecodeAllCapLimit(true))
+var decoder, errDecoder = zstd.NewReader(nil, zstd.WithDecoderConcurrency(0),
+	zstd.WithDecoderMaxMemory(maxBlockBytes), zstd.WithDecodeAllCapLimit(true))
 
 // decodeSlack is room after the output that lets the decoder copy in whole words.
 const decodeSlack = 32

@@ -13,7 +13,8 @@ import (
 )
 
 func reading(i int) []byte {
-	return fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d.%d,"humidity":%d,"status":"ok"}`, i%200, 1798400000000+50*int64(i), 18+i*7%6, i*13%10, 40+i*31%21)
+	return fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d.%d,"humidity":%d,"status":"ok"}`,
+		i%200, 1798400000000+50*int64(i), 18+i*7%6, i*13%10, 40+i*31%21)
 }
 
 func batchOf(attributes int16, n int, value func(i int) []byte) []byte {
@@ -97,7 +98,8 @@ func TestCompressionResumesAfterRandomData(t *testing.T) {
 
 	entries := storeRun(t, batches...)
 	if entries[100].InBlock() || !entries[500].InBlock() {
-		t.Errorf("compressed = %v for random data and %v for the readings after it, want false and true", entries[100].InBlock(), entries[500].InBlock())
+		t.Errorf("compressed = %v for random data and %v for the readings after it, want false and true",
+			entries[100].InBlock(), entries[500].InBlock())
 	}
 	for _, e := range entries {
 		if e.BlockPos >= blockBytes {

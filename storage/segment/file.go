@@ -117,7 +117,14 @@ func (f *File) Runs() ([]Run, error) {
 	}
 
 	if err != nil && !Transient(err) {
-		err = &CorruptionError{File: f.name, Pos: f.size - FooterSize, Length: FooterSize, First: math.MaxInt64, Last: math.MinInt64, Err: err}
+		err = &CorruptionError{
+			File:   f.name,
+			Pos:    f.size - FooterSize,
+			Length: FooterSize,
+			First:  math.MaxInt64,
+			Last:   math.MinInt64,
+			Err:    err,
+		}
 	}
 	return table.Runs, err
 }
@@ -234,7 +241,15 @@ func (f *File) corruption(e *Entry, err error, permanent bool) error {
 	if Transient(err) {
 		return err
 	}
-	return &CorruptionError{File: f.name, Pos: e.Pos, Length: e.StoredLen(), First: e.Base, Last: e.Last(), Err: err, Permanent: permanent}
+	return &CorruptionError{
+		File:      f.name,
+		Pos:       e.Pos,
+		Length:    e.StoredLen(),
+		First:     e.Base,
+		Last:      e.Last(),
+		Err:       err,
+		Permanent: permanent,
+	}
 }
 
 // Verify reads the whole file and compares its checksum with the one in the
@@ -259,7 +274,13 @@ func (f *File) VerifyPaced(pace func(bytes int) error) error {
 	}
 
 	if got := h.Sum64(); got != f.checksum {
-		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, want %016x", got, f.checksum)}
+		return &CorruptionError{
+			File:   f.name,
+			Length: f.size,
+			First:  math.MaxInt64,
+			Last:   math.MinInt64,
+			Err:    fmt.Errorf("checksum %016x, want %016x", got, f.checksum),
+		}
 	}
 	return nil
 }

@@ -52,7 +52,8 @@ type CorruptionError struct {
 }
 
 func (e *CorruptionError) Error() string {
-	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v", ErrCorrupt, e.File, e.Pos, e.Length, e.First, e.Last, e.Err)
+	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v",
+		ErrCorrupt, e.File, e.Pos, e.Length, e.First, e.Last, e.Err)
 }
 
 // Unwrap makes errors.Is match ErrCorrupt and the cause.

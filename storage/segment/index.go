@@ -159,7 +159,15 @@ func (f *File) Page(r *Run, i int) ([]Entry, error) {
 		if Transient(err) {
 			return nil, err
 		}
-		return nil, &CorruptionError{File: f.name, Pos: pos, Length: length, First: r.Base, Last: r.End - 1, Err: err, Permanent: permanent}
+		return nil, &CorruptionError{
+			File:      f.name,
+			Pos:       pos,
+			Length:    length,
+			First:     r.Base,
+			Last:      r.End - 1,
+			Err:       err,
+			Permanent: permanent,
+		}
 	}
 
 	last := r.Pages() - 1

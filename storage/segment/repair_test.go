@@ -37,7 +37,11 @@ func TestRepair(t *testing.T) {
 	if _, err := file.WriteAt(whole, 0); err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{Repair(fs, name, 78, size, sum), Repair(fs, name, 77, size+1, sum), Repair(fs, name, 77, size, sum+1)} {
+	for _, err := range []error{
+		Repair(fs, name, 78, size, sum),
+		Repair(fs, name, 77, size+1, sum),
+		Repair(fs, name, 77, size, sum+1),
+	} {
 		if !errors.Is(err, ErrCorrupt) || !bytes.Equal(raw(t, fs), whole) {
 			t.Errorf("Repair with a wrong ID, size or checksum = %v, want a corruption error and the file unchanged", err)
 		}

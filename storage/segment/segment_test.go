@@ -70,7 +70,14 @@ func build(t testing.TB, fs vfs.FS) (size int64, sum uint64) {
 	var three []Entry
 	for i := range 300 {
 		b := batch(value(i))
-		three = append(three, Entry{Base: int64(10 * i), Length: int32(len(b)), LastDelta: 1, MaxTime: int64(i), Appended: int64(1000 - i%7), Shared: i < 2})
+		three = append(three, Entry{
+			Base:      int64(10 * i),
+			Length:    int32(len(b)),
+			LastDelta: 1,
+			MaxTime:   int64(i),
+			Appended:  int64(1000 - i%7),
+			Shared:    i < 2,
+		})
 		must(t, w.Append(b, nil))
 	}
 	w.EndBlock()
@@ -133,7 +140,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if f.ID() != 77 || f.Size() != size || f.Checksum() != sum || f.Verify() != nil {
-		t.Fatalf("ID, Size, Checksum, Verify = %d, %d, %x, %v; want the writer's values and no error", f.ID(), f.Size(), f.Checksum(), f.Verify())
+		t.Fatalf("ID, Size, Checksum, Verify = %d, %d, %x, %v; want the writer's values and no error",
+			f.ID(), f.Size(), f.Checksum(), f.Verify())
 	}
 	runs := table.Runs
 	if r := runs[0]; r.Base != 0 || r.End != 2992 || r.MaxTime != 299 || r.Entries != 300 {
@@ -143,7 +151,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatalf("runs = %+v, want partitions 3 (3 index pages) and 9", runs)
 	}
 	if r := runs[0]; r.Stored > size || r.Stored < size-300 || table.Saved < r.Bytes-r.Stored {
-		t.Errorf("first run takes %d of %d bytes and %d are saved, want nearly all and about %d", r.Stored, size, table.Saved, r.Bytes-r.Stored)
+		t.Errorf("first run takes %d of %d bytes and %d are saved, want nearly all and about %d",
+			r.Stored, size, table.Saved, r.Bytes-r.Stored)
 	}
 
 	want := map[uint64][]byte{9: batch("nine")}
@@ -160,7 +169,8 @@ func TestRoundTrip(t *testing.T) {
 	for _, r := range runs {
 		got, err := f.Batches([]byte("before"), new(RecentBlocks), allEntries(t, f, &r)...)
 		if err != nil || string(got) != "before"+string(want[r.Partition]) {
-			t.Fatalf("partition %d: Batches returned %d bytes and %v, want the %d that were written", r.Partition, len(got), err, len(want[r.Partition]))
+			t.Fatalf("partition %d: Batches returned %d bytes and %v, want the %d that were written",
+				r.Partition, len(got), err, len(want[r.Partition]))
 		}
 	}
 	for i, e := range allEntries(t, f, &runs[0]) {
@@ -245,7 +255,8 @@ func TestBatchesStopsAtCorruption(t *testing.T) {
 
 		out, err := g.Batches(nil, new(RecentBlocks), entries...)
 		var e *CorruptionError
-		if !errors.As(err, &e) || e.First != entries[bad].Base || e.Last != entries[bad].Last() || e.Pos != entries[bad].Pos || !e.Permanent {
+		if !errors.As(err, &e) || e.First != entries[bad].Base ||
+			e.Last != entries[bad].Last() || e.Pos != entries[bad].Pos || !e.Permanent {
 			t.Fatalf("%s: Batches = %v, want permanent corruption at offset %d", what, err, entries[bad].Base)
 		}
 		if want, _ := f.Batches(nil, new(RecentBlocks), entries[:bad]...); !bytes.Equal(out, want) {

@@ -108,7 +108,12 @@ func (w *Writer) writePlain(batch []byte, link *Link) {
 		return
 	}
 
-	w.linked = append(w.linked, linkedRange{Pos: w.pos, Offset: link.Offset + baseOffsetSize, Length: uint32(len(rest)), Link: link.Number})
+	w.linked = append(w.linked, linkedRange{
+		Pos:    w.pos,
+		Offset: link.Offset + baseOffsetSize,
+		Length: uint32(len(rest)),
+		Link:   link.Number,
+	})
 	_, _ = w.hash.Write(rest) // never fails
 	w.pos += int64(len(rest))
 }

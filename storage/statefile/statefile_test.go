@@ -22,7 +22,8 @@ func TestEveryFlippedBitAndTruncationIsDetected(t *testing.T) {
 		if err := statefile.Read(disk, "state", &got); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("Read of an absent file = %v, want %v", err, fs.ErrNotExist)
 		}
-		if err := errors.Join(statefile.Write(disk, "state", want), statefile.Read(disk, "state", &got)); err != nil || got != want {
+		if err := errors.Join(statefile.Write(disk, "state", want), statefile.Read(disk, "state", &got)); err != nil ||
+			got != want {
 			t.Fatalf("Read after Write = %+v, %v; want %+v", got, err, want)
 		}
 

@@ -109,7 +109,8 @@ func (b *Bucket) observe(err error) {
 	default:
 		b.Metrics.Errors.Add(1)
 		if b.outage.Swap(&err) == nil {
-			b.cfg.Logger.Error().Err(err).Msg("the object store is unreachable; readers of remote segments wait, and local copies stay")
+			b.cfg.Logger.Error().Err(err).
+				Msg("the object store is unreachable; readers of remote segments wait, and local copies stay")
 		}
 	}
 }
@@ -126,8 +127,12 @@ const (
 
 // The store is probed only while a replica uses it.
 var probeTask = background.Task{
-	Name: "tiered_storage", Title: "The object store cannot be used", Patience: probeEvery, Expiry: 3 * probeTimeout,
-	Advice: "Readers of old messages wait, and the disk fills up. Check the store and the object_store settings; see `trivium tiered-storage status`.",
+	Name:     "tiered_storage",
+	Title:    "The object store cannot be used",
+	Patience: probeEvery,
+	Expiry:   3 * probeTimeout,
+	Advice: "Readers of old messages wait, and the disk fills up. " +
+		"Check the store and the object_store settings; see `trivium tiered-storage status`.",
 }
 
 // probe checks whether the store answers, unless another caller has just done so.

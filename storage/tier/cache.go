@@ -94,8 +94,11 @@ type cache struct {
 
 func newCache(ctx context.Context, b *Bucket) *cache {
 	return &cache{
-		ctx: ctx, bucket: b, limit: cmp.Or(b.cfg.CacheBytes, defaultCacheBytes),
-		blocks: make(map[blockID]*block), expiring: make(map[blockID]chan struct{}),
+		ctx:      ctx,
+		bucket:   b,
+		limit:    cmp.Or(b.cfg.CacheBytes, defaultCacheBytes),
+		blocks:   make(map[blockID]*block),
+		expiring: make(map[blockID]chan struct{}),
 	}
 }
 

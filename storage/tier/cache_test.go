@@ -89,7 +89,8 @@ func TestOutageIsNotDamage(t *testing.T) {
 	f := newFixture(t, 1<<20, 0)
 	f.store.SetUnavailable(true)
 	err := log.Await(context.Background(), func() error { return f.manager.Read(f.meta, make([]byte, 1), 0) })
-	if !errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrCorrupt) || f.bucket.Outage() == nil || f.manager.isDamaged(f.meta.ID) {
+	if !errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrCorrupt) ||
+		f.bucket.Outage() == nil || f.manager.isDamaged(f.meta.ID) {
 		t.Errorf("the read gives %v and the outage is %v; want a pending read, an outage and no damage", err, f.bucket.Outage())
 	}
 	f.store.SetUnavailable(false)

@@ -101,7 +101,12 @@ func (s *search) forgetOthers(considered int) {
 
 // candidates returns the oldest segments for which examine finds no obstacle, as many as one step handles.
 // examine gets the live runs. low is Replica.LowOnSpace.
-func (m *Manager) candidates(l *log.Log, s *search, low bool, examine func(log.SegmentStat, []segment.Run) obstacle) (list []log.SegmentMeta) {
+func (m *Manager) candidates(
+	l *log.Log,
+	s *search,
+	low bool,
+	examine func(log.SegmentStat, []segment.Run) obstacle,
+) (list []log.SegmentMeta) {
 	segments := l.Segments()
 	considered := s.begin(l, segments, low)
 	if considered == 0 {

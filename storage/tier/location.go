@@ -35,7 +35,8 @@ func (b *Bucket) CheckLocation() error {
 func (b *Bucket) logLocation() {
 	err := b.CheckLocation()
 	if was := b.misplaced.Swap(err != nil); err != nil && !was {
-		b.cfg.Logger.Error().Err(err).Msg("refusing to use the object store; readers of remote segments wait, and local copies stay")
+		b.cfg.Logger.Error().Err(err).
+			Msg("refusing to use the object store; readers of remote segments wait, and local copies stay")
 	}
 }
 

@@ -95,11 +95,17 @@ type Manager struct {
 // NewManager returns the Manager of a replica. It does not call replica.
 func (b *Bucket) NewManager(group uint32, replica Replica) *Manager {
 	return &Manager{
-		bucket: b, group: group, prefix: groupPrefix(b.cfg.Cluster, group), replica: replica,
-		logger: b.cfg.Logger.With().Uint32("data_group", group).Logger(), wake: make(chan struct{}, 1),
+		bucket:    b,
+		group:     group,
+		prefix:    groupPrefix(b.cfg.Cluster, group),
+		replica:   replica,
+		logger:    b.cfg.Logger.With().Uint32("data_group", group).Logger(),
+		wake:      make(chan struct{}, 1),
 		tasks:     b.cfg.Tasks.Reporter(b.ctx, background.DataGroup(group)),
 		evictions: search{remote: true},
-		damage:    make(map[uint64]*damage), verified: make(map[uint64]time.Time), waiting: make(map[uint64]time.Time),
+		damage:    make(map[uint64]*damage),
+		verified:  make(map[uint64]time.Time),
+		waiting:   make(map[uint64]time.Time),
 	}
 }
 
@@ -203,13 +209,14 @@ func (m *Manager) fetchSummaries(ctx context.Context, l *log.Log) (progress bool
 			due = append(due, s.SegmentMeta)
 		}
 	}
-	return m.each(due, summaryTransfers, "failed to fetch the run table of a remote segment; its readers wait", func(meta log.SegmentMeta) error {
-		err := m.adopt(ctx, l, meta)
-		if isDamage(err) || errors.Is(err, log.ErrCorrupt) || errors.Is(err, segment.ErrVersion) {
-			m.suspect(meta, err)
-		}
-		return err
-	})
+	return m.each(due, summaryTransfers, "failed to fetch the run table of a remote segment; its readers wait",
+		func(meta log.SegmentMeta) error {
+			err := m.adopt(ctx, l, meta)
+			if isDamage(err) || errors.Is(err, log.ErrCorrupt) || errors.Is(err, segment.ErrVersion) {
+				m.suspect(meta, err)
+			}
+			return err
+		})
 }
 
 func (m *Manager) adopt(ctx context.Context, l *log.Log, meta log.SegmentMeta) error {
@@ -250,14 +257,18 @@ var ErrNotLeader = errors.New("tier: the replica does not lead")
 
 // report records an outcome. It counts and logs a failure, unless the work has merely become unnecessary or must wait.
 func (m *Manager) report(err error, text string) {
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, log.ErrInUse) || errors.Is(err, ErrNotLeader) || errors.Is(err, context.Canceled) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, log.ErrInUse) ||
+		errors.Is(err, ErrNotLeader) || errors.Is(err, context.Canceled) {
 		return
 	}
 
 	action, _, _ := strings.Cut(text, ";") // the rest is the consequence
 	m.tasks.Report(background.Task{
-		Name: "tiered_storage", Title: "Tiered storage has " + action, Patience: background.Retried, Expiry: 30 * time.Second,
-		Advice: "Check the permissions of the bucket, and see `trivium tiered-storage status`.",
+		Name:     "tiered_storage",
+		Title:    "Tiered storage has " + action,
+		Patience: background.Retried,
+		Expiry:   30 * time.Second,
+		Advice:   "Check the permissions of the bucket, and see `trivium tiered-storage status`.",
 	}, err)
 	if err == nil {
 		return

@@ -100,7 +100,8 @@ func (m *Manager) repair(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 	if err != nil || !corrupt || l.Check(meta.ID) == nil {
 		return err
 	}
-	m.logger.Error().Str("segment", log.SegmentName(meta.ID)).Msg("the local copy of a remote segment is corrupt; reading it from the object store instead; check the disk")
+	m.logger.Error().Str("segment", log.SegmentName(meta.ID)).
+		Msg("the local copy of a remote segment is corrupt; reading it from the object store instead; check the disk")
 	return m.evict(ctx, l, meta)
 }
 
@@ -132,7 +133,8 @@ func (m *Manager) copyObject(ctx context.Context, r log.RemoteSegment) (source s
 	cfg := &m.bucket.cfg
 	sources := []string{objectstore.BackupFileKey(cfg.Cluster, r.SHA256)}
 	for _, former := range cfg.Former {
-		sources = append(sources, groupPrefix(former, m.group)+objectName(r.SegmentMeta), objectstore.BackupFileKey(former, r.SHA256))
+		sources = append(sources, groupPrefix(former, m.group)+objectName(r.SegmentMeta),
+			objectstore.BackupFileKey(former, r.SHA256))
 	}
 
 	for _, source := range sources {

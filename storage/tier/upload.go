@@ -71,7 +71,14 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 
 // prepareUpload returns why a segment is not due for an upload. Otherwise it copies the runs of compacted
 // topics out of it.
-func (m *Manager) prepareUpload(ctx context.Context, l *log.Log, term uint64, st log.SegmentStat, runs []segment.Run, low bool) obstacle {
+func (m *Manager) prepareUpload(
+	ctx context.Context,
+	l *log.Log,
+	term uint64,
+	st log.SegmentStat,
+	runs []segment.Run,
+	low bool,
+) obstacle {
 	var compacted, others []segment.Run
 	var compactedBytes, newest int64
 	for _, r := range runs {

@@ -375,9 +375,17 @@ func (r *round) add(q *request) {
 		return
 	}
 	for i, l := range q.logs {
-		h := frame{kind: q.kind, logType: uint8(l.Type), group: q.group.id,
-			index: l.Index, term: l.Term, time: unixNano(l.AppendedAt),
-			dataSum: q.sums[i], length: uint32(len(l.Data)), ext: uint16(len(l.Extensions))}
+		h := frame{
+			kind:    q.kind,
+			logType: uint8(l.Type),
+			group:   q.group.id,
+			index:   l.Index,
+			term:    l.Term,
+			time:    unixNano(l.AppendedAt),
+			dataSum: q.sums[i],
+			length:  uint32(len(l.Data)),
+			ext:     uint16(len(l.Extensions)),
+		}
 		off := r.off
 		r.put(&h, l.Data, l.Extensions)
 		r.locs = append(r.locs, loc{file: r.file, off: uint32(off), size: uint32(r.off - off), term: l.Term})
@@ -455,6 +463,12 @@ func fromUnixNano(n int64) time.Time {
 
 // toLog fills l from a frame.
 func (f *frame) toLog(data, ext []byte, l *raft.Log) {
-	*l = raft.Log{Index: f.index, Term: f.term, Type: raft.LogType(f.logType),
-		Data: data, Extensions: ext, AppendedAt: fromUnixNano(f.time)}
+	*l = raft.Log{
+		Index:      f.index,
+		Term:       f.term,
+		Type:       raft.LogType(f.logType),
+		Data:       data,
+		Extensions: ext,
+		AppendedAt: fromUnixNano(f.time),
+	}
 }

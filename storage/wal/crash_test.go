@@ -102,8 +102,13 @@ func (h *history) logs(from uint64, n int) []*raft.Log {
 		if h.rng.Intn(4) == 0 {
 			size = h.rng.Intn(3000) // beyond smallData, over several sectors
 		}
-		l := &raft.Log{Index: from + uint64(i), Term: uint64(h.rng.Intn(5)), Type: raft.LogType(h.rng.Intn(3)),
-			Data: make([]byte, size), AppendedAt: time.Unix(0, h.rng.Int63())}
+		l := &raft.Log{
+			Index:      from + uint64(i),
+			Term:       uint64(h.rng.Intn(5)),
+			Type:       raft.LogType(h.rng.Intn(3)),
+			Data:       make([]byte, size),
+			AppendedAt: time.Unix(0, h.rng.Int63()),
+		}
 		h.rng.Read(l.Data)
 		if h.rng.Intn(8) == 0 {
 			l.Extensions = []byte("extension")

@@ -128,7 +128,8 @@ func TestDeferredAndOtherWritesShareSyncs(t *testing.T) {
 						err = g.StoreLogs(entries(index, index, 10))
 					}
 					if took := time.Since(begin); err != nil || took > 2*syncTime || g.LimitToSynced(index) != index {
-						t.Errorf("group %d: entry %d: error %v after %v, synced up to %d; want it synced within two syncs", id, index, err, took, g.LimitToSynced(index))
+						t.Errorf("group %d: entry %d: error %v after %v, synced up to %d; want it synced within two syncs",
+							id, index, err, took, g.LimitToSynced(index))
 					}
 					wantSurvives(t, disk, nil, g)
 				}

@@ -14,7 +14,8 @@ func TestFailureIsFinal(t *testing.T) {
 	for _, rule := range []vfstest.Rule{
 		{Op: vfstest.OpSync, Times: 1, Err: io.ErrUnexpectedEOF},
 		{Op: vfstest.OpWrite, Times: 1, Err: io.ErrUnexpectedEOF, Short: 100},
-		{Op: vfstest.OpSync, Times: 1, Err: errors.Join(vfs.ErrNoSpace, io.ErrUnexpectedEOF)}, // ErrNoSpace from a sync is fatal too
+		// ErrNoSpace from a sync is fatal too
+		{Op: vfstest.OpSync, Times: 1, Err: errors.Join(vfs.ErrNoSpace, io.ErrUnexpectedEOF)},
 	} {
 		disk := vfstest.NewMem()
 		fault := vfstest.NewFault(disk)

@@ -74,8 +74,15 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 		return nil, fmt.Errorf("wal: new file %s: %w", name, err)
 	}
 
-	out := &file{File: f, name: name, seq: seq, salt: salt,
-		end: fileHeaderSize, durable: fileHeaderSize, limit: size}
+	out := &file{
+		File:    f,
+		name:    name,
+		seq:     seq,
+		salt:    salt,
+		end:     fileHeaderSize,
+		durable: fileHeaderSize,
+		limit:   size,
+	}
 	out.refs.Store(1)
 	return out, nil
 }

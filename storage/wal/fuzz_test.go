@@ -15,9 +15,17 @@ func fuzzFrames(b []byte) []byte {
 	var body []byte
 	for ; len(b) >= 12; b = b[12:] {
 		data := b[8:12][:b[7]%5]
-		h := frame{kind: b[0] % (kindDrop + 2), logType: b[1] % 6, group: uint32(b[2] % 3),
-			index: uint64(b[3] % 16), term: uint64(b[4] % 16), time: int64(b[5] % 4), durable: uint32(b[6]) * 8,
-			length: uint32(len(data)), dataSum: dataSum(data, nil)}
+		h := frame{
+			kind:    b[0] % (kindDrop + 2),
+			logType: b[1] % 6,
+			group:   uint32(b[2] % 3),
+			index:   uint64(b[3] % 16),
+			term:    uint64(b[4] % 16),
+			time:    int64(b[5] % 4),
+			durable: uint32(b[6]) * 8,
+			length:  uint32(len(data)),
+			dataSum: dataSum(data, nil),
+		}
 		if b[7] > 250 {
 			h.term = -uint64(b[7])
 		}
@@ -53,7 +61,8 @@ func FuzzRecover(f *testing.F) {
 		return b
 	}
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 5}, [12]byte{kindEntry, 0, 1, 5},
-		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindCopy, 0, 1, 3}, [12]byte{kindTruncatePrefix, 0, 1, 4}, [12]byte{kindCopy, 0, 1, 4}), true)
+		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindCopy, 0, 1, 3},
+		[12]byte{kindTruncatePrefix, 0, 1, 4}, [12]byte{kindCopy, 0, 1, 4}), true)
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 5}, [12]byte{kindTruncateSuffix, 0, 1, 3},
 		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindDrop, 0, 1}, [12]byte{kindEntry, 0, 1, 7}), true)
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 0, 0, 0, 251}), true)

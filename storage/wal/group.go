@@ -175,7 +175,8 @@ func (g *Group) appendLogs(logs []*raft.Log, deferred bool) error {
 
 	for _, l := range logs {
 		if len(l.Extensions) > maxExtension {
-			return fmt.Errorf("wal: entry %d of group %d: extension of %d bytes exceeds the limit of %d", l.Index, g.id, len(l.Extensions), maxExtension)
+			return fmt.Errorf("wal: entry %d of group %d: extension of %d bytes exceeds the limit of %d",
+				l.Index, g.id, len(l.Extensions), maxExtension)
 		}
 		r.sums = append(r.sums, dataSum(l.Data, l.Extensions))
 	}

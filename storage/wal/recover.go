@@ -233,7 +233,8 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 			if i > 0 {
 				prev := rp.w.files[i-1]
 				if h.index != prev.seq || h.term != uint64(prev.end) {
-					return 0, false, corrupt(prev.name, prev.end, fmt.Sprintf("frames end here, but %s records the end at %d", path.Base(f.name), h.term))
+					return 0, false, corrupt(prev.name, prev.end,
+						fmt.Sprintf("frames end here, but %s records the end at %d", path.Base(f.name), h.term))
 				}
 			}
 			missing = h.time

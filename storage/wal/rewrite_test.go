@@ -19,9 +19,14 @@ func afterFailedSync(t *testing.T, opts Options, size int) *vfstest.MemFS {
 	w := openTest(t, fault, opts)
 	must(t, w.Group(1).StoreLogs(entries(1, 100, 100)))
 
-	fault.Add(vfstest.Rule{Op: vfstest.OpWrite, After: headerWrites(w, size), Times: 1, Before: func(vfstest.Op, string) {
-		fault.Add(vfstest.Rule{Op: vfstest.OpSync, Err: io.ErrUnexpectedEOF})
-	}})
+	fault.Add(vfstest.Rule{
+		Op:    vfstest.OpWrite,
+		After: headerWrites(w, size),
+		Times: 1,
+		Before: func(vfstest.Op, string) {
+			fault.Add(vfstest.Rule{Op: vfstest.OpSync, Err: io.ErrUnexpectedEOF})
+		},
+	})
 	if err := w.Group(1).StoreLogs(entries(101, 101, size)); !errors.Is(err, ErrFailed) {
 		t.Fatalf("StoreLogs = %v, want ErrFailed", err)
 	}
@@ -123,5 +128,8 @@ func TestRewriteRepeatsZerosAfterFailedSync(t *testing.T) {
 
 func TestRewriteMutants(t *testing.T) {
 	slow.Skip(t)
-	mutants.Check(t, mutants.Run{Test: "TestRewrite(Keeps|OnFull).*", Finding: `violation: .*`}, "tail-not-rewritten", "append-before-rewrite")
+	mutants.Check(t, mutants.Run{
+		Test:    "TestRewrite(Keeps|OnFull).*",
+		Finding: `violation: .*`,
+	}, "tail-not-rewritten", "append-before-rewrite")
 }

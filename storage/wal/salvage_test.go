@@ -133,13 +133,15 @@ func TestSalvageCopies(t *testing.T) {
 			}
 			b := bounds(w.Group(2))
 			if loss.File != "" && (b[0] > busyBase+1 || b[1] != 0 && b[1] != last[2] || b[1] == 0 && last[2] != busyBase) {
-				t.Errorf("%s corrupt at %d: index range of group 2 = %v, inconsistent with its checkpoint or loss %+v", name, at, b, loss)
+				t.Errorf("%s corrupt at %d: index range of group 2 = %v, inconsistent with its checkpoint or loss %+v",
+					name, at, b, loss)
 			}
 			for id := uint32(1); id <= 2; id++ {
 				b := bounds(w.Group(id))
 				for i := b[0]; i > 0 && i <= b[1]; i++ {
 					if data, err := w.Group(id).Data(i); err != nil || data[0] != byte(i) {
-						t.Errorf("%s corrupt at %d: group %d entry %d differs from the one written; error: %v", name, at, id, i, err)
+						t.Errorf("%s corrupt at %d: group %d entry %d differs from the one written; error: %v",
+							name, at, id, i, err)
 					}
 				}
 			}

@@ -12,7 +12,11 @@ import (
 // are ignored.
 func TestSlowSyncs(t *testing.T) {
 	var now, step atomic.Int64 // step is how long a sync takes
-	w := openTest(t, vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) { now.Add(step.Load()) }}),
+	w := openTest(t, vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{
+		Op:     vfstest.OpSync,
+		Name:   "*.wal",
+		Before: func(vfstest.Op, string) { now.Add(step.Load()) },
+	}),
 		Options{SlowWrite: time.Second, Now: func() time.Time { return time.Unix(0, now.Load()) }})
 	last := uint64(0)
 	write := func(took time.Duration) {
@@ -55,12 +59,16 @@ func TestSlowSyncs(t *testing.T) {
 	is(false, "one very slow sync")
 	begun := now.Load()
 	step.Store(int64(5 * time.Second))
-	w.fs.(*vfstest.Fault).Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-		if got := w.WriteDuration(); got != time.Duration(now.Load()-begun) || got < 5*time.Second {
-			t.Errorf("WriteDuration = %v, want the time since the sync began (at least 5s)", got)
-		}
-		is(true, "second very slow sync in progress")
-	}})
+	w.fs.(*vfstest.Fault).Add(vfstest.Rule{
+		Op:   vfstest.OpSync,
+		Name: "*.wal",
+		Before: func(vfstest.Op, string) {
+			if got := w.WriteDuration(); got != time.Duration(now.Load()-begun) || got < 5*time.Second {
+				t.Errorf("WriteDuration = %v, want the time since the sync began (at least 5s)", got)
+			}
+			is(true, "second very slow sync in progress")
+		},
+	})
 	last++
 	must(t, w.Group(1).StoreLogs(entries(last, last, 10)))
 	w.fs.(*vfstest.Fault).Clear()

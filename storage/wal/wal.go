@@ -196,7 +196,10 @@ func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 	}
 
 	w := &WAL{
-		fs: fs, dir: dir, opts: opts.withDefaults(), lock: lock,
+		fs:     fs,
+		dir:    dir,
+		opts:   opts.withDefaults(),
+		lock:   lock,
 		groups: map[uint32]*Group{},
 		spare:  make(chan spareFile, 1),
 	}

@@ -247,7 +247,11 @@ type publication struct {
 
 func newPublication(queues []string, o Options, frameMax int) *publication {
 	size, priorities := o.Size, o.Priorities
-	p := &publication{priorities: uint64(priorities), first: min(size, frameMax-frameHeadSize-1), payloads: newPayloads(o.Payload)}
+	p := &publication{
+		priorities: uint64(priorities),
+		first:      min(size, frameMax-frameHeadSize-1),
+		payloads:   newPayloads(o.Payload),
+	}
 	for _, queue := range queues {
 		args := append(shortstr(shortstr([]byte{0, 0}, ""), queue), 0)
 		p.methods = append(p.methods, appendMethod(nil, 1, basicPublish, args))

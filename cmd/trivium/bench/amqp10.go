@@ -35,7 +35,9 @@ func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
 	}
 
 	cpu, start := startClock(o)
-	err = parallel(ctx, o.Publishers, func(ctx context.Context, i int) error { return sendAMQP10(ctx, o, uint32(i), senders[i], windows[i]) })
+	err = parallel(ctx, o.Publishers, func(ctx context.Context, i int) error {
+		return sendAMQP10(ctx, o, uint32(i), senders[i], windows[i])
+	})
 	elapsed, used, clockErr := stopClock(o, cpu, start)
 	if err := errors.Join(err, clockErr); err != nil {
 		return Result{}, err

@@ -122,7 +122,14 @@ func countWindows(windows []*window) (res Result, confirmed []uint64) {
 // publish runs one publisher: it fills the window and writes messages in as few
 // writes as the window allows, while read feeds the window with confirms. It
 // returns when the time or count is up and everything sent is confirmed.
-func publish(ctx context.Context, o Options, w *window, conn net.Conn, read func() error, encode func([]byte, uint64) []byte) error {
+func publish(
+	ctx context.Context,
+	o Options,
+	w *window,
+	conn net.Conn,
+	read func() error,
+	encode func([]byte, uint64) []byte,
+) error {
 	run, cancel := context.WithTimeout(ctx, o.Duration)
 	defer cancel()
 	var wg sync.WaitGroup

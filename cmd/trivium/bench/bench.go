@@ -119,7 +119,8 @@ func (r Result) JSON(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
 
 // Text writes the result in human-readable form.
 func (r Result) Text(w io.Writer) {
-	fmt.Fprintf(w, "%-14s %d B, %.1f s: %d published, %d confirmed, %d received\n", r.Scenario, r.Size, r.Seconds, r.Published, r.Confirmed, r.Received)
+	fmt.Fprintf(w, "%-14s %d B, %.1f s: %d published, %d confirmed, %d received\n",
+		r.Scenario, r.Size, r.Seconds, r.Published, r.Confirmed, r.Received)
 	fmt.Fprintf(w, "  %.0f msg/s  %.1f MB/s  latency p50 %.2f  p99 %.2f  max %.2f ms\n", r.Rate, r.MBs, r.P50, r.P99, r.Max)
 	if r.Checked {
 		fmt.Fprintf(w, "  lost %d  duplicates %d\n", r.Lost, r.Duplicates)

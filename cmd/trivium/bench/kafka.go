@@ -13,7 +13,10 @@ import (
 )
 
 func kafkaClient(o Options, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(o.Target), kgo.ProducerBatchCompression(kgo.NoCompression())}, opts...)...)
+	return kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(o.Target),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+	}, opts...)...)
 }
 
 // freshTopic deletes and creates the topic.

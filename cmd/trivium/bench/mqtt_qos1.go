@@ -70,7 +70,15 @@ func (c *completion) arrived(total uint64) bool {
 // publishMQTT runs the publishers and one subscriber, and measures until the subscriber
 // has all messages. latency, if not nil, replaces the PUBACK latency. hangUp closes the
 // subscriber's connection.
-func publishMQTT(ctx context.Context, o Options, target string, s *receivedSet, latency *histogram, read func(*completion) error, hangUp func()) (Result, error) {
+func publishMQTT(
+	ctx context.Context,
+	o Options,
+	target string,
+	s *receivedSet,
+	latency *histogram,
+	read func(*completion) error,
+	hangUp func(),
+) (Result, error) {
 	var h histogram
 	windows := make([]*window, o.Publishers)
 	clients := make([]*mqttClient, o.Publishers)

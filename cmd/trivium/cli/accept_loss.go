@@ -34,17 +34,18 @@ var lossColumns = []column{
 
 func (a *app) acceptLossCommand() *cobra.Command {
 	var yes bool
-	cmd := a.verb("accept-loss", "List the messages that cannot be read, or give them up so that their readers continue", 0, 0, func(c *client, _ []string) error {
-		if !yes {
-			return a.listLosses(c)
-		}
+	cmd := a.verb("accept-loss", "List the messages that cannot be read, or give them up so that their readers continue", 0, 0,
+		func(c *client, _ []string) error {
+			if !yes {
+				return a.listLosses(c)
+			}
 
-		var rows rawList
-		if err := c.doWithProgress(api.AcceptLosses.Call(none), &rows, newProgress("rewriting", mebibytes)); err != nil {
-			return err
-		}
-		return a.print(rows, lossColumns)
-	})
+			var rows rawList
+			if err := c.doWithProgress(api.AcceptLosses.Call(none), &rows, newProgress("rewriting", mebibytes)); err != nil {
+				return err
+			}
+			return a.print(rows, lossColumns)
+		})
 	cmd.Long = "Lists the messages of which no replica and no bucket has a readable copy, and fails if there are any.\n" +
 		"With --yes it gives them up on all replicas, which cannot be undone."
 	cmd.Flags().BoolVar(&yes, "yes", false, "give the listed messages up")
@@ -60,5 +61,6 @@ func (a *app) listLosses(c *client) error {
 	if err := a.print(rows, lossColumns); err != nil || len(rows) == 0 {
 		return err
 	}
-	return errors.New("nothing was changed; readers wait until these messages can be read, or you give them up with --yes, which cannot be undone")
+	return errors.New(
+		"nothing was changed; readers wait until these messages can be read, or you give them up with --yes, which cannot be undone")
 }

@@ -42,7 +42,14 @@ func (a *app) client(ctx context.Context) (*client, error) {
 	if err := a.resolveFlags(); err != nil {
 		return nil, err
 	}
-	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/"), user: a.user, password: a.password, token: a.token, tenant: a.tenant}
+	c := &client{
+		ctx:      ctx,
+		base:     strings.TrimSuffix(a.url, "/"),
+		user:     a.user,
+		password: a.password,
+		token:    a.token,
+		tenant:   a.tenant,
+	}
 	transport, err := newTransport(a.local, a.host, a.caFile)
 	if err != nil {
 		return nil, err
@@ -190,11 +197,23 @@ var resourceKinds = map[string]struct {
 	one    string
 	tenant bool // the path has a tenant before the name
 }{
-	"backups": {"backup", false}, "connections": {"connection", false}, "users": {"user", false}, "vhosts": {"tenant", false},
-	"queues": {"queue", true}, "exchanges": {"exchange", true}, "topics": {"topic", true}, "groups": {"group", true},
-	"routes": {"route", true}, "logs": {"queue or topic", true}, "policies": {"policy", true}, "operator-policies": {"operator policy", true},
-	"roles": {"role", false}, "transactions": {"transactional ID", true},
-	"permissions": {"permissions of user", true}, "topic-permissions": {"topic permissions of user", true},
+	"backups":     {"backup", false},
+	"connections": {"connection", false},
+	"users":       {"user", false},
+	"vhosts":      {"tenant", false},
+	"queues":      {"queue", true},
+	"exchanges":   {"exchange", true},
+	"topics":      {"topic", true},
+	"groups":      {"group", true},
+	"routes":      {"route", true},
+	"logs":        {"queue or topic", true},
+	"policies": {"policy",
+		true},
+	"operator-policies": {"operator policy", true},
+	"roles":             {"role", false},
+	"transactions":      {"transactional ID", true},
+	"permissions":       {"permissions of user", true},
+	"topic-permissions": {"topic permissions of user", true},
 }
 
 // describeError replaces the API's RabbitMQ-compatible reasons by a message that names the

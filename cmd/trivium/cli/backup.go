@@ -75,9 +75,11 @@ func (a *app) backupCommand() *cobra.Command {
 	f.TextVar(&rate, "rate", rate, "read limit in `bytes` per second, such as 32MiB; 0 = no limit")
 	cmd.AddCommand(
 		a.listCommand("List the cluster's backups in the object store", whole(api.ListBackups),
-			column{"id", "id"}, column{"cluster", "cluster"}, column{"node", "node"}, column{"files", "files"}, column{"size", "bytes"}, column{"error", "error"}),
+			column{"id", "id"}, column{"cluster", "cluster"}, column{"node", "node"},
+			column{"files", "files"}, column{"size", "bytes"}, column{"error", "error"}),
 		a.verb("status", "Show the schedule and the latest backups to the object store", 0, 0, a.backupStatus),
-		a.verb("verify [ID]", "Read a backup in the object store, by default the latest, and check its checksums", 0, 1, a.verifyBackup),
+		a.verb("verify [ID]", "Read a backup in the object store, by default the latest, and check its checksums",
+			0, 1, a.verifyBackup),
 	)
 	return cmd
 }
@@ -103,9 +105,11 @@ func (a *app) writeBackup(c *client, body api.BackupSettings) error {
 	switch {
 	case err != nil || a.format != "table":
 	case b.ID != "":
-		fmt.Fprintf(a.out, "node %s: %d files, %d bytes (%d new) in backup %s/%s, %.1f s\n", cell(b.Node), b.Files, b.Bytes, b.Stored, cell(b.Cluster), cell(b.ID), b.Seconds)
+		fmt.Fprintf(a.out, "node %s: %d files, %d bytes (%d new) in backup %s/%s, %.1f s\n",
+			cell(b.Node), b.Files, b.Bytes, b.Stored, cell(b.Cluster), cell(b.ID), b.Seconds)
 	default:
-		fmt.Fprintf(a.out, "node %s: %d files, %d bytes (%d hard-linked) in %s, %.1f s\n", cell(b.Node), b.Files, b.Bytes, b.Linked, cell(b.Directory), b.Seconds)
+		fmt.Fprintf(a.out, "node %s: %d files, %d bytes (%d hard-linked) in %s, %.1f s\n",
+			cell(b.Node), b.Files, b.Bytes, b.Linked, cell(b.Directory), b.Seconds)
 	}
 	return err
 }

@@ -65,7 +65,8 @@ func benchCommand() *cobra.Command {
 	f.IntVar(&o.Prefetch, "prefetch", 1000, "maximum unacknowledged messages per consumer")
 	f.IntVar(&o.Rate, "rate", 0, "total messages per second; 0 = as fast as possible")
 	f.StringVar(&o.QueueType, "queue-type", "quorum", "AMQP x-queue-type; empty sends none")
-	f.IntVar(&o.Priorities, "priorities", 0, "give AMQP messages a random one of this many priorities; use with --queue-type classic")
+	f.IntVar(&o.Priorities, "priorities", 0,
+		"give AMQP messages a random one of this many priorities; use with --queue-type classic")
 	f.StringVar(&o.Name, "name", "", "queue or topic to use (default trivium-bench-SCENARIO)")
 	f.IntVar(&o.Partitions, "partitions", 1, "partitions of the Kafka topic")
 	f.IntVar(&o.Batch, "batch", 0, "maximum messages per write; 0 = up to 64 KiB, 1 = flush every publish")

@@ -55,7 +55,10 @@ func byTenant[Response any](op api.Operation[api.TenantPath, Response]) listCall
 }
 
 // wholeOrByTenant is byTenant for a list that has another operation for one tenant.
-func wholeOrByTenant[Response any](all api.Operation[api.NoParameters, Response], one api.Operation[api.TenantPath, Response]) listCall {
+func wholeOrByTenant[Response any](
+	all api.Operation[api.NoParameters, Response],
+	one api.Operation[api.TenantPath, Response],
+) listCall {
 	return func(a *app) api.Call {
 		if a.tenant == "" {
 			return all.Call(none)

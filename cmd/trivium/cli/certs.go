@@ -35,7 +35,8 @@ func (a *app) clusterCerts() *cobra.Command {
 	var life, caLife time.Duration
 	var renew, keep bool
 	cmd := &cobra.Command{
-		Use: "certs --out DIR NODE[=HOST,...]...", Short: "Create TLS certificates for cluster nodes",
+		Use:   "certs --out DIR NODE[=HOST,...]...",
+		Short: "Create TLS certificates for cluster nodes",
 		Long: "Create the TLS certificates that nodes need to communicate over a network. The command works\n" +
 			"offline. It writes NODE.pem and NODE-key.pem for each node, and creates a CA (ca.pem,\n" +
 			"ca-key.pem) unless the directory has one. Nodes are identified by ID; HOST names are needed only\n" +
@@ -57,7 +58,8 @@ func (a *app) clusterCerts() *cobra.Command {
 	cmd.Flags().StringVar(&caDir, "ca-dir", "", "`directory` of the CA, if not --out; --out then gets ca.pem but not ca-key.pem")
 	durationVar(cmd.Flags(), &life, "validity", 825*day, "how long the node certificates are valid")
 	durationVar(cmd.Flags(), &caLife, "ca-validity", 3650*day, "how long a newly created CA is valid")
-	cmd.Flags().BoolVar(&renew, "renew", false, "replace existing node certificates using the directory's CA; running nodes reload them")
+	cmd.Flags().BoolVar(&renew, "renew", false,
+		"replace existing node certificates using the directory's CA; running nodes reload them")
 	cmd.Flags().BoolVar(&keep, "keep", false, "skip nodes that already have a certificate instead of failing")
 	return cmd
 }
@@ -92,7 +94,8 @@ func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Dura
 	}
 
 	if _, err := os.Stat(filepath.Join(caDir, caFileName)); renew && errors.Is(err, fs.ErrNotExist) {
-		return usage("%s does not exist; --renew needs the CA that signed the node certificates", filepath.Join(caDir, caFileName))
+		return usage("%s does not exist; --renew needs the CA that signed the node certificates",
+			filepath.Join(caDir, caFileName))
 	}
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(caDir, 0o700)); err != nil {
 		return fmt.Errorf("create the directory: %w", err)
@@ -250,10 +253,12 @@ func issue(dir, node string, names []string, ca *x509.Certificate, caKey *ecdsa.
 func template(name string, life time.Duration) *x509.Certificate {
 	serial, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120)) // never fails
 	return &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: name},
-		NotBefore: time.Now().Add(-backdate), NotAfter: time.Now().Add(life),
-		KeyUsage:    x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		SerialNumber: serial,
+		Subject:      pkix.Name{CommonName: name},
+		NotBefore:    time.Now().Add(-backdate),
+		NotAfter:     time.Now().Add(life),
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 }
 

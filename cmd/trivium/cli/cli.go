@@ -64,10 +64,13 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 	a := &app{in: in, out: out}
 	list := []*cobra.Command{
 		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.routeCommand(), a.groupCommand(),
-		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
+		a.connectionCommand(), a.channelCommand(), a.consumerCommand(),
+		a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
 		a.roleCommand(), a.identityCommand(), a.findCommand(), a.explainCommand(),
-		a.permissionCommand(), a.topicPermissionCommand(), a.ruleCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
-		a.clusterCommand(), a.tieredStorageCommand(), a.acceptLossCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
+		a.permissionCommand(), a.topicPermissionCommand(), a.ruleCommand(),
+		a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
+		a.clusterCommand(), a.tieredStorageCommand(), a.acceptLossCommand(),
+		a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
 		a.traceCommand(), a.debugCommand(), a.statusCommand(), a.retainedCommand(),
 	}
 	for _, cmd := range list {
@@ -93,7 +96,8 @@ func (a *app) flags(cmd *cobra.Command) {
 // noun returns a command that only groups subcommands.
 func noun(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: use, Short: short,
+		Use:   use,
+		Short: short,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return usage("%s: unknown command %q", cmd.CommandPath(), args[0])
@@ -115,7 +119,8 @@ func withRabbitMQForms(cmd *cobra.Command, aliases ...string) *cobra.Command {
 // verb returns an API command that takes minArgs to maxArgs arguments.
 func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, args []string) error) *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short,
+		Use:   use,
+		Short: short,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < minArgs || len(args) > maxArgs {
 				return usage("usage: %s", cmd.UseLine())

@@ -147,37 +147,58 @@ func TestRoleIsDescribedInTables(t *testing.T) {
 // TestRequests checks the HTTP request that each command sends.
 func TestRequests(t *testing.T) {
 	for line, want := range map[string]asked{
-		"queue list":                      {"GET", "/api/queues", "", "", ""},
-		"queue list -t a/b":               {"GET", "/api/queues/a%2Fb", "", "", ""},
-		"queue declare a/b --type quorum": {"PUT", "/api/queues/%2F/a%2Fb", `{"arguments":{"x-queue-type":"quorum"},"auto_delete":false,"durable":true}`, "", ""},
-		"queue declare q --argument x-message-ttl=5 --argument k=v --durable=false": {"PUT", "/api/queues/%2F/q", `{"arguments":{"k":"v","x-message-ttl":5},"auto_delete":false,"durable":false}`, "", ""},
-		"queue delete q --if-unused --if-empty":                                     {"DELETE", "/api/queues/%2F/q?if-empty=true&if-unused=true", "", "", ""},
-		"queue purge q -t v":                                                        {"DELETE", "/api/queues/v/q/contents", "", "", ""},
-		"exchange declare x --type topic":                                           {"PUT", "/api/exchanges/%2F/x", `{"arguments":{},"auto_delete":false,"durable":true,"internal":false,"type":"topic"}`, "", ""},
-		"exchange delete x --if-unused":                                             {"DELETE", "/api/exchanges/%2F/x?if-unused=true", "", "", ""},
-		"binding create x q --key a.*":                                              {"POST", "/api/bindings/%2F/e/x/q/q", `{"arguments":{},"routing_key":"a.*"}`, "", ""},
-		"binding create x y --to-exchange":                                          {"POST", "/api/bindings/%2F/e/x/e/y", `{"arguments":{},"routing_key":""}`, "", ""},
-		"binding delete x q --properties-key ~":                                     {"DELETE", "/api/bindings/%2F/e/x/q/q/~", "", "", ""},
-		"topic create t --partitions 3 --retention 36h":                             {"PUT", "/api/topics/%2F/t", `{"partitions":3,"retention_ms":129600000}`, "", ""},
-		"topic create t --retention forever":                                        {"PUT", "/api/topics/%2F/t", `{"partitions":1,"retention_ms":-1}`, "", ""},
-		"topic create t --placement spread":                                         {"PUT", "/api/topics/%2F/t", `{"partitions":1,"placement":"spread"}`, "", ""},
-		"topic delete t":                                                            {"DELETE", "/api/topics/%2F/t", "", "", ""},
-		"group list -t v":                                                           {"GET", "/api/groups/v", "", "", ""},
-		"connection list":                                                           {"GET", "/api/connections", "", "", ""},
-		"connection close c --reason noon":                                          {"DELETE", "/api/connections/c", "", "", "noon"},
-		"user delete u --dry-run":                                                   {"GET", "/api/users/u/deletion", "", "", ""},
-		"group delete g":                                                            {"DELETE", "/api/groups/%2F/g", "", "", ""},
-		"tenant add v --description d":                                              {"PUT", "/api/vhosts/v", `{"description":"d"}`, "", ""},
-		"tenant delete / --yes":                                                     {"DELETE", "/api/vhosts/%2F", "", "", ""},
-		"tenant delete v":                                                           {"DELETE", "/api/vhosts/v", "", "", ""},
-		"permission set u a b c -t v":                                               {"PUT", "/api/permissions/v/u", `{"configure":"a","read":"c","write":"b"}`, "", ""},
-		"permission clear u":                                                        {"DELETE", "/api/permissions/%2F/u", "", "", ""},
-		"topic-permission set u x w r":                                              {"PUT", "/api/topic-permissions/%2F/u", `{"exchange":"x","read":"r","write":"w"}`, "", ""},
-		"topic-permission clear u x":                                                {"DELETE", "/api/topic-permissions/%2F/u/x", "", "", ""},
-		`policy set p ^q {"max-length":5} --priority 2`:                             {"PUT", "/api/policies/%2F/p", `{"apply-to":"all","definition":{"max-length":5},"pattern":"^q","priority":2}`, "", ""},
-		"policy clear p --operator":                                                 {"DELETE", "/api/operator-policies/%2F/p", "", "", ""},
-		"definitions export -t v":                                                   {"GET", "/api/definitions/v", "", "", ""},
-		"definitions import -":                                                      {"POST", "/api/definitions", `{"queues":[]}`, "", ""},
+		"queue list":        {"GET", "/api/queues", "", "", ""},
+		"queue list -t a/b": {"GET", "/api/queues/a%2Fb", "", "", ""},
+		"queue declare a/b --type quorum": {"PUT", "/api/queues/%2F/a%2Fb",
+			`{"arguments":{"x-queue-type":"quorum"},"auto_delete":false,"durable":true}`, "", ""},
+		"queue declare q --argument x-message-ttl=5 --argument k=v --durable=false": {"PUT", "/api/queues/%2F/q",
+			`{"arguments":{"k":"v","x-message-ttl":5},"auto_delete":false,"durable":false}`, "", ""},
+		"queue delete q --if-unused --if-empty": {"DELETE",
+			"/api/queues/%2F/q?if-empty=true&if-unused=true", "", "", ""},
+		"queue purge q -t v": {"DELETE",
+			"/api/queues/v/q/contents", "", "", ""},
+		"exchange declare x --type topic": {"PUT", "/api/exchanges/%2F/x",
+			`{"arguments":{},"auto_delete":false,"durable":true,"internal":false,"type":"topic"}`, "", ""},
+		"exchange delete x --if-unused": {"DELETE",
+			"/api/exchanges/%2F/x?if-unused=true", "", "", ""},
+		"binding create x q --key a.*": {"POST", "/api/bindings/%2F/e/x/q/q",
+			`{"arguments":{},"routing_key":"a.*"}`, "", ""},
+		"binding create x y --to-exchange": {"POST", "/api/bindings/%2F/e/x/e/y",
+			`{"arguments":{},"routing_key":""}`, "", ""},
+		"binding delete x q --properties-key ~": {"DELETE", "/api/bindings/%2F/e/x/q/q/~",
+			"", "", ""},
+		"topic create t --partitions 3 --retention 36h": {"PUT", "/api/topics/%2F/t",
+			`{"partitions":3,"retention_ms":129600000}`, "", ""},
+		"topic create t --retention forever": {"PUT", "/api/topics/%2F/t",
+			`{"partitions":1,"retention_ms":-1}`, "", ""},
+		"topic create t --placement spread": {"PUT", "/api/topics/%2F/t",
+			`{"partitions":1,"placement":"spread"}`, "", ""},
+		"topic delete t":  {"DELETE", "/api/topics/%2F/t", "", "", ""},
+		"group list -t v": {"GET", "/api/groups/v", "", "", ""},
+		"connection list": {"GET", "/api/connections", "", "", ""},
+		"connection close c --reason noon": {"DELETE",
+			"/api/connections/c", "", "", "noon"},
+		"user delete u --dry-run": {"GET", "/api/users/u/deletion", "", "", ""},
+		"group delete g":          {"DELETE", "/api/groups/%2F/g", "", "", ""},
+		"tenant add v --description d": {"PUT",
+			"/api/vhosts/v", `{"description":"d"}`, "", ""},
+		"tenant delete / --yes": {"DELETE", "/api/vhosts/%2F", "", "", ""},
+		"tenant delete v":       {"DELETE", "/api/vhosts/v", "", "", ""},
+		"permission set u a b c -t v": {"PUT",
+			"/api/permissions/v/u", `{"configure":"a","read":"c","write":"b"}`, "", ""},
+		"permission clear u": {"DELETE", "/api/permissions/%2F/u",
+			"", "", ""},
+		"topic-permission set u x w r": {"PUT", "/api/topic-permissions/%2F/u",
+			`{"exchange":"x","read":"r","write":"w"}`, "", ""},
+		"topic-permission clear u x": {"DELETE", "/api/topic-permissions/%2F/u/x",
+			"", "", ""},
+		`policy set p ^q {"max-length":5} --priority 2`: {"PUT", "/api/policies/%2F/p",
+			`{"apply-to":"all","definition":{"max-length":5},"pattern":"^q","priority":2}`, "", ""},
+		"policy clear p --operator": {"DELETE", "/api/operator-policies/%2F/p",
+			"", "", ""},
+		"definitions export -t v": {"GET", "/api/definitions/v", "", "", ""},
+		"definitions import -": {"POST",
+			"/api/definitions", `{"queues":[]}`, "", ""},
 	} {
 		answer := "[]"
 		if strings.HasPrefix(line, "definitions import") {
@@ -202,11 +223,13 @@ func TestUserCommands(t *testing.T) {
 	}
 	got, _, err = run(t, 200, `{"name":"u","tags":["a","b"]}`, "from input\r\n", "user", "password", "u")
 	if err != nil || len(got) != 2 || got[1].body != `{"keep_tags":true,"password":"from input"}` {
-		t.Errorf("password from standard input: got requests %v, error %v; want a lookup, then an update with the trimmed password and keep_tags", got, err)
+		t.Errorf("password from standard input: got requests %v, error %v; "+
+			"want a lookup, then an update with the trimmed password and keep_tags", got, err)
 	}
 	got, _, err = run(t, 200, `{}`, "", "user", "tags", "u", "monitoring", "x")
 	if err != nil || len(got) != 2 || got[1].body != `{"keep_password":true,"tags":["monitoring","x"]}` {
-		t.Errorf("user tags: got requests %v, error %v; want a lookup, then an update with the new tags and keep_password", got, err)
+		t.Errorf("user tags: got requests %v, error %v; want a lookup, then an update with the new tags and keep_password",
+			got, err)
 	}
 	if _, _, err = run(t, 200, `{}`, "", "user", "add", "u", "p"); err == nil {
 		t.Error("adding an existing user succeeded, want an error")
@@ -214,7 +237,13 @@ func TestUserCommands(t *testing.T) {
 }
 
 func TestDryRunSendsNoChange(t *testing.T) {
-	for _, line := range []string{"permission clear u", "topic-permission set u x w r", "rule clear u", "role delete r", "identity revoke ext:a:b"} {
+	for _, line := range []string{
+		"permission clear u",
+		"topic-permission set u x w r",
+		"rule clear u",
+		"role delete r",
+		"identity revoke ext:a:b",
+	} {
 		got, out, err := run(t, 200, "[]", "", append(strings.Fields(line), "--dry-run")...)
 		if err != nil || len(got) > 0 || !strings.Contains(out, "would stop") {
 			t.Errorf("%s --dry-run: got requests %v, output %q and error %v; want only a preview", line, got, out, err)
@@ -228,9 +257,13 @@ func TestBindingDelete(t *testing.T) {
 	if err != nil || len(got) != 2 || got[1].path != "/api/bindings/%2F/e/x/q/q/k" {
 		t.Errorf("binding delete --key k: got requests %v, error %v; want a lookup, then a request for binding k", got, err)
 	}
-	for _, several := range []string{`[]`, `[{"routing_key":"k","properties_key":"k"},{"routing_key":"k","properties_key":"k~x"}]`} {
+	for _, several := range []string{
+		`[]`,
+		`[{"routing_key":"k","properties_key":"k"},{"routing_key":"k","properties_key":"k~x"}]`,
+	} {
 		if got, _, err := run(t, 200, several, "", "binding", "delete", "x", "q", "--key", "k"); err == nil || len(got) != 1 {
-			t.Errorf("binding delete without a unique match in %s: got requests %v, error %v; want one lookup and an error", several, got, err)
+			t.Errorf("binding delete without a unique match in %s: got requests %v, error %v; want one lookup and an error",
+				several, got, err)
 		}
 	}
 }
@@ -241,7 +274,8 @@ func TestErrors(t *testing.T) {
 		t.Errorf("rejected request: got error %v, want status 400 with the server's reason", err)
 	}
 	for _, line := range []string{
-		"queue", "queue nothing", "queue declare", "queue declare a b", "queue list --bogus", "queue list -o xml", "queue declare q --argument x",
+		"queue", "queue nothing", "queue declare", "queue declare a b",
+		"queue list --bogus", "queue list -o xml", "queue declare q --argument x",
 		"queue list --url ftp://x", "queue list --url http://u:p@x", "topic create t --retention soon", "policy set p x notjson",
 		"definitions import /no/such/file", "queue list --ca-file /no/such/file",
 	} {
@@ -251,12 +285,15 @@ func TestErrors(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{
-		{"queue", "delete", ""}, {"user", "add", "", "p"}, {"user", "add", "u", ""}, {"binding", "create", "", "q"}, {"binding", "create", "x", ""},
-		{"permission", "clear", ""}, {"policy", "set", "", "^q", "{}"}, {"tenant", "delete", ""}, {"queue", "delete", "q", "--tenant", ""},
+		{"queue", "delete", ""}, {"user", "add", "", "p"}, {"user", "add", "u", ""},
+		{"binding", "create", "", "q"}, {"binding", "create", "x", ""},
+		{"permission", "clear", ""}, {"policy", "set", "", "^q", "{}"},
+		{"tenant", "delete", ""}, {"queue", "delete", "q", "--tenant", ""},
 		{"tenant", "delete", "/"},
 	} {
 		got, _, err := run(t, 404, "{}", "", args...)
-		if _, ok := errors.AsType[UsageError](err); !ok || len(slices.DeleteFunc(got, func(a asked) bool { return a.method == "GET" })) > 0 {
+		if _, ok := errors.AsType[UsageError](err); !ok ||
+			len(slices.DeleteFunc(got, func(a asked) bool { return a.method == "GET" })) > 0 {
 			t.Errorf("%q: got requests %v, error %v; want a usage error and only GET requests", args, got, err)
 		}
 	}
@@ -303,9 +340,11 @@ func TestNotFoundErrorNamesResource(t *testing.T) {
 		{notFound, "binding delete e x -t x", "exchange 'e' or destination 'x' not found in tenant 'x'"},
 		{notFound, "role describe r", "role 'r' not found"},
 		{notFound, "permission clear u", "permissions of user 'u' not found in tenant '/'"},
-		{`{"error":"bad_request","reason":"Validation failed\n\npolicy 'p': no keys\n"}`, "policy set p a {}", "policy 'p': no keys"},
+		{`{"error":"bad_request","reason":"Validation failed\n\npolicy 'p': no keys\n"}`,
+			"policy set p a {}", "policy 'p': no keys"},
 	} {
-		if _, _, err := run(t, http.StatusNotFound, c.answer, "", strings.Fields(c.line)...); err == nil || err.Error() != c.want {
+		if _, _, err := run(t, http.StatusNotFound, c.answer, "", strings.Fields(c.line)...); err == nil ||
+			err.Error() != c.want {
 			t.Errorf("trivium %s: %v, want %q", c.line, err, c.want)
 		}
 	}

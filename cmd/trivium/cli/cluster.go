@@ -61,7 +61,8 @@ type replicaInfo struct {
 
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := noun("cluster", "Manage the cluster", a.clusterStatus(), a.clusterRemove(), a.clusterShrink(), a.clusterDrain(),
-		a.clusterRebalance(), a.clusterIsolate(), a.clusterMove(), a.clusterSettings(), a.clusterSet(), a.clusterForceQuorum(), a.clusterVersion(), a.clusterFinalize(), a.clusterCerts())
+		a.clusterRebalance(), a.clusterIsolate(), a.clusterMove(), a.clusterSettings(), a.clusterSet(),
+		a.clusterForceQuorum(), a.clusterVersion(), a.clusterFinalize(), a.clusterCerts())
 	cmd.Long = "Manage the cluster. --url may name any node; every node serves clients.\n" +
 		"\n" +
 		"Raft group 0 is the catalog, which holds the metadata. The other groups hold the messages. Each\n" +
@@ -96,7 +97,8 @@ func (a *app) clusterStatus() *cobra.Command {
 		}
 		return checkQuorum(raw)
 	})
-	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until every group has a leader and its replicas, and all nodes are reachable and caught up")
+	cmd.Flags().BoolVar(&wait, "wait", false,
+		"first wait until every group has a leader and its replicas, and all nodes are reachable and caught up")
 	return cmd
 }
 
@@ -187,8 +189,9 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	}
 
 	fmt.Fprintln(a.out)
-	err = a.print(lists.Groups, []column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
-		{"voters", "voters"}, {"lagging", "lagging"}, {"learners", "learners"}, {"replicas", "replicas"}})
+	err = a.print(lists.Groups,
+		[]column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
+			{"voters", "voters"}, {"lagging", "lagging"}, {"learners", "learners"}, {"replicas", "replicas"}})
 	if lines := info.progress(); err == nil && len(lines) > 0 {
 		_, err = fmt.Fprintf(a.out, "\n%s\n", strings.Join(lines, "\n"))
 	}
@@ -207,7 +210,8 @@ func (info *clusterInfo) progress() (lines []string) {
 		}
 		for _, r := range n.Replicas {
 			if r.Behind || !r.FullyReplicated {
-				lines = append(lines, fmt.Sprintf("node %s is catching up with %s: %s", cell(n.Name), kernel.Location{Group: r.Group}, remaining(r.Lag, r.MissingBytes)))
+				lines = append(lines, fmt.Sprintf("node %s is catching up with %s: %s",
+					cell(n.Name), kernel.Location{Group: r.Group}, remaining(r.Lag, r.MissingBytes)))
 			}
 		}
 	}
@@ -221,33 +225,34 @@ func remaining(entries uint64, bytes int64) string {
 
 func (a *app) clusterDrain() *cobra.Command {
 	var wait, undo, force bool
-	cmd := a.verb("drain NODE", "Move leadership away from a node before maintenance", 1, 1, func(c *client, args []string) error {
-		node, start := api.NodePath{Node: args[0]}, time.Now()
-		result := map[string]any{"node": args[0], "draining": !undo}
-		if undo {
-			if err := c.change(api.UndrainNode.Call(node)); err != nil {
-				return err
+	cmd := a.verb("drain NODE", "Move leadership away from a node before maintenance", 1, 1,
+		func(c *client, args []string) error {
+			node, start := api.NodePath{Node: args[0]}, time.Now()
+			result := map[string]any{"node": args[0], "draining": !undo}
+			if undo {
+				if err := c.change(api.UndrainNode.Call(node)); err != nil {
+					return err
+				}
+				return a.report(start, result, "node %s can become leader again", cell(args[0]))
 			}
-			return a.report(start, result, "node %s can become leader again", cell(args[0]))
-		}
 
-		if wait {
-			if err := checkSuccessor(c, args[0]); err != nil {
+			if wait {
+				if err := checkSuccessor(c, args[0]); err != nil {
+					return err
+				}
+			}
+			if err := c.change(api.DrainNode.Call(api.ChangeNodeRequest{NodePath: node, Force: force})); err != nil {
 				return err
 			}
-		}
-		if err := c.change(api.DrainNode.Call(api.ChangeNodeRequest{NodePath: node, Force: force})); err != nil {
-			return err
-		}
-		if !wait {
-			return a.report(start, result, "node %s is draining", cell(args[0]))
-		}
-		if err := awaitDrained(c, args[0]); err != nil {
-			return err
-		}
-		result["leads"] = []uint32{}
-		return a.report(start, result, "node %s is drained", cell(args[0]))
-	})
+			if !wait {
+				return a.report(start, result, "node %s is draining", cell(args[0]))
+			}
+			if err := awaitDrained(c, args[0]); err != nil {
+				return err
+			}
+			result["leads"] = []uint32{}
+			return a.report(start, result, "node %s is drained", cell(args[0]))
+		})
 
 	cmd.Long = "Move leadership away from a node, for example before maintenance. The node does not become\n" +
 		"leader again until --undo. Its clients stay connected. Publishes to the groups that it led\n" +
@@ -264,25 +269,30 @@ func (a *app) clusterDrain() *cobra.Command {
 
 func (a *app) clusterMove() *cobra.Command {
 	var wait bool
-	cmd := a.verb("move GROUP NODE", "Transfer the leadership of a Raft group to a node", 2, 2, func(c *client, args []string) error {
-		group, err := strconv.ParseUint(args[0], 10, 32)
-		if err != nil {
-			return usage("%q is not the number of a data group, or 0 for the catalog", args[0])
-		}
+	cmd := a.verb("move GROUP NODE", "Transfer the leadership of a Raft group to a node", 2, 2,
+		func(c *client, args []string) error {
+			group, err := strconv.ParseUint(args[0], 10, 32)
+			if err != nil {
+				return usage("%q is not the number of a data group, or 0 for the catalog", args[0])
+			}
 
-		start := time.Now()
-		move := api.MoveLeaderRequest{DataGroupPath: api.DataGroupPath{Group: uint32(group)}, Body: api.LeaderSettings{Node: args[1]}}
-		if err := c.change(api.MoveLeader.Call(move)); err != nil {
-			return err
-		}
-
-		if wait {
-			if err := awaitLeader(c, uint32(group), args[1]); err != nil {
+			start := time.Now()
+			move := api.MoveLeaderRequest{
+				DataGroupPath: api.DataGroupPath{Group: uint32(group)},
+				Body:          api.LeaderSettings{Node: args[1]},
+			}
+			if err := c.change(api.MoveLeader.Call(move)); err != nil {
 				return err
 			}
-		}
-		return a.report(start, map[string]any{"data_group": group, "leader": args[1]}, "node %s is the leader of %s", cell(args[1]), kernel.Location{Group: uint32(group)})
-	})
+
+			if wait {
+				if err := awaitLeader(c, uint32(group), args[1]); err != nil {
+					return err
+				}
+			}
+			return a.report(start, map[string]any{"data_group": group, "leader": args[1]}, "node %s is the leader of %s",
+				cell(args[1]), kernel.Location{Group: uint32(group)})
+		})
 
 	cmd.Long = "Transfer the leadership of a Raft group to one of its voters. The node stays the preferred\n" +
 		"leader of a data group until `trivium cluster rebalance`."

@@ -11,28 +11,29 @@ import (
 
 func (a *app) clusterForceQuorum() *cobra.Command {
 	var accept, empty bool
-	cmd := a.verb("force-quorum GROUP", "Continue a data group that has lost its quorum from a surviving replica", 1, 1, func(c *client, args []string) error {
-		group, err := strconv.ParseUint(args[0], 10, 32)
-		if err != nil {
-			return usage("%q is not the number of a data group", args[0])
-		}
+	cmd := a.verb("force-quorum GROUP", "Continue a data group that has lost its quorum from a surviving replica", 1, 1,
+		func(c *client, args []string) error {
+			group, err := strconv.ParseUint(args[0], 10, 32)
+			if err != nil {
+				return usage("%q is not the number of a data group", args[0])
+			}
 
-		start := time.Now()
-		recovery := api.RecoverGroupRequest{
-			DataGroupPath: api.DataGroupPath{Group: uint32(group)},
-			Body:          api.RecoverySettings{AcceptLoss: accept, StartEmpty: empty},
-		}
-		var from api.GroupRecovery
-		if err := c.do(api.RecoverGroup.Call(recovery), &from); err != nil {
-			return err
-		}
+			start := time.Now()
+			recovery := api.RecoverGroupRequest{
+				DataGroupPath: api.DataGroupPath{Group: uint32(group)},
+				Body:          api.RecoverySettings{AcceptLoss: accept, StartEmpty: empty},
+			}
+			var from api.GroupRecovery
+			if err := c.do(api.RecoverGroup.Call(recovery), &from); err != nil {
+				return err
+			}
 
-		result := map[string]any{"data_group": group, "node": from.Node, "index": from.Index}
-		if empty {
-			return a.report(start, result, "data group %d has started empty on node %s", group, cell(from.Node))
-		}
-		return a.report(start, result, "data group %d continues from node %s at index %d", group, cell(from.Node), from.Index)
-	})
+			result := map[string]any{"data_group": group, "node": from.Node, "index": from.Index}
+			if empty {
+				return a.report(start, result, "data group %d has started empty on node %s", group, cell(from.Node))
+			}
+			return a.report(start, result, "data group %d continues from node %s at index %d", group, cell(from.Node), from.Index)
+		})
 
 	cmd.Long = "Continue a data group that has lost its quorum from the reachable replica with the most data. The\n" +
 		"other groups keep serving. Confirmed messages that this replica lacks are lost, even if the other\n" +

@@ -40,7 +40,8 @@ type loadInfo struct {
 
 // String describes the load.
 func (l loadInfo) String() string {
-	return fmt.Sprintf("%d queues, %d partitions, %d sessions, %.1f MiB, %d messages/s", l.Queues, l.Partitions, l.Sessions, float64(l.Bytes)/(1<<20), l.MessageRate)
+	return fmt.Sprintf("%d queues, %d partitions, %d sessions, %.1f MiB, %d messages/s",
+		l.Queues, l.Partitions, l.Sessions, float64(l.Bytes)/(1<<20), l.MessageRate)
 }
 
 // String describes the step.
@@ -51,7 +52,8 @@ func (s *stepInfo) String() string {
 	case kernel.RebalanceDelete:
 		return fmt.Sprintf("delete the empty data group %d", s.Group)
 	}
-	text := fmt.Sprintf("move the %s of data group %d from node %s to node %s", cell(string(s.Kind)), s.Group, cell(s.From), cell(s.To))
+	text := fmt.Sprintf("move the %s of data group %d from node %s to node %s",
+		cell(string(s.Kind)), s.Group, cell(s.From), cell(s.To))
 	if s.Kind == kernel.RebalanceReplica && s.Leader != "" {
 		text += fmt.Sprintf(", and let node %s lead", cell(s.Leader))
 	}
@@ -78,33 +80,35 @@ func (r *rebalanceInfo) progress() (lines []string) {
 
 func (a *app) clusterRebalance() *cobra.Command {
 	var wait, dryRun, pause, resume, withdraw bool
-	cmd := a.verb("rebalance", "Balance the load of the nodes, show the plan, or pause balancing", 0, 0, func(c *client, _ []string) error {
-		start := time.Now()
-		modes := slices.DeleteFunc([]bool{dryRun, pause, resume, wait, withdraw}, func(set bool) bool { return !set })
-		switch {
-		case len(modes) > 1:
-			return usage("give only one of --dry-run, --pause, --resume, --wait and --withdraw")
-		case withdraw:
-			if err := c.change(api.WithdrawSplits.Call(none)); err != nil {
-				return err
+	cmd := a.verb("rebalance", "Balance the load of the nodes, show the plan, or pause balancing", 0, 0,
+		func(c *client, _ []string) error {
+			start := time.Now()
+			modes := slices.DeleteFunc([]bool{dryRun, pause, resume, wait, withdraw}, func(set bool) bool { return !set })
+			switch {
+			case len(modes) > 1:
+				return usage("give only one of --dry-run, --pause, --resume, --wait and --withdraw")
+			case withdraw:
+				if err := c.change(api.WithdrawSplits.Call(none)); err != nil {
+					return err
+				}
+				return a.report(start, map[string]any{"withdrawn": true},
+					"the splits that were pending are withdrawn or complete")
+			case dryRun:
+				return a.printPlan(c)
+			case pause:
+				if err := c.change(api.PauseRebalance.Call(none)); err != nil {
+					return err
+				}
+				return a.report(start, map[string]any{"paused": true}, "balancing is paused")
+			case resume:
+				if err := c.change(api.ResumeRebalance.Call(none)); err != nil {
+					return err
+				}
+				return a.report(start, map[string]any{"paused": false}, "balancing is resumed")
 			}
-			return a.report(start, map[string]any{"withdrawn": true}, "the splits that were pending are withdrawn or complete")
-		case dryRun:
-			return a.printPlan(c)
-		case pause:
-			if err := c.change(api.PauseRebalance.Call(none)); err != nil {
-				return err
-			}
-			return a.report(start, map[string]any{"paused": true}, "balancing is paused")
-		case resume:
-			if err := c.change(api.ResumeRebalance.Call(none)); err != nil {
-				return err
-			}
-			return a.report(start, map[string]any{"paused": false}, "balancing is resumed")
-		}
 
-		return a.rebalance(c, wait)
-	})
+			return a.rebalance(c, wait)
+		})
 
 	cmd.Long = "Undo `trivium cluster move`, and balance the nodes now if their load is uneven. The cluster does\n" +
 		"that by itself when nodes are added or removed, but not when its traffic changes. It splits or moves\n" +
@@ -219,8 +223,13 @@ func (a *app) printLoads(nodes []nodeInfo) error {
 	for _, n := range nodes {
 		l := n.Load
 		row, err := json.Marshal(map[string]any{
-			"node": n.Name, "queues": l.Queues, "partitions": l.Partitions, "sessions": l.Sessions, "rate": l.MessageRate,
-			"led_bytes": l.Bytes, "stored_bytes": n.StoredBytes,
+			"node":         n.Name,
+			"queues":       l.Queues,
+			"partitions":   l.Partitions,
+			"sessions":     l.Sessions,
+			"rate":         l.MessageRate,
+			"led_bytes":    l.Bytes,
+			"stored_bytes": n.StoredBytes,
 		})
 		if err != nil {
 			return fmt.Errorf("print: %w", err)

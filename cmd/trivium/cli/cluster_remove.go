@@ -76,14 +76,17 @@ func (a *app) clusterRemove() *cobra.Command {
 		"Remove failed nodes one at a time. If the quorum is already lost, use `trivium recover`."
 
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no other reachable node has all data")
-	cmd.Flags().BoolVar(&wait, "wait", true, "wait until the node has left all Raft groups, or the removal has made no progress for 30 s")
+	cmd.Flags().BoolVar(&wait, "wait", true,
+		"wait until the node has left all Raft groups, or the removal has made no progress for 30 s")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the removal; the node gets replicas again")
 	return cmd
 }
 
 // removeAndWait removes a node and shows the progress.
 func removeAndWait(c *client, node string, force bool) error {
-	p := newProgress("removing node "+cell(node), func(done, total int64) string { return fmt.Sprintf("it has left %d of %d Raft groups", done, total) })
+	p := newProgress("removing node "+cell(node), func(done, total int64) string {
+		return fmt.Sprintf("it has left %d of %d Raft groups", done, total)
+	})
 	var pending removalInfo // the response has a body only if the removal has not ended
 	removal := api.ChangeNodeRequest{NodePath: api.NodePath{Node: node}, Force: force}
 	if err := c.doWithProgress(api.RemoveNode.Call(removal), &pending, p); err != nil {
@@ -91,7 +94,8 @@ func removeAndWait(c *client, node string, force bool) error {
 	}
 	if pending.Groups != nil {
 		return fmt.Errorf("the removal of node %s is not finished and continues in the background: %v; "+
-			"follow it with `trivium cluster status`, or cancel it with `trivium cluster remove %[1]s --cancel`", cell(node), &pending)
+			"follow it with `trivium cluster status`, or cancel it with `trivium cluster remove %[1]s --cancel`",
+			cell(node), &pending)
 	}
 	return nil
 }

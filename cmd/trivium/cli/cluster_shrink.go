@@ -28,35 +28,38 @@ const (
 
 func (a *app) clusterShrink() *cobra.Command {
 	var ifReachable bool
-	cmd := a.verb("shrink SIZE", "Permanently remove all nodes whose ID is above SIZE", 1, 1, func(c *client, args []string) error {
-		start := time.Now()
-		size, err := strconv.Atoi(args[0])
-		if err != nil || size < 1 {
-			return usage("SIZE must be a number above 0, not %q", args[0])
-		}
-
-		if ifReachable {
-			var info clusterInfo
-			switch err := c.do(clusterStatusCall, &info); {
-			case refusesLogin(err) && !hasAtMost(c, size):
-				return err
-			case err != nil:
-				return a.report(start, map[string]any{"removed": []string{}}, "no node removed, because the status is not available: %v", err)
-			case len(info.surplus(size)) == 0: // a quorum is not needed for that
-				return a.report(start, map[string]any{"removed": []string{}}, "the cluster has no node above %d", size)
+	cmd := a.verb("shrink SIZE", "Permanently remove all nodes whose ID is above SIZE", 1, 1,
+		func(c *client, args []string) error {
+			start := time.Now()
+			size, err := strconv.Atoi(args[0])
+			if err != nil || size < 1 {
+				return usage("SIZE must be a number above 0, not %q", args[0])
 			}
-		}
 
-		removed, err := shrink(c, size)
-		if err != nil {
-			return err
-		}
-		return a.report(start, map[string]any{"removed": removed}, "the cluster has no node above %d", size)
-	})
+			if ifReachable {
+				var info clusterInfo
+				switch err := c.do(clusterStatusCall, &info); {
+				case refusesLogin(err) && !hasAtMost(c, size):
+					return err
+				case err != nil:
+					return a.report(start, map[string]any{"removed": []string{}},
+						"no node removed, because the status is not available: %v", err)
+				case len(info.surplus(size)) == 0: // a quorum is not needed for that
+					return a.report(start, map[string]any{"removed": []string{}}, "the cluster has no node above %d", size)
+				}
+			}
+
+			removed, err := shrink(c, size)
+			if err != nil {
+				return err
+			}
+			return a.report(start, map[string]any{"removed": removed}, "the cluster has no node above %d", size)
+		})
 
 	cmd.Long = "Remove all nodes whose ID is above SIZE, as `trivium cluster remove` does. All are marked as leaving\n" +
 		"first, so that no replica moves to one of them. The Helm chart runs this before it deletes pods."
-	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if the cluster's status cannot be read, unless a cluster of more than SIZE nodes refuses the login")
+	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false,
+		"succeed if the cluster's status cannot be read, unless a cluster of more than SIZE nodes refuses the login")
 	return cmd
 }
 

@@ -38,7 +38,8 @@ DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LAGGING  LEARNERS  REPLICAS
 	if out != want {
 		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
 	}
-	if _, out, err = run(t, 200, twoNodes, "", "cluster", "status", "-o", "json"); err != nil || !strings.Contains(out, `"state": "follower"`) {
+	if _, out, err = run(t, 200, twoNodes, "", "cluster", "status", "-o", "json"); err != nil ||
+		!strings.Contains(out, `"state": "follower"`) {
 		t.Errorf("cluster status -o json: got %s, error %v; want JSON with the state of node 2", out, err)
 	}
 }
@@ -52,9 +53,12 @@ func TestClusterStatusWithoutQuorum(t *testing.T) {
 		for _, format := range []string{"table", "json"} {
 			_, out, err := run(t, 200, fmt.Sprintf(left, state), "", "cluster", "status", "-o", format)
 			if !strings.Contains(out, "follower") || (err == nil) != good || isUsage(err) {
-				t.Errorf("cluster status -o %s with node 2 %s: got output %q, error %v; want the node list, success = %t and no usage error", format, state, out, err, good)
+				t.Errorf(
+					"cluster status -o %s with node 2 %s: got output %q, error %v; "+
+						"want the node list, success = %t and no usage error", format, state, out, err, good)
 			}
-			if err != nil && !strings.Contains(err.Error(), "quorum lost in the catalog: node 3 reaches 1 of 3 voters, 2 needed; unreachable: 1, 2") {
+			if err != nil && !strings.Contains(err.Error(),
+				"quorum lost in the catalog: node 3 reaches 1 of 3 voters, 2 needed; unreachable: 1, 2") {
 				t.Errorf("cluster status: got error %q, want it to report 1 of 3 voters reachable in the catalog", err)
 			}
 		}
@@ -76,7 +80,11 @@ node 5 is catching up with data group 2: 7 log entries and 3.0 MiB of segments r
 
 func TestStalledRemovalIsReportedAsContinuing(t *testing.T) {
 	_, out, err := run(t, 202, `{"data_groups":[2],"blocked":"data group 2 has no leader"}`, "", "cluster", "remove", "4")
-	for _, want := range []string{"continues in the background", "data group 2 has no leader", "trivium cluster remove 4 --cancel"} {
+	for _, want := range []string{
+		"continues in the background",
+		"data group 2 has no leader",
+		"trivium cluster remove 4 --cancel",
+	} {
 		if err == nil || !strings.Contains(err.Error(), want) || out != "" {
 			t.Errorf("cluster remove: got output %q, error %v; want only an error with %q", out, err, want)
 		}
@@ -111,7 +119,8 @@ func TestClusterCommands(t *testing.T) {
 	if got, _, err := run(t, 200, twoNodes, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 3 {
 		t.Errorf("cluster drain --wait: got requests %+v, error %v; want 3 requests and no error", got, err)
 	}
-	if got, _, err := run(t, 200, twoNodes, "", "cluster", "move", "0", "1", "--wait"); err != nil || len(got) != 2 || got[1].path != "/api/cluster" {
+	if got, _, err := run(t, 200, twoNodes, "", "cluster", "move", "0", "1", "--wait"); err != nil ||
+		len(got) != 2 || got[1].path != "/api/cluster" {
 		t.Errorf("cluster move --wait: got requests %+v, error %v; want the move, then /api/cluster", got, err)
 	}
 }
@@ -140,7 +149,8 @@ func TestClusterChangesAreReported(t *testing.T) {
 			t.Errorf("cluster %s -o json: got %s, error %v; want fields %s", tt.args, out, err, want)
 		}
 	}
-	if _, out, err := run(t, 409, `{"error":"precondition","reason":"it is to be drained"}`, "", "cluster", "move", "1", "2"); err == nil || out != "" {
+	if _, out, err := run(t, 409, `{"error":"precondition","reason":"it is to be drained"}`,
+		"", "cluster", "move", "1", "2"); err == nil || out != "" {
 		t.Errorf("rejected cluster move: got output %q, error %v; want an error and no output", out, err)
 	}
 }
@@ -173,12 +183,14 @@ func TestCerts(t *testing.T) {
 		t.Error("the certificate of node 1 was accepted for node 2, want an error")
 	}
 	mixed := cluster.TLS{CA: one.CA, Cert: one.Cert, Key: file("2-key.pem")}
-	if err := mixed.Check("1"); err == nil || !strings.Contains(err.Error(), mixed.Cert) || !strings.Contains(err.Error(), mixed.Key) {
+	if err := mixed.Check("1"); err == nil || !strings.Contains(err.Error(), mixed.Cert) ||
+		!strings.Contains(err.Error(), mixed.Key) {
 		t.Errorf("mismatched certificate and key: got error %v, want one that names both files", err)
 	}
 	raw, _ := os.ReadFile(file("1.pem"))
 	block, _ := pem.Decode(raw)
-	if leaf, err := x509.ParseCertificate(block.Bytes); err != nil || leaf.VerifyHostname("node1.example") != nil || leaf.VerifyHostname("10.0.0.1") != nil {
+	if leaf, err := x509.ParseCertificate(block.Bytes); err != nil ||
+		leaf.VerifyHostname("node1.example") != nil || leaf.VerifyHostname("10.0.0.1") != nil {
 		t.Errorf("the certificate of node 1 is not valid for both node1.example and 10.0.0.1 (parse error: %v)", err)
 	}
 	for _, key := range []string{"ca-key.pem", "1-key.pem"} {
@@ -200,7 +212,16 @@ func TestCerts(t *testing.T) {
 	if err := (cluster.TLS{CA: file("ca.pem"), Cert: file("3.pem"), Key: file("3-key.pem")}).Check("3"); err != nil {
 		t.Error(err)
 	}
-	for _, args := range [][]string{{"1"}, {"--out", dir}, {"--out", dir, "a/b"}, {"--out", dir, "node4"}, {"--out", dir, "04"}, {"--out", dir, "4="}, {"--out", dir, "4", "4"}, {"--out", dir, "--validity", "0", "4"}} {
+	for _, args := range [][]string{
+		{"1"},
+		{"--out", dir},
+		{"--out", dir, "a/b"},
+		{"--out", dir, "node4"},
+		{"--out", dir, "04"},
+		{"--out", dir, "4="},
+		{"--out", dir, "4", "4"},
+		{"--out", dir, "--validity", "0", "4"},
+	} {
 		if _, err := execute("", append([]string{"cluster", "certs"}, args...)...); !isUsage(err) {
 			t.Errorf("cluster certs %v: got error %v, want a usage error", args, err)
 		}

@@ -32,7 +32,8 @@ func (v *versionInfo) String() string {
 	text := fmt.Sprintf("cluster version %d", v.Current)
 	switch {
 	case v.Available > v.Current:
-		return fmt.Sprintf("%s; all nodes support version %d: run `trivium cluster finalize` to end the upgrade", text, v.Available)
+		return fmt.Sprintf("%s; all nodes support version %d: run `trivium cluster finalize` to end the upgrade",
+			text, v.Available)
 	case upgraded > 0:
 		return fmt.Sprintf("%s; %d of %d nodes are upgraded", text, upgraded, len(v.Nodes))
 	}
@@ -40,23 +41,29 @@ func (v *versionInfo) String() string {
 }
 
 func (a *app) clusterVersion() *cobra.Command {
-	return a.verb("version", "Show the cluster version and the versions that each node supports", 0, 0, func(c *client, _ []string) error {
-		var raw json.RawMessage
-		if err := c.do(api.GetClusterVersion.Call(none), &raw); err != nil {
-			return err
-		}
-		if a.format != "table" {
-			return a.printOne(raw)
-		}
+	return a.verb("version", "Show the cluster version and the versions that each node supports", 0, 0,
+		func(c *client, _ []string) error {
+			var raw json.RawMessage
+			if err := c.do(api.GetClusterVersion.Call(none), &raw); err != nil {
+				return err
+			}
+			if a.format != "table" {
+				return a.printOne(raw)
+			}
 
-		var info versionInfo
-		var lists struct{ Nodes rawList }
-		if err := errors.Join(json.Unmarshal(raw, &info), json.Unmarshal(raw, &lists)); err != nil {
-			return fmt.Errorf("unexpected response from the node: %w", err)
-		}
-		fmt.Fprintf(a.out, "%v\n\n", &info)
-		return a.print(lists.Nodes, []column{{"node", "name"}, {"version", "version"}, {"supports from", "min_cluster_version"}, {"to", "max_cluster_version"}})
-	})
+			var info versionInfo
+			var lists struct{ Nodes rawList }
+			if err := errors.Join(json.Unmarshal(raw, &info), json.Unmarshal(raw, &lists)); err != nil {
+				return fmt.Errorf("unexpected response from the node: %w", err)
+			}
+			fmt.Fprintf(a.out, "%v\n\n", &info)
+			return a.print(lists.Nodes, []column{
+				{"node", "name"},
+				{"version", "version"},
+				{"supports from", "min_cluster_version"},
+				{"to", "max_cluster_version"},
+			})
+		})
 }
 
 func (a *app) clusterFinalize() *cobra.Command {

@@ -37,20 +37,24 @@ func checkSuccessor(c *client, node string) error {
 func awaitDrained(c *client, node string) error {
 	late := fmt.Errorf("node %s still leads a Raft group after %v, or no other node has taken over", node, moveTimeout)
 	return await(c, late, func(info *clusterInfo) bool {
-		return info.led(node) == 0 && slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool { return n.Name == node && n.Draining && len(n.Leads) == 0 })
+		return info.led(node) == 0 && slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool {
+			return n.Name == node && n.Draining && len(n.Leads) == 0
+		})
 	})
 }
 
 // awaitLeader waits until node leads a Raft group.
 func awaitLeader(c *client, group uint32, node string) error {
-	return await(c, fmt.Errorf("node %s does not lead %s after %v", node, kernel.Location{Group: group}, moveTimeout), func(info *clusterInfo) bool {
-		return slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
-	})
+	return await(c, fmt.Errorf("node %s does not lead %s after %v", node, kernel.Location{Group: group}, moveTimeout),
+		func(info *clusterInfo) bool {
+			return slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
+		})
 }
 
 // awaitHealthy waits until the cluster is healthy.
 func awaitHealthy(c *client) error {
-	late := fmt.Errorf("after %v a group lacks its leader or a replica, or a node is unreachable or not caught up; see `trivium status`, or run without --wait for details", moveTimeout)
+	late := fmt.Errorf("after %v a group lacks its leader or a replica, or a node is unreachable or not caught up; "+
+		"see `trivium status`, or run without --wait for details", moveTimeout)
 	return await(c, late, (*clusterInfo).healthy)
 }
 
@@ -70,7 +74,8 @@ func (info *clusterInfo) healthy() bool {
 	}
 
 	for _, g := range info.Groups {
-		settled := g.Ready && len(g.Learners) == 0 && slices.Equal(slices.Sorted(slices.Values(g.Voters)), slices.Sorted(slices.Values(g.Replicas)))
+		settled := g.Ready && len(g.Learners) == 0 &&
+			slices.Equal(slices.Sorted(slices.Values(g.Voters)), slices.Sorted(slices.Values(g.Replicas)))
 		settled = settled && len(g.Voters) >= min(staying, info.ReplicationFactor) // a node without room is assigned no replica
 		if g.Group == 0 {
 			settled = len(g.Voters) >= min(len(info.Nodes), minCatalogVoters)

@@ -19,7 +19,8 @@ func changing(t *testing.T, leaders ...string) (asked *int) {
 		if r.Method == http.MethodGet {
 			*asked++
 		}
-		_, _ = io.WriteString(w, strings.Replace(twoNodes, `"data_group":1,"leader":"1"`, `"data_group":1,"leader":"`+leader+`"`, 1))
+		_, _ = io.WriteString(w,
+			strings.Replace(twoNodes, `"data_group":1,"leader":"1"`, `"data_group":1,"leader":"`+leader+`"`, 1))
 	}))
 	t.Cleanup(node.Close)
 	t.Setenv(envURL, node.URL)
@@ -28,10 +29,15 @@ func changing(t *testing.T, leaders ...string) (asked *int) {
 
 // TestWaitForLeader checks that --wait returns only when the new leader is known.
 func TestWaitForLeader(t *testing.T) {
-	for command, leaders := range map[string][]string{"move 1 1": {"2", "", "1"}, "rebalance": {"", "", "1"}, "drain 2": {"2", "2", "", "1"}} {
+	for command, leaders := range map[string][]string{
+		"move 1 1":  {"2", "", "1"},
+		"rebalance": {"", "", "1"},
+		"drain 2":   {"2", "2", "", "1"},
+	} {
 		asked := changing(t, leaders...)
 		if out, err := execute("", strings.Fields("cluster "+command+" --wait")...); err != nil || *asked != len(leaders) {
-			t.Errorf("cluster %s --wait: got %q, error %v after %d polls; want success after %d", command, out, err, *asked, len(leaders))
+			t.Errorf("cluster %s --wait: got %q, error %v after %d polls; want success after %d",
+				command, out, err, *asked, len(leaders))
 		}
 	}
 }
@@ -43,8 +49,10 @@ func TestStatusWaitCondition(t *testing.T) {
 		change func(*clusterInfo)
 		want   bool
 	}{
-		"settled":              {func(*clusterInfo) {}, true},
-		"spare learner":        {func(info *clusterInfo) { info.Nodes = append(info.Nodes, nodeInfo{State: kernel.NodeLearner}) }, true},
+		"settled": {func(*clusterInfo) {}, true},
+		"spare learner": {func(info *clusterInfo) {
+			info.Nodes = append(info.Nodes, nodeInfo{State: kernel.NodeLearner})
+		}, true},
 		"node catching up":     {func(info *clusterInfo) { info.Nodes[2].State = kernel.NodeCatchingUp }, false},
 		"node unreachable":     {func(info *clusterInfo) { info.Nodes[2].State = kernel.NodeUnreachable }, false},
 		"two catalog voters":   {func(info *clusterInfo) { info.Groups[0].Voters = []string{"1", "2"} }, false},
@@ -63,7 +71,13 @@ func TestStatusWaitCondition(t *testing.T) {
 			ReplicationFactor: 3,
 			Nodes:             []nodeInfo{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
 			Groups: []raftGroupInfo{
-				{Group: 0, Leader: "1", Voters: all}, {Group: 1, Leader: "2", Voters: all, Replicas: []string{"2", "3", "1"}, Ready: true},
+				{Group: 0, Leader: "1", Voters: all}, {
+					Group:    1,
+					Leader:   "2",
+					Voters:   all,
+					Replicas: []string{"2", "3", "1"},
+					Ready:    true,
+				},
 			},
 		}
 		tt.change(&info)

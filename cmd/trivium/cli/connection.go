@@ -9,13 +9,17 @@ import (
 func (a *app) connectionCommand() *cobra.Command {
 	var reason string
 	closeCmd := a.verb("close NAME", "Close a client's connection", 1, 1, func(c *client, args []string) error {
-		return c.change(api.CloseConnection.Call(api.CloseConnectionRequest{NamePath: api.NamePath{Name: args[0]}, Reason: reason}))
+		return c.change(api.CloseConnection.Call(api.CloseConnectionRequest{
+			NamePath: api.NamePath{Name: args[0]},
+			Reason:   reason,
+		}))
 	})
 	closeCmd.Flags().StringVar(&reason, "reason", "", "reason sent to the client")
 	return noun("connection", "List and close client connections, and show their recent events",
 		a.listCommand("List connections", listConnections,
 			column{"name", "name"}, column{"protocol", "protocol"}, column{"user", "user"}, column{"tenant", "vhost"},
-			column{"client", "client_id"}, column{"channels", "channels"}, column{"consumers", "consumer_count"}, column{"state", "state"},
+			column{"client", "client_id"}, column{"channels", "channels"},
+			column{"consumers", "consumer_count"}, column{"state", "state"},
 			column{"in/s", "recv_oct_details.rate"}, column{"out/s", "send_oct_details.rate"},
 		), closeCmd, a.clientEvents())
 }
@@ -38,7 +42,10 @@ func (a *app) channelCommand() *cobra.Command {
 func (a *app) consumerCommand() *cobra.Command {
 	return noun("consumer", "List consumers", a.listCommand("List consumers", byTenant(api.ListConsumers),
 		column{"tenant", "queue.vhost"}, column{"queue", "queue.name"}, column{"tag", "consumer_tag"},
-		column{"connection", "channel_details.connection_name"}, column{"user", "channel_details.user"}, column{"acks", "ack_required"},
+		column{
+			"connection",
+			"channel_details.connection_name",
+		}, column{"user", "channel_details.user"}, column{"acks", "ack_required"},
 		column{"prefetch", "prefetch_count"},
 	))
 }

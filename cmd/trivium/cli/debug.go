@@ -47,38 +47,44 @@ const bundleNodes = 4
 func (a *app) debugCommand() *cobra.Command {
 	var file string
 	var cpu time.Duration
-	cmd := a.verb("bundle", "Collect the status, settings, metrics, logs and profiles of all nodes", 0, 0, func(c *client, _ []string) error {
-		if cpu < 0 || cpu > 30*time.Second || cpu%time.Second != 0 {
-			return usage("--cpu must be whole seconds, from 0s to 30s")
-		}
+	cmd := a.verb("bundle", "Collect the status, settings, metrics, logs and profiles of all nodes", 0, 0,
+		func(c *client, _ []string) error {
+			if cpu < 0 || cpu > 30*time.Second || cpu%time.Second != 0 {
+				return usage("--cpu must be whole seconds, from 0s to 30s")
+			}
 
-		start := time.Now()
-		name := "trivium-debug-" + start.UTC().Format("20060102T150405Z")
-		var nodes []string
-		if err := c.do(api.ListDiagnosedNodes.Call(none), &nodes); err != nil {
-			return err
-		}
+			start := time.Now()
+			name := "trivium-debug-" + start.UTC().Format("20060102T150405Z")
+			var nodes []string
+			if err := c.do(api.ListDiagnosedNodes.Call(none), &nodes); err != nil {
+				return err
+			}
 
-		b := &bundle{files: map[string][]byte{}}
-		b.collect(c, nodes, cpu)
-		for _, problem := range b.problems {
-			fmt.Fprintln(os.Stderr, "trivium: missing from the bundle: "+problem)
-		}
+			b := &bundle{files: map[string][]byte{}}
+			b.collect(c, nodes, cpu)
+			for _, problem := range b.problems {
+				fmt.Fprintln(os.Stderr, "trivium: missing from the bundle: "+problem)
+			}
 
-		if file == "-" {
-			return b.write(a.out, name)
-		}
-		file = firstOf(file, name+".tar.gz")
-		if err := b.save(file, name); err != nil {
-			return err
-		}
-		return a.report(start, map[string]any{"file": file, "nodes": b.nodes, "missing": b.problems}, "wrote %s with %d of %d nodes", file, b.nodes, len(nodes))
-	})
+			if file == "-" {
+				return b.write(a.out, name)
+			}
+			file = firstOf(file, name+".tar.gz")
+			if err := b.save(file, name); err != nil {
+				return err
+			}
+			return a.report(start, map[string]any{
+				"file":    file,
+				"nodes":   b.nodes,
+				"missing": b.problems,
+			}, "wrote %s with %d of %d nodes", file, b.nodes, len(nodes))
+		})
 
 	cmd.Long = "Write an archive for a bug report: the status of the cluster, and the settings, metrics, recent log and\n" +
 		"profiles of each node. It has no passwords, keys or message content, but it has the names of users,\n" +
 		"queues and topics, and the addresses of clients. What cannot be collected is listed in errors.txt."
-	cmd.Flags().StringVar(&file, "file", "", "`name` of the archive, or - for standard output (default trivium-debug-TIME.tar.gz)")
+	cmd.Flags().StringVar(&file, "file", "",
+		"`name` of the archive, or - for standard output (default trivium-debug-TIME.tar.gz)")
 	durationVar(cmd.Flags(), &cpu, "cpu", 5*time.Second, "length of the CPU profiles; 0 omits them")
 	return noun("debug", "Collect data for a bug report", cmd)
 }

@@ -18,7 +18,8 @@ import (
 )
 
 func (a *app) definitionsCommand() *cobra.Command {
-	return noun("definitions", "Export, compare, apply and import definitions", a.exportCommand(), a.diffCommand(), a.applyCommand(), a.importCommand())
+	return noun("definitions", "Export, compare, apply and import definitions",
+		a.exportCommand(), a.diffCommand(), a.applyCommand(), a.importCommand())
 }
 
 func (a *app) exportCommand() *cobra.Command {
@@ -79,39 +80,41 @@ func (a *app) readDefinitions(path string) (text []byte, err error) {
 
 func (a *app) importCommand() *cobra.Command {
 	var dryRun, skip bool
-	cmd := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1, func(c *client, args []string) error {
-		text, err := a.readDefinitions(args[0])
-		if err != nil {
-			return err
-		}
+	cmd := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1,
+		func(c *client, args []string) error {
+			text, err := a.readDefinitions(args[0])
+			if err != nil {
+				return err
+			}
 
-		call := api.ImportDefinitions.Call(api.ImportRequest{
-			TenantPath:      a.listedTenant(),
-			DryRun:          dryRun,
-			SkipUnsupported: skip,
-			Body:            text,
+			call := api.ImportDefinitions.Call(api.ImportRequest{
+				TenantPath:      a.listedTenant(),
+				DryRun:          dryRun,
+				SkipUnsupported: skip,
+				Body:            text,
+			})
+			var report json.RawMessage // an ordinary import has one only with warnings
+			if err := c.doWithProgress(call, &report, newProgress("importing", objectCount)); err != nil || len(report) == 0 {
+				return err
+			}
+
+			warnings, err := a.printImportReport(report, dryRun, skip)
+			if err != nil || (!dryRun && warnings == 0) {
+				return err
+			}
+
+			// The user may expect the cluster to become like the file, but an import deletes nothing.
+			comparison, err := c.compare(api.DiffRequest{TenantPath: a.listedTenant(), Body: text})
+			printUnlisted(comparison.Unlisted, false)
+			return err
 		})
-		var report json.RawMessage // an ordinary import has one only with warnings
-		if err := c.doWithProgress(call, &report, newProgress("importing", objectCount)); err != nil || len(report) == 0 {
-			return err
-		}
-
-		warnings, err := a.printImportReport(report, dryRun, skip)
-		if err != nil || (!dryRun && warnings == 0) {
-			return err
-		}
-
-		// The user may expect the cluster to become like the file, but an import deletes nothing.
-		comparison, err := c.compare(api.DiffRequest{TenantPath: a.listedTenant(), Body: text})
-		printUnlisted(comparison.Unlisted, false)
-		return err
-	})
 
 	cmd.Long = cmd.Short + `.
 The file is YAML or JSON. As in RabbitMQ, an import changes no existing queue, topic or exchange, and deletes nothing.
 It warns of the differences that it leaves, and of unknown fields. To remove differences, use apply.`
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list every problem in the file and import nothing")
-	cmd.Flags().BoolVar(&skip, "skip-unsupported", false, "import the rest of a file that has problems, and list what is left out")
+	cmd.Flags().BoolVar(&skip, "skip-unsupported", false,
+		"import the rest of a file that has problems, and list what is left out")
 	return cmd
 }
 

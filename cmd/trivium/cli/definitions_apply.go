@@ -18,31 +18,33 @@ import (
 // errDiffers ends `definitions diff` with the exit code 1.
 var errDiffers = errors.New("the cluster differs from the file")
 
-var pruneUsage = "`kinds` of objects that only the cluster has, in the file's tenants: " + strings.Join(definitions.PruneKinds, ", ")
+var pruneUsage = "`kinds` of objects that only the cluster has, in the file's tenants: " +
+	strings.Join(definitions.PruneKinds, ", ")
 
 func (a *app) diffCommand() *cobra.Command {
 	var prune []string
-	cmd := a.verb("diff FILE", "Show how the cluster differs from a definitions file; - reads standard input", 1, 1, func(c *client, args []string) error {
-		req, err := a.diffRequest(args[0], prune)
-		if err != nil {
-			return err
-		}
-		comparison, err := c.compare(req)
-		if err != nil {
-			return err
-		}
+	cmd := a.verb("diff FILE", "Show how the cluster differs from a definitions file; - reads standard input", 1, 1,
+		func(c *client, args []string) error {
+			req, err := a.diffRequest(args[0], prune)
+			if err != nil {
+				return err
+			}
+			comparison, err := c.compare(req)
+			if err != nil {
+				return err
+			}
 
-		if err := a.printComparison(comparison, prune); err != nil {
-			return err
-		}
-		switch {
-		case len(comparison.Problems) > 0:
-			return fmt.Errorf("the file is invalid (problems: %d)", len(comparison.Problems))
-		case len(comparison.Changes) > 0:
-			return fmt.Errorf("%w (changes: %d)", errDiffers, len(comparison.Changes))
-		}
-		return nil
-	})
+			if err := a.printComparison(comparison, prune); err != nil {
+				return err
+			}
+			switch {
+			case len(comparison.Problems) > 0:
+				return fmt.Errorf("the file is invalid (problems: %d)", len(comparison.Problems))
+			case len(comparison.Changes) > 0:
+				return fmt.Errorf("%w (changes: %d)", errDiffers, len(comparison.Changes))
+			}
+			return nil
+		})
 
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -63,29 +65,30 @@ As with diff, the exit code is 0 without differences, 1 with differences, and 2 
 func (a *app) applyCommand() *cobra.Command {
 	var prune []string
 	var yes bool
-	cmd := a.verb("apply FILE", "Change the cluster to what a definitions file says; - reads standard input", 1, 1, func(c *client, args []string) error {
-		req, err := a.diffRequest(args[0], prune)
-		if err != nil {
-			return err
-		}
-		plan, err := c.compare(req)
-		if err != nil {
-			return err
-		}
-
-		if err := a.printComparison(plan, prune); err != nil {
-			return err
-		}
-		if err := plan.Refusal(); err != nil {
-			return fmt.Errorf("nothing was changed: %w", err)
-		}
-		if plan.Confirmation != "" && !yes {
-			if err := a.confirmRisks(args[0] != "-"); err != nil {
+	cmd := a.verb("apply FILE", "Change the cluster to what a definitions file says; - reads standard input", 1, 1,
+		func(c *client, args []string) error {
+			req, err := a.diffRequest(args[0], prune)
+			if err != nil {
 				return err
 			}
-		}
-		return a.applyPlan(c, req, plan)
-	})
+			plan, err := c.compare(req)
+			if err != nil {
+				return err
+			}
+
+			if err := a.printComparison(plan, prune); err != nil {
+				return err
+			}
+			if err := plan.Refusal(); err != nil {
+				return fmt.Errorf("nothing was changed: %w", err)
+			}
+			if plan.Confirmation != "" && !yes {
+				if err := a.confirmRisks(args[0] != "-"); err != nil {
+					return err
+				}
+			}
+			return a.applyPlan(c, req, plan)
+		})
 
 	cmd.Long = cmd.Short + `.
 The command shows its plan, and changes nothing if one change cannot be made in place, such as a queue's type.

@@ -11,18 +11,19 @@ import (
 // deleteSettled is a subcommand of both queue and topic.
 func (a *app) deleteSettled() *cobra.Command {
 	var force, dryRun bool
-	cmd := a.verb("delete-settled NAME", "Delete the records that all share groups have acknowledged", 1, 1, func(c *client, args []string) error {
-		call := api.DeleteSettled.Call(api.DeleteSettledRequest{ObjectPath: a.object(args[0]), Force: force})
-		if dryRun {
-			call = api.GetSettled.Call(a.object(args[0]))
-		}
+	cmd := a.verb("delete-settled NAME", "Delete the records that all share groups have acknowledged", 1, 1,
+		func(c *client, args []string) error {
+			call := api.DeleteSettled.Call(api.DeleteSettledRequest{ObjectPath: a.object(args[0]), Force: force})
+			if dryRun {
+				call = api.GetSettled.Call(a.object(args[0]))
+			}
 
-		var result json.RawMessage
-		if err := c.do(call, &result); err != nil {
-			return err
-		}
-		return a.printOne(result)
-	})
+			var result json.RawMessage
+			if err := c.do(call, &result); err != nil {
+				return err
+			}
+			return a.printOne(result)
+		})
 
 	cmd.Long = "Delete the oldest records of a queue or topic, up to the first that one of its share groups has not acknowledged.\n" +
 		"They can no longer be replayed. If Kafka groups or streams would lose records, the command names them and deletes nothing."

@@ -35,6 +35,7 @@ func demoCommand() *cobra.Command {
 	}
 
 	cmd.Flags().IntVar(&options.Count, "count", 10_000, "number of messages in each part")
-	cmd.Flags().BoolVar(&options.Watch, "watch", false, "go on as a small live installation for the web console, until interrupted")
+	cmd.Flags().BoolVar(&options.Watch, "watch", false,
+		"go on as a small live installation for the web console, until interrupted")
 	return cmd
 }

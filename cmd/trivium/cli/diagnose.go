@@ -17,44 +17,47 @@ func (a *app) explainCommand() *cobra.Command {
 	var exchange, clientID, user, publisherID string
 	var pairs, roles []string
 	var cmd *cobra.Command
-	cmd = a.verb("explain KEY", "Show where an MQTT topic, or with --exchange a routing key, leads; nothing is published", 1, 1, func(c *client, args []string) error {
-		headers, err := arguments(pairs)
-		if err != nil {
-			return usage("--header must be NAME=VALUE")
-		}
+	cmd = a.verb("explain KEY", "Show where an MQTT topic, or with --exchange a routing key, leads; nothing is published", 1, 1,
+		func(c *client, args []string) error {
+			headers, err := arguments(pairs)
+			if err != nil {
+				return usage("--header must be NAME=VALUE")
+			}
 
-		encoded, err := json.Marshal(headers)
-		if err != nil {
-			return fmt.Errorf("encode the headers: %w", err)
-		}
+			encoded, err := json.Marshal(headers)
+			if err != nil {
+				return fmt.Errorf("encode the headers: %w", err)
+			}
 
-		probe := api.TestRouteRequest{
-			TenantPath:  a.selectedTenant(),
-			Headers:     string(encoded),
-			User:        user,
-			Roles:       roles,
-			PublisherID: publisherID,
-			ClientID:    clientID,
-		}
-		// The default exchange has the empty name, so the flag's presence decides, and not its value.
-		if cmd.Flags().Changed("exchange") {
-			probe.Exchange, probe.RoutingKey = &exchange, &args[0]
-		} else {
-			probe.MQTTTopic = &args[0]
-		}
+			probe := api.TestRouteRequest{
+				TenantPath:  a.selectedTenant(),
+				Headers:     string(encoded),
+				User:        user,
+				Roles:       roles,
+				PublisherID: publisherID,
+				ClientID:    clientID,
+			}
+			// The default exchange has the empty name, so the flag's presence decides, and not its value.
+			if cmd.Flags().Changed("exchange") {
+				probe.Exchange, probe.RoutingKey = &exchange, &args[0]
+			} else {
+				probe.MQTTTopic = &args[0]
+			}
 
-		var result json.RawMessage
-		if err := c.do(api.TestRoute.Call(probe), &result); err != nil {
-			return err
-		}
-		return a.printExplanation(result)
-	})
+			var result json.RawMessage
+			if err := c.do(api.TestRoute.Call(probe), &result); err != nil {
+				return err
+			}
+			return a.printExplanation(result)
+		})
 
-	cmd.Example = "  trivium explain dev/42/cmd\n  trivium explain temperature --as device-7\n  trivium explain order.created --exchange events --header region=eu"
+	cmd.Example = "  trivium explain dev/42/cmd\n  trivium explain temperature --as device-7\n" +
+		"  trivium explain order.created --exchange events --header region=eu"
 	f := cmd.Flags()
 	f.StringVarP(&exchange, "exchange", "e", "", "send KEY through this `exchange`")
 	f.StringArrayVarP(&pairs, "header", "H", nil, "`NAME=VALUE` header; may be repeated")
-	f.StringVar(&user, "as", "", "apply the permissions of this `user` (default: all permissions); only administrators may name others")
+	f.StringVar(&user, "as", "",
+		"apply the permissions of this `user` (default: all permissions); only administrators may name others")
 	f.StringSliceVar(&roles, "roles", nil, "comma-separated roles, if --as names an external identity whose CA has no fixed ones")
 	f.StringVar(&publisherID, "as-client", "", "client `ID` of the publisher, for rules with {client_id}")
 	f.StringVar(&clientID, "client-id", "", "list only the subscriptions of this client `ID`")
@@ -80,9 +83,23 @@ func (a *app) printExplanation(raw json.RawMessage) error {
 		rows    rawList
 		columns []column
 	}{
-		{result.Steps, []column{{"exchange", "source"}, {"key", "routing_key"}, {"destination", "destination"}, {"to", "destination_type"}, {"alternate", "alternate"}, {"arguments", "arguments"}}},
+		{result.Steps, []column{
+			{"exchange", "source"},
+			{"key", "routing_key"},
+			{"destination", "destination"},
+			{"to", "destination_type"},
+			{"alternate", "alternate"},
+			{"arguments", "arguments"},
+		}},
 		{result.Destinations, []column{{"stored-in", "name"}, {"kind", "kind"}, {"via", "via"}, {"withheld", "withheld"}}},
-		{result.Subscriptions, []column{{"client", "client_id"}, {"user", "user"}, {"filter", "filter"}, {"qos", "qos"}, {"storage", "storage"}, {"connected", "connected"}}},
+		{result.Subscriptions, []column{
+			{"client", "client_id"},
+			{"user", "user"},
+			{"filter", "filter"},
+			{"qos", "qos"},
+			{"storage", "storage"},
+			{"connected", "connected"},
+		}},
 	} {
 		if len(table.rows) == 0 {
 			continue
@@ -115,30 +132,38 @@ func (a *app) printExplanation(raw json.RawMessage) error {
 func (a *app) clientEvents() *cobra.Command {
 	var owner, address string
 	var limit int
-	cmd := a.verb("events [CLIENT-ID]", "List recent connects, disconnects and refusals, newest first", 0, 1, func(c *client, args []string) error {
-		query := api.ListClientEventsRequest{VHost: a.tenant, ClientID: firstOf(args...), User: owner, Address: address, Count: &limit}
-		var events []map[string]json.RawMessage
-		if err := c.do(api.ListClientEvents.Call(query), &events); err != nil {
-			return err
-		}
-
-		rows := make(rawList, len(events))
-		for i, e := range events {
-			ms, err := strconv.ParseInt(string(e["timestamp"]), 10, 64)
-			if err == nil {
-				e["time"] = strconv.AppendQuote(nil, time.UnixMilli(ms).Format(time.RFC3339))
-				rows[i], err = json.Marshal(e)
+	cmd := a.verb("events [CLIENT-ID]", "List recent connects, disconnects and refusals, newest first", 0, 1,
+		func(c *client, args []string) error {
+			query := api.ListClientEventsRequest{
+				VHost:    a.tenant,
+				ClientID: firstOf(args...),
+				User:     owner,
+				Address:  address,
+				Count:    &limit,
 			}
-			if err != nil {
-				return fmt.Errorf("unexpected response from the node: %w", err)
+			var events []map[string]json.RawMessage
+			if err := c.do(api.ListClientEvents.Call(query), &events); err != nil {
+				return err
 			}
-		}
 
-		return a.print(rows, []column{
-			{"time", "time"}, {"event", "event"}, {"count", "count"}, {"protocol", "protocol"}, {"client", "client_id"}, {"user", "user"},
-			{"address", "peer_host"}, {"reason", "reason"},
+			rows := make(rawList, len(events))
+			for i, e := range events {
+				ms, err := strconv.ParseInt(string(e["timestamp"]), 10, 64)
+				if err == nil {
+					e["time"] = strconv.AppendQuote(nil, time.UnixMilli(ms).Format(time.RFC3339))
+					rows[i], err = json.Marshal(e)
+				}
+				if err != nil {
+					return fmt.Errorf("unexpected response from the node: %w", err)
+				}
+			}
+
+			return a.print(rows, []column{
+				{"time", "time"}, {"event", "event"}, {"count", "count"},
+				{"protocol", "protocol"}, {"client", "client_id"}, {"user", "user"},
+				{"address", "peer_host"}, {"reason", "reason"},
+			})
 		})
-	})
 
 	f := cmd.Flags()
 	f.StringVar(&owner, "of-user", "", "list only the events of this `user`")
@@ -169,7 +194,8 @@ func (a *app) describeQueue() *cobra.Command {
 
 		fmt.Fprintln(a.out)
 		return a.print(queue.Consumers, []column{
-			{"consumer", "consumer_tag"}, {"protocol", "protocol"}, {"client", "channel_details.client_name"}, {"connection", "channel_details.connection_name"},
+			{"consumer", "consumer_tag"}, {"protocol", "protocol"},
+			{"client", "channel_details.client_name"}, {"connection", "channel_details.connection_name"},
 			{"user", "channel_details.user"}, {"prefetch", "prefetch_count"}, {"activity", "activity_status"},
 		})
 	})

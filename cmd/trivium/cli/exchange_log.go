@@ -14,36 +14,38 @@ func (a *app) logExchange() *cobra.Command {
 	var partitions int
 	var off bool
 	var cmd *cobra.Command
-	cmd = a.verb("log NAME", "Keep everything that is published to an exchange in a Kafka topic", 1, 1, func(c *client, args []string) error {
-		body := api.ExchangeLogSettings{Topic: topic, User: user}
-		// The flag's default must not be sent, because it would be applied to an existing topic too.
-		if cmd.Flags().Changed("partitions") {
-			body.Partitions = new(definitions.Int(partitions))
-		}
-		var err error
-		if body.Retention, err = parseRetention(retention); err != nil {
-			return err
-		}
+	cmd = a.verb("log NAME", "Keep everything that is published to an exchange in a Kafka topic", 1, 1,
+		func(c *client, args []string) error {
+			body := api.ExchangeLogSettings{Topic: topic, User: user}
+			// The flag's default must not be sent, because it would be applied to an existing topic too.
+			if cmd.Flags().Changed("partitions") {
+				body.Partitions = new(definitions.Int(partitions))
+			}
+			var err error
+			if body.Retention, err = parseRetention(retention); err != nil {
+				return err
+			}
 
-		exchange := a.object(args[0])
-		if off && body != (api.ExchangeLogSettings{}) {
-			return usage("--off cannot be combined with --topic, --partitions, --retention or --run-as")
-		}
-		if off {
-			return c.change(api.DeleteExchangeLog.Call(exchange))
-		}
-		if err := c.change(api.PutExchangeLog.Call(api.PutExchangeLogRequest{ObjectPath: exchange, Body: body})); err != nil {
-			return err
-		}
+			exchange := a.object(args[0])
+			if off && body != (api.ExchangeLogSettings{}) {
+				return usage("--off cannot be combined with --topic, --partitions, --retention or --run-as")
+			}
+			if off {
+				return c.change(api.DeleteExchangeLog.Call(exchange))
+			}
+			if err := c.change(api.PutExchangeLog.Call(api.PutExchangeLogRequest{ObjectPath: exchange, Body: body})); err != nil {
+				return err
+			}
 
-		var row json.RawMessage
-		if err := c.do(api.GetExchangeLog.Call(exchange), &row); err != nil {
-			return err
-		}
-		return a.printOne(row)
-	})
+			var row json.RawMessage
+			if err := c.do(api.GetExchangeLog.Call(exchange), &row); err != nil {
+				return err
+			}
+			return a.printOne(row)
+		})
 
-	cmd.Example = "  trivium exchange log events\n  trivium exchange log events --topic history --partitions 6 --retention 30d\n  trivium exchange log events --off"
+	cmd.Example = "  trivium exchange log events\n" +
+		"  trivium exchange log events --topic history --partitions 6 --retention 30d\n  trivium exchange log events --off"
 	f := cmd.Flags()
 	f.StringVar(&topic, "topic", "", "`name` of the topic (default: the current one, or NAME.log)")
 	f.IntVar(&partitions, "partitions", 1, "number of partitions; that of an existing topic can only grow")

@@ -27,22 +27,24 @@ type findPage struct {
 func (a *app) findCommand() *cobra.Command {
 	var s searchFlags
 	var messageID, correlationID string
-	cmd := a.verb("find [TEXT]", "Find a message in all queues and topics, and show what became of it", 0, 1, func(c *client, args []string) error {
-		conditions, err := s.conditions(args, time.Now())
-		if err != nil {
-			return err
-		}
-		query := &api.FindRequest{
-			TenantPath:    a.selectedTenant(),
-			Conditions:    conditions,
-			MessageID:     messageID,
-			CorrelationID: correlationID,
-			Cursor:        s.cursor,
-		}
-		return a.find(c, query, s.limit)
-	})
+	cmd := a.verb("find [TEXT]", "Find a message in all queues and topics, and show what became of it", 0, 1,
+		func(c *client, args []string) error {
+			conditions, err := s.conditions(args, time.Now())
+			if err != nil {
+				return err
+			}
+			query := &api.FindRequest{
+				TenantPath:    a.selectedTenant(),
+				Conditions:    conditions,
+				MessageID:     messageID,
+				CorrelationID: correlationID,
+				Cursor:        s.cursor,
+			}
+			return a.find(c, query, s.limit)
+		})
 
-	cmd.Example = "  trivium find 4711\n  trivium find --message-id order-4711 --since 2h\n  trivium find --traceparent 4bf92f3577b34da6a3ce929d0e0e4736 -o json"
+	cmd.Example = "  trivium find 4711\n  trivium find --message-id order-4711 --since 2h\n" +
+		"  trivium find --traceparent 4bf92f3577b34da6a3ce929d0e0e4736 -o json"
 	s.register(cmd, "arrived")
 	cmd.Flags().StringVar(&messageID, "message-id", "", "message `ID`")
 	cmd.Flags().StringVar(&correlationID, "correlation-id", "", "correlation `ID`")

@@ -41,8 +41,13 @@ type copyState struct {
 
 // kindTitles names the kinds of places and groups that are not shown as they are in the API.
 var kindTitles = map[string]string{
-	"subscription": "shared MQTT subscription", "sessions": "MQTT sessions", "delayed": "delayed exchange",
-	"share": "share group", "kafka": "Kafka group", "replay": "stream consumer", "session": "MQTT session",
+	"subscription": "shared MQTT subscription",
+	"sessions":     "MQTT sessions",
+	"delayed":      "delayed exchange",
+	"share":        "share group",
+	"kafka":        "Kafka group",
+	"replay":       "stream consumer",
+	"session":      "MQTT session",
 }
 
 // String returns the kind and the name of the place.
@@ -132,7 +137,8 @@ func (s *copyState) describe(c *foundCopy, all []foundCopy) string {
 		if s.State != "unacked" {
 			relation = ", assigned to"
 		}
-		text += fmt.Sprintf("%s %s (%s)", relation, cell(c.Name), cell(strings.Join(strings.Fields(c.Protocol+" "+c.User+" "+c.Host), ", ")))
+		text += fmt.Sprintf("%s %s (%s)",
+			relation, cell(c.Name), cell(strings.Join(strings.Fields(c.Protocol+" "+c.User+" "+c.Host), ", ")))
 	}
 
 	if s.Offline {

@@ -18,18 +18,21 @@ var groupColumns = []column{
 
 func (a *app) groupCommand() *cobra.Command {
 	return noun("group", "Inspect, rewind and delete share groups and Kafka consumer groups",
-		a.listCommand("List groups", byTenant(api.ListGroups), groupColumns...), a.describeGroup(), a.rewindGroup(), a.deleteGroup())
+		a.listCommand("List groups", byTenant(api.ListGroups), groupColumns...),
+		a.describeGroup(), a.rewindGroup(), a.deleteGroup())
 }
 
 func (a *app) rewindGroup() *cobra.Command {
 	var topic string
-	cmd := a.verb("rewind NAME TO", "Move a group to start, end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 1h", 2, 2, func(c *client, args []string) error {
-		body := api.RewindSettings{To: api.TextOrNumber(args[1]), Topic: topic}
-		if at, ok := parseTime(args[1], time.Now()); ok && !isOffset(args[1]) {
-			body.To = api.TextOrNumber(at)
-		}
-		return c.change(api.RewindGroup.Call(api.RewindRequest{ObjectPath: a.object(args[0]), Body: body}))
-	})
+	cmd := a.verb("rewind NAME TO",
+		"Move a group to start, end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 1h", 2, 2,
+		func(c *client, args []string) error {
+			body := api.RewindSettings{To: api.TextOrNumber(args[1]), Topic: topic}
+			if at, ok := parseTime(args[1], time.Now()); ok && !isOffset(args[1]) {
+				body.To = api.TextOrNumber(at)
+			}
+			return c.change(api.RewindGroup.Call(api.RewindRequest{ObjectPath: a.object(args[0]), Body: body}))
+		})
 	cmd.Flags().StringVar(&topic, "topic", "", "move a Kafka consumer group in this topic only (default: all its topics)")
 	return cmd
 }
@@ -60,15 +63,17 @@ func (a *app) describeGroup() *cobra.Command {
 
 		fmt.Fprintln(a.out)
 		return a.print(group.Partitions, []column{
-			{"topic", "topic"}, {"partition", "partition"}, {"start", "start_offset"}, {"committed", "committed_offset"}, {"end", "end_offset"}, {"lag", "lag"},
+			{"topic", "topic"}, {"partition", "partition"}, {"start", "start_offset"},
+			{"committed", "committed_offset"}, {"end", "end_offset"}, {"lag", "lag"},
 		})
 	})
 }
 
 func (a *app) deleteGroup() *cobra.Command {
-	cmd := a.verb("delete NAME", "Delete a Kafka consumer or share group without members, or the group of a $share address", 1, 1, func(c *client, args []string) error {
-		return c.change(api.DeleteGroup.Call(a.object(args[0])))
-	})
+	cmd := a.verb("delete NAME", "Delete a Kafka consumer or share group without members, or the group of a $share address", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.DeleteGroup.Call(a.object(args[0])))
+		})
 	cmd.Long = cmd.Short + ".\nIts topics stay. To delete a queue, use `trivium queue delete`."
 	return cmd
 }

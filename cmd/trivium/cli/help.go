@@ -19,11 +19,15 @@ var commandGroups = []struct {
 }{
 	{"Run a node", []string{"demo", "serve", "config", "health", "hash-password"}},
 	{"Send and read messages", []string{"pub", "sub", "bench"}},
-	{"Manage queues, topics and routing", []string{"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "policy", "definitions"}},
+	{"Manage queues, topics and routing", []string{
+		"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "policy", "definitions",
+	}},
 	{"Inspect clients", []string{"connection", "channel", "consumer", "session", "transaction"}},
 	{"Find out what is wrong", []string{"status", "find", "explain", "trace", "log-level", "debug"}},
 	{"Control access", []string{"user", "role", "identity", "tenant", "permission", "topic-permission", "rule", "quota"}},
-	{"Operate a cluster", []string{"cluster", "node", "backup", "restore", "recover", "accept-loss", "tiered-storage", "migrate"}},
+	{"Operate a cluster", []string{
+		"cluster", "node", "backup", "restore", "recover", "accept-loss", "tiered-storage", "migrate",
+	}},
 	{"Set up this tool", []string{"profile", "version"}},
 }
 
@@ -45,7 +49,8 @@ func groupCommands(root *cobra.Command) {
 
 // commonFlags are the flags of settings that the help shows. The others need --help-all.
 var commonFlags = []string{
-	"data", "amqp", "mqtt", "kafka", "http", "admin-user", "admin-password-file", "tls-cert", "tls-key", "node-id", "cluster", "join", "log-level",
+	"data", "amqp", "mqtt", "kafka", "http", "admin-user", "admin-password-file",
+	"tls-cert", "tls-key", "node-id", "cluster", "join", "log-level",
 }
 
 // helpAllFlag asks for the help with the flags of all settings.
@@ -113,7 +118,8 @@ func printFlags(cmd *cobra.Command, all bool) error {
 		fmt.Fprintf(&text, "\n%s:\n%s", title, sets[title].FlagUsagesWrapped(helpWidth))
 	}
 	if !all {
-		fmt.Fprintf(&text, "\nEach setting has a flag, a variable and a key in the configuration file. --%s lists them all.\n", helpAllFlag)
+		fmt.Fprintf(&text, "\nEach setting has a flag, a variable and a key in the configuration file. --%s lists them all.\n",
+			helpAllFlag)
 	}
 
 	_, err := io.WriteString(cmd.OutOrStderr(), text.String())

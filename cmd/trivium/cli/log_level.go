@@ -11,30 +11,31 @@ import (
 
 func (a *app) logLevelCommand() *cobra.Command {
 	var node string
-	cmd := a.verb("log-level [LEVEL]", "Show or change the log level of running nodes", 0, 1, func(c *client, args []string) error {
-		start, at, target := time.Now(), api.NodePath{Node: node}, "all nodes"
-		if node != "" {
-			target = "node " + cell(node)
-		}
+	cmd := a.verb("log-level [LEVEL]", "Show or change the log level of running nodes", 0, 1,
+		func(c *client, args []string) error {
+			start, at, target := time.Now(), api.NodePath{Node: node}, "all nodes"
+			if node != "" {
+				target = "node " + cell(node)
+			}
 
-		if len(args) == 0 {
-			var rows rawList
-			if err := c.do(api.GetLogLevel.Call(at), &rows); err != nil {
+			if len(args) == 0 {
+				var rows rawList
+				if err := c.do(api.GetLogLevel.Call(at), &rows); err != nil {
+					return err
+				}
+				return a.print(rows, []column{{"node", "node"}, {"level", "level"}})
+			}
+
+			level := args[0]
+			if _, err := loglevel.Parse(level); err != nil {
+				return UsageError{err}
+			}
+			req := api.PutLogLevelRequest{NodePath: at, Body: api.LogLevelSettings{Level: level}}
+			if err := c.change(api.PutLogLevel.Call(req)); err != nil {
 				return err
 			}
-			return a.print(rows, []column{{"node", "node"}, {"level", "level"}})
-		}
-
-		level := args[0]
-		if _, err := loglevel.Parse(level); err != nil {
-			return UsageError{err}
-		}
-		req := api.PutLogLevelRequest{NodePath: at, Body: api.LogLevelSettings{Level: level}}
-		if err := c.change(api.PutLogLevel.Call(req)); err != nil {
-			return err
-		}
-		return a.report(start, map[string]any{"level": level}, "the log level of %s is %s", target, level)
-	})
+			return a.report(start, map[string]any{"level": level}, "the log level of %s is %s", target, level)
+		})
 
 	cmd.Long = "Show the log level of each node, or set it to debug, info, warn or error. A node returns to its\n" +
 		"log.level setting when it restarts or receives SIGHUP."

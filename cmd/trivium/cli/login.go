@@ -19,8 +19,10 @@ type login struct {
 // register adds the flags that have the same meaning for all commands.
 func (l *login) register(f *pflag.FlagSet) {
 	f.StringVar(&l.passwordFile, "password-file", "", "`file` whose first line is the password (default $"+envPasswordFile+")")
-	f.StringVar(&l.token, "token", "", "access `token` to log in with (default $"+envToken+", unless --user or a password is given)")
-	f.StringVar(&l.profile, "profile", "", "connection `profile` (default $"+envProfile+", or the current one unless an address is given)")
+	f.StringVar(&l.token, "token", "",
+		"access `token` to log in with (default $"+envToken+", unless --user or a password is given)")
+	f.StringVar(&l.profile, "profile", "",
+		"connection `profile` (default $"+envProfile+", or the current one unless an address is given)")
 }
 
 // complete fills in what the flags leave open: from a profile, which may be nil, then from the environment,

@@ -60,14 +60,15 @@ func (q queueName) String() string { return fmt.Sprintf("queue '%s' in tenant '%
 func (a *app) migrateCommand() *cobra.Command {
 	m := &migration{a: a, reported: map[queueName]string{}, backlogs: map[queueName]int64{}}
 	var amqpURL, caFile string
-	cmd := a.verb("rabbitmq URL", "Copy the definitions and messages of a running RabbitMQ", 1, 1, func(c *client, args []string) (err error) {
-		if m.source, err = openRabbitMQ(c.ctx, args[0], amqpURL, caFile); err != nil {
-			return err
-		}
-		defer m.source.close()
-		m.c = c
-		return m.run()
-	})
+	cmd := a.verb("rabbitmq URL", "Copy the definitions and messages of a running RabbitMQ", 1, 1,
+		func(c *client, args []string) (err error) {
+			if m.source, err = openRabbitMQ(c.ctx, args[0], amqpURL, caFile); err != nil {
+				return err
+			}
+			defer m.source.close()
+			m.c = c
+			return m.run()
+		})
 
 	cmd.Long = cmd.Short + `.
 URL is that of its management API, with an administrator. The password may be in $` + envSourcePassword + ` instead.
@@ -76,12 +77,17 @@ or --finish. Run it again to resume, and with --finish when all clients have swi
 	cmd.Example = "  trivium migrate rabbitmq http://admin@rabbitmq:15672 --dry-run"
 	f := cmd.Flags()
 	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be imported and pulled, and change nothing")
-	f.BoolVar(&m.overwrite, "overwrite", false, "replace the users, permissions and policies that Trivium has with those of RabbitMQ")
-	f.StringArrayVar(&m.pull, "pull", nil, "move the messages of this `queue` now, even if its workers are still at RabbitMQ; may be repeated")
+	f.BoolVar(&m.overwrite, "overwrite", false,
+		"replace the users, permissions and policies that Trivium has with those of RabbitMQ")
+	f.StringArrayVar(&m.pull, "pull", nil,
+		"move the messages of this `queue` now, even if its workers are still at RabbitMQ; may be repeated")
 	f.BoolVar(&m.finish, "finish", false, "pull every queue, compare both brokers, and succeed only if nothing is left behind")
-	f.BoolVar(&m.acceptDeleted, "accept-deleted", false, "with --finish, give up the messages of the queues that RabbitMQ has deleted during the migration")
-	f.BoolVar(&m.acceptDifferences, "accept-differences", false, "go on although definitions or effective policies differ from RabbitMQ's; changes nothing")
-	f.StringVar(&amqpURL, "amqp-url", "", "`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
+	f.BoolVar(&m.acceptDeleted, "accept-deleted", false,
+		"with --finish, give up the messages of the queues that RabbitMQ has deleted during the migration")
+	f.BoolVar(&m.acceptDifferences, "accept-differences", false,
+		"go on although definitions or effective policies differ from RabbitMQ's; changes nothing")
+	f.StringVar(&amqpURL, "amqp-url", "",
+		"`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies RabbitMQ")
 	return noun("migrate", "Migrate from another broker", cmd, a.migrateKafkaCommand(), a.migrateMosquittoCommand())
 }
@@ -157,7 +163,9 @@ func (m *migration) run() error {
 
 	switch {
 	case differences > 0:
-		m.printf("Trivium differs from RabbitMQ as listed above. Before clients switch, remove the differences or give --accept-differences.")
+		m.printf(
+			"Trivium differs from RabbitMQ as listed above. " +
+				"Before clients switch, remove the differences or give --accept-differences.")
 	case len(foreign) > 0:
 		m.printf("Clients can switch to Trivium now, except those named above, which need another protocol first.")
 	default:
@@ -203,7 +211,8 @@ func (m *migration) checkPulledExist() error {
 		case len(vhosts) == 0:
 			return usage("--pull: RabbitMQ has no queue '%s'", name)
 		case len(vhosts) > 1:
-			return usage("--pull: RabbitMQ has a queue '%s' in the tenants '%s'; choose one with --tenant", name, strings.Join(vhosts, "', '"))
+			return usage("--pull: RabbitMQ has a queue '%s' in the tenants '%s'; choose one with --tenant",
+				name, strings.Join(vhosts, "', '"))
 		}
 	}
 	return nil
@@ -220,10 +229,13 @@ func (m *migration) foreignConnections() (lines []string) {
 
 	for _, c := range connections {
 		if m.selects(c.VHost) && strings.Contains(c.Protocol, "AMQP 1") {
-			m.printOnce(fmt.Sprintf("warning: connection '%s' of user '%s' in tenant '%s' uses AMQP 1.0", c.Name, c.User, c.VHost))
+			m.printOnce(fmt.Sprintf("warning: connection '%s' of user '%s' in tenant '%s' uses AMQP 1.0",
+				c.Name, c.User, c.VHost))
 		}
 		if m.selects(c.VHost) && !supportsProtocol(c.Protocol) {
-			lines = append(lines, fmt.Sprintf("connection '%s' of user '%s' in tenant '%s' uses %s, which Trivium does not support", c.Name, c.User, c.VHost, c.Protocol))
+			lines = append(lines, fmt.Sprintf(
+				"connection '%s' of user '%s' in tenant '%s' uses %s, which Trivium does not support",
+				c.Name, c.User, c.VHost, c.Protocol))
 		}
 	}
 	return lines
@@ -360,7 +372,8 @@ func (m *migration) check() (now survey, err error) {
 	})
 
 	// The totals are printed only when they change, because check runs repeatedly.
-	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues", now.moved, now.left, len(now.pending)); totals != m.totals && !m.dryRun {
+	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues",
+		now.moved, now.left, len(now.pending)); totals != m.totals && !m.dryRun {
 		m.totals = totals
 		m.printf("%s", totals)
 	}
@@ -380,7 +393,11 @@ func pulled(q *sourceQueue, s *shovelStatus) queueState {
 	switch {
 	case s.State == "blocked":
 		// Only consumers make room in a full queue, so clients must not wait for it.
-		return queueState{text: "paused: " + s.Reason, left: *cmp.Or(s.Lag, &q.Messages), done: strings.Contains(s.Reason, "length limit")}
+		return queueState{
+			text: "paused: " + s.Reason,
+			left: *cmp.Or(s.Lag, &q.Messages),
+			done: strings.Contains(s.Reason, "length limit"),
+		}
 	case s.State != "running" || s.Lag == nil:
 		return queueState{text: "pulling", left: q.Messages}
 	}
@@ -448,7 +465,11 @@ func (m *migration) createStoppedShovels(shovels map[queueName]shovelStatus) err
 		_, exists := shovels[queueName{q.VHost, shovelName(q.Name)}]
 		if !exists && m.selects(q.VHost) && !q.Exclusive && !q.isStream() && !isSubscription(q.Name) {
 			parameters = append(parameters, map[string]any{
-				"vhost": q.VHost, "component": "shovel", "name": shovelName(q.Name), "value": m.shovelValue(&q), "stopped": true,
+				"vhost":     q.VHost,
+				"component": "shovel",
+				"name":      shovelName(q.Name),
+				"value":     m.shovelValue(&q),
+				"stopped":   true,
 			})
 		}
 	}
@@ -465,9 +486,17 @@ func (m *migration) createStoppedShovels(shovels map[queueName]shovelStatus) err
 // shovelValue returns the definition of the shovel that pulls a queue.
 func (m *migration) shovelValue(q *sourceQueue) map[string]any {
 	value := map[string]any{
-		"src-uri": m.source.uri(q.VHost), "src-queue": q.Name, "src-predeclared": true, "src-prefetch-count": 500,
-		"dest-uri": "amqp:///" + strings.ReplaceAll(url.PathEscape(q.VHost), "@", "%40"), "dest-queue": q.Name, "dest-queue-args": q.Arguments,
-		"dest-keep-address": true, "dest-wait-for-room": true, "prevent-loops": false,
+		"src-uri":            m.source.uri(q.VHost),
+		"src-queue":          q.Name,
+		"src-predeclared":    true,
+		"src-prefetch-count": 500,
+		"dest-uri": "amqp:///" + strings.ReplaceAll(url.PathEscape(q.VHost),
+			"@", "%40"),
+		"dest-queue":         q.Name,
+		"dest-queue-args":    q.Arguments,
+		"dest-keep-address":  true,
+		"dest-wait-for-room": true,
+		"prevent-loops":      false,
 	}
 	if q.AutoDelete { // the end of a consumer would delete it with its messages
 		value["src-poll"] = true

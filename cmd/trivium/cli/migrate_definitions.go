@@ -130,7 +130,8 @@ func (m *migration) keepOwnAccess(file definitionsFile) error {
 
 	file.edit("users", func(d definition) bool {
 		if d.text("name") == m.c.user {
-			m.printOnce(fmt.Sprintf("user '%s' keeps its password, tags and permissions, because it runs the migration", m.c.user))
+			m.printOnce(fmt.Sprintf("user '%s' keeps its password, tags and permissions, because it runs the migration",
+				m.c.user))
 		}
 		return d.text("name") != m.c.user
 	})
@@ -142,7 +143,13 @@ func (m *migration) keepOwnAccess(file definitionsFile) error {
 		name := d.text("name")
 		if !slices.ContainsFunc(own, func(p definitions.Permission) bool { return p.VHost == name }) {
 			m.printOnce(fmt.Sprintf("user '%s' gets all permissions in tenant '%s'", m.c.user, name))
-			file["permissions"] = append(file.list("permissions"), definition{"user": user, "vhost": d["name"], "configure": all, "write": all, "read": all})
+			file["permissions"] = append(file.list("permissions"), definition{
+				"user":      user,
+				"vhost":     d["name"],
+				"configure": all,
+				"write":     all,
+				"read":      all,
+			})
 		}
 	}
 	return nil
@@ -194,7 +201,8 @@ func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 func (m *migration) stopShovels(file definitionsFile) {
 	file.edit("parameters", func(d definition) bool {
 		if d.text("component") == definitions.ComponentShovel {
-			m.printf("shovel '%s' in tenant '%s' is imported stopped; start it once RabbitMQ no longer runs it", d.text("name"), d.text("vhost"))
+			m.printf("shovel '%s' in tenant '%s' is imported stopped; start it once RabbitMQ no longer runs it",
+				d.text("name"), d.text("vhost"))
 			d["stopped"] = json.RawMessage("true")
 		}
 		return true
@@ -269,7 +277,9 @@ func isImported(change *definitions.Change) bool {
 		return change.Kind != "quotas" || (change.Section != "users" && change.Section != "vhosts")
 	}
 
-	isTouched := slices.ContainsFunc(change.Differences, func(d definitions.Difference) bool { return d.Cluster != untouchedSettings[d.Field] })
+	isTouched := slices.ContainsFunc(change.Differences, func(d definitions.Difference) bool {
+		return d.Cluster != untouchedSettings[d.Field]
+	})
 	return change.Kind == "vhost" && change.Name == defaultTenant && !isTouched
 }
 
@@ -299,7 +309,9 @@ func (m *migration) withholdLimits(file definitionsFile) error {
 	file.edit("policies", func(d definition) bool {
 		var keys map[string]any
 		_ = json.Unmarshal(d["definition"], &keys) // the import reports another type
-		exists := slices.ContainsFunc(own, func(p api.Policy) bool { return p.VHost == d.text("vhost") && p.Name == d.text("name") })
+		exists := slices.ContainsFunc(own, func(p api.Policy) bool {
+			return p.VHost == d.text("vhost") && p.Name == d.text("name")
+		})
 		if exists || !slices.ContainsFunc(definitions.DiscardingKeys, func(key string) bool { return keys[key] != nil }) {
 			return true
 		}
@@ -310,7 +322,8 @@ func (m *migration) withholdLimits(file definitionsFile) error {
 			return inUse && (err != nil || pattern.MatchString(q.Name))
 		})
 		if i >= 0 {
-			m.printOnce(fmt.Sprintf("not imported, because it could discard messages of queue '%s': policy '%s' in tenant '%s'; --overwrite imports it",
+			m.printOnce(fmt.Sprintf(
+				"not imported, because it could discard messages of queue '%s': policy '%s' in tenant '%s'; --overwrite imports it",
 				queues[i].Name, d.text("name"), d.text("vhost")))
 		}
 		return i < 0

@@ -38,7 +38,9 @@ func (m *migration) differences() (lines []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, section := range []string{"topics", "routes", "roles", "exchange_logs", "mqtt_permissions", "acls", "topic_permissions"} {
+	for _, section := range []string{
+		"topics", "routes", "roles", "exchange_logs", "mqtt_permissions", "acls", "topic_permissions",
+	} {
 		file[section] = file.list(section) // a comparison lists what only Trivium has in the sections of the file
 	}
 
@@ -152,7 +154,8 @@ func (m *migration) comparePolicies(ownPolicies map[queueName]bool) (found polic
 	}
 
 	var list []sourceQueue
-	call := api.ListQueues.Call(allTenants).Columns("name", "vhost", "type", "policy", "operator_policy", "effective_policy_definition")
+	call := api.ListQueues.Call(allTenants).Columns("name", "vhost",
+		"type", "policy", "operator_policy", "effective_policy_definition")
 	if err := m.c.do(call, &list); err != nil {
 		return found, err
 	}
@@ -169,12 +172,16 @@ func (m *migration) comparePolicies(ownPolicies map[queueName]bool) (found polic
 		}
 
 		here, there := own.actingKeys(), q.actingKeys()
-		keepsAll := !slices.ContainsFunc(slices.Collect(maps.Keys(there)), func(key string) bool { return here[key] != there[key] })
+		keepsAll := !slices.ContainsFunc(slices.Collect(maps.Keys(there)), func(key string) bool {
+			return here[key] != there[key]
+		})
 		hasOwnPolicy := ownPolicies[queueName{q.VHost, own.PolicyName}] || ownPolicies[queueName{q.VHost, own.OperatorPolicyName}]
-		line := fmt.Sprintf("%s has the effective policy %s in Trivium, and %s at RabbitMQ", name, own.describePolicy(), q.describePolicy())
+		line := fmt.Sprintf("%s has the effective policy %s in Trivium, and %s at RabbitMQ",
+			name, own.describePolicy(), q.describePolicy())
 		switch {
 		case q.Policy == nil && own.PolicyName+own.OperatorPolicyName != "":
-			found.unknown = append(found.unknown, fmt.Sprintf("%s: RabbitMQ does not report its effective policy, which is therefore not compared", name))
+			found.unknown = append(found.unknown,
+				fmt.Sprintf("%s: RabbitMQ does not report its effective policy, which is therefore not compared", name))
 		case maps.Equal(here, there):
 		case keepsAll && hasOwnPolicy:
 			found.added = append(found.added, "only in Trivium: "+line)
@@ -207,5 +214,6 @@ func (q *sourceQueue) describePolicy() string {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		parts = append(parts, key+"="+keys[key])
 	}
-	return fmt.Sprintf("'%s' (%s)", firstOf(q.PolicyName, q.OperatorPolicyName, "none"), firstOf(strings.Join(parts, ", "), "no keys"))
+	return fmt.Sprintf("'%s' (%s)",
+		firstOf(q.PolicyName, q.OperatorPolicyName, "none"), firstOf(strings.Join(parts, ", "), "no keys"))
 }

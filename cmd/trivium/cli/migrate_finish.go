@@ -55,7 +55,10 @@ func (m *migration) runFinish() error {
 	left := slices.Concat(last.pending, lost, dead, m.foreignConnections())
 	m.accepted = m.accepted || (skipped > 0 && m.acceptDifferences)
 	if skipped > 0 && !m.acceptDifferences {
-		left = append(left, fmt.Sprintf("%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them", skipped))
+		left = append(left, fmt.Sprintf(
+			"%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them",
+			skipped,
+		))
 	}
 	for _, line := range left {
 		m.printf("left behind: %s", line)
@@ -69,7 +72,9 @@ func (m *migration) runFinish() error {
 	}
 
 	if problems := len(left) + len(differences); problems > 0 {
-		return fmt.Errorf("the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved", problems)
+		return fmt.Errorf(
+			"the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved",
+			problems)
 	}
 
 	imported := "all definitions and messages"
@@ -107,7 +112,9 @@ func (m *migration) printSides() error {
 			}
 		}
 	}
-	return m.a.printSides("RabbitMQ", slices.SortedFunc(maps.Values(byName), func(a, b [3]string) int { return cmp.Compare(a[0], b[0]) }))
+	return m.a.printSides("RabbitMQ", slices.SortedFunc(maps.Values(byName), func(a, b [3]string) int {
+		return cmp.Compare(a[0], b[0])
+	}))
 }
 
 // ownQueues returns the queues of Trivium, with their names and messages.
@@ -188,7 +195,8 @@ func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error)
 	idle := s == nil || s.State == "stopped"
 	switch {
 	case isSubscription(q.Name):
-		return unpulled("it is an MQTT subscription, which its client must read; purge it to give them up", max(ready, q.Messages)), nil
+		return unpulled("it is an MQTT subscription, which its client must read; purge it to give them up",
+			max(ready, q.Messages)), nil
 	case idle && (ready > 0 || q.isStream()):
 		return m.startPulling(q, s, ready)
 	case idle:
@@ -229,7 +237,8 @@ func (m *migration) deadLetters() (lines []string, err error) {
 	}
 	for _, q := range queues {
 		if m.selects(q.VHost) && strings.HasPrefix(q.Name, shovel.DeadLetterPrefix+migrationPrefix) && q.Messages > 0 {
-			lines = append(lines, fmt.Sprintf("queue '%s' in tenant '%s' of Trivium holds %s that their queue has refused; move them or delete it",
+			lines = append(lines, fmt.Sprintf(
+				"queue '%s' in tenant '%s' of Trivium holds %s that their queue has refused; move them or delete it",
 				q.Name, q.VHost, messageCount(q.Messages)))
 		}
 	}
@@ -260,7 +269,9 @@ func (m *migration) retireShovels(streams map[queueName]bool) error {
 
 	m.printf("deleted %d shovels", len(shovels)-stopped)
 	if stopped > 0 {
-		m.printf("stopped the shovels of %d streams, which keep their positions for another run; delete them when RabbitMQ is gone", stopped)
+		m.printf(
+			"stopped the shovels of %d streams, which keep their positions for another run; delete them when RabbitMQ is gone",
+			stopped)
 	}
 	return nil
 }

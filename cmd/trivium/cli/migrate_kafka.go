@@ -21,7 +21,8 @@ import (
 const (
 	// envKafkaPassword holds the password for Kafka, if the URI has none.
 	envKafkaPassword = "KAFKA_PASSWORD"
-	// quietTime is how long the ends of the partitions and the offsets of the groups must stand still before --finish opens the copies.
+	// quietTime is how long the ends of the partitions and the offsets of the groups must stand still before --finish
+	// opens the copies.
 	quietTime = 30 * time.Second
 	// stallTime is how long the command waits for a copy that is blocked and makes no progress.
 	stallTime = 30 * time.Second
@@ -43,16 +44,17 @@ type kafkaMigration struct {
 
 func (a *app) migrateKafkaCommand() *cobra.Command {
 	m := &kafkaMigration{a: a}
-	cmd := a.verb("kafka [URI]", "Copy the topics, group offsets and ACLs of a running Kafka", 0, 1, func(c *client, args []string) (err error) {
-		m.c = c
-		if len(args) > 0 {
-			m.uri, err = kafkaURI(args[0])
-			if err != nil {
-				return err
+	cmd := a.verb("kafka [URI]", "Copy the topics, group offsets and ACLs of a running Kafka", 0, 1,
+		func(c *client, args []string) (err error) {
+			m.c = c
+			if len(args) > 0 {
+				m.uri, err = kafkaURI(args[0])
+				if err != nil {
+					return err
+				}
 			}
-		}
-		return m.run()
-	})
+			return m.run()
+		})
 
 	cmd.Long = cmd.Short + `.
 URI is kafka://[USER:PASSWORD@]HOST:PORT[,HOST:PORT...], or kafkas:// for TLS, as for a shovel. Trivium's nodes connect to it.
@@ -64,11 +66,15 @@ Run it again to add new topics, and with --finish when the producers and consume
 	f := cmd.Flags()
 	f.StringArrayVar(&m.topics, "topic", nil, "only this `topic`; may be repeated (default: all)")
 	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be copied and what clients would miss, and change nothing")
-	f.BoolVar(&m.finish, "finish", false, "compare both sides for 30 seconds, and open the topics for writers if nothing is left behind")
-	f.StringArrayVar(&m.keepOffsets, "keep-offsets", nil, "with --finish, let this `group` keep the offsets that it has in Trivium; may be repeated")
-	f.StringArrayVar(&m.takeOffsets, "take-offsets", nil, "with --finish, replace the offsets of this `group` with those of Kafka; may be repeated")
+	f.BoolVar(&m.finish, "finish", false,
+		"compare both sides for 30 seconds, and open the topics for writers if nothing is left behind")
+	f.StringArrayVar(&m.keepOffsets, "keep-offsets", nil,
+		"with --finish, let this `group` keep the offsets that it has in Trivium; may be repeated")
+	f.StringArrayVar(&m.takeOffsets, "take-offsets", nil,
+		"with --finish, replace the offsets of this `group` with those of Kafka; may be repeated")
 	f.BoolVar(&m.abort, "abort", false, "stop copying, and open the topics for writers as they are")
-	f.BoolVar(&m.allACLs, "all-acls", false, "also import the ACLs that apply to queues and topics outside the migration, and those that were removed here")
+	f.BoolVar(&m.allACLs, "all-acls", false,
+		"also import the ACLs that apply to queues and topics outside the migration, and those that were removed here")
 	f.StringVar(&m.runAs, "run-as", "", "the `user` whose permissions create and write the topics (default: the caller)")
 	return cmd
 }
@@ -166,7 +172,10 @@ func (m *kafkaMigration) progressf(format string, args ...any) {
 }
 
 func (m *kafkaMigration) runStart() error {
-	report, err := m.call(api.StartMigration.Call(api.StartMigrationRequest{TenantPath: m.a.selectedTenant(), Body: m.settings()}))
+	report, err := m.call(api.StartMigration.Call(api.StartMigrationRequest{
+		TenantPath: m.a.selectedTenant(),
+		Body:       m.settings(),
+	}))
 	if err != nil {
 		return err
 	}
@@ -239,7 +248,9 @@ func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
 	m.printf("%s %d ACLs", importing, report.ACLs)
 	m.printImport(report)
 	m.printObstacles("before --finish", report)
-	m.printf("Retention counts from the time of the copy, not from the timestamps of the records, so old records stay longer than in Kafka.")
+	m.printf(
+		"Retention counts from the time of the copy, not from the timestamps of the records, " +
+			"so old records stay longer than in Kafka.")
 }
 
 // printImport prints the ACLs that a run adds, what stays behind, and what clients would miss.

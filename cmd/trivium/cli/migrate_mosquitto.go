@@ -59,17 +59,18 @@ type importedUser struct {
 func (a *app) migrateMosquittoCommand() *cobra.Command {
 	m := &mosquittoImport{a: a, problems: make(map[string]bool)}
 	var compare, caFile string
-	cmd := a.verb("mosquitto", "Import the users of Mosquitto's password and ACL files, or compare the retained messages", 0, 0, func(c *client, _ []string) error {
-		m.c = c
-		m.tenant = cmp.Or(a.tenant, defaultTenant)
-		switch {
-		case compare == "":
-			return m.run()
-		case m.passwordFile != "" || m.aclFile != "":
-			return usage("--compare imports nothing, so it takes no files")
-		}
-		return m.compareRetained(compare, caFile)
-	})
+	cmd := a.verb("mosquitto", "Import the users of Mosquitto's password and ACL files, or compare the retained messages", 0, 0,
+		func(c *client, _ []string) error {
+			m.c = c
+			m.tenant = cmp.Or(a.tenant, defaultTenant)
+			switch {
+			case compare == "":
+				return m.run()
+			case m.passwordFile != "" || m.aclFile != "":
+				return usage("--compare imports nothing, so it takes no files")
+			}
+			return m.compareRetained(compare, caFile)
+		})
 
 	cmd.Long = cmd.Short + `.
 Users keep their passwords and get the access that the ACL file gives them. What cannot be imported is listed.
@@ -80,10 +81,12 @@ With --compare, it succeeds only if Trivium has all retained messages. The passw
 	f.StringVar(&m.passwordFile, "password-file", "", "Mosquitto's password_file `file`")
 	f.StringVar(&m.aclFile, "acl-file", "", "Mosquitto's acl_file `file`")
 	f.BoolVar(&m.noACL, "no-acl", false, "allow all topics, as Mosquitto does without acl_file")
-	f.StringVar(&m.anonymous, "anonymous-user", "", "create this `user` with the access of anonymous clients, for access.anonymous_user")
+	f.StringVar(&m.anonymous, "anonymous-user", "",
+		"create this `user` with the access of anonymous clients, for access.anonymous_user")
 	f.BoolVar(&m.replace, "replace", false, "replace existing users that have another password or other roles")
 	f.BoolVar(&m.dryRun, "dry-run", false, "list the problems and change nothing")
-	f.StringVar(&compare, "compare", "", "compare the retained messages with those of the Mosquitto at this mqtt://, mqtts:// or unix: `URL`")
+	f.StringVar(&compare, "compare", "",
+		"compare the retained messages with those of the Mosquitto at this mqtt://, mqtts:// or unix: `URL`")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies Mosquitto")
 	return cmd
 }
@@ -290,7 +293,8 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 		switch old := byName[u.Name]; {
 		case old != nil && len(old.Tags) > 0:
 			m.report("user %s is left out: it exists and has tags", u.Name)
-		case old != nil && !m.replace && (old.Hash != u.Hash || slices.ContainsFunc(old.Roles, func(r string) bool { return r != m.role() })):
+		case old != nil && !m.replace &&
+			(old.Hash != u.Hash || slices.ContainsFunc(old.Roles, func(r string) bool { return r != m.role() })):
 			m.report("user %s is left out: it exists with another password or other roles; see --replace", u.Name)
 		default:
 			u.hadPermissions, u.hadRules = hasPermissions[u.Name], hasRules[u.Name]
@@ -319,7 +323,9 @@ func (m *mosquittoImport) translate(u *importedUser) error {
 func (m *mosquittoImport) patternsOf(user string) []mosquitto.Rule {
 	switch {
 	case user == m.anonymous:
-		return slices.DeleteFunc(slices.Clone(m.acl.Patterns), func(r mosquitto.Rule) bool { return strings.Contains(r.Filter, "%u") })
+		return slices.DeleteFunc(slices.Clone(m.acl.Patterns), func(r mosquitto.Rule) bool {
+			return strings.Contains(r.Filter, "%u")
+		})
 	case kernel.HasWildcard(user):
 		return nil
 	}
@@ -346,10 +352,20 @@ func (m *mosquittoImport) sendUsers(batch []importedUser) error {
 		// Denials give no access to the tenant, but Mosquitto lets a user without topics connect.
 		onlyConnects := len(u.Roles) == 0 && !(&kernel.RuleSet{MQTT: u.rules}).Allows()
 		if u.hadPermissions || onlyConnects {
-			permissions = append(permissions, definitions.Permission{User: u.Name, VHost: m.tenant, Configure: noName, Write: noName, Read: noName})
+			permissions = append(permissions, definitions.Permission{
+				User:      u.Name,
+				VHost:     m.tenant,
+				Configure: noName,
+				Write:     noName,
+				Read:      noName,
+			})
 		}
 		if len(u.Roles) == 0 || u.hadRules { // one who has the role loses the rules of an earlier import
-			rules = append(rules, definitions.MQTTPermission{User: u.Name, VHost: m.tenant, Rules: definitions.DescribeMQTTRules(u.rules)})
+			rules = append(rules, definitions.MQTTPermission{
+				User:  u.Name,
+				VHost: m.tenant,
+				Rules: definitions.DescribeMQTTRules(u.rules),
+			})
 		}
 	}
 

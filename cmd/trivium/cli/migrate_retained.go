@@ -78,7 +78,8 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 		return [3]string{name, strconv.Itoa(theirs), strconv.Itoa(ours)}
 	}
 	err = m.a.printSides("Mosquitto", [][3]string{
-		row("retained messages", total, here), row("with the same payload", same, same), row("with another payload", len(differing), len(differing)),
+		row("retained messages", total, here), row("with the same payload", same, same),
+		row("with another payload", len(differing), len(differing)),
 		row("only on this side", len(theirs)-len(differing), here-same-len(differing)),
 	})
 	if err != nil {
@@ -86,7 +87,9 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 	}
 
 	if len(theirs) > 0 {
-		return fmt.Errorf("%d of Mosquitto's %d retained messages are left behind; the bridge needs max_queued_messages 0, and may still be copying", len(theirs), total)
+		return fmt.Errorf(
+			"%d of Mosquitto's %d retained messages are left behind; "+
+				"the bridge needs max_queued_messages 0, and may still be copying", len(theirs), total)
 	}
 	fmt.Fprintf(m.a.out, "Trivium has all of Mosquitto's retained messages: %d\n", total)
 	return nil
@@ -142,7 +145,9 @@ func readRetained(ctx context.Context, uri, caFile string) (map[string]payloadDi
 
 	received := make(chan *paho.Publish)
 	c := paho.NewClient(paho.ClientConfig{
-		Conn: packets.NewThreadSafeConn(socket), PacketTimeout: retryLimit, OnClientError: cancel,
+		Conn:               packets.NewThreadSafeConn(socket),
+		PacketTimeout:      retryLimit,
+		OnClientError:      cancel,
 		OnServerDisconnect: func(d *paho.Disconnect) { cancel(errors.New(d.Packet().Reason())) },
 		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
 			if p.Packet.Retain {
@@ -195,14 +200,21 @@ func readRetained(ctx context.Context, uri, caFile string) (map[string]payloadDi
 // dialMosquitto connects to an mqtt://, mqtts:// or unix: URL, and returns the CONNECT for its user.
 func dialMosquitto(ctx context.Context, uri, caFile string) (socket net.Conn, connect *paho.Connect, err error) {
 	u, err := url.Parse(uri)
-	if err != nil || !slices.Contains([]string{"mqtt", "mqtts", "unix"}, u.Scheme) || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
-		return nil, nil, usage("--compare needs a URL such as mqtt://admin@mosquitto:1883, with special characters percent-encoded")
+	if err != nil || !slices.Contains([]string{"mqtt", "mqtts", "unix"}, u.Scheme) ||
+		strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+		return nil, nil, usage(
+			"--compare needs a URL such as mqtt://admin@mosquitto:1883, with special characters percent-encoded")
 	}
 
 	password, _ := u.User.Password()
 	password = firstOf(password, os.Getenv(envMosquittoPassword))
 	connect = &paho.Connect{
-		CleanStart: true, KeepAlive: 60, Username: u.User.Username(), UsernameFlag: u.User != nil, Password: []byte(password), PasswordFlag: u.User != nil && password != "",
+		CleanStart:   true,
+		KeepAlive:    60,
+		Username:     u.User.Username(),
+		UsernameFlag: u.User != nil,
+		Password:     []byte(password),
+		PasswordFlag: u.User != nil && password != "",
 	}
 
 	dialer := &net.Dialer{Timeout: requestTimeout}

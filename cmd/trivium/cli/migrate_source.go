@@ -58,8 +58,10 @@ func isSubscription(queue string) bool { return strings.HasPrefix(queue, "mqtt-s
 // openRabbitMQ checks the URL of the management API, and finds the AMQP listener unless amqpURL is set.
 func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitMQ, error) {
 	u, err := url.Parse(apiURL)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
-		return nil, usage("URL must be that of RabbitMQ's management API, such as http://admin:password@rabbitmq:15672, with special characters percent-encoded")
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") ||
+		strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+		return nil, usage("URL must be that of RabbitMQ's management API, " +
+			"such as http://admin:password@rabbitmq:15672, with special characters percent-encoded")
 	}
 
 	user := firstOf(u.User.Username(), defaultUser)
@@ -71,10 +73,17 @@ func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitM
 		return nil, err
 	}
 
-	r := &rabbitMQ{caFile: caFile, conns: map[string]*amqp091.Connection{}, api: &client{
-		ctx: ctx, base: strings.TrimSuffix(strings.TrimSuffix(u.String(), "/"), "/api"), user: user, password: password,
-		http: &http.Client{Transport: transport, Timeout: requestTimeout},
-	}}
+	r := &rabbitMQ{
+		caFile: caFile,
+		conns:  map[string]*amqp091.Connection{},
+		api: &client{
+			ctx:      ctx,
+			base:     strings.TrimSuffix(strings.TrimSuffix(u.String(), "/"), "/api"),
+			user:     user,
+			password: password,
+			http:     &http.Client{Transport: transport, Timeout: requestTimeout},
+		},
+	}
 	if amqpURL == "" {
 		if amqpURL, err = r.findListener(u); err != nil {
 			return nil, err
@@ -117,9 +126,16 @@ func (r *rabbitMQ) findListener(apiURL *url.URL) (string, error) {
 	}
 
 	for _, port := range r.listenerPorts() {
-		listener := url.URL{Scheme: scheme, Host: net.JoinHostPort(apiURL.Hostname(), strconv.Itoa(port)), User: url.UserPassword(r.api.user, r.api.password)}
+		listener := url.URL{
+			Scheme: scheme,
+			Host:   net.JoinHostPort(apiURL.Hostname(), strconv.Itoa(port)),
+			User:   url.UserPassword(r.api.user, r.api.password),
+		}
 		config, _ := clientTLS(r.caFile) // it has been read before
-		conn, err := amqp091.DialConfig(listener.String(), amqp091.Config{TLSClientConfig: config, Dial: amqp091.DefaultDial(probeTimeout)})
+		conn, err := amqp091.DialConfig(listener.String(), amqp091.Config{
+			TLSClientConfig: config,
+			Dial:            amqp091.DefaultDial(probeTimeout),
+		})
 		if err == nil {
 			_ = conn.Close() // nothing is pending
 		}

@@ -10,7 +10,11 @@ import (
 )
 
 func TestFirstRunOfMigrationPullsNoQueue(t *testing.T) {
-	for _, q := range []sourceQueue{{Name: "durable", Durable: true}, {Name: "auto-delete", Durable: true, AutoDelete: true}, {Name: "transient"}} {
+	for _, q := range []sourceQueue{
+		{Name: "durable", Durable: true},
+		{Name: "auto-delete", Durable: true, AutoDelete: true},
+		{Name: "transient"},
+	} {
 		state, err := new(migration).decide(&q, nil)
 		if err != nil || !strings.HasPrefix(state.text, "left for --finish") {
 			t.Errorf("queue %s: got %q and %v, want it left for --finish", q.Name, state.text, err)
@@ -33,8 +37,16 @@ func TestPullRefusesANameOfSeveralVHosts(t *testing.T) {
 
 func TestProtocolsOfRabbitMQConnections(t *testing.T) {
 	for name, want := range map[string]bool{
-		"AMQP 0-9-1": true, "AMQP 1-0": true, "Direct 0-9-1": true, "MQTT 5-0": true, "Web MQTT 3-1-1": true, "": true,
-		"Web AMQP 1-0": false, "STOMP 1-2": false, "Web STOMP 1-2": false, "stream": false,
+		"AMQP 0-9-1":     true,
+		"AMQP 1-0":       true,
+		"Direct 0-9-1":   true,
+		"MQTT 5-0":       true,
+		"Web MQTT 3-1-1": true,
+		"":               true,
+		"Web AMQP 1-0":   false,
+		"STOMP 1-2":      false,
+		"Web STOMP 1-2":  false,
+		"stream":         false,
 	} {
 		if got := supportsProtocol(name); got != want {
 			t.Errorf("supportsProtocol(%q) = %v, want %v", name, got, want)
@@ -44,7 +56,9 @@ func TestProtocolsOfRabbitMQConnections(t *testing.T) {
 
 // answering returns a client of an API that answers every request with body.
 func answering(t *testing.T, body string) *client {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, body)
+	}))
 	t.Cleanup(server.Close)
 	return &client{ctx: t.Context(), base: server.URL, http: server.Client()}
 }
@@ -52,8 +66,14 @@ func answering(t *testing.T, body string) *client {
 func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {
 	var out strings.Builder
 	m := &migration{
-		a: &app{out: &out}, finish: true, reported: map[queueName]string{}, backlogs: map[queueName]int64{},
-		c:      answering(t, `[{"vhost": "/", "name": "migrate.seen"}, {"vhost": "/", "name": "migrate.unseen"}, {"vhost": "/", "name": "other"}]`),
+		a:        &app{out: &out},
+		finish:   true,
+		reported: map[queueName]string{},
+		backlogs: map[queueName]int64{},
+		c: answering(
+			t,
+			`[{"vhost": "/", "name": "migrate.seen"}, {"vhost": "/", "name": "migrate.unseen"}, {"vhost": "/", "name": "other"}]`,
+		),
 		source: &rabbitMQ{},
 	}
 
@@ -69,7 +89,8 @@ func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {
 	lost := m.reportDeletedQueues(last.orphans)
 	want := []string{
 		"queue 'seen' in tenant '/': RabbitMQ has deleted it, and it last held 3 messages; --accept-deleted gives them up",
-		"queue 'unseen' in tenant '/': RabbitMQ has deleted it; any messages that it still held were not moved; --accept-deleted gives them up",
+		"queue 'unseen' in tenant '/': RabbitMQ has deleted it; " +
+			"any messages that it still held were not moved; --accept-deleted gives them up",
 	}
 	if !slices.Equal(lost, want) {
 		t.Errorf("left behind: got %q, want %q", lost, want)

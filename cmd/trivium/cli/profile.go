@@ -132,13 +132,14 @@ func chooseProfile(name string, hasAddress bool) (*profile, error) {
 }
 
 func profileCommand() *cobra.Command {
-	use := editProfiles("use NAME", `Make a profile the current one; "" selects none`, func(f *profileFile, name string) (err error) {
-		if name != "" {
-			_, err = f.find(name)
-		}
-		f.Current = name
-		return err
-	})
+	use := editProfiles("use NAME", `Make a profile the current one; "" selects none`,
+		func(f *profileFile, name string) (err error) {
+			if name != "" {
+				_, err = f.find(name)
+			}
+			f.Current = name
+			return err
+		})
 	remove := editProfiles("delete NAME", "Delete a profile", func(f *profileFile, name string) error {
 		_, err := f.find(name)
 		delete(f.Profiles, name)
@@ -153,7 +154,9 @@ func profileCommand() *cobra.Command {
 // editProfiles returns a command that changes the profiles, given one name.
 func editProfiles(use, short string, edit func(f *profileFile, name string) error) *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short, Args: needName(1),
+		Use:   use,
+		Short: short,
+		Args:  needName(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			f, err := loadProfiles()
 			if err != nil {
@@ -170,22 +173,25 @@ func editProfiles(use, short string, edit func(f *profileFile, name string) erro
 func setProfile() *cobra.Command {
 	var p profile // what the flags give
 	var cmd *cobra.Command
-	cmd = editProfiles("set NAME", "Create a profile, or change the given settings of one", func(f *profileFile, name string) error {
-		if name == "" {
-			return usage("the name is empty")
-		}
-		if f.Profiles[name] == nil {
-			f.Profiles[name] = &profile{URL: defaultURL}
-		}
-		return f.Profiles[name].update(&p, cmd.Flags().Changed)
-	})
+	cmd = editProfiles("set NAME", "Create a profile, or change the given settings of one",
+		func(f *profileFile, name string) error {
+			if name == "" {
+				return usage("the name is empty")
+			}
+			if f.Profiles[name] == nil {
+				f.Profiles[name] = &profile{URL: defaultURL}
+			}
+			return f.Profiles[name].update(&p, cmd.Flags().Changed)
+		})
 
 	cmd.Long = cmd.Short + ".\nAn empty value, as in --tenant '', removes a setting. A password, a password file and a token replace each other."
-	cmd.Example = "  trivium profile set prod --url https://mq.example.com:15671 --user anna --password-file ~/.mq-password\n  trivium profile use prod"
+	cmd.Example = "  trivium profile set prod --url https://mq.example.com:15671 --user anna --password-file ~/.mq-password\n" +
+		"  trivium profile use prod"
 	f := cmd.Flags()
 	f.StringVar(&p.URL, "url", defaultURL, "`URL` of a node's HTTP listener")
 	for protocol, address := range map[string]*string{pubsub.AMQP: &p.AMQP, pubsub.MQTT: &p.MQTT, pubsub.Kafka: &p.Kafka} {
-		f.StringVar(address, protocol, "", "`host:port` for pub and sub over "+protocol+" (default: the URL's host and the standard port)")
+		f.StringVar(address, protocol, "",
+			"`host:port` for pub and sub over "+protocol+" (default: the URL's host and the standard port)")
 	}
 	f.BoolVar(&p.TLS, "tls", false, "pub and sub connect with TLS (default: true for an https URL)")
 	f.StringVar(&p.User, "user", "", "user `name`")
@@ -214,7 +220,9 @@ func (p *profile) update(given *profile, changed func(flag string) bool) (err er
 		}
 	}
 
-	secrets := slices.DeleteFunc([]string{given.Password, given.PasswordFile, given.Token}, func(s string) bool { return s == "" })
+	secrets := slices.DeleteFunc([]string{given.Password, given.PasswordFile, given.Token}, func(s string) bool {
+		return s == ""
+	})
 	if len(secrets) > 1 {
 		return usage("give only one of --password, --password-file and --token")
 	}
@@ -250,7 +258,9 @@ func (p *profile) update(given *profile, changed func(flag string) bool) (err er
 
 func listProfiles() *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List the profiles", Args: noArgs,
+		Use:   "list",
+		Short: "List the profiles",
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f, err := loadProfiles()
 			if err != nil {
@@ -260,11 +270,20 @@ func listProfiles() *cobra.Command {
 			var rows rawList
 			for _, name := range slices.Sorted(maps.Keys(f.Profiles)) {
 				p := f.Profiles[name]
-				row, _ := json.Marshal(map[string]any{"name": name, "current": name == f.Current, "url": p.URL, "user": p.User, "tenant": p.Tenant}) // plain values
+				// plain values
+				row, _ := json.Marshal(map[string]any{
+					"name":    name,
+					"current": name == f.Current,
+					"url":     p.URL,
+					"user":    p.User,
+					"tenant":  p.Tenant,
+				})
 				rows = append(rows, row)
 			}
 			table := app{out: cmd.OutOrStdout()}
-			return table.print(rows, []column{{"name", "name"}, {"current", "current"}, {"url", "url"}, {"user", "user"}, {"tenant", "tenant"}})
+			return table.print(rows, []column{
+				{"name", "name"}, {"current", "current"}, {"url", "url"}, {"user", "user"}, {"tenant", "tenant"},
+			})
 		},
 	}
 }

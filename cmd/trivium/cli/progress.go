@@ -37,8 +37,11 @@ type progress struct {
 // newProgress returns a progress that stays silent if the operation ends quickly.
 func newProgress(action string, amount func(done, total int64) string) *progress {
 	return &progress{
-		out: os.Stderr, terminal: term.IsTerminal(int(os.Stderr.Fd())), action: action, amount: amount,
-		next: time.Now().Add(terminalProgressEvery),
+		out:      os.Stderr,
+		terminal: term.IsTerminal(int(os.Stderr.Fd())),
+		action:   action,
+		amount:   amount,
+		next:     time.Now().Add(terminalProgressEvery),
 	}
 }
 

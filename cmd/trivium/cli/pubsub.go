@@ -44,19 +44,23 @@ func (s *serverFlags) register(cmd *cobra.Command) {
 	f.StringVarP(&s.login.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+")")
 	f.BoolVar(&s.secure, "tls", false, "connect with TLS")
 	f.StringVar(&s.login.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the broker; implies --tls")
-	f.StringVar(&s.certFile, "cert-file", "", "PEM `file` with a client certificate, which logs in unless --user or --token is given; implies --tls")
+	f.StringVar(&s.certFile, "cert-file", "",
+		"PEM `file` with a client certificate, which logs in unless --user or --token is given; implies --tls")
 	f.StringVar(&s.keyFile, "key-file", "", "PEM `file` with the private key of --cert-file (default: that file)")
 }
 
 // protocolFlags lists the flags that only some protocols have.
 var protocolFlags = []struct{ flag, protocols string }{
-	{"exchange", "amqp or amqp10"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"}, {"group", "kafka"}, {"from-beginning", "amqp or amqp10 or kafka"},
+	{"exchange", "amqp or amqp10"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"},
+	{"group", "kafka"}, {"from-beginning", "amqp or amqp10 or kafka"},
 	{"to", "http"}, {"since", "kafka"},
 }
 
 // httpFlags lists those of them that each kind of destination has over HTTP.
 var httpFlags = map[string][]string{
-	pubsub.ToQueue: {"to", "exchange", "key"}, pubsub.ToMQTT: {"to", "qos", "retain"}, pubsub.ToKafka: {"to", "key"},
+	pubsub.ToQueue: {"to", "exchange", "key"},
+	pubsub.ToMQTT:  {"to", "qos", "retain"},
+	pubsub.ToKafka: {"to", "key"},
 }
 
 // checkFlags refuses the flags that the protocol lacks.
@@ -148,7 +152,8 @@ func (s *serverFlags) chooseLogin(p *profile, local localNode, host string) erro
 
 	tenantInUserName := s.Protocol == pubsub.MQTT || s.Protocol == pubsub.Kafka
 	if tenantInUserName && s.login.tenant != "" {
-		return usage("--tenant has no effect with a certificate over %s, where the certificate or its CA selects the tenant", s.Protocol)
+		return usage("--tenant has no effect with a certificate over %s, where the certificate or its CA selects the tenant",
+			s.Protocol)
 	}
 	s.Tenant = s.login.tenant
 	if p != nil {
@@ -240,12 +245,14 @@ func pubCommand() *cobra.Command {
 
 			to.Name = args[0]
 			to.QueueUndeclared = func() {
-				fmt.Fprintf(cmd.ErrOrStderr(), "No client has declared the queue %q. If queues.auto_create allows it, the first publish creates it.\n"+
-					"It is then deleted after 24 hours unless it is declared, bound or read.\n", to.Name)
+				fmt.Fprintf(cmd.ErrOrStderr(),
+					"No client has declared the queue %q. If queues.auto_create allows it, the first publish creates it.\n"+
+						"It is then deleted after 24 hours unless it is declared, bound or read.\n", to.Name)
 			}
 
 			to.Blocked = func(reason string) {
-				fmt.Fprintf(cmd.ErrOrStderr(), "The broker has blocked this publisher: %s. Waiting; see `trivium status`.\n", cell(reason))
+				fmt.Fprintf(cmd.ErrOrStderr(), "The broker has blocked this publisher: %s. Waiting; see `trivium status`.\n",
+					cell(reason))
 			}
 
 			for _, h := range headers {

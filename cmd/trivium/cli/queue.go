@@ -16,37 +16,40 @@ import (
 func (a *app) queueCommand() *cobra.Command {
 	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", byTenant(api.ListQueues),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"},
-		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
+		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"},
+		column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
 		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"receives-mqtt", "receives_mqtt"},
 		column{"disk", "disk_bytes"}, column{"policy", "policy"},
-	), a.describeQueue(), a.createQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
+	), a.describeQueue(), a.createQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(),
+		a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
 }
 
 func (a *app) createQueue() *cobra.Command {
 	var durable, autoDelete bool
 	var kind string
 	var pairs []string
-	cmd := a.verb("create NAME", "Create a queue, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
-		values, err := arguments(pairs)
-		if err != nil {
-			return err
-		}
+	cmd := a.verb("create NAME", "Create a queue, or verify that an existing one has these properties", 1, 1,
+		func(c *client, args []string) error {
+			values, err := arguments(pairs)
+			if err != nil {
+				return err
+			}
 
-		convertDurations(values)
-		if kind != "" && values["x-queue-type"] != nil {
-			return usage("the argument x-queue-type has no effect with --type; give one of them")
-		}
-		if kind != "" {
-			values["x-queue-type"] = kind
-		}
+			convertDurations(values)
+			if kind != "" && values["x-queue-type"] != nil {
+				return usage("the argument x-queue-type has no effect with --type; give one of them")
+			}
+			if kind != "" {
+				values["x-queue-type"] = kind
+			}
 
-		body := definitions.QueueSettings{
-			Durable:    definitions.Bool(durable),
-			AutoDelete: definitions.Bool(autoDelete),
-			Arguments:  values,
-		}
-		return c.change(api.PutQueue.Call(api.PutQueueRequest{ObjectPath: a.object(args[0]), Body: body}))
-	})
+			body := definitions.QueueSettings{
+				Durable:    definitions.Bool(durable),
+				AutoDelete: definitions.Bool(autoDelete),
+				Arguments:  values,
+			}
+			return c.change(api.PutQueue.Call(api.PutQueueRequest{ObjectPath: a.object(args[0]), Body: body}))
+		})
 
 	f := cmd.Flags()
 	f.BoolVar(&durable, "durable", true, "survive broker restarts")
@@ -58,12 +61,18 @@ func (a *app) createQueue() *cobra.Command {
 
 func (a *app) deleteQueue() *cobra.Command {
 	var unused, empty bool
-	cmd := a.verb("delete NAME", "Delete a queue, and its topic unless that is in use as a topic", 1, 1, func(c *client, args []string) error {
-		return c.change(api.DeleteQueue.Call(api.DeleteQueueRequest{ObjectPath: a.object(args[0]), IfUnused: unused, IfEmpty: empty}))
-	})
+	cmd := a.verb("delete NAME", "Delete a queue, and its topic unless that is in use as a topic", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.DeleteQueue.Call(api.DeleteQueueRequest{
+				ObjectPath: a.object(args[0]),
+				IfUnused:   unused,
+				IfEmpty:    empty,
+			}))
+		})
 
 	cmd.Flags().BoolVar(&unused, "if-unused", false, "delete only if the queue has no consumers")
-	cmd.Flags().BoolVar(&empty, "if-empty", false, "delete only if the queue has no messages; unacknowledged ones of a classic queue do not count")
+	cmd.Flags().BoolVar(&empty, "if-empty", false,
+		"delete only if the queue has no messages; unacknowledged ones of a classic queue do not count")
 	return cmd
 }
 
@@ -77,21 +86,22 @@ func (a *app) exchangeCommand() *cobra.Command {
 	var kind string
 	var durable, autoDelete, internal, unused bool
 	var pairs []string
-	create := a.verb("create NAME", "Create an exchange, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
-		values, err := arguments(pairs)
-		if err != nil {
-			return err
-		}
+	create := a.verb("create NAME", "Create an exchange, or verify that an existing one has these properties", 1, 1,
+		func(c *client, args []string) error {
+			values, err := arguments(pairs)
+			if err != nil {
+				return err
+			}
 
-		body := definitions.ExchangeSettings{
-			Type:       kind,
-			Durable:    definitions.Bool(durable),
-			AutoDelete: definitions.Bool(autoDelete),
-			Internal:   definitions.Bool(internal),
-			Arguments:  values,
-		}
-		return c.change(api.PutExchange.Call(api.PutExchangeRequest{ObjectPath: a.object(args[0]), Body: body}))
-	})
+			body := definitions.ExchangeSettings{
+				Type:       kind,
+				Durable:    definitions.Bool(durable),
+				AutoDelete: definitions.Bool(autoDelete),
+				Internal:   definitions.Bool(internal),
+				Arguments:  values,
+			}
+			return c.change(api.PutExchange.Call(api.PutExchangeRequest{ObjectPath: a.object(args[0]), Body: body}))
+		})
 
 	f := create.Flags()
 	f.StringVar(&kind, "type", "direct", "exchange type, such as direct, fanout, topic or headers")
@@ -106,7 +116,8 @@ func (a *app) exchangeCommand() *cobra.Command {
 	remove.Flags().BoolVar(&unused, "if-unused", false, "delete only if the exchange has no bindings")
 	return noun("exchange", "Manage exchanges", a.describeExchange(), a.listCommand("List exchanges", byTenant(api.ListExchanges),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
-		column{"auto-delete", "auto_delete"}, column{"internal", "internal"}, column{"log", "log.topic"}, column{"arguments", "arguments"},
+		column{"auto-delete", "auto_delete"}, column{"internal", "internal"},
+		column{"log", "log.topic"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove, a.logExchange())
 }
 
@@ -119,31 +130,32 @@ func (a *app) bindingCommand() *cobra.Command {
 	}
 
 	var create *cobra.Command
-	create = a.verb("create EXCHANGE QUEUE", "Create a binding from an exchange to a queue, or to another exchange", 2, 2, func(c *client, args []string) error {
-		values, err := arguments(pairs)
-		if err != nil {
-			return err
-		}
-
-		bind := api.BindQueue
-		if toExchange {
-			bind = api.BindExchange
-		}
-		body := api.BindingSettings{Key: key, Arguments: values}
-		if err := c.change(bind.Call(api.BindRequest{BindingsPath: between(args), Body: body})); err != nil {
-			return err
-		}
-
-		// Keys at this exchange also match MQTT topics, in ways that are easy to get wrong.
-		if args[0] == kernel.ExchangeTopic {
-			explanation := broker.ExplainTopicKey(key)
-			fmt.Fprintln(create.ErrOrStderr(), cell(explanation.Matches))
-			if explanation.Warning != "" {
-				fmt.Fprintln(create.ErrOrStderr(), "Warning:", cell(explanation.Warning))
+	create = a.verb("create EXCHANGE QUEUE", "Create a binding from an exchange to a queue, or to another exchange", 2, 2,
+		func(c *client, args []string) error {
+			values, err := arguments(pairs)
+			if err != nil {
+				return err
 			}
-		}
-		return nil
-	})
+
+			bind := api.BindQueue
+			if toExchange {
+				bind = api.BindExchange
+			}
+			body := api.BindingSettings{Key: key, Arguments: values}
+			if err := c.change(bind.Call(api.BindRequest{BindingsPath: between(args), Body: body})); err != nil {
+				return err
+			}
+
+			// Keys at this exchange also match MQTT topics, in ways that are easy to get wrong.
+			if args[0] == kernel.ExchangeTopic {
+				explanation := broker.ExplainTopicKey(key)
+				fmt.Fprintln(create.ErrOrStderr(), cell(explanation.Matches))
+				if explanation.Warning != "" {
+					fmt.Fprintln(create.ErrOrStderr(), "Warning:", cell(explanation.Warning))
+				}
+			}
+			return nil
+		})
 
 	create.Flags().StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`; may be repeated")
 	remove := a.verb("delete EXCHANGE QUEUE", "Delete a binding", 2, 2, func(c *client, args []string) error {
@@ -163,14 +175,16 @@ func (a *app) bindingCommand() *cobra.Command {
 		return c.change(unbind.Call(api.BindingPath{BindingsPath: between(args), Key: propertiesKey}))
 	})
 
-	remove.Flags().StringVar(&propertiesKey, "properties-key", "", "select one of several bindings with the same routing key; see binding list")
+	remove.Flags().StringVar(&propertiesKey, "properties-key", "",
+		"select one of several bindings with the same routing key; see binding list")
 	for _, cmd := range []*cobra.Command{create, remove} {
 		cmd.Flags().StringVar(&key, "key", "", "routing `key`")
 		cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "the destination is an exchange instead of a queue")
 	}
 
 	return noun("binding", "Manage bindings", a.listCommand("List bindings", byTenant(api.ListBindings),
-		column{"tenant", "vhost"}, column{"source", "source"}, column{"destination", "destination"}, column{"to", "destination_type"},
+		column{"tenant", "vhost"}, column{"source", "source"},
+		column{"destination", "destination"}, column{"to", "destination_type"},
 		column{"key", "routing_key"}, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove)
 }
@@ -195,7 +209,8 @@ func (c *client) findBinding(list api.Call, key string) (string, error) {
 	case 1:
 		return keys[0], nil
 	}
-	return "", fmt.Errorf("%d bindings have routing key %q; select one with --properties-key: %s", len(keys), key, strings.Join(keys, " "))
+	return "", fmt.Errorf("%d bindings have routing key %q; select one with --properties-key: %s",
+		len(keys), key, strings.Join(keys, " "))
 }
 
 func (a *app) describeExchange() *cobra.Command {
@@ -213,6 +228,11 @@ func (a *app) describeExchange() *cobra.Command {
 			return err
 		}
 		fmt.Fprintln(a.out)
-		return a.print(bindings, []column{{"key", "routing_key"}, {"destination", "destination"}, {"type", "destination_type"}, {"arguments", "arguments"}})
+		return a.print(bindings, []column{
+			{"key", "routing_key"},
+			{"destination", "destination"},
+			{"type", "destination_type"},
+			{"arguments", "arguments"},
+		})
 	})
 }

@@ -7,9 +7,10 @@ import (
 )
 
 func (a *app) pauseQueue() *cobra.Command {
-	return a.verb("pause NAME", "Stop delivering a queue's messages; publishes and acknowledgements continue", 1, 1, func(c *client, args []string) error {
-		return c.change(api.PauseQueue.Call(a.object(args[0])))
-	})
+	return a.verb("pause NAME", "Stop delivering a queue's messages; publishes and acknowledgements continue", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.PauseQueue.Call(a.object(args[0])))
+		})
 }
 
 func (a *app) resumeQueue() *cobra.Command {

@@ -47,38 +47,45 @@ func (a *app) quotaCommand() *cobra.Command {
 		return c.change(api.PutQuotas.Call(api.PutQuotasRequest{Body: api.QuotaSettings{QuotaScope: scope, Limits: limits}}))
 	}
 
-	set := a.verb("set QUOTA=VALUE...", "Set quotas of a tenant, a user or each user", 1, maxQuotaArguments, func(c *client, args []string) error {
-		limits, err := parseQuotas(args)
-		if err != nil {
-			return err
-		}
-		return put(c, limits)
-	})
+	set := a.verb("set QUOTA=VALUE...", "Set quotas of a tenant, a user or each user", 1, maxQuotaArguments,
+		func(c *client, args []string) error {
+			limits, err := parseQuotas(args)
+			if err != nil {
+				return err
+			}
+			return put(c, limits)
+		})
 
-	set.Long = set.Short + ".\n\n" + quotaHelp + "\n\nA value is a number, a size such as 10MiB, or unlimited, which exempts a user from a default."
+	set.Long = set.Short + ".\n\n" + quotaHelp +
+		"\n\nA value is a number, a size such as 10MiB, or unlimited, which exempts a user from a default."
 	set.Example = "  trivium quota set --tenant shop max-stored-bytes=50GiB max-byte-rate=20MiB\n" +
-		"  trivium quota set --tenant shop --each-user max-message-rate=100\n  trivium quota set --for-user importer max-message-rate=unlimited"
-	clearCmd := a.verb("clear QUOTA...", "Remove quotas of a tenant, a user or each user", 1, maxQuotaArguments, func(c *client, args []string) error {
-		limits := make(map[string]*int64)
-		for _, name := range args {
-			// A null value removes the quota.
-			limits[name] = nil
-		}
-		return put(c, limits)
-	})
+		"  trivium quota set --tenant shop --each-user max-message-rate=100\n" +
+		"  trivium quota set --for-user importer max-message-rate=unlimited"
+	clearCmd := a.verb("clear QUOTA...", "Remove quotas of a tenant, a user or each user", 1, maxQuotaArguments,
+		func(c *client, args []string) error {
+			limits := make(map[string]*int64)
+			for _, name := range args {
+				// A null value removes the quota.
+				limits[name] = nil
+			}
+			return put(c, limits)
+		})
 
 	for _, cmd := range []*cobra.Command{set, clearCmd} {
 		cmd.Flags().StringVar(&user, "for-user", "", "change the quotas of the user with this `name`, in all tenants")
-		cmd.Flags().BoolVar(&eachUser, "each-user", false, "change the default for each user: in --tenant, or in all tenants without it")
+		cmd.Flags().BoolVar(&eachUser, "each-user", false,
+			"change the default for each user: in --tenant, or in all tenants without it")
 	}
 
-	cmd := noun("quota", "Manage the quotas of tenants and users", a.verb("list", "List quotas with their usage", 0, 0, a.listQuotas), set, clearCmd)
+	cmd := noun("quota", "Manage the quotas of tenants and users",
+		a.verb("list", "List quotas with their usage", 0, 0, a.listQuotas), set, clearCmd)
 	cmd.Long = quotaHelp
 	return cmd
 }
 
 func isByteQuota(name string) bool {
-	return name == kernel.QuotaByteRate || name == kernel.QuotaConsumeByteRate || name == kernel.QuotaStoredBytes || name == kernel.QuotaMemory
+	return name == kernel.QuotaByteRate || name == kernel.QuotaConsumeByteRate ||
+		name == kernel.QuotaStoredBytes || name == kernel.QuotaMemory
 }
 
 func parseQuotas(args []string) (map[string]*int64, error) {
@@ -116,7 +123,9 @@ func (a *app) listQuotas(c *client, _ []string) error {
 			return fmt.Errorf("decode a quota: %w", err)
 		}
 	}
-	return a.print(rows, []column{{"tenant", "vhost"}, {"user", "user"}, {"quota", "name"}, {"limit", "limit"}, {"usage", "usage"}})
+	return a.print(rows, []column{
+		{"tenant", "vhost"}, {"user", "user"}, {"quota", "name"}, {"limit", "limit"}, {"usage", "usage"},
+	})
 }
 
 // quotaRow converts a quota of the API to the cells of a table.
@@ -136,7 +145,13 @@ func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
 		return strconv.FormatInt(n, 10)
 	}
 
-	row := map[string]string{"vhost": firstOf(q.VHost, "(all)"), "user": firstOf(q.User, "(all)"), "name": q.Name, "limit": format(q.Limit), "usage": "-"}
+	row := map[string]string{
+		"vhost": firstOf(q.VHost, "(all)"),
+		"user":  firstOf(q.User, "(all)"),
+		"name":  q.Name,
+		"limit": format(q.Limit),
+		"usage": "-",
+	}
 	if q.EachUser {
 		row["user"] = "(each)"
 	}

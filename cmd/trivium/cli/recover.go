@@ -76,7 +76,8 @@ func recoverCommand(out io.Writer) *cobra.Command {
 	cmd.Flags().IntVar(&node, "node-id", 1, "node ID, used if node.json is lost")
 	cmd.Flags().BoolVar(&check, "check", false, "report only; exit with code 1 if there is corruption")
 	cmd.Flags().BoolVar(&accept, "accept-loss", false, "discard corrupt data so that the node can start")
-	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "make this node a new single-node cluster after a permanent loss of quorum")
+	cmd.Flags().BoolVar(&force, "force-new-cluster", false,
+		"make this node a new single-node cluster after a permanent loss of quorum")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm --force-new-cluster: the other nodes will never return")
 	return cmd
 }
@@ -110,8 +111,10 @@ func printFindings(out io.Writer, list []datadir.Finding) {
 // forceNewCluster makes the node in dir the only member of a new cluster.
 func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 	if !yes {
-		return UsageError{fmt.Errorf("--force-new-cluster loses confirmed data that this node lacks, and the other nodes can never rejoin; " +
-			"if a majority of the voters can still be started, start them instead; otherwise add --yes")}
+		return UsageError{
+			fmt.Errorf("--force-new-cluster loses confirmed data that this node lacks, and the other nodes can never rejoin; " +
+				"if a majority of the voters can still be started, start them instead; otherwise add --yes"),
+		}
 	}
 
 	r, err := datadir.ForceNewCluster(vfs.OS(), dir, accept, time.Now())
@@ -124,13 +127,15 @@ func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 	}
 
 	printFindings(out, r.Lacks)
-	fmt.Fprintf(out, "node %s is now the only member of the new cluster %s; it left cluster %s with nodes %s\n", r.Node, r.Cluster, r.Former, strings.Join(r.Others, ", "))
+	fmt.Fprintf(out, "node %s is now the only member of the new cluster %s; it left cluster %s with nodes %s\n",
+		r.Node, r.Cluster, r.Former, strings.Join(r.Others, ", "))
 	fmt.Fprintf(out, "it has metadata up to Raft index %d\n", r.Catalog)
 	for _, id := range slices.Sorted(maps.Keys(r.Messages)) {
 		fmt.Fprintf(out, "it has the messages and sessions of data group %d up to Raft index %d\n", id, r.Messages[id])
 	}
 
 	fmt.Fprintln(out, "Writes confirmed after these indexes are lost. Unconfirmed writes that were in flight may be present.")
-	fmt.Fprintln(out, "Never start the other nodes on their old data directories: they would form a second cluster with the same messages. Join new nodes with empty directories.")
+	fmt.Fprintln(out, "Never start the other nodes on their old data directories: "+
+		"they would form a second cluster with the same messages. Join new nodes with empty directories.")
 	return nil
 }

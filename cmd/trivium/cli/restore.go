@@ -65,7 +65,8 @@ func restoreCommand(out io.Writer) *cobra.Command {
 		}
 	})
 	f.StringVar(&r.from, "from", "", "`path` of a backup directory or archive")
-	f.StringVar(&r.name, "backup", "", "`name` of a backup in the object store: CLUSTER/ID, CLUSTER/latest, or without the cluster if that is unambiguous")
+	f.StringVar(&r.name, "backup", "",
+		"`name` of a backup in the object store: CLUSTER/ID, CLUSTER/latest, or without the cluster if that is unambiguous")
 	f.BoolVar(&r.list, "list", false, "list the backups of all clusters in the object store")
 	f.BoolVar(&r.check, "check", false, "only verify the backup")
 	f.BoolVar(&r.acceptLoss, "accept-loss", false, "restore a backup that lacks segments; their messages are counted as lost")
@@ -154,7 +155,8 @@ func (r *restorer) verify(ctx context.Context, origin backup.Origin) error {
 	if err != nil {
 		return server.Classify(err)
 	}
-	fmt.Fprintf(r.out, "the backup of node %s taken at %s is intact: %d files, %d bytes\n", cell(s.Node), s.Begun.Format(time.RFC3339), s.Files, s.Bytes)
+	fmt.Fprintf(r.out, "the backup of node %s taken at %s is intact: %d files, %d bytes\n",
+		cell(s.Node), s.Begun.Format(time.RFC3339), s.Files, s.Bytes)
 	return nil
 }
 
@@ -178,12 +180,20 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 	}
 
 	for _, name := range s.Corrupt {
-		fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was corrupt or missing when the backup was taken; its unreadable records are lost\n", cell(name))
+		fmt.Fprintf(
+			os.Stderr,
+			"trivium: warning: segment %s was corrupt or missing when the backup was taken; its unreadable records are lost\n",
+			cell(name),
+		)
 	}
-	fmt.Fprintf(r.out, "restored %d files, %d bytes, from the backup of node %s taken at %s\n%s is now the data directory of node %s in the new cluster %s\n",
+	fmt.Fprintf(r.out, "restored %d files, %d bytes, from the backup of node %s taken at %s\n"+
+		"%s is now the data directory of node %s in the new cluster %s\n",
 		s.Files, s.Bytes, cell(s.Node), s.Begun.Format(time.RFC3339), to.Dir, to.NodeID, cluster)
 	if len(stopped) > 0 {
-		fmt.Fprintln(r.out, "shovels that connect to other brokers are stopped; once the original cluster no longer runs them, start them with:")
+		fmt.Fprintln(
+			r.out,
+			"shovels that connect to other brokers are stopped; once the original cluster no longer runs them, start them with:",
+		)
 	}
 
 	for _, spec := range stopped {

@@ -16,46 +16,57 @@ func (a *app) retainedCommand() *cobra.Command {
 func (a *app) listRetained() *cobra.Command {
 	var limit int
 	var cmd *cobra.Command
-	cmd = a.verb("list [FILTER]", "List the retained messages that match an MQTT topic filter (default #)", 0, 1, func(c *client, args []string) error {
-		var rows rawList
-		more := false
-		err := a.eachRetained(c, firstOf(append(args, "#")...), func(_ string, row json.RawMessage) (bool, error) {
-			more = limit > 0 && len(rows) == limit
-			if !more {
-				rows = append(rows, row)
+	cmd = a.verb("list [FILTER]", "List the retained messages that match an MQTT topic filter (default #)", 0, 1,
+		func(c *client, args []string) error {
+			var rows rawList
+			more := false
+			err := a.eachRetained(c, firstOf(append(args, "#")...), func(_ string, row json.RawMessage) (bool, error) {
+				more = limit > 0 && len(rows) == limit
+				if !more {
+					rows = append(rows, row)
+				}
+				return !more, nil
+			})
+			if err != nil {
+				return err
 			}
-			return !more, nil
-		})
-		if err != nil {
-			return err
-		}
 
-		if more {
-			fmt.Fprintf(cmd.ErrOrStderr(), "More than %d messages match; raise --limit or narrow the filter.\n", limit)
-		}
-		return a.print(rows, []column{{"topic", "topic"}, {"qos", "qos"}, {"size", "payload_bytes"}, {"encoding", "payload_encoding"}, {"payload", "payload"}})
-	})
+			if more {
+				fmt.Fprintf(cmd.ErrOrStderr(), "More than %d messages match; raise --limit or narrow the filter.\n", limit)
+			}
+			return a.print(rows, []column{
+				{"topic", "topic"},
+				{"qos", "qos"},
+				{"size", "payload_bytes"},
+				{"encoding", "payload_encoding"},
+				{"payload", "payload"},
+			})
+		})
 	cmd.Flags().IntVar(&limit, "limit", 1000, "list at most this many; 0 = no limit")
 	return cmd
 }
 
 func (a *app) deleteRetained() *cobra.Command {
-	cmd := a.verb("delete FILTER", "Delete the retained messages that match an MQTT topic filter", 1, 1, func(c *client, args []string) error {
-		if args[0] == "" {
-			return usage("the filter is empty; # matches all topics")
-		}
-
-		deleted := 0
-		err := a.eachRetained(c, args[0], func(topic string, _ json.RawMessage) (bool, error) {
-			if err := c.change(api.DeleteRetained.Call(api.RetainedPath{TenantPath: a.selectedTenant(), Topic: topic})); err != nil {
-				return false, fmt.Errorf("delete %q: %w", topic, err)
+	cmd := a.verb("delete FILTER", "Delete the retained messages that match an MQTT topic filter", 1, 1,
+		func(c *client, args []string) error {
+			if args[0] == "" {
+				return usage("the filter is empty; # matches all topics")
 			}
-			deleted++
-			return true, nil
+
+			deleted := 0
+			err := a.eachRetained(c, args[0], func(topic string, _ json.RawMessage) (bool, error) {
+				if err := c.change(api.DeleteRetained.Call(api.RetainedPath{
+					TenantPath: a.selectedTenant(),
+					Topic:      topic,
+				})); err != nil {
+					return false, fmt.Errorf("delete %q: %w", topic, err)
+				}
+				deleted++
+				return true, nil
+			})
+			fmt.Fprintf(a.out, "Retained messages deleted: %d\n", deleted)
+			return err
 		})
-		fmt.Fprintf(a.out, "Retained messages deleted: %d\n", deleted)
-		return err
-	})
 	cmd.Long = "Delete the retained messages that match an MQTT topic filter, and that you may read. As in MQTT, this\n" +
 		"publishes an empty retained message to each topic, which its subscribers and queues receive."
 	return cmd
@@ -64,7 +75,11 @@ func (a *app) deleteRetained() *cobra.Command {
 // eachRetained calls fn for the retained messages that match a filter, in the order of their topics, until
 // it returns false or an error. Tables show the start of each payload.
 func (a *app) eachRetained(c *client, filter string, fn func(topic string, row json.RawMessage) (bool, error)) error {
-	query := api.ListRetainedRequest{TenantPath: a.selectedTenant(), MessageLimits: api.MessageLimits{Count: new(100)}, Filter: filter}
+	query := api.ListRetainedRequest{
+		TenantPath:    a.selectedTenant(),
+		MessageLimits: api.MessageLimits{Count: new(100)},
+		Filter:        filter,
+	}
 	if a.format == "table" {
 		query.Truncate = new(60)
 	}

@@ -28,12 +28,14 @@ func (a *app) roleCommand() *cobra.Command {
 		return a.printRole(row)
 	})
 
-	tags := a.accessVerb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many, func(c *client, args []string) error {
-		return c.patchRole(args[0], api.RolePatch{Tags: new(definitions.Tags(args[1:]))})
-	})
-	clearCmd := a.accessVerb("clear NAME", "Remove a role's permissions in the tenant", 1, 1, func(c *client, args []string) error {
-		return c.change(api.DeleteRolePermission.Call(a.roleInTenant(args[0])))
-	})
+	tags := a.accessVerb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many,
+		func(c *client, args []string) error {
+			return c.patchRole(args[0], api.RolePatch{Tags: new(definitions.Tags(args[1:]))})
+		})
+	clearCmd := a.accessVerb("clear NAME", "Remove a role's permissions in the tenant", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.DeleteRolePermission.Call(a.roleInTenant(args[0])))
+		})
 	remove := a.accessVerb("delete NAME", "Delete a role and take it from all users", 1, 1, func(c *client, args []string) error {
 		return c.change(api.DeleteRole.Call(api.NamePath{Name: args[0]}))
 	})
@@ -69,23 +71,24 @@ func (a *app) setRole() *cobra.Command {
 	var topic definitions.TopicRule
 	var description string
 	var cmd *cobra.Command
-	cmd = a.accessVerb("set NAME CONFIGURE WRITE READ", "Set a role's permissions in the tenant, creating the role if necessary", 4, 4, func(c *client, args []string) error {
-		changed := cmd.Flags().Changed
-		if changed("topic-write") != changed("topic-read") || (changed("exchange") && !changed("topic-read")) {
-			return usage("a topic permission needs both --topic-write and --topic-read")
-		}
-		warnOfPatterns(args[1], args[2], args[3], topic.Write, topic.Read)
+	cmd = a.accessVerb("set NAME CONFIGURE WRITE READ",
+		"Set a role's permissions in the tenant, creating the role if necessary", 4, 4, func(c *client, args []string) error {
+			changed := cmd.Flags().Changed
+			if changed("topic-write") != changed("topic-read") || (changed("exchange") && !changed("topic-read")) {
+				return usage("a topic permission needs both --topic-write and --topic-read")
+			}
+			warnOfPatterns(args[1], args[2], args[3], topic.Write, topic.Read)
 
-		patterns := api.RolePatterns{VHost: a.selectedTenant().VHost, Configure: args[1], Write: args[2], Read: args[3]}
-		if changed("topic-read") {
-			patterns.Topics = []definitions.TopicRule{topic}
-		}
-		patch := api.RolePatch{Permissions: []api.RolePatterns{patterns}}
-		if description != "" {
-			patch.Description = &description
-		}
-		return a.grantToRole(c, args[0], func() error { return c.patchRole(args[0], patch) })
-	})
+			patterns := api.RolePatterns{VHost: a.selectedTenant().VHost, Configure: args[1], Write: args[2], Read: args[3]}
+			if changed("topic-read") {
+				patterns.Topics = []definitions.TopicRule{topic}
+			}
+			patch := api.RolePatch{Permissions: []api.RolePatterns{patterns}}
+			if description != "" {
+				patch.Description = &description
+			}
+			return a.grantToRole(c, args[0], func() error { return c.patchRole(args[0], patch) })
+		})
 
 	cmd.Long = cmd.Short + ".\nThe patterns are regular expressions in RabbitMQ's form, and may contain {username}, {vhost} and {client_id}.\n" +
 		"In the tenant's name, * matches any text. `trivium rule allow --role` needs no regular expressions."
@@ -109,14 +112,22 @@ func (a *app) userRoles() *cobra.Command {
 }
 
 func (a *app) identityCommand() *cobra.Command {
-	list := a.listCommand("List external identities that are connected or revoked, or have queues or sessions", whole(api.ListIdentities),
-		column{"name", "name"}, column{"connections", "connections"}, column{"sessions", "sessions"}, column{"queues", "queues"}, column{"revoked", "revoked"})
-	revoke := a.accessVerb("revoke ext:AUTHENTICATOR:NAME", "Refuse an identity's logins, close its connections and delete its MQTT sessions", 1, 1, func(c *client, args []string) error {
-		identity := api.UserPath{User: args[0]}
-		return a.changeAndReport(c, api.MatchRevocation.Call(identity), func() error { return c.change(api.RevokeIdentity.Call(identity)) })
-	})
-	restore := a.verb("restore ext:AUTHENTICATOR:NAME", "Let a revoked identity log in again", 1, 1, func(c *client, args []string) error {
-		return c.change(api.RestoreIdentity.Call(api.UserPath{User: args[0]}))
-	})
-	return noun("identity", "Manage external identities: those of tokens, certificates and the HTTP backend", list, revoke, restore)
+	list := a.listCommand("List external identities that are connected or revoked, or have queues or sessions",
+		whole(api.ListIdentities),
+		column{"name", "name"}, column{"connections", "connections"},
+		column{"sessions", "sessions"}, column{"queues", "queues"}, column{"revoked", "revoked"})
+	revoke := a.accessVerb("revoke ext:AUTHENTICATOR:NAME",
+		"Refuse an identity's logins, close its connections and delete its MQTT sessions", 1, 1,
+		func(c *client, args []string) error {
+			identity := api.UserPath{User: args[0]}
+			return a.changeAndReport(c, api.MatchRevocation.Call(identity), func() error {
+				return c.change(api.RevokeIdentity.Call(identity))
+			})
+		})
+	restore := a.verb("restore ext:AUTHENTICATOR:NAME", "Let a revoked identity log in again", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.RestoreIdentity.Call(api.UserPath{User: args[0]}))
+		})
+	return noun("identity", "Manage external identities: those of tokens, certificates and the HTTP backend",
+		list, revoke, restore)
 }

@@ -67,7 +67,8 @@ func root() *cobra.Command {
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError{err} })
-	cmd.AddCommand(serveCommand(), healthCommand(), pubCommand(), subCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
+	cmd.AddCommand(serveCommand(), healthCommand(), pubCommand(), subCommand(), configCommand(),
+		benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
 	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
 	cmd.AddCommand(demoCommand(), profileCommand())
 	groupCommands(cmd)
@@ -77,7 +78,9 @@ func root() *cobra.Command {
 // versionCommand prints the same line as --version.
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version", Args: noArgs,
+		Use:   "version",
+		Short: "Print the version",
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s version %s\n", cmd.Root().Name(), server.Version)
 			return err

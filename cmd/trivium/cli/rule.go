@@ -67,7 +67,12 @@ type makeVerb func(use, short string, minArgs, maxArgs int, run func(c *client, 
 
 // verb returns a command whose arguments are some words, RESOURCE and patterns. It has one pattern unless
 // many is set. With --others, it has only the first word and the resource mqtt.
-func (e *ruleCommands) verb(newVerb makeVerb, use, short string, many bool, run func(c *client, words []string, resource string, patterns []string) error) *cobra.Command {
+func (e *ruleCommands) verb(
+	newVerb makeVerb,
+	use, short string,
+	many bool,
+	run func(c *client, words []string, resource string, patterns []string) error,
+) *cobra.Command {
 	const maxPatterns = 1000
 	words := strings.Count(use, " ")
 	most := words + 2
@@ -112,22 +117,25 @@ func (e *ruleCommands) explainNoRules(err error, user string) error {
 func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 	var except []string
 	var prefix bool
-	cmd := e.verb(e.a.accessVerb, effect+" NAME ACCESS", verb+" access to what the patterns match", true, func(c *client, words []string, resource string, patterns []string) error {
-		isMQTT := resource == resourceMQTT
-		if (isMQTT && prefix) || (!isMQTT && len(except) > 0) {
-			return usage("--except is only for MQTT rules, and --prefix only for the others")
-		}
+	cmd := e.verb(e.a.accessVerb, effect+" NAME ACCESS", verb+" access to what the patterns match", true,
+		func(c *client, words []string, resource string, patterns []string) error {
+			isMQTT := resource == resourceMQTT
+			if (isMQTT && prefix) || (!isMQTT && len(except) > 0) {
+				return usage("--except is only for MQTT rules, and --prefix only for the others")
+			}
 
-		added := e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect, Except: except}, prefix)
-		if effect == "deny" {
-			return e.addRules(c, words[0], added)
-		}
-		return e.addAllowRules(c, words[0], added)
-	})
+			added := e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect, Except: except}, prefix)
+			if effect == "deny" {
+				return e.addRules(c, words[0], added)
+			}
+			return e.addAllowRules(c, words[0], added)
+		})
 
 	if effect == "deny" {
-		cmd.Flags().StringArrayVar(&except, "except", nil, "`filter` of MQTT topics to which the denial does not apply; may be repeated")
-		cmd.Flags().BoolVar(&e.others, "others", false, "with the arguments NAME mqtt: deny every MQTT topic that no MQTT rule allows")
+		cmd.Flags().StringArrayVar(&except, "except", nil,
+			"`filter` of MQTT topics to which the denial does not apply; may be repeated")
+		cmd.Flags().BoolVar(&e.others, "others", false,
+			"with the arguments NAME mqtt: deny every MQTT topic that no MQTT rule allows")
 	}
 	cmd.Flags().BoolVar(&prefix, "prefix", false, "the patterns are prefixes of names")
 	return cmd
@@ -192,15 +200,17 @@ func (e *ruleCommands) removeRules(c *client, name string, named api.Rules) erro
 func (e *ruleCommands) remove() *cobra.Command {
 	var effect string
 	var prefix bool
-	cmd := e.verb(e.a.accessVerb, "remove NAME ACCESS", "Remove the rules that allow or deny has added with the same arguments", true, func(c *client, words []string, resource string, patterns []string) error {
-		if effect != "" && effect != "allow" && effect != "deny" {
-			return usage("--effect must be allow or deny, not %q", effect)
-		}
-		if resource == resourceMQTT && prefix {
-			return usage("--prefix is not for MQTT rules")
-		}
-		return e.removeRules(c, words[0], e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect}, prefix))
-	})
+	cmd := e.verb(e.a.accessVerb, "remove NAME ACCESS", "Remove the rules that allow or deny has added with the same arguments",
+		true, func(c *client, words []string, resource string, patterns []string) error {
+			if effect != "" && effect != "allow" && effect != "deny" {
+				return usage("--effect must be allow or deny, not %q", effect)
+			}
+			if resource == resourceMQTT && prefix {
+				return usage("--prefix is not for MQTT rules")
+			}
+			return e.removeRules(c, words[0],
+				e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect}, prefix))
+		})
 
 	cmd.Flags().StringVar(&effect, "effect", "", "remove only the rules that allow, or that deny")
 	cmd.Flags().BoolVar(&prefix, "prefix", false, "the patterns are prefixes of names")
@@ -210,13 +220,17 @@ func (e *ruleCommands) remove() *cobra.Command {
 
 func (e *ruleCommands) clear() *cobra.Command {
 	var onlyMQTT bool
-	cmd := e.a.accessVerb("clear NAME", "Remove all rules in the tenant; patterns and roles stay", 1, 1, func(c *client, args []string) error {
-		call := api.DeleteRules.Call(api.DeleteRulesRequest{TenantUserPath: e.a.userInTenant(args[0]), OnlyMQTT: onlyMQTT})
-		if e.isRole {
-			call = api.DeleteRoleRules.Call(api.DeleteRoleRulesRequest{RoleTenantPath: e.a.roleInTenant(args[0]), OnlyMQTT: onlyMQTT})
-		}
-		return e.explainNoRules(c.change(call), args[0])
-	})
+	cmd := e.a.accessVerb("clear NAME", "Remove all rules in the tenant; patterns and roles stay", 1, 1,
+		func(c *client, args []string) error {
+			call := api.DeleteRules.Call(api.DeleteRulesRequest{TenantUserPath: e.a.userInTenant(args[0]), OnlyMQTT: onlyMQTT})
+			if e.isRole {
+				call = api.DeleteRoleRules.Call(api.DeleteRoleRulesRequest{
+					RoleTenantPath: e.a.roleInTenant(args[0]),
+					OnlyMQTT:       onlyMQTT,
+				})
+			}
+			return e.explainNoRules(c.change(call), args[0])
+		})
 	cmd.Flags().BoolVar(&onlyMQTT, "mqtt", false, "remove only the MQTT rules")
 	return cmd
 }
@@ -225,22 +239,23 @@ func (e *ruleCommands) clear() *cobra.Command {
 var ruleColumns = []column{{"effect", "effect"}, {"access", "access"}, {"resource", "resource"}, {"match", "match"}}
 
 func (e *ruleCommands) list() *cobra.Command {
-	return e.a.verb("list [USER]", "List the rules, patterns and tags of all users and roles, or all that apply to one user", 0, 1, func(c *client, args []string) error {
-		call := api.ListAccess.Call(none)
-		if len(args) > 0 {
-			call = api.ListUserAccess.Call(api.UserPath{User: args[0]})
-		}
-		var rows rawList
-		if err := c.do(call, &rows); err != nil {
-			return err
-		}
+	return e.a.verb("list [USER]", "List the rules, patterns and tags of all users and roles, or all that apply to one user",
+		0, 1, func(c *client, args []string) error {
+			call := api.ListAccess.Call(none)
+			if len(args) > 0 {
+				call = api.ListUserAccess.Call(api.UserPath{User: args[0]})
+			}
+			var rows rawList
+			if err := c.do(call, &rows); err != nil {
+				return err
+			}
 
-		rows = slices.DeleteFunc(rows, func(text json.RawMessage) bool {
-			var row definitions.AccessRow
-			return e.a.tenant != "" && json.Unmarshal(text, &row) == nil && !access.MatchAny([]string{row.VHost}, e.a.tenant)
+			rows = slices.DeleteFunc(rows, func(text json.RawMessage) bool {
+				var row definitions.AccessRow
+				return e.a.tenant != "" && json.Unmarshal(text, &row) == nil && !access.MatchAny([]string{row.VHost}, e.a.tenant)
+			})
+			return e.a.print(rows, append([]column{{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}}, ruleColumns...))
 		})
-		return e.a.print(rows, append([]column{{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}}, ruleColumns...))
-	})
 }
 
 // testCall returns the request that tests the rules of a user for a resource.
@@ -257,18 +272,20 @@ func (e *ruleCommands) testCall(user string, roles []string, clientID, resource,
 func (e *ruleCommands) test() *cobra.Command {
 	var clientID string
 	var roles []string
-	cmd := e.verb(e.a.verb, "test USER", "Show what a user may do to a resource, and why", false, func(c *client, words []string, resource string, patterns []string) error {
-		var rows rawList
-		err := c.do(e.testCall(words[0], roles, clientID, resource, patterns[0]), &rows)
-		if isNotFound(err) {
-			return fmt.Errorf("user %q or tenant %q not found", words[0], cmp.Or(e.a.tenant, defaultTenant))
-		}
-		if err != nil {
-			return err
-		}
-		return e.a.print(rows, []column{{"access", "access"}, {"allowed", "allowed"}, {"reason", "reason"}})
-	})
+	cmd := e.verb(e.a.verb, "test USER", "Show what a user may do to a resource, and why", false,
+		func(c *client, words []string, resource string, patterns []string) error {
+			var rows rawList
+			err := c.do(e.testCall(words[0], roles, clientID, resource, patterns[0]), &rows)
+			if isNotFound(err) {
+				return fmt.Errorf("user %q or tenant %q not found", words[0], cmp.Or(e.a.tenant, defaultTenant))
+			}
+			if err != nil {
+				return err
+			}
+			return e.a.print(rows, []column{{"access", "access"}, {"allowed", "allowed"}, {"reason", "reason"}})
+		})
 	cmd.Flags().StringVar(&clientID, "client-id", "", "`ID` that replaces {client_id} in MQTT rules")
-	cmd.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles, if USER is an external identity (ext:AUTHENTICATOR:NAME)")
+	cmd.Flags().StringSliceVar(&roles, "roles", nil,
+		"comma-separated roles, if USER is an external identity (ext:AUTHENTICATOR:NAME)")
 	return cmd
 }

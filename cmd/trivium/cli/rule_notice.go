@@ -46,7 +46,8 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) er
 	for _, rule := range rules {
 		answers := e.answers(c, user, roles, rule)
 		if len(answers) > 0 && !slices.ContainsFunc(answers, func(a api.RuleCheck) bool { return !a.Allowed }) {
-			notices = append(notices, fmt.Sprintf("the rule %s adds nothing: %s already allows this", rule.text, answers[0].Reason))
+			notices = append(notices,
+				fmt.Sprintf("the rule %s adds nothing: %s already allows this", rule.text, answers[0].Reason))
 			isRedundant = isRedundant || (rule.resource == resourceMQTT && answers[0].Rule == nil)
 		}
 	}
@@ -55,7 +56,8 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) er
 		if e.isRole {
 			words = append(words, "--role")
 		}
-		notices = append(notices, "to allow only the MQTT topics that rules name, run: "+kernel.Command(e.a.tenant, words, name, resourceMQTT))
+		notices = append(notices,
+			"to allow only the MQTT topics that rules name, run: "+kernel.Command(e.a.tenant, words, name, resourceMQTT))
 	}
 
 	add := func() error { return e.addRules(c, name, added) }
@@ -88,9 +90,14 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) er
 
 // testedRules returns the tests of the first rules of a user.
 func testedRules(user string, added api.Rules) (rules []testedRule) {
-	values := strings.NewReplacer("{{", "{", access.PlaceholderUser, kernel.Identity{User: user}.Name(), access.PlaceholderClient, otherName)
+	values := strings.NewReplacer("{{", "{", access.PlaceholderUser,
+		kernel.Identity{User: user}.Name(), access.PlaceholderClient, otherName)
 	for _, r := range added.MQTT {
-		rule := testedRule{text: r.Effect + " " + r.Access + " mqtt " + r.Filter, resource: resourceMQTT, names: []string{values.Replace(r.Filter)}}
+		rule := testedRule{
+			text:     r.Effect + " " + r.Access + " mqtt " + r.Filter,
+			resource: resourceMQTT,
+			names:    []string{values.Replace(r.Filter)},
+		}
 		if r.Access != "readwrite" {
 			rule.accesses = []string{r.Access}
 		}
@@ -98,7 +105,11 @@ func testedRules(user string, added api.Rules) (rules []testedRule) {
 	}
 
 	for _, r := range added.ACLs {
-		rule := testedRule{text: strings.Join([]string{r.Effect, r.Access, r.Resource, r.Name}, " "), resource: r.Resource, names: []string{r.Name}}
+		rule := testedRule{
+			text:     strings.Join([]string{r.Effect, r.Access, r.Resource, r.Name}, " "),
+			resource: r.Resource,
+			names:    []string{r.Name},
+		}
 		if r.Prefix || r.Name == kernel.AnyName {
 			rule.names = append(rule.names, r.Name+otherName)
 		}
@@ -125,5 +136,7 @@ func (e *ruleCommands) answers(c *client, user string, roles []string, rule test
 		}
 		all = append(all, rows...)
 	}
-	return slices.DeleteFunc(all, func(a api.RuleCheck) bool { return rule.accesses != nil && !slices.Contains(rule.accesses, a.Access) })
+	return slices.DeleteFunc(all, func(a api.RuleCheck) bool {
+		return rule.accesses != nil && !slices.Contains(rule.accesses, a.Access)
+	})
 }

@@ -44,20 +44,22 @@ type searchPage struct {
 // topic, or empty for any.
 func (a *app) searchCommand(what, kind string) *cobra.Command {
 	var s searchFlags
-	cmd := a.verb("search NAME [TEXT]", "Find messages in a "+what+" without consuming them", 1, 2, func(c *client, args []string) error {
-		conditions, err := s.conditions(args[1:], time.Now())
-		if err != nil {
-			return err
-		}
+	cmd := a.verb("search NAME [TEXT]", "Find messages in a "+what+" without consuming them", 1, 2,
+		func(c *client, args []string) error {
+			conditions, err := s.conditions(args[1:], time.Now())
+			if err != nil {
+				return err
+			}
 
-		query := &api.SearchRequest{
-			LogPath:    api.LogPath{ObjectPath: a.object(args[0]), Kind: kind},
-			Conditions: conditions,
-			Cursor:     s.cursor,
-		}
-		return a.search(c, query, s.limit)
-	})
-	cmd.Example = fmt.Sprintf("  trivium %[1]s search orders A-1042\n  trivium %[1]s search orders --field customer.id=7 --since 2h -o json > found.json", what)
+			query := &api.SearchRequest{
+				LogPath:    api.LogPath{ObjectPath: a.object(args[0]), Kind: kind},
+				Conditions: conditions,
+				Cursor:     s.cursor,
+			}
+			return a.search(c, query, s.limit)
+		})
+	cmd.Example = fmt.Sprintf(
+		"  trivium %[1]s search orders A-1042\n  trivium %[1]s search orders --field customer.id=7 --since 2h -o json > found.json", what)
 	s.register(cmd, "were published")
 	return cmd
 }
@@ -68,10 +70,12 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f.StringVar(&s.text, "text", "", "`text` in the payload, key or header values")
 	f.BoolVarP(&s.ignoreCase, "ignore-case", "i", false, "ignore the case of the text")
 	f.StringVar(&s.key, "key", "", "record `key` or routing key")
-	f.StringVar(&s.topic, "topic", "", "MQTT `filter` for the topic that the message was published to; unlike the key, a device cannot forge it")
+	f.StringVar(&s.topic, "topic", "",
+		"MQTT `filter` for the topic that the message was published to; unlike the key, a device cannot forge it")
 	f.StringVar(&s.trace, "traceparent", "", "`traceparent` or trace ID; matches all messages of the trace")
 	f.StringArrayVar(&s.headers, "header", nil, "`NAME[=VALUE]` of a header or property; may be repeated")
-	f.StringArrayVar(&s.fields, "field", nil, "`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; also !=, <, <=, > and >=; may be repeated")
+	f.StringArrayVar(&s.fields, "field", nil,
+		"`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; also !=, <, <=, > and >=; may be repeated")
 	f.StringVar(&s.since, "since", "", "earliest `time`, such as 2026-01-31T12:00:00Z, or an age such as 2h")
 	f.StringVar(&s.until, "until", "", "`time` or age before which the messages "+event)
 	f.IntVar(&s.limit, "limit", 100, "stop after this `number` of matches; 0 for all")

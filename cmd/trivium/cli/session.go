@@ -21,9 +21,10 @@ func (a *app) sessionCommand() *cobra.Command {
 		}
 		return a.printSession(row)
 	})
-	remove := a.verb("delete CLIENT-ID", "Delete a session with its messages, and disconnect its client", 1, 1, func(c *client, args []string) error {
-		return c.change(api.DeleteMQTTSession.Call(a.session(args[0])))
-	})
+	remove := a.verb("delete CLIENT-ID", "Delete a session with its messages, and disconnect its client", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.DeleteMQTTSession.Call(a.session(args[0])))
+		})
 	return noun("session", "List and delete MQTT sessions", a.listSessions(), describe, remove)
 }
 
@@ -46,8 +47,10 @@ func (a *app) listSessions() *cobra.Command {
 		}
 
 		err = a.print(rows, []column{
-			{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"}, {"connected", "connected"}, {"subscriptions", "subscriptions"},
-			{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"}, {"expiry", "expiry_seconds"}, {"data-group", "data_group"},
+			{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"},
+			{"connected", "connected"}, {"subscriptions", "subscriptions"},
+			{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
+			{"expiry", "expiry_seconds"}, {"data-group", "data_group"},
 		})
 		if err == nil && len(missing) > 0 {
 			return fmt.Errorf("the list is incomplete: the data groups %v did not answer", missing)
@@ -110,6 +113,7 @@ func (a *app) printSession(row json.RawMessage) error {
 
 	fmt.Fprintln(a.out)
 	return a.print(details.Subscriptions, []column{
-		{"filter", "filter"}, {"qos", "qos"}, {"storage", "storage"}, {"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
+		{"filter", "filter"}, {"qos", "qos"}, {"storage", "storage"},
+		{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
 	})
 }

@@ -29,15 +29,20 @@ type shovelStatus struct {
 // findShovel makes the error for a missing shovel name it.
 func (a *app) findShovel(name string, err error) error {
 	if isNotFound(err) {
-		return &apiError{http.StatusNotFound, fmt.Sprintf("shovel '%s' not found in tenant '%s'", name, firstOf(a.tenant, defaultTenant))}
+		return &apiError{
+			http.StatusNotFound,
+			fmt.Sprintf("shovel '%s' not found in tenant '%s'", name, firstOf(a.tenant, defaultTenant)),
+		}
 	}
 	return err
 }
 
 func (a *app) shovelCommand() *cobra.Command {
 	list := a.listCommand("List shovels and moves", byTenant(api.ListShovels),
-		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"}, column{"to", "dest_uri"}, column{"state", "state"},
-		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"}, column{"dead-letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
+		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"},
+		column{"to", "dest_uri"}, column{"state", "state"},
+		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"},
+		column{"dead-letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
 	describe := a.verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
 		if err := c.do(api.GetShovel.Call(a.object(args[0])), &row); err != nil {
@@ -51,10 +56,12 @@ func (a *app) shovelCommand() *cobra.Command {
 			return a.findShovel(args[0], c.change(op.Call(a.object(args[0]))))
 		})
 	}
-	remove := a.verb("delete NAME", "Delete a shovel, or cancel a move; a dead-letter queue with messages stays", 1, 1, func(c *client, args []string) error {
-		return a.findShovel(args[0], c.change(api.DeleteShovel.Call(a.object(args[0]))))
-	})
-	return noun("shovel", "Move messages within the cluster, to and from other brokers, or to webhooks", list, a.setShovel(), describe,
+	remove := a.verb("delete NAME", "Delete a shovel, or cancel a move; a dead-letter queue with messages stays", 1, 1,
+		func(c *client, args []string) error {
+			return a.findShovel(args[0], c.change(api.DeleteShovel.Call(a.object(args[0]))))
+		})
+	return noun("shovel", "Move messages within the cluster, to and from other brokers, or to webhooks", list,
+		a.setShovel(), describe,
 		change("start", "Start a stopped shovel", api.StartShovel),
 		change("stop", "Stop a shovel, which keeps its position", api.StopShovel), remove)
 }
@@ -63,50 +70,51 @@ func (a *app) setShovel() *cobra.Command {
 	var stopped bool
 	var user string
 	var filter filterFlags
-	cmd := a.verb("set NAME KEY=VALUE...", "Create or replace a shovel, with the keys of RabbitMQ's dynamic shovels", 2, 64, func(c *client, args []string) error {
-		value, err := arguments(args[1:])
-		if err != nil {
-			return usage("each setting must be KEY=VALUE") // err would quote a password
-		}
-
-		convertDurations(value)
-		if spec := filter.spec(); !spec.IsZero() {
-			if value["src-filter"] != nil {
-				return usage("give either src-filter or the flags that select messages")
+	cmd := a.verb("set NAME KEY=VALUE...", "Create or replace a shovel, with the keys of RabbitMQ's dynamic shovels", 2, 64,
+		func(c *client, args []string) error {
+			value, err := arguments(args[1:])
+			if err != nil {
+				return usage("each setting must be KEY=VALUE") // err would quote a password
 			}
-			value["src-filter"] = spec
-		}
 
-		tenant := firstOf(a.tenant, defaultTenant)
-		if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
-			value["dead-letter-queue"] = string(raw)
-		}
-		for _, side := range []string{"src", "dest"} {
-			for _, key := range []string{"queue", "exchange", "exchange-key", "topic"} { // a name may look like a number
-				if raw, ok := value[side+"-"+key].(json.RawMessage); ok && raw[0] != '"' {
-					value[side+"-"+key] = string(raw)
+			convertDurations(value)
+			if spec := filter.spec(); !spec.IsZero() {
+				if value["src-filter"] != nil {
+					return usage("give either src-filter or the flags that select messages")
+				}
+				value["src-filter"] = spec
+			}
+
+			tenant := firstOf(a.tenant, defaultTenant)
+			if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
+				value["dead-letter-queue"] = string(raw)
+			}
+			for _, side := range []string{"src", "dest"} {
+				for _, key := range []string{"queue", "exchange", "exchange-key", "topic"} { // a name may look like a number
+					if raw, ok := value[side+"-"+key].(json.RawMessage); ok && raw[0] != '"' {
+						value[side+"-"+key] = string(raw)
+					}
+				}
+				if value[side+"-uri"] == nil {
+					scheme := "amqp"
+					if protocol, _ := value[side+"-protocol"].(string); protocol == "mqtt" || protocol == "kafka" {
+						scheme = protocol
+					}
+					value[side+"-uri"] = scheme + ":///" + url.PathEscape(tenant)
 				}
 			}
-			if value[side+"-uri"] == nil {
-				scheme := "amqp"
-				if protocol, _ := value[side+"-protocol"].(string); protocol == "mqtt" || protocol == "kafka" {
-					scheme = protocol
-				}
-				value[side+"-uri"] = scheme + ":///" + url.PathEscape(tenant)
-			}
-		}
 
-		settings := api.ShovelSettings{Stopped: definitions.Bool(stopped), User: user}
-		if err := c.putShovel(a.object(args[0]), value, settings); err != nil {
-			return err
-		}
-		var status struct{ Warning string }
-		_ = c.do(api.GetShovel.Call(a.object(args[0])), &status) // it may have finished already
-		if status.Warning != "" {
-			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(sayTenant(status.Warning)))
-		}
-		return nil
-	})
+			settings := api.ShovelSettings{Stopped: definitions.Bool(stopped), User: user}
+			if err := c.putShovel(a.object(args[0]), value, settings); err != nil {
+				return err
+			}
+			var status struct{ Warning string }
+			_ = c.do(api.GetShovel.Call(a.object(args[0])), &status) // it may have finished already
+			if status.Warning != "" {
+				fmt.Fprintln(os.Stderr, "trivium: warning:", cell(sayTenant(status.Warning)))
+			}
+			return nil
+		})
 
 	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant. An http or https URI as the target is a webhook.\n" +
 		"The flags that select messages apply to an exchange, a topic or an MQTT filter as the source."
@@ -162,7 +170,8 @@ func (m *filterFlags) addTo(cmd *cobra.Command) {
 	f.BoolVarP(&m.filter.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")
 	f.StringVar(&m.filter.Key, "key", "", "only messages with this record `key` or routing key")
 	f.StringArrayVar(&m.headers, "header", nil, "only messages with the header or property `NAME[=VALUE]`; may be repeated")
-	f.StringArrayVar(&m.fields, "field", nil, "only messages with `PATH[=VALUE]` in a JSON payload; also !=, <, <=, > and >=; may be repeated")
+	f.StringArrayVar(&m.fields, "field", nil,
+		"only messages with `PATH[=VALUE]` in a JSON payload; also !=, <, <=, > and >=; may be repeated")
 }
 
 // moveFlags are the flags that queue move and queue redrive share.
@@ -181,18 +190,19 @@ func (a *app) moveMessages() *cobra.Command {
 	var toExchange bool
 	var key, tenant string
 	var cmd *cobra.Command
-	cmd = a.verb("move NAME TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2, func(c *client, args []string) error {
-		body := api.MoveSettings{VHost: tenant, MessageSelection: api.MessageSelection{Filter: flags.spec()}}
-		if toExchange {
-			body.Exchange = &args[1]
-		} else {
-			body.Queue = args[1]
-		}
-		if cmd.Flags().Changed("routing-key") {
-			body.Key = &key
-		}
-		return a.runMove(c, api.MoveMessages.Call(api.MoveRequest{ObjectPath: a.object(args[0]), Body: body}), &flags)
-	})
+	cmd = a.verb("move NAME TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2,
+		func(c *client, args []string) error {
+			body := api.MoveSettings{VHost: tenant, MessageSelection: api.MessageSelection{Filter: flags.spec()}}
+			if toExchange {
+				body.Exchange = &args[1]
+			} else {
+				body.Queue = args[1]
+			}
+			if cmd.Flags().Changed("routing-key") {
+				body.Key = &key
+			}
+			return a.runMove(c, api.MoveMessages.Call(api.MoveRequest{ObjectPath: a.object(args[0]), Body: body}), &flags)
+		})
 
 	flags.addTo(cmd)
 	cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "TARGET is an exchange")
@@ -203,10 +213,11 @@ func (a *app) moveMessages() *cobra.Command {
 
 func (a *app) redriveMessages() *cobra.Command {
 	var flags moveFlags
-	cmd := a.verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1, func(c *client, args []string) error {
-		body := api.MessageSelection{Filter: flags.spec()}
-		return a.runMove(c, api.Redrive.Call(api.RedriveRequest{ObjectPath: a.object(args[0]), Body: body}), &flags)
-	})
+	cmd := a.verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1,
+		func(c *client, args []string) error {
+			body := api.MessageSelection{Filter: flags.spec()}
+			return a.runMove(c, api.Redrive.Call(api.RedriveRequest{ObjectPath: a.object(args[0]), Body: body}), &flags)
+		})
 	flags.addTo(cmd)
 	return cmd
 }

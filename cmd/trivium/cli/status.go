@@ -20,33 +20,34 @@ type problem struct {
 }
 
 func (a *app) statusCommand() *cobra.Command {
-	cmd := a.verb("status", "List what is wrong with the cluster, and what to do about it", 0, 0, func(c *client, _ []string) error {
-		var rows rawList
-		if err := c.do(api.ListProblems.Call(a.listedTenant()), &rows); err != nil {
-			return err
-		}
-
-		problems := make([]problem, len(rows))
-		errors := 0
-		for i := range rows {
-			if err := json.Unmarshal(rows[i], &problems[i]); err != nil {
-				return fmt.Errorf("unexpected response from the node: %w", err)
+	cmd := a.verb("status", "List what is wrong with the cluster, and what to do about it", 0, 0,
+		func(c *client, _ []string) error {
+			var rows rawList
+			if err := c.do(api.ListProblems.Call(a.listedTenant()), &rows); err != nil {
+				return err
 			}
-			if problems[i].Severity == "error" {
-				errors++
-			}
-		}
 
-		if a.format == "table" {
-			a.printProblems(problems)
-		} else if err := a.print(rows, nil); err != nil {
-			return err
-		}
-		if errors > 0 {
-			return fmt.Errorf("errors: %d, warnings: %d", errors, len(problems)-errors)
-		}
-		return nil
-	})
+			problems := make([]problem, len(rows))
+			errors := 0
+			for i := range rows {
+				if err := json.Unmarshal(rows[i], &problems[i]); err != nil {
+					return fmt.Errorf("unexpected response from the node: %w", err)
+				}
+				if problems[i].Severity == "error" {
+					errors++
+				}
+			}
+
+			if a.format == "table" {
+				a.printProblems(problems)
+			} else if err := a.print(rows, nil); err != nil {
+				return err
+			}
+			if errors > 0 {
+				return fmt.Errorf("errors: %d, warnings: %d", errors, len(problems)-errors)
+			}
+			return nil
+		})
 
 	cmd.Long = "List what is refused, discarded, stuck or failing, missing nodes and replicas, and other problems,\n" +
 		"each with its object, its age and what to do. Exit with 1 if one of them is an error, which needs an\n" +
@@ -65,7 +66,8 @@ func (a *app) printProblems(problems []problem) {
 			fmt.Fprintf(a.out, "  Where:  %s\n", cell(where))
 		}
 		fmt.Fprintf(a.out, "  Since:  %s (%v)\n", since.Format(time.DateTime), max(time.Since(since), 0).Round(time.Second))
-		fmt.Fprintf(a.out, "  Detail: %s\n", onLines(sayTenant(p.Message), " For example: ", " Cause: ", " Last success: ", " Not checked: "))
+		fmt.Fprintf(a.out, "  Detail: %s\n",
+			onLines(sayTenant(p.Message), " For example: ", " Cause: ", " Last success: ", " Not checked: "))
 		fmt.Fprintf(a.out, "  To do:  %s\n\n", strings.Replace(cell(p.Advice), "run: ", "run:"+nextLine, 1))
 	}
 }

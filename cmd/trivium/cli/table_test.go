@@ -75,7 +75,8 @@ func TestTablesFitAndKeepEveryNameWhole(t *testing.T) {
 
 func TestWideTableContinuesBelowEachRow(t *testing.T) {
 	name := strings.Repeat("n", 75)
-	answer := `[{"vhost":"/","name":"` + name + `","type":"quorum","messages_ready":1234567,"messages_unacknowledged":0,"consumers":2,
+	answer := `[{"vhost":"/","name":"` + name +
+		`","type":"quorum","messages_ready":1234567,"messages_unacknowledged":0,"consumers":2,
 		"paused":true,"receives_mqtt":false,"disk_bytes":1234567}]`
 	want := "TENANT  " + pad("NAME", len(name)) + "  TYPE    READY    UNACKED  CONSUMERS\n" +
 		"/       " + name + "  quorum  1234567  0        2\n" +

@@ -12,7 +12,8 @@ import (
 )
 
 func (a *app) tieredStorageCommand() *cobra.Command {
-	status := a.verb("status", "Show where the segments of the node at --url are; fails while readers wait for the object store", 0, 0, a.tierStatus)
+	status := a.verb("status",
+		"Show where the segments of the node at --url are; fails while readers wait for the object store", 0, 0, a.tierStatus)
 	return noun("tiered-storage", "Manage the segments in the object store", status, a.relocateCommand())
 }
 
@@ -52,15 +53,17 @@ func (a *app) tierStatus(c *client, _ []string) error {
 
 func (a *app) relocateCommand() *cobra.Command {
 	var force bool
-	cmd := a.verb("relocate", "Use the bucket and prefix of the node at --url, to which the objects have been copied", 0, 0, func(c *client, _ []string) error {
-		call := api.RelocateObjects.Call(api.RelocateRequest{Body: api.RelocationSettings{Force: force}})
-		var moved api.Relocation
-		if err := c.doWithProgress(call, &moved, newProgress("listing", mebibytes)); err != nil {
-			return err
-		}
-		fmt.Fprintf(a.out, "the cluster's segments are now in %s; give all nodes that bucket and prefix\n", cell(moved.Location))
-		return nil
-	})
+	cmd := a.verb("relocate", "Use the bucket and prefix of the node at --url, to which the objects have been copied", 0, 0,
+		func(c *client, _ []string) error {
+			call := api.RelocateObjects.Call(api.RelocateRequest{Body: api.RelocationSettings{Force: force}})
+			var moved api.Relocation
+			if err := c.doWithProgress(call, &moved, newProgress("listing", mebibytes)); err != nil {
+				return err
+			}
+			fmt.Fprintf(a.out, "the cluster's segments are now in %s; give all nodes that bucket and prefix\n",
+				cell(moved.Location))
+			return nil
+		})
 	cmd.Flags().BoolVar(&force, "force", false, "even if objects are absent there; they are then reported as lost")
 	return cmd
 }

@@ -90,7 +90,8 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, trace api.
 		}
 
 		if page.Skipped > p.skipped {
-			fmt.Fprintf(os.Stderr, "trivium: skipped %d packets that came faster than they could be shown\n", page.Skipped-p.skipped)
+			fmt.Fprintf(os.Stderr, "trivium: skipped %d packets that came faster than they could be shown\n",
+				page.Skipped-p.skipped)
 			p.skipped = page.Skipped
 		}
 		p.warnMissing(page.Missing)
@@ -143,14 +144,18 @@ func (p *tracePrinter) printPacket(raw json.RawMessage) error {
 	prefix := packet.Time.Local().Format("15:04:05.000") + " " + cell(packet.Peer)
 	if !p.peers[packet.Peer] {
 		p.peers[packet.Peer] = true
-		fmt.Fprintf(p.out, "%s    %s client %q, user %q, tenant %q, node %s\n", prefix, packet.Protocol, packet.ClientID, packet.User, packet.VHost, cell(packet.Node))
+		fmt.Fprintf(p.out, "%s    %s client %q, user %q, tenant %q, node %s\n",
+			prefix, packet.Protocol, packet.ClientID, packet.User, packet.VHost, cell(packet.Node))
 	}
 	if packet.Hidden {
-		p.warnOnce(fmt.Sprintf("the content of messages is hidden, because you may not read everything in tenant %q", packet.VHost))
+		p.warnOnce(fmt.Sprintf("the content of messages is hidden, because you may not read everything in tenant %q",
+			packet.VHost))
 	}
 
 	arrow := map[string]string{"in": "->", "out": "<-", "event": "--"}[packet.Direction]
-	line := slices.DeleteFunc([]string{prefix, arrow, packet.Packet, packet.Fields, packet.Content}, func(s string) bool { return s == "" })
+	line := slices.DeleteFunc([]string{prefix, arrow, packet.Packet, packet.Fields, packet.Content}, func(s string) bool {
+		return s == ""
+	})
 	_, err := fmt.Fprintln(p.out, strings.Join(line, " "))
 	return err
 }

@@ -32,9 +32,10 @@ func (a *app) transactionCommand() *cobra.Command {
 		return a.printOne(row)
 	})
 
-	abort := a.verb("abort ID", "Abort an open transaction in all its partitions, and fence its producer", 1, 1, func(c *client, args []string) error {
-		return c.change(api.AbortTransaction.Call(api.AbortTransactionRequest{TransactionPath: a.transaction(args[0])}))
-	})
+	abort := a.verb("abort ID", "Abort an open transaction in all its partitions, and fence its producer", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.AbortTransaction.Call(api.AbortTransactionRequest{TransactionPath: a.transaction(args[0])}))
+		})
 	return noun("transaction", "List and abort Kafka transactions", list, describe, abort)
 }
 

@@ -17,24 +17,32 @@ import (
 
 func (a *app) userCommand() *cobra.Command {
 	var tags, roles []string
-	create := a.verb("create NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
-		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err == nil {
-			return fmt.Errorf("user %q already exists", args[0])
-		} else if !isNotFound(err) {
-			return err
-		}
-		password, err := a.passwordArg(args)
-		if err != nil {
-			return err
-		}
-		return c.putUser(args[0], definitions.UserSettings{Password: &password, Tags: new(definitions.Tags(tags)), Roles: &roles})
-	})
+	create := a.verb("create NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2,
+		func(c *client, args []string) error {
+			if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err == nil {
+				return fmt.Errorf("user %q already exists", args[0])
+			} else if !isNotFound(err) {
+				return err
+			}
+			password, err := a.passwordArg(args)
+			if err != nil {
+				return err
+			}
+			return c.putUser(args[0], definitions.UserSettings{
+				Password: &password,
+				Tags:     new(definitions.Tags(tags)),
+				Roles:    &roles,
+			})
+		})
 
-	create.Flags().StringSliceVar(&tags, "tags", []string{}, "comma-separated tags, such as administrator, monitoring, policymaker or management")
+	create.Flags().StringSliceVar(&tags, "tags", []string{},
+		"comma-separated tags, such as administrator, monitoring, policymaker or management")
 	create.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles")
 	return noun("user", "Manage users",
-		a.listCommand("List users", whole(api.ListUsers), column{"name", "name"}, column{"tags", "tags"}, column{"roles", "roles"}),
-		a.describeUser(), withRabbitMQForms(create, "add", "declare"), a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
+		a.listCommand("List users", whole(api.ListUsers), column{"name", "name"},
+			column{"tags", "tags"}, column{"roles", "roles"}),
+		a.describeUser(), withRabbitMQForms(create, "add", "declare"),
+		a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
 }
 
 func (a *app) describeUser() *cobra.Command {
@@ -64,37 +72,40 @@ func (c *client) putUser(name string, settings definitions.UserSettings) error {
 
 func (a *app) deleteUser() *cobra.Command {
 	var dryRun bool
-	cmd := a.verb("delete NAME", "Delete a user, close the user's connections, and list what stops and what goes on", 1, 1, func(c *client, args []string) error {
-		var owned rawList
-		if err := c.do(api.PreviewUserDeletion.Call(api.UserPath{User: args[0]}), &owned); err != nil {
-			return err
-		}
-		if !dryRun {
-			if err := c.change(api.DeleteUser.Call(api.UserPath{User: args[0]})); err != nil {
+	cmd := a.verb("delete NAME", "Delete a user, close the user's connections, and list what stops and what goes on", 1, 1,
+		func(c *client, args []string) error {
+			var owned rawList
+			if err := c.do(api.PreviewUserDeletion.Call(api.UserPath{User: args[0]}), &owned); err != nil {
 				return err
 			}
-		}
+			if !dryRun {
+				if err := c.change(api.DeleteUser.Call(api.UserPath{User: args[0]})); err != nil {
+					return err
+				}
+			}
 
-		if len(owned) == 0 && a.format == "table" {
-			return nil
-		}
-		return a.print(owned, ownedColumns)
-	})
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the user's exchange logs, routes, shovels, policies and queues with dead letters")
+			if len(owned) == 0 && a.format == "table" {
+				return nil
+			}
+			return a.print(owned, ownedColumns)
+		})
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false,
+		"only list the user's exchange logs, routes, shovels, policies and queues with dead letters")
 	return cmd
 }
 
 func (a *app) userPassword() *cobra.Command {
-	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
-		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
-			return err
-		}
-		password, err := a.passwordArg(args)
-		if err != nil {
-			return err
-		}
-		return c.putUser(args[0], definitions.UserSettings{Password: &password, KeepTags: true})
-	})
+	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is read from standard input", 1, 2,
+		func(c *client, args []string) error {
+			if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
+				return err
+			}
+			password, err := a.passwordArg(args)
+			if err != nil {
+				return err
+			}
+			return c.putUser(args[0], definitions.UserSettings{Password: &password, KeepTags: true})
+		})
 }
 
 func (a *app) userTags() *cobra.Command {
@@ -130,13 +141,15 @@ func (a *app) passwordArg(args []string) (string, error) {
 
 func (a *app) tenantCommand() *cobra.Command {
 	var about, queueType string
-	create := a.verb("create NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
-		body := definitions.VHostSettings{Description: about, DefaultType: queueType}
-		return c.change(api.PutVHost.Call(api.PutVHostRequest{TenantPath: api.TenantPath{VHost: args[0]}, Body: body}))
-	})
+	create := a.verb("create NAME", "Create a tenant and grant yourself all permissions in it", 1, 1,
+		func(c *client, args []string) error {
+			body := definitions.VHostSettings{Description: about, DefaultType: queueType}
+			return c.change(api.PutVHost.Call(api.PutVHostRequest{TenantPath: api.TenantPath{VHost: args[0]}, Body: body}))
+		})
 
 	create.Flags().StringVar(&about, "description", "", "description of the tenant")
-	create.Flags().StringVar(&queueType, "default-queue-type", "", "type of durable queues declared without one: classic, quorum or stream")
+	create.Flags().StringVar(&queueType, "default-queue-type", "",
+		"type of durable queues declared without one: classic, quorum or stream")
 	var yes bool
 	remove := a.verb("delete NAME", "Delete a tenant with everything in it", 1, 1, func(c *client, args []string) error {
 		if args[0] == defaultTenant && !yes {
@@ -146,40 +159,50 @@ func (a *app) tenantCommand() *cobra.Command {
 	})
 
 	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
-	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts", a.listCommand("List tenants", whole(api.ListVHosts),
-		column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
-	), withRabbitMQForms(create, "add", "declare"), remove)
+	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts",
+		a.listCommand("List tenants", whole(api.ListVHosts),
+			column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
+		), withRabbitMQForms(create, "add", "declare"), remove)
 	return withRabbitMQForms(cmd, "vhost")
 }
 
 func (a *app) permissionCommand() *cobra.Command {
-	set := a.accessVerb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
-		body := api.PermissionSettings{Configure: &args[1], Write: &args[2], Read: &args[3]}
-		warnOfPatterns(args[1:]...)
-		return c.change(api.PutPermission.Call(api.PutPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
-	})
-	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
-		return c.change(api.DeletePermission.Call(a.userInTenant(args[0])))
-	})
+	set := a.accessVerb("set USER CONFIGURE WRITE READ",
+		"Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
+			body := api.PermissionSettings{Configure: &args[1], Write: &args[2], Read: &args[3]}
+			warnOfPatterns(args[1:]...)
+			return c.change(api.PutPermission.Call(api.PutPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
+		})
+	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1,
+		func(c *client, args []string) error {
+			return c.change(api.DeletePermission.Call(a.userInTenant(args[0])))
+		})
 	return noun("permission", "Manage permissions in RabbitMQ's form, as regular expressions; see also rule",
 		a.listCommand("List permissions", wholeOrByTenant(api.ListPermissions, api.ListVHostPermissions),
-			column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"}, column{"write", "write"}, column{"read", "read"},
+			column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"},
+			column{"write", "write"}, column{"read", "read"},
 		), set, clearCmd)
 }
 
 func (a *app) topicPermissionCommand() *cobra.Command {
-	set := a.accessVerb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4, func(c *client, args []string) error {
-		body := api.TopicPermissionSettings{Exchange: &args[1], Write: &args[2], Read: &args[3]}
-		warnOfPatterns(args[2:]...)
-		return c.change(api.PutTopicPermission.Call(api.PutTopicPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
-	})
-	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
-		which := api.TopicPermissionPath{TenantUserPath: a.userInTenant(args[0]), Exchange: firstOf(args[1:]...)}
-		return c.change(api.DeleteTopicPermissions.Call(which))
-	})
+	set := a.accessVerb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4,
+		func(c *client, args []string) error {
+			body := api.TopicPermissionSettings{Exchange: &args[1], Write: &args[2], Read: &args[3]}
+			warnOfPatterns(args[2:]...)
+			return c.change(api.PutTopicPermission.Call(api.PutTopicPermissionRequest{
+				TenantUserPath: a.userInTenant(args[0]),
+				Body:           body,
+			}))
+		})
+	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2,
+		func(c *client, args []string) error {
+			which := api.TopicPermissionPath{TenantUserPath: a.userInTenant(args[0]), Exchange: firstOf(args[1:]...)}
+			return c.change(api.DeleteTopicPermissions.Call(which))
+		})
 	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule",
 		a.listCommand("List topic permissions", wholeOrByTenant(api.ListTopicPermissions, api.ListVHostTopicPermissions),
-			column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"}, column{"write", "write"}, column{"read", "read"},
+			column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"},
+			column{"write", "write"}, column{"read", "read"},
 		), set, clearCmd)
 }
 
@@ -187,34 +210,35 @@ func (a *app) policyCommand() *cobra.Command {
 	var applyTo string
 	var priority int
 	var operator, dryRun bool
-	set := a.verb("set NAME PATTERN DEFINITION", "Create or update a policy; DEFINITION is a JSON object", 3, 3, func(c *client, args []string) error {
-		var definition map[string]json.RawMessage
-		if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
-			return usage("the definition is not a JSON object: %v", err)
-		}
-
-		// The API takes durations in RabbitMQ's forms. The command also accepts forms such as "1h", and
-		// converts them.
-		for key, value := range definition {
-			text := strings.Trim(string(value), `"`)
-			if number, ok := convertDuration(key, text); ok {
-				definition[key] = json.RawMessage(number)
-			} else if age, ok := convertAge(key, text); ok {
-				definition[key] = json.RawMessage(`"` + age + `"`)
+	set := a.verb("set NAME PATTERN DEFINITION", "Create or update a policy; DEFINITION is a JSON object", 3, 3,
+		func(c *client, args []string) error {
+			var definition map[string]json.RawMessage
+			if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
+				return usage("the definition is not a JSON object: %v", err)
 			}
-		}
-		values := fieldtable.Object{}
-		for key, value := range definition {
-			values[key] = value
-		}
-		body := definitions.PolicySettings{
-			Pattern:    &args[1],
-			ApplyTo:    applyTo,
-			Definition: &values,
-			Priority:   definitions.Int(priority),
-		}
-		return a.setPolicy(c, api.PutPolicyRequest{ObjectPath: a.object(args[0]), Body: body}, operator, dryRun)
-	})
+
+			// The API takes durations in RabbitMQ's forms. The command also accepts forms such as "1h", and
+			// converts them.
+			for key, value := range definition {
+				text := strings.Trim(string(value), `"`)
+				if number, ok := convertDuration(key, text); ok {
+					definition[key] = json.RawMessage(number)
+				} else if age, ok := convertAge(key, text); ok {
+					definition[key] = json.RawMessage(`"` + age + `"`)
+				}
+			}
+			values := fieldtable.Object{}
+			for key, value := range definition {
+				values[key] = value
+			}
+			body := definitions.PolicySettings{
+				Pattern:    &args[1],
+				ApplyTo:    applyTo,
+				Definition: &values,
+				Priority:   definitions.Int(priority),
+			}
+			return a.setPolicy(c, api.PutPolicyRequest{ObjectPath: a.object(args[0]), Body: body}, operator, dryRun)
+		})
 
 	set.Long = set.Short + `.
 
@@ -245,7 +269,8 @@ The command says which queues the policy gets, passes over, and takes from other
 	})
 
 	cmd := noun("policy", "Manage policies for queues and exchanges", list, describe, set, withRabbitMQForms(remove, "clear"))
-	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
+	cmd.PersistentFlags().BoolVar(&operator, "operator", false,
+		"manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd
 }
 

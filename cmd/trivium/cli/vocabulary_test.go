@@ -17,8 +17,13 @@ import (
 
 // commonVerbs are those of the command reference, with the words that may begin their help.
 var commonVerbs = map[string][]string{
-	"list": {"List"}, "describe": {"Show"}, "create": {"Create"}, "set": {"Create", "Set", "Change", "Restrict"},
-	"delete": {"Delete"}, "clear": {"Remove"}, "remove": {"Remove", "Permanently"},
+	"list":     {"List"},
+	"describe": {"Show"},
+	"create":   {"Create"},
+	"set":      {"Create", "Set", "Change", "Restrict"},
+	"delete":   {"Delete"},
+	"clear":    {"Remove"},
+	"remove":   {"Remove", "Permanently"},
 }
 
 // actions are the other subcommands. Before you add one, check that no common verb has its meaning.
@@ -72,7 +77,9 @@ func TestVerbsOfAnObjectBeginWithTheSameArguments(t *testing.T) {
 	required := regexp.MustCompile(` [A-Z-]+`)
 	for _, object := range root().Commands() {
 		// The verb that ends an object has just the arguments that identify it.
-		i := slices.IndexFunc(object.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == "delete" || cmd.Name() == "clear" })
+		i := slices.IndexFunc(object.Commands(), func(cmd *cobra.Command) bool {
+			return cmd.Name() == "delete" || cmd.Name() == "clear"
+		})
 		if i < 0 {
 			continue
 		}
@@ -153,7 +160,12 @@ func TestDurationsAreSentInTheUnitOfTheAPI(t *testing.T) {
 }
 
 func TestOnlyTheDelayHeaderTakesADuration(t *testing.T) {
-	for header, want := range map[string]string{"x-delay=1h": "3600000", "x-delay=2000": "2000", "x-expires=1h": "1h", "delay=1h": "1h"} {
+	for header, want := range map[string]string{
+		"x-delay=1h":   "3600000",
+		"x-delay=2000": "2000",
+		"x-expires=1h": "1h",
+		"delay=1h":     "1h",
+	} {
 		name, value, _ := strings.Cut(header, "=")
 		if got := convertHeader(name, value); got != want {
 			t.Errorf("--header %s: got the value %q, want %q", header, got, want)
@@ -185,7 +197,8 @@ func TestHelpAndMessagesSayTenant(t *testing.T) {
 		}
 	}
 
-	_, out, err := run(t, http.StatusOK, `{"vhost":"a","name":"vhost","last_error":"no queue 'q' in vhost 'a'"}`, "", "route", "describe", "r")
+	_, out, err := run(t, http.StatusOK,
+		`{"vhost":"a","name":"vhost","last_error":"no queue 'q' in vhost 'a'"}`, "", "route", "describe", "r")
 	if want := "name        vhost\ntenant      a\nlast_error  no queue 'q' in tenant 'a'\n"; err != nil || out != want {
 		t.Errorf("route describe: got %q, error %v; want %q", out, err, want)
 	}

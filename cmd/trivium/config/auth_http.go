@@ -34,8 +34,14 @@ type AuthHTTP struct {
 // Load reads the CA file and returns the backend's configuration.
 func (a *AuthHTTP) Load() (httpauth.Config, error) {
 	cfg := httpauth.Config{
-		UserURL: a.UserPath, VHostURL: a.VHostPath, ResourceURL: a.ResourcePath, TopicURL: a.TopicPath,
-		UseGet: a.HTTPMethod == "get", Timeout: a.Timeout, CacheTTL: a.CacheTTL, CacheEntries: a.CacheEntries,
+		UserURL:      a.UserPath,
+		VHostURL:     a.VHostPath,
+		ResourceURL:  a.ResourcePath,
+		TopicURL:     a.TopicPath,
+		UseGet:       a.HTTPMethod == "get",
+		Timeout:      a.Timeout,
+		CacheTTL:     a.CacheTTL,
+		CacheEntries: a.CacheEntries,
 	}
 	if a.CAFile == "" {
 		return cfg, nil
@@ -59,7 +65,12 @@ func (c *Config) checkAuthHTTP(p *problems) {
 		return
 	}
 
-	for _, s := range [][2]string{{"user_path", a.UserPath}, {"vhost_path", a.VHostPath}, {"resource_path", a.ResourcePath}, {"topic_path", a.TopicPath}} {
+	for _, s := range [][2]string{
+		{"user_path", a.UserPath},
+		{"vhost_path", a.VHostPath},
+		{"resource_path", a.ResourcePath},
+		{"topic_path", a.TopicPath},
+	} {
 		u, err := url.Parse(s[1])
 		switch {
 		case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"):

@@ -50,16 +50,30 @@ func (c *Config) caSections() []namedCA { return append([]namedCA{{caSection, &c
 // ClientCAs returns the certificate authorities of clients.
 func (c *Config) ClientCAs() clientca.Config {
 	field := c.TLS.PeerName
-	cfg := clientca.Config{ClusterCA: c.Cluster.CA, Name: func(cert *x509.Certificate) string { return listener.PeerName(cert, field) }}
+	cfg := clientca.Config{
+		ClusterCA: c.Cluster.CA,
+		Name: func(cert *x509.Certificate) string {
+			return listener.PeerName(cert, field)
+		},
+	}
 	if c.TLS.ClientCA != "" {
-		cfg.Authorities = []clientca.Authority{{Name: "tls.client_ca", File: c.TLS.ClientCA, CRLs: c.TLS.ClientCRL, LocalUsers: []string{"*"}}}
+		cfg.Authorities = []clientca.Authority{{
+			Name:       "tls.client_ca",
+			File:       c.TLS.ClientCA,
+			CRLs:       c.TLS.ClientCRL,
+			LocalUsers: []string{"*"},
+		}}
 	}
 
 	for _, n := range c.caSections() {
 		if n.File != "" {
 			cfg.Authorities = append(cfg.Authorities, clientca.Authority{
-				Name: n.Name, File: n.File, CRLs: n.CRL, RolesFromOU: n.RolesFromOU, LocalUsers: n.LocalUsers,
-				Allow: auth.Allowed{Tenants: n.Tenants, Roles: n.Roles, Tags: n.Tags},
+				Name:        n.Name,
+				File:        n.File,
+				CRLs:        n.CRL,
+				RolesFromOU: n.RolesFromOU,
+				LocalUsers:  n.LocalUsers,
+				Allow:       auth.Allowed{Tenants: n.Tenants, Roles: n.Roles, Tags: n.Tags},
 			})
 		}
 	}

@@ -93,9 +93,11 @@ func (c *Config) checkCluster(p *problems) {
 	// machines.
 	switch files := k.Certificates(); {
 	case files == nil && (wildcard(host) || (ip != nil && !ip.IsLoopback())):
-		p.add("cluster.listen", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Listen)
+		p.add("cluster.listen", "%s is not a loopback address, so cluster.ca, "+
+			"cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Listen)
 	case files == nil && isRemoteIP(k.Advertise):
-		p.add("cluster.advertise", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Advertise)
+		p.add("cluster.advertise", "%s is not a loopback address, so cluster.ca, "+
+			"cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Advertise)
 	case files == nil:
 	case k.CA == "" || k.Cert == "" || k.Key == "":
 		p.add("cluster.cert", "cluster.ca, cluster.cert and cluster.key must be set together")

@@ -48,7 +48,8 @@ func TestDefaults(t *testing.T) {
 	if c.Node.ID != 1 || c.Node.Data != "./data" || c.AMQP.Listen != "localhost:5672" || c.MQTT.Listen != "localhost:1883" ||
 		c.Kafka.Listen != "localhost:9092" || c.HTTP.Listen != "localhost:15672" || !c.Cluster.Listen.Off() ||
 		!c.AMQP.TLSListen.Off() || !c.Access.Anonymous || c.Log.Level != "info" {
-		t.Errorf("got defaults %+v; want node 1, ./data, standard ports on loopback, no cluster or AMQP TLS listener, anonymous access and log level info", c)
+		t.Errorf("got defaults %+v; want node 1, ./data, standard ports on loopback, "+
+			"no cluster or AMQP TLS listener, anonymous access and log level info", c)
 	}
 }
 
@@ -56,7 +57,8 @@ func TestOffMayBeWrittenAsFalse(t *testing.T) {
 	l, problems := load(t, "amqp: {listen: off}\nmqtt: {listen: false, client_auth: false}\n", nil, nil)
 	c := l.Config
 	if len(problems) > 0 || !c.AMQP.Listen.Off() || !c.MQTT.Listen.Off() || c.MQTT.ClientAuth != off {
-		t.Errorf("got %q, %q and %q with problems %v, want off three times", c.AMQP.Listen, c.MQTT.Listen, c.MQTT.ClientAuth, problems)
+		t.Errorf("got %q, %q and %q with problems %v, want off three times",
+			c.AMQP.Listen, c.MQTT.Listen, c.MQTT.ClientAuth, problems)
 	}
 }
 
@@ -93,15 +95,21 @@ tls:
 		t.Fatal(problems)
 	}
 	c := l.Config
-	if c.Node.ID != 7 || c.Node.Data != "/b" || c.AMQP.Listen != "127.0.0.1:3" || c.MQTT.Listen != "off" || c.MQTT.WSPath != "/x" ||
+	if c.Node.ID != 7 || c.Node.Data != "/b" || c.AMQP.Listen != "127.0.0.1:3" ||
+		c.MQTT.Listen != "off" || c.MQTT.WSPath != "/x" ||
 		c.Topics.AutoCreate || c.Access.Anonymous || c.Node.DrainTimeout.Seconds() != 2 {
 		t.Errorf("got configuration %+v, want flags to override the environment and the environment to override the file", c)
 	}
 	if !slices.Equal(c.MQTT.WSOrigins, []string{"https://a.example.com", "https://b.example.com"}) || len(c.Proxy.Trusted) != 2 {
-		t.Errorf("got mqtt.ws_origins %v and proxy.trusted %v, want the two entries of each from the file", c.MQTT.WSOrigins, c.Proxy.Trusted)
+		t.Errorf("got mqtt.ws_origins %v and proxy.trusted %v, want the two entries of each from the file",
+			c.MQTT.WSOrigins, c.Proxy.Trusted)
 	}
 	for name, want := range map[string]string{
-		"node.id": "trivium.yaml:2", "mqtt.listen": "trivium.yaml:6", "node.data": "TRIVIUM_NODE_DATA", "amqp.listen": "--amqp", "kafka.listen": "default",
+		"node.id":      "trivium.yaml:2",
+		"mqtt.listen":  "trivium.yaml:6",
+		"node.data":    "TRIVIUM_NODE_DATA",
+		"amqp.listen":  "--amqp",
+		"kafka.listen": "default",
 	} {
 		if got := l.where(name); got != want {
 			t.Errorf("%s comes from %s, want %s", name, got, want)
@@ -128,12 +136,20 @@ kafka:
   listen:
 proxy:
   trusted: 10.0.0.0/40
-`, []string{"TRIVIUM_AMQP_LISEN=x", "TRIVIUM_NODE_ID=one"}, []string{"--log-level", "loud", "--node-drain-timeout", "3 parsecs", "--access-anonymous=maybe"})
+`, []string{
+		"TRIVIUM_AMQP_LISEN=x",
+		"TRIVIUM_NODE_ID=one",
+	}, []string{"--log-level", "loud", "--node-drain-timeout", "3 parsecs", "--access-anonymous=maybe"})
 	want := []string{
-		"trivium.yaml:2 unknown key amqp.lisen", `trivium.yaml:3 amqp.listen "5672" is neither`, "trivium.yaml:4 unknown section ampq", "trivium.yaml:6 node must be a mapping",
-		"mqtt.ws_path \"mqtt\" does not begin", "trivium.yaml:9 mqtt.max_packet 12 is not between 1024 and", "trivium.yaml:10 duplicate key max_packet", "trivium.yaml:11 mqtt.proxy_protocol \"maybe\" is not one of off, optional, required",
-		"trivium.yaml:13 kafka.advertise clients cannot connect to 0.0.0.0:9092", "trivium.yaml:14 kafka.listen has no value", "trivium.yaml:16 proxy.trusted", "environment unknown setting TRIVIUM_AMQP_LISEN",
-		"TRIVIUM_NODE_ID node.id \"one\" is not a whole number", "--log-level log.level \"loud\" is not one of", "--node-drain-timeout node.drain_timeout \"3 parsecs\" is not a duration", "--access-anonymous access.anonymous",
+		"trivium.yaml:2 unknown key amqp.lisen", `trivium.yaml:3 amqp.listen "5672" is neither`,
+		"trivium.yaml:4 unknown section ampq", "trivium.yaml:6 node must be a mapping",
+		"mqtt.ws_path \"mqtt\" does not begin", "trivium.yaml:9 mqtt.max_packet 12 is not between 1024 and",
+		"trivium.yaml:10 duplicate key max_packet",
+		"trivium.yaml:11 mqtt.proxy_protocol \"maybe\" is not one of off, optional, required",
+		"trivium.yaml:13 kafka.advertise clients cannot connect to 0.0.0.0:9092", "trivium.yaml:14 kafka.listen has no value",
+		"trivium.yaml:16 proxy.trusted", "environment unknown setting TRIVIUM_AMQP_LISEN",
+		"TRIVIUM_NODE_ID node.id \"one\" is not a whole number", "--log-level log.level \"loud\" is not one of",
+		"--node-drain-timeout node.drain_timeout \"3 parsecs\" is not a duration", "--access-anonymous access.anonymous",
 	}
 	var got []string
 	for _, p := range problems {
@@ -180,7 +196,8 @@ func TestConflictingSettings(t *testing.T) {
 		{[]string{"--data", ""}, "node.data: must not be empty"},
 	} {
 		_, problems := load(t, "", nil, test.args)
-		if test.want == "" && len(problems) > 0 || test.want != "" && (len(problems) == 0 || !strings.Contains(problems[0].String(), test.want)) {
+		if test.want == "" && len(problems) > 0 ||
+			test.want != "" && (len(problems) == 0 || !strings.Contains(problems[0].String(), test.want)) {
 			t.Errorf("%v: got %v, want %s", test.args, problems, test.want)
 		}
 	}
@@ -189,7 +206,9 @@ func TestConflictingSettings(t *testing.T) {
 // TestShow checks that the printed configuration masks secrets and otherwise
 // loads back to the same values.
 func TestShow(t *testing.T) {
-	l, problems := load(t, "", []string{"TRIVIUM_ADMIN_PASSWORD=hush", "TRIVIUM_ADMIN_USER=root"}, []string{"--mqtt-ws-listen", ":8083", "--mqtt-ws-origins", "https://a.example.com,*", "--amqp-heartbeat", "90s"})
+	l, problems := load(t, "", []string{"TRIVIUM_ADMIN_PASSWORD=hush", "TRIVIUM_ADMIN_USER=root"}, []string{
+		"--mqtt-ws-listen", ":8083", "--mqtt-ws-origins", "https://a.example.com,*", "--amqp-heartbeat", "90s",
+	})
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
@@ -201,7 +220,8 @@ func TestShow(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, out := range []string{yaml.String(), text.String()} {
-		if strings.Contains(out, "hush") || !strings.Contains(out, "********") || !strings.Contains(out, "TRIVIUM_ADMIN_PASSWORD") {
+		if strings.Contains(out, "hush") || !strings.Contains(out, "********") ||
+			!strings.Contains(out, "TRIVIUM_ADMIN_PASSWORD") {
 			t.Errorf("got output %s, want the password masked and its source named", out)
 		}
 	}
@@ -233,7 +253,14 @@ func TestShow(t *testing.T) {
 }
 
 func TestBytes(t *testing.T) {
-	for text, want := range map[string]string{"0": "0", "1024": "1KiB", "64MiB": "64MiB", "1 GiB": "1GiB", "1500": "1500", "12B": "12"} {
+	for text, want := range map[string]string{
+		"0":     "0",
+		"1024":  "1KiB",
+		"64MiB": "64MiB",
+		"1 GiB": "1GiB",
+		"1500":  "1500",
+		"12B":   "12",
+	} {
 		var b Bytes
 		if err := b.UnmarshalText([]byte(text)); err != nil {
 			t.Errorf("failed to parse size %q: %v", text, err)
@@ -298,8 +325,14 @@ func TestSizesAndDurationsHaveUnits(t *testing.T) {
 // TestSizeAndDurationValidation checks range errors, and that the AMQP heartbeat and
 // MQTT keep alive are whole seconds, as both protocols require.
 func TestSizeAndDurationValidation(t *testing.T) {
-	l, problems := load(t, "mqtt: {max_keep_alive: 90, max_packet: 65536}\namqp: {heartbeat: 1m, frame_max: 64KiB}\nbacklog: {bytes: 1GiB}\n", nil, nil)
-	if c := l.Config; len(problems) > 0 || c.MQTT.MaxKeepAlive != 90*time.Second || c.MQTT.MaxPacket != 1<<16 || c.AMQP.FrameMax != 1<<16 || c.Backlog.Bytes != 1<<30 {
+	l, problems := load(
+		t,
+		"mqtt: {max_keep_alive: 90, max_packet: 65536}\namqp: {heartbeat: 1m, frame_max: 64KiB}\nbacklog: {bytes: 1GiB}\n",
+		nil,
+		nil,
+	)
+	if c := l.Config; len(problems) > 0 || c.MQTT.MaxKeepAlive != 90*time.Second ||
+		c.MQTT.MaxPacket != 1<<16 || c.AMQP.FrameMax != 1<<16 || c.Backlog.Bytes != 1<<30 {
 		t.Errorf("got configuration %+v, problems %v; want the values from the file and no problems", c, problems)
 	}
 	for _, setting := range []string{"amqp.heartbeat", "mqtt.max_keep_alive"} {
@@ -308,10 +341,12 @@ func TestSizeAndDurationValidation(t *testing.T) {
 			t.Errorf("%s = 1500ms: got problems %v, want one about fractional seconds", setting, problems)
 		}
 	}
-	if _, problems := load(t, "", nil, []string{"--mqtt-max-keep-alive", "20h"}); len(problems) != 1 || !strings.Contains(problems[0].Text, "20h is not between 0s and 65535s") {
+	if _, problems := load(t, "", nil, []string{"--mqtt-max-keep-alive", "20h"}); len(problems) != 1 ||
+		!strings.Contains(problems[0].Text, "20h is not between 0s and 65535s") {
 		t.Errorf("--mqtt-max-keep-alive 20h: got problems %v, want one with the range 0s to 65535s", problems)
 	}
-	if _, problems := load(t, "", nil, []string{"--disk-low", "1KiB"}); len(problems) != 1 || !strings.Contains(problems[0].Text, "1KiB is less than 1MiB") {
+	if _, problems := load(t, "", nil, []string{"--disk-low", "1KiB"}); len(problems) != 1 ||
+		!strings.Contains(problems[0].Text, "1KiB is less than 1MiB") {
 		t.Errorf("--disk-low 1KiB: got problems %v, want one with the minimum 1MiB", problems)
 	}
 }
@@ -319,14 +354,19 @@ func TestSizeAndDurationValidation(t *testing.T) {
 // TestWebOrigins checks that mqtt.ws_origins rejects values that can never match
 // a browser's Origin header.
 func TestWebOrigins(t *testing.T) {
-	for _, good := range []string{"*", "null", "https://app.example.com", "http://localhost:8080", "https://[::1]:8443", "https://a.example.com/", "capacitor://localhost"} {
+	for _, good := range []string{
+		"*", "null", "https://app.example.com", "http://localhost:8080",
+		"https://[::1]:8443", "https://a.example.com/", "capacitor://localhost",
+	} {
 		if _, problems := load(t, "", nil, []string{"--mqtt-ws-listen", ":8083", "--mqtt-ws-origins", good}); len(problems) > 0 {
 			t.Errorf("origin %q: got problems %v, want none", good, problems)
 		}
 	}
 	for _, bad := range []string{
-		"app.example.com", "https://", "https://a.example.com/path", "https://a.example.com?q", "https://u@a.example.com", "https://*.example.com",
-		"https://a.example.com:", "https://a.example.com:99999", "https://a.example.com:443", "http://a.example.com:80", "//a.example.com", "https://a b",
+		"app.example.com", "https://", "https://a.example.com/path",
+		"https://a.example.com?q", "https://u@a.example.com", "https://*.example.com",
+		"https://a.example.com:", "https://a.example.com:99999", "https://a.example.com:443",
+		"http://a.example.com:80", "//a.example.com", "https://a b",
 	} {
 		_, problems := load(t, "", nil, []string{"--mqtt-ws-origins", bad})
 		if len(problems) != 1 || problems[0].Setting != "mqtt.ws_origins" || !strings.Contains(problems[0].Text, bad) {
@@ -336,11 +376,21 @@ func TestWebOrigins(t *testing.T) {
 }
 
 func TestKubernetesAndRabbitMQUnits(t *testing.T) {
-	l, err := Load(&Flags{}, []string{"TRIVIUM_MEMORY_LIMIT=2Gi", "TRIVIUM_RETENTION_BUDGET=2GB", "TRIVIUM_DISK_LOW=1.5GiB", "TRIVIUM_BACKLOG_AGE=7d"})
+	l, err := Load(&Flags{}, []string{
+		"TRIVIUM_MEMORY_LIMIT=2Gi",
+		"TRIVIUM_RETENTION_BUDGET=2GB",
+		"TRIVIUM_DISK_LOW=1.5GiB",
+		"TRIVIUM_BACKLOG_AGE=7d",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"memory.limit": "2GiB", "retention.budget": "1953125KiB", "disk.low": "1536MiB", "backlog.age": "168h0m0s"} {
+	for name, want := range map[string]string{
+		"memory.limit":     "2GiB",
+		"retention.budget": "1953125KiB",
+		"disk.low":         "1536MiB",
+		"backlog.age":      "168h0m0s",
+	} {
 		if got := format(l.byName[name].field); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
@@ -352,7 +402,8 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	for _, service := range []string{"TRIVIUM", "TRIVIUM_AMQP", "TRIVIUM_EU_1"} {
 		for _, v := range []string{
 			"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=5672", "SERVICE_PORT_KAFKA_TLS=9093", "PORT=tcp://10.0.0.1:5672",
-			"PORT_5672_TCP=tcp://10.0.0.1:5672", "PORT_5672_TCP_PROTO=tcp", "PORT_5672_TCP_PORT=5672", "PORT_5672_TCP_ADDR=10.0.0.1",
+			"PORT_5672_TCP=tcp://10.0.0.1:5672", "PORT_5672_TCP_PROTO=tcp",
+			"PORT_5672_TCP_PORT=5672", "PORT_5672_TCP_ADDR=10.0.0.1",
 		} {
 			environ = append(environ, service+"_"+v)
 		}

@@ -79,7 +79,8 @@ func (c *Config) listenerConditions() []condition {
 		{"mqtt", "ws_path ws_origins", hasWebSocket, "without mqtt.ws_listen or mqtt.wss_listen"},
 		{"kafka", "proxy_protocol max_connections", c.serves("kafka"), "without a Kafka listener"},
 		{"kafka", "max_connections", fits(c.Kafka.MaxConnections), aboveTotal},
-		{"kafka", "advertise", !c.Kafka.Listen.Off(), "without kafka.listen; see kafka.tls_advertise and kafka.external_advertise"},
+		{"kafka", "advertise", !c.Kafka.Listen.Off(),
+			"without kafka.listen; see kafka.tls_advertise and kafka.external_advertise"},
 		{"kafka", "tls_advertise", !c.Kafka.TLSListen.Off(), "without kafka.tls_listen"},
 		{"kafka", "external_tls", !c.Kafka.ExternalListen.Off(), "without kafka.external_listen"},
 		{"http", "proxy_protocol max_connections", c.serves("http"), "without an HTTP listener"},
@@ -97,7 +98,12 @@ func (c *Config) certificateConditions() []condition {
 	requests := func(s Socket) bool { return s.TLS && s.ClientAuth != listener.ClientAuthOff }
 	hasTLS, hasRequest := c.listens(func(s Socket) bool { return s.TLS }), c.listens(requests)
 
-	own := map[string]string{"amqp": c.AMQP.ClientAuth, "mqtt": c.MQTT.ClientAuth, "kafka": c.Kafka.ClientAuth, "http": c.HTTP.ClientAuth}
+	own := map[string]string{
+		"amqp":  c.AMQP.ClientAuth,
+		"mqtt":  c.MQTT.ClientAuth,
+		"kafka": c.Kafka.ClientAuth,
+		"http":  c.HTTP.ClientAuth,
+	}
 	inherits := c.listens(func(s Socket) bool { return s.TLS && own[s.Protocol] == "" })
 	mqttRequests := c.listens(func(s Socket) bool { return s.Protocol == "mqtt" && requests(s) })
 
@@ -106,7 +112,8 @@ func (c *Config) certificateConditions() []condition {
 		{"tls", "cipher_suites", c.TLS.MinVersion != "1.3", "with tls.min_version 1.3, whose cipher suites are fixed"},
 		{"tls", "client_auth", inherits, "because each TLS listener has a client_auth of its own"},
 		{"tls", "client_ca peer_name", hasRequest, noRequest},
-		{"mqtt", "certificate_first", mqttRequests, "because no MQTT listener asks clients for a certificate; see mqtt.client_auth"},
+		{"mqtt", "certificate_first", mqttRequests,
+			"because no MQTT listener asks clients for a certificate; see mqtt.client_auth"},
 	}
 	for _, protocol := range []string{"amqp", "mqtt", "kafka", "http"} {
 		isSecure := c.listens(func(s Socket) bool { return s.TLS && s.Protocol == protocol })
@@ -143,7 +150,12 @@ func (c *Config) loginConditions() []condition {
 			condition{n.section, ofIssuer + " " + ofConsole, n.Issuer != "", without + "issuer"},
 			condition{n.section, ofConsole, n.ClientID != "", without + "client_id"},
 			condition{n.section, "client_id", c.serves("http"), "without an HTTP listener"},
-			condition{n.section, "keys_refresh", n.KeysFile == "", "with " + n.section + ".keys_file, because no keys are fetched"},
+			condition{
+				n.section,
+				"keys_refresh",
+				n.KeysFile == "",
+				"with " + n.section + ".keys_file, because no keys are fetched",
+			},
 			condition{n.section, "ca_file", n.KeysFile == "" || n.ClientID != "", "because the provider is never contacted"},
 			condition{n.section, "role_claims", len(n.Roles) > 0 || len(n.RoleClaims) == 0, without + "roles"},
 			condition{n.section, "scope_prefix", len(n.ScopeClaims) > 0, without + "scope_claims"},

@@ -62,7 +62,12 @@ func checkAdvertised(p *problems, name, addr string) {
 func (c *Config) KafkaDefaults() migration.Defaults {
 	s := c.Settings()
 	return migration.Defaults{
-		OffsetRetention: c.Kafka.OffsetsRetention, TransactionTimeout: c.Kafka.MaxTransactionTimeout, TransactionalIDExpiry: c.Kafka.TransactionalIDExpiry,
-		MaxBatchBytes: int(c.Kafka.MaxBatch), Partitions: s.AutoCreatePartitions, AutoCreateTopics: s.AutoCreateTopics, AnonymousUser: s.AnonymousUser,
+		OffsetRetention:       c.Kafka.OffsetsRetention,
+		TransactionTimeout:    c.Kafka.MaxTransactionTimeout,
+		TransactionalIDExpiry: c.Kafka.TransactionalIDExpiry,
+		MaxBatchBytes:         int(c.Kafka.MaxBatch),
+		Partitions:            s.AutoCreatePartitions,
+		AutoCreateTopics:      s.AutoCreateTopics,
+		AnonymousUser:         s.AnonymousUser,
 	}
 }

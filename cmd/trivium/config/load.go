@@ -18,7 +18,16 @@ const envPrefix = "TRIVIUM_"
 
 // reservedEnv lists the TRIVIUM_ variables that are not settings. The CLI reads them, except
 // TRIVIUM_BIN, which names this program for the scripts that start it.
-var reservedEnv = map[string]bool{"CONFIG": true, "BIN": true, "URL": true, "USER": true, "PASSWORD": true, "PASSWORD_FILE": true, "TOKEN": true, "PROFILE": true}
+var reservedEnv = map[string]bool{
+	"CONFIG":        true,
+	"BIN":           true,
+	"URL":           true,
+	"USER":          true,
+	"PASSWORD":      true,
+	"PASSWORD_FILE": true,
+	"TOKEN":         true,
+	"PROFILE":       true,
+}
 
 // Loaded is a configuration together with the origin of each value.
 type Loaded struct {
@@ -289,7 +298,8 @@ func scalar(n *yaml.Node) (string, error) {
 
 // serviceVariable matches the NAME=VALUE pairs that Kubernetes injects for each Service in
 // the namespace. They have our prefix if the Service's name starts with "trivium".
-var serviceVariable = regexp.MustCompile(`^\w+_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT=(tcp|udp|sctp)://|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?=)`)
+var serviceVariable = regexp.MustCompile(
+	`^\w+_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT=(tcp|udp|sctp)://|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?=)`)
 
 // loadEnv applies TRIVIUM_SECTION_KEY variables. An unknown variable with the prefix is an
 // error, so that typos are noticed.

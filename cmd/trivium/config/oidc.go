@@ -89,14 +89,24 @@ func (o *OIDC) Load() (oidc.Config, error) {
 // load also returns the key of the setting that an error is about.
 func (o *OIDC) load() (cfg oidc.Config, key string, err error) {
 	cfg = oidc.Config{
-		Name: o.Name, URL: o.Issuer, Audience: o.Audience, KeysURL: o.JWKSURL, Refresh: o.KeysRefresh,
+		Name:     o.Name,
+		URL:      o.Issuer,
+		Audience: o.Audience,
+		KeysURL:  o.JWKSURL,
+		Refresh:  o.KeysRefresh,
 		Claims: oidc.ClaimMapping{
-			Name: o.UsernameClaim, Tenant: o.TenantClaim, Roles: o.RoleClaims, Scopes: o.ScopeClaims,
+			Name:        o.UsernameClaim,
+			Tenant:      o.TenantClaim,
+			Roles:       o.RoleClaims,
+			Scopes:      o.ScopeClaims,
 			ScopePrefix: strings.ReplaceAll(o.ScopePrefix, "{audience}", o.Audience),
 		},
 		Client: oidc.Client{
-			ID: o.ClientID, Secret: o.ClientSecret, Scopes: o.LoginScopes, Parameters: map[string]string{},
-			Label: cmp.Or(o.LoginLabel, o.defaultLabel()),
+			ID:         o.ClientID,
+			Secret:     o.ClientSecret,
+			Scopes:     o.LoginScopes,
+			Parameters: map[string]string{},
+			Label:      cmp.Or(o.LoginLabel, o.defaultLabel()),
 		},
 	}
 

@@ -14,11 +14,13 @@ oidc.partner-eu: {issuer: "https://b.example.com", tenants: [eu], client_id: con
 		t.Fatal(problems)
 	}
 	all := l.Config.Issuers()
-	if len(all) != 2 || all[0].Name != "oidc" || all[1].Name != "partner-eu" || all[1].Audience != "trivium" || all[1].ClientSecret != "hidden" {
+	if len(all) != 2 || all[0].Name != "oidc" || all[1].Name != "partner-eu" ||
+		all[1].Audience != "trivium" || all[1].ClientSecret != "hidden" {
 		t.Errorf("got issuers %+v, want oidc and partner-eu with its default audience and its secret", all)
 	}
 	var shown strings.Builder
-	if err := l.WriteYAML(&shown); err != nil || !strings.Contains(shown.String(), "\noidc.partner-eu:\n") || strings.Contains(shown.String(), "hidden") {
+	if err := l.WriteYAML(&shown); err != nil || !strings.Contains(shown.String(), "\noidc.partner-eu:\n") ||
+		strings.Contains(shown.String(), "hidden") {
 		t.Errorf("got %v and\n%s\nwant the named section without its secret", err, &shown)
 	}
 }

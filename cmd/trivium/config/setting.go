@@ -65,7 +65,8 @@ func (s *Setting) set(text, origin, where string) error {
 
 func (s *Setting) validate(text string) error {
 	if s.choice != nil && !slices.Contains(s.choice, text) {
-		return fmt.Errorf("%q is not one of %s", text, strings.Join(slices.DeleteFunc(slices.Clone(s.choice), func(c string) bool { return c == "" }), ", "))
+		return fmt.Errorf("%q is not one of %s",
+			text, strings.Join(slices.DeleteFunc(slices.Clone(s.choice), func(c string) bool { return c == "" }), ", "))
 	}
 	if (s.lo != "" && compare(s.field, s.lo) < 0) || (s.hi != "" && compare(s.field, s.hi) > 0) {
 		if s.hi == "" {
@@ -112,10 +113,17 @@ func sectionSettings(section string, fields reflect.Value) []*Setting {
 func newSetting(section string, tag reflect.StructTag, field reflect.Value) *Setting {
 	key := tag.Get("key")
 	s := &Setting{
-		Name: section + "." + key, Default: tag.Get("default"), Flag: tag.Get("flag"),
-		Env: envPrefix + strings.ToUpper(section+"_"+key), Secret: tag.Get("secret") != "", Advanced: tag.Get("advanced") != "",
-		Origin: FromDefault, Where: FromDefault,
-		field: field, lo: tag.Get("min"), hi: tag.Get("max"),
+		Name:     section + "." + key,
+		Default:  tag.Get("default"),
+		Flag:     tag.Get("flag"),
+		Env:      envPrefix + strings.ToUpper(section+"_"+key),
+		Secret:   tag.Get("secret") != "",
+		Advanced: tag.Get("advanced") != "",
+		Origin:   FromDefault,
+		Where:    FromDefault,
+		field:    field,
+		lo:       tag.Get("min"),
+		hi:       tag.Get("max"),
 	}
 	if s.Flag == "" {
 		s.Flag = strings.ReplaceAll(section+"-"+key, "_", "-")

@@ -16,7 +16,12 @@ type TieredStorage struct {
 
 // Settings returns the settings for the broker.
 func (t *TieredStorage) Settings() tier.Settings {
-	return tier.Settings{Enabled: t.Enabled, LocalRetention: t.LocalRetention, DeleteDelay: t.DeleteDelay, CacheBytes: int64(t.Cache)}
+	return tier.Settings{
+		Enabled:        t.Enabled,
+		LocalRetention: t.LocalRetention,
+		DeleteDelay:    t.DeleteDelay,
+		CacheBytes:     int64(t.Cache),
+	}
 }
 
 func (c *Config) checkTieredStorage(p *problems) {

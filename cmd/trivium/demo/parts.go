@@ -58,14 +58,16 @@ func (d *demo) bridge(ctx context.Context) error {
 	if err := publishers.Wait(); err != nil {
 		return fmt.Errorf("publish over MQTT: %w", err)
 	}
-	d.report("MQTT", "readings published at QoS 1 and synced to disk", began, fmt.Sprintf("topic sensor/0/temperature: %s", reading(0)))
+	d.report("MQTT", "readings published at QoS 1 and synced to disk", began,
+		fmt.Sprintf("topic sensor/0/temperature: %s", reading(0)))
 
 	began = time.Now()
 	first, err := d.receive(ctx, d.broker.client(pubsub.AMQP, "backend"), &pubsub.Source{Name: readingQueue}, reading)
 	if err != nil {
 		return fmt.Errorf("consume over AMQP: %w", err)
 	}
-	d.report("AMQP", "readings consumed and acknowledged", began, fmt.Sprintf("queue %s, routing key %s: %s", readingQueue, first.Topic, first.Payload))
+	d.report("AMQP", "readings consumed and acknowledged", began,
+		fmt.Sprintf("queue %s, routing key %s: %s", readingQueue, first.Topic, first.Payload))
 
 	queue, err := d.broker.inspect(ctx, readingQueue)
 	if err == nil && queue.Messages > 0 {
@@ -94,7 +96,8 @@ func (d *demo) share(ctx context.Context) error {
 		return err
 	}
 
-	d.report("AMQP", "orders published and done", began, fmt.Sprintf("exchange %s, queue %s: %s", orderExchange, jobQueue, order(0)))
+	d.report("AMQP", "orders published and done", began,
+		fmt.Sprintf("exchange %s, queue %s: %s", orderExchange, jobQueue, order(0)))
 	fmt.Fprintf(d.out, "   AMQP  %6d of them by a consumer of the queue %s\n", d.workers.amqp.Load(), jobQueue)
 	fmt.Fprintf(d.out, "   MQTT  %6d by a subscriber to %s\n", d.workers.mqtt.Load(), jobFilter)
 	fmt.Fprintf(d.out, "   Kafka %6d by a member of the share group %s\n", d.workers.kafka.Load(), jobQueue)
@@ -124,7 +127,12 @@ func (d *demo) replay(ctx context.Context) error {
 }
 
 // receive reads Count messages, checks that they have each payload once, and returns the first.
-func (d *demo) receive(ctx context.Context, client *pubsub.Server, source *pubsub.Source, payload func(int) []byte) (*pubsub.Message, error) {
+func (d *demo) receive(
+	ctx context.Context,
+	client *pubsub.Server,
+	source *pubsub.Source,
+	payload func(int) []byte,
+) (*pubsub.Message, error) {
 	source.Limit = d.Count
 	source.Subscribed = func() {}
 	expected := newChecklist(d.Count, payload)

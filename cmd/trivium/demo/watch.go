@@ -28,11 +28,16 @@ func (d *demo) watch(ctx context.Context) error {
 	d.start(ctx, "the shop", func() error { return d.publishOrders(ctx, orders) })
 
 	d.startReader(ctx, d.broker.client(pubsub.AMQP, "backend"), &pubsub.Source{Name: readingQueue})
-	d.startReader(ctx, d.broker.client(pubsub.Kafka, "analytics"), &pubsub.Source{Name: orderLog, Group: "analytics", FromBeginning: true})
+	d.startReader(ctx, d.broker.client(pubsub.Kafka, "analytics"), &pubsub.Source{
+		Name:          orderLog,
+		Group:         "analytics",
+		FromBeginning: true,
+	})
 
 	fmt.Fprintf(d.out, "\nNow %d sensors publish readings, the workers move a few failing jobs to %s, and a Kafka group reads %s.\n",
 		liveSensors, deadLetterQueue, orderLog)
-	fmt.Fprintf(d.out, "Open http://%s/ and log in as guest with the password guest. Press Ctrl-C to stop.\n", d.broker.addresses[pubsub.HTTP])
+	fmt.Fprintf(d.out, "Open http://%s/ and log in as guest with the password guest. Press Ctrl-C to stop.\n",
+		d.broker.addresses[pubsub.HTTP])
 	<-ctx.Done()
 	return nil
 }

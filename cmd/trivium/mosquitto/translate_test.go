@@ -86,7 +86,8 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 	names = slices.DeleteFunc(slices.Clone(filters), func(f string) bool { return strings.ContainsAny(f, "+#") })
 
 	line := rapid.Custom(func(t *rapid.T) string {
-		parts := rapid.SliceOfN(rapid.SampledFrom([]string{"+", "u", "%u", "%c", "u.c", "*", "$s", "{username}"}), 0, 2).Draw(t, "levels")
+		parts := rapid.SliceOfN(rapid.SampledFrom([]string{"+", "u", "%u", "%c", "u.c", "*", "$s", "{username}"}),
+			0, 2).Draw(t, "levels")
 		parts = append(parts, rapid.SampledFrom([]string{"#", "+", "c"}).Draw(t, "last"))
 		return rapid.SampledFrom([]string{"topic ", "pattern "}).Draw(t, "kind") +
 			rapid.SampledFrom([]string{"readwrite ", "deny ", "read ", "write "}).Draw(t, "access") + strings.Join(parts, "/")
@@ -117,7 +118,15 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 
 func TestFiltersWithinARuleAreAllowed(t *testing.T) {
 	_, rights := rightsOf(t, "pattern read dev/%u/#\nuser u\ntopic #\ntopic deny $SYS/#\ntopic deny secret/+")
-	for filter, want := range map[string]bool{"dev/u/#": true, "a/+/b": true, "+": true, "secret/a/+": true, "#": false, "+/a": false, "secret/#": false} {
+	for filter, want := range map[string]bool{
+		"dev/u/#":    true,
+		"a/+/b":      true,
+		"+":          true,
+		"secret/a/+": true,
+		"#":          false,
+		"+/a":        false,
+		"secret/#":   false,
+	} {
 		if got := rights.MQTT(kernel.Read, filter).Allowed; got != want {
 			t.Errorf("subscribe to %s: got %t, want %t", filter, got, want)
 		}
@@ -130,7 +139,12 @@ func TestLongACLWithDotsIsTranslatedCompletely(t *testing.T) {
 		text += fmt.Sprintf("topic write a/%d/status\n", i)
 	}
 	_, rights := rightsOf(t, text)
-	for name, want := range map[string]bool{"spBv1.0/10.0.0.5/x": true, "spBv1/0/x/y": false, "a/599/status": true, "a.599/status": false} {
+	for name, want := range map[string]bool{
+		"spBv1.0/10.0.0.5/x": true,
+		"spBv1/0/x/y":        false,
+		"a/599/status":       true,
+		"a.599/status":       false,
+	} {
 		if got := rights.MQTT(kernel.Write, name).Allowed; got != want {
 			t.Errorf("write %s: got %t, want %t", name, got, want)
 		}

@@ -47,7 +47,9 @@ func (t *Target) query() url.Values {
 // publishHTTP makes one request at a time, which keeps the order. The headers are those of each request.
 func publishHTTP(ctx context.Context, s *Server, to *Target, payloads <-chan []byte) (confirmed int, err error) {
 	// The dial sets up TLS, so the URL does not ask for it.
-	transport := &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }}
+	transport := &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+		return s.dial(ctx, address)
+	}}
 	defer transport.CloseIdleConnections()
 	at := "http://" + s.Address + "/api/publish/" + url.PathEscape(cmp.Or(s.Tenant, "/")) + "?" + to.query().Encode()
 
@@ -92,7 +94,8 @@ func post(transport http.RoundTripper, req *http.Request) (routed bool, err erro
 		err = json.Unmarshal(body, &answer)
 	}
 	if resp.StatusCode != http.StatusOK {
-		return false, fmt.Errorf("the broker answered %d: %s", resp.StatusCode, cmp.Or(answer.Reason, http.StatusText(resp.StatusCode)))
+		return false, fmt.Errorf("the broker answered %d: %s",
+			resp.StatusCode, cmp.Or(answer.Reason, http.StatusText(resp.StatusCode)))
 	}
 	return answer.Routed, err
 }

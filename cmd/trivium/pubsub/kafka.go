@@ -171,7 +171,14 @@ func pollKafka(ctx context.Context, c *kgo.Client, from *Source, handle func(*Me
 		}
 
 		for r := range fetches.RecordsAll() {
-			m := &Message{Topic: r.Topic, Key: string(r.Key), Payload: r.Value, Partition: &r.Partition, Offset: &r.Offset, Headers: map[string]any{}}
+			m := &Message{
+				Topic:     r.Topic,
+				Key:       string(r.Key),
+				Payload:   r.Value,
+				Partition: &r.Partition,
+				Offset:    &r.Offset,
+				Headers:   map[string]any{},
+			}
 			for _, h := range r.Headers {
 				m.Headers[h.Key] = string(h.Value)
 			}

@@ -36,7 +36,8 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 	c := &mqttClient{session: state.NewInMemory()}
 	c.ctx, c.cancel = context.WithCancelCause(ctx)
 	c.Client = paho.NewClient(paho.ClientConfig{
-		Conn: packets.NewThreadSafeConn(socket), Session: manualAcks{c.session},
+		Conn:          packets.NewThreadSafeConn(socket),
+		Session:       manualAcks{c.session},
 		OnClientError: func(err error) { c.cancel(fmt.Errorf("connection lost: %w", err)) },
 		OnServerDisconnect: func(d *paho.Disconnect) {
 			c.cancel(fmt.Errorf("the broker closed the connection: %s", d.Packet().Reason()))
@@ -54,9 +55,14 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 	defer cancel()
 
 	ack, err := c.Connect(login, &paho.Connect{
-		ClientID: s.Name, CleanStart: true, KeepAlive: 30,
-		Username: s.login(), UsernameFlag: s.User != "", Password: []byte(s.Password), PasswordFlag: s.Password != "",
-		Properties: &paho.ConnectProperties{ReceiveMaximum: new(uint16(receiveMaximum)), RequestProblemInfo: true},
+		ClientID:     s.Name,
+		CleanStart:   true,
+		KeepAlive:    30,
+		Username:     s.login(),
+		UsernameFlag: s.User != "",
+		Password:     []byte(s.Password),
+		PasswordFlag: s.Password != "",
+		Properties:   &paho.ConnectProperties{ReceiveMaximum: new(uint16(receiveMaximum)), RequestProblemInfo: true},
 	})
 	if err != nil {
 		c.cancel(err)
@@ -104,11 +110,18 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 			return confirmed, c.explain(nil)
 		}
 
-		reply, err := c.Publish(c.ctx, &paho.Publish{Topic: to.Name, QoS: to.QoS, Retain: to.Retain, Payload: payload, Properties: properties})
+		reply, err := c.Publish(c.ctx, &paho.Publish{
+			Topic:      to.Name,
+			QoS:        to.QoS,
+			Retain:     to.Retain,
+			Payload:    payload,
+			Properties: properties,
+		})
 		switch {
 		case reply == nil:
 		case reply.ReasonCode == packets.PubackQuotaExceeded:
-			err = errors.New("the broker has blocked this publisher because of an alarm, a quota or a full queue (0x97); see `trivium status`")
+			err = errors.New(
+				"the broker has blocked this publisher because of an alarm, a quota or a full queue (0x97); see `trivium status`")
 		case err == nil && reply.ReasonCode >= 0x80: // the library reports this only for QoS 1
 			err = fmt.Errorf("the broker rejected the message with reason code %#x", reply.ReasonCode)
 		}

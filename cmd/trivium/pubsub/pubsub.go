@@ -49,7 +49,13 @@ func (s *Server) clientName() string { return cmp.Or(s.Name, defaultName) }
 // DefaultAddress returns a protocol's standard port on the loopback address, or "" for an
 // unknown protocol.
 func DefaultAddress(protocol string, secure bool) string {
-	ports, ok := map[string][2]string{AMQP: {"5672", "5671"}, AMQP10: {"5672", "5671"}, MQTT: {"1883", "8883"}, Kafka: {"9092", "9093"}, HTTP: {"15672", "15671"}}[protocol]
+	ports, ok := map[string][2]string{
+		AMQP:   {"5672", "5671"},
+		AMQP10: {"5672", "5671"},
+		MQTT:   {"1883", "8883"},
+		Kafka:  {"9092", "9093"},
+		HTTP:   {"15672", "15671"},
+	}[protocol]
 	switch {
 	case !ok:
 		return ""

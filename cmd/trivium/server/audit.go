@@ -43,13 +43,21 @@ func openAuditLog(c *config.Config, log zerolog.Logger, tasks *background.Regist
 	case config.AuditToStderr:
 		output = os.Stderr
 	default:
-		a.file = &auditFile{out: &lumberjack.Logger{Filename: c.Audit.Output, MaxSize: int(c.Audit.MaxSize >> 20), MaxBackups: c.Audit.MaxFiles}}
+		a.file = &auditFile{
+			out: &lumberjack.Logger{Filename: c.Audit.Output, MaxSize: int(c.Audit.MaxSize >> 20), MaxBackups: c.Audit.MaxFiles},
+		}
 		if _, err := a.file.Write(nil); err != nil {
 			return nil, fmt.Errorf("audit.output: %w", err)
 		}
 		output = a.file
 	}
-	a.Log = audit.Open(audit.Config{Output: output, Events: c.Audit.Selected(), Node: strconv.Itoa(c.Node.ID), Logger: log, Tasks: tasks})
+	a.Log = audit.Open(audit.Config{
+		Output: output,
+		Events: c.Audit.Selected(),
+		Node:   strconv.Itoa(c.Node.ID),
+		Logger: log,
+		Tasks:  tasks,
+	})
 	return a, nil
 }
 

@@ -27,5 +27,9 @@ func (p *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("auth_http: %w", err)
 	}
-	return append(chain, auth.Link{Name: settings.Name, Authenticator: backend, Allow: auth.Allowed{Tenants: settings.Tenants, Tags: settings.Tags}}), nil
+	return append(chain, auth.Link{
+		Name:          settings.Name,
+		Authenticator: backend,
+		Allow:         auth.Allowed{Tenants: settings.Tenants, Tags: settings.Tags},
+	}), nil
 }

@@ -24,7 +24,8 @@ type certReloader struct {
 
 // reloadTask is the loading of a changed file of certificates or keys.
 var reloadTask = background.Task{
-	Name: "reload", Title: "A file of certificates or keys cannot be loaded",
+	Name:   "reload",
+	Title:  "A file of certificates or keys cannot be loaded",
 	Advice: "Correct the file. The node uses its previous content until then, and may not start with this one.",
 }
 
@@ -71,7 +72,12 @@ func (p *process) tlsListeners() (list []admin.TLSListener) {
 			continue
 		}
 
-		l := admin.TLSListener{Protocol: b.Name, Address: b.l.Addr().String(), CertFile: p.config.TLS.Cert, Chain: p.binder.certificates.Chain()}
+		l := admin.TLSListener{
+			Protocol: b.Name,
+			Address:  b.l.Addr().String(),
+			CertFile: p.config.TLS.Cert,
+			Chain:    p.binder.certificates.Chain(),
+		}
 		if b.ClientAuth != listener.ClientAuthOff && p.clientCAs != nil {
 			var files []string
 			for _, a := range p.clientCAs.cfg.Authorities {
@@ -84,7 +90,12 @@ func (p *process) tlsListeners() (list []admin.TLSListener) {
 	}
 
 	if files, cluster := p.config.Cluster.Certificates(), p.broker.Node.Cluster; files != nil && cluster != nil {
-		l := admin.TLSListener{Protocol: "clustering", Address: string(p.config.Cluster.Listen), CertFile: files.Cert, CAFile: files.CA}
+		l := admin.TLSListener{
+			Protocol: "clustering",
+			Address:  string(p.config.Cluster.Listen),
+			CertFile: files.Cert,
+			CAFile:   files.CA,
+		}
 		l.Chain, l.CAs = cluster.Certificates()
 		list = append(list, l)
 	}

@@ -46,7 +46,11 @@ func openClientCAs(cfg clientca.Config, auditLog *audit.Log, log zerolog.Logger)
 		return nil, err
 	}
 	c := &clientCAs{
-		store: store, cfg: cfg, audit: auditLog, log: log, hangup: make(chan struct{}, 1),
+		store:    store,
+		cfg:      cfg,
+		audit:    auditLog,
+		log:      log,
+		hangup:   make(chan struct{}, 1),
 		closings: log.Sample(&zerolog.BurstSampler{Burst: closingLines, Period: time.Minute}),
 	}
 	c.verifier = listener.NewClientCertificates(store, c.report)
@@ -76,7 +80,8 @@ func (c *clientCAs) run(ctx context.Context, tasks *background.Registry) {
 		for _, f := range c.store.Status() {
 			late := f.Overdue(time.Now())
 			if late && !overdue[f.Path] {
-				c.log.Error().Str("file", f.Path).Time("due", f.NextUpdate).Msg("a revocation list is overdue; certificates that were revoked since are accepted")
+				c.log.Error().Str("file", f.Path).Time("due", f.NextUpdate).
+					Msg("a revocation list is overdue; certificates that were revoked since are accepted")
 			}
 			overdue[f.Path] = late
 			tasks.Reporter(ctx, background.File(f.Path)).Report(clientFileTask, staleness(f))
@@ -85,7 +90,8 @@ func (c *clientCAs) run(ctx context.Context, tasks *background.Registry) {
 }
 
 var clientFileTask = background.Task{
-	Name: "reload", Title: "A client CA or revocation list is out of date",
+	Name:   "reload",
+	Title:  "A client CA or revocation list is out of date",
 	Advice: "Replace the file. Until then, certificates that were revoked recently are accepted.",
 }
 
@@ -126,15 +132,20 @@ func (c *clientCAs) logWarnings() {
 // report counts, audits and records a rejected certificate. The listener logs failed handshakes.
 func (c *clientCAs) report(r listener.Rejection) {
 	e := audit.Entry{
-		Event: audit.LoginFailed, Action: "login", Failed: true, Reason: r.Err.Error(),
-		By:   audit.Actor{User: c.cfg.Name(r.Certificate), Peer: r.Remote, Protocol: kernel.Protocol(r.Protocol)},
-		Kind: "certificate", Name: r.Certificate.Subject.String(),
+		Event:  audit.LoginFailed,
+		Action: "login",
+		Failed: true,
+		Reason: r.Err.Error(),
+		By:     audit.Actor{User: c.cfg.Name(r.Certificate), Peer: r.Remote, Protocol: kernel.Protocol(r.Protocol)},
+		Kind:   "certificate",
+		Name:   r.Certificate.Subject.String(),
 	}
 	if r.Open {
 		e.Event = audit.Denial
 		e.Action = "connection.close"
 		c.closed.Add(1)
-		c.closings.Warn().Err(r.Err).Str("subject", e.Name).Stringer("peer", r.Remote).Msg("closed a connection whose client certificate is no longer valid")
+		c.closings.Warn().Err(r.Err).Str("subject", e.Name).Stringer("peer", r.Remote).
+			Msg("closed a connection whose client certificate is no longer valid")
 	} else {
 		c.refused.Add(1)
 		c.events.Load().AddRefusedCertificate(e.By.Protocol, r.Remote, e.By.User, e.Name, r.Err)
@@ -143,8 +154,10 @@ func (c *clientCAs) report(r listener.Rejection) {
 }
 
 var (
-	descRejected   = describe("tls_client_certificates_rejected_total", "Invalid client certificates, by stage: handshake, or established.", "stage")
-	descStale      = describe("tls_client_file_stale", "1 if a client CA or revocation list failed to reload, or the list's next update is overdue.", "file")
+	descRejected = describe("tls_client_certificates_rejected_total",
+		"Invalid client certificates, by stage: handshake, or established.", "stage")
+	descStale = describe("tls_client_file_stale",
+		"1 if a client CA or revocation list failed to reload, or the list's next update is overdue.", "file")
 	descNextUpdate = describe("tls_crl_next_update_timestamp_seconds", "Time at which the next revocation list is due.", "file")
 )
 

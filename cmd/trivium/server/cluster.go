@@ -15,10 +15,23 @@ import (
 func (p *process) cluster(loaded *config.Loaded) node.Cluster {
 	c := &p.config.Cluster
 	return node.Cluster{
-		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: p.advertisedListeners(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto", Instance: c.Instance, MultiNode: loaded.MultiNode(), Zone: p.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
-		OnClock:    kernel.SetClusterTime,
-		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, NodeTimeout: c.NodeTimeout,
+		Listen:            string(c.Listen),
+		Advertise:         c.Advertise,
+		Join:              c.Join,
+		TLS:               c.Certificates(),
+		Listeners:         p.advertisedListeners(),
+		Heartbeat:         c.Heartbeat,
+		Rejoin:            c.Rejoin == "auto",
+		Instance:          c.Instance,
+		MultiNode:         loaded.MultiNode(),
+		Zone:              p.config.Node.Zone,
+		Defaulted:         loaded.Defaulted(),
+		Compared:          loaded.Compared(),
+		OnClock:           kernel.SetClusterTime,
+		DataGroups:        c.DataGroups,
+		ReplicationFactor: c.ReplicationFactor,
+		ReplaceAfter:      c.ReplaceAfter,
+		NodeTimeout:       c.NodeTimeout,
 	}
 }
 
@@ -44,7 +57,11 @@ func (p *process) advertisedListeners() map[string]string {
 	}
 
 	k := &p.config.Kafka
-	for name, address := range map[string]string{"kafka": k.Advertise, "kafka/ssl": k.TLSAdvertise, config.KafkaExternal: k.ExternalAdvertise} {
+	for name, address := range map[string]string{
+		"kafka":              k.Advertise,
+		"kafka/ssl":          k.TLSAdvertise,
+		config.KafkaExternal: k.ExternalAdvertise,
+	} {
 		if _, on := out[name]; on && address != "" {
 			out[name] = address
 		}
@@ -73,8 +90,15 @@ func (p *process) brokers() []kafka.Broker {
 			continue
 		}
 		out = append(out, kafka.Broker{
-			ID: int32(id), Node: m.Raft, Rack: m.Zone, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"], Down: !m.Reachable, Lagging: m.Behind,
-			External: m.Listeners[config.KafkaExternal], Observer: !m.Voter,
+			ID:       int32(id),
+			Node:     m.Raft,
+			Rack:     m.Zone,
+			Plain:    m.Listeners["kafka"],
+			Secure:   m.Listeners["kafka/ssl"],
+			Down:     !m.Reachable,
+			Lagging:  m.Behind,
+			External: m.Listeners[config.KafkaExternal],
+			Observer: !m.Voter,
 		})
 	}
 	return out

@@ -31,7 +31,8 @@ func TestWildcardListenerIsAdvertised(t *testing.T) {
 			bound:  []boundListener{{config.Socket{Name: "kafka"}, l}},
 		}
 		if got := p.advertisedListeners()["kafka"]; got != tt.want {
-			t.Errorf("cluster.listen %q, cluster.advertise %q, kafka.advertise %q: got %q, want %q", tt.cluster.Listen, tt.cluster.Advertise, tt.kafka, got, tt.want)
+			t.Errorf("cluster.listen %q, cluster.advertise %q, kafka.advertise %q: got %q, want %q",
+				tt.cluster.Listen, tt.cluster.Advertise, tt.kafka, got, tt.want)
 		}
 	}
 }

@@ -56,7 +56,9 @@ func (t *collectorTuner) adjust() {
 	defer t.awaitCollection()
 
 	samples := []metrics.Sample{
-		{Name: "/cpu/classes/gc/total:cpu-seconds"}, {Name: "/cpu/classes/gc/mark/idle:cpu-seconds"}, {Name: "/gc/heap/live:bytes"},
+		{Name: "/cpu/classes/gc/total:cpu-seconds"}, {
+			Name: "/cpu/classes/gc/mark/idle:cpu-seconds",
+		}, {Name: "/gc/heap/live:bytes"},
 	}
 	metrics.Read(samples)
 	now := time.Now()

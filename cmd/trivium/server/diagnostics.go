@@ -105,7 +105,8 @@ func profileCPU(ctx context.Context, w io.Writer, d time.Duration) error {
 func describeProcess(w io.Writer) error {
 	host, _ := os.Hostname() // may stay empty
 	_, err := fmt.Fprintf(w, "version: %s\ngo: %s %s/%s\nhost: %s\ncpus: %d\ntime: %s\n",
-		Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, host, runtime.GOMAXPROCS(0), time.Now().UTC().Format(time.RFC3339Nano))
+		Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, host,
+		runtime.GOMAXPROCS(0), time.Now().UTC().Format(time.RFC3339Nano))
 	return err
 }
 

@@ -35,8 +35,16 @@ type faultCommand struct {
 }
 
 var faultOps = map[string]vfstest.Op{
-	"create": vfstest.OpCreate, "open": vfstest.OpOpen, "read": vfstest.OpRead, "write": vfstest.OpWrite, "sync": vfstest.OpSync,
-	"truncate": vfstest.OpTruncate, "preallocate": vfstest.OpPreallocate, "remove": vfstest.OpRemove, "rename": vfstest.OpRename, "syncdir": vfstest.OpSyncDir,
+	"create":      vfstest.OpCreate,
+	"open":        vfstest.OpOpen,
+	"read":        vfstest.OpRead,
+	"write":       vfstest.OpWrite,
+	"sync":        vfstest.OpSync,
+	"truncate":    vfstest.OpTruncate,
+	"preallocate": vfstest.OpPreallocate,
+	"remove":      vfstest.OpRemove,
+	"rename":      vfstest.OpRename,
+	"syncdir":     vfstest.OpSyncDir,
 }
 
 var faultErrors = map[string]error{"": nil, "EIO": syscall.EIO, "ENOSPC": fmt.Errorf("%w: %w", vfs.ErrNoSpace, syscall.ENOSPC)}

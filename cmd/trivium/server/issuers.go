@@ -35,8 +35,10 @@ func (p *process) openIssuers() ([]auth.Link, error) {
 		}
 
 		links = append(links, auth.Link{
-			Name: cfg.Name, Authenticator: issuer, Signed: true,
-			Allow: auth.Allowed{Tenants: section.Tenants, Roles: section.Roles, Tags: section.Tags},
+			Name:          cfg.Name,
+			Authenticator: issuer,
+			Signed:        true,
+			Allow:         auth.Allowed{Tenants: section.Tenants, Roles: section.Roles, Tags: section.Tags},
 		})
 	}
 	return links, nil
@@ -54,7 +56,8 @@ func (p *process) runIssuers() {
 func (p *process) issuerMetrics() (metrics []prometheus.Collector) {
 	for _, issuer := range p.issuers {
 		metrics = append(metrics, prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "trivium_oidc_fetch_failures_total", Help: "Failed attempts to fetch the keys of an issuer of tokens.",
+			Name:        "trivium_oidc_fetch_failures_total",
+			Help:        "Failed attempts to fetch the keys of an issuer of tokens.",
 			ConstLabels: prometheus.Labels{"authenticator": issuer.Name()},
 		}, func() float64 { return float64(issuer.FetchFailures()) }))
 	}

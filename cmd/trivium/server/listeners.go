@@ -61,10 +61,19 @@ type binder struct {
 func newBinder(c *config.Config, memory int64, log zerolog.Logger, refusals *kernel.Refusals) (*binder, error) {
 	limit := connectionLimit(c.Connections.Max, openFileLimit())
 	b := &binder{
-		config: c, log: log, refusals: refusals, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
-		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)), unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
-		httpPlaces: listener.NewPlaces(httpLimit(c.HTTP.MaxConnections, limit)), handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
-			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
+		config:              c,
+		log:                 log,
+		refusals:            refusals,
+		node:                listener.NewBudget(limit),
+		clients:             listener.NewBudget(clientBudget(limit)),
+		unauthenticated:     listener.NewUnauthenticated(loginBudget(memory)),
+		unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
+		httpPlaces: listener.NewPlaces(httpLimit(c.HTTP.MaxConnections,
+			limit)),
+		handshakes: listener.NewHandshakes(0),
+		protocols: map[string]*listener.Budget{
+			"amqp":  listener.NewBudget(c.AMQP.MaxConnections),
+			"mqtt":  listener.NewBudget(c.MQTT.MaxConnections),
 			"kafka": listener.NewBudget(c.Kafka.MaxConnections),
 		},
 	}
@@ -108,8 +117,11 @@ func (b *binder) kafkaSilenceLimit(socket config.Socket) func(net.Addr) time.Dur
 func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	rejections := newAcceptLog(b.log.With().Str("listener", socket.Name).Logger())
 	opt := listener.Options{
-		Budgets: b.limits(socket.Protocol), Unauthenticated: b.unauthenticated, FirstMessage: b.firstMessage(socket.Protocol),
-		PerSecond: b.config.Connections.PerSecond, HandshakeTimeout: b.config.Connections.HandshakeTimeout,
+		Budgets:          b.limits(socket.Protocol),
+		Unauthenticated:  b.unauthenticated,
+		FirstMessage:     b.firstMessage(socket.Protocol),
+		PerSecond:        b.config.Connections.PerSecond,
+		HandshakeTimeout: b.config.Connections.HandshakeTimeout,
 		OnError: func(err error) {
 			rejections.report(err)
 			b.recordRefusal(socket, err)
@@ -136,8 +148,11 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 
 	if socket.Web {
 		opt.WebSocket = &listener.WebSocket{
-			Path: b.config.MQTT.WSPath, Subprotocols: []string{"mqtt", "mqttv3.1"}, Origins: b.config.MQTT.WSOrigins,
-			MaxMessage: int64(b.config.MQTT.MaxPacket) + webSocketOverhead, Forwarding: b.config.Proxy.Forwarding(),
+			Path:         b.config.MQTT.WSPath,
+			Subprotocols: []string{"mqtt", "mqttv3.1"},
+			Origins:      b.config.MQTT.WSOrigins,
+			MaxMessage:   int64(b.config.MQTT.MaxPacket) + webSocketOverhead,
+			Forwarding:   b.config.Proxy.Forwarding(),
 		}
 	}
 
@@ -151,7 +166,12 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 // recordRefusal records a connection that a listener has rejected, except for health checks and port scans.
 func (b *binder) recordRefusal(socket config.Socket, err error) {
 	c := b.config
-	limits := map[string]int{"amqp": c.AMQP.MaxConnections, "mqtt": c.MQTT.MaxConnections, "kafka": c.Kafka.MaxConnections, "http": c.HTTP.MaxConnections}
+	limits := map[string]int{
+		"amqp":  c.AMQP.MaxConnections,
+		"mqtt":  c.MQTT.MaxConnections,
+		"kafka": c.Kafka.MaxConnections,
+		"http":  c.HTTP.MaxConnections,
+	}
 	configured := c.Connections.Max > 0 || limits[socket.Protocol] > 0
 
 	reason := kernel.RefusalOther
@@ -160,16 +180,25 @@ func (b *binder) recordRefusal(socket config.Socket, err error) {
 		return
 	case errors.Is(err, listener.ErrDisplaced), errors.Is(err, listener.ErrBudget) && configured:
 		reason = kernel.RefusalLimit
-	case errors.Is(err, listener.ErrBudget), errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE): // the limit on open files
+	case errors.Is(err, listener.ErrBudget), errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+		// the limit on open files
 		reason = kernel.RefusalUnavailable
 	}
-	b.refusals.Add(kernel.Refusal{Operation: kernel.RefusedConnection, Reason: reason, Text: "listener " + socket.Name + ": " + err.Error()})
+	b.refusals.Add(kernel.Refusal{
+		Operation: kernel.RefusedConnection,
+		Reason:    reason,
+		Text:      "listener " + socket.Name + ": " + err.Error(),
+	})
 }
 
 func (b *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 	opt := listener.TLSOptions{
-		ClientAuth: socket.ClientAuth, PeerName: b.config.TLS.PeerName, MinVersion: tls.VersionTLS12, Handshakes: b.handshakes,
-		Clients: b.clientCertificates, Protocol: socket.Protocol,
+		ClientAuth: socket.ClientAuth,
+		PeerName:   b.config.TLS.PeerName,
+		MinVersion: tls.VersionTLS12,
+		Handshakes: b.handshakes,
+		Clients:    b.clientCertificates,
+		Protocol:   socket.Protocol,
 	}
 	if b.config.TLS.MinVersion == "1.3" {
 		opt.MinVersion = tls.VersionTLS13
@@ -296,13 +325,17 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descOpen        = describe("listener_connections", "Open connections.", "listener")
-	descHandshaking = describe("listener_handshakes", "Connections in a PROXY, TLS or WebSocket handshake, or waiting for their turn to log in.", "listener")
-	descAccepted    = describe("listener_accepted_total", "Connections accepted.", "listener")
-	descRefused     = describe("listener_refused_total", "Connections rejected because of a connection limit.", "listener")
-	descDisplaced   = describe("listener_displaced_total", "Connections closed before their login to make room for others.", "listener")
-	descFailed      = describe("listener_handshakes_failed_total", "Connections that failed the PROXY, TLS or WebSocket handshake.", "listener")
-	descReloads     = describe("tls_reloads_total", "TLS certificate reloads, by result: replaced, or kept after an error.", "result")
-	descExpiry      = describe("tls_certificate_expiry_timestamp_seconds", "Expiry time of the TLS certificate.")
+	descHandshaking = describe("listener_handshakes",
+		"Connections in a PROXY, TLS or WebSocket handshake, or waiting for their turn to log in.", "listener")
+	descAccepted  = describe("listener_accepted_total", "Connections accepted.", "listener")
+	descRefused   = describe("listener_refused_total", "Connections rejected because of a connection limit.", "listener")
+	descDisplaced = describe("listener_displaced_total",
+		"Connections closed before their login to make room for others.", "listener")
+	descFailed = describe("listener_handshakes_failed_total",
+		"Connections that failed the PROXY, TLS or WebSocket handshake.", "listener")
+	descReloads = describe("tls_reloads_total",
+		"TLS certificate reloads, by result: replaced, or kept after an error.", "result")
+	descExpiry = describe("tls_certificate_expiry_timestamp_seconds", "Expiry time of the TLS certificate.")
 )
 
 // Describe implements prometheus.Collector.

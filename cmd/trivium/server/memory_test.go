@@ -16,25 +16,35 @@ func TestAvailableMemory(t *testing.T) {
 		{"no memory information", nil, 0},
 		{"no cgroup", map[string]string{"proc/meminfo": meminfo}, total},
 		{"cgroup v2, in a container", map[string]string{
-			"proc/meminfo": meminfo, "proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "1073741824\n",
+			"proc/meminfo":             meminfo,
+			"proc/self/cgroup":         "0::/\n",
+			"sys/fs/cgroup/memory.max": "1073741824\n",
 		}, 1 << 30},
 		{"cgroup v2, no limit", map[string]string{
-			"proc/meminfo": meminfo, "proc/self/cgroup": "0::/user.slice/x\n", "sys/fs/cgroup/user.slice/x/memory.max": "max\n",
+			"proc/meminfo":                          meminfo,
+			"proc/self/cgroup":                      "0::/user.slice/x\n",
+			"sys/fs/cgroup/user.slice/x/memory.max": "max\n",
 		}, total},
 		{"cgroup v2, limit of a parent", map[string]string{
-			"proc/meminfo": meminfo, "proc/self/cgroup": "0::/a/b\n",
-			"sys/fs/cgroup/a/b/memory.max": "max\n", "sys/fs/cgroup/a/memory.max": "2147483648\n",
+			"proc/meminfo":                 meminfo,
+			"proc/self/cgroup":             "0::/a/b\n",
+			"sys/fs/cgroup/a/b/memory.max": "max\n",
+			"sys/fs/cgroup/a/memory.max":   "2147483648\n",
 		}, 2 << 30},
 		{"cgroup v1", map[string]string{
-			"proc/meminfo": meminfo, "proc/self/cgroup": "9:cpu:/a\n8:memory:/docker/x\n",
+			"proc/meminfo":     meminfo,
+			"proc/self/cgroup": "9:cpu:/a\n8:memory:/docker/x\n",
 			"sys/fs/cgroup/memory/memory.limit_in_bytes": "536870912\n",
 		}, 512 << 20},
 		{"cgroup v1, no limit", map[string]string{
-			"proc/meminfo": meminfo, "proc/self/cgroup": "8:memory:/\n",
+			"proc/meminfo":     meminfo,
+			"proc/self/cgroup": "8:memory:/\n",
 			"sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712\n",
 		}, total},
 		{"limit above the machine's", map[string]string{
-			"proc/meminfo": meminfo, "proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "99999999999999\n",
+			"proc/meminfo":             meminfo,
+			"proc/self/cgroup":         "0::/\n",
+			"sys/fs/cgroup/memory.max": "99999999999999\n",
 		}, total},
 	} {
 		root := fstest.MapFS{}

@@ -76,7 +76,13 @@ type process struct {
 // ConfigError. openNode returns once the broker is ready, or after startTimeout without a
 // quorum. Canceling ctx aborts the start with context.Canceled and has no effect after
 // openNode returns.
-func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger, recent *recentLog) (_ *process, err error) {
+func openNode(
+	ctx context.Context,
+	loaded *config.Loaded,
+	memory int64,
+	log zerolog.Logger,
+	recent *recentLog,
+) (_ *process, err error) {
 	c := &loaded.Config
 	p := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1)}
 	p.ctx, p.stop = context.WithCancel(context.Background())
@@ -119,15 +125,28 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	p.http = p.newHTTP()
 	p.acceptClients("http") // health checks must work while the node waits to join
 	p.broker, err = broker.Open(ctx, broker.Config{
-		Limits: p.limits(loaded, memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
-		Audit: p.audit.Log, Tasks: &p.tasks, Refusals: &p.refusals,
-		Tier:    c.TieredStorage.Settings(),
-		DataDir: p.dataDir, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
-		Registerer: p.registry, Cluster: p.cluster(loaded), Settings: c.Settings(),
-		Admin:        p.administrator(),
-		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, DialKafka: remote.DialKafka, Authenticators: chain,
-		KafkaDefaults: c.KafkaDefaults(),
-		Diagnose:      (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
+		Limits:         p.limits(loaded, memory),
+		ObjectStore:    bucket,
+		Backups:        c.Backup.Schedule(),
+		Audit:          p.audit.Log,
+		Tasks:          &p.tasks,
+		Refusals:       &p.refusals,
+		Tier:           c.TieredStorage.Settings(),
+		DataDir:        p.dataDir,
+		NodeID:         strconv.Itoa(c.Node.ID),
+		Version:        Version,
+		Starting:       p.starting,
+		Logger:         log,
+		Registerer:     p.registry,
+		Cluster:        p.cluster(loaded),
+		Settings:       c.Settings(),
+		Admin:          p.administrator(),
+		GroupMembers:   kafka.GroupMembers,
+		Remote:         remote.Dialer{},
+		DialKafka:      remote.DialKafka,
+		Authenticators: chain,
+		KafkaDefaults:  c.KafkaDefaults(),
+		Diagnose:       (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
 	})
 	if err != nil {
 		return p, Classify(err)
@@ -158,17 +177,22 @@ func (p *process) warnOpenAccess() {
 	defaultPassword, anonymous := p.broker.GuestAccess()
 	switch {
 	case p.config.Dev:
-		p.log.Warn().Msg("development mode: any client that can reach a listener has full access, with or without credentials, and all data is deleted when the node stops")
+		p.log.Warn().Msg("development mode: any client that can reach a listener has full access, " +
+			"with or without credentials, and all data is deleted when the node stops")
 	case p.broker.Settings().RemoteGuest:
-		p.log.Warn().Bool("default_password", defaultPassword).Msg("admin.user is guest, so guest can log in from any address; choose another name outside of tests")
+		p.log.Warn().Bool("default_password", defaultPassword).
+			Msg("admin.user is guest, so guest can log in from any address; choose another name outside of tests")
 	case defaultPassword:
-		p.log.Warn().Msg("user guest has the default password; any local process or client of a local proxy can log in; set admin.user to disable guest")
+		p.log.Warn().Msg("user guest has the default password; " +
+			"any local process or client of a local proxy can log in; set admin.user to disable guest")
 	}
 	if anonymous {
-		p.log.Warn().Msg("local clients without credentials, including clients of a local proxy, act as guest; set access.anonymous to false to refuse them")
+		p.log.Warn().Msg("local clients without credentials, including clients of a local proxy, act as guest; " +
+			"set access.anonymous to false to refuse them")
 	}
 	if c := &p.config.Cluster; !c.Listen.Off() && c.Certificates() == nil {
-		p.log.Warn().Msg("cluster listener has no certificates; any local process can join and read all data; set cluster.ca, cluster.cert and cluster.key")
+		p.log.Warn().Msg("cluster listener has no certificates; " +
+			"any local process can join and read all data; set cluster.ca, cluster.cert and cluster.key")
 	}
 }
 
@@ -328,7 +352,10 @@ func (p *process) starting() bool {
 
 // readyMetric exports the result of ready.
 func (p *process) readyMetric() prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "trivium_ready", Help: "1 while /health/ready succeeds."}, func() float64 {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "trivium_ready",
+		Help: "1 while /health/ready succeeds.",
+	}, func() float64 {
 		if p.ready() != nil {
 			return 0
 		}
@@ -368,7 +395,10 @@ func Classify(err error) error {
 	if addressMissing(err) {
 		return err
 	}
-	for _, target := range []error{datadir.ErrLocked, version.ErrUnsupported, datadir.ErrIdentity, datadir.ErrCluster, backup.ErrNotEmpty, datadir.ErrSingleNode, fs.ErrPermission} {
+	for _, target := range []error{
+		datadir.ErrLocked, version.ErrUnsupported, datadir.ErrIdentity, datadir.ErrCluster,
+		backup.ErrNotEmpty, datadir.ErrSingleNode, fs.ErrPermission,
+	} {
 		if errors.Is(err, target) {
 			return ConfigError{err}
 		}
@@ -389,12 +419,28 @@ func addressMissing(err error) bool {
 // newHTTP creates the node's HTTP server.
 func (p *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
-		Cluster: clusterName, Version: Version, Product: p.config.AMQP.Product, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
-		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType, DeleteKafkaGroup: kafka.DeleteGroup,
-		Audit: p.audit.Log, Forwarding: p.config.Proxy.Forwarding(), Issuers: p.issuers, TLSListeners: p.tlsListeners,
-		MaxBody:    admin.BodyLimits{AMQP: amqp.DefaultMaxMessage, MQTT: int64(p.config.MQTT.MaxPacket), Kafka: int64(p.config.Kafka.MaxBatch)},
+		Cluster:          clusterName,
+		Version:          Version,
+		Product:          p.config.AMQP.Product,
+		Ready:            p.ready,
+		Listeners:        p.listeners,
+		Gatherer:         p.registry,
+		OpenFiles:        openFiles,
+		KafkaMembers:     kafka.GroupMembers,
+		KafkaGroupType:   kafka.GroupType,
+		DeleteKafkaGroup: kafka.DeleteGroup,
+		Audit:            p.audit.Log,
+		Forwarding:       p.config.Proxy.Forwarding(),
+		Issuers:          p.issuers,
+		TLSListeners:     p.tlsListeners,
+		MaxBody: admin.BodyLimits{
+			AMQP:  amqp.DefaultMaxMessage,
+			MQTT:  int64(p.config.MQTT.MaxPacket),
+			Kafka: int64(p.config.Kafka.MaxBatch),
+		},
 		Configured: p.configuredNames(),
-		Memory:     int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
+		Memory:     int64(p.memory.HTTP),
+		Log:        p.log.With().Str("listener", "http").Logger(),
 	})
 }
 

@@ -23,7 +23,11 @@ func (p *process) openServers() (err error) {
 		return err
 	}
 	p.binder.kafka.Store(p.kafka)
-	p.servers = map[string]protocolServer{"amqp": p.openAMQP(logger("amqp")), "mqtt": p.openMQTT(logger("mqtt")), "kafka": p.kafka}
+	p.servers = map[string]protocolServer{
+		"amqp":  p.openAMQP(logger("amqp")),
+		"mqtt":  p.openMQTT(logger("mqtt")),
+		"kafka": p.kafka,
+	}
 	return nil
 }
 
@@ -34,47 +38,94 @@ func (p *process) bufferLimit(ceiling int) int {
 func (p *process) openAMQP(log zerolog.Logger) protocolServer {
 	c := p.config
 	return amqp.NewServer(amqp.Config{
-		Broker: p.broker, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
-		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
-		OutTotal: p.bufferLimit(256 << 20), InTotal: p.bufferLimit(512 << 20), BlockedBuffer: int(c.AMQP.BlockedBuffer),
-		Version10: openAMQP10,
+		Broker:           p.broker,
+		Logger:           log,
+		Version:          Version,
+		HandshakeTimeout: c.Connections.HandshakeTimeout,
+		Heartbeat:        c.AMQP.Heartbeat,
+		FrameMax:         int(c.AMQP.FrameMax),
+		ChannelMax:       c.AMQP.ChannelMax,
+		Product:          c.AMQP.Product,
+		OutTotal:         p.bufferLimit(256 << 20),
+		InTotal:          p.bufferLimit(512 << 20),
+		BlockedBuffer:    int(c.AMQP.BlockedBuffer),
+		Version10:        openAMQP10,
 	})
 }
 
 func openAMQP10(cfg *amqp.Config, out *account.Pool, in *account.Input) amqp.Version10 {
 	return amqp10.NewServer(amqp10.Config{
-		Broker: cfg.Broker, Logger: cfg.Logger, Product: cfg.Product, Version: cfg.Version,
-		HandshakeTimeout: cfg.HandshakeTimeout, Heartbeat: cfg.Heartbeat, FrameMax: cfg.FrameMax, ChannelMax: cfg.ChannelMax,
-		MaxMessage: cfg.MaxMessage, BlockedBuffer: cfg.BlockedBuffer, Output: out, Input: in,
+		Broker:           cfg.Broker,
+		Logger:           cfg.Logger,
+		Product:          cfg.Product,
+		Version:          cfg.Version,
+		HandshakeTimeout: cfg.HandshakeTimeout,
+		Heartbeat:        cfg.Heartbeat,
+		FrameMax:         cfg.FrameMax,
+		ChannelMax:       cfg.ChannelMax,
+		MaxMessage:       cfg.MaxMessage,
+		BlockedBuffer:    cfg.BlockedBuffer,
+		Output:           out,
+		Input:            in,
 	})
 }
 
 func (p *process) openMQTT(log zerolog.Logger) protocolServer {
 	c := p.config
-	return mqtt.NewServer(mqtt.Config{Broker: p.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, ClientIDs: mqtt.ClientIDRule(c.MQTT.ClientID), CloseOnDenial: c.MQTT.CloseOnDenial, AllowDuplicates: c.MQTT.AllowDuplicateMessages, Limits: mqtt.Limits{
-		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
-		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: p.bufferLimit(256 << 20), InTotal: p.bufferLimit(256 << 20),
-		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
-		InFlight: c.MQTT.MaxInFlight, InFlight311: c.MQTT.MaxInFlightV3,
-		ConnectSize: int(c.MQTT.MaxConnectPacket), ClientID: int(c.MQTT.MaxClientID), Filters: c.MQTT.MaxSubscriptions,
-		UserProperties: c.MQTT.MaxUserProperties, WriteTimeout: c.MQTT.WriteTimeout,
-	}})
+	return mqtt.NewServer(mqtt.Config{
+		Broker:           p.broker,
+		Logger:           log,
+		CertificateFirst: c.MQTT.CertificateFirst,
+		ClientIDs:        mqtt.ClientIDRule(c.MQTT.ClientID),
+		CloseOnDenial:    c.MQTT.CloseOnDenial,
+		AllowDuplicates:  c.MQTT.AllowDuplicateMessages,
+		Limits: mqtt.Limits{
+			ConnectTimeout:    c.Connections.HandshakeTimeout,
+			MaximumPacketSize: int(c.MQTT.MaxPacket),
+			ReceiveMaximum:    c.MQTT.ReceiveMaximum,
+			KeepAlive:         uint16(c.MQTT.MaxKeepAlive / time.Second),
+			OutTotal:          p.bufferLimit(256 << 20),
+			InTotal:           p.bufferLimit(256 << 20),
+			SubscriberBuffer:  int(c.MQTT.SubscriberBuffer),
+			TopicAliases:      cmp.Or(c.MQTT.TopicAliases, -1),
+			InFlight:          c.MQTT.MaxInFlight,
+			InFlight311:       c.MQTT.MaxInFlightV3,
+			ConnectSize:       int(c.MQTT.MaxConnectPacket),
+			ClientID:          int(c.MQTT.MaxClientID),
+			Filters:           c.MQTT.MaxSubscriptions,
+			UserProperties:    c.MQTT.MaxUserProperties,
+			WriteTimeout:      c.MQTT.WriteTimeout,
+		},
+	})
 }
 
 func (p *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 	c := p.config
 	return kafka.NewServer(p.broker, kafka.Config{
-		NodeID: int32(c.Node.ID), Rack: c.Node.Zone, Node: p.broker.Node.ID(), ClusterID: p.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
-		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise, AdvertiseExternal: c.Kafka.ExternalAdvertise,
-		Brokers: p.brokers, Leader: p.broker.Node.Leader, Replicas: p.replicasOf, Settings: c.Settings(),
-		OffsetRetention: c.Kafka.OffsetsRetention, MaxTransactionTimeout: c.Kafka.MaxTransactionTimeout,
-		ReadableReplicas: p.broker.ReadableReplicas,
-		FollowerServes:   p.broker.FollowerServes,
-		EndedProcesses:   func() uint64 { return p.broker.View.State().EndedProcesses() },
-		OAuthBearer:      len(p.issuers) > 0,
-		TLSHost:          p.tlsHost,
-		Revision:         func() uint64 { return p.broker.View.State().Revision() },
-		RequestMemory:    int64(p.bufferLimit(256 << 20)), FetchMemory: int64(p.bufferLimit(256 << 20)),
+		NodeID:                int32(c.Node.ID),
+		Rack:                  c.Node.Zone,
+		Node:                  p.broker.Node.ID(),
+		ClusterID:             p.broker.Node.ClusterID(),
+		Log:                   log,
+		MaxBatchBytes:         int(c.Kafka.MaxBatch),
+		LoginTimeout:          c.Connections.HandshakeTimeout,
+		Advertise:             c.Kafka.Advertise,
+		AdvertiseTLS:          c.Kafka.TLSAdvertise,
+		AdvertiseExternal:     c.Kafka.ExternalAdvertise,
+		Brokers:               p.brokers,
+		Leader:                p.broker.Node.Leader,
+		Replicas:              p.replicasOf,
+		Settings:              c.Settings(),
+		OffsetRetention:       c.Kafka.OffsetsRetention,
+		MaxTransactionTimeout: c.Kafka.MaxTransactionTimeout,
+		ReadableReplicas:      p.broker.ReadableReplicas,
+		FollowerServes:        p.broker.FollowerServes,
+		EndedProcesses:        func() uint64 { return p.broker.View.State().EndedProcesses() },
+		OAuthBearer:           len(p.issuers) > 0,
+		TLSHost:               p.tlsHost,
+		Revision:              func() uint64 { return p.broker.View.State().Revision() },
+		RequestMemory:         int64(p.bufferLimit(256 << 20)),
+		FetchMemory:           int64(p.bufferLimit(256 << 20)),
 	})
 }
 

@@ -64,7 +64,8 @@ func Run(loaded *config.Loaded) error {
 		return err
 	}
 
-	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", p.dataDir).Int64("memory_limit", memory).Any("listeners", p.addresses()).Msg("Server startup complete")
+	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", p.dataDir).
+		Int64("memory_limit", memory).Any("listeners", p.addresses()).Msg("Server startup complete")
 	notifySystemd(daemon.SdNotifyReady, log)
 	go trimWhenIdle(signals)
 
@@ -110,7 +111,8 @@ func Run(loaded *config.Loaded) error {
 func logDiscardsSince(before map[kernel.DiscardReason]uint64, discards *kernel.Discards, log zerolog.Logger) {
 	for reason, total := range discards.All() {
 		if total > before[reason] {
-			log.Info().Stringer("reason", reason).Uint64("messages", total-before[reason]).Msg("the node has discarded messages while it stopped")
+			log.Info().Stringer("reason", reason).Uint64("messages", total-before[reason]).
+				Msg("the node has discarded messages while it stopped")
 		}
 	}
 }

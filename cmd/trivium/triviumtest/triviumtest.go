@@ -71,7 +71,13 @@ func start(ctx context.Context, output io.Writer, args []string) (*Broker, error
 	}
 
 	at := node.Addresses()
-	return &Broker{AMQP: at["amqp"], MQTT: at["mqtt"], Kafka: at["kafka"], HTTP: at["http"], close: sync.OnceValue(node.Close)}, nil
+	return &Broker{
+		AMQP:  at["amqp"],
+		MQTT:  at["mqtt"],
+		Kafka: at["kafka"],
+		HTTP:  at["http"],
+		close: sync.OnceValue(node.Close),
+	}, nil
 }
 
 // load returns the configuration for some flags. It ignores the environment, which is meant for other brokers.

@@ -58,9 +58,13 @@ func main() {
 	pending := make(chan copied, inFlight)
 	subscribe(func(_ mqtt.Client, m mqtt.Message) {
 		produced := make(chan error, 1)
-		producer.Produce(context.Background(), &kgo.Record{Key: []byte(m.Topic()), Value: m.Payload()}, func(_ *kgo.Record, err error) { produced <- err })
+		producer.Produce(context.Background(), &kgo.Record{Key: []byte(m.Topic()), Value: m.Payload()},
+			func(_ *kgo.Record, err error) { produced <- err })
 
-		confirm, err := channel.PublishWithDeferredConfirm("", *name, false, false, amqp.Publishing{Body: m.Payload(), DeliveryMode: amqp.Persistent})
+		confirm, err := channel.PublishWithDeferredConfirm("", *name, false, false, amqp.Publishing{
+			Body:         m.Payload(),
+			DeliveryMode: amqp.Persistent,
+		})
 		must(err)
 		pending <- copied{m, confirm, produced}
 	})
@@ -76,7 +80,8 @@ func main() {
 }
 
 func subscribe(handle mqtt.MessageHandler) {
-	options := mqtt.NewClientOptions().AddBroker("tcp://" + *mqttAddress).SetClientID("bridge").SetCleanSession(false).SetAutoAckDisabled(true)
+	options := mqtt.NewClientOptions().AddBroker("tcp://" + *mqttAddress).
+		SetClientID("bridge").SetCleanSession(false).SetAutoAckDisabled(true)
 	client := mqtt.NewClient(options)
 	await := func(token mqtt.Token) {
 		token.Wait()

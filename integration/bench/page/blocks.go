@@ -16,7 +16,9 @@ const (
 	peerStack = "Three brokers and a bridge"
 )
 
-var stackFigures = []results.Figure{results.CPUShare, results.SystemCalls, results.Memory, results.Written, results.P50, results.P99}
+var stackFigures = []results.Figure{
+	results.CPUShare, results.SystemCalls, results.Memory, results.Written, results.P50, results.P99,
+}
 
 // block returns the content of a marked block.
 func (r *renderer) block(name string) string {
@@ -31,8 +33,15 @@ func (r *renderer) block(name string) string {
 	}
 
 	content, ok := map[string]func() string{
-		"machine": r.machine, "wins": r.wins, "stack": r.stack, "memory": r.memory, "http": r.http, "errors": r.errorCounts,
-		"replay": r.replay, "readme-stack": r.readmeStack, "readme-rates": r.readmeRates,
+		"machine":      r.machine,
+		"wins":         r.wins,
+		"stack":        r.stack,
+		"memory":       r.memory,
+		"http":         r.http,
+		"errors":       r.errorCounts,
+		"replay":       r.replay,
+		"readme-stack": r.readmeStack,
+		"readme-rates": r.readmeRates,
 	}[name]
 	if !ok {
 		r.fail("there is no block %s", name)
@@ -70,7 +79,8 @@ func (r *renderer) machine() string {
 		}
 	}
 
-	text := fmt.Sprintf("The machine has %s.\nThe versions are %s.\n", describeMachine(r.latest().Machine), strings.Join(slices.Sorted(maps.Keys(versions)), ", "))
+	text := fmt.Sprintf("The machine has %s.\nThe versions are %s.\n",
+		describeMachine(r.latest().Machine), strings.Join(slices.Sorted(maps.Keys(versions)), ", "))
 	if len(dates) > 0 {
 		text += fmt.Sprintf("Trivium is commit %s, last measured on %s.\n", r.file.Commit, slices.Max(dates))
 	}
@@ -143,7 +153,8 @@ func (r *renderer) stack() (text string) {
 		cpu, memory := r.median("stack", lowRate, peer, results.CPUShare), r.median("stack", lowRate, peer, results.Memory)
 		uses = append(uses, fmt.Sprintf("%s %s %% and %s MiB", peer, number(cpu), number(memory)))
 	}
-	return text + fmt.Sprintf("At %s, each peer by itself takes: %s.\n\n", lowRate, strings.Join(uses, ", ")) + r.remarks("stack", "stack-variants")
+	return text + fmt.Sprintf("At %s, each peer by itself takes: %s.\n\n",
+		lowRate, strings.Join(uses, ", ")) + r.remarks("stack", "stack-variants")
 }
 
 func (r *renderer) memory() string {
@@ -185,7 +196,8 @@ func (r *renderer) http() string {
 		{many, one, one, results.Trivium},
 	} {
 		times := r.median("http", c.row, results.Trivium, results.Rate) / r.median("http", c.otherRow, c.other, results.Rate)
-		t.add(c.row, spread(results.Rate, p.Get(c.row, results.Trivium, results.Rate)), c.title, spread(results.Rate, p.Get(c.otherRow, c.other, results.Rate)), ratio(times))
+		t.add(c.row, spread(results.Rate, p.Get(c.row, results.Trivium, results.Rate)), c.title,
+			spread(results.Rate, p.Get(c.otherRow, c.other, results.Rate)), ratio(times))
 	}
 
 	shared := r.median("http", many, results.Trivium, results.MessagesPerSync)
@@ -200,7 +212,8 @@ func (r *renderer) errorCounts() string {
 			sums[c.Broker] += slices.Max(runs)
 		}
 	}
-	return fmt.Sprintf("The clients of all kinds together, each in its worst run, got %s errors from Trivium and %s from RabbitMQ.",
+	return fmt.Sprintf(
+		"The clients of all kinds together, each in its worst run, got %s errors from Trivium and %s from RabbitMQ.",
 		value(results.Errors, sums[results.Trivium]), value(results.Errors, sums[results.RabbitMQ]))
 }
 
@@ -216,8 +229,13 @@ func (r *renderer) readmeStack() string {
 	percent := func(rate string, figure results.Figure) float64 {
 		return 100 * r.median("stack", rate, results.Trivium, figure) / r.median("stack", rate, peerStack, figure)
 	}
-	text := fmt.Sprintf("With 5,000 MQTT devices that send %s to AMQP workers and a Kafka consumer, Trivium takes %.0f %% of the CPU time and\n"+
-		"%.0f %% of the memory of what it replaces:\n\n", lowRate, percent(lowRate, results.CPUShare), percent(lowRate, results.Memory))
+	text := fmt.Sprintf(
+		"With 5,000 MQTT devices that send %s to AMQP workers and a Kafka consumer, Trivium takes %.0f %% of the CPU time and\n"+
+			"%.0f %% of the memory of what it replaces:\n\n",
+		lowRate,
+		percent(lowRate, results.CPUShare),
+		percent(lowRate, results.Memory),
+	)
 
 	t := table{{"", "CPU, % of a core", "Memory", "Written in a minute", "p99 latency"}}
 	for _, s := range [][2]string{{results.Trivium, results.Trivium}, {peerStack, "Mosquitto, RabbitMQ, Kafka and a bridge"}} {

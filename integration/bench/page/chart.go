@@ -42,7 +42,8 @@ type chartLine struct {
 // charts returns the documents of the charts by path. Their labels are rows of the part "sizes".
 func (r *renderer) charts() map[string]string {
 	c := chart{"Message size", []chartPoint{
-		{"100 B", 100}, {"1 KiB", 1 << 10}, {"16 KiB", 16 << 10}, {"64 KiB", 64 << 10}, {"256 KiB", 256 << 10}, {"1 MiB", 1 << 20},
+		{"100 B", 100}, {"1 KiB", 1 << 10}, {"16 KiB", 16 << 10},
+		{"64 KiB", 64 << 10}, {"256 KiB", 256 << 10}, {"1 MiB", 1 << 20},
 	}}
 	lines := func(figure results.Figure, suffix string, dashed bool) (list []chartLine) {
 		for i, broker := range []string{results.Trivium, results.RabbitMQ} {
@@ -84,7 +85,11 @@ func (c chart) svg(title string, lines []chartLine) string {
 	toY := logScale(math.Pow10(low), math.Pow10(high), plotBottom, plotTop)
 
 	var out svgWriter
-	out.add(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="#24292f" role="img">`, chartWidth, chartHeight)
+	out.add(
+		`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="#24292f" role="img">`,
+		chartWidth,
+		chartHeight,
+	)
 	out.add(`<title>%s</title>`, html.EscapeString(title))
 	out.add(`<rect width="100%%" height="100%%" fill="white"/>`)
 	out.add(`<text x="%d" y="24" font-weight="bold">%s</text>`, plotLeft, html.EscapeString(title))

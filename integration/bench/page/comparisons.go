@@ -28,32 +28,51 @@ var comparisons = []comparison{
 	{block: "rates", section: "[One node](#rates-on-one-node)", figures: rateAndTail},
 	{block: "sizes", section: "[Sizes](#message-size-and-queue-count)", figures: rateAndTail},
 	{block: "cluster", section: "[Three nodes](#three-nodes)", figures: rateAndTail},
-	{block: "disks", section: "[Disks](#slower-disks)", figures: rateAndTail, rows: []row{
-		{"slow-disk", "One confirm at a time", "Each sync takes 2 ms longer"},
-		{"journal", "One confirm at a time", "ext4 with a journal"},
-	}},
+	{
+		block:   "disks",
+		section: "[Disks](#slower-disks)",
+		figures: rateAndTail,
+		rows: []row{
+			{"slow-disk", "One confirm at a time", "Each sync takes 2 ms longer"},
+			{"journal", "One confirm at a time", "ext4 with a journal"},
+		},
+	},
 	{block: "syncs", section: "[Disks](#slower-disks)", figures: []results.Figure{results.Syncs}},
-	{block: "failures", section: "[Failures](#while-another-node-has-failed)", figures: []results.Figure{results.LongestWait}, rows: []row{
-		{"failures", "kill -9: Confirms", ""},
-		{"failures", "kill -9: Declare, bind and delete", ""},
-		{"failures", "kill -9: MQTT QoS 1", ""},
-		{"failures", "kill -9: Kafka transactions", ""},
-		{"failures", "kill -9: The failed node's delivery is freed", "kill -9: Redelivery"},
-		{"failures", "Hang: Confirms", ""},
-		{"failures", "Hang: Declare, bind and delete", ""},
-		{"failures", "Hang: MQTT QoS 1", ""},
-		{"failures", "Hang: Kafka transactions", ""},
-		{"failures", "Hang: The failed node's delivery is freed", "Hang: Redelivery"},
-	}},
-	{block: "sessions", section: "[Sessions](#persistent-sessions)", figures: []results.Figure{results.CPUTime, results.PeakMemory}, rows: []row{
-		{"sessions", "create", "Create"},
-		{"sessions", "restart", "Start after kill -9"},
-		{"sessions", "reconnect", "Resume and receive"},
-	}},
+	{
+		block:   "failures",
+		section: "[Failures](#while-another-node-has-failed)",
+		figures: []results.Figure{results.LongestWait},
+		rows: []row{
+			{"failures", "kill -9: Confirms", ""},
+			{"failures", "kill -9: Declare, bind and delete", ""},
+			{"failures", "kill -9: MQTT QoS 1", ""},
+			{"failures", "kill -9: Kafka transactions", ""},
+			{"failures", "kill -9: The failed node's delivery is freed", "kill -9: Redelivery"},
+			{"failures", "Hang: Confirms", ""},
+			{"failures", "Hang: Declare, bind and delete", ""},
+			{"failures", "Hang: MQTT QoS 1", ""},
+			{"failures", "Hang: Kafka transactions", ""},
+			{"failures", "Hang: The failed node's delivery is freed", "Hang: Redelivery"},
+		},
+	},
+	{
+		block:   "sessions",
+		section: "[Sessions](#persistent-sessions)",
+		figures: []results.Figure{results.CPUTime, results.PeakMemory},
+		rows: []row{
+			{"sessions", "create", "Create"},
+			{"sessions", "restart", "Start after kill -9"},
+			{"sessions", "reconnect", "Resume and receive"},
+		},
+	},
 	{block: "uploads", section: "[Memory](#peak-memory)", figures: []results.Figure{results.Elapsed, results.PeakMemory}},
 	{block: "kafka", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate, results.MeanLatency}},
 	{block: "kafka-variants", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate}},
-	{block: "kafka-cluster", section: "[Three nodes](#three-nodes)", figures: []results.Figure{results.Rate, results.MeanLatency}},
+	{
+		block:   "kafka-cluster",
+		section: "[Three nodes](#three-nodes)",
+		figures: []results.Figure{results.Rate, results.MeanLatency},
+	},
 }
 
 // line is a row of a comparison that has been measured.
@@ -157,7 +176,8 @@ func compareWithKafka(lines []line) string {
 		if len(l.runs(results.Trivium, figure)) == 0 {
 			figure = results.MeanLatency
 		}
-		t.add(l.title+", "+units[figure], l.cell(results.Trivium, figure), l.cell(results.Kafka, figure), l.cell(kafkaWithFsync, figure),
+		t.add(l.title+", "+units[figure], l.cell(results.Trivium, figure),
+			l.cell(results.Kafka, figure), l.cell(kafkaWithFsync, figure),
 			l.ratio(results.Kafka, figure), l.ratio(kafkaWithFsync, figure))
 	}
 	return t.String()

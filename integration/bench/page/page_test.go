@@ -39,7 +39,12 @@ func TestRemarksSayHowAPartFallsShort(t *testing.T) {
 		"in 5 runs whose spread was not kept":  func(p *results.Part) { p.Runs = 5 },
 		"on a machine that may have been busy": func(p *results.Part) { p.Idle = false },
 	} {
-		p := results.Part{Commit: "new", Runs: 3, Idle: true, Cells: []results.Cell{{Figures: map[results.Figure]results.Runs{results.Rate: {1, 2, 3}}}}}
+		p := results.Part{
+			Commit: "new",
+			Runs:   3,
+			Idle:   true,
+			Cells:  []results.Cell{{Figures: map[results.Figure]results.Runs{results.Rate: {1, 2, 3}}}},
+		}
 		change(&p)
 		r := renderer{file: &results.File{Commit: "new"}}
 		if got := strings.Join(r.shortcomings(&p), "; "); got != want {

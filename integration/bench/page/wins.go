@@ -32,7 +32,8 @@ func (r *renderer) wins() string {
 		}
 	}
 
-	return "With the same guarantee:\n\n" + same.orNone() + "Where the peer does not sync or does not replicate what Trivium does:\n\n" + weaker.orNone()
+	return "With the same guarantee:\n\n" + same.orNone() +
+		"Where the peer does not sync or does not replicate what Trivium does:\n\n" + weaker.orNone()
 }
 
 // promisesLess reports whether a peer leaves out a sync or a replica in a row of a block.

@@ -26,10 +26,21 @@ type need struct {
 var (
 	benchmarks = &need{script: "go test -c -o bin/bench.test ./integration/bench"}
 	scale      = &need{script: "go build -o bin/scale ./integration/bench/scale"}
-	bridge     = &need{script: `go build -o bin/bridge ./integration/bench/bridge && echo "$PWD/bin/bridge"`, flag: "-bridge", peer: true}
-	rabbitMQ   = &need{script: "sh integration/differential/install.sh", flag: "-rabbitmq", peer: true}
-	kafka      = &need{script: "sh integration/java/install.sh && sh integration/differential/kafka/install.sh", flag: "-kafka", peer: true}
-	mosquitto  = &need{script: "command -v mosquitto || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto; }", peer: true}
+	bridge     = &need{
+		script: `go build -o bin/bridge ./integration/bench/bridge && echo "$PWD/bin/bridge"`,
+		flag:   "-bridge",
+		peer:   true,
+	}
+	rabbitMQ = &need{script: "sh integration/differential/install.sh", flag: "-rabbitmq", peer: true}
+	kafka    = &need{
+		script: "sh integration/java/install.sh && sh integration/differential/kafka/install.sh",
+		flag:   "-kafka",
+		peer:   true,
+	}
+	mosquitto = &need{
+		script: "command -v mosquitto || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto; }",
+		peer:   true,
+	}
 	kafkaTools = &need{script: "sh integration/java/install.sh kafka"}
 	perfTest   = &need{script: "sh integration/java/install.sh perftest"}
 	superuser  = &need{script: `[ "$(id -u)" = 0 ] || { echo "this part needs root" >&2; exit 1; }`}
@@ -63,7 +74,14 @@ func (s *session) command(ctx context.Context, p part) (argv []string, err error
 	argv = []string{"bin/scale", "-bin", s.binary, "-mosquitto", "mosquitto"}
 	if p.benchmark != "" {
 		program = benchmarks
-		argv = []string{"bin/bench.test", "-test.run=^$", "-test.benchtime=1x", "-test.bench=^Benchmark" + p.benchmark + "$", "-runs", strconv.Itoa(s.runs)}
+		argv = []string{
+			"bin/bench.test",
+			"-test.run=^$",
+			"-test.benchtime=1x",
+			"-test.bench=^Benchmark" + p.benchmark + "$",
+			"-runs",
+			strconv.Itoa(s.runs),
+		}
 	}
 	if s.baseline != "" {
 		if p.benchmark == "" {

@@ -30,9 +30,12 @@ const (
 )
 
 // brokerSources are the Git pathspecs of what the binary is built from.
-var brokerSources = []string{"cmd", "kernel", "metasvc", "protocols", "sharegroup", "storage", "go.mod", "go.sum", ":!*_test.go", ":!*.md"}
+var brokerSources = []string{
+	"cmd", "kernel", "metasvc", "protocols", "sharegroup", "storage", "go.mod", "go.sum", ":!*_test.go", ":!*.md",
+}
 
-// checkConditions returns when figures may be saved: the broker is that of a commit, its syncs reach a disk, and the machine is idle.
+// checkConditions returns when figures may be saved: the broker is that of a commit, its syncs reach a disk, and the
+// machine is idle.
 func checkConditions(ctx context.Context, m results.Machine) error {
 	if changed := output("git", append([]string{"status", "--porcelain", "--"}, brokerSources...)...); changed != "" {
 		return fmt.Errorf("the broker has changes that are not committed:\n%s", changed)
@@ -63,7 +66,11 @@ func awaitIdle(ctx context.Context, used func() time.Duration) error {
 			fmt.Printf("Waiting up to %v for the machine to become idle.\n", idlePatience)
 		}
 		if time.Duration(sample)*idleSample >= idlePatience {
-			return fmt.Errorf("the machine is busy: other work uses %.0f %% of a core, and at most %.0f %% is allowed; TRIAL=1 runs without saving", 100*cores, 100*idleCores)
+			return fmt.Errorf(
+				"the machine is busy: other work uses %.0f %% of a core, and at most %.0f %% is allowed; TRIAL=1 runs without saving",
+				100*cores,
+				100*idleCores,
+			)
 		}
 	}
 }

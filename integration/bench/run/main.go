@@ -38,7 +38,8 @@ type session struct {
 
 func main() {
 	s := &session{root: ".", prepared: map[*need][]string{}}
-	only := flag.String("only", "", "parts, separated by commas; empty selects those of the page, and \"none\" only writes the pages")
+	only := flag.String("only", "",
+		"parts, separated by commas; empty selects those of the page, and \"none\" only writes the pages")
 	flag.StringVar(&s.binary, "bin", "bin/trivium", "the build to measure")
 	flag.StringVar(&s.baseline, "baseline", "", "another build, which takes the place of the peers")
 	flag.IntVar(&s.runs, "runs", page.FullRuns, "runs of each broker in each scenario")
@@ -93,7 +94,8 @@ func (s *session) run(ctx context.Context, only string) error {
 		}
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("%d of %d parts have failed or were not run; repeat them with ONLY=%s", len(failed), len(chosen), strings.Join(failed, ","))
+		return fmt.Errorf("%d of %d parts have failed or were not run; repeat them with ONLY=%s",
+			len(failed), len(chosen), strings.Join(failed, ","))
 	}
 	return nil
 }

@@ -163,7 +163,10 @@ func manyQueues(o *options) error {
 		}
 		report("queues: declare", "%d, %.0f/s", o.queues, float64(o.queues)/time.Since(begin).Seconds())
 		for i := range o.queues {
-			if err := ch.Publish("", fmt.Sprintf("idle-%05d", i), false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: make([]byte, 100)}); err != nil {
+			if err := ch.Publish("", fmt.Sprintf("idle-%05d", i), false, false, amqp.Publishing{
+				DeliveryMode: amqp.Persistent,
+				Body:         make([]byte, 100),
+			}); err != nil {
 				return err
 			}
 		}

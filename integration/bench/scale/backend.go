@@ -125,7 +125,10 @@ func publishSteadily(ctx context.Context, n *node, p *probe) error {
 		var sent uint64
 		for ctx.Err() == nil {
 			time.Sleep(time.Until(due(sent + 1)))
-			if ch.Publish("", backendQueue, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: make([]byte, 100)}) != nil {
+			if ch.Publish("", backendQueue, false, false, amqp.Publishing{
+				DeliveryMode: amqp.Persistent,
+				Body:         make([]byte, 100),
+			}) != nil {
 				break // confirms is closed too
 			}
 			sent++

@@ -100,7 +100,8 @@ func kafkaBacklog(o *options) error {
 			return err
 		}
 		n.phase("Kafka backlog: waiting")
-		if c, err = kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.ConsumeTopics("backlog"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())); err != nil {
+		if c, err = kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.ConsumeTopics("backlog"),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())); err != nil {
 			return err
 		}
 		defer c.Close()

@@ -47,7 +47,10 @@ func openConsole(o *options) error {
 			if err := declare(ch, name); err != nil {
 				return err
 			}
-			if err := ch.Publish("", name, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: make([]byte, 100)}); err != nil {
+			if err := ch.Publish("", name, false, false, amqp.Publishing{
+				DeliveryMode: amqp.Persistent,
+				Body:         make([]byte, 100),
+			}); err != nil {
 				return err
 			}
 		}

@@ -100,7 +100,11 @@ func (f *fleet) run(n *node) error {
 		}
 
 		r := f.results[phase.name]
-		figures := results.Figures{results.Elapsed: r.took.Seconds(), results.CPUTime: r.cpu.Seconds(), results.PeakMemory: float64(r.peak >> 20)}
+		figures := results.Figures{
+			results.Elapsed:    r.took.Seconds(),
+			results.CPUTime:    r.cpu.Seconds(),
+			results.PeakMemory: float64(r.peak >> 20),
+		}
 		if err := n.record(phase.name, figures); err != nil {
 			return err
 		}
@@ -129,8 +133,10 @@ func (f *fleet) measure(phase string, run func() error) error {
 func (f *fleet) record(phase string, took, cpu time.Duration) {
 	r := phaseResult{took: took, cpu: cpu, rss: f.n.rss(), peak: f.n.peak()}
 	f.results[phase] = r
-	report(f.n.name()+": "+phase, "%.1f s, CPU %.2f s (%.1f %% of a core), RSS %d MiB (%d anonymous), peak %d MiB, load average %s",
-		took.Seconds(), cpu.Seconds(), 100*cpu.Seconds()/took.Seconds(), r.rss>>20, f.n.AnonymousMemory()>>20, r.peak>>20, loadAverage())
+	report(f.n.name()+": "+phase,
+		"%.1f s, CPU %.2f s (%.1f %% of a core), RSS %d MiB (%d anonymous), peak %d MiB, load average %s",
+		took.Seconds(), cpu.Seconds(), 100*cpu.Seconds()/took.Seconds(),
+		r.rss>>20, f.n.AnonymousMemory()>>20, r.peak>>20, loadAverage())
 }
 
 // inParallel calls fn for 0 to count-1 on several goroutines, until a call fails.

@@ -69,7 +69,8 @@ func newHistoryNode(o *options, id, segmentBytes int) (*node, error) {
 
 	n.peers = peers
 	n.Argv = append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, openFiles)}, n.Argv...)
-	n.AddArgs("--node-id", strconv.Itoa(id), "--cluster", peers, "--cluster-data-groups", "1", "--storage-flush-size", fmt.Sprintf("%dKiB", segmentBytes>>10))
+	n.AddArgs("--node-id", strconv.Itoa(id), "--cluster", peers, "--cluster-data-groups", "1",
+		"--storage-flush-size", fmt.Sprintf("%dKiB", segmentBytes>>10))
 	return n, nil
 }
 
@@ -94,7 +95,8 @@ func fullSizeHistory(o *options) error {
 			return err
 		}
 	}
-	report("history: writing", "%.0f s, %.0f s of CPU, peak RSS %d MiB", time.Since(begin).Seconds(), (h.CPU() - cpu).Seconds(), h.peak()>>20)
+	report("history: writing", "%.0f s, %.0f s of CPU, peak RSS %d MiB",
+		time.Since(begin).Seconds(), (h.CPU() - cpu).Seconds(), h.peak()>>20)
 	return errors.Join(profiled(), measure(), readHistory(h.node))
 }
 
@@ -108,7 +110,8 @@ func (h *history) measureFlushes(segments int) error {
 
 	after, _ := h.segments()
 	each := func(d time.Duration) float64 { return 1000 * d.Seconds() / float64(after-before) }
-	report("history: writing and flushing one more", "%.1f ms, %.1f ms of CPU, peak RSS %d MiB, load %s", each(time.Since(begin)), each(h.CPU()-cpu), h.peak()>>20, loadAverage())
+	report("history: writing and flushing one more", "%.1f ms, %.1f ms of CPU, peak RSS %d MiB, load %s",
+		each(time.Since(begin)), each(h.CPU()-cpu), h.peak()>>20, loadAverage())
 	return nil
 }
 
@@ -171,7 +174,11 @@ func (h *history) grow(segments int) error {
 		for range min((segments-have+1)/2, 200) * (h.segmentBytes / len(payloads)) {
 			shift := mathrand.IntN(len(round)) // a partition that got the same bytes again would compress
 			for i := range round {
-				round[i] = &kgo.Record{Topic: topics[i%historyTopics], Partition: int32(i / historyTopics), Value: payloads[(i+shift)%len(round)*size:][:size]}
+				round[i] = &kgo.Record{
+					Topic:     topics[i%historyTopics],
+					Partition: int32(i / historyTopics),
+					Value:     payloads[(i+shift)%len(round)*size:][:size],
+				}
 			}
 			if err := c.ProduceSync(context.Background(), round...).FirstErr(); err != nil {
 				return err
@@ -200,7 +207,8 @@ func (h *history) measureRestart() error {
 	}
 
 	count, bytes := h.segments()
-	report(fmt.Sprintf("history: %d segments, %d MiB", count, bytes>>20), "start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%",
+	report(fmt.Sprintf("history: %d segments, %d MiB", count, bytes>>20),
+		"start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%",
 		took.Seconds(), startCPU.Seconds(), heap>>20, h.files(), 100*idleCPU.Seconds()/idle.Seconds())
 	return nil
 }
@@ -225,7 +233,8 @@ func readHistory(n *node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
 	defer cancel()
 	topic := historyTopicNames()[0]
-	c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,8 @@ type historyCluster []*node
 // longHistory measures what as many segments cost as a terabyte has, on disk and in an object store. The
 // segments are small, and all but the samples are written directly.
 func longHistory(o *options) error {
-	report("history", "%d small segments that are written directly, 1,000 partitions, at most %d open files", o.segments, openFiles)
+	report("history", "%d small segments that are written directly, 1,000 partitions, at most %d open files",
+		o.segments, openFiles)
 	h, err := newHistory(o, smallSegment)
 	if err != nil {
 		return err
@@ -169,7 +170,8 @@ func (c historyCluster) measureFailovers(title string) error {
 		}
 		heap, files = max(heap, live), max(files, n.files())
 	}
-	report("history: three nodes, "+title, "failover %.2f s; start %.2f s, %.2f s of CPU, %.2f s without a core; heap %d MiB, %d open files, idle CPU %.1f %%, load %s",
+	report("history: three nodes, "+title,
+		"failover %.2f s; start %.2f s, %.2f s of CPU, %.2f s without a core; heap %d MiB, %d open files, idle CPU %.1f %%, load %s",
 		failovers, starts, startCPU, startWaits, heap>>20, files, 100*idleCPU.Seconds()/idle.Seconds(), loadAverage())
 	return nil
 }
@@ -187,7 +189,8 @@ func failOver(leader, survivor *node) (time.Duration, error) {
 
 	begin := time.Now()
 	leader.stop(syscall.SIGKILL)
-	confirm, err := ch.PublishWithDeferredConfirm("", historyTopicNames()[1], false, false, amqp.Publishing{DeliveryMode: amqp.Persistent})
+	confirm, err := ch.PublishWithDeferredConfirm("", historyTopicNames()[1], false, false,
+		amqp.Publishing{DeliveryMode: amqp.Persistent})
 	if err == nil && !confirm.Wait() {
 		err = errors.New("the publish during the failover was not confirmed")
 	}

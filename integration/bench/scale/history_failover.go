@@ -140,7 +140,11 @@ func (p *batchProducer) produce(batch []byte) error {
 	}
 
 	request := kmsg.NewPtrProduceRequest()
-	request.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, TopicID: p.id, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}}}
+	request.Topics = []kmsg.ProduceRequestTopic{{
+		Topic:      p.topic,
+		TopicID:    p.id,
+		Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}},
+	}}
 	response, err := request.RequestWith(ctx, p.leader)
 	if err == nil {
 		err = kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode)

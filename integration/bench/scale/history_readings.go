@@ -12,7 +12,8 @@ import (
 // reading returns a JSON document of about 87 bytes, from one of 200 devices.
 func reading(i int) (topic string, payload []byte) {
 	device := fmt.Sprintf("pump-%03d", i%200)
-	return "sensors/" + device + "/state", fmt.Appendf(nil, `{"device":%q,"ts":%d,"temperature":%.1f,"humidity":%d,"status":"ok"}`,
+	return "sensors/" + device + "/state", fmt.Appendf(nil,
+		`{"device":%q,"ts":%d,"temperature":%.1f,"humidity":%d,"status":"ok"}`,
 		device, 1798400000000+50*int64(i), 21+2*mathrand.NormFloat64(), 40+mathrand.IntN(21))
 }
 
@@ -30,7 +31,8 @@ func measureReadings(o *options, protocol string) error {
 			return err
 		}
 		defer conn.Close()
-		if err := errors.Join(declare(ch, "readings"), ch.QueueBind("readings", "sensors.#", "amq.topic", false, nil), ch.Confirm(false)); err != nil {
+		if err := errors.Join(declare(ch, "readings"),
+			ch.QueueBind("readings", "sensors.#", "amq.topic", false, nil), ch.Confirm(false)); err != nil {
 			return err
 		}
 		device, err := dialMQTT(n.MQTT, "device", true, false)
@@ -50,7 +52,8 @@ func measureReadings(o *options, protocol string) error {
 			return err
 		}
 
-		if _, err := n.api().Try("POST", "/api/backup", map[string]any{"directory": filepath.Join(n.dir, "backup")}); err != nil { // it flushes
+		if _, err := n.api().Try("POST", "/api/backup", map[string]any{"directory": filepath.Join(n.dir, "backup")}); err != nil {
+			// it flushes
 			return err
 		}
 		_, bytes := n.segments()

@@ -56,7 +56,11 @@ func logInMQTT(c net.Conn, user, password string) error {
 }
 
 func logInAMQP(c net.Conn, user, password string) error {
-	config := amqp.Config{SASL: []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}}, Vhost: "/", Locale: "en_US"}
+	config := amqp.Config{
+		SASL:   []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}},
+		Vhost:  "/",
+		Locale: "en_US",
+	}
 	conn, err := amqp.Open(c, config)
 	if err != nil {
 		return err

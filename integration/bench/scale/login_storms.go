@@ -54,10 +54,12 @@ var failingClients = []struct {
 func loginStorms(n *node, secure string) (err error) {
 	for i := range 2 * len(loginClients) {
 		user := fmt.Sprint("valid", i)
-		if _, err := n.api().Try(http.MethodPut, "/api/users/"+user, fmt.Sprintf(`{"password":%q,"tags":["management"]}`, stormPassword)); err != nil {
+		if _, err := n.api().Try(http.MethodPut, "/api/users/"+user,
+			fmt.Sprintf(`{"password":%q,"tags":["management"]}`, stormPassword)); err != nil {
 			return err
 		}
-		if _, err := n.api().Try(http.MethodPut, "/api/permissions/%2F/"+user, `{"configure":".*","write":".*","read":".*"}`); err != nil {
+		if _, err := n.api().Try(http.MethodPut, "/api/permissions/%2F/"+user,
+			`{"configure":".*","write":".*","read":".*"}`); err != nil {
 			return err
 		}
 	}
@@ -164,7 +166,12 @@ var largeHello = "\x16\x03\x01\x3e\x80\x01\x00\xff\xf0\x03\x03" + strings.Repeat
 
 // stall sends the beginning of a handshake, and waits until the server closes the connection.
 func (s *loginStorm) stall(ctx context.Context, client int) {
-	beginnings := [][2]string{{s.secure, "\x16"}, {s.secure, largeHello}, {s.node.MQTT, "\x10"}, {s.node.HTTP, "GET / HTTP/1.1\r\n"}}
+	beginnings := [][2]string{
+		{s.secure, "\x16"},
+		{s.secure, largeHello},
+		{s.node.MQTT, "\x10"},
+		{s.node.HTTP, "GET / HTTP/1.1\r\n"},
+	}
 	for _, way := range loginClients {
 		if way.opening != "" {
 			beginnings = append(beginnings, [2]string{way.address(s.node), way.opening})

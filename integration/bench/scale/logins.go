@@ -15,10 +15,12 @@ func simultaneousLogins(o *options) error {
 	return withNode(o, func(n *node) error {
 		err := inParallel(o.users, 4, func(i int) error {
 			// The first request is that of `trivium user create`.
-			if _, err := n.api().Try(http.MethodPut, "/api/users/"+deviceID(i), fmt.Sprintf(`{"password":%q,"tags":[]}`, password(i))); err != nil {
+			if _, err := n.api().Try(http.MethodPut, "/api/users/"+deviceID(i),
+				fmt.Sprintf(`{"password":%q,"tags":[]}`, password(i))); err != nil {
 				return err
 			}
-			_, err := n.api().Try(http.MethodPut, "/api/permissions/%2F/"+deviceID(i), `{"configure":".*","write":".*","read":".*"}`)
+			_, err := n.api().Try(http.MethodPut, "/api/permissions/%2F/"+deviceID(i),
+				`{"configure":".*","write":".*","read":".*"}`)
 			return err
 		})
 		if err != nil {

@@ -85,12 +85,14 @@ func main() {
 	flag.IntVar(&o.segments, "segments", 16_000, "segments of the history")
 	flag.DurationVar(&o.wearTime, "wear-time", time.Minute, "length of each case of the wear scenario")
 	flag.IntVar(&o.historyGiB, "gib", 20, "size of the history in segments of the full size")
-	flag.StringVar(&o.mosquitto, "mosquitto", "/usr/sbin/mosquitto", "path of the mosquitto binary; empty to skip the comparisons")
+	flag.StringVar(&o.mosquitto, "mosquitto", "/usr/sbin/mosquitto",
+		"path of the mosquitto binary; empty to skip the comparisons")
 	flag.IntVar(&o.devices, "devices", 100_000, "persistent sessions of the fleet")
 	flag.IntVar(&o.workers, "workers", 200, "devices that are connected at a time")
 	flag.StringVar(&o.phases, "phases", fleetPhases, "phases of the fleet; create always runs")
 	flag.DurationVar(&o.idleTime, "idle-time", 20*time.Second, "length of the fleet's idle phase")
-	flag.StringVar(&o.profiles, "profiles", "", "`directory` for a CPU and a heap profile of each phase of the fleet or a history")
+	flag.StringVar(&o.profiles, "profiles", "",
+		"`directory` for a CPU and a heap profile of each phase of the fleet or a history")
 	flag.IntVar(&o.profileSeconds, "profile-seconds", 10, "length of a CPU profile, from the start of its phase")
 	flag.Parse()
 	for phase := range strings.SplitSeq(o.phases, ",") {

@@ -181,7 +181,11 @@ func (m *mqttConn) trySubscribe(filters ...string) (granted int, err error) {
 
 // publish sends n messages at QoS 1, in batches of several hundred, and waits for their
 // PUBACKs. It returns the duration of the slowest batch.
-func (m *mqttConn) publish(n int, retain bool, message func(i int) (topic string, payload []byte)) (slowest time.Duration, err error) {
+func (m *mqttConn) publish(
+	n int,
+	retain bool,
+	message func(i int) (topic string, payload []byte),
+) (slowest time.Duration, err error) {
 	const lot = 1000
 	first := byte(0x32)
 	if retain {

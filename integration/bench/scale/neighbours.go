@@ -64,7 +64,8 @@ func overlappingFilters(o *options) error {
 			}
 			begin := time.Now()
 			err := cmp.Or(f.send(1, func(int) string { return "other" }), bystander.expect("other", []byte{1}))
-			report(f.n.name()+": a bystander waits", "%.3f s; %d of %d filters granted", time.Since(begin).Seconds(), granted, len(filters))
+			report(f.n.name()+": a bystander waits", "%.3f s; %d of %d filters granted",
+				time.Since(begin).Seconds(), granted, len(filters))
 			return err
 		})
 	})
@@ -118,7 +119,9 @@ func unwantedTelemetry(o *options) error {
 		publish := func() error {
 			return f.send(10*f.devices, func(i int) string { return "dev/" + strconv.Itoa(i%1000) + "/telemetry" })
 		}
-		if err := cmp.Or(inParallel(100, f.workers, func(i int) error { return createDevice(f.n.MQTT, i) }), f.measure("before", publish)); err != nil {
+		if err := cmp.Or(inParallel(100, f.workers, func(i int) error {
+			return createDevice(f.n.MQTT, i)
+		}), f.measure("before", publish)); err != nil {
 			return err
 		}
 		random := rand.New(rand.NewPCG(1, 2))

@@ -37,6 +37,7 @@ func retain(n *node, count int) error {
 		return err
 	}
 	took := time.Since(begin)
-	report("retained: publish", "%d in %.1f s, %.0f/s, slowest batch %d ms", count, took.Seconds(), float64(count)/took.Seconds(), slowest.Milliseconds())
+	report("retained: publish", "%d in %.1f s, %.0f/s, slowest batch %d ms",
+		count, took.Seconds(), float64(count)/took.Seconds(), slowest.Milliseconds())
 	return nil
 }

@@ -69,7 +69,8 @@ func storms(o *options) error {
 	}
 
 	err = run(func(dir string) (*harness.Broker, error) {
-		return harness.NewBroker(o.bin, filepath.Join(dir, "data"), "--tls-cert", cert, "--tls-key", key, "--mqtt-tls-listen", secure)
+		return harness.NewBroker(o.bin, filepath.Join(dir, "data"),
+			"--tls-cert", cert, "--tls-key", key, "--mqtt-tls-listen", secure)
 	}, false)
 	if o.onlyLogins {
 		return err
@@ -84,7 +85,8 @@ func storms(o *options) error {
 	host, port, _ := net.SplitHostPort(secure) // it has been listened on
 	return cmp.Or(err, exec.Command("mosquitto_passwd", "-c", "-b", passwords, "device", stormPassword).Run(),
 		run(func(dir string) (*harness.Broker, error) {
-			return harness.NewMosquitto(bin, dir, "log_dest none", "password_file "+passwords, "listener "+port+" "+host, "certfile "+cert, "keyfile "+key)
+			return harness.NewMosquitto(bin, dir, "log_dest none", "password_file "+passwords,
+				"listener "+port+" "+host, "certfile "+cert, "keyfile "+key)
 		}, true))
 }
 
@@ -94,7 +96,11 @@ func writeCertificate(certFile, keyFile string) error {
 		return err
 	}
 
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"localhost"}, NotAfter: time.Now().AddDate(1, 0, 0)}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1),
+		DNSNames:     []string{"localhost"},
+		NotAfter:     time.Now().AddDate(1, 0, 0),
+	}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		return err
@@ -114,7 +120,8 @@ func addDevice(n *node) error {
 	if n.mosquitto {
 		return nil
 	}
-	if _, err := n.api().Try(http.MethodPut, "/api/users/device", fmt.Sprintf(`{"password":%q,"tags":[]}`, stormPassword)); err != nil {
+	if _, err := n.api().Try(http.MethodPut, "/api/users/device",
+		fmt.Sprintf(`{"password":%q,"tags":[]}`, stormPassword)); err != nil {
 		return err
 	}
 	_, err := n.api().Try(http.MethodPut, "/api/permissions/%2F/device", `{"configure":".*","write":".*","read":".*"}`)
@@ -141,7 +148,8 @@ func storm(n *node, what string, clients int, client func(i int) error) error {
 	}
 	all.Wait()
 
-	report(n.name()+": "+what, "%d of %d in %.1f s, load average %s", succeeded.Load(), clients, time.Since(begin).Seconds(), loadAverage())
+	report(n.name()+": "+what, "%d of %d in %.1f s, load average %s",
+		succeeded.Load(), clients, time.Since(begin).Seconds(), loadAverage())
 	return cmp.Or(errs...)
 }
 
@@ -208,5 +216,8 @@ func simultaneousUploads(n *node) error {
 	took, peak := time.Since(begin), n.peak()>>20
 
 	report(n.name()+": peak memory with the uploads", "%d MiB", peak)
-	return cmp.Or(err, n.record("400 uploads of 1 MiB", results.Figures{results.Elapsed: took.Seconds(), results.PeakMemory: float64(peak)}))
+	return cmp.Or(err, n.record("400 uploads of 1 MiB", results.Figures{
+		results.Elapsed:    took.Seconds(),
+		results.PeakMemory: float64(peak),
+	}))
 }

@@ -162,7 +162,8 @@ func (c *checker) realTime(t *Topic) {
 			continue
 		}
 		if a := m.confirmed(); a != nil && a.End.Before(latest) {
-			c.add("order", payload, "at %d, confirmed at %s, behind %s, whose publishing began at %s", offset, clock(a.End), client, clock(latest))
+			c.add("order", payload, "at %d, confirmed at %s, behind %s, whose publishing began at %s",
+				offset, clock(a.End), client, clock(latest))
 		}
 		if begin := m.attempts[0].Begin; begin.After(latest) {
 			latest, client = begin, payload
@@ -185,7 +186,8 @@ func (c *checker) connections(t *Topic) {
 		a := m.attempts[0]
 		by := connection{a.Producer, a.Epoch}
 		if before, ok := last[by]; ok && a.Seq < before {
-			c.add("order", payload, "at %d: number %d of connection %d of %s, behind number %d", offset, a.Seq, a.Epoch, a.Producer, before)
+			c.add("order", payload, "at %d: number %d of connection %d of %s, behind number %d",
+				offset, a.Seq, a.Epoch, a.Producer, before)
 			continue
 		}
 		last[by] = a.Seq

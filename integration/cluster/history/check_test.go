@@ -53,84 +53,131 @@ func TestCheck(t *testing.T) {
 			s.sent("b", 1, 0, 3, 4, OK)
 			s.Replayed([]string{"b", "b"})
 		}},
-		"lost": {tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.Replayed(nil)
-		}, want: []string{"lost"}},
-		"delivered, then lost": {tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, Unknown)
-			s.held("a", "x", false, 3, 4, 0)
-			s.Replayed(nil)
-		}, want: []string{"lost"}},
+		"lost": {
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.Replayed(nil)
+			},
+			want: []string{"lost"},
+		},
+		"delivered, then lost": {
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, Unknown)
+				s.held("a", "x", false, 3, 4, 0)
+				s.Replayed(nil)
+			},
+			want: []string{"lost"},
+		},
 		"invented in the log": {tell: func(s scenario) { s.Replayed([]string{"a"}) }, want: []string{"invented"}},
-		"invented in a delivery": {tell: func(s scenario) {
-			s.held("a", "x", false, 3, 4, 0)
-			s.Replayed(nil)
-		}, want: []string{"invented"}},
-		"duplicate": {tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.Replayed([]string{"a", "a"})
-		}, want: []string{"duplicate"}},
-		"stored though refused": {tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, Refused)
-			s.Replayed([]string{"a"})
-		}, want: []string{"duplicate"}},
-		"duplicate of an idempotent producer": {rules: Rules{Once: true}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, Unknown)
-			s.sent("a", 1, 0, 3, 4, OK)
-			s.Replayed([]string{"a", "a"})
-		}, want: []string{"duplicate"}},
-		"order in real time": {tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.sent("b", 1, 0, 3, 4, OK)
-			s.Replayed([]string{"b", "a"})
-		}, want: []string{"order"}},
-		"order on a connection": {tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 9, OK)
-			s.sent("b", 0, 1, 1, 9, OK)
-			s.Replayed([]string{"b", "a"})
-		}, want: []string{"order"}},
+		"invented in a delivery": {
+			tell: func(s scenario) {
+				s.held("a", "x", false, 3, 4, 0)
+				s.Replayed(nil)
+			},
+			want: []string{"invented"},
+		},
+		"duplicate": {
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.Replayed([]string{"a", "a"})
+			},
+			want: []string{"duplicate"},
+		},
+		"stored though refused": {
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, Refused)
+				s.Replayed([]string{"a"})
+			},
+			want: []string{"duplicate"},
+		},
+		"duplicate of an idempotent producer": {
+			rules: Rules{Once: true},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, Unknown)
+				s.sent("a", 1, 0, 3, 4, OK)
+				s.Replayed([]string{"a", "a"})
+			},
+			want: []string{"duplicate"},
+		},
+		"order in real time": {
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.sent("b", 1, 0, 3, 4, OK)
+				s.Replayed([]string{"b", "a"})
+			},
+			want: []string{"order"},
+		},
+		"order on a connection": {
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 9, OK)
+				s.sent("b", 0, 1, 1, 9, OK)
+				s.Replayed([]string{"b", "a"})
+			},
+			want: []string{"order"},
+		},
 		"no order between connections": {tell: func(s scenario) {
 			s.sent("a", 0, 0, 1, 9, Unknown)
 			s.sent("b", 1, 0, 2, 9, OK)
 			s.Replayed([]string{"b", "a"})
 		}},
-		"settled, and back": {rules: Rules{Grace: time.Second}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.held("a", "x", false, 3, 4, 20)
-			s.held("a", "y", true, 10, 11, 0)
-			s.Replayed([]string{"a"})
-		}, want: []string{"again"}},
-		"settled as the connection went": {rules: Rules{Grace: time.Second}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.held("a", "x", false, 3, 4, 4.5)
-			s.held("a", "y", true, 10, 11, 0)
-			s.Replayed([]string{"a"})
-		}},
-		"two have it": {rules: Rules{Grace: time.Second}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.held("a", "x", false, 3, 0, 20)
-			s.held("a", "y", true, 10, 11, 0)
-			s.Replayed([]string{"a"})
-		}, want: []string{"twice"}},
-		"unmarked": {rules: Rules{Grace: time.Second}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.held("a", "x", false, 3, 0, 4)
-			s.held("a", "y", false, 10, 11, 0)
-			s.Replayed([]string{"a"})
-		}, want: []string{"unmarked"}},
-		"the second overtakes the first": {rules: Rules{Grace: time.Second}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.held("a", "x", true, 3, 0, 4)
-			s.held("a", "y", false, 3.5, 0, 4)
-			s.Replayed([]string{"a"})
-		}},
-		"the first comes much later": {rules: Rules{Grace: time.Second}, tell: func(s scenario) {
-			s.sent("a", 0, 0, 1, 2, OK)
-			s.held("a", "x", true, 3, 0, 4)
-			s.held("a", "y", false, 10, 11, 0)
-			s.Replayed([]string{"a"})
-		}, want: []string{"unmarked"}},
+		"settled, and back": {
+			rules: Rules{Grace: time.Second},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.held("a", "x", false, 3, 4, 20)
+				s.held("a", "y", true, 10, 11, 0)
+				s.Replayed([]string{"a"})
+			},
+			want: []string{"again"},
+		},
+		"settled as the connection went": {
+			rules: Rules{Grace: time.Second},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.held("a", "x", false, 3, 4, 4.5)
+				s.held("a", "y", true, 10, 11, 0)
+				s.Replayed([]string{"a"})
+			},
+		},
+		"two have it": {
+			rules: Rules{Grace: time.Second},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.held("a", "x", false, 3, 0, 20)
+				s.held("a", "y", true, 10, 11, 0)
+				s.Replayed([]string{"a"})
+			},
+			want: []string{"twice"},
+		},
+		"unmarked": {
+			rules: Rules{Grace: time.Second},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.held("a", "x", false, 3, 0, 4)
+				s.held("a", "y", false, 10, 11, 0)
+				s.Replayed([]string{"a"})
+			},
+			want: []string{"unmarked"},
+		},
+		"the second overtakes the first": {
+			rules: Rules{Grace: time.Second},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.held("a", "x", true, 3, 0, 4)
+				s.held("a", "y", false, 3.5, 0, 4)
+				s.Replayed([]string{"a"})
+			},
+		},
+		"the first comes much later": {
+			rules: Rules{Grace: time.Second},
+			tell: func(s scenario) {
+				s.sent("a", 0, 0, 1, 2, OK)
+				s.held("a", "x", true, 3, 0, 4)
+				s.held("a", "y", false, 10, 11, 0)
+				s.Replayed([]string{"a"})
+			},
+			want: []string{"unmarked"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := scenario{NewTopic("t")}
@@ -165,7 +212,15 @@ func TestRecorder(t *testing.T) {
 		t.Errorf("undelivered: %v", left)
 	}
 	topic.Replayed([]string{"a"})
-	if got, want := topic.Counts(), (Counts{Messages: 4, Confirmed: 1, Unknown: 1, Refused: 1, Deliveries: 1, Settled: 1, Logged: 1}); got != want {
+	if got, want := topic.Counts(), (Counts{
+		Messages:   4,
+		Confirmed:  1,
+		Unknown:    1,
+		Refused:    1,
+		Deliveries: 1,
+		Settled:    1,
+		Logged:     1,
+	}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }

@@ -182,7 +182,8 @@ func (t *Topic) Describe(payload string) string {
 		events = append(events, fmt.Sprintf("published at %s (confirmed: %v)", clock(a.Begin), a.Outcome == OK))
 	}
 	for _, h := range m.held {
-		events = append(events, fmt.Sprintf("delivered to %s at %s (accepted: %v)", h.Member, clock(h.Begin), !h.Settled.IsZero()))
+		events = append(events, fmt.Sprintf("delivered to %s at %s (accepted: %v)",
+			h.Member, clock(h.Begin), !h.Settled.IsZero()))
 	}
 	return strings.Join(events, "; ")
 }

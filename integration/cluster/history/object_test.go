@@ -28,74 +28,117 @@ func TestObjects(t *testing.T) {
 		"the connection of the first has gone": {events: []event{
 			{"a", Acquire, Done, 1, 2, 0}, {"b", Acquire, Done, 3, 4, 0}, {"a", Drop, NoAnswer, 2, 5, 0},
 		}},
-		"an answer to a holder of before": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Drop, NoAnswer, 2, 9, 0}, {"b", Acquire, Done, 3, 4, 0}, {"a", Prove, Done, 5, 6, 0},
-		}, wrong: true},
+		"an answer to a holder of before": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Drop, NoAnswer, 2, 9, 0},
+				{"b", Acquire, Done, 3, 4, 0}, {"a", Prove, Done, 5, 6, 0},
+			},
+			wrong: true,
+		},
 		"an answer that was asked for before": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Drop, NoAnswer, 2, 9, 0}, {"b", Acquire, Done, 3, 4, 0}, {"a", Prove, Done, 2, 6, 0},
+			{"a", Acquire, Done, 1, 2, 0}, {"a", Drop, NoAnswer, 2, 9, 0},
+			{"b", Acquire, Done, 3, 4, 0}, {"a", Prove, Done, 2, 6, 0},
 		}},
 		"denied though free": {events: []event{{"a", Acquire, Denied, 1, 2, 0}}, wrong: true},
 		"perhaps acquired": {events: []event{
-			{"a", Acquire, NoAnswer, 1, 2, 0}, {"b", Acquire, Denied, 3, 4, 0}, {"a", Drop, NoAnswer, 1, 5, 0}, {"b", Acquire, Done, 6, 7, 0},
+			{"a", Acquire, NoAnswer, 1, 2, 0}, {"b", Acquire, Denied, 3, 4, 0},
+			{"a", Drop, NoAnswer, 1, 5, 0}, {"b", Acquire, Done, 6, 7, 0},
 		}},
 		"perhaps not acquired": {events: []event{
 			{"a", Acquire, NoAnswer, 1, 2, 0}, {"b", Acquire, Done, 3, 4, 0}, {"a", Drop, NoAnswer, 1, 5, 0},
 		}},
 		"declared and seen": {events: []event{
-			{"a", Look, Denied, 0, 1, 0}, {"a", Declare, Done, 1, 2, 0}, {"b", Look, Done, 3, 4, 0}, {"b", Delete, Done, 5, 6, 0}, {"a", Look, Denied, 7, 8, 0},
+			{"a", Look, Denied, 0, 1, 0}, {"a", Declare, Done, 1, 2, 0}, {"b", Look, Done, 3, 4, 0},
+			{"b", Delete, Done, 5, 6, 0}, {"a", Look, Denied, 7, 8, 0},
 		}},
 		"declared and not seen": {events: []event{{"a", Declare, Done, 1, 2, 0}, {"b", Look, Denied, 3, 4, 0}}, wrong: true},
-		"deleted and seen": {events: []event{
-			{"a", Declare, Done, 1, 2, 0}, {"a", Delete, Done, 3, 4, 0}, {"b", Look, Done, 5, 6, 0},
-		}, wrong: true},
+		"deleted and seen": {
+			events: []event{
+				{"a", Declare, Done, 1, 2, 0}, {"a", Delete, Done, 3, 4, 0}, {"b", Look, Done, 5, 6, 0},
+			},
+			wrong: true,
+		},
 		"perhaps deleted": {events: []event{
-			{"a", Declare, Done, 1, 2, 0}, {"a", Delete, NoAnswer, 3, 4, 0}, {"b", Look, Done, 5, 6, 0}, {"b", Look, Denied, 7, 8, 0},
+			{"a", Declare, Done, 1, 2, 0}, {"a", Delete, NoAnswer, 3, 4, 0},
+			{"b", Look, Done, 5, 6, 0}, {"b", Look, Denied, 7, 8, 0},
 		}},
-		"perhaps deleted, and back": {events: []event{
-			{"a", Declare, Done, 1, 2, 0}, {"a", Delete, NoAnswer, 3, 4, 0}, {"b", Look, Denied, 5, 6, 0}, {"b", Look, Done, 7, 8, 0},
-		}, wrong: true},
+		"perhaps deleted, and back": {
+			events: []event{
+				{"a", Declare, Done, 1, 2, 0}, {"a", Delete, NoAnswer, 3, 4, 0},
+				{"b", Look, Denied, 5, 6, 0}, {"b", Look, Done, 7, 8, 0},
+			},
+			wrong: true,
+		},
 		"each holder with a later token": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Prove, Done, 3, 4, 1}, {"a", Write, Done, 4, 5, 1}, {"a", Release, Done, 5, 6, 0},
-			{"b", Acquire, Done, 7, 8, 0}, {"b", Take, Done, 8, 9, 3}, {"b", Prove, Done, 9, 10, 3}, {"a", Write, Denied, 10, 11, 1}, {"b", Write, Done, 12, 13, 3},
+			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Prove, Done, 3, 4, 1},
+			{"a", Write, Done, 4, 5, 1}, {"a", Release, Done, 5, 6, 0},
+			{"b", Acquire, Done, 7, 8, 0}, {"b", Take, Done, 8, 9, 3}, {"b", Prove, Done, 9, 10, 3},
+			{"a", Write, Denied, 10, 11, 1}, {"b", Write, Done, 12, 13, 3},
 		}},
-		"one token for two holders": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Release, Done, 4, 5, 0},
-			{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Done, 7, 8, 1},
-		}, wrong: true},
-		"one token for two holders, refused by what is protected": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Release, Done, 4, 5, 0},
-			{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Denied, 7, 8, 1},
-		}, wrong: true},
-		"a later holder with an earlier token": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 2}, {"a", Drop, NoAnswer, 2, 20, 0},
-			{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Done, 7, 8, 1},
-		}, wrong: true},
-		"the holder is refused": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 2}, {"a", Drop, NoAnswer, 2, 5, 0},
-			{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Denied, 7, 8, 1}, {"b", Prove, Done, 9, 10, 1},
-		}, wrong: true},
+		"one token for two holders": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Release, Done, 4, 5, 0},
+				{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Done, 7, 8, 1},
+			},
+			wrong: true,
+		},
+		"one token for two holders, refused by what is protected": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Release, Done, 4, 5, 0},
+				{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Denied, 7, 8, 1},
+			},
+			wrong: true,
+		},
+		"a later holder with an earlier token": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 2}, {"a", Drop, NoAnswer, 2, 20, 0},
+				{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Done, 7, 8, 1},
+			},
+			wrong: true,
+		},
+		"the holder is refused": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 2}, {"a", Drop, NoAnswer, 2, 5, 0},
+				{"b", Acquire, Done, 6, 7, 0}, {"b", Take, Denied, 7, 8, 1}, {"b", Prove, Done, 9, 10, 1},
+			},
+			wrong: true,
+		},
 		"a former holder, who does not know it, is refused": {events: []event{
 			{"a", Acquire, Done, 1, 2, 0}, {"a", Drop, NoAnswer, 2, 30, 0}, {"b", Acquire, Done, 6, 7, 0},
 			{"b", Take, Done, 7, 8, 2}, {"a", Take, Denied, 3, 9, 1},
 		}},
-		"a former holder proves with its token": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0},
-			{"b", Acquire, Done, 4, 5, 0}, {"b", Take, Done, 5, 6, 2}, {"a", Prove, Done, 7, 8, 1},
-		}, wrong: true},
-		"the holder proves while another one has taken a token": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"b", Take, Done, 4, 5, 2}, {"a", Prove, Done, 6, 7, 1},
-		}, wrong: true},
-		"a former holder writes after a later token": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0},
-			{"b", Acquire, Done, 4, 5, 0}, {"b", Take, Done, 5, 6, 2}, {"a", Write, Done, 7, 8, 1},
-		}, wrong: true},
+		"a former holder proves with its token": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0},
+				{"b", Acquire, Done, 4, 5, 0}, {"b", Take, Done, 5, 6, 2}, {"a", Prove, Done, 7, 8, 1},
+			},
+			wrong: true,
+		},
+		"the holder proves while another one has taken a token": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1},
+				{"b", Take, Done, 4, 5, 2}, {"a", Prove, Done, 6, 7, 1},
+			},
+			wrong: true,
+		},
+		"a former holder writes after a later token": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0},
+				{"b", Acquire, Done, 4, 5, 0}, {"b", Take, Done, 5, 6, 2}, {"a", Write, Done, 7, 8, 1},
+			},
+			wrong: true,
+		},
 		"a former holder writes before a later token": {events: []event{
 			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0},
 			{"b", Acquire, Done, 4, 5, 0}, {"a", Write, Done, 6, 7, 1}, {"b", Take, Done, 8, 9, 2},
 		}},
-		"a write that is refused for no reason": {events: []event{
-			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0}, {"a", Write, Denied, 7, 8, 1},
-		}, wrong: true},
+		"a write that is refused for no reason": {
+			events: []event{
+				{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1},
+				{"a", Drop, NoAnswer, 3, 30, 0}, {"a", Write, Denied, 7, 8, 1},
+			},
+			wrong: true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := NewObjects()
@@ -145,7 +188,8 @@ func TestObjectsExplained(t *testing.T) {
 		}
 	}
 	wrong, _ := o.Check(time.Minute)
-	if len(wrong) != 1 || !strings.Contains(wrong[0], "cannot linearize "+o.format(o.ops[3])) || !strings.Contains(wrong[0], "\n* "+o.format(o.ops[1])) {
+	if len(wrong) != 1 || !strings.Contains(wrong[0], "cannot linearize "+o.format(o.ops[3])) ||
+		!strings.Contains(wrong[0], "\n* "+o.format(o.ops[1])) {
 		t.Errorf("%q", wrong)
 	}
 }

@@ -67,7 +67,12 @@ func Launch(dir string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": AccessKey, "AWS_SECRET_ACCESS_KEY": SecretKey, "AWS_SESSION_TOKEN": "", "AWS_REGION": "us-east-1"} {
+	for name, value := range map[string]string{
+		"AWS_ACCESS_KEY_ID":     AccessKey,
+		"AWS_SECRET_ACCESS_KEY": SecretKey,
+		"AWS_SESSION_TOKEN":     "",
+		"AWS_REGION":            "us-east-1",
+	} {
 		if err := os.Setenv(name, value); err != nil { // t.Setenv would rule out parallel tests
 			return nil, err
 		}
@@ -75,8 +80,12 @@ func Launch(dir string) (*Server, error) {
 
 	s := &Server{Endpoint: "http://" + address, address: address}
 	s.process = harness.Process{
-		Argv:  []string{bin, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "objects")},
-		Env:   append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"),
+		Argv: []string{
+			bin, "server", "--quiet", "--address", address,
+			"--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "objects"),
+		},
+		Env: append(os.Environ(), "MINIO_ROOT_USER="+AccessKey,
+			"MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"),
 		Ready: harness.Healthy(address, "/minio/health/cluster"),
 	}
 	if err := s.start(); err != nil {

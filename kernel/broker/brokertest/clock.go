@@ -24,7 +24,10 @@ func (c *Clock) Pass(t *testing.T, b *broker.Broker, d time.Duration) {
 	state.Topics(func(topic *kernel.Topic) { StoreOf(t, b, topic) }) // a new leader starts the countdowns
 	c.Ahead.Add(int64(d))
 	state.Topics(func(topic *kernel.Topic) {
-		_, err := b.Groups.Ops(topic.Location).DeleteIdle(Soon(t), &datagrouppb.ShareGroup{Topic: topic.ID[:], Group: []byte(topic.Name)})
+		_, err := b.Groups.Ops(topic.Location).DeleteIdle(Soon(t), &datagrouppb.ShareGroup{
+			Topic: topic.ID[:],
+			Group: []byte(topic.Name),
+		})
 		Must(t, err)
 	})
 }

@@ -81,7 +81,8 @@ func NewPublisher(t testing.TB, c *broker.Conn) *Publisher {
 func (p *Publisher) ToExchange(exchange, key, value string) int {
 	p.t.Helper()
 	p.Token++
-	n, err := p.Raw.ToExchange(exchange, key, &kernel.Record{Key: []byte(key), Value: []byte(value)}, kernel.PublishOptions{}, p.Token)
+	n, err := p.Raw.ToExchange(exchange, key,
+		&kernel.Record{Key: []byte(key), Value: []byte(value)}, kernel.PublishOptions{}, p.Token)
 	if err != nil {
 		p.t.Fatalf("publish %s to %q %q: %v", value, exchange, key, err)
 	}
@@ -125,7 +126,10 @@ func (p *Publisher) WithDedupID(id, exchange, key, value string) int {
 	p.t.Helper()
 	p.Token++
 	r := &kernel.Record{Key: []byte(key), Value: []byte(value)}
-	r.Headers = []kernel.Header{{Key: kernel.HeaderExchange, Value: []byte(exchange)}, {Key: kernel.HeaderDedup, Value: []byte(id)}}
+	r.Headers = []kernel.Header{
+		{Key: kernel.HeaderExchange, Value: []byte(exchange)},
+		{Key: kernel.HeaderDedup, Value: []byte(id)},
+	}
 	n, err := p.Raw.ToExchange(exchange, key, r, kernel.PublishOptions{ID: kernel.NewDedupID([]byte(id))}, p.Token)
 	p.WantOutcome(value, err)
 	return n
@@ -146,7 +150,8 @@ func (p *Publisher) WantOutcome(value string, err error) {
 func (p *Publisher) QoS2(s *session.Session, packetID uint16, name, value string) int {
 	p.t.Helper()
 	p.Token++
-	n, err := s.PublishQoS2(p.Raw, packetID, name, &kernel.Record{Key: []byte(name), Value: []byte(value)}, publish.Options{}, p.Outcomes, p.Token)
+	n, err := s.PublishQoS2(p.Raw, packetID, name,
+		&kernel.Record{Key: []byte(name), Value: []byte(value)}, publish.Options{}, p.Outcomes, p.Token)
 	if err != nil {
 		p.t.Fatalf("publish %s to %s: %v", value, name, err)
 	}

@@ -23,7 +23,8 @@ func Subscribe(t testing.TB, s *session.Session, filter string, qos byte) *Inbox
 // result has the inbox's consumer, with which the partition to settle is the result's Number.
 func TrySubscribe(t testing.TB, s *session.Session, filter string, qos byte) (session.Subscribed, *Inbox, error) {
 	in := NewInbox()
-	all, err := s.Subscribe(Soon(t), []session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: qos}, To: in, Live: in}})
+	all, err := s.Subscribe(Soon(t),
+		[]session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: qos}, To: in, Live: in}})
 	if err != nil {
 		return session.Subscribed{}, in, err
 	}

@@ -109,7 +109,13 @@ func (l *Log) AddRefusedCertificate(p kernel.Protocol, remote net.Addr, name, su
 	c := Client{Protocol: p, User: cut(escape(cut(name, maxName)), maxName)}
 	reason := escape(cut("the certificate of "+cut(subject, maxName)+" was refused: "+cause.Error(), maxReason))
 	host, port := splitAddress(remote)
-	l.refusals.add(c, host, entry{kind: LoginRefused, reason: cut(reason, maxReason), time: time.Now().UnixNano(), port: int32(port), count: 1}, true)
+	l.refusals.add(c, host, entry{
+		kind:   LoginRefused,
+		reason: cut(reason, maxReason),
+		time:   time.Now().UnixNano(),
+		port:   int32(port),
+		count:  1,
+	}, true)
 }
 
 // escape replaces what cannot be printed with Go's escape sequences.
@@ -119,13 +125,20 @@ func escape(s string) string {
 }
 
 var refusedOperations = map[Kind]kernel.RefusedOperation{
-	LoginRefused: kernel.RefusedLogin, SubscribeRefused: kernel.RefusedSubscription,
-	PublishRefused: kernel.RefusedPublish, RequestRefused: kernel.RefusedRequest,
+	LoginRefused:     kernel.RefusedLogin,
+	SubscribeRefused: kernel.RefusedSubscription,
+	PublishRefused:   kernel.RefusedPublish,
+	RequestRefused:   kernel.RefusedRequest,
 }
 
 func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 	refusal := kernel.Refusal{
-		Operation: refusedOperations[kind], Reason: kernel.RefusalReasonOf(cause), Tenant: c.Tenant, User: c.User, Client: c.ID, Text: reason,
+		Operation: refusedOperations[kind],
+		Reason:    kernel.RefusalReasonOf(cause),
+		Tenant:    c.Tenant,
+		User:      c.User,
+		Client:    c.ID,
+		Text:      reason,
 	}
 	if e, ok := errors.AsType[*kernel.Error](cause); ok {
 		refusal.Object = e.Name

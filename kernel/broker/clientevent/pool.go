@@ -101,7 +101,12 @@ func (p *pool) add(id Client, host string, e entry, merge bool) {
 
 func (p *pool) addClient(id Client, host string, key, sourceKey uint64) *client {
 	c := &client{host: host, key: key, sourceKey: sourceKey, source: p.sources[sourceKey]}
-	c.Client = Client{Protocol: id.Protocol, Tenant: strings.Clone(id.Tenant), User: strings.Clone(id.User), ID: strings.Clone(id.ID)}
+	c.Client = Client{
+		Protocol: id.Protocol,
+		Tenant:   strings.Clone(id.Tenant),
+		User:     strings.Clone(id.User),
+		ID:       strings.Clone(id.ID),
+	}
 	if c.source == nil {
 		c.source = new(group)
 		p.sources[sourceKey] = c.source
@@ -148,7 +153,15 @@ func (p *pool) find(q *Query) (events []Event) {
 		}
 		found++
 		for _, e := range c.entries {
-			events = append(events, Event{Client: c.Client, Host: c.host, Port: int(e.port), Kind: e.kind, Reason: e.reason, Time: e.time, Count: int(e.count)})
+			events = append(events, Event{
+				Client: c.Client,
+				Host:   c.host,
+				Port:   int(e.port),
+				Kind:   e.kind,
+				Reason: e.reason,
+				Time:   e.time,
+				Count:  int(e.count),
+			})
 		}
 	}
 	return events

@@ -35,7 +35,12 @@ func IsVariableReference(secret string) bool { return variableReference.MatchStr
 
 // Spec converts the settings of a user.
 func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
-	spec := users.UserSpec{Name: name, KeepTags: bool(s.KeepTags), Roles: s.Roles, HashAlgorithm: kernel.HashAlgorithm(s.Algorithm)}
+	spec := users.UserSpec{
+		Name:          name,
+		KeepTags:      bool(s.KeepTags),
+		Roles:         s.Roles,
+		HashAlgorithm: kernel.HashAlgorithm(s.Algorithm),
+	}
 	switch {
 	case s.Tags == nil && !spec.KeepTags:
 		return users.UserSpec{}, invalid("tags_not_present")

@@ -29,7 +29,15 @@ type AccessRow struct {
 // Rows returns a row for each part of a rule, with the user or the role of holder.
 func (r *Rule) Rows(holder AccessRow) (rows []AccessRow) {
 	add := func(effect, access, resource, match string) *AccessRow {
-		rows = append(rows, AccessRow{VHost: r.VHost, User: holder.User, Role: holder.Role, Effect: effect, Access: access, Resource: resource, Match: match})
+		rows = append(rows, AccessRow{
+			VHost:    r.VHost,
+			User:     holder.User,
+			Role:     holder.Role,
+			Effect:   effect,
+			Access:   access,
+			Resource: resource,
+			Match:    match,
+		})
 		return &rows[len(rows)-1]
 	}
 
@@ -76,7 +84,14 @@ func (info *Role) Rows() []AccessRow {
 // TagRows returns a row for each tag of the user or the role of holder.
 func TagRows(holder AccessRow, tags []string) (rows []AccessRow) {
 	for _, tag := range tags {
-		rows = append(rows, AccessRow{VHost: kernel.AnyName, User: holder.User, Role: holder.Role, Effect: "allow", Access: tag, Resource: "tag"})
+		rows = append(rows, AccessRow{
+			VHost:    kernel.AnyName,
+			User:     holder.User,
+			Role:     holder.Role,
+			Effect:   "allow",
+			Access:   tag,
+			Resource: "tag",
+		})
 	}
 	return rows
 }

@@ -52,9 +52,17 @@ func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, sk
 	if (len(p.problems) > 0 && !skipUnsupported) || p.Overflowed() {
 		return Report{}, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())
 	}
-	return p.Report(), p.Apply(ctx, Importer{Audit: log, Actor: audit.Configuration, Connect: func(vhost string) (*broker.Conn, error) {
-		return b.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Name: "definitions", Request: true})
-	}})
+	return p.Report(), p.Apply(ctx, Importer{
+		Audit: log,
+		Actor: audit.Configuration,
+		Connect: func(vhost string) (*broker.Conn, error) {
+			return b.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{
+				Protocol: protocol,
+				Name:     "definitions",
+				Request:  true,
+			})
+		},
+	})
 }
 
 // protocol labels the connections of Load like those of an import through the HTTP API.
@@ -89,12 +97,28 @@ func (p *Plan) Overflowed() bool { return p.problemBytes > maxProblemBytes }
 
 // Report returns what the plan writes, and the problems with the rest.
 func (p *Plan) Report() Report {
-	return Report{Problems: p.problems, Warnings: p.warnings, Objects: map[string]int{
-		"users": len(p.users), "vhosts": len(p.vhosts), "permissions": len(p.permissions), "topic_permissions": len(p.topicPermissions),
-		"policies": len(p.policies), "topics": len(p.topics), "queues": len(p.queues), "exchanges": len(p.exchanges), "bindings": len(p.bindings),
-		"routes": len(p.routes), "shovels": len(p.shovels), "exchange_logs": len(p.exchangeLogs),
-		"roles": len(p.roles), "revoked_identities": len(p.revoked), "mqtt_permissions": len(p.mqttPermissions), "acls": len(p.acls),
-	}}
+	return Report{
+		Problems: p.problems,
+		Warnings: p.warnings,
+		Objects: map[string]int{
+			"users":              len(p.users),
+			"vhosts":             len(p.vhosts),
+			"permissions":        len(p.permissions),
+			"topic_permissions":  len(p.topicPermissions),
+			"policies":           len(p.policies),
+			"topics":             len(p.topics),
+			"queues":             len(p.queues),
+			"exchanges":          len(p.exchanges),
+			"bindings":           len(p.bindings),
+			"routes":             len(p.routes),
+			"shovels":            len(p.shovels),
+			"exchange_logs":      len(p.exchangeLogs),
+			"roles":              len(p.roles),
+			"revoked_identities": len(p.revoked),
+			"mqtt_permissions":   len(p.mqttPermissions),
+			"acls":               len(p.acls),
+		},
+	}
 }
 
 // maxListedProblems is how many problems an error message names.
@@ -139,7 +163,9 @@ func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
 		if _, ok := limits[kernel.QuotaQueues]; ok {
-			if err := p.setLimits(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }); err != nil {
+			if err := p.setLimits(ctx, vhost, func(q kernel.Quotas) kernel.Quotas {
+				return q.Without(kernel.QuotaQueues)
+			}); err != nil {
 				return withObject("vhost", vhost, err)
 			}
 		}
@@ -148,7 +174,9 @@ func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 	err := p.applyPoliciesAndTopology(ctx)
 	for vhost, limits := range p.vhostLimits {
 		// Also after a failure or a shutdown, so that the limit does not stay lifted.
-		if failed := p.setLimits(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
+		if failed := p.setLimits(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas {
+			return q.With(limits)
+		}); failed != nil {
 			return withObject("vhost", vhost, failed)
 		}
 	}
@@ -281,7 +309,9 @@ func (p *Plan) declare(ctx context.Context, d *declarations) error {
 	// A share group's name resolves differently once its queue exists, so queues go first.
 	for _, shares := range []bool{false, true} {
 		if err == nil {
-			queues := slices.DeleteFunc(slices.Clone(d.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
+			queues := slices.DeleteFunc(slices.Clone(d.queues), func(q inVHost[topology.QueueSpec]) bool {
+				return isShare(q.object.Name) != shares
+			})
 			err = declareAll(ctx, &conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
 				q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
 				_, err := c.DeclareQueue(ctx, q)
@@ -305,7 +335,12 @@ func (p *Plan) declare(ctx context.Context, d *declarations) error {
 		err = declareAll(ctx, &conns, d.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
 			_, err := c.PutExchangeLog(l)
 			if err == nil {
-				p.by.record("exchange_log.set", fields{"tenant": c.Tenant().Name(), "name": l.Exchange, "topic": l.Topic.Name, "log_user": l.Owner.User()})
+				p.by.record("exchange_log.set", fields{
+					"tenant":   c.Tenant().Name(),
+					"name":     l.Exchange,
+					"topic":    l.Topic.Name,
+					"log_user": l.Owner.User(),
+				})
 			}
 			return withObject("exchange log", l.Exchange, err)
 		})

@@ -12,7 +12,11 @@ type fields = map[string]any
 
 // UserFields returns the audit details of a user.
 func UserFields(u *users.UserSpec) fields {
-	f := fields{"name": u.Name, "tags": orEmpty(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
+	f := fields{
+		"name":             u.Name,
+		"tags":             orEmpty(u.Tags),
+		"password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword,
+	}
 	if u.KeepTags {
 		delete(f, "tags")
 	}

@@ -72,7 +72,9 @@ func describeObject(kind, vhost, name string) string {
 
 // differs reports whether the change has a difference in a field, or in a key of that field.
 func (c *Change) differs(field string) bool {
-	return slices.ContainsFunc(c.Differences, func(d Difference) bool { return d.Field == field || strings.HasPrefix(d.Field, field+".") })
+	return slices.ContainsFunc(c.Differences, func(d Difference) bool {
+		return d.Field == field || strings.HasPrefix(d.Field, field+".")
+	})
 }
 
 // Summary lists the differences of an update in one line.
@@ -126,7 +128,9 @@ func Compare(ctx context.Context, b *broker.Broker, f *File, options Options) (*
 	c.readCluster()
 	c.findChanges()
 	c.comparePasswords(ctx)
-	c.Changes = slices.DeleteFunc(c.Changes, func(change Change) bool { return change.Action == Update && len(change.Differences) == 0 })
+	c.Changes = slices.DeleteFunc(c.Changes, func(change Change) bool {
+		return change.Action == Update && len(change.Differences) == 0
+	})
 	c.findUnlisted(ctx, f)
 	c.sortChanges()
 
@@ -312,7 +316,10 @@ func checkTopicUpdate(ctx context.Context, conn *broker.Conn, change *Change) er
 			}
 		}
 	}
-	return conn.AlterConfig(ctx, topology.KindTopic, change.Name, kernel.ConfigUpdate{Changes: change.topicSettings(), ValidateOnly: true})
+	return conn.AlterConfig(ctx, topology.KindTopic, change.Name, kernel.ConfigUpdate{
+		Changes:      change.topicSettings(),
+		ValidateOnly: true,
+	})
 }
 
 // Refusal returns why the changes cannot be applied, or nil.

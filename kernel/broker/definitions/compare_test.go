@@ -53,7 +53,11 @@ func compareText(t *testing.T, b *broker.Broker, text string, prune ...string) *
 	f, err := parseFile([]byte(text))
 	brokertest.Must(t, err)
 
-	changes, err := Compare(t.Context(), b, f, Options{Prune: prune, Caller: kernel.Identity{User: auth.DefaultUser}, Connect: connectTo(b)})
+	changes, err := Compare(t.Context(), b, f, Options{
+		Prune:   prune,
+		Caller:  kernel.Identity{User: auth.DefaultUser},
+		Connect: connectTo(b),
+	})
 	brokertest.Must(t, err)
 	return changes
 }
@@ -233,11 +237,16 @@ func TestPasswordIsComparedInEveryForm(t *testing.T) {
 	first := exportText(b, "") // it has a bcrypt hash and SCRAM keys
 	applyText(t, b, `users: [{name: app, password: second-secret}]`)
 
-	for _, text := range []string{first, `users: [{name: app, password: first-secret}]`, `users: [{name: app, password_hash: ""}]`} {
+	for _, text := range []string{
+		first,
+		`users: [{name: app, password: first-secret}]`,
+		`users: [{name: app, password_hash: ""}]`,
+	} {
 		got := compareText(t, b, text)
 
 		shown := jsonText(got.Comparison)
-		if len(got.Changes) != 1 || got.Changes[0].Summary() != "password: changes (secret)" || strings.Contains(shown, "-secret") {
+		if len(got.Changes) != 1 || got.Changes[0].Summary() != "password: changes (secret)" ||
+			strings.Contains(shown, "-secret") {
 			t.Errorf("comparison with %.60s: got %s, want a password that changes and is not shown", text, shown)
 		}
 	}
@@ -268,15 +277,19 @@ acls: [{user: app, vhost: /, rules: [{effect: deny, access: read, resource: queu
 			applyText(t, b, files[0], PruneKinds...)
 			ctx, interrupt := context.WithCancel(t.Context())
 			left := commits
-			err = compareText(t, b, files[1], PruneKinds...).Apply(ctx, Importer{Connect: connectTo(b), Progress: func(int64, int64) {
-				if mayRead("payroll") || !mayRead("payments") {
-					t.Errorf("after %d commits: got reading payroll %t and payments %t, want false and true", commits-left, mayRead("payroll"), mayRead("payments"))
-				}
-				left--
-				if left == 0 {
-					interrupt()
-				}
-			}})
+			err = compareText(t, b, files[1], PruneKinds...).Apply(ctx, Importer{
+				Connect: connectTo(b),
+				Progress: func(int64, int64) {
+					if mayRead("payroll") || !mayRead("payments") {
+						t.Errorf("after %d commits: got reading payroll %t and payments %t, want false and true",
+							commits-left, mayRead("payroll"), mayRead("payments"))
+					}
+					left--
+					if left == 0 {
+						interrupt()
+					}
+				},
+			})
 
 			if err != nil && ctx.Err() == nil {
 				t.Fatalf("Apply: got %v, want no error before the interruption", err)

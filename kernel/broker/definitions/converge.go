@@ -226,7 +226,8 @@ func (c *Changes) updateInPlace(ctx context.Context, conns *importConns) error {
 
 func updateTopic(ctx context.Context, conn *broker.Conn, change *Change) error {
 	// One commit has all settings, so that a new cleanup policy never meets the old retention.
-	if err := conn.AlterConfig(ctx, topology.KindTopic, change.Name, kernel.ConfigUpdate{Changes: change.topicSettings()}); err != nil {
+	if err := conn.AlterConfig(ctx, topology.KindTopic, change.Name,
+		kernel.ConfigUpdate{Changes: change.topicSettings()}); err != nil {
 		return err
 	}
 

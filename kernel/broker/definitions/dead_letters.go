@@ -25,7 +25,9 @@ func (p *Plan) splitDeadLetterTargets() (first, rest declarations) {
 	first.topics, rest.topics = split(p.topics, t.destinations, func(s *topology.TopicSpec) string { return s.Name })
 	first.queues, rest.queues = split(p.queues, t.destinations, func(q *topology.QueueSpec) string { return q.Name })
 	first.exchanges, rest.exchanges = split(p.exchanges, t.exchanges, func(x *kernel.Exchange) string { return x.Name })
-	first.exchangeLogs, rest.exchangeLogs = split(p.exchangeLogs, t.exchanges, func(l *topology.ExchangeLogSpec) string { return l.Exchange })
+	first.exchangeLogs, rest.exchangeLogs = split(p.exchangeLogs, t.exchanges, func(l *topology.ExchangeLogSpec) string {
+		return l.Exchange
+	})
 	first.bindings, rest.bindings = split(p.bindings, t.exchanges, func(b *ownedBinding) string { return b.Exchange })
 	return first, rest
 }

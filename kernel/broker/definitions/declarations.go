@@ -43,8 +43,12 @@ func (s *ExchangeSettings) Exchange(name string) (kernel.Exchange, error) {
 		s.Type = string(kernel.Direct)
 	}
 	return kernel.Exchange{
-		Name: name, Type: kernel.ExchangeType(s.Type), Durable: bool(s.Durable), AutoDelete: bool(s.AutoDelete),
-		Internal: bool(s.Internal), Arguments: args,
+		Name:       name,
+		Type:       kernel.ExchangeType(s.Type),
+		Durable:    bool(s.Durable),
+		AutoDelete: bool(s.AutoDelete),
+		Internal:   bool(s.Internal),
+		Arguments:  args,
 	}, nil
 }
 
@@ -66,7 +70,13 @@ type PolicySettings struct {
 
 // Policy converts and validates a PolicySettings. The result has no author, so the caller must set one.
 func (s *PolicySettings) Policy(vhost string, operator bool, name string) (kernel.Policy, error) {
-	p := kernel.Policy{Tenant: vhost, Name: name, Operator: operator, ApplyTo: kernel.PolicyTarget(s.ApplyTo), Priority: int(s.Priority)}
+	p := kernel.Policy{
+		Tenant:   vhost,
+		Name:     name,
+		Operator: operator,
+		ApplyTo:  kernel.PolicyTarget(s.ApplyTo),
+		Priority: int(s.Priority),
+	}
 	if err := RequireKeys("pattern", s.Pattern == nil, "definition", s.Definition == nil); err != nil {
 		return p, err
 	}

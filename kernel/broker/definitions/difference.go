@@ -120,8 +120,16 @@ func elements(list any) map[string]bool {
 			for _, acl := range v.ACLs {
 				set[jsonText(fields{"vhost": v.VHost, "acl": acl})] = acl.isDenial()
 			}
-			topics := slices.SortedFunc(slices.Values(v.Topics), func(a, b TopicRule) int { return strings.Compare(a.Exchange, b.Exchange) })
-			set[jsonText(Rule{VHost: v.VHost, Configure: v.Configure, Write: v.Write, Read: v.Read, Topics: append([]TopicRule{}, topics...)})] = false
+			topics := slices.SortedFunc(slices.Values(v.Topics), func(a, b TopicRule) int {
+				return strings.Compare(a.Exchange, b.Exchange)
+			})
+			set[jsonText(Rule{
+				VHost:     v.VHost,
+				Configure: v.Configure,
+				Write:     v.Write,
+				Read:      v.Read,
+				Topics:    append([]TopicRule{}, topics...),
+			})] = false
 		default:
 			set[jsonText(v)] = false
 		}

@@ -102,7 +102,11 @@ func (d *document) readFile(f *File) {
 
 	if d.foreign > 0 { // pruning by the file of another tenant would delete everything
 		isOnlyForeign := !slices.ContainsFunc(d.objects, func(o *object) bool { return o.vhost == d.tenant })
-		d.report(isOnlyForeign, Problem{Kind: "vhost", Name: d.tenant, Reason: fmt.Sprintf("%d objects name other tenants, and are left out", d.foreign)})
+		d.report(isOnlyForeign, Problem{
+			Kind:   "vhost",
+			Name:   d.tenant,
+			Reason: fmt.Sprintf("%d objects name other tenants, and are left out", d.foreign),
+		})
 	}
 }
 
@@ -262,7 +266,13 @@ func (e *entry) recordUnknown(field string) {
 
 // add adds the entry as an object, whose state the caller may then normalize.
 func (e *entry) add(k *kind, name string) *object {
-	o := &object{objectID: objectID{k, e.vhost(), name}, section: e.section, index: e.index, given: e.given, state: maps.Clone(e.given)}
+	o := &object{
+		objectID: objectID{k, e.vhost(), name},
+		section:  e.section,
+		index:    e.index,
+		given:    e.given,
+		state:    maps.Clone(e.given),
+	}
 	for _, field := range k.key {
 		delete(o.state, field)
 	}

@@ -45,7 +45,11 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 		return err
 	}
 
-	spec := topology.ExchangeLogSpec{Exchange: exchange, Owner: owner, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
+	spec := topology.ExchangeLogSpec{
+		Exchange: exchange,
+		Owner:    owner,
+		Topic:    topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek},
+	}
 	p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
 	return nil
 }
@@ -57,5 +61,7 @@ func (p *Plan) isOnlyQueue(vhost, name string) bool {
 	if t, ok := state.Topic(vhost, kernel.Plain, name); ok {
 		return !t.Log && (planned || topology.IsQueue(state, t))
 	}
-	return planned && !slices.ContainsFunc(p.topics, func(t inVHost[topology.TopicSpec]) bool { return t.vhost == vhost && t.object.Name == name })
+	return planned && !slices.ContainsFunc(p.topics, func(t inVHost[topology.TopicSpec]) bool {
+		return t.vhost == vhost && t.object.Name == name
+	})
 }

@@ -60,7 +60,12 @@ type exporter struct {
 }
 
 func newExporter(b *broker.Broker, tenants []string) *exporter {
-	e := &exporter{b: b, tenants: slices.Sorted(slices.Values(tenants)), selected: map[string]bool{}, shovelQueues: shovelQueues(b)}
+	e := &exporter{
+		b:            b,
+		tenants:      slices.Sorted(slices.Values(tenants)),
+		selected:     map[string]bool{},
+		shovelQueues: shovelQueues(b),
+	}
 	for _, name := range tenants {
 		e.selected[name] = true
 	}
@@ -166,7 +171,11 @@ type vhostExport struct {
 
 func (e *exporter) vhosts(add func(any)) {
 	for _, t := range e.b.Topology.Tenants() {
-		metadata := fields{"description": t.Description, "tags": orEmpty(t.Tags), "default_queue_type": t.DefaultQueueType.String()}
+		metadata := fields{
+			"description":        t.Description,
+			"tags":               orEmpty(t.Tags),
+			"default_queue_type": t.DefaultQueueType.String(),
+		}
 		add(vhostExport{t.Name, t.Description, orEmpty(t.Tags), metadata})
 	}
 }
@@ -347,7 +356,8 @@ func (e *exporter) topics(add func(any)) {
 	for _, t := range e.b.Status.Topics(isExported) {
 		config := t.Config
 		if e.b.Settings().SpreadByDefault && t.Partitions > 1 { // an import must not spread an older topic
-			config, _ = config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: config.Get(kernel.Placement)}}) // the value is valid
+			// the value is valid
+			config, _ = config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: config.Get(kernel.Placement)}})
 		}
 		add(Topic{
 			Name:           t.Name,
@@ -441,7 +451,8 @@ func (e *exporter) sectionOf(tenant string, b *kernel.Binding) string {
 	if q, ok := e.b.Status.Queue(tenant, b.Queue); ok && e.isExportedQueue(&q) {
 		return "bindings"
 	}
-	if t, ok := e.b.Status.Topic(tenant, kernel.Plain, b.Queue); ok && (t.Log || e.complete) && b.Exchange != kernel.ExchangeDefault {
+	if t, ok := e.b.Status.Topic(tenant, kernel.Plain, b.Queue); ok &&
+		(t.Log || e.complete) && b.Exchange != kernel.ExchangeDefault {
 		return "topic_bindings"
 	}
 	return ""
@@ -462,7 +473,9 @@ func (e *exporter) bindings(section string, add func(any)) {
 					kind = "exchange"
 				}
 				owner := e.ownership(author.Owner, author.ByRule)
-				list = append(list, bindingExport{b.Exchange, e.vhostField(tenant), b.Queue, kind, b.Key, fieldtable.ObjectOf(b.Arguments), owner})
+				list = append(list, bindingExport{
+					b.Exchange, e.vhostField(tenant), b.Queue, kind, b.Key, fieldtable.ObjectOf(b.Arguments), owner,
+				})
 			}
 
 			slices.SortFunc(list, compareBindings)
@@ -474,7 +487,8 @@ func (e *exporter) bindings(section string, add func(any)) {
 }
 
 func compareBindings(a, b bindingExport) int {
-	if order := cmp.Or(cmp.Compare(a.Destination, b.Destination), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Key, b.Key)); order != 0 {
+	if order := cmp.Or(cmp.Compare(a.Destination, b.Destination),
+		cmp.Compare(a.Type, b.Type), cmp.Compare(a.Key, b.Key)); order != 0 {
 		return order
 	}
 	return cmp.Compare(jsonText(a.Arguments), jsonText(b.Arguments))

@@ -228,7 +228,13 @@ func (f *File) RestrictTo(t *kernel.Tenant) {
 	f.ACLs = nil
 	f.Globals = nil
 	f.VHosts = []vhostImport{{
-		Name: t.Name, Limits: f.Limits, VHostSettings: VHostSettings{Description: t.Description, Tags: t.Tags, DefaultType: f.Metadata.DefaultType},
+		Name:   t.Name,
+		Limits: f.Limits,
+		VHostSettings: VHostSettings{
+			Description: t.Description,
+			Tags:        t.Tags,
+			DefaultType: f.Metadata.DefaultType,
+		},
 	}}
 	for i := range f.Queues {
 		f.Queues[i].VHost = t.Name

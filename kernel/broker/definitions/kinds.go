@@ -28,18 +28,23 @@ var (
 	userKind            = &kind{name: "user", section: "users", key: []string{"name"}, prune: "users"}
 	mqttRulesKind       = &kind{name: "MQTT permission", section: "mqtt_permissions", key: userInVHost, prune: "rights"}
 	aclsKind            = &kind{name: "ACLs", section: "acls", key: userInVHost, prune: "rights"}
-	topicPermissionKind = &kind{name: "topic permission", section: "topic_permissions", key: []string{"vhost", "user", "exchange"}, prune: "rights"}
-	permissionKind      = &kind{name: "permission", section: "permissions", key: userInVHost, prune: "rights"}
-	quotasKind          = &kind{name: "quotas", section: "quotas", key: []string{"vhost", "user", "each_user"}}
-	operatorPolicyKind  = &kind{name: "operator policy", section: "parameters", key: parameterKey, prune: "policies", owned: true}
-	policyKind          = &kind{name: "policy", section: "policies", key: nameInVHost, prune: "policies", owned: true}
-	topicKind           = &kind{name: "topic", section: "topics", key: nameInVHost}
-	queueKind           = &kind{name: "queue", section: "queues", key: nameInVHost, owned: true}
-	exchangeKind        = &kind{name: "exchange", section: "exchanges", key: nameInVHost}
-	exchangeLogKind     = &kind{name: "exchange log", section: "exchange_logs", key: []string{"vhost", "exchange"}, owned: true}
-	bindingKind         = &kind{name: "binding", section: "bindings", key: bindingKey, prune: "bindings", owned: true}
-	routeKind           = &kind{name: "route", section: "routes", key: nameInVHost, prune: "routes", owned: true}
-	shovelKind          = &kind{name: "shovel", section: "parameters", key: parameterKey, prune: "shovels", owned: true}
+	topicPermissionKind = &kind{
+		name:    "topic permission",
+		section: "topic_permissions",
+		key:     []string{"vhost", "user", "exchange"},
+		prune:   "rights",
+	}
+	permissionKind     = &kind{name: "permission", section: "permissions", key: userInVHost, prune: "rights"}
+	quotasKind         = &kind{name: "quotas", section: "quotas", key: []string{"vhost", "user", "each_user"}}
+	operatorPolicyKind = &kind{name: "operator policy", section: "parameters", key: parameterKey, prune: "policies", owned: true}
+	policyKind         = &kind{name: "policy", section: "policies", key: nameInVHost, prune: "policies", owned: true}
+	topicKind          = &kind{name: "topic", section: "topics", key: nameInVHost}
+	queueKind          = &kind{name: "queue", section: "queues", key: nameInVHost, owned: true}
+	exchangeKind       = &kind{name: "exchange", section: "exchanges", key: nameInVHost}
+	exchangeLogKind    = &kind{name: "exchange log", section: "exchange_logs", key: []string{"vhost", "exchange"}, owned: true}
+	bindingKind        = &kind{name: "binding", section: "bindings", key: bindingKey, prune: "bindings", owned: true}
+	routeKind          = &kind{name: "route", section: "routes", key: nameInVHost, prune: "routes", owned: true}
+	shovelKind         = &kind{name: "shovel", section: "parameters", key: parameterKey, prune: "shovels", owned: true}
 
 	nameInVHost  = []string{"vhost", "name"}
 	userInVHost  = []string{"vhost", "user"}
@@ -58,7 +63,8 @@ var ownerFields = []string{"user", "orphaned", "kept_permissions", "grant", "by_
 
 // passwordFields are the fields of a user that together give its password.
 var passwordFields = []string{
-	"password", "password_hash", "hashing_algorithm", "bcrypt_hash", "mosquitto_hash", "scram_keys", "scram_checksum", "keep_password",
+	"password", "password_hash", "hashing_algorithm", "bcrypt_hash",
+	"mosquitto_hash", "scram_keys", "scram_checksum", "keep_password",
 }
 
 const queueTypeArgument = "x-queue-type"
@@ -89,11 +95,14 @@ var sectionReaders = []sectionReader{
 
 // ownSections are the sections that only Trivium writes.
 var ownSections = []string{
-	"roles", "revoked_identities", "mqtt_permissions", "acls", "quotas", "trivium_policies", "topics", "exchange_logs", "topic_bindings", "routes",
+	"roles", "revoked_identities", "mqtt_permissions", "acls", "quotas",
+	"trivium_policies", "topics", "exchange_logs", "topic_bindings", "routes",
 }
 
 // brokerSections are the sections that a file for one tenant cannot have.
-var brokerSections = []string{"users", "roles", "revoked_identities", "permissions", "topic_permissions", "mqtt_permissions", "acls"}
+var brokerSections = []string{
+	"users", "roles", "revoked_identities", "permissions", "topic_permissions", "mqtt_permissions", "acls",
+}
 
 func readVHost(e *entry, v *vhostImport) {
 	metadata := e.nested("metadata", &v.Metadata)

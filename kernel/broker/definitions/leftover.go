@@ -8,7 +8,9 @@ import (
 )
 
 // leftSections are the sections with objects that an import does not replace in every field.
-var leftSections = []string{"vhosts", "parameters", "policies", "trivium_policies", "topics", "queues", "exchanges", "bindings", "topic_bindings"}
+var leftSections = []string{
+	"vhosts", "parameters", "policies", "trivium_policies", "topics", "queues", "exchanges", "bindings", "topic_bindings",
+}
 
 // importWarnings compares a file with the cluster before an import. It returns a warning for each unknown field,
 // and for each difference that the import will leave. As in RabbitMQ, an import changes no existing queue, topic
@@ -21,7 +23,8 @@ func importWarnings(b *broker.Broker, f *File, known []string) []Problem {
 	c.file.keeps = func(section string) bool {
 		isBindings := section == "bindings" || section == "topic_bindings" // an export chooses between the two
 		hasBindings := f.sections["bindings"] != nil || f.sections["topic_bindings"] != nil
-		return slices.Contains(leftSections, section) && (f.sections[section] != nil || (isBindings && hasBindings) || section == "vhosts")
+		return slices.Contains(leftSections, section) &&
+			(f.sections[section] != nil || (isBindings && hasBindings) || section == "vhosts")
 	}
 	c.file.readFile(f)
 	c.readCluster()

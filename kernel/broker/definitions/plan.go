@@ -131,9 +131,18 @@ func NewPlan(b *broker.Broker, f *File) *Plan {
 
 func newPlan(b *broker.Broker, f *File, exact bool) *Plan {
 	p := &Plan{
-		b: b, exact: exact, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
-		userNames: map[string]bool{}, roleNames: map[string]bool{}, defaultTypes: map[string]kernel.QueueType{}, destinations: map[objectKey]bool{},
-		queueNames: map[objectKey]bool{}, newQueues: map[string]int64{}, exchangeTypes: map[objectKey]kernel.ExchangeType{},
+		b:             b,
+		exact:         exact,
+		problems:      []Problem{},
+		policyTotals:  map[string]*topology.PolicyTotals{},
+		vhostLimits:   map[string]kernel.Quotas{},
+		userNames:     map[string]bool{},
+		roleNames:     map[string]bool{},
+		defaultTypes:  map[string]kernel.QueueType{},
+		destinations:  map[objectKey]bool{},
+		queueNames:    map[objectKey]bool{},
+		newQueues:     map[string]int64{},
+		exchangeTypes: map[objectKey]kernel.ExchangeType{},
 	}
 
 	for _, g := range f.Globals {
@@ -357,14 +366,26 @@ func (p *Plan) addPermissions(f *File) {
 			unrestricted[objectKey{v.VHost, v.User}] = errors.New("a topic permission that restricts it is invalid")
 			continue
 		}
-		p.topicPermissions = append(p.topicPermissions, kernel.TopicPermission{Tenant: v.VHost, User: v.User, Exchange: v.Exchange, Write: v.Write, Read: v.Read})
+		p.topicPermissions = append(p.topicPermissions, kernel.TopicPermission{
+			Tenant:   v.VHost,
+			User:     v.User,
+			Exchange: v.Exchange,
+			Write:    v.Write,
+			Read:     v.Read,
+		})
 	}
 
 	for _, v := range f.Permissions {
 		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Configure, v.Write, v.Read), unrestricted[objectKey{v.VHost, v.User}])
 		p.check("permission", v.VHost, v.User, err)
 		if err == nil {
-			p.permissions = append(p.permissions, kernel.Permission{Tenant: v.VHost, User: v.User, Configure: v.Configure, Write: v.Write, Read: v.Read})
+			p.permissions = append(p.permissions, kernel.Permission{
+				Tenant:    v.VHost,
+				User:      v.User,
+				Configure: v.Configure,
+				Write:     v.Write,
+				Read:      v.Read,
+			})
 		}
 	}
 }
@@ -454,7 +475,8 @@ func (p *Plan) addDestination(vhost, name string) error {
 	}
 	t, _ := p.b.Topology.Tenant(vhost)
 	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
-	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.b.Topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
+	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced &&
+		p.b.Topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
 		return fmt.Errorf("the tenant limit %s (%d) is reached", kernel.QuotaQueues, limit)
 	}
 	p.newQueues[vhost]++

@@ -92,7 +92,14 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 		case spared != "":
 			list(o.objectID, Unlisted{Spared: spared})
 		case isPruned:
-			c.Changes = append(c.Changes, Change{Action: Delete, Kind: o.kind.name, VHost: o.vhost, Name: o.name, id: o.objectID, have: o})
+			c.Changes = append(c.Changes, Change{
+				Action: Delete,
+				Kind:   o.kind.name,
+				VHost:  o.vhost,
+				Name:   o.name,
+				id:     o.objectID,
+				have:   o,
+			})
 		default:
 			list(o.objectID, Unlisted{Prune: o.kind.prune})
 		}
@@ -151,7 +158,9 @@ func newPruner(c *Changes) *pruner {
 	}
 
 	// A queue, a binding and a policy outlive their owner.
-	needsUser := []*kind{permissionKind, topicPermissionKind, mqttRulesKind, aclsKind, quotasKind, exchangeLogKind, routeKind, shovelKind}
+	needsUser := []*kind{
+		permissionKind, topicPermissionKind, mqttRulesKind, aclsKind, quotasKind, exchangeLogKind, routeKind, shovelKind,
+	}
 	for _, o := range c.file.objects {
 		if slices.Contains(needsUser, o.kind) {
 			p.needed[o.text("user")] = describeObject(o.kind.name, o.vhost, o.name)
@@ -210,7 +219,8 @@ func (p *pruner) whySpared(ctx context.Context, o *object) string {
 		return p.whyRightsSpared(o)
 	case bindingKind:
 		destination := o.text("destination")
-		isOwn := p.file.byID[objectID{queueKind, o.vhost, destination}] != nil || p.file.byID[objectID{topicKind, o.vhost, destination}] != nil
+		isOwn := p.file.byID[objectID{queueKind, o.vhost, destination}] != nil ||
+			p.file.byID[objectID{topicKind, o.vhost, destination}] != nil
 		if o.text("destination_type") != "queue" || !isOwn {
 			return "its destination is no queue or topic of the file"
 		}
@@ -228,7 +238,9 @@ func (p *pruner) whySpared(ctx context.Context, o *object) string {
 
 // isNamed reports whether the configuration names a user or role. A lone * stands for all, and so names none.
 func isNamed(patterns []string, name string) bool {
-	return slices.ContainsFunc(patterns, func(pattern string) bool { return pattern != "*" && access.MatchAny([]string{pattern}, name) })
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		return pattern != "*" && access.MatchAny([]string{pattern}, name)
+	})
 }
 
 func (p *pruner) whyUserSpared(name string) string {

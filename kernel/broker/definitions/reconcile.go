@@ -128,7 +128,8 @@ func (c *Changes) reconcileTopic(have, want *object) {
 		case !hasField:
 			want.state[field] = value
 		case inField != value && !isAsExported: // a queue's declaration may have extended the age beyond the setting
-			c.file.report(c.file.strict, want.problem(fmt.Sprintf("%s contradicts the setting %s; give one of them", field, setting)))
+			c.file.report(c.file.strict,
+				want.problem(fmt.Sprintf("%s contradicts the setting %s; give one of them", field, setting)))
 		}
 	}
 }
@@ -294,7 +295,8 @@ func hasPassword(u *kernel.User, spec *users.UserSpec) bool {
 
 	keys, err := spec.Scram.KeysFor(hash)
 	keepsKeys := len(keys) == 0 && !spec.NoPassword // see users.Manager.PutUsers
-	return err == nil && hash == u.Password && (keepsKeys || slices.Equal(auth.ExportScram(&kernel.User{Scram: keys}).Keys, auth.ExportScram(u).Keys))
+	return err == nil && hash == u.Password &&
+		(keepsKeys || slices.Equal(auth.ExportScram(&kernel.User{Scram: keys}).Keys, auth.ExportScram(u).Keys))
 }
 
 // definition returns the fields that write the file's object. In an update, the cluster gives the omitted ones.

@@ -51,7 +51,8 @@ func (c *Changes) assessRisks() {
 
 func (c *Changes) riskOfCreation(o *object) string {
 	// A new user or tenant has nothing to lose.
-	isForNewcomer := c.creates(objectID{kind: userKind, name: o.text("user")}) || c.creates(objectID{kind: vhostKind, name: o.vhost})
+	isForNewcomer := c.creates(objectID{kind: userKind, name: o.text("user")}) ||
+		c.creates(objectID{kind: vhostKind, name: o.vhost})
 	if isForNewcomer && o.kind != policyKind && o.kind != operatorPolicyKind {
 		return ""
 	}
@@ -81,7 +82,8 @@ func (c *Changes) riskOfNewQueue(o *object) string {
 	}
 
 	declared := decodeAs[queueImport](o.given)
-	discards := bool(declared.AutoDelete) || !bool(isDurable(declared.Durable)) || hasLimit(declared.Arguments, queuesettings.ArgumentPrefix)
+	discards := bool(declared.AutoDelete) || !bool(isDurable(declared.Durable)) ||
+		hasLimit(declared.Arguments, queuesettings.ArgumentPrefix)
 
 	// The declared type decides which policy applies. A policy that the file changes has a risk of its own.
 	for _, other := range c.cluster.objects {
@@ -161,7 +163,8 @@ func (c *Changes) matchedBy(policies ...*object) []string {
 	var matched []string
 	for _, policy := range policies {
 		candidates := slices.Clip(names)
-		if _, redirects := asMap(policy.state["definition"])["alternate-exchange"]; redirects || policy.state["apply-to"] == "exchanges" {
+		if _, redirects := asMap(policy.state["definition"])["alternate-exchange"]; redirects ||
+			policy.state["apply-to"] == "exchanges" {
 			for _, x := range c.b.Status.Exchanges(tenant) {
 				candidates = append(candidates, x.Name)
 			}

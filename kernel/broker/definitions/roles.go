@@ -48,7 +48,9 @@ func DescribeRole(r *kernel.Role) Role {
 		for _, t := range rule.Topics {
 			topics = append(topics, TopicRule(t))
 		}
-		info.Permissions = append(info.Permissions, Rule{rule.Tenant, rule.Configure, rule.Write, rule.Read, topics, DescribeMQTTRules(rule.MQTT), DescribeACLs(rule.ACLs)})
+		info.Permissions = append(info.Permissions, Rule{
+			rule.Tenant, rule.Configure, rule.Write, rule.Read, topics, DescribeMQTTRules(rule.MQTT), DescribeACLs(rule.ACLs),
+		})
 	}
 	return info
 }

@@ -55,7 +55,8 @@ func (r *MQTTRule) parse() (kernel.MQTTRule, error) {
 	}
 
 	if r.Effect != "deny" || cmp.Or(r.Access, readWrite) != readWrite || r.Filter != "" || len(r.Except) > 0 {
-		return kernel.MQTTRule{}, kernel.NewError(kernel.CodeInvalid, "an MQTT rule for the other topics denies readwrite, and has no filter")
+		return kernel.MQTTRule{}, kernel.NewError(kernel.CodeInvalid,
+			"an MQTT rule for the other topics denies readwrite, and has no filter")
 	}
 	return kernel.DenyOtherTopics, nil
 }
@@ -88,7 +89,13 @@ func (a *ACL) UnmarshalJSON(text []byte) error {
 
 // DescribeACL returns the JSON form of an ACL.
 func DescribeACL(acl kernel.ACL) ACL {
-	info := ACL{Effect: "allow", Access: acl.Operation.String(), Resource: acl.Resource.String(), Name: acl.Name, Prefix: acl.Prefix}
+	info := ACL{
+		Effect:   "allow",
+		Access:   acl.Operation.String(),
+		Resource: acl.Resource.String(),
+		Name:     acl.Name,
+		Prefix:   acl.Prefix,
+	}
 	if acl.Deny {
 		info.Effect = "deny"
 	}
@@ -127,7 +134,12 @@ func (a *ACL) Operations() []kernel.Operation {
 func parseACLs(list []ACL) (kernel.ACLs, error) {
 	acls := make([]kernel.ACL, 0, len(list))
 	for _, info := range list {
-		acl := kernel.ACL{Deny: info.Effect == "deny", Resource: kernel.ParseResourceType(info.Resource), Name: info.Name, Prefix: info.Prefix}
+		acl := kernel.ACL{
+			Deny:     info.Effect == "deny",
+			Resource: kernel.ParseResourceType(info.Resource),
+			Name:     info.Name,
+			Prefix:   info.Prefix,
+		}
 		if !acl.Deny && info.Effect != "allow" {
 			return kernel.ACLs{}, kernel.NewError(kernel.CodeInvalid, "ACL '%.200s': the effect must be allow or deny", info.Name)
 		}
@@ -216,7 +228,11 @@ func (p *Plan) addMQTTPermissions(f *File) {
 		set, err := v.Parse()
 		if err != nil {
 			p.check("MQTT permission", v.VHost, v.User, errors.New(err.Error()+"; the user is denied all topics"))
-			set.MQTT = []kernel.MQTTRule{{Deny: true, Actions: kernel.Actions(0).With(kernel.Read).With(kernel.Write), Filter: "#"}}
+			set.MQTT = []kernel.MQTTRule{{
+				Deny:    true,
+				Actions: kernel.Actions(0).With(kernel.Read).With(kernel.Write),
+				Filter:  "#",
+			}}
 		}
 		p.mqttPermissions = append(p.mqttPermissions, set)
 	}
@@ -232,8 +248,10 @@ func (p *Plan) addACLs(f *File) {
 		}
 		acls, err := parseACLs(v.Rules)
 		if err = cmp.Or(RequireKeys("rules", v.Rules == nil), err); err != nil {
-			p.check("ACLs", v.VHost, v.User, errors.New(err.Error()+"; the user is denied all queues, exchanges, topics, groups and transactional IDs"))
-			acls = denyAll(kernel.ResourceQueue, kernel.ResourceExchange, kernel.ResourceTopic, kernel.ResourceGroup, kernel.ResourceTransactionalID)
+			p.check("ACLs", v.VHost, v.User,
+				errors.New(err.Error()+"; the user is denied all queues, exchanges, topics, groups and transactional IDs"))
+			acls = denyAll(kernel.ResourceQueue, kernel.ResourceExchange,
+				kernel.ResourceTopic, kernel.ResourceGroup, kernel.ResourceTransactionalID)
 		}
 		p.acls = append(p.acls, kernel.RuleSet{Tenant: v.VHost, User: v.User, ACLs: acls})
 	}
@@ -249,7 +267,12 @@ func denyAll(resources ...kernel.ResourceType) kernel.ACLs {
 }
 
 // applyRules makes the change that replace returns for each set, and calls record for those that are made.
-func (p *Plan) applyRules(ctx context.Context, sets []kernel.RuleSet, replace func(kernel.RuleSet) users.RuleChange, record func(*kernel.RuleSet)) error {
+func (p *Plan) applyRules(
+	ctx context.Context,
+	sets []kernel.RuleSet,
+	replace func(kernel.RuleSet) users.RuleChange,
+	record func(*kernel.RuleSet),
+) error {
 	put := func(ctx context.Context, batch []kernel.RuleSet) error {
 		changes := make([]users.RuleChange, len(batch))
 		for i, set := range batch {

@@ -23,8 +23,11 @@ const ComponentShovel = "shovel"
 
 // shovelAliases maps the old names of RabbitMQ's keys to the current ones.
 var shovelAliases = map[string]string{
-	"prefetch-count": "src-prefetch-count", "delete-after": "src-delete-after", "add-forward-headers": "dest-add-forward-headers",
-	"add-timestamp-header": "dest-add-timestamp-header", "publish-properties": "dest-publish-properties",
+	"prefetch-count":       "src-prefetch-count",
+	"delete-after":         "src-delete-after",
+	"add-forward-headers":  "dest-add-forward-headers",
+	"add-timestamp-header": "dest-add-timestamp-header",
+	"publish-properties":   "dest-publish-properties",
 }
 
 // shovelReader reads the value of a shovel parameter. It removes each key that it reads, and keeps
@@ -207,7 +210,8 @@ func (r *shovelReader) webhook() *shovel.Webhook {
 
 // publishProperties are the keys of dest-publish-properties.
 var publishProperties = []string{
-	"content_type", "content_encoding", "delivery_mode", "priority", "correlation_id", "reply_to", "expiration", "message_id", "timestamp",
+	"content_type", "content_encoding", "delivery_mode", "priority",
+	"correlation_id", "reply_to", "expiration", "message_id", "timestamp",
 	"type", "user_id", "app_id",
 }
 
@@ -237,7 +241,8 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 
 	spec.Properties, properties = r.object("dest-publish-properties")
 	for key, v := range properties {
-		if _, _, err := amqpmessage.FromJSON("", "", fields{key: v}, nil, fmt.Sprint(v)); err != nil || !slices.Contains(publishProperties, key) {
+		if _, _, err := amqpmessage.FromJSON("", "", fields{key: v}, nil, fmt.Sprint(v)); err != nil ||
+			!slices.Contains(publishProperties, key) {
 			r.fail("'dest-publish-properties' has an unknown or invalid property '%.64s'", key)
 		}
 	}
@@ -255,7 +260,8 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	spec.PreventLoops = r.flag("prevent-loops", true)
 	r.read("dead-letter-queue", &spec.DeadLetterQueue)
 	var mode string
-	if r.read("ack-mode", &mode) && !slices.Contains([]string{"on-confirm", "on-publish", "no-ack"}, mode) { // all wait for the confirm
+	if r.read("ack-mode", &mode) && !slices.Contains([]string{"on-confirm", "on-publish", "no-ack"}, mode) {
+		// all wait for the confirm
 		r.fail("'ack-mode' must be on-confirm, on-publish or no-ack")
 	}
 
@@ -281,7 +287,12 @@ func ShovelWithSecrets(spec *shovel.Spec) json.RawMessage {
 
 // withSecrets encodes a valid parameter value with the URIs of spec, as show presents them, and with the
 // secrets and the headers of hook, which may be nil.
-func withSecrets(value map[string]json.RawMessage, spec *shovel.Spec, hook *shovel.Webhook, show func(uri string) string) json.RawMessage {
+func withSecrets(
+	value map[string]json.RawMessage,
+	spec *shovel.Spec,
+	hook *shovel.Webhook,
+	show func(uri string) string,
+) json.RawMessage {
 	if hook != nil && hook.Secret != "" {
 		value[keySecret], _ = json.Marshal(hook.Secret) // a string
 	}
@@ -323,7 +334,13 @@ type ShovelParameter struct {
 
 // DescribeShovel returns the parameter that defines a shovel, with vhost in place of its tenant.
 func DescribeShovel(spec *shovel.Spec, vhost string) ShovelParameter {
-	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.Owner.User(), spec.Stopped, Bool(spec.Owner.Orphaned()), nil}
+	return ShovelParameter{
+		Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters},
+		spec.Owner.User(),
+		spec.Stopped,
+		Bool(spec.Owner.Orphaned()),
+		nil,
+	}
 }
 
 const lostSecret = shovel.Redacted + " stands for a stored secret only at the same address; give the secret"
@@ -361,7 +378,8 @@ func (p *Plan) addShovel(v *parameterImport) error {
 
 	switch {
 	case !exists && spec.LacksPassword():
-		p.warn(ComponentShovel, v.VHost, v.Name, "it is created stopped, because the file has "+shovel.Redacted+" in place of a secret")
+		p.warn(ComponentShovel, v.VHost, v.Name,
+			"it is created stopped, because the file has "+shovel.Redacted+" in place of a secret")
 	case exists && losesSecret(&spec, old):
 		p.warn(ComponentShovel, v.VHost, v.Name, "it is stopped, because "+lostSecret)
 	}

@@ -27,7 +27,9 @@ type Route struct {
 
 // DescribeRoute returns the JSON form of a route, with vhost in place of its tenant.
 func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
-	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.Owner.User(), Bool(r.Owner.Orphaned()), nil}
+	route := Route{
+		r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.Owner.User(), Bool(r.Owner.Orphaned()), nil,
+	}
 	if r.ToExchange {
 		route.Exchange = &r.Exchange
 	}
@@ -37,8 +39,14 @@ func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
 // Parse returns the route that r describes. It does not validate it.
 func (r *Route) Parse() kernel.TopicRoute {
 	topicRoute := kernel.TopicRoute{
-		Tenant: r.VHost, Name: r.Name, Topic: r.Topic, Template: r.Template, QoS: 1, Retain: r.Retain, DeadLetter: r.DeadLetter,
-		Owner: kernel.NewOwner(r.User),
+		Tenant:     r.VHost,
+		Name:       r.Name,
+		Topic:      r.Topic,
+		Template:   r.Template,
+		QoS:        1,
+		Retain:     r.Retain,
+		DeadLetter: r.DeadLetter,
+		Owner:      kernel.NewOwner(r.User),
 	}
 	if r.Exchange != nil {
 		topicRoute.ToExchange, topicRoute.Exchange = true, *r.Exchange

@@ -79,7 +79,8 @@ func (t *yamlTree) prepare(node *yaml.Node, depth int) (size int, err error) {
 		}
 		return size, nil
 	}
-	if strings.HasPrefix(node.Tag, "!") && !strings.HasPrefix(node.Tag, "!!") { // "password: !env NAME" would be the password NAME
+	if strings.HasPrefix(node.Tag, "!") && !strings.HasPrefix(node.Tag, "!!") {
+		// "password: !env NAME" would be the password NAME
 		return 0, fmt.Errorf("line %d: tags are not supported; put a value that begins with ! in quotes", node.Line)
 	}
 	if node.Tag == "!!timestamp" {

@@ -136,13 +136,17 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 		sizes[r.ID] = r.Store.TotalDiskBytes()
 		loc := kernel.Location{Group: r.ID}
 		l, leads := m.cfg.Host.Leader(loc)
-		if raft := r.Store.Raft(); !leads && (!r.Store.FullyReplicated() || raft.AppliedIndex() == 0 || raft.AppliedIndex()+maxLag < raft.CommitIndex()) {
+		if raft := r.Store.Raft(); !leads &&
+			(!r.Store.FullyReplicated() || raft.AppliedIndex() == 0 || raft.AppliedIndex()+maxLag < raft.CommitIndex()) {
 			continue // catching up is not load
 		}
 
 		o := m.observe(r, now)
 		observed[r.ID] = o
-		report := &cluster.LoadReport{GroupRecords: state.DataGroupRecords(), Vacant: !o.vacant.IsZero() && now.Sub(o.vacant) >= vacantTime}
+		report := &cluster.LoadReport{
+			GroupRecords: state.DataGroupRecords(),
+			Vacant:       !o.vacant.IsZero() && now.Sub(o.vacant) >= vacantTime,
+		}
 		state.TopicsAt(loc, func(t *kernel.Topic) {
 			for _, index := range t.PartitionsAt(loc) {
 				key := partitionKey{t.ID, index}
@@ -190,7 +194,9 @@ func (m *Meter) observe(r node.Replica, now time.Time) observation {
 // publish replaces the results, and sends them at once if the planner may be waiting for them.
 func (m *Meter) publish(rates map[partitionKey]rate, sizes map[uint32]int64, reports map[uint32]*cluster.LoadReport) {
 	m.mu.Lock()
-	awaited := !maps.EqualFunc(m.reports, reports, func(a, b *cluster.LoadReport) bool { return a.GroupRecords == b.GroupRecords })
+	awaited := !maps.EqualFunc(m.reports, reports, func(a, b *cluster.LoadReport) bool {
+		return a.GroupRecords == b.GroupRecords
+	})
 	m.rates, m.sizes, m.reports = rates, sizes, reports
 	m.mu.Unlock()
 	if awaited {
@@ -249,7 +255,13 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 
 	slots, _ := m.cfg.Sessions.SlotSizes(l)
 	for _, s := range slots {
-		units = append(units, placement.Unit{Kind: placement.Slot, Tenant: s.Tenant, Index: int32(s.Slot), Empty: s.Empty, Load: kernel.Load{kernel.LoadSessions: float64(s.Sessions)}})
+		units = append(units, placement.Unit{
+			Kind:   placement.Slot,
+			Tenant: s.Tenant,
+			Index:  int32(s.Slot),
+			Empty:  s.Empty,
+			Load:   kernel.Load{kernel.LoadSessions: float64(s.Sessions)},
+		})
 	}
 	return units
 }

@@ -14,7 +14,8 @@ func TestRateIsRightFromTheFirstIntervalAndOutlastsAReopenedReplica(t *testing.T
 		now = now.Add(5 * time.Second)
 		r = r.next(now, end, appended)
 		if math.Abs(r.messages-want) > 0.5 || math.Abs(r.bytes-10*want) > 5 {
-			t.Errorf("after %s: got %.1f messages and %.1f bytes per second, want %.0f and %.0f", after, r.messages, r.bytes, want, 10*want)
+			t.Errorf("after %s: got %.1f messages and %.1f bytes per second, want %.0f and %.0f",
+				after, r.messages, r.bytes, want, 10*want)
 		}
 	}
 	check("one sample", 9000, 90000, 0)

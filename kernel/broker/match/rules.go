@@ -286,7 +286,8 @@ func (c *ruleChange) addWarnings() {
 		case problem != "":
 			c.warn("%s", problem)
 		case r.Deny && !c.partial:
-			c.warn("the denial of %s matches no stored topic or retained message now; it applies to what is published there", f.String())
+			c.warn("the denial of %s matches no stored topic or retained message now; it applies to what is published there",
+				f.String())
 		}
 
 		matched[f.String()] = true // several rules may have it

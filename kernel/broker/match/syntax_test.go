@@ -16,10 +16,13 @@ func TestPatternsInAnotherSyntaxGetAWarning(t *testing.T) {
 		right, wrong string // separated by spaces
 	}{
 		"regular expression": {
-			RegexpSyntax, `.* ^$ ^orders\. orders.* ^a\d*$ [a-z]* ^(a|b)+$ [#/+] ^{username}-.*`, `orders* orders\.* orders.# dev/+/x dev/# #`,
+			RegexpSyntax, `.* ^$ ^orders\. orders.* ^a\d*$ [a-z]* ^(a|b)+$ [#/+] ^{username}-.*`,
+			`orders* orders\.* orders.# dev/+/x dev/# #`,
 		},
-		"name":   {name, `* orders.eu $share/g/orders a+b 50%`, `pay.* pay* ^pay pay$ pay\..+ pay.# dev/+/x (a|b) {username} q-%u q?`},
-		"filter": {filterSyntax, `# dev/+/cmd $SYS/# dev/{username}/# a.b 5%cut`, `secret/* ^dev dev/%u/# %c dev/${username} $share/g/a`},
+		"name": {name, `* orders.eu $share/g/orders a+b 50%`,
+			`pay.* pay* ^pay pay$ pay\..+ pay.# dev/+/x (a|b) {username} q-%u q?`},
+		"filter": {filterSyntax, `# dev/+/cmd $SYS/# dev/{username}/# a.b 5%cut`,
+			`secret/* ^dev dev/%u/# %c dev/${username} $share/g/a`},
 	} {
 		for pattern := range strings.FieldsSeq(c.right) {
 			if got := c.check(pattern); got != "" {
@@ -35,7 +38,14 @@ func TestPatternsInAnotherSyntaxGetAWarning(t *testing.T) {
 }
 
 func TestWarningProposesAPrefix(t *testing.T) {
-	for pattern, want := range map[string]string{"pay.*": "pay.", "^pay": "pay", `^pay\..*`: "pay.", "pay.#": "pay.", ".*": "", "*.eu": ""} {
+	for pattern, want := range map[string]string{
+		"pay.*":    "pay.",
+		"^pay":     "pay",
+		`^pay\..*`: "pay.",
+		"pay.#":    "pay.",
+		".*":       "",
+		"*.eu":     "",
+	} {
 		if got := literalPrefix(pattern); got != want {
 			t.Errorf("prefix for %s: got %q, want %q", pattern, got, want)
 		}

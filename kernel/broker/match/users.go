@@ -41,7 +41,8 @@ func (c *ruleChange) examineUser() {
 	case isLocal:
 		c.add(users, name)
 		if !c.Rules.Allows() && dir.Rights(name, c.Rules.Tenant, "") == nil {
-			c.warn("the user '%s' has no access to the tenant '%s' now, and the rules apply to no other tenant", name, c.Rules.Tenant)
+			c.warn("the user '%s' has no access to the tenant '%s' now, and the rules apply to no other tenant",
+				name, c.Rules.Tenant)
 		}
 	case isRole:
 		c.warn("there is no user %s yet, but a role of that name (--role)", name)
@@ -134,7 +135,8 @@ func Revocation(ctx context.Context, view *metacache.View, user string, authenti
 	})
 
 	if b.checkIdentity(user, authenticators) && len(b.matches) == 0 && !b.partial {
-		b.warn("%s has no connection, MQTT session or queue now, so check its spelling; only logins under exactly that name are refused", user)
+		b.warn(
+			"%s has no connection, MQTT session or queue now, so check its spelling; only logins under exactly that name are refused", user)
 	}
 	return b.report(func(m *Match) string { return fmt.Sprintf("The revocation of %s matches %s.", user, m.objects()) })
 }

@@ -159,7 +159,12 @@ func (tr *Tracer) Read(id, owner string, from uint64) (_ Batch, ok bool) {
 		t.unread = t.unread[1:]
 		t.first++
 	}
-	return Batch{Packets: slices.Clone(t.unread), Next: t.first + uint64(len(t.unread)), Skipped: t.skipped.Load(), Ended: t.ended}, true
+	return Batch{
+		Packets: slices.Clone(t.unread),
+		Next:    t.first + uint64(len(t.unread)),
+		Skipped: t.skipped.Load(),
+		Ended:   t.ended,
+	}, true
 }
 
 func (tr *Tracer) find(id, owner string) *trace {
@@ -203,7 +208,12 @@ func (tr *Tracer) add(from *peer, p Packet) {
 		case t.full():
 			t.skipped.Add(1)
 		default:
-			p.Client = clientevent.Client{Protocol: from.Protocol, Tenant: cut(from.Tenant), User: cut(from.User), ID: cut(from.ID)}
+			p.Client = clientevent.Client{
+				Protocol: from.Protocol,
+				Tenant:   cut(from.Tenant),
+				User:     cut(from.User),
+				ID:       cut(from.ID),
+			}
 			p.Remote = from.remote.String()
 			t.unread = append(t.unread, p)
 			t.memory.Add(int64(p.memory()))

@@ -47,9 +47,11 @@ func describeTakeovers(a *statuspb.Attempts) Problem {
 		Title:    "MQTT clients share a client ID",
 		Object:   Object{SessionObject, client},
 		Since:    time.UnixMilli(a.First),
-		Message: fmt.Sprintf("Clients keep taking over the client ID '%s' from each other, at least %s. The latest to be disconnected was %s.",
+		Message: fmt.Sprintf(
+			"Clients keep taking over the client ID '%s' from each other, at least %s. The latest to be disconnected was %s.",
 			client, counted(a.Count, "time"), a.Detail),
-		Advice: advice + " To see their addresses, run: " + kernel.Command(string(a.Tenant), []string{"connection", "events"}, client),
+		Advice: advice + " To see their addresses, run: " +
+			kernel.Command(string(a.Tenant), []string{"connection", "events"}, client),
 		Public: Text{"They keep disconnecting each other.", advice},
 	}
 }
@@ -67,7 +69,8 @@ func describeSessionRetries(a *statuspb.Attempts) Problem {
 		Since:    time.UnixMilli(a.First),
 		Message: fmt.Sprintf("Client '%s' has got its messages again %s, and has acknowledged none. One has the topic '%s'.",
 			client, counted(a.Count, "time"), a.Detail),
-		Advice: advice + " To see why it disconnects, run: " + kernel.Command(string(a.Tenant), []string{"connection", "events"}, client),
+		Advice: advice + " To see why it disconnects, run: " +
+			kernel.Command(string(a.Tenant), []string{"connection", "events"}, client),
 		Public: Text{"Its client keeps getting the same messages, and acknowledges none.", advice},
 	}
 }
@@ -84,5 +87,6 @@ func describeRetries(o *statuspb.Obstacle) string {
 	default:
 		latest += " was sent again after a reconnect"
 	}
-	return fmt.Sprintf("Its consumers keep returning or rejecting messages, and acknowledge none: %s. It has %s ready.", latest, messages(o.Messages))
+	return fmt.Sprintf("Its consumers keep returning or rejecting messages, and acknowledge none: %s. It has %s ready.",
+		latest, messages(o.Messages))
 }

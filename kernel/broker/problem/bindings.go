@@ -33,7 +33,9 @@ func (s *Service) ofBindings(ctx context.Context) (list []Problem) {
 	consumers := s.consumersOf(ctx, stopped)
 	for to, bindings := range stopped {
 		harmsOthers := func(b stoppedBinding) bool {
-			return slices.ContainsFunc(consumers[to], func(user string) bool { return b.Author.Orphaned() || user != b.Author.User() })
+			return slices.ContainsFunc(consumers[to], func(user string) bool {
+				return b.Author.Orphaned() || user != b.Author.User()
+			})
 		}
 		if i := slices.IndexFunc(bindings, harmsOthers); i >= 0 {
 			list = append(list, s.describeBinding(bindings[i], Error))
@@ -86,7 +88,8 @@ func (s *Service) describeBinding(b stoppedBinding, severity Severity) Problem {
 	if b.Author.Orphaned() {
 		owner = "the deleted " + owner
 	}
-	message := fmt.Sprintf("The binding '%s' of %s carries no messages. It needs %s.", topology.BindingName(&b.Binding.Binding), owner, b.cause.Explain())
+	message := fmt.Sprintf("The binding '%s' of %s carries no messages. It needs %s.",
+		topology.BindingName(&b.Binding.Binding), owner, b.cause.Explain())
 	if severity == Error {
 		message += " Another user consumes the queue, and misses them."
 	}
@@ -104,6 +107,7 @@ func (s *Service) describeBinding(b stoppedBinding, severity Severity) Problem {
 		Object:   object,
 		Message:  message,
 		Public:   Text{"A denial keeps its owner from reading its source.", "Take it over by binding again."},
-		Advice:   "Delete it, or take it over by binding again as a user who may read its source: " + kernel.Command(b.Tenant, words, b.Exchange, b.Queue),
+		Advice: "Delete it, or take it over by binding again as a user who may read its source: " +
+			kernel.Command(b.Tenant, words, b.Exchange, b.Queue),
 	}
 }

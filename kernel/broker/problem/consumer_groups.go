@@ -61,13 +61,26 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 		topic, reading := s.topicInUse(ctx, t.Name(), &g, slices.Compact(overtaken))
 		onlyMarkers := widest == 1 // many clients do not commit the marker that ends the last transaction
 
-		message := fmt.Sprintf("Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.", g.Name, messages(missed), topic)
+		message := fmt.Sprintf(
+			"Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.",
+			g.Name, messages(missed), topic)
 		advice := "Raise the topic's retention or add consumers, and delete the group if it is unused. To continue at the oldest record, run: " +
-			kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start")
+			kernel.Command(
+				t.Name(),
+				[]string{"group", "rewind", "--topic=" + topic},
+				g.Name,
+				"start",
+			)
 		list = append(list, Problem{
-			Kind: OvertakenGroup, Severity: errorIf(reading && !onlyMarkers), Tenant: t.Name(), Name: g.Name,
-			Title: "Retention has overtaken a Kafka group", Object: Object{GroupObject, g.Name},
-			Message: message, Advice: advice, Public: Text{message, advice},
+			Kind:     OvertakenGroup,
+			Severity: errorIf(reading && !onlyMarkers),
+			Tenant:   t.Name(),
+			Name:     g.Name,
+			Title:    "Retention has overtaken a Kafka group",
+			Object:   Object{GroupObject, g.Name},
+			Message:  message,
+			Advice:   advice,
+			Public:   Text{message, advice},
 		})
 	}
 	return list
@@ -75,7 +88,12 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 
 // topicInUse returns one of topics that is assigned to a member of a group. If there is none, it returns the first
 // and false.
-func (s *Service) topicInUse(ctx context.Context, tenant string, g *consumergroup.Group, topics []string) (topic string, ok bool) {
+func (s *Service) topicInUse(
+	ctx context.Context,
+	tenant string,
+	g *consumergroup.Group,
+	topics []string,
+) (topic string, ok bool) {
 	if g.Members == 0 {
 		return topics[0], false
 	}
@@ -88,7 +106,11 @@ func (s *Service) topicInUse(ctx context.Context, tenant string, g *consumergrou
 }
 
 // measureTopicsOf returns the topics in which groups have offsets, and which want selects.
-func (s *Service) measureTopicsOf(ctx context.Context, groups []consumergroup.Group, want func(*kernel.Topic) bool) map[kernel.TopicID]*status.Topic {
+func (s *Service) measureTopicsOf(
+	ctx context.Context,
+	groups []consumergroup.Group,
+	want func(*kernel.Topic) bool,
+) map[kernel.TopicID]*status.Topic {
 	state := s.cfg.View.State()
 	byID := map[kernel.TopicID]*status.Topic{}
 	var topics []status.Topic

@@ -46,7 +46,9 @@ func (s *Service) ofDefinitions(context.Context) (list []Problem) {
 			continue
 		}
 
-		isRepeated := slices.ContainsFunc(list, func(other Problem) bool { return p.Severity == Warning && other.Message == p.Message })
+		isRepeated := slices.ContainsFunc(list, func(other Problem) bool {
+			return p.Severity == Warning && other.Message == p.Message
+		})
 		if !isRepeated { // the nodes of a cluster usually have the same file
 			list = append(list, p)
 		}

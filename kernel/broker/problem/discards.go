@@ -12,13 +12,21 @@ import (
 // expectedDiscards are the reasons that a limit or a permission was set for, or that affect only the client that
 // causes them. Any other reason is an error while messages are being lost.
 var expectedDiscards = map[kernel.DiscardReason]bool{
-	kernel.DiscardUnroutable: true, kernel.DiscardPublishFailed: true, kernel.DiscardWill: true,
-	kernel.DiscardPublishDenied: true, kernel.DiscardWriteDenied: true, kernel.DiscardRuleDenied: true, kernel.DiscardMQTTOff: true,
-	kernel.DiscardSlowSubscriber: true, kernel.DiscardTooLarge: true, kernel.DiscardAbandoned: true,
+	kernel.DiscardUnroutable:     true,
+	kernel.DiscardPublishFailed:  true,
+	kernel.DiscardWill:           true,
+	kernel.DiscardPublishDenied:  true,
+	kernel.DiscardWriteDenied:    true,
+	kernel.DiscardRuleDenied:     true,
+	kernel.DiscardMQTTOff:        true,
+	kernel.DiscardSlowSubscriber: true,
+	kernel.DiscardTooLarge:       true,
+	kernel.DiscardAbandoned:      true,
 	kernel.DiscardOwnerDenied:    true, // see ofBindings
-	kernel.DiscardSessionBacklog: true, kernel.DiscardDeliveryLimit: true,
-	kernel.DiscardLost:        true, // an operator has asked for it
-	kernel.DiscardUnreachable: true, // their receivers are not durable and end with their node, as in each restart
+	kernel.DiscardSessionBacklog: true,
+	kernel.DiscardDeliveryLimit:  true,
+	kernel.DiscardLost:           true, // an operator has asked for it
+	kernel.DiscardUnreachable:    true, // their receivers are not durable and end with their node, as in each restart
 }
 
 // ofDiscards returns one problem for each reason and tenant among the recent discards of all nodes.
@@ -61,9 +69,16 @@ func (s *Service) describeDiscards(d *kernel.RecentDiscards) Problem {
 	from := &d.Example
 	queue, exchange := s.queueOrTopic(from.Tenant, from.Queue), s.exchange(from.Tenant, from.Exchange)
 	p := Problem{
-		Kind: Discards, Severity: Warning, Tenant: from.Tenant, Name: d.Reason.String(), Since: d.Since,
-		Title: fmt.Sprintf("Messages were discarded (%s)", d.Reason), Object: cmp.Or(queue, exchange, s.queueOrTopic(from.Tenant, from.Topic)),
-		Advice: d.Reason.Advice(from), user: from.User,
+		Kind:     Discards,
+		Severity: Warning,
+		Tenant:   from.Tenant,
+		Name:     d.Reason.String(),
+		Since:    d.Since,
+		Title: fmt.Sprintf("Messages were discarded (%s)",
+			d.Reason),
+		Object: cmp.Or(queue, exchange, s.queueOrTopic(from.Tenant, from.Topic)),
+		Advice: d.Reason.Advice(from),
+		user:   from.User,
 	}
 	if d.Losing && !expectedDiscards[d.Reason] {
 		p.Severity = Error
@@ -77,13 +92,20 @@ func (s *Service) describeDiscards(d *kernel.RecentDiscards) Problem {
 	if d.Reason == kernel.DiscardUnroutable {
 		topicLabel = "routing key"
 	}
-	p.Message = what + example("queue", from.Queue, "exchange", from.Exchange, topicLabel, from.Topic, "user", from.User, "client", from.Client)
+	p.Message = what + example("queue", from.Queue, "exchange", from.Exchange,
+		topicLabel, from.Topic, "user", from.User, "client", from.Client)
 	if from.Err != nil {
 		p.Message += fmt.Sprintf(" Cause: %v.", from.Err)
 	}
 
 	if from.Tenant != "" {
-		listed := kernel.DiscardSource{Tenant: from.Tenant, Queue: cmp.Or(queue.Name, "QUEUE"), Exchange: exchange.Name, Topic: "TOPIC", User: "USER"}
+		listed := kernel.DiscardSource{
+			Tenant:   from.Tenant,
+			Queue:    cmp.Or(queue.Name, "QUEUE"),
+			Exchange: exchange.Name,
+			Topic:    "TOPIC",
+			User:     "USER",
+		}
 		p.Public = Text{what + example("queue", queue.Name, "exchange", exchange.Name), d.Reason.Advice(&listed)}
 	}
 	return p
@@ -107,13 +129,22 @@ func (s *Service) ofRecords(ctx context.Context) (list []Problem) {
 		first := ofTopic[0]
 		summary := "Stored data cannot be read. Its readers wait."
 		if n > 0 {
-			summary = fmt.Sprintf("Topic '%s' has no readable copy of %s, such as offsets %d to %d of partition %d. Its consumers wait there.",
+			summary = fmt.Sprintf(
+				"Topic '%s' has no readable copy of %s, such as offsets %d to %d of partition %d. Its consumers wait there.",
 				k.topic, messages(n), first.First, first.Last, first.Partition)
 		}
 		list = append(list, Problem{
-			Kind: LostRecords, Severity: Error, Tenant: k.tenant, Name: k.topic, Message: summary,
-			Title: "Stored messages cannot be read", Object: s.queueOrTopic(k.tenant, k.topic), Public: Text{"Their consumers wait.", askOperator},
-			Advice: "`trivium accept-loss` names the files or objects and the causes. Repair the disk, start the nodes that are down or put an intact copy back. " +
+			Kind:     LostRecords,
+			Severity: Error,
+			Tenant:   k.tenant,
+			Name:     k.topic,
+			Message:  summary,
+			Title:    "Stored messages cannot be read",
+			Object: s.queueOrTopic(k.tenant,
+				k.topic),
+			Public: Text{"Their consumers wait.", askOperator},
+			Advice: "`trivium accept-loss` names the files or objects and the causes. " +
+				"Repair the disk, start the nodes that are down or put an intact copy back. " +
 				"Otherwise give the messages up with `trivium accept-loss --yes`.",
 		})
 	}

@@ -27,9 +27,16 @@ func (s *Service) ofBackups(context.Context) (list []Problem) {
 
 func describeFailure(node string, f background.Failure) Problem {
 	p := Problem{
-		Kind: Failing, Severity: Error, Tenant: f.Object.Tenant, Node: node, Name: f.Task.Name, Since: f.Since,
-		Title: f.Task.Title, Object: Object{ObjectType(f.Object.Type), f.Object.Name},
-		Message: fmt.Sprintf("Last error: %s.", f.Error), Advice: f.Task.Advice,
+		Kind:     Failing,
+		Severity: Error,
+		Tenant:   f.Object.Tenant,
+		Node:     node,
+		Name:     f.Task.Name,
+		Since:    f.Since,
+		Title:    f.Task.Title,
+		Object:   Object{ObjectType(f.Object.Type), f.Object.Name},
+		Message:  fmt.Sprintf("Last error: %s.", f.Error),
+		Advice:   f.Task.Advice,
 	}
 	if p.Object == (Object{}) && node != "" {
 		p.Object = Object{NodeObject, node}

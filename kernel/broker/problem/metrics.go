@@ -15,7 +15,8 @@ const (
 	scrapeWait = 500 * time.Millisecond
 )
 
-var descProblems = prometheus.NewDesc("trivium_problems", "Problems of the cluster, as trivium status lists them.", []string{"kind", "severity"}, nil)
+var descProblems = prometheus.NewDesc("trivium_problems",
+	"Problems of the cluster, as trivium status lists them.", []string{"kind", "severity"}, nil)
 
 // Describe implements prometheus.Collector.
 func (s *Service) Describe(ch chan<- *prometheus.Desc) { ch <- descProblems }
@@ -40,7 +41,8 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, kind := range kinds {
 		for _, severity := range []Severity{Error, Warning} {
-			ch <- prometheus.MustNewConstMetric(descProblems, prometheus.GaugeValue, float64(counts[series{kind, severity}]), string(kind), string(severity))
+			ch <- prometheus.MustNewConstMetric(descProblems, prometheus.GaugeValue,
+				float64(counts[series{kind, severity}]), string(kind), string(severity))
 		}
 	}
 }

@@ -19,20 +19,26 @@ const certificateNotice = 14 * 24 * time.Hour
 func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 	if err := s.cfg.Ready(); err != nil {
 		list = append(list, Problem{
-			Kind: NotReady, Severity: Error, Node: s.cfg.Node.Identity.Node,
-			Title: "The node cannot serve clients", Object: Object{NodeObject, s.cfg.Node.Identity.Node},
-			Message: fmt.Sprintf("Node %s cannot serve clients: %v.", s.cfg.Node.Identity.Node, err),
-			Public:  Text{"This node cannot serve clients.", askOperator},
-			Advice:  "Start the missing nodes, or check the network between the nodes.",
+			Kind:     NotReady,
+			Severity: Error,
+			Node:     s.cfg.Node.Identity.Node,
+			Title:    "The node cannot serve clients",
+			Object:   Object{NodeObject, s.cfg.Node.Identity.Node},
+			Message:  fmt.Sprintf("Node %s cannot serve clients: %v.", s.cfg.Node.Identity.Node, err),
+			Public:   Text{"This node cannot serve clients.", askOperator},
+			Advice:   "Start the missing nodes, or check the network between the nodes.",
 		})
 	}
 
 	cluster := s.clusterStatus(ctx)
-	severalHosts := len(cluster.Nodes) > 1 && slices.ContainsFunc(cluster.Nodes, func(n kernel.ClusterNode) bool { return !isLoopback(n.Address) })
+	severalHosts := len(cluster.Nodes) > 1 && slices.ContainsFunc(cluster.Nodes, func(n kernel.ClusterNode) bool {
+		return !isLoopback(n.Address)
+	})
 
 	nodes := s.cfg.Status.Nodes(ctx)
 	for _, n := range nodes {
-		list = slices.Concat(list, alarms(n), certificates(n, kernel.Now()), openFiles(n), loopbackAddresses(n, severalHosts), failures(n))
+		list = slices.Concat(list, alarms(n), certificates(n, kernel.Now()),
+			openFiles(n), loopbackAddresses(n, severalHosts), failures(n))
 	}
 	return slices.Concat(
 		list, missingNodes(&cluster, nodes), missingQuorums(&cluster), missingReplicas(&cluster, nodes), wrongClocks(&cluster),
@@ -61,7 +67,8 @@ func (s *Service) clusterStatus(ctx context.Context) kernel.ClusterStatus {
 
 	// A node that the heartbeats have also missed is not merely late.
 	isUnreachable := func(n kernel.ClusterNode) bool { return n.State == kernel.NodeUnreachable }
-	late := slices.ContainsFunc(first.Nodes, isUnreachable) && !slices.ContainsFunc(s.cfg.Node.Cluster.Known().Nodes, isUnreachable)
+	late := slices.ContainsFunc(first.Nodes, isUnreachable) &&
+		!slices.ContainsFunc(s.cfg.Node.Cluster.Known().Nodes, isUnreachable)
 	if (len(lacking) == 0 && !late) || !kernel.Sleep(ctx, electionTime) {
 		return first
 	}
@@ -84,11 +91,15 @@ var alarmAdvice = map[string]string{
 func alarms(n *statuspb.NodeFigures) (list []Problem) {
 	for resource, reason := range n.Alarms {
 		p := Problem{
-			Kind: Alarm, Severity: Error, Node: n.Name, Name: resource,
-			Title: fmt.Sprintf("A node has a %s alarm", resource), Object: Object{NodeObject, n.Name},
-			Message: fmt.Sprintf("It can block publishers: %s.", reason),
-			Advice:  alarmAdvice[resource],
-			Public:  Text{fmt.Sprintf("The %s alarm can block publishers.", resource), askOperator},
+			Kind:     Alarm,
+			Severity: Error,
+			Node:     n.Name,
+			Name:     resource,
+			Title:    fmt.Sprintf("A node has a %s alarm", resource),
+			Object:   Object{NodeObject, n.Name},
+			Message:  fmt.Sprintf("It can block publishers: %s.", reason),
+			Advice:   alarmAdvice[resource],
+			Public:   Text{fmt.Sprintf("The %s alarm can block publishers.", resource), askOperator},
 		}
 		if since, ok := n.AlarmsSince[resource]; ok {
 			p.Since = time.UnixMilli(since)
@@ -110,9 +121,16 @@ func certificates(n *statuspb.NodeFigures, now time.Time) (list []Problem) {
 		}
 
 		list = append(list, Problem{
-			Kind: Certificate, Severity: severity, Node: n.Name, Name: string(c.File), Title: title, Object: Object{NodeObject, n.Name},
-			Message: fmt.Sprintf("A certificate in %s of node %s %s on %s UTC.", c.File, n.Name, verb, expires.UTC().Format(time.DateTime)),
-			Advice:  "Replace the file. The node loads it without a restart.",
+			Kind:     Certificate,
+			Severity: severity,
+			Node:     n.Name,
+			Name:     string(c.File),
+			Title:    title,
+			Object: Object{NodeObject,
+				n.Name},
+			Message: fmt.Sprintf("A certificate in %s of node %s %s on %s UTC.",
+				c.File, n.Name, verb, expires.UTC().Format(time.DateTime)),
+			Advice: "Replace the file. The node loads it without a restart.",
 		})
 	}
 	return list
@@ -124,7 +142,12 @@ func openFiles(n *statuspb.NodeFigures) []Problem {
 		return nil
 	}
 	return []Problem{{
-		Kind: OpenFiles, Severity: Warning, Node: n.Name, Title: "A node is short of file descriptors", Object: Object{NodeObject, n.Name},
+		Kind:     OpenFiles,
+		Severity: Warning,
+		Node:     n.Name,
+		Title:    "A node is short of file descriptors",
+		Object: Object{NodeObject,
+			n.Name},
 		Message: fmt.Sprintf("It uses %d of %d, and will refuse connections before it has none left.", n.FilesUsed, n.FilesLimit),
 		Advice:  "Raise the limit on open files, and restart the node.",
 	}}
@@ -140,10 +163,16 @@ func loopbackAddresses(n *statuspb.NodeFigures, severalHosts bool) (list []Probl
 		}
 
 		list = append(list, Problem{
-			Kind: Loopback, Severity: Warning, Node: n.Name, Name: l.Protocol,
-			Title: "Kafka clients are sent to a loopback address", Object: Object{NodeObject, n.Name},
-			Message: fmt.Sprintf("Node %s advertises %s for its listener %s. Clients on other hosts are sent to themselves, unless they forward that port.", n.Name, l.Advertised, l.Protocol),
-			Advice:  "Listen on an address that the clients can reach, and set kafka.advertise or kafka.tls_advertise to it.",
+			Kind:     Loopback,
+			Severity: Warning,
+			Node:     n.Name,
+			Name:     l.Protocol,
+			Title:    "Kafka clients are sent to a loopback address",
+			Object:   Object{NodeObject, n.Name},
+			Message: fmt.Sprintf("Node %s advertises %s for its listener %s. "+
+				"Clients on other hosts are sent to themselves, unless they forward that port.",
+				n.Name, l.Advertised, l.Protocol),
+			Advice: "Listen on an address that the clients can reach, and set kafka.advertise or kafka.tls_advertise to it.",
 		})
 	}
 	return list
@@ -158,14 +187,21 @@ func isLoopback(address string) bool {
 // missingNodes finds the members that the cluster cannot reach, or whose figures are missing from the list.
 func missingNodes(cluster *kernel.ClusterStatus, answered []*statuspb.NodeFigures) (list []Problem) {
 	for _, n := range cluster.Nodes {
-		p := Problem{Kind: MissingNode, Severity: Error, Node: n.Name, Title: "A node is missing", Object: Object{NodeObject, n.Name}}
+		p := Problem{
+			Kind:     MissingNode,
+			Severity: Error,
+			Node:     n.Name,
+			Title:    "A node is missing",
+			Object:   Object{NodeObject, n.Name},
+		}
 		switch {
 		case n.State == kernel.NodeRefused:
 			p.Message = fmt.Sprintf("The cluster refuses node %s, because its data directory was rolled back.", n.Name)
 			p.Advice = "Empty its data directory and let it join again."
 		case n.State == kernel.NodeUnreachable:
 			p.Message = fmt.Sprintf("Node %s at %s is unreachable.", n.Name, n.Address)
-			p.Advice = "Start it, or check the network. If it is lost for good, run: " + kernel.Command("", []string{"cluster", "remove"}, n.Name)
+			p.Advice = "Start it, or check the network. If it is lost for good, run: " +
+				kernel.Command("", []string{"cluster", "remove"}, n.Name)
 		case figuresOf(answered, n.Name) == nil:
 			p.Message = fmt.Sprintf("Node %s at %s does not answer.", n.Name, n.Address)
 			p.Advice = "Wait if it is starting. Otherwise see its log."
@@ -193,8 +229,9 @@ func slowDisks(cluster *kernel.ClusterStatus) (list []Problem) {
 			Node:     n.Name,
 			Title:    "A disk is slow",
 			Object:   Object{NodeObject, n.Name},
-			Message:  fmt.Sprintf("The disk of node %s is slow to sync. Confirms wait for it if their data group has no faster majority.", n.Name),
-			Advice:   "Check the disk's load and its limits, such as burst credits.",
+			Message: fmt.Sprintf(
+				"The disk of node %s is slow to sync. Confirms wait for it if their data group has no faster majority.", n.Name),
+			Advice: "Check the disk's load and its limits, such as burst credits.",
 		})
 	}
 	return list
@@ -209,9 +246,10 @@ func wrongClocks(cluster *kernel.ClusterStatus) (list []Problem) {
 			Kind:     Clock,
 			Severity: Error,
 			Title:    "The clocks disagree",
-			Message:  fmt.Sprintf("No majority of the nodes' clocks agrees within %v, so expiry and retention wait.", kernel.ClockTolerance),
-			Advice:   advice,
-			Public:   Text{"The nodes' clocks disagree, so expiry and retention wait.", askOperator},
+			Message: fmt.Sprintf("No majority of the nodes' clocks agrees within %v, so expiry and retention wait.",
+				kernel.ClockTolerance),
+			Advice: advice,
+			Public: Text{"The nodes' clocks disagree, so expiry and retention wait.", askOperator},
 		}}
 	}
 

@@ -32,16 +32,19 @@ var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
 	},
 	statuspb.Obstacle_KIND_HELD_DEAD_LETTERS: {
 		Stuck, Error, "Dead letters are stuck", "Permissions leave %s without a target.",
-		"Let the queue's declarer, or the author of its policy, read the queue and write to the target. The node's log names the user. " +
+		"Let the queue's declarer, or the author of its policy, read the queue and write to the target. " +
+			"The node's log names the user. " +
 			"If that user was deleted, declare the queue or set the policy again as another.",
 	},
 	statuspb.Obstacle_KIND_DENIED_DEAD_LETTERS: {
 		Stuck, Warning, "Dead letters are denied", "A denial keeps %s from their target.",
-		"If the denial is intended, change the queue's dead-letter exchange or delete the queue. Otherwise remove it. The node's log names the user.",
+		"If the denial is intended, change the queue's dead-letter exchange or delete the queue. " +
+			"Otherwise remove it. The node's log names the user.",
 	},
 	statuspb.Obstacle_KIND_RETRIES: {
 		NoProgress, Warning, "A queue completes nothing", "", // see describeRetries
-		"See the consumers' logs, and correct them. To set a failing message aside, give the queue a delivery limit and a dead-letter exchange.",
+		"See the consumers' logs, and correct them. " +
+			"To set a failing message aside, give the queue a delivery limit and a dead-letter exchange.",
 	},
 	statuspb.Obstacle_KIND_SESSION_LOG: {
 		Stuck, Error, "Messages of MQTT sessions are stuck", "The sessions do not get %s.",
@@ -66,10 +69,16 @@ func (s *Service) ofObstacles(ctx context.Context) (list []Problem) {
 	for _, group := range missing {
 		name := kernel.Location{Group: group}.String()
 		list = append(list, Problem{
-			Kind: Unchecked, Severity: Warning, Name: name, Title: "A data group was not checked", Object: groupObject(group),
-			Message: fmt.Sprintf("No leader of %s answered. Its queues, stored records, routes, shovels and Kafka groups may have problems.", name),
-			Advice:  "Ask again in a few seconds. If it stays so, see `trivium cluster status`.",
-			Public:  Text{"A part of the cluster did not answer, so this list may be incomplete.", askOperator},
+			Kind:     Unchecked,
+			Severity: Warning,
+			Name:     name,
+			Title:    "A data group was not checked",
+			Object:   groupObject(group),
+			Message: fmt.Sprintf(
+				"No leader of %s answered. Its queues, stored records, routes, shovels and Kafka groups may have problems.",
+				name),
+			Advice: "Ask again in a few seconds. If it stays so, see `trivium cluster status`.",
+			Public: Text{"A part of the cluster did not answer, so this list may be incomplete.", askOperator},
 		})
 	}
 	return list
@@ -83,8 +92,12 @@ func (s *Service) describeObstacle(o *statuspb.Obstacle) (_ Problem, known bool)
 
 	address := o.Address.Kernel()
 	p := Problem{
-		Kind: texts.kind, Severity: texts.severity, Tenant: address.Tenant, Title: texts.title, Since: time.UnixMilli(o.Since),
-		Advice: texts.advice,
+		Kind:     texts.kind,
+		Severity: texts.severity,
+		Tenant:   address.Tenant,
+		Title:    texts.title,
+		Since:    time.UnixMilli(o.Since),
+		Advice:   texts.advice,
 	}
 	if o.Kind == statuspb.Obstacle_KIND_RETRIES {
 		p.Message = describeRetries(o)

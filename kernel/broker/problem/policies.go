@@ -101,7 +101,8 @@ func describeUnprotected(p *kernel.Policy, queues unprotectedQueues) Problem {
 		Message: fmt.Sprintf("The policy '%s' does not apply to %s, because its key '%s' does not suit %s queues. "+
 			"Rejected and expired messages are discarded there, instead of reaching its dead-letter exchange.%s",
 			p.Name, counted(queues.count, "queue"), key, queues.first.Type, example("queue", queues.first.Name)),
-		Advice: fmt.Sprintf("Give those queues a policy without '%s'. If they need no dead letters, narrow the pattern or the apply-to of '%s'.",
+		Advice: fmt.Sprintf(
+			"Give those queues a policy without '%s'. If they need no dead letters, narrow the pattern or the apply-to of '%s'.",
 			key, p.Name),
 	}
 	return Problem{

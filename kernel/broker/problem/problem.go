@@ -229,7 +229,8 @@ func (s *Service) run(v *survey) {
 
 	checks := []func(context.Context) []Problem{
 		s.ofDefinitions,
-		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
+		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
+		s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 		s.ofPolicies, s.ofAttempts,
 	}
 	found := make([][]Problem, len(checks))

@@ -16,12 +16,15 @@ const outageTime = 15 * time.Second
 
 // refusalTexts holds the end of the title and the advice for each reason.
 var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
-	kernel.RefusalDenied:      {"are denied", "Correct the client's credentials or what it asks for, or grant the permission."},
-	kernel.RefusalQueueFull:   {"are refused by a full queue", fullAdvice},
-	kernel.RefusalLimit:       {"are refused by a limit", "If the load is intended, raise the limit or quota that the clients are told."},
-	kernel.RefusalUnavailable: {"cannot be served", "Remove the cause, which the clients are told. Other problems may give its details."},
-	kernel.RefusalWaiting:     {"wait for long", "Lower the load, or raise the quota if one is the cause, or check the disks and processors of the nodes."},
-	kernel.RefusalOther:       {"are refused", "Correct the client, or create what it uses."},
+	kernel.RefusalDenied:    {"are denied", "Correct the client's credentials or what it asks for, or grant the permission."},
+	kernel.RefusalQueueFull: {"are refused by a full queue", fullAdvice},
+	kernel.RefusalLimit: {"are refused by a limit",
+		"If the load is intended, raise the limit or quota that the clients are told."},
+	kernel.RefusalUnavailable: {"cannot be served",
+		"Remove the cause, which the clients are told. Other problems may give its details."},
+	kernel.RefusalWaiting: {"wait for long",
+		"Lower the load, or raise the quota if one is the cause, or check the disks and processors of the nodes."},
+	kernel.RefusalOther: {"are refused", "Correct the client, or create what it uses."},
 }
 
 // ofRefusals returns one problem for each operation, reason and tenant among the recent refusals of all nodes.
@@ -77,11 +80,15 @@ func (s *Service) describeRefusals(r *kernel.RecentRefusals) Problem {
 	}
 
 	p := Problem{
-		Kind: Refusals, Severity: Warning, Tenant: e.Tenant, Name: refusalName(e.Operation, e.Reason), Since: r.First,
-		Title:  capitalized(fmt.Sprintf("%s %s", pluralOf(e.Operation), texts.title)),
-		Object: cmp.Or(s.queueOrTopic(e.Tenant, e.Object), s.exchange(e.Tenant, e.Object)),
-		Advice: texts.advice,
-		user:   e.User,
+		Kind:     Refusals,
+		Severity: Warning,
+		Tenant:   e.Tenant,
+		Name:     refusalName(e.Operation, e.Reason),
+		Since:    r.First,
+		Title:    capitalized(fmt.Sprintf("%s %s", pluralOf(e.Operation), texts.title)),
+		Object:   cmp.Or(s.queueOrTopic(e.Tenant, e.Object), s.exchange(e.Tenant, e.Object)),
+		Advice:   texts.advice,
+		user:     e.User,
 	}
 	what := fmt.Sprintf("It has happened %s.", counted(r.Count, "time"))
 	p.Message = what + example("user", e.User, "client", e.Client) + fmt.Sprintf(" Cause: %s.", e.Text)

@@ -31,10 +31,15 @@ func missingQuorums(cluster *kernel.ClusterStatus) (list []Problem) {
 
 		name := kernel.Location{Group: g.Group}.String()
 		list = append(list, Problem{
-			Kind: NoQuorum, Severity: Error, Name: name, Title: "A Raft group has no quorum", Object: groupObject(g.Group),
-			Message: fmt.Sprintf("There is no quorum in %s, whose voters are the nodes %s. Its clients wait.", name, strings.Join(g.Voters, ", ")),
-			Advice:  "Start a majority of its nodes. If they are lost for good, see `trivium cluster force-quorum --help`.",
-			Public:  Text{"A part of the cluster has no quorum. Its clients wait.", askOperator},
+			Kind:     NoQuorum,
+			Severity: Error,
+			Name:     name,
+			Title:    "A Raft group has no quorum",
+			Object:   groupObject(g.Group),
+			Message: fmt.Sprintf("There is no quorum in %s, whose voters are the nodes %s. Its clients wait.",
+				name, strings.Join(g.Voters, ", ")),
+			Advice: "Start a majority of its nodes. If they are lost for good, see `trivium cluster force-quorum --help`.",
+			Public: Text{"A part of the cluster has no quorum. Its clients wait.", askOperator},
 		})
 	}
 	return list
@@ -106,8 +111,12 @@ func lackingNodes(cluster *kernel.ClusterStatus, g *kernel.ClusterGroup) (catchi
 // describeShortfall returns the problem of a node. figures is nil if it did not answer.
 func describeShortfall(n *kernel.ClusterNode, s *shortfall, figures *statuspb.NodeFigures) Problem {
 	p := Problem{
-		Kind: MissingReplica, Severity: Error, Node: n.Name, Title: "Replicas are missing", Object: Object{NodeObject, n.Name},
-		Message: fmt.Sprintf("There is no complete replica on node %s of %s.", n.Name, strings.Join(s.groups, ", ")),
+		Kind:     MissingReplica,
+		Severity: Error,
+		Node:     n.Name,
+		Title:    "Replicas are missing",
+		Object:   Object{NodeObject, n.Name},
+		Message:  fmt.Sprintf("There is no complete replica on node %s of %s.", n.Name, strings.Join(s.groups, ", ")),
 	}
 	aside := figures.GetSetAside()
 

@@ -107,7 +107,8 @@ func (s *Service) refetchingGroups(a *statuspb.Attempts, groups []consumergroup.
 	for _, g := range groups {
 		for _, o := range g.Offsets {
 			if g.Members > 0 && o.Topic == t.ID && o.Partition == a.Partition && o.Offset == a.Offset {
-				cause := fmt.Sprintf("stays at %s, which has been fetched again %s", recordName(t, o.Partition, o.Offset), counted(a.Count, "time"))
+				cause := fmt.Sprintf("stays at %s, which has been fetched again %s",
+					recordName(t, o.Partition, o.Offset), counted(a.Count, "time"))
 				list = append(list, stalledGroup(a, g.Name, cause, failingRecordAdvice))
 			}
 		}

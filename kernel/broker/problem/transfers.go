@@ -31,13 +31,23 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 		}
 
 		denied := dir.OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic).Rule.Denies()
-		message := fmt.Sprintf("The log of exchange '%s' omits all messages, because user '%s' no longer exists, or may not read the exchange or write to topic '%s'.",
+		message := fmt.Sprintf("The log of exchange '%s' omits all messages, "+
+			"because user '%s' no longer exists, or may not read the exchange or write to topic '%s'.",
 			l.Exchange, l.Owner.User(), l.Topic)
 		list = append(list, Problem{
-			Kind: ExchangeLog, Severity: errorIf(!denied), Tenant: l.Tenant, Name: l.Exchange, Message: message,
-			Title: "An exchange log is blocked", Object: Object{ExchangeObject, l.Exchange},
-			Public: Text{"It omits all messages, because its owner lacks a permission.", "Take it over with `trivium exchange log`."},
-			Advice: takeOver(l.Owner, "Grant the permissions, or take the log over: ") + kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
+			Kind:     ExchangeLog,
+			Severity: errorIf(!denied),
+			Tenant:   l.Tenant,
+			Name:     l.Exchange,
+			Message:  message,
+			Title:    "An exchange log is blocked",
+			Object:   Object{ExchangeObject, l.Exchange},
+			Public: Text{
+				"It omits all messages, because its owner lacks a permission.",
+				"Take it over with `trivium exchange log`.",
+			},
+			Advice: takeOver(l.Owner, "Grant the permissions, or take the log over: ") + kernel.Command(l.Tenant,
+				[]string{"exchange", "log"}, l.Exchange),
 		})
 	})
 	return list
@@ -68,10 +78,16 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 		r := g.Spec.Route
 		message := fmt.Sprintf("Route '%s' of user '%s' is blocked: %v.", r.Name, r.Owner.User(), err)
 		list = append(list, Problem{
-			Kind: Route, Severity: errorIf(g.Stats.GetRoute().GetStuck()), Tenant: r.Tenant, Name: r.Name, Message: message,
-			Title: "A route is blocked", Object: Object{RouteObject, r.Name},
-			Public: Text{fmt.Sprintf("Route '%s' is blocked.", r.Name), "See the cause with `trivium route describe`."},
-			Advice: takeOver(r.Owner, "Remove the cause; the route then continues. If its user lacks a permission, take it over with ") +
+			Kind:     Route,
+			Severity: errorIf(g.Stats.GetRoute().GetStuck()),
+			Tenant:   r.Tenant,
+			Name:     r.Name,
+			Message:  message,
+			Title:    "A route is blocked",
+			Object:   Object{RouteObject, r.Name},
+			Public:   Text{fmt.Sprintf("Route '%s' is blocked.", r.Name), "See the cause with `trivium route describe`."},
+			Advice: takeOver(r.Owner,
+				"Remove the cause; the route then continues. If its user lacks a permission, take it over with ") +
 				"`trivium route set`.",
 		})
 	}
@@ -108,7 +124,8 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 		if state.State == shovel.Running && state.RefusedSince != 0 {
 			list = append(list, refusedShovel(spec, &state))
 		}
-		if n := deadLetters[spec]; n > 0 && (state.DeadLettered > 0 || spec.DeadLetterQueue == "") { // a named queue may have other senders
+		if n := deadLetters[spec]; n > 0 && (state.DeadLettered > 0 || spec.DeadLetterQueue == "") {
+			// a named queue may have other senders
 			list = append(list, shovelWithDeadLetters(spec, n, state.LastRefusal))
 		}
 		if state.State == shovel.Running && state.Reason != "" {
@@ -119,12 +136,19 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 		}
 
 		list = append(list, Problem{
-			Kind: Shovel, Severity: errorIf(state.Stuck || spec.LacksPassword()), Tenant: spec.Tenant, Name: spec.Name,
-			Title: "A shovel is blocked", Object: Object{ShovelObject, spec.Name},
-			Message: fmt.Sprintf("Shovel '%s' of user '%s' is blocked: %s.", spec.Name, spec.Owner.User(), state.Reason),
-			Public:  Text{fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), "See the cause with `trivium shovel describe`."}, // it may quote a message
-			Advice: takeOver(spec.Owner, "Remove the cause; the shovel then continues. If its user lacks a permission, take it over with ") +
-				"`trivium shovel set`. For details, run: " + kernel.Command(spec.Tenant, []string{"shovel", "describe"}, spec.Name),
+			Kind:     Shovel,
+			Severity: errorIf(state.Stuck || spec.LacksPassword()),
+			Tenant:   spec.Tenant,
+			Name:     spec.Name,
+			Title:    "A shovel is blocked",
+			Object:   Object{ShovelObject, spec.Name},
+			Message:  fmt.Sprintf("Shovel '%s' of user '%s' is blocked: %s.", spec.Name, spec.Owner.User(), state.Reason),
+			// it may quote a message
+			Public: Text{fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), "See the cause with `trivium shovel describe`."},
+			Advice: takeOver(spec.Owner,
+				"Remove the cause; the shovel then continues. If its user lacks a permission, take it over with ") +
+				"`trivium shovel set`. For details, run: " + kernel.Command(spec.Tenant,
+				[]string{"shovel", "describe"}, spec.Name),
 		})
 	}
 	return list
@@ -140,8 +164,12 @@ func delayedShovel(spec *shovel.Spec, reason string) Problem {
 		Title:    "A shovel cannot deliver some messages",
 		Object:   Object{ShovelObject, spec.Name},
 		Message:  fmt.Sprintf("Shovel '%s' of user '%s' cannot deliver some messages: %s.", spec.Name, spec.Owner.User(), reason),
-		Public:   Text{fmt.Sprintf("Shovel '%s' cannot deliver some messages.", spec.Name), "See the cause with `trivium shovel describe`."},
-		Advice:   "Repair the endpoint, or limit the attempts with dest-max-attempts. The shovel is blocked once src-prefetch-count messages wait.",
+		Public: Text{
+			fmt.Sprintf("Shovel '%s' cannot deliver some messages.", spec.Name),
+			"See the cause with `trivium shovel describe`.",
+		},
+		Advice: "Repair the endpoint, or limit the attempts with dest-max-attempts. " +
+			"The shovel is blocked once src-prefetch-count messages wait.",
 	}
 }
 
@@ -197,7 +225,11 @@ func shovelWithDeadLetters(spec *shovel.Spec, n int64, lastRefusal string) Probl
 		Title:    "A shovel has dead letters",
 		Object:   Object{ShovelObject, spec.Name},
 		Message:  message,
-		Public:   Text{fmt.Sprintf("Shovel '%s' could not deliver %s.", spec.Name, messages(n)), "See the cause with `trivium shovel describe`."},
-		Advice:   "Remove the cause. Then purge that queue, or send its messages again: " + kernel.Command(tenant, []string{"queue", "redrive"}, queue),
+		Public: Text{
+			fmt.Sprintf("Shovel '%s' could not deliver %s.", spec.Name, messages(n)),
+			"See the cause with `trivium shovel describe`.",
+		},
+		Advice: "Remove the cause. Then purge that queue, or send its messages again: " +
+			kernel.Command(tenant, []string{"queue", "redrive"}, queue),
 	}
 }

@@ -35,18 +35,30 @@ func (s *Service) Browse(c *topology.Client, addr kernel.ShareGroupAddress) (*Br
 	if err != nil {
 		return nil, err
 	}
-	return &Browser{groups: s.cfg.Groups, router: s.cfg.Router, topic: topic.Topic, group: addr.Group, revision: s.cfg.View.Revision()}, nil
+	return &Browser{
+		groups:   s.cfg.Groups,
+		router:   s.cfg.Router,
+		topic:    topic.Topic,
+		group:    addr.Group,
+		revision: s.cfg.View.Revision(),
+	}, nil
 }
 
 // Partitions returns the number of partitions.
 func (b *Browser) Partitions() int32 { return b.topic.Partitions }
 
 // Read is datagroup.Client.Browse for a partition of the topic.
-func (b *Browser) Read(ctx context.Context, partition int32, from kernel.Position, fn func(*kernel.View) bool) (next int64, err error) {
+func (b *Browser) Read(
+	ctx context.Context,
+	partition int32,
+	from kernel.Position,
+	fn func(*kernel.View) bool,
+) (next int64, err error) {
 	if partition < 0 || partition >= b.Partitions() {
 		return 0, kernel.Errorf(kernel.CodeNotFound, "topic", b.topic.Name, "partition %d does not exist", partition)
 	}
-	return b.groups.Browse(ctx, b.topic.LocationOf(partition), datagroup.Partition{Topic: b.topic.ID, Index: partition}, b.revision, from, fn)
+	return b.groups.Browse(ctx, b.topic.LocationOf(partition),
+		datagroup.Partition{Topic: b.topic.ID, Index: partition}, b.revision, from, fn)
 }
 
 // StateSettled is the state of a record that was acknowledged, rejected, expired or discarded.

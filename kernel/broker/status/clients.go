@@ -15,9 +15,14 @@ import (
 
 // Connections lists the selected connections of all nodes by ID. missing names the nodes that did
 // not answer, here and in the other methods.
-func (s *Service) Connections(ctx context.Context, req *statuspb.ConnectionsRequest) (list []*statuspb.Connection, missing []string) {
+func (s *Service) Connections(
+	ctx context.Context,
+	req *statuspb.ConnectionsRequest,
+) (list []*statuspb.Connection, missing []string) {
 	want := func(p kernel.ProcessID) bool {
-		return len(req.Ids) == 0 || slices.ContainsFunc(req.Ids, func(id uint64) bool { return kernel.ConnectionID(id).Process() == p })
+		return len(req.Ids) == 0 || slices.ContainsFunc(req.Ids, func(id uint64) bool {
+			return kernel.ConnectionID(id).Process() == p
+		})
 	}
 	responses, missing := askProcesses(ctx, s, req, want, s.process.Connections, statuspb.ProcessClient.Connections)
 	for _, r := range responses {
@@ -54,7 +59,11 @@ func (s *Service) CloseConnection(ctx context.Context, id kernel.ConnectionID, r
 func (s *Service) Usage(ctx context.Context, tenant, user string, withinTenant bool) *statuspb.UsageCounts {
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()
-	req, sum := &statuspb.UsageRequest{Tenant: []byte(tenant), User: []byte(user), WithinTenant: withinTenant}, &statuspb.UsageCounts{}
+	req, sum := &statuspb.UsageRequest{
+		Tenant:       []byte(tenant),
+		User:         []byte(user),
+		WithinTenant: withinTenant,
+	}, &statuspb.UsageCounts{}
 	responses, _ := askProcesses(ctx, s, req, nil, s.process.Usage, statuspb.ProcessClient.Usage)
 	for _, r := range responses {
 		sum.TenantConnections += r.TenantConnections
@@ -82,7 +91,11 @@ type consumerKey struct {
 
 // Consumers lists the push consumers of the selected connections, by connection and tag.
 func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Consumer, missing []string) {
-	conns, missing := s.Connections(ctx, &statuspb.ConnectionsRequest{Tenant: []byte(tenant), User: []byte(user), Consumers: true})
+	conns, missing := s.Connections(ctx, &statuspb.ConnectionsRequest{
+		Tenant:    []byte(tenant),
+		User:      []byte(user),
+		Consumers: true,
+	})
 	var groups []ShareGroup
 	seen := map[kernel.ShareGroupAddress]bool{}
 	for _, c := range conns {

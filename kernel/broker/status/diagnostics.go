@@ -48,7 +48,8 @@ func (s *Service) Diagnostics(ctx context.Context, node string, cpu time.Duratio
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node, "node %s is down", node)
 	}
 
-	resp, err := call(waitFor(ctx, cpu+diagnosticsTimeout), s, loc, req, statuspb.NewProcessClient(s.cfg.Router.At(loc)).Diagnostics)
+	resp, err := call(waitFor(ctx, cpu+diagnosticsTimeout), s, loc, req,
+		statuspb.NewProcessClient(s.cfg.Router.At(loc)).Diagnostics)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node, "node %s did not answer: %v", node, err)
 	}

@@ -85,7 +85,10 @@ func (s *Service) LocalExchangeTraffic() (list []*statuspb.Exchange) {
 	now := time.Now()
 	s.cfg.Publish.Traffic(func(tenant, name string, in, out uint64) {
 		if in > 0 { // unused exchanges take no memory
-			m := s.process.exchanges.measure(ExchangeName{tenant, name}, now, counts{statuspb.Published: int64(in), statuspb.Routed: int64(out)})
+			m := s.process.exchanges.measure(ExchangeName{tenant, name}, now, counts{
+				statuspb.Published: int64(in),
+				statuspb.Routed:    int64(out),
+			})
 			list = append(list, &statuspb.Exchange{Tenant: []byte(tenant), Name: []byte(name), Measure: m})
 		}
 	})

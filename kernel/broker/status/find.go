@@ -102,7 +102,11 @@ func (s *Service) Find(ctx context.Context, c *topology.Client, q FindQuery) (*F
 	}
 
 	f := &finder{
-		s: s, client: c, query: q, revision: s.cfg.View.Revision(), deadline: time.Now().Add(searchTime),
+		s:        s,
+		client:   c,
+		query:    q,
+		revision: s.cfg.View.Revision(),
+		deadline: time.Now().Add(searchTime),
 		describe: &statuspb.Describe{Since: q.Predicate.Since, Until: q.Predicate.Until},
 		result:   &FindResult{Next: q.From, account: c.Tenant().Account()},
 		down:     map[kernel.Location]error{},
@@ -216,7 +220,13 @@ func (f *finder) nextTargets(ctx context.Context, topics []*kernel.Topic) (targe
 		var queries []datagroup.LogQuery
 		for _, p := range list {
 			for _, point := range []datagroup.LogPoint{datagroup.LogStart, datagroup.LogEnd} {
-				queries = append(queries, datagroup.LogQuery{Location: loc, Topic: targets[p.target].ID, Index: p.index, Point: point, Committed: true})
+				queries = append(queries, datagroup.LogQuery{
+					Location:  loc,
+					Topic:     targets[p.target].ID,
+					Index:     p.index,
+					Point:     point,
+					Committed: true,
+				})
 			}
 		}
 
@@ -311,9 +321,14 @@ func (f *finder) step(ctx context.Context, t *kernel.Topic) error {
 	r := f.result
 	at := &r.Next.SearchCursor
 	req := &statuspb.StepRequest{
-		Partition: datagroup.Partition{Topic: t.ID, Index: at.Partition}.Proto(), Revision: f.revision, Offset: at.Offset, End: at.End,
-		Predicate: f.predicate, MaxMatches: int32(min(f.query.MaxCopies-len(r.Copies), findStepMatches)),
-		PayloadBytes: int32(f.query.PayloadBytes), Describe: f.describe,
+		Partition:    datagroup.Partition{Topic: t.ID, Index: at.Partition}.Proto(),
+		Revision:     f.revision,
+		Offset:       at.Offset,
+		End:          at.End,
+		Predicate:    f.predicate,
+		MaxMatches:   int32(min(f.query.MaxCopies-len(r.Copies), findStepMatches)),
+		PayloadBytes: int32(f.query.PayloadBytes),
+		Describe:     f.describe,
 	}
 	if isShared(t) {
 		req.End = min(at.End, (at.Offset/sharedBlock+1)*sharedBlock)

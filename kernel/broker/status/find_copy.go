@@ -87,8 +87,12 @@ func (f *finder) readableEnvelope(v *kernel.View) *envelope.Envelope {
 func (f *finder) add(ctx context.Context, t *kernel.Topic, m *statuspb.StepResponse_Match) error {
 	r := f.result
 	c := Copy{
-		Match: Match{Partition: r.Next.Partition, PayloadBytes: int(m.PayloadBytes)},
-		Topic: t, Arrived: m.Arrived, Checksum: m.Checksum, Groups: m.Groups, Incomplete: m.MoreGroups,
+		Match:      Match{Partition: r.Next.Partition, PayloadBytes: int(m.PayloadBytes)},
+		Topic:      t,
+		Arrived:    m.Arrived,
+		Checksum:   m.Checksum,
+		Groups:     m.Groups,
+		Incomplete: m.MoreGroups,
 	}
 	if _, err := c.Record.ReadWire(m.Record); err != nil {
 		return kernel.Errorf(kernel.CodeCorrupt, "topic", t.Name, "partition %d: %v", c.Partition, err)
@@ -118,14 +122,18 @@ func (f *finder) add(ctx context.Context, t *kernel.Topic, m *statuspb.StepRespo
 	r.Copies = append(r.Copies, c)
 	r.Next.Offset = c.Record.Offset + 1
 	f.matchBytes += size
-	f.full = len(r.Copies) >= f.query.MaxCopies || f.matchBytes >= searchMatchBytes || (t.Kind == kernel.Inbox && time.Now().After(f.deadline))
+	f.full = len(r.Copies) >= f.query.MaxCopies || f.matchBytes >= searchMatchBytes ||
+		(t.Kind == kernel.Inbox && time.Now().After(f.deadline))
 	return nil
 }
 
 // sessionsOf returns the subscriptions that a copy in an inbox was stored for, with its states.
 func (f *finder) sessionsOf(ctx context.Context, c *Copy) *sessionpb.SubscriberList {
 	req := &sessionpb.SubscribersRequest{
-		Tenant: []byte(c.Topic.Tenant), User: []byte(f.query.SessionOwner), Limit: maxCopyGroups, Offset: new(c.Record.Offset),
+		Tenant: []byte(c.Topic.Tenant),
+		User:   []byte(f.query.SessionOwner),
+		Limit:  maxCopyGroups,
+		Offset: new(c.Record.Offset),
 	}
 	for _, n := range c.Names {
 		req.Names = append(req.Names, &sessionpb.TopicName{Name: []byte(n.Name), Plain: n.Plain})

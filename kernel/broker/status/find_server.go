@@ -83,7 +83,12 @@ func (d *stepDescriber) describe(matches []*statuspb.StepResponse_Match, offsets
 	return nil
 }
 
-func (d *stepDescriber) addStates(topic *kernel.Topic, spec *catalog.ShareGroup, matches []*statuspb.StepResponse_Match, offsets []int64) {
+func (d *stepDescriber) addStates(
+	topic *kernel.Topic,
+	spec *catalog.ShareGroup,
+	matches []*statuspb.StepResponse_Match,
+	offsets []int64,
+) {
 	g, ok := d.leader.Store().ShareGroupByName(topic.ID, spec.Address.Group)
 	if !ok {
 		return
@@ -97,8 +102,14 @@ func (d *stepDescriber) addStates(topic *kernel.Topic, spec *catalog.ShareGroup,
 				continue
 			}
 			matches[i].Groups = append(matches[i].Groups, &statuspb.RecordState{
-				Group: []byte(spec.Address.Group), Replay: s.Replay, State: string(s.State), Due: s.Due, Failures: int32(s.Failures),
-				Connection: uint64(s.Connection), Tag: []byte(s.Tag), Pull: s.Pull,
+				Group:      []byte(spec.Address.Group),
+				Replay:     s.Replay,
+				State:      string(s.State),
+				Due:        s.Due,
+				Failures:   int32(s.Failures),
+				Connection: uint64(s.Connection),
+				Tag:        []byte(s.Tag),
+				Pull:       s.Pull,
 			})
 		}
 	}

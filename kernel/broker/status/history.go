@@ -54,12 +54,18 @@ func (s *Service) recordHistory(ctx context.Context, now time.Time) (pause time.
 
 func (h *history) add(now time.Time, t *Totals) {
 	point := HistoryPoint{
-		Time: now.UnixMilli(), Ready: t.Measure.Count(statuspb.Ready), Unacked: t.Measure.Count(statuspb.Unacked),
+		Time:      now.UnixMilli(),
+		Ready:     t.Measure.Count(statuspb.Ready),
+		Unacked:   t.Measure.Count(statuspb.Unacked),
 		Protocols: map[kernel.Protocol]ProtocolPoint{},
 	}
 	for p, m := range t.Protocols {
 		rate := func(c statuspb.Counter) float64 { return math.Round(m.Rate(c)*10) / 10 }
-		point.Protocols[p] = ProtocolPoint{rate(statuspb.Published), rate(statuspb.Delivered), max(m.Count(statuspb.Opened)-m.Count(statuspb.Closed), 0)}
+		point.Protocols[p] = ProtocolPoint{
+			rate(statuspb.Published),
+			rate(statuspb.Delivered),
+			max(m.Count(statuspb.Opened)-m.Count(statuspb.Closed), 0),
+		}
 	}
 
 	h.mu.Lock()

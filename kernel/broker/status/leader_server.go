@@ -63,7 +63,14 @@ func (s *leaderServer) checkTerm() error {
 	return nil
 }
 
-func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
+func (s *leaderServer) describe(
+	g *statuspb.ShareGroup,
+	id store.ShareGroupID,
+	addr kernel.ShareGroupAddress,
+	topic *kernel.Topic,
+	detail *statuspb.Detail,
+	now time.Time,
+) {
 	store := s.l.Store()
 	current, consumers := s.counts(id, addr, topic)
 	if addr.IsPrivate() { // no listing shows the rates of a route
@@ -83,7 +90,11 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 	if name, ok := addr.Route(); ok {
 		r := s.s.cfg.Routes.Status(addr.Tenant, name, s.l.Location()) // zero until the route runs
 		g.Route = &statuspb.Route{
-			Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection), Stuck: r.Stuck,
+			Routed:        r.Routed,
+			Rejected:      r.Rejected,
+			Blocked:       kernelpb.NewError(r.Blocked),
+			LastRejection: kernelpb.NewError(r.LastRejection),
+			Stuck:         r.Stuck,
 			RejectedSince: r.RejectedSince,
 		}
 	}
@@ -107,8 +118,13 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 		consumers := s.l.Consumers(id)
 		for _, m := range consumers[:min(len(consumers), limit)] {
 			g.Consumers = append(g.Consumers, &statuspb.ConsumerState{
-				Connection: uint64(m.Connection), Channel: int32(m.Channel), Tag: []byte(m.Tag), Activity: uint32(m.Activity),
-				Unacked: int32(m.Unacked), Timeout: m.Timeout.Milliseconds(), Replay: newProgress(m.Replay),
+				Connection: uint64(m.Connection),
+				Channel:    int32(m.Channel),
+				Tag:        []byte(m.Tag),
+				Activity:   uint32(m.Activity),
+				Unacked:    int32(m.Unacked),
+				Timeout:    m.Timeout.Milliseconds(),
+				Replay:     newProgress(m.Replay),
 			})
 		}
 	}
@@ -116,13 +132,23 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 
 func newProgress(progress []store.Progress) (list []*datagrouppb.Progress) {
 	for _, p := range progress {
-		list = append(list, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled})
+		list = append(list, &datagrouppb.Progress{
+			Partition: p.Partition,
+			Start:     p.Start,
+			End:       p.End,
+			Floor:     p.Floor,
+			Unsettled: p.Unsettled,
+		})
 	}
 	return list
 }
 
 // counts returns the counters of a share group, including those of its replay consumers.
-func (s *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
+func (s *leaderServer) counts(
+	id store.ShareGroupID,
+	addr kernel.ShareGroupAddress,
+	topic *kernel.Topic,
+) (_ counts, consumers int) {
 	store := s.l.Store()
 	waiting := store.BehindTransactions(topic.ID)
 	stats := store.Stats(id)
@@ -136,9 +162,14 @@ func (s *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddre
 	activity := store.Activity(id)
 	delayed := min(store.Delayed(id), held)
 	return counts{
-		statuspb.Ready: ready + waiting, statuspb.Unacked: held - delayed, statuspb.Delayed: delayed, statuspb.Published: int64(store.Published(topic.ID)),
-		statuspb.Delivered: int64(stats.Delivered + replayed), statuspb.Settled: int64(stats.Settled + replaySettled),
-		statuspb.Redelivered: int64(activity.Redelivered), statuspb.Saturated: int64(activity.Saturated),
+		statuspb.Ready:       ready + waiting,
+		statuspb.Unacked:     held - delayed,
+		statuspb.Delayed:     delayed,
+		statuspb.Published:   int64(store.Published(topic.ID)),
+		statuspb.Delivered:   int64(stats.Delivered + replayed),
+		statuspb.Settled:     int64(stats.Settled + replaySettled),
+		statuspb.Redelivered: int64(activity.Redelivered),
+		statuspb.Saturated:   int64(activity.Saturated),
 	}, stats.Consumers + readers
 }
 
@@ -203,7 +234,8 @@ func (s *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 		delayed := min(store.Delayed(g.ID), stats.Held)
 		sum.Unacked += stats.Held - delayed
 		sum.Delayed += delayed
-		if topic, ok := state.TopicByID(g.Spec.Topic); !ok || topic.Location == loc { // the other data groups have the same consumers
+		if topic, ok := state.TopicByID(g.Spec.Topic); !ok || topic.Location == loc {
+			// the other data groups have the same consumers
 			readers, _, _ := s.l.ReplayStats(g.ID)
 			sum.Queues++
 			sum.Consumers += int64(stats.Consumers + readers)

@@ -14,7 +14,10 @@ import (
 // empty, it first sets that level, which lasts until the node restarts or reloads its configuration.
 // The results are sorted by node; missing names those that did not answer. This node always answers.
 // Errors: CodeInvalid for the level, CodeNotFound for the node.
-func (s *Service) LogLevels(ctx context.Context, node, level string) (levels []*statuspb.NodeLogLevel, missing []string, err error) {
+func (s *Service) LogLevels(
+	ctx context.Context,
+	node, level string,
+) (levels []*statuspb.NodeLogLevel, missing []string, err error) {
 	if level != "" {
 		if _, err := loglevel.Parse(level); err != nil {
 			return nil, nil, err

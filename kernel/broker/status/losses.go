@@ -26,8 +26,14 @@ func (s *leaderServer) Losses(ctx context.Context, req *statuspb.LossesRequest) 
 	out := &statuspb.LossList{}
 	for _, r := range list {
 		out.Losses = append(out.Losses, &statuspb.Loss{
-			Object: []byte(r.Object), Tenant: []byte(r.Tenant), Topic: []byte(r.Topic), Partition: r.Partition, First: r.First, Last: r.Last, Count: r.Count,
-			Cause: []byte(r.Cause),
+			Object:    []byte(r.Object),
+			Tenant:    []byte(r.Tenant),
+			Topic:     []byte(r.Topic),
+			Partition: r.Partition,
+			First:     r.First,
+			Last:      r.Last,
+			Count:     r.Count,
+			Cause:     []byte(r.Cause),
 		})
 	}
 	return out, nil
@@ -45,7 +51,8 @@ func (s *Service) Losses(ctx context.Context) []*statuspb.Loss {
 // After an error it may have given up some.
 func (s *Service) AcceptLosses(ctx context.Context) ([]*statuspb.Loss, error) {
 	return s.collectLosses(func(loc kernel.Location) (*statuspb.LossList, error) {
-		if found, err := call(ctx, s, loc, &statuspb.LossesRequest{}, s.leaderAt(loc).Losses); err != nil || len(found.Losses) == 0 {
+		if found, err := call(ctx, s, loc, &statuspb.LossesRequest{}, s.leaderAt(loc).Losses); err != nil ||
+			len(found.Losses) == 0 {
 			if loc.IsProcess() {
 				return nil, nil // its records end with it
 			}

@@ -27,11 +27,14 @@ var (
 	descRetained = desc("retained_messages", "Retained messages.")
 
 	descSessions          = desc("mqtt_sessions", "MQTT sessions, connected or not, in the data groups that this node leads.")
-	descSessionsConnected = desc("mqtt_sessions_connected", "MQTT sessions with a connection to any node, in the data groups that this node leads.")
-	descSubscriptions     = desc("mqtt_subscriptions", "Subscriptions of the MQTT sessions that this node leads.")
-	descSessionMessages   = desc("mqtt_session_messages", "Unacknowledged messages that are stored for the MQTT sessions that this node leads, once per subscription.")
+	descSessionsConnected = desc("mqtt_sessions_connected",
+		"MQTT sessions with a connection to any node, in the data groups that this node leads.")
+	descSubscriptions   = desc("mqtt_subscriptions", "Subscriptions of the MQTT sessions that this node leads.")
+	descSessionMessages = desc("mqtt_session_messages",
+		"Unacknowledged messages that are stored for the MQTT sessions that this node leads, once per subscription.")
 
-	descWithheld = desc("exchange_log_withheld_total", "Messages left out of an exchange log because of the permissions of its user.")
+	descWithheld = desc("exchange_log_withheld_total",
+		"Messages left out of an exchange log because of the permissions of its user.")
 
 	descDelayed = desc("delayed_messages", "Messages waiting in delayed exchanges.")
 
@@ -41,7 +44,8 @@ var (
 	descLoginsRefused = desc("logins_refused_total", "Logins refused without a password check after too many failures.")
 	descLoginsWaiting = desc("logins_waiting", "Logins currently delayed by the throttle.")
 
-	descPatternTimeouts = desc("pattern_timeouts_total", "Permission and policy matches that exceeded their time limit and counted as no match.")
+	descPatternTimeouts = desc("pattern_timeouts_total",
+		"Permission and policy matches that exceeded their time limit and counted as no match.")
 
 	descPressed = desc("publishes_refused_total", "Publishes refused because the node was short of disk or memory.", "data_group")
 
@@ -49,15 +53,19 @@ var (
 	descQueues      = desc("queues", "Queues and share groups that this node leads.")
 	descExchanges   = desc("exchanges", "Exchanges. Only the catalog leader counts them.")
 	descConsumers   = desc("consumers", "Consumers of the share groups that this node leads.")
-	descReady       = desc("queue_messages_ready", "Messages ready to be delivered, in the share groups and MQTT sessions that this node leads.")
-	descHeld        = desc("queue_messages_unacked", "Messages delivered and not settled, in the share groups and MQTT sessions that this node leads.")
+	descReady       = desc("queue_messages_ready",
+		"Messages ready to be delivered, in the share groups and MQTT sessions that this node leads.")
+	descHeld = desc("queue_messages_unacked",
+		"Messages delivered and not settled, in the share groups and MQTT sessions that this node leads.")
 
 	descRedelivered = desc("messages_redelivered_total", "Deliveries that were marked as redelivered.")
 	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "data_group")
 	descEntries     = desc("log_entries_total", "Log entries applied.", "data_group")
 	descDeadLetters = desc("dead_letters_total", "Dead letters accepted by a queue.")
-	descKept        = desc("dead_letters_kept_total", "Dead-letter attempts that must be retried because a target was missing or refused them.")
-	descDenied      = desc("dead_letters_denied_total", "Dead letters kept because the permissions of their queue's declarer leave them without a target.")
+	descKept        = desc("dead_letters_kept_total",
+		"Dead-letter attempts that must be retried because a target was missing or refused them.")
+	descDenied = desc("dead_letters_denied_total",
+		"Dead letters kept because the permissions of their queue's declarer leave them without a target.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "data_group")
 	descFlushFailed = desc("log_flush_failures_total", "Failed flushes of the write-ahead log to segment files.", "data_group")
 	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "data_group")
@@ -67,7 +75,8 @@ var (
 	descMerges      = desc("log_merges_total", "Segment compactions.", "data_group")
 	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "data_group")
 
-	descForgotten = desc("producers_forgotten_total", "Idle producers that a partition forgot early because their tenant was short of memory.", "data_group")
+	descForgotten = desc("producers_forgotten_total",
+		"Idle producers that a partition forgot early because their tenant was short of memory.", "data_group")
 )
 
 // Describe implements prometheus.Collector. It omits the stores' commit histograms, whose labels
@@ -84,10 +93,15 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	deadLetters, kept := s.cfg.DeadLetters.Counts()
 	logins := s.cfg.Users.LoginStats()
 	for d, v := range map[*prometheus.Desc]uint64{
-		descRedelivered: s.redelivered(), descDeadLetters: deadLetters, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
-		descLoginsFailed: logins.Failed.Load(), descLoginsDelayed: logins.Delayed.Load(), descLoginsRefused: logins.Refused.Load(),
-		descDenied:   s.cfg.DeadLetters.Denied(),
-		descWithheld: s.cfg.Publish.WithheldFromLogs(),
+		descRedelivered:     s.redelivered(),
+		descDeadLetters:     deadLetters,
+		descKept:            kept,
+		descPatternTimeouts: pattern.Timeouts(),
+		descLoginsFailed:    logins.Failed.Load(),
+		descLoginsDelayed:   logins.Delayed.Load(),
+		descLoginsRefused:   logins.Refused.Load(),
+		descDenied:          s.cfg.DeadLetters.Denied(),
+		descWithheld:        s.cfg.Publish.WithheldFromLogs(),
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
 	}
@@ -111,8 +125,17 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 // ledGauges returns the gauges that depend on the groups that this node leads.
 func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 	gauges := map[*prometheus.Desc]int64{
-		descLed: 0, descQueues: 0, descExchanges: 0, descConsumers: 0, descReady: 0, descHeld: 0, descDelayed: 0,
-		descSessions: 0, descSessionsConnected: 0, descSubscriptions: 0, descSessionMessages: 0,
+		descLed:               0,
+		descQueues:            0,
+		descExchanges:         0,
+		descConsumers:         0,
+		descReady:             0,
+		descHeld:              0,
+		descDelayed:           0,
+		descSessions:          0,
+		descSessionsConnected: 0,
+		descSubscriptions:     0,
+		descSessionMessages:   0,
 	}
 	for _, t := range s.LocalSessionTotals() {
 		gauges[descSessions] += t.Sessions
@@ -180,7 +203,8 @@ func collectStore(ch chan<- prometheus.Metric, name string, m *store.Metrics) {
 	}{
 		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()},
 		{descCheckpoints, m.Checkpoints.Load()}, {descForgotten, m.ProducersForgotten.Load()},
-		{descFlushFailed, m.FlushFailures.Load()}, {descMerges, m.Merges.Load()}, {descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
+		{descFlushFailed, m.FlushFailures.Load()}, {descMerges, m.Merges.Load()},
+		{descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
 		{descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
 	} {
 		ch <- prometheus.MustNewConstMetric(v.desc, prometheus.CounterValue, float64(v.value), name)

@@ -70,7 +70,9 @@ func (w waits) observeShareGroup(replica *store.Replica, id store.ShareGroupID, 
 		add(statuspb.Obstacle_KIND_DELIVERY, stats.Ready, stats.Delivered)
 	}
 	if o.Retries != nil {
-		w[waitKey{statuspb.Obstacle_KIND_RETRIES, address.Tenant, id}] = wait{address: address, messages: stats.Ready, retries: o.Retries}
+		w[waitKey{
+			statuspb.Obstacle_KIND_RETRIES, address.Tenant, id,
+		}] = wait{address: address, messages: stats.Ready, retries: o.Retries}
 	}
 
 	// Other dead letters overtake those that are held, so their progress does not count.
@@ -148,7 +150,12 @@ func (s *leaderServer) longTransactions() (list []*statuspb.Obstacle) {
 		if topic, ok := state.TopicByID(t.Topic); ok && topic.Kind == kernel.Plain && !listed[t.Topic] {
 			listed[t.Topic] = true
 			address := kernelpb.NewGroupAddress(kernel.QueueAddress(topic.Tenant, topic.Name))
-			list = append(list, &statuspb.Obstacle{Kind: statuspb.Obstacle_KIND_TRANSACTION, Address: address, Messages: t.Waiting, Since: t.Start})
+			list = append(list, &statuspb.Obstacle{
+				Kind:     statuspb.Obstacle_KIND_TRANSACTION,
+				Address:  address,
+				Messages: t.Waiting,
+				Since:    t.Start,
+			})
 		}
 	}
 	return list
@@ -173,7 +180,10 @@ func (w waits) obstacles(now time.Time) (list []*statuspb.Obstacle) {
 			continue
 		}
 		o := &statuspb.Obstacle{
-			Kind: key.kind, Address: kernelpb.NewGroupAddress(observed.address), Messages: observed.messages, Since: observed.since.UnixMilli(),
+			Kind:     key.kind,
+			Address:  kernelpb.NewGroupAddress(observed.address),
+			Messages: observed.messages,
+			Since:    observed.since.UnixMilli(),
 		}
 		if r := observed.retries; r != nil {
 			o.Retries = &statuspb.Retries{Partition: r.Record.Partition, Offset: r.Record.Offset, Deliveries: r.Deliveries}

@@ -39,6 +39,7 @@ func TestObstaclesOfOneTenantDoNotHideThoseOfAnother(t *testing.T) {
 
 	got := w.obstacles(time.Now())
 	if len(got) != maxObstacles+1 || got[maxObstacles-1].Omitted != many-maxObstacles {
-		t.Errorf("got %d obstacles, want %d of the large tenant with a count of the rest, and that of the small one", len(got), maxObstacles)
+		t.Errorf("got %d obstacles, want %d of the large tenant with a count of the rest, and that of the small one",
+			len(got), maxObstacles)
 	}
 }

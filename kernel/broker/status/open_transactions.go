@@ -22,7 +22,8 @@ const minTransactionAge = time.Second
 
 var (
 	descTransactionAge = desc("topic_open_transaction_age_seconds",
-		"Age of the open Kafka transaction at which the consumers of a topic or queue wait.", "vhost", "topic", "transactional_id")
+		"Age of the open Kafka transaction at which the consumers of a topic or queue wait.",
+		"vhost", "topic", "transactional_id")
 	descTransactionWaiting = desc("topic_open_transaction_messages",
 		"Messages of a topic or queue that are in or behind an open Kafka transaction.", "vhost", "topic", "transactional_id")
 )
@@ -34,8 +35,12 @@ func (s *leaderServer) oldestTransaction(topic kernel.TopicID) *statuspb.Transac
 		return nil
 	}
 	return &statuspb.Transaction{
-		ProducerId: t.ProducerID, TransactionalId: []byte(t.ID), Start: t.Start,
-		Partition: t.Partition, FirstOffset: t.FirstOffset, Waiting: t.Waiting,
+		ProducerId:      t.ProducerID,
+		TransactionalId: []byte(t.ID),
+		Start:           t.Start,
+		Partition:       t.Partition,
+		FirstOffset:     t.FirstOffset,
+		Waiting:         t.Waiting,
 	}
 }
 

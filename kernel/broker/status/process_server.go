@@ -44,7 +44,8 @@ func (s *processServer) Connections(_ context.Context, req *statuspb.Connections
 	out, now := &statuspb.ConnectionList{}, time.Now()
 	for _, c := range s.s.cfg.Clients.Connections() {
 		identity, info := c.Identity(), c.Info()
-		if info.Request || (len(ids) > 0 && !ids[c.ID()]) || !matches(req.Tenant, identity.Tenant) || !matches(req.User, identity.User) {
+		if info.Request || (len(ids) > 0 && !ids[c.ID()]) ||
+			!matches(req.Tenant, identity.Tenant) || !matches(req.User, identity.User) {
 			continue
 		}
 
@@ -55,10 +56,21 @@ func (s *processServer) Connections(_ context.Context, req *statuspb.Connections
 
 		consumers := c.Consumers.List()
 		x := &statuspb.Connection{
-			Id: uint64(c.ID()), Node: s.s.name, Tenant: []byte(identity.Tenant), User: []byte(identity.User), Protocol: string(info.Protocol),
-			Version: info.Version, Name: name, ClientId: []byte(info.ClientID), Remote: NewAddress(info.Remote), Local: NewAddress(info.Local),
-			Mechanism: []byte(info.Mechanism), Heartbeat: int32(info.Heartbeat / time.Second), Connected: c.Connected.UnixMilli(),
-			Closing: c.Closing, ConsumerCount: int32(len(consumers)),
+			Id:            uint64(c.ID()),
+			Node:          s.s.name,
+			Tenant:        []byte(identity.Tenant),
+			User:          []byte(identity.User),
+			Protocol:      string(info.Protocol),
+			Version:       info.Version,
+			Name:          name,
+			ClientId:      []byte(info.ClientID),
+			Remote:        NewAddress(info.Remote),
+			Local:         NewAddress(info.Local),
+			Mechanism:     []byte(info.Mechanism),
+			Heartbeat:     int32(info.Heartbeat / time.Second),
+			Connected:     c.Connected.UnixMilli(),
+			Closing:       c.Closing,
+			ConsumerCount: int32(len(consumers)),
 		}
 
 		// Name is always the pair of addresses. The adapter's own name is sent only if it differs.
@@ -66,7 +78,12 @@ func (s *processServer) Connections(_ context.Context, req *statuspb.Connections
 			x.GivenName = []byte(info.Name)
 		}
 		if tls := &info.TLS; info.Secure {
-			x.Tls = &statuspb.TLS{Version: tls.Version, Cipher: tls.Cipher, PeerSubject: []byte(tls.PeerSubject), PeerIssuer: []byte(tls.PeerIssuer)}
+			x.Tls = &statuspb.TLS{
+				Version:     tls.Version,
+				Cipher:      tls.Cipher,
+				PeerSubject: []byte(tls.PeerSubject),
+				PeerIssuer:  []byte(tls.PeerIssuer),
+			}
 		}
 		if req.Traffic {
 			x.Properties = catalogpb.NewArguments(info.Properties)
@@ -77,8 +94,14 @@ func (s *processServer) Connections(_ context.Context, req *statuspb.Connections
 			for _, c := range consumers {
 				addr, opt := c.Address(), c.Options()
 				x.Consumers = append(x.Consumers, &statuspb.Consumer{
-					Address: kernelpb.NewGroupAddress(addr), Tag: []byte(opt.Tag), Channel: int32(opt.Channel), Prefetch: int32(opt.Prefetch),
-					AutoSettle: opt.AutoSettle, Exclusive: opt.Exclusive, Pull: opt.Pull, Arguments: catalogpb.NewArguments(opt.Arguments),
+					Address:    kernelpb.NewGroupAddress(addr),
+					Tag:        []byte(opt.Tag),
+					Channel:    int32(opt.Channel),
+					Prefetch:   int32(opt.Prefetch),
+					AutoSettle: opt.AutoSettle,
+					Exclusive:  opt.Exclusive,
+					Pull:       opt.Pull,
+					Arguments:  catalogpb.NewArguments(opt.Arguments),
 				})
 			}
 		}
@@ -92,7 +115,10 @@ func (s *processServer) addTraffic(x *statuspb.Connection, socket kernel.Socket,
 	id := kernel.ConnectionID(x.Id)
 	if socket != nil {
 		received, sent := socket.Bytes()
-		x.Traffic = s.clients.measure(clientKey{id, 0}, now, counts{statuspb.BytesIn: int64(received), statuspb.BytesOut: int64(sent)})
+		x.Traffic = s.clients.measure(clientKey{id, 0}, now, counts{
+			statuspb.BytesIn:  int64(received),
+			statuspb.BytesOut: int64(sent),
+		})
 	}
 	if channels == nil {
 		return
@@ -105,11 +131,18 @@ func (s *processServer) addTraffic(x *statuspb.Connection, socket kernel.Socket,
 		}
 
 		x.Channels = append(x.Channels, &statuspb.Channel{
-			Number: int32(ch.Number), Consumers: int32(ch.Consumers), Unsettled: int32(ch.Unsettled), Prefetch: int32(ch.Prefetch),
-			Confirms: ch.Confirms, Unconfirmed: int32(ch.Unconfirmed), Links: links,
+			Number:      int32(ch.Number),
+			Consumers:   int32(ch.Consumers),
+			Unsettled:   int32(ch.Unsettled),
+			Prefetch:    int32(ch.Prefetch),
+			Confirms:    ch.Confirms,
+			Unconfirmed: int32(ch.Unconfirmed),
+			Links:       links,
 			Measure: s.clients.measure(clientKey{id, ch.Number}, now, counts{
-				statuspb.Published: int64(ch.Published), statuspb.Confirmed: int64(ch.Confirmed),
-				statuspb.Delivered: int64(ch.Delivered), statuspb.Settled: int64(ch.Settled),
+				statuspb.Published: int64(ch.Published),
+				statuspb.Confirmed: int64(ch.Confirmed),
+				statuspb.Delivered: int64(ch.Delivered),
+				statuspb.Settled:   int64(ch.Settled),
 			}),
 		})
 	}
@@ -164,7 +197,11 @@ func (s *processServer) Node(context.Context, *kernelpb.Empty) (*statuspb.NodeFi
 
 	alarms := s.s.cfg.Node.Alarms.Load()
 	figures.AlarmsSince = map[string]int64{}
-	for resource, state := range map[string]alarm.State{"memory": alarms.Memory, "replicas": alarms.Replicas, "disk": alarms.Disk} {
+	for resource, state := range map[string]alarm.State{
+		"memory":   alarms.Memory,
+		"replicas": alarms.Replicas,
+		"disk":     alarms.Disk,
+	} {
 		if state.On {
 			figures.AlarmsSince[resource] = state.Since.UnixMilli()
 		}
@@ -201,20 +238,30 @@ func (s *processServer) Totals(_ context.Context, req *statuspb.TotalsRequest) (
 
 // traffic returns the counters of this node's clients.
 func (s *processServer) traffic(now time.Time) *statuspb.Traffic {
-	t := &statuspb.Traffic{Node: s.s.name, Started: s.started.UnixNano(), Measured: int64(now.Sub(s.started)), Protocols: map[string]*statuspb.Measure{}}
+	t := &statuspb.Traffic{
+		Node:      s.s.name,
+		Started:   s.started.UnixNano(),
+		Measured:  int64(now.Sub(s.started)),
+		Protocols: map[string]*statuspb.Measure{},
+	}
 	for p, c := range s.s.cfg.Traffic.All() {
 		if !s.protocols.has(p) { // its first client connected since the last sample
 			s.protocols.record(p, now.Add(-min(sampleEvery/2, now.Sub(s.started))), counts{})
 		}
 		t.Protocols[string(p)] = s.protocols.measure(p, now, counts{
-			statuspb.Published: int64(c.In.Load()), statuspb.Delivered: int64(c.Out.Load()), statuspb.Settled: int64(c.Settled.Load()),
-			statuspb.Confirmed: int64(c.Confirmed.Load()), statuspb.Returned: int64(c.Returned.Load()),
-			statuspb.Opened: int64(c.Opened.Load()), statuspb.Closed: int64(c.Closed.Load()),
+			statuspb.Published: int64(c.In.Load()),
+			statuspb.Delivered: int64(c.Out.Load()),
+			statuspb.Settled:   int64(c.Settled.Load()),
+			statuspb.Confirmed: int64(c.Confirmed.Load()),
+			statuspb.Returned:  int64(c.Returned.Load()),
+			statuspb.Opened:    int64(c.Opened.Load()),
+			statuspb.Closed:    int64(c.Closed.Load()),
 		})
 	}
 
 	t.Protocols[""] = s.protocols.measure("", now, counts{
-		statuspb.Redelivered: int64(s.s.redelivered()), statuspb.Dropped: int64(s.s.cfg.Node.Discards.Count(kernel.DiscardUnroutable)),
+		statuspb.Redelivered: int64(s.s.redelivered()),
+		statuspb.Dropped:     int64(s.s.cfg.Node.Discards.Count(kernel.DiscardUnroutable)),
 	})
 	return t
 }

@@ -64,7 +64,8 @@ func acrossSplits[T any](s *Service, rows []T, topic func(*T) **kernel.Topic, me
 		state := s.cfg.View.State()
 		for i := range rows {
 			t := topic(&rows[i])
-			if now, ok := state.TopicByID((*t).ID); ok && (now.Location != (*t).Location || !slices.Equal(now.Spread, (*t).Spread)) {
+			if now, ok := state.TopicByID((*t).ID); ok &&
+				(now.Location != (*t).Location || !slices.Equal(now.Spread, (*t).Spread)) {
 				*t, moved = now, true
 			}
 		}
@@ -72,7 +73,13 @@ func acrossSplits[T any](s *Service, rows []T, topic func(*T) **kernel.Topic, me
 }
 
 // call runs one RPC at loc and remembers whether its node answered.
-func call[Req, Resp any](ctx context.Context, s *Service, loc kernel.Location, req Req, method func(context.Context, Req, ...grpc.CallOption) (Resp, error)) (Resp, error) {
+func call[Req, Resp any](
+	ctx context.Context,
+	s *Service,
+	loc kernel.Location,
+	req Req,
+	method func(context.Context, Req, ...grpc.CallOption) (Resp, error),
+) (Resp, error) {
 	node, local, _ := s.cfg.Router.Locate(loc)
 	limited, cancel := s.WithTimeout(ctx, loc)
 	defer cancel()

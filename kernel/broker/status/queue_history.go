@@ -117,7 +117,14 @@ func (h *queueHistory) points(id store.ShareGroupID, now time.Time, current queu
 	add := func(ms int64, c queueCounts) {
 		ms = max(ms, start)
 		if len(points) == 0 || ms > points[len(points)-1].Time {
-			points = append(points, &statuspb.QueuePoint{Time: ms, Ready: c.ready, Unacked: c.unacked, Published: c.published, Delivered: c.delivered, Settled: c.settled})
+			points = append(points, &statuspb.QueuePoint{
+				Time:      ms,
+				Ready:     c.ready,
+				Unacked:   c.unacked,
+				Published: c.published,
+				Delivered: c.delivered,
+				Settled:   c.settled,
+			})
 		}
 	}
 

@@ -27,12 +27,14 @@ func TestQueueHistoryKeepsAnHourWithinItsBudget(t *testing.T) {
 		spans += len(list)
 	}
 	if spans > budget || len(h.queues[idle]) != 1 || h.queues[unused] != nil {
-		t.Errorf("got %d spans, %d of the idle queue and %d of the unused one; want at most %d, 1 and 0", spans, len(h.queues[idle]), len(h.queues[unused]), budget)
+		t.Errorf("got %d spans, %d of the idle queue and %d of the unused one; want at most %d, 1 and 0",
+			spans, len(h.queues[idle]), len(h.queues[unused]), budget)
 	}
 	points := h.points(0, now, queueCounts{published: total})
 	first, last := points[0], points[len(points)-1]
 	covered := time.Duration(last.Time-first.Time) * time.Millisecond
-	if rate := float64(last.Published-first.Published) / covered.Seconds(); len(points) < 10 || covered < 50*time.Minute || covered > time.Hour || rate != 10 {
+	if rate := float64(last.Published-first.Published) / covered.Seconds(); len(points) < 10 ||
+		covered < 50*time.Minute || covered > time.Hour || rate != 10 {
 		t.Errorf("got %d points over %v at %v/s, want at least 10 over about an hour at 10/s", len(points), covered, rate)
 	}
 

@@ -80,7 +80,8 @@ func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, err
 		if err := s.advance(ctx, bounds[r.Next.Partition]); err != nil {
 			return nil, err
 		}
-		if len(r.Matches) >= q.MaxMatches || s.matchBytes >= searchMatchBytes || r.Bytes >= searchBytes || time.Now().After(deadline) {
+		if len(r.Matches) >= q.MaxMatches || s.matchBytes >= searchMatchBytes ||
+			r.Bytes >= searchBytes || time.Now().After(deadline) {
 			break
 		}
 	}
@@ -119,7 +120,14 @@ func (b *Browser) bounds(ctx context.Context) ([]offsetBounds, error) {
 }
 
 func (b *Browser) logQuery(partition int32, point datagroup.LogPoint, time int64) datagroup.LogQuery {
-	return datagroup.LogQuery{Location: b.topic.LocationOf(partition), Topic: b.topic.ID, Index: partition, Point: point, Time: time, Committed: true}
+	return datagroup.LogQuery{
+		Location:  b.topic.LocationOf(partition),
+		Topic:     b.topic.ID,
+		Index:     partition,
+		Point:     point,
+		Time:      time,
+		Committed: true,
+	}
 }
 
 // search is the state of one call of Search.
@@ -175,8 +183,13 @@ func (s *search) step(ctx context.Context) error {
 	partition := r.Next.Partition
 	spec, _ := json.Marshal(s.query.Predicate) // it has only strings and numbers
 	res, err := statuspb.NewSearchClient(s.router.At(s.topic.LocationOf(partition))).Step(ctx, &statuspb.StepRequest{
-		Partition: datagroup.Partition{Topic: s.topic.ID, Index: partition}.Proto(), Revision: s.revision, Offset: r.Next.Offset, End: r.Next.End,
-		Predicate: spec, MaxMatches: int32(s.query.MaxMatches - len(r.Matches)), PayloadBytes: int32(s.query.PayloadBytes),
+		Partition:    datagroup.Partition{Topic: s.topic.ID, Index: partition}.Proto(),
+		Revision:     s.revision,
+		Offset:       r.Next.Offset,
+		End:          r.Next.End,
+		Predicate:    spec,
+		MaxMatches:   int32(s.query.MaxMatches - len(r.Matches)),
+		PayloadBytes: int32(s.query.PayloadBytes),
 	})
 	if kernel.UnavailableOrUnknown(err) { // a search has no effect, so its outcome does not matter
 		return kernel.Errorf(kernel.CodeUnavailable, "topic", s.topic.Name, "failed to search partition %d: %v", partition, err)

@@ -60,8 +60,13 @@ func (s *searchServer) Step(ctx context.Context, req *statuspb.StepRequest) (*st
 
 	step := &searchStep{req: req, predicate: p, res: &statuspb.StepResponse{}}
 	scan := datagroup.Scan{
-		Location: s.location, Partition: datagroup.PartitionOf(req.Partition), Revision: req.Revision, Next: req.Offset, End: req.End,
-		Uncached: true, Proceed: func() bool { return step.hasTime(ctx) },
+		Location:  s.location,
+		Partition: datagroup.PartitionOf(req.Partition),
+		Revision:  req.Revision,
+		Next:      req.Offset,
+		End:       req.End,
+		Uncached:  true,
+		Proceed:   func() bool { return step.hasTime(ctx) },
 	}
 	examine := func(v *kernel.View) bool { return step.examine(ctx, v) }
 	if req.Describe == nil {

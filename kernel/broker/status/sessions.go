@@ -41,7 +41,9 @@ func (s *Service) Session(tenant, clientID string) (Session, bool) {
 // DescribeSessions sets the Description or Err of sessions, asking their leaders in parallel.
 // subscriptions asks for the list of each session's subscriptions.
 func (s *Service) DescribeSessions(ctx context.Context, sessions []Session, subscriptions bool) {
-	askLeaders(sessions, func(x *Session) kernel.Location { return x.Location }, func(loc kernel.Location, sessions []*Session) bool {
+	askLeaders(sessions, func(x *Session) kernel.Location {
+		return x.Location
+	}, func(loc kernel.Location, sessions []*Session) bool {
 		byTenant := map[string][]*Session{}
 		for _, x := range sessions {
 			byTenant[x.Tenant] = append(byTenant[x.Tenant], x)
@@ -167,8 +169,10 @@ func (s *Service) ScanSessions(ctx context.Context, scan *SessionScan, n int) ([
 	for i, loc := range groups {
 		// Client IDs are spread evenly. The margin makes a second step unlikely.
 		req := &sessionpb.ScanRequest{
-			Selector: scan.Selector, From: []byte(scan.From),
-			MaxResults: uint32(n/len(groups) + 32), MaxExamined: uint32(maxExamined/len(groups) + 1),
+			Selector:    scan.Selector,
+			From:        []byte(scan.From),
+			MaxResults:  uint32(n/len(groups) + 32),
+			MaxExamined: uint32(maxExamined/len(groups) + 1),
 		}
 		calls.Go(func() { responses[i], errs[i] = call(ctx, s, loc, req, s.listingAt(loc).Scan) })
 	}

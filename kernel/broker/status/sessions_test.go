@@ -19,7 +19,9 @@ func TestMergeScansStopsAtTheSlowestGroup(t *testing.T) {
 		return resp
 	}
 	groups := []kernel.Location{{Group: 1}, {Group: 2}, {Group: 3}, {Group: 4}}
-	got, next := mergeScans("/", groups, []*sessionpb.ScanResponse{response("", "b", "z"), response("d"), nil, response("f", "a", "e")})
+	got, next := mergeScans("/", groups, []*sessionpb.ScanResponse{
+		response("", "b", "z"), response("d"), nil, response("f", "a", "e"),
+	})
 	want := []Session{{Tenant: "/", ClientID: "a", Location: groups[3]}, {Tenant: "/", ClientID: "b", Location: groups[0]}}
 	if !slices.Equal(got, want) || next != "d" {
 		t.Errorf("merged scans: got %v and next %q, want %v and d", got, next, want)

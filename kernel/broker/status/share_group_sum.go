@@ -22,14 +22,21 @@ func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 	sum.Progress = append(sum.Progress, part.Progress...)
 	slices.SortFunc(sum.Progress, func(a, b *datagrouppb.Progress) int { return cmp.Compare(a.Partition, b.Partition) })
 	if b := part.Backlog; b != nil {
-		sum.Backlog = &statuspb.BacklogSize{Bytes: sum.Backlog.GetBytes() + b.Bytes, Oldest: earlier(b.Oldest, sum.Backlog.GetOldest())}
+		sum.Backlog = &statuspb.BacklogSize{
+			Bytes:  sum.Backlog.GetBytes() + b.Bytes,
+			Oldest: earlier(b.Oldest, sum.Backlog.GetOldest()),
+		}
 	}
 
 	if r := part.Route; r != nil {
 		sum.Route = &statuspb.Route{
-			Routed: sum.Route.GetRouted() + r.Routed, Rejected: sum.Route.GetRejected() + r.Rejected,
-			Blocked: cmp.Or(sum.Route.GetBlocked(), r.Blocked), LastRejection: cmp.Or(sum.Route.GetLastRejection(), r.LastRejection),
-			Stuck: sum.Route.GetStuck() || r.Stuck, RejectedSince: earlier(r.RejectedSince, sum.Route.GetRejectedSince()),
+			Routed:   sum.Route.GetRouted() + r.Routed,
+			Rejected: sum.Route.GetRejected() + r.Rejected,
+			Blocked: cmp.Or(sum.Route.GetBlocked(),
+				r.Blocked),
+			LastRejection: cmp.Or(sum.Route.GetLastRejection(), r.LastRejection),
+			Stuck:         sum.Route.GetStuck() || r.Stuck,
+			RejectedSince: earlier(r.RejectedSince, sum.Route.GetRejectedSince()),
 		}
 	}
 }
@@ -106,9 +113,13 @@ func addHistories(a, b []*statuspb.QueuePoint) (sum []*statuspb.QueuePoint) {
 			return y - int64(float64(y-x)*float64(to.Time-at)/float64(max(to.Time-from.Time, 1)))
 		}
 		sum = append(sum, &statuspb.QueuePoint{
-			Time: p.Time, Ready: p.Ready + between(from.Ready, to.Ready), Unacked: p.Unacked + between(from.Unacked, to.Unacked),
-			Published: p.Published + between(from.Published, to.Published), Delivered: p.Delivered + between(from.Delivered, to.Delivered),
-			Settled: p.Settled + between(from.Settled, to.Settled),
+			Time:    p.Time,
+			Ready:   p.Ready + between(from.Ready, to.Ready),
+			Unacked: p.Unacked + between(from.Unacked, to.Unacked),
+			Published: p.Published + between(from.Published,
+				to.Published),
+			Delivered: p.Delivered + between(from.Delivered, to.Delivered),
+			Settled:   p.Settled + between(from.Settled, to.Settled),
 		})
 	}
 	return sum

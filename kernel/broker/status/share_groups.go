@@ -43,7 +43,8 @@ func (s *Service) ShareGroups(want func(kernel.ShareGroupAddress) bool) []ShareG
 	list := s.groups(want)
 	slices.SortFunc(list, func(x, y ShareGroup) int {
 		a, b := &x.Address, &y.Address
-		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Group, b.Group))
+		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Topic, b.Topic),
+			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Group, b.Group))
 	})
 	return list
 }
@@ -124,7 +125,9 @@ type shareGroupPart struct {
 
 // MeasureShareGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
 func (s *Service) MeasureShareGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
-	acrossSplits(s, groups, func(g *ShareGroup) **kernel.Topic { return &g.Topic }, func() { s.measureShareGroups(ctx, groups, detail) })
+	acrossSplits(s, groups, func(g *ShareGroup) **kernel.Topic {
+		return &g.Topic
+	}, func() { s.measureShareGroups(ctx, groups, detail) })
 }
 
 func (s *Service) measureShareGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
@@ -135,7 +138,9 @@ func (s *Service) measureShareGroups(ctx context.Context, groups []ShareGroup, d
 		}
 	}
 
-	askLeaders(parts, func(p *shareGroupPart) kernel.Location { return p.location }, func(loc kernel.Location, parts []*shareGroupPart) bool {
+	askLeaders(parts, func(p *shareGroupPart) kernel.Location {
+		return p.location
+	}, func(loc kernel.Location, parts []*shareGroupPart) bool {
 		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(parts))}
 		for i, p := range parts {
 			req.Groups[i] = &datagrouppb.ShareGroup{Topic: p.group.Topic.ID[:], Group: []byte(p.group.Address.Group)}

@@ -129,7 +129,13 @@ func (s *Service) Close() {
 func (s *Service) open(ctx context.Context, l *leader.Leader) *leaderServer {
 	server, loc := &leaderServer{s: s, l: l}, l.Location()
 	s.cfg.Router.Register(ctx, loc, &statuspb.Leader_ServiceDesc, server)
-	s.cfg.Router.Register(ctx, loc, &statuspb.Search_ServiceDesc, &searchServer{groups: s.cfg.Groups, view: s.cfg.View, leader: l, location: loc, slots: s.searchSlots})
+	s.cfg.Router.Register(ctx, loc, &statuspb.Search_ServiceDesc, &searchServer{
+		groups:   s.cfg.Groups,
+		view:     s.cfg.View,
+		leader:   l,
+		location: loc,
+		slots:    s.searchSlots,
+	})
 	if loc.IsProcess() {
 		s.cfg.Router.Register(ctx, loc, &statuspb.Process_ServiceDesc, s.process)
 	}

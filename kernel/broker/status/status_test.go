@@ -58,7 +58,8 @@ func TestListings(t *testing.T) {
 	}
 	queues := b.Status.Queues("/")
 	b.Status.MeasureShareGroups(t.Context(), queues, nil)
-	if len(queues) != 1 || queues[0].Name != "q" || queues[0].Queue().Type != kernel.Quorum || queues[0].Stats.GetConsumerCount() != 1 || !queues[0].Spec.Owner {
+	if len(queues) != 1 || queues[0].Name != "q" || queues[0].Queue().Type != kernel.Quorum ||
+		queues[0].Stats.GetConsumerCount() != 1 || !queues[0].Spec.Owner {
 		t.Fatalf("queues: %+v", queues)
 	}
 	for _, missing := range []string{"none", "$share/", "$share/a/b"} {
@@ -70,7 +71,8 @@ func TestListings(t *testing.T) {
 	if len(consumers) != 1 {
 		t.Fatalf("got consumers %+v, want 1", consumers)
 	}
-	if m := consumers[0]; string(m.Tag) != "tag" || m.Connection.Id != uint64(c.ID()) || m.AutoSettle || m.Channel != 4 || m.Prefetch != 2 ||
+	if m := consumers[0]; string(m.Tag) != "tag" || m.Connection.Id != uint64(c.ID()) ||
+		m.AutoSettle || m.Channel != 4 || m.Prefetch != 2 ||
 		!m.Address.Kernel().IsOwn() || m.State.GetUnacked() != 2 {
 		t.Errorf("consumer: %+v", m)
 	}
@@ -92,7 +94,8 @@ func TestListings(t *testing.T) {
 	if groups := b.Status.ShareGroupsOfTopic("/", "q"); len(groups) != 1 || groups[0].Address != kernel.QueueAddress("/", "q") {
 		t.Errorf("groups: %+v", groups)
 	}
-	if leader, members := b.Status.Placement(queues[0].Topic.Location); leader != b.Node.Identity.Node || !slices.Equal(members, []string{leader}) {
+	if leader, members := b.Status.Placement(queues[0].Topic.Location); leader != b.Node.Identity.Node ||
+		!slices.Equal(members, []string{leader}) {
 		t.Errorf("placement: got leader %q and members %q, want this node", leader, members)
 	}
 	if _, err := c.CreateTopic(soon, topology.TopicSpec{Name: "log", Partitions: 3}); err != nil {
@@ -123,8 +126,12 @@ func TestStatus(t *testing.T) {
 	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	var o status.Totals
-	wait.Above(t, "what is held is counted", 0, func() int64 { o = b.Status.Totals(brokertest.Soon(t)); return o.Measure.Count(statuspb.Unacked) })
-	if o.Queues != 3 || o.Connections != 1 || o.Consumers != 1 || o.Measure.Count(statuspb.Unacked) != 1 || o.Measure.Count(statuspb.Ready) != 1 || o.Exchanges != 6 {
+	wait.Above(t, "what is held is counted", 0, func() int64 {
+		o = b.Status.Totals(brokertest.Soon(t))
+		return o.Measure.Count(statuspb.Unacked)
+	})
+	if o.Queues != 3 || o.Connections != 1 || o.Consumers != 1 || o.Measure.Count(statuspb.Unacked) != 1 ||
+		o.Measure.Count(statuspb.Ready) != 1 || o.Exchanges != 6 {
 		t.Errorf("%+v", o)
 	}
 	names := []string{}
@@ -141,7 +148,10 @@ func TestStatus(t *testing.T) {
 		return values["trivium_messages_settled_total"]
 	})
 	for name, want := range map[string]float64{
-		"trivium_messages_received_total": 1, "trivium_messages_delivered_total": 1, "trivium_messages_settled_total": 1, "trivium_queues": 3,
+		"trivium_messages_received_total":  1,
+		"trivium_messages_delivered_total": 1,
+		"trivium_messages_settled_total":   1,
+		"trivium_queues":                   3,
 	} {
 		if values[name] != want {
 			t.Errorf("%s = %v, want %v", name, values[name], want)

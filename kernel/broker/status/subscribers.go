@@ -15,7 +15,11 @@ import (
 // Subscribers lists the private MQTT subscriptions of all nodes that an explained message would
 // reach, by client ID and filter. It sets req.Names. The list is also marked as incomplete if a node
 // or leader did not answer.
-func (s *Service) Subscribers(ctx context.Context, x *publish.Explanation, req *sessionpb.SubscribersRequest) *sessionpb.SubscriberList {
+func (s *Service) Subscribers(
+	ctx context.Context,
+	x *publish.Explanation,
+	req *sessionpb.SubscribersRequest,
+) *sessionpb.SubscriberList {
 	if len(x.Names) == 0 {
 		return &sessionpb.SubscriberList{}
 	}
@@ -68,7 +72,13 @@ func (s *processServer) Subscribers(_ context.Context, req *sessionpb.Subscriber
 		return list, nil
 	}
 	for _, s := range t.Table().LocalSubscriptions(req.KernelNames()) {
-		sub := &sessionpb.Subscriber{ClientId: []byte(s.Feed.Client), User: []byte(s.Feed.User), Filter: []byte(s.Filter), Qos: uint32(s.QoS), Connected: true}
+		sub := &sessionpb.Subscriber{
+			ClientId:  []byte(s.Feed.Client),
+			User:      []byte(s.Feed.User),
+			Filter:    []byte(s.Filter),
+			Qos:       uint32(s.QoS),
+			Connected: true,
+		}
 		if !list.Add(req, sub) {
 			break
 		}

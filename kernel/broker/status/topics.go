@@ -69,7 +69,9 @@ func (s *Service) measureTopics(ctx context.Context, topics []Topic) {
 		}
 	}
 
-	askLeaders(parts, func(p *topicPart) kernel.Location { return p.location }, func(loc kernel.Location, parts []*topicPart) bool {
+	askLeaders(parts, func(p *topicPart) kernel.Location {
+		return p.location
+	}, func(loc kernel.Location, parts []*topicPart) bool {
 		req := &statuspb.TopicsRequest{Ids: make([][]byte, len(parts))}
 		for i, p := range parts {
 			req.Ids[i] = p.topic.ID[:]
@@ -117,5 +119,9 @@ func (p *topicPart) addToTopic() {
 // Backlog measures the records of a partition from an offset on. It may read from disk.
 func (s *Service) Backlog(ctx context.Context, t *kernel.Topic, partition int32, offset int64) (*statuspb.BacklogSize, error) {
 	loc := t.LocationOf(partition)
-	return call(ctx, s, loc, &statuspb.BacklogRequest{Topic: t.ID[:], Partition: partition, Offset: offset}, s.leaderAt(loc).Backlog)
+	return call(ctx, s, loc, &statuspb.BacklogRequest{
+		Topic:     t.ID[:],
+		Partition: partition,
+		Offset:    offset,
+	}, s.leaderAt(loc).Backlog)
 }

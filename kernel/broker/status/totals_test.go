@@ -24,11 +24,20 @@ func TestTotalsSurviveFailures(t *testing.T) {
 	one, two := &statuspb.GroupTotals{Group: 1, Ready: 3}, &statuspb.GroupTotals{Group: 2, Ready: 4}
 	locations := []kernel.Location{{Group: 1}, {Group: 2}}
 	var cache totalsCache
-	check := func(when string, c *totalsCache, published int64, rate float64, missing []uint32, responses ...*statuspb.NodeTotals) {
+	check := func(
+		when string,
+		c *totalsCache,
+		published int64,
+		rate float64,
+		missing []uint32,
+		responses ...*statuspb.NodeTotals,
+	) {
 		t.Helper()
 		got := c.merge(time.Now(), responses, locations)
-		if m := got.Measure; m.Count(statuspb.Published) != published || m.Rate(statuspb.Published) != rate || m.Count(statuspb.Ready) != 7 || !slices.Equal(got.MissingGroups, missing) {
-			t.Errorf("%s: got %v and missing groups %v; want %d published at %v/s, 7 ready and missing groups %v", when, m, got.MissingGroups, published, rate, missing)
+		if m := got.Measure; m.Count(statuspb.Published) != published || m.Rate(statuspb.Published) != rate ||
+			m.Count(statuspb.Ready) != 7 || !slices.Equal(got.MissingGroups, missing) {
+			t.Errorf("%s: got %v and missing groups %v; want %d published at %v/s, 7 ready and missing groups %v",
+				when, m, got.MissingGroups, published, rate, missing)
 		}
 	}
 	check("both nodes up", &cache, 300, 20, nil, report("1", 1, 100, one), report("2", 2, 200, two))
@@ -67,7 +76,8 @@ func TestHistory(t *testing.T) {
 		if len(points) != perHour {
 			t.Fatalf("got %d points, want %d", len(points), perHour)
 		}
-		if got, want := points[0].Protocols["mqtt"], (ProtocolPoint{PublishRate: 20, Connections: 6}); got != want || points[0].Ready != 7 {
+		if got, want := points[0].Protocols["mqtt"], (ProtocolPoint{PublishRate: 20, Connections: 6}); got != want ||
+			points[0].Ready != 7 {
 			t.Errorf("oldest point: got %+v, want %+v and 7 ready messages", points[0], want)
 		}
 		if got := len(s.History(points[perHour-3].Time)); got != 2 {

@@ -13,13 +13,23 @@ import (
 
 // StartTrace starts a packet trace on all nodes and returns its ID. missing names the nodes that do
 // not take part. The errors are those of packettrace.Tracer.Start at this node.
-func (s *Service) StartTrace(ctx context.Context, owner string, f packettrace.Filter, d time.Duration) (id string, missing []string, err error) {
+func (s *Service) StartTrace(
+	ctx context.Context,
+	owner string,
+	f packettrace.Filter,
+	d time.Duration,
+) (id string, missing []string, err error) {
 	id = rand.Text()
 	if err := s.cfg.Tracer.Start(id, owner, f, d); err != nil {
 		return "", nil, err
 	}
 	req := &statuspb.StartTraceRequest{
-		Id: id, Owner: []byte(owner), Tenant: []byte(f.Tenant), User: []byte(f.User), ClientId: []byte(f.ClientID), Duration: int64(d),
+		Id:       id,
+		Owner:    []byte(owner),
+		Tenant:   []byte(f.Tenant),
+		User:     []byte(f.User),
+		ClientId: []byte(f.ClientID),
+		Duration: int64(d),
 	}
 	_, missing = askProcesses(waitFor(ctx, queryTimeout), s, req, nil, s.process.StartTrace, statuspb.ProcessClient.StartTrace)
 	return id, missing, nil
@@ -27,7 +37,10 @@ func (s *Service) StartTrace(ctx context.Context, owner string, f packettrace.Fi
 
 // ReadTrace returns the packets of a trace from the nodes that have it, after it has stopped the trace
 // if req says so. missing names the nodes that did not answer. Errors: CodeNotFound.
-func (s *Service) ReadTrace(ctx context.Context, req *statuspb.ReadTraceRequest) (parts []*statuspb.TracePart, missing []string, err error) {
+func (s *Service) ReadTrace(
+	ctx context.Context,
+	req *statuspb.ReadTraceRequest,
+) (parts []*statuspb.TracePart, missing []string, err error) {
 	responses, missing := askProcesses(ctx, s, req, nil, s.process.ReadTrace, statuspb.ProcessClient.ReadTrace)
 	for _, r := range responses {
 		if r.Found {
@@ -56,8 +69,17 @@ func (s *processServer) ReadTrace(_ context.Context, req *statuspb.ReadTraceRequ
 	part := &statuspb.TracePart{Node: s.s.name, Found: found, Next: batch.Next, Skipped: batch.Skipped, Ended: batch.Ended}
 	for _, p := range batch.Packets {
 		part.Packets = append(part.Packets, &statuspb.TracedPacket{
-			Time: p.Time, Protocol: string(p.Protocol), Tenant: []byte(p.Tenant), User: []byte(p.User), ClientId: []byte(p.ID), Remote: p.Remote,
-			Direction: string(p.Direction), Name: p.Name, Size: int64(p.Size), Fields: p.Fields, Content: p.Content,
+			Time:      p.Time,
+			Protocol:  string(p.Protocol),
+			Tenant:    []byte(p.Tenant),
+			User:      []byte(p.User),
+			ClientId:  []byte(p.ID),
+			Remote:    p.Remote,
+			Direction: string(p.Direction),
+			Name:      p.Name,
+			Size:      int64(p.Size),
+			Fields:    p.Fields,
+			Content:   p.Content,
 		})
 	}
 	return part, nil

@@ -203,7 +203,10 @@ func (l *Log) reportDrops() {
 			}
 
 			e := Entry{
-				Event: Event(event), Action: "audit.dropped", Failed: true, Reason: reasonNames[reason],
+				Event:   Event(event),
+				Action:  "audit.dropped",
+				Failed:  true,
+				Reason:  reasonNames[reason],
 				Details: map[string]any{"count": dropped - s.reported[reason]},
 			}
 			if !l.output(e.encode(l.cfg.Node, time.Now())) {
@@ -230,7 +233,8 @@ func (l *Log) Close(ctx context.Context) error {
 
 var (
 	descWritten = prometheus.NewDesc("trivium_audit_entries_total", "Entries written to the audit log.", []string{"event"}, nil)
-	descDropped = prometheus.NewDesc("trivium_audit_dropped_total", "Entries that the audit log lacks.", []string{"event", "reason"}, nil)
+	descDropped = prometheus.NewDesc("trivium_audit_dropped_total",
+		"Entries that the audit log lacks.", []string{"event", "reason"}, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -244,16 +248,24 @@ func (l *Log) Collect(out chan<- prometheus.Metric) {
 		}
 		out <- prometheus.MustNewConstMetric(descWritten, prometheus.CounterValue, float64(s.written), eventNames[event])
 		for reason, n := range s.dropped {
-			out <- prometheus.MustNewConstMetric(descDropped, prometheus.CounterValue, float64(n), eventNames[event], reasonNames[reason])
+			out <- prometheus.MustNewConstMetric(descDropped, prometheus.CounterValue,
+				float64(n), eventNames[event], reasonNames[reason])
 		}
 	}
 }
 
 // The ways in which the audit log can lose entries, other than by its rate limit.
 var (
-	writeTask = background.Task{Name: "audit", Title: "The audit log cannot be written", Advice: "Check the disk or the reader of audit.output."}
+	writeTask = background.Task{
+		Name:   "audit",
+		Title:  "The audit log cannot be written",
+		Advice: "Check the disk or the reader of audit.output.",
+	}
 	queueTask = background.Task{
-		Name: "audit", Title: "The audit log drops entries", Expiry: time.Minute, Advice: "Check the disk or the reader of audit.output.",
+		Name:   "audit",
+		Title:  "The audit log drops entries",
+		Expiry: time.Minute,
+		Advice: "Check the disk or the reader of audit.output.",
 	}
 	errQueueFull = errors.New("its output is too slow")
 )

@@ -16,7 +16,8 @@ import (
 func (c *Client) sameQueue(q *QueueSpec, old *kernel.Queue) error {
 	differ := func(what, received, current string) error {
 		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
-			"inequivalent arg '%s' for queue '%s' in vhost '%s': received %s but current is %s", what, q.Name, c.tenant.Name(), received, current)
+			"inequivalent arg '%s' for queue '%s' in vhost '%s': received %s but current is %s",
+			what, q.Name, c.tenant.Name(), received, current)
 	}
 	flag := func(v bool) string { return "'" + strconv.FormatBool(v) + "'" }
 	durabilityIsFree := old.Implicit && !q.Durable // only a classic queue can be non-durable, so the type is free too

@@ -24,7 +24,8 @@ func BenchmarkDeclare(b *testing.B) {
 				if i > int64(b.N) {
 					return
 				}
-				if _, err := c.DeclareQueue(context.Background(), topology.QueueSpec{Name: fmt.Sprint("q", i), Durable: true}); err != nil {
+				if _, err := c.DeclareQueue(context.Background(),
+					topology.QueueSpec{Name: fmt.Sprint("q", i), Durable: true}); err != nil {
 					b.Error(err)
 					return
 				}

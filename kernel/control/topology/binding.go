@@ -26,7 +26,8 @@ func checkBinding(b *kernel.Binding) error {
 		return kernel.Errorf(kernel.CodeNotAllowed, "queue", b.Queue, "a share address is fed by its topic and cannot be bound")
 	}
 	if len(b.Key) > kernel.MaxName {
-		return kernel.Errorf(kernel.CodeInvalid, "exchange", b.Exchange, "the routing key is longer than %d bytes", kernel.MaxName)
+		return kernel.Errorf(kernel.CodeInvalid, "exchange", b.Exchange, "the routing key is longer than %d bytes",
+			kernel.MaxName)
 	}
 	return nil
 }
@@ -129,7 +130,8 @@ func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
 		// The user's rights may have changed since the key was stored, with dots or as a filter.
 		binding.Binding = b
-		if exact, ok := routing.AsFilterBinding(b); ok && b.Exchange == kernel.ExchangeTopic && c.Rights().HasMQTTRules() && !ch.state.HasBinding(&binding) {
+		if exact, ok := routing.AsFilterBinding(b); ok && b.Exchange == kernel.ExchangeTopic &&
+			c.Rights().HasMQTTRules() && !ch.state.HasBinding(&binding) {
 			binding.Binding = exact
 		}
 

@@ -149,7 +149,11 @@ func updateEach[T any](ctx context.Context, s *Service, tenant *metacache.Tenant
 }
 
 // dropTopics deletes the topics of a tenant that match.
-func (s *Service) dropTopics(ctx context.Context, tenant *metacache.Tenant, match func(*catalog.State, *kernel.Topic) bool) error {
+func (s *Service) dropTopics(
+	ctx context.Context,
+	tenant *metacache.Tenant,
+	match func(*catalog.State, *kernel.Topic) bool,
+) error {
 	var found []*kernel.Topic
 	state := s.view.State()
 	state.TopicsOf(tenant.Name(), func(t *kernel.Topic) {
@@ -206,7 +210,9 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 			ch.add(catalog.DropExchange{Tenant: tenant.Name(), Name: name})
 		})
 		if err == nil {
-			err = s.dropTopics(ctx, tenant, func(s *catalog.State, t *kernel.Topic) bool { return !durable(t) || abandoned(s, t) })
+			err = s.dropTopics(ctx, tenant, func(s *catalog.State, t *kernel.Topic) bool {
+				return !durable(t) || abandoned(s, t)
+			})
 		}
 
 		if err != nil {
@@ -247,6 +253,8 @@ func (s *Service) logNonDurableBacklogs() {
 }
 
 var cleanupTask = background.Task{
-	Name: "cleanup", Title: "Unused queues and topics cannot be deleted", Patience: 3 * background.Retried,
-	Advice: "Start the nodes that are down, or see the node's log.",
+	Name:     "cleanup",
+	Title:    "Unused queues and topics cannot be deleted",
+	Patience: 3 * background.Retried,
+	Advice:   "Start the nodes that are down, or see the node's log.",
 }

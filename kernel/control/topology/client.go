@@ -50,15 +50,26 @@ type Client struct {
 // NewClient returns the client of a connection. id must belong to this process if the client
 // declares exclusive queues. An operator skips all permission checks. Errors: CodeNotFound
 // (tenant), CodeAccessRefused.
-func (s *Service) NewClient(identity kernel.Identity, info kernel.ConnectionInfo, id kernel.ConnectionID, operator bool) (*Client, error) {
+func (s *Service) NewClient(
+	identity kernel.Identity,
+	info kernel.ConnectionInfo,
+	id kernel.ConnectionID,
+	operator bool,
+) (*Client, error) {
 	tenant, ok := s.view.Tenant(identity.Tenant)
 	if !ok {
 		return nil, NoTenant(identity.Tenant)
 	}
 
 	c := &Client{
-		s: s, id: id, identity: identity, info: info, tenant: tenant, operator: operator,
-		counters: s.cfg.Traffic.Of(info.Protocol), done: make(chan struct{}),
+		s:        s,
+		id:       id,
+		identity: identity,
+		info:     info,
+		tenant:   tenant,
+		operator: operator,
+		counters: s.cfg.Traffic.Of(info.Protocol),
+		done:     make(chan struct{}),
 	}
 	c.grant.Store(identity.Grant)
 	c.identity.Grant = nil
@@ -73,8 +84,12 @@ func (s *Service) NewClient(identity kernel.Identity, info kernel.ConnectionInfo
 func (s *Service) Actor(tenant *metacache.Tenant, owner kernel.Owner) *Client {
 	id := access.ParseSubject(owner.Subject(), tenant.Name())
 	c := &Client{
-		s: s, identity: kernel.Identity{User: id.User, Tenant: id.Tenant}, tenant: tenant, operator: owner == kernel.Unrestricted,
-		counters: &kernel.TrafficCounters{Discards: s.cfg.Discards}, done: make(chan struct{}),
+		s:        s,
+		identity: kernel.Identity{User: id.User, Tenant: id.Tenant},
+		tenant:   tenant,
+		operator: owner == kernel.Unrestricted,
+		counters: &kernel.TrafficCounters{Discards: s.cfg.Discards},
+		done:     make(chan struct{}),
 	}
 	c.grant.Store(id.Grant)
 	return c

@@ -36,30 +36,35 @@ func (c *Client) AlterConfig(_ context.Context, kind, name string, update kernel
 }
 
 func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
-	return c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure", func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
-		config := t.Config
-		if update.Replace {
-			config = maps.Clone(config)
-			maps.DeleteFunc(config, func(name, _ string) bool { return name != kernel.Placement && name != kernel.ReplicationFactor })
-		}
+	return c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure",
+		func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
+			config := t.Config
+			if update.Replace {
+				config = maps.Clone(config)
+				maps.DeleteFunc(config, func(name, _ string) bool {
+					return name != kernel.Placement && name != kernel.ReplicationFactor
+				})
+			}
 
-		config, err := config.With(update.Changes)
-		choosesPlacement := t.DefaultPlacement && slices.ContainsFunc(update.Changes, func(c kernel.ConfigChange) bool { return c.Name == kernel.Placement })
-		if err != nil || (maps.Equal(config, t.Config) && !choosesPlacement) {
-			return nil, err
-		}
-		if err := checkMigratedSettings(t, config); err != nil {
-			return nil, err
-		}
+			config, err := config.With(update.Changes)
+			choosesPlacement := t.DefaultPlacement && slices.ContainsFunc(update.Changes, func(c kernel.ConfigChange) bool {
+				return c.Name == kernel.Placement
+			})
+			if err != nil || (maps.Equal(config, t.Config) && !choosesPlacement) {
+				return nil, err
+			}
+			if err := checkMigratedSettings(t, config); err != nil {
+				return nil, err
+			}
 
-		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
-		next.DefaultPlacement = t.DefaultPlacement && !choosesPlacement
-		next.Configure(config)
-		if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
-			return nil, err
-		}
-		return &next, nil
-	})
+			next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
+			next.DefaultPlacement = t.DefaultPlacement && !choosesPlacement
+			next.Configure(config)
+			if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
+				return nil, err
+			}
+			return &next, nil
+		})
 }
 
 // UpdateTopic makes an existing topic permanent, as if CreateTopic had created it, and sets its
@@ -70,7 +75,10 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 		next := keptAsLog(t)
 		next.Log = true
 		if retentionMs != nil {
-			config, err := t.Config.With([]kernel.ConfigChange{{Name: kernel.RetentionMs, Value: strconv.FormatInt(*retentionMs, 10)}})
+			config, err := t.Config.With([]kernel.ConfigChange{{
+				Name:  kernel.RetentionMs,
+				Value: strconv.FormatInt(*retentionMs, 10),
+			}})
 			if err != nil {
 				return nil, err
 			}
@@ -94,7 +102,8 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 // GroupConfig returns the configs that are set for a Kafka group ID. The user must be allowed
 // to describe them, or to read the group. Errors: CodeInvalidName, CodeAccessRefused.
 func (c *Client) GroupConfig(group string) (map[string]string, error) {
-	if err := cmp.Or(kernel.CheckGroupID(group), c.AllowOneOf(KindGroup, group, kernel.OpDescribeConfigs, kernel.OpRead)); err != nil {
+	if err := cmp.Or(kernel.CheckGroupID(group),
+		c.AllowOneOf(KindGroup, group, kernel.OpDescribeConfigs, kernel.OpRead)); err != nil {
 		return nil, err
 	}
 	return c.groupConfig(c.s.view.State(), group)
@@ -116,7 +125,8 @@ func (c *Client) groupConfig(s *catalog.State, group string) (map[string]string,
 	config := map[string]string{}
 	if value, ok := s.Value(groupConfigKey(c.tenant.Name(), group)); ok {
 		if err := json.Unmarshal(value, &config); err != nil {
-			return nil, kernel.Errorf(kernel.CodeCorrupt, KindGroup, group, "failed to decode the config of group '%s': %v", group, err)
+			return nil, kernel.Errorf(kernel.CodeCorrupt, KindGroup, group, "failed to decode the config of group '%s': %v",
+				group, err)
 		}
 	}
 	return config, nil

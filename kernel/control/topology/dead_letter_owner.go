@@ -19,7 +19,8 @@ func (c *Client) succeed(q *kernel.Queue) *kernel.Queue {
 
 	next := *q
 	next.Declarer = c.Owner()
-	next.ByRule = c.deadLettersByRule(q.Arguments) || (q.ByRule && !c.Rights().WholeExchange(kernel.OpWrite, kernel.ExchangeTopic).Allowed)
+	next.ByRule = c.deadLettersByRule(q.Arguments) ||
+		(q.ByRule && !c.Rights().WholeExchange(kernel.OpWrite, kernel.ExchangeTopic).Allowed)
 	return &next
 }
 
@@ -50,7 +51,11 @@ func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress, author kernel.
 	return s.deadLetterSender(s.view.Directory(), addr, author)
 }
 
-func (s *Service) deadLetterSender(dir *access.Directory, addr kernel.ShareGroupAddress, author kernel.Owner) (Sender, access.Decision) {
+func (s *Service) deadLetterSender(
+	dir *access.Directory,
+	addr kernel.ShareGroupAddress,
+	author kernel.Owner,
+) (Sender, access.Decision) {
 	from := Sender{DeadLetter: true, Tenant: addr.Tenant}
 	d := access.Decision{Allowed: true}
 	tenant, ok := s.view.Tenant(addr.Tenant)
@@ -81,7 +86,12 @@ func (s *Service) deadLetterSender(dir *access.Directory, addr kernel.ShareGroup
 }
 
 // decideOwnDeadLetters says whether a declarer's denials leave it the dead-letter exchange that it has named.
-func decideOwnDeadLetters(declarer access.Author, t *metacache.Tenant, addr kernel.ShareGroupAddress, q *kernel.Queue) access.Decision {
+func decideOwnDeadLetters(
+	declarer access.Author,
+	t *metacache.Tenant,
+	addr kernel.ShareGroupAddress,
+	q *kernel.Queue,
+) access.Decision {
 	if d := declarer.DeadLetters(t.Table(), addr); !d.Allowed {
 		return d
 	}

@@ -22,7 +22,8 @@ type QueueSpec = queuesettings.Declaration
 func (s *Service) DefaultQueueType(tenant, queue string) kernel.QueueType {
 	state := s.view.State()
 	settings, ok := state.Tenant(tenant)
-	if t, exists := state.Topic(tenant, kernel.Plain, queue); !ok || (exists && t.Queue != nil && t.Queue.Type == kernel.Classic) {
+	if t, exists := state.Topic(tenant, kernel.Plain, queue); !ok ||
+		(exists && t.Queue != nil && t.Queue.Type == kernel.Classic) {
 		return kernel.Classic
 	}
 	return settings.DefaultQueueType
@@ -66,7 +67,13 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 }
 
 // declare makes one attempt at DeclareQueue.
-func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec, generated bool) (QueueInfo, error) {
+func (c *Client) declare(
+	ctx context.Context,
+	name string,
+	addr kernel.ShareGroupAddress,
+	q *QueueSpec,
+	generated bool,
+) (QueueInfo, error) {
 	var existed, empty bool
 	err := c.s.update(ctx, c.tenant, func(ch *change) error {
 		if err := ch.holdOwner(c); err != nil {
@@ -191,8 +198,14 @@ func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) 
 // queue returns the stored form of a declaration.
 func (c *Client) queue(q *QueueSpec) *kernel.Queue {
 	kq := &kernel.Queue{
-		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
-		Declarer: c.Owner(), ByRule: c.deadLettersByRule(q.Arguments), Implicit: q.Implicit,
+		Type:       q.Type,
+		Durable:    q.Durable,
+		AutoDelete: q.AutoDelete,
+		Exclusive:  q.Exclusive,
+		Arguments:  q.Arguments,
+		Declarer:   c.Owner(),
+		ByRule:     c.deadLettersByRule(q.Arguments),
+		Implicit:   q.Implicit,
 	}
 	if c.operator && q.Declarer != (kernel.Owner{}) {
 		kq.Declarer, kq.ByRule = q.Declarer, q.ByRule
@@ -299,7 +312,8 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 		return c.redeclareShare(ch, *g.ShareGroup, q)
 	case q.Start.Kind != 0:
 		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
-			"invalid arg 'x-start-offset' for queue '%s' in vhost '%s': a subscription has made the group already", q.Name, addr.Tenant)
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '%s': a subscription has made the group already",
+			q.Name, addr.Tenant)
 	}
 	ch.claimGroup(*g.ShareGroup, q.Type, c.queue(q))
 	return nil

@@ -85,7 +85,9 @@ func (ch *change) dropQueue(g shareGroup) {
 	next.Retention = ch.retentionWithoutQueue(g, next.Log)
 	ops := []catalog.Op{catalog.PutTopic{Topic: next}, catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group}}
 	if !next.Log {
-		ch.state.BindingsTo(next.Tenant, next.Name, false, func(b *catalog.Binding) { ops = append(ops, catalog.DropBinding{Binding: *b}) })
+		ch.state.BindingsTo(next.Tenant, next.Name, false, func(b *catalog.Binding) {
+			ops = append(ops, catalog.DropBinding{Binding: *b})
+		})
 	}
 	ch.add(ops...)
 }

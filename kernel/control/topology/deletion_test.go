@@ -21,7 +21,8 @@ import (
 
 // ready returns the number of ready records of a queue in the default tenant.
 func ready(b *broker.Broker, queue string) int64 {
-	c, err := b.Topology.NewClient(kernel.Identity{Tenant: kernel.DefaultTenant}, kernel.ConnectionInfo{Protocol: "test"}, 0, true)
+	c, err := b.Topology.NewClient(kernel.Identity{Tenant: kernel.DefaultTenant},
+		kernel.ConnectionInfo{Protocol: "test"}, 0, true)
 	if err != nil {
 		return 0
 	}
@@ -71,12 +72,17 @@ func fetchFrom(t *testing.T, c *broker.Conn, name string) {
 
 func commitTo(t *testing.T, c *broker.Conn, name string) {
 	t.Helper()
-	brokertest.Must(t, c.CommitOffsets(brokertest.EpochOf(t, c), "readers", []consumergroup.Offset{{Topic: topicNamed(t, c, name).ID}}))
+	brokertest.Must(t, c.CommitOffsets(brokertest.EpochOf(t, c), "readers",
+		[]consumergroup.Offset{{Topic: topicNamed(t, c, name).ID}}))
 }
 
 func openKafkaShareGroup(t *testing.T, c *broker.Conn, name string) {
 	t.Helper()
-	brokertest.Must(t, c.OpenShareGroup(topology.ShareGroupSpec{Group: "workers", Topic: topicNamed(t, c, name).ID, MaxDeliveries: 5}))
+	brokertest.Must(t, c.OpenShareGroup(topology.ShareGroupSpec{
+		Group:         "workers",
+		Topic:         topicNamed(t, c, name).ID,
+		MaxDeliveries: 5,
+	}))
 }
 
 func declareAudit(t *testing.T, c *broker.Conn, name string) {
@@ -96,7 +102,10 @@ func TestAnyReadMakesProvisionalQueuePermanent(t *testing.T) {
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
 	reads := map[string]func(*testing.T, *broker.Conn, string){
-		"fetch": fetchFrom, "commit": commitTo, "kafka-share": openKafkaShareGroup, "amqp-share": declareAudit,
+		"fetch":       fetchFrom,
+		"commit":      commitTo,
+		"kafka-share": openKafkaShareGroup,
+		"amqp-share":  declareAudit,
 	}
 	for name, read := range reads {
 		p.ToExchange("", name, "1")
@@ -128,23 +137,46 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 	}{
 		{name: "unused"},
 		{name: "fetched without a group", after: fetchFrom},
-		{name: "consumer group deleted", after: func(t *testing.T, c *broker.Conn, name string) {
-			commitTo(t, c, name)
-			brokertest.Must(t, c.DeleteOffsets(brokertest.EpochOf(t, c), "readers"))
-		}},
-		{name: "created as a topic", stays: true, age: 48 * time.Hour, before: func(t *testing.T, c *broker.Conn, name string) {
-			_, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.Retention{Age: 48 * time.Hour}})
-			brokertest.Must(t, err)
-		}},
-		{name: "configured as a topic", stays: true, age: kernel.RetainWeek.Age, after: func(t *testing.T, c *broker.Conn, name string) {
-			update := kernel.ConfigUpdate{Changes: []kernel.ConfigChange{{Name: kernel.MaxMessageBytes, Value: "5000"}}}
-			brokertest.Must(t, c.AlterConfig(brokertest.Soon(t), topology.KindTopic, name, update))
-		}},
+		{
+			name: "consumer group deleted",
+			after: func(t *testing.T, c *broker.Conn, name string) {
+				commitTo(t, c, name)
+				brokertest.Must(t, c.DeleteOffsets(brokertest.EpochOf(t, c), "readers"))
+			},
+		},
+		{
+			name:  "created as a topic",
+			stays: true,
+			age:   48 * time.Hour,
+			before: func(t *testing.T, c *broker.Conn, name string) {
+				_, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+					Name:       name,
+					Partitions: 1,
+					Retention:  kernel.Retention{Age: 48 * time.Hour},
+				})
+				brokertest.Must(t, err)
+			},
+		},
+		{
+			name:  "configured as a topic",
+			stays: true,
+			age:   kernel.RetainWeek.Age,
+			after: func(t *testing.T, c *broker.Conn, name string) {
+				update := kernel.ConfigUpdate{Changes: []kernel.ConfigChange{{Name: kernel.MaxMessageBytes, Value: "5000"}}}
+				brokertest.Must(t, c.AlterConfig(brokertest.Soon(t), topology.KindTopic, name, update))
+			},
+		},
 		{name: "committed offsets", stays: true, age: kernel.RetainWeek.Age, after: commitTo},
-		{name: "assigned member", stays: true, age: kernel.RetainWeek.Age, after: func(t *testing.T, c *broker.Conn, name string) {
-			brokertest.Must(t, c.Broker().ConsumerGroups.PutMetadata(brokertest.Soon(t), brokertest.CoordinatorEpoch(t, c.Broker(), "/"), "readers", []byte(name)))
-			fetchFrom(t, c, name)
-		}},
+		{
+			name:  "assigned member",
+			stays: true,
+			age:   kernel.RetainWeek.Age,
+			after: func(t *testing.T, c *broker.Conn, name string) {
+				brokertest.Must(t, c.Broker().ConsumerGroups.PutMetadata(brokertest.Soon(t),
+					brokertest.CoordinatorEpoch(t, c.Broker(), "/"), "readers", []byte(name)))
+				fetchFrom(t, c, name)
+			},
+		},
 		{name: "Kafka share group", stays: true, age: kernel.RetainWeek.Age, after: openKafkaShareGroup},
 		{name: "AMQP share group", stays: true, age: kernel.RetainDay.Age, after: declareAudit},
 	}
@@ -195,7 +227,8 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				}
 
 				permanent := topicNamed(t, c, "q").Log
-				if got := c.Tenant().Table().HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: "q", Key: "key"}); got != permanent {
+				if got := c.Tenant().Table().
+					HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: "q", Key: "key"}); got != permanent {
 					t.Errorf("the binding exists: %v, want %v", got, permanent)
 				}
 				if got := brokertest.DeclareQueue(t, c, spec).Ready; got != 0 {
@@ -258,6 +291,8 @@ func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
 		brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Minute)
 		log.await(t, `"session":"device","messages":1`)
 		log.await(t, `"queue":"$share/g/b/#","messages":1`)
-		wait.Equal(t, "the discarded messages are counted", 4, func() uint64 { return b.Node.Discards.Count(kernel.DiscardDeleted) })
+		wait.Equal(t, "the discarded messages are counted", 4, func() uint64 {
+			return b.Node.Discards.Count(kernel.DiscardDeleted)
+		})
 	})
 }

@@ -52,10 +52,12 @@ func (c *Client) refusalError(d access.Decision) *kernel.Error {
 	case d.Rule.Source == access.Reserved && kernel.IsSystem(n.Name):
 		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name, "only the broker may publish to $SYS topics")
 	case n.Kind == access.KindKey:
-		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
+		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name,
+			"access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
 			n.Name, n.Exchange, tenant, user)
 	case n.Kind != access.KindMQTT:
-		return kernel.Errorf(kernel.CodeAccessRefused, n.Kind, n.Name, "access to %s '%s' in vhost '%s' refused for user '%s'", n.Kind, n.Name, tenant, user)
+		return kernel.Errorf(kernel.CodeAccessRefused, n.Kind, n.Name, "access to %s '%s' in vhost '%s' refused for user '%s'",
+			n.Kind, n.Name, tenant, user)
 	}
 
 	reason := fmt.Sprintf("no MQTT rule allows %s access to it", n.Permission)
@@ -67,7 +69,8 @@ func (c *Client) refusalError(d access.Decision) *kernel.Error {
 	case rule.Denies() && !rule.MQTT.Others:
 		reason = fmt.Sprintf("an MQTT rule denies %s access to '%s'", n.Permission, rule.MQTT.Filter)
 	}
-	return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name, "access to MQTT topic '%s' in tenant '%s' refused for user '%s': %s", n.Name, tenant, user, reason)
+	return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name,
+		"access to MQTT topic '%s' in tenant '%s' refused for user '%s': %s", n.Name, tenant, user, reason)
 }
 
 // denied reports err if it is a denial, and returns the error for the client.
@@ -97,8 +100,13 @@ func (c *Client) WatchDenials(fn func(permission string, err error)) { c.onDenia
 func (s *Service) reportDenial(id kernel.Identity, info *kernel.ConnectionInfo, d *denial) {
 	e := d.error.(*kernel.Error)
 	s.ReportDenial(users.Denial{
-		By:     audit.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
-		Tenant: id.Tenant, Client: info.ClientID, Permission: d.permission, Kind: e.Object, Name: e.Name, Reason: d.reason,
+		By:         audit.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
+		Tenant:     id.Tenant,
+		Client:     info.ClientID,
+		Permission: d.permission,
+		Kind:       e.Object,
+		Name:       e.Name,
+		Reason:     d.reason,
 	})
 }
 
@@ -107,7 +115,14 @@ func (s *Service) ReportDenial(d users.Denial) {
 	s.cfg.Traffic.Of(d.By.Protocol).Denied.Add(1)
 	s.denials.Write(d)
 	s.cfg.Audit.Write(audit.Entry{
-		Event: audit.Denial, Action: d.Permission, By: d.By, Failed: true, Tenant: d.Tenant, Client: d.Client, Kind: d.Kind, Name: d.Name,
+		Event:  audit.Denial,
+		Action: d.Permission,
+		By:     d.By,
+		Failed: true,
+		Tenant: d.Tenant,
+		Client: d.Client,
+		Kind:   d.Kind,
+		Name:   d.Name,
 	})
 }
 

@@ -66,7 +66,12 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 
 		// The topic for delayed messages is created on first use and deleted only with the tenant.
 		if _, ok := ch.state.Topic(x.Tenant, kernel.Delay, routing.DelayTopic); !ok && x.Type == kernel.Delayed {
-			t := &kernel.Topic{Name: routing.DelayTopic, Kind: kernel.Delay, Partitions: int32(len(routing.DelayLevels)), Internal: true}
+			t := &kernel.Topic{
+				Name:       routing.DelayTopic,
+				Kind:       kernel.Delay,
+				Partitions: int32(len(routing.DelayLevels)),
+				Internal:   true,
+			}
 			if err := ch.createTopic(t); err != nil {
 				return err
 			}
@@ -120,7 +125,8 @@ func (c *Client) DeleteExchange(_ context.Context, name string, ifUnused bool) e
 		return errDefaultExchange()
 	}
 	if kernel.Reserved(name) {
-		return kernel.Errorf(kernel.CodeAccessRefused, "exchange", name, "exchange name '%s' contains reserved prefix 'amq.*'", name)
+		return kernel.Errorf(kernel.CodeAccessRefused, "exchange", name,
+			"exchange name '%s' contains reserved prefix 'amq.*'", name)
 	}
 	if err := c.AllowOperation(kernel.OpDelete, KindExchange, name); err != nil {
 		return err
@@ -150,7 +156,8 @@ func (c *Client) DeleteExchange(_ context.Context, name string, ifUnused bool) e
 func sameExchange(old, x *kernel.Exchange) error {
 	differ := func(what, received, current string) error {
 		return kernel.Errorf(kernel.CodePrecondition, "exchange", x.Name,
-			"inequivalent arg '%s' for exchange '%s' in vhost '%s': received '%s' but current is '%s'", what, x.Name, x.Tenant, received, current)
+			"inequivalent arg '%s' for exchange '%s' in vhost '%s': received '%s' but current is '%s'",
+			what, x.Name, x.Tenant, received, current)
 	}
 	flag := strconv.FormatBool
 	switch {
@@ -169,7 +176,8 @@ func sameExchange(old, x *kernel.Exchange) error {
 	a, b := findArgument(x.Arguments, kernel.ArgAlternate), findArgument(old.Arguments, kernel.ArgAlternate)
 	if !sameArgument(a, b) {
 		return kernel.Errorf(kernel.CodePrecondition, "exchange", x.Name,
-			"inequivalent arg '%s' for exchange '%s' in vhost '%s': received %s but current is %s", kernel.ArgAlternate, x.Name, x.Tenant, describe(a), describe(b))
+			"inequivalent arg '%s' for exchange '%s' in vhost '%s': received %s but current is %s",
+			kernel.ArgAlternate, x.Name, x.Tenant, describe(a), describe(b))
 	}
 	return nil
 }

@@ -55,7 +55,12 @@ func (c *Client) allowExchangeLog(exchange, topic string) error {
 // Replacing a log also needs the permissions to end it. Errors: those of CheckExchangeLog and
 // CreateTopic, CodeNotFound, and CodePrecondition if the topic is a queue.
 func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) {
-	l := catalog.ExchangeLog{Tenant: c.tenant.Name(), Exchange: spec.Exchange, Topic: spec.Topic.Name, Owner: cmp.Or(spec.Owner, c.Owner())}
+	l := catalog.ExchangeLog{
+		Tenant:   c.tenant.Name(),
+		Exchange: spec.Exchange,
+		Topic:    spec.Topic.Name,
+		Owner:    cmp.Or(spec.Owner, c.Owner()),
+	}
 	// A log acts with its owner's permissions, so only an administrator may name another owner. Only the name
 	// is taken over, because an owner can also carry permissions of its own.
 	if !c.operator && l.Owner != c.Owner() {
@@ -65,7 +70,8 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 		l.Owner = kernel.NewOwner(l.Owner.User())
 	}
 
-	if err := cmp.Or(users.CheckRunsAs("exchange log", l.Owner.User()), CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
+	if err := cmp.Or(users.CheckRunsAs("exchange log", l.Owner.User()),
+		CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
 		return false, err
 	}
 	if err := c.allowExchangeLog(l.Exchange, l.Topic); err != nil {
@@ -116,7 +122,8 @@ func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic
 
 	// A queue may be declared on a log's topic later, and an operator imports the result.
 	if (IsQueue(ch.state, t) && !inUse && (!c.operator || !t.Log)) || !IsLog(t) {
-		return nil, kernel.Errorf(kernel.CodePrecondition, KindTopic, t.Name, "'%s' is a queue; an exchange log needs a topic of its own", t.Name)
+		return nil, kernel.Errorf(kernel.CodePrecondition, KindTopic, t.Name,
+			"'%s' is a queue; an exchange log needs a topic of its own", t.Name)
 	}
 	if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 		return nil, err
@@ -149,7 +156,8 @@ func (c *Client) DeleteExchangeLog(exchange string) error {
 		ch.lock(lockExchange, exchange)
 		l, ok := ch.state.ExchangeLog(tenant, exchange)
 		if !ok {
-			return kernel.Errorf(kernel.CodeNotFound, KindExchange, exchange, "exchange '%s' in vhost '%s' has no log", exchange, tenant)
+			return kernel.Errorf(kernel.CodeNotFound, KindExchange, exchange, "exchange '%s' in vhost '%s' has no log",
+				exchange, tenant)
 		}
 		if err := c.allowExchangeLog(exchange, l.Topic); err != nil {
 			return err

@@ -29,7 +29,12 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		c := brokertest.Connect(t, b)
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: durable})
 		for _, n := range []string{"a", "b", "c", "stays", "other"} {
-			brokertest.DeclareExchange(t, c, kernel.Exchange{Name: n, Type: kernel.Fanout, Durable: durable, AutoDelete: n != "stays"})
+			brokertest.DeclareExchange(t, c, kernel.Exchange{
+				Name:       n,
+				Type:       kernel.Fanout,
+				Durable:    durable,
+				AutoDelete: n != "stays",
+			})
 		}
 		brokertest.BindExchange(t, c, "a", "b", "")
 		brokertest.BindExchange(t, c, "b", "c", "")
@@ -78,7 +83,12 @@ func TestUnbindDeletesAutoDeleteExchange(t *testing.T) {
 	}
 	brokertest.BindExchange(t, c, "a", "b", "k")
 	brokertest.BindExchange(t, c, "b", "b", "itself")
-	if err := c.Unbind(brokertest.Soon(t), kernel.Binding{Exchange: "b", Queue: "b", Key: "itself", ToExchange: true}); err != nil {
+	if err := c.Unbind(brokertest.Soon(t), kernel.Binding{
+		Exchange:   "b",
+		Queue:      "b",
+		Key:        "itself",
+		ToExchange: true,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if got := there(c, "a", "b"); got != nil {
@@ -94,7 +104,12 @@ func TestRestartRoutes(t *testing.T) {
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "last", Type: kernel.Fanout, Durable: true, Internal: true})
-	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "x", Type: kernel.Direct, Durable: true, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "y"}}})
+	brokertest.DeclareExchange(t, c, kernel.Exchange{
+		Name:      "x",
+		Type:      kernel.Direct,
+		Durable:   true,
+		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "y"}},
+	})
 	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "y", Type: kernel.Fanout, Durable: true})
 	brokertest.BindExchange(t, c, "y", "last", "")
 	brokertest.Bind(t, c, "last", "q", "")
@@ -117,20 +132,36 @@ func TestBadBindings(t *testing.T) {
 	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "hash", Type: kernel.ConsistentHash})
 	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "local", Type: kernel.LocalRandom})
 	for _, b := range []kernel.Binding{
-		{Exchange: "hash", Queue: "q", Key: "x"}, {Exchange: "hash", Queue: "q", Key: "0"}, {Exchange: "hash", Queue: "q", Key: "4294967296"},
+		{Exchange: "hash", Queue: "q", Key: "x"}, {Exchange: "hash", Queue: "q", Key: "0"}, {
+			Exchange: "hash",
+			Queue:    "q",
+			Key:      "4294967296",
+		},
 		{Exchange: "local", Queue: "q", Key: "k"}, {Exchange: "local", Queue: "hash", ToExchange: true},
 		{Exchange: "amq.headers", Queue: "q", Arguments: []kernel.Argument{{Name: kernel.ArgMatch, Value: "some"}}},
 		{Exchange: "amq.headers", Queue: "q", Arguments: []kernel.Argument{{Name: kernel.ArgMatch, Value: int64(1)}}},
 	} {
 		brokertest.WantCode(t, c.Bind(brokertest.Soon(t), b), kernel.CodeInvalid)
 	}
-	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "hash", Queue: "none", Key: "1", ToExchange: true}), kernel.CodeNotFound)
-	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "hash", Queue: "", Key: "1", ToExchange: true}), kernel.CodeAccessRefused)
+	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{
+		Exchange:   "hash",
+		Queue:      "none",
+		Key:        "1",
+		ToExchange: true,
+	}), kernel.CodeNotFound)
+	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "hash", Queue: "", Key: "1", ToExchange: true}),
+		kernel.CodeAccessRefused)
 	for _, x := range []kernel.Exchange{
 		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashHeader, Value: int64(1)}}},
 		{Type: kernel.Direct, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: int64(1)}}},
 		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashProperty, Value: "odd"}}},
-		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashProperty, Value: "timestamp"}, {Name: kernel.ArgHashHeader, Value: "h"}}},
+		{
+			Type: kernel.ConsistentHash,
+			Arguments: []kernel.Argument{
+				{Name: kernel.ArgHashProperty, Value: "timestamp"},
+				{Name: kernel.ArgHashHeader, Value: "h"},
+			},
+		},
 	} {
 		x.Name = "bad"
 		brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), x), kernel.CodeInvalid)

@@ -16,7 +16,13 @@ import (
 //
 // leads reports whether the caller still leads the data group. If not, SetInboxFilters changes
 // nothing and returns rpc.ErrNotLeader, because another leader may have added filters.
-func (s *Service) SetInboxFilters(ctx context.Context, tenant string, group uint32, filters []string, leads func() bool) (_ *kernel.Topic, revision uint64, _ error) {
+func (s *Service) SetInboxFilters(
+	ctx context.Context,
+	tenant string,
+	group uint32,
+	filters []string,
+	leads func() bool,
+) (_ *kernel.Topic, revision uint64, _ error) {
 	t, ok := s.view.Tenant(tenant)
 	if !ok {
 		return nil, 0, NoTenant(tenant)
@@ -39,8 +45,13 @@ func (s *Service) SetInboxFilters(ctx context.Context, tenant string, group uint
 			topic = *old
 		} else {
 			topic = kernel.Topic{
-				ID: kernel.NewTopicID(), Tenant: tenant, Name: name, Kind: kernel.Inbox, Partitions: 1,
-				Location: kernel.Location{Group: group}, Internal: true,
+				ID:         kernel.NewTopicID(),
+				Tenant:     tenant,
+				Name:       name,
+				Kind:       kernel.Inbox,
+				Partitions: 1,
+				Location:   kernel.Location{Group: group},
+				Internal:   true,
 			}
 		}
 

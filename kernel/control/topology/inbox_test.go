@@ -20,7 +20,9 @@ func TestInboxTopicLifetime(t *testing.T) {
 	brokertest.Must(t, err)
 	_, _, err = b.Topology.SetInboxFilters(brokertest.Soon(t), "fleet", 1, []string{"b/#", "a"}, leads)
 	brokertest.Must(t, err)
-	if _, _, err = b.Topology.SetInboxFilters(brokertest.Soon(t), "fleet", 1, nil, func() bool { return false }); err != rpc.ErrNotLeader {
+	if _, _, err = b.Topology.SetInboxFilters(brokertest.Soon(t), "fleet", 1, nil, func() bool {
+		return false
+	}); err != rpc.ErrNotLeader {
 		t.Errorf("a change by a former leader returned %v, want ErrNotLeader", err)
 	}
 	brokertest.Close(t, b)

@@ -46,7 +46,12 @@ func (c *Client) AuthorizeJoin(spec JoinSpec, join func(context.Context, JoinTar
 			return err
 		}
 		return closedIfMissing(join(ctx, JoinTarget{
-			Address: g.Address, Topic: g.Topic, Location: g.topic.LocationOf(spec.Partition), Type: metacache.QueueType(g.topic, g.ShareGroup), Revision: g.revision,
+			Address:  g.Address,
+			Topic:    g.Topic,
+			Location: g.topic.LocationOf(spec.Partition),
+			Type: metacache.QueueType(g.topic,
+				g.ShareGroup),
+			Revision: g.revision,
 		}))
 	})
 }

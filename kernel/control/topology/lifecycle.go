@@ -106,7 +106,8 @@ func (ch *change) checkQueueQuota(t *kernel.Topic) error {
 		}
 	}
 	if queues >= limit {
-		return kernel.Errorf(kernel.CodeLimit, "queue", t.Name, "cannot declare queue '%s': queue limit in vhost '%s' (%d) is reached (vhost limit %s)",
+		return kernel.Errorf(kernel.CodeLimit, "queue", t.Name,
+			"cannot declare queue '%s': queue limit in vhost '%s' (%d) is reached (vhost limit %s)",
 			t.Name, t.Tenant, limit, kernel.QuotaQueues)
 	}
 	return nil
@@ -147,7 +148,13 @@ func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, by c
 	if err := checkTopicName(addr); err != nil {
 		return err
 	}
-	return ch.createTopic(by.mark(&kernel.Topic{Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true}), g)
+	return ch.createTopic(by.mark(&kernel.Topic{
+		Name:       addr.Topic,
+		Kind:       addr.Kind,
+		Partitions: 1,
+		Retention:  keep,
+		Auto:       true,
+	}), g)
 }
 
 // checkTopicName validates the name of the topic that a share group is about to create.
@@ -194,7 +201,12 @@ func (c *Client) Provision(name string) error {
 		}
 		group := ownGroup(c.tenant.Name(), name, kernel.Classic)
 		group.Creator = c.Owner()
-		t := &kernel.Topic{Name: name, Partitions: 1, Retention: kernel.RetainDay, ExpiresAt: s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond)}
+		t := &kernel.Topic{
+			Name:       name,
+			Partitions: 1,
+			Retention:  kernel.RetainDay,
+			ExpiresAt:  s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond),
+		}
 		return ch.createTopic(ch.creator(c, name).mark(t), group)
 	})
 	if kernel.CodeOf(err) == kernel.CodeLimit {

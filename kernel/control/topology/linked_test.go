@@ -17,13 +17,15 @@ func TestSharedSubscriptionIsPlacedLikeItsTopic(t *testing.T) {
 		r := newSpreadRules(t, b)
 		subscribe := func(name string) {
 			addr := kernel.ShareGroupAddress{Tenant: kernel.DefaultTenant, Kind: kernel.Linked, Topic: name, Group: "g"}
-			brokertest.Must(t, b.Topology.Subscribe(brokertest.Soon(t), "session", []topology.SubscriptionGroup{{Address: addr, Create: true}})[0])
+			brokertest.Must(t, b.Topology.Subscribe(brokertest.Soon(t), "session",
+				[]topology.SubscriptionGroup{{Address: addr, Create: true}})[0])
 		}
 		check := func(name string) {
 			t.Helper()
 			plain, _ := b.View.State().Topic(kernel.DefaultTenant, kernel.Plain, name)
 			linked, _ := b.View.State().Topic(kernel.DefaultTenant, kernel.Linked, name)
-			if linked.Partitions != plain.Partitions || linked.Location != plain.Location || !slices.Equal(linked.Spread, plain.Spread) {
+			if linked.Partitions != plain.Partitions || linked.Location != plain.Location ||
+				!slices.Equal(linked.Spread, plain.Spread) {
 				t.Errorf("%s: the subscription has %d partitions in %v %v, want %d in %v %v",
 					name, linked.Partitions, linked.Location, linked.Spread, plain.Partitions, plain.Location, plain.Spread)
 			}

@@ -22,7 +22,8 @@ func checkMigratedSettings(t *kernel.Topic, next kernel.TopicConfig) error {
 	if maps.Equal(before, after) {
 		return nil
 	}
-	return kernel.Errorf(kernel.CodeNotAllowed, KindTopic, t.Name, "the topic has the settings of its source until its migration from Kafka is finished or aborted")
+	return kernel.Errorf(kernel.CodeNotAllowed, KindTopic, t.Name,
+		"the topic has the settings of its source until its migration from Kafka is finished or aborted")
 }
 
 // IgnoreTopicDenials lets the user's patterns decide where an ACL denies an operation on a Kafka topic. It is
@@ -50,7 +51,8 @@ func checkMigratable(t *kernel.Topic, spec TopicSpec) error {
 	case !IsLog(t) || !t.Log:
 		return kernel.NewError(kernel.CodePrecondition, "a queue has its name")
 	case t.Partitions > spec.Partitions:
-		return kernel.NewError(kernel.CodePrecondition, "it has %d partitions here and %d in Kafka", t.Partitions, spec.Partitions)
+		return kernel.NewError(kernel.CodePrecondition, "it has %d partitions here and %d in Kafka",
+			t.Partitions, spec.Partitions)
 	case t.Migration != nil && t.Migration.Source != spec.Migration.Source:
 		return kernel.NewError(kernel.CodePrecondition, "it is the copy of another Kafka topic of that name")
 	}
@@ -67,35 +69,37 @@ func (c *Client) BeginMigration(ctx context.Context, spec TopicSpec) error {
 		}
 	}
 
-	return c.changeTopic(kernel.OpAlterConfigs, spec.Name, "topic.migrate", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
-		if err := cmp.Or(checkMigratable(t, spec), c.checkPartitions(spec)); err != nil {
-			return nil, err
-		}
+	return c.changeTopic(kernel.OpAlterConfigs, spec.Name, "topic.migrate",
+		func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
+			if err := cmp.Or(checkMigratable(t, spec), c.checkPartitions(spec)); err != nil {
+				return nil, err
+			}
 
-		change := kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}
-		if t.Config.Has(kernel.Placement) {
-			change = kernel.ConfigChange{Name: kernel.Placement, Value: t.Config[kernel.Placement]}
-		}
-		config, err := spec.Config.With([]kernel.ConfigChange{change})
-		unchanged := t.Migrating() && t.Partitions == spec.Partitions && maps.Equal(config, t.Config)
-		if err != nil || unchanged {
-			return nil, err
-		}
+			change := kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}
+			if t.Config.Has(kernel.Placement) {
+				change = kernel.ConfigChange{Name: kernel.Placement, Value: t.Config[kernel.Placement]}
+			}
+			config, err := spec.Config.With([]kernel.ConfigChange{change})
+			unchanged := t.Migrating() && t.Partitions == spec.Partitions && maps.Equal(config, t.Config)
+			if err != nil || unchanged {
+				return nil, err
+			}
 
-		next := c.s.grown(t, spec.Partitions)
-		next.Config, next.Retention = config, spec.Retention
-		if !t.Migrating() {
-			next.Migration = spec.Migration
-		}
-		return next, nil
-	})
+			next := c.s.grown(t, spec.Partitions)
+			next.Config, next.Retention = config, spec.Retention
+			if !t.Migrating() {
+				next.Migration = spec.Migration
+			}
+			return next, nil
+		})
 }
 
 // FollowPartitions grows a topic that is being migrated to the partition count of its source. Errors: those
 // of AddPartitions.
 func (c *Client) FollowPartitions(name string, count int32) error {
 	return c.changeTopic(kernel.OpAlter, name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
-		if err := c.checkPartitions(TopicSpec{Name: name, Partitions: count}); err != nil || !t.Migrating() || count <= t.Partitions {
+		if err := c.checkPartitions(TopicSpec{Name: name, Partitions: count}); err != nil ||
+			!t.Migrating() || count <= t.Partitions {
 			return nil, err
 		}
 		return c.s.grown(t, count), nil

@@ -24,7 +24,8 @@ func (c *Client) PauseQueue(name string, paused bool) error {
 			return err
 		}
 		if paused && metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
-			return kernel.Errorf(kernel.CodeInvalid, "queue", name, "stream '%s' cannot be paused, because its consumers read the log on their own", name)
+			return kernel.Errorf(kernel.CodeInvalid, "queue", name,
+				"stream '%s' cannot be paused, because its consumers read the log on their own", name)
 		}
 
 		err = c.s.update(ctx, c.tenant, func(ch *change) error {

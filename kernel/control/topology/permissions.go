@@ -60,7 +60,12 @@ func (c *Client) Rights() *access.Rights { return c.Permissions().rights }
 // Checker returns what decides the user's requests now. It reports no denial, so it is for listings and for choices
 // between objects. The methods of Client named Allow... authorize a request: they log and count a denial.
 func (c *Client) Checker() access.Checker {
-	return access.Checker{Rights: c.Rights(), Table: c.tenant.Table(), IgnoresTopicDenials: c.ignoresTopicDenials, ShovelGroup: c.shovelGroup}
+	return access.Checker{
+		Rights:              c.Rights(),
+		Table:               c.tenant.Table(),
+		IgnoresTopicDenials: c.ignoresTopicDenials,
+		ShovelGroup:         c.shovelGroup,
+	}
 }
 
 // MayDo reports whether the user may perform an operation on an object.
@@ -141,7 +146,10 @@ func (c *Client) AllowTag(tags ...string) error {
 		return nil
 	}
 	names := strings.Join(tags, " or ")
-	return c.denied(&denial{error: kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names), permission: names})
+	return c.denied(&denial{
+		error:      kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names),
+		permission: names,
+	})
 }
 
 // AllowTopic checks that the user may read everything that feeds a topic.

@@ -33,7 +33,12 @@ func TestDeadLetterPermissions(t *testing.T) {
 func TestDeclareErrorOrder(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(5)}}})
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:      "q",
+		Type:      kernel.Quorum,
+		Durable:   true,
+		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(5)}},
+	})
 	u := brokertest.ConnectAs(t, b, "u", "mine", "", "")
 	for _, tc := range []struct {
 		c    *broker.Conn
@@ -42,16 +47,24 @@ func TestDeclareErrorOrder(t *testing.T) {
 	}{
 		{c, topology.QueueSpec{Name: "new"}, ""},
 		{c, topology.QueueSpec{}, ""},
-		{c, topology.QueueSpec{Name: "q", Type: kernel.Quorum}, "inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
-		{c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length"}}},
-			"inequivalent arg 'x-max-length' for queue 'q' in vhost '/': received none but current is the value '5' of type 'signedint'"},
+		{c, topology.QueueSpec{Name: "q", Type: kernel.Quorum},
+			"inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
+		{c, topology.QueueSpec{
+			Name:      "q",
+			Type:      kernel.Quorum,
+			Durable:   true,
+			Arguments: []kernel.Argument{{Name: "x-max-length"}},
+		},
+			"inequivalent arg 'x-max-length' for queue 'q' in vhost '/': " +
+				"received none but current is the value '5' of type 'signedint'"},
 		{u, topology.QueueSpec{Name: "new"}, "access to queue 'new' in vhost '/' refused for user 'u'"},
 		{u, topology.QueueSpec{Name: "q"}, "access to queue 'q' in vhost '/' refused for user 'u'"},
 	} {
 		got := ""
 		tc.q.Arguments = append(tc.q.Arguments, kernel.Argument{Name: "x-consumer-timeout", Value: "invalid"})
 		_, refusal := tc.c.DeclareQueue(t.Context(), tc.q)
-		if err, ok := errors.AsType[*kernel.Error](refusal); ok && !strings.HasPrefix(err.Detail, "invalid arg 'x-consumer-timeout'") {
+		if err, ok := errors.AsType[*kernel.Error](refusal); ok &&
+			!strings.HasPrefix(err.Detail, "invalid arg 'x-consumer-timeout'") {
 			got = err.Detail
 		}
 		if got != tc.want {
@@ -69,14 +82,20 @@ func TestDeclareErrorOrder(t *testing.T) {
 func TestAlternateExchangePermissions(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	x := func(name, alternate string) kernel.Exchange {
-		return kernel.Exchange{Name: name, Type: kernel.Direct, Durable: true, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: alternate}}}
+		return kernel.Exchange{
+			Name:      name,
+			Type:      kernel.Direct,
+			Durable:   true,
+			Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: alternate}},
+		}
 	}
 	c := brokertest.ConnectAs(t, b, "u", "^(a|b)$", "^to$", "^a$")
 	for _, tc := range []struct {
 		name, alternate string
 		refused         bool
 	}{{"a", "to", false}, {"b", "to", true}, {"a", "to", false}} {
-		if err := c.DeclareExchange(brokertest.Soon(t), x(tc.name, tc.alternate)); (kernel.CodeOf(err) == kernel.CodeAccessRefused && err != nil) != tc.refused {
+		if err := c.DeclareExchange(brokertest.Soon(t),
+			x(tc.name, tc.alternate)); (kernel.CodeOf(err) == kernel.CodeAccessRefused && err != nil) != tc.refused {
 			t.Errorf("%s: %v", tc.name, err)
 		}
 	}
@@ -106,7 +125,9 @@ func TestBindToExchange(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for _, act := range []func() error{func() error { return c.Bind(brokertest.Soon(t), bd) }, func() error { return c.Unbind(brokertest.Soon(t), bd) }} {
+		for _, act := range []func() error{func() error {
+			return c.Bind(brokertest.Soon(t), bd)
+		}, func() error { return c.Unbind(brokertest.Soon(t), bd) }} {
 			if err := act(); (err != nil) != tc.refused || err != nil && kernel.CodeOf(err) != kernel.CodeAccessRefused {
 				t.Errorf("%s: %v", tc.user, err)
 			}

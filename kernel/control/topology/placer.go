@@ -61,7 +61,9 @@ func (p *placer) groups(s *catalog.State) (groups []*placement.Group) {
 		}
 		kind, _ := t.CountsAs()
 		for index := range t.Partitions {
-			i, ok := slices.BinarySearchFunc(groups, t.LocationOf(index).Group, func(g *placement.Group, id uint32) int { return cmp.Compare(g.ID, id) })
+			i, ok := slices.BinarySearchFunc(groups, t.LocationOf(index).Group, func(g *placement.Group, id uint32) int {
+				return cmp.Compare(g.ID, id)
+			})
 			if ok {
 				groups[i].Load[kind]++
 			}

@@ -86,8 +86,15 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	brokertest.PutPolicy(t, b, quorum)
 
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a", Durable: true})
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "b", Exclusive: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(6)}}})
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "small", Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(2)}}})
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:      "b",
+		Exclusive: true,
+		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(6)}},
+	})
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:      "small",
+		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(2)}},
+	})
 	brokertest.NewPublisher(t, c).ToExchange("", "late", "1")
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/s/a", Durable: true})
 	for queue, want := range map[string]int64{"a": 7, "b": 5, "small": 2, "late": 7, "$share/s/a": 7} {
@@ -102,11 +109,16 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	if l := placed(t, b, "late"); l.MaxLength != kernel.Unlimited || l.DeliveryLimit != 3 {
 		t.Errorf("declared at last: %+v", l)
 	}
-	if e := policies("b"); e.Policy.Name != "all" || e.Operator.Name != "bound" || len(e.Definition()) != 1 || e.Definition()[0].Value != int64(5) {
+	if e := policies("b"); e.Policy.Name != "all" || e.Operator.Name != "bound" ||
+		len(e.Definition()) != 1 || e.Definition()[0].Value != int64(5) {
 		t.Errorf("listed: %+v", e)
 	}
 	// Policies apply only to queues.
-	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       "log",
+		Partitions: 1,
+		Retention:  kernel.RetainWeek,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	brokertest.Consume(t, c, "$share/g/log", kernel.ConsumerOptions{Create: true}, 0)
@@ -124,7 +136,12 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	c := brokertest.Connect(t, b)
 	for _, x := range []kernel.Exchange{
 		{Name: "x", Type: kernel.Direct, Durable: true}, {Name: "rest", Type: kernel.Fanout, Durable: true},
-		{Name: "own", Type: kernel.Direct, Durable: true, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "nowhere"}}},
+		{
+			Name:      "own",
+			Type:      kernel.Direct,
+			Durable:   true,
+			Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "nowhere"}},
+		},
 	} {
 		if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 			t.Fatal(err)
@@ -142,7 +159,8 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 		}
 	}
 	later := kernel.Exchange{Name: "later", Type: kernel.Direct, Durable: true}
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("ae", "^(x|own|later|amq.direct)$", kernel.PolicyExchanges, "alternate-exchange", "rest"))
+	brokertest.PutPolicy(t, b,
+		brokertest.PolicyOf("ae", "^(x|own|later|amq.direct)$", kernel.PolicyExchanges, "alternate-exchange", "rest"))
 	if err := c.DeclareExchange(brokertest.Soon(t), later); err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +203,9 @@ func TestStartFinishesPolicies(t *testing.T) {
 		p.ToExchange("", "q", fmt.Sprint(i))
 	}
 	b.Host.Close()
-	_, err := b.Controller.Do(brokertest.Soon(t), catalog.PutPolicy{Policy: brokertest.PolicyOf("p", "^q$", kernel.PolicyQueues, "max-length", 2)},
+	_, err := b.Controller.Do(brokertest.Soon(t), catalog.PutPolicy{
+		Policy: brokertest.PolicyOf("p", "^q$", kernel.PolicyQueues, "max-length", 2),
+	},
 		catalog.DropPolicy{Tenant: "/", Name: "old"})
 	if err != nil {
 		t.Fatal(err)
@@ -212,7 +232,11 @@ func TestExpiryByPolicy(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a", Durable: true})
-		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "b", Durable: true, Arguments: []kernel.Argument{{Name: "x-expires", Value: 3 * minute}}})
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{
+			Name:      "b",
+			Durable:   true,
+			Arguments: []kernel.Argument{{Name: "x-expires", Value: 3 * minute}},
+		})
 		// pass lets time pass, and returns the queues that are left.
 		pass := func(d time.Duration) (left string) {
 			brokertest.Pass(d)
@@ -248,7 +272,8 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 	const rounds = 30
 	wg.Go(func() {
 		for i := range rounds {
-			if err := b.Topology.PutPolicy(brokertest.Soon(t), brokertest.PolicyOf("p", "^q", kernel.PolicyQueues, "max-length", i+1)); err != nil {
+			if err := b.Topology.PutPolicy(brokertest.Soon(t),
+				brokertest.PolicyOf("p", "^q", kernel.PolicyQueues, "max-length", i+1)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -279,8 +304,10 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 
 func TestPoliciesRefused(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
-	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t), brokertest.PolicyOf("p", "(", kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
-	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t), brokertest.PolicyOf("p", strings.Repeat("a", 5000), kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
+	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t),
+		brokertest.PolicyOf("p", "(", kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
+	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t),
+		brokertest.PolicyOf("p", strings.Repeat("a", 5000), kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
 	p := brokertest.PolicyOf("p", "", kernel.PolicyAll, "max-length", 1)
 	p.Tenant = "none"
 	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t), p), kernel.CodeNotFound)
@@ -298,7 +325,10 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 	for w := range 100 {
 		wg.Go(func() {
 			for i := range n / 100 {
-				if _, err := c.DeclareQueue(b.Context(), topology.QueueSpec{Name: fmt.Sprintf("q%d.%d", w, i), Durable: true}); err != nil {
+				if _, err := c.DeclareQueue(b.Context(), topology.QueueSpec{
+					Name:    fmt.Sprintf("q%d.%d", w, i),
+					Durable: true,
+				}); err != nil {
 					b.Error(err)
 				}
 			}
@@ -308,7 +338,8 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 	round := 0
 	for b.Loop() {
 		round++
-		if err := br.Topology.PutPolicy(b.Context(), brokertest.PolicyOf("p", "^q", kernel.PolicyQueues, "max-length", round)); err != nil {
+		if err := br.Topology.PutPolicy(b.Context(),
+			brokertest.PolicyOf("p", "^q", kernel.PolicyQueues, "max-length", round)); err != nil {
 			b.Fatal(err)
 		}
 	}

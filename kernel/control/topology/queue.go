@@ -108,7 +108,13 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGr
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	return QueueInfo{Name: name, Type: metacache.QueueType(g.topic, g.ShareGroup), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
+	return QueueInfo{
+		Name:      name,
+		Type:      metacache.QueueType(g.topic, g.ShareGroup),
+		Ready:     n.Ready,
+		Held:      n.Held,
+		Consumers: int(n.Consumers),
+	}, nil
 }
 
 // DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
@@ -207,7 +213,8 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
 	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
 		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
-			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
+			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name,
+				"queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
 		}
 		if err := c.Enforce(c.Rights().UnlessQueueDenied(kernel.OpDelete, metacache.QueueName(g.Address))); err != nil {
 			return err
@@ -253,7 +260,8 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 		}
 		if time.Now().After(deadline) || !kernel.Sleep(ctx, purgePoll) {
 			return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
-				"queue '%s' in vhost '%s' has messages behind an open Kafka transaction; end or abort it first", name, c.tenant.Name())
+				"queue '%s' in vhost '%s' has messages behind an open Kafka transaction; end or abort it first",
+				name, c.tenant.Name())
 		}
 	}
 }
@@ -264,7 +272,8 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 // CodeNotFound, CodeAccessRefused, CodeInvalid.
 func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position) error {
 	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
-		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
+		return kernel.Errorf(kernel.CodeInvalid, "position", "",
+			"the position must be start, end, or a non-negative offset or time")
 	}
 	return c.withQueue(name, func(ctx context.Context, g shareGroup) error {
 		if err := c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(g.Address)); err != nil {

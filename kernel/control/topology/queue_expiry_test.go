@@ -34,31 +34,74 @@ func TestUnusedQueuesExpire(t *testing.T) {
 		stays bool
 	}{
 		{name: "nothing", spec: expiring("q", minute)},
-		{name: "publish", spec: expiring("q", minute), use: func(t *testing.T, c *broker.Conn) { brokertest.NewPublisher(t, c).ToExchange("", "q", "1") }},
-		{name: "declaration", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) { brokertest.DeclareQueue(t, c, expiring("q", minute)) }},
-		{name: "passive declaration", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) {
-			if _, err := c.Queue("q"); err != nil {
-				t.Error(err)
-			}
-		}},
 		{
-			name: "declaration of a quorum queue", stays: true, spec: topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", minute).Arguments},
+			name: "publish",
+			spec: expiring("q", minute),
 			use: func(t *testing.T, c *broker.Conn) {
-				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", minute).Arguments})
+				brokertest.NewPublisher(t, c).ToExchange("", "q", "1")
 			},
 		},
-		{name: "get from the empty queue", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) {
-			consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
-			if err := consumer.Acquire(1, func([]kernel.Delivery, int64) {}); err != nil {
-				t.Error(err)
-			}
-		}},
-		{name: "consumer that has left", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) {
-			consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
-			consumer.Leave()
-		}},
+		{
+			name:  "declaration",
+			spec:  expiring("q", minute),
+			stays: true,
+			use: func(t *testing.T, c *broker.Conn) {
+				brokertest.DeclareQueue(t, c, expiring("q", minute))
+			},
+		},
+		{
+			name:  "passive declaration",
+			spec:  expiring("q", minute),
+			stays: true,
+			use: func(t *testing.T, c *broker.Conn) {
+				if _, err := c.Queue("q"); err != nil {
+					t.Error(err)
+				}
+			},
+		},
+		{
+			name:  "declaration of a quorum queue",
+			stays: true,
+			spec: topology.QueueSpec{
+				Name:      "q",
+				Durable:   true,
+				Type:      kernel.Quorum,
+				Arguments: expiring("q", minute).Arguments,
+			},
+			use: func(t *testing.T, c *broker.Conn) {
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{
+					Name:      "q",
+					Durable:   true,
+					Type:      kernel.Quorum,
+					Arguments: expiring("q", minute).Arguments,
+				})
+			},
+		},
+		{
+			name:  "get from the empty queue",
+			spec:  expiring("q", minute),
+			stays: true,
+			use: func(t *testing.T, c *broker.Conn) {
+				consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
+				if err := consumer.Acquire(1, func([]kernel.Delivery, int64) {}); err != nil {
+					t.Error(err)
+				}
+			},
+		},
+		{
+			name:  "consumer that has left",
+			spec:  expiring("q", minute),
+			stays: true,
+			use: func(t *testing.T, c *broker.Conn) {
+				consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+				consumer.Leave()
+			},
+		},
 		{name: "exclusive", spec: topology.QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", minute).Arguments}},
-		{name: "auto-delete, never used", spec: topology.QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", minute).Arguments}},
+		{
+			name: "auto-delete, never used",
+			spec: topology.QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", minute).Arguments},
+		},
 	} {
 		brokertest.Run(t, tc.name, func(t *testing.T) {
 			b := brokertest.Open(t, t.TempDir())

@@ -64,10 +64,15 @@ func TestEquivalence(t *testing.T) {
 		code   kernel.Code
 		detail string
 	}{
-		{func(q *topology.QueueSpec) { q.Durable = false }, kernel.CodePrecondition, "inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
-		{func(q *topology.QueueSpec) { q.AutoDelete = true }, kernel.CodePrecondition, "inequivalent arg 'auto_delete' for queue 'q' in vhost '/': received 'true' but current is 'false'"},
-		{func(q *topology.QueueSpec) { q.Type = kernel.Quorum }, kernel.CodePrecondition, "inequivalent arg 'x-queue-type' for queue 'q' in vhost '/': received 'quorum' but current is 'classic'"},
-		{func(q *topology.QueueSpec) { q.Arguments = nil }, kernel.CodePrecondition, "inequivalent arg 'x-retention' for queue 'q' in vhost '/': received none but current is the value '10' of type 'signedint'"},
+		{func(q *topology.QueueSpec) { q.Durable = false }, kernel.CodePrecondition,
+			"inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
+		{func(q *topology.QueueSpec) { q.AutoDelete = true }, kernel.CodePrecondition,
+			"inequivalent arg 'auto_delete' for queue 'q' in vhost '/': received 'true' but current is 'false'"},
+		{func(q *topology.QueueSpec) { q.Type = kernel.Quorum }, kernel.CodePrecondition,
+			"inequivalent arg 'x-queue-type' for queue 'q' in vhost '/': received 'quorum' but current is 'classic'"},
+		{func(q *topology.QueueSpec) { q.Arguments = nil }, kernel.CodePrecondition,
+			"inequivalent arg 'x-retention' for queue 'q' in vhost '/': " +
+				"received none but current is the value '10' of type 'signedint'"},
 		{func(q *topology.QueueSpec) { q.Exclusive = true }, kernel.CodeLocked, ""},
 	} {
 		q := base
@@ -89,7 +94,11 @@ func TestEquivalence(t *testing.T) {
 	if e := err.(*kernel.Error); e.Detail != "inequivalent arg 'type' for exchange 'x' in vhost '/': received 'fanout' but current is 'direct'" {
 		t.Error(e.Detail)
 	}
-	if err := c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "amq.topic", Type: kernel.Topics, Durable: true}); err != nil {
+	if err := c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
+		Name:    "amq.topic",
+		Type:    kernel.Topics,
+		Durable: true,
+	}); err != nil {
 		t.Error(err)
 	}
 }
@@ -132,7 +141,8 @@ func TestNames(t *testing.T) {
 	if !strings.HasPrefix(info.Name, "amq.gen-") || len(info.Name) != len("amq.gen-")+22 {
 		t.Errorf("server-made name %q", info.Name)
 	}
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: info.Name, Exclusive: true}) // a reserved name is allowed if the queue exists
+	// a reserved name is allowed if the queue exists
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: info.Name, Exclusive: true})
 	for _, tc := range []struct {
 		name string
 		code kernel.Code
@@ -148,8 +158,10 @@ func TestNames(t *testing.T) {
 		_, err := c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: tc.name, Durable: true})
 		brokertest.WantCode(t, err, tc.code)
 	}
-	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "amq.x", Type: kernel.Direct}), kernel.CodeAccessRefused)
-	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "", Type: kernel.Direct}), kernel.CodeAccessRefused)
+	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "amq.x", Type: kernel.Direct}),
+		kernel.CodeAccessRefused)
+	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "", Type: kernel.Direct}),
+		kernel.CodeAccessRefused)
 	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "h", Type: "odd"}), kernel.CodeInvalid)
 	brokertest.WantCode(t, c.DeleteExchange(brokertest.Soon(t), "amq.direct", false), kernel.CodeAccessRefused)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: strings.Repeat("ä", 127), Durable: true})
@@ -172,7 +184,8 @@ func TestExclusive(t *testing.T) {
 			return other.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "mine"})
 		},
 		"join": func() error {
-			_, err := other.Join(brokertest.Soon(t), kernel.QueueAddress("/", "mine"), kernel.ConsumerOptions{}, brokertest.NewInbox())
+			_, err := other.Join(brokertest.Soon(t), kernel.QueueAddress("/", "mine"),
+				kernel.ConsumerOptions{}, brokertest.NewInbox())
 			return err
 		},
 	} {
@@ -221,7 +234,12 @@ func TestAutoDelete(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", AutoDelete: true, Durable: durable})
-		if err := c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "x", Type: kernel.Direct, AutoDelete: true, Durable: durable}); err != nil {
+		if err := c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
+			Name:       "x",
+			Type:       kernel.Direct,
+			AutoDelete: true,
+			Durable:    durable,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		brokertest.Bind(t, c, "x", "q", "k")
@@ -411,7 +429,8 @@ func TestShareGroups(t *testing.T) {
 	if got := audit.Wait(t, 1); !slices.Equal(got, []string{"2"}) {
 		t.Errorf("further group: %q", got)
 	}
-	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "$share/audit/orders"}), kernel.CodeNotAllowed)
+	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "$share/audit/orders"}),
+		kernel.CodeNotAllowed)
 	// The queue is deleted; its topic remains for the other group.
 	if _, err := c.DeleteQueue(brokertest.Soon(t), "orders", false, false); err != nil {
 		t.Fatal(err)
@@ -431,7 +450,11 @@ func TestShareGroups(t *testing.T) {
 func TestAdoptTopic(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
-	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 3, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       "log",
+		Partitions: 3,
+		Retention:  kernel.RetainWeek,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	p := brokertest.NewPublisher(t, c)
@@ -460,7 +483,11 @@ func TestTopicUnderNonDurableQueueSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
-	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       "log",
+		Partitions: 1,
+		Retention:  kernel.RetainWeek,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	brokertest.NewPublisher(t, c).ToTopic("log", "record")
@@ -531,7 +558,11 @@ func TestRewind(t *testing.T) {
 func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 	for _, durable := range []bool{true, false} {
 		t.Run(fmt.Sprint("durable=", durable), func(t *testing.T) {
-			b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { s := *broker.DefaultSettings(); s.AutoCreateQueues = false; c.Settings = &s })
+			b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
+				s := *broker.DefaultSettings()
+				s.AutoCreateQueues = false
+				c.Settings = &s
+			})
 			c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
 			refused, deleted := 0, 0
 			for round := range 60 {
@@ -597,10 +628,20 @@ func TestNonDurableStateEndsWithRestart(t *testing.T) {
 	p := brokertest.NewPublisher(t, c)
 	p.ToExchange("", "adopted", "1")
 	p.ToExchange("", "adopted exclusive", "1")
-	queues := []topology.QueueSpec{{Name: "q"}, {Name: "exclusive", Exclusive: true}, {Name: "adopted"}, {Name: "adopted exclusive", Exclusive: true, Durable: true}}
+	queues := []topology.QueueSpec{
+		{Name: "q"},
+		{Name: "exclusive", Exclusive: true},
+		{Name: "adopted"},
+		{Name: "adopted exclusive", Exclusive: true, Durable: true},
+	}
 	for _, q := range queues {
 		brokertest.DeclareQueue(t, c, q)
-		brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: q.Name, Type: kernel.Fanout, Durable: true, AutoDelete: true}))
+		brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
+			Name:       q.Name,
+			Type:       kernel.Fanout,
+			Durable:    true,
+			AutoDelete: true,
+		}))
 		brokertest.Bind(t, c, q.Name, q.Name, "")
 	}
 	crashed := fs.CrashClone(nil)
@@ -641,7 +682,9 @@ func TestTombstoneExpires(t *testing.T) {
 
 func TestQueueQuotaIsExact(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
-	brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), "/", func(kernel.Quotas) kernel.Quotas { return kernel.Quotas{kernel.QuotaQueues: 5} }))
+	brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), "/", func(kernel.Quotas) kernel.Quotas {
+		return kernel.Quotas{kernel.QuotaQueues: 5}
+	}))
 	c := brokertest.Connect(t, b)
 	var wg sync.WaitGroup
 	for i := range 20 {
@@ -667,8 +710,14 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 			holder := fmt.Sprint("client", i)
 			wg.Go(func() {
 				if err := fn(holder, []topology.SubscriptionGroup{
-					{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: holder, Topic: "a/#"}, Create: true},
-					{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: holder, Topic: "b/#"}, Create: true},
+					{
+						Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: holder, Topic: "a/#"},
+						Create:  true,
+					},
+					{
+						Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: holder, Topic: "b/#"},
+						Create:  true,
+					},
 					{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}, Create: true},
 				}); err != nil {
 					t.Error(err)
@@ -681,7 +730,8 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 		return errors.Join(b.Topology.Subscribe(t.Context(), holder, groups)...)
 	})
 	state := b.View.State()
-	if topic, _ := state.Topic("/", kernel.Filter, "b/#"); state.ShareGroupCount(topic.ID) != 21 || state.Holders(topic.ID, "g") != 20 {
+	if topic, _ := state.Topic("/", kernel.Filter, "b/#"); state.ShareGroupCount(topic.ID) != 21 ||
+		state.Holders(topic.ID, "g") != 20 {
 		t.Errorf("got %d groups and %d holders, want 21 and 20", state.ShareGroupCount(topic.ID), state.Holders(topic.ID, "g"))
 	}
 	each(func(holder string, groups []topology.SubscriptionGroup) error {

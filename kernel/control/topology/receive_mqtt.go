@@ -73,7 +73,8 @@ func (c *Client) ReceiveMQTT(name string) error {
 		case !ok || t.Internal:
 			return NoTopic(name)
 		case !t.HasMQTTName():
-			return kernel.Errorf(kernel.CodePrecondition, KindTopic, name, "'%s' is an exclusive queue or has a wildcard in its name; bind it to amq.topic instead", name)
+			return kernel.Errorf(kernel.CodePrecondition, KindTopic, name,
+				"'%s' is an exclusive queue or has a wildcard in its name; bind it to amq.topic instead", name)
 		case t.Isolated:
 			ch.receiveMQTT(t)
 		}

@@ -74,7 +74,9 @@ func (s *Service) Limits() Limits { return s.cfg.Limits }
 func (l Limits) withDefaults() Limits {
 	or := func(v, d int) int { return cmp.Or(max(v, 0), d) }
 	return Limits{
-		Partitions: or(l.Partitions, MaxPartitions), Provisional: or(l.Provisional, 1000), Routes: or(l.Routes, 1000),
+		Partitions:  or(l.Partitions, MaxPartitions),
+		Provisional: or(l.Provisional, 1000),
+		Routes:      or(l.Routes, 1000),
 	}
 }
 

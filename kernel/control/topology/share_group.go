@@ -62,13 +62,23 @@ func (c *Client) checkShareGroupID(use access.GroupUse, name string) error {
 
 // shareGroupAddress authorizes a group on a topic and returns its address. If an MQTT shared
 // subscription created the group first, it reads the kernel.Linked topic of the same name.
-func (c *Client) shareGroupAddress(s *catalog.State, use access.GroupUse, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
+func (c *Client) shareGroupAddress(
+	s *catalog.State,
+	use access.GroupUse,
+	name string,
+	id kernel.TopicID,
+) (kernel.ShareGroupAddress, error) {
 	addr, err := c.checkShareGroup(s, use, name, id)
 	return addr, c.denied(err)
 }
 
 // checkShareGroup is shareGroupAddress for listings: it reports no denial.
-func (c *Client) checkShareGroup(s *catalog.State, use access.GroupUse, name string, id kernel.TopicID) (addr kernel.ShareGroupAddress, err error) {
+func (c *Client) checkShareGroup(
+	s *catalog.State,
+	use access.GroupUse,
+	name string,
+	id kernel.TopicID,
+) (addr kernel.ShareGroupAddress, err error) {
 	if err := c.checkShareGroupID(use, name); err != nil {
 		return addr, err
 	}
@@ -78,7 +88,11 @@ func (c *Client) checkShareGroup(s *catalog.State, use access.GroupUse, name str
 	}
 
 	onlyDescribes := use == describing && c.Rights().OnlyDescribes(t.Name)
-	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.ShareGroupAddress) bool {
+	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{
+		Tenant: t.Tenant,
+		Group:  name,
+		Topic:  t.Name,
+	}, func(a kernel.ShareGroupAddress) bool {
 		return a.Kind != kernel.Filter && (onlyDescribes || c.MayReadTopic(a.Kind, a.Topic))
 	})
 	return addr, cmp.Or(c.refusal(c.decideKafkaGroup(s, use, addr)), c.checkOwner(t))
@@ -101,7 +115,8 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 	}
 
 	stale := func(g shareGroup) bool {
-		return metacache.CreatedByKafka(g.ShareGroup) && (g.AcquiredLimit != spec.MaxDeliveries || !slices.Equal(g.Arguments, spec.Arguments))
+		return metacache.CreatedByKafka(g.ShareGroup) &&
+			(g.AcquiredLimit != spec.MaxDeliveries || !slices.Equal(g.Arguments, spec.Arguments))
 	}
 	if g, ok := findGroup(state, addr); ok && !stale(g) && (!keep || g.topic.ExpiresAt.IsZero()) {
 		return g, nil
@@ -120,9 +135,16 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		}
 		switch {
 		case !ok && ch.state.ShareGroupCount(spec.Topic) >= maxKafkaShareGroups:
-			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)", addr.Topic, maxKafkaShareGroups)
+			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)",
+				addr.Topic, maxKafkaShareGroups)
 		case !ok:
-			return ch.createGroup(g.topic, catalog.ShareGroup{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Arguments: spec.Arguments, Creator: c.Owner()})
+			return ch.createGroup(g.topic, catalog.ShareGroup{
+				Address:       addr,
+				Start:         spec.Start,
+				AcquiredLimit: spec.MaxDeliveries,
+				Arguments:     spec.Arguments,
+				Creator:       c.Owner(),
+			})
 		case stale(g):
 			next := *g.ShareGroup
 			next.AcquiredLimit = spec.MaxDeliveries
@@ -187,7 +209,10 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 					queries[t.Location] = &query{}
 				}
 				q := queries[t.Location]
-				q.Groups, q.indexes = append(q.Groups, &datagrouppb.ShareGroup{Topic: t.ID[:], Group: []byte(g.Address.Group)}), append(q.indexes, len(list))
+				q.Groups, q.indexes = append(q.Groups, &datagrouppb.ShareGroup{
+					Topic: t.ID[:],
+					Group: []byte(g.Address.Group),
+				}), append(q.indexes, len(list))
 				list = append(list, ShareGroupInfo{Group: addr.Group, Topic: plain, CreatedByKafka: metacache.CreatedByKafka(g)})
 			}
 		})
@@ -242,7 +267,9 @@ func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(offsets)), func(p int32) bool { return p >= 0 && p < g.topic.Partitions }) {
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(offsets)), func(p int32) bool {
+			return p >= 0 && p < g.topic.Partitions
+		}) {
 			return kernel.Errorf(kernel.CodeNotFound, KindGroup, spec.Group, "the group has none of these partitions")
 		}
 		if err = closedIfMissing(c.s.ops(g).SetOffsets(ctx, offsets)); err == errClosed {
@@ -269,13 +296,15 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 		}
 
 		inUse := func(n *datagrouppb.Counts) error {
-			return kernel.Errorf(kernel.CodePrecondition, KindGroup, name, "share group '%s' has %d consumers", addr, n.GetConsumers())
+			return kernel.Errorf(kernel.CodePrecondition, KindGroup, name, "share group '%s' has %d consumers",
+				addr, n.GetConsumers())
 		}
 		if !metacache.CreatedByKafka(g.ShareGroup) || g.Topic != id {
 			if counts, _ := c.s.count(ctx, g, false); counts.GetConsumers() > 0 {
 				return inUse(counts)
 			}
-			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, name, "share group '%s' is a queue or an MQTT subscription and cannot be deleted over Kafka", addr)
+			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, name,
+				"share group '%s' is a queue or an MQTT subscription and cannot be deleted over Kafka", addr)
 		}
 
 		resp, err := c.s.closeGroup(ctx, g, datagroup.CloseIf{Unused: true})

@@ -90,7 +90,9 @@ func (s Sender) DeniedExchange(name string) bool {
 	if name == s.Entered {
 		return false
 	}
-	return !s.allMay(func(r *access.Rights, name string) bool { return r.UnlessExchangeDenied(kernel.OpWrite, name).Allowed }, name)
+	return !s.allMay(func(r *access.Rights, name string) bool {
+		return r.UnlessExchangeDenied(kernel.OpWrite, name).Allowed
+	}, name)
 }
 
 // AuthorMayUse implements routing.Sender.
@@ -175,7 +177,9 @@ func (c *Client) SubscriptionKind(name string) kernel.TopicKind {
 // existing one that the user may read, else a new one on the queue or Kafka topic
 // of that name, else on the MQTT topic.
 func (c *Client) resolveQueue(s *catalog.State, addr kernel.ShareGroupAddress) kernel.ShareGroupAddress {
-	addr, found := metacache.ExistingGroup(s, addr, func(a kernel.ShareGroupAddress) bool { return c.MayReadTopic(a.Kind, a.Topic) })
+	addr, found := metacache.ExistingGroup(s, addr, func(a kernel.ShareGroupAddress) bool {
+		return c.MayReadTopic(a.Kind, a.Topic)
+	})
 	if found || metacache.HasFixedKind(addr) {
 		return addr
 	}

@@ -34,7 +34,11 @@ func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
-	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       "log",
+		Partitions: 1,
+		Retention:  kernel.RetainWeek,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})

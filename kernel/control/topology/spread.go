@@ -119,7 +119,8 @@ func checkSpreadOrder(state *catalog.State, tenant, group string, update kernel.
 func (ch *change) checkUnpinned(t *kernel.Topic) error {
 	if id, _ := ch.requestedGroup(t); id != 0 {
 		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
-			"%s=%s conflicts with a policy or an argument that sets %s=%d", kernel.Placement, kernel.PlacementSpread, queuesettings.DataGroup, id)
+			"%s=%s conflicts with a policy or an argument that sets %s=%d",
+			kernel.Placement, kernel.PlacementSpread, queuesettings.DataGroup, id)
 	}
 	return nil
 }
@@ -127,7 +128,8 @@ func (ch *change) checkUnpinned(t *kernel.Topic) error {
 // applyDefaultPlacement makes a new topic spread if that is the default and nothing says otherwise.
 func (ch *change) applyDefaultPlacement(t *kernel.Topic) {
 	if ch.s.cfg.SpreadByDefault && t.Partitions > 1 && !t.Config.Has(kernel.Placement) && ch.checkUnpinned(t) == nil {
-		t.Config, _ = t.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: kernel.PlacementSpread}}) // the value is valid
+		// the value is valid
+		t.Config, _ = t.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: kernel.PlacementSpread}})
 		t.DefaultPlacement = true
 	}
 }
@@ -149,12 +151,14 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 		return ch.s.checkSpreadConsumers(ch.ctx, ch.tx.State, t)
 	case len(t.Locations()) > 1:
 		return kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement,
-			"topic '%s' must keep %s=%s, because its partitions are in several data groups", t.Name, kernel.Placement, kernel.PlacementSpread)
+			"topic '%s' must keep %s=%s, because its partitions are in several data groups",
+			t.Name, kernel.Placement, kernel.PlacementSpread)
 	}
 
 	if split, ok := ch.state.PendingSplit(t.Location.Group); ok && split.Lists(t.ID) {
 		return kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement,
-			"topic '%s' must keep %s=%s, because its partitions are moving to another data group", t.Name, kernel.Placement, kernel.PlacementSpread)
+			"topic '%s' must keep %s=%s, because its partitions are moving to another data group",
+			t.Name, kernel.Placement, kernel.PlacementSpread)
 	}
 	t.Spread = nil
 	return nil

@@ -22,7 +22,12 @@ import (
 )
 
 func spreadSpec(name string, partitions int32) topology.TopicSpec {
-	return topology.TopicSpec{Name: name, Partitions: partitions, Retention: kernel.RetainWeek, Config: kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread}}
+	return topology.TopicSpec{
+		Name:       name,
+		Partitions: partitions,
+		Retention:  kernel.RetainWeek,
+		Config:     kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread},
+	}
 }
 
 // checkSpread checks the number of a topic's partitions in each data group, and that each is
@@ -102,9 +107,11 @@ func TestSpreadTopic(t *testing.T) {
 			t.Errorf("length and partitions = %s, want %s", got, want)
 		}
 
-		brokertest.Must(t, c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{Changes: []kernel.ConfigChange{
-			{Name: kernel.RetentionMs, Value: "1"}, {Name: kernel.CleanupPolicy, Value: "compact,delete"},
-		}}))
+		brokertest.Must(t, c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{
+			Changes: []kernel.ConfigChange{
+				{Name: kernel.RetentionMs, Value: "1"}, {Name: kernel.CleanupPolicy, Value: "compact,delete"},
+			},
+		}))
 		for _, r := range b.Node.Replicas() {
 			if info, _ := r.Store.Topic(topic.ID); !info.Partitions[1].Retention.Compaction.Enabled {
 				t.Errorf("data group %d: retention = %+v, want compaction", r.ID, info.Partitions[1].Retention)
@@ -131,7 +138,11 @@ func TestPublishToSpreadTopic(t *testing.T) {
 	c := brokertest.Connect(t, b)
 	wide, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 6))
 	brokertest.Must(t, err)
-	narrow, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "narrow", Partitions: 6, Retention: kernel.RetainWeek})
+	narrow, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       "narrow",
+		Partitions: 6,
+		Retention:  kernel.RetainWeek,
+	})
 	brokertest.Must(t, err)
 	brokertest.Bind(t, c, kernel.ExchangeTopic, "wide", "k.#")
 	brokertest.Bind(t, c, kernel.ExchangeTopic, "narrow", "k.#")
@@ -176,12 +187,15 @@ func (r spreadRules) create(name string, partitions int32, config kernel.TopicCo
 }
 
 func (r spreadRules) place(name, placement string) error {
-	return r.c.AlterConfig(brokertest.Soon(r.t), topology.KindTopic, name, kernel.ConfigUpdate{Changes: []kernel.ConfigChange{{Name: kernel.Placement, Value: placement}}})
+	return r.c.AlterConfig(brokertest.Soon(r.t), topology.KindTopic, name, kernel.ConfigUpdate{
+		Changes: []kernel.ConfigChange{{Name: kernel.Placement, Value: placement}},
+	})
 }
 
 func (r spreadRules) refused(err error, feature string) {
 	r.t.Helper()
-	if err == nil || kernel.CodeOf(err) != kernel.CodePrecondition || !strings.Contains(err.Error(), "placement=spread") || !strings.Contains(err.Error(), feature) {
+	if err == nil || kernel.CodeOf(err) != kernel.CodePrecondition ||
+		!strings.Contains(err.Error(), "placement=spread") || !strings.Contains(err.Error(), feature) {
 		r.t.Errorf("got %v, want CodePrecondition that names placement=spread and %s", err, feature)
 	}
 }
@@ -193,13 +207,19 @@ func TestWhatNeedsOneLeaderIsRefusedWhicheverIsSetFirst(t *testing.T) {
 		value   any
 		feature string
 	}{
-		{"max-length", int64(5), "max-length"}, {"max-length-bytes", int64(5), "max-length-bytes"}, {"max-priority", int64(5), "max-priority"},
-		{"order-by", "header:id", "order-by"}, {"single-active-consumer", true, "single-active-consumer"}, {"queue-type", "stream", "stream"},
+		{"max-length", int64(5), "max-length"}, {"max-length-bytes", int64(5), "max-length-bytes"},
+		{"max-priority", int64(5), "max-priority"},
+		{"order-by", "header:id", "order-by"}, {"single-active-consumer", true, "single-active-consumer"},
+		{"queue-type", "stream", "stream"},
 	} {
 		for _, name := range []string{fmt.Sprint("own", i), fmt.Sprint("$share/g/other", i)} {
 			topic := strings.TrimPrefix(name, "$share/g/")
 			declare := func() error {
-				_, err := r.c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: name, Durable: true, Arguments: fieldtable.Table{{Name: "x-" + c.setting, Value: c.value}}})
+				_, err := r.c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{
+					Name:      name,
+					Durable:   true,
+					Arguments: fieldtable.Table{{Name: "x-" + c.setting, Value: c.value}},
+				})
 				return err
 			}
 			r.create(topic, 2, kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread})
@@ -213,7 +233,8 @@ func TestWhatNeedsOneLeaderIsRefusedWhicheverIsSetFirst(t *testing.T) {
 	topic := r.create("consumed", 2, nil)
 	brokertest.DeclareQueue(t, r.c, topology.QueueSpec{Name: "consumed", Durable: true})
 	for feature, opt := range map[string]kernel.ConsumerOptions{
-		"exclusive": {Exclusive: true}, "x-stream-offset": {Replay: &kernel.Replay{From: kernel.Position{Kind: kernel.AtStart}}},
+		"exclusive":       {Exclusive: true},
+		"x-stream-offset": {Replay: &kernel.Replay{From: kernel.Position{Kind: kernel.AtStart}}},
 	} {
 		c, _ := brokertest.Consume(t, r.c, "consumed", opt, 1)
 		r.refused(r.place("consumed", kernel.PlacementSpread), feature)
@@ -264,7 +285,10 @@ func TestTopicInSeveralDataGroupsStaysSpread(t *testing.T) {
 	r := newSpreadRules(t, brokertest.OpenWithGroups(t, t.TempDir(), 2))
 	r.create("wide", 2, kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread})
 	alter := func(replace bool, change kernel.ConfigChange) error {
-		return r.c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{Replace: replace, Changes: []kernel.ConfigChange{change}})
+		return r.c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{
+			Replace: replace,
+			Changes: []kernel.ConfigChange{change},
+		})
 	}
 	brokertest.WantCode(t, r.place("wide", kernel.PlacementSingle), kernel.CodeInvalid)
 	brokertest.WantCode(t, alter(false, kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}), kernel.CodeInvalid)

@@ -65,7 +65,8 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 		return NoQueue(addr.Tenant, addr.Topic)
 	default:
 		ch.lockShareGroup(addr)
-		if err := ch.createReader(subscriptionGroup(addr, false), kernel.RetainUsed, creator{isolates: sub.Isolated}); err != nil {
+		if err := ch.createReader(subscriptionGroup(addr, false), kernel.RetainUsed,
+			creator{isolates: sub.Isolated}); err != nil {
 			return err
 		}
 		g, _ = findGroup(ch.state, addr)

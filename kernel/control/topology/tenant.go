@@ -43,7 +43,8 @@ func (s *Service) MayEnter(id kernel.Identity) error {
 }
 
 func noAccess(id kernel.Identity) error {
-	return kernel.Errorf(kernel.CodeAccessRefused, "tenant", id.Tenant, "access to vhost '%s' refused for user '%s'", id.Tenant, id.User)
+	return kernel.Errorf(kernel.CodeAccessRefused, "tenant", id.Tenant, "access to vhost '%s' refused for user '%s'",
+		id.Tenant, id.User)
 }
 
 // updateTenant commits a change that conflicts with all others in the tenant. fn gets the current
@@ -149,7 +150,12 @@ func (s *Service) DropTenant(ctx context.Context, name string) error {
 			return NoTenant(name)
 		}
 		tx.Add(catalog.DropTenant{Name: name}, metacache.SetCreated(name, 0), metacache.SetSlots(name, nil))
-		for _, prefix := range []string{tombstoneKey(name, ""), groupConfigKey(name, ""), ShovelKey(name, ""), UserQuotasKey(name)} {
+		for _, prefix := range []string{
+			tombstoneKey(name, ""),
+			groupConfigKey(name, ""),
+			ShovelKey(name, ""),
+			UserQuotasKey(name),
+		} {
 			tx.State.Values(prefix, func(key string, _ []byte) { tx.Add(catalog.PutValue{Key: key}) })
 		}
 		return nil

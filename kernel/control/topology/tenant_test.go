@@ -12,7 +12,8 @@ import (
 func TestTenants(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	brokertest.WantCode(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{}), kernel.CodeInvalidName)
-	brokertest.WantCode(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: strings.Repeat("n", 256)}), kernel.CodeInvalidName)
+	brokertest.WantCode(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: strings.Repeat("n", 256)}),
+		kernel.CodeInvalidName)
 	brokertest.WantCode(t, b.Topology.DropTenant(brokertest.Soon(t), "none"), kernel.CodeNotFound)
 	for _, name := range []string{"a", "a", "b"} {
 		if err := b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: name}); err != nil {
@@ -22,11 +23,19 @@ func TestTenants(t *testing.T) {
 	if list := b.Topology.Tenants(); len(list) != 3 || list[0].Name != "/" || list[2].Name != "b" {
 		t.Errorf("%+v", list)
 	}
-	if err := b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "a", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}); err != nil {
+	if err := b.PutPermission(brokertest.Soon(t), kernel.Permission{
+		Tenant:    "a",
+		User:      "guest",
+		Configure: ".*",
+		Write:     ".*",
+		Read:      ".*",
+	}); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	c, err := b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, func(err error) { ended <- err })
+	c, err := b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, func(err error) {
+		ended <- err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

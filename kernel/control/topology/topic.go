@@ -49,7 +49,14 @@ func NewTopicSpec(name string, partitions int32, config kernel.TopicConfig) Topi
 
 // topic returns the topic that spec asks for.
 func (spec *TopicSpec) topic() *kernel.Topic {
-	return &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Migration: spec.Migration}
+	return &kernel.Topic{
+		Name:       spec.Name,
+		Partitions: spec.Partitions,
+		Retention:  spec.Retention,
+		Config:     spec.Config,
+		Log:        true,
+		Migration:  spec.Migration,
+	}
 }
 
 // CreateTopic creates a topic. Errors: CodeExists, CodeInvalidName, CodeInvalid,
@@ -118,7 +125,11 @@ func (c *Client) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topi
 
 // changeTopic replaces a topic that Kafka clients can see by the result of fn, unless that is
 // nil. It needs the permission for op.
-func (c *Client) changeTopic(op kernel.Operation, name, action string, fn func(*change, *kernel.Topic) (*kernel.Topic, error)) error {
+func (c *Client) changeTopic(
+	op kernel.Operation,
+	name, action string,
+	fn func(*change, *kernel.Topic) (*kernel.Topic, error),
+) error {
 	if err := c.AllowOperation(op, KindTopic, name); err != nil {
 		return err
 	}
@@ -158,12 +169,15 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 	return c.changeTopic(kernel.OpAlter, name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		switch limit := c.s.cfg.Limits.Partitions; {
 		case t.Queue != nil && !t.Log:
-			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order; "+
-				"after `trivium topic create` with its name it can have more, and then keeps the order only within each partition")
+			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name,
+				"the topic is a queue, which has one partition to keep its order; "+
+					"after `trivium topic create` with its name it can have more, "+
+					"and then keeps the order only within each partition")
 		case t.Migrating():
 			return nil, t.ErrMigrating()
 		case count <= t.Partitions:
-			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", name, "the topic already has %d partitions; the count can only increase", t.Partitions)
+			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", name,
+				"the topic already has %d partitions; the count can only increase", t.Partitions)
 		case int(count) > limit:
 			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", name, "too many partitions (limit %d)", limit)
 		case dryRun:
@@ -289,7 +303,9 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 	}
 
 	resp, err := c.s.cfg.Groups.Ops(t.LocationOf(partition)).DeleteRecords(ctx, &datagrouppb.DeleteRecordsRequest{
-		Partition: &datagrouppb.TopicPartition{Topic: id[:], Index: partition}, Revision: c.s.view.State().Revision(), Offset: offset,
+		Partition: &datagrouppb.TopicPartition{Topic: id[:], Index: partition},
+		Revision:  c.s.view.State().Revision(),
+		Offset:    offset,
 	}, rpc.Once)
 	return resp.GetStart(), c.Audited("topic.delete_records", t.Name, err)
 }

@@ -56,7 +56,8 @@ func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 				return id, nil
 			}
 			return 0, kernel.Errorf(kernel.CodePrecondition, "queue", t.Name,
-				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a data group that takes new queues", a.Name, t.Name, t.Tenant, describe(a))
+				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a data group that takes new queues",
+				a.Name, t.Name, t.Tenant, describe(a))
 		}
 	}
 	v, _ := policy.Value(ch.tenant.Policies().Choose(metacache.TopicSubject(t), false), queuesettings.DataGroup)

@@ -62,7 +62,8 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	if x, _, ok := table.Exchange(exchange); !ok && exchange != kernel.ExchangeDefault {
 		return NoExchange(c.tenant.Name(), exchange)
 	} else if ok && x.Internal {
-		return kernel.Errorf(kernel.CodeAccessRefused, KindExchange, exchange, "cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.tenant.Name())
+		return kernel.Errorf(kernel.CodeAccessRefused, KindExchange, exchange,
+			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.tenant.Name())
 	}
 	if r.DeadLetter == "" {
 		return nil
@@ -128,9 +129,11 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 		old, exists := routes.Get(r.Name)
 		switch limit := c.s.cfg.Limits.Routes; {
 		case exists && old.Route.Topic != r.Topic:
-			return kernel.Errorf(kernel.CodePrecondition, kindRoute, r.Name, "route '%s' reads topic '%s'; delete it to change the topic", r.Name, old.Route.Topic)
+			return kernel.Errorf(kernel.CodePrecondition, kindRoute, r.Name,
+				"route '%s' reads topic '%s'; delete it to change the topic", r.Name, old.Route.Topic)
 		case !exists && routes.Len() >= limit:
-			err := kernel.Errorf(kernel.CodeLimit, kindRoute, r.Name, "too many routes in the tenant (limit %d, topics.max_routes)", limit)
+			err := kernel.Errorf(kernel.CodeLimit, kindRoute, r.Name,
+				"too many routes in the tenant (limit %d, topics.max_routes)", limit)
 			c.s.limitLog.Warn().Err(err).Str("vhost", r.Tenant).Msg("refused to create a route")
 			return err
 		}

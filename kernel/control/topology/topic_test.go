@@ -20,7 +20,11 @@ import (
 func TestDeleteTopicInUse(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
-	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "news", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
+		Name:       "news",
+		Partitions: 1,
+		Retention:  kernel.RetainWeek,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	refused := func(why string) {
@@ -93,9 +97,13 @@ func TestLogTopic(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	wild.Wait(t, 0) // wildcards do not match Kafka produces
-	read := &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}, {Topic: kt.ID, Index: -1}, {Topic: kt.ID, Index: 1}}}
+	read := &datagroup.LogRead{
+		MaxBytes: 1 << 20,
+		Parts:    []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}, {Topic: kt.ID, Index: -1}, {Topic: kt.ID, Index: 1}},
+	}
 	c.ReadLogs(brokertest.Soon(t), read)
-	if part := read.Parts[0]; part.Err != nil || part.Start != 0 || part.End != 2 || record.ValidateHeader(read.Data) != nil || record.Count(read.Data) != 2 {
+	if part := read.Parts[0]; part.Err != nil || part.Start != 0 || part.End != 2 ||
+		record.ValidateHeader(read.Data) != nil || record.Count(read.Data) != 2 {
 		t.Errorf("read %+v, want one valid batch with offsets 0 and 1", part)
 	}
 	for _, part := range read.Parts[1:] {

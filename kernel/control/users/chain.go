@@ -143,7 +143,11 @@ func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account,
 func (m *Manager) recordLongWait(user string, begin time.Time) {
 	if took := time.Since(begin); took >= kernel.LongWait {
 		m.cfg.Refusals.Add(kernel.Refusal{
-			Operation: kernel.RefusedLogin, Reason: kernel.RefusalWaiting, User: user, Text: fmt.Sprintf("its check took %v", took.Round(time.Second)),
+			Operation: kernel.RefusedLogin,
+			Reason:    kernel.RefusalWaiting,
+			User:      user,
+			Text: fmt.Sprintf("its check took %v",
+				took.Round(time.Second)),
 		})
 	}
 }
@@ -234,7 +238,11 @@ func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (ker
 		return kernel.Identity{}, err
 	}
 
-	id := kernel.Identity{User: kernel.ExternalUser(l.Name, claims.Name), Tenant: claims.Tenant, Grant: l.Grant(claims, addressOf(c.Remote))}
+	id := kernel.Identity{
+		User:   kernel.ExternalUser(l.Name, claims.Name),
+		Tenant: claims.Tenant,
+		Grant:  l.Grant(claims, addressOf(c.Remote)),
+	}
 	if err := cmp.Or(kernel.CheckName("user", claims.Name), kernel.CheckName("user", id.User)); err != nil {
 		return kernel.Identity{}, err
 	}
@@ -254,7 +262,9 @@ func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (ker
 }
 
 var providerTask = background.Task{
-	Name: "authenticator", Title: "Logins cannot be checked", Expiry: kernel.SymptomTime,
+	Name:   "authenticator",
+	Title:  "Logins cannot be checked",
+	Expiry: kernel.SymptomTime,
 	Advice: "Check that the identity provider or authentication service runs, and that the node can reach it.",
 }
 

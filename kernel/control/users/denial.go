@@ -59,7 +59,8 @@ func (l *DenialLog) Write(d Denial) {
 	if d.Reason != "" {
 		e = e.Str("reason", shownName(d.Reason))
 	}
-	e.Str("permission", d.Permission).Str("kind", d.Kind).Str("name", shownName(d.Name)).Msg("permission denied; the operation is refused")
+	e.Str("permission", d.Permission).Str("kind", d.Kind).Str("name", shownName(d.Name)).
+		Msg("permission denied; the operation is refused")
 }
 
 // Admit applies the limits of Write to a denial that the caller logs in its own words.

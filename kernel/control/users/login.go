@@ -51,7 +51,8 @@ func (m *Manager) current() bool {
 	}
 }
 
-var errNoLease = kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: this node is starting or cannot reach a majority of the cluster")
+var errNoLease = kernel.NewError(kernel.CodeUnavailable,
+	"cannot verify the login: this node is starting or cannot reach a majority of the cluster")
 
 // splitUser takes the tenant out of "tenant:user", at the last colon, as
 // RabbitMQ does.
@@ -108,7 +109,11 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 // beginLocalAttempt returns an attempt and the user to check it against, who is nil if unknown. The
 // stored hash is part of the attempt's credentials, so a wrong password is checked again once the user
 // has changed.
-func (m *Manager) beginLocalAttempt(ctx context.Context, user, password string, remote net.Addr) (*auth.Attempt, *kernel.User, error) {
+func (m *Manager) beginLocalAttempt(
+	ctx context.Context,
+	user, password string,
+	remote net.Addr,
+) (*auth.Attempt, *kernel.User, error) {
 	lookUp := func() (u *kernel.User, hash string) {
 		u, ok := m.Directory().User(user)
 		if !ok || !m.logins.mayComeFrom(user, remote) {
@@ -139,7 +144,13 @@ func (m *Manager) untilStop(ctx context.Context) (context.Context, context.Cance
 }
 
 // beginAttempt waits out the delay imposed by earlier failures.
-func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, remote net.Addr, secret ...string) (*auth.Attempt, error) {
+func beginAttempt(
+	ctx context.Context,
+	throttle *auth.Throttle,
+	user string,
+	remote net.Addr,
+	secret ...string,
+) (*auth.Attempt, error) {
 	attempt, err := throttle.Begin(ctx, user, remote, secret...)
 	if err == nil || kernel.CodeOf(err) == kernel.CodeLimit {
 		return attempt, err
@@ -201,7 +212,8 @@ func (a *authenticator) mayComeFrom(user string, remote net.Addr) bool {
 }
 
 func refusedLogin(user string) error {
-	return kernel.Errorf(kernel.CodeAccessRefused, "user", shownName(user), "wrong user name or password, or the user may not connect from this address")
+	return kernel.Errorf(kernel.CodeAccessRefused, "user", shownName(user),
+		"wrong user name or password, or the user may not connect from this address")
 }
 
 // Anonymous admits a connection without credentials, if the settings allow

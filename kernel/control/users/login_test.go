@@ -43,7 +43,8 @@ func TestRefusedLoginIsLogged(t *testing.T) {
 	from := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1234}
 	_, err := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "wrong", Remote: from})
 	brokertest.WantCode(t, err, kernel.CodeAccessRefused)
-	if said := out.String(); !strings.Contains(said, "login refused") || !strings.Contains(said, from.String()) || !strings.Contains(said, "guest") {
+	if said := out.String(); !strings.Contains(said, "login refused") ||
+		!strings.Contains(said, from.String()) || !strings.Contains(said, "guest") {
 		t.Errorf("the log says %q, want the refusal with the user and the address", said)
 	}
 }
@@ -91,7 +92,12 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 		if i > 0 {
 			cluster.Join = []string{configs[0].Cluster.Listen}
 		}
-		configs = append(configs, broker.Config{DataDir: t.TempDir(), NodeID: fmt.Sprint(i + 1), Logger: zerolog.New(out), Cluster: cluster})
+		configs = append(configs, broker.Config{
+			DataDir: t.TempDir(),
+			NodeID:  fmt.Sprint(i + 1),
+			Logger:  zerolog.New(out),
+			Cluster: cluster,
+		})
 		brokers = append(brokers, start(i))
 	}
 	for _, b := range brokers {

@@ -113,7 +113,8 @@ const refusalLines = 60
 
 func newAuthenticator(l auth.ThrottleLimits, log zerolog.Logger) *authenticator {
 	return &authenticator{
-		verifier: auth.NewVerifier(), throttle: auth.NewThrottle(l),
+		verifier:    auth.NewVerifier(),
+		throttle:    auth.NewThrottle(l),
 		repetitions: log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
 		refusals:    log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
 	}
@@ -150,7 +151,11 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 			tx.Add(catalog.PutUser{User: *u})
 			if _, known := tx.State.User(u.Name); !known && (first || hasTenant(tx.State, kernel.DefaultTenant)) {
 				tx.Add(catalog.PutPermission{Permission: kernel.Permission{
-					Tenant: kernel.DefaultTenant, User: u.Name, Configure: ".*", Write: ".*", Read: ".*",
+					Tenant:    kernel.DefaultTenant,
+					User:      u.Name,
+					Configure: ".*",
+					Write:     ".*",
+					Read:      ".*",
 				}})
 			}
 		}
@@ -162,11 +167,17 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 	}
 
 	if u != nil && admin.User != "" {
-		m.cfg.Audit.Write(audit.Entry{Action: "user.set", By: audit.Configuration, Name: u.Name, Details: map[string]any{"tags": u.Tags}})
+		m.cfg.Audit.Write(audit.Entry{
+			Action:  "user.set",
+			By:      audit.Configuration,
+			Name:    u.Name,
+			Details: map[string]any{"tags": u.Tags},
+		})
 	}
 	if guestDisabled {
 		m.cfg.Audit.Write(audit.Entry{Action: "user.disable", By: audit.Configuration, Name: auth.DefaultUser})
-		m.cfg.Log.Warn().Msg("disabled user guest because admin.user is set and guest had the default password; clients that use guest need other credentials")
+		m.cfg.Log.Warn().Msg("disabled user guest because admin.user is set and guest had the default password; " +
+			"clients that use guest need other credentials")
 	}
 	close(m.bootstrapped)
 	return nil
@@ -187,7 +198,10 @@ func firstUser(state *catalog.State, admin Admin, first bool) (*kernel.User, err
 	case first && !admin.Imported:
 		keys, err := auth.ScramKeys(auth.DefaultPassword)
 		return &kernel.User{
-			Name: auth.DefaultUser, Tags: []string{kernel.TagAdministrator}, Password: auth.SaltedHash(auth.DefaultPassword), Scram: keys,
+			Name:     auth.DefaultUser,
+			Tags:     []string{kernel.TagAdministrator},
+			Password: auth.SaltedHash(auth.DefaultPassword),
+			Scram:    keys,
 		}, err
 	}
 	return nil, nil
@@ -210,7 +224,8 @@ func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
 
 	old, known := state.User(admin.User)
 	if !known && spec.Password == nil && spec.PasswordHash == nil {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User, "admin.user requires admin.password or admin.password_hash")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User,
+			"admin.user requires admin.password or admin.password_hash")
 	}
 	// Hashing a password gives a new salt each time, so the password is checked against the stored hash.
 	// Otherwise every start would write the user again.

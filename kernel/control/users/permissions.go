@@ -21,7 +21,8 @@ func (m *Manager) Permission(tenant, user string) (kernel.Permission, error) {
 	if p, ok := m.cfg.View.State().Permission(tenant, user); ok {
 		return *p, nil
 	}
-	return kernel.Permission{}, kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no permissions in vhost '%s'", user, tenant)
+	return kernel.Permission{}, kernel.Errorf(kernel.CodeNotFound, "permission", user,
+		"user '%s' has no permissions in vhost '%s'", user, tenant)
 }
 
 // PutPermission sets a user's permissions in a tenant. The change is durable on return
@@ -89,7 +90,8 @@ func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchang
 		}
 	})
 	if len(ops) == 0 {
-		return kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no topic permissions in vhost '%s'", user, tenant)
+		return kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no topic permissions in vhost '%s'",
+			user, tenant)
 	}
 	return m.commit(ctx, ops...)
 }

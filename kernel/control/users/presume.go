@@ -17,7 +17,8 @@ func (m *Manager) Presume(tenant, user string, roles []string) (id kernel.Identi
 	id = kernel.Identity{User: user, Tenant: tenant}
 	if !kernel.IsExternal(user) {
 		if len(roles) > 0 {
-			return id, false, kernel.NewError(kernel.CodeInvalid, "roles can be named only for an external identity; a local user has its own")
+			return id, false, kernel.NewError(kernel.CodeInvalid,
+				"roles can be named only for an external identity; a local user has its own")
 		}
 		return id, true, nil
 	}
@@ -44,8 +45,11 @@ func presumeGrant(l *link, source auth.RoleSource, roles []string) (*kernel.Gran
 	if len(roles) == 0 {
 		fixed, ok := source.FixedRoles()
 		if !ok {
-			return nil, kernel.NewError(kernel.CodeInvalid,
-				"CA '%s' takes the roles from each certificate's organizational units; name them with --roles, or the parameter role", l.Name)
+			return nil, kernel.NewError(
+				kernel.CodeInvalid,
+				"CA '%s' takes the roles from each certificate's organizational units; name them with --roles, or the parameter role",
+				l.Name,
+			)
 		}
 		roles = fixed
 	}

@@ -54,7 +54,8 @@ func CheckExternalUser(user string) error {
 		return err
 	}
 	if authenticator, name := kernel.SplitUser(user); name == "" || auth.CheckAuthenticatorName(authenticator) != nil {
-		return kernel.Errorf(kernel.CodeInvalid, "user", user, "the name of an external identity has the form %s", kernel.ExternalUser("AUTHENTICATOR", "NAME"))
+		return kernel.Errorf(kernel.CodeInvalid, "user", user, "the name of an external identity has the form %s",
+			kernel.ExternalUser("AUTHENTICATOR", "NAME"))
 	}
 	return nil
 }
@@ -64,7 +65,8 @@ func CheckExternalUser(user string) error {
 func CheckRunsAs(object, user string) error {
 	if kernel.IsExternal(user) {
 		return kernel.Errorf(kernel.CodeInvalid, "user", shownName(user),
-			"the %s cannot run as external identity '%s'; an administrator must name a local user in the field 'user'", object, shownName(user))
+			"the %s cannot run as external identity '%s'; an administrator must name a local user in the field 'user'",
+			object, shownName(user))
 	}
 	return nil
 }

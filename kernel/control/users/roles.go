@@ -102,7 +102,8 @@ func CheckRole(r *kernel.Role) error {
 		return err
 	}
 	if entries > maxRoleEntries || len(r.Tags) > maxRoleEntries || len(r.Description) > maxDescription {
-		return kernel.Errorf(kernel.CodeInvalid, "role", r.Name, "a role has at most %d permissions, %[1]d tags and a description of %d bytes", maxRoleEntries, maxDescription)
+		return kernel.Errorf(kernel.CodeInvalid, "role", r.Name,
+			"a role has at most %d permissions, %[1]d tags and a description of %d bytes", maxRoleEntries, maxDescription)
 	}
 
 	for _, tag := range r.Tags {
@@ -130,7 +131,8 @@ func checkRule(r *kernel.Rule) error {
 			return err
 		}
 		if seen[t.Exchange] {
-			return kernel.Errorf(kernel.CodeInvalid, "exchange", t.Exchange, "exchange '%s' has two topic permissions", t.Exchange)
+			return kernel.Errorf(kernel.CodeInvalid, "exchange", t.Exchange, "exchange '%s' has two topic permissions",
+				t.Exchange)
 		}
 		seen[t.Exchange] = true
 	}

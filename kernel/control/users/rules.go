@@ -139,7 +139,12 @@ func (m *Manager) RemoveACLs(ctx context.Context, tenant string, list []UserACL)
 	})
 }
 
-func (m *Manager) changeACLs(ctx context.Context, tenant string, list []UserACL, merge func(old, given []kernel.ACL) []kernel.ACL) error {
+func (m *Manager) changeACLs(
+	ctx context.Context,
+	tenant string,
+	list []UserACL,
+	merge func(old, given []kernel.ACL) []kernel.ACL,
+) error {
 	byUser := make(map[string][]kernel.ACL)
 	for _, acl := range list {
 		byUser[acl.User] = append(byUser[acl.User], acl.ACL)

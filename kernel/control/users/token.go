@@ -48,7 +48,13 @@ func IssueToken(secret []byte, u *kernel.User, now time.Time) (token, proof stri
 
 // VerifyToken checks both parts of a token, its age, and that its user may come from the client's address. It does
 // not check Revocations. Errors: CodeAccessRefused.
-func VerifyToken(secret []byte, token, proof string, mayCome func(user string) bool, now time.Time, find func(name string) (*kernel.User, bool)) (Token, *kernel.User, error) {
+func VerifyToken(
+	secret []byte,
+	token, proof string,
+	mayCome func(user string) bool,
+	now time.Time,
+	find func(name string) (*kernel.User, bool),
+) (Token, *kernel.User, error) {
 	text, signature, _ := strings.Cut(token, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {
@@ -172,7 +178,8 @@ func (m *Manager) IssueToken(a *Account) (token, proof string, err error) {
 
 	token, proof = IssueToken(m.cfg.Secret, u, now)
 	if len(token) > maxToken {
-		return "", "", kernel.Errorf(kernel.CodeTooLarge, "user", a.Name, "the permissions of '%s' are too large for a console session; grant them through a role", a.Name)
+		return "", "", kernel.Errorf(kernel.CodeTooLarge, "user", a.Name,
+			"the permissions of '%s' are too large for a console session; grant them through a role", a.Name)
 	}
 	return token, proof, nil
 }
@@ -202,7 +209,11 @@ func (m *Manager) tokenAccount(u *kernel.User) (Account, error) {
 	return m.AccountOf(id), nil
 }
 
-func (m *Manager) verifyToken(s *catalog.State, token, proof string, remote net.Addr) (t Token, a Account, revoked Revocations, err error) {
+func (m *Manager) verifyToken(
+	s *catalog.State,
+	token, proof string,
+	remote net.Addr,
+) (t Token, a Account, revoked Revocations, err error) {
 	mayCome := func(user string) bool { return m.logins.mayComeFrom(user, remote) }
 	t, u, err := VerifyToken(m.cfg.Secret, token, proof, mayCome, m.cfg.Now(), func(name string) (*kernel.User, bool) {
 		if kernel.IsExternal(name) {

@@ -154,7 +154,8 @@ func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 
 	switch {
 	case given > 1:
-		return false, kernel.Errorf(kernel.CodeInvalid, "user", spec.Name, "password, password hash and no password exclude each other")
+		return false, kernel.Errorf(kernel.CodeInvalid, "user", spec.Name,
+			"password, password hash and no password exclude each other")
 	case spec.Password != nil:
 		if u.Password, err = auth.HashPassword(*spec.Password); err != nil {
 			return false, err
@@ -237,10 +238,12 @@ func (spec *UserSpec) Check() error {
 
 func checkLocalName(name string) error {
 	if kernel.IsExternal(name) {
-		return kernel.Errorf(kernel.CodeInvalidName, "user", shownName(name), "user names that begin with '%s' are reserved for external identities", kernel.ExternalPrefix)
+		return kernel.Errorf(kernel.CodeInvalidName, "user", shownName(name),
+			"user names that begin with '%s' are reserved for external identities", kernel.ExternalPrefix)
 	}
 	if name == kernel.AnyUser {
-		return kernel.Errorf(kernel.CodeInvalidName, "user", name, "the user name '%s' is reserved for the rules of all users", name)
+		return kernel.Errorf(kernel.CodeInvalidName, "user", name,
+			"the user name '%s' is reserved for the rules of all users", name)
 	}
 	return kernel.CheckName("user", name)
 }

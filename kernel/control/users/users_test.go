@@ -39,13 +39,15 @@ func TestUsers(t *testing.T) {
 		_, err := b.Login(t.Context(), auth.Credentials{User: "u", Password: password, Remote: brokertest.Loopback})
 		return err == nil
 	}
-	if u := put(users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}); len(u.Scram) != 2 || !may("pw") || may("PW") {
+	if u := put(users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}); len(u.Scram) != 2 ||
+		!may("pw") || may("PW") {
 		t.Error("a password")
 	}
 	if u := put(users.UserSpec{Name: "u"}); len(u.Scram) != 2 || len(u.Tags) != 0 || !may("pw") {
 		t.Error("a password that is kept")
 	}
-	if u := put(users.UserSpec{Name: "u", PasswordHash: &hash}); len(u.Scram) != 0 || may("pw") || !may("test12") || users.PasswordHash(u) != hash {
+	if u := put(users.UserSpec{Name: "u", PasswordHash: &hash}); len(u.Scram) != 0 ||
+		may("pw") || !may("test12") || users.PasswordHash(u) != hash {
 		t.Error("a hash")
 	}
 	if u := put(users.UserSpec{Name: "u", NoPassword: true}); u.Password != (kernel.PasswordHash{}) || may("") || may("test12") {
@@ -56,8 +58,10 @@ func TestUsers(t *testing.T) {
 	}
 	_, err := b.Identify(brokertest.Soon(t), certificateOf("nobody"))
 	brokertest.WantCode(t, err, kernel.CodeAccessRefused)
-	brokertest.WantCode(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "/", User: "u", Read: "("}), kernel.CodeInvalid)
-	brokertest.WantCode(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "/", User: "nobody"}), kernel.CodeNotFound)
+	brokertest.WantCode(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "/", User: "u", Read: "("}),
+		kernel.CodeInvalid)
+	brokertest.WantCode(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "/", User: "nobody"}),
+		kernel.CodeNotFound)
 	brokertest.WantCode(t, b.DropPermission(brokertest.Soon(t), "/", "u"), kernel.CodeNotFound)
 	brokertest.WantCode(t, b.DropTopicPermission(brokertest.Soon(t), "/", "u", ""), kernel.CodeNotFound)
 	if err := b.DropUser(brokertest.Soon(t), "u"); err != nil {

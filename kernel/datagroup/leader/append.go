@@ -271,7 +271,12 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	}
 
 	if r := a.Record; r != nil {
-		d.Record = &kernel.Record{Key: clone(r.Key), Value: clone(r.Value), Timestamp: r.Timestamp, Headers: make([]kernel.Header, len(r.Headers))}
+		d.Record = &kernel.Record{
+			Key:       clone(r.Key),
+			Value:     clone(r.Value),
+			Timestamp: r.Timestamp,
+			Headers:   make([]kernel.Header, len(r.Headers)),
+		}
 		for i, h := range r.Headers { // a key may alias the caller's buffer too
 			d.Record.Headers[i] = kernel.Header{Key: string(clone([]byte(h.Key))), Value: clone(h.Value)}
 		}

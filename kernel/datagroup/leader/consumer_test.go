@@ -85,7 +85,10 @@ func TestRepeatedPurgeSparesNewerRecords(t *testing.T) {
 	progress, err := f.ops.Progress(soon(t), q.ref())
 	must(t, err)
 	for _, want := range []int64{1, 0} {
-		res, err := f.ops.Purge(soon(t), &datagrouppb.PurgeRequest{Group: q.ref(), Below: map[int32]int64{0: progress.Partitions[0].End}})
+		res, err := f.ops.Purge(soon(t), &datagrouppb.PurgeRequest{
+			Group: q.ref(),
+			Below: map[int32]int64{0: progress.Partitions[0].End},
+		})
 		must(t, err)
 		if res.Purged != want {
 			t.Errorf("purged %d records, want %d", res.Purged, want)
@@ -97,9 +100,13 @@ func TestRepeatedPurgeSparesNewerRecords(t *testing.T) {
 
 func TestCheckCapacity(t *testing.T) {
 	f := newFixture(t)
-	q := f.declare("q", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(1)}, {Name: "x-overflow", Value: "reject-publish"}}})
+	q := f.declare("q", kernel.Queue{
+		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(1)}, {Name: "x-overflow", Value: "reject-publish"}},
+	})
 	req := &datagrouppb.CheckCapacityRequest{
-		Partitions: []*datagrouppb.TopicPartition{{Topic: q.topic.ID[:]}}, Revision: f.revision(), Record: &kernelpb.Record{},
+		Partitions: []*datagrouppb.TopicPartition{{Topic: q.topic.ID[:]}},
+		Revision:   f.revision(),
+		Record:     &kernelpb.Record{},
 	}
 	ops := f.remote().Ops(location)
 	_, err := ops.CheckCapacity(soon(t), req)

@@ -35,7 +35,8 @@ var errLateExclusive = kernel.NewError(kernel.CodeFenced,
 
 func errExclusiveUse(g *shareGroup) error {
 	name := metacache.QueueName(g.addr)
-	return kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)
+	return kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use",
+		name, g.addr.Tenant)
 }
 
 // Values of store.ShareGroupInfo.LastConsumer. Each higher one identifies an exclusive consumer.

@@ -122,8 +122,16 @@ func (f *fixture) start(revision uint64) {
 	log, err := wal.Open(f.fs, "/data/wal", wal.Options{FileSize: 16 << 20})
 	must(t, err)
 	f.store, err = store.Open(store.Config{
-		ID: 1, FS: f.fs, Dir: "/data/group", WAL: log.Group(1), KV: f.kv, Shards: 2, Logger: zerolog.Nop(), Discards: f.discards, AwaitClaims: true,
-		Raft: store.Raft{NodeID: "leader", Bootstrap: []raftgroup.Server{{ID: "leader", Address: "leader"}}},
+		ID:          1,
+		FS:          f.fs,
+		Dir:         "/data/group",
+		WAL:         log.Group(1),
+		KV:          f.kv,
+		Shards:      2,
+		Logger:      zerolog.Nop(),
+		Discards:    f.discards,
+		AwaitClaims: true,
+		Raft:        store.Raft{NodeID: "leader", Bootstrap: []raftgroup.Server{{ID: "leader", Address: "leader"}}},
 	})
 	must(t, err)
 	must(t, f.store.WaitReady(soon(t)))
@@ -132,7 +140,10 @@ func (f *fixture) start(revision uint64) {
 	f.view, f.lagging = metacache.New(), revision < uint64(len(f.log)-1)
 	f.view.Apply(nil, f.log[revision].after, nil)
 	f.host = NewHost(Config{
-		View: f.view, Discards: f.discards, Logger: zerolog.Nop(), RejoinWait: time.Hour,
+		View:       f.view,
+		Discards:   f.discards,
+		Logger:     zerolog.Nop(),
+		RejoinWait: time.Hour,
 		Barrier: func(context.Context) (uint64, error) {
 			f.apply(catalog.PutValue{Key: "barrier"})
 			return f.revision(), nil
@@ -277,8 +288,13 @@ func (f *fixture) declare(name string, q kernel.Queue) queue {
 	q.Durable = true
 	id := f.revision()
 	topic := kernel.Topic{
-		ID: kernel.TopicID{1, byte(id >> 8), byte(id)}, Tenant: kernel.DefaultTenant, Name: name,
-		Partitions: 1, Retention: kernel.RetainUsed, Location: location, Queue: &q,
+		ID:         kernel.TopicID{1, byte(id >> 8), byte(id)},
+		Tenant:     kernel.DefaultTenant,
+		Name:       name,
+		Partitions: 1,
+		Retention:  kernel.RetainUsed,
+		Location:   location,
+		Queue:      &q,
 	}
 	own := queue{f, topic, name}
 	f.apply(catalog.PutTopic{Topic: topic}, own.put(catalog.ShareGroup{Owner: true, FromStart: true}))

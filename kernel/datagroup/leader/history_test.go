@@ -79,7 +79,9 @@ func newHistory(t *testing.T, rng *rand.Rand) *history {
 	h.plain = h.declare("plain", kernel.Queue{Type: kernel.Quorum})
 	h.limited = h.declare("limited", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(1)}}})
 	h.exclusive = h.declare("exclusive", kernel.Queue{})
-	h.singleActive = h.declare("single active", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-single-active-consumer", Value: true}}})
+	h.singleActive = h.declare("single active", kernel.Queue{
+		Arguments: []kernel.Argument{{Name: "x-single-active-consumer", Value: true}},
+	})
 	return h
 }
 

@@ -92,8 +92,12 @@ func NewHost(cfg Config) *Host {
 	}
 
 	h := &Host{
-		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Replica).HasLease,
-		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
+		cfg:           cfg,
+		hasPeers:      hasPeers,
+		hasLease:      (*store.Replica).HasLease,
+		leaders:       make(map[kernel.Location]*Leader),
+		advanced:      make(chan struct{}),
+		starts:        make(map[uint32]*sync.RWMutex),
 		splitFailures: make(map[uint32]splitFailure),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())

@@ -251,7 +251,8 @@ func (l *Leader) deleteIfIdle(ctx context.Context, g *shareGroup) error {
 		err = nil
 	}
 	if err != nil && l.ctx.Err() == nil {
-		l.host.cfg.Logger.Error().Err(err).Stringer("share_group", g.addr).Msg("failed to delete an unused queue or share group; will retry")
+		l.host.cfg.Logger.Error().Err(err).Stringer("share_group", g.addr).
+			Msg("failed to delete an unused queue or share group; will retry")
 	}
 	done()
 	return err

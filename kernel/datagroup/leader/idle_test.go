@@ -87,11 +87,24 @@ func TestAutoDelete(t *testing.T) {
 		{name: "leave", use: func(_ queue, m datagroup.Consumer) { m.Leave() }},
 		{name: "lost node", now: true, use: func(_ queue, m datagroup.Consumer) { m.(datagroup.Abandoner).Abandon() }},
 		{name: "failover", now: true, use: func(q queue, _ datagroup.Consumer) { q.f.failOver(q.f.revision()) }},
-		{name: "failover and rejoin", now: true, afterWait: true, use: func(q queue, _ datagroup.Consumer) {
-			q.f.failOver(q.f.revision())
-			q.consume(kernel.ConsumerOptions{})
-		}},
-		{name: "restart of the only node", alone: true, now: true, afterWait: true, use: func(q queue, _ datagroup.Consumer) { q.f.failOver(q.f.revision()) }},
+		{
+			name:      "failover and rejoin",
+			now:       true,
+			afterWait: true,
+			use: func(q queue, _ datagroup.Consumer) {
+				q.f.failOver(q.f.revision())
+				q.consume(kernel.ConsumerOptions{})
+			},
+		},
+		{
+			name:      "restart of the only node",
+			alone:     true,
+			now:       true,
+			afterWait: true,
+			use: func(q queue, _ datagroup.Consumer) {
+				q.f.failOver(q.f.revision())
+			},
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := newFixture(t)
@@ -121,7 +134,8 @@ func TestAutomaticGroups(t *testing.T) {
 	unjoined := q.sibling("unjoined")
 	left := q.sibling("left")
 	holder := catalog.PutHolder{Topic: q.topic.ID, Group: "held", Holder: "client"}
-	f.apply(held.put(catalog.ShareGroup{Auto: true}), holder, unjoined.put(catalog.ShareGroup{Auto: true}), left.put(catalog.ShareGroup{Auto: true}))
+	f.apply(held.put(catalog.ShareGroup{Auto: true}), holder,
+		unjoined.put(catalog.ShareGroup{Auto: true}), left.put(catalog.ShareGroup{Auto: true}))
 
 	m, _ := left.consume(kernel.ConsumerOptions{})
 	m.Leave()

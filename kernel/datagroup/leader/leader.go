@@ -49,8 +49,13 @@ type Leader struct {
 
 func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64) *Leader {
 	l := &Leader{
-		host: h, location: loc, store: replica, term: term, claimsEnded: make(chan struct{}),
-		deletions: make(chan struct{}, maxDeletions), groups: make(map[store.ShareGroupID]*shareGroup),
+		host:        h,
+		location:    loc,
+		store:       replica,
+		term:        term,
+		claimsEnded: make(chan struct{}),
+		deletions:   make(chan struct{}, maxDeletions),
+		groups:      make(map[store.ShareGroupID]*shareGroup),
 	}
 	l.ctx, l.cancel = context.WithCancel(h.ctx)
 	l.reconciler.init()

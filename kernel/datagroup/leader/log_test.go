@@ -28,7 +28,12 @@ func batchOf(values ...string) []byte {
 func (f *fixture) logTopic(name string) (id kernel.TopicID, put func(partition int32, values ...string)) {
 	id = kernel.TopicID{2, byte(f.revision())}
 	f.apply(catalog.PutTopic{Topic: kernel.Topic{
-		ID: id, Tenant: kernel.DefaultTenant, Name: name, Partitions: 2, Retention: kernel.RetainWeek, Location: location,
+		ID:         id,
+		Tenant:     kernel.DefaultTenant,
+		Name:       name,
+		Partitions: 2,
+		Retention:  kernel.RetainWeek,
+		Location:   location,
 	}})
 	f.sync()
 	return id, func(partition int32, values ...string) { f.appendBatch(id, partition, batchOf(values...)) }
@@ -74,12 +79,16 @@ func testFetch(t *testing.T, f *fixture, fetch fetchFunc) {
 	put(1, "d")
 	size := len(batchOf("a", "b"))
 
-	r := &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{
-		{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}, {Topic: id, Index: 2}, {Index: 1},
-		{Topic: id, Offset: 9, MaxBytes: 1}, {Topic: id, Offset: 3, MaxBytes: 1},
-	}}
+	r := &datagroup.LogRead{
+		MaxBytes: 1 << 20,
+		Parts: []datagroup.LogPart{
+			{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}, {Topic: id, Index: 2}, {Index: 1},
+			{Topic: id, Offset: 9, MaxBytes: 1}, {Topic: id, Offset: 3, MaxBytes: 1},
+		},
+	}
 	fetch(soon(t), r)
-	if p := r.Parts[0]; p.Err != nil || p.Start != 0 || p.End != 3 || p.Offset != 3 || p.Records != 3 || p.Bytes != p.Chunks[0][1]-p.Chunks[0][0] {
+	if p := r.Parts[0]; p.Err != nil || p.Start != 0 || p.End != 3 ||
+		p.Offset != 3 || p.Records != 3 || p.Bytes != p.Chunks[0][1]-p.Chunks[0][0] {
 		t.Errorf("first: %+v", p)
 	}
 	if p := r.Parts[1]; p.Err != nil || p.End != 1 || p.Offset != 1 || p.Records != 1 {
@@ -104,14 +113,21 @@ func testFetch(t *testing.T, f *fixture, fetch fetchFunc) {
 	}
 
 	// The first batch is returned even if it exceeds the limit; the next partition gets none.
-	r = &datagroup.LogRead{MaxBytes: 1, Parts: []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}}}
+	r = &datagroup.LogRead{
+		MaxBytes: 1,
+		Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}},
+	}
 	fetch(soon(t), r)
 	if len(r.Data) != size || r.Parts[0].Offset != 2 || r.Parts[1].Bytes != 0 || r.Parts[1].End != 1 {
 		t.Errorf("%d bytes: %+v", len(r.Data), r.Parts)
 	}
 	// A smaller memory reservation returns less.
 	var told []int
-	r = &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}}, Admit: func(n int) int { told = append(told, n); return min(n, size) }}
+	r = &datagroup.LogRead{
+		MaxBytes: 1 << 20,
+		Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}},
+		Admit:    func(n int) int { told = append(told, n); return min(n, size) },
+	}
 	fetch(soon(t), r)
 	if len(r.Data) != size || !slices.Equal(told, []int{1 << 20}) {
 		t.Errorf("%d bytes, admitted %v", len(r.Data), told)
@@ -126,7 +142,12 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 	id, put := f.logTopic("log")
 	read := func(minBytes int, wait time.Duration, ctx context.Context) (*datagroup.LogRead, chan error) {
 		waits, done := make(chan struct{}, 100), make(chan error, 1)
-		r := &datagroup.LogRead{MaxBytes: 1 << 20, MinBytes: minBytes, Wait: wait, Parts: []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}}}
+		r := &datagroup.LogRead{
+			MaxBytes: 1 << 20,
+			MinBytes: minBytes,
+			Wait:     wait,
+			Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}},
+		}
 		r.Admit = func(n int) int {
 			select {
 			case waits <- struct{}{}:
@@ -186,7 +207,12 @@ func TestFetchRechecksPermission(t *testing.T) {
 	onBothNodes(t, func(t *testing.T, f *fixture, fetch fetchFunc) {
 		id, put := f.logTopic("log")
 		var revoked error
-		r := &datagroup.LogRead{MaxBytes: 1 << 20, MinBytes: 1, Wait: time.Hour, Parts: []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}}}
+		r := &datagroup.LogRead{
+			MaxBytes: 1 << 20,
+			MinBytes: 1,
+			Wait:     time.Hour,
+			Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}},
+		}
 		r.Allow = func(*datagroup.LogPart) error { return revoked }
 		r.Admit = func(bytes int) int {
 			if bytes == 0 && revoked == nil { // the fetch is about to wait
@@ -219,14 +245,19 @@ func TestOffsets(t *testing.T) {
 		code       kernel.Code
 	}{
 		{datagroup.LogQuery{Topic: id}, 0, none, 0}, {datagroup.LogQuery{Topic: id, Point: datagroup.LogEnd}, 3, none, 0},
-		{datagroup.LogQuery{Topic: id, Point: datagroup.LogTime, Time: 6}, 1, math.MaxInt64, 0}, {datagroup.LogQuery{Topic: id, Point: datagroup.LogNewest}, 1, math.MaxInt64, 0},
-		{datagroup.LogQuery{Topic: id, Index: 1, Point: datagroup.LogNewest}, none, none, 0}, {datagroup.LogQuery{Topic: id, Index: 1, Point: datagroup.LogTime}, none, none, 0},
-		{datagroup.LogQuery{Topic: id, Index: 1, Point: datagroup.LogEnd}, 0, none, 0}, {datagroup.LogQuery{Topic: id, Index: 2}, none, none, kernel.CodeNotFound},
-		{datagroup.LogQuery{}, none, none, kernel.CodeNotFound}, {datagroup.LogQuery{Topic: id, Point: 99}, none, none, kernel.CodeInvalid},
+		{datagroup.LogQuery{Topic: id, Point: datagroup.LogTime, Time: 6}, 1, math.MaxInt64, 0},
+		{datagroup.LogQuery{Topic: id, Point: datagroup.LogNewest}, 1, math.MaxInt64, 0},
+		{datagroup.LogQuery{Topic: id, Index: 1, Point: datagroup.LogNewest}, none, none, 0},
+		{datagroup.LogQuery{Topic: id, Index: 1, Point: datagroup.LogTime}, none, none, 0},
+		{datagroup.LogQuery{Topic: id, Index: 1, Point: datagroup.LogEnd}, 0, none, 0},
+		{datagroup.LogQuery{Topic: id, Index: 2}, none, none, kernel.CodeNotFound},
+		{datagroup.LogQuery{}, none, none, kernel.CodeNotFound},
+		{datagroup.LogQuery{Topic: id, Point: 99}, none, none, kernel.CodeInvalid},
 	} {
 		q.Location = location
 		list := f.groups.Offsets(soon(t), f.revision(), []datagroup.LogQuery{q.LogQuery})
-		if a := list[0]; a.Offset != q.offset || a.Timestamp != q.ts || (a.Err == nil) != (q.code == 0) || a.Err != nil && kernel.CodeOf(a.Err) != q.code {
+		if a := list[0]; a.Offset != q.offset || a.Timestamp != q.ts ||
+			(a.Err == nil) != (q.code == 0) || a.Err != nil && kernel.CodeOf(a.Err) != q.code {
 			t.Errorf("%+v: %+v", q.LogQuery, a)
 		}
 	}
@@ -246,20 +277,28 @@ func TestReadReplica(t *testing.T) {
 		r := &datagroup.LogRead{MaxBytes: bytes, Parts: parts, Data: []byte("before")}
 		before := slices.Clone(r.Parts)
 		done := ReadReplica(soon(t), r, func(uint32) (*store.Replica, bool) { return f.store, true })
-		if !done && (!slices.EqualFunc(r.Parts, before, func(a, b datagroup.LogPart) bool { return a.Offset == b.Offset && a.Bytes == b.Bytes && a.Err == nil }) ||
+		if !done && (!slices.EqualFunc(r.Parts, before, func(a, b datagroup.LogPart) bool {
+			return a.Offset == b.Offset && a.Bytes == b.Bytes && a.Err == nil
+		}) ||
 			r.MaxBytes != bytes || string(r.Data) != "before") {
 			t.Errorf("it was not read and has changed: %+v", r)
 		}
 		return r, done
 	}
 	whole := datagroup.LogPart{Topic: id, MaxBytes: 1 << 20}
-	if r, ok := read(2*size, whole); !ok || r.Parts[0].Offset != 4 || r.Parts[0].Records != 4 || r.Parts[0].End != 8 || r.Parts[0].Epoch != int32(f.leader.term) ||
+	if r, ok := read(2*size, whole); !ok || r.Parts[0].Offset != 4 || r.Parts[0].Records != 4 ||
+		r.Parts[0].End != 8 || r.Parts[0].Epoch != int32(f.leader.term) ||
 		len(r.Data) != len("before")+2*size || r.Parts[0].Chunks[0][0] != len("before") {
 		t.Errorf("%v: %+v", ok, r)
 	}
 	for what, parts := range map[string][]datagroup.LogPart{
-		"to the end": {whole}, "at the end": {{Topic: id, Offset: 8}}, "beyond it": {{Topic: id, Offset: 9}},
-		"no partition": {{Topic: id, Index: 2}}, "no topic": {{}}, "before the start": {{Topic: id, Offset: -1}}, "nothing": nil,
+		"to the end":            {whole},
+		"at the end":            {{Topic: id, Offset: 8}},
+		"beyond it":             {{Topic: id, Offset: 9}},
+		"no partition":          {{Topic: id, Index: 2}},
+		"no topic":              {{}},
+		"before the start":      {{Topic: id, Offset: -1}},
+		"nothing":               nil,
 		"one of two at its end": {whole, {Topic: id, Index: 1, Offset: 4}},
 	} {
 		bytes := 1 << 20

@@ -136,7 +136,11 @@ func TestClaimsOfAProcessThatIsNoHolderAreRefused(t *testing.T) {
 	f := newFixture(t)
 	q := f.inFlight("q")
 	f.beginClaims()
-	_, in, err := q.tryJoin(datagroup.JoinRequest{Connection: connectionOf(otherProcess + 1), Rejoin: datagroup.LaterJoin, Held: []kernel.RecordID{{}}})
+	_, in, err := q.tryJoin(datagroup.JoinRequest{
+		Connection: connectionOf(otherProcess + 1),
+		Rejoin:     datagroup.LaterJoin,
+		Held:       []kernel.RecordID{{}},
+	})
 	must(t, err)
 	if len(in.lost) != 1 {
 		t.Errorf("lost = %v, want the record", in.lost)
@@ -220,7 +224,8 @@ func TestClaimsKeepTheExclusiveConsumer(t *testing.T) {
 	f.sync()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := f.leader.Join(ctx, &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name}, &inbox{}); !kernel.UnavailableOrUnknown(err) {
+	if _, err := f.leader.Join(ctx, &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name},
+		&inbox{}); !kernel.UnavailableOrUnknown(err) {
 		t.Fatalf("Join of a new consumer = %v, want it to wait", err)
 	}
 	q.rejoin(exclusive)

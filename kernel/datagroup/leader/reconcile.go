@@ -299,7 +299,8 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 
 	l.Tasks().Report(reconcileTask, c.err)
 	if !kernel.UnavailableOrUnknown(c.err) {
-		l.host.cfg.Logger.Error().Err(c.err).Stringer("topic_id", id).Msg("failed to apply a catalog change to a topic; will retry")
+		l.host.cfg.Logger.Error().Err(c.err).Stringer("topic_id", id).
+			Msg("failed to apply a catalog change to a topic; will retry")
 	}
 	time.AfterFunc(retryWait, func() {
 		l.mu.Lock()
@@ -355,7 +356,9 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 // a recovery has rolled the catalog back, a spread topic may grow into other groups than before.
 func missingPartitions(indexes []int32, stored store.TopicInfo) []int32 {
 	return slices.DeleteFunc(indexes, func(index int32) bool {
-		_, ok := slices.BinarySearchFunc(stored.Partitions, index, func(p store.PartitionInfo, index int32) int { return cmp.Compare(p.Index, index) })
+		_, ok := slices.BinarySearchFunc(stored.Partitions, index, func(p store.PartitionInfo, index int32) int {
+			return cmp.Compare(p.Index, index)
+		})
 		return ok
 	})
 }
@@ -376,7 +379,12 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 	switch {
 	case !exists:
 		c.batch.CreateShareGroup(store.ShareGroupSpec{
-			Address: spec.Address, Topic: topic.ID, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start, Limits: limits,
+			Address:   spec.Address,
+			Topic:     topic.ID,
+			Owner:     spec.Owner,
+			FromStart: spec.FromStart,
+			Start:     spec.Start,
+			Limits:    limits,
 		}, spec.Created)
 	case info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits):
 		c.needs = max(c.needs, info.LimitsRevision)

@@ -166,7 +166,10 @@ func TestChangesReachTheStore(t *testing.T) {
 		q.publish(value)
 	}
 	f.apply(catalog.PutPolicy{Policy: kernel.Policy{
-		Tenant: kernel.DefaultTenant, Name: "p", ApplyTo: kernel.PolicyQueues, Definition: []kernel.Argument{{Name: "max-length", Value: int64(2)}},
+		Tenant:     kernel.DefaultTenant,
+		Name:       "p",
+		ApplyTo:    kernel.PolicyQueues,
+		Definition: []kernel.Argument{{Name: "max-length", Value: int64(2)}},
 	}})
 	q.wantReady(2)
 
@@ -174,7 +177,8 @@ func TestChangesReachTheStore(t *testing.T) {
 	f.apply(catalog.PutTopic{Topic: q.topic})
 	f.sync()
 	info, _ := f.store.Topic(q.topic.ID)
-	if len(info.Partitions) != 3 || info.Partitions[0].Retention != kernel.RetainWeek || info.Partitions[2].Retention != kernel.RetainWeek {
+	if len(info.Partitions) != 3 || info.Partitions[0].Retention != kernel.RetainWeek ||
+		info.Partitions[2].Retention != kernel.RetainWeek {
 		t.Errorf("partitions = %+v, want 3 that are retained for a week", info.Partitions)
 	}
 

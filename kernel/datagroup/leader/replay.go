@@ -65,12 +65,21 @@ type replayPartition struct {
 func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
 	if name := metacache.QueueName(g.addr); l.location.IsProcess() || req.Options.Pull || to == nil {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
-			"queue '%s' in vhost '%s' cannot be replayed: that needs a push consumer on a durable, non-exclusive queue", name, g.addr.Tenant)
+			"queue '%s' in vhost '%s' cannot be replayed: that needs a push consumer on a durable, non-exclusive queue",
+			name, g.addr.Tenant)
 	}
 
 	r := &replayReader{
-		l: l, g: g, req: *req, options: *req.Options.Replay, stream: l.queueType(g) == kernel.Stream, to: to, prefetch: req.Options.SharedPrefetch,
-		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{}),
+		l:        l,
+		g:        g,
+		req:      *req,
+		options:  *req.Options.Replay,
+		stream:   l.queueType(g) == kernel.Stream,
+		to:       to,
+		prefetch: req.Options.SharedPrefetch,
+		wake:     make(chan struct{}, 1),
+		stop:     make(chan struct{}),
+		done:     make(chan struct{}),
 	}
 	if err := r.open(); err != nil {
 		return nil, err
@@ -124,7 +133,10 @@ func (r *replayReader) open() error {
 		if err != nil {
 			return err
 		}
-		r.parts = append(r.parts, replayPartition{partitionLog: &partitionLog{p, topic}, cursor: store.CommittedCursor{Cursor: p.Cursor(0)}})
+		r.parts = append(r.parts, replayPartition{
+			partitionLog: &partitionLog{p, topic},
+			cursor:       store.CommittedCursor{Cursor: p.Cursor(0)},
+		})
 	}
 	return nil
 }
@@ -325,7 +337,8 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 	if !p.resolveStart() {
 		next = waitRetry
 	}
-	for examined := 0; examined < replayRecords && len(r.views) < limit && bytes < replayBytes && next == waitNothing; examined++ {
+	for examined := 0; examined < replayRecords && len(r.views) < limit &&
+		bytes < replayBytes && next == waitNothing; examined++ {
 		switch v, err := p.cursor.Next(); {
 		case log.AsPending(err) != nil:
 			next = waitAppend // the watch waits until the read is worth repeating
@@ -342,7 +355,12 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 
 	r.batch = r.batch[:0]
 	for i := range r.views {
-		r.batch = append(r.batch, kernel.Delivery{Record: &r.views[i], Partition: p.Index(), Offset: r.views[i].Offset, Acquired: 1})
+		r.batch = append(r.batch, kernel.Delivery{
+			Record:    &r.views[i],
+			Partition: p.Index(),
+			Offset:    r.views[i].Offset,
+			Acquired:  1,
+		})
 	}
 	return bytes, next
 }
@@ -351,7 +369,11 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 func (r *replayReader) skipUndecodable(p *replayPartition, undecodable *log.DecodeError) {
 	from := p.cursor.Offset()
 	next := max(undecodable.Last, from) + 1
-	r.l.store.Discards().Add(kernel.DiscardCorrupt, next-from, kernel.DiscardSource{Tenant: p.topic.Tenant, Topic: p.topic.Name, Err: undecodable})
+	r.l.store.Discards().Add(kernel.DiscardCorrupt, next-from, kernel.DiscardSource{
+		Tenant: p.topic.Tenant,
+		Topic:  p.topic.Name,
+		Err:    undecodable,
+	})
 	p.cursor.SeekTo(next)
 }
 

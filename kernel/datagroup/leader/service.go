@@ -72,7 +72,10 @@ func (s service) Count(ctx context.Context, req *datagrouppb.CountRequest) (*dat
 	return l.count(g), l.store.Ready()
 }
 
-func (s service) CountConsumers(ctx context.Context, req *datagrouppb.CountConsumersRequest) (*datagrouppb.CountConsumersResponse, error) {
+func (s service) CountConsumers(
+	ctx context.Context,
+	req *datagrouppb.CountConsumersRequest,
+) (*datagrouppb.CountConsumersResponse, error) {
 	res := &datagrouppb.CountConsumersResponse{Consumers: make([]int32, len(req.Groups))}
 	for i, ref := range req.Groups {
 		if info, ok := s.l.store.ShareGroupByName(kernelpb.TopicID(ref.Topic), string(ref.Group)); ok {
@@ -154,7 +157,8 @@ func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*k
 
 	switch {
 	case req.IfUnused && consumers > 0:
-		return nil, kernel.Errorf(kernel.CodePrecondition, "group", g.addr.Group, "share group '%s' has %d consumers", g.addr, consumers)
+		return nil, kernel.Errorf(kernel.CodePrecondition, "group", g.addr.Group, "share group '%s' has %d consumers",
+			g.addr, consumers)
 	case req.To != nil:
 		return empty(l.store.Rewind(ctx, g.id, req.To.Kernel()))
 	}
@@ -169,7 +173,14 @@ func (s service) Progress(ctx context.Context, ref *datagrouppb.ShareGroup) (*da
 	list, err := s.l.store.Progress(g.id)
 	res := &datagrouppb.ProgressResponse{}
 	for _, p := range list {
-		res.Partitions = append(res.Partitions, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled, WaitingEnd: p.WaitingEnd})
+		res.Partitions = append(res.Partitions, &datagrouppb.Progress{
+			Partition:  p.Partition,
+			Start:      p.Start,
+			End:        p.End,
+			Floor:      p.Floor,
+			Unsettled:  p.Unsettled,
+			WaitingEnd: p.WaitingEnd,
+		})
 	}
 	return res, err
 }
@@ -211,7 +222,10 @@ func recordIDs(req *datagrouppb.RecordsRequest) []kernel.RecordID {
 	return ids
 }
 
-func (s service) DeleteRecords(ctx context.Context, req *datagrouppb.DeleteRecordsRequest) (*datagrouppb.DeleteRecordsResponse, error) {
+func (s service) DeleteRecords(
+	ctx context.Context,
+	req *datagrouppb.DeleteRecordsRequest,
+) (*datagrouppb.DeleteRecordsResponse, error) {
 	p, err := s.l.openPartition(ctx, datagroup.PartitionOf(req.Partition), req.Revision)
 	if err != nil {
 		return nil, err
@@ -228,7 +242,11 @@ func (s service) Copy(ctx context.Context, req *datagrouppb.CopyRequest) (*datag
 
 	if p.topic.Migrating() {
 		err = s.l.store.Copy(ctx, s.l.term, p.Partition, &store.Copy{
-			From: req.From, To: req.To, Batches: req.Batches, Start: req.Start, Epoch: req.Epoch,
+			From:    req.From,
+			To:      req.To,
+			Batches: req.Batches,
+			Start:   req.Start,
+			Epoch:   req.Epoch,
 		})
 	} else if req.To > req.From {
 		err = kernel.Errorf(kernel.CodePrecondition, "topic", p.topic.Name, "the topic is not being migrated")

@@ -194,7 +194,12 @@ func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
 	if l.isStream(g) { // the group's counts would miss the records that shared subscriptions acked
 		ready, held = l.store.Length(g.topic), 0
 	}
-	return &datagrouppb.Counts{Ready: ready + waiting, Held: held, Consumers: int32(int64(consumers) + g.stream.consumers.Load()), NeedsOneLeader: l.needsOneLeader(g)}
+	return &datagrouppb.Counts{
+		Ready:          ready + waiting,
+		Held:           held,
+		Consumers:      int32(int64(consumers) + g.stream.consumers.Load()),
+		NeedsOneLeader: l.needsOneLeader(g),
+	}
 }
 
 // ReplayStats returns the statistics of a stream's consumers in this term, which the store does
@@ -242,8 +247,13 @@ func (l *Leader) Consumers(id store.ShareGroupID) (list []ConsumerInfo) {
 	for _, c := range consumers {
 		o := &c.req.Options
 		info := ConsumerInfo{
-			Connection: c.req.Connection, Channel: o.Channel, Tag: o.Tag, Pull: o.Pull,
-			Activity: c.Activity(), Unacked: c.Unacked(), Timeout: c.GroupTimeout(),
+			Connection: c.req.Connection,
+			Channel:    o.Channel,
+			Tag:        o.Tag,
+			Pull:       o.Pull,
+			Activity:   c.Activity(),
+			Unacked:    c.Unacked(),
+			Timeout:    c.GroupTimeout(),
 		}
 		if o.Timeout > 0 {
 			info.Timeout = o.Timeout

@@ -146,7 +146,8 @@ func (l *Leader) withdrawSplit(request *catalog.Split) {
 			if err == nil {
 				return
 			}
-			log.Warn().Err(err).Msg("failed to delete the objects of a withdrawn split from the bucket; retrying while this node leads")
+			log.Warn().Err(err).Msg(
+				"failed to delete the objects of a withdrawn split from the bucket; retrying while this node leads")
 			if !kernel.Sleep(l.ctx, splitPatience) {
 				return
 			}

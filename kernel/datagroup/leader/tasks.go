@@ -10,8 +10,11 @@ import (
 // Its successes need not be reported.
 func RetriedTask(name, title string) background.Task {
 	return background.Task{
-		Name: name, Title: title, Patience: 2 * background.Retried, Expiry: 15 * time.Second,
-		Advice: "Check the disk and the log of the node that leads the data group.",
+		Name:     name,
+		Title:    title,
+		Patience: 2 * background.Retried,
+		Expiry:   15 * time.Second,
+		Advice:   "Check the disk and the log of the node that leads the data group.",
 	}
 }
 

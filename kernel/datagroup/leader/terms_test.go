@@ -125,7 +125,8 @@ func TestSweeperDeletesMatchingKeysAfterAFailure(t *testing.T) {
 	}))
 	other, err := f.store.Get([]byte("other"))
 	if left != deleteKeys+1 || other == nil {
-		t.Errorf("%d keys are left, and the key with another prefix is %v (%v); want %d, and that key kept", left, other, err, deleteKeys+1)
+		t.Errorf("%d keys are left, and the key with another prefix is %v (%v); want %d, and that key kept",
+			left, other, err, deleteKeys+1)
 	}
 	s.Wake()
 	wait.Equal(t, "Wake causes a sweep", 3, func() int32 { return sweeps.Load() })

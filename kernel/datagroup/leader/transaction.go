@@ -44,8 +44,11 @@ func (s service) WriteMarkers(ctx context.Context, req *datagrouppb.WriteMarkers
 	}
 
 	marker := record.Marker{
-		ProducerID: req.ProducerId, ProducerEpoch: int16(req.ProducerEpoch), Commit: req.Commit,
-		CoordinatorEpoch: req.CoordinatorEpoch, Timestamp: kernel.Corrected(l.host.cfg.Now()).UnixMilli(),
+		ProducerID:       req.ProducerId,
+		ProducerEpoch:    int16(req.ProducerEpoch),
+		Commit:           req.Commit,
+		CoordinatorEpoch: req.CoordinatorEpoch,
+		Timestamp:        kernel.Corrected(l.host.cfg.Now()).UnixMilli(),
 	}
 	if err := l.store.WriteMarkers(ctx, targets, marker, req.Number); err != nil || !req.Commit {
 		return empty(err)
@@ -53,7 +56,10 @@ func (s service) WriteMarkers(ctx context.Context, req *datagrouppb.WriteMarkers
 	return empty(l.forwarding.await(ctx, logs))
 }
 
-func (s service) DescribeProducers(ctx context.Context, req *datagrouppb.DescribeProducersRequest) (*datagrouppb.DescribeProducersResponse, error) {
+func (s service) DescribeProducers(
+	ctx context.Context,
+	req *datagrouppb.DescribeProducersRequest,
+) (*datagrouppb.DescribeProducersResponse, error) {
 	res := &datagrouppb.DescribeProducersResponse{}
 	ids := make([]store.PartitionID, len(req.Partitions))
 	for i, id := range req.Partitions {
@@ -77,8 +83,12 @@ func (s service) DescribeProducers(ctx context.Context, req *datagrouppb.Describ
 
 func newProducer(p store.Producer) *datagrouppb.Producer {
 	out := &datagrouppb.Producer{
-		Id: p.ID, Epoch: int32(p.Epoch), LastSequence: p.LastSequence, LastTimestamp: p.LastTimestamp,
-		CoordinatorEpoch: p.CoordinatorEpoch, TransactionOffset: -1,
+		Id:                p.ID,
+		Epoch:             int32(p.Epoch),
+		LastSequence:      p.LastSequence,
+		LastTimestamp:     p.LastTimestamp,
+		CoordinatorEpoch:  p.CoordinatorEpoch,
+		TransactionOffset: -1,
 	}
 	if t := p.Transaction; t != nil {
 		out.TransactionOffset = t.FirstOffset

@@ -123,7 +123,11 @@ func partitionPerFilter(b *testing.B, g *Replica, f fleet) any {
 		if i < f.filters {
 			batch.CreatePartitions(&kernel.Topic{ID: topic(i)}, []int32{0}, kernel.RetainUsed, 1)
 		}
-		addr := kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint("device-", i), Topic: fmt.Sprintf("dev/%d/cmd", i%f.filters)}
+		addr := kernel.ShareGroupAddress{
+			Tenant: "/",
+			Group:  fmt.Sprint("device-", i),
+			Topic:  fmt.Sprintf("dev/%d/cmd", i%f.filters),
+		}
 		batch.CreateShareGroup(ShareGroupSpec{Topic: topic(i % f.filters), Address: addr, Owner: true, FromStart: true}, 1)
 		if i%1000 == 999 {
 			must(b, batch.Commit(b.Context()))

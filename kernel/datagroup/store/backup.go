@@ -91,8 +91,13 @@ func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
 	}
 
 	meta := h.Checkpoint
-	b := &Backup{Checkpoint: meta, group: rep, hold: h,
-		First: meta.Index + 1, Last: max(index, meta.Index, rep.Raft().CommitIndex())}
+	b := &Backup{
+		Checkpoint: meta,
+		group:      rep,
+		hold:       h,
+		First:      meta.Index + 1,
+		Last:       max(index, meta.Index, rep.Raft().CommitIndex()),
+	}
 	if err := b.list(); err != nil {
 		b.Close()
 		return nil, err
@@ -156,7 +161,8 @@ func (b *Backup) list() error {
 		// Another replica may still have the missing segment. A backup without that segment would lose
 		// records that the cluster has not lost.
 		if !b.group.alone() && !b.group.fetcher.NoCopy(s.ID) {
-			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
+			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID),
+				"this node is still fetching the segment; retry later or back up another node")
 		}
 		// An operator has accepted this loss, so the backup carries the marker in place of the segment.
 		if slices.Contains(records.MarkedLost(), s.ID) {
@@ -190,7 +196,8 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 
 	b.group.fsm.Log().ReportDamage(f.segment, err)
 	if !b.group.alone() && !b.group.fetcher.NoCopy(f.segment) {
-		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(f.segment),
+			"the segment is corrupt and is being repaired; retry later or back up another node")
 	}
 	return fmt.Errorf("%w: %w", ErrCorruptSegment, err)
 }

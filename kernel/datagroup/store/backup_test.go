@@ -49,7 +49,8 @@ func TestBackupRetainsFiles(t *testing.T) {
 		return nil
 	}))
 	if next != b.Last+1 || b.Last < index || b.Checkpoint.Index > index {
-		t.Errorf("last entry = %d, want %d; checkpoint index = %d, want the range between them to include %d", next-1, b.Last, b.Checkpoint.Index, index)
+		t.Errorf("last entry = %d, want %d; checkpoint index = %d, want the range between them to include %d",
+			next-1, b.Last, b.Checkpoint.Index, index)
 	}
 	rounds()
 	kinds := map[bool]int{}

@@ -103,7 +103,12 @@ func BenchmarkManyQueues(b *testing.B) {
 		id := kernel.TopicID{0: byte(i >> 8), 1: byte(i), 2: 1}
 		parts, err := g.CreatePartitions(soon(b), id, []PartitionSpec{{Retention: kernel.RetainDay}}, 1)
 		must(b, err)
-		gid := group(b, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
+		gid := group(b, g, ShareGroupSpec{
+			Address:   kernel.QueueAddress("/", fmt.Sprint(i)),
+			Topic:     id,
+			FromStart: true,
+			Owner:     true,
+		})
 		c := &counter{want: 1 << 62}
 		c.handle = join(b, g, gid, kernel.ConsumerOptions{}, c)
 		c.handle.Credit(100)

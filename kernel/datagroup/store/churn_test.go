@@ -124,7 +124,10 @@ func (c *churn) draw() []byte {
 	name, owner := fmt.Sprint("g", c.groups), h.rng.Intn(2) == 0
 	c.then[n].groups[name] = owner
 	return fsm.CreateShareGroupCommand(ShareGroupSpec{
-		Topic: churnID(n), Address: kernel.ShareGroupAddress{Tenant: "/", Group: name}, Owner: owner, FromStart: true,
+		Topic:     churnID(n),
+		Address:   kernel.ShareGroupAddress{Tenant: "/", Group: name},
+		Owner:     owner,
+		FromStart: true,
 	}, c.revision)
 }
 

@@ -20,15 +20,22 @@ type steppedClockReplica struct {
 
 func newSteppedClockReplica() *steppedClockReplica {
 	r := new(steppedClockReplica)
-	r.Replica = newReplica(Config{Shards: 1, Logger: zerolog.Nop(),
+	r.Replica = newReplica(Config{
+		Shards:    1,
+		Logger:    zerolog.Nop(),
 		Now:       func() time.Time { return time.UnixMilli(1_700_000_000_000).Add(r.elapsed) },
-		ClockStep: func() time.Duration { return r.step }})
+		ClockStep: func() time.Duration { return r.step },
+	})
 	r.fsm.SetLog(log.NewVolatile())
 
 	limits := kernel.NoLimits()
 	limits.MessageTTL = time.Hour
 	r.apply(fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{Retention: kernel.Retention{Age: time.Hour}}}, 1))
-	r.apply(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Limits: &limits}, 1))
+	r.apply(fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address: kernel.QueueAddress("/", "q"),
+		Topic:   topicN(1),
+		Limits:  &limits,
+	}, 1))
 	return r
 }
 

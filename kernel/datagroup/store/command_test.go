@@ -17,7 +17,13 @@ func TestGroupStartPosition(t *testing.T) {
 	publish(t, g, g.Targets(parts[1]), 6, 8)
 	begin := func(name string, at kernel.Position, limits *kernel.Limits, want int64) {
 		t.Helper()
-		id := group(t, g, ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: name, Topic: "q1"}, Topic: topicN(1), Owner: true, Start: at, Limits: limits})
+		id := group(t, g, ShareGroupSpec{
+			Address: kernel.ShareGroupAddress{Tenant: "/", Group: name, Topic: "q1"},
+			Topic:   topicN(1),
+			Owner:   true,
+			Start:   at,
+			Limits:  limits,
+		})
 		if ready, _, _ := g.Count(id); ready != want {
 			t.Errorf("%s: %d ready, want %d", name, ready, want)
 		}

@@ -20,9 +20,11 @@ func (s *shard) checkTimeouts(sg *shareGroup) {
 
 func (s *shard) timeOut(c *Consumer, timeout time.Duration) {
 	address := c.share.Address()
-	s.log.Warn().Str("vhost", address.Tenant).Stringer("share_group", address).Str("consumer", c.tag).Stringer("timeout", timeout).
+	s.log.Warn().Str("vhost", address.Tenant).Stringer("share_group", address).
+		Str("consumer", c.tag).Stringer("timeout", timeout).
 		Msg("consumer did not acknowledge a delivery within consumer-timeout; its messages are requeued")
-	c.timedOut = kernel.NewError(kernel.CodeTimeout, "no acknowledgement within %d ms (x-consumer-timeout or the consumer-timeout policy)", timeout.Milliseconds())
+	c.timedOut = kernel.NewError(kernel.CodeTimeout,
+		"no acknowledgement within %d ms (x-consumer-timeout or the consumer-timeout policy)", timeout.Milliseconds())
 
 	// Unlike end, this also reaches a stopped consumer, whose acks would otherwise be
 	// ignored without notice.

@@ -52,7 +52,8 @@ func (rep *Replica) appendCopy(ctx context.Context, term uint64, p *Partition, c
 	}
 	command, err := fsm.CopyCommand(p.ID(), c, rep.clock.wall())
 	if err != nil {
-		return kernel.Errorf(kernel.CodeInvalid, "partition", strconv.Itoa(int(p.Index())), "offsets %d to %d: %v", c.From, c.To, err)
+		return kernel.Errorf(kernel.CodeInvalid, "partition", strconv.Itoa(int(p.Index())), "offsets %d to %d: %v",
+			c.From, c.To, err)
 	}
 
 	err = rep.Wait(ctx.Done())

@@ -74,7 +74,8 @@ func TestCopyKeepsItsOffsetsAcrossACheckpoint(t *testing.T) {
 	}
 
 	publish(t, g, g.Targets(parts[0]), 0, 1)
-	if got := copyRange(t, g, parts[0], Copy{From: 3*wideGap + 1, To: 4 * wideGap}); got.End != 3*wideGap+1 || got.Copied != 3*wideGap {
+	if got := copyRange(t, g, parts[0], Copy{From: 3*wideGap + 1, To: 4 * wideGap}); got.End != 3*wideGap+1 ||
+		got.Copied != 3*wideGap {
 		t.Errorf("a copy after a client's record: got %+v, want no effect", got)
 	}
 }

@@ -86,10 +86,15 @@ func TestCreditRevokedByOtherConsumer(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, own := queue(t, g, 1, 1, kernel.RetainDay)
 		further := group(t, g, ShareGroupSpec{
-			Address: kernel.ShareGroupAddress{Tenant: "/", Group: "g", Topic: "q1"}, Topic: topicN(1), FromStart: true,
+			Address:   kernel.ShareGroupAddress{Tenant: "/", Group: "g", Topic: "q1"},
+			Topic:     topicN(1),
+			FromStart: true,
 		})
 		sinks := []*sink{newSink(), newSink()}
-		consumers := []*Consumer{join(t, g, own, kernel.ConsumerOptions{}, sinks[0]), join(t, g, further, kernel.ConsumerOptions{}, sinks[1])}
+		consumers := []*Consumer{
+			join(t, g, own, kernel.ConsumerOptions{}, sinks[0]),
+			join(t, g, further, kernel.ConsumerOptions{}, sinks[1]),
+		}
 		for i, s := range sinks {
 			s.each = func(kernel.Delivery) {
 				s.each = nil

@@ -85,7 +85,12 @@ func (b *DeadLetterBatch) Hold(i int) {
 	b.Done(i, true)
 }
 
-func newDeadLetterBatch(sg *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
+func newDeadLetterBatch(
+	sg *shareGroup,
+	letters []DeadLetter,
+	pending []pendingDeadLetter,
+	over func(*DeadLetterBatch),
+) *DeadLetterBatch {
 	b := &DeadLetterBatch{Address: *sg.Address(), Letters: letters, pending: pending, over: over}
 	b.keep = make([]bool, len(letters))
 	b.hold = make([]bool, len(letters))
@@ -94,8 +99,10 @@ func newDeadLetterBatch(sg *shareGroup, letters []DeadLetter, pending []pendingD
 }
 
 var deathReasons = [...]kernel.DeathReason{
-	sharegroup.Rejected: kernel.DiedRejected, sharegroup.OverLimit: kernel.DiedLimit,
-	sharegroup.Expired: kernel.DiedExpired, sharegroup.MaxLen: kernel.DiedMaxLen,
+	sharegroup.Rejected:  kernel.DiedRejected,
+	sharegroup.OverLimit: kernel.DiedLimit,
+	sharegroup.Expired:   kernel.DiedExpired,
+	sharegroup.MaxLen:    kernel.DiedMaxLen,
 }
 
 // deadLetterWorker passes batches to Config.OnDeadLetters on its own goroutine, which
@@ -214,7 +221,14 @@ func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending [
 			continue
 		}
 
-		letters = append(letters, DeadLetter{Record: v.Clone(), Reason: deathReasons[g.reason], Held: g.held, Offered: g.offered, Reached: g.reached, Logs: g.logs})
+		letters = append(letters, DeadLetter{
+			Record:  v.Clone(),
+			Reason:  deathReasons[g.reason],
+			Held:    g.held,
+			Offered: g.offered,
+			Reached: g.reached,
+			Logs:    g.logs,
+		})
 		g.stored = int32(v.Size)
 		pending = append(pending, g)
 		bytes += v.Size
@@ -302,7 +316,9 @@ func (rep *Replica) deadLetterRejected(sg *shareGroup, r *kernel.Record) {
 		return
 	}
 
-	b := newDeadLetterBatch(sg, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { rep.deadLetters.refused.Add(-1) })
+	b := newDeadLetterBatch(sg, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) {
+		rep.deadLetters.refused.Add(-1)
+	})
 	b.Limits = limits
 	b.Refused = true
 	if !rep.deadLetters.box.post(b) {

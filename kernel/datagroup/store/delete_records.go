@@ -25,7 +25,8 @@ func (rep *Replica) DeleteRecords(ctx context.Context, id PartitionID, offset in
 
 	p, s := part.p, part.p.topic.shard
 	if end := p.Log.End(); offset > end {
-		return 0, kernel.Errorf(kernel.CodeOutOfRange, "partition", fmt.Sprint(p.Index), "offset %d is beyond the end, %d", offset, end)
+		return 0, kernel.Errorf(kernel.CodeOutOfRange, "partition", fmt.Sprint(p.Index), "offset %d is beyond the end, %d",
+			offset, end)
 	} else if offset < 0 {
 		offset = end
 	}
@@ -41,7 +42,8 @@ func (rep *Replica) DeleteRecords(ctx context.Context, id PartitionID, offset in
 			return 0, failed
 		}
 		if err == nil {
-			err = kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.Index), "the topic's groups are being changed; try again")
+			err = kernel.Errorf(kernel.CodeUnavailable, "partition",
+				fmt.Sprint(p.Index), "the topic's groups are being changed; try again")
 		}
 	}
 

@@ -220,7 +220,12 @@ func TestWritesTriggerDiskCheck(t *testing.T) {
 // WAL file cannot be created. Publishes are rejected, acks use the rest of the current
 // file, and the alarm clears automatically.
 func TestWALPreallocationFails(t *testing.T) {
-	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal", After: 1, Err: vfs.ErrNoSpace})
+	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{
+		Op:    vfstest.OpPreallocate,
+		Name:  "*.wal",
+		After: 1,
+		Err:   vfs.ErrNoSpace,
+	})
 	n := newNode(t, fs, "data")
 	told := make(chan bool, 10)
 	n.onDisk = func(low bool, _, _ int64) { told <- low }
@@ -260,13 +265,15 @@ func TestLowDiskOnFollower(t *testing.T) {
 	var out bytes.Buffer
 	d := &disk{leads: func() bool { return leads }}
 	d.open(Config{FS: fs, Logger: zerolog.New(&out)}, "", 2<<20)
-	if text := out.String(); !strings.Contains(text, `"level":"warn"`) || !strings.Contains(text, "would refuse publishes as leader") {
+	if text := out.String(); !strings.Contains(text, `"level":"warn"`) ||
+		!strings.Contains(text, "would refuse publishes as leader") {
 		t.Errorf("follower logged %s, want a low-disk warning", text)
 	}
 	out.Reset()
 	leads = true
 	d.led()
-	if text := out.String(); !strings.Contains(text, `"level":"error"`) || !strings.Contains(text, "low disk space: publishes are refused") {
+	if text := out.String(); !strings.Contains(text, `"level":"error"`) ||
+		!strings.Contains(text, "low disk space: publishes are refused") {
 		t.Errorf("leader logged %s, want a low-disk error", text)
 	}
 	out.Reset()
@@ -306,7 +313,8 @@ func TestOnlyTheDefaultFloorAdaptsToTheVolume(t *testing.T) {
 		{1 << 40, 100 << 30, 1 << 40},
 	} {
 		if got := (Limits{DiskFloor: c.configured}).FloorOf(c.volume); got != c.want {
-			t.Errorf("the floor for a setting of %d on a volume of %d bytes: got %d, want %d", c.configured, c.volume, got, c.want)
+			t.Errorf("the floor for a setting of %d on a volume of %d bytes: got %d, want %d",
+				c.configured, c.volume, got, c.want)
 		}
 	}
 }

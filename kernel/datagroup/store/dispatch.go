@@ -244,8 +244,12 @@ func (s *shard) readRun(sg *shareGroup, c *Consumer, r sharegroup.Run, limit *in
 		*limit -= v.Size
 		s.views = append(s.views, *v)
 		s.batch = append(s.batch, kernel.Delivery{
-			Record: &s.views[len(s.views)-1], Partition: r.Partition, Offset: v.Offset,
-			Acquired: int32(r.Acquired), Failed: int32(r.Failed), Redelivered: r.Redelivered,
+			Record:      &s.views[len(s.views)-1],
+			Partition:   r.Partition,
+			Offset:      v.Offset,
+			Acquired:    int32(r.Acquired),
+			Failed:      int32(r.Failed),
+			Redelivered: r.Redelivered,
 		})
 	}
 	return next
@@ -316,7 +320,8 @@ func (s *shard) acquire(a *acquisition) {
 	}
 
 	var runs []sharegroup.Run
-	for s.batch = s.batch[:0]; len(s.batch) == 0 && !sg.readFailed && sg.deadLetterCapacity() > 0; { // all acquired records may be expired or missing
+	for s.batch = s.batch[:0]; len(s.batch) == 0 && !sg.readFailed && sg.deadLetterCapacity() > 0; {
+		// all acquired records may be expired or missing
 		var err error
 		if runs, err = sg.group.Acquire(c.id, a.max, now); err != nil {
 			a.done <- err
@@ -397,8 +402,10 @@ func (s *shard) checkConsumer(c *Consumer) error {
 	case s.finished:
 		return errStopped
 	case c.pull && c.share.limits.SingleActive && c.share.limits.Quorum:
-		return kernel.Errorf(kernel.CodeLocked, "queue", c.share.Address().Group, "cannot obtain access to locked queue '%s' in vhost '%s'. "+
-			"basic.get operations are not supported by quorum queues with single active consumer", c.share.Address().Group, c.share.Address().Tenant)
+		return kernel.Errorf(kernel.CodeLocked, "queue", c.share.Address().Group,
+			"cannot obtain access to locked queue '%s' in vhost '%s'. "+
+				"basic.get operations are not supported by quorum queues with single active consumer",
+			c.share.Address().Group, c.share.Address().Tenant)
 	}
 	return nil
 }
@@ -418,7 +425,9 @@ func (s *shard) lowerMarks(sg *shareGroup) {
 // releaseInheritedMarks lowers delivery marks that an earlier leader has reserved beyond the
 // log end, before they cover the records of this term.
 func (s *shard) releaseInheritedMarks(sg *shareGroup) {
-	if slices.ContainsFunc(sg.windows, func(w *window) bool { return w.DeliveryMark() > max(w.part.visibleEnd(), w.AckFloor()) }) {
+	if slices.ContainsFunc(sg.windows, func(w *window) bool {
+		return w.DeliveryMark() > max(w.part.visibleEnd(), w.AckFloor())
+	}) {
 		s.activate(sg)
 		sg.group.Exact()
 		s.touch(sg)

@@ -93,7 +93,8 @@ func (s *shard) handle(e *event) {
 		s.extended(p, e.Offset)
 	case fsm.EventSettled:
 		if err := s.settled(sg, p, e.Data); err != nil {
-			s.log.Error().Err(err).Uint64("share_group", uint64(sg.ID)).Msg("failed to decode a settlement in the log; messages may be redelivered")
+			s.log.Error().Err(err).Uint64("share_group", uint64(sg.ID)).
+				Msg("failed to decode a settlement in the log; messages may be redelivered")
 		}
 	case fsm.EventOutcomes:
 		s.applyOutcomes(p, e.Outcomes, e.Offset)

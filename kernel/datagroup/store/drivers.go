@@ -59,7 +59,8 @@ func (d *drivers) start(rep *Replica) {
 	}
 	if rep.snapshots != nil {
 		rep.snapshots.Pause = d.sleep
-		d.wg.Go(func() { rep.snapshots.Run(d.ctx, rep.prop.unblocked.Broadcast) }) // delayed publishers check again after each step
+		// delayed publishers check again after each step
+		d.wg.Go(func() { rep.snapshots.Run(d.ctx, rep.prop.unblocked.Broadcast) })
 		d.wg.Go(func() { d.compact(rep.compactor) })
 		d.wg.Go(func() { newScrubber(rep, d.sleep).run(rep.limits.ScrubEvery) })
 	}
@@ -203,7 +204,8 @@ const (
 func (d *drivers) pause(rep *Replica, err error, tries int) bool {
 	rep.tasks.Report(stateWriteTask, err)
 	if tries%kvLogEvery == 0 {
-		rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write KV state; changes to sessions, retained messages and offsets fail until it succeeds")
+		rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).
+			Msg("failed to write KV state; changes to sessions, retained messages and offsets fail until it succeeds")
 	}
 	if time.Duration(tries)*kvRetry >= kvPatience {
 		rep.out.answerEarly(err)

@@ -95,7 +95,8 @@ func FuzzApply(f *testing.F) {
 	f.Add(entry.AppendCommandSection(h, fsm.SetOwnerCommand(1, true)))
 	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), fsm.FlushCommand()))
 	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
-	f.Add(entry.AppendBatchSection(entry.AppendQoS2Section(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}), []PartitionID{1}, b.Bytes()))
+	f.Add(entry.AppendBatchSection(entry.AppendQoS2Section(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}),
+		[]PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
 	f.Fuzz(func(t *testing.T, data []byte) {

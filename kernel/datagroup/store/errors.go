@@ -14,7 +14,13 @@ var (
 	errUnknown    = fsm.ErrUnknown
 	errBusy       = kernel.ErrBusy
 	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "free disk space is below disk.low"}
-	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}
-	errSpill      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to write the messages of non-durable queues to disk; see the node's log"}
-	errTooLarge   = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
+	errFlush      = &kernel.Error{
+		Code:   kernel.CodeUnavailable,
+		Detail: "failed to flush the write-ahead log to segment files; see the node's log",
+	}
+	errSpill = &kernel.Error{
+		Code:   kernel.CodeUnavailable,
+		Detail: "failed to write the messages of non-durable queues to disk; see the node's log",
+	}
+	errTooLarge = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
 )

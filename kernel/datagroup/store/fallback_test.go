@@ -189,7 +189,8 @@ func TestKVDeltas(t *testing.T) {
 		}
 	}
 	if net := int64(rounds * 100 * size); written > 3*net || bases == 0 {
-		t.Errorf("wrote %d bytes for %d bytes of updates with %d bases, want amplification of at most 3 and a new base", written, net, bases)
+		t.Errorf("wrote %d bytes for %d bytes of updates with %d bases, want amplification of at most 3 and a new base",
+			written, net, bases)
 	}
 	names, err := fs.List("data/p1/keys")
 	must(t, err)

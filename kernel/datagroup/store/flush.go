@@ -14,10 +14,21 @@ import (
 // newSnapshotWriter connects a snapshot writer to the group.
 func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files) *snapshot.Writer {
 	return snapshot.NewWriter(snapshot.Config{
-		FS: rep.cfg.FS, NodeID: rep.cfg.Raft.NodeID, Create: rep.cfg.CreateReplica, FormerIndex: raftgroup.FormerIndex(rep.cfg.WAL),
-		Machine: rep.fsm, Store: store, Keys: rep.kv, Fetcher: rep.fetcher, FlushBytes: rep.limits.FlushBytes,
-		Metrics: &rep.metrics.snapshotMetrics, Logger: rep.cfg.Logger, Tasks: &rep.tasks,
-		Now: rep.clock.mono, Alone: rep.alone, Sending: rep.sent.Any,
+		FS:          rep.cfg.FS,
+		NodeID:      rep.cfg.Raft.NodeID,
+		Create:      rep.cfg.CreateReplica,
+		FormerIndex: raftgroup.FormerIndex(rep.cfg.WAL),
+		Machine:     rep.fsm,
+		Store:       store,
+		Keys:        rep.kv,
+		Fetcher:     rep.fetcher,
+		FlushBytes:  rep.limits.FlushBytes,
+		Metrics:     &rep.metrics.snapshotMetrics,
+		Logger:      rep.cfg.Logger,
+		Tasks:       &rep.tasks,
+		Now:         rep.clock.mono,
+		Alone:       rep.alone,
+		Sending:     rep.sent.Any,
 		CheckDisk: func() {
 			rep.disk.check()
 			if rep.tier != nil {
@@ -70,7 +81,8 @@ func (rep *Replica) finalFlush() {
 		err = rep.awaitFlush(ctx)
 	}
 	if err != nil {
-		rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write a checkpoint at shutdown; the next start will take longer")
+		rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).
+			Msg("failed to write a checkpoint at shutdown; the next start will take longer")
 	}
 }
 

@@ -45,7 +45,8 @@ func TestKVWriteFails(t *testing.T) {
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("1")}}))
 	_, err := g.kv.Save(1)
 	must(t, err)
-	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown) // exceeds the store's value limit
+	// exceeds the store's value limit
+	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown)
 	if _, err := g.kv.Save(2); err == nil {
 		t.Error("Save succeeded after a failed write, want an error")
 	}

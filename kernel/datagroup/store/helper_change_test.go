@@ -17,7 +17,12 @@ func (rep *Replica) change(ctx context.Context, add func(*Batch)) error {
 	return b.Commit(ctx)
 }
 
-func (rep *Replica) CreatePartitions(ctx context.Context, topic kernel.TopicID, specs []PartitionSpec, revision uint64) (ids []PartitionID, err error) {
+func (rep *Replica) CreatePartitions(
+	ctx context.Context,
+	topic kernel.TopicID,
+	specs []PartitionSpec,
+	revision uint64,
+) (ids []PartitionID, err error) {
 	res, err := rep.do(ctx, fsm.CreatePartitionsCommand(topic, specs, revision))
 	for _, id := range res.IDs {
 		ids = append(ids, PartitionID(id))

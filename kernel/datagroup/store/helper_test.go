@@ -66,9 +66,18 @@ func (n *node) tryOpen() (*Replica, error) {
 		n.t.Fatal(err)
 	}
 	cfg := Config{
-		ID: 1, FS: n.fs, Dir: filepath.Join(n.dir, "p1"), WAL: n.wal.Group(1), KV: n.kv,
-		Raft:   Raft{NodeID: "n1", Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}}, KeepBytes: n.keep},
-		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, OnDeadLetters: n.onDeadLetters, OnDisk: n.onDisk,
+		ID:            1,
+		FS:            n.fs,
+		Dir:           filepath.Join(n.dir, "p1"),
+		WAL:           n.wal.Group(1),
+		KV:            n.kv,
+		Raft:          Raft{NodeID: "n1", Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}}, KeepBytes: n.keep},
+		Shards:        2,
+		Logger:        zerolog.Nop(),
+		Limits:        n.limits,
+		Now:           n.now,
+		OnDeadLetters: n.onDeadLetters,
+		OnDisk:        n.onDisk,
 	}
 	if n.configure != nil {
 		n.configure(&cfg)
@@ -118,7 +127,12 @@ func queue(t testing.TB, g *Replica, n byte, parts int, r kernel.Retention) ([]P
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ids, group(t, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint("q", n)), Topic: topicN(n), Owner: true, FromStart: true})
+	return ids, group(t, g, ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", fmt.Sprint("q", n)),
+		Topic:     topicN(n),
+		Owner:     true,
+		FromStart: true,
+	})
 }
 
 func group(t testing.TB, g *Replica, spec ShareGroupSpec) ShareGroupID {
@@ -283,7 +297,13 @@ func incompressible(n uint64, size int) *kernel.Record {
 }
 
 // publishRecords is publish for the records that newRecord returns.
-func publishRecords(t testing.TB, g *Replica, set *TargetSet, from, to uint64, newRecord func(uint64) *kernel.Record) map[uint64]kernel.Result {
+func publishRecords(
+	t testing.TB,
+	g *Replica,
+	set *TargetSet,
+	from, to uint64,
+	newRecord func(uint64) *kernel.Record,
+) map[uint64]kernel.Result {
 	t.Helper()
 	a := newAnswers()
 	for n := from; n < to; n++ {

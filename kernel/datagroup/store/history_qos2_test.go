@@ -69,7 +69,12 @@ func (p *qos2Sim) prepare() bool {
 		return false
 	}
 	p.part = PartitionID(res.IDs[0])
-	res, ok = p.h.do(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	res, ok = p.h.do(fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", "bound"),
+		Topic:     topicN(91),
+		Owner:     true,
+		FromStart: true,
+	}, 1))
 	if ok {
 		p.group = ShareGroupID(res.IDs[0])
 	}
@@ -136,7 +141,9 @@ func (p *qos2Sim) publish(n int) {
 		g.AppendIdempotent(set, r, key, done, 0) //nolint:errcheck
 	} else {
 		done.withKV = true
-		g.AppendWithKV(set, r, []kernel.KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, key, done, 0) //nolint:errcheck
+		//nolint:errcheck
+		g.AppendWithKV(set, r, []kernel.KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}},
+			key, done, 0)
 	}
 }
 

@@ -71,8 +71,13 @@ func (l simLog) Propose(data []byte, failed func(error)) {
 
 func newHistory(seed int64, keys *kv.Store) *history {
 	h := &history{
-		rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), keys: keys, disk: vfstest.NewMem(), deadLettered: make(map[uint64]bool),
-		now: time.UnixMilli(1_700_000_000_000), keyID: uint32(seed) << 8,
+		rng:          rand.New(rand.NewSource(seed)),
+		trace:        fnv.New64a(),
+		keys:         keys,
+		disk:         vfstest.NewMem(),
+		deadLettered: make(map[uint64]bool),
+		now:          time.UnixMilli(1_700_000_000_000),
+		keyID:        uint32(seed) << 8,
 	}
 	h.model.init(h)
 	h.churn = newChurn(h)
@@ -126,7 +131,8 @@ func (h *history) start(armed bool) bool {
 	disk := vfstest.NewFault(h.disk)
 	if armed && h.rng.Intn(3) > 0 {
 		disk.Add(vfstest.Rule{
-			After: h.rng.Intn(400), Err: errPower,
+			After: h.rng.Intn(400),
+			Err:   errPower,
 			Before: func(vfstest.Op, string) {
 				if h.left == nil {
 					h.left = h.disk.CrashClone(h.rng)
@@ -136,8 +142,11 @@ func (h *history) start(armed bool) bool {
 	}
 	if h.rng.Intn(3) == 0 { // the disk is full for a while
 		disk.Add(vfstest.Rule{
-			Op: vfstest.OpWrite, Name: []string{"*.seg.tmp", "*.tmp"}[h.rng.Intn(2)],
-			After: h.rng.Intn(10), Times: 1 + h.rng.Intn(3), Err: vfs.ErrNoSpace,
+			Op:    vfstest.OpWrite,
+			Name:  []string{"*.seg.tmp", "*.tmp"}[h.rng.Intn(2)],
+			After: h.rng.Intn(10),
+			Times: 1 + h.rng.Intn(3),
+			Err:   vfs.ErrNoSpace,
 		})
 	}
 	if err := h.open(disk); err != nil {
@@ -153,15 +162,26 @@ func (h *history) start(armed bool) bool {
 func (h *history) open(disk vfs.FS) error {
 	clock := func() time.Time { return h.now }
 	log, err := wal.Open(disk, "wal", wal.Options{
-		FileSize: 8 << 10, NoPrecreate: true, Rand: h.rng, Now: clock,
+		FileSize:    8 << 10,
+		NoPrecreate: true,
+		Rand:        h.rng,
+		Now:         clock,
 	})
 	if err != nil {
 		return err
 	}
 	h.wal = log
 	cfg := Config{
-		ID: h.keyID, FS: disk, Dir: "p1", WAL: log.Group(1), KV: h.keys, Boot: h.boot,
-		Shards: 2, Logger: zerolog.Nop(), Now: clock, Limits: Limits{FlushBytes: 3 << 10},
+		ID:     h.keyID,
+		FS:     disk,
+		Dir:    "p1",
+		WAL:    log.Group(1),
+		KV:     h.keys,
+		Boot:   h.boot,
+		Shards: 2,
+		Logger: zerolog.Nop(),
+		Now:    clock,
+		Limits: Limits{FlushBytes: 3 << 10},
 	}
 	g, _, meta, err := openState(cfg)
 	if err != nil {
@@ -342,8 +362,10 @@ func (h *history) prepare() bool {
 		}
 		for k := range st.groups {
 			spec := ShareGroupSpec{
-				Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
-				Topic:   topicN(byte(i + 1)), Owner: k == 0, FromStart: true,
+				Address:   kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
+				Topic:     topicN(byte(i + 1)),
+				Owner:     k == 0,
+				FromStart: true,
 			}
 			if i == simLimited {
 				h.limited = h.model.parts[len(h.model.parts)-1]

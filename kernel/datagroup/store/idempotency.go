@@ -14,7 +14,13 @@ import (
 // duplicate is dropped and completes without error; deduplication IDs are checked per
 // target. If a full target rejects an atomic publish, no target gets it and its packet
 // ID stays unused. A publish of a fenced session completes with CodeFenced.
-func (rep *Replica) AppendIdempotent(set *TargetSet, r *kernel.Record, key kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+func (rep *Replica) AppendIdempotent(
+	set *TargetSet,
+	r *kernel.Record,
+	key kernel.IdempotencyKey,
+	done kernel.Completion,
+	token uint64,
+) error {
 	if rep.volatile { // the original does not survive the process either
 		key = kernel.IdempotencyKey{ID: key.ID, Atomic: key.Session != "" || key.Atomic, Retried: key.Retried}
 	}

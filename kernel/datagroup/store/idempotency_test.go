@@ -63,7 +63,12 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	}
 	const s = "/\x00client"
 	send := func(session string, packetID uint16, part uint8, epoch uint64, parts ...PartitionID) error {
-		return appendIdempotent(t, g, g.Targets(parts...), kernel.IdempotencyKey{Session: session, PacketID: packetID, Part: part, Epoch: epoch})
+		return appendIdempotent(t, g, g.Targets(parts...), kernel.IdempotencyKey{
+			Session:  session,
+			PacketID: packetID,
+			Part:     part,
+			Epoch:    epoch,
+		})
 	}
 	fence := func(session string, epoch, since uint64, want string) {
 		t.Helper()
@@ -128,7 +133,8 @@ func TestDroppedPublishWritesNoKeys(t *testing.T) {
 		key, a := []byte{byte(i)}, newAnswers()
 		for token, epoch := range []uint64{2, 2, 1} {
 			idempotency := kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Epoch: epoch}
-			must(t, g.AppendWithKV(set, numbered(1), []kernel.KV{{Key: key, Value: []byte{byte(token)}}}, idempotency, a, uint64(token)))
+			must(t, g.AppendWithKV(set, numbered(1),
+				[]kernel.KV{{Key: key, Value: []byte{byte(token)}}}, idempotency, a, uint64(token)))
 		}
 		results := a.wait(t, 3)
 		must(t, errors.Join(results[0].Err, results[1].Err))
@@ -174,7 +180,8 @@ func TestIdempotentAppendKeepsOrder(t *testing.T) {
 	a := newAnswers()
 	for i := range uint64(300) {
 		if i%3 == 0 {
-			must(t, g.AppendIdempotent(g.Targets(ids...), numbered(i), kernel.IdempotencyKey{Session: "s", PacketID: uint16(i)}, a, i))
+			must(t, g.AppendIdempotent(g.Targets(ids...), numbered(i),
+				kernel.IdempotencyKey{Session: "s", PacketID: uint16(i)}, a, i))
 		} else {
 			must(t, g.Append(g.Targets(ids...), numbered(i), a, i))
 		}

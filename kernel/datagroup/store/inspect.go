@@ -103,7 +103,9 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 		b, runs := verify(fsys, path.Join(dir, log.SegmentName(meta.ID)), meta)
 		if b != nil && b.Gone {
 			summary, err := log.SummaryRuns(fsys, dir, meta)
-			if err == nil || slices.ContainsFunc(sv.Manifest.Remote, func(r log.RemoteSegment) bool { return r.SegmentMeta == meta }) {
+			if err == nil || slices.ContainsFunc(sv.Manifest.Remote, func(r log.RemoteSegment) bool {
+				return r.SegmentMeta == meta
+			}) {
 				b, runs = nil, summary // it is in the object store
 			}
 		}

@@ -22,7 +22,8 @@ func (s *shard) checkStep() {
 func (s *shard) checkWindows(sg *shareGroup) {
 	invariants.Check(s.term != 0 || len(sg.consumers) == 0, "share group %v has consumers at a follower", sg.ID)
 	for _, w := range sg.windows {
-		invariants.Check(!w.Leading() || w.Term() == s.term, "share group %v has in-flight state of term %d in term %d", sg.ID, w.Term(), s.term)
+		invariants.Check(!w.Leading() || w.Term() == s.term, "share group %v has in-flight state of term %d in term %d",
+			sg.ID, w.Term(), s.term)
 		if invariants.Sample(w.Size()) {
 			err := w.Check()
 			invariants.Check(err == nil, "share group %v: %v", sg.ID, err)

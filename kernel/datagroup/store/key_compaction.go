@@ -99,7 +99,8 @@ func (c *compactor) step(ctx context.Context) {
 func (c *compactor) logPause(now int64, reason string) {
 	if now >= c.nextLog {
 		c.nextLog = now + int64(compactPauseLogEvery)
-		c.g.cfg.Logger.Warn().Str("reason", reason).Msg("topic compaction is paused; compacted topics keep superseded records until it resumes")
+		c.g.cfg.Logger.Warn().Str("reason", reason).
+			Msg("topic compaction is paused; compacted topics keep superseded records until it resumes")
 	}
 }
 
@@ -118,8 +119,12 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 
 	g, now := c.g, c.g.clock.wall()
 	policy := log.CompactionPolicy{
-		Limit: math.MaxInt64, DirtyRatio: settings.DirtyRatio, Overdue: now - settings.MaxLag.Milliseconds(),
-		Now: now, TombstoneAge: settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.limits.FlushBytes,
+		Limit:        math.MaxInt64,
+		DirtyRatio:   settings.DirtyRatio,
+		Overdue:      now - settings.MaxLag.Milliseconds(),
+		Now:          now,
+		TombstoneAge: settings.TombstoneAge.Milliseconds(),
+		StepBytes:    2 * g.limits.FlushBytes,
 	}
 	if !p.Log.MayCompact(policy) { // the usual case, before the costlier limits
 		return false

@@ -120,7 +120,14 @@ func (rep *Replica) FirstKey(prefix, from []byte) ([]byte, error) {
 // Unless the key names a session, the writes are also made for a duplicate, and when a
 // full target rejects the record. Errors are those of Append and Put, except that a disk
 // without space for the writes gives CodePressure, or CodeLimit if it is not below disk.low.
-func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel.KV, key kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+func (rep *Replica) AppendWithKV(
+	set *TargetSet,
+	r *kernel.Record,
+	puts []kernel.KV,
+	key kernel.IdempotencyKey,
+	done kernel.Completion,
+	token uint64,
+) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}

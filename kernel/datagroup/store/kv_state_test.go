@@ -18,7 +18,10 @@ func TestKVState(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	for i := range 5 {
-		must(t, g.Put(soon(t), []kernel.KV{{Key: fmt.Appendf(nil, "k/%d", i), Value: fmt.Append(nil, i)}, {Key: fmt.Append(nil, "other", i), Value: []byte("x")}}))
+		must(t, g.Put(soon(t), []kernel.KV{
+			{Key: fmt.Appendf(nil, "k/%d", i), Value: fmt.Append(nil, i)},
+			{Key: fmt.Append(nil, "other", i), Value: []byte("x")},
+		}))
 	}
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k/2")}, {Key: []byte("k/3"), Value: []byte("three")}}))
 	var list []string
@@ -278,7 +281,8 @@ func TestKVDeletionsSurviveCheckpoints(t *testing.T) {
 				}
 			}
 			checkpoint(created)
-			checkpoint(append(changed, kernel.KV{Key: []byte("k03"), Value: []byte("new")}, kernel.KV{Key: []byte("k04"), UpTo: 1}))
+			checkpoint(append(changed, kernel.KV{Key: []byte("k03"), Value: []byte("new")},
+				kernel.KV{Key: []byte("k04"), UpTo: 1}))
 			want := g.kv.Sum()
 			n.close(g)
 			g = n.open()

@@ -43,7 +43,8 @@ func (rep *Replica) onLeadership(l raftgroup.Leadership) {
 	if l.Leader && !rep.FullyReplicated() && !rep.alone() {
 		rep.drivers.spawn(func() {
 			if !rep.transferToComplete() {
-				rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).Msg("leading with missing segments because no other replica can; fetching them on demand")
+				rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).
+					Msg("leading with missing segments because no other replica can; fetching them on demand")
 				rep.fetcher.Prioritize()
 				rep.serve(l)
 			}
@@ -156,7 +157,9 @@ func (rep *Replica) alone() bool {
 // isLearner reports whether this replica is a member without a vote.
 func (rep *Replica) isLearner() bool {
 	rg := rep.raft.Load()
-	return rg != nil && slices.ContainsFunc(rg.Servers(), func(s raftgroup.Server) bool { return s.Learner && s.ID == rep.cfg.Raft.NodeID })
+	return rg != nil && slices.ContainsFunc(rg.Servers(), func(s raftgroup.Server) bool {
+		return s.Learner && s.ID == rep.cfg.Raft.NodeID
+	})
 }
 
 // checkMembership runs every second, because replicas are added and removed.

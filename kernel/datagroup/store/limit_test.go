@@ -29,7 +29,11 @@ func limitedQueue(t testing.TB, g *Replica, n byte, l *kernel.Limits) (Partition
 	ids, err := g.CreatePartitions(soon(t), topicN(n), []PartitionSpec{{Retention: kernel.RetainDay}}, 1)
 	must(t, err)
 	return ids[0], group(t, g, ShareGroupSpec{
-		Address: kernel.QueueAddress("/", fmt.Sprint("q", n)), Topic: topicN(n), Owner: true, FromStart: true, Limits: l,
+		Address:   kernel.QueueAddress("/", fmt.Sprint("q", n)),
+		Topic:     topicN(n),
+		Owner:     true,
+		FromStart: true,
+		Limits:    l,
 	})
 }
 
@@ -146,7 +150,10 @@ func TestTTLZero(t *testing.T) {
 				a := newAnswers()
 				r := numbered(n)
 				if own {
-					r.Headers = []kernel.Header{{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, time.Now().UnixMilli(), 10)}}
+					r.Headers = []kernel.Header{{
+						Key:   kernel.HeaderExpiresAt,
+						Value: strconv.AppendInt(nil, time.Now().UnixMilli(), 10),
+					}}
 				}
 				must(t, g.Append(g.Targets(part), r, a, n))
 				a.wait(t, 1)
@@ -185,7 +192,10 @@ func TestPerMessageTTLWithoutConsumer(t *testing.T) {
 		a := newAnswers()
 		for n, ttl := range []time.Duration{100 * time.Millisecond, time.Hour, 0} {
 			r := numbered(uint64(n))
-			r.Headers = []kernel.Header{{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, time.Now().Add(ttl).UnixMilli(), 10)}}
+			r.Headers = []kernel.Header{{
+				Key:   kernel.HeaderExpiresAt,
+				Value: strconv.AppendInt(nil, time.Now().Add(ttl).UnixMilli(), 10),
+			}}
 			must(t, g.Append(g.Targets(parts...), r, a, uint64(n)))
 		}
 		a.wait(t, 3)
@@ -376,7 +386,9 @@ func TestDeadLetters(t *testing.T) {
 	c.wait(t, "0 maxlen", "1 rejected")
 	consumer.Settle(kernel.Release, 0, 2, 2)
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit")
-	must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL, l.DeadLetter = 50*time.Millisecond, true }), 2))
+	must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) {
+		l.MessageTTL, l.DeadLetter = 50*time.Millisecond, true
+	}), 2))
 	publish(t, g, g.Targets(part), 3, 4)
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit", "3 expired")
 	must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) {

@@ -151,7 +151,8 @@ const reportedPartitions = 4
 // report logs an object that has no intact copy.
 func (l *Losses) report(d tier.Damage) {
 	l.log(&finding{name: d.Key, cause: d.Cause, losses: d.Losses}, "object",
-		"an object is damaged or absent, and no replica or backup has a copy; its readers wait until it is put back or `trivium accept-loss` is run")
+		"an object is damaged or absent, and no replica or backup has a copy; "+
+			"its readers wait until it is put back or `trivium accept-loss` is run")
 }
 
 // log logs a finding. field is the key for its name.
@@ -160,7 +161,8 @@ func (l *Losses) log(f *finding, field, message string) {
 	for _, r := range list[:min(len(list), reportedPartitions)] {
 		e := l.rep.cfg.Logger.Error().Err(f.cause).Uint32("data_group", l.rep.cfg.ID).Str(field, f.name)
 		if r.Count > 0 {
-			e = e.Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).Int64("first", r.First).Int64("last", r.Last).Int("affected_partitions", len(list))
+			e = e.Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).
+				Int64("first", r.First).Int64("last", r.Last).Int("affected_partitions", len(list))
 		}
 		e.Msg(message)
 	}
@@ -224,7 +226,8 @@ func (l *Losses) examineAll() []repair.Damage {
 			f = finding{segment: d.SegmentMeta, name: f.name, cause: errors.Join(d.Cause, err), at: now}
 		}
 		if at < 0 && l.count(&f) > 0 {
-			l.log(&f, "segment", "failed to read records or to get them from another replica; their readers wait until they can be read or `trivium accept-loss` is run")
+			l.log(&f, "segment", "failed to read records or to get them from another replica; "+
+				"their readers wait until they can be read or `trivium accept-loss` is run")
 		}
 		found = append(found, f)
 	}
@@ -294,7 +297,8 @@ func (l *Losses) Accept(ctx context.Context) (list []LostRecords, err error) {
 		list = l.describe(list, &accepted)
 	}
 	if err := l.rep.fetcher.EntryFailure(); err != nil {
-		return list, kernel.NewError(kernel.CodePrecondition, "records of the write-ahead log cannot be given up while the node runs; stop it and run `trivium recover --check`: %v", err)
+		return list, kernel.NewError(kernel.CodePrecondition,
+			"records of the write-ahead log cannot be given up while the node runs; stop it and run `trivium recover --check`: %v", err)
 	}
 	return list, nil
 }
@@ -312,7 +316,8 @@ func (l *Losses) confirm(ctx context.Context, reported *finding) (finding, error
 		return refuse(kernel.CodePrecondition, "the segment is in the object store, but none is configured")
 	}
 	if !remote && !slices.ContainsFunc(rep.fetcher.Damage(), func(d repair.Damage) bool { return d.ID == meta.ID && d.Lost }) {
-		return refuse(kernel.CodePrecondition, "a replica that may have an intact copy has not answered; start its node, or remove it from the cluster")
+		return refuse(kernel.CodePrecondition,
+			"a replica that may have an intact copy has not answered; start its node, or remove it from the cluster")
 	}
 
 	f, err := l.examine(ctx, meta, reported.cause)
@@ -360,8 +365,10 @@ func (l *Losses) accept(ctx context.Context, reported *finding) (finding, error)
 		rep.cfg.Discards.Add(kernel.DiscardLost, r.Count, kernel.DiscardSource{Tenant: r.Tenant, Topic: r.Topic})
 	}
 	for _, r := range l.describe(nil, &f) {
-		rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).Str("segment", f.name).Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).
-			Int64("first", r.First).Int64("last", r.Last).Int64("records", r.Count).Msg("accepted the loss of records; readers continue after them")
+		rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).Str("segment", f.name).
+			Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).
+			Int64("first", r.First).Int64("last", r.Last).Int64("records", r.Count).
+			Msg("accepted the loss of records; readers continue after them")
 	}
 	rep.fetcher.Notify()
 	return f, nil

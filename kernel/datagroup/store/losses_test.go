@@ -55,7 +55,12 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			must(t, err)
 			key := store.Keys(objectPrefix)[1]
 			damage(t, store, key, runs[0])
-			lost := map[string]int64{"absent": perSegment, "batch": 1, "block": segment.PageEntries, "index": segment.PageEntries}[name]
+			lost := map[string]int64{
+				"absent": perSegment,
+				"batch":  1,
+				"block":  segment.PageEntries,
+				"index":  segment.PageEntries,
+			}[name]
 
 			to := newSink()
 			join(t, g, id, kernel.ConsumerOptions{}, to).Credit(3 * perSegment)
@@ -78,7 +83,8 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 					t.Fatalf("delivery %d is %+v, want %+v", i, d, want)
 				}
 			}
-			if n := g.cfg.Discards.Count(kernel.DiscardLost); n != uint64(lost) || len(g.Losses().List()) > 0 || g.Losses().Blocks(id) {
+			if n := g.cfg.Discards.Count(kernel.DiscardLost); n != uint64(lost) ||
+				len(g.Losses().List()) > 0 || g.Losses().Blocks(id) {
 				t.Errorf("%d records count as lost and %+v are listed, want %d and none", n, g.Losses().List(), lost)
 			}
 			flushNow(t, g)
@@ -132,7 +138,10 @@ func TestSparseRemoteSegmentIsRewrittenOnceOnAllReplicas(t *testing.T) {
 }
 
 func TestBudgetCountsLinkedFiles(t *testing.T) {
-	segments := []log.SegmentStat{{SegmentMeta: log.SegmentMeta{ID: 1}, LiveBytes: 400, LiveStored: 40}, {SegmentMeta: log.SegmentMeta{ID: 2}, LiveBytes: 400, LiveStored: 40}}
+	segments := []log.SegmentStat{
+		{SegmentMeta: log.SegmentMeta{ID: 1}, LiveBytes: 400, LiveStored: 40},
+		{SegmentMeta: log.SegmentMeta{ID: 2}, LiveBytes: 400, LiveStored: 40},
+	}
 	s := new(shard)
 	s.evictable.Store(&budgetUsage{segments: map[uint64]int64{1: 40, 2: 40}})
 	b := budget{bytes: 100}

@@ -62,7 +62,10 @@ func (s *shard) guard(sg *shareGroup) {
 	}
 	old := sg.guard
 	sg.guard = &maxLengthGuard{
-		share: sg, refusal: queueFull(sg.Address().Topic), max: l.MaxLength, maxBytes: l.MaxBytes,
+		share:       sg,
+		refusal:     queueFull(sg.Address().Topic),
+		max:         l.MaxLength,
+		maxBytes:    l.MaxBytes,
 		deadLetters: l.Overflow == kernel.RejectPublishDeadLetter && l.DeadLetter,
 	}
 	sg.extend()
@@ -102,7 +105,8 @@ func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
 	if sg.limits.AtLeastOnce { // pending dead letters count until stored
 		dead = sg.waitingDead()
 	}
-	if sg.deadLetterCapacity() == 0 || (dead > 0 && g.max >= 0 && dead >= g.max) || (g.maxBytes >= 0 && sg.deadLetterBytes > 0 && sg.deadLetterBytes >= g.maxBytes) {
+	if sg.deadLetterCapacity() == 0 || (dead > 0 && g.max >= 0 && dead >= g.max) ||
+		(g.maxBytes >= 0 && sg.deadLetterBytes > 0 && sg.deadLetterBytes >= g.maxBytes) {
 		wanted, wantsMore = 0, false
 	}
 

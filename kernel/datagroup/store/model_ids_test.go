@@ -25,7 +25,8 @@ func (m *model) publishNamed(parts []PartitionID) {
 	var id kernel.DedupID
 	id[0], id[1], id[2] = byte(s.token), byte(s.token>>8), 1
 	to := &namedOutcome{m: m, s: s}
-	if err := m.h.g.AppendIdempotent(m.h.g.Targets(s.parts...), numbered(s.token), kernel.IdempotencyKey{ID: id}, to, 0); err != nil {
+	if err := m.h.g.AppendIdempotent(m.h.g.Targets(s.parts...),
+		numbered(s.token), kernel.IdempotencyKey{ID: id}, to, 0); err != nil {
 		to.Completed(0, kernel.Result{Offset: -1, Err: err})
 	}
 }

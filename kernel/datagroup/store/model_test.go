@@ -76,8 +76,15 @@ func (m *model) addGroup(id ShareGroupID, owner bool) *groupModel {
 			return g
 		}
 	}
-	g := &groupModel{id: id, owner: owner, delivered: map[place]bool{}, held: map[place]*subscriber{},
-		acked: map[place]bool{}, now: map[place]bool{}, settled: map[place]bool{}}
+	g := &groupModel{
+		id:        id,
+		owner:     owner,
+		delivered: map[place]bool{},
+		held:      map[place]*subscriber{},
+		acked:     map[place]bool{},
+		now:       map[place]bool{},
+		settled:   map[place]bool{},
+	}
 	m.groupList = append(m.groupList, g)
 	m.groups = append(m.groups, g)
 	return g
@@ -448,7 +455,11 @@ func (m *model) dropTopic() {
 		return
 	}
 	part := PartitionID(res.IDs[0])
-	res, ok = h.do(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
+	res, ok = h.do(fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", "d"),
+		Topic:     id,
+		FromStart: true,
+	}, 1))
 	if !ok {
 		return
 	}
@@ -468,7 +479,8 @@ func (m *model) dropTopic() {
 		return
 	}
 	if !before.answered || !after.answered || before.result.Err != nil || after.result.Err != nil || after.result.Offset != -1 {
-		h.failf("publishes before and after DropTopic = %+v, %+v, want both confirmed, the second at offset -1", before.result, after.result)
+		h.failf("publishes before and after DropTopic = %+v, %+v, want both confirmed, the second at offset -1",
+			before.result, after.result)
 	}
 	if kernel.CodeOf(end.reason) != kernel.CodeDropped {
 		h.failf("consumer of a dropped group ended with %v, want CodeDropped", end.reason)

@@ -31,12 +31,20 @@ func Open(cfg Config) (*Replica, error) {
 	// Raft may call back before the proposer has the log, so the callbacks wait.
 	wired := make(chan struct{})
 	rg, err := raftgroup.Open(raftgroup.Config{
-		Group: cfg.WAL, NodeID: cfg.Raft.NodeID, Checkpoints: store,
-		Machine: deferredFSM{wired, g.fsm}, Restored: meta.Index,
-		Bootstrap: cfg.Raft.Bootstrap, Transport: cfg.Raft.Transport, Timing: cfg.Raft.Timing,
-		KeepBytes: cfg.Raft.KeepBytes, KeepPeers: cfg.Raft.KeepPeers, Logger: cfg.Logger,
-		Recovered: cfg.Raft.Recovered,
-		OnLease:   g.onLease, Mono: g.clock.mono,
+		Group:       cfg.WAL,
+		NodeID:      cfg.Raft.NodeID,
+		Checkpoints: store,
+		Machine:     deferredFSM{wired, g.fsm},
+		Restored:    meta.Index,
+		Bootstrap:   cfg.Raft.Bootstrap,
+		Transport:   cfg.Raft.Transport,
+		Timing:      cfg.Raft.Timing,
+		KeepBytes:   cfg.Raft.KeepBytes,
+		KeepPeers:   cfg.Raft.KeepPeers,
+		Logger:      cfg.Logger,
+		Recovered:   cfg.Raft.Recovered,
+		OnLease:     g.onLease,
+		Mono:        g.clock.mono,
 		Watch: func(l raftgroup.Leadership) {
 			<-wired
 			g.onLeadership(l)
@@ -102,7 +110,13 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	// open opens the log as of the last manifest. The others are those of retained checkpoints.
 	open := func(kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
-		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, Repairer: rep.fetcher, Retained: kept[:len(kept)-1], Remote: remote}
+		opts := log.Options{
+			Cache:    cfg.Cache,
+			Source:   cfg.WAL,
+			Repairer: rep.fetcher,
+			Retained: kept[:len(kept)-1],
+			Remote:   remote,
+		}
 		return log.Open(cfg.FS, path.Join(cfg.Dir, snapshot.SegmentDir), opts, newest)
 	}
 	records, err := open(snapshot.Manifests(kept)...)
@@ -124,17 +138,22 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	}
 
 	if remote == nil && slices.ContainsFunc(records.Segments(), func(s log.SegmentStat) bool { return s.Evicted }) {
-		cfg.Logger.Error().Uint32("data_group", cfg.ID).Msg("some segments are only in the object store, but none is configured; their readers wait; set object_store.bucket")
+		cfg.Logger.Error().Uint32("data_group", cfg.ID).
+			Msg("some segments are only in the object store, but none is configured; their readers wait; set object_store.bucket")
 	}
 	for _, id := range records.Repaired() {
-		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
+		cfg.Logger.Error().Str("segment", log.SegmentName(id)).
+			Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
 
 	rep.fetcher.HasBucket = remote != nil
 	rep.compactor = &compactor{g: rep, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
 	rep.snapshots = rep.newSnapshotWriter(store, kept)
 	rep.fsm.Attach(fsm.Storage{
-		Writer: rep.snapshots, Keys: keys, Fetcher: rep.fetcher, Logger: cfg.Logger,
+		Writer:  rep.snapshots,
+		Keys:    keys,
+		Fetcher: rep.fetcher,
+		Logger:  cfg.Logger,
 		OpenLog: func(m *log.Manifest) (*log.Log, error) { return open(m) },
 	}, meta.Index)
 
@@ -144,7 +163,8 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	rep.budget.open(&cfg, rep.limits.RetentionBudget)
 	rep.prop.room, rep.prop.flushLags = rep.checkDisk, rep.flushLags
 	if err := rep.fsm.Load(sv); err != nil {
-		return nil, nil, none, fmt.Errorf("store: open data group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, records.Close()))
+		return nil, nil, none, fmt.Errorf("store: open data group %d: checkpoint %s: %w",
+			cfg.ID, meta.ID(), errors.Join(err, records.Close()))
 	}
 	return rep, store, meta, nil
 }

@@ -23,7 +23,8 @@ func result(ctx context.Context, ch <-chan fsm.CommandResult) (fsm.CommandResult
 	case res := <-ch:
 		return res, res.Err
 	case <-ctx.Done():
-		return fsm.CommandResult{}, kernel.NewError(kernel.CodeUnknown, "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
+		return fsm.CommandResult{}, kernel.NewError(kernel.CodeUnknown,
+			"stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
 	}
 }
 
@@ -182,7 +183,11 @@ func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
 		for _, w := range sg.windows {
 			end := w.part.visibleEnd()
 			list = append(list, Progress{
-				Partition: w.part.Index, Start: w.part.Log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
+				Partition:  w.part.Index,
+				Start:      w.part.Log.Start(),
+				End:        end,
+				Floor:      w.AckFloor(),
+				Unsettled:  w.Unsettled(end),
 				WaitingEnd: waiting[w.part.Index].End,
 			})
 		}

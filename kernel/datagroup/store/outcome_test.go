@@ -88,7 +88,8 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 		}
 		close(stop)
 		<-stopped
-		publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32+uint64(round), 1<<32+uint64(round)+1) // a commit in the new term resolves earlier publishes
+		// a commit in the new term resolves earlier publishes
+		publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32+uint64(round), 1<<32+uint64(round)+1)
 	}
 	results := answered.wait(t, int(next))
 	c.sameState(lead, (lead+1)%3, (lead+2)%3)
@@ -147,7 +148,8 @@ func TestStaleTail(t *testing.T) {
 	must(t, err)
 	at := n.snapshots.Store.List()[0].Index
 	if last <= at || first <= common+1 {
-		t.Fatalf("setup: stale tail is %d to %d, checkpoint at %d, leader's log starts at %d; want the tail to span the checkpoint and the log truncated past its start", common+1, last, at, first)
+		t.Fatalf("setup: stale tail is %d to %d, checkpoint at %d, leader's log starts at %d; "+
+			"want the tail to span the checkpoint and the log truncated past its start", common+1, last, at, first)
 	}
 	c.net.Rejoin(c.peers[old].ID)
 	lead = c.leader()

@@ -59,10 +59,12 @@ func (p *Partition) translate(err error) error {
 		return nil
 	}
 	if pending := log.AsPending(err); pending != nil {
-		return fmt.Errorf("%w: %w", kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.p.ID), "the records cannot be read now"), pending)
+		return fmt.Errorf("%w: %w",
+			kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.p.ID), "the records cannot be read now"), pending)
 	}
 	if undecodable := log.AsDecodeError(err); undecodable != nil {
-		return fmt.Errorf("%w: %w", kernel.Errorf(kernel.CodeCorrupt, "partition", fmt.Sprint(p.p.ID), "the records cannot be decoded"), undecodable)
+		return fmt.Errorf("%w: %w",
+			kernel.Errorf(kernel.CodeCorrupt, "partition", fmt.Sprint(p.p.ID), "the records cannot be decoded"), undecodable)
 	}
 
 	code := kernel.CodeInternal

@@ -48,7 +48,8 @@ func TestPriorityIndexIsRebuilt(t *testing.T) {
 	}
 	n.close(g)
 	if !slices.Equal(got, want) {
-		t.Errorf("records were not delivered by priority: got %v..., want %v...", got[consumed-5:consumed+5], want[consumed-5:consumed+5])
+		t.Errorf("records were not delivered by priority: got %v..., want %v...",
+			got[consumed-5:consumed+5], want[consumed-5:consumed+5])
 	}
 }
 

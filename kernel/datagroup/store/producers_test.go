@@ -43,7 +43,13 @@ func TestTenantAtItsLimitForgetsOnlyItsOwnIdleProducers(t *testing.T) {
 	ledger := account.NewLedger()
 	noisy, quiet := ledger.Of("noisy"), ledger.Of("quiet")
 	accounts := map[kernel.TopicID]*account.Account{topicN(1): noisy, topicN(2): quiet}
-	g, err := OpenVolatile(Config{Shards: 1, Logger: zerolog.Nop(), Account: func(id kernel.TopicID) *account.Account { return accounts[id] }})
+	g, err := OpenVolatile(Config{
+		Shards: 1,
+		Logger: zerolog.Nop(),
+		Account: func(id kernel.TopicID) *account.Account {
+			return accounts[id]
+		},
+	})
 	must(t, err)
 	defer g.Close()
 	own, _ := queue(t, g, 1, 1, kernel.RetainDay)

@@ -224,7 +224,13 @@ func (b *batch) flag(r *kernel.Record) {
 func (e *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *batch, delta int32, needsKV bool) {
 	if done != nil {
 		e.number(done, token, b)
-		e.proposal.pend = append(e.proposal.pend, pending{done: done, token: token, batch: b.index, delta: delta, needsKV: needsKV})
+		e.proposal.pend = append(e.proposal.pend, pending{
+			done:    done,
+			token:   token,
+			batch:   b.index,
+			delta:   delta,
+			needsKV: needsKV,
+		})
 	}
 }
 

@@ -714,7 +714,15 @@ func (p *proposer) recycle(e *pendingEntry) {
 		settles = nil
 	}
 
-	*e = pendingEntry{batches: e.batches[:0], commands: e.commands[:0], senders: e.senders[:0], settles: settles, trims: e.trims[:0], framing: e.framing, parts: e.parts}
+	*e = pendingEntry{
+		batches:  e.batches[:0],
+		commands: e.commands[:0],
+		senders:  e.senders[:0],
+		settles:  settles,
+		trims:    e.trims[:0],
+		framing:  e.framing,
+		parts:    e.parts,
+	}
 	if len(p.spareEntries) < keepSpareEntries {
 		p.spareEntries = append(p.spareEntries, e)
 	}

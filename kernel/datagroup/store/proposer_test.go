@@ -101,7 +101,11 @@ func TestOutcomes(t *testing.T) {
 	other := func(term uint64) act { // applies an entry from another node
 		return func(s *stepped, _ int) {
 			h := entry.Header{Boot: 99, Counter: 1, Term: term}
-			s.fsm.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), fsm.BarrierCommand())}})
+			s.fsm.Apply([]raftgroup.Entry{{
+				Index: 100,
+				Term:  term,
+				Data:  entry.AppendCommandSection(h.Append(nil), fsm.BarrierCommand()),
+			}})
 		}
 	}
 	later := func(s *stepped, _ int) { s.now = s.now.Add(unknownTimeout); s.tick() }
@@ -127,17 +131,20 @@ func TestOutcomes(t *testing.T) {
 		"timeout, then committed":             {[]act{unknown, later, commit(1)}, kernel.CodeUnknown},
 		"unknown, later term commits":         {[]act{unknown, lost, other(2)}, kernel.CodeUnavailable},
 		"later term commits, then unknown":    {[]act{lost, other(2), unknown}, kernel.CodeUnavailable},
-		"candidate in a later term, that term commits, unknown":      {[]act{lost, stood(2), other(2), unknown}, none},
-		"unknown, checkpoint installed, later term commits":          {[]act{unknown, lost, installed, other(2)}, none},
-		"unknown, checkpoint installed, later term commits, timeout": {[]act{unknown, lost, installed, other(2), later}, kernel.CodeUnknown},
-		"checkpoint installed, then unknown":                         {[]act{lost, installed, unknown, other(2)}, none},
-		"checkpoint installed, then committed":                       {[]act{unknown, lost, installed, commit(1)}, kernel.CodeInternal},
-		"checkpoint installed, then refused":                         {[]act{lost, installed, notApplied}, kernel.CodeUnavailable},
-		"unknown, same term commits":                                 {[]act{unknown, other(1)}, none},
-		"unknown, re-elected":                                        {[]act{unknown, lost, lead(2)}, kernel.CodeUnavailable},
-		"no outcome, re-elected":                                     {[]act{lost, lead(2)}, none},
-		"shutdown":                                                   {[]act{end}, kernel.CodeUnknown},
-		"committed, then shutdown":                                   {[]act{commit(1), end}, kernel.CodeInternal},
+		"candidate in a later term, that term commits, unknown": {[]act{lost, stood(2), other(2), unknown}, none},
+		"unknown, checkpoint installed, later term commits":     {[]act{unknown, lost, installed, other(2)}, none},
+		"unknown, checkpoint installed, later term commits, timeout": {[]act{unknown, lost, installed, other(2), later},
+			kernel.CodeUnknown},
+		"checkpoint installed, then unknown": {[]act{lost, installed, unknown, other(2)}, none},
+		"checkpoint installed, then committed": {[]act{unknown, lost, installed, commit(1)},
+			kernel.CodeInternal},
+		"checkpoint installed, then refused": {[]act{lost, installed, notApplied},
+			kernel.CodeUnavailable},
+		"unknown, same term commits": {[]act{unknown, other(1)}, none},
+		"unknown, re-elected":        {[]act{unknown, lost, lead(2)}, kernel.CodeUnavailable},
+		"no outcome, re-elected":     {[]act{lost, lead(2)}, none},
+		"shutdown":                   {[]act{end}, kernel.CodeUnknown},
+		"committed, then shutdown":   {[]act{commit(1), end}, kernel.CodeInternal},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStepped(t)
@@ -154,7 +161,8 @@ func TestOutcomes(t *testing.T) {
 			case answered != (c.want != none):
 				t.Fatalf("publish completed = %v (%+v), want the opposite", answered, res)
 			case !answered:
-			case kernel.CodeOf(res.Err) != c.want || (res.Err == nil) != (c.want == kernel.CodeInternal) || res.Err == nil && res.Offset != 0:
+			case kernel.CodeOf(res.Err) != c.want ||
+				(res.Err == nil) != (c.want == kernel.CodeInternal) || res.Err == nil && res.Offset != 0:
 				t.Fatalf("publish result = %+v, want code %d (CodeInternal means success at offset 0)", res, c.want)
 			}
 			if a.twice > 0 {
@@ -387,7 +395,8 @@ var appends = []struct {
 		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}, done, token)
 	}},
 	{"KV", false, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		return g.AppendWithKV(set, r, []kernel.KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
+		return g.AppendWithKV(set, r, []kernel.KV{{Key: []byte("k"), Value: []byte{byte(token)}}},
+			kernel.IdempotencyKey{}, done, token)
 	}},
 	{"KV once", true, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}

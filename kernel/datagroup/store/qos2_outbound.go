@@ -147,7 +147,8 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 			// if the record was bound again meanwhile, because the client would get the record under both packet IDs.
 			at, binding := kernel.RecordID{Partition: a.partition, Offset: a.offset}, qos2Binding{c.session, a.id}
 			repeat := sg.bound[at] == binding || sg.binding[at] == binding
-			if w == nil || sg.takeStale(c, a.partition, a.offset) || (!repeat && !sg.group.Pass(c.id, s.sessionHolder(sg, c.session), a.partition, a.offset)) {
+			if w == nil || sg.takeStale(c, a.partition, a.offset) ||
+				(!repeat && !sg.group.Pass(c.id, s.sessionHolder(sg, c.session), a.partition, a.offset)) {
 				c.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}
@@ -214,7 +215,10 @@ func (s *shard) settleBound(c *Consumer, a *qos2Request, changes []byte, wait *q
 	}
 
 	res, err := c.share.group.Settle(a.partition, sharegroup.Ack{
-		Consumer: s.sessionHolder(c.share, c.session), First: a.offset, Last: a.offset, Outcome: outcome,
+		Consumer: s.sessionHolder(c.share, c.session),
+		First:    a.offset,
+		Last:     a.offset,
+		Outcome:  outcome,
 	}, now)
 	if err == nil {
 		c.share.stat.retries.reset()
@@ -365,7 +369,10 @@ func (s *shard) undoBinds(waits []qos2Wait) {
 			delete(sg.binding, p)
 			if _, bound := sg.bound[p]; !bound {
 				sg.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // a stale ack is harmless
-					Consumer: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,
+					Consumer: id,
+					First:    p.Offset,
+					Last:     p.Offset,
+					Outcome:  sharegroup.Release,
 				}, s.clock.mono())
 			}
 		}
@@ -432,7 +439,10 @@ func (s *shard) rejectAbandoned(sg *shareGroup, at kernel.RecordID, o *abandoned
 
 	// This fails only if the client has already rejected the record.
 	_, _ = sg.group.Settle(at.Partition, sharegroup.Ack{
-		Consumer: to, First: at.Offset, Last: at.Offset, Outcome: sharegroup.Reject,
+		Consumer: to,
+		First:    at.Offset,
+		Last:     at.Offset,
+		Outcome:  sharegroup.Reject,
 	}, s.clock.mono())
 	s.closeSessionHolder(sg, "")
 }

@@ -233,7 +233,8 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 	c.BindQoS2(pid(3), 0, 0)
 	s.step()
 	if !slices.Equal(to.bound, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
-		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0", to.bound, to.errs, len(s.log.entries)-logged)
+		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0",
+			to.bound, to.errs, len(s.log.entries)-logged)
 	}
 }
 

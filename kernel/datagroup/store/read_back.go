@@ -53,7 +53,8 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 	term := g.leading.Load()
 
 	if err := c.download(ctx, in, run.Bytes); err != nil {
-		if !errors.Is(err, errNoRoom) && ctx.Err() == nil && g.cfg.Bucket.Outage() == nil && !errors.Is(err, fs.ErrNotExist) { // the Bucket logs an outage
+		if !errors.Is(err, errNoRoom) && ctx.Err() == nil && g.cfg.Bucket.Outage() == nil && !errors.Is(err, fs.ErrNotExist) {
+			// the Bucket logs an outage
 			g.cfg.Logger.Warn().Err(err).Uint64("partition", run.Partition).
 				Msg("failed to download a segment for compaction; superseded records stay until the next attempt")
 			c.failed(id)
@@ -79,7 +80,8 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 func (c *compactor) rewrite(ctx context.Context, term, id uint64, command []byte, prepare func() error) error {
 	g := c.g
 	if !c.awaitMerge(ctx) || !g.snapshots.ClaimMerge(g.clock.mono()) {
-		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the data group is compacting other segments; try again")
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id),
+			"the data group is compacting other segments; try again")
 	}
 
 	var err error
@@ -105,7 +107,8 @@ func (c *compactor) rewrite(ctx context.Context, term, id uint64, command []byte
 			return nil
 		}
 		if !pending || ctx.Err() != nil {
-			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the segment has not been rewritten; try again")
+			return kernel.Errorf(kernel.CodeUnavailable, "segment",
+				log.SegmentName(id), "the segment has not been rewritten; try again")
 		}
 		time.Sleep(retainPoll)
 	}

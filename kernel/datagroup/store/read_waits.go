@@ -10,7 +10,8 @@ import (
 )
 
 // readWaits resumes the share groups of a shard whose records cannot be read: when a load from the
-// object store has ended, and otherwise at the next tick. The shard itself never waits. It owns its readWaits, whose zero value is empty.
+// object store has ended, and otherwise at the next tick. The shard itself never waits. It owns its readWaits, whose
+// zero value is empty.
 type readWaits struct {
 	topics map[<-chan struct{}]map[*topic]struct{} // by log.PendingError.Ready, which may be nil
 }

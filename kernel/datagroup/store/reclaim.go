@@ -126,7 +126,8 @@ func (sg *shareGroup) keepsOrder() bool {
 
 // reserveUnclaimed gives the unclaimed records to a consumer that stands in for the silent ones.
 func (s *shard) reserveUnclaimed(sg *shareGroup) {
-	sg.reserver, _ = sg.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited}) // a pull is never refused
+	// a pull is never refused
+	sg.reserver, _ = sg.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited})
 	left := maxReserved
 	for _, w := range sg.windows {
 		for ; left > 0; left-- {

@@ -70,7 +70,12 @@ func newReplica(cfg Config) *Replica {
 		cfg.Boot = randomBoot()
 	}
 
-	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now, cfg.ClockStep), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
+	rep := &Replica{
+		cfg:         cfg,
+		limits:      cfg.Limits.withDefaults(),
+		clock:       newClock(cfg.Now, cfg.ClockStep),
+		deadLetters: newDeadLetterWorker(cfg.OnDeadLetters),
+	}
 	rep.sets = new(setTable)
 	rep.losses.rep = rep
 	rep.arrivals.clock = rep.clock
@@ -91,8 +96,15 @@ func newReplica(cfg Config) *Replica {
 	}
 
 	rep.fsm = fsm.New(fsm.Config{
-		Group: cfg.ID, Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
-		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail, Account: cfg.Account,
+		Group:      cfg.ID,
+		Dispatcher: newDispatcher(rep.shards),
+		Proposer:   rep.prop,
+		Completer:  rep.out,
+		FlushBytes: rep.limits.FlushBytes,
+		Metrics:    &rep.metrics.machineMetrics,
+		Discards:   cfg.Discards,
+		Fail:       rep.fail,
+		Account:    cfg.Account,
 	})
 	rep.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, rep.fsm, &rep.metrics.Repair, cfg.Logger)
 	rep.fetcher.Peers = func() bool { return !rep.alone() }
@@ -236,7 +248,8 @@ func (rep *Replica) CommitAcks(ctx context.Context) {
 // commitSettled proposes the shards' settlements and waits for the commit.
 func (rep *Replica) commitSettled(ctx context.Context) {
 	if _, err := rep.do(ctx, fsm.BarrierCommand()); err != nil {
-		rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to commit pending acks; messages may be redelivered")
+		rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).
+			Msg("failed to commit pending acks; messages may be redelivered")
 	}
 }
 
@@ -392,7 +405,12 @@ func (rep *Replica) Join(id ShareGroupID, opt kernel.ConsumerOptions, to kernel.
 
 // JoinFrom is Join for a consumer that ends with a client's connection, as do the connection's
 // other consumers.
-func (rep *Replica) JoinFrom(conn kernel.ConnectionID, id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+func (rep *Replica) JoinFrom(
+	conn kernel.ConnectionID,
+	id ShareGroupID,
+	opt kernel.ConsumerOptions,
+	to kernel.Receiver,
+) (*Consumer, error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
 		return nil, fsm.ShareGroupNotFound(id)

@@ -46,7 +46,8 @@ func TestPublishDeliverSettle(t *testing.T) {
 		}
 		stats := g.Stats(id)
 		if stats.Ready != 50 || stats.Held != 0 || stats.Delivered != 100 || stats.Settled != 50 {
-			t.Fatalf("after Leave: %d ready, %d unacked, %d delivered, %d settled, want 50, 0, 100, 50", stats.Ready, stats.Held, stats.Delivered, stats.Settled)
+			t.Fatalf("after Leave: %d ready, %d unacked, %d delivered, %d settled, want 50, 0, 100, 50",
+				stats.Ready, stats.Held, stats.Delivered, stats.Settled)
 		}
 		s2 := newSink()
 		m2 := join(t, g, id, kernel.ConsumerOptions{}, s2)

@@ -63,10 +63,22 @@ func (c *cluster) start(i int) {
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 4 << 20})
 	must(c.t, err)
 	cfg := Config{
-		ID: 1, FS: disk, Dir: filepath.Join("data", id), WAL: log.Group(1), KV: c.keys[i], Shards: 1 + i, Logger: zerolog.New(zerolog.NewTestWriter(c.t)).Level(testLevel), Limits: c.limits,
-		Now: func() time.Time { return time.Now().Add(time.Duration(i) * time.Hour) },
+		ID: 1,
+		FS: disk,
+		Dir: filepath.Join("data",
+			id),
+		WAL:    log.Group(1),
+		KV:     c.keys[i],
+		Shards: 1 + i,
+		Logger: zerolog.New(zerolog.NewTestWriter(c.t)).Level(testLevel),
+		Limits: c.limits,
+		Now:    func() time.Time { return time.Now().Add(time.Duration(i) * time.Hour) },
 		Raft: Raft{
-			NodeID: id, Bootstrap: c.peers, KeepBytes: 1, KeepPeers: 1, Source: &node3{&c.source, i},
+			NodeID:    id,
+			Bootstrap: c.peers,
+			KeepBytes: 1,
+			KeepPeers: 1,
+			Source:    &node3{&c.source, i},
 			Transport: func() (raft.Transport, error) { return c.net.Join(id), nil },
 			Timing:    raftgroup.Timing{Heartbeat: time.Second},
 		},
@@ -161,7 +173,9 @@ func (c *cluster) waitApplied(nodes ...int) {
 	c.t.Helper()
 	want := c.nodes[nodes[0]].Raft().AppliedIndex()
 	for _, i := range nodes[1:] {
-		wait.AtLeast(c.t, fmt.Sprintf("node %d to apply %d", i, want), want, func() uint64 { return c.nodes[i].Raft().AppliedIndex() })
+		wait.AtLeast(c.t, fmt.Sprintf("node %d to apply %d", i, want), want, func() uint64 {
+			return c.nodes[i].Raft().AppliedIndex()
+		})
 	}
 }
 
@@ -170,7 +184,8 @@ func (c *cluster) sameState(nodes ...int) {
 	c.t.Helper()
 	sums := func(i int) (list []Checksum) {
 		g := c.nodes[i]
-		wait.For(c.t, fmt.Sprintf("node %d to be fully replicated", i), g.FullyReplicated) // a checkpoint just installed lacks its segments
+		// a checkpoint just installed lacks its segments
+		wait.For(c.t, fmt.Sprintf("node %d to be fully replicated", i), g.FullyReplicated)
 		state, err := g.StateChecksum(soon(c.t))
 		must(c.t, err)
 		list = append(list, state)

@@ -187,7 +187,12 @@ func TestFlushUnderLoad(t *testing.T) {
 func TestRetentionUsed(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
-		other := group(t, g, ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: "o", Topic: "q1"}, Topic: topicN(1), Owner: true, FromStart: true})
+		other := group(t, g, ShareGroupSpec{
+			Address:   kernel.ShareGroupAddress{Tenant: "/", Group: "o", Topic: "q1"},
+			Topic:     topicN(1),
+			Owner:     true,
+			FromStart: true,
+		})
 		publish(t, g, g.Targets(parts...), 0, 2000)
 		take := func(id ShareGroupID) {
 			s := newSink()

@@ -31,8 +31,10 @@ func (rep *Replica) Retain(ctx context.Context, term uint64, id PartitionID, end
 	}
 
 	policy := log.RetainPolicy{
-		Limit: end, Live: make([]log.OffsetRange, len(live)),
-		MinBytes: rep.limits.FlushBytes / 256, StepBytes: 2 * rep.limits.FlushBytes,
+		Limit:     end,
+		Live:      make([]log.OffsetRange, len(live)),
+		MinBytes:  rep.limits.FlushBytes / 256,
+		StepBytes: 2 * rep.limits.FlushBytes,
 	}
 	last := int64(-1)
 	for i, r := range live {

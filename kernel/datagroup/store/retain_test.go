@@ -131,7 +131,14 @@ func TestRetainStepKeepsRecordsOutsideItsRange(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	id := fillLog(t, g, 10, 10)
-	step := log.CompactionStep{Partition: uint64(id), First: 3, End: 7, Limit: 10, ByOffset: true, Live: []log.OffsetRange{{First: 2, Last: 3}}}
+	step := log.CompactionStep{
+		Partition: uint64(id),
+		First:     3,
+		End:       7,
+		Limit:     10,
+		ByOffset:  true,
+		Live:      []log.OffsetRange{{First: 2, Last: 3}},
+	}
 	_, err := g.do(soon(t), fsm.CompactCommand(step))
 	must(t, err)
 	wait.Equal(t, "the step", 1, func() uint64 { return g.Metrics().KeyCompactions.Load() })

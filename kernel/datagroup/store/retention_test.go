@@ -86,7 +86,11 @@ func TestTrimRetriedAfterFailover(t *testing.T) {
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.RetainUsed, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address: kernel.QueueAddress("/", "q"),
+		Topic:   topicN(1),
+		Owner:   true,
+	}, 1))
 	trims := func() int {
 		g.tick()
 		g.step()
@@ -119,7 +123,12 @@ func (s *stepped) installEmpty(t *testing.T) {
 func TestHandlesAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
-	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", "q"),
+		Topic:     topicN(1),
+		Owner:     true,
+		FromStart: true,
+	}, 1))
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
@@ -138,7 +147,12 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
-	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", "q"),
+		Topic:     topicN(1),
+		Owner:     true,
+		FromStart: true,
+	}, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.onUnlead()
@@ -329,7 +343,12 @@ func newChanging(t *testing.T, owner bool) *changing {
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
 	must(t, g.Append(g.Targets(id), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{
+		Address:   kernel.QueueAddress("/", "q"),
+		Topic:     topicN(1),
+		Owner:     owner,
+		FromStart: !owner,
+	}, 1))
 	g.part, g.applied = g.partition(id), len(g.log.entries)
 	g.now = g.now.Add(time.Minute)
 	return g
@@ -388,7 +407,9 @@ func changesOfTopics() map[string]struct {
 			_, _, err := g.shards[0].rewind(g.shareGroup(1), map[int32]int64{0: 0})
 			must(g.t, err)
 		}},
-		"retention extended": {true, func(g *changing) { g.change(fsm.SetRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
+		"retention extended": {true, func(g *changing) {
+			g.change(fsm.SetRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1))
+		}},
 	}
 }
 

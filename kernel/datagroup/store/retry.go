@@ -14,12 +14,20 @@ import (
 const retryBudget = 4096
 
 func retryPolicy(r kernel.DelayedRetry) sharegroup.RetryPolicy {
-	return sharegroup.RetryPolicy{Returned: r.Returned, Failed: r.Failed, Min: r.Min.Milliseconds(), Max: r.Max.Milliseconds(), Multiplier: r.Multiplier}
+	return sharegroup.RetryPolicy{
+		Returned:   r.Returned,
+		Failed:     r.Failed,
+		Min:        r.Min.Milliseconds(),
+		Max:        r.Max.Milliseconds(),
+		Multiplier: r.Multiplier,
+	}
 }
 
 // mayDelay reports whether the group can have delayed records. They remain after their policy is removed.
 func (sg *shareGroup) mayDelay() bool {
-	return sg.policy.Retry.Enabled() || slices.ContainsFunc(sg.windows, func(w *window) bool { return w.HasRetries() || w.Delayed() > 0 })
+	return sg.policy.Retry.Enabled() || slices.ContainsFunc(sg.windows, func(w *window) bool {
+		return w.HasRetries() || w.Delayed() > 0
+	})
 }
 
 // releaseRetries makes the delayed records that are due available. It must not be called from collect.

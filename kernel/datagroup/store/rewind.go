@@ -54,7 +54,8 @@ func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]
 		err = nil
 		for i, w := range sg.windows {
 			if i < len(want) && w.seeks < want[i] {
-				err = kernel.Errorf(kernel.CodeUnavailable, "group", sg.Address().Group, "the group was rewound concurrently; try again")
+				err = kernel.Errorf(kernel.CodeUnavailable, "group", sg.Address().Group,
+					"the group was rewound concurrently; try again")
 			}
 		}
 	})

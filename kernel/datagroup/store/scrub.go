@@ -102,7 +102,8 @@ const summaryBytes = 32 << 10
 // summary verifies what an evicted segment has left on the disk, which the log does not read at startup.
 func (s *scrubber) summary(records *log.Log, meta log.SegmentMeta) error {
 	if err := records.CheckSummary(meta); err != nil {
-		s.logger.Error().Err(err).Str("segment", log.SegmentName(meta.ID)).Msg("scrub found a corrupt run table; reading it from the object store again; check the disk")
+		s.logger.Error().Err(err).Str("segment", log.SegmentName(meta.ID)).
+			Msg("scrub found a corrupt run table; reading it from the object store again; check the disk")
 	}
 	if !s.sleep(time.Duration(summaryBytes * int64(time.Second) / s.rate)) {
 		return errScrubStopped

@@ -40,8 +40,11 @@ func TestScrubFindsCorruption(t *testing.T) {
 	}
 	must(t, scrub.pass())
 	m := s.g.Metrics()
-	if read := m.ScrubBytes.Load(); !s.g.FullyReplicated() || m.ScrubCorrupt.Load() != 0 || read < size || size == 0 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
-		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least %d bytes at 1 KiB/s", s.g.Losses().List(), m.ScrubCorrupt.Load(), read, s.slept, size)
+	if read := m.ScrubBytes.Load(); !s.g.FullyReplicated() || m.ScrubCorrupt.Load() != 0 ||
+		read < size || size == 0 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
+		t.Fatalf(
+			"clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least %d bytes at 1 KiB/s",
+			s.g.Losses().List(), m.ScrubCorrupt.Load(), read, s.slept, size)
 	}
 	id := s.g.fsm.Log().Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))

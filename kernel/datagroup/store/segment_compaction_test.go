@@ -65,7 +65,8 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 		}
 		if try == 1<<15 {
 			n, after := files(t, fs)
-			t.Fatalf("got %d files of %d bytes, want at most 3 and under a tenth of %d bytes (%d compactions)", n, after, before, g.Metrics().Merges.Load())
+			t.Fatalf("got %d files of %d bytes, want at most 3 and under a tenth of %d bytes (%d compactions)",
+				n, after, before, g.Metrics().Merges.Load())
 		}
 	}
 	for k := uint64(10); k < count; k += 10 {

@@ -72,7 +72,8 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		file, err := segment.OpenContent(rep.cfg.FS, rep.fsm.Log().Path(request.Index))
 		if err != nil {
 			release()
-			return nil, 0, fmt.Errorf("store: send segment: %v", err) //nolint:errorlint // only the check's result counts as an answer
+			//nolint:errorlint // only the check's result counts as an answer
+			return nil, 0, fmt.Errorf("store: send segment: %v", err)
 		}
 
 		unpin := release
@@ -84,7 +85,13 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 	}
 
 	rep.sent.Touch(request.Index, rep.clock.mono())
-	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release), failed: func(err error) { rep.fsm.Log().ReportDamage(request.Index, err) }}, r.Size(), nil
+	return &sentSegment{
+		SectionReader: r,
+		release:       sync.OnceFunc(release),
+		failed: func(err error) {
+			rep.fsm.Log().ReportDamage(request.Index, err)
+		},
+	}, r.Size(), nil
 }
 
 // checkRequest returns nil if the newest checkpoint is one that a peer asks for.
@@ -154,7 +161,8 @@ func (rep *Replica) openCheckpoint(request repair.Request) (SegmentFile, int64, 
 
 	t, err := rep.snapshots.Store.Send()
 	if err != nil {
-		return nil, 0, fmt.Errorf("store: send checkpoint: %v", err) //nolint:errorlint // a missing file must not count as an answer
+		//nolint:errorlint // a missing file must not count as an answer
+		return nil, 0, fmt.Errorf("store: send checkpoint: %v", err)
 	}
 	return t, t.Size(), nil
 }

@@ -121,7 +121,8 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	wait.For(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
 	_, _, _ = late.Count(id)
 	if len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
-		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
+		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0",
+			len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
 	c.source.set(func() { c.source.block = false })
 	for i, d := range s.wait(t, 150) {
@@ -182,7 +183,8 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 		}
 	}
 	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Repair.Pulled.Load() != had[lead]+1 {
-		t.Fatalf("got %d records lost and %d segments fetched in total, want no loss and one new fetch", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
+		t.Fatalf("got %d records lost and %d segments fetched in total, want no loss and one new fetch",
+			g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
 	}
 
 	follower := (lead + 1) % 3
@@ -291,7 +293,9 @@ func TestSegmentLostOnAllReplicasCausesNoInstallAndBlocksNoFlush(t *testing.T) {
 	writeSegments(t, g, parts, 1)
 	lost := g.fsm.Log().Segments()[0].ID
 	for _, n := range c.nodes {
-		wait.For(t, "the checkpoint and its segment", func() bool { return len(n.snapshots.Store.List()) > 0 && n.FullyReplicated() })
+		wait.For(t, "the checkpoint and its segment", func() bool {
+			return len(n.snapshots.Store.List()) > 0 && n.FullyReplicated()
+		})
 	}
 
 	c.close()
@@ -322,7 +326,9 @@ func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 	g, follower := c.nodes[lead], c.nodes[(lead+1)%3]
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	writeSegments(t, g, parts, 1)
-	wait.For(t, "the follower's checkpoint", func() bool { return len(follower.snapshots.Store.List()) > 0 && len(follower.fsm.Log().Segments()) > 0 })
+	wait.For(t, "the follower's checkpoint", func() bool {
+		return len(follower.snapshots.Store.List()) > 0 && len(follower.fsm.Log().Segments()) > 0
+	})
 	listed := g.fsm.Log().Segments()[0].ID
 
 	check := func(what string, segment uint64, want string) {

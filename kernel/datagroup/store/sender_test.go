@@ -72,7 +72,8 @@ func TestNumberedAppendsAreAppliedOnlyInOrderAndInTheirTerm(t *testing.T) {
 			must(t, s.Append(set, large, sender, 2))
 			apply(s)
 			if stored := s.fsm.Metrics.Records.Load(); stored != 0 || !errors.Is(results[2].Err, errNotApplied) {
-				t.Errorf("%d records are stored, and the second outcome is %v; want none, and %v", stored, results[2].Err, errNotApplied)
+				t.Errorf("%d records are stored, and the second outcome is %v; want none, and %v",
+					stored, results[2].Err, errNotApplied)
 			}
 			if err := s.Append(set, large, sender, 3); err != error(errSenderClosed) {
 				t.Errorf("next append = %v, want %v", err, errSenderClosed)

@@ -50,7 +50,9 @@ type recorder struct {
 func (r recorder) Apply(entries []raftgroup.Entry) {
 	known := r.record
 	for _, e := range entries {
-		i, found := slices.BinarySearchFunc(known.entries, e.Index, func(k raftgroup.Entry, index uint64) int { return int(k.Index) - int(index) })
+		i, found := slices.BinarySearchFunc(known.entries, e.Index, func(k raftgroup.Entry, index uint64) int {
+			return int(k.Index) - int(index)
+		})
 		switch {
 		case !found && i == len(known.entries):
 			known.entries = append(known.entries, raftgroup.Entry{Index: e.Index, Term: e.Term, Data: bytes.Clone(e.Data)})
@@ -142,13 +144,29 @@ func (s *shadow) open() {
 	now := func() time.Time { return time.UnixMilli(int64(s.rng.Intn(1 << 40))) }
 	disk := vfstest.NewFault(s.disk)
 	if s.rng.Intn(2) == 0 { // only this replica's disk fills up
-		disk.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", After: s.rng.Intn(6), Times: 1 + s.rng.Intn(3), Err: vfs.ErrNoSpace})
+		disk.Add(vfstest.Rule{
+			Op:    vfstest.OpWrite,
+			Name:  "*.seg.tmp",
+			After: s.rng.Intn(6),
+			Times: 1 + s.rng.Intn(3),
+			Err:   vfs.ErrNoSpace,
+		})
 	}
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 16 << 10, NoPrecreate: true, Rand: s.rng, Now: now})
 	must(s.t, err)
 	s.wal = log
-	cfg := Config{ID: s.id, FS: disk, Dir: "p1", WAL: log.Group(1), KV: s.keys, Boot: 1 << 40, Shards: s.shards,
-		Logger: zerolog.Nop(), Now: now, Limits: Limits{FlushBytes: 3 << 10}}
+	cfg := Config{
+		ID:     s.id,
+		FS:     disk,
+		Dir:    "p1",
+		WAL:    log.Group(1),
+		KV:     s.keys,
+		Boot:   1 << 40,
+		Shards: s.shards,
+		Logger: zerolog.Nop(),
+		Now:    now,
+		Limits: Limits{FlushBytes: 3 << 10},
+	}
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, nil } // marks the group as replicated
 	if s.peer != nil {
 		cfg.Raft.Source = s
@@ -163,7 +181,9 @@ func (s *shadow) open() {
 	s.g = g
 	s.store = store
 	s.base = meta.Index
-	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
+	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int {
+		return int(e.Index) - int(index)
+	})
 }
 
 // apply applies the next entries.
@@ -275,7 +295,9 @@ func (s *shadow) restore() {
 	if last > 0 {
 		must(s.t, group.DeleteRange(first, last))
 	}
-	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
+	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int {
+		return int(e.Index) - int(index)
+	})
 	s.base, s.ahead = meta.Index, s.peer.ahead
 	s.sent++
 }
@@ -340,7 +362,8 @@ func (s *shadow) finish() {
 			s.t.Fatalf("peer no longer has a required segment: %v", err)
 		}
 		s.flush()
-		if s.g.snapshots.Queued() == 0 && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
+		if s.g.snapshots.Queued() == 0 && s.g.FullyReplicated() &&
+			before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
 			return
 		}
 	}
@@ -405,15 +428,25 @@ func TestReplicasAreEqual(t *testing.T) {
 			must(t, errors.Join(s.g.fsm.Log().Close(), s.wal.Close()))
 		}
 	}
-	t.Logf("%d checkpoints sent, %d fetches, %d digests, %d compactions, %d flushes on a full disk", sent, pulls, digests, merges, full)
+	t.Logf("%d checkpoints sent, %d fetches, %d digests, %d compactions, %d flushes on a full disk",
+		sent, pulls, digests, merges, full)
 	if !covered() {
 		t.Error("coverage counters are below their minimums")
 	}
 }
 
 func newShadow(t *testing.T, h *history, seed int64, shards int, peer *shadow) *shadow {
-	s := &shadow{t: t, rng: rand.New(rand.NewSource(seed<<8 + int64(shards))), record: h.record, keys: h.keys,
-		id: h.keyID + 1 + uint32(shards), shards: shards, peer: peer, disk: vfstest.NewMem(), terms: make(map[uint64]uint64)}
+	s := &shadow{
+		t:      t,
+		rng:    rand.New(rand.NewSource(seed<<8 + int64(shards))),
+		record: h.record,
+		keys:   h.keys,
+		id:     h.keyID + 1 + uint32(shards),
+		shards: shards,
+		peer:   peer,
+		disk:   vfstest.NewMem(),
+		terms:  make(map[uint64]uint64),
+	}
 	s.open()
 	return s
 }

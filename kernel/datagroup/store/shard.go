@@ -112,8 +112,11 @@ type shard struct {
 
 func newShard(index int, c clock, p *proposer, m *Metrics) *shard {
 	return &shard{
-		index: index, clock: c, prop: p, metrics: m,
-		events: eventQueue{wake: make(chan struct{}, 1)},
+		index:   index,
+		clock:   c,
+		prop:    p,
+		metrics: m,
+		events:  eventQueue{wake: make(chan struct{}, 1)},
 	}
 }
 
@@ -315,7 +318,10 @@ func (s *shard) settle(c *Consumer, a *kernel.Ack, now int64) {
 
 func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
 	res, err := c.share.group.Settle(a.Partition, sharegroup.Ack{
-		Consumer: c.id, First: a.First, Last: a.Last, Outcome: outcomes[a.Outcome],
+		Consumer: c.id,
+		First:    a.First,
+		Last:     a.Last,
+		Outcome:  outcomes[a.Outcome],
 	}, now)
 	if err != nil {
 		return
@@ -694,7 +700,12 @@ func (s *shard) stepDown(reason error) {
 }
 
 // join adds a consumer.
-func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+func (s *shard) join(
+	sg *shareGroup,
+	conn kernel.ConnectionID,
+	opt kernel.ConsumerOptions,
+	to kernel.Receiver,
+) (*Consumer, error) {
 	if sg.gone {
 		return nil, fsm.ShareGroupNotFound(sg.ID)
 	}
@@ -704,8 +715,15 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 
 	s.activate(sg)
 	id, err := sg.group.Join(sharegroup.Options{
-		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches, Unthrottled: opt.AutoSettle, Connection: uint64(conn),
-		Priority: opt.Priority, WasActive: opt.WasActive, Since: opt.Since, Timeout: int64(max(opt.Timeout, 0)),
+		Exclusive:   opt.Exclusive,
+		Pull:        opt.Pull,
+		Batch:       opt.Fetches,
+		Unthrottled: opt.AutoSettle,
+		Connection:  uint64(conn),
+		Priority:    opt.Priority,
+		WasActive:   opt.WasActive,
+		Since:       opt.Since,
+		Timeout:     int64(max(opt.Timeout, 0)),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sg.Address().Group, "conflict with an exclusive consumer")
@@ -719,7 +737,18 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 
 // addConsumer connects a receiver to a consumer that the share group has.
 func (s *shard) addConsumer(sg *shareGroup, id sharegroup.ConsumerID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
-	c := &Consumer{share: sg, shard: s, group: sg.group, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
+	c := &Consumer{
+		share:    sg,
+		shard:    s,
+		group:    sg.group,
+		id:       id,
+		to:       to,
+		auto:     opt.AutoSettle,
+		pull:     opt.Pull,
+		fetches:  opt.Fetches,
+		tag:      opt.Tag,
+		priority: opt.Priority,
+	}
 	if opt.Session != "" {
 		c.session = kernel.SessionName(sg.Address().Tenant, opt.Session)
 	}

@@ -167,8 +167,10 @@ func TestDeliveryLimit(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 		id := group(t, g, ShareGroupSpec{
-			Address: kernel.ShareGroupAddress{Tenant: "/", Group: "limited", Topic: "q1"}, Topic: topicN(1), FromStart: true,
-			Limits: limited(func(l *kernel.Limits) { l.DeliveryLimit = 2 }),
+			Address:   kernel.ShareGroupAddress{Tenant: "/", Group: "limited", Topic: "q1"},
+			Topic:     topicN(1),
+			FromStart: true,
+			Limits:    limited(func(l *kernel.Limits) { l.DeliveryLimit = 2 }),
 		})
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s := newSink()
@@ -182,9 +184,12 @@ func TestDeliveryLimit(t *testing.T) {
 			c.Settle(kernel.Release, 0, 0, 0)
 		}
 		c.Leave()
-		eventually(t, g, "the delivery-limit discard", func() bool { return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0 })
+		eventually(t, g, "the delivery-limit discard", func() bool {
+			return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0
+		})
 		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 0 || g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) != 1 {
-			t.Fatalf("got %d ready, %d unacked, %d discarded, want 0, 0, 1", stats.Ready, stats.Held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
+			t.Fatalf("got %d ready, %d unacked, %d discarded, want 0, 0, 1",
+				stats.Ready, stats.Held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
 		}
 	})
 }
@@ -449,7 +454,11 @@ func TestManyShareGroupsOnOneTopic(t *testing.T) {
 		sinks := make([]*sink, 50)
 		consumers := make([]*Consumer, 50)
 		for i := range sinks {
-			id := group(t, g, ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(i), Topic: "q1"}, Topic: topicN(1), Owner: true})
+			id := group(t, g, ShareGroupSpec{
+				Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(i), Topic: "q1"},
+				Topic:   topicN(1),
+				Owner:   true,
+			})
 			sinks[i] = newSink()
 			consumers[i] = join(t, g, id, kernel.ConsumerOptions{}, sinks[i])
 			consumers[i].Credit(1000)

@@ -15,7 +15,10 @@ import (
 
 var (
 	errIncomplete         = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader is still fetching segments"}
-	errIncompleteMajority = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "most replicas are down or still fetching segments"}
+	errIncompleteMajority = &kernel.Error{
+		Code:   kernel.CodeUnavailable,
+		Detail: "most replicas are down or still fetching segments",
+	}
 )
 
 // PrepareSplit does the slow parts of a split while the replica serves in term. It needs s.Group and
@@ -86,7 +89,8 @@ func (rep *Replica) copySegments(ctx context.Context, s *Split) error {
 		return nil
 	}
 	if rep.tier == nil {
-		return kernel.NewError(kernel.CodePrecondition, "some segments are in the object store, but none is configured; set object_store.bucket")
+		return kernel.NewError(kernel.CodePrecondition,
+			"some segments are in the object store, but none is configured; set object_store.bucket")
 	}
 	if err := rep.tier.CopyTo(ctx, s.Group, remote); err != nil {
 		return err

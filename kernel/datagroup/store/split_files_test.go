@@ -216,7 +216,8 @@ func TestInspectNamesTheLossesOfANewGroup(t *testing.T) {
 	must(t, os.Remove(path.Join(segments, log.SegmentName(first))))
 	in, err := Inspect(n.fs, 2, half.cfg.Dir, segments)
 	must(t, err)
-	if want := []LostRange{{Topic: topicN(2), Last: segmentRecords - 1}}; len(in.Segments) != 1 || !slices.Equal(in.Segments[0].Lost, want) {
+	if want := []LostRange{{Topic: topicN(2), Last: segmentRecords - 1}}; len(in.Segments) != 1 ||
+		!slices.Equal(in.Segments[0].Lost, want) {
 		t.Errorf("Inspect reports %+v, want one segment with the losses %+v", in.Segments, want)
 	}
 }
@@ -252,7 +253,9 @@ func TestIncompleteReplicaFetchesItsSegmentsBeforeASplit(t *testing.T) {
 	must(t, g.Resign(term))
 	must(t, g.LogSplit(soon(t), term, s))
 	wait.For(t, "the leader to create the new group", created[lead].Load)
-	wait.For(t, "the incomplete replica to reach the split", func() bool { return late.fetcher.Urgent.Load() || created[away].Load() })
+	wait.For(t, "the incomplete replica to reach the split", func() bool {
+		return late.fetcher.Urgent.Load() || created[away].Load()
+	})
 
 	c.source.set(func() { c.source.block = false })
 	wait.For(t, "the replica to create the new group", created[away].Load)

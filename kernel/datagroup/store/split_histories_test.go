@@ -11,7 +11,11 @@ import (
 
 // TestSplitHistories is TestClusterHistories with up to three splits in each history.
 func TestSplitHistories(t *testing.T) {
-	store.RunSplitHistories(t, store.DataDir{CreateGroup: datadir.CreateGroup, FinishDrop: datadir.FinishDrop, GroupDir: datadir.GroupDir})
+	store.RunSplitHistories(t, store.DataDir{
+		CreateGroup: datadir.CreateGroup,
+		FinishDrop:  datadir.FinishDrop,
+		GroupDir:    datadir.GroupDir,
+	})
 }
 
 // TestSplitHistoriesCatch checks that the histories detect each mutant within 500 seeds.
@@ -21,13 +25,19 @@ func TestSplitHistoriesCatch(t *testing.T) {
 		Test:    "TestSplitHistories",
 		Env:     []string{"TEST_HISTORIES=500", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestSplitHistories.*\n.*TEST_SEED.*`,
-	}, "split-no-fence", "split-early-drop", "split-early-key-drop", "split-resets-term", "split-replaces-replica", "split-keeps-partial-replica",
-		"split-keeps-senders", "split-omits-segments", "split-ignores-withdrawal", "split-withdrawn-late", "split-while-incomplete")
+	}, "split-no-fence", "split-early-drop", "split-early-key-drop",
+		"split-resets-term", "split-replaces-replica", "split-keeps-partial-replica",
+		"split-keeps-senders", "split-omits-segments", "split-ignores-withdrawal",
+		"split-withdrawn-late", "split-while-incomplete")
 }
 
 // TestStorageFaultHistories is TestClusterHistories with damaged files and I/O errors, and with a split in some histories.
 func TestStorageFaultHistories(t *testing.T) {
-	store.RunStorageHistories(t, store.DataDir{CreateGroup: datadir.CreateGroup, FinishDrop: datadir.FinishDrop, GroupDir: datadir.GroupDir})
+	store.RunStorageHistories(t, store.DataDir{
+		CreateGroup: datadir.CreateGroup,
+		FinishDrop:  datadir.FinishDrop,
+		GroupDir:    datadir.GroupDir,
+	})
 }
 
 // TestStorageFaultHistoriesCatch checks that the histories detect each mutant within 1000 seeds.
@@ -37,5 +47,6 @@ func TestStorageFaultHistoriesCatch(t *testing.T) {
 		Test:    "TestStorageFaultHistories",
 		Env:     []string{"TEST_HISTORIES=1000", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestStorageFaultHistories.*\n.*TEST_SEED.*`,
-	}, "unreadable-skipped", "loss-without-operator", "merge-given-up-alone", "merge-never-cancelled", "short-log-opens", "tail-not-rewritten")
+	}, "unreadable-skipped", "loss-without-operator", "merge-given-up-alone",
+		"merge-never-cancelled", "short-log-opens", "tail-not-rewritten")
 }

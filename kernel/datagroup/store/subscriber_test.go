@@ -99,7 +99,14 @@ func (s *subscriber) acquire() {
 		return
 	}
 	s.wait = make(chan error, 1)
-	a := &acquisition{consumer: s.m, max: 1 + s.h.rng.Intn(4), fn: func(b []kernel.Delivery, _ int64) { s.Deliver(b) }, done: s.wait}
+	a := &acquisition{
+		consumer: s.m,
+		max:      1 + s.h.rng.Intn(4),
+		fn: func(b []kernel.Delivery, _ int64) {
+			s.Deliver(b)
+		},
+		done: s.wait,
+	}
 	s.m.shard.ask(func() { s.m.shard.acquire(a) })
 }
 

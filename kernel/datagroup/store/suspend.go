@@ -37,7 +37,12 @@ func (c *Consumer) Resume(opt kernel.ConsumerOptions, claims []kernel.RecordID, 
 	return next, err
 }
 
-func (s *shard) succeed(old *Consumer, opt kernel.ConsumerOptions, claimed map[kernel.RecordID]bool, to kernel.Receiver) (*Consumer, error) {
+func (s *shard) succeed(
+	old *Consumer,
+	opt kernel.ConsumerOptions,
+	claimed map[kernel.RecordID]bool,
+	to kernel.Receiver,
+) (*Consumer, error) {
 	sg, now := old.share, s.clock.mono()
 	switch {
 	case old.timedOut != nil:

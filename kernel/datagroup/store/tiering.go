@@ -49,7 +49,8 @@ func (b *Backup) listRemote(records *log.Log, m *log.Manifest) (local []log.Segm
 		r, _ := records.RemoteSegment(meta.ID)
 		if rep.tier == nil || r.SegmentMeta != meta {
 			if st.Evicted {
-				return nil, nil, kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(meta.ID), "the segment is only in the object store, which this node cannot use")
+				return nil, nil, kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(meta.ID),
+					"the segment is only in the object store, which this node cannot use")
 			}
 			local = append(local, meta)
 			continue
@@ -166,7 +167,8 @@ func (t tierReplica) Separate(ctx context.Context, term uint64, run segment.Run)
 
 func (t tierReplica) Rewrite(ctx context.Context, term uint64, st log.SegmentStat) bool {
 	c := t.rep.compactor
-	return t.mayCompact() && c.download(ctx, st.SegmentMeta, st.LiveBytes) == nil && c.rewrite(ctx, term, st.ID, fsm.MergeCommand([]uint64{st.ID}), nil) == nil
+	return t.mayCompact() && c.download(ctx, st.SegmentMeta, st.LiveBytes) == nil &&
+		c.rewrite(ctx, term, st.ID, fsm.MergeCommand([]uint64{st.ID}), nil) == nil
 }
 
 func (t tierReplica) mayCompact() bool {

@@ -45,7 +45,12 @@ type tiered struct {
 // newTiered opens a replica whose segments are evicted after the given time.
 func newTiered(t *testing.T, localRetention time.Duration) *tiered {
 	t.Parallel()
-	x := &tiered{node: newNode(t, vfstest.NewMem(), "data"), t: t, store: objectstoretest.NewMemory(), topics: map[kernel.TopicID]kernel.TopicConfig{}}
+	x := &tiered{
+		node:   newNode(t, vfstest.NewMem(), "data"),
+		t:      t,
+		store:  objectstoretest.NewMemory(),
+		topics: map[kernel.TopicID]kernel.TopicConfig{},
+	}
 	x.config = tier.Config{Settings: tier.Settings{Enabled: true, LocalRetention: localRetention}, Store: x.store, Cluster: "c"}
 	x.configure = func(cfg *Config) {
 		x.bucket = tier.NewBucket(x.config)
@@ -307,7 +312,9 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 			pull.Leave()
 			x.store.SetUnavailable(false)
 			if name == "expiry" {
-				wait.Equal(t, "the expiry without a consumer", 4, func() uint64 { return x.g.cfg.Discards.Count(kernel.DiscardExpired) })
+				wait.Equal(t, "the expiry without a consumer", 4, func() uint64 {
+					return x.g.cfg.Discards.Count(kernel.DiscardExpired)
+				})
 			}
 			var got []uint64
 			to := newSink()
@@ -346,7 +353,9 @@ func TestLocalRetentionOfTopics(t *testing.T) {
 	evicted := func(want ...bool) {
 		t.Helper()
 		wait.For(t, fmt.Sprint("eviction of the segments ", want), func() bool {
-			return slices.EqualFunc(x.g.fsm.Log().Segments(), want, func(s log.SegmentStat, evicted bool) bool { return s.Evicted == evicted })
+			return slices.EqualFunc(x.g.fsm.Log().Segments(), want, func(s log.SegmentStat, evicted bool) bool {
+				return s.Evicted == evicted
+			})
 		})
 	}
 	evicted(false, false, true)
@@ -517,7 +526,12 @@ func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 	x.evictedQueue()
 	x.stop()
 	const orphan = objectPrefix + "0000000000000001-0000000000000001.seg"
-	for _, key := range []string{orphan, objectPrefix + "notes.txt", "d" + orphan[1:], "c/segments/10/" + orphan[len(objectPrefix):]} {
+	for _, key := range []string{
+		orphan,
+		objectPrefix + "notes.txt",
+		"d" + orphan[1:],
+		"c/segments/10/" + orphan[len(objectPrefix):],
+	} {
 		must(t, objectstore.PutBytes(soon(t), x.store, key, []byte("x")))
 		x.store.SetModified(key, time.Now().Add(-25*time.Hour))
 	}
@@ -580,7 +594,13 @@ func TestGroupThatStartsAtATimeIsCreatedDuringAnOutage(t *testing.T) {
 
 func TestCompactedTopicsStayLocal(t *testing.T) {
 	x := newTiered(t, 0)
-	compaction := kernel.Compaction{Enabled: true, DirtyRatio: 2, MaxLag: 100 * 365 * 24 * time.Hour, FlushAge: time.Hour, FlushBytes: 1 << 30}
+	compaction := kernel.Compaction{
+		Enabled:    true,
+		DirtyRatio: 2,
+		MaxLag:     100 * 365 * 24 * time.Hour,
+		FlushAge:   time.Hour,
+		FlushBytes: 1 << 30,
+	}
 	compacted, id := queue(t, x.g, 1, 1, kernel.Retention{Compaction: compaction})
 	other, _ := queue(t, x.g, 2, 1, kernel.Retention{})
 	publish(t, x.g, x.g.Targets(compacted...), 0, 10)
@@ -712,7 +732,11 @@ func (x *tiered) segmentReads() *atomic.Int64 {
 	reads := new(atomic.Int64)
 	count := func(vfstest.Op, string) { reads.Add(1) }
 	x.stop()
-	x.fs = vfstest.NewFault(x.fs, vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", Before: count}, vfstest.Rule{Op: vfstest.OpRead, Name: "*.idx", Before: count})
+	x.fs = vfstest.NewFault(x.fs, vfstest.Rule{
+		Op:     vfstest.OpRead,
+		Name:   "*.seg",
+		Before: count,
+	}, vfstest.Rule{Op: vfstest.OpRead, Name: "*.idx", Before: count})
 	x.g = x.open()
 	return reads
 }

@@ -303,7 +303,9 @@ func TestDeleteRecordsSparesOpenAndUnforwardedRecords(t *testing.T) {
 	wantStart(2)
 	part := openPartition(t, g, parts[0])
 	want := []ForwardRange{{OffsetRange: log.OffsetRange{First: 2, Last: 3}}}
-	if got := g.Unforwarded(func(PartitionID, kernel.TopicID) bool { return true }); len(got) != 1 || !slices.Equal(got[0].Ranges, want) {
+	if got := g.Unforwarded(func(PartitionID, kernel.TopicID) bool {
+		return true
+	}); len(got) != 1 || !slices.Equal(got[0].Ranges, want) {
 		t.Fatalf("unforwarded offsets after a restart = %v, want %v", got, want)
 	}
 	must(t, g.Forwarded(soon(t), parts[0], 4))
@@ -332,7 +334,13 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 		stable, _ := part.Stable()
 		now := time.Now().Add(time.Hour).UnixMilli()
 		steps := g.Metrics().KeyCompactions.Load()
-		_, err = g.do(soon(t), fsm.CompactCommand(log.CompactionStep{Partition: uint64(parts[0]), End: stable, Limit: stable, Now: now, Horizon: now + 1}))
+		_, err = g.do(soon(t), fsm.CompactCommand(log.CompactionStep{
+			Partition: uint64(parts[0]),
+			End:       stable,
+			Limit:     stable,
+			Now:       now,
+			Horizon:   now + 1,
+		}))
 		must(t, err)
 		wait.Above(t, "the step", steps, func() uint64 { return g.Metrics().KeyCompactions.Load() })
 		data, err := part.Read(0, 1<<20, nil)
@@ -432,7 +440,11 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 			}
 			switch {
 			case action == 32:
-				late := group(t, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(step)), Topic: topicN(1), FromStart: true})
+				late := group(t, g, ShareGroupSpec{
+					Address:   kernel.QueueAddress("/", fmt.Sprint(step)),
+					Topic:     topicN(1),
+					FromStart: true,
+				})
 				wantReadyCount(t, g, late, len(visible))
 				wantValues(t, "records of a new group", drainValues(t, g, late), visible...)
 			case action > 35:

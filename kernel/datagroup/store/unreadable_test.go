@@ -134,12 +134,15 @@ func TestUnreadableRecordsWaitAndAreDeliveredOnceTheyCanBeRead(t *testing.T) {
 // checkContinues checks that the consumer gets all records but the lost ones, and that those are counted.
 func (q *damagedQueue) checkContinues(t *testing.T) {
 	t.Helper()
-	wait.For(t, "the segment to be given up", func() bool { return q.g.FullyReplicated() && q.g.cfg.Discards.Count(kernel.DiscardLost) > 0 })
+	wait.For(t, "the segment to be given up", func() bool {
+		return q.g.FullyReplicated() && q.g.cfg.Discards.Count(kernel.DiscardLost) > 0
+	})
 	lost := int(q.g.cfg.Discards.Count(kernel.DiscardLost))
 	list := q.to.wait(t, 3*segmentRecords-lost)
 	checkBacklog(t, list[:segmentRecords])
 	if lost > segmentRecords || list[len(list)-1].packetID != 3*segmentRecords-1 {
-		t.Errorf("%d records count as lost and the last delivery is %+v, want at most one segment and the last record", lost, list[len(list)-1])
+		t.Errorf("%d records count as lost and the last delivery is %+v, want at most one segment and the last record",
+			lost, list[len(list)-1])
 	}
 }
 
@@ -299,7 +302,8 @@ func TestLeaderFindsTheFirstMergeThatNoVoterCanPass(t *testing.T) {
 		must(t, f.Step(soon(t)))
 
 		if all, got := f.SetStuck(stuck), f.SetLaterMerges(later); all || got != want {
-			t.Errorf("a peer is stuck at %d: all are stuck at 10 = %v, merge to cancel = %d, want false and %d", peers, all, got, want)
+			t.Errorf("a peer is stuck at %d: all are stuck at 10 = %v, merge to cancel = %d, want false and %d",
+				peers, all, got, want)
 		}
 	}
 }

@@ -70,8 +70,10 @@ type spiller struct {
 
 func newSpiller(rep *Replica) *spiller {
 	return &spiller{
-		g: rep, log: log.NewScratch(rep.cfg.FS, rep.cfg.Dir, rep.cfg.Cache, rep.fetcher),
-		wake: make(chan struct{}, 1), excluded: make(map[uint64]bool),
+		g:        rep,
+		log:      log.NewScratch(rep.cfg.FS, rep.cfg.Dir, rep.cfg.Cache, rep.fetcher),
+		wake:     make(chan struct{}, 1),
+		excluded: make(map[uint64]bool),
 	}
 }
 
@@ -144,7 +146,8 @@ func (s *spiller) step(ctx context.Context) bool {
 	s.g.tasks.Report(spillTask, err)
 	if err != nil {
 		s.g.metrics.FlushFailures.Add(1)
-		s.g.cfg.Logger.Error().Err(err).Msg("failed to write the messages of non-durable queues to disk; they stay in memory, will retry")
+		s.g.cfg.Logger.Error().Err(err).
+			Msg("failed to write the messages of non-durable queues to disk; they stay in memory, will retry")
 	}
 	return err == nil
 }

@@ -35,7 +35,10 @@ func newSpilling(t *testing.T) *spilling {
 	must(t, s.fs.MkdirAll(path.Dir(spillDir)))
 	var err error
 	s.Replica, err = OpenVolatile(Config{
-		FS: s.fs, Dir: spillDir, Shards: 2, Logger: zerolog.Nop(),
+		FS:     s.fs,
+		Dir:    spillDir,
+		Shards: 2,
+		Logger: zerolog.Nop(),
 		Limits: Limits{VolatileBytes: spillMemory, FlushBytes: 2 * spillMemory},
 		OnDisk: func(low bool, _, _ int64) { s.alarm.Store(low) },
 	})
@@ -154,10 +157,14 @@ func TestVolatileRecordsSettledDuringSpill(t *testing.T) {
 	writing, resume := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(resume) })
 	defer release()
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpCreate, Times: 1, Before: func(vfstest.Op, string) {
-		close(writing)
-		<-resume
-	}})
+	s.fs.Add(vfstest.Rule{
+		Op:    vfstest.OpCreate,
+		Times: 1,
+		Before: func(vfstest.Op, string) {
+			close(writing)
+			<-resume
+		},
+	})
 	kept, keptID := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 	settled, settledID := queue(t, s.Replica, 2, 1, kernel.RetainUsed)
 	for n := range records / 2 {

@@ -46,8 +46,16 @@ func (n *worldReplica) churn() {
 		return
 	}
 	id := topicN(byte(100 + n.w.rng.Intn(4)))
-	put := catalog.PutTopic{Topic: kernel.Topic{ID: id, Tenant: "/", Name: id.String(), Partitions: 1,
-		Retention: kernel.Retention{Age: time.Duration(1+n.w.rng.Intn(24)) * time.Hour, Dedup: time.Duration(n.w.rng.Intn(3)) * time.Hour}}}
+	put := catalog.PutTopic{Topic: kernel.Topic{
+		ID:         id,
+		Tenant:     "/",
+		Name:       id.String(),
+		Partitions: 1,
+		Retention: kernel.Retention{
+			Age:   time.Duration(1+n.w.rng.Intn(24)) * time.Hour,
+			Dedup: time.Duration(n.w.rng.Intn(3)) * time.Hour,
+		},
+	}}
 	var body []byte
 	switch n.w.rng.Intn(5) {
 	case 0:
@@ -59,7 +67,11 @@ func (n *worldReplica) churn() {
 		keep, _ := n.retentionOf(id)
 		body = fsm.SetRetentionCommand(id, keep, n.knows.Revision())
 	case 2:
-		body = fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, n.knows.Revision())
+		body = fsm.CreateShareGroupCommand(ShareGroupSpec{
+			Address:   kernel.QueueAddress("/", "d"),
+			Topic:     id,
+			FromStart: true,
+		}, n.knows.Revision())
 	case 3:
 		n.declare(catalog.DropTopic{ID: id})
 		body = fsm.DropTopicCommand(id, n.knows.Revision())

@@ -125,7 +125,8 @@ func (w *world) stuck() string {
 // stuck is world.stuck for one replica, which may be nil. That of node 0 must not be stuck.
 func (n *worldReplica) stuck() string {
 	switch {
-	case n == nil || n.raft.Behind() || n.raft.AppliedIndex() < n.data.committed || n.raft.AppliedIndex() != n.w.nodes[0].replica(n.data).raft.AppliedIndex():
+	case n == nil || n.raft.Behind() || n.raft.AppliedIndex() < n.data.committed ||
+		n.raft.AppliedIndex() != n.w.nodes[0].replica(n.data).raft.AppliedIndex():
 		return "the replica is lagging"
 	case !n.g.FullyReplicated():
 		return "the replica lacks segments"
@@ -198,7 +199,8 @@ func (t *truth) check(n *worldReplica) {
 	}
 	deadLetters := n.g.partition(t.deadLetterPart)
 	if deadLetters.topic.ID != n.data.deadLetterTopic {
-		t.w.failf("data group %d has its dead letters in topic %v, want %v", n.data.id, deadLetters.topic.ID, n.data.deadLetterTopic)
+		t.w.failf("data group %d has its dead letters in topic %v, want %v",
+			n.data.id, deadLetters.topic.ID, n.data.deadLetterTopic)
 	}
 	there := t.read(deadLetters)
 	for token := range n.data.tombed {
@@ -265,7 +267,8 @@ func (t *truth) checkPartition(p *partition) {
 		if len(s.tries) == 1 || s.numbered {
 			conn := s.tries[0].conn
 			if before, ok := last[conn]; ok && before > token {
-				t.w.failf("partition %d: record %d comes after %d of the same connection (numbered: %v, partitions %v)", p.ID, token, before, s.numbered, s.parts)
+				t.w.failf("partition %d: record %d comes after %d of the same connection (numbered: %v, partitions %v)",
+					p.ID, token, before, s.numbered, s.parts)
 			}
 			last[conn] = token
 		}

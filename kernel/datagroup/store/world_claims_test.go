@@ -37,7 +37,8 @@ func (s *worldConsumer) reclaim() {
 	s.claims = nil
 	for _, at := range claims {
 		shard.call(func() {}) // applies what has committed
-		if s.ended || s.w.truth.lost[at.place] || g.qos2Requests || g.heldIn[at.place] != at.epoch || !g.unclaimed(s.sh, at.place) {
+		if s.ended || s.w.truth.lost[at.place] || g.qos2Requests ||
+			g.heldIn[at.place] != at.epoch || !g.unclaimed(s.sh, at.place) {
 			continue
 		}
 		open := shard.claims.open
@@ -50,7 +51,8 @@ func (s *worldConsumer) reclaim() {
 		}
 		id := kernel.RecordID{Partition: s.w.truth.indexes[at.part], Offset: at.offset}
 		if got := s.m.Reclaim([]kernel.RecordID{id})[0]; got != open {
-			s.w.failf("group %d, partition %d: Reclaim(%d) = %v while the claim period is open = %v", g.id, at.part, at.offset, got, open)
+			s.w.failf("group %d, partition %d: Reclaim(%d) = %v while the claim period is open = %v",
+				g.id, at.part, at.offset, got, open)
 		}
 	}
 }

@@ -126,14 +126,18 @@ func (g *worldShareGroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) 
 	w.truth.is(at, numberOf(d.Record))
 	switch {
 	case g.handed[at] > term:
-		w.failf("group %d, partition %d: offset %d was delivered in term %d after a delivery in term %d", g.id, at.part, at.offset, term, g.handed[at])
+		w.failf("group %d, partition %d: offset %d was delivered in term %d after a delivery in term %d",
+			g.id, at.part, at.offset, term, g.handed[at])
 	case g.held[at] != nil && g.handed[at] == term && g.heldIn[at] == epoch:
 		w.failf("group %d, partition %d: offset %d was delivered to two consumers", g.id, at.part, at.offset)
 	case g.settled[at] != 0 && g.epochs[at.part] == epoch: // epochs differ until the leader applies a rewind
-		w.failf("group %d, partition %d: offset %d was delivered in term %d after its settlement at index %d", g.id, at.part, at.offset, term, g.settled[at])
+		w.failf("group %d, partition %d: offset %d was delivered in term %d after its settlement at index %d",
+			g.id, at.part, at.offset, term, g.settled[at])
 	case g.bound[at]:
 		w.failf("group %d, partition %d: offset %d was delivered while bound to a QoS 2 session", g.id, at.part, at.offset)
-	case slices.ContainsFunc(said, func(x worldOutcome) bool { return x.term == term && x.epoch == epoch && x.outcome != kernel.Release }):
+	case slices.ContainsFunc(said, func(x worldOutcome) bool {
+		return x.term == term && x.epoch == epoch && x.outcome != kernel.Release
+	}):
 		w.failf("group %d, partition %d: offset %d was redelivered after it was settled", g.id, at.part, at.offset)
 	case g.delivered[at] && !d.Redelivered:
 		w.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, at.part, at.offset)

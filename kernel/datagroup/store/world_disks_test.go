@@ -64,7 +64,8 @@ func RunStorageHistories(t *testing.T, dir DataDir) {
 	})
 
 	t.Logf("storage coverage: %+v", all)
-	enough := all.damaged > n && all.spells > n && all.removed > n/20 && all.cancelled > n/100 && all.putBack > n/50 && all.accepted > n/100 &&
+	enough := all.damaged > n && all.spells > n && all.removed > n/20 &&
+		all.cancelled > n/100 && all.putBack > n/50 && all.accepted > n/100 &&
 		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/20 && all.failedSyncs > n/10
 	if n >= 300 && !enough {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
@@ -92,7 +93,8 @@ type worldDiskCoverage struct{ damaged, spells, removed, cancelled, putBack, acc
 
 func (s *worldDiskCoverage) add(d *worldDisks) {
 	if d != nil {
-		*s = worldDiskCoverage{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed, s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void,
+		*s = worldDiskCoverage{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed,
+			s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void,
 			s.failedSyncs + d.failedSyncs}
 	}
 }
@@ -116,7 +118,9 @@ func (d *worldDisks) excusesFlush(err error) bool {
 }
 
 func isCorruptState(err error) bool {
-	return slices.ContainsFunc([]error{wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrCorrupt}, func(target error) bool { return errors.Is(err, target) })
+	return slices.ContainsFunc([]error{
+		wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrCorrupt,
+	}, func(target error) bool { return errors.Is(err, target) })
 }
 
 // stopsFor stops the process and returns true if a storage fault explains a fatal error.
@@ -176,7 +180,11 @@ func (d *worldDisks) mayStart(n *worldNode) bool {
 	}
 
 	if size, err := n.disk.Size(d.shortFile); d.shortFile != "" && err == nil && size < worldLogFile {
-		opened, err := wal.Open(n.disk.CrashClone(nil), "wal", wal.Options{FileSize: worldLogFile, NoPrecreate: true, Rand: d.w.rng})
+		opened, err := wal.Open(n.disk.CrashClone(nil), "wal", wal.Options{
+			FileSize:    worldLogFile,
+			NoPrecreate: true,
+			Rand:        d.w.rng,
+		})
 		if err == nil {
 			d.w.failf("node %d: its log opens although %s is truncated: %v", n.i, d.shortFile, opened.Close())
 		}
@@ -204,7 +212,13 @@ func (d *worldDisks) act(n *worldNode) {
 	case k < 9:
 		d.spells++
 		names := []string{"*.seg", "*.seg", "*.seg", "*.wal", ""}
-		n.process.fault.Add(vfstest.Rule{Op: vfstest.OpRead, Name: names[w.rng.Intn(len(names))], After: w.rng.Intn(20), Times: 1 + w.rng.Intn(30), Err: errRead})
+		n.process.fault.Add(vfstest.Rule{
+			Op:    vfstest.OpRead,
+			Name:  names[w.rng.Intn(len(names))],
+			After: w.rng.Intn(20),
+			Times: 1 + w.rng.Intn(30),
+			Err:   errRead,
+		})
 	case k < 12:
 		l.scrub()
 	case k < 24:
@@ -355,7 +369,9 @@ func (n *worldReplica) scrub() {
 // compactOrMerge makes a leader log a merge of some adjacent segments, or a compaction step that removes nothing.
 func (n *worldReplica) compactOrMerge() {
 	rng := n.w.rng
-	live := slices.DeleteFunc(slices.Clone(n.g.fsm.Log().Segments()), func(st log.SegmentStat) bool { return st.Runs == 0 && !st.Missing })
+	live := slices.DeleteFunc(slices.Clone(n.g.fsm.Log().Segments()), func(st log.SegmentStat) bool {
+		return st.Runs == 0 && !st.Missing
+	})
 	if !n.serves() || len(live) == 0 || !n.g.snapshots.ClaimMerge(n.g.clock.mono()) {
 		return
 	}
@@ -366,7 +382,12 @@ func (n *worldReplica) compactOrMerge() {
 	}
 	command := fsm.MergeCommand(ids[:min(len(ids), 1+rng.Intn(3))])
 	if p := n.g.partition(n.w.truth.parts[rng.Intn(len(n.w.truth.parts))]); p != nil && rng.Intn(3) == 0 {
-		command = fsm.CompactCommand(log.CompactionStep{Partition: uint64(p.ID), First: p.Log.Start(), End: p.Log.End(), ByOffset: true})
+		command = fsm.CompactCommand(log.CompactionStep{
+			Partition: uint64(p.ID),
+			First:     p.Log.Start(),
+			End:       p.Log.End(),
+			ByOffset:  true,
+		})
 	}
 	if _, err := n.g.prop.commandIn(n.viewTerm, command); err != nil {
 		n.g.snapshots.ReleaseMerge()

@@ -24,7 +24,8 @@ func RunSplitHistories(t *testing.T, dir DataDir) {
 		w.splits.dir = &dir
 		w.splits.left = 1 + w.rng.Intn(maxWorldSplits)
 	})
-	enough := all.splits > n && all.halves > 5*n && all.missed > n/5 && all.interrupted > n/2 && all.repeated > n/10 && all.fenced > 0 && all.divided > n/2 && all.withdrawn > n/10
+	enough := all.splits > n && all.halves > 5*n && all.missed > n/5 && all.interrupted > n/2 &&
+		all.repeated > n/10 && all.fenced > 0 && all.divided > n/2 && all.withdrawn > n/10
 	if n >= 100 && !enough {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}
@@ -90,8 +91,10 @@ func (n *worldReplica) checkLoaded(index uint64) {
 		want[worldFact{what: factSender}] = fmt.Sprint([]kernel.Result(nil))
 	}
 	for _, f := range slices.Concat(slices.Collect(maps.Keys(got)), slices.Collect(maps.Keys(want))) {
-		if unreadable := strings.HasPrefix(f.what, factRecords) && (got[f] == "" || want[f] == ""); got[f] != want[f] && !unreadable {
-			n.w.failf("data group %d, node %d, partition %d: %s after the split = %q, want %q", n.data.id, n.i, f.part, f.what, got[f], want[f])
+		if unreadable := strings.HasPrefix(f.what, factRecords) &&
+			(got[f] == "" || want[f] == ""); got[f] != want[f] && !unreadable {
+			n.w.failf("data group %d, node %d, partition %d: %s after the split = %q, want %q",
+				n.data.id, n.i, f.part, f.what, got[f], want[f])
 		}
 	}
 }
@@ -152,7 +155,8 @@ func (n *worldReplica) describePartition(state worldState, p *partition) {
 	}
 	for _, info := range g.fsm.ShareGroupsOf(p.topic.ID) {
 		sg := g.shareGroup(info.ID)
-		add("share groups", info.ID, info.Spec.Address, info.Spec.Owner, info.Spec.Limits != nil, info.LimitsRevision, info.Revision, info.Marks)
+		add("share groups", info.ID, info.Spec.Address, info.Spec.Owner,
+			info.Spec.Limits != nil, info.LimitsRevision, info.Revision, info.Marks)
 		add("windows", sg.window(p.Index).AppendTo(nil))
 		for _, d := range g.QoS2Deliveries(simReader) {
 			if d.Group == info.Spec.Address {
@@ -196,7 +200,8 @@ func (p *worldTransactor) act() {
 		if producer.Transaction != nil && p.w.rng.Intn(2) == 0 {
 			marker := record.Marker{ProducerID: simTransactor, Commit: p.w.rng.Intn(2) == 0, Timestamp: 1}
 			p.number = producer.Transaction.Number + 1
-			_, _ = g.prop.command(fsm.WriteMarkersCommand([]MarkerTarget{{Partition: p.part}}, marker, producer.Transaction.Number))
+			_, _ = g.prop.command(fsm.WriteMarkersCommand([]MarkerTarget{{Partition: p.part}},
+				marker, producer.Transaction.Number))
 			return
 		}
 	}

@@ -59,8 +59,10 @@ func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, a
 // enough reports whether n histories reached the minimum coverage.
 func (s *worldCoverage) enough(n int) bool {
 	return s.crashes > 3*n && s.powers > n/10 && s.blackouts > n/3 && s.sleeps > n/2 && s.restored > n && s.installs > n/100 &&
-		s.elections > 2*n && s.truncations > n/10 && s.transfers > n/10 && s.unknown > n/200 && s.confirmed > 10*n && s.accepted > 20*n &&
-		s.late > n/10 && s.pairs > n/2 && s.again > n && s.deadLettered > n && s.bound > n/100 && s.stored > n/2 && s.merges > n/10 && s.turns > n/2 && s.moves > n/2 &&
+		s.elections > 2*n && s.truncations > n/10 && s.transfers > n/10 &&
+		s.unknown > n/200 && s.confirmed > 10*n && s.accepted > 20*n &&
+		s.late > n/10 && s.pairs > n/2 && s.again > n && s.deadLettered > n && s.bound > n/100 &&
+		s.stored > n/2 && s.merges > n/10 && s.turns > n/2 && s.moves > n/2 &&
 		s.reclaimed > n/10
 }
 
@@ -69,10 +71,13 @@ func (s *worldCoverage) add(o *worldCoverage) {
 		{&s.crashes, &o.crashes}, {&s.powers, &o.powers}, {&s.blackouts, &o.blackouts}, {&s.sleeps, &o.sleeps},
 		{&s.restored, &o.restored}, {&s.installs, &o.installs}, {&s.elections, &o.elections}, {&s.truncations, &o.truncations},
 		{&s.transfers, &o.transfers}, {&s.unknown, &o.unknown}, {&s.refused, &o.refused}, {&s.confirmed, &o.confirmed},
-		{&s.delivered, &o.delivered}, {&s.accepted, &o.accepted}, {&s.late, &o.late}, {&s.again, &o.again}, {&s.deadLettered, &o.deadLettered},
+		{&s.delivered, &o.delivered}, {&s.accepted, &o.accepted}, {&s.late, &o.late},
+		{&s.again, &o.again}, {&s.deadLettered, &o.deadLettered},
 		{&s.bound, &o.bound}, {&s.stored, &o.stored}, {&s.rebased, &o.rebased}, {&s.pulled, &o.pulled}, {&s.merges, &o.merges},
-		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs}, {&s.turns, &o.turns}, {&s.moves, &o.moves}, {&s.reclaimed, &o.reclaimed},
-		{&s.splits, &o.splits}, {&s.missed, &o.missed}, {&s.interrupted, &o.interrupted}, {&s.repeated, &o.repeated}, {&s.fenced, &o.fenced},
+		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs},
+		{&s.turns, &o.turns}, {&s.moves, &o.moves}, {&s.reclaimed, &o.reclaimed},
+		{&s.splits, &o.splits}, {&s.missed, &o.missed}, {&s.interrupted, &o.interrupted},
+		{&s.repeated, &o.repeated}, {&s.fenced, &o.fenced},
 		{&s.halves, &o.halves}, {&s.divided, &o.divided}, {&s.withdrawn, &o.withdrawn},
 	} {
 		*p.to += *p.from
@@ -87,6 +92,7 @@ func TestClusterHistoriesCatch(t *testing.T) {
 		Test:    "TestClusterHistories",
 		Env:     []string{"TEST_HISTORIES=1000", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestClusterHistories.*\n.*`,
-	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown", "no-lease", "stale-trims", "local-catalog", "no-fsync",
+	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown",
+		"no-lease", "stale-trims", "local-catalog", "no-fsync",
 		"claims-not-withheld", "claims-end-at-first", "late-claims", "sender-forgets-appends")
 }

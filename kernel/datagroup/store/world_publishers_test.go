@@ -124,7 +124,8 @@ func (p *worldDedupPublisher) publish(s *worldMessage) {
 		p.w.seen.again++
 	}
 	a := p.w.truth.try(s, parts, p.life, p.count, nil)
-	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(parts...), numbered(s.token), kernel.IdempotencyKey{ID: dedupIDOf(s)}, a, 0))
+	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(parts...),
+		numbered(s.token), kernel.IdempotencyKey{ID: dedupIDOf(s)}, a, 0))
 }
 
 func dedupIDOf(s *worldMessage) kernel.DedupID {
@@ -386,7 +387,8 @@ func (p *worldKVWriter) act() {
 		}
 	})
 	n := len(p.puts[k])
-	err := p.life.g.AppendWithKV(nil, nil, []kernel.KV{{Key: key, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
+	err := p.life.g.AppendWithKV(nil, nil,
+		[]kernel.KV{{Key: key, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
 	if err != nil {
 		x.refused = true
 	}

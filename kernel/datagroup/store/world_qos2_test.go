@@ -109,9 +109,11 @@ func (p *worldQoS2Reader) sync() {
 		switch {
 		case is != nil && !ours, x.state == simFree && ours:
 			p.w.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.Offset, is.Count)
-		case x.state == simIn && (!ours || is.Received), x.state == simTaken && (!ours || !is.Received), x.state == simTaking && !ours:
+		case x.state == simIn && (!ours || is.Received),
+			x.state == simTaken && (!ours || !is.Received), x.state == simTaking && !ours:
 			p.w.failf("packet ID %d lost its QoS 2 state for offset %d", n, x.at.offset)
-		case ours && !is.Received && p.g.settled[x.at] != 0 && !p.took[x.at] && !p.w.truth.lost[x.at]: // a failed settlement is proposed again, a QoS 2 command is not
+		case ours && !is.Received && p.g.settled[x.at] != 0 && !p.took[x.at] && !p.w.truth.lost[x.at]:
+			// a failed settlement is proposed again, a QoS 2 command is not
 			p.w.failf("offset %d is settled while awaiting PUBREC", x.at.offset)
 		case !ours:
 			x.state, x.id = simFree, kernel.QoS2ID{}
@@ -153,7 +155,9 @@ func (p *worldQoS2Reader) actInBackground() {
 
 // look reloads the QoS 2 state unless a bind or accept is in flight.
 func (p *worldQoS2Reader) look() {
-	if !slices.ContainsFunc(p.qos2Requests[:], func(x worldDelivery) bool { return x.state == simBegun || x.state == simTaking }) {
+	if !slices.ContainsFunc(p.qos2Requests[:], func(x worldDelivery) bool {
+		return x.state == simBegun || x.state == simTaking
+	}) {
 		p.ask()
 	}
 }
@@ -267,7 +271,8 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 	l.g.prop.lead(l.raft.Term() - 1) // as if the proposer had missed a leader change
 	var told error
 	done := worldCompletion(func(res kernel.Result) { told = res.Err })
-	body := fsm.AppendQoS2Run(fsm.QoS2Command(nil), simReader, 1, fsm.AppendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, 0, g.id, part, 0))
+	body := fsm.AppendQoS2Run(fsm.QoS2Command(nil), simReader, 1,
+		fsm.AppendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, 0, g.id, part, 0))
 	must(t, l.g.prop.append(&publication{command: body, done: &done}, 0))
 	for range 20 {
 		w.advance()
@@ -292,7 +297,8 @@ func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
 	w.faultless = true
 	l := w.leader(w.data[0])
 	s := l.g.shards[0]
-	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, simReader, 1, fsm.AppendQoS2Op(nil, fsm.OpAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
+	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, simReader, 1,
+		fsm.AppendQoS2Op(nil, fsm.OpAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
 	l.g.onUnlead()
 	s.step()
 	if open := l.g.prop.open; !open.empty() || len(open.commands) > 0 {

@@ -273,8 +273,10 @@ func (n *worldReplica) String() string {
 		return "closed"
 	}
 	_, _, pending := n.g.LastSplit()
-	return fmt.Sprintf("term %d, leads %v, applied %d of %d, ready: %v, split pending %v, jobs %d, missing segments %v, Raft error %v",
-		n.raft.Term(), n.raft.Leads(), n.raft.AppliedIndex(), n.raft.LastIndex(), n.g.Ready(), pending, n.g.snapshots.Queued(), n.g.fsm.Log().Missing(), n.raft.Err)
+	return fmt.Sprintf(
+		"term %d, leads %v, applied %d of %d, ready: %v, split pending %v, jobs %d, missing segments %v, Raft error %v",
+		n.raft.Term(), n.raft.Leads(), n.raft.AppliedIndex(), n.raft.LastIndex(),
+		n.g.Ready(), pending, n.g.snapshots.Queued(), n.g.fsm.Log().Missing(), n.raft.Err)
 }
 
 // advance advances time and runs all nodes until they are idle.
@@ -478,7 +480,10 @@ func (w *world) injectFault(n *worldNode) {
 	case k < 9: // cut one direction of a link
 		w.net.Link(n.i, other.i).Cut = true
 	case k < 11: // make a link slow and lossy
-		*w.net.Link(n.i, other.i) = raftsim.SimLink{Loss: w.rng.Intn(50), Delay: time.Duration(w.rng.Intn(150)) * time.Millisecond}
+		*w.net.Link(n.i, other.i) = raftsim.SimLink{
+			Loss:  w.rng.Intn(50),
+			Delay: time.Duration(w.rng.Intn(150)) * time.Millisecond,
+		}
 	case k < 15:
 		w.net.Heal()
 	case k < 18:

@@ -58,7 +58,9 @@ func (p *worldSender) act() {
 	}
 	for sender, g := p.sender, p.life.g; p.sender == sender && len(p.tries) < len(p.queue); {
 		a, number := p.queue[len(p.tries)], p.base+uint64(len(p.tries))
-		p.tries = append(p.tries, p.w.truth.try(a.s, a.parts, p.life, p.order, func(res kernel.Result) { a.stored = res.Err == nil }))
+		p.tries = append(p.tries, p.w.truth.try(a.s, a.parts, p.life, p.order, func(res kernel.Result) {
+			a.stored = res.Err == nil
+		}))
 		if err := g.Append(g.Targets(a.parts...), numbered(a.s.token), sender, number); err != nil {
 			p.leave()
 		}

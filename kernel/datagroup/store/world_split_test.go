@@ -99,8 +99,13 @@ type worldSplit struct {
 
 func (w *world) addData(id uint32, net *raftsim.SimNet) *worldDataGroup {
 	d := &worldDataGroup{
-		id: id, dir: "first", net: net, deadLetterTopic: topicN(90),
-		owned: map[uint32]*worldOwned{}, entries: map[uint64]uint64{}, tombed: map[uint64]bool{},
+		id:              id,
+		dir:             "first",
+		net:             net,
+		deadLetterTopic: topicN(90),
+		owned:           map[uint32]*worldOwned{},
+		entries:         map[uint64]uint64{},
+		tombed:          map[uint64]bool{},
 	}
 	net.Seen = func(l *raft.Log) { w.truth.committed(d, l) }
 	w.data = append(w.data, d)
@@ -379,7 +384,8 @@ func (n *worldReplica) createReplica(id uint32, write func(dir string, log *wal.
 		return nil
 	}
 	if !n.g.FullyReplicated() && (w.disks == nil || n.g.fetcher.Recoverable()) { // the other replicas may skip the split
-		w.failf("data group %d, node %d: created data group %d while segments were missing: %v", n.data.id, n.i, id, n.g.fsm.Log().Missing())
+		w.failf("data group %d, node %d: created data group %d while segments were missing: %v",
+			n.data.id, n.i, id, n.g.fsm.Log().Missing())
 	}
 	switch k := w.rng.Intn(6); {
 	case w.faultless:

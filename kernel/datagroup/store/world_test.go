@@ -178,8 +178,14 @@ func (n *worldNode) start() {
 	if w.jumps {
 		skew = int64(5 * time.Hour)
 	}
-	l := &worldProcess{worldNode: n, fault: vfstest.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), knows: n.knew,
-		wall: time.UnixMilli(1_700_000_000_000).Add(w.net.Now() + time.Duration(w.rng.Int63n(2*skew)-skew))}
+	l := &worldProcess{
+		worldNode: n,
+		fault:     vfstest.NewFault(n.disk),
+		began:     w.net.Now(),
+		rate:      960 + w.rng.Int63n(81),
+		knows:     n.knew,
+		wall:      time.UnixMilli(1_700_000_000_000).Add(w.net.Now() + time.Duration(w.rng.Int63n(2*skew)-skew)),
+	}
 	l.fs = l.fault
 	if n.i%2 == 0 {
 		l.fs = linkingFS{l.fault, l}
@@ -189,7 +195,13 @@ func (n *worldNode) start() {
 		l.arm()
 	}
 	if w.rng.Intn(6) == 0 { // the disk is full for a while
-		l.fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", After: w.rng.Intn(10), Times: 1 + w.rng.Intn(3), Err: vfs.ErrNoSpace})
+		l.fault.Add(vfstest.Rule{
+			Op:    vfstest.OpWrite,
+			Name:  "*.tmp",
+			After: w.rng.Intn(10),
+			Times: 1 + w.rng.Intn(3),
+			Err:   vfs.ErrNoSpace,
+		})
 	}
 	if err := l.open(); err != nil {
 		if l.left == nil && !l.stopsFor(err) {
@@ -208,12 +220,16 @@ func (n *worldProcess) arm() {
 
 // losePowerAfter schedules a power loss after a number of disk operations.
 func (n *worldProcess) losePowerAfter(operations int) {
-	n.fault.Add(vfstest.Rule{After: operations, Err: errPower, Before: func(vfstest.Op, string) {
-		if n.left == nil {
-			n.w.seen.powers++
-			n.left = n.disk.CrashClone(n.w.rng)
-		}
-	}})
+	n.fault.Add(vfstest.Rule{
+		After: operations,
+		Err:   errPower,
+		Before: func(vfstest.Op, string) {
+			if n.left == nil {
+				n.w.seen.powers++
+				n.left = n.disk.CrashClone(n.w.rng)
+			}
+		},
+	})
 }
 
 // open opens the log and the replica of the first data group. The others follow; see openSplitOff.
@@ -255,8 +271,20 @@ func (n *worldReplica) open() error {
 	w.boots++
 	entries := n.wal.Group(n.data.id)
 	cfg := Config{
-		ID: n.data.id, FS: n.fs, Dir: n.data.dir, WAL: entries, KV: n.keys, Boot: w.boots, CreateReplica: n.createReplica,
-		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, ClockStep: n.clockStep, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters, AwaitClaims: true,
+		ID:            n.data.id,
+		FS:            n.fs,
+		Dir:           n.data.dir,
+		WAL:           entries,
+		KV:            n.keys,
+		Boot:          w.boots,
+		CreateReplica: n.createReplica,
+		Shards:        1 + n.i%3,
+		Logger:        zerolog.Nop(),
+		Now:           n.now,
+		ClockStep:     n.clockStep,
+		Limits:        Limits{FlushBytes: 4 << 10},
+		OnDeadLetters: n.publishDeadLetters,
+		AwaitClaims:   true,
 	}
 	if w.disks != nil {
 		cfg.Cache = log.NewCache(1 << 10)
@@ -274,8 +302,14 @@ func (n *worldReplica) open() error {
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.fsm.Fail = n.failed, n.failed
 	n.raft, err = n.data.net.Start(n.i, raftsim.SimConfig{
-		Log: entries, Checkpoints: store, Machine: worldMachine{n}, Restored: meta, KeepBytes: 1,
-		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,
+		Log:         entries,
+		Checkpoints: store,
+		Machine:     worldMachine{n},
+		Restored:    meta,
+		KeepBytes:   1,
+		Mono:        g.clock.mono,
+		Watch:       n.turned,
+		OnLease:     g.onLease,
 	})
 	if err != nil {
 		return err

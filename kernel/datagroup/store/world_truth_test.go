@@ -114,8 +114,21 @@ func (t *truth) partsOf(topic kernel.TopicID) []PartitionID {
 }
 
 func (t *truth) addGroup(id ShareGroupID, topic kernel.TopicID, owner, dying bool) {
-	g := &worldShareGroup{id: id, topic: topic, owner: owner, dying: dying, delivered: map[place]bool{}, handed: map[place]uint64{}, held: map[place]client{}, heldIn: map[place]uint32{}, epochs: map[PartitionID]uint32{}, bound: map[place]bool{},
-		said: map[place][]worldOutcome{}, settled: map[place]uint64{}, purged: map[uint64]bool{}}
+	g := &worldShareGroup{
+		id:        id,
+		topic:     topic,
+		owner:     owner,
+		dying:     dying,
+		delivered: map[place]bool{},
+		handed:    map[place]uint64{},
+		held:      map[place]client{},
+		heldIn:    map[place]uint32{},
+		epochs:    map[PartitionID]uint32{},
+		bound:     map[place]bool{},
+		said:      map[place][]worldOutcome{},
+		settled:   map[place]uint64{},
+		purged:    map[uint64]bool{},
+	}
 	t.groups, t.byID[id] = append(t.groups, g), g
 }
 
@@ -274,11 +287,14 @@ func (t *truth) settle(d *worldDataGroup, g *worldShareGroup, at place, o kernel
 	said := slices.Contains(g.said[at], worldOutcome{l.Term, g.epochs[at.part], o})
 	switch {
 	case g.settled[at] != 0:
-		t.w.failf("group %d, partition %d: offset %d was settled twice, at indexes %d and %d", g.id, at.part, at.offset, g.settled[at], l.Index)
+		t.w.failf("group %d, partition %d: offset %d was settled twice, at indexes %d and %d",
+			g.id, at.part, at.offset, g.settled[at], l.Index)
 	case g.handed[at] > l.Term:
-		t.w.failf("group %d, partition %d: offset %d was settled in term %d but delivered in later term %d", g.id, at.part, at.offset, l.Term, g.handed[at])
+		t.w.failf("group %d, partition %d: offset %d was settled in term %d but delivered in later term %d",
+			g.id, at.part, at.offset, l.Term, g.handed[at])
 	case o == kernel.Accept && !said:
-		t.w.failf("group %d, partition %d: offset %d is accepted but no consumer acked it in term %d", g.id, at.part, at.offset, l.Term)
+		t.w.failf("group %d, partition %d: offset %d is accepted but no consumer acked it in term %d",
+			g.id, at.part, at.offset, l.Term)
 	case o == kernel.Reject && (t.lost[at] || (g.dying && t.lostDeadLetters)):
 	case o == kernel.Reject && g.dying:
 		token, ok := t.content[at]

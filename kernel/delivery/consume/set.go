@@ -45,7 +45,12 @@ func (s *Set) Meter() *quota.Meter { return s.meter }
 // Join adds a consumer to a share group that the user may read. With opt.Create, a missing group
 // is created and lasts while it has consumers or subscriptions. Deliveries begin with the first
 // Credit. Errors: CodeNotFound, CodeAccessRefused, CodeLocked, CodeLimit (memory).
-func (s *Set) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (c *Consumer, err error) {
+func (s *Set) Join(
+	_ context.Context,
+	addr kernel.ShareGroupAddress,
+	opt kernel.ConsumerOptions,
+	to kernel.Receiver,
+) (c *Consumer, err error) {
 	if opt.Replay.Applies(kernel.Classic) {
 		opt.Create = false // a group without consumers would hold back retention forever
 	}
@@ -75,7 +80,13 @@ func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt 
 // JoinInbox adds the consumer of an MQTT session's inbox, for the attachment with the given epoch.
 // It checks no permissions. The consumer reads no share group, so List and Close omit it, and the
 // caller must make it leave. Errors: CodeNotFound, CodeFenced, CodeUnavailable.
-func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (datagroup.Consumer, error) {
+func (s *Set) JoinInbox(
+	ctx context.Context,
+	t topology.JoinTarget,
+	opt kernel.ConsumerOptions,
+	epoch uint64,
+	to kernel.Receiver,
+) (datagroup.Consumer, error) {
 	c := &inboxConsumer{receiver: countingReceiver{Receiver: to, counters: s.client.Counters(), pacer: pacer{meter: s.meter}}}
 	to = &c.receiver
 	if h, ok := c.receiver.Receiver.(kernel.Holder); ok {
@@ -84,7 +95,11 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.C
 
 	var err error
 	c.Consumer, err = s.groups.Group(t.Location).Join(ctx, &datagroup.JoinRequest{
-		Topic: t.Topic, Revision: t.Revision, Options: opt, Connection: s.client.ID(), SessionEpoch: epoch,
+		Topic:        t.Topic,
+		Revision:     t.Revision,
+		Options:      opt,
+		Connection:   s.client.ID(),
+		SessionEpoch: epoch,
 	}, to)
 	if err != nil {
 		return nil, err
@@ -97,21 +112,28 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.C
 // the records of one data group, that of partition, through StartFetch. tag names it in listings. It
 // returns CodeUnavailable unless this node leads the data group, and the consumer ends with that term.
 func (s *Set) JoinShareGroup(spec topology.ShareGroupSpec, partition int32, tag string) (c *Consumer, err error) {
-	err = s.client.AuthorizeJoin(topology.JoinSpec{Kafka: &spec, Partition: partition}, func(ctx context.Context, t topology.JoinTarget) error {
-		l, ok := s.host.Leader(t.Location)
-		if !ok {
-			return rpc.ErrNotLeader
-		}
-		c, err = s.join(ctx, l.Join, t, datagroup.JoinRequest{Options: kernel.ConsumerOptions{Fetches: true, Tag: tag}}, nil)
-		return err
-	})
+	err = s.client.AuthorizeJoin(topology.JoinSpec{Kafka: &spec, Partition: partition},
+		func(ctx context.Context, t topology.JoinTarget) error {
+			l, ok := s.host.Leader(t.Location)
+			if !ok {
+				return rpc.ErrNotLeader
+			}
+			c, err = s.join(ctx, l.Join, t, datagroup.JoinRequest{Options: kernel.ConsumerOptions{Fetches: true, Tag: tag}}, nil)
+			return err
+		})
 	return c, err
 }
 
 type joinFunc func(context.Context, *datagroup.JoinRequest, kernel.Receiver) (datagroup.Consumer, error)
 
 // join completes req with the target and the connection, and passes it to join.
-func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, req datagroup.JoinRequest, to kernel.Receiver) (*Consumer, error) {
+func (s *Set) join(
+	ctx context.Context,
+	join joinFunc,
+	t topology.JoinTarget,
+	req datagroup.JoinRequest,
+	to kernel.Receiver,
+) (*Consumer, error) {
 	req.Topic = t.Topic
 	req.Group = t.Address.Group
 	req.Revision = t.Revision
@@ -148,7 +170,8 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	// The leader refuses a join with this code because of an exclusive consumer. The text is RabbitMQ's.
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		name := metacache.QueueName(t.Address)
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, s.client.Tenant().Name())
+		return nil, kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use",
+			name, s.client.Tenant().Name())
 	}
 	if err != nil {
 		return nil, err

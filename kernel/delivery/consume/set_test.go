@@ -16,7 +16,8 @@ func TestQueueType(t *testing.T) {
 		name string
 		kind kernel.QueueType
 	}{{"c", kernel.Classic}, {"q", kernel.Quorum}, {"s", kernel.Stream}, {"$share/g/c", kernel.Quorum}} {
-		if info := brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: tc.name, Durable: true, Type: tc.kind}); info.Type != tc.kind {
+		if info := brokertest.DeclareQueue(t, c,
+			topology.QueueSpec{Name: tc.name, Durable: true, Type: tc.kind}); info.Type != tc.kind {
 			t.Errorf("%s is declared as %d, want %d", tc.name, info.Type, tc.kind)
 		}
 		addr, err := c.Address(tc.name)

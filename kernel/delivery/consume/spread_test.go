@@ -34,7 +34,10 @@ func newSpreadQueue(t *testing.T, b *broker.Broker, partitions int32, spec topol
 	t.Helper()
 	q := &spreadQueue{t: t, b: b, c: brokertest.Connect(t, b), name: strings.ReplaceAll(t.Name(), "/", "-")}
 	_, err := q.c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
-		Name: q.name, Partitions: partitions, Retention: kernel.RetainWeek, Config: kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread},
+		Name:       q.name,
+		Partitions: partitions,
+		Retention:  kernel.RetainWeek,
+		Config:     kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread},
 	})
 	brokertest.Must(t, err)
 	spec.Name = q.name
@@ -55,7 +58,8 @@ func (q *spreadQueue) produce(n, size int, partitions ...int32) {
 	for i := range topic.Partitions {
 		if len(partitions) == 0 || slices.Contains(partitions, i) {
 			q.token++
-			brokertest.Must(q.t, p.Raw.ToPartition(topic, i, brokertest.BatchOf(slices.Repeat([]string{strings.Repeat("x", size)}, n)...), q.token))
+			brokertest.Must(q.t, p.Raw.ToPartition(topic, i,
+				brokertest.BatchOf(slices.Repeat([]string{strings.Repeat("x", size)}, n)...), q.token))
 			brokertest.Must(q.t, p.Outcomes.Wait(q.t, q.token).Err)
 		}
 	}
@@ -70,7 +74,8 @@ func (q *spreadQueue) wantCounts(ready, held int64, consumers int) {
 		brokertest.Must(q.t, err)
 		g := q.measure(nil)
 		return fmt.Sprint(info.Ready, info.Held, info.Consumers) == want &&
-			fmt.Sprint(g.Count(statuspb.Ready), g.Count(statuspb.Unacked)+g.Count(statuspb.Delayed), g.Stats.GetConsumerCount()) == want
+			fmt.Sprint(g.Count(statuspb.Ready), g.Count(statuspb.Unacked)+g.Count(statuspb.Delayed),
+				g.Stats.GetConsumerCount()) == want
 	})
 }
 
@@ -172,7 +177,9 @@ func TestQueueOnSpreadTopic(t *testing.T) {
 func testOnePrefetch(t *testing.T, b *broker.Broker) {
 	q := newSpreadQueue(t, b, 6, topology.QueueSpec{})
 	next := map[int32]int64{}
-	for _, c := range []struct{ prefetch, records, size int }{{1, 20, 10}, {2, 20, 10}, {50, 300, 10}, {3, 4, kernel.LargeDelivery}} {
+	for _, c := range []struct{ prefetch, records, size int }{
+		{1, 20, 10}, {2, 20, 10}, {50, 300, 10}, {3, 4, kernel.LargeDelivery},
+	} {
 		q.produce(c.records, c.size)
 		w := q.join(c.prefetch, kernel.ConsumerOptions{Tag: "w"})
 		q.wantCounts(int64(6*c.records-c.prefetch), int64(c.prefetch), 1)
@@ -335,7 +342,13 @@ func testRoute(t *testing.T, b *broker.Broker) {
 	q := newSpreadQueue(t, b, 2, topology.QueueSpec{})
 	s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "routed", false, time.Hour)
 	in := brokertest.Subscribe(t, s, "out", 1)
-	_, err := q.c.PutRoute(kernel.TopicRoute{Name: "r", Topic: q.name, Template: "out", QoS: 1, Owner: kernel.NewOwner("guest")}, false)
+	_, err := q.c.PutRoute(kernel.TopicRoute{
+		Name:     "r",
+		Topic:    q.name,
+		Template: "out",
+		QoS:      1,
+		Owner:    kernel.NewOwner("guest"),
+	}, false)
 	brokertest.Must(t, err)
 	brokertest.Must(t, q.c.AddPartitions(q.name, 6, false))
 	q.produce(2, 1)
@@ -346,8 +359,12 @@ func testRoute(t *testing.T, b *broker.Broker) {
 func testQoS2(t *testing.T, b *broker.Broker) {
 	q := newSpreadQueue(t, b, 3, topology.QueueSpec{})
 	s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "exact", false, time.Hour)
-	to := &binder{worker: &worker{t: t, prefetch: 3, got: make(chan kernel.Delivery, 3), ended: make(chan error, 1)}, bound: make(chan error, 3)}
-	out, err := s.Subscribe(brokertest.Soon(t), []session.Spec{{Subscription: kernel.Subscription{Filter: "$queue/" + q.name, QoS: 2}, To: to}})
+	to := &binder{
+		worker: &worker{t: t, prefetch: 3, got: make(chan kernel.Delivery, 3), ended: make(chan error, 1)},
+		bound:  make(chan error, 3),
+	}
+	out, err := s.Subscribe(brokertest.Soon(t),
+		[]session.Spec{{Subscription: kernel.Subscription{Filter: "$queue/" + q.name, QoS: 2}, To: to}})
 	brokertest.Must(t, cmp.Or(err, out[0].Err))
 	out[0].Consumer.Credit(3)
 	q.produce(1, 1)

@@ -36,8 +36,12 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 
 	// The history records the address that the message had before the dead-letter key replaces it.
 	death := kernel.Death{
-		Queue: metacache.QueueName(f.Address), Reason: from.Reason, Time: now,
-		Exchange: a.exchange, RoutingKeys: append([]string{a.key}, l.more...), Expiration: a.ttl(v),
+		Queue:       metacache.QueueName(f.Address),
+		Reason:      from.Reason,
+		Time:        now,
+		Exchange:    a.exchange,
+		RoutingKeys: append([]string{a.key}, l.more...),
+		Expiration:  a.ttl(v),
 	}
 	if k := f.Limits.DeadLetterKey; k != nil {
 		l.key = *k
@@ -92,7 +96,8 @@ func (l *letter) copy(v *kernel.View) (died bool) {
 		switch {
 		case !own && (reserved || name == kernel.HeaderUserID || kernel.IsDeathHeader(name)):
 			l.add(kernel.HeaderUser+name, value)
-		case name == kernel.HeaderExchange, name == kernel.HeaderRoute, name == kernel.HeaderExpiresAt, name == kernel.HeaderTTL, name == kernel.HeaderTable:
+		case name == kernel.HeaderExchange, name == kernel.HeaderRoute,
+			name == kernel.HeaderExpiresAt, name == kernel.HeaderTTL, name == kernel.HeaderTable:
 		case name == kernel.HeaderDeath:
 			l.deaths = kernel.ReadDeaths(value)
 		case name == kernel.HeaderLastDeathQueue, name == kernel.HeaderLastDeathReason, name == kernel.HeaderLastDeathExchange:
@@ -199,7 +204,13 @@ func Fields(table []byte, headers []kernel.Header) kernel.Fields {
 
 // message returns what is published. Its publisher is the one that the original was stored with, if any.
 func (l *letter) message(from topology.Sender) *publish.Message {
-	m := &publish.Message{Exchange: l.exchange, Keys: append([]string{l.key}, l.more...), Record: &l.record, Sender: from, Deaths: l.deaths}
+	m := &publish.Message{
+		Exchange: l.exchange,
+		Keys:     append([]string{l.key}, l.more...),
+		Record:   &l.record,
+		Sender:   from,
+		Deaths:   l.deaths,
+	}
 	if l.table != nil {
 		m.Fields = Fields(l.table, l.record.Headers)
 	}

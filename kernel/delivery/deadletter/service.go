@@ -101,6 +101,7 @@ func (s *Service) ReportDenied(tenant string, declarer kernel.Owner, policyAutho
 	if s.denials.Admit(&users.Denial{By: audit.Actor{User: user}, Tenant: tenant, Name: queue}) {
 		s.cfg.Logger.Warn().Str("vhost", tenant).Str("queue", queue).Str("user", user).Str("exchange", exchange).
 			Str("routing_key", key[:min(len(key), kernel.MaxName)]).Strs("policy_authors", authors).
-			Msg("permission denied: the queue's declarer or a policy's author may not move a dead letter to its target; the message is kept and retried")
+			Msg("permission denied: the queue's declarer or a policy's author may not move a dead letter to its target; " +
+				"the message is kept and retried")
 	}
 }

@@ -71,8 +71,10 @@ func (r *round) nextLevel(m *message) {
 }
 
 var releaseTask = background.Task{
-	Name: "delayed", Title: "Delayed messages are stuck", Patience: background.Retried,
-	Advice: "Remove the cause, such as a missing permission of their publisher or a full tenant. They are then delivered.",
+	Name:     "delayed",
+	Title:    "Delayed messages are stuck",
+	Patience: background.Retried,
+	Advice:   "Remove the cause, such as a missing permission of their publisher or a full tenant. They are then delivered.",
 }
 
 // tasks returns the reporter of releaseTask, which succeeds once no message is postponed.
@@ -132,7 +134,11 @@ func (r *round) release(m *message) {
 // dueMessage returns what is published for a waiting message.
 func (r *round) dueMessage(m *message) *publish.Message {
 	due := &publish.Message{
-		Exchange: m.Exchange, Keys: m.Keys, Record: m.Release(&m.record, r.now), Due: true, Logged: m.Logged,
+		Exchange:  m.Exchange,
+		Keys:      m.Keys,
+		Record:    m.Release(&m.record, r.now),
+		Due:       true,
+		Logged:    m.Logged,
 		ID:        m.Origin.DedupID(r.topic.ID), // unless it has one of its own
 		Sender:    r.senderOf(m),
 		Publisher: publish.Identity{User: m.Publisher, ClientID: m.PublisherClient},

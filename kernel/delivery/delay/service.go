@@ -80,8 +80,20 @@ func (s *Service) plan(add func(leader.Job[string])) {
 		if !ok {
 			continue
 		}
-		add(leader.Job[string]{Key: t.Name(), At: topic.Location, Version: topic.Created, New: func(l *leader.Leader) leader.Worker {
-			return &delayer{s: s, t: t, leader: l, topic: topic, levels: make([]level, topic.Partitions), wake: make(chan struct{}, 1)}
-		}})
+		add(leader.Job[string]{
+			Key:     t.Name(),
+			At:      topic.Location,
+			Version: topic.Created,
+			New: func(l *leader.Leader) leader.Worker {
+				return &delayer{
+					s:      s,
+					t:      t,
+					leader: l,
+					topic:  topic,
+					levels: make([]level, topic.Partitions),
+					wake:   make(chan struct{}, 1),
+				}
+			},
+		})
 	}
 }

@@ -48,7 +48,8 @@ func (acl ACL) convert() (users.UserACL, error) {
 
 // overlaps reports whether a denial and an allow rule can apply to the same request.
 func overlaps(deny, allow ACL) bool {
-	return deny.Resource == allow.Resource && sharePrincipal(deny, allow) && shareName(deny.ACL, allow.ACL) && shareOperation(deny.Operation, allow.Operation)
+	return deny.Resource == allow.Resource && sharePrincipal(deny, allow) &&
+		shareName(deny.ACL, allow.ACL) && shareOperation(deny.Operation, allow.Operation)
 }
 
 // sharePrincipal reports whether two ACLs may apply to one user. A principal of another type, such as a
@@ -88,7 +89,12 @@ func (v *survey) readAccess(ctx context.Context, all bool) (*accessPlan, error) 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	here := tenantAccess{tenant: v.spec.Tenant, rules: v.s.cfg.Users.ACLs(v.spec.Tenant), unrelated: v.unrelatedTopics(), all: all}
+	here := tenantAccess{
+		tenant:    v.spec.Tenant,
+		rules:     v.s.cfg.Users.ACLs(v.spec.Tenant),
+		unrelated: v.unrelatedTopics(),
+		all:       all,
+	}
 	if v.running != nil {
 		here.imported = v.running.Migration.ACLs
 	}

@@ -155,7 +155,8 @@ func (a *tenantAccess) checkRules(p *accessPlan, acls, lostDenials []ACL) {
 			}
 
 			remove := kernel.Command(a.tenant, words, rule.User, rule.Operation.String(), rule.Resource.String(), rule.Name)
-			p.obstacles = append(p.obstacles, fmt.Sprintf("the ACL %v is in force here, but %v; run: %s", aclOf(rule), err, remove))
+			p.obstacles = append(p.obstacles,
+				fmt.Sprintf("the ACL %v is in force here, but %v; run: %s", aclOf(rule), err, remove))
 		}
 	}
 }

@@ -10,9 +10,17 @@ import (
 // parseACL reads "PRINCIPAL OPERATION RESOURCE NAME". A name that ends in a dot is a prefix.
 func parseACL(text string, deny bool, host string) ACL {
 	f := strings.Fields(text)
-	return ACL{Principal: f[0], Host: host, ACL: kernel.ACL{
-		Deny: deny, Operation: kernel.ParseOperation(f[1]), Resource: kernel.ParseResourceType(f[2]), Name: f[3], Prefix: strings.HasSuffix(f[3], "."),
-	}}
+	return ACL{
+		Principal: f[0],
+		Host:      host,
+		ACL: kernel.ACL{
+			Deny:      deny,
+			Operation: kernel.ParseOperation(f[1]),
+			Resource:  kernel.ParseResourceType(f[2]),
+			Name:      f[3],
+			Prefix:    strings.HasSuffix(f[3], "."),
+		},
+	}
 }
 
 func TestLostDenialWithholdsTheAllowRulesThatItOverlaps(t *testing.T) {
@@ -38,7 +46,8 @@ func TestLostDenialWithholdsTheAllowRulesThatItOverlaps(t *testing.T) {
 		p := new(tenantAccess).plan([]ACL{parseACL(c.allow, false, anyHost), parseACL(c.deny, true, "10.0.0.1")})
 		rules, omitted := p.rules, p.omitted
 		if got := len(rules) == 1; got != c.imported || len(rules)+len(omitted) != 2 {
-			t.Errorf("allow %s, deny %s: got the rules %v and left out %q, want imported = %t", c.allow, c.deny, rules, omitted, c.imported)
+			t.Errorf("allow %s, deny %s: got the rules %v and left out %q, want imported = %t",
+				c.allow, c.deny, rules, omitted, c.imported)
 		}
 	}
 }

@@ -99,7 +99,8 @@ func (v *survey) adviseOnUser(name string, usesSCRAM, admitted bool, pattern str
 	case !exists:
 		add("it does not exist here", kernel.Command("", []string{"user", "create"}, name))
 	case auth.LoopbackOnly(name):
-		add("it may connect only from a node's own machine", kernel.Command("", []string{"serve", "--admin-user=" + name, "--admin-password-file=FILE"}))
+		add("it may connect only from a node's own machine",
+			kernel.Command("", []string{"serve", "--admin-user=" + name, "--admin-password-file=FILE"}))
 	case usesSCRAM && len(u.Scram) == 0:
 		add("it has no SCRAM credentials here", kernel.Command("", []string{"user", "password"}, name))
 	}
@@ -108,7 +109,8 @@ func (v *survey) adviseOnUser(name string, usesSCRAM, admitted bool, pattern str
 		add("it has no access to the tenant", v.admit(name, pattern))
 	}
 	if name == anonymousUser && v.s.cfg.Defaults.AnonymousUser != name {
-		add("clients without credentials do not act as it", kernel.Command("", []string{"serve", "--access-anonymous-user=" + name}))
+		add("clients without credentials do not act as it",
+			kernel.Command("", []string{"serve", "--access-anonymous-user=" + name}))
 	}
 	if len(causes) > 0 {
 		v.advise(fmt.Sprintf("user '%s' could not log in: %s", name, strings.Join(causes, ", and ")), commands...)
@@ -137,17 +139,23 @@ func (v *survey) adviseOnACLs(acls []ACL, plan *accessPlan) {
 		case !isUser:
 			_, role, _ := strings.Cut(acl.Principal, ":")
 			v.advise(fmt.Sprintf("the ACL %v has no effect, because its principal is no user; a role can have it", acl),
-				v.command("role set", role, "^$", "^$", "^$"), v.ruleCommand(acl, role, " --role"), kernel.Command("", []string{"user", "roles"}, "USER", role))
+				v.command("role set", role, "^$", "^$", "^$"), v.ruleCommand(acl, role, " --role"),
+				kernel.Command("", []string{"user", "roles"}, "USER", role))
 		case acl.Host != anyHost:
 			everywhere := ACL{Principal: acl.Principal, Host: anyHost, ACL: acl.ACL}
 			if !imported[everywhere] {
-				v.advise(fmt.Sprintf("the ACL %v has no effect, because rules apply to all hosts", acl), v.ruleCommand(acl, strings.TrimPrefix(acl.Principal, userPrefix), ""))
+				v.advise(fmt.Sprintf("the ACL %v has no effect, because rules apply to all hosts", acl),
+					v.ruleCommand(acl, strings.TrimPrefix(acl.Principal, userPrefix), ""))
 			}
 		case !imported[acl]:
-			v.advise(fmt.Sprintf("the ACL %v has no effect, because it is not imported", acl), v.ruleCommand(acl, strings.TrimPrefix(acl.Principal, userPrefix), ""))
+			v.advise(fmt.Sprintf("the ACL %v has no effect, because it is not imported", acl),
+				v.ruleCommand(acl, strings.TrimPrefix(acl.Principal, userPrefix), ""))
 		case acl.Deny:
-		case acl.Resource == kernel.ResourceCluster && slices.Contains(administrative, acl.Operation) && !v.s.cfg.Users.Directory().IsAdministrator(name):
-			v.advise(fmt.Sprintf("the ACL %v allows no change of rules, users or brokers; that takes the administrator tag, which holds in all tenants", acl),
+		case acl.Resource == kernel.ResourceCluster && slices.Contains(administrative, acl.Operation) &&
+			!v.s.cfg.Users.Directory().IsAdministrator(name):
+			v.advise(fmt.Sprintf(
+				"the ACL %v allows no change of rules, users or brokers; "+
+					"that takes the administrator tag, which holds in all tenants", acl),
 				kernel.Command("", []string{"user", "tags"}, name, kernel.TagAdministrator))
 		case isEveryone:
 			v.advise(fmt.Sprintf("the ACL %v has no effect on a user without access to the tenant", acl), v.admit(name, "^$"))
@@ -198,7 +206,8 @@ func (d *Defaults) list() []brokerDefault {
 // adviseOnBrokers names the defaults of Kafka's brokers that differ from ours, and says if they lack topic IDs.
 func (v *survey) adviseOnBrokers(ctx context.Context) {
 	if slices.ContainsFunc(v.sources(), func(t *SourceTopic) bool { return t.Err == nil && t.ID == kernel.TopicID{} }) {
-		v.advise("Kafka has no topic IDs, so the migration may not notice a topic that is deleted and created again; do not do that until it has finished")
+		v.advise("Kafka has no topic IDs, so the migration may not notice a topic that is deleted and created again; " +
+			"do not do that until it has finished")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -206,7 +215,9 @@ func (v *survey) adviseOnBrokers(ctx context.Context) {
 
 	settings, err := v.kafka.BrokerSettings(ctx)
 	if err != nil {
-		v.advise(fmt.Sprintf("failed to read the defaults of Kafka's brokers, which takes DescribeConfigs on the cluster, so they are not compared: %v", err))
+		v.advise(fmt.Sprintf(
+			"failed to read the defaults of Kafka's brokers, "+
+				"which takes DescribeConfigs on the cluster, so they are not compared: %v", err))
 	}
 	for _, d := range v.s.cfg.Defaults.list() {
 		value, known := settings[d.name]
@@ -214,7 +225,8 @@ func (v *survey) adviseOnBrokers(ctx context.Context) {
 		switch {
 		case !known || value == d.here:
 		case d.flag != "":
-			v.advise(problem+"; change it on every node", kernel.Command("", []string{"serve", "--" + d.flag + "=" + value + d.unit}))
+			v.advise(problem+"; change it on every node",
+				kernel.Command("", []string{"serve", "--" + d.flag + "=" + value + d.unit}))
 		case strings.HasPrefix(d.name, "log."):
 			v.advise(problem + "; the copies keep Kafka's value, but a new topic needs it as a setting of its own")
 		default:

@@ -49,7 +49,14 @@ func TestChunkHasTheCommittedBatchesOfARead(t *testing.T) {
 	}{
 		{
 			"a producer aborts and then commits", 0,
-			[][]byte{batchAt(0, 2, 1, 0), batchAt(2, 1, 2, 0), markerAt(3, 1, false), batchAt(4, 2, 1, 0), markerAt(6, 1, true), markerAt(7, 2, true)},
+			[][]byte{
+				batchAt(0, 2, 1, 0),
+				batchAt(2, 1, 2, 0),
+				markerAt(3, 1, false),
+				batchAt(4, 2, 1, 0),
+				markerAt(6, 1, true),
+				markerAt(7, 2, true),
+			},
 			[]datagroup.AbortedTransaction{{ProducerID: 1}}, "[2 4 5] to 8",
 		},
 		{
@@ -59,7 +66,8 @@ func TestChunkHasTheCommittedBatchesOfARead(t *testing.T) {
 		},
 		{"the read starts inside a batch", 12, [][]byte{batchAt(10, 4, -1, 0)}, nil, "[12 13] to 14"},
 		{"the last batch is cut off", 0, [][]byte{batchAt(0, 1, -1, 0), batchAt(1, 1, -1, 0)[:40]}, nil, "[0] to 1"},
-		{"a batch claims to be encoded by the broker", 0, [][]byte{batchAt(5, 1, -1, record.AttrBrokerEncoded|record.AttrExpiring)}, nil, "[5] to 6"},
+		{"a batch claims to be encoded by the broker", 0,
+			[][]byte{batchAt(5, 1, -1, record.AttrBrokerEncoded|record.AttrExpiring)}, nil, "[5] to 6"},
 		{"a batch is corrupt", 0, [][]byte{batchAt(0, 2, -1, 0), corrupt}, nil, "[0 1] to 2, then an error"},
 		{"a batch has an old format", 2, [][]byte{legacy}, nil, "[] to 2, then an error"},
 	} {
@@ -69,7 +77,8 @@ func TestChunkHasTheCommittedBatchesOfARead(t *testing.T) {
 			var batch []byte
 			batch, rest, _ = record.Split(rest)
 			if err := record.CheckCRC(batch); err != nil || record.Attributes(batch) != 0 || record.ProducerID(batch) != -1 {
-				t.Errorf("%s: got attributes %x, producer %d and %v, want none", c.name, record.Attributes(batch), record.ProducerID(batch), err)
+				t.Errorf("%s: got attributes %x, producer %d and %v, want none",
+					c.name, record.Attributes(batch), record.ProducerID(batch), err)
 			}
 			var it record.Iter
 			for _ = it.Reset(batch, nil); it.Next(); {

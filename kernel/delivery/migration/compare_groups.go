@@ -126,7 +126,9 @@ func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
 		v.Sides = append(v.Sides, g.describeSides())
 
 		if earlier != nil && earlier.Groups[g.name].Kafka != now.Kafka {
-			v.objectf("the offsets of group '%s' have moved in Kafka; stop its consumers, including those that assign their partitions", g.name)
+			v.objectf(
+				"the offsets of group '%s' have moved in Kafka; stop its consumers, including those that assign their partitions",
+				g.name)
 		}
 		if !g.keep {
 			v.checkOwnOffsets(g, earlier != nil && earlier.Groups[g.name].Here != now.Here)
@@ -148,7 +150,10 @@ func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
 func (v *verdict) noteUnknownGroups(flag string, names []string) {
 	for _, name := range names {
 		if !slices.ContainsFunc(v.sides, func(g *groupSides) bool { return g.name == name }) {
-			v.Notes = append(v.Notes, fmt.Sprintf("warning: %s has no effect on group '%s', which has no offsets from Kafka in these topics; check its name", flag, name))
+			v.Notes = append(v.Notes,
+				fmt.Sprintf(
+					"warning: %s has no effect on group '%s', which has no offsets from Kafka in these topics; check its name",
+					flag, name))
 		}
 	}
 }
@@ -168,7 +173,8 @@ func (v *verdict) checkOwnOffsets(g *groupSides, moved bool) {
 		return
 	}
 	for _, p := range g.differences() {
-		p.topic.objectf("in partition %d, group '%s' has %s in Kafka and %s here; name it with --take-offsets to get those of Kafka, or with --keep-offsets",
+		p.topic.objectf("in partition %d, group '%s' has %s in Kafka and %s here; "+
+			"name it with --take-offsets to get those of Kafka, or with --keep-offsets",
 			p.index, g.name, g.kafka.describe(p), g.here.describe(p))
 	}
 }
@@ -231,8 +237,13 @@ func (v *verdict) readGroups(ctx context.Context) error {
 
 func (v *verdict) newSides(name string, share bool) *groupSides {
 	return &groupSides{
-		name: name, share: share, kafka: offsetSet{}, here: offsetSet{}, own: offsetSet{},
-		keep: slices.Contains(v.req.KeepOffsets, name), take: slices.Contains(v.req.TakeOffsets, name),
+		name:  name,
+		share: share,
+		kafka: offsetSet{},
+		here:  offsetSet{},
+		own:   offsetSet{},
+		keep:  slices.Contains(v.req.KeepOffsets, name),
+		take:  slices.Contains(v.req.TakeOffsets, name),
 	}
 }
 
@@ -330,11 +341,18 @@ func (v *verdict) storeShareOffsets() error {
 			for index, at := range t.positions {
 				starts[int32(index)] = max(starts[int32(index)], at.Start)
 			}
-			spec := topology.ShareGroupSpec{Group: g.name, Topic: t.topic.ID, Start: kernel.Position{Kind: kernel.AtStart}, MaxDeliveries: shareDeliveryLimit}
+			spec := topology.ShareGroupSpec{
+				Group:         g.name,
+				Topic:         t.topic.ID,
+				Start:         kernel.Position{Kind: kernel.AtStart},
+				MaxDeliveries: shareDeliveryLimit,
+			}
 			if err := v.client.SetShareGroupOffsets(spec, starts); err != nil {
 				return fmt.Errorf("share group '%s': %w", g.name, err)
 			}
-			v.Notes = append(v.Notes, fmt.Sprintf("share group '%s' has its start offsets in topic '%s'; the jobs above them may repeat", g.name, t.Name))
+			v.Notes = append(v.Notes,
+				fmt.Sprintf("share group '%s' has its start offsets in topic '%s'; the jobs above them may repeat",
+					g.name, t.Name))
 		}
 	}
 	return nil

@@ -39,7 +39,8 @@ func (v *survey) compareStarts(ctx context.Context) {
 		for index, from := range t.source.Partitions {
 			switch start := t.positions[index].Start; {
 			case start > from.Start: // it was read before that of Kafka, so the copy has not caused this
-				t.objectf("partition %d starts at offset %d in Kafka, and at %d here; delete the topic here and copy it again", index, from.Start, start)
+				t.objectf("partition %d starts at offset %d in Kafka, and at %d here; delete the topic here and copy it again",
+					index, from.Start, start)
 			case start < from.Start:
 				behind = append(behind, partition{t, index})
 			}
@@ -53,7 +54,9 @@ func (v *survey) compareStarts(ctx context.Context) {
 	}
 	for _, p := range behind {
 		if want, got := p.topic.source.Partitions[p.index].Start, p.topic.positions[p.index].Start; got < want {
-			p.topic.objectf("partition %d starts at offset %d in Kafka, and at %d here; if a queue holds the records between, empty it", p.index, want, got)
+			p.topic.objectf(
+				"partition %d starts at offset %d in Kafka, and at %d here; if a queue holds the records between, empty it",
+				p.index, want, got)
 		}
 	}
 }
@@ -84,7 +87,9 @@ func (v *survey) compareKeys(ctx context.Context) (hasRead bool) {
 			case err != nil:
 				t.objectf("failed to compare the keys of partition %d: %v", index, err)
 			case len(stale) > 0:
-				t.objectf("partition %d has %d keys that Kafka has deleted, the first at offset %d; delete the topic here and copy it again",
+				t.objectf(
+					"partition %d has %d keys that Kafka has deleted, the first at offset %d; "+
+						"delete the topic here and copy it again",
 					index, len(stale), slices.Min(slices.Collect(maps.Values(stale))))
 			}
 		}
@@ -97,10 +102,18 @@ func (v *survey) compareKeys(ctx context.Context) (hasRead bool) {
 // only Kafka has compacted.
 func (v *survey) staleKeys(ctx context.Context, t *TopicReport, index int) (map[uint64]int64, error) {
 	at := t.positions[index]
-	source := offsetReader{kafka: v.kafka, read: Read{Topic: t.source, Partition: int32(index), Offset: at.Start, Epoch: -1}, end: at.Copied}
+	source := offsetReader{
+		kafka: v.kafka,
+		read:  Read{Topic: t.source, Partition: int32(index), Offset: at.Start, Epoch: -1},
+		end:   at.Copied,
+	}
 	scan := &datagroup.Scan{
-		Location: t.topic.LocationOf(int32(index)), Partition: datagroup.Partition{Topic: t.topic.ID, Index: int32(index)},
-		Revision: v.s.cfg.View.Revision(), Next: at.Start, End: at.Copied, Uncached: true,
+		Location:  t.topic.LocationOf(int32(index)),
+		Partition: datagroup.Partition{Topic: t.topic.ID, Index: int32(index)},
+		Revision:  v.s.cfg.View.Revision(),
+		Next:      at.Start,
+		End:       at.Copied,
+		Uncached:  true,
 	}
 
 	var failure error

@@ -29,7 +29,8 @@ type Reading struct {
 func (s *Service) Finish(ctx context.Context, req *Request, earlier *Reading, dryRun bool) (*Report, error) {
 	for _, name := range req.KeepOffsets {
 		if slices.Contains(req.TakeOffsets, name) {
-			return nil, kernel.NewError(kernel.CodeInvalid, "group '%s' cannot both keep its offsets and take those of Kafka", name)
+			return nil, kernel.NewError(kernel.CodeInvalid,
+				"group '%s' cannot both keep its offsets and take those of Kafka", name)
 		}
 	}
 

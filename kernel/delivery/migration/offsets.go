@@ -52,7 +52,12 @@ func (src *source) copyOffsetsOnce(ctx context.Context) error {
 
 // copyOffsets stores the offsets that consumer groups have in Kafka. adjust selects those of each group, and
 // is called concurrently. copyOffsets goes on after a failure, and returns the first one.
-func (s *Service) copyOffsets(ctx context.Context, tenant string, groups []Group, adjust func(group string, c *OffsetCopy)) (failure error) {
+func (s *Service) copyOffsets(
+	ctx context.Context,
+	tenant string,
+	groups []Group,
+	adjust func(group string, c *OffsetCopy),
+) (failure error) {
 	state := s.cfg.View.State()
 	var first sync.Once
 	forEach(groups, func(g Group) {
@@ -64,7 +69,11 @@ func (s *Service) copyOffsets(ctx context.Context, tenant string, groups []Group
 		for _, o := range g.Offsets {
 			name, _ := kafkaname.ToTopic(o.Topic)
 			if t, ok := state.Topic(tenant, kernel.Plain, name); ok {
-				c.Offsets = append(c.Offsets, Offset{Partition: datagroup.Partition{Topic: t.ID, Index: o.Partition}, Offset: o.Offset, Metadata: o.Metadata})
+				c.Offsets = append(c.Offsets, Offset{
+					Partition: datagroup.Partition{Topic: t.ID, Index: o.Partition},
+					Offset:    o.Offset,
+					Metadata:  o.Metadata,
+				})
 			}
 		}
 		adjust(g.Name, &c)

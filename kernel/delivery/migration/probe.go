@@ -89,7 +89,8 @@ func (v *survey) checkTopicQuota() {
 		count++
 		if count > limit {
 			t.State = Refused
-			t.Reason = fmt.Sprintf("the tenant would have %d queues and topics, and its quota %s is %d", count, kernel.QuotaQueues, limit)
+			t.Reason = fmt.Sprintf("the tenant would have %d queues and topics, and its quota %s is %d",
+				count, kernel.QuotaQueues, limit)
 		}
 	}
 }

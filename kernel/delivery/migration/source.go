@@ -88,7 +88,14 @@ func (s *Service) OpenSource(ctx context.Context, spec *shovel.Spec, c *topology
 		return nil, err
 	}
 
-	src := &source{s: s, spec: spec, client: c, kafka: kafka, positions: map[datagroup.Partition]*position{}, faults: map[string]*fault{}}
+	src := &source{
+		s:         s,
+		spec:      spec,
+		client:    c,
+		kafka:     kafka,
+		positions: map[datagroup.Partition]*position{},
+		faults:    map[string]*fault{},
+	}
 	if err := src.refresh(ctx); err != nil {
 		kafka.Close()
 		return nil, err
@@ -138,7 +145,8 @@ func (src *source) keepFresh(ctx context.Context) {
 	src.mu.Unlock()
 
 	if isNew && ctx.Err() == nil {
-		src.s.cfg.Logger.Warn().Err(err).Str("vhost", src.spec.Tenant).Msg("failed to follow Kafka; the migration copies nothing, and the attempt is repeated")
+		src.s.cfg.Logger.Warn().Err(err).Str("vhost", src.spec.Tenant).
+			Msg("failed to follow Kafka; the migration copies nothing, and the attempt is repeated")
 	}
 }
 
@@ -195,7 +203,11 @@ func (src *source) refresh(ctx context.Context) error {
 		if from := byName[t.Name]; t.Migrating() && t.Migration.Failure == "" && src.prepare(cluster, t, from) {
 			sources = append(sources, from)
 			for index := range from.Partitions {
-				partitions = append(partitions, &partitionCopy{id: datagroup.Partition{Topic: t.ID, Index: int32(index)}, topic: t, source: from})
+				partitions = append(partitions, &partitionCopy{
+					id:     datagroup.Partition{Topic: t.ID, Index: int32(index)},
+					topic:  t,
+					source: from,
+				})
 			}
 		}
 	}
@@ -289,7 +301,8 @@ func (src *source) check(p *partitionCopy) {
 	case from.Err != nil:
 		src.fail(p, from.Err)
 	case from.End < p.at.End && from.LeaderEpoch >= p.at.Epoch: // a deposed leader may be behind
-		src.stopCopy(p.topic, fmt.Sprintf("partition %d was truncated in Kafka: it ends at offset %d, and its copy at %d", p.id.Index, from.End, p.at.End))
+		src.stopCopy(p.topic, fmt.Sprintf("partition %d was truncated in Kafka: it ends at offset %d, and its copy at %d",
+			p.id.Index, from.End, p.at.End))
 	}
 }
 
@@ -335,8 +348,20 @@ func (src *source) followStarts() (batch []*shovel.Message) {
 
 // newMessage returns the message that appends a chunk to a partition.
 func newMessage(p *partitionCopy, c chunk) *shovel.Message {
-	req := &datagrouppb.CopyRequest{From: p.at.End, To: c.to, Batches: c.batches, Start: min(p.from().Start, c.to), Epoch: c.epoch}
-	return &shovel.Message{Topic: p.topic.Name, Partition: p.id.Index, Offset: c.to, Records: c.records, Receipt: &transfer{partition: p, request: req}}
+	req := &datagrouppb.CopyRequest{
+		From:    p.at.End,
+		To:      c.to,
+		Batches: c.batches,
+		Start:   min(p.from().Start, c.to),
+		Epoch:   c.epoch,
+	}
+	return &shovel.Message{
+		Topic:     p.topic.Name,
+		Partition: p.id.Index,
+		Offset:    c.to,
+		Records:   c.records,
+		Receipt:   &transfer{partition: p, request: req},
+	}
 }
 
 // fetch returns the transfers for the next records of all partitions.
@@ -345,7 +370,10 @@ func (src *source) fetch(ctx context.Context) (batch []*shovel.Message) {
 	var reads []*Read
 	for _, p := range src.partitions {
 		if !p.failed {
-			steps = append(steps, &fetchStep{partition: p, read: Read{Topic: p.source, Partition: p.id.Index, Offset: p.at.End, Epoch: p.at.Epoch}})
+			steps = append(steps, &fetchStep{
+				partition: p,
+				read:      Read{Topic: p.source, Partition: p.id.Index, Offset: p.at.End, Epoch: p.at.Epoch},
+			})
 		}
 	}
 	rand.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] }) // each gets its turn at the front
@@ -393,7 +421,8 @@ func (src *source) evaluate(step *fetchStep) *shovel.Message {
 	switch {
 	case p.failed: // with another partition of its topic
 	case errors.Is(r.Err, ErrDiverged):
-		src.stopCopy(p.topic, fmt.Sprintf("partition %d was truncated in Kafka below offset %d, up to which it was copied", p.id.Index, r.Offset))
+		src.stopCopy(p.topic, fmt.Sprintf("partition %d was truncated in Kafka below offset %d, up to which it was copied",
+			p.id.Index, r.Offset))
 	case r.Err != nil:
 		src.fail(p, r.Err)
 	case step.chunk.to > r.Offset:

@@ -76,7 +76,8 @@ func (v *survey) describeSettings(ctx context.Context) {
 	v.readSettings(ctx)
 	for _, from := range v.sources() {
 		if _, refused := topology.AcceptSettings(from.Settings); len(refused) > 0 {
-			v.NotCopied = append(v.NotCopied, fmt.Sprintf("settings of topic '%s' that Trivium does not accept: %s", from.Name, strings.Join(refused, ", ")))
+			v.NotCopied = append(v.NotCopied,
+				fmt.Sprintf("settings of topic '%s' that Trivium does not accept: %s", from.Name, strings.Join(refused, ", ")))
 		}
 	}
 }
@@ -150,7 +151,11 @@ func (v *survey) listGroups(ctx context.Context) {
 		case err != nil:
 			fail(fmt.Sprintf("group '%.300s'", g.Name), err)
 		case g.Share:
-			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the acknowledgements of share group '%s'; --finish copies its start offsets, and the jobs above them may repeat", g.Name))
+			v.NotCopied = append(v.NotCopied,
+				fmt.Sprintf(
+					"the acknowledgements of share group '%s'; --finish copies its start offsets, and the jobs above them may repeat",
+					g.Name,
+				))
 		case len(g.Offsets) > 0:
 			v.Groups = append(v.Groups, g.Name)
 		}

@@ -172,9 +172,11 @@ func (v *survey) compare(ctx context.Context, names []string) error {
 	cluster, all, err := v.kafka.Topics(ctx)
 	switch {
 	case err != nil:
-		return kernel.NewError(kernel.CodePrecondition, "failed to list the topics of %s: %v", shovel.Redact(v.spec.Source.URIs[0]), err)
+		return kernel.NewError(kernel.CodePrecondition, "failed to list the topics of %s: %v",
+			shovel.Redact(v.spec.Source.URIs[0]), err)
 	case v.running != nil && v.running.Migration.Cluster != cluster:
-		return kernel.NewError(kernel.CodePrecondition, "the tenant is migrating from another Kafka cluster, %s", shovel.Redact(v.running.Source.URIs[0]))
+		return kernel.NewError(kernel.CodePrecondition, "the tenant is migrating from another Kafka cluster, %s",
+			shovel.Redact(v.running.Source.URIs[0]))
 	}
 	v.spec.Migration.Cluster = cluster
 
@@ -234,7 +236,9 @@ func (v *survey) locate(ctx context.Context) {
 		t.positions = make([]*position, t.topic.Partitions)
 		for index := range t.topic.Partitions {
 			queries = append(queries, func() {
-				t.positions[index], _ = v.s.write(ctx, datagroup.Partition{Topic: t.topic.ID, Index: index}, &datagrouppb.CopyRequest{}) // see evaluate
+				// see evaluate
+				t.positions[index], _ = v.s.write(ctx,
+					datagroup.Partition{Topic: t.topic.ID, Index: index}, &datagrouppb.CopyRequest{})
 			})
 		}
 	}

@@ -32,7 +32,8 @@ func (s *Service) OpenTarget(c *topology.Client) shovel.Target {
 // Send implements shovel.Target. The messages are for different partitions, so their order does not matter.
 func (t *target) Send(ctx context.Context, batch []*shovel.Message) error {
 	for _, m := range batch {
-		if x := m.Receipt.(*transfer); !x.done && !t.throttle.Wait(ctx.Done(), quota.Publish{Messages: m.Records, Bytes: len(x.request.Batches)}) {
+		if x := m.Receipt.(*transfer); !x.done &&
+			!t.throttle.Wait(ctx.Done(), quota.Publish{Messages: m.Records, Bytes: len(x.request.Batches)}) {
 			return ctx.Err()
 		}
 	}

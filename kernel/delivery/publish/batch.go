@@ -49,7 +49,8 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupID, token uint64) error {
 	key := r.Key
 	if key == nil && kt.Config.Compacts() {
-		return kernel.Errorf(kernel.CodeInvalid, topology.KindTopic, kt.Name, "a compacted topic cannot accept a record without a key")
+		return kernel.Errorf(kernel.CodeInvalid, topology.KindTopic, kt.Name,
+			"a compacted topic cannot accept a record without a key")
 	}
 	if key == nil && id != (kernel.DedupID{}) {
 		key = id[:]
@@ -67,7 +68,13 @@ func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupI
 
 // InTransaction is ToPartition for a batch of a transaction, unless txn is zero. MQTT subscribers
 // get its records after the commit; see forwarder.
-func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byte, txn datagroup.Transaction, token uint64) error {
+func (p *Publisher) InTransaction(
+	kt *kernel.Topic,
+	partition int32,
+	batch []byte,
+	txn datagroup.Transaction,
+	token uint64,
+) error {
 	if err := p.s.admit(p.stop); err != nil {
 		return err
 	}
@@ -111,7 +118,15 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 			p.copier = &copier{sink: p.sink, copied: &p.s.copied, feed: p.s.newBatchFeed(p.tenant.Name(), p.origin, p.stop)}
 			p.copier.request.FailFast = p.request.FailFast
 		}
-		copies := &batchCopy{copier: p.copier, from: to.target.set.Partitions[0], to: to.copies, live: to.live, name: name, batch: bytes.Clone(batch), id: p.opt.ID}
+		copies := &batchCopy{
+			copier: p.copier,
+			from:   to.target.set.Partitions[0],
+			to:     to.copies,
+			live:   to.live,
+			name:   name,
+			batch:  bytes.Clone(batch),
+			id:     p.opt.ID,
+		}
 
 		var retry bool
 		retry, done = p.checkRetry(&resolvedRoute{name: name, live: to.live}, copies)
@@ -156,7 +171,8 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	}
 
 	topic, ok := table.TopicByID(part.Topic)
-	if !ok || !topic.Visible() || topic.Volatile() || topic.Kind != kernel.Plain || part.Index < 0 || part.Index >= topic.Partitions {
+	if !ok || !topic.Visible() || topic.Volatile() || topic.Kind != kernel.Plain ||
+		part.Index < 0 || part.Index >= topic.Partitions {
 		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
 	}
 
@@ -176,7 +192,13 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	}
 
 	loc := topic.LocationOf(part.Index)
-	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, forward: m.Forward, identified: table.RecordsIdentity(topic.Name)}
+	to := &logRoute{
+		topic:      topic,
+		target:     p.s.newTarget(loc, table.Revision(), part),
+		live:       m.Live,
+		forward:    m.Forward,
+		identified: table.RecordsIdentity(topic.Name),
+	}
 	to.alone = p.s.newTarget(loc, table.Revision(), part)
 
 	for _, t := range p.s.subscriberTargets(table.Revision(), &m, part.Index) {
@@ -222,7 +244,8 @@ func (f *batchFeed) send(list []*routing.Subscription, name string, batch []byte
 
 	var it record.Iter
 	if err := it.Reset(batch, decompressor); err != nil {
-		f.discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: f.tenant, Topic: name, Err: err})
+		f.discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)),
+			kernel.DiscardSource{Tenant: f.tenant, Topic: name, Err: err})
 		return
 	}
 
@@ -233,7 +256,9 @@ func (f *batchFeed) send(list []*routing.Subscription, name string, batch []byte
 		r := it.View().Record()
 		// Subscribers trust the reserved headers of a Record, which a producer could forge.
 		if !it.View().IsBrokerEncoded() {
-			r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return strings.HasPrefix(h.Key, kernel.HeaderReserved) })
+			r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool {
+				return strings.HasPrefix(h.Key, kernel.HeaderReserved)
+			})
 		}
 		f.feeder.Feed(f.tenant, list, &kernel.TransientMessage{Name: name, Record: &r, Origin: f.origin}, nil)
 	}
@@ -288,7 +313,11 @@ func (b *batchCopy) Completed(token uint64, res kernel.Result) {
 
 // appendCopies starts the copies.
 func (b *batchCopy) appendCopies() {
-	outcome := copyOutcome{copier: b.copier, id: batchID{b.from, b.offset}, idempotent: record.ProducerID(b.batch) >= 0 && b.offset >= 0}
+	outcome := copyOutcome{
+		copier:     b.copier,
+		id:         batchID{b.from, b.offset},
+		idempotent: record.ProducerID(b.batch) >= 0 && b.offset >= 0,
+	}
 	if outcome.idempotent && b.copied.has(outcome.id) {
 		b.sink.Completed(b.token, kernel.Result{Offset: b.offset})
 		b.Flush()

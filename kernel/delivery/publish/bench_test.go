@@ -25,7 +25,8 @@ func BenchmarkPublish(b *testing.B) {
 			if _, err := c.DeclareQueue(context.Background(), topology.QueueSpec{Name: "q", Durable: durable}); err != nil {
 				b.Fatal(err)
 			}
-			consumer, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
+			consumer, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"),
+				kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -54,7 +55,8 @@ func BenchmarkRoute(b *testing.B) {
 	r := &kernel.Record{}
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := p.ToExchange("amq.topic", "sensors.kitchen.temperature", r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
+		if _, err := p.ToExchange("amq.topic", "sensors.kitchen.temperature", r,
+			kernel.PublishOptions{Mandatory: true}, 0); err != nil {
 			b.Fatal(err)
 		}
 	}

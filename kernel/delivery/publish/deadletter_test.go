@@ -69,13 +69,16 @@ func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 			c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
 			brokertest.DeclareQueue(t, other, topology.QueueSpec{Name: "dead", Durable: true})
 			brokertest.DeclareQueue(t, c, topology.QueueSpec{
-				Name: "q", AutoDelete: way == "auto-delete", Exclusive: way == "exclusive",
-				Arguments: []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
+				Name:       "q",
+				AutoDelete: way == "auto-delete",
+				Exclusive:  way == "exclusive",
+				Arguments:  []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
 			})
 			p := brokertest.NewPublisher(t, c)
 			for i := range n {
 				p.Token++
-				if _, err := p.Raw.ToExchange("", "q", &kernel.Record{Value: fmt.Append(nil, i)}, kernel.PublishOptions{}, p.Token); err != nil {
+				if _, err := p.Raw.ToExchange("", "q", &kernel.Record{Value: fmt.Append(nil, i)},
+					kernel.PublishOptions{}, p.Token); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -106,7 +109,12 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "full", Durable: true, Arguments: full})
 	brokertest.Bind(t, c, "x", "free", "")
 	brokertest.Bind(t, c, "x", "full", "")
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: atLeastOnce("x", 100)})
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{
+		Name:      "q",
+		Type:      kernel.Quorum,
+		Durable:   true,
+		Arguments: atLeastOnce("x", 100),
+	})
 	p := brokertest.NewPublisher(t, c)
 	p.ToExchange("", "full", "first")
 	p.ToExchange("", "q", "dies")
@@ -172,7 +180,8 @@ func TestDeadLetterWithMalformedHeaderTableIsStored(t *testing.T) {
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "dead", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{
-		Name: "q", Durable: true,
+		Name:      "q",
+		Durable:   true,
 		Arguments: []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
 	})
 	p := brokertest.NewPublisher(t, c)

@@ -34,7 +34,8 @@ func TestDedupPerTarget(t *testing.T) {
 	}
 	q.WithDedupID("1", "amq.topic", "a.b", "x")
 	q.Token++
-	_, err := q.Raw.Send("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")}, publish.Options{ID: kernel.NewDedupID([]byte("1"))}, q.Token)
+	_, err := q.Raw.Send("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")},
+		publish.Options{ID: kernel.NewDedupID([]byte("1"))}, q.Token)
 	q.WantOutcome("x", err)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "late", Durable: true})
 	brokertest.Bind(t, c, "amq.topic", "late", "a.b")
@@ -149,7 +150,8 @@ func TestDedupWindowSettings(t *testing.T) {
 	want(0, time.Minute, kernel.DefaultDedup)
 	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 3600_000))
 	want(0, time.Minute, time.Hour)
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 1000, queuesettings.RetentionAge, 0))
+	brokertest.PutPolicy(t, b,
+		brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 1000, queuesettings.RetentionAge, 0))
 	want(0, time.Second, time.Second)
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)

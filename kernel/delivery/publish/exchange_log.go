@@ -125,7 +125,11 @@ func (s *Service) reportWithheld(logs []*routing.ExchangeLog) {
 	for _, l := range logs {
 		s.logs.withheld.Add(1)
 		s.cfg.Discards.Add(kernel.DiscardOwnerDenied, 1, kernel.DiscardSource{
-			Tenant: l.Tenant, Exchange: l.Exchange, Queue: l.Topic, User: l.Owner.User(), Copy: true,
+			Tenant:   l.Tenant,
+			Exchange: l.Exchange,
+			Queue:    l.Topic,
+			User:     l.Owner.User(),
+			Copy:     true,
 		})
 	}
 }

@@ -56,10 +56,21 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 
 	x := &Explanation{}
 	m := routing.Match{Trace: &x.Trace}
-	msg := routing.Message{Key: p.Key, More: p.Options.Keys, Record: &r, Fields: p.Options.Fields, Draw: rand.Uint64(), System: kernel.IsSystem(p.Name)}
+	msg := routing.Message{
+		Key:    p.Key,
+		More:   p.Options.Keys,
+		Record: &r,
+		Fields: p.Options.Fields,
+		Draw:   rand.Uint64(),
+		System: kernel.IsSystem(p.Name),
+	}
 	rights := s.cfg.View.Directory().AllRights()
 	if p.User != "" {
-		checker := s.cfg.Topology.Probe(t, kernel.Identity{User: p.User, Tenant: tenant, Grant: p.Grant}, p.ClientID, p.Name != "").Checker()
+		checker := s.cfg.Topology.Probe(t, kernel.Identity{
+			User:   p.User,
+			Tenant: tenant,
+			Grant:  p.Grant,
+		}, p.ClientID, p.Name != "").Checker()
 		x.Refused = refusal(checker, &p)
 		if x.Refused != "" {
 			return x, nil
@@ -117,7 +128,8 @@ func refusal(checker access.Checker, p *Probe) string {
 
 	publish := topology.ExchangePublish{Exchange: p.Exchange, Key: p.Key, MoreKeys: p.Options.Keys}
 	if d := publish.Decide(checker); !d.Allowed {
-		return fmt.Sprintf("User '%s' may not publish to this exchange with this routing key. That needs %s.", p.User, d.Explain())
+		return fmt.Sprintf("User '%s' may not publish to this exchange with this routing key. That needs %s.",
+			p.User, d.Explain())
 	}
 	if x, _, ok := checker.Table.Exchange(p.Exchange); ok && x.Internal {
 		return fmt.Sprintf("User '%s' may not publish to this exchange, because it is internal.", p.User)

@@ -61,7 +61,9 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 
 	outcomes := make(chan []kernel.Result, 1)
 	a := appender{stop: ctx.Done(), pacing: InOrder}
-	a.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m, partition), batch, dedup), func(list []kernel.Result) { outcomes <- list })
+	a.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m, partition), batch, dedup), func(list []kernel.Result) {
+		outcomes <- list
+	})
 	var results []kernel.Result
 	select {
 	case results = <-outcomes:
@@ -72,7 +74,11 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 	for _, res := range results {
 		// The record is already confirmed, and one full subscription must not stop the others.
 		if Rejected(res.Err) {
-			f.s.cfg.Discards.Add(kernel.DiscardPublishFailed, int64(record.Count(batch)), kernel.DiscardSource{Tenant: topic.Tenant, Topic: topic.Name, Err: res.Err})
+			f.s.cfg.Discards.Add(kernel.DiscardPublishFailed, int64(record.Count(batch)), kernel.DiscardSource{
+				Tenant: topic.Tenant,
+				Topic:  topic.Name,
+				Err:    res.Err,
+			})
 		} else if res.Err != nil {
 			failed = res.Err
 		}

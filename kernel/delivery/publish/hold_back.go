@@ -20,7 +20,12 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.
 	}
 
 	now := kernel.Millis() + 1 // rounded up
-	e := envelope.Envelope{Due: now + m.Delay, Keys: append([]string{msg.Key}, msg.More...), Publisher: from.User, PublisherClient: from.ClientID}
+	e := envelope.Envelope{
+		Due:             now + m.Delay,
+		Keys:            append([]string{msg.Key}, msg.More...),
+		Publisher:       from.User,
+		PublisherClient: from.ClientID,
+	}
 	level := e.Enter(now)
 	for _, l := range m.Logs {
 		e.Logged = append(e.Logged, l.Topic)
@@ -37,7 +42,12 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.
 		e.Created = x.Created
 		setSender(&e, m.DelayedSenders[i].(topology.Sender))
 		headers[0] = kernel.Header{Key: envelope.Header, Value: e.Encode()}
-		list = append(list, s.ToLevel(topic, level, &kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Headers: headers}))
+		list = append(list, s.ToLevel(topic, level, &kernel.Record{
+			Key:       r.Key,
+			Value:     r.Value,
+			Timestamp: r.Timestamp,
+			Headers:   headers,
+		}))
 	}
 	return list
 }

@@ -70,8 +70,10 @@ func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {
 	for _, to := range inboxes {
 		ask := func() {
 			res, err := s.cfg.Groups.Ops(to.location).MatchInbox(ctx, &datagrouppb.MatchInboxRequest{
-				Topic: to.set.Partitions[0].Topic[:], Revision: to.set.Revision, Names: datagroup.AppendNames(nil, to.names),
-				Copies: uint32(to.set.Copies),
+				Topic:    to.set.Partitions[0].Topic[:],
+				Revision: to.set.Revision,
+				Names:    datagroup.AppendNames(nil, to.names),
+				Copies:   uint32(to.set.Copies),
 			})
 			answers <- answer{res.GetMatched(), err}
 		}
@@ -146,7 +148,12 @@ func (o *inboxOutcome) Completed(token uint64, res kernel.Result) {
 
 // completion returns what gets the outcome of the current publish. reason counts the message if
 // no inbox wants it and it has no other target.
-func (p *Publisher) completion(route *resolvedRoute, traffic *exchangeCounters, reason kernel.DiscardReason, exchange string) kernel.Completion {
+func (p *Publisher) completion(
+	route *resolvedRoute,
+	traffic *exchangeCounters,
+	reason kernel.DiscardReason,
+	exchange string,
+) kernel.Completion {
 	var done kernel.Completion = p.sink
 	if p.opt.QoS2 != nil {
 		done = p.opt.QoS2
@@ -160,10 +167,15 @@ func (p *Publisher) completion(route *resolvedRoute, traffic *exchangeCounters, 
 	if alone && !route.skips() && (reason == kernel.DiscardUnroutable || route.logs.logged == 0) {
 		discards = p.s.cfg.Discards
 	}
-	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic || o.alone != alone || o.discards != discards || o.reason != reason {
+	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic ||
+		o.alone != alone || o.discards != discards || o.reason != reason {
 		p.outcome = &inboxOutcome{
-			Completion: done, traffic: traffic, alone: alone, discards: discards, reason: reason,
-			source: kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: strings.Clone(exchange)},
+			Completion: done,
+			traffic:    traffic,
+			alone:      alone,
+			discards:   discards,
+			reason:     reason,
+			source:     kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: strings.Clone(exchange)},
 		}
 	}
 	return p.outcome

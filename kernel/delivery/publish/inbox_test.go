@@ -45,7 +45,8 @@ func TestUnmatchedOnlyWithoutOtherTargets(t *testing.T) {
 			g.complete(tc.results[i])
 		}
 		if len(got.flushed) != 1 || got.flushed[0].Unmatched != tc.want || o.traffic.out.Load() != tc.routed {
-			t.Errorf("%s: got %v and %d routed copies, want Unmatched = %v and %d", tc.name, got.flushed, o.traffic.out.Load(), tc.want, tc.routed)
+			t.Errorf("%s: got %v and %d routed copies, want Unmatched = %v and %d",
+				tc.name, got.flushed, o.traffic.out.Load(), tc.want, tc.routed)
 		}
 		if counted := o.discards != nil && o.discards.Count(o.reason) > 0; counted != tc.want {
 			t.Errorf("%s: counted as discarded = %v, want %v", tc.name, counted, tc.want)
@@ -57,7 +58,11 @@ func TestBatchWaitsForEveryCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := &fakeGroup{}, &fakeGroup{}
 		got := &outcomes{}
-		b := &batchCopy{copier: &copier{sink: newSink(got), copied: new(copiedBatches)}, to: []target{{group: first}, {group: second}}, batch: make([]byte, record.HeaderSize)}
+		b := &batchCopy{
+			copier: &copier{sink: newSink(got), copied: new(copiedBatches)},
+			to:     []target{{group: first}, {group: second}},
+			batch:  make([]byte, record.HeaderSize),
+		}
 		b.Completed(1, kernel.Result{Offset: 7})
 		synctest.Wait()
 		first.complete(kernel.Result{Offset: 99})
@@ -81,7 +86,11 @@ func TestRetriedBatchIsCopiedUntilStored(t *testing.T) {
 			inbox := &fakeGroup{}
 			got := &outcomes{}
 			// Each attempt comes on a new connection. A header of zeros has the producer ID 0.
-			b := &batchCopy{copier: &copier{sink: newSink(got), copied: copied}, to: []target{{group: inbox}}, batch: make([]byte, record.HeaderSize)}
+			b := &batchCopy{
+				copier: &copier{sink: newSink(got), copied: copied},
+				to:     []target{{group: inbox}},
+				batch:  make([]byte, record.HeaderSize),
+			}
 			b.Completed(1, kernel.Result{Offset: 7})
 			synctest.Wait()
 			if copies := inbox.done != nil; copies != tc.copies {

@@ -36,7 +36,10 @@ func (p *Publisher) awaitRoomBriefly(g datagroup.Group) error {
 // recordLongWait records that the current publish has waited for kernel.LongWait.
 func (p *Publisher) recordLongWait() {
 	refusal := kernel.Refusal{
-		Operation: kernel.RefusedPublish, Reason: kernel.RefusalWaiting, Tenant: p.tenant.Name(), Text: kernel.ErrBusy.Detail,
+		Operation: kernel.RefusedPublish,
+		Reason:    kernel.RefusalWaiting,
+		Tenant:    p.tenant.Name(),
+		Text:      kernel.ErrBusy.Detail,
 	}
 	if p.client != nil {
 		refusal.User = p.client.Identity().User

@@ -69,8 +69,14 @@ func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publ
 
 func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion) *Publisher {
 	p := &Publisher{
-		s: s, client: c, tenant: c.Tenant(), counters: c.Counters(), origin: c.ID(),
-		appender: appender{stop: stop}, sink: newSink(done), feeder: transient.NewFeeder(stop),
+		s:        s,
+		client:   c,
+		tenant:   c.Tenant(),
+		counters: c.Counters(),
+		origin:   c.ID(),
+		appender: appender{stop: stop},
+		sink:     newSink(done),
+		feeder:   transient.NewFeeder(stop),
 	}
 	p.publisher = p
 	return p
@@ -157,7 +163,12 @@ func (p *Publisher) Close() { p.sink.close() }
 // If Retains is true, the message also replaces the retained message of the key's MQTT topic, as with
 // Options.Retain. The user must be allowed to publish to that topic. The retained message counts as a
 // match if there is no other, so such a publish is never unroutable.
-func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+func (p *Publisher) ToExchange(
+	exchange, key string,
+	r *kernel.Record,
+	opt kernel.PublishOptions,
+	token uint64,
+) (matched int, err error) {
 	retain := Retains(exchange, r)
 	if retain {
 		if err := p.client.AllowRetain(key); err != nil {
@@ -184,7 +195,12 @@ func Retains(exchange string, r *kernel.Record) bool {
 	return exchange == kernel.ExchangeTopic && slices.ContainsFunc(r.Headers, isFlag)
 }
 
-func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kernel.PublishOptions, token uint64) (matched int, err error) {
+func (p *Publisher) toExchange(
+	exchange, key string,
+	r *kernel.Record,
+	opt *kernel.PublishOptions,
+	token uint64,
+) (matched int, err error) {
 	if err := p.s.admit(p.stop); err != nil {
 		return 0, err
 	}

@@ -79,8 +79,16 @@ func (r *Republisher) Route(t *metacache.Tenant, m *Message) *Route {
 
 	route := d.resolve(table, m.Exchange, m.Keys[0])
 	r.route = Route{
-		Routed: routed, Live: live, Logged: route.logs.logged > 0, Withheld: len(route.logs.withheld) > 0, Cycle: cycle, Err: route.err,
-		s: d.s, tenant: t, msg: m, to: route,
+		Routed:   routed,
+		Live:     live,
+		Logged:   route.logs.logged > 0,
+		Withheld: len(route.logs.withheld) > 0,
+		Cycle:    cycle,
+		Err:      route.err,
+		s:        d.s,
+		tenant:   t,
+		msg:      m,
+		to:       route,
 	}
 	if r.route.Logged {
 		r.route.logs = routing.Match{Topics: d.logs.Topics, Live: d.logs.Live}

@@ -114,7 +114,8 @@ func checkNoIdentity(topic string, batch []byte) error {
 		headers := records.View().Headers()
 		for name, _, ok := headers.Next(); ok; name, _, ok = headers.Next() {
 			if kernel.IsPublisherHeader(string(name)) {
-				return kernel.Errorf(kernel.CodeInvalid, "topic", topic, "only the broker may set the header '%s' in topic '%s'", string(name), topic)
+				return kernel.Errorf(kernel.CodeInvalid, "topic", topic, "only the broker may set the header '%s' in topic '%s'",
+					string(name), topic)
 			}
 		}
 	}

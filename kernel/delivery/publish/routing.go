@@ -86,7 +86,14 @@ func (p *Publisher) existingReplies(route *resolvedRoute, ask bool) *resolvedRou
 // compile builds a route from a match, without its inboxes. key selects the partition unless the
 // record has its own key.
 func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
-	p := &resolvedRoute{live: m.Live, watches: m.Watches, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
+	p := &resolvedRoute{
+		live:    m.Live,
+		watches: m.Watches,
+		key:     key,
+		name:    name,
+		matched: len(m.Topics) + len(m.Live),
+		dynamic: m.Dynamic,
+	}
 	p.revision, p.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	p.forward = slices.Clone(m.Forward)
 	p.addReplies(m.Replies)
@@ -233,7 +240,8 @@ func (s *Service) CheckDestinations(c *topology.Client, list []kernel.Destinatio
 
 // missesQueue reports whether a publish to the default exchange matched no queue.
 func missesQueue(exchange string, m *routing.Match) bool {
-	return exchange == kernel.ExchangeDefault && len(m.Replies) == 0 && !slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
+	return exchange == kernel.ExchangeDefault && len(m.Replies) == 0 &&
+		!slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
 }
 
 // resolveName resolves a publish to an MQTT topic.
@@ -323,7 +331,12 @@ const dynamicSlots = 64
 
 // toExchange resolves a publish to an existing exchange. The result is valid until the
 // next call.
-func (d *dynamic) toExchange(table *routing.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
+func (d *dynamic) toExchange(
+	table *routing.Table,
+	exchange, key string,
+	r *kernel.Record,
+	opt *kernel.PublishOptions,
+) *resolvedRoute {
 	d.begin(r)
 	d.msg.Key = key
 	d.msg.More = opt.Keys
@@ -356,7 +369,15 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	m := &d.match
 	noQueue := missesQueue(exchange, m)
 	logs := d.s.addLogs(&d.logs, table, m, &d.msg)
-	d.to = resolvedRoute{live: m.Live, watches: m.Watches, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue, skipped: m.Skipped(), withheld: m.Withheld()}
+	d.to = resolvedRoute{
+		live:     m.Live,
+		watches:  m.Watches,
+		key:      key,
+		matched:  len(m.Topics) + len(m.Live) + len(m.Delayed),
+		noQueue:  noQueue,
+		skipped:  m.Skipped(),
+		withheld: m.Withheld(),
+	}
 	if from, ok := d.msg.Sender.(topology.Sender); ok {
 		d.to.err = from.Rights.Err()
 	}

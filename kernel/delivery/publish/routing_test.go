@@ -65,7 +65,11 @@ func TestDynamicRoutes(t *testing.T) {
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: q})
 	}
 	for q, v := range map[string]any{"one": int64(1), "two": "2"} {
-		if err := c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.headers", Queue: q, Arguments: []kernel.Argument{{Name: "n", Value: v}}}); err != nil {
+		if err := c.Bind(brokertest.Soon(t), kernel.Binding{
+			Exchange:  "amq.headers",
+			Queue:     q,
+			Arguments: []kernel.Argument{{Name: "n", Value: v}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -95,7 +99,8 @@ func TestDynamicRoutes(t *testing.T) {
 			t.Errorf("none: %d targets", n)
 		}
 		token++
-		if n, err := p.ToTopic("a/b", &kernel.Record{Key: []byte("a/b"), Headers: []kernel.Header{two}}, token); n != 1 || err != nil {
+		if n, err := p.ToTopic("a/b", &kernel.Record{Key: []byte("a/b"), Headers: []kernel.Header{two}}, token); n != 1 ||
+			err != nil {
 			t.Errorf("by name: %d targets, %v", n, err)
 		}
 		done.Wait(t, token)
@@ -121,7 +126,8 @@ func TestMultipleRoutingKeys(t *testing.T) {
 	got := map[string]int{}
 	for i, x := range []string{"amq.direct", ""} {
 		key := []string{"a", "q1"}[i]
-		n, err := p.ToExchange(x, key, &kernel.Record{Key: []byte(key)}, kernel.PublishOptions{Keys: []string{"b", "q3", "b"}}, uint64(i))
+		n, err := p.ToExchange(x, key, &kernel.Record{Key: []byte(key)},
+			kernel.PublishOptions{Keys: []string{"b", "q3", "b"}}, uint64(i))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +148,8 @@ func BenchmarkDynamic(b *testing.B) {
 		q := string(rune('a' + i))
 		brokertest.DeclareQueue(b, c, topology.QueueSpec{Name: q})
 		brokertest.Bind(b, c, "x", q, "1")
-		consumer, err := c.Join(brokertest.Soon(b), kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
+		consumer, err := c.Join(brokertest.Soon(b), kernel.QueueAddress("/", q),
+			kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -77,7 +77,13 @@ func (p *Publisher) observe(route *resolvedRoute, r *kernel.Record) {
 
 // store makes p.appends. If the publish has several parts, it returns their joint, which the caller
 // must release. With awaitsNodes, it always does.
-func (p *Publisher) store(route *resolvedRoute, r *kernel.Record, awaitsNodes bool, done kernel.Completion, token uint64) (*joint, error) {
+func (p *Publisher) store(
+	route *resolvedRoute,
+	r *kernel.Record,
+	awaitsNodes bool,
+	done kernel.Completion,
+	token uint64,
+) (*joint, error) {
 	if st := p.s.cfg.Quotas.Storage(p.tenant.Name()); st != nil {
 		if err := p.admitRecord(st, r); err != nil {
 			return nil, err
@@ -169,7 +175,10 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 	})
 	if i < 0 {
 		i = len(p.appends)
-		p.appends = append(p.appends, Append{target: &target{location: home, group: p.s.cfg.Groups.Group(home)}, key: kernel.IdempotencyKey{ID: p.opt.ID}})
+		p.appends = append(p.appends, Append{
+			target: &target{location: home, group: p.s.cfg.Groups.Group(home)},
+			key:    kernel.IdempotencyKey{ID: p.opt.ID},
+		})
 	}
 	p.appends[0], p.appends[i] = p.appends[i], p.appends[0]
 	p.appends[0].puts = []kernel.KV{put}

@@ -87,7 +87,10 @@ func TestFanOutConfirmsAfterLastGroup(t *testing.T) {
 
 func TestFanOutTestFindsEarlyConfirm(t *testing.T) {
 	slow.Skip(t)
-	mutants.Check(t, mutants.Run{Test: "TestFanOutConfirmsAfterLastGroup", Finding: `early outcome: .*`}, "confirm-after-first-group")
+	mutants.Check(t, mutants.Run{
+		Test:    "TestFanOutConfirmsAfterLastGroup",
+		Finding: `early outcome: .*`,
+	}, "confirm-after-first-group")
 }
 
 func TestFanOutRefusals(t *testing.T) {
@@ -125,7 +128,11 @@ func TestBatchCopy(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			linked, got := &fakeGroup{}, &outcomes{}
 			// A header of zeros has the producer ID 0.
-			b := &batchCopy{copier: &copier{sink: newSink(got), copied: new(copiedBatches)}, to: []target{{group: linked}}, batch: make([]byte, record.HeaderSize)}
+			b := &batchCopy{
+				copier: &copier{sink: newSink(got), copied: new(copiedBatches)},
+				to:     []target{{group: linked}},
+				batch:  make([]byte, record.HeaderSize),
+			}
 			b.Completed(1, kernel.Result{Offset: 7, Err: tc.partition})
 			b.Flush()
 			synctest.Wait()
@@ -137,7 +144,8 @@ func TestBatchCopy(t *testing.T) {
 				}
 				linked.complete(kernel.Result{Offset: 99, Err: tc.copy})
 			}
-			if len(got.flushed) != 1 || kernel.CodeOf(got.flushed[0].Err) != tc.want || tc.want == 0 && got.flushed[0].Offset != 7 {
+			if len(got.flushed) != 1 || kernel.CodeOf(got.flushed[0].Err) != tc.want ||
+				tc.want == 0 && got.flushed[0].Offset != 7 {
 				t.Errorf("outcomes = %v, want one with code %d, or with the partition's offset", got.flushed, tc.want)
 			}
 		})

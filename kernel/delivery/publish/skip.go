@@ -21,8 +21,12 @@ func (route *resolvedRoute) skips() bool { return len(route.skipped) > 0 || len(
 func (s *Service) reportWithheldBindings(tenant string, route *resolvedRoute) {
 	for _, w := range route.withheld {
 		s.cfg.Discards.Add(kernel.DiscardOwnerDenied, 1, kernel.DiscardSource{
-			Tenant: tenant, Queue: w.Destination, Exchange: w.Source, Topic: route.name, User: w.Author.Owner.User(),
-			Copy: route.matched > 0 || route.logs.logged > 0,
+			Tenant:   tenant,
+			Queue:    w.Destination,
+			Exchange: w.Source,
+			Topic:    route.name,
+			User:     w.Author.Owner.User(),
+			Copy:     route.matched > 0 || route.logs.logged > 0,
 		})
 	}
 }
@@ -32,8 +36,10 @@ func (s *Service) reportWithheldBindings(tenant string, route *resolvedRoute) {
 func (p *Publisher) reportSkips(route *resolvedRoute) {
 	for _, skip := range route.skipped {
 		p.s.cfg.Discards.Add(discardReasonOf(skip.Reason), 1, kernel.DiscardSource{
-			Tenant: p.tenant.Name(), Queue: skip.Name, User: p.client.Identity().User,
-			Copy: route.matched > 0 || route.logs.logged > 0 || p.opt.Retain,
+			Tenant: p.tenant.Name(),
+			Queue:  skip.Name,
+			User:   p.client.Identity().User,
+			Copy:   route.matched > 0 || route.logs.logged > 0 || p.opt.Retain,
 		})
 	}
 }
@@ -74,8 +80,10 @@ func explainWithheld(dir *access.Directory, tenant, topic string, w routing.With
 
 	d := author.Message(topic, w.Author.ByRule)
 	return ExplainedSkip{
-		Name: w.Destination, Reason: "The MQTT rules of the user who created the binding to it deny this topic.",
-		Advice: "Allow that user to read the topic, or create the binding again as another user.", Decision: &d,
+		Name:     w.Destination,
+		Reason:   "The MQTT rules of the user who created the binding to it deny this topic.",
+		Advice:   "Allow that user to read the topic, or create the binding again as another user.",
+		Decision: &d,
 	}
 }
 
@@ -103,7 +111,8 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 		x.Reason = "The publisher may not publish to the MQTT topic of this name, so its subscribers do not get the message."
 		x.Advice = "Give the user write permission on amq.topic and on this MQTT topic."
 	case routing.SkipSubscribers:
-		x.Reason = "MQTT subscriptions with a wildcard, and those whose users may not read the queue or Kafka topic of this name, do not get the message."
+		x.Reason = "MQTT subscriptions with a wildcard, " +
+			"and those whose users may not read the queue or Kafka topic of this name, do not get the message."
 		x.Advice = "Subscribe to the exact name as a user with read permission on it, or publish to amq.topic."
 	case routing.SkipDenied:
 		x.Reason = "An ACL denies the publisher writing to this queue or Kafka topic."
@@ -112,7 +121,8 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 		x.Reason = "A rule denies the publisher writing to this exchange."
 		x.Advice = "Remove the denial, which `trivium rule test USER exchange NAME` shows."
 	case routing.SkipDeniedAsKey:
-		x.Reason = "Dots separate levels in AMQP, and an MQTT rule of the publisher denies the topic when it is read so. Only MQTT subscribers get the message."
+		x.Reason = "Dots separate levels in AMQP, and an MQTT rule of the publisher denies the topic when it is read so. " +
+			"Only MQTT subscribers get the message."
 		x.Advice = "Publish to a topic without these dots, or give the denial an exception for this topic."
 	case routing.SkipMigrating:
 		x.Reason = "The topic is read-only during its migration from Kafka."

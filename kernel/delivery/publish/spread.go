@@ -28,7 +28,12 @@ func (n *channelNumbers) next(queue string) uint32 {
 }
 
 // partition returns the route that stores a client's publish to an exchange in the right partitions.
-func (p *Publisher) partition(route *resolvedRoute, exchange string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
+func (p *Publisher) partition(
+	route *resolvedRoute,
+	exchange string,
+	r *kernel.Record,
+	opt *kernel.PublishOptions,
+) *resolvedRoute {
 	switch {
 	case route.partitioned == nil || string(r.Key) != route.key:
 	case opt.ExplicitKey && exchange == kernel.ExchangeTopic && len(r.Key) > 0:
@@ -76,7 +81,9 @@ func spreadsPublishes(t *routing.Topic) bool {
 // spread publishes. The topic of their shared MQTT subscriptions follows them.
 func (route *resolvedRoute) spreadBy(s *Service, partition func(partitions int) int) *resolvedRoute {
 	targets := s.targetsBy(route.revision, route.partitioned, func(t *routing.Topic) int {
-		if slices.ContainsFunc(route.partitioned, func(plain *routing.Topic) bool { return plain.Name == t.Name && spreadsPublishes(plain) }) {
+		if slices.ContainsFunc(route.partitioned, func(plain *routing.Topic) bool {
+			return plain.Name == t.Name && spreadsPublishes(plain)
+		}) {
 			return partition(int(t.Partitions))
 		}
 		return choose([]byte(route.key), int(t.Partitions))

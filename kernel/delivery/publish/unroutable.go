@@ -15,5 +15,9 @@ func (p *Publisher) countUnroutable(table *routing.Table, route *resolvedRoute, 
 		}
 	}
 
-	p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: exchange, Topic: key})
+	p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{
+		Tenant:   p.tenant.Name(),
+		Exchange: exchange,
+		Topic:    key,
+	})
 }

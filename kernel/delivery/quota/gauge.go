@@ -108,7 +108,11 @@ func (s *Service) measureGroup(l *leader.Leader) (group *quotapb.GroupBytes, ok 
 			stored.Kept += s.cfg.Retained.Bytes(t) + s.cfg.OffsetBytes(tenants[i])
 		}
 		if stored.Kept+stored.History > 0 {
-			group.Tenants = append(group.Tenants, &quotapb.TenantBytes{Tenant: []byte(tenants[i]), Kept: stored.Kept, History: stored.History})
+			group.Tenants = append(group.Tenants, &quotapb.TenantBytes{
+				Tenant:  []byte(tenants[i]),
+				Kept:    stored.Kept,
+				History: stored.History,
+			})
 		}
 	}
 	return group, ok && l.Context().Err() == nil

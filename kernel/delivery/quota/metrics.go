@@ -11,14 +11,21 @@ import (
 )
 
 var (
-	descLimit    = prometheus.NewDesc("trivium_quota_limit", "Quota of a tenant in the whole cluster.", []string{"vhost", "quota"}, nil)
-	descUsage    = prometheus.NewDesc("trivium_quota_usage", "This node's part of the usage of a tenant's quota.", []string{"vhost", "quota"}, nil)
-	descMemory   = prometheus.NewDesc("trivium_vhost_memory_bytes", "Estimated memory that a tenant holds on this node.", []string{"vhost", "kind"}, nil)
-	descNoMemory = prometheus.NewDesc("trivium_vhost_memory_refused_total", "Requests that were refused because their tenant may hold no more memory.", []string{"vhost"}, nil)
-	descDelayed  = prometheus.NewDesc("trivium_quota_delayed_total", "Publishes that had to wait for the rate of their user or tenant.", []string{"vhost"}, nil)
-	descRefused  = prometheus.NewDesc("trivium_quota_refused_total", "Publishes that were refused because their tenant was full.", []string{"vhost"}, nil)
+	descLimit = prometheus.NewDesc("trivium_quota_limit",
+		"Quota of a tenant in the whole cluster.", []string{"vhost", "quota"}, nil)
+	descUsage = prometheus.NewDesc("trivium_quota_usage",
+		"This node's part of the usage of a tenant's quota.", []string{"vhost", "quota"}, nil)
+	descMemory = prometheus.NewDesc("trivium_vhost_memory_bytes",
+		"Estimated memory that a tenant holds on this node.", []string{"vhost", "kind"}, nil)
+	descNoMemory = prometheus.NewDesc("trivium_vhost_memory_refused_total",
+		"Requests that were refused because their tenant may hold no more memory.", []string{"vhost"}, nil)
+	descDelayed = prometheus.NewDesc("trivium_quota_delayed_total",
+		"Publishes that had to wait for the rate of their user or tenant.", []string{"vhost"}, nil)
+	descRefused = prometheus.NewDesc("trivium_quota_refused_total",
+		"Publishes that were refused because their tenant was full.", []string{"vhost"}, nil)
 
-	descDelayedReads = prometheus.NewDesc("trivium_quota_delayed_reads_total", "Reads that made consumers wait for the rate of their user or tenant.", []string{"vhost"}, nil)
+	descDelayedReads = prometheus.NewDesc("trivium_quota_delayed_reads_total",
+		"Reads that made consumers wait for the rate of their user or tenant.", []string{"vhost"}, nil)
 )
 
 // counters holds the totals of one tenant on this node.
@@ -34,7 +41,9 @@ func (s *Service) countersOf(tenant string) *counters {
 
 // Describe implements prometheus.Collector.
 func (s *Service) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLimit, descUsage, descMemory, descNoMemory, descDelayed, descDelayedReads, descRefused} {
+	for _, d := range []*prometheus.Desc{
+		descLimit, descUsage, descMemory, descNoMemory, descDelayed, descDelayedReads, descRefused,
+	} {
 		ch <- d
 	}
 }
@@ -46,7 +55,8 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		memory := s.cfg.View.Accounts().Of(t.Name).Usage()
 		for kind, bytes := range memory.ByKind {
 			if bytes > 0 {
-				ch <- prometheus.MustNewConstMetric(descMemory, prometheus.GaugeValue, float64(bytes), label, account.Kind(kind).String())
+				ch <- prometheus.MustNewConstMetric(descMemory, prometheus.GaugeValue,
+					float64(bytes), label, account.Kind(kind).String())
 			}
 		}
 

@@ -43,7 +43,12 @@ func ToTopic(name string) Destination { return Destination{kind: toTopic, name: 
 func (d *Destination) permits(c *topology.Client) bool {
 	switch d.kind {
 	case toExchange:
-		return c.MayPublish(c.Tenant().Table(), &topology.ExchangePublish{Exchange: d.exchange, Key: d.name, MoreKeys: d.moreKeys, Retain: d.retain})
+		return c.MayPublish(c.Tenant().Table(), &topology.ExchangePublish{
+			Exchange: d.exchange,
+			Key:      d.name,
+			MoreKeys: d.moreKeys,
+			Retain:   d.retain,
+		})
 	case toMQTT:
 		return c.MayPublishName(d.name)
 	case toTopic:
@@ -69,7 +74,8 @@ func (l *lastPermitted) permits(c *topology.Client, to *Destination) bool {
 	}
 
 	permissions, revision := c.Permissions(), c.Tenant().Table().Revision()
-	if l.permissions == permissions && l.revision == revision && l.kind == to.kind && string(l.name) == to.name && string(l.exchange) == to.exchange {
+	if l.permissions == permissions && l.revision == revision && l.kind == to.kind &&
+		string(l.name) == to.name && string(l.exchange) == to.exchange {
 		return true
 	}
 	if !to.permits(c) {

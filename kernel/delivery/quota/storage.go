@@ -73,9 +73,13 @@ type Storage struct {
 
 func newStorage(p *storagePoller, tenant string, limit int64) *Storage {
 	return &Storage{
-		poller: p, counters: p.s.countersOf(tenant), tenant: tenant, limit: limit,
+		poller:   p,
+		counters: p.s.countersOf(tenant),
+		tenant:   tenant,
+		limit:    limit,
 		refusal: kernel.Errorf(kernel.CodeLimit, fullObject, kernel.QuotaStoredBytes,
-			"vhost '%s' is full: it has reached its quota '%s' of %d bytes; consume or delete messages", tenant, kernel.QuotaStoredBytes, limit),
+			"vhost '%s' is full: it has reached its quota '%s' of %d bytes; consume or delete messages",
+			tenant, kernel.QuotaStoredBytes, limit),
 	}
 }
 

@@ -43,8 +43,10 @@ type storagePoller struct {
 
 func newStoragePoller(s *Service) *storagePoller {
 	p := &storagePoller{
-		s: s, wake: make(chan struct{}, 1),
-		groups: make(map[kernel.Location]*quotapb.GroupBytes), asking: make(map[kernel.ProcessID]bool),
+		s:      s,
+		wake:   make(chan struct{}, 1),
+		groups: make(map[kernel.Location]*quotapb.GroupBytes),
+		asking: make(map[kernel.ProcessID]bool),
 	}
 	p.polled.Store(new(make(chan struct{})))
 	return p

@@ -208,8 +208,11 @@ func (t *Throttle) noteWait(now time.Time) {
 	}
 
 	t.s.cfg.Refusals.Add(kernel.Refusal{
-		Operation: kernel.RefusedPublish, Reason: kernel.RefusalWaiting, Tenant: l.subject.Tenant, User: l.subject.User,
-		Text: "a quota limits the rate of publishes",
+		Operation: kernel.RefusedPublish,
+		Reason:    kernel.RefusalWaiting,
+		Tenant:    l.subject.Tenant,
+		User:      l.subject.User,
+		Text:      "a quota limits the rate of publishes",
 	})
 }
 

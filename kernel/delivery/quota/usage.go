@@ -85,7 +85,9 @@ func (s *Service) count(ctx context.Context, req *quotapb.CountRequest) []*quota
 
 	own, _ := server{s}.Count(ctx, req) // it never fails
 	calls.Wait()
-	return slices.DeleteFunc(append(answers, own), func(a *quotapb.CountResponse) bool { return len(a.GetUsage()) != len(req.Subjects) })
+	return slices.DeleteFunc(append(answers, own), func(a *quotapb.CountResponse) bool {
+		return len(a.GetUsage()) != len(req.Subjects)
+	})
 }
 
 // localUsage returns this node's part of a subject's usage by quota name. The parts of all nodes add

@@ -130,7 +130,12 @@ func unavailable(err error) error {
 // Browse calls fn for the retained messages that match an MQTT filter, in topic order and
 // starting after the given topic, until fn returns false. It skips topics that the user may not
 // subscribe to. Errors: CodeAccessRefused, CodeInvalidName, CodeUnavailable, or ctx's.
-func (s *Service) Browse(ctx context.Context, c *topology.Client, filter, after string, fn func(topic string, r *kernel.Record) bool) error {
+func (s *Service) Browse(
+	ctx context.Context,
+	c *topology.Client,
+	filter, after string,
+	fn func(topic string, r *kernel.Record) bool,
+) error {
 	if err := kernel.CheckFilter(filter); err != nil {
 		return err
 	}

@@ -28,8 +28,18 @@ func value(expires int64, text string) []byte {
 func TestMessageRoundTrip(t *testing.T) {
 	for _, r := range []kernel.Record{
 		{Headers: []kernel.Header{}},
-		{Key: []byte{}, Value: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "a", Value: nil}, {Key: "a", Value: []byte{}}, {Key: "", Value: []byte("x")}}},
-		{Key: []byte("k"), Value: []byte("v"), Timestamp: -1, Headers: []kernel.Header{{Key: kernel.HeaderExpiresAt, Value: []byte("17")}}},
+		{
+			Key:       []byte{},
+			Value:     []byte{},
+			Timestamp: 5,
+			Headers:   []kernel.Header{{Key: "a", Value: nil}, {Key: "a", Value: []byte{}}, {Key: "", Value: []byte("x")}},
+		},
+		{
+			Key:       []byte("k"),
+			Value:     []byte("v"),
+			Timestamp: -1,
+			Headers:   []kernel.Header{{Key: kernel.HeaderExpiresAt, Value: []byte("17")}},
+		},
 	} {
 		b := AppendMessage(nil, &r)
 		got, err := ReadMessage(b)

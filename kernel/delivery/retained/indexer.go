@@ -33,9 +33,16 @@ type indexer struct {
 
 func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
 	return &indexer{
-		s: s, ctx: ctx, leader: l, loaded: make(chan struct{}), wake: make(chan struct{}, 1), empty: NewIndex(s.budget),
-		indexes: make(map[string]*Index), hashed: make(map[string]string), deleted: make(map[string]struct{}),
-		behind: writeBehind{s: s, ctx: ctx, leader: l},
+		s:       s,
+		ctx:     ctx,
+		leader:  l,
+		loaded:  make(chan struct{}),
+		wake:    make(chan struct{}, 1),
+		empty:   NewIndex(s.budget),
+		indexes: make(map[string]*Index),
+		hashed:  make(map[string]string),
+		deleted: make(map[string]struct{}),
+		behind:  writeBehind{s: s, ctx: ctx, leader: l},
 	}
 }
 
@@ -50,7 +57,8 @@ func (ix *indexer) run() {
 	for err := ix.load(); err != nil; err = ix.load() {
 		ix.leader.Tasks().Report(loadTask, err)
 		if ix.ctx.Err() == nil {
-			ix.s.cfg.Logger.Error().Err(err).Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
+			ix.s.cfg.Logger.Error().Err(err).
+				Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
 		}
 		if !kernel.Sleep(ix.ctx, sweepRetry) {
 			return
@@ -185,10 +193,12 @@ func (ix *indexer) checkLimits(puts []kernel.KV) error {
 		x := ix.index(scope)
 		old, exists := x.Size(name)
 		if !exists && x.Len() >= limits.Messages {
-			return kernel.Errorf(kernel.CodeLimit, "topic", name, "too many retained messages in the tenant (limit %d, retained.messages)", limits.Messages)
+			return kernel.Errorf(kernel.CodeLimit, "topic", name,
+				"too many retained messages in the tenant (limit %d, retained.messages)", limits.Messages)
 		}
 		if more := int64(len(name) + len(message) - old); more > 0 && x.Bytes()+more > limits.Bytes {
-			return kernel.Errorf(kernel.CodeLimit, "topic", name, "retained messages in the tenant are too large (limit %d bytes, retained.bytes)", limits.Bytes)
+			return kernel.Errorf(kernel.CodeLimit, "topic", name,
+				"retained messages in the tenant are too large (limit %d bytes, retained.bytes)", limits.Bytes)
 		}
 	}
 	return nil

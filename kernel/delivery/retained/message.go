@@ -84,7 +84,8 @@ func CheckTopic(name string) error {
 	case name == "":
 		return kernel.Errorf(kernel.CodeInvalidName, "topic", name, "a message without a topic name cannot be retained")
 	case len(name) > kernel.MaxMQTTName:
-		return kernel.Errorf(kernel.CodeInvalidName, "topic", name[:32]+"...", "a name of more than %d bytes cannot have a retained message", kernel.MaxMQTTName)
+		return kernel.Errorf(kernel.CodeInvalidName, "topic", name[:32]+"...",
+			"a name of more than %d bytes cannot have a retained message", kernel.MaxMQTTName)
 	case strings.ContainsAny(name, "+#\x00"):
 		return kernel.Errorf(kernel.CodeInvalidName, "topic", name, "a name with + or # or NUL cannot have a retained message")
 	}

@@ -58,13 +58,18 @@ func TestRetained(t *testing.T) {
 	in := brokertest.NewInbox()
 	b.Transient.Subscribe(c.Client, transient.Spec{Filter: "a/#", QoS: 1, To: in})
 	p := brokertest.NewPublisher(t, c)
-	for _, e := range [][2]string{{"a/1", "old"}, {"a/1", "new"}, {"a/2", strings.Repeat("x", 200)}, {"a", "0"}, {"$x/1", "hidden"}, {"a/3", "3"}, {"a/3", ""}, {"b", "b"}} {
+	for _, e := range [][2]string{
+		{"a/1", "old"}, {"a/1", "new"}, {"a/2", strings.Repeat("x", 200)},
+		{"a", "0"}, {"$x/1", "hidden"}, {"a/3", "3"}, {"a/3", ""}, {"b", "b"},
+	} {
 		if err := p.Retain(e[0], e[1]); err != nil {
 			t.Fatal(err)
 		}
 	}
 	p.ToTopic("a/1", "not retained")
-	if got := in.Wait(t, 7); !slices.Equal(got, []string{"a/1=old", "a/1=new", "a/2=" + strings.Repeat("x", 200), "a=0", "a/3=3", "a/3=", "a/1=not retained"}) {
+	if got := in.Wait(t, 7); !slices.Equal(got, []string{
+		"a/1=old", "a/1=new", "a/2=" + strings.Repeat("x", 200), "a=0", "a/3=3", "a/3=", "a/1=not retained",
+	}) {
 		t.Errorf("forwarded %q", got)
 	}
 	check := func(c *broker.Conn) {
@@ -230,7 +235,10 @@ func TestStartWithManyRetained(t *testing.T) {
 	var puts []kernel.KV
 	for i := range n {
 		name := fmt.Sprintf("site/%d/temperature", i)
-		puts = append(puts, kernel.KV{Key: retained.Key(retained.Scope(c.Tenant()), name), Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
+		puts = append(puts, kernel.KV{
+			Key:   retained.Key(retained.Scope(c.Tenant()), name),
+			Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")}),
+		})
 		if len(puts) == 1000 {
 			if err := homeStore(t, c).Put(brokertest.Soon(t), puts); err != nil {
 				t.Fatal(err)

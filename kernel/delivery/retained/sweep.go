@@ -70,7 +70,8 @@ func (ix *indexer) sweep() {
 		if err != nil && ix.ctx.Err() == nil {
 			next = ix.s.cfg.Now().Add(sweepRetry).UnixMilli()
 			ix.leader.Tasks().Report(sweepTask, err)
-			ix.s.cfg.Logger.Warn().Err(err).Str("vhost", tenantOf(scope)).Msg("failed to delete retained messages that have expired or whose tenant was deleted; will retry")
+			ix.s.cfg.Logger.Warn().Err(err).Str("vhost", tenantOf(scope)).
+				Msg("failed to delete retained messages that have expired or whose tenant was deleted; will retry")
 		}
 		ix.sweepAt(next)
 	}

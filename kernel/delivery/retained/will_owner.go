@@ -14,7 +14,10 @@ const headerWillOwner = kernel.HeaderReserved + "will-owner"
 // WithWillOwner returns a shallow copy of r for which WillOwner returns id.
 func WithWillOwner(r *kernel.Record, id kernel.ConnectionID) *kernel.Record {
 	marked := *r
-	marked.Headers = append(slices.Clip(r.Headers), kernel.Header{Key: headerWillOwner, Value: strconv.AppendUint(nil, uint64(id), 10)})
+	marked.Headers = append(slices.Clip(r.Headers), kernel.Header{
+		Key:   headerWillOwner,
+		Value: strconv.AppendUint(nil, uint64(id), 10),
+	})
 	return &marked
 }
 

@@ -113,7 +113,11 @@ func (w *writeBehind) commit(allowed context.Context, b *batch) {
 	if err := b.wait(w.ctx); err != nil {
 		for key := range b.values {
 			scope, topic, _, _ := ParseEntry([]byte(key), nil) // it was parsed before it was collected
-			w.s.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: tenantOf(scope), Topic: topic, Err: err})
+			w.s.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{
+				Tenant: tenantOf(scope),
+				Topic:  topic,
+				Err:    err,
+			})
 		}
 	}
 	b.values = nil

@@ -19,7 +19,8 @@ func TestUnconfirmedValueIsDurableAfterASecond(t *testing.T) {
 		p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
 		retain := func(value string) {
 			p.Token++
-			_, err := p.Raw.Send("a", &kernel.Record{Value: []byte(value)}, publish.Options{Retain: true, Unconfirmed: true}, p.Token)
+			_, err := p.Raw.Send("a", &kernel.Record{Value: []byte(value)},
+				publish.Options{Retain: true, Unconfirmed: true}, p.Token)
 			brokertest.Must(t, err)
 			brokertest.Must(t, p.Outcomes.Wait(t, p.Token).Err)
 			synctest.Wait()

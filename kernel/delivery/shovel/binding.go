@@ -29,7 +29,10 @@ func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding,
 		}
 
 		if i == 0 {
-			missing = &catalog.Binding{Tenant: e.Tenant, Binding: kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")}}
+			missing = &catalog.Binding{
+				Tenant:  e.Tenant,
+				Binding: kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")},
+			}
 		}
 		state.BindingsTo(e.Tenant, name, false, func(b *catalog.Binding) {
 			if i == 0 && b.Exchange == *e.Exchange && hasKey(b, orElse(e.Key, "")) {
@@ -112,9 +115,12 @@ func (s *Service) bindingFault(spec *Spec) error {
 	case missing != nil && !s.hasExchange(missing.Tenant, missing.Exchange):
 		return fmt.Errorf("source: no exchange '%s' in vhost '%s'", missing.Exchange, missing.Tenant)
 	case missing != nil:
-		return fmt.Errorf("source: queue '%s' is not bound to exchange '%s'; the shovel's user needs permission to bind it", missing.Queue, missing.Exchange)
+		return fmt.Errorf("source: queue '%s' is not bound to exchange '%s'; the shovel's user needs permission to bind it",
+			missing.Queue, missing.Exchange)
 	case len(stale) > 0:
-		return fmt.Errorf("source: queue '%s' has a former binding to exchange '%s'; the shovel's user needs permission to unbind it", stale[0].Queue, stale[0].Exchange)
+		return fmt.Errorf(
+			"source: queue '%s' has a former binding to exchange '%s'; the shovel's user needs permission to unbind it",
+			stale[0].Queue, stale[0].Exchange)
 	}
 	return nil
 }

@@ -77,7 +77,8 @@ func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error
 	}
 
 	if err != nil {
-		return positions[stored], fmt.Errorf("dead-letter queue: %w; the message was refused: %v", err, refused[positions[stored]].Err)
+		return positions[stored], fmt.Errorf("dead-letter queue: %w; the message was refused: %v",
+			err, refused[positions[stored]].Err)
 	}
 	return n, failure
 }
@@ -110,7 +111,12 @@ func (t *shovelTask) deadLetter(m *Message) (*Message, error) {
 		ttl, _ := reserved(letter.View, kernel.HeaderTTL)
 		history, _ := reserved(letter.View, kernel.HeaderDeath)
 		addDeath(&r, kernel.ReadDeaths(history), kernel.Death{
-			Queue: queue, Reason: kernel.DiedRejected, Time: kernel.Now().Unix(), Exchange: from.exchange, RoutingKeys: []string{from.key}, Expiration: string(ttl),
+			Queue:       queue,
+			Reason:      kernel.DiedRejected,
+			Time:        kernel.Now().Unix(),
+			Exchange:    from.exchange,
+			RoutingKeys: []string{from.key},
+			Expiration:  string(ttl),
 		})
 	}
 	var err error
@@ -120,7 +126,8 @@ func (t *shovelTask) deadLetter(m *Message) (*Message, error) {
 
 // addDeath gives r the headers of a dead letter with an earlier history.
 func addDeath(r *kernel.Record, history []kernel.Death, d kernel.Death) {
-	removeHeaders(r, kernel.HeaderDeath, kernel.HeaderLastDeathQueue, kernel.HeaderLastDeathReason, kernel.HeaderLastDeathExchange)
+	removeHeaders(r, kernel.HeaderDeath, kernel.HeaderLastDeathQueue,
+		kernel.HeaderLastDeathReason, kernel.HeaderLastDeathExchange)
 	addHeader(r, kernel.HeaderDeath, kernel.AppendDeaths(nil, kernel.AddDeath(history, d)))
 	if len(history) == 0 {
 		addHeader(r, kernel.HeaderFirstDeathQueue, []byte(d.Queue))
@@ -159,7 +166,8 @@ func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (
 
 	source := &spec.Source
 	for i, letter := range letters {
-		if kernel.CodeOf(letter.Err) == kernel.CodeTooLarge && source.Remote() && source.Protocol == AMQP && source.Queue != queue {
+		if kernel.CodeOf(letter.Err) == kernel.CodeTooLarge && source.Remote() &&
+			source.Protocol == AMQP && source.Queue != queue {
 			letter.Err = t.storeAtSource(ctx, letter)
 		}
 		if letter.Err != nil {
@@ -190,7 +198,13 @@ func (t *shovelTask) storeAtSource(ctx context.Context, letter *Message) error {
 	}
 
 	spec := *t.spec
-	spec.Target = Endpoint{Protocol: AMQP, URIs: spec.Source.URIs, Queue: letter.Key, QueueArguments: classicQueue, Predeclared: spec.Source.Predeclared}
+	spec.Target = Endpoint{
+		Protocol:       AMQP,
+		URIs:           spec.Source.URIs,
+		Queue:          letter.Key,
+		QueueArguments: classicQueue,
+		Predeclared:    spec.Source.Predeclared,
+	}
 	m := &Message{View: view, Topic: letter.Topic, Key: letter.Key, Err: errNotSent}
 	target, err := dial(&spec.Target, func(uri string) (Target, error) { return t.s.cfg.Remote.OpenTarget(ctx, &spec, uri) })
 	if err == nil {
@@ -198,7 +212,8 @@ func (t *shovelTask) storeAtSource(ctx context.Context, letter *Message) error {
 		err = target.Send(ctx, []*Message{m})
 	}
 	if m.Err != nil {
-		return fmt.Errorf("the message is too large for it, and queue '%s' at the source's broker did not take it: %w", letter.Key, cmp.Or(err, m.Err))
+		return fmt.Errorf("the message is too large for it, and queue '%s' at the source's broker did not take it: %w",
+			letter.Key, cmp.Or(err, m.Err))
 	}
 	letter.atSource = true
 	return nil

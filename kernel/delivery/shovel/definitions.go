@@ -117,7 +117,11 @@ func noShovel(tenant, name string) error {
 
 // change commits what edit makes of a shovel, which is nil if there is none. A nil result deletes
 // it. edit may be called several times. change returns the definitions before and after.
-func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx *controller.Tx, old *Spec) (*Spec, error)) (old, next *Spec, err error) {
+func (s *Service) change(
+	ctx context.Context,
+	tenant, name string,
+	edit func(tx *controller.Tx, old *Spec) (*Spec, error),
+) (old, next *Spec, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
@@ -177,7 +181,8 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 	encoded, err := json.Marshal(&spec)
 	if err != nil || len(encoded) > maxSpecBytes {
-		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name, "the definition must be valid JSON of at most %d bytes", maxSpecBytes)
+		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name,
+			"the definition must be valid JSON of at most %d bytes", maxSpecBytes)
 	}
 	if s.cfg.Remote == nil {
 		return false, kernel.Errorf(kernel.CodeNotImplemented, kindShovel, spec.Name, "this broker has no shovels")
@@ -230,7 +235,8 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 	_ = s.storeFormerEnds(ctx, stored) // the shovel repeats this and reports a failure
 	if stored.Warning != "" {
-		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Msg("changed the source of a shovel; " + stored.Warning)
+		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).
+			Msg("changed the source of a shovel; " + stored.Warning)
 	}
 	return old == nil, nil
 }
@@ -263,7 +269,8 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 	case len(all) >= MaxShovels:
 		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the tenant (limit %d)", MaxShovels)
 	case spec.Parameters == nil && moves >= maxUserMoves:
-		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the tenant (limit %d)", spec.Owner.User(), maxUserMoves)
+		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the tenant (limit %d)",
+			spec.Owner.User(), maxUserMoves)
 	}
 
 	slices.SortFunc(finished, func(a, b *Spec) int { return a.Created.Compare(b.Created) })
@@ -308,7 +315,8 @@ func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped b
 	return err
 }
 
-const reasonNoPassword = "has a URI whose password is " + Redacted + ", or another such secret; set it again with the password or secret"
+const reasonNoPassword = "has a URI whose password is " + Redacted +
+	", or another such secret; set it again with the password or secret"
 
 // finish records the result of a shovel, or deletes it, unless it has been replaced. A shovel stays if it has left
 // messages behind, or dead letters that a redrive can only send to its target.

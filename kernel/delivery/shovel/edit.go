@@ -120,7 +120,8 @@ func (e *Endpoint) collects() bool { return e.Exchange != nil || e.Protocol == M
 
 // sameQueue reports whether two sources in this cluster that collect messages do so in one queue.
 func (e *Endpoint) sameQueue(other *Endpoint) bool {
-	return e.collects() && other.collects() && !e.Remote() && !other.Remote() && e.Tenant == other.Tenant && e.Topic == other.Topic
+	return e.collects() && other.collects() && !e.Remote() &&
+		!other.Remote() && e.Tenant == other.Tenant && e.Topic == other.Topic
 }
 
 // sameSession reports whether other reads the queue or session in which a remote source collects messages.
@@ -161,7 +162,8 @@ func (s *Spec) inherit(old *Spec, returned formerEnd) error {
 	case e.Remote():
 		s.Cancelled = append(s.Cancelled, e.subscription())
 		if !e.sameSession(&s.Source) {
-			s.Warning = fmt.Sprintf("messages that the former source has collected stay at %s until its queue or session expires; set that source again to move them", Redact(e.URIs[0]))
+			s.Warning = fmt.Sprintf("messages that the former source has collected stay at %s until its queue or session expires; "+
+				"set that source again to move them", Redact(e.URIs[0]))
 		}
 	case e.sameQueue(&s.Source):
 		s.Source.Start = e.Start
@@ -179,10 +181,13 @@ func (s *Spec) inherit(old *Spec, returned formerEnd) error {
 		s.Former = slices.DeleteFunc(s.Former, s.Source.isReturnTo)
 	}
 
-	s.Cancelled = slices.DeleteFunc(s.Cancelled, func(c Subscription) bool { return s.Source.Remote() && c == s.Source.subscription() })
+	s.Cancelled = slices.DeleteFunc(s.Cancelled, func(c Subscription) bool {
+		return s.Source.Remote() && c == s.Source.subscription()
+	})
 	s.Cancelled = s.Cancelled[max(len(s.Cancelled)-maxFormer, 0):]
 	if len(s.Former) > maxFormer {
-		return kernel.Errorf(kernel.CodeLimit, kindShovel, s.Name, "too many former sources whose messages the shovel has not moved (limit %d); start it, or delete it", maxFormer)
+		return kernel.Errorf(kernel.CodeLimit, kindShovel, s.Name,
+			"too many former sources whose messages the shovel has not moved (limit %d); start it, or delete it", maxFormer)
 	}
 	return nil
 }

@@ -41,16 +41,34 @@ type GroupSource struct {
 }
 
 func newGroupSource(t *kernel.Topic, prefetch int) *GroupSource {
-	return &GroupSource{topic: t.Name, partitions: t.Partitions, prefetch: prefetch, limit: math.MaxInt, arrived: make(chan struct{}, 1)}
+	return &GroupSource{
+		topic:      t.Name,
+		partitions: t.Partitions,
+		prefetch:   prefetch,
+		limit:      math.MaxInt,
+		arrived:    make(chan struct{}, 1),
+	}
 }
 
 func joinRequest(g *catalog.ShareGroup, tag string) *datagroup.JoinRequest {
-	return &datagroup.JoinRequest{Topic: g.Topic, Group: g.Address.Group, Revision: g.Created, Options: kernel.ConsumerOptions{Tag: tag, Timeout: noTimeout}}
+	return &datagroup.JoinRequest{
+		Topic:    g.Topic,
+		Group:    g.Address.Group,
+		Revision: g.Created,
+		Options:  kernel.ConsumerOptions{Tag: tag, Timeout: noTimeout},
+	}
 }
 
 // JoinAtLeader adds a consumer with a tag to share group g of topic t. It reads the partitions of
 // one leader, and ends with its term.
-func JoinAtLeader(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (*GroupSource, error) {
+func JoinAtLeader(
+	ctx context.Context,
+	l *leader.Leader,
+	t *kernel.Topic,
+	g *catalog.ShareGroup,
+	tag string,
+	prefetch int,
+) (*GroupSource, error) {
 	id, err := l.ShareGroup(g.Topic, g.Address.Group)
 	if err != nil {
 		return nil, err
@@ -66,7 +84,13 @@ func JoinAtLeader(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *cat
 
 // joinSpread is JoinAtLeader for all partitions of a spread topic, wherever they are. Each leader lets it
 // wait for the previous consumer with its tag, which may hold older messages.
-func (s *Service) joinSpread(ctx context.Context, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (source *GroupSource, err error) {
+func (s *Service) joinSpread(
+	ctx context.Context,
+	t *kernel.Topic,
+	g *catalog.ShareGroup,
+	tag string,
+	prefetch int,
+) (source *GroupSource, err error) {
 	source = newGroupSource(t, prefetch)
 	source.lag = func(ctx context.Context) (int64, error) {
 		state := s.cfg.View.State()
@@ -92,7 +116,13 @@ func (s *GroupSource) Deliver(batch []kernel.Delivery) {
 
 	for i := range batch {
 		d := &batch[i]
-		messages[i] = Message{View: d.Record.Clone(), Topic: s.topic, Partition: d.Partition, Partitions: s.partitions, Offset: d.Offset}
+		messages[i] = Message{
+			View:       d.Record.Clone(),
+			Topic:      s.topic,
+			Partition:  d.Partition,
+			Partitions: s.partitions,
+			Offset:     d.Offset,
+		}
 		messages[i].Independent = true
 		s.next = append(s.next, &messages[i])
 		s.nextBytes += d.Record.Size

@@ -165,7 +165,8 @@ func (s *Service) authorizeSource(dir *access.Directory, spec *Spec) error {
 	topic, g := findQueue(state, e.Tenant, name)
 	switch {
 	case spec.Parameters == nil && own:
-		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, e.Queue, "messages cannot be removed from stream '%s'", e.Queue)
+		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, e.Queue, "messages cannot be removed from stream '%s'",
+			e.Queue)
 	case spec.Parameters == nil && g == nil, g != nil && !topic.Visible():
 		return topology.NoQueue(e.Tenant, name)
 	case g != nil:
@@ -187,7 +188,10 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 	if _, g := findQueue(state, e.Tenant, name); g == nil {
 		q := topology.QueueSpec{Name: name, Durable: true}
 		if !kernel.IsShare(name) { // whatever the tenant's default type
-			q.Arguments = fieldtable.Table{{Name: queuesettings.ArgumentPrefix + queuesettings.QueueType, Value: kernel.Classic.String()}}
+			q.Arguments = fieldtable.Table{{
+				Name:  queuesettings.ArgumentPrefix + queuesettings.QueueType,
+				Value: kernel.Classic.String(),
+			}}
 		}
 		switch _, exists := c.Topic(cmp.Or(e.Queue, e.Topic)); {
 		case !own:
@@ -281,7 +285,8 @@ func (s *Service) queueFor(c *topology.Client, name string) (*kernel.Topic, *cat
 	case topic == nil || !topic.Visible() || (g == nil && kernel.IsShare(name)):
 		return nil, nil, topology.NoQueue(c.Tenant().Name(), name)
 	case kernel.IsShare(name) && !g.Address.IsOwn() && (topic.Kind != kernel.Plain || state.ShareGroupCount(topic.ID) > 1):
-		return nil, nil, kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, name, "a message cannot be added to this share group alone")
+		return nil, nil, kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, name,
+			"a message cannot be added to this share group alone")
 	}
 	return topic, g, nil
 }

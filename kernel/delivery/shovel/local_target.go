@@ -163,7 +163,8 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 		return err
 	}
 	if t.spec.Redrive && t.s.cfg.View.State().ShareGroupCount(topic.ID) > 1 {
-		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, m.Key, "its other share groups would receive the message again; a move to the queue accepts that")
+		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, m.Key,
+			"its other share groups would receive the message again; a move to the queue accepts that")
 	}
 	if q, ok := bounded(t.s.cfg.View, topic, g, t.spec.WaitForRoom); ok {
 		if err := t.reserve(ctx, int64(len(m.View.Value)), q); err != nil {

@@ -41,8 +41,12 @@ func (s *Service) SetMigrator(m Migrator) { s.migrator = m }
 // CodeInvalid, which does not quote the URI.
 func NewMigration(tenant, user, uri string) (*Spec, error) {
 	spec := &Spec{
-		Tenant: tenant, Name: MigrationName, Owner: kernel.NewOwner(user), Migration: &Migration{},
-		Source: Endpoint{Protocol: Kafka, URIs: []string{uri}}, Target: Endpoint{Protocol: Kafka, Tenant: tenant},
+		Tenant:    tenant,
+		Name:      MigrationName,
+		Owner:     kernel.NewOwner(user),
+		Migration: &Migration{},
+		Source:    Endpoint{Protocol: Kafka, URIs: []string{uri}},
+		Target:    Endpoint{Protocol: Kafka, Tenant: tenant},
 	}
 	if err := spec.Source.check("source"); err != nil {
 		return nil, kernel.NewError(kernel.CodeInvalid, "%v", err)
@@ -106,7 +110,8 @@ func checkNoMigration(old *Spec) error {
 	if old == nil || old.Migration == nil {
 		return nil
 	}
-	return kernel.Errorf(kernel.CodePrecondition, kindShovel, old.Name, "it belongs to a migration, which `trivium migrate kafka` ends with --finish or --abort")
+	return kernel.Errorf(kernel.CodePrecondition, kindShovel, old.Name,
+		"it belongs to a migration, which `trivium migrate kafka` ends with --finish or --abort")
 }
 
 // migrationTask is the Task of a migration.

@@ -71,7 +71,13 @@ func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
 		next.Owner = spec.ownerAfter(now.DepartureTo(after, spec.Owner))
 
 		if err := check(after, &next); err != nil && spec.Result == nil && check(now, spec) == nil {
-			list = append(list, topology.Stop{Tenant: spec.Tenant, Kind: kindShovel, Name: spec.Name, User: spec.Owner.User(), Effect: "stops: " + err.Error()})
+			list = append(list, topology.Stop{
+				Tenant: spec.Tenant,
+				Kind:   kindShovel,
+				Name:   spec.Name,
+				User:   spec.Owner.User(),
+				Effect: "stops: " + err.Error(),
+			})
 		}
 	}
 	return list
@@ -83,7 +89,8 @@ func checkOwner(dir *access.Directory, spec *Spec) error {
 	user := spec.Owner.User()
 	switch {
 	case spec.Owner.Orphaned() && (spec.Remote() || !access.IsKept(spec.Owner)):
-		return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s', who was deleted", spec.Tenant, user)
+		return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name,
+			"access to vhost '%s' refused for user '%s', who was deleted", spec.Tenant, user)
 	case !spec.Remote() || spec.Owner == kernel.Unrestricted || dir.IsAdministrator(user):
 		return nil
 	}
@@ -93,5 +100,6 @@ func checkOwner(dir *access.Directory, spec *Spec) error {
 			return nil
 		}
 	}
-	return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s'", spec.Tenant, user)
+	return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s'",
+		spec.Tenant, user)
 }

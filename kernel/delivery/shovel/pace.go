@@ -118,7 +118,13 @@ func (p *pacedSource) wait(m *Message) {
 	if m.Invalid != nil || m.Omit {
 		return
 	}
-	sample := &shovelpb.Sample{Exchange: []byte(m.Exchange), Key: []byte(m.Key), Size: max(int64(len(m.View.Value)), 1), Refused: true, Waiting: true}
+	sample := &shovelpb.Sample{
+		Exchange: []byte(m.Exchange),
+		Key:      []byte(m.Key),
+		Size:     max(int64(len(m.View.Value)), 1),
+		Refused:  true,
+		Waiting:  true,
+	}
 	if !proto.Equal(sample, p.t.progress.Sample) {
 		p.t.update(func() { p.t.progress.Sample = sample })
 		_ = p.t.save(p.ctx) // without it, a restart takes the message once more

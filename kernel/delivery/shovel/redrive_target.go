@@ -108,7 +108,8 @@ func (t *redriveTarget) authorize(prepared *Spec) (*Spec, error) {
 	case !fits:
 		return nil, fmt.Errorf("the target of shovel '%s' has changed during the redrive", origin.Name)
 	case t.redrive.Owner.Orphaned() || (user != origin.Owner.User() && !dir.IsAdministrator(user)):
-		return nil, fmt.Errorf("only its owner or an administrator may send dead letters to the target of shovel '%s'", origin.Name)
+		return nil, fmt.Errorf("only its owner or an administrator may send dead letters to the target of shovel '%s'",
+			origin.Name)
 	case origin.Stopped:
 		return nil, fmt.Errorf("shovel '%s' is stopped", origin.Name)
 	}

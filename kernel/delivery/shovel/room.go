@@ -99,13 +99,15 @@ func RefuseTooLarge(view *metacache.View, c *topology.Client, batch []*Message) 
 // checkSize returns CodeTooLarge if a payload does not fit even into the empty queue.
 func (q boundedQueue) checkSize(size int64) error {
 	if q.maxBytes >= 0 && size > q.maxBytes {
-		return kernel.Errorf(kernel.CodeTooLarge, topology.KindQueue, q.topic.Name, "the message is larger than the queue's x-max-length-bytes")
+		return kernel.Errorf(kernel.CodeTooLarge, topology.KindQueue, q.topic.Name,
+			"the message is larger than the queue's x-max-length-bytes")
 	}
 	return nil
 }
 
 func (q boundedQueue) errFull() error {
-	return kernel.Errorf(kernel.CodeLimit, topology.KindQueue, q.topic.Name, "it is at its length limit; the shovel waits for room")
+	return kernel.Errorf(kernel.CodeLimit, topology.KindQueue, q.topic.Name,
+		"it is at its length limit; the shovel waits for room")
 }
 
 // roomIn asks the leader of a queue how much more it takes.
@@ -147,7 +149,11 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 // boundedTargets returns the bounded queues that a shovel's next message goes to. certain is false if
 // that depends on the message, and they are those of the last one that had to wait. It fails if the
 // target is missing or not permitted.
-func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovelpb.Sample) (queues []boundedQueue, certain bool, err error) {
+func (s *Service) boundedTargets(
+	ctx context.Context,
+	spec *Spec,
+	sample *shovelpb.Sample,
+) (queues []boundedQueue, certain bool, err error) {
 	if err := s.authorize(nil, spec); err != nil {
 		return nil, false, err
 	}
@@ -182,5 +188,6 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 	if !sample.GetRefused() {
 		return nil, false, nil
 	}
-	return boundedBehind(s.cfg.View, c, orElse(e.Exchange, string(sample.Exchange)), orElse(e.Key, string(sample.Key)), spec.WaitForRoom), sample.Waiting, nil
+	return boundedBehind(s.cfg.View, c, orElse(e.Exchange, string(sample.Exchange)),
+		orElse(e.Key, string(sample.Key)), spec.WaitForRoom), sample.Waiting, nil
 }

@@ -142,7 +142,12 @@ func (s *modelSource) Receive(context.Context) (batch []*shovel.Message, _ error
 	}
 	for ; s.next < int64(len(s.keys)) && len(batch) < prefetch; s.next++ {
 		if !s.settled[s.next] {
-			batch = append(batch, &shovel.Message{View: &kernel.View{}, Offset: s.next, Key: s.keys[s.next], Independent: s.independent})
+			batch = append(batch, &shovel.Message{
+				View:        &kernel.View{},
+				Offset:      s.next,
+				Key:         s.keys[s.next],
+				Independent: s.independent,
+			})
 		}
 	}
 	if len(batch) == 0 {
@@ -274,7 +279,8 @@ func TestFailuresOfSomeRequestsLeaveMostOfTheRate(t *testing.T) {
 				}
 				share := float64(len(m.outcomes)) / messages * float64(ideal) / float64(last)
 				if share < c.share || len(m.violations) > 0 {
-					t.Errorf("got %.2f of the rate and the violations %q, want at least %.2f and none", share, m.violations, c.share)
+					t.Errorf("got %.2f of the rate and the violations %q, want at least %.2f and none",
+						share, m.violations, c.share)
 				}
 			})
 		})
@@ -330,7 +336,8 @@ func TestRevokedAccountWaitsAndLosesNothing(t *testing.T) {
 				}
 			}
 			if err := m.check(); err != nil || !finished || !slices.Equal(m.deadLetters, want) {
-				t.Errorf("with topic %s forbidden: got finished = %t, %v and the dead letters %v, want %v", forbidden, finished, err, m.deadLetters, want)
+				t.Errorf("with topic %s forbidden: got finished = %t, %v and the dead letters %v, want %v",
+					forbidden, finished, err, m.deadLetters, want)
 			}
 		})
 	}

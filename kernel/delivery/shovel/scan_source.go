@@ -68,24 +68,25 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 	var examined, size int
 	from, end := s.read[partition], s.end[partition]
 	part := datagroup.Partition{Topic: s.topic.ID, Index: partition}
-	next, err := s.groups.Browse(ctx, s.topic.LocationOf(partition), part, s.revision, kernel.Position{Kind: kernel.AtOffset, Value: from}, func(v *kernel.View) bool {
-		if v.Offset >= end || examined == MaxBatch || size >= MaxBatchBytes {
-			return false
-		}
-		examined++
-		if s.match(v) {
-			size += v.Size
-			batch = append(batch, &Message{
-				View:        v.Clone(),
-				Topic:       s.topic.Name,
-				Partition:   partition,
-				Partitions:  s.topic.Partitions,
-				Offset:      v.Offset,
-				Independent: true,
-			})
-		}
-		return true
-	})
+	next, err := s.groups.Browse(ctx, s.topic.LocationOf(partition), part, s.revision,
+		kernel.Position{Kind: kernel.AtOffset, Value: from}, func(v *kernel.View) bool {
+			if v.Offset >= end || examined == MaxBatch || size >= MaxBatchBytes {
+				return false
+			}
+			examined++
+			if s.match(v) {
+				size += v.Size
+				batch = append(batch, &Message{
+					View:        v.Clone(),
+					Topic:       s.topic.Name,
+					Partition:   partition,
+					Partitions:  s.topic.Partitions,
+					Offset:      v.Offset,
+					Independent: true,
+				})
+			}
+			return true
+		})
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, err
 	}

@@ -103,7 +103,9 @@ func (s *schedule) enqueue(q *sequence) {
 		s.waiting = slices.Insert(s.waiting, at, q)
 	default:
 		q.order = q.messages[0].order
-		at, _ := slices.BinarySearchFunc(s.ready, q.order, func(other *sequence, order int64) int { return cmp.Compare(other.order, order) })
+		at, _ := slices.BinarySearchFunc(s.ready, q.order, func(other *sequence, order int64) int {
+			return cmp.Compare(other.order, order)
+		})
 		s.ready = slices.Insert(s.ready, at, q)
 	}
 }

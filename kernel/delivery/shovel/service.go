@@ -158,8 +158,10 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 		at := locate(state, spec)
 		if s.mustRebind(state, spec) {
 			add(leader.Job[workerKey]{
-				Key: workerKey{shovel: spec.ID, binder: true}, At: at, Version: spec,
-				New: func(*leader.Leader) leader.Worker { return &binder{s, spec} },
+				Key:     workerKey{shovel: spec.ID, binder: true},
+				At:      at,
+				Version: spec,
+				New:     func(*leader.Leader) leader.Worker { return &binder{s, spec} },
 			})
 		}
 
@@ -168,8 +170,10 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 		}
 		source, _ := findSource(state, spec.current())
 		add(leader.Job[workerKey]{
-			Key: workerKey{shovel: spec.ID}, At: at, Version: taskVersion{spec, source != nil && source.Spread != nil},
-			New: func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },
+			Key:     workerKey{shovel: spec.ID},
+			At:      at,
+			Version: taskVersion{spec, source != nil && source.Spread != nil},
+			New:     func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },
 		})
 	}
 }

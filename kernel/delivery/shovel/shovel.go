@@ -56,7 +56,13 @@ type shovelTask struct {
 
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	log := s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger()
-	t := &shovelTask{s: s, definition: spec, spec: spec.current(), leader: l, refusals: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
+	t := &shovelTask{
+		s:          s,
+		definition: spec,
+		spec:       spec.current(),
+		leader:     l,
+		refusals:   log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
+	}
 	t.counted = make(chan struct{}, 1)
 
 	var task Task = t
@@ -118,7 +124,8 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 		result.State, result.Lag = Finished, 0
 		err := t.s.finish(context.WithoutCancel(ctx), t.spec, result)
 		if err == nil {
-			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).Uint64("dead_lettered", result.DeadLettered).Msg("shovel has finished")
+			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).
+				Uint64("dead_lettered", result.DeadLettered).Msg("shovel has finished")
 			return
 		}
 		t.pause(ctx, err)
@@ -357,8 +364,12 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	}
 
 	scan := &scanSource{
-		groups: t.s.cfg.Groups, queue: t.s.cfg.Groups.ShareGroup(topic, g.Address.Group, g.Created, state.Revision()),
-		locks: &t.s.moves, key: queueKey{topic.ID, g.Address.Group}, topic: topic, revision: state.Revision(),
+		groups:   t.s.cfg.Groups,
+		queue:    t.s.cfg.Groups.ShareGroup(topic, g.Address.Group, g.Created, state.Revision()),
+		locks:    &t.s.moves,
+		key:      queueKey{topic.ID, g.Address.Group},
+		topic:    topic,
+		revision: state.Revision(),
 	}
 	scan.match = func(*kernel.View) bool { return true }
 	restores := state.Restores()
@@ -461,8 +472,14 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 	var refusal []byte
 	for _, m := range batch {
 		if m.Missed > 0 {
-			t.s.cfg.Discards.Add(kernel.DiscardRetention, m.Missed, kernel.DiscardSource{Tenant: t.spec.Tenant, Client: ownPrefix + t.spec.Name, Topic: m.Topic})
-			refusal = fmt.Appendf(refusal[:0], "partition %d: the source deleted %d offsets below %d before the shovel had read them", m.Partition, m.Missed, m.Offset)
+			t.s.cfg.Discards.Add(kernel.DiscardRetention, m.Missed, kernel.DiscardSource{
+				Tenant: t.spec.Tenant,
+				Client: ownPrefix + t.spec.Name,
+				Topic:  m.Topic,
+			})
+			refusal = fmt.Appendf(refusal[:0],
+				"partition %d: the source deleted %d offsets below %d before the shovel had read them",
+				m.Partition, m.Missed, m.Offset)
 		}
 		switch {
 		case m.looped:
@@ -472,7 +489,11 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		case m.expired:
 			n[outcomeExpired]++
 			if t.spec.Source.Remote() || m.retained { // a queue of this cluster counts its own
-				t.s.cfg.Discards.Add(kernel.DiscardExpired, 1, kernel.DiscardSource{Tenant: t.spec.Tenant, Client: ownPrefix + t.spec.Name, Topic: m.Topic})
+				t.s.cfg.Discards.Add(kernel.DiscardExpired, 1, kernel.DiscardSource{
+					Tenant: t.spec.Tenant,
+					Client: ownPrefix + t.spec.Name,
+					Topic:  m.Topic,
+				})
 			}
 		case m.Omit:
 		case t.spec.Migration != nil:
@@ -481,7 +502,11 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 			n[outcomeMoved]++
 		case t.spec.discards(m):
 			n[outcomeUnroutable]++
-			t.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.spec.Tenant, Client: ownPrefix + t.spec.Name, Exchange: m.Exchange})
+			t.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{
+				Tenant:   t.spec.Tenant,
+				Client:   ownPrefix + t.spec.Name,
+				Exchange: m.Exchange,
+			})
 		case t.spec.IsMove():
 			n[outcomeRefused]++
 			refusal = fmt.Appendf(refusal[:0], "partition %d, offset %d: %v", m.Partition, m.Offset, m.Err)
@@ -496,7 +521,8 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 	}
 	if n[outcomeDeadLettered] > 0 {
 		_, queue := t.spec.DeadLetters()
-		t.refusals.Warn().Bytes(zerolog.ErrorFieldName, refusal).Str("queue", queue).Msg("failed to deliver a message; it is in the shovel's dead-letter queue")
+		t.refusals.Warn().Bytes(zerolog.ErrorFieldName, refusal).Str("queue", queue).
+			Msg("failed to deliver a message; it is in the shovel's dead-letter queue")
 	}
 	if refusal != nil {
 		t.setLastError(nil) // the status shows the refusal, which is later

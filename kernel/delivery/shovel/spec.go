@@ -219,9 +219,11 @@ func (s *Spec) checkSource() error {
 	case e.Protocol == MQTT && s.Until != Never && s.Until != Counted && e.Remote():
 		return errors.New("the length of a remote MQTT subscription is unknown")
 	case !e.Remote() && kernel.IsShare(e.Topic):
-		return errors.New("a shared subscription of this cluster is a queue; give it as src-queue, or give only its filter as src-topic")
+		return errors.New(
+			"a shared subscription of this cluster is a queue; give it as src-queue, or give only its filter as src-topic")
 	case e.Protocol == MQTT && kernel.CheckFilter(e.Topic) != nil:
-		return errors.New("the topic of the source is no valid MQTT filter; a wildcard must fill a whole level, and # must be last")
+		return errors.New(
+			"the topic of the source is no valid MQTT filter; a wildcard must fill a whole level, and # must be last")
 	case e.Protocol == Kafka && e.Remote() && kernel.HasWildcard(e.Topic):
 		return errors.New("the topic of a Kafka source must not have wildcards")
 	case e.Exchange != nil && *e.Exchange == kernel.ExchangeDefault:
@@ -253,7 +255,8 @@ func (s *Spec) checkOptions() error {
 	hasOnlyCopy := (from.Queue != "" && !(from.Stream && from.Remote())) || kernel.IsShare(from.Topic)
 	switch {
 	case s.Filter != nil && hasOnlyCopy && !s.IsMove():
-		return errors.New("a filter would discard the other messages of a queue or shared subscription; read an exchange, a topic or an MQTT filter, or use a move")
+		return errors.New("a filter would discard the other messages of a queue or shared subscription; " +
+			"read an exchange, a topic or an MQTT filter, or use a move")
 	case s.Redrive && !s.IsMove():
 		return errors.New("only a move from a queue of this cluster can return dead letters")
 	case s.Redrive && s.Target.Remote():
@@ -262,7 +265,8 @@ func (s *Spec) checkOptions() error {
 		return errors.New("counts and delays must not be negative")
 	case s.DeadLetterQueue != "" && (kernel.CheckName("queue", s.DeadLetterQueue) != nil || kernel.IsShare(s.DeadLetterQueue)):
 		return errors.New("the name of the dead-letter queue is invalid")
-	case s.DeadLetterQueue != "" && !s.Source.Remote() && slices.Contains([]string{s.Source.Queue, s.Source.Topic, ownName(s)}, s.DeadLetterQueue):
+	case s.DeadLetterQueue != "" && !s.Source.Remote() &&
+		slices.Contains([]string{s.Source.Queue, s.Source.Topic, ownName(s)}, s.DeadLetterQueue):
 		return errors.New("the source and the dead-letter queue are the same")
 	case s.Filter != nil:
 		_, err := predicate.Compile(*s.Filter)
@@ -271,14 +275,20 @@ func (s *Spec) checkOptions() error {
 	return nil
 }
 
-var schemes = map[Protocol][]string{AMQP: {"amqp", "amqps"}, MQTT: {"mqtt", "mqtts"}, Kafka: {"kafka", "kafkas"}, HTTP: {"http", "https"}}
+var schemes = map[Protocol][]string{
+	AMQP:  {"amqp", "amqps"},
+	MQTT:  {"mqtt", "mqtts"},
+	Kafka: {"kafka", "kafkas"},
+	HTTP:  {"http", "https"},
+}
 
 func (e *Endpoint) check(side string) error {
 	isAMQP := e.Queue != "" || e.Exchange != nil || e.Key != nil
 	switch {
 	case schemes[e.Protocol] == nil:
 		return fmt.Errorf("the protocol of the %s must be amqp091, mqtt, kafka or http", side)
-	case isAMQP && e.Protocol != AMQP, e.Topic != "" && (e.Protocol == AMQP || e.Protocol == HTTP), e.Prefix != "" && e.Protocol != MQTT:
+	case isAMQP && e.Protocol != AMQP, e.Topic != "" && (e.Protocol == AMQP || e.Protocol == HTTP),
+		e.Prefix != "" && e.Protocol != MQTT:
 		return fmt.Errorf("the %s has a setting of another protocol than %s", side, e.Protocol)
 	}
 
@@ -437,7 +447,9 @@ func (e *Endpoint) identity() string {
 	if e.Remote() {
 		at = e.broker()
 	}
-	return fmt.Sprintf("%q %t %q", []string{string(e.Protocol), at, e.Queue, e.Topic, orElse(e.Exchange, ""), orElse(e.Key, "")}, e.Remote(), e.ConsumerArguments)
+	return fmt.Sprintf("%q %t %q", []string{
+		string(e.Protocol), at, e.Queue, e.Topic, orElse(e.Exchange, ""), orElse(e.Key, ""),
+	}, e.Remote(), e.ConsumerArguments)
 }
 
 func orElse(s *string, otherwise string) string {

@@ -76,17 +76,36 @@ const (
 
 func counts(p *shovelpb.Progress) *shovelpb.Status {
 	return &shovelpb.Status{
-		State: string(Starting), Lag: -1, Moved: p.GetMoved(), Refused: p.GetRefused(), Looped: p.GetLooped(), LastError: p.GetLastRefusal(),
-		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(), Filtered: p.GetFiltered(), Expired: p.GetExpired(),
-		LastRefusal: p.GetLastRefusal(),
+		State:        string(Starting),
+		Lag:          -1,
+		Moved:        p.GetMoved(),
+		Refused:      p.GetRefused(),
+		Looped:       p.GetLooped(),
+		LastError:    p.GetLastRefusal(),
+		Unroutable:   p.GetUnroutable(),
+		DeadLettered: p.GetDeadLettered(),
+		Filtered:     p.GetFiltered(),
+		Expired:      p.GetExpired(),
+		LastRefusal:  p.GetLastRefusal(),
 	}
 }
 
 func statusOf(m *shovelpb.Status) Status {
 	return Status{
-		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
-		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered, Expired: m.Expired, Stuck: m.Stuck,
-		RefusedSince: m.RefusedSince, LastRefusal: string(m.LastRefusal),
+		State:        State(m.State),
+		Reason:       string(m.Reason),
+		Moved:        m.Moved,
+		Refused:      m.Refused,
+		Looped:       m.Looped,
+		Lag:          m.Lag,
+		LastError:    string(m.LastError),
+		Unroutable:   m.Unroutable,
+		DeadLettered: m.DeadLettered,
+		Filtered:     m.Filtered,
+		Expired:      m.Expired,
+		Stuck:        m.Stuck,
+		RefusedSince: m.RefusedSince,
+		LastRefusal:  string(m.LastRefusal),
 	}
 }
 
@@ -249,8 +268,9 @@ func (s *server) Room(_ context.Context, req *shovelpb.RoomRequest) (*shovelpb.R
 }
 
 var (
-	descMessages = prometheus.NewDesc("trivium_shovel_messages_total", "Messages that this node's shovels have handled.", []string{"outcome"}, nil)
-	descShovels  = prometheus.NewDesc("trivium_shovels", "Shovels that this node runs.", []string{"state"}, nil)
+	descMessages = prometheus.NewDesc("trivium_shovel_messages_total",
+		"Messages that this node's shovels have handled.", []string{"outcome"}, nil)
+	descShovels = prometheus.NewDesc("trivium_shovels", "Shovels that this node runs.", []string{"state"}, nil)
 )
 
 // collector is the prometheus.Collector of a Service.

@@ -37,7 +37,8 @@ func (t *shovelTask) Settings(ctx context.Context) (settings map[string]string, 
 	}
 
 	maps.DeleteFunc(settings, func(name, _ string) bool {
-		return name == kernel.Placement || name == kernel.ReplicationFactor || name == "min.insync.replicas" || strings.HasSuffix(name, ".throttled.replicas")
+		return name == kernel.Placement || name == kernel.ReplicationFactor ||
+			name == "min.insync.replicas" || strings.HasSuffix(name, ".throttled.replicas")
 	})
 
 	t.omitsAppendTime = kernel.TopicConfig(settings).UsesLogAppendTime()
@@ -51,11 +52,13 @@ func (t *shovelTask) Settings(ctx context.Context) (settings map[string]string, 
 func (t *shovelTask) Refused(settings []string) {
 	var omitted []string
 	if len(settings) > 0 {
-		t.log.Warn().Strs("settings", settings).Msg("the target refused settings of the source topic; its topic was created without them")
+		t.log.Warn().Strs("settings", settings).
+			Msg("the target refused settings of the source topic; its topic was created without them")
 		omitted = append(omitted, "the settings that it refused: "+strings.Join(settings, ", "))
 	}
 	if t.omitsAppendTime {
-		t.log.Info().Msg("the target topic was created without message.timestamp.type=LogAppendTime, so that the records keep their timestamps")
+		t.log.Info().Msg(
+			"the target topic was created without message.timestamp.type=LogAppendTime, so that the records keep their timestamps")
 		omitted = append(omitted, "message.timestamp.type=LogAppendTime, so that the records keep their timestamps")
 	}
 

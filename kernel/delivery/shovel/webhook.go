@@ -50,7 +50,8 @@ var (
 	headerName  = regexp.MustCompile("^[0-9A-Za-z!#$%&'*+.^_`|~-]+$")
 	headerValue = regexp.MustCompile(`^[^\x00-\x08\x0a-\x1f\x7f]*$`)
 	// ownHeader matches the headers that frame a request, and those that identify its message.
-	ownHeader = regexp.MustCompile(`(?i)^(host|content-length|transfer-encoding|trailer|te|connection|upgrade|expect|webhook-(id|timestamp|signature)|trivium-.*)$`)
+	ownHeader = regexp.MustCompile(
+		`(?i)^(host|content-length|transfer-encoding|trailer|te|connection|upgrade|expect|webhook-(id|timestamp|signature)|trivium-.*)$`)
 )
 
 // concurrency returns how many calls of Send the target of a shovel takes at once.
@@ -102,7 +103,8 @@ func (w *Webhook) lacksSecret() bool {
 	if w == nil {
 		return false
 	}
-	return w.Secret == Redacted || w.PreviousSecret == Redacted || slices.Contains(slices.Collect(maps.Values(w.Headers)), Redacted)
+	return w.Secret == Redacted || w.PreviousSecret == Redacted ||
+		slices.Contains(slices.Collect(maps.Values(w.Headers)), Redacted)
 }
 
 // restoreWebhookSecrets replaces each redacted secret by that of the definition which s replaces, unless

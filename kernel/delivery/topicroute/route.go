@@ -162,7 +162,9 @@ func wasDeadLettered(v *kernel.View, queue string) bool {
 	it := v.Headers()
 	for name, value, ok := it.Next(); ok && v.IsBrokerEncoded(); name, value, ok = it.Next() {
 		if string(name) == kernel.HeaderDeath {
-			return slices.ContainsFunc(kernel.ReadDeaths(value), func(d kernel.Death) bool { return d.Queue == queue || d.Truncated })
+			return slices.ContainsFunc(kernel.ReadDeaths(value), func(d kernel.Death) bool {
+				return d.Queue == queue || d.Truncated
+			})
 		}
 	}
 	return false

@@ -75,8 +75,10 @@ func (s *Service) plan(add func(leader.Job[routeKey])) {
 			}
 			for _, loc := range topic.Locations() {
 				add(leader.Job[routeKey]{
-					Key: routeKey{t.Name(), g.Route.Name, loc}, At: loc, Version: g.Created,
-					New: func(l *leader.Leader) leader.Worker { return newRouteTask(s, t, l, g) },
+					Key:     routeKey{t.Name(), g.Route.Name, loc},
+					At:      loc,
+					Version: g.Created,
+					New:     func(l *leader.Leader) leader.Worker { return newRouteTask(s, t, l, g) },
 				})
 			}
 		})

@@ -98,7 +98,8 @@ func (s *Service) fetchFilters(wanted uint64) {
 			break
 		}
 		if giveUp {
-			s.cfg.Logger.Warn().Msg("failed to fetch the non-durable subscriptions of another node; they miss this node's messages until it is reachable")
+			s.cfg.Logger.Warn().Msg(
+				"failed to fetch the non-durable subscriptions of another node; they miss this node's messages until it is reachable")
 			break
 		}
 

@@ -57,7 +57,15 @@ func (in *inbox) drain() {
 
 // slowFeed returns a QoS 1 subscription of an inbox.
 func slowFeed(in *inbox) *routing.Subscription {
-	return &routing.Subscription{QoS: 1, Feed: &routing.Feed{To: in, Out: new(atomic.Uint64), OutBytes: new(atomic.Uint64), Discards: kernel.NewDiscards(zerolog.Nop())}}
+	return &routing.Subscription{
+		QoS: 1,
+		Feed: &routing.Feed{
+			To:       in,
+			Out:      new(atomic.Uint64),
+			OutBytes: new(atomic.Uint64),
+			Discards: kernel.NewDiscards(zerolog.Nop()),
+		},
+	}
 }
 
 // feeder publishes to subscribers and measures the time taken.

@@ -82,8 +82,13 @@ type note struct {
 func (s *Service) startLink(self string, owner, process kernel.ProcessID) *link {
 	ctx, cancel := context.WithCancel(s.ctx)
 	l := &link{
-		s: s, owner: owner, process: process, cancel: cancel, wake: make(chan struct{}, 1),
-		filters: make(map[uint64]*remoteFilter), lost: make(map[uint64]struct{}),
+		s:       s,
+		owner:   owner,
+		process: process,
+		cancel:  cancel,
+		wake:    make(chan struct{}, 1),
+		filters: make(map[uint64]*remoteFilter),
+		lost:    make(map[uint64]struct{}),
 	}
 	s.running.Go(func() { l.run(ctx, self) })
 	return l
@@ -96,7 +101,8 @@ func (l *link) run(ctx context.Context, self string) {
 		err := l.serve(ctx, self)
 		if wasUp := l.reset(); wasUp {
 			redial.Reset()
-			l.s.cfg.Logger.Debug().Err(err).Uint32("process", uint32(l.process)).Msg("lost the link to a node's non-durable subscribers; reconnecting")
+			l.s.cfg.Logger.Debug().Err(err).Uint32("process", uint32(l.process)).
+				Msg("lost the link to a node's non-durable subscribers; reconnecting")
 		}
 		redial.Wait(ctx)
 	}

@@ -22,7 +22,13 @@ func (r *receipt) Release() { r.held-- }
 // newTestLink returns a link that is up, and whose stream the test plays.
 func newTestLink() *link {
 	s := &Service{cfg: Config{Discards: kernel.NewDiscards(zerolog.Nop())}}
-	return &link{s: s, up: true, wake: make(chan struct{}, 1), lost: make(map[uint64]struct{}), watchdog: rpc.StartWatchdog(time.Hour, func() int { return 0 }, func() {})}
+	return &link{
+		s:        s,
+		up:       true,
+		wake:     make(chan struct{}, 1),
+		lost:     make(map[uint64]struct{}),
+		watchdog: rpc.StartWatchdog(time.Hour, func() int { return 0 }, func() {}),
+	}
 }
 
 func feed(size int, r Receipt, to ...*routing.Subscription) {
@@ -33,7 +39,8 @@ func TestOneCopyPerNode(t *testing.T) {
 	a := newTestLink()
 	b := newTestLink()
 	r := &receipt{}
-	feed(1, r, &routing.Subscription{Link: a, Handle: 2}, &routing.Subscription{Link: b, Handle: 2}, &routing.Subscription{Link: a, Handle: 4, QoS: 1})
+	feed(1, r, &routing.Subscription{Link: a, Handle: 2}, &routing.Subscription{Link: b, Handle: 2},
+		&routing.Subscription{Link: a, Handle: 4, QoS: 1})
 	for l, want := range map[*link][]uint64{a: {2, 4}, b: {2}} {
 		if got := l.next().Messages; len(got) != 1 || !slices.Equal(got[0].Filters, want) {
 			t.Errorf("sent %v, want one message for the filters %v", got, want)

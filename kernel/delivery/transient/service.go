@@ -65,14 +65,19 @@ type Service struct {
 // New starts a Service.
 func New(cfg Config) *Service {
 	s := &Service{
-		cfg: cfg, wake: make(chan struct{}, 1), filters: make(map[filterKey]*filter), byID: make(map[uint64]*filter),
-		sources: make(map[string]*source), links: make(map[kernel.ProcessID]*link),
+		cfg:     cfg,
+		wake:    make(chan struct{}, 1),
+		filters: make(map[filterKey]*filter),
+		byID:    make(map[uint64]*filter),
+		sources: make(map[string]*source),
+		links:   make(map[kernel.ProcessID]*link),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.announcer.turn = make(chan struct{}, 1)
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
-		cfg.Router.Register(ctx, kernel.Location{Process: id}, &transientpb.Transient_ServiceDesc, server{s, ctx, make(map[string]*origin)})
+		cfg.Router.Register(ctx, kernel.Location{Process: id},
+			&transientpb.Transient_ServiceDesc, server{s, ctx, make(map[string]*origin)})
 		s.wanted.Add(1)
 		kernel.Signal(s.wake)
 	})

@@ -145,7 +145,13 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 			u.Dropped = append(u.Dropped, f.id)
 			continue
 		}
-		u.Put = append(u.Put, &transientpb.Filter{Id: f.id, Tenant: []byte(f.tenant.Name()), Text: []byte(f.text), Reliable: f.reliable > 0, Watch: f.watch})
+		u.Put = append(u.Put, &transientpb.Filter{
+			Id:       f.id,
+			Tenant:   []byte(f.tenant.Name()),
+			Text:     []byte(f.text),
+			Reliable: f.reliable > 0,
+			Watch:    f.watch,
+		})
 		u.Revision = s.cfg.View.State().Revision()
 	}
 

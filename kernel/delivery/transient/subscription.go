@@ -66,10 +66,20 @@ func SubscriptionBytes(filter string) int64 {
 func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	t, counters := c.Tenant(), c.Counters()
 	sub := &Subscription{entry: routing.Subscription{
-		Filter: spec.Filter, QoS: spec.QoS, Handle: spec.Handle, Watch: spec.Watch, MayRead: c.PlainReader(spec.Filter),
+		Filter:  spec.Filter,
+		QoS:     spec.QoS,
+		Handle:  spec.Handle,
+		Watch:   spec.Watch,
+		MayRead: c.PlainReader(spec.Filter),
 		Feed: &routing.Feed{
-			To: spec.To, Out: &counters.Out, OutBytes: &counters.OutBytes,
-			Discards: s.cfg.Discards, Tenant: t.Name(), Client: c.Info().ClientID, User: c.Identity().User, Overlap: spec.Overlap,
+			To:       spec.To,
+			Out:      &counters.Out,
+			OutBytes: &counters.OutBytes,
+			Discards: s.cfg.Discards,
+			Tenant:   t.Name(),
+			Client:   c.Info().ClientID,
+			User:     c.Identity().User,
+			Overlap:  spec.Overlap,
 		},
 	}}
 

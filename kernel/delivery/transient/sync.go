@@ -83,7 +83,8 @@ func (s *Service) sync(ctx context.Context, filters bool) error {
 		case ids := <-failed:
 			maps.DeleteFunc(waiting, func(id kernel.ProcessID, _ string) bool { return slices.Contains(ids, id) })
 		case <-ctx.Done():
-			return kernel.NewError(kernel.CodeUnavailable, "node %s did not respond", slices.Min(slices.Collect(maps.Values(waiting))))
+			return kernel.NewError(kernel.CodeUnavailable, "node %s did not respond",
+				slices.Min(slices.Collect(maps.Values(waiting))))
 		}
 	}
 }

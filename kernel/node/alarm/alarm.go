@@ -127,7 +127,12 @@ func (m *Monitor) deriveDisk(now *Snapshot) {
 	case now.LowDisk.On && m.leads:
 		now.Disk = now.LowDisk
 	case m.lowLeader != "":
-		now.Disk = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("node %s leads a data group or holds a backlog of in-memory queues, and is low on disk space", m.lowLeader)}
+		now.Disk = State{
+			On:    true,
+			Since: time.Now(),
+			Reason: fmt.Sprintf("node %s leads a data group or holds a backlog of in-memory queues, and is low on disk space",
+				m.lowLeader),
+		}
 	default:
 		now.Disk = State{}
 	}
@@ -165,7 +170,8 @@ func (m *Monitor) SetMemory(on bool, used, limit int64) {
 	})
 
 	if on {
-		m.log.Error().Int64("used", used).Int64("limit", limit).Str("reason", m.memoryReason()).Msg("memory alarm raised; publishers are blocked")
+		m.log.Error().Int64("used", used).Int64("limit", limit).Str("reason", m.memoryReason()).
+			Msg("memory alarm raised; publishers are blocked")
 		return
 	}
 	m.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
@@ -195,7 +201,11 @@ func (m *Monitor) SetReplicas(on bool, low, voters int) {
 		now.Replicas = State{}
 		if on {
 			m.raised[2].Add(1)
-			now.Replicas = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("%d of %d nodes are low on disk or down", low, voters)}
+			now.Replicas = State{
+				On:     true,
+				Since:  time.Now(),
+				Reason: fmt.Sprintf("%d of %d nodes are low on disk or down", low, voters),
+			}
 		}
 	})
 

@@ -53,11 +53,16 @@ func NewMemoryGauge(limit int64) *MemoryGauge {
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/total:bytes"},
 		{Name: "/memory/classes/heap/released:bytes"}, {Name: "/gc/cycles/total:gc-cycles"},
 	}
-	return &MemoryGauge{limit: limit, collect: runtime.GC, now: time.Now, read: func() memoryUse {
-		metrics.Read(samples)
-		n := func(i int) uint64 { return samples[i].Value.Uint64() }
-		return memoryUse{live: int64(n(0)), total: int64(n(1) - n(2)), cycles: n(3)}
-	}}
+	return &MemoryGauge{
+		limit:   limit,
+		collect: runtime.GC,
+		now:     time.Now,
+		read: func() memoryUse {
+			metrics.Read(samples)
+			n := func(i int) uint64 { return samples[i].Value.Uint64() }
+			return memoryUse{live: int64(n(0)), total: int64(n(1) - n(2)), cycles: n(3)}
+		},
+	}
 }
 
 // Check raises or clears the memory alarm. While the alarm is on, or tenants are refused or slowed,
@@ -109,7 +114,8 @@ func (m *MemoryGauge) checkAccounts(monitor *Monitor) bool {
 	switch {
 	case slowed == before:
 	case slowed != nil:
-		monitor.log.Warn().Stringer("usage", slowed.Usage()).Msg("memory is low; the publishers of the tenant that holds the most are slowed")
+		monitor.log.Warn().Stringer("usage", slowed.Usage()).
+			Msg("memory is low; the publishers of the tenant that holds the most are slowed")
 	default:
 		monitor.log.Info().Stringer("usage", before.Usage()).Msg("the publishers of a tenant are no longer slowed for its memory")
 	}
@@ -124,7 +130,8 @@ func (m *MemoryGauge) checkAccounts(monitor *Monitor) bool {
 
 	m.reported = m.now()
 	u := refused.Usage()
-	monitor.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).Msg("a tenant has reached its memory limit (max-memory); its new objects are refused")
+	monitor.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).
+		Msg("a tenant has reached its memory limit (max-memory); its new objects are refused")
 	return true
 }
 

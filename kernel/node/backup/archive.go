@@ -33,7 +33,13 @@ func (a *archiveWriter) String() string { return "an archive" }
 
 func (a *archiveWriter) begin(name string, size int64) error {
 	a.started = true
-	return a.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: a.job.manifest.Begun})
+	return a.tar.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeReg,
+		Name:     name,
+		Size:     size,
+		Mode:     0o600,
+		ModTime:  a.job.manifest.Begun,
+	})
 }
 
 func (a *archiveWriter) put(in input) (objectstore.Checksum, error) {

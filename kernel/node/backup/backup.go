@@ -75,8 +75,9 @@ func (s Summary) Incomplete() error {
 	if len(s.Corrupt) == 0 {
 		return nil
 	}
-	return kernel.NewError(kernel.CodeCorrupt, "the backup is incomplete: %d segments, such as %s, were already corrupt or missing in the cluster; "+
-		"`trivium restore --accept-loss` restores the rest", len(s.Corrupt), path.Base(s.Corrupt[0]))
+	return kernel.NewError(kernel.CodeCorrupt,
+		"the backup is incomplete: %d segments, such as %s, were already corrupt or missing in the cluster; "+
+			"`trivium restore --accept-loss` restores the rest", len(s.Corrupt), path.Base(s.Corrupt[0]))
 }
 
 // Report describes a backup that has just been written.
@@ -144,11 +145,16 @@ type job struct {
 func (s *Source) Write(ctx context.Context, request Request) (Report, error) {
 	j := &job{ctx: ctx, node: s, fs: s.FS, request: request, meter: meter{ctx: ctx, rate: request.Rate, report: request.Progress}}
 	j.manifest = backupManifest{
-		Format: manifestFormat, Version: s.Version, Cluster: s.Identity.Cluster, Node: s.Identity.Node, Begun: s.Now().UTC(),
+		Format:  manifestFormat,
+		Version: s.Version,
+		Cluster: s.Identity.Cluster,
+		Node:    s.Identity.Node,
+		Begun:   s.Now().UTC(),
 	}
 	defer func() {
 		if err := datadir.RemoveBackupDir(s.FS, s.DataDir); err != nil {
-			s.Log.Warn().Err(err).Msg("failed to remove the temporary files of a backup; they use disk space until the next backup or start")
+			s.Log.Warn().Err(err).Msg(
+				"failed to remove the temporary files of a backup; they use disk space until the next backup or start")
 		}
 	}()
 
@@ -167,11 +173,13 @@ func (s *Source) Write(ctx context.Context, request Request) (Report, error) {
 	r := j.report
 	r.Summary = j.manifest.summary()
 	if err := r.Incomplete(); err != nil {
-		s.Log.Error().Stringer("to", j.to).Strs("segments", r.Corrupt).Msg("backup lacks segments that are corrupt or missing; it is kept, but counts as failed")
+		s.Log.Error().Stringer("to", j.to).Strs("segments", r.Corrupt).
+			Msg("backup lacks segments that are corrupt or missing; it is kept, but counts as failed")
 		return r, err
 	}
 
-	s.Log.Info().Stringer("to", j.to).Int("files", r.Files).Int64("bytes", r.Bytes).Int64("linked", r.Linked).Int64("stored", r.Stored).
+	s.Log.Info().Stringer("to", j.to).Int("files", r.Files).Int64("bytes", r.Bytes).
+		Int64("linked", r.Linked).Int64("stored", r.Stored).
 		Stringer("took", r.Took).Msg("backup complete")
 	return r, nil
 }
@@ -347,7 +355,8 @@ func (j *job) openBetweenCommits(ctx context.Context, ids []uint32) ([]replica, 
 			return replicas, err
 		}
 		if attempt == openAttempts {
-			j.node.Log.Warn().Msg("failed to delay the commits of Kafka transactions; one that commits now may be incomplete in the backup")
+			j.node.Log.Warn().Msg(
+				"failed to delay the commits of Kafka transactions; one that commits now may be incomplete in the backup")
 			return replicas, nil
 		}
 		closeAll(replicas)
@@ -406,7 +415,9 @@ func (j *job) catalog(ctx context.Context) error {
 	}
 	v := s.Catalog.State().Version() // read last, so that no copied file is of a later one
 	j.manifest.ClusterVersion, j.manifest.Release = v, v.Release()
-	j.manifest.Groups = append(j.manifest.Groups, backupGroup{metasvc.CatalogGroup, meta.Index, meta.Index, s.Catalog.Raft().Term()})
+	j.manifest.Groups = append(j.manifest.Groups, backupGroup{
+		metasvc.CatalogGroup, meta.Index, meta.Index, s.Catalog.Raft().Term(),
+	})
 	return nil
 }
 

@@ -226,7 +226,8 @@ func resolve(ctx context.Context, store objectstore.Store, name string) (locatio
 
 	last := found[len(found)-1]
 	if first := found[0]; first.cluster != last.cluster {
-		return location{}, fmt.Errorf("the bucket has backups of several clusters; name one, such as %s/%s or %s/%s", first.cluster, id, last.cluster, id)
+		return location{}, fmt.Errorf("the bucket has backups of several clusters; name one, such as %s/%s or %s/%s",
+			first.cluster, id, last.cluster, id)
 	}
 	return last, nil
 }

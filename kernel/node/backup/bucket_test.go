@@ -31,7 +31,14 @@ func startJob(t *testing.T, store objectstore.Store, request Request) *job {
 	fsys := vfstest.NewMem()
 	must(t, fsys.MkdirAll("data"))
 	source := &Source{FS: fsys, DataDir: "data", Objects: store, DeleteDelay: time.Hour, Now: time.Now}
-	j := &job{ctx: t.Context(), node: source, fs: fsys, request: request, manifest: *sampleManifest(), meter: meter{ctx: t.Context()}}
+	j := &job{
+		ctx:      t.Context(),
+		node:     source,
+		fs:       fsys,
+		request:  request,
+		manifest: *sampleManifest(),
+		meter:    meter{ctx: t.Context()},
+	}
 	j.manifest.Files = nil
 	j.manifest.Begun = time.Now().UTC()
 	must(t, j.prepare())
@@ -41,14 +48,24 @@ func startJob(t *testing.T, store objectstore.Store, request Request) *job {
 
 // segmentFile describes a segment whose name is its content.
 func segmentFile(content string) backupFile {
-	return backupFile{Name: "group-1/segments/" + content, Size: int64(len(content)), Segment: 1, Sum: sha256.Sum256([]byte(content))}
+	return backupFile{
+		Name:    "group-1/segments/" + content,
+		Size:    int64(len(content)),
+		Segment: 1,
+		Sum:     sha256.Sum256([]byte(content)),
+	}
 }
 
 func addSegments(t *testing.T, j *job, contents ...string) {
 	t.Helper()
 	for _, content := range contents {
 		if f := segmentFile(content); !j.reuse(f) {
-			must(t, j.add(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(content)), nil }}))
+			must(t, j.add(input{
+				backupFile: f,
+				open: func() (io.ReadCloser, error) {
+					return io.NopCloser(strings.NewReader(content)), nil
+				},
+			}))
 		}
 	}
 }
@@ -193,11 +210,20 @@ func TestIDsRiseWhenTheClockDoesNot(t *testing.T) {
 
 func TestLatestIsRefusedIfItFitsSeveralClusters(t *testing.T) {
 	store := objectstoretest.NewMemory()
-	for _, key := range []string{"a/backups/manifests/20300101T000000Z.json", "a/backups/manifests/20300102T000000Z.json", "b/backups/manifests/20300103T000000Z.json"} {
+	for _, key := range []string{
+		"a/backups/manifests/20300101T000000Z.json",
+		"a/backups/manifests/20300102T000000Z.json",
+		"b/backups/manifests/20300103T000000Z.json",
+	} {
 		must(t, objectstore.PutBytes(t.Context(), store, key, nil))
 	}
 	for name, want := range map[string]location{
-		"latest": {}, "c/latest": {}, "a/latest": {"a", "20300102T000000Z"}, "20300101T000000Z": {"a", "20300101T000000Z"}, "b/20300101T000000Z": {},
+		"latest":   {},
+		"c/latest": {},
+		"a/latest": {"a", "20300102T000000Z"},
+		"20300101T000000Z": {"a",
+			"20300101T000000Z"},
+		"b/20300101T000000Z": {},
 	} {
 		if got, err := resolve(t.Context(), store, name); got != want || (err == nil) != (want != location{}) {
 			t.Errorf("resolve(%s) = %v, %v; want %v", name, got, err, want)
@@ -220,13 +246,18 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 		openLocal := func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("local")), nil }
 		must(t, j.addRemoteSegment(segmentFile("local"), "c/segments/1/local", openLocal))
 		must(t, commit(j))
-		if want := []string{"group-1/segments/damaged", "group-1/segments/lost"}; !slices.Equal(j.manifest.Corrupt, want) || len(j.manifest.Files) != 3 {
-			t.Errorf("backup to %v: got the corrupt segments %q and %d files, want %q and 3", j.to, j.manifest.Corrupt, len(j.manifest.Files), want)
+		if want := []string{
+			"group-1/segments/damaged",
+			"group-1/segments/lost",
+		}; !slices.Equal(j.manifest.Corrupt, want) || len(j.manifest.Files) != 3 {
+			t.Errorf("backup to %v: got the corrupt segments %q and %d files, want %q and 3",
+				j.to, j.manifest.Corrupt, len(j.manifest.Files), want)
 		}
 	}
 	late := startJob(t, store, Request{Bucket: true})
 	late.manifest.Begun = late.manifest.Begun.Add(-time.Hour)
-	if err := late.addRemoteSegment(segmentFile("expired"), "c/segments/1/expired", nil); !errors.Is(err, objectstore.ErrNotFound) {
+	if err := late.addRemoteSegment(segmentFile("expired"),
+		"c/segments/1/expired", nil); !errors.Is(err, objectstore.ErrNotFound) {
 		t.Errorf("absent object after the delete delay: got %v, want the backup to fail", err)
 	}
 	for _, key := range store.Keys("c/segments/") {

@@ -118,7 +118,14 @@ func (l *bucketLock) end(state *backuppb.State, stored *Report, failure error) {
 	now := l.now().UnixMilli()
 	complete := stored != nil && stored.Incomplete() == nil
 	if complete {
-		state.Success = &backuppb.Run{Node: run.Node, Begun: run.Begun, Ended: now, Id: stored.ID, Bytes: stored.Bytes, Stored: stored.Stored}
+		state.Success = &backuppb.Run{
+			Node:   run.Node,
+			Begun:  run.Begun,
+			Ended:  now,
+			Id:     stored.ID,
+			Bytes:  stored.Bytes,
+			Stored: stored.Stored,
+		}
 	}
 
 	if failure != nil {

@@ -67,7 +67,15 @@ type backupFile struct {
 }
 
 func (m *backupManifest) summary() Summary {
-	s := Summary{ID: m.ID, Cluster: m.Cluster, Node: m.Node, Begun: m.Begun, Took: m.Ended.Sub(m.Begun), Files: len(m.Files), Corrupt: m.Corrupt}
+	s := Summary{
+		ID:      m.ID,
+		Cluster: m.Cluster,
+		Node:    m.Node,
+		Begun:   m.Begun,
+		Took:    m.Ended.Sub(m.Begun),
+		Files:   len(m.Files),
+		Corrupt: m.Corrupt,
+	}
 	for _, f := range m.Files {
 		s.Bytes += f.Size
 	}
@@ -122,7 +130,8 @@ func (m *backupManifest) check() error {
 	}
 
 	for _, f := range m.Files {
-		if !inDataDir(f.Name) || f.Size < 0 || (f.Object != "" && (!fs.ValidPath(f.Object) || !strings.HasPrefix(f.Object, "segments/"))) {
+		if !inDataDir(f.Name) || f.Size < 0 ||
+			(f.Object != "" && (!fs.ValidPath(f.Object) || !strings.HasPrefix(f.Object, "segments/"))) {
 			return fmt.Errorf("%w: invalid manifest entry %q of %d bytes", ErrBackup, f.Name, f.Size)
 		}
 	}

@@ -14,7 +14,13 @@ import (
 
 func sampleManifest() *backupManifest {
 	return &backupManifest{
-		Format: manifestFormat, ClusterVersion: version.Latest, Version: "1", Cluster: "c", Node: "1", Begun: time.Unix(1, 0).UTC(),
+		Format:         manifestFormat,
+		ClusterVersion: version.Latest,
+		Version:        "1",
+		Cluster:        "c",
+		Node:           "1",
+		Begun: time.Unix(1,
+			0).UTC(),
 		Groups: []backupGroup{{0, 3, 3, 1}, {1, 4, 9, 2}},
 		Files:  []backupFile{{Name: path.Join(datadir.WALDir, "a"), Size: 1}},
 	}
@@ -135,21 +141,25 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	if err := writeManifest(fsys, "b", sampleManifest()); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"), Target{FS: fsys, Dir: "d", NodeID: "1"}); !errors.Is(err, ErrBackup) { // another checksum
+	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"),
+		Target{FS: fsys, Dir: "d", NodeID: "1"}); !errors.Is(err, ErrBackup) {
+		// another checksum
 		t.Errorf("%v", err)
 	}
 	if names, err := fsys.List("d"); err != nil || len(names) > 0 {
 		t.Errorf("%v is left, %v", names, err)
 	}
 	fsys.SetFree(0)
-	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"), Target{FS: fsys, Dir: "d", NodeID: "1"}); !errors.Is(err, vfs.ErrNoSpace) {
+	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"),
+		Target{FS: fsys, Dir: "d", NodeID: "1"}); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("%v", err)
 	}
 	if names, err := fsys.List("d"); err != nil || len(names) > 0 {
 		t.Errorf("%v is left, %v", names, err)
 	}
 	fsys.SetFree(-1)
-	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"), Target{FS: fsys, Dir: "b", NodeID: "1"}); !errors.Is(err, ErrNotEmpty) {
+	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"),
+		Target{FS: fsys, Dir: "b", NodeID: "1"}); !errors.Is(err, ErrNotEmpty) {
 		t.Errorf("%v", err)
 	}
 	if names, err := fsys.List("b"); err != nil || len(names) != 2 {

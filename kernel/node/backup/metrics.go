@@ -3,10 +3,14 @@ package backup
 import "github.com/prometheus/client_golang/prometheus"
 
 var (
-	descInterval = prometheus.NewDesc("trivium_backup_interval_seconds", "Time between scheduled backups to the bucket; 0 if there is no schedule.", nil, nil)
-	descSuccess  = prometheus.NewDesc("trivium_backup_last_success_timestamp_seconds", "Start of the cluster's latest complete backup to the bucket; 0 if there is none.", nil, nil)
-	descFailures = prometheus.NewDesc("trivium_backup_failures_total", "Failed backups of the cluster to the bucket, and failures to delete old ones.", nil, nil)
-	descRunning  = prometheus.NewDesc("trivium_backup_running", "1 while a node of the cluster writes a backup to the bucket.", nil, nil)
+	descInterval = prometheus.NewDesc("trivium_backup_interval_seconds",
+		"Time between scheduled backups to the bucket; 0 if there is no schedule.", nil, nil)
+	descSuccess = prometheus.NewDesc("trivium_backup_last_success_timestamp_seconds",
+		"Start of the cluster's latest complete backup to the bucket; 0 if there is none.", nil, nil)
+	descFailures = prometheus.NewDesc("trivium_backup_failures_total",
+		"Failed backups of the cluster to the bucket, and failures to delete old ones.", nil, nil)
+	descRunning = prometheus.NewDesc("trivium_backup_running",
+		"1 while a node of the cluster writes a backup to the bucket.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

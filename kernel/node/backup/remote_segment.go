@@ -44,7 +44,12 @@ func (j *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.Re
 
 	logged := f.Sum
 	f.Size = size
-	if f.Sum, err = j.to.put(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(content), nil }}); err != nil {
+	if f.Sum, err = j.to.put(input{
+		backupFile: f,
+		open: func() (io.ReadCloser, error) {
+			return io.NopCloser(content), nil
+		},
+	}); err != nil {
 		return fmt.Errorf("copy %s: %w", f.Name, err)
 	}
 

@@ -79,8 +79,14 @@ func Restore(ctx context.Context, origin Origin, to Target) (s Summary, clusterI
 
 	s = from.manifest.summary()
 	r := &restoreJob{
-		Target: to, from: from, meter: meter{ctx: ctx, report: to.Progress, total: s.Bytes},
-		node: datadir.Identity{ClusterVersion: from.manifest.ClusterVersion, Node: to.NodeID, Incarnation: cluster.NewIncarnation()},
+		Target: to,
+		from:   from,
+		meter:  meter{ctx: ctx, report: to.Progress, total: s.Bytes},
+		node: datadir.Identity{
+			ClusterVersion: from.manifest.ClusterVersion,
+			Node:           to.NodeID,
+			Incarnation:    cluster.NewIncarnation(),
+		},
 	}
 	r.node.Bootstrap()
 	if err := r.run(); err != nil {
@@ -173,7 +179,10 @@ func (r *restoreJob) file(f backupFile) error {
 
 // invalid wraps corruption errors in ErrBackup.
 func (r *restoreJob) invalid(err error) error {
-	for _, target := range []error{wal.ErrCorrupt, wal.ErrMissing, wal.ErrVersion, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, checkpoint.ErrNone, checkpoint.ErrVersion} {
+	for _, target := range []error{
+		wal.ErrCorrupt, wal.ErrMissing, wal.ErrVersion, raftgroup.ErrCorrupt,
+		checkpoint.ErrCorrupt, checkpoint.ErrNone, checkpoint.ErrVersion,
+	} {
 		if errors.Is(err, target) {
 			return fmt.Errorf("%s: %w: %w", r.from.name, ErrBackup, err)
 		}
@@ -238,7 +247,8 @@ func (r *restoreJob) isolateGroup(log *wal.Group, g backupGroup) error {
 
 	last, _, _, err := raftgroup.End(log, meta)
 	if err == nil && (g.Checkpoint != meta.Index || g.Last != last) {
-		err = fmt.Errorf("%w: checkpoint %d and log to %d, not %d and %d", raftgroup.ErrCorrupt, meta.Index, last, g.Checkpoint, g.Last)
+		err = fmt.Errorf("%w: checkpoint %d and log to %d, not %d and %d",
+			raftgroup.ErrCorrupt, meta.Index, last, g.Checkpoint, g.Last)
 	}
 	return err
 }

@@ -52,14 +52,17 @@ func TestBarrierIsRetriedDuringAnElection(t *testing.T) {
 
 func TestFetchIsRetriedDuringAnElection(t *testing.T) {
 	var streamCtx context.Context
-	j := &job{ctx: t.Context(), node: &Source{Fetch: func(ctx context.Context, _ uint32) (io.ReadCloser, error) {
-		first := streamCtx == nil
-		streamCtx = ctx
-		if first {
-			return nil, errors.New("this node is not the leader of the data group")
-		}
-		return io.NopCloser(strings.NewReader("")), nil
-	}}}
+	j := &job{
+		ctx: t.Context(),
+		node: &Source{Fetch: func(ctx context.Context, _ uint32) (io.ReadCloser, error) {
+			first := streamCtx == nil
+			streamCtx = ctx
+			if first {
+				return nil, errors.New("this node is not the leader of the data group")
+			}
+			return io.NopCloser(strings.NewReader("")), nil
+		}},
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	_, err := j.fetch(ctx, 1)
 	cancel()

@@ -58,7 +58,11 @@ type Service struct {
 // NewService returns a Service. The schedule needs Run.
 func NewService(cfg Config) *Service {
 	cfg.Schedule.Keep = cmp.Or(cfg.Schedule.Keep, defaultKeep)
-	return &Service{cfg: cfg, started: time.Now(), lock: bucketLock{controller: cfg.Controller, cluster: cfg.Cluster, node: cfg.Node, now: cfg.Now}}
+	return &Service{
+		cfg:     cfg,
+		started: time.Now(),
+		lock:    bucketLock{controller: cfg.Controller, cluster: cfg.Cluster, node: cfg.Node, now: cfg.Now},
+	}
 }
 
 // Write makes a backup; see Node.Backup. A backup to the bucket also prunes the older ones, and
@@ -137,7 +141,8 @@ func (s *Service) runIfDue(ctx context.Context) {
 	}
 	request := Request{Bucket: true, Rate: s.cfg.Schedule.Rate, holdCommits: s.cfg.HoldCommits}
 	if r, err := s.writeBucket(ctx, ctx, request); err != nil && r.Incomplete() == nil && ctx.Err() == nil {
-		s.cfg.Logger.Error().Err(err).Stringer("retry_in", min(s.cfg.Schedule.Interval, failurePause)).Msg("the scheduled backup failed")
+		s.cfg.Logger.Error().Err(err).Stringer("retry_in", min(s.cfg.Schedule.Interval, failurePause)).
+			Msg("the scheduled backup failed")
 	}
 }
 
@@ -178,8 +183,12 @@ type Status struct {
 func (s *Service) Status() Status {
 	state := s.lock.state()
 	status := Status{
-		Enabled: s.cfg.Objects != nil, Schedule: s.cfg.Schedule,
-		Running: state.Running, Success: state.Success, Failure: state.Failure, Failures: state.Failures,
+		Enabled:  s.cfg.Objects != nil,
+		Schedule: s.cfg.Schedule,
+		Running:  state.Running,
+		Success:  state.Success,
+		Failure:  state.Failure,
+		Failures: state.Failures,
 	}
 	if status.Enabled && s.cfg.Schedule.Interval > 0 {
 		status.Next = time.UnixMilli(max(s.next(state).UnixMilli(), s.cfg.Now().UnixMilli()))
@@ -188,8 +197,10 @@ func (s *Service) Status() Status {
 }
 
 var backupTask = background.Task{
-	Name: "backup", Title: "Scheduled backups fail",
-	Advice: "Check the object store and the object_store settings, and see `trivium backup status`. Raise backup.rate if a backup takes too long.",
+	Name:  "backup",
+	Title: "Scheduled backups fail",
+	Advice: "Check the object store and the object_store settings, and see `trivium backup status`. " +
+		"Raise backup.rate if a backup takes too long.",
 }
 
 // overdueGrace is how long a backup may take beyond two intervals, or after the start of the node.
@@ -251,7 +262,8 @@ func (s *Service) Verify(ctx context.Context, id string, progress func(done, tot
 	case err != nil:
 		err = kernel.NewError(kernel.CodeUnavailable, "%v", err)
 	case len(damaged) > 0:
-		s.cfg.Logger.Error().Str("backup", summary.ID).Int("files", len(damaged)).Msg("a backup has damaged files and cannot be restored; make a full backup")
+		s.cfg.Logger.Error().Str("backup", summary.ID).Int("files", len(damaged)).
+			Msg("a backup has damaged files and cannot be restored; make a full backup")
 	}
 	return summary, damaged, err
 }

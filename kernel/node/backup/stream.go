@@ -42,7 +42,16 @@ func openLocal(ctx context.Context, fsys vfs.FS, store *store.Replica, index uin
 		return nil, err
 	}
 
-	r := &localReplica{data, &backuppb.Header{Checkpoint: data.Checkpoint.Index, Last: data.Last, Term: store.Raft().Term(), Missing: data.Missing, Split: data.Split}}
+	r := &localReplica{
+		data,
+		&backuppb.Header{
+			Checkpoint: data.Checkpoint.Index,
+			Last:       data.Last,
+			Term:       store.Raft().Term(),
+			Missing:    data.Missing,
+			Split:      data.Split,
+		},
+	}
 	for _, f := range data.Files {
 		size := f.Size
 		if f.Key == "" {
@@ -124,7 +133,9 @@ func Send(ctx context.Context, fsys vfs.FS, store *store.Replica, w io.Writer) e
 	out := partWriter{bufio.NewWriterSize(w, backupChunk)}
 	err = out.send(&backuppb.Part{Part: &backuppb.Part_Header{Header: r.head}})
 	err = errors.Join(err, r.entries(func(l *raft.Log) error {
-		return out.send(&backuppb.Part{Part: &backuppb.Part_Entry{Entry: &backuppb.Entry{Index: l.Index, Term: l.Term, Type: uint32(l.Type), Data: l.Data}}})
+		return out.send(&backuppb.Part{
+			Part: &backuppb.Part_Entry{Entry: &backuppb.Entry{Index: l.Index, Term: l.Term, Type: uint32(l.Type), Data: l.Data}},
+		})
 	}))
 	if err == nil {
 		err = errors.Join(out.send(&backuppb.Part{Part: &backuppb.Part_EndOfLog{EndOfLog: true}}), out.w.Flush())

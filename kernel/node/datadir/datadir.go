@@ -228,7 +228,8 @@ func OpenLog(fsys vfs.FS, dir string, id Identity, opts wal.Options) (*wal.WAL, 
 
 	log, err := wal.Open(fsys, path.Join(dir, WALDir), opts)
 	if errors.Is(err, wal.ErrMissing) {
-		return nil, fmt.Errorf("%s: %w: the write-ahead log, which holds confirmed messages, is missing: %w", dir, ErrIncomplete, err)
+		return nil, fmt.Errorf("%s: %w: the write-ahead log, which holds confirmed messages, is missing: %w",
+			dir, ErrIncomplete, err)
 	}
 	if err != nil {
 		return nil, err

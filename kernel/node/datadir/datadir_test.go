@@ -43,7 +43,8 @@ func TestDataDirectory(t *testing.T) {
 		t.Errorf("second process: %v", err)
 	}
 	brokertest.Close(t, b)
-	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, datadir.ErrIdentity) {
+	if _, err := broker.Open(brokertest.Soon(t),
+		broker.Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("another node: %v", err)
 	}
 	cluster := b.Node.ClusterID()
@@ -88,7 +89,8 @@ func TestIncompleteDirectory(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 2 {
-				if b, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
+				if b, err := broker.Open(brokertest.Soon(t),
+					broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
 					if err == nil {
 						brokertest.Close(t, b)
 					}
@@ -108,9 +110,13 @@ func TestFirstStartInterrupted(t *testing.T) {
 		disk := vfstest.NewMem()
 		var left *vfstest.MemFS
 		var once sync.Once // operations come from several goroutines
-		fault := vfstest.NewFault(disk, vfstest.Rule{After: after, Err: power, Before: func(vfstest.Op, string) {
-			once.Do(func() { left = disk.CrashClone(nil) })
-		}})
+		fault := vfstest.NewFault(disk, vfstest.Rule{
+			After: after,
+			Err:   power,
+			Before: func(vfstest.Op, string) {
+				once.Do(func() { left = disk.CrashClone(nil) })
+			},
+		})
 		if b, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: "/node", FS: fault}); err == nil {
 			_ = b.WaitReady(brokertest.Soon(t)) // it may have failed
 			brokertest.Close(t, b)
@@ -124,7 +130,11 @@ func TestFirstStartInterrupted(t *testing.T) {
 
 func TestRefusesOlderDirectory(t *testing.T) {
 	dir := t.TempDir()
-	brokertest.Must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{ClusterVersion: version.Oldest - 1, Node: "1", Used: true}))
+	brokertest.Must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{
+		ClusterVersion: version.Oldest - 1,
+		Node:           "1",
+		Used:           true,
+	}))
 	if _, _, err := datadir.Open(vfs.OS(), dir, "", false); !errors.Is(err, version.ErrUnsupported) {
 		t.Errorf("opening a directory of the previous format: got %v, want %v", err, version.ErrUnsupported)
 	}

@@ -65,7 +65,8 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	switch {
 	case err == nil:
 	case NeedsRecovery(err) && !accept:
-		err = fmt.Errorf("%s: %w; add --accept-loss to --force-new-cluster to discard the corrupt data and list the losses", dir, err)
+		err = fmt.Errorf("%s: %w; add --accept-loss to --force-new-cluster to discard the corrupt data and list the losses",
+			dir, err)
 	default:
 		err = fmt.Errorf("%s: %w", dir, err)
 	}
@@ -167,7 +168,14 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 
 // inspectGroups returns the newest checkpoint of each ready data group that this node has, and
 // records what it lacks. That includes the groups of splits that its catalog has not finished.
-func (c *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wal.WAL, state *catalog.State, accept bool) (map[uint32]checkpoint.Meta, error) {
+func (c *NewCluster) inspectGroups(
+	fsys vfs.FS,
+	dir string,
+	file Identity,
+	w *wal.WAL,
+	state *catalog.State,
+	accept bool,
+) (map[uint32]checkpoint.Meta, error) {
 	var ready, missing []uint32
 	state.DataGroups(func(g *catalog.DataGroup) {
 		if g.Ready {
@@ -179,7 +187,9 @@ func (c *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wa
 		return nil, err
 	}
 
-	ready = append(ready, slices.DeleteFunc(stored, func(id uint32) bool { return state.SplitDone(id) || !raftgroup.SplitOff(w.Group(id)) })...)
+	ready = append(ready, slices.DeleteFunc(stored, func(id uint32) bool {
+		return state.SplitDone(id) || !raftgroup.SplitOff(w.Group(id))
+	})...)
 	c.Messages = map[uint32]uint64{}
 	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
 	for _, id := range ready {
@@ -210,14 +220,20 @@ func (c *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wa
 	case len(c.Others) == 0:
 		return nil, ErrSingleNode
 	case len(missing) > 0 && !accept:
-		return nil, fmt.Errorf("%w: this node has no replica of the data groups %v, whose queues and topics would restart empty", ErrIncomplete, missing)
+		return nil, fmt.Errorf("%w: this node has no replica of the data groups %v, whose queues and topics would restart empty",
+			ErrIncomplete, missing)
 	}
 	return kept, nil
 }
 
 // inspect adds the other members of a group to Others, and returns its newest checkpoint and
 // its last index.
-func (c *NewCluster) inspect(fsys vfs.FS, checkpoints string, log *wal.Group, file Identity) (newest checkpoint.Meta, last uint64, err error) {
+func (c *NewCluster) inspect(
+	fsys vfs.FS,
+	checkpoints string,
+	log *wal.Group,
+	file Identity,
+) (newest checkpoint.Meta, last uint64, err error) {
 	if newest, err = newestCheckpoint(fsys, checkpoints); err != nil {
 		return newest, 0, err
 	}

@@ -33,7 +33,8 @@ var ErrCorrupt = errors.New("the data directory is corrupt")
 // ErrMember means that a cluster member should be rebuilt from its peers instead of
 // discarding data.
 var ErrMember = errors.New("the node is a cluster member and can get its data back from the other nodes: run " +
-	"`trivium cluster remove NODE` at one of them, then start it with an empty data directory and --join (cluster.rejoin auto does that for a corrupt log or checkpoint)")
+	"`trivium cluster remove NODE` at one of them, " +
+	"then start it with an empty data directory and --join (cluster.rejoin auto does that for a corrupt log or checkpoint)")
 
 // NeedsRecovery reports whether err indicates corrupt or missing data.
 func NeedsRecovery(err error) bool {
@@ -108,7 +109,11 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 }
 
 func (r *recovery) found(file, what, lost string) {
-	r.out.Findings = append(r.out.Findings, Finding{strings.TrimPrefix(strings.ReplaceAll(file, r.work, r.dir), r.dir+"/"), strings.ReplaceAll(what, r.work, r.dir), lost})
+	r.out.Findings = append(r.out.Findings, Finding{
+		strings.TrimPrefix(strings.ReplaceAll(file, r.work, r.dir), r.dir+"/"),
+		strings.ReplaceAll(what, r.work, r.dir),
+		lost,
+	})
 }
 
 // dryRun repairs copies of the files to find out what would be lost.
@@ -187,7 +192,8 @@ func (r *recovery) recordIn(log *wal.Group, raftID string) error {
 	if err != nil {
 		return err
 	}
-	if err := raftgroup.BootstrapLog(log, newest, []raftgroup.Server{{ID: raftID, Address: raftID}}); err != nil { // if all of it is lost
+	if err := raftgroup.BootstrapLog(log, newest, []raftgroup.Server{{ID: raftID, Address: raftID}}); err != nil {
+		// if all of it is lost
 		return err
 	}
 
@@ -372,7 +378,8 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 	case last > 0 && last < index:
 		// The checkpoint contains all of these entries, and the log could not continue after it without a
 		// gap.
-		r.found(path.Join(r.dir, WALDir), fmt.Sprintf("the log of %s ends at %d, before its checkpoint at %d: newer files are missing", name, last, index),
+		r.found(path.Join(r.dir, WALDir),
+			fmt.Sprintf("the log of %s ends at %d, before its checkpoint at %d: newer files are missing", name, last, index),
 			fmt.Sprintf("%s: entries from %d on", name, index+1))
 		return g.DeleteRange(first, last)
 	case last == 0 && index == 0 && len(r.out.Findings) > 0:
@@ -423,7 +430,8 @@ func (r *recovery) segments(id uint32, bad []store.BadSegment, names *catalog.St
 		}
 		if s.Gone && r.work == r.dir && !errors.Is(s.Err, fs.ErrNotExist) {
 			to := path.Join(r.out.Aside, GroupDir(id), "segments")
-			if err := errors.Join(r.fs.MkdirAll(to), segment.Rename(r.fs, s.File, path.Join(to, path.Base(s.File))), r.fs.SyncDir(to), r.fs.SyncDir(path.Dir(s.File))); err != nil {
+			if err := errors.Join(r.fs.MkdirAll(to), segment.Rename(r.fs, s.File, path.Join(to, path.Base(s.File))),
+				r.fs.SyncDir(to), r.fs.SyncDir(path.Dir(s.File))); err != nil {
 				return err
 			}
 		}
@@ -439,7 +447,8 @@ func lostIn(s store.BadSegment, names *catalog.State) string {
 		if t, ok := names.TopicByID(l.Topic); ok {
 			name = t.Tenant + " " + t.Name
 		}
-		lost = append(lost, fmt.Sprintf("topic %s, partition %d: offsets %d to %d, unless stored in another segment", name, l.Partition, l.First, l.Last))
+		lost = append(lost, fmt.Sprintf("topic %s, partition %d: offsets %d to %d, unless stored in another segment",
+			name, l.Partition, l.First, l.Last))
 	}
 	return strings.Join(lost, "; ")
 }

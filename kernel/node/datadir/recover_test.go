@@ -148,7 +148,8 @@ func TestRecoverLog(t *testing.T) {
 	dir := recoverable(t, count)
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	corruptByte(t, log[len(log)-1], 150<<10)
-	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
+	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); err == nil ||
+		!strings.Contains(err.Error(), "trivium recover") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	found := recovered(t, dir)
@@ -178,11 +179,13 @@ func TestRecoverMember(t *testing.T) {
 	}
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	corruptByte(t, log[len(log)-1], 150<<10)
-	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "--join") {
+	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) ||
+		!strings.Contains(err.Error(), "--join") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	before := fingerprint(t, dir)
-	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) || len(found.Findings) != 1 {
+	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) ||
+		len(found.Findings) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if fingerprint(t, dir) != before {
@@ -231,7 +234,8 @@ func TestRecoverCheckpoints(t *testing.T) {
 			corruptByte(t, list[1], -1)
 			if all {
 				corruptByte(t, list[0], -1)
-				if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
+				if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); err == nil ||
+					!strings.Contains(err.Error(), "trivium recover") {
 					t.Fatalf("got %v, want a start-up error with instructions", err)
 				}
 			}
@@ -270,7 +274,8 @@ func TestRecoverSegment(t *testing.T) {
 	if len(found) != 1 || at < 0 {
 		t.Fatalf("%+v", found)
 	}
-	if _, err := fmt.Sscanf(found[0].Lost[at:], "offsets %d to %d", &first, &last); err != nil || first != 0 || last <= first || last >= count {
+	if _, err := fmt.Sscanf(found[0].Lost[at:], "offsets %d to %d", &first, &last); err != nil ||
+		first != 0 || last <= first || last >= count {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	b := brokertest.Open(t, dir)

@@ -60,7 +60,10 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 
 	text := found.Error()
 	r := Rejoin{
-		Incarnation: cluster.NewIncarnation(), Found: text[:min(len(text), maxFound)], Aside: fmt.Sprintf("%s%d", prefix, now.Unix()),
+		Incarnation: cluster.NewIncarnation(),
+		Found:       text[:min(len(text), maxFound)],
+		Aside: fmt.Sprintf("%s%d",
+			prefix, now.Unix()),
 		Former: cluster.Former{Raft: was.RaftID(), Incarnation: was.Incarnation, Cluster: was.Cluster},
 	}
 	r.Raft = cluster.RaftName(was.Node, r.Incarnation)
@@ -138,5 +141,6 @@ func (r *Rejoin) Archive(fsys vfs.FS, dir string) error {
 	if err := fsys.MkdirAll(aside); err != nil { // the operator may already have deleted it
 		return err
 	}
-	return errors.Join(fsys.Rename(path.Join(dir, RejoinName), path.Join(aside, RejoinName)), fsys.SyncDir(aside), fsys.SyncDir(dir))
+	return errors.Join(fsys.Rename(path.Join(dir, RejoinName), path.Join(aside, RejoinName)),
+		fsys.SyncDir(aside), fsys.SyncDir(dir))
 }

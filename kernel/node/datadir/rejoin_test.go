@@ -55,7 +55,9 @@ func TestRejoinAfterCorruption(t *testing.T) {
 	if len(aside) != 1 {
 		t.Fatalf("%v", aside)
 	}
-	for _, name := range []string{datadir.WALDir, datadir.CatalogDir, datadir.GroupDir(1), datadir.GroupDir(3), datadir.NodeFileName, datadir.RejoinName} {
+	for _, name := range []string{
+		datadir.WALDir, datadir.CatalogDir, datadir.GroupDir(1), datadir.GroupDir(3), datadir.NodeFileName, datadir.RejoinName,
+	} {
 		if _, err := os.Stat(filepath.Join(aside[0], name)); err != nil {
 			t.Error(err)
 		}
@@ -71,7 +73,8 @@ func TestRejoinAfterCorruption(t *testing.T) {
 	peers[i].Stop(t)
 	corruptByte(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off.Cluster.Rejoin = true
-	if _, err := broker.Open(brokertest.Soon(t), off); !errors.Is(err, datadir.ErrRejoined) || !strings.Contains(err.Error(), filepath.Base(aside[0])) {
+	if _, err := broker.Open(brokertest.Soon(t), off); !errors.Is(err, datadir.ErrRejoined) ||
+		!strings.Contains(err.Error(), filepath.Base(aside[0])) {
 		t.Errorf("a second time: %v", err)
 	}
 	for j, p := range peers {
@@ -94,7 +97,12 @@ func TestRejoinNotForAMissingLog(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), brokertest.Patience)
 	defer cancel()
-	_, err := broker.Open(ctx, broker.Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[1], Rejoin: true}})
+	_, err := broker.Open(ctx, broker.Config{
+		DataDir: dirs[1],
+		NodeID:  "2",
+		Logger:  zerolog.Nop(),
+		Cluster: node.Cluster{Listen: at[1], Rejoin: true},
+	})
 	if !errors.Is(err, datadir.ErrIncomplete) || !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("%v", err)
 	}

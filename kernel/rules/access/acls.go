@@ -25,7 +25,8 @@ func CheckACL(acl kernel.ACL) error {
 	case acl.Resource.String() == "":
 		problem = "the resource must be queue, exchange, topic, group, transactional_id or cluster"
 	case acl.Operation.String() == "":
-		problem = "the access must be all, read, write, create, delete, alter, describe, describe_configs, alter_configs or another operation of Kafka"
+		problem = "the access must be all, read, write, create, delete, alter, " +
+			"describe, describe_configs, alter_configs or another operation of Kafka"
 	case !acl.Resource.IsKafka() && acl.Operation != kernel.OpAll && !slices.Contains(acl.Resource.Operations(), acl.Operation):
 		problem = "the access must be all, configure, read, write, create, delete, describe or, for a queue, alter"
 	case acl.Name == "" || len(acl.Name) > maxACLName || !utf8.ValidString(acl.Name):
@@ -51,7 +52,8 @@ func CheckACLs(sets ...kernel.ACLs) error {
 		}
 	}
 	if count > MaxACLs || bytes > MaxACLBytes {
-		return kernel.NewError(kernel.CodeInvalid, "a user or role has at most %d ACLs, with names of %d bytes in total; use prefixes", MaxACLs, MaxACLBytes)
+		return kernel.NewError(kernel.CodeInvalid,
+			"a user or role has at most %d ACLs, with names of %d bytes in total; use prefixes", MaxACLs, MaxACLBytes)
 	}
 	return nil
 }

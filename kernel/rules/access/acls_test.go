@@ -27,7 +27,12 @@ func putACL(user string, acl kernel.ACL) catalog.Op {
 
 func TestOnlyADenialOfReadingHidesTheContentOfTraces(t *testing.T) {
 	for op, want := range map[kernel.Operation]bool{kernel.OpRead: false, kernel.OpAll: false, kernel.OpWrite: true} {
-		d := directoryWith(t, putACL(kernel.AnyUser, kernel.ACL{Deny: true, Resource: kernel.ResourceTopic, Operation: op, Name: "payroll"}))
+		d := directoryWith(t, putACL(kernel.AnyUser, kernel.ACL{
+			Deny:      true,
+			Resource:  kernel.ResourceTopic,
+			Operation: op,
+			Name:      "payroll",
+		}))
 		if got := d.Rights("anna", "/", "").MayReadAll(); got != want {
 			t.Errorf("MayReadAll with a denial of %s: got %t, want %t", op, got, want)
 		}
@@ -46,7 +51,8 @@ func TestKeptOwnerHasEarlierAndLaterDenials(t *testing.T) {
 		"later":   denying.OwnerRights(kept(plain), "/", ""),
 	} {
 		if denied, other := r.may(kernel.Read, "payroll"), r.may(kernel.Read, "orders"); denied || !other {
-			t.Errorf("reading with the %s denial: got %t for its queue and %t for another, want false and true", when, denied, other)
+			t.Errorf("reading with the %s denial: got %t for its queue and %t for another, want false and true",
+				when, denied, other)
 		}
 	}
 }
@@ -64,8 +70,14 @@ func TestExternalIdentityHasTheACLsOfItsNameOnlyInItsTenants(t *testing.T) {
 
 func TestZeroOwnerMayDoNothing(t *testing.T) {
 	d := directoryWith(t)
-	for owner, want := range map[kernel.Owner]bool{{}: false, kernel.DecodeOwner("anna"): false, kernel.Unrestricted: true, kernel.NewOwner("anna"): true} {
-		reads, binds := d.OwnerRights(owner, "/", "").may(kernel.Read, "orders"), d.Author(owner, "/").Message("a/b", false).Allowed
+	for owner, want := range map[kernel.Owner]bool{
+		{}:                         false,
+		kernel.DecodeOwner("anna"): false,
+		kernel.Unrestricted:        true,
+		kernel.NewOwner("anna"):    true,
+	} {
+		reads, binds := d.OwnerRights(owner, "/", "").may(kernel.Read,
+			"orders"), d.Author(owner, "/").Message("a/b", false).Allowed
 		if reads != want || binds != want {
 			t.Errorf("the owner %q: got %t for reading and %t for its binding, want %t", owner.Encode(), reads, binds, want)
 		}

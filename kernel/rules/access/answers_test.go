@@ -40,10 +40,21 @@ var userKinds = []userKind{
 	{name: "own", pattern: "^own"},
 	{name: "keys", pattern: ".*", keys: `^dev\.`},
 	{name: "monitor", pattern: "^$", tags: []string{kernel.TagMonitoring}},
-	{name: "acl", acls: []kernel.ACL{
-		{Resource: kernel.ResourceTopic, Operation: kernel.OpAll, Name: kernel.AnyName}, {Resource: kernel.ResourceGroup, Operation: kernel.OpRead, Name: "own"},
-	}},
-	{name: "all-acl", pattern: ".*", acls: []kernel.ACL{{Deny: true, Resource: kernel.ResourceTopic, Operation: kernel.OpAll, Name: "orders"}}},
+	{
+		name: "acl",
+		acls: []kernel.ACL{
+			{
+				Resource:  kernel.ResourceTopic,
+				Operation: kernel.OpAll,
+				Name:      kernel.AnyName,
+			}, {Resource: kernel.ResourceGroup, Operation: kernel.OpRead, Name: "own"},
+		},
+	},
+	{
+		name:    "all-acl",
+		pattern: ".*",
+		acls:    []kernel.ACL{{Deny: true, Resource: kernel.ResourceTopic, Operation: kernel.OpAll, Name: "orders"}},
+	},
 	{name: "device", allow: "dev/#", denyOthers: true},
 	{name: "all+only", pattern: ".*", allow: "dev/#", denyOthers: true},
 	{name: "own+only", pattern: "^own", allow: "dev/#", deny: "dev/secret/#", denyOthers: true},
@@ -63,7 +74,13 @@ func (k *userKind) create(t *testing.T, b *broker.Broker) {
 		brokertest.Grant(t, b, k.name, k.pattern, k.pattern, k.pattern)
 	}
 	if k.keys != "" {
-		brokertest.Must(t, b.PutTopicPermission(ctx, kernel.TopicPermission{Tenant: tenant, User: k.name, Exchange: kernel.ExchangeTopic, Write: k.keys, Read: k.keys}))
+		brokertest.Must(t, b.PutTopicPermission(ctx, kernel.TopicPermission{
+			Tenant:   tenant,
+			User:     k.name,
+			Exchange: kernel.ExchangeTopic,
+			Write:    k.keys,
+			Read:     k.keys,
+		}))
 	}
 
 	set := kernel.RuleSet{Tenant: tenant, User: k.name, ACLs: kernel.NewACLs(k.acls...)}
@@ -76,7 +93,13 @@ func (k *userKind) create(t *testing.T, b *broker.Broker) {
 	if k.denyOthers {
 		set.MQTT = append(set.MQTT, kernel.DenyOtherTopics)
 	}
-	brokertest.Must(t, b.ChangeRules(ctx, users.RuleChange{Tenant: tenant, User: k.name, Edit: func(s *kernel.RuleSet) { *s = set }}))
+	brokertest.Must(t, b.ChangeRules(ctx, users.RuleChange{
+		Tenant: tenant,
+		User:   k.name,
+		Edit: func(s *kernel.RuleSet) {
+			*s = set
+		},
+	}))
 }
 
 // question is a request of some protocol. Its answer is an error, or nil.
@@ -94,7 +117,8 @@ func questions(t *testing.T) (list []question) {
 	for _, topic := range []string{"dev/1", "dev/secret/1", "admin/reset", "admin.reset", "orders"} {
 		add(func(c *broker.Conn) error { return c.AllowMQTTPublish(topic) }, "MQTT publish %s", topic)
 		add(func(c *broker.Conn) error {
-			if err := c.AllowPrivateSubscription(kernel.Filter, "#"); err != nil || c.MayReceive(new(topology.ReadCheck), "#", topic) {
+			if err := c.AllowPrivateSubscription(kernel.Filter, "#"); err != nil ||
+				c.MayReceive(new(topology.ReadCheck), "#", topic) {
 				return err
 			}
 			return kernel.NewError(kernel.CodeAccessRefused, "skipped")
@@ -112,7 +136,9 @@ func questions(t *testing.T) (list []question) {
 		{Exchange: "amq.topic", Key: "dev.1"}, {Exchange: "amq.topic", Key: "dev/1"}, {Exchange: "amq.topic", Key: "admin.reset"},
 		{Exchange: "amq.topic", Key: "dev.1", MoreKeys: []string{"admin.reset"}},
 	} {
-		add(func(c *broker.Conn) error { return c.AllowPublish(c.Tenant().Table(), &to) }, "AMQP publish %q %s %v", to.Exchange, to.Key, to.MoreKeys)
+		add(func(c *broker.Conn) error {
+			return c.AllowPublish(c.Tenant().Table(), &to)
+		}, "AMQP publish %q %s %v", to.Exchange, to.Key, to.MoreKeys)
 	}
 	for _, key := range []string{"dev.1.#", "dev/1/#", "dev.#.x", "admin.#", "other.#", "#"} {
 		add(func(c *broker.Conn) error {
@@ -130,11 +156,20 @@ func questions(t *testing.T) (list []question) {
 	}, "AMQP bind amq.topic to own")
 	add(func(c *broker.Conn) error {
 		arguments := []kernel.Argument{{Name: kernel.ArgAlternate, Value: "amq.topic"}}
-		return c.DeclareExchange(t.Context(), kernel.Exchange{Name: "own-" + c.Identity().User, Type: kernel.Fanout, Durable: true, Arguments: arguments})
+		return c.DeclareExchange(t.Context(), kernel.Exchange{
+			Name:      "own-" + c.Identity().User,
+			Type:      kernel.Fanout,
+			Durable:   true,
+			Arguments: arguments,
+		})
 	}, "AMQP declare with the alternate amq.topic")
 	add(func(c *broker.Conn) error {
 		arguments := []kernel.Argument{{Name: "x-dead-letter-exchange", Value: "amq.topic"}}
-		_, err := c.DeclareQueue(t.Context(), topology.QueueSpec{Name: "own-" + c.Identity().User, Durable: true, Arguments: arguments})
+		_, err := c.DeclareQueue(t.Context(), topology.QueueSpec{
+			Name:      "own-" + c.Identity().User,
+			Durable:   true,
+			Arguments: arguments,
+		})
 		return err
 	}, "AMQP declare with dead letters to amq.topic")
 
@@ -143,15 +178,21 @@ func questions(t *testing.T) (list []question) {
 		add(func(c *broker.Conn) error {
 			return c.AllowGroup(kernel.ShareGroupAddress{Tenant: tenant, Group: "g", Topic: name})
 		}, "AMQP consume $share/g/%s", name)
-		add(func(c *broker.Conn) error { return c.AllowOperation(kernel.OpDelete, topology.KindQueue, name) }, "AMQP delete %s", name)
+		add(func(c *broker.Conn) error {
+			return c.AllowOperation(kernel.OpDelete, topology.KindQueue, name)
+		}, "AMQP delete %s", name)
 		add(func(c *broker.Conn) error { return c.AllowReply(name) }, "MQTT reply to %s", name)
 		for _, op := range []kernel.Operation{kernel.OpRead, kernel.OpWrite, kernel.OpCreate, kernel.OpDescribe} {
-			add(func(c *broker.Conn) error { return c.AllowOperation(op, topology.KindTopic, name) }, "Kafka %s topic %s", op, name)
+			add(func(c *broker.Conn) error {
+				return c.AllowOperation(op, topology.KindTopic, name)
+			}, "Kafka %s topic %s", op, name)
 		}
 	}
 	for _, group := range []string{"own", "other"} {
 		add(func(c *broker.Conn) error { return c.Allow(kernel.Read, topology.KindGroup, group) }, "Kafka join %s", group)
-		add(func(c *broker.Conn) error { return c.Allow(kernel.Write, topology.KindTransaction, group) }, "Kafka transaction %s", group)
+		add(func(c *broker.Conn) error {
+			return c.Allow(kernel.Write, topology.KindTransaction, group)
+		}, "Kafka transaction %s", group)
 	}
 	return list
 }

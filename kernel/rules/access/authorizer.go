@@ -66,7 +66,8 @@ func (r *Rights) ask(q Question) bool {
 	return allowed
 }
 
-var errUnanswered = kernel.NewError(kernel.CodeUnavailable, "cannot check a permission: the authentication service is unavailable")
+var errUnanswered = kernel.NewError(kernel.CodeUnavailable,
+	"cannot check a permission: the authentication service is unavailable")
 
 // Err returns CodeUnavailable if r, or Rights that Other has returned, refused something only because an
 // Authorizer gave no answer. A caller that normally skips refused objects must then fail or retry instead.
@@ -97,7 +98,13 @@ func (r *Rights) WillSubject(topic string) string {
 	}
 	id := r.id
 	id.Grant = &kernel.Grant{
-		Rules: []kernel.Rule{{Tenant: "*", Write: "^(" + write + ")$"}}, Tenants: id.Grant.Tenants, Generation: id.Grant.Generation,
+		Rules: []kernel.Rule{{
+			Tenant: "*",
+			Write: "^(" + write +
+				")$",
+		}},
+		Tenants:    id.Grant.Tenants,
+		Generation: id.Grant.Generation,
 	}
 	return Subject(id)
 }

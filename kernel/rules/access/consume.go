@@ -65,12 +65,14 @@ func (c Checker) SharedSubscription(addr kernel.ShareGroupAddress) Decision {
 func (c Checker) UnlessGroupWithheld(addr kernel.ShareGroupAddress) Decision {
 	r := c.Rights
 	d := r.UnlessGroupDenied(kernel.OpRead, addr)
-	if !d.Allowed || addr.Kind == kernel.Filter || !r.HasMQTTRules() || !r.byKafkaRule(kernel.OpRead, kernel.ResourceTopic, addr.Topic).Allowed {
+	if !d.Allowed || addr.Kind == kernel.Filter || !r.HasMQTTRules() ||
+		!r.byKafkaRule(kernel.OpRead, kernel.ResourceTopic, addr.Topic).Allowed {
 		return d
 	}
 
 	byName := r.namedQueue(kernel.OpRead, queueName(addr))
-	if byName.Allowed || r.namedQueue(kernel.OpRead, addr.Topic).Allowed || r.Resource(kernel.OpRead, kernel.ResourceGroup, addr.Group).Allowed {
+	if byName.Allowed || r.namedQueue(kernel.OpRead, addr.Topic).Allowed ||
+		r.Resource(kernel.OpRead, kernel.ResourceGroup, addr.Group).Allowed {
 		return d
 	}
 	return byName
@@ -89,7 +91,9 @@ type GroupUse struct {
 // the group.
 func (c Checker) KafkaGroup(use GroupUse, addr kernel.ShareGroupAddress, isQueue bool) Decision {
 	r := c.Rights
-	d := r.Resource(use.Group, kernel.ResourceGroup, addr.Group).and(func() Decision { return r.UnlessGroupDenied(use.Group, addr) })
+	d := r.Resource(use.Group, kernel.ResourceGroup, addr.Group).and(func() Decision {
+		return r.UnlessGroupDenied(use.Group, addr)
+	})
 	if use.Group != kernel.OpDescribe {
 		d = d.and(func() Decision { return c.unlessOfShovel(addr) })
 	}
@@ -99,7 +103,9 @@ func (c Checker) KafkaGroup(use GroupUse, addr kernel.ShareGroupAddress, isQueue
 	case !d.Allowed:
 		return d
 	case byACL && use.Topic == kernel.OpRead: // a right on the queue of that name allows no replay
-		return r.Resource(kernel.OpRead, kernel.ResourceTopic, addr.Topic).and(func() Decision { return c.ReadTopic(addr.Kind, addr.Topic) })
+		return r.Resource(kernel.OpRead, kernel.ResourceTopic, addr.Topic).and(func() Decision {
+			return c.ReadTopic(addr.Kind, addr.Topic)
+		})
 	case byACL:
 		return c.Operation(use.Topic, KindTopic, addr.Topic)
 	case use.Queue == 0:

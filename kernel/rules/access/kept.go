@@ -168,7 +168,11 @@ func (d *Directory) copyRules(user, tenant string) (rules []kernel.Rule) {
 		covers := func(t kernel.TopicRule) bool { return t.Exchange == p.Exchange || t.Exchange == kernel.AnyExchange }
 		for i := range rules {
 			if !onlyDenies(&rules[i]) && !slices.ContainsFunc(rules[i].Topics, covers) {
-				rules[i].Topics = append(slices.Clip(rules[i].Topics), kernel.TopicRule{Exchange: p.Exchange, Write: p.Write, Read: p.Read})
+				rules[i].Topics = append(slices.Clip(rules[i].Topics), kernel.TopicRule{
+					Exchange: p.Exchange,
+					Write:    p.Write,
+					Read:     p.Read,
+				})
 			}
 		}
 	})

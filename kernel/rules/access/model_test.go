@@ -28,7 +28,13 @@ var (
 		kernel.ResourceGroup:    {"*", "g", "own"},
 		kernel.ResourceCluster:  {kernel.ClusterName},
 	}
-	aclResources = []kernel.ResourceType{kernel.ResourceQueue, kernel.ResourceExchange, kernel.ResourceTopic, kernel.ResourceGroup, kernel.ResourceCluster}
+	aclResources = []kernel.ResourceType{
+		kernel.ResourceQueue,
+		kernel.ResourceExchange,
+		kernel.ResourceTopic,
+		kernel.ResourceGroup,
+		kernel.ResourceCluster,
+	}
 )
 
 var randomUsers = flag.Int("users", 2000, "how many random users to test")
@@ -92,9 +98,14 @@ func (u drawnUser) with(rule drawnRule) drawnUser {
 }
 
 func (u drawnUser) directory(t *testing.T) *access.Directory {
-	ops := []catalog.Op{catalog.PutTenant{Tenant: kernel.Tenant{Name: tenant}}, catalog.PutUser{User: kernel.User{Name: "u", Roles: []string{"r"}}}}
+	ops := []catalog.Op{
+		catalog.PutTenant{Tenant: kernel.Tenant{Name: tenant}},
+		catalog.PutUser{User: kernel.User{Name: "u", Roles: []string{"r"}}},
+	}
 	if p := u.patterns; p != nil {
-		ops = append(ops, catalog.PutPermission{Permission: kernel.Permission{Tenant: tenant, User: "u", Configure: p[0], Write: p[1], Read: p[2]}})
+		ops = append(ops, catalog.PutPermission{
+			Permission: kernel.Permission{Tenant: tenant, User: "u", Configure: p[0], Write: p[1], Read: p[2]},
+		})
 	}
 	if u.keys != "" {
 		p := kernel.TopicPermission{Tenant: tenant, User: "u", Exchange: kernel.ExchangeTopic, Write: u.keys, Read: u.keys}
@@ -114,7 +125,9 @@ func (u drawnUser) directory(t *testing.T) *access.Directory {
 		switch {
 		case set.IsEmpty():
 		case holder == "r":
-			ops = append(ops, catalog.PutRole{Role: kernel.Role{Name: "r", Rules: []kernel.Rule{{Tenant: tenant, MQTT: set.MQTT, ACLs: set.ACLs}}}})
+			ops = append(ops, catalog.PutRole{
+				Role: kernel.Role{Name: "r", Rules: []kernel.Rule{{Tenant: tenant, MQTT: set.MQTT, ACLs: set.ACLs}}},
+			})
 		default:
 			ops = append(ops, catalog.PutRuleSet{Set: set})
 		}
@@ -146,12 +159,21 @@ func requests() (list []request) {
 		}, "MQTT receive %s from #", topic)
 	}
 	for _, filter := range mqttFilters {
-		add(func(c access.Checker) access.Decision { return c.PrivateSubscription(kernel.Filter, filter) }, "MQTT subscribe %s", filter)
+		add(func(c access.Checker) access.Decision {
+			return c.PrivateSubscription(kernel.Filter, filter)
+		}, "MQTT subscribe %s", filter)
 		addr := kernel.ShareGroupAddress{Tenant: tenant, Kind: kernel.Filter, Group: "g", Topic: filter}
 		add(func(c access.Checker) access.Decision { return c.SharedSubscription(addr) }, "MQTT subscribe %s", addr)
 	}
 
-	for _, to := range [][]string{{"", "orders"}, {"", "own", "orders"}, {"own", "k"}, {"amq.topic", "dev.1"}, {"amq.topic", "dev/1"}, {"amq.topic", "admin.reset"}} {
+	for _, to := range [][]string{
+		{"", "orders"},
+		{"", "own", "orders"},
+		{"own", "k"},
+		{"amq.topic", "dev.1"},
+		{"amq.topic", "dev/1"},
+		{"amq.topic", "admin.reset"},
+	} {
 		add(func(c access.Checker) access.Decision { return c.Publish(to[0], to[1:]...) }, "publish %q", to)
 	}
 	for _, key := range []string{"dev.1.#", "dev/1/#", "dev.#.x", "admin.#", "#"} {
@@ -166,18 +188,27 @@ func requests() (list []request) {
 	add(func(c access.Checker) access.Decision { return c.Rights.ExchangeLog("own", "orders") }, "log an exchange")
 
 	for _, name := range queueNames {
-		for _, addr := range []kernel.ShareGroupAddress{kernel.QueueAddress(tenant, name), {Tenant: tenant, Group: "g", Topic: name}} {
+		for _, addr := range []kernel.ShareGroupAddress{
+			kernel.QueueAddress(tenant, name),
+			{Tenant: tenant, Group: "g", Topic: name},
+		} {
 			use := access.GroupUse{Group: kernel.OpRead, Topic: kernel.OpRead}
 			add(func(c access.Checker) access.Decision { return c.Group(addr) }, "consume %s", addr)
-			add(func(c access.Checker) access.Decision { return c.KafkaGroup(use, addr, addr.IsOwn()) }, "join %s over Kafka", addr)
+			add(func(c access.Checker) access.Decision {
+				return c.KafkaGroup(use, addr, addr.IsOwn())
+			}, "join %s over Kafka", addr)
 		}
 		add(func(c access.Checker) access.Decision { return c.Reply(name) }, "reply to %s", name)
-		add(func(c access.Checker) access.Decision { return c.ByCluster(kernel.OpDelete, access.KindTopic, name) }, "delete the topic %s", name)
+		add(func(c access.Checker) access.Decision {
+			return c.ByCluster(kernel.OpDelete, access.KindTopic, name)
+		}, "delete the topic %s", name)
 	}
 	for _, resource := range aclResources {
 		for _, name := range aclNames[resource] {
 			for _, op := range resource.Operations() {
-				add(func(c access.Checker) access.Decision { return c.Operation(op, access.KindOf(resource), name) }, "%s %s %s", op, resource, name)
+				add(func(c access.Checker) access.Decision {
+					return c.Operation(op, access.KindOf(resource), name)
+				}, "%s %s %s", op, resource, name)
 			}
 		}
 	}
@@ -216,7 +247,8 @@ func TestAllowRulesOnlyAddRightsAndDenialsOnlyTakeThem(t *testing.T) {
 					questions[i].text, user.patterns, user.keys, user.rules, after.Allowed, added, after.Explain())
 			}
 			if after.Allowed && after.Rule.Denies() {
-				t.Fatalf("%s by the user %v: got allowed by %s, want no denial as the reason", questions[i].text, user.with(added).rules, after.Rule)
+				t.Fatalf("%s by the user %v: got allowed by %s, want no denial as the reason",
+					questions[i].text, user.with(added).rules, after.Rule)
 			}
 		}
 	}
@@ -226,16 +258,22 @@ func TestUserMayDoNothingThatNoRuleAllowsOrOneDenies(t *testing.T) {
 	table, questions := routingTable(t), requests()
 	denyAll := []drawnRule{{holder: "u", mqtt: &kernel.MQTTRule{Deny: true, Actions: readWrite, Filter: "#"}}}
 	for _, resource := range aclResources {
-		denyAll = append(denyAll, drawnRule{holder: "r", acl: kernel.ACL{Deny: true, Resource: resource, Operation: kernel.OpAll, Name: aclNames[resource][0]}})
+		denyAll = append(denyAll, drawnRule{
+			holder: "r",
+			acl:    kernel.ACL{Deny: true, Resource: resource, Operation: kernel.OpAll, Name: aclNames[resource][0]},
+		})
 	}
 
 	for seed := range uint64(*randomUsers / 10) {
 		user := drawUser(rand.New(rand.NewPCG(seed, 1)))
 		denied := user
 		denied.rules = slices.Concat(user.rules, denyAll)
-		onlyDenials := drawnUser{keys: user.keys, rules: slices.DeleteFunc(slices.Clone(user.rules), func(d drawnRule) bool {
-			return d.holder != kernel.AnyUser && !d.acl.Deny && (d.mqtt == nil || !d.mqtt.Deny)
-		})}
+		onlyDenials := drawnUser{
+			keys: user.keys,
+			rules: slices.DeleteFunc(slices.Clone(user.rules), func(d drawnRule) bool {
+				return d.holder != kernel.AnyUser && !d.acl.Deny && (d.mqtt == nil || !d.mqtt.Deny)
+			}),
+		}
 
 		for _, u := range []drawnUser{denied, onlyDenials} {
 			checker := access.Checker{Rights: u.directory(t).Rights("u", tenant, ""), Table: table}

@@ -56,7 +56,8 @@ func TestOrphanedBindingCarriesWhatItCarriedAndFollowsDenialsForAll(t *testing.T
 			after := u.namesake().directory(t)
 			want := carried(u.directory(t).Author(owner, tenant), b, byRule)
 			if got := carried(after.Author(orphan, tenant), b, byRule); !slices.Equal(got, want) {
-				t.Fatalf("the binding %v (by rule: %t) of the deleted user %q %q %v: got %q, want %q", b, byRule, u.patterns, u.keys, u.rules, got, want)
+				t.Fatalf("the binding %v (by rule: %t) of the deleted user %q %q %v: got %q, want %q",
+					b, byRule, u.patterns, u.keys, u.rules, got, want)
 			}
 			if after.OwnerRights(orphan, tenant, "") != nil {
 				t.Fatalf("rights of the deleted user %v: got some, want none", u.rules)
@@ -84,7 +85,8 @@ func TestOrphanedDeclarerKeepsItsDenials(t *testing.T) {
 
 		got, want := answers(user.namesake().directory(t).Author(orphan, tenant)), answers(dir.Author(owner, tenant))
 		if !slices.Equal(got, want) {
-			t.Fatalf("the dead letters of the deleted user %q %v: got the answers %v, want %v", user.patterns, user.rules, got, want)
+			t.Fatalf("the dead letters of the deleted user %q %v: got the answers %v, want %v",
+				user.patterns, user.rules, got, want)
 		}
 	}
 }
@@ -108,7 +110,8 @@ func TestTakingARightAwayLetsNoBindingCarryMore(t *testing.T) {
 		before, after := carried(more.directory(t).Author(owner, tenant), b, byRule), carried(author, b, byRule)
 
 		if slices.ContainsFunc(after, func(topic string) bool { return !slices.Contains(before, topic) }) {
-			t.Fatalf("the binding %v after %q %v became %q %v: got %q, want at most %q", b, more.patterns, more.rules, less.patterns, less.rules, after, before)
+			t.Fatalf("the binding %v after %q %v became %q %v: got %q, want at most %q",
+				b, more.patterns, more.rules, less.patterns, less.rules, after, before)
 		}
 		if exact := b.Key != "admin.*"; exact && len(after) > 0 && !author.PartOfBinding(b, byRule).Allowed {
 			t.Fatalf("the binding %v of %q %v: got stopped, want it to go on with %q", b, less.patterns, less.rules, after)
@@ -120,18 +123,22 @@ func TestScopeHasAllThatASubscriptionMayGet(t *testing.T) {
 	for seed := range uint64(*randomUsers) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		user, filter := drawUser(r), pick(r, []string{"#", "+/#", "dev/#", "+/1", "+/+", "dev/+/#"})
-		first, second := user.directory(t).Rights("u", tenant, ""), user.with(drawRule(r, false)).directory(t).Rights("u", tenant, "")
+		first, second := user.directory(t).Rights("u", tenant, ""), user.with(drawRule(r, false)).directory(t).
+			Rights("u", tenant, "")
 
 		scope := first.Scope(filter)
 		wider := second.WiderScope(filter, scope)
 
 		if !access.Covers(filter, wider) || !access.Covers(wider, scope) {
-			t.Fatalf("the scopes of %s for %v: got %s and then %s, want them to grow within the filter", filter, user.rules, scope, wider)
+			t.Fatalf("the scopes of %s for %v: got %s and then %s, want them to grow within the filter",
+				filter, user.rules, scope, wider)
 		}
 		for rights, scope := range map[*access.Rights]string{first: scope, second: wider} {
 			for _, topic := range modelTopics {
-				if rights != nil && access.Covers(filter, topic) && rights.Delivery(filter, topic) && !access.Covers(scope, topic) {
-					t.Fatalf("the scope of %s for %q %v: got %s, want it to have %s", filter, user.patterns, user.rules, scope, topic)
+				if rights != nil && access.Covers(filter, topic) &&
+					rights.Delivery(filter, topic) && !access.Covers(scope, topic) {
+					t.Fatalf("the scope of %s for %q %v: got %s, want it to have %s",
+						filter, user.patterns, user.rules, scope, topic)
 				}
 			}
 		}
@@ -166,11 +173,14 @@ func TestOnlyItsShovelAndThoseWhoMayDeleteItReadTheGroupOfAShovel(t *testing.T) 
 	allowAll := func(resource kernel.ResourceType) drawnRule {
 		return drawnRule{holder: "u", acl: kernel.ACL{Resource: resource, Operation: kernel.OpRead, Name: kernel.AnyName}}
 	}
-	reader := drawnUser{patterns: []string{"", "", ".*"}, rules: []drawnRule{
-		allowAll(kernel.ResourceTopic),
-		allowAll(kernel.ResourceGroup),
-		{holder: "u", mqtt: &kernel.MQTTRule{Actions: readWrite, Filter: "#"}},
-	}}
+	reader := drawnUser{
+		patterns: []string{"", "", ".*"},
+		rules: []drawnRule{
+			allowAll(kernel.ResourceTopic),
+			allowAll(kernel.ResourceGroup),
+			{holder: "u", mqtt: &kernel.MQTTRule{Actions: readWrite, Filter: "#"}},
+		},
+	}
 
 	for _, c := range []struct {
 		who, shovel string

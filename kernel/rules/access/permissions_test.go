@@ -69,10 +69,13 @@ func (s *source) Revocation(user string) (*kernel.Revocation, bool) {
 
 func TestDirectory(t *testing.T) {
 	src := &source{
-		users: map[string]bool{"u": true, "none": true}, tenants: map[string]bool{"/": true, "b": true},
+		users:   map[string]bool{"u": true, "none": true},
+		tenants: map[string]bool{"/": true, "b": true},
 		permissions: map[[2]string]*kernel.Permission{
-			{"/", "u"}: {Configure: "^u-", Write: "", Read: ".*"}, {"/", "gone"}: {Read: ".*"}, {"gone", "u"}: {Read: ".*"},
-			{"b", "u"}: {Configure: "((", Write: "amq\\.default", Read: "^(a|b)$"},
+			{"/", "u"}:    {Configure: "^u-", Write: "", Read: ".*"},
+			{"/", "gone"}: {Read: ".*"},
+			{"gone", "u"}: {Read: ".*"},
+			{"b", "u"}:    {Configure: "((", Write: "amq\\.default", Read: "^(a|b)$"},
 		},
 	}
 	d := NewDirectory(src, nil)
@@ -107,7 +110,8 @@ func TestDirectory(t *testing.T) {
 
 func TestTopicPermissions(t *testing.T) {
 	src := &source{
-		users: map[string]bool{"u.1": true}, tenants: map[string]bool{"/": true},
+		users:       map[string]bool{"u.1": true},
+		tenants:     map[string]bool{"/": true},
 		permissions: map[[2]string]*kernel.Permission{{"/", "u.1"}: {}},
 		topics: map[[3]string]*kernel.TopicPermission{
 			{"/", "u.1", "amq.topic"}: {Write: "^{username}\\.{client_id}\\.", Read: ""},
@@ -145,7 +149,8 @@ func TestTopicPermissions(t *testing.T) {
 func TestTopicPermissionsMatchWholeLevels(t *testing.T) {
 	rights := func(rule, who string) *Rights {
 		return NewDirectory(&source{
-			users: map[string]bool{who: true}, tenants: map[string]bool{"/": true},
+			users:       map[string]bool{who: true},
+			tenants:     map[string]bool{"/": true},
 			permissions: map[[2]string]*kernel.Permission{{"/", who}: {}},
 			topics:      map[[3]string]*kernel.TopicPermission{{"/", who, "amq.topic"}: {Write: rule, Read: rule}},
 		}, nil).Rights(who, "/", who)
@@ -173,8 +178,10 @@ func TestTopicPermissionsMatchWholeLevels(t *testing.T) {
 		{`^dev\.[^.]+$`, "u", "dev/d1.cmd", true, false},
 	} {
 		r := rights(tc.rule, tc.who)
-		if read, write := r.mayName(kernel.Read, tc.name), r.mayName(kernel.Write, tc.name); read != tc.read || write != tc.write {
-			t.Errorf("rule %s, %q on %q: read %v, write %v, want %v, %v", tc.rule, tc.who, tc.name, read, write, tc.read, tc.write)
+		if read, write := r.mayName(kernel.Read, tc.name), r.mayName(kernel.Write, tc.name); read != tc.read ||
+			write != tc.write {
+			t.Errorf("rule %s, %q on %q: read %v, write %v, want %v, %v",
+				tc.rule, tc.who, tc.name, read, write, tc.read, tc.write)
 		}
 	}
 	for _, user := range []string{"*", "#", "d1.#"} {

@@ -139,7 +139,9 @@ func (c Checker) DeadLetterTarget(exchange string, key *string) Decision {
 // ExchangeLog decides whether the log of an exchange stores anything. Each message must also pass
 // routing.ReachedLog.Readable.
 func (r *Rights) ExchangeLog(exchange, topic string) Decision {
-	d := r.Exchange(kernel.OpRead, exchange).and(func() Decision { return r.Resource(kernel.OpWrite, kernel.ResourceTopic, topic) })
+	d := r.Exchange(kernel.OpRead, exchange).and(func() Decision {
+		return r.Resource(kernel.OpWrite, kernel.ResourceTopic, topic)
+	})
 	if HasLevels(topic) {
 		return d.and(func() Decision { return r.UnlessMQTTDenied(kernel.Write, topic) })
 	}

@@ -60,7 +60,9 @@ func (r *Rights) addPatterns(p patternRule, compile func(text string) matcher) {
 // onlyDenies reports whether a rule has nothing but denials. Such a rule gives no access to the tenant. If it
 // did, adding a denial would give the user the allowing rules of kernel.AnyUser.
 func onlyDenies(p *kernel.Rule) bool {
-	hasPattern := slices.ContainsFunc([]string{p.Configure, p.Write, p.Read}, func(text string) bool { return text != "" && text != "^$" })
+	hasPattern := slices.ContainsFunc([]string{p.Configure, p.Write, p.Read}, func(text string) bool {
+		return text != "" && text != "^$"
+	})
 	set := kernel.RuleSet{MQTT: p.MQTT, ACLs: p.ACLs}
 	return !set.IsEmpty() && !set.Allows() && !hasPattern && len(p.Topics) == 0
 }
@@ -145,7 +147,9 @@ func (r *Rights) MayNothing(act kernel.Action) bool {
 
 	_, byMQTTRule := r.someAllowRule(act)
 	allowsAction := func(acl kernel.ACL) bool { return !acl.Resource.IsKafka() && implies(acl, act.Operation()) }
-	return !byMQTTRule && !r.hasAllowACL(allowsAction) && !slices.ContainsFunc(r.patterns, func(p patternRule) bool { return !p.acts[act].empty })
+	return !byMQTTRule && !r.hasAllowACL(allowsAction) && !slices.ContainsFunc(r.patterns, func(p patternRule) bool {
+		return !p.acts[act].empty
+	})
 }
 
 // MayReadAll reports whether one rule plainly allows reading every message of the tenant: its pattern
@@ -160,7 +164,9 @@ func (r *Rights) MayReadAll() bool {
 		restricted = restricted || rule.Deny
 	}
 	if r.id.Grant == nil {
-		r.dir.src.TopicPermissionsOf(r.id.Tenant, r.id.User, func(p *kernel.TopicPermission) { restricted = restricted || !matchesAll(p.Read) })
+		r.dir.src.TopicPermissionsOf(r.id.Tenant, r.id.User, func(p *kernel.TopicPermission) {
+			restricted = restricted || !matchesAll(p.Read)
+		})
 	}
 
 	restricts := func(t kernel.TopicRule) bool { return !matchesAll(t.Read) }

@@ -9,12 +9,15 @@ import (
 func roleSource() *source {
 	own := `^dev\.{username}\.`
 	return &source{
-		tenants: map[string]bool{"/": true, "shop": true, "bank": true}, users: map[string]bool{"anna": true},
+		tenants:     map[string]bool{"/": true, "shop": true, "bank": true},
+		users:       map[string]bool{"anna": true},
 		permissions: map[[2]string]*kernel.Permission{{"/", "anna"}: {Read: ".*"}},
 		revocations: map[string]*kernel.Revocation{},
 		roles: map[string]*kernel.Role{
 			"device": {Rules: []kernel.Rule{{
-				Tenant: "*", Write: `^amq\.topic$`, Read: `^(amq\.topic|{username}-in|{client_id}-in)$`,
+				Tenant: "*",
+				Write:  `^amq\.topic$`,
+				Read:   `^(amq\.topic|{username}-in|{client_id}-in)$`,
 				Topics: []kernel.TopicRule{{Exchange: kernel.ExchangeTopic, Write: own, Read: own}},
 			}}},
 			"jobs": {Rules: []kernel.Rule{{Tenant: "/", Write: "^jobs$", Read: "^jobs$"}}},
@@ -60,7 +63,8 @@ func TestKeysOfOneRuleDoNotApplyToAnotherExchange(t *testing.T) {
 	rule := func(exchange, key string) kernel.Rule {
 		return kernel.Rule{Tenant: "/", Write: exchange, Topics: []kernel.TopicRule{{Exchange: kernel.AnyExchange, Write: key}}}
 	}
-	r := NewDirectory(roleSource(), nil).RightsOf(external("u", kernel.Grant{Rules: []kernel.Rule{rule("^a$", "^x$"), rule("^b$", "^y$")}}), "")
+	r := NewDirectory(roleSource(),
+		nil).RightsOf(external("u", kernel.Grant{Rules: []kernel.Rule{rule("^a$", "^x$"), rule("^b$", "^y$")}}), "")
 	if !r.mayKey(kernel.Write, "a", "x") || !r.mayKey(kernel.Write, "b", "y") || r.mayKey(kernel.Write, "a", "y") {
 		t.Error("want key x only at exchange a, and y only at b")
 	}

@@ -37,7 +37,9 @@ const (
 	kinds
 )
 
-var kindNames = [kinds]string{"catalog", "connections", "consumers", "subscriptions", "groups", "producers", "transactions", "buffers"}
+var kindNames = [kinds]string{
+	"catalog", "connections", "consumers", "subscriptions", "groups", "producers", "transactions", "buffers",
+}
 
 // String returns the name of the kind in logs, metrics and the HTTP API.
 func (k Kind) String() string { return kindNames[k] }
@@ -160,7 +162,10 @@ func (a *Account) Refuse(k Kind, n int64) error {
 	if n > a.quotaRoom(k) {
 		reason = "its quota is " + formatBytes(u.Quota)
 	}
-	return &kernel.Error{Code: kernel.CodeLimit, Detail: fmt.Sprintf("no memory for %s: %s, and %s %s", k, u, reason, refusalMark)}
+	return &kernel.Error{
+		Code:   kernel.CodeLimit,
+		Detail: fmt.Sprintf("no memory for %s: %s, and %s %s", k, u, reason, refusalMark),
+	}
 }
 
 // IsRefusal reports whether err is a refusal of an account, on any node.
@@ -196,7 +201,8 @@ func (u Usage) String() string {
 			most = k
 		}
 	}
-	return fmt.Sprintf("vhost '%.64s' holds %s, of which %s for %s", u.Tenant, formatBytes(u.Total), formatBytes(u.ByKind[most]), most)
+	return fmt.Sprintf("vhost '%.64s' holds %s, of which %s for %s",
+		u.Tenant, formatBytes(u.Total), formatBytes(u.ByKind[most]), most)
 }
 
 func formatBytes(n int64) string {

@@ -164,7 +164,8 @@ func TestHugeMessagesOfSeveralTenantsTakeTurns(t *testing.T) {
 
 		begin := time.Now()
 		if !newUploader().upload(t, in, ledger.Of("other"), size, size, size) || time.Since(begin) < Patience {
-			t.Errorf("the second tenant's upload ended after %v, want it completed after the first was evicted", time.Since(begin))
+			t.Errorf("the second tenant's upload ended after %v, want it completed after the first was evicted",
+				time.Since(begin))
 		}
 	})
 }

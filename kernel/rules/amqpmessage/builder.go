@@ -386,9 +386,24 @@ func appendNumber(dst []byte, tag byte, v []byte) []byte {
 
 // tagNames maps field type tags to the names that RabbitMQ uses in errors.
 var tagNames = map[byte]string{
-	't': "bool", 'b': "byte", 'B': "unsignedbyte", 's': "short", 'u': "unsignedshort", 'I': "signedint", 'i': "unsignedint",
-	'l': "long", 'L': "long", 'f': "float", 'd': "double", 'D': "decimal", 'S': "longstr", 'x': "binary", 'T': "timestamp",
-	'A': "array", 'F': "table", 'V': "void",
+	't': "bool",
+	'b': "byte",
+	'B': "unsignedbyte",
+	's': "short",
+	'u': "unsignedshort",
+	'I': "signedint",
+	'i': "unsignedint",
+	'l': "long",
+	'L': "long",
+	'f': "float",
+	'd': "double",
+	'D': "decimal",
+	'S': "longstr",
+	'x': "binary",
+	'T': "timestamp",
+	'A': "array",
+	'F': "table",
+	'V': "void",
 }
 
 // extractCC collects the additional routing keys from the CC and BCC headers. It

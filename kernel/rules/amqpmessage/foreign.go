@@ -21,7 +21,8 @@ func FromBroker(exchange, key string, p *Properties, body []byte) (*kernel.Recor
 	}
 
 	b.Record.Headers = slices.DeleteFunc(b.Record.Headers, func(h kernel.Header) bool {
-		return len(h.Key) > len(kernel.HeaderUser) && h.Key[:len(kernel.HeaderUser)] == kernel.HeaderUser && kernel.IsDeathHeader(h.Key[len(kernel.HeaderUser):])
+		return len(h.Key) > len(kernel.HeaderUser) && h.Key[:len(kernel.HeaderUser)] == kernel.HeaderUser &&
+			kernel.IsDeathHeader(h.Key[len(kernel.HeaderUser):])
 	})
 	b.add(kernel.HeaderDeath, kernel.AppendDeaths(nil, deaths))
 
@@ -49,9 +50,13 @@ func Deaths(table []byte) []kernel.Death {
 	for _, entry := range entries[:min(len(entries), kernel.MaxDeaths)] {
 		t, _ := entry.(fieldtable.Table)
 		d := kernel.Death{
-			Queue: fieldAs[string](t, "queue"), Reason: kernel.DeathReason(fieldAs[string](t, "reason")),
-			Count: max(fieldAs[int64](t, "count"), int64(fieldAs[int32](t, "count"))), Time: int64(fieldAs[fieldtable.Timestamp](t, "time")),
-			Exchange: fieldAs[string](t, "exchange"), Expiration: fieldAs[string](t, "original-expiration"),
+			Queue:  fieldAs[string](t, "queue"),
+			Reason: kernel.DeathReason(fieldAs[string](t, "reason")),
+			Count: max(fieldAs[int64](t, "count"),
+				int64(fieldAs[int32](t, "count"))),
+			Time:       int64(fieldAs[fieldtable.Timestamp](t, "time")),
+			Exchange:   fieldAs[string](t, "exchange"),
+			Expiration: fieldAs[string](t, "original-expiration"),
 		}
 		if d.Queue == "" {
 			return nil

@@ -11,7 +11,12 @@ import (
 
 // FromJSON builds the record and publish options for a message whose properties have the names and
 // values of RabbitMQ's HTTP API. The record aliases body. Errors: CodeInvalid, CodePrecondition.
-func FromJSON(exchange, key string, properties map[string]any, body []byte, user string) (*kernel.Record, kernel.PublishOptions, error) {
+func FromJSON(
+	exchange, key string,
+	properties map[string]any,
+	body []byte,
+	user string,
+) (*kernel.Record, kernel.PublishOptions, error) {
 	var opt kernel.PublishOptions
 	if len(exchange) > maxShort || len(key) > maxShort {
 		return nil, opt, kernel.NewError(kernel.CodeInvalid, "the exchange name or routing key is longer than %d bytes", maxShort)
@@ -75,9 +80,15 @@ func ToJSON(v *kernel.View, topic string) (exchange, key string, properties map[
 
 // jsonNames are the names of the text properties in RabbitMQ's HTTP API.
 var jsonNames = map[uint16]string{
-	HasContentType: "content_type", HasContentEncoding: "content_encoding", HasCorrelationID: "correlation_id",
-	HasReplyTo: "reply_to", HasMessageID: "message_id", HasType: "type", HasUserID: "user_id",
-	HasAppID: "app_id", HasClusterID: "cluster_id",
+	HasContentType:     "content_type",
+	HasContentEncoding: "content_encoding",
+	HasCorrelationID:   "correlation_id",
+	HasReplyTo:         "reply_to",
+	HasMessageID:       "message_id",
+	HasType:            "type",
+	HasUserID:          "user_id",
+	HasAppID:           "app_id",
+	HasClusterID:       "cluster_id",
 }
 
 // SetProperty sets a property by its JSON name. Errors: CodeInvalid.

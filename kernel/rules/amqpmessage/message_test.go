@@ -77,28 +77,54 @@ func TestDeliveredRecords(t *testing.T) {
 		{"log producer", kernel.Record{Key: []byte("k"), Value: value, Headers: headers("a", "b")},
 			`exchange="" key="the-topic" mode=2 [a="b"] [x-kafka-key="k"]`},
 		{"log producer, no key", kernel.Record{Value: value}, `exchange="" key="the-topic" mode=2`},
-		{"log producer, binary", kernel.Record{Key: []byte{0xff}, Value: value, Headers: []kernel.Header{{Key: "b", Value: []byte{0xfe}}, {Key: "null"}}},
+		{"log producer, binary", kernel.Record{
+			Key:     []byte{0xff},
+			Value:   value,
+			Headers: []kernel.Header{{Key: "b", Value: []byte{0xfe}}, {Key: "null"}},
+		},
 			`exchange="" key="the-topic" mode=2 [b=[]byte{0xfe}] [null=<nil>] [x-kafka-key=[]byte{0xff}]`},
 		{"tombstone", kernel.Record{Key: []byte("k")}, `exchange="" key="the-topic" mode=2 [x-kafka-key="k"] [x-tombstone=true]`},
 		{"topic publisher", kernel.Record{Key: []byte("a/b/c"), Value: value, Headers: headers(kernel.HeaderQoS, "1")},
 			`exchange="amq.topic" key="a.b.c" mode=2`},
-		{"topic publisher, QoS 0, everything", kernel.Record{Key: []byte("mine"), Value: value, Headers: headers(
-			kernel.HeaderRoute, "a/b", kernel.HeaderQoS, "0", kernel.HeaderRetain, "1", kernel.HeaderUTF8, "1",
-			kernel.HeaderReplyToTopic, "r/t", kernel.HeaderCorrelationID, "\xff", kernel.HeaderContentType, "t", "user", "x", "user", "y")},
+		{"topic publisher, QoS 0, everything", kernel.Record{
+			Key:   []byte("mine"),
+			Value: value,
+			Headers: headers(
+				kernel.HeaderRoute, "a/b", kernel.HeaderQoS, "0", kernel.HeaderRetain, "1", kernel.HeaderUTF8, "1",
+				kernel.HeaderReplyToTopic, "r/t", kernel.HeaderCorrelationID, "\xff",
+				kernel.HeaderContentType, "t", "user", "x", "user", "y"),
+		},
 			`exchange="amq.topic" key="a.b" mode=1 content-type="t" correlation-id="base64:_w" reply-to="amq.mqtt.reply-to.r.t"` +
 				` [x-mqtt-retain=true] [x-reply-to-topic="r/t"] [user="x"]` +
 				` [x-kafka-key="mine"] [x-correlation-id=[]byte{0xff}]`},
-		{"own, mode not set", kernel.Record{Key: []byte("k"), Value: value, Headers: headers(kernel.HeaderExchange, "e", kernel.HeaderQoS, "")},
+		{"own, mode not set", kernel.Record{
+			Key:     []byte("k"),
+			Value:   value,
+			Headers: headers(kernel.HeaderExchange, "e", kernel.HeaderQoS, ""),
+		},
 			`exchange="e" key="k"`},
-		{"own, binary correlation id", kernel.Record{Key: []byte("k"), Value: value, Headers: headers(kernel.HeaderExchange, "e", kernel.HeaderCorrelationID, "\xff")},
+		{"own, binary correlation id", kernel.Record{
+			Key:     []byte("k"),
+			Value:   value,
+			Headers: headers(kernel.HeaderExchange, "e", kernel.HeaderCorrelationID, "\xff"),
+		},
 			`exchange="e" key="k" mode=2 correlation-id="\xff"`},
-		{"texts that are no numbers", kernel.Record{Value: value, Headers: headers(kernel.HeaderPriority, "high", kernel.HeaderTimestamp, "now")},
+		{"texts that are no numbers", kernel.Record{
+			Value:   value,
+			Headers: headers(kernel.HeaderPriority, "high", kernel.HeaderTimestamp, "now"),
+		},
 			`exchange="" key="the-topic" mode=2 [priority="high"] [timestamp="now"]`},
 		{"numbers", kernel.Record{Value: value, Headers: headers(kernel.HeaderPriority, "255", kernel.HeaderTimestamp, "17")},
 			`exchange="" key="the-topic" mode=2 priority=255 timestamp=17`},
-		{"a name that is taken", kernel.Record{Value: value, Headers: headers("mq.user.type", "x", "mq.unheard-of", "y", "mq.user.mq.mine", "z")},
+		{"a name that is taken", kernel.Record{
+			Value:   value,
+			Headers: headers("mq.user.type", "x", "mq.unheard-of", "y", "mq.user.mq.mine", "z"),
+		},
 			`exchange="" key="the-topic" mode=2 [type="x"] [mq.mine="z"]`},
-		{"a text too long for a property", kernel.Record{Value: value, Headers: headers(kernel.HeaderReplyTo, strings.Repeat("r", 256))},
+		{"a text too long for a property", kernel.Record{
+			Value:   value,
+			Headers: headers(kernel.HeaderReplyTo, strings.Repeat("r", 256)),
+		},
 			`exchange="" key="the-topic" mode=2 [reply-to="` + strings.Repeat("r", 256) + `"]`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -123,14 +149,18 @@ func TestStoredRecords(t *testing.T) {
 		{"nothing set", Properties{}, `key=rk mq.exchange="x" mq.qos=""`},
 		{"persistent", Properties{Flags: HasDeliveryMode, DeliveryMode: 2}, `key=rk mq.exchange="x"`},
 		{"transient", Properties{Flags: HasDeliveryMode, DeliveryMode: 1}, `key=rk mq.exchange="x" mq.qos="0"`},
-		{"texts", table(fieldtable.Field{Name: "a", Value: "1"}, fieldtable.Field{Name: "a", Value: "2"}, fieldtable.Field{Name: "type", Value: "t"}, fieldtable.Field{Name: "v"}),
+		{"texts", table(fieldtable.Field{Name: "a", Value: "1"}, fieldtable.Field{Name: "a", Value: "2"},
+			fieldtable.Field{Name: "type", Value: "t"}, fieldtable.Field{Name: "v"}),
 			`key=rk mq.exchange="x" a="1" a="2" mq.user.type="t" v=null`},
 		{"reserved", table(fieldtable.Field{Name: "mq.qos", Value: "9"}), `key=rk mq.exchange="x" mq.user.mq.qos="9"`},
 		{"empty table", table(), `key=rk mq.exchange="x" mq.amqp=""`},
-		{"numbers", table(fieldtable.Field{Name: "n", Value: int8(-1)}, fieldtable.Field{Name: "u", Value: uint16(65535)}, fieldtable.Field{Name: "d", Value: fieldtable.Decimal{Scale: 2, Value: 314}},
-			fieldtable.Field{Name: "f", Value: 0.5}, fieldtable.Field{Name: "t", Value: true}, fieldtable.Field{Name: "at", Value: fieldtable.Timestamp(5)}, fieldtable.Field{Name: "mq.no", Value: "x"}),
+		{"numbers", table(fieldtable.Field{Name: "n", Value: int8(-1)}, fieldtable.Field{Name: "u", Value: uint16(65535)},
+			fieldtable.Field{Name: "d", Value: fieldtable.Decimal{Scale: 2, Value: 314}},
+			fieldtable.Field{Name: "f", Value: 0.5}, fieldtable.Field{Name: "t", Value: true},
+			fieldtable.Field{Name: "at", Value: fieldtable.Timestamp(5)}, fieldtable.Field{Name: "mq.no", Value: "x"}),
 			`key=rk mq.exchange="x" n="-1" u="65535" d="314e-2" f="0.5" t="true" at="5" mq.user.mq.no="x" mq.amqp=table(7)`},
-		{"no text", table(fieldtable.Field{Name: "b", Value: []byte{1}}, fieldtable.Field{Name: "l", Value: fieldtable.Array{}}, fieldtable.Field{Name: "s", Value: "\xff"}),
+		{"no text", table(fieldtable.Field{Name: "b", Value: []byte{1}},
+			fieldtable.Field{Name: "l", Value: fieldtable.Array{}}, fieldtable.Field{Name: "s", Value: "\xff"}),
 			`key=rk mq.exchange="x" mq.amqp=table(3)`},
 		{"record key", kafkaKey, `key=own mq.exchange="x" mq.rk="rk" mq.amqp=table(1)`},
 	} {
@@ -190,7 +220,8 @@ func TestHeaderBuffersAreFreed(t *testing.T) {
 		t.Fatalf("%d headers", n)
 	}
 	b.Trim()
-	if cap(b.Record.Headers) > keptHeaders || cap(b.text) > keptText || cap(b.withoutBCC) > keptText || cap(b.keys) > keptHeaders {
+	if cap(b.Record.Headers) > keptHeaders || cap(b.text) > keptText ||
+		cap(b.withoutBCC) > keptText || cap(b.keys) > keptHeaders {
 		t.Errorf("room for %d headers and %d bytes is kept", cap(b.Record.Headers), cap(b.text))
 	}
 	must(t, b.Build("", "k", &Properties{}, nil, "guest"))
@@ -215,7 +246,8 @@ func TestTableRoundTrip(t *testing.T) {
 		must(t, b.Build("", "rk", &props, []byte("x"), "guest"))
 		var r Reader
 		r.Read(stored(t, &b.Record), "q")
-		if !r.Properties.Has(HasHeaders) || !bytes.Equal(r.Properties.Headers, content) || r.Key != "rk" || r.Properties.Has(HasDeliveryMode) {
+		if !r.Properties.Has(HasHeaders) || !bytes.Equal(r.Properties.Headers, content) ||
+			r.Key != "rk" || r.Properties.Has(HasDeliveryMode) {
 			t.Errorf("%v came back as %x, key %q", table, r.Properties.Headers, r.Key)
 		}
 	}
@@ -245,8 +277,15 @@ func TestTimes(t *testing.T) {
 // TestExpirationLimits: times to live are RabbitMQ's, up to ten years.
 func TestExpirationLimits(t *testing.T) {
 	for text, want := range map[string]string{
-		"0": "", "315360000000": "", "01": "", "+5": "",
-		"315360000001": "{value_too_large,315360000001}", "-1": "{value_negative,-1}", "": "no_integer", "5x": "{leftover_string,\"x\"}", "+": "no_integer",
+		"0":            "",
+		"315360000000": "",
+		"01":           "",
+		"+5":           "",
+		"315360000001": "{value_too_large,315360000001}",
+		"-1":           "{value_negative,-1}",
+		"":             "no_integer",
+		"5x":           "{leftover_string,\"x\"}",
+		"+":            "no_integer",
 	} {
 		var b Builder
 		err := b.Build("", "", &Properties{Flags: HasExpiration, Expiration: []byte(text)}, nil, "guest")

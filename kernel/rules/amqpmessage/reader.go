@@ -48,7 +48,13 @@ func (r *Reader) Trim() {
 	}
 
 	clear(r.deathHeaders)
-	*r = Reader{table: keep(r.table), spare: keep(r.spare), text: keep(r.text), identity: keep(r.identity), deathHeaders: r.deathHeaders[:0]}
+	*r = Reader{
+		table:        keep(r.table),
+		spare:        keep(r.spare),
+		text:         keep(r.text),
+		identity:     keep(r.identity),
+		deathHeaders: r.deathHeaders[:0],
+	}
 }
 
 // Read converts a record of a topic.
@@ -477,7 +483,8 @@ func (r *Reader) appendDeaths() {
 		list = append(list, t)
 	}
 
-	r.table = append(r.table, fieldtable.Encode(fieldtable.Table{{Name: kernel.HeaderDeath, Value: list}})...) // without its length
+	// without its length
+	r.table = append(r.table, fieldtable.Encode(fieldtable.Table{{Name: kernel.HeaderDeath, Value: list}})...)
 	for _, d := range r.deathHeaders {
 		r.table = fieldtable.AppendLongstrField(r.table, d.name, d.value)
 	}

@@ -206,7 +206,9 @@ func (l *Log) create(k Key, now time.Time) *Entry {
 func (c *class) makeRoom(now time.Time) bool {
 	if len(c.entries) >= maxSeries && now.Sub(c.trimmed) >= roundTime {
 		c.trimmed = now
-		maps.DeleteFunc(c.entries, func(_ string, e *Entry) bool { return now.Sub(e.Last) >= kernel.SymptomTime && !e.IsFutile(now) })
+		maps.DeleteFunc(c.entries, func(_ string, e *Entry) bool {
+			return now.Sub(e.Last) >= kernel.SymptomTime && !e.IsFutile(now)
+		})
 	}
 	return len(c.entries) < maxSeries
 }

@@ -80,7 +80,8 @@ func TestTurnOfAnAbandonedLoginPassesOn(t *testing.T) {
 		}
 		turns.Release()
 
-		if first, second := <-results, <-results; !errors.Is(errors.Join(first, second), ErrAbandoned) || (first != nil && second != nil) {
+		if first, second := <-results, <-results; !errors.Is(errors.Join(first, second), ErrAbandoned) ||
+			(first != nil && second != nil) {
 			t.Errorf("an abandoned login and another: got %v and %v, want ErrAbandoned and a slot", first, second)
 		}
 	})

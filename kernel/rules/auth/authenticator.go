@@ -83,7 +83,8 @@ var authenticatorName = regexp.MustCompile(`^[a-z0-9_-]{1,32}$`)
 func CheckAuthenticatorName(name string) error {
 	if !authenticatorName.MatchString(name) || name == kernel.LocalAuthenticator {
 		return kernel.Errorf(kernel.CodeInvalid, "authenticator", name,
-			"the name of an authenticator has 1 to 32 lowercase letters, digits, '-' or '_', and is not '%s'", kernel.LocalAuthenticator)
+			"the name of an authenticator has 1 to 32 lowercase letters, digits, '-' or '_', and is not '%s'",
+			kernel.LocalAuthenticator)
 	}
 	return nil
 }
@@ -92,9 +93,15 @@ func CheckAuthenticatorName(name string) error {
 func (l *Link) Grant(c *Claims, from netip.Addr) *kernel.Grant {
 	_, delegated := l.Authenticator.(access.Authorizer)
 	return &kernel.Grant{
-		Roles: permitted(l.Allow.Roles, c.Roles), Tags: permitted(l.Allow.Tags, c.Tags), Rules: c.Rules,
-		Tenants: l.Allow.Tenants, RoleTags: l.Allow.Tags, Delegated: delegated,
-		Expires: c.Expires, Address: from, Credential: c.Credential,
+		Roles:      permitted(l.Allow.Roles, c.Roles),
+		Tags:       permitted(l.Allow.Tags, c.Tags),
+		Rules:      c.Rules,
+		Tenants:    l.Allow.Tenants,
+		RoleTags:   l.Allow.Tags,
+		Delegated:  delegated,
+		Expires:    c.Expires,
+		Address:    from,
+		Credential: c.Credential,
 	}
 }
 

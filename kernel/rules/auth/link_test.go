@@ -29,14 +29,18 @@ func TestLinkGrantsOnlyWhatIsAllowed(t *testing.T) {
 		return kernel.Identity{User: kernel.ExternalUser("idp", "u"), Tenant: "/", Grant: link.Grant(&claims, netip.Addr{})}
 	}
 	id := external(Allowed{Tenants: []string{"/", "s*p"}, Roles: []string{"dev*", "ops"}, Tags: []string{"m*"}}, Claims{
-		Roles: []string{"device", "jobs", "ops"}, Tags: []string{"administrator", "management"}, Rules: []kernel.Rule{{Tenant: "bank", Read: ".*"}},
+		Roles: []string{"device", "jobs", "ops"},
+		Tags: []string{"administrator",
+			"management"},
+		Rules: []kernel.Rule{{Tenant: "bank", Read: ".*"}},
 	})
 
 	for _, id := range []kernel.Identity{id, access.ParseSubject(access.Subject(id), "/")} {
 		if got := d.Tags(id); !slices.Equal(got, []string{"management", "monitoring"}) {
 			t.Errorf("tags = %v, want management and monitoring", got)
 		}
-		if checker := (access.Checker{Rights: d.RightsOf(id, "")}); checker.Operation(kernel.OpRead, access.KindQueue, "jobs").Allowed {
+		if checker := (access.Checker{Rights: d.RightsOf(id, "")}); checker.Operation(kernel.OpRead,
+			access.KindQueue, "jobs").Allowed {
 			t.Error("role jobs applies, want it ignored")
 		}
 		for tenant, want := range map[string]bool{"/": true, "shop": true, "bank": false} {

@@ -33,7 +33,14 @@ func TestMosquittoHashesVerify(t *testing.T) {
 
 func TestMosquittoHashWithExcessiveCostIsRefused(t *testing.T) {
 	digest := "$c29tZXNhbHQ$" + strings.Repeat("A", 86)
-	for _, head := range []string{"$7$0", "$7$99999999", "$argon2id$v=19$m=4000000,t=1,p=1", "$argon2id$v=19$m=64,t=0,p=1", "$argon2id$v=19$m=64,t=1,p=0", "$5"} {
+	for _, head := range []string{
+		"$7$0",
+		"$7$99999999",
+		"$argon2id$v=19$m=4000000,t=1,p=1",
+		"$argon2id$v=19$m=64,t=0,p=1",
+		"$argon2id$v=19$m=64,t=1,p=0",
+		"$5",
+	} {
 		if _, err := ParseHash(head+digest, HashMosquitto); err == nil {
 			t.Errorf("ParseHash(%s...): got no error, want one", head)
 		}

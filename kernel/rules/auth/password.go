@@ -34,7 +34,9 @@ var bcryptCost = 10
 
 // digests are the hashes of RabbitMQ's formats.
 var digests = map[kernel.HashAlgorithm]func() hash.Hash{
-	kernel.HashSHA256: sha256.New, kernel.HashSHA512: sha512.New, kernel.HashMD5: md5.New,
+	kernel.HashSHA256: sha256.New,
+	kernel.HashSHA512: sha512.New,
+	kernel.HashMD5:    md5.New,
 }
 
 // HashPassword makes the hash that is stored for a password. CodeInvalid for one
@@ -179,8 +181,11 @@ func keyOfSalted(name string, digest func() hash.Hash, salted, salt []byte, iter
 	stored := digest()
 	stored.Write(scramMAC(digest, salted, []byte("Client Key")))
 	return kernel.ScramKey{
-		Mechanism: name, Iterations: iterations, Salt: salt,
-		StoredKey: stored.Sum(nil), ServerKey: scramMAC(digest, salted, []byte("Server Key")),
+		Mechanism:  name,
+		Iterations: iterations,
+		Salt:       salt,
+		StoredKey:  stored.Sum(nil),
+		ServerKey:  scramMAC(digest, salted, []byte("Server Key")),
 	}
 }
 

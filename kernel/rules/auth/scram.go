@@ -132,7 +132,8 @@ func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	fields := strings.Split(text[:at], ",")
 	// The nonce may have something before it, as for Kafka: some librdkafka send
 	// their own part twice. The proof is over all of it.
-	if len(fields) < 2 || !strings.HasPrefix(fields[0], "c=") || !strings.HasPrefix(fields[1], "r=") || !strings.HasSuffix(fields[1][2:], s.nonce) {
+	if len(fields) < 2 || !strings.HasPrefix(fields[0], "c=") ||
+		!strings.HasPrefix(fields[1], "r=") || !strings.HasSuffix(fields[1][2:], s.nonce) {
 		return nil, false, scramError("nonce mismatch in client-final-message")
 	}
 	if binding, err := base64.StdEncoding.DecodeString(fields[0][2:]); err != nil || !bytes.Equal(binding, s.header) {
@@ -249,7 +250,10 @@ func ScramKeyOf(u *kernel.User, name, mechanism string, secret []byte) (key kern
 		size = sha512.Size
 	}
 	return kernel.ScramKey{
-		Mechanism: mechanism, Iterations: scramIterations, Salt: noise[:scramSalt],
-		StoredKey: make([]byte, size), ServerKey: make([]byte, size),
+		Mechanism:  mechanism,
+		Iterations: scramIterations,
+		Salt:       noise[:scramSalt],
+		StoredKey:  make([]byte, size),
+		ServerKey:  make([]byte, size),
 	}, false
 }

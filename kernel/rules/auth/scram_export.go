@@ -37,7 +37,8 @@ func ExportScram(u *kernel.User) (e ExportedScram) {
 	}
 	encode := base64.StdEncoding.EncodeToString
 	for _, k := range u.Scram {
-		e.Keys = append(e.Keys, fmt.Sprintf("%s$%d:%s$%s:%s", k.Mechanism, k.Iterations, encode(k.Salt), encode(k.StoredKey), encode(k.ServerKey)))
+		e.Keys = append(e.Keys, fmt.Sprintf("%s$%d:%s$%s:%s",
+			k.Mechanism, k.Iterations, encode(k.Salt), encode(k.StoredKey), encode(k.ServerKey)))
 	}
 	e.Checksum = scramChecksum(u.Password, e.Keys)
 	return e

@@ -34,7 +34,9 @@ func TestImportedScramKeysAreValidated(t *testing.T) {
 		return fmt.Sprintf("%s$%d:%s$%s:%s", mechanism, iterations, zeros(salt), zeros(stored), zeros(server))
 	}
 	valid := key(ScramSHA256, 4096, 16, 32, 32)
-	if _, err := (ExportedScram{Keys: []string{valid, key(ScramSHA512, 16384, 64, 64, 64)}}).KeysFor(SaltedHash("x")); err != nil {
+	if _, err := (ExportedScram{
+		Keys: []string{valid, key(ScramSHA512, 16384, 64, 64, 64)},
+	}).KeysFor(SaltedHash("x")); err != nil {
 		t.Errorf("keys at the bounds: got %v, want no error", err)
 	}
 	for name, keys := range map[string][]string{

@@ -71,8 +71,10 @@ func TestScramRefusesWrongProofs(t *testing.T) {
 
 func TestScramRefusesBadMessages(t *testing.T) {
 	for _, first := range []string{
-		"", "n", "n,", "n,,", "n,,n=user", "n,,r=x,n=user", "n,,n=,r=x", "n,,n=user,r=", "n,,n=us=er,r=x", "n,,n=user,r=a b", "x,,n=user,r=x",
-		"n,,m=1,n=user,r=x", "p=tls-unique,,n=user,r=x", "n,a=other,n=user,r=x", "n,b=user,n=user,r=x", "n,,n=us\x00er,r=x", "n,,n=\xff,r=x",
+		"", "n", "n,", "n,,", "n,,n=user", "n,,r=x,n=user", "n,,n=,r=x",
+		"n,,n=user,r=", "n,,n=us=er,r=x", "n,,n=user,r=a b", "x,,n=user,r=x",
+		"n,,m=1,n=user,r=x", "p=tls-unique,,n=user,r=x", "n,a=other,n=user,r=x",
+		"n,b=user,n=user,r=x", "n,,n=us\x00er,r=x", "n,,n=\xff,r=x",
 		"n,,n=user,r=" + strings.Repeat("x", maxNonce+1), "n,,n=" + strings.Repeat("u", maxScram) + ",r=x",
 	} {
 		s, find := rfc7677(t)
@@ -87,8 +89,10 @@ func TestScramRefusesBadMessages(t *testing.T) {
 		}
 	}
 	for _, final := range []string{
-		"", "c=biws", "c=biws,r=other,p=dHzb", strings.Replace(rfcFinal, "biws", "eSws", 1), strings.Replace(rfcFinal, "biws", "b", 1),
-		strings.Replace(rfcFinal, "p=dHzb", "p=", 1), strings.Replace(rfcFinal, "hNlF$k0", "hNlF$k1", 1), strings.Repeat("x", maxScram+1) + ",p=",
+		"", "c=biws", "c=biws,r=other,p=dHzb", strings.Replace(rfcFinal, "biws", "eSws", 1),
+		strings.Replace(rfcFinal, "biws", "b", 1),
+		strings.Replace(rfcFinal, "p=dHzb", "p=", 1),
+		strings.Replace(rfcFinal, "hNlF$k0", "hNlF$k1", 1), strings.Repeat("x", maxScram+1) + ",p=",
 	} {
 		s, find := rfc7677(t)
 		if _, err := s.First([]byte(rfcFirst), find); err != nil {
@@ -158,7 +162,8 @@ func TestScramKeysOfUnknownUser(t *testing.T) {
 		if known || string(first.Salt) != string(again.Salt) || string(first.Salt) == string(other.Salt) {
 			t.Errorf("%s: %x, %x, %x", real.Mechanism, first.Salt, again.Salt, other.Salt)
 		}
-		if len(first.Salt) != len(real.Salt) || first.Iterations != real.Iterations || len(first.StoredKey) != len(real.StoredKey) {
+		if len(first.Salt) != len(real.Salt) || first.Iterations != real.Iterations ||
+			len(first.StoredKey) != len(real.StoredKey) {
 			t.Errorf("%s: %+v does not look like %+v", real.Mechanism, first, real)
 		}
 	}

@@ -201,7 +201,8 @@ func (a *Attempt) serveDelay(ctx context.Context, served time.Duration) (time.Du
 			return 0, cmp.Or(ctx.Err(), err)
 		}
 		t.stats.Refused.Add(1)
-		return 0, kernel.Errorf(kernel.CodeLimit, "user", a.pair.user, "too many failed logins of this user from this address; try again later")
+		return 0, kernel.Errorf(kernel.CodeLimit, "user", a.pair.user,
+			"too many failed logins of this user from this address; try again later")
 	}
 	defer a.own.delays.leave(limit)
 

@@ -218,8 +218,9 @@ func TestThrottleIsBounded(t *testing.T) {
 			}
 		}
 		for name, n := range map[string]int{
-			"pairs": len(th.pairs.now) + len(th.pairs.before),
-			"users": len(th.users.now) + len(th.users.before), "known": len(th.known.now) + len(th.known.before),
+			"pairs":     len(th.pairs.now) + len(th.pairs.before),
+			"users":     len(th.users.now) + len(th.users.before),
+			"known":     len(th.known.now) + len(th.known.before),
 			"passwords": len(th.wrong.now) + len(th.wrong.before),
 		} {
 			if n > 100 {
@@ -230,7 +231,12 @@ func TestThrottleIsBounded(t *testing.T) {
 }
 
 func TestClientAddr(t *testing.T) {
-	for _, tc := range [][2]string{{"1.2.3.4", "1.2.3.4"}, {"::ffff:1.2.3.4", "1.2.3.4"}, {"2001:db8::1:2", "2001:db8::"}, {"::1", "::"}} {
+	for _, tc := range [][2]string{
+		{"1.2.3.4", "1.2.3.4"},
+		{"::ffff:1.2.3.4", "1.2.3.4"},
+		{"2001:db8::1:2", "2001:db8::"},
+		{"::1", "::"},
+	} {
 		if got := ClientAddr(at(tc[0])).String(); got != tc[1] {
 			t.Errorf("%s: %s", tc[0], got)
 		}

@@ -93,7 +93,8 @@ func TestFleetAtOneAddressGetsHalfOfTheTurnsBesideManyThatFail(t *testing.T) {
 		}
 
 		if turns.queues[fleet] != nil || turns.extra.Len() != 0 {
-			t.Errorf("after one round and two turns per device: got %d extra turns and the queue %v, want none", turns.extra.Len(), turns.queues[fleet])
+			t.Errorf("after one round and two turns per device: got %d extra turns and the queue %v, want none",
+				turns.extra.Len(), turns.queues[fleet])
 		}
 		if got, want := lastTurn[newcomer], guessers+2; got != want {
 			t.Errorf("turn of a client that came after the fleet: got %d, want %d", got, want)

@@ -67,7 +67,12 @@ func NewVerifier() *Verifier {
 //
 // Check returns ctx's error if ctx ends while it waits for a slot. The verdict is then Unchecked,
 // or Wrong if the right password would not have had to wait.
-func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string, remote net.Addr) (verdict Verdict, lastTurn time.Time, err error) {
+func (v *Verifier) Check(
+	ctx context.Context,
+	u *kernel.User,
+	password string,
+	remote net.Addr,
+) (verdict Verdict, lastTurn time.Time, err error) {
 	lastTurn = time.Now()
 	if u == nil {
 		u = &kernel.User{}

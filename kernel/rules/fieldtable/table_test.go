@@ -18,13 +18,24 @@ var tableCases = []struct {
 }{
 	{"empty", nil, "00000000"},
 	{"bool", Table{{Name: "a", Value: true}, {Name: "b", Value: false}}, "00000008 0161 74 01 0162 74 00"},
-	{"signed", Table{{Name: "a", Value: int8(-1)}, {Name: "b", Value: int16(-2)}, {Name: "c", Value: int32(-3)}, {Name: "d", Value: int64(-4)}},
+	{"signed", Table{
+		{Name: "a", Value: int8(-1)},
+		{Name: "b", Value: int16(-2)},
+		{Name: "c", Value: int32(-3)},
+		{Name: "d", Value: int64(-4)},
+	},
 		"0000001b 0161 62 ff 0162 73 fffe 0163 49 fffffffd 0164 6c fffffffffffffffc"},
 	{"unsigned", Table{{Name: "a", Value: uint8(255)}, {Name: "b", Value: uint16(65535)}, {Name: "c", Value: uint32(1)}},
 		"00000010 0161 42 ff 0162 75 ffff 0163 69 00000001"},
-	{"float", Table{{Name: "a", Value: float32(1.5)}, {Name: "b", Value: float64(-2)}}, "00000012 0161 66 3fc00000 0162 64 c000000000000000"},
+	{"float", Table{
+		{Name: "a", Value: float32(1.5)},
+		{Name: "b", Value: float64(-2)},
+	}, "00000012 0161 66 3fc00000 0162 64 c000000000000000"},
 	{"decimal", Table{{Name: "a", Value: Decimal{2, 314}}}, "00000008 0161 44 02 0000013a"},
-	{"text", Table{{Name: "a", Value: "é"}, {Name: "b", Value: []byte{0, 255}}}, "00000012 0161 53 00000002 c3a9 0162 78 00000002 00ff"},
+	{"text", Table{
+		{Name: "a", Value: "é"},
+		{Name: "b", Value: []byte{0, 255}},
+	}, "00000012 0161 53 00000002 c3a9 0162 78 00000002 00ff"},
 	{"time", Table{{Name: "a", Value: Timestamp(1)}}, "0000000b 0161 54 0000000000000001"},
 	{"void", Table{{Name: "a", Value: nil}}, "00000003 0161 56"},
 	{"nested", Table{{Name: "a", Value: Array{true, Table{{Name: "b", Value: "c"}}}}, {Name: "a", Value: Table{}}},

@@ -30,9 +30,19 @@ func TestKafkaName(t *testing.T) {
 
 func TestTopicName(t *testing.T) {
 	for k, want := range map[string]string{
-		"orders": "orders", "sensors_x2F1": "sensors/1", "tax_xml": "tax_xml", "a_x5Fx2F": "a_x2F",
-		"a_x5Fxb": "a_x5Fxb", "a_x64": "a_x64", "_x2f": "_x2f", "builds_x86_64": "builds_x86_64", "a_x00": "a_x00",
-		"a/b": "", ".": "", "": "", strings.Repeat("a", 250): "",
+		"orders":                 "orders",
+		"sensors_x2F1":           "sensors/1",
+		"tax_xml":                "tax_xml",
+		"a_x5Fx2F":               "a_x2F",
+		"a_x5Fxb":                "a_x5Fxb",
+		"a_x64":                  "a_x64",
+		"_x2f":                   "_x2f",
+		"builds_x86_64":          "builds_x86_64",
+		"a_x00":                  "a_x00",
+		"a/b":                    "",
+		".":                      "",
+		"":                       "",
+		strings.Repeat("a", 250): "",
 	} {
 		if got, ok := ToTopic(k); got != want || ok != (want != "") {
 			t.Errorf("ToTopic(%q) = %q, %v, want %q", k, got, ok, want)
@@ -41,7 +51,9 @@ func TestTopicName(t *testing.T) {
 }
 
 func TestEveryLegalNameIsItsOwnTopic(t *testing.T) {
-	part := rapid.SampledFrom([]string{"_", "x", "_x2F", "_x5F", "x2F", "x5F", "_x64", "_x86", "_x00", "_x2E", "_xC3", "_xA9", "_x24share_x2F", "a."})
+	part := rapid.SampledFrom([]string{
+		"_", "x", "_x2F", "_x5F", "x2F", "x5F", "_x64", "_x86", "_x00", "_x2E", "_xC3", "_xA9", "_x24share_x2F", "a.",
+	})
 	rapid.Check(t, func(t *rapid.T) {
 		k := strings.Join(rapid.SliceOfN(part, 1, 8).Draw(t, "parts"), "")
 		name, _ := ToTopic(k)

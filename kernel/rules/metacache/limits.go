@@ -166,8 +166,10 @@ func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
 			own.Dedup = policy.Window(ms)
 		}
 		kind = t.Queue.Type
-		age = queuesettings.Find(args, queuesettings.Retention) != nil || t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
-		bytes = queuesettings.Find(args, queuesettings.RetentionBytes) != nil || t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
+		age = queuesettings.Find(args, queuesettings.Retention) != nil ||
+			t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
+		bytes = queuesettings.Find(args, queuesettings.RetentionBytes) != nil ||
+			t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
 	case t.ExpiresAt.IsZero():
 		return t.Retention
 	}

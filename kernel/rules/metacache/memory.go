@@ -161,7 +161,9 @@ func eachGrowth(before, after *catalog.State, changes []catalog.Op, fn func(tena
 			add(object{kind: topicObject, topic: id})
 			// The size of a share group depends on the number of its topic's partitions.
 			if old, ok := before.TopicByID(id); ok && old.Partitions != op.Topic.Partitions {
-				before.ShareGroupsOf(id, func(g *catalog.ShareGroup) { add(object{kind: shareGroupObject, topic: id, name: g.Address.Group}) })
+				before.ShareGroupsOf(id, func(g *catalog.ShareGroup) {
+					add(object{kind: shareGroupObject, topic: id, name: g.Address.Group})
+				})
 			}
 		case catalog.DropTopic:
 			add(object{kind: topicObject, topic: op.ID})

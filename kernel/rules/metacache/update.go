@@ -157,7 +157,11 @@ func (u *update) dropTenant(name string) {
 func (u *update) putTopic(id kernel.TopicID) {
 	if t, ok := u.after.TopicByID(id); ok {
 		d := u.draft(t.Tenant)
-		d.table = d.table.PutTopic(&routing.Topic{Topic: t, Created: u.after.TopicCreated(id), Subscribed: subscribed(u.after, t)})
+		d.table = d.table.PutTopic(&routing.Topic{
+			Topic:      t,
+			Created:    u.after.TopicCreated(id),
+			Subscribed: subscribed(u.after, t),
+		})
 	}
 }
 

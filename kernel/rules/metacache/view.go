@@ -115,7 +115,11 @@ func HasFixedKind(addr kernel.ShareGroupAddress) bool {
 
 // ExistingGroup sets the kind of a parsed share address to that of the first existing group
 // that accept takes. A nil accept takes any.
-func ExistingGroup(s *catalog.State, addr kernel.ShareGroupAddress, accept func(kernel.ShareGroupAddress) bool) (_ kernel.ShareGroupAddress, found bool) {
+func ExistingGroup(
+	s *catalog.State,
+	addr kernel.ShareGroupAddress,
+	accept func(kernel.ShareGroupAddress) bool,
+) (_ kernel.ShareGroupAddress, found bool) {
 	if HasFixedKind(addr) {
 		return addr, false
 	}

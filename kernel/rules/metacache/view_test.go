@@ -28,7 +28,8 @@ func dump(v *View) string {
 	var b strings.Builder
 	for _, t := range v.Tenants() {
 		table := t.Table()
-		fmt.Fprintln(&b, t.Name(), t.Home(), t.Created(), table.Len(), table.Queues(), table.Provisional(), table.Bindings(), t.Account().Held(account.Catalog))
+		fmt.Fprintln(&b, t.Name(), t.Home(), t.Created(), table.Len(), table.Queues(),
+			table.Provisional(), table.Bindings(), t.Account().Held(account.Catalog))
 		v.State().TopicsOf(t.Name(), func(topic *kernel.Topic) {
 			rt, _ := table.TopicByID(topic.ID)
 			fmt.Fprintf(&b, "%p %d %v\n", rt.Topic, rt.Created, rt.Subscribed)
@@ -56,7 +57,13 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 		return []catalog.Op{SetCreated(tenant, s.Revision()+1), catalog.PutTenant{Tenant: kernel.Tenant{Name: tenant}}}
 	}
 	kind := rapid.SampledFrom([]kernel.TopicKind{kernel.Plain, kernel.Plain, kernel.Linked}).Draw(t, "kind")
-	topic := kernel.Topic{ID: kernel.TopicID{byte(s.Revision()), byte(s.Revision() >> 8)}, Tenant: tenant, Name: name, Kind: kind, Partitions: 1}
+	topic := kernel.Topic{
+		ID:         kernel.TopicID{byte(s.Revision()), byte(s.Revision() >> 8)},
+		Tenant:     tenant,
+		Name:       name,
+		Kind:       kind,
+		Partitions: 1,
+	}
 	if old, ok := s.Topic(tenant, kind, name); ok {
 		topic.ID, topic.Location = old.ID, old.Location
 	} else if flag("volatile") {
@@ -68,16 +75,28 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 		topic.Queue = &kernel.Queue{}
 	}
 	group := pick("group", name, "g", "h", "$route/"+name+fmt.Sprint(kind))
-	binding := catalog.Binding{Tenant: tenant, Binding: kernel.Binding{Exchange: exchange, Queue: name, Key: pick("key", "k", "other")}}
+	binding := catalog.Binding{
+		Tenant:  tenant,
+		Binding: kernel.Binding{Exchange: exchange, Queue: name, Key: pick("key", "k", "other")},
+	}
 	if flag("to exchange") {
 		binding.Queue, binding.ToExchange = pick("destination", "x", "y"), true
 	}
 	recreated := topic
 	recreated.ID = kernel.TopicID{byte(s.Revision()), byte(s.Revision() >> 8), 1}
 	putGroup := catalog.PutShareGroup{Group: catalog.ShareGroup{
-		Address: kernel.ShareGroupAddress{Tenant: tenant, Kind: kind, Group: group, Topic: name}, Topic: topic.ID, Auto: flag("auto"),
+		Address: kernel.ShareGroupAddress{
+			Tenant: tenant,
+			Kind:   kind,
+			Group:  group,
+			Topic:  name,
+		},
+		Topic: topic.ID,
+		Auto:  flag("auto"),
 	}}
-	putExchange := catalog.PutExchange{Exchange: kernel.Exchange{Tenant: tenant, Name: exchange, Type: kernel.Direct, AutoDelete: exchange == "y"}}
+	putExchange := catalog.PutExchange{
+		Exchange: kernel.Exchange{Tenant: tenant, Name: exchange, Type: kernel.Direct, AutoDelete: exchange == "y"},
+	}
 	return rapid.SampledFrom([][]catalog.Op{
 		{catalog.PutTopic{Topic: topic}},
 		{catalog.PutTopic{Topic: topic}, putGroup},
@@ -90,7 +109,10 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 		{catalog.DropExchange{Tenant: tenant, Name: exchange}},
 		{catalog.DropBinding{Binding: binding}},
 		{catalog.PutPolicy{Policy: kernel.Policy{
-			Tenant: tenant, Name: "p", ApplyTo: kernel.PolicyAll, Definition: []kernel.Argument{{Name: "alternate-exchange", Value: exchange}},
+			Tenant:     tenant,
+			Name:       "p",
+			ApplyTo:    kernel.PolicyAll,
+			Definition: []kernel.Argument{{Name: "alternate-exchange", Value: exchange}},
 		}}},
 		{catalog.DropPolicy{Tenant: tenant, Name: "p"}},
 		{catalog.RegisterProcess{Node: "n"}},
@@ -136,7 +158,12 @@ func TestUnrelatedChangeKeepsTableAndDirectory(t *testing.T) {
 	tenant, _ := v.Tenant("/")
 	table, directory := tenant.Table(), v.Directory()
 	commit(v, catalog.PutValue{Key: "k", Value: []byte("v")},
-		catalog.PutShareGroup{Group: catalog.ShareGroup{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "a/#"}, Topic: id}})
+		catalog.PutShareGroup{
+			Group: catalog.ShareGroup{
+				Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "a/#"},
+				Topic:   id,
+			},
+		})
 	if tenant.Table() != table || v.Directory() != directory {
 		t.Errorf("same table %v, same directory %v, want both true", tenant.Table() == table, v.Directory() == directory)
 	}

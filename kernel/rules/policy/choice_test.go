@@ -63,7 +63,8 @@ func TestQueuePassesOverAPolicyWithAnUnsuitableKey(t *testing.T) {
 			for _, operator := range []bool{false, true} {
 				got := twoPolicies(operator, define(key, 1)).Choose(Subject{Kind: Queue, Type: queueType}, operator)
 				if got.Name != want {
-					t.Errorf("policy of a %s queue with the key %s, operator %t: got %s, want %s", queueType, key, operator, got.Name, want)
+					t.Errorf("policy of a %s queue with the key %s, operator %t: got %s, want %s",
+						queueType, key, operator, got.Name, want)
 				}
 			}
 		}
@@ -97,7 +98,8 @@ func TestGroupsThatRabbitMQLacksPassOverNoPolicy(t *testing.T) {
 
 func TestOnlyKeysThatActAreEffective(t *testing.T) {
 	effective := Effective{Policy: &kernel.Policy{Definition: define(
-		"alternate-exchange", "x", "consumer-timeout", 1, "data-group", 1, "dead-letter-exchange", "x", "delivery-limit", 1, "ha-mode", "all",
+		"alternate-exchange", "x", "consumer-timeout", 1, "data-group", 1,
+		"dead-letter-exchange", "x", "delivery-limit", 1, "ha-mode", "all",
 		"max-age", "1D", "max-length-bytes", 1, "order-by", "key", "overflow", "reject-publish-dlx", "retention-age", 1,
 	)}}
 

@@ -35,7 +35,8 @@ func (t *Totals) Put(p *kernel.Policy) error {
 
 	size, _ := pattern.Check(p.Pattern) // an invalid pattern is never compiled
 	if t.bytes-old+size > maxPatternBytes {
-		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "the compiled patterns of the tenant's policies would exceed %d MiB", maxPatternBytes>>20)
+		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name,
+			"the compiled patterns of the tenant's policies would exceed %d MiB", maxPatternBytes>>20)
 	}
 
 	if t.sizes == nil {

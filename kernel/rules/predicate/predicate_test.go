@@ -18,14 +18,19 @@ func message(t *testing.T, payload string) *kernel.View {
 	t.Helper()
 	var b record.Builder
 	b.SetAttributes(record.AttrBrokerEncoded)
-	b.Append(&kernel.Record{Key: []byte("customer-7"), Value: []byte(payload), Timestamp: 1000, Headers: []kernel.Header{
-		{Key: kernel.HeaderRoute, Value: []byte("orders.eu")},
-		{Key: kernel.HeaderExpiresAt, Value: []byte("555666")},
-		{Key: kernel.HeaderUser + "type", Value: []byte("rush")},
-		{Key: "trace", Value: []byte("abc=def")},
-		{Key: "tries", Value: []byte("10")},
-		{Key: "a<b", Value: []byte("1")},
-	}})
+	b.Append(&kernel.Record{
+		Key:       []byte("customer-7"),
+		Value:     []byte(payload),
+		Timestamp: 1000,
+		Headers: []kernel.Header{
+			{Key: kernel.HeaderRoute, Value: []byte("orders.eu")},
+			{Key: kernel.HeaderExpiresAt, Value: []byte("555666")},
+			{Key: kernel.HeaderUser + "type", Value: []byte("rush")},
+			{Key: "trace", Value: []byte("abc=def")},
+			{Key: "tries", Value: []byte("10")},
+			{Key: "a<b", Value: []byte("1")},
+		},
+	})
 	var it record.Iter
 	if err := it.Reset(b.Bytes(), nil); err != nil || !it.Next() {
 		t.Fatalf("read the record: %v", err)
@@ -49,7 +54,8 @@ func TestConditionsSelectMessagesAfterSerialization(t *testing.T) {
 	v := message(t, order)
 	for want, specs := range map[bool][]Spec{
 		true: {
-			{}, {Text: "MÜLLER"}, {Text: "müller", IgnoreCase: true}, {Text: "omer-7"}, {Text: "c=d"}, {Text: "orders.eu"}, {Text: "rush"},
+			{}, {Text: "MÜLLER"}, {Text: "müller", IgnoreCase: true},
+			{Text: "omer-7"}, {Text: "c=d"}, {Text: "orders.eu"}, {Text: "rush"},
 			{Key: "customer-7"}, {Key: "orders.eu"}, {Since: 1000, Until: 1001},
 			headers("trace"), headers("trace=abc=def", "type=rush"),
 			fields("id=9007199254740993"), fields("$.name=MÜLLER", "paid=true"), fields("items.1.sku=y"), fields("items.*.sku=y"),

@@ -103,7 +103,8 @@ func (d *Declaration) checkArgument(tenant string, s *Setting, v any) error {
 	}
 	problem := s.Type.CheckArgument(v)
 	if problem != "" && s.Name == DeadLetterExchange {
-		return refuse("invalid type '%s' for arg '%s' in queue '%s' in vhost '%s'", fieldtable.TypeName(v), s.Argument(), d.Name, tenant)
+		return refuse("invalid type '%s' for arg '%s' in queue '%s' in vhost '%s'",
+			fieldtable.TypeName(v), s.Argument(), d.Name, tenant)
 	}
 	problem = cmp.Or(problem, d.conflict(s, v))
 	if problem != "" {
@@ -121,7 +122,8 @@ func (d *Declaration) conflict(s *Setting, v any) string {
 	case additional && (s.is(ofLog) || (stream && s.Name == MaxLengthBytes)):
 		return "not valid for a share address; set it on the queue that owns the topic"
 	case additional && s.Name == Overflow && v != overflowModes[kernel.DropHead] && d.hasLengthLimit():
-		return "not valid with a length limit on a share address, because only the queue that owns the topic may refuse publishes; use drop-head"
+		return "not valid with a length limit on a share address, " +
+			"because only the queue that owns the topic may refuse publishes; use drop-head"
 	case !additional && s.Name == StartOffset:
 		return "valid only for an additional share group ($share/<group>/<queue>)"
 	case stream && s.Name == Retention:

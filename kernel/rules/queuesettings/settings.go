@@ -95,15 +95,24 @@ var overflowModes = []string{"drop-head", "reject-publish", "reject-publish-dlx"
 // the application and are stored unchecked. QueueType is not in it, because it selects the rows that apply.
 var table = []Setting{
 	{
-		Name: Expires, Type: positiveTTL, queues: classicAndQuorum, flags: compared | byPolicies,
-		apply: func(l *kernel.Limits, v value) { l.Expires = Milliseconds(v.number) },
+		Name:   Expires,
+		Type:   positiveTTL,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies,
+		apply:  func(l *kernel.Limits, v value) { l.Expires = Milliseconds(v.number) },
 	},
 	{
-		Name: MessageTTL, Type: ttl, queues: classicAndQuorum, flags: compared | byPolicies,
-		apply: func(l *kernel.Limits, v value) { l.MessageTTL = Milliseconds(v.number) },
+		Name:   MessageTTL,
+		Type:   ttl,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies,
+		apply:  func(l *kernel.Limits, v value) { l.MessageTTL = Milliseconds(v.number) },
 	},
 	{
-		Name: DeadLetterExchange, Type: text, queues: classicAndQuorum, flags: compared | byPolicy,
+		Name:   DeadLetterExchange,
+		Type:   text,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicy,
 		apply: func(l *kernel.Limits, v value) {
 			l.DeadLetter = true
 			l.DeadLetterExchange = v.text
@@ -111,7 +120,10 @@ var table = []Setting{
 		},
 	},
 	{
-		Name: DeadLetterKey, Type: text, queues: classicAndQuorum, flags: compared | byPolicy,
+		Name:   DeadLetterKey,
+		Type:   text,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicy,
 		apply: func(l *kernel.Limits, v value) {
 			l.DeadLetterKey = new(v.text)
 			if l.DeadLetter && v.author != kernel.Unrestricted {
@@ -120,25 +132,40 @@ var table = []Setting{
 		},
 	},
 	{
-		Name: DeadLetterStrategy, Type: oneOf("invalid_dlx_strategy", "at-most-once", "at-least-once"), queues: onlyQuorum, flags: compared | byPolicy,
-		apply: func(l *kernel.Limits, v value) { l.AtLeastOnce = v.text == "at-least-once" },
+		Name: DeadLetterStrategy,
+		Type: oneOf("invalid_dlx_strategy", "at-most-once",
+			"at-least-once"),
+		queues: onlyQuorum,
+		flags:  compared | byPolicy,
+		apply:  func(l *kernel.Limits, v value) { l.AtLeastOnce = v.text == "at-least-once" },
 	},
 	{
-		Name: MaxLength, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies,
-		apply: func(l *kernel.Limits, v value) { l.MaxLength = v.number },
+		Name:   MaxLength,
+		Type:   NonNegative,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies,
+		apply:  func(l *kernel.Limits, v value) { l.MaxLength = v.number },
 	},
 	{
-		Name: MaxLengthBytes, Type: NonNegative, flags: compared | byPolicies,
+		Name:  MaxLengthBytes,
+		Type:  NonNegative,
+		flags: compared | byPolicies,
 		apply: func(l *kernel.Limits, v value) { l.MaxBytes = v.number },
 	},
 	{Name: "max-in-memory-length", Type: NonNegative, flags: compared | byPolicies | hint},
 	{Name: "max-in-memory-bytes", Type: NonNegative, flags: compared | byPolicies | hint},
 	{
-		Name: "max-priority", Type: priority, queues: onlyClassic, flags: compared,
-		apply: func(l *kernel.Limits, v value) { l.MaxPriority = uint8(min(max(v.number, 0), math.MaxUint8)) },
+		Name:   "max-priority",
+		Type:   priority,
+		queues: onlyClassic,
+		flags:  compared,
+		apply:  func(l *kernel.Limits, v value) { l.MaxPriority = uint8(min(max(v.number, 0), math.MaxUint8)) },
 	},
 	{
-		Name: Overflow, Type: oneOf("invalid_overflow", overflowModes...), queues: classicAndQuorum, flags: compared | byPolicies,
+		Name:   Overflow,
+		Type:   oneOf("invalid_overflow", overflowModes...),
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies,
 		apply: func(l *kernel.Limits, v value) {
 			l.Overflow = kernel.Overflow(max(slices.Index(overflowModes, v.text), 0))
 		},
@@ -146,18 +173,26 @@ var table = []Setting{
 	{Name: "queue-mode", Type: queueMode, flags: compared | byPolicy | hint},
 	{Name: "queue-version", Type: queueVersion, flags: compared | byPolicies | hint},
 	{
-		Name: "single-active-consumer", Type: Bool, queues: classicAndQuorum, flags: compared,
-		apply: func(l *kernel.Limits, v value) { l.SingleActive = v.on },
+		Name:   "single-active-consumer",
+		Type:   Bool,
+		queues: classicAndQuorum,
+		flags:  compared,
+		apply:  func(l *kernel.Limits, v value) { l.SingleActive = v.on },
 	},
 	{Name: "quorum-initial-group-size", Type: positive, flags: compared | hint},
 	{
-		Name: DeliveryLimit, Type: Integer, queues: onlyQuorum, flags: compared | byPolicies,
+		Name:   DeliveryLimit,
+		Type:   Integer,
+		queues: onlyQuorum,
+		flags:  compared | byPolicies,
 		apply: func(l *kernel.Limits, v value) {
 			l.DeliveryLimit = int(max(kernel.Unlimited, min(v.number, math.MaxInt32)))
 		},
 	},
 	{
-		Name: ConsumerTimeout, Type: timeout, flags: byPolicy | zeroIsNone,
+		Name:  ConsumerTimeout,
+		Type:  timeout,
+		flags: byPolicy | zeroIsNone,
 		apply: func(l *kernel.Limits, v value) { l.ConsumerTimeout = Milliseconds(v.number) },
 	},
 	{Name: MaxAge, Type: age, queues: onlyStream, flags: compared | byPolicy | ofLog},
@@ -165,7 +200,9 @@ var table = []Setting{
 	{Name: "stream-filter-size-bytes", Type: positive, flags: byPolicy | hint},
 	{Name: "initial-cluster-size", Type: positive, flags: compared | byPolicy | hint},
 	{
-		Name: "queue-leader-locator", Type: oneOf("invalid_queue_locator_arg", "client-local", "balanced", "random", "least-leaders", "min-masters"),
+		Name: "queue-leader-locator",
+		Type: oneOf("invalid_queue_locator_arg",
+			"client-local", "balanced", "random", "least-leaders", "min-masters"),
 		flags: compared | byPolicy | hint,
 	},
 	{Name: "queue-master-locator", Type: text, flags: compared | byPolicy | hint},
@@ -175,32 +212,46 @@ var table = []Setting{
 	{Name: StartOffset, Type: position, flags: compared | extension},
 	{Name: DataGroup, Type: dataGroup, flags: byPolicy | extension},
 	{
-		Name: RetryType, Type: oneOf("invalid_delayed_retry_type", kernel.RetryTypes...), queues: classicAndQuorum,
-		flags: compared | byPolicies | extension,
-		Kafka: &KafkaConfig{Name: "share.delayed.retry.type", Default: kernel.RetryTypes[0]},
+		Name:   RetryType,
+		Type:   oneOf("invalid_delayed_retry_type", kernel.RetryTypes...),
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies | extension,
+		Kafka:  &KafkaConfig{Name: "share.delayed.retry.type", Default: kernel.RetryTypes[0]},
 		apply: func(l *kernel.Limits, v value) {
 			l.Retry.Returned = v.text == "all" || v.text == "returned"
 			l.Retry.Failed = v.text == "all" || v.text == "failed"
 		},
 	},
 	{
-		Name: RetryMin, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies | extension,
-		Kafka: &KafkaConfig{Name: "share.delayed.retry.min.ms", Default: "1000", Min: 1},
-		apply: func(l *kernel.Limits, v value) { l.Retry.Min = Milliseconds(v.number) },
+		Name:   RetryMin,
+		Type:   NonNegative,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies | extension,
+		Kafka:  &KafkaConfig{Name: "share.delayed.retry.min.ms", Default: "1000", Min: 1},
+		apply:  func(l *kernel.Limits, v value) { l.Retry.Min = Milliseconds(v.number) },
 	},
 	{
-		Name: RetryMax, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies | extension,
-		Kafka: &KafkaConfig{Name: "share.delayed.retry.max.ms", Default: "0"},
-		apply: func(l *kernel.Limits, v value) { l.Retry.Max = Milliseconds(v.number) },
+		Name:   RetryMax,
+		Type:   NonNegative,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies | extension,
+		Kafka:  &KafkaConfig{Name: "share.delayed.retry.max.ms", Default: "0"},
+		apply:  func(l *kernel.Limits, v value) { l.Retry.Max = Milliseconds(v.number) },
 	},
 	{
-		Name: RetryMultiplier, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies | extension,
-		Kafka: &KafkaConfig{Name: "share.delayed.retry.multiplier", Default: "0"},
-		apply: func(l *kernel.Limits, v value) { l.Retry.Multiplier = v.number },
+		Name:   RetryMultiplier,
+		Type:   NonNegative,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicies | extension,
+		Kafka:  &KafkaConfig{Name: "share.delayed.retry.multiplier", Default: "0"},
+		apply:  func(l *kernel.Limits, v value) { l.Retry.Multiplier = v.number },
 	},
 	{
-		Name: OrderBy, Type: orderBy, queues: classicAndQuorum, flags: compared | byPolicy | extension,
-		Kafka: &KafkaConfig{Name: KafkaOrderBy, Default: kernel.OrderByNone},
+		Name:   OrderBy,
+		Type:   orderBy,
+		queues: classicAndQuorum,
+		flags:  compared | byPolicy | extension,
+		Kafka:  &KafkaConfig{Name: KafkaOrderBy, Default: kernel.OrderByNone},
 		apply: func(l *kernel.Limits, v value) {
 			if v.text != kernel.OrderByNone {
 				l.OrderBy = v.text

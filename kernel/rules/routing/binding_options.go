@@ -59,7 +59,8 @@ func optionsOf(b *kernel.Binding) (o Options, err error) {
 		}
 
 		if b.Exchange != kernel.ExchangeTopic || b.ToExchange {
-			return Options{}, kernel.NewError(kernel.CodeInvalid, "binding argument '%s' needs a binding from '%s' to a queue or topic", a.Name, kernel.ExchangeTopic)
+			return Options{}, kernel.NewError(kernel.CodeInvalid,
+				"binding argument '%s' needs a binding from '%s' to a queue or topic", a.Name, kernel.ExchangeTopic)
 		}
 	}
 	return o, nil

@@ -8,7 +8,9 @@ const DelayTopic = "amq.delayed"
 // the on-disk format.
 var DelayLevels = func() (levels []int64) {
 	const second, minute, hour, day = 1000, 60_000, 3_600_000, 86_400_000
-	for _, unit := range []struct{ step, end int64 }{{10, second}, {second, minute}, {minute, hour}, {hour, day}, {day, 31 * day}} {
+	for _, unit := range []struct{ step, end int64 }{
+		{10, second}, {second, minute}, {minute, hour}, {hour, day}, {day, 31 * day},
+	} {
 		for d := unit.step; d < unit.end; d += unit.step {
 			levels = append(levels, d)
 		}

@@ -33,7 +33,8 @@ func newPattern(args []kernel.Argument) (*pattern, error) {
 		case how == "all-with-x" || how == "any-with-x":
 			all = true
 		default:
-			return nil, kernel.NewError(kernel.CodeInvalid, "Invalid x-match field value %q; expected all, any, all-with-x, or any-with-x", how)
+			return nil, kernel.NewError(kernel.CodeInvalid,
+				"Invalid x-match field value %q; expected all, any, all-with-x, or any-with-x", how)
 		}
 		p.any = strings.HasPrefix(how, "any")
 	}

@@ -8,7 +8,9 @@ import (
 )
 
 func inboxTopic(group uint32, filters ...string) *Topic {
-	return &Topic{Topic: &kernel.Topic{ID: kernel.TopicID{byte(group)}, Name: InboxTopic(group), Kind: kernel.Inbox, Filters: filters}}
+	return &Topic{
+		Topic: &kernel.Topic{ID: kernel.TopicID{byte(group)}, Name: InboxTopic(group), Kind: kernel.Inbox, Filters: filters},
+	}
 }
 
 // writeOnly may write to queues, but may not publish to MQTT topics.
@@ -39,7 +41,8 @@ func TestRouteToInboxes(t *testing.T) {
 		names          names
 	}{
 		{"key", kernel.ExchangeTopic, Message{Key: "dev.1"}, []byte{1, 2}, names{{Name: "dev/1"}}},
-		{"several keys", kernel.ExchangeTopic, Message{Key: "a", More: []string{"b", "a"}}, []byte{1}, names{{Name: "a"}, {Name: "b"}}},
+		{"several keys", kernel.ExchangeTopic, Message{Key: "a", More: []string{"b", "a"}},
+			[]byte{1}, names{{Name: "a"}, {Name: "b"}}},
 		{"forbidden key", kernel.ExchangeTopic, Message{Key: "dev.1", Sender: writeOnly{}}, nil, nil},
 		{"queue", "", Message{Key: "dev/1"}, []byte{2}, names{{Name: "dev/1", Plain: true}}},
 		{"queue without an exact subscription", "", Message{Key: "orders"}, nil, nil},
@@ -73,7 +76,8 @@ func TestInboxFiltersAreReplaced(t *testing.T) {
 	}{{first, 1, 0}, {second, 0, 1}, {dropped, 0, 0}} {
 		a, b := len(tc.table.Name("a").Inboxes), len(tc.table.Name("b").Inboxes)
 		if a != tc.a || b != tc.b || tc.table.Len() != 0 {
-			t.Errorf("table %d: a and b find %d and %d inboxes, and Len is %d; want %d, %d and 0", i, a, b, tc.table.Len(), tc.a, tc.b)
+			t.Errorf("table %d: a and b find %d and %d inboxes, and Len is %d; want %d, %d and 0",
+				i, a, b, tc.table.Len(), tc.a, tc.b)
 		}
 	}
 }

@@ -167,7 +167,11 @@ func (m *Message) fields() []kernel.Field {
 			case h.Value == nil:
 				m.scratch = append(m.scratch, kernel.Field{Name: name})
 			default:
-				m.scratch = append(m.scratch, kernel.Field{Name: name, Kind: kernel.FieldText, Text: unsafe.String(unsafe.SliceData(h.Value), len(h.Value))})
+				m.scratch = append(m.scratch, kernel.Field{
+					Name: name,
+					Kind: kernel.FieldText,
+					Text: unsafe.String(unsafe.SliceData(h.Value), len(h.Value)),
+				})
 			}
 		}
 	}

@@ -121,7 +121,9 @@ func (e *exchange) hash(msg *Message) uint64 {
 
 // hashProperties are the values of ArgHashProperty.
 var hashProperties = map[string]string{
-	"message_id": kernel.HeaderMessageID, "correlation_id": kernel.HeaderCorrelationID, "timestamp": kernel.HeaderTimestamp,
+	"message_id":     kernel.HeaderMessageID,
+	"correlation_id": kernel.HeaderCorrelationID,
+	"timestamp":      kernel.HeaderTimestamp,
 }
 
 // weightOf reads a binding key as a weight; one below 1 is none.

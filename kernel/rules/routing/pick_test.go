@@ -74,7 +74,8 @@ func TestHashOf(t *testing.T) {
 	}
 	for _, tc := range []struct{ arg, value, header string }{
 		{kernel.ArgHashHeader, "h", "h"}, {kernel.ArgHashProperty, "message_id", kernel.HeaderMessageID},
-		{kernel.ArgHashProperty, "correlation_id", kernel.HeaderCorrelationID}, {kernel.ArgHashProperty, "timestamp", kernel.HeaderTimestamp},
+		{kernel.ArgHashProperty, "correlation_id", kernel.HeaderCorrelationID},
+		{kernel.ArgHashProperty, "timestamp", kernel.HeaderTimestamp},
 	} {
 		table := spreading(kernel.ConsistentHash, []string{"1", "1", "1"}, kernel.Argument{Name: tc.arg, Value: tc.value})
 		seen := map[string]bool{}
@@ -135,9 +136,20 @@ func BenchmarkHeaders(b *testing.B) {
 	for i := range 10 {
 		name := fmt.Sprint("q", i)
 		table = table.PutTopic(&Topic{Topic: &kernel.Topic{ID: kernel.TopicID{byte(i), 1}, Name: name}})
-		table, _ = table.Bind(kernel.Binding{Exchange: "amq.headers", Queue: name, Arguments: []kernel.Argument{{Name: "type", Value: "a"}, {Name: "n", Value: fmt.Sprint(i)}}})
+		table, _ = table.Bind(kernel.Binding{
+			Exchange:  "amq.headers",
+			Queue:     name,
+			Arguments: []kernel.Argument{{Name: "type", Value: "a"}, {Name: "n", Value: fmt.Sprint(i)}},
+		})
 	}
-	r := &kernel.Record{Headers: []kernel.Header{{Key: "mq.exchange", Value: []byte("x")}, {Key: "type", Value: []byte("a")}, {Key: "n", Value: []byte("3")}, {Key: "z", Value: []byte("z")}}}
+	r := &kernel.Record{
+		Headers: []kernel.Header{
+			{Key: "mq.exchange", Value: []byte("x")},
+			{Key: "type", Value: []byte("a")},
+			{Key: "n", Value: []byte("3")},
+			{Key: "z", Value: []byte("z")},
+		},
+	}
 	var m Match
 	var msg Message
 	b.ReportAllocs()

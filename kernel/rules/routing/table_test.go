@@ -20,7 +20,11 @@ type model struct {
 }
 
 func newModel() *model {
-	m := &model{exchanges: make(map[string]kernel.Exchange), topics: make(map[string]*Topic), live: make(map[uint64]*Subscription)}
+	m := &model{
+		exchanges: make(map[string]kernel.Exchange),
+		topics:    make(map[string]*Topic),
+		live:      make(map[uint64]*Subscription),
+	}
 	for name, kind := range predeclared {
 		m.exchanges[name] = kernel.Exchange{Name: name, Type: kind}
 	}
@@ -28,7 +32,11 @@ func newModel() *model {
 }
 
 // headers are the headers of every test message.
-var headers = []kernel.Header{{Key: "h", Value: []byte("1")}, {Key: "mq.user.x-h", Value: []byte("2")}, {Key: "mq.none", Value: nil}}
+var headers = []kernel.Header{
+	{Key: "h", Value: []byte("1")},
+	{Key: "mq.user.x-h", Value: []byte("2")},
+	{Key: "mq.none", Value: nil},
+}
 
 // wants reports whether a binding matches one of the keys.
 func (m *model) wants(b *kernel.Binding, keys []string) bool {
@@ -173,7 +181,10 @@ type tableTest struct {
 func (tt *tableTest) put(t *rapid.T, kind kernel.TopicKind, name string) {
 	prefix := map[kernel.TopicKind]string{kernel.Plain: "p", kernel.Filter: "f"}[kind]
 	tt.nextID++
-	topic := &Topic{Topic: &kernel.Topic{ID: kernel.TopicID{tt.nextID}, Name: name, Kind: kind}, Subscribed: rapid.Bool().Draw(t, "subscribed")}
+	topic := &Topic{
+		Topic:      &kernel.Topic{ID: kernel.TopicID{tt.nextID}, Name: name, Kind: kind},
+		Subscribed: rapid.Bool().Draw(t, "subscribed"),
+	}
 	if old := tt.model.topics[prefix+name]; old != nil {
 		topic.ID = old.ID
 	}
@@ -211,7 +222,12 @@ func (tt *tableTest) exchange(t *rapid.T) {
 		})
 		return
 	}
-	x := kernel.Exchange{Name: name, Type: rapid.SampledFrom([]kernel.ExchangeType{kernel.Direct, kernel.Fanout, kernel.Topics, kernel.Headers}).Draw(t, "type")}
+	x := kernel.Exchange{
+		Name: name,
+		Type: rapid.SampledFrom([]kernel.ExchangeType{
+			kernel.Direct, kernel.Fanout, kernel.Topics, kernel.Headers,
+		}).Draw(t, "type"),
+	}
 	if alternate := drawSource.Draw(t, "alternate"); rapid.Bool().Draw(t, "has alternate") {
 		x.Arguments = []kernel.Argument{{Name: kernel.ArgAlternate, Value: alternate}}
 	}
@@ -222,8 +238,12 @@ func (tt *tableTest) exchange(t *rapid.T) {
 // binding draws a random binding and returns its index in the model, or -1.
 func (tt *tableTest) binding(t *rapid.T) (kernel.Binding, int) {
 	b := kernel.Binding{
-		Exchange: drawSource.Draw(t, "x"), Queue: drawName.Draw(t, "q"), Key: drawKey.Draw(t, "k"),
-		Arguments:  rapid.SampledFrom([][]kernel.Argument{nil, {{Name: "h", Value: "1"}}, {{Name: "h"}}, {{Name: "h", Value: int64(1)}}}).Draw(t, "args"),
+		Exchange: drawSource.Draw(t, "x"),
+		Queue:    drawName.Draw(t, "q"),
+		Key:      drawKey.Draw(t, "k"),
+		Arguments: rapid.SampledFrom([][]kernel.Argument{
+			nil, {{Name: "h", Value: "1"}}, {{Name: "h"}}, {{Name: "h", Value: int64(1)}},
+		}).Draw(t, "args"),
 		ToExchange: rapid.Bool().Draw(t, "e2e"),
 	}
 	if b.ToExchange {
@@ -282,9 +302,15 @@ func TestTable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tt := &tableTest{table: New("/"), model: newModel()}
 		t.Repeat(map[string]func(*rapid.T){
-			"topic": tt.topic, "filter": tt.filter, "drop": tt.drop, "exchange": tt.exchange,
-			"bind": tt.bind, "unbind": tt.unbind, "live": tt.live, "unlive": tt.unlive,
-			"": func(t *rapid.T) { compare(t, tt.table, tt.model) },
+			"topic":    tt.topic,
+			"filter":   tt.filter,
+			"drop":     tt.drop,
+			"exchange": tt.exchange,
+			"bind":     tt.bind,
+			"unbind":   tt.unbind,
+			"live":     tt.live,
+			"unlive":   tt.unlive,
+			"":         func(t *rapid.T) { compare(t, tt.table, tt.model) },
 		})
 	})
 }
@@ -337,7 +363,8 @@ func compare(t *rapid.T, table *Table, m *model) {
 	all := 0
 	table.AllBindings(func(kernel.Binding) { all++ })
 	if table.Bindings() != len(m.bindings) || all != len(m.bindings) || table.Len() != len(m.topics) {
-		t.Fatalf("%d bindings, %d listed, and %d topics, want %d and %d", table.Bindings(), all, table.Len(), len(m.bindings), len(m.topics))
+		t.Fatalf("%d bindings, %d listed, and %d topics, want %d and %d",
+			table.Bindings(), all, table.Len(), len(m.bindings), len(m.topics))
 	}
 }
 
@@ -346,7 +373,9 @@ func BenchmarkDeclare(b *testing.B) {
 	table := New("/")
 	add := func(i int) {
 		name := fmt.Sprintf("queue-%d", i)
-		table = table.PutTopic(&Topic{Topic: &kernel.Topic{ID: kernel.TopicID{byte(i), byte(i >> 8), byte(i >> 16), 1}, Name: name}})
+		table = table.PutTopic(&Topic{
+			Topic: &kernel.Topic{ID: kernel.TopicID{byte(i), byte(i >> 8), byte(i >> 16), 1}, Name: name},
+		})
 		table, _ = table.Bind(kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: name, Key: "a." + name + ".#"})
 	}
 	for i := range 10_000 {

@@ -49,7 +49,9 @@ func TestTemplateKeepsValuesInTheirLevel(t *testing.T) {
 }
 
 func TestInvalidTemplates(t *testing.T) {
-	for _, text := range []string{"", "dev/+/{key}", "dev/#", "$SYS/{key}", "dev/{key", "dev/key}", "{}", "{value}", "{header.}", "a\x00"} {
+	for _, text := range []string{
+		"", "dev/+/{key}", "dev/#", "$SYS/{key}", "dev/{key", "dev/key}", "{}", "{value}", "{header.}", "a\x00",
+	} {
 		if _, err := ParseTemplate(text, true); err == nil {
 			t.Errorf("ParseTemplate(%q) succeeded, want an error", text)
 		}

@@ -18,7 +18,8 @@ func naive(g *grammar, pattern, name string) bool {
 		return strings.Split(s, string(g.sep))
 	}
 	p, n := split(pattern), split(name)
-	if g.hidden != 0 && len(p) > 0 && len(n) > 0 && strings.HasPrefix(name, string(g.hidden)) && (p[0] == g.one || p[0] == g.rest) {
+	if g.hidden != 0 && len(p) > 0 && len(n) > 0 &&
+		strings.HasPrefix(name, string(g.hidden)) && (p[0] == g.one || p[0] == g.rest) {
 		return false
 	}
 	var match func(p, n []string) bool

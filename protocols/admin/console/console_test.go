@@ -23,7 +23,8 @@ func get(url string, header ...string) *httptest.ResponseRecorder {
 
 func TestServe(t *testing.T) {
 	page := get("/")
-	if policy := page.Header().Get("Content-Security-Policy"); page.Code != http.StatusOK || !strings.Contains(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
+	if policy := page.Header().Get("Content-Security-Policy"); page.Code != http.StatusOK ||
+		!strings.Contains(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
 		t.Errorf("GET /: got %d with policy %q, want 200 with a strict policy", page.Code, policy)
 	}
 	if got := get("/", "If-None-Match", page.Header().Get("ETag")).Code; got != http.StatusNotModified {

@@ -183,7 +183,8 @@ func (k *sortKey) set(v reflect.Value) {
 }
 
 func (k sortKey) compare(o sortKey) int {
-	return cmp.Or(cmp.Compare(k.class, o.class), cmp.Compare(k.number, o.number), cmp.Compare(k.text, o.text), cmp.Compare(k.row, o.row))
+	return cmp.Or(cmp.Compare(k.class, o.class), cmp.Compare(k.number, o.number),
+		cmp.Compare(k.text, o.text), cmp.Compare(k.row, o.row))
 }
 
 // send writes the rows: as an array, or as an api.Page if the request has selected one.

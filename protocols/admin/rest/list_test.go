@@ -60,7 +60,8 @@ func TestList(t *testing.T) {
 		}
 	}
 	for _, query := range []string{
-		"page=0", "page=-1", "page=x", "page=", "page=1&page_size=0", "page=1&page_size=501", "page=1&page_size=x", "page=2", "page=99999999999999999999",
+		"page=0", "page=-1", "page=x", "page=", "page=1&page_size=0", "page=1&page_size=501",
+		"page=1&page_size=x", "page=2", "page=99999999999999999999",
 		"name=(&use_regex=true", "use_regex=true&name=" + strings.Repeat("a", maxPattern+1),
 	} {
 		if status, body := listFruits(t, query); status != 400 {

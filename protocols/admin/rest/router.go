@@ -103,7 +103,11 @@ func Handle[C, Req, Resp any](router *Router[C], op api.Operation[Req, Resp], ha
 }
 
 // HandleList adds an operation that responds with a list.
-func HandleList[C, Req, Item any](router *Router[C], op api.Operation[Req, api.List[Item]], handler func(C, *Req) (*Rows[Item], error)) {
+func HandleList[C, Req, Item any](
+	router *Router[C],
+	op api.Operation[Req, api.List[Item]],
+	handler func(C, *Req) (*Rows[Item], error),
+) {
 	router.add(op.Declaration, func(c C, q *Request, request any) (func() error, error) {
 		rows, err := handler(c, request.(*Req))
 		return func() error { return rows.Send(q) }, err
@@ -302,7 +306,8 @@ func (router *Router[C]) preview(c C, q *Request, e *endpoint[C], request any) e
 func (router *Router[C]) refuse(q *Request, err error) {
 	e, ok := asError(err)
 	if !ok {
-		router.cfg.Log.Error().Err(err).Str("method", q.r.Method).Str("path", q.r.URL.Path).Msg("HTTP request failed with an internal error")
+		router.cfg.Log.Error().Err(err).Str("method", q.r.Method).Str("path", q.r.URL.Path).
+			Msg("HTTP request failed with an internal error")
 	}
 	if e.Status == http.StatusUnauthorized {
 		q.w.Header().Set("WWW-Authenticate", fmt.Sprintf("Basic realm=%q", router.cfg.Realm))

@@ -104,19 +104,22 @@ func newBasketRouter(template api.Declaration, changes *[]putBasketRequest) *Rou
 	}
 
 	router := newTestRouter()
-	Handle(router, testOperation[putBasketRequest, api.NoContent](declare("PUT")), func(_ *Request, req *putBasketRequest) (api.NoContent, error) {
-		*changes = append(*changes, *req)
-		return api.NoContent{}, nil
-	})
-	Handle(router, testOperation[api.NamePath, api.NoContent](declare("DELETE")), func(*Request, *api.NamePath) (api.NoContent, error) {
-		*changes = append(*changes, putBasketRequest{})
-		return api.NoContent{}, nil
-	})
+	Handle(router, testOperation[putBasketRequest, api.NoContent](declare("PUT")),
+		func(_ *Request, req *putBasketRequest) (api.NoContent, error) {
+			*changes = append(*changes, *req)
+			return api.NoContent{}, nil
+		})
+	Handle(router, testOperation[api.NamePath, api.NoContent](declare("DELETE")),
+		func(*Request, *api.NamePath) (api.NoContent, error) {
+			*changes = append(*changes, putBasketRequest{})
+			return api.NoContent{}, nil
+		})
 
 	template.Columns = true
-	Handle(router, testOperation[api.NamePath, *weighedBasket](declare("GET")), func(*Request, *api.NamePath) (*weighedBasket, error) {
-		return &weighedBasket{}, nil
-	})
+	Handle(router, testOperation[api.NamePath, *weighedBasket](declare("GET")),
+		func(*Request, *api.NamePath) (*weighedBasket, error) {
+			return &weighedBasket{}, nil
+		})
 	return router
 }
 
@@ -147,7 +150,8 @@ func TestInputIsUsedOrRefused(t *testing.T) {
 		var changes []putBasketRequest
 		status, body := send(newBasketRouter(api.Declaration{}, &changes), c.request, c.body)
 		if status != c.strict || !strings.Contains(body, c.named) || (status == 400 && len(changes) > 0) {
-			t.Errorf("%s %s: got %d %s and %d changes, want %d with %q", c.request, c.body, status, body, len(changes), c.strict, c.named)
+			t.Errorf("%s %s: got %d %s and %d changes, want %d with %q",
+				c.request, c.body, status, body, len(changes), c.strict, c.named)
 		}
 
 		status, body = send(newBasketRouter(api.Declaration{Lenient: true}, &changes), c.request, c.body)
@@ -163,7 +167,8 @@ func TestMistakenDryRunChangesNothing(t *testing.T) {
 	expect := func(want int, request, body string, headers ...string) {
 		t.Helper()
 		if status, text := send(router, request, body, headers...); status != want || len(changes) > 0 {
-			t.Fatalf("%s %s %v: got %d %s and %d changes, want %d and none", request, body, headers, status, text, len(changes), want)
+			t.Fatalf("%s %s %v: got %d %s and %d changes, want %d and none",
+				request, body, headers, status, text, len(changes), want)
 		}
 	}
 
@@ -171,7 +176,8 @@ func TestMistakenDryRunChangesNothing(t *testing.T) {
 		request := method + " /baskets/a"
 		expect(200, request+"?dry_run=true", "")
 		for _, query := range []string{
-			"dry-run=true", "dryrun=true", "dryRun=true", "DRY_RUN=true", "dry=1", "dyr_run=true", "dry_rum=true", "x-dry-run=true",
+			"dry-run=true", "dryrun=true", "dryRun=true", "DRY_RUN=true",
+			"dry=1", "dyr_run=true", "dry_rum=true", "x-dry-run=true",
 			"dry_run", "dry_run=", "dry_run=1", "dry_run=True", "dry_run=false&dry_run=true", "a=b;dry_run=true", "dry_run=true%",
 		} {
 			expect(400, request+"?"+query, "")
@@ -187,7 +193,12 @@ func TestCallArrivesAsItsRequest(t *testing.T) {
 	var changes []putBasketRequest
 	router := newBasketRouter(api.Declaration{}, &changes)
 	put := testOperation[putBasketRequest, api.NoContent](api.Declaration{Route: "PUT /baskets/{name}"})
-	want := putBasketRequest{NamePath: api.NamePath{Name: "a/b {name}?%"}, Force: true, Limit: new(int32(0)), Body: basket{Owner: "x"}}
+	want := putBasketRequest{
+		NamePath: api.NamePath{Name: "a/b {name}?%"},
+		Force:    true,
+		Limit:    new(int32(0)),
+		Body:     basket{Owner: "x"},
+	}
 
 	call := put.Call(want)
 	body, _ := json.Marshal(call.Body)

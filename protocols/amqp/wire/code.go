@@ -29,13 +29,25 @@ const (
 )
 
 var codeNames = map[Code]string{
-	ReplySuccess: "REPLY_SUCCESS", ContentTooLarge: "CONTENT_TOO_LARGE", NoRoute: "NO_ROUTE",
-	NoConsumers: "NO_CONSUMERS", ConnectionForced: "CONNECTION_FORCED", InvalidPath: "INVALID_PATH",
-	AccessRefused: "ACCESS_REFUSED", NotFound: "NOT_FOUND", ResourceLocked: "RESOURCE_LOCKED",
-	PreconditionFailed: "PRECONDITION_FAILED", FrameErrorCode: "FRAME_ERROR", SyntaxErrorCode: "SYNTAX_ERROR",
-	CommandInvalid: "COMMAND_INVALID", ChannelErrorCode: "CHANNEL_ERROR", UnexpectedFrame: "UNEXPECTED_FRAME",
-	ResourceError: "RESOURCE_ERROR", NotAllowed: "NOT_ALLOWED", NotImplemented: "NOT_IMPLEMENTED",
-	InternalError: "INTERNAL_ERROR",
+	ReplySuccess:       "REPLY_SUCCESS",
+	ContentTooLarge:    "CONTENT_TOO_LARGE",
+	NoRoute:            "NO_ROUTE",
+	NoConsumers:        "NO_CONSUMERS",
+	ConnectionForced:   "CONNECTION_FORCED",
+	InvalidPath:        "INVALID_PATH",
+	AccessRefused:      "ACCESS_REFUSED",
+	NotFound:           "NOT_FOUND",
+	ResourceLocked:     "RESOURCE_LOCKED",
+	PreconditionFailed: "PRECONDITION_FAILED",
+	FrameErrorCode:     "FRAME_ERROR",
+	SyntaxErrorCode:    "SYNTAX_ERROR",
+	CommandInvalid:     "COMMAND_INVALID",
+	ChannelErrorCode:   "CHANNEL_ERROR",
+	UnexpectedFrame:    "UNEXPECTED_FRAME",
+	ResourceError:      "RESOURCE_ERROR",
+	NotAllowed:         "NOT_ALLOWED",
+	NotImplemented:     "NOT_IMPLEMENTED",
+	InternalError:      "INTERNAL_ERROR",
 }
 
 // String returns the name of the code.

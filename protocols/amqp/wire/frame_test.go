@@ -68,7 +68,9 @@ func TestFrameStream(t *testing.T) {
 		want = append(want, body)
 	}
 	readers := map[string]func(io.Reader) io.Reader{
-		"whole": func(r io.Reader) io.Reader { return r }, "bytewise": iotest.OneByteReader, "half": iotest.HalfReader,
+		"whole":    func(r io.Reader) io.Reader { return r },
+		"bytewise": iotest.OneByteReader,
+		"half":     iotest.HalfReader,
 	}
 	for name, wrap := range readers {
 		t.Run(name, func(t *testing.T) {
@@ -113,9 +115,21 @@ func TestFrameStream(t *testing.T) {
 
 func fullProperties() Properties {
 	return Properties{
-		Flags: ^reservedFlags, ContentType: []byte("text/plain"), ContentEncoding: []byte("gzip"), Headers: []byte("\x01kV"),
-		DeliveryMode: 2, Priority: 9, CorrelationID: []byte{0xff, 0}, ReplyTo: []byte("r"), Expiration: []byte("60000"),
-		MessageID: []byte("m"), Timestamp: 1700000000, Type: []byte("t"), UserID: []byte("guest"), AppID: []byte("a"), ClusterID: []byte("c"),
+		Flags:           ^reservedFlags,
+		ContentType:     []byte("text/plain"),
+		ContentEncoding: []byte("gzip"),
+		Headers:         []byte("\x01kV"),
+		DeliveryMode:    2,
+		Priority:        9,
+		CorrelationID:   []byte{0xff, 0},
+		ReplyTo:         []byte("r"),
+		Expiration:      []byte("60000"),
+		MessageID:       []byte("m"),
+		Timestamp:       1700000000,
+		Type:            []byte("t"),
+		UserID:          []byte("guest"),
+		AppID:           []byte("a"),
+		ClusterID:       []byte("c"),
 	}
 }
 

@@ -24,7 +24,11 @@ var methodCases = []struct {
 	{"connection.close", 0, &ConnectionClose{ReplyCode: 320, ReplyText: "bye", ClassID: 60, MethodID: 40},
 		"01 0000 0000000e 000a0032 0140 03 627965 003c 0028 ce"},
 	{"connection.start-ok", 0, &ConnectionStartOk{
-		ClientProperties: Table{{Name: "product", Value: "x"}}, Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US"},
+		ClientProperties: Table{{Name: "product", Value: "x"}},
+		Mechanism:        "PLAIN",
+		Response:         "\x00guest\x00guest",
+		Locale:           "en_US",
+	},
 		"01 0000 00000032 000a000b 0000000e 07 70726f64756374 53 00000001 78" +
 			" 05 504c41494e 0000000c 00 6775657374 00 6775657374 05 656e5f5553 ce"},
 	{"channel.open", 1, &ChannelOpen{}, "01 0001 00000005 0014000a 00 ce"},
@@ -33,7 +37,13 @@ var methodCases = []struct {
 	{"exchange.declare", 1, &ExchangeDeclare{Exchange: "x", Type: "topic", Durable: true, Internal: true},
 		"01 0001 00000013 0028000a 0000 01 78 05 746f706963 0a 00000000 ce"},
 	{"exchange.unbind-ok", 1, &ExchangeUnbindOk{}, "01 0001 00000004 00280033 ce"},
-	{"queue.declare", 1, &QueueDeclare{Queue: "q", Passive: true, AutoDelete: true, NoWait: true, Arguments: Table{{Name: "x", Value: int32(-1)}}},
+	{"queue.declare", 1, &QueueDeclare{
+		Queue:      "q",
+		Passive:    true,
+		AutoDelete: true,
+		NoWait:     true,
+		Arguments:  Table{{Name: "x", Value: int32(-1)}},
+	},
 		"01 0001 00000014 0032000a 0000 01 71 19 00000007 01 78 49 ffffffff ce"},
 	{"queue.declare-ok", 1, &QueueDeclareOk{Queue: "q", MessageCount: 3, ConsumerCount: 2},
 		"01 0001 0000000e 0032000b 01 71 00000003 00000002 ce"},
@@ -174,9 +184,19 @@ func TestAliased(t *testing.T) {
 }
 
 func TestCodes(t *testing.T) {
-	hard := map[Code]bool{ConnectionForced: true, FrameErrorCode: true, SyntaxErrorCode: true, CommandInvalid: true,
-		ChannelErrorCode: true, UnexpectedFrame: true, ResourceError: true, NotAllowed: true, NotImplemented: true, InternalError: true,
-		InvalidPath: true}
+	hard := map[Code]bool{
+		ConnectionForced: true,
+		FrameErrorCode:   true,
+		SyntaxErrorCode:  true,
+		CommandInvalid:   true,
+		ChannelErrorCode: true,
+		UnexpectedFrame:  true,
+		ResourceError:    true,
+		NotAllowed:       true,
+		NotImplemented:   true,
+		InternalError:    true,
+		InvalidPath:      true,
+	}
 	for c := range codeNames {
 		if c.Hard() != hard[c] {
 			t.Errorf("%v: hard = %v", c, c.Hard())

@@ -40,8 +40,10 @@ func TestMessageCannotHideAUserID(t *testing.T) {
 		} {
 			// Azure's client shows that the payload is an attack. It does not know the names of sections.
 			var theirs amqp.Message
-			if err := theirs.UnmarshalBinary(payload); descriptor != "a name" && (theirs.Properties == nil || string(theirs.Properties.UserID) != "admin") {
-				t.Errorf("%s in %s: Azure's client got %+v and error %v, want the user-id admin", descriptor, place, theirs.Properties, err)
+			if err := theirs.UnmarshalBinary(payload); descriptor != "a name" &&
+				(theirs.Properties == nil || string(theirs.Properties.UserID) != "admin") {
+				t.Errorf("%s in %s: Azure's client got %+v and error %v, want the user-id admin",
+					descriptor, place, theirs.Properties, err)
 			}
 
 			if err := new(Message).Parse(payload); !errors.Is(err, ErrDecode) {

@@ -226,7 +226,13 @@ func (m *Message) section(kind Kind, section []byte, value Value) error {
 	switch kind {
 	case KindHeader:
 		f := fields{value.List()}
-		m.Header = Header{Durable: f.bool(), Priority: f.optional(), TTL: f.optional(), FirstAcquirer: f.bool(), DeliveryCount: f.uint(0)}
+		m.Header = Header{
+			Durable:       f.bool(),
+			Priority:      f.optional(),
+			TTL:           f.optional(),
+			FirstAcquirer: f.bool(),
+			DeliveryCount: f.uint(0),
+		}
 		return f.err
 	case KindMessageAnnotations:
 		m.Annotations = value

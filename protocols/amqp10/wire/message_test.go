@@ -15,7 +15,8 @@ import (
 
 func TestValuesSurviveEncoding(t *testing.T) {
 	for _, want := range []any{
-		nil, true, false, uint8(1), uint16(2), uint32(3), uint32(1 << 30), uint64(4), uint64(1 << 60), int8(-1), int16(-2), int32(-3), int64(-4),
+		nil, true, false, uint8(1), uint16(2), uint32(3), uint32(1 << 30),
+		uint64(4), uint64(1 << 60), int8(-1), int16(-2), int32(-3), int64(-4),
 		float32(1.5), 2.5, Char('é'), Timestamp(-5), UUID{1, 15: 2}, []byte{}, "", strings.Repeat("x", 300), Symbol("s"), List{},
 		List{nil, List{strings.Repeat("x", 255)}}, Map{{"a", Map{}}}, Described{uint64(7), "x"}, Value{codeDecimal32, 1, 2, 3, 4},
 	} {
@@ -90,7 +91,10 @@ func TestKeysOfAnnotations(t *testing.T) {
 		for _, tc := range []struct {
 			key   any
 			valid bool
-		}{{Symbol("s"), true}, {"s", true}, {uint64(1), true}, {uint32(1), false}, {[]byte("b"), false}, {List{}, false}, {nil, false}} {
+		}{
+			{Symbol("s"), true}, {"s", true}, {uint64(1), true}, {uint32(1), false},
+			{[]byte("b"), false}, {List{}, false}, {nil, false},
+		} {
 			err := new(Message).Parse(Append(AppendKind(nil, kind), Map{{tc.key, 1.5}}))
 			if (err == nil) != tc.valid {
 				t.Errorf("%v with the key %#v: got error %v, want valid=%v", kind, tc.key, err, tc.valid)
@@ -106,9 +110,13 @@ func TestOnlyBodySectionsAreABody(t *testing.T) {
 		sections [][]byte
 		want     bool
 	}{
-		"a value": {[][]byte{value}, true}, "data twice": {[][]byte{data, data}, true},
-		"nothing": {}, "two values": {[][]byte{value, value}, false}, "too many": {[][]byte{data, data, data}, false},
-		"properties first": {[][]byte{forged, data}, false}, "properties last": {[][]byte{data, forged}, false},
+		"a value":             {[][]byte{value}, true},
+		"data twice":          {[][]byte{data, data}, true},
+		"nothing":             {},
+		"two values":          {[][]byte{value, value}, false},
+		"too many":            {[][]byte{data, data, data}, false},
+		"properties first":    {[][]byte{forged, data}, false},
+		"properties last":     {[][]byte{data, forged}, false},
 		"a truncated section": {[][]byte{data[:len(data)-1]}, false},
 	} {
 		if got := IsBody(bytes.Join(tc.sections, nil), 2); got != tc.want {
@@ -118,7 +126,8 @@ func TestOnlyBodySectionsAreABody(t *testing.T) {
 }
 
 func TestSectionsOutOfOrderAreRefused(t *testing.T) {
-	data, value, properties := Append(AppendKind(nil, KindData), []byte{}), Append(AppendKind(nil, KindValue), nil), []byte(Composite(KindProperties))
+	data, value, properties := Append(AppendKind(nil, KindData),
+		[]byte{}), Append(AppendKind(nil, KindValue), nil), []byte(Composite(KindProperties))
 	for name, sections := range map[string][][]byte{
 		"properties after the body": {data, properties},
 		"properties twice":          {properties, properties, data},
@@ -134,7 +143,10 @@ func TestSectionsOutOfOrderAreRefused(t *testing.T) {
 }
 
 func TestSizeOfAMessageIsKnownFromItsFirstFrame(t *testing.T) {
-	payload, _ := (&amqp.Message{Header: &amqp.MessageHeader{Durable: true}, Data: [][]byte{make([]byte, 100_000)}}).MarshalBinary()
+	payload, _ := (&amqp.Message{
+		Header: &amqp.MessageHeader{Durable: true},
+		Data:   [][]byte{make([]byte, 100_000)},
+	}).MarshalBinary()
 	if got := SizeAtLeast(payload[:500]); got != uint64(len(payload)) {
 		t.Errorf("got %d, want %d", got, len(payload))
 	}
@@ -144,7 +156,11 @@ func TestSizeOfAMessageIsKnownFromItsFirstFrame(t *testing.T) {
 // package and Azure's client accept has the same body and subject in both.
 func FuzzMessage(f *testing.F) {
 	for _, m := range []*amqp.Message{
-		{Data: [][]byte{[]byte("body")}, Header: &amqp.MessageHeader{TTL: time.Second}, Properties: &amqp.MessageProperties{Subject: new("s")}},
+		{
+			Data:       [][]byte{[]byte("body")},
+			Header:     &amqp.MessageHeader{TTL: time.Second},
+			Properties: &amqp.MessageProperties{Subject: new("s")},
+		},
 		{Value: "text", ApplicationProperties: map[string]any{"a": int8(1)}, Annotations: amqp.Annotations{"x-a": []string{"b"}}},
 		{Sequence: [][]any{{1.5}, {time.Unix(1, 0)}}, Footer: amqp.Annotations{"x-b": amqp.UUID{}}},
 	} {
@@ -191,7 +207,8 @@ func FuzzMessage(f *testing.F) {
 		if got, plain := ours.PlainBody(); plain && !bytes.Equal(got, want) {
 			t.Errorf("body: got %q, want %q", got, want)
 		}
-		if got, ok := ours.Properties[Subject].Text(); ok && (theirs.Properties.Subject == nil || string(got) != *theirs.Properties.Subject) {
+		if got, ok := ours.Properties[Subject].Text(); ok &&
+			(theirs.Properties.Subject == nil || string(got) != *theirs.Properties.Subject) {
 			t.Errorf("subject: got %q, want %v", got, theirs.Properties.Subject)
 		}
 	})
@@ -208,7 +225,9 @@ func FuzzFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, p := range []interface{ Parse(Value) error }{&SASLInit{}, &Open{}, &BeginSession{}, &Attach{}, &Flow{}, &Transfer{}, &Disposition{}, &Detach{}} {
+		for _, p := range []interface{ Parse(Value) error }{
+			&SASLInit{}, &Open{}, &BeginSession{}, &Attach{}, &Flow{}, &Transfer{}, &Disposition{}, &Detach{},
+		} {
 			cost.Check(t, len(b), 4, func() { _ = p.Parse(fr.Fields) })
 		}
 	})

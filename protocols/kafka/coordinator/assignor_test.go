@@ -56,7 +56,9 @@ func reassign(t *testing.T, members []assignee) (lost int) {
 	checkComplete(t, members, result)
 	for i, set := range result {
 		for j := range members {
-			if len(set) > len(result[j])+1 && slices.ContainsFunc(set, func(p Partition) bool { return members[j].subscribes(p.Topic) }) {
+			if len(set) > len(result[j])+1 && slices.ContainsFunc(set, func(p Partition) bool {
+				return members[j].subscribes(p.Topic)
+			}) {
 				t.Fatalf("member %d has %d partitions, and member %d with %d could take one", i, len(set), j, len(result[j]))
 			}
 		}

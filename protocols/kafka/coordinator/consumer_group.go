@@ -83,8 +83,11 @@ func (c *consumer) size() int {
 
 func newConsumerGroup(limits *Limits, out *outbox) *consumerGroup {
 	return &consumerGroup{
-		outbox: out, limits: limits,
-		byID: map[string]*consumer{}, owners: map[Partition]*consumer{}, names: map[TopicID]string{},
+		outbox: out,
+		limits: limits,
+		byID:   map[string]*consumer{},
+		owners: map[Partition]*consumer{},
+		names:  map[TopicID]string{},
 	}
 }
 

@@ -61,8 +61,16 @@ func (r *consumerRig) start(m *testConsumer, epoch int32) <-chan ConsumerState {
 	done := make(chan ConsumerState, 1)
 	r.c.Load(r.t.Context(), r.key)
 	r.c.ConsumerHeartbeat(r.key, ConsumerHeartbeat{
-		Member: m.id, Instance: m.instance, Epoch: epoch, Session: time.Minute, Rebalance: 10 * time.Second, Lookup: r.lookup,
-		Subscription: Subscription{Names: m.names}, Topics: Lookup(r.lookup).Resolve(m.names), Owned: append([]Partition{}, m.owned...),
+		Member:       m.id,
+		Instance:     m.instance,
+		Epoch:        epoch,
+		Session:      time.Minute,
+		Rebalance:    10 * time.Second,
+		Lookup:       r.lookup,
+		Subscription: Subscription{Names: m.names},
+		Topics:       Lookup(r.lookup).Resolve(m.names),
+		Owned: append([]Partition{},
+			m.owned...),
 	}, func(s ConsumerState) { done <- s })
 	return done
 }
@@ -188,12 +196,24 @@ func TestOnlyPlainConsumersAreUpgraded(t *testing.T) {
 			metadata := (&kmsg.ConsumerMemberMetadata{Topics: []string{"t0"}}).AppendTo(nil)
 			joined, synced := make(chan Joined, 1), make(chan Synced, 1)
 			r.c.Join(r.key.Tenant, Join{
-				Group: "g", NewID: "old", ProtocolType: c.protocolType, Protocols: []Protocol{{"range", metadata}},
-				Session: time.Minute, Rebalance: time.Minute,
+				Group:        "g",
+				NewID:        "old",
+				ProtocolType: c.protocolType,
+				Protocols:    []Protocol{{"range", metadata}},
+				Session:      time.Minute,
+				Rebalance:    time.Minute,
 			}, func(j Joined) { joined <- j })
 			generation := (<-joined).Generation
-			all := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t0", Partitions: []int32{0, 1, 2, 3}}}, UserData: c.userData}
-			r.c.Sync(r.key.Tenant, Sync{Group: "g", Member: "old", Generation: generation, Assignments: map[string][]byte{"old": all.AppendTo(nil)}},
+			all := kmsg.ConsumerMemberAssignment{
+				Topics:   []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t0", Partitions: []int32{0, 1, 2, 3}}},
+				UserData: c.userData,
+			}
+			r.c.Sync(r.key.Tenant, Sync{
+				Group:       "g",
+				Member:      "old",
+				Generation:  generation,
+				Assignments: map[string][]byte{"old": all.AppendTo(nil)},
+			},
 				func(s Synced) { synced <- s })
 			<-synced
 			s := <-r.start(newTestConsumer("new"), 0)
@@ -278,7 +298,11 @@ func TestNoPartitionEverHasTwoOwners(t *testing.T) {
 func FuzzConsumerMetadata(f *testing.F) {
 	g := newConsumerGroup(&Limits{Members: 9, GroupBytes: 1 << 20}, &outbox{})
 	for _, id := range []string{"a", "b"} {
-		g.renew(&ConsumerHeartbeat{Member: id, Session: time.Minute, Topics: []Topic{testTopic(0, 4)}}, func(int) bool { return true }, time.Time{})
+		g.renew(&ConsumerHeartbeat{
+			Member:  id,
+			Session: time.Minute,
+			Topics:  []Topic{testTopic(0, 4)},
+		}, func(int) bool { return true }, time.Time{})
 	}
 	f.Add(g.appendMetadata(nil)[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -40,7 +40,13 @@ func (c *consumer) appendMetadata(b []byte, position map[TopicID]uint64) []byte 
 	for _, s := range []string{c.id, c.instance, c.rack, c.clientID, c.clientHost, c.assignor, c.subscription.Regex} {
 		b = appendBytes(b, s)
 	}
-	for _, n := range []int64{c.session.Milliseconds(), c.rebalance.Milliseconds(), int64(c.epoch), int64(c.previousEpoch), int64(c.oldestEpoch)} {
+	for _, n := range []int64{
+		c.session.Milliseconds(),
+		c.rebalance.Milliseconds(),
+		int64(c.epoch),
+		int64(c.previousEpoch),
+		int64(c.oldestEpoch),
+	} {
 		b = appendUint(b, uint64(n))
 	}
 

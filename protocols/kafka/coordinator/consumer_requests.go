@@ -173,9 +173,17 @@ func (c *Coordinator) DescribeConsumers(key Key) (d ConsumerDescription, ok bool
 	d = ConsumerDescription{State: g.state(), Epoch: g.epoch, Assignor: g.assignor()}
 	for _, c := range g.members {
 		o := ConsumerMember{
-			ID: c.id, Instance: c.instance, Rack: c.rack, ClientID: c.clientID, ClientHost: c.clientHost,
-			Epoch: c.epoch, Classic: c.classic(), Subscription: c.subscription, Topics: c.topics,
-			Assignment: g.byTopic(c.assigned), Target: g.byTopic(c.target),
+			ID:           c.id,
+			Instance:     c.instance,
+			Rack:         c.rack,
+			ClientID:     c.clientID,
+			ClientHost:   c.clientHost,
+			Epoch:        c.epoch,
+			Classic:      c.classic(),
+			Subscription: c.subscription,
+			Topics:       c.topics,
+			Assignment:   g.byTopic(c.assigned),
+			Target:       g.byTopic(c.target),
 		}
 		if c.away {
 			o.Epoch = StaticLeaveEpoch

@@ -110,9 +110,16 @@ type entry struct {
 func NewCoordinator(limits Limits, store Store) *Coordinator {
 	limits.defaults()
 	c := &Coordinator{
-		limits: limits, store: store, storeSlots: make(chan struct{}, maxStoreCalls),
-		epochs: map[string]uint64{}, groups: map[Key]*entry{}, absent: map[Key]struct{}{}, loads: map[Key]*load{},
-		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{}),
+		limits:     limits,
+		store:      store,
+		storeSlots: make(chan struct{}, maxStoreCalls),
+		epochs:     map[string]uint64{},
+		groups:     map[Key]*entry{},
+		absent:     map[Key]struct{}{},
+		loads:      map[Key]*load{},
+		wake:       make(chan struct{}, 1),
+		stop:       make(chan struct{}),
+		done:       make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	go c.run()
@@ -513,7 +520,12 @@ func (g *group) describe() Description {
 	for _, m := range g.members {
 		protocol := m.protocols[max(m.find(g.protocol), 0)] // the preferred one until the group has selected one
 		d.Members = append(d.Members, Member{
-			ID: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost, Metadata: protocol.Metadata, Assignment: m.assignment,
+			ID:         m.id,
+			Instance:   m.instance,
+			ClientID:   m.clientID,
+			ClientHost: m.clientHost,
+			Metadata:   protocol.Metadata,
+			Assignment: m.assignment,
 		})
 	}
 	return d

@@ -18,8 +18,13 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func joinOne(c *Coordinator, id string, session time.Duration) <-chan Joined {
 	got := make(chan Joined, 1)
 	c.Join("/", Join{
-		Group: "g", Member: id, ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}},
-		Session: session, Rebalance: session, NewID: "new",
+		Group:        "g",
+		Member:       id,
+		ProtocolType: "consumer",
+		Protocols:    []Protocol{{Name: "range"}},
+		Session:      session,
+		Rebalance:    session,
+		NewID:        "new",
 	}, func(j Joined) { got <- j })
 	return got
 }
@@ -97,7 +102,11 @@ func TestCoordinatorRefusals(t *testing.T) {
 	}
 	<-joinOne(c, "", 10*time.Second)
 	c.Join("other tenant", Join{
-		Group: "g", ProtocolType: "c", Protocols: []Protocol{{Name: "p"}}, Session: 10 * time.Second, NewID: "x",
+		Group:        "g",
+		ProtocolType: "c",
+		Protocols:    []Protocol{{Name: "p"}},
+		Session:      10 * time.Second,
+		NewID:        "x",
 	}, func(j Joined) {
 		if j.Err != NotAvailable {
 			t.Errorf("join of a tenant without memory: %+v", j)
@@ -124,10 +133,15 @@ func TestGroupInvariants(t *testing.T) {
 				made++
 				asked++
 				q := &Join{
-					Member: id, Instance: instance, ProtocolType: "c", NewID: fmt.Sprint("m", made), Session: 10 * time.Second,
+					Member:         id,
+					Instance:       instance,
+					ProtocolType:   "c",
+					NewID:          fmt.Sprint("m", made),
+					Session:        10 * time.Second,
 					Rebalance:      time.Duration(rapid.IntRange(0, 30).Draw(t, "rebalance")) * time.Second,
 					Protocols:      []Protocol{{Name: "p", Metadata: rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(t, "metadata")}},
-					RequireKnownID: rapid.Bool().Draw(t, "v4"), CanSkip: rapid.Bool().Draw(t, "v9"),
+					RequireKnownID: rapid.Bool().Draw(t, "v4"),
+					CanSkip:        rapid.Bool().Draw(t, "v9"),
 				}
 				done := false
 				g.join(q, now, func(j Joined) {
@@ -147,7 +161,12 @@ func TestGroupInvariants(t *testing.T) {
 				for _, m := range ids {
 					assignments[m] = []byte(m)
 				}
-				g.sync(&Sync{Member: id, Instance: instance, Generation: generation, Assignments: assignments}, now, func(Synced) {
+				g.sync(&Sync{
+					Member:      id,
+					Instance:    instance,
+					Generation:  generation,
+					Assignments: assignments,
+				}, now, func(Synced) {
 					if done {
 						t.Fatal("sync answered twice")
 					}

@@ -20,7 +20,13 @@ func TestFormatOfGroupMetadata(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		g := group{generation: m.generation, protocolType: m.protocolType, protocol: m.protocol, leader: m.leader, members: m.members}
+		g := group{
+			generation:   m.generation,
+			protocolType: m.protocolType,
+			protocol:     m.protocol,
+			leader:       m.leader,
+			members:      m.members,
+		}
 		return g.appendMetadata(nil), nil
 	})
 }

@@ -89,8 +89,16 @@ func (r *rig) client(protocols ...string) *client {
 func (c *client) join() {
 	c.r.ids++
 	q := &Join{
-		Group: "g", Member: c.id, Instance: c.instance, ProtocolType: "consumer", Protocols: c.protocols, Session: c.session,
-		Rebalance: c.rebalance, NewID: fmt.Sprintf("id%d", c.r.ids), RequireKnownID: c.version4, CanSkip: c.canSkip,
+		Group:          "g",
+		Member:         c.id,
+		Instance:       c.instance,
+		ProtocolType:   "consumer",
+		Protocols:      c.protocols,
+		Session:        c.session,
+		Rebalance:      c.rebalance,
+		NewID:          fmt.Sprintf("id%d", c.r.ids),
+		RequireKnownID: c.version4,
+		CanSkip:        c.canSkip,
 	}
 	c.r.g.join(q, c.r.now, func(j Joined) {
 		c.joined = append(c.joined, j)

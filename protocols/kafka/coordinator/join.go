@@ -89,8 +89,15 @@ func (g *group) compatible(q *Join) bool {
 // addMember adds a member, which waits for the next generation.
 func (g *group) addMember(q *Join, id string, now time.Time, reply func(Joined), refuse func(Error, string)) {
 	m := &member{
-		id: id, instance: q.Instance, clientID: q.ClientID, clientHost: q.ClientHost, protocols: q.Protocols,
-		session: q.Session, rebalance: q.Rebalance, seen: now, isNew: true,
+		id:         id,
+		instance:   q.Instance,
+		clientID:   q.ClientID,
+		clientHost: q.ClientHost,
+		protocols:  q.Protocols,
+		session:    q.Session,
+		rebalance:  q.Rebalance,
+		seen:       now,
+		isNew:      true,
 	}
 	if len(g.members) >= g.limits.Members {
 		refuse(Full, "")

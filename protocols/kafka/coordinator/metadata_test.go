@@ -287,8 +287,13 @@ func FuzzMetadata(f *testing.F) {
 	f.Add(g.appendMetadata(nil))
 	for i := range 3 {
 		g.members = append(g.members, &member{
-			id: fmt.Sprint("m", i), clientID: "c", clientHost: "/10.0.0.1", session: 10 * time.Second, rebalance: time.Minute,
-			protocols: []Protocol{{"range", []byte("topics")}, {"sticky", nil}}, assignment: []byte("work"),
+			id:         fmt.Sprint("m", i),
+			clientID:   "c",
+			clientHost: "/10.0.0.1",
+			session:    10 * time.Second,
+			rebalance:  time.Minute,
+			protocols:  []Protocol{{"range", []byte("topics")}, {"sticky", nil}},
+			assignment: []byte("work"),
 		})
 		f.Add(g.appendMetadata(nil))
 	}

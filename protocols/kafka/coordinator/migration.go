@@ -120,8 +120,15 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 		}
 
 		c := &consumer{
-			id: o.id, instance: o.instance, clientID: o.clientID, clientHost: o.clientHost, protocols: o.protocols,
-			session: o.session, rebalance: o.rebalance, epoch: old.generation, seen: now,
+			id:         o.id,
+			instance:   o.instance,
+			clientID:   o.clientID,
+			clientHost: o.clientHost,
+			protocols:  o.protocols,
+			session:    o.session,
+			rebalance:  o.rebalance,
+			epoch:      old.generation,
+			seen:       now,
 		}
 		owned, ok := c.subscribe(o.protocols[max(o.find(old.protocol), 0)].Metadata, lookup)
 		var a kmsg.ConsumerMemberAssignment
@@ -178,8 +185,16 @@ func (g *consumerGroup) downgrade(now time.Time) *group {
 
 	for _, cons := range g.members {
 		o := &member{
-			id: cons.id, instance: cons.instance, clientID: cons.clientID, clientHost: cons.clientHost, protocols: cons.protocols,
-			session: cons.session, rebalance: cons.rebalance, seen: cons.seen, assignment: g.classicAssignment(cons), synced: true,
+			id:         cons.id,
+			instance:   cons.instance,
+			clientID:   cons.clientID,
+			clientHost: cons.clientHost,
+			protocols:  cons.protocols,
+			session:    cons.session,
+			rebalance:  cons.rebalance,
+			seen:       cons.seen,
+			assignment: g.classicAssignment(cons),
+			synced:     true,
 		}
 		c.members = append(c.members, o)
 		c.size += o.size()

@@ -118,7 +118,12 @@ func oneMember(t *testing.T, c *Coordinator, session time.Duration) Joined {
 
 func syncOne(c *Coordinator, j Joined) <-chan Synced {
 	got := make(chan Synced, 1)
-	c.Sync("/", Sync{Group: "g", Member: j.Member, Generation: j.Generation, Assignments: map[string][]byte{j.Member: []byte("work")}},
+	c.Sync("/", Sync{
+		Group:       "g",
+		Member:      j.Member,
+		Generation:  j.Generation,
+		Assignments: map[string][]byte{j.Member: []byte("work")},
+	},
 		func(s Synced) { got <- s })
 	return got
 }
@@ -163,8 +168,10 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		if err := next.Commit(groupG, "", "", -1); err != UnknownMember {
 			t.Errorf("commit by a non-member: %d", err)
 		}
-		if d, ok := next.Describe(groupG); !ok || d.State != Stable || d.Protocol != "range" || len(d.Members) != 1 || string(d.Members[0].Assignment) != "work" {
-			t.Errorf("got %+v, want !ok and State Stable and Protocol 'range' and len(Members) 1 and string(Members[0].Assignment) 'work'", d)
+		if d, ok := next.Describe(groupG); !ok || d.State != Stable || d.Protocol != "range" ||
+			len(d.Members) != 1 || string(d.Members[0].Assignment) != "work" {
+			t.Errorf(
+				"got %+v, want !ok and State Stable and Protocol 'range' and len(Members) 1 and string(Members[0].Assignment) 'work'", d)
 		}
 		if err := next.Leave(groupG, j.Member, ""); err != OK {
 			t.Errorf("leave: %d", err)
@@ -424,7 +431,13 @@ func TestEmptyGroup(t *testing.T) {
 		other := Key{"/", "other"}
 		c.Load(t.Context(), other)
 		joined := make(chan Joined, 1)
-		c.Join("/", Join{Group: "other", ProtocolType: "c", Protocols: []Protocol{{Name: "p"}}, Session: time.Minute, NewID: "m"}, func(j Joined) { joined <- j })
+		c.Join("/", Join{
+			Group:        "other",
+			ProtocolType: "c",
+			Protocols:    []Protocol{{Name: "p"}},
+			Session:      time.Minute,
+			NewID:        "m",
+		}, func(j Joined) { joined <- j })
 		if j := <-joined; j.Err != OK {
 			t.Errorf("join at the group limit: got error %d, want the empty group to be evicted", j.Err)
 		}

@@ -38,6 +38,7 @@ func freeBuffer(b []byte) {
 	case cap(b) == readerSmall:
 		smallBuffers.Put((*[readerSmall]byte)(b[:readerSmall]))
 	case cap(b) >= readerLarge:
-		largeBuffers[bits.Len(uint(len(b)))].Put(weak.Make(new(b))) //nolint:staticcheck // a weak pointer is one word, so this does not allocate
+		//nolint:staticcheck // a weak pointer is one word, so this does not allocate
+		largeBuffers[bits.Len(uint(len(b)))].Put(weak.Make(new(b)))
 	}
 }

@@ -191,8 +191,12 @@ func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 	c.HasPassword, c.Password = p.PasswordFlag, p.Password
 	if p.WillFlag {
 		c.Will = &Will{
-			Topic: p.WillTopic, Payload: p.WillPayload, QoS: p.WillQos, Retain: p.WillRetain,
-			Delay: p.WillProperties.WillDelayInterval, RawProperties: append([]byte(nil), will...),
+			Topic:         p.WillTopic,
+			Payload:       p.WillPayload,
+			QoS:           p.WillQos,
+			Retain:        p.WillRetain,
+			Delay:         p.WillProperties.WillDelayInterval,
+			RawProperties: append([]byte(nil), will...),
 		}
 	}
 

@@ -22,7 +22,14 @@ func FuzzPacket(f *testing.F) {
 	seed((&wiretest.UnsubscribeRequest{ID: 1, Filters: []string{"a"}}).Append(nil, V5))
 	seed([]byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}) // SUBSCRIBE without options, on which mochi panics
 	seed([]byte{0x82, 8, 0, 1, 2, 0x0B, 0x80, 0, 1, 'a'})
-	p, _, _ := (&Frame{Version: V5, QoS: 1, ID: 3, Topic: []byte("t"), Properties: AppendUser(nil, "k", "v"), Payload: []byte("x")}).Append(nil)
+	p, _, _ := (&Frame{
+		Version:    V5,
+		QoS:        1,
+		ID:         3,
+		Topic:      []byte("t"),
+		Properties: AppendUser(nil, "k", "v"),
+		Payload:    []byte("x"),
+	}).Append(nil)
 	seed(p)
 	seed(AppendDisconnect(nil, V5, SessionTakenOver, "x"))
 	seed((&ConnectAnswer{Version: V5, MaximumQoS: 1, AssignedClientID: "a"}).Append(nil))
@@ -105,7 +112,16 @@ func parsePublish(t *testing.T, v, first byte, body []byte) {
 	if m.Properties.Err() != nil {
 		return
 	}
-	f := Frame{Version: v, QoS: m.QoS, Dup: m.Dup, Retain: m.Retain, ID: m.ID, Topic: m.Topic, Properties: section, Payload: m.Payload}
+	f := Frame{
+		Version:    v,
+		QoS:        m.QoS,
+		Dup:        m.Dup,
+		Retain:     m.Retain,
+		ID:         m.ID,
+		Topic:      m.Topic,
+		Properties: section,
+		Payload:    m.Payload,
+	}
 	out, _, _ := f.Append(nil)
 	if len(out) != f.Size() || out[0] != first || !bytes.Equal(out[len(out)-len(body):], body) {
 		t.Fatalf("% x\nbecame % x", body, out)

@@ -79,7 +79,10 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 
 	total := 1 + n + size
 	if total > r.limit {
-		return 0, nil, false, &Error{PacketTooLarge, fmt.Sprintf("packet of %d bytes exceeds the maximum packet size of %d (%s)", total, r.limit, r.Setting)}
+		return 0, nil, false, &Error{
+			PacketTooLarge,
+			fmt.Sprintf("packet of %d bytes exceeds the maximum packet size of %d (%s)", total, r.limit, r.Setting),
+		}
 	}
 	if total > len(b) {
 		r.need = total

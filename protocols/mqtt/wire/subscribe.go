@@ -81,7 +81,10 @@ func checkFilters(pt, version byte, body []byte, maxFilters, maxUsers int) error
 
 	for n := 1; len(rest) > 0; n++ {
 		if n > maxFilters {
-			return &Error{QuotaExceeded, fmt.Sprintf("too many topic filters in one packet (limit %d, mqtt.max_subscriptions)", maxFilters)}
+			return &Error{
+				QuotaExceeded,
+				fmt.Sprintf("too many topic filters in one packet (limit %d, mqtt.max_subscriptions)", maxFilters),
+			}
 		}
 		if rest, err = skipText(rest, "topic filter", true); err != nil {
 			return err

@@ -68,14 +68,41 @@ func TestAppend(t *testing.T) {
 		{"UNSUBACK 5", AppendUnsuback(nil, V5, 7, []Code{0, NoSubscriptionExisted}), "b0 05 0007 00 00 11"},
 		{"CONNACK", (&ConnectAnswer{Version: V311, SessionPresent: true}).Append(nil), "20 02 01 00"},
 		{"CONNACK refused", (&ConnectAnswer{Version: V311, Code: 4}).Append(nil), "20 02 00 04"},
-		{"CONNACK 5 refused", (&ConnectAnswer{Version: V5, Code: BadCredentials, ReceiveMaximum: 9}).Append(nil), "20 03 00 86 00"},
-		{"CONNACK 5", (&ConnectAnswer{Version: V5, SessionPresent: true, MaximumQoS: 1, ReceiveMaximum: 100, MaximumPacketSize: 1 << 20,
-			TopicAliasMaximum: 64, SessionExpiry: &expiry, KeepAlive: &keepAlive, AssignedClientID: "id"}).Append(nil),
+		{"CONNACK 5 refused", (&ConnectAnswer{Version: V5, Code: BadCredentials, ReceiveMaximum: 9}).Append(nil),
+			"20 03 00 86 00"},
+		{"CONNACK 5", (&ConnectAnswer{
+			Version:           V5,
+			SessionPresent:    true,
+			MaximumQoS:        1,
+			ReceiveMaximum:    100,
+			MaximumPacketSize: 1 << 20,
+			TopicAliasMaximum: 64,
+			SessionExpiry:     &expiry,
+			KeepAlive:         &keepAlive,
+			AssignedClientID:  "id",
+		}).Append(nil),
 			"20 25 01 00 22 11 0000003c 12 0002 6964 13 001e 21 0064 22 0040 24 01 25 00 27 00100000 28 01 29 01 2a 01"},
 		{"PUBLISH QoS 0", publish(Frame{Version: V311, Topic: []byte("a"), Payload: []byte("x")}), "30 04 0001 61 78"},
-		{"PUBLISH QoS 1", publish(Frame{Version: V311, QoS: 1, Dup: true, Retain: true, ID: 10, Topic: []byte("a"), Payload: []byte("x")}), "3b 06 0001 61 000a 78"},
-		{"PUBLISH 5", publish(Frame{Version: V5, QoS: 1, ID: 10, Topic: []byte("a"), Payload: []byte("x")}), "32 07 0001 61 000a 00 78"},
-		{"PUBLISH 5 with properties", publish(Frame{Version: V5, QoS: 1, ID: 10, Topic: []byte("a"), Properties: AppendUser(nil, "k", "v"), Identifier: 300}),
+		{"PUBLISH QoS 1", publish(Frame{
+			Version: V311,
+			QoS:     1,
+			Dup:     true,
+			Retain:  true,
+			ID:      10,
+			Topic:   []byte("a"),
+			Payload: []byte("x"),
+		}), "3b 06 0001 61 000a 78"},
+		{"PUBLISH 5", publish(Frame{Version: V5, QoS: 1, ID: 10, Topic: []byte("a"), Payload: []byte("x")}),
+			"32 07 0001 61 000a 00 78"},
+		{"PUBLISH 5 with properties",
+			publish(Frame{
+				Version:    V5,
+				QoS:        1,
+				ID:         10,
+				Topic:      []byte("a"),
+				Properties: AppendUser(nil, "k", "v"),
+				Identifier: 300,
+			}),
 			"32 10 0001 61 000a 0a 26 0001 6b 0001 76 0b ac02"},
 	}
 	for _, c := range cases {
@@ -88,7 +115,14 @@ func TestAppend(t *testing.T) {
 }
 
 func TestFrameOffsets(t *testing.T) {
-	f := Frame{Version: V5, QoS: 1, ID: 0x0102, Topic: bytes.Repeat([]byte("t"), 200), Properties: AppendFour(nil, PropMessageExpiry, 5), Identifier: 9}
+	f := Frame{
+		Version:    V5,
+		QoS:        1,
+		ID:         0x0102,
+		Topic:      bytes.Repeat([]byte("t"), 200),
+		Properties: AppendFour(nil, PropMessageExpiry, 5),
+		Identifier: 9,
+	}
 	b, id, props := f.Append([]byte("before"))
 	b = b[len("before"):]
 	if b[id] != 1 || b[id+1] != 2 || b[props] != PropMessageExpiry || len(b) != f.Size() {
@@ -98,9 +132,22 @@ func TestFrameOffsets(t *testing.T) {
 
 // TestRoundTrips checks that client packets decode to the values they were encoded from.
 func TestRoundTrips(t *testing.T) {
-	connect := wiretest.ConnectRequest{Version: V5, Clean: true, KeepAlive: 60000, ClientID: "c", HasUser: true, User: "u", HasPassword: true,
-		Password: []byte{0}, SessionExpiry: 1<<32 - 1, ReceiveMaximum: 5, MaximumPacketSize: 100, TopicAliasMaximum: 3, RequestProblem: true,
-		Will: &Will{Topic: "w", Payload: []byte{}, QoS: 1, Retain: true, Delay: 9}}
+	connect := wiretest.ConnectRequest{
+		Version:           V5,
+		Clean:             true,
+		KeepAlive:         60000,
+		ClientID:          "c",
+		HasUser:           true,
+		User:              "u",
+		HasPassword:       true,
+		Password:          []byte{0},
+		SessionExpiry:     1<<32 - 1,
+		ReceiveMaximum:    5,
+		MaximumPacketSize: 100,
+		TopicAliasMaximum: 3,
+		RequestProblem:    true,
+		Will:              &Will{Topic: "w", Payload: []byte{}, QoS: 1, Retain: true, Delay: 9},
+	}
 	first, body := one(t, connect.Append(nil))
 	got, err := ParseConnect(body, 1024)
 	if err != nil || first != 0x10 {
@@ -157,7 +204,16 @@ func TestOracle(t *testing.T) {
 	section := AppendText(AppendFlag(nil, PropPayloadFormat, 1), PropContentType, "text/x")
 	section = AppendText(AppendText(section, PropResponseTopic, "re"), PropCorrelationData, "\x00\xff")
 	section = AppendUser(AppendUser(AppendFour(section, PropMessageExpiry, 70), "b", "1"), "a", "2")
-	f := Frame{Version: V5, QoS: 1, Dup: true, ID: 77, Topic: []byte("a/b"), Properties: section, Identifier: 200, Payload: []byte("x")}
+	f := Frame{
+		Version:    V5,
+		QoS:        1,
+		Dup:        true,
+		ID:         77,
+		Topic:      []byte("a/b"),
+		Properties: section,
+		Identifier: 200,
+		Payload:    []byte("x"),
+	}
 	b, _, _ := f.Append(nil)
 	cp, err := packets.ReadPacket(bytes.NewReader(b))
 	if err != nil {
@@ -166,7 +222,8 @@ func TestOracle(t *testing.T) {
 	p := cp.Content.(*packets.Publish)
 	q := p.Properties
 	if p.Topic != "a/b" || p.PacketID != 77 || p.QoS != 1 || !p.Duplicate || string(p.Payload) != "x" || *q.PayloadFormat != 1 ||
-		q.ContentType != "text/x" || q.ResponseTopic != "re" || string(q.CorrelationData) != "\x00\xff" || *q.MessageExpiry != 70 ||
+		q.ContentType != "text/x" || q.ResponseTopic != "re" ||
+		string(q.CorrelationData) != "\x00\xff" || *q.MessageExpiry != 70 ||
 		*q.SubscriptionIdentifier != 200 || len(q.User) != 2 || q.User[0].Key != "b" {
 		t.Errorf("%+v %+v", p, q)
 	}
@@ -176,7 +233,8 @@ func TestOracle(t *testing.T) {
 	}
 	first, body := one(t, out.Bytes())
 	var m Message
-	if err := m.Parse(V5, first, body); err != nil || string(m.Topic) != "a/b" || m.ID != 77 || string(m.Payload) != "x" || !m.Dup {
+	if err := m.Parse(V5, first, body); err != nil || string(m.Topic) != "a/b" ||
+		m.ID != 77 || string(m.Payload) != "x" || !m.Dup {
 		t.Errorf("%+v %v", m, err)
 	}
 	n := 0
@@ -197,7 +255,9 @@ func TestReader(t *testing.T) {
 		want = append(want, p[len(p)-n:])
 	}
 	for name, src := range map[string]io.Reader{
-		"whole": bytes.NewReader(stream), "bytes": iotest.OneByteReader(bytes.NewReader(stream)), "halves": iotest.HalfReader(bytes.NewReader(stream)),
+		"whole":  bytes.NewReader(stream),
+		"bytes":  iotest.OneByteReader(bytes.NewReader(stream)),
+		"halves": iotest.HalfReader(bytes.NewReader(stream)),
 	} {
 		r := NewReader(src, 1<<20)
 		for i := 0; i < len(want); {
@@ -223,7 +283,14 @@ func TestReader(t *testing.T) {
 }
 
 func BenchmarkParsePublish(b *testing.B) {
-	f := Frame{Version: V5, QoS: 1, ID: 10, Topic: []byte("sensors/room/1/temp"), Properties: AppendUser(nil, "k", "v"), Payload: make([]byte, 128)}
+	f := Frame{
+		Version:    V5,
+		QoS:        1,
+		ID:         10,
+		Topic:      []byte("sensors/room/1/temp"),
+		Properties: AppendUser(nil, "k", "v"),
+		Payload:    make([]byte, 128),
+	}
 	p, _, _ := f.Append(nil)
 	first, body := one(b, p)
 	var m Message
@@ -238,7 +305,14 @@ func BenchmarkParsePublish(b *testing.B) {
 }
 
 func BenchmarkAppendPublish(b *testing.B) {
-	f := Frame{Version: V5, QoS: 1, ID: 10, Topic: []byte("sensors/room/1/temp"), Properties: AppendUser(nil, "k", "v"), Payload: make([]byte, 128)}
+	f := Frame{
+		Version:    V5,
+		QoS:        1,
+		ID:         10,
+		Topic:      []byte("sensors/room/1/temp"),
+		Properties: AppendUser(nil, "k", "v"),
+		Payload:    make([]byte, 128),
+	}
 	var buf []byte
 	b.ReportAllocs()
 	for b.Loop() {

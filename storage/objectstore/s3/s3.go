@@ -56,8 +56,11 @@ func New(c Config) (*Store, error) {
 	}
 
 	options := &minio.Options{
-		Creds: newCredentials(), Secure: endpoint.Scheme == "https", Transport: transport, MaxRetries: attempts,
-		Region: cmp.Or(c.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		Creds:      newCredentials(),
+		Secure:     endpoint.Scheme == "https",
+		Transport:  transport,
+		MaxRetries: attempts,
+		Region:     cmp.Or(c.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 	}
 	if c.PathStyle {
 		options.BucketLookup = minio.BucketLookupPath
@@ -81,8 +84,10 @@ func (s *Store) Location() string { return s.bucket + "/" + s.prefix }
 // ParseEndpoint checks the URL of a server. The error does not repeat it, as it may hold a password.
 func ParseEndpoint(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, errors.New("the endpoint must have the form http://HOST[:PORT] or https://HOST[:PORT], without credentials or a path")
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" ||
+		u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+		return nil, errors.New(
+			"the endpoint must have the form http://HOST[:PORT] or https://HOST[:PORT], without credentials or a path")
 	}
 	return u, nil
 }
@@ -160,11 +165,16 @@ func (s *Store) Stat(ctx context.Context, key string) (objectstore.Info, error) 
 
 // List implements objectstore.Store.
 func (s *Store) List(ctx context.Context, prefix string, fn func(objectstore.Info) error) error {
-	for object := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}) {
+	for object := range s.client.ListObjectsIter(ctx, s.bucket,
+		minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}) {
 		if object.Err != nil {
 			return classify(ctx, "list", prefix, object.Err)
 		}
-		if err := fn(objectstore.Info{Key: strings.TrimPrefix(object.Key, s.prefix), Size: object.Size, Modified: object.LastModified}); err != nil {
+		if err := fn(objectstore.Info{
+			Key:      strings.TrimPrefix(object.Key, s.prefix),
+			Size:     object.Size,
+			Modified: object.LastModified,
+		}); err != nil {
 			return err
 		}
 	}
@@ -183,7 +193,8 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 // Copy implements objectstore.Store.
 func (s *Store) Copy(ctx context.Context, from, to string) error {
 	_, err := s.client.Client.CopyObject(ctx,
-		minio.CopyDestOptions{Bucket: s.bucket, Object: s.prefix + to}, minio.CopySrcOptions{Bucket: s.bucket, Object: s.prefix + from})
+		minio.CopyDestOptions{Bucket: s.bucket, Object: s.prefix + to},
+		minio.CopySrcOptions{Bucket: s.bucket, Object: s.prefix + from})
 	return classify(ctx, "copy", from, err)
 }
 

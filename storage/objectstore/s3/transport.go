@@ -64,7 +64,9 @@ func (c deadlineConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-var errNoCredentials = errors.New("no AWS credentials in the environment, the shared credentials file, a web identity token, or the role of the container or instance")
+var errNoCredentials = errors.New(
+	"no AWS credentials in the environment, the shared credentials file, " +
+		"a web identity token, or the role of the container or instance")
 
 // credentialChain is a credentials.Chain that fails instead of sending anonymous requests.
 type credentialChain struct{ credentials.Chain }

@@ -13,8 +13,13 @@ const period = 100 * time.Millisecond
 func TestHold(t *testing.T) {
 	base := time.Unix(1000, 0)
 	for after, want := range map[time.Duration]time.Duration{
-		0: 0, 1: 0, 19 * time.Millisecond: 0, 20*time.Millisecond + 1: 80*time.Millisecond - 1,
-		60 * time.Millisecond: 40 * time.Millisecond, period - 1: 1, period: 0,
+		0:                       0,
+		1:                       0,
+		19 * time.Millisecond:   0,
+		20*time.Millisecond + 1: 80*time.Millisecond - 1,
+		60 * time.Millisecond:   40 * time.Millisecond,
+		period - 1:              1,
+		period:                  0,
 	} {
 		if got := Hold(base.Add(after), period); got != want {
 			t.Errorf("Hold at %v after a tick = %v, want %v", after, got, want)

@@ -80,8 +80,14 @@ func NewSimNet(rng *rand.Rand, ids ...string) *SimNet {
 // its time passes with that of n. A node that starts without a checkpoint waits for a leader's.
 func (n *SimNet) Split(index uint64) *SimNet {
 	s := &SimNet{
-		rng: n.rng, ids: n.ids, nodes: make([]*SimNode, len(n.ids)), now: n.now, links: n.links,
-		splitOff: true, committed: index, leaders: make(map[uint64]int),
+		rng:       n.rng,
+		ids:       n.ids,
+		nodes:     make([]*SimNode, len(n.ids)),
+		now:       n.now,
+		links:     n.links,
+		splitOff:  true,
+		committed: index,
+		leaders:   make(map[uint64]int),
 	}
 	n.splits = append(n.splits, s)
 	return s

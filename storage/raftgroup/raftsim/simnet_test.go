@@ -58,11 +58,15 @@ func (w *simWorld) start(i int) error {
 	disk := vfstest.NewFault(n.disk)
 	n.fault = disk
 	if !w.last && w.rng.Intn(2) == 0 {
-		disk.Add(vfstest.Rule{After: w.rng.Intn(150), Err: io.ErrClosedPipe, Before: func(vfstest.Op, string) {
-			if n.left == nil {
-				n.left = n.disk.CrashClone(w.rng)
-			}
-		}})
+		disk.Add(vfstest.Rule{
+			After: w.rng.Intn(150),
+			Err:   io.ErrClosedPipe,
+			Before: func(vfstest.Op, string) {
+				if n.left == nil {
+					n.left = n.disk.CrashClone(w.rng)
+				}
+			},
+		})
 	}
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: w.rng})
 	if err != nil {
@@ -80,9 +84,15 @@ func (w *simWorld) start(i int) error {
 		return err
 	}
 	began, rate := w.net.Now(), int64(95+w.rng.Intn(11))
-	n.node, err = w.net.Start(i, SimConfig{Log: log.Group(1), Checkpoints: n.store, Machine: n.machine, Restored: meta, KeepBytes: 1,
-		Mono:  func() int64 { return int64(w.net.Now()-began) * rate / 100 },
-		Watch: func(raftgroup.Leadership) {}})
+	n.node, err = w.net.Start(i, SimConfig{
+		Log:         log.Group(1),
+		Checkpoints: n.store,
+		Machine:     n.machine,
+		Restored:    meta,
+		KeepBytes:   1,
+		Mono:        func() int64 { return int64(w.net.Now()-began) * rate / 100 },
+		Watch:       func(raftgroup.Leadership) {},
+	})
 	return err
 }
 
@@ -199,11 +209,13 @@ func (w *simWorld) same() error {
 	for i, n := range w.nodes {
 		errs = append(errs, n.machine.errs...)
 		if index, _, sum := n.machine.state(); n.node == nil || index != first.index || sum != first.sum {
-			errs = append(errs, fmt.Errorf("node %d has index %d (hash %x), node 0 has %d (%x)", i, index, sum, first.index, first.sum))
+			errs = append(errs, fmt.Errorf("node %d has index %d (hash %x), node 0 has %d (%x)",
+				i, index, sum, first.index, first.sum))
 		}
 		for data, at := range n.machine.seen {
 			if w.committed[at] != data {
-				errs = append(errs, fmt.Errorf("node %d applied %s at index %d, want the committed entry %s", i, data, at, w.committed[at]))
+				errs = append(errs, fmt.Errorf("node %d applied %s at index %d, want the committed entry %s",
+					i, data, at, w.committed[at]))
 			}
 		}
 	}
@@ -229,7 +241,8 @@ func TestSimNet(t *testing.T) {
 		all.Unsynced += w.net.Unsynced
 		all.committed += w.net.committed
 	}
-	t.Logf("%d elections, %d log truncations, %d checkpoints sent, %d transfers, %d entries", all.Elections, all.Truncations, all.Installs, all.Transfers, all.committed)
+	t.Logf("%d elections, %d log truncations, %d checkpoints sent, %d transfers, %d entries",
+		all.Elections, all.Truncations, all.Installs, all.Transfers, all.committed)
 	if all.Elections < 1000 || all.Truncations < 30 || all.Installs < 50 || all.Transfers < 100 {
 		t.Error("want at least 1000 elections, 30 truncations, 50 checkpoints sent and 100 transfers")
 	}

@@ -97,9 +97,24 @@ type simProposal struct {
 
 // Start starts a node from its stored state.
 func (n *SimNet) Start(i int, cfg SimConfig) (*SimNode, error) {
-	s := &SimNode{net: n, self: i, cfg: cfg, voted: -1, leader: -1, transfer: -1, peers: make([]simPeer, len(n.ids)), base: cfg.Restored,
-		commit: cfg.Restored.Index, applied: cfg.Restored.Index}
-	s.lease = raftgroup.NewLease(&raftgroup.Config{Mono: cfg.Mono, NodeID: n.ids[i], Timing: raftgroup.Timing{Lease: SimLease}, OnLease: cfg.OnLease})
+	s := &SimNode{
+		net:      n,
+		self:     i,
+		cfg:      cfg,
+		voted:    -1,
+		leader:   -1,
+		transfer: -1,
+		peers:    make([]simPeer, len(n.ids)),
+		base:     cfg.Restored,
+		commit:   cfg.Restored.Index,
+		applied:  cfg.Restored.Index,
+	}
+	s.lease = raftgroup.NewLease(&raftgroup.Config{
+		Mono:    cfg.Mono,
+		NodeID:  n.ids[i],
+		Timing:  raftgroup.Timing{Lease: SimLease},
+		OnLease: cfg.OnLease,
+	})
 	err := raftgroup.ReconcileLog(cfg.Log, cfg.Restored)
 	if err == nil && !n.splitOff {
 		err = raftgroup.BootstrapLog(cfg.Log, cfg.Restored, n.Servers())
@@ -174,7 +189,8 @@ func (n *SimNode) setTerm(term uint64) bool {
 }
 
 func (n *SimNode) setVote(candidate int) bool {
-	if !n.ok(errors.Join(n.cfg.Log.SetUint64([]byte("LastVoteTerm"), n.term), n.cfg.Log.Set([]byte("LastVoteCand"), []byte(n.net.ids[candidate])))) {
+	if !n.ok(errors.Join(n.cfg.Log.SetUint64([]byte("LastVoteTerm"), n.term),
+		n.cfg.Log.Set([]byte("LastVoteCand"), []byte(n.net.ids[candidate])))) {
 		return false
 	}
 	n.voted = candidate
@@ -420,7 +436,8 @@ func (n *SimNode) Behind() bool { return n.applied < n.commit }
 // CheckpointMeta corresponds to Group.CheckpointMeta.
 func (n *SimNode) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	if index > n.applied {
-		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d", index, n.applied)
+		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d",
+			index, n.applied)
 	}
 
 	for _, m := range n.cfg.Checkpoints.List() {

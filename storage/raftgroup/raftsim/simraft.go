@@ -228,7 +228,16 @@ func (n *SimNode) replicate(to int) {
 		return
 	}
 
-	m := simMessage{from: n.self, to: to, kind: simAppend, term: n.term, index: p.next - 1, logTerm: term, commit: n.commit, sent: n.cfg.Mono()}
+	m := simMessage{
+		from:    n.self,
+		to:      to,
+		kind:    simAppend,
+		term:    n.term,
+		index:   p.next - 1,
+		logTerm: term,
+		commit:  n.commit,
+		sent:    n.cfg.Mono(),
+	}
 	for i, last := p.next, min(n.LastIndex(), p.next+simBatch-1); i <= last; i++ {
 		l := new(raft.Log)
 		if !n.ok(n.cfg.Log.GetLog(i, l)) {

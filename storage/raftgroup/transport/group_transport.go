@@ -114,7 +114,12 @@ func (gt *groupTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.Serv
 }
 
 // AppendEntries implements raft.Transport.
-func (gt *groupTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (gt *groupTransport) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	sent := time.Now()
 	err := gt.NetworkTransport.AppendEntries(id, gt.target(id, addr), req, resp)
 	if err == nil {
@@ -132,7 +137,12 @@ func (gt *groupTransport) appended(id raft.ServerID, req *raft.AppendEntriesRequ
 }
 
 // RequestVote implements raft.Transport.
-func (gt *groupTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (gt *groupTransport) RequestVote(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse,
+) error {
 	err := gt.NetworkTransport.RequestVote(id, gt.target(id, addr), req, resp)
 	if err == nil && resp.Granted && gt.observer != nil {
 		gt.observer.Voted(gt.group, string(id), resp.Term)
@@ -141,17 +151,33 @@ func (gt *groupTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (gt *groupTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (gt *groupTransport) RequestPreVote(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
 	return gt.NetworkTransport.RequestPreVote(id, gt.target(id, addr), req, resp)
 }
 
 // InstallSnapshot implements raft.Transport.
-func (gt *groupTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (gt *groupTransport) InstallSnapshot(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	return gt.NetworkTransport.InstallSnapshot(id, gt.target(id, addr), req, resp, data)
 }
 
 // TimeoutNow implements raft.Transport.
-func (gt *groupTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (gt *groupTransport) TimeoutNow(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.TimeoutNowRequest,
+	resp *raft.TimeoutNowResponse,
+) error {
 	return gt.NetworkTransport.TimeoutNow(id, gt.target(id, addr), req, resp)
 }
 
@@ -171,7 +197,12 @@ type observedPipeline struct {
 }
 
 func newObservedPipeline(p raft.AppendPipeline, look func(raft.AppendFuture), window func() int) *observedPipeline {
-	w := &observedPipeline{AppendPipeline: p, out: make(chan raft.AppendFuture), stop: make(chan struct{}), done: make(chan struct{})}
+	w := &observedPipeline{
+		AppendPipeline: p,
+		out:            make(chan raft.AppendFuture),
+		stop:           make(chan struct{}),
+		done:           make(chan struct{}),
+	}
 	w.window, w.answered = window, make(chan struct{}, 1)
 	go w.pass(look)
 	return w
@@ -179,7 +210,10 @@ func newObservedPipeline(p raft.AppendPipeline, look func(raft.AppendFuture), wi
 
 // AppendEntries implements raft.AppendPipeline. Like the library, it waits for room after it has sent the
 // request, so that the next one has all entries that were added meanwhile.
-func (p *observedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *observedPipeline) AppendEntries(
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	f, err := p.AppendPipeline.AppendEntries(req, resp)
 	if err != nil {
 		return nil, err

@@ -37,7 +37,8 @@ func TestPipelineFailsSendsAfterRaftStopsReading(t *testing.T) {
 			go func() {
 				defer close(failed)
 				for {
-					if _, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 1}, new(raft.AppendEntriesResponse)); err != nil {
+					if _, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 1},
+						new(raft.AppendEntriesResponse)); err != nil {
 						return
 					}
 				}

@@ -149,7 +149,14 @@ func readHello(r io.Reader) (Hello, error) {
 	if err != nil {
 		return Hello{}, err
 	}
-	h := Hello{Kind: Kind(f.Byte()), Group: uint32(f.Uint()), Epoch: uint32(f.Uint()), From: readIdentity(f), To: f.String(), Target: f.String()}
+	h := Hello{
+		Kind:   Kind(f.Byte()),
+		Group:  uint32(f.Uint()),
+		Epoch:  uint32(f.Uint()),
+		From:   readIdentity(f),
+		To:     f.String(),
+		Target: f.String(),
+	}
 	if err := f.Done(); err != nil {
 		return Hello{}, errors.Join(errHello, err)
 	}

@@ -146,7 +146,13 @@ func (m *Mux) Group(id, epoch uint32) (raft.Transport, error) {
 		return nil, fmt.Errorf("transport: group %d has a transport already", id)
 	}
 
-	l := &layer{chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog), mux: m, id: id, epoch: epoch, conns: map[*conn]struct{}{}}
+	l := &layer{
+		chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog),
+		mux:          m,
+		id:           id,
+		epoch:        epoch,
+		conns:        map[*conn]struct{}{},
+	}
 	l.fenced = epoch < m.epochs[id]
 	m.groups[id] = l
 	l.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -263,7 +269,10 @@ func (m *Mux) handlerFor(h Hello) (func(*Conn) error, error) {
 			return nil, &Refusal{Code: CodeNoGroup, Reason: fmt.Sprintf("group %d is not running on this node", h.Group)}
 		}
 		if l.epoch != h.Epoch {
-			return nil, &Refusal{Code: CodeNoGroup, Reason: fmt.Sprintf("group %d is in epoch %d on this node, not %d", h.Group, l.epoch, h.Epoch)}
+			return nil, &Refusal{
+				Code:   CodeNoGroup,
+				Reason: fmt.Sprintf("group %d is in epoch %d on this node, not %d", h.Group, l.epoch, h.Epoch),
+			}
 		}
 		return l.take, nil
 	}
@@ -290,7 +299,12 @@ func (m *Mux) Dial(ctx context.Context, addr string, h Hello) (net.Conn, Identit
 }
 
 // DialWith is Dial with a replacement for MuxConfig.Dial.
-func (m *Mux) DialWith(ctx context.Context, dial func(context.Context, string) (net.Conn, error), addr string, h Hello) (net.Conn, Identity, error) {
+func (m *Mux) DialWith(
+	ctx context.Context,
+	dial func(context.Context, string) (net.Conn, error),
+	addr string,
+	h Hello,
+) (net.Conn, Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()

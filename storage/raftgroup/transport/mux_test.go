@@ -87,7 +87,8 @@ func TestMuxGroups(t *testing.T) {
 func TestMuxSeparatesEpochs(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
 	call := func(client raft.Transport) error {
-		return client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+		return client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise),
+			&raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 	}
 	stale, _ := a.Group(1, 0)
 	_, _ = b.Group(1, 1)
@@ -133,7 +134,8 @@ func TestMuxCloseGroup(t *testing.T) {
 	server, _ := b.Group(1, 0)
 	result := make(chan error, 1)
 	go func() {
-		result <- client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+		result <- client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise),
+			&raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 	}()
 	<-server.Consumer() // never answered
 	if err := client.(raft.WithClose).Close(); err != nil {
@@ -210,7 +212,12 @@ func TestMuxRefuses(t *testing.T) {
 			t.Errorf("%s: got %v, want a refusal with code %d and a reason", tt.name, err, tt.code)
 		}
 	}
-	for _, bytes := range []string{"RFT1\x00\x00\x00\x01", "PRI * HTTP/2.0\r\n", helloMagic + "\xff\xff", helloMagic + "\x00\x02\x01\x01"} {
+	for _, bytes := range []string{
+		"RFT1\x00\x00\x00\x01",
+		"PRI * HTTP/2.0\r\n",
+		helloMagic + "\xff\xff",
+		helloMagic + "\x00\x02\x01\x01",
+	} {
 		c, err := net.Dial("tcp", m.cfg.Advertise)
 		if err != nil {
 			t.Fatal(err)

@@ -61,7 +61,12 @@ func TestCallFailsOnlyWithoutProgress(t *testing.T) {
 		"narrow link with buffers": {buffer: size, limit: size},
 		"slow callee":              {buffer: size, limit: size, work: 4 * testTimeout},
 		"link stops":               {buffer: size, limit: 10 << 10, failsBy: 12*time.Second + testTimeout, calleeFails: true},
-		"callee hangs":             {buffer: size, limit: size, work: 10 * time.Minute, failsBy: time.Minute + (workFactor+1)*testTimeout},
+		"callee hangs": {
+			buffer:  size,
+			limit:   size,
+			work:    10 * time.Minute,
+			failsBy: time.Minute + (workFactor+1)*testTimeout,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

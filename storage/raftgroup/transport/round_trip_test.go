@@ -24,7 +24,8 @@ func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
 	want := func(when string, roundTrip time.Duration, window int) {
 		t.Helper()
 		if got, gotWindow := gt.RoundTrip(), gt.window("a"); got != roundTrip || gotWindow != window {
-			t.Errorf("%s: the round trip is %v and the window of a is %d, want %v and %d", when, got, gotWindow, roundTrip, window)
+			t.Errorf("%s: the round trip is %v and the window of a is %d, want %v and %d",
+				when, got, gotWindow, roundTrip, window)
 		}
 	}
 

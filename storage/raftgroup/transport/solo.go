@@ -51,12 +51,23 @@ func (s *Solo) RequestVote(raft.ServerID, raft.ServerAddress, *raft.RequestVoteR
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (s *Solo) RequestPreVote(raft.ServerID, raft.ServerAddress, *raft.RequestPreVoteRequest, *raft.RequestPreVoteResponse) error {
+func (s *Solo) RequestPreVote(
+	raft.ServerID,
+	raft.ServerAddress,
+	*raft.RequestPreVoteRequest,
+	*raft.RequestPreVoteResponse,
+) error {
 	return errAlone
 }
 
 // InstallSnapshot implements raft.Transport.
-func (s *Solo) InstallSnapshot(raft.ServerID, raft.ServerAddress, *raft.InstallSnapshotRequest, *raft.InstallSnapshotResponse, io.Reader) error {
+func (s *Solo) InstallSnapshot(
+	raft.ServerID,
+	raft.ServerAddress,
+	*raft.InstallSnapshotRequest,
+	*raft.InstallSnapshotResponse,
+	io.Reader,
+) error {
 	return errAlone
 }
 
@@ -71,7 +82,12 @@ func (s *Solo) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // TimeoutNow delivers the request to this node itself, which then starts an election
 // without waiting for its timer.
-func (s *Solo) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (s *Solo) TimeoutNow(
+	_ raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.TimeoutNowRequest,
+	resp *raft.TimeoutNowResponse,
+) error {
 	if target != s.id {
 		return errAlone
 	}

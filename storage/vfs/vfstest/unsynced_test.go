@@ -63,7 +63,8 @@ func step(t *testing.T, rng *rand.Rand, u *Unsynced, model *MemFS) {
 		}
 		results = append(results, err)
 	}
-	if (results[0] == nil) != (results[1] == nil) || errors.Is(results[0], fs.ErrNotExist) != errors.Is(results[1], fs.ErrNotExist) {
+	if (results[0] == nil) != (results[1] == nil) ||
+		errors.Is(results[0], fs.ErrNotExist) != errors.Is(results[1], fs.ErrNotExist) {
 		t.Fatalf("operation %d on %s = %v, want %v", kind, from, results[0], results[1])
 	}
 }

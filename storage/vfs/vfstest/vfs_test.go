@@ -52,7 +52,12 @@ func write(t testing.TB, f vfs.FS, name, content string, sync bool) {
 
 // TestImplementations checks the behaviour common to all FS implementations.
 func TestImplementations(t *testing.T) {
-	for name, f := range map[string]vfs.FS{"os": vfs.OS(), "mem": NewMem(), "fault": NewFault(NewMem()), "unsynced": NewUnsynced(vfs.OS())} {
+	for name, f := range map[string]vfs.FS{
+		"os":       vfs.OS(),
+		"mem":      NewMem(),
+		"fault":    NewFault(NewMem()),
+		"unsynced": NewUnsynced(vfs.OS()),
+	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir() + "/a/b"
 			must(t, f.MkdirAll(dir))

@@ -39,7 +39,10 @@ func keyOf(c *x509.Certificate) string { return string(c.RawSubjectPublicKeyInfo
 
 func newTrust() *trust {
 	return &trust{
-		pool: x509.NewCertPool(), anchors: make(map[string]*anchor), lists: make(map[string][]*revocations), barred: make(map[string]error),
+		pool:    x509.NewCertPool(),
+		anchors: make(map[string]*anchor),
+		lists:   make(map[string][]*revocations),
+		barred:  make(map[string]error),
 	}
 }
 
@@ -81,7 +84,8 @@ func (t *trust) addLists(lists map[string]*revocations) {
 func (t *trust) linkParents() {
 	for _, a := range t.anchors {
 		for _, parent := range t.anchors {
-			if parent != a && bytes.Equal(a.certificate.RawIssuer, parent.certificate.RawSubject) && a.certificate.CheckSignatureFrom(parent.certificate) == nil {
+			if parent != a && bytes.Equal(a.certificate.RawIssuer, parent.certificate.RawSubject) &&
+				a.certificate.CheckSignatureFrom(parent.certificate) == nil {
 				a.parent = parent
 			}
 		}
@@ -93,7 +97,8 @@ func (t *trust) linkParents() {
 func (t *trust) anchorOf(chains [][]*x509.Certificate) (closest *anchor) {
 	var length int
 	for _, chain := range chains {
-		if a, ok := t.anchors[string(chain[len(chain)-1].RawSubjectPublicKeyInfo)]; ok && (closest == nil || len(chain) < length) {
+		if a, ok := t.anchors[string(chain[len(chain)-1].RawSubjectPublicKeyInfo)]; ok &&
+			(closest == nil || len(chain) < length) {
 			closest = a
 			length = len(chain)
 		}

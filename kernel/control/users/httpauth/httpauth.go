@@ -97,17 +97,26 @@ func New(ctx context.Context, cfg Config) (*Backend, error) {
 
 	failures, _ := lru.New(cfg.CacheEntries) // as above
 	transport := &http.Transport{
-		TLSClientConfig:     &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12},
-		MaxIdleConnsPerHost: maxRequests, IdleConnTimeout: 30 * time.Second,
+		TLSClientConfig:        &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12},
+		MaxIdleConnsPerHost:    maxRequests,
+		IdleConnTimeout:        30 * time.Second,
 		MaxResponseHeaderBytes: 64 << 10,
 	}
 	context.AfterFunc(ctx, transport.CloseIdleConnections)
 	b := &Backend{
-		logins: auth.NewTurns[netip.Addr](maxLogins), requests: auth.NewTurns[string](maxRequests),
-		ctx: ctx, cfg: cfg, salt: rand.Text(), answers: answers, failures: failures, background: make(chan struct{}, maxBackground),
+		logins:   auth.NewTurns[netip.Addr](maxLogins),
+		requests: auth.NewTurns[string](maxRequests),
+		ctx:      ctx,
+		cfg:      cfg,
+		salt:     rand.Text(),
+		answers:  answers,
+		failures: failures,
+		background: make(chan struct{},
+			maxBackground),
 		log: cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Minute}),
 		client: &http.Client{
-			Transport: transport, Timeout: cfg.Timeout,
+			Transport: transport,
+			Timeout:   cfg.Timeout,
 			// A redirect would pass the password on.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},

@@ -23,8 +23,13 @@ func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *B
 	s := httptest.NewServer(service)
 	t.Cleanup(s.Close)
 	cfg := Config{
-		UserURL: s.URL + "/user", VHostURL: s.URL + "/vhost", ResourceURL: s.URL + "/resource", TopicURL: s.URL + "/topic",
-		Timeout: time.Minute, CacheTTL: time.Hour, CacheEntries: 4,
+		UserURL:      s.URL + "/user",
+		VHostURL:     s.URL + "/vhost",
+		ResourceURL:  s.URL + "/resource",
+		TopicURL:     s.URL + "/topic",
+		Timeout:      time.Minute,
+		CacheTTL:     time.Hour,
+		CacheEntries: 4,
 	}
 	change(&cfg)
 	b, err := New(t.Context(), cfg)
@@ -58,11 +63,21 @@ func TestRequestsHaveRabbitMQsParameters(t *testing.T) {
 		check("/user?password=a%26b&username=u")
 		for want, q := range map[string]access.Question{
 			"/vhost?ip=192.0.2.1&tags=a+b&username=u&vhost=v": {
-				User: "u", Tags: "a b", Tenant: "v", Resource: access.ResourceTenant, Address: netip.MustParseAddr("192.0.2.1"),
+				User:     "u",
+				Tags:     "a b",
+				Tenant:   "v",
+				Resource: access.ResourceTenant,
+				Address:  netip.MustParseAddr("192.0.2.1"),
 			},
 			"/resource?name=q&permission=read&resource=queue&tags=&username=u&vhost=%2F": readQueue,
 			"/topic?name=x&permission=write&resource=topic&routing_key=a.b&tags=&username=u&variable_map.client_id=c&variable_map.username=u&variable_map.vhost=v&vhost=v": {
-				User: "u", Tenant: "v", ClientID: "c", Resource: access.ResourceTopic, Action: kernel.Write, Name: "x", Key: "a.b",
+				User:     "u",
+				Tenant:   "v",
+				ClientID: "c",
+				Resource: access.ResourceTopic,
+				Action:   kernel.Write,
+				Name:     "x",
+				Key:      "a.b",
 			},
 		} {
 			if !allows(b, q, false) {
@@ -114,7 +129,8 @@ func TestCacheIsBoundedAndComparesPasswords(t *testing.T) {
 		_, _ = io.WriteString(w, verdict)
 	}, func(*Config) {})
 	for _, password := range []string{"right", "right", "wrong"} {
-		if _, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: password}); (err == nil) != (password == "right") {
+		if _, err := b.Authenticate(t.Context(),
+			&auth.Credentials{User: "u", Password: password}); (err == nil) != (password == "right") {
 			t.Errorf("login with the %s password: error %v", password, err)
 		}
 		allows(b, readQueue, false)
@@ -169,7 +185,11 @@ func allows(b *Backend, q access.Question, shared bool) bool {
 func logInAll(t *testing.T, b *Backend, from string, n int) {
 	for i := range n {
 		go func() {
-			_, _ = b.Authenticate(t.Context(), &auth.Credentials{User: fmt.Sprint(from, "-", i), Password: "pw", Remote: &net.TCPAddr{IP: net.ParseIP(from)}})
+			_, _ = b.Authenticate(t.Context(), &auth.Credentials{
+				User:     fmt.Sprint(from, "-", i),
+				Password: "pw",
+				Remote:   &net.TCPAddr{IP: net.ParseIP(from)},
+			})
 		}()
 	}
 }

@@ -74,7 +74,13 @@ func (i *Issuer) oauthConfig(ctx context.Context, f Flow) (*oauth2.Config, error
 	if !slices.Contains(scopes, "openid") {
 		scopes = append([]string{"openid"}, scopes...)
 	}
-	return &oauth2.Config{ClientID: client.ID, ClientSecret: client.Secret, Endpoint: endpoint, RedirectURL: f.RedirectURI, Scopes: scopes}, nil
+	return &oauth2.Config{
+		ClientID:     client.ID,
+		ClientSecret: client.Secret,
+		Endpoint:     endpoint,
+		RedirectURL:  f.RedirectURI,
+		Scopes:       scopes,
+	}, nil
 }
 
 // AuthorizationURL returns the provider's page that starts a login. Errors: CodeUnavailable,
@@ -88,7 +94,8 @@ func (i *Issuer) AuthorizationURL(ctx context.Context, f Flow) (string, error) {
 	for name, value := range i.cfg.Client.Parameters {
 		options = append(options, oauth2.SetAuthURLParam(name, value))
 	}
-	options = append(options, oauth2.S256ChallengeOption(i.derive(f, "verifier")), oauth2.SetAuthURLParam("nonce", i.derive(f, "nonce")))
+	options = append(options, oauth2.S256ChallengeOption(i.derive(f, "verifier")),
+		oauth2.SetAuthURLParam("nonce", i.derive(f, "nonce")))
 	return config.AuthCodeURL(i.derive(f, "state"), options...), nil
 }
 
@@ -108,7 +115,8 @@ func (i *Issuer) Exchange(ctx context.Context, f Flow, answer Callback) (string,
 		return "", refusal("the authorization code is from another provider")
 	}
 
-	tokens, err := config.Exchange(context.WithValue(ctx, oauth2.HTTPClient, i.provider.client), answer.Code, oauth2.VerifierOption(i.derive(f, "verifier")))
+	tokens, err := config.Exchange(context.WithValue(ctx, oauth2.HTTPClient, i.provider.client), answer.Code,
+		oauth2.VerifierOption(i.derive(f, "verifier")))
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		if refused.Response.StatusCode < http.StatusInternalServerError {
 			return "", refusal("the provider refused the authorization code: %.64s", refused.ErrorCode)

@@ -26,7 +26,10 @@ func TestScopesBecomeRules(t *testing.T) {
 			t.Errorf("scope %s: got %+v, %t; want %+v", scope, got, ok, want)
 		}
 	}
-	for _, scope := range []string{"", "write", "write:*", "write:/*", "write:a/b/c/d", "delete:*/*", "write:%2A/*", "write:v/%zz", "write:v/{missing}", "write:v/*/{path}"} {
+	for _, scope := range []string{
+		"", "write", "write:*", "write:/*", "write:a/b/c/d", "delete:*/*", "write:%2A/*",
+		"write:v/%zz", "write:v/{missing}", "write:v/*/{path}",
+	} {
 		if got, ok := parseScope(scope, vars); ok {
 			t.Errorf("scope %s: got %+v, want no rule", scope, got)
 		}
@@ -43,8 +46,16 @@ func TestClaimsAreFoundByPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := ClaimMapping{
-		Name: "email", Tenant: "org.id", Roles: []string{"realm_access.roles", "https://example.com/roles", "resource_access.mq.eu.roles", "missing"},
-		Scopes: []string{"scope", "extra", "by_audience"}, ScopePrefix: "mq.",
+		Name:   "email",
+		Tenant: "org.id",
+		Roles: []string{
+			"realm_access.roles",
+			"https://example.com/roles",
+			"resource_access.mq.eu.roles",
+			"missing",
+		},
+		Scopes:      []string{"scope", "extra", "by_audience"},
+		ScopePrefix: "mq.",
 	}.convert(c, "mq")
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +74,8 @@ func TestClaimsAreFoundByPath(t *testing.T) {
 func TestClientIDInAScopeIsTheClaim(t *testing.T) {
 	const scope = "read:v/{client_id}"
 	mapping := ClaimMapping{Name: "sub"}
-	if got, ok := parseScope(scope, mapping.variables(&claims{all: map[string]any{"client_id": "app"}})); !ok || got.Read != "^app$" {
+	if got, ok := parseScope(scope, mapping.variables(&claims{all: map[string]any{"client_id": "app"}})); !ok ||
+		got.Read != "^app$" {
 		t.Errorf("with the claim: got %+v, %t; want read on ^app$", got, ok)
 	}
 	if got, ok := parseScope(scope, mapping.variables(&claims{})); ok {
@@ -81,7 +93,9 @@ func TestMQTTScopesBecomeRulesOrRefuseTheToken(t *testing.T) {
 		"mqtt:deny:read:%2F/a/#/b":                        "",
 		"mqtt:refuse:read:%2F/a":                          "",
 	} {
-		out, err := mapping.convert(&claims{all: map[string]any{"sub": "anna", "scope": scope, "site": "10.0.0.5", "path": "a/#"}}, "")
+		out, err := mapping.convert(&claims{
+			all: map[string]any{"sub": "anna", "scope": scope, "site": "10.0.0.5", "path": "a/#"},
+		}, "")
 		got := ""
 		if err == nil && out.Rules[0].Tenant == "/" && out.Rules[0].MQTT[0].Deny {
 			got = out.Rules[0].MQTT[0].Filter

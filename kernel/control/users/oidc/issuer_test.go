@@ -75,7 +75,12 @@ func TestBadTokensAreRefused(t *testing.T) {
 func TestIssuerClaimsOnlyItsOwnTokens(t *testing.T) {
 	p := oidctest.Start(t)
 	i := startIssuer(t, p.URL)
-	for password, want := range map[string]string{p.Token(nil): "alice", p.Token(oidctest.Claims{"iss": "other"}): "", "eye.of.newt": "", "": ""} {
+	for password, want := range map[string]string{
+		p.Token(nil):                             "alice",
+		p.Token(oidctest.Claims{"iss": "other"}): "",
+		"eye.of.newt":                            "",
+		"":                                       "",
+	} {
 		if name, ok := i.Claim(&auth.Credentials{Password: password}); name != want || ok != (want != "") {
 			t.Errorf("Claim(%q): got %q, %t; want %q", password, name, ok, want)
 		}
@@ -153,7 +158,11 @@ func TestUnsafeKeySetsAreNotUsed(t *testing.T) {
 	}))
 	defer server.Close()
 	for keysURL, want := range map[string]string{
-		server.URL + "/large": "too large", server.URL + "/redirect": "must use https", server.URL + "/other": "no member", "": "is for the issuer",
+		server.URL + "/large":    "too large",
+		server.URL + "/redirect": "must use https",
+		server.URL +
+			"/other": "no member",
+		"": "is for the issuer",
 	} {
 		err := newProvider(Config{URL: server.URL, KeysURL: keysURL}).update(t.Context())
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -80,8 +80,11 @@ func newProvider(cfg Config) *provider {
 	transport.TLSClientConfig = &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12}
 	transport.MaxConnsPerHost = maxConnections
 	p := &provider{
-		cfg: cfg, client: &http.Client{Transport: secureTransport{transport}, Timeout: requestTimeout},
-		gap: fetchGap, wanted: make(chan struct{}, 1), next: &fetch{done: make(chan struct{})},
+		cfg:    cfg,
+		client: &http.Client{Transport: secureTransport{transport}, Timeout: requestTimeout},
+		gap:    fetchGap,
+		wanted: make(chan struct{}, 1),
+		next:   &fetch{done: make(chan struct{})},
 	}
 	p.latest.Store(&published{})
 	p.restoreKeys()
@@ -118,12 +121,15 @@ func (p *provider) awaitFetch(ctx context.Context) error {
 }
 
 func (p *provider) unavailable() error {
-	return kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: the identity provider of '%s' is not available", p.cfg.Name)
+	return kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: the identity provider of '%s' is not available",
+		p.cfg.Name)
 }
 
 var refreshTask = background.Task{
-	Name: "key_refresh", Title: "The keys of an identity provider cannot be fetched", Patience: background.Retried,
-	Advice: "Only tokens that are signed with cached keys are accepted. Check that the provider runs, and that the node can reach it.",
+	Name:     "key_refresh",
+	Title:    "The keys of an identity provider cannot be fetched",
+	Patience: background.Retried,
+	Advice:   "Only tokens that are signed with cached keys are accepted. Check that the provider runs, and that the node can reach it.",
 }
 
 func (p *provider) run(ctx context.Context) {

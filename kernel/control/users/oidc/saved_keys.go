@@ -40,7 +40,8 @@ func (p *provider) restoreKeys() {
 	saved, keys, err := readSavedKeys(p.cfg.SavedKeys)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			p.cfg.Log.Warn().Err(err).Str("file", p.cfg.SavedKeys).Msg("failed to read the saved keys of an issuer; its tokens need an answer from the provider")
+			p.cfg.Log.Warn().Err(err).Str("file", p.cfg.SavedKeys).
+				Msg("failed to read the saved keys of an issuer; its tokens need an answer from the provider")
 		}
 		return
 	}

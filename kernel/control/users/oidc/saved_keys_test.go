@@ -43,7 +43,8 @@ func TestSavedKeysAreUsedUntilTheProviderAnswers(t *testing.T) {
 	wantCode(t, "the withdrawn key", authenticate(i, old), kernel.CodeAccessRefused)
 
 	p.Down.Store(true)
-	wantCode(t, "the withdrawn key after another restart", authenticate(startIssuer(t, p.URL, saved), old), kernel.CodeUnavailable)
+	wantCode(t, "the withdrawn key after another restart",
+		authenticate(startIssuer(t, p.URL, saved), old), kernel.CodeUnavailable)
 }
 
 func TestSavedKeysAreNotUsedWhenInDoubt(t *testing.T) {
@@ -70,5 +71,7 @@ func TestSavedKeysExpireDuringAnOutage(t *testing.T) {
 	p.Down.Store(true)
 
 	i := startIssuer(t, p.URL, saved)
-	wait.Equal(t, "code of a login", kernel.CodeUnavailable, func() kernel.Code { return kernel.CodeOf(authenticate(i, p.Token(nil))) })
+	wait.Equal(t, "code of a login", kernel.CodeUnavailable, func() kernel.Code {
+		return kernel.CodeOf(authenticate(i, p.Token(nil)))
+	})
 }

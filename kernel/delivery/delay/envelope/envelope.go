@@ -163,7 +163,10 @@ func (e *Envelope) Release(held *kernel.Record, now int64) *kernel.Record {
 		if at < 0 {
 			at = len(r.Headers)
 		}
-		r.Headers = slices.Insert(r.Headers, at, kernel.Header{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, now+e.TTL, 10)})
+		r.Headers = slices.Insert(r.Headers, at, kernel.Header{
+			Key:   kernel.HeaderExpiresAt,
+			Value: strconv.AppendInt(nil, now+e.TTL, 10),
+		})
 	}
 	return &r
 }

@@ -25,7 +25,8 @@ const (
 
 func newExpiredCounter() prometheus.Counter {
 	return prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "trivium_consumer_groups_expired_total", Help: "Kafka consumer groups whose offsets were deleted after kafka.offsets_retention.",
+		Name: "trivium_consumer_groups_expired_total",
+		Help: "Kafka consumer groups whose offsets were deleted after kafka.offsets_retention.",
 	})
 }
 
@@ -34,13 +35,18 @@ func (s *Service) Metrics() prometheus.Collector { return s.expired }
 
 // activity returns the write that records that a group has members now, or had them until now.
 func (st *state) activity(t *pb.Tenant, group string) kernel.KV {
-	return kernel.KV{Key: groupPrefix(activityPrefix, t, group), Value: binary.AppendVarint(nil, st.service.cfg.Now().UnixMilli())}
+	return kernel.KV{
+		Key:   groupPrefix(activityPrefix, t, group),
+		Value: binary.AppendVarint(nil, st.service.cfg.Now().UnixMilli()),
+	}
 }
 
 // expiryTask is failing after two checks in a row have failed.
 var expiryTask = background.Task{
-	Name: "cleanup", Title: "Expired consumer group offsets cannot be deleted", Patience: background.Retried,
-	Advice: "Check the disk and the log of the node that leads the data group.",
+	Name:     "cleanup",
+	Title:    "Expired consumer group offsets cannot be deleted",
+	Patience: background.Retried,
+	Advice:   "Check the disk and the log of the node that leads the data group.",
 }
 
 // run does the background work of a term. The first check for expired offsets comes after an
@@ -57,7 +63,8 @@ func (st *state) run() {
 			err := st.expire()
 			st.leader.Tasks().Report(expiryTask, err)
 			if err != nil && st.ctx.Err() == nil {
-				st.service.cfg.Logger.Warn().Err(err).Msg("failed to delete expired consumer group offsets; they stay until the next check")
+				st.service.cfg.Logger.Warn().Err(err).
+					Msg("failed to delete expired consumer group offsets; they stay until the next check")
 			}
 		case <-st.ctx.Done():
 			return

@@ -37,7 +37,11 @@ func (s *Service) Ask(ctx context.Context, id kernel.Identity, clientHost string
 	}
 
 	resp, err := pb.NewConsumerGroupsClient(s.cfg.Router.At(home)).Forward(ctx, &pb.ForwardRequest{
-		Tenant: []byte(id.Tenant), User: []byte(access.Subject(id)), Anonymous: id.Anonymous, ClientHost: clientHost, Request: request,
+		Tenant:     []byte(id.Tenant),
+		User:       []byte(access.Subject(id)),
+		Anonymous:  id.Anonymous,
+		ClientHost: clientHost,
+		Request:    request,
 	}, rpc.Once)
 	return resp.GetResponse(), err
 }

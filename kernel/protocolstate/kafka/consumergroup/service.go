@@ -34,7 +34,14 @@ type Config struct {
 	// Members decodes a group's metadata. If it is nil, groups have no known assignments.
 	Members func(metadata []byte) []kernel.GroupMember
 	// WriteOffsets is transaction.Service.WriteOffsets.
-	WriteOffsets func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error
+	WriteOffsets func(
+		ctx context.Context,
+		l *leader.Leader,
+		tenant string,
+		created uint64,
+		group string,
+		entries []kernel.KV,
+	) error
 	// Storage is quota.Service.Storage.
 	Storage func(tenant string) *quota.Storage
 	// Attempts gets the failed attempts of groups. It may be nil.

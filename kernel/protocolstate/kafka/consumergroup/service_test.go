@@ -47,7 +47,11 @@ func TestGroupMetadata(t *testing.T) {
 	by = brokertest.CoordinatorEpoch(t, b, "/")
 	groups := b.ConsumerGroups
 	read("first")
-	for _, stale := range []consumergroup.Epoch{{Tenant: "/"}, {Tenant: "/", Number: by.Number + 1}, {Tenant: "nowhere", Number: by.Number}} {
+	for _, stale := range []consumergroup.Epoch{
+		{Tenant: "/"},
+		{Tenant: "/", Number: by.Number + 1},
+		{Tenant: "nowhere", Number: by.Number},
+	} {
 		brokertest.WantCode(t, groups.PutMetadata(brokertest.Soon(t), stale, "g", nil), kernel.CodeFenced)
 		brokertest.WantCode(t, groups.Commit(stale, "g", []consumergroup.Offset{{}}), kernel.CodeFenced)
 		brokertest.WantCode(t, groups.DeleteOffsets(stale, "g"), kernel.CodeFenced)
@@ -120,7 +124,11 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 	}
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "gone", Durable: true})
 	gone, _ := c.Topic("gone")
-	for _, commit := range []consumergroup.Offset{{Topic: kept.ID, Offset: 1}, {Topic: gone.ID, Offset: 2}, {Topic: kernel.TopicID{1}, Offset: 3}} {
+	for _, commit := range []consumergroup.Offset{
+		{Topic: kept.ID, Offset: 1},
+		{Topic: gone.ID, Offset: 2},
+		{Topic: kernel.TopicID{1}, Offset: 3},
+	} {
 		if err := c.CommitOffsets(brokertest.EpochOf(t, c), "g", []consumergroup.Offset{commit}); err != nil {
 			t.Fatal(err)
 		}
@@ -147,7 +155,10 @@ func TestOffsets(t *testing.T) {
 		return names
 	}
 	for _, g := range []string{"a", "ab", "b"} {
-		if err := c.CommitOffsets(brokertest.EpochOf(t, c), g, []consumergroup.Offset{{Topic: id, Offset: 1}, {Topic: id, Partition: 300, Offset: 2}}); err != nil {
+		if err := c.CommitOffsets(brokertest.EpochOf(t, c), g, []consumergroup.Offset{
+			{Topic: id, Offset: 1},
+			{Topic: id, Partition: 300, Offset: 2},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -164,5 +175,6 @@ func TestOffsets(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	brokertest.WantCode(t, c.CommitOffsets(brokertest.EpochOf(t, c), "a\x00", []consumergroup.Offset{{}}), kernel.CodeInvalidName)
-	brokertest.WantCode(t, c.CommitOffsets(brokertest.EpochOf(t, c), "a", []consumergroup.Offset{{Metadata: strings.Repeat("x", 5000)}}), kernel.CodeTooLarge)
+	brokertest.WantCode(t, c.CommitOffsets(brokertest.EpochOf(t, c), "a",
+		[]consumergroup.Offset{{Metadata: strings.Repeat("x", 5000)}}), kernel.CodeTooLarge)
 }

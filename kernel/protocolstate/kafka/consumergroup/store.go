@@ -49,8 +49,13 @@ func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
 	list := make([]*pb.Offset, len(offsets))
 	for i, o := range offsets {
 		list[i] = &pb.Offset{
-			Topic: o.Topic[:], Partition: o.Partition, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch,
-			Metadata: []byte(o.Metadata), Revision: revision, CommitTime: now,
+			Topic:       o.Topic[:],
+			Partition:   o.Partition,
+			Offset:      o.Offset,
+			LeaderEpoch: o.LeaderEpoch,
+			Metadata:    []byte(o.Metadata),
+			Revision:    revision,
+			CommitTime:  now,
 		}
 	}
 	return list
@@ -145,7 +150,8 @@ func offsetWrites(t *pb.Tenant, group string, offsets []*pb.Offset) ([]kernel.KV
 	entries := make([]kernel.KV, len(offsets))
 	for i, o := range offsets {
 		if len(o.Metadata) > MaxOffsetMetadata {
-			return nil, kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "the metadata is longer than %d bytes", MaxOffsetMetadata)
+			return nil, kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "the metadata is longer than %d bytes",
+				MaxOffsetMetadata)
 		}
 		value, err := proto.Marshal(o)
 		if err != nil {

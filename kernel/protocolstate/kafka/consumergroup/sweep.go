@@ -22,7 +22,9 @@ const sweepPause = time.Second
 func (s *Service) sweep(ctx context.Context, l *leader.Leader) error {
 	state := s.cfg.View.State()
 	return errors.Join(
-		l.DeleteKeys(ctx, []byte(metadataPrefix), func(key, _ []byte) bool { return tenantDeleted(state, key[len(metadataPrefix):]) }),
+		l.DeleteKeys(ctx, []byte(metadataPrefix), func(key, _ []byte) bool {
+			return tenantDeleted(state, key[len(metadataPrefix):])
+		}),
 		l.DeleteKeys(ctx, []byte(offsetPrefix), func(key, value []byte) bool {
 			var o pb.Offset
 			return tenantDeleted(state, key[len(offsetPrefix):]) || (proto.Unmarshal(value, &o) == nil && topicDeleted(state, &o))

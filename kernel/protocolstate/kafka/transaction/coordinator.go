@@ -100,10 +100,14 @@ func (c *coordinator) ready(ctx context.Context) error {
 func (c *coordinator) step(ctx context.Context) step {
 	cfg := &c.s.cfg
 	lineage := &pb.Lineage{Cluster: cfg.ClusterID, Recoveries: cfg.View.State().LastRecovery().Count}
-	return step{now: cfg.Now().UnixMilli(), lineage: lineage, newID: func() (int64, error) {
-		id, err := cfg.NewProducerID(ctx)
-		return firstProducerID + id, err
-	}}
+	return step{
+		now:     cfg.Now().UnixMilli(),
+		lineage: lineage,
+		newID: func() (int64, error) {
+			id, err := cfg.NewProducerID(ctx)
+			return firstProducerID + id, err
+		},
+	}
 }
 
 // put writes entries in the leader's term. It repeats a write with an unknown outcome, so an error

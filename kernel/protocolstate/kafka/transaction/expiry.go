@@ -81,7 +81,8 @@ func (c *coordinator) tick(ctx context.Context) {
 		return monotonic.overdue(r)
 	}
 	mustAbort := func(e *entry, r *pb.Record) bool {
-		return overdue(e, r) || (r.GetState() == pb.State_ONGOING && (userDeleted(state, r) || tenantDeleted(state, e.key.tenant)))
+		return overdue(e, r) || (r.GetState() == pb.State_ONGOING &&
+			(userDeleted(state, r) || tenantDeleted(state, e.key.tenant)))
 	}
 	var due []key
 	c.ids.eachActive(func(e *entry) {

@@ -50,14 +50,20 @@ func (s *Service) endHanging(l *leader.Leader) {
 		cancel()
 		if err != nil && l.Context().Err() == nil {
 			l.TenantTasks(tenant).Report(endTask, err)
-			s.abortLog.Warn().Err(err).Str("tenant", tenant).Msg("failed to check unfinished transactions with their coordinator; trying again later")
+			s.abortLog.Warn().Err(err).Str("tenant", tenant).
+				Msg("failed to check unfinished transactions with their coordinator; trying again later")
 		}
 	}
 }
 
 // findHanging returns those of a tenant's candidates that the coordinator does not know, and that
 // list still returns afterwards. The others were completed meanwhile.
-func (s *Service) findHanging(ctx context.Context, tenant string, candidates []store.OpenTransaction, list func() []store.OpenTransaction) ([]store.OpenTransaction, error) {
+func (s *Service) findHanging(
+	ctx context.Context,
+	tenant string,
+	candidates []store.OpenTransaction,
+	list func() []store.OpenTransaction,
+) ([]store.OpenTransaction, error) {
 	key, home, err := s.home(tenant)
 	if err != nil {
 		return nil, err
@@ -65,7 +71,11 @@ func (s *Service) findHanging(ctx context.Context, tenant string, candidates []s
 
 	req := &pb.KnownRequest{Tenant: key}
 	for _, t := range candidates {
-		req.Open = append(req.Open, &pb.KnownRequest_Open{Id: []byte(t.ID), Number: t.Number, Partition: s.encodePartition(partitionOf(t))})
+		req.Open = append(req.Open, &pb.KnownRequest_Open{
+			Id:        []byte(t.ID),
+			Number:    t.Number,
+			Partition: s.encodePartition(partitionOf(t)),
+		})
 	}
 
 	resp, err := s.at(home).Known(ctx, req)
@@ -81,7 +91,9 @@ func (s *Service) findHanging(ctx context.Context, tenant string, candidates []s
 	for i, t := range candidates {
 		unknown[start{partitionOf(t), t.FirstOffset}] = !resp.Known[i]
 	}
-	return slices.DeleteFunc(list(), func(t store.OpenTransaction) bool { return !unknown[start{partitionOf(t), t.FirstOffset}] }), nil
+	return slices.DeleteFunc(list(), func(t store.OpenTransaction) bool {
+		return !unknown[start{partitionOf(t), t.FirstOffset}]
+	}), nil
 }
 
 // abortHanging aborts an open transaction.
@@ -90,7 +102,8 @@ func (s *Service) abortHanging(ctx context.Context, l *leader.Leader, tenant str
 		return err
 	}
 	s.ended[recovered].Add(1)
-	s.abortLog.Warn().Str("tenant", tenant).Str("transactional_id", t.ID).Int32("partition", t.Partition).Stringer("topic_id", t.Topic).
+	s.abortLog.Warn().Str("tenant", tenant).Str("transactional_id", t.ID).
+		Int32("partition", t.Partition).Stringer("topic_id", t.Topic).
 		Msg("aborted a transaction that its coordinator does not know; its records in this partition are not delivered")
 	return nil
 }
@@ -98,8 +111,11 @@ func (s *Service) abortHanging(ctx context.Context, l *leader.Leader, tenant str
 // markerFor returns the request that aborts a transaction in one partition.
 func (s *Service) markerFor(t store.OpenTransaction) *datagrouppb.WriteMarkersRequest {
 	return &datagrouppb.WriteMarkersRequest{
-		Partitions: []*datagrouppb.TopicPartition{partitionOf(t).Proto()}, Revision: s.cfg.View.Revision(),
-		ProducerId: t.ProducerID, ProducerEpoch: int32(t.Epoch), Number: t.Number,
+		Partitions:    []*datagrouppb.TopicPartition{partitionOf(t).Proto()},
+		Revision:      s.cfg.View.Revision(),
+		ProducerId:    t.ProducerID,
+		ProducerEpoch: int32(t.Epoch),
+		Number:        t.Number,
 	}
 }
 

@@ -46,7 +46,8 @@ func TestOnlyTransactionsThatTheCoordinatorLacksAreAborted(t *testing.T) {
 	publisher := c.Publisher(outcomes)
 	brokertest.Must(t, publisher.InTransaction(topic, 0, transactionalBatch(known), txn, 1))
 	lost := transaction.Producer{ID: known.ID + 1}
-	brokertest.Must(t, publisher.InTransaction(topic, 0, transactionalBatch(lost), datagroup.Transaction{ID: "lost", Number: 1}, 2))
+	brokertest.Must(t, publisher.InTransaction(topic, 0, transactionalBatch(lost),
+		datagroup.Transaction{ID: "lost", Number: 1}, 2))
 	brokertest.Must(t, outcomes.Wait(t, 1).Err)
 	brokertest.Must(t, outcomes.Wait(t, 2).Err)
 	publisher.Close()
@@ -76,7 +77,8 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 	brokertest.Must(t, err)
 	for id, p := range map[string]transaction.Producer{"known": known, "lost": {ID: known.ID + 1}} {
 		publisher := brokertest.NewPublisher(t, c)
-		brokertest.Must(t, publisher.Raw.InTransaction(topic, 0, transactionalBatch(p), datagroup.Transaction{ID: id, Number: 1}, 1))
+		brokertest.Must(t, publisher.Raw.InTransaction(topic, 0,
+			transactionalBatch(p), datagroup.Transaction{ID: id, Number: 1}, 1))
 		brokertest.Must(t, publisher.Outcomes.Wait(t, 1).Err)
 		targets := []store.MarkerTarget{{Partition: part.ID(), Forward: true}}
 		brokertest.Must(t, replica.WriteMarkers(brokertest.Soon(t), targets, record.Marker{ProducerID: p.ID, Commit: true}, 1))
@@ -90,7 +92,8 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 	c = brokertest.Connect(t, b)
 	brokertest.NewPublisher(t, c).ToTopic("t", "end")
 	session, _ = brokertest.AttachSession(t, c, "device", false, time.Hour)
-	if got, want := brokertest.Subscribe(t, session, "t", 1).Wait(t, 3), []string{"value", "value", "end"}; !slices.Equal(got, want) {
+	if got, want := brokertest.Subscribe(t, session, "t", 1).Wait(t,
+		3), []string{"value", "value", "end"}; !slices.Equal(got, want) {
 		t.Errorf("messages of the session = %q, want %q", got, want)
 	}
 }

@@ -49,8 +49,13 @@ func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 		loc := t.LocationOf(p.Index)
 		if requests[loc] == nil {
 			requests[loc] = &datagrouppb.WriteMarkersRequest{
-				Revision: state.Revision(), ProducerId: r.Marker.Id, ProducerEpoch: r.Marker.Epoch, Number: r.Number,
-				Commit: r.State == pb.State_PREPARE_COMMIT, CoordinatorEpoch: int32(c.leader.Term()), User: subjectOf(r),
+				Revision:         state.Revision(),
+				ProducerId:       r.Marker.Id,
+				ProducerEpoch:    r.Marker.Epoch,
+				Number:           r.Number,
+				Commit:           r.State == pb.State_PREPARE_COMMIT,
+				CoordinatorEpoch: int32(c.leader.Term()),
+				User:             subjectOf(r),
 			}
 		}
 		requests[loc].Partitions = append(requests[loc].Partitions, p.Proto())

@@ -18,13 +18,20 @@ const (
 
 // outcomes holds the values of the metric label.
 var outcomes = [...]string{
-	committed: "committed", aborted: "aborted", fenced: "fenced", timedOut: "timed_out", byAdministrator: "administrator", recovered: "recovered",
+	committed:       "committed",
+	aborted:         "aborted",
+	fenced:          "fenced",
+	timedOut:        "timed_out",
+	byAdministrator: "administrator",
+	recovered:       "recovered",
 }
 
 var (
-	descEnded = prometheus.NewDesc("trivium_transactions_total", "Kafka transactions that this node ended, by outcome.", []string{"outcome"}, nil)
-	descOpen  = prometheus.NewDesc("trivium_transactions_open", "Kafka transactions that this node coordinates and that are not complete.", nil, nil)
-	descIDs   = prometheus.NewDesc("trivium_transactional_ids", "Transactional IDs that this node coordinates.", nil, nil)
+	descEnded = prometheus.NewDesc("trivium_transactions_total",
+		"Kafka transactions that this node ended, by outcome.", []string{"outcome"}, nil)
+	descOpen = prometheus.NewDesc("trivium_transactions_open",
+		"Kafka transactions that this node coordinates and that are not complete.", nil, nil)
+	descIDs = prometheus.NewDesc("trivium_transactional_ids", "Transactional IDs that this node coordinates.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

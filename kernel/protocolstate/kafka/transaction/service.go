@@ -86,8 +86,12 @@ func (s *Service) Close() { s.coordinators.Close() }
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *coordinator {
 	c := &coordinator{
-		s: s, leader: l, ids: newTable(l.Context(), s.cfg.View.Accounts()), commits: newCommitLock(),
-		loaded: make(chan struct{}), superseding: semaphore.NewWeighted(1),
+		s:           s,
+		leader:      l,
+		ids:         newTable(l.Context(), s.cfg.View.Accounts()),
+		commits:     newCommitLock(),
+		loaded:      make(chan struct{}),
+		superseding: semaphore.NewWeighted(1),
 	}
 	s.cfg.Router.Register(ctx, l.Location(), &pb.Transactions_ServiceDesc, c)
 	s.coordinators.Go(func() { s.watchPartitions(l) })
@@ -133,7 +137,13 @@ func (s *Service) encodeCaller(by Caller) (*pb.Caller, kernel.Location, error) {
 	}
 	tenant, home, err := s.home(by.Tenant)
 	producer := &pb.Producer{Id: by.Producer.ID, Epoch: int32(by.Producer.Epoch)}
-	return &pb.Caller{Tenant: tenant, Id: []byte(by.ID), User: []byte(by.User), Subject: []byte(by.Subject), Producer: producer}, home, err
+	return &pb.Caller{
+		Tenant:   tenant,
+		Id:       []byte(by.ID),
+		User:     []byte(by.User),
+		Subject:  []byte(by.Subject),
+		Producer: producer,
+	}, home, err
 }
 
 // Init gives a transactional ID to the caller, aborts its open transaction and fences its earlier
@@ -145,12 +155,17 @@ func (s *Service) Init(ctx context.Context, by Caller, timeout time.Duration) (P
 		return Producer{}, err
 	}
 	if timeout <= 0 || timeout > s.cfg.Limits.Timeout {
-		return Producer{}, kernel.Errorf(kernel.CodeInvalid, Kind, by.ID, "the timeout must be positive and at most %v (kafka.max_transaction_timeout)", s.cfg.Limits.Timeout)
+		return Producer{}, kernel.Errorf(kernel.CodeInvalid, Kind, by.ID,
+			"the timeout must be positive and at most %v (kafka.max_transaction_timeout)", s.cfg.Limits.Timeout)
 	}
 	if by.Producer.ID < 0 {
 		caller.Producer = nil
 	}
-	p, err := s.at(home).Init(ctx, &pb.InitRequest{Caller: caller, Timeout: timeout.Milliseconds(), UserCreated: s.cfg.View.State().UserCreated(by.User)})
+	p, err := s.at(home).Init(ctx, &pb.InitRequest{
+		Caller:      caller,
+		Timeout:     timeout.Milliseconds(),
+		UserCreated: s.cfg.View.State().UserCreated(by.User),
+	})
 	return decodeProducer(p), err
 }
 
@@ -165,7 +180,12 @@ func decodePartition(p *pb.Partition) datagroup.Partition {
 // AddPartitions adds partitions to the caller's transaction, and begins one if none is open. With
 // verify it changes nothing, and returns CodePrecondition unless all were added before. Errors:
 // CodeTooLarge.
-func (s *Service) AddPartitions(ctx context.Context, by Caller, partitions []datagroup.Partition, verify bool) (datagroup.Transaction, error) {
+func (s *Service) AddPartitions(
+	ctx context.Context,
+	by Caller,
+	partitions []datagroup.Partition,
+	verify bool,
+) (datagroup.Transaction, error) {
 	caller, home, err := s.encodeCaller(by)
 	if err != nil {
 		return datagroup.Transaction{}, err
@@ -199,7 +219,14 @@ type Offset struct {
 //
 // isMember can refuse the offsets with an error. It runs after Pending has begun to report them, so
 // the next owner of a partition either waits for the transaction or has fenced it (KIP-447).
-func (s *Service) AddOffsets(ctx context.Context, by Caller, group string, offsets []Offset, verify bool, isMember func() error) error {
+func (s *Service) AddOffsets(
+	ctx context.Context,
+	by Caller,
+	group string,
+	offsets []Offset,
+	verify bool,
+	isMember func() error,
+) error {
 	caller, home, err := s.encodeCaller(by)
 	if err != nil {
 		return err
@@ -216,7 +243,12 @@ func (s *Service) AddOffsets(ctx context.Context, by Caller, group string, offse
 	order := c.order.Add(1)
 	g := &pb.Group{Name: []byte(group)}
 	for _, o := range offsets {
-		g.Offsets = append(g.Offsets, &pb.Offset{Partition: s.encodePartition(o.Partition), Key: o.Write.Key, Value: o.Write.Value, Order: order})
+		g.Offsets = append(g.Offsets, &pb.Offset{
+			Partition: s.encodePartition(o.Partition),
+			Key:       o.Write.Key,
+			Value:     o.Write.Value,
+			Order:     order,
+		})
 	}
 	_, err = c.add(ctx, &pb.AddRequest{Caller: caller, Group: g, Verify: verify}, isMember)
 	return err
@@ -266,8 +298,12 @@ func (s *Service) Pending(ctx context.Context, tenant, group string) (map[datagr
 
 // States holds Kafka's names for the states of a transactional ID.
 var States = []string{
-	pb.State_EMPTY: "Empty", pb.State_ONGOING: "Ongoing", pb.State_PREPARE_COMMIT: "PrepareCommit", pb.State_PREPARE_ABORT: "PrepareAbort",
-	pb.State_COMPLETE_COMMIT: "CompleteCommit", pb.State_COMPLETE_ABORT: "CompleteAbort",
+	pb.State_EMPTY:           "Empty",
+	pb.State_ONGOING:         "Ongoing",
+	pb.State_PREPARE_COMMIT:  "PrepareCommit",
+	pb.State_PREPARE_ABORT:   "PrepareAbort",
+	pb.State_COMPLETE_COMMIT: "CompleteCommit",
+	pb.State_COMPLETE_ABORT:  "CompleteAbort",
 }
 
 // Description describes a transactional ID and its latest transaction.
@@ -304,8 +340,11 @@ func (s *Service) List(ctx context.Context, tenant string, q Query) ([]Descripti
 	for _, item := range resp.GetItems() {
 		r := item.Record
 		d := Description{
-			ID: string(item.Id), User: string(r.User), State: States[r.State], Producer: decodeProducer(r.Producer),
-			Timeout: time.Duration(r.Timeout) * time.Millisecond,
+			ID:       string(item.Id),
+			User:     string(r.User),
+			State:    States[r.State],
+			Producer: decodeProducer(r.Producer),
+			Timeout:  time.Duration(r.Timeout) * time.Millisecond,
 		}
 		if unfinished(r) {
 			d.Started = time.UnixMilli(r.Started)

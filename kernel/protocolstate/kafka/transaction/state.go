@@ -16,7 +16,8 @@ import (
 const lastEpoch = math.MaxInt16 - 1
 
 var (
-	errFenced     = kernel.NewError(kernel.CodeFenced, "a newer producer has the transactional ID, or the broker aborted the transaction")
+	errFenced = kernel.NewError(kernel.CodeFenced,
+		"a newer producer has the transactional ID, or the broker aborted the transaction")
 	errNoProducer = kernel.NewError(kernel.CodeNotFound, "the producer ID is not assigned to the transactional ID")
 	errEnding     = kernel.NewError(kernel.CodeLocked, "the previous transaction is still ending")
 	errNotAdded   = kernel.NewError(kernel.CodePrecondition, "the partition or group was not added to the transaction")
@@ -206,7 +207,8 @@ func addOffsets(r *pb.Record, from *pb.Group) {
 // caller must store the offsets together with the record.
 func (s step) end(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets []kernel.KV, err error) {
 	p := req.Caller.Producer
-	if req.NewEpoch && sameProducer(p, r.GetPrevious()) && (r.Cause == pb.Cause_ENDED || (r.Cause == pb.Cause_REVOKED && !req.Commit)) {
+	if req.NewEpoch && sameProducer(p, r.GetPrevious()) &&
+		(r.Cause == pb.Cause_ENDED || (r.Cause == pb.Cause_REVOKED && !req.Commit)) {
 		return r, nil, checkOutcome(r, req.Commit)
 	}
 	if err := checkProducer(r, p); err != nil {

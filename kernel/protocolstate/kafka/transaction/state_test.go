@@ -23,10 +23,17 @@ type subject struct {
 // newSubject returns an ID with a producer.
 func newSubject(t *testing.T) (*subject, *pb.Producer) {
 	var lastID int64
-	s := &subject{t: t, step: step{now: 1000, lineage: &pb.Lineage{Cluster: "a"}, newID: func() (int64, error) {
-		lastID++
-		return lastID, nil
-	}}}
+	s := &subject{
+		t: t,
+		step: step{
+			now:     1000,
+			lineage: &pb.Lineage{Cluster: "a"},
+			newID: func() (int64, error) {
+				lastID++
+				return lastID, nil
+			},
+		},
+	}
 	s.want("first init", s.start(nil), nil)
 	return s, s.r.Producer
 }
@@ -53,7 +60,11 @@ func (s *subject) start(p *pb.Producer) error {
 
 func (s *subject) write(p *pb.Producer, index int32, verify bool) error {
 	return s.apply(func() (*pb.Record, error) {
-		return s.add(s.r, &pb.AddRequest{Caller: &pb.Caller{Producer: p}, Partitions: []*pb.Partition{{Index: index}}, Verify: verify})
+		return s.add(s.r, &pb.AddRequest{
+			Caller:     &pb.Caller{Producer: p},
+			Partitions: []*pb.Partition{{Index: index}},
+			Verify:     verify,
+		})
 	})
 }
 
@@ -169,7 +180,13 @@ func TestOnlyACommitWritesTheLatestOffsets(t *testing.T) {
 	for _, commit := range []bool{false, true} {
 		s, p := newSubject(t)
 		for _, values := range []string{"12", "34"} {
-			group := &pb.Group{Name: []byte("g"), Offsets: []*pb.Offset{{Key: []byte("k"), Value: []byte(values[:1])}, {Key: []byte("k"), Value: []byte(values[1:])}}}
+			group := &pb.Group{
+				Name: []byte("g"),
+				Offsets: []*pb.Offset{
+					{Key: []byte("k"), Value: []byte(values[:1])},
+					{Key: []byte("k"), Value: []byte(values[1:])},
+				},
+			}
 			s.want("add offsets", s.apply(func() (*pb.Record, error) {
 				return s.add(s.r, &pb.AddRequest{Caller: &pb.Caller{Producer: p}, Group: group})
 			}), nil)

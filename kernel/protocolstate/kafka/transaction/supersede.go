@@ -216,7 +216,14 @@ func (s *superseded) release() {
 // leads the tenant's home group. The entries are all values or all deletions. Open transactions will
 // not commit their earlier offsets for the same keys or, if entries is nil, for the whole group.
 // Errors: those of leader.Leader.Put.
-func (s *Service) WriteOffsets(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error {
+func (s *Service) WriteOffsets(
+	ctx context.Context,
+	l *leader.Leader,
+	tenant string,
+	created uint64,
+	group string,
+	entries []kernel.KV,
+) error {
 	c, ok := s.coordinators.At(l.Location())
 	if !ok || c.leader != l {
 		return rpc.ErrNotLeader

@@ -88,8 +88,11 @@ type table struct {
 // newTable returns a table that is charged to the tenants until ctx ends.
 func newTable(ctx context.Context, accounts *account.Ledger) *table {
 	return &table{
-		entries: make(map[key]*entry), active: make(map[*entry]struct{}), groups: make(map[groupKey]map[*entry]struct{}),
-		accounts: accounts, memory: accounts.Until(ctx, account.Transactions),
+		entries:  make(map[key]*entry),
+		active:   make(map[*entry]struct{}),
+		groups:   make(map[groupKey]map[*entry]struct{}),
+		accounts: accounts,
+		memory:   accounts.Until(ctx, account.Transactions),
 	}
 }
 
@@ -166,7 +169,8 @@ func (t *table) stage(e *entry, next *pb.Record) error {
 
 	var refusal error
 	if e.record == nil || next.State == pb.State_ONGOING { // a transaction can always end
-		refusal = t.accounts.Of(e.key.tenant.name).Admit(account.Transactions, recordBytes(e.key, next)-recordBytes(e.key, e.record))
+		refusal = t.accounts.Of(e.key.tenant.name).Admit(account.Transactions,
+			recordBytes(e.key, next)-recordBytes(e.key, e.record))
 	}
 	t.count(e.key, e.record, -1)
 	t.count(e.key, next, 1)
@@ -177,7 +181,8 @@ func (t *table) stage(e *entry, next *pb.Record) error {
 	case next.State != pb.State_ONGOING:
 		return refusal
 	case proto.Size(next) > maxRecordBytes:
-		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %d MiB", maxRecordBytes>>20)
+		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %d MiB",
+			maxRecordBytes>>20)
 	case refusal != nil: // unlike CodeLimit, this lets the producer abort and go on
 		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "%v", refusal)
 	}

@@ -175,7 +175,14 @@ const chunkBytes = 64 << 10
 // appendBatch stores the records of a Kafka batch, in chunks that are each stored once if id is
 // set. It omits a producer's reserved headers, which would be trusted in a record that the broker has
 // encoded.
-func (a *appender) appendBatch(replica *store.Replica, set *store.TargetSet, batch kernel.Batch, id kernel.DedupID, done kernel.Completion, token uint64) error {
+func (a *appender) appendBatch(
+	replica *store.Replica,
+	set *store.TargetSet,
+	batch kernel.Batch,
+	id kernel.DedupID,
+	done kernel.Completion,
+	token uint64,
+) error {
 	all := &batchCompletion{done: done, waiting: 1}
 	stored := false
 	var chunk record.Builder

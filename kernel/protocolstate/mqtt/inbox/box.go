@@ -74,10 +74,22 @@ type box struct {
 
 func newBox(ib *Inboxes, topic *kernel.Topic) *box {
 	b := &box{
-		x: ib, cfg: &ib.service.cfg, store: ib.leader.Store(), topic: topic.ID, tenant: topic.Tenant, keys: keysOf(topic.ID),
-		opened: make(chan struct{}), registered: make(chan struct{}), sweepNow: make(chan struct{}, 1), lists: newLists(ib.service.cfg.QueueQoS0),
-		sessions: make(map[string]*session), moved: make(map[*session]bool),
-		loading: &loadProgress{early: make(map[string]struct{})}, indexed: -1, restores: ib.service.cfg.View.State().Restores(),
+		x:          ib,
+		cfg:        &ib.service.cfg,
+		store:      ib.leader.Store(),
+		topic:      topic.ID,
+		tenant:     topic.Tenant,
+		keys:       keysOf(topic.ID),
+		opened:     make(chan struct{}),
+		registered: make(chan struct{}),
+		sweepNow: make(chan struct{},
+			1),
+		lists:    newLists(ib.service.cfg.QueueQoS0),
+		sessions: make(map[string]*session),
+		moved:    make(map[*session]bool),
+		loading:  &loadProgress{early: make(map[string]struct{})},
+		indexed:  -1,
+		restores: ib.service.cfg.View.State().Restores(),
 	}
 	b.ctx, b.fail = context.WithCancelCause(ib.leader.Context())
 	return b
@@ -263,7 +275,8 @@ func (b *box) done(s *session) {
 
 // evict removes a session from memory if it is not needed there. The caller holds mu.
 func (b *box) evict(s *session) {
-	if _, moved := b.moved[s]; s.users == 0 && !s.online && s.consumer == nil && !s.dirty && !moved && b.sessions[s.clientID] == s {
+	if _, moved := b.moved[s]; s.users == 0 && !s.online && s.consumer == nil &&
+		!s.dirty && !moved && b.sessions[s.clientID] == s {
 		delete(b.sessions, s.clientID)
 	}
 }

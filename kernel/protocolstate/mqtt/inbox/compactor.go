@@ -44,7 +44,8 @@ func (c *compactor) run() {
 		}
 		if err != nil && c.ctx.Err() == nil && !kernel.UnavailableOrUnknown(err) {
 			c.x.leader.TenantTasks(c.tenant).Report(compactTask, err)
-			c.x.service.warnings.Warn().Err(err).Str("vhost", c.tenant).Msg("failed to free the space of MQTT session messages; will retry")
+			c.x.service.warnings.Warn().Err(err).Str("vhost", c.tenant).
+				Msg("failed to free the space of MQTT session messages; will retry")
 		}
 	}
 }

@@ -79,7 +79,8 @@ func (co *courier) pick(c *consumer) error {
 		return nil
 	}
 
-	for steps, size := 0, 0; len(s.ready) > 0 && len(co.picked) < limit && size < roundBytes && steps < pickSteps; steps += len(co.due) {
+	for steps, size := 0, 0; len(s.ready) > 0 && len(co.picked) < limit &&
+		size < roundBytes && steps < pickSteps; steps += len(co.due) {
 		co.due = append(co.due[:0], s.ready[0])
 		if s.oneCopy {
 			co.due = s.ready.appendTies(co.due, 0)
@@ -140,7 +141,11 @@ func (co *courier) pickDue(l *lists, s *session) (size int) {
 	claimed := s.oneCopy && len(s.copies(offset)) > 0 // after a leader change
 	for _, sub := range co.due {
 		e := &sub.buffer[0]
-		d := delivery{position: position{offset, sub.Number}, qos0: e.qos0 || (sub.QoS == 0 && offset >= sub.queuedEnd), plain: e.plain}
+		d := delivery{
+			position: position{offset, sub.Number},
+			qos0:     e.qos0 || (sub.QoS == 0 && offset >= sub.queuedEnd),
+			plain:    e.plain,
+		}
 		if !claimed && s.receives(l, sub, e) && s.hold(d) {
 			size = int(e.size)
 			if len(co.due) == 1 {
@@ -229,7 +234,13 @@ func (co *courier) read(c *consumer, recent []kernel.View) (done, size int, err 
 			co.views = append(co.views, *v)
 			v = &co.views[len(co.views)-1]
 		}
-		co.batch = append(co.batch, kernel.Delivery{Record: v, Partition: d.number, Offset: d.offset, Acquired: 1 + int32(bit(d.sent)), Redelivered: d.sent})
+		co.batch = append(co.batch, kernel.Delivery{
+			Record:      v,
+			Partition:   d.number,
+			Offset:      d.offset,
+			Acquired:    1 + int32(bit(d.sent)),
+			Redelivered: d.sent,
+		})
 		size += v.Size
 	}
 	return done, size, err

@@ -88,7 +88,10 @@ func TestCursorAgreesWithAStateForEachDelivery(t *testing.T) {
 }
 
 func TestBlockKeepsItsEntries(t *testing.T) {
-	want := []entry{{offset: 7, time: 1000, size: 1}, {offset: 1 << 40, time: 2000, expires: 5000, size: 16 << 20, plain: true, qos0: true}}
+	want := []entry{
+		{offset: 7, time: 1000, size: 1},
+		{offset: 1 << 40, time: 2000, expires: 5000, size: 16 << 20, plain: true, qos0: true},
+	}
 	value := encodeBlock(want)
 	if got, err := decodeBlock(nil, value); err != nil || !slices.Equal(got, want) {
 		t.Errorf("decoded block: got %v, %v, want %v", got, err, want)

@@ -124,7 +124,8 @@ func TestPartlyRefusedBatchHasAFinalOutcome(t *testing.T) {
 	batch := brokertest.BatchOf("fits", strings.Repeat("x", 200<<10))
 	err := f.outcomes.Wait(t, f.send(datagroup.Append{Names: []kernel.InboxName{{Name: "a"}}, Batch: batch})).Err
 	if err == nil || kernel.CodeOf(err) != kernel.CodeLimit {
-		t.Errorf("outcome = %v (code %d), want CodeLimit, after which a node does not send the batch again", err, kernel.CodeOf(err))
+		t.Errorf("outcome = %v (code %d), want CodeLimit, after which a node does not send the batch again",
+			err, kernel.CodeOf(err))
 	}
 }
 

@@ -97,7 +97,10 @@ func (f *fixture) append(a datagroup.Append) kernel.Result {
 }
 
 func message(name, value string, headers ...kernel.Header) datagroup.Append {
-	return datagroup.Append{Names: []kernel.InboxName{{Name: name}}, Record: &kernel.Record{Value: []byte(value), Headers: headers}}
+	return datagroup.Append{
+		Names:  []kernel.InboxName{{Name: name}},
+		Record: &kernel.Record{Value: []byte(value), Headers: headers},
+	}
 }
 
 var qos0 = kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}
@@ -153,7 +156,11 @@ func (c *client) subscribe(subs ...inbox.Subscription) *client {
 
 func (c *client) join(credit int) *client {
 	c.f.t.Helper()
-	req := &datagroup.JoinRequest{Topic: c.f.topic, SessionEpoch: c.epoch, Options: kernel.ConsumerOptions{Session: c.id, OneCopy: c.oneCopy}}
+	req := &datagroup.JoinRequest{
+		Topic:        c.f.topic,
+		SessionEpoch: c.epoch,
+		Options:      kernel.ConsumerOptions{Session: c.id, OneCopy: c.oneCopy},
+	}
 	var err error
 	c.Consumer, err = c.f.broker.Groups.Group(c.f.location).Join(brokertest.Soon(c.f.t), req, c)
 	brokertest.Must(c.f.t, err)
@@ -229,7 +236,8 @@ func (c *client) want(values ...string) {
 		return len(got) >= len(values)
 	})
 	if !slices.Equal(got, values) {
-		c.f.t.Fatalf("deliveries to %s: got %d: %.20q, want %d: %.20q", c.id, len(got), got[:min(len(got), 20)], len(values), values[:min(len(values), 20)])
+		c.f.t.Fatalf("deliveries to %s: got %d: %.20q, want %d: %.20q",
+			c.id, len(got), got[:min(len(got), 20)], len(values), values[:min(len(values), 20)])
 	}
 }
 

@@ -136,7 +136,8 @@ func encodeSubscription(parts []*subscription) []byte {
 		value = append(appendInts(value, int64(len(s.Scope))), s.Scope...)
 		value = appendInts(value, int64(len(parts)-1))
 		for _, former := range parts[1:] {
-			value = append(appendInts(value, former.start, former.end, former.queuedEnd, int64(len(former.Scope))), former.Scope...)
+			value = append(appendInts(value, former.start, former.end, former.queuedEnd, int64(len(former.Scope))),
+				former.Scope...)
 		}
 	}
 	return append(value, s.Filter...)
@@ -176,7 +177,8 @@ func encodeBlock(entries []entry) []byte {
 	var previous entry
 	for _, e := range entries {
 		e.time = max(e.time, previous.time)
-		value = appendInts(value, e.offset-previous.offset, e.time-previous.time, e.expires, int64(e.size)<<2|bit(e.plain)<<1|bit(e.qos0))
+		value = appendInts(value, e.offset-previous.offset, e.time-previous.time,
+			e.expires, int64(e.size)<<2|bit(e.plain)<<1|bit(e.qos0))
 		previous = e
 	}
 	return value
@@ -203,7 +205,8 @@ func decodeBlock(dst []entry, value []byte) ([]entry, error) {
 
 func (c *cursor) encode() []byte {
 	value := make([]byte, 0, 32+3*len(c.pending))
-	value = appendInts(value, int64(c.epoch), bit(c.attached), c.since, c.sentEnd, int64(c.lastNumber), c.next.offset, int64(c.next.number))
+	value = appendInts(value, int64(c.epoch), bit(c.attached), c.since, c.sentEnd,
+		int64(c.lastNumber), c.next.offset, int64(c.next.number))
 	value = appendInts(value, int64(len(c.flows)))
 	for _, f := range c.sortedFlows() {
 		value = appendInts(value, int64(f.PacketID), int64(f.Count), bit(f.Received), f.Offset, int64(f.Partition))
@@ -212,7 +215,8 @@ func (c *cursor) encode() []byte {
 	var previous int64
 	for _, d := range c.pending {
 		if d.state != settled || !d.before(c.next) {
-			value = appendInts(value, d.offset-previous, int64(d.number), bit(d.plain)<<4|int64(d.state)<<2|bit(d.sent)<<1|bit(d.qos0))
+			value = appendInts(value, d.offset-previous,
+				int64(d.number), bit(d.plain)<<4|int64(d.state)<<2|bit(d.sent)<<1|bit(d.qos0))
 			previous = d.offset
 		}
 	}
@@ -234,7 +238,13 @@ func decodeCursor(value []byte) (cursor, error) {
 		at := position{offset, int32(d.int())}
 		flags := d.int()
 		state := deliveryState(flags >> 2 & 3)
-		c.pending = append(c.pending, delivery{position: at, state: state, sent: flags&2 != 0, qos0: flags&1 != 0, plain: flags&16 != 0})
+		c.pending = append(c.pending, delivery{
+			position: at,
+			state:    state,
+			sent:     flags&2 != 0,
+			qos0:     flags&1 != 0,
+			plain:    flags&16 != 0,
+		})
 		c.counts[state]++
 	}
 

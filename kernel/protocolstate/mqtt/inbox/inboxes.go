@@ -47,8 +47,12 @@ type Inboxes struct {
 
 func newInboxes(s *Service, l *leader.Leader) *Inboxes {
 	return &Inboxes{
-		service: s, leader: l, current: make(chan struct{}), readers: make(chan struct{}, maxReaders),
-		boxes: make(map[kernel.TopicID]*box), coverages: make(map[string]*coverage),
+		service:   s,
+		leader:    l,
+		current:   make(chan struct{}),
+		readers:   make(chan struct{}, maxReaders),
+		boxes:     make(map[kernel.TopicID]*box),
+		coverages: make(map[string]*coverage),
 	}
 }
 
@@ -140,7 +144,8 @@ func (ib *Inboxes) serve(b *box) {
 	err := b.run()
 	if !errors.Is(err, errDropped) && kernel.Sleep(l.Context(), retryPause) {
 		l.TenantTasks(b.tenant).Report(stateTask, err)
-		ib.service.warnings.Warn().Err(err).Str("vhost", b.tenant).Msg("failed to read or write the state of MQTT sessions; loading it again")
+		ib.service.warnings.Warn().Err(err).Str("vhost", b.tenant).
+			Msg("failed to read or write the state of MQTT sessions; loading it again")
 	}
 
 	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that b has proposed

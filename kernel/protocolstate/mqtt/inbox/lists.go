@@ -23,8 +23,12 @@ type lists struct {
 
 func newLists(queueQoS0 bool) *lists {
 	return &lists{
-		index: newIndex(), queueQoS0: queueQoS0, tails: make(map[*filter]*tail), online: make(map[*filter]*subscription),
-		floors: make(map[*filter]map[int64]int32), raised: make(map[*filter]struct{}),
+		index:     newIndex(),
+		queueQoS0: queueQoS0,
+		tails:     make(map[*filter]*tail),
+		online:    make(map[*filter]*subscription),
+		floors:    make(map[*filter]map[int64]int32),
+		raised:    make(map[*filter]struct{}),
 	}
 }
 

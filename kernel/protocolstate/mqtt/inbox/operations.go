@@ -142,7 +142,13 @@ func (ib *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
 // the same filters. A replaced one keeps its backlog, also with another Scope, except for the messages that need Linked if it
 // loses that. On return every node with a lease routes to them. The result lists only these
 // subscriptions, in order, and no deliveries.
-func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Subscription, more []kernel.KV) (state State, err error) {
+func (ib *Inboxes) Subscribe(
+	ctx context.Context,
+	n Name,
+	epoch uint64,
+	subs []Subscription,
+	more []kernel.KV,
+) (state State, err error) {
 	if len(subs) == 0 {
 		return state, ib.change(ctx, n, more, func(b *box, _ *session) error { return b.commit(nil, more) })
 	}
@@ -199,7 +205,10 @@ func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []S
 			} else {
 				sub = b.replaceSubscription(s, sub, spec)
 			}
-			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number), Value: encodeSubscription(s.parts(sub.Number))})
+			writes = append(writes, kernel.KV{
+				Key:   b.keys.subscription(s.clientID, sub.Number),
+				Value: encodeSubscription(s.parts(sub.Number)),
+			})
 			state.Subscriptions = append(state.Subscriptions, sub.Subscription)
 		}
 

@@ -16,7 +16,12 @@ func NamesOf(v *kernel.View) []kernel.InboxName {
 // RecordState returns the state of the record at an offset for a session's subscription to a filter
 // that matches it. The result is empty if there is no such subscription, or if it is newer than the
 // record. A record that the session will not get is settled.
-func (ib *Inboxes) RecordState(ctx context.Context, n Name, filter string, offset int64) (state sharegroup.RecordState, err error) {
+func (ib *Inboxes) RecordState(
+	ctx context.Context,
+	n Name,
+	filter string,
+	offset int64,
+) (state sharegroup.RecordState, err error) {
 	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
 		b.mu.Unlock()
 		err := b.awaitIndex(ctx)

@@ -31,7 +31,8 @@ func TestSubscriptionKeepsOnlyTheMessagesOfItsScope(t *testing.T) {
 func TestWiderScopeKeepsTheBacklogAndRepeatsNothing(t *testing.T) {
 	for _, reload := range []bool{false, true} {
 		f := newFixture(t)
-		f.attach("neighbour").subscribe(subscription("dev/d1/cmd", 1), subscription("dev/#", 1)).detach() // it shares two of the lists
+		// it shares two of the lists
+		f.attach("neighbour").subscribe(subscription("dev/d1/cmd", 1), subscription("dev/#", 1)).detach()
 		f.attach("d1").subscribe(scoped("dev/#", "dev/d1/cmd")).detach()
 		backlog := numbers(0, 1200)
 		f.publish("dev/d1/cmd", backlog...)

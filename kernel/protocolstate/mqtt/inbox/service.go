@@ -13,10 +13,14 @@ import (
 )
 
 var (
-	descStored    = prometheus.NewDesc("trivium_inbox_stored_total", "Messages stored for persistent MQTT sessions, once for each data group.", nil, nil)
-	descSkipped   = prometheus.NewDesc("trivium_inbox_skipped_total", "Messages that reached a data group in which no persistent MQTT session wanted them.", nil, nil)
-	descDelivered = prometheus.NewDesc("trivium_inbox_delivered_total", "Deliveries to the private subscriptions of persistent MQTT sessions.", nil, nil)
-	descBacklog   = prometheus.NewDesc("trivium_inbox_backlog_bytes", "Size of the backlogs of persistent MQTT sessions, once for each filter.", nil, nil)
+	descStored = prometheus.NewDesc("trivium_inbox_stored_total",
+		"Messages stored for persistent MQTT sessions, once for each data group.", nil, nil)
+	descSkipped = prometheus.NewDesc("trivium_inbox_skipped_total",
+		"Messages that reached a data group in which no persistent MQTT session wanted them.", nil, nil)
+	descDelivered = prometheus.NewDesc("trivium_inbox_delivered_total",
+		"Deliveries to the private subscriptions of persistent MQTT sessions.", nil, nil)
+	descBacklog = prometheus.NewDesc("trivium_inbox_backlog_bytes",
+		"Size of the backlogs of persistent MQTT sessions, once for each filter.", nil, nil)
 )
 
 // Service runs the inboxes of the data groups that a node leads. It is safe for concurrent use, and

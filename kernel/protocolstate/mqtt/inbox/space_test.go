@@ -33,7 +33,8 @@ func TestLogIsTrimmedOnceNoSessionNeedsIt(t *testing.T) {
 	f.until("the backlog is reported", func() bool { return f.x.Totals()[f.tenant].Ready == 3600 })
 
 	brokertest.Must(t, f.x.Unsubscribe(brokertest.Soon(t), f.name("unsubscribes"), []string{"a"}, nil))
-	if n, err := f.x.Delete(brokertest.Soon(t), []inbox.Name{f.name("deleted"), f.name("missing")}, nil); n != 1200 || err != nil {
+	if n, err := f.x.Delete(brokertest.Soon(t), []inbox.Name{f.name("deleted"), f.name("missing")}, nil); n != 1200 ||
+		err != nil {
 		t.Errorf("messages of the deleted session: got %d, %v, want 1200", n, err)
 	}
 	f.wantDiscards(kernel.DiscardDeleted, 2400)

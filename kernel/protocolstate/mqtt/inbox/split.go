@@ -14,7 +14,11 @@ func leavingKeys(state *catalog.State, change *catalog.FinishSplit) (selectors [
 		topic, _ := state.TopicByID(c.From)
 		for _, slots := range change.Split.Slots {
 			if slots.Tenant == topic.Tenant {
-				selectors = append(selectors, store.KeySelector{Prefix: keysOf(c.From).sessions(), NewPrefix: keysOf(c.ID).sessions(), Slots: slots.Slots})
+				selectors = append(selectors, store.KeySelector{
+					Prefix:    keysOf(c.From).sessions(),
+					NewPrefix: keysOf(c.ID).sessions(),
+					Slots:     slots.Slots,
+				})
 			}
 		}
 	}

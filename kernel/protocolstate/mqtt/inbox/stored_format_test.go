@@ -17,8 +17,11 @@ func TestFormatOfInboxes(t *testing.T) {
 			"cursor key":       k.cursor("c"),
 			"subscription key": k.subscription("c", 2),
 			"block key":        k.block(filterKey{2}, 3),
-			"block":            encodeBlock([]entry{{offset: 1, time: 2, expires: 3, size: 4, plain: true}, {offset: 5, time: 6, qos0: true}}),
-			"names":            appendNames(nil, []kernel.InboxName{{Name: "a", Plain: true}, {Name: "b"}}),
+			"block": encodeBlock([]entry{
+				{offset: 1, time: 2, expires: 3, size: 4, plain: true},
+				{offset: 5, time: 6, qos0: true},
+			}),
+			"names": appendNames(nil, []kernel.InboxName{{Name: "a", Plain: true}, {Name: "b"}}),
 		}
 	})
 	formats.RoundTripKV(t, keyPrefix, func(_ version.Number, key, value []byte) ([]byte, error) {

@@ -131,7 +131,10 @@ func (sw *sweeper) storeTails(watermark int64) error {
 		for i, f := range filters {
 			stored[i] = sw.needed(f, watermark)
 			for block := range slices.Chunk(stored[i], blockEntries) {
-				sw.writes = append(sw.writes, kernel.KV{Key: sw.keys.block(f.key, block[len(block)-1].offset), Value: encodeBlock(block)})
+				sw.writes = append(sw.writes, kernel.KV{
+					Key:   sw.keys.block(f.key, block[len(block)-1].offset),
+					Value: encodeBlock(block),
+				})
 			}
 		}
 
@@ -328,7 +331,10 @@ func (sw *sweeper) dropHead(f *filter, entries []entry, now int64) []entry {
 
 // countDiscards counts each offset once for every subscription that needed it.
 func (sw *sweeper) countDiscards(f *filter, expired, excess []int64) {
-	for reason, offsets := range map[kernel.DiscardReason][]int64{kernel.DiscardExpired: expired, kernel.DiscardSessionBacklog: excess} {
+	for reason, offsets := range map[kernel.DiscardReason][]int64{
+		kernel.DiscardExpired:        expired,
+		kernel.DiscardSessionBacklog: excess,
+	} {
 		if len(offsets) == 0 {
 			continue
 		}

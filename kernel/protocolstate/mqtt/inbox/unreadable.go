@@ -182,7 +182,8 @@ func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
 			size += v.Size
 		}
 
-		if err != nil || b.store.AppendWithKV(set, &record, []kernel.KV{b.passedWrite(rest)}, kernel.IdempotencyKey{}, done, 0) != nil {
+		if err != nil || b.store.AppendWithKV(set, &record,
+			[]kernel.KV{b.passedWrite(rest)}, kernel.IdempotencyKey{}, done, 0) != nil {
 			break
 		}
 		if undecodable != nil {

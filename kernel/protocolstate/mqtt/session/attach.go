@@ -75,7 +75,8 @@ func (r *record) mayAttach(req *sessionpb.AttachRequest) error {
 	if a != nil && a.Connection == next.GetConnection() && !a.Is(next) {
 		return kernel.Errorf(kernel.CodeNotAllowed, "session", r.clientID, "the session is already attached to this connection")
 	}
-	if _, ownerDeleted := r.deleted(); !r.exists() || ownerDeleted || len(r.Owner) == 0 || bytes.Equal(r.Owner, req.User) || req.Administrator {
+	if _, ownerDeleted := r.deleted(); !r.exists() || ownerDeleted ||
+		len(r.Owner) == 0 || bytes.Equal(r.Owner, req.User) || req.Administrator {
 		return nil
 	}
 	return kernel.Errorf(kernel.CodeLocked, "session", r.clientID, "the session belongs to another user")
@@ -92,7 +93,8 @@ func (r *record) throttleTakeover() (time.Duration, error) {
 	delay := token.DelayFrom(now)
 	if delay > takeoverWait {
 		token.CancelAt(now)
-		return 0, kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many session takeovers (limit %d per minute, mqtt.max_takeovers) after the first %d; several clients may be using the same client ID",
+		return 0, kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many session takeovers (limit %d per minute, "+
+			"mqtt.max_takeovers) after the first %d; several clients may be using the same client ID",
 			l.Takeovers, l.TakeoverBurst)
 	}
 
@@ -201,8 +203,14 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		return nil, err
 	}
 	res := &sessionpb.AttachResponse{
-		Epoch: epoch, Present: r.Since != epoch, Durable: r.Durable, Subscriptions: appendInbox(subs, state.Subscriptions), Groups: groups,
-		ResumeState: r.ResumeState, PacketIds: r.PacketIds,
+		Epoch:   epoch,
+		Present: r.Since != epoch,
+		Durable: r.Durable,
+		Subscriptions: appendInbox(subs,
+			state.Subscriptions),
+		Groups:      groups,
+		ResumeState: r.ResumeState,
+		PacketIds:   r.PacketIds,
 	}
 	if state.Topic != (kernel.TopicID{}) {
 		res.InboxTopic = state.Topic[:]
@@ -232,7 +240,9 @@ func (r *record) vacate(ctx context.Context, req *sessionpb.AttachRequest) error
 	}
 
 	state := r.m.cfg.View.State()
-	r.Groups = slices.DeleteFunc(r.Groups, func(l *sessionpb.Location) bool { return l.Process != 0 && state.ProcessEnded(l.Kernel().Process) })
+	r.Groups = slices.DeleteFunc(r.Groups, func(l *sessionpb.Location) bool {
+		return l.Process != 0 && state.ProcessEnded(l.Kernel().Process)
+	})
 	if old := r.entry.counted; r.exists() || (old.sessions > 0 && old.owner == string(req.User)) {
 		return nil // it resumes or replaces a session that is counted
 	}

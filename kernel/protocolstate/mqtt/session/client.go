@@ -32,7 +32,12 @@ func (s *Service) managerAt(l kernel.Location) sessionpb.ManagerClient {
 
 // callLocal calls a method of the group's manager if that is on this node. The router must repeat
 // the call unless done is set.
-func callLocal[Req, Res any](ctx context.Context, c *managerClient, method func(*manager, context.Context, Req) (Res, error), req Req) (res Res, done bool, err error) {
+func callLocal[Req, Res any](
+	ctx context.Context,
+	c *managerClient,
+	method func(*manager, context.Context, Req) (Res, error),
+	req Req,
+) (res Res, done bool, err error) {
 	m, ok := c.service.managerOf(c.group)
 	if !ok {
 		return res, false, nil
@@ -47,21 +52,33 @@ func callLocal[Req, Res any](ctx context.Context, c *managerClient, method func(
 	return res, true, err
 }
 
-func (c *managerClient) Attach(ctx context.Context, req *sessionpb.AttachRequest, opts ...grpc.CallOption) (*sessionpb.AttachResponse, error) {
+func (c *managerClient) Attach(
+	ctx context.Context,
+	req *sessionpb.AttachRequest,
+	opts ...grpc.CallOption,
+) (*sessionpb.AttachResponse, error) {
 	if res, done, err := callLocal(ctx, c, (*manager).Attach, req); done {
 		return res, err
 	}
 	return c.ManagerClient.Attach(ctx, req, opts...)
 }
 
-func (c *managerClient) Detach(ctx context.Context, req *sessionpb.DetachRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+func (c *managerClient) Detach(
+	ctx context.Context,
+	req *sessionpb.DetachRequest,
+	opts ...grpc.CallOption,
+) (*kernelpb.Empty, error) {
 	if res, done, err := callLocal(ctx, c, (*manager).Detach, req); done {
 		return res, err
 	}
 	return c.ManagerClient.Detach(ctx, req, opts...)
 }
 
-func (c *managerClient) Subscribe(ctx context.Context, req *sessionpb.SubscribeRequest, opts ...grpc.CallOption) (*sessionpb.SubscribeResponse, error) {
+func (c *managerClient) Subscribe(
+	ctx context.Context,
+	req *sessionpb.SubscribeRequest,
+	opts ...grpc.CallOption,
+) (*sessionpb.SubscribeResponse, error) {
 	if res, done, err := callLocal(ctx, c, (*manager).Subscribe, req); done {
 		return res, err
 	}

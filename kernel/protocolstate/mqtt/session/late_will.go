@@ -7,7 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
-var errWillSuperseded = kernel.NewError(kernel.CodePrecondition, "the client's node failed, and a later connection has since retained its status on the topic")
+var errWillSuperseded = kernel.NewError(kernel.CodePrecondition,
+	"the client's node failed, and a later connection has since retained its status on the topic")
 
 // checkLateWill returns errWillSuperseded if a retained will is obsolete. The will of a client whose
 // node has failed is due only seconds later. By then the device may be back under another client ID,

@@ -123,8 +123,13 @@ func (l listing) Describe(ctx context.Context, req *sessionpb.DescribeRequest) (
 		}
 
 		d := &sessionpb.Description{
-			ClientId: id, Owner: r.Owner, Connection: r.Attachment.GetConnection(), Durable: r.Durable,
-			Expiry: r.Expiry, ExpiresAt: r.ExpiresAt, SubscriptionCount: r.Subscriptions,
+			ClientId:          id,
+			Owner:             r.Owner,
+			Connection:        r.Attachment.GetConnection(),
+			Durable:           r.Durable,
+			Expiry:            r.Expiry,
+			ExpiresAt:         r.ExpiresAt,
+			SubscriptionCount: r.Subscriptions,
 		}
 		var backlogs []inbox.Backlog
 		if r.InboxSubscriptions > 0 {
@@ -165,7 +170,13 @@ func (r *record) describeSubscriptions(backlogs []inbox.Backlog) ([]*sessionpb.S
 	list := make([]*sessionpb.SubscriptionDescription, len(subs))
 	for i, sub := range subs {
 		b := byFilter[string(sub.Filter)]
-		list[i] = &sessionpb.SubscriptionDescription{Filter: sub.Filter, Qos: sub.Qos, Inbox: sub.Inbox, Ready: b.Ready, Unacked: b.Unacked}
+		list[i] = &sessionpb.SubscriptionDescription{
+			Filter:  sub.Filter,
+			Qos:     sub.Qos,
+			Inbox:   sub.Inbox,
+			Ready:   b.Ready,
+			Unacked: b.Unacked,
+		}
 		if sub.Grouped {
 			list[i].Group = kernelpb.NewGroupAddress(r.address(sub))
 		}
@@ -199,8 +210,12 @@ func (m *manager) groupTotals() *sessionpb.GroupTotals {
 	pending := m.inboxes.Totals()
 	for tenant, t := range m.totals() {
 		res.Tenants = append(res.Tenants, &sessionpb.TenantTotals{
-			Tenant: []byte(tenant), Sessions: t.sessions, Connected: t.connected, Subscriptions: t.subscriptions,
-			Ready: pending[tenant].Ready, Unacked: pending[tenant].Unacked,
+			Tenant:        []byte(tenant),
+			Sessions:      t.sessions,
+			Connected:     t.connected,
+			Subscriptions: t.subscriptions,
+			Ready:         pending[tenant].Ready,
+			Unacked:       pending[tenant].Unacked,
 		})
 	}
 	return res

@@ -70,9 +70,17 @@ type entry struct {
 
 func (s *Service) newManager(ctx context.Context, l *leader.Leader) *manager {
 	m := &manager{
-		Service: s, leader: l, store: l.Store(), inboxes: s.cfg.Inboxes.At(l), tally: newTally(s.cfg.View.Accounts().Until(l.Context(), account.Subscriptions)),
-		ready: make(chan struct{}), counted: make(chan struct{}), offlineCommits: make(chan struct{}, maxOfflineCommits),
-		impatient: make(chan struct{}), entries: make(map[name]*entry), unsettled: make(map[name]struct{}),
+		Service:        s,
+		leader:         l,
+		store:          l.Store(),
+		inboxes:        s.cfg.Inboxes.At(l),
+		tally:          newTally(s.cfg.View.Accounts().Until(l.Context(), account.Subscriptions)),
+		ready:          make(chan struct{}),
+		counted:        make(chan struct{}),
+		offlineCommits: make(chan struct{}, maxOfflineCommits),
+		impatient:      make(chan struct{}),
+		entries:        make(map[name]*entry),
+		unsettled:      make(map[name]struct{}),
 	}
 	m.ctx = ctx
 	m.sweeper = newSweeper(m)

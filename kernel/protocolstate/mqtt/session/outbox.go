@@ -80,7 +80,8 @@ func (r *record) enqueueWill() {
 
 func (r *record) enqueue(msg *sessionpb.Message) {
 	if len(r.Outbox) == maxOutbox {
-		r.dropMessage(kernel.NewError(kernel.CodeLimit, "more than %d wills and presence events of the client are waiting to be published", maxOutbox))
+		r.dropMessage(kernel.NewError(kernel.CodeLimit,
+			"more than %d wills and presence events of the client are waiting to be published", maxOutbox))
 	}
 	msg.Id = r.m.epochs.Add(1)
 	r.Outbox, r.dirty = append(r.Outbox, msg), true
@@ -93,7 +94,12 @@ func (r *record) dropMessage(err error) {
 		reason = kernel.DiscardWill
 	}
 	if err != nil {
-		r.m.cfg.Discards.Add(reason, 1, kernel.DiscardSource{Tenant: r.tenant, Client: r.clientID, Topic: string(msg.Topic), Err: err})
+		r.m.cfg.Discards.Add(reason, 1, kernel.DiscardSource{
+			Tenant: r.tenant,
+			Client: r.clientID,
+			Topic:  string(msg.Topic),
+			Err:    err,
+		})
 	}
 	r.Outbox = r.Outbox[1:]
 	r.dirty = true
@@ -119,7 +125,8 @@ func (r *record) flush() error {
 			r.m.leader.TenantTasks(r.tenant).Report(outboxTask, err)
 		}
 		if r.Failures == 1 && r.m.ctx.Err() == nil {
-			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Bytes("topic", msg.Topic).Msg("failed to publish a will or presence event; will retry")
+			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Bytes("topic", msg.Topic).
+				Msg("failed to publish a will or presence event; will retry")
 		}
 		r.postpone(time.Duration(min(r.Failures, maxBackoff)) * retryPause)
 	}
@@ -158,11 +165,15 @@ func (r *record) send(msg *sessionpb.Message) error {
 	now := r.m.cfg.Now().UnixMilli()
 	if w := msg.Will; w == nil {
 		// The key is the client ID, so that a client's events share a partition.
-		p, rec = cfg.Publish.System(t, done), kernel.Record{Key: []byte(r.clientID), Value: msg.Event, Headers: []kernel.Header{
-			{Key: kernel.HeaderQoS, Value: []byte("1")},
-			{Key: kernel.HeaderRoute, Value: msg.Topic},
-			{Key: kernel.HeaderContentType, Value: []byte("application/json")},
-		}}
+		p, rec = cfg.Publish.System(t, done), kernel.Record{
+			Key:   []byte(r.clientID),
+			Value: msg.Event,
+			Headers: []kernel.Header{
+				{Key: kernel.HeaderQoS, Value: []byte("1")},
+				{Key: kernel.HeaderRoute, Value: msg.Topic},
+				{Key: kernel.HeaderContentType, Value: []byte("application/json")},
+			},
+		}
 	} else {
 		if err := r.m.checkLateWill(t, w); err != nil {
 			return err
@@ -175,7 +186,11 @@ func (r *record) send(msg *sessionpb.Message) error {
 		}
 
 		c, err := cfg.Topology.NewClient(author,
-			kernel.ConnectionInfo{Protocol: kernel.Protocol(w.Protocol), Name: "will of " + r.clientID, ClientID: r.clientID}, 0, false)
+			kernel.ConnectionInfo{
+				Protocol: kernel.Protocol(w.Protocol),
+				Name:     "will of " + r.clientID,
+				ClientID: r.clientID,
+			}, 0, false)
 		if err != nil {
 			return err
 		}

@@ -91,7 +91,8 @@ func (s *Session) admitOverlap(sub *subscription) error {
 		return nil
 	}
 	tree.add(sub.Filter, -1)
-	return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many filters of the session can match one topic (limit %d, mqtt.max_overlapping_filters)", limit)
+	return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter,
+		"too many filters of the session can match one topic (limit %d, mqtt.max_overlapping_filters)", limit)
 }
 
 // forgetOverlap reverses admitOverlap.

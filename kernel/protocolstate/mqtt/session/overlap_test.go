@@ -37,7 +37,8 @@ func TestFilterTreeBoundsTheOverlap(t *testing.T) {
 			}
 		}
 		if tree.overlap < matching || tree.overlap > len(shapes) {
-			t.Fatalf("overlap: got %d, want between the %d matches of %q and the %d shapes", tree.overlap, matching, name, len(shapes))
+			t.Fatalf("overlap: got %d, want between the %d matches of %q and the %d shapes",
+				tree.overlap, matching, name, len(shapes))
 		}
 	}
 	for filter := range filters {

@@ -20,10 +20,15 @@ import (
 func TestSessionHasAnOwner(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
-	alice, mallory := brokertest.ConnectAs(t, b, "alice", ".*", ".*", ".*"), brokertest.ConnectAs(t, b, "mallory", ".*", ".*", ".*")
+	alice, mallory := brokertest.ConnectAs(t, b, "alice", ".*", ".*",
+		".*"), brokertest.ConnectAs(t, b, "mallory", ".*", ".*", ".*")
 	refused := func(clean bool) {
 		t.Helper()
-		_, _, err := mallory.AttachSession(brokertest.Soon(t), session.Request{ClientID: "dev", Clean: clean, Expiry: time.Hour}, nil)
+		_, _, err := mallory.AttachSession(brokertest.Soon(t), session.Request{
+			ClientID: "dev",
+			Clean:    clean,
+			Expiry:   time.Hour,
+		}, nil)
 		brokertest.WantCode(t, err, kernel.CodeLocked)
 	}
 	s, _ := attach(t, alice, "dev", false, time.Hour)
@@ -73,7 +78,8 @@ func TestSessionWithoutOwner(t *testing.T) {
 		t.Error("the session is not there")
 	}
 	detach(s, time.Hour)
-	_, _, err = brokertest.ConnectAs(t, b, "mallory", ".*", ".*", ".*").AttachSession(brokertest.Soon(t), session.Request{ClientID: "old", Expiry: time.Hour}, nil)
+	_, _, err = brokertest.ConnectAs(t, b, "mallory", ".*", ".*", ".*").AttachSession(brokertest.Soon(t),
+		session.Request{ClientID: "old", Expiry: time.Hour}, nil)
 	brokertest.WantCode(t, err, kernel.CodeLocked)
 }
 
@@ -102,7 +108,8 @@ func TestSessionsAreDeletedWithUser(t *testing.T) {
 func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	admin := brokertest.Connect(t, b)
-	low, high := brokertest.ConnectAs(t, b, "low", "^$", "^$", `^amq\.topic$`), brokertest.ConnectAs(t, b, "high", ".*", ".*", ".*")
+	low, high := brokertest.ConnectAs(t, b, "low", "^$", "^$",
+		`^amq\.topic$`), brokertest.ConnectAs(t, b, "high", ".*", ".*", ".*")
 	shared := brokertest.ConnectAs(t, b, "shared", "^$", "^$", `^(amq\.topic|\$share/g/q)$`)
 	for _, c := range []*broker.Conn{low, high, shared} {
 		s, _ := attach(t, c, c.Identity().User, false, time.Hour)

@@ -25,7 +25,10 @@ type packetIDServer struct {
 
 func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDRequest) (*sessionpb.GroupState, error) {
 	state, err := s.store.FenceSession(ctx, string(req.Session), req.Epoch, req.Since)
-	res := &sessionpb.GroupState{PacketIds: make(map[uint32]uint64, len(state.PacketIDs)), Copies: s.store.SessionCopies(string(req.Session))}
+	res := &sessionpb.GroupState{
+		PacketIds: make(map[uint32]uint64, len(state.PacketIDs)),
+		Copies:    s.store.SessionCopies(string(req.Session)),
+	}
 	for id, parts := range state.PacketIDs {
 		res.PacketIds[uint32(id)] = parts
 	}

@@ -188,7 +188,15 @@ func (s *Session) addGroup(ctx context.Context, location kernel.Location) error 
 //
 // After CodeUnknown or CodeFenced a data group may hold the packet ID, so the client must reconnect and resend.
 // After any other failure no data group holds the ID. Errors include CodeLimit (too many unreleased IDs).
-func (s *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic string, r *kernel.Record, opt publish.Options, done kernel.Completion, token uint64) (matched int, err error) {
+func (s *Session) PublishQoS2(
+	p *publish.Publisher,
+	packetID uint16,
+	topic string,
+	r *kernel.Record,
+	opt publish.Options,
+	done kernel.Completion,
+	token uint64,
+) (matched int, err error) {
 	q := &s.qos2
 	q.mu.Lock()
 	inbound, err := s.inboundFor(packetID)
@@ -252,9 +260,12 @@ func (s *Session) inboundFor(packetID uint16) (*inboundID, error) {
 	case inbound != nil:
 		return inbound, nil
 	case len(s.qos2.inbound) >= limits.PacketIDs:
-		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", limits.PacketIDs)
+		return nil, kernel.Errorf(kernel.CodeLimit, "session", client,
+			"too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", limits.PacketIDs)
 	case s.service.packetIDs.Load() >= int64(limits.AllPacketIDs):
-		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL on this node (limit %d, mqtt.max_awaiting_pubrel_total)", limits.AllPacketIDs)
+		return nil, kernel.Errorf(kernel.CodeLimit, "session", client,
+			"too many QoS 2 publishes awaiting PUBREL on this node (limit %d, mqtt.max_awaiting_pubrel_total)",
+			limits.AllPacketIDs)
 	}
 
 	inbound = &inboundID{session: s, packetID: packetID, matched: 1}

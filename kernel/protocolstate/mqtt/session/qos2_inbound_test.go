@@ -32,7 +32,9 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	_, live := subscribe(t, viewer, "a/b", 1)
 
 	c1 := brokertest.Connect(t, b)
-	s, _, err := c1.AttachSession(brokertest.Soon(t), session.Request{ClientID: "writer", Expiry: time.Hour}, func() { go c1.Close() })
+	s, _, err := c1.AttachSession(brokertest.Soon(t), session.Request{ClientID: "writer", Expiry: time.Hour}, func() {
+		go c1.Close()
+	})
 	brokertest.Must(t, err)
 	p := brokertest.NewPublisher(t, c1)
 	for range 2 {
@@ -121,7 +123,8 @@ func TestQoS2InNonPersistentSession(t *testing.T) {
 		t.Errorf("packet IDs of %q are in the log", names)
 	}
 	detach(s, 0)
-	if _, err := s.PublishQoS2(p.Raw, 3, "q", &kernel.Record{}, publish.Options{}, p.Outcomes, 99); kernel.CodeOf(err) != kernel.CodeFenced {
+	if _, err := s.PublishQoS2(p.Raw, 3, "q", &kernel.Record{},
+		publish.Options{}, p.Outcomes, 99); kernel.CodeOf(err) != kernel.CodeFenced {
 		t.Errorf("published after the end of the session: %v", err)
 	}
 }
@@ -144,7 +147,9 @@ func TestQoS2WithoutStoredTargets(t *testing.T) {
 // TestPacketIDsAreBounded checks that unreleased packet IDs are limited per session and in
 // total, and that releasing or discarding them frees capacity.
 func TestPacketIDsAreBounded(t *testing.T) {
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Sessions.PacketIDs, c.Limits.Sessions.AllPacketIDs = 3, 5 })
+	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
+		c.Limits.Sessions.PacketIDs, c.Limits.Sessions.AllPacketIDs = 3, 5
+	})
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "a", false, time.Hour)
@@ -186,7 +191,13 @@ func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	if err := b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: "a"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "a", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}); err != nil {
+	if err := b.PutPermission(brokertest.Soon(t), kernel.Permission{
+		Tenant:    "a",
+		User:      "guest",
+		Configure: ".*",
+		Write:     ".*",
+		Read:      ".*",
+	}); err != nil {
 		t.Fatal(err)
 	}
 	c, err := b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, nil)

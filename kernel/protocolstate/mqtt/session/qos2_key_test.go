@@ -26,6 +26,8 @@ func TestInboxDoesNotChangeOtherParts(t *testing.T) {
 	}
 	both, queue, inbox := partsOf(false, true), partsOf(false)[false], partsOf(true)[true]
 	if queue == inbox || both[false] != queue || both[true] != inbox {
-		t.Errorf("the parts of a queue and an inbox are %d and %d alone, and %d and %d together; want the same two different parts", queue, inbox, both[false], both[true])
+		t.Errorf(
+			"the parts of a queue and an inbox are %d and %d alone, and %d and %d together; want the same two different parts",
+			queue, inbox, both[false], both[true])
 	}
 }

@@ -62,7 +62,11 @@ func newWorld(t *testing.T) *world {
 				t.Fatalf("data group %d did not become ready", i+1)
 			}
 		}
-		_, err := w.admin.DeclareQueue(ctx, topology.QueueSpec{Name: q, Durable: true, Arguments: []kernel.Argument{{Name: "x-data-group", Value: int64(i + 1)}}})
+		_, err := w.admin.DeclareQueue(ctx, topology.QueueSpec{
+			Name:      q,
+			Durable:   true,
+			Arguments: []kernel.Argument{{Name: "x-data-group", Value: int64(i + 1)}},
+		})
 		w.must(err)
 		w.must(w.admin.Bind(ctx, binding(q)))
 	}
@@ -107,7 +111,8 @@ func (w *world) crash() {
 }
 
 func (w *world) connect() *broker.Conn {
-	c, err := w.b.Connect(kernel.Identity{User: "guest", Tenant: kernel.DefaultTenant}, kernel.ConnectionInfo{Protocol: "test"}, nil)
+	c, err := w.b.Connect(kernel.Identity{User: "guest", Tenant: kernel.DefaultTenant},
+		kernel.ConnectionInfo{Protocol: "test"}, nil)
 	w.must(err)
 	return c
 }
@@ -202,7 +207,11 @@ func TestFencedConnection(t *testing.T) {
 		w.must(w.conn.release(1))
 		w.must(w.conn.publish(1, "b"))
 		w.must(w.conn.publish(2, "c"))
-		for what, err := range map[string]error{"repeat": old.publish(2, "c"), "publish": old.publish(3, "d"), "release": old.release(1)} {
+		for what, err := range map[string]error{
+			"repeat":  old.publish(2, "c"),
+			"publish": old.publish(3, "d"),
+			"release": old.release(1),
+		} {
 			if kernel.CodeOf(err) != kernel.CodeFenced {
 				t.Errorf("clean = %v: the old connection's %s returned %v, want CodeFenced", clean, what, err)
 			}

@@ -59,9 +59,11 @@ type quota struct {
 func (q quota) exceeded(clientID string) error {
 	what := [...]string{"sessions", "subscriptions"}[q.what]
 	if q.tenant == "" {
-		return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s of user '%s' (limit %d, %s)", what, q.user, q.limit, q.setting)
+		return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s of user '%s' (limit %d, %s)",
+			what, q.user, q.limit, q.setting)
 	}
-	return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s in the tenant (limit %d, %s)", what, q.limit, q.setting)
+	return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s in the tenant (limit %d, %s)",
+		what, q.limit, q.setting)
 }
 
 // appendQuotas appends the limits on a resource of a tenant and a user, who may be "". A limit in
@@ -274,7 +276,9 @@ func (s *Service) forgetEstimates() {
 	s.tallyMu.Lock()
 	defer s.tallyMu.Unlock()
 	now := s.cfg.Now()
-	maps.DeleteFunc(s.estimates.subjects, func(_ subject, e *estimate) bool { return e.pending == nil && now.Sub(e.at) > time.Minute })
+	maps.DeleteFunc(s.estimates.subjects, func(_ subject, e *estimate) bool {
+		return e.pending == nil && now.Sub(e.at) > time.Minute
+	})
 }
 
 // Usage implements sessionpb.ManagerServer.

@@ -42,7 +42,8 @@ func TestSessionLimitIsExactOnOneNode(t *testing.T) {
 		t.Errorf("sessions with the node's limit: got %d, want 50", got)
 	}
 	for _, step := range []struct{ limit, want int }{{70, 70}, {0, 70}} { // existing sessions resume
-		brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant, setQuota(kernel.QuotaSessions, int64(step.limit))))
+		brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant,
+			setQuota(kernel.QuotaSessions, int64(step.limit))))
 		if got := admitted(t, b, 150); got != step.want {
 			t.Errorf("sessions with max-sessions %d: got %d, want %d", step.limit, got, step.want)
 		}
@@ -99,7 +100,8 @@ func TestSessionLimitHoldsAcrossNodes(t *testing.T) {
 		}
 		return true
 	})
-	brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant, setQuota(kernel.QuotaSessions, limit)))
+	brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant,
+		setQuota(kernel.QuotaSessions, limit)))
 	if got := admitted(t, b, 3*limit); got < limit || got > limit+2 {
 		t.Errorf("sessions: got %d, want %d to %d", got, limit, limit+2)
 	}

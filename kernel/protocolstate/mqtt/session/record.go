@@ -270,7 +270,13 @@ func (r *record) remove() error {
 	}
 
 	ended := r.Session
-	r.Session = &sessionpb.Session{Outbox: r.Outbox, Revision: r.Revision, Owner: r.Owner, RetryAt: r.RetryAt, Failures: r.Failures}
+	r.Session = &sessionpb.Session{
+		Outbox:   r.Outbox,
+		Revision: r.Revision,
+		Owner:    r.Owner,
+		RetryAt:  r.RetryAt,
+		Failures: r.Failures,
+	}
 	if !ended.Durable {
 		return r.commitWith(nil, deletes)
 	}

@@ -27,7 +27,8 @@ func leaveDevice(t testing.TB, b *broker.Broker, id, filter string) error {
 	}
 	defer detach(s, time.Hour)
 
-	out, err := s.Subscribe(t.Context(), []session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: 1}, SkipsRetained: true}})
+	out, err := s.Subscribe(t.Context(),
+		[]session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: 1}, SkipsRetained: true}})
 	if err != nil {
 		return err
 	}
@@ -41,9 +42,13 @@ func BenchmarkCommandToFleet(b *testing.B) {
 	for _, kind := range []string{"exact", "wildcard"} {
 		node := brokertest.Open(b, b.TempDir())
 		brokertest.Must(b, node.PutUser(b.Context(), users.UserSpec{Name: "device", NoPassword: true}))
-		brokertest.Must(b, node.ChangeRules(b.Context(), users.RuleChange{Tenant: kernel.DefaultTenant, User: "device", Edit: func(s *kernel.RuleSet) {
-			s.MQTT = []kernel.MQTTRule{{Actions: kernel.Actions(0).With(kernel.Read), Filter: "dev/{client_id}/cmd"}}
-		}}))
+		brokertest.Must(b, node.ChangeRules(b.Context(), users.RuleChange{
+			Tenant: kernel.DefaultTenant,
+			User:   "device",
+			Edit: func(s *kernel.RuleSet) {
+				s.MQTT = []kernel.MQTTRule{{Actions: kernel.Actions(0).With(kernel.Read), Filter: "dev/{client_id}/cmd"}}
+			},
+		}))
 		inParallel(fleet, func(i int) {
 			id, filter := fmt.Sprint(i), "dev/+/cmd"
 			if kind == "exact" {

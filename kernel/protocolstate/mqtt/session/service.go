@@ -134,7 +134,9 @@ type Service struct {
 func New(cfg Config) *Service {
 	cfg.Limits = cfg.Limits.withDefaults()
 	s := &Service{
-		cfg: cfg, started: cfg.Now(), attached: make(map[uint64]*Session),
+		cfg:       cfg,
+		started:   cfg.Now(),
+		attached:  make(map[uint64]*Session),
 		estimates: estimates{subjects: make(map[subject]*estimate), silent: make(map[uint32]time.Time)},
 		limitLog:  cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second}),
 	}

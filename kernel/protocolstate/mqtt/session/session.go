@@ -97,7 +97,13 @@ type Ending struct {
 //
 // Errors: CodeLocked (another user's session), CodeLimit, CodeInvalidName
 // (the will's topic), CodeUnavailable and CodeUnknown (a data group has no leader).
-func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *consume.Set, req Request, taken func()) (sess *Session, present bool, err error) {
+func (s *Service) Attach(
+	ctx context.Context,
+	c *topology.Client,
+	consumers *consume.Set,
+	req Request,
+	taken func(),
+) (sess *Session, present bool, err error) {
 	growStack()
 	if err := kernel.CheckClientID(req.ClientID); err != nil {
 		return nil, false, err
@@ -110,8 +116,13 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 
 	t := c.Tenant()
 	sess = &Session{
-		name: name{t.Name(), req.ClientID}, service: s, client: c, consumers: consumers, expiry: req.Expiry,
-		released: make(chan struct{}), onTakeover: taken,
+		name:       name{t.Name(), req.ClientID},
+		service:    s,
+		client:     c,
+		consumers:  consumers,
+		expiry:     req.Expiry,
+		released:   make(chan struct{}),
+		onTakeover: taken,
 	}
 	if req.OneCopy {
 		sess.oneCopy = new(transient.Overlap)
@@ -123,15 +134,21 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 	s.mu.Lock()
 	s.lastID++
 	sess.holder = &sessionpb.Holder{
-		Tenant: []byte(sess.tenant), ClientId: []byte(req.ClientID),
+		Tenant:     []byte(sess.tenant),
+		ClientId:   []byte(req.ClientID),
 		Attachment: &sessionpb.Attachment{Connection: uint64(c.ID()), Id: s.lastID, Silent: c.Info().Request},
 	}
 	s.attached[s.lastID] = sess
 	s.mu.Unlock()
 
 	res, err := sess.attachAtSlot(ctx, &sessionpb.AttachRequest{
-		Holder: sess.holder, User: []byte(c.Identity().User), Administrator: c.HasTag(kernel.TagAdministrator),
-		Clean: req.Clean, Expiry: int64(req.Expiry), Will: will, Version: c.Info().Version,
+		Holder:        sess.holder,
+		User:          []byte(c.Identity().User),
+		Administrator: c.HasTag(kernel.TagAdministrator),
+		Clean:         req.Clean,
+		Expiry:        int64(req.Expiry),
+		Will:          will,
+		Version:       c.Info().Version,
 	})
 	if err != nil {
 		if kernel.UnavailableOrUnknown(err) && sess.attachedAt != (kernel.Location{}) { // an attempt may have succeeded
@@ -143,7 +160,8 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 	}
 	sess.restore(res)
 	if err := sess.widenInbox(ctx); err != nil { // before CONNACK, so that the client misses nothing after that
-		s.limitLog.Warn().Err(err).Str("client", req.ClientID).Msg("failed to apply a wider MQTT rule to a session; resuming its subscriptions tries again")
+		s.limitLog.Warn().Err(err).Str("client", req.ClientID).
+			Msg("failed to apply a wider MQTT rule to a session; resuming its subscriptions tries again")
 	}
 	return sess, res.Present, nil
 }
@@ -158,8 +176,14 @@ func newWill(c *topology.Client, w *kernel.Will) (*sessionpb.Will, error) {
 		err = retained.CheckTopic(w.Topic)
 	}
 	return &sessionpb.Will{
-		Topic: []byte(w.Topic), Record: kernelpb.NewRecord(&w.Record), Retain: w.Retain, Delay: int64(w.Delay), Expiry: int64(w.Expiry),
-		Subject: subject, Anonymous: c.Identity().Anonymous, Protocol: string(c.Info().Protocol),
+		Topic:     []byte(w.Topic),
+		Record:    kernelpb.NewRecord(&w.Record),
+		Retain:    w.Retain,
+		Delay:     int64(w.Delay),
+		Expiry:    int64(w.Expiry),
+		Subject:   subject,
+		Anonymous: c.Identity().Anonymous,
+		Protocol:  string(c.Info().Protocol),
 	}, err
 }
 
@@ -183,8 +207,11 @@ func (s *Session) restore(res *sessionpb.AttachResponse) {
 
 	for _, stored := range res.Subscriptions {
 		sub := &subscription{
-			Subscription: stored.Kernel(), kind: kernel.TopicKind(stored.Kind), inbox: stored.Number > 0, number: stored.Number,
-			scope: string(stored.Scope),
+			Subscription: stored.Kernel(),
+			kind:         kernel.TopicKind(stored.Kind),
+			inbox:        stored.Number > 0,
+			number:       stored.Number,
+			scope:        string(stored.Scope),
 		}
 		s.put(sub)
 		s.resumed.Subscriptions = append(s.resumed.Subscriptions, sub.Subscription)
@@ -245,7 +272,10 @@ func (s *Session) Detach(e Ending) {
 	s.mu.Unlock()
 
 	req := &sessionpb.DetachRequest{
-		Holder: s.holder, Expiry: int64(e.Expiry), Reason: cmp.Or(e.Reason, ReasonConnectionLost), DropWill: e.DropWill,
+		Holder:   s.holder,
+		Expiry:   int64(e.Expiry),
+		Reason:   cmp.Or(e.Reason, ReasonConnectionLost),
+		DropWill: e.DropWill,
 	}
 	updated, packetIDs := s.stopQoS2()
 	if e.Expiry > 0 {
@@ -266,7 +296,8 @@ func (s *Session) Detach(e Ending) {
 				return
 			}
 			if !kernel.UnavailableOrUnknown(err) {
-				s.service.limitLog.Error().Err(err).Str("session", s.clientID).Msg("failed to detach an MQTT session; it counts as connected until its client returns")
+				s.service.limitLog.Error().Err(err).Str("session", s.clientID).
+					Msg("failed to detach an MQTT session; it counts as connected until its client returns")
 				return
 			}
 		}

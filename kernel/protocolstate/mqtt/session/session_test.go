@@ -40,7 +40,9 @@ func TestSessionExpiry(t *testing.T) {
 				t.Errorf("%s: present %v", id, present)
 			}
 			p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
-			wait.Equal(t, fmt.Sprintf("subscription of %s exists = %v", id, want), want, func() bool { return (p.ToTopic(id+"/x", "m") == 1) })
+			wait.Equal(t, fmt.Sprintf("subscription of %s exists = %v", id, want), want, func() bool {
+				return (p.ToTopic(id+"/x", "m") == 1)
+			})
 		}
 	})
 }
@@ -299,7 +301,11 @@ func TestTakeover(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	first, second := brokertest.Connect(t, b), brokertest.Connect(t, b)
 	told := make(chan struct{})
-	s1, _, err := first.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Clean: true, Expiry: time.Hour}, func() { close(told) })
+	s1, _, err := first.AttachSession(brokertest.Soon(t), session.Request{
+		ClientID: "c",
+		Clean:    true,
+		Expiry:   time.Hour,
+	}, func() { close(told) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -368,12 +374,14 @@ func TestSubscribeAll(t *testing.T) {
 		t.Errorf("%d syncs for %d subscriptions", n, len(specs))
 	}
 	mixed, err := s.Subscribe(brokertest.Soon(t), []session.Spec{
-		spec("twice", 1, 1), spec("$queue/missing", 1, 0), spec("a/#/b", 1, 0), spec("twice", 1, 2), spec("$share/g/x", 1, 0), spec("one/too/many", 1, 0),
+		spec("twice", 1, 1), spec("$queue/missing", 1, 0), spec("a/#/b", 1, 0),
+		spec("twice", 1, 2), spec("$share/g/x", 1, 0), spec("one/too/many", 1, 0),
 	})
 	brokertest.Must(t, err)
 	want := []kernel.Code{0, kernel.CodeNotFound, kernel.CodeInvalidName, 0, 0, kernel.CodeLimit}
 	for i, r := range mixed {
-		if want[i] == 0 != (r.Err == nil) || want[i] == 0 != (r.Consumer != nil || r.Number > 0) || want[i] != 0 && kernel.CodeOf(r.Err) != want[i] {
+		if want[i] == 0 != (r.Err == nil) || want[i] == 0 != (r.Consumer != nil || r.Number > 0) ||
+			want[i] != 0 && kernel.CodeOf(r.Err) != want[i] {
 			t.Errorf("%d: %+v, want code %d", i, r, want[i])
 		}
 	}
@@ -429,7 +437,8 @@ func TestTakeoverStorm(t *testing.T) {
 				var err error
 				s, present, err = c.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, taken)
 				if err == nil {
-					_, err = s.PublishQoS2(c.Publisher(nil), uint16(round+1), "q", &kernel.Record{Key: []byte("q")}, publish.Options{}, brokertest.NewOutcomes(), 1)
+					_, err = s.PublishQoS2(c.Publisher(nil), uint16(round+1), "q",
+						&kernel.Record{Key: []byte("q")}, publish.Options{}, brokertest.NewOutcomes(), 1)
 				}
 				mu.Unlock()
 				if err != nil && kernel.CodeOf(err) != kernel.CodeFenced {
@@ -473,7 +482,9 @@ func TestReconnectIsNoTakeover(t *testing.T) {
 		"after a lost connection": {Expiry: time.Hour, Reason: session.ReasonConnectionLost},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = 1, 1 })
+			b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
+				c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = 1, 1
+			})
 			for range 5 {
 				brokertest.Must(t, attachUntilAsked(t, b, ending))
 			}
@@ -484,9 +495,10 @@ func TestReconnectIsNoTakeover(t *testing.T) {
 // attachUntilAsked attaches a new connection to the session "c". It detaches with ending when the next one arrives.
 func attachUntilAsked(t *testing.T, b *broker.Broker, ending session.Ending) error {
 	attached := make(chan *session.Session, 1)
-	s, _, err := brokertest.Connect(t, b).AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() {
-		go func() { (<-attached).Detach(ending) }()
-	})
+	s, _, err := brokertest.Connect(t, b).AttachSession(brokertest.Soon(t),
+		session.Request{ClientID: "c", Expiry: time.Hour}, func() {
+			go func() { (<-attached).Detach(ending) }()
+		})
 	attached <- s
 	return err
 }
@@ -520,8 +532,12 @@ func TestFormerLeaderCannotUnsubscribe(t *testing.T) {
 	s, _ := attach(t, c, "c", true, time.Hour)
 	subscribe(t, s, "$share/g/a/#", 1)
 	detach(s, time.Hour)
-	groups := []topology.SubscriptionGroup{{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "a/#"}}}
-	if err := b.Topology.Unsubscribe(brokertest.Soon(t), "c", groups, func() bool { return false }); !kernel.UnavailableOrUnknown(err) {
+	groups := []topology.SubscriptionGroup{{
+		Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "a/#"},
+	}}
+	if err := b.Topology.Unsubscribe(brokertest.Soon(t), "c", groups, func() bool {
+		return false
+	}); !kernel.UnavailableOrUnknown(err) {
 		t.Errorf("Unsubscribe without a lease: got %v, want an error that the caller retries", err)
 	}
 	if n := brokertest.NewPublisher(t, c).ToTopic("a/1", "m"); n != 1 {
@@ -564,7 +580,8 @@ func TestConcurrentAttachesShareCommits(t *testing.T) {
 	for i := range sessions {
 		wg.Go(func() {
 			var err error
-			if sessions[i], _, err = c.AttachSession(brokertest.Soon(t), session.Request{ClientID: fmt.Sprint(i)}, nil); err != nil {
+			if sessions[i], _, err = c.AttachSession(brokertest.Soon(t),
+				session.Request{ClientID: fmt.Sprint(i)}, nil); err != nil {
 				t.Error(err)
 			}
 		})

@@ -19,7 +19,12 @@ func leavingKeys(_ *catalog.State, change *catalog.FinishSplit) (selectors []sto
 	const timeSize = 8
 	for _, leaving := range change.Split.Slots {
 		add := func(prefix string, skip int) {
-			selectors = append(selectors, store.KeySelector{Prefix: []byte(prefix), Skip: skip, Name: name{tenant: leaving.Tenant}.append(nil), Slots: leaving.Slots})
+			selectors = append(selectors, store.KeySelector{
+				Prefix: []byte(prefix),
+				Skip:   skip,
+				Name:   name{tenant: leaving.Tenant}.append(nil),
+				Slots:  leaving.Slots,
+			})
 		}
 		add(sessionPrefix, 0)
 		add(subscriptionPrefix, 0)
@@ -39,7 +44,12 @@ func (s *Session) location() kernel.Location {
 }
 
 // callManager calls the manager of the session, also after a split has moved its slot.
-func callManager[Req, Res any](ctx context.Context, s *Session, method func(sessionpb.ManagerClient, context.Context, Req, ...grpc.CallOption) (Res, error), req Req) (Res, error) {
+func callManager[Req, Res any](
+	ctx context.Context,
+	s *Session,
+	method func(sessionpb.ManagerClient, context.Context, Req, ...grpc.CallOption) (Res, error),
+	req Req,
+) (Res, error) {
 	retry := kernel.Backoff{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 	for deadline := time.Now().Add(rpc.Timeout); ; {
 		res, err := method(s.service.managerAt(s.location()), ctx, req)

@@ -66,10 +66,15 @@ func (s *Service) format(c *sessionpb.Counts, retained int, match func(topic str
 		for _, name := range names {
 			name = statisticsRoot + name
 			if match(name) {
-				list = append(list, kernel.Retained{Name: name, Record: kernel.Record{
-					Key: []byte(name), Value: []byte(value), Timestamp: now.UnixMilli(),
-					Headers: []kernel.Header{{Key: kernel.HeaderQoS, Value: []byte("0")}},
-				}})
+				list = append(list, kernel.Retained{
+					Name: name,
+					Record: kernel.Record{
+						Key:       []byte(name),
+						Value:     []byte(value),
+						Timestamp: now.UnixMilli(),
+						Headers:   []kernel.Header{{Key: kernel.HeaderQoS, Value: []byte("0")}},
+					},
+				})
 			}
 		}
 	}

@@ -101,9 +101,14 @@ func (sess *Session) allow(s *subscription) error {
 // stored returns the subscription as the manager stores it.
 func (sess *Session) stored(s *subscription) *sessionpb.Subscription {
 	stored := &sessionpb.Subscription{
-		Filter: []byte(s.Filter), Qos: uint32(s.QoS), Options: uint32(s.Options), Identifier: s.Identifier,
-		Grouped: s.shared(), Inbox: s.inbox, Kind: uint32(s.kind),
-		Isolated: s.shared() && s.kind == kernel.Plain && sess.client.Isolates(sess.shareGroup(s).Topic),
+		Filter:     []byte(s.Filter),
+		Qos:        uint32(s.QoS),
+		Options:    uint32(s.Options),
+		Identifier: s.Identifier,
+		Grouped:    s.shared(),
+		Inbox:      s.inbox,
+		Kind:       uint32(s.kind),
+		Isolated:   s.shared() && s.kind == kernel.Plain && sess.client.Isolates(sess.shareGroup(s).Topic),
 	}
 	if s.inbox { // any other has no backlog, and gets a new scope with each connection
 		stored.Scope = []byte(s.scope)
@@ -315,11 +320,14 @@ func (s *Session) checkLimits(sub *subscription, count, bytes int) error {
 	}
 	switch l := &s.service.cfg.Limits; {
 	case count > l.Subscriptions:
-		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID, "too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
+		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID,
+			"too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
 	case bytes > l.SubscriptionBytes:
-		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID, "the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
+		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID,
+			"the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
 	case mayCreate(sub.Filter) && strings.Count(topic, "/") >= l.FilterLevels:
-		return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many levels (limit %d, mqtt.max_filter_levels)", l.FilterLevels)
+		return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many levels (limit %d, mqtt.max_filter_levels)",
+			l.FilterLevels)
 	}
 	return nil
 }
@@ -422,7 +430,10 @@ func (s *Session) join(ctx context.Context, c change) error {
 	case c.old != nil:
 		return s.store(ctx, []change{{next: c.old, out: &Subscribed{}}})
 	}
-	_, err = callManager(ctx, s, sessionpb.ManagerClient.Unsubscribe, &sessionpb.SubscribeRequest{Holder: s.holder, Subscriptions: []*sessionpb.Subscription{s.stored(sub)}})
+	_, err = callManager(ctx, s, sessionpb.ManagerClient.Unsubscribe, &sessionpb.SubscribeRequest{
+		Holder:        s.holder,
+		Subscriptions: []*sessionpb.Subscription{s.stored(sub)},
+	})
 	return err
 }
 
@@ -467,7 +478,9 @@ func (s *Session) stopFeed(sub *subscription) []*consume.Consumer {
 		}
 	}
 
-	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(c *consume.Consumer) bool { return c == nil })
+	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(c *consume.Consumer) bool {
+		return c == nil
+	})
 	sub.to = nil
 	sub.live = nil
 	sub.scoped = nil
@@ -524,7 +537,8 @@ func (s *Session) drain(consumers []*consume.Consumer) {
 		s.draining = append(s.draining, c)
 		if len(s.draining) > maxDraining {
 			s.service.limitLog.Warn().Str("client", s.clientID).Int("limit", maxDraining).
-				Msg("too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
+				Msg(
+					"too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
 			s.draining[0].Leave()
 			s.draining = slices.Delete(s.draining, 0, 1)
 		}

@@ -55,7 +55,10 @@ func (l listing) Subscribers(ctx context.Context, req *sessionpb.SubscribersRequ
 // scan examines the subscriptions of a session, or of all if clientID is empty.
 func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 	var matches []*sessionpb.Subscriber
-	err := s.m.inboxes.ScanSubscriptions(inbox.Name{Tenant: string(s.req.Tenant), ClientID: clientID}, func(id string, sub inbox.Subscription) bool {
+	err := s.m.inboxes.ScanSubscriptions(inbox.Name{
+		Tenant:   string(s.req.Tenant),
+		ClientID: clientID,
+	}, func(id string, sub inbox.Subscription) bool {
 		s.scanned++
 		if s.scanned > maxScannedSubscriptions || len(s.seen) == maxReadSessions {
 			s.found.Incomplete = true
@@ -63,7 +66,12 @@ func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 		}
 		if key := [2]string{id, sub.Filter}; s.matches(sub) && !s.seen[key] {
 			s.seen[key] = true
-			matches = append(matches, &sessionpb.Subscriber{ClientId: []byte(id), Filter: []byte(sub.Filter), Qos: uint32(sub.QoS), Stored: true})
+			matches = append(matches, &sessionpb.Subscriber{
+				ClientId: []byte(id),
+				Filter:   []byte(sub.Filter),
+				Qos:      uint32(sub.QoS),
+				Stored:   true,
+			})
 		}
 		return true
 	})
@@ -100,7 +108,9 @@ func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 
 func (s *subscriberSearch) matches(sub inbox.Subscription) bool {
 	if !kernel.HasWildcard(sub.Filter) {
-		return slices.ContainsFunc(s.names, func(n kernel.InboxName) bool { return n.Name == sub.Filter && (!n.Plain || sub.Linked) })
+		return slices.ContainsFunc(s.names, func(n kernel.InboxName) bool {
+			return n.Name == sub.Filter && (!n.Plain || sub.Linked)
+		})
 	}
 	match := Matcher(cmp.Or(sub.Scope, sub.Filter))
 	return slices.ContainsFunc(s.names, func(n kernel.InboxName) bool { return !n.Plain && match(n.Name) })

@@ -38,8 +38,14 @@ func appendInbox(list []*sessionpb.Subscription, subs []inbox.Subscription) []*s
 			kind = kernel.Linked
 		}
 		list = append(list, &sessionpb.Subscription{
-			Filter: []byte(s.Filter), Qos: uint32(s.QoS), Options: uint32(s.Options), Identifier: s.Identifier,
-			Kind: uint32(kind), Number: s.Number, Inbox: true, Scope: []byte(s.Scope),
+			Filter:     []byte(s.Filter),
+			Qos:        uint32(s.QoS),
+			Options:    uint32(s.Options),
+			Identifier: s.Identifier,
+			Kind:       uint32(kind),
+			Number:     s.Number,
+			Inbox:      true,
+			Scope:      []byte(s.Scope),
 		})
 	}
 	return list
@@ -185,7 +191,11 @@ func refuse(res *sessionpb.SubscribeResponse, index int, err error) {
 
 // withinQuotas returns subs with nil for the new ones that the limits of the tenant or user refuse,
 // and puts their errors in res.
-func (r *record) withinQuotas(ctx context.Context, old, subs []*sessionpb.Subscription, res *sessionpb.SubscribeResponse) ([]*sessionpb.Subscription, error) {
+func (r *record) withinQuotas(
+	ctx context.Context,
+	old, subs []*sessionpb.Subscription,
+	res *sessionpb.SubscribeResponse,
+) ([]*sessionpb.Subscription, error) {
 	var added []int
 	for i := range old {
 		if old[i] == nil {
@@ -225,7 +235,9 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 		private = append(private, inbox.Subscription{Subscription: sub.Kernel(), Linked: linked, Scope: string(sub.Scope)})
 		if !linked && old[i] != nil && kernel.TopicKind(old[i].Kind) == kernel.Linked {
 			r.m.cfg.Logger.Warn().Str("client", r.clientID).Bytes("filter", sub.Filter).
-				Msg("subscriber lost read permission on the queue or topic of the same name; queued messages from there are discarded")
+				Msg(
+					"subscriber lost read permission on the queue or topic of the same name; " +
+						"queued messages from there are discarded")
 		}
 	}
 
@@ -284,7 +296,9 @@ func (m *manager) Unsubscribe(ctx context.Context, req *sessionpb.SubscribeReque
 	if len(private) == 0 {
 		return &kernelpb.Empty{}, r.commit(puts...)
 	}
-	return &kernelpb.Empty{}, r.commitWith(func(more []kernel.KV) error { return m.inboxes.Unsubscribe(m.ctx, r.inbox(), private, more) }, puts)
+	return &kernelpb.Empty{}, r.commitWith(func(more []kernel.KV) error {
+		return m.inboxes.Unsubscribe(m.ctx, r.inbox(), private, more)
+	}, puts)
 }
 
 // acquire creates or holds the share groups of subs, and returns an error for each subscription.
@@ -312,7 +326,11 @@ func (r *record) release(subs []*sessionpb.Subscription) error {
 func (r *record) shareGroups(subs []*sessionpb.Subscription) (groups []topology.SubscriptionGroup) {
 	for _, sub := range subs {
 		if sub.GetGrouped() {
-			groups = append(groups, topology.SubscriptionGroup{Address: r.address(sub), Create: mayCreate(string(sub.Filter)), Isolated: sub.Isolated})
+			groups = append(groups, topology.SubscriptionGroup{
+				Address:  r.address(sub),
+				Create:   mayCreate(string(sub.Filter)),
+				Isolated: sub.Isolated,
+			})
 		}
 	}
 	return groups

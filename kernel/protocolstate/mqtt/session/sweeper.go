@@ -38,8 +38,12 @@ type sweeper struct {
 
 func newSweeper(m *manager) *sweeper {
 	return &sweeper{
-		m: m, wills: newDueIndex(willPrefix), expiries: newDueIndex(expiryPrefix),
-		unsettled: make(chan struct{}, 1), ended: make(chan struct{}, 1), outdated: make(chan struct{}, 1),
+		m:         m,
+		wills:     newDueIndex(willPrefix),
+		expiries:  newDueIndex(expiryPrefix),
+		unsettled: make(chan struct{}, 1),
+		ended:     make(chan struct{}, 1),
+		outdated:  make(chan struct{}, 1),
 	}
 }
 

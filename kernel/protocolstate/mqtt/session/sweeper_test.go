@@ -43,7 +43,8 @@ func visitDevice(t testing.TB, c *broker.Conn, i int, expiry time.Duration) (pre
 	if present {
 		return true, nil
 	}
-	out, err := s.Subscribe(t.Context(), []session.Spec{{Subscription: kernel.Subscription{Filter: fmt.Sprintf("dev/%d/cmd", i), QoS: 1}}})
+	out, err := s.Subscribe(t.Context(),
+		[]session.Spec{{Subscription: kernel.Subscription{Filter: fmt.Sprintf("dev/%d/cmd", i), QoS: 1}}})
 	if err == nil {
 		err = out[0].Err
 	}
@@ -53,7 +54,8 @@ func visitDevice(t testing.TB, c *broker.Conn, i int, expiry time.Duration) (pre
 // visitFleet is visitDevice for the devices from first up to end, each on its own connection.
 func visitFleet(t testing.TB, b *broker.Broker, first, end int, expiry time.Duration, wantPresent bool) {
 	inParallel(end-first, func(i int) {
-		c, err := b.Connect(kernel.Identity{User: "guest", Tenant: kernel.DefaultTenant}, kernel.ConnectionInfo{Protocol: "test"}, nil)
+		c, err := b.Connect(kernel.Identity{User: "guest", Tenant: kernel.DefaultTenant},
+			kernel.ConnectionInfo{Protocol: "test"}, nil)
 		if err != nil {
 			t.Error(err)
 			return

@@ -80,7 +80,12 @@ func (c counts) bytes() int64 {
 }
 
 func newTally(memory *account.Charges) *tally {
-	return &tally{memory: memory, tenants: make(map[string]*tenantTally), users: make(map[string]counts), processes: make(map[kernel.ProcessID]int64)}
+	return &tally{
+		memory:    memory,
+		tenants:   make(map[string]*tenantTally),
+		users:     make(map[string]counts),
+		processes: make(map[kernel.ProcessID]int64),
+	}
 }
 
 // add adds sign times a session's share.
@@ -174,7 +179,8 @@ func (m *manager) countStored() error {
 	case err != nil && ready:
 		// The snapshot is gone, so the count cannot be repeated.
 		if m.ctx.Err() == nil {
-			m.cfg.Logger.Error().Err(err).Msg("failed to count the MQTT sessions; the totals stay too low until the data group has a new leader")
+			m.cfg.Logger.Error().Err(err).
+				Msg("failed to count the MQTT sessions; the totals stay too low until the data group has a new leader")
 		}
 		m.miscounted.Store(true)
 		return m.ctx.Err()
@@ -239,7 +245,12 @@ func (m *manager) Count(_ context.Context, q *sessionpb.Query) (*sessionpb.Count
 		return &sessionpb.Counts{}, nil
 	}
 	c := t.counts.positive()
-	return &sessionpb.Counts{Sessions: c.sessions, Connected: c.connected, MaxConnected: t.maxConnected, Subscriptions: c.subscriptions}, nil
+	return &sessionpb.Counts{
+		Sessions:      c.sessions,
+		Connected:     c.connected,
+		MaxConnected:  t.maxConnected,
+		Subscriptions: c.subscriptions,
+	}, nil
 }
 
 // sumCounts returns the sums of a tenant's counts over its data groups. Groups that have not answered

@@ -27,7 +27,8 @@ func (s *Session) RenewWill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = callManager(ctx, s, sessionpb.ManagerClient.RenewWill, &sessionpb.RenewWillRequest{Holder: s.holder, Subject: subject})
+	_, err = callManager(ctx, s, sessionpb.ManagerClient.RenewWill,
+		&sessionpb.RenewWillRequest{Holder: s.holder, Subject: subject})
 	return err
 }
 

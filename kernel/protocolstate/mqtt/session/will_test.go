@@ -157,11 +157,13 @@ func TestWillsSurviveRestart(t *testing.T) {
 		if !slices.Equal(got, []string{"2", "6", "7"}) {
 			t.Errorf("got %q", got)
 		}
-		if _, present := attach(t, brokertest.Connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
+		if _, present := attach(t, brokertest.Connect(t, b), "connected", false, time.Hour); !present {
+			// returns within the delay
 			t.Error("not present")
 		}
 		wait.For(t, "the published wills are deleted", func() bool {
-			return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil && len(storedSession(t, b, "at-once").Outbox) == 0
+			return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil &&
+				len(storedSession(t, b, "at-once").Outbox) == 0
 		})
 		brokertest.Pass(time.Until(due) - time.Second)
 		w.b = b
@@ -186,7 +188,12 @@ func TestWillMessage(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
 		headers := []kernel.Header{{Key: "a", Value: []byte("1")}, {Key: "a", Value: nil}}
-		w := &kernel.Will{Topic: "t", Retain: true, Expiry: time.Minute, Record: kernel.Record{Key: []byte("t"), Value: []byte("v"), Headers: headers}}
+		w := &kernel.Will{
+			Topic:  "t",
+			Retain: true,
+			Expiry: time.Minute,
+			Record: kernel.Record{Key: []byte("t"), Value: []byte("v"), Headers: headers},
+		}
 		req := session.Request{ClientID: "c", Clean: true, Expiry: time.Hour, Will: w}
 		s, _, err := c.AttachSession(brokertest.Soon(t), req, nil)
 		brokertest.Must(t, err)
@@ -199,7 +206,8 @@ func TestWillMessage(t *testing.T) {
 			t.Fatal(list, err)
 		}
 		rec := list[0].Record
-		if len(rec.Headers) != 3 || rec.Headers[0].Key != "a" || string(rec.Headers[0].Value) != "1" || rec.Headers[1].Value != nil {
+		if len(rec.Headers) != 3 || rec.Headers[0].Key != "a" ||
+			string(rec.Headers[0].Value) != "1" || rec.Headers[1].Value != nil {
 			t.Errorf("%+v", rec.Headers)
 		}
 		if at, now := rec.Timestamp, time.Now().UnixMilli(); at < before || at > now {

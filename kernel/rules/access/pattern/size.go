@@ -13,7 +13,8 @@ import (
 const MaxSize = 512 << 10
 
 // ErrTooLarge is the error for an expression whose compiled form would exceed MaxSize.
-var ErrTooLarge = fmt.Errorf("the compiled expression would exceed %d KiB; use lower repetition counts or fewer Unicode classes", MaxSize>>10)
+var ErrTooLarge = fmt.Errorf("the compiled expression would exceed %d KiB; use lower repetition counts or fewer Unicode classes",
+	MaxSize>>10)
 
 // Estimates of memory, in bytes.
 const (

@@ -79,7 +79,11 @@ func parse(path string) ([]method, error) {
 func parseMethod(class string, classID int, words []string) (method, error) {
 	id, err := strconv.Atoi(words[1])
 	m := method{
-		class: class, name: words[0], goName: camel(class) + camel(words[0]), classID: classID, id: id,
+		class:   class,
+		name:    words[0],
+		goName:  camel(class) + camel(words[0]),
+		classID: classID,
+		id:      id,
 		content: words[2] == "c",
 	}
 	for _, w := range words[3:] {
@@ -93,15 +97,45 @@ func parseMethod(class string, classID int, words []string) (method, error) {
 }
 
 var goTypes = map[string]string{
-	"octet": "uint8", "short": "uint16", "long": "uint32", "longlong": "uint64",
-	"bit": "bool", "shortstr": "string", "longstr": "string", "table": "Table",
+	"octet":    "uint8",
+	"short":    "uint16",
+	"long":     "uint32",
+	"longlong": "uint64",
+	"bit":      "bool",
+	"shortstr": "string",
+	"longstr":  "string",
+	"table":    "Table",
 }
 
 // cursor method that reads, and function that appends, a value of each type.
 var (
-	readers   = map[string]string{"octet": "Octet", "short": "Short", "long": "Long", "longlong": "Longlong", "shortstr": "shortstr", "longstr": "longstr", "table": "table"}
-	appenders = map[string]string{"octet": "appendOctet", "short": "appendShort", "long": "appendLong", "longlong": "appendLonglong", "shortstr": "appendShortstr", "longstr": "appendLongstr", "table": "appendTable"}
-	zeros     = map[string]string{"octet": "0", "short": "0", "long": "0", "longlong": "0", "shortstr": `""`, "longstr": `""`, "table": "nil"}
+	readers = map[string]string{
+		"octet":    "Octet",
+		"short":    "Short",
+		"long":     "Long",
+		"longlong": "Longlong",
+		"shortstr": "shortstr",
+		"longstr":  "longstr",
+		"table":    "table",
+	}
+	appenders = map[string]string{
+		"octet":    "appendOctet",
+		"short":    "appendShort",
+		"long":     "appendLong",
+		"longlong": "appendLonglong",
+		"shortstr": "appendShortstr",
+		"longstr":  "appendLongstr",
+		"table":    "appendTable",
+	}
+	zeros = map[string]string{
+		"octet":    "0",
+		"short":    "0",
+		"long":     "0",
+		"longlong": "0",
+		"shortstr": `""`,
+		"longstr":  `""`,
+		"table":    "nil",
+	}
 )
 
 func camel(s string) string {

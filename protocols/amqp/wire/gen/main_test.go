@@ -29,7 +29,11 @@ func TestGeneratedIsCurrent(t *testing.T) {
 
 func TestParseErrors(t *testing.T) {
 	for name, text := range map[string]string{
-		"word": "klass x 1\n", "id": "class x y\n", "method id": "class x 1\nmethod y z -\n", "type": "class x 1\nmethod y 1 - f:word\n", "field": "class x 1\nmethod y 1 - f\n",
+		"word":      "klass x 1\n",
+		"id":        "class x y\n",
+		"method id": "class x 1\nmethod y z -\n",
+		"type":      "class x 1\nmethod y 1 - f:word\n",
+		"field":     "class x 1\nmethod y 1 - f\n",
 	} {
 		path := filepath.Join(t.TempDir(), "spec.txt")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

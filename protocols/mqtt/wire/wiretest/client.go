@@ -182,7 +182,14 @@ func (c *Client) Unsubscribe(filters ...string) []byte {
 func (c *Client) Publish(topic, payload string, properties ...byte) wire.Code {
 	c.T.Helper()
 	const packetID = 99
-	frame := wire.Frame{Version: c.Version, QoS: 1, ID: packetID, Topic: []byte(topic), Payload: []byte(payload), Properties: properties}
+	frame := wire.Frame{
+		Version:    c.Version,
+		QoS:        1,
+		ID:         packetID,
+		Topic:      []byte(topic),
+		Payload:    []byte(payload),
+		Properties: properties,
+	}
 	packet, _, _ := frame.Append(nil)
 	c.Send(packet)
 

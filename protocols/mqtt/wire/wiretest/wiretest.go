@@ -35,8 +35,12 @@ func ParseConnack(version byte, body []byte) (*wire.ConnectAnswer, error) {
 	}
 
 	a := &wire.ConnectAnswer{
-		Version: version, SessionPresent: body[0]&1 != 0, Code: wire.Code(body[1]),
-		MaximumQoS: 2, RetainAvailable: true, ReceiveMaximum: 65535,
+		Version:         version,
+		SessionPresent:  body[0]&1 != 0,
+		Code:            wire.Code(body[1]),
+		MaximumQoS:      2,
+		RetainAvailable: true,
+		ReceiveMaximum:  65535,
 	}
 	if version != wire.V5 {
 		return a, nil
@@ -150,7 +154,8 @@ func (c *ConnectRequest) appendProperties(p []byte) []byte {
 func (s *SubscribeRequest) Append(dst []byte, version byte) []byte {
 	pk := &packets.Packet{
 		FixedHeader:     packets.FixedHeader{Type: wire.Subscribe, Qos: 1},
-		ProtocolVersion: version, PacketID: s.ID,
+		ProtocolVersion: version,
+		PacketID:        s.ID,
 	}
 	if s.Identifier != 0 {
 		pk.Properties.SubscriptionIdentifier = []int{int(s.Identifier)}
@@ -158,7 +163,8 @@ func (s *SubscribeRequest) Append(dst []byte, version byte) []byte {
 
 	for _, f := range s.Filters {
 		pk.Filters = append(pk.Filters, packets.Subscription{
-			Filter: f.Name, Qos: f.QoS,
+			Filter:            f.Name,
+			Qos:               f.QoS,
 			NoLocal:           f.Options&wire.OptionNoLocal != 0,
 			RetainAsPublished: f.Options&wire.OptionRetainAsPublished != 0,
 			RetainHandling:    f.Options & wire.OptionRetainHandling >> 4,
@@ -171,7 +177,8 @@ func (s *SubscribeRequest) Append(dst []byte, version byte) []byte {
 func (u *UnsubscribeRequest) Append(dst []byte, version byte) []byte {
 	pk := &packets.Packet{
 		FixedHeader:     packets.FixedHeader{Type: wire.Unsubscribe, Qos: 1},
-		ProtocolVersion: version, PacketID: u.ID,
+		ProtocolVersion: version,
+		PacketID:        u.ID,
 	}
 	for _, f := range u.Filters {
 		pk.Filters = append(pk.Filters, packets.Subscription{Filter: f})

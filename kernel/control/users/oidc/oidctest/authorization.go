@@ -41,5 +41,9 @@ func (i *Issuer) redeem(w http.ResponseWriter, r *http.Request) {
 		access = i.Token(a.access)
 	}
 	id := i.payload(Claims{"aud": a.request.Get("client_id"), "nonce": a.request.Get("nonce")}, a.id)
-	_ = json.NewEncoder(w).Encode(map[string]string{"token_type": "Bearer", "access_token": access, "id_token": i.sign(jose.ES256, i.signingKey(), id)})
+	_ = json.NewEncoder(w).Encode(map[string]string{
+		"token_type":   "Bearer",
+		"access_token": access,
+		"id_token":     i.sign(jose.ES256, i.signingKey(), id),
+	})
 }

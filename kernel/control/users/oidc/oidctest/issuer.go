@@ -68,7 +68,11 @@ func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
 		i.redeem(w, r)
 	default:
 		_ = json.NewEncoder(w).Encode(map[string]string{
-			"issuer": i.URL, "jwks_uri": i.URL + "/keys", "authorization_endpoint": i.URL + "/authorize", "token_endpoint": i.URL + "/token",
+			"issuer":   i.URL,
+			"jwks_uri": i.URL + "/keys",
+			"authorization_endpoint": i.URL +
+				"/authorize",
+			"token_endpoint": i.URL + "/token",
 		})
 	}
 }

@@ -118,7 +118,12 @@ func (ps *Producers) Admit(part entry.PartitionID, batch []byte, accountOf func(
 // the original base offset. Otherwise, unless err is set, it records the batch, and the
 // caller must append it. transaction is the number of a transactional batch's transaction, and now
 // is the log time.
-func (ps *Producers) Check(part entry.PartitionID, batch []byte, transaction uint64, end, now int64) (base int64, duplicate bool, err error) {
+func (ps *Producers) Check(
+	part entry.PartitionID,
+	batch []byte,
+	transaction uint64,
+	end, now int64,
+) (base int64, duplicate bool, err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 

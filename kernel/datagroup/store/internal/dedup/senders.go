@@ -56,7 +56,10 @@ func (ss *Senders) Record(a *entry.Appends, index uint64, batch func(i uint64) (
 			o.Batch = 0
 			switch {
 			case err != nil: // without its text, which may differ between the releases of the replicas
-				o.Result = kernel.Result{Offset: -1, Err: &kernel.Error{Code: kernel.CodeOf(err), Detail: "the partition refused the message"}}
+				o.Result = kernel.Result{
+					Offset: -1,
+					Err:    &kernel.Error{Code: kernel.CodeOf(err), Detail: "the partition refused the message"},
+				}
 			case o.Err == nil && !o.Unmatched:
 				o.Offset = base
 			}

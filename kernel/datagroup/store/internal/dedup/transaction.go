@@ -6,7 +6,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-var errNotOngoing = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the batch does not belong to the producer's ongoing transaction"}
+var errNotOngoing = &kernel.Error{
+	Code:   kernel.CodePrecondition,
+	Detail: "the batch does not belong to the producer's ongoing transaction",
+}
 
 // checkTransaction returns an error unless a batch fits the transaction state of p, which may be
 // nil.

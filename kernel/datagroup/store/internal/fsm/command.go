@@ -67,7 +67,11 @@ func CreatePartitionsCommand(topic kernel.TopicID, specs []PartitionSpec, revisi
 
 // SetRetentionCommand sets a topic's retention, unless a later revision has.
 func SetRetentionCommand(topic kernel.TopicID, r kernel.Retention, revision uint64) []byte {
-	return encodeCommand(cmdSetRetention, &storepb.SetRetention{TopicId: topic[:], Revision: revision, Retention: new(storepb.Retention).Set(r)})
+	return encodeCommand(cmdSetRetention, &storepb.SetRetention{
+		TopicId:   topic[:],
+		Revision:  revision,
+		Retention: new(storepb.Retention).Set(r),
+	})
 }
 
 // CreateShareGroupCommand creates a share group. Its result has the ID.
@@ -95,9 +99,16 @@ func PutCommand(entries []kernel.KV) []byte { return kvstate.AppendPuts([]byte{c
 
 // CreateAtCommand is CreateGroupCommand with start offsets by partition index.
 func CreateAtCommand(spec ShareGroupSpec, offsets map[int32]int64, revision uint64) []byte {
-	c := &storepb.CreateShareGroup{TopicId: spec.Topic[:], Revision: revision, Spec: setShareGroupSpec(new(storepb.ShareGroupSpec), spec)}
+	c := &storepb.CreateShareGroup{
+		TopicId:  spec.Topic[:],
+		Revision: revision,
+		Spec:     setShareGroupSpec(new(storepb.ShareGroupSpec), spec),
+	}
 	for _, index := range slices.Sorted(maps.Keys(offsets)) {
-		c.Starts = append(c.Starts, &storepb.CreateShareGroup_Start{PartitionIndex: uint32(index), Offset: uint64(offsets[index])})
+		c.Starts = append(c.Starts, &storepb.CreateShareGroup_Start{
+			PartitionIndex: uint32(index),
+			Offset:         uint64(offsets[index]),
+		})
 	}
 	return encodeCommand(cmdCreateGroup, c)
 }
@@ -119,7 +130,10 @@ func MarkCommand(id ShareGroupID, mark Mark, ends []PartitionEnd) []byte {
 
 // HoldersCommand replaces a share group's Holders.
 func HoldersCommand(id ShareGroupID, holders []kernel.ProcessID) []byte {
-	return encodeCommand(cmdMark, &storepb.Mark{ShareGroup: uint64(id), Holders: &storepb.Mark_Holders{Processes: convertIDs[uint32](holders)}})
+	return encodeCommand(cmdMark, &storepb.Mark{
+		ShareGroup: uint64(id),
+		Holders:    &storepb.Mark_Holders{Processes: convertIDs[uint32](holders)},
+	})
 }
 
 // convertIDs converts process IDs to or from their stored form.

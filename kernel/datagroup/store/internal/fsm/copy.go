@@ -131,7 +131,12 @@ func (m *Machine) applyCopy(d *entry.Decoder) {
 		invariants.Check(p.Log.End() == end, "a copy up to offset %d leaves its partition at %d", end, p.Log.End())
 	}
 	if outcomes != nil {
-		m.emit(p.topic, Event{Kind: EventOutcomes, Partition: p, Outcomes: outcomes, Offset: end - from + p.transactions.unstable})
+		m.emit(p.topic, Event{
+			Kind:      EventOutcomes,
+			Partition: p,
+			Outcomes:  outcomes,
+			Offset:    end - from + p.transactions.unstable,
+		})
 		p.transactions.unstable = 0 // link has added a marker
 	}
 	if wasEmpty && start > from { // no share group can need the offsets of a gap

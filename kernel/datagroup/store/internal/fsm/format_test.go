@@ -27,12 +27,17 @@ func TestFormatOfEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		return map[string][]byte{
-			"header":              entry.Header{Time: 1, Boot: 2, Counter: 3, Term: 4}.Append(nil),
-			"section batch":       entry.AppendBatchSection(nil, []PartitionID{1, 2}, []byte("batch")),
-			"section settlement":  entry.AppendSettlementSection(nil, 1, 2, []byte("settlement")),
-			"section command":     entry.AppendCommandSection(nil, []byte("command")),
-			"section trim":        entry.AppendTrimSection(nil, 1, 2),
-			"section QoS 2":       entry.AppendQoS2Section(nil, &kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3}),
+			"header":             entry.Header{Time: 1, Boot: 2, Counter: 3, Term: 4}.Append(nil),
+			"section batch":      entry.AppendBatchSection(nil, []PartitionID{1, 2}, []byte("batch")),
+			"section settlement": entry.AppendSettlementSection(nil, 1, 2, []byte("settlement")),
+			"section command":    entry.AppendCommandSection(nil, []byte("command")),
+			"section trim":       entry.AppendTrimSection(nil, 1, 2),
+			"section QoS 2": entry.AppendQoS2Section(nil, &kernel.IdempotencyKey{
+				Session:  "s",
+				PacketID: 1,
+				Part:     2,
+				Epoch:    3,
+			}),
 			"section ID":          entry.AppendIDSection(nil, kernel.DedupID{1}),
 			"section transaction": entry.AppendTransactionSection(nil, &entry.Transaction{ID: "t", Number: 1}),
 
@@ -50,15 +55,28 @@ func TestFormatOfEntries(t *testing.T) {
 			"mark":               MarkCommand(1, 2, []PartitionEnd{{3, 4}}),
 			"last consumer":      LastConsumerCommand(1, 2),
 			"merge":              MergeCommand([]uint64{1, 2}),
-			"compact":            CompactCommand(log.CompactionStep{Partition: 1, First: 2, End: 3, Limit: 4, Now: 5, Horizon: 6}),
-			"fence session":      FenceCommand("s", 1, 2),
-			"forget session":     ForgetCommand("s", 1),
-			"update session":     UpdateCommand("s", 1, SessionUpdate{Sequence: 2, Release: []uint16{3}, Reserve: []kernel.QoS2ID{id}, Complete: []kernel.QoS2ID{id}}),
-			"outbound QoS 2":     QoS2Command(AppendQoS2Run(nil, "s", 2, AppendQoS2Op(AppendBind(nil, id, 4, 5, 6, 7), 2, id))),
-			"write markers":      WriteMarkersCommand([]MarkerTarget{{Partition: 1, Forward: true}}, record.Marker{ProducerID: 2, Commit: true}, 3),
-			"forwarded":          ForwardedCommand(2, 9),
-			"withdraw split":     WithdrawSplitCommand(2),
-			"copy":               copied,
+			"compact": CompactCommand(log.CompactionStep{
+				Partition: 1,
+				First:     2,
+				End:       3,
+				Limit:     4,
+				Now:       5,
+				Horizon:   6,
+			}),
+			"fence session":  FenceCommand("s", 1, 2),
+			"forget session": ForgetCommand("s", 1),
+			"update session": UpdateCommand("s", 1, SessionUpdate{
+				Sequence: 2,
+				Release:  []uint16{3},
+				Reserve:  []kernel.QoS2ID{id},
+				Complete: []kernel.QoS2ID{id},
+			}),
+			"outbound QoS 2": QoS2Command(AppendQoS2Run(nil, "s", 2, AppendQoS2Op(AppendBind(nil, id, 4, 5, 6, 7), 2, id))),
+			"write markers": WriteMarkersCommand([]MarkerTarget{{Partition: 1, Forward: true}},
+				record.Marker{ProducerID: 2, Commit: true}, 3),
+			"forwarded":      ForwardedCommand(2, 9),
+			"withdraw split": WithdrawSplitCommand(2),
+			"copy":           copied,
 		}
 	})
 }
@@ -79,7 +97,8 @@ func TestFormatOfCheckpoints(t *testing.T) {
 		for _, dir := range groups {
 			same := func(what string, got, want []byte) {
 				if !bytes.Equal(got, want) {
-					t.Errorf("%s of %s at cluster version %d: got %x, want %x; %s", what, filepath.Base(dir), v, got, want, formats.Advice)
+					t.Errorf("%s of %s at cluster version %d: got %x, want %x; %s",
+						what, filepath.Base(dir), v, got, want, formats.Advice)
 				}
 			}
 			store, err := checkpoint.Open(vfs.OS(), filepath.Join(dir, "checkpoints"))
@@ -92,7 +111,10 @@ func TestFormatOfCheckpoints(t *testing.T) {
 			state, _, err := snapshot.Read(bytes.NewReader(stored.Bytes()), meta.Size)
 			must(err)
 			for what, part := range map[string][]byte{
-				"manifest": state.Manifest.Append(nil), "window list": snapshot.AppendWindows(nil, [][]snapshot.Window{state.Windows}), "KV chain": state.Chain.AppendTo(nil),
+				"manifest": state.Manifest.Append(nil),
+				"window list": snapshot.AppendWindows(nil,
+					[][]snapshot.Window{state.Windows}),
+				"KV chain": state.Chain.AppendTo(nil),
 			} {
 				if !bytes.Contains(stored.Bytes(), part) {
 					same(what, part, stored.Bytes())

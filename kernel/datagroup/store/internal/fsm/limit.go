@@ -16,7 +16,11 @@ import (
 
 // SetLimitsCommand sets a share group's limits, unless a later revision has.
 func SetLimitsCommand(id ShareGroupID, l *kernel.Limits, revision uint64) []byte {
-	return encodeCommand(cmdSetLimits, &storepb.SetLimits{ShareGroup: uint64(id), Revision: revision, Limits: new(storepb.Limits).Set(l)})
+	return encodeCommand(cmdSetLimits, &storepb.SetLimits{
+		ShareGroup: uint64(id),
+		Revision:   revision,
+		Limits:     new(storepb.Limits).Set(l),
+	})
 }
 
 // setLimits applies a cmdSetLimits.
@@ -120,7 +124,11 @@ func (t *Topic) measure(now int64) {
 }
 
 // provisionalScale serves any TTL that a declaration may set, with less precision and memory.
-var provisionalScale = timeScale{shortest: time.Second.Milliseconds(), longest: (24 * time.Hour).Milliseconds(), marks: ttlMarks / 4}
+var provisionalScale = timeScale{
+	shortest: time.Second.Milliseconds(),
+	longest:  (24 * time.Hour).Milliseconds(),
+	marks:    ttlMarks / 4,
+}
 
 // untimed is the time of an arrivals index that is not maintained. It lies in the
 // far future, so a shard that has not yet seen the removal of a TTL expires nothing.

@@ -98,7 +98,14 @@ type Machine struct {
 
 // New returns an empty Machine. Call SetLog before Apply, and Attach if the group is durable.
 func New(cfg Config) *Machine {
-	m := &Machine{Config: cfg, table: newTable(), nextPartition: 1, nextGroup: 1, packetIDs: make(packetIDTables), nextFlush: cfg.FlushBytes}
+	m := &Machine{
+		Config:        cfg,
+		table:         newTable(),
+		nextPartition: 1,
+		nextGroup:     1,
+		packetIDs:     make(packetIDTables),
+		nextFlush:     cfg.FlushBytes,
+	}
 	m.transactional = make(map[PartitionID]*Partition)
 	m.forwarding = make(map[PartitionID]*Partition)
 	m.producers.Init(func(id PartitionID) *account.Account { return m.accountOf(m.parts[id]) })

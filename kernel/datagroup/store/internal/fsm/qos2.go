@@ -249,8 +249,11 @@ func (m *Machine) decodeQoS2(d *entry.Decoder) {
 		t := m.packetIDs.of(session)
 		for k := d.CountOf(6); k > 0 && d.Err() == nil; k-- {
 			p := &qos2Delivery{
-				QoS2ID: d.QoS2ID(), group: ShareGroupID(d.Uint()), part: PartitionID(d.Uint()),
-				offset: d.Offset(), taken: d.Bool(),
+				QoS2ID: d.QoS2ID(),
+				group:  ShareGroupID(d.Uint()),
+				part:   PartitionID(d.Uint()),
+				offset: d.Offset(),
+				taken:  d.Bool(),
 			}
 			if d.Err() == nil {
 				t.addDelivery(p)

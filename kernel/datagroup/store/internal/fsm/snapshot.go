@@ -98,7 +98,9 @@ func (m *Machine) Snapshot() *Snapshot {
 			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking(), p.copied.Load()})
 		}
 		for _, g := range t.groups {
-			s.groups = append(s.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders})
+			s.groups = append(s.groups, groupSnapshot{
+				g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders,
+			})
 		}
 	}
 
@@ -209,7 +211,12 @@ func (w *rowWriter) writeTopic(t *topicSnapshot) {
 
 func (w *rowWriter) writePartition(p *partitionSnapshot) {
 	spec := PartitionSpec{Index: p.index, Retention: p.retention}
-	w.partition = storepb.Partition{Id: uint64(p.id), Spec: setPartitionSpec(&w.partitionSpec, spec), Tracking: p.tracking, Copied: p.copied}
+	w.partition = storepb.Partition{
+		Id:       uint64(p.id),
+		Spec:     setPartitionSpec(&w.partitionSpec, spec),
+		Tracking: p.tracking,
+		Copied:   p.copied,
+	}
 	w.write(&w.partition)
 }
 

@@ -13,7 +13,11 @@ func BenchmarkTables(b *testing.B) {
 	m := newTestMachine()
 	for i := range 100_000 {
 		id := kernel.TopicID{byte(i * 77), byte(i >> 8), byte(i >> 16), byte(i), 15: byte(i)}
-		a := kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprintf("group-%d", i/10), Topic: fmt.Sprintf("home/%d/device/%d", i/10, i%10)}
+		a := kernel.ShareGroupAddress{
+			Tenant: "/",
+			Group:  fmt.Sprintf("group-%d", i/10),
+			Topic:  fmt.Sprintf("home/%d/device/%d", i/10, i%10),
+		}
 		mustApply(b, m, CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
 		mustApply(b, m, CreateShareGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
 	}

@@ -15,10 +15,15 @@ func TestSnapshotIsImmutable(t *testing.T) {
 	m := newTestMachine()
 	age := kernel.Retention{Age: time.Hour}
 	for i := range 5 {
-		mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: byte(i + 1)}, []PartitionSpec{{Retention: age}, {Index: 1}}, 1))
+		mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: byte(i + 1)},
+			[]PartitionSpec{{Retention: age}, {Index: 1}}, 1))
 		for k := range i {
 			a := kernel.ShareGroupAddress{Tenant: "t", Group: fmt.Sprint("g", k)}
-			mustApply(t, m, CreateShareGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{15: byte(i + 1)}, Address: a, Owner: k%2 == 0}, 1))
+			mustApply(t, m, CreateShareGroupCommand(ShareGroupSpec{
+				Topic:   kernel.TopicID{15: byte(i + 1)},
+				Address: a,
+				Owner:   k%2 == 0,
+			}, 1))
 		}
 	}
 	want := m.Snapshot().AppendTo(nil)

@@ -40,7 +40,10 @@ func (t SplitTopic) Includes(index int32) bool {
 	return len(t.Partitions) == 0 || slices.Contains(t.Partitions, index)
 }
 
-var errSplitOutdated = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the data group has changed since the split was prepared"}
+var errSplitOutdated = &kernel.Error{
+	Code:   kernel.CodePrecondition,
+	Detail: "the data group has changed since the split was prepared",
+}
 
 // SplitCommand splits the group at the end of its entry. The entries that follow it in the same term
 // have no effect.
@@ -62,7 +65,13 @@ func SplitCommand(s *Split) []byte {
 	}
 
 	for _, k := range s.Keys {
-		c.Keys = append(c.Keys, &storepb.Split_Keys{Prefix: k.Prefix, NewPrefix: k.NewPrefix, Skip: uint32(k.Skip), Name: k.Name, Slots: k.Slots})
+		c.Keys = append(c.Keys, &storepb.Split_Keys{
+			Prefix:    k.Prefix,
+			NewPrefix: k.NewPrefix,
+			Skip:      uint32(k.Skip),
+			Name:      k.Name,
+			Slots:     k.Slots,
+		})
 	}
 	return encodeCommand(cmdSplit, c)
 }
@@ -109,7 +118,13 @@ func (m *Machine) splitFiles(c *storepb.Split) *snapshot.Split {
 	}
 
 	for _, k := range c.Keys {
-		s.Keys = append(s.Keys, kvstate.Selector{Prefix: k.Prefix, NewPrefix: k.NewPrefix, Skip: int(k.Skip), Name: k.Name, Slots: k.Slots})
+		s.Keys = append(s.Keys, kvstate.Selector{
+			Prefix:    k.Prefix,
+			NewPrefix: k.NewPrefix,
+			Skip:      int(k.Skip),
+			Name:      k.Name,
+			Slots:     k.Slots,
+		})
 	}
 	return s
 }
@@ -127,7 +142,8 @@ func (m *Machine) requestSplit(d *entry.Decoder) (res CommandResult) {
 	}
 
 	uncopied := slices.ContainsFunc(m.log.RemoteSegments(), func(r log.RemoteSegment) bool { return !known[r.ID] })
-	if uncopied || m.reader.Term != m.entry.Term || c.Group <= max(m.Group, m.split.GetGroup(), m.withdrawn) || m.storage.Writer == nil {
+	if uncopied || m.reader.Term != m.entry.Term ||
+		c.Group <= max(m.Group, m.split.GetGroup(), m.withdrawn) || m.storage.Writer == nil {
 		return CommandResult{Err: errSplitOutdated}
 	}
 
@@ -209,7 +225,9 @@ func (m *Machine) divide() {
 
 	m.Dispatcher.Notify(Event{Kind: EventClear}) // a shard that leads would count the records as discarded
 	m.divideQoS2(c.Group, foreign)
-	for _, t := range slices.SortedFunc(maps.Values(m.topics), func(a, b *Topic) int { return slices.Compare(a.ID[:], b.ID[:]) }) {
+	for _, t := range slices.SortedFunc(maps.Values(m.topics), func(a, b *Topic) int {
+		return slices.Compare(a.ID[:], b.ID[:])
+	}) {
 		m.dropPartitions(t, foreign)
 	}
 	if isNew {

@@ -75,8 +75,14 @@ func (m *Machine) compact(d *entry.Decoder) {
 	live := toRanges(d, c.Live)
 	if d.Err() == nil {
 		m.compactDue = &log.CompactionStep{
-			Partition: c.Partition, First: c.First, End: c.End, Limit: c.Limit, Now: c.Now, Horizon: c.Horizon,
-			ByOffset: c.ByOffset, Live: live,
+			Partition: c.Partition,
+			First:     c.First,
+			End:       c.End,
+			Limit:     c.Limit,
+			Now:       c.Now,
+			Horizon:   c.Horizon,
+			ByOffset:  c.ByOffset,
+			Live:      live,
 		}
 		if p := m.transactional[PartitionID(c.Partition)]; p != nil {
 			m.compactDue.Aborted = p.outcomes.Load().IsAborted

@@ -167,7 +167,15 @@ func (t *Topic) info() TopicInfo {
 
 // info describes the share group. The caller holds the table's lock.
 func (s *ShareGroup) info() ShareGroupInfo {
-	return ShareGroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, LastConsumer: s.lastConsumer, Holders: s.holders, Spec: s.spec}
+	return ShareGroupInfo{
+		ID:             s.ID,
+		Revision:       s.revision,
+		LimitsRevision: s.limited,
+		Marks:          s.marks,
+		LastConsumer:   s.lastConsumer,
+		Holders:        s.holders,
+		Spec:           s.spec,
+	}
 }
 
 // part returns the topic's partition with the given index, or nil.

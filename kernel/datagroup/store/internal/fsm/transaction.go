@@ -51,7 +51,11 @@ type MarkerTarget struct {
 func WriteMarkersCommand(targets []MarkerTarget, marker record.Marker, number uint64) []byte {
 	c := &storepb.WriteMarkers{Number: number}
 	for _, t := range targets {
-		c.Targets = append(c.Targets, &storepb.WriteMarkers_Target{Partition: uint64(t.Partition), Forward: t.Forward, Subject: []byte(t.Subject)})
+		c.Targets = append(c.Targets, &storepb.WriteMarkers_Target{
+			Partition: uint64(t.Partition),
+			Forward:   t.Forward,
+			Subject:   []byte(t.Subject),
+		})
 	}
 	return append(codec.AppendBytes([]byte{cmdWriteMarkers}, appendMessage(nil, c)), marker.Batch()...)
 }

@@ -40,8 +40,14 @@ func (p *Partition) appendOpen(list []OpenTransaction) []OpenTransaction {
 
 func (p *Partition) describe(t *transaction) OpenTransaction {
 	return OpenTransaction{
-		Topic: p.topic.ID, Partition: p.Index, ProducerID: t.producerID, Epoch: t.epoch, ID: t.ID, Number: t.Number,
-		Start: t.start, FirstOffset: t.first(),
+		Topic:       p.topic.ID,
+		Partition:   p.Index,
+		ProducerID:  t.producerID,
+		Epoch:       t.epoch,
+		ID:          t.ID,
+		Number:      t.Number,
+		Start:       t.start,
+		FirstOffset: t.first(),
 	}
 }
 

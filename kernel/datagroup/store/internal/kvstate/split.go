@@ -45,7 +45,9 @@ func (s *Selector) newPrefix() []byte {
 // eachSelected calls fn for the selected keys, in the order of their names in the new group. The
 // arguments are valid only during the call.
 func (s *State) eachSelected(selectors []Selector, fn func(key []byte, renamed keyfile.Entry) error) error {
-	selectors = slices.SortedFunc(slices.Values(selectors), func(a, b Selector) int { return bytes.Compare(a.newPrefix(), b.newPrefix()) })
+	selectors = slices.SortedFunc(slices.Values(selectors), func(a, b Selector) int {
+		return bytes.Compare(a.newPrefix(), b.newPrefix())
+	})
 	var renamed []byte
 	for len(selectors) > 0 {
 		first := &selectors[0]

@@ -68,7 +68,8 @@ func (s *State) Write(list []Write) error {
 		return *err
 	}
 	err := s.commit(list)
-	for tries := 0; (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && s.Pause != nil && s.Pause(err, tries); tries++ {
+	for tries := 0; (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) &&
+		s.Pause != nil && s.Pause(err, tries); tries++ {
 		err = s.commit(list)
 	}
 	if err != nil {

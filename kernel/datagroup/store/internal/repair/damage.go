@@ -168,7 +168,9 @@ func (f *Fetcher) recheck(st log.SegmentStat) (done bool) {
 		f.forget(st.ID)
 		return true
 	case !known && !st.Missing && !errors.Is(err, fs.ErrNotExist):
-		logger.Error().Err(err).Msg("failed to read a segment file; its readers wait until it can be read or another replica has sent it; check the disk")
+		logger.Error().Err(err).
+			Msg(
+				"failed to read a segment file; its readers wait until it can be read or another replica has sent it; check the disk")
 	}
 
 	f.mu.Lock()
@@ -184,7 +186,8 @@ func (f *Fetcher) checkEntries() {
 	defer f.mu.Unlock()
 
 	if err != nil && f.entries == nil {
-		f.Logger.Error().Err(err).Uint32("data_group", f.Group).Msg("failed to read the write-ahead log; its readers wait; check the disk")
+		f.Logger.Error().Err(err).Uint32("data_group", f.Group).
+			Msg("failed to read the write-ahead log; its readers wait; check the disk")
 	}
 	f.entries = err
 }
@@ -255,5 +258,7 @@ func (f *Fetcher) Damage() (list []Damage) {
 // Recoverable reports whether a missing or damaged segment that is not remote may still be fetched, or be
 // replaced through a peer's checkpoint.
 func (f *Fetcher) Recoverable() bool {
-	return f.source != nil && slices.ContainsFunc(f.wanted(), func(st log.SegmentStat) bool { return !st.Remote && f.answer(st.ID) != lost })
+	return f.source != nil && slices.ContainsFunc(f.wanted(), func(st log.SegmentStat) bool {
+		return !st.Remote && f.answer(st.ID) != lost
+	})
 }

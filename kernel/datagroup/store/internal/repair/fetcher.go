@@ -89,8 +89,15 @@ type Metrics struct {
 // NewFetcher returns a fetcher for a data group. Set Peers, IsLeader and Now before use.
 func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metrics, logger zerolog.Logger) *Fetcher {
 	return &Fetcher{
-		Group: group, source: source, store: store, metrics: metrics, Logger: logger, Wake: make(chan struct{}, 1),
-		suspects: make(map[uint64]*suspect), answers: make(map[uint64]answer), verify: make(map[uint64]bool),
+		Group:    group,
+		source:   source,
+		store:    store,
+		metrics:  metrics,
+		Logger:   logger,
+		Wake:     make(chan struct{}, 1),
+		suspects: make(map[uint64]*suspect),
+		answers:  make(map[uint64]answer),
+		verify:   make(map[uint64]bool),
 	}
 }
 
@@ -228,7 +235,8 @@ func (f *Fetcher) fetch(ctx context.Context, id uint64) error {
 	}
 
 	f.metrics.Pulled.Add(1)
-	f.Logger.Info().Uint32("data_group", f.Group).Str("segment", log.SegmentName(id)).Int64("bytes", fetch.Size()).Msg("fetched a segment from another replica")
+	f.Logger.Info().Uint32("data_group", f.Group).Str("segment", log.SegmentName(id)).Int64("bytes", fetch.Size()).
+		Msg("fetched a segment from another replica")
 	return nil
 }
 

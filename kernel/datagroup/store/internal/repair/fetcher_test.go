@@ -12,10 +12,13 @@ import (
 func TestFetchIsRateLimited(t *testing.T) {
 	var waited time.Duration
 	serves, goesOn := true, true
-	f := &Fetcher{IsLeader: func() bool { return serves }, Pause: func(d time.Duration) bool {
-		waited += d
-		return goesOn
-	}}
+	f := &Fetcher{
+		IsLeader: func() bool { return serves },
+		Pause: func(d time.Duration) bool {
+			waited += d
+			return goesOn
+		},
+	}
 	second := func(bytes int) time.Duration {
 		t.Helper()
 		waited = 0

@@ -110,7 +110,8 @@ func (f *Fetcher) rebase(ctx context.Context, unsent []uint64) error {
 
 	f.offered.Store(false)
 	f.metrics.Rebased.Add(1)
-	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because this replica cannot read segments that the others have merged or deleted")
+	f.Logger.Info().Uint32("data_group", f.Group).
+		Msg("installed a peer's checkpoint because this replica cannot read segments that the others have merged or deleted")
 	return nil
 }
 

@@ -163,7 +163,9 @@ func (w *Writer) abandonIf(j *Job, hopeless bool, cause error) error {
 	}
 
 	w.Logger.Warn().Err(cause).Uint64("index", j.index).
-		Msg("failed to compact segments; flushes wait until another replica sends its checkpoint, or the leader cancels the compaction")
+		Msg(
+			"failed to compact segments; flushes wait until another replica sends its checkpoint, " +
+				"or the leader cancels the compaction")
 	w.awaitDecision(j)
 	return nil
 }

@@ -39,7 +39,8 @@ func (w *Writer) clean(kept []Files) {
 	err := errors.Join(w.Machine.Log().Sweep(Manifests(kept)...), w.Keys.Sweep(KVFiles(kept)), w.Raft.TruncatePrefix(oldest))
 	w.Tasks.Report(cleanTask, err)
 	if err != nil {
-		w.Logger.Warn().Err(err).Msg("failed to delete old segment files, KV files or log entries; will retry at the next checkpoint")
+		w.Logger.Warn().Err(err).
+			Msg("failed to delete old segment files, KV files or log entries; will retry at the next checkpoint")
 	}
 }
 

@@ -19,7 +19,8 @@ func (w *Writer) updateIndex() {
 	}
 	if err != nil && records == w.Machine.Log() {
 		w.indexRetryAt = w.Now() + int64(indexRetry)
-		w.Logger.Warn().Err(err).Dur("retry_in", indexRetry).Msg("failed to update the index of old segments; it takes more memory until the next attempt")
+		w.Logger.Warn().Err(err).Dur("retry_in", indexRetry).
+			Msg("failed to update the index of old segments; it takes more memory until the next attempt")
 	}
 }
 

@@ -181,7 +181,8 @@ func (w *Writer) post(j *Job) {
 	w.mu.Unlock()
 
 	if warn {
-		w.Logger.Warn().Int("limit", maxPendingFlushes).Msg("too many flushes to segment files are pending; publishers are delayed")
+		w.Logger.Warn().Int("limit", maxPendingFlushes).
+			Msg("too many flushes to segment files are pending; publishers are delayed")
 	}
 	w.Wake()
 }
@@ -425,7 +426,15 @@ type Job struct {
 // NewFlush returns the job that writes plan and a checkpoint at index. bytes is the log
 // size since the previous flush. Each shard must call AddWindows, and the completer Reached.
 func (w *Writer) NewFlush(index uint64, bytes int64, plan *log.Plan, tables Tables, shards int) *Job {
-	j := &Job{writer: w, resets: w.resets.Load(), index: index, plan: plan, bytes: bytes, tables: tables, windows: make([][]Window, shards)}
+	j := &Job{
+		writer:  w,
+		resets:  w.resets.Load(),
+		index:   index,
+		plan:    plan,
+		bytes:   bytes,
+		tables:  tables,
+		windows: make([][]Window, shards),
+	}
 	j.left.Store(int32(shards) + 1)
 	return j
 }

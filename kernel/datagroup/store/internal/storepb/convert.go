@@ -132,9 +132,15 @@ func (p *Limits) Kernel() *kernel.Limits {
 		Provisional:        p.Provisional,
 		SingleActive:       p.SingleActive,
 		ConsumerTimeout:    time.Duration(p.ConsumerTimeout),
-		Retry:              kernel.DelayedRetry{Returned: p.RetryReturned, Failed: p.RetryFailed, Min: time.Duration(p.RetryMin), Max: time.Duration(p.RetryMax), Multiplier: p.RetryMultiplier},
-		OrderBy:            string(p.OrderBy),
-		Paused:             p.Paused,
+		Retry: kernel.DelayedRetry{
+			Returned:   p.RetryReturned,
+			Failed:     p.RetryFailed,
+			Min:        time.Duration(p.RetryMin),
+			Max:        time.Duration(p.RetryMax),
+			Multiplier: p.RetryMultiplier,
+		},
+		OrderBy: string(p.OrderBy),
+		Paused:  p.Paused,
 	}
 
 	if p.DeadLetterKey != nil {

@@ -39,7 +39,9 @@ func (c *catalog) subscribe(t *testing.T, filter string) {
 }
 
 func tableOf(list []string) *routing.Table {
-	return routing.New("/").PutTopic(&routing.Topic{Topic: &kernel.Topic{Name: routing.InboxTopic(1), Kind: kernel.Inbox, Filters: list}})
+	return routing.New("/").PutTopic(&routing.Topic{
+		Topic: &kernel.Topic{Name: routing.InboxTopic(1), Kind: kernel.Inbox, Filters: list},
+	})
 }
 
 func TestFleetsConverge(t *testing.T) {
@@ -54,7 +56,9 @@ func TestFleetsConverge(t *testing.T) {
 		{"one level", func(i int) string { return fmt.Sprint("dev/", i) }, 8, "dev/7/telemetry"},
 		{"first level", func(i int) string { return fmt.Sprint("d", i) }, 8, "d7/telemetry"},
 		{"IDs without digits", func(int) string { return "dev/" + word() }, 8, "dev/x/telemetry"},
-		{"two levels in order", func(i int) string { return fmt.Sprintf("site/%c/dev/%d", 'A'+i/200, i) }, 32, "site/A/dev/7/telemetry"},
+		{"two levels in order", func(i int) string {
+			return fmt.Sprintf("site/%c/dev/%d", 'A'+i/200, i)
+		}, 32, "site/A/dev/7/telemetry"},
 		{"two levels at random", func(int) string { return "site/" + word() + "/dev/" + word() }, 8, "site/A/dev/7/telemetry"},
 		{"reserved first level", func(i int) string { return fmt.Sprint("$d", i) }, 8, "d7/cmd"},
 	} {

@@ -19,8 +19,12 @@ func (l *Location) Kernel() kernel.Location {
 // NewDelivery converts a kernel.QoS2Delivery.
 func NewDelivery(d kernel.QoS2Delivery) *Delivery {
 	return &Delivery{
-		PacketId: uint32(d.PacketID), Count: d.Count, Received: d.Received,
-		Group: kernelpb.NewGroupAddress(d.Group), Partition: d.Partition, Offset: d.Offset,
+		PacketId:  uint32(d.PacketID),
+		Count:     d.Count,
+		Received:  d.Received,
+		Group:     kernelpb.NewGroupAddress(d.Group),
+		Partition: d.Partition,
+		Offset:    d.Offset,
 	}
 }
 
@@ -31,7 +35,13 @@ func (d *Delivery) ID() kernel.QoS2ID {
 
 // Kernel is the inverse of NewDelivery.
 func (d *Delivery) Kernel() kernel.QoS2Delivery {
-	return kernel.QoS2Delivery{QoS2ID: d.ID(), Received: d.Received, Group: d.Group.Kernel(), Partition: d.Partition, Offset: d.Offset}
+	return kernel.QoS2Delivery{
+		QoS2ID:    d.ID(),
+		Received:  d.Received,
+		Group:     d.Group.Kernel(),
+		Partition: d.Partition,
+		Offset:    d.Offset,
+	}
 }
 
 // Kernel returns the subscription as the client requested it.

@@ -17,7 +17,8 @@ func (r *SubscribersRequest) KernelNames() (names []kernel.InboxName) {
 // Add adds a subscriber if req selects it. It returns false, and sets Incomplete, if the list is
 // full.
 func (l *SubscriberList) Add(req *SubscribersRequest, s *Subscriber) bool {
-	if (len(req.User) > 0 && !bytes.Equal(req.User, s.User)) || (len(req.ClientId) > 0 && !bytes.Equal(req.ClientId, s.ClientId)) {
+	if (len(req.User) > 0 && !bytes.Equal(req.User, s.User)) ||
+		(len(req.ClientId) > 0 && !bytes.Equal(req.ClientId, s.ClientId)) {
 		return true
 	}
 	if len(l.Subscribers) >= int(req.Limit) {
