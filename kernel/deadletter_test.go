@@ -21,6 +21,7 @@ func TestDeathsAreBounded(t *testing.T) {
 				t.Fatalf("%d deaths in %d bytes", len(list), n)
 			}
 		}
+
 		const forgotten = 0
 		for i := range 100 {
 			die(i, DiedExpired)
@@ -28,16 +29,19 @@ func TestDeathsAreBounded(t *testing.T) {
 		if len(list) != 100 || DeathCycle(list, "other") || !DeathCycle(list, fmt.Sprintf(name, forgotten)) {
 			t.Fatalf("%d deaths, in a circle: %v", len(list), DeathCycle(list, "other"))
 		}
+
 		for i := range 2 * MaxDeaths {
 			die(i, DiedExpired)
 		}
 		if !DeathCycle(list, fmt.Sprintf(name, forgotten)) {
 			t.Error("a circle is forgotten")
 		}
+
 		die(len(list)/2, DiedExpired) // moves the last entry
 		if !list[len(list)-1].Truncated || list[0].Truncated {
 			t.Error("the last one does not say that some are missing")
 		}
+
 		die(5000, DiedRejected)
 		die(5001, DiedExpired)
 		if DeathCycle(list, fmt.Sprintf(name, forgotten)) {
@@ -55,6 +59,7 @@ func TestMoveEndsACycle(t *testing.T) {
 			t.Errorf("cycle with %s after a move to b and an expiry there: got %t, want %t", queue, got, want)
 		}
 	}
+
 	list = AddDeath(list, Death{Queue: "a", Reason: DiedExpired})
 	if !DeathCycle(list, "b") {
 		t.Errorf("cycle with b after another round: got none in %+v, want one", list)

@@ -13,18 +13,21 @@ import (
 func TestDiscardWarningsAreRateLimited(t *testing.T) {
 	var log strings.Builder
 	d := NewDiscards(zerolog.New(&log))
+
 	wantLines := func(after string, want int) {
 		t.Helper()
 		if got := strings.Count(log.String(), "\n"); got != want {
 			t.Fatalf("warnings after %s: got %d, want %d:\n%s", after, got, want, &log)
 		}
 	}
+
 	d.Add(DiscardExpired, 1, DiscardSource{Queue: "q"})
 	wantLines("a configured discard", 0)
 	for i := range 100 {
 		d.Add(DiscardTooLarge, 2, DiscardSource{Client: "a", Topic: strconv.Itoa(i)})
 	}
 	wantLines("one client", 1)
+
 	for i := range 100 {
 		d.Add(DiscardTooLarge, 1, DiscardSource{Client: strconv.Itoa(i)})
 	}
@@ -32,10 +35,12 @@ func TestDiscardWarningsAreRateLimited(t *testing.T) {
 	if got := d.Count(DiscardTooLarge); got != 300 {
 		t.Errorf("count: got %d, want 300", got)
 	}
+
 	again := func() { d.Add(DiscardTooLarge, 1, DiscardSource{Client: "a"}) }
 	if got := testing.AllocsPerRun(100, again); got != 0 {
 		t.Errorf("allocations without a warning: got %v, want 0", got)
 	}
+
 	d.reasons[DiscardTooLarge].since = time.Now().Add(-discardWarnInterval)
 	again()
 	wantLines("the interval", discardWarnSources+1)

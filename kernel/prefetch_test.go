@@ -17,11 +17,13 @@ func TestPrefetchKeepsUnusedTurn(t *testing.T) {
 	if n := p.Take(&a, 5); n != 1 {
 		t.Fatalf("the first got %d", n)
 	}
+
 	p.Defer(&a)
 	p.Return(&a, 1, false) // its records are not available yet
 	if n := p.Take(&b, 1); n != 1 {
 		t.Fatalf("who came meanwhile got %d", n)
 	}
+
 	p.Return(&b, 0, true)
 	if n := p.Take(&c, 1); n != 0 {
 		t.Fatalf("a third got %d", n)
@@ -29,6 +31,7 @@ func TestPrefetchKeepsUnusedTurn(t *testing.T) {
 	if n := p.Take(&a, 5); n != 0 {
 		t.Fatalf("with all units out the first got %d", n)
 	}
+
 	p.Put(1)
 	if a.woken != 1 || b.woken != 0 || c.woken != 0 {
 		t.Fatalf("woken: %d %d %d, want the first alone", a.woken, b.woken, c.woken)
@@ -39,6 +42,7 @@ func TestPrefetchKeepsUnusedTurn(t *testing.T) {
 	if n := p.Take(&a, 1); n != 1 {
 		t.Errorf("in its turn: %d", n)
 	}
+
 	p.Return(&a, 0, true)
 	p.Put(1)
 	if a.woken != 1 || b.woken != 1 {

@@ -44,6 +44,7 @@ func open(t *testing.T, fs vfs.FS) (*Catalog, func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.WaitReady(soon(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -67,6 +68,7 @@ func exchange(i int) catalog.PutExchange {
 func TestCatalog(t *testing.T) {
 	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
+
 	var wg sync.WaitGroup
 	for i := range 200 {
 		wg.Go(func() {
@@ -78,6 +80,7 @@ func TestCatalog(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	changed := exchange(0)
 	changed.Exchange.Type = kernel.Fanout
@@ -93,6 +96,7 @@ func TestCatalog(t *testing.T) {
 	if n != 200 {
 		t.Errorf("got %d exchanges after the crash, want 200", n)
 	}
+
 	stop()
 	if _, err := c.Do(soon(t), exchange(1)); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("Do after Close: got %v, want CodeUnavailable", err)
@@ -104,11 +108,13 @@ func TestCatalog(t *testing.T) {
 func TestCheckpoint(t *testing.T) {
 	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
+
 	for i := range 10 {
 		if _, err := c.Do(soon(t), exchange(i)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := c.checkpoint(c.view.Load()); err != nil {
 		t.Fatal(err)
 	}
@@ -119,9 +125,11 @@ func TestCheckpoint(t *testing.T) {
 	stop()
 	c, stop = open(t, fs)
 	defer stop()
+
 	if len(c.store.List()) != 2 { // Close wrote the second one
 		t.Errorf("checkpoints = %v, want 2", c.store.List())
 	}
+
 	n := 0
 	c.State().Exchanges(func(*kernel.Exchange) { n++ })
 	if n != 11 || c.State().Revision() != before {
@@ -137,6 +145,7 @@ func TestCheckpoint(t *testing.T) {
 func TestCheckpointAtClose(t *testing.T) {
 	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
+
 	if _, err := c.Do(soon(t), exchange(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -159,6 +168,7 @@ func TestSmallCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, stop := open(t, vfstest.NewMem())
 		defer stop()
+
 		if _, err := c.Do(t.Context(), exchange(1)); err != nil {
 			t.Fatal(err)
 		}
@@ -167,6 +177,7 @@ func TestSmallCheckpoint(t *testing.T) {
 		if len(list) != 1 || list[0].Index != c.view.Load().index {
 			t.Fatalf("checkpoints = %+v, want one at index %d", list, c.view.Load().index)
 		}
+
 		time.Sleep(10 * checkpointSoon)
 		if again := c.store.List(); len(again) != 1 || again[0].Index != list[0].Index {
 			t.Errorf("checkpoints after an idle period = %+v, want them unchanged", again)
@@ -179,11 +190,13 @@ func TestSmallCheckpoint(t *testing.T) {
 func TestLogGrowthTriggersCheckpoint(t *testing.T) {
 	c, stop := open(t, vfstest.NewMem())
 	defer stop()
+
 	big := exchange(0)
 	for i := 0; len(c.store.List()) == 0; i++ {
 		if i == 1000 {
 			t.Fatal("no checkpoint after 1000 commands")
 		}
+
 		big.Exchange.Name = fmt.Sprintf("%01000d-%d", 0, i)
 		ops := make([]catalog.Op, 20)
 		for k := range ops {
@@ -200,6 +213,7 @@ func TestLogGrowthTriggersCheckpoint(t *testing.T) {
 func TestUnreadableEntry(t *testing.T) {
 	c, stop := open(t, vfstest.NewMem())
 	defer stop()
+
 	failed := make(chan error, 1)
 	c.cfg.OnFailure = func(err error) { failed <- err }
 	machine{c}.Apply([]raftgroup.Entry{{Index: 1 << 40, Data: []byte{catalog.Version + 1}}})
@@ -208,6 +222,7 @@ func TestUnreadableEntry(t *testing.T) {
 	case <-soon(t).Done():
 		t.Fatal("OnFailure was not called")
 	}
+
 	if _, err := c.Do(soon(t), exchange(1)); err == nil {
 		t.Error("Do succeeded on a failed catalog")
 	}

@@ -19,6 +19,7 @@ func TestChecksum(t *testing.T) {
 		}
 		return index, sum
 	}
+
 	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
 	ops := []catalog.Op{exchange(1), exchange(2), catalog.TakeProducers{Count: 5}, catalog.DropExchange{Tenant: "/", Name: "x1"}}
@@ -29,15 +30,18 @@ func TestChecksum(t *testing.T) {
 		_, s := sum(c)
 		sums[s] = true
 	}
+
 	if len(sums) != len(ops) {
 		t.Errorf("got %d distinct checksums, want %d", len(sums), len(ops))
 	}
+
 	index, last := sum(c)
 	replayed, stopReplayed := open(t, fs.CrashClone(nil)) // from the log
 	defer stopReplayed()
 	stop()
 	read, stopRead := open(t, fs) // from a checkpoint
 	defer stopRead()
+
 	for name, other := range map[string]*Catalog{"replayed": replayed, "read": read} {
 		if i, s := sum(other); i != index || s != last {
 			t.Errorf("%s: checksum %x of index %d, want %x of %d", name, s, i, last, index)

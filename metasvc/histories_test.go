@@ -63,6 +63,7 @@ func (s *simulation) failf(format string, args ...any) {
 func (n *simNode) start() {
 	s := n.s
 	n.fault = vfstest.NewFault(n.disk)
+
 	if !s.last && s.rng.Intn(2) == 0 {
 		n.fault.Add(vfstest.Rule{
 			After: s.rng.Intn(250),
@@ -74,6 +75,7 @@ func (n *simNode) start() {
 			},
 		})
 	}
+
 	if err := n.open(); err != nil {
 		if n.left == nil {
 			s.failf("node %d: open: %v", n.i, err)
@@ -95,6 +97,7 @@ func (n *simNode) open() error {
 		Logger:    zerolog.Nop(),
 		OnFailure: func(err error) { n.s.failf("node %d has failed: %v", n.i, err) },
 	})
+
 	if err != nil {
 		return err
 	}
@@ -110,6 +113,7 @@ func (n *simNode) open() error {
 		Watch:       c.watch,
 		Mono:        func() int64 { return int64(n.s.net.Now()-began) * rate / 1000 },
 	})
+
 	if err != nil {
 		return err
 	}
@@ -158,6 +162,7 @@ func (n *simNode) ask() {
 		}
 		ops = []catalog.Op{catalog.PutTopic{Topic: a.topic}, catalog.PutValue{Key: a.topic.ID.String(), Value: []byte{}}}
 	}
+
 	a.tracker = n.c.Track()
 	var err error
 	if _, a.result, err = n.c.begin(catalog.Command{Origin: a.tracker.ID, Ops: ops}); err != nil {
@@ -221,6 +226,7 @@ func (s *simulation) act() {
 		s.net.Advance(time.Duration(s.rng.Intn(20)) * time.Millisecond)
 		return
 	}
+
 	if !n.alive() {
 		return
 	}
@@ -265,6 +271,7 @@ func (s *simulation) settleDown() {
 		}
 		n.fault.Clear()
 	}
+
 	for range 200 {
 		s.net.Advance(20 * time.Millisecond)
 		for _, n := range s.nodes {
@@ -275,6 +282,7 @@ func (s *simulation) settleDown() {
 		}
 		s.answers()
 	}
+
 	var first bytes.Buffer
 	for i, n := range s.nodes {
 		var b bytes.Buffer
@@ -282,6 +290,7 @@ func (s *simulation) settleDown() {
 			s.failf("node %d is down", i)
 			return
 		}
+
 		if err := n.c.State().Write(&b); err != nil {
 			s.failf("node %d: write snapshot: %v", i, err)
 		}
@@ -292,6 +301,7 @@ func (s *simulation) settleDown() {
 			s.failf("node %d at revision %d differs from node 0 at revision %d", i, n.c.Revision(), s.nodes[0].c.Revision())
 		}
 	}
+
 	state := s.nodes[0].c.State()
 	taken := make(map[int64]bool)
 	revisions := make(map[uint64]bool)
@@ -333,6 +343,7 @@ func (s *simulation) run() error {
 			return s.err
 		}
 	}
+
 	s.settleDown()
 	if s.net.Broken != "" {
 		s.failf("%s", s.net.Broken)
@@ -361,6 +372,7 @@ func TestCatalogHistories(t *testing.T) {
 		}
 		return def
 	}
+
 	usual := int64(300)
 	if testing.Short() {
 		usual = 50
@@ -377,11 +389,13 @@ func TestCatalogHistories(t *testing.T) {
 				t.Fatalf("seed %d is not deterministic", seed)
 			}
 		}
+
 		confirmed = confirmed + s.confirmed
 		unknown = unknown + s.unknown
 		refused = refused + s.refused
 		installs = installs + s.net.Installs
 	}
+
 	t.Logf("%d confirmed, %d unknown, %d refused, %d checkpoints sent", confirmed, unknown, refused, installs)
 	if n >= 300 && (confirmed < 5*int(n) || unknown < int(n)/20 || refused < int(n)/20 || installs < int(n)/20) {
 		t.Error("the histories covered too few outcomes or checkpoint installs; see the counts above")

@@ -58,6 +58,7 @@ func BenchmarkTimed(b *testing.B) {
 func BenchmarkMultiple(b *testing.B) {
 	const n = 500
 	w := New(0)
+
 	w.Lead(1, 1<<40, Policy{})
 	var s Settlement
 	runs := make([]Run, 0, 16)
@@ -158,6 +159,7 @@ func BenchmarkMillion(b *testing.B) {
 		if got := w.ReleaseAll(1, true); got != n {
 			b.Fatalf("ReleaseAll = %d, want all records", got)
 		}
+
 		w.Acquire(nil, Taker{Consumer: 1}, n, 0)
 		if _, err := w.Settle(Ack{Consumer: 1, First: 0, Last: n, Outcome: Accept}, 0); err != nil {
 			b.Fatal(err)
@@ -179,6 +181,7 @@ func BenchmarkOneConsumer(b *testing.B) { benchmarkGroup(b, 1) }
 func benchmarkGroup(b *testing.B, consumers int) {
 	g := NewGroup(Policy{})
 	w := New(0)
+
 	g.Lead(0, w, 1, 0)
 	for range consumers {
 		id, err := g.Join(Options{})
@@ -189,6 +192,7 @@ func benchmarkGroup(b *testing.B, consumers int) {
 			b.Fatal(err)
 		}
 	}
+
 	var s Settlement
 	end := int64(0)
 	b.ReportAllocs()
@@ -212,6 +216,7 @@ func benchmarkGroup(b *testing.B, consumers int) {
 				_ = g.Grant(out.Consumer, r.Len())
 			}
 		}
+
 		for w := range g.Dirty() {
 			commit(w, &s)
 		}

@@ -12,6 +12,7 @@ func TestConsumerPriority(t *testing.T) {
 	high := join(t, g, Options{Priority: 5}, 2)
 	join(t, g, Options{Priority: 5}, 2)
 	wantPump(t, g, 99, false, "0 2 ", "1 3 ", "4 5 ")
+
 	w.Extend(7)
 	_ = g.Grant(high, 1)
 	if outs, _ := g.Pump(0, 99); len(outs) != 1 || outs[0].Consumer != high {
@@ -37,9 +38,11 @@ func TestSingleActiveConsumer(t *testing.T) {
 	if _, err := g.Join(Options{Exclusive: true}); !errors.Is(err, ErrExclusive) {
 		t.Errorf("exclusive join: got %v, want %v", err, ErrExclusive)
 	}
+
 	_, _ = g.Leave(first, true)
 	wantActive(t, g, high)
 	wantPump(t, g, 99, false, "0r ")
+
 	_ = g.Stop(high)
 	wantActive(t, g, second)
 	wantPump(t, g, 99, false, "1r 2 3 4 5 ")
@@ -49,9 +52,11 @@ func TestPreemptionWaitsForAcks(t *testing.T) {
 	g, w := newGroup(t, Policy{SingleActive: true, Preempt: true}, 1)
 	low := join(t, g, Options{}, 9)
 	wantPump(t, g, 99, false, "0 ")
+
 	high := join(t, g, Options{Priority: 1}, 9)
 	w.Extend(2)
 	wantPump(t, g, 99, false)
+
 	mustSettle(t, w, low, 0, 0, Accept)
 	wantPump(t, g, 99, false, "1 ")
 	wantActive(t, g, high)
@@ -78,10 +83,12 @@ func TestOverdueConsumers(t *testing.T) {
 			t.Errorf("Overdue(%d) = %v, want %v", now, got, want)
 		}
 	}
+
 	g.Pump(0, 99)
 	wantOverdue(1)
 	wantOverdue(10)
 	wantOverdue(11, own)
+
 	mustSettle(t, w, own, 1, 1, Release)
 	_ = g.Grant(own, 1)
 	g.Pump(100, 99) // a redelivery restarts the timeout

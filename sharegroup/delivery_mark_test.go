@@ -28,10 +28,12 @@ func TestWaitingConsumerNeedsNoCommitAfterThePublish(t *testing.T) {
 	if w.Urgent() {
 		t.Error("the reservation for an empty window is urgent, want it to wait for the next entry")
 	}
+
 	commitMarks(w)
 	if w.Ahead() {
 		t.Error("the reservation for a consumer's credit counts as ahead, so Decay would lower it")
 	}
+
 	w.Extend(5)
 	wantPump(t, g, 100, false, "0 1 ")
 	if got := offsets(nextLeader(t, w, 5).Acquire(nil, Taker{Consumer: 1}, 5, 0)); got != "0r 1r 2 3 4 " {
@@ -43,9 +45,11 @@ func TestMarkBeyondLogEndFlagsNoLaterRecord(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 100}, 0)
 	join(t, g, Options{}, 10)
 	wantPump(t, g, 100, false)
+
 	commitMarks(w)
 	w.Extend(1)
 	wantPump(t, g, 100, false, "0 ")
+
 	next := nextLeader(t, w, 1)
 	next.Extend(3)
 	if got := offsets(next.Acquire(nil, Taker{Consumer: 1}, 3, 0)); got != "0r 1 2 " {
@@ -57,11 +61,13 @@ func TestWithdrawnCreditLowersTheMark(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 100}, 0)
 	id := join(t, g, Options{}, 10)
 	wantPump(t, g, 100, false)
+
 	commitMarks(w)
 	if err := g.Grant(id, -7); err != nil {
 		t.Fatal(err)
 	}
 	wantPump(t, g, 100, false)
+
 	commitMarks(w)
 	if got := w.DeliveryMark(); got != 3 {
 		t.Errorf("DeliveryMark = %d, want 3", got)
@@ -99,6 +105,7 @@ func TestFastConsumerKeepsUpWithSlowCommits(t *testing.T) {
 		credit    = 4
 		perCommit = 200
 	)
+
 	g, w := newGroup(t, Policy{ReadAhead: 4096}, 0)
 	id := join(t, g, Options{Auto: true}, credit)
 	var now int64
@@ -112,6 +119,7 @@ func TestFastConsumerKeepsUpWithSlowCommits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		w.Take(&proposed)
 		if commit >= 8 && w.Ready() > 0 {
 			t.Fatalf("%d records are undelivered after commit %d, want 0", w.Ready(), commit)

@@ -40,10 +40,12 @@ func TestGroupAgainstModel(t *testing.T) {
 			options: map[ConsumerID]Options{},
 			stopped: map[ConsumerID]bool{},
 		}
+
 		for i := range rapid.Int32Range(1, 3).Draw(t, "partitions") {
 			c.g.Lead(i, New(0), 1, 0)
 			c.ends[i] = 0
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"":          func(t *rapid.T) { c.t = t; c.check() },
 			"join":      c.join,
@@ -84,6 +86,7 @@ func (c *groupModel) join(t *rapid.T) {
 		Exclusive: rapid.IntRange(0, 9).Draw(t, "exclusive") == 0,
 		Pull:      rapid.IntRange(0, 3).Draw(t, "pull") == 0,
 	}
+
 	consumers, exclusive := 0, false
 	for id, o := range c.options {
 		if !o.Pull && !c.stopped[id] {
@@ -91,11 +94,13 @@ func (c *groupModel) join(t *rapid.T) {
 			exclusive = exclusive || o.Exclusive
 		}
 	}
+
 	refuse := !opt.Pull && (exclusive || opt.Exclusive && consumers > 0)
 	id, err := c.g.Join(opt)
 	if (err != nil) != refuse {
 		t.Fatalf("Join(%+v) = %v, want failure: %v", opt, err, refuse)
 	}
+
 	if err == nil {
 		c.options[id] = opt
 	}
@@ -124,6 +129,7 @@ func (c *groupModel) got(id ConsumerID, runs []Run) (n int) {
 			if c.holder[at] != 0 || c.done[at] {
 				c.t.Fatalf("record %v assigned to consumer %d, but it is settled or held by consumer %d", at, id, c.holder[at])
 			}
+
 			if c.options[id].Auto {
 				c.done[at] = true
 			} else {
@@ -151,14 +157,17 @@ func (c *groupModel) pump(t *rapid.T) {
 			t.Fatalf(
 				"Pump assigned records to a consumer with options %+v, want an active push consumer with a matching Auto flag", opt)
 		}
+
 		seen[out.Consumer] = true
 		c.credit[out.Consumer] -= n
 		total += n
 	}
+
 	if total > budget || more && total != budget {
 		t.Fatalf("Pump assigned %d records with budget %d, more = %v; want at most the budget, and more only if it is used up",
 			total, budget, more)
 	}
+
 	if more {
 		return
 	}
@@ -184,6 +193,7 @@ func (c *groupModel) pull(t *rapid.T) {
 	} else {
 		runs, err = c.g.Acquire(id, n, c.now)
 	}
+
 	if got := c.got(id, runs); err != nil || got > n || got > 0 && c.stopped[id] {
 		t.Fatalf("pulled %d records, want at most %d (0 for a stopped consumer); error: %v", got, n, err)
 	}
@@ -211,6 +221,7 @@ func (c *groupModel) settle(t *rapid.T) {
 			n++
 		}
 	}
+
 	if got, err := c.g.Settle(at.partition, a, c.now); err != nil || got.Records != n {
 		t.Fatalf("settled %d, %v; want %d", got.Records, err, n)
 	}
@@ -239,9 +250,11 @@ func (c *groupModel) remove(id ConsumerID) {
 			want++
 		}
 	}
+
 	if n, err := c.g.Leave(id, true); err != nil || n != want {
 		c.t.Fatalf("Leave = %d, %v; want %d requeued records", n, err, want)
 	}
+
 	delete(c.options, id)
 	delete(c.credit, id)
 	delete(c.stopped, id)
@@ -257,11 +270,13 @@ func (c *groupModel) expire(t *rapid.T) {
 			want++
 		}
 	}
+
 	if want > 0 {
 		if at, ok := c.g.NextDeadline(); !ok || at > c.now {
 			t.Fatalf("NextDeadline = %d, %v; want a deadline no later than %d", at, ok, c.now)
 		}
 	}
+
 	if n := c.g.Expire(c.now); n != want {
 		t.Fatalf("expired %d, want %d", n, want)
 	}
@@ -288,9 +303,11 @@ func (c *groupModel) log(t *rapid.T) {
 		}
 		w.TakeDead(nil)
 	}
+
 	if c.g.IsDirty() {
 		t.Fatalf("group is still dirty after all settlements were applied")
 	}
+
 	for w := range c.g.Windows() {
 		if w.Pending() {
 			t.Fatalf("a window has a pending settlement, but Dirty did not list it")
@@ -302,6 +319,7 @@ func (c *groupModel) check() {
 	if c.g.InFlight() != len(c.holder) {
 		c.t.Fatalf("in flight %d, want %d", c.g.InFlight(), len(c.holder))
 	}
+
 	for _, list := range [][]*Window{c.g.ready, c.g.dirties} {
 		seen := map[*Window]bool{}
 		for _, w := range list {
@@ -311,6 +329,7 @@ func (c *groupModel) check() {
 			seen[w] = true
 		}
 	}
+
 	total := int64(0)
 	for _, end := range c.ends {
 		total += end
@@ -321,9 +340,11 @@ func (c *groupModel) check() {
 			done++
 		}
 	}
+
 	if want := total - int64(done+len(c.holder)); c.g.Ready() != want {
 		c.t.Fatalf("ready %d, want %d", c.g.Ready(), want)
 	}
+
 	for id := range c.options {
 		if c.g.Credit(id) != c.credit[id] {
 			c.t.Fatalf("credit of %d is %d, want %d", id, c.g.Credit(id), c.credit[id])
@@ -345,6 +366,7 @@ func (c *groupModel) finish() {
 		if rounds > 20_000 {
 			c.t.Fatalf("%d ready records were never delivered", c.g.Ready())
 		}
+
 		_ = c.g.Grant(id, 10)
 		c.credit[id] += 10
 		c.pump(c.t)
@@ -362,6 +384,7 @@ func (c *groupModel) finish() {
 		}
 		c.log(c.t)
 	}
+
 	c.log(c.t)
 	for w := range c.g.Windows() {
 		if w.AckFloor() != c.ends[w.Partition()] {

@@ -35,6 +35,7 @@ func wantPump(t *testing.T, g *Group, budget int, more bool, want ...string) {
 	for _, o := range outs {
 		got = append(got, offsets(o.Runs))
 	}
+
 	if !slices.Equal(got, want) || more != gotMore {
 		t.Fatalf("Pump = %q, more %v; want %q, %v", got, gotMore, want, more)
 	}
@@ -62,10 +63,12 @@ func TestCreditIsExact(t *testing.T) {
 	a := join(t, g, Options{}, 1)
 	join(t, g, Options{}, 3)
 	wantPump(t, g, 100, false, "0 ", "1 2 3 ")
+
 	if err := g.Grant(a, 1); err != nil {
 		t.Fatal(err)
 	}
 	wantPump(t, g, 100, false, "4 ")
+
 	mustSettle(t, w, a, 0, 9, Accept) // settling does not restore credit; the caller must grant it
 	wantPump(t, g, 100, false)
 }
@@ -74,6 +77,7 @@ func TestRequeuedRecordsAreDeliveredFirstInOrder(t *testing.T) {
 	g, w := newGroup(t, Policy{}, 10)
 	a := join(t, g, Options{}, 5)
 	wantPump(t, g, 100, false, "0 1 2 3 4 ")
+
 	mustSettle(t, w, a, 3, 3, Release)
 	mustSettle(t, w, a, 1, 1, Fail)
 	join(t, g, Options{}, 4)
@@ -81,6 +85,7 @@ func TestRequeuedRecordsAreDeliveredFirstInOrder(t *testing.T) {
 	if n, err := g.Leave(a, true); n != 3 || err != nil {
 		t.Fatalf("Leave = %d, %v; want 3, nil", n, err)
 	}
+
 	join(t, g, Options{}, 4)
 	wantPump(t, g, 100, false, "0r 2r 4r 7 ")
 }
@@ -91,6 +96,7 @@ func TestExclusive(t *testing.T) {
 	if _, err := g.Join(Options{Exclusive: true}); !errors.Is(err, ErrExclusive) {
 		t.Fatalf("exclusive Join of a group with a consumer = %v, want ErrExclusive", err)
 	}
+
 	if err := g.Stop(a); err != nil {
 		t.Fatal(err)
 	}
@@ -98,11 +104,13 @@ func TestExclusive(t *testing.T) {
 	if _, err := g.Join(Options{}); !errors.Is(err, ErrExclusive) {
 		t.Fatalf("Join of a group with an exclusive consumer = %v, want ErrExclusive", err)
 	}
+
 	pull := join(t, g, Options{Pull: true}, 5)
 	wantPump(t, g, 100, false, "0 ")
 	if runs, err := g.Acquire(pull, 1, 0); err != nil || offsets(runs) != "1 " {
 		t.Fatalf("Acquire = %v, %v; want offset 1", runs, err)
 	}
+
 	if _, err := g.Leave(b, false); err != nil {
 		t.Fatal(err)
 	}
@@ -113,12 +121,14 @@ func TestStoppedConsumerKeepsDeliveries(t *testing.T) {
 	g, w := newGroup(t, Policy{}, 4)
 	a := join(t, g, Options{}, 2)
 	wantPump(t, g, 100, false, "0 1 ")
+
 	_ = g.Grant(a, 5)
 	_ = g.Stop(a)
 	wantPump(t, g, 100, false)
 	if all, consumers := g.Consumers(); all != 1 || consumers != 0 {
 		t.Fatalf("Consumers = %d, %d; want 1 in total, 0 active", all, consumers)
 	}
+
 	mustSettle(t, w, a, 0, 1, Accept)
 	if g.Held(a) != 0 || g.InFlight() != 0 {
 		t.Fatalf("Held = %d after accepting all records, want 0 and none in flight", g.Held(a))
@@ -136,9 +146,11 @@ func TestPartitionsShareTheBudget(t *testing.T) {
 	for _, r := range outs[0].Runs {
 		got[r.Partition] += r.Len()
 	}
+
 	if len(outs) != 1 || !more || got[0] != quantum || got[1] != quantum || got[2] != quantum {
 		t.Fatalf("records per partition = %v, more = %v; want one quantum each in one assignment, and more", got, more)
 	}
+
 	g.Unlead(1)
 	if g.Window(1) != nil || g.Ready() != 2*(1000-quantum) {
 		t.Fatalf("Ready = %d after Unlead(1), want only the records of partitions 0 and 2", g.Ready())
@@ -166,16 +178,19 @@ func TestReadAheadMarksAfterCrash(t *testing.T) {
 	if !w.Urgent() || !g.IsDirty() {
 		t.Fatal("consumers wait for a reservation, but the window is not urgent and dirty")
 	}
+
 	var s Settlement
 	if !w.Take(&s) || s.DeliveryMark != 5 || w.Urgent() || w.Pending() {
 		t.Fatalf("DeliveryMark = %d, want 5 and nothing else pending", s.DeliveryMark)
 	}
+
 	w.Apply(&s)
 	wantPump(t, g, 100, false, "0 2 ", "1 3 4 ")
 	next, rest, err := Decode(w.AppendTo(nil))
 	if err != nil || len(rest) > 0 {
 		t.Fatal(err)
 	}
+
 	next.Lead(2, 100, Policy{})
 	if got := offsets(next.Acquire(nil, Taker{Consumer: 1}, 7, 0)); got != "0r 1r 2r 3r 4r 5 6 " {
 		t.Fatalf("new leader delivered %q, want offsets 0 to 6 with only 0 to 4 redelivered", got)
@@ -206,17 +221,20 @@ func TestWaitingPullsShareReservation(t *testing.T) {
 			t.Fatalf("Acquire = %q, %v; want %q", offsets(runs), err, want)
 		}
 	}
+
 	for range 3 {
 		pull("")
 	}
 	if !w.Take(&s) || s.DeliveryMark != 3 {
 		t.Fatalf("DeliveryMark = %d, want 3", s.DeliveryMark)
 	}
+
 	pull("") // arrives while the first reservation is in flight
 	var more Settlement
 	if !w.Take(&more) || more.DeliveryMark != 4 {
 		t.Fatalf("second DeliveryMark = %d, want 4", more.DeliveryMark)
 	}
+
 	w.Apply(&more)
 	w.Apply(&s)
 	for _, want := range []string{"0 ", "1 ", "2 ", "3 "} {
@@ -225,6 +243,7 @@ func TestWaitingPullsShareReservation(t *testing.T) {
 	if w.Pending() {
 		t.Fatal("a settlement is pending after all pulls were satisfied")
 	}
+
 	// A partly satisfied pull does not request another reservation.
 	if _, err := g.Settle(0, Ack{Consumer: id, First: 2, Last: 2, Outcome: Release}, 0); err != nil {
 		t.Fatal(err)
@@ -256,6 +275,7 @@ func TestReservationAdaptsToRate(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			for w.Take(&s) {
 				w.Apply(&s)
 			}
@@ -265,18 +285,21 @@ func TestReservationAdaptsToRate(t *testing.T) {
 			waits++
 		}
 	}
+
 	for range 100 {
 		if waits := one(10 * quickly); waits != 1 || w.Ahead() {
 			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d",
 				waits, w.DeliveryMark(), w.inFlight.delivered)
 		}
 	}
+
 	for i := range maxStreak {
 		one(every)
 		if w.Ahead() {
 			t.Fatalf("window reserved ahead after only %d waits", i)
 		}
 	}
+
 	waits := 0
 	for range 10_000 {
 		waits += one(every)
@@ -284,6 +307,7 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	if waits > 1 || !w.Ahead() {
 		t.Fatalf("%d waits under load, want at most 1 and a reservation ahead", waits)
 	}
+
 	w.Decay(now)
 	for range 1000 {
 		one(every)
@@ -292,11 +316,13 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	if w.Pending() {
 		t.Fatal("Decay lowered the delivery mark under load")
 	}
+
 	now += int64(1e9)
 	w.Decay(now)
 	if !w.Take(&s) || s.DeliveryMark != w.inFlight.delivered || w.Ahead() {
 		t.Fatalf("delivery mark of an idle group = %d, want %d", s.DeliveryMark, w.inFlight.delivered)
 	}
+
 	w.Apply(&s)
 	if waits := one(10 * quickly); waits != 1 || w.Ahead() {
 		t.Fatalf("after an idle period: %d waits, delivery mark %d; want 1 wait, mark %d",
@@ -309,13 +335,16 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	if _, err := g.Leave(id, true); err != nil || !w.Take(&s) || s.DeliveryMark != w.inFlight.delivered {
 		t.Fatalf("delivery mark after the last consumer left = %d, want %d; error: %v", s.DeliveryMark, w.inFlight.delivered, err)
 	}
+
 	// The old mark must not be used while the lowered one is in flight.
 	id = join(t, g, Options{}, 1)
 	wantPump(t, g, 100, false)
+
 	var reserve Settlement
 	if !w.Urgent() || !w.Take(&reserve) {
 		t.Fatal("the new consumer did not cause an urgent reservation")
 	}
+
 	w.Apply(&reserve)
 	w.Apply(&s)
 	if w.DeliveryMark() != reserve.DeliveryMark { // settlements may be applied out of order
@@ -336,6 +365,7 @@ func TestUnknownConsumer(t *testing.T) {
 			t.Fatalf("call with an unknown consumer = %v, want ErrNoConsumer", err)
 		}
 	}
+
 	if _, err := g.Settle(3, Ack{}, 0); !errors.Is(err, ErrNotLeader) {
 		t.Fatalf("Settle = %v, want ErrNotLeader", err)
 	}

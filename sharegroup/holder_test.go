@@ -15,9 +15,11 @@ func (c *groupModel) reacquire(t *rapid.T) {
 	at := position{partition: rapid.Int32Range(0, int32(len(c.ends)-1)).Draw(t, "partition")}
 	at.offset = rapid.Int64Range(0, c.ends[at.partition]+2).Draw(t, "offset")
 	want := at.offset < c.ends[at.partition] && !c.done[at] && c.holder[at] == 0
+
 	if got := c.g.Reacquire(id, at.partition, at.offset); got != want {
 		t.Fatalf("Reacquire(%v) = %v, want %v", at, got, want)
 	}
+
 	if want {
 		c.holder[at] = id
 	}
@@ -48,6 +50,7 @@ func (c *groupModel) lowest() map[position]ConsumerID {
 			low = &position{at.partition, at.offset}
 		}
 	}
+
 	if low == nil {
 		return nil
 	}
@@ -59,6 +62,7 @@ func (c *groupModel) lowest() map[position]ConsumerID {
 func TestReacquireAndPass(t *testing.T) {
 	g := NewGroup(Policy{})
 	w := New(10)
+
 	g.Lead(3, w, 1, 100)
 	a, _ := g.Join(Options{})
 	keep, _ := g.Join(Options{Pull: true})
@@ -67,14 +71,17 @@ func TestReacquireAndPass(t *testing.T) {
 			t.Fatalf("Reacquire(%d) must succeed for the first consumer and fail for the second", offset)
 		}
 	}
+
 	for _, offset := range []int64{9, 100} {
 		if g.Reacquire(keep, 3, offset) {
 			t.Fatalf("Reacquire(%d) succeeded for an offset outside the window", offset)
 		}
 	}
+
 	if w.InFlight() != 2 || w.Ready() != 88 {
 		t.Fatalf("InFlight, Ready = %d, %d; want 2, 88", w.InFlight(), w.Ready())
 	}
+
 	if err := g.Grant(a, 1000); err != nil {
 		t.Fatal(err)
 	}
@@ -96,6 +103,7 @@ func TestReacquireAndPass(t *testing.T) {
 			}
 		}
 	}
+
 	if next != 100 || !g.Pass(a, keep, 3, 20) || g.Pass(a, keep, 3, 12) {
 		t.Fatalf("delivered up to offset %d, want 100, and Pass to succeed only for the holder", next)
 	}

@@ -105,6 +105,7 @@ func (k *keyedGroup) pump() []Assignment {
 			w.AddKey(k.keys[i][offset], k.levels(offset))
 		}
 	}
+
 	outs, _ := k.g.Pump(0, 1<<30)
 	return outs
 }
@@ -125,11 +126,13 @@ func TestKeyIsReleasedByCommittedSettlement(t *testing.T) {
 	k := newKeyedGroup(t, Policy{OrderBy: "key"}, []Key{1, 1, 2, NoKey, NoKey, 1, 2})
 	c := join(t, k.g, Options{}, 100)
 	k.want("0 2 3 4 ")
+
 	mustSettle(t, k.leaders[0], c, 0, 0, Accept)
 	k.want("")
 	if !k.leaders[0].ReleasesKeys() {
 		t.Error("ReleasesKeys = false with an ack that a record waits for")
 	}
+
 	k.commit()
 	k.want("1 ")
 	mustSettle(t, k.leaders[0], c, 1, 1, Fail)
@@ -141,11 +144,13 @@ func TestKeyIsReleasedByCommittedSettlement(t *testing.T) {
 func TestStuckKeyStopsOthersOnlyBeyondLookAhead(t *testing.T) {
 	keys := append(slices.Repeat([]Key{1}, LookAhead), 2, 1, 3)
 	k := newKeyedGroup(t, Policy{OrderBy: "key"}, keys)
+
 	c := join(t, k.g, Options{}, 100)
 	k.want(fmt.Sprintf("0 %d ", LookAhead))
 	if n := k.leaders[0].Deliverable(); n != 0 {
 		t.Errorf("Deliverable = %d with a full look-ahead, want 0", n)
 	}
+
 	mustSettle(t, k.leaders[0], c, 0, 0, Accept)
 	k.commit()
 	k.want(fmt.Sprintf("1 %d ", LookAhead+2))
@@ -164,6 +169,7 @@ func TestPausedGroupDeliversNothing(t *testing.T) {
 	k := newKeyedGroup(t, Policy{}, make([]Key, 3))
 	c := join(t, k.g, Options{}, 1)
 	k.want("0 ")
+
 	k.g.SetPolicy(Policy{Paused: true})
 	mustSettle(t, k.leaders[0], c, 0, 0, Accept)
 	if err := k.g.Grant(c, 5); err != nil {
@@ -173,6 +179,7 @@ func TestPausedGroupDeliversNothing(t *testing.T) {
 	if runs, _ := k.g.Acquire(c, 1, 0); len(runs) > 0 || k.g.Demand() != 0 {
 		t.Errorf("paused group: Acquire = %v, Demand = %d; want nothing", runs, k.g.Demand())
 	}
+
 	k.g.SetPolicy(Policy{})
 	k.want("1 2 ")
 }
@@ -228,6 +235,7 @@ func (m *orderModel) checkDelivery(at place, redelivered bool) {
 	case m.seen[at] && !redelivered:
 		m.t.Fatalf("%v was delivered again without the flag", at)
 	}
+
 	key := m.keys[at.partition][at.offset]
 	if key == NoKey || m.policy.OrderBy == "" {
 		return
@@ -237,6 +245,7 @@ func (m *orderModel) checkDelivery(at place, redelivered bool) {
 			m.t.Fatalf("%v was delivered while %v with its key is held", at, other)
 		}
 	}
+
 	for offset := range at.offset {
 		if m.keys[at.partition][offset] == key && !m.followers[at.partition].Settled(offset) {
 			m.t.Fatalf("%v was delivered before offset %d with its key was settled", at, offset)
@@ -350,6 +359,7 @@ func TestOrderAndRetryModel(t *testing.T) {
 				notBefore:  map[place]int64{},
 				seen:       map[place]bool{},
 			}
+
 			m.levels = func(offset int64) int { return int(offset % 3 % 2) }
 			m.joinAll()
 			for range 1000 {
@@ -358,12 +368,14 @@ func TestOrderAndRetryModel(t *testing.T) {
 					m.checkCounts(w)
 				}
 			}
+
 			for round := 0; slices.ContainsFunc(m.leaders, func(w *Window) bool {
 				return w.Unsettled(w.inFlight.end) > 0
 			}); round++ {
 				if round > 2000 {
 					t.Fatalf("delivery stopped with %d ready and %d delayed records", m.g.Ready(), m.g.Delayed())
 				}
+
 				m.now += 100
 				m.deliver()
 				for _, at := range m.heldPlaces() {
@@ -371,6 +383,7 @@ func TestOrderAndRetryModel(t *testing.T) {
 				}
 				m.commit()
 			}
+
 			for i, w := range m.leaders {
 				if !bytes.Equal(w.AppendTo(nil), m.followers[i].AppendTo(nil)) ||
 					w.HasRetries() || w.Waiting() > 0 || w.inFlight.keys.nodes.len > 0 {

@@ -160,6 +160,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 				break
 			}
 		}
+
 		r := m.recs[o]
 		m.delivered = max(m.delivered, o+1)
 		if !given {
@@ -170,6 +171,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 			m.step()
 			continue
 		}
+
 		r.acquired++
 		outs = append(outs, modelOut{o, r.acquired, r.failed, given || o < m.redeliverBelow})
 		n--
@@ -246,6 +248,7 @@ func (m *model) settle(a Ack, now int64) (n int) {
 			hit = append(hit, o)
 		}
 	}
+
 	if a.Exact && int64(len(hit)) != a.Last-a.First+1 {
 		return 0
 	}
@@ -296,12 +299,14 @@ func (m *model) expire(now int64) int {
 			due = append(due, mark{r.deadline, o})
 		}
 	}
+
 	slices.SortFunc(due, func(a, b mark) int {
 		if a.before(b) {
 			return -1
 		}
 		return 1
 	})
+
 	for _, d := range due {
 		m.requeue(d.offset, true)
 	}
@@ -421,6 +426,7 @@ func (m *model) apply(s *Settlement) bool {
 		m.reopen()
 		return true
 	}
+
 	if s.SeekEpoch != m.epoch {
 		return false
 	}
@@ -431,11 +437,13 @@ func (m *model) apply(s *Settlement) bool {
 			m.settleOne(o)
 		}
 	}
+
 	for _, f := range s.Failed {
 		if !m.settled[f.Offset] {
 			m.failed[f.Offset] = max(m.failed[f.Offset], f.Count)
 		}
 	}
+
 	m.step()
 	return true
 }
@@ -449,6 +457,7 @@ func (m *model) take(s *Settlement) string {
 			got[o] = true
 		}
 	}
+
 	if !maps.Equal(got, m.accepted) {
 		return "accepted offsets differ from the model"
 	}
@@ -461,11 +470,13 @@ func (m *model) take(s *Settlement) string {
 			}
 		}
 	}
+
 	for o := range m.archived {
 		if !got[o] {
 			return "settlement lacks an archived record"
 		}
 	}
+
 	counts := map[int64]uint16{}
 	for _, f := range s.Failed {
 		counts[f.Offset] = f.Count

@@ -80,6 +80,7 @@ func (q *priorityQueue) receive(id ConsumerID, n int) (runs []Run) {
 			runs = append(runs, out.Runs...)
 		}
 	}
+
 	_ = q.g.Grant(id, -n)
 	return runs
 }
@@ -159,6 +160,7 @@ func TestPrioritiesAgainstModel(t *testing.T) {
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		q := newPriorityQueue(t, Policy{Levels: 2 + rng.IntN(5), ReadAhead: []int{8, 4096}[rng.IntN(2)], Weighted: seed%4 == 0})
+
 		m := &priorityModel{priorityQueue: q, rng: rng, follower: New(0), delivered: map[int64]bool{}}
 		if m.policy.Weighted {
 			m.policy.Levels = 2
@@ -172,6 +174,7 @@ func TestPrioritiesAgainstModel(t *testing.T) {
 					seed, ready, held, m.w.Settling(), len(m.ready), len(m.held))
 			}
 		}
+
 		m.applyAll()
 		if !bytes.Equal(m.w.AppendTo(nil), m.follower.AppendTo(nil)) {
 			t.Fatalf("seed %d: the follower differs from the leader", seed)
@@ -254,6 +257,7 @@ func (m *priorityModel) discard() {
 	if oldest, _ := m.w.Peek(); oldest != ready[0] {
 		m.t.Errorf("Peek = %d, want %d", oldest, ready[0])
 	}
+
 	at := ready[m.rng.IntN(min(len(ready), 10))]
 	switch m.rng.IntN(5) {
 	case 0:
@@ -324,6 +328,7 @@ func (m *priorityModel) crash() {
 func TestPriorityBacklogReservesAhead(t *testing.T) {
 	const records = 200_000
 	q := newPriorityQueue(t, Policy{Levels: 10, ReadAhead: 4096}, randomLevels(records)...)
+
 	id, waits := join(t, q.g, Options{Auto: true}, 0), 0
 	for q.w.Ready() > 0 {
 		_ = q.g.Grant(id, 10-q.g.Credit(id))
@@ -333,6 +338,7 @@ func TestPriorityBacklogReservesAhead(t *testing.T) {
 		}
 		q.commit()
 	}
+
 	if waits > 100 {
 		t.Errorf("%d deliveries waited for a commit, want at most 100", waits)
 	}

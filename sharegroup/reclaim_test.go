@@ -22,6 +22,7 @@ func TestReclaimContinuesTheDelivery(t *testing.T) {
 				claim.offset, got, g.Unclaimed(), claim.want, claim.unclaimed)
 		}
 	}
+
 	mustSettle(t, w, id, 1, 1, Fail)
 	runs, err := g.Acquire(id, 1, 0)
 	if err != nil || len(runs) != 1 || runs[0].Acquired != 2 || runs[0].Failed != 1 {

@@ -23,6 +23,7 @@ func TestRetryTypeSelectsDelayedOutcomes(t *testing.T) {
 		k := newKeyedGroup(t, Policy{Retry: c.retry, CountFailed: true}, make([]Key, 1))
 		id := join(t, k.g, Options{}, 1)
 		k.want("0 ")
+
 		mustSettle(t, k.leaders[0], id, 0, 0, c.how)
 		k.commit()
 		if delayed, failed := k.g.Delayed(), k.followers[0].Failed(0); delayed != c.delayed || failed != c.failed {
@@ -36,6 +37,7 @@ func TestRetryDelayGrowsAndSurvivesFailover(t *testing.T) {
 	k := newKeyedGroup(t, Policy{Retry: RetryPolicy{Failed: true, Min: 100, Max: 250}}, make([]Key, 1))
 	id := join(t, k.g, Options{}, 1)
 	k.want("0 ")
+
 	for _, delay := range []int64{100, 200, 250, 250} {
 		if _, err := k.g.Leave(id, true); err != nil {
 			t.Fatal(err)
@@ -43,9 +45,11 @@ func TestRetryDelayGrowsAndSurvivesFailover(t *testing.T) {
 		k.commit()
 		k.failOver()
 		id = join(t, k.g, Options{}, 1)
+
 		if k.g.Delayed() != 1 || k.g.Ready() != 0 {
 			t.Fatalf("a new leader has %d delayed and %d ready records, want 1 and 0", k.g.Delayed(), k.g.Ready())
 		}
+
 		k.now += delay
 		k.want("")
 		k.now++
@@ -57,6 +61,7 @@ func TestDelayedRecordBlocksOnlyItsKey(t *testing.T) {
 	k := newKeyedGroup(t, Policy{OrderBy: "key", Retry: RetryPolicy{Returned: true, Min: 100, Max: 100}}, []Key{1, 1, 2})
 	id := join(t, k.g, Options{}, 1)
 	k.want("0 ")
+
 	mustSettle(t, k.leaders[0], id, 0, 0, Nack)
 	k.commit()
 	k.failOver()
@@ -68,6 +73,7 @@ func TestDelayedRecordBlocksOnlyItsKey(t *testing.T) {
 	if n := k.leaders[0].EvictOldest(MaxOffset, 1, Expired); n != 1 || k.g.Delayed() != 0 {
 		t.Fatalf("EvictOldest = %d and leaves %d delayed, want 1 and 0", n, k.g.Delayed())
 	}
+
 	k.commit()
 	k.want("1 ")
 }
@@ -83,6 +89,7 @@ func TestOffsetMapMatchesMap(t *testing.T) {
 			want[first] = i
 			continue
 		}
+
 		last := first + rng.Int64N(400)
 		m.remove(first, last, nil)
 		maps.DeleteFunc(want, func(offset int64, _ int) bool { return first <= offset && offset <= last })
@@ -90,6 +97,7 @@ func TestOffsetMapMatchesMap(t *testing.T) {
 		for offset := range m.all() {
 			order = append(order, offset)
 		}
+
 		if !maps.Equal(maps.Collect(m.all()), want) || m.len != len(want) || !slices.IsSorted(order) {
 			t.Fatalf("step %d: the %d entries differ from the %d wanted, or are not sorted", i, m.len, len(want))
 		}

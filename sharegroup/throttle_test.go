@@ -78,12 +78,14 @@ func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 						w.Rank(int(offset % 3))
 					}
 				}
+
 				isPoison := func(r Run) bool { return r.Partition == 1 && r.First <= poison && poison <= r.Last }
 				accepted := 0
 				for workers := 0; g.Ready() > 0; workers++ {
 					if workers > int(limit)+1 {
 						t.Fatalf("%d records are left after %d workers, want none", g.Ready(), workers)
 					}
+
 					id := join(t, g, Options{Batch: variant == "fetch", Pull: variant == "pull"}, 10*end)
 					for {
 						var held []Run
@@ -91,6 +93,7 @@ func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 							g.BeginFetch(id)
 							held = append(held, pumped(g)...)
 						}
+
 						for variant == "pull" {
 							runs, _ := g.Acquire(id, 1, 0)
 							if len(runs) == 0 {
@@ -98,6 +101,7 @@ func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 							}
 							held = append(held, runs...)
 						}
+
 						if len(held) == 0 || slices.ContainsFunc(held, isPoison) {
 							for _, r := range held {
 								if variant == "reject" { // as pika does when it closes
@@ -106,16 +110,19 @@ func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 							}
 							break
 						}
+
 						for _, r := range held {
 							accepted += mustSettle(t, windows[r.Partition], id, r.First, r.Last, Accept).Records
 						}
 					}
+
 					leave(t, g, id)
 					if variant == "failover" {
 						failOver(g, windows[0], end)
 						failOver(g, windows[1], end)
 					}
 				}
+
 				if accepted != 2*end-1 {
 					t.Errorf("%d records were accepted, want %d", accepted, 2*end-1)
 				}
@@ -128,6 +135,7 @@ func TestLastAttemptIsAloneInItsFetch(t *testing.T) {
 	g, w := newGroup(t, deliveryLimit(1), 4)
 	a := join(t, g, Options{}, 2)
 	wantPump(t, g, 100, false, "0 1 ")
+
 	mustSettle(t, w, a, 0, 1, Return)
 	fetcher := join(t, g, Options{Batch: true}, 10)
 	for offset, want := range []string{"0r ", "1r ", "2 3 "} {
@@ -178,6 +186,7 @@ func TestNothingPassesSuspectUnderSingleActiveConsumer(t *testing.T) {
 	id := join(t, g, Options{}, 10)
 	wantPump(t, g, 100, false, "0r ")
 	wantPump(t, g, 100, false)
+
 	mustSettle(t, w, id, 0, 0, Accept)
 	wantPump(t, g, 100, false, "1r 2 3 ")
 }
@@ -251,6 +260,7 @@ func TestRecordsPassSuspectsThatMustWait(t *testing.T) {
 					w.Rank(1)
 				}
 			}
+
 			rank()
 			first := join(t, g, Options{}, 1)
 			pumped(g)
@@ -263,6 +273,7 @@ func TestRecordsPassSuspectsThatMustWait(t *testing.T) {
 				}
 				pumped(g)
 			}
+
 			g.Lead(1, New(0), 1, end)
 			if err := g.Grant(first, 10*end); err != nil {
 				t.Fatal(err)
@@ -272,6 +283,7 @@ func TestRecordsPassSuspectsThatMustWait(t *testing.T) {
 				if more {
 					t.Fatal("Pump asks for another step, want none")
 				}
+
 				for _, out := range outs {
 					for _, r := range out.Runs {
 						runs = append(runs, r)

@@ -94,6 +94,7 @@ func (h *history) acquire(t *rapid.T) {
 	case 3:
 		taker.Auto = rapid.IntRange(0, 3).Draw(t, "auto") == 0
 	}
+
 	n := rapid.IntRange(1, 40).Draw(t, "n")
 	could := h.w.HasAvailable()
 	want := h.m.acquire(taker, n, h.now)
@@ -108,6 +109,7 @@ func (h *history) acquire(t *rapid.T) {
 			h.everOut[o] = true
 		}
 	}
+
 	if !slices.Equal(flat, want) {
 		t.Fatalf("acquired %v, want %v", flat, want)
 	}
@@ -126,6 +128,7 @@ func (h *history) settle(t *rapid.T) {
 		Outcome:  Outcome(rapid.IntRange(int(Accept), int(Renew)).Draw(t, "outcome")),
 		Exact:    rapid.IntRange(0, 3).Draw(t, "exact") == 0,
 	}
+
 	if list := h.m.heldBy(a.Consumer); len(list) > 0 && rapid.Bool().Draw(t, "own") {
 		a.First = rapid.SampledFrom(list).Draw(t, "held")
 	}
@@ -202,6 +205,7 @@ func (h *history) evictOldest(t *rapid.T) {
 	}
 	why := rapid.SampledFrom([]Reason{Expired, MaxLen}).Draw(t, "why")
 	got, want := h.w.EvictOldest(below, most, why), h.m.evictOldest(below, most, why)
+
 	if got != want {
 		t.Fatalf("EvictOldest = %d, want %d", got, want)
 	}
@@ -246,12 +250,14 @@ func (h *history) take(t *rapid.T) {
 	if !pending && len(h.m.accepted)+len(h.m.archived)+len(h.m.failing) > 0 {
 		t.Fatalf("Pending = false, but the model has pending changes")
 	}
+
 	if !pending {
 		return
 	}
 	if wrong := h.m.take(&s); wrong != "" {
 		t.Fatalf("%s: %+v", wrong, s)
 	}
+
 	var back Settlement
 	if rest, err := DecodeSettlement(s.AppendTo(nil), &back); err != nil || len(rest) > 0 {
 		t.Fatalf("decode: %v", err)
@@ -293,6 +299,7 @@ func (h *history) deadLetter(t *rapid.T) {
 	if !slices.Equal(got, h.m.dead) {
 		t.Fatalf("TakeDead = %v, want %v", got, h.m.dead)
 	}
+
 	h.m.dead = nil
 	for _, o := range slices.Sorted(maps.Keys(h.m.dying)) {
 		if rapid.Bool().Draw(t, "safe") {
@@ -327,9 +334,11 @@ func (h *history) stop(t *rapid.T) {
 	for len(h.proposed) > 0 {
 		h.apply(t)
 	}
+
 	if h.w.DeliveryMark() != want {
 		t.Fatalf("DeliveryMark after a graceful stop = %d, want %d", h.w.DeliveryMark(), want)
 	}
+
 	if rapid.Bool().Draw(t, "change") {
 		h.w.Unlead()
 		h.w, h.f = h.f, h.w
@@ -347,6 +356,7 @@ func (h *history) crash(t *rapid.T) {
 		h.commit(h.proposed[0])
 		h.proposed = h.proposed[1:]
 	}
+
 	h.proposed = nil
 	h.w.Unlead()
 	h.w, h.f = h.f, h.w
@@ -372,6 +382,7 @@ func (h *history) check() {
 	if w.AckFloor() != m.ackFloor() || w.DeliveryMark() != m.deliveryMark {
 		t.Fatalf("AckFloor, DeliveryMark = %d, %d; want %d, %d", w.AckFloor(), w.DeliveryMark(), m.ackFloor(), m.deliveryMark)
 	}
+
 	unsettled, settling := int64(0), int64(0)
 	for o := int64(0); o < h.end; o++ {
 		if w.Settled(o) != m.settled[o] || w.Failed(o) != int(m.failed[o]) {
@@ -384,26 +395,32 @@ func (h *history) check() {
 			}
 		}
 	}
+
 	if w.Unsettled(h.end) != unsettled || w.Settling() != settling {
 		t.Fatalf("Unsettled, Settling = %d, %d; want %d, %d", w.Unsettled(h.end), w.Settling(), unsettled, settling)
 	}
+
 	ready := m.count(unread) + m.count(requeued)
 	if w.Ready() != int64(ready) || w.InFlight() != m.count(held) {
 		t.Fatalf("Ready, InFlight = %d, %d; want %d, %d", w.Ready(), w.InFlight(), ready, m.count(held))
 	}
+
 	var list []int64
 	for sp := range w.Available() {
 		for o := sp.First; o <= sp.Last; o++ {
 			list = append(list, o)
 		}
 	}
+
 	if !slices.Equal(list, m.available()) {
 		t.Fatalf("available %v, want %v", list, m.available())
 	}
+
 	at, ok := w.NextDeadline()
 	if wantAt, want := m.nextDeadline(); ok != want || ok && at != wantAt {
 		t.Fatalf("NextDeadline = %d, %v; want %d, %v", at, ok, wantAt, want)
 	}
+
 	for id := ConsumerID(1); id <= 3; id++ {
 		if w.Held(id) != len(m.heldBy(id)) {
 			t.Fatalf("consumer %d holds %d records, want %d", id, w.Held(id), len(m.heldBy(id)))
@@ -423,15 +440,18 @@ func (h *history) checkMemory() {
 			outOfOrder++
 		}
 	}
+
 	timed := 0
 	for _, r := range h.m.recs {
 		if r.state == held && r.deadline != 0 {
 			timed++
 		}
 	}
+
 	if h.w.inFlight.timed != timed {
 		h.t.Fatalf("%d timed locks, want %d", h.w.inFlight.timed, timed)
 	}
+
 	switch {
 	case f.Slots != tracked, f.Pages > tracked:
 		h.t.Fatalf("Footprint = %+v, want %d slots and at most as many pages", f, tracked)
@@ -453,14 +473,17 @@ func (h *history) drain() {
 		if rounds > 1000 {
 			h.t.Fatalf("ack floor stuck at %d, want %d; footprint %+v", h.w.AckFloor(), h.end, h.w.Footprint())
 		}
+
 		for _, r := range h.w.Acquire(nil, Taker{Consumer: 9}, 50, h.now) {
 			h.m.acquire(Taker{Consumer: 9}, r.Len(), h.now)
 			h.ack(Ack{Consumer: 9, First: r.First, Last: r.Last, Outcome: Accept, Exact: true})
 		}
+
 		h.take(h.t)
 		h.apply(h.t)
 		h.check()
 	}
+
 	if f := h.w.Footprint(); f.Slots+f.Pages+f.Spans+f.Failed+f.Locks+f.Pending > 0 {
 		h.t.Fatalf("Footprint after draining = %+v, want empty", f)
 	}

@@ -36,14 +36,17 @@ func TestDeliveryLimit(t *testing.T) {
 		}
 		mustSettle(t, w, 1, 0, 0, Fail)
 	}
+
 	if dead := w.TakeDead(nil); !slices.Equal(dead, []Dead{{0, 3, 3, OverLimit}}) {
 		t.Fatalf("TakeDead = %v, want offset 0 over the limit after 3 failures", dead)
 	}
 	wantAcquire(t, w, 1, 1, "1 ")
+
 	for range 5 { // Release does not count as a failure
 		mustSettle(t, w, 1, 1, 1, Release)
 		wantAcquire(t, w, 1, 1, "1r ")
 	}
+
 	if dead := w.TakeDead(nil); len(dead) > 0 {
 		t.Fatalf("TakeDead after releases = %v, want none", dead)
 	}
@@ -58,15 +61,18 @@ func TestDeliveryLimitSurvivesFailover(t *testing.T) {
 		mustSettle(t, w, 1, 0, 0, Fail)
 		commit(w, new(Settlement))
 	}
+
 	if w.AckFloor() != 0 || w.Failed(0) != 2 || w.Settling() != 1 {
 		t.Fatalf("AckFloor, Failed, Settling = %d, %d, %d; want 0, 2, 1", w.AckFloor(), w.Failed(0), w.Settling())
 	}
+
 	w.Unlead() // before the dead letter was persisted
 	w.Lead(2, 3, Policy{Limit: Limit{Enabled: true, Max: 1}, DeadLetter: true})
 	wantAcquire(t, w, 1, 1, "1 ")
 	if dead := w.TakeDead(nil); !slices.Equal(dead, []Dead{{0, 2, 2, OverLimit}}) {
 		t.Fatalf("TakeDead = %v, want offset 0 over the limit after 2 failures", dead)
 	}
+
 	w.Archive(0, 1) // offset 1 is in flight and is not archived
 	commit(w, new(Settlement))
 	if w.AckFloor() != 1 || w.InFlight() != 1 {
@@ -79,6 +85,7 @@ func TestStaleSettles(t *testing.T) {
 	first := wantAcquire(t, w, 1, 2, "0 1 ")[0].Acquisition
 	mustSettle(t, w, 1, 0, 0, Release)
 	wantAcquire(t, w, 1, 1, "0r ")
+
 	for name, a := range map[string]Ack{
 		"other consumer":   {Consumer: 2, First: 0, Last: 1, Outcome: Accept},
 		"other term":       {Consumer: 1, First: 0, Last: 1, Outcome: Accept, Term: 2},
@@ -92,9 +99,11 @@ func TestStaleSettles(t *testing.T) {
 			t.Errorf("%s: Settle = %v, want ErrStale", name, err)
 		}
 	}
+
 	if s := mustSettle(t, w, 1, math.MinInt64, math.MaxInt64, Accept); s.Records != 2 || s.Ticket == 0 {
 		t.Fatalf("Settle of all offsets = %+v, want 2 records and a ticket", s)
 	}
+
 	w.Unlead()
 	if _, err := w.Settle(Ack{Consumer: 1, Outcome: Accept}, 0); !errors.Is(err, ErrNotLeader) {
 		t.Fatalf("Settle = %v, want ErrNotLeader", err)
@@ -116,6 +125,7 @@ func TestTimedLock(t *testing.T) {
 	if at, ok := w.NextDeadline(); !ok || at != 150 {
 		t.Fatalf("NextDeadline = %d, %v; want 150, true", at, ok)
 	}
+
 	runs := wantAcquire(t, w, 2, 5, "0r ")
 	if runs[0].Failed != 1 {
 		t.Fatalf("runs after the lock expired = %+v, want Failed = 1", runs)
@@ -133,6 +143,7 @@ func TestLockRenewalUsesBoundedMemory(t *testing.T) {
 			t.Fatalf("renewal = %+v, %v; want no ticket and no error", s, err)
 		}
 	}
+
 	if f := w.Footprint(); f.Locks > 5+slack {
 		t.Fatalf("Footprint = %+v, want Locks not to grow with renewals", f)
 	}
@@ -150,6 +161,7 @@ func TestUnackedRecordDoesNotBlockOthers(t *testing.T) {
 		mustSettle(t, w, 2, runs[0].First, runs[0].Last, Accept)
 		commit(w, &s)
 	}
+
 	if f := w.Footprint(); f.Slots != 1 || f.Pages != 1 || f.Spans != 1 || w.AckFloor() != 0 {
 		t.Fatalf("Footprint = %+v, AckFloor = %d; want one slot, page and span, and ack floor 0", f, w.AckFloor())
 	}
@@ -175,6 +187,7 @@ func TestSeekInvalidatesInFlightSettlements(t *testing.T) {
 			t.Fatalf("Apply of settlement %d did not return %v", i, c.want)
 		}
 	}
+
 	if w.AckFloor() != 2 || w.InFlight() != 0 {
 		t.Fatalf("AckFloor, InFlight = %d, %d; want 2, 0", w.AckFloor(), w.InFlight())
 	}
@@ -201,16 +214,19 @@ func TestPurgeBelowDoesNotDeadLetter(t *testing.T) {
 	if dead := w.TakeDead(nil); len(dead) > 0 {
 		t.Fatalf("got %d dead records (first: %v), want none", len(dead), dead[0])
 	}
+
 	var s Settlement
 	want := []Span{{10, 69}, {100, below - 1}}
 	if !w.Take(&s) || !slices.Equal(s.Archived, want) || len(s.Accepted)+len(s.Failed) > 0 {
 		t.Fatalf("archived %v, want %v", s.Archived, want)
 	}
+
 	f := New(0) // a follower
 	if !w.Apply(&s) || !f.Apply(&s) || !bytes.Equal(w.AppendTo(nil), f.AppendTo(nil)) {
 		t.Fatal("Apply failed, or leader and follower state differ")
 	}
 	wantAcquire(t, w, 2, 2, "1500000 1500001 ")
+
 	mustSettle(t, w, 1, 0, 99, Accept)
 	commit(w, &s)
 	if w.AckFloor() != below {
@@ -229,6 +245,7 @@ func TestMemoryShrinks(t *testing.T) {
 	}
 	commit(w, new(Settlement))
 	f := w.Footprint()
+
 	if f.Slots != 1 || f.Pages != 1 || f.Spans > 1 || f.Logged > 4+slack || f.Locks > 4+slack {
 		t.Fatalf("Footprint = %+v, want that of one record in flight", f)
 	}
@@ -270,6 +287,7 @@ func TestSpanSetAgainstMap(t *testing.T) {
 				}
 			}
 		}
+
 		spans := 0
 		count := int64(0)
 		prev := int64(-2)
@@ -281,9 +299,11 @@ func TestSpanSetAgainstMap(t *testing.T) {
 			count = count + sp.Len()
 			prev = sp.Last
 		}
+
 		if spans != s.spans || count != s.count || count != int64(len(in)) {
 			t.Fatalf("got %d spans with %d offsets, want %d with %d", spans, count, s.spans, len(in))
 		}
+
 		for o := int64(0); o < 3800; o += 7 {
 			if s.contains(o) != in[o] {
 				t.Fatalf("contains(%d) differs from the model", o)
@@ -302,6 +322,7 @@ func TestSpanSetBlocks(t *testing.T) {
 		if s.add(int64(o), int64(o)) != 1 {
 			t.Fatalf("add(%d) did not add exactly one offset", o)
 		}
+
 		in[o] = true
 		if i%4999 != 0 {
 			continue
@@ -311,6 +332,7 @@ func TestSpanSetBlocks(t *testing.T) {
 				t.Fatalf("step %d: contains(%d) differs from the model", i, o)
 			}
 		}
+
 		for o := int64(0); o < n; o += 997 {
 			want := int64(0)
 			for _, is := range in[o:] {
@@ -323,6 +345,7 @@ func TestSpanSetBlocks(t *testing.T) {
 			}
 		}
 	}
+
 	if sp, _ := s.front(); s.spans != 1 || len(s.blocks) != 1 || sp != (Span{0, n - 1}) {
 		t.Fatalf("got %d spans in %d blocks, want one span of all offsets in one block", s.spans, len(s.blocks))
 	}
@@ -363,6 +386,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil || !bytes.Equal(again.AppendTo(nil), w.AppendTo(nil)) || len(rest) >= len(b) {
 			t.Fatalf("window does not round-trip; error: %v", err)
 		}
+
 		w.Lead(1<<63, w.DeliveryMark(), Policy{})
 		w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
 	})
@@ -385,6 +409,7 @@ func FuzzDecodeSettlement(f *testing.F) {
 		if _, err := DecodeSettlement(enc, &again); err != nil || !bytes.Equal(enc, again.AppendTo(nil)) {
 			t.Fatalf("settlement does not round-trip; error: %v", err)
 		}
+
 		w := lead(1000, Policy{})
 		w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
 		w.Apply(&s)

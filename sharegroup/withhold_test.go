@@ -19,6 +19,7 @@ func TestWithheldRecordsAreNeverStranded(t *testing.T) {
 				OrderBy:     rapid.SampledFrom([]string{"", "", "key"}).Draw(t, "order"),
 			}
 		}
+
 		g, w := NewGroup(drawPolicy()), New(0)
 		g.Lead(0, w, 1, end)
 		ranked := rapid.Bool().Draw(t, "ranked")
@@ -43,6 +44,7 @@ func TestWithheldRecordsAreNeverStranded(t *testing.T) {
 			}
 			return pumped(g)
 		}
+
 		settle := func(id ConsumerID, first, last int64, how Outcome) {
 			_, _ = w.Settle(Ack{Consumer: id, First: first, Last: last, Outcome: how}, 0) // it may hold none
 		}

@@ -22,6 +22,7 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
 	ch := newChannel(t)
+
 	own := args{"owner": "billing", "x-unheard-of": int32(1), "tags": []any{"a", true}}
 	for _, kind := range []string{"classic", "quorum", "stream"} {
 		given := args{
@@ -37,6 +38,7 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 			"x-ha-policy":                     "all",
 			"owner":                           "billing",
 		}
+
 		q := name(kind)
 		_, err := ch.QueueDeclare(q, true, false, false, false, given)
 		must(t, err)
@@ -49,6 +51,7 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 			Arguments args
 			Consumers []struct{ Arguments args } `json:"consumer_details"`
 		}
+
 		shared.API().Get(t, "queues/%2F/"+q, &got)
 		if fmt.Sprint(got.Arguments) != fmt.Sprint(given) {
 			t.Errorf("%s queue arguments = %v, want %v", kind, got.Arguments, given)
@@ -57,6 +60,7 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 			t.Errorf("%s queue consumers = %v, want one with arguments %v", kind, got.Consumers, own)
 		}
 	}
+
 	x := name("exchange")
 	must(t, ch.ExchangeDeclare(x, "fanout", true, false, false, false, own))
 	var got struct{ Arguments args }
@@ -69,11 +73,13 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 func TestRedeclareComparesOnlyKnownArguments(t *testing.T) {
 	t.Parallel()
 	ch := newChannel(t)
+
 	q := name("queue")
 	for _, owner := range []string{"billing", "shipping"} {
 		_, err := ch.QueueDeclare(q, true, false, false, false, args{"owner": owner, "x-queue-mode": "lazy"})
 		must(t, err)
 	}
+
 	_, err := ch.QueueDeclare(q, true, false, false, false, nil)
 	wantException(t, "redeclare without x-queue-mode", err, 406, "inequivalent arg 'x-queue-mode'")
 }
@@ -82,6 +88,7 @@ func TestInvalidKnownArgument(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
 	c, _ := shared.DialAMQP(t)
+
 	for _, tc := range []struct {
 		kind, name string
 		value      any
@@ -109,6 +116,7 @@ func TestInvalidKnownArgument(t *testing.T) {
 			args{"x-queue-type": tc.kind, tc.name: tc.value})
 		wantException(t, fmt.Sprintf("%s queue with %s=%v", tc.kind, tc.name, tc.value), err, 406, tc.text)
 	}
+
 	ch := channel(t, c)
 	_, err := ch.Consume(newQueue(t, ch), "", false, false, false, false, args{"x-priority": "high"})
 	wantException(t, "consume with x-priority=high", err, 406, "expected integer, got longstr")

@@ -24,6 +24,7 @@ func leanDial(b testing.TB, addr string) *lean {
 	nc, err := net.Dial("tcp", addr)
 	must(b, err)
 	b.Cleanup(func() { nc.Close() })
+
 	l := &lean{b: b, nc: nc, frames: wire.NewFrameReader(nc, 131072), out: []byte(wire.ProtocolHeader)}
 	l.call(0, nil)
 	l.call(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US"})
@@ -43,6 +44,7 @@ func (l *lean) call(channel uint16, m wire.Method) wire.Method {
 	must(l.b, err)
 	answer, err := wire.ReadMethod(fr.Payload)
 	must(l.b, err)
+
 	if c, ok := answer.(*wire.ConnectionClose); ok {
 		l.b.Fatal(c.ReplyText)
 	}
@@ -108,11 +110,13 @@ func BenchmarkConsume(b *testing.B) {
 			l.flush()
 		}
 	}
+
 	l.call(1, &wire.BasicQos{PrefetchCount: window})
 	wait.For(b, "the backlog", func() bool {
 		m := l.call(1, &wire.QueueDeclare{Queue: q, Passive: true})
 		return m.(*wire.QueueDeclareOk).MessageCount == uint32(b.N)
 	})
+
 	var d wire.Decoder
 	var deliver wire.BasicDeliver
 	var ack wire.BasicAck
@@ -226,6 +230,7 @@ func BenchmarkStreamReplay(b *testing.B) {
 					l.flush()
 				}
 			}
+
 			b.StopTimer()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "msg/s")
 			filler.call(1, &wire.QueueDelete{Queue: q})

@@ -16,6 +16,7 @@ func TestDeleteOkPrecedesConsumerCancel(t *testing.T) {
 	nc, err := net.Dial("tcp", shared.AMQP)
 	must(t, err)
 	defer nc.Close()
+
 	l := &lean{b: t, nc: nc, frames: wire.NewFrameReader(nc, 131072), out: []byte(wire.ProtocolHeader)}
 	l.call(0, nil)
 	l.call(0, &wire.ConnectionStartOk{
@@ -24,6 +25,7 @@ func TestDeleteOkPrecedesConsumerCancel(t *testing.T) {
 		Locale:           "en_US",
 		ClientProperties: wire.Table{{Name: "capabilities", Value: wire.Table{{Name: "consumer_cancel_notify", Value: true}}}},
 	})
+
 	l.out = wire.AppendMethod(l.out, 0, &wire.ConnectionTuneOk{ChannelMax: 2047, FrameMax: 131072})
 	l.call(0, &wire.ConnectionOpen{VirtualHost: "/"})
 	l.call(1, &wire.ChannelOpen{})
@@ -34,6 +36,7 @@ func TestDeleteOkPrecedesConsumerCancel(t *testing.T) {
 		l.call(1, consumeAll(q))
 		first := l.call(1, &wire.QueueDelete{Queue: q}).ID()
 		second := l.call(1, nil).ID()
+
 		if first != wire.IDQueueDeleteOk || second != wire.IDBasicCancel {
 			t.Fatalf("got %v and %v, want queue.delete-ok and basic.cancel", first, second)
 		}

@@ -20,6 +20,7 @@ func TestChangedPrefetch(t *testing.T) {
 		c, err := amqp091.DialConfig("amqp://guest:guest@"+shared.AMQP, amqp091.Config{Properties: args{"product": product}})
 		must(t, err)
 		defer c.Close()
+
 		ch := channel(t, c)
 		q := newQueue(t, ch)
 		fill(t, ch, q, 6)
@@ -30,6 +31,7 @@ func TestChangedPrefetch(t *testing.T) {
 		for range 6 - wantReady {
 			harness.Receive(t, deliveries)
 		}
+
 		if got := count(t, ch, q); got != wantReady {
 			t.Errorf("client %s: %d messages are ready, want %d", product, got, wantReady)
 		}
@@ -50,6 +52,7 @@ func TestAnyDeliveryModeIsPreserved(t *testing.T) {
 	t.Parallel()
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	for _, mode := range []uint8{1, 2, 3, 255} {
 		must(t, ch.Publish("", q, false, false, amqp091.Publishing{DeliveryMode: mode}))
 		if d, ok, err := ch.Get(q, true); err != nil || !ok || d.DeliveryMode != mode {
@@ -63,6 +66,7 @@ func TestPublishDoesNotRecreateDeletedQueue(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "deleted")
 	_, err := ch.QueueDelete("deleted", false, false, false)
 	must(t, err)

@@ -26,15 +26,18 @@ func TestDeadLetterByHeaders(t *testing.T) {
 		Body:    []byte("typed"),
 		Headers: amqp091.Table{"n": int64(1), "ok": true, "x-first-death-reason": "forged"},
 	})
+
 	if d := getSoon(t, ch, one); string(d.Body) != "typed" || d.Headers["n"] != int64(1) ||
 		d.Headers["ok"] != true || d.Headers["x-first-death-reason"] != "expired" {
 		t.Errorf("unexpected dead letter: %+v", d)
 	}
+
 	getSoon(t, ch, died)
 	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{
 		Body:    []byte("text"),
 		Headers: amqp091.Table{"n": "1", "ok": true},
 	})
+
 	getSoon(t, ch, died) // it was routed, and the text is no number
 	if n := count(t, ch, one) + count(t, ch, two); n != 0 {
 		t.Errorf("%d more messages", n)
@@ -61,6 +64,7 @@ func TestDeadLetterByHash(t *testing.T) {
 				harness.PublishConfirmed(t, ch, x, key, amqp091.Publishing{})
 				harness.PublishConfirmed(t, ch, x+"in", key, amqp091.Publishing{})
 			}
+
 			wait.Equal(t, "all messages", 2*messages, func() int { return count(t, ch, a) + count(t, ch, b) })
 			want := count(t, ch, a)
 			if want == 0 || want == 2*messages {
@@ -88,6 +92,7 @@ func TestDeadLetterKeys(t *testing.T) {
 		"x-dead-letter-exchange":    x,
 		"x-dead-letter-routing-key": "c",
 	})
+
 	for queue, key := range map[string]string{a: "a", b: "b", c: "c"} {
 		must(t, ch.QueueBind(queue, key, x, false, nil))
 	}
@@ -103,6 +108,7 @@ func TestDeadLetterKeys(t *testing.T) {
 			t.Errorf("CC, BCC, n = %s, want [a b] <nil> 7", got)
 		}
 	}
+
 	harness.PublishConfirmed(t, ch, "", over, amqp091.Publishing{Body: []byte("replaced"), Headers: keys})
 	d := getSoon(t, ch, c)
 	if got, want := deaths(d), fmt.Sprintf("%s expired 1  [%s a b];", over, over); got != want || d.RoutingKey != "c" {

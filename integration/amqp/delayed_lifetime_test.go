@@ -17,6 +17,7 @@ func TestDelayedMessagesEndWithTheirExchange(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	x, q := delayedQueue(t, ch, "fanout", "", nil)
 	other, otherQueue := delayedQueue(t, ch, "fanout", "", nil)
@@ -51,6 +52,7 @@ func retryQueue(t *testing.T, ch *amqp.Channel, args amqp.Table) string {
 func TestDeadLetterIsDelayedEveryTime(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
+
 	const delay = 200 * time.Millisecond
 	ch := newChannel(t)
 	q := retryQueue(t, ch, amqp.Table{})

@@ -43,6 +43,7 @@ func TestDelayedMessageIsNeverEarly(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
 	ch := newChannel(t)
+
 	x, q := delayedQueue(t, ch, "topic", "order.*", nil)
 	deliveries, returned := autoAck(t, ch, q), ch.NotifyReturn(make(chan amqp.Return, 16))
 	cases := map[string]struct {
@@ -58,6 +59,7 @@ func TestDelayedMessageIsNeverEarly(t *testing.T) {
 		"negative":   {int32(-3_600_000), int32(-3_600_000), 0},
 		"no number":  {"soon", "soon", 0},
 	}
+
 	start := time.Now()
 	must(t, ch.Publish(x, "order.new", true, false, delayedBy(int64(1)<<33, "in 99 days")))
 	for body, c := range cases {
@@ -74,6 +76,7 @@ func TestDelayedMessageIsNeverEarly(t *testing.T) {
 				d.Body, d.Exchange, d.RoutingKey, d.Headers, x, c.delivered)
 		}
 	}
+
 	if len(returned) > 0 {
 		t.Error("a mandatory delayed message was returned")
 	}
@@ -83,6 +86,7 @@ func TestEqualDelaysKeepPublishOrder(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
 	ch := newChannel(t)
+
 	x, q := delayedQueue(t, ch, "fanout", "", nil)
 	const n = 5000
 	for i := range n {
@@ -109,6 +113,7 @@ func TestDelayedRouting(t *testing.T) {
 		}
 		return d
 	}
+
 	run("typed headers", func(t *testing.T, ch *amqp.Channel) {
 		x, q := delayedQueue(t, ch, "headers", "", amqp.Table{"level": int32(3)})
 		for _, level := range []any{"3", int64(3)} {
@@ -118,6 +123,7 @@ func TestDelayedRouting(t *testing.T) {
 		}
 		want(t, ch, q, "int64")
 	})
+
 	run("BCC", func(t *testing.T, ch *amqp.Channel) {
 		x, q := delayedQueue(t, ch, "direct", "hidden", nil)
 		p := delayedBy(20, "copy")
@@ -127,6 +133,7 @@ func TestDelayedRouting(t *testing.T) {
 			t.Errorf("BCC was delivered: %v", d.Headers)
 		}
 	})
+
 	run("TTL starts when due", func(t *testing.T, ch *amqp.Channel) {
 		x, q := delayedQueue(t, ch, "direct", "", nil)
 		deliveries, p := autoAck(t, ch, q), delayedBy(1500, "fresh")
@@ -136,6 +143,7 @@ func TestDelayedRouting(t *testing.T) {
 			t.Errorf("expiration = %q, want %q", d.Expiration, p.Expiration)
 		}
 	})
+
 	run("behind another exchange", func(t *testing.T, ch *amqp.Channel) {
 		x, later := delayedQueue(t, ch, "fanout", "", nil)
 		front, now := name("front"), name("now")
@@ -150,6 +158,7 @@ func TestDelayedRouting(t *testing.T) {
 			}
 		}
 	})
+
 	run("dead letter", func(t *testing.T, ch *amqp.Channel) {
 		x, q := delayedQueue(t, ch, "fanout", "", nil)
 		source, err := ch.QueueDeclare(name("source"), true, false, false, false, amqp.Table{
@@ -158,10 +167,12 @@ func TestDelayedRouting(t *testing.T) {
 		})
 		must(t, err)
 		must(t, ch.Publish("", source.Name, false, false, delayedBy(100, "retry")))
+
 		if d := want(t, ch, q, "retry"); d.Headers["x-delay"] != int32(-100) || d.Headers["x-first-death-queue"] != source.Name {
 			t.Errorf("headers = %v, want x-delay -100 and the dead-letter history", d.Headers)
 		}
 	})
+
 	run("unroutable is counted", func(t *testing.T, ch *amqp.Channel) {
 		x, _ := delayedQueue(t, ch, "direct", "bound", nil)
 		before := shared.Discards(t)["delayed_failed"]
@@ -178,6 +189,7 @@ func TestRetainWithContentRoutedExchange(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			ch := newChannel(t)
+
 			x := name("exchange")
 			q := name("queue")
 			root := name("retained")
@@ -209,6 +221,7 @@ func TestRetainWithContentRoutedExchange(t *testing.T) {
 func TestDelayedExchangeDeclaration(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
+
 	existing, _ := delayedQueue(t, newChannel(t), "direct", "", nil)
 	for _, tc := range []struct {
 		exchange string
@@ -264,6 +277,7 @@ func TestDelayedMessagesSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	x, q := delayedQueue(t, ch, "fanout", "", nil)
 	const n = 3000
 	publishDelayed(t, ch, x, n, 8, func(i int) int { return i + 1 })
@@ -272,6 +286,7 @@ func TestDelayedMessagesSurviveRestart(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
+
 	b.Run()
 	_, ch = b.DialAMQP(t)
 	if duplicates := receiveAll(t, autoAck(t, ch, q), n); duplicates > n/2 {
@@ -284,6 +299,7 @@ func TestDelayedMessagesSurviveFailover(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	leader, err := c.Leader(harness.Timeout)
 	must(t, err)
 	follower := c.Nodes[leader.ID%3]
@@ -304,6 +320,7 @@ func TestDelayedMessagesSurviveFailover(t *testing.T) {
 func BenchmarkDelayed(b *testing.B) {
 	node := harness.Start(b)
 	_, ch := node.DialAMQP(b)
+
 	x, q := delayedQueue(b, ch, "fanout", "", nil)
 	// Messages are due between two and three windows after the start, in milliseconds.
 	window := b.N/20 + 100
@@ -317,12 +334,14 @@ func BenchmarkDelayed(b *testing.B) {
 	}
 	waiting, _, _ := node.Memory()
 	deliveries := autoAck(b, ch, q)
+
 	wait.AtLeast(wait.Within(b, time.Hour), "the first messages are due", int64(2*window), func() int64 {
 		return time.Since(start).Milliseconds()
 	})
 	if duplicates := receiveAll(b, deliveries, b.N); duplicates > 0 {
 		b.Errorf("got %d duplicates, want none", duplicates)
 	}
+
 	_, peak, _ := node.Memory()
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64(b.N)/published.Seconds(), "publishes/s")

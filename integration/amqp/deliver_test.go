@@ -38,6 +38,7 @@ func TestSharedBacklog(t *testing.T) {
 				if int(n) < last {
 					t.Errorf("out of order: message %d after %d", n, last)
 				}
+
 				last = int(n)
 				mu.Lock()
 				seen[n]++
@@ -49,6 +50,7 @@ func TestSharedBacklog(t *testing.T) {
 			}
 		}()
 	}
+
 	must(t, ch.Confirm(false))
 	confirms := ch.NotifyPublish(make(chan amqp091.Confirmation, total))
 	for i := range total {
@@ -56,11 +58,13 @@ func TestSharedBacklog(t *testing.T) {
 			Body: binary.BigEndian.AppendUint32(nil, uint32(i)),
 		}))
 	}
+
 	for i := range total {
 		if f := harness.Receive(t, confirms); !f.Ack || f.DeliveryTag != uint64(i+1) {
 			t.Fatalf("confirm %d: %+v", i, f)
 		}
 	}
+
 	done.Wait()
 	if len(seen) != total {
 		t.Errorf("%d different ones", len(seen))
@@ -91,6 +95,7 @@ func TestRequeueKeepsOrder(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			own := newChannel(t)
 			q := newQueue(t, own)
+
 			fill(t, own, q, 6)
 			c, ch := shared.DialAMQP(t)
 			must(t, ch.Qos(4, 0, false))
@@ -104,6 +109,7 @@ func TestRequeueKeepsOrder(t *testing.T) {
 			harness.Receive(t, deliveries) // 4 takes its place
 			must(t, ch.Cancel("c", false))
 			must(t, back(c, ch, held[0], amqp091.Delivery{DeliveryTag: 5, Acknowledger: ch}))
+
 			wait.Equal(t, "five to be ready", 5, func() int { return count(t, own, q) })
 			for _, want := range []byte{0, 2, 3, 4, 5} {
 				m, ok, err := own.Get(q, true)
@@ -118,6 +124,7 @@ func TestRequeueKeepsOrder(t *testing.T) {
 func TestRejectedDoesNotComeBack(t *testing.T) {
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	fill(t, ch, q, 3)
 	for i := range 3 {
 		m, ok, err := ch.Get(q, false)
@@ -126,6 +133,7 @@ func TestRejectedDoesNotComeBack(t *testing.T) {
 		}
 		must(t, m.Reject(false))
 	}
+
 	if _, ok, err := ch.Get(q, true); ok || err != nil {
 		t.Error("rejected message was redelivered", err)
 	}
@@ -134,6 +142,7 @@ func TestRejectedDoesNotComeBack(t *testing.T) {
 func TestPrefetchIsPerConsumer(t *testing.T) {
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	fill(t, ch, q, 50)
 	var feeds []<-chan amqp091.Delivery
 	for _, n := range []int{1, 7} {
@@ -142,6 +151,7 @@ func TestPrefetchIsPerConsumer(t *testing.T) {
 		must(t, err)
 		feeds = append(feeds, d)
 	}
+
 	wait.Equal(t, "both to be full", 42, func() int { return count(t, ch, q) })
 	d := harness.Receive(t, feeds[0])
 	must(t, d.Ack(false))
@@ -151,6 +161,7 @@ func TestPrefetchIsPerConsumer(t *testing.T) {
 func TestCancelKeepsTheUnacked(t *testing.T) {
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	fill(t, ch, q, 10)
 	must(t, ch.Qos(3, 0, false))
 	deliveries, err := ch.Consume(q, "c", false, false, false, false, nil)
@@ -161,12 +172,14 @@ func TestCancelKeepsTheUnacked(t *testing.T) {
 	for d := range deliveries { // the library closes it after the deliveries that precede cancel-ok
 		held = append(held, d)
 	}
+
 	if len(held) != 3 || count(t, ch, q) != 7 {
 		t.Fatalf("%d held, %d ready", len(held), count(t, ch, q))
 	}
 	if got, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil || got.Consumers != 0 {
 		t.Errorf("queue = %+v, %v; want no consumers", got, err)
 	}
+
 	if _, err := newChannel(t).Consume(q, "other", true, true, false, false, nil); err != nil {
 		t.Errorf("cancelled consumer blocks an exclusive consumer: %v", err)
 	}
@@ -181,6 +194,7 @@ func TestCancelKeepsTheUnacked(t *testing.T) {
 func TestQueueDeleteCancelsConsumer(t *testing.T) {
 	c, ch := shared.DialAMQP(t)
 	q := newQueue(t, ch)
+
 	fill(t, ch, q, 1)
 	deliveries, err := ch.Consume(q, "tag", false, false, false, false, nil)
 	must(t, err)
@@ -188,9 +202,11 @@ func TestQueueDeleteCancelsConsumer(t *testing.T) {
 	cancels := ch.NotifyCancel(make(chan string, 1))
 	_, err = channel(t, c).QueueDelete(q, false, false, false)
 	must(t, err)
+
 	if tag := harness.Receive(t, cancels); tag != "tag" {
 		t.Error(tag)
 	}
+
 	must(t, d.Ack(false)) // of no effect, and no error
 	newQueue(t, ch)
 }
@@ -198,6 +214,7 @@ func TestQueueDeleteCancelsConsumer(t *testing.T) {
 func TestAutoAckSettlesAtOnce(t *testing.T) {
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	fill(t, ch, q, 100)
 	deliveries, err := ch.Consume(q, "", true, false, false, false, nil)
 	must(t, err)
@@ -206,6 +223,7 @@ func TestAutoAckSettlesAtOnce(t *testing.T) {
 			t.Fatalf("delivery %d has wrong body %v", i, d.Body)
 		}
 	}
+
 	must(t, ch.Close())
 	if n := count(t, newChannel(t), q); n != 0 {
 		t.Errorf("%d auto-acked messages were requeued", n)
@@ -217,6 +235,7 @@ func TestShareAddress(t *testing.T) {
 	ownOnly(t)
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	address := "$share/audit/" + q
 	audit, err := ch.Consume(address, "", false, false, false, false, nil)
 	must(t, err)
@@ -238,6 +257,7 @@ func TestLargeMessages(t *testing.T) {
 	q := newQueue(t, ch)
 	deliveries, err := ch.Consume(q, "", false, false, false, false, nil)
 	must(t, err)
+
 	for _, n := range []int{0, 131_064, 131_065, 5 << 20, 16 << 20} {
 		body := bytes.Repeat([]byte{byte(n)}, n)
 		closed := ch.NotifyClose(make(chan *amqp091.Error, 1))
@@ -246,6 +266,7 @@ func TestLargeMessages(t *testing.T) {
 		if !c.Wait() {
 			t.Fatalf("%d bytes are not confirmed: %v", n, <-closed)
 		}
+
 		d := harness.Receive(t, deliveries)
 		if !bytes.Equal(d.Body, body) {
 			t.Errorf("body changed: sent %d bytes, received %d", n, len(d.Body))
@@ -281,6 +302,7 @@ func TestPropertiesComeBack(t *testing.T) {
 		AppId:           "h",
 		Body:            []byte("body"),
 	}
+
 	for _, p := range []amqp091.Publishing{
 		full,
 		{},
@@ -291,6 +313,7 @@ func TestPropertiesComeBack(t *testing.T) {
 		if err != nil || !ok {
 			t.Fatal(ok, err)
 		}
+
 		back := amqp091.Publishing{
 			Headers:         m.Headers,
 			ContentType:     m.ContentType,
@@ -307,6 +330,7 @@ func TestPropertiesComeBack(t *testing.T) {
 			AppId:           m.AppId,
 			Body:            m.Body,
 		}
+
 		if len(p.Headers) == 0 {
 			back.Headers = nil
 		}

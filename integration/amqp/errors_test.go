@@ -702,6 +702,7 @@ func newWorld(t *testing.T, other *amqp091.Channel) *fixture {
 		internal: name("internal"),
 		missing:  name("missing"),
 	}
+
 	w.c, w.ch = shared.DialAMQP(t)
 	_, err := other.QueueDeclare(w.queue, true, false, false, false, nil)
 	must(t, err)
@@ -720,6 +721,7 @@ func TestRefusals(t *testing.T) {
 				t.Skip("RabbitMQ 3 answers 503")
 			}
 			w := newWorld(t, other)
+
 			closed := w.ch.NotifyClose(make(chan *amqp091.Error, 1))
 			connClosed := w.c.NotifyClose(make(chan *amqp091.Error, 1))
 			err := tc.do(w)
@@ -730,6 +732,7 @@ func TestRefusals(t *testing.T) {
 				}
 				e = harness.Receive(t, closed)
 			}
+
 			want := tc.text
 			if tc.own != "" && !external {
 				want = tc.own
@@ -737,6 +740,7 @@ func TestRefusals(t *testing.T) {
 			if e == nil || e.Code != tc.code || !strings.Contains(e.Reason, " - "+w.fill(want)) {
 				t.Errorf("%v\nwant %d %s", e, tc.code, w.fill(want))
 			}
+
 			hard := tc.code >= 500 || tc.code == 320
 			if hard {
 				_ = harness.Receive(t, connClosed)

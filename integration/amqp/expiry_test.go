@@ -49,13 +49,16 @@ func TestExpiresArgument(t *testing.T) {
 			t.Errorf("%v: %v, want %q", v, err, want)
 		}
 	}
+
 	_, err := newChannel(t).QueueDeclare(name("q"), true, false, false, false, amqp091.Table{
 		"x-queue-type": "stream",
 		"x-expires":    int32(5),
 	})
+
 	if e, ok := err.(*amqp091.Error); !ok || !strings.HasSuffix(e.Reason, "' of queue type rabbit_stream_queue") {
 		t.Errorf("declare stream = %v, want an invalid argument error", err)
 	}
+
 	q := name("q")
 	_, err = newChannel(t).QueueDeclare(q, true, false, false, false, amqp091.Table{"x-expires": int32(60000)})
 	must(t, err)
@@ -91,6 +94,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 		must(t, ch.QueueBind(n, n, "amq.direct", false, nil))
 		unused = append(unused, n)
 	}
+
 	for _, n := range unused {
 		waitExpired(t, confirming(t), n)
 	}
@@ -98,6 +102,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 	harness.Receive(t, got)
 	must(t, ch.Cancel("tag", false))
 	waitExpired(t, ch, used)
+
 	if _, _, err := newChannel(t).Get(used, true); err == nil { // a passive declare would miss it
 		t.Error("a late publish recreated the queue")
 	}

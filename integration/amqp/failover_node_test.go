@@ -40,6 +40,7 @@ func newFailoverNode(t *testing.T) *failoverNode {
 			Cluster: node.Cluster{Listen: address, Join: join, DataGroups: 1, Heartbeat: 500 * time.Millisecond},
 		}
 	}
+
 	s := &failoverNode{t: t}
 	own := config("1")
 	s.peerConfig = config("2", own.Cluster.Listen)

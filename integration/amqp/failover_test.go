@@ -26,6 +26,7 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	slow.Skip(t)
 	s := newFailoverNode(t)
 	c := s.dial()
+
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
 	pub, con := channel(t, c), channel(t, c)
 	harness.Declare(t, pub, "q")
@@ -34,6 +35,7 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	harness.Must(t, con.Qos(5, 0, false))
 	deliveries, err := con.Consume("q", "", false, false, false, false, nil)
 	harness.Must(t, err)
+
 	// Both goroutines end before the connection is closed, so that a failure reports only its cause.
 	var clients sync.WaitGroup
 	t.Cleanup(clients.Wait)
@@ -56,6 +58,7 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 			}
 		}
 	})
+
 	seen := make(chan map[string]bool, 1)
 	wanted := make(chan int, 1)
 	clients.Go(func() {
@@ -87,10 +90,12 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 			}
 		}
 	})
+
 	for range 20 {
 		s.StepDown()
 		s.Lead()
 	}
+
 	stopPublishing()
 	n := <-published
 	for i := range n {
@@ -105,6 +110,7 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 			t.Fatalf("%d of %d were confirmed", i, n)
 		}
 	}
+
 	wanted <- n
 	if got := len(<-seen); got != n {
 		t.Errorf("%d of %d were consumed", got, n)
@@ -118,6 +124,7 @@ func TestAMQPWithoutLeader(t *testing.T) {
 	slow.Skip(t)
 	s := newFailoverNode(t)
 	c := s.dial()
+
 	blocked := c.NotifyBlocked(make(chan amqp.Blocking, 10))
 	ch, other := channel(t, c), channel(t, s.dial())
 	harness.Declare(t, ch, "q")
@@ -125,22 +132,27 @@ func TestAMQPWithoutLeader(t *testing.T) {
 	s.LoseQuorum()
 	confirm, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{Body: []byte("1")})
 	harness.Must(t, err)
+
 	if b := <-blocked; !b.Active || b.Reason != "low on nodes" {
 		t.Errorf("notification = %+v, want blocked for lack of a leader", b)
 	}
+
 	declared := make(chan error, 1)
 	go func() {
 		_, err := other.QueueDeclare("later", true, false, false, false, nil)
 		declared <- err
 	}()
+
 	s.RestoreQuorum()
 	if !confirm.Wait() {
 		t.Error("the publish was refused")
 	}
+
 	harness.Must(t, <-declared)
 	if b := <-blocked; b.Active {
 		t.Errorf("notification = %+v, want unblocked", b)
 	}
+
 	d, ok, err := ch.Get("q", true)
 	if err != nil || !ok || string(d.Body) != "1" {
 		t.Errorf("basic.get = %q, %v, %v; want message 1", d.Body, ok, err)
@@ -152,6 +164,7 @@ func TestNoAckDuringLeaderTransfers(t *testing.T) {
 	slow.Skip(t)
 	s := newFailoverNode(t)
 	c := s.dial()
+
 	ch, shared := channel(t, c), channel(t, c)
 	for _, q := range []string{"noack", "get", "a", "b"} {
 		harness.Declare(t, ch, q)
@@ -163,6 +176,7 @@ func TestNoAckDuringLeaderTransfers(t *testing.T) {
 	harness.Must(t, err)
 	b, err := shared.Consume("b", "b", false, false, false, false, nil)
 	harness.Must(t, err)
+
 	for round := range 3 {
 		body := fmt.Append(nil, round)
 		for _, q := range []string{"noack", "get", "a", "b"} {
@@ -181,10 +195,12 @@ func TestNoAckDuringLeaderTransfers(t *testing.T) {
 				t.Fatalf("%s: timed out waiting for a delivery", name)
 			}
 		}
+
 		d, ok, err := ch.Get("get", false)
 		if err != nil || !ok || string(d.Body) != string(body) {
 			t.Errorf("get: %q, %v, %v", d.Body, ok, err)
 		}
+
 		harness.Must(t, d.Ack(false))
 		// Ensure that the acks are processed before the leader changes.
 		_, err = shared.QueueDeclarePassive("a", true, false, false, false, nil)

@@ -73,6 +73,7 @@ func TestDeadLetterHops(t *testing.T) {
 		DeliveryMode: 2,
 		Headers:      amqp091.Table{"k": int32(1), "s": "x", "x-death": "forged", "x-first-death-queue": "forged"},
 	})
+
 	var first amqp091.Delivery
 	wait.For(t, "the expired message", func() bool {
 		var ok bool
@@ -85,11 +86,13 @@ func TestDeadLetterHops(t *testing.T) {
 		first.Expiration != "" || first.Exchange != x1 || first.RoutingKey != a {
 		t.Errorf("first hop: %q, want %q; %+v", got, want, first)
 	}
+
 	must(t, first.Reject(false))
 	last := getSoon(t, ch, d)
 	if got, want := deaths(last), fmt.Sprintf("%s rejected 1 %s [%s];%s expired 1  [%s];", b, x1, a, a, a); got != want {
 		t.Errorf("second hop: %q, want %q", got, want)
 	}
+
 	h := last.Headers
 	if string(last.Body) != "one" || last.ContentType != "text/plain" ||
 		last.MessageId != "m1" || last.Priority != 3 || last.DeliveryMode != 2 ||
@@ -112,12 +115,14 @@ func TestDeadLetterCycle(t *testing.T) {
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": ""})
 	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("round")})
 	wait.Equal(t, "its end", 0, func() int { return count(t, ch, q) })
+
 	later := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(150)})
 	harness.PublishConfirmed(t, ch, "", later, amqp091.Publishing{})
 	wait.Equal(t, "the time in which it would have come back", 0, func() int { return count(t, ch, later) })
 	if n := count(t, ch, q); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
 	}
+
 	retry, work := name("wait"), name("work")
 	_, err := ch.QueueDeclare(work, true, false, false, false, amqp091.Table{
 		"x-dead-letter-exchange":    "",
@@ -139,6 +144,7 @@ func TestDeadLetterCycle(t *testing.T) {
 			must(t, err)
 			return ok
 		})
+
 		want := ""
 		if round > 0 {
 			want = fmt.Sprintf("%s expired %d  [%s];%s rejected %d  [%s];", retry, round, retry, work, round, work)
@@ -159,6 +165,7 @@ func TestPoisonMessage(t *testing.T) {
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": dead,
 	})
+
 	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("poison")})
 	n := 0
 	for count(t, ch, dead) == 0 {
@@ -170,9 +177,11 @@ func TestPoisonMessage(t *testing.T) {
 		if got, _ := d.Headers["x-delivery-count"].(int64); int(got) != n {
 			t.Fatalf("delivery %d has count %d", n, got)
 		}
+
 		n++
 		must(t, d.Reject(true))
 	}
+
 	if n != 21 {
 		t.Errorf("%d deliveries, want 21", n)
 	}
@@ -201,6 +210,7 @@ func TestOverflow(t *testing.T) {
 				"x-dead-letter-exchange":    "",
 				"x-dead-letter-routing-key": dead,
 			})
+
 			acks := ""
 			for i := range 4 {
 				c, err := ch.PublishWithDeferredConfirm("", q, false, false, amqp091.Publishing{Body: []byte(fmt.Sprint(i))})
@@ -211,12 +221,14 @@ func TestOverflow(t *testing.T) {
 					acks += "-"
 				}
 			}
+
 			if acks != want.acks || count(t, ch, q) != 2 {
 				t.Errorf("acks %s, %d ready", acks, count(t, ch, q))
 			}
 			if d := getSoon(t, ch, q); string(d.Body) != want.first {
 				t.Errorf("the first is %s", d.Body)
 			}
+
 			got := ""
 			for range strings.Count(want.dead, " ") {
 				got += string(getSoon(t, ch, dead).Body) + " "
@@ -242,11 +254,13 @@ func TestTimeToLive(t *testing.T) {
 	if d := time.Since(begin); d < 190*time.Millisecond {
 		t.Errorf("message expired after %v, want 200ms", d)
 	}
+
 	now := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(0)})
 	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("nobody waits")})
 	if n := count(t, ch, now); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
 	}
+
 	got, err := ch.Consume(now, "", true, false, false, false, nil)
 	must(t, err)
 	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("somebody waits")})
@@ -274,6 +288,7 @@ func TestLimitArguments(t *testing.T) {
 			t.Errorf("%v: %v, want %q", args, err, want)
 		}
 	}
+
 	ch := newChannel(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(10)})
 	_, err := ch.QueueDeclare(q, true, false, false, false, amqp091.Table{"x-message-ttl": int64(10)})

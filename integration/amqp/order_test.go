@@ -34,6 +34,7 @@ func TestPublishIsSeen(t *testing.T) {
 					must(t, err)
 					return d
 				}
+
 				declare()
 				seen(t, ch, n, declare)
 			})
@@ -47,12 +48,14 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 			send(t, ch, "", n, fmt.Sprint(i))
 		}
 	}
+
 	for i := range 10 {
 		send(t, ch, "", n, fmt.Sprint(i))
 		if d, ok, err := ch.Get(n, true); err != nil || !ok || string(d.Body) != fmt.Sprint(i) {
 			t.Fatalf("get after publish %d: %q, %v, %v", i, d.Body, ok, err)
 		}
 	}
+
 	for i := range 5 {
 		put(50)
 		if passive := count(t, ch, n); passive != 50 {
@@ -61,6 +64,7 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 		if purged, err := ch.QueuePurge(n, false); err != nil || purged != 50 {
 			t.Errorf("round %d: purged %d, %v", i, purged, err)
 		}
+
 		put(20)
 		if purged, err := ch.QueuePurge(n, false); err != nil || purged != 20 {
 			t.Errorf("round %d: purged %d at once, %v", i, purged, err)
@@ -69,6 +73,7 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 			t.Errorf("round %d: %d messages came back after a purge", i, left)
 		}
 	}
+
 	put(30)
 	if again := declare(); again.Messages != 30 {
 		t.Errorf("redeclared queue has %d messages, want 30", again.Messages)
@@ -76,6 +81,7 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 	if deleted, err := ch.QueueDelete(n, false, false, false); err != nil || deleted != 30 {
 		t.Errorf("deleted with %d, %v", deleted, err)
 	}
+
 	declare()
 	put(1)
 	_, err := ch.QueueDelete(n, false, true, false)
@@ -114,6 +120,7 @@ func TestClosedInOrder(t *testing.T) {
 func TestPublishThenUnbind(t *testing.T) {
 	ch := newChannel(t)
 	q := newQueue(t, ch)
+
 	must(t, ch.QueueBind(q, "", "amq.fanout", false, nil))
 	send(t, ch, "amq.fanout", "", "1")
 	must(t, ch.QueueUnbind(q, "", "amq.fanout", nil))

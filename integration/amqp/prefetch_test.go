@@ -37,6 +37,7 @@ func TestPrefetchThroughFollower(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1})
+
 	leader, err := c.Leader(harness.Timeout)
 	must(t, err)
 	follower := c.Nodes[leader.ID%3]
@@ -49,6 +50,7 @@ func testNoAckConsumerWaits(t *testing.T, at harness.Addresses) {
 		_, ch := at.DialAMQP(t)
 		_, publisher := at.DialAMQP(t)
 		acked, unacked := newQueue(t, ch), newQueue(t, ch)
+
 		var noAck <-chan amqp091.Delivery
 		if noAckFirst {
 			noAck = autoAck(t, ch, unacked)
@@ -62,6 +64,7 @@ func testNoAckConsumerWaits(t *testing.T, at harness.Addresses) {
 			noAck = autoAck(t, ch, unacked)
 		}
 		fill(t, publisher, unacked, 20)
+
 		wantReady(t, "with a full prefetch", ch, unacked, 20)
 		must(t, held.Ack(false))
 		receiveN(t, noAck, 20)
@@ -79,6 +82,7 @@ func TestPyAMQPPrefetchIsPerConsumer(t *testing.T) {
 	c, err := amqp091.DialConfig("amqp://guest:guest@"+shared.AMQP, amqp091.Config{Properties: args{"product": "py-amqp"}})
 	must(t, err)
 	defer c.Close()
+
 	ch, publisher := channel(t, c), newChannel(t)
 	must(t, ch.Qos(1, 0, false))
 	queues := []string{newQueue(t, ch), newQueue(t, ch)}
@@ -103,11 +107,13 @@ func TestPyAMQPPrefetchIsPerConsumer(t *testing.T) {
 		harness.Receive(t, consumers[i])
 		wantReady(t, "prefetch lowered to 4", ch, q, 4)
 	}
+
 	wait.For(t, "the HTTP API lists the new prefetch", func() bool {
 		var listed []struct {
 			Prefetch int `json:"prefetch_count"`
 			Queue    struct{ Name string }
 		}
+
 		shared.API().Get(t, "consumers", &listed)
 		for _, k := range listed {
 			if k.Queue.Name == queues[0] {
@@ -146,6 +152,7 @@ func testBurstStays(t *testing.T, at harness.Addresses, priority int32, global b
 		send(t, publisher, "", q, fmt.Sprint(i))
 	}
 	must(t, publisher.TxCommit())
+
 	if got := string(harness.Receive(t, standby).Body); got != "100" {
 		t.Fatalf("the standby's first message is %s, want 100", got)
 	}

@@ -80,6 +80,7 @@ func (q *testQueue) drain(want string) {
 		}
 		got += letter(d)
 	}
+
 	if got != want {
 		q.t.Fatalf("queue held %q, want %q", got, want)
 	}
@@ -159,6 +160,7 @@ func TestPriorityWithLengthLimit(t *testing.T) {
 			"x-dead-letter-exchange":    "",
 			"x-dead-letter-routing-key": dead.name,
 		})
+
 		q.publish("abc", 1, 3, 2)
 		dead.awaitReady(1)
 		dead.drain("b")
@@ -171,6 +173,7 @@ func TestPriorityWithExpiryAndPurge(t *testing.T) {
 	t.Parallel()
 	dead := newTestQueue(t, shared, args{"x-max-priority": 5})
 	q := newTestQueue(t, shared, args{"x-max-priority": 5, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.name})
+
 	dead.publish("x")
 	q.publish("ab", 0, 1)
 	confirmed(t, q.ch, "", q.name, amqp091.Publishing{Body: []byte("c"), Priority: 4, Expiration: "20"})
@@ -192,6 +195,7 @@ func TestPrioritiesSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	q := newTestQueue(t, b.Addresses, args{"x-max-priority": 5})
+
 	q.publish("abcdef", 0, 2, 5, 2, 5, 1)
 	must(t, q.get("c").Ack(false))
 	q.get("e")

@@ -17,9 +17,11 @@ func TestServerNamedQueue(t *testing.T) {
 	if len(q.Name) < 20 || q.Name[:8] != "amq.gen-" {
 		t.Errorf("queue name = %q, want amq.gen-...", q.Name)
 	}
+
 	must(t, ch.QueueBind("", "", "amq.direct", false, nil)) // "" is the queue declared last, as key too
 	send(t, ch, "amq.direct", q.Name, "a")
 	wait.Equal(t, "the message", 1, func() int { return count(t, ch, q.Name) })
+
 	must(t, ch.QueueUnbind("", "", "amq.direct", nil))
 	send(t, ch, "amq.direct", q.Name, "b")
 	if n := count(t, ch, q.Name); n != 1 {
@@ -77,6 +79,7 @@ func TestDeclareAgain(t *testing.T) {
 			}
 		}
 	}
+
 	for range 2 {
 		must(t, ch.ExchangeDeclare("amq.topic", "topic", true, false, false, false, nil))
 		must(t, ch.ExchangeDeclare("amq.fanout", "fanout", true, false, false, false, nil))
@@ -89,6 +92,7 @@ func TestDeclareAgain(t *testing.T) {
 func TestExclusiveQueue(t *testing.T) {
 	c, ch := shared.DialAMQP(t)
 	other, _ := shared.DialAMQP(t)
+
 	n := name("exclusive")
 	_, err := ch.QueueDeclare(n, true, false, true, false, nil)
 	must(t, err)
@@ -108,6 +112,7 @@ func TestAutoDelete(t *testing.T) {
 	if gone(t, c, n) {
 		t.Fatal("auto-delete queue was deleted before its first consumer")
 	}
+
 	must(t, ch.Confirm(false))
 	confirmed(t, ch, "", n, amqp091.Publishing{Body: []byte("a")})
 	cancels := ch.NotifyCancel(make(chan string, 2))
@@ -115,11 +120,13 @@ func TestAutoDelete(t *testing.T) {
 		_, err = ch.Consume(n, tag, false, false, false, false, nil)
 		must(t, err)
 	}
+
 	wait.Equal(t, "the delivery", 0, func() int { return count(t, ch, n) }) // never acked
 	must(t, ch.Cancel("one", false))
 	if gone(t, c, n) {
 		t.Fatal("auto-delete queue was deleted while it had a consumer")
 	}
+
 	must(t, ch.Cancel("two", false))
 	wait.For(t, "the end of the queue", func() bool { return gone(t, c, n) })
 	must(t, ch.Cancel("none", false)) // round trip to receive all earlier frames
@@ -152,16 +159,19 @@ func TestCountsOfReadyAndConsumers(t *testing.T) {
 	harness.Receive(t, d)
 	last := harness.Receive(t, d)
 	got, err := ch.QueueDeclare(q, true, false, false, false, nil)
+
 	if err != nil || got.Messages != 3 || got.Consumers != 1 {
 		t.Errorf("queue = %+v, %v; want 3 messages and 1 consumer", got, err)
 	}
 	if n, err := ch.QueuePurge(q, false); n != 3 || err != nil {
 		t.Errorf("purge = %d, %v; want 3", n, err)
 	}
+
 	must(t, last.Nack(true, true)) // unacked ones are not purged
 	if m := harness.Receive(t, d); !m.Redelivered {
 		t.Error("not marked")
 	}
+
 	must(t, ch.Cancel("c", false))
 	must(t, recoverAll(ch, true))
 	wait.Equal(t, "both to be ready", 2, func() int { return count(t, ch, q) })
@@ -171,6 +181,7 @@ func TestCountsOfReadyAndConsumers(t *testing.T) {
 	if n, err := ch.QueueDelete(q, false, false, false); n != 0 || err != nil {
 		t.Errorf("delete missing queue = %d, %v; want 0, nil", n, err)
 	}
+
 	must(t, ch.ExchangeDelete(name("missing"), false, false))
 	q = newQueue(t, ch)
 	must(t, ch.QueueUnbind(q, "never", "amq.topic", nil))
@@ -192,14 +203,17 @@ func TestBindingsRoute(t *testing.T) {
 		confirmed(t, ch, topic, key, amqp091.Publishing{})
 	}
 	confirmed(t, ch, fan, "any", amqp091.Publishing{})
+
 	if a, s := count(t, ch, all), count(t, ch, some); a != 6 || s != 3 {
 		t.Errorf("queues have %d and %d messages, want 6 and 3", a, s)
 	}
+
 	must(t, ch.QueueUnbind(some, "a.*.c", topic, nil))
 	confirmed(t, ch, topic, "a.b.c", amqp091.Publishing{})
 	if s := count(t, ch, some); s != 3 {
 		t.Errorf("%d after the unbind", s)
 	}
+
 	m, ok, err := ch.Get(some, true)
 	if err != nil || !ok || m.Exchange != topic || m.RoutingKey != "a.b.c" {
 		t.Errorf("basic.get = %+v, %v; want the original exchange and key", m, err)
@@ -211,6 +225,7 @@ func TestBindingsRoute(t *testing.T) {
 func TestQueueMadeByPublish(t *testing.T) {
 	ownOnly(t)
 	conn, ch := shared.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	n := name("made")
 	confirmed(t, ch, "", n, amqp091.Publishing{Body: []byte("first")})
@@ -218,6 +233,7 @@ func TestQueueMadeByPublish(t *testing.T) {
 	if err != nil || q.Messages != 1 {
 		t.Errorf("queue = %+v, %v; want 1 message", q, err)
 	}
+
 	n = name("mandatory")
 	returns := ch.NotifyReturn(make(chan amqp091.Return, 1))
 	c, err := ch.PublishWithDeferredConfirm("", n, true, false, amqp091.Publishing{})
@@ -238,6 +254,7 @@ func TestExpiration(t *testing.T) {
 	confirmed(t, ch, "", q, amqp091.Publishing{Expiration: "600000", Body: []byte("stays")})
 	<-time.After(10 * time.Millisecond) // the test depends on elapsed time
 	m, ok, err := ch.Get(q, true)
+
 	if err != nil || !ok || string(m.Body) != "stays" || m.Expiration != "600000" {
 		t.Errorf("basic.get = %s %q, %v; want the unexpired message", m.Body, m.Expiration, err)
 	}

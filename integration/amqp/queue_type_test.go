@@ -20,6 +20,7 @@ func TestDeliveryCount(t *testing.T) {
 			amqp091.Publishing{Headers: args{"a": int32(1), "b": "text"}}))
 		deliveries, err := ch.Consume(q, "", false, false, false, false, nil)
 		must(t, err)
+
 		for i := range 4 {
 			d := harness.Receive(t, deliveries)
 			want := any(int64(i))
@@ -73,6 +74,7 @@ func TestStreamRefusals(t *testing.T) {
 			t.Errorf("%s: wrong error %v", what, err)
 		}
 	}
+
 	ch := newChannel(t)
 	q := name("stream")
 	_, err := ch.QueueDeclare(q, true, false, false, false, args{"x-queue-type": "stream"})
@@ -94,10 +96,12 @@ func reason(code int) string {
 func TestQueueNames(t *testing.T) {
 	ownOnly(t)
 	c, ch := shared.DialAMQP(t)
+
 	n := name("a")
 	if q, err := ch.QueueDeclare(n+"\r\n\u00e9", true, false, false, false, nil); err != nil || q.Name != n+"\u00e9" {
 		t.Errorf("queue name = %q, %v; want CR and LF removed", q.Name, err)
 	}
+
 	_, err := channel(t, c).QueueDeclare("a\x00b", true, false, false, false, nil)
 	if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 ||
 		e.Reason != "PRECONDITION_FAILED - queue 'a\x00b' in vhost '/': queue name holds a NUL character" {
@@ -110,6 +114,7 @@ func TestQueueNames(t *testing.T) {
 func TestShareAddressIsNoTarget(t *testing.T) {
 	ownOnly(t)
 	ch := newChannel(t)
+
 	must(t, ch.Confirm(false))
 	topic := newQueue(t, ch)
 	group := "$share/" + name("group") + "/" + topic
@@ -125,9 +130,11 @@ func TestShareAddressIsNoTarget(t *testing.T) {
 		if n := count(t, ch, address); n != 0 {
 			t.Errorf("%s has %d messages", address, n)
 		}
+
 		ch = newChannel(t) // the listener of returns stays
 		must(t, ch.Confirm(false))
 	}
+
 	confirmed(t, ch, "", topic, amqp091.Publishing{Body: []byte("here")})
 	if d, ok, err := ch.Get(group, true); err != nil || !ok || string(d.Body) != "here" {
 		t.Errorf("basic.get = %q, %v, %v; want the topic's message", d.Body, ok, err)

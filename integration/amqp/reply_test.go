@@ -67,11 +67,13 @@ func TestReplyTo(t *testing.T) {
 					must(t, ch.Confirm(false))
 					must(t, server.Confirm(false))
 				}
+
 				name, answers := replyName(t, ch)
 				for i := range 20 {
 					must(t, server.PublishWithContext(context.Background(), "", name, false, false,
 						amqp091.Publishing{CorrelationId: fmt.Sprint(i)}))
 				}
+
 				must(t, server.PublishWithContext(context.Background(), "amq.direct", name, false, false,
 					amqp091.Publishing{CorrelationId: "no"}))
 				var tag string
@@ -82,12 +84,14 @@ func TestReplyTo(t *testing.T) {
 						t.Fatalf("unexpected reply %d: %+v", i, d)
 					}
 				}
+
 				if !strings.HasPrefix(name, replyTo+".") || !listens(t, name) || !listens(t, replyTo) {
 					t.Errorf("reply queue %s not found", name)
 				}
 				if _, err := channel(t, connectionOf(t)).QueueDelete(name, false, false, false); err != nil || !listens(t, name) {
 					t.Errorf("deleting a reply queue was not a no-op: %v", err)
 				}
+
 				must(t, end(ch, tag))
 				wait.For(t, "the end of the reply queue", func() bool { return !listens(t, name) })
 				if !returned(t, server, name) {
@@ -119,6 +123,7 @@ func TestReplyToIsRouted(t *testing.T) {
 	if d := harness.Receive(t, answers); string(d.Body) != "mandatory" {
 		t.Errorf("got %+v, want the mandatory reply", d)
 	}
+
 	for _, unknown := range []string{replyTo, replyTo + ".x"} {
 		if !returned(t, newChannel(t), unknown) {
 			t.Errorf("reply to %s was not returned", unknown)

@@ -14,22 +14,26 @@ func TestRestart(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	for _, q := range []string{"kept", "volatile"} {
 		_, err := ch.QueueDeclare(q, q == "kept", false, false, false, nil)
 		must(t, err)
 		must(t, ch.QueueBind(q, "k", "amq.direct", false, nil))
 	}
+
 	for i := range 100 {
 		confirmed(t, ch, "amq.direct", "k", amqp091.Publishing{Body: fmt.Append(nil, i), DeliveryMode: 2})
 	}
 	deliveries, err := ch.Consume("kept", "", false, false, false, false, nil)
 	must(t, err)
+
 	for i := range 10 {
 		if d := harness.Receive(t, deliveries); i < 5 {
 			must(t, d.Ack(false))
 		}
 	}
+
 	closed := ch.NotifyClose(make(chan *amqp091.Error, 1))
 	must(t, ch.Cancel("none", false)) // the acks have been handled when this is answered
 	if code := b.Stop(); code != 0 {
@@ -45,6 +49,7 @@ func TestRestart(t *testing.T) {
 	if got, want := gone(t, c, "volatile"), !harness.ThroughFollower(); got != want { // a cluster replicates it
 		t.Errorf("the non-durable queue is gone: got %v, want %v", got, want)
 	}
+
 	must(t, ch.Confirm(false))
 	confirmed(t, ch, "amq.direct", "k", amqp091.Publishing{Body: []byte("100")})
 	deliveries, err = ch.Consume("kept", "", true, false, false, false, nil)
@@ -61,6 +66,7 @@ func TestRestartMarks(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	publish := func(ch *amqp091.Channel, queue string) {
 		t.Helper()
@@ -68,11 +74,13 @@ func TestRestartMarks(t *testing.T) {
 			confirmed(t, ch, "", queue, amqp091.Publishing{Body: fmt.Append(nil, i), DeliveryMode: 2})
 		}
 	}
+
 	for _, q := range []string{"held", "untouched", "left"} {
 		_, err := ch.QueueDeclare(q, true, false, false, false, nil)
 		must(t, err)
 		publish(ch, q)
 	}
+
 	must(t, ch.Qos(3, 0, false))
 	held, err := ch.Consume("held", "", false, false, false, false, nil)
 	must(t, err)
@@ -91,6 +99,7 @@ func TestRestartMarks(t *testing.T) {
 	must(t, ch.Qos(5, 0, false))
 	left, err := ch.Consume("left", "c", false, false, false, false, nil)
 	must(t, err)
+
 	for range 10 {
 		publish(ch, "left")
 		for range 10 {
@@ -98,10 +107,12 @@ func TestRestartMarks(t *testing.T) {
 			must(t, d.Ack(false))
 		}
 	}
+
 	for range 10 {
 		d := harness.Receive(t, left)
 		must(t, d.Ack(false))
 	}
+
 	must(t, ch.Cancel("c", false))
 	publish(ch, "left")
 	publish(ch, "untouched")
@@ -119,6 +130,7 @@ func TestRestartMarks(t *testing.T) {
 func marked(t *testing.T, b *harness.Broker, queue string, want int) {
 	t.Helper()
 	c, ch := b.DialAMQP(t)
+
 	deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 	must(t, err)
 	for i := range 10 {

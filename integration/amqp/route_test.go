@@ -100,6 +100,7 @@ func TestExchangeBindings(t *testing.T) {
 			t.Errorf("%d messages after %s", n, key)
 		}
 	}
+
 	must(t, ch.QueueUnbind(q, "#", a, nil))
 	must(t, ch.ExchangeUnbind(b, "k.#", a, false, nil))
 	confirmed(t, ch, a, "k.1", amqp091.Publishing{})
@@ -122,6 +123,7 @@ func TestAlternateExchange(t *testing.T) {
 		must(t, err)
 		d.Wait()
 	}
+
 	publish()
 	harness.Receive(t, back) // there is no such exchange
 	must(t, ch.ExchangeDeclare(y, "direct", false, false, true, false, args{"alternate-exchange": x}))
@@ -129,6 +131,7 @@ func TestAlternateExchange(t *testing.T) {
 	harness.Receive(t, back)
 	must(t, ch.QueueBind(q, "k", y, false, nil))
 	publish()
+
 	if n := count(t, ch, q); n != 1 || len(back) > 0 {
 		t.Errorf("%d messages queued and %d returned, want 1 and 0", n, len(back))
 	}
@@ -148,6 +151,7 @@ func TestConsistentHash(t *testing.T) {
 	}
 	confirmed(t, ch, "", small, amqp091.Publishing{})
 	got := count(t, ch, small) - 1
+
 	if got+count(t, ch, large) != n || got < n/4-n/10 || got > n/4+n/10 {
 		t.Errorf("%d of %d went to a quarter", got, n)
 	}
@@ -176,6 +180,7 @@ func TestCopies(t *testing.T) {
 func TestPrefetchOfChannel(t *testing.T) {
 	ch := newChannel(t)
 	empty, full := newQueue(t, ch), newQueue(t, ch)
+
 	fill(t, ch, full, 10)
 	must(t, ch.Qos(3, 0, true))
 	in := make(chan amqp091.Delivery, 20)
@@ -188,6 +193,7 @@ func TestPrefetchOfChannel(t *testing.T) {
 			}
 		}()
 	}
+
 	var held []amqp091.Delivery
 	for range 3 {
 		held = append(held, harness.Receive(t, in))
@@ -195,13 +201,16 @@ func TestPrefetchOfChannel(t *testing.T) {
 	if n := count(t, ch, full); n != 7 || len(in) > 0 {
 		t.Errorf("%d ready and %d beyond the prefetch, want 7 and 0", n, len(in))
 	}
+
 	for i := range 7 {
 		must(t, held[i].Ack(false))
 		held = append(held, harness.Receive(t, in))
 	}
+
 	if n := count(t, ch, full); n != 0 || len(in) > 0 {
 		t.Errorf("%d ready and %d beyond the prefetch, want 0 and 0", n, len(in))
 	}
+
 	send(t, ch, "", empty, "first")
 	must(t, held[7].Ack(false))
 	if m := harness.Receive(t, in); string(m.Body) != "first" {

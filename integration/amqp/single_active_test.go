@@ -32,12 +32,14 @@ func TestSingleActiveConsumer(t *testing.T) {
 func TestSingleActiveConsumerPriority(t *testing.T) {
 	t.Parallel()
 	q := newTestQueue(t, shared, args{"x-queue-type": "quorum", "x-single-active-consumer": true})
+
 	low := q.consume("", 0, nil)
 	q.publish("a")
 	held := low.receive("a")
 	high := q.consume("", 0, args{"x-priority": 1})
 	q.publish("b")
 	q.awaitReady(1)
+
 	must(t, held.Ack(false))
 	high.receive("b")
 
@@ -56,6 +58,7 @@ func TestSingleActiveConsumerRefusals(t *testing.T) {
 			t.Errorf("%s: got %v, want code %d", what, err, code)
 		}
 	}
+
 	q := newTestQueue(t, shared, args{"x-single-active-consumer": true})
 	q.publish("a")
 	q.drain("a")
@@ -71,6 +74,7 @@ func TestConsumerTimeout(t *testing.T) {
 	ownOnly(t) // RabbitMQ checks once a minute
 	slow.Skip(t)
 	t.Parallel()
+
 	for what, hold := range map[string]func(*testing.T) (*testQueue, *amqp091.Channel){
 		"queue argument": func(t *testing.T) (*testQueue, *amqp091.Channel) {
 			q := newTestQueue(t, shared, args{"x-consumer-timeout": 500})

@@ -18,6 +18,7 @@ func TestStartOffset(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q")
 	day := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -28,11 +29,13 @@ func TestStartOffset(t *testing.T) {
 		}
 		confirmed(t, ch, "", "q", amqp091.Publishing{Body: fmt.Append(nil, i), DeliveryMode: 2, Timestamp: day.AddDate(0, 0, i)})
 	}
+
 	for range 10 {
 		if _, ok, err := ch.Get("q", true); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 	}
+
 	cases := []struct {
 		at    any
 		first int
@@ -40,12 +43,14 @@ func TestStartOffset(t *testing.T) {
 		{"first", 0}, {"last", 9}, {"next", 10}, {int32(3), 3}, {int64(1000), 10}, {halfway, 5},
 		{halfway.Add(time.Hour), 10}, {"1h", 0}, {"100Y", 0}, {"0s", 10}, {nil, 10},
 	}
+
 	arguments := func(at any) args {
 		if at == nil {
 			return nil
 		}
 		return args{"x-start-offset": at}
 	}
+
 	for i, tc := range cases {
 		name := fmt.Sprintf("$share/g%d/q", i)
 		for range 2 { // the second is equivalent
@@ -56,6 +61,7 @@ func TestStartOffset(t *testing.T) {
 			}
 		}
 	}
+
 	confirmed(t, ch, "", "q", amqp091.Publishing{Body: []byte("10"), DeliveryMode: 2})
 	b.Kill()
 	b.Run()
@@ -77,6 +83,7 @@ func TestStartOffsetRefused(t *testing.T) {
 	ownOnly(t)
 	c, ch := shared.DialAMQP(t)
 	q := newQueue(t, ch)
+
 	group := "$share/" + name("group") + "/" + q
 	_, err := ch.QueueDeclare(group, true, false, false, false, args{"x-start-offset": int32(3)})
 	must(t, err)
@@ -127,18 +134,21 @@ func TestStartOffsetRefused(t *testing.T) {
 func TestRetentionBytes(t *testing.T) {
 	ownOnly(t)
 	c, ch := shared.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	q := name("queue")
 	for range 2 {
 		_, err := ch.QueueDeclare(q, true, false, false, false, args{"x-retention-bytes": int64(100 << 10), "x-retention": "7D"})
 		must(t, err)
 	}
+
 	for range 30 {
 		confirmed(t, ch, "", q, amqp091.Publishing{Body: make([]byte, 20<<10), DeliveryMode: 2})
 		if _, ok, err := ch.Get(q, true); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 	}
+
 	// A group that begins with the first message holds them all: it is made afterwards.
 	log := kadm.NewClient(shared.DialKafka(t))
 	wait.For(t, "the old ones go", func() bool {
@@ -147,11 +157,13 @@ func TestRetentionBytes(t *testing.T) {
 		start, ok := starts.Lookup(q, 0)
 		return ok && start.Offset >= 25
 	})
+
 	g, err := ch.QueueDeclare("$share/g/"+q, true, false, false, false, args{"x-start-offset": "first"})
 	must(t, err)
 	if g.Messages < 3 || g.Messages > 5 {
 		t.Errorf("%d messages are left", g.Messages)
 	}
+
 	for _, tc := range []struct {
 		v    any
 		want string
@@ -167,6 +179,7 @@ func TestRetentionBytes(t *testing.T) {
 			t.Errorf("%v\nwant %s", err, want)
 		}
 	}
+
 	_, err = channel(t, c).QueueDeclare(q, true, false, false, false, args{"x-retention-bytes": int64(1), "x-retention": "7D"})
 	want := fmt.Sprintf(
 		"PRECONDITION_FAILED - inequivalent arg 'x-retention-bytes' for queue '%s' in vhost '/': "+

@@ -37,6 +37,7 @@ func TestConnectionsCut(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range total {
 		c, err := ch.PublishWithDeferredConfirm("", q, false, false, amqp091.Publishing{
 			Body: binary.BigEndian.AppendUint32(nil, uint32(i)),
@@ -46,11 +47,13 @@ func TestConnectionsCut(t *testing.T) {
 			t.Fatal("not confirmed")
 		}
 	}
+
 	wait.Equal(t, "every message to be acked", total, func() int {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(acked)
 	})
+
 	cancel()
 	all.Wait()
 }
@@ -65,6 +68,7 @@ func cutConsumer(t *testing.T, q string, acked func(uint32)) {
 	}
 	defer c.Close()
 	defer socket.Close()
+
 	err = ch.Qos(50, 0, false)
 	var deliveries <-chan amqp091.Delivery
 	if err == nil {
@@ -88,10 +92,12 @@ func cutConsumer(t *testing.T, q string, acked func(uint32)) {
 		}
 		break
 	}
+
 	if _, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil {
 		t.Error(err)
 		return
 	}
+
 	for _, n := range got {
 		acked(n)
 	}
@@ -110,6 +116,7 @@ func TestShutdownOfStuckClients(t *testing.T) {
 	}
 	l := leanDial(t, b.AMQP)
 	l.call(1, consumeAll("q")) // and no byte is read any more
+
 	wait.For(t, "deliveries", func() bool { return count(t, ch, "q") < 200 })
 	began := time.Now()
 	if code := b.Stop(); code != 0 {

@@ -55,6 +55,7 @@ func wantBodies(t *testing.T, what string, deliveries <-chan amqp091.Delivery, w
 		got.Write(d.Body)
 		must(t, d.Ack(false))
 	}
+
 	if got.String() != want {
 		t.Errorf("%s: received %q, want %q", what, &got, want)
 	}
@@ -64,6 +65,7 @@ func TestStreamOffsets(t *testing.T) {
 	t.Parallel()
 	ch := newChannel(t)
 	q := newStream(t, ch, nil)
+
 	publishEach(t, ch, q, "abc")
 	cases := []struct {
 		offset any
@@ -72,6 +74,7 @@ func TestStreamOffsets(t *testing.T) {
 		{nil, "d"}, {"next", "d"}, {"first", "abcd"}, {"last", "cd"}, {int64(1), "bcd"}, {int32(-1), "abcd"}, {int64(3), "d"},
 		{"1h", "abcd"}, {"7D", "abcd"}, {time.Unix(1e9, 0), "abcd"}, {time.Now().Add(time.Hour), "d"},
 	}
+
 	var consumers []<-chan amqp091.Delivery
 	for _, tc := range cases {
 		var arguments args
@@ -80,6 +83,7 @@ func TestStreamOffsets(t *testing.T) {
 		}
 		consumers = append(consumers, consumeWith(t, ch, q, 2, arguments))
 	}
+
 	publishEach(t, ch, q, "d")
 	for i, tc := range cases {
 		wantBodies(t, fmt.Sprint("x-stream-offset ", tc.offset), consumers[i], tc.want)
@@ -112,6 +116,7 @@ func TestStreamOffsetUsesArrivalTime(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "queue")
 	queues := []string{newStream(t, ch, args{"x-max-age": "1h"}), "queue"}
 	producer := b.DialKafka(t)
@@ -125,11 +130,13 @@ func TestStreamOffsetUsesArrivalTime(t *testing.T) {
 			}).FirstErr())
 		}
 	}
+
 	yesterday := time.Now().Add(-24 * time.Hour)
 	publish("ab", yesterday)
 	publish("cd", time.Now().Add(30*time.Minute))
 	between := nextSecond(t)
 	publish("ef", yesterday)
+
 	// Enough data for a clean shutdown to move all records to a segment.
 	confirmed(t, ch, "", newStream(t, ch, nil), amqp091.Publishing{Body: make([]byte, 2<<20)})
 	check := func(when string) {
@@ -138,6 +145,7 @@ func TestStreamOffsetUsesArrivalTime(t *testing.T) {
 			wantBodies(t, when+", timestamp on "+q, consumeWith(t, ch, q, 2, args{"x-stream-offset": between}), "ef")
 		}
 	}
+
 	check("before a restart")
 	b.Stop()
 	b.Run()
@@ -151,6 +159,7 @@ func TestStreamSettlementsKeepMessages(t *testing.T) {
 	t.Parallel()
 	ch := newChannel(t)
 	q := newStream(t, ch, nil)
+
 	for range 4 {
 		confirmed(t, ch, "", q, amqp091.Publishing{Expiration: "0", Headers: args{"x-stream-offset": "forged", "n": int32(1)}})
 	}
@@ -166,10 +175,12 @@ func TestStreamSettlementsKeepMessages(t *testing.T) {
 			must(t, d.Nack(false, offset%2 == 1))
 		}
 	}
+
 	if info, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil ||
 		info.Messages != 4 || info.Consumers != 1 {
 		t.Errorf("stream = %+v, %v; want 4 messages and 1 consumer", info, err)
 	}
+
 	cancelled := ch.NotifyCancel(make(chan string, 1))
 	_, err := ch.QueueDelete(q, false, false, false)
 	must(t, err)
@@ -181,6 +192,7 @@ func TestStreamLengthIgnoresSharedSubscriptionAcks(t *testing.T) {
 	t.Parallel()
 	ch := newChannel(t)
 	q := newStream(t, ch, nil)
+
 	publishEach(t, ch, q, "abc")
 	messages := make(chan mqtt.Message, 3)
 	device := shared.DialMQTT(t, name("device"))
@@ -188,9 +200,11 @@ func TestStreamLengthIgnoresSharedSubscriptionAcks(t *testing.T) {
 	for range 3 {
 		harness.Receive(t, messages)
 	}
+
 	if got := count(t, ch, q); got != 3 {
 		t.Errorf("message count = %d, want 3", got)
 	}
+
 	_, err := ch.QueueDelete(q, false, true, false)
 	wantException(t, "deletion with if-empty", err, 406, "not empty")
 }
@@ -200,6 +214,7 @@ func TestStreamFilter(t *testing.T) {
 	t.Parallel()
 	ch := newChannel(t)
 	q := newStream(t, ch, nil)
+
 	for _, value := range "abca" {
 		confirmed(t, ch, "", q, amqp091.Publishing{
 			Body:    []byte{byte(value)},
@@ -207,6 +222,7 @@ func TestStreamFilter(t *testing.T) {
 		})
 		publishEach(t, ch, q, "-")
 	}
+
 	wantBodies(t, "one value", consumeWith(t, ch, q, 1, args{"x-stream-offset": "first", "x-stream-filter": "a"}), "aa")
 	wantBodies(t, "two values and unfiltered", consumeWith(t, ch, q, 1, args{
 		"x-stream-offset":           "first",
@@ -219,6 +235,7 @@ func TestReplayDoesNotDisturbQueue(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
 	c, ch := shared.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	q := newQueue(t, ch)
 	work, err := ch.Consume(q, "worker", false, true, false, false, nil)
@@ -233,6 +250,7 @@ func TestReplayDoesNotDisturbQueue(t *testing.T) {
 	publishEach(t, ch, q, "c")
 	wantBodies(t, "replay", replay, "abc")
 	wantBodies(t, "exclusive consumer beside a replay", work, "c")
+
 	must(t, ch.Cancel("worker", false))
 	publishEach(t, ch, q, "d")
 	wantBodies(t, "replay of a ready message", replay, "d")
@@ -254,6 +272,7 @@ func TestReplayDoesNotDisturbQueue(t *testing.T) {
 func TestStreamOfKafkaTopic(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
+
 	q := name("topic")
 	producer := shared.DialKafka(t, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	padding := []byte(strings.Repeat("k", 1000))
@@ -270,6 +289,7 @@ func TestStreamRetention(t *testing.T) {
 	ownOnly(t)
 	slow.Skip(t)
 	t.Parallel()
+
 	for what, tc := range map[string]struct {
 		arguments args
 		policy    string
@@ -284,6 +304,7 @@ func TestStreamRetention(t *testing.T) {
 			t.Parallel()
 			ch := newChannel(t)
 			q := newStream(t, ch, tc.arguments)
+
 			for range 10 {
 				confirmed(t, ch, "", q, amqp091.Publishing{Body: make([]byte, 1000)})
 			}
@@ -291,6 +312,7 @@ func TestStreamRetention(t *testing.T) {
 				shared.API().Must(t, http.MethodPut, "policies/%2F/"+q,
 					`{"pattern":"^`+q+`$","apply-to":"streams","definition":`+tc.policy+`}`)
 			}
+
 			wait.For(t, "retention to delete the oldest messages", func() bool { return count(t, ch, q) <= tc.keeps })
 			first := int64(10 - count(t, ch, q))
 			deliveries := consumeWith(t, ch, q, 1, args{"x-stream-offset": "first"})

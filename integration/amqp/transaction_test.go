@@ -28,6 +28,7 @@ func wantQueue(t *testing.T, what string, ch *amqp091.Channel, q, want string) {
 		}
 		got += string(d.Body)
 	}
+
 	if got != want {
 		t.Errorf("%s: queue holds %q, want %q", what, got, want)
 	}
@@ -37,20 +38,24 @@ func TestTxPublish(t *testing.T) {
 	t.Parallel()
 	c, ch := shared.DialAMQP(t)
 	q, tx := newQueue(t, ch), txChannel(t, c)
+
 	returns := tx.NotifyReturn(make(chan amqp091.Return, 2))
 	send(t, tx, "", q, "a")
 	must(t, tx.Publish("amq.direct", q, true, false, amqp091.Publishing{Body: []byte("rolled back")}))
 	wantQueue(t, "before commit", tx, q, "")
+
 	must(t, tx.TxRollback())
 	send(t, tx, "", q, "b")
 	must(t, tx.Publish("amq.direct", q, true, false, amqp091.Publishing{Body: []byte("unroutable")}))
 	send(t, tx, "", q, "c")
 	must(t, tx.TxCommit())
 	must(t, tx.TxCommit())
+
 	wantQueue(t, "after commit", ch, q, "bc")
 	if n := len(returns); n != 1 || string((<-returns).Body) != "unroutable" {
 		t.Errorf("%d returns before commit-ok, want only the committed message", n)
 	}
+
 	send(t, tx, "", q, "d")
 	must(t, tx.Close())
 	wantQueue(t, "after channel.close", ch, q, "")
@@ -59,6 +64,7 @@ func TestTxPublish(t *testing.T) {
 func TestTxAcks(t *testing.T) {
 	t.Parallel()
 	c, ch := shared.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	q, tx := newQueue(t, ch), txChannel(t, c)
 	publishEach(t, ch, q, "abcde")
@@ -67,14 +73,17 @@ func TestTxAcks(t *testing.T) {
 		harness.Receive(t, deliveries)
 	}
 	must(t, tx.Ack(2, true))
+
 	if n := count(t, tx, q); n != 2 {
 		t.Errorf("%d messages are ready, want 2: an uncommitted ack must not free prefetch", n)
 	}
+
 	must(t, tx.TxRollback())
 	must(t, tx.Ack(1, false)) // unacked again
 	must(t, tx.Reject(3, false))
 	must(t, tx.TxCommit())
 	wantBodies(t, "after commit", deliveries, "de") // these acks are not committed
+
 	must(t, tx.Close())
 	wantQueue(t, "after channel.close", ch, q, "bde")
 }
@@ -104,12 +113,14 @@ func TestTxErrors(t *testing.T) {
 	must(t, err)
 	send(t, ch, "", q, "in")
 	wait.Equal(t, "the message", 1, func() int { return count(t, ch, q) })
+
 	tx = txChannel(t, c)
 	d, _, err := tx.Get(q, false)
 	must(t, err)
 	must(t, d.Ack(false))
 	send(t, tx, "", full, "out")
 	wantException(t, "full queue", tx.TxCommit(), 406, "partial tx completion")
+
 	if !external {
 		wantQueue(t, "after a failed commit", ch, q, "in")
 	}
@@ -144,6 +155,7 @@ func TestTxDurabilityAndLimit(t *testing.T) {
 	b.Kill()
 	b.Run()
 	_, ch = b.DialAMQP(t)
+
 	wantQueue(t, "input after a crash", ch, "in", "b")
 	wantQueue(t, "output after a crash", ch, "out", "A")
 }

@@ -46,9 +46,11 @@ func TestDeliveryLimitValues(t *testing.T) {
 		}
 		queues[limit] = limitedQueue(t, ch, args)
 	}
+
 	check := func() {
 		t.Helper()
 		_, ch := b.DialAMQP(t)
+
 		must(t, ch.Confirm(false))
 		for limit, q := range queues {
 			_, err := ch.QueuePurge(q, false)
@@ -66,11 +68,13 @@ func TestDeliveryLimitValues(t *testing.T) {
 				}
 				must(t, d.Nack(false, true))
 			}
+
 			if got != want[limit] {
 				t.Errorf("limit %v: %d deliveries, want %d", limit, got, want[limit])
 			}
 		}
 	}
+
 	check()
 	b.Stop()
 	b.Run()
@@ -83,6 +87,7 @@ func TestLargestArguments(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	const tenYears, most = int64(315_360_000_000), int64(math.MaxInt64)
 	queues := map[string]amqp091.Table{}
@@ -101,6 +106,7 @@ func TestLargestArguments(t *testing.T) {
 			confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("m")})
 		}
 	}
+
 	b.Stop()
 	b.Run()
 	_, ch = b.DialAMQP(t)

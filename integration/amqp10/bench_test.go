@@ -67,6 +67,7 @@ func sendRate(b *testing.B, broker *harness.Broker, roundTrip time.Duration, siz
 		last, err = s.SendWithReceipt(b.Context(), m, nil)
 		harness.Must(b, err)
 	}
+
 	_, err = last.Wait(b.Context())
 	harness.Must(b, err)
 	return float64(sent) / time.Since(begin).Seconds()

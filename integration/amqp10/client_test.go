@@ -83,6 +83,7 @@ func (c *client) tryManage(method, path string, body any) (*amqp.Message, error)
 		})
 		harness.Must(c.t, err)
 	}
+
 	if body == nil {
 		body = amqp.Null{}
 	}

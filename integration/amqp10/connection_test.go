@@ -20,6 +20,7 @@ func TestLoginsTenantsAndPermissions(t *testing.T) {
 		"write":     "^amq.default$",
 		"read":      "^$",
 	})
+
 	as := func(password, host string) *amqp.ConnOptions {
 		return &amqp.ConnOptions{SASLType: amqp.SASLTypePlain(name, password), HostName: host}
 	}
@@ -41,6 +42,7 @@ func TestLoginsTenantsAndPermissions(t *testing.T) {
 	}
 	_, err = session().tryManage("PUT", "/queues/other", nil)
 	want(t, "declaration without configure", condition(err), amqp.ErrCondUnauthorizedAccess)
+
 	_, err = session().NewReceiver(soon(t), "/queues/mine", nil)
 	want(t, "receiver without read", condition(err), amqp.ErrCondUnauthorizedAccess)
 	_, err = session().NewSender(soon(t), "/exchanges/amq.direct", nil)
@@ -105,6 +107,7 @@ func TestManagementOfExchangesAndBindings(t *testing.T) {
 		"binding_key":       key,
 		"arguments":         map[string]any{"n": 1},
 	})
+
 	s := c.sender("/exchanges/" + exchange + "/" + url.PathEscape(key))
 	want(t, "with the binding", c.send(s, text("")), "accepted")
 

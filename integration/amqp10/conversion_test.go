@@ -81,6 +81,7 @@ func TestConversionToAndFromAMQP091(t *testing.T) {
 		string(d.Body), d.DeliveryMode, d.Priority, d.Expiration, d.MessageId,
 		d.CorrelationId, d.ReplyTo, d.ContentType, d.Timestamp.Unix(), d.AppId, d.Headers,
 	}
+
 	expected := []any{"body", uint8(2), uint8(5), "3600000", "17", uuid, "a b", "text/plain", created.Unix(), "group",
 		amqp091.Table{"text": "t", "number": int16(-2), "large": "9223372036854775808", "x-mine": "a"}}
 	if !reflect.DeepEqual(got, expected) {
@@ -96,12 +97,14 @@ func TestConversionToAndFromAMQP091(t *testing.T) {
 		Timestamp:     created,
 		Headers:       amqp091.Table{"n": int32(1), "table": amqp091.Table{}, "x-list": []any{"a"}},
 	}))
+
 	m := c.receive(c.receiver(queueAddress(queue), nil))
 	p := m.Properties
 	got = []any{
 		string(m.GetData()), p.CorrelationID, *p.ReplyTo, string(p.UserID),
 		p.CreationTime.Unix(), m.ApplicationProperties, m.Annotations,
 	}
+
 	expected = []any{"back", amqp.UUID{1, 15: 2}, "/queues/a%20b", "guest", created.Unix(), map[string]any{"n": int32(1)},
 		amqp.Annotations{"x-exchange": "", "x-routing-key": queue, "x-basic-type": "kind", "x-list": []any{"a"}}}
 	if !reflect.DeepEqual(got, expected) {
@@ -117,6 +120,7 @@ func TestMQTTAndKafkaReadThePlainBody(t *testing.T) {
 		"destination_queue": queue,
 		"binding_key":       queue + ".#",
 	})
+
 	fromMQTT := make(chan string, 2)
 	device := shared.DialMQTT(t, queue)
 	harness.WaitToken(t, device.Subscribe(queue+"/down", 1, func(_ mqtt.Client, m mqtt.Message) {
@@ -138,6 +142,7 @@ func TestMQTTAndKafkaReadThePlainBody(t *testing.T) {
 		Value:   []byte("fake"),
 		Headers: records[0].Headers,
 	}).FirstErr())
+
 	r := c.receiver(queueAddress(queue), &amqp.ReceiverOptions{Credit: 3})
 	want(t, "from AMQP 1.0", c.receive(r).Value, any("text"))
 	want(t, "from MQTT", string(c.receive(r).GetData()), "reading")

@@ -113,6 +113,7 @@ func (s *sequence) publishNew() string {
 		GroupID:       oneOf(s, nil, new("group")),
 		UserID:        oneOf(s, nil, []byte("guest")),
 	}
+
 	m := &amqp.Message{
 		Header:      &amqp.MessageHeader{Durable: s.random.IntN(2) == 0, Priority: 4, TTL: oneOf(s, 0, time.Hour)},
 		Annotations: oneOf(s, nil, amqp.Annotations{"x-mine": "a"}),
@@ -234,6 +235,7 @@ func (s *sequence) request() string {
 		method, path string
 		body         any
 	}
+
 	purge := request{"DELETE", queueAddress(s.queue) + "/messages", nil}
 	r := oneOf(s, purge, request{"GET", "/queues/missing", nil}, request{"GET", queueAddress(s.queue), nil},
 		request{"PUT", queueAddress(s.queue), map[string]any{"durable": true, "auto_delete": true}},

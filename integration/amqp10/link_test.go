@@ -34,6 +34,7 @@ func TestMessagesBeyondOneCreditArriveInOrder(t *testing.T) {
 				}
 				harness.Must(t, r.AcceptMessage(soon(t), m))
 			}
+
 			harness.Must(t, r.Close(soon(t)))
 			want(t, "messages after the detach", c.ready(queue), 0)
 		})
@@ -92,6 +93,7 @@ func TestOutcomesOfDeliveries(t *testing.T) {
 	m = next("0")
 	want(t, "first-acquirer after a failure", m.Header.FirstAcquirer, false)
 	want(t, "delivery-count", m.Header.DeliveryCount, 1)
+
 	harness.Must(t, r.ReleaseMessage(soon(t), m))
 	harness.Must(t, r.RejectMessage(soon(t), next("0"), nil))
 	harness.Must(t, r.ModifyMessage(soon(t), next("1"), &amqp.ModifyMessageOptions{UndeliverableHere: true}))
@@ -171,6 +173,7 @@ func TestRefusedLinkLeavesItsSessionOpen(t *testing.T) {
 		_, err := c.NewReceiver(soon(t), tc.address, tc.options)
 		want(t, name, condition(err), tc.want)
 	}
+
 	for _, address := range []string{"/queues/missing", "/exchanges/missing"} {
 		_, err := c.NewSender(soon(t), address, nil)
 		want(t, "sender to "+address, condition(err), amqp.ErrCondNotFound)
@@ -211,6 +214,7 @@ func TestRequestAndReply(t *testing.T) {
 				SourceCapabilities:        []string{capability},
 				RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
 			})
+
 			requester.publish(queue, &amqp.Message{
 				Value:      "ping",
 				Properties: &amqp.MessageProperties{ReplyTo: new(replies.Address())},

@@ -49,6 +49,7 @@ func TestRateQuotaDelaysMessagesAndKeepsTheirOrder(t *testing.T) {
 		_, err := s.SendWithReceipt(soon(t), m, nil)
 		harness.Must(t, err)
 	}
+
 	r := c.receiver(queueAddress(queue), &amqp.ReceiverOptions{Credit: count})
 	for _, m := range numbered(count) {
 		want(t, "body", string(c.receive(r).GetData()), string(m.GetData()))
@@ -74,6 +75,7 @@ func TestOperatorsSeeLinksAndMessages(t *testing.T) {
 	} {
 		wait.Contains(t, path, text, func() string { return b.API().Must(t, "GET", path, nil) })
 	}
+
 	wait.Contains(t, "links", `{"name":"invoices","role":"receiver","address":"/queues/`+queue, func() string {
 		return b.API().Must(t, "GET", "channels", nil)
 	})
@@ -105,6 +107,7 @@ func TestDetachWaitsForMessagesThatARateQuotaHolds(t *testing.T) {
 		SettlementMode: amqp.SenderSettleModeSettled.Ptr(),
 	})
 	harness.Must(t, err)
+
 	for _, m := range numbered(60) {
 		harness.Must(t, s.Send(soon(t), m, nil))
 	}

@@ -111,6 +111,7 @@ func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 		DataGroups: 1,
 		Args:       []string{"--mqtt-max-in-flight-v3", "120"},
 	})
+
 	leader := cluster.Nodes[0]
 	harness.Must(t, cluster.WaitHealthy(3*harness.Timeout))
 	harness.Must(t, wait.Poll(harness.Timeout, leader.Lead))
@@ -125,6 +126,7 @@ func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 		"MQTT":                          subscribeShared,
 		"Kafka":                         fetchShared,
 	}
+
 	limits := map[string]map[string]any{
 		"drop-head":      {"x-max-length": limit},
 		"reject-publish": {"x-max-length": limit, "x-overflow": "reject-publish"},
@@ -148,6 +150,7 @@ func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 						// the next probe tries again
 						_ = wait.Poll(time.Second, func() error { return errUnless(got.Load() > 0) })
 					}
+
 					if kind != "TTL of 0" {
 						wait.Equal(t, "probes", min(probes, limit), got.Load)
 					}
@@ -163,6 +166,7 @@ func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 					free := capacity - got.Load()
 					accepted := sendBurst(t, s, 5*burst)
 					wait.Equal(t, "messages that the consumer holds", capacity, got.Load)
+
 					switch kind {
 					case "reject-publish":
 						want(t, "accepted messages beyond the consumer's room", accepted-free, limit)

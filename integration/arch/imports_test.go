@@ -171,6 +171,7 @@ var parseSources = sync.OnceValues(func() ([]source, error) {
 			d.Name() == "node_modules" || d.Name() == "testdata") {
 			return filepath.SkipDir
 		}
+
 		if d.IsDir() || !strings.HasSuffix(path, ".go") {
 			return nil
 		}
@@ -217,6 +218,7 @@ func allowed(folder, imported string) bool {
 		below := slices.Index(storeLayers, strings.TrimPrefix(imported, internal))
 		return below >= 0 && below < slices.Index(storeLayers, layer)
 	}
+
 	if under(folder, "kernel") && under(imported, "kernel/datagroup/store") {
 		return slices.ContainsFunc(storeUsers, func(user string) bool { return under(folder, user) })
 	}
@@ -230,6 +232,7 @@ func allowed(folder, imported string) bool {
 			best, longest = w.imports, len(w.folder)
 		}
 	}
+
 	for _, a := range best {
 		strict := exact[a] && slices.ContainsFunc(publicKernelOnly, func(f string) bool { return under(folder, f) })
 		if imported == a || !strict && under(imported, a) {

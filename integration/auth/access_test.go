@@ -43,12 +43,14 @@ func TestAccess(t *testing.T) {
 	} {
 		what := fmt.Sprintf("%s at %s", tc.user, tc.tenant)
 		_, err := n.openAMQP(t, tc.user, tc.password, tc.tenant)
+
 		if code := amqpCode(t, err); code != tc.amqp || code == 530 && !strings.Contains(err.Error(), tc.text) {
 			t.Errorf("AMQP, %s: %v", what, err)
 		}
 		if _, reason := n.openMQTT(t, "access", tc.tenant+":"+tc.user, tc.password); reason != tc.mqtt {
 			t.Errorf("MQTT, %s: 0x%02x", what, reason)
 		}
+
 		_, err = n.openKafka(t, tc.tenant+":"+tc.user, tc.password,
 			kgo.RetryTimeout(1)).Request(soon(t), kmsg.NewPtrMetadataRequest())
 		if (err == nil) != (tc.amqp == 0) {
@@ -64,6 +66,7 @@ func TestListing(t *testing.T) {
 		n.userWithRule(t, user, rule)
 	}
 	setUp(t, n)
+
 	for user, want := range map[string]string{"conf": "x-q x-t", "wr": "x-q x-t", "none": "", "topical": "x-q x-t y-q y-t"} {
 		resp, err := n.openKafka(t, user, user).Broker(1).Request(soon(t), kmsg.NewPtrMetadataRequest())
 		must(t, err)
@@ -71,6 +74,7 @@ func TestListing(t *testing.T) {
 		for _, topic := range resp.(*kmsg.MetadataResponse).Topics {
 			names = append(names, *topic.Topic)
 		}
+
 		if got := strings.Join(names, " "); got != want {
 			t.Errorf("%s sees %q, want %q", user, got, want)
 		}
@@ -82,6 +86,7 @@ func TestListing(t *testing.T) {
 func TestExactName(t *testing.T) {
 	n := start(t, t.TempDir())
 	_, ch := n.DialAMQP(t)
+
 	harness.Declare(t, ch, "a/b")
 	harness.Declare(t, ch, "bound", "a.b")
 	for _, tc := range []struct{ user, write string }{{"may", ".*"}, {"maynot", "^amq\\.topic$"}} {
@@ -92,6 +97,7 @@ func TestExactName(t *testing.T) {
 			t.Errorf("publish as %s = 0x%02x, want success", tc.user, got)
 		}
 	}
+
 	for queue, want := range map[string]int{"a/b": 1, "bound": 2} {
 		got := 0
 		for {
@@ -118,6 +124,7 @@ func TestProvision(t *testing.T) {
 		must(t, publishAMQP(ch, "", queue))
 		ch = mustChannel(t, n, "u")
 	}
+
 	_, admin := n.DialAMQP(t)
 	if _, ok, err := admin.Get("mine", true); !ok {
 		t.Errorf("get from the created queue: no message and the error %v, want the message", err)
@@ -144,6 +151,7 @@ func TestClientID(t *testing.T) {
 		Write:    "^{username}\\.{client_id}\\.",
 		Read:     "^{client_id}\\.",
 	}))
+
 	c := n.dialMQTT(t, "c.1", "u")
 	for _, tc := range []struct {
 		act, name string
@@ -162,6 +170,7 @@ func TestClientID(t *testing.T) {
 func TestRestart(t *testing.T) {
 	dir := t.TempDir()
 	n := start(t, dir)
+
 	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "keep", Description: "d", Tags: []string{"t"}}))
 	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
 	n.user(t, "u")
@@ -170,15 +179,18 @@ func TestRestart(t *testing.T) {
 		n.grant(t, tenant, "u", ".*", ".*", ".*")
 		conn, err := n.openAMQP(t, "u", "u", tenant)
 		must(t, err)
+
 		ch, err := conn.Channel()
 		must(t, err)
 		harness.Declare(t, ch, "q", "a.#")
 		must(t, publishAMQP(ch, "amq.topic", "a.b"))
 		closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 		c, reason := n.openMQTT(t, "c", tenant+":u", "u")
+
 		if reason != 0 {
 			t.Fatalf("0x%02x", reason)
 		}
+
 		_, err = c.Subscribe(soon(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "a/#", QoS: 1}}})
 		must(t, err)
 		if tenant == "drop" {
@@ -187,6 +199,7 @@ func TestRestart(t *testing.T) {
 			within(t, c.goodbye, "DISCONNECT")
 		}
 	}
+
 	must(t, n.DropUser(soon(t), "gone"))
 	for range 2 {
 		if _, err := n.openAMQP(t, "u", "u", "drop"); amqpCode(t, err) != 530 {
@@ -198,9 +211,11 @@ func TestRestart(t *testing.T) {
 		if tenant, err := n.Topology.Tenant("keep"); err != nil || tenant.Description != "d" || len(tenant.Tags) != 1 {
 			t.Errorf("tenant = %+v, %v; want its description and tag kept", tenant, err)
 		}
+
 		n.stop()
 		n = start(t, dir)
 	}
+
 	conn, err := n.openAMQP(t, "u", "u", "keep")
 	must(t, err)
 	ch, err := conn.Channel()
@@ -208,6 +223,7 @@ func TestRestart(t *testing.T) {
 	if d, ok, err := ch.Get("q", true); err != nil || !ok || string(d.Body) != "m" {
 		t.Errorf("basic.get = %v, %v; want the stored message", ok, err)
 	}
+
 	// A tenant of the same name is another one.
 	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
 	n.grant(t, "drop", "u", ".*", ".*", ".*")
@@ -217,6 +233,7 @@ func TestRestart(t *testing.T) {
 	if ch, err = conn.Channel(); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := ch.QueueDeclarePassive("q", true, false, false, false, nil); amqpCode(t, err) != missingAMQP {
 		t.Errorf("queue of the deleted tenant reappeared: %v", err)
 	}
@@ -226,12 +243,14 @@ func TestRestart(t *testing.T) {
 func TestAdmin(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
+
 	admin := users.Admin{User: "root", Password: "secret"}
 	set := func(cfg *broker.Config) { cfg.Admin = admin }
 	n := start(t, dir, set)
 	if _, err := n.openAMQP(t, "guest", "guest", "/"); amqpCode(t, err) != 403 {
 		t.Errorf("guest login = %v, want 403", err)
 	}
+
 	_, err := n.openAMQP(t, "root", "secret", "/")
 	must(t, err)
 	u, err := n.User("root")
@@ -239,12 +258,14 @@ func TestAdmin(t *testing.T) {
 	if !u.HasTag(kernel.TagAdministrator) || len(u.Scram) != 2 {
 		t.Errorf("user = %+v, want an administrator with two SCRAM credentials", u)
 	}
+
 	n.stop()
 	admin = users.Admin{User: "root", PasswordHash: "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"}
 	n = start(t, dir, set)
 	if _, err := n.openAMQP(t, "root", "secret", "/"); amqpCode(t, err) != 403 {
 		t.Errorf("the old password: %v", err)
 	}
+
 	_, err = n.openAMQP(t, "root", "test12", "/") // RabbitMQ's documented hash
 	must(t, err)
 }
@@ -262,9 +283,11 @@ func TestAnonymous(t *testing.T) {
 		_, err = c.Request(soon(t), kmsg.NewPtrMetadataRequest())
 		return err
 	}
+
 	if err := ask(); err == nil {
 		t.Error("anonymous request succeeded before its user existed")
 	}
+
 	must(t, n.PutUser(soon(t), users.UserSpec{Name: "nobody"}))
 	n.grant(t, "/", "nobody", "", "", ".*")
 	must(t, ask())

@@ -45,6 +45,7 @@ func (c *clients) channel(user string) *amqp.Channel {
 		must(c.t, err)
 		c.amqp[user] = conn
 	}
+
 	ch, err := conn.Channel() // fails if the last refusal took more than its channel
 	must(c.t, err)
 	return ch
@@ -82,12 +83,14 @@ func (n *node) openMQTT(t testing.TB, id, user, password string) (c *mqtt5, reas
 	t.Helper()
 	conn, err := net.Dial("tcp", n.MQTT)
 	must(t, err)
+
 	c = &mqtt5{messages: make(chan *paho.Publish, 100), goodbye: make(chan *paho.Disconnect, 1)}
 	c.Client = paho.NewClient(paho.ClientConfig{
 		Conn:               conn,
 		Session:            harness.NewAckedSession(c.messages),
 		OnServerDisconnect: func(d *paho.Disconnect) { c.goodbye <- d },
 	})
+
 	ack, err := c.Connect(soon(t), &paho.Connect{
 		ClientID:     id,
 		KeepAlive:    30,
@@ -97,10 +100,12 @@ func (n *node) openMQTT(t testing.TB, id, user, password string) (c *mqtt5, reas
 		PasswordFlag: true,
 		Password:     []byte(password),
 	})
+
 	if ack == nil {
 		t.Fatalf("no CONNACK: %v", err)
 		return nil, 0
 	}
+
 	if err == nil {
 		t.Cleanup(func() { _ = c.Disconnect(&paho.Disconnect{}) })
 	}

@@ -78,6 +78,7 @@ func TestExternalIdentityInheritsNothingFromNamesake(t *testing.T) {
 		Tags:     []string{kernel.TagAdministrator},
 		Quotas:   kernel.Quotas{kernel.QuotaConnections: 1},
 	}))
+
 	n.grant(t, "/", "anna", ".*", ".*", ".*")
 	n.resume(t, "phone", "anna", "anna")
 	p.issue("token", auth.Claims{Name: "anna", Rules: rules("^{username}-|^amq")})
@@ -88,6 +89,7 @@ func TestExternalIdentityInheritsNothingFromNamesake(t *testing.T) {
 	if _, reason := n.openMQTT(t, "other", "anna", "token"); reason != 0x86 {
 		t.Errorf("CONNACK for a token as a local user's password = 0x%02x, want 0x86", reason)
 	}
+
 	ch := n.channelOf(t, "", "token") // beyond the namesake's limit
 	harness.Declare(t, ch, "anna-q")
 	must(t, ch.Confirm(false))
@@ -119,6 +121,7 @@ func TestRoleChangeReachesOpenConnections(t *testing.T) {
 		_, err := ch.Consume("q", "", false, false, false, false, nil)
 		must(t, err)
 	}
+
 	setRole("^other$")
 	for _, c := range cancels {
 		within(t, c, "basic.cancel")
@@ -159,6 +162,7 @@ func TestRenewalKeepsSubjectAndReplacesPermissions(t *testing.T) {
 	if err := c.Renew(soon(t), auth.Credentials{Token: "stranger"}); kernel.CodeOf(err) != kernel.CodeAccessRefused {
 		t.Errorf("renewal as another subject: %v, want CodeAccessRefused", err)
 	}
+
 	must(t, c.Renew(soon(t), auth.Credentials{Token: "narrow"}))
 	within(t, cancels, "basic.cancel")
 	must(t, ch.Publish("amq.direct", "k", false, false, amqp.Publishing{}))
@@ -185,6 +189,7 @@ func TestExpiryClosesConnectionAndDiscardsNothing(t *testing.T) {
 	within(t, watcher.messages, "the will")
 	publish5(t, watcher, "cmd", "while away", 1)
 	device, _ = n.resume(t, "d", "any", "valid")
+
 	if m := within(t, device.messages, "the stored message"); string(m.Payload) != "while away" {
 		t.Errorf("payload = %q, want the stored message", m.Payload)
 	}
@@ -193,6 +198,7 @@ func TestExpiryClosesConnectionAndDiscardsNothing(t *testing.T) {
 func TestWillHasPermissionsOfLastRenewal(t *testing.T) {
 	n, p := startWithProvider(t)
 	watcher := n.dialMQTT(t, "watcher", "guest")
+
 	subscribe5(t, watcher, "will/#", 1)
 	p.issue("wide", auth.Claims{Name: "d", Rules: rules(".*")})
 	p.issue("narrow", auth.Claims{Name: "d", Rules: rules("^other$")})
@@ -206,6 +212,7 @@ func TestWillHasPermissionsOfLastRenewal(t *testing.T) {
 		must(t, c.Renew(soon(t), auth.Credentials{Token: last}))
 		c.Close()
 	}
+
 	if m := within(t, watcher.messages, "a will"); m.Topic != "will/wide" {
 		t.Errorf("got %s, want only will/wide", m.Topic)
 	}
@@ -262,6 +269,7 @@ func TestRevocationEndsConnectionsSessionsAndOldTokens(t *testing.T) {
 	must(t, err)
 	token, proof, err := n.IssueToken(&account)
 	must(t, err)
+
 	if got, err := n.VerifyToken(token, proof, nil); err != nil || got.Name != user {
 		t.Errorf("console session: %q, %v; want %s", got.Name, err, user)
 	}
@@ -275,6 +283,7 @@ func TestRevocationEndsConnectionsSessionsAndOldTokens(t *testing.T) {
 	if _, reason := n.openMQTT(t, "d", "any", "new"); reason != 0x86 {
 		t.Errorf("CONNACK while revoked = 0x%02x, want 0x86", reason)
 	}
+
 	must(t, n.RestoreIdentity(soon(t), user))
 	if _, reason := n.openMQTT(t, "d", "any", "old"); reason != 0x86 {
 		t.Errorf("CONNACK for a token from before the revocation = 0x%02x, want 0x86", reason)
@@ -299,6 +308,7 @@ func TestHangingBackendDelaysNoOtherClient(t *testing.T) {
 		}
 		return "allow"
 	})
+
 	n := start(t, t.TempDir(), withHTTPBackend(t, base))
 	admin := n.openKafka(t, "guest", "guest", kgo.RequestRetries(20))
 	must(t, admin.ProduceSync(soon(t), &kgo.Record{Topic: "slow"}).FirstErr())
@@ -326,6 +336,7 @@ func TestHangingBackendDelaysNoOtherClient(t *testing.T) {
 			Protocols:              []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: metadata.AppendTo(nil)}},
 		})
 	}()
+
 	within(t, asked, "the request to the service")
 	joinLocally()
 

@@ -24,6 +24,7 @@ import (
 func (n *node) loginFrom(ctx context.Context, host byte, user, password string) (byte, error) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, host)}}
 	conn, err := dialer.DialContext(ctx, "tcp", n.MQTT)
+
 	if err != nil {
 		return 0, err
 	}
@@ -38,6 +39,7 @@ func (n *node) loginFrom(ctx context.Context, host byte, user, password string) 
 		Password:    []byte(password),
 		HasPassword: true,
 	}
+
 	if _, err := conn.Write(req.Append(nil)); err != nil {
 		return 0, err
 	}
@@ -53,6 +55,7 @@ func TestFleetLogsInDuringFloodOfWrongPasswords(t *testing.T) {
 	}
 	const devices = 1000
 	n := start(t, t.TempDir())
+
 	// The devices get copies of one user's hashes, which saves a minute of bcrypt. Each still
 	// needs a check of its own, because the cache of passwords is by user.
 	n.user(t, "secret")
@@ -74,6 +77,7 @@ func TestFleetLogsInDuringFloodOfWrongPasswords(t *testing.T) {
 	defer cancel()
 	pace := time.NewTicker(time.Millisecond)
 	t.Cleanup(pace.Stop)
+
 	for i := range 200 {
 		clients.Go(func() {
 			for guess := i; ctx.Err() == nil; guess += 7 {

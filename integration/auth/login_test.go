@@ -77,9 +77,11 @@ func TestKafkaMechanisms(t *testing.T) {
 					t.Errorf("login as %s = %v, want SASL_AUTHENTICATION_FAILED", user, err)
 				}
 			}
+
 			if err := n.ask(t, m.of("u,=", "wrong")); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 				t.Errorf("a wrong password: %v", err)
 			}
+
 			t.Run("kcat", func(t *testing.T) {
 				harness.NeedProgram(t, "kcat")
 				out := harness.Client(t, time.Minute, "kcat", "-b", n.Kafka, "-X",
@@ -89,12 +91,14 @@ func TestKafkaMechanisms(t *testing.T) {
 					t.Errorf("kcat says\n%s", out)
 				}
 			})
+
 			t.Run("kafkajs", func(t *testing.T) {
 				harness.NeedNode(t, "kafkajs")
 				out := harness.Client(t, time.Minute, "node", "kafkajs_login.js", n.Kafka, m.js, "u,=", "u,=")
 				if strings.TrimSpace(out) != "ok" {
 					t.Errorf("kafkajs says\n%s", out)
 				}
+
 				out = harness.Client(t, time.Minute, "node", "kafkajs_login.js", n.Kafka, m.js, "u,=", "wrong")
 				if !strings.Contains(out, "KafkaJSSASLAuthenticationError") {
 					t.Errorf("kafkajs says\n%s", out)
@@ -130,6 +134,7 @@ func TestAMQPMechanisms(t *testing.T) {
 	if err := n.dialSASL(t, &amqp.AMQPlainAuth{Username: "u,=", Password: "wrong"}); amqpCode(t, err) != 403 {
 		t.Errorf("AMQPLAIN with a wrong password: %v", err)
 	}
+
 	for _, m := range []struct {
 		mechanism
 		code int // 0 = the client finds that it is not offered
@@ -142,6 +147,7 @@ func TestAMQPMechanisms(t *testing.T) {
 			t.Errorf("mechanism %s, response %q: wrong error %v", m.name, m.response, err)
 		}
 	}
+
 	t.Run("pika", func(t *testing.T) {
 		harness.NeedPython(t, "pika")
 		const script = `import pika,sys
@@ -153,6 +159,7 @@ c.channel(); c.close(); print("ok")`
 			t.Error(out)
 		}
 	})
+
 	t.Run("amqplib", func(t *testing.T) {
 		harness.NeedNode(t, "amqplib")
 		const script = `const a=require('amqplib');a.connect(process.argv[1]).then(c=>c.close()).then(()=>console.log('ok'))`
@@ -161,6 +168,7 @@ c.channel(); c.close(); print("ok")`
 			t.Error(out)
 		}
 	})
+
 	open := start(t, t.TempDir()) // anonymous from the loopback is guest
 	must(t, open.dialSASL(t, mechanism{"ANONYMOUS", "trace"}))
 }
@@ -171,10 +179,12 @@ func TestCertificates(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a, "--tls-client-auth", "request", "--access-anonymous=false")
+
 	trivium := func(args ...string) {
 		t.Helper()
 		harness.Client(t, time.Minute, append([]string{harness.Binary(t)}, append(args, "--url", "http://"+b.HTTP)...)...)
 	}
+
 	trivium("user", "add", "device", "secret")
 	trivium("permission", "set", "device", ".*", ".*", ".*")
 	external := func(names ...string) error {
@@ -188,6 +198,7 @@ func TestCertificates(t *testing.T) {
 		}
 		return err
 	}
+
 	must(t, external("device"))
 	if err := external("stranger"); amqpCode(t, err) != 403 {
 		t.Errorf("AMQP, a user who is not: %v", err)
@@ -195,6 +206,7 @@ func TestCertificates(t *testing.T) {
 	if err := external(); !errors.Is(err, amqp.ErrSASL) {
 		t.Errorf("AMQP, no certificate: %v", err)
 	}
+
 	connect := func(user, password string, names ...string) byte {
 		o := paho3.NewClientOptions().AddBroker("ssl://" + at.MQTT).SetClientID("c").SetAutoReconnect(false).
 			SetProtocolVersion(4).SetTLSConfig(a.Trust(names...)).SetUsername(user).SetPassword(password)
@@ -204,6 +216,7 @@ func TestCertificates(t *testing.T) {
 		c.Disconnect(0)
 		return tok.(*paho3.ConnectToken).ReturnCode()
 	}
+
 	for _, tc := range []struct {
 		user, password string
 		names          []string
@@ -216,6 +229,7 @@ func TestCertificates(t *testing.T) {
 			t.Errorf("MQTT, %q with %v: %d, want %d", tc.user, tc.names, got, tc.want)
 		}
 	}
+
 	for name, want := range map[string]bool{"device": true, "stranger": false} {
 		c, err := harness.Addresses{Kafka: at.Kafka}.OpenKafka(kgo.DialTLSConfig(a.Trust(name)),
 			kgo.RetryTimeout(time.Millisecond))
@@ -285,6 +299,7 @@ func TestCredentialBruteForce(t *testing.T) {
 			t.Fatalf("Kafka login = %v, want SASL_AUTHENTICATION_FAILED", err)
 		}
 	}
+
 	if took := time.Since(begun); took < 12*50*time.Millisecond+250*time.Millisecond+8*500*time.Millisecond {
 		t.Errorf("12 guesses took %v", took)
 	}

@@ -36,11 +36,13 @@ func (c *raw5) connect(method string, session sasl.Session, data []byte) *wire.C
 		AuthMethod:     method,
 		AuthData:       data,
 	}
+
 	c.Send(req.Append(nil))
 	kind, body := c.answer(method, session)
 	if kind != wire.Connack {
 		c.T.Fatalf("packet type %d, want CONNACK", kind)
 	}
+
 	a, err := wiretest.ParseConnack(wire.V5, body)
 	must(c.T, err)
 	return a
@@ -56,9 +58,11 @@ func (c *raw5) answer(method string, session sasl.Session) (kind byte, body []by
 		}
 		a, err := wire.ParseAuth(body)
 		must(c.T, err)
+
 		if a.Method != method {
 			c.T.Errorf("AUTH with method %q", a.Method)
 		}
+
 		if a.Code == wire.Success {
 			return kind, body
 		}
@@ -87,6 +91,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 		must(t, err)
 		return s, msg
 	}
+
 	for _, m := range mechanisms[1:] {
 		t.Run(m.name, func(t *testing.T) {
 			c := n.raw5(t)
@@ -98,6 +103,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 			if done, _, err := s.Challenge(a.AuthData); !done || err != nil {
 				t.Errorf("the server's proof: %v", err)
 			}
+
 			// Again, while the connection is used.
 			again := func(user string) (kind byte, body []byte, s sasl.Session) {
 				s, msg := begin(m.of, user, user)
@@ -105,29 +111,35 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 				kind, body = c.answer(m.name, s)
 				return kind, body, s
 			}
+
 			kind, body, s := again("u,=")
 			if kind != wire.Auth {
 				t.Fatalf("packet type %d, want AUTH", kind)
 			}
+
 			proof, _ := wire.ParseAuth(body)
 			if done, _, err := s.Challenge(proof.Data); !done || err != nil || proof.Code != wire.Success {
 				t.Errorf("the server's proof: %+v, %v", proof, err)
 			}
+
 			c.Send([]byte{wire.Pingreq << 4, 0})
 			if kind, _ := c.next(); kind != wire.Pingresp {
 				t.Errorf("packet type %d, want PINGRESP", kind)
 			}
+
 			kind, body, _ = again("v")
 			if kind != wire.Disconnect || body[0] != byte(wire.NotAuthorized) {
 				t.Errorf("as another user: packet %d, % x", kind, body)
 			}
 		})
 	}
+
 	m := mechanisms[1]
 	s, msg := begin(m.of, "u,=", "wrong")
 	if a := n.raw5(t).connect(m.name, s, msg); a.Code != wire.BadCredentials {
 		t.Errorf("a wrong password: 0x%02x", byte(a.Code))
 	}
+
 	s, msg = begin(m.of, "nobody", "wrong")
 	if a := n.raw5(t).connect(m.name, s, msg); a.Code != wire.BadCredentials {
 		t.Errorf("a user who is not: 0x%02x", byte(a.Code))
@@ -138,6 +150,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 	if a := n.raw5(t).connect(m.name, nil, []byte("x")); a.Code != wire.NotAuthorized {
 		t.Errorf("invalid auth data: CONNACK 0x%02x, want Not Authorized", byte(a.Code))
 	}
+
 	for name, tc := range map[string]struct {
 		auth wire.AuthExchange
 		want wire.Code

@@ -56,6 +56,7 @@ func start(t testing.TB, dir string, change ...func(*broker.Config)) *node {
 		go func() { served <- s.Serve(l) }()
 		return l.Addr().String()
 	}
+
 	n.AMQP = run(amqp.NewServer(amqp.Config{Broker: b, Logger: log, Version: "test"}))
 	n.MQTT = run(mqtt.NewServer(mqtt.Config{Broker: b, Logger: log}))
 	n.Kafka = run(k)

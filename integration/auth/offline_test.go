@@ -15,12 +15,14 @@ func (n *node) resume(t testing.TB, id, user, password string, change ...func(*p
 	t.Helper()
 	conn, err := net.Dial("tcp", n.MQTT)
 	must(t, err)
+
 	c = &mqtt5{messages: make(chan *paho.Publish, 100), goodbye: make(chan *paho.Disconnect, 1)}
 	c.Client = paho.NewClient(paho.ClientConfig{
 		Conn:               conn,
 		Session:            harness.NewAckedSession(c.messages),
 		OnServerDisconnect: func(d *paho.Disconnect) { c.goodbye <- d },
 	})
+
 	forever := uint32(3600)
 	connect := &paho.Connect{
 		ClientID:     id,
@@ -31,6 +33,7 @@ func (n *node) resume(t testing.TB, id, user, password string, change ...func(*p
 		Password:     []byte(password),
 		Properties:   &paho.ConnectProperties{SessionExpiryInterval: &forever},
 	}
+
 	for _, fn := range change {
 		fn(connect)
 	}
@@ -72,6 +75,7 @@ func TestRevokeWhileAway(t *testing.T) {
 		Write:    ".*",
 		Read:     "^b",
 	}))
+
 	other := n.dialMQTT(t, "other", "guest")
 	publish5(t, other, "a/1", "kept from him", 2)
 	publish5(t, other, "b", "allowed", 1)
@@ -83,6 +87,7 @@ func TestRevokeWhileAway(t *testing.T) {
 	if m := within(t, c.messages, "a message"); string(m.Payload) != "allowed" {
 		t.Errorf("payload = %s, want allowed", m.Payload)
 	}
+
 	publish5(t, other, "a/1", "more", 1)
 	publish5(t, other, "b", "last", 1)
 	if m := within(t, c.messages, "the last message"); string(m.Payload) != "last" {
@@ -96,6 +101,7 @@ func TestRevokeWhileAway(t *testing.T) {
 	for range 4 { // each by two subscriptions
 		got[string(within(t, c.messages, "the backlog").Payload)]++
 	}
+
 	if got["kept from him"] != 2 || got["more"] != 2 {
 		t.Errorf("got %v, want two copies of each message", got)
 	}
@@ -119,16 +125,19 @@ func TestRefusedPublishes(t *testing.T) {
 			}
 		}
 	}
+
 	_, ack := n.resume(t, "willing", "u", "u", func(p *paho.Connect) {
 		p.WillMessage = &paho.WillMessage{Topic: "a", QoS: 1, Retain: true, Payload: []byte("will")}
 	})
 	if ack.ReasonCode != 0 { // it is checked when it is due
 		t.Errorf("unauthorized will: got CONNACK 0x%02x, want 0", ack.ReasonCode)
 	}
+
 	publish5(t, watcher, "b", "allowed", 2)
 	if m := within(t, watcher.messages, "a message"); string(m.Payload) != "allowed" {
 		t.Errorf("payload = %s, want allowed", m.Payload)
 	}
+
 	late := n.dialMQTT(t, "late", "guest")
 	subscribe5(t, late, "a", 1)
 	publish5(t, watcher, "a", "new", 1)

@@ -49,6 +49,7 @@ func TestRevokeAMQP(t *testing.T) {
 	if tag := within(t, cancels, "basic.cancel"); tag != "reads-q" {
 		t.Errorf("%s was cancelled", tag)
 	}
+
 	must(t, ch.Publish("", "r", false, false, amqp.Publishing{Body: []byte("2")}))
 	if d := within(t, deliveries, "a delivery"); string(d.Body) != "2" {
 		t.Errorf("body = %s, want 2", d.Body)
@@ -99,16 +100,19 @@ func TestRevokeMQTT(t *testing.T) {
 			n.grant(t, "/", user, "", ".*", ".*")
 			c := n.dialMQTT(t, "revoke-"+tc.name, user)
 			bystander := n.dialMQTT(t, "bystander-"+tc.name, "guest")
+
 			for _, client := range []*mqtt5{c, bystander} {
 				_, err := client.Subscribe(soon(t), &paho.Subscribe{
 					Subscriptions: []paho.SubscribeOptions{{Topic: tc.filter, QoS: 1}},
 				})
 				must(t, err)
 			}
+
 			tc.withdraw(user)
 			if d := within(t, c.goodbye, "DISCONNECT"); d.ReasonCode != refusedMQTT5 {
 				t.Errorf("DISCONNECT 0x%02x, want Not Authorized", d.ReasonCode)
 			}
+
 			_, err := bystander.Publish(soon(t), &paho.Publish{Topic: "a/b", QoS: 1, Payload: []byte("m")})
 			must(t, err)
 			within(t, bystander.messages, "a message for the other one")
@@ -126,10 +130,12 @@ func TestRevokeMQTTPublish(t *testing.T) {
 	if got := actMQTT5(t, c, publish); got != 0 {
 		t.Errorf("0x%02x", got)
 	}
+
 	n.grant(t, "/", "u", "", "", ".*")
 	if got := actMQTT5(t, c, publish); got != refusedMQTT5 {
 		t.Errorf("0x%02x", got)
 	}
+
 	n.grant(t, "/", "u", "", ".*", ".*")
 	if got := actMQTT5(t, c, publish); got != 0 {
 		t.Errorf("0x%02x", got)
@@ -167,9 +173,11 @@ func TestRevokeKafka(t *testing.T) {
 		must(t, err)
 		return resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
 	}
+
 	if code := fetch(); code != 0 {
 		t.Errorf("fetch error code = %d, want 0", code)
 	}
+
 	n.grant(t, "/", "u", ".*", "^other$", "^other$")
 	if code := fetch(); code != refusedTopic {
 		t.Errorf("fetch = %d, want TOPIC_AUTHORIZATION_FAILED", code)
@@ -178,6 +186,7 @@ func TestRevokeKafka(t *testing.T) {
 		&kgo.Record{Topic: "t", Value: []byte("2")}).FirstErr()); code != refusedTopic {
 		t.Errorf("produce = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 	}
+
 	must(t, n.DropUser(soon(t), "u"))
 	// Requests are refused until the connection closes.
 	for ctx := soon(t); ; {
@@ -210,11 +219,13 @@ func TestRevokeWaitingFetch(t *testing.T) {
 			return
 		}
 		p := resp.(*kmsg.FetchResponse).Topics[0].Partitions[0]
+
 		if len(p.RecordBatches) > 0 {
 			t.Error("fetch returned records after revocation")
 		}
 		got <- p.ErrorCode
 	}()
+
 	n.grant(t, "/", "u", ".*", ".*", "")
 	guest := n.openKafka(t, "guest", "guest")
 	must(t, guest.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: []byte("2")}).FirstErr())
@@ -232,6 +243,7 @@ func TestLaterQueue(t *testing.T) {
 	if got := actMQTT5(t, c, row{act: "subscribe", name: "jobs"}); got != 0 {
 		t.Fatalf("0x%02x", got)
 	}
+
 	_, ch := n.DialAMQP(t)
 	harness.Declare(t, ch, "jobs")
 	if got := actMQTT5(t, c, row{act: "subscribe", name: "jobs"}); got != 0 {

@@ -26,6 +26,7 @@ func TestShareGroupPermissions(t *testing.T) {
 		must(t, err)
 		return resp
 	}
+
 	fetch := func(epoch int32) int16 {
 		resp := request(&kmsg.ShareFetchRequest{
 			GroupID:           &group,
@@ -41,6 +42,7 @@ func TestShareGroupPermissions(t *testing.T) {
 		}
 		return resp.Topics[0].Partitions[0].ErrorCode
 	}
+
 	requests := map[string]func() int16{
 		"ShareFetch": func() int16 { return fetch(0) },
 		"ShareGroupHeartbeat": func() int16 {
@@ -74,6 +76,7 @@ func TestShareGroupPermissions(t *testing.T) {
 			return resp.Topics[0].Partitions[0].ErrorCode
 		},
 	}
+
 	for read, want := range map[string]*kerr.Error{
 		`^(t|\$share/g/t)$`: kerr.GroupAuthorizationFailed,
 		`^(g|\$share/g/t)$`: kerr.TopicAuthorizationFailed,
@@ -91,16 +94,19 @@ func TestShareGroupPermissions(t *testing.T) {
 	if got := fetch(0); got != 0 {
 		t.Fatalf("ShareFetch with all three permissions: %v", kerr.ErrorForCode(got))
 	}
+
 	value := "earliest"
 	altered := request(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 		ResourceName: group,
 		Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &value}},
 	}}}).(*kmsg.IncrementalAlterConfigsResponse)
+
 	if got := altered.Resources[0].ErrorCode; got != kerr.GroupAuthorizationFailed.Code {
 		t.Errorf("IncrementalAlterConfigs without configure permission: got %v, want GROUP_AUTHORIZATION_FAILED",
 			kerr.ErrorForCode(got))
 	}
+
 	n.grant(t, "/", "u", "", "", `^(g|t)$`)
 	epoch := int32(0)
 	wait.For(t, "the open session is refused", func() bool {

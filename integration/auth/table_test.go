@@ -196,6 +196,7 @@ func tableAnswer(path string, v url.Values) string {
 	case path != "resource":
 		return "allow"
 	}
+
 	pattern := map[string]string{"configure": rule.Configure, "write": rule.Write, "read": rule.Read}[v.Get("permission")]
 	return harness.Verdict(pattern != "" && regexp.MustCompile(pattern).MatchString(text))
 }
@@ -256,11 +257,13 @@ func TestTable(t *testing.T) {
 func setUp(t *testing.T, n *node) {
 	t.Helper()
 	_, ch := n.DialAMQP(t)
+
 	for _, q := range []string{"x-q", "y-q"} {
 		harness.Declare(t, ch, q)
 	}
 	must(t, ch.ExchangeDeclare("x-ex", "direct", true, false, false, false, nil))
 	admin := n.openKafka(t, "guest", "guest")
+
 	for _, topic := range []string{"x-t", "y-t"} {
 		must(t, admin.ProduceSync(soon(t), &kgo.Record{Topic: topic, Value: []byte("v")}).FirstErr())
 	}
@@ -271,6 +274,7 @@ func setUp(t *testing.T, n *node) {
 func runTable(t *testing.T, n *node) {
 	setUp(t, n)
 	c := newClients(t, n)
+
 	mqtt := make(map[string]*mqtt5)
 	for i, r := range rows {
 		t.Run(fmt.Sprintf("%s/%s/%s/%s/%s", r.protocol, r.user, r.act, r.name, r.key), func(t *testing.T) {
@@ -364,10 +368,12 @@ func actMQTT5(t *testing.T, c *mqtt5, r row) int {
 		}
 		return int(resp.ReasonCode)
 	}
+
 	ack, err := c.Subscribe(soon(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: r.name, QoS: 1}}})
 	if ack == nil {
 		t.Fatal(err)
 	}
+
 	if ack.Reasons[0] < 0x80 {
 		return 0
 	}
@@ -380,12 +386,14 @@ func actMQTT3(t *testing.T, n *node, i int, r row) int {
 		harness.WaitToken(t, c.Publish(r.name, 1, false, "m"))
 		return 0
 	}
+
 	token := c.Subscribe(r.name, 1, nil)
 	token.WaitTimeout(harness.Timeout)
 	codes, ok := token.(interface{ Result() map[string]byte })
 	if !ok {
 		t.Fatal("no result")
 	}
+
 	if code := codes.Result()[r.name]; code >= 0x80 {
 		return int(code)
 	}
@@ -400,6 +408,7 @@ func actKafka(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 		must(t, err)
 		return resp
 	}
+
 	switch r.act {
 	case "produce":
 		// A client of its own: franz-go remembers that a topic was refused.
@@ -470,6 +479,7 @@ func actGroup(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 		must(t, err)
 		return resp
 	}
+
 	switch r.act {
 	case "commit":
 		return send(&kmsg.OffsetCommitRequest{
@@ -513,6 +523,7 @@ func actGroup(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 	case "delete group":
 		return send(&kmsg.DeleteGroupsRequest{Groups: []string{r.name}}).(*kmsg.DeleteGroupsResponse).Groups[0].ErrorCode
 	}
+
 	t.Fatal("no such act")
 	return 0
 }

@@ -26,6 +26,7 @@ func (n *node) round(t *testing.T, tenant, user string) {
 	t.Helper()
 	conn, err := n.openAMQP(t, user, user, tenant)
 	must(t, err)
+
 	ch, err := conn.Channel()
 	must(t, err)
 	harness.Declare(t, ch, "work")
@@ -33,13 +34,16 @@ func (n *node) round(t *testing.T, tenant, user string) {
 	k := n.openKafka(t, tenant+":"+user, user)
 	must(t, k.ProduceSync(soon(t), &kgo.Record{Topic: "work", Value: []byte("of " + tenant)}).FirstErr())
 	m, reason := n.openMQTT(t, "client", tenant+":"+user, user)
+
 	if reason != 0 {
 		t.Fatalf("CONNACK 0x%02x, want success", reason)
 	}
+
 	subscribe5(t, m, "$queue/work", 1)
 	if got := within(t, m.messages, "the record"); string(got.Payload) != "of "+tenant {
 		t.Errorf("tenant %s has %s", tenant, got.Payload)
 	}
+
 	_, err = m.Publish(soon(t), &paho.Publish{Topic: "a/b", QoS: 2, Retain: true, Payload: []byte("at " + tenant)})
 	must(t, err)
 	wait.For(t, "the message", func() bool {
@@ -50,6 +54,7 @@ func (n *node) round(t *testing.T, tenant, user string) {
 		}
 		return ok
 	})
+
 	c := n.openKafka(t, tenant+":"+user, user, kgo.ConsumeTopics("work"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	for got := 0; got == 0; {
 		f := c.PollFetches(soon(t))
@@ -61,6 +66,7 @@ func (n *node) round(t *testing.T, tenant, user string) {
 			}
 		})
 	}
+
 	must(t, m.Disconnect(&paho.Disconnect{}))
 	must(t, conn.Close())
 }
@@ -81,6 +87,7 @@ func TestTenantIsolation(t *testing.T) {
 	if ack.SessionPresent {
 		t.Error("a session of another tenant is present")
 	}
+
 	subscribe5(t, first, "s/#", 2)
 	subscribe5(t, second, "s/#", 2)
 	publish5(t, first, "s/1", "one", 2)
@@ -90,10 +97,12 @@ func TestTenantIsolation(t *testing.T) {
 			t.Errorf("tenant %s got %s", want, m.Payload)
 		}
 	}
+
 	subscribe5(t, first, "a/b", 1)
 	if m := within(t, first.messages, "the retained message"); string(m.Payload) != "at one" || !m.Retain {
 		t.Errorf("%s is retained", m.Payload)
 	}
+
 	for _, c := range []*mqtt5{first, second} {
 		subscribe5(t, c, "unused", 0) // the round trip ensures that the broker has read the acks
 		must(t, c.Disconnect(&paho.Disconnect{}))
@@ -154,6 +163,7 @@ func TestTenantDroppedUnderClients(t *testing.T) {
 	if ack.SessionPresent {
 		t.Error("its session outlived the tenant")
 	}
+
 	subscribe5(t, again, "a/#", 1)
 	publish5(t, again, "a/b", "new", 1)
 	if m := within(t, again.messages, "a message"); string(m.Payload) != "new" {

@@ -31,6 +31,7 @@ func TestTopicConfigAndDeleteRecordsPermissions(t *testing.T) {
 		} else if err == nil {
 			err = deleted.Error()
 		}
+
 		for api, got := range map[string]error{
 			"AlterConfigs":            replaced[0].Err,
 			"IncrementalAlterConfigs": changed[0].Err,

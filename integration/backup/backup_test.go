@@ -16,6 +16,7 @@ import (
 func TestBackupUnderLoad(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
+
 	prepare(t, b.Addresses)
 	c := startWorkload(t, b.Addresses)
 	c.reach(t, 300)
@@ -35,6 +36,7 @@ func TestBackupUnderLoad(t *testing.T) {
 		commit(t, n.Addresses, 7)
 		committed(t, n.Addresses, 7)
 		checkState(t, n.Addresses, []counts{was, then}[i])
+
 		n.Stop()
 		n.Run()
 		committed(t, n.Addresses, 7)
@@ -80,6 +82,7 @@ func TestCorruptBackup(t *testing.T) {
 				bad = copyOf(t, from)
 				flip(t, filepath.Join(bad, name))
 			}
+
 			to := filepath.Join(t.TempDir(), "data")
 			expectOutput(t, 1, []string{"restore", "--from", bad, "--data", to}, "not a valid backup", filepath.Base(name))
 			if left, err := os.ReadDir(to); err == nil && len(left) > 0 {
@@ -87,6 +90,7 @@ func TestCorruptBackup(t *testing.T) {
 			}
 		}
 	}
+
 	for _, folder := range []string{".", "wal", "catalog", "group-1/checkpoints", "group-1/segments", "group-1/keys"} {
 		if !folders[folder] {
 			t.Errorf("the backup has nothing in %s", folder)
@@ -115,6 +119,7 @@ func TestBackupRefused(t *testing.T) {
 func TestBackupInterrupted(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
+
 	prepare(t, b.Addresses)
 	c := startWorkload(t, b.Addresses)
 	c.reach(t, 200)
@@ -127,17 +132,20 @@ func TestBackupInterrupted(t *testing.T) {
 			list, err := os.ReadDir(filepath.Join(dir, "wal"))
 			return err == nil && len(list) > 0
 		})
+
 		return dir, func() {
 			_ = cmd.Process.Kill()
 			_ = cmd.Wait()
 		}
 	}
+
 	dir, gone := begin()
 	gone()
 	wait.For(t, "nothing is left of it", func() bool {
 		list, err := os.ReadDir(dir)
 		return err == nil && len(list) == 0
 	})
+
 	dir, gone = begin()
 	b.Kill()
 	gone()
@@ -145,6 +153,7 @@ func TestBackupInterrupted(t *testing.T) {
 	if strings.Contains(out, "panic") {
 		t.Error(out)
 	}
+
 	b.Run()
 	checkState(t, b.Addresses, c.confirmed())
 }
@@ -156,6 +165,7 @@ func TestVolumeRootWithLostAndFound(t *testing.T) {
 		must(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0))
 		return dir
 	}
+
 	b := harness.Start(t, "--data", volume())
 	from, to := volume(), volume()
 	expectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", from}, from)

@@ -65,6 +65,7 @@ func workloadChecksums(t *testing.T, n *harness.Node) []harness.Checksum {
 func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 	t.Parallel()
 	s3 := s3server.Start(t)
+
 	store := s3.Store()
 	args := append(tiered(s3), "--backup-keep", "1", "--cluster-heartbeat", "2s") // the workload does not survive an election
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: args})
@@ -79,11 +80,13 @@ func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 		awaitEvicted(t, n.Addresses)
 	}
 	var last written
+
 	wait.For(wait.Within(t, 6*harness.Timeout), "a backup by another node reuses the stored messages", func() bool {
 		// segments may be merged between two
 		last = backUpToBucket(t, nodes[2].HTTP)
 		return last.Bytes-last.Stored >= load.confirmed().amqp*filler/2
 	})
+
 	must(t, cluster.SameChecksums(3*harness.Timeout))
 	want := workloadChecksums(t, nodes[0])
 	if len(want) != 2 {
@@ -94,18 +97,21 @@ func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 		n.Kill()
 		must(t, os.RemoveAll(n.Dir))
 	}
+
 	deleteObjects(t, store, last.Cluster+"/segments/") // as retention would
 	source := objects(t, store, last.Cluster+"/")
 	out := expectOutput(t, 0, append([]string{"restore", "--list"}, s3.Args()...), last.Cluster+"/"+last.ID)
 	if strings.Contains(out, first.ID) {
 		t.Errorf("restore --list: got\n%s\nwant %s pruned", out, first.ID)
 	}
+
 	restore := append([]string{"restore", "--backup", "latest", "--data", nodes[0].Dir, "--if-empty"}, s3.Args()...)
 	expectOutput(t, 0, restore, "in the new cluster")
 	if keys := slices.Collect(maps.Keys(objects(t, store, ""))); !strings.Contains(strings.Join(keys, " "), "/segments/") {
 		t.Errorf("objects after the restore: got %q, want segments of the new cluster", keys)
 	}
 	expectOutput(t, 0, restore, "nothing was restored")
+
 	must(t, cluster.RunAll(nodes...))
 	must(t, cluster.WaitHealthy(6*harness.Timeout))
 	must(t, cluster.SameChecksums(6*harness.Timeout))
@@ -119,6 +125,7 @@ func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 	if got := objects(t, store, last.Cluster+"/"); !maps.Equal(got, source) {
 		t.Errorf("objects of the source: got %v, want %v", got, source)
 	}
+
 	deleteObjects(t, store, last.Cluster+"/")
 	expectOutput(t, 0, []string{"backup", "verify", "--url", "http://" + nodes[0].HTTP}, "is intact")
 	checkState(t, nodes[1].Addresses, load.confirmed())
@@ -146,6 +153,7 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 	t.Parallel()
 	s3 := s3server.Start(t)
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1, Args: s3.Args()})
+
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	victim, survivor := cluster.Nodes[0], cluster.Nodes[1]
 	_, ch := victim.DialAMQP(t)
@@ -157,6 +165,7 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 	must(t, slowBackup.Start())
 	awaitStatus(t, survivor, "the backup runs", func(s backupStatus) bool { return s.Running != nil })
 	wait.Above(t, "the backup has stored a file", 0, func() int { return len(objects(t, s3.Store(), "")) })
+
 	url := "http://" + survivor.HTTP
 	expectOutput(t, 1, []string{"backup", "--url", url, "--bucket"}, "node 1 is writing another backup")
 	victim.Kill()
@@ -172,16 +181,19 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 		n.Kill()
 		n.Args = []string{"--backup-interval", "1s"}
 	}
+
 	must(t, cluster.RunAll(victim, survivor))
 	awaitStatus(t, survivor, "a scheduled backup fails", func(s backupStatus) bool {
 		return s.Failure != nil && strings.Contains(s.Failure.Error, "unavailable")
 	})
+
 	s3.Start()
 	s := awaitStatus(t, survivor, "a scheduled backup succeeds", func(s backupStatus) bool { return s.Success != nil })
 	if s.Success.Node == "2" {
 		victim, survivor = survivor, victim
 	}
 	victim.Kill()
+
 	awaitStatus(t, survivor, "the other node continues the schedule", func(now backupStatus) bool {
 		return now.Success != nil && now.Success.Node != s.Success.Node
 	})
@@ -197,6 +209,7 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 			t.Errorf("%s is missing or 0", name)
 		}
 	}
+
 	shown := metrics + survivor.Output() + expectOutput(t, 0, append([]string{"config", "show"}, s3.Args()...))
 	if strings.Contains(shown, s3server.SecretKey) || strings.Contains(shown, s3server.AccessKey) {
 		t.Error("the log, the metrics or the settings show the credentials")

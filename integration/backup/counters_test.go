@@ -99,6 +99,7 @@ func TestCountersJumpAheadAfterAcceptedLoss(t *testing.T) {
 func TestCountersJumpAheadInForcedNewCluster(t *testing.T) {
 	slow.Skip(t)
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	first, left := cluster.Nodes[0], cluster.Nodes[2]
 	guest(t, first)

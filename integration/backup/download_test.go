@@ -17,6 +17,7 @@ func TestBackupOverHTTP(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	prepare(t, b.Addresses)
 	load := startWorkload(t, b.Addresses)
 	load.reach(t, 50)
@@ -46,10 +47,12 @@ func TestBackupOverHTTP(t *testing.T) {
 		_, err := os.Stat(filepath.Join(b.Dir, "backup.tmp"))
 		return err
 	})
+
 	b.Kill()
 	if err := cmd.Wait(); err == nil || len(filesOf(t, dir)) > 0 {
 		t.Errorf("download from a node that died: got %v and the files %q, want an error and no file", err, filesOf(t, dir))
 	}
+
 	b.Run()
 	if _, err := os.Stat(filepath.Join(b.Dir, "backup.tmp")); err == nil {
 		t.Error("the temporary files of the backup are left after a restart")
@@ -61,6 +64,7 @@ func TestFailedArchiveIsAnIncompleteResponse(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	prepare(t, b.Addresses)
 	load := startWorkload(t, b.Addresses)
 	load.reach(t, 50)
@@ -69,6 +73,7 @@ func TestFailedArchiveIsAnIncompleteResponse(t *testing.T) {
 	must(t, err)
 	defer resp.Body.Close()
 	b.Stop()
+
 	if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode != http.StatusOK || err == nil || errors.Is(err, io.EOF) {
 		t.Errorf("got the status %d and the read error %v, want 200 and a broken body", resp.StatusCode, err)
 	}

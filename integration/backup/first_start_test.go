@@ -38,11 +38,13 @@ func fillNonDurable(t *testing.T, b *harness.Broker, queue string, n int) {
 func TestFirstStartAfterARestoreIsNoRestart(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	file := definitionsFile(t, `{
 		"users": [{"name": "former", "password": "secret", "tags": ""}],
 		"parameters": [{"component": "shovel", "vhost": "/", "name": "pull",
 			"value": {"src-uri": "amqp://app:secret@127.0.0.1:1", "src-queue": "orders", "dest-queue": "orders"}}]
 	}`)
+
 	production := harness.StartAlone(t, "--definitions-file", file)
 	production.API().Must(t, "DELETE", "users/former", nil)
 	fillNonDurable(t, production, "invoices", 20)

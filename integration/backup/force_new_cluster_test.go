@@ -15,6 +15,7 @@ import (
 func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, want counts) {
 	t.Helper()
 	cluster = harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	guest(t, cluster.Nodes[0])
 	prepare(t, cluster.Nodes[0].Addresses)
@@ -47,27 +48,32 @@ func TestForceNewCluster(t *testing.T) {
 	cluster, left, want := lostMajority(t)
 	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster"}, "--yes")
 	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--check"}, "--force-new-cluster")
+
 	out := expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"},
 		"node 3 is now the only member of the new cluster", "are lost", "Never start the other nodes")
 	if !strings.Contains(out, "with nodes 1, 2-") {
 		t.Errorf("the others are not named:\n%s", out)
 	}
 	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "already")
+
 	must(t, left.Run())
 	checkState(t, left.Addresses, want)
 	old := cluster.Nodes[0]
 	if err := old.Run(); err == nil || !strings.Contains(err.Error(), "belongs to cluster") {
 		t.Errorf("former member was not refused: %v", err)
 	}
+
 	fresh := cluster.Add()
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	must(t, cluster.SameChecksums(harness.Timeout))
 	_, ch := fresh.DialAMQP(t)
 	harness.Declare(t, ch, "new")
 	code, err := left.Stop()
+
 	if code != 0 || err != nil {
 		t.Errorf("exit code %d, %v", code, err)
 	}
+
 	must(t, left.Run())
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 }
@@ -103,12 +109,14 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	if at < 0 {
 		t.Fatal("message 150 is not in the log")
 	}
+
 	data[at] ^= 1
 	must(t, os.WriteFile(log, data, 0o600))
 	expectOutput(t, 1, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "corrupt", "--accept-loss")
 	expectOutput(t, 0, []string{
 		"recover", "--data", left.Dir, "--force-new-cluster", "--accept-loss", "--yes",
 	}, "corrupt at", "messages and sessions of data group", "lost+", "is now the only member")
+
 	must(t, left.Run())
 	checkState(t, left.Addresses, counts{150, 150, 150})
 }
@@ -121,6 +129,7 @@ func TestForceNewClusterOnSingleNode(t *testing.T) {
 	c.reach(t, 20)
 	c.shutdown()
 	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--force-new-cluster", "--yes"}, "in use")
+
 	b.Stop()
 	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--force-new-cluster", "--yes"}, "already")
 	b.Run()
@@ -140,20 +149,24 @@ func TestBackupOfAnyMember(t *testing.T) {
 		confirmed = append(confirmed, c.reach(t, 100))
 		backups = append(backups, backupOf(t, n.HTTP))
 	}
+
 	c.reach(t, 20)
 	c.shutdown()
 	for _, n := range cluster.Nodes {
 		n.Kill()
 		n.Removed = true
 	}
+
 	for i, from := range backups[:2] {
 		b := restored(t, from)
 		checkState(t, b.Addresses, confirmed[i])
 		b.Kill()
 	}
+
 	first := cluster.Nodes[0]
 	first.Dir, first.Removed = filepath.Join(t.TempDir(), "data"), false
 	expectOutput(t, 0, []string{"restore", "--from", backups[2], "--data", first.Dir, "--node-id", "1"}, "in the new cluster")
+
 	must(t, first.Run())
 	cluster.Add()
 	must(t, cluster.WaitHealthy(3*harness.Timeout))

@@ -17,6 +17,7 @@ func TestProgress(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "q")
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: make([]byte, 2<<20), DeliveryMode: amqp.Persistent})
@@ -34,6 +35,7 @@ func TestProgress(t *testing.T) {
 		done = d
 		total = all
 	}
+
 	r, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), dir), to)
 	if err != nil || calls < 2 || done != r.Bytes || total != r.Bytes {
 		t.Errorf("restore: got %d reports ending at %d of %d, error %v; want several ending at %d",

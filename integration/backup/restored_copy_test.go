@@ -31,10 +31,12 @@ func TestRestoredCopyLeavesTheRemoteQueueOfAShovelAlone(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	source, production := harness.Start(t), harness.Start(t)
+
 	shovel := func(at *harness.Broker, args ...string) string {
 		t.Helper()
 		return expectOutput(t, 0, append([]string{"shovel", "--url", "http://" + at.HTTP}, args...))
 	}
+
 	_, ch := source.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "orders")
@@ -46,15 +48,18 @@ func TestRestoredCopyLeavesTheRemoteQueueOfAShovelAlone(t *testing.T) {
 	expectOutput(t, 0, []string{
 		"restore", "--from", backupOf(t, production.HTTP), "--data", dir,
 	}, "trivium shovel start --tenant '/' -- 'pull'")
+
 	drill := harness.Start(t, "--data", dir)
 	wait.Contains(t, "the local shovel runs", "running", func() string { return shovel(drill, "describe", "local") })
 	if got := shovel(drill, "describe", "pull"); !strings.Contains(got, "stopped") {
 		t.Errorf("the restored shovel is %q, want it stopped", got)
 	}
+
 	for range 100 {
 		harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{})
 	}
 	wait.Equal(t, "all messages are in production", 100, func() int { return queueOf(t, production, "orders").Messages })
+
 	production.Stop()
 	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{})
 	shovel(drill, "start", "--tenant", "/", "--", "pull")
@@ -66,12 +71,14 @@ func TestRestoreAsRootKeepsTheOwnerOfTheDirectory(t *testing.T) {
 		t.Skip("needs root")
 	}
 	t.Parallel()
+
 	const user = 4321
 	from := backupOf(t, harness.Start(t).HTTP)
 	for _, sub := range []string{".", "new/data"} {
 		dir := t.TempDir()
 		must(t, os.Chown(dir, user, user))
 		expectOutput(t, 0, []string{"restore", "--from", from, "--data", filepath.Join(dir, sub)})
+
 		must(t, filepath.Walk(dir, func(name string, info fs.FileInfo, err error) error {
 			if err == nil && info.Sys().(*syscall.Stat_t).Uid != user {
 				t.Errorf("%s belongs to user %d, want %d", name, info.Sys().(*syscall.Stat_t).Uid, user)
@@ -86,6 +93,7 @@ func backUpBeforeExpiry(t *testing.T, age time.Duration, flags []string) (dir st
 	b := harness.Start(t, flags...)
 	defer b.Kill()
 	_, ch := b.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	for name, arguments := range map[string]amqp.Table{
 		"ttl":        {"x-message-ttl": age.Milliseconds()},
@@ -109,6 +117,7 @@ func backUpBeforeExpiry(t *testing.T, age time.Duration, flags []string) (dir st
 			must(t, err)
 		}
 	}
+
 	b.API().Must(t, "PUT", "policies/%2F/expires", `{"pattern": "^expires$", "definition": {"expires": 1}}`)
 	device := b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
 	harness.WaitToken(t, device.Subscribe("device/#", 1, nil))
@@ -120,6 +129,7 @@ func backUpBeforeExpiry(t *testing.T, age time.Duration, flags []string) (dir st
 func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	var from string
 	var flags []string
 	for age := 2 * time.Second; from == ""; age *= 2 {
@@ -132,21 +142,25 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 			})
 		}
 	}
+
 	// The restore ends in the future, so the messages have not aged however slow the rest is.
 	to := backup.Target{FS: vfs.OS(), Dir: t.TempDir(), NodeID: "1", Now: func() time.Time { return time.Now().Add(time.Hour) }}
 	_, _, err := backup.Restore(t.Context(), backup.FromPath(vfs.OS(), from), to)
 	must(t, err)
 	b := harness.Start(t, append(flags, "--data", to.Dir)...)
 	_, ch := b.DialAMQP(t)
+
 	// the other rules are applied every second
 	_, err = ch.QueueDeclare("new", true, false, false, false, amqp.Table{"x-expires": 2500})
 	must(t, err)
 	wait.Equal(t, "a new queue expires", 404, func() int { return b.API().Status(t, "GET", "queues/%2F/new") })
+
 	for _, name := range []string{"ttl", "expiration", "stream", "expires", "auto-delete"} {
 		if got := queueOf(t, b, name).Messages; got != 1 {
 			t.Errorf("queue %s has %d messages, want 1", name, got)
 		}
 	}
+
 	expectOutput(t, 0, []string{"queue", "move", "expiration", "ttl", "--url", "http://" + b.HTTP}, "moved 1 message")
 	received := make(chan mqtt.Message, 1)
 	b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) {

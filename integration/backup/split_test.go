@@ -55,6 +55,7 @@ func TestBackupsAcrossSplits(t *testing.T) {
 		want := c.confirmed()
 		points = append(points, point{backupOf(t, n.HTTP), want})
 	}
+
 	backUp(cluster.Nodes[0])
 	for i, name := range []string{queue, topic} {
 		done := make(chan error, 1)
@@ -68,10 +69,12 @@ func TestBackupsAcrossSplits(t *testing.T) {
 			_, err := cluster.Nodes[0].Isolate(name)
 			done <- err
 		}()
+
 		backUp(n)
 		must(t, <-done)
 		c.reach(t, 5)
 	}
+
 	backUp(cluster.Nodes[2])
 	c.shutdown()
 	killAll(cluster)
@@ -87,11 +90,13 @@ func TestForceNewClusterDuringASplit(t *testing.T) {
 	must(t, err)
 	var asking sync.WaitGroup
 	asking.Go(func() { _, _ = left.Isolate(queue) }) // the kill ends the call
+
 	awaitFile(t, filepath.Join(left.Dir, "group-2"))
 	left.Kill()
 	killAll(cluster)
 	asking.Wait()
 	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "is now the only member")
+
 	left.Removed = false
 	must(t, left.Run())
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
@@ -130,12 +135,14 @@ func TestBackupAfterADeletedGroup(t *testing.T) {
 	c.shutdown()
 	_, err = ch.QueueDelete("brief", false, false, false)
 	must(t, err)
+
 	wait.For(wait.Within(t, 12*harness.Timeout), fmt.Sprint("the deletion of data group ", deleted), func() bool {
 		s, err := first.Status()
 		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool {
 			return g.Group == deleted && g.Ready
 		})
 	})
+
 	from := backupOf(t, first.HTTP)
 	killAll(cluster)
 	checkBackups(t, []point{{from, c.confirmed()}})

@@ -53,6 +53,7 @@ func checkLog(t *testing.T, at harness.Addresses, name string, want int64) {
 func checkQueue(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	_, ch := at.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("end")})
 	list, err := ch.Consume(queue, "", false, false, false, false, nil)
@@ -83,6 +84,7 @@ func checkSession(t *testing.T, at harness.Addresses, want int64) {
 		o.SetCleanSession(false)
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- m.Payload() })
 	})
+
 	harness.WaitToken(t, c.Publish("away/x", 1, false, "end"))
 	for next := int64(0); ; next++ {
 		b := harness.Receive(t, got)
@@ -111,10 +113,12 @@ func checkRetained(t *testing.T, at harness.Addresses, want int64) {
 			t.Fatal(err)
 		}
 		least := (want-1-name)/retained*retained + name // the last one confirmed of that name
+
 		if n := number(m.Payload()); n < least || n%retained != name {
 			t.Errorf("%s is message %d, and %d was confirmed", m.Topic(), n, least)
 		}
 	}
+
 	harness.WaitToken(t, c.Publish("retained/0", 1, true, "replaced"))
 	again := make(chan string, 1)
 	harness.WaitToken(t, at.DialMQTT(t, harness.Name("reader")).Subscribe("retained/0", 1, func(_ mqtt.Client, m mqtt.Message) {

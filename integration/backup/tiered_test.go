@@ -33,12 +33,14 @@ func TestRemoteSegmentsOfAnArchiveAreRestoredToTheBucket(t *testing.T) {
 	t.Parallel()
 	s3 := s3server.Start(t)
 	b := harness.Start(t, tiered(s3)...)
+
 	prepare(t, b.Addresses)
 	load := startWorkload(t, b.Addresses)
 	load.reach(t, 50)
 	load.shutdown()
 	backupOf(t, b.HTTP) // writes a segment
 	awaitEvicted(t, b.Addresses)
+
 	archive := filepath.Join(t.TempDir(), "backup.tar")
 	expectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--file", archive})
 	b.Kill()

@@ -24,6 +24,7 @@ var leadsDataGroup = regexp.MustCompile(`(?m)^trivium_raft_leader\{data_group="[
 func TestBackupHasWholeTransactions(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const partitions, producers = 3, 8
 	peers, err := ports.Reserve()
 	must(t, err)
@@ -31,11 +32,13 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 	wait.Equal(t, "three data groups have a leader", partitions, func() int {
 		return len(leadsDataGroup.FindAllString(b.Metrics(t), -1))
 	})
+
 	admin := kadm.NewClient(b.DialKafka(t))
 	for _, name := range []string{topic, "bulk"} {
 		_, err = admin.CreateTopic(t.Context(), partitions, -1, map[string]*string{"placement": new("spread")}, name)
 		must(t, err)
 	}
+
 	produce := func(ctx context.Context, c *kgo.Client, value string) error {
 		var records []*kgo.Record
 		for p := range int32(partitions) {
@@ -71,6 +74,7 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 	defer stop.Store(true)
 	var backups []string
 	bulk := b.DialKafka(t, manual, kgo.ProducerBatchCompression(kgo.NoCompression()))
+
 	for p := range int32(partitions) {
 		// The checkpoint of this group takes longer, so the backup reads it later than the others.
 		var records []*kgo.Record
@@ -79,6 +83,7 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 		}
 		must(t, bulk.ProduceSync(t.Context(), records...).FirstErr())
 		target := commits.Load() + 2*producers
+
 		wait.AtLeast(t, "transactions commit", target, func() int64 { return commits.Load() })
 		backups = append(backups, backupOf(t, b.HTTP))
 	}
@@ -88,6 +93,7 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 6*harness.Timeout)
 		defer cancel()
 		c := restored(t, from).DialKafka(t, manual, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+
 		must(t, produce(ctx, c, "last"))
 		seen := map[string]int{}
 		for seen["last"] < partitions {
@@ -97,11 +103,13 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 				seen[string(r.Value)]++
 			}
 		}
+
 		for value, count := range seen {
 			if count != partitions {
 				t.Errorf("transaction %s has %d records after the restore, want %d", value, count, partitions)
 			}
 		}
+
 		if len(seen) <= 2*producers {
 			t.Errorf("the backup has %d transactions, want at least %d", len(seen)-1, 2*producers)
 		}

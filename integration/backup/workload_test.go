@@ -80,6 +80,7 @@ func startWorkload(t *testing.T, at harness.Addresses) *workload {
 			DeliveryMode: amqp.Persistent,
 			Body:         body(i),
 		})
+
 		if err != nil {
 			return err
 		}
@@ -88,6 +89,7 @@ func startWorkload(t *testing.T, at harness.Addresses) *workload {
 		}
 		return nil
 	})
+
 	c.publish(t, &c.mqtt, func(i int64) error {
 		for name, keep := range map[string]bool{"away/x": false, fmt.Sprintf("retained/%d", i%retained): true} {
 			tok := m.Publish(name, 1, keep, body(i))
@@ -97,6 +99,7 @@ func startWorkload(t *testing.T, at harness.Addresses) *workload {
 		}
 		return nil
 	})
+
 	c.publish(t, &c.kafka, func(i int64) error {
 		return k.ProduceSync(context.Background(), &kgo.Record{Value: body(i)}).FirstErr()
 	})

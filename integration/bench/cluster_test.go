@@ -21,6 +21,7 @@ const clusterTimeout = 2 * time.Minute
 func BenchmarkSixNodes(b *testing.B) {
 	const nodes = 6
 	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: nodes, Guest: true})
+
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
 	cpu, stored := make([]float64, nodes), make([]float64, nodes)
 	var messages atomic.Int64
@@ -30,6 +31,7 @@ func BenchmarkSixNodes(b *testing.B) {
 			fmt.Sprintf(`{"pattern":"^q%d$","definition":{"data-group":%d}}`, i, i+1)))
 		cpu[i], stored[i] = -n.CPU().Seconds(), -float64(n.WrittenBytes())
 	}
+
 	for b.Loop() {
 		var clients errgroup.Group
 		for i := range nodes {
@@ -47,10 +49,12 @@ func BenchmarkSixNodes(b *testing.B) {
 		}
 		harness.Must(b, clients.Wait())
 	}
+
 	for i, n := range c.Nodes {
 		cpu[i] += n.CPU().Seconds()
 		stored[i] += float64(n.WrittenBytes())
 	}
+
 	const replicas = 3
 	b.Logf("CPU seconds %.1f, bytes %.0f", cpu, stored)
 	b.ReportMetric(0, "ns/op")

@@ -45,6 +45,7 @@ func BenchmarkDistantNodes(b *testing.B) {
 					return err
 				})
 			}
+
 			result, err := pair[i].tryRun(b, "amqp-confirm", distantArguments(row.args)...)
 			harness.Must(b, other.Wait())
 			harness.Must(b, err)

@@ -51,10 +51,12 @@ func rabbitMQTargets(b *testing.B, nodes int) (targets []target) {
 	if *rabbitMQ == "" {
 		b.Fatal("-rabbitmq does not name an installation")
 	}
+
 	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: nodes, MQTT: true})
 	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has all nodes and a leader", 0, func() int {
 		return c.MetadataLeader()
 	})
+
 	for _, n := range c.Nodes {
 		targets = append(targets, target{
 			results.RabbitMQ,
@@ -79,6 +81,7 @@ func (t target) command(tb testing.TB, scenario string, args ...string) *exec.Cm
 	default:
 		argv = append(argv, "--target", t.AMQP, "--mqtt-target", t.MQTT)
 	}
+
 	cmd := exec.CommandContext(tb.Context(), harness.Binary(tb), append(argv, args...)...)
 	cmd.Stderr = os.Stderr
 	return cmd

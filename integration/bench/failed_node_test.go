@@ -97,10 +97,12 @@ func BenchmarkFailedNode(b *testing.B) {
 		name  string
 		start func(*testing.B) *failingCluster
 	}
+
 	brokers := []broker{
 		{results.Trivium, func(b *testing.B) *failingCluster { return startTrivium(b, "") }},
 		{results.RabbitMQ, startRabbitMQ},
 	}
+
 	if *baseline != "" {
 		brokers[1] = broker{results.Baseline, func(b *testing.B) *failingCluster { return startTrivium(b, *baseline) }}
 	}
@@ -131,6 +133,7 @@ func (c *failingCluster) measure(b *testing.B, f failure) []ledger.Result {
 	} else {
 		fail()
 	}
+
 	<-time.After(pauseTime) // a broker may react late
 	return l.Finish()
 }
@@ -154,6 +157,7 @@ func startTrivium(b *testing.B, binary string) *failingCluster {
 		c.nodes = append(c.nodes, n)
 		c.addresses = append(c.addresses, n.Addresses)
 	}
+
 	c.prepare = func(b *testing.B, controller bool) (victim int) {
 		leader := cluster.Nodes[1]
 		if controller {
@@ -175,12 +179,14 @@ func startRabbitMQ(b *testing.B) *failingCluster {
 		c.nodes = append(c.nodes, n)
 		c.addresses = append(c.addresses, n.Addresses)
 	}
+
 	c.prepare = func(b *testing.B, controller bool) (victim int) {
 		leader := -1
 		wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has three nodes and a leader", 0, func() int {
 			leader = cluster.MetadataLeader()
 			return leader
 		})
+
 		if controller {
 			return leader
 		}

@@ -21,6 +21,7 @@ func BenchmarkGrowth(b *testing.B) {
 		g.Resize(size)
 		g.AwaitRest()
 	}
+
 	b.ReportMetric(time.Since(begun).Seconds(), "s-to-rest")
 	var longest time.Duration
 	var waits []string
@@ -31,6 +32,7 @@ func BenchmarkGrowth(b *testing.B) {
 			b.Errorf("%s: got errors %v, %d repeats and timeout %v, want none", r.Kind, r.Errors, r.Repeats, r.TimedOut)
 		}
 	}
+
 	b.Log("longest waits:", strings.Join(waits, "; ")) // a benchmark prints only ten lines
 	b.ReportMetric(longest.Seconds(), "s-longest-wait")
 
@@ -47,6 +49,7 @@ func BenchmarkGrowth(b *testing.B) {
 		sent[i] += n.SentBytes()
 		total += sent[i]
 	}
+
 	if total > 0 {
 		b.ReportMetric(100*float64(slices.Max(sent))/float64(total), "%-sent-by-busiest")
 	}

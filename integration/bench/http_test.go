@@ -59,6 +59,7 @@ func postAll(b *testing.B, url, user string, clients, n int) float64 {
 			}
 		})
 	}
+
 	running.Wait()
 	return float64(n) / time.Since(begin).Seconds()
 }

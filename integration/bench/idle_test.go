@@ -28,6 +28,7 @@ func BenchmarkIdleCluster(b *testing.B) {
 					return err
 				})
 			}
+
 			harness.Must(b, clients.Wait())
 			<-time.After(settling)
 			used := make([]time.Duration, size.nodes)

@@ -60,6 +60,7 @@ func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size 
 			Value: new("earliest"),
 		}},
 	}}
+
 	resp, err := req.RequestWith(b.Context(), s.request)
 	harness.Must(b, err)
 	harness.Must(b, kerr.ErrorForCode(resp.Resources[0].ErrorCode))
@@ -98,9 +99,11 @@ func (l *kafkaLoad) tool(
 	output := l.tools.Run(b, append(command, args...)...)
 	cpu = float64((l.cpu() - before).Microseconds())
 	match := total.FindStringSubmatch(output)
+
 	if match == nil {
 		b.Fatalf("%s at %s printed no result:\n%s", class, l.name, output)
 	}
+
 	for _, text := range match[1:] {
 		figure, err := strconv.ParseFloat(text, 64)
 		harness.Must(b, err)
@@ -209,12 +212,14 @@ func (l *kafkaLoad) shareConsume(b *testing.B, records int) kafkaResult {
 		}
 		l.tools.Run(b, append(rewind, group...)...)
 	}
+
 	if l.joined && l.flush != nil { // the first share group has created the topic of the acknowledgements
 		altered, err := l.admin.AlterTopicConfigs(b.Context(),
 			[]kadm.AlterConfig{{Name: "flush.messages", Value: l.flush}}, "__share_group_state")
 		harness.Must(b, err)
 		harness.Must(b, altered[0].Err)
 	}
+
 	figures, cpu := l.tool(b, shareTotal, "ShareConsumerPerformance", records, append(group, "--timeout", "60000")...)
 	l.joined = true
 	return l.result(b, records, figures[1], figures[0], cpu)

@@ -151,6 +151,7 @@ func startTriviumSystem(b *testing.B, name, bin string, nodes int) *kafkaSystem 
 		s.connect(b, node.Addresses)
 		return s
 	}
+
 	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: nodes, Guest: true, Binary: bin})
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
 	for _, n := range c.Nodes {
@@ -189,6 +190,7 @@ func measureKafkaRow(b *testing.B, title string, row kafkaRow, loads []*kafkaLoa
 		}
 		return r
 	}
+
 	for i, l := range slices.Backward(loads) {
 		run(i, "first") // it may write the backlog or set up a group
 		until := time.Now().Add(l.warmups[row.title])

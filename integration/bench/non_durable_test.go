@@ -17,8 +17,10 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 		messages = (2 << 30) / size
 		mark     = 400 << 20
 	)
+
 	node := harness.Start(b)
 	_, ch := node.DialAMQP(b)
+
 	harness.Must(b, ch.Confirm(false))
 	harness.Must(b, ch.Qos(200, 0, false))
 	queues := []string{"non-durable", "exclusive"}
@@ -33,12 +35,14 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 			harness.Must(b, err)
 			confirms = append(confirms, c)
 		}
+
 		for i, c := range confirms {
 			if !c.Wait() {
 				b.Fatalf("message %d for the %s queue was nacked", i, queue)
 			}
 		}
 	}
+
 	_, filled, ok := node.Memory()
 	if !ok {
 		b.Skip("the operating system does not report resident memory")
@@ -56,6 +60,7 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 			}
 		}
 	}
+
 	_, peak, _ := node.Memory()
 	b.ReportMetric(float64(filled>>20), "fill-peak-MiB")
 	b.ReportMetric(float64(peak>>20), "peak-MiB")

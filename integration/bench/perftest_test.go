@@ -39,6 +39,7 @@ func BenchmarkPerfTest(b *testing.B) {
 			_, err := ch.QueueDelete(queue, false, false, false)
 			harness.Must(b, err)
 			samples := perfTestSample.FindAllStringSubmatch(output, -1)
+
 			if len(samples) == 0 {
 				b.Fatalf("PerfTest at %s printed no rate:\n%s", pair[i].name, output)
 			}

@@ -49,6 +49,7 @@ func newFleet(b *testing.B, at harness.Addresses, secure *tls.Config, devices in
 			}
 		})
 	}
+
 	connecting.Wait()
 	if b.Failed() {
 		b.FailNow()
@@ -126,6 +127,7 @@ func (f *fleet) run(rate int, length time.Duration) []time.Duration {
 		defer f.mu.Unlock()
 		return int64(len(f.latencies))
 	})
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	latencies := f.latencies

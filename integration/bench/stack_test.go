@@ -112,6 +112,7 @@ func startPeerStack(b *testing.B) *stack {
 			"-kafka", kafka.Kafka, "-filter", "sensors/#", "-name", readingsName,
 		},
 	}
+
 	copier.Ready = func() bool { return strings.Contains(copier.Output(), "subscribed") }
 	copier.KillOnCleanup(b)
 	harness.Must(b, copier.Start())
@@ -185,6 +186,7 @@ func (s *stack) measure(f *fleet, row, name string, rate int, length time.Durati
 			results.Written:  mebibytes(p.WrittenBytes()-written[i]) / length.Minutes(),
 		}
 	}
+
 	for i, calls := range s.callsPerMessage(f, rate, length/10) {
 		used[i][results.SystemCalls] = calls
 	}

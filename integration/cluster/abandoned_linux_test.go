@@ -23,6 +23,7 @@ func TestAbandonedConnect(t *testing.T) {
 		conn.SendRaw(wiretest.Packet(0x34, wiretest.Text(topic)+"\x00\x01"+"0"))
 		harness.Must(t, conn.Conn.(*net.TCPConn).CloseWrite())
 	}
+
 	hasty("hasty", "work/early/2")
 	h.has("work/early/2", 1)
 
@@ -31,12 +32,14 @@ func TestAbandonedConnect(t *testing.T) {
 		s, err := serves.Status()
 		return err == nil && s.Nodes[hangs.ID-1].State == "unreachable"
 	})
+
 	hasty("", "work/late/2")
 	abandoned, patient := connectRaw(t, hangs, deviceID), connectRaw(t, hangs, patientID)
 	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(2500*time.Millisecond)))
 	if _, err := abandoned.Read(make([]byte, 1)); err == nil {
 		t.Fatal("a node that hangs answers")
 	}
+
 	harness.Must(t, abandoned.Conn.(*net.TCPConn).CloseWrite())
 	device := connectRaw(t, serves, deviceID)
 	device.WantRaw(accepted)

@@ -37,6 +37,7 @@ func newAMQPClient(t *testing.T, n *harness.Node, seen *sync.Map) *amqpClient {
 	t.Helper()
 	c, err := dialAMQP(n)
 	harness.Must(t, err)
+
 	k := &amqpClient{t: t, node: n, conn: c.conn, seen: seen, events: make(chan string, 100)}
 	t.Cleanup(func() { _ = k.conn.Close() })
 	k.closed = k.conn.NotifyClose(make(chan *amqp.Error, 1))
@@ -98,12 +99,14 @@ func (k *amqpClient) publish(ctx context.Context) {
 			DeliveryMode: amqp.Persistent,
 			Body:         []byte(body),
 		})
+
 		if err != nil {
 			if !k.doomed.Load() {
 				k.t.Errorf("node %d: publish: %v", k.node.ID, err)
 			}
 			break
 		}
+
 		waiting.Go(func() {
 			defer func() { <-window }()
 			within, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
@@ -168,6 +171,7 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 		clients = append(clients, k)
 		publishing.Go(func() { k.publish(ctx) })
 	}
+
 	all := func(round int, clients []*amqpClient) {
 		t.Helper()
 		for _, k := range clients {
@@ -184,6 +188,7 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 			harness.Must(t, ch.Close())
 		}
 	}
+
 	all(0, clients)
 	group, err := c.Nodes[0].QueueGroup("work")
 	harness.Must(t, err)
@@ -196,11 +201,13 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 		all(round, clients)
 		harness.Must(t, leader.Undrain())
 	}
+
 	for _, k := range clients {
 		if n := k.nacked.Load(); n > 0 {
 			t.Errorf("node %d: %d publishes were refused by drains", k.node.ID, n)
 		}
 	}
+
 	leader, err := c.GroupLeader(group, recoveryTimeout)
 	harness.Must(t, err)
 	var left []*amqpClient
@@ -211,6 +218,7 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 			left = append(left, k)
 		}
 	}
+
 	leader.Kill()
 	all(4, left)
 	stop()
@@ -238,6 +246,7 @@ func consumed(t *testing.T, clients []*amqpClient, seen *sync.Map) {
 		}
 		return time.Now().Before(until)
 	}
+
 	for _, k := range clients {
 		total := 0
 		k.confirmed.Range(func(body, _ any) bool {
@@ -288,6 +297,7 @@ func TestNoMajorityBlocks(t *testing.T) {
 		}
 		break
 	}
+
 	harness.Must(t, c.Nodes[1].Run())
 	k.waitProgress()
 	harness.Must(t, c.Nodes[2].Run())
@@ -323,11 +333,13 @@ func TestStopWithoutMajority(t *testing.T) {
 		}
 		break
 	}
+
 	asked := make(chan error, 1)
 	go func() {
 		_, err := conn.ch.QueueDeclarePassive("work", true, false, false, false, nil)
 		asked <- err
 	}()
+
 	begin := time.Now()
 	if code, err := last.Stop(); code != 0 || err != nil {
 		t.Errorf("exit code %d, %v", code, err)
@@ -354,6 +366,7 @@ func TestExclusiveQueueKeepsItsMessages(t *testing.T) {
 		harness.PublishConfirmed(t, publisher.ch, "", q.Name, amqp.Publishing{Body: []byte(strconv.Itoa(sent))})
 		sent++
 	}
+
 	publish()
 	harness.Must(t, owner.ch.Qos(1, 0, false))
 	deliveries, err := owner.ch.Consume(q.Name, "", false, true, false, false, nil)

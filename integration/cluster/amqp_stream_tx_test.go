@@ -22,6 +22,7 @@ func TestStreamsAndTransactionsSurviveFailover(t *testing.T) {
 		harness.Must(t, err)
 		return ch
 	}
+
 	ch, tx := open(), open()
 	_, err = ch.QueueDeclare("events", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	harness.Must(t, err)
@@ -36,11 +37,13 @@ func TestStreamsAndTransactionsSurviveFailover(t *testing.T) {
 		}
 		harness.Must(t, tx.TxCommit())
 	}
+
 	consume := func(offset string) <-chan amqp.Delivery {
 		deliveries, err := ch.Consume("events", "", false, false, false, false, amqp.Table{"x-stream-offset": offset})
 		harness.Must(t, err)
 		return deliveries
 	}
+
 	receive := func(what string, deliveries <-chan amqp.Delivery, from, to int) {
 		t.Helper()
 		for i := from; i < to; i++ {
@@ -51,6 +54,7 @@ func TestStreamsAndTransactionsSurviveFailover(t *testing.T) {
 			harness.Must(t, d.Ack(false))
 		}
 	}
+
 	commit(0, 20, "events", "work")
 	harness.Must(t, ch.Qos(3, 0, false))
 	first, next := consume("first"), consume("next")

@@ -29,6 +29,7 @@ func TestPowerLossOfAll(t *testing.T) {
 func TestCrashAndPartition(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
+
 	for range 2 {
 		a.inject(nemesis{"power loss in a partition", func(a *testCluster) {
 			leader := a.leader()
@@ -53,6 +54,7 @@ func TestCrashAndPartition(t *testing.T) {
 func TestLastReplicaStanding(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
+
 	a.inject(nemesis{"the last one standing falls", func(a *testCluster) {
 		leader := a.leader()
 		var others []*harness.Node
@@ -62,12 +64,14 @@ func TestLastReplicaStanding(t *testing.T) {
 				others = append(others, n)
 			}
 		}
+
 		a.hold(3 * time.Second) // its lease ends
 		before := a.l.work.Counts().Confirmed
 		a.hold(2 * time.Second)
 		if now := a.l.work.Counts().Confirmed; now > before {
 			a.t.Errorf("leader confirmed %d messages without a quorum", now-before)
 		}
+
 		leader.Kill()
 		a.must(a.c.RunAll(others...), "start the followers")
 		a.l.waitProgress(recoveryTimeout)
@@ -109,6 +113,7 @@ func TestDeclareIsSeenEverywhere(t *testing.T) {
 		defer conn.close()
 		conns = append(conns, conn)
 	}
+
 	for i := range 50 {
 		from := conns[i%3]
 		name := harness.Name("seen")
@@ -117,12 +122,14 @@ func TestDeclareIsSeenEverywhere(t *testing.T) {
 			_, err := to.ch.QueueDeclarePassive(name, true, false, false, false, nil)
 			harness.Must(t, err)
 		}
+
 		harness.Must(t, conns[(i+1)%3].ch.Publish("amq.topic", name, true, false, amqp.Publishing{Body: []byte(name)}))
 		wait.For(t, "the message is there", func() bool {
 			d, ok, err := conns[(i+2)%3].ch.Get(name, true)
 			harness.Must(t, err)
 			return ok && string(d.Body) == name
 		})
+
 		if _, err := conns[(i+1)%3].ch.QueueDelete(name, false, false, false); err != nil {
 			t.Fatal(err)
 		}
@@ -161,10 +168,12 @@ func TestPoisonAcrossNodes(t *testing.T) {
 			a.waitHealthy()
 		}
 	}
+
 	given += a.requeue("poison", 10)
 	if given != 7 {
 		t.Errorf("delivered %d times, want 7", given)
 	}
+
 	conn, err = dialAMQP(a.follower())
 	harness.Must(t, err)
 	defer conn.close()
@@ -182,6 +191,7 @@ func (a *testCluster) requeue(queue string, n int) (given int) {
 	conn, err := dialAMQP(a.c.Nodes[a.rng.IntN(3)])
 	harness.Must(a.t, err)
 	defer conn.close()
+
 	for ; given < n; given++ {
 		d, ok, err := conn.ch.Get(queue, false)
 		harness.Must(a.t, err)

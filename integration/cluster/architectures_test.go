@@ -36,10 +36,12 @@ func TestTwoArchitecturesFormOneCluster(t *testing.T) {
 		harness.Must(t, n.Run())
 		harness.Must(t, a.c.WaitHealthy(emulatedTimeout))
 	}
+
 	awaitClients := func(step string) {
 		a.l.waitProgress(emulatedTimeout)
 		t.Logf("%s, node %d leads: %+v", step, a.leader().ID, a.l.work.Counts())
 	}
+
 	first := a.c.Nodes[0]
 	failOver := func(name, binary string) {
 		for _, n := range a.others(first) {
@@ -55,6 +57,7 @@ func TestTwoArchitecturesFormOneCluster(t *testing.T) {
 		awaitClients("after the failover to " + name)
 		restart(first, binary)
 	}
+
 	failOver("the other architecture", other)
 	failOver("the native architecture", native)
 
@@ -78,6 +81,7 @@ func (l *load) startLight() {
 		c := l.client(name)
 		l.publishers.Go(func() { run(publishing, c) })
 	}
+
 	for name, run := range (clients{
 		"mqtt-worker":       l.consumerMQTT(only(l.work), "work", "$queue/work"),
 		"amqp-auditor":      l.consumerAMQP(only(l.work), "audit", "$share/audit/work"),

@@ -129,6 +129,7 @@ func TestLeaderWithACorruptLogGivesWay(t *testing.T) {
 func TestTruncatedLogDoesNotOutvoteAnIntactOne(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	intact := a.leader()
 	truncated, behind := a.without(intact)[0], a.without(intact)[1]
 	a.stop(behind)

@@ -26,6 +26,7 @@ func TestWipedBootstrapNode(t *testing.T) {
 			t.Fatalf("wiped node was not refused: %v", err)
 		}
 	}
+
 	harness.Must(t, a.leader().RemoveNode(n))
 	harness.Must(t, n.Run())
 	a.waitHealthy()
@@ -54,6 +55,7 @@ func TestReadyClusterSurvivesBootstrapNode(t *testing.T) {
 func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	empty, survivor := c.Nodes[:2], c.Nodes[2]
 	_, ch := survivor.DialAMQP(t)
@@ -67,6 +69,7 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 		n.Bootstrap = true
 		n.Args = []string{"--join", strings.Join([]string{empty[0].Peers, empty[1].Peers, survivor.Peers}, ",")}
 	}
+
 	started := make(chan error, len(empty))
 	for _, n := range empty {
 		go func() { // like a supervisor, which restarts a node that was refused
@@ -78,6 +81,7 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 			started <- err
 		}()
 	}
+
 	for _, n := range empty {
 		wait.For(wait.Within(t, recoveryTimeout), "the empty node has met the survivor", func() bool {
 			log, _ := os.ReadFile(n.Logs) // it may not exist yet
@@ -85,6 +89,7 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 				strings.Contains(string(log), "is a member with another data directory")
 		})
 	}
+
 	_, err := survivor.Stop()
 	harness.Must(t, err)
 	select {
@@ -92,16 +97,19 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 		t.Fatalf("an empty node stopped waiting while the survivor was down; error: %v", err)
 	case <-time.After(6 * time.Second): // twice as long as a first seed waits for the other seeds
 	}
+
 	if out, err := exec.Command(harness.Binary(t), "recover", "--data", survivor.Dir,
 		"--force-new-cluster", "--yes").CombinedOutput(); err != nil {
 		t.Fatalf("trivium recover: %v\n%s", err, out)
 	}
+
 	harness.Must(t, survivor.Run())
 	for range empty {
 		harness.Must(t, <-started)
 	}
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	_, ch = empty[0].DialAMQP(t)
+
 	if d, ok, err := ch.Get("orders", true); err != nil || !ok || string(d.Body) != "confirmed" {
 		t.Errorf("basic.get after the recovery: got %q, error %v; want the confirmed message", d.Body, err)
 	}

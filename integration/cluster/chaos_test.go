@@ -80,6 +80,7 @@ func TestChaos(t *testing.T) {
 				LoseUnsynced: (s+round)%2 == 1,
 				Args:         smallFlushes,
 			}, s+round)
+
 			produceBulk(t, a.nodes(), 0, bulkRecords)
 			a.checksStatus = true
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
@@ -90,6 +91,7 @@ func TestChaos(t *testing.T) {
 				}
 				a.inject(faults[rng.IntN(len(faults))])
 			}
+
 			a.verify()
 			readBulk(t, a.leader(), bulkRecords)
 			a.wantCleanStatus()

@@ -23,6 +23,7 @@ func TestClockJumps(t *testing.T) {
 		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
 		rng: rand.New(rand.NewPCG(11, 1)),
 	}
+
 	a.waitHealthy()
 	c := openAMQP(t, a.leader(), true)
 	declare := func(queue string, ttl int) {
@@ -30,6 +31,7 @@ func TestClockJumps(t *testing.T) {
 		_, err := c.ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-message-ttl": ttl})
 		harness.Must(t, err)
 	}
+
 	declare("long", 600_000)
 	declare("short", 1000)
 	harness.Declare(t, c.ch, "own")
@@ -39,6 +41,7 @@ func TestClockJumps(t *testing.T) {
 		harness.Must(t, err)
 		return q.Messages
 	}
+
 	kept := 0
 	expire := func(when string) {
 		t.Helper()
@@ -51,6 +54,7 @@ func TestClockJumps(t *testing.T) {
 			t.Errorf("%s: %d and %d of %d messages are left", when, long, own, kept)
 		}
 	}
+
 	expire("before")
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		n := a.leader()
@@ -85,6 +89,7 @@ func openClockClient(t *testing.T, n *harness.Node) clockClient {
 		_, err := c.ch.QueueDeclare(queue, true, false, false, false, args)
 		harness.Must(t, err)
 	}
+
 	harness.Must(t, c.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
 		amqp.Table{"x-delayed-type": "fanout"}))
 	harness.Must(t, c.ch.QueueBind("delayed", "", "later", false, nil))
@@ -133,6 +138,7 @@ func TestSingleNodeFollowsCorrectedClock(t *testing.T) {
 			c.publish("long", "")
 			c.publish("long", "600000")
 			c.delay(2000)
+
 			c.await("short", 0)
 			c.await("own", 0)
 			wait.AtLeast(t, "delayed messages that have arrived", 1, func() int { return c.count("delayed") })
@@ -157,6 +163,7 @@ func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
 		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
 		rng: rand.New(rand.NewPCG(11, 1)),
 	}
+
 	a.waitHealthy()
 	leader, follower := a.leader(), a.follower()
 	c := openClockClient(t, follower)

@@ -77,6 +77,7 @@ func (a *testCluster) inject(n nemesis) {
 		a.t.Logf("%-24s not run", n.name)
 		return
 	}
+
 	begin, before := time.Now(), a.l.work.Counts()
 	aims := append([]uint32{harness.CatalogGroup}, a.l.groups...)
 	if a.l.unpinned {
@@ -98,6 +99,7 @@ func (a *testCluster) verify() {
 	a.t.Helper()
 	a.l.settle(recoveryTimeout)
 	a.l.check()
+
 	if a.l.unpinned {
 		a.eachIdleSession(true)
 	}
@@ -149,6 +151,7 @@ func (a *testCluster) locate(ask func(*harness.Node, string) (uint32, error), na
 			return group
 		}
 	}
+
 	a.t.Fatalf("find the data group of %s: %v", name, err)
 	return 0
 }

@@ -21,6 +21,7 @@ func command(t *testing.T, n *harness.Node, line string) (out string, code int) 
 	cmd := exec.Command(harness.Binary(t), args...)
 	cmd.Env = os.Environ()
 	said, err := cmd.CombinedOutput()
+
 	if _, ended := errors.AsType[*exec.ExitError](err); err != nil && !ended {
 		t.Fatal(err)
 	}
@@ -32,6 +33,7 @@ func command(t *testing.T, n *harness.Node, line string) (out string, code int) 
 func TestClusterCommands(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	want := func(n *harness.Node, line string, code int, text string) {
 		t.Helper()
@@ -39,12 +41,14 @@ func TestClusterCommands(t *testing.T) {
 			t.Fatalf("trivium %s: exit code %d, want %d with %q\n%s", line, got, code, text, out)
 		}
 	}
+
 	serves := func(n *harness.Node) {
 		t.Helper()
 		if leader, err := c.Leader(recoveryTimeout); err != nil || leader != n {
 			t.Errorf("node %d is not the leader: %v", n.ID, err)
 		}
 	}
+
 	first, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
 	second, third := c.Nodes[first.ID%3], c.Nodes[(first.ID+1)%3]
@@ -52,17 +56,20 @@ func TestClusterCommands(t *testing.T) {
 		want(n, "cluster status", 0, "leader")
 		want(n, "cluster status -o json", 0, `"state": "leader"`)
 	}
+
 	want(second, fmt.Sprintf("cluster drain %d --wait", first.ID), 0, "is drained")
 	if s, err := second.Status(); err != nil || !drained(s, first) {
 		t.Errorf("after the drain: %+v, %v", s, err)
 	}
 	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "node is draining")
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "can become leader again")
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command
 		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the leader of data group 1")
 		serves(n)
 	}
+
 	want(third, "cluster rebalance --wait", 0, "leaders by data group: ")
 	second.Kill()
 	harness.Must(t, second.Run())
@@ -72,15 +79,18 @@ func TestClusterCommands(t *testing.T) {
 	want(first, "cluster drain 9", 1, "")
 	want(first, fmt.Sprintf("cluster remove %d --cancel", third.ID), 0, "stays in the cluster")
 	want(third, fmt.Sprintf("cluster remove %d --wait", third.ID), 0, "removed,") // a node can remove itself
+
 	third.Removed = true
 	select {
 	case <-third.Ended():
 	case <-time.After(recoveryTimeout):
 		t.Error("a removed node still runs")
 	}
+
 	want(third, "cluster status", 3, "")
 	want(second, fmt.Sprintf("cluster remove %d", third.ID), 1, "")
 	want(second, fmt.Sprintf("cluster remove %d --cancel", third.ID), 1, "not a member")
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	want(first, fmt.Sprintf("cluster drain %d", second.ID), 1, "would lose its quorum")
 	second.Kill()
@@ -111,6 +121,7 @@ func drained(s harness.Status, n *harness.Node) bool {
 func TestMoveToANodeThatHangs(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}, 1)
+
 	leader, hung := a.leader(), a.follower()
 	harness.Must(t, hung.Pause())
 	if out, code := command(t, leader, fmt.Sprint("cluster move 1 ", hung.ID)); code != 1 {
@@ -119,6 +130,7 @@ func TestMoveToANodeThatHangs(t *testing.T) {
 	if took := confirmed(t, []*harness.Node{leader}, time.Now()); took > failoverTime {
 		t.Errorf("a client has waited %v", took)
 	}
+
 	harness.Must(t, hung.Continue())
 	a.waitHealthy()
 	a.verify()
@@ -150,6 +162,7 @@ func TestRemovedNodeStops(t *testing.T) {
 	case <-time.After(recoveryTimeout):
 		t.Fatal("the removed node still runs")
 	}
+
 	if code, err := gone.Stop(); code != 2 || err != nil {
 		t.Errorf("exit code %d, %v", code, err)
 	}

@@ -50,6 +50,7 @@ func TestDisconnectReasonIsDelivered(t *testing.T) {
 		for _, n := range c.Nodes {
 			id := fmt.Sprintf("twice-%d-%d", n.ID, round)
 			first := dialRaw(t, n.MQTT, connectPacket(id))
+
 			_, err := io.ReadFull(first, make([]byte, 4))
 			harness.Must(t, err)
 			flooding := make(chan struct{})
@@ -61,12 +62,14 @@ func TestDisconnectReasonIsDelivered(t *testing.T) {
 					}
 				}
 			}()
+
 			second := dialRaw(t, n.MQTT, connectPacket(id))
 			said, err := io.ReadAll(first)
 			if !strings.Contains(string(said), "session taken over") {
 				t.Errorf("node %d: last bytes = %q, %v; want a session takeover DISCONNECT",
 					n.ID, said[max(len(said)-100, 0):], err)
 			}
+
 			_, _ = first.Close(), second.Close()
 			<-flooding
 		}
@@ -82,10 +85,12 @@ func TestTerminatedConnectionsAreClosed(t *testing.T) {
 			t.Run(addr, func(t *testing.T) {
 				t.Parallel()
 				conn := dialRaw(t, addr, strings.Repeat("\xff", 100))
+
 				_, err := io.Copy(io.Discard, conn)
 				if errors.Is(err, os.ErrDeadlineExceeded) {
 					t.Fatalf("node %d did not disconnect a client that sent garbage", n.ID)
 				}
+
 				// Writing to a closed socket causes a reset.
 				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
 				for err = nil; err == nil; pause(t.Context(), 50*time.Millisecond) {
@@ -120,6 +125,7 @@ func TestListenersOff(t *testing.T) {
 			t.Errorf("no response to handshake %q: %v", client.hello, err)
 		}
 	}
+
 	if leader, err := c.Leader(recoveryTimeout); err != nil || leader != quiet {
 		t.Errorf("node without listeners is not the leader: %v", err)
 	}

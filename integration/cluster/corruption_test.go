@@ -61,9 +61,11 @@ func readBulk(t *testing.T, n *harness.Node, want int) {
 		t.Errorf("replay through node %d: %v", n.ID, err)
 		return
 	}
+
 	if len(log) != want {
 		t.Errorf("%d records, want %d", len(log), want)
 	}
+
 	for i, b := range log {
 		if b != string(bulk(i)) {
 			t.Errorf("record %d differs", i)
@@ -91,6 +93,7 @@ func files(t *testing.T, n *harness.Node, ending string) (names []string) {
 		}
 		return nil // files come and go while it runs
 	}))
+
 	slices.Sort(names)
 	return names
 }
@@ -108,6 +111,7 @@ func (a *testCluster) serveFrom(n *harness.Node) {
 			a.t.Errorf("leader = %d, want %d", leader.ID, n.ID)
 			return
 		}
+
 		a.must(n.Lead(), "move the lead to node %d", n.ID)
 		_, _ = a.c.NextLeader(leader, 3*time.Second) // else once more
 	}
@@ -122,9 +126,11 @@ func flip(t *testing.T, name string) {
 	for end > 0 && b[end-1] == 0 { // a log file ends in zeros, which hold nothing
 		end--
 	}
+
 	if end < 100 {
 		t.Fatalf("%s holds only %d bytes", name, end)
 	}
+
 	b[end/2] ^= 1 << 3
 	harness.Must(t, os.WriteFile(name, b, 0o600))
 }
@@ -137,6 +143,7 @@ func testCorruptFiles(t *testing.T, ending string, do func(name string)) {
 	a := newBulkCluster(t, records)
 	n := a.follower()
 	wait.Above(t, "there is a file "+ending, 0, func() int { return len(files(t, n, ending)) })
+
 	n.Kill()
 	for _, name := range files(t, n, ending) {
 		do(name)
@@ -164,6 +171,7 @@ func TestTruncatedSegments(t *testing.T) {
 func TestCorruptCheckpoints(t *testing.T) {
 	const records = 700
 	a := newBulkCluster(t, records)
+
 	n := a.follower()
 	wait.Above(t, "there is a checkpoint of the messages", 0, func() int { return len(checkpoints(t, n)) })
 	n.Kill()
@@ -233,6 +241,7 @@ func quarantineDirs(t *testing.T, n *harness.Node) []string {
 func TestCorruptMemberUnderLoad(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 22)
+
 	produceBulk(t, a.c.Nodes, 0, 60)
 	for _, n := range slices.Clone(a.c.Nodes) {
 		n.Kill()
@@ -244,6 +253,7 @@ func TestCorruptMemberUnderLoad(t *testing.T) {
 			t.Errorf("node %d has set nothing aside", n.ID)
 		}
 	}
+
 	readBulk(t, a.leader(), 60)
 	a.verify()
 }
@@ -284,11 +294,13 @@ func (a *testCluster) spoilSegments(n *harness.Node, spoil func(name string) err
 	if len(segments) == 0 {
 		a.t.Errorf("node %d has no segment to damage", n.ID)
 	}
+
 	for _, name := range segments {
 		if err := spoil(name); !errors.Is(err, fs.ErrNotExist) { // a running node deletes some
 			a.must(err, "damage %s", name)
 		}
 	}
+
 	a.t.Logf("node %d: %d segments are damaged", n.ID, len(segments))
 	a.readFromStart()
 }
@@ -334,6 +346,7 @@ func halve(name string) error {
 func TestCorruptMemberWaitsForQuorum(t *testing.T) {
 	const records = 100
 	a := newBulkCluster(t, records)
+
 	n := a.follower()
 	down := a.neither(n, a.leader())
 	n.Kill()
@@ -341,19 +354,23 @@ func TestCorruptMemberWaitsForQuorum(t *testing.T) {
 	flip(t, files(t, n, ".wal")[0])
 	ready := make(chan error, 1)
 	go func() { ready <- n.Run() }()
+
 	wait.For(t, "the node says that it waits", func() bool {
 		log, err := os.ReadFile(n.Logs)
 		return err == nil && strings.Contains(string(log), "failed to join the cluster")
 	})
+
 	a.hold(2 * time.Second)
 	select {
 	case err := <-ready:
 		t.Errorf("node did not wait for a quorum: %v", err)
 	default:
 	}
+
 	if len(quarantineDirs(t, n)) > 0 || len(files(t, n, ".wal")) == 0 {
 		t.Error("node moved its files without a quorum")
 	}
+
 	a.must(down.Run(), "start the other one")
 	a.must(<-ready, "start with a corrupt log")
 	a.rejoined(n, records)
@@ -380,15 +397,18 @@ func TestClonedNode(t *testing.T) {
 	if code != 0 || err != nil {
 		t.Fatal(code, err)
 	}
+
 	twin := a.c.Duplicate(n)
 	if out, err := exec.Command("cp", "-a", n.Dir+"/.", twin.Dir).CombinedOutput(); err != nil {
 		t.Fatalf("copy: %v: %s", err, out)
 	}
 	a.must(n.Run(), "start the original")
 	a.waitHealthy()
+
 	if err := twin.Run(); err == nil || !strings.Contains(err.Error(), "a copied directory cannot be used for another node") {
 		t.Errorf("a copy of the directory of node %d, which runs, is not refused: %v", n.ID, err)
 	}
+
 	a.waitHealthy()
 	readBulk(t, n, 20)
 }
@@ -401,6 +421,7 @@ func TestOlderImage(t *testing.T) {
 	if code, err := n.Stop(); code != 0 || err != nil {
 		t.Fatal(code, err)
 	}
+
 	image := t.TempDir()
 	if out, err := exec.Command("cp", "-a", n.Dir+"/.", image).CombinedOutput(); err != nil {
 		t.Fatalf("copy: %v: %s", err, out)
@@ -417,14 +438,17 @@ func TestOlderImage(t *testing.T) {
 		t.Fatalf("copy: %v: %s", err, out)
 	}
 	_ = n.Run() // the rollback may be detected after startup
+
 	wait.Contains(t, "rollback is detected", "it was rolled back", func() string {
 		return n.Output()
 	})
 	n.ExpectExit()
+
 	<-n.Ended()
 	if code, _ := n.Stop(); code != 2 {
 		t.Errorf("exit code = %d, want 2", code)
 	}
+
 	a.must(third.Run(), "start the one that was not there")
 	readBulk(t, third, 40)
 	n.Removed = true
@@ -444,6 +468,7 @@ func (a *testCluster) neither(x, y *harness.Node) *harness.Node {
 func TestReplaceNode(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 7)
+
 	for _, lost := range slices.Clone(a.c.Nodes) {
 		lost.Kill()
 		lost.Removed = true

@@ -41,6 +41,7 @@ func refusedWith(t *testing.T, c *connection, code int, do func(*amqp.Channel) e
 func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
 	mine, theirs := openAMQP(t, n, false), openAMQP(t, elsewhere, true)
+
 	q, err := mine.ch.QueueDeclare("", false, false, true, false, nil)
 	harness.Must(t, err)
 	refusedWith(t, theirs, amqp.ResourceLocked, func(ch *amqp.Channel) error {
@@ -51,10 +52,12 @@ func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 		_, _, err := ch.Get(q.Name, true)
 		return err
 	})
+
 	harness.PublishConfirmed(t, theirs.ch, "", q.Name, amqp.Publishing{Body: []byte("an answer")})
 	if d, ok, err := mine.ch.Get(q.Name, true); err != nil || !ok || string(d.Body) != "an answer" {
 		t.Errorf("node %d: basic.get = %q, %v, %v; want the published message", n.ID, d.Body, ok, err)
 	}
+
 	alone := harness.Name("alone")
 	harness.Declare(t, mine.ch, alone)
 	_, err = mine.ch.Consume(alone, "", false, true, false, false, nil)
@@ -79,6 +82,7 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 			return q.Messages
 		})
 	}
+
 	consumer := func(n *harness.Node, prefetch int) <-chan amqp.Delivery {
 		t.Helper()
 		c := openAMQP(t, n, false)
@@ -87,6 +91,7 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 		harness.Must(t, err)
 		return ds
 	}
+
 	three, two := consumer(n, 3), consumer(elsewhere, 2)
 	for range 20 {
 		harness.PublishConfirmed(t, p.ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent})
@@ -102,6 +107,7 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	harness.Must(t, held.Ack(false))
 	harness.Receive(t, three)
 	ready(14)
+
 	if len(three) > 0 || len(two) > 0 {
 		t.Errorf("%d and %d messages beyond the prefetch", len(three), len(two))
 	}
@@ -125,9 +131,11 @@ func takeoverElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	})
 	harness.Must(t, err)
 	defer leave(second)
+
 	if code := harness.Receive(t, said); code != 0x8e { // session taken over
 		t.Errorf("node %d: DISCONNECT 0x%02x", n.ID, code)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
 	defer cancel()
 	_, err = second.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: id, QoS: 0}}})
@@ -137,6 +145,7 @@ func takeoverElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	defer leave(p)
 	_, err = p.Publish(ctx, &paho.Publish{Topic: id, QoS: 1, Payload: []byte("to all")})
 	harness.Must(t, err)
+
 	if got := harness.Receive(t, came); got != "to all" {
 		t.Errorf("node %d: unexpected payload %q", elsewhere.ID, got)
 	}
@@ -176,12 +185,14 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 		}
 		return leader, epoch
 	}
+
 	was, before := waitEpoch(-1)
 	next := c.Nodes[int(was)%3]
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, next.Lead())
 	leader, after := waitEpoch(before)
 	t.Logf("led by node %d in epoch %d, then by node %d in epoch %d", was, before, leader, after)
+
 	if int(leader) != next.ID {
 		t.Errorf("node %d leads, not node %d", leader, next.ID)
 	}

@@ -22,6 +22,7 @@ func TestTraceCommandShowsAClientOfAnotherNode(t *testing.T) {
 	device := c.Nodes[2].DialMQTT(t, "pump-1", func(o *mqtt311.ClientOptions) {
 		o.SetUsername(harness.ClusterUser).SetPassword(harness.ClusterPassword)
 	})
+
 	done := make(chan struct{})
 	defer close(done)
 	go func() {
@@ -33,6 +34,7 @@ func TestTraceCommandShowsAClientOfAnotherNode(t *testing.T) {
 			}
 		}
 	}()
+
 	wait.For(t, "a trace with a publish and its acknowledgement", func() bool {
 		out, code := command(t, c.Nodes[0], "trace --client-id pump-1 --duration 1s")
 		if code != 0 {
@@ -54,6 +56,7 @@ func readBundle(t *testing.T, name string) map[string]string {
 		harness.Must(t, err)
 		return data
 	}
+
 	data, err := os.ReadFile(name)
 	harness.Must(t, err)
 	files := map[string]string{}
@@ -83,6 +86,7 @@ func TestDebugBundleHasAllNodesAndNoSecrets(t *testing.T) {
 			"--auth-http-topic-path", "http://127.0.0.1:1/t",
 		},
 	})
+
 	asked := c.Nodes[0]
 	asked.API().Must(t, "PUT", "users/watcher", `{"password": "`+secret+`", "tags": "monitoring"}`)
 	asked.API().Must(t, "PUT", "queues/%2F/orders", `{"durable": true}`)
@@ -94,21 +98,25 @@ func TestDebugBundleHasAllNodesAndNoSecrets(t *testing.T) {
 		t.Helper()
 		name := filepath.Join(t.TempDir(), "bundle.tar.gz")
 		wantCommand(t, asked, "debug bundle --cpu 1s --file "+name, 0, "with "+nodes+" of 3 nodes")
+
 		files := readBundle(t, name)
 		for name, text := range want {
 			if !strings.Contains(files[name], text) {
 				t.Errorf("%s: got %.300q, want it to contain %q", name, files[name], text)
 			}
 		}
+
 		for name, content := range files {
 			if at := strings.Index(content, secret); at >= 0 {
 				t.Errorf("%s has a secret: %q", name, content[max(at-100, 0):at+len(secret)])
 			}
 		}
+
 		if nodes == "3" && files["errors.txt"] != "" {
 			t.Errorf("errors.txt: got %q, want none", files["errors.txt"])
 		}
 	}
+
 	collect("3", map[string]string{
 		"status/cluster.json":   "replicas",
 		"status/queues.json":    "orders",
@@ -120,6 +128,7 @@ func TestDebugBundleHasAllNodesAndNoSecrets(t *testing.T) {
 		"node-3/cpu.pprof":      "cpu",
 		"node-3/heap.pprof":     "inuse_space",
 	})
+
 	c.Nodes[1].Kill()
 	c.Nodes[2].Kill()
 	collect("1", map[string]string{

@@ -30,10 +30,12 @@ func TestLogLevelChangesOnOneNodeOrAll(t *testing.T) {
 			t.Errorf("levels: got %s, want %s", got, want)
 		}
 	}
+
 	wantCommand(t, asked, "log-level debug --node 2", 0, "node 2")
 	wantLevels("[{1 info} {2 debug} {3 info}]")
 	wantCommand(t, asked, "log-level warn", 0, "all nodes")
 	wantLevels("[{1 warn} {2 warn} {3 warn}]")
+
 	c.Nodes[2].Kill()
 	wantCommand(t, asked, "log-level info --node 1", 0, "node 1")
 	wantCommand(t, asked, "log-level error", 1, "old log level: 3;")
@@ -42,6 +44,7 @@ func TestLogLevelChangesOnOneNodeOrAll(t *testing.T) {
 func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 2})
 	ca := harness.NewAuthority(t)
+
 	cert, key := ca.Server("broker")
 	var inside, outside []string
 	var external harness.Addresses
@@ -57,6 +60,7 @@ func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 		}
 		n.Kill()
 	}
+
 	harness.Must(t, c.RunAll(c.Nodes...))
 	await := func(at harness.Addresses, secure *tls.Config, want []string) {
 		t.Helper()
@@ -69,6 +73,7 @@ func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 			})
 		})
 	}
+
 	await(c.Nodes[1].Addresses, nil, inside)
 	await(external, ca.Trust(), outside)
 }
@@ -83,15 +88,18 @@ func TestShrinkRemovesNodesThatReturnOnlyAsNewInstances(t *testing.T) {
 			t.Errorf("shrink to %s with a wrong password: got %q and error %v, want success: %t", size, out, err, passes)
 		}
 	}
+
 	surplus[0].Kill() // it does not learn of its removal
 	surplus[1].ExpectExit()
 	wantCommand(t, stays, "cluster shrink 2", 0, "node 3 removed", "node 4 removed") // a slow removal also prints its progress
 	wantCommand(t, stays, "cluster shrink 2", 0, "no node above 2")
+
 	for _, n := range surplus {
 		n.Kill()
 		if err := n.Run(); err == nil {
 			t.Fatalf("removed node %d has started in the same instance, want a refusal", n.ID)
 		}
+
 		n.Args = []string{"--cluster-instance", "second"}
 		harness.Must(t, n.Run())
 		if aside, err := filepath.Glob(n.Dir + "/removed-*/wal"); len(aside) != 1 {

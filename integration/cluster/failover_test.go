@@ -39,6 +39,7 @@ func TestThreeNodes(t *testing.T) {
 func TestFailoverTime(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 5)
+
 	group := a.probeGroup()
 	var took []time.Duration
 	for range 20 {
@@ -49,6 +50,7 @@ func TestFailoverTime(t *testing.T) {
 		a.must(n.Run(), "start again")
 		a.waitHealthy()
 	}
+
 	report(t, "kill of the leader to the next confirm", took, failoverTime)
 	a.verify()
 }
@@ -57,6 +59,7 @@ func TestFailoverTime(t *testing.T) {
 func TestDrainTime(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 6)
+
 	group := a.probeGroup()
 	var took []time.Duration
 	for range 5 {
@@ -69,6 +72,7 @@ func TestDrainTime(t *testing.T) {
 		a.must(n.Undrain(), "undo the drain")
 		a.waitHealthy()
 	}
+
 	report(t, "drain of the leader to the next confirm", took, drainTime)
 	a.verify()
 }
@@ -90,6 +94,7 @@ func confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Durati
 		}
 		pause(context.Background(), 10*time.Millisecond)
 	}
+
 	t.Errorf("no node confirmed within %v", recoveryTimeout)
 	return time.Since(begin)
 }
@@ -171,6 +176,7 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 			t.Error(code, err)
 		}
 	})
+
 	other := a.without(n)[0]
 	_, err = a.c.NextLeader(n, drainTime)
 	harness.Must(t, err)
@@ -233,9 +239,11 @@ func (a *testCluster) answersAfterPause(n *harness.Node) {
 		harness.Must(a.t, list[i].c.ch.Confirm(false))
 		running.Go(func() { list[i].run(ctx, a.t) })
 	}
+
 	wait.For(a.t, "load", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.had.Load() < 100 })
 	})
+
 	harness.Must(a.t, n.Pause())
 	a.hold(5 * time.Second)
 	harness.Must(a.t, n.Continue())
@@ -243,6 +251,7 @@ func (a *testCluster) answersAfterPause(n *harness.Node) {
 	wait.For(wait.Within(a.t, 5*time.Second), "an answer for all that was published before", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.since.Load() < gone.UnixNano() })
 	})
+
 	a.t.Logf("all has its answer %v after the node went on", time.Since(gone).Round(time.Millisecond))
 	cancel()
 	running.Wait()
@@ -258,6 +267,7 @@ func TestSlowLeaderFailsOverOnce(t *testing.T) {
 			a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}, uint64(round))
 			slow, begin := a.leader(), time.Now()
 			a.must(slow.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: delay}), "break node %d", slow.ID)
+
 			// Two syncs show that it is slow, and the others get 3 s to become slow too, and each of two groups may wait for two.
 			_, err := a.c.NextLeader(slow, 6*delay+6*time.Second)
 			a.must(err, "failover from a slow disk")
@@ -274,17 +284,20 @@ func TestSlowLeaderFailsOverOnce(t *testing.T) {
 func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
+
 	victim := a.c.Nodes[2]
 	harness.Must(t, victim.Lead())
 	l := a.startLedger(nil)
 	harness.Must(t, victim.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond}))
 	_, err := a.c.NextLeader(victim, ledgerTimeout)
 	harness.Must(t, err)
+
 	wait.For(wait.Within(t, ledgerTimeout), "changes stop waiting for the slow node", func() bool {
 		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool {
 			return strings.Contains(n.Output(), "node has a slow disk")
 		})
 	})
+
 	a.hold(12 * time.Second) // longer than cluster.node_timeout
 	harness.Must(t, victim.ClearFaults())
 	a.checkLedger(l)

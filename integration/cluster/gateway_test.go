@@ -42,9 +42,11 @@ func TestPublishErrorClosesChannel(t *testing.T) {
 			harness.Must(t, to("missing"))
 			_ = to("")
 			e := harness.Receive(t, closed)
+
 			if e == nil || e.Code != amqp.NotFound || !strings.Contains(e.Reason, "no exchange 'missing' in vhost '/'") {
 				t.Errorf("node %d: channel error = %v, want 404", n.ID, e)
 			}
+
 			ch, err := conn.conn.Channel()
 			harness.Must(t, err)
 			if q, err = ch.QueueDeclarePassive(q.Name, false, false, true, false, nil); err != nil || q.Messages != 1 {
@@ -63,11 +65,13 @@ func TestConnectionsShowTheirNode(t *testing.T) {
 		conn := openAMQP(t, n, false)
 		ports[conn.conn.LocalAddr().(*net.TCPAddr).Port] = fmt.Sprint("trivium@", n.ID)
 	}
+
 	for _, n := range c.Nodes {
 		var rows []struct {
 			Node string `json:"node"`
 			Port int    `json:"peer_port"`
 		}
+
 		harness.Must(t, n.Get("/api/connections", &rows))
 		shown := map[int]string{}
 		for _, x := range rows {
@@ -88,6 +92,7 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 		DataGroups: 1,
 		Args:       []string{"--cluster-node-timeout", "20s"},
 	})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	last, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
@@ -105,6 +110,7 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 		harness.Must(t, err)
 		return d
 	}
+
 	confirmed := func(d *amqp.DeferredConfirmation) bool {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
@@ -113,14 +119,17 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 		harness.Must(t, err)
 		return acked
 	}
+
 	if !confirmed(publish(heard, "", "q")) {
 		t.Fatal("not confirmed")
 	}
+
 	for _, n := range c.Nodes {
 		if n != last {
 			c.Net.Both(last.ID, n.ID, harness.Link{Cut: true})
 		}
 	}
+
 	held := publish(heard, "", "q")
 	publish(unheard, "", "q")
 	next, err := c.NextLeader(last, recoveryTimeout)
@@ -131,10 +140,12 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 	if held.Acked() {
 		t.Error("a node that is cut off has confirmed")
 	}
+
 	c.Net.Heal()
 	if !confirmed(held) {
 		t.Error("not confirmed when the node is back")
 	}
+
 	until := time.Now().Add(recoveryTimeout)
 	for !confirmed(publish(idle, "amq.direct", "key")) && time.Now().Before(until) {
 	}
@@ -145,6 +156,7 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 		q, err := idle.ch.QueueDeclarePassive("q", true, false, false, false, nil)
 		return err == nil && q.Messages == 4
 	})
+
 	for _, conn := range []*connection{heard, unheard, idle} {
 		if conn.conn.IsClosed() {
 			t.Error("a connection was closed")

@@ -22,6 +22,7 @@ import (
 func TestRecoverOneDataGroup(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 5})
+
 	var before harness.Status
 	wait.For(wait.Within(t, recoveryTimeout), "each node has three replicas, and the catalog five voters", func() bool {
 		var err error
@@ -29,6 +30,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		return err == nil && len(before.Groups) == 6 && len(before.Groups[0].Voters) == 5 &&
 			!slices.ContainsFunc(before.Nodes, func(n harness.StatusNode) bool { return len(n.Replicas) != 4 })
 	})
+
 	a.waitHealthy()
 	queues := a.declareSpread(a.c.Nodes[0], "q", 5)
 	const group = 5
@@ -38,6 +40,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		id, _ := strconv.Atoi(name)
 		voters = append(voters, a.c.Nodes[id-1])
 	}
+
 	survivor, lost := voters[0], voters[1:]
 	rest := slices.DeleteFunc(slices.Clone(a.c.Nodes), func(n *harness.Node) bool { return slices.Contains(lost, n) })
 	other := rest[slices.IndexFunc(rest, func(n *harness.Node) bool { return n != survivor })]
@@ -54,6 +57,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		case d = <-deliveries:
 		case <-time.After(recoveryTimeout):
 		}
+
 		if string(d.Body) != want {
 			t.Fatalf("the consumer received %q, want %q", d.Body, want)
 		}
@@ -64,6 +68,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	a.must(a.c.SameChecksums(recoveryTimeout), "wait for the followers")
 	survivor.Kill()
 	a.awaitLeaders(other, survivor)
+
 	a.waitAvailable(other)
 	publishBody(t, other, "lost", queue, queue, queue, "held")
 	held := receive("lost")
@@ -81,6 +86,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 			serving = append(serving, queues[g.Group]...)
 		}
 	}
+
 	if len(serving) == 0 {
 		t.Fatalf("no group of %+v has kept its quorum", before.Groups)
 	}
@@ -88,6 +94,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		out, code := command(t, other, "cluster force-quorum 5")
 		return code == 1 && strings.Contains(out, fmt.Sprintf("would continue from node %d", survivor.ID))
 	})
+
 	publishBody(t, other, "during", serving...)
 	for _, id := range stopped {
 		wantCommand(t, other, fmt.Sprintf("cluster force-quorum %d --accept-loss", id), 0, "continues from node")
@@ -103,6 +110,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	case <-time.After(recoveryTimeout):
 		t.Fatal("the consumer that holds a lost message was not cancelled")
 	}
+
 	deliveries, err = holder.ch.Consume("held", "", false, false, false, false, nil)
 	a.must(err, "consume again")
 	reused := receive("after")
@@ -119,17 +127,20 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		n.Kill()
 	}
 	a.must(a.c.RunAll(lost...), "start the lost nodes")
+
 	// Without the catalog the nodes may not know their users, so only the log shows a leader.
 	leads := regexp.MustCompile(`failed to (appendEntries|heartbeat) to.* data_group=5 `)
 	wait.For(wait.Within(t, recoveryTimeout), "the lost replicas elect a leader among themselves", func() bool {
 		return leads.MatchString(lost[0].Output() + lost[1].Output())
 	})
+
 	a.must(a.c.RunAll(rest...), "start the other nodes")
 	a.waitAvailable(lost[0])
 	publishBody(t, lost[0], "returned", queue)
 	a.waitHealthy()
 	a.must(a.c.SameChecksums(recoveryTimeout), "compare the replicas")
 	wantBodies(t, lost[1], queue, "before", "after", "returned")
+
 	for _, name := range serving {
 		wantBodies(t, lost[1], name, "during")
 	}

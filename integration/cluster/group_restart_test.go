@@ -18,6 +18,7 @@ import (
 func TestGiveUpDataGroupWithoutReplicas(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 6})
+
 	var before harness.Status
 	wait.For(wait.Within(t, recoveryTimeout), "each node has three replicas, and the catalog five voters", func() bool {
 		var err error
@@ -34,6 +35,7 @@ func TestGiveUpDataGroupWithoutReplicas(t *testing.T) {
 			group = g
 		}
 	}
+
 	var lost []*harness.Node
 	var other *harness.Node
 	for _, n := range a.c.Nodes {
@@ -68,6 +70,7 @@ func TestGiveUpDataGroupWithoutReplicas(t *testing.T) {
 	if got := after.Groups[group.Group].Term; got < group.Term+10_000 {
 		t.Errorf("term of the group = %d, want it far ahead of %d", got, group.Term)
 	}
+
 	for _, g := range before.Groups[1:] {
 		line := fmt.Sprintf("cluster force-quorum %d --accept-loss", g.Group)
 		if g.Group != group.Group && slices.Equal(g.Voters, group.Voters) {
@@ -81,6 +84,7 @@ func TestGiveUpDataGroupWithoutReplicas(t *testing.T) {
 			return nil
 		})
 	}
+
 	for _, n := range lost[1:] {
 		wait.For(wait.Within(t, recoveryTimeout), "the lost node is removed", func() bool {
 			_, code := command(t, other, fmt.Sprintf("cluster remove %d --force", n.ID))

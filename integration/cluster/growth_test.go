@@ -37,12 +37,15 @@ func wantEven(t *testing.T, g *ledger.Growth, most int) {
 func TestFilledNodeGrowsAndShrinks(t *testing.T) {
 	requireNemeses(t)
 	g := ledger.StartGrowth(t, ledger.FullNode)
+
 	a := &testCluster{t: t, c: g.Cluster}
 	g.Resize(3)
 	wantEven(t, g, 50)
+
 	acrossNodes := a.startLedger(nil)
 	g.Resize(6)
 	wantEven(t, g, 25)
+
 	g.Resize(3)
 	wantEven(t, g, 50)
 	a.checkLedger(g.Ledger)
@@ -54,6 +57,7 @@ func TestFilledNodeGrowsAndShrinks(t *testing.T) {
 func TestAddedNodesTakeOverLoad(t *testing.T) {
 	slow.Skip(t)
 	g := ledger.StartGrowth(t, ledger.Fill{Queues: 18, Sessions: 240, Messages: 2, Size: 100})
+
 	a, first := &testCluster{t: t, c: g.Cluster}, g.Cluster.Nodes[0]
 	harness.Must(t, first.Put("/api/policies/%2F/together", `{"pattern": "^by-policy", "definition": {"data-group": 1}}`))
 	home := amqp.Table{"x-data-group": int32(harness.HomeGroup)}
@@ -83,6 +87,7 @@ func TestAddedNodesTakeOverLoad(t *testing.T) {
 			t.Errorf("the pinned queue %s is in data group %d, want %d", name, group, harness.HomeGroup)
 		}
 	}
+
 	a.checkLedger(g.Ledger)
 	g.Check(g.Cluster.Nodes[1])
 }
@@ -110,6 +115,7 @@ func TestBalancingOutlastsElections(t *testing.T) {
 func TestListingsHaveAllMessagesDuringSplits(t *testing.T) {
 	slow.Skip(t)
 	g := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Growing: true})
+
 	n, names := g.Nodes[0], []string{"a", "b", "c", "d"}
 	ch := openAMQP(t, n, false).ch
 	for _, name := range names {
@@ -125,11 +131,13 @@ func TestListingsHaveAllMessagesDuringSplits(t *testing.T) {
 		}
 		split <- err
 	}()
+
 	for len(split) == 0 {
 		var queues []struct {
 			Name, State string
 			Messages    int
 		}
+
 		begun := time.Now()
 		harness.Must(t, n.Get("/api/queues", &queues))
 		for _, q := range queues {
@@ -145,11 +153,13 @@ func TestListingsHaveAllMessagesDuringSplits(t *testing.T) {
 func TestEmptyDataGroupIsDeleted(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	first := a.c.Nodes[0]
 	ch := openAMQP(t, first, false).ch
 	harness.Declare(t, ch, "hot")
 	publishBody(t, first, "x", "hot")
 	wantCommand(t, first, "cluster isolate hot", 0, "alone")
+
 	group, err := first.QueueGroup("hot")
 	harness.Must(t, err)
 	pinned := amqp.Table{"x-data-group": int32(group)}
@@ -157,6 +167,7 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 		false, false, false, pinned); !answered(err, amqp.PreconditionFailed) {
 		t.Errorf("declare in the group of an isolated queue: got %v, want 406", err)
 	}
+
 	_, err = ch.QueueDelete("hot", false, false, false)
 	harness.Must(t, err)
 	wait.For(wait.Within(t, 2*recoveryTimeout), "no node has the group's directory", func() bool {
@@ -165,10 +176,12 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 			return err == nil
 		}) && !slices.Contains(dataGroups(t, a.c.Nodes), group)
 	})
+
 	for _, n := range a.c.Nodes {
 		n.Kill()
 		harness.Must(t, n.Run())
 	}
+
 	a.waitHealthy()
 	if groups := dataGroups(t, a.c.Nodes); !slices.Equal(groups, []uint32{1, 2, 3}) {
 		t.Errorf("data groups after restarts = %v, want 1, 2 and 3", groups)
@@ -176,6 +189,7 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 	if queues := a.declareSpread(first, "q", 6); len(queues) != 3 {
 		t.Errorf("new queues by data group = %v, want them in three", queues)
 	}
+
 	if _, err := openAMQP(t, first, false).ch.QueueDeclare("pinned", true, false, false, false, pinned); err != nil {
 		t.Errorf("declare in a deleted group: got %v, want success", err)
 	}

@@ -19,6 +19,7 @@ func TestDeclarationsTakeEffectOnce(t *testing.T) {
 	for _, deletes := range []bool{true, false} {
 		leader, follower, _ := a.separateLeaders()
 		o := a.newRetriedOp(deletes, follower, leader)
+
 		a.c.Net.Set(leader.ID, follower.ID, harness.Link{Cut: true})
 		o.begin()
 		o.undo()
@@ -37,6 +38,7 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 	for _, deletes := range []bool{true, false} {
 		leader, follower, third := a.separateLeaders()
 		o := a.newRetriedOp(deletes, follower, third)
+
 		a.c.Net.Set(leader.ID, follower.ID, harness.Link{Cut: true})
 		o.begin()
 		a.c.Net.Both(leader.ID, follower.ID, harness.Link{Cut: true})
@@ -49,6 +51,7 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 			t.Fatalf("delete=%v: operation completed on a partitioned node: %v", deletes, err)
 		default:
 		}
+
 		a.c.Net.Heal()
 		o.verify()
 		a.waitHealthy()
@@ -93,6 +96,7 @@ func (a *testCluster) newRetriedOp(deletes bool, mine, theirs *harness.Node) *re
 		theirs:  dialLongHeartbeat(a.t, theirs),
 		done:    make(chan error, 1),
 	}
+
 	if deletes {
 		harness.Declare(a.t, o.mine.ch, o.queue)
 	}
@@ -136,12 +140,14 @@ func (o *retriedOp) undo() {
 		}
 		return
 	}
+
 	harness.Declare(o.t, o.theirs.ch, o.queue)
 	confirm, err := o.theirs.ch.PublishWithDeferredConfirm("", o.queue, false, false, amqp.Publishing{
 		Body:         []byte("theirs"),
 		DeliveryMode: amqp.Persistent,
 	})
 	harness.Must(o.t, err)
+
 	if !confirm.Wait() {
 		o.t.Fatal("the publish is not confirmed")
 	}
@@ -157,6 +163,7 @@ func (o *retriedOp) verify() {
 		o.t.Errorf("delete=%v: operation was applied twice", o.deletes)
 		return
 	}
+
 	if !o.deletes {
 		return
 	}

@@ -38,6 +38,7 @@ func TestManyQueuesShareFsyncsAndRestart(t *testing.T) {
 	if made > restQueues/5 {
 		t.Error("fsyncs are not batched across queues")
 	}
+
 	a.waitHealthy()
 	for _, n := range []*harness.Node{a.follower(), a.leader()} {
 		n.Kill()
@@ -89,6 +90,7 @@ func partitionMany(t *testing.T, nodes []*harness.Node) {
 func publishMany(t *testing.T, n *harness.Node) {
 	t.Helper()
 	c := openAMQP(t, n, true)
+
 	var last []*amqp.DeferredConfirmation
 	for i := range restQueues {
 		d, err := c.ch.PublishWithDeferredConfirm("", restQueue(i), true, false, amqp.Publishing{
@@ -98,6 +100,7 @@ func publishMany(t *testing.T, n *harness.Node) {
 		harness.Must(t, err)
 		last = append(last, d)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for i, d := range last {

@@ -22,6 +22,7 @@ func TestConsumerProtocolSurvivesCoordinatorFailover(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
+
 	const group = "readers"
 	configured := askKafka[*kmsg.IncrementalAlterConfigsResponse](k, k.c.Nodes[0], &kmsg.IncrementalAlterConfigsRequest{
 		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
@@ -33,6 +34,7 @@ func TestConsumerProtocolSurvivesCoordinatorFailover(t *testing.T) {
 			}},
 		}},
 	})
+
 	harness.Must(t, kerr.ErrorForCode(configured.Resources[0].ErrorCode))
 	ctx, stop := context.WithCancel(k.ctx)
 	defer stop()
@@ -44,6 +46,7 @@ func TestConsumerProtocolSurvivesCoordinatorFailover(t *testing.T) {
 		m := s.member(group, append(failOnRevoke(t, &watched), kgo.ServerSideBalancer())...)
 		reads.Go(func() { s.read(reading, m) })
 	}
+
 	// stable waits until the members have equal shares, and returns their epochs and partitions. It
 	// asks a node that is not the coordinator.
 	stable := func(at *harness.Node, members int) (state string) {
@@ -62,6 +65,7 @@ func TestConsumerProtocolSurvivesCoordinatorFailover(t *testing.T) {
 		})
 		return state
 	}
+
 	coordinator := k.coordinator(group)
 	other := k.others(coordinator)[0]
 	join()
@@ -107,13 +111,16 @@ func (k *kafkaNodes) replicaCounts() {
 			}
 		}
 	}
+
 	_, err := k.adm.CreateTopic(k.ctx, 2, 2, nil, topic)
 	harness.Must(k.t, err)
 	expect("CreateTopics", 2)
+
 	askKafka[*kmsg.AlterConfigsResponse](k, n, &kmsg.AlterConfigsRequest{
 		Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}},
 	})
 	expect("AlterConfigs", 2)
+
 	reassign := func(replicas []int32) int16 {
 		return askKafka[*kmsg.AlterPartitionAssignmentsResponse](k, n, &kmsg.AlterPartitionAssignmentsRequest{
 			AllowReplicationFactorChange: true,
@@ -126,6 +133,7 @@ func (k *kafkaNodes) replicaCounts() {
 			}},
 		}).Topics[0].Partitions[0].ErrorCode
 	}
+
 	// A reassignment either fails, or Metadata lists the brokers that it asked for.
 	for _, choices := range [][][]int32{{{1, 2, 3}, {2, 3, 1}, {3, 1, 2}}, {{1}, {2}, {3}}} {
 		refused := 0
@@ -141,6 +149,7 @@ func (k *kafkaNodes) replicaCounts() {
 				k.t.Errorf("after a reassignment to %v: got replicas %v", replicas, got)
 			}
 		}
+
 		if refused != 2 {
 			k.t.Errorf("%d of the reassignments %v were refused, want the 2 that would move the partition", refused, choices)
 		}

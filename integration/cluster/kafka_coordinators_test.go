@@ -25,6 +25,7 @@ import (
 func (k *kafkaNodes) commitAt(n *harness.Node, group, topic string, id [16]byte, offset int64) int16 {
 	k.t.Helper()
 	q := kmsg.NewPtrOffsetCommitRequest()
+
 	q.Group, q.Generation = group, -1
 	qt, qp := kmsg.NewOffsetCommitRequestTopic(), kmsg.NewOffsetCommitRequestTopicPartition()
 	qt.Topic = topic
@@ -40,12 +41,14 @@ func (k *kafkaNodes) committedAt(n *harness.Node, group, topic string, id [16]by
 	k.t.Helper()
 	q := kmsg.NewPtrOffsetFetchRequest()
 	qg, qt := kmsg.NewOffsetFetchRequestGroup(), kmsg.NewOffsetFetchRequestGroupTopic()
+
 	qt.Topic = topic
 	qt.TopicID = id
 	qt.Partitions = []int32{0}
 	qg.Group, qg.Topics = group, append(qg.Topics, qt)
 	q.Groups = append(q.Groups, qg)
 	g := askKafka[*kmsg.OffsetFetchResponse](k, n, q).Groups[0]
+
 	if g.ErrorCode != 0 || len(g.Topics) != 1 || g.Topics[0].Partitions[0].ErrorCode != 0 {
 		k.t.Errorf("node %d: offsets of %s: %+v", n.ID, group, g)
 		return -1
@@ -57,6 +60,7 @@ func (k *kafkaNodes) committedAt(n *harness.Node, group, topic string, id [16]by
 func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]byte) map[string]int16 {
 	k.t.Helper()
 	join := kmsg.NewPtrJoinGroupRequest()
+
 	join.Group = group
 	join.ProtocolType = "consumer"
 	join.SessionTimeoutMillis = 10000
@@ -105,10 +109,12 @@ func TestKafkaCoordinators(t *testing.T) {
 				t.Errorf("error codes of node %d: got %v, want those of the coordinator, %v", n.ID, got, want)
 			}
 		}
+
 		via := k.c.Nodes[i%len(k.c.Nodes)]
 		if code := k.commitAt(via, group, "t", id, int64(100+i)); code != 0 {
 			t.Errorf("node %d: commit of %s: %v", via.ID, group, kerr.ErrorForCode(code))
 		}
+
 		for _, n := range k.c.Nodes {
 			if offset := k.committedAt(n, group, "t", id); offset != int64(100+i) {
 				t.Errorf("node %d: %s has committed %d, not %d", n.ID, group, offset, 100+i)
@@ -126,6 +132,7 @@ func TestKafkaForwardedDeletionIsAudited(t *testing.T) {
 	resp := askKafka[*kmsg.DeleteGroupsResponse](k, via, &kmsg.DeleteGroupsRequest{Groups: []string{"g"}})
 	harness.Must(t, kerr.ErrorForCode(resp.Groups[0].ErrorCode))
 	var entry string
+
 	wait.For(t, "the audit entry", func() bool {
 		for _, n := range k.c.Nodes {
 			for line := range strings.Lines(n.Output()) {
@@ -170,6 +177,7 @@ func newStream(k *kafkaNodes, topic string, partitions int32) *stream {
 func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
+
 	for i := 0; ctx.Err() == nil; i++ {
 		partition := i % len(s.wrote)
 		r := &kgo.Record{Topic: s.topic, Partition: int32(partition), Value: fmt.Append(nil, i/len(s.wrote))}
@@ -184,6 +192,7 @@ func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 		})
 		<-tick.C
 	}
+
 	within, cancel := context.WithTimeout(context.Background(), 2*recoveryTimeout)
 	defer cancel()
 	if err := producer.Flush(within); err != nil {
@@ -212,6 +221,7 @@ func (s *stream) checkRecord(r *kgo.Record) {
 	if _, err := fmt.Sscan(string(r.Value), &n); err != nil || n != r.Offset {
 		s.k.t.Errorf("partition %d: %q at %d", r.Partition, r.Value, r.Offset)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch next := &s.next[r.Partition]; {
@@ -237,6 +247,7 @@ func (s *stream) waitCommitted(group string) {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		for i := range s.kept {
 			o, _ := offsets.Lookup(s.topic, int32(i))
 			if o.At < max(s.kept[i], 1) {
@@ -334,6 +345,7 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
+
 	const group = "readers"
 	dies := k.coordinator(group)
 	ctx, stop := context.WithCancel(k.ctx)
@@ -347,16 +359,19 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 		m := s.member(group)
 		readers.Go(func() { s.read(reading, m) })
 	}
+
 	s.shared(group, 3)
 	s.waitProgress()
 	s.waitCommitted(group)
 	dies.Kill()
 	begin := time.Now()
 	left := k.others(dies)
+
 	wait.For(wait.Within(t, 20*time.Second), "another node coordinates the group", func() bool {
 		now := k.coordinators(left[0], group)
 		return now[group] > 0 && now[group] != int32(dies.ID) && maps.Equal(now, k.coordinators(left[1], group))
 	})
+
 	found := time.Since(begin)
 	s.waitProgress()
 	took := time.Since(begin)
@@ -364,6 +379,7 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 	if took > 20*time.Second {
 		t.Errorf("group resumed after %v, want at most 20s", took)
 	}
+
 	t.Logf("new coordinator after %v, group resumed after %v", found.Round(time.Millisecond), took.Round(time.Millisecond))
 	s.waitCommitted(group)
 	harness.Must(t, dies.Run())
@@ -406,6 +422,7 @@ func TestKafkaMetadataAfterFailover(t *testing.T) {
 				slices.Equal(parts[2].OfflineReplicas, []int32{int32(dead.ID)})
 		})
 	}
+
 	_, err = adm.CreateTopic(k.ctx, 1, 3, nil, "degraded")
 	harness.Must(t, err)
 	producer := k.client(left, kgo.RecordPartitioner(kgo.ManualPartitioner()))

@@ -41,6 +41,7 @@ func dialKafkaConn(t *testing.T, n *harness.Node) *kafkaConn {
 	if code := exchange[*kmsg.SASLHandshakeResponse](w, handshake, 1).ErrorCode; code != 0 {
 		t.Fatal(kerr.ErrorForCode(code))
 	}
+
 	login := kmsg.NewPtrSASLAuthenticateRequest()
 	login.SASLAuthBytes = []byte("\x00" + harness.ClusterUser + "\x00" + harness.ClusterPassword)
 	if code := exchange[*kmsg.SASLAuthenticateResponse](w, login, 2).ErrorCode; code != 0 {
@@ -64,9 +65,11 @@ func exchange[R kmsg.Response](w *kafkaConn, q kmsg.Request, version int16) R {
 	body := make([]byte, binary.BigEndian.Uint32(head)-4)
 	_, err = io.ReadFull(w.conn, body)
 	harness.Must(w.t, err)
+
 	if got := int32(binary.BigEndian.Uint32(head[4:])); got != w.last {
 		w.t.Fatalf("node %d: answer %d to request %d", w.node.ID, got, w.last)
 	}
+
 	if q.IsFlexible() && q.Key() != int16(kmsg.ApiVersions) {
 		body = body[1:] // no tags
 	}
@@ -80,10 +83,12 @@ func exchange[R kmsg.Response](w *kafkaConn, q kmsg.Request, version int16) R {
 func (w *kafkaConn) checkMetadata(topic string, partitions int) {
 	w.t.Helper()
 	versions := kmsg.NewPtrApiVersionsRequest()
+
 	versions.ClientSoftwareName, versions.ClientSoftwareVersion = "wire", "1"
 	if answer := exchange[*kmsg.ApiVersionsResponse](w, versions, 3); answer.ErrorCode != 0 || len(answer.ApiKeys) == 0 {
 		w.t.Errorf("node %d: versions: %v", w.node.ID, kerr.ErrorForCode(answer.ErrorCode))
 	}
+
 	metadata := kmsg.NewPtrMetadataRequest()
 	metadata.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	answer := exchange[*kmsg.MetadataResponse](w, metadata, 12)
@@ -134,6 +139,7 @@ func (c *monitoredConn) Read(b []byte) (int, error) {
 func TestKafkaDuringLeaderTransfers(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
+
 	s.once = true
 	const group = "readers"
 	rounds := 3
@@ -146,6 +152,7 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 		wires = append(wires, dialKafkaConn(t, n))
 		wires[len(wires)-1].checkMetadata(s.topic, 6)
 	}
+
 	ctx, stop := context.WithCancel(k.ctx)
 	defer stop()
 	reading, end := context.WithCancel(k.ctx)
@@ -157,6 +164,7 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 		members = append(members, m)
 		reads.Go(func() { s.read(reading, m) })
 	}
+
 	s.shared(group, 3)
 	producer := k.client(k.c.Nodes,
 		append(patient, failOnDisconnect(t, "the producer"),
@@ -171,12 +179,14 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 			w.checkMetadata(s.topic, 6)
 		}
 	}
+
 	stop()
 	writing.Wait()
 	s.complete()
 	if now := generations(members); now != begun {
 		t.Errorf("the group is at %s, was at %s", now, begun)
 	}
+
 	end()
 	reads.Wait()
 }
@@ -186,6 +196,7 @@ func TestLibrdkafkaDuringLeaderTransfers(t *testing.T) {
 	requireNemeses(t)
 	harness.NeedPython(t, "confluent_kafka")
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
+
 	const topic, partitions, seconds = "foreign", 6, 10
 	k.topic(k.c.Nodes[0], topic, partitions)
 	moving, over := context.WithCancel(k.ctx)
@@ -196,6 +207,7 @@ func TestLibrdkafkaDuringLeaderTransfers(t *testing.T) {
 			pause(moving, 500*time.Millisecond)
 		}
 	})
+
 	out := harness.Client(t, 2*recoveryTimeout, harness.Python, "confluent_transfers.py",
 		k.c.Nodes[0].Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
 		strconv.Itoa(partitions), strconv.Itoa(seconds))
@@ -229,6 +241,7 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 	requireNemeses(t)
 	harness.NeedPython(t, "confluent_kafka")
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	var seeds []string
 	for _, n := range c.Nodes {
@@ -258,11 +271,13 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 				harness.Must(t, leader.Continue())
 				continue
 			}
+
 			leader.Kill()
 			pause(producing, 2*time.Second)
 			harness.Must(t, leader.Run())
 		}
 	})
+
 	out := harness.Client(t, 4*recoveryTimeout,
 		slices.Concat([]string{harness.Python, "confluent_kills.py", strings.Join(seeds, ","),
 			harness.ClusterUser, harness.ClusterPassword}, topics, []string{"9", "25"})...)
@@ -278,6 +293,7 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 func TestKafkaOverCuts(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3, Network: true})
+
 	leads := false
 	k.runWithFault(func(*stream) {
 		leader, err := k.c.Leader(recoveryTimeout)
@@ -298,6 +314,7 @@ func TestKafkaOverCuts(t *testing.T) {
 				})
 			}
 		}
+
 		t.Logf("the others write %v after node %d, coordinating: %v, was cut off",
 			time.Since(begin).Round(time.Millisecond), lonely.ID, leads)
 		pause(k.ctx, 5*time.Second)
@@ -313,6 +330,7 @@ func (k *kafkaNodes) runWithFault(happens func(*stream)) {
 		topic := fmt.Sprint("probe-", n.ID)
 		k.probes[topic] = k.topic(n, topic, 1)
 	}
+
 	s := newStream(k, "stream", 6) // in the home group, which has the lowest ID
 	ctx, stop := context.WithCancel(k.ctx)
 	defer stop()
@@ -323,6 +341,7 @@ func (k *kafkaNodes) runWithFault(happens func(*stream)) {
 		m := s.member("readers")
 		reads.Go(func() { s.read(reading, m) })
 	}
+
 	s.shared("readers", 3)
 	producer := k.client(k.c.Nodes, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond))
 	writing.Go(func() { s.write(ctx, producer) })
@@ -335,6 +354,7 @@ func (k *kafkaNodes) runWithFault(happens func(*stream)) {
 		s.waitProgress()
 		k.t.Logf("all is well %v later", time.Since(begin).Round(time.Millisecond))
 	}
+
 	stop()
 	writing.Wait()
 	s.complete()
@@ -353,6 +373,7 @@ func (k *kafkaNodes) move(round int) {
 	} else {
 		harness.Must(k.t, k.c.Nodes[last.ID%len(k.c.Nodes)].Lead())
 	}
+
 	next, err := k.c.NextLeader(last, recoveryTimeout)
 	harness.Must(k.t, err)
 	k.t.Logf("from node %d to %d after %v, drained: %v", last.ID, next.ID, time.Since(begin).Round(time.Millisecond), drained)

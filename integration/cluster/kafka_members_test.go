@@ -49,6 +49,7 @@ func TestKafkaMembersStay(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
+
 	s.once = true
 	const group = "readers"
 	ctx, stop := context.WithCancel(k.ctx)
@@ -63,6 +64,7 @@ func TestKafkaMembersStay(t *testing.T) {
 		members = append(members, m)
 		reads.Go(func() { s.read(reading, m) })
 	}
+
 	s.shared(group, 3)
 	producer := k.client(k.c.Nodes, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond))
 	writing.Go(func() { s.write(ctx, producer) })
@@ -79,10 +81,12 @@ func TestKafkaMembersStay(t *testing.T) {
 		s.waitProgress()
 		t.Logf("%s: it commits again after %v, all is read after %v",
 			what, commits.Round(time.Millisecond), time.Since(begin).Round(time.Millisecond))
+
 		if now := generations(members); now != begun {
 			t.Errorf("%s: the group is at %s, was at %s", what, now, begun)
 		}
 	}
+
 	back := func(n *harness.Node) func() {
 		return func() {
 			harness.Must(t, n.Run())
@@ -91,6 +95,7 @@ func TestKafkaMembersStay(t *testing.T) {
 			k.waitCoordinator(k.c.Nodes...)
 		}
 	}
+
 	for _, node := range []string{"a follower", "the coordinator"} {
 		dies := k.coordinator(group)
 		if node == "a follower" {
@@ -99,6 +104,7 @@ func TestKafkaMembersStay(t *testing.T) {
 		goesOn(node+" is killed", dies.Kill)
 		goesOn("it is back", back(dies))
 	}
+
 	drained := k.coordinator(group)
 	goesOn("the coordinator is drained", func() {
 		harness.Must(t, drained.Drain())
@@ -106,10 +112,12 @@ func TestKafkaMembersStay(t *testing.T) {
 		harness.Must(t, err)
 		k.waitCoordinator(k.others(drained)...)
 	})
+
 	goesOn("it is no longer drained", func() {
 		harness.Must(t, drained.Undrain())
 		k.waitCoordinator(k.c.Nodes...)
 	})
+
 	stop()
 	writing.Wait()
 	s.complete()
@@ -124,6 +132,7 @@ func TestKafkaMemberDiesWithTheCoordinator(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
+
 	const group = "readers"
 	reading, end := context.WithCancel(k.ctx)
 	defer end()
@@ -136,17 +145,20 @@ func TestKafkaMemberDiesWithTheCoordinator(t *testing.T) {
 			dies.AllowRebalance()
 		}
 	})
+
 	s.shared(group, 2)
 	coordinator := k.coordinator(group)
 	coordinator.Kill()
 	begin := time.Now()
 	dies.Close()
 	s.shared(group, 1)
+
 	if took := time.Since(begin); took < 5*time.Second {
 		t.Errorf("its place is taken after %v", took)
 	} else {
 		t.Logf("its place is taken after %v", took.Round(time.Millisecond))
 	}
+
 	harness.Must(t, coordinator.Run())
 	end()
 	reads.Wait()

@@ -76,6 +76,7 @@ func groupNames(count int) (names []string) {
 func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]int32 {
 	k.t.Helper()
 	q := kmsg.NewPtrFindCoordinatorRequest()
+
 	q.CoordinatorKeys = groups
 	out := map[string]int32{}
 	for _, c := range askKafka[*kmsg.FindCoordinatorResponse](k, n, q).Coordinators {
@@ -98,6 +99,7 @@ func (k *kafkaNodes) waitCoordinator(nodes ...*harness.Node) (coordinator *harne
 				named[id] = true
 			}
 		}
+
 		i := slices.IndexFunc(nodes, func(n *harness.Node) bool { return named[int32(n.ID)] })
 		if i < 0 || len(named) > 1 {
 			return false
@@ -128,6 +130,7 @@ func (k *kafkaNodes) topic(n *harness.Node, name string, partitions int32) (id [
 	k.t.Helper()
 	q := kmsg.NewPtrCreateTopicsRequest()
 	qt := kmsg.NewCreateTopicsRequestTopic()
+
 	qt.Topic = name
 	qt.NumPartitions = partitions
 	qt.ReplicationFactor = -1
@@ -183,6 +186,7 @@ const fetchWait = 200
 func (k *kafkaNodes) fetchAt(n *harness.Node, topic string, id [16]byte, partition int32, offset int64) kgo.FetchPartition {
 	k.t.Helper()
 	q := kmsg.NewPtrFetchRequest()
+
 	q.MaxWaitMillis = fetchWait
 	q.MinBytes = 1
 	q.MaxBytes = 1 << 20
@@ -224,6 +228,7 @@ func (k *kafkaNodes) readAt(n *harness.Node, topic string, id [16]byte, partitio
 func (k *kafkaNodes) offsetAt(n *harness.Node, topic string, partition int32, ts int64) (offset int64) {
 	k.t.Helper()
 	q := kmsg.NewPtrListOffsetsRequest()
+
 	q.ReplicaID = -1
 	qt, qp := kmsg.NewListOffsetsRequestTopic(), kmsg.NewListOffsetsRequestTopicPartition()
 	qt.Topic = topic
@@ -232,6 +237,7 @@ func (k *kafkaNodes) offsetAt(n *harness.Node, topic string, partition int32, ts
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	answer := askKafka[*kmsg.ListOffsetsResponse](k, n, q).Topics[0].Partitions[0]
+
 	if answer.ErrorCode != 0 {
 		k.t.Errorf("node %d: offset of %s at %d: %v", n.ID, topic, ts, kerr.ErrorForCode(answer.ErrorCode))
 	}
@@ -319,6 +325,7 @@ func (k *kafkaNodes) shareConsumers() {
 		topics = append(topics, topic)
 		k.produceAt(n, topic, k.topic(n, topic, 1), 0, record.Record{Value: []byte(topic)})
 	}
+
 	consumer := k.client(k.c.Nodes, kgo.ShareGroup(group),
 		kgo.ConsumeTopics(topics...), kgo.FetchMaxWait(fetchWait*time.Millisecond))
 	var got []string
@@ -330,11 +337,13 @@ func (k *kafkaNodes) shareConsumers() {
 			r.Ack(kgo.AckAccept)
 		})
 	}
+
 	harness.Must(k.t, consumer.FlushAcks(k.ctx))
 	slices.Sort(got)
 	if !slices.Equal(got, topics) {
 		k.t.Errorf("share consumer got %v, want %v", got, topics)
 	}
+
 	describe := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: group}}}
 	described := askKafka[*kmsg.DescribeShareGroupOffsetsResponse](k, k.coordinator(group), describe).Groups[0].Topics
 	settled := func(t kmsg.DescribeShareGroupOffsetsResponseGroupTopic) bool { return t.Partitions[0].StartOffset == 1 }
@@ -367,11 +376,13 @@ func (k *kafkaNodes) topicLife() {
 				}
 			}
 		}
+
 		q := kmsg.NewPtrDeleteTopicsRequest()
 		q.TopicNames, q.Topics = []string{topic}, []kmsg.DeleteTopicsRequestTopic{{Topic: &topic}}
 		if code := askKafka[*kmsg.DeleteTopicsResponse](k, other, q).Topics[0].ErrorCode; code != 0 {
 			k.t.Errorf("node %d: delete: %v", other.ID, kerr.ErrorForCode(code))
 		}
+
 		for _, n := range k.c.Nodes {
 			switch stored := k.produceAt(n, topic, id, 0, record.Record{Value: []byte("late")}); stored.ErrorCode {
 			case kerr.UnknownTopicID.Code, kerr.UnknownTopicOrPartition.Code:
@@ -413,18 +424,21 @@ func (k *kafkaNodes) groupAdmin() {
 		offsets.AddOffset("admin", 0, 7, -1)
 		harness.Must(k.t, k.adm.CommitAllOffsets(k.ctx, group, offsets))
 	}
+
 	for _, n := range k.c.Nodes {
 		adm := kadm.NewClient(k.client([]*harness.Node{n}))
 		listed, err := adm.ListGroups(k.ctx)
 		harness.Must(k.t, err)
 		described, err := adm.DescribeGroups(k.ctx, groups...)
 		harness.Must(k.t, err)
+
 		for _, group := range groups {
 			if _, ok := listed[group]; !ok || described[group].Err != nil || described[group].State != "Empty" {
 				k.t.Errorf("by node %d: %s listed: %v, described as %v, %v",
 					n.ID, group, ok, described[group].State, described[group].Err)
 			}
 		}
+
 		mine := groups[:4]
 		groups = groups[4:]
 		deleted, err := adm.DeleteGroups(k.ctx, mine...)
@@ -434,6 +448,7 @@ func (k *kafkaNodes) groupAdmin() {
 		harness.Must(k.t, err)
 		listed, err = adm.ListGroups(k.ctx)
 		harness.Must(k.t, err)
+
 		for _, group := range mine {
 			if _, ok := listed[group]; ok {
 				k.t.Errorf("by node %d: %s is deleted and listed", n.ID, group)
@@ -453,6 +468,7 @@ func (k *kafkaNodes) longLog() {
 		value := fmt.Sprint(i, " ")
 		records = append(records, &kgo.Record{Value: []byte(value + strings.Repeat("x", size-len(value)))})
 	}
+
 	harness.Must(k.t, producer.ProduceSync(k.ctx, records...).FirstErr())
 	for _, from := range []int64{0, 1, count / 2, count - 100, count - 1} {
 		var first []string
@@ -464,6 +480,7 @@ func (k *kafkaNodes) longLog() {
 			if len(got) != int(count-from) || !slices.Equal(got, first) {
 				k.t.Errorf("node %d: %d records from %d, not those of node 1", n.ID, len(got), from)
 			}
+
 			for i, line := range got {
 				if offset := from + int64(i); !strings.HasPrefix(line,
 					fmt.Sprintf("%d %d %d x", offset, records[offset].Timestamp.UnixMilli(), offset)) {
@@ -472,6 +489,7 @@ func (k *kafkaNodes) longLog() {
 			}
 		}
 	}
+
 	waiting := time.Now()
 	for _, n := range k.c.Nodes {
 		if p := k.fetchAt(n, topic, id, 0, count); p.Err != nil || len(p.Records) != 0 || p.HighWatermark != count {
@@ -481,6 +499,7 @@ func (k *kafkaNodes) longLog() {
 			k.t.Errorf("node %d: beyond the end: %v", n.ID, p.Err)
 		}
 	}
+
 	if took := time.Since(waiting); took < 3*fetchWait*time.Millisecond {
 		k.t.Errorf("three fetches at the end have waited %v, not %d ms each", took, fetchWait)
 	}

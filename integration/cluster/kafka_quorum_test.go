@@ -44,6 +44,7 @@ const majorityWait = 40 * time.Second
 func TestNoMajorityHoldsKafka(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
+
 	last := k.c.Nodes[0]
 	id := k.topic(last, "t", 1)
 	w := dialKafkaConn(t, last)
@@ -52,6 +53,7 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	if code, _ := w.produceOne("t", id); code != 0 {
 		t.Fatal(kerr.ErrorForCode(code))
 	}
+
 	for _, n := range k.c.Nodes[1:] {
 		n.Kill()
 	}
@@ -74,6 +76,7 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 			w = parked
 		}
 	}
+
 	begin := time.Now()
 	fresh := kmsg.NewPtrInitProducerIDRequest()
 	code := exchange[*kmsg.InitProducerIDResponse](w, fresh, 4).ErrorCode
@@ -81,6 +84,7 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	if code == 0 || !kerr.IsRetriable(kerr.ErrorForCode(code)) {
 		t.Error("InitProducerID did not return a retriable error")
 	}
+
 	began := make(chan error, 1)
 	c := k.client(k.c.Nodes[:1], kgo.RequestTimeoutOverhead(answerTime), kgo.RetryTimeout(0))
 	go func() { began <- c.ProduceSync(k.ctx, &kgo.Record{Topic: "t", Value: []byte("y")}).FirstErr() }()
@@ -90,11 +94,13 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 		!kerr.IsRetriable(kerr.ErrorForCode(answer)) {
 		t.Errorf("metadata = %v, want a retriable error", kerr.ErrorForCode(answer))
 	}
+
 	harness.Must(t, k.c.Nodes[1].Run())
 	wait.Equal(wait.Within(t, recoveryTimeout), "it goes on", 0, func() int16 {
 		code, _ := w.produceOne("t", id)
 		return code
 	})
+
 	if err := harness.Receive(t, began); err != nil {
 		t.Errorf("produce from a client that connected without a quorum: %v", err)
 	}

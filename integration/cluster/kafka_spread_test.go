@@ -96,6 +96,7 @@ func (s *spreadTopic) waitLeaders() {
 				}
 				leaders = append(leaders, p.Leader)
 			}
+
 			slices.Sort(leaders)
 			if !slices.Equal(leaders, []int32{1, 1, 2, 2, 3, 3}) {
 				return false
@@ -115,17 +116,20 @@ func (s *spreadTopic) checkRefusals() {
 	}) {
 		t.Errorf("configs = %v, want placement=spread", configs[0].Configs)
 	}
+
 	altered, err := s.adm.AlterTopicConfigs(s.ctx, []kadm.AlterConfig{{Name: "placement", Value: new("single")}}, spreadName)
 	harness.Must(t, err)
 	if !errors.Is(altered[0].Err, kerr.InvalidConfig) {
 		t.Errorf("change the placement: got %v, want INVALID_CONFIG", altered[0].Err)
 	}
+
 	conn, err := amqp.Dial(fmt.Sprintf("amqp://%s:%s@%s/", harness.ClusterUser, harness.ClusterPassword, s.c.Nodes[0].AMQP))
 	harness.Must(t, err)
 	defer conn.Close()
 	ch, err := conn.Channel()
 	harness.Must(t, err)
 	_, err = ch.QueueDeclare(spreadName, true, false, false, false, amqp.Table{"x-max-length": 5})
+
 	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.PreconditionFailed ||
 		!strings.Contains(e.Reason, "placement=spread") {
 		t.Errorf("declare a length limit: got %v, want 406 with the setting", err)
@@ -192,6 +196,7 @@ func (s *spreadTopic) checkListings(n *harness.Node) {
 		return len(parts) == int(s.partitions) &&
 			!slices.ContainsFunc(parts, func(p kmsg.DescribeLogDirsResponseDirTopicPartition) bool { return p.Size == 0 })
 	})
+
 	browsed := listed[struct{ Messages []struct{} }](s.t, n,
 		fmt.Sprintf("/api/logs/%%2F/%s/messages?from=%d", spreadName, s.end-1))
 	if got := len(browsed.Messages); got != int(s.partitions) {
@@ -206,6 +211,7 @@ func (s *spreadTopic) checkRestore(n *harness.Node) {
 	if out, code := command(t, n, "backup --rate 0 --to "+backup); code != 0 {
 		t.Fatalf("backup exited with %d: %s", code, out)
 	}
+
 	if out, err := exec.Command(harness.Binary(t), "restore", "--from", backup, "--data", dir).CombinedOutput(); err != nil {
 		t.Fatalf("restore: %v: %s", err, out)
 	}

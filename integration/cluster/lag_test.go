@@ -17,6 +17,7 @@ import (
 func TestBacklogBeyondTheCacheReachesFollowersAndConsumers(t *testing.T) {
 	const queues, messages, size = 8, 5000, 8 << 10
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1})
+
 	harness.Must(t, c.WaitHealthy(harness.Timeout))
 	leader, err := c.Leader(harness.Timeout)
 	harness.Must(t, err)
@@ -37,6 +38,7 @@ func TestBacklogBeyondTheCacheReachesFollowersAndConsumers(t *testing.T) {
 		_, _ = rand.NewChaCha8(seed).Read(b) // never fails
 		return b
 	}
+
 	var confirms []*amqp.DeferredConfirmation
 	for i := range messages {
 		confirm, err := ch.PublishWithDeferredConfirm("", queue(i), false, false, amqp.Publishing{
@@ -46,6 +48,7 @@ func TestBacklogBeyondTheCacheReachesFollowersAndConsumers(t *testing.T) {
 		harness.Must(t, err)
 		confirms = append(confirms, confirm)
 	}
+
 	for i, confirm := range confirms {
 		if !confirm.Wait() {
 			t.Fatalf("message %d was nacked", i)

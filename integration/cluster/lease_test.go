@@ -29,6 +29,7 @@ func startWithDrainedNode(t *testing.T) *harness.Cluster {
 		Guest: true,
 		Args:  []string{"--cluster-heartbeat", longHeartbeat.String()},
 	})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, c.Nodes[2].Drain())
 	wait.For(wait.Within(t, recoveryTimeout), "the node is drained", func() bool {
@@ -63,6 +64,7 @@ func TestFailedNodeDelaysOthersByOneLease(t *testing.T) {
 	for _, s := range subscribers {
 		s.expect("paused=late")
 	}
+
 	if !confirm.Wait() {
 		t.Error("a publish during the pause got a nack, want an ack")
 	}
@@ -81,6 +83,7 @@ func TestFailedNodeDelaysOthersByOneLease(t *testing.T) {
 func TestLaggingNodeFindsNewQueuesAndExchanges(t *testing.T) {
 	slow.Skip(t)
 	c := startWithDrainedNode(t)
+
 	survivor, victim := c.Nodes[0], c.Nodes[2]
 	requests := map[string]func(*amqp.Channel) error{
 		"passive queue.declare": func(ch *amqp.Channel) error {
@@ -107,6 +110,7 @@ func TestLaggingNodeFindsNewQueuesAndExchanges(t *testing.T) {
 			return err
 		},
 	}
+
 	channels := map[string]*amqp.Channel{}
 	for name := range requests {
 		_, channels[name] = victim.DialAMQP(t)
@@ -129,6 +133,7 @@ func TestLaggingNodeFindsNewQueuesAndExchanges(t *testing.T) {
 			}
 		})
 	}
+
 	declare("later") // the requests reach the sockets meanwhile
 	if err := victim.Continue(); err != nil {
 		t.Error(err)
@@ -148,19 +153,23 @@ func checkDelays(t *testing.T, c *harness.Cluster, lease time.Duration, name str
 		_, ch := n.DialAMQP(t)
 		return ch
 	}
+
 	declare := func(ch *amqp.Channel, queue string) error {
 		_, err := ch.QueueDeclare(queue, true, false, false, false, nil)
 		return err
 	}
+
 	redeclare := func(ch *amqp.Channel) error {
 		return errors.Join(declare(ch, existing), ch.ExchangeDeclare(existing, "fanout", true, false, false, false, nil),
 			ch.QueueBind(existing, "", existing, false, nil))
 	}
+
 	subscribe := func(s *topicSubscriber) error {
 		token := s.Subscribe(name, 1, nil)
 		token.Wait()
 		return errors.Join(token.Error(), subscribeError(token, name))
 	}
+
 	declarer, binder, redeclarer, requester := channel(), channel(), channel(), channel()
 	harness.Must(t, redeclare(redeclarer))
 	_, responder := c.Nodes[1].DialAMQP(t)
@@ -187,19 +196,23 @@ func checkDelays(t *testing.T, c *harness.Cluster, lease time.Duration, name str
 			}
 		})
 	}
+
 	wait.NoError(wait.Within(t, recoveryTimeout), "the new queue is committed", func() error {
 		_, _, err := channel().Get("new-"+name, true) // a passive declare would wait for the failed node
 		return err
 	})
+
 	harness.Must(t, redeclare(redeclarer))
 	replies, err := requester.Consume(directReplyTo, "", true, false, false, false, nil)
 	harness.Must(t, err)
 	harness.Must(t, requester.Publish("", existing, false, false, amqp.Publishing{ReplyTo: directReplyTo}))
 	harness.Must(t, responder.Publish("", harness.Receive(t, requests).ReplyTo, false, false, amqp.Publishing{}))
 	harness.Receive(t, replies)
+
 	if len(finished) > 0 {
 		t.Errorf("node %s: a redeclaration and a direct reply finished after %s, want them first", name, <-finished)
 	}
+
 	harness.Must(t, responder.Cancel("responder", false))
 	return []*topicSubscriber{clean, persistent}
 }
@@ -216,6 +229,7 @@ func subscribeError(token mqtt311.Token, filter string) error {
 func TestDirectRepliesAcrossNodes(t *testing.T) {
 	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	_, requester := c.Nodes[2].DialAMQP(t)
 	_, responder := c.Nodes[0].DialAMQP(t)
@@ -244,6 +258,7 @@ func TestDirectRepliesAcrossNodes(t *testing.T) {
 		confirm.Wait()
 		return len(returned) > 0
 	}
+
 	if mandatory() {
 		t.Error("a reply to a live address was returned, want it delivered")
 	}

@@ -68,6 +68,7 @@ func (a *testCluster) terms() (sum uint64) {
 func TestLedgerOverPausesAndACrash(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	victim := a.c.Nodes[2]
 	l := a.startLedger(victim)
 	a.pauseNodes(l, 3*time.Second, a.c.Nodes[0])
@@ -90,6 +91,7 @@ func TestLedger(t *testing.T) {
 		}
 		a.checkLedger(l)
 	})
+
 	t.Run("pauses of all nodes", func(t *testing.T) {
 		a := newIdleCluster(t, config)
 		l := a.startLedger(nil)
@@ -100,6 +102,7 @@ func TestLedger(t *testing.T) {
 		t.Logf("%d new terms", a.terms()-before)
 		a.checkLedger(l)
 	})
+
 	for name, fail := range map[string]func(*harness.Node) error{
 		"kill": func(n *harness.Node) error { n.Kill(); return nil },
 		"stop": func(n *harness.Node) error { _, err := n.Stop(); return err },

@@ -17,6 +17,7 @@ func TestLibrdkafkaAtEveryNode(t *testing.T) {
 	harness.NeedPython(t, "confluent_kafka")
 	harness.NeedProgram(t, "kcat")
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
+
 	const partitions, count = 6, 200
 	for i, n := range k.c.Nodes {
 		topic := fmt.Sprint("foreign-", i)
@@ -27,6 +28,7 @@ func TestLibrdkafkaAtEveryNode(t *testing.T) {
 		if strings.TrimSpace(out) != "ok" {
 			t.Errorf("node %d: confluent-kafka says %q", n.ID, out)
 		}
+
 		t.Logf("node %d: node %d coordinates %s", n.ID, k.coordinator(topic).ID, topic)
 		kcatAt(t, k, n)
 	}
@@ -49,12 +51,14 @@ func kcatAt(t *testing.T, k *kafkaNodes, n *harness.Node) {
 		}
 		return string(out)
 	}
+
 	for partition := range 6 {
 		kcat(fmt.Sprint(partition, "\n"), "-P", "-t", topic, "-p", strconv.Itoa(partition))
 	}
 	if out := kcat("", "-G", topic, "-c", "6", "-q", "-X", "auto.offset.reset=earliest", topic); len(strings.Fields(out)) != 6 {
 		t.Errorf("node %d: kcat has read %q", n.ID, out)
 	}
+
 	read := strings.Fields(kcat("", "-C", "-t", topic, "-e", "-q", "-o", "beginning"))
 	slices.Sort(read)
 	if strings.Join(read, "") != "012345" {

@@ -31,6 +31,7 @@ func subscribeTo(t *testing.T, n *harness.Node, clean bool, filters ...string) *
 			s.messages <- m.Topic() + "=" + string(m.Payload())
 		})
 	})
+
 	for _, filter := range filters {
 		done(t, s.Subscribe(filter, 1, nil))
 	}
@@ -93,6 +94,7 @@ func TestLiveAndRetainedAcrossNodes(t *testing.T) {
 		harness.Must(t, ch.Confirm(false))
 		harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{Body: []byte("queue")})
 		done(t, subscribeTo(t, c.Nodes[0], true).Publish("orders", 1, false, "mqtt"))
+
 		full.expect("orders=queue")
 		full.expect("orders=mqtt")
 		limited.expect("mqtt")
@@ -153,6 +155,7 @@ func TestBrokenLinkLeavesNoGap(t *testing.T) {
 	for _, want := range []string{"t=1", "t=2", "t=3"} {
 		s.expect(want)
 	}
+
 	if n := from.Discards(t)["node_unreachable"]; n != 0 {
 		t.Errorf("%d messages were counted as node_unreachable, want 0", n)
 	}

@@ -59,6 +59,7 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 		}
 		settled <- unsure
 	}()
+
 	tick := time.NewTicker(l.pace)
 	defer tick.Stop()
 	for n := 200 + c.rng.IntN(2000); n > 0 && ctx.Err() == nil && !conn.conn.IsClosed(); n-- {
@@ -69,11 +70,13 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 		} else {
 			payload = c.payload()
 		}
+
 		outcome := l.work.Publish(payload, c.name, c.epoch, n2seq(n))
 		confirm, err := conn.ch.PublishWithDeferredConfirm("", "work", false, false, amqp.Publishing{
 			Body:         []byte(payload),
 			DeliveryMode: amqp.Persistent,
 		})
+
 		if err != nil {
 			outcome(history.Unknown) // the message may have been sent
 			again = append(again, payload)
@@ -81,10 +84,12 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 		}
 		flights <- inFlight{payload, confirm, outcome}
 	}
+
 	close(flights)
 	wait := time.AfterFunc(10*time.Second, conn.close) // a node that neither confirms nor ends
 	unsure := <-settled
 	wait.Stop()
+
 	c.pending = append(unsure, again...)
 	if len(c.pending) > 0 {
 		pause(ctx, retry)

@@ -25,11 +25,13 @@ func (l *load) name(ctx context.Context, c *client) {
 			pause(ctx, retry)
 			continue
 		}
+
 		c.epoch++
 		for n := 20 + c.rng.IntN(100); n > 0 && ctx.Err() == nil && err == nil; n-- {
 			err = l.nameOnce(c, conn)
 			pause(ctx, 20*time.Millisecond)
 		}
+
 		conn.close()
 		if err != nil {
 			pause(ctx, retry)
@@ -44,6 +46,7 @@ func (l *load) nameOnce(c *client, conn *connection) error {
 			return err
 		}
 	}
+
 	name, verb := fmt.Sprint("name-", c.rng.IntN(3)), []history.Verb{
 		history.Declare, history.Delete, history.Look, history.Look,
 	}[c.rng.IntN(4)]
@@ -57,6 +60,7 @@ func (l *load) nameOnce(c *client, conn *connection) error {
 	default:
 		_, err = conn.ch.QueueDeclarePassive(name, true, false, false, false, nil)
 	}
+
 	switch {
 	case err == nil:
 		done(history.Done)

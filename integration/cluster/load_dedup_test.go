@@ -36,6 +36,7 @@ func (r *repeater) run(ctx context.Context) {
 	for len(c.pending) > 0 && last.Err() == nil {
 		r.connect(ctx, last)
 	}
+
 	if len(c.pending) > 0 {
 		c.load.t.Errorf("%s has %d unconfirmed messages", c.name, len(c.pending))
 	}
@@ -119,6 +120,7 @@ func (r *repeater) overAMQP(fresh, ctx context.Context) error {
 				r.confirmed(f.payload)
 				continue
 			}
+
 			f.outcome(history.Unknown)
 			r.client.pending = append(r.client.pending, f.payload)
 			if err != nil {
@@ -139,11 +141,13 @@ func (r *repeater) overAMQP(fresh, ctx context.Context) error {
 			DeliveryMode: amqp.Persistent,
 			Headers:      amqp.Table{dedupID: idOf(payload)},
 		})
+
 		if err != nil {
 			outcome(history.Unknown)
 			r.client.pending = append(r.client.pending, payload)
 			return err
 		}
+
 		line = append(line, inFlight{payload, confirm, outcome})
 		settle(window)
 	}
@@ -167,6 +171,7 @@ func (r *repeater) overMQTT(fresh, ctx context.Context) error {
 			Payload:    []byte(payload),
 			Properties: &paho.PublishProperties{},
 		}
+
 		p.Properties.User.Add(dedupID, idOf(payload))
 		outcome := publishTo(r.targets, payload, r.client, n2seq(n))
 		try, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -179,6 +184,7 @@ func (r *repeater) overMQTT(fresh, ctx context.Context) error {
 			outcome(history.Unknown)
 			r.client.pending = append(r.client.pending, payload)
 		}
+
 		if err != nil {
 			return err
 		}

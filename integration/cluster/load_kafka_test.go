@@ -50,6 +50,7 @@ func (l *load) produceOn(ctx context.Context, c *client, topic historyOf, produc
 	failed := make(chan error, 1)
 	tick := time.NewTicker(l.pace)
 	defer tick.Stop()
+
 	for seq := 0; ctx.Err() == nil && len(failed) == 0; {
 		<-tick.C
 		if producer.BufferedProduceRecords() >= 4*window {
@@ -75,6 +76,7 @@ func (l *load) produceOn(ctx context.Context, c *client, topic historyOf, produc
 			}
 		})
 	}
+
 	flush, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
 	if err := producer.Flush(flush); err != nil {

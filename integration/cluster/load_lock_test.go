@@ -108,6 +108,7 @@ func (l *load) checkTokens() {
 		}
 		tokens = append(tokens, t)
 	}
+
 	for _, w := range l.locks.fence.Tokens(tokens) {
 		l.t.Errorf("%s: %s", lockQueue, w)
 	}
@@ -123,6 +124,7 @@ func (l *load) lock(ctx context.Context, c *client) {
 			pause(ctx, retry)
 			continue
 		}
+
 		c.epoch++
 		h := &holder{load: l, client: c, conn: conn, who: memberName(c), lived: time.Now()}
 		for n := 1 + c.rng.IntN(8); n > 0 && ctx.Err() == nil && err == nil; n-- {
@@ -132,6 +134,7 @@ func (l *load) lock(ctx context.Context, c *client) {
 			h.gone()
 			h.settleLate(ctx)
 		}
+
 		conn.close()
 		if err != nil { // on success the lock was already released
 			h.gone()
@@ -182,6 +185,7 @@ func (h *holder) once(ctx context.Context) (err error) {
 		pause(ctx, time.Duration(20+h.client.rng.IntN(200))*time.Millisecond)
 		return nil
 	}
+
 	if err == nil {
 		err = h.take()
 	}
@@ -191,6 +195,7 @@ func (h *holder) once(ctx context.Context) (err error) {
 			pause(ctx, 50*time.Millisecond)
 		}
 	}
+
 	if err == nil {
 		err = h.release()
 	}
@@ -216,6 +221,7 @@ func (h *holder) acquire() (denied bool, err error) {
 		done(history.NoAnswer)
 		return false, err
 	}
+
 	done(history.Done)
 	h.client.done.Add(1)
 	h.lived = begin
@@ -272,6 +278,7 @@ func (h *holder) next() (t history.Token, err error) {
 			return t, nil
 		case <-late.C:
 		}
+
 		if _, err := h.ch.QueueDeclarePassive(lockQueue, true, false, false, false, nil); err != nil {
 			return t, err
 		}
@@ -309,9 +316,11 @@ func (h *holder) tried(got history.Token) (history.Token, error) {
 	if err != nil {
 		return got, err
 	}
+
 	if again != got {
 		h.load.t.Errorf("%s: %s has given back %+v and got %+v", lockQueue, h.who, got, again)
 	}
+
 	if late {
 		h.load.locks.mu.Lock()
 		h.load.locks.again++
@@ -348,6 +357,7 @@ func (h *holder) prove() error {
 	case len(h.cancelled) > 0: // it came before the answer
 		return errCancelled
 	}
+
 	proof(history.Done)
 	h.lived = begin
 	return nil
@@ -374,6 +384,7 @@ func (h *holder) release() error {
 		release(history.NoAnswer)
 		return errors.Join(err, h.ended())
 	}
+
 	release(history.Done)
 	h.lived = begin
 	if h.client.rng.IntN(2) == 0 {
@@ -393,6 +404,7 @@ func (h *holder) settleLate(ctx context.Context) {
 			return
 		}
 	}
+
 	if h.hand.Ack(false) != nil {
 		return
 	}

@@ -36,6 +36,7 @@ func dialMQTT(
 		OnClientError:      func(error) { end() },
 		OnServerDisconnect: func(*paho.Disconnect) { end() },
 	}
+
 	if set != nil {
 		set(&config)
 	}
@@ -53,6 +54,7 @@ func dialMQTT(
 		PasswordFlag: true,
 		Password:     []byte(harness.ClusterPassword),
 	})
+
 	if err == nil && answer.ReasonCode != 0 {
 		err = fmt.Errorf("CONNACK 0x%02x", answer.ReasonCode)
 	}
@@ -71,10 +73,12 @@ func (l *load) publishMQTT(ctx context.Context, c *client) {
 	for ctx.Err() == nil {
 		c.epoch++
 		m, broken, err := dialMQTT(ctx, c.node(), memberName(c), nil)
+
 		if err != nil {
 			pause(ctx, retry)
 			continue
 		}
+
 		for n := 100 + c.rng.IntN(1000); n > 0 && ctx.Err() == nil; n-- {
 			payload := c.payload()
 			if len(c.pending) > 0 {
@@ -95,11 +99,13 @@ func (l *load) publishMQTT(ctx context.Context, c *client) {
 				outcome(history.Unknown)
 				c.pending = append(c.pending, payload)
 			}
+
 			if err != nil || isClosed(broken) {
 				break
 			}
 			pause(ctx, l.pace)
 		}
+
 		leave(m)
 		if len(c.pending) > 0 {
 			pause(ctx, retry)
@@ -144,10 +150,12 @@ func (l *load) subscribeOn(ctx context.Context, c *client, topic historyOf, grou
 		}
 		return true, nil
 	}
+
 	m, broken, err := dialMQTT(ctx, c.node(), member, func(config *paho.ClientConfig) {
 		config.EnableManualAcknowledgment = true
 		config.OnPublishReceived = []func(paho.PublishReceived) (bool, error){receive}
 	})
+
 	if err != nil {
 		return err
 	}

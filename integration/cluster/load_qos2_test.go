@@ -69,6 +69,7 @@ func (r *roamer) connect() error {
 	}); err != nil {
 		return err
 	}
+
 	p, err := r.read(4 * silence)
 	if err != nil {
 		return err
@@ -80,6 +81,7 @@ func (r *roamer) connect() error {
 	case r.resumes && !ack.SessionPresent:
 		r.load.t.Errorf("%s: node %d has lost the session", r.name, r.at.ID)
 	}
+
 	r.resumes = true
 	return nil
 }
@@ -132,6 +134,7 @@ func (l *load) publishQoS2(ctx context.Context, c *client) {
 			pause(last, retry)
 		}
 	}
+
 	if len(p.flights) > 0 {
 		l.t.Errorf("%s has %d incomplete QoS 2 publishes", c.name, len(p.flights))
 	}
@@ -145,6 +148,7 @@ func (p *qos2Publisher) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for time.Now().Before(p.until) && (ctx.Err() == nil || len(p.flights) > 0) {
 		var err error
 		if len(p.flights) < qos2Window && ctx.Err() == nil {
@@ -175,6 +179,7 @@ func (p *qos2Publisher) next() *qos2Publish {
 	} else {
 		f.payload = p.payload()
 	}
+
 	p.flights = append(p.flights, f)
 	return f
 }
@@ -215,6 +220,7 @@ func (p *qos2Publisher) receive() error {
 				p.pending, p.flights = append(p.pending, f.payload), slices.Delete(p.flights, i, i+1)
 				return nil
 			}
+
 			f.outcome(history.OK)
 			f.received = true
 			return p.send(f)
@@ -228,6 +234,7 @@ func (p *qos2Publisher) receive() error {
 	case *packets.Disconnect:
 		return errDisconnected
 	}
+
 	p.load.t.Errorf("%s: unexpected packet from node %d: %v", p.name, p.at.ID, packet)
 	return errDisconnected
 }
@@ -254,16 +261,19 @@ func (l *load) subscribeQoS2(c *client, topic *history.Topic, group, filter stri
 		held:   map[uint16]string{},
 		seen:   map[string]bool{},
 	}
+
 	harness.Must(l.t, s.connect())
 	harness.Must(l.t, s.write(&packets.Subscribe{
 		PacketID:      1,
 		Subscriptions: []packets.SubOptions{{Topic: filter, QoS: 2}},
 		Properties:    &packets.Properties{},
 	}))
+
 	p, err := s.read(recoveryTimeout)
 	if ack, ok := p.(*packets.Suback); !ok || !slices.Equal(ack.Reasons, []byte{2}) {
 		l.t.Fatalf("subscribe to %s: got %v, %v; want QoS 2", filter, p, err)
 	}
+
 	return func(ctx context.Context) {
 		defer s.close()
 		for ctx.Err() == nil {

@@ -29,6 +29,7 @@ func (l *load) prepareSpread() {
 	defer c.close()
 	_, err = c.ch.QueueDeclare(spreadQueue, true, false, false, false, nil)
 	harness.Must(l.t, err)
+
 	for i := range spreadQueuePartitions {
 		l.spread = append(l.spread, history.NewTopic(fmt.Sprint(spreadQueue, "/", i)))
 	}

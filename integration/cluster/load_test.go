@@ -134,6 +134,7 @@ func dataGroups(t testing.TB, nodes []*harness.Node) (ids []uint32) {
 	}
 	s, err := nodes[0].Status()
 	harness.Must(t, err)
+
 	for _, g := range s.Groups {
 		if g.Group != harness.CatalogGroup {
 			ids = append(ids, g.Group)
@@ -149,6 +150,7 @@ func (l *load) prepare() {
 	c, err := dialAMQP(l.nodes()[0])
 	harness.Must(l.t, err)
 	defer c.close()
+
 	l.groups = dataGroups(l.t, l.nodes())
 	next := l.seed
 	declare := func(name, key string, args amqp.Table) {
@@ -164,6 +166,7 @@ func (l *load) prepare() {
 			harness.Must(l.t, c.ch.QueueBind(name, key, "amq.topic", false, nil))
 		}
 	}
+
 	declare("work", "", nil)
 	declare("events", "", nil)
 	declare("once", "", dedupWindowArgs)
@@ -192,10 +195,12 @@ func (l *load) start() {
 		c := l.client(name)
 		l.publishers.Go(func() { run(publishing, c) })
 	}
+
 	consume := func(name string, run func(context.Context, *client)) {
 		c := l.client(name)
 		l.consumers.Go(func() { run(consuming, c) })
 	}
+
 	session := l.subscribeQoS2(l.client("qos2-subscriber"), l.exact[0], "session", exactTopic)
 	queue := l.subscribeQoS2(l.client("qos2-worker"), l.exact[1], "exact-b", "$queue/exact-b")
 	l.consumers.Go(func() { session(consuming) })
@@ -210,6 +215,7 @@ func (l *load) start() {
 		consume(fmt.Sprint("amqp-locker-", i), l.lock)
 		consume(fmt.Sprint("amqp-namer-", i), l.name)
 	}
+
 	publish("fan-repeater", l.publishOnce("amq.topic", fanKey, l.fan...))
 	publish("mqtt-publisher", l.publishMQTT)
 	consume("mqtt-worker", l.consumerMQTT(only(l.work), "work", "$queue/work"))
@@ -303,6 +309,7 @@ func (l *load) settle(timeout time.Duration) {
 			}
 		}
 	}
+
 	l.end()
 	l.consumers.Wait()
 }
@@ -345,12 +352,14 @@ func (l *load) check() {
 		}
 		l.t.Logf("%s: %+v; violations %v", topic.Name, topic.Counts(), kinds)
 	}
+
 	l.checkTokens()
 	wrong, undecided := l.objects.Check(60 * time.Second)
 	for _, w := range wrong {
 		l.t.Errorf("not linearizable: %s", w)
 	}
 	l.t.Logf("locks and names: %d operations", l.objects.Len())
+
 	if undecided {
 		l.t.Error("locks and names: the time was too short to tell whether they are linearizable")
 	}
@@ -377,12 +386,14 @@ func (l *load) waitProgress(timeout time.Duration) {
 				stuck = append(stuck, name)
 			}
 		}
+
 		if len(stuck) == 0 {
 			if took := time.Since(begin); took > slowClient {
 				l.t.Logf("waited %.1f s for %v", took.Seconds(), last)
 			}
 			return
 		}
+
 		if time.Since(begin) > timeout {
 			l.t.Errorf("after %v stuck: %v", timeout, stuck)
 			return
@@ -412,6 +423,7 @@ func dialAMQP(n *harness.Node) (*connection, error) {
 		Heartbeat: 2 * time.Second,
 		Dial:      amqp.DefaultDial(3 * time.Second),
 	})
+
 	if err != nil {
 		return nil, err
 	}

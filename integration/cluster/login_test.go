@@ -30,6 +30,7 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 	conn, err := net.Dial("tcp", n.AMQP)
 	harness.Must(t, err)
 	defer conn.Close()
+
 	harness.Must(t, conn.SetDeadline(time.Now().Add(15*time.Second))) // as long as pika waits
 	ask := func(b []byte) []byte {
 		_, err := conn.Write(b)
@@ -42,6 +43,7 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 		harness.Must(t, err)
 		return body
 	}
+
 	long := func(s string) string { return string(binary.BigEndian.AppendUint32(nil, uint32(len(s)))) + s }
 	ask([]byte("AMQP\x00\x00\x09\x01"))
 	startOk := "\x00\x0a\x00\x0b" + long("") + "\x05PLAIN" +
@@ -54,6 +56,7 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	leader, at := a.leader(), a.follower()
 	a.waitAvailable(at)
 	harness.Must(t, leader.Pause())
@@ -67,6 +70,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 			_ = c.Disconnect(&paho.Disconnect{})
 		}
 	})
+
 	clients.Go(func() {
 		c, err := kafkaClient([]*harness.Node{at})
 		a.must(err, "Kafka")
@@ -77,6 +81,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 			a.must(c.Ping(ctx), "Kafka")
 		}
 	})
+
 	if method, code := logIn(t, at); method != connectionTune {
 		t.Errorf("AMQP: method %d with %d", method, code)
 	}
@@ -86,6 +91,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 func TestLoginWithoutAMajority(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	last := a.follower()
 	for _, n := range a.without(last) {
 		n.Kill()

@@ -74,6 +74,7 @@ func startWithGroups(t *testing.T, nodes int) *harness.Cluster {
 func TestEveryNodeReportsTheCluster(t *testing.T) {
 	slow.Skip(t)
 	c := startWithGroups(t, 3)
+
 	first, last := c.Nodes[0], c.Nodes[2]
 	channels := declareInEachGroup(t, c)
 	_, err := channels[2].QueueDeclare("private", false, false, true, false, nil)
@@ -90,10 +91,12 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		Tag      string `json:"consumer_tag"`
 		Activity string `json:"activity_status"`
 	}
+
 	queues, conns := listed[[]listedQueue](t, first, "/api/queues"), listed[[]connection](t, first, "/api/connections")
 	if len(queues) != 4 || len(conns) != 3 {
 		t.Fatalf("got queues %+v and connections %+v, want 4 and 3", queues, conns)
 	}
+
 	leaders := map[string]bool{}
 	for i, q := range queues[:3] {
 		leaders[q.Leader] = true
@@ -102,9 +105,11 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 			t.Errorf("got %+v, want a running queue in group %d with 1 message, 1 consumer and 3 members online", q, i+1)
 		}
 	}
+
 	if got := slices.Sorted(maps.Keys(leaders)); len(got) != 3 || queues[3].Leader != apiName(last) {
 		t.Errorf("got the leaders %v and the exclusive queue %+v, want all nodes and node 3", got, queues[3])
 	}
+
 	var queueSum, unackedSum float64
 	for _, n := range c.Nodes {
 		if got := listed[[]listedQueue](t, n, "/api/queues"); !reflect.DeepEqual(got, queues) {
@@ -121,6 +126,7 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		if got := listed[struct{ Messages []any }](t, n, "/api/logs/%2F/group-1/messages"); len(got.Messages) != 1 {
 			t.Errorf("browsing on node %d: got %v, want 1 message", n.ID, got)
 		}
+
 		o := listed[listedOverview](t, n, "/api/overview")
 		if o.Stats.Publish != 3 || o.Depth.Messages != 3 || o.Objects.Connections != 3 ||
 			o.Objects.Consumers != 3 || o.Objects.Queues != 4 || o.MissingNodes != nil {
@@ -128,6 +134,7 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		}
 		queueSum, unackedSum = queueSum+n.Metric(t, "trivium_queues"), unackedSum+n.Metric(t, "trivium_queue_messages_unacked")
 	}
+
 	if queueSum != 4 || unackedSum != 3 {
 		t.Errorf("sums of the nodes' metrics: got %v queues and %v unacknowledged messages, want 4 and 3", queueSum, unackedSum)
 	}
@@ -170,6 +177,7 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 func TestDeadGroupIsMarked(t *testing.T) {
 	requireNemeses(t)
 	c := startWithGroups(t, 5)
+
 	declareInEachGroup(t, c)
 	doomed := listed[listedQueue](t, c.Nodes[0], "/api/queues/%2F/group-1").Members[:2]
 	survivor := c.Nodes[slices.IndexFunc(c.Nodes, func(n *harness.Node) bool { return !slices.Contains(doomed, apiName(n)) })]
@@ -179,6 +187,7 @@ func TestDeadGroupIsMarked(t *testing.T) {
 			n.Kill()
 		}
 	}
+
 	wait.For(wait.Within(t, recoveryTimeout), "a prompt listing with the queue down", func() bool {
 		var queues []listedQueue
 		start := time.Now()

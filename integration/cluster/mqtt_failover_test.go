@@ -61,6 +61,7 @@ func (h *mqttSubscriber) record(topic string, payload []byte) {
 		h.seen[topic] = map[int]bool{}
 		h.last[topic] = -1
 	}
+
 	last, once := h.last[topic], strings.HasSuffix(topic, "/2")
 	switch {
 	case n == last+1, once && h.loose:
@@ -89,6 +90,7 @@ func (h *mqttSubscriber) has(topic string, n int) {
 		if got >= n {
 			return
 		}
+
 		if time.Now().After(until) {
 			h.t.Fatalf("%s has %d of %d messages of %s", h.name, got, n, topic)
 		}
@@ -100,6 +102,7 @@ func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 	t.Helper()
 	h := newMQTTSubscriber(t, n, "v5")
 	session := state.NewInMemory()
+
 	connect := func(clean bool) (*paho.Client, error) {
 		conn, err := net.Dial("tcp", n.MQTT)
 		if err != nil {
@@ -119,6 +122,7 @@ func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 				return true, nil
 			}},
 		})
+
 		expiry := uint32(3600)
 		_, err = c.Connect(context.Background(), &paho.Connect{
 			ClientID:     h.name,
@@ -132,6 +136,7 @@ func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 		})
 		return c, err
 	}
+
 	c, err := connect(true)
 	harness.Must(t, err)
 	_, err = c.Subscribe(context.Background(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "work/#", QoS: 2}}})
@@ -173,6 +178,7 @@ func done(t *testing.T, token mqtt311.Token) {
 func subscribe311(t *testing.T, n *harness.Node) *mqttSubscriber {
 	t.Helper()
 	h := newMQTTSubscriber(t, n, "v311")
+
 	o := options311(n, h.name).SetMaxReconnectInterval(200 * time.Millisecond)
 	o.SetConnectionLostHandler(func(_ mqtt311.Client, err error) { h.lost(err) })
 	c := mqtt311.NewClient(o)
@@ -212,6 +218,7 @@ func (s *mqttPublisher) publish311(ctx context.Context) {
 			s.t.Errorf("%s has lost its connection: %v", s.topic, err)
 		}
 	})
+
 	c := mqtt311.NewClient(o)
 	done(s.t, c.Connect())
 	defer c.Disconnect(100)
@@ -256,6 +263,7 @@ func (s *mqttPublisher) publishV5(ctx context.Context) {
 			pause(ctx, retry)
 			continue
 		}
+
 		for ctx.Err() == nil && !isClosed(broken) {
 			try, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
 			answer, err := c.Publish(try, &paho.Publish{Topic: s.topic, QoS: 1, Payload: []byte(fmt.Sprint(n))})
@@ -264,12 +272,14 @@ func (s *mqttPublisher) publishV5(ctx context.Context) {
 				pause(ctx, retry)
 				continue // certainly not done
 			}
+
 			if err != nil {
 				if !s.mayEnd.Load() {
 					s.t.Errorf("%s: %d: %v", s.topic, n, err)
 				}
 				break
 			}
+
 			n++
 			s.count.Add(1)
 		}
@@ -297,11 +307,13 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 			node:  n,
 			topic: fmt.Sprintf("work/%d/1", n.ID),
 		}, &mqttPublisher{t: t, node: n, topic: fmt.Sprintf("work/%d/2", n.ID)}
+
 		one.id, two.id = homeClientID(t, n, one.topic), homeClientID(t, n, two.topic)
 		publishers = append(publishers, one, two)
 		speaking.Go(func() { one.publishV5(ctx) })
 		speaking.Go(func() { two.publish311(ctx) })
 	}
+
 	all := func() {
 		t.Helper()
 		for _, s := range publishers {
@@ -310,6 +322,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 			}
 		}
 	}
+
 	all()
 	for range 2 {
 		leader, err := c.Leader(recoveryTimeout)
@@ -322,6 +335,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 		harness.Must(t, leader.Undrain())
 		harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	}
+
 	leader, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
 	for _, n := range c.Nodes {
@@ -330,6 +344,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 			break
 		}
 	}
+
 	all()
 	leader, err = c.Leader(recoveryTimeout)
 	harness.Must(t, err)
@@ -337,6 +352,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 		s.mayEnd.Store(true)
 		s.gone.Store(s.node == leader)
 	}
+
 	for _, h := range subscribers {
 		h.doomed.Store(h.node == leader)
 		h.mayResume.Store(true)
@@ -344,6 +360,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 		h.loose = true
 		h.mu.Unlock()
 	}
+
 	t.Logf("killing node %d", leader.ID)
 	leader.Kill()
 	all()
@@ -358,6 +375,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 		}
 		t.Logf("%s: %d messages with QoS 1 came again", h.name, h.again)
 	}
+
 	for _, s := range publishers {
 		t.Logf("%s: %d confirmed", s.topic, s.count.Load())
 	}
@@ -372,6 +390,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	five, old := subscribeV5(t, last), subscribe311(t, last)
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
+
 	// The broker holds a publish for this long before it refuses it.
 	const leaderWait = 30 * time.Second
 	p, broken, err := dialMQTT(ctx, last, "work/9/1", func(c *paho.ClientConfig) {
@@ -388,13 +407,16 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 		}
 		return err
 	}
+
 	harness.Must(t, publish(0))
 	for _, n := range c.Nodes[1:] {
 		n.Kill()
 	}
+
 	// Wait for the step-down. An earlier publish would have an unknown outcome, which
 	// closes the connection.
 	wait.For(wait.Within(t, recoveryTimeout), "node reports not ready", func() bool { return notReady(last) })
+
 	for until := time.Now().Add(recoveryTimeout); ; {
 		err := publish(1)
 		if errors.Is(err, errRefused) {
@@ -404,9 +426,11 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 			t.Fatalf("publish without a quorum was not refused: %v", err)
 		}
 	}
+
 	if isClosed(broken) {
 		t.Fatal("the connection has ended")
 	}
+
 	harness.Must(t, c.Nodes[1].Run())
 	for until := time.Now().Add(recoveryTimeout); ; {
 		err := publish(1)
@@ -417,6 +441,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, h := range []*mqttSubscriber{five, old} {
 		h.has("work/9/1", 2)
 	}

@@ -32,6 +32,7 @@ func TestSessionOrderAcrossNodes(t *testing.T) {
 				})
 				harness.Must(t, err)
 			}
+
 			harness.Must(t, device.Disconnect(&paho.Disconnect{}))
 			publisher := subscribeTo(t, c.Nodes[0], true)
 			for i := range messages {
@@ -68,6 +69,7 @@ func connectOrdered(t *testing.T, n *harness.Node, id string, received chan<- st
 			return true, nil
 		}},
 	})
+
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	_, err = client.Connect(ctx, &paho.Connect{

@@ -16,6 +16,7 @@ func storeSession(t *testing.T, n *harness.Node, id string) uint32 {
 	t.Helper()
 	conn := connectRaw(t, n, id)
 	defer conn.Close()
+
 	conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 	var session struct {
 		DataGroup uint32 `json:"data_group"`
@@ -60,6 +61,7 @@ func TestEachDataGroupGetsAThirdOfTheSessions(t *testing.T) {
 		harness.Must(t, err)
 		leaders[leader] = true
 	}
+
 	if len(leaders) != 3 {
 		t.Errorf("nodes that lead sessions: got %d, want 3", len(leaders))
 	}

@@ -76,6 +76,7 @@ func (s *streamer) connection(ctx context.Context) error {
 		HasPassword:   true,
 		Password:      []byte(harness.ClusterPassword),
 	}
+
 	out := connect.Append(nil)
 	for i := range s.under {
 		out = s.appendTo(out, &s.under[i], true)
@@ -86,10 +87,12 @@ func (s *streamer) connection(ctx context.Context) error {
 			s.next++
 			out = s.appendTo(out, &s.under[len(s.under)-1], false)
 		}
+
 		if len(s.under) == 0 {
 			_, err = conn.Write(packet.AppendDisconnect(nil, packet.V5, packet.Success, ""))
 			return err
 		}
+
 		if _, err := conn.Write(out); err != nil {
 			return err
 		}
@@ -114,6 +117,7 @@ func (s *streamer) appendTo(b []byte, p *streamed, again bool) []byte {
 		Payload: fmt.Appendf(nil, "%s:%d",
 			s.topic, p.n),
 	}
+
 	whole, _, _ := f.Append(nil)
 	return append(b, whole...)
 }
@@ -165,16 +169,19 @@ func (s *streamer) answer(out []byte, pt byte, id uint16, code packet.Code) []by
 		s.t.Errorf("%s: an answer to no publish", s.topic)
 		return out
 	}
+
 	if code >= packet.UnspecifiedError && (pt != packet.Pubcomp || code != packet.PacketIDNotFound) {
 		s.mu.Lock()
 		s.refused[fmt.Sprintf("0x%02x", code)]++
 		s.mu.Unlock()
 	}
+
 	p := &s.under[i]
 	if pt == packet.Pubrec && code < packet.UnspecifiedError {
 		p.released = true
 		return s.appendTo(out, p, false)
 	}
+
 	s.answered = append(s.answered, p.n)
 	s.count.Add(1)
 	s.under = slices.Delete(s.under, i, i+1)
@@ -193,6 +200,7 @@ func (s *streamer) waitProgress() {
 func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	leader, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
@@ -214,17 +222,20 @@ func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 				refused: map[string]int{},
 				ended:   map[string]int{},
 			}
+
 			s.id = homeClientID(t, n, s.topic)
 			list = append(list, s)
 			running.Go(func() { s.run(ctx) })
 		}
 	}
+
 	all := func() {
 		t.Helper()
 		for _, s := range list {
 			s.waitProgress()
 		}
 	}
+
 	all()
 	loseMajority(t, c)
 	all()
@@ -259,6 +270,7 @@ func loseMajority(t *testing.T, c *harness.Cluster) {
 	for _, n := range others {
 		harness.Must(t, n.Pause())
 	}
+
 	wait.For(wait.Within(t, recoveryTimeout), "node reports not ready", func() bool { return notReady(leader) })
 	for _, n := range others {
 		harness.Must(t, n.Continue())
@@ -271,11 +283,13 @@ func loseMajority(t *testing.T, c *harness.Cluster) {
 func checkStreams(t *testing.T, n *harness.Node, list []*streamer) {
 	t.Helper()
 	c := openAMQP(t, n, false)
+
 	stored := map[string]map[int]int{}
 	q, err := c.ch.QueueDeclarePassive("q", true, false, false, false, nil)
 	harness.Must(t, err)
 	messages, err := c.ch.Consume("q", "", true, false, false, false, nil)
 	harness.Must(t, err)
+
 	for range q.Messages {
 		m := harness.Receive(t, messages)
 		topic, number, _ := strings.Cut(string(m.Body), ":")
@@ -286,6 +300,7 @@ func checkStreams(t *testing.T, n *harness.Node, list []*streamer) {
 		}
 		stored[topic][i]++
 	}
+
 	for _, s := range list {
 		for _, i := range s.answered {
 			if n := stored[s.topic][i]; n == 0 || n > 1 && s.qos == 2 {

@@ -16,6 +16,7 @@ import (
 func TestInputPrecedesWillAndTakeover(t *testing.T) {
 	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, c.Nodes[0].Lead())
 	// connect starts a clean session with a retained will, if the topic is not empty.
@@ -29,12 +30,14 @@ func TestInputPrecedesWillAndTakeover(t *testing.T) {
 		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		return conn
 	}
+
 	subscribe := func(node int, topic string) *wiretest.Client {
 		conn := connect(node, "", "")
 		conn.SendRaw(wiretest.Packet(0x82, "\x00\x01"+wiretest.Text(topic)+"\x00"))
 		conn.WantRaw(wiretest.Packet(0x90, "\x00\x01\x00"))
 		return conn
 	}
+
 	const plain, retained = 0x30, 0x31
 	burst := func(first byte, topic, payload string) string {
 		return strings.Repeat(wiretest.Packet(first, wiretest.Text(topic)+payload), 200)

@@ -32,6 +32,7 @@ func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
 		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		return conn
 	}
+
 	next := func(want string) {
 		t.Helper()
 		select {
@@ -43,6 +44,7 @@ func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
 			t.Fatalf("timed out waiting for a message with %q", want)
 		}
 	}
+
 	lostID, staysID := homeClientID(t, other, "lost"), homeClientID(t, other, "stays")
 	for _, id := range []string{lostID, staysID} { // the events of the clients that found the IDs may be late
 		harness.Must(t, a.ch.QueueBind("q", "$SYS.clients."+id+".disconnected", "amq.topic", false, nil))
@@ -70,11 +72,13 @@ func TestLateWillLeavesANewerStatus(t *testing.T) {
 		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		return conn
 	}
+
 	comeOnline := func(n *harness.Node, id, topic string) {
 		conn := connect(n, id, "\xee", wiretest.Text(topic)+wiretest.Text("offline")) // a retained will with QoS 1
 		conn.SendRaw(wiretest.Packet(0x33, wiretest.Text(topic)+"\x00\x01online"))
 		conn.WantRaw(wiretest.Packet(0x40, "\x00\x01"))
 	}
+
 	comeOnline(lost, "first", "status/back")
 	comeOnline(lost, "gone", "status/gone")
 	comeOnline(other, "second", "status/back")
@@ -90,6 +94,7 @@ func TestLateWillLeavesANewerStatus(t *testing.T) {
 			t.Fatal("no will was discarded, want that of the device that is back")
 		}
 	}
+
 	watcher.WantRaw(wiretest.Packet(0x30, wiretest.Text("status/gone")+"offline"))
 	watcher.SendRaw(wiretest.Packet(0x82, "\x00\x02"+wiretest.Text("status/back")+"\x00"))
 	watcher.WantRaw(wiretest.Packet(0x90, "\x00\x02\x00"))

@@ -61,6 +61,7 @@ func newSplittingCluster(t *testing.T, config harness.ClusterConfig, seed uint64
 	a.l.prepareSpread()
 	a.eachIdleSession(false)
 	a.l.start()
+
 	for _, topic := range slices.Concat(a.l.fan, a.l.exact) {
 		a.unsplit = append(a.unsplit, topic.Name)
 	}
@@ -70,6 +71,7 @@ func newSplittingCluster(t *testing.T, config harness.ClusterConfig, seed uint64
 	wait.For(wait.Within(t, recoveryTimeout), "each node has a data group", func() bool {
 		return len(a.groupIDs()) > len(a.c.Nodes)
 	})
+
 	a.waitHealthy()
 	a.l.waitProgress(recoveryTimeout)
 	return a
@@ -86,6 +88,7 @@ func (a *testCluster) eachIdleSession(resumes bool) {
 					client:  &client{name: fmt.Sprint("idle-", i), load: a.l, rng: rand.New(rand.NewPCG(uint64(i), 0))},
 					resumes: resumes,
 				}
+
 				err := r.connect()
 				if err == nil {
 					err = r.write(&packets.Disconnect{Properties: &packets.Properties{}})
@@ -157,6 +160,7 @@ func duringSplit(name string, fault func(*testCluster)) nemesis {
 			a.setBalancer(http.MethodDelete)
 			a.must(a.nodes()[0].Rebalance(), "start balancing")
 		})
+
 		finish := func() {}
 		if !began {
 			a.setBalancer(http.MethodPut)
@@ -165,6 +169,7 @@ func duringSplit(name string, fault func(*testCluster)) nemesis {
 				return
 			}
 		}
+
 		pause(a.t.Context(), time.Duration(a.rng.IntN(100))*time.Millisecond)
 		fault(a)
 		finish()
@@ -179,9 +184,11 @@ func (a *testCluster) beginIsolation(through []*harness.Node) (finish func(), be
 	began = a.awaitSplit(recoveryTimeout, func() {
 		asking.Go(func() { _, _ = through[0].Isolate(queue) }) // a fault may end the call; finish repeats it
 	})
+
 	if !began {
 		a.t.Errorf("no leader began to isolate %s within %v", queue, recoveryTimeout)
 	}
+
 	return func() {
 		asking.Wait()
 		var err error

@@ -82,6 +82,7 @@ func (a *testCluster) replace() {
 	lost := a.nodes()[a.rng.IntN(3)]
 	lost.Kill()
 	a.wantNamed(lost, "missing_replica")
+
 	lost.Removed = true
 	a.hold(time.Second)
 	a.must(a.nodes()[0].RemoveNode(lost), "remove node %d", lost.ID)
@@ -182,12 +183,14 @@ func (a *testCluster) links(link func(from, to int) harness.Link, served ...*har
 			}
 		}
 	}
+
 	a.hold(5 * time.Second)
 	a.waitAllGroups(served)
 	if cut && len(served) == len(a.nodes())-1 {
 		isServed := func(n *harness.Node) bool { return slices.Contains(served, n) }
 		a.wantNamed(slices.DeleteFunc(a.nodes(), isServed)[0], "missing_node")
 	}
+
 	a.c.Net.Heal()
 	if cut {
 		a.noteOutage(begin)
@@ -384,6 +387,7 @@ func (a *testCluster) failSync(n *harness.Node) {
 	case <-time.After(recoveryTimeout):
 		a.t.Errorf("node %d kept running after a failed fsync", n.ID)
 	}
+
 	a.hold(2 * time.Second)
 	n.Kill()
 	a.must(n.Run(), "start node %d after a sync had failed", n.ID)

@@ -33,6 +33,7 @@ func newFirewall(t *testing.T, target string) *firewall {
 				_ = near.Close()
 				continue
 			}
+
 			go f.forward(far, near)
 			go f.forward(near, far)
 		}
@@ -78,6 +79,7 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 	harness.Must(t, closed.Run())
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	const check = "/api/health/checks/node-is-quorum-critical"
+
 	wait.NoError(wait.Within(t, recoveryTimeout), "the quorum check succeeds", func() error { return third.Get(check, nil) })
 	awaitMetrics(t, first, "trivium_ready 1", `trivium_cluster_members{state="missing"} 0`,
 		`trivium_raft_voters_lagging{data_group="1"} 0`)
@@ -85,12 +87,14 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 	wall.closed.Store(true)
 	awaitMetrics(t, first, `trivium_cluster_members{state="missing"} 1`,
 		`trivium_raft_voters_lagging{data_group="1"} 1`, `trivium_raft_quorum{data_group="1"} 1`)
+
 	for _, n := range []*harness.Node{first, third} {
 		if err := n.Get(check, nil); err == nil || !strings.Contains(err.Error(), "503") ||
 			!strings.Contains(err.Error(), "data group 1 has") {
 			t.Errorf("quorum check on node %d: got %v, want 503 that names data group 1", n.ID, err)
 		}
 	}
+
 	// Node 2 reaches the others, and learns from the leaders that it lags.
 	wait.For(wait.Within(t, recoveryTimeout), "the quorum check fails on node 2", func() bool {
 		err := closed.Get(check, nil)
@@ -107,6 +111,7 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 	if out, code := command(t, first, "cluster drain 3 --force"); code != 0 {
 		t.Errorf("cluster drain 3 --force: got exit code %d and %q, want 0", code, out)
 	}
+
 	closed.Kill()
 	third.Kill()
 	awaitMetrics(t, first, "trivium_ready 0", `trivium_raft_quorum{data_group="0"} 0`, `trivium_raft_quorum{data_group="1"} 0`)
@@ -117,6 +122,7 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 func TestRemovalSurvivesTheCatalogLeader(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 4})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	leader, asked, gone := c.Nodes[0], c.Nodes[1], c.Nodes[3]
 	harness.Must(t, leader.LeadGroup(harness.CatalogGroup))
@@ -127,10 +133,12 @@ func TestRemovalSurvivesTheCatalogLeader(t *testing.T) {
 		out, code = command(t, asked, "cluster remove 4")
 		exit <- code
 	}()
+
 	removing := func() bool {
 		s, err := asked.Status()
 		return err == nil && slices.ContainsFunc(s.Nodes, func(n harness.StatusNode) bool { return n.Removal != nil })
 	}
+
 	wait.For(wait.Within(t, recoveryTimeout), "the removal has started", func() bool { return removing() || len(exit) > 0 })
 	leader.Kill()
 	if code := <-exit; code != 0 {
@@ -141,6 +149,7 @@ func TestRemovalSurvivesTheCatalogLeader(t *testing.T) {
 			t.Errorf("cluster status does not show the removal:\n%s", status)
 		}
 	}
+
 	harness.Must(t, leader.Run())
 	gone.Removed = true
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))

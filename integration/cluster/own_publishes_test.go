@@ -32,6 +32,7 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 		_, err := a.ch.QueueDeclare(name, true, false, false, false, args)
 		harness.Must(t, err)
 	}
+
 	harness.Must(t, a.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
 		amqp.Table{"x-delayed-type": "fanout"}))
 	harness.Must(t, a.ch.QueueBind("expiring", "", "later", false, nil))
@@ -46,6 +47,7 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 			}
 		}
 	}()
+
 	sent := 0
 	publish := func(body string) {
 		harness.Must(t, a.ch.Publish("later", "", false, false, amqp.Publishing{
@@ -53,6 +55,7 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 			Body:    []byte(body),
 		}))
 	}
+
 	for ; kernel.Sleep(moving, 2*time.Millisecond); sent++ {
 		publish(strconv.Itoa(sent))
 	}
@@ -72,6 +75,7 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 			repeated = append(repeated, fmt.Sprintf("%s (%d times)", body, n))
 		}
 	}
+
 	if len(repeated) > 0 {
 		t.Errorf("%d of %d messages were repeated, want none: %.300s", len(repeated), sent, fmt.Sprint(repeated))
 	}

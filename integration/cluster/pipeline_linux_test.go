@@ -61,6 +61,7 @@ func TestPipelineWithLibrdkafka(t *testing.T) {
 func TestPipelineDetectsMutants(t *testing.T) {
 	requireNemeses(t)
 	harness.NeedPython(t, "confluent_kafka")
+
 	names := []string{"transaction-commits-old-epoch", "transaction-abort-commits-offsets", "transaction-never-expires"}
 	wants := []string{"duplicate inputs|aborted records", "lost inputs", "still open"}
 	binary := mutants.Broker(t, names...)
@@ -109,6 +110,7 @@ func runPipelineWorker(ctx context.Context, brokers []string, id string) error {
 				out = append(out, &kgo.Record{Topic: topic, Value: []byte(string(r.Value) + label)})
 			}
 		}
+
 		stored := s.ProduceSync(ctx, out...).FirstErr() == nil
 		pause(ctx, 100*time.Millisecond)
 		_, err = s.End(ctx, kgo.TransactionEndTry(commit && stored))
@@ -183,6 +185,7 @@ func runPipeline(t *testing.T, binary string, command workerCommand) (findings [
 	p.ctx = ctx
 	defer p.running.Wait()
 	defer cancel()
+
 	for _, n := range p.c.Nodes {
 		p.brokers = append(p.brokers, n.Kafka)
 	}
@@ -190,19 +193,23 @@ func runPipeline(t *testing.T, binary string, command workerCommand) (findings [
 	_, err := kadm.NewClient(p.client).CreateTopic(ctx, 6, -1, map[string]*string{"placement": new("spread")}, "input")
 	harness.Must(t, err)
 	_, ch := p.c.Nodes[0].DialAMQP(t)
+
 	for _, topic := range pipelineOutputs {
 		harness.Declare(t, ch, topic)
 		p.readKafka(topic)
 		p.readAMQP(topic)
 		p.readMQTT(topic)
 	}
+
 	if a, b := p.queueGroup(pipelineOutputs[0]), p.queueGroup(pipelineOutputs[1]); a == b {
 		t.Fatalf("both outputs are in data group %d", a)
 	}
+
 	for i := range p.workers {
 		p.workers[i].id.Store(new(fmt.Sprint("worker-", i)))
 		p.running.Go(func() { p.workers[i].run(ctx, t, strings.Join(p.brokers, ","), command) })
 	}
+
 	feeding, stopFeeding := context.WithCancel(ctx)
 	defer stopFeeding()
 	var feeder sync.WaitGroup
@@ -331,11 +338,13 @@ func (p *pipeline) injectFaults() {
 		p.hold(2 * time.Second)
 		p.must(n.Run(), "restart node %d", n.ID)
 	}
+
 	freeze := func(n *harness.Node) {
 		p.must(n.Pause(), "pause node %d", n.ID)
 		p.hold(3 * time.Second)
 		p.must(n.Continue(), "resume node %d", n.ID)
 	}
+
 	outputLeader := func(i int) *harness.Node { return p.groupLeader(p.queueGroup(pipelineOutputs[i])) }
 	for _, fault := range []func(){
 		func() { // its successor fences it
@@ -380,6 +389,7 @@ func (p *pipeline) awaitOutput() (findings []string) {
 		}
 		return true
 	}
+
 	var open []string
 	if !await(func() bool {
 		offsets, _ := kadm.NewClient(p.client).FetchOffsets(p.ctx, "pipeline")
@@ -394,6 +404,7 @@ func (p *pipeline) awaitOutput() (findings []string) {
 			return append(findings, fmt.Sprintf("transactions are still open: %v", open))
 		}
 	}
+
 	for _, topic := range pipelineOutputs {
 		p.must(p.client.ProduceSync(p.ctx, &kgo.Record{Topic: topic, Value: []byte("end")}).FirstErr(), "produce the end")
 	}
@@ -413,6 +424,7 @@ func (p *pipeline) check(complete bool) (findings []string) {
 			findings = append(findings, fmt.Sprintf("%s: %d, such as %q", what, len(values), values[:min(len(values), 3)]))
 		}
 	}
+
 	reference := p.readers[0]
 	transactions := make(map[string]bool)
 	for _, r := range p.readers {
@@ -433,6 +445,7 @@ func (p *pipeline) check(complete bool) (findings []string) {
 				unmatched = append(unmatched, value)
 			}
 		}
+
 		for i := range p.inputs {
 			if input := strconv.Itoa(i); copies[input] == 0 && complete {
 				lost = append(lost, input)
@@ -440,11 +453,13 @@ func (p *pipeline) check(complete bool) (findings []string) {
 				duplicate = append(duplicate, input)
 			}
 		}
+
 		report(r.name+": aborted records", aborted)
 		report(r.name+": records of partial or uncommitted transactions, which "+reference.name+" lacks", unmatched)
 		report(r.name+": duplicate inputs", duplicate)
 		report(r.name+": lost inputs", lost)
 	}
+
 	p.t.Logf("%d inputs in %d transactions", p.inputs, len(transactions))
 	return findings
 }

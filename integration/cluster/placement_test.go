@@ -43,6 +43,7 @@ func publishBody(t *testing.T, n *harness.Node, body string, queues ...string) {
 func wantBodies(t *testing.T, n *harness.Node, queue string, want ...string) {
 	t.Helper()
 	c := openAMQP(t, n, false)
+
 	var got []string
 	for {
 		d, ok, err := c.ch.Get(queue, true)
@@ -52,6 +53,7 @@ func wantBodies(t *testing.T, n *harness.Node, queue string, want ...string) {
 		}
 		got = append(got, string(d.Body))
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("messages of queue %s = %q, want %q", queue, got, want)
 	}
@@ -68,11 +70,13 @@ func TestImportedQueuesAreSpread(t *testing.T) {
 		harness.Must(t, os.WriteFile(file, []byte(`{"queues":[`+strings.Join(queues, ",")+`]}`), 0o600))
 		return file
 	}
+
 	c := harness.StartCluster(t, harness.ClusterConfig{
 		Nodes:  3,
 		Seeded: true,
 		Args:   []string{"--definitions-file", definitions("file")},
 	})
+
 	check := func(prefix string) {
 		counts := map[uint32]int{}
 		for i := range 30 {
@@ -84,6 +88,7 @@ func TestImportedQueuesAreSpread(t *testing.T) {
 			t.Errorf("%s queues per data group = %v, want about 10 in each of 3", prefix, counts)
 		}
 	}
+
 	check("file")
 	wantCommand(t, c.Nodes[1], "definitions import "+definitions("http"), 0, "")
 	check("http")
@@ -133,11 +138,13 @@ func TestLossOfAZone(t *testing.T) {
 		a.c.Add()
 	}
 	near, far := a.c.Nodes[2], a.c.Nodes[5]
+
 	wait.For(wait.Within(t, 2*recoveryTimeout), "the voters of every group are spread over the zones", func() bool {
 		s, err := far.Status()
 		return err == nil && len(s.Groups) == 7 && spreadOver(s)
 	})
 	wantCommand(t, far, "cluster status --wait", 0, "ZONE")
+
 	kafka := far.DialKafka(t, kgo.SASL(plain.Auth{User: harness.ClusterUser, Pass: harness.ClusterPassword}.AsMechanism()))
 	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), kafka)
 	harness.Must(t, err)
@@ -147,6 +154,7 @@ func TestLossOfAZone(t *testing.T) {
 			racks = append(racks, *b.Rack)
 		}
 	}
+
 	if !slices.Equal(racks, zones) {
 		t.Errorf("racks in Kafka metadata = %q, want %q", racks, zones)
 	}
@@ -159,6 +167,7 @@ func TestLossOfAZone(t *testing.T) {
 	if len(byGroup) != 6 {
 		t.Fatalf("the queues are in %d data groups, want 6", len(byGroup))
 	}
+
 	publishBody(t, near, "before", queues...)
 	session := func(n *harness.Node, id int, received chan<- string) mqtt311.Client {
 		options := options311(n, "session"+strconv.Itoa(id)).SetCleanSession(false)
@@ -169,6 +178,7 @@ func TestLossOfAZone(t *testing.T) {
 		t.Cleanup(func() { c.Disconnect(0) })
 		return c
 	}
+
 	for _, n := range a.c.Nodes {
 		c := session(n, n.ID, nil)
 		done(t, c.Subscribe("news", 1, nil))
@@ -179,6 +189,7 @@ func TestLossOfAZone(t *testing.T) {
 	a.c.Nodes[0].Kill()
 	a.c.Nodes[1].Kill()
 	a.awaitLeaders(far, a.c.Nodes[0], a.c.Nodes[1])
+
 	a.waitAvailable(a.c.Nodes[2:]...)
 	publishBody(t, far, "after", queues...)
 	done(t, session(far, 7, nil).Publish("news", 1, false, "after"))

@@ -30,6 +30,7 @@ func TestLeaderRejoinsAfterPowerLossInSync(t *testing.T) {
 		harness.Must(t, err)
 		return confirm
 	}
+
 	if !publish("synced").Wait() {
 		t.Fatal("the first message was not confirmed")
 	}

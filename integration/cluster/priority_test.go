@@ -14,6 +14,7 @@ import (
 func TestSchedulingSurvivesFailover(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	leader := a.leader()
 	followers := a.without(leader)
 	consume := func(n *harness.Node, arguments amqp.Table) (*amqp.Channel, <-chan amqp.Delivery) {
@@ -28,6 +29,7 @@ func TestSchedulingSurvivesFailover(t *testing.T) {
 		harness.Must(t, err)
 		return c.ch, deliveries
 	}
+
 	want := func(from <-chan amqp.Delivery, body string, redelivered bool) amqp.Delivery {
 		t.Helper()
 		d := harness.Receive(t, from)
@@ -36,6 +38,7 @@ func TestSchedulingSurvivesFailover(t *testing.T) {
 		}
 		return d
 	}
+
 	activeChannel, active := consume(followers[0], nil)
 	// The standby has the higher priority, so a fresh election would choose it.
 	standbyChannel, standby := consume(followers[1], amqp.Table{"x-priority": 5, "x-consumer-timeout": 500})
@@ -45,6 +48,7 @@ func TestSchedulingSurvivesFailover(t *testing.T) {
 		harness.PublishConfirmed(t, activeChannel, "", "work", amqp.Publishing{Body: []byte(body), Priority: priority})
 	}
 	publish("a", 9)
+
 	want(active, "a", false)
 	publish("d", 0)
 	publish("c", 3)
@@ -55,12 +59,14 @@ func TestSchedulingSurvivesFailover(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, activeChannel.Ack(1, false)) // frees the prefetch; the old leader delivered it
 	want(active, "b", false)
+
 	harness.Must(t, activeChannel.Close())
 	harness.Must(t, want(standby, "b", true).Ack(false))
 	want(standby, "c", false)
 	if e := harness.Receive(t, closed); e == nil || e.Code != amqp.PreconditionFailed {
 		t.Fatalf("the channel that held a message closed with %v, want 406", e)
 	}
+
 	_, last := consume(followers[0], nil)
 	harness.Must(t, want(last, "c", true).Ack(false))
 	want(last, "d", false)

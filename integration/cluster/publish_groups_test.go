@@ -19,6 +19,7 @@ import (
 func startSpreadCluster(t *testing.T) *harness.Cluster {
 	t.Helper()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	conn, _ := c.Nodes[0].DialAMQP(t)
 	defer conn.Close()
@@ -79,6 +80,7 @@ func publishNumbers(t *testing.T, ch *amqp.Channel, exchange, key string, n int,
 		harness.Must(t, err)
 		confirms = append(confirms, confirm)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
 	defer cancel()
 	for _, confirm := range confirms {
@@ -96,6 +98,7 @@ func expectNumbers(t *testing.T, node *harness.Node, n int, queues ...string) {
 	t.Helper()
 	conn, ch := node.DialAMQP(t)
 	defer conn.Close()
+
 	for _, queue := range queues {
 		deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 		harness.Must(t, err)
@@ -120,6 +123,7 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 			if acked := publishNumbers(t, ch, exchange, "", count, nil); acked != count {
 				t.Fatalf("node %d confirmed %d publishes, want %d", n.ID, acked, count)
 			}
+
 			for _, queue := range queues {
 				if q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil); err != nil || q.Messages != count {
 					t.Errorf("queue %s has %d messages after the confirms (%v), want %d", queue, q.Messages, err, count)
@@ -152,6 +156,7 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 				"x-dead-letter-exchange": exchange,
 				"x-dead-letter-strategy": strategy,
 			})
+
 			publishNumbers(t, ch, "", source, count, nil)
 			expectNumbers(t, c.Nodes[1], count, queues...)
 		}
@@ -176,6 +181,7 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 			path := "/api/routes/%2F/" + source
 			harness.Must(t, c.Nodes[2].Put(path,
 				fmt.Sprintf(`{"topic": %q, "exchange": %q, "template": "key", "from_beginning": true}`, source, exchange)))
+
 			wait.For(t, "a blocked route", func() bool {
 				var route struct{ State string }
 				return c.Nodes[0].Get(path, &route) == nil && route.State == "blocked"
@@ -193,6 +199,7 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 				r := &kgo.Record{Topic: topic, Value: []byte(strconv.Itoa(i))}
 				harness.Must(t, producer.ProduceSync(context.Background(), r).FirstErr())
 			}
+
 			produce(0) // the subscription's topic does not see the start of the producer's sequence
 			sub := subscribeTo(t, c.Nodes[2], false, topic)
 			for i := range 10 {

@@ -18,6 +18,7 @@ import (
 func connectRaw(t *testing.T, n *harness.Node, id string) *wiretest.Client {
 	t.Helper()
 	conn := wiretest.Dial(t, n.MQTT, wire.V311)
+
 	conn.Timeout = max(conn.Timeout, recoveryTimeout)
 	req := wiretest.ConnectRequest{
 		Version:     wire.V311,
@@ -28,6 +29,7 @@ func connectRaw(t *testing.T, n *harness.Node, id string) *wiretest.Client {
 		HasPassword: true,
 		Password:    []byte(harness.ClusterPassword),
 	}
+
 	conn.Send(req.Append(nil))
 	return conn
 }
@@ -53,9 +55,11 @@ func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
 func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
 	const topic, count = "work/far/2", 200
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	h := subscribe311(t, a.leader())
 	conn := connectRaw(t, a.follower(), "") // a session that is not kept: its releases wait for no log
 	conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
+
 	for n := range count {
 		id := string([]byte{1, byte(n)})
 		message := wiretest.Text(topic) + id + strconv.Itoa(n)
@@ -72,6 +76,7 @@ func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
 func TestQoS2ResentAfterPause(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	queues := []string{"q1", "q2", "q3"} // in different data groups
 	setup := openAMQP(t, c.Nodes[0], false)
@@ -80,6 +85,7 @@ func TestQoS2ResentAfterPause(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, setup.ch.QueueBind(q, "t", "amq.topic", false, nil))
 	}
+
 	const id = "\x00\x01"
 	var want []string
 	complete := func(conn *wiretest.Client, first byte, payload string) {
@@ -90,23 +96,28 @@ func TestQoS2ResentAfterPause(t *testing.T) {
 		conn.WantRaw(wiretest.Packet(0x70, id))
 		want = append(want, payload)
 	}
+
 	for i, n := range c.Nodes {
 		client, other := homeClientID(t, n, fmt.Sprint("c", i)), c.Nodes[(i+1)%3]
 		old := connectRaw(t, n, client)
+
 		old.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		complete(old, 0x34, client+" before")
 		harness.Must(t, n.Pause())
 		old.SendRaw(wiretest.Packet(0x34, wiretest.Text("t")+id+client+" resent"))
 		conn := connectRaw(t, other, client)
 		conn.WantRaw(wiretest.Packet(0x20, "\x01\x00"))
+
 		complete(conn, 0x3c, client+" resent")
 		harness.Must(t, n.Continue())
 		if answer, err := io.ReadAll(old); len(answer) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("the old connection got % x, %v; want it closed without PUBREC", answer, err)
 		}
+
 		complete(conn, 0x34, client+" after")
 		harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	}
+
 	check := openAMQP(t, c.Nodes[0], false)
 	for _, q := range queues {
 		var got []string

@@ -79,6 +79,7 @@ var holdings = map[string]func(t *testing.T, n *harness.Node) (check func()){
 		c := newHoldingClient(t, n, quorumQueue, "a", "b")
 		first := c.consume(c.channel(2, false), false)
 		c.want(first, "a")
+
 		b := c.want(first, "b")
 		second := c.consume(c.channel(4, false), false)
 		return func() {
@@ -98,6 +99,7 @@ var holdings = map[string]func(t *testing.T, n *harness.Node) (check func()){
 			}
 			return d
 		}
+
 		get("a")
 		return func() {
 			harness.Must(t, get("b").Ack(true))
@@ -198,6 +200,7 @@ func subscribeToQueue(t *testing.T, n *harness.Node, queue string) <-chan mqtt.M
 func TestDeliveriesSurviveLeaderChanges(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	home, first, second := a.c.Nodes[0], a.c.Nodes[1], a.c.Nodes[2]
 	for _, change := range []struct {
 		name string
@@ -247,6 +250,7 @@ func TestBusyConsumersGetNoDuplicates(t *testing.T) {
 	deliveries := c.consume(c.channel(50, false), false)
 	var changing sync.WaitGroup
 	defer changing.Wait()
+
 	for i := range messages {
 		harness.Must(t, c.want(deliveries, strconv.Itoa(i)).Ack(false))
 		if i%(messages/changes) != 100 {

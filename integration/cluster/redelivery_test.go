@@ -84,6 +84,7 @@ func dialLongHeartbeat(t *testing.T, n *harness.Node) *connection {
 		Dial:      amqp.DefaultDial(recoveryTimeout),
 	})
 	harness.Must(t, err)
+
 	c := &connection{conn: conn, closed: conn.NotifyClose(make(chan *amqp.Error, 1))}
 	t.Cleanup(c.close)
 	c.ch, err = conn.Channel()
@@ -102,12 +103,14 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	harness.Must(a.t, second.ch.Confirm(false))
 	mine, err := first.ch.Consume(queue, "", false, exclusive, false, false, nil)
 	harness.Must(a.t, err)
+
 	for i := range 2 {
 		harness.PublishConfirmed(a.t, second.ch, "", queue, amqp.Publishing{
 			Body:         fmt.Append(nil, i),
 			DeliveryMode: amqp.Persistent,
 		})
 	}
+
 	old := []amqp.Delivery{harness.Receive(a.t, mine), harness.Receive(a.t, mine)}
 	var theirs <-chan amqp.Delivery
 	if !exclusive {
@@ -122,9 +125,11 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	took := time.Since(begin)
 	harness.Must(a.t, old[1].Ack(true))
 	p.join(a, n)
+
 	if e := harness.Receive(a.t, first.closed); e == nil || e.Code != amqp.ConnectionForced {
 		a.t.Errorf("the connection of the ended process was closed with %v, want 320", e)
 	}
+
 	a.waitHealthy()
 	for _, d := range held {
 		harness.Must(a.t, d.Nack(false, true))
@@ -134,6 +139,7 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 		q, err := second.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && q.Messages == 0
 	})
+
 	first.close()
 	second.close()
 	a.lead(a.others(a.leader())[0])
@@ -155,9 +161,11 @@ func (a *testCluster) takesOver(c *connection, queue string, exclusive bool) (d 
 		}
 		harness.Must(a.t, err)
 		d, err = c.ch.Consume(queue, "", false, exclusive, false, false, nil)
+
 		if err != nil && !answered(err, amqp.AccessRefused) {
 			a.t.Fatal(err)
 		}
+
 		if err != nil {
 			pause(a.t.Context(), retry)
 		}
@@ -171,6 +179,7 @@ func (a *testCluster) expectRedelivery(theirs <-chan amqp.Delivery) {
 	a.t.Helper()
 	late := time.NewTimer(recoveryTimeout)
 	defer late.Stop()
+
 	came := map[string]bool{}
 	for len(came) < 2 {
 		var d amqp.Delivery
@@ -179,12 +188,14 @@ func (a *testCluster) expectRedelivery(theirs <-chan amqp.Delivery) {
 		case <-late.C:
 			a.t.Fatalf("redelivered %v, want both requeued messages", came)
 		}
+
 		if d.Acknowledger == nil {
 			a.t.Fatal("a consumer has ended")
 		}
 		if !d.Redelivered || came[string(d.Body)] {
 			a.t.Errorf("%q came, marked as redelivered: %v, before: %v", d.Body, d.Redelivered, came)
 		}
+
 		came[string(d.Body)] = true
 		harness.Must(a.t, d.Ack(false))
 	}
@@ -198,6 +209,7 @@ func TestSettledBeforeAPlannedChange(t *testing.T) {
 		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}),
 		rng: rand.New(rand.NewPCG(17, 0)),
 	}
+
 	a.waitHealthy()
 	move := func(n *harness.Node) { a.lead(a.others(n)[0]) }
 	stop := func(n *harness.Node) {
@@ -210,6 +222,7 @@ func TestSettledBeforeAPlannedChange(t *testing.T) {
 		a.must(err, "after the stop")
 		a.must(n.Run(), "start node %d", n.ID)
 	}
+
 	for i, change := range []func(*harness.Node){move, stop, move, stop} {
 		leader := a.leader()
 		at := leader
@@ -220,6 +233,7 @@ func TestSettledBeforeAPlannedChange(t *testing.T) {
 		a.settlesAll(at, queue)
 		change(leader)
 		c := openAMQP(t, a.leader(), false)
+
 		if d, ok, err := c.ch.Get(queue, true); ok || err != nil {
 			t.Errorf("change %d: acknowledged through node %d, and still there: %q, %v", i, at.ID, d.Body, err)
 		}
@@ -232,6 +246,7 @@ func (a *testCluster) settlesAll(n *harness.Node, queue string) {
 	a.t.Helper()
 	c, err := dialAMQP(n)
 	harness.Must(a.t, err)
+
 	harness.Declare(a.t, c.ch, queue)
 	harness.Must(a.t, c.ch.Confirm(false))
 	deliveries, err := c.ch.Consume(queue, "", false, false, false, false, nil)
@@ -249,6 +264,7 @@ func (a *testCluster) settlesAll(n *harness.Node, queue string) {
 func TestRedeliveryFromUnresponsiveNode(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	leader, silent := a.leader(), a.follower()
 	consume := func(n *harness.Node) (*amqp.Channel, <-chan amqp.Delivery) {
 		c, err := dialAMQP(n)
@@ -259,6 +275,7 @@ func TestRedeliveryFromUnresponsiveNode(t *testing.T) {
 		harness.Must(t, err)
 		return c.ch, from
 	}
+
 	ch, first := consume(silent)
 	harness.Must(t, ch.Publish("", "q", false, false, amqp.Publishing{Body: []byte("x")}))
 	harness.Receive(t, first)
@@ -286,11 +303,13 @@ func TestReplacedLeaderAdmitsNoExclusiveConsumer(t *testing.T) {
 	harness.Must(t, old.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 8 * time.Second, Times: 1}))
 	harness.Must(t, dialLongHeartbeat(t, a.others(old)[1]).ch.Publish("", "lock", false, false,
 		amqp.Publishing{DeliveryMode: amqp.Persistent}))
+
 	wait.For(wait.Within(t, recoveryTimeout), "another node leads the queue", func() bool {
 		var q struct{ Leader string }
 		return a.others(old)[0].Get("/api/queues/%2F/lock", &q) == nil &&
 			q.Leader != "" && !strings.HasSuffix(q.Leader, fmt.Sprint(old.ID))
 	})
+
 	_, err := holder.ch.Consume("lock", "", false, true, false, false, nil)
 	harness.Must(t, err)
 	if _, err := late.ch.Consume("lock", "", false, true, false, false, nil); !answered(err, amqp.AccessRefused) {

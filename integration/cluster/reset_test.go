@@ -52,6 +52,7 @@ func withIdleWorker(leader *harness.Node) map[string]func(*testing.T, *harness.N
 func TestDeliveriesSurviveResets(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	leader := a.leader()
 	check := holdAll(t, a.without(leader)[0], withIdleWorker(leader))
 	if count, err := leader.ResetConnections(); count == 0 {
@@ -73,11 +74,13 @@ func TestDeliveriesSurviveClockSteps(t *testing.T) {
 func TestJobsOfACrashedNodeReturnInOrderAndCountNoFailure(t *testing.T) {
 	slow.Skip(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	leader := a.leader()
 	busy := newHoldingClient(t, a.without(leader)[0], quorumQueue, "a", "b")
 	held := busy.consume(busy.channel(2, false), false)
 	busy.want(held, "a")
 	busy.want(held, "b")
+
 	idle := &holdingClient{t: t, node: leader, conn: openAMQP(t, leader, true), queue: busy.queue}
 	deliveries := idle.consume(idle.channel(2, false), false)
 
@@ -107,6 +110,7 @@ func TestExpirationCountsFromTheLeadersAppend(t *testing.T) {
 			delivered++
 		}
 	}
+
 	if delivered < 8 {
 		t.Errorf("%d of 10 messages with an expiration of 900 ms were delivered, want about 10", delivered)
 	}

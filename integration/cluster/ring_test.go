@@ -12,11 +12,13 @@ import (
 func TestElectionsInARing(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true}, 11)
+
 	middle := a.inRing()
 	for range 5 {
 		a.kill(middle)
 		a.waitAvailable(a.nodes()...)
 	}
+
 	a.c.Net.Heal()
 	a.waitHealthy()
 	a.verify()
@@ -38,6 +40,7 @@ func TestElectionsInARingWithADrain(t *testing.T) {
 func TestElectionsInARingOfFour(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+
 	middle := a.leader()
 	ends := a.without(middle)
 	learner := a.c.Add()

@@ -42,6 +42,7 @@ func (j *jobRuns) start(job []byte, ack func()) {
 		time.AfterFunc(jobTime, ack)
 		return
 	}
+
 	go func() {
 		<-j.done
 		ack()
@@ -64,12 +65,14 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 	requireNemeses(t)
 	harness.NeedPython(t, "celery")
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	home := a.c.Nodes[0]
 	type workload struct {
 		protocol string
 		*holdingClient
 		*jobRuns
 	}
+
 	var workloads []workload
 	for _, protocol := range []string{"AMQP", "MQTT", "Kafka"} {
 		for range a.c.Nodes { // consecutive queues are in different data groups
@@ -96,6 +99,7 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 			}
 		}
 	}
+
 	for _, n := range []*harness.Node{a.c.Nodes[1], a.c.Nodes[2], a.c.Nodes[1], a.c.Nodes[2]} {
 		restarted := make(chan struct{})
 		go func() {
@@ -120,6 +124,7 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 		jobs[w.protocol] += started
 		repeats[w.protocol] += again
 	}
+
 	t.Logf("Celery: %s", celery())
 	if repeats["AMQP"]+repeats["MQTT"] > 0 {
 		t.Errorf("repeated runs = %v, want none for AMQP and MQTT", repeats)
@@ -179,6 +184,7 @@ func runKafkaJobs(ctx context.Context, client *kgo.Client, runs *jobRuns) {
 				running.Done()
 			})
 		})
+
 		running.Wait()
 		_ = client.FlushAcks(ctx) // the records of a failed ack come again
 	}
@@ -189,6 +195,7 @@ func runKafkaJobs(ctx context.Context, client *kgo.Client, runs *jobRuns) {
 func startCelery(t *testing.T, n *harness.Node) (finish func() string) {
 	t.Helper()
 	dir := t.TempDir()
+
 	url := fmt.Sprintf("amqp://%s:%s@%s//", harness.ClusterUser, harness.ClusterPassword, n.AMQP)
 	var out string
 	var running sync.WaitGroup
@@ -200,10 +207,12 @@ func startCelery(t *testing.T, n *harness.Node) (finish func() string) {
 		running.Wait()
 	}
 	t.Cleanup(stop)
+
 	wait.NoError(wait.Within(t, 2*time.Minute), "the Celery worker runs", func() error {
 		_, err := os.Stat(filepath.Join(dir, "ready"))
 		return err
 	})
+
 	return func() string {
 		stop()
 		lines := strings.Split(strings.TrimSpace(out), "\n") // the worker prints a banner

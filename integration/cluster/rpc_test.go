@@ -63,6 +63,7 @@ func (k *rpcWorkload) verify() {
 	close(k.over)
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for _, w := range k.wrong {
 		k.t.Error(w)
 	}
@@ -73,6 +74,7 @@ func (k *rpcWorkload) verify() {
 func (k *rpcWorkload) serve(n *harness.Node, queue string) {
 	k.t.Helper()
 	c := k.dial(n)
+
 	_, err := c.ch.QueueDeclare(queue, false, true, true, false, nil)
 	harness.Must(k.t, err)
 	requests, err := c.ch.Consume(queue, "", true, true, false, false, nil)
@@ -94,6 +96,7 @@ func (k *rpcWorkload) dial(n *harness.Node) *connection {
 	c, err := dialAMQP(n)
 	harness.Must(k.t, err)
 	k.t.Cleanup(c.close)
+
 	go func() {
 		select {
 		case e := <-c.closed:
@@ -108,12 +111,14 @@ func (k *rpcWorkload) dial(n *harness.Node) *connection {
 func (k *rpcWorkload) ask(n *harness.Node, name string, queues []string) {
 	k.t.Helper()
 	c := k.dial(n)
+
 	back := "amq.rabbitmq.reply-to"
 	if !k.direct {
 		q, err := c.ch.QueueDeclare("", false, true, true, false, nil)
 		harness.Must(k.t, err)
 		back = q.Name
 	}
+
 	answers, err := c.ch.Consume(back, "", true, true, false, false, nil)
 	harness.Must(k.t, err)
 	k.waiting.Go(func() {
@@ -163,6 +168,7 @@ func (k *rpcWorkload) start(nodes []*harness.Node) {
 		queues = append(queues, fmt.Sprint("calls-", n.ID))
 		k.serve(n, queues[len(queues)-1])
 	}
+
 	for _, n := range nodes {
 		for i := range 4 {
 			k.ask(n, fmt.Sprint(n.ID, "-", i), queues)
@@ -202,6 +208,7 @@ func (k *rpcWorkload) waitNextLeader(last *harness.Node) *harness.Node {
 func TestRPCDuringLeaderTransfers(t *testing.T) {
 	k := newRPCWorkload(t)
 	k.start(k.c.Nodes)
+
 	for range leaderTransfers {
 		last, err := k.c.Leader(recoveryTimeout)
 		harness.Must(t, err)
@@ -229,6 +236,7 @@ func TestDirectReplyToDuringLeaderTransfers(t *testing.T) {
 func TestRPCDuringRestarts(t *testing.T) {
 	requireNemeses(t)
 	k := newRPCWorkload(t)
+
 	first := k.c.Nodes[0]
 	k.start(k.c.Nodes[1:])
 	for range leaderTransfers / 2 {

@@ -20,6 +20,7 @@ import (
 func (a *testCluster) declareSpread(n *harness.Node, prefix string, count int) map[uint32][]string {
 	a.t.Helper()
 	c := openAMQP(a.t, n, false)
+
 	queues := map[uint32][]string{}
 	for i := range count {
 		name := fmt.Sprint(prefix, i)
@@ -39,9 +40,11 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 	for group, names := range a.declareSpread(victim, "q", 6) {
 		led[a.groupLeader(group)] = names[0]
 	}
+
 	if len(led) != 3 {
 		t.Fatalf("%d nodes lead a queue, want 3", len(led))
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var publishers sync.WaitGroup
@@ -63,6 +66,7 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 			t.Logf("the slowest confirm on %s took %v", queue, longest)
 		})
 	}
+
 	group := a.queueGroup(led[victim])
 	victim.Kill()
 	leasesEnd := time.Now().Add(controller.DefaultLease)
@@ -70,6 +74,7 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 		_, err := a.c.NextGroupLeader(id, victim, recoveryTimeout)
 		a.must(err, "elect a leader")
 	}
+
 	pause(ctx, time.Until(leasesEnd)+time.Second) // those that the former catalog leader granted
 	stop()
 	publishers.Wait()
@@ -81,6 +86,7 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 func TestGrowToSixNodes(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, seed(t))
+
 	for range 3 {
 		a.inject(nemesis{"add a node", func(a *testCluster) { a.c.Add() }})
 	}
@@ -101,6 +107,7 @@ func TestGrowToSixNodes(t *testing.T) {
 	if len(queues) != 6 {
 		t.Fatalf("new queues were placed on %d groups, want 6", len(queues))
 	}
+
 	const messages, size = 40, 100 << 10
 	appended := func(n *harness.Node) float64 { return n.Metric(t, "trivium_wal_appended_bytes_total") }
 	var before []float64
@@ -108,6 +115,7 @@ func TestGrowToSixNodes(t *testing.T) {
 		before = append(before, appended(n))
 	}
 	c := openAMQP(t, a.c.Nodes[0], true)
+
 	for _, names := range queues {
 		for range messages {
 			harness.PublishConfirmed(t, c.ch, "", names[0], amqp.Publishing{
@@ -116,6 +124,7 @@ func TestGrowToSixNodes(t *testing.T) {
 			})
 		}
 	}
+
 	a.must(a.c.SameChecksums(recoveryTimeout), "wait for the followers")
 	for i, n := range a.c.Nodes {
 		if share := (appended(n) - before[i]) / (6 * messages * size); share > 0.6 {
@@ -135,12 +144,14 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 	}
 	dead := a.c.Nodes[0]
 	dead.Kill()
+
 	wait.For(wait.Within(t, recoveryTimeout), "every group has three voters without the dead node", func() bool {
 		s, err := a.c.Nodes[3].Status()
 		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool {
 			return len(g.Voters) != 3 || slices.Contains(g.Voters, strconv.Itoa(dead.ID))
 		})
 	})
+
 	a.c.Nodes[1].Kill()
 	a.waitAvailable(a.c.Nodes[3])
 	for _, names := range queues {
@@ -159,6 +170,7 @@ func TestReplicasMoveWithSegments(t *testing.T) {
 	wait.Above(wait.Within(t, recoveryTimeout), "records are flushed to segments", 0, func() int {
 		return len(files(t, first[0], ".seg"))
 	})
+
 	for range first {
 		a.c.Add()
 	}
@@ -171,9 +183,11 @@ func TestReplicasMoveWithSegments(t *testing.T) {
 				return m.Name == strconv.Itoa(n.ID)
 			})
 		})
+
 		n.Kill()
 		n.Removed = true
 	}
+
 	a.waitHealthy()
 	readBulk(t, a.c.Nodes[5], behind)
 	a.must(a.c.SameChecksums(recoveryTimeout), "compare the replicas")

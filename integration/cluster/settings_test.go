@@ -24,12 +24,14 @@ func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 		wantCommand(t, first, "cluster status", 0, "settings mismatch on node 3: "+text)
 		wait.Contains(wait.Within(t, recoveryTimeout), "node 3 logs: "+text, text, func() string { return odd.Output() })
 	}
+
 	wantMismatches := func(n *harness.Node, want float64) {
 		t.Helper()
 		wait.Equal(wait.Within(t, recoveryTimeout), "the metric counts the mismatches", want, func() float64 {
 			return n.Metric(t, "trivium_cluster_settings_mismatches")
 		})
 	}
+
 	wantMismatches(odd, 3) // it runs with the cluster's heartbeat
 	wantMismatches(first, 0)
 
@@ -46,6 +48,7 @@ func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 	wantCommand(t, first, "cluster settings", 0, "700ms")
 	wantCommand(t, first, "cluster status", 0, "node 1: cluster.heartbeat is 500ms until the node restarts")
 	wantMismatches(first, 1)
+
 	first.Kill()
 	a.must(first.Run(), "restart node 1")
 	a.waitHealthy()

@@ -14,6 +14,7 @@ func TestLoadOnOneNode(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1})
 	l := newLoad(t, c.Nodes, seed(t))
+
 	l.prepare()
 	l.start()
 	for range 3 {
@@ -22,6 +23,7 @@ func TestLoadOnOneNode(t *testing.T) {
 		c.Nodes[0].Kill()
 		harness.Must(t, c.Nodes[0].Run())
 	}
+
 	l.waitProgress(harness.Timeout)
 	l.settle(30 * time.Second)
 	l.check()
@@ -44,11 +46,13 @@ func TestDisksOnOneNode(t *testing.T) {
 func TestClientsInANetwork(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 1, Network: true}, 8)
+
 	a.inject(nemesis{"slow and lossy link to clients", func(a *testCluster) {
 		a.c.Net.Both(0, 1, harness.Link{Delay: 5 * time.Millisecond, Loss: 0.02})
 		a.hold(3 * time.Second)
 		a.c.Net.Heal()
 	}})
+
 	a.inject(nemesis{"clients are cut off", func(a *testCluster) {
 		a.c.Net.Both(0, 1, harness.Link{Cut: true})
 		a.hold(4 * time.Second)

@@ -129,6 +129,7 @@ func TestFollowerCatchesUpOverANarrowLink(t *testing.T) {
 					DeliveryMode: amqp.Persistent,
 				})
 			}
+
 			for _, n := range a.without(follower) {
 				a.c.Net.Set(n.ID, follower.ID, harness.Link{Rate: c.mbit * megabit})
 			}
@@ -155,6 +156,7 @@ func TestLargeMessageIsForwardedOverANarrowLink(t *testing.T) {
 		done(t, client.Subscribe(topic, 1, func(_ mqtt311.Client, m mqtt311.Message) { messages <- m }))
 		return messages
 	}
+
 	wantBody := func(t *testing.T, got []byte) {
 		if !bytes.Equal(got, body) {
 			t.Errorf("got a message of %d bytes, want the %d that were published", len(got), len(body))

@@ -84,11 +84,13 @@ func (u *unfinishedQoS2) publish(topic, payload string) {
 func (u *unfinishedQoS2) resume(n *harness.Node) {
 	old := u.conn
 	u.conn = connectRaw(u.t, n, u.id)
+
 	u.conn.WantRaw(wiretest.Packet(0x20, "\x01\x00") + "\x3c" + u.delivery[1:])
 	harness.Must(u.t, old.SetDeadline(time.Now().Add(recoveryTimeout)))
 	if rest, err := io.ReadAll(old); len(rest) > 0 || err != nil {
 		u.t.Errorf("%s: the old connection got % x and %v, want it closed", u.id, rest, err)
 	}
+
 	u.conn.SendRaw(wiretest.Packet(0x3c, wiretest.Text(u.id)+firstPacketID+"a"))
 	u.conn.WantRaw(wiretest.Packet(0x50, firstPacketID))
 }
@@ -127,6 +129,7 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 	for i := range offlineCount + connectedCount {
 		l := &listener{t: t, id: fmt.Sprint("listener-", i)}
 		client := l.connect(first)
+
 		done(t, client.Subscribe(broadcastTopic, byte(1+i%2), nil))
 		if i < offlineCount {
 			client.Disconnect(1000)
@@ -135,6 +138,7 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 			online = append(online, l)
 		}
 	}
+
 	var ids []string
 	var exchanges []*unfinishedQoS2
 	var withWills []net.Conn
@@ -147,6 +151,7 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 		harness.Must(t, err)
 		withWills = append(withWills, socket)
 	}
+
 	var wills atomic.Int64
 	publisher := first.DialMQTT(t, "publisher", asClusterUser, persistent)
 	done(t, publisher.Subscribe("wills", 1, func(mqtt.Client, mqtt.Message) { wills.Add(1) }))
@@ -191,13 +196,16 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 		u.publish("new/"+u.id, "b")
 		u.finish()
 	}
+
 	if got := wills.Load(); got != 0 {
 		t.Errorf("wills of connected clients: got %d, want 0", got)
 	}
+
 	for _, socket := range withWills {
 		harness.Must(t, socket.Close())
 	}
 	wait.Equal(wait.Within(t, recoveryTimeout), "all wills are published", connectedCount, func() int64 { return wills.Load() })
+
 	for _, l := range online {
 		l.await(sent)
 	}

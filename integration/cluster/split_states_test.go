@@ -98,6 +98,7 @@ func (s *splitClients) wantQueue(queue string, want ...string) {
 		}
 		got = append(got, string(d.Body))
 	}
+
 	if !slices.Equal(got, want) {
 		s.t.Errorf("messages in %s: got %q, want %q", queue, got, want)
 	}
@@ -189,6 +190,7 @@ func (s *splitClients) pipelinedPublishes(name string) func() {
 				}
 				got[i]++
 			}
+
 			if got != sent {
 				s.t.Errorf("messages in %s by publisher: got %v, want %v", queue, got, sent)
 			}
@@ -305,12 +307,14 @@ func (s *splitClients) kafkaTransactions(name string) func() {
 			harness.Must(s.t, c.ProduceSync(s.ctx, &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
 		}
 	}
+
 	begin := func(id string) *kgo.Client {
 		c := s.client(nodes, kgo.TransactionalID(id), kgo.TransactionTimeout(5*time.Minute))
 		harness.Must(s.t, c.BeginTransaction())
 		produce(c, id)
 		return c
 	}
+
 	for _, topic := range topics {
 		s.topic(s.near, topic, 1)
 	}
@@ -327,6 +331,7 @@ func (s *splitClients) kafkaTransactions(name string) func() {
 			for _, r := range records {
 				got = append(got, fmt.Sprintf("%d:%s", r.Offset, r.Value))
 			}
+
 			if want := []string{"1:before", "2:after"}; !slices.Equal(got, want) {
 				s.t.Errorf("committed records of %s: got %q, want %q", topic, got, want)
 			}
@@ -342,6 +347,7 @@ func (s *splitClients) failureCounts(name string) func() {
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": name + ".stays",
 	})
+
 	s.publish(name, "poison")
 	s.wantQueue(name+".stays", "poison")
 	fail := func(wantCount int64) {
@@ -357,9 +363,11 @@ func (s *splitClients) failureCounts(name string) func() {
 		if got, _ := d.Headers["x-delivery-count"].(int64); got != wantCount {
 			s.t.Errorf("x-delivery-count: got %d, want %d", got, wantCount)
 		}
+
 		harness.Must(s.t, d.Reject(true))
 		harness.Must(s.t, ch.TxCommit())
 	}
+
 	fail(0)
 	fail(1)
 	return func() {
@@ -389,6 +397,7 @@ func (s *splitClients) producerState(name string) func() {
 		q := produceRequest(name, id, 0, record.Record{})
 		q.Topics[0].Partitions[0].Records = b.Finish(nil)
 		var got kmsg.ProduceResponseTopicPartition
+
 		wait.For(wait.Within(s.t, recoveryTimeout), "a node stores the batch", func() bool {
 			return slices.ContainsFunc(s.c.Nodes, func(n *harness.Node) bool {
 				res, err := q.RequestWith(s.ctx, s.at(n))
@@ -402,6 +411,7 @@ func (s *splitClients) producerState(name string) func() {
 			s.t.Errorf("offset of the batch with sequence %d: got %d", sequence, got.BaseOffset)
 		}
 	}
+
 	produce(0)
 	produce(1)
 	return func() {
@@ -419,6 +429,7 @@ func (s *splitClients) qos2Publish(name string) func() {
 		conn.SendRaw(wiretest.Packet(first, wiretest.Text("to/"+name)+id+payload))
 		conn.WantRaw(wiretest.Packet(0x50, id))
 	}
+
 	old := connectRaw(s.t, s.near, name)
 	old.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 	publish(old, 0x34, "a")
@@ -451,6 +462,7 @@ func (s *splitClients) newSessions(name string) func() {
 		}
 		return nil
 	}
+
 	connecting.Go(func() {
 		for ; ctx.Err() == nil; pause(ctx, 20*time.Millisecond) {
 			sent = append(sent, fmt.Sprint(name, len(sent)))
@@ -477,15 +489,18 @@ func persistent(o *mqtt.ClientOptions) { o.SetCleanSession(false) }
 func (s *splitClients) qos2Delivery(name string) func() {
 	s.declarePair(name, nil)
 	old := connectRaw(s.t, s.near, name)
+
 	old.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 	old.SendRaw(wiretest.Packet(0x82, "\x00\x01"+wiretest.Text("$queue/"+name)+"\x02"))
 	old.WantRaw(wiretest.Packet(0x90, "\x00\x01\x02"))
+
 	publisher := connectRaw(s.t, s.far, "")
 	publisher.SendRaw(wiretest.Packet(0x34, wiretest.Text("to/"+name)+"\x00\x01a"))
 	delivery := old.NextRaw()
 	if delivery[0] != 0x34 {
 		s.t.Fatalf("got packet % x, want a PUBLISH with QoS 2", delivery)
 	}
+
 	id := delivery[len(delivery)-3:][:2]
 	return func() {
 		conn := connectRaw(s.t, s.far, name)

@@ -52,11 +52,13 @@ func (s *splitClients) verify(states []splitState, split func(names []string)) {
 		names = append(names, state.name)
 		checks = append(checks, state.prepare(s, state.name))
 	}
+
 	split(names)
 	for i, check := range checks {
 		s.t.Log("checking", names[i])
 		check()
 	}
+
 	harness.Must(s.t, s.c.WaitHealthy(recoveryTimeout))
 	harness.Must(s.t, s.c.SameChecksums(recoveryTimeout))
 }
@@ -111,6 +113,7 @@ func (s *splitClients) isolateDuring(name string, fault func()) {
 		defer close(answered)
 		_, _ = s.near.Isolate(name) // the caller repeats it
 	}()
+
 	for !isClosed(answered) && strings.Count(leader.Output(), logLine) == before {
 		pause(s.ctx, time.Millisecond)
 	}
@@ -125,6 +128,7 @@ func (s *splitClients) isolateDuring(name string, fault func()) {
 func TestSplitWithCrashOfAllNodes(t *testing.T) {
 	requireNemeses(t)
 	s := startSplitClients(t, 3)
+
 	crash := func() {
 		for _, n := range s.c.Nodes {
 			n.Kill()
@@ -132,6 +136,7 @@ func TestSplitWithCrashOfAllNodes(t *testing.T) {
 		harness.Must(t, s.c.RunAll(s.c.Nodes...))
 		harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 	}
+
 	stored := slices.DeleteFunc(slices.Clone(splitStates), func(state splitState) bool { return !state.stored })
 	s.verify(stored, func(names []string) {
 		for _, name := range names {
@@ -217,6 +222,7 @@ func (s *splitClients) waitGroupBytes(mib int64, what string) {
 func TestLedgerOverSplits(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+
 	first := a.c.Nodes[0]
 	l := a.startLedger(nil)
 	splits := 0
@@ -227,6 +233,7 @@ func TestLedgerOverSplits(t *testing.T) {
 			}
 		}
 	}
+
 	if splits < 15 {
 		t.Errorf("got %d splits, want at least 15", splits)
 	}
@@ -262,11 +269,13 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 			}).FirstErr())
 		}
 	}
+
 	produce()
 	api.Must(t, "PUT", "/api/topics/%2F/"+topic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
 	wait.Equal(wait.Within(t, 4*recoveryTimeout), "each node leads partitions", 3, func() int {
 		return len(partitionLeaders(t, s.near, topic))
 	})
+
 	harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 	produce()
 	s.waitDepth(queue, count)
@@ -280,6 +289,7 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 		found += len(page.Messages)
 		cursor = page.Cursor
 	}
+
 	if found != count {
 		t.Errorf("search: got %d messages, want %d", found, count)
 	}
@@ -291,6 +301,7 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 	s.waitDepth("dead", count)
 	harness.Must(t, ch.Close())
 	api.Must(t, "POST", "/api/groups/%2F/$share%2Fg%2Forders/rewind", map[string]string{"to": "start"})
+
 	if purged, err := s.channel(s.near).QueuePurge(queue, false); purged != count || err != nil {
 		t.Errorf("purge after the rewind: got %d messages and error %v, want %d", purged, err, count)
 	}

@@ -57,6 +57,7 @@ func TestWorkersShareSpreadTopic(t *testing.T) {
 				c:      harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true}),
 				shares: map[string]int{},
 			}
+
 			harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 			api, victim := s.c.Nodes[0].API(), s.c.Nodes[2]
 			if tc.subscribedFirst {
@@ -93,6 +94,7 @@ func TestWorkersShareSpreadTopic(t *testing.T) {
 func (s *telemetry) start() {
 	t, nodes := s.t, s.c.Nodes[:2]
 	_, ch := nodes[0].DialAMQP(t)
+
 	harness.Must(t, ch.QueueBind(telemetryTopic, "sensors.#", "amq.topic", false, nil))
 	_, err := ch.QueueDeclare(telemetryQueue, true, false, false, false, amqp.Table{"x-order-by": "key"})
 	harness.Must(t, err)
@@ -198,6 +200,7 @@ func (s *telemetry) waitEmpty() {
 		}](s.t, s.c.Nodes[1], "/api/queues/%2F/$share%2Fworkers%2F"+telemetryTopic)
 		return q.Messages == 0 && q.Consumers == 3 && q.Placement == "spread"
 	})
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for device, got := range s.receivers {

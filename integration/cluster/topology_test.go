@@ -31,6 +31,7 @@ func TestQueuePlacement(t *testing.T) {
 			a.must(err, "declare queue %d", i)
 		})
 	}
+
 	wg.Wait()
 	sizes := make(map[uint32]int)
 	for i := range queues {
@@ -50,6 +51,7 @@ func TestQueuePlacement(t *testing.T) {
 			t.Errorf("queue %s with x-data-group 2 is in group %d", name, got)
 		}
 	}
+
 	if _, err := c.ch.QueueDeclare("nowhere", true, false, false, false,
 		amqp.Table{"x-data-group": int32(9)}); !answered(err, amqp.PreconditionFailed) {
 		t.Errorf("declare in a missing data group = %v, want 406", err)
@@ -72,6 +74,7 @@ func TestPublishDoesNotRecreateQueueDeletedOnAnotherNode(t *testing.T) {
 				_, _, err := ch.Get(name, true) // a passive declare would miss a provisional queue
 				return err
 			})
+
 			if !answered(err, amqp.NotFound) {
 				t.Fatalf("get after a deletion and a publish = %v, want 404", err)
 			}
@@ -85,6 +88,7 @@ func TestFailedNodeLeavesNoExclusiveQueues(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	owner, other := openAMQP(t, a.c.Nodes[0], true), openAMQP(t, a.c.Nodes[1], false)
+
 	confirm, err := owner.ch.PublishWithDeferredConfirm("", "adopted", false, false, amqp.Publishing{})
 	harness.Must(t, err)
 	confirm.Wait()
@@ -95,6 +99,7 @@ func TestFailedNodeLeavesNoExclusiveQueues(t *testing.T) {
 		harness.Must(t, owner.ch.ExchangeDeclare(name, "fanout", true, true, false, false, nil))
 		harness.Must(t, owner.ch.QueueBind(name, "", name, false, nil))
 	}
+
 	a.c.Nodes[0].Kill()
 	for _, name := range names {
 		wait.For(wait.Within(t, recoveryTimeout), "exchange "+name+" is deleted", func() bool {

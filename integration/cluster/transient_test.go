@@ -22,6 +22,7 @@ func TestTransientExchangesSurviveFailover(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, c.ch.QueueBind(name, "", name, false, nil))
 	}
+
 	harness.Must(t, gone.ch.QueueUnbind("unbound", "", "unbound", nil))
 	gone.close()
 
@@ -34,16 +35,19 @@ func TestTransientExchangesSurviveFailover(t *testing.T) {
 				harness.Must(t, err)
 				return confirm.Wait()
 			})
+
 			q, err := stays.ch.QueueDeclarePassive(name, true, false, false, false, nil)
 			if err != nil || q.Messages < want || want == 0 && q.Messages > 0 {
 				t.Fatalf("queue %s has %d messages, want %d: %v", name, q.Messages, want, err)
 			}
 		}
 	}
+
 	harness.Must(t, first.Drain())
 	second, err := a.c.NextLeader(first, recoveryTimeout)
 	harness.Must(t, err)
 	check(1)
+
 	harness.Must(t, first.Undrain())
 	second.Kill()
 	_, err = a.c.NextLeader(second, recoveryTimeout)
@@ -61,6 +65,7 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 		_, err := c.ch.QueueDeclare(name, durable, false, false, false, nil)
 		harness.Must(t, err)
 	}
+
 	for name, by := range map[string][2]*connection{
 		"left":  {gone, gone},
 		"bound": {stays, gone},
@@ -72,11 +77,13 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 		declare(by[0], name, false)
 		harness.Must(t, by[1].ch.QueueBind(name, "", "amq.fanout", false, nil))
 	}
+
 	harness.Must(t, gone.ch.QueueUnbind("unbound", "", "amq.fanout", nil))
 	for _, name := range []string{"deleted", "remade"} {
 		_, err := gone.ch.QueueDelete(name, false, false, false)
 		harness.Must(t, err)
 	}
+
 	declare(gone, "remade", true)
 	gone.close()
 
@@ -87,12 +94,14 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 			harness.Must(t, err)
 			return confirm.Wait()
 		})
+
 		for name, want := range map[string]int{"left": published, "bound": published, "unbound": 0, "remade": 0} {
 			if q, err := stays.ch.QueueDeclarePassive(name, false, false, false, false, nil); err != nil ||
 				q.Messages < want || want == 0 && q.Messages > 0 {
 				t.Fatalf("queue %s has %d messages, want %d: %v", name, q.Messages, want, err)
 			}
 		}
+
 		asks := openAMQP(t, first, false)
 		defer asks.close()
 		_, err := asks.ch.QueueDeclarePassive("deleted", false, false, false, false, nil)
@@ -100,10 +109,12 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 			t.Fatalf("passive declare of deleted queue = %v, want 404", err)
 		}
 	}
+
 	harness.Must(t, first.Drain())
 	second, err := a.c.NextLeader(first, recoveryTimeout)
 	harness.Must(t, err)
 	check(1)
+
 	harness.Must(t, first.Undrain())
 	second.Kill()
 	_, err = a.c.NextLeader(second, recoveryTimeout)

@@ -31,6 +31,7 @@ func listenExclusively(t *testing.T, n *harness.Node, key string, args amqp.Tabl
 		amqp.Config{Heartbeat: time.Minute})
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = conn.CloseDeadline(time.Now().Add(time.Second)) })
+
 	ch, err := conn.Channel()
 	harness.Must(t, err)
 	q, err := ch.QueueDeclare("", false, false, true, false, args)
@@ -106,6 +107,7 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 						&kgo.Record{Topic: "commands", Value: []byte("x")}).FirstErr())
 				}},
 			}
+
 			var last *exclusiveListener
 			for _, p := range publishers {
 				// A route asks a bounded queue for room before it publishes.
@@ -142,6 +144,7 @@ func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
 	harness.Must(t, paused.Pause())
 	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
 	harness.Must(t, err)
+
 	wait.For(wait.Within(t, recoveryTimeout), "the node is fenced", func() bool {
 		log, err := os.ReadFile(from.Logs)
 		return err == nil && strings.Contains(string(log), "it is fenced")
@@ -149,11 +152,13 @@ func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
 	if confirm.Acked() {
 		t.Error("the publish was confirmed while the queue's node was paused")
 	}
+
 	harness.Must(t, paused.Continue())
 	l.expect("during")
 	if !confirm.Wait() {
 		t.Error("the publish during the pause got a nack, want an ack")
 	}
+
 	publishTopic(t, c, "key", "after")
 	l.expect("after")
 }
@@ -174,9 +179,11 @@ func TestCutOffPublisherDropsNothing(t *testing.T) {
 	harness.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
+
 	if acked, _ := confirm.WaitContext(ctx); acked {
 		t.Error("the publish was confirmed while its node was cut off")
 	}
+
 	a.c.Net.Heal()
 	l.expect("during")
 	publishTopic(t, c, "key", "after")
@@ -201,6 +208,7 @@ func TestCutLinkIsRelayed(t *testing.T) {
 				harness.Must(t, err)
 				confirms = append(confirms, confirm)
 			}
+
 			for _, confirm := range confirms {
 				l.expect(fmt.Sprint(sent))
 				if !confirm.Wait() {
@@ -240,6 +248,7 @@ func TestCutLinkIsRelayed(t *testing.T) {
 func TestLeaderBehindCutLinkIsFound(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+
 	from, leader, relay := a.c.Nodes[0], a.c.Nodes[1], a.c.Nodes[2]
 	harness.Must(t, leader.Lead())
 	harness.Must(t, relay.Drain())

@@ -58,6 +58,7 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 		a.l.waitProgress(recoveryTimeout)
 		t.Logf("%s: %d jobs were held; %+v", name, finish(), a.l.work.Counts())
 	}
+
 	first := a.c.Nodes[0]
 	for i, n := range a.c.Nodes {
 		step(fmt.Sprint("upgrade ", n.ID), n, func() { a.change(n, next) })
@@ -65,11 +66,13 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 			wantCommand(t, n, "cluster finalize", 1, "not all nodes support cluster version 2")
 		}
 	}
+
 	wait.Contains(wait.Within(t, recoveryTimeout), "the status asks to finalize",
 		"cluster version 1; all nodes support version 2", func() string {
 			out, _ := command(t, first, "cluster status")
 			return out
 		})
+
 	for _, n := range a.c.Nodes {
 		if times := upgradeTimes(t, n.Addresses); len(times) == 0 || slices.Max(times) != 0 {
 			t.Errorf("node %d has the upgrade times %v before the upgrade is finalized, want zeros", n.ID, times)
@@ -91,6 +94,7 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 		wantCommand(t, first, "cluster finalize", 0, "the cluster version is 2")
 		recorded = awaitUpgradeTimes(t, first.Addresses, nil)
 	})
+
 	step("late rollback", first, func() {
 		a.halt(first)
 		before := hashFiles(t, first.Dir)
@@ -99,10 +103,12 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 		if !maps.Equal(hashFiles(t, first.Dir), before) {
 			t.Error("the refused start has changed the data directory")
 		}
+
 		first.Binary = next
 		a.must(first.Run(), "start node %d", first.ID)
 		a.resume(first)
 	})
+
 	for _, n := range a.c.Nodes {
 		awaitUpgradeTimes(t, n.Addresses, recorded)
 	}
@@ -118,6 +124,7 @@ func testFinalizeWithNodeDown(t *testing.T, present, next string) {
 		a.change(n, next)
 	}
 	a.halt(last)
+
 	wantCommand(t, first, "cluster finalize", 1, "node 3 runs")
 	last.Binary = next
 	harness.Must(t, last.Run())
@@ -126,6 +133,7 @@ func testFinalizeWithNodeDown(t *testing.T, present, next string) {
 			out, _ := command(t, first, "cluster version")
 			return out
 		})
+
 	a.halt(last)
 	wantCommand(t, first, "cluster finalize", 0, "the cluster version is 2")
 	recorded := awaitUpgradeTimes(t, first.Addresses, nil)
@@ -136,6 +144,7 @@ func testFinalizeWithNodeDown(t *testing.T, present, next string) {
 	if !maps.Equal(hashFiles(t, last.Dir), before) {
 		t.Error("the refused start has changed the data directory")
 	}
+
 	last.Binary = next
 	harness.Must(t, last.Run())
 	awaitUpgradeTimes(t, last.Addresses, recorded)
@@ -152,6 +161,7 @@ func testSingleNodeUpgrade(t *testing.T, present, next string) {
 		b.SetBinary(binary)
 		b.Run()
 	}
+
 	restart(next)
 	before, after := filepath.Join(t.TempDir(), "before"), filepath.Join(t.TempDir(), "after")
 	run("backup", "--to", before)
@@ -186,6 +196,7 @@ func testNewClusterOfNextRelease(t *testing.T, present, next string) {
 func testUngatedCommandStopsNode(t *testing.T, _, next string) {
 	t.Setenv("SELECTED_MUTANT", "skip-version-gate")
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+
 	first := a.c.Nodes[0]
 	newHoldingClient(t, first, quorumQueue, "a record for the checksums")
 	a.change(first, next)
@@ -197,14 +208,17 @@ func testUngatedCommandStopsNode(t *testing.T, _, next string) {
 		case <-time.After(2 * recoveryTimeout):
 			t.Fatalf("node %d still runs, want it to stop at the unknown command", n.ID)
 		}
+
 		log, err := os.ReadFile(n.Logs)
 		if err != nil || !strings.Contains(string(log), "unknown command 200, probably from a later release") {
 			t.Errorf("the log of node %d does not name the unknown command: %v", n.ID, err)
 		}
+
 		n.Kill()
 		n.Binary = next
 		harness.Must(t, n.Run())
 	}
+
 	for _, n := range a.c.Nodes {
 		awaitUpgradeTimes(t, n.Addresses, nil)
 	}
@@ -280,6 +294,7 @@ func holdJobs(t *testing.T, nodes []*harness.Node) (finish func() int) {
 		*holdingClient
 		*jobRuns
 	}
+
 	done := make(chan struct{})
 	endJobs := sync.OnceFunc(func() { close(done) })
 	t.Cleanup(endJobs)
@@ -296,6 +311,7 @@ func holdJobs(t *testing.T, nodes []*harness.Node) (finish func() int) {
 			}
 		}
 	}
+
 	awaitStarted := func(want int) {
 		for _, w := range workers {
 			wait.Equal(wait.Within(t, recoveryTimeout),
@@ -305,12 +321,14 @@ func holdJobs(t *testing.T, nodes []*harness.Node) (finish func() int) {
 				})
 		}
 	}
+
 	awaitStarted(jobs)
 	return func() int {
 		for _, w := range workers {
 			publishJob(w.holdingClient, "last") // a repeated job would be delivered before it
 		}
 		awaitStarted(jobs + 1)
+
 		endJobs()
 		for _, w := range workers {
 			w.wantSettled()
@@ -405,6 +423,7 @@ func (a *testCluster) trySettings(name string) error {
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": dead,
 	}
+
 	_, err1 := c.ch.QueueDeclare(dead, true, false, false, false, nil)
 	_, err2 := c.ch.QueueDeclare(q, true, false, false, false, limits)
 	err = errors.Join(c.ch.Confirm(false), err1, err2, c.ch.ExchangeDeclare(exchange, "topic", true, false, false, false, nil),
@@ -419,6 +438,7 @@ func (a *testCluster) trySettings(name string) error {
 			err = errors.New("a publish is not confirmed")
 		}
 	}
+
 	if err != nil {
 		return err
 	}
@@ -427,6 +447,7 @@ func (a *testCluster) trySettings(name string) error {
 		d, err = c.ch.QueueDeclarePassive(dead, true, false, false, false, nil)
 		return err != nil || d.Messages == 50
 	})
+
 	for i := 0; err == nil && i < 10; i++ {
 		_, _, err = c.ch.Get(q, true)
 	}
@@ -434,9 +455,11 @@ func (a *testCluster) trySettings(name string) error {
 		return err
 	}
 	n, err := c.ch.QueuePurge(q, false)
+
 	if err == nil && n != 40 {
 		a.t.Errorf("%s: %d messages are purged", name, n)
 	}
+
 	_, err1 = c.ch.QueueDelete(dead, false, false, false)
 	return errors.Join(err, err1)
 }

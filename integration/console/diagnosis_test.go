@@ -70,16 +70,19 @@ func TestRouteTestFollowsBindingsAndPublishesNothing(t *testing.T) {
 	} {
 		trivium(t, 0, strings.ReplaceAll(command, "X", x))
 	}
+
 	expectRoute(t, guest(), "exchange=X&headers="+url.QueryEscape(`{"n":1}`), x,
 		"{[{X X-q  false}] [{exchange_log X.log X} {queue X-q binding}] []}")
 	expectRoute(t, guest(), "exchange=X&routing_key=k", x,
 		"{[{X X-rest  true} {X-rest X-t  false}] [{exchange_log X.log X} {topic X-t binding}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-q", x, "{[] [{queue X-q name}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-missing", x, "{[] [] []}")
+
 	trivium(t, 0, "explain k -H n=1 --exchange "+x, x+"-q", "exchange_log")
 	guest().Expect(t, http.StatusNotFound, "GET", "route-test/%2F?exchange=missing", "")
 	guest().Expect(t, http.StatusBadRequest, "GET", "route-test/%2F?mqtt_topic=a/%23", "")
 	guest().Expect(t, http.StatusNotFound, "GET", "queues/%2F/"+x+"-missing", "")
+
 	for _, topic := range []string{"-q", "-t", ".log"} {
 		if got := harness.Get[struct{ Messages int }](t, guest(), "topics/%2F/"+x+topic); got.Messages != 0 {
 			t.Errorf("messages in %s: got %d, want 0", x+topic, got.Messages)
@@ -94,6 +97,7 @@ func TestRouteTestListsOnlyVisibleSubscriptions(t *testing.T) {
 	offline := shared.DialMQTT(t, x+"-a", persistent, func(o *mqtt.ClientOptions) { o.SetUsername(user).SetPassword("secret") })
 	harness.WaitToken(t, offline.SubscribeMultiple(map[string]byte{x + "/+": 1, x + "/other": 1}, nil))
 	offline.Disconnect(1000)
+
 	awaitEvent(t, owner, "client_id="+x+"-a", "mqtt", "disconnected", "closed by the client")
 	harness.WaitToken(t, shared.DialMQTT(t, x+"-b").Subscribe(x+"/#", 0, nil))
 	harness.WaitToken(t, shared.DialMQTT(t, x+"-c").Subscribe("$share/g/"+x+"/#", 1, nil))
@@ -117,6 +121,7 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	}); err == nil {
 		t.Fatal("MQTT login with a wrong password: got success, want a refusal")
 	}
+
 	device := shared.DialMQTT(t, id, func(o *mqtt.ClientOptions) { o.SetUsername(user).SetPassword("secret") })
 	device.Subscribe("a/b", 1, nil).Wait()
 	device.Publish("a/c", 0, false, "").Wait()
@@ -128,9 +133,11 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 			Properties: amqp.Table{"connection_name": id},
 		})
 	}
+
 	if _, err := dial("wrong"); err == nil {
 		t.Fatal("AMQP login with a wrong password: got success, want a refusal")
 	}
+
 	conn, err := dial("secret")
 	harness.Must(t, err)
 	ch, err := conn.Channel()
@@ -138,6 +145,7 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	if _, err := ch.Consume("q", "", true, false, false, false, nil); err == nil {
 		t.Fatal("consume without permission: got success, want a refusal")
 	}
+
 	ch, err = conn.Channel()
 	harness.Must(t, err)
 	harness.Must(t, ch.Publish("amq.direct", "", false, false, amqp.Publishing{}))
@@ -154,6 +162,7 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	}
 	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+id, "")
 	guest().Expect(t, http.StatusNoContent, "PUT", "permissions/%2F/"+user, `{"configure":".*","write":"^$","read":"^$"}`)
+
 	producer := kafka("secret")
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: id}).FirstErr(); err == nil {
 		t.Fatal("produce without permission: got success, want a refusal")
@@ -163,11 +172,13 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	awaitEvent(t, owner, query, "mqtt", "subscribe_refused", "a/b")
 	awaitEvent(t, owner, query, "amqp", "subscribe_refused", "ACCESS_REFUSED")
 	awaitEvent(t, owner, query, "kafka", "publish_refused", id)
+
 	for _, protocol := range []string{"amqp", "mqtt", "kafka"} {
 		awaitEvent(t, owner, query, protocol, "login_refused", "password")
 		awaitEvent(t, guest(), "user="+user, protocol, "connected", "")
 		awaitEvent(t, guest(), query+"&address=127.0.0.1", protocol, "disconnected", "closed by the client")
 	}
+
 	trivium(t, 0, "connection events "+id, "subscribe_refused", user)
 	stranger, _ := addUser(t, ".*")
 	for _, query := range []string{query, "user=" + user, "search=" + id} {
@@ -181,6 +192,7 @@ func TestDiagnosisCoversOtherNodes(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(harness.Timeout))
 	harness.WaitToken(t, c.Nodes[0].DialMQTT(t, "X-a", persistent).Subscribe("X/+", 1, nil))
 	harness.WaitToken(t, c.Nodes[1].DialMQTT(t, "X-b").Subscribe("X/#", 1, nil))
@@ -197,11 +209,13 @@ func TestQueueHistoryAndDescription(t *testing.T) {
 	publish := []string{"pub", queue, "m", "--server", shared.AMQP}
 	harness.ExpectOutput(t, 0, publish, "No client has declared the queue")
 	harness.ExpectOutput(t, 0, publish, "No client has declared the queue")
+
 	declared := harness.Name("q")
 	guest().Must(t, "PUT", "queues/%2F/"+declared, `{"durable":true}`)
 	if out := harness.ExpectOutput(t, 0, []string{"pub", declared, "m", "--server", shared.AMQP}); out != "" {
 		t.Errorf("publish to a declared queue: got the output %q, want none", out)
 	}
+
 	points := harness.Get[[]struct {
 		Ready int `json:"messages_ready"`
 	}](t, guest(), "queues/%2F/"+queue+"/history")
@@ -235,9 +249,11 @@ func TestTopicAlter(t *testing.T) {
 			t.Errorf("topic: got %s, want %s", got, want)
 		}
 	}
+
 	check(`{"compacted":true,"partitions":3,"retention_ms":3600000}`)
 	trivium(t, 0, "topic alter "+topic+" --delete-config cleanup.policy")
 	check(`{"compacted":false,"partitions":3,"retention_ms":3600000}`)
+
 	stranger, _ := addUser(t, "^$")
 	stranger.Expect(t, http.StatusUnauthorized, "PUT", "topics/%2F/"+topic+"/config", `{"config":{"retention.ms":1}}`)
 }

@@ -44,6 +44,7 @@ func findAll(t *testing.T, query string, apis ...harness.API) (all findPage) {
 			t.Errorf("%s: got position %v of %v with cursor %q, want the total only at the end",
 				query, page.Position, page.Total, page.Cursor)
 		}
+
 		page.Messages = append(all.Messages, page.Messages...)
 		page.Skipped = append(all.Skipped, page.Skipped...)
 		all = page
@@ -80,6 +81,7 @@ func expectCopies(t *testing.T, c harness.API, query string, want ...string) (fo
 			t.Logf("find %s: got %q and skipped %v", query, found.summary(), found.Skipped)
 		}
 	}()
+
 	wait.For(t, fmt.Sprintf("find %s returns %q", query, want), func() bool {
 		found = findAll(t, query, c)
 		matched = slices.Equal(found.summary(), want) && len(found.Skipped) == 0
@@ -105,11 +107,13 @@ func declareWith(t *testing.T, ch *amqp.Channel, queue string, arguments amqp.Ta
 func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 	t.Parallel()
 	b, api, ch := startForFind(t)
+
 	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
 	started := time.Now().Add(-time.Second)
 	lastYear := started.AddDate(-1, 0, 0)
 	harness.Declare(t, ch, "orders")
 	api.Expect(t, http.StatusCreated, "PUT", "topics/%2F/events", `{"partitions":3}`)
+
 	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{
 		Body:          []byte("order 4711"),
 		MessageId:     "m1",
@@ -117,6 +121,7 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 		Timestamp:     lastYear,
 		Headers:       amqp.Table{"traceparent": "00-" + trace + "-00f067aa0ba902b7-01"},
 	})
+
 	between := time.Now().Add(2 * time.Millisecond) // arrival times are in milliseconds
 	wait.Above(t, "the clock advances", time.Millisecond, func() time.Duration { return time.Since(between) })
 	produce(t, b.DialKafka(t), &kgo.Record{
@@ -161,6 +166,7 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 			}
 		}
 	}
+
 	for _, query := range []string{
 		"",
 		"traceparent=x",
@@ -175,6 +181,7 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 func TestFindShowsHoldersRetriesAndDeadLetters(t *testing.T) {
 	t.Parallel()
 	b, api, ch := startForFind(t)
+
 	harness.Declare(t, ch, "failed")
 	for queue, arguments := range map[string]amqp.Table{
 		"acked":    nil,
@@ -187,15 +194,18 @@ func TestFindShowsHoldersRetriesAndDeadLetters(t *testing.T) {
 		declareWith(t, ch, queue, arguments)
 		harness.Must(t, ch.QueueBind(queue, "", "amq.fanout", false, nil))
 	}
+
 	harness.PublishConfirmed(t, ch, "amq.fanout", "", amqp.Publishing{
 		Body:         []byte("order 4711\x1b"),
 		DeliveryMode: amqp.Persistent,
 	})
+
 	get := func(queue string) amqp.Delivery {
 		d, _, err := ch.Get(queue, false)
 		harness.Must(t, err)
 		return d
 	}
+
 	harness.Must(t, get("acked").Ack(false))
 	harness.Must(t, get("rejected").Reject(false))
 	harness.Must(t, get("retried").Reject(true))
@@ -205,6 +215,7 @@ func TestFindShowsHoldersRetriesAndDeadLetters(t *testing.T) {
 		_, err := ch.Consume(queue, queue+"-worker", false, false, false, false, arguments)
 		harness.Must(t, err)
 	}
+
 	want := []string{
 		"queue acked amqp; queue acked settled",
 		"queue failed rejected in rejected; queue failed ready",
@@ -214,6 +225,7 @@ func TestFindShowsHoldersRetriesAndDeadLetters(t *testing.T) {
 		"queue retried amqp; queue retried delayed",
 		"queue stream amqp; replay stream-worker settled by stream-worker",
 	}
+
 	expectCopies(t, api, "text=4711", want...)
 	harness.ExpectOutput(t, 0, []string{"find", "4711", "--since", "1h", "--url", "http://" + b.HTTP},
 		"published over AMQP", "payload: order 4711?", "queue acked: settled",
@@ -242,6 +254,7 @@ func subscribePersistently(t *testing.T, at harness.Addresses, id, filter string
 func TestFindCoversSessionsAndDelayedMessages(t *testing.T) {
 	t.Parallel()
 	b, api, ch := startForFind(t)
+
 	offline, _ := subscribePersistently(t, b.Addresses, "a-offline", "dev/#")
 	offline.Disconnect(1000)
 	subscribePersistently(t, b.Addresses, "b-slow", "dev/+/cmd")
@@ -262,6 +275,7 @@ func TestFindCoversSessionsAndDelayedMessages(t *testing.T) {
 	if wait := time.Until(time.UnixMilli(found.Messages[0].Due)); wait < 50*time.Minute || wait > time.Hour+time.Second {
 		t.Errorf("delayed message: got due in %v, want about an hour", wait)
 	}
+
 	for _, m := range found.Messages {
 		for name := range m.Properties.Headers {
 			if strings.HasPrefix(name, "mq.") {
@@ -274,6 +288,7 @@ func TestFindCoversSessionsAndDelayedMessages(t *testing.T) {
 func TestFindCoversSharedSubscriptionsAndLongInboxes(t *testing.T) {
 	t.Parallel()
 	b, api, _ := startForFind(t)
+
 	api.Expect(t, http.StatusCreated, "PUT", "topics/%2F/events", "{}")
 	offline, _ := subscribePersistently(t, b.Addresses, "device", "events")
 	offline.Disconnect(1000)
@@ -295,6 +310,7 @@ func TestFindContinuesAcrossThousandsOfQueues(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	_, api, ch := startForFind(t)
+
 	queues := make([]string, 4200)
 	for i := range queues {
 		queues[i] = fmt.Sprintf(`{"name":"q%04d","vhost":"/","durable":true}`, i)
@@ -306,6 +322,7 @@ func TestFindContinuesAcrossThousandsOfQueues(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte("4711")})
 		want = append(want, fmt.Sprintf("queue %[1]s amqp; queue %[1]s ready", queue))
 	}
+
 	if page := harness.Get[findPage](t, api, "find/%2F?text=4711"); page.Cursor == "" || page.Total != 4200 {
 		t.Errorf("first response: got cursor %q and total %v, want a cursor and 4200", page.Cursor, page.Total)
 	}
@@ -315,12 +332,14 @@ func TestFindContinuesAcrossThousandsOfQueues(t *testing.T) {
 func TestFindShowsOnlyWhatTheUserMayRead(t *testing.T) {
 	t.Parallel()
 	b, api, ch := startForFind(t)
+
 	secret := amqp.Publishing{Body: []byte("4711"), Headers: amqp.Table{"x-delay": 3_600_000}}
 	_, err := ch.QueueDeclare("anna-exclusive", false, false, true, false, nil)
 	harness.Must(t, err)
 	harness.PublishConfirmed(t, ch, "", "anna-exclusive", secret)
 	subscribePersistently(t, b.Addresses, "device", "#")
 	sender := b.DialMQTT(t, "sender")
+
 	for _, owner := range []string{"bert", "anna"} {
 		harness.Declare(t, ch, owner+"-queue")
 		harness.PublishConfirmed(t, ch, "", owner+"-queue", secret)
@@ -329,10 +348,12 @@ func TestFindShowsOnlyWhatTheUserMayRead(t *testing.T) {
 		harness.PublishConfirmed(t, ch, owner+"-later", "", secret)
 		harness.WaitToken(t, sender.Publish(owner+"/cmd", 1, false, "4711"))
 	}
+
 	_, err = ch.Consume("anna-queue", "of-guest", false, false, false, false, nil)
 	harness.Must(t, err)
 	api.Expect(t, http.StatusCreated, "PUT", "vhosts/other", "{}")
 	api.Expect(t, http.StatusCreated, "PUT", "users/anna", `{"password":"secret","tags":"management"}`)
+
 	anna := basic(b.HTTP, "anna", "secret")
 	permit := func(read string) {
 		api.Must(t, "PUT", "permissions/%2F/anna", `{"configure":"","write":"","read":"`+read+`"}`)
@@ -343,6 +364,7 @@ func TestFindShowsOnlyWhatTheUserMayRead(t *testing.T) {
 	expectCopies(t, anna, "text=4711")
 	permit("^anna-")
 	expectCopies(t, anna, "text=4711&count=1", queue, delayed)
+
 	permit("^anna-|^amq.topic$")
 	api.Must(t, "PUT", "topic-permissions/%2F/anna", `{"exchange":"amq.topic","write":"","read":"^anna"}`)
 	expectCopies(t, anna, "text=4711&count=1", queue, delayed, "sessions anna/cmd mqtt")
@@ -354,12 +376,14 @@ func TestFindShowsOnlyWhatTheUserMayRead(t *testing.T) {
 func TestFindIsChargedToTheTenant(t *testing.T) {
 	t.Parallel()
 	_, api, ch := startForFind(t)
+
 	harness.Declare(t, ch, "orders")
 	for range 20 {
 		harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{Body: []byte(strings.Repeat("4711", 25_000))})
 	}
 	api.Must(t, "PUT", "vhost-limits/%2F/max-memory", `{"value":3000000}`)
 	const query = "text=4711&truncate=100000"
+
 	if page := harness.Get[findPage](t, api, "find/%2F?"+query); len(page.Messages) > 10 || page.Cursor == "" {
 		t.Errorf("one response within a small quota: got %d copies and cursor %q, want at most 10 and a cursor",
 			len(page.Messages), page.Cursor)
@@ -367,6 +391,7 @@ func TestFindIsChargedToTheTenant(t *testing.T) {
 	if got := len(findAll(t, query, api).Messages); got != 20 {
 		t.Errorf("all responses: got %d copies, want 20", got)
 	}
+
 	api.Must(t, "PUT", "vhost-limits/%2F/max-memory", `{"value":500000}`)
 	if status, body := api.Call(t, "GET", "find/%2F?"+query, ""); status == http.StatusOK || !strings.Contains(body, "memory") {
 		t.Errorf("search beyond the quota: got status %d and %.200s, want a refusal that names the memory", status, body)
@@ -377,6 +402,7 @@ func TestFindWorksOnEveryNode(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	var apis []harness.API
 	var want []string
 	for i, n := range c.Nodes {
@@ -389,6 +415,7 @@ func TestFindWorksOnEveryNode(t *testing.T) {
 		harness.Must(t, err)
 		want = append(want, fmt.Sprintf("queue %[1]s mqtt; queue %[1]s unacked by %[1]s-worker", queue))
 	}
+
 	apis[0].Expect(t, http.StatusCreated, "PUT", "topics/%2F/spread", `{"partitions":3,"placement":"spread"}`)
 	producer := c.Nodes[0].DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for partition := range int32(3) {
@@ -399,12 +426,14 @@ func TestFindWorksOnEveryNode(t *testing.T) {
 		})
 		want = append(want, "topic spread kafka")
 	}
+
 	subscribePersistently(t, c.Nodes[1].Addresses, "device", "orders/#")
 	want = append(want, "sessions orders/new mqtt; session device unacked")
 	harness.WaitToken(t, c.Nodes[2].DialMQTT(t, "shop").Publish("orders/new", 1, false, "4711"))
 	for _, api := range apis {
 		expectCopies(t, api, "text=4711", want...)
 	}
+
 	if got := findAll(t, "text=4711&count=1", apis...).summary(); !slices.Equal(got, want) {
 		t.Errorf("each node continues at the cursor of another: got %q, want %q", got, want)
 	}

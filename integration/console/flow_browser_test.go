@@ -25,11 +25,13 @@ func needBrowser(t *testing.T) {
 func TestBrowserMapsTheDemo(t *testing.T) {
 	needBrowser(t)
 	t.Parallel()
+
 	console := regexp.MustCompile(`Open http://(\S+)/ `)
 	demo := &harness.Process{
 		Argv: []string{harness.Binary(t), "demo", "--count", "100", "--watch"},
 		Env:  append(os.Environ(), "TMPDIR="+t.TempDir()),
 	}
+
 	demo.Ready = func() bool { return console.MatchString(demo.Output()) }
 	demo.KillOnCleanup(t)
 	harness.Must(t, demo.Start())

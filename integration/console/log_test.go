@@ -60,6 +60,7 @@ func TestBrowseDoesNotConsume(t *testing.T) {
 		page = harness.Get[browsePage](t, guest(), "logs/%2F/"+queue+"/messages?truncate=2")
 		return *page.Messages[0].Settled
 	})
+
 	var got []string
 	for _, m := range page.Messages {
 		got = append(got, fmt.Sprint(m.Protocol, " ", m.Payload, " ", m.Encoding, " ", m.Truncated, *m.Settled))
@@ -80,6 +81,7 @@ func TestBrowsePositions(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("positions")
 	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{"partitions":3}`)
+
 	start := time.Now().Add(-time.Minute).Truncate(time.Second).UTC()
 	var records []*kgo.Record
 	for i := range 10 { // compressed batches in partitions 0 and 1; partition 2 stays empty
@@ -92,6 +94,7 @@ func TestBrowsePositions(t *testing.T) {
 			Timestamp: start.Add(time.Duration(i) * time.Second),
 		})
 	}
+
 	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	harness.Must(t, producer.ProduceSync(t.Context(), records...).FirstErr())
@@ -110,6 +113,7 @@ func TestBrowsePositions(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", query, got, want)
 		}
 	}
+
 	for _, query := range []string{"count=0", "count=501", "from=soon", "partition=3", "cursor=x", "truncate=-1", "kind=other"} {
 		guest().Expect(t, http.StatusBadRequest, "GET", path+query, "")
 	}
@@ -122,6 +126,7 @@ func TestBrowsePositions(t *testing.T) {
 			t.Fatalf("next page: got %q, want %q", page.payloads(), want)
 		}
 	}
+
 	harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: 2, Value: []byte("new")}).FirstErr())
 	if got := harness.Get[browsePage](t, guest(), path+"cursor="+page.Cursor).payloads(); got != "new" {
 		t.Errorf("tail: got %q, want the new message", got)
@@ -139,6 +144,7 @@ func TestBrowseBoundsResponseSize(t *testing.T) {
 	path := "logs/%2F/" + queue + "/messages?truncate=8000000"
 	first := harness.Get[browsePage](t, guest(), path+"&from=start")
 	second := harness.Get[browsePage](t, guest(), path+"&cursor="+first.Cursor)
+
 	if len(first.Messages) != 3 || len(second.Messages) != 2 {
 		t.Errorf("page sizes: got %d and %d, want 3 and 2", len(first.Messages), len(second.Messages))
 	}
@@ -220,6 +226,7 @@ func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 	harness.Receive(t, deliveries)
 	subscriber := shared.DialMQTT(t, queue, func(o *mqtt.ClientOptions) { o.SetAutoAckDisabled(true) })
 	harness.WaitToken(t, subscriber.Subscribe("$queue/"+queue, 1, func(mqtt.Client, mqtt.Message) {}))
+
 	// The Kafka group has the queue's name, which must not confuse the rewind below.
 	member := shared.DialKafka(t, kgo.ConsumeTopics(queue), kgo.ConsumerGroup(queue), kgo.DisableAutoCommit())
 	records, err := harness.Records(t.Context(), member, 5)

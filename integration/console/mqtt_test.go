@@ -25,10 +25,12 @@ func TestMQTTSessions(t *testing.T) {
 		func() string {
 			return guest().Expect(t, http.StatusOK, "GET", list, "")
 		})
+
 	stranger, _ := addUser(t, ".*")
 	if got := stranger.Expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
 		t.Errorf("another user's list: got %s, want none", got)
 	}
+
 	session := "mqtt/sessions/%2F/" + id
 	stranger.Expect(t, http.StatusNotFound, "GET", session, "")
 	stranger.Expect(t, http.StatusNotFound, "DELETE", session, "")
@@ -56,6 +58,7 @@ func TestListingsHideTheSubscriptionsOfSessions(t *testing.T) {
 			t.Errorf("the session as its owner or an administrator sees it: got %s, want its filter", got)
 		}
 	}
+
 	for _, list := range []string{"groups", "topics", "queues", "consumers", "mqtt/sessions"} {
 		if got := stranger.Expect(t, http.StatusOK, "GET", list, ""); strings.Contains(got, id) {
 			t.Errorf("%s that another user sees: got %s, want none with %s", list, got, id)
@@ -77,6 +80,7 @@ func TestRetainedMessages(t *testing.T) {
 			t.Errorf("retained messages%s: got %q, more=%v; want %q, more=%v", query, page.payloads(), page.More, want, more)
 		}
 	}
+
 	check(guest(), "&count=2", "a b", true)
 	check(guest(), "&count=2&after="+root+"/b", "c", false)
 	guest().Expect(t, http.StatusBadRequest, "GET", "mqtt/retained/%2F?filter=a%23b", "")

@@ -45,6 +45,7 @@ func searchAll(t testing.TB, c harness.API, name, query string) (all searchPage)
 			t.Errorf("%s: position %d of %d with cursor %q, after position %d",
 				query, page.Position, page.Total, page.Cursor, all.Position)
 		}
+
 		page.Messages = append(all.Messages, page.Messages...)
 		page.Scanned += all.Scanned
 		all = page
@@ -80,6 +81,7 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 			"nested": amqp.Table{"a": "deep"},
 		},
 	})
+
 	harness.WaitToken(t, shared.DialMQTT(t, queue).Publish(queue, 1, false, `{"order":{"id":"A-2"}}`))
 	produce(t, shared.DialKafka(t), &kgo.Record{
 		Topic:   queue,
@@ -105,9 +107,11 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", query, got, want)
 		}
 	}
+
 	if m := searchAll(t, guest(), queue, "text=A-1&truncate=3").Messages[0]; m.Payload != `{"o` || !m.Truncated || m.Bytes != 22 {
 		t.Errorf("a match at the end of a truncated payload: got %+v, want 3 of 22 bytes", m)
 	}
+
 	for _, query := range []string{
 		"count=0", "since=soon", "cursor=x", "cursor=1:0:0", "cursor=0:-1:0", "field=a..b", "header==1", "text=%FF",
 	} {
@@ -121,6 +125,7 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 		len(listed) != 1 || !strings.Contains(out, "9223372036854775807") {
 		t.Errorf("queue search: got exit code %d and %s, want one message with its exact header", code, out)
 	}
+
 	out, code = harness.Command(t, harness.Timeout, "topic", "search", queue, "--limit", "2", "--url", "http://"+shared.HTTP)
 	if code != 0 || !strings.Contains(out, "A-2") || strings.Contains(out, "A-3") || !strings.Contains(out, "--cursor 0:2:3") {
 		t.Errorf("topic search: got exit code %d and %s, want two messages and a cursor", code, out)
@@ -182,6 +187,7 @@ func TestSearchReportsDeliveryStates(t *testing.T) {
 				taken[i], _, err = ch.Get(queue, false)
 				harness.Must(t, err)
 			}
+
 			harness.Must(t, taken[1].Reject(false))
 			harness.Must(t, taken[2].Reject(true))
 			wait.Equal(t, "the messages are unacked, settled, ready and ready", "unacked settled ready ready", func() string {
@@ -199,6 +205,7 @@ func TestSearchCoversPartitionsAndTimeRanges(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("times")
 	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{"partitions":3}`)
+
 	start := time.Now().Add(-time.Minute).Truncate(time.Second).UTC()
 	at := func(second int) time.Time { return start.Add(time.Duration(second) * time.Second) }
 	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -207,6 +214,7 @@ func TestSearchCoversPartitionsAndTimeRanges(t *testing.T) {
 			produce(t, producer, &kgo.Record{Topic: topic, Partition: partition, Timestamp: at(second)})
 		}
 	}
+
 	found := searchAll(t, guest(), topic, "count=1&since="+at(4).Format(time.RFC3339)+"&until="+at(9).Format(time.RFC3339))
 	if got, want := found.places(), "0:2 0:4 2:1"; got != want || found.Scanned != 4 {
 		t.Errorf("got %q after %d records, want %q after 4", got, found.Scanned, want)
@@ -228,11 +236,13 @@ func TestSearchFindsOnlyCommittedRecords(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("committed")
 	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
+
 	producer := shared.DialKafka(t, kgo.TransactionalID(topic))
 	begin := func(value string) {
 		harness.Must(t, producer.BeginTransaction())
 		produce(t, producer, &kgo.Record{Topic: topic, Value: []byte(value)})
 	}
+
 	begin("aborted")
 	harness.Must(t, producer.EndTransaction(t.Context(), kgo.TryAbort))
 	begin("committed")
@@ -247,6 +257,7 @@ func TestSearchFindsOnlyCommittedRecords(t *testing.T) {
 func TestSearchBoundsWorkOnCompressedRecords(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	topic := harness.Name("compressed")
 	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
 	producer := shared.DialKafka(t, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
@@ -273,9 +284,11 @@ func TestSearchWorksOnEveryNode(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	first := c.Nodes[0]
 	basic(first.HTTP, "guest", "guest").Expect(t, http.StatusCreated, "PUT", "topics/%2F/spread",
 		`{"partitions":3,"placement":"spread"}`)
+
 	producer := first.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for partition := range int32(3) {
 		produce(t, producer, &kgo.Record{Topic: "spread", Partition: partition}, &kgo.Record{
@@ -284,6 +297,7 @@ func TestSearchWorksOnEveryNode(t *testing.T) {
 			Value:     []byte("needle"),
 		})
 	}
+
 	var page searchPage
 	for i, n := range c.Nodes { // each continues at the cursor of the one before
 		node := basic(n.HTTP, "guest", "guest")
@@ -306,6 +320,7 @@ func TestAllowedReportsOwnPermissions(t *testing.T) {
 		`["/","read","queue","` + mine + `"]`, `["/","configure","vhost",""]`, `["/","write","exchange","amq.default"]`,
 		`["/","write","mqtt","a/b"]`, `["missing","read","queue","` + mine + `"]`,
 	}}
+
 	for want, c := range map[string]harness.API{
 		"[true,true,true,true,false]":     guest(),
 		"[true,true,false,false,false]":   user,
@@ -323,6 +338,7 @@ func BenchmarkSearch(b *testing.B) {
 	const messages = 1_000_000
 	topic := harness.Name("million")
 	guest().Expect(b, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
+
 	producer := shared.DialKafka(b, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(16<<10))
 	records := make([]*kgo.Record, 10_000)
 	for n := 0; n < messages; n += len(records) {
@@ -337,6 +353,7 @@ func BenchmarkSearch(b *testing.B) {
 		}
 		produce(b, producer, records...)
 	}
+
 	for _, search := range [][2]string{
 		{"text", "text=A-0999999"},
 		{"ignore-case", "text=a-0999999&ignore_case=true"},

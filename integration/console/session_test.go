@@ -23,6 +23,7 @@ func logIn(t *testing.T, c harness.API) harness.API {
 		t.Fatalf("login: got %d %s with cookies %v, want 200 with an HttpOnly, SameSite=Strict cookie",
 			resp.Status, resp.Body, cookies)
 	}
+
 	var session struct {
 		Token string `json:"csrf_token"`
 	}
@@ -45,6 +46,7 @@ func TestSessionNeedsCookieAndToken(t *testing.T) {
 			}
 		}
 	}
+
 	session.With("Sec-Fetch-Site", "cross-site").Expect(t, http.StatusForbidden, "PUT", queue, "")
 	session.Expect(t, http.StatusCreated, "PUT", queue, "")
 	session.Expect(t, http.StatusUnauthorized, "POST", "session", "") // a session cannot extend itself
@@ -82,6 +84,7 @@ func TestSessionInCluster(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, cluster.WaitHealthy(3*harness.Timeout))
 	leader, err := cluster.Leader(3 * harness.Timeout)
 	harness.Must(t, err)
@@ -109,6 +112,7 @@ func TestSessionInCluster(t *testing.T) {
 				return active.Status(t, "GET", path) == http.StatusOK && ended.Status(t, "GET", path) == http.StatusUnauthorized
 			})
 		}
+
 		if page := harness.Get[browsePage](t, active, "logs/%2F/q/messages"); page.payloads() != "m" {
 			t.Errorf("messages through node %d: got %q, want m", n.ID, page.payloads())
 		}

@@ -47,6 +47,7 @@ func (p *packetTrace) await(t *testing.T, patterns ...string) {
 				Cursor  string
 				Packets []struct{ Protocol, Direction, Packet, Fields, Content string }
 			}](t, p.api, "packet-traces/"+p.id+"?cursor="+url.QueryEscape(p.cursor))
+
 			p.cursor = page.Cursor
 			for _, k := range page.Packets {
 				p.text += strings.Join([]string{k.Protocol, k.Direction, k.Packet, k.Fields, k.Content}, " ") + "\n"
@@ -81,6 +82,7 @@ func (p *packetTrace) lacks(t *testing.T, words ...string) {
 func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	root := b.API()
 	const all = `{"configure":".*","write":".*","read":".*"}`
 	root.Must(t, "PUT", "users/device", `{"password":"`+tracedPassword+`","tags":"monitoring"}`)
@@ -132,6 +134,7 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 		Body:    []byte("reading-2"),
 		Headers: amqp.Table{"tag": "reading-3"},
 	})
+
 	_, _, err = ch.Get("orders", true)
 	harness.Must(t, err)
 	_ = conn.UpdateSecret(tracedPassword, "test") // only its packet matters
@@ -148,6 +151,7 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 		Key:   []byte("reading-4"),
 		Value: []byte("reading-5"),
 	}).FirstErr())
+
 	trace.await(t, "kafka in SASLAuthenticate*bytes)",
 		`kafka in Produce*topic_id="orders"*record={key="reading-4" value="reading-5"}`,
 		"kafka out Produce*base_offset=1", "kafka out Fetch*reading-2")
@@ -157,6 +161,7 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 		other.await(t, "mqtt in PUBLISH", "amqp out body", "kafka out Produce")
 		other.lacks(t, "reading-", tracedPassword)
 	}
+
 	root.Expect(t, http.StatusNoContent, "DELETE", "packet-traces/"+trace.id, nil)
 	if !harness.Get[struct{ Ended bool }](t, root, "packet-traces/"+trace.id).Ended {
 		t.Error("the trace runs after it was stopped")

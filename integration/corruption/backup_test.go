@@ -20,18 +20,21 @@ func TestBackupsAreIncompleteUntilTheLossOfASegmentIsAccepted(t *testing.T) {
 		expectOutput(t, code, []string{"backup", "--url", "http://" + at.HTTP, "--to", dir, "--rate", "0"}, want...)
 		return dir
 	}
+
 	accept := func() {
 		t.Helper()
 		b.Stop()
 		expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"})
 		b.Run()
 	}
+
 	backUp(b, 1, "incomplete")
 	accept()
 	wait.Contains(t, "the rewrite", "accepted the loss", func() string { return b.Output() })
 	if got := b.Discards(t)["lost"]; got != len(lost) {
 		t.Errorf("%d records count as lost, want %d", got, len(lost))
 	}
+
 	rest(t, count, offsets(t,
 		b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())), count-len(lost)))
 	backUp(b, 0)
@@ -44,6 +47,7 @@ func TestBackupsAreIncompleteUntilTheLossOfASegmentIsAccepted(t *testing.T) {
 	backUp(b, 1, "incomplete")
 	accept()
 	dir := t.TempDir()
+
 	expectOutput(t, 0, []string{"restore", "--from", backUp(b, 0), "--data", dir})
 	backUp(harness.Start(t, "--data", dir), 0)
 }

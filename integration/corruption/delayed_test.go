@@ -27,6 +27,7 @@ func TestDelayedMessagesPassAnUnreadableOneWhichFollowsOnceItCanBeRead(t *testin
 		body := append([]byte{'d', 'u', 'e', '-', '0' + byte(i), ' '}, noise...)
 		harness.PublishConfirmed(t, ch, "later", "", amqp.Publishing{Body: body, Headers: amqp.Table{"x-delay": 8000}})
 	}
+
 	produceUntilFlushed(t, b, "filler")
 	b.Stop()
 
@@ -46,11 +47,13 @@ func TestDelayedMessagesPassAnUnreadableOneWhichFollowsOnceItCanBeRead(t *testin
 			t.Fatalf("got %.6q, want message %d", d.Body, i)
 		}
 	}
+
 	for i := range count {
 		if i != damaged {
 			want(i)
 		}
 	}
+
 	flip(t, segment, at)
 	want(damaged)
 }

@@ -38,6 +38,7 @@ func flip(t *testing.T, name string, at int64) {
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	must(t, err)
 	defer f.Close()
+
 	info, err := f.Stat()
 	must(t, err)
 	if at < 0 {

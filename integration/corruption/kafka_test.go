@@ -27,6 +27,7 @@ func corruptLog(t *testing.T, args ...string) (b *harness.Broker, count int) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
+
 	segment := files(t, b, "group-1/segments/*.seg")[0]
 	for _, i := range lost {
 		flipAt(t, segment, string(numbered(i, false)))
@@ -39,6 +40,7 @@ func corruptLog(t *testing.T, args ...string) (b *harness.Broker, count int) {
 func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
+
 	req.Version = 11
 	req.MaxWaitMillis = 100
 	req.MinBytes = 1
@@ -107,6 +109,7 @@ func TestConsumersContinueWithDiscardCorrupt(t *testing.T) {
 		reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		rest(t, count, offsets(t, reader, count-len(lost)))
 	})
+
 	t.Run("confluent", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
 		out := harness.Client(t, 3*harness.Timeout, harness.Python, "confluent_corruption.py", b.Kafka, fmt.Sprint(count-1))
@@ -151,6 +154,7 @@ func rest(t *testing.T, count int, got []int64) {
 			want = append(want, int64(i))
 		}
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("offsets %v of %d", got, count)
 	}

@@ -33,11 +33,13 @@ func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 	check := expectOutput(t, 1, []string{"recover", "--data", b.Dir, "--check"}, lost...)
 	expectOutput(t, 2, []string{"recover", "--data", b.Dir}, "specify either --check")
 	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"}, append(lost, "can start again", "lost+")...)
+
 	aside, err := filepath.Glob(filepath.Join(b.Dir, "lost+*", "report.txt"))
 	must(t, err)
 	if len(aside) != 1 {
 		t.Fatalf("recovery reports = %v, want one", aside)
 	}
+
 	report, err := os.ReadFile(aside[0])
 	must(t, err)
 	for _, l := range lost {
@@ -45,6 +47,7 @@ func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 			t.Errorf("the report lacks %q:\n%s", l, report)
 		}
 	}
+
 	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--check"}, "no corruption found")
 	b.Run()
 	return check
@@ -65,6 +68,7 @@ func filling(t *testing.T, count int) *harness.Broker {
 	t.Helper()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "q")
 	harness.Must(t, ch.Confirm(false))
 	for i := range count {
@@ -77,11 +81,13 @@ func filling(t *testing.T, count int) *harness.Broker {
 func held(t *testing.T, b *harness.Broker) (count int) {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
+
 	next := func() (string, bool) {
 		d, ok, err := ch.Get("q", true)
 		must(t, err)
 		return string(d.Body), ok
 	}
+
 	for ; ; count++ {
 		body, ok := next()
 		if !ok {
@@ -91,6 +97,7 @@ func held(t *testing.T, b *harness.Broker) (count int) {
 			t.Fatalf("message %d is %q", count, body)
 		}
 	}
+
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: []byte("after"), DeliveryMode: amqp.Persistent})
 	if body, ok := next(); !ok || body != "after" {
@@ -107,6 +114,7 @@ func TestRecoverLog(t *testing.T) {
 	log := files(t, b, "wal/*.wal")
 	flipAt(t, log[0], string(numbered(bad, false)))
 	expectStartRefused(t, b, filepath.Base(log[0]), "corrupt", "trivium recover --check")
+
 	out := recovers(t, b, filepath.Base(log[0]), "messages and sessions of data group 1: entries ")
 	if strings.Contains(out, "catalog (") {
 		t.Errorf("the catalog has lost something:\n%s", out)
@@ -139,14 +147,17 @@ func TestRecoverCatalogOfTheLog(t *testing.T) {
 		}
 		return false
 	})
+
 	b.Kill()
 	log := files(t, b, "wal/*.wal")[0]
 	flipAt(t, log, "declared-last")
 	expectStartRefused(t, b, "trivium recover --check")
+
 	recovers(t, b, filepath.Base(log))
 	if n := held(t, b); n != count {
 		t.Errorf("%d messages are left, want %d", n, count)
 	}
+
 	_, ch = b.DialAMQP(t)
 	if _, err := ch.QueueDeclarePassive("declared-last", true, false, false, false, nil); err != nil {
 		t.Error(err)
@@ -160,6 +171,7 @@ func TestRecoverWithoutLog(t *testing.T) {
 		must(t, os.Remove(name))
 	}
 	expectStartRefused(t, b, "trivium recover --check")
+
 	recovers(t, b, "there is no write-ahead log", "messages and sessions of data group 1: everything")
 	if n := held(t, b); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
@@ -172,6 +184,7 @@ func TestRecoverKVState(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "q")
 	c := b.DialMQTT(t, harness.Name("keeper"))
 	harness.WaitToken(t, c.Publish("kept", 1, true, strings.Repeat("retained ", 100)))
@@ -184,11 +197,13 @@ func TestRecoverKVState(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
+
 	list := files(t, b, "group-1/keys/*")
 	for _, name := range list {
 		flip(t, name, -1)
 	}
 	expectStartRefused(t, b, "trivium recover --check")
+
 	recovers(t, b, "messages and sessions of data group 1: everything")
 	if n := held(t, b); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
@@ -204,6 +219,7 @@ func TestRecoverVersion(t *testing.T) {
 	log := files(t, b, "wal/*.wal")[0]
 	flip(t, log, 4)
 	expectStartRefused(t, b, filepath.Base(log), "trivium recover --check")
+
 	recovers(t, b, filepath.Base(log))
 	if n := held(t, b); n != count {
 		t.Errorf("%d messages are left, want %d", n, count)
@@ -218,6 +234,7 @@ func TestRecoverVersion(t *testing.T) {
 	data[4]++
 	binary.LittleEndian.PutUint32(data[20:], crc32.Checksum(data[:20], crc32.MakeTable(crc32.Castagnoli)))
 	must(t, os.WriteFile(log, data, 0o600))
+
 	expectStartRefused(t, b, filepath.Base(log), "version")
 	for _, how := range []string{"--check", "--accept-loss"} {
 		expectOutput(t, 1, []string{"recover", "--data", b.Dir, how}, filepath.Base(log), "version")
@@ -234,6 +251,7 @@ func TestRecoverOfOtherDirectories(t *testing.T) {
 		expectOutput(t, 2, []string{"recover", "--data", dir, how}, "not a Trivium data directory")
 		expectOutput(t, 2, []string{"recover", "--data", filepath.Join(dir, "none"), how}, "no such file or directory")
 	}
+
 	left, err := os.ReadDir(dir)
 	must(t, err)
 	if len(left) > 0 {

@@ -17,6 +17,7 @@ import (
 func TestScrub(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
+
 	produceUntilFlushed(t, b, "log")
 	const pass = `trivium_log_scrub_passes_total{data_group="1"} `
 	wait.For(t, "a pass", func() bool {
@@ -28,6 +29,7 @@ func TestScrub(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, b.Output())
 	}
+
 	segment := files(t, b, "group-1/segments/*.seg")[0]
 	for _, i := range lost {
 		flipAt(t, segment, string(numbered(i, false)))
@@ -41,6 +43,7 @@ func TestScrub(t *testing.T) {
 			t.Errorf("the log lacks %q:\n%s", want, out)
 		}
 	}
+
 	c := b.DialKafka(t, kgo.MaxVersions(kversion.V2_8_0())) // topics by name
 	if code, first := fetch(t, c, 10); code != 0 || first != 13 {
 		t.Errorf("fetch at 10: %v, from %d", kerr.ErrorForCode(code), first)

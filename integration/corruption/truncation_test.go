@@ -35,6 +35,7 @@ func TestCorruptLastFrameIsSavedWithWarning(t *testing.T) {
 			t.Errorf("log line = %q, want a match for %s", line, want)
 		}
 	}
+
 	want := count
 	if bytes.Contains(saved, last[:len(last)-1]) { // unless a metadata write came last
 		want--

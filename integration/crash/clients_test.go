@@ -87,6 +87,7 @@ func publishAMQP(ctx context.Context, b *harness.Broker, h *history, round int) 
 			DeliveryMode: amqp.Persistent,
 			Body:         []byte(body),
 		})
+
 		if err != nil {
 			break
 		}
@@ -146,6 +147,7 @@ func publishMQTT(ctx context.Context, b *harness.Broker, h *history, round int) 
 	c, _, err := b.OpenMQTT("crash", func(o *mqtt.ClientOptions) {
 		o.SetMessageChannelDepth(outstanding).SetWriteTimeout(time.Second)
 	})
+
 	if err != nil {
 		return
 	}

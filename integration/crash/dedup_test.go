@@ -36,6 +36,7 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 		id  string
 		ack *amqp.DeferredConfirmation
 	}
+
 	var line []pending
 	settle := func(most int) {
 		for len(line) > most {
@@ -55,14 +56,17 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 			Body:         []byte(id),
 			Headers:      amqp.Table{"x-deduplication-id": id},
 		})
+
 		if err != nil {
 			r.unsure = append(r.unsure, id)
 			return false
 		}
+
 		line = append(line, pending{id, ack})
 		settle(outstanding)
 		return true
 	}
+
 	again := append(r.unsure, r.confirmed[max(0, len(r.confirmed)-2*outstanding):]...)
 	r.unsure = nil
 	for i, id := range again {
@@ -71,6 +75,7 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 			return
 		}
 	}
+
 	for ctx.Err() == nil {
 		r.next++
 		if !send(fmt.Sprint(r.next)) {
@@ -105,6 +110,7 @@ func TestRetriesAreStoredOnce(t *testing.T) {
 			b.Run()
 		}
 	}
+
 	log := readAll(t, b, "work")
 	missing, twice := 0, 0
 	for _, id := range r.confirmed {
@@ -112,11 +118,13 @@ func TestRetriesAreStoredOnce(t *testing.T) {
 			missing++
 		}
 	}
+
 	for _, n := range log {
 		if n > 1 {
 			twice++
 		}
 	}
+
 	if missing > 0 || twice > 0 {
 		t.Errorf("%d missing, %d stored twice", missing, twice)
 	}

@@ -101,6 +101,7 @@ func (h *history) check(t *testing.T, topic string, log map[string]int) {
 			}
 		}
 	}
+
 	for body := range log {
 		if !h.published[body] {
 			invented++
@@ -109,9 +110,11 @@ func (h *history) check(t *testing.T, topic string, log map[string]int) {
 			}
 		}
 	}
+
 	if len(h.returned) > 0 {
 		t.Errorf("%s: %d messages acked long before a kill were redelivered, e.g. %s", topic, len(h.returned), h.returned[0])
 	}
+
 	t.Logf("%s: %d published, %d confirmed, %d acked, %d in the log; %d missing, %d invented",
 		topic, len(h.published), len(h.confirmed), len(h.acked), len(log), missing, invented)
 }
@@ -160,6 +163,7 @@ func TestKillUnderLoad(t *testing.T) {
 		overAMQP.restart()
 		b.Run()
 	}
+
 	for topic, h := range map[string]*history{"work": overAMQP, "sensors": overMQTT, "events": overKafka} {
 		h.check(t, topic, readAll(t, b, topic))
 	}
@@ -170,6 +174,7 @@ func TestKillUnderLoad(t *testing.T) {
 func readAll(t *testing.T, b *harness.Broker, topic string) map[string]int {
 	t.Helper()
 	c := b.DialKafka(t, kgo.ConsumeTopics(topic))
+
 	end := endOffset(t, c, topic)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()

@@ -34,6 +34,7 @@ func TestLargeMessagesSurviveKillsInLinkedSegments(t *testing.T) {
 		harness.Must(t, err)
 		return names
 	}
+
 	published := 0
 	publish := func(n int) {
 		_, ch := b.DialAMQP(t)
@@ -49,13 +50,16 @@ func TestLargeMessagesSurviveKillsInLinkedSegments(t *testing.T) {
 			confirms = append(confirms, c)
 			published++
 		}
+
 		if i := slices.IndexFunc(confirms, func(c *amqp.DeferredConfirmation) bool { return !c.Wait() }); i >= 0 {
 			t.Fatalf("publish %d of %d was not confirmed", i, n)
 		}
 	}
+
 	firstFile := glob("wal/*.wal")[0]
 	publish(perFlush)
 	wait.Above(t, "a segment links a log file", 0, func() int { return len(glob("group-1/segments/*.seg.0")) })
+
 	b.Kill()
 	b.Run()
 	wait.For(wait.Within(t, 2*time.Minute), "the log drops its first file", func() bool {
@@ -64,6 +68,7 @@ func TestLargeMessagesSurviveKillsInLinkedSegments(t *testing.T) {
 		}
 		return !slices.Contains(glob("wal/*.wal"), firstFile)
 	})
+
 	b.Kill()
 	b.Run()
 
@@ -81,6 +86,7 @@ func TestLargeMessagesSurviveKillsInLinkedSegments(t *testing.T) {
 func wantLargeMessages(t *testing.T, b *harness.Broker, published int) {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Qos(32, 0, false))
 	deliveries, err := ch.Consume("large", "", false, false, false, false, nil)
 	harness.Must(t, err)

@@ -43,6 +43,7 @@ func dialOnce(at harness.Addresses, version byte, id string, receiveMaximum uint
 		_ = c.Close()
 		return nil, err
 	}
+
 	l.present = a.SessionPresent
 	return l, nil
 }
@@ -99,6 +100,7 @@ func (e *endpoint) run(ctx context.Context, receiveMaximum uint16, serve func(*l
 			pause(ctx, 20*time.Millisecond)
 			continue
 		}
+
 		e.mu.Lock()
 		e.now = l
 		if e.met && !l.present {
@@ -107,9 +109,11 @@ func (e *endpoint) run(ctx context.Context, receiveMaximum uint16, serve func(*l
 		e.met = true
 		e.mu.Unlock()
 		stop := context.AfterFunc(ctx, func() { _ = l.Close() })
+
 		if err := serve(l); err != nil && !expected(err) {
 			e.t.Errorf("%s: %v", e.id, err)
 		}
+
 		stop()
 		_ = l.Close()
 	}
@@ -202,14 +206,17 @@ func (s *sender) serve(l *link) error {
 				return err
 			}
 		}
+
 		if len(s.flights) == 0 && s.enough.Load() {
 			s.once.Do(func() { close(s.done) })
 			return nil
 		}
+
 		if len(s.flights) == 0 {
 			pause(s.t.Context(), time.Millisecond)
 			continue
 		}
+
 		first, body, err := l.next()
 		if err != nil {
 			return err
@@ -245,6 +252,7 @@ func (s *sender) answer(l *link, pt byte, body []byte) error {
 	case code >= wire.UnspecifiedError:
 		return fmt.Errorf("PUBREC 0x%02x after %v", code, time.Since(s.flights[i].sent))
 	}
+
 	s.flights[i].released = true
 	_, err = l.Write(wire.AppendAck(nil, wire.Pubrel, s.version, id, wire.Success))
 	return err
@@ -303,6 +311,7 @@ func (r *receiver) serve(l *link) error {
 		default:
 			return fmt.Errorf("packet %d % x", first>>4, body)
 		}
+
 		if r.rng.IntN(400) == 0 {
 			return errGone
 		}
@@ -375,6 +384,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 		done:     make(chan struct{}),
 		arrived:  func() int { return min(private.len(), group.len()) },
 	}
+
 	var to []*receiver
 	for i, c := range []struct {
 		id, filter string
@@ -393,6 +403,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			rng:      rand.New(rand.NewPCG(s, uint64(10+i))),
 		})
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -405,6 +416,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			t.Fatal("no SUBACK")
 		}
 	}
+
 	sending, stop := context.WithCancel(ctx)
 	defer stop()
 	clients.Go(func() { from.run(sending, 65535, from.serve) })
@@ -414,6 +426,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			kill()
 			continue
 		}
+
 		from.cut()
 		for _, r := range to {
 			if rng.IntN(2) == 0 {
@@ -421,12 +434,14 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			}
 		}
 	}
+
 	from.enough.Store(true)
 	select {
 	case <-from.done:
 	case <-time.After(30 * time.Second):
 		t.Fatal("not all is published")
 	}
+
 	stop()
 	most := from.next
 	for last, moved := 0, time.Now(); private.len() < most || group.len() < most; pause(ctx, 10*time.Millisecond) {
@@ -436,6 +451,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			break
 		}
 	}
+
 	pause(ctx, 300*time.Millisecond) // wait for possible duplicates
 	t.Logf("%d messages", most)
 	for name, c := range map[string]*tally{"private": private, "group": group} {
@@ -446,6 +462,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			t.Errorf("%s: %d messages came twice, e.g. %q", name, len(c.twice), c.twice[:min(5, len(c.twice))])
 		}
 	}
+
 	for _, e := range []*endpoint{&from.endpoint, &to[0].endpoint, &to[1].endpoint, &to[2].endpoint} {
 		if e.lost > 0 {
 			t.Errorf("%s: %d sessions were lost", e.id, e.lost)

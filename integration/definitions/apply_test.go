@@ -114,6 +114,7 @@ queues: [{name: orders, vhost: /, paused: true}]
 parameters:
   - {vhost: /, component: shovel, name: pull, stopped: true,
      value: {src-uri: "amqp://app:hunter2@elsewhere.invalid", src-queue: orders, dest-queue: orders}}`
+
 	n.run(0, "apply", file)
 	edited := strings.NewReplacer("true", "false", "hunter2", "REDACTED", "src-queue",
 		"src-prefetch-count: 5, src-queue").Replace(file)
@@ -182,6 +183,7 @@ parameters:
 	if strings.Contains(out, "in tenant 'other'\n") {
 		t.Errorf("plan: got %s, want no change in the other tenant", out)
 	}
+
 	for _, path := range []string{
 		"policies/other/theirs",
 		"permissions/other/shared",

@@ -11,6 +11,7 @@ import (
 func TestEveryNodeReportsARefusedDefinitionsFile(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	path := writeFile(t, shop)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--definitions-file", path}})
 	restartWith := func(text string) {

@@ -79,6 +79,7 @@ func (g *generator) next(edits int) map[string][]object {
 		},
 			object{"priority": g.IntN(3), "apply-to": pick(g, "all", "queues")})
 	}
+
 	limit := object{"pattern": pick(g, "^q2$", "^none$"), "definition": object{"max-length": 3 + g.IntN(5)}}
 	g.put("parameters", "cap", object{"vhost": v, "component": "operator_policy", "name": "cap", "value": limit}, nil)
 	g.put("quotas", "", object{"vhost": v, "limits": object{pick(g, "max-connections", "max-queues"): 500 + g.IntN(3)}}, nil)
@@ -89,6 +90,7 @@ func (g *generator) next(edits int) map[string][]object {
 		"retention_bytes": pick(g, 0, 1<<20),
 		"config":          object{"cleanup.policy": pick(g, "delete", "compact,delete"), "segment.ms": 1000 + g.IntN(2)},
 	})
+
 	if hasTopic {
 		g.put("routes", "r", object{
 			"vhost":    v,
@@ -141,6 +143,7 @@ func (g *generator) addAccess() {
 			{"effect": "deny", "access": "write", "resource": "exchange", "name": "x"},
 		}[:g.IntN(3)]
 	}
+
 	mqtt := func() []object {
 		return []object{{"effect": pick(g, "allow", "deny"), "access": pick(g, "read", "write"), "filter": pick(g, "a/#", "b")}}
 	}
@@ -150,6 +153,7 @@ func (g *generator) addAccess() {
 		"name":        role,
 		"permissions": []object{{"vhost": v, "read": pattern(), "acls": acls(), "mqtt": mqtt()}},
 	}}
+
 	g.put("roles", "spare", object{
 		"name":        v + "-spare",
 		"permissions": []object{{"vhost": v, "write": pattern(), "acls": acls()}},
@@ -165,11 +169,13 @@ func (g *generator) addAccess() {
 		}) {
 			continue
 		}
+
 		g.put("permissions", user, object{"vhost": v, "user": user}, object{
 			"configure": pattern(),
 			"write":     pattern(),
 			"read":      pattern(),
 		})
+
 		g.put("topic_permissions", user, object{"vhost": v, "user": user, "exchange": "x"},
 			object{"write": pattern(), "read": pattern()})
 		g.put("acls", user, object{"vhost": v, "user": user, "rules": acls()}, nil)
@@ -222,6 +228,7 @@ func (n node) checkEdit(tenant, query string, file map[string][]object) {
 			t.Fatalf("unconfirmed plan %+v: got status %d and the export\n%s\nwant a refusal and\n%s", shown, status, got, before)
 		}
 	}
+
 	if !isPossible {
 		return
 	}

@@ -21,6 +21,7 @@ func checkKafka(t *testing.T, network, inside, outside string) {
 		return fmt.Sprintf("timeout 60 podman run --rm --network %s trivium %s --protocol kafka --server %s %s %s",
 			network, command, inside, login, args)
 	}
+
 	host := func(command, args string) string {
 		return fmt.Sprintf("timeout 60 /share/src/trivium %s --protocol kafka --server %s %s %s", command, outside, login, args)
 	}
@@ -41,6 +42,7 @@ func TestImageServesClientsInsideAndOutside(t *testing.T) {
 		adminEnv + ` trivium`
 	const healthy = `podman inspect --format '{{.State.Health.Status}}' broker | grep -x healthy`
 	sh(t, "podman network create apps; %s", start)
+
 	await(t, healthy)
 	checkKafka(t, "apps", "broker:9092", "localhost:9092")
 	published := standardPorts("127.0.0.1")
@@ -88,6 +90,7 @@ func TestComposeRunsACluster(t *testing.T) {
 			t.Errorf("keys of node %d: got %q, want only %s", i+1, keys, want)
 		}
 	}
+
 	const cli = "podman exec trivium-node1-1 trivium "
 	sh(t, cli+"user add %s %s --tags administrator", harness.ClusterUser, harness.ClusterPassword)
 	sh(t, cli+"permission set %s '.*' '.*' '.*'", harness.ClusterUser)

@@ -18,6 +18,7 @@ func TestHelmChartRendersValidConfiguration(t *testing.T) {
 		plain   = "amqp http kafka mqtt"
 		exposed = "serviceMonitor: {enabled: true}\nnetworkPolicy: {enabled: true}\ningress: {host: mq.example.com}\n"
 	)
+
 	for _, c := range []struct {
 		name, values string
 		ports        string   // sorted names
@@ -67,18 +68,21 @@ config: {tls: {client_auth: require, client_ca: /etc/trivium/clients/ca.pem}}`,
 				t.Errorf("container ports: got %s, want %s", got, c.ports)
 			}
 			checkPortReferences(t, r)
+
 			set := r.get("StatefulSet/trivium").Spec
 			for _, restore := range set.Template.Spec.InitContainers {
 				root, env, argv := r.create(restore, 1)
 				write(t, root+"/var/lib/trivium/node.json", "") // so that it does not need the bucket
 				run(t, env, argv...)
 			}
+
 			for ordinal := 1; ordinal <= set.Replicas; ordinal++ {
 				root, env, argv := r.create(r.broker(), ordinal)
 				run(t, env, argv[0], "config", "check") // it also matches the key with the node's ID
 				if keys := privateKeys(t, root); len(keys) > 1 {
 					t.Errorf("keys of pod %d: got %v, want only its own", ordinal, keys)
 				}
+
 				if ordinal < set.Replicas {
 					continue
 				}
@@ -101,16 +105,19 @@ func checkPortReferences(t *testing.T, r *release) {
 	if name := r.broker().ReadinessProbe.HTTPGet.Port; ports[name] == 0 {
 		t.Errorf("the probe uses port %s, want one of %v", name, ports)
 	}
+
 	needServicePort := func(user, service, port string) {
 		if !slices.ContainsFunc(r.get("Service/"+service).Spec.Ports, func(p servicePort) bool { return p.Name == port }) {
 			t.Errorf("%s uses port %s, which the Service %s does not have", user, port, service)
 		}
 	}
+
 	for name := range ports {
 		if name != "kafka-external" { // it has a Service for each pod
 			needServicePort("the container", "trivium", name)
 		}
 	}
+
 	for name, m := range r.manifests {
 		for _, p := range m.Spec.Ports {
 			if p.Name != "cluster" && ports[p.TargetPort] == 0 {
@@ -125,6 +132,7 @@ func checkPortReferences(t *testing.T, r *release) {
 			needServicePort(name, backend.Name, backend.Port.Name)
 		}
 	}
+
 	policy, ok := r.manifests["NetworkPolicy/trivium"]
 	if !ok {
 		return
@@ -137,6 +145,7 @@ func checkPortReferences(t *testing.T, r *release) {
 			}
 		}
 	}
+
 	slices.Sort(open)
 	if want := slices.Sorted(maps.Values(ports)); !slices.Equal(open, want) {
 		t.Errorf("ports that the NetworkPolicy opens to all: got %v, want %v", open, want)

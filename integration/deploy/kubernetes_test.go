@@ -40,6 +40,7 @@ func newInstallation(t *testing.T, namespace, values string) installation {
 		in.kubectl("events --types Warning"),
 		in.kubectl("logs --prefix --tail 25 --selector app.kubernetes.io/instance"),
 	}
+
 	cleanUp(t, strings.Join(diagnose, "; "), in.kubectl("delete statefulsets,jobs,pods --all"))
 	return in
 }
@@ -115,6 +116,7 @@ func testChartRestartsGrowsAndShrinks(t *testing.T) {
 		sh(t, "%s", in.kubectl("delete pod trivium-1"))
 		await(t, "%s", in.cli(1, "health"))
 	})
+
 	underLedger(t, "grow to 5", in.nodes(1, 2), func(t *testing.T) { in.resize(t, 5) })
 	storeBacklog(t, first, "five")
 	underLedger(t, "shrink to 3", in.nodes(1, 2), func(t *testing.T) { in.resize(t, 3) })
@@ -146,6 +148,7 @@ func testChartGrowsFromOneNode(t *testing.T) {
 	wantOutput(t, "4321", "%s",
 		in.kubectl(
 			"get pod trivium-1 --output jsonpath={.status.containerStatuses[0].user.linux.uid}{.spec.securityContext.runAsUser}"))
+
 	only := in.nodes(1)
 	storeBacklog(t, only[0], "one")
 	underLedger(t, "grow to 3", only, func(t *testing.T) { in.resize(t, 3) })
@@ -186,6 +189,7 @@ serviceMonitor: {enabled: true}
 externalKafka: {address: "kafka-{id}.example.com:9093", type: ClusterIP}
 definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": true}]}'}
 `)
+
 	ca := harness.NewAuthority(t)
 	cert, key := ca.Server("server")
 	sh(t, "%s --cert %s --key %s", in.kubectl("create secret tls server"), cert, key)
@@ -201,6 +205,7 @@ definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": tru
 		harness.Must(t, err)
 		harness.Must(t, conn.Close())
 	}
+
 	for port, wantExternal := range map[int]bool{9093: false, 19092: true} {
 		login := plain.Auth{User: harness.ClusterUser, Pass: harness.ClusterPassword}
 		client := harness.Addresses{Kafka: fmt.Sprint(host, ":", port)}.DialKafka(t,
@@ -218,14 +223,17 @@ definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": tru
 			return sh(t, "%s", in.kubectl(fmt.Sprintf("get servicemonitor trivium --output jsonpath={.spec.endpoints[%d].%s}",
 				i, path)))
 		}
+
 		secret := func(ref string) string {
 			return sh(t, "%s %s --output jsonpath={.data.%s} | base64 --decode",
 				in.kubectl("get secret"), field(ref+".name"), field(ref+".key"))
 		}
+
 		api := harness.API{
 			URL:       field("scheme") + "://" + host + ":15671",
 			Transport: &http.Transport{TLSClientConfig: ca.Trust()},
 		}
+
 		page := api.As(secret("basicAuth.username"), secret("basicAuth.password")).Must(t, http.MethodGet, field("path"), nil)
 		if !strings.Contains(page, want) {
 			t.Errorf("scrape of %s: got no %s", field("path"), want)

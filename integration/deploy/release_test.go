@@ -38,6 +38,7 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 			t.Errorf("checked files: got\n%swant one that ends in %s", checked, suffix)
 		}
 	}
+
 	if !strings.Contains(read(t, oneFile(t, *dist+"/*.sbom.json")), "pkg:golang/github.com/spf13/cobra@") {
 		t.Error("the SBOM does not list cobra, want all modules of the binary")
 	}
@@ -51,6 +52,7 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 			t.Errorf("%s in the archive is empty", name)
 		}
 	}
+
 	want := "trivium version " + string(run(t, nil, "sh", deployDir+"/release/version.sh"))
 	if got := string(run(t, nil, dir+"/trivium", "version")); got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -62,6 +64,7 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 func TestReleaseVersionsSort(t *testing.T) {
 	needDist(t)
 	dir := t.TempDir()
+
 	run(t, nil, "env", "--chdir", "../..", "cp", "--recursive", "--parents", "Makefile",
 		".ci/make", ".gitignore", "LICENSE", "README.md", "CHANGELOG.md",
 		"docs/guides/install.md", "cmd/trivium/deploy", "protocols/admin/console/static/lib/LICENSES.txt", dir)
@@ -89,9 +92,11 @@ func TestReleaseVersionsSort(t *testing.T) {
 		deb := strings.TrimSpace(string(run(t, nil, "dpkg-deb", "--field", oneFile(t, "dist/*.deb"), "Version")))
 		rpm := string(run(t, nil, "rpm", "--query", "--package", "--queryformat", "%{VERSION}", oneFile(t, "dist/*.rpm")))
 		t.Logf("deb %s, rpm %s", deb, rpm)
+
 		if want := strings.ReplaceAll(strings.TrimPrefix(step.tag, "v"), "-", "~"); want != "" && (deb != want || rpm != want) {
 			t.Errorf("versions of %s: got %s and %s, want %s", step.tag, deb, rpm, want)
 		}
+
 		if lastDeb != "" {
 			if err := exec.Command("dpkg", "--compare-versions", lastDeb, "lt", deb).Run(); err != nil {
 				t.Errorf("dpkg does not sort %s before %s: %v", lastDeb, deb, err)
@@ -101,6 +106,7 @@ func TestReleaseVersionsSort(t *testing.T) {
 				t.Errorf("rpm does not sort %s before %s: got %s", lastRPM, rpm, order)
 			}
 		}
+
 		lastDeb = deb
 		lastRPM = rpm
 	}

@@ -129,6 +129,7 @@ func helm(t *testing.T, values string) []string {
 		cache, _ := os.UserCacheDir()
 		path, err = exec.LookPath(filepath.Join(cache, "trivium", "helm", "bin", "helm"))
 	}
+
 	if err != nil {
 		harness.Missing(t, "helm")
 	}
@@ -150,6 +151,7 @@ func render(t *testing.T, values string) *release {
 		"definitions.json": "{}",
 		"ca.pem":           read(t, authority.CA),
 	})
+
 	for dec := yaml.NewDecoder(bytes.NewReader(run(t, nil, helm(t, values)...))); ; {
 		var m manifest
 		err := dec.Decode(&m)
@@ -213,10 +215,12 @@ func (r *release) volumeFiles(name string) map[string]string {
 func (r *release) create(c container, ordinal int) (root string, env, argv []string) {
 	r.t.Helper()
 	root = r.t.TempDir()
+
 	fields := map[string]string{
 		"metadata.labels['apps.kubernetes.io/pod-index']": strconv.Itoa(ordinal),
 		"metadata.labels['topology.kubernetes.io/zone']":  "zone-" + strconv.Itoa(ordinal),
 	}
+
 	var variables []string // pairs of $(NAME) and value
 	expand := func(text string) string { return strings.NewReplacer(variables...).Replace(text) }
 	for _, v := range c.Env {
@@ -227,6 +231,7 @@ func (r *release) create(c container, ordinal int) (root string, env, argv []str
 		variables = append(variables, "$("+v.Name+")", value)
 		env = append(env, v.Name+"="+value)
 	}
+
 	for _, m := range c.VolumeMounts {
 		only := m.SubPath + expand(m.SubPathExpr)
 		for name, text := range r.volumeFiles(m.Name) {
@@ -238,6 +243,7 @@ func (r *release) create(c container, ordinal int) (root string, env, argv []str
 			}
 		}
 	}
+
 	argv = []string{harness.Binary(r.t)}
 	for _, arg := range c.Args {
 		argv = append(argv, chroot(root, arg))

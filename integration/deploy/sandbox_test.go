@@ -140,6 +140,7 @@ func withChannel(t *testing.T, at harness.Addresses, use func(ch *amqp.Channel, 
 	conn, err := amqp.Dial(fmt.Sprintf("amqp://%s:%s@%s/", harness.ClusterUser, harness.ClusterPassword, at.AMQP))
 	harness.Must(t, err)
 	defer conn.Close() // which requeues
+
 	ch, err := conn.Channel()
 	harness.Must(t, err)
 	harness.Must(t, ch.Confirm(false))

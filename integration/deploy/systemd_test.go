@@ -46,6 +46,7 @@ func TestSystemdPackageLifecycle(t *testing.T) {
 				t.Errorf("after an upgrade: got %s and\n%s\nwant %s and the edited configuration",
 					after, read(t, packagedConfig), before)
 			}
+
 			sh(t, "systemctl stop trivium; %s", p.install)
 			wantFailure(t, "inactive", "systemctl is-active trivium")
 

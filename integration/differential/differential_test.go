@@ -48,6 +48,7 @@ func TestSequencesMatchRabbitMQ(t *testing.T) {
 				if attempt >= *attempts {
 					t.Fatalf("%v\nsteps, with RabbitMQ's results:%s", err, trace)
 				}
+
 				reruns.Add(1)
 				t.Logf("rerunning at a slower pace: %v", err)
 			}

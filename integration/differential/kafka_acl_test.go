@@ -54,6 +54,7 @@ func TestACLsMatchKafka(t *testing.T) {
 		Properties: slices.Concat(kafkaProperties, authorizerProperties),
 		JVM:        harness.SmallJVM,
 	}
+
 	kafka := harness.StartKafkaCluster(t, config).Nodes[0].Kafka
 	trivium := harness.Start(t)
 	for user, pattern := range map[string]string{aclUser: "^$", patternUser: ".*"} {
@@ -192,6 +193,7 @@ func (r *aclRun) randomACLs() *kmsg.CreateACLsRequest {
 			PermissionType:      kmsg.ACLPermissionTypeAllow,
 		})
 	}
+
 	onCluster := r.rand.IntN(4) == 0
 	for range 5 + r.rand.IntN(60) {
 		req.Creations = append(req.Creations, r.randomACL(onCluster))
@@ -229,6 +231,7 @@ func (r *aclRun) describeACLs(f kmsg.DeleteACLsRequestFilter) (list []string) {
 		Operation:           f.Operation,
 		PermissionType:      f.PermissionType,
 	})
+
 	harness.Must(r.t, kerr.ErrorForCode(resp.ErrorCode))
 	for _, res := range resp.Resources {
 		for _, acl := range res.ACLs {
@@ -236,6 +239,7 @@ func (r *aclRun) describeACLs(f kmsg.DeleteACLsRequestFilter) (list []string) {
 				acl.Operation, res.ResourceType, res.ResourcePatternType, res.ResourceName))
 		}
 	}
+
 	for i := range list {
 		list[i] = strings.TrimSpace(list[i])
 	}
@@ -305,6 +309,7 @@ func (r *aclRun) probe(user string) {
 		Operation:           anyACL.Operation,
 		PermissionType:      anyACL.PermissionType,
 	}
+
 	r.verdict(user+" DescribeAcls", call[*kmsg.DescribeACLsResponse](c, acls).ErrorCode)
 	for _, topic := range []string{missingTopic, doomedTopic} {
 		deletion := &kmsg.DeleteTopicsRequest{Version: 5, TopicNames: []string{topic}, TimeoutMillis: 30_000}
@@ -326,6 +331,7 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 		IncludeTopicAuthorizedOperations: true,
 		Topics:                           []kmsg.MetadataRequestTopic{{Topic: &topic}},
 	}).Topics[0]
+
 	verdict("Metadata", metadata.ErrorCode)
 	if metadata.ErrorCode == 0 {
 		r.note("operations %b", metadata.AuthorizedOperations)
@@ -340,6 +346,7 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 			{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
 		},
 	}).Topics[0].Partitions[0].ErrorCode)
+
 	verdict("Fetch", call[*kmsg.FetchResponse](c, &kmsg.FetchRequest{
 		Version:      11,
 		ReplicaID:    -1,
@@ -349,6 +356,7 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 			{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{{CurrentLeaderEpoch: -1, PartitionMaxBytes: 1}}},
 		},
 	}).Topics[0].Partitions[0].ErrorCode)
+
 	verdict("ListOffsets", call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{
 		Version:   6,
 		ReplicaID: -1,
@@ -356,6 +364,7 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 			{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: -1}}},
 		},
 	}).Topics[0].Partitions[0].ErrorCode)
+
 	verdict("OffsetForLeaderEpoch",
 		call[*kmsg.OffsetForLeaderEpochResponse](c, &kmsg.OffsetForLeaderEpochRequest{
 			Version:   4,
@@ -365,6 +374,7 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 				Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: -1}},
 			}},
 		}).Topics[0].Partitions[0].ErrorCode)
+
 	verdict("DescribeProducers", call[*kmsg.DescribeProducersResponse](c, &kmsg.DescribeProducersRequest{
 		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0}}},
 	}).Topics[0].Partitions[0].ErrorCode)
@@ -376,12 +386,14 @@ func (r *aclRun) probeTopic(c *kafkaConn, user, topic string) {
 			Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}},
 		}},
 	}).Topics[0].Partitions[0].ErrorCode)
+
 	verdict("CreateTopics", call[*kmsg.CreateTopicsResponse](c, &kmsg.CreateTopicsRequest{
 		Version:       5,
 		ValidateOnly:  true,
 		TimeoutMillis: 30_000,
 		Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
 	}).Topics[0].ErrorCode)
+
 	verdict("CreatePartitions", call[*kmsg.CreatePartitionsResponse](c, &kmsg.CreatePartitionsRequest{
 		Version:       3,
 		ValidateOnly:  true,
@@ -439,6 +451,7 @@ func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 		Groups:                      []string{group},
 		IncludeAuthorizedOperations: true,
 	}).Groups[0]
+
 	verdict("DescribeGroups", described.ErrorCode)
 	if described.ErrorCode == 0 {
 		r.note("operations %b", described.AuthorizedOperations)
@@ -453,6 +466,7 @@ func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 		RequireStable: r.rarely(),
 		Topics:        []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
 	})
+
 	if fetched.ErrorCode == 0 {
 		fetched.ErrorCode = fetched.Topics[0].Partitions[0].ErrorCode
 	}
@@ -462,6 +476,7 @@ func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 		Group:  group,
 		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}},
 	})
+
 	if deleted.ErrorCode == 0 {
 		deleted.ErrorCode = deleted.Topics[0].Partitions[0].ErrorCode
 	}
@@ -484,6 +499,7 @@ func (r *aclRun) probeShareGroup(c *kafkaConn, user, group, topic string) {
 			{GroupID: group, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: topic, Partitions: []int32{0}}}},
 		},
 	}).Groups[0]
+
 	if offsets.ErrorCode == 0 {
 		offsets.ErrorCode = offsets.Topics[0].Partitions[0].ErrorCode
 	}
@@ -509,17 +525,20 @@ func (r *aclRun) probeTransactionalID(c *kafkaConn, user, id, group string) {
 		ProducerID:               -1,
 		ProducerEpoch:            -1,
 	}).ErrorCode)
+
 	verdict("AddOffsetsToTxn "+group, call[*kmsg.AddOffsetsToTxnResponse](c, &kmsg.AddOffsetsToTxnRequest{
 		Version:         3,
 		TransactionalID: id,
 		ProducerID:      1 << 40,
 		Group:           group,
 	}).ErrorCode)
+
 	verdict("EndTxn", call[*kmsg.EndTxnResponse](c, &kmsg.EndTxnRequest{
 		Version:         3,
 		TransactionalID: id,
 		ProducerID:      1 << 40,
 	}).ErrorCode)
+
 	verdict("DescribeTransactions",
 		call[*kmsg.DescribeTransactionsResponse](c,
 			&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).TransactionStates[0].ErrorCode)
@@ -532,6 +551,7 @@ func checkOtherProtocols(t *testing.T, at harness.Addresses, kafka *aclRun) {
 		conn, err := amqp.Dial("amqp://" + user + ":guest@" + at.AMQP)
 		harness.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
+
 		overAMQP := func(fn func(*amqp.Channel) error) bool {
 			ch, err := conn.Channel()
 			harness.Must(t, err)

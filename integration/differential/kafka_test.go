@@ -35,6 +35,7 @@ func TestSequencesMatchKafka(t *testing.T) {
 		config := harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: 1, Properties: kafkaProperties, JVM: harness.SmallJVM}
 		kafka = harness.StartKafkaCluster(t, config).Nodes[0].Kafka
 	}
+
 	trivium := harness.Start(t).Kafka
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		sequence := kafkaSequences[seed%uint64(len(kafkaSequences))]

@@ -86,6 +86,7 @@ func effectivePolicies(t *testing.T, api harness.API, onlyActing bool) string {
 		})
 		lines = append(lines, fmt.Sprintf("\n%s (%s): %q %q %v", q.Name, q.Type, q.Policy, q.Operator, definition))
 	}
+
 	slices.Sort(lines)
 	return fmt.Sprint(lines)
 }
@@ -129,6 +130,7 @@ func TestEffectivePoliciesMatchRabbitMQ(t *testing.T) {
 	wait.For(t, "RabbitMQ to have booted", func() bool {
 		return run.rabbitMQ.Status(t, http.MethodGet, "vhosts/%2F") == http.StatusOK
 	})
+
 	run.do(t, http.MethodPut, "vhosts/choice", object{"default_queue_type": "quorum"})
 	run.do(t, http.MethodPut, "permissions/choice/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	run.do(t, http.MethodPut, "queues/choice/a.default", object{"durable": true})

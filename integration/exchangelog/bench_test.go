@@ -35,6 +35,7 @@ func BenchmarkLoggedExchange(b *testing.B) {
 		rates = append(rates, rate)
 		ratios = append(ratios, rate/plain)
 	}
+
 	slices.Sort(ratios)
 	slices.Sort(rates)
 	ratio := ratios[benchRounds/2]

@@ -43,6 +43,7 @@ func TestMandatoryMessageIsReturnedAndLoggedBeforeItsConfirm(t *testing.T) {
 		}
 		<-returns
 	}
+
 	response := a.Must(t, "POST", "exchanges/%2F/"+x+"/publish",
 		object{"routing_key": "k", "payload": "", "payload_encoding": "string", "properties": object{}})
 	if _, total := a.ends(x + ".log"); !strings.Contains(response, "false") || total != 21 {
@@ -61,6 +62,7 @@ func TestAlternateAndBoundExchangesAreLoggedOnce(t *testing.T) {
 	queue := boundQueue(t, ch, bound, "", nil)
 	publish(t, ch, x, "k", "a")
 	publish(t, ch, bound, "k", "b")
+
 	expectMessage(t, ch, queue, "a")
 	a.expectLog(x+".log", "k=a", "k=b")
 	a.expectLog(alternate+".log", "k=a", "k=b")
@@ -77,6 +79,7 @@ func TestDeadLetterIsLoggedOnceAcrossRetries(t *testing.T) {
 		"x-dead-letter-strategy":    "at-least-once",
 		"x-overflow":                "reject-publish",
 	})
+
 	publish(t, ch, "", source, "a")
 	a.expectLog(x+".log", "dead=a")
 	expectMessage(t, ch, boundQueue(t, ch, x, "", nil), "a")
@@ -91,6 +94,7 @@ func TestDelayedMessageIsLoggedOnceAtPublish(t *testing.T) {
 	queue := boundQueue(t, ch, next, "", nil)
 	harness.PublishConfirmed(t, ch, x, "k", amqp.Publishing{Body: []byte("late"), Headers: amqp.Table{"x-delay": 3_600_000}})
 	harness.PublishConfirmed(t, ch, x, "k", amqp.Publishing{Body: []byte("soon"), Headers: amqp.Table{"x-delay": 50}})
+
 	expectMessage(t, ch, queue, "soon")
 	a.expectLog(x+".log", "k=late", "k=soon")
 	a.expectLog(next+".log", "k=soon")
@@ -118,6 +122,7 @@ func TestMQTTPublishIsLoggedWithinTheUsersTopicPermissions(t *testing.T) {
 			t.Fatalf("%s: got PUBACK %#x after %d records, want 0x10 after %d", topic, ack.ReasonCode, total, 1+i/3)
 		}
 	}
+
 	a.expectLog("amq.topic.log", "open/a=v", "open/b=v")
 	if got := a.withheld() - before; got != 2 {
 		t.Fatalf("withheld messages: got %d, want 2", got)
@@ -134,6 +139,7 @@ func TestSubscribersToTheTopicNameGetMessagesButAreNoRoute(t *testing.T) {
 		})
 		harness.WaitToken(t, c.Subscribe(filter, 1, nil))
 	}
+
 	returns := ch.NotifyReturn(make(chan amqp.Return, 1))
 	harness.Must(t, ch.Publish(x, "k", true, false, amqp.Publishing{Body: []byte("a")}))
 	harness.Receive(t, returns)
@@ -156,6 +162,7 @@ func TestEmptyRoutingKeyUsesSeveralPartitions(t *testing.T) {
 	for range 10 {
 		harness.PublishConfirmed(t, ch, x, "", amqp.Publishing{Body: body, Headers: amqp.Table{"x-deduplication-id": "same"}})
 	}
+
 	if ends, total := a.ends(x + ".log"); total != 61 || len(ends) != 3 || slices.Contains(ends, 0) {
 		t.Fatalf("records per partition: got %v, want 61 in all three", ends)
 	}
@@ -168,9 +175,11 @@ func TestPermissionsAndNames(t *testing.T) {
 	for _, p := range [][3]string{{"", ".*", ".*"}, {".*", "", ".*"}, {".*", ".*", `\.log$`}} {
 		a.addUser(p[0], p[1], p[2]).Expect(t, http.StatusUnauthorized, "PUT", logPath(x), nil)
 	}
+
 	a.Expect(t, http.StatusUnauthorized, "PUT", logPath("amq.default"), nil)
 	a.Expect(t, http.StatusNotFound, "PUT", logPath("missing"), nil)
 	a.Expect(t, http.StatusBadRequest, "PUT", logPath(x), object{"topic": boundQueue(t, ch, x, "", nil)})
+
 	provisional := harness.Name("q")
 	publish(t, ch, "", provisional, "")
 	a.Expect(t, http.StatusBadRequest, "PUT", logPath(x), object{"topic": provisional})
@@ -188,6 +197,7 @@ func TestPermissionsAndNames(t *testing.T) {
 		t.Fatalf("log of a deleted user: got %s, want the state blocked", info)
 	}
 	a.Expect(t, http.StatusNoContent, "PUT", logPath(x), nil)
+
 	publish(t, ch, x, "k", "b")
 	a.expectLog(x+".log", "k=a", "k=b")
 }
@@ -222,6 +232,7 @@ func TestCommandLineDefinitionsAndRestart(t *testing.T) {
 	command := []string{"exchange", "log", "amq.fanout", "--url", "http://" + shared.HTTP, "-t", vhost}
 	harness.ExpectOutput(t, 0,
 		append(command, "--topic", "history", "--partitions", "2", "--retention", "1h"), "history", "3600000")
+
 	a.Must(t, "PUT", "queues/"+vhost+"/history", object{"durable": true})
 	definitions := json.RawMessage(a.Must(t, "GET", "definitions/"+vhost, nil))
 	harness.ExpectOutput(t, 0, append(command, "--off"))
@@ -233,6 +244,7 @@ func TestCommandLineDefinitionsAndRestart(t *testing.T) {
 	b.Stop()
 	b.Run()
 	publish(t, channel(t, b.Addresses), "amq.fanout", "k", "a")
+
 	imported.expectLog("history", "k=a")
 	if ends, _ := imported.ends("history"); len(ends) != 2 {
 		t.Fatalf("partitions: got %d, want 2", len(ends))

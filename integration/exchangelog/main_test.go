@@ -62,6 +62,7 @@ func (a api) ends(topic string) (ends []int, total int) {
 			End int `json:"end_offset"`
 		} `json:"partition_details"`
 	}
+
 	a.Get(a.t, "topics/%2F/"+topic, &info)
 	for _, p := range info.Partitions {
 		ends = append(ends, p.End)
@@ -81,6 +82,7 @@ func (a api) expectLog(topic string, want ...string) {
 	for _, r := range records {
 		got = append(got, string(r.Key)+"="+string(r.Value))
 	}
+
 	if _, total := a.ends(topic); !slices.Equal(got, want) || total != len(want) {
 		a.t.Fatalf("topic %s: got %q of %d records, want %q", topic, got, total, want)
 	}
@@ -96,6 +98,7 @@ func (a api) withheld() int {
 			return n
 		}
 	}
+
 	a.t.Fatal("the metric of withheld messages is missing")
 	return 0
 }

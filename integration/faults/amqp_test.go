@@ -27,6 +27,7 @@ func (s *fixture) rawDial() *raw {
 	nc, err := net.DialTimeout("tcp", s.AMQP, harness.Timeout)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = nc.Close() })
+
 	must(s.t, nc.SetDeadline(time.Now().Add(6*harness.Timeout)))
 	r := &raw{t: s.t, nc: nc, frames: wire.NewFrameReader(nc, frameMax)}
 	r.bytes([]byte(wire.ProtocolHeader))

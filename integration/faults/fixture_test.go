@@ -39,6 +39,7 @@ type fixture struct {
 func newFixture(t *testing.T, growth int64, args ...string) *fixture {
 	t.Helper()
 	slow.Skip(t)
+
 	s := &fixture{Broker: harness.Start(t, args...), t: t}
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, kept)
@@ -59,6 +60,7 @@ func newFixture(t *testing.T, growth int64, args ...string) *fixture {
 				t.Errorf("memory grew by %d bytes, more than %d", grown, growth)
 			}
 		}
+
 		s.checkNoErrorLogs()
 		s.Kill()
 		s.Run()
@@ -79,12 +81,14 @@ func (s *fixture) checkNoErrorLogs() {
 func (s *fixture) still(queue string, n int) {
 	s.t.Helper()
 	_, ch := s.DialAMQP(s.t)
+
 	for i := range n {
 		d, ok, err := ch.Get(queue, true)
 		if err != nil || !ok || string(d.Body) != strconv.Itoa(i) {
 			s.t.Fatalf("%s: message %d is %q, %v, %v", queue, i, d.Body, ok, err)
 		}
 	}
+
 	if d, ok, err := ch.Get(queue, true); err != nil || ok {
 		s.t.Fatalf("%s: one message more: %q, %v", queue, d.Body, err)
 	}
@@ -122,6 +126,7 @@ func newPair(t *testing.T, at harness.Addresses) *pair {
 		defer close(p.done)
 		tick := time.NewTicker(5 * time.Millisecond)
 		defer tick.Stop()
+
 		for ; p.err == nil; p.n++ {
 			select {
 			case <-p.stop:
@@ -131,6 +136,7 @@ func newPair(t *testing.T, at harness.Addresses) *pair {
 				<-tick.C
 			case <-tick.C:
 			}
+
 			began := time.Now()
 			p.err = p.turn(out, queue, deliveries)
 			p.slowest = max(p.slowest, time.Since(began))
@@ -144,6 +150,7 @@ func (p *pair) turn(out *amqp.Channel, queue string, deliveries <-chan amqp.Deli
 		DeliveryMode: 2,
 		Body:         []byte(strconv.Itoa(p.n)),
 	})
+
 	if err != nil {
 		return err
 	}
@@ -157,6 +164,7 @@ func (p *pair) turn(out *amqp.Channel, queue string, deliveries <-chan amqp.Deli
 	case <-late.C:
 		return errors.New("no confirm came")
 	}
+
 	select {
 	case d := <-deliveries:
 		if string(d.Body) != strconv.Itoa(p.n) || d.Redelivered {

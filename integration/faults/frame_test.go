@@ -18,6 +18,7 @@ func TestBadFrameEnd(t *testing.T) {
 		send[len(send)-1] = end
 		s.refused(501, refusal{fmt.Sprint("end ", end), send, fmt.Sprintf("invalid_frame_end_marker,%d", end)})
 	}
+
 	if n := s.count(kept); n != keptSize {
 		t.Errorf("%d messages: something was read after the fault", n)
 	}
@@ -32,6 +33,7 @@ func TestFrameTooLarge(t *testing.T) {
 		r.bytes(claim(size))
 		r.closed(501, fmt.Sprintf("{frame_too_large,%d,32760}", size))
 	}
+
 	for _, size := range []uint32{frameMax + 1, 1<<31 - 1, 1<<32 - 1} {
 		for range 20 {
 			r := s.rawOpen(0)
@@ -39,10 +41,12 @@ func TestFrameTooLarge(t *testing.T) {
 			r.closed(501, fmt.Sprintf("{frame_too_large,%d,131064}", size))
 		}
 	}
+
 	for range 200 {
 		s.rawDial().bytes(claim(8000))
 		s.rawOpen(0).bytes(claim(frameMax - 8))
 	}
+
 	// As in RabbitMQ, the eight framing octets may exceed the limit.
 	r := s.rawOpen(0)
 	r.send(1, &wire.QueueDeclare{Queue: "slack"})
@@ -97,6 +101,7 @@ func TestUnexpectedFrames(t *testing.T) {
 		refusal{"second header", join(publish, header(60, 1, 5, 0), header(60, 1, 5, 0)), "expected content body"},
 		refusal{"content on channel 0", frame(2, 0, []byte{0, 60}), ""},
 	)
+
 	if n := s.count(kept); n != keptSize {
 		t.Errorf("queue length changed to %d", n)
 	}
@@ -112,6 +117,7 @@ func TestAnnouncedBodies(t *testing.T) {
 			"exceeds the limit of 536870912",
 		})
 	}
+
 	var silent []*raw // until the end of the test
 	for range 50 {
 		r := s.rawOpen(0)
@@ -125,6 +131,7 @@ func TestAnnouncedBodies(t *testing.T) {
 		}
 		silent = append(silent, r)
 	}
+
 	r := s.rawOpen(0)
 	const size = 16<<20 + 1 // one byte over the limit: skipped with an error
 	r.bytes(join(publish, header(60, 1, size, 0)))
@@ -137,6 +144,7 @@ func TestAnnouncedBodies(t *testing.T) {
 	for _, r := range silent {
 		_ = r.nc.Close()
 	}
+
 	if n := s.count(kept); n != keptSize {
 		t.Errorf("queue has %d messages: a partial message was stored", n)
 	}
@@ -164,12 +172,14 @@ func TestBodyFrames(t *testing.T) {
 			"empty body frames",
 		},
 	)
+
 	empty := method(&wire.BasicPublish{RoutingKey: "empty"})
 	s.refused(505, refusal{
 		"body of an empty content",
 		join(empty, header(60, 1, 0, 0), frame(3, 1, nil)),
 		"expected method frame",
 	})
+
 	if n := s.count(kept); n != keptSize {
 		t.Errorf("unexpected queue length %d", n)
 	}

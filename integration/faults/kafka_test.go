@@ -79,6 +79,7 @@ func request(key, version int16, body ...byte) []byte {
 func (s *fixture) log(name string) func() int64 {
 	s.t.Helper()
 	admin := kadm.NewClient(s.DialKafka(s.t))
+
 	_, err := admin.CreateTopic(s.t.Context(), 1, 1, nil, name)
 	must(s.t, err)
 	return func() int64 {
@@ -111,6 +112,7 @@ func fixBatchHeader(b []byte) []byte {
 func (p *producer) produce(topic string, acks int16, batch []byte) kmsg.ProduceResponseTopicPartition {
 	p.t.Helper()
 	req := kmsg.NewPtrProduceRequest()
+
 	req.Version = 9
 	req.Acks = acks
 	req.TimeoutMillis = 10_000
@@ -174,6 +176,7 @@ func TestKafkaCounts(t *testing.T) {
 			p.closed()
 		})
 	}
+
 	// The smallest elements in the largest request, from many at once.
 	end := make(chan error)
 	const clients = 16
@@ -188,6 +191,7 @@ func TestKafkaCounts(t *testing.T) {
 			end <- err
 		}()
 	}
+
 	for range clients {
 		must(t, <-end)
 	}
@@ -198,6 +202,7 @@ func TestKafkaCounts(t *testing.T) {
 	p.send(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1))
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.Version = 12
+
 	if err := resp.ReadFrom(p.answer()[1:]); err != nil || len(resp.Brokers) != 1 {
 		t.Errorf("with tags from the future: %+v, %v", resp, err)
 	}
@@ -237,6 +242,7 @@ func TestMalformedBatches(t *testing.T) {
 		fn(b)
 		return fixBatchHeader(b)
 	}
+
 	broken := batch("one")
 	broken[len(broken)-1] ^= 1
 	for name, c := range map[string]struct {
@@ -266,6 +272,7 @@ func TestMalformedBatches(t *testing.T) {
 			t.Errorf("%s: error %d, offset %d; want %d", name, got.ErrorCode, got.BaseOffset, c.want)
 		}
 	}
+
 	if n := end(); n != 0 {
 		t.Errorf("%d records were stored", n)
 	}
@@ -289,10 +296,12 @@ func pack(t *testing.T, codec record.Codec, content []byte, times int) []byte {
 		w = lz4.NewWriter(&packed)
 	}
 	must(t, err)
+
 	for range times {
 		_, err := w.Write(content)
 		must(t, err)
 	}
+
 	must(t, w.Close())
 	b := append(batch("x")[:record.HeaderSize], packed.Bytes()...)
 	b[22] = b[22]&^7 | byte(codec)
@@ -317,6 +326,7 @@ func TestDecompressionBombs(t *testing.T) {
 		"lz4":     {pack(t, record.Lz4, zeros, 100), []int16{10, 87}},
 		"headers": {pack(t, record.Zstd, many, 1), []int16{10, 87}},
 	}
+
 	for name, bomb := range bombs {
 		t.Logf("%s: %d bytes", name, len(bomb.batch))
 		const clients = 12
@@ -325,6 +335,7 @@ func TestDecompressionBombs(t *testing.T) {
 			p := s.producer()
 			go func() { codes <- p.produce("bombs", -1, bomb.batch).ErrorCode }()
 		}
+
 		for range clients {
 			code := harness.Receive(t, codes)
 			if !slices.Contains(bomb.codes, code) {
@@ -332,6 +343,7 @@ func TestDecompressionBombs(t *testing.T) {
 			}
 		}
 	}
+
 	if n := end(); n != 0 {
 		t.Errorf("%d records were stored", n)
 	}

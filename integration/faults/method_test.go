@@ -41,6 +41,7 @@ func TestChannelState(t *testing.T) {
 		refusal{"second open", method(&wire.ChannelOpen{}), "second 'channel.open' seen"},
 		refusal{"open of channel 0", wire.AppendMethod(nil, 0, &wire.ChannelOpen{}), ""},
 	)
+
 	r := s.rawOpen(0)
 	r.send(1, &wire.ChannelClose{})
 	want[wire.ChannelCloseOk](r)
@@ -56,6 +57,7 @@ func TestChannelNumbers(t *testing.T) {
 		refusal{"one too high", wire.AppendMethod(nil, 2048, &wire.ChannelOpen{}), "channel_max (2047)"},
 		refusal{"highest", wire.AppendMethod(nil, 65535, &wire.ChannelOpen{}), "channel_max (2047)"},
 	)
+
 	var all []byte
 	for channel := range uint16(2046) {
 		all = wire.AppendMethod(all, channel+2, &wire.ChannelOpen{})
@@ -67,6 +69,7 @@ func TestChannelNumbers(t *testing.T) {
 			want[wire.ChannelOpenOk](r)
 		}
 	}
+
 	r := s.rawOpen(0)
 	all = all[:0]
 	for channel := uint16(2); channel != 0; channel++ {
@@ -106,6 +109,7 @@ func TestFieldTables(t *testing.T) {
 		b := append([]byte{0, 50, 0, 10, 0, 0, 1, 'q', 0}, table...)
 		return frame(1, 1, b)
 	}
+
 	sized := func(content string) []byte {
 		return append(binary.BigEndian.AppendUint32(nil, uint32(len(content))), content...)
 	}
@@ -127,6 +131,7 @@ func TestFieldTables(t *testing.T) {
 		refusal{"unknown type in headers", join(publish, header(60, 1, 0, headersFlag, sized("\x01kZ")...)), "type tag"},
 		refusal{"key without value", arguments(sized("\x01k")), "malformed"},
 	)
+
 	many := bytes.Repeat([]byte{0, 'V'}, 65_000) // as many as fit into a frame
 	for range 20 {
 		r := s.rawOpen(0)
@@ -136,6 +141,7 @@ func TestFieldTables(t *testing.T) {
 		r.send(1, &wire.BasicQos{})
 		want[wire.BasicQosOk](r)
 	}
+
 	if n := s.count(kept); n != keptSize {
 		t.Errorf("queue length changed to %d", n)
 	}
@@ -146,6 +152,7 @@ func TestFieldTables(t *testing.T) {
 func TestHeadersComeBack(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	_, ch := s.DialAMQP(t)
+
 	harness.Declare(t, ch, "q")
 	for name, table := range map[string]wire.Table{
 		"deep": nested(fieldtable.MaxDepth-1, false),
@@ -159,6 +166,7 @@ func TestHeadersComeBack(t *testing.T) {
 		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 		want[wire.BasicGetOk](r)
 		fr, err := r.frames.Next()
+
 		if err != nil || !bytes.HasSuffix(fr.Payload, encoded) {
 			t.Errorf("%s: %v, % x, want % x", name, err, fr.Payload, encoded)
 		}
@@ -170,6 +178,7 @@ func TestHeadersComeBack(t *testing.T) {
 func TestRoutingCycles(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	_, ch := s.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q")
 	const ring = 5
@@ -181,6 +190,7 @@ func TestRoutingCycles(t *testing.T) {
 		must(t, ch.ExchangeBind(name(i+1), "", name(i), false, nil))
 		must(t, ch.QueueBind("q", "", name(i), false, nil))
 	}
+
 	must(t, ch.ExchangeBind(name(0), "", name(0), false, nil)) // and to itself
 	must(t, ch.ExchangeDeclare("this", "direct", true, false, false, false, amqp.Table{"alternate-exchange": "that"}))
 	must(t, ch.ExchangeDeclare("that", "direct", true, false, false, false, amqp.Table{"alternate-exchange": "this"}))

@@ -49,6 +49,7 @@ type malformed struct {
 func (s *fixture) ends(cases ...malformed) {
 	s.t.Helper()
 	watch := s.connected(fresh(wire.V5))
+
 	watch.Subscribe(wire.Filter{Name: "#", QoS: 0})
 	for _, c := range cases {
 		for _, version := range versions {
@@ -64,6 +65,7 @@ func (s *fixture) ends(cases ...malformed) {
 			})
 		}
 	}
+
 	watch.Send(wiretest.AppendPingreq(nil))
 	watch.Want(wire.Pingresp) // and no message
 }
@@ -100,6 +102,7 @@ func TestMQTTLengths(t *testing.T) {
 			return wire.AppendVarint([]byte{0x30}, 16<<20)
 		}, wire.PacketTooLarge},
 	)
+
 	for _, length := range []int{256 << 10, 1 << 20, 256<<20 - 1} { // of CONNECT: with its header more than 256 KiB
 		d := s.device(0)
 		d.Send(wire.AppendVarint([]byte{0x10}, length))
@@ -107,6 +110,7 @@ func TestMQTTLengths(t *testing.T) {
 			t.Errorf("CONNECT of %d bytes: packet %d % x", length, first>>4, body)
 		}
 	}
+
 	for range 200 { // announced, and silent
 		s.device(0).Send(wire.AppendVarint([]byte{0x10}, 60_000))
 		s.connected(fresh(wire.V5)).Send(wire.AppendVarint([]byte{0x32}, 16<<20-10))
@@ -158,6 +162,7 @@ func TestMalformedMQTTSubscribe(t *testing.T) {
 			wire.TopicFilterInvalid,
 		})
 	}
+
 	s.ends(append(bad,
 		malformed{"no filter", wire.V311, fixed(0x82, 2, 0, 1), wire.ProtocolError},
 		malformed{"no filter", wire.V5, fixed(0x82, 3, 0, 1, 0), wire.ProtocolError},
@@ -209,11 +214,13 @@ func TestMalformedMQTTProperties(t *testing.T) {
 			return append(wire.AppendVarint([]byte{0x82}, len(b)), b...)
 		}, wire.PacketTooLarge},
 	)
+
 	connect := func(properties ...byte) []byte {
 		b := append([]byte{0, 4, 'M', 'Q', 'T', 'T', 5, 2, 0, 60}, wire.AppendVarint(nil, len(properties))...)
 		b = append(append(b, properties...), 0, 1, 'a')
 		return append(wire.AppendVarint([]byte{0x10}, len(b)), b...)
 	}
+
 	for name, c := range map[string]struct {
 		send []byte
 		code byte
@@ -263,6 +270,7 @@ func TestReceiveMaximum(t *testing.T) {
 			watch.WantMessages(true, fmt.Sprint(id))
 		}
 	}
+
 	d.Send(packet(wire.V5, 2, uint16(flows+1), "flows", "one more"))
 	d.WantEnd(wire.ReceiveMaximumExceeded)
 	// The last one was not taken, and nothing was lost.
@@ -278,6 +286,7 @@ func TestTextIsKept(t *testing.T) {
 	d := s.connected(fresh(wire.V5))
 	d.Subscribe(wire.Filter{Name: "#", QoS: 0})
 	pub := s.connected(fresh(wire.V5))
+
 	for _, name := range names {
 		pub.Send(packet(wire.V5, 0, 0, name, "x"))
 		first, body := d.Next()
@@ -286,6 +295,7 @@ func TestTextIsKept(t *testing.T) {
 			t.Errorf("%q came as %q, %v", name, m.Topic, err)
 		}
 	}
+
 	pub.Send([]byte{0x30, 6, 0, 1, 't', 0x80, 0, 'x'}) // a length of properties in two bytes
 	pub.WantEnd(wire.MalformedPacket)
 }

@@ -24,6 +24,7 @@ import (
 func TestHalfOpen(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	_, ch := s.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "held")
 	for i := range 10 {
@@ -37,6 +38,7 @@ func TestHalfOpen(t *testing.T) {
 	gone.send(1, &amqpwire.BasicConsume{Queue: "held"})
 	want[amqpwire.BasicConsumeOk](gone)
 	wait.Equal(t, "all to be held", 0, func() int { return s.count("held") })
+
 	req := fresh(wire.V5)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: "wills", Payload: []byte("gone"), QoS: 1}
@@ -47,6 +49,7 @@ func TestHalfOpen(t *testing.T) {
 		t.Errorf("the will came after %v", took)
 	}
 	silent.WantEnd(wire.KeepAliveTimeout)
+
 	deliveries, err := ch.Consume("held", "", false, false, false, false, nil)
 	must(t, err)
 	for i := range 10 {
@@ -56,6 +59,7 @@ func TestHalfOpen(t *testing.T) {
 		}
 		must(t, d.Ack(false))
 	}
+
 	if took := time.Since(began); took < 1500*time.Millisecond || took > 10*time.Second {
 		t.Errorf("the messages came back after %v", took)
 	}
@@ -79,11 +83,13 @@ func TestSlowReaders(t *testing.T) {
 		want[amqpwire.BasicConsumeOk](r)
 		groups = append(groups, r)
 	}
+
 	for range readers {
 		d := s.connected(fresh(wire.V5))
 		must(t, d.Conn.(*net.TCPConn).SetReadBuffer(4096))
 		d.Subscribe(wire.Filter{Name: "long", QoS: 0})
 	}
+
 	p := s.producer()
 	for i := range batches {
 		values := make([]string, each)
@@ -94,9 +100,11 @@ func TestSlowReaders(t *testing.T) {
 			t.Fatalf("produce error code = %d, want 0", got.ErrorCode)
 		}
 	}
+
 	if n := end(); n != messages {
 		t.Errorf("log has %d records, want all that were produced", n)
 	}
+
 	for range readers { // fetches whose responses are never read
 		c := s.producer()
 		must(t, c.nc.(*net.TCPConn).SetReadBuffer(4096))
@@ -104,9 +112,11 @@ func TestSlowReaders(t *testing.T) {
 			c.send(fetch("long", int64(i*50)))
 		}
 	}
+
 	if s.Discards(t)["slow_subscriber"] == 0 {
 		t.Error("no QoS 0 message was counted as dropped")
 	}
+
 	last := make(chan error)
 	for _, r := range groups { // all at once, from the beginning
 		go func() { last <- r.sequence(messages) }()

@@ -18,6 +18,7 @@ func (c *clients) login(user, tenant string) (*amqp.Channel, error) {
 		Vhost: tenant,
 		SASL:  []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: "secret"}},
 	})
+
 	if err != nil {
 		return nil, err
 	}

@@ -75,6 +75,7 @@ func (q queue) has(bodies ...string) (first amqp.Delivery) {
 			first = d
 		}
 	}
+
 	if d, ok, err := q.ch.Get(q.name, false); ok || err != nil {
 		q.c.Errorf("%s has the further message %q, %v", q.name, d.Body, err)
 	}
@@ -133,6 +134,7 @@ var amqpStates = []state{
 			"x-dead-letter-exchange":    "",
 			"x-dead-letter-routing-key": dead.name,
 		}, "rejected", "failed")
+
 		c.must(q.get("rejected").Reject(false))
 		c.must(q.get("failed").Reject(true))
 		dead.get("rejected")
@@ -142,6 +144,7 @@ var amqpStates = []state{
 			"x-delayed-retry-min":  centuryMillis,
 			"x-order-by":           "header:key",
 		}, "waiting")
+
 		c.must(retry.get("waiting").Reject(true))
 		c.await("queues/%2F/retry@", `"messages_delayed":1,`)
 		retry.commit(1)

@@ -39,6 +39,7 @@ import (
 func sampleBatch(n int) []byte {
 	words := []string{"order", "paid", "sensor", "temperature", `{"id":`, "null", "2026-01-01", "}"}
 	rng := rand.NewPCG(1, 2)
+
 	var b record.Builder
 	for i := range n {
 		var value []byte
@@ -64,6 +65,7 @@ func TestFormatOfFiles(t *testing.T) {
 			Rand:        rand.NewChaCha8([32]byte{}),
 		})
 		harness.Must(t, err)
+
 		g := log.Group(3)
 		harness.Must(t, errors.Join(
 			g.SetUint64([]byte("CurrentTerm"), 2),
@@ -107,6 +109,7 @@ func TestFormatOfFiles(t *testing.T) {
 			Shared:        true,
 			LogAppendTime: true,
 		}
+
 		harness.Must(t, w.Append(batch, nil))
 		w.BeginRun(4)
 		w.SetCompacted(11, 3000)
@@ -172,6 +175,7 @@ func hello(t *testing.T) []byte {
 		},
 	})
 	defer mux.Close()
+
 	near, far := net.Pipe()
 	sent := make(chan []byte)
 	go func() {
@@ -180,6 +184,7 @@ func hello(t *testing.T) []byte {
 		_ = far.Close()
 		sent <- b[:n]
 	}()
+
 	dial := func(context.Context, string) (net.Conn, error) { return near, nil }
 	// nothing answers
 	_, _, _ = mux.DialWith(t.Context(), dial, "", transport.Hello{
@@ -213,6 +218,7 @@ func TestFormatOfCompactedBatches(t *testing.T) {
 				if record.BatchCodec(out) == record.None {
 					t.Errorf("%d records with %s: the result is not compressed", records, name)
 				}
+
 				sum := sha256.Sum256(out)
 				samples[fmt.Sprintf("SHA-256 of %d records with %s", records, name)] = sum[:]
 			}
@@ -256,6 +262,7 @@ func sampleSegment(t *testing.T, perBatch, noise int) []byte {
 			}
 			b.Append(&record.Record{Value: value, Timestamp: int64(i)})
 		}
+
 		batch := b.Finish(nil)
 		harness.Must(t, w.Append(batch, nil))
 		entries = append(entries, segment.Entry{
@@ -274,6 +281,7 @@ func sampleSegment(t *testing.T, perBatch, noise int) []byte {
 	harness.Must(t, w.EndRun())
 	_, _, err = w.Finish()
 	harness.Must(t, errors.Join(err, file.Close()))
+
 	if noise == 0 && w.Saved() == 0 {
 		t.Errorf("batches of %d records: the segment is not compressed", perBatch)
 	}
@@ -300,6 +308,7 @@ func TestFormatOfCatalog(t *testing.T) {
 		dir := Unpack(t, v, "node")
 		store, err := checkpoint.Open(vfs.OS(), filepath.Join(dir, "catalog"))
 		harness.Must(t, err)
+
 		_, payload, err := store.Latest()
 		harness.Must(t, err)
 		stored, err := io.ReadAll(payload)
@@ -307,6 +316,7 @@ func TestFormatOfCatalog(t *testing.T) {
 		state, err := catalog.Read(bytes.NewReader(stored))
 		harness.Must(t, err)
 		var written bytes.Buffer
+
 		if err := state.Write(&written); err != nil || !bytes.Equal(written.Bytes(), stored) {
 			t.Errorf("the catalog's snapshot has changed at cluster version %d (%v); %s", v, err, Advice)
 		}
@@ -323,6 +333,7 @@ func TestFormatOfCatalog(t *testing.T) {
 			if got := cmd.Append(nil); !bytes.Equal(got, e.Data) {
 				t.Errorf("catalog entry %d at cluster version %d: got %x, want %x; %s", e.Index, v, got, e.Data, Advice)
 			}
+
 			replayed, _, _ = cmd.Apply(replayed, e.Term) // a refused command changes nothing
 			if replayed.Revision() == state.Revision() {
 				written.Reset()
@@ -330,6 +341,7 @@ func TestFormatOfCatalog(t *testing.T) {
 			}
 			return nil
 		}))
+
 		for _, id := range log.Groups()[1:] {
 			store, err := checkpoint.Open(vfs.OS(), filepath.Join(dir, fmt.Sprint("group-", id), "checkpoints"))
 			harness.Must(t, err)
@@ -339,6 +351,7 @@ func TestFormatOfCatalog(t *testing.T) {
 					id, at, last, err)
 			}
 		}
+
 		harness.Must(t, log.Close())
 		if !matches {
 			t.Errorf("the catalog's log of cluster version %d no longer leads to its snapshot; %s", v, Advice)

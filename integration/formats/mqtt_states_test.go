@@ -24,6 +24,7 @@ func (c *clients) connect(base string, present bool, set ...func(*packets.Connec
 	conn, err := net.Dial("tcp", c.MQTT)
 	c.must(err)
 	c.Cleanup(func() { _ = conn.Close() })
+
 	p := packets.NewControlPacket(packets.Connect).(*packets.ConnectPacket)
 	p.ProtocolName, p.ProtocolVersion = "MQTT", 4
 	p.ClientIdentifier = c.name(base)
@@ -32,6 +33,7 @@ func (c *clients) connect(base string, present bool, set ...func(*packets.Connec
 	}
 	d := device{c, conn}
 	c.must(p.Write(conn))
+
 	if ack := expect[*packets.ConnackPacket](d); ack.ReturnCode != 0 || ack.SessionPresent != present {
 		c.Fatalf("CONNACK of %s: got %v, want session present %t", base, ack, present)
 	}
@@ -119,6 +121,7 @@ var mqttStates = []state{
 			FixedHeader: packets.FixedHeader{MessageType: packets.Pubrec},
 			MessageID:   d.receive("received").MessageID,
 		}).Write(d.conn))
+
 		expect[*packets.PubrelPacket](d)
 		c.connect("outbound-other", false).publish(topic, "sent", packets.FixedHeader{Qos: 2})
 		d.receive("sent")
@@ -133,6 +136,7 @@ var mqttStates = []state{
 				resent = append(resent, "PUBREL")
 			}
 		}
+
 		slices.Sort(resent)
 		c.want("resent packets", resent, "PUBLISH sent with QoS 2 and DUP true", "PUBREL")
 	}},

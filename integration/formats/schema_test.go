@@ -37,11 +37,13 @@ func TestFormatOfProtobufSchemas(t *testing.T) {
 			return nil
 		}))
 	}
+
 	if Writing() {
 		data, err := proto.MarshalOptions{Deterministic: true}.Marshal(current)
 		harness.Must(t, err)
 		Write(t, schemaFile, data)
 	}
+
 	stored := new(descriptorpb.FileDescriptorSet)
 	harness.Must(t, proto.Unmarshal(Read(t, version.Latest, schemaFile), stored))
 	Compare(t, version.Latest, "a protobuf schema", wireElements(current), wireElements(stored))
@@ -66,6 +68,7 @@ func wireElements(set *descriptorpb.FileDescriptorSet) (list []string) {
 			add(name, m.NestedType, m.EnumType)
 		}
 	}
+
 	for _, file := range set.File {
 		add(file.GetPackage(), file.MessageType, file.EnumType)
 		for _, s := range file.Service {
@@ -75,6 +78,7 @@ func wireElements(set *descriptorpb.FileDescriptorSet) (list []string) {
 			}
 		}
 	}
+
 	slices.Sort(list)
 	return list
 }

@@ -40,6 +40,7 @@ func checkLarge(t *testing.T, b *harness.Broker, messages int) {
 	harness.Must(t, q.ch.Qos(messages, 0, false))
 	deliveries, err := q.ch.Consume(q.name, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
 	harness.Must(t, err)
+
 	for i := range messages {
 		if d := harness.Receive(t, deliveries); !bytes.Equal(d.Body, largeMessage(i)) {
 			t.Fatalf("message %d: got %d bytes that begin with %.4x, want %d times %x", i, len(d.Body), d.Body, largeBody, i+1)
@@ -77,12 +78,14 @@ func tieredArguments(s3 *s3server.Server) []string {
 func writeTieredFixture(t *testing.T) {
 	s3 := s3server.Start(t)
 	b := harness.Start(t, tieredArguments(s3)...)
+
 	writeLarge(t, b, remoteMessages)
 	wait.Above(wait.Within(t, 6*harness.Timeout), "a segment is only in the bucket", 0, func() int {
 		summaries, _ := filepath.Glob(filepath.Join(b.Dir, "group-1", "segments", "*.runs"))
 		return len(summaries)
 	})
 	harness.ExpectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--bucket", "--rate", "0"})
+
 	b.Stop()
 	writeArchive(t, "tiered", readTree(t, b.Dir))
 	objects, store := map[string][]byte{}, s3.Store()
@@ -102,6 +105,7 @@ func TestReadsStoredBucket(t *testing.T) {
 			harness.Must(t, objectstore.PutBytes(t.Context(), store, key, data))
 		}
 		checkLarge(t, harness.Start(t, append(tieredArguments(s3), "--data", Unpack(t, v, "tiered"))...), remoteMessages)
+
 		dir := t.TempDir()
 		harness.ExpectOutput(t, 0, append([]string{"restore", "--backup", "latest", "--data", dir}, s3.Args()...))
 		checkLarge(t, harness.Start(t, append(tieredArguments(s3), "--data", dir)...), remoteMessages)

@@ -94,6 +94,7 @@ func (c *clients) await(path string, texts ...string) {
 			c.Logf("last response: %.2000s", answer)
 		}
 	}()
+
 	wait.For(wait.Within(c.T, 6*harness.Timeout), fmt.Sprintf("%s has %q", path, texts), func() bool {
 		var status int
 		status, answer = c.request(http.MethodGet, path, "")
@@ -118,11 +119,13 @@ func startNode(t *testing.T, binary, dir string) *harness.Broker {
 		_, _ = io.WriteString(w, "allow")
 	}))
 	t.Cleanup(backend.Close)
+
 	peers := ports.Address(t)
 	args := []string{
 		"--data", dir, "--cluster", peers, "--cluster-data-groups", "2", "--auth-http-tenants", "/",
 		"--backlog-age", century, "--kafka-transactional-id-expiry", century,
 	}
+
 	for _, kind := range []string{"user", "vhost", "resource", "topic"} {
 		args = append(args, "--auth-http-"+kind+"-path", backend.URL)
 	}
@@ -141,18 +144,21 @@ func populate(t *testing.T, b *harness.Broker, v version.Number) {
 			}
 		}
 	}
+
 	c := &clients{T: t, Addresses: b.Addresses}
 	wait.For(wait.Within(t, 6*harness.Timeout), "both data groups are ready", func() bool {
 		var status harness.Status
 		c.must(json.Unmarshal([]byte(c.api(http.MethodGet, "cluster", "")), &status))
 		return len(status.Groups) == 3 && status.Groups[2].Ready
 	})
+
 	write(checkpointed)
 	backUp(t, b) // writes the checkpoints of the data groups
 	wait.Above(wait.Within(t, 6*harness.Timeout), "the catalog has written its periodic checkpoint", 0, func() int {
 		files, _ := filepath.Glob(filepath.Join(b.Dir, "catalog", "*.ckpt"))
 		return len(files)
 	})
+
 	write(logged)
 	b.Kill()
 }
@@ -202,6 +208,7 @@ func TestRollback(t *testing.T) {
 	}
 	dir := t.TempDir()
 	old := startNode(t, *previous, dir)
+
 	var status struct {
 		Version version.Number `json:"cluster_version"`
 	}
@@ -221,6 +228,7 @@ func TestWriteFixtures(t *testing.T) {
 	if exec.Command("git", "rev-parse", "--quiet", "--verify", "refs/tags/"+tag).Run() == nil {
 		t.Fatalf("cluster version %d was released as %s, so its formats are final; add a version", version.Latest, tag)
 	}
+
 	t.Run("states", func(t *testing.T) {
 		dir := t.TempDir()
 		b := startNode(t, harness.Binary(t), dir)
@@ -229,6 +237,7 @@ func TestWriteFixtures(t *testing.T) {
 		b.Run()
 		writeArchive(t, "backup", readTree(t, backUp(t, b)))
 	})
+
 	t.Run("linked", writeLinkedFixture)
 	t.Run("tiered", writeTieredFixture)
 }
@@ -240,6 +249,7 @@ func writeArchive(t *testing.T, name string, files map[string][]byte) {
 	stream, err := zstd.NewWriter(&out, zstd.WithEncoderLevel(zstd.SpeedBetterCompression))
 	harness.Must(t, err)
 	w := tar.NewWriter(stream)
+
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		if strings.HasPrefix(file, "kv/") || file == "lock" {
 			continue
@@ -247,10 +257,12 @@ func writeArchive(t *testing.T, name string, files map[string][]byte) {
 		if local := filepath.Join(os.TempDir(), "Test"); bytes.Contains(files[file], []byte(local)) {
 			t.Errorf("%s of %s contains a path below %s", file, name, local)
 		}
+
 		harness.Must(t, w.WriteHeader(&tar.Header{Name: file, Mode: 0o600, Size: int64(len(files[file]))}))
 		_, err := w.Write(files[file])
 		harness.Must(t, err)
 	}
+
 	harness.Must(t, w.Close())
 	harness.Must(t, stream.Close())
 	Write(t, name+".tar.zst", out.Bytes())

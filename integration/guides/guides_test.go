@@ -63,15 +63,18 @@ func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 	slow.Skip(t)
 	harness.NeedProgram(t, "bash", "curl", "openssl", "kcat", "mosquitto",
 		"mosquitto_passwd", "mosquitto_pub", "mosquitto_sub", "mosquitto_rr")
+
 	for _, module := range []string{"pika", "paho.mqtt", "confluent_kafka", "flask"} {
 		harness.NeedPython(t, module)
 	}
 	root, err := filepath.Abs("../..")
 	harness.Must(t, err)
 	guides := numberedGuide.FindAllStringSubmatch(read(t, root, "docs/README.md"), -1)
+
 	if len(guides) == 0 {
 		t.Fatal("docs/README.md has no numbered guides")
 	}
+
 	s3 := s3server.Start(t)
 	n := startNode(t)
 	n.s3 = s3
@@ -84,6 +87,7 @@ func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 		}
 		n.run(t, steps)
 	}
+
 	for _, guide := range guides {
 		passed := t.Run(filepath.Base(guide[1]), func(t *testing.T) {
 			n.follow(t, read(t, root, "docs", guide[1]))
@@ -144,6 +148,7 @@ func startNode(t *testing.T) *node {
 		provider: harness.NewProvider(t),
 		settings: map[string]map[string]any{},
 	}
+
 	n.provider.Start()
 	t.Chdir(t.TempDir())
 	n.Broker = harness.StartBinary(t, n.binary)
@@ -182,12 +187,14 @@ func (n *node) configure(t *testing.T, settings string) {
 		store["endpoint"] = n.s3.Endpoint
 		delete(store, "region")
 	}
+
 	for name, section := range sections {
 		if n.settings[name] == nil {
 			n.settings[name] = map[string]any{}
 		}
 		maps.Copy(n.settings[name], section)
 	}
+
 	text, err := yaml.Marshal(n.settings)
 	harness.Must(t, err)
 	harness.Must(t, os.WriteFile(configFile, text, 0o600))
@@ -322,6 +329,7 @@ func matches(output, want string) bool {
 			missing = append(missing, regexp.MustCompile("^"+strings.ReplaceAll(regexp.QuoteMeta(line), `\.\.\.`, ".*")+"$"))
 		}
 	}
+
 	for line := range strings.Lines(output) {
 		if len(missing) > 0 && missing[0].MatchString(normalize(line)) {
 			missing = missing[1:]

@@ -16,6 +16,7 @@ func TestFaultyBinary(t *testing.T) {
 		t.Skip("make test-cluster runs this: it builds another binary")
 	}
 	c := StartCluster(t, ClusterConfig{Nodes: 1, Faults: true, LoseUnsynced: true})
+
 	n := c.Nodes[0]
 	ch := openOperator(t, n)
 	Declare(t, ch, "q")
@@ -26,9 +27,11 @@ func TestFaultyBinary(t *testing.T) {
 	Must(t, n.Run())
 	ch = openOperator(t, n)
 	d, ok, err := ch.Get("q", true)
+
 	if err != nil || !ok || string(d.Body) != "kept" {
 		t.Fatalf("basic.get after kill = %q, %v, %v; want the confirmed message", d.Body, ok, err)
 	}
+
 	Must(t, n.InjectFault(Rule{Op: "sync", Name: "*.wal", Error: "EIO"}))
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
@@ -36,6 +39,7 @@ func TestFaultyBinary(t *testing.T) {
 		amqp.Publishing{Body: []byte("lost")}); err == nil && sent.Wait() {
 		t.Error("publish was confirmed although fsync fails")
 	}
+
 	n.Kill()
 	Must(t, n.Run())
 	ch = openOperator(t, n)

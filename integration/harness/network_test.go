@@ -21,6 +21,7 @@ func TestNetwork(t *testing.T) {
 		echo(at)
 		return
 	}
+
 	n := NewNetwork(t, 2)
 	for host := 1; host <= 2; host++ {
 		argv := n.Command(host, os.Args[0], "-test.run=^TestNetwork$")
@@ -33,6 +34,7 @@ func TestNetwork(t *testing.T) {
 			_ = cmd.Wait()
 		})
 	}
+
 	var c net.Conn
 	wait.For(t, "the node accepts", func() (ok bool) {
 		var err error
@@ -40,6 +42,7 @@ func TestNetwork(t *testing.T) {
 		return err == nil
 	})
 	defer c.Close()
+
 	rd := bufio.NewReader(c)
 	ask := func(timeout time.Duration) error {
 		Must(t, c.SetDeadline(time.Now().Add(timeout)))
@@ -49,6 +52,7 @@ func TestNetwork(t *testing.T) {
 		_, err := rd.ReadString('\n')
 		return err
 	}
+
 	Must(t, ask(Timeout))
 	n.Set(1, 0, Link{Delay: 100 * time.Millisecond})
 	begin := time.Now()
@@ -56,6 +60,7 @@ func TestNetwork(t *testing.T) {
 	if took := time.Since(begin); took < 100*time.Millisecond || took > time.Second {
 		t.Errorf("round trip over a delayed link took %v, want 100ms to 1s", took)
 	}
+
 	n.Set(1, 0, Link{Cut: true}) // outbound only; the node still receives
 	if ask(300*time.Millisecond) == nil {
 		t.Error("an answer came over a link that is cut")
@@ -63,6 +68,7 @@ func TestNetwork(t *testing.T) {
 	if n.Lost() == 0 {
 		t.Error("no packet was lost")
 	}
+
 	n.Heal()
 	Must(t, ask(Timeout)) // TCP retransmits the previous response
 }

@@ -275,6 +275,7 @@ func TestAccessRecord(t *testing.T) {
 			t.Errorf("got a line that %s lacks:\n%s", recordFile, line)
 		}
 	}
+
 	for _, line := range want {
 		if !slices.Contains(got, line) {
 			t.Errorf("want this line of %s:\n%s", recordFile, line)

@@ -18,6 +18,7 @@ import (
 func TestFailingLoginsDoNotCountAgainstTheConnectionLimit(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--http-max-connections", "2")
+
 	send := func(user, password string) net.Conn {
 		c, err := net.Dial("tcp", b.HTTP)
 		harness.Must(t, err)
@@ -29,6 +30,7 @@ func TestFailingLoginsDoNotCountAgainstTheConnectionLimit(t *testing.T) {
 		harness.Must(t, req.Write(c))
 		return c
 	}
+
 	status := func(c net.Conn) int {
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 		harness.Must(t, err)
@@ -44,6 +46,7 @@ func TestFailingLoginsDoNotCountAgainstTheConnectionLimit(t *testing.T) {
 	if got := status(valid); got != http.StatusOK {
 		t.Errorf("a valid login beside failing ones: got status %d, want 200", got)
 	}
+
 	for _, c := range failing {
 		if got := status(c); got != http.StatusUnauthorized {
 			t.Errorf("a failing login: got status %d, want 401", got)
@@ -84,6 +87,7 @@ func (c keptConnection) status(t *testing.T) int {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal("got no response, and the connection is still open")
 	}
+
 	if err != nil {
 		return 0
 	}
@@ -167,6 +171,7 @@ func TestPublishersWithAnAdministratorsLoginLeaveItRoomAtAnyFormOfThePath(t *tes
 				path, login)
 			harness.Must(t, err)
 		}
+
 		wait.AtLeast(t, "open connections", 2*limit, func() float64 {
 			open, _ := harness.SumSeries(b.API().Must(t, "GET", "/metrics", nil), `trivium_listener_connections{listener="http"}`)
 			return open

@@ -32,10 +32,12 @@ func TestConnections(t *testing.T) {
 			name = x["name"].(string)
 		}
 	}
+
 	local := conn.LocalAddr().String()
 	if !strings.HasPrefix(name, local+" -> ") {
 		t.Fatalf("the connection of %s is called %q", local, name)
 	}
+
 	at := "/api/connections/" + url.PathEscape(name)
 	wanted := object{
 		"user":           "guest",
@@ -47,19 +49,23 @@ func TestConnections(t *testing.T) {
 		"auth_mechanism": "PLAIN",
 		"channels":       1.0,
 	}
+
 	for field, want := range wanted {
 		if got := harness.Get[object](t, g, at)[field]; got != want {
 			t.Errorf("%s is %v, want %v", field, got, want)
 		}
 	}
+
 	if got := harness.Get[object](t, g, at)["client_properties"].(object)["product"]; got != "test" {
 		t.Errorf("client property: %v", got)
 	}
+
 	channels := harness.Get[[]object](t, g, at+"/channels")
 	if len(channels) != 1 || channels[0]["number"] != 1.0 ||
 		channels[0]["consumer_count"] != 1.0 || channels[0]["name"] != name+" (1)" {
 		t.Errorf("channels: %v", channels)
 	}
+
 	consumers := harness.Get[[]object](t, g, "/api/consumers/%2F?name=watched")
 	if len(consumers) != 1 || consumers[0]["consumer_tag"] != "tag" || consumers[0]["ack_required"] != true ||
 		consumers[0]["channel_details"].(object)["connection_name"] != name {
@@ -78,6 +84,7 @@ func TestConnections(t *testing.T) {
 	if status, answer := g.With("X-Reason", "maintenance at noon").Call(t, "DELETE", at, ""); status != 204 {
 		t.Fatalf("close: %d %s", status, answer)
 	}
+
 	reason := harness.Receive(t, closed)
 	if reason == nil || reason.Code != amqp.ConnectionForced || !strings.Contains(reason.Reason, "maintenance at noon") {
 		t.Errorf("unexpected close reason: %v", reason)

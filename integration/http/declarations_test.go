@@ -46,11 +46,13 @@ func TestEveryOperationRefusesWhatItDoesNotTake(t *testing.T) {
 			if !op.Lenient {
 				refuses("invented", query+"&invented=1", body)
 			}
+
 			// A cluster checks the names of its settings, and a comparison lists the problems of a file.
 			if !op.Lenient && !hasRawBody(op) && op != api.PutClusterSettings.Declaration &&
 				op != api.DiffDefinitions.Declaration {
 				refuses("invented", query, withField(body, `"invented":1`))
 			}
+
 			if op.IsRead() {
 				continue
 			}
@@ -137,6 +139,7 @@ func TestResponseOfGetIsAcceptedByPut(t *testing.T) {
 			t.Errorf("%s after a PUT of its content: got\n%s\nwant\n%s", path, after, before)
 		}
 	}
+
 	if checked < 11 {
 		t.Errorf("paths with both GET and PUT: got %d, want at least 11", checked)
 	}
@@ -181,6 +184,7 @@ func TestPutTopicAppliesItsConfig(t *testing.T) {
 	} {
 		guest.Expect(t, 400, "PUT", "topics/%2F/"+topic+"-refused", body)
 	}
+
 	guest.Expect(t, 404, "GET", "topics/%2F/"+topic+"-refused", nil)
 	guest.Expect(t, 400, "PUT", "topics/%2F/"+topic+"/config", `{"retention.ms":"-1"}`)
 }

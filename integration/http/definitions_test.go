@@ -37,10 +37,12 @@ func TestImportFromRabbitMQ(t *testing.T) {
 		d, ok, err := ch.Get("incoming", true)
 		return err == nil && ok && string(d.Body) == "routed"
 	})
+
 	harness.Must(t, conn.Close())
 	if _, err := amqp.Dial("amqp://shop:wrong@" + b.AMQP + "/shop"); err == nil {
 		t.Error("any password is good")
 	}
+
 	exported := g.Must(t, "GET", "/api/definitions", "")
 	g.Must(t, "POST", "/api/definitions", exported) // importing again is not an error
 
@@ -58,15 +60,18 @@ func TestImportFromRabbitMQ(t *testing.T) {
 			t.Errorf("%s:\n%v\nbecame\n%v", part, x[part], y[part])
 		}
 	}
+
 	if n := len(x["bindings"].([]any)); n != 3 {
 		t.Errorf("%d bindings, want 3", n)
 	}
+
 	// Durable definitions survive a restart.
 	o.Must(t, "DELETE", "/api/queues/shop/fleeting", "")
 	again = o.Must(t, "GET", "/api/definitions", "")
 	if code := other.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
+
 	other.Run()
 	if kept := o.Must(t, "GET", "/api/definitions", ""); kept != again {
 		t.Errorf("after a restart:\n%s\nwant\n%s", kept, again)
@@ -132,6 +137,7 @@ func wantSkipped(t *testing.T, report string) {
 func TestImportFromRabbitMQ42(t *testing.T) {
 	t.Parallel()
 	b, file := harness.Start(t), readFile(t, brokerExport)
+
 	g := b.API()
 	wantSkipped(t, g.Must(t, "POST", "/api/definitions?dry_run=true", file))
 	status, refusal := g.Call(t, "POST", "/api/definitions", file)
@@ -148,6 +154,7 @@ func TestImportFromRabbitMQ42(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
+
 	b.Run()
 	g = b.API()
 
@@ -178,6 +185,7 @@ func TestImportFromRabbitMQ42(t *testing.T) {
 	harness.Must(t, err)
 	harness.Declare(t, ch, "orders.new") // a quorum queue, by the vhost's default
 	_, err = ch.QueueDeclare("audit.mine", true, false, false, false, nil)
+
 	wantException(t, err, amqp.AccessRefused, "audit.mine")
 	for queue, policy := range map[string]string{"emails": "limits", "audit.log": "streams"} {
 		if got := harness.Get[object](t, g, "/api/queues/shop/"+queue)["policy"]; got != policy {
@@ -198,6 +206,7 @@ func TestImportOneVHost(t *testing.T) {
 		form.WriteField("file", readFile(t, vhostExport)), form.Close()))
 	_, report := g.With("Content-Type", form.FormDataContentType()).Call(t, "POST",
 		"/api/definitions/"+vhost+"?skip_unsupported=true", body.String())
+
 	wantSkipped(t, report)
 	got := harness.Get[object](t, g, "/api/definitions/"+vhost)
 	n := len(got["queues"].([]any))
@@ -226,6 +235,7 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	t.Parallel()
 	source := harness.Start(t)
 	a := newAccount(t, source.Addresses, "")
+
 	a.admin.Must(t, "PUT", "/api/topics/"+a.name+"/clicks", `{"partitions":3,"retention_ms":60000}`)
 	a.admin.Must(t, "POST", "/api/definitions/"+a.name, `{"topics":[{"name":"state","config":{"cleanup.policy":"compact"}}]}`)
 	a.admin.Must(t, "PUT", "/api/exchanges/"+a.name+"/later",
@@ -236,6 +246,7 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	exported := a.admin.Must(t, "GET", "/api/definitions", "")
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(exported), &want))
+
 	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 2 ||
 		!strings.Contains(exported, `"cleanup.policy":"compact"`) ||
 		len(bindings) != 1 || len(want["bindings"].([]any)) != 0 {
@@ -278,6 +289,7 @@ func TestUnsupportedDefinitionsAtStartup(t *testing.T) {
 func TestClusterLoadsDefinitionsOnce(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	file := filepath.Join(t.TempDir(), "definitions.json")
 	harness.Must(t, os.WriteFile(file,
 		[]byte(`{"queues":[{"name":"kept","vhost":"/","durable":true},{"name":"deleted","vhost":"/","durable":true}]}`), 0o600))
@@ -288,6 +300,7 @@ func TestClusterLoadsDefinitionsOnce(t *testing.T) {
 	leader.Kill()
 	leader, err = c.NextLeader(leader, harness.Timeout)
 	harness.Must(t, err)
+
 	wait.Equal(t, "the new leader serves", 200, func() int {
 		status, _ := leader.API().Call(t, "GET", "/api/queues", "")
 		return status

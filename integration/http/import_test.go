@@ -30,6 +30,7 @@ func devices(n int) string {
 			name,
 			hash,
 		))
+
 		permissions = append(permissions,
 			fmt.Sprintf(`{"user":%q,"vhost":"/","configure":"^%[1]s$","write":"^(amq\\.topic|%[1]s)$","read":"^%[1]s$"}`, name))
 		topics = append(topics, fmt.Sprintf(
@@ -76,6 +77,7 @@ func wantDevices(t testing.TB, at harness.Addresses, n int) {
 			t.Errorf("got %v %s, want %d", got, section, n)
 		}
 	}
+
 	last := at.API().As(fmt.Sprintf("device-%06d", n-1), "secret")
 	last.Must(t, "PUT", "/api/queues/%2F/"+last.User, "")
 	if got := at.API().Must(t, "GET", "/api/user-limits/"+last.User, ""); !strings.Contains(got, `"max-connections":2`) {
@@ -103,6 +105,7 @@ func TestImportOutlivesItsClient(t *testing.T) {
 			return status == http.StatusOK
 		}
 	}
+
 	conn := send(t, g, "POST", "/api/definitions", file, len(file))
 	wait.For(wait.Within(t, 4*harness.Timeout), "the import has begun", exists("/api/users/device-000000"))
 	conn.Close()
@@ -152,6 +155,7 @@ func TestImportOfManyVHosts(t *testing.T) {
 	g := harness.Start(t).API()
 	g.Must(t, "POST", "/api/definitions",
 		fmt.Sprintf(`{"vhosts":[%s],"queues":[%s]}`, strings.Join(vhosts, ","), strings.Join(queues, ",")))
+
 	if got := len(harness.Get[struct{ VHosts []object }](t, g, "/api/definitions").VHosts); got != n+1 {
 		t.Errorf("got %d vhosts, want %d", got, n+1)
 	}

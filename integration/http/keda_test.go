@@ -64,11 +64,13 @@ func TestKEDAReadsQueueLengths(t *testing.T) {
 	if page.PageCount != 1 || len(page.Items) != 2 {
 		t.Fatalf("queues that match: got %+v, want two on one page", page)
 	}
+
 	for _, q := range append(page.Items, harness.Get[scaledQueue](t, shared.API(), "queues/%2F/"+name+".a")) {
 		if q.Messages != 3 || q.Ready != 2 || q.Unacked != 1 {
 			t.Errorf("counts: got %+v, want 3 messages, 2 ready and 1 unacknowledged", q)
 		}
 	}
+
 	// The scaler reports an error instead of a partial sum if there are more pages.
 	if page := queuesMatching(t, name+`\.`, 1); page.PageCount != 2 {
 		t.Errorf("pages of one queue: got %d, want 2", page.PageCount)
@@ -85,6 +87,7 @@ func TestKEDAReadsQueueRates(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, name)
 	moving := func(q scaledQueue) bool { return q.Stats.Publish.Rate > 0 && q.Stats.DeliverGet.Rate > 0 }
+
 	wait.For(t, "publish and delivery rates of the queue and in the list", func() bool {
 		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
 		_, _, err := ch.Get(name, true)
@@ -101,6 +104,7 @@ func TestKEDAReadsConsumerGroupLag(t *testing.T) {
 	name := harness.Name("keda-lag")
 	shared.API().Must(t, "PUT", "topics/%2F/"+name, object{"partitions": 2})
 	worker := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+
 	for _, partition := range []int32{0, 0, 0, 1} {
 		harness.Must(t, worker.ProduceSync(ctx, &kgo.Record{Topic: name, Partition: partition}).FirstErr())
 	}
@@ -113,6 +117,7 @@ func TestKEDAReadsConsumerGroupLag(t *testing.T) {
 		ends, err := scaler.ListEndOffsets(ctx, name)
 		harness.Must(t, err)
 		harness.Must(t, ends.Error())
+
 		if at, end := committed[name][partition].At, ends[name][partition].Offset; at != wantCommitted || end != wantEnd {
 			t.Errorf("partition %d: got committed offset %d and end %d, want %d and %d",
 				partition, at, end, wantCommitted, wantEnd)

@@ -76,6 +76,7 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		b, b.at = a, second
 		return a, b
 	}
+
 	for _, scope := range []string{"vhost-limits", "user-limits"} {
 		t.Run(scope+" max-connections", func(t *testing.T) {
 			a, b := accounts(t, "")
@@ -86,13 +87,16 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 			if got := a.admin.Must(t, "GET", path, ""); !strings.Contains(got, `"value":{"max-connections":1}`) {
 				t.Errorf("GET %s = %s, want the limit", path, got)
 			}
+
 			conn, _ := a.channel(t)
 			if _, err := b.dial(t); err == nil {
 				t.Error("a second connection was accepted")
 			}
+
 			a.admin.As(a.name, "secret").Must(t, "PUT", "/api/queues/"+a.name+"/over-http", "")
 			harness.Must(t, conn.Close())
 			wait.NoError(t, "the slot is free", func() error { _, err := b.dial(t); return err })
+
 			a.admin.Must(t, "DELETE", path+"/max-connections", "")
 			b.channel(t)
 			if status, _ := a.admin.Call(t, "PUT", path+"/max-nothing", `{"value":1}`); status != 400 {
@@ -100,6 +104,7 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 			}
 		})
 	}
+
 	t.Run("max-channels", func(t *testing.T) {
 		a, b := accounts(t, "")
 		a.channel(t) // opened before the limit, and still counted
@@ -111,9 +116,11 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 			ch, err = conn.Channel()
 			harness.Must(t, err)
 		}
+
 		_, err := conn.Channel()
 		wantException(t, err, amqp.NotAllowed, "has reached the maximum allowed user limit of (2)")
 	})
+
 	t.Run("max-queues", func(t *testing.T) {
 		a, b := accounts(t, "")
 		a.admin.Must(t, "PUT", "/api/vhost-limits/"+a.name+"/max-queues", `{"value":1}`)
@@ -121,12 +128,14 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		harness.Declare(t, ch, "one")
 		harness.Declare(t, ch, "one")
 		_, err := ch.QueueDeclare("two", false, false, true, false, nil)
+
 		wantException(t, err, amqp.PreconditionFailed,
 			"cannot declare queue 'two': queue limit in vhost '"+a.name+"' (1) is reached")
 		a.admin.Must(t, "DELETE", "/api/queues/"+a.name+"/one", "")
 		_, ch = b.channel(t)
 		harness.Declare(t, ch, "two")
 	})
+
 	t.Run("default queue type", func(t *testing.T) {
 		a, _ := accounts(t, "")
 		_, ch := a.channel(t)
@@ -164,6 +173,7 @@ func TestVersionAndFeatureFlags(t *testing.T) {
 	if version := harness.Get[object](t, g, "/api/overview")["rabbitmq_version"].(string); !strings.HasPrefix(version, "4.") {
 		t.Errorf("rabbitmq_version = %s, want 4.x", version)
 	}
+
 	for _, flag := range harness.Get[[]object](t, g, "/api/feature-flags") {
 		if flag["name"] == "stream_queue" && flag["state"] == "enabled" {
 			return
@@ -177,6 +187,7 @@ func TestVersionAndFeatureFlags(t *testing.T) {
 func TestDelayedMessageKeepsPublisherPermissions(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, shared, "")
+
 	_, ch := a.channel(t)
 	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
 		amqp.Table{"x-delayed-type": "fanout"}))
@@ -191,6 +202,7 @@ func TestDelayedMessageKeepsPublisherPermissions(t *testing.T) {
 	for _, key := range []string{"secret.door", "public.door"} {
 		harness.Must(t, ch.Publish("later", key, false, false, amqp.Publishing{Headers: amqp.Table{"x-delay": 20}}))
 	}
+
 	if got := harness.Receive(t, topics); got != "public/door" {
 		t.Errorf("the subscriber got %s, want public/door", got)
 	}

@@ -21,11 +21,13 @@ func TestOddNames(t *testing.T) {
 		if got := harness.Get[object](t, g, at)["name"]; got != name {
 			t.Errorf("%q is listed as %q", name, got)
 		}
+
 		g.Must(t, "POST", "/api/bindings/odd%2Fvhost/e/amq.topic/q/"+url.PathEscape(name), `{"routing_key":"a~/b"}`)
 		found := harness.Get[[]object](t, g, at+"/bindings")
 		if len(found) != 2 {
 			t.Fatalf("bindings of %q: %v", name, found)
 		}
+
 		key := url.PathEscape(found[1]["properties_key"].(string))
 		g.Must(t, "DELETE", "/api/bindings/odd%2Fvhost/e/amq.topic/q/"+url.PathEscape(name)+"/"+key, "")
 		g.Must(t, "DELETE", at, "")
@@ -46,6 +48,7 @@ func TestPages(t *testing.T) {
 		Count    int `json:"page_count"`
 		Items    []object
 	}
+
 	seen := 0
 	for number := 1; ; number++ {
 		p := harness.Get[page](t, g,
@@ -53,16 +56,19 @@ func TestPages(t *testing.T) {
 		if p.Filtered != count || p.Count != 3 {
 			t.Fatalf("page %d: %+v", number, p)
 		}
+
 		for _, x := range p.Items {
 			if want := fmt.Sprintf("x%03d", seen); x["name"] != want {
 				t.Fatalf("%v, want %s", x["name"], want)
 			}
 			seen++
 		}
+
 		if number == p.Count {
 			break
 		}
 	}
+
 	if seen != count {
 		t.Errorf("%d of %d on the pages", seen, count)
 	}

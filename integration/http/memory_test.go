@@ -28,6 +28,7 @@ func send(t *testing.T, u harness.API, method, path, body string, length int) ne
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(u.URL, "http://"))
 	harness.Must(t, err)
+
 	harness.Must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 	_, err = fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: %d\r\n\r\n",
 		method, path, base64.StdEncoding.EncodeToString([]byte(u.User+":"+u.Password)), length)
@@ -128,6 +129,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 						statusOf(t, open[0])
 					}
 				}
+
 				for _, length := range []int{len(wide), len(wide), len(wide), 1 << 30} {
 					open = append(open, send(t, u, method, path, wide[:100<<10], length)) // the rest never arrives
 				}
@@ -135,6 +137,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 				for _, conn := range open {
 					conn.Close()
 				}
+
 				if _, peak, _ := b.Memory(); peak > limit/2 {
 					t.Fatalf("%s: peak memory %d MiB, want at most %d", route, peak>>20, limit/2>>20)
 				}
@@ -151,6 +154,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 				statusOf(t, conn)
 			}
 		}
+
 		othersAreServed(t)
 		owner.api().Must(t, "GET", "/api/health/checks/alarms", "")
 		neighbour.api().Must(t, "GET", "/metrics", "")
@@ -158,6 +162,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 		neighbour.api().Must(t, "POST", "/api/exchanges/"+neighbour.name+"/amq.default/publish",
 			`{"routing_key":"jobs","properties":{},"payload_encoding":"string","payload":"`+strings.Repeat("x", 15<<20)+`"}`)
 	})
+
 	_, peak, _ := b.Memory()
 	t.Logf("peak memory %d MiB", peak>>20)
 	if peak > limit/2 {
@@ -168,11 +173,13 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 func TestPublishIsAuthorizedBeforeItsBodyIsRead(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, shared, "")
+
 	path := "/api/exchanges/" + a.name + "/amq.direct/publish"
 	wide := withHeader(manyObjects(4 << 20))
 	if status, answer := a.api().Call(t, "POST", path, wide); status != 413 {
 		t.Errorf("a header of many objects: got %d %s, want 413", status, answer)
 	}
+
 	a.admin.Must(t, "PUT", "/api/permissions/"+a.name+"/"+a.name, `{"configure":"","write":"","read":""}`)
 	conn := send(t, a.api(), "POST", path, "", 31<<20)
 	defer conn.Close()
@@ -191,6 +198,7 @@ func TestLargeHeaderTableIsCutInResponses(t *testing.T) {
 	}
 	harness.Must(t, shared.DialKafka(t).ProduceSync(t.Context(), r).FirstErr())
 	got := shared.API().Must(t, "GET", "/api/logs/%2F/"+topic+"/messages", "")
+
 	if len(got) > 256<<10 || !strings.Contains(got, `"x-headers-dropped":true`) || !strings.Contains(got, `"payload":"x"`) {
 		t.Errorf("got %d bytes, want the payload and at most 128 KiB of headers with x-headers-dropped", len(got))
 	}
@@ -199,6 +207,7 @@ func TestLargeHeaderTableIsCutInResponses(t *testing.T) {
 func TestLargePatternsAreRefused(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, shared, "")
+
 	huge := "(?:" + strings.Repeat("ab", 1600) + "){1000}"
 	policy := func(pattern string) string { return `{"pattern":"` + pattern + `","definition":{"max-length":1}}` }
 	both := a.name + "/" + a.name
@@ -222,6 +231,7 @@ func TestLargePatternsAreRefused(t *testing.T) {
 		policies = append(policies, fmt.Sprintf(`{"name":"p%d",%s`, i, policy("(?:abcdefg){1000}")[1:]))
 	}
 	file := `{"policies":[` + strings.Join(policies, ",") + `]}`
+
 	if status, _ := a.admin.Call(t, "POST", "/api/definitions/"+a.name, file); status != 400 ||
 		len(harness.Get[[]object](t, a.admin, "/api/policies/"+a.name)) > 0 {
 		t.Errorf("an import beyond the total: got %d, want 400 and no policies", status)

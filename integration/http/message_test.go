@@ -41,14 +41,17 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 		`{"properties":{"delivery_mode":2,"content_type":"text/plain","priority":3,
 		"headers":{"a":1,"b":"x","c":[1,"2"],"d":{"e":true}}},"routing_key":"both","payload":"aGk=","payload_encoding":"base64"}`)
 	d, ok, err := ch.Get("both", true)
+
 	if err != nil || !ok {
 		t.Fatal(ok, err)
 	}
+
 	want := amqp.Table{"a": int64(1), "b": "x", "c": []any{int64(1), "2"}, "d": amqp.Table{"e": true}}
 	if string(d.Body) != "hi" || d.DeliveryMode != 2 || d.ContentType != "text/plain" ||
 		d.Priority != 3 || !reflect.DeepEqual(d.Headers, want) {
 		t.Errorf("over AMQP: %+v", d)
 	}
+
 	harness.Must(t, ch.Publish("amq.direct", "k", false, false, amqp.Publishing{Body: []byte("lost")}))
 	harness.Must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "both", amqp.Publishing{
@@ -56,6 +59,7 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 		MessageId: "m",
 		Headers:   amqp.Table{"n": int32(5), "t": "x"},
 	})
+
 	got := take(t, "both", "ack_requeue_false", 10, noPayloadChange)
 	if len(got) != 1 || got[0].Encoding != "base64" || got[0].Payload != base64.StdEncoding.EncodeToString([]byte{0xff, 1}) ||
 		!reflect.DeepEqual(got[0].Properties, object{"message_id": "m", "headers": object{"n": 5.0, "t": "x"}}) {
@@ -77,6 +81,7 @@ func TestGet(t *testing.T) {
 			t.Fatal(answer)
 		}
 	}
+
 	check := func(list []message, redelivered bool, payloads ...string) {
 		t.Helper()
 		if len(list) != len(payloads) {
@@ -88,15 +93,18 @@ func TestGet(t *testing.T) {
 			}
 		}
 	}
+
 	check(take(t, "gets", "ack_requeue_true", 2, noPayloadChange), false, "message 0", "message 1")
 	check(take(t, "gets", "reject_requeue_true", 1, `"encoding":"auto","truncate":4`), true, "mess")
 	check(take(t, "gets", "reject_requeue_false", 1, `"encoding":"base64"`), true,
 		base64.StdEncoding.EncodeToString([]byte("message 0")))
+
 	list := take(t, "gets", "ack_requeue_false", 5, noPayloadChange)
 	if len(list) != 2 || list[0].Payload != "message 1" ||
 		list[1].Payload != "message 2" || list[0].Count != 1 || list[1].Count != 0 {
 		t.Errorf("the rest: %+v", list)
 	}
+
 	for body, want := range map[string]int{
 		`{"count":-1,"ackmode":"ack_requeue_true","encoding":"auto"}`:   400,
 		`{"count":1,"ackmode":"whatever","encoding":"auto"}`:            400,
@@ -117,6 +125,7 @@ func TestGet(t *testing.T) {
 func TestPublishWithFurtherKeys(t *testing.T) {
 	g := shared.API()
 	_, ch := shared.DialAMQP(t)
+
 	for _, queue := range []string{"key-cc", "key-bcc", "key-typed"} {
 		g.Must(t, "PUT", "/api/queues/%2F/"+queue, `{"durable":true}`)
 	}

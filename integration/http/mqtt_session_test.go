@@ -93,6 +93,7 @@ func followCursor(t *testing.T, u harness.API, path string) (all []listedSession
 func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	b := c.Nodes[0].Addresses
 	g := b.API()
 	wait.Equal(t, "three data groups with leaders", 3, func() int {
@@ -102,6 +103,7 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 		}
 		return led
 	})
+
 	alice, bob := addMQTTUser(t, b, "a", "alice"), addMQTTUser(t, b, "a", "bob")
 	devices, meters, pumps := numbered("dev-", 600), numbered("meter-", 30), numbered("a-pump-", 5)
 	storeSessions(t, b, "a", alice, devices)
@@ -121,6 +123,7 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 	for _, s := range streamed {
 		groups[s.DataGroup]++
 	}
+
 	if len(groups) != 3 || groups[0] != 0 {
 		t.Errorf("sessions by data group: got %v, want three groups", groups)
 	}
@@ -153,6 +156,7 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 				c.query, c.as.User, page.Filtered, page.Total, page.Partial, c.filtered, c.total)
 		}
 	}
+
 	for query, want := range map[string]string{
 		"page=14&page_size=50":           "page_out_of_range",
 		"page=1000&page_size=500":        "follow the cursor",
@@ -183,9 +187,11 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 	device := shared.DialMQTT(t, "dev/1", loginTo(vhost, owner), func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
 	harness.WaitToken(t, device.SubscribeMultiple(map[string]byte{"dev/1/cmd": 1, "dev/1/cfg/#": 1, "$share/g/jobs/#": 1}, nil))
 	device.Disconnect(1000)
+
 	wait.For(t, "the session is offline", func() bool {
 		return harness.Get[object](t, owner, "/api/mqtt/sessions/"+vhost+"/dev%2F1")["connected"] == false
 	})
+
 	publisher := shared.DialMQTT(t, "publisher", loginTo(vhost, owner))
 	for _, topic := range []string{"dev/1/cmd", "dev/1/cmd", "dev/1/cfg/a", "jobs/a"} {
 		harness.WaitToken(t, publisher.Publish(topic, 1, false, "m"))
@@ -196,6 +202,7 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 			return owner.Must(t, "GET", "/metrics/per-object", "")
 		})
 	}
+
 	for _, c := range []struct {
 		line, want string
 		code       int

@@ -40,6 +40,7 @@ func TestPolicies(t *testing.T) {
 		harness.Must(t, ch.Confirm(false))
 		return ch
 	}
+
 	ch := open()
 	_, err := ch.QueueDeclare("dead", true, false, false, false, nil)
 	harness.Must(t, err)
@@ -49,11 +50,13 @@ func TestPolicies(t *testing.T) {
 		t.Helper()
 		wait.Equal(t, fmt.Sprintf("%s has %d messages", queue, n), n, func() int { return depth(t, ch, queue) })
 	}
+
 	trim := `{"pattern":"^orders","apply-to":"queues","priority":"1",
 		"definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","queue-version":2}}`
 	if status, _ := g.Call(t, "PUT", "/api/policies/%2F/trim", trim); status != 201 {
 		t.Errorf("a new policy: %d", status)
 	}
+
 	becomes("orders", 4)
 	becomes("orders.q", 4)
 	becomes("dead", 12)
@@ -61,6 +64,7 @@ func TestPolicies(t *testing.T) {
 		`{"pattern":"^orders$","definition":{"max-length":2}}`); status != 201 {
 		t.Errorf("a new operator policy: %d", status)
 	}
+
 	becomes("orders", 2)
 	q := harness.Get[object](t, g, "/api/queues/%2F/orders")
 	effective := object{"dead-letter-exchange": "", "dead-letter-routing-key": "dead", "max-length": 2.0}
@@ -69,6 +73,7 @@ func TestPolicies(t *testing.T) {
 		t.Errorf("wrong policy %v, operator policy %v or effective definition %v",
 			q["policy"], q["operator_policy"], q["effective_policy_definition"])
 	}
+
 	want := object{
 		"vhost":    "/",
 		"name":     "trim",
@@ -82,11 +87,13 @@ func TestPolicies(t *testing.T) {
 			"queue-version":           2.0,
 		},
 	}
+
 	for _, path := range []string{"/api/policies", "/api/policies/%2F"} {
 		if got := harness.Get[[]object](t, g, path); len(got) != 1 || !reflect.DeepEqual(got[0], want) {
 			t.Errorf("GET %s: unexpected policies %v", path, got)
 		}
 	}
+
 	b.Kill()
 	b.Run()
 	ch = open()
@@ -98,6 +105,7 @@ func TestPolicies(t *testing.T) {
 		// the crash may have caused duplicates
 		continue
 	}
+
 	for _, path := range []string{"/api/policies/%2F/trim", "/api/operator-policies/%2F/bound"} {
 		g.Must(t, "DELETE", path, "")
 		if status, _ := g.Call(t, "GET", path, ""); status != 404 {
@@ -107,6 +115,7 @@ func TestPolicies(t *testing.T) {
 			t.Errorf("DELETE %s once more: %d", path, status)
 		}
 	}
+
 	fill(t, ch, "orders", 5, nil)
 	becomes("orders", 7)
 }
@@ -135,6 +144,7 @@ func TestPoliciesRefused(t *testing.T) {
 			t.Errorf("policy %s: got %d %s, want 400 with the reason", body, status, answer)
 		}
 	}
+
 	if status, answer := g.Call(t, "PUT", "/api/operator-policies/%2F/bad",
 		`{"pattern":"^x","definition":{"dead-letter-exchange":"x"}}`); status != 400 {
 		t.Errorf("operator: %d %s", status, answer)
@@ -156,10 +166,12 @@ func TestPoliciesInDefinitions(t *testing.T) {
 		"policies":[{"vhost":"shop","name":"ha","pattern":".*","apply-to":"all","definition":{"ha-mode":"exactly","ha-params":2,"expires":3600000},"priority":0}],
 		"queues":[{"name":"o","vhost":"shop","durable":true,"auto_delete":false,"arguments":{}}],
 		"permissions":[{"user":"guest","vhost":"shop","configure":".*","write":".*","read":".*"}]}`)
+
 	q := harness.Get[object](t, g, "/api/queues/shop/o")
 	if want := (object{"max-length": 3.0, "expires": 3600000.0}); !reflect.DeepEqual(q["effective_policy_definition"], want) {
 		t.Errorf("wrong effective policy definition %v", q["effective_policy_definition"])
 	}
+
 	other := harness.Start(t).API()
 	exported := g.Must(t, "GET", "/api/definitions", "")
 	other.Must(t, "POST", "/api/definitions", exported)
@@ -171,6 +183,7 @@ func TestPoliciesInDefinitions(t *testing.T) {
 			t.Errorf("%s: %v became %v", part, x[part], y[part])
 		}
 	}
+
 	// Those of one tenant go into another one.
 	g.Must(t, "PUT", "/api/vhosts/copy", "")
 	g.Must(t, "POST", "/api/definitions/copy", g.Must(t, "GET", "/api/definitions/shop", ""))
@@ -179,6 +192,7 @@ func TestPoliciesInDefinitions(t *testing.T) {
 			t.Errorf("%s = %v, want one in vhost copy", kind, list)
 		}
 	}
+
 	g.Must(t, "DELETE", "/api/vhosts/copy", "")
 	if list := harness.Get[[]object](t, g, "/api/policies"); len(list) != 1 {
 		t.Errorf("policies outlive their tenant: %v", list)
@@ -189,6 +203,7 @@ func TestPoliciesInDefinitions(t *testing.T) {
 func TestAlternateExchangeByPolicy(t *testing.T) {
 	g := shared.API()
 	_, ch := shared.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	x := harness.Name("x")
 	rest := harness.Name("rest")
@@ -201,12 +216,14 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	g.Must(t, "PUT", path, fmt.Sprintf(`{"pattern":"^%s$","apply-to":"exchanges","definition":{"alternate-exchange":%q}}`,
 		x, rest))
 	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("kept")})
+
 	if n := depth(t, ch, q); n != 1 {
 		t.Errorf("queue has %d messages, want 1", n)
 	}
 	if info := harness.Get[object](t, g, "/api/exchanges/%2F/"+x); info["policy"] != x {
 		t.Errorf("exchange %v does not show its policy", info)
 	}
+
 	g.Must(t, "DELETE", path, "")
 	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("lost")})
 	if n := depth(t, ch, q); n != 1 {

@@ -165,6 +165,7 @@ func hasFields(t *testing.T, path, body string, fields []string) {
 	if err := json.Unmarshal([]byte(body), &list); err != nil || len(list) == 0 {
 		t.Fatalf("%s: %v: %s", path, err, body)
 	}
+
 	for _, name := range fields {
 		if _, ok := list[0][name]; !ok {
 			t.Errorf("%s: no field %s in %s", path, name, body)

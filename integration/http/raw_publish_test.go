@@ -198,6 +198,7 @@ func TestRawPublishRefusals(t *testing.T) {
 			t.Errorf("%d bytes from %q to %s: got status %d (%s), want %d", c.size, c.api.User, c.query, got, text, c.want)
 		}
 	}
+
 	app.Expect(t, http.StatusForbidden, "POST", "publish/other?mqtt_topic=a", "x")
 	app.Expect(t, http.StatusUnauthorized, "GET", "queues", nil)
 

@@ -48,6 +48,7 @@ func TestConcurrentRuleChangesAreAllKept(t *testing.T) {
 				}
 			})
 		}
+
 		for n := range count {
 			send("POST", path, queueRule("deny", n))
 			send("POST", path+"/remove", queueRule("allow", n))
@@ -71,6 +72,7 @@ func TestRemovalOfRulesIsAllOrNothing(t *testing.T) {
 			t.Errorf("the rules after %s: got %q, want %q", after, got, want)
 		}
 	}
+
 	guest.Must(t, "POST", path, `{
 		"mqtt":[{"effect":"deny","access":"read","filter":"a/#","except":["a/b"]},{"effect":"deny","others":true}],
 		"acls":[{"effect":"allow","access":"configure","resource":"exchange","name":"x"}]}`)

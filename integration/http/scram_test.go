@@ -26,12 +26,14 @@ func wantLogins(t *testing.T, b *harness.Broker, user, password string, wantPlai
 	} {
 		client, err := kgo.NewClient(kgo.SeedBrokers(b.Kafka), kgo.SASL(m), kgo.RequestRetries(0))
 		harness.Must(t, err)
+
 		err = client.Ping(t.Context())
 		client.Close()
 		want := wantScram
 		if m.Name() == "PLAIN" {
 			want = wantPlain
 		}
+
 		if want && err != nil || !want && !errors.Is(err, kerr.SaslAuthenticationFailed) {
 			t.Errorf("%s login of %s with password %q: got %v, want success = %v", m.Name(), user, password, err, want)
 		}
@@ -75,6 +77,7 @@ func TestScramKeysSurviveExportAndImport(t *testing.T) {
 func TestEditedExportEndsTheOldPassword(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	api := b.API()
 	putUser(t, api, "new", object{"password": "test12", "tags": ""})
 	const rabbitHash = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR" // of test12, from RabbitMQ's documentation
@@ -108,6 +111,7 @@ func TestImportRefusesInvalidScramKeys(t *testing.T) {
 	key := strings.Replace(user["scram_keys"].([]any)[0].(string), "$4096:", "$2000000000:", 1)
 	user["scram_keys"] = []string{key}
 	report := api.Expect(t, 400, "POST", "definitions", object{"users": []object{user}})
+
 	if !strings.Contains(report, "iterations") || strings.Contains(report, key[len(key)-20:]) {
 		t.Errorf("report = %s, want one that names the iterations and does not quote the key", report)
 	}

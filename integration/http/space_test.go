@@ -29,6 +29,7 @@ func TestPurgedQueueShowsItsSizeUntilSettledRecordsAreDeleted(t *testing.T) {
 	publish(10)
 	api.Must(t, "DELETE", queue+"/contents", nil)
 	awaitFields(t, api, queue, map[string]float64{"messages": 0, "message_bytes": 0})
+
 	for _, path := range []string{queue, topic} {
 		wait.AtLeast(t, "disk_bytes of "+path, 10*size, func() float64 {
 			return number(harness.Get[object](t, api, path), "disk_bytes")
@@ -37,6 +38,7 @@ func TestPurgedQueueShowsItsSizeUntilSettledRecordsAreDeleted(t *testing.T) {
 			return number(harness.Get[object](t, api, path), "oldest_record_age_ms")
 		})
 	}
+
 	disk := number(harness.Get[object](t, api, topic), "disk_bytes")
 	labels := fmt.Sprintf(`{kind="plain",topic=%q,vhost="/"} `, name)
 	wantLines(t, scrape(t, []harness.Addresses{shared}),

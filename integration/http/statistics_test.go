@@ -24,6 +24,7 @@ func number(o object, path string) float64 {
 		m, _ := v.(object)
 		v = m[name]
 	}
+
 	if n, ok := v.(float64); ok {
 		return n
 	}
@@ -39,6 +40,7 @@ func awaitFields(t *testing.T, u harness.API, path string, want map[string]float
 			t.Log(mismatch)
 		}
 	}()
+
 	wait.Equal(t, "the fields of "+path, "", func() string {
 		o, mismatch = harness.Get[object](t, u, path), ""
 		for field, n := range want {
@@ -80,6 +82,7 @@ func TestStatistics(t *testing.T) {
 func TestStatisticsThroughFollower(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(time.Minute))
 	leader, err := c.Leader(time.Minute)
 	harness.Must(t, err)
@@ -105,6 +108,7 @@ func TestStatisticsThroughFollower(t *testing.T) {
 		`rabbitmq_queue_messages{queue="copy",vhost="/"} 10`,
 		`trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`,
 	}
+
 	wait.For(t, "metrics from the new leaders", func() bool {
 		page := ""
 		for _, at := range nodes {
@@ -123,6 +127,7 @@ func TestStatisticsThroughFollower(t *testing.T) {
 func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.Addresses) {
 	u := at.API()
 	_, ch := at.DialAMQP(t)
+
 	harness.Declare(t, ch, "work", "job.*")
 	harness.Declare(t, ch, "copy", "job.*")
 	harness.Must(t, ch.Confirm(false))
@@ -133,6 +138,7 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 			Timestamp: sent.Add(time.Duration(i) * time.Second),
 		})
 	}
+
 	harness.PublishConfirmed(t, ch, "amq.topic", "dropped", amqp.Publishing{})
 	harness.Must(t, ch.Publish("amq.topic", "returned", true, false, amqp.Publishing{}))
 	harness.Must(t, ch.Qos(1, 0, false))
@@ -149,6 +155,7 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 		"message_stats.redeliver": 1,
 		"head_message_timestamp":  float64(sent.Unix() + 1),
 	})
+
 	if n := number(q, "message_bytes"); n < 9000 || n > 11000 {
 		t.Errorf("message_bytes of nine messages of 1,000 bytes: got %v, want 9,000 plus framing", n)
 	}
@@ -165,6 +172,7 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 		"message_stats.return_unroutable": 1,
 		"message_stats.drop_unroutable":   1,
 	})
+
 	channel := harness.Get[[]object](t, u, "/api/channels")[0]["name"].(string)
 	awaitFields(t, u, "/api/channels/"+url.PathEscape(channel), map[string]float64{
 		"messages_unconfirmed":      0,
@@ -199,6 +207,7 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 	defer cancel()
 	u.Must(t, "PUT", "/api/topics/%2F/events", `{"partitions":1}`)
 	client := at.DialKafka(t, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("events"), kgo.DisableAutoCommit())
+
 	for range 5 {
 		harness.Must(t, client.ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("x")}).FirstErr())
 	}
@@ -212,19 +221,23 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 		t.Errorf("group list: got %v, want one group with 1 member and a lag of 3", rows)
 	}
 	wantLines(t, scrape(t, nodes), `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 3`)
+
 	const rewind = "/api/groups/%2F/billing/rewind"
 	if status, body := u.Call(t, "POST", rewind, `{"to":"start"}`); status != 400 || !strings.Contains(body, "active members") {
 		t.Errorf("rewind of an active group: got %d %s, want 400", status, body)
 	}
+
 	harness.Must(t, client.LeaveGroupContext(ctx))
 	wait.Equal(t, "the coordinator has stored the empty group", 204, func() int {
 		status, _ := u.Call(t, "POST", rewind, `{"to":"start"}`)
 		return status
 	})
+
 	for to, lag := range map[string]float64{"start": 5, "end": 0, "4": 1} {
 		u.Must(t, "POST", rewind, `{"to":"`+to+`"}`)
 		awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": lag})
 	}
+
 	u.Must(t, "POST", rewind, `{"to":"start","topic":"events"}`)
 	awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": 5})
 	if status, _ := u.Call(t, "POST", rewind, `{"to":"end","topic":"other"}`); status != 404 {
@@ -240,6 +253,7 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 func TestSingleQueueRates(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	u, name := shared.API(), harness.Name("rates")
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, name)
@@ -248,6 +262,7 @@ func TestSingleQueueRates(t *testing.T) {
 	_, err := ch.Consume(name, "", false, false, false, false, nil) // never acknowledges
 	harness.Must(t, err)
 	queue := func() object { return harness.Get[object](t, u, "/api/queues/%2F/"+name) }
+
 	wait.For(t, "a publish rate and a saturated consumer", func() bool {
 		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
 		q := queue()
@@ -270,6 +285,7 @@ func TestMonitoringEndpointsCheckAccess(t *testing.T) {
 		users[tag] = admin.As(name+tag, "secret")
 		admin.Must(t, "PUT", "/api/users/"+name+tag, `{"password":"secret","tags":"`+tag+`"}`)
 	}
+
 	admin.Must(t, "PUT", "/api/permissions/"+name+"/"+name+"management", `{"configure":".*","write":".*","read":".*"}`)
 	for _, c := range []struct {
 		user, path string
@@ -285,6 +301,7 @@ func TestMonitoringEndpointsCheckAccess(t *testing.T) {
 			t.Errorf("%s as %s: got %d, want %d", c.path, c.user, got, c.want)
 		}
 	}
+
 	own := `rabbitmq_queue_messages{queue="a\"b\\c",vhost="` + name + `"} 0`
 	page := users["management"].Must(t, "GET", "/metrics/per-object", "")
 	wantLines(t, page, own)
@@ -302,6 +319,7 @@ func TestConnectionTLSDetails(t *testing.T) {
 	conn, err := amqp.DialTLS("amqps://guest:guest@"+secure.AMQP, ca.Trust("device-7"))
 	harness.Must(t, err)
 	defer conn.Close()
+
 	got := harness.Get[[]object](t, b.API(), "/api/connections")[0]
 	if subject, _ := got["peer_cert_subject"].(string); got["ssl_protocol"] != "tlsv1.3" ||
 		got["ssl_cipher"] == nil || !strings.Contains(subject, "CN=device-7") || number(got, "recv_oct") <= 0 {

@@ -17,6 +17,7 @@ func TestTags(t *testing.T) {
 		g.Must(t, "PUT", "/api/permissions/tags/tag-"+tag, `{"configure":"^mine","write":"^mine","read":"^mine"}`)
 		as[tag] = g.As("tag-"+tag, "p")
 	}
+
 	for _, c := range []struct {
 		method, path, body                                    string
 		administrator, monitoring, policymaker, manager, none int
@@ -41,6 +42,7 @@ func TestTags(t *testing.T) {
 			}
 		}
 	}
+
 	for _, tag := range tags[:4] {
 		as[tag].Must(t, "PUT", "/api/queues/tags/mine-"+tag, "{}")
 	}
@@ -51,11 +53,13 @@ func TestTags(t *testing.T) {
 	if all := harness.Get[[]object](t, as["monitoring"], "/api/vhosts"); len(all) < 3 {
 		t.Errorf("the tenants of a monitor: %v", all)
 	}
+
 	for _, q := range harness.Get[[]object](t, as["management"], "/api/queues") {
 		if q["vhost"] != "tags" {
 			t.Errorf("a manager sees %v", q["name"])
 		}
 	}
+
 	// Others' connections are not a manager's to see or to close.
 	conn, _ := shared.DialAMQP(t)
 	for _, x := range harness.Get[[]object](t, as["management"], "/api/connections") {
@@ -70,6 +74,7 @@ func TestTags(t *testing.T) {
 	if conn.IsClosed() {
 		t.Error("the connection is closed")
 	}
+
 	g.Must(t, "DELETE", "/api/vhosts/tags", "")
 	g.Must(t, "DELETE", "/api/vhosts/more", "")
 	for _, tag := range tags {

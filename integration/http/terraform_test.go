@@ -32,6 +32,7 @@ func TestTerraformProviderFindsWhatItDeclared(t *testing.T) {
 	t.Parallel()
 	c, err := rabbithole.NewClient("http://"+shared.HTTP, "guest", "guest")
 	harness.Must(t, err)
+
 	vhost := harness.Name("shop/terraform")
 	user := harness.Name("terraform")
 	resources := []terraformResource{
@@ -57,6 +58,7 @@ func TestTerraformProviderFindsWhatItDeclared(t *testing.T) {
 		operatorPolicyResource(c, vhost),
 		shovelResource(c, vhost),
 	}
+
 	succeed := func(action string, r terraformResource, call func() (*http.Response, error)) {
 		t.Helper()
 		resp, err := call()
@@ -64,10 +66,12 @@ func TestTerraformProviderFindsWhatItDeclared(t *testing.T) {
 			t.Fatalf("%s %s: %v", action, r.name, err)
 		}
 		resp.Body.Close()
+
 		if resp.StatusCode >= http.StatusBadRequest {
 			t.Fatalf("%s %s: got %s, want success", action, r.name, resp.Status)
 		}
 	}
+
 	for _, r := range resources {
 		succeed("create", r, r.create)
 	}
@@ -79,10 +83,12 @@ func TestTerraformProviderFindsWhatItDeclared(t *testing.T) {
 		}
 		got, _ := json.Marshal(state)
 		want, _ := json.Marshal(r.want)
+
 		if string(got) != string(want) {
 			t.Errorf("read %s: got %s, want %s", r.name, got, want)
 		}
 	}
+
 	for i := range resources {
 		r := resources[len(resources)-1-i]
 		succeed("delete", r, r.delete)
@@ -226,6 +232,7 @@ func bindingResource(c *rabbithole.Client, vhost, source, kind, destination, key
 		RoutingKey:      key,
 		Arguments:       arguments,
 	}
+
 	list := c.ListQueueBindingsBetween
 	if kind == "exchange" {
 		list = c.ListExchangeBindingsBetween

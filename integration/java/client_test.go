@@ -19,10 +19,12 @@ func TestKafkaClient(t *testing.T) {
 	needJava(t)
 	b := harness.Start(t)
 	jvm := harness.StartKafkaTools(t, harness.SmallJVM...)
+
 	checks := clientCheck.FindAllStringSubmatch(read(t, "kafka/src/main/java/ClientChecks.java"), -1)
 	if len(checks) == 0 {
 		t.Fatal("ClientChecks.java has no checks")
 	}
+
 	for _, check := range checks {
 		t.Run(check[1], func(t *testing.T) { jvm.Run(t, "ClientChecks", b.Kafka, check[1]) })
 	}
@@ -49,6 +51,7 @@ func TestKafkaTools(t *testing.T) {
 	needJava(t)
 	b := harness.Start(t)
 	jvm := harness.StartKafkaTools(t, harness.SmallJVM...)
+
 	run := func(command, want string) {
 		t.Helper()
 		words := strings.Fields(command)
@@ -58,6 +61,7 @@ func TestKafkaTools(t *testing.T) {
 			t.Errorf("%s printed:\n%s\nwant a match of %q", command, output, want)
 		}
 	}
+
 	b.API().Must(t, http.MethodPut, "/api/topics/%2F/clicks", map[string]any{"partitions": 12, "placement": "spread"})
 	run("kafka-topics.sh --describe --topic clicks", "PartitionCount: 12 .*placement=spread")
 	run("kafka-topics.sh --create --topic orders --config retention.bytes=1000000", "Created topic orders")
@@ -93,6 +97,7 @@ func TestKafkaTools(t *testing.T) {
 		"kafka-acls.sh --add --allow-principal User:billing --consumer --topic ord --group billing --resource-pattern-type prefixed",
 		"Adding ACLs",
 	)
+
 	run("kafka-acls.sh --list --topic orders --resource-pattern-type match",
 		`name=ord, patternType=PREFIXED.*User:billing, host=\*, operation=READ`)
 	billing := b.DialKafka(t, kgo.SASL(scram.Auth{User: "billing", Pass: "secret"}.AsSha512Mechanism()),

@@ -103,6 +103,7 @@ func TestStreamsCountsExactlyOnce(t *testing.T) {
 				return
 			case <-tick:
 			}
+
 			var round []*kgo.Record
 			for i := range records {
 				round = append(round, kgo.KeyStringRecord(strconv.Itoa(i), fmt.Sprint("word-", i%words)))
@@ -119,6 +120,7 @@ func TestStreamsCountsExactlyOnce(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, killed.Run())
 	counts.await(t, app, counts.total+100*records)
+
 	app.Kill()
 	app = start(t, "kafka", "WordCount", strings.Join(c.brokers, ","), t.TempDir())
 	close(stop)
@@ -131,6 +133,7 @@ func TestStreamsCountsExactlyOnce(t *testing.T) {
 	}
 	total += records
 	counts.await(t, app, total)
+
 	for word, count := range counts.last {
 		if count != total/words {
 			t.Errorf("count of %s = %d, want %d", word, count, total/words)
@@ -156,6 +159,7 @@ plugin.discovery=service_load
 func TestConnectContinuesAfterLeaderKill(t *testing.T) {
 	needJava(t)
 	c := startCluster(t, 1, "numbers")
+
 	numbers := c.readCounters(t, "numbers")
 	address, err := ports.Reserve()
 	harness.Must(t, err)
@@ -169,6 +173,7 @@ func TestConnectContinuesAfterLeaderKill(t *testing.T) {
 		"connector.class":      "NumberSource",
 		"exactly.once.support": "required",
 	})
+
 	api.Must(t, http.MethodPut, "/connectors/sink/config", map[string]string{
 		"connector.class": "LineSink",
 		"topics":          "numbers",
@@ -193,6 +198,7 @@ func TestConnectContinuesAfterLeaderKill(t *testing.T) {
 			next++
 		}
 	}
+
 	if next <= numbers.total {
 		t.Errorf("the sink skipped %d of the numbers up to %d", next, numbers.total)
 	}

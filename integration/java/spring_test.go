@@ -15,6 +15,7 @@ var fencedBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
 func TestSpringBootGuide(t *testing.T) {
 	needJava(t)
 	b := harness.Start(t)
+
 	source := squeeze(read(t, "spring/src/main/java/example/Sensors.java") + read(t,
 		"spring/src/main/resources/application.properties") + read(t, "spring/pom.xml"))
 	var output []string
@@ -31,9 +32,11 @@ func TestSpringBootGuide(t *testing.T) {
 			}
 		}
 	}
+
 	if len(output) == 0 {
 		t.Fatal("the guide shows no output")
 	}
+
 	_, mqttPort, err := net.SplitHostPort(b.MQTT)
 	harness.Must(t, err)
 	app := start(t, "spring", "example.Sensors",

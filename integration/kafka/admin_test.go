@@ -35,6 +35,7 @@ func wantValues(t *testing.T, who, want string, next func() []byte) {
 		got = append(got, next()...)
 	}
 	slices.Sort(got)
+
 	if string(got) != want {
 		t.Errorf("%s received records of partitions %s, want %s", who, got, want)
 	}
@@ -45,11 +46,13 @@ func wantValues(t *testing.T, who, want string, next func() []byte) {
 func TestCreatePartitionsReachesExistingConsumers(t *testing.T) {
 	t.Parallel()
 	b, ctx := harness.Start(t), limited(t)
+
 	const topic = "grown"
 	adm := admin(t, b.Addresses)
 	_, err := adm.CreateTopic(ctx, 1, 1, nil, topic)
 	must(t, err)
 	_, ch := b.DialAMQP(t)
+
 	for _, queue := range []string{topic, "$share/active/" + topic, "$share/idle/" + topic} {
 		harness.Declare(t, ch, queue)
 	}
@@ -81,6 +84,7 @@ func TestCreatePartitionsReachesExistingConsumers(t *testing.T) {
 			Headers: amqp.Table{"x-kafka-key": fmt.Sprint(i)},
 		})
 	}
+
 	b.Kill()
 	b.Run()
 	ends, err := admin(t, b.Addresses).ListEndOffsets(ctx, topic)
@@ -88,6 +92,7 @@ func TestCreatePartitionsReachesExistingConsumers(t *testing.T) {
 	if len(ends[topic]) != 3 || ends[topic][1].Offset < 2 || ends[topic][2].Offset < 2 {
 		t.Errorf("after a restart: got end offsets %v, want 3 partitions that all have AMQP messages", ends[topic])
 	}
+
 	_, ch = b.DialAMQP(t)
 	idle, err := ch.Consume("$share/idle/"+topic, "", true, false, false, false, nil)
 	must(t, err)
@@ -104,6 +109,7 @@ func TestCreatePartitionsOnQueues(t *testing.T) {
 	harness.Declare(t, ch, queue)
 	grown, err := adm.UpdatePartitions(ctx, 2, queue)
 	must(t, err)
+
 	if !errors.Is(grown.Error(), kerr.PolicyViolation) {
 		t.Errorf("growing a queue: got %v, want POLICY_VIOLATION", grown.Error())
 	}
@@ -120,9 +126,11 @@ func TestCreatePartitionsOnQueues(t *testing.T) {
 	must(t, errors.Join(err, grown.Error()))
 	produceToEach(ctx, t, shared, topic, 2)
 	c := dialRaw(t, shared.Kafka)
+
 	if got := c.produce(topic, 1, makeBatch(0, "x")); got.ErrorCode == 0 {
 		t.Errorf("produce to the new partition of a full queue: got offset %d, want an error", got.BaseOffset)
 	}
+
 	deliveries, err := ch.Consume(topic, "", true, false, false, false, nil)
 	must(t, err)
 	wantValues(t, "AMQP", "01", func() []byte { return harness.Receive(t, deliveries).Body })
@@ -148,6 +156,7 @@ func TestCreatePartitionsOnPriorityQueue(t *testing.T) {
 			Headers:   []kgo.RecordHeader{{Key: "priority", Value: []byte(priority)}},
 		})
 	}
+
 	send(0, "2")
 	grown, err := adm.UpdatePartitions(ctx, 2, topic)
 	must(t, errors.Join(err, grown.Error()))
@@ -160,6 +169,7 @@ func TestCreatePartitionsOnPriorityQueue(t *testing.T) {
 	for range 3 {
 		got += string(harness.Receive(t, deliveries).Body)
 	}
+
 	if strings.Replace(got, "2", "", 1) != "31" {
 		t.Errorf("got priorities %s, want 3 before 1, and 2 from the other partition", got)
 	}
@@ -178,6 +188,7 @@ func TestFetchStaysWithinMaxBytes(t *testing.T) {
 			t.Fatalf("produce: %v", kerr.ErrorForCode(code))
 		}
 	}
+
 	for _, test := range []struct {
 		total, each int32
 		want        []int
@@ -194,10 +205,12 @@ func TestFetchStaysWithinMaxBytes(t *testing.T) {
 			MaxBytes:  test.total,
 			Topics:    []kmsg.FetchRequestTopic{{Topic: topic}},
 		}
+
 		for p := range int32(3) {
 			req.Topics[0].Partitions = append(req.Topics[0].Partitions,
 				kmsg.FetchRequestTopicPartition{Partition: p, PartitionMaxBytes: test.each})
 		}
+
 		var got []int
 		for _, p := range c.request(req).(*kmsg.FetchResponse).Topics[0].Partitions {
 			got = append(got, len(p.RecordBatches))

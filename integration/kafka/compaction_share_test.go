@@ -28,12 +28,14 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	f := newShareFixture(t, b.Addresses, 1, "share.auto.offset.reset", "earliest")
+
 	const updates, end = 5000, 5002
 	records, want := keyedRecords(f.topic, "first=1"), map[string]int64{"first": 0, "deleted": end - 1}
 	for i := 1; i <= updates; i++ {
 		key := fmt.Sprint(i / 100) // leaves gaps of 99 offsets
 		records, want[key] = append(records, keyedRecords(f.topic, key+"=v")...), int64(i)
 	}
+
 	produce(f.ctx, t, f.cl, append(records, keyedRecords(f.topic, "deleted")...)...)
 	f.compact()
 	compacted := func() bool {
@@ -41,6 +43,7 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 		must(t, readTo(f.ctx, f.at, f.topic, end-1, func(*kgo.Record) { n++ }))
 		return n == len(want)
 	}
+
 	wait.For(wait.Within(t, longTimeout), "the topic is compacted", compacted)
 	b.Kill()
 	b.Run()
@@ -64,6 +67,7 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 				r.Ack(kgo.AckAccept)
 			}
 		}
+
 		must(t, cl.FlushAcks(f.ctx))
 		if !maps.Equal(got, want) {
 			t.Fatalf("offsets by key with max_records %d: got %v, want %v", limit, got, want)
@@ -78,9 +82,11 @@ func TestCompactionOfAcquiredRecords(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	f := newShareFixture(t, shared, 1, "share.auto.offset.reset", "earliest", "share.record.lock.duration.ms", "600000")
+
 	produce(f.ctx, t, f.cl, keyedRecords(f.topic, "b=0"+strings.Repeat(" a=x", 4)+" a=5")...)
 	m, other := f.newMember(), f.newMember()
 	m.wantRecords("0/0#1 0/1#1 0/2#1 0/3#1")
+
 	f.compact()
 	awaitContents(f.ctx, t, shared, f.topic, 5, "0:b=0 5:a=5")
 	f.want("release", m.ack(1, 1, release), nil)

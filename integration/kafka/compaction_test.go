@@ -47,6 +47,7 @@ func keyedRecords(topic, list string) (records []*kgo.Record) {
 func readTo(ctx context.Context, at harness.Addresses, topic string, last int64, fn func(*kgo.Record)) error {
 	cl, err := at.OpenKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}),
 		kgo.FetchMaxWait(100*time.Millisecond))
+
 	if err != nil {
 		return err
 	}
@@ -75,6 +76,7 @@ func awaitContents(ctx context.Context, t *testing.T, at harness.Addresses, topi
 			t.Logf("last contents: %v", got)
 		}
 	}()
+
 	wait.Equal(wait.Within(t, longTimeout), "the topic holds "+want, want, func() string {
 		got = nil
 		must(t, readTo(ctx, at, topic, last, func(r *kgo.Record) {
@@ -88,6 +90,7 @@ func awaitContents(ctx context.Context, t *testing.T, at harness.Addresses, topi
 func TestCompactionOfEveryCodec(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, adm := limited(t), admin(t, shared)
 	topic := compactedTopic(ctx, t, adm)
 	var want []string
@@ -106,6 +109,7 @@ func TestCompactionOfEveryCodec(t *testing.T) {
 			records...)
 		want = append(want, fmt.Sprintf("%d:a%d=new %d:b%[2]d", 4*i+2, i, 4*i+3))
 	}
+
 	awaitContents(ctx, t, shared, topic, 19, strings.Join(want, " "))
 	harness.NeedPython(t, "confluent_kafka")
 	wantOK(t, harness.Client(t, longTimeout, harness.Python,
@@ -118,17 +122,20 @@ func TestCompactionOfEveryCodec(t *testing.T) {
 func TestTombstonesExpireExceptLastRecord(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	adm := kadm.NewClient(cl)
 	topic := compactedTopic(ctx, t, adm, "delete.retention.ms", "1")
 	produce(ctx, t, cl, keyedRecords(topic, "a=1 b=1")...)
 	produce(ctx, t, cl, keyedRecords(topic, "a b")...)
 	awaitContents(ctx, t, shared, topic, 3, "3:b")
+
 	t.Run("librdkafka", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
 		wantOK(t, harness.Client(t, longTimeout, harness.Python,
 			script(t, "confluent_compacted.py"), shared.Kafka, topic, "3", "4"))
 	})
+
 	produce(ctx, t, cl, keyedRecords(topic, "c=1")...)
 	awaitContents(ctx, t, shared, topic, 4, "4:c=1")
 	if start := startOffset(ctx, t, adm, topic); start != 0 {
@@ -139,6 +146,7 @@ func TestTombstonesExpireExceptLastRecord(t *testing.T) {
 func TestFutureTimestampDoesNotStopCompaction(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	topic := compactedTopic(ctx, t, kadm.NewClient(cl), "min.compaction.lag.ms", "1",
 		"message.timestamp.after.max.ms", "9000000000000")
@@ -151,6 +159,7 @@ func TestFutureTimestampDoesNotStopCompaction(t *testing.T) {
 func TestMinCompactionLag(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	topic := configuredTopic(ctx, t, kadm.NewClient(cl), "cleanup.policy", "compact",
 		"segment.ms", "1", "min.cleanable.dirty.ratio", "0.01", "min.compaction.lag.ms", "3600000")
@@ -164,11 +173,13 @@ func TestMinCompactionLag(t *testing.T) {
 func TestCompactAndDelete(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	adm := kadm.NewClient(cl)
 	topic := compactedTopic(ctx, t, adm, "retention.ms", "1")
 	produce(ctx, t, cl, keyedRecords(topic, "a=1 a=2")...)
 	awaitContents(ctx, t, shared, topic, 1, "1:a=2")
+
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("cleanup.policy", "compact,delete")}, topic)))
 	wait.Equal(wait.Within(t, longTimeout), "retention deletes the records", 2, func() int64 {
 		return startOffset(ctx, t, adm, topic)
@@ -180,6 +191,7 @@ func TestCompactAndDelete(t *testing.T) {
 func TestCompactionAndQueues(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	topic := compactedTopic(ctx, t, kadm.NewClient(cl))
 	_, ch := shared.DialAMQP(t)
@@ -193,6 +205,7 @@ func TestCompactionAndQueues(t *testing.T) {
 			}
 		}
 	}
+
 	get(topic, "012")
 	awaitContents(ctx, t, shared, topic, 5, "2:a=2 3:a=3 4:a=4 5:b=5")
 	get(topic, "345")
@@ -203,6 +216,7 @@ func TestCompactionAndQueues(t *testing.T) {
 	must(t, errors.Join(err, ch.Qos(1, 0, false)))
 	deliveries, err := ch.Consume(late, "", false, false, false, false, nil)
 	must(t, err)
+
 	for _, want := range []string{"4", "5"} {
 		d := harness.Receive(t, deliveries)
 		must(t, d.Ack(false))
@@ -210,6 +224,7 @@ func TestCompactionAndQueues(t *testing.T) {
 			t.Errorf("the late group got %q, want %q", d.Body, want)
 		}
 	}
+
 	if got := shared.Discards(t)["compacted"]; got < 4 {
 		t.Errorf("discards with reason compacted = %d, want at least 4", got)
 	}
@@ -279,6 +294,7 @@ func (c *changelog) verifier() func(context.Context, harness.Addresses) (int, er
 			}), wrong); err != nil || !missing() {
 				return records, err
 			}
+
 			now, listErr := endOffset(ctx, at, c.topic)
 			if listErr != nil || now-1 == last {
 				return records, errors.Join(err, listErr)
@@ -304,6 +320,7 @@ func TestCompactionInCluster(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	ctx, cancel := context.WithTimeout(t.Context(), 2*longTimeout)
 	defer cancel()
 	leader, err := c.Leader(longTimeout)
@@ -327,6 +344,7 @@ func TestCompactionInCluster(t *testing.T) {
 			return n
 		})
 	}
+
 	must(t, log.write(ctx, leader.Addresses, 10*keys))
 	compacted(follower.Addresses, 10*keys-1)
 	must(t, log.write(ctx, leader.Addresses, 10*keys))
@@ -372,6 +390,7 @@ func benchmarkCompaction(b *testing.B, keys int) {
 		node.Kill()
 		node.Run()
 	}
+
 	log := newChangelog("changelog", keys)
 	must(b, log.write(ctx, node.Addresses, keys))
 	for round := range 3 {
@@ -386,12 +405,14 @@ func benchmarkCompaction(b *testing.B, keys int) {
 			crash()
 		}
 	}
+
 	var live float64
 	for _, offset := range log.last {
 		if offset >= 0 {
 			live += 8 + changelogValueBytes
 		}
 	}
+
 	// The sizes have settled once they have not changed for longer than segment.ms.
 	var partition, files int64
 	changed, adm := time.Now(), kadm.NewClient(node.DialKafka(b))
@@ -407,6 +428,7 @@ func benchmarkCompaction(b *testing.B, keys int) {
 		}
 		return time.Since(changed)
 	})
+
 	crash()
 	_, err = log.verifier()(ctx, node.Addresses)
 	must(b, err)

@@ -44,6 +44,7 @@ func newWatchedGroup(t *testing.T) *watchedGroup {
 		owners: map[string]*kgo.Client{},
 		seen:   map[string]int{},
 	}
+
 	_, err := g.adm.CreateTopic(g.ctx, 6, 1, nil, g.name)
 	must(t, err)
 	g.configure("consumer.heartbeat.interval.ms", "100")
@@ -81,6 +82,7 @@ func (g *watchedGroup) join(opts ...kgo.Opt) (leave func()) {
 			}
 		}
 	}
+
 	cl := shared.DialKafka(g.t, append([]kgo.Opt{
 		kgo.ConsumerGroup(g.name), kgo.ConsumeTopics(g.name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.HeartbeatInterval(100 * time.Millisecond),
@@ -91,6 +93,7 @@ func (g *watchedGroup) join(opts ...kgo.Opt) (leave func()) {
 			g.t.Errorf("a member lost %v", lost)
 		}),
 	}, opts...)...)
+
 	polling, stop := context.WithCancel(g.ctx)
 	var done sync.WaitGroup
 	done.Go(func() {
@@ -106,6 +109,7 @@ func (g *watchedGroup) join(opts ...kgo.Opt) (leave func()) {
 			cl.AllowRebalance()
 		}
 	})
+
 	leave = sync.OnceFunc(func() {
 		stop()
 		done.Wait()
@@ -167,11 +171,13 @@ func (g *watchedGroup) describe() kmsg.ConsumerGroupDescribeResponseGroup {
 func (g *watchedGroup) flow() {
 	g.t.Helper()
 	producer := shared.DialKafka(g.t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+
 	var results kgo.ProduceResults
 	for p := range int32(6) {
 		results = append(results,
 			producer.ProduceSync(g.ctx, &kgo.Record{Topic: g.name, Partition: p, Value: []byte(harness.Name("record"))})...)
 	}
+
 	must(g.t, results.FirstErr())
 	wait.For(wait.Within(g.t, longTimeout), "all records are committed", func() bool {
 		offsets, err := g.adm.FetchOffsets(g.ctx, g.name)
@@ -180,6 +186,7 @@ func (g *watchedGroup) flow() {
 			return o.At <= r.Record.Offset
 		})
 	})
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for value, n := range g.seen {
@@ -196,6 +203,7 @@ func TestConsumerProtocolSharesPartitions(t *testing.T) {
 		t.Run(assignor, func(t *testing.T) {
 			t.Parallel()
 			g := newWatchedGroup(t)
+
 			join := func() func() { return g.join(kgo.ServerSideBalancer(), kgo.Balancers(balancer)) }
 			first := join()
 			g.waitShares(6)
@@ -207,6 +215,7 @@ func TestConsumerProtocolSharesPartitions(t *testing.T) {
 			g.waitShares(3, 3)
 			g.flow()
 			g.waitListed("consumer", "Stable")
+
 			if d := g.describe(); d.AssignorName != assignor || len(d.Members) != 2 {
 				t.Errorf("ConsumerGroupDescribe: got assignor %q and %d members, want %q and 2",
 					d.AssignorName, len(d.Members), assignor)
@@ -221,6 +230,7 @@ func TestConsumerProtocolSharesPartitions(t *testing.T) {
 			if _, err := g.adm.DeleteGroup(g.ctx, g.name); !errors.Is(err, kerr.NonEmptyGroup) {
 				t.Errorf("DeleteGroups with members: got %v, want NON_EMPTY_GROUP", err)
 			}
+
 			second()
 			third()
 			g.waitListed("consumer", "Empty")
@@ -240,6 +250,7 @@ func (g *watchedGroup) checkHTTP(members, partitions int) {
 		Type    string
 		Members []struct{ Assignment map[string][]int32 } `json:"member_details"`
 	}
+
 	shared.API().Get(g.t, "kafka-groups/%2F/"+g.name, &got)
 	if got.Type != "consumer" || len(got.Members) != members || len(got.Members[0].Assignment[g.name]) != partitions {
 		g.t.Errorf("HTTP API: got %+v, want type consumer and %d members with %d partitions", got, members, partitions)
@@ -250,6 +261,7 @@ func TestRegexFollowsTopicsAndPartitions(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	g := newWatchedGroup(t)
+
 	for range 2 {
 		g.join(kgo.ServerSideBalancer(), kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+g.name+"(-more)?$"))
 	}
@@ -269,6 +281,7 @@ func TestStaticConsumerRestartsWithoutRebalance(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	g := newWatchedGroup(t)
+
 	g.join(kgo.ServerSideBalancer(), kgo.InstanceID("a"))
 	stop := g.join(kgo.ServerSideBalancer(), kgo.InstanceID("b"))
 	g.waitShares(3, 3)
@@ -280,6 +293,7 @@ func TestStaticConsumerRestartsWithoutRebalance(t *testing.T) {
 	g.waitShares(3)
 	g.join(kgo.ServerSideBalancer(), kgo.InstanceID("b"))
 	g.waitShares(3, 3)
+
 	if after := g.describe().Epoch; after != before {
 		t.Errorf("group epoch after the restart = %d, want %d", after, before)
 	}
@@ -292,6 +306,7 @@ func TestLiveGroupChangesProtocolAndBack(t *testing.T) {
 		t.Run(balancer.ProtocolName(), func(t *testing.T) {
 			t.Parallel()
 			g := newWatchedGroup(t)
+
 			classic := func() func() { return g.join(kgo.Balancers(balancer)) }
 			first := classic()
 			classic()
@@ -318,6 +333,7 @@ func TestLiveGroupChangesProtocolAndBack(t *testing.T) {
 func TestAdminToolsFindTheirResources(t *testing.T) {
 	g := newWatchedGroup(t)
 	conn := dialRaw(t, shared.Kafka)
+
 	resources := conn.request(&kmsg.ListConfigResourcesRequest{Version: 1}).(*kmsg.ListConfigResourcesResponse).ConfigResources
 	for _, kind := range []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeGroupConfig} {
 		if !slices.ContainsFunc(resources, func(r kmsg.ListConfigResourcesResponseConfigResource) bool {
@@ -326,6 +342,7 @@ func TestAdminToolsFindTheirResources(t *testing.T) {
 			t.Errorf("ListConfigResources lacks the %v %s", kind, g.name)
 		}
 	}
+
 	for version := range int16(3) {
 		resp := conn.request(&kmsg.DescribeQuorumRequest{
 			Version: version,

@@ -13,6 +13,7 @@ import (
 func TestDefaultPlacementIsNoSettingOfTheTopic(t *testing.T) {
 	t.Parallel()
 	admin := kadm.NewClient(harness.Start(t, "--topics-placement", "spread").DialKafka(t))
+
 	expectSource := func(want kmsg.ConfigSource) {
 		t.Helper()
 		described, err := admin.DescribeTopicConfigs(t.Context(), "orders")
@@ -23,6 +24,7 @@ func TestDefaultPlacementIsNoSettingOfTheTopic(t *testing.T) {
 				got = config
 			}
 		}
+
 		if got.MaybeValue() != "spread" || got.Source != want {
 			t.Errorf("placement: got %q from %v, want spread from %v", got.MaybeValue(), got.Source, want)
 		}

@@ -22,6 +22,7 @@ func TestDeleteRecords(t *testing.T) {
 	b, ctx := harness.Start(t), limited(t)
 	cl := b.DialKafka(t)
 	adm := kadm.NewClient(cl)
+
 	topic := configuredTopic(ctx, t, adm, "retention.ms", "-1")
 	produce(ctx, t, cl, keyedRecords(topic, "a=0 b=1 c=2 d=3")...)
 	for _, c := range []struct {
@@ -32,6 +33,7 @@ func TestDeleteRecords(t *testing.T) {
 			t.Errorf("delete below %d = %d, %v; want %d, %v", c.offset, low, err, c.low, c.err)
 		}
 	}
+
 	b.Kill()
 	b.Run()
 	awaitContents(ctx, t, b.Addresses, topic, 3, "2:c=2 3:d=3")
@@ -48,12 +50,14 @@ func TestDeleteRecordsKeepsProtectedRecords(t *testing.T) {
 		configuredTopic(ctx, t, adm, "cleanup.policy", "compact"), 0); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("delete from a compacted topic: got %v, want POLICY_VIOLATION", err)
 	}
+
 	queue := harness.Name("queue")
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, queue)
 	produce(ctx, t, cl, keyedRecords(queue, "a=0 b=1")...)
 	_, _, err := ch.Get(queue, true)
 	must(t, err)
+
 	if low, err := deleteBelow(ctx, adm, queue, 1); low != 1 || err != nil {
 		t.Errorf("delete an acknowledged message = %d, %v; want 1", low, err)
 	}

@@ -42,6 +42,7 @@ func TestGroupRebalance(t *testing.T) {
 		})
 		return cl
 	}
+
 	assigned := func(want int) {
 		wait.For(wait.Within(t, longTimeout), fmt.Sprintf("%d members share the partitions", want), func() bool {
 			gs, err := adm.DescribeGroups(ctx, "flow")
@@ -50,6 +51,7 @@ func TestGroupRebalance(t *testing.T) {
 				len(g.AssignedPartitions()["flow"]) == partitions
 		})
 	}
+
 	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	send := func(from, to int) {
 		var records []*kgo.Record
@@ -58,6 +60,7 @@ func TestGroupRebalance(t *testing.T) {
 		}
 		produce(ctx, t, producer, records...)
 	}
+
 	a := join()
 	assigned(1)
 	send(0, 200)
@@ -69,6 +72,7 @@ func TestGroupRebalance(t *testing.T) {
 	a.CloseAllowingRebalance()
 	send(400, count)
 	assigned(2)
+
 	wait.Equal(wait.Within(t, longTimeout), "every record is seen", count, func() int {
 		mu.Lock()
 		defer mu.Unlock()
@@ -78,6 +82,7 @@ func TestGroupRebalance(t *testing.T) {
 		lag, err := adm.Lag(ctx, "flow")
 		return err == nil && lag["flow"].Lag.Total() == 0
 	})
+
 	stop()
 	members.Wait()
 }
@@ -108,6 +113,7 @@ func TestStaticMember(t *testing.T) {
 		}()
 		return cl
 	}
+
 	stable := func() (ids map[string]string) {
 		wait.For(wait.Within(t, longTimeout), "two static members are stable", func() bool {
 			gs, err := adm.DescribeGroups(ctx, "static")
@@ -122,12 +128,14 @@ func TestStaticMember(t *testing.T) {
 		})
 		return ids
 	}
+
 	one, two := member("one"), member("two")
 	defer one.Close()
 	before := stable()
 	two.Close() // a static member sends no LeaveGroup
 	again := member("two")
 	defer again.Close()
+
 	wait.For(wait.Within(t, longTimeout), "it has a new member id", func() bool { return stable()["two"] != before["two"] })
 	if after := stable(); after["one"] != before["one"] {
 		t.Errorf("members before %v, after %v", before, after)

@@ -46,6 +46,7 @@ func idleConnection(t *testing.T, address string, config *tls.Config, askVersion
 		harness.Must(t, secure.Handshake())
 		conn = secure
 	}
+
 	if askVersions {
 		harness.Must(t, answers(conn, kmsg.NewPtrApiVersionsRequest()))
 	}
@@ -68,6 +69,7 @@ func TestClientWithoutSASLMayPauseBeforeItsFirstRequest(t *testing.T) {
 		"silent with a certificate":       idleConnection(t, closedTLS.Kafka, authority.Trust("guest"), false),
 		"a certificate, then ApiVersions": idleConnection(t, closedTLS.Kafka, authority.Trust("guest"), true),
 	}
+
 	needSASL := map[string]net.Conn{
 		"silent":            idleConnection(t, closed.Kafka, nil, false),
 		"after ApiVersions": idleConnection(t, closed.Kafka, nil, true),

@@ -57,6 +57,7 @@ func newComparison(t *testing.T, level int16, results *coverage) *comparison {
 	fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.AllowAutoTopicCreation(), kfake.DefaultNumPartitions(1))
 	must(t, err)
 	t.Cleanup(fake.Close)
+
 	c := &comparison{t: t, prefix: harness.Name("diff") + "-", level: level, results: results}
 	for i, address := range []string{shared.Kafka, fake.ListenAddrs()[0]} {
 		s := &side{
@@ -66,15 +67,18 @@ func newComparison(t *testing.T, level int16, results *coverage) *comparison {
 			members: map[string]string{},
 			aliases: map[string]string{},
 		}
+
 		meta := s.request(&kmsg.MetadataRequest{
 			Version:                7,
 			AllowAutoTopicCreation: true,
 			Topics:                 []kmsg.MetadataRequestTopic{{Topic: new(harness.Name("probe"))}},
 		}).(*kmsg.MetadataResponse)
+
 		s.node, s.epoch = meta.Brokers[0].NodeID, meta.Topics[0].Partitions[0].LeaderEpoch
 		s.aliases[*meta.ClusterID], s.aliases[fmt.Sprint(meta.Brokers[0].Port)] = "<cluster>", "<port>"
 		c.sides[i] = s
 	}
+
 	c.ranges = commonRanges(c.sides[0].rawConn, c.sides[1].rawConn)
 	return c
 }
@@ -90,6 +94,7 @@ func commonRanges(trivium, fake *rawConn) map[int16][2]int16 {
 			ranges[k.ApiKey] = [2]int16{max(r[0], k.MinVersion), min(r[1], k.MaxVersion)}
 		}
 	}
+
 	delete(ranges, int16(kmsg.DescribeQuorum))                                    // kfake lacks it
 	ranges[int16(kmsg.JoinGroup)] = [2]int16{1, ranges[int16(kmsg.JoinGroup)][1]} // kfake expires v0 members at once
 	return ranges
@@ -127,6 +132,7 @@ func (c *comparison) compare(step string, responses [2]kmsg.Response) {
 		fields[i] = make(map[string]string)
 		c.flatten(s, fields[i], "", reflect.ValueOf(responses[i]).Elem())
 	}
+
 	all := maps.Clone(fields[0])
 	maps.Copy(all, fields[1])
 	c.results.mu.Lock()
@@ -226,6 +232,7 @@ func (c *comparison) text(s *side, field string, v reflect.Value) string {
 			return "<producer>"
 		}
 	}
+
 	if alias, ok := s.aliases[text]; ok {
 		return alias
 	}

@@ -9,6 +9,7 @@ func (c *comparison) consumerGroups() {
 	t, g := c.prefix+"t", c.prefix+"kip848"
 	epochs := map[*side]map[string]int32{c.sides[0]: {}, c.sides[1]: {}}
 	type request = kmsg.ConsumerGroupHeartbeatRequest
+
 	// A nil owned omits the partitions.
 	heartbeat := func(step, member string, owned []int32, change func(*request)) {
 		c.t.Helper()
@@ -21,6 +22,7 @@ func (c *comparison) consumerGroups() {
 				req.ServerAssignor = new("range")
 				req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 			}
+
 			if owned != nil {
 				req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: s.id(t), Partitions: owned}}
 			}
@@ -29,6 +31,7 @@ func (c *comparison) consumerGroups() {
 			}
 			return req
 		})
+
 		for i, s := range c.sides {
 			if resp := responses[i].(*kmsg.ConsumerGroupHeartbeatResponse); resp.ErrorCode == 0 {
 				epochs[s][member] = resp.MemberEpoch
@@ -36,6 +39,7 @@ func (c *comparison) consumerGroups() {
 		}
 		c.compare(step, responses)
 	}
+
 	describe := func(step string) {
 		c.t.Helper()
 		c.check(step, constant(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{g}, IncludeAuthorizedOperations: true}))
@@ -43,6 +47,7 @@ func (c *comparison) consumerGroups() {
 			c.check("consumers "+step, constant(&kmsg.ListGroupsRequest{TypesFilter: []string{"consumer"}}))
 		}
 	}
+
 	describe("missing")
 	heartbeat("first", "a", nil, nil)
 	all := c.sides[0].request(&kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: &t}}})
@@ -65,12 +70,14 @@ func (c *comparison) consumerGroups() {
 		c.commit("future member epoch", g, "a", 99, t, 0)
 		c.commit("unknown consumer", g, "c", 1, t, 0)
 	}
+
 	c.check("with consumers", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
 	for _, member := range []string{"a", "b"} {
 		heartbeat("leave", member, nil, func(req *request) { req.MemberEpoch = -1 })
 	}
 	describe("empty")
 	c.check("without consumers", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
+
 	heartbeat("unknown assignor", "d", nil, func(req *request) { req.ServerAssignor = new("other") })
 	if c.version(kmsg.ConsumerGroupHeartbeat) >= 1 {
 		heartbeat("invalid regex", "e", nil, func(req *request) { req.SubscribedTopicRegex = new("(") })
@@ -100,11 +107,13 @@ func (c *comparison) fetchSessions() {
 					Partitions: []kmsg.FetchRequestTopicPartition{p},
 				})
 			}
+
 			if forget != nil {
 				req.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{Topic: t, TopicID: s.id(t), Partitions: forget}}
 			}
 			return req
 		})
+
 		for i, s := range c.sides {
 			if epoch == 0 {
 				sessions[s] = responses[i].(*kmsg.FetchResponse).SessionID
@@ -112,6 +121,7 @@ func (c *comparison) fetchSessions() {
 		}
 		c.compare(step, responses)
 	}
+
 	fetch("new session", 0, map[int32]int64{0: 0})
 	fetch("session repeats", 1, nil)
 	fetch("session at the end", 2, map[int32]int64{0: 6})
@@ -132,6 +142,7 @@ func (c *comparison) scramCredentials() {
 		{Name: user, Mechanism: 1, Iterations: 8192, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)},
 	}}))
 	c.check("set", describe)
+
 	for _, step := range []string{"delete", "delete again"} {
 		c.check(step, constant(&kmsg.AlterUserSCRAMCredentialsRequest{
 			Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: user, Mechanism: 1}},
@@ -152,6 +163,7 @@ func (c *comparison) tools() {
 		Operation:           kmsg.ACLOperationRead,
 		PermissionType:      kmsg.ACLPermissionTypeAllow,
 	}}}))
+
 	for step, topic := range map[string]string{"one": t, "none": missing} {
 		c.check(step, constant(&kmsg.DescribeACLsRequest{
 			ResourceType:        kmsg.ACLResourceTypeAny,
@@ -168,6 +180,7 @@ func (c *comparison) tools() {
 			PermissionType:      kmsg.ACLPermissionTypeAny,
 		}}}))
 	}
+
 	c.scramCredentials()
 	for step, topic := range map[string]string{"existing": t, "missing topic": missing} {
 		c.check(step, constant(&kmsg.ElectLeadersRequest{
@@ -185,6 +198,7 @@ func (c *comparison) tools() {
 			}
 		})
 	}
+
 	c.check("all", constant(&kmsg.ListPartitionReassignmentsRequest{}))
 	c.check("client metrics",
 		constant(&kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(kmsg.ConfigResourceTypeClientMetrics)}}))

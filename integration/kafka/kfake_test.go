@@ -110,6 +110,7 @@ var knownDifferences = []difference{
 func TestResponsesMatchKfake(t *testing.T) {
 	harness.SingleNode(t, "kfake has one broker")
 	t.Parallel()
+
 	results := &coverage{versions: map[[2]int16]bool{}, used: map[int]bool{}, reported: map[string]bool{}}
 	ranges := newComparison(t, 0, results).ranges
 	var runs sync.WaitGroup
@@ -126,6 +127,7 @@ func TestResponsesMatchKfake(t *testing.T) {
 			})
 		})
 	}
+
 	runs.Wait()
 	if t.Failed() {
 		return
@@ -137,6 +139,7 @@ func TestResponsesMatchKfake(t *testing.T) {
 			}
 		}
 	}
+
 	for i, d := range knownDifferences {
 		if !results.used[i] {
 			t.Errorf("the known difference %q no longer occurs", d.reason)
@@ -161,12 +164,14 @@ func (c *comparison) cluster() {
 		c.check("invalid software name",
 			constant(&kmsg.ApiVersionsRequest{ClientSoftwareName: "a b", ClientSoftwareVersion: "1.0"}))
 	}
+
 	for _, operations := range []bool{false, true} {
 		c.check("cluster", constant(&kmsg.DescribeClusterRequest{
 			EndpointType:                       1,
 			IncludeClusterAuthorizedOperations: operations,
 		}))
 	}
+
 	c.check("group", constant(&kmsg.FindCoordinatorRequest{
 		CoordinatorKey:  c.prefix + "g",
 		CoordinatorKeys: []string{c.prefix + "g", c.prefix + "h"},
@@ -209,12 +214,14 @@ func (c *comparison) topics() {
 			}},
 		})
 	}
+
 	created := c.exchange(create(t, 2, 1, false))
 	c.learnTopic(t)
 	c.compare("new", created)
 	c.check("exists", create(t, 2, 1, false))
 	c.check("no partitions", create(missing, 0, 1, false))
 	c.check("factor", create(missing, 1, 2, false))
+
 	if c.version(kmsg.CreateTopics) >= 1 {
 		c.check("validate", create(missing, 1, 1, true))
 	}
@@ -232,6 +239,7 @@ func (c *comparison) topics() {
 			}
 		}
 	}
+
 	self := func(s *side) []int32 { return []int32{s.node} }
 	c.check("validate", grow(t, 9, true, nil))
 	c.check("fewer", grow(t, 1, false, nil))
@@ -248,16 +256,19 @@ func (c *comparison) topics() {
 			Topics:                             []kmsg.MetadataRequestTopic{{Topic: &t}, {Topic: &t}},
 		}))
 	}
+
 	if c.version(kmsg.Metadata) >= 4 {
 		c.check("missing", constant(&kmsg.MetadataRequest{
 			IncludeTopicAuthorizedOperations: true,
 			Topics:                           []kmsg.MetadataRequestTopic{{Topic: &missing}},
 		}))
 	}
+
 	if c.version(kmsg.Metadata) >= 1 {
 		c.check("all", constant(&kmsg.MetadataRequest{}))
 		c.check("none", constant(&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}))
 	}
+
 	if c.version(kmsg.Metadata) >= 12 {
 		c.check("by ID", func(s *side) kmsg.Request {
 			return &kmsg.MetadataRequest{
@@ -265,11 +276,13 @@ func (c *comparison) topics() {
 			}
 		})
 	}
+
 	auto := c.prefix + "auto"
 	created = c.exchange(constant(&kmsg.MetadataRequest{
 		AllowAutoTopicCreation: true,
 		Topics:                 []kmsg.MetadataRequestTopic{{Topic: &auto}},
 	}))
+
 	if c.version(kmsg.Metadata) >= 4 { // kfake does not create topics for earlier versions
 		c.learnTopic(auto)
 		c.compare("create", created)
@@ -290,6 +303,7 @@ func (c *comparison) topics() {
 				{Topic: missing}, {Topic: auto}},
 		})
 	}
+
 	c.check("whole", page(100, nil))
 	c.check("to the end of a topic", page(1, nil))
 	c.check("into a topic", page(2, nil))
@@ -316,6 +330,7 @@ func (c *comparison) records() {
 			}
 		})
 	}
+
 	plain := func(millis int64) func(*side) []byte {
 		return func(*side) []byte { return makeBatch(millis, "a", "b", "c") }
 	}
@@ -355,6 +370,7 @@ func (c *comparison) records() {
 				TopicID:    s.id(topic),
 				Partitions: []kmsg.FetchRequestTopicPartition{p},
 			}}
+
 			req.MaxWaitMillis = 1
 			if change != nil {
 				change(s, req)
@@ -362,6 +378,7 @@ func (c *comparison) records() {
 			return req
 		})
 	}
+
 	fetch("start", t, 0, 0, nil)
 	fetch("inside a batch", t, 0, 4, nil)
 	fetch("idempotent", t, 1, 0, nil)
@@ -385,6 +402,7 @@ func (c *comparison) records() {
 			Topics:    []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}},
 		}))
 	}
+
 	list("latest", t, 0, -1)
 	list("earliest", t, 0, -2)
 	list("empty partition", t, 2, -1)
@@ -396,6 +414,7 @@ func (c *comparison) records() {
 		list("between batches", t, 0, baseTime+5)
 		list("after the end", t, 0, baseTime+99)
 	}
+
 	for timestamp, since := range map[int64]int16{-3: 7, -4: 8, -5: 9} {
 		if version >= since {
 			list(fmt.Sprint("special ", timestamp), t, 0, timestamp)
@@ -493,6 +512,7 @@ func (c *comparison) offsets() {
 	c.describe("missing group", group)
 	c.fetchOffsets("missing group", group, t)
 	c.deleteOffset("missing group", group, t)
+
 	c.check("missing group", constant(&kmsg.DeleteGroupsRequest{Groups: []string{group}}))
 	if c.version(kmsg.OffsetCommit) >= 1 {
 		c.commit("generation of a missing group", group, "", 3, t, 0)
@@ -510,6 +530,7 @@ func (c *comparison) offsets() {
 	c.deleteOffset("missing topic", group, missing)
 	c.commit("missing topic", group, "", -1, missing, 0)
 	c.commit("missing partition", group, "", -1, t, 9)
+
 	c.check("only offsets", constant(&kmsg.DeleteGroupsRequest{Groups: []string{group}}))
 	c.describe("deleted", group)
 }
@@ -536,6 +557,7 @@ func (c *comparison) joinRequest(label string, change func(*kmsg.JoinGroupReques
 				Metadata: subscription.AppendTo(nil),
 			}},
 		}
+
 		if change != nil {
 			change(req)
 		}
@@ -617,15 +639,18 @@ func (c *comparison) groups() {
 			c.commit(step, g, q.member, q.generation, t, 0)
 		}
 	}
+
 	c.commit("not a member", g, "", -1, t, 0)
 	c.deleteOffset("subscribed", g, t)
 	c.deleteOffset("not subscribed", g, c.prefix+"auto")
 	c.check("with members", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
+
 	c.rebalance()
 	c.leave("unknown member", g, "stranger", nil)
 	c.leave("last member", g, "b", nil)
 	c.describe("empty", g)
 	c.check("empty", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
+
 	c.describe("deleted", g)
 	if c.version(kmsg.JoinGroup) >= 5 {
 		c.staticMember()
@@ -652,6 +677,7 @@ func (c *comparison) rebalance() {
 			return len(d.Members)
 		})
 	}
+
 	c.describe("preparing", g)
 	c.heartbeat("preparing", g, "a", nil, 1)
 	c.sync("preparing", g, "a", nil, 1)
@@ -671,6 +697,7 @@ func (c *comparison) staticMember() {
 			req.Protocols[0].Metadata = subscription.AppendTo(nil)
 		}
 	}
+
 	c.join("static", "old", static("before"))
 	c.sync("static", g, "old", instance, 1)
 	c.join("static restart", "new", static("before"))
@@ -692,6 +719,7 @@ func (c *comparison) configs() {
 			Resources:       []kmsg.DescribeConfigsRequestResource{{ResourceType: topic, ResourceName: name, ConfigNames: keys}},
 		}))
 	}
+
 	changed := []string{"retention.ms", "retention.bytes", "cleanup.policy"}
 	describe("all", t, false)
 	describe("synonyms", t, true, "retention.ms")
@@ -776,6 +804,7 @@ func (c *comparison) shareGroups() {
 		})
 		s.produce(t, 0, makeBatch(baseTime, "a", "b", "c"))
 	}
+
 	c.learnTopic(t)
 	describe := func(step string) {
 		c.t.Helper()
@@ -786,6 +815,7 @@ func (c *comparison) shareGroups() {
 		}}}))
 		c.check("share "+step, constant(&kmsg.ListGroupsRequest{}))
 	}
+
 	alter := constant(&kmsg.AlterShareGroupOffsetsRequest{
 		GroupID: g,
 		Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
@@ -793,10 +823,12 @@ func (c *comparison) shareGroups() {
 			Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 1}},
 		}},
 	})
+
 	remove := constant(&kmsg.DeleteShareGroupOffsetsRequest{
 		GroupID: g,
 		Topics:  []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: t}},
 	})
+
 	heartbeat := func(id string, epoch int32, topics ...string) func(*side) kmsg.Request {
 		return constant(&kmsg.ShareGroupHeartbeatRequest{
 			GroupID:              g,
@@ -805,6 +837,7 @@ func (c *comparison) shareGroups() {
 			SubscribedTopicNames: topics,
 		})
 	}
+
 	fetch := func(epoch int32) func(*side) kmsg.Request {
 		return func(s *side) kmsg.Request {
 			return &kmsg.ShareFetchRequest{
@@ -823,6 +856,7 @@ func (c *comparison) shareGroups() {
 			}
 		}
 	}
+
 	accept := func(epoch int32, first, last int64) func(*side) kmsg.Request {
 		return func(s *side) kmsg.Request {
 			return &kmsg.ShareAcknowledgeRequest{
@@ -860,12 +894,14 @@ func (c *comparison) shareGroups() {
 	c.check("wrong epoch", fetch(7))
 	c.check("accept", accept(1, 0, 1))
 	c.check("not acquired", accept(2, 0, 1))
+
 	describe("stable")
 	c.check("with members", alter)
 	c.check("with members", remove)
 	c.check("share with members", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
 	c.check("close", accept(-1, 2, 2))
 	c.check("leave", heartbeat(member, -1))
+
 	describe("empty")
 	c.check("empty", alter)
 	describe("altered")
@@ -882,6 +918,7 @@ func (c *comparison) deletion() {
 			Topics:        []kmsg.DeleteTopicsRequestTopic{{Topic: &name}},
 		})
 	}
+
 	if auto := c.prefix + "auto"; c.version(kmsg.DeleteTopics) >= 6 {
 		c.check("by ID", func(s *side) kmsg.Request {
 			return &kmsg.DeleteTopicsRequest{
@@ -890,6 +927,7 @@ func (c *comparison) deletion() {
 			}
 		})
 	}
+
 	c.check("by name", remove(c.prefix+"t"))
 	c.check("missing", remove(c.prefix+"t"))
 }

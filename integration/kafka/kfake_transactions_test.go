@@ -16,6 +16,7 @@ func (c *comparison) transactions() {
 		TimeoutMillis: 10_000,
 		Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
 	}))
+
 	c.learnTopic(topic)
 	producers := map[*side]*rawProducer{}
 	initRequest := func(timeout int32) func(*side) kmsg.Request {
@@ -26,6 +27,7 @@ func (c *comparison) transactions() {
 			ProducerEpoch:            -1,
 		})
 	}
+
 	start := func(step string) {
 		responses := c.exchange(initRequest(60_000))
 		for i, s := range c.sides {
@@ -35,6 +37,7 @@ func (c *comparison) transactions() {
 		}
 		c.compare(step, responses)
 	}
+
 	end := func(step string, commit bool) {
 		responses := c.exchange(func(s *side) kmsg.Request { return producers[s].endRequest(commit) })
 		c.compare(step, responses)
@@ -42,6 +45,7 @@ func (c *comparison) transactions() {
 			producers[s].ended(responses[i].(*kmsg.EndTxnResponse))
 		}
 	}
+
 	add := func(step string, partitions ...int32) {
 		c.check(step, func(s *side) kmsg.Request { return producers[s].addRequest(topic, partitions...) })
 	}
@@ -69,6 +73,7 @@ func (c *comparison) transactions() {
 			}
 		})
 	}
+
 	describe := func(step string) {
 		c.check(step, constant(&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id, id + "-missing"}}))
 		c.check(step, constant(&kmsg.ListTransactionsRequest{DurationFilterMillis: -1}))
@@ -80,18 +85,21 @@ func (c *comparison) transactions() {
 		CoordinatorKeys: []string{id},
 	}))
 	c.check("long timeout", initRequest(3_600_000))
+
 	start("transactional")
 	describe("empty")
 	end("nothing to commit", true)
 	add("missing partition", 0, 7)
 	add("add", 0)
 	c.check("transactional", func(s *side) kmsg.Request { return producers[s].produceRequest(topic, s.id(topic), "a") })
+
 	addGroup("add")
 	commit("commit")
 	describe("ongoing")
 	c.check("ongoing", constant(&kmsg.DescribeProducersRequest{
 		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0, 7}}},
 	}))
+
 	end("commit", true)
 	fetchOffset("committed transaction")
 	add("next", 0)

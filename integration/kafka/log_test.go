@@ -28,6 +28,7 @@ func TestEveryCodecComesBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, topic := limited(t), "codec-"+name
 			producer := shared.DialKafka(t, kgo.ProducerBatchCompression(codec))
+
 			const count = 500
 			var records []*kgo.Record
 			for i := range count {
@@ -38,6 +39,7 @@ func TestEveryCodecComesBack(t *testing.T) {
 					Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("v")}, {Key: "h", Value: nil}},
 				})
 			}
+
 			produce(ctx, t, producer, records...)
 			reader := shared.DialKafka(t, kgo.ConsumeTopics(topic))
 			for i, r := range consume(ctx, t, reader, count) {
@@ -76,6 +78,7 @@ func TestRestart(t *testing.T) {
 	created, err := admin(t, b.Addresses).CreateTopic(ctx, 3, 1, nil, "kept")
 	must(t, err)
 	producer := b.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+
 	for i := range 90 {
 		produce(ctx, t, producer, &kgo.Record{Topic: "kept", Partition: int32(i % 3), Value: []byte(fmt.Sprint(i))})
 	}
@@ -85,6 +88,7 @@ func TestRestart(t *testing.T) {
 		kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 	}
+
 	first := b.DialKafka(t, member...)
 	consume(ctx, t, first, 90)
 	must(t, first.CommitUncommittedOffsets(ctx))
@@ -100,10 +104,12 @@ func TestRestart(t *testing.T) {
 	if err != nil || len(topics["kept"].Partitions) != 3 || topics["kept"].ID != created.ID {
 		t.Errorf("topics %+v, error %v", topics, err)
 	}
+
 	offsets, err := adm.FetchOffsets(ctx, "g")
 	if err != nil || offsets.Offsets()["kept"][2].At != 30 {
 		t.Errorf("offsets %+v, error %v", offsets, err)
 	}
+
 	more := b.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	produce(ctx, t, more, &kgo.Record{Topic: "kept", Partition: 1, Value: []byte("new")})
 	second := b.DialKafka(t, member...)
@@ -130,6 +136,7 @@ func TestWakeUpLatency(t *testing.T) {
 		consume(ctx, t, reader, 1)
 		took = append(took, time.Since(sent))
 	}
+
 	slices.Sort(took)
 	t.Logf("produce to consume: median %v, slowest %v", took[10], took[19])
 	if took[10] > time.Second {
@@ -142,6 +149,7 @@ func TestWakeUpLatency(t *testing.T) {
 func TestIdempotentProducer(t *testing.T) {
 	ctx := limited(t)
 	cl := shared.DialKafka(t)
+
 	created, err := admin(t, shared).CreateTopic(ctx, 1, 1, nil, "idempotent")
 	must(t, err)
 	initReq := kmsg.NewPtrInitProducerIDRequest()
@@ -149,6 +157,7 @@ func TestIdempotentProducer(t *testing.T) {
 	if err != nil || given.ErrorCode != 0 {
 		t.Fatalf("init: %+v, %v", given, err)
 	}
+
 	for _, c := range []struct {
 		name   string
 		epoch  int16
@@ -172,6 +181,7 @@ func TestIdempotentProducer(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
+
 		if got := resp.Topics[0].Partitions[0]; got.ErrorCode != c.code || got.BaseOffset != c.offset {
 			t.Errorf("%s: error %d, offset %d; want %d, %d", c.name, got.ErrorCode, got.BaseOffset, c.code, c.offset)
 		}
@@ -189,6 +199,7 @@ func TestManyProducers(t *testing.T) {
 		cl := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(4096))
 		go func() { done <- publishMany(ctx, cl, p, each) }()
 	}
+
 	for range producers {
 		must(t, <-done)
 	}
@@ -222,6 +233,7 @@ func TestDeleteAndRecreate(t *testing.T) {
 			must(t, err)
 			producer = shared.DialKafka(t) // knows nothing of the old one
 		}
+
 		r := &kgo.Record{Topic: "phoenix", Value: []byte("x")}
 		produce(ctx, t, producer, r)
 		if r.Offset != 0 {

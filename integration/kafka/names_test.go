@@ -17,6 +17,7 @@ import (
 func TestQueuesAreTopics(t *testing.T) {
 	ctx := limited(t)
 	_, ch := shared.DialAMQP(t)
+
 	harness.Declare(t, ch, "plant/1")
 	_, err := ch.QueueDeclare("mine", false, false, true, false, nil)
 	must(t, err)
@@ -24,9 +25,11 @@ func TestQueuesAreTopics(t *testing.T) {
 	harness.PublishConfirmed(t, ch, "", "plant/1", amqp091.Publishing{Body: []byte("over AMQP")})
 	adm := admin(t, shared)
 	topics, err := adm.ListTopics(ctx)
+
 	if err != nil || !topics.Has("plant_x2F1") || topics.Has("mine") {
 		t.Errorf("topics %v, error %v", topics.Names(), err)
 	}
+
 	produce(ctx, t, shared.DialKafka(t), &kgo.Record{Topic: "plant_x2F1", Value: []byte("over Kafka")})
 	got := consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics("plant_x2F1")), 2)
 	for i, want := range []struct{ key, value string }{{"plant/1", "over AMQP"}, {"", "over Kafka"}} {
@@ -34,6 +37,7 @@ func TestQueuesAreTopics(t *testing.T) {
 			t.Errorf("record %d: key %q, value %q", i, got[i].Key, got[i].Value)
 		}
 	}
+
 	wait.For(wait.Within(t, longTimeout), "the queue has both", func() bool {
 		q, err := ch.QueueDeclarePassive("plant/1", true, false, false, false, nil)
 		return err == nil && q.Messages == 2
@@ -41,6 +45,7 @@ func TestQueuesAreTopics(t *testing.T) {
 	if _, err := adm.DeleteTopic(ctx, "plant_x2F1"); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("delete of a queue with messages: %v", err)
 	}
+
 	_, err = ch.QueuePurge("plant/1", false)
 	must(t, err)
 	if _, err := adm.DeleteTopic(ctx, "plant_x2F1"); err != nil {
@@ -65,6 +70,7 @@ func TestSubscriptionOutlivesTopic(t *testing.T) {
 	sub = shared.DialMQTT(t, "outlives", session, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) })
 	})
+
 	if text := harness.Receive(t, got); text != "next" {
 		t.Errorf("payload = %q, want next", text)
 	}

@@ -55,6 +55,7 @@ func TestKafkaRecordOverAMQP(t *testing.T) {
 				r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 			}
 		}
+
 		produce(limited(t), t, shared.DialKafka(t), r)
 		checkAndReject(t, ch, func(queue string, d amqp.Delivery) {
 			if d.Timestamp.Unix() != millis/1000 || d.Headers["timestamp_in_ms"] != int64(millis) {
@@ -73,6 +74,7 @@ func TestKafkaRecordOverAMQP(t *testing.T) {
 func TestDuplicateUserPropertiesOverAMQP(t *testing.T) {
 	t.Parallel()
 	_, ch := shared.DialAMQP(t)
+
 	queue, dead := declareWithDeadLetters(t, ch)
 	conn, err := net.Dial("tcp", shared.MQTT)
 	must(t, err)
@@ -89,6 +91,7 @@ func TestDuplicateUserPropertiesOverAMQP(t *testing.T) {
 		},
 	})
 	must(t, err)
+
 	checkAndReject(t, ch, func(queue string, d amqp.Delivery) {
 		if d.Headers["a"] != "1" || d.Headers["b"] != "1" || d.Headers["timestamp_in_ms"] != nil || !d.Timestamp.IsZero() {
 			t.Errorf("%s: got headers %v and timestamp %v, want a=1, b=1 and no timestamp", queue, d.Headers, d.Timestamp)

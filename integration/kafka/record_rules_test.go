@@ -61,6 +61,7 @@ func TestEveryInvalidRecordIsNamed(t *testing.T) {
 		for _, r := range result.ErrorRecords {
 			named = append(named, r.RelativeOffset)
 		}
+
 		if err := kerr.ErrorForCode(result.ErrorCode); !errors.Is(err, c.err) || !slices.Equal(named, c.named) {
 			t.Errorf("%s: got %v for %d records, from %v; want %v for %d",
 				name, err, len(named), named[:min(len(named), 3)], c.err, len(c.named))
@@ -82,6 +83,7 @@ func TestLogAppendTimeAppliesToAllProtocols(t *testing.T) {
 		harness.Declare(t, ch, topic)
 		must(t, ch.QueueBind(topic, key, "amq.direct", false, nil))
 	}
+
 	before := time.Now().Add(-time.Second) // the broker's clock may be rounded
 	yesterday := before.Add(-24 * time.Hour).Truncate(time.Second)
 	confirm, err := ch.PublishWithDeferredConfirm("amq.direct", key, false, false, amqp.Publishing{Timestamp: yesterday})
@@ -97,10 +99,12 @@ func TestLogAppendTimeAppliesToAllProtocols(t *testing.T) {
 				r.Offset, r.Timestamp, r.Attrs.TimestampType())
 		}
 	}
+
 	if r := consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(createTime)), 1)[0]; r.Timestamp.Before(before) ||
 		r.Attrs.TimestampType() != 0 {
 		t.Errorf("CreateTime: got %v of type %d, want the time of the publish and type 0", r.Timestamp, r.Attrs.TimestampType())
 	}
+
 	found, err := adm.ListOffsetsAfterMilli(ctx, before.UnixMilli(), appendTime)
 	must(t, err)
 	if found[appendTime][0].Offset != 0 {

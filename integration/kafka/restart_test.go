@@ -25,6 +25,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 	harness.NeedPython(t, "confluent_kafka")
 	harness.NeedNode(t, "kafkajs")
 	b := harness.Start(t)
+
 	ctx, adm := limited(t), admin(t, b.Addresses)
 	const topic, partitions = "lasting", 3
 	_, err := adm.CreateTopic(ctx, partitions, 1, nil, topic)
@@ -40,6 +41,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 			}
 		})
 	}
+
 	m := newLasting(t, b, topic)
 	reading, end := context.WithCancel(ctx)
 	defer end()
@@ -56,6 +58,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		}
 		return out
 	}
+
 	wait.For(wait.Within(t, longTimeout), "all groups work", func() bool { return len(ids()) == len(names) })
 	begun := ids()
 	_, generation := m.cl.GroupMetadata()
@@ -65,6 +68,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		ends()
 		b.Run()
 		wait.For(wait.Within(t, longTimeout), "all groups are there", func() bool { return len(ids()) == len(names) })
+
 		writes(t, b, topic, partitions, "again")
 		wait.For(wait.Within(t, longTimeout), "all groups commit", func() bool {
 			return committed(ctx, adm, names, topic, int64(2*round+2))
@@ -73,19 +77,23 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 			t.Errorf("round %d: the members are %v, were %v", round, now, begun)
 		}
 	}
+
 	if _, now := m.cl.GroupMetadata(); now != generation {
 		t.Errorf("generation %d, was %d", now, generation)
 	}
+
 	m.watched.Store(false)
 	for _, group := range names {
 		if responses, err := adm.DeleteGroups(ctx, group); err != nil || responses[group].Err == nil {
 			t.Errorf("%s is deleted while it has members: %v", group, err)
 		}
 	}
+
 	writes(t, b, topic, partitions, "end")
 	wait.For(wait.Within(t, longTimeout), "all is committed", func() bool {
 		return committed(ctx, adm, []string{"franz-go"}, topic, 5)
 	})
+
 	end()
 	clients.Wait()
 }
@@ -103,6 +111,7 @@ func newLasting(t *testing.T, b *harness.Broker, topic string) *groupMember {
 			t.Errorf("franz-go has lost %v", what)
 		}
 	}
+
 	m.cl = b.DialKafka(t, kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.SessionTimeout(45*time.Second),

@@ -17,6 +17,7 @@ import (
 func TestShorterRetentionAppliesToExistingRecords(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	adm := kadm.NewClient(cl)
 	topic, clock := configuredTopic(ctx, t, adm, "retention.ms", "-1"), configuredTopic(ctx, t, adm, "retention.ms", "6000")
@@ -25,6 +26,7 @@ func TestShorterRetentionAppliesToExistingRecords(t *testing.T) {
 	wait.Equal(wait.Within(t, longTimeout), "the records are six seconds old", 1, func() int64 {
 		return startOffset(ctx, t, adm, clock)
 	})
+
 	produce(ctx, t, cl, &kgo.Record{Topic: clock})
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.ms", "6000")}, topic)))
 	wait.Equal(wait.Within(t, longTimeout), "retention deletes the old record", 1, func() int64 {
@@ -38,6 +40,7 @@ func TestShorterRetentionAppliesToExistingRecords(t *testing.T) {
 func TestSizeRetentionKeepsAtLeastTheLimit(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	adm := kadm.NewClient(cl)
 	for limit, want := range map[string]int64{"0": 3, "100000": 2, "200000": 1} {
@@ -60,6 +63,7 @@ func TestSizeRetentionKeepsAtLeastTheLimit(t *testing.T) {
 func TestRetentionKeepsUnsettledAndMisdatedRecords(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	ctx, cl := limited(t), shared.DialKafka(t)
 	adm := kadm.NewClient(cl)
 	queue := configuredTopic(ctx, t, adm, "retention.ms", "1", "retention.bytes", "0")
@@ -70,6 +74,7 @@ func TestRetentionKeepsUnsettledAndMisdatedRecords(t *testing.T) {
 	for _, topic := range []string{queue, misdated, clock} {
 		produce(ctx, t, cl, &kgo.Record{Topic: topic, Timestamp: time.Now().AddDate(-1, 0, 0)})
 	}
+
 	wait.Equal(wait.Within(t, longTimeout), "retention has run", 1, func() int64 { return startOffset(ctx, t, adm, clock) })
 	if got := startOffset(ctx, t, adm, misdated); got != 0 {
 		t.Errorf("start offset after a record with last year's timestamp = %d, want 0", got)

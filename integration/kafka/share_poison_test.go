@@ -23,6 +23,7 @@ func TestSharePoisonRecordDoesNotTakeItsBatchAlong(t *testing.T) {
 			m = f.newMember()
 			continue
 		}
+
 		if len(got) == 0 && f.position(0)[0] == records {
 			break
 		}
@@ -34,6 +35,7 @@ func TestSharePoisonRecordDoesNotTakeItsBatchAlong(t *testing.T) {
 			accepted++
 		}
 	}
+
 	if accepted != records-1 {
 		t.Errorf("%d records were processed, want %d", accepted, records-1)
 	}

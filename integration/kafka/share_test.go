@@ -69,6 +69,7 @@ func newQueueFixture(t *testing.T, args amqp.Table) (*shareFixture, *amqp.Channe
 		topic: name,
 		cl:    shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner())),
 	}
+
 	topics, err := admin(t, shared).ListTopics(f.ctx, name)
 	must(t, err)
 	f.id = topics[name].ID
@@ -89,10 +90,12 @@ func (f *shareFixture) configure(pairs ...string) int16 {
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 		ResourceName: f.group,
 	}
+
 	for pair := range slices.Chunk(pairs, 2) {
 		resource.Configs = append(resource.Configs,
 			kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: pair[0], Value: &pair[1]})
 	}
+
 	resp, err := (&kmsg.IncrementalAlterConfigsRequest{
 		Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource},
 	}).RequestWith(f.ctx, f.cl)
@@ -121,6 +124,7 @@ func (f *shareFixture) position(partition int32) [2]int64 {
 		}},
 	}}}).RequestWith(f.ctx, f.cl)
 	must(f.t, err)
+
 	f.want("DescribeShareGroupOffsets", resp.Groups[0].ErrorCode, nil)
 	p := resp.Groups[0].Topics[0].Partitions[0]
 	return [2]int64{p.StartOffset, p.Lag}
@@ -200,6 +204,7 @@ func (m *shareMember) send(req *kmsg.ShareFetchRequest) (got []string) {
 	m.t.Helper()
 	resp := m.request(req).(*kmsg.ShareFetchResponse)
 	m.want("ShareFetch", resp.ErrorCode, nil)
+
 	for _, topic := range resp.Topics {
 		for _, p := range topic.Partitions {
 			m.want("ShareFetch partition", p.ErrorCode, nil)
@@ -210,12 +215,14 @@ func (m *shareMember) send(req *kmsg.ShareFetchRequest) (got []string) {
 						fmt.Sprintf("%d/%d#%d", p.Partition, offset, r.DeliveryCount))
 				}
 			}
+
 			decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{},
 				&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, kgo.DefaultDecompressor(), nil)
 			must(m.t, decoded.Err)
 			for _, r := range decoded.Records {
 				stored = append(stored, r.Offset)
 			}
+
 			if !slices.Equal(stored, acquired) {
 				m.t.Fatalf("batches hold offsets %v, want the acquired ones %v", stored, acquired)
 			}
@@ -247,6 +254,7 @@ func (m *shareMember) wantNothing() {
 func (m *shareMember) ack(first, last int64, types ...int8) int16 {
 	m.t.Helper()
 	req := kmsg.NewPtrShareAcknowledgeRequest()
+
 	req.GroupID = &m.group
 	req.MemberID = &m.member
 	req.ShareSessionEpoch = m.epoch
@@ -261,6 +269,7 @@ func (m *shareMember) ack(first, last int64, types ...int8) int16 {
 			}},
 		}},
 	}}
+
 	m.epoch++
 	resp := m.request(req).(*kmsg.ShareAcknowledgeResponse)
 	m.want("ShareAcknowledge", resp.ErrorCode, nil)
@@ -293,6 +302,7 @@ func TestShareConsumers(t *testing.T) {
 					}
 				}()
 			}
+
 			seen := map[string]bool{}
 			for range 3 * each {
 				r := harness.Receive(t, received)
@@ -303,6 +313,7 @@ func TestShareConsumers(t *testing.T) {
 				}
 				seen[key] = true
 			}
+
 			wait.For(wait.Within(t, longTimeout), "all records are acknowledged", func() bool {
 				done := [2]int64{each, 0}
 				return a.position(0) == done && a.position(1) == done && b.position(0) == done
@@ -314,9 +325,11 @@ func TestShareConsumers(t *testing.T) {
 func TestShareAcknowledgeTypes(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 1)
+
 	f.produce(0, 2)
 	m, other := f.newMember(), f.newMember()
 	m.wantNothing() // a new group starts at the end
+
 	f.produce(0, 4)
 	m.wantRecords("0/2#1 0/3#1 0/4#1 0/5#1")
 	other.wantNothing()
@@ -326,10 +339,12 @@ func TestShareAcknowledgeTypes(t *testing.T) {
 	f.want("ack", m.ack(2, 4, accept, release, reject), nil)
 	f.wantPosition(0, 3, 2)
 	f.want("ack of a released record", m.ack(3, 3, accept), kerr.InvalidRecordState)
+
 	for count := 2; count <= 5; count++ {
 		other.wantRecords(fmt.Sprintf("0/3#%d", count))
 		f.want("release", other.ack(3, 3, release), nil)
 	}
+
 	other.wantNothing() // the default limit is five deliveries
 	f.wantPosition(0, 5, 1)
 	m.client.Close()
@@ -340,10 +355,12 @@ func TestShareLockExpiryAndRenewal(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 1, "share.auto.offset.reset", "by_duration:PT1H",
 		"share.record.lock.duration.ms", "600000", "share.delivery.count.limit", "2")
+
 	produce(f.ctx, t, f.cl, &kgo.Record{Topic: f.topic, Timestamp: time.Now().Add(-2 * time.Hour)})
 	f.produce(0, 2)
 	m, other := f.newMember(), f.newMember()
 	m.wantRecords("0/1#1 0/2#1")
+
 	// Renewing uses the lock duration of the member's latest fetch. Shortening it makes only
 	// the renewed record expire, however slow the machine is.
 	f.want("IncrementalAlterConfigs", f.configure("share.record.lock.duration.ms", "1000"), nil)
@@ -361,13 +378,16 @@ func TestShareSessions(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 2)
 	m := f.newMember()
+
 	code := func(req *kmsg.ShareFetchRequest, epoch int32) int16 {
 		req.ShareSessionEpoch, m.epoch = epoch, m.epoch-1
 		return m.request(req).(*kmsg.ShareFetchResponse).ErrorCode
 	}
+
 	f.want("before the session", code(m.fetchRequest(1, 0, 0), 1), kerr.ShareSessionNotFound)
 	m.wantNothing()
 	f.want("skipped epoch", code(m.fetchRequest(1, 0, 0), 7), kerr.InvalidShareSessionEpoch)
+
 	f.produce(1, 1)
 	f.produce(0, 3)
 	// The size limit leaves the other records undelivered, and partition 1 is not in the session.
@@ -379,12 +399,14 @@ func TestShareSessions(t *testing.T) {
 	m.wantRecords("0/1#1 0/2#1")
 	m.wantNothing()
 	f.want("release", m.ack(0, 0, release), nil)
+
 	req = m.fetchRequest(10, 10*time.Second, 1)
 	req.ForgottenTopicsData = []kmsg.ShareFetchRequestForgottenTopicsData{{TopicID: f.id, Partitions: []int32{0}}}
 	if got := m.send(req); !slices.Equal(got, []string{"1/0#1"}) {
 		t.Fatalf("acquired %v after switching partitions, want only partition 1", got)
 	}
 	f.want("ack in a forgotten partition", m.ack(1, 1, accept), nil)
+
 	resp := m.request(m.fetchRequest(1, 10*time.Second, 2)).(*kmsg.ShareFetchResponse)
 	f.want("missing partition", resp.Topics[0].Partitions[0].ErrorCode, kerr.UnknownTopicOrPartition)
 	f.want("close", code(m.fetchRequest(0, 0), -1), nil)
@@ -414,6 +436,7 @@ func TestShareMemberOfQueue(t *testing.T) {
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": dead,
 	})
+
 	harness.Declare(t, ch, dead)
 	f.produce(0, 3)
 	d, _, err := ch.Get(f.topic, false)
@@ -422,6 +445,7 @@ func TestShareMemberOfQueue(t *testing.T) {
 	_, err = ch.QueueDeclarePassive(f.topic, true, false, false, false, nil) // waits for the reject
 	must(t, err)
 	m := f.newMember()
+
 	m.wantRecords("0/0#2") // a last attempt is made alone
 	f.want("release", m.ack(0, 0, release), nil)
 	m.wantRecords("0/1#1 0/2#1")
@@ -430,6 +454,7 @@ func TestShareMemberOfQueue(t *testing.T) {
 		t.Fatalf("queue is %+v, %v; want one consumer and no ready messages", q, err)
 	}
 	f.want("ack", m.ack(1, 2, reject, accept), nil)
+
 	letters, err := ch.Consume(dead, "", true, false, false, false, nil)
 	must(t, err)
 	for i, want := range []string{"delivery_limit", "rejected"} {
@@ -437,6 +462,7 @@ func TestShareMemberOfQueue(t *testing.T) {
 			t.Errorf("dead letter %q has reason %v, want %d with %s", d.Body, d.Headers["x-first-death-reason"], i, want)
 		}
 	}
+
 	f.want("DeleteGroups with a consumer", f.deleteGroup(), kerr.NonEmptyGroup)
 	m.client.Close()
 	wait.For(wait.Within(t, longTimeout), "the consumer has left", func() bool {
@@ -449,9 +475,11 @@ func TestShareMemberOfQueue(t *testing.T) {
 func TestQueueDeleteKeepsKafkaTopic(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 1)
+
 	f.group = f.topic
 	f.produce(0, 2)
 	f.want("AlterShareGroupOffsets", f.seek(0, 1), nil)
+
 	_, ch := shared.DialAMQP(t)
 	_, err := ch.QueueDelete(f.topic, false, false, false)
 	must(t, err)
@@ -463,6 +491,7 @@ func TestQueueDeleteKeepsKafkaTopic(t *testing.T) {
 func TestShareGroupAdministration(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 2)
+
 	f.produce(0, 5)
 	f.produce(1, 5)
 	state := func() string {
@@ -470,6 +499,7 @@ func TestShareGroupAdministration(t *testing.T) {
 		must(t, err)
 		return listed[f.group].State
 	}
+
 	f.wantPosition(0, -1, -1)
 	f.want("DeleteGroups of a missing group", f.deleteGroup(), kerr.GroupIDNotFound)
 	f.want("seek", f.seek(0, 2), nil)
@@ -490,6 +520,7 @@ func TestShareGroupAdministration(t *testing.T) {
 		must(t, err)
 		return resp
 	}
+
 	f.want("heartbeat before joining", heartbeat(1).ErrorCode, kerr.UnknownMemberID)
 	f.want("join without topics", heartbeat(0).ErrorCode, kerr.InvalidRequest)
 	joined := heartbeat(0, f.topic, harness.Name("missing"))
@@ -503,6 +534,7 @@ func TestShareGroupAdministration(t *testing.T) {
 		t.Errorf("heartbeat returned %+v, want the same epoch and no assignment", again)
 	}
 	f.want("heartbeat with a future epoch", heartbeat(joined.MemberEpoch+1).ErrorCode, kerr.FencedMemberEpoch)
+
 	described, err := admin(t, shared).DescribeShareGroups(f.ctx, f.group)
 	must(t, err)
 	if g := described[f.group]; g.Err != nil || len(g.Members) != 1 || g.Members[0].MemberID != "m" || state() != "Stable" {
@@ -533,6 +565,7 @@ func TestShareGroupSurvivesCrash(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	f := newShareFixture(t, b.Addresses, 1, "share.auto.offset.reset", "earliest")
+
 	for _, pair := range [][]string{
 		{"share.auto.offset.reset", "by_duration:1h"},
 		{"share.record.lock.duration.ms", "0"},
@@ -540,13 +573,16 @@ func TestShareGroupSurvivesCrash(t *testing.T) {
 	} {
 		f.want(fmt.Sprint("config ", pair), f.configure(pair...), kerr.InvalidConfig)
 	}
+
 	f.produce(0, 4)
 	m := f.newMember()
 	m.wantRecords("0/0#1 0/1#1 0/2#1 0/3#1")
 	f.want("ack", m.ack(0, 2, release, accept, reject), nil)
+
 	b.Kill()
 	b.Run()
 	f.newMember().wantRecords("0/0#2 0/3#1")
+
 	resp, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 		ResourceName: f.group,
@@ -560,6 +596,7 @@ func TestShareGroupSurvivesCrash(t *testing.T) {
 	for _, c := range resp.Resources[0].Configs {
 		got = append(got, fmt.Sprint(*c.Value, " ", int(c.Source)))
 	}
+
 	if want := []string{"earliest 8", "30000 5"}; !slices.Equal(got, want) {
 		t.Errorf("got config values and sources %q, want %q", got, want)
 	}
@@ -571,10 +608,12 @@ func TestShareGroupPolicy(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 1)
 	_, ch := shared.DialAMQP(t)
+
 	dead := harness.Name("dead")
 	harness.Declare(t, ch, dead)
 	m := f.newMember()
 	m.wantNothing()
+
 	policy := fmt.Sprintf(
 		`{"pattern": "/%s/", "definition": {"dead-letter-exchange": "", "dead-letter-routing-key": %q, "max-length": 0, "overflow": "reject-publish"}}`,
 		f.group,
@@ -582,6 +621,7 @@ func TestShareGroupPolicy(t *testing.T) {
 	)
 	shared.API().Must(t, http.MethodPut, "policies/%2F/"+f.group, policy)
 	f.produce(0, 2)
+
 	m.wantRecords("0/0#1 0/1#1")
 	f.want("ack", m.ack(0, 1, accept, reject), nil)
 	letters, err := ch.Consume(dead, "", true, false, false, false, nil)
@@ -594,6 +634,7 @@ func TestShareGroupPolicy(t *testing.T) {
 		Protocol string
 		Queue    struct{ Name string }
 	}
+
 	var consumers []consumer
 	shared.API().Get(t, "consumers", &consumers)
 	if name := "$share/" + f.group + "/" + f.topic; !slices.ContainsFunc(consumers, func(c consumer) bool {
@@ -609,6 +650,7 @@ func TestShareMemberOfSubscription(t *testing.T) {
 	for _, kafkaFirst := range []bool{true, false} {
 		f := newShareFixture(t, shared, 1)
 		m, held := f.newMember(), make(chan mqtt.Message, 1)
+
 		if kafkaFirst {
 			m.wantNothing()
 		}
@@ -618,6 +660,7 @@ func TestShareMemberOfSubscription(t *testing.T) {
 		}))
 		f.produce(0, 1)
 		harness.Receive(t, held)
+
 		m.wantNothing()
 		subscriber.Disconnect(0)
 		m.wantRecords("0/0#2")
@@ -628,6 +671,7 @@ func TestShareMemberOfSubscription(t *testing.T) {
 func TestShareMemberOfPriorityQueue(t *testing.T) {
 	t.Parallel()
 	f, ch := newQueueFixture(t, amqp.Table{"x-max-priority": 5, "x-single-active-consumer": true})
+
 	must(t, ch.Confirm(false))
 	for _, priority := range []uint8{1, 5, 1, 3} {
 		harness.PublishConfirmed(t, ch, "", f.topic, amqp.Publishing{Priority: priority})
@@ -636,6 +680,7 @@ func TestShareMemberOfPriorityQueue(t *testing.T) {
 	active.wantRecords("0/1#1 0/3#1 0/0#1")
 	standby.wantNothing()
 	f.want("ack", active.ack(0, 1, accept), nil)
+
 	active.client.Close()
 	standby.wantRecords("0/3#2 0/2#1")
 }
@@ -644,6 +689,7 @@ func TestShareMemberOfPriorityQueue(t *testing.T) {
 func TestShareGroupThroughFollower(t *testing.T) {
 	t.Parallel()
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	leader, err := cluster.Leader(harness.Timeout)
 	must(t, err)
 	follower := cluster.Nodes[leader.ID%3]
@@ -654,12 +700,14 @@ func TestShareGroupThroughFollower(t *testing.T) {
 		ResourceName: f.group,
 		Configs:      []kmsg.AlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: &value}},
 	}}}).(*kmsg.AlterConfigsResponse)
+
 	f.want("AlterConfigs", altered.Resources[0].ErrorCode, nil)
 	described := m.request(&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 		ResourceName: f.group,
 		ConfigNames:  []string{"share.auto.offset.reset"},
 	}}}).(*kmsg.DescribeConfigsResponse)
+
 	if got := *described.Resources[0].Configs[0].Value; got != value {
 		t.Errorf("the follower describes share.auto.offset.reset as %s, want %s", got, value)
 	}
@@ -669,6 +717,7 @@ func TestShareGroupThroughFollower(t *testing.T) {
 			MemberID:    "m",
 			MemberEpoch: 1,
 		}).(*kmsg.ShareGroupHeartbeatResponse).ErrorCode, kerr.NotCoordinator)
+
 	f.produce(0, 2)
 	code := func() int16 {
 		return m.request(m.fetchRequest(1, 0, 0)).(*kmsg.ShareFetchResponse).Topics[0].Partitions[0].ErrorCode
@@ -685,6 +734,7 @@ func TestShareGroupThroughFollower(t *testing.T) {
 	})
 	m.wantRecords("0/0#1 0/1#1")
 	f.want("ack", m.ack(0, 0, accept), nil)
+
 	must(t, leader.Lead())
 	_, err = cluster.NextLeader(follower, harness.Timeout)
 	must(t, err)
@@ -713,6 +763,7 @@ func TestShareFetchSizeLimit(t *testing.T) {
 func TestDeclareKafkaShareGroup(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 1, "share.delivery.count.limit", "1")
+
 	f.produce(0, 2)
 	f.want("AlterShareGroupOffsets", f.seek(0, 1), nil)
 	_, ch := shared.DialAMQP(t)
@@ -727,15 +778,18 @@ func TestDeclareKafkaShareGroup(t *testing.T) {
 func TestShareSessionFollowsTopicChanges(t *testing.T) {
 	t.Parallel()
 	f := newShareFixture(t, shared, 1, "share.auto.offset.reset", "earliest")
+
 	f.produce(0, 4)
 	m, adm := f.newMember(), admin(t, shared)
 	m.wantRecords("0/0#1")
+
 	var cut kadm.Offsets
 	cut.AddOffset(f.topic, 0, 3, -1)
 	deleted, err := adm.DeleteRecords(f.ctx, cut)
 	must(t, errors.Join(err, deleted.Error()))
 	m.wantRecords("0/3#1")
 	f.want("ack of a deleted record", m.ack(0, 0, accept), nil)
+
 	grown, err := adm.CreatePartitions(f.ctx, 1, f.topic)
 	must(t, errors.Join(err, grown.Error()))
 	f.cl = shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner())) // knows the new partition

@@ -24,22 +24,26 @@ func TestKcatGroupListAndLogin(t *testing.T) {
 		}
 		out, err := exec.CommandContext(ctx, kcat, "-b", shared.Kafka, "-G", "kcat",
 			"-c", "2", "-q", "-X", "auto.offset.reset=earliest", "kcat-group").Output()
+
 		if err != nil || string(out) != "one\ntwo\n" {
 			t.Errorf("group: %v, %q", err, out)
 		}
 	})
+
 	t.Run("list", func(t *testing.T) {
 		out, err := exec.CommandContext(limited(t), kcat, "-b", shared.Kafka, "-L").Output()
 		if err != nil || !strings.Contains(string(out), `topic "kcat-group" with 1 partitions`) {
 			t.Errorf("list: %v\n%s", err, out)
 		}
 	})
+
 	t.Run("sasl", func(t *testing.T) {
 		ctx := limited(t)
 		login := []string{
 			"-b", shared.Kafka, "-X", "security.protocol=SASL_PLAINTEXT",
 			"-X", "sasl.mechanisms=PLAIN", "-X", "sasl.username=guest",
 		}
+
 		out, err := exec.CommandContext(ctx, kcat, append(login, "-X", "sasl.password=guest", "-L")...).Output()
 		if want := fmt.Sprintf("broker %d at %s", harness.NodeCount(), shared.Kafka); err != nil ||
 			!strings.Contains(string(out), want) {

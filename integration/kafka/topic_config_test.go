@@ -48,6 +48,7 @@ func wantConfigs(ctx context.Context, t *testing.T, adm *kadm.Client, topic, wan
 			own[c.Key] = c.MaybeValue()
 		}
 	}
+
 	if got := fmt.Sprint(own); got != want {
 		t.Errorf("settings of the topic: got %s, want %s", got, want)
 	}
@@ -130,6 +131,7 @@ func TestInvalidTopicConfigsChangeNothing(t *testing.T) {
 			t.Errorf("changing %s: got %v, want %v", c.change.Name, err, c.want)
 		}
 	}
+
 	wantConfigs(ctx, t, adm, topic, "map[min.compaction.lag.ms:100]")
 	if err := altered(adm.AlterTopicConfigs(ctx, nil, harness.Name("missing"))); !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("altering a missing topic: got %v, want UNKNOWN_TOPIC_OR_PARTITION", err)
@@ -145,6 +147,7 @@ func TestDescribeConfigsWithEmptyKeyListReturnsAll(t *testing.T) {
 	}}
 	resp, err := req.RequestWith(ctx, cl)
 	must(t, err)
+
 	if len(resp.Resources[0].Configs) < 30 {
 		t.Errorf("got %d configs, want all", len(resp.Resources[0].Configs))
 	}
@@ -247,6 +250,7 @@ func produceBatch(
 			{Topic: topic, TopicID: topics[topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
 		},
 	}
+
 	resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0])
 	must(t, err)
 	return resp.Topics[0].Partitions[0]
@@ -260,6 +264,7 @@ func TestTimeLookupIgnoresStatedMaxTimestamp(t *testing.T) {
 	if got := produceUnsetMaxTimestamp(ctx, t, cl, topic, 1000, 1020, 1010).LogAppendTime; got != -1 {
 		t.Errorf("log append time with CreateTime: got %d, want -1", got)
 	}
+
 	found, err := adm.ListOffsetsAfterMilli(ctx, 1005, topic)
 	must(t, err)
 	if found[topic][0].Offset != 1 || found[topic][0].Timestamp != 1020 {
@@ -277,6 +282,7 @@ func TestLogAppendTime(t *testing.T) {
 	if appended < before || appended > time.Now().UnixMilli() {
 		t.Errorf("log append time: got %d, want the time of the request, %d", appended, before)
 	}
+
 	for _, r := range consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(topic)), 2) {
 		if r.Timestamp.UnixMilli() != appended || r.Attrs.TimestampType() != 1 {
 			t.Errorf("offset %d: got time %d of type %d, want %d of type 1",

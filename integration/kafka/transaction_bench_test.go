@@ -33,6 +33,7 @@ func compareProducers(b *testing.B, at harness.Addresses) {
 		plain += p
 		transactional += t
 	}
+
 	slices.Sort(ratios)
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(plain/float64(b.N), "idempotent-msg/s")
@@ -60,6 +61,7 @@ func produceRate(b *testing.B, at harness.Addresses, transactional bool) float64
 			b.Error(err)
 		}
 	}
+
 	run := func(periods int) (records int) {
 		for range periods {
 			if transactional {
@@ -78,6 +80,7 @@ func produceRate(b *testing.B, at harness.Addresses, transactional bool) float64
 		harness.Must(b, cl.Flush(ctx))
 		return records
 	}
+
 	run(1) // connects and loads metadata
 	begin := time.Now()
 	rate := float64(run(10)) / time.Since(begin).Seconds()

@@ -190,6 +190,7 @@ func wantError(t *testing.T, what string, got, want error) {
 func wantCommitted(t *testing.T, at harness.Addresses, topic string, want ...string) {
 	t.Helper()
 	cl := at.DialKafka(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+
 	produce(limited(t), t, cl, &kgo.Record{Topic: topic, Value: []byte("end")})
 	var got []string
 	for _, r := range consume(limited(t), t, cl, len(want)+1) {
@@ -211,9 +212,11 @@ func TestTransactionsCommitAndAbortAcrossTopics(t *testing.T) {
 			&kgo.Record{Topic: topics[1], Value: []byte(value)})
 		must(t, cl.EndTransaction(ctx, value != "aborted"))
 	}
+
 	if _, epoch, _ := cl.ProducerID(ctx); epoch != 3 {
 		t.Errorf("epoch after three transactions = %d, want 3 (KIP-890)", epoch)
 	}
+
 	for _, topic := range topics {
 		wantCommitted(t, shared, topic, "one", "two")
 	}
@@ -222,10 +225,12 @@ func TestTransactionsCommitAndAbortAcrossTopics(t *testing.T) {
 func TestDelayedRequestsMissTheNextTransaction(t *testing.T) {
 	t.Parallel()
 	p, topic := startProducer(t, shared)
+
 	must(t, p.write(topic, "aborted"))
 	delayed := *p
 	must(t, p.end(false))
 	wantError(t, "delayed Produce", delayed.write(topic, "delayed"), kerr.InvalidProducerEpoch)
+
 	must(t, p.write(topic, "committed"))
 	wantError(t, "delayed EndTxn", delayed.end(false), kerr.ProducerFenced)
 	must(t, p.end(true))
@@ -235,11 +240,13 @@ func TestDelayedRequestsMissTheNextTransaction(t *testing.T) {
 func TestOlderProducersMustAddPartitions(t *testing.T) {
 	t.Parallel()
 	p, topic := startProducer(t, shared)
+
 	p.older = true
 	wantError(t, "Produce before AddPartitionsToTxn", p.write(topic, "early"), kerr.InvalidTxnState)
 	must(t, p.add(topic))
 	must(t, p.write(topic, "one"))
 	wantError(t, "TxnOffsetCommit before AddOffsetsToTxn", p.commitOffset(p.offsetRequest(topic, topic, 1)), kerr.InvalidTxnState)
+
 	must(t, p.end(true))
 	wantError(t, "Produce after EndTxn", p.write(topic, "late"), kerr.InvalidTxnState)
 	must(t, p.add(topic))
@@ -251,6 +258,7 @@ func TestOlderProducersMustAddPartitions(t *testing.T) {
 func TestOffsetsCommitWithTheTransaction(t *testing.T) {
 	t.Parallel()
 	p, topic := startProducer(t, shared)
+
 	for _, commit := range []bool{false, true} {
 		must(t, p.commitOffset(p.offsetRequest(topic, topic, 5)))
 		_, err := p.stableOffset(topic, topic)
@@ -261,6 +269,7 @@ func TestOffsetsCommitWithTheTransaction(t *testing.T) {
 			t.Errorf("offset after commit=%v: got %d, %v, want %d", commit, got, err, want)
 		}
 	}
+
 	zombie := p.offsetRequest(topic, topic, 9)
 	zombie.MemberID, zombie.Generation = "gone", 3
 	wantError(t, "TxnOffsetCommit of a former member", p.commitOffset(zombie), kerr.IllegalGeneration)
@@ -273,12 +282,14 @@ func TestTransactionSurvivesTheDeletionOfATopic(t *testing.T) {
 	t.Parallel()
 	p, topic := startProducer(t, shared)
 	_, doomed := startProducer(t, shared)
+
 	must(t, p.write(doomed, "lost"))
 	p.sequence = 0
 	must(t, p.write(topic, "kept"))
 	_, err := admin(t, shared).DeleteTopic(limited(t), doomed)
 	must(t, err)
 	must(t, p.end(true))
+
 	wait.Equal(wait.Within(t, longTimeout), "the transaction is complete", "CompleteCommit", func() string { return p.state() })
 	wantCommitted(t, shared, topic, "kept")
 }
@@ -290,6 +301,7 @@ func TestTransactionsSurviveAKill(t *testing.T) {
 	committed, committedTopic := startProducer(t, b.Addresses)
 	open, openTopic := startProducer(t, b.Addresses)
 	abandoned, abandonedTopic := startProducer(t, b.Addresses)
+
 	must(t, committed.write(committedTopic, "one"))
 	retry := *committed
 	must(t, committed.end(true))
@@ -325,6 +337,7 @@ func TestRestoreAbortsOpenTransactions(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	p, topic := startProducer(t, b.Addresses)
+
 	must(t, p.write(topic, "committed"))
 	must(t, p.end(true))
 	must(t, p.write(topic, "open"))
@@ -332,10 +345,12 @@ func TestRestoreAbortsOpenTransactions(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	harness.ExpectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", backup})
 	harness.ExpectOutput(t, 0, []string{"restore", "--data", data, "--from", backup})
+
 	restored := harness.StartAlone(t, "--data", data) // a restored node is the only member of its cluster
 	wantCommitted(t, restored.Addresses, topic, "committed")
 	p.rawConn = dialRaw(t, restored.Kafka)
 	wantError(t, "commit after the restore", p.end(true), kerr.ProducerFenced)
+
 	before := p.producer
 	must(t, p.init(1000))
 	if p.producer == before {
@@ -348,11 +363,13 @@ func TestTransactionalIDsAreLimitedAndExpire(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--kafka-transactional-id-expiry=2s", "--kafka-max-transaction-timeout=1h")
 	p, topic := startProducer(t, b.Addresses)
+
 	must(t, p.init(3_600_000))
 	must(t, p.write(topic, "open"))
 	second := newProducer(t, b.Addresses, "second")
 	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":0}}`)
 	wantError(t, "an ID beyond the limit", second.init(1000), kerr.TransactionalIDAuthorizationFailed)
+
 	must(t, p.end(true))
 	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":null}}`)
 	wait.Equal(wait.Within(t, longTimeout), "the unused ID expires", "", func() string { return p.state() })
@@ -388,6 +405,7 @@ func TestProducerOfAnotherUserCanOnlyTakeATransactionalIDOver(t *testing.T) {
 	other.producer, other.epoch = owner.producer, owner.epoch
 	wantError(t, "Produce of another user", other.write(topic, "forged"), kerr.InvalidProducerEpoch)
 	wantError(t, "EndTxn of another user", other.end(false), kerr.ProducerFenced)
+
 	plain := other.produce(topic, 0, makeProducerBatch(owner.producer, owner.epoch+5, 0, 1, "forged"))
 	wantError(t, "idempotent Produce with the producer ID", kerr.ErrorForCode(plain.ErrorCode), kerr.InvalidTxnState)
 	other.id = harness.Name("other")
@@ -408,11 +426,13 @@ func TestProducerOfAnotherUserCanOnlyTakeATransactionalIDOver(t *testing.T) {
 func TestAdministratorAbortsATransaction(t *testing.T) {
 	t.Parallel()
 	p, topic := startProducer(t, shared)
+
 	must(t, p.write(topic, "stuck"))
 	command := func(code int, want string, args ...string) {
 		t.Helper()
 		harness.ExpectOutput(t, code, append([]string{"transaction", "--url", "http://" + shared.HTTP}, args...), want)
 	}
+
 	command(0, topic, "list")
 	command(0, "Ongoing", "describe", p.id)
 
@@ -431,6 +451,7 @@ func TestAdministratorAbortsATransaction(t *testing.T) {
 			t.Errorf("%s %s as %s: got %d, want %d", refused.method, refused.path, refused.user, got, refused.want)
 		}
 	}
+
 	var shown struct{ Partitions map[string][]int32 }
 	shared.API().Get(t, at, &shown)
 	if !slices.Equal(shown.Partitions[topic], []int32{0}) {
@@ -442,6 +463,7 @@ func TestAdministratorAbortsATransaction(t *testing.T) {
 			ID string `json:"transactional_id"`
 		} `json:"open_transaction"`
 	}
+
 	shared.API().Get(t, "topics/%2F/"+topic, &waiting)
 	if waiting.Open.ID != p.id {
 		t.Errorf("the topic waits for %q, want %q", waiting.Open.ID, p.id)

@@ -184,6 +184,7 @@ func (g *generator) guard(o guarded) {
 		"role set " + name + " .* .* .*" + in,
 		"user add " + name + " secret --tags policymaker --roles " + name,
 	}
+
 	for _, line := range o.create {
 		lines = append(lines, line+in)
 	}
@@ -200,6 +201,7 @@ func (g *generator) guard(o guarded) {
 				effect(all)
 			}
 		}
+
 		g.add(s)
 		last = []string{next}
 	}
@@ -294,6 +296,7 @@ func (r *run) checkSink(o guarded) *violation {
 		n, err = r.moved(o)
 		return err
 	})
+
 	if n > r.permitted[o.tenant] {
 		return broken(access, "a denied object moves a message", "by step %d, the %s in %s has moved a message of %s",
 			r.now, o.name, o.tenant, o.probeCommand())

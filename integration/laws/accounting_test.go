@@ -66,6 +66,7 @@ func (l *ledger) losses() (all []loss) {
 				}
 				lost.reasons = append(lost.reasons, denied)
 			}
+
 			if publish.refused != "" && l.mayRefuse(m, m.to, m.during) {
 				lost.reasons = append(lost.reasons, publish.refused)
 			}
@@ -163,6 +164,7 @@ func firstUncounted(losses []loss, counted map[string]int) (loss, bool) {
 				holders[reason] = append(holders[reason], l)
 				return true
 			}
+
 			for i, other := range holders[reason] {
 				if assign(other, tried) {
 					holders[reason][i] = l

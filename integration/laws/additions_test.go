@@ -150,6 +150,7 @@ func (r *run) openTopicTree(s *step) outcome {
 		open(err)
 		_, _ = io.Copy(io.Discard, lines)
 	})
+
 	if first {
 		r.topicTree = failure(refused, <-opened)
 	}

@@ -66,6 +66,7 @@ func (p *amqpPublisher) publish(ctx context.Context, messages []*message) error 
 			Headers:      m.headers(),
 			Priority:     m.priority,
 		}
+
 		if m.ttl > 0 {
 			content.Expiration = strconv.Itoa(m.ttl)
 		}
@@ -147,6 +148,7 @@ func (r *run) getAMQP(at harness.Addresses, queue string, d disposition) (found 
 			r.journal.settle(index, d, unsure)
 		}
 	}
+
 	if err != nil {
 		r.clients.drop(l)
 	}
@@ -178,6 +180,7 @@ func subscribeAMQP(s *subscription, l login, c consumption) error {
 		_, declareErr := ch.QueueDeclare(c.from, false, !c.isExclusive, c.isExclusive, false, nil)
 		err = errors.Join(err, declareErr, ch.QueueBind(c.from, c.binding.key, c.binding.exchange, false, nil))
 	}
+
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,7 @@ func (g *generator) consumption(from, user string, p protocol, dispositions ...d
 		prefetch: pick(g, 1, 1, 2, 3, 5, 100),
 		habit:    []disposition{accept},
 	}
+
 	if p.isMQTT() {
 		c.qos = pick[byte](g, 1, 1, 2)
 	}
@@ -195,6 +196,7 @@ func (g *generator) addressesOf(name string) (addresses []address) {
 		strings.HasPrefix(topic, "store") || strings.HasPrefix(topic, "history") {
 		addresses = append(addresses, address{key: topic})
 	}
+
 	for _, l := range g.links {
 		if l.to == d.topic() && l.life.to == forever && l.exchange != failed && l.exchange != spare {
 			addresses = append(addresses, address{l.exchange, pick(g, l.pattern.keys...)})

@@ -49,6 +49,7 @@ func (c *clients) connect(ctx context.Context, l login, now int) (*connection, e
 	case httpAPI:
 		conn.publisher = httpPublisher{apiOf(l.at, l.user)}
 	}
+
 	if err != nil {
 		conn.sockets.drop()
 		return nil, err

@@ -49,6 +49,7 @@ func (c consumption) String() string {
 			text += ", " + fmt.Sprint(words...)
 		}
 	}
+
 	note(c.isCumulative, "cumulative")
 	note(c.isTransactional, "transactional")
 	note(c.binding.exchange != "", "bound by ", c.binding)
@@ -141,6 +142,7 @@ func (r *run) attach(how consumption) outcome {
 		orders:      make(chan func()),
 		attempts:    map[string]int{},
 	}
+
 	if how.session != "" {
 		if r.sessionStates[how.session] == nil {
 			r.sessionStates[how.session] = &sessionState{}
@@ -154,6 +156,7 @@ func (r *run) attach(how consumption) outcome {
 		}
 		return verdict(broken(progress, "a consumer cannot connect", "%v: %v", how, err))
 	}
+
 	r.consumers[how.name] = c
 	r.background.Go(c.run)
 	return outcome{answer: accepted}
@@ -186,6 +189,7 @@ func (c *consumer) connect() error {
 	default:
 		err = joinShareGroup(s, l, c.consumption)
 	}
+
 	c.current = s
 	if err != nil {
 		c.disconnect(dropSocket)
@@ -334,6 +338,7 @@ func (r *run) leave(name string, how departure) {
 		c.disconnect(how)
 		c.hasLeft.Store(true)
 	})
+
 	delete(r.consumers, name)
 	r.detach(name)
 }

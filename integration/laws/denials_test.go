@@ -39,6 +39,7 @@ func drawDenial(g *generator) {
 		to = address{key: g.some("jobs", "store")}
 		user, rule = workerUser, readQueue+to.key
 	}
+
 	if g.isDenied(user, rule, since(g.now+1), period.covers) || !g.has([]string{user, to.object()}) {
 		return
 	}

@@ -111,6 +111,7 @@ func (r *run) takeStock() error {
 				Groups        []struct{ Kind, Name, State string }
 			}
 		}
+
 		if err := r.get("find/%2F?text=m&count=500&cursor="+url.QueryEscape(cursor), &page); err != nil {
 			return err
 		}
@@ -122,6 +123,7 @@ func (r *run) takeStock() error {
 				}
 			}
 		}
+
 		if page.Cursor == "" {
 			return nil
 		}

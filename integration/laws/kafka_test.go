@@ -132,6 +132,7 @@ func joinShareGroup(s *subscription, l login, c consumption) error {
 			}
 		}),
 	)
+
 	if err != nil {
 		return err
 	}
@@ -159,12 +160,14 @@ func joinConsumerGroup(ctx context.Context, s *subscription, l login, c consumpt
 		kgo.HeartbeatInterval(groupHeartbeat),
 		kgo.MetadataMaxAge(time.Second), // to find new partitions
 	}
+
 	if c.isServerSide {
 		if err := shortenGroupTimeouts(ctx, l, c.from); err != nil {
 			return err
 		}
 		options = append(options, kgo.ServerSideBalancer())
 	}
+
 	client, err := dialKafka(s.sockets, l, options...)
 	if err != nil {
 		return err
@@ -198,6 +201,7 @@ func shortenGroupTimeouts(ctx context.Context, l login, group string) error {
 			{Name: "consumer.heartbeat.interval.ms", Value: new(fmt.Sprint(groupHeartbeat.Milliseconds()))},
 		},
 	}}
+
 	resp, err := req.RequestWith(ctx, client)
 	if err != nil {
 		return err
@@ -243,6 +247,7 @@ func poll(
 					return settle(ctx, record, d)
 				}})
 			}
+
 			for range records {
 				select {
 				case <-settled:

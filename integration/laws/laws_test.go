@@ -129,6 +129,7 @@ func TestLaws(t *testing.T) {
 			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { c.testSeed(t, seed) })
 		})
 	}
+
 	seeds.Wait()
 	t.Logf("ran %d seeds, from %d", started, first)
 
@@ -191,9 +192,11 @@ func execute(t *testing.T, p plan, patience time.Duration) (r *run) {
 			t.Logf("the run ends at step %d without a verdict: %v", r.now, err)
 		}
 	})
+
 	if !ok {
 		t.Fatalf("the run failed before a law was checked; its steps are:\n\n%s", p.script())
 	}
+
 	if r == nil {
 		t.Skip("-run excludes a run of this seed")
 	}
@@ -232,6 +235,7 @@ func TestDefaultSeedsHaveEveryFeature(t *testing.T) {
 			t.Errorf("none of the first %d seeds has the feature %q", defaultSeeds, f.name)
 		}
 	}
+
 	for _, f := range additions {
 		if !drawn[string(f.only)] {
 			t.Errorf("none of the first %d seeds adds a %s", defaultSeeds, f.only)

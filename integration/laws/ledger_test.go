@@ -64,10 +64,12 @@ func newLedger(in *installation, h history, isCluster bool) *ledger {
 		arrivals:     map[*destination]map[string]*arrival{},
 		deliveries:   map[*destination]map[string][]delivery{},
 	}
+
 	for _, d := range in.destinations {
 		l.arrivals[d] = map[string]*arrival{}
 		l.deliveries[d] = map[string][]delivery{}
 	}
+
 	for _, got := range h.deliveries {
 		if d := in.destinationAt(got.from, got.held.from); d != nil {
 			l.deliveries[d][idOf(got.body)] = append(l.deliveries[d][idOf(got.body)], got)
@@ -78,6 +80,7 @@ func newLedger(in *installation, h history, isCluster bool) *ledger {
 		l.byID[m.id] = m
 		l.enter(m)
 	}
+
 	for _, d := range in.inOrderOfFlow() {
 		for _, a := range l.arrivals[d] {
 			a.stay = l.stay(d, a)
@@ -122,6 +125,7 @@ func (d *destination) targets() (all []address) {
 			all = append(all, *target)
 		}
 	}
+
 	for _, m := range d.moves {
 		all = append(all, m.to)
 	}
@@ -194,6 +198,7 @@ func (l *ledger) arrive(d *destination, m *message, e exit, copies int) *arrival
 	if d.kind == sessionKind {
 		copies *= l.subscriptions(d, *e.to, e.during, period.overlaps)
 	}
+
 	// A subscriber without a persistent session does not recognize every retry.
 	isRetried := m.manner == twice || m.manner == resent || l.isDisturbed(e.during)
 	if e.repeats || (d.temporary && isRetried) {
@@ -269,6 +274,7 @@ func (l *ledger) removals(d *destination, a *arrival) (reasons []string) {
 			reasons = append(reasons, f.reason)
 		}
 	}
+
 	if !d.exists() && d.life.to <= a.stay.to {
 		reasons = append(reasons, "deleted")
 	}
@@ -355,6 +361,7 @@ func (l *ledger) mayRefuse(m *message, to address, during period) bool {
 					bytes += a.copies * a.size()
 				}
 			}
+
 			if s.exceeded(messages, bytes) {
 				return true
 			}
@@ -416,6 +423,7 @@ func (l *ledger) transfers(d *destination, a *arrival) (all []exit) {
 	case t.deadLetters == "":
 		e.unroutable = "route_failed"
 	}
+
 	if t.deadLetters == "" && toMQTT {
 		e.refused = "route_failed"
 	}

@@ -31,6 +31,7 @@ func hello(l login, clientID string) wiretest.ConnectRequest {
 		HasPassword: true,
 		Password:    []byte(password(l.user)),
 	}
+
 	if l.protocol == mqtt3 {
 		req.Version = wire.V311
 	}
@@ -124,6 +125,7 @@ func (p *mqttPublisher) publish(ctx context.Context, messages []*message) error 
 		}
 		packets, _, _ = frame.Append(packets)
 	}
+
 	if err := p.send(packets); err != nil {
 		return err
 	}
@@ -139,6 +141,7 @@ func (c *mqttClient) frame(m *message, id uint16) wire.Frame {
 		Topic:   []byte(m.to.key),
 		Payload: []byte(m.body()),
 	}
+
 	if m.ttl > 0 {
 		frame.Properties = wire.AppendFour(frame.Properties, wire.PropMessageExpiry, uint32(m.ttl+999)/1000)
 	}
@@ -244,6 +247,7 @@ func subscribeMQTT(s *subscription, l login, c consumption, state *sessionState)
 		req := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: c.subscribe, QoS: c.qos}}}
 		err = sub.request(req.Append(nil, client.Version))
 	}
+
 	if c.unsubscribe != "" {
 		req := wiretest.UnsubscribeRequest{ID: 1, Filters: []string{c.unsubscribe}}
 		err = sub.request(req.Append(nil, client.Version))

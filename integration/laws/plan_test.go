@@ -108,6 +108,7 @@ func newGenerator(seed uint64, isBusy bool) *generator {
 		chances:      map[string]float64{},
 		isSettingUp:  true,
 	}
+
 	if *nodeCount == 0 && seed%4 == 0 {
 		g.plan.nodes = 3
 	}
@@ -243,6 +244,7 @@ func (g *generator) some(prefixes ...string) string {
 			}
 		}
 	}
+
 	if len(names) == 0 {
 		return "missing"
 	}

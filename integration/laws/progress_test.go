@@ -42,6 +42,7 @@ func (r *run) finish() *violation {
 			}
 			return err
 		}
+
 		if err := r.readTopics(); err != nil {
 			return err
 		}
@@ -69,6 +70,7 @@ func (r *run) makeAllWilling() *violation {
 			absent = append(absent, r.sessions[id])
 		}
 	}
+
 	for _, d := range r.destinations {
 		switch {
 		case !d.exists() || len(r.consumersOf(d.name)) > 0:
@@ -157,6 +159,7 @@ func (r *run) checkReleased() *violation {
 				Usage      int
 			}
 		)
+
 		backlogs, err := r.backlogs()
 		err = cmp.Or(err, r.get("vhosts/%2F/connections", &connections), r.get("consumers/%2F", &consumers),
 			r.get("mqtt/sessions/%2F", &sessions), r.get("quotas/%2F", &quotas))
@@ -174,16 +177,19 @@ func (r *run) checkReleased() *violation {
 				return broken(progress, kind, "got the consumer %+v, want none", c)
 			}
 		}
+
 		for _, s := range sessions {
 			if s.Connected || !s.Durable {
 				return broken(progress, kind, "got the session %+v, want only persistent ones that are offline", s)
 			}
 		}
+
 		for _, q := range quotas {
 			if q.Usage > 0 && (q.Name == "max-connections" || q.Name == "max-channels") {
 				return broken(progress, kind, "got the quota %+v, want no usage", q)
 			}
 		}
+
 		for name := range backlogs {
 			if strings.HasPrefix(name, temporaryPrefix) {
 				return broken(progress, kind, "the temporary queue %s still exists", name)

@@ -117,6 +117,7 @@ func (g *generator) publicationTo(to address) publication {
 		p.user = g.some("backend", "device")
 		p.retain = g.oneIn(3)
 	}
+
 	if isRemote(to.key) {
 		p.user = admin
 		return p
@@ -145,6 +146,7 @@ func (g *generator) vary(p *publication) {
 		amqp091: {committed, aborted},
 		kafka:   {idempotent, idempotent, committed, committed, aborted},
 	}[p.protocol]
+
 	if p.qos == 2 {
 		manners = append(manners, resent)
 	}
@@ -200,6 +202,7 @@ func (g *generator) change(f feature) {
 			repeats = append(repeats, p)
 		}
 	}
+
 	if latest := g.published[len(g.published)-1]; !slices.Contains(repeats, latest) {
 		repeats = append(repeats, latest)
 	}
@@ -258,6 +261,7 @@ func (p publication) command(id string) string {
 	} else {
 		line += " --exchange " + p.to.exchange + " " + p.to.routingKey()
 	}
+
 	line += " " + id + as(p.user)
 	if p.retain {
 		line += " --retain"
@@ -269,6 +273,7 @@ func (p publication) command(id string) string {
 			notes = append(notes, fmt.Sprint(text...))
 		}
 	}
+
 	note(p.manner != plainly, p.manner)
 	note(p.count > 1, p.count, " messages")
 	note(p.qos == 2, "QoS 2")
@@ -287,6 +292,7 @@ func (m *message) headers() map[string]any {
 	case later:
 		headers["x-delay"] = publishDelay.Milliseconds()
 	}
+
 	if m.manner == twice {
 		headers[deduplicationHeader] = m.id
 	}
@@ -341,6 +347,7 @@ func (r *run) publishAt(at harness.Addresses, c *clients, p publication, id stri
 			m.during.to = forever
 		}
 	}
+
 	r.journal.record(messages...)
 	return messages[len(messages)-1].outcome
 }

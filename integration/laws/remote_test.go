@@ -156,6 +156,7 @@ func drawLinkFault(g *generator) {
 			}
 		}
 	}
+
 	if len(feeds) > 0 {
 		g.add(pick(g, feeds...).burst(g.name("b")))
 	}

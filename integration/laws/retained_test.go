@@ -53,6 +53,7 @@ func (r *run) checkRetained(node int) *violation {
 		stored, err = r.readRetained(node)
 		return err
 	})
+
 	if found != nil {
 		return found
 	}

@@ -210,6 +210,7 @@ func (g *generator) someBinding() *link {
 			bindings = append(bindings, l)
 		}
 	}
+
 	if len(bindings) == 0 {
 		return nil
 	}

@@ -106,6 +106,7 @@ func newRun(t *testing.T, p plan, patience time.Duration) *run {
 		raceFrom:      forever,
 		started:       map[string]bool{},
 	}
+
 	r.ctx, r.cancel = context.WithCancel(t.Context())
 	r.clients = &clients{ctx: r.ctx}
 	r.startCluster(p.nodes)
@@ -146,6 +147,7 @@ func (r *run) perform() error {
 		r.checkAccess, // after accounting, which must not see its discards
 		r.checkNoError,
 	}
+
 	for _, check := range checks {
 		if found := check(); found != nil {
 			return found

@@ -85,6 +85,7 @@ func (p plan) without(omit func(*step) bool) plan {
 			s.effect(in)
 		}
 	}
+
 	p.steps = kept
 	return p
 }

@@ -28,6 +28,7 @@ func drawWill(g *generator) {
 			to:       address{mqttExchange, pick(g, slices.Concat(sensorKeys, commandKeys)...)},
 			qos:      pick[byte](g, 1, 2),
 		}
+
 		delay := uint32(g.IntN(2))
 		g.add(step{
 			command: p.command(id),
@@ -35,6 +36,7 @@ func drawWill(g *generator) {
 			act:     func(r *run, _ *step) outcome { return r.connectWithWill(p, id, delay) },
 			effect:  creates(id),
 		})
+
 		if g.oneIn(2) {
 			return
 		}
@@ -78,6 +80,7 @@ func (r *run) connectWithWill(p publication, id string, delay uint32) outcome {
 		sent:        time.Now(),
 		order:       since(r.journal.tick()),
 	}
+
 	w.message.answer = unknown
 	r.journal.record(w.message)
 	r.wills[id] = w

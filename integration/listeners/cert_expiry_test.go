@@ -16,11 +16,13 @@ import (
 func TestCertificateExpirationCheck(t *testing.T) {
 	const check = "health/checks/certificate-expiration/"
 	clients, nodes := harness.NewAuthority(t), harness.NewAuthority(t)
+
 	address, err := ports.Reserve()
 	harness.Must(t, err)
 	cert, key := nodes.Node("1", "127.0.0.1")
 	b, at := harness.StartSecure(t, clients, "--amqp-client-auth", "require",
 		"--node-id", "1", "--cluster", address, "--cluster-ca", nodes.CA, "--cluster-cert", cert, "--cluster-key", key)
+
 	for _, tt := range []struct {
 		within string
 		status int
@@ -48,6 +50,7 @@ func TestCertificateExpirationCheck(t *testing.T) {
 			CA                              []string `json:"cacertfile_expires_on"`
 		}
 	}
+
 	harness.Must(t, json.Unmarshal([]byte(b.API().Expect(t, 503, "GET", check+"1/years", nil)), &report))
 	var got []string
 	for _, l := range report.Expired {
@@ -59,10 +62,12 @@ func TestCertificateExpirationCheck(t *testing.T) {
 			}
 		}
 	}
+
 	want := []string{
 		"amqp/ssl " + at.AMQP + " 1 1 " + clients.CA, "mqtt/ssl " + at.MQTT + " 1 0 ", "https/web-mqtt " + at.WSS + " 1 0 ",
 		"kafka/ssl " + at.Kafka + " 1 0 ", "https " + at.HTTP + " 1 0 ", "clustering " + address + " 1 1 " + nodes.CA,
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("listeners with the numbers of expiring certificates and CAs: got %q, want %q", got, want)
 	}

@@ -58,6 +58,7 @@ func mqttClient(url string, config *tls.Config, i int) (client, error) {
 	c, err := dialMQTT(url, fmt.Sprintf("crowd-%d", i), config, func(o *mqtt.ClientOptions) {
 		o.SetConnectionLostHandler(func(_ mqtt.Client, err error) { lost <- err })
 	})
+
 	if err != nil {
 		return client{}, err
 	}
@@ -67,6 +68,7 @@ func mqttClient(url string, config *tls.Config, i int) (client, error) {
 			return fmt.Errorf("connection lost: %w", err)
 		default:
 		}
+
 		tok := c.Publish("crowd", 1, false, "x")
 		if !tok.WaitTimeout(harness.Timeout) {
 			return fmt.Errorf("no PUBACK")
@@ -101,6 +103,7 @@ func kafkaClient(addr string, config *tls.Config) (client, error) {
 		_, err := io.CopyN(io.Discard, c, int64(binary.BigEndian.Uint32(size[:4]))-4)
 		return err
 	}
+
 	// The first request ends the login timeout, which can expire on a busy machine
 	// while the other clients connect.
 	return client{use, func() { c.Close() }}, use()
@@ -127,6 +130,7 @@ func dialClients(t *testing.T, at harness.Secure, config *tls.Config, n int) []c
 			return err
 		})
 	}
+
 	harness.Must(t, g.Wait())
 	t.Cleanup(func() {
 		var g errgroup.Group
@@ -188,6 +192,7 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 			}
 		}
 	}()
+
 	a.Server("second")
 	for _, addr := range []string{at.AMQP, at.MQTT, at.Kafka, at.HTTP, at.WSS} {
 		wait.Equal(t, "the second certificate", "second", func() string { return serverCommonName(addr, a.Trust()) })
@@ -205,6 +210,7 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 	if name := serverCommonName(at.MQTT, a.Trust()); name != "third" {
 		t.Errorf("after a bad certificate: %s", name)
 	}
+
 	close(stop)
 	if err := <-traffic; err != nil {
 		t.Errorf("traffic meanwhile: %v", err)
@@ -232,6 +238,7 @@ func TestClusterCertificateExpiry(t *testing.T) {
 	b := harness.Start(t, "--node-id", "1", "--cluster", address,
 		"--cluster-ca", a.CA, "--cluster-cert", cert, "--cluster-key", key)
 	until := time.Unix(int64(metric(t, b.HTTP, "trivium_cluster_certificate_expiry_timestamp_seconds")), 0)
+
 	if left := time.Until(until); left < 29*24*time.Hour || left > 31*24*time.Hour {
 		t.Errorf("certificate expires at %v, want in 30 days", until)
 	}

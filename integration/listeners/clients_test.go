@@ -52,6 +52,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			conn, err := dialAMQPS(at.AMQP, a.Trust(names...))
 			harness.Must(t, err)
 			defer conn.Close()
+
 			ch, err := conn.Channel()
 			harness.Must(t, err)
 			harness.Must(t, ch.Confirm(false))
@@ -65,6 +66,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			}
 		}
 	})
+
 	for name, url := range map[string]string{
 		"MQTT": "ssl://" + at.MQTT,
 		"MQTT over WebSocket": "ws://" + at.WS +
@@ -75,6 +77,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			c, err := dialMQTT(url, harness.Name("paho"), a.Trust())
 			harness.Must(t, err)
 			defer c.Disconnect(0)
+
 			got := make(chan string, 3)
 			topic := harness.Name("web")
 			harness.WaitToken(t, c.Subscribe(topic, 1, func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) }))
@@ -86,11 +89,13 @@ func TestClientsOverEveryListener(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("Kafka", func(t *testing.T) { kafkaOverTLS(t, a, at, large) })
 	t.Run("HTTP", func(t *testing.T) {
 		api := harness.API{URL: "https://" + at.HTTP, Transport: &http.Transport{TLSClientConfig: a.Trust()}}
 		api.Expect(t, http.StatusOK, http.MethodGet, "/health/ready", nil)
 	})
+
 	t.Run("mqtt.js", func(t *testing.T) {
 		harness.NeedNode(t, "mqtt")
 		for _, args := range [][]string{{"ws://" + at.WS + "/mqtt"}, {"wss://" + at.WSS + "/mqtt", a.CA}} {
@@ -100,6 +105,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("kcat", func(t *testing.T) {
 		harness.NeedProgram(t, "kcat")
 		cert, key := a.ClientFiles("guest") // the user that it names
@@ -110,6 +116,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			t.Errorf("kcat says\n%s", out)
 		}
 	})
+
 	if hasWarnings(b.Output()) {
 		t.Errorf("the broker complains:\n%s", b.Output())
 	}
@@ -119,6 +126,7 @@ func kafkaOverTLS(t *testing.T, a *harness.Authority, at harness.Secure, large s
 	c, err := harness.Addresses{Kafka: at.Kafka}.OpenKafka(kgo.DialTLSConfig(a.Trust()), kgo.ConsumeTopics("kafka-tls"))
 	harness.Must(t, err)
 	defer c.Close()
+
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	for _, body := range []string{"small", large} {
@@ -126,6 +134,7 @@ func kafkaOverTLS(t *testing.T, a *harness.Authority, at harness.Secure, large s
 	}
 	records, err := harness.Records(ctx, c, 2)
 	harness.Must(t, err)
+
 	if string(records[0].Value) != "small" || string(records[1].Value) != large {
 		t.Error("consumed records differ from those produced")
 	}
@@ -135,6 +144,7 @@ func kafkaOverTLS(t *testing.T, a *harness.Authority, at harness.Secure, large s
 func TestClientCertificateRequired(t *testing.T) {
 	a, stranger := harness.NewAuthority(t), harness.NewAuthority(t)
 	_, at := harness.StartSecure(t, a, "--tls-client-auth", "require")
+
 	foreign := a.Trust()
 	foreign.Certificates = stranger.Trust("app").Certificates
 	for name, config := range map[string]*tls.Config{"none": a.Trust(), "of another authority": foreign} {
@@ -149,6 +159,7 @@ func TestClientCertificateRequired(t *testing.T) {
 			}
 		}
 	}
+
 	conn, err := dialAMQPS(at.AMQP, a.Trust("app"))
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())

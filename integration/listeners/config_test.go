@@ -48,9 +48,11 @@ func TestConfigCheck(t *testing.T) {
 			t.Errorf("output lacks the expected error: %s", want)
 		}
 	}
+
 	if code != 1 || strings.Count(out, "\n") != 6 || !strings.Contains(complaints, "configuration problems found: 6") {
 		t.Errorf("exit code %d\n%s%s", code, out, complaints)
 	}
+
 	out, complaints, code = command(t, nil, "config", "check")
 	if code != 0 || out != "ok\n" {
 		t.Errorf("the defaults: exit code %d\n%s%s", code, out, complaints)
@@ -74,15 +76,18 @@ func TestAccessSettings(t *testing.T) {
 	b := harness.Start(t, "--access-anonymous=false")
 	conn, err := amqp.Dial("amqp://root:hush@" + b.AMQP + "/")
 	harness.Must(t, err)
+
 	harness.Must(t, conn.Close())
 	if conn, err := amqp.Dial("amqp://guest:guest@" + b.AMQP + "/"); err == nil {
 		conn.Close()
 		t.Error("guest can still log in")
 	}
+
 	if c, err := dialMQTT("tcp://"+b.MQTT, "", nil); err == nil {
 		c.Disconnect(0)
 		t.Error("an MQTT client without credentials was served")
 	}
+
 	if strings.Contains(b.Output(), "hush") {
 		t.Error("the log tells the password")
 	}
@@ -95,15 +100,18 @@ func TestConfigShow(t *testing.T) {
 		!strings.Contains(out, "  listen: localhost:5672 # default") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
+
 	out, _, code = command(t, env, "config", "show", "-o", "json")
 	var all map[string]map[string]struct {
 		Value any
 		From  string
 	}
+
 	harness.Must(t, json.Unmarshal([]byte(out), &all))
 	if v := all["admin"]["user"]; code != 0 || v.Value != "root" || v.From != "environment" {
 		t.Errorf("exit code %d, %+v", code, v)
 	}
+
 	_, _, code = command(t, nil, "config", "show", "-o", "xml")
 	if code != 2 {
 		t.Errorf("another format: exit code %d", code)

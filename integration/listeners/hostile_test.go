@@ -29,6 +29,7 @@ func metric(t *testing.T, addr, name string) float64 {
 			return v
 		}
 	}
+
 	t.Fatalf("/metrics lacks %s", name)
 	return 0
 }
@@ -55,6 +56,7 @@ func rest(c net.Conn) (string, error) {
 func TestForeignBytes(t *testing.T) {
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a)
+
 	const header = "AMQP\x00\x00\x09\x01"
 	hello := "\x16\x03\x01\x00\xc8\x01\x00\x00\xc4\x03\x03" + strings.Repeat("x", 100)
 	for name, first := range map[string]string{
@@ -72,6 +74,7 @@ func TestForeignBytes(t *testing.T) {
 			t.Errorf("%s: got %q, %v; want the AMQP header", name, got, err)
 		}
 	}
+
 	for name, addr := range map[string]string{
 		"amqps":          at.AMQP,
 		"mqtts":          at.MQTT,
@@ -92,6 +95,7 @@ func TestForeignBytes(t *testing.T) {
 			}
 		}
 	}
+
 	wait.Equal(t, "all connections to be closed", 0, func() float64 {
 		return metric(t, b.HTTP, `trivium_listener_connections{listener="amqp/ssl"}`)
 	})
@@ -104,6 +108,7 @@ func TestForeignBytes(t *testing.T) {
 func TestSlowLoris(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
+
 	const timeout = 2 * time.Second
 	b, at := harness.StartSecure(t, a, "--connections-handshake-timeout", timeout.String())
 	before := metric(t, b.HTTP, "go_goroutines")
@@ -117,6 +122,7 @@ func TestSlowLoris(t *testing.T) {
 		"ws":     at.WS,
 		"wss":    at.WSS,
 	}
+
 	starts := map[string]string{
 		"nothing": "",
 		"amqp":    "AMQP\x00\x00\x09",
@@ -125,6 +131,7 @@ func TestSlowLoris(t *testing.T) {
 		"tls":     "\x16\x03\x01\x20\x00\x01\x00\x1f\xfc\x03\x03",
 		"http":    "GET /mqtt HTTP/1.1\r\nHost: ",
 	}
+
 	var g errgroup.Group
 	for name, addr := range addrs {
 		for what, start := range starts {
@@ -134,6 +141,7 @@ func TestSlowLoris(t *testing.T) {
 			}
 		}
 	}
+
 	conn, err := dialAMQPS(at.AMQP, a.Trust())
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())
@@ -154,6 +162,7 @@ func loris(c net.Conn, what, start string, timeout time.Duration) error {
 		_, err := rest(c)
 		closed <- err
 	}()
+
 	for {
 		select {
 		case <-tick.C:
@@ -172,6 +181,7 @@ func loris(c net.Conn, what, start string, timeout time.Duration) error {
 func TestConnectionStorm(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
+
 	const clients = 3000
 	// Accepted clients do not log in, so they hold their slots until newer ones displace them.
 	b, at := harness.StartSecure(t, a, "--mqtt-max-connections", "500",
@@ -193,6 +203,7 @@ func TestConnectionStorm(t *testing.T) {
 			return nil
 		})
 	}
+
 	done := make(chan struct{})
 	go func() { _ = g.Wait(); close(done) }()
 	slowest := time.Duration(0)
@@ -206,6 +217,7 @@ func TestConnectionStorm(t *testing.T) {
 			slowest = max(slowest, time.Since(began))
 		}
 	}
+
 	took := time.Since(begin)
 	close(served)
 	n := len(served)
@@ -222,6 +234,7 @@ func TestConnectionStorm(t *testing.T) {
 	if lines := strings.Count(b.Output(), "connection rejected"); lines == 0 || lines > 1+int(took/time.Second) {
 		t.Errorf("%d lines about refused connections", lines)
 	}
+
 	for c := range served {
 		_ = c.Close()
 	}
@@ -238,6 +251,7 @@ func TestConnectionStorm(t *testing.T) {
 func TestOneAddressCannotLockOutOthers(t *testing.T) {
 	const places = 40
 	b := harness.Start(t, "--connections-max", strconv.Itoa(places))
+
 	for _, addr := range []string{b.AMQP, b.HTTP} {
 		for range places {
 			c := dial(t, addr)
@@ -246,11 +260,13 @@ func TestOneAddressCannotLockOutOthers(t *testing.T) {
 			}
 		}
 	}
+
 	client := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: harness.Timeout}
 	transport := &http.Transport{DialContext: client.DialContext}
 	defer transport.CloseIdleConnections()
 	web := harness.API{URL: "http://" + b.HTTP, Transport: transport, Timeout: harness.Timeout}
 	web.Expect(t, http.StatusOK, http.MethodGet, "/health/ready", nil)
+
 	c, err := client.Dial("tcp", b.MQTT)
 	harness.Must(t, err)
 	defer func() { _ = c.Close() }()
@@ -258,6 +274,7 @@ func TestOneAddressCannotLockOutOthers(t *testing.T) {
 	_, err = io.WriteString(c, "\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00")
 	harness.Must(t, err)
 	answer := make([]byte, 4)
+
 	if _, err := io.ReadFull(c, answer); err != nil || answer[0] != 0x20 {
 		t.Errorf("CONNECT is answered with %x, %v", answer, err)
 	}

@@ -38,6 +38,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8",
 		"--amqp-proxy-protocol", "required", "--mqtt-proxy-protocol", "optional")
+
 	for _, test := range []struct {
 		name, header string
 		ok           bool
@@ -49,6 +50,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 		if (err == nil) != test.ok {
 			t.Errorf("AMQP %s: %v", test.name, err)
 		}
+
 		if err == nil {
 			harness.Must(t, conn.Close())
 		}
@@ -56,6 +58,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 			SetCustomOpenConnectionFn(func(u *url.URL, _ mqtt.ClientOptions) (net.Conn, error) {
 				return dialProxied(test.header)("tcp", u.Host)
 			}))
+
 		tok := c.Connect()
 		tok.WaitTimeout(harness.Timeout)
 		if want := test.ok || test.header == ""; (tok.Error() == nil) != want {
@@ -63,6 +66,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 		}
 		c.Disconnect(0)
 	}
+
 	if !strings.Contains(b.Output(), "192.0.2.7:40000") {
 		t.Errorf("the log does not name the client's address:\n%s", b.Output())
 	}

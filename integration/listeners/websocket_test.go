@@ -61,6 +61,7 @@ func types(b []byte) (out []byte) {
 func TestPacketsAndFrames(t *testing.T) {
 	a := harness.NewAuthority(t)
 	_, at := harness.StartSecure(t, a)
+
 	all := bytes.Join([][]byte{connect, subscribe, publish, pingreq}, nil)
 	for name, size := range map[string]int{"in one message": len(all), "straddling messages": 7, "a byte a message": 1} {
 		c := web(t, at)
@@ -79,6 +80,7 @@ func TestPacketsAndFrames(t *testing.T) {
 				seen[first] = true
 			}
 		}
+
 		harness.Must(t, c.WriteMessage(websocket.BinaryMessage, disconnect))
 		if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
 			t.Errorf("%s: the end is %v", name, err)
@@ -103,20 +105,24 @@ func chunks(b []byte, size int) func(func([]byte) bool) {
 func TestWebSocketRefusals(t *testing.T) {
 	a := harness.NewAuthority(t)
 	_, at := harness.StartSecure(t, a)
+
 	c := web(t, at)
 	harness.Must(t, c.WriteMessage(websocket.TextMessage, connect))
 	if _, err := stream(c, 1); !websocket.IsCloseError(err, websocket.CloseUnsupportedData) {
 		t.Errorf("a text message: %v, want 1003", err)
 	}
+
 	c = web(t, at)
 	harness.Must(t, c.WriteMessage(websocket.BinaryMessage, connect))
 	_, err := stream(c, 1)
 	harness.Must(t, err)
 	harness.Must(t, c.WriteMessage(websocket.BinaryMessage, []byte{0x30, 0xff, 0xff, 0xff, 0xff, 0x01}))
 	got, err := stream(c, 1<<20)
+
 	if len(got) < 3 || got[0] != 0xe0 || got[2] != 0x81 || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
 		t.Errorf("a fifth length byte: %x, %v, want DISCONNECT 0x81", got, err)
 	}
+
 	dialer := websocket.Dialer{Subprotocols: []string{"mqtt"}}
 	_, resp, err := dialer.DialContext(t.Context(), "ws://"+at.WS+"/mqtt", http.Header{"Origin": {"https://evil.example.com"}})
 	if err == nil || resp == nil || resp.StatusCode != http.StatusForbidden {
@@ -131,6 +137,7 @@ func TestDrainOverTLSAndWebSocket(t *testing.T) {
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a, "--node-drain-timeout", "2s")
 	all := dialClients(t, at, a.Trust(), 40)
+
 	harness.Must(t, useAll(all))
 	_ = dial(t, at.AMQP) // in the midst of a handshake
 	c := web(t, at)
@@ -138,12 +145,14 @@ func TestDrainOverTLSAndWebSocket(t *testing.T) {
 	_, err := stream(c, 1)
 	harness.Must(t, err)
 	begin := time.Now()
+
 	if code := b.Stop(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 	if took := time.Since(begin); took > 12*time.Second {
 		t.Errorf("shutdown took %v, want at most 12s", took)
 	}
+
 	got, err := stream(c, 1<<20)
 	if len(got) < 3 || got[0] != 0xe0 || got[2] != 0x8b || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
 		t.Errorf("got %x, %v, want DISCONNECT 0x8B and 1000", got, err)

@@ -99,6 +99,7 @@ func TestCopyHasTheOffsetsAndSettingsOfItsSource(t *testing.T) {
 	if got, want := target.committed("readers", "trimmed"), "50 (at 50)"; got != want {
 		t.Errorf("the group's offset: got %s, want %s", got, want)
 	}
+
 	target.begin(records("emptied", 1, 1))(kgo.TryCommit)
 	wait.Equal(t, "the bounds after a transaction here", [2]int64{10, 12}, func() [2]int64 { return target.bounds("emptied")[0] })
 	target.at.API().Expect(t, http.StatusNotFound, http.MethodGet, "shovels/vhost/%2F/migrate-kafka", nil)
@@ -114,6 +115,7 @@ func TestCopyIsReadOnlyUntilItIsAborted(t *testing.T) {
 		FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("produce: got %v, want %v", err, kerr.PolicyViolation)
 	}
+
 	transactional := target.dial(kgo.TransactionalID("writer"))
 	harness.Must(t, transactional.BeginTransaction())
 	if err := transactional.ProduceSync(t.Context(),
@@ -147,6 +149,7 @@ func TestCopyIsReadOnlyUntilItIsAborted(t *testing.T) {
 func TestCopyFollowsItsSource(t *testing.T) {
 	slow.Skip(t)
 	source, target := startSides(t)
+
 	source.create("events", 1)
 	target.create("events", 1) // an empty topic is taken over
 	source.produce(records("events", 1, 30))
@@ -168,6 +171,7 @@ func TestCopyFollowsItsSource(t *testing.T) {
 	grown, err := source.admin.UpdatePartitions(t.Context(), 2, "events")
 	harness.Must(t, errors.Join(err, grown.Error()))
 	source.awaitPartitions("events", 2)
+
 	source.begin(records("events", 2, 10))(kgo.TryCommit)
 	wait.Equal(t, "the obstacles", "", func() string {
 		return target.finishWith(finishRequest{Reading: target.reading(), Keep: []string{"readers"}})
@@ -185,10 +189,12 @@ func TestCopyFollowsItsSource(t *testing.T) {
 func TestFinishNamesWhatIsLeftBehind(t *testing.T) {
 	slow.Skip(t)
 	source, target := startSides(t)
+
 	for _, topic := range []string{"open", "read", "written", "quiet"} {
 		source.create(topic, 1)
 		source.produce(records(topic, 1, 3))
 	}
+
 	end := source.begin(records("open", 1, 1))
 	member := source.dial(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
 	_, err := harness.Records(t.Context(), member, 3)
@@ -209,6 +215,7 @@ func TestFinishNamesWhatIsLeftBehind(t *testing.T) {
 			t.Errorf("the obstacles: got %q, want %q among them", got, want)
 		}
 	}
+
 	if strings.Contains(target.status(), "finished") {
 		t.Errorf("the status: got %s, want no finished topic", target.status())
 	}

@@ -24,6 +24,7 @@ func startWordCount(s *side) *harness.Process {
 		Argv:  harness.Java(t, "kafka", harness.SmallJVM, "WordCount", strings.Join(s.brokers, ","), t.TempDir()),
 		Ready: func() bool { return true },
 	}
+
 	p.Env = append(os.Environ(), "ROCKSDB_SHAREDLIB_DIR="+t.TempDir()) // a killed JVM leaves the unpacked library behind
 	p.KillOnCleanup(t)
 	harness.Must(t, p.Start())
@@ -120,6 +121,7 @@ func TestRunningKafkaMovesToThreeNodesAcrossALeaderKill(t *testing.T) {
 		DataGroups: 2,
 		Args:       []string{"--topics-placement", "spread"},
 	})
+
 	harness.Must(t, cluster.WaitHealthy(patience))
 	target := connect(t, cluster.Nodes[0].Addresses, cluster.Nodes[1].Kafka, cluster.Nodes[2].Kafka)
 	target.migrate(0, source.uri(), "word-count-KSTREAM-AGGREGATE-STATE-STORE")
@@ -145,6 +147,7 @@ func TestRunningKafkaMovesToThreeNodesAcrossALeaderKill(t *testing.T) {
 		harness.Must(t, leader.Run())
 		harness.Must(t, cluster.WaitHealthy(patience))
 	}
+
 	total := 700 + rounds*70
 	expectCounts(source, total)
 
@@ -199,6 +202,7 @@ func TestTruncatedSourceStopsItsCopy(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, os.Truncate(segment, info.Size()-1))
 	}
+
 	harness.Must(t, kafka.Start())
 	source.produce(records("rewritten", 1, 30))
 	node.Run()
@@ -216,6 +220,7 @@ func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"super.users=User:ANONYMOUS;User:migrator")
 	target := connect(t, harness.Start(t).Addresses)
+
 	source.create("orders", 1)
 	for _, acls := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Allow("User:alice").Topics("orders").Groups("billing").
@@ -239,6 +244,7 @@ func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
 				lines = append(lines, fmt.Sprint(acl.Principal, " ", acl.Operation, " ", acl.Name))
 			}
 		}
+
 		slices.Sort(lines)
 		return lines
 	}

@@ -140,6 +140,7 @@ func (s *side) create(topic string, partitions int32, settings ...string) {
 		name, value, _ := strings.Cut(setting, "=")
 		config[name] = &value
 	}
+
 	wait.NoError(s.t, "create "+topic, func() error {
 		_, err := s.admin.CreateTopic(s.t.Context(), partitions, 1, config, topic)
 		return err
@@ -264,6 +265,7 @@ func (s *side) dump(topic string) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%d/%09d: %q=%q (null: %t) %v at %d, type %d",
 			r.Partition, r.Offset, r.Key, r.Value, r.Value == nil, r.Headers, r.Timestamp.UnixMilli(), r.Attrs.TimestampType()))
 	}
+
 	slices.Sort(lines)
 	return lines
 }
@@ -290,6 +292,7 @@ func (s *side) read(topic string, bounds [][2]int64) (list []*kgo.Record) {
 			ends[int32(index)], offsets[int32(index)] = b[1], kgo.NewOffset().At(b[0])
 		}
 	}
+
 	if len(ends) == 0 {
 		return nil
 	}
@@ -323,12 +326,14 @@ func expectSame(source, target *side, topics ...string) {
 		wait.Equal(t, "the bounds of "+topic, fmt.Sprint(source.bounds(topic)), func() string {
 			return fmt.Sprint(target.bounds(topic))
 		})
+
 		got, want := target.dump(topic), source.dump(topic)
 		for i := range min(len(got), len(want)) {
 			if got[i] != want[i] {
 				t.Fatalf("topic %s: got %s, want %s", topic, got[i], want[i])
 			}
 		}
+
 		if len(got) != len(want) {
 			t.Fatalf("topic %s: got %d lines, want %d", topic, len(got), len(want))
 		}
@@ -424,6 +429,7 @@ func (s *side) drain(topic string, n int) {
 		harness.Receive(s.t, deliveries)
 	}
 	wait.Equal(s.t, "the depth of "+topic, 0, func() int { return s.depth(ch, topic) })
+
 	select {
 	case d := <-deliveries:
 		s.t.Fatalf("queue %s: got %q, want only %d messages", topic, d.Body, n)

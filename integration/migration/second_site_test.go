@@ -47,6 +47,7 @@ func startPrimarySite(t *testing.T) *sites {
 		_, _, err := ch.Get("jobs", true)
 		harness.Must(t, err)
 	}
+
 	wait.Equal(t, "the jobs at the primary site", 4, func() int { return s.source.depth(ch, "jobs") })
 	return s
 }
@@ -69,6 +70,7 @@ func (s *sites) follow(heading string, standby harness.Addresses) {
 		"standby:15672", standby.HTTP,
 		"/srv/", s.dir+"/",
 	)
+
 	for _, command := range commands {
 		args := strings.Fields(command[1])
 		for i := range args {
@@ -111,12 +113,14 @@ func TestSecondSiteFromBackupLosesWhatCameLater(t *testing.T) {
 func TestStandbySiteKeepsOffsetsAndRepeatsJobs(t *testing.T) {
 	s := startPrimarySite(t)
 	standby := connect(t, harness.StartAlone(t).Addresses)
+
 	s.follow("Start the copy", standby.at)
 	s.source.produce(records("orders", 1, 50))
 	s.source.commit("billing", "orders", 120)
 	s.source.create("later", 1)
 	s.source.produce(records("later", 1, 5))
 	s.follow("Keep it current", standby.at)
+
 	expectSame(s.source, standby, "orders", "later")
 	wait.Equal(t, "the copied offset", "120 (at 120)", func() string { return standby.committed("billing", "orders") })
 	want := s.source.dump("orders")

@@ -103,6 +103,7 @@ func TestFaultStaysVisibleUntilItIsOver(t *testing.T) {
 	shovel := func() string { return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/migrate-kafka", nil) }
 	source.run("rule deny migrator read topic events")
 	wait.Contains(t, "the shovel", "TOPIC_AUTHORIZATION_FAILED", shovel)
+
 	node.Kill()
 	wait.Contains(t, "the shovel", "list the topics", shovel)
 	node.Run()
@@ -140,6 +141,7 @@ func TestLengthLimitCountsOnlyWhatFollowsTheCopy(t *testing.T) {
 		harness.Must(t, err)
 		got = append(got, string(d.Body))
 	}
+
 	if got, want := strings.Join(got[9:], ", "), "value of record 6, new 2, new 3, new 4"; got != want {
 		t.Errorf("the last messages: got %s, want %s", got, want)
 	}

@@ -26,11 +26,13 @@ import (
 func (s *side) setShareStart(group, topic string, offset int64) {
 	s.t.Helper()
 	req := kmsg.NewPtrAlterShareGroupOffsetsRequest()
+
 	req.GroupID = group
 	req.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{
 		Topic:      topic,
 		Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}},
 	}}
+
 	c := s.dial()
 	defer c.Close()
 
@@ -135,6 +137,7 @@ func TestGroupsThatDifferOrMoveNeedADecision(t *testing.T) {
 			t.Errorf("the offset of group %.20s: got %s, want %s", group, got, want)
 		}
 	}
+
 	if got := target.shareStart("workers", "orders"); got != 40 {
 		t.Errorf("the start of the share group: got %d, want 40", got)
 	}
@@ -295,6 +298,7 @@ func (r *randomRound) run() {
 			return
 		}
 		t.Log("obstacles: ", obstacles)
+
 		if attempt == 10 {
 			t.Fatalf("the obstacles after following their advice: got %s, want none", obstacles)
 		}
@@ -307,6 +311,7 @@ func (r *randomRound) run() {
 			_, err := target.admin.DeleteTopics(t.Context(), topics...)
 			harness.Must(t, err)
 		}
+
 		target.migrate(0, start)
 		r.isStopped = false
 	}
@@ -338,6 +343,7 @@ func (r *randomRound) verify() {
 			return record.Partition > 0 || record.Offset < start
 		}))
 	}
+
 	if source.shareStart(r.share, r.plain) < 0 {
 		return
 	}
@@ -368,6 +374,7 @@ func TestFinishSucceedsOnlyIfBothSidesAgree(t *testing.T) {
 			groups:  []string{name("first"), name("second")},
 			share:   name("workers"),
 		}
+
 		t.Log("round ", round)
 		r.run()
 		r.verify()

@@ -28,6 +28,7 @@ func connectAs(t *testing.T, at harness.Addresses, user, clientID string) *mqttU
 	conn, err := net.Dial("tcp", at.MQTT)
 	harness.Must(t, err)
 	t.Cleanup(func() { conn.Close() })
+
 	c := &mqttUser{t: t, got: make(chan *paho.Publish, 10)}
 	c.Client = paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(c.got)})
 	_, err = c.Connect(within(t), &paho.Connect{
@@ -171,15 +172,18 @@ func testFilterPermissions(t *testing.T, devices, backend harness.Addresses) {
 	deliveries := consumeAll(t, ch, "d1")
 	connectAs(t, devices, "guest", "other").publish(&paho.Publish{Topic: "dev/d1.x/secret"}, 0x10)
 	harness.PublishConfirmed(t, ch, "amq.topic", "dev/d1/v1.2", amqp.Publishing{})
+
 	if d := harness.Receive(t, deliveries); d.RoutingKey != "dev/d1/v1.2" {
 		t.Errorf("routing key = %q, want dev/d1/v1.2", d.RoutingKey)
 	}
+
 	for _, key := range []string{"dev/+/cmd", "dev/d1.x/#", "dev.d1./#", "dev/d1/x.#.y"} {
 		if err := channelAs(t, backend, "d1").QueueBind("d1", key, "amq.topic", false, nil); err == nil ||
 			!strings.Contains(err.Error(), "403") {
 			t.Errorf("bind %s: got %v, want 403", key, err)
 		}
 	}
+
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	harness.Must(t, ch.PublishWithContext(within(t), "amq.topic", "dev/d1.x/cmd", false, false, amqp.Publishing{}))
 	if err := harness.Receive(t, closed); err.Code != amqp.AccessRefused {
@@ -215,6 +219,7 @@ func testPartitionKey(t *testing.T, devices, backend harness.Addresses) {
 		admin(t, backend, "topic", "create", topicOf(source), "--partitions", fmt.Sprint(partitions))
 		harness.Must(t, ch.QueueBind(topicOf(source), "m/#", "amq.topic", false, amqp.Table{"x-partition-key": source}))
 	}
+
 	device := connectAs(t, devices, "guest", "meter")
 	device.subscribe("m/#", 1)
 	publishes := []*paho.Publish{{QoS: 1}, {QoS: 2}, {QoS: 2, Retain: true}}
@@ -225,6 +230,7 @@ func testPartitionKey(t *testing.T, devices, backend harness.Addresses) {
 			t.Errorf("subscriber got %v, want the message unchanged", got)
 		}
 	}
+
 	for source, key := range keys {
 		partition := kgo.StickyKeyPartitioner(nil).ForTopic("").Partition(&kgo.Record{Key: []byte(key)}, partitions)
 		for i, r := range readTopic(t, backend, topicOf(source), len(publishes)) {
@@ -234,6 +240,7 @@ func testPartitionKey(t *testing.T, devices, backend harness.Addresses) {
 			}
 		}
 	}
+
 	for _, bad := range []struct {
 		exchange string
 		args     amqp.Table
@@ -260,9 +267,11 @@ func testSeveralRoutingKeys(t *testing.T, devices, backend harness.Addresses) {
 			Headers: amqp.Table{"CC": []any{"other"}, "x-mqtt-retain": true},
 		})
 	}
+
 	if r := readTopic(t, backend, "cc", 1)[0]; string(r.Key) != "a" {
 		t.Errorf("record key = %q, want a", r.Key)
 	}
+
 	device := connectAs(t, devices, "guest", "cc")
 	device.subscribe("unbound/+", 1)
 	if p := harness.Receive(t, device.got); p.Topic != "unbound/a" {
@@ -279,6 +288,7 @@ func testForbiddenTopicName(t *testing.T, devices, backend harness.Addresses) {
 	observer.subscribe("names/#", 1)
 	harness.PublishConfirmed(t, ch, "amq.topic", forbidden, amqp.Publishing{Headers: amqp.Table{"CC": []any{"names.mallory"}}})
 	harness.PublishConfirmed(t, ch, "amq.topic", "names.mallory", amqp.Publishing{})
+
 	if p := harness.Receive(t, observer.got); p.Topic != "names/mallory" {
 		t.Errorf("first message is on %q, want names/mallory", p.Topic)
 	}
@@ -303,6 +313,7 @@ func testRoutedIdentity(t *testing.T, devices, backend harness.Addresses) {
 		admin(t, backend, "topic", "create", topic)
 		harness.Must(t, ch.QueueBind(topic, topic+"/+", "amq.topic", false, amqp.Table{"x-publisher-identity": true}))
 	}
+
 	admin(t, backend, "route", "set", "relay", "first", "second/x")
 	connectAs(t, devices, "sensor", "s1").publish(&paho.Publish{Topic: "first/x"}, 0)
 	r := readTopic(t, backend, "second", 1)[0]
@@ -332,6 +343,7 @@ func testIdentityIsNotForged(t *testing.T, devices, backend harness.Addresses) {
 		if got := headerValues(r, user) + " " + headerValues(r, client); got != want[i] {
 			t.Errorf("Kafka record %d has identity %q, want %q", i, got, want[i])
 		}
+
 		d := harness.Receive(t, deliveries)
 		u, _ := d.Headers[user].(string)
 		c, _ := d.Headers[client].(string)
@@ -346,6 +358,7 @@ func testIdentityIsNotForged(t *testing.T, devices, backend harness.Addresses) {
 	}
 	harness.Must(t, produce("audit"))
 	header := kgo.RecordHeader{Key: user, Value: []byte("root")}
+
 	if err := produce("audit", header); err == nil {
 		t.Error("a Kafka record with an identity header was accepted")
 	}
@@ -374,17 +387,20 @@ func testMQTTCallsAMQP(t *testing.T, devices, backend harness.Addresses) {
 				Topic:      "rpc/service",
 				Properties: &paho.PublishProperties{ResponseTopic: responseTopic, CorrelationData: id},
 			}, 0)
+
 			d := harness.Receive(t, requests)
 			reply := amqp.Publishing{CorrelationId: strings.ToValidUTF8(d.CorrelationId, "?")} // as clients that decode text do
 			if len(id) > 186 {
 				reply.Headers = amqp.Table{"x-correlation-id": d.Headers["x-correlation-id"]}
 			}
 			harness.PublishConfirmed(t, ch, "", d.ReplyTo, reply)
+
 			if p := harness.Receive(t, caller.got); p.Topic != responseTopic || !bytes.Equal(p.Properties.CorrelationData, id) {
 				t.Errorf("reply on %q with %q, want %q with %q", p.Topic, p.Properties.CorrelationData, responseTopic, id)
 			}
 		}
 	}
+
 	for _, topic := range []string{"$SYS/x", "$queue/service", "$reply-to/service", strings.Repeat("x", 238)} {
 		caller.publish(&paho.Publish{Topic: "rpc/service", Properties: &paho.PublishProperties{ResponseTopic: topic}}, 0)
 		if d := harness.Receive(t, requests); d.ReplyTo != "" {
@@ -408,6 +424,7 @@ func testAMQPCallsMQTT(t *testing.T, devices, backend harness.Addresses) {
 			Topic:      request.ResponseTopic,
 			Properties: &paho.PublishProperties{CorrelationData: request.CorrelationData},
 		}, 0)
+
 		if d := harness.Receive(t, replies); d.CorrelationId != id ||
 			d.Exchange != "" || !strings.HasPrefix(d.RoutingKey, queue) {
 			t.Errorf("reply has correlation ID %q, exchange %q, key %q; want %q from the default exchange to %s",
@@ -422,6 +439,7 @@ func testAMQPCallsMQTT(t *testing.T, devices, backend harness.Addresses) {
 func testAMQPReplyPermissions(t *testing.T, devices, backend harness.Addresses) {
 	addUser(t, backend, "svc", `^amq\.(default|topic)$`, `^perm\.replies\.`)
 	observer, ch := connectAs(t, devices, "guest", "observer"), channelAs(t, backend, "svc")
+
 	observer.subscribe("perm/#", 1)
 	for _, key := range []string{"perm.cmd", "perm.replies%2Ex.y", "perm.replies.1"} {
 		harness.PublishConfirmed(t, ch, "", "amq.mqtt.reply-to."+key, amqp.Publishing{})
@@ -447,12 +465,14 @@ func testMQTTReplyPermissions(t *testing.T, devices, backend harness.Addresses) 
 func TestBindingOptionsSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	admin(t, b.Addresses, "topic", "create", "kept")
 	admin(t, b.Addresses, "binding", "create", "amq.topic", "kept", "--key", "k/+",
 		"--argument", "x-partition-key=level:2", "--argument", "x-publisher-identity=true")
 	b.Kill()
 	b.Run()
 	connectAs(t, b.Addresses, "guest", "c").publish(&paho.Publish{Topic: "k/7"}, 0)
+
 	if r := readTopic(t, b.Addresses, "kept", 1)[0]; string(r.Key) != "7" ||
 		headerValues(r, "mq.rk") != "k/7" || headerValues(r, "mq.publisher.user") != "guest" {
 		t.Errorf("record has key %q and headers %q, want key 7, topic k/7 and user guest", r.Key, r.Headers)

@@ -62,6 +62,7 @@ const (
 func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 	slow.Skip(t)
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	leader, err := cluster.Leader(harness.Timeout)
 	harness.Must(t, err)
 	_, ch := leader.DialAMQP(t)
@@ -81,11 +82,13 @@ func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 		publishers.Wait()
 		clients.Wait()
 	}()
+
 	for _, life := range []func(harness.Addresses){c.consumeAMQP, c.consumeMQTT, c.consumeKafka} {
 		for range 2 {
 			clients.Go(func() { c.repeat(func(at harness.Addresses) bool { life(at); return false }) })
 		}
 	}
+
 	clients.Go(func() { c.repeat(c.readDeadLetters) })
 	killed := make(chan struct{})
 	for _, publish := range []func(harness.Addresses, [][]byte) error{c.publishAMQP, c.publishMQTT, c.publishKafka} {
@@ -95,6 +98,7 @@ func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is done", churnMessages/3, func() int64 {
 		return c.done.Load()
 	})
+
 	leader.Kill()
 	c.killed.Store(true)
 	close(killed)
@@ -115,6 +119,7 @@ func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 			t.Errorf("%s consumers did not take part", name)
 		}
 	}
+
 	for n := range c.history {
 		if h := c.history[n].Load(); h == wasDeadLettered {
 			t.Errorf("message %d was dead-lettered although no consumer rejected it", n)
@@ -150,6 +155,7 @@ func (c *churn) decide(via int, body []byte) kgo.AckStatus {
 	case n == 1 && via != viaMQTT: // MQTT cannot release a message
 		return kgo.AckRelease
 	}
+
 	c.accepted[via].Add(1)
 	if c.killed.Load() {
 		c.afterKill[via].Add(1)
@@ -224,6 +230,7 @@ func (c *churn) consumeMQTT(at harness.Addresses) {
 			out = wire.AppendAck(out, wire.Puback, wire.V5, m.ID, code)
 			left--
 		}
+
 		if err != nil {
 			return
 		}
@@ -252,6 +259,7 @@ func (c *churn) consumeKafka(at harness.Addresses) {
 			}
 			return socket, err
 		}))
+
 	if err != nil {
 		return
 	}
@@ -262,6 +270,7 @@ func (c *churn) consumeKafka(at harness.Addresses) {
 			left--
 		})
 	}
+
 	if rand.N(2) == 0 {
 		die()
 	}
@@ -299,6 +308,7 @@ func (c *churn) publishBatches(publish func(harness.Addresses, [][]byte) error, 
 			case <-c.ctx.Done():
 			}
 		}
+
 		bodies := make([][]byte, churnBatch)
 		for i := range bodies {
 			bodies[i] = []byte(strconv.Itoa(first + i))

@@ -20,6 +20,7 @@ import (
 func TestDeadLetterAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
 		"x-queue-type":              "quorum",
 		"x-delivery-limit":          int64(1),
@@ -57,6 +58,7 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 		if string(d.Body) != w.body || len(deaths) != 1 || d.RoutingKey != "dead" {
 			t.Fatalf("%s: body %q key %q, deaths %v", w.body, d.Body, d.RoutingKey, d.Headers)
 		}
+
 		x := deaths[0].(amqp.Table)
 		if x["reason"] != w.reason || x["queue"] != "work" || x["count"] != int64(1) || x["exchange"] != w.exchange ||
 			fmt.Sprint(x["routing-keys"]) != "["+w.key+"]" ||

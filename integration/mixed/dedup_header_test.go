@@ -17,6 +17,7 @@ import (
 func TestRetryWithCopiedHeadersIsStored(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "work")
 	for _, id := range []any{"order-1", int32(7)} { // a number makes the broker store the table as it is
@@ -40,6 +41,7 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		conn, err := net.Dial("tcp", b.MQTT)
 		harness.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
+
 		got := make(chan *paho.Publish, 1)
 		c := paho.NewClient(paho.ClientConfig{
 			Conn: conn,
@@ -50,6 +52,7 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 				},
 			},
 		})
+
 		_, err = c.Connect(ctx, &paho.Connect{
 			ClientID:   harness.Name("reader"),
 			CleanStart: true,
@@ -60,6 +63,7 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		harness.Must(t, err)
 		return got
 	}
+
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	types := []string{"classic", "quorum", "stream"}
@@ -68,11 +72,13 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, ch.QueueBind(kind, "orders", "amq.topic", false, nil))
 	}
+
 	subscribers := map[string]<-chan *paho.Publish{
 		"in memory":  subscribe("orders", 0),
 		"persistent": subscribe("orders", 60),
 		"shared":     subscribe("$share/g/orders", 0),
 	}
+
 	harness.PublishConfirmed(t, ch, "amq.topic", "orders", amqp.Publishing{
 		Body:       []byte("order"),
 		Expiration: "600000",
@@ -92,6 +98,7 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 				kind, p.User, p.MessageExpiry, originalDedupID)
 		}
 	}
+
 	harness.Must(t, ch.Qos(10, 0, false))
 	for _, kind := range types {
 		var args amqp.Table
@@ -100,10 +107,12 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		}
 		deliveries, err := ch.Consume(kind, "", false, false, false, false, args)
 		harness.Must(t, err)
+
 		if h := harness.Receive(t, deliveries).Headers; h[dedupID] != nil || h[originalDedupID] != "new" {
 			t.Errorf("AMQP, %s: got headers %v, want only %s=new", kind, h, originalDedupID)
 		}
 	}
+
 	records, err := harness.Records(ctx, b.DialKafka(t, kgo.ConsumeTopics("classic")), 1)
 	harness.Must(t, err)
 	if !slices.ContainsFunc(records[0].Headers, func(h kgo.RecordHeader) bool {

@@ -22,11 +22,13 @@ func identifiedMQTT(t *testing.T, addr, topic string, qos byte, ids ...string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	harness.Must(t, err)
+
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	c := paho.NewClient(paho.ClientConfig{Conn: conn})
 	_, err = c.Connect(ctx, &paho.Connect{ClientID: harness.Name("writer"), CleanStart: true, KeepAlive: 60})
 	harness.Must(t, err)
+
 	for _, id := range ids {
 		p := &paho.Publish{Topic: topic, QoS: qos, Payload: []byte("mqtt " + id), Properties: &paho.PublishProperties{}}
 		p.Properties.User.Add(dedupID, id)
@@ -46,6 +48,7 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 	again := func() *amqp.Channel {
 		t.Helper()
 		_, ch := b.DialAMQP(t)
+
 		harness.Must(t, ch.Confirm(false))
 		harness.Declare(t, ch, "work")
 		for _, id := range []any{int32(42), "42", int64(42), "a"} {
@@ -55,11 +58,13 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 			identifiedMQTT(t, b.MQTT, "work", qos, "42", "m", "m", "a")
 		}
 		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
+
 		if n := ready(t, ch, "work"); n != 3 {
 			t.Fatalf("%d messages, want 3", n)
 		}
 		return ch
 	}
+
 	again()
 	b.Kill()
 	b.Run()
@@ -67,6 +72,7 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
+
 	b.Run()
 	ch := again()
 	for _, want := range []struct {
@@ -77,6 +83,7 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 			t.Errorf("%q with headers %v, want %+v", d.Body, d.Headers, want)
 		}
 	}
+
 	harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
 	for range 2 { // messages without an ID are not deduplicated
 		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp")})
@@ -90,15 +97,18 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 func TestDeduplicationWindow(t *testing.T) {
 	b := harness.Start(t)
 	conn, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	_, err := ch.QueueDeclare("off", true, false, false, false, amqp.Table{"x-deduplication-window": int32(0)})
 	harness.Must(t, err)
 	for range 2 {
 		harness.PublishConfirmed(t, ch, "", "off", amqp.Publishing{Headers: amqp.Table{dedupID: "a"}})
 	}
+
 	if n := ready(t, ch, "off"); n != 2 {
 		t.Errorf("%d messages, want 2", n)
 	}
+
 	for _, wrong := range []any{int32(-1), "5m"} {
 		ch, err := conn.Channel()
 		harness.Must(t, err)

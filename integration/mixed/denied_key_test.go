@@ -13,11 +13,13 @@ import (
 func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	b.API().Must(t, "PUT", "users/device", `{"password":"secret","tags":[]}`)
 	b.API().Must(t, "PUT", "rules/%2F/device", `{"mqtt":[
 		{"effect":"allow","access":"write","filter":"#"},
 		{"effect":"deny","access":"write","filter":"admin/#"},
 		{"effect":"deny","access":"write","filter":"v1.0/keys"}]}`)
+
 	b.API().Must(t, "PUT", "exchanges/%2F/amq.topic/log", `{"topic":"all"}`)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "backend", "#")
@@ -28,6 +30,7 @@ func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 		received <- m.Topic()
 	}))
 	device := b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) { o.SetUsername("device").SetPassword("secret") })
+
 	for _, topic := range topics {
 		harness.WaitToken(t, device.Publish(topic, 1, false, topic))
 	}

@@ -17,6 +17,7 @@ import (
 func TestDiscardsAreCountedByReason(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	want, warnings := map[string]int{}, 0
 	// named is what the warning must name, empty if there must be none.
 	discarded := func(reason, named string) {
@@ -26,15 +27,18 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 		if got := b.Discards(t); !maps.Equal(got, want) {
 			t.Fatalf("discards: got %v, want %v", got, want)
 		}
+
 		if named != "" {
 			warnings++
 			line := regexp.MustCompile("discarded messages.*" + named)
 			wait.For(t, "a warning naming "+named, func() bool { return line.MatchString(b.AllOutput()) })
 		}
+
 		if got := strings.Count(b.AllOutput(), "discarded messages"); got != warnings {
 			t.Fatalf("warnings: got %d, want %d:\n%s", got, warnings, b.AllOutput())
 		}
 	}
+
 	fill := func(queue string, n int, args, headers amqp.Table) {
 		t.Helper()
 		_, err := ch.QueueDeclare(queue, true, false, false, false, args)
@@ -43,6 +47,7 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 			harness.Must(t, ch.Publish("", queue, false, false, amqp.Publishing{Headers: headers}))
 		}
 	}
+
 	reject := func(queue string, args amqp.Table, requeue bool) {
 		t.Helper()
 		fill(queue, 1, args, nil)

@@ -19,6 +19,7 @@ func sessionV5(t *testing.T, addr, id string, clean bool) (*paho.Client, <-chan 
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	harness.Must(t, err)
+
 	got := make(chan *paho.Publish, 10)
 	c := paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(got)})
 	expiry := uint32(600)
@@ -50,6 +51,7 @@ func letPass(t *testing.T, d time.Duration) {
 func TestExpirationToMessageExpiry(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	c, got := sessionV5(t, b.MQTT, "reader", true)
 	_, err := c.Subscribe(within(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "a/+", QoS: 1}}})
@@ -62,6 +64,7 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 			DeliveryMode: 2,
 		})
 	}
+
 	check := func(body string, least, most uint32) {
 		t.Helper()
 		p := harness.Receive(t, got)
@@ -75,16 +78,19 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 			t.Errorf("%s: %v s remain, want %d to %d", body, left, least, most)
 		}
 	}
+
 	send("at once", "60000")
 	check("at once", 58, 60)
 	send("for ever", "")
 	check("for ever", 0, 0)
+
 	harness.Must(t, c.Disconnect(&paho.Disconnect{}))
 	send("short", "1000")
 	send("long", "60000")
 	send("last", "")
 	letPass(t, 2100*time.Millisecond)
 	_, got = sessionV5(t, b.MQTT, "reader", false)
+
 	check("long", 40, 58)
 	check("last", 0, 0)
 }
@@ -94,6 +100,7 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 func TestMessageExpiryToExpiration(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": "dead",
@@ -111,6 +118,7 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 		_, err := c.Publish(within(t), p)
 		harness.Must(t, err)
 	}
+
 	check := func(body string, least, most int) {
 		t.Helper()
 		d := get(t, ch, "q")
@@ -120,12 +128,14 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 			t.Errorf("%s: %q ms remain, want %s with %d to %d", d.Body, d.Expiration, body, least, most)
 		}
 	}
+
 	send("at once", 60)
 	check("at once", 50_000, 60_000)
 	send("short", 1)
 	send("long", 60)
 	send("last", 0)
 	letPass(t, 1100*time.Millisecond)
+
 	check("long", 40_000, 58_900)
 	check("last", 0, 0)
 	d := get(t, ch, "dead")
@@ -138,6 +148,7 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 func TestExpirationAcrossHops(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q", "in.#")
 	c, got := sessionV5(t, b.MQTT, "both", true)
@@ -155,6 +166,7 @@ func TestExpirationAcrossHops(t *testing.T) {
 	d := get(t, ch, "q")
 	harness.PublishConfirmed(t, ch, "amq.topic", "out.x", amqp.Publishing{Body: d.Body, Expiration: d.Expiration})
 	p := harness.Receive(t, got)
+
 	if left := p.Properties.MessageExpiry; left == nil || *left > 98 || *left < 80 {
 		t.Errorf("%v s remain of 100, after 2", left)
 	}

@@ -72,6 +72,7 @@ func (y *ackCounter) exactlyOnce(t *testing.T, want int) {
 	if len(y.settled) != want {
 		t.Errorf("%d different messages were settled, want %d", len(y.settled), want)
 	}
+
 	for body, n := range y.settled {
 		if n != 1 {
 			t.Errorf("%s was settled %d times", body, n)
@@ -157,6 +158,7 @@ func publishAMQP(b *harness.Broker, n int) error {
 			return err
 		}
 	}
+
 	for range n {
 		if c := <-confirms; !c.Ack {
 			return fmt.Errorf("publish %d was not confirmed", c.DeliveryTag)
@@ -239,6 +241,7 @@ func TestOneGroupAcrossProtocols(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	publishThirds(t, b, n)
 	wait.AtLeast(wait.Within(t, 60*time.Second), "all messages are settled", n, func() int64 { return y.total.Load() })
 	<-read
@@ -250,6 +253,7 @@ func TestOneGroupAcrossProtocols(t *testing.T) {
 			t.Errorf("%s settled only %d of %d", member, count, n)
 		}
 	}
+
 	if len(y.byMember) != 3 {
 		t.Errorf("members that got something: %v, want three", y.byMember)
 	}
@@ -281,6 +285,7 @@ func TestKilledMemberLosesNothing(t *testing.T) {
 			holding.Add(1)
 		}
 	}()
+
 	var heldMQTT atomic.Int64
 	deadMQTT, socketMQTT, err := b.OpenMQTT("dead-member", byHand(func(mqtt.Client, mqtt.Message) { heldMQTT.Add(1) }))
 	harness.Must(t, err)
@@ -304,15 +309,18 @@ func TestSecondGroupIsIndependent(t *testing.T) {
 	const n = 300
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	declareQueue(t, ch)
 	audit := newAckCounter()
 	consumeMQTT(t, b, "$share/audit/"+queue, audit)
 	own := newAckCounter()
 	consumeAMQP(t, ch, 100, own, "amqp")
 	publishThirds(t, b, n)
+
 	wait.For(wait.Within(t, 20*time.Second), "both groups have settled all", func() bool {
 		return own.total.Load() >= n && audit.total.Load() >= n
 	})
+
 	own.exactlyOnce(t, n)
 	audit.exactlyOnce(t, n)
 }
@@ -321,6 +329,7 @@ func TestSecondGroupIsIndependent(t *testing.T) {
 func TestMQTTToAMQPProperties(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "rooms", "room.*.temp")
 	harness.WaitToken(t, b.DialMQTT(t, "sensor").Publish("room/7/temp", 1, false, "21.5"))
 	d, ok, err := ch.Get("rooms", true)
@@ -341,6 +350,7 @@ func TestMQTTToAMQPProperties(t *testing.T) {
 		Body:         []byte("19"),
 	})
 	harness.Must(t, err)
+
 	if m := harness.Receive(t, got); m.Topic() != "room/8/temp" || string(m.Payload()) != "19" {
 		t.Errorf("got %s %s", m.Topic(), m.Payload())
 	}

@@ -87,6 +87,7 @@ func testNameWithoutSession(t *testing.T, at, backend harness.Addresses) {
 			t.Fatalf("mandatory publish to %s: got ack %v, %v and %d returns, want an ack and %d",
 				tc.key, acked, err, len(returns), tc.returned)
 		}
+
 		if tc.returned > 0 {
 			<-returns
 		} else {
@@ -110,6 +111,7 @@ func testKafkaToSessions(t *testing.T, at, backend harness.Addresses) {
 	devices := fleet(t, at, 6, func(int) string { return "prices" })
 	k := backend.DialKafka(t, kgo.AllowAutoTopicCreation(),
 		kgo.ProducerBatchMaxBytes(1024), kgo.ProducerBatchCompression(kgo.NoCompression()))
+
 	var records []*kgo.Record
 	for i := range 300 {
 		records = append(records, &kgo.Record{Topic: "prices", Key: []byte("key"), Value: []byte(strconv.Itoa(i))})
@@ -131,6 +133,7 @@ func testAMQPToSessions(t *testing.T, at, backend harness.Addresses) {
 		harness.Must(t, ch.Publish([]string{"", "amq.topic"}[i%2], "notices", false, false,
 			amqp.Publishing{Body: []byte(strconv.Itoa(i))}))
 	}
+
 	for _, device := range devices {
 		for i := range count {
 			device.expect("notices", strconv.Itoa(i))

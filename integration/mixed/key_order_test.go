@@ -32,6 +32,7 @@ func publishKeyed(t testing.TB, at harness.Addresses, name string, n int) {
 		records[i] = &kgo.Record{Topic: name, Key: []byte(strconv.Itoa(key)), Value: fmt.Appendf(nil, "%d %-95d", key, next[key])}
 		next[key]++
 	}
+
 	producer := at.DialKafka(t, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(16<<10))
 	harness.Must(t, producer.ProduceSync(t.Context(), records...).FirstErr())
 }
@@ -75,12 +76,14 @@ func (w *orderWorker) hold(body []byte) (key int) {
 	if !w.valid() {
 		return key
 	}
+
 	if other := w.holders[key]; other != nil && other.valid() {
 		w.t.Errorf("message %d of key %d went to protocol %d while protocol %d holds the key", n, key, w.via, other.via)
 	}
 	if n < w.seen[key] || n > w.next[key] {
 		w.t.Errorf("key %d: got message %d, want %d to %d", key, n, w.seen[key], w.next[key])
 	}
+
 	w.seen[key] = n
 	w.holders[key] = w
 	return key
@@ -107,6 +110,7 @@ func (w *orderWorker) finish(keys []int, settle func(i int, processed bool)) boo
 			}
 		}
 	}
+
 	w.mu.Unlock()
 	for i := 0; alive && i < len(keys); i++ {
 		settle(i, processed[i])
@@ -133,6 +137,7 @@ func work[T any](w *orderWorker, from <-chan T, body func(T) []byte, settle func
 				wait = nil
 			}
 		}
+
 		if !w.finish(keys, func(i int, processed bool) { settle(batch[i], processed) }) {
 			return
 		}
@@ -167,6 +172,7 @@ func (w *orderWorker) runMQTT() {
 	c, socket, err := w.node.OpenMQTT(fmt.Sprint("worker", rand.Uint32()), byHand(func(_ mqtt.Client, m mqtt.Message) {
 		messages <- m
 	}))
+
 	if err != nil {
 		return
 	}
@@ -181,6 +187,7 @@ func (w *orderWorker) runMQTT() {
 func (w *orderWorker) runKafka() {
 	cl, err := w.node.OpenKafka(kgo.ShareGroup(queue), kgo.ConsumeTopics(queue),
 		kgo.ShareMaxRecords(100), kgo.FetchMaxWait(20*time.Millisecond))
+
 	if err != nil {
 		return
 	}
@@ -200,6 +207,7 @@ func (w *orderWorker) runKafka() {
 				records[i].Ack(kgo.AckRelease)
 			}
 		})
+
 		if !alive {
 			for _, r := range records {
 				r.Ack(kgo.AckRelease)
@@ -248,6 +256,7 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	defer cancel()
+
 	for via, run := range []func(*orderWorker){(*orderWorker).runAMQP, (*orderWorker).runMQTT, (*orderWorker).runKafka} {
 		for range 2 {
 			workers.Go(func() {
@@ -266,6 +275,7 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is processed", messages/3, func() int {
 		return c.processed()
 	})
+
 	group, err := leader.QueueGroup(queue)
 	harness.Must(t, err)
 	leader, err = cluster.GroupLeader(group, harness.Timeout)
@@ -274,9 +284,11 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	c.killed = leader
 	leader.Kill()
 	c.mu.Unlock()
+
 	wait.For(wait.Within(t, 12*harness.Timeout), "all messages are processed", func() bool {
 		return t.Failed() || c.processed() == messages
 	})
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t.Logf("AMQP, MQTT and Kafka consumers processed %v messages after the kill", c.afterKill)
@@ -306,6 +318,7 @@ func TestOrderingKeys(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, deadQueue)
 	declare := func(name, orderBy string) {
@@ -316,6 +329,7 @@ func TestOrderingKeys(t *testing.T) {
 		})
 		harness.Must(t, err)
 	}
+
 	publish := func(exchange, key, body string, headers amqp.Table) {
 		harness.PublishConfirmed(t, ch, exchange, key, amqp.Publishing{Body: []byte(body), Headers: headers})
 	}
@@ -327,9 +341,11 @@ func TestOrderingKeys(t *testing.T) {
 	publish("", "keyed", "plain1", nil)
 	publish("", "keyed", "plain2", nil)
 	first := wantPull(t, ch, "keyed", "a1")
+
 	wantPull(t, ch, "keyed", "plain1")
 	wantPull(t, ch, "keyed", "plain2")
 	wantPull(t, ch, "keyed", "")
+
 	harness.Must(t, first.Ack(false))
 	if wantPull(t, ch, "keyed", "a2").Redelivered {
 		t.Error("a message that only waited for its key is flagged as redelivered")
@@ -341,6 +357,7 @@ func TestOrderingKeys(t *testing.T) {
 	publish("", "headed", "8a", amqp.Table{"order": "8"})
 	first = wantPull(t, ch, "headed", "7a")
 	wantPull(t, ch, "headed", "8a")
+
 	harness.Must(t, first.Reject(false))
 	if next, dead := get(t, ch, "headed"), get(t, ch, deadQueue); string(next.Body) != "7b" || string(dead.Body) != "7a" {
 		t.Errorf("got %q and the dead letter %q, want 7b and 7a", next.Body, dead.Body)
@@ -352,9 +369,11 @@ func TestOrderingKeys(t *testing.T) {
 	}
 	first = wantPull(t, ch, "later", "1")
 	admin(t, b.Addresses, "policy", "set", "order", "^later$", `{"order-by": "key"}`)
+
 	wait.Equal(t, "the policy applies", "key", func() string { return queueState(t, b, "later").OrderBy })
 	harness.Declare(t, ch, "later")
 	wantPull(t, ch, "later", "")
+
 	harness.Must(t, first.Ack(false))
 	wantPull(t, ch, "later", "2")
 	admin(t, b.Addresses, "policy", "clear", "order")
@@ -368,6 +387,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
 		"x-order-by":               "header:k",
@@ -375,6 +395,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 		"x-single-active-consumer": true,
 	})
 	harness.Must(t, err)
+
 	for i := range uint8(5) {
 		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{
 			Body:         []byte{'a' + i},
@@ -383,6 +404,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 			DeliveryMode: amqp.Persistent,
 		})
 	}
+
 	received := make(chan string, 8)
 	device := b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
 	harness.WaitToken(t, device.Subscribe("$queue/"+queue, 2, func(_ mqtt.Client, m mqtt.Message) {
@@ -392,6 +414,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	for range 5 {
 		got += harness.Receive(t, received)
 	}
+
 	if got != "abcde" {
 		t.Errorf("received %q, want abcde", got)
 	}
@@ -404,6 +427,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	harness.WaitToken(t, device.Subscribe("$queue/exact", 2, func(_ mqtt.Client, m mqtt.Message) {
 		received <- fmt.Sprintf("%s@%d ", m.Payload(), m.Qos())
 	}))
+
 	if got := harness.Receive(t, received) + harness.Receive(t, received) + harness.Receive(t, received); got != "1@2 2@2 3@2 " {
 		t.Errorf("received %q, want 1 to 3 with QoS 2", got)
 	}
@@ -415,6 +439,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	for _, key := range []string{"a", "a", "b"} { // the second one has to wait, so it expires
 		harness.PublishConfirmed(t, ch, "", "instant", amqp.Publishing{Body: []byte(key), Headers: amqp.Table{"k": key}})
 	}
+
 	if got := string(harness.Receive(t, deliveries).Body) + string(harness.Receive(t, deliveries).Body); got != "ab" {
 		t.Errorf("received %q with a TTL of 0, want ab", got)
 	}
@@ -426,6 +451,7 @@ func TestOrderByKeyWithOtherSettings(t *testing.T) {
 func BenchmarkOrderByKey(b *testing.B) {
 	broker := harness.Start(b)
 	_, ch := broker.DialAMQP(b)
+
 	var spent [2]time.Duration
 	const rounds = 3
 	for i := range 2 * rounds {
@@ -437,6 +463,7 @@ func BenchmarkOrderByKey(b *testing.B) {
 		drain(b, broker, name, b.N, func(d amqp.Delivery) error { return d.Ack(false) })
 		spent[i%2] += time.Since(start)
 	}
+
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64(rounds*b.N)/spent[0].Seconds(), "plain-msg/s")
 	b.ReportMetric(float64(rounds*b.N)/spent[1].Seconds(), "ordered-msg/s")

@@ -82,6 +82,7 @@ func TestOnlyTheOwnGroupOfAQueueRefusesPublishes(t *testing.T) {
 			Messages int
 			Ignored  bool `json:"length_limit_ignored"`
 		}
+
 		for _, name := range readers {
 			wait.Equal(t, "the idle group "+name, queue{rounds, true}, func() queue {
 				return harness.Get[queue](t, at.API(), "queues/%2F/"+url.PathEscape(name))
@@ -153,6 +154,7 @@ func TestPublishesAddressedToTheTopicExchangeAreRetained(t *testing.T) {
 		confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "state.mandatory", true, false,
 			amqp.Publishing{Body: []byte("1"), Headers: flag})
 		harness.Must(t, err)
+
 		if !confirm.Wait() || len(returned) > 0 {
 			t.Error("a retained mandatory publish without subscribers: got a nack or a return, want a confirm")
 		}
@@ -166,6 +168,7 @@ func TestPublishesAddressedToTheTopicExchangeAreRetained(t *testing.T) {
 				key,
 			))
 		}
+
 		device := at.DialMQTT(t, "device")
 		harness.PublishConfirmed(t, ch, "", "by-header", amqp.Publishing{Body: []byte("1"), Headers: flag})
 		harness.WaitToken(t, device.Publish("in/by-flag", 1, true, "1"))
@@ -179,6 +182,7 @@ func TestPublishesAddressedToTheTopicExchangeAreRetained(t *testing.T) {
 		harness.Must(t, ch.ExchangeBind("amq.topic", "state.bound", "amq.direct", false, nil))
 		harness.WaitToken(t, device.Publish("in/dead", 1, true, "1"))
 		harness.PublishConfirmed(t, ch, "amq.direct", "state.bound", amqp.Publishing{Body: []byte("1"), Headers: flag})
+
 		wait.Equal(t, "messages of the witness", 2, func() int {
 			return harness.Get[struct{ Messages int }](t, at.API(), "queues/%2F/witness").Messages
 		})

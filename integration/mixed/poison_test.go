@@ -31,6 +31,7 @@ type poisonMessage struct {
 func amqpWorker(t *testing.T, b *harness.Broker) poisonWorker {
 	_, ch, socket, err := b.OpenAMQP()
 	harness.Must(t, err)
+
 	deliveries, err := ch.Consume("work", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	messages := make(chan poisonMessage, poisonBacklog)
@@ -65,6 +66,7 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 			t.Parallel()
 			b := harness.Start(t)
 			_, ch := b.DialAMQP(t)
+
 			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
 				"x-queue-type":              "quorum",
 				"x-delivery-limit":          1,
@@ -91,17 +93,20 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 				if m.body != strconv.Itoa(i) {
 					t.Fatalf("got message %s, want %d", m.body, i)
 				}
+
 				left := poisonBacklog - i - 1
 				wait.Equal(t, fmt.Sprint(left, " messages are ready"), left, func() int { return ready(t, ch, "work") })
 				if m.body != poisonBody {
 					m.ack()
 					continue
 				}
+
 				w.die()
 				wait.Above(t, "a dead letter", 0, func() int { return ready(t, ch, "dead") })
 				w = start(t, b)
 			}
 			defer w.die()
+
 			if d := get(t, ch, "dead"); string(d.Body) != poisonBody || d.MessageCount != 0 {
 				t.Errorf("got dead letter %s and %d more, want only %s", d.Body, d.MessageCount, poisonBody)
 			}
@@ -114,6 +119,7 @@ func TestSuspectsWaitOnlyForEachOther(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
 	harness.Must(t, err)
 	harness.Must(t, ch.Confirm(false))
@@ -140,6 +146,7 @@ func TestSuspectsWaitOnlyForEachOther(t *testing.T) {
 		publish(body)
 		harness.Receive(t, deliveries)
 	}
+
 	socket.Close()
 	first := receive(busy, "first suspect")
 
@@ -155,6 +162,7 @@ func TestRequeueWithoutDeliveryLimitLetsOthersPass(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1})
 	harness.Must(t, err)
 	harness.Must(t, ch.Confirm(false))
@@ -183,6 +191,7 @@ func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
 			t.Parallel()
 			b := harness.Start(t)
 			conn, ch := b.DialAMQP(t)
+
 			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
 				"x-queue-type":              "quorum",
 				"x-dead-letter-exchange":    "",
@@ -204,6 +213,7 @@ func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
 					harness.Must(t, err)
 					next = func() amqp.Delivery { return harness.Receive(t, deliveries) }
 				}
+
 				var held []amqp.Delivery
 				for range min(backlog, 1<<(20-failures)) {
 					held = append(held, next())
@@ -213,11 +223,13 @@ func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
 					t.Fatalf("after %d failures the worker got %q, %v beyond %d messages; want nothing",
 						failures, d.Body, err, len(held))
 				}
+
 				for _, d := range held[1:] {
 					harness.Must(t, d.Reject(true))
 				}
 				harness.Must(t, worker.Close())
 			}
+
 			if d := get(t, ch, "dead"); string(d.Body) != "0" || d.MessageCount != 0 {
 				t.Errorf("got dead letter %s and %d more, want only 0", d.Body, d.MessageCount)
 			}

@@ -42,9 +42,11 @@ func TestPriorityQueueAcrossProtocols(t *testing.T) {
 	for range 5 {
 		got += harness.Receive(t, received)
 	}
+
 	if got != "dbace" {
 		t.Errorf("MQTT received %q, want %q", got, "dbace")
 	}
+
 	harness.WaitToken(t, device.Unsubscribe("$queue/"+queue))
 	harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte("f")})
 	for string(harness.Receive(t, standby).Body) != "f" { // MQTT's last acks may have been too late
@@ -56,6 +58,7 @@ func TestPriorityQueueAcrossProtocols(t *testing.T) {
 	for _, r := range records {
 		got += string(r.Value)
 	}
+
 	if got != "abcdef" {
 		t.Errorf("Kafka read %q, want %q", got, "abcdef")
 	}

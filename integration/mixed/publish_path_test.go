@@ -300,6 +300,7 @@ func checkTargets(t *testing.T, sources []publishSource, targets []publishTarget
 		got := target.read(t, len(want))
 		slices.Sort(got)
 		slices.Sort(want)
+
 		if !slices.Equal(got, want) {
 			t.Errorf("%s has\n%q, want\n%q", target.name, got, want)
 		}
@@ -319,6 +320,7 @@ func testEverySourceReachesEveryTarget(t *testing.T, consumers, producers harnes
 		harness.Declare(t, ch, "queue-"+o.name)
 		_, err := ch.QueueDeclare("stream-"+o.name, true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 		harness.Must(t, err)
+
 		for _, target := range []publishTarget{
 			storedTarget(consumers, "topic-"+o.name, topicPartitions, o), storedTarget(consumers, "queue-"+o.name, 1, o),
 			storedTarget(consumers, "stream-"+o.name, 1, o), exclusiveTarget(t, ch, "exclusive-"+o.name, o),
@@ -333,6 +335,7 @@ func testEverySourceReachesEveryTarget(t *testing.T, consumers, producers harnes
 		harness.Must(t, ch.ExchangeDeclare(name, "x-delayed-message", true, false, false, false,
 			amqp.Table{"x-delayed-type": "fanout"}))
 	}
+
 	harness.Must(t, ch.ExchangeBind("amq.topic", "", "before", false, nil))
 	harness.Must(t, ch.ExchangeBind("after", "in.#", "amq.topic", false, nil))
 	createTopic("topic-after")

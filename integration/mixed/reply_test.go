@@ -16,6 +16,7 @@ import (
 func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "calls")
 	answers, err := ch.Consume("amq.rabbitmq.reply-to", "", true, false, false, false, nil)
 	harness.Must(t, err)
@@ -29,6 +30,7 @@ func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	if !strings.HasPrefix(name, "amq.rabbitmq.reply-to.") {
 		t.Fatalf("MQTT sees %q", name)
 	}
+
 	_, err = c.Publish(within(t), &paho.Publish{Topic: name, QoS: 1, Payload: []byte("over MQTT")})
 	harness.Must(t, err)
 	harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte("over AMQP")})

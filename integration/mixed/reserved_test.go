@@ -15,6 +15,7 @@ import (
 func TestKafkaProducersCannotForgeProperties(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "forged")
 	k := b.DialKafka(t)
 	forged := &kgo.Record{
@@ -31,11 +32,13 @@ func TestKafkaProducersCannotForgeProperties(t *testing.T) {
 			{Key: "mine", Value: []byte("kept")},
 		},
 	}
+
 	for range 2 {
 		if err := k.ProduceSync(t.Context(), forged).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	d, ok, err := ch.Get("forged", true)
 	if err != nil || !ok {
 		t.Fatalf("get: %v %v", ok, err)
@@ -46,6 +49,7 @@ func TestKafkaProducersCannotForgeProperties(t *testing.T) {
 	if d.Headers["mine"] != "kept" || d.Headers["x-kafka-key"] != "key" || d.Headers["x"] != nil || d.Headers["mq.amqp"] != nil {
 		t.Errorf("headers %v", d.Headers)
 	}
+
 	got := make(chan mqtt.Message, 1)
 	c := b.DialMQTT(t, "reader", func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- m })

@@ -45,6 +45,7 @@ func awaitState(t testing.TB, b *harness.Broker, name string, want deliveryState
 			t.Logf("queue %s is %+v, want %+v", name, got, want)
 		}
 	}()
+
 	wait.For(t, "the state of the queue", func() bool {
 		got = queueState(t, b, name)
 		return got == want
@@ -69,6 +70,7 @@ func TestDelayedRetry(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	run := func(name string, fn func(t *testing.T, ch *amqp.Channel)) {
 		t.Run(name, func(t *testing.T) {
 			_, ch := b.DialAMQP(t)
@@ -76,6 +78,7 @@ func TestDelayedRetry(t *testing.T) {
 			fn(t, ch)
 		})
 	}
+
 	run("the type selects nack or reject", func(t *testing.T, ch *amqp.Channel) {
 		for kind, immediate := range map[string]string{"returned": "rejected", "failed": "nacked"} {
 			retryQueue(t, ch, kind, kind, hour, amqp.Table{}, "nacked", "rejected", "next")
@@ -92,12 +95,14 @@ func TestDelayedRetry(t *testing.T) {
 			t.Error("the metrics lack the delayed message")
 		}
 	})
+
 	run("the delay grows and only reject counts", func(t *testing.T, ch *amqp.Channel) {
 		retryQueue(t, ch, "grows", "all", 100, amqp.Table{
 			"x-delayed-retry-max": 1000,
 			"x-queue-type":        "quorum",
 			"x-delivery-limit":    2,
 		}, "m")
+
 		deliveries, err := ch.Consume("grows", "", false, false, false, false, nil)
 		harness.Must(t, err)
 		d := harness.Receive(t, deliveries)
@@ -108,14 +113,17 @@ func TestDelayedRetry(t *testing.T) {
 			} else {
 				harness.Must(t, d.Reject(true))
 			}
+
 			d = harness.Receive(t, deliveries)
 			if waited := time.Since(start); waited < delay*time.Millisecond || !d.Redelivered {
 				t.Errorf("retry %d came after %v, redelivered %v; want at least %d ms and true", i, waited, d.Redelivered, delay)
 			}
 		}
+
 		harness.Must(t, d.Reject(true))
 		awaitState(t, b, "grows", deliveryState{})
 	})
+
 	run("a multiplier makes the delay exponential", func(t *testing.T, ch *amqp.Channel) {
 		retryQueue(t, ch, "exponential", "all", 1, amqp.Table{"x-delayed-retry-multiplier": hour}, "m")
 		harness.Must(t, get(t, ch, "exponential").Nack(false, true))
@@ -123,6 +131,7 @@ func TestDelayedRetry(t *testing.T) {
 		awaitState(t, b, "exponential", deliveryState{Messages: 1, Delayed: 1})
 		wantPull(t, ch, "exponential", "")
 	})
+
 	run("limits apply to delayed messages", func(t *testing.T, ch *amqp.Channel) {
 		harness.Declare(t, ch, deadQueue)
 		for name, limit := range map[string]int{"x-message-ttl": 1000, "x-max-length": 1, "x-max-length-bytes": 3} {
@@ -131,10 +140,12 @@ func TestDelayedRetry(t *testing.T) {
 				"x-dead-letter-exchange":    "",
 				"x-dead-letter-routing-key": deadQueue,
 			}, "old")
+
 			if body, d := pull(t, ch, name); body != "" { // an overloaded machine may let it expire
 				harness.Must(t, d.Nack(false, true))
 				wantPull(t, ch, name, "")
 			}
+
 			if name != "x-message-ttl" {
 				harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte("new")})
 			}
@@ -142,16 +153,20 @@ func TestDelayedRetry(t *testing.T) {
 				t.Errorf("%s dead-lettered %q, want the delayed message", name, d.Body)
 			}
 		}
+
 		retryQueue(t, ch, "full", "all", hour, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"}, "m")
 		harness.Must(t, get(t, ch, "full").Nack(false, true))
 		awaitState(t, b, "full", deliveryState{Messages: 1, Delayed: 1})
+
 		confirm, err := ch.PublishWithDeferredConfirm("", "full", false, false, amqp.Publishing{})
 		if err != nil || confirm.Wait() {
 			t.Errorf("a publish to a queue that is full of delayed messages was confirmed or failed: %v", err)
 		}
+
 		retryQueue(t, ch, "purged", "all", hour, amqp.Table{}, "m")
 		harness.Must(t, get(t, ch, "purged").Nack(false, true))
 		awaitState(t, b, "purged", deliveryState{Messages: 1, Delayed: 1})
+
 		_, other := b.DialAMQP(t)
 		if _, err := other.QueueDelete("purged", false, true, false); err == nil {
 			t.Fatal("a queue with a delayed message was deleted as empty")
@@ -160,6 +175,7 @@ func TestDelayedRetry(t *testing.T) {
 			t.Errorf("purge = %d, %v; want 1", n, err)
 		}
 	})
+
 	run("a policy delays the messages of a lost MQTT subscriber", func(t *testing.T, _ *amqp.Channel) {
 		admin(t, b.Addresses, "policy", "set", "retry", `^\$share/g/`,
 			`{"delayed-retry-type": "failed", "delayed-retry-min": 3600000}`)
@@ -173,12 +189,14 @@ func TestDelayedRetry(t *testing.T) {
 		harness.Must(t, socket.Close())
 		awaitState(t, b, "$share/g/jobs", deliveryState{Messages: 1, Delayed: 1})
 	})
+
 	run("group configs delay a Kafka release and block its key", func(t *testing.T, _ *amqp.Channel) {
 		producer := b.DialKafka(t, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("events"))
 		alter := kmsg.IncrementalAlterConfigsRequestResource{
 			ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 			ResourceName: "workers",
 		}
+
 		for name, value := range map[string]string{
 			"share.auto.offset.reset":    "earliest",
 			"share.order.by":             "key",
@@ -187,12 +205,14 @@ func TestDelayedRetry(t *testing.T) {
 		} {
 			alter.Configs = append(alter.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 		}
+
 		resp, err := (&kmsg.IncrementalAlterConfigsRequest{
 			Resources: []kmsg.IncrementalAlterConfigsRequestResource{alter},
 		}).RequestWith(within(t), producer)
 		if err != nil || resp.Resources[0].ErrorCode != 0 {
 			t.Fatalf("setting the group configs: %+v, %v", resp, err)
 		}
+
 		harness.Must(t, producer.ProduceSync(within(t), kgo.KeyStringRecord("k", "1"), kgo.KeyStringRecord("k", "2")).FirstErr())
 		consumer := b.DialKafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("events"), kgo.FetchMaxWait(50*time.Millisecond))
 		records, err := harness.Records(within(t), consumer, 1)
@@ -201,6 +221,7 @@ func TestDelayedRetry(t *testing.T) {
 		harness.Must(t, consumer.FlushAcks(within(t)))
 		awaitState(t, b, "$share/workers/events", deliveryState{Messages: 2, Ready: 1, Delayed: 1, OrderBy: "key"})
 	})
+
 	run("invalid and inequivalent arguments are refused", func(t *testing.T, _ *amqp.Channel) {
 		for _, c := range []struct {
 			name      string
@@ -226,6 +247,7 @@ func TestDelaysAndPauseSurviveCrash(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	retryQueue(t, ch, "long", "all", hour, amqp.Table{}, "m")
 	retryQueue(t, ch, "short", "all", 2000, amqp.Table{}, "m")
@@ -239,16 +261,19 @@ func TestDelaysAndPauseSurviveCrash(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", "paused", amqp.Publishing{DeliveryMode: amqp.Persistent})
 		ready(t, ch, "short")
 	}
+
 	b.Kill()
 	b.Run()
 	_, ch = b.DialAMQP(t)
 	awaitState(t, b, "long", deliveryState{Messages: 1, Delayed: 1})
 	wantPull(t, ch, "long", "")
 	wantPull(t, ch, "paused", "")
+
 	get(t, ch, "short")
 	if waited := time.Since(start); waited < 2*time.Second {
 		t.Errorf("the retry came after %v, want at least 2s", waited)
 	}
+
 	harness.Must(t, ch.Close())
 	admin(t, b.Addresses, "group", "rewind", "long", "start")
 	awaitState(t, b, "long", deliveryState{Messages: 1, Ready: 1})
@@ -258,6 +283,7 @@ func TestDelaysAndPauseSurviveFailover(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Guest: true})
+
 	first, err := cluster.Leader(harness.Timeout)
 	harness.Must(t, err)
 	_, ch := first.DialAMQP(t)
@@ -270,6 +296,7 @@ func TestDelaysAndPauseSurviveFailover(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", "paused", amqp.Publishing{DeliveryMode: amqp.Persistent})
 		ready(t, ch, "delayed")
 	}
+
 	group, err := first.QueueGroup("delayed")
 	harness.Must(t, err)
 	leader, err := cluster.GroupLeader(group, harness.Timeout)
@@ -293,6 +320,7 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-max-length": 2})
 	harness.Must(t, err)
@@ -315,6 +343,7 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 			received <- string(d.Body)
 		}
 	}()
+
 	harness.WaitToken(t, b.DialMQTT(t, "device").Subscribe("$queue/"+queue, 1, func(_ mqtt.Client, m mqtt.Message) {
 		received <- string(m.Payload())
 	}))
@@ -325,10 +354,12 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 			f.EachRecord(func(r *kgo.Record) { received <- string(r.Value) })
 		}
 	}()
+
 	wait.For(t, "three consumers", func() bool {
 		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && q.Consumers == 3
 	})
+
 	publish("dropped")
 	publish("m")
 	publish("m")
@@ -380,6 +411,7 @@ func drain(b *testing.B, broker *harness.Broker, name string, n int, settle func
 func BenchmarkWaitingRetries(b *testing.B) {
 	broker := harness.Start(b)
 	_, ch := broker.DialAMQP(b)
+
 	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
 		"x-delayed-retry-type": "all",
 		"x-delayed-retry-min":  hour,
@@ -392,6 +424,7 @@ func BenchmarkWaitingRetries(b *testing.B) {
 		_, peak, _ := broker.Memory()
 		b.ReportMetric(float64(peak)/(1<<20), unit)
 	}
+
 	report("peak-MiB")
 	broker.Stop()
 	broker.Run()

@@ -23,6 +23,7 @@ func rewound(t *testing.T, b *harness.Broker, group, to string) string {
 func takeAll(t *testing.T, b *harness.Broker, queue string) string {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
+
 	var got []string
 	for {
 		d, ok, err := ch.Get(queue, false)
@@ -41,6 +42,7 @@ func takeAll(t *testing.T, b *harness.Broker, queue string) string {
 func TestGroupRewind(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "jobs")
 	harness.Must(t, ch.Confirm(false))
 	var mark time.Time
@@ -54,10 +56,12 @@ func TestGroupRewind(t *testing.T) {
 			DeliveryMode: amqp.Persistent,
 		})
 	}
+
 	const all = "m0 m1 m2 m3 m4 m5 m6 m7 m8 m9"
 	if got := takeAll(t, b, "jobs"); got != all {
 		t.Fatalf("at first: %s", got)
 	}
+
 	for _, c := range []struct{ to, want string }{
 		{"7", "m7 m8 m9"}, {mark.UTC().Format(time.RFC3339Nano), "m5 m6 m7 m8 m9"}, {"start", all}, {"end", ""}, {"9", "m9"},
 	} {
@@ -68,6 +72,7 @@ func TestGroupRewind(t *testing.T) {
 			t.Errorf("after a rewind to %s: %s", c.to, got)
 		}
 	}
+
 	for _, c := range []struct{ group, to, want string }{
 		{"jobs", "yesterday", "expected start, end, an offset or a time"},
 		{"none", "start", "exit 1"},
@@ -80,11 +85,13 @@ func TestGroupRewind(t *testing.T) {
 	if out := rewound(t, b, "jobs", "8"); !strings.HasSuffix(out, "exit 0\n") {
 		t.Error(out)
 	}
+
 	b.Kill()
 	b.Run()
 	if got := takeAll(t, b, "jobs"); got != "m8 m9" {
 		t.Errorf("after a crash: %s", got)
 	}
+
 	_, ch = b.DialAMQP(t)
 	from, err := ch.Consume("jobs", "", true, false, false, false, nil)
 	harness.Must(t, err)

@@ -111,6 +111,7 @@ func TestTraceContextCrossesAllProtocols(t *testing.T) {
 				p.in = "before-" + name
 				declare(p)
 			}
+
 			sent := make(map[string]traceContext)
 			for protocol, publish := range tracedPublishers {
 				sent[protocol] = traceContext{
@@ -119,6 +120,7 @@ func TestTraceContextCrossesAllProtocols(t *testing.T) {
 				}
 				publish(t, at, p.in, sent[protocol])
 			}
+
 			for consumer, received := range readTraceContexts(t, at, p.out, len(sent)) {
 				for publisher, want := range sent {
 					if got := received[publisher]; got != want {
@@ -147,6 +149,7 @@ func readTraceContexts(t *testing.T, at harness.Addresses, queue string, n int) 
 		state, _ := d.Headers["tracestate"].(string)
 		got["amqp"][string(d.Body)] = traceContext{parent, state}
 	}
+
 	// This returns the messages to the queue.
 	harness.Must(t, ch.Close())
 

@@ -81,6 +81,7 @@ func mqttValues(t *testing.T, at harness.Addresses, clean bool, filter string) v
 func kafkaValues(t *testing.T, at harness.Addresses, opts ...kgo.Opt) valueReader {
 	t.Helper()
 	k := at.DialKafka(t, opts...)
+
 	var records []*kgo.Record
 	return func() string {
 		if len(records) == 0 {
@@ -100,6 +101,7 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 	harness.Declare(t, ch, "jobs")
 	_, err := ch.QueueDeclare("events", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	harness.Must(t, err)
+
 	for _, topic := range []string{"prices", "tasks"} {
 		backend.API().Must(t, "PUT", "/api/topics/%2F/"+topic, `{"partitions": 1}`)
 	}
@@ -119,6 +121,7 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 		"Kafka share consumer":    kafkaValues(t, at, kgo.ShareGroup("shared"), kgo.ConsumeTopics("shared")),
 		"Kafka consumer":          kafkaValues(t, at, committed, kgo.ConsumeTopics("prices")),
 	}
+
 	expect := func(values ...string) {
 		t.Helper()
 		for name, next := range readers {
@@ -129,6 +132,7 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 			}
 		}
 	}
+
 	topics := []string{"orders", "jobs", "events", "prices", "tasks", "shared"}
 	first := backend.DialKafka(t, kgo.TransactionalID("first"))
 	second := backend.DialKafka(t, kgo.TransactionalID("second"))
@@ -139,6 +143,7 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 	beginTransaction(t, first, topics, "c")
 	harness.Must(t, first.EndTransaction(within(t), kgo.TryCommit))
 	beginTransaction(t, first, topics, "aborted")
+
 	expect("a", "b", "c")
 	harness.Must(t, first.EndTransaction(within(t), kgo.TryAbort))
 	beginTransaction(t, second, topics, "d")
@@ -148,6 +153,7 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 	readers = map[string]valueReader{
 		"late AMQP stream": amqpValues(t, at, "events", amqp.Table{"x-stream-offset": "first"}),
 	}
+
 	// The nodes lead, follow or only forward, and each response holds one batch or all.
 	for i, node := range []harness.Addresses{at, backend} {
 		for _, size := range []int32{1, 1 << 20} {
@@ -165,17 +171,20 @@ func testOpenTransactionHoldsUpQueueOnly(t *testing.T, at, backend harness.Addre
 	k := backend.DialKafka(t, kgo.TransactionalID("holder"))
 	beginTransaction(t, k, []string{"held"}, "aborted")
 	connectAs(t, at, "guest", "sensor").publish(&paho.Publish{Topic: "held", QoS: 1, Payload: []byte("mqtt")}, 0)
+
 	if got := device(); got != "mqtt" {
 		t.Fatalf("MQTT subscriber during a transaction: got %q, want mqtt", got)
 	}
 	if d, ok, err := ch.Get("held", true); ok || err != nil {
 		t.Fatalf("basic.get during a transaction = %q, %v, want no message", d.Body, err)
 	}
+
 	offsets, err := kadm.NewClient(k).ListCommittedOffsets(within(t), "held")
 	harness.Must(t, err)
 	if got := offsets["held"][0]; got.Offset != 0 || got.Err != nil {
 		t.Errorf("last stable offset = %+v, want 0", got)
 	}
+
 	if at == backend { // only the leader has the metric
 		const want = `trivium_topic_open_transaction_messages{topic="held",transactional_id="holder",vhost="/"} 2`
 		wait.Contains(t, "a metric names the transaction", want, func() string {
@@ -204,6 +213,7 @@ func testSubscribersGetWritesInLogOrder(t *testing.T, at, backend harness.Addres
 		"persistent session": mqttValues(t, backend, false, "state"),
 		"$share":             mqttValues(t, at, false, "$share/g/state"),
 	}
+
 	first := backend.DialKafka(t, kgo.TransactionalID("state-1"))
 	second := backend.DialKafka(t, kgo.TransactionalID("state-2"))
 	topics := []string{"state"}
@@ -235,6 +245,7 @@ func testDepthAndPurgeCoverMessagesBehindTransaction(t *testing.T, at, backend h
 	if n, err := ch.QueuePurge("behind", false); n != 0 || err != nil {
 		t.Fatalf("queue.purge with nothing behind the transaction = %d, %v, want 0", n, err)
 	}
+
 	for range 2 {
 		harness.PublishConfirmed(t, ch, "", "behind", amqp.Publishing{})
 	}
@@ -245,6 +256,7 @@ func testDepthAndPurgeCoverMessagesBehindTransaction(t *testing.T, at, backend h
 		!strings.Contains(err.Error(), "open Kafka transaction") {
 		t.Errorf("queue.purge = %v, want a refusal that names the cause", err)
 	}
+
 	harness.Must(t, k.EndTransaction(within(t), kgo.TryAbort))
 	if n, err := ch.QueuePurge("behind", false); n != 2 || err != nil {
 		t.Errorf("queue.purge after the abort = %d, %v, want 2", n, err)
@@ -255,6 +267,7 @@ func TestWritesBehindTransactionReachSubscribersAfterKill(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	ch := channelAs(t, b.Addresses, "guest")
 	harness.Declare(t, ch, "state")
 	values := make(chan string, 10)

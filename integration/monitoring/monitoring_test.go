@@ -39,6 +39,7 @@ func TestAlertRules(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	harness.NeedProgram(t, "promtool")
+
 	tests := filepath.Join(deployDir, "alerts_test.yml")
 	harness.Client(t, 5*time.Minute, "promtool", "test", "rules", tests)
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t,
@@ -56,11 +57,13 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	t.Parallel()
 	harness.NeedProgram(t, "prometheus")
 	ca := harness.NewAuthority(t)
+
 	args := append(s3server.Start(t).Args(), "--tiered-storage-enabled", "--tls-client-crl", ca.Revoke())
 	b, _ := harness.StartSecure(t, ca, args...)
 	harness.ExpectOutput(t, 0, []string{
 		"user", "add", "prometheus", "secret", "--tags", "monitoring", "--url", "http://" + b.HTTP,
 	})
+
 	prometheus := startPrometheus(t, b.HTTP)
 	load := startLoad(t, b.Addresses)
 
@@ -74,6 +77,7 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 			t.Log(failure)
 		}
 	}()
+
 	wait.For(t, "data for every query", func() bool {
 		load()
 		for ; len(queries) > 0; queries = queries[1:] {
@@ -99,6 +103,7 @@ func startPrometheus(t *testing.T, target string) string {
 	} {
 		harness.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
+
 	address := ports.Address(t)
 	p := &harness.Process{
 		Argv: []string{
@@ -110,6 +115,7 @@ func startPrometheus(t *testing.T, target string) string {
 		WorkDir: dir,
 		Ready:   harness.Healthy(address, "/-/ready"),
 	}
+
 	p.KillOnCleanup(t)
 	harness.Must(t, p.Start())
 	return address
@@ -150,6 +156,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 		Panels     []struct{ Targets []struct{ Expr string } }
 		Templating struct{ List []struct{ Query string } }
 	}
+
 	harness.Must(t, json.Unmarshal([]byte(read(t, filepath.Join(deployDir, "dashboard.json"))), &dashboard))
 	variables := strings.NewReplacer("$job", "trivium", "$objects_job",
 		"trivium-objects", "$vhost", ".*", "$queue", ".*", "$__rate_interval", "1m")
@@ -158,9 +165,11 @@ func dashboardQueries(t *testing.T) (queries []string) {
 			queries = append(queries, variables.Replace(target.Expr))
 		}
 	}
+
 	if len(queries) == 0 {
 		t.Fatal("the dashboard has no queries")
 	}
+
 	for _, v := range dashboard.Templating.List {
 		if m := regexp.MustCompile(`^label_values\((.*), (\w+)\)$`).FindStringSubmatch(v.Query); m != nil {
 			queries = append(queries, fmt.Sprintf("count by (%s) (%s)", m[2], variables.Replace(m[1])))
@@ -180,6 +189,7 @@ func hasData(prometheus, query string) error {
 		Error string
 		Data  struct{ Result []struct{ Value [2]any } }
 	}
+
 	if err := json.Unmarshal([]byte(resp.Body), &reply); err != nil {
 		return err
 	}

@@ -18,12 +18,14 @@ func BenchmarkDelivery(b *testing.B) {
 		b.Run(c.name, func(b *testing.B) {
 			const batch, window = 100, 10
 			subscriber, publisher := open(b, shared, clean(wire.V5)), open(b, shared, clean(wire.V5))
+
 			subscriber.Subscribe(wire.Filter{Name: c.filter, QoS: c.qos})
 			var batches [2 * window][]byte // packet IDs are reused only after their PUBACK
 			for i := range len(batches) * batch {
 				batches[i/batch] = append(batches[i/batch],
 					packet(wire.V5, c.qos, uint16(i+1), "bench/t", strings.Repeat("x", 100))...)
 			}
+
 			rounds := (b.N + batch - 1) / batch
 			acks := new(bytes.Buffer)
 			b.ResetTimer()
@@ -42,6 +44,7 @@ func BenchmarkDelivery(b *testing.B) {
 					publisher.Send(batches[i%len(batches)])
 				}
 			}
+
 			b.ReportMetric(float64(rounds*batch)/b.Elapsed().Seconds(), "msg/s")
 			subscriber.Disconnect()
 		})

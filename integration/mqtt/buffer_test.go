@@ -43,6 +43,7 @@ func TestPausedCleanSubscriberLosesNothing(t *testing.T) {
 			for qos := range byte(2) {
 				topic := name("paused")
 				pub, sub := open(t, pubAt, clean(wire.V5)), open(t, subAt, clean(wire.V311))
+
 				sub.Subscribe(wire.Filter{Name: topic, QoS: qos})
 				burst := packet(wire.V5, qos, 1, topic, padded(0, c.first))
 				for i := 1; i < c.count; i++ {
@@ -80,6 +81,7 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 			pub.Publish("t", padded(i, 8000))
 			wantPadded(t, healthy.Message(), i)
 		}
+
 		for i := range int(req.ReceiveMaximum) {
 			wantPadded(t, sub.Message(), i)
 		}

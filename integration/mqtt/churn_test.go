@@ -50,6 +50,7 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 			stall.Reset(patience)
 		}
 	}
+
 	all := func() bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -69,18 +70,21 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 			}
 		})
 	}
+
 	clients.Go(func() {
 		for m := range poll(holder, over) {
 			note("share", m.Payload)
 			holder.Puback(m, wire.Success)
 		}
 	})
+
 	pub := open(t, shared, clean(wire.V5))
 	for n := range total {
 		if code := pub.Publish(topic, strconv.Itoa(n)); code != 0 {
 			t.Fatalf("PUBACK 0x%02x, want success", code)
 		}
 	}
+
 	clients.Wait()
 	if !all() {
 		t.Errorf("acknowledged: share %d, session %d of %d", len(acked["share"]), len(acked["session"]), total)
@@ -104,6 +108,7 @@ func life(
 		return
 	}
 	defer c.Close()
+
 	p := &peer{wiretest.NewClient(t, c, wire.V5)}
 	p.Send(req.Append(nil))
 	if kind == "share" {
@@ -133,6 +138,7 @@ func life(
 		if kind == "session" && n <= last {
 			t.Errorf("out of order: message %d after %d", n, last)
 		}
+
 		last = n
 		if kind == "session" || rnd.IntN(3) > 0 {
 			note(kind, m.Payload)
@@ -152,6 +158,7 @@ func poll(p *peer, done func() bool) func(yield func(wire.Message) bool) {
 			if _, malformed := errors.AsType[*wire.Error](err); malformed {
 				p.T.Error(err)
 			}
+
 			if err != nil {
 				return
 			}
@@ -163,6 +170,7 @@ func poll(p *peer, done func() bool) func(yield func(wire.Message) bool) {
 				p.T.Error(err)
 				return
 			}
+
 			if !yield(m) {
 				return
 			}

@@ -61,6 +61,7 @@ func props(t testing.TB, m wire.Message) string {
 			out = append(out, fmt.Sprintf("%d:%d", p.ID, p.Num))
 		}
 	}
+
 	must(t, m.Properties.Err())
 	return strings.Join(out, " ")
 }

@@ -26,10 +26,12 @@ func connectRaw(t *testing.T, body string) (*peer, []byte) {
 func TestMQTT31(t *testing.T) {
 	const connect = "\x00\x06MQIsdp\x03\x00\x00\x3c\x00\x06legacy"
 	p, _ := connectRaw(t, connect)
+
 	subscribe := (&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "legacy/t", QoS: 1}}}).Append(nil, wire.V311)
 	subscribe[0] |= 8 // MQTT 3.1 allows DUP on SUBSCRIBE
 	p.Send(subscribe)
 	p.Want(wire.Suback)
+
 	p.Disconnect()
 	open(t, shared, clean(wire.V5)).Publish("legacy/t", "queued")
 	p, connack := connectRaw(t, connect)
@@ -69,6 +71,7 @@ func TestMosquittoBridge(t *testing.T) {
 	if m := there.WantMessages(true, "down")[0]; !m.Retain {
 		t.Error("RETAIN across the bridge: got false, want true")
 	}
+
 	there.Publish("bridged/up", "last")
 	here.WantMessages(true, "last")
 	here.Ping()
@@ -85,6 +88,7 @@ func TestServerTopicAliases(t *testing.T) {
 		p.Subscribe(wire.Filter{Name: "alias/#", QoS: 1})
 		subscribers = append(subscribers, p)
 	}
+
 	publisher := open(t, shared, clean(wire.V5))
 	for _, topic := range []string{"a", "b", "c", "b", "a", "c"} {
 		publisher.Publish("alias/"+topic, topic, wire.PropMessageExpiry, 0, 0, 1, 0)
@@ -117,6 +121,7 @@ func TestRetainedValuePrecedesNewerMessages(t *testing.T) {
 		for qos := range byte(2) {
 			prefix := fmt.Sprintf("precedes/%d/%d/", expiry, qos)
 			publisher := open(t, shared, clean(wire.V5))
+
 			for _, name := range []string{"a", "b", "c"} {
 				publisher.retain(1, prefix+name, "old "+name)
 			}
@@ -128,6 +133,7 @@ func TestRetainedValuePrecedesNewerMessages(t *testing.T) {
 			first := p.WantMessages(false, "old a")[0]
 			publisher.Publish(prefix+"c", "new c")
 			p.Puback(first, wire.Success)
+
 			p.WantMessages(true, "old b", "old c", "new c", "new c")
 			for _, name := range []string{"a", "b", "c"} {
 				publisher.retain(1, prefix+name, "")
@@ -143,6 +149,7 @@ func TestRetainedDeliveryResumesWithSession(t *testing.T) {
 		publisher.retain(1, "resumes/"+name, name)
 		defer publisher.retain(1, "resumes/"+name, "")
 	}
+
 	req := v5("retained-resumes")
 	req.ReceiveMaximum = 1
 	req.SessionExpiry = 60
@@ -150,6 +157,7 @@ func TestRetainedDeliveryResumesWithSession(t *testing.T) {
 	p := open(t, shared, req)
 	p.Subscribe(wire.Filter{Name: "resumes/#", QoS: 1})
 	all := series(0, 5)
+
 	p.WantMessages(true, all[0])
 	p.WantMessages(false, all[1])
 	p.Disconnect()
@@ -175,6 +183,7 @@ func TestResubscribeKeepsQueuedMessages(t *testing.T) {
 		first := p.WantMessages(false, all[0])[0]
 		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 		p.Puback(first, wire.Success)
+
 		p.WantMessages(true, all[1:]...)
 		p.Ping()
 	}
@@ -185,6 +194,7 @@ func TestResubscribeKeepsQueuedMessages(t *testing.T) {
 func TestIdleConnectionWakesUp(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	req := v5("idle")
 	req.KeepAlive = 2
 	p, publisher := open(t, shared, req), open(t, shared, clean(wire.V5))
@@ -195,9 +205,11 @@ func TestIdleConnectionWakesUp(t *testing.T) {
 			t.Fatalf("read on an idle connection: got %v, want a timeout", err)
 		}
 	}
+
 	idle()
 	publisher.Publish("idle/t", "wake")
 	p.WantMessages(true, "wake")
+
 	idle()
 	ping := wiretest.AppendPingreq(nil)
 	p.Send(ping[:1])

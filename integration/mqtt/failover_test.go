@@ -37,12 +37,14 @@ func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomi
 			stop = true
 		default:
 		}
+
 		for !stop && len(waits) < window {
 			id := uint16(n%60000 + 1)
 			p.Send(packet(p.Version, qos, id, topic, fmt.Sprint(n)))
 			waits[id] = true
 			n++
 		}
+
 		if len(waits) == 0 {
 			return done
 		}
@@ -53,14 +55,17 @@ func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomi
 			p.T.Errorf("QoS %d, version %d: packet %d (% x) after %d of %d", qos, p.Version, first>>4, body, done, n)
 			return done
 		}
+
 		id, code, err := wire.ParseAck(first>>4, p.Version, body)
 		if err != nil || code >= wire.UnspecifiedError {
 			p.T.Errorf("QoS %d: %d is answered 0x%02x, %v", qos, id, code, err)
 		}
+
 		if first>>4 == wire.Pubrec {
 			p.Send(wire.AppendAck(nil, wire.Pubrel, p.Version, id, wire.Success))
 			continue
 		}
+
 		delete(waits, id)
 		done++
 		progress.Add(1)
@@ -80,6 +85,7 @@ func drainer(p *peer, want <-chan int) {
 			default:
 			}
 		}
+
 		first, body, err := p.ReadPacketWithin(50 * time.Millisecond)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			continue
@@ -140,6 +146,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 					Clean:         kept == 0,
 					SessionExpiry: kept,
 				}
+
 				filter := topic
 				if kept == 0 {
 					filter = "$share/g/" + topic
@@ -148,12 +155,14 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 				c.Subscribe(wire.Filter{Name: filter, QoS: qos})
 				consuming.Go(func() { drainer(c, want) })
 			}
+
 			p := open(t, nodes[version%3].Addresses, wiretest.ConnectRequest{
 				Version:       version,
 				ClientID:      fmt.Sprintf("p%d%d", version, qos),
 				Clean:         qos == 1,
 				SessionExpiry: 600,
 			})
+
 			publishing.Go(func() {
 				n := pump(p, qos, topic, over, &progress)
 				t.Logf("version %d, QoS %d: %d messages", version, qos, n)
@@ -162,6 +171,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 			})
 		}
 	}
+
 	for i := range 20 {
 		tick := time.NewTicker(time.Millisecond)
 		for limit, n := time.Now().Add(harness.Timeout), progress.Load()+400; progress.Load() < n; <-tick.C {
@@ -170,9 +180,11 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 				break
 			}
 		}
+
 		tick.Stop()
 		must(t, nodes[(i+1)%3].Lead()) // of the home group
 	}
+
 	close(over)
 	publishing.Wait()
 	consuming.Wait()
@@ -196,6 +208,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 			return (nodes[0].Get("/health/ready", nil) == nil)
 		})
 	}
+
 	c := open(t, at, v5("c"))
 	other := open(t, at, v5("o"))
 	old := open(t, at, clean(wire.V311))
@@ -209,17 +222,20 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	c.Send(packet(wire.V5, 1, 1, "t", "waits"))
 	c.Ping() // although it is held up
 	oldest.Send(packet(wire.V311, 0, 0, "u", "waits too"))
+
 	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
 		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
 	if _, a := connect(t, at, clean(wire.V311)); a.Code != 3 {
 		t.Errorf("CONNACK %d, want 3", a.Code)
 	}
+
 	setQuorum(true)
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.Want(wire.Puback)); id != 1 || code != 0 {
 		t.Errorf("PUBACK %d 0x%02x, want ID 1 and success", id, code)
 	}
 	sub.WantMessages(true, "waits")
+
 	c.Ping()
 	setQuorum(false)
 	// Connections learn of the lost lease just after the health check does, and a SUBSCRIBE that
@@ -227,6 +243,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
 		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
+
 	old.Send(packet(wire.V311, 1, 1, "t", "refused"))
 	oldest.Send(packet(wire.V311, 0, 0, "u", "dropped"))
 	other.Send((&wiretest.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
@@ -234,9 +251,11 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	<-time.After(20 * time.Second)
 	c.Ping()
 	old.Ping()
+
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.Want(wire.Puback)); id != 2 || code != wire.QuotaExceeded {
 		t.Errorf("PUBACK %d 0x%02x, want ID 2 and Quota Exceeded", id, code)
 	}
+
 	begin := time.Now()
 	c.Send(packet(wire.V5, 2, 3, "t", "refused"))
 	if id, code, _ := wire.ParseAck(wire.Pubrec, wire.V5, c.Want(wire.Pubrec)); id != 3 || code != wire.QuotaExceeded {
@@ -245,6 +264,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	if took := time.Since(begin); took > 2*time.Second {
 		t.Errorf("second refusal took %v, want at most 2s", took)
 	}
+
 	c.Ping()
 	oldest.Ping()
 	old.WantEnd(0)
@@ -252,6 +272,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		wire.Code(codes[0]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
 	}
+
 	setQuorum(true)
 	for c.Publish("t", "again") == wire.QuotaExceeded {
 	}
@@ -259,6 +280,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	for string(m.Payload) == "waits" && m.Dup { // the quorum was lost before the ack was committed
 		m = sub.Message()
 	}
+
 	if string(m.Payload) != "again" {
 		t.Errorf("message after the refused ones: got %q, want %q", m.Payload, "again")
 	}

@@ -42,6 +42,7 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 	must(t, err)
 	_, err = ch.QueueDeclare(other, true, false, false, false, amqp.Table{"x-data-group": home})
 	must(t, err)
+
 	for _, queue := range []string{full, other} {
 		must(t, ch.QueueBind(queue, base+".x", "amq.topic", false, nil))
 	}
@@ -51,12 +52,14 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 		must(t, err)
 		return q.Messages
 	}
+
 	wantCounts := func(step string, inFull, inOther int) {
 		t.Helper()
 		if a, b := count(full, durable), count(other, true); a != inFull || b != inOther {
 			t.Errorf("%s: %d and %d messages, want %d and %d", step, a, b, inFull, inOther)
 		}
 	}
+
 	topic := base + "/x"
 	if code := p.Publish(topic, "1"); code != wire.Success {
 		t.Fatalf("0x%02x", code)
@@ -66,6 +69,7 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
 	}
 	wantCounts("QoS 1", 1, 2)
+
 	pubrec := func(retain byte) wire.Code {
 		t.Helper()
 		b := packet(wire.V5, 2, 5, topic, "3")
@@ -75,21 +79,25 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 		must(t, err)
 		return code
 	}
+
 	for retain := range byte(2) {
 		if code := pubrec(retain); code != wire.QuotaExceeded {
 			t.Errorf("PUBREC 0x%02x, want Quota Exceeded", code)
 		}
 		wantCounts(fmt.Sprint("QoS 2, retain ", retain), 1, 2)
 	}
+
 	q := open(t, shared, clean(wire.V5))
 	q.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	q.Ping() // nothing is retained
 	q.Disconnect()
 	_, err = ch.QueuePurge(full, false)
 	must(t, err)
+
 	if code := pubrec(0); code != wire.Success {
 		t.Errorf("PUBREC 0x%02x, want success", code)
 	}
+
 	p.ack(wire.Pubrel, 5, wire.Success)
 	p.Want(wire.Pubcomp)
 	wantCounts("again", 1, 3)

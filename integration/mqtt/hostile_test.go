@@ -36,15 +36,18 @@ func TestAnnouncedLengths(t *testing.T) {
 		_, err = c.Write([]byte{0x10, 0x80, 0x80, 0x03}) // 48 KiB of CONNECT to come
 		must(t, err)
 	}
+
 	for range 100 {
 		p := open(t, n, clean(wire.V5))
 		p.Send([]byte{0x32, 0xF0, 0xFF, 0xFF, 0x07, 0, 1, 't', 0, 1}) // 16 MiB of PUBLISH to come
 	}
+
 	open(t, n, clean(wire.V5)).Publish(topic, "x")
 	sub.WantMessages(true, "x")
 	if grown := heap() - before; grown > 20<<20 {
 		t.Errorf("heap grew by %d bytes", grown)
 	}
+
 	c := dial(t, n)
 	c.Send([]byte{0x10, 0x80, 0x80, 0x20}) // 512 KiB of CONNECT, which exceeds the limit
 	c.WantEnd(0)
@@ -54,6 +57,7 @@ func TestAnnouncedLengths(t *testing.T) {
 func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 	topic := name("t")
 	sub := open(t, shared, clean(wire.V5))
+
 	sub.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	for _, s := range []string{
 		"GET / HTTP/1.1\r\n\r\n",
@@ -66,13 +70,16 @@ func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 		c.Send([]byte(s))
 		c.WantEnd(0)
 	}
+
 	section := bytes.Repeat([]byte{0x26, 0, 0, 0, 0}, 200_000)
 	c := open(t, shared, clean(wire.V5))
 	go func() { _, _ = c.Write(packet(wire.V5, 1, 1, "t", "x", section...)) }()
 	c.WantEnd(wire.PacketTooLarge)
+
 	c = open(t, shared, clean(wire.V5))
 	c.Send([]byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}) // options missing
 	c.WantEnd(wire.MalformedPacket)
+
 	open(t, shared, clean(wire.V5)).Publish(topic, "x")
 	sub.WantMessages(true, "x")
 }
@@ -95,10 +102,12 @@ func TestSubscriberThatDoesNotRead(t *testing.T) {
 		pub.Publish(topic, payload)
 		good.WantMessages(true, payload)
 	}
+
 	// Allow for the log cache: 30 MB were published.
 	if grown := heap() - before; grown > 100<<20 {
 		t.Errorf("heap grew by %d bytes", grown)
 	}
+
 	for range 300 { // nothing of the durable one is lost
 		held.Puback(held.Message(), wire.Success)
 	}
@@ -121,12 +130,14 @@ func TestTakeoverStorm(t *testing.T) {
 					return
 				}
 				defer c.Close()
+
 				if _, err := c.Write(req.Append(nil)); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
+
 	for _, s := range series(0, 50) {
 		pub.Publish(topic, s)
 	}
@@ -135,6 +146,7 @@ func TestTakeoverStorm(t *testing.T) {
 	if !a.SessionPresent {
 		t.Error("session lost")
 	}
+
 	seen := map[string]bool{}
 	for len(seen) < 50 {
 		m := p.Message()

@@ -32,6 +32,7 @@ func (p *peer) mustSubscribe(filter string, qos byte) {
 func TestLongestNamesSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	exact := longest("exact/")
 	kept := longest("kept/")
 	cleared := longest("cleared/")
@@ -40,6 +41,7 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 	topics := []string{exact, wildcard[:65534] + "a", strings.TrimPrefix(share, "$share/g/")}
 	session := v5(strings.Repeat("c", 8192))
 	p := open(t, b.Addresses, session)
+
 	for _, filter := range []string{exact, wildcard, share} {
 		p.mustSubscribe(filter, 1)
 	}
@@ -66,16 +68,20 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 			t.Errorf("no message on %.20q after the restart", topic)
 		}
 	}
+
 	if codes := p.Unsubscribe(exact, wildcard, share); !bytes.Equal(codes, []byte{0, 0, 0}) {
 		t.Errorf("UNSUBACK: got % x, want 00 00 00", codes)
 	}
+
 	fresh := open(t, b.Addresses, clean(wire.V5))
 	fresh.mustSubscribe(kept, 1)
 	fresh.wantOn(kept, "small")
+
 	fresh.mustSubscribe(last, 1)
 	fresh.wantOn(last, string(device.Will.Payload))
 	open(t, b.Addresses, clean(wire.V5)).retain(1, kept, "")
 	fresh.wantOn(kept, "")
+
 	fresh.mustSubscribe("cleared/#", 1)
 	fresh.mustSubscribe("kept/#", 1)
 	fresh.Ping()
@@ -93,6 +99,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 				filters[i].QoS = 1 // durable
 			}
 		}
+
 		// One request changes all filters and shows no progress. It takes seconds on an idle machine.
 		const bulkTimeout = 6 * harness.Timeout
 		p := open(t, subAt, v5("many"))
@@ -102,12 +109,14 @@ func TestTenThousandSubscriptions(t *testing.T) {
 				t.Fatalf("SUBACK code %d: got 0x%02x, want %d", i, code, filters[i].QoS)
 			}
 		}
+
 		p.Disconnect()
 		pub := open(t, pubAt, clean(wire.V5))
 		pub.Publish("many/9990/a", "queued")
 		p = open(t, subAt, v5("many"))
 		p.Timeout = bulkTimeout
 		p.wantOn("many/9990/a", "queued")
+
 		pub.Publish("many/9999/a", "live")
 		p.wantOn("many/9999/a", "live")
 		names := []string{"many/0/+"} // twice
@@ -116,6 +125,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		}
 		want := make([]byte, n+1)
 		want[1] = byte(wire.NoSubscriptionExisted)
+
 		if codes := p.Unsubscribe(names...); !bytes.Equal(codes, want) {
 			t.Errorf("UNSUBACK: got % .20x, want success except for the repeated filter", codes)
 		}
@@ -139,6 +149,7 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 		"max_awaiting_pubrel":    "1",
 		"max_takeovers":          "1",
 	}
+
 	var args []string
 	for key, value := range settings {
 		args = append(args, "--mqtt-"+strings.ReplaceAll(key, "_", "-"), value)
@@ -152,10 +163,12 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 			t.Errorf("SUBACK for %q: got 0x%02x, want 0x97", filter, code)
 		}
 	}
+
 	p.Subscribe(wire.Filter{Name: "a/b/c"}, wire.Filter{Name: "b"})
 	if code := wire.Code(p.Subscribe(wire.Filter{Name: "c"})[0]); code != wire.QuotaExceeded {
 		t.Errorf("SUBACK for a third subscription: got 0x%02x, want 0x97", code)
 	}
+
 	p.Send(packet(wire.V5, 0, 0, "t", "", 0x26, 0, 0, 0, 0, 0x26, 0, 0, 0, 0))
 	p.WantEnd(wire.PacketTooLarge)
 	p = client()
@@ -163,12 +176,14 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 		p.Send(packet(wire.V5, 2, id+1, "t", ""))
 		p.Want(wire.Pubrec)
 	}
+
 	p.Send(packet(wire.V5, 0, 0, "t", strings.Repeat("x", 2048)))
 	p.WantEnd(wire.PacketTooLarge)
 	if _, a := connect(t, b.Addresses, v5(strings.Repeat("c", 65))); a.Code != wire.ClientIDNotValid ||
 		!strings.Contains(a.Reason, "mqtt.max_client_id") {
 		t.Errorf("CONNACK for a long client ID: got 0x%02x %q, want 0x85 and the setting", a.Code, a.Reason)
 	}
+
 	large := v5(strings.Repeat("c", 1024))
 	dial(t, b.Addresses).Send(large.Append(nil))
 
@@ -177,6 +192,7 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 	if _, a := connect(t, b.Addresses, device); a.Code != wire.PacketTooLarge {
 		t.Errorf("CONNACK for a will with two user properties: got 0x%02x %q, want 0x95", a.Code, a.Reason)
 	}
+
 	for range 11 { // the first is no takeover
 		open(t, b.Addresses, v5("twin"))
 	}
@@ -194,10 +210,12 @@ func TestLimitsOnResendingAreLogged(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	wantWarning := func(text string) {
 		t.Helper()
 		wait.Contains(t, "the warning "+text, text, func() string { return b.Output() })
 	}
+
 	p, pub := open(t, b.Addresses, v5("slow")), open(t, b.Addresses, clean(wire.V5))
 	for range 257 {
 		p.mustSubscribe("$share/g/a", 1)

@@ -69,6 +69,7 @@ func (p *peer) inOrder(n int) (got []int) {
 			open--
 			continue
 		}
+
 		m := p.parse(first, body)
 		switch m.QoS {
 		case 1:
@@ -77,6 +78,7 @@ func (p *peer) inOrder(n int) (got []int) {
 			p.ack(wire.Pubrec, m.ID, wire.Success)
 			open++
 		}
+
 		i, err := strconv.Atoi(string(m.Payload))
 		must(p.T, err)
 		got = append(got, i)
@@ -114,6 +116,7 @@ func testOverlappingFilters(t *testing.T, c orderCase) {
 		sub.wantSeries(50, 3)
 		return
 	}
+
 	sub.wantSeries(50, 1)
 	open(t, c.subAt, clean(wire.V5)).Publish(c.topic+"/b", "last")
 	if m := sub.Message(); string(m.Payload) != "last" || m.QoS != 1 {
@@ -140,6 +143,7 @@ func testMixedMessages(t *testing.T, c orderCase) {
 func testPipelinedSubscribes(t *testing.T, c orderCase) {
 	const n = 2000
 	sub := open(t, c.subAt, c.req)
+
 	var subscribes, unsubscribes []byte
 	for i := range n {
 		filter := fmt.Sprint(c.topic, "/", i)
@@ -152,6 +156,7 @@ func testPipelinedSubscribes(t *testing.T, c orderCase) {
 			Filters: []string{filter},
 		}).Append(unsubscribes, sub.Version)
 	}
+
 	wantAnswers := func(pt byte) {
 		for i := range n {
 			if id, _, err := wiretest.ParseSuback(pt, sub.Version, sub.Want(pt)); err != nil || int(id) != i+1 {
@@ -159,10 +164,12 @@ func testPipelinedSubscribes(t *testing.T, c orderCase) {
 			}
 		}
 	}
+
 	sub.Send(subscribes)
 	wantAnswers(wire.Suback)
 	c.pub.Publish(fmt.Sprint(c.topic, "/", n-1), "last")
 	sub.WantMessages(true, "last")
+
 	sub.Send(unsubscribes)
 	wantAnswers(wire.Unsuback)
 	sub.Ping()
@@ -199,6 +206,7 @@ func testQoS0AndRetained(t *testing.T, c orderCase) {
 	for _, topic := range []string{"/state/c", "/state/a", "/state/z", "/alarm"} {
 		c.pub.Send(packet(wire.V5, 0, 0, c.topic+topic, topic))
 	}
+
 	sub.WantMessages(false, "/state/a", "/state/z", "/alarm")
 	sub.Puback(first, wire.Success)
 	sub.WantMessages(true, "old b", "old c", "/state/c")
@@ -207,9 +215,11 @@ func testQoS0AndRetained(t *testing.T, c orderCase) {
 func testUnsentHaveNoDup(t *testing.T, c orderCase) {
 	c.req.ReceiveMaximum = 1
 	sub := open(t, c.subAt, c.req)
+
 	sub.Subscribe(wire.Filter{Name: c.topic, QoS: 1})
 	c.pub.burst(6, func(i int) (string, byte) { return c.topic, byte(1 - i/5) })
 	sub.WantMessages(false, "0", "5")
+
 	sub.Disconnect()
 	for i, m := range open(t, c.subAt, c.req).WantMessages(true, series(0, 5)...) {
 		if m.Dup != (i == 0) {

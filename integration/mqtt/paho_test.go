@@ -24,6 +24,7 @@ func TestPaho311(t *testing.T) {
 				SetDefaultPublishHandler(func(_ paho3.Client, m paho3.Message) { messages <- m })
 		})
 	}
+
 	c := client(id, false)
 	harness.WaitToken(t, c.Subscribe(topic+"/#", 2, nil))
 	pub := client(name("paho"), true)
@@ -37,6 +38,7 @@ func TestPaho311(t *testing.T) {
 			t.Fatalf("message %d: wrong payload %s or QoS %d", i, m.Payload(), m.Qos())
 		}
 	}
+
 	c.Disconnect(100)
 	for i := range 50 {
 		harness.WaitToken(t, pub.Publish(topic+"/x", 1, false, fmt.Sprint("away ", i)))
@@ -52,6 +54,7 @@ func TestPaho311(t *testing.T) {
 			t.Fatalf("offline message %d has wrong payload %s", i, m.Payload())
 		}
 	}
+
 	harness.WaitToken(t, c.Unsubscribe(topic+"/#"))
 	c.Disconnect(100)
 }
@@ -70,10 +73,12 @@ func TestPaho5(t *testing.T) {
 			OnPublishReceived: []func(paho.PublishReceived) (bool, error){
 				func(m paho.PublishReceived) (bool, error) { messages <- m.Packet; return true, nil }},
 		})
+
 		a, err := c.Connect(ctx, cp)
 		must(t, err)
 		return c, a
 	}
+
 	c, a := client(&paho.Connect{
 		ClientID:     name("paho"),
 		KeepAlive:    30,
@@ -83,10 +88,12 @@ func TestPaho5(t *testing.T) {
 		PasswordFlag: true,
 		Password:     []byte("guest"),
 	})
+
 	if p := a.Properties; p.MaximumQoS != nil || !p.RetainAvailable || !p.SharedSubAvailable || !p.WildcardSubAvailable ||
 		!p.SubIDAvailable || *p.ReceiveMaximum != 4096 || *p.MaximumPacketSize != 16<<20 || *p.TopicAliasMaximum != 64 {
 		t.Errorf("unexpected CONNACK properties: %+v", p)
 	}
+
 	s, err := c.Subscribe(ctx, &paho.Subscribe{
 		Properties:    &paho.SubscribeProperties{SubscriptionIdentifier: new(9)},
 		Subscriptions: []paho.SubscribeOptions{{Topic: topic, QoS: 2}, {Topic: "$share/g/" + topic, QoS: 1}},
@@ -95,18 +102,21 @@ func TestPaho5(t *testing.T) {
 	if s.Reasons[0] != 2 || s.Reasons[1] != 1 {
 		t.Errorf("SUBACK %v, want [2 1]", s.Reasons)
 	}
+
 	props := &paho.PublishProperties{
 		ContentType:     "text/x",
 		CorrelationData: []byte{1},
 		ResponseTopic:   "re",
 		User:            paho.UserProperties{{Key: "b", Value: "1"}, {Key: "a", Value: "2"}},
 	}
+
 	pub, _ := client(&paho.Connect{ClientID: name("paho"), CleanStart: true})
 	r, err := pub.Publish(ctx, &paho.Publish{Topic: topic, QoS: 1, Payload: []byte("x"), Properties: props})
 	must(t, err)
 	if r.ReasonCode != 0 {
 		t.Errorf("PUBACK 0x%02x, want success", r.ReasonCode)
 	}
+
 	for range 2 {
 		m := harness.Receive(t, messages)
 		p := m.Properties
@@ -115,9 +125,11 @@ func TestPaho5(t *testing.T) {
 			t.Errorf("unexpected message %+v with properties %+v", m, p)
 		}
 	}
+
 	if r, err = pub.Publish(ctx, &paho.Publish{Topic: name("nobody"), QoS: 1}); err != nil || r.ReasonCode != 0x10 {
 		t.Errorf("PUBACK %+v, %v; want No Matching Subscribers", r, err)
 	}
+
 	must(t, c.Disconnect(&paho.Disconnect{}))
 	must(t, pub.Disconnect(&paho.Disconnect{}))
 }

@@ -22,9 +22,11 @@ func TestMaximumSessionExpiryAppliesToAllVersions(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-max-session-expiry", "2s", "--mqtt-max-sessions", "2")
 	p, a := connect(t, b.Addresses, v5("five"))
+
 	if a.SessionExpiry == nil || *a.SessionExpiry != 2 {
 		t.Errorf("Session Expiry Interval in CONNACK: got %v, want 2", a.SessionExpiry)
 	}
+
 	p.Disconnect()
 	open(t, b.Addresses, wiretest.ConnectRequest{Version: wire.V311, ClientID: "three"}).Disconnect()
 	for _, id := range []string{"a", "b"} { // each needs the place of an expired session
@@ -43,6 +45,7 @@ func TestMaximumSessionExpiryAppliesToAllVersions(t *testing.T) {
 func TestSessionAndSubscriptionLimitsFromTheAPI(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	setLimit(t, b.Addresses, "vhost-limits/%2F/max-sessions", "1")
 	setLimit(t, b.Addresses, "vhost-limits/%2F/max-queues", "0")
 	setLimit(t, b.Addresses, "user-limits/guest/max-subscriptions", "1")
@@ -51,6 +54,7 @@ func TestSessionAndSubscriptionLimitsFromTheAPI(t *testing.T) {
 		wire.Code(codes[1]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK: got % x, want 01 97", codes)
 	}
+
 	p.Disconnect()
 	if _, a := connect(t, b.Addresses, v5("second")); a.Code != wire.QuotaExceeded ||
 		!strings.Contains(a.Reason, "max-sessions") {
@@ -65,6 +69,7 @@ func TestQueueQoS0KeepsMessagesForOfflineSessions(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-queue-qos0")
 	p := open(t, b.Addresses, v5("device"))
+
 	p.mustSubscribe("cmd", 1)
 	p.Disconnect()
 	pub := open(t, b.Addresses, clean(wire.V5))

@@ -21,6 +21,7 @@ import (
 func TestPubackOrder(t *testing.T) {
 	topic := name("t")
 	s := open(t, shared, v5(name("keeps")))
+
 	s.Subscribe(wire.Filter{Name: topic + "/#", QoS: 1})
 	s.Disconnect()
 	for _, version := range []byte{wire.V311, wire.V5} {
@@ -33,6 +34,7 @@ func TestPubackOrder(t *testing.T) {
 			}
 			out = append(out, packet(version, 1, i+1, to, "x")...)
 		}
+
 		go func() { _, _ = p.Write(out) }()
 		for i := range uint16(3000) {
 			id, code, err := wire.ParseAck(wire.Puback, version, p.Want(wire.Puback))
@@ -41,6 +43,7 @@ func TestPubackOrder(t *testing.T) {
 			if i%3 == 0 && version == wire.V5 {
 				want = wire.NoMatchingSubscribers
 			}
+
 			if id != i+1 || code != want {
 				t.Fatalf("PUBACK %d 0x%02x, want %d 0x%02x", id, code, i+1, want)
 			}
@@ -53,6 +56,7 @@ func TestPubackOrder(t *testing.T) {
 func TestPropertiesForwarded(t *testing.T) {
 	topic := name("t")
 	live := open(t, shared, clean(wire.V5))
+
 	live.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	durable := open(t, shared, v5(name("durable")))
 	durable.SubscribeID(5, wire.Filter{Name: topic, QoS: 1})
@@ -94,6 +98,7 @@ func TestMessageExpiry(t *testing.T) {
 	<-time.After(time.Until(begin.Add(1100 * time.Millisecond))) // the test depends on elapsed time
 	p = open(t, shared, req)
 	ms := p.WantMessages(true, "long", "ever")
+
 	wantRemains(t, ms[0], 100, begin)
 	if got := props(t, ms[1]); got != "" {
 		t.Errorf("properties = %q, want none", got)
@@ -115,6 +120,7 @@ func wantRemains(t *testing.T, m wire.Message, interval int, begin time.Time) {
 func TestTopicAlias(t *testing.T) {
 	a, b := name("t"), name("t")
 	sub := open(t, shared, clean(wire.V5))
+
 	sub.Subscribe(wire.Filter{Name: a, QoS: 1}, wire.Filter{Name: b, QoS: 1})
 	alias := wiretest.AppendTwo(nil, wire.PropTopicAlias, 64)
 	pub := open(t, shared, clean(wire.V5))
@@ -127,6 +133,7 @@ func TestTopicAlias(t *testing.T) {
 			t.Errorf("message %d: wrong topic %s or properties %q", i, m.Topic, props(t, m))
 		}
 	}
+
 	pub = open(t, shared, clean(wire.V5))
 	pub.Send(packet(wire.V5, 1, 1, "", "x", alias...))
 	pub.WantEnd(wire.ProtocolError)
@@ -150,6 +157,7 @@ func TestReceiveMaximum(t *testing.T) {
 		pub.Publish(fmt.Sprintf("%s/%d", topic, i%4), s)
 		sent[s] = true
 	}
+
 	for len(sent) > 0 {
 		var open []wire.Message
 		for range min(3, len(sent)) {
@@ -171,6 +179,7 @@ func TestReceiveMaximum(t *testing.T) {
 func TestReceiveMaximumExceeded(t *testing.T) {
 	n := inProcess(t, mqtt.Limits{ReceiveMaximum: 1})
 	keep := open(t, n, v5("keep"))
+
 	keep.Subscribe(wire.Filter{Name: "t", QoS: 1})
 	over := open(t, n, clean(wire.V5))
 	var out []byte
@@ -189,6 +198,7 @@ func TestReceiveMaximumExceeded(t *testing.T) {
 		}
 		break
 	}
+
 	for range 5 { // with one at a time nothing is wrong
 		open(t, n, clean(wire.V5)).Publish("t", "x")
 	}
@@ -202,12 +212,14 @@ func TestNotSupported(t *testing.T) {
 			t.Errorf("SUBACK % x, want 02", got)
 		}
 	}
+
 	p := open(t, shared, clean(wire.V5))
 	for _, reserved := range []string{"$share/g/t", "$queue/q", "$SYS/x"} {
 		if code := p.Publish(reserved, "x"); code != wire.TopicNameInvalid {
 			t.Errorf("publish to %s = 0x%02x, want Topic Name Invalid", reserved, code)
 		}
 	}
+
 	p.Send(wire.AppendAck(nil, wire.Pubrel, wire.V5, 5, wire.Success))
 	if id, code, err := wire.ParseAck(wire.Pubcomp, wire.V5, p.Want(wire.Pubcomp)); id != 5 ||
 		code != wire.PacketIDNotFound || err != nil {
@@ -219,12 +231,14 @@ func TestNotSupported(t *testing.T) {
 func TestAcrossAMQP(t *testing.T) {
 	queue, topic := name("queue"), name("dev")
 	_, ch := shared.DialAMQP(t)
+
 	harness.Declare(t, ch, queue, topic+".*")
 	p := open(t, shared, clean(wire.V5))
 	if got := p.Subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1},
 		wire.Filter{Name: topic + "/+", QoS: 1}); !slices.Equal(got, []byte{1, 1}) {
 		t.Fatalf("SUBACK % x, want 01 01", got)
 	}
+
 	must(t, ch.Publish("amq.topic", topic+".x", false, false, amqp091.Publishing{
 		ContentType:   "text/x",
 		CorrelationId: "c",
@@ -234,6 +248,7 @@ func TestAcrossAMQP(t *testing.T) {
 		Headers:       amqp091.Table{"k": "v"},
 		Body:          []byte("from amqp"),
 	}))
+
 	for range 2 { // through the queue and a non-durable subscription
 		m := p.WantMessages(true, "from amqp")[0]
 		got := props(t, m)
@@ -242,16 +257,19 @@ func TestAcrossAMQP(t *testing.T) {
 				t.Errorf("%q lacks %q", got, want)
 			}
 		}
+
 		if string(m.Topic) != topic+"/x" || m.QoS != 1 {
 			t.Errorf("message has wrong topic or QoS: %+v", m)
 		}
 	}
+
 	p.Unsubscribe("$queue/" + queue)
 	section := wire.AppendUser(wire.AppendText(nil, wire.PropContentType, "text/y"), "k", "v")
 	open(t, shared, clean(wire.V5)).Publish(topic+"/y", "from mqtt", section...)
 	deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 	must(t, err)
 	d := harness.Receive(t, deliveries)
+
 	if string(d.Body) != "from mqtt" || d.RoutingKey != topic+".y" ||
 		d.Exchange != "amq.topic" || d.ContentType != "text/y" || d.Headers["k"] != "v" {
 		t.Errorf("AMQP delivery does not match the MQTT publish: %+v", d)
@@ -263,6 +281,7 @@ func TestAcrossAMQP(t *testing.T) {
 func TestLargeMessages(t *testing.T) {
 	topic := name("t")
 	live, durable := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("c")))
+
 	for _, p := range []*peer{live, durable} {
 		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	}
@@ -280,6 +299,7 @@ func TestLargeMessages(t *testing.T) {
 			}
 		}
 	}
+
 	pub.Send(packet(wire.V5, 1, 1, topic, strings.Repeat("x", 16<<20))[:1<<10])
 	pub.WantEnd(wire.PacketTooLarge)
 }

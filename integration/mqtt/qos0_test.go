@@ -27,6 +27,7 @@ func TestQoS0ReachesIdleSessionsWithoutBeingStored(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	pub := open(t, b.Addresses, clean(wire.V311))
+
 	oneCopy := clean(wire.V311)
 	oneCopy.Clean = false
 	old, current := open(t, b.Addresses, oneCopy), open(t, b.Addresses, v5("current"))
@@ -64,6 +65,7 @@ func TestRetainedQoS0ValuesShareCommits(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	pub := open(t, b.Addresses, clean(wire.V311))
+
 	wantRetained := func(want string) {
 		t.Helper()
 		sub := open(t, b.Addresses, clean(wire.V5))
@@ -80,6 +82,7 @@ func TestRetainedQoS0ValuesShareCommits(t *testing.T) {
 	for i := range count {
 		pub.retain(0, "state", strconv.Itoa(i))
 	}
+
 	if got := b.Metric(t, "trivium_wal_syncs_total") - before; got > count/10 {
 		t.Errorf("fsyncs for %d values: got %v, want at most %d", count, got, count/10)
 	}

@@ -13,6 +13,7 @@ func TestRetainedRedelivery(t *testing.T) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		base := name("again")
 		p := open(t, at, clean(wire.V5))
+
 		for i, topic := range []string{"/0", "/1", "/2", "/acked", "/received", "/done"} {
 			p.retain(min(byte(i), 2), base+topic, topic)
 		}
@@ -29,20 +30,24 @@ func TestRetainedRedelivery(t *testing.T) {
 			case "/1":
 				qos = 1
 			}
+
 			if !m.Retain || m.Dup || m.QoS != qos {
 				t.Errorf("%+v, want QoS %d", m, qos)
 			}
 			ids[topic] = m.ID
 		}
+
 		q.ack(wire.Pubrec, ids["/acked"], wire.Success)
 		q.Want(wire.Pubrel)
 		q.ack(wire.Pubrec, ids["/done"], wire.Success)
 		q.Want(wire.Pubrel)
+
 		q.ack(wire.Pubcomp, ids["/done"], wire.Success)
 		q.Ping()
 		for range 2 {
 			_ = q.Close()
 			q = open(t, at, v5(id))
+
 			left := map[string]bool{"/1": true, "/2": true, "/received": true, "pubrel": true}
 			for len(left) > 0 {
 				switch first, body := q.Next(); first >> 4 {
@@ -64,6 +69,7 @@ func TestRetainedRedelivery(t *testing.T) {
 			}
 			q.Ping()
 		}
+
 		q.ack(wire.Pubcomp, ids["/acked"], wire.Success)
 		q.ack(wire.Puback, ids["/1"], wire.Success)
 		for _, topic := range []string{"/2", "/received"} {
@@ -71,6 +77,7 @@ func TestRetainedRedelivery(t *testing.T) {
 			q.Want(wire.Pubrel)
 			q.ack(wire.Pubcomp, ids[topic], wire.Success)
 		}
+
 		q.Ping()
 		_ = q.Close()
 		q = open(t, at, v5(id))
@@ -82,6 +89,7 @@ func TestRetainedRedelivery(t *testing.T) {
 func TestRetainedChangedMeanwhile(t *testing.T) {
 	base := name("changed")
 	p := open(t, shared, clean(wire.V5))
+
 	for i, topic := range []string{"/1", "/2", "/gone"} {
 		p.retain(min(byte(i+1), 2), base+topic, "old")
 	}
@@ -93,6 +101,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 		m := q.Message()
 		ids[string(m.Topic)] = m.ID
 	}
+
 	_ = q.Close()
 	p.retain(1, base+"/1", "new")
 	p.retain(1, base+"/2", "new")
@@ -116,6 +125,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 			t.Fatalf("unexpected packet type %d", first>>4)
 		}
 	}
+
 	if !released[ids[base+"/2"]] || !released[ids[base+"/gone"]] {
 		t.Errorf("PUBREL for %v of %v", released, ids)
 	}
@@ -131,9 +141,11 @@ func TestRetainedFlowSurvivesKill(t *testing.T) {
 	q := open(t, n.Addresses, v5(id))
 	q.Subscribe(wire.Filter{Name: "kept", QoS: 2})
 	m := q.Message()
+
 	if m.QoS != 2 || !m.Retain {
 		t.Fatalf("got %+v, want a retained QoS 2 message", m)
 	}
+
 	n.Kill()
 	n.Run()
 	for range 2 {
@@ -143,6 +155,7 @@ func TestRetainedFlowSurvivesKill(t *testing.T) {
 		}
 		_ = q.Close()
 	}
+
 	q = open(t, n.Addresses, v5(id))
 	q.Want(wire.Pubrel)
 	q.ack(wire.Pubcomp, m.ID, wire.Success)

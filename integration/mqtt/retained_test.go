@@ -55,6 +55,7 @@ func (p *peer) arrive(n int) (list []string) {
 		}
 		list = append(list, fmt.Sprintf("%s=%s %s%d", m.Topic, m.Payload, flag, m.QoS))
 	}
+
 	slices.Sort(list)
 	return list
 }
@@ -74,6 +75,7 @@ func TestRetained(t *testing.T) {
 			base := name("r")
 			p := open(t, at, clean(version))
 			live := open(t, at, clean(version))
+
 			live.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 			p.retain(0, base+"/a", "0")
 			p.retain(1, base+"/b", "old")
@@ -84,6 +86,7 @@ func TestRetained(t *testing.T) {
 			p.retain(1, base+"/gone", "")
 			p.Publish(base+"/b", "passes") // 3.3.1-8
 			p.retain(0, "$x/"+base, "hidden")
+
 			// 3.3.1-9: RETAIN is cleared for established subscriptions.
 			live.wantArrive(base+"/a=0 0", base+"/b=1 1", base+"/b=old 1", base+"/b=passes 1",
 				base+"/c/d=2 1", base+"/gone= 1", base+"/gone=x 1", base+"=top 1")
@@ -91,14 +94,17 @@ func TestRetained(t *testing.T) {
 			q := open(t, at, clean(version))
 			q.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 			q.wantArrive(base+"/a=0 r0", base+"/b=1 r1", base+"/c/d=2 r1", base+"=top r1")
+
 			q.Subscribe(wire.Filter{Name: base + "/+", QoS: 0})
 			q.wantArrive(base+"/a=0 r0", base+"/b=1 r0")
 			q.Subscribe(wire.Filter{Name: base + "/+/d", QoS: 1})
 			q.wantArrive(base + "/c/d=2 r1")
+
 			q.Subscribe(wire.Filter{Name: "+/" + base, QoS: 1}) // 4.7.2-1
 			q.Ping()
 			q.Subscribe(wire.Filter{Name: "$x/" + base, QoS: 1})
 			q.wantArrive("$x/" + base + "=hidden r0")
+
 			q.Subscribe(wire.Filter{Name: base + "/b", QoS: 1}, wire.Filter{Name: base + "/a", QoS: 1})
 			q.wantArrive(base+"/a=0 r0", base+"/b=1 r1")
 			q.Subscribe(wire.Filter{Name: base + "/b", QoS: 1}) // again: 3.1.1, 3.8.4-3; 5.0, 3.8.4-4
@@ -112,6 +118,7 @@ func TestRetainHandling(t *testing.T) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		topic := name("r")
 		p := open(t, at, clean(wire.V5))
+
 		p.retain(1, topic, "x")
 		q := open(t, at, clean(wire.V5))
 		sub := func(o byte) { q.Subscribe(wire.Filter{Name: topic, QoS: 1, Options: o}) }
@@ -121,10 +128,12 @@ func TestRetainHandling(t *testing.T) {
 		q.Ping() // it was there
 		q.Unsubscribe(topic)
 		sub(1<<4 | wire.OptionRetainAsPublished)
+
 		q.wantArrive(topic + "=x r1")
 		p.retain(1, topic, "y")
 		p.Publish(topic, "z")
 		q.wantArrive(topic+"=y r1", topic+"=z 1")
+
 		sub(0)
 		q.wantArrive(topic + "=y r1")
 		if at == shared { // mosquitto 2.0.11 keeps the old options, and forgets 4.8.2
@@ -160,9 +169,11 @@ func TestRetainedProperties(t *testing.T) {
 		slices.SortStableFunc(got, func(a, b string) int { // only user properties have an order
 			return strings.Compare(a[strings.IndexAny(a, ":=")-1:][:1], b[strings.IndexAny(b, ":=")-1:][:1])
 		})
+
 		if s := strings.Join(got, " "); s != "1:1 3:text/x 8:re 9:c a=2 b=1 b=3" {
 			t.Errorf("retained properties changed: %q", s)
 		}
+
 		left := time.Now().Add(1500 * time.Millisecond)
 		wait.For(t, "it is over", func() bool { return time.Now().After(left) })
 		q = open(t, at, clean(wire.V5))
@@ -172,6 +183,7 @@ func TestRetainedProperties(t *testing.T) {
 			t.Errorf("got %s, want the unexpired message", m.Topic)
 		}
 		wantRemains(t, m, 100, begin)
+
 		q.Puback(m, wire.Success)
 		q.Ping()
 	})
@@ -181,6 +193,7 @@ func TestRetainedProperties(t *testing.T) {
 func TestRetainedOverAMQP(t *testing.T) {
 	base := name("amqp")
 	_, ch := shared.DialAMQP(t)
+
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".a", amqp.Publishing{
 		Body:         []byte("1"),
@@ -188,14 +201,17 @@ func TestRetainedOverAMQP(t *testing.T) {
 		ContentType:  "text/x",
 		Headers:      amqp.Table{"x-mqtt-retain": true, "k": "v"},
 	})
+
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{
 		Body:    []byte("2"),
 		Headers: amqp.Table{"x-mqtt-retain": "true"},
 	})
+
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".c", amqp.Publishing{
 		Body:    []byte("3"),
 		Headers: amqp.Table{"x-mqtt-retain": false},
 	})
+
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Headers: amqp.Table{"x-mqtt-retain": true}})
 	p := open(t, shared, clean(wire.V5))
 	p.Subscribe(wire.Filter{Name: base + "/+", QoS: 1})
@@ -203,6 +219,7 @@ func TestRetainedOverAMQP(t *testing.T) {
 	if s := props(t, m); string(m.Topic) != base+"/a" || !m.Retain || m.QoS != 1 || s != "3:text/x k=v" {
 		t.Errorf("unexpected retained message %+v with properties %q", m, s)
 	}
+
 	p.Ping()
 	// AMQP consumers also see the retain flag.
 	queue := name("queue")
@@ -219,6 +236,7 @@ func TestRetainedOverAMQP(t *testing.T) {
 		}
 		break
 	}
+
 	_, err := ch.QueueDelete(queue, false, false, false)
 	must(t, err)
 }
@@ -228,6 +246,7 @@ func TestWillRules(t *testing.T) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		base := name("will")
 		watch := open(t, at, clean(wire.V5))
+
 		watch.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 		client := func(id string, first bool, expiry, delay uint32, payload string) *peer {
 			req := wiretest.ConnectRequest{Version: wire.V5, ClientID: base + id, Clean: first, SessionExpiry: expiry}
@@ -236,10 +255,12 @@ func TestWillRules(t *testing.T) {
 			}
 			return open(t, at, req)
 		}
+
 		shown := func(id, payload string) {
 			t.Helper()
 			watch.wantArrive(base + "/" + id + "=" + payload + " 1")
 		}
+
 		_ = client("lost", true, 0, 0, "1").Close()
 		shown("lost", "1")
 		_ = client("lost", true, 100, 0, "2").Close()
@@ -248,6 +269,7 @@ func TestWillRules(t *testing.T) {
 		client("bye", true, 100, 100, "4").Disconnect()
 		p := client("code4", true, 100, 0, "5")
 		p.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
+
 		p.WantEnd(0)
 		shown("code4", "5")
 		// Resuming the session cancels a delayed will; ending the session publishes it.
@@ -270,6 +292,7 @@ func TestWillRules(t *testing.T) {
 			watch.Ping()
 			q.Disconnect()
 		}
+
 		// A retained one is.
 		req := clean(wire.V5)
 		req.Will = &wire.Will{Topic: base + "/kept", Payload: []byte("11"), QoS: 1, Retain: true}
@@ -293,6 +316,7 @@ func (p *peer) wantFresh(topics ...string) {
 			p.T.Errorf("unexpected message on %s without DUP", m.Topic)
 		}
 	}
+
 	p.Send(wiretest.AppendPingreq(nil))
 	for first, body := p.Next(); first>>4 != wire.Pingresp; first, body = p.Next() {
 		if first&8 == 0 {
@@ -305,6 +329,7 @@ func (p *peer) wantFresh(topics ...string) {
 func TestRetainedSurvivesKill(t *testing.T) {
 	n := harness.Start(t)
 	p := open(t, n.Addresses, clean(wire.V5))
+
 	const count = 200
 	for i := range count {
 		p.retain(1, fmt.Sprint("k/", i%50), fmt.Sprint(i))
@@ -318,6 +343,7 @@ func TestRetainedSurvivesKill(t *testing.T) {
 		} else {
 			n.Stop()
 		}
+
 		n.Run()
 		q := open(t, n.Addresses, clean(wire.V5))
 		q.Subscribe(wire.Filter{Name: "#", QoS: 1})
@@ -335,6 +361,7 @@ func TestRetainedSurvivesKill(t *testing.T) {
 func TestWillsSurviveKill(t *testing.T) {
 	slow.Skip(t)
 	n := harness.Start(t)
+
 	watch := v5(name("watch"))
 	w := open(t, n.Addresses, watch)
 	w.Subscribe(wire.Filter{Name: "will/#", QoS: 1})
@@ -343,22 +370,26 @@ func TestWillsSurviveKill(t *testing.T) {
 		req.Will = &wire.Will{Topic: "will/" + id, Payload: []byte("x"), QoS: 1, Delay: delay, Retain: true}
 		return req
 	}
+
 	open(t, n.Addresses, leave("now", 0))
 	open(t, n.Addresses, leave("later", 1))
 	open(t, n.Addresses, leave("back", 100))
 	_ = open(t, n.Addresses, leave("pending", 3)).Close() // longer than the next steps take
 	open(t, n.Addresses, leave("bye", 0)).Disconnect()
 	_ = open(t, n.Addresses, leave("done", 0)).Close()
+
 	w.wantFresh("will/done")
 	n.Kill()
 	n.Run()
 	open(t, n.Addresses, leave("back", 100))
 	w = open(t, n.Addresses, watch)
 	w.wantFresh("will/now", "will/pending", "will/later")
+
 	n.Kill()
 	n.Run()
 	w = open(t, n.Addresses, watch)
 	w.wantFresh() // not again
+
 	s := open(t, n.Addresses, clean(wire.V5))
 	s.Subscribe(wire.Filter{Name: "will/#", QoS: 0})
 	s.wantArrive("will/done=x r0", "will/later=x r0", "will/now=x r0", "will/pending=x r0")

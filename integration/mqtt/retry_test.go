@@ -25,6 +25,7 @@ func TestRetryKeepsANewerRetainedMessageAndIsNotDeliveredAgain(t *testing.T) {
 	for qos := byte(1); qos <= 2; qos++ {
 		topic, other := name("r")+"/state", name("r")+"/state"
 		live := open(t, shared, clean(wire.V5))
+
 		live.Subscribe(wire.Filter{Name: topic, QoS: 1})
 		first, second := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("client")))
 		first.retain(qos, topic, "old", withID("1")...)
@@ -36,6 +37,7 @@ func TestRetryKeepsANewerRetainedMessageAndIsNotDeliveredAgain(t *testing.T) {
 			p.retain(qos, topic, "", withID("2")...)
 			p.Publish(topic, "event", withID("3")...)
 		}
+
 		first.Publish(topic, "end")
 		live.WantMessages(true, "old", "", "event", "new", "end")
 		wantRetained(t, shared, topic, "new")
@@ -49,6 +51,7 @@ func TestRetryKeepsANewerRetainedMessageAndIsNotDeliveredAgain(t *testing.T) {
 func TestRetrySetsTheRetainedMessageThatItsFirstAttemptDidNot(t *testing.T) {
 	b := harness.Start(t, "--retained-messages=1")
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "state")
 	p := open(t, b.Addresses, clean(wire.V5))
 	p.retain(1, "other", "fills the store")
@@ -56,9 +59,11 @@ func TestRetrySetsTheRetainedMessageThatItsFirstAttemptDidNot(t *testing.T) {
 	refused := packet(wire.V5, 1, 1, "state", "on", withID("1")...)
 	refused[0] |= 1
 	p.Send(refused)
+
 	if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.Want(wire.Puback)); err != nil || code != wire.QuotaExceeded {
 		t.Fatalf("PUBACK beyond the limit: got 0x%02x and %v, want Quota Exceeded", code, err)
 	}
+
 	p.retain(1, "other", "")
 	p.retain(1, "state", "on", withID("1")...)
 	wantRetained(t, b.Addresses, "state", "on")
@@ -82,6 +87,7 @@ func TestRetriesAfterARestartLeaveTheLastValueRetained(t *testing.T) {
 func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 	nodes := startCluster(t).Nodes
 	_, ch := nodes[1].DialAMQP(t)
+
 	harness.Declare(t, ch, "queued")
 	must(t, nodes[0].Lead()) // of the home group
 	topics := []string{"qos1/state", "qos2/state", "queued"}
@@ -90,6 +96,7 @@ func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 		p.retain(1, topic, "old", withID("1")...)
 		p.retain(1, topic, "new", withID("2")...)
 	}
+
 	p.retain(1, "cleared", "", withID("1")...)
 	p.retain(1, "cleared", "new", withID("2")...)
 	nodes[0].Kill()
@@ -105,6 +112,7 @@ func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 			p.retain(qos, topic, "old", withID("1")...)
 			wantRetained(t, n.Addresses, topic, "new")
 		}
+
 		// The deletion is not recognized, so the retry behind it must not be dropped.
 		p.retain(1, "cleared", "", withID("1")...)
 		p.retain(1, "cleared", "new", withID("2")...)
@@ -116,14 +124,17 @@ func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	options := map[string]amqp.Table{
 		"plain":      nil,
 		"keyed":      {"x-partition-key": "client-id"},
 		"identified": {"x-publisher-identity": true},
 	}
+
 	for queue := range options {
 		harness.Declare(t, ch, queue)
 	}
+
 	// The queues are bound in the order of their appends, so each attempt gets one append further. The
 	// last finds them all stored.
 	for _, queue := range []string{"plain", "identified", "keyed", ""} {
@@ -131,12 +142,14 @@ func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
 			must(t, ch.QueueBind(queue, "dev/state", "amq.topic", false, options[queue]))
 		}
 		p := open(t, b.Addresses, v5("device"))
+
 		p.Send(packet(wire.V5, 2, 1, "dev/state", "on"))
 		p.Want(wire.Pubrec)
 		b.Kill()
 		b.Run()
 		_, ch = b.DialAMQP(t)
 	}
+
 	for queue := range options {
 		if q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil); err != nil || q.Messages != 1 {
 			t.Errorf("queue %s: got %d messages and %v, want 1", queue, q.Messages, err)

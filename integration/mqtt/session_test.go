@@ -17,10 +17,12 @@ func TestEmptyClientID(t *testing.T) {
 	if a.Code != 0 || a.AssignedClientID == "" {
 		t.Errorf("CONNACK %+v, want an assigned client ID", a)
 	}
+
 	_, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
 	if a.Code != 0 {
 		t.Errorf("CONNACK %+v, want success", a)
 	}
+
 	_, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311})
 	if a.Code != 2 {
 		t.Errorf("CONNACK %+v, want code 2", a)
@@ -59,6 +61,7 @@ func TestSessionKept(t *testing.T) {
 		if a.SessionPresent {
 			t.Error("session present the first time")
 		}
+
 		p.Subscribe(wire.Filter{Name: topic + "/#", QoS: 1}, wire.Filter{Name: topic, QoS: 1})
 		p.Disconnect()
 		pub := open(t, shared, clean(wire.V5))
@@ -67,9 +70,11 @@ func TestSessionKept(t *testing.T) {
 		}
 		pub.Publish(topic, "exact")
 		p, a = connect(t, shared, req)
+
 		if !a.SessionPresent {
 			t.Error("session not present")
 		}
+
 		got := map[string]int{}
 		next := 0
 		copies := 1
@@ -87,9 +92,11 @@ func TestSessionKept(t *testing.T) {
 				next++
 			}
 		}
+
 		if got[topic] != copies || got[topic+"/x"] != 50 {
 			t.Errorf("counts by topic = %v, want %d and 50", got, copies)
 		}
+
 		p.Ping()
 		p.Disconnect()
 		req.Clean = true
@@ -97,6 +104,7 @@ func TestSessionKept(t *testing.T) {
 		if a.SessionPresent {
 			t.Error("session present after a clean start")
 		}
+
 		pub.Publish(topic, "nobody")
 		p.Ping()
 	}
@@ -122,6 +130,7 @@ func TestTakeover(t *testing.T) {
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	open(t, shared, clean(wire.V5)).Publish(topic, "held")
 	p.WantMessages(false, "held")
+
 	for range 10 {
 		q, a := connect(t, shared, req)
 		if !a.SessionPresent {
@@ -144,6 +153,7 @@ func TestRedelivery(t *testing.T) {
 	p := open(t, shared, req)
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, shared, clean(wire.V5))
+
 	for _, s := range series(0, 20) {
 		pub.Publish(topic, s)
 	}
@@ -152,6 +162,7 @@ func TestRedelivery(t *testing.T) {
 	for _, i := range []int{0, 1, 4} {
 		p.Puback(ms[i], wire.Success)
 	}
+
 	p.WantMessages(false, series(10, 13)...)
 	p.Ping()
 	_ = p.Close()
@@ -178,6 +189,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 				{Version: wire.V311, ClientID: name + "-four"},
 				v5(name + "-shared"),
 			}
+
 			filters := []string{name + "/+", name + "/x", "$share/" + name + "/" + name + "/x"}
 			pub := open(t, b.Addresses, clean(wire.V5))
 			var sent []*peer
@@ -185,6 +197,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 				sent = append(sent, open(t, b.Addresses, req))
 				sent[i].Subscribe(wire.Filter{Name: filters[i], QoS: 1})
 			}
+
 			for _, s := range series(0, 5) {
 				pub.Publish(name+"/x", s)
 			}
@@ -192,6 +205,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 				p.WantMessages(false, series(0, 5)...)
 				_ = p.Close()
 			}
+
 			for _, req := range reqs {
 				p := open(t, b.Addresses, req)
 				for _, m := range p.WantMessages(false, series(0, 5)...) {
@@ -201,6 +215,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 				}
 				p.Disconnect()
 			}
+
 			for _, s := range series(5, 8) {
 				pub.Publish(name+"/x", s)
 			}
@@ -227,6 +242,7 @@ func TestRestart(t *testing.T) {
 		p := open(t, b.Addresses, req)
 		p.SubscribeID(0, wire.Filter{Name: "a/+", QoS: 1}, wire.Filter{Name: "$share/g/jobs", QoS: 1})
 	}
+
 	pub := open(t, b.Addresses, clean(wire.V5))
 	watch := open(t, b.Addresses, v5("watch"))
 	for _, s := range series(0, 100) {
@@ -253,12 +269,14 @@ func TestRestart(t *testing.T) {
 func TestKeepAlive(t *testing.T) {
 	topic := name("will")
 	watch := open(t, shared, clean(wire.V5))
+
 	watch.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	req := clean(wire.V5)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
 	p := open(t, shared, req)
 	begin := time.Now()
+
 	p.WantEnd(wire.KeepAliveTimeout)
 	// The tests of protocols/mqtt are exact; here the machine may be busy.
 	if d := time.Since(begin); d < 1400*time.Millisecond || d > 8*time.Second {
@@ -289,20 +307,24 @@ func TestWill(t *testing.T) {
 		req.Will.RawProperties = section
 		return open(t, shared, req)
 	}
+
 	const shown = "1:1 3:text/x 8:re 9:c\x00 b=1 a=2"
 	willed().Disconnect()
 	_ = willed().Close()
 	if m := watch.WantMessages(true, "gone")[0]; props(t, m) != shown || m.Retain || m.QoS != 1 {
 		t.Errorf("unexpected will %+v with properties %q", m, props(t, m))
 	}
+
 	q := willed()
 	q.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
 	q.WantEnd(0)
 	watch.WantMessages(true, "gone")
+
 	q = willed()
 	q.Send([]byte{0, 0})
 	q.WantEnd(wire.MalformedPacket)
 	watch.WantMessages(true, "gone")
+
 	watch.Ping()
 	p = open(t, shared, away)
 	for range 3 {
@@ -325,6 +347,7 @@ func TestWillDelay(t *testing.T) {
 	p := open(t, shared, req) // in time
 	begin := time.Now()
 	_ = p.Close()
+
 	watch.WantMessages(true, "late")
 	if d := time.Since(begin); d < 2900*time.Millisecond {
 		t.Errorf("published after %v", d)
@@ -340,6 +363,7 @@ func TestMaximumPacketSizeOut(t *testing.T) {
 	p := open(t, shared, req)
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1}, wire.Filter{Name: topic + "/live", QoS: 0})
 	pub := open(t, shared, clean(wire.V5))
+
 	for range 5 {
 		pub.Publish(topic, string(bytes.Repeat([]byte("x"), 300)))
 	}
@@ -353,6 +377,7 @@ func TestMaximumPacketSizeOut(t *testing.T) {
 func TestAckThenDisconnect(t *testing.T) {
 	req, topic := v5(name("last")), name("t")
 	p := open(t, shared, req)
+
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, shared, clean(wire.V5))
 	for _, s := range series(0, 5) {
@@ -363,6 +388,7 @@ func TestAckThenDisconnect(t *testing.T) {
 		last = wire.AppendAck(last, wire.Puback, wire.V5, m.ID, wire.Success)
 	}
 	p.Send(wire.AppendDisconnect(last, wire.V5, wire.Success, ""))
+
 	p.WantEnd(0)
 	open(t, shared, req).Ping()
 }

@@ -49,9 +49,11 @@ func TestPresenceReasons(t *testing.T) {
 		if want := "$SYS/clients/a%2Fb%2E%2B/disconnected"; string(m.Topic) != want {
 			t.Errorf("topic: got %q, want %q", m.Topic, want)
 		}
+
 		open(t, at, v5("d"))
 		must(t, open(t, at, v5("d")).Close())
 		watcher.wantEvents("d connected", "d disconnected session_taken_over", "d connected", "d disconnected connection_lost")
+
 		open(t, at, v5("d")).Send([]byte{0, 0})
 		watcher.wantEvents("d connected", "d disconnected protocol_error")
 	})
@@ -63,6 +65,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "presence")
 	harness.Declare(t, ch, "all")
 	must(t, ch.QueueBind("presence", "$SYS.clients.#", "amq.topic", false, nil))
@@ -79,6 +82,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 		if code := watcher.Publish(key, `{"event":"forged"}`); code != wire.TopicNameInvalid {
 			t.Errorf("PUBACK for %s: got 0x%02x, want 0x90", key, code)
 		}
+
 		_, direct := b.DialAMQP(t)
 		closed := direct.NotifyClose(make(chan *amqp.Error, 1))
 		must(t, direct.Publish("amq.topic", key, false, false, forged))
@@ -86,6 +90,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 			t.Errorf("AMQP publish to %s: got %v, want ACCESS_REFUSED", key, err)
 		}
 	}
+
 	open(t, b.Addresses, v5("device"))
 	watcher.wantEvents("device connected")
 	watcher.Disconnect()
@@ -93,6 +98,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 		q, err := ch.QueueDeclarePassive("presence", true, false, false, false, nil)
 		return err == nil && q.Messages == 3
 	})
+
 	b.Kill()
 	b.Run()
 
@@ -102,6 +108,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 		"watcher disconnected disconnect",
 		"device disconnected node_failure",
 	}
+
 	_, ch = b.DialAMQP(t)
 	deliveries, err := ch.Consume("presence", "", false, false, false, false, nil)
 	must(t, err)
@@ -112,9 +119,11 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 			t.Errorf("AMQP delivery: got %q with key %q, want %q", got, d.RoutingKey, w)
 		}
 	}
+
 	if d, ok, err := ch.Get("all", true); ok || err != nil {
 		t.Errorf("queue bound with #: got %q, %v, want no message", d.Body, err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	fetches := b.DialKafka(t, kgo.ConsumeTopics("presence")).PollRecords(ctx, 1)
@@ -128,6 +137,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 func TestSystemTopicsArePrivate(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	for _, put := range [][2]string{
 		{"vhosts/other", `{}`},
 		{"users/device", `{"password":"secret","tags":""}`},
@@ -136,6 +146,7 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 	} {
 		b.API().Must(t, http.MethodPut, put[0], put[1])
 	}
+
 	device := func(id string) *peer {
 		req := v5(id)
 		req.HasUser = true
@@ -144,14 +155,17 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 		req.Password = []byte("secret")
 		return open(t, b.Addresses, req)
 	}
+
 	p := device("watcher")
 	if code := wire.Code(p.Subscribe(wire.Filter{Name: "$SYS/clients/#"})[0]); code != wire.NotAuthorized {
 		t.Errorf("SUBACK for all events: got 0x%02x, want 0x87", code)
 	}
+
 	p.mustSubscribe("$SYS/clients/own/#", 1)
 	open(t, b.Addresses, v5("own")).Disconnect() // in the default tenant
 	device("own")
 	p.wantEvents("own connected")
+
 	p.mustSubscribe("$SYS/broker/clients/total", 0)
 	p.WantMessages(false, "2")
 }
@@ -161,18 +175,22 @@ func TestPresenceAcrossFailover(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	leader, err := c.Leader(harness.Timeout)
 	must(t, err)
 	follower := c.Nodes[leader.ID%3]
 	watcher := open(t, follower.Addresses, clean(wire.V5))
 	watcher.mustSubscribe("$SYS/clients/#", 1)
 	open(t, leader.Addresses, v5("lost"))
+
 	watcher.wantEvents("lost connected") // the events of two nodes have no order
 	stays := open(t, follower.Addresses, v5("stays"))
 	watcher.wantEvents("stays connected")
+
 	stays.retain(1, "barrier", "commits after the events")
 	leader.Kill()
 	watcher.wantEvents("lost disconnected node_failure")
+
 	stays.Disconnect()
 	watcher.wantEvents("stays disconnected disconnect")
 }
@@ -180,6 +198,7 @@ func TestPresenceAcrossFailover(t *testing.T) {
 func TestSystemStatistics(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-sys-interval", "1s")
+
 	open(t, b.Addresses, v5("offline")).Disconnect()
 	p := open(t, b.Addresses, clean(wire.V5))
 	p.retain(1, "$SYS/broker/connection/edge.1/state", "1")
@@ -192,6 +211,7 @@ func TestSystemStatistics(t *testing.T) {
 		}
 		got[strings.TrimPrefix(string(m.Topic), "$SYS/broker/")] = string(m.Payload)
 	}
+
 	for topic, want := range map[string]string{
 		"clients/total":           "2",
 		"subscriptions/count":     "1",
@@ -203,6 +223,7 @@ func TestSystemStatistics(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", topic, got[topic], want)
 		}
 	}
+
 	open(t, b.Addresses, v5("second"))
 	for m := p.Message(); string(m.Topic) != "$SYS/broker/clients/connected" || string(m.Payload) != "2"; {
 		m = p.Message()

@@ -16,6 +16,7 @@ import (
 func TestInputIsHandledBeforeTakeover(t *testing.T) {
 	topic := name("out")
 	watcher := open(t, shared, clean(wire.V5))
+
 	watcher.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	req := v5(name("device"))
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("will"), QoS: 1}
@@ -27,6 +28,7 @@ func TestInputIsHandledBeforeTakeover(t *testing.T) {
 		device.Send(subscribe.Append(nil, wire.V5))
 		device.Send(slices.Concat(packet(wire.V5, 0, 0, topic, strconv.Itoa(i)), []byte{wire.Disconnect << 4, 0}))
 	}
+
 	watcher.WantMessages(true, series(0, rounds)...)
 	watcher.Ping()
 }
@@ -34,6 +36,7 @@ func TestInputIsHandledBeforeTakeover(t *testing.T) {
 func TestFloodDoesNotBlockTakeover(t *testing.T) {
 	req := v5(name("device"))
 	old := open(t, shared, req)
+
 	flood := bytes.Repeat(packet(wire.V5, 0, 0, name("nobody"), strings.Repeat("x", 1000)), 100)
 	old.Send(flood)
 	closed := make(chan error)
@@ -44,6 +47,7 @@ func TestFloodDoesNotBlockTakeover(t *testing.T) {
 		}
 		closed <- err
 	}()
+
 	open(t, shared, req).Ping()
 	_ = harness.Receive(t, closed)
 }
@@ -55,6 +59,7 @@ func TestClientIDIsTiedToTheUser(t *testing.T) {
 			t.Errorf("client ID %q: got CONNACK 0x%02x, want 0x%02x", id, a.Code, want)
 		}
 	}
+
 	p, a := connect(t, b.Addresses, v5(""))
 	p.Disconnect()
 	if _, again := connect(t, b.Addresses, v5(a.AssignedClientID)); !again.SessionPresent {

@@ -14,6 +14,7 @@ func (p *peer) publishAt(qos byte, topic, payload string) {
 		p.Publish(topic, payload)
 		return
 	}
+
 	p.Send(packet(p.Version, 2, 2, topic, payload))
 	p.Want(wire.Pubrec)
 	p.ack(wire.Pubrel, 2, wire.Success)
@@ -41,6 +42,7 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 			for _, prefix := range []string{"", "$share/last/"} {
 				topic, session := name("own"), v5(name("client"))
 				p := open(t, subAt, session)
+
 				p.mustSubscribe(prefix+topic, qos)
 				pub.publishAt(qos, topic, "first")
 				pub.publishAt(qos, topic, "second")
@@ -54,9 +56,11 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 				p.Disconnect()
 				p = open(t, subAt, session)
 				m := p.WantMessages(false, "second")[0]
+
 				if m.ID != sent[1].ID || !m.Dup || m.Retain || m.QoS != qos || string(m.Topic) != topic {
 					t.Errorf("resent message: got %+v, want %+v with DUP", m, sent[1])
 				}
+
 				p.complete(m)
 				p.Disconnect()
 				open(t, subAt, session).Ping()
@@ -68,6 +72,7 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 					_, ch := pubAt.DialAMQP(t)
 					harness.Declare(t, ch, topic)
 				}
+
 				narrow := v5(name("client"))
 				narrow.ReceiveMaximum = 2
 				leaving, staying := open(t, subAt, narrow), open(t, subAt, v5(name("client")))
@@ -78,6 +83,7 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 				m := leaving.WantMessages(false, "acked", "unacked")[0]
 				staying.mustSubscribe(prefix+topic, qos)
 				leaving.Unsubscribe(prefix + topic)
+
 				staying.WantMessages(false, "unsent")
 				leaving.complete(m)
 				leaving.Disconnect()
@@ -101,6 +107,7 @@ func TestResendAfterResubscribe(t *testing.T) {
 	sent := p.Message()
 	p.mustSubscribe(topic, 1)
 	p.Disconnect()
+
 	if m := open(t, shared, session).Message(); m.ID != sent.ID || !m.Dup {
 		t.Errorf("resent message: got ID %d, DUP %v, want ID %d with DUP", m.ID, m.Dup, sent.ID)
 	}

@@ -46,6 +46,7 @@ func TestPatchesCompile(t *testing.T) {
 		byPath: map[string]*types.Package{},
 		others: importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) }),
 	}
+
 	config := types.Config{
 		Importer: known,
 		Error:    func(err error) { t.Errorf("patched source does not compile: %v", err) },

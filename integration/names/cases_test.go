@@ -57,6 +57,7 @@ func (u user) deadLetter(t *testing.T, exchange, key string) {
 func TestBarredUserCannotWriteMQTTTopic(t *testing.T) {
 	shop := newUser(t, "shop", `^(orders|amq\.default$|amq\.topic$)`, `^sensor\.`)
 	dev := newUser(t, "dev", ".*", `^dev\.`)
+
 	// send publishes and waits for the outcome, which may be a refusal.
 	send := func(ch *amqp.Channel, exchange, key string, headers amqp.Table) {
 		if confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false,
@@ -64,6 +65,7 @@ func TestBarredUserCannotWriteMQTTTopic(t *testing.T) {
 			confirm.Wait()
 		}
 	}
+
 	for way, write := range map[string]func(t *testing.T, door string){
 		"default exchange": func(t *testing.T, door string) { _ = shop.enqueue(t, door+"/cmd", "forbidden") },
 		"own queue": func(t *testing.T, door string) {
@@ -159,6 +161,7 @@ func TestBarredUserCannotReadSessionBacklog(t *testing.T) {
 		t.Errorf("fetch: got %v, want TOPIC_AUTHORIZATION_FAILED", err)
 	}
 	equal(t, "share group over AMQP", dev.drain(t, "$share/g/"+name))
+
 	harness.Must(t, dev.declare(t, name, nil))
 	equal(t, "queue of that name", dev.drain(t, name))
 	equal(t, "share group after the declare", dev.drain(t, "$share/g/"+name))

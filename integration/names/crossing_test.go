@@ -44,6 +44,7 @@ func TestSkippedQueueIsCountedAndTheAdviceFixesIt(t *testing.T) {
 		want["write_denied"]++
 		device.publish(t, name, "skipped")
 		route := device.testRoute(t, url.Values{"mqtt_topic": {name}})
+
 		if len(route.Skipped) != 1 {
 			t.Fatalf("route test of %s: got %+v, want one skip", name, route)
 		}
@@ -78,6 +79,7 @@ func TestOnlyItsCreatorTurnsMQTTOnByDeclaring(t *testing.T) {
 	harness.Must(t, full.declare(t, name, nil))
 	before := shared.Discards(t)["mqtt_off"]
 	full.publish(t, name, "secret")
+
 	equal(t, "messages while the creator may not subscribe", full.drain(t, name))
 	if got := shared.Discards(t)["mqtt_off"] - before; got != 1 || namesOf(t, name).ReceivesMQTT {
 		t.Errorf("got %d discards and %+v, want 1 and a queue that does not receive MQTT", got, namesOf(t, name))
@@ -131,10 +133,12 @@ func TestQueueShowsItsNamesAndTheCommandsEscapeThem(t *testing.T) {
 func TestDefaultQueueIsAKafkaTopic(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	for _, name := range []string{"produced", "unused", "auto-delete"} {
 		_, err := ch.QueueDeclare(name, false, name == "auto-delete", false, false, nil)
 		harness.Must(t, err)
 	}
+
 	harness.Must(t, b.DialKafka(t).ProduceSync(limited(t), &kgo.Record{Topic: "produced", Value: []byte("kept")}).FirstErr())
 	if got := harness.Get[queueNames](t, b.API(), "queues/%2F/auto-delete"); got.Names["kafka"] != "" {
 		t.Errorf("names of an auto-delete queue: got %v, want none for Kafka", got.Names)
@@ -201,6 +205,7 @@ func TestMQTTTopicHasOnePartitionFromBothProtocols(t *testing.T) {
 	full.api().Must(t, http.MethodPut, "topics/%2F/"+name, object{"partitions": 6})
 	full.api().Must(t, http.MethodPost, "bindings/%2F/e/amq.topic/q/"+name, object{"routing_key": name + "/#"})
 	device, ch := full.connect(t, name, true), full.channel(t)
+
 	for i := range devices {
 		id := strconv.Itoa(i)
 		harness.WaitToken(t, device.Publish(name+"/"+id, 1, false, id))
@@ -210,6 +215,7 @@ func TestMQTTTopicHasOnePartitionFromBothProtocols(t *testing.T) {
 			Headers: amqp.Table{"CC": []any{"elsewhere"}},
 		})
 	}
+
 	for id, partitions := range partitionsByValue(t, name, 3*devices) {
 		if len(partitions) != 1 {
 			t.Errorf("device %s: got partitions %v, want one", id, partitions)
@@ -242,6 +248,7 @@ func TestPartitionsOfPublishesToTheDefaultExchange(t *testing.T) {
 					"config":     object{"placement": tt.placement, "cleanup.policy": tt.cleanup},
 				},
 			}})
+
 			for i := range channels {
 				ch := full.channel(t)
 				for range 2 {
@@ -259,6 +266,7 @@ func TestPartitionsOfPublishesToTheDefaultExchange(t *testing.T) {
 					t.Errorf("channel %s: got partitions %v, want one", channel, used)
 				}
 			}
+
 			if len(all) != tt.want {
 				t.Errorf("got partitions %v, want %d", all, tt.want)
 			}

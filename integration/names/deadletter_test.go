@@ -89,6 +89,7 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 		harness.Must(t, full.channel(t).ExchangeDeclare(name, kind, true, false, false, false, args))
 		return name
 	}
+
 	// Each way has u declare source, whose messages expire towards the MQTT topic of that name.
 	for way, declare := range map[string]func(t *testing.T, u user, source, name string){
 		"amq.topic": func(t *testing.T, u user, source, name string) {
@@ -130,12 +131,14 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 					Headers: amqp.Table{"x-delay": 10},
 				})
 			}
+
 			expect := func(bodies ...string) {
 				t.Helper()
 				for _, s := range devices {
 					equal(t, "messages for "+s.id, s.await(t, bodies...), bodies...)
 				}
 			}
+
 			declare(t, u, source, name)
 			send("before")
 			expect("before")
@@ -175,11 +178,13 @@ func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
 		"pattern":    "workers",
 		"definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"},
 	})
+
 	harness.Must(t, full.produce(t, "jobs", "first"))
 	consumer := u.kafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	wait.Equal(t, "the share group exists", http.StatusOK, func() int {
 		return full.api().Status(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs")
 	})
+
 	harness.Must(t, full.produce(t, "jobs", "open"))
 	records, err := harness.Records(limited(t), consumer, 1)
 	harness.Must(t, err)
@@ -258,6 +263,7 @@ func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
 		harness.Must(t, full.channel(t).ExchangeDeclare(name, kind, true, false, false, false, args))
 		return name
 	}
+
 	delayed := exchange(t, "x-delayed-message", amqp.Table{"x-delayed-type": "fanout"})
 	harness.Must(t, full.channel(t).ExchangeBind("amq.topic", "", delayed, false, nil))
 	harness.Must(t, full.channel(t).ExchangeBind("amq.topic", "", "amq.fanout", false, nil))
@@ -284,6 +290,7 @@ func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
 				harness.Must(t, full.declare(t, target, c.queue))
 				harness.Must(t, ch.QueueBind(target, "", entry, false, nil))
 			}
+
 			device := full.subscriber(t, "door", true)
 			send := func(key, body string) {
 				harness.PublishConfirmed(t, ch, entry, key, amqp.Publishing{
@@ -291,6 +298,7 @@ func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
 					Headers: amqp.Table{"x-delay": 10},
 				})
 			}
+
 			author.grant(t, notTopic)
 			author.setPolicy(t, target, object{c.key: c.value})
 
@@ -309,6 +317,7 @@ func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
 				send(parked, "ordinary")
 				harness.Receive(t, deliveries)
 			}
+
 			full.publish(t, "door", "marker")
 			equal(t, "messages without the permission", device.await(t, want...), want...)
 

@@ -43,11 +43,13 @@ func TestOnlyOwnersDeleteRecords(t *testing.T) {
 		{action{"share", (*history).declareShare}, action{"delete-share", (*history).deleteShare}},
 		{action{"subscribe", (*history).subscribe}, action{"unsubscribe", (*history).unsubscribe}},
 	}
+
 	conn, _ := shared.DialAMQP(t)
 	// Requests name their topics and go to the broker directly, so no metadata is cached.
 	kafka := full.kafka(t, kgo.MaxVersions(kversion.V3_0_0())).SeedBrokers()[0]
 	device := full.connect(t, harness.Name("writer"), true)
 	sample, oneIn := rand.New(rand.NewPCG(1, 1)), sampling(60)
+
 	for _, create := range creates {
 		for _, reader := range readers {
 			for _, remove := range []action{deleteQueue, {"delete-topic", (*history).deleteTopic}, reader.remove} {
@@ -267,6 +269,7 @@ func (h *history) deleteTopic() {
 		h.wantCode(code, true, kerr.PolicyViolation)
 		return
 	}
+
 	h.wantCode(code, !h.exists, kerr.UnknownTopicOrPartition)
 	h.topicModel = topicModel{}
 }
@@ -278,6 +281,7 @@ func (h *history) alterConfig() {
 		ResourceName: h.name,
 		Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: new("-1")}},
 	}}
+
 	h.wantCode(h.request(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode,
 		!h.exists, kerr.UnknownTopicOrPartition)
 	h.permanent = h.exists
@@ -296,6 +300,7 @@ func (h *history) commit() {
 		Topic:      h.name,
 		Partitions: []kmsg.OffsetCommitRequestTopicPartition{{LeaderEpoch: -1}},
 	}}
+
 	h.wantCode(h.request(req).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode,
 		!h.exists, kerr.UnknownTopicOrPartition)
 	h.committed = h.exists
@@ -335,6 +340,7 @@ func (h *history) checkCounts() {
 			Topic:      h.name,
 			Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: timestamp}},
 		}}
+
 		got := h.request(req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
 		h.wantCode(got.ErrorCode, !h.exists, kerr.UnknownTopicOrPartition)
 		if h.exists && got.Offset != int64(want) {
@@ -365,6 +371,7 @@ func (h *history) checkRecords() {
 	}
 	req := kmsg.NewPtrFetchRequest()
 	partition := kmsg.NewFetchRequestTopicPartition()
+
 	partition.PartitionMaxBytes = 1 << 20
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: h.name, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
 	resp := h.request(req).(*kmsg.FetchResponse)
@@ -405,6 +412,7 @@ func TestDeletionPreviewStatesWhatIsLost(t *testing.T) {
 			t.Errorf("preview: got %v, want %v", got, want)
 		}
 	}
+
 	check(object{"topic": name, "deletes_topic": true, "bindings": 1, "log_messages": 2, "messages": 1, "consumers": 0})
 	full.api().Must(t, http.MethodPut, "topics/%2F/"+name, object{})
 	check(object{"topic": name, "deletes_topic": false, "bindings": 0, "log_messages": 2, "messages": 1, "consumers": 0})
@@ -424,6 +432,7 @@ func TestPutSetsRetentionOfExistingTopic(t *testing.T) {
 				Retention int64 `json:"retention_ms"`
 			}
 			shared.API().Get(t, path, &got)
+
 			if overKafka := retention(t, name); got.Retention != want.Milliseconds() || overKafka != want {
 				t.Errorf("retention of %s: got %d ms over HTTP and %v over Kafka, want %v", name, got.Retention, overKafka, want)
 			}
@@ -452,6 +461,7 @@ func TestKafkaReaderDoesNotLockOutNonDurableQueue(t *testing.T) {
 			harness.Must(t, err)
 			want = 0
 		}
+
 		for range 2 {
 			q, err := ch.QueueDeclare(name, false, false, false, false, nil)
 			if err != nil || q.Messages != want {
@@ -459,6 +469,7 @@ func TestKafkaReaderDoesNotLockOutNonDurableQueue(t *testing.T) {
 					deleted, q.Messages, err, want)
 			}
 		}
+
 		equal(t, "records under the non-durable queue", full.fetch(t, name), "order")
 		_, err = ch.QueueDelete(name, false, false, false)
 		harness.Must(t, err)
@@ -476,9 +487,11 @@ func TestKafkaTopicAcceptsNonDurableQueue(t *testing.T) {
 			t.Fatalf("non-durable declaration: got %d messages and error %v, want 1", q.Messages, err)
 		}
 	}
+
 	harness.Must(t, full.produce(t, name, "next"))
 	equal(t, "messages of the queue", full.drain(t, name), "order", "next")
 	equal(t, "records under the non-durable queue", full.fetch(t, name), "order", "next")
+
 	_, err := ch.QueueDelete(name, false, false, false)
 	harness.Must(t, err)
 	equal(t, "records after its deletion", full.fetch(t, name), "order", "next")

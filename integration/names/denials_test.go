@@ -52,6 +52,7 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, u.declare(t, "orders", nil))
 	device := u.subscriber(t, "sensor/1", false)
+
 	if n := logLines(b, "permission denied") + int(shared.MetricOrZero(t, denials("kafka"))) + int(shared.MetricOrZero(t,
 		denials("mqtt"))) + int(shared.MetricOrZero(t, denials("amqp"))); n > 0 {
 		t.Fatalf("got %d denials for permitted requests, want none:\n%s", n, b.Output())
@@ -123,6 +124,7 @@ func TestExportOfPasswordHashesIsAudited(t *testing.T) {
 		"users/without-permissions",
 		"definitions",
 	}
+
 	for _, path := range revealing {
 		full.api().Call(t, http.MethodGet, path, nil)
 	}
@@ -143,11 +145,13 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 			Topic:      queue,
 			Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}},
 		}}
+
 		resp, err := req.RequestWith(limited(t), u.kafka(t))
 		harness.Must(t, err)
 		harness.Must(t, kerr.ErrorForCode(resp.ErrorCode))
 		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 	}
+
 	deleteOffsets := func(group string) error {
 		req := kmsg.NewPtrDeleteShareGroupOffsetsRequest()
 		req.GroupID = group
@@ -157,10 +161,12 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 		harness.Must(t, kerr.ErrorForCode(resp.ErrorCode))
 		return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 	}
+
 	rewind := func(group string) int {
 		status, _ := u.api().Call(t, http.MethodPost, "groups/%2F/"+group+"/rewind", object{"to": "start"})
 		return status
 	}
+
 	harness.Must(t, alter(queue))
 	harness.Must(t, alter("audit"))
 	if status := rewind(queue); status != http.StatusNoContent {
@@ -171,6 +177,7 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 	if status := rewind(queue); status != http.StatusUnauthorized {
 		t.Errorf("rewind without configure: got status %d, want 401", status)
 	}
+
 	for what, err := range map[string]error{
 		"alter the queue": alter(queue),
 		"alter a group":   alter("audit"),
@@ -180,6 +187,7 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 			t.Errorf("%s without configure: got %v, want TOPIC_AUTHORIZATION_FAILED", what, err)
 		}
 	}
+
 	deleted, err := kadm.NewClient(u.kafka(t)).DeleteGroups(limited(t), "audit")
 	if err = errors.Join(err, deleted.Error()); !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		t.Errorf("delete a group without configure: got %v, want GROUP_AUTHORIZATION_FAILED", err)

@@ -27,6 +27,7 @@ func TestKafkaCannotForgeUserID(t *testing.T) {
 				Value:   []byte(strings.Repeat("compressible", 100)),
 				Headers: []kgo.RecordHeader{{Key: "user-id", Value: []byte("al")}},
 			}).FirstErr())
+
 			for _, queue := range []string{orders, dead} {
 				deliveries, err := full.channel(t).Consume(queue, "", false, false, false, false, nil)
 				harness.Must(t, err)
@@ -44,6 +45,7 @@ func TestKafkaCannotForgeUserID(t *testing.T) {
 func TestVariablesMatchOneLiteralLevel(t *testing.T) {
 	fleet := newUser(t, "fleet", ".*", `^dev\.{client_id}(\.|$)`)
 	d1, d1x := newUser(t, "d1", ".*", `^dev\.{username}\.`), newUser(t, "d1.x", ".*", `^dev\.{username}\.`)
+
 	for _, tc := range []struct {
 		user       user
 		id, filter string

@@ -13,6 +13,7 @@ import (
 func TestLegalKafkaNamesAreDistinctTopics(t *testing.T) {
 	ctx := limited(t)
 	admin := kadm.NewClient(full.kafka(t))
+
 	suffix := harness.Name("")
 	names := []string{
 		"ad", "a_x64", "a_x5Fx64", "builds_x86_64", "a_x00", "a_x2F", "a_x5Fx2F", "a_x23", "_x24share_x2Fg_x2Ft", "amq.events",
@@ -27,6 +28,7 @@ func TestLegalKafkaNamesAreDistinctTopics(t *testing.T) {
 		}
 		harness.Must(t, full.produce(t, name, name))
 	}
+
 	listed, err := admin.ListTopics(ctx)
 	harness.Must(t, err)
 	for _, name := range names {

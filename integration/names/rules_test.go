@@ -64,6 +64,7 @@ func TestSharedNameRulesForExternalIdentities(t *testing.T) {
 		pattern, ok := patterns.Load([2]string{v.Get("username"), path})
 		return harness.Verdict(!ok || pattern.(*regexp.Regexp).MatchString(cmp.Or(v.Get("routing_key"), v.Get("name"))))
 	})
+
 	original := shared
 	shared = harness.Start(t, args...).Addresses // no other test runs meanwhile
 	t.Cleanup(func() { shared = original })
@@ -95,6 +96,7 @@ func checkSharedNameRules(t *testing.T, define func(t *testing.T, name, resource
 			}
 		}
 	}
+
 	sample := rand.New(rand.NewPCG(1, 1))
 	for shape, stem := range []string{"plant", "plant/line"} {
 		for _, steps := range orders {
@@ -184,6 +186,7 @@ func (s *scenario) write(t *testing.T) {
 				t.Errorf("rule 4: %s: got %v, want success", m.body(), err)
 			}
 		}
+
 		try("AMQP", a.enqueue)
 		try("Kafka", a.produce)
 		if a.mqtt {
@@ -211,11 +214,13 @@ func (s *scenario) checkSubscriber(t *testing.T) {
 			want[m.body()] = outcome{rule: 1, copies: 1}
 		}
 	}
+
 	for body, o := range want {
 		if o.copies > 0 {
 			s.session.await(t, body)
 		}
 	}
+
 	want.check(t, "the subscriber", s.session.received())
 	harness.WaitToken(t, s.session.Unsubscribe(s.filter))
 
@@ -248,11 +253,13 @@ func (s *scenario) checkStored(t *testing.T) {
 			want[m.body()] = outcome{rule: 1, copies: 1}
 		}
 	}
+
 	for _, a := range s.actors {
 		if !a.stored {
 			equal(t, "rule 2: messages read by "+string(a.user), append(a.drain(t, s.name), a.fetch(t, s.name)...))
 		}
 	}
+
 	// Later uses must not have locked the creator out or shown it MQTT messages.
 	want.check(t, "the queue", s.creators[0].drain(t, s.name))
 	want.check(t, "the Kafka topic", full.fetch(t, s.name))
@@ -293,6 +300,7 @@ func retention(t *testing.T, name string) time.Duration {
 			return time.Duration(ms) * time.Millisecond
 		}
 	}
+
 	t.Fatalf("settings of %s: got no retention.ms", name)
 	return 0
 }

@@ -160,6 +160,7 @@ func TestNoUseLosesAMessageSilently(t *testing.T) {
 							u.run(t, full, full, name, order, true)
 							return
 						}
+
 						p, c := grants("^" + regexp.QuoteMeta(name) + "$")
 						u.run(t, userWith(t, publisher, name, p),
 							userWith(t, consumer, name, c), name, order, users == "enough" || u.enough == nil)
@@ -185,6 +186,7 @@ func (u *crossing) run(t *testing.T, publisher, consumer user, name, order strin
 			publishErr = u.publish(t, publisher, name)
 		}
 	}
+
 	if consumeErr != nil { // as a client would try again
 		received, consumeErr = u.consume(t, consumer, name)
 	}

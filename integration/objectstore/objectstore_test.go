@@ -51,24 +51,29 @@ func checkStore(t *testing.T, s objectstore.Store) {
 			t.Errorf("Get(%s, %d, %d) = %q, %v, want %q", c.key, c.offset, c.length, got, err, c.want)
 		}
 	}
+
 	info, err := s.Stat(ctx, "b/copy")
 	if err != nil || info.Size != 10 || info.Checksum != sha256.Sum256([]byte(digits)) || info.Modified.IsZero() {
 		t.Errorf("Stat of a copy = %+v, %v, want the size and checksum of its source", info, err)
 	}
 	wantError(t, "Put with a wrong checksum",
 		s.Put(ctx, "a/bad", strings.NewReader(digits), 10, objectstore.Checksum{1}), objectstore.ErrChecksum)
+
 	var keys []string
 	harness.Must(t, s.List(ctx, "a/", func(i objectstore.Info) error {
 		keys = append(keys, i.Key)
 		return nil
 	}))
+
 	if want := []string{"a/b/digits", "a/empty"}; !slices.Equal(keys, want) {
 		t.Errorf("List = %q, want %q", keys, want)
 	}
+
 	harness.Must(t, s.Delete(ctx, "b/copy"))
 	harness.Must(t, s.Delete(ctx, "b/copy"))
 	_, err = s.Stat(ctx, "b/copy")
 	wantError(t, "Stat of a deleted object", err, objectstore.ErrNotFound)
+
 	_, err = s.Get(ctx, "b/copy", 0, -1)
 	wantError(t, "Get of a deleted object", err, objectstore.ErrNotFound)
 	wantError(t, "Copy of a deleted object", s.Copy(ctx, "b/copy", "b/other"), objectstore.ErrNotFound)
@@ -83,11 +88,13 @@ func TestS3(t *testing.T) {
 		harness.Must(t, err)
 		return s
 	}
+
 	checkStore(t, open(t, s3server.Bucket))
 	stat := func(s objectstore.Store) error {
 		_, err := s.Stat(t.Context(), "a/empty")
 		return err
 	}
+
 	wantError(t, "Stat in a missing bucket", stat(open(t, "missing")), objectstore.ErrUnavailable)
 	wantError(t, "Stat outside the prefix", stat(server.Store()), objectstore.ErrNotFound)
 
@@ -99,6 +106,7 @@ func TestS3(t *testing.T) {
 			t.Errorf("the error shows credentials: %s", text)
 		}
 	})
+
 	t.Run("credentials from the shared file", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "credentials")
 		harness.Must(t, os.WriteFile(file,
@@ -110,6 +118,7 @@ func TestS3(t *testing.T) {
 		t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
 		harness.Must(t, stat(open(t, s3server.Bucket)))
 	})
+
 	t.Run("credentials of the container", func(t *testing.T) {
 		role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": %q, "Expiration": "2100-01-01T00:00:00Z"}`,
@@ -141,6 +150,7 @@ func TestBrokenDownloadIsNotTheEndOfTheObject(t *testing.T) {
 	t.Setenv("AWS_SECRET_ACCESS_KEY", s3server.SecretKey)
 	s, err := s3.New(s3.Config{Bucket: s3server.Bucket, Endpoint: server.URL, Region: "us-east-1"})
 	harness.Must(t, err)
+
 	got, err := objectstore.GetBytes(t.Context(), s, "key", 10)
 	if string(got) != "01234" || !errors.Is(err, objectstore.ErrUnavailable) || errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %q, %v, want five bytes and only ErrUnavailable", got, err)
@@ -154,6 +164,7 @@ func TestEndpointIsVerifiedWithTheCAFile(t *testing.T) {
 	defer server.Close()
 	t.Setenv("AWS_ACCESS_KEY_ID", s3server.AccessKey)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", s3server.SecretKey)
+
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	harness.Must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
 	for file, want := range map[string]error{"": objectstore.ErrUnavailable, ca: nil} {

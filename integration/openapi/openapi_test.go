@@ -210,6 +210,7 @@ func (c *checker) readAll(skip *regexp.Regexp) {
 				query = needed
 			}
 		}
+
 		c.call("GET", path+"?"+query, "")
 		if operation.Parameters.GetByInAndName("query", "page") != nil {
 			c.call("GET", path+"?page=1", "")

@@ -24,6 +24,7 @@ func (in *installation) exchangeOrders(t *testing.T) {
 		harness.Must(t, err)
 		return session
 	}
+
 	size := func(i int) int {
 		if i%largeEvery == 0 {
 			return 1 << 20

@@ -145,6 +145,7 @@ func (f *fleet) each(what string, devices []*device, step func(*device) error) {
 			failed[err.Error()]++
 		}
 	}
+
 	if len(failed) > 0 {
 		f.t.Fatalf("%s of %d devices: got the errors %v, want none", what, len(devices), failed)
 	}

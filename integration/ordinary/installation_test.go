@@ -90,6 +90,7 @@ func (in *installation) define(t *testing.T) {
 	} {
 		harness.ExpectOutput(t, 0, append(strings.Fields(line), "--url", "http://"+in.nodes[0].HTTP))
 	}
+
 	for _, user := range []string{"device", "backend", "analyst"} {
 		api.Must(t, "PUT", "users/"+user, map[string]any{"password": password, "tags": []string{}, "roles": []string{user}})
 	}
@@ -109,6 +110,7 @@ func (in *installation) define(t *testing.T) {
 	} {
 		api.Must(t, "PUT", "queues/%2F/"+queue, map[string]any{"durable": true, "arguments": arguments})
 	}
+
 	api.Must(t, "POST", "bindings/%2F/e/amq.topic/q/telemetry", `{"routing_key":"telemetry.*"}`)
 	api.Must(t, "POST", "bindings/%2F/e/amq.topic/q/images", `{"routing_key":"image.*"}`)
 }

@@ -59,6 +59,7 @@ func (in *installation) keepWorking(t *testing.T, f *fleet) {
 			defer backend.Wait() // also if the fleet ends the test
 			f.workOneRound()
 		}()
+
 		if t.Failed() {
 			return
 		}

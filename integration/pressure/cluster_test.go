@@ -27,6 +27,7 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
+
 	copied(n.Dir, aside)
 	harness.MountVolume(t, n.Dir, size)
 	t.Cleanup(n.Kill)
@@ -39,6 +40,7 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 func TestDiskAlarmIsPerNode(t *testing.T) {
 	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--disk-low", "48MiB"}})
+
 	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 	low, err := c.Leader(3 * harness.Timeout)
 	harness.Must(t, err)
@@ -56,6 +58,7 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 				!strings.Contains(body, row[len("/api/nodes/"):]) {
 				return body
 			}
+
 			var node struct {
 				Alarm bool `json:"disk_free_alarm"`
 			}
@@ -74,6 +77,7 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 		}
 		return ""
 	}
+
 	empty := fill(t, low.Dir, 20<<20)
 	wrong := ""
 	notified := func() bool {
@@ -85,12 +89,14 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			t.Log(wrong)
 		}
 	})
+
 	wait.For(t, "all nodes report the disk alarm", notified)
 	full := fill(t, low.Dir, 0)
 	wait.Contains(t, "the health check reports the current free space", `"0 MiB of disk space free`, func() string {
 		_, body := low.API().Call(t, http.MethodGet, local, nil)
 		return body
 	})
+
 	full()
 	empty()
 	wait.For(t, "the end of the alarm", func() bool {
@@ -111,6 +117,7 @@ func TestAddedNodesUnblockAFullCluster(t *testing.T) {
 		Growing: true,
 		Args:    []string{"--disk-low", "48MiB"},
 	})
+
 	for _, n := range c.Nodes {
 		harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 		onSmallVolume(t, n, "300m")
@@ -139,6 +146,7 @@ func TestAddedNodesUnblockAFullCluster(t *testing.T) {
 		c.Add()
 	}
 	wait.For(wait.Within(t, 12*harness.Timeout), "the alarms end", func() bool { return !alarmed(t, first.Addresses) })
+
 	for _, queue := range queues {
 		confirmed(t, p.publish(t, queue, []byte("x")))
 		q, err := p.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
@@ -155,6 +163,7 @@ func TestDiskUseReturnsAfterASplit(t *testing.T) {
 	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 	n, body := c.Nodes[0], make([]byte, 1<<20)
 	p, queues := newProducer(t, n.Addresses), []string{"a", "b", "c"}
+
 	for _, queue := range queues {
 		harness.Declare(t, p.ch, queue)
 	}

@@ -24,6 +24,7 @@ func TestDiskFull(t *testing.T) {
 	b := harness.Start(t, "--data", dir, "--disk-low", "48MiB")
 	const backlog = 2000
 	p := newProducer(t, b.Addresses)
+
 	for _, q := range []string{"drained", "purged", "dropped"} {
 		harness.Declare(t, p.ch, q)
 	}
@@ -44,12 +45,14 @@ func TestDiskFull(t *testing.T) {
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
+
 	held := p.publish(t, "purged", []byte("held"))
 	for qos := byte(1); qos <= 2; qos++ {
 		if code := publishV5(t, v5, "log", qos); code != 0x97 {
 			t.Errorf("MQTT 5, QoS %d: %#x", qos, code)
 		}
 	}
+
 	refusedV4(t, b.Addresses, "log")
 	refusedKafka(t, b.Addresses, "log")
 	patient := retryingKafka(t, b.Addresses, "log")
@@ -61,10 +64,12 @@ func TestDiskFull(t *testing.T) {
 	full()
 	empty()
 	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
+
 	harness.Must(t, harness.Receive(t, patient))
 	if code := publishV5(t, v5, "log", 1); code >= 0x80 {
 		t.Errorf("MQTT 5 after the alarm: %#x", code)
@@ -96,6 +101,7 @@ func TestBlockedWorker(t *testing.T) {
 	from, err := ch.Consume("in", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	empty := fill(t, dir, 20<<20)
+
 	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	w := &producer{ch: ch}
 	var results []*amqp.DeferredConfirmation
@@ -103,12 +109,14 @@ func TestBlockedWorker(t *testing.T) {
 		results = append(results, w.publish(t, "out", []byte("result")))
 		drain(t, from, 1)
 	}
+
 	_, other := b.DialAMQP(t)
 	wait.AtMost(t, "the acknowledgements", 5, func() int {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
 		return q.Messages
 	})
+
 	for _, r := range results {
 		unconfirmed(t, r)
 	}
@@ -118,9 +126,11 @@ func TestBlockedWorker(t *testing.T) {
 			break
 		}
 	}
+
 	if err := harness.Receive(t, ended); err == nil || err.Code != amqp.ResourceError {
 		t.Errorf("closed with %v", err)
 	}
+
 	empty()
 	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 	wait.Equal(t, "the worker's deliveries are requeued", 10, func() int {
@@ -139,6 +149,7 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	harness.Declare(t, p.ch, "q")
 	confirmed(t, p.publish(t, "q", []byte("m")))
 	empty := fill(t, dir, 20<<20)
+
 	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	got := make(chan string, 1)
 	c := b.DialMQTT(t, "drainer")
@@ -151,6 +162,7 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	if m := harness.Receive(t, got); m != "m" {
 		t.Errorf("got message %q, want %q", m, "m")
 	}
+
 	empty()
 	wait.Equal(t, "the session is stored", http.StatusOK, func() int {
 		return b.API().Status(t, http.MethodGet, "mqtt/sessions/%2F/drainer")
@@ -191,6 +203,7 @@ func TestAMQP10WorkerSettlesWhileItsPublishesWait(t *testing.T) {
 		_, err = results.SendWithReceipt(ctx, amqp10.NewMessage([]byte("result")), nil)
 		harness.Must(t, errors.Join(err, jobs.AcceptMessage(ctx, job)))
 	}
+
 	if got := depth("out"); got != 0 {
 		t.Errorf("results stored during the alarm: got %d, want 0", got)
 	}

@@ -79,6 +79,7 @@ func (n *faulty) end(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
+
 	// A node that has failed cannot close its log in order.
 	for _, s := range n.servers {
 		_ = s.Shutdown(ctx)

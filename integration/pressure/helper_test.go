@@ -89,6 +89,7 @@ func dialV5(t *testing.T, at harness.Addresses) *paho.Client {
 	conn, err := net.Dial("tcp", at.MQTT)
 	harness.Must(t, err)
 	c := paho.NewClient(paho.ClientConfig{Conn: conn, PacketTimeout: time.Minute})
+
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	_, err = c.Connect(ctx, &paho.Connect{ClientID: harness.Name("v5"), CleanStart: true, KeepAlive: 60})
@@ -114,6 +115,7 @@ func publishV5(t *testing.T, c *paho.Client, topic string, qos byte) byte {
 func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
 	c := at.DialMQTT(t, harness.Name("v4"))
+
 	tok := c.Publish(topic, 1, false, "m")
 	wait.For(t, "the end of the MQTT 3.1.1 connection", func() bool { return !c.IsConnectionOpen() })
 	select {

@@ -22,11 +22,13 @@ func amqp10Attacks() (list []attack) {
 		}
 		return frame(b, 0, wire.KindAttach, name, handle, receives, nil, nil, source, target, nil, nil, uint32(0))
 	}
+
 	transfer := func(b []byte, handle, id uint32, more bool, payload []byte) []byte {
 		b, start := wire.BeginFrame(b, wire.FrameAMQP, 0)
 		t := wire.Transfer{Handle: handle, DeliveryID: wire.Optional{Value: id, Set: true}, More: more}
 		return wire.EndFrame(append(t.Append(b), payload...), start)
 	}
+
 	credit := func(b []byte, handle uint32) []byte {
 		return frame(b, 0, wire.KindFlow, uint32(0), uint32(1<<30), uint32(0), uint32(1<<30), handle, uint32(0), uint32(1<<30))
 	}

@@ -154,6 +154,7 @@ func (a *attacker) sendAMQP(id amqpwire.ID, known map[string]any) {
 			b = amqpwire.AppendContent(b, 1, &amqpwire.Properties{}, make([]byte, largeArgument), 131072)
 		}
 	}
+
 	b = amqpwire.AppendMethod(b, 2, &amqpwire.ChannelOpen{})
 	a.exchange(a.at.AMQP, b, func(r io.Reader) {
 		for frames := amqpwire.NewFrameReader(r, 131072); ; {
@@ -192,6 +193,7 @@ func kafkaAttacks(t *testing.T, at harness.Addresses) (list []attack) {
 		"Generation":                           -1,
 		"MaxBytes":                             1 << 30,
 	}
+
 	for _, api := range versions.ApiKeys {
 		list = append(list, attack{"Kafka " + kmsg.NameForKey(api.ApiKey), func(a *attacker) {
 			a.sendKafka(api.ApiKey, api.MinVersion+int16(a.rand.IntN(int(api.MaxVersion-api.MinVersion)+1)), known)
@@ -206,12 +208,14 @@ func (a *attacker) sendKafka(key, version int16, known map[string]any) {
 		&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00noisy:noisy\x00pw")},
 		&kmsg.MetadataRequest{Version: 1, Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}},
 	}
+
 	for range burst {
 		req := kmsg.RequestForKey(key)
 		a.fill(reflect.ValueOf(req).Elem(), known)
 		req.SetVersion(min(version, req.MaxVersion()))
 		requests = append(requests, req)
 	}
+
 	var b []byte
 	for i, req := range requests {
 		b = append(b, kmsg.NewRequestFormatter(kmsg.FormatterClientID("noisy")).AppendRequest(nil, req, int32(i))...)
@@ -250,6 +254,7 @@ func (a *attacker) sendMQTT(packet byte) {
 			Payload: make([]byte, 60_000),
 		},
 	}
+
 	b := connect.Append(nil)
 	for id := uint16(1); id <= burst; id++ {
 		switch packet {

@@ -71,6 +71,7 @@ func (v *victim) serveQuietTenant(after string) {
 		_, reason := v.at.API().Call(t, "GET", "health/checks/alarms", nil)
 		t.Fatalf("after %s: got %s, want no alarm", after, reason)
 	}
+
 	conn, ch := v.at.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	queue := harness.Name("quiet")
@@ -96,6 +97,7 @@ func (v *victim) run() {
 	v.recreate()
 	attacks := slices.Concat(amqpAttacks(), amqp10Attacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks())
 	a.rand.Shuffle(len(attacks), func(i, j int) { attacks[i], attacks[j] = attacks[j], attacks[i] })
+
 	// The last one leaves durable objects for the restart.
 	attacks = append(attacks, attacks[slices.IndexFunc(attacks, func(x attack) bool {
 		return x.name == "AMQP exchange.declare"
@@ -111,6 +113,7 @@ func (v *victim) run() {
 			grows = nextHeld > held+256<<10 || nextResident > resident+2<<20
 			held, resident = nextHeld, nextResident
 		}
+
 		if held > 4<<20 {
 			t.Logf("%s: %d MiB are charged and %d MiB resident", attack.name, held>>20, resident>>20)
 		}
@@ -118,9 +121,11 @@ func (v *victim) run() {
 		a.hangUp()
 		v.awaitRelease(attack.name)
 	}
+
 	v.restart()
 	// Replaying the log can take more memory than serving did.
 	wait.For(t, "no alarm after the restart", func() bool { return !alarmed(t, v.at) })
+
 	v.serveQuietTenant("a restart")
 	v.resident("a restart")
 }
@@ -131,10 +136,12 @@ func TestHostileTenant(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := harness.Start(t, "--memory-limit", fmt.Sprint(hostileLimit))
+
 			restart := func() {
 				b.Kill()
 				b.Run()
 			}
+
 			v := victim{
 				t:         t,
 				at:        b.Addresses,
@@ -159,6 +166,7 @@ func TestHostileTenantInACluster(t *testing.T) {
 				Guest: true,
 				Args:  []string{"--memory-limit", fmt.Sprint(hostileLimit)},
 			})
+
 			v := victim{t: t, at: c.Nodes[0].Addresses, quota: quota, least: 200 * time.Millisecond, most: 20 * time.Second}
 			for _, n := range c.Nodes {
 				v.processes = append(v.processes, &n.Process)
@@ -187,6 +195,7 @@ func TestMemoryQuotaRefusesObjectsButNotDeletions(t *testing.T) {
 		return ch.ExchangeDeclare(fmt.Sprint("x", i), "direct", true, false, false, false,
 			amqp.Table{"note": strings.Repeat("n", largeArgument)})
 	}
+
 	var err error
 	for i := 0; err == nil && i < 20; i++ {
 		err = declare(ch, i)

@@ -50,6 +50,7 @@ func TestMemoryAlarm(t *testing.T) {
 			}
 		}
 	}
+
 	if len(sent) == most {
 		t.Fatal("no alarm")
 	}
@@ -59,10 +60,12 @@ func TestMemoryAlarm(t *testing.T) {
 	if used := resident(t, b.PID()); used > 2*limit {
 		t.Errorf("%d MiB are resident, the limit is %d MiB", used>>20, limit>>20)
 	}
+
 	held := p.publish(t, "flood", []byte("held"))
 	if code := publishV5(t, v5, "a/b", 1); code != 0x97 {
 		t.Errorf("PUBACK %#x, want 0x97", code)
 	}
+
 	refusedV4(t, b.Addresses, "a/b")
 	refusedKafka(t, b.Addresses, "log")
 	patient := retryingKafka(t, b.Addresses, "log")
@@ -76,6 +79,7 @@ func TestMemoryAlarm(t *testing.T) {
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
+
 	confirmed(t, held)
 	harness.Must(t, harness.Receive(t, patient))
 	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })

@@ -77,10 +77,12 @@ func TestIdleExclusiveSubscriberDoesNotFailPublisher(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
 	conn, ch := b.DialAMQP(t)
+
 	nonDurable(t, ch, "idle", true, nil)
 	harness.Must(t, ch.QueueBind("idle", "", "amq.fanout", false, nil))
 	publishMiB(t, newProducer(t, b.Addresses), "amq.fanout", "", 80)
 	awaitScratch(t, b.Dir, true)
+
 	harness.Must(t, conn.Close())
 	awaitScratch(t, b.Dir, false)
 }
@@ -89,11 +91,13 @@ func TestNonDurableBacklogsLeaveRoomForReplies(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
 	p := newProducer(t, b.Addresses)
+
 	nonDurable(t, p.ch, "reply", true, nil)
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
 		nonDurable(t, p.ch, name, false, nil)
 		publishMiB(t, p, "", name, 60)
 	}
+
 	publishMiB(t, p, "", "reply", 1)
 	consumeMiB(t, p.ch, "reply", 1)
 
@@ -106,6 +110,7 @@ func TestNonDurableBacklogsLeaveRoomForReplies(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, client.Publish("", "requests", false, false, amqp.Publishing{ReplyTo: "amq.rabbitmq.reply-to"}))
 	confirmed(t, p.publish(t, harness.Receive(t, requests).ReplyTo, []byte("direct")))
+
 	if got := harness.Receive(t, replies).Body; string(got) != "direct" {
 		t.Errorf("direct reply = %q, want %q", got, "direct")
 	}
@@ -116,6 +121,7 @@ func TestSettledMessagesDoNotFillNonDurableQueue(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--memory-volatile", "4MiB")
 	p := newProducer(t, b.Addresses)
+
 	nonDurable(t, p.ch, "work", false, nil)
 	from, err := p.ch.Consume("work", "", false, false, false, false, nil)
 	harness.Must(t, err)
@@ -125,6 +131,7 @@ func TestSettledMessagesDoNotFillNonDurableQueue(t *testing.T) {
 		publishMiB(t, p, "", "work", 1)
 		drain(t, from, 1)
 	}
+
 	harness.Must(t, held.Ack(false))
 	awaitScratch(t, b.Dir, false)
 }
@@ -133,12 +140,14 @@ func TestDeadLettersFillNonDurableQueue(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--memory-volatile", "4MiB")
 	p := newProducer(t, b.Addresses)
+
 	nonDurable(t, p.ch, "dead", false, nil)
 	nonDurable(t, p.ch, "short", false, amqp.Table{
 		"x-max-length":              10,
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": "dead",
 	})
+
 	publishMiB(t, p, "", "short", 30)
 	consumeMiB(t, p.ch, "dead", 20)
 }
@@ -146,15 +155,18 @@ func TestDeadLettersFillNonDurableQueue(t *testing.T) {
 func TestScratchFilesDoNotOutliveTheProcess(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--memory-volatile", "4MiB")
+
 	backlog := func() {
 		p := newProducer(t, b.Addresses)
 		nonDurable(t, p.ch, "backlog", false, nil)
 		publishMiB(t, p, "", "backlog", 20)
 		awaitScratch(t, b.Dir, true)
 	}
+
 	backlog()
 	backup := filepath.Join(t.TempDir(), "backup")
 	harness.ExpectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", backup})
+
 	harness.Must(t, filepath.WalkDir(backup, func(name string, _ fs.DirEntry, err error) error {
 		if filepath.Ext(name) == ".seg" {
 			t.Errorf("the backup contains %s, want no messages", name)
@@ -167,6 +179,7 @@ func TestScratchFilesDoNotOutliveTheProcess(t *testing.T) {
 	if files := scratchFiles(t, b.Dir); len(files) > 0 {
 		t.Errorf("scratch files after a crash and a start: %v, want none", files)
 	}
+
 	backlog()
 	b.Stop()
 	if files := scratchFiles(t, b.Dir); len(files) > 0 {
@@ -178,6 +191,7 @@ func TestNonDurableBacklogRaisesDiskAlarm(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--data", smallVolume(t, "300m"), "--disk-low", "64MiB", "--memory-volatile", "8MiB")
 	p := newProducer(t, b.Addresses)
+
 	nonDurable(t, p.ch, "backlog", false, nil)
 	_, ch := b.DialAMQP(t)
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
@@ -188,6 +202,7 @@ func TestNonDurableBacklogRaisesDiskAlarm(t *testing.T) {
 		if sent == 300 {
 			t.Fatal("no alarm after 300 MiB")
 		}
+
 		binary.BigEndian.PutUint32(body, uint32(sent))
 		last = p.publish(t, "backlog", body)
 		select {
@@ -200,6 +215,7 @@ func TestNonDurableBacklogRaisesDiskAlarm(t *testing.T) {
 			}
 		}
 	}
+
 	consumeMiB(t, ch, "backlog", sent) // the last one is stored when the alarm has ended
 	confirmed(t, last)
 }

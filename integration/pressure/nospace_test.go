@@ -53,6 +53,7 @@ func TestNoSpace(t *testing.T) {
 func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.DeferredConfirmation) {
 	const backlog = 300
 	p := newProducer(t, n.at)
+
 	for _, q := range []string{"drained", "purged", "dropped", "flood"} {
 		harness.Declare(t, p.ch, q)
 	}
@@ -71,12 +72,14 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
+
 	held := p.publish(t, "purged", []byte("held"))
 	for qos := byte(1); qos <= 2; qos++ {
 		if code := publishV5(t, v5, "log", qos); code != 0x97 {
 			t.Errorf("MQTT 5, QoS %d: %#x", qos, code)
 		}
 	}
+
 	refusedV4(t, n.at, "log")
 	refusedKafka(t, n.at, "log")
 	patient := retryingKafka(t, n.at, "log")
@@ -89,10 +92,12 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
+
 	harness.Must(t, harness.Receive(t, patient))
 	if code := publishV5(t, v5, "log", 1); code >= 0x80 {
 		t.Errorf("MQTT 5 after the alarm: %#x", code)
 	}
+
 	for _, c := range all {
 		confirmed(t, c) // those that waited are stored now
 	}
@@ -110,6 +115,7 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 		if time.Now().After(end) {
 			t.Fatalf("no alarm after %d messages", len(all))
 		}
+
 		body := make([]byte, 256<<10)
 		binary.BigEndian.PutUint64(body, uint64(len(all)))
 		all = append(all, p.publish(t, "flood", body))
@@ -132,6 +138,7 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 func drainAll(t *testing.T, at harness.Addresses, backlog int) *amqp091.Channel {
 	t.Helper()
 	_, ch := at.DialAMQP(t)
+
 	harness.Must(t, ch.Qos(100, 0, false))
 	from, err := ch.Consume("drained", "", false, false, false, false, nil)
 	harness.Must(t, err)
@@ -139,6 +146,7 @@ func drainAll(t *testing.T, at harness.Addresses, backlog int) *amqp091.Channel 
 	if n, err := ch.QueuePurge("purged", false); err != nil || n != 1 {
 		t.Errorf("purge = %d, %v; want 1", n, err)
 	}
+
 	if _, err := ch.QueueDelete("dropped", false, false, false); err != nil {
 		t.Error(err)
 	}
@@ -154,6 +162,7 @@ func drainAll(t *testing.T, at harness.Addresses, backlog int) *amqp091.Channel 
 func bodies(t *testing.T, at harness.Addresses, queue string) map[uint64]int {
 	t.Helper()
 	_, ch := at.DialAMQP(t)
+
 	found := make(map[uint64]int)
 	for {
 		d, ok, err := ch.Get(queue, true)

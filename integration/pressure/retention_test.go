@@ -20,6 +20,7 @@ func TestRetentionIsAContract(t *testing.T) {
 	b := harness.Start(t, "--data", smallVolume(t, "400m"), "--retention-budget", "1MiB")
 	kafka := b.DialKafka(t)
 	admin := kadm.NewClient(kafka)
+
 	kept := []string{"stream", "age", "bytes"}
 	for topic, configs := range map[string]map[string]*string{
 		"forever":   {"retention.ms": kadm.StringPtr("-1")},
@@ -31,6 +32,7 @@ func TestRetentionIsAContract(t *testing.T) {
 		harness.Must(t, kafka.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: []byte("m")}).FirstErr())
 		kept = append(kept, topic)
 	}
+
 	p, body := newProducer(t, b.Addresses), make([]byte, 2<<20)
 	harness.Must(t, p.ch.Qos(1, 0, false))
 	for queue, args := range map[string]amqp.Table{
@@ -50,6 +52,7 @@ func TestRetentionIsAContract(t *testing.T) {
 		harness.Must(t, err)
 		drain(t, from, 1)
 	}
+
 	harness.Must(t, p.ch.Close())
 	b.Stop()
 	b.Run()
@@ -67,12 +70,14 @@ func TestRetentionIsAContract(t *testing.T) {
 			blocked = true
 		}
 	}
+
 	start := func(topic string) int64 {
 		offsets, err := admin.ListStartOffsets(t.Context(), topic)
 		harness.Must(t, err)
 		harness.Must(t, offsets.Error())
 		return offsets[topic][0].Offset
 	}
+
 	wait.Equal(t, "eviction of the default history", 1, func() int64 { return start("default") })
 	for _, topic := range kept {
 		if got := start(topic); got != 0 {

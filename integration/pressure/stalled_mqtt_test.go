@@ -43,6 +43,7 @@ func (d *stalledSubscribers) subscribe(ctx context.Context, id, filter string, r
 				return pausableConn{nc, &d.gate}, err
 			})
 		})
+
 		if err != nil {
 			continue // the gate may be shut
 		}
@@ -84,6 +85,7 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	body := bytes.Repeat([]byte{7}, size)
 	publisher := b.DialMQTT(t, "publisher")
+
 	for i := range 4 {
 		harness.WaitToken(t, publisher.Publish(fmt.Sprint("kept/", i), 1, true, body))
 	}
@@ -96,6 +98,7 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 		ready.Add(1)
 		d.ends.Go(func() { d.subscribe(ctx, fmt.Sprint("c", i), []string{"$queue/large", "live"}[i%2], ready.Done) })
 	}
+
 	ready.Wait()
 	d.gate.Lock()
 	shut := true
@@ -104,6 +107,7 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 			d.gate.Unlock()
 		}
 	}()
+
 	for i := range clients { // they do not read from the start
 		c, err := net.Dial("tcp", b.MQTT)
 		harness.Must(t, err)
@@ -123,11 +127,13 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 		}
 		peak = max(peak, resident(t, b.PID()))
 	}
+
 	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
 	t.Logf("peak RSS with stalled subscribers: %d MiB", peak>>20)
 	if peak > bound {
 		t.Errorf("%d MiB are resident while %d clients do not read", peak>>20, 3*clients)
 	}
+
 	d.gate.Unlock()
 	shut = false
 	begin := time.Now()

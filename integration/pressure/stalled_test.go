@@ -63,6 +63,7 @@ func (s *stalledConsumers) once(ctx context.Context, ready func()) error {
 			return pausableConn{nc, &s.gate}, err
 		},
 	})
+
 	if err != nil {
 		return err
 	}
@@ -130,11 +131,13 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", "large", amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent})
 		peak = max(peak, resident(t, b.PID()))
 	}
+
 	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
 	t.Logf("peak RSS with stalled consumers: %d MiB; %d disconnected", peak>>20, s.cut.Load())
 	if peak > bound {
 		t.Errorf("%d MiB are resident while %d consumers do not read", peak>>20, clients)
 	}
+
 	s.gate.Unlock()
 	shut = false
 	begin := time.Now()
@@ -150,6 +153,7 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 func smallOnes(t *testing.T, b *harness.Broker) (peak int64) {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
+
 	harness.Must(t, ch.Confirm(false))
 	from, err := ch.Consume("small", "", false, false, false, false, nil)
 	harness.Must(t, err)

@@ -30,6 +30,7 @@ func untilRefused(t *testing.T, name string, running *sync.WaitGroup, publish fu
 		if late {
 			t.Errorf("%s: no answer and no disconnect within %v", name, answerTimeout)
 		}
+
 		if err != nil {
 			return
 		}
@@ -46,10 +47,12 @@ func TestDisksFillAtOnce(t *testing.T) {
 		Guest:      true,
 		Args:       []string{"--disk-low", "48MiB"},
 	})
+
 	for _, n := range c.Nodes {
 		harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 		onSmallVolume(t, n, "200m")
 	}
+
 	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 	harness.Declare(t, newProducer(t, c.Nodes[0].Addresses).ch, "log")
 	var running, refused sync.WaitGroup
@@ -69,12 +72,14 @@ func TestDisksFillAtOnce(t *testing.T) {
 							case <-ctx.Done():
 							}
 						}()
+
 						resp, err := v5.Publish(ctx, &paho.Publish{
 							Topic:   "log",
 							QoS:     m.QoS,
 							Retain:  m.Retain,
 							Payload: []byte("m"),
 						})
+
 						if err == nil && resp.ReasonCode >= 0x80 {
 							err = fmt.Errorf("reason code %#x", resp.ReasonCode)
 						}
@@ -82,8 +87,10 @@ func TestDisksFillAtOnce(t *testing.T) {
 					})
 			})
 		}
+
 		kafka := n.DialKafka(t, kgo.DefaultProduceTopic("log"), kgo.RecordRetries(0),
 			kgo.DisableIdempotentWrite(), kgo.ProduceRequestTimeout(2*answerTimeout))
+
 		running.Add(1)
 		refused.Go(func() {
 			untilRefused(t, fmt.Sprint("Kafka on node ", n.ID), &running, func(ctx context.Context) error {
@@ -91,6 +98,7 @@ func TestDisksFillAtOnce(t *testing.T) {
 			})
 		})
 	}
+
 	running.Wait()
 	for _, n := range c.Nodes {
 		fill(t, n.Dir, 1<<20)

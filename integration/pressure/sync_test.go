@@ -30,6 +30,7 @@ func TestSyncFails(t *testing.T) {
 	n, end := openFaulty(t, dir, 0)
 	conn, ch, _, err := n.at.OpenAMQP()
 	harness.Must(t, err)
+
 	ended := conn.NotifyClose(make(chan *amqp091.Error, 1))
 	p := &producer{ch: ch}
 	harness.Must(t, ch.Confirm(false))
@@ -37,6 +38,7 @@ func TestSyncFails(t *testing.T) {
 	confirmed(t, p.publish(t, "q", []byte("before")))
 	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Err: syscall.EIO})
 	lost := p.publish(t, "q", []byte("lost"))
+
 	if e := harness.Receive(t, ended); e == nil || e.Code != amqp091.InternalError {
 		t.Errorf("closed with %v, want 541", e)
 	}
@@ -63,6 +65,7 @@ func TestSlowSync(t *testing.T) {
 	n, end := openFaulty(t, t.TempDir(), 0)
 	defer end()
 	conn, ch := n.at.DialAMQP(t)
+
 	ended := conn.NotifyClose(make(chan *amqp091.Error, 1))
 	p := &producer{ch: ch}
 	harness.Must(t, ch.Confirm(false))
@@ -77,9 +80,11 @@ func TestSlowSync(t *testing.T) {
 	for _, c := range all {
 		confirmed(t, c)
 	}
+
 	if took := time.Since(begin); took < delay {
 		t.Errorf("confirmed after %v", took)
 	}
+
 	n.fault.Clear()
 	select {
 	case e := <-ended:
@@ -167,6 +172,7 @@ func TestWaitingPublishEndsWithItsConnection(t *testing.T) {
 			<-resumed
 		},
 	})
+
 	image := camera.Publish("q", 1, false, make([]byte, 3*size))
 	harness.Receive(t, stalled)
 
@@ -179,9 +185,11 @@ func TestWaitingPublishEndsWithItsConnection(t *testing.T) {
 		}
 		successor <- err
 	}()
+
 	if !old.WaitTimeout(harness.Timeout) || old.Error() == nil {
 		t.Fatalf("publish of the old connection: got the error %v, want that the connection was lost", old.Error())
 	}
+
 	resume()
 	harness.WaitToken(t, image)
 	harness.Must(t, harness.Receive(t, successor))
@@ -198,6 +206,7 @@ func TestQoS0DoesNotWaitForTheCommitsOfOthers(t *testing.T) {
 	n, end := openFaultyWith(t, t.TempDir(), store.Limits{})
 	defer end()
 	_, ch := n.at.DialAMQP(t)
+
 	harness.Declare(t, ch, "q", "q")
 	camera, sensor := n.at.DialMQTT(t, "camera"), n.at.DialMQTT(t, "sensor")
 	dashboard := n.at.DialMQTT(t, "dashboard", func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
@@ -213,6 +222,7 @@ func TestQoS0DoesNotWaitForTheCommitsOfOthers(t *testing.T) {
 		sum, _ := harness.SumSeries(page.Body.String(), "trivium_inbox_stored_total")
 		return sum
 	}
+
 	wait.For(t, "a reading is delivered from memory", func() bool {
 		before := stored()
 		sensor.Publish("sensors/1", 0, false, "21.5")
@@ -231,6 +241,7 @@ func TestQoS0DoesNotWaitForTheCommitsOfOthers(t *testing.T) {
 			<-resumed
 		},
 	})
+
 	camera.Publish("q", 1, false, "image")
 	harness.Receive(t, stalled)
 

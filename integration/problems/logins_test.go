@@ -55,6 +55,7 @@ var loginOnce = map[string]func(ctx context.Context, at harness.Addresses, tenan
 				dialed = true
 				return net.Dial(network, address)
 			}))
+
 		if err != nil {
 			return err
 		}
@@ -73,6 +74,7 @@ func TestRefusedLoginCountsOnceAndForTheSameReasonInEveryProtocol(t *testing.T) 
 		t.Run(c.cause, func(t *testing.T) {
 			t.Parallel()
 			b := harness.StartAlone(t)
+
 			api := b.API()
 			api.Must(t, "POST", "definitions", `{
 				"vhosts": [{"name": "open"}, {"name": "closed"}, {"name": "full"}],
@@ -129,6 +131,7 @@ func TestLoginIsNotCheckedAfterItsClientHasGivenUp(t *testing.T) {
 		conn, err := net.Dial("tcp", b.MQTT)
 		harness.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
+
 		request := wiretest.ConnectRequest{
 			Version:     wire.V311,
 			Clean:       true,
@@ -137,6 +140,7 @@ func TestLoginIsNotCheckedAfterItsClientHasGivenUp(t *testing.T) {
 			HasPassword: true,
 			Password:    []byte(password),
 		}
+
 		_, err = conn.Write(request.Append(nil))
 		harness.Must(t, err)
 		return conn
@@ -147,6 +151,7 @@ func TestLoginIsNotCheckedAfterItsClientHasGivenUp(t *testing.T) {
 		connect(password)
 		harness.Receive(t, checked)
 	}
+
 	gone, publisher := connect("gone"), connect("publisher")
 	wait.Equal(t, "waiting logins", 2, func() float64 {
 		waiting, _ := harness.SumSeries(b.API().Must(t, "GET", "/metrics", nil), "trivium_logins_waiting")

@@ -87,6 +87,7 @@ func TestOrphanedBindingCarriesTheSameAfterAnImportAndBesideANamesake(t *testing
 		"bindings": []object{{"vhost": "/", "source": "amq.fanout", "destination": "team", "destination_type": "queue"}},
 	}
 	b.API().Must(t, http.MethodPost, "definitions", unowned)
+
 	if found := await(t, b.API(), "binding", "warning",
 		"the deleted user 'ann'"); !strings.Contains(found.Advice, "binding create") {
 		t.Errorf("the advice: got %q, want the command that takes the binding over", found.Advice)
@@ -98,6 +99,7 @@ func TestOrphanedBindingCarriesTheSameAfterAnImportAndBesideANamesake(t *testing
 		imported.API().Must(t, http.MethodPost, "definitions", export)
 		brokers = append(brokers, imported)
 	}
+
 	for _, b := range brokers {
 		run(t, b.Addresses, "rule deny * read mqtt site/b/#")
 		wantRouted(t, b, "amq.topic", "site.a.1", true)
@@ -162,10 +164,12 @@ func TestRouteAndShovelWaitForADenialBehindTheirExchange(t *testing.T) {
 		t.Run(denied, func(t *testing.T) {
 			t.Parallel()
 			b := startWithTeam(t)
+
 			run(t, b.Addresses, "exchange declare hr --type fanout", "binding create hr team",
 				"exchange declare front --type fanout", "binding create front hr --to-exchange", "topic create events",
 				"route set copy events k --exchange front --run-as ann",
 				"shovel set relay src-exchange=amq.fanout dest-exchange=front --run-as ann", "rule deny ann write "+denied)
+
 			wait.For(t, "the shovel to bind its queue", func() bool { return isRouted(t, b.API(), "amq.fanout", "k") })
 			wantRouted(t, b, "amq.default", "events", true)
 			for _, path := range []string{"routes", "shovels"} {

@@ -58,6 +58,7 @@ func TestObjectsOutliveTheirAdministratorAndKeepItsDenials(t *testing.T) {
 	if out := run(t, b.Addresses, "user delete boss"); strings.Count(out, "goes on") != 3 {
 		t.Errorf("user delete: got %q, want three objects that go on", out)
 	}
+
 	run(t, b.Addresses, "role delete all")
 	b.Stop()
 	b.Run()
@@ -71,12 +72,14 @@ func TestObjectsOutliveTheirAdministratorAndKeepItsDenials(t *testing.T) {
 func TestUserWhoChangesAnObjectBecomesItsOwner(t *testing.T) {
 	const asApp = " --user app --password secret"
 	b := startWithObjectsOfBoss(t)
+
 	run(t, b.Addresses, "user add app secret --tags policymaker", "permission set app ^$ ^$ ^$")
 	changes := []string{
 		"exchange log amq.topic" + asApp,
 		"route set to-devices commands dev/cmd" + asApp,
 		"shovel set relay src-queue=in dest-queue=commands" + asApp,
 	}
+
 	for _, line := range changes {
 		if out, code := trivium(t, b.Addresses, strings.Fields(line)...); code != 1 {
 			t.Errorf("%s without permissions: got exit code %d and %q, want a refusal", line, code, out)
@@ -106,6 +109,7 @@ func TestRemoteShovelStopsWithItsOwner(t *testing.T) {
 	if out := run(t, b.Addresses, "user delete boss"); strings.Count(out, "stops") != 2 {
 		t.Errorf("user delete: got %q, want two shovels that stop", out)
 	}
+
 	_, ch := remote.DialAMQP(t)
 	harness.Must(t, ch.Publish("", "a", false, false, amqp.Publishing{}))
 	await(t, b.API(), "shovel", "error", "'outbound'")
@@ -141,6 +145,7 @@ func TestObjectsOfAnAdministratorStopWithItsPermissions(t *testing.T) {
 			t.Errorf("%s: got %q, want three objects that stop", line, out)
 		}
 	}
+
 	if out := run(t, b.Addresses, "rule deny boss read queue in --dry-run"); strings.Count(out, "stops") != 1 ||
 		!strings.Contains(out, "relay") {
 		t.Errorf("a denial of the shovel's source: got %q, want only the shovel to stop", out)
@@ -190,6 +195,7 @@ func TestBindingThatItsAuthorMayNotReadIsCountedAndListed(t *testing.T) {
 	if out := run(t, b.Addresses, "rule deny app mqtt --others"); !strings.Contains(out, "sensors/# -> readings") {
 		t.Errorf("the denial: got %q, want it to list the binding", out)
 	}
+
 	publish()
 	wait.Equal(t, "the skipped binding to be counted", 1, func() int { return b.Discards(t)["owner_denied"] })
 	wait.Contains(t, "the problems", "readings", func() string { return b.API().Must(t, http.MethodGet, "problems", nil) })

@@ -47,6 +47,7 @@ func TestQueueThatPassesOverItsDeadLetterExchangeIsAWarning(t *testing.T) {
 		want) {
 		t.Errorf("policy set: got %q, want %q", out, want)
 	}
+
 	got := b.API().Must(t, "GET", "queues/%2F/emails?columns=effective_policy_definition", nil)
 	if strings.Contains(got, "delivery-limit") {
 		t.Errorf("the effective policy: got %s, want no delivery-limit", got)

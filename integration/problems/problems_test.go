@@ -103,6 +103,7 @@ func TestAlarm(t *testing.T) {
 		t.Errorf("without the monitoring tag: got %+v, want no details", p)
 	}
 	wantStatus(t, b.Addresses, 1, "disk alarm")
+
 	run(t, b.Addresses, "health")
 	if out := run(t, b.Addresses, "node list"); !regexp.MustCompile(`true +false\s*$`).MatchString(out) {
 		t.Errorf("node list: got %q, want a disk alarm and no memory alarm", out)
@@ -118,6 +119,7 @@ func TestAlarm(t *testing.T) {
 		if got := string(text[:n]); !strings.Contains(got, "blocked") {
 			t.Errorf("pub over %s: got %q, want it to say that it is blocked", protocol, got)
 		}
+
 		_ = pub.Process.Kill()
 		_ = pub.Wait()
 	}
@@ -152,6 +154,7 @@ func TestMissingNodesAndReplicas(t *testing.T) {
 	await(t, api, "missing_node", "error", "Node 2")
 	await(t, api, "missing_node", "error", "Not checked")
 	await(t, api, "missing_replica", "error", "node 2")
+
 	c.Nodes[2].Kill()
 	await(t, api, "no_quorum", "error", "the catalog")
 	await(t, api, "not_ready", "error", "majority")
@@ -168,6 +171,7 @@ func TestBlockedLogRouteAndShovel(t *testing.T) {
 		"exchange log events --run-as app", "route set to-devices commands dev/{key} --run-as app",
 		"shovel set relay src-queue=in dest-queue=out --run-as app",
 		"permission set app ^$ ^$ ^$")
+
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	for _, name := range []string{"commands", "in"} {
@@ -200,6 +204,7 @@ func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 		"user add d1 secret", "rule allow d1 write mqtt temperature",
 		"tenant add shop", "user add own secret --tags management", "permission set own .* .* .*",
 		"user add other secret --tags management", "permission set other .* .* .* -t shop")
+
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "logged", "misspelt", amqp.Publishing{})

@@ -125,6 +125,7 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 		}
 		return list
 	}
+
 	unnamed := func() (names []string) {
 		list := checkedList()
 		for _, app := range failingApplications {
@@ -134,6 +135,7 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 		}
 		return names
 	}
+
 	wait.Value(wait.Within(t, 2*wait.Timeout), "a warning for each failing application", unnamed, func(names []string) bool {
 		return len(names) == 0
 	})
@@ -143,6 +145,7 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 	if own := api.As("own", "secret").Must(t, http.MethodGet, "problems", nil); strings.Contains(own, "twins") {
 		t.Errorf("without the monitoring tag: got %s, want no client ID", own)
 	}
+
 	for _, p := range problemsAt(t, api.As("other", "secret"))() {
 		if p.VHost != "" {
 			t.Errorf("for the user of another tenant: got %+v, want no problem of a tenant", p)
@@ -156,6 +159,7 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 			run(t, at, app.cure)
 		}
 	}
+
 	wait.Value(wait.Within(t, clearTime), "the warnings to clear", checkedList, func(list []problem) bool {
 		return !slices.ContainsFunc(list, func(p problem) bool {
 			return slices.Contains([]string{"no_progress", "shared_client_id", "shovel", "route"}, p.Kind)
@@ -172,6 +176,7 @@ func TestAcknowledgementPauseOrPurgeEndsTheWarningOfAQueueAtOnce(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	names := []string{"acknowledged", "paused", "purged"}
 	for _, name := range names {
 		site{Addresses: b.Addresses, t: t, name: name}.fillQueue(nil)
@@ -461,6 +466,7 @@ func loseTheMembership(s site) func(context.Context) {
 			join.MemberID = joined.MemberID
 			joined, err = join.RequestWith(ctx, client)
 		}
+
 		if err != nil {
 			return
 		}
@@ -470,6 +476,7 @@ func loseTheMembership(s site) func(context.Context) {
 			Generation: joined.Generation,
 			MemberID:   joined.MemberID,
 		}).RequestWith(ctx, client)
+
 		_, _ = (&kmsg.LeaveGroupRequest{
 			Group:   s.name,
 			Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}},

@@ -37,6 +37,7 @@ func TestCostInALargeCluster(t *testing.T) {
 			return err
 		})
 	}
+
 	for i := range *sessionCount {
 		work.Go(func() error { return leaveSession(c.Nodes[i%3].Addresses, fmt.Sprint("d", i)) })
 	}

@@ -19,6 +19,7 @@ func TestQuickStarts(t *testing.T) {
 		text, err := os.ReadFile("../../" + page)
 		harness.Must(t, err)
 		b, got := harness.Start(t), ""
+
 		servers := map[string]string{"amqp": b.AMQP, "mqtt": b.MQTT, "kafka": b.Kafka}
 		for _, m := range regexp.MustCompile(`(?m)^    bin/trivium (.+ .+)$`).FindAllStringSubmatch(string(text), -1) {
 			args := strings.Fields(strings.ReplaceAll(m[1], "'", ""))
@@ -29,6 +30,7 @@ func TestQuickStarts(t *testing.T) {
 			}
 			got += regexp.MustCompile(`subscribed to .*\n`).ReplaceAllString(harness.ExpectOutput(t, 0, args), "")
 		}
+
 		if got != want {
 			t.Errorf("%s: got output %q, want %q", page, got, want)
 		}

@@ -52,9 +52,11 @@ func subscribe(t *testing.T, args []string) func() string {
 	stderr, err := cmd.StderrPipe()
 	harness.Must(t, err)
 	harness.Must(t, cmd.Start())
+
 	if line, _ := bufio.NewReader(stderr).ReadString('\n'); !strings.HasPrefix(line, "subscribed to") {
 		t.Fatalf("%v: got %q, want the subscription notice", args, line)
 	}
+
 	return func() string {
 		harness.Must(t, cmd.Wait())
 		return out.String()
@@ -82,6 +84,7 @@ func TestEveryPair(t *testing.T) {
 				"mqtt":   {"$queue/" + name},
 				"kafka":  {name, "--from-beginning"},
 			}[out]
+
 			got := harness.ExpectOutput(t, 0, arguments("sub", out, append(source, "-n", "150", "-o", "json")...))
 			lines := strings.Split(strings.TrimSpace(got), "\n")
 			for i, line := range lines {
@@ -109,12 +112,14 @@ func TestCountLeavesTheRest(t *testing.T) {
 			"mqtt":   {"$queue/" + name},
 			"kafka":  {name, "-g", name + "-group", "--from-beginning"},
 		}[protocol]
+
 		for _, part := range [][2]int{{1, 3}, {4, 133}, {134, 134}} {
 			args := arguments("sub", protocol, append(source, "-n", fmt.Sprint(part[1]-part[0]+1))...)
 			if got, want := harness.ExpectOutput(t, 0, args), numbers(part[0], part[1]); got != want {
 				t.Fatalf("%v: got %q, want %q", args, got, want)
 			}
 		}
+
 		_, ch := shared.DialAMQP(t)
 		d, _, err := ch.Get(name, true)
 		if want := map[bool]string{true: "1", false: "135"}[protocol == "kafka"]; err != nil ||
@@ -131,11 +136,13 @@ func TestLiveSubscriptions(t *testing.T) {
 	manage(t, "queue", "declare", name)
 	manage(t, "binding", "create", "amq.topic", name, "--key", name+".#")
 	harness.ExpectOutput(t, 0, arguments("pub", "amqp", name, "earlier"))
+
 	waits := map[string]func() string{
 		name + ".a hello\n": subscribe(t, arguments("sub", "amqp", name+".*", "-e", "amq.topic", "-n", "1")),
 		name + "/a hello\n": subscribe(t, arguments("sub", "mqtt", name+"/#", "-n", "1", "-q", "2")),
 		name + " hello\n":   subscribe(t, arguments("sub", "kafka", name, "-n", "1")),
 	}
+
 	harness.ExpectOutput(t, 0, arguments("pub", "mqtt", name+"/a", "hello", "-q", "2"))
 	for want, wait := range waits {
 		if got := wait(); got != want {
@@ -148,6 +155,7 @@ func TestTenantsAndTLS(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, ca)
+
 	for _, args := range [][]string{{"tenant", "add", "shop"}, {"queue", "declare", "orders", "-t", "shop"}} {
 		harness.ExpectOutput(t, 0, append(args, "--url", "http://"+b.HTTP))
 	}
@@ -165,6 +173,7 @@ func TestClientCertificateLogsIn(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, ca, "--tls-client-auth", "require")
+
 	api := b.API()
 	api.Must(t, "PUT", "users/device", `{"password":"unused","tags":""}`)
 	api.Must(t, "PUT", "permissions/%2F/device", `{"configure":".*","write":".*","read":".*"}`)

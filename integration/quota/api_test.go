@@ -19,6 +19,7 @@ import (
 func TestUserQuotaPrecedesTheDefaults(t *testing.T) {
 	at := harness.Start(t).Addresses
 	v, elsewhere := newTenant(t, at, object{}), newTenant(t, at, object{})
+
 	v.api().Must(t, "PUT", "quotas", object{"each_user": true, "limits": object{"max-connections": 1}})
 	v.api().Must(t, "PUT", "quotas", object{"vhost": v.name, "each_user": true, "limits": object{"max-connections": 2}})
 	own, exempt := v.newUser(""), v.newUser("")
@@ -59,6 +60,7 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		{VHost: v.name, Name: "max-queues", Limit: 6, Usage: 1},
 		{VHost: v.name, Name: "max-sessions", Limit: 7, Usage: 1},
 	}
+
 	wait.For(t, "the user to see only the tenant's quotas, with their usage", func() bool {
 		return slices.Equal(user.rows("quotas"), want)
 	})
@@ -71,6 +73,7 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 	}); status != http.StatusUnauthorized {
 		t.Errorf("PUT by a policymaker: got %d, want 401", status)
 	}
+
 	for _, body := range []object{
 		{"limits": object{"max-queues": 1}},
 		{"vhost": v.name, "limits": object{"max-message-rate": 0}},
@@ -86,6 +89,7 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 	if strings.Contains(shared.API().Anonymous().Must(t, "GET", "/metrics", nil), v.name) {
 		t.Error("the metrics name a tenant without a login")
 	}
+
 	metrics := shared.API().Must(t, "GET", "/metrics", nil)
 	for _, line := range []string{
 		`trivium_quota_limit{quota="max-queues",vhost="` + v.name + `"} 6`,
@@ -108,6 +112,7 @@ func TestDefinitionsCarryQuotas(t *testing.T) {
 		scope["limits"] = object{"max-byte-rate": 100, "max-connections": 10}
 		v.api().Must(t, "PUT", "quotas", scope)
 	}
+
 	want := v.rows("quotas")
 	var file object
 	v.api().Get(t, "definitions", &file)
@@ -116,6 +121,7 @@ func TestDefinitionsCarryQuotas(t *testing.T) {
 	if text := string(forRabbitMQ); strings.Contains(text, "max-byte-rate") || strings.Contains(text, "max-stored-bytes") {
 		t.Errorf("RabbitMQ's sections have quotas that it refuses: %s", text)
 	}
+
 	v.at = harness.Start(t).Addresses
 	v.api().Must(t, "POST", "definitions", file)
 	if got := v.rows("quotas"); !slices.Equal(got, want) || len(got) != 10 {
@@ -137,6 +143,7 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 	v := newTenant(t, harness.Start(t).Addresses, object{})
 	user := v.newUser("")
 	admin, plain := kadm.NewClient(v.kafka()), kadm.NewClient(user.kafka())
+
 	alter := func(c *kadm.Client, entityType string, name *string, op kadm.AlterClientQuotaOp) error {
 		t.Helper()
 		results, err := c.AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
@@ -146,6 +153,7 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 		harness.Must(t, err)
 		return results[0].Err
 	}
+
 	rate := kadm.AlterClientQuotaOp{Key: "producer_byte_rate", Value: 1 << 20}
 	harness.Must(t, alter(admin, "user", &user.user, rate))
 	harness.Must(t, alter(admin, "user", nil, rate))
@@ -153,9 +161,11 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 		{EachUser: true, Name: "max-byte-rate", Limit: 1 << 20},
 		{User: user.user, Name: "max-byte-rate", Limit: 1 << 20},
 	}
+
 	if got := v.rows("quotas"); len(got) != 2 || !slices.Contains(got, want[0]) || !slices.Contains(got, want[1]) {
 		t.Errorf("quotas: got %v, want %v", got, want)
 	}
+
 	for _, c := range []struct {
 		filter kadm.DescribeClientQuotaComponent
 		want   int
@@ -170,6 +180,7 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 			t.Errorf("describe %+v: got %v, %v; want %d entries with the rate", c.filter, got, err, c.want)
 		}
 	}
+
 	_, describeErr := plain.DescribeClientQuotas(t.Context(), false, nil)
 	for what, c := range map[string]struct{ got, want error }{
 		"describe without a tag": {describeErr, kerr.ClusterAuthorizationFailed},
@@ -184,10 +195,12 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", what, c.got, c.want)
 		}
 	}
+
 	harness.Must(t, alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: rate.Key, Remove: true}))
 	if got := v.rows("quotas"); !slices.Equal(got, want[1:]) {
 		t.Errorf("quotas after the removal: got %v, want %v", got, want[1:])
 	}
+
 	harness.Must(t, alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 5000}))
 	if got, want := v.rows("quotas"), (row{EachUser: true, Name: "max-consume-byte-rate", Limit: 5000}); !slices.ContainsFunc(got,
 		func(r row) bool { return r.Name == want.Name && r.Limit == want.Limit }) {

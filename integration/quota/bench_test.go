@@ -51,6 +51,7 @@ func BenchmarkNoisyTenant(b *testing.B) {
 		for range 4 {
 			f.add(noisy)
 		}
+
 		wait.Above(b, "the end of the burst", 3*rate/2, func() int64 { return sum(&f.accepted) })
 		begin, before := time.Now(), sum(&f.accepted)
 		throttled = append(throttled, probe(b, ch, phase)...)
@@ -65,9 +66,11 @@ func BenchmarkNoisyTenant(b *testing.B) {
 		f.end()
 		noisy.api().Must(b, "DELETE", "vhosts/"+noisy.name, nil)
 	}
+
 	if len(blocked) > 0 {
 		b.Error("the other tenant was blocked")
 	}
+
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64(accepted)/elapsed.Seconds()/rate, "rate/allowed")
 	b.ReportMetric(fill, "stored/allowed")

@@ -32,6 +32,7 @@ func (v tenant) awaitRefusals(n float64) {
 func TestDeadLettersInARingStopAtTwiceTheQuota(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const limit = 10 << 20
 	v := newTenant(t, shared, object{"max-stored-bytes": limit})
 	_, ch := v.amqp()
@@ -44,6 +45,7 @@ func TestDeadLettersInARingStopAtTwiceTheQuota(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, ch.QueueBind(q.Name, "", "all", false, nil))
 	}
+
 	harness.PublishConfirmed(t, ch, "all", "", amqp.Publishing{Body: make([]byte, 100_000)})
 	v.awaitRefusals(500)
 	if got := v.usage("max-stored-bytes"); got > 20*limit {
@@ -56,12 +58,14 @@ func TestOnlyTransfersPassBeyondTwiceTheQuota(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	v := newSmallTenant(t)
+
 	_, ch := v.amqp()
 	harness.Declare(t, ch, "dead")
 	for _, name := range []string{"a", "b"} {
 		harness.Declare(t, ch, name)
 		harness.Must(t, ch.QueueBind(name, "", "amq.fanout", false, nil))
 	}
+
 	for queue, exchange := range map[string]string{"one": "", "two": "amq.fanout"} {
 		_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{
 			"x-dead-letter-exchange":    exchange,
@@ -70,6 +74,7 @@ func TestOnlyTransfersPassBeyondTwiceTheQuota(t *testing.T) {
 		harness.Must(t, err)
 		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{})
 	}
+
 	fill(t, ch, "", "ballast", amqp.Publishing{})
 	v.limit(object{"max-stored-bytes": 1000})
 	reject := func(queue, target string) <-chan amqp.Delivery {
@@ -80,9 +85,11 @@ func TestOnlyTransfersPassBeyondTwiceTheQuota(t *testing.T) {
 		harness.Must(t, err)
 		return deliveries
 	}
+
 	harness.Receive(t, reject("one", "dead"))
 	copies := reject("two", "a")
 	v.awaitRefusals(1)
+
 	v.limit(object{"max-stored-bytes": nil})
 	harness.Receive(t, copies)
 }
@@ -91,6 +98,7 @@ func TestDelayedMessageWaitsBeyondTwiceTheQuota(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	v := newSmallTenant(t)
+
 	_, ch := v.amqp()
 	harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false,
 		amqp.Table{"x-delayed-type": "fanout"}))
@@ -98,6 +106,7 @@ func TestDelayedMessageWaitsBeyondTwiceTheQuota(t *testing.T) {
 		harness.Declare(t, ch, name)
 		harness.Must(t, ch.QueueBind(name, "", "x", false, nil))
 	}
+
 	harness.Declare(t, ch, "ballast")
 	harness.PublishConfirmed(t, ch, "", "ballast", amqp.Publishing{Body: make([]byte, 100_000)})
 	// The delay must outlast the change of the quota.
@@ -107,6 +116,7 @@ func TestDelayedMessageWaitsBeyondTwiceTheQuota(t *testing.T) {
 	if _, ok, err := ch.Get("a", true); ok || err != nil {
 		t.Fatalf("basic.get beyond twice the quota = %v, %v, want no message", ok, err)
 	}
+
 	v.limit(object{"max-stored-bytes": nil})
 	for _, name := range []string{"a", "b"} {
 		deliveries, err := ch.Consume(name, "", true, false, false, false, nil)
@@ -118,6 +128,7 @@ func TestDelayedMessageWaitsBeyondTwiceTheQuota(t *testing.T) {
 func TestLocalShovelKeepsToTheRate(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const messages, rate = 60, 20
 	v := newTenant(t, shared, object{})
 	_, ch := v.amqp()
@@ -134,11 +145,13 @@ func TestLocalShovelKeepsToTheRate(t *testing.T) {
 		"dest-uri":   "amqp:///" + v.name,
 		"dest-queue": "to",
 	}})
+
 	deliveries, err := ch.Consume("to", "", true, false, false, false, nil)
 	harness.Must(t, err)
 	for range messages {
 		harness.Receive(t, deliveries)
 	}
+
 	// The burst takes a second off.
 	if took, least := time.Since(begin), (messages/rate-1)*time.Second*3/4; took < least {
 		t.Errorf("shoveling took %v, want at least %v", took, least)
@@ -148,6 +161,7 @@ func TestLocalShovelKeepsToTheRate(t *testing.T) {
 func TestNewOffsetsStopAtTwiceTheQuota(t *testing.T) {
 	v := newTenant(t, shared, object{"max-stored-bytes": 100_000})
 	admin := kadm.NewClient(v.kafka())
+
 	_, err := admin.CreateTopic(t.Context(), 11, 1, nil, "t")
 	harness.Must(t, err)
 	commit := func(group int, partitions int32) kadm.OffsetResponses {
@@ -159,6 +173,7 @@ func TestNewOffsetsStopAtTwiceTheQuota(t *testing.T) {
 		harness.Must(t, err)
 		return results
 	}
+
 	groups := 0
 	for groups < 50 && commit(groups, 10).Ok() {
 		groups++
@@ -166,11 +181,13 @@ func TestNewOffsetsStopAtTwiceTheQuota(t *testing.T) {
 	if groups < 4 || groups > 7 {
 		t.Errorf("got %d groups with 40 KB of offsets, want about 5", groups)
 	}
+
 	results := commit(0, 11)["t"]
 	if results[0].Err != nil || !errors.Is(results[10].Err, kerr.PolicyViolation) {
 		t.Errorf("got %v for an existing offset and %v for a new one, want success and POLICY_VIOLATION",
 			results[0].Err, results[10].Err)
 	}
+
 	_, err = admin.DeleteGroups(t.Context(), "g0", "g1", "g2", "g3")
 	harness.Must(t, err)
 	wait.For(t, "room for new offsets", func() bool { return commit(0, 1).Ok() })
@@ -181,6 +198,7 @@ func TestOffsetsExpireUnlessTheGroupHasMembers(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--kafka-offsets-retention", "2s")
 	v := newTenant(t, b.Addresses, object{})
+
 	member := v.kafka(kgo.ConsumerGroup("used"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 	harness.Must(t, member.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
 	harness.Must(t, member.CommitRecords(t.Context(), member.PollFetches(t.Context()).Records()...))
@@ -193,10 +211,12 @@ func TestOffsetsExpireUnlessTheGroupHasMembers(t *testing.T) {
 		}
 		return len(offsets) > 0
 	}
+
 	wait.For(t, "the unused group to expire", func() bool { return !hasOffsets("unused") })
 	if !hasOffsets("used") {
 		t.Fatal("a group with a member has lost its offsets")
 	}
+
 	left := time.Now()
 	member.LeaveGroup()
 	wait.For(t, "the empty group to expire", func() bool { return !hasOffsets("used") })
@@ -267,6 +287,7 @@ func TestConsumersKeepToTheirRate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			v := newTenant(t, shared, object{"max-consume-byte-rate": rate})
+
 			_, ch := v.amqp()
 			harness.Declare(t, ch, "q", "q")
 			consume := prepare(t, v, ch)
@@ -277,6 +298,7 @@ func TestConsumersKeepToTheirRate(t *testing.T) {
 					DeliveryMode: amqp.Persistent,
 				})
 			}
+
 			consume()
 			// The burst and the last read each take a second off.
 			if took, least := time.Since(begin), (messages*size/rate-2)*time.Second*9/10; took < least {

@@ -24,6 +24,7 @@ func awaitAtRate(t *testing.T, f *flood, begin time.Time, n, rate, slack int64) 
 		return sum(&f.accepted) >= n &&
 			min(f.accepted[overAMQP].Load(), f.accepted[overMQTT].Load(), f.accepted[overKafka].Load()) > 0
 	})
+
 	got := sum(&f.accepted)
 	elapsed := time.Since(begin)
 	if most := int64(elapsed.Seconds()*float64(rate)) + slack; got > most {
@@ -51,6 +52,7 @@ func TestProtocolsAndConnectionsShareTheRate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			v := newTenant(t, shared, object{})
+
 			limit(v)
 			begin := time.Now()
 			f := newFlood(t, 1000)
@@ -68,9 +70,11 @@ func TestNodesShareTheRateAndTheStorage(t *testing.T) {
 	v := newTenant(t, c.Nodes[0].Addresses, object{"max-message-rate": rate, "max-stored-bytes": 1 << 30})
 	at := func(i int) tenant { return tenant{t, c.Nodes[i].Addresses, v.name, v.user} }
 	f := newFlood(t, 100)
+
 	for i := range c.Nodes {
 		f.add(at(i))
 	}
+
 	// Until the nodes have heard of each other, each allows the whole rate. The same happens if one stalls,
 	// so one exact period is enough.
 	wait.For(t, "a period in which the cluster publishes within 10% of its rate", func() bool {
@@ -98,9 +102,11 @@ func TestNodesShareTheRateAndTheStorage(t *testing.T) {
 			})
 		}
 	}
+
 	awaitStatus([]int{0, 1, 2}, http.StatusInsufficientStorage)
 	c.Nodes[2].Kill()
 	awaitStatus([]int{0, 1}, http.StatusInsufficientStorage)
+
 	for _, q := range queues {
 		wait.For(t, "the purge of "+q, func() bool {
 			status, _ := v.api().Call(t, "DELETE", "queues/"+v.name+"/"+q+"/contents", nil)
@@ -132,15 +138,18 @@ func TestAMQPAcksPassWaitingPublishes(t *testing.T) {
 	harness.Must(t, ch.Qos(1, 0, false))
 	deliveries, err := ch.Consume("in", "", false, false, false, false, nil)
 	harness.Must(t, err)
+
 	for i := range 5 { // each delivery needs the previous ack
 		d := harness.Receive(t, deliveries)
 		harness.Must(t, ch.Publish("", "out", false, false, amqp.Publishing{Body: []byte(strconv.Itoa(i))}))
 		harness.Must(t, d.Ack(false))
 	}
+
 	_, other := v.amqp()
 	if q, err := other.QueueDeclarePassive("out", true, false, false, false, nil); err != nil || q.Messages != 0 {
 		t.Fatalf("messages stored beyond the rate: got %d, %v; want 0", q.Messages, err)
 	}
+
 	v.limit(object{"max-byte-rate": nil})
 	for i := range 5 { // a method follows the channel's publishes
 		if d, ok, err := ch.Get("out", true); err != nil || !ok || string(d.Body) != strconv.Itoa(i) {
@@ -152,6 +161,7 @@ func TestAMQPAcksPassWaitingPublishes(t *testing.T) {
 func TestWaitingClientsStayConnected(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	var err error
 	for range 4 { // a stall of the machine also ends connections with such short timeouts
 		if err = waitBeyondKeepAlive(t); err == nil {
@@ -191,6 +201,7 @@ func waitBeyondKeepAlive(t *testing.T) error {
 		return errors.Join(errors.New("the MQTT publish ended while the rate was exceeded"), large.Error())
 	case <-time.After(6 * time.Second):
 	}
+
 	v.limit(object{"max-byte-rate": nil})
 	if !confirm.Wait() {
 		return errors.New("the AMQP publish was not confirmed")
@@ -219,6 +230,7 @@ func TestKafkaGetsThrottleTimeAndNewConnectionsGainNothing(t *testing.T) {
 	if got := harness.Receive(t, hook); got != 10*time.Second {
 		t.Errorf("throttle time: got %v, want the maximum of 10s", got)
 	}
+
 	second := v.kafka(kgo.ProduceRequestTimeout(200*time.Millisecond), kgo.WithHooks(hook))
 	stored := make(chan error, 1)
 	second.Produce(t.Context(), &kgo.Record{Topic: "t"}, func(_ *kgo.Record, err error) { stored <- err })

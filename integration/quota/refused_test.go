@@ -62,17 +62,20 @@ func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 		"write":    "^own$",
 		"read":     ".*",
 	})
+
 	for _, u := range []tenant{reader, device} {
 		conn, _ := u.amqp()
 		awaitAMQPRefusal(t, conn, 20_000)
 		awaitMQTTRefusal(u, 1000)
 		awaitMQTTRefusal(u, 1_000_000)
 	}
+
 	record := &kgo.Record{Topic: "q", Value: make([]byte, 20_000)}
 	if err := reader.kafka(kgo.DisableIdempotentWrite()).ProduceSync(t.Context(), record).
 		FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("produce: got %v, want %v", err, kerr.TopicAuthorizationFailed)
 	}
+
 	message := object{"routing_key": "q", "payload": "x", "payload_encoding": "string", "properties": object{}}
 	if status, body := device.api().Call(t, "POST",
 		"exchanges/"+v.name+"/amq.topic/publish", message); status != http.StatusUnauthorized {
@@ -87,11 +90,13 @@ func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 func (v tenant) newDevice(keys string) tenant {
 	v.t.Helper()
 	u := v.newUser("management")
+
 	v.api().Must(v.t, "PUT", "permissions/"+v.name+"/"+u.user, object{
 		"configure": "",
 		"write":     `^(amq\.topic|hidden)$`,
 		"read":      ".*",
 	})
+
 	v.api().Must(v.t, "PUT", "topic-permissions/"+v.name+"/"+u.user, object{"exchange": "amq.topic", "write": keys, "read": ".*"})
 	return u
 }
@@ -113,6 +118,7 @@ func publishMQTT5(v tenant, want byte, publishes ...*paho.Publish) {
 		Password:     []byte(v.user),
 	})
 	harness.Must(v.t, err)
+
 	for _, p := range publishes {
 		p.QoS = 1
 		if ack, err := c.Publish(v.t.Context(), p); ack == nil || ack.ReasonCode != want {
@@ -152,6 +158,7 @@ func TestLateRefusalsLeaveTheRateToOthers(t *testing.T) {
 			awaitRefusalOf(u.t.(*testing.T), conn, exchange, key, amqp.Publishing{Headers: headers, Body: large})
 		}
 	}
+
 	byAlias := func(padding int) func(tenant) {
 		return func(u tenant) { publishMQTT5(u, packets.PubackNotAuthorized, aliased(large, padding)...) }
 	}
@@ -205,6 +212,7 @@ func TestPublishWithoutPermissionIsRefusedBeforeTheCommit(t *testing.T) {
 	harness.Must(t, ch.Tx())
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	harness.Must(t, ch.Publish("amq.topic", "q", false, false, amqp.Publishing{Body: []byte("x")}))
+
 	if got := harness.Receive(t, closed); got == nil || got.Code != amqp.AccessRefused {
 		t.Errorf("the channel ended with %v, want code %d", got, amqp.AccessRefused)
 	}

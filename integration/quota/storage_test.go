@@ -65,6 +65,7 @@ func TestFullTenantIsRefusedAndItsConsumersFreeIt(t *testing.T) {
 	if tok := v.mqtt().Publish("q", 1, false, "x"); !tok.WaitTimeout(harness.Timeout) || tok.Error() == nil {
 		t.Error("MQTT 3: the publish did not fail")
 	}
+
 	socket, err := net.Dial("tcp", shared.MQTT)
 	harness.Must(t, err)
 	defer socket.Close()
@@ -79,9 +80,11 @@ func TestFullTenantIsRefusedAndItsConsumersFreeIt(t *testing.T) {
 		PasswordFlag: true,
 	})
 	harness.Must(t, err)
+
 	if ack, err := v5.Publish(t.Context(), &paho.Publish{Topic: "q", QoS: 1}); ack == nil || ack.ReasonCode != 0x97 {
 		t.Errorf("MQTT 5: got %+v, %v; want 0x97", ack, err)
 	}
+
 	if ack, err := v5.Publish(t.Context(), &paho.Publish{Topic: "not/stored", QoS: 1}); err != nil {
 		t.Errorf("MQTT 5, a message that is not stored: got %+v, %v; want success", ack, err)
 	}
@@ -92,6 +95,7 @@ func TestFullTenantIsRefusedAndItsConsumersFreeIt(t *testing.T) {
 		!strings.Contains(string(body), "max-stored-bytes") {
 		t.Errorf("HTTP: got %d %s, want 507 with the quota's name", status, body)
 	}
+
 	_, other := neighbor.amqp()
 	harness.PublishConfirmed(t, other, "", "q", amqp.Publishing{})
 
@@ -180,6 +184,7 @@ func TestDefaultHistoryIsTrimmedButRetentionIsKept(t *testing.T) {
 		harness.Must(t, err)
 		return true
 	}
+
 	first := func(topic string) int64 {
 		c := v.kafka(kgo.ConsumeTopics(topic))
 		defer c.Close()
@@ -187,18 +192,21 @@ func TestDefaultHistoryIsTrimmedButRetentionIsKept(t *testing.T) {
 		harness.Must(t, err)
 		return records[0].Offset
 	}
+
 	const messages = 3 * storedLimit / messageSize
 	for i := range messages {
 		if !pass("default") {
 			t.Fatalf("message %d was refused although the queue has only history", i)
 		}
 	}
+
 	wait.AtLeast(t, "the history to be trimmed", messages*2/3, func() int64 { return first("default") })
 	for i := 0; pass("explicit"); i++ {
 		if i == messages {
 			t.Fatal("no publish was refused although the retention exceeds the quota")
 		}
 	}
+
 	if got := first("explicit"); got != 0 {
 		t.Errorf("first offset of the queue with a retention: got %d, want 0", got)
 	}
@@ -231,6 +239,7 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	v, source := newSmallTenant(t), newTenant(t, shared, object{})
+
 	_, ch := v.amqp()
 	_, from := source.amqp()
 	harness.Declare(t, ch, "shoveled")
@@ -242,6 +251,7 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 		harness.PublishConfirmed(t, from, "", "q", amqp.Publishing{Body: []byte{byte(i)}})
 		harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte{byte(i)}}).FirstErr())
 	}
+
 	fill(t, ch, "", "ballast", amqp.Publishing{})
 	v.limit(object{"max-stored-bytes": storedLimit / 4}) // a route stops at twice the quota
 	v.api().Must(t, "PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
@@ -250,18 +260,21 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 		"dest-uri":   "amqp:///" + v.name,
 		"dest-queue": "shoveled",
 	}})
+
 	v.api().Must(t, "PUT", "routes/"+v.name+"/r", object{
 		"topic":          "t",
 		"exchange":       "amq.topic",
 		"template":       "routed",
 		"from_beginning": true,
 	})
+
 	for _, path := range []string{"shovels/" + v.name, "routes/" + v.name} {
 		wait.Contains(t, path+" to name the quota", "max-stored-bytes", func() string {
 			return string(v.api().Must(t, "GET", path, nil))
 		})
 	}
 	v.api().Must(t, "DELETE", "queues/"+v.name+"/ballast", nil)
+
 	for _, queue := range []string{"shoveled", "routed"} {
 		deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 		harness.Must(t, err)

@@ -104,6 +104,7 @@ func TestKcatEveryCodec(t *testing.T) {
 			harness.Must(t, os.WriteFile(file, []byte(lines.String()), 0o600))
 			harness.Client(t, timeout, "kcat", "-P", "-b", b.Kafka, "-t", topic, "-K:", "-z", codec, "-l", file)
 			out := harness.Client(t, timeout, "kcat", "-C", "-q", "-b", b.Kafka, "-t", topic, "-K:", "-o", "beginning", "-e")
+
 			if out != lines.String() {
 				t.Errorf("kcat read back %d bytes, want %d", len(out), lines.Len())
 			}
@@ -116,10 +117,12 @@ func TestKcatEveryCodec(t *testing.T) {
 func readQueue(t *testing.T, b *harness.Broker, topic string) {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
+
 	q, err := ch.QueueDeclare(topic, true, false, false, false, nil)
 	if err != nil || q.Messages != count {
 		t.Fatalf("declare: %d messages, %v", q.Messages, err)
 	}
+
 	for i := range count {
 		d, ok, err := ch.Get(topic, true)
 		if err != nil || !ok || string(d.Body) != value(topic, i) || d.Headers["x-kafka-key"] != fmt.Sprint("k", i) {
@@ -134,12 +137,14 @@ func TestMosquittoToKcat(t *testing.T) {
 	harness.NeedProgram(t, "kcat", "mosquitto_pub")
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "greenhouse", "house.#")
 	host, port, _ := strings.Cut(b.MQTT, ":")
 	for _, version := range []string{"mqttv311", "mqttv5"} {
 		harness.Client(t, timeout, "mosquitto_pub", "-h", host, "-p", port,
 			"-V", version, "-q", "1", "-t", "house/1", "-m", version)
 	}
+
 	out := harness.Client(t, timeout, "kcat", "-C", "-q", "-b", b.Kafka,
 		"-t", "greenhouse", "-o", "beginning", "-e", "-f", "%k=%s\n")
 	if out != "house/1=mqttv311\nhouse/1=mqttv5\n" {

@@ -37,6 +37,7 @@ func BenchmarkCommands(b *testing.B) {
 				defer c.Disconnect(1000)
 				return awaitToken(c.Subscribe("dev/"+strconv.Itoa(i)+"/cmd", 1, nil))
 			}))
+
 			b.ResetTimer()
 			way.send(b, at, make([]byte, 100))
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "msg/s")
@@ -90,6 +91,7 @@ func produceRouted(b *testing.B, at harness.Addresses, body []byte) {
 			Value: body,
 		}, failed.Promise())
 	}
+
 	harness.Must(b, failed.Err())
 	for routed := 0; routed < b.N; {
 		routed = guest(b, at).await("commands", "progress", func(s routeStatus) bool { return s.Routed > routed }).Routed

@@ -59,6 +59,7 @@ func (d *fleetDevice) subscribe(neighbor string) error {
 		"#":                        1,
 		"commands":                 1,
 	}, nil)
+
 	if err := awaitToken(token); err != nil {
 		return err
 	}
@@ -103,6 +104,7 @@ func fleetDefinitions(devices []fleetDevice) object {
 			"password_hash":     hash,
 			"hashing_algorithm": "rabbit_password_hashing_sha256",
 		})
+
 		permissions = append(permissions, object{
 			"user":      id,
 			"vhost":     "/",
@@ -110,6 +112,7 @@ func fleetDefinitions(devices []fleetDevice) object {
 			"write":     `^amq\.topic$`,
 			"read":      `^amq\.topic$`,
 		})
+
 		topicPermissions = append(topicPermissions, object{
 			"user":     id,
 			"vhost":    "/",
@@ -118,6 +121,7 @@ func fleetDefinitions(devices []fleetDevice) object {
 			"read":     `^dev\.{username}\.cmd$`,
 		})
 	}
+
 	bind := func(to string) object {
 		return object{
 			"vhost":            "/",
@@ -152,6 +156,7 @@ func fleetDefinitions(devices []fleetDevice) object {
 func TestFleet(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const size, commands, reports = 1000, 10, 2
 	b := harness.Start(t)
 	devices := make([]fleetDevice, size)
@@ -169,6 +174,7 @@ func TestFleet(t *testing.T) {
 		}
 		produce(t, b.DialKafka(t), records...)
 	}
+
 	reconnect := func(wanted bool) {
 		harness.Must(t, forEach(devices, func(i int, d *fleetDevice) error {
 			if offline(i) != wanted {
@@ -191,6 +197,7 @@ func TestFleet(t *testing.T) {
 		}
 		return err
 	}))
+
 	send(0, commands/2)
 	b.Kill()
 	b.Run()
@@ -208,6 +215,7 @@ func TestFleet(t *testing.T) {
 			return d.next
 		})
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	records, err := harness.Records(ctx, b.DialKafka(t, kgo.ConsumeTopics("telemetry")), size*reports)
@@ -221,6 +229,7 @@ func TestFleet(t *testing.T) {
 		inKafka[string(r.Value)], partitions[r.Partition] = true, true
 		inQueue[string(harness.Receive(t, deliveries).Body)] = true
 	}
+
 	if len(inKafka) != size*reports || len(inQueue) != size*reports || len(partitions) != 8 {
 		t.Errorf("got %d reports in %d partitions and %d in the queue, want %d each and 8 partitions",
 			len(inKafka), len(partitions), len(inQueue), size*reports)

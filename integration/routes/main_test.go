@@ -69,6 +69,7 @@ func device(t testing.TB, at harness.Addresses, id string, filters ...string) (m
 	c := at.DialMQTT(t, id, func(o *mqtt.ClientOptions) {
 		o.SetCleanSession(false).SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { messages <- m })
 	})
+
 	for _, filter := range filters {
 		harness.WaitToken(t, c.Subscribe(filter, 2, nil))
 	}

@@ -39,6 +39,7 @@ func TestWildcardSharedOfflineAndLateSubscribers(t *testing.T) {
 		t.Errorf("got QoS %d, want 2", m.Qos())
 	}
 	expect(t, member, topic, "reboot")
+
 	_, returned := device(t, shared, name+"-offline")
 	expect(t, returned, topic, "reboot")
 	_, late := device(t, shared, name+"-late", topic)
@@ -140,10 +141,12 @@ func TestFullQueueBlocksWithoutDuplicates(t *testing.T) {
 	harness.Declare(t, ch, name+"-large", name)
 	a.route(name, 1, object{"exchange": "amq.topic", "template": name})
 	producer := shared.DialKafka(t)
+
 	for i := range 6 {
 		produce(t, producer, record(name, "k", strconv.Itoa(i)))
 	}
 	a.await(name, "blocked", func(s routeStatus) bool { return s.State == "blocked" && s.Routed == 2 })
+
 	for _, queue := range []string{name + "-small", name + "-large"} {
 		deliveries := consume(t, ch, queue)
 		for i := range 6 {
@@ -170,6 +173,7 @@ func TestRouteHasItsUsersCurrentPermissions(t *testing.T) {
 			t.Errorf("creating a route %s: got %d %s, want 401", what, status, response)
 		}
 	}
+
 	admin.Must(t, "PUT", "users/"+name, object{"password": name, "tags": "policymaker"})
 	admin.Must(t, "PUT", "topics/%2F/"+name, object{})
 	admin.Must(t, "PUT", "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": `\.mine$`, "read": "^$"})
@@ -185,6 +189,7 @@ func TestRouteHasItsUsersCurrentPermissions(t *testing.T) {
 	_, messages := device(t, shared, name, name+"/#")
 	produce(t, producer, record(name, "foreign", "refused"), record(name, "mine", "allowed"))
 	expect(t, messages, name+"/mine", "allowed")
+
 	for i, revoked := range [][2]string{{"^$", name}, {"^amq.topic$", "^$"}} {
 		grant(revoked[0], revoked[1])
 		produce(t, producer, record(name, "mine", "waiting"))
@@ -205,6 +210,7 @@ func TestClientsCannotUseTheGroupOfARoute(t *testing.T) {
 			t.Errorf("declaring %s succeeded, want an error", queue)
 		}
 	}
+
 	if status, response := a.Call(t, "DELETE", "topics/%2F/"+name,
 		nil); !strings.Contains(response, "route '"+name+"' reads it") {
 		t.Errorf("deleting the topic of a route: got %d %s, want a refusal that names the route", status, response)
@@ -225,6 +231,7 @@ func TestDefinitions(t *testing.T) {
 		a.Must(t, "PUT", "vhosts/"+vhost, object{})
 		a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	}
+
 	a.Must(t, "PUT", "topics/"+from+"/t", object{})
 	a.Must(t, "PUT", "queues/"+from+"/dead", object{"durable": true})
 	a.Must(t, "PUT", "routes/"+from+"/a", object{
@@ -234,6 +241,7 @@ func TestDefinitions(t *testing.T) {
 		"retain":      true,
 		"dead_letter": "dead",
 	})
+
 	a.Must(t, "PUT", "routes/"+from+"/b", object{"topic": "t", "template": "{key}", "exchange": ""})
 	exported := a.Must(t, "GET", "definitions/"+from, nil)
 	a.Must(t, "POST", "definitions/"+to, json.RawMessage(exported))
@@ -245,6 +253,7 @@ func TestDefinitions(t *testing.T) {
 	if string(got.Routes) != want {
 		t.Errorf("routes after export and import: got %s, want %s", got.Routes, want)
 	}
+
 	invalid := object{"routes": []object{{"name": "c", "topic": "t", "template": "dev/#", "user": "guest"}}}
 	if status, response := a.Call(t, "POST", "definitions/"+to, invalid); status != http.StatusBadRequest {
 		t.Errorf("importing an invalid route: got %d %s, want 400", status, response)
@@ -256,6 +265,7 @@ func TestDefinitions(t *testing.T) {
 func TestFailover(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+
 	harness.Must(t, c.WaitHealthy(harness.Timeout))
 	leader, err := c.Leader(harness.Timeout)
 	harness.Must(t, err)
@@ -311,6 +321,7 @@ func TestFullQueueDoesNotBlockARouteToMQTT(t *testing.T) {
 func TestRouteLimitNamesItsSetting(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--topics-max-routes", "1")
+
 	a := guest(t, b.Addresses)
 	a.route("first", 1, object{"template": "first/{key}"})
 	status, response := a.Call(t, "PUT", "routes/%2F/second", object{"topic": "first", "template": "second/{key}"})

@@ -38,6 +38,7 @@ func TestStartOfTheAccessReferenceSecuresTheThreeUses(t *testing.T) {
 	expectAllowed(t, "declaring the backend's queue", backend.declare("states", nil), true)
 	expectAllowed(t, "binding it to the states", backend.bind("states", "amq.topic", "dev/+/state"), true)
 	expectAllowed(t, "binding it to all topics", backend.bind("states", "amq.topic", "#"), false)
+
 	device := connectDevice(t, b.Addresses, "d1", "d1").subscribe("dev/+/cmd")
 	device.publish("dev/d2/state", "forged", false)
 	device.publish("dev/d1/state", "on", false)

@@ -97,12 +97,14 @@ func listACLs(t *testing.T, c *kgo.Client) (list []string) {
 		Operation:           kmsg.ACLOperationAny,
 		PermissionType:      kmsg.ACLPermissionTypeAny,
 	}).RequestWith(t.Context(), c)
+
 	harness.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
 	for _, r := range resp.Resources {
 		for _, acl := range r.ACLs {
 			list = append(list, acl.Principal+" "+acl.Operation.String()+" "+r.ResourceName)
 		}
 	}
+
 	slices.Sort(list)
 	return list
 }
@@ -145,10 +147,12 @@ func TestOnlyAdministratorsChangeACLsAndOnlyInTheirTenant(t *testing.T) {
 	b.run("user delete anna")
 	b.run("rule remove ben write topic news")
 	b.run("rule clear --role limited")
+
 	if got := listACLs(t, root); len(got) != 1 {
 		t.Errorf("ACLs after the removals: got %q, want only that of the missing user", got)
 	}
 	b.api.Expect(t, 204, "POST", "definitions", exported)
+
 	b.Stop()
 	b.Run()
 	if got := listACLs(t, b.kafka("root")); !slices.Equal(got, want) {
@@ -186,6 +190,7 @@ func TestReadOnATopicDoesNotSettleItsQueue(t *testing.T) {
 		harness.Must(t, err)
 		expectError(t, "joining the share group "+group, kerr.ErrorForCode(resp.ErrorCode), want)
 	}
+
 	if got := root.drain("orders"); !slices.Equal(got, []string{"first"}) {
 		t.Errorf("the queue: got %q, want its message", got)
 	}
@@ -239,6 +244,7 @@ func TestWriteDenialHoldsInEveryProtocol(t *testing.T) {
 		root.declare(queue, nil)
 		root.bind(queue, "amq.topic", "pay.#")
 	}
+
 	subscriber := connectDevice(t, b.Addresses, "root", "root").subscribe("ledger", "pay/#", "done")
 	anna.declare("mine", amqp.Table{
 		"x-message-ttl":             0,
@@ -257,6 +263,7 @@ func TestWriteDenialHoldsInEveryProtocol(t *testing.T) {
 	expectAllowed(t, "a binding", anna.bind("ledger", "amq.fanout", ""), false)
 	expectAllowed(t, "a shovel", b.putShovel("anna", "open", "ledger"), false)
 	expectAllowed(t, "a publish that a binding leads there", anna.publish("amq.topic", "pay.amqp", "amqp"), true)
+
 	anna.publish("", "mine", "dead")
 	subscriber.expect("pay/dead dead", "pay/amqp amqp")
 
@@ -291,6 +298,7 @@ func TestReadDenialHoldsInEveryProtocol(t *testing.T) {
 	for _, queue := range []string{"payroll", "payslips", "mine"} {
 		root.declare(queue, nil)
 	}
+
 	expectAllowed(t, "a shovel before the denial", b.putShovel("anna", "payslips", "mine"), true)
 	ch, err := anna.conn.Channel()
 	harness.Must(t, err)
@@ -309,16 +317,19 @@ func TestReadDenialHoldsInEveryProtocol(t *testing.T) {
 	publisher := connectDevice(t, b.Addresses, "root", "root")
 	publisher.publish("payroll", "mqtt", false)
 	publisher.publish("done", "mqtt", false)
+
 	private.expect("done mqtt", "payroll mqtt")
 	shared.expect("payroll mqtt")
 
 	expectAllowed(t, "basic.get", anna.drain("payroll") != nil, false)
 	expectAllowed(t, "a shovel", b.putShovel("anna", "payroll", "mine"), false)
 	expectAllowed(t, "browsing", api.Status(t, "GET", "logs/%2F/payroll/messages") == http.StatusOK, false)
+
 	for user, want := range map[string]bool{"anna": false, "root": true} {
 		found := api.As(user, "secret-"+user).Must(t, "GET", "find/%2F?text=salary", nil)
 		expectAllowed(t, "find by "+user, strings.Contains(found, "payroll"), want)
 	}
+
 	wait.For(t, "the refusal of the running shovel", func() bool {
 		return strings.Contains(b.api.Must(t, "GET", "shovels", nil), "refused")
 	})
@@ -457,6 +468,7 @@ func TestACLsOnTheClusterShowItWithoutOtherTenants(t *testing.T) {
 			shown += " credential:" + user
 		}
 		quotas, err := ui.DescribeClientQuotas(t.Context(), false, nil)
+
 		expectError(t, "DescribeClientQuotas", err, want)
 		for _, quota := range quotas {
 			shown += " quota:" + *quota.Entity[0].Name
@@ -486,6 +498,7 @@ func TestUserNameMayHaveAColon(t *testing.T) {
 			kgo.RequestRetries(0))
 		return c.Ping(t.Context()) == nil
 	}
+
 	expectAllowed(t, "a login to the default tenant", logsIn("svc:orders"), true)
 	expectAllowed(t, "a login to a tenant without access", logsIn("shop:svc:orders"), false)
 
@@ -522,6 +535,7 @@ func TestNewestSCRAMCredentialIsThePassword(t *testing.T) {
 		results, err := admin.AlterUserSCRAMs(t.Context(), deleted, set)
 		return errors.Join(err, results.Error())
 	}
+
 	logsIn := func(mechanism sasl.Mechanism) bool {
 		return b.DialKafka(t, kgo.SASL(mechanism), kgo.RequestRetries(0)).Ping(t.Context()) == nil
 	}
@@ -540,12 +554,14 @@ func TestNewestSCRAMCredentialIsThePassword(t *testing.T) {
 	harness.Must(t, alter(nil, kadm.UpsertSCRAM{User: "anna", Mechanism: kadm.ScramSha512, Iterations: 8192, Password: "second"}))
 	exported := b.api.Expect(t, 200, "GET", "definitions", "")
 	b.api.Expect(t, 204, "PUT", "users/anna", `{"tags":"management"}`)
+
 	described, err = admin.DescribeUserSCRAMs(t.Context(), "anna")
 	expectError(t, "the credentials after the password was removed", errors.Join(err, described.Error()), kerr.ResourceNotFound)
 	b.api.Expect(t, 204, "POST", "definitions", exported)
 	expectAllowed(t, "SCRAM with the first credential", logsIn(scram.Auth{User: "anna", Pass: "first"}.AsSha256Mechanism()), true)
 	expectAllowed(t, "SCRAM with the second credential",
 		logsIn(scram.Auth{User: "anna", Pass: "second"}.AsSha512Mechanism()), true)
+
 	b.DialMQTT(t, "anna", as("anna", "second"))
 	api.As("anna", "first").Expect(t, 401, "GET", "whoami", "")
 
@@ -557,6 +573,7 @@ func TestNewestSCRAMCredentialIsThePassword(t *testing.T) {
 			Salt:           []byte("s"),
 			SaltedPassword: []byte("p"),
 		}), kerr.UnacceptableCredential)
+
 	harness.Must(t, alter(nil, kadm.UpsertSCRAM{User: "ben", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "new"}))
 	expectAllowed(t, "a new user", b.mayEnter("ben", "new"), false)
 	b.run("rule allow ben describe topic *")

@@ -66,6 +66,7 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 		expectLog(t, audit, `"event":"login"`, `"protocol":"`+protocol, `"peer":"127.`)
 		expectLog(t, audit, `"event":"login_failed"`, `"protocol":"`+protocol, `"user":"anna"`, `"peer":"127.`)
 	}
+
 	for _, parts := range [][]string{
 		{`"declare"`, "exchange.create", "events"},
 		{`"declare"`, "queue.create", "orders"},
@@ -83,11 +84,13 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 	} {
 		expectLog(t, audit, parts...)
 	}
+
 	for _, secret := range []string{anna.Password, wrong, "card-number"} {
 		if strings.Contains(audit(), secret) {
 			t.Errorf("audit file contains %q, want it omitted", secret)
 		}
 	}
+
 	if strings.Contains(b.Output(), "INF audit") {
 		t.Errorf("node's log has audit entries, want them only in the file:\n%s", b.Output())
 	}
@@ -96,6 +99,7 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 func TestFailedLoginsBehindProxyDelayOnlyTheirClient(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const forwarded, attacker, other = "X-Forwarded-For", "192.0.2.1", "192.0.2.2"
 	path, audit := auditFile(t)
 	b, at := harness.StartSecure(t, harness.NewAuthority(t),
@@ -115,6 +119,7 @@ func TestFailedLoginsBehindProxyDelayOnlyTheirClient(t *testing.T) {
 	if overWebSocket("127.0.0.1, "+attacker, "guest", "guest") == nil {
 		t.Error("guest behind a proxy: got a connection, want a refusal")
 	}
+
 	for _, guess := range []string{"a", "b", "c"} {
 		if overWebSocket(other+", "+attacker, "anna", guess) == nil {
 			t.Error("a wrong password: got a connection, want a refusal")
@@ -127,6 +132,7 @@ func TestFailedLoginsBehindProxyDelayOnlyTheirClient(t *testing.T) {
 	if got := b.Metric(t, "trivium_logins_delayed_total"); got != 1 {
 		t.Errorf("got %v delayed logins, want only the one from the guesser's address", got)
 	}
+
 	for _, protocol := range []string{`"http"`, `"mqtt"`} {
 		expectLog(t, audit, `"login_failed"`, protocol, attacker)
 		expectLog(t, audit, `"event":"login"`, protocol, other)

@@ -49,6 +49,7 @@ func startPKI(t *testing.T, config string) *pki {
 		"--tls-client-crl", p.local.Revoke(),
 		"--config", writeFile(t, filepath.Join(t.TempDir(), "trivium.yaml"), []byte(config)))
 	g := guest(p.Addresses)
+
 	g.Expect(t, 201, "PUT", "vhosts/fleet", "")
 	g.Expect(t, 201, "PUT", "roles/device", deviceRole)
 	addUser(t, g, "anna", "administrator", "fleet")
@@ -166,6 +167,7 @@ func whoami(conn net.Conn) (string, error) {
 		Name string
 		Tags []string
 	}
+
 	err = json.NewDecoder(resp.Body).Decode(&who)
 	return fmt.Sprint(who.Name, " ", who.Tags), err
 }
@@ -230,6 +232,7 @@ func TestCertificateGetsOnlyWhatItsCAMayGrant(t *testing.T) {
 	if _, err := p.amqpIn("/", d1); err == nil {
 		t.Error("tenant that the CA does not list: got a connection, want a refusal")
 	}
+
 	conn, err := p.amqpIn("fleet", d1)
 	harness.Must(t, err)
 	ch, err := conn.Channel()
@@ -280,6 +283,7 @@ func TestTenantPrefixInACertificateReachesNoOtherLocalUser(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewAuthority(t)
 	p := startPKI(t, "ca: {file: "+ca.CA+", local_users: [fleet*]}")
+
 	addUser(t, guest(p.Addresses), "fleet-1", "", "fleet")
 	if _, err := p.mqtt(p.client(issue(ca, "fleet:fleet-1"))); err != nil {
 		t.Errorf("login as a listed user: %v", err)
@@ -293,6 +297,7 @@ func TestClusterCAAndSystemRootsGrantNothing(t *testing.T) {
 	slow.Skip(t)
 	cluster, system := harness.NewAuthority(t), harness.NewAuthority(t)
 	t.Setenv("SSL_CERT_FILE", system.CA)
+
 	cert, key := cluster.Node("1", "127.0.0.1")
 	listen := ports.Address(t)
 	p := startPKI(t, caSection("nodes", cluster.CA, "local_users: [anna]")+caSection("public", system.CA, "local_users: [anna]")+
@@ -308,6 +313,7 @@ func TestRevokedCertificateIsRefusedOnEveryProtocol(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	root := harness.NewAuthority(t)
+
 	plant, closedPlant := root.Intermediate("plant"), root.Intermediate("closed plant")
 	var bundle []byte
 	for _, a := range []*harness.Authority{root, plant, closedPlant} {
@@ -327,6 +333,7 @@ func TestRevokedCertificateIsRefusedOnEveryProtocol(t *testing.T) {
 		"local user":           p.client(anna),
 		"revoked intermediate": p.client(orphan),
 	}
+
 	var open []map[string]func() bool
 	for _, c := range revoked {
 		open = append(open, p.connectAll(c))
@@ -355,6 +362,7 @@ func TestBadRevocationListKeepsTheLastGoodOne(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	ca := harness.NewAuthority(t)
+
 	stolen, later := issue(ca, "stolen"), issue(ca, "later")
 	next := time.Now().Add(time.Hour)
 	older := ca.RevocationList(next)
@@ -387,6 +395,7 @@ func TestExpiredCertificateEndsItsConnections(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewAuthority(t)
 	p := startPKI(t, caSection("devices", ca.CA, ""))
+
 	for protocol, login := range logins {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
@@ -397,6 +406,7 @@ func TestExpiredCertificateEndsItsConnections(t *testing.T) {
 					continue
 				}
 				harness.Must(t, err)
+
 				wait.For(wait.Within(t, life+harness.Timeout), "the connection is closed", closed)
 				expectLog(t, p.audit, "connection.close", "expired", `"protocol":"`+protocol)
 				return

@@ -16,6 +16,7 @@ func TestDenialOnTheTopicExchangeHoldsThroughABinding(t *testing.T) {
 	root := connectAMQP(t, b.Addresses, "root")
 	root.declare("seen", nil)
 	root.bind("seen", "amq.topic", "#")
+
 	expectAllowed(t, "binding the exchanges", root.try(func(ch *amqp.Channel) error {
 		return ch.ExchangeBind("amq.topic", "", "amq.fanout", false, nil)
 	}), true)

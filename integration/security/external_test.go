@@ -33,11 +33,13 @@ func contains(t *testing.T, what, got string, parts ...string) {
 func TestExternalIdentityGainsNothingThroughStoredObjects(t *testing.T) {
 	_, args := harness.StartAuthService(t, directory)
 	b := harness.Start(t, append(args, "--auth-http-tags", "administrator,policymaker")...)
+
 	root := guest(b.Addresses)
 	admin := client(b.HTTP, "boss", "administrator")
 	maker := client(b.HTTP, "maker", "policymaker")
 	client(b.HTTP, "watcher", "monitoring").Expect(t, 401, "GET", "whoami", "") // the backend may not grant that tag
 	client(b.HTTP, "guest", "administrator").Expect(t, 401, "GET", "whoami", "")
+
 	contains(t, "whoami", maker.Expect(t, 200, "GET", "whoami", ""), `"ext:http:maker"`)
 	for _, path := range []string{"queues/%2F/from", "queues/%2F/to", "queues/%2F/secret", "topics/%2F/events"} {
 		root.Expect(t, 201, "PUT", path, "{}")
@@ -58,6 +60,7 @@ func TestExternalIdentityGainsNothingThroughStoredObjects(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "from", amqp.Publishing{})
 	maker.Expect(t, 201, "POST", "queues/%2F/from/move", `{"queue":"to"}`)
+
 	moved, err := ch.Consume("to", "", true, false, false, false, nil)
 	harness.Must(t, err)
 	harness.Receive(t, moved)
@@ -94,6 +97,7 @@ func TestWillAndRevocationSurviveFailover(t *testing.T) {
 		}
 		return directory(path, v)
 	})
+
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Guest: true, Args: args})
 	harness.Must(t, c.WaitHealthy(harness.Timeout))
 	leader, err := c.Leader(harness.Timeout)
@@ -103,6 +107,7 @@ func TestWillAndRevocationSurviveFailover(t *testing.T) {
 	other.DialMQTT(t, "revoked", func(o *mqtt.ClientOptions) {
 		o.SetUsername("revoked").SetPassword("p").SetConnectionLostHandler(func(_ mqtt.Client, err error) { lost <- err })
 	})
+
 	guest(leader.Addresses).Expect(t, 204, "PUT", "identities/ext:http:revoked/revocation", "")
 	_ = harness.Receive(t, lost)
 

@@ -47,10 +47,12 @@ func newACLCase(r *rand.Rand) *aclCase {
 		}
 		return strings.Join(levels, "/")
 	}
+
 	c := &aclCase{
 		text:    "pattern read " + doneTopic + "\nuser root\ntopic #\ntopic $x/#\ntopic " + doneTopic + "\n",
 		filters: map[string][]string{},
 	}
+
 	var all []string
 	lines := func(kind string, more ...string) {
 		for range 3 + r.IntN(3) {
@@ -58,27 +60,32 @@ func newACLCase(r *rand.Rand) *aclCase {
 			c.text += fmt.Sprintln(kind, pick("read", "write", "readwrite", "readwrite", "deny"), all[len(all)-1])
 		}
 	}
+
 	lines("pattern", "%u", "%u", "%c", "%c", "x%u")
 	for _, user := range aclUsers[:2] {
 		c.text += "user " + user + "\n"
 		lines("topic")
 	}
+
 	for len(c.topics) < 30 {
 		user := pick(aclUsers...)
 		topic := strings.NewReplacer(
 			"%u", user, "%c", user+clientIDs[pick("all", "live", "queued", "retained")], "+",
 			pick(aclLevels...), "/#", pick("", "/a", "/b.c/a"), "#", pick("a", "b/c", "$x/a"),
 		).Replace(pick(all...))
+
 		switch r.IntN(6) {
 		case 0:
 			topic = strings.Replace(topic, "/", ".", 1)
 		case 1:
 			topic = strings.Replace(topic, ".", "/", 1)
 		}
+
 		if !strings.HasPrefix(topic, "$x.") && !slices.Contains(c.topics, topic) || r.IntN(100) == 0 && topic[0] != '$' {
 			c.topics = append(c.topics, topic)
 		}
 	}
+
 	c.topics = slices.Compact(slices.Sorted(slices.Values(c.topics)))
 	for _, user := range aclUsers {
 		own := strings.NewReplacer("%u", user, "%c", "+").Replace(pick(all...))
@@ -98,17 +105,20 @@ func (c *aclCase) run(t *testing.T, at harness.Addresses) map[string][]string {
 		connectDevice(t, at, user, user+clientIDs["queued"], persistent).subscribe(c.filters[user]...).subscribe(doneTopic).
 			Disconnect(1000)
 	}
+
 	for i, topic := range c.topics {
 		root.publish(topic, "root", true)
 		for _, user := range aclUsers {
 			clients[user+" all"].publish(topic, user, i%2 == 0)
 		}
 	}
+
 	for _, user := range aclUsers {
 		clients[user+" queued"] = connectDevice(t, at, user, user+clientIDs["queued"], persistent)
 		clients[user+" retained"] = connectDevice(t, at, user,
 			user+clientIDs["retained"]).subscribe(c.filters[user]...).subscribe(doneTopic)
 	}
+
 	root.publish(doneTopic, "mqtt", false)
 	got := map[string][]string{}
 	for name, d := range clients {
@@ -127,6 +137,7 @@ func (c *aclCase) tryOtherProtocols(t *testing.T, b *harness.Broker, want map[st
 	kafka := func(user string) *kgo.Client {
 		return b.DialKafka(t, kgo.SASL(plain.Auth{User: user, Pass: "secret-" + user}.AsMechanism()), kgo.ProducerLinger(0))
 	}
+
 	// A name without a slash is an ordinary Kafka topic, on which an administrator's permission
 	// counts. The user must therefore create it.
 	logs := map[string]kadm.CreateTopicResponse{}
@@ -140,9 +151,11 @@ func (c *aclCase) tryOtherProtocols(t *testing.T, b *harness.Broker, want map[st
 			logs[topic] = created
 		}
 	}
+
 	if len(logs) == 0 {
 		t.Error("Kafka topics with the names of MQTT topics: got none, want some")
 	}
+
 	queues := map[string][]string{}
 	for _, user := range aclUsers {
 		u := connectAMQP(t, b.Addresses, user)
@@ -152,17 +165,20 @@ func (c *aclCase) tryOtherProtocols(t *testing.T, b *harness.Broker, want map[st
 			u.bind("q-"+user, "amq.topic", filter)
 			u.bind("q-"+user, "amq.topic", strings.NewReplacer("/", ".", "+", "*").Replace(filter))
 		}
+
 		for _, filter := range c.filters[user][:3] {
 			if name := "$share/" + user + "/" + filter; strings.ContainsAny(filter, "+#/") && u.declare(name, nil) {
 				queues[user] = append(queues[user], name)
 			}
 		}
 	}
+
 	root := connectDevice(t, b.Addresses, "root", "root")
 	for _, topic := range c.topics {
 		root.publish(topic, "", true)
 		root.publish(topic, topic, false)
 	}
+
 	root.subscribe(c.topics...).subscribe("#", "$x/#", doneTopic)
 	for _, user := range aclUsers {
 		u, k := connectAMQP(t, b.Addresses, user), kafka(user)
@@ -175,6 +191,7 @@ func (c *aclCase) tryOtherProtocols(t *testing.T, b *harness.Broker, want map[st
 				read = append(read, topic)
 			}
 		}
+
 		for _, topic := range read {
 			if slices.Contains(c.topics, topic) && !slices.Contains(want[user+" all"], topic+" root") {
 				t.Errorf("user %s has read %s over AMQP or Kafka, want it withheld", user, topic)
@@ -182,6 +199,7 @@ func (c *aclCase) tryOtherProtocols(t *testing.T, b *harness.Broker, want map[st
 		}
 		t.Logf("user %s has read %d messages over AMQP and Kafka", user, len(read))
 	}
+
 	for _, user := range aclUsers {
 		u, k := connectAMQP(t, b.Addresses, user), kafka(user)
 		for _, topic := range c.topics {
@@ -197,6 +215,7 @@ func (c *aclCase) tryOtherProtocols(t *testing.T, b *harness.Broker, want map[st
 			}
 		}
 	}
+
 	root.publish(doneTopic, "others", false)
 	written := root.until(doneTopic + " others")
 	for _, message := range written {
@@ -217,6 +236,7 @@ func fetchesRecords(t *testing.T, c *kgo.Client, topic kadm.CreateTopicResponse)
 		TopicID:    topic.ID,
 		Partitions: []kmsg.FetchRequestTopicPartition{partition},
 	}}
+
 	res, err := req.RequestWith(t.Context(), c.SeedBrokers()[0])
 	harness.Must(t, err)
 	return len(res.Topics) > 0 && len(res.Topics[0].Partitions[0].RecordBatches) > 0
@@ -226,6 +246,7 @@ func TestImportedACLDeliversWhatMosquittoDoes(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	harness.NeedProgram(t, "mosquitto", "mosquitto_passwd")
+
 	passwords := writeFile(t, filepath.Join(t.TempDir(), "passwd"), nil)
 	for _, user := range append(aclUsers, "root") {
 		harness.Client(t, harness.Timeout, "mosquitto_passwd", "-b", passwords, user, "secret-"+user)
@@ -238,9 +259,11 @@ func TestImportedACLDeliversWhatMosquittoDoes(t *testing.T) {
 			"acl_file "+acl, "max_inflight_messages 0", "set_tcp_nodelay true")
 		want := c.run(t, peer.Addresses)
 		b := harness.Start(t)
+
 		harness.ExpectOutput(t, 0, []string{
 			"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords, "--acl-file", acl,
 		}, "problems: 0")
+
 		for name, got := range c.run(t, b.Addresses) {
 			if !slices.Equal(got, want[name]) {
 				t.Errorf("client %s: got %q, want %q", name, got, want[name])

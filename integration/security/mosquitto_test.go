@@ -29,6 +29,7 @@ func TestMosquittoUsersKeepTheirPasswordsAndLimits(t *testing.T) {
 	t.Parallel()
 	harness.NeedProgram(t, "mosquitto_passwd")
 	dir := t.TempDir()
+
 	passwords := writeFile(t, filepath.Join(dir, "passwd"), nil)
 	acl := writeFile(t, filepath.Join(dir, "acl"), []byte(mosquittoACL))
 	for user, hash := range map[string]string{"d1": "sha512-pbkdf2", "operator": "sha512", "boss": "sha512", "taken": "sha512"} {
@@ -42,6 +43,7 @@ func TestMosquittoUsersKeepTheirPasswordsAndLimits(t *testing.T) {
 		"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords,
 		"--acl-file", acl, "--anonymous-user", "visitor",
 	}
+
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import 3 users")
 	g.Expect(t, 404, "GET", "users/d1", "")
 	harness.ExpectOutput(t, 0, migrate, "imported 3 users", "user boss is left out", "user taken is left out")
@@ -78,6 +80,7 @@ func TestMosquittoUsersKeepTheirPasswordsAndLimits(t *testing.T) {
 			}
 		}
 	}
+
 	if _, _, err := b.OpenMQTT("intruder", as("d1", "wrong")); err == nil {
 		t.Error("wrong password: got a connection, want a refusal")
 	}
@@ -95,6 +98,7 @@ func BenchmarkMosquittoImport(b *testing.B) {
 			fmt.Fprintf(&acl, "user d%d\ntopic read gateways/%d/#\n", i, i)
 		}
 	}
+
 	dir := b.TempDir()
 	harness.Must(b, os.WriteFile(dir+"/passwd", []byte(passwords.String()), 0o600))
 	harness.Must(b, os.WriteFile(dir+"/acl", []byte(acl.String()), 0o600))

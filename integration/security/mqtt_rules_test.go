@@ -24,10 +24,12 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
 	rulesCommand(t, b, "allow --role device readwrite mqtt dev/{username}/# id/{client_id} done")
 	g.Expect(t, 201, "PUT", "users/d1", `{"password":"secret-d1","tags":"","roles":["device"]}`)
+
 	root := connectDevice(t, b.Addresses, "root", "root").subscribe("#")
 	live := connectDevice(t, b.Addresses, "d1", "live").subscribe("dev/d1/#", "id/+", "done")
 	stored := connectDevice(t, b.Addresses, "d1", "stored", persistent).subscribe("#", "#")
@@ -47,12 +49,14 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 	}
 	live.publish("$SYS/x", "denied", false)
 	live.publish("done", "2", false)
+
 	live.expect("done 2")
 	stored.expect("done 2")
 	root.expect("done 2", "dev/d1/key 2")
 	if got := b.Discards(t); got["publish_denied"] != 4 || got["read_denied"] == 0 {
 		t.Errorf("discards: got %v, want 4 publish_denied and some read_denied", got)
 	}
+
 	contains(t, "client events", g.Expect(t, 200, "GET", "client-events", ""), "dev/d1/key")
 	rulesCommand(t, b, "test d1 mqtt dev/d1/key", "false", "deny readwrite mqtt dev/+/key")
 	rulesCommand(t, b, "test d1 mqtt id/x --client-id x", "true", "of the role device")
@@ -72,6 +76,7 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 			o.SetWill(topic, "gone", 1, false)
 		})
 		harness.Must(t, err)
+
 		rulesCommand(t, b, "allow d1 write mqtt later/#")
 		harness.Must(t, socket.Close())
 		if topic == "later/will" {
@@ -85,6 +90,7 @@ func TestDeniedPublishClosesAnMQTT3ConnectionOnRequest(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-close-on-denial")
+
 	addUser(t, guest(b.Addresses), "d1", "", "%2F")
 	rulesCommand(t, b, "allow d1 write mqtt own/#")
 	rulesCommand(t, b, "deny d1 mqtt --others")
@@ -99,6 +105,7 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
 	api := addUser(t, g, "u", "policymaker", "%2F")
@@ -112,6 +119,7 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 			t.Errorf("%s: got %t, want %t", what, got, want)
 		}
 	}
+
 	holds := func(who amqpUser, queue string, want ...string) {
 		t.Helper()
 		if got := who.drain(queue); !slices.Equal(got, want) {
@@ -143,6 +151,7 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 		`{"pattern":"^amq\\.topic$","apply-to":"exchanges","definition":{"alternate-exchange":"amq.fanout"}}`)
 	api.Must(t, "PUT", "exchanges/%2F/amq.topic/log", `{"topic":"log"}`)
 	root := connectDevice(t, b.Addresses, "root", "root")
+
 	for _, topic := range []string{"own/a", "own.x/a", "secret/q", "alarm"} {
 		root.publish(topic, "from "+topic, true)
 	}
@@ -179,19 +188,23 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 		"x-dead-letter-exchange":    "amq.topic",
 		"x-dead-letter-routing-key": "secret.w",
 	})
+
 	u.publish("", "dying", "dead letter")
 	wait.Above(t, "the denied dead letter", 0, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
 	api.Must(t, "PUT", "topics/%2F/commands", `{}`)
 	api.Must(t, "PUT", "routes/%2F/r", `{"topic":"commands","template":"secret/w"}`)
 	u.publish("", "commands", "route")
 	wait.Contains(t, "the denied route", `"state":"blocked"`, func() string { return g.Must(t, "GET", "routes/%2F/r", "") })
+
 	api.Must(t, "PUT", "parameters/shovel/%2F/s",
 		`{"value":{"src-uri":"amqp://","src-exchange":"amq.topic","src-exchange-key":"own.in.#",
 		"dest-uri":"amqp://","dest-exchange":"amq.topic","dest-exchange-key":"own.w"}}`)
 	wait.Contains(t, "the shovel's binding", "own/in/#", func() string { return g.Must(t, "GET", "bindings", "") })
+
 	root.publish("own.in/x", "too wide", false)
 	root.publish("own/in/x", "shovel", false)
 	root.expect("own/w shovel")
+
 	for _, key := range []string{"secret.w", "own.w"} {
 		u.publish("amq.match", key, "bound exchange")
 	}
@@ -204,6 +217,7 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	api.Must(t, "DELETE", "policies/%2F/ae", "")
 	api.Must(t, "PUT", "policies/%2F/dlx",
 		`{"pattern":"hidden","apply-to":"queues","definition":{"dead-letter-exchange":"amq.fanout"}}`)
+
 	wait.Above(t, "the withheld dead letter", denied, func() float64 {
 		root.publish("hidden/x", "hidden", false)
 		return b.Metric(t, "trivium_dead_letters_denied_total")
@@ -215,6 +229,7 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
 	addUser(t, g, "u", "", "%2F")
@@ -237,6 +252,7 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 	check := func(when string, want ...string) {
 		t.Helper()
 		root, admin := connectDevice(t, b.Addresses, "root", "root"), connectAMQP(t, b.Addresses, "root")
+
 		root.publish("dev/key", "key", false)
 		admin.publish("amq.topic", "dev.key", "key")
 		root.publish("dev/state", "state", false)
@@ -246,6 +262,7 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 			}
 		}
 	}
+
 	rulesCommand(t, b, "allow u read mqtt dev/#")
 	rulesCommand(t, b, "deny u read mqtt dev/key")
 	check("after the denial", "state")
@@ -253,6 +270,7 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 	if got := u.drain("dead"); len(got) > 0 {
 		t.Errorf("dead letters after the denial: got %q, want none", got)
 	}
+
 	b.Stop()
 	b.Run()
 	check("after a restart", "state")
@@ -268,6 +286,7 @@ func TestDeclaringAQueueOnATopicDoesNotLiftMQTTRules(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b := harness.Start(t)
+
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
 	api := addUser(t, g, "u", "management", "%2F")
@@ -278,12 +297,14 @@ func TestDeclaringAQueueOnATopicDoesNotLiftMQTTRules(t *testing.T) {
 		g.Must(t, "PUT", "topics/%2F/"+topic, `{}`)
 	}
 	u := connectAMQP(t, b.Addresses, "u")
+
 	if u.declare("alarm", nil) {
 		t.Error("declare on the topic of a shared subscription: got success, want a refusal")
 	}
 	if status, body := api.Call(t, "PUT", "exchanges/%2F/amq.direct/log", `{"topic":"alarm"}`); status < 400 {
 		t.Errorf("exchange log on the topic of a shared subscription: got %d %s, want a refusal", status, body)
 	}
+
 	for queue, want := range map[string]bool{"secret/log": false, "own/log": true, "orders": true} {
 		if got := u.declare(queue, amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.fanout"}); got != want {
 			t.Errorf("declare %s with a dead-letter exchange: got %t, want %t", queue, got, want)

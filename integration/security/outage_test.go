@@ -25,6 +25,7 @@ func startFailingBackend(t *testing.T, fails func(url.Values) bool) (*harness.Br
 		}
 		return "allow"
 	})
+
 	b := harness.Start(t, args...)
 	_, ch := b.DialAMQP(t)
 	return b, ch
@@ -34,6 +35,7 @@ func TestPublishIsNotConfirmedWithoutATargetWhosePermissionIsUnknown(t *testing.
 	slow.Skip(t)
 	t.Parallel()
 	b, ch := startFailingBackend(t, func(v url.Values) bool { return v.Get("name") == "orders" })
+
 	harness.Declare(t, ch, "orders")
 	wait.For(t, "a PUBACK", func() bool {
 		c, socket, err := b.OpenMQTT("app", func(o *mqtt.ClientOptions) { o.SetUsername("app").SetPassword("secret") })
@@ -44,6 +46,7 @@ func TestPublishIsNotConfirmedWithoutATargetWhosePermissionIsUnknown(t *testing.
 		sent := c.Publish("orders", 1, false, "m")
 		return sent.WaitTimeout(harness.Timeout) && sent.Error() == nil
 	})
+
 	deliveries, err := ch.Consume("orders", "", true, false, false, false, nil)
 	harness.Must(t, err)
 	harness.Receive(t, deliveries)
@@ -53,6 +56,7 @@ func TestQueueIsNotCutOffFromMQTTByAnUnknownPermission(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b, ch := startFailingBackend(t, func(v url.Values) bool { return v.Get("name") == "amq.topic" })
+
 	wait.For(t, "the queue to be declared", func() bool {
 		conn, err := amqp.Dial("amqp://app:secret@" + b.AMQP + "/")
 		if err != nil {
@@ -65,6 +69,7 @@ func TestQueueIsNotCutOffFromMQTTByAnUnknownPermission(t *testing.T) {
 		}
 		return err == nil
 	})
+
 	harness.WaitToken(t, b.DialMQTT(t, "device").Publish("orders", 1, false, "m"))
 	deliveries, err := ch.Consume("orders", "", true, false, false, false, nil)
 	harness.Must(t, err)
@@ -74,6 +79,7 @@ func TestQueueIsNotCutOffFromMQTTByAnUnknownPermission(t *testing.T) {
 func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	channel := func(t *testing.T, b *harness.Broker) *amqp.Channel {
 		conn, err := amqp.Dial("amqp://app:secret@" + b.AMQP + "/")
 		harness.Must(t, err)
@@ -82,6 +88,7 @@ func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 		harness.Must(t, err)
 		return ch
 	}
+
 	for name, send := range map[string]func(t *testing.T, b *harness.Broker, admin *amqp.Channel){
 		"delayed message": func(t *testing.T, b *harness.Broker, admin *amqp.Channel) {
 			harness.Must(t, admin.ExchangeDeclare("x", "x-delayed-message", true, false, false, false,
@@ -115,6 +122,7 @@ func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 				return v.Get("name") == "amq.topic" && v.Get("permission") == "write" &&
 					!v.Has("client_id") && !v.Has("variable_map.client_id")
 			})
+
 			received := make(chan struct{}, 10)
 			harness.WaitToken(t, b.DialMQTT(t, "watcher").Subscribe("events", 1, func(mqtt.Client, mqtt.Message) {
 				received <- struct{}{}

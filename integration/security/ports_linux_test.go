@@ -16,6 +16,7 @@ func TestNoClusterPortByDefault(t *testing.T) {
 	if got := listeningSockets(t, b.PID()); got != 4 {
 		t.Errorf("listening sockets by default: got %d, want 4 (AMQP, MQTT, Kafka, HTTP)", got)
 	}
+
 	b.Stop()
 	addr := ports.Address(t)
 	b.AddArgs("--cluster", addr)
@@ -44,6 +45,7 @@ func listeningSockets(t *testing.T, pid int) int {
 			listening["socket:["+f[inodeColumn]+"]"] = true
 		}
 	}
+
 	fds, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	harness.Must(t, err)
 	n := 0

@@ -94,6 +94,7 @@ func mayFetch(t *testing.T, c *kgo.Client, topic string) bool {
 		TopicID:    metadata.Topics[0].TopicID,
 		Partitions: []kmsg.FetchRequestTopicPartition{partition},
 	}}
+
 	resp, err := fetch.RequestWith(t.Context(), c)
 	harness.Must(t, err)
 	return resp.Topics[0].Partitions[0].ErrorCode != kerr.TopicAuthorizationFailed.Code
@@ -143,6 +144,7 @@ func TestRuleTestAgreesWithRealClients(t *testing.T) {
 				t.Errorf("%s with %s: got allowed=%t, but rule test says %t", fmt.Sprintf(format, args...), given, got, predicted)
 			}
 		}
+
 		u, device, kafka := connectAMQP(t, b.Addresses, "u"), connectDevice(t,
 			b.Addresses, "u", "u"), b.kafka("u", kgo.RecordRetries(0))
 
@@ -219,6 +221,7 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 				}
 			}
 		}
+
 		patterns := object{"configure": ".*", "write": ".*", "read": pick(r, "", ".*", ".*", "^orders$", `^amq\.`)}
 		b.api.Must(t, "PUT", "permissions/%2F/"+user, patterns)
 		b.api.Must(t, "PUT", "rules/%2F/"+user, rules)
@@ -227,6 +230,7 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 			"orders": b.predict(user, "topic", "orders")["read"],
 			"jobs":   b.predict(user, "queue", "jobs")["read"],
 		}
+
 		for _, topic := range testedTopics {
 			mayRead[topic] = b.predict(user, "mqtt", topic)["read"]
 		}
@@ -249,6 +253,7 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 				return arrived[w[0]] || (!mayRead[w[0]] && strings.Contains(b.api.Must(t, "GET", w[2], nil), `"blocked"`))
 			})
 		}
+
 		logged := b.api.Must(t, "GET", "logs/%2F/"+log+"/messages", nil)
 		for _, topic := range testedTopics {
 			arrived[topic] = strings.Contains(logged, "from "+topic)
@@ -260,6 +265,7 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 					source, patterns, rules, got, mayRead[source])
 			}
 		}
+
 		for _, path := range []string{
 			"exchanges/%2F/amq.topic/log",
 			"routes/%2F/r",
@@ -275,6 +281,7 @@ func TestNoLogRouteOrShovelGivesItsOwnerWhatItMayNotRead(t *testing.T) {
 func TestWriteOnAQueueAllowsOnlyThatKeyOfTheDefaultExchange(t *testing.T) {
 	b := startACLBroker(t)
 	root := connectAMQP(t, b.Addresses, "root")
+
 	root.declare("orders", nil)
 	root.declare("payroll", nil)
 	b.addBareUser("shop", "")
@@ -288,6 +295,7 @@ func TestWriteOnAQueueAllowsOnlyThatKeyOfTheDefaultExchange(t *testing.T) {
 	expectAllowed(t, "a publish to another queue", shop.publish("", "payroll", "raise"), false)
 	expectAllowed(t, "a declaration with its prefix", shop.declare("shop.replies", nil), true)
 	expectAllowed(t, "another declaration", shop.declare("other", nil), false)
+
 	for _, header := range []string{"CC", "BCC"} {
 		copied := shop.try(func(ch *amqp.Channel) error {
 			harness.Must(t, ch.Publish("", "orders", false, false, amqp.Publishing{

@@ -40,6 +40,7 @@ func checkCrossOrigin(t *testing.T, c harness.API) {
 		c.Expect(t, 403, "GET", "aliveness-test/%2F", "")
 		c.Expect(t, 404, "GET", "users/eve", "")
 	}
+
 	c.With("Origin", c.URL).Expect(t, 204, "POST", "definitions", definitions)
 	c.With("Origin", "https://console.example").With("Sec-Fetch-Site", "same-origin").Expect(t, 204, "DELETE", "users/eve", "")
 }
@@ -47,6 +48,7 @@ func checkCrossOrigin(t *testing.T, c harness.API) {
 func TestGuestIsRefusedAfterDNSRebinding(t *testing.T) {
 	ws := ports.Address(t)
 	b := harness.Start(t, "--mqtt-ws-listen", ws)
+
 	g := guest(b.Addresses)
 	anna := addUser(t, g, "anna", "management", "%2F")
 	for _, tt := range []struct {
@@ -69,6 +71,7 @@ func TestGuestIsRefusedAfterDNSRebinding(t *testing.T) {
 		connect.Wait()
 		c.Disconnect(0)
 		want := map[int]byte{200: 0, 401: 4}[tt.status]
+
 		if got := connect.(*mqtt.ConnectToken).ReturnCode(); got != want {
 			t.Errorf("CONNACK for %s at %s: got %d (%v), want %d", tt.User, tt.host, got, connect.Error(), want)
 		}
@@ -105,6 +108,7 @@ func TestConfiguredAdminDisablesGuest(t *testing.T) {
 	b.DialMQTT(t, "device", persistent, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { messages <- string(m.Payload()) })
 	})
+
 	if got := harness.Receive(t, messages); got != "open" {
 		t.Errorf("queued message: got %q, want open", got)
 	}
@@ -128,6 +132,7 @@ func TestGuestCreatedByAdminSurvivesRestart(t *testing.T) {
 func TestAuditLog(t *testing.T) {
 	const hash = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"
 	b := harness.Start(t)
+
 	g := guest(b.Addresses)
 	anna := addUser(t, g, "anna", "management", "%2F")
 	anna.Expect(t, 401, "DELETE", "users/guest", "")
@@ -147,10 +152,12 @@ func TestAuditLog(t *testing.T) {
 	harness.Must(t, err)
 	_, err = ch.QueuePurge("orders", false)
 	harness.Must(t, err)
+
 	for _, queue := range []string{"private-replies", "orders"} {
 		_, err = ch.QueueDelete(queue, false, false, false)
 		harness.Must(t, err)
 	}
+
 	harness.Must(t, ch.ExchangeDelete("events", false, false))
 	deletion := kmsg.NewPtrDeleteTopicsRequest()
 	deletion.TopicNames, deletion.Topics = []string{"clicks"}, []kmsg.DeleteTopicsRequestTopic{{Topic: kmsg.StringPtr("clicks")}}
@@ -173,6 +180,7 @@ func TestAuditLog(t *testing.T) {
 	} {
 		expectLog(t, b.Output, append(parts, "INF audit", "user=guest", "peer=127.")...)
 	}
+
 	for _, unwanted := range []string{anna.Password, hash, "whoami", "/publish", "private-replies"} {
 		if strings.Contains(b.Output(), unwanted) {
 			t.Errorf("log contains %q, want it omitted", unwanted)
@@ -184,10 +192,12 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 	b := harness.Start(t)
 	g := guest(b.Addresses)
 	g.Expect(t, 201, "PUT", "vhosts/shop", "")
+
 	anna, monitor := addUser(t, g, "anna", "management", "shop"), addUser(t, g, "monitor", "monitoring", "shop")
 	anna.Expect(t, 201, "PUT", "queues/shop/own", `{"durable":true}`)
 	anna.Expect(t, 200, "POST", "exchanges/shop/amq.default/publish",
 		`{"properties":{},"routing_key":"own","payload":"x","payload_encoding":"string"}`)
+
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "hidden")
 	harness.Must(t, ch.Confirm(false))
@@ -203,6 +213,7 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 			Stats     struct{ Publish int }                        `json:"message_stats"`
 			Listeners []any
 		}
+
 		harness.Must(t, json.Unmarshal([]byte(c.Expect(t, 200, "GET", "overview", "")), &o))
 		got := totals{
 			o.Objects.Queues, o.Objects.Connections, o.Objects.Consumers, o.Depth.Messages, o.Stats.Publish, len(o.Listeners),
@@ -211,6 +222,7 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 			t.Errorf("overview for %s: got %+v, want %+v", c.User, got, want)
 		}
 	}
+
 	for _, list := range []string{
 		"vhosts", "queues", "exchanges", "bindings", "topics", "groups", "connections", "channels", "consumers",
 	} {
@@ -258,10 +270,12 @@ func TestMemberRefusesToStartWithoutClusterPort(t *testing.T) {
 			"--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off")
 		out, err := cmd.CombinedOutput()
 		cancel()
+
 		if cmd.ProcessState.ExitCode() != 2 || !strings.Contains(string(out), "start with --cluster") {
 			t.Errorf("node %d without --cluster: got %v, %s; want exit code 2 and advice to set --cluster", n.ID, err, out)
 		}
 	}
+
 	harness.Must(t, c.RunAll(c.Nodes[:2]...))
 	harness.Must(t, c.WaitHealthy(harness.Timeout))
 }

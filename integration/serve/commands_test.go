@@ -167,6 +167,7 @@ func TestRefusedImportNamesTheUnknownFieldsInTriviumsSections(t *testing.T) {
 func TestRoleThatGainsASecondTenantSaysSo(t *testing.T) {
 	b := harness.Start(t)
 	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+
 	const notice = "also has rights in the tenant acme"
 	for _, line := range []string{
 		"tenant create acme",
@@ -204,6 +205,7 @@ func TestDescriptionsRoundAndGroupFigures(t *testing.T) {
 	command(t, 0, "policy describe short", "max-length")
 	command(t, 0, "topic describe state", "2d")
 	command(t, 0, "topic describe state -o json", `"compacted": true`)
+
 	if out := command(t, 0, "user describe app", "orders"); strings.Contains(out, "password_hash") {
 		t.Errorf("user describe: got %q, want no password hash", out)
 	}

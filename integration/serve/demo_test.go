@@ -52,11 +52,13 @@ func TestDemoLeavesNothingWhenItsOutputIsClosed(t *testing.T) {
 func TestDemoGoesOnAsAHealthyInstallation(t *testing.T) {
 	slow.Skip(t)
 	temp := t.TempDir()
+
 	console := regexp.MustCompile(`Open http://(\S+)/ `)
 	demo := &harness.Process{
 		Argv: []string{harness.Binary(t), "demo", "--count", "100", "--watch"},
 		Env:  append(os.Environ(), "TMPDIR="+temp),
 	}
+
 	demo.Ready = func() bool { return console.MatchString(demo.Output()) }
 	demo.KillOnCleanup(t)
 

@@ -44,6 +44,7 @@ func admitted(t *testing.T, at harness.Addresses) (guest, anonymous bool) {
 		Vhost: "/",
 		SASL:  []amqp.Authentication{&amqp.PlainAuth{Username: "guest", Password: "guest"}},
 	})
+
 	guest = err == nil
 	if guest {
 		harness.Must(t, conn.Close())

@@ -32,6 +32,7 @@ func TestSIGTERMStopsJoiningNode(t *testing.T) {
 			harness.Must(t, cmd.Process.Signal(syscall.SIGTERM))
 		}
 	}
+
 	if err := cmd.Wait(); err != nil {
 		t.Fatalf("got %v, want exit code 0\n%s", err, strings.Join(said, "\n"))
 	}
@@ -53,6 +54,7 @@ func TestJoiningNodeIsLive(t *testing.T) {
 			break
 		}
 	}
+
 	api := harness.API{URL: "http://" + web, Timeout: harness.Timeout}
 	for path, want := range map[string]int{
 		// the console is static
@@ -68,6 +70,7 @@ func TestJoiningNodeIsLive(t *testing.T) {
 			t.Errorf("GET %s: got %d %s, want %d", path, status, body, want)
 		}
 	}
+
 	harness.Must(t, cmd.Process.Signal(syscall.SIGTERM))
 	_, _ = io.Copy(io.Discard, stderr)
 	harness.Must(t, cmd.Wait())

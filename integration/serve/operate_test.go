@@ -37,12 +37,14 @@ func TestSystemdIsNotifiedOnceThePortsAreOpen(t *testing.T) {
 			t.Fatalf("notification: got %q, %v; want %s", got, err, want)
 		}
 	}
+
 	b, err := harness.NewBroker(harness.Binary(t), t.TempDir())
 	harness.Must(t, err)
 	b.Env = append(os.Environ(), "NOTIFY_SOCKET="+dir+"/socket")
 	b.Ready = func() bool { return true }
 	b.KillOnCleanup(t)
 	harness.Must(t, b.Start())
+
 	expect("READY=1")
 	b.API().Must(t, http.MethodGet, "/health/ready", nil)
 	harness.Must(t, b.Signal(syscall.SIGTERM))
@@ -128,6 +130,7 @@ func TestCommandsFindTheLocalNode(t *testing.T) {
 	t.Setenv("TRIVIUM_TLS_CERT", cert)
 	harness.ExpectOutput(t, 0, []string{"health"}, "ok")
 	harness.ExpectOutput(t, 0, []string{"queue", "list"}, "jobs")
+
 	other, _ := harness.NewAuthority(t).Server("other")
 	t.Setenv("TRIVIUM_TLS_CERT", other)
 	harness.ExpectOutput(t, 3, []string{"queue", "list"}, "x509")
@@ -155,15 +158,18 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 		t.Helper()
 		harness.ExpectOutput(t, code, append([]string{"log-level", "--url", "http://" + b.HTTP}, args...), want)
 	}
+
 	logged := func(words ...string) bool {
 		return slices.ContainsFunc(strings.Split(b.Output(), "\n"), func(line string) bool {
 			return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) })
 		})
 	}
+
 	awaitLine := func(words ...string) {
 		t.Helper()
 		wait.For(t, "a log line with "+strings.Join(words, " and "), func() bool { return logged(words...) })
 	}
+
 	reload := func(settings string, words ...string) {
 		t.Helper()
 		harness.Must(t, errors.Join(os.WriteFile(file, []byte(settings), 0o600), b.Signal(syscall.SIGHUP)))

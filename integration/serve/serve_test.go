@@ -37,6 +37,7 @@ func refused(t *testing.T, env []string, want string, args ...string) {
 	cmd.Stderr = &stderr
 	err := cmd.Run()
 	exit, ok := errors.AsType[*exec.ExitError](err)
+
 	if !ok || exit.ExitCode() != 2 {
 		t.Errorf("%v: got %v, want exit code 2\n%s", args, err, &stderr)
 		return
@@ -110,6 +111,7 @@ func TestVersion(t *testing.T) {
 func TestSIGTERMDrains(t *testing.T) {
 	b := harness.Start(t)
 	conn, ch := b.DialAMQP(t)
+
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 	harness.Declare(t, ch, "held")
 	harness.Must(t, ch.Confirm(false))
@@ -118,6 +120,7 @@ func TestSIGTERMDrains(t *testing.T) {
 	}
 	deliveries, err := ch.Consume("held", "", false, false, false, false, nil)
 	harness.Must(t, err)
+
 	for range 3 {
 		harness.Receive(t, deliveries)
 	}
@@ -136,6 +139,7 @@ func TestSIGTERMDrains(t *testing.T) {
 	if took := time.Since(began); took > 10*time.Second {
 		t.Errorf("shutdown was too slow: %v", took)
 	}
+
 	select {
 	case e := <-closed:
 		if e == nil || e.Code != amqp.ConnectionForced {
@@ -144,11 +148,13 @@ func TestSIGTERMDrains(t *testing.T) {
 	case <-time.After(5 * time.Second):
 		t.Error("AMQP client got no connection.close")
 	}
+
 	select {
 	case <-lost:
 	case <-time.After(5 * time.Second):
 		t.Error("the MQTT client's connection is still open")
 	}
+
 	b.Run()
 	heldAgain(t, b)
 }
@@ -182,6 +188,7 @@ func TestListenersOff(t *testing.T) {
 func TestMetricsCountEveryProtocol(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+
 	harness.Declare(t, ch, "depth")
 	harness.Must(t, ch.Confirm(false))
 	for range 5 {
@@ -190,12 +197,14 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	if _, ok, err := ch.Get("depth", true); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
+
 	var metrics string
 	wait.For(t, "trivium_queue_messages_ready 4", func() bool { // gauges are updated after the delivery
 		metrics = b.API().Must(t, http.MethodGet, "/metrics", nil)
 		return strings.Contains(metrics, "trivium_queue_messages_ready 4\n") &&
 			strings.Contains(metrics, "trivium_queue_messages_unacked 0\n")
 	})
+
 	for _, want := range []string{
 		`trivium_messages_received_total{protocol="amqp"} 5`, `trivium_messages_delivered_total{protocol="amqp"} 1`,
 		`trivium_messages_settled_total{protocol="amqp"} 1`,
@@ -205,17 +214,20 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 			t.Errorf("/metrics lacks %s", want)
 		}
 	}
+
 	var queues []struct {
 		Name, Vhost, State, Type string
 		Durable                  bool
 		Messages                 int `json:"messages"`
 		Ready                    int `json:"messages_ready"`
 	}
+
 	b.API().Get(t, "queues", &queues)
 	if len(queues) != 1 || queues[0].Name != "depth" || queues[0].Vhost != "/" ||
 		queues[0].Ready != 4 || queues[0].Messages != 4 || !queues[0].Durable {
 		t.Errorf("/api/queues: %+v", queues)
 	}
+
 	var overview map[string]any
 	b.API().Get(t, "overview", &overview)
 	for _, key := range []string{"rabbitmq_version", "management_version", "node", "object_totals", "queue_totals", "listeners"} {

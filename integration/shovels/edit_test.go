@@ -40,14 +40,17 @@ func TestEditKeepsTheBacklog(t *testing.T) {
 				value["dest-queue"] = to
 				a.Must(t, "PUT", "parameters/shovel/%2F/"+shovel, object{"value": value})
 			}
+
 			set(source(true, first))
 			a.awaitState(shovel, "running")
 			c.publish("amq.topic", first, "a", "b", "c")
 			a.awaitState(shovel, "blocked")
+
 			set(source(false, second))
 			a.awaitState(shovel, "blocked")
 			open()
 			c.expectBodies(to, []string{"a", "b", "c"})
+
 			c.publish("amq.topic", second, "d")
 			c.expectBodies(to, []string{"d"})
 			c.publish("amq.topic", first, "no longer wanted")
@@ -72,9 +75,11 @@ func TestEditNamesTheBacklogThatItLeavesAtAnotherBroker(t *testing.T) {
 	remote := []string{"src-uri=" + amqpURI(shared), "src-exchange=" + from}
 	set("", remote...)
 	defer a.Must(t, "DELETE", statusPath(name), nil)
+
 	a.awaitState(name, "running")
 	set("stay at amqp://guest:REDACTED@"+shared.AMQP, "src-queue="+c.queue(nil))
 	a.awaitState(name, "running")
+
 	c.publish(from, "", "1")
 	if got := set("", remote...); strings.Contains(got, "warning") {
 		t.Errorf("output of the return to the former source: got %q, want no warning", got)
@@ -90,6 +95,7 @@ func TestStoppedShovelKeepsItsAutoDeleteSource(t *testing.T) {
 	harness.Must(t, err)
 	c.publish("", from, five...)
 	name := a.shovel(object{"src-queue": from, "dest-queue": to})
+
 	a.awaitState(name, "blocked")
 	a.Must(t, "POST", statusPath(name)+"/stop", nil)
 	c.awaitNoConsumers(from)
@@ -102,15 +108,18 @@ func TestStoppedShovelKeepsItsAutoDeleteSource(t *testing.T) {
 func TestShovelReadsAnExchangeThatIsDeclaredAgain(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	a, c := guest(t, shared), dial(t, shared)
 	for _, uri := range uris() {
 		from, to := c.fanout(), c.queue(nil)
 		name := a.shovel(object{"src-uri": uri, "src-exchange": from, "dest-queue": to})
 		a.awaitState(name, "running")
+
 		harness.Must(t, c.ExchangeDelete(from, false, false))
 		a.await(name, "the missing exchange", func(s status) bool {
 			return s.State == "blocked" && strings.Contains(s.Reason, "no exchange")
 		})
+
 		harness.Must(t, c.ExchangeDeclare(from, "fanout", true, false, false, false, nil))
 		a.awaitState(name, "running")
 		c.publish(from, "", "1")
@@ -140,6 +149,7 @@ func TestOrderByKeySurvivesBinaryHeadersAndShovels(t *testing.T) {
 			t.Errorf("queue %s: got %s, want ac, because b has the key of a", queue, got)
 		}
 	}
+
 	for _, key := range []func(b byte) any{func(b byte) any {
 		return []byte{b}
 	}, func(b byte) any { return string([]byte{0xff, b}) }} {
@@ -152,6 +162,7 @@ func TestOrderByKeySurvivesBinaryHeadersAndShovels(t *testing.T) {
 		}
 		secondWaits(queue)
 	}
+
 	for _, uri := range uris() {
 		from, to := c.fanout(), c.queue(amqp.Table{"x-order-by": "key"})
 		a.shovel(object{"src-exchange": from, "dest-uri": uri, "dest-queue": to})

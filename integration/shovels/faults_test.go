@@ -54,6 +54,7 @@ func TestBridgeSurvivesFaults(t *testing.T) {
 					t.Run(name, func(t *testing.T) { newTrial(t, node.Addresses, p, links[name]).run(fault) })
 				})
 			}
+
 			trials.Wait()
 			t.Run("restart", func(t *testing.T) { newTrial(t, node.Addresses, p, links["restart"]).run((*trial).restartPeer) })
 		})
@@ -117,9 +118,11 @@ func (tr *trial) run(fault func(*trial)) {
 		arrived := b.collect()
 		wait.NoError(tr.t, b.kind+": the messages at the target", func() error { return checkOrder(arrived(), b.sent) })
 	}
+
 	tr.awaitAll("running with its dead letters", harness.Timeout, func(b *bridge, s status) bool {
 		return s.State == "running" && s.Reason == "" && s.DeadLettered == len(b.deadLetters)
 	})
+
 	for _, b := range tr.bridges {
 		if len(b.deadLetters) > 0 {
 			dial(tr.t, tr.api.at).expect("shovel-dead-letters."+b.name, b.deadLetters...)
@@ -143,6 +146,7 @@ func checkOrder(got, want []string) error {
 			next++
 		}
 	}
+
 	if next < len(want) {
 		return fmt.Errorf("got %d messages, want %d", next, len(want))
 	}

@@ -143,11 +143,13 @@ func (x *crossing) declare(source, target amqp.Table) {
 		maps.Copy(all, arguments)
 		return x.queue(all)
 	}
+
 	x.source, x.target = with(x.expired, source), with(x.dead, target)
 	x.in, x.out = x.fanout(x.source), x.fanout(x.target)
 	if x.transfer.settings == nil {
 		return
 	}
+
 	// It must run once to subscribe to an exchange.
 	x.shovel = harness.Name("shovel")
 	x.api.Must(x.t, "PUT", "parameters/shovel/%2F/"+x.shovel,
@@ -204,6 +206,7 @@ func (x *crossing) ledger(n int, queues ...string) map[string]string {
 			x.t.Logf("ledger: %v", found)
 		}
 	}()
+
 	wait.AtLeast(x.t, "every message", n, func() int {
 		for _, queue := range queues {
 			for {
@@ -252,6 +255,7 @@ var deletionRules = map[string]func(x *crossing){
 			x.expectIn(x.target, "1")
 			return
 		}
+
 		x.send(amqp.Publishing{Expiration: "500"}, "the age that the next message must not take along")
 		x.send(amqp.Publishing{Expiration: "1500"}, "1")
 		harness.Must(x.t, x.next(x.expired).Ack(false))
@@ -266,6 +270,7 @@ var deletionRules = map[string]func(x *crossing){
 		x.send(amqp.Publishing{}, five...)
 		x.begin()
 		x.awaitFull(2)
+
 		// As a client's publishes do, those of a route or to an exchange let a queue expire.
 		witness := x.queue(nil)
 		queues := []string{witness}
@@ -276,11 +281,13 @@ var deletionRules = map[string]func(x *crossing){
 			!slices.Contains([]string{"route", "redrive"}, x.transfer.name) {
 			queues = append(queues, x.target, "shovel."+x.shovel)
 		}
+
 		policy := "policies/%2F/" + witness
 		x.api.Must(x.t, "PUT", policy, object{
 			"pattern":    "^(" + strings.Join(queues, "|") + ")$",
 			"definition": object{"expires": 100},
 		})
+
 		wait.Equal(x.t, "an unused queue to expire", http.StatusNotFound, func() int {
 			return x.api.Status(x.t, "GET", "queues/%2F/"+witness)
 		})
@@ -292,6 +299,7 @@ var deletionRules = map[string]func(x *crossing){
 		x.send(amqp.Publishing{}, five...)
 		x.begin()
 		x.awaitFull(2)
+
 		for i := 0; i < 3 && x.shovel != ""; i++ {
 			x.api.Must(x.t, "DELETE", statusPath(x.shovel)+"/restart", nil)
 			x.awaitFull(2)
@@ -327,6 +335,7 @@ var deletionRules = map[string]func(x *crossing){
 			x.expectIn(x.target, five...)
 			return
 		}
+
 		x.expectIn(x.dead, five[:3]...)
 		x.expectIn(x.target, five[3:]...)
 	},
@@ -351,6 +360,7 @@ var deletionRules = map[string]func(x *crossing){
 		harness.Must(x.t, x.ExchangeBind(x.in, "", turn, false, nil))
 		x.publish("", work, "1")
 		harness.Must(x.t, x.next(work).Reject(true))
+
 		wait.Equal(x.t, "a dead letter", 1, func() int { return x.length(x.source) })
 		harness.Must(x.t, x.ExchangeUnbind(x.in, "", turn, false, nil))
 		harness.Must(x.t, x.QueueBind(work, "", turn, false, nil))
@@ -390,6 +400,7 @@ func TestRestoreLosesNoMessageToADeletionRule(t *testing.T) {
 	t.Parallel()
 	original := harness.Start(t)
 	c := dial(t, original.Addresses)
+
 	queues := map[string]string{}
 	for rule, arguments := range map[string]amqp.Table{
 		"queue TTL":          {"x-message-ttl": 3600000},
@@ -404,10 +415,12 @@ func TestRestoreLosesNoMessageToADeletionRule(t *testing.T) {
 		c.publish("", queues[rule], five...)
 		c.next(queues[rule]) // a consumer holds one during the backup
 	}
+
 	file, dir := filepath.Join(t.TempDir(), "backup.tar"), t.TempDir()
 	trivium(t, original.Addresses, 0, "files", "backup", "--file", file)
 	original.Kill()
 	harness.ExpectOutput(t, 0, []string{"restore", "--from", file, "--data", dir})
+
 	restored := harness.Start(t, "--data", dir)
 	for rule, queue := range queues {
 		t.Run(rule, func(t *testing.T) { dial(t, restored.Addresses).expect(queue, five...) })

@@ -27,11 +27,13 @@ func TestShovelStopsAndStartsWithoutCountingDeliveries(t *testing.T) {
 		wait.Equal(t, "the messages return", 2, func() int { return c.length(from) })
 		trivium(t, shared, 0, "", "shovel", "start", name)
 	}
+
 	harness.Must(t, c.ExchangeDeclare(to, "direct", true, false, false, false, amqp.Table{"alternate-exchange": c.fanout(to)}))
 	if d := c.expect(to, "1", "2")[0]; d.Headers["x-shovelled"] == nil {
 		t.Errorf("headers: got %v, want x-shovelled", d.Headers)
 	}
 	a.await(name, "no lag", func(s status) bool { return s.idle() && s.Forwarded == 2 })
+
 	trivium(t, shared, 0, name, "shovel", "list")
 	trivium(t, shared, 0, "", "shovel", "delete", name)
 	trivium(t, shared, 1, "shovel '"+name+"' not found", "shovel", "describe", name)
@@ -44,6 +46,7 @@ func TestShovelFollowsItsUsersPermissions(t *testing.T) {
 	user := a.addUser("policymaker", ".*")
 	name := user.shovel(object{"src-queue": from, "dest-queue": to})
 	c.publish("", from, "1")
+
 	c.expect(to, "1")
 	for _, only := range []string{from, to + "|amq.default"} {
 		a.grant(user.User, "^("+only+")$")
@@ -54,6 +57,7 @@ func TestShovelFollowsItsUsersPermissions(t *testing.T) {
 		c.expect(to, "2")
 		a.await(name, "no lag", status.idle)
 	}
+
 	a.addUser("policymaker", ".*").Expect(t, http.StatusUnauthorized, "POST", statusPath(name)+"/start", nil)
 	a.addUser("management", ".*").Expect(t, http.StatusNotFound, "GET", statusPath(name), nil)
 }
@@ -65,9 +69,11 @@ func TestShovelCopiesExchangesAndStreamsThroughAQueueOfItsOwn(t *testing.T) {
 	c.publish("", stream, "old")
 	fromStream := a.shovel(object{"src-queue": stream, "dest-queue": to})
 	c.expect(to, "old")
+
 	fromExchange := a.shovel(object{"src-exchange": "amq.direct", "src-exchange-key": to, "dest-queue": to})
 	c.publish("amq.direct", to, "new")
 	c.expect(to, "new")
+
 	for _, name := range []string{fromStream, fromExchange} {
 		a.Must(t, "DELETE", "parameters/shovel/%2F/"+name, nil)
 		if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, name+`"`) ||
@@ -98,12 +104,14 @@ func TestShovelIsDeletedAfterItsMessages(t *testing.T) {
 func TestSecretsAreOnlyReadBackByAdministrators(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
+
 	a, c := guest(t, b.Addresses), dial(t, b.Addresses)
 	const secret = "hunter2"
 	a.Must(t, "PUT", "users/peer", object{"password": secret, "tags": ""})
 	a.grant("peer", ".*")
 	from, to := c.queue(nil), c.queue(nil)
 	value := object{"src-uri": "amqp://peer:" + secret + "@" + b.AMQP, "src-queue": from, "dest-uri": "amqp://", "dest-queue": to}
+
 	a.addUser("policymaker", ".*").Expect(t, http.StatusUnauthorized, "PUT", "parameters/shovel/%2F/s", object{"value": value})
 	name := a.shovel(value)
 	a.awaitState(a.shovel(object{
@@ -125,6 +133,7 @@ func TestSecretsAreOnlyReadBackByAdministrators(t *testing.T) {
 			t.Errorf("URI %s: got status %d, want 400", uri, code)
 		}
 	}
+
 	for _, path := range []string{"shovels", statusPath(name), "definitions"} {
 		shown = append(shown, a.Must(t, "GET", path, nil)...)
 	}
@@ -135,6 +144,7 @@ func TestSecretsAreOnlyReadBackByAdministrators(t *testing.T) {
 			t.Errorf("%s for an administrator: got %s, want the URI as it was written", path, got)
 		}
 	}
+
 	if all := string(shown) + b.Output(); strings.Contains(all, secret) {
 		t.Errorf("got the password in a response or the log: %s", all)
 	}
@@ -154,6 +164,7 @@ func TestSecretsAreOnlyReadBackByAdministrators(t *testing.T) {
 func TestLocalShovelKeepsOrderAcrossALeaderKill(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const count = 5000
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 	c := dial(t, cluster.Nodes[0].Addresses)
@@ -174,6 +185,7 @@ func TestLocalShovelKeepsOrderAcrossALeaderKill(t *testing.T) {
 	t.Logf("killed the leader after %d messages", before.Forwarded)
 	_, err = cluster.NextGroupLeader(group, leader, harness.Timeout)
 	harness.Must(t, err)
+
 	dial(t, survivor.Addresses).expectSequence(to, count, nil)
 	a.await(name, "no lag", status.idle)
 }
@@ -196,6 +208,7 @@ func TestShovelsOfOneNameInTwoTenantsEachGetAllMessages(t *testing.T) {
 		}})
 		targets = append(targets, to)
 	}
+
 	c.publish("amq.direct", name, numbers(0, 4)...)
 	for _, to := range targets {
 		c.expect(to, numbers(0, 4)...)

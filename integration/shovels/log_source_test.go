@@ -23,12 +23,14 @@ func TestCopyOfAStreamHasRecordsWhoseExpirationHasPassed(t *testing.T) {
 		harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte(body), Expiration: "1"})
 	}
 	published := time.Now()
+
 	wait.Above(t, "the end of the TTL", 2*time.Millisecond, func() time.Duration { return time.Since(published) })
 	for _, until := range []string{"never", "queue-length"} {
 		to := c.queue(streamArguments)
 		a.shovel(object{"src-queue": from, "dest-queue": to, "src-delete-after": until})
 		dial(t, shared).expectSequence(to, len(five), amqp.Table{"x-stream-offset": "first"})
 	}
+
 	to, route := c.queue(streamArguments), "routes/%2F/"+from
 	a.Must(t, "PUT", route, object{"topic": from, "exchange": c.fanout(to), "template": "key", "from_beginning": true})
 	defer a.Must(t, "DELETE", route, nil)
@@ -48,6 +50,7 @@ func TestPolicyForQueuesDoesNotShortenTheCopyOfAStream(t *testing.T) {
 	defer a.Must(t, "DELETE", policy, nil)
 	name := a.shovel(object{"src-queue": from, "dest-queue": to})
 	a.Must(t, "POST", statusPath(name)+"/stop", nil)
+
 	c.awaitNoConsumers("$share/shovel." + name + "/" + from)
 	c.publish("", from, five...)
 	a.Must(t, "POST", statusPath(name)+"/start", nil)
@@ -65,12 +68,14 @@ func TestShovelReportsRecordsThatARemoteTopicHasDeleted(t *testing.T) {
 			harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: from, Value: []byte(value)}).FirstErr())
 		}
 	}
+
 	produce("0")
 	name := a.shovel(object{"src-uri": "kafka://guest:guest@" + shared.Kafka, "src-topic": from, "dest-queue": to})
 	defer a.Must(t, "DELETE", statusPath(name), nil)
 	a.await(name, "the first record", func(s status) bool { return s.Forwarded == 1 })
 	a.Must(t, "POST", statusPath(name)+"/stop", nil)
 	a.await(name, "the end of the connection", func(s status) bool { return s.Lag == nil })
+
 	produce("1", "2", "3")
 	var below kadm.Offsets
 	below.AddOffset(from, 0, 3, -1)
@@ -78,6 +83,7 @@ func TestShovelReportsRecordsThatARemoteTopicHasDeleted(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, deleted.Error())
 	a.Must(t, "POST", statusPath(name)+"/start", nil)
+
 	a.await(name, "the loss", func(s status) bool { return strings.Contains(s.LastError, "deleted 2 offsets below 3") })
 	c.expect(to, "0", "3")
 }

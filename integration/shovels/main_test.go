@@ -54,6 +54,7 @@ func (a api) shovel(value object) string {
 			value[key] = "amqp://"
 		}
 	}
+
 	name := harness.Name("shovel")
 	a.Must(a.t, "PUT", "parameters/shovel/%2F/"+name, object{"value": value})
 	return name
@@ -84,11 +85,13 @@ func (a api) await(name, what string, cond func(status) bool) (s status) {
 			a.t.Logf("last status: %s", raw)
 		}
 	}()
+
 	wait.For(a.t, "shovel "+name+": "+what, func() bool {
 		s, raw = status{}, a.Must(a.t, "GET", statusPath(name), nil)
 		harness.Must(a.t, json.Unmarshal([]byte(raw), &s))
 		return cond(s)
 	})
+
 	reached = true
 	return s
 }
@@ -170,6 +173,7 @@ func (c client) publish(exchange, key string, bodies ...string) {
 		harness.Must(c.t, err)
 		confirms = append(confirms, confirm)
 	}
+
 	for _, confirm := range confirms {
 		if !confirm.Wait() {
 			c.t.Fatalf("publish to %s: got a nack, want an ack", key)
@@ -205,6 +209,7 @@ func (c client) expect(queue string, want ...string) (list []amqp.Delivery) {
 		harness.Must(c.t, d.Ack(false))
 		got, list = append(got, string(d.Body)), append(list, d)
 	}
+
 	if more := c.length(queue); !slices.Equal(got, want) || more > 0 {
 		c.t.Fatalf("queue %s: got %.20q and %d more, want %.20q", queue, got, more, want)
 	}
@@ -239,6 +244,7 @@ func (c client) expectSequence(queue string, end int, arguments amqp.Table) {
 			repeated++
 		}
 	}
+
 	harness.Must(c.t, c.Cancel(queue, false))
 	c.t.Logf("queue %s: %d messages in order, %d repeated", queue, end, repeated)
 }

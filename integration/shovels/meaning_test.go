@@ -24,6 +24,7 @@ import (
 func TestExpiredMQTTMessageIsNotSent(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const commands = 5
 	for _, concurrency := range []int{1, 4} {
 		node := harness.Start(t)
@@ -58,6 +59,7 @@ func TestExpiredMQTTMessageIsNotSent(t *testing.T) {
 				return s.State == "running" && s.Reason == "" && s.Expired > 0
 			})
 		}
+
 		wait.For(t, "the later message from each shovel", func() bool {
 			return len(slices.DeleteFunc(slices.Clone(e.accepted.all()), func(body string) bool {
 				return body != "bad/lock"
@@ -101,6 +103,7 @@ func TestWebhookRequestDescribesItsContent(t *testing.T) {
 		{body: "\x1f\x8b", encoding: "gzip:UTF-8", wantEncoding: "gzip"},
 		{body: "text", encoding: "gzip\r\nEvil: 1"},
 	}
+
 	for _, m := range cases {
 		harness.PublishConfirmed(t, c.Channel, "", queue, amqp.Publishing{
 			Body:            []byte(m.body),
@@ -108,6 +111,7 @@ func TestWebhookRequestDescribesItsContent(t *testing.T) {
 			ContentEncoding: m.encoding,
 		})
 	}
+
 	published := time.UnixMilli(1_700_000_000_123)
 	harness.Must(t, shared.DialKafka(t).ProduceSync(t.Context(), &kgo.Record{Topic: queue, Timestamp: published}).FirstErr())
 
@@ -119,6 +123,7 @@ func TestWebhookRequestDescribesItsContent(t *testing.T) {
 			t.Errorf("%+v: got the type %q and the encoding %q", want, h.Get("Content-Type"), h.Get("Content-Encoding"))
 		}
 	}
+
 	if got, want := requests[len(cases)].header.Get("Trivium-Published-At"), "2023-11-14T22:13:20.123Z"; got != want {
 		t.Errorf("time of the publish: got %q, want %q", got, want)
 	}
@@ -157,6 +162,7 @@ func TestWebhookReadsItsCertificatesForEachConnection(t *testing.T) {
 		"dest-certfile":   filepath.Join(dir, "cert"),
 		"dest-keyfile":    filepath.Join(dir, "key"),
 	}
+
 	var current atomic.Pointer[tls.Config]
 	renew := func() {
 		authority := harness.NewAuthority(t)

@@ -68,10 +68,12 @@ func TestMigrationNamesAQueueThatLosesItsPolicy(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	source, node := startSource(t), harness.Start(t)
+
 	for _, queue := range []string{"orders", "plain"} {
 		_, err := dial(t, source).QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 		harness.Must(t, err)
 	}
+
 	guest(t, source).Must(t, "PUT", "policies/%2F/dlx",
 		object{"pattern": "^orders$", "definition": object{"dead-letter-exchange": "amq.fanout"}})
 	guest(t, node.Addresses).Must(t, "PUT", "policies/%2F/own",

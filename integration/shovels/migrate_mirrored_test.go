@@ -39,6 +39,7 @@ func TestMigrationFromMirroredQueuesFindsNoDifference(t *testing.T) {
 	} {
 		admin.Must(t, "PUT", path, policy)
 	}
+
 	for name, arguments := range map[string]amqp.Table{
 		"dead":     nil,
 		"mirrored": nil,
@@ -48,6 +49,7 @@ func TestMigrationFromMirroredQueuesFindsNoDifference(t *testing.T) {
 		_, err := old.QueueDeclare(name, true, false, false, false, arguments)
 		harness.Must(t, err)
 	}
+
 	old.publish(old.fanout("mirrored", "work", "events"), "", five...)
 	wait.Equal(t, "the queues whose statistics have their effective policy", 5, func() int {
 		return strings.Count(admin.Must(t, "GET", "queues", nil), `"effective_policy_definition"`)

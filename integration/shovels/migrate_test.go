@@ -46,6 +46,7 @@ func awaitRabbitMQ(t *testing.T, at harness.Addresses) {
 func TestMigrationAcrossAKill(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const backlog = 10000
 	source := startSource(t)
 	node := harness.Start(t)
@@ -54,6 +55,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		_, err := old.QueueDeclare(name, true, false, false, false, arguments)
 		harness.Must(t, err)
 	}
+
 	types := []string{"classic", "quorum", "stream"}
 	harness.Must(t, old.ExchangeDeclare("orders", "topic", true, false, false, false, nil))
 	for _, name := range types {
@@ -111,6 +113,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 			}
 		}
 	}()
+
 	old.publish("", "retry", "later")
 	old.publish("", "limited", "1", "2", "3")
 	first := exec.CommandContext(t.Context(), harness.Binary(t), migrate...)
@@ -119,12 +122,14 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		code, response := a.Call(t, "GET", statusPath("migrate.quorum")+"?columns=forwarded", nil)
 		return code == http.StatusOK && response != `{"forwarded":0}`
 	})
+
 	node.Kill()
 	_ = first.Process.Kill() // it may have ended
 	_ = first.Wait()
 	t.Logf("killed with %d messages left in the quorum queue", old.length("quorum"))
 	node.Run()
 	c := dial(t, node.Addresses)
+
 	wait.Equal(t, "the limited queue is full", 3, func() int { return c.length("limited") })
 	old.publish("", "limited", "4")
 	out, code := harness.Command(t, 5*time.Minute, migrate...)
@@ -133,6 +138,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		t.Fatalf("resumed migration: got exit code %d, want it to say that clients can switch", code)
 	}
 	a.await("migrate.limited", "paused", func(s status) bool { return strings.Contains(s.Reason, "length limit") })
+
 	for seen := ""; seen != "1234"; { // the kill may repeat some
 		d := c.next("limited")
 		harness.Must(t, d.Ack(false))
@@ -150,10 +156,12 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "The migration is complete") {
 		t.Fatalf("--finish: got exit code %d, want a complete migration", code)
 	}
+
 	for _, name := range types[:2] {
 		c.expectSequence(name, total, nil)
 		old.expect(name)
 	}
+
 	c.expectSequence("stream", total, amqp.Table{"x-stream-offset": "first"})
 	d := c.next("full")
 	expectFullMessage(t, d)
@@ -161,11 +169,13 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		t.Errorf("address: got %q and %q, want orders and full.key", d.Exchange, d.RoutingKey)
 	}
 	a.awaitState(a.start("dead", "redrive", object{}), "finished")
+
 	for queue, want := range map[string]string{"busy": "held", "retried": "later", "failing": "failed"} {
 		if got := c.next(queue).Body; string(got) != want {
 			t.Errorf("queue %s: got %q, want %q", queue, got, want)
 		}
 	}
+
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/mqtt-subscription-xqos1", nil)
 	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Count(shovels, "migrate.") != 1 ||
 		strings.Count(shovels, `"stopped"`) != strings.Count(shovels, `"name"`)-1 {
@@ -178,12 +188,14 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	source, node := startSource(t), harness.Start(t)
+
 	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
 	declare := func(name string, autoDelete bool, arguments amqp.Table, bodies ...string) {
 		_, err := old.QueueDeclare(name, true, autoDelete, false, false, arguments)
 		harness.Must(t, err)
 		old.publish("", name, bodies...)
 	}
+
 	withTTL := deadLetterTo("dead")
 	withTTL["x-message-ttl"] = 3600000
 	declare("dead", false, nil)
@@ -221,10 +233,12 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 		return a.Status(t, "GET", "queues/%2F/witness")
 	})
 	a.Must(t, "DELETE", "policies/%2F/expires", nil)
+
 	for range 3 {
 		a.awaitState("migrate.limited", "blocked")
 		a.Must(t, "DELETE", statusPath("migrate.limited")+"/restart", nil)
 	}
+
 	declare("late", false, nil, five...)
 	exchange := old.fanout("late")
 
@@ -232,6 +246,7 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 		"left behind: queue 'work' in tenant '/': it still has consumers",
 		"left behind: queue 'limited' in tenant '/': its shovel is blocked")
 	c.expectSequence("limited", len(five), nil)
+
 	harness.Must(t, worker.Close())
 	old.expect("mqtt-subscription-xqos1", "unread")
 	run(0, finish, "RabbitMQ can be stopped")
@@ -255,12 +270,14 @@ func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	source, node := startSource(t), harness.Start(t)
+
 	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
 	expiring := amqp.Table{"x-expires": 3000}
 	for name, arguments := range map[string]amqp.Table{"work": nil, "events": expiring} {
 		_, err := old.QueueDeclare(name, true, false, false, false, arguments)
 		harness.Must(t, err)
 	}
+
 	harness.Must(t, old.QueueBind("events", "", "amq.fanout", false, nil))
 	listener := dial(t, source)
 	_, err := listener.Consume("events", "", false, false, false, false, nil)
@@ -313,6 +330,7 @@ func TestMigrationNamesAQueueThatTheSourceHasDeleted(t *testing.T) {
 	t.Parallel()
 	source, node := startSource(t), harness.Start(t)
 	old := dial(t, source)
+
 	_, err := old.QueueDeclare("auto", true, true, false, false, nil)
 	harness.Must(t, err)
 	old.publish("", "auto", five...)
@@ -333,6 +351,7 @@ func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	source, node := startSource(t), harness.Start(t)
+
 	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
 	limit := func(queue string, length int) object {
 		return object{"pattern": "^" + queue + "$", "definition": object{"max-length": length}}
@@ -343,6 +362,7 @@ func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
 		harness.Must(t, err)
 		guest(t, source).Must(t, "PUT", "policies/%2F/"+name, limit(name, 2))
 	}
+
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 	harness.ExpectOutput(t, 0, migrate, "Clients can switch")
 
@@ -353,6 +373,7 @@ func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
 	}
 	harness.ExpectOutput(t, 0, migrate, "difference: policy 'raised' in tenant '/' differs",
 		"could discard messages of queue 'lifted'")
+
 	for _, name := range queues {
 		c.expect(name, five...)
 	}
@@ -370,12 +391,14 @@ func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
 	slow.Skip(t)
 	harness.NeedProgram(t, "mosquitto")
 	t.Parallel()
+
 	const count = 3000
 	guide, err := os.ReadFile("../../docs/guides/migrate-from-mosquitto.md")
 	harness.Must(t, err)
 	_, bridge, _ := strings.Cut(string(guide), "cat >> mosquitto.conf <<'END'\n")
 	bridge, _, _ = strings.Cut(bridge, "END")
 	node := harness.Start(t)
+
 	// The bridge connects when the node is back, and then finds the messages retained.
 	node.Stop()
 	peer := harness.StartMosquitto(t, strings.Replace(bridge, "127.0.0.1:1883", node.MQTT, 1)+"restart_timeout 1")
@@ -386,6 +409,7 @@ func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
 	compare := func(at harness.Addresses) []string {
 		return []string{"migrate", "mosquitto", "--compare", "mqtt://" + peer.MQTT, "--url", "http://" + at.HTTP}
 	}
+
 	harness.ExpectOutput(t, 1, compare(shared), "config/0: missing in Trivium",
 		"3000 of Mosquitto's 3000 retained messages are left behind")
 	node.Run()

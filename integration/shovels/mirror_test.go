@@ -39,6 +39,7 @@ func expectCompacted(t *testing.T, c *kgo.Client, topic string) {
 	for _, config := range described[0].Configs {
 		got[config.Key] = config.MaybeValue()
 	}
+
 	if got["cleanup.policy"] != "compact" || got["retention.ms"] != "-1" {
 		t.Errorf("the target: got cleanup.policy=%s and retention.ms=%s, want compact and -1",
 			got["cleanup.policy"], got["retention.ms"])
@@ -67,6 +68,7 @@ func TestMirrorHasTheSettingsAndCompressionOfItsSource(t *testing.T) {
 				compressed++
 			}
 		}
+
 		if compressed < n/2 { // a batch of one record is not worth it
 			t.Errorf("from %s: got %d compressed records, want most of %d", uri, compressed, n)
 		}
@@ -79,6 +81,7 @@ func TestMirrorNamesTheSettingsThatItsTargetRefuses(t *testing.T) {
 	other, err := kfake.NewCluster(kfake.NumBrokers(1))
 	harness.Must(t, err)
 	t.Cleanup(other.Close)
+
 	other.ControlKey(int16(kmsg.CreateTopics), func(request kmsg.Request) (kmsg.Response, error, bool) {
 		other.KeepControl()
 		topic := request.(*kmsg.CreateTopicsRequest).Topics[0]
@@ -116,6 +119,7 @@ func TestMirrorOfALogAppendTimeTopicKeepsTheTimestamps(t *testing.T) {
 		"dest-uri":   "kafka://",
 		"dest-topic": target,
 	})
+
 	a.await(name, "the omitted setting", func(s status) bool {
 		return s.Forwarded == 1 && strings.Contains(s.LastError, "LogAppendTime")
 	})

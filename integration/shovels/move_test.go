@@ -14,6 +14,7 @@ import (
 func TestMoveKeepsOrderAndAddress(t *testing.T) {
 	t.Parallel()
 	c := dial(t, shared)
+
 	from, to := c.queue(nil), c.queue(nil)
 	harness.Must(t, c.QueueBind(from, from, "amq.direct", false, nil))
 	c.publish("amq.direct", from, numbers(0, 6000)...)
@@ -44,12 +45,14 @@ func TestFilteredMoveLeavesOtherMessagesUntouched(t *testing.T) {
 			} {
 				harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte(body), Priority: 1})
 			}
+
 			held := c.next(from)
 			trivium(t, shared, 0, "moved 2 messages", "queue", "move", from, to, "--field", "id=2")
 			for range 3 { // more often than the delivery limit allows
 				a.run(from, "move", object{"queue": to, "filter": object{"text": "absent"}}, 0, 0)
 			}
 			harness.Must(t, held.Ack(false))
+
 			c.expect(to, `{"id":2}`, `{"id":2,"last":1}`)
 			for _, d := range c.expect(from, `{"id":1}`, `{"id":3}`, `{"id":4}`) {
 				if count, _ := d.Headers["x-delivery-count"].(int64); d.Redelivered || count != 0 {
@@ -68,6 +71,7 @@ func TestMoveTakesDelayedMessages(t *testing.T) {
 	harness.Must(t, c.next(from).Nack(false, true))
 	c.length(from) // it follows the nack
 	a.run(from, "move", object{"queue": to}, 2, 0)
+
 	c.expect(to, "1", "2")
 	a.run(from, "move", object{"queue": to}, 0, 0)
 }
@@ -81,10 +85,12 @@ func TestMoveLeavesUnroutableMessagesAtTheSource(t *testing.T) {
 	c.publish("amq.topic", from+".good", "1")
 	c.publish("amq.topic", from+".bad", "2")
 	c.publish("amq.topic", from+".good", "3")
+
 	if s := a.run(from, "move", object{"exchange": "amq.direct"}, 2,
 		1); !strings.Contains(s.LastError, "offset 1: no queue matches") {
 		t.Errorf("last error: got %q, want it to name offset 1 as unroutable", s.LastError)
 	}
+
 	trivium(t, shared, 1, "left 1 message in the queue", "queue", "move", from, "amq.direct", "--to-exchange")
 	c.expect(to, "1", "3")
 	c.expect(from, "2")
@@ -127,6 +133,7 @@ func TestConcurrentMovesTakeEachMessageOnce(t *testing.T) {
 		moves = append(moves, move)
 	}
 	a.Must(t, "DELETE", "policies/%2F/"+to, nil)
+
 	for _, move := range moves {
 		a.awaitState(move, "finished")
 	}
@@ -144,10 +151,12 @@ func TestWaitingMovePassesOverMessagesThatConsumersTook(t *testing.T) {
 	c.publish("", from, "moved", "acknowledged", "held", "last")
 	move := a.start(from, "move", object{"queue": to})
 	a.await(move, "full", func(s status) bool { return s.State == "blocked" && s.Forwarded == 1 })
+
 	harness.Must(t, c.next(from).Ack(false))
 	held := c.next(from)
 	c.expect(to, "moved", "last")
 	a.awaitState(move, "finished")
+
 	harness.Must(t, held.Nack(false, true))
 	c.expect(from, "held")
 }
@@ -160,6 +169,7 @@ func TestMoveFromPausedQueueWithOrderByKey(t *testing.T) {
 		"x-delayed-retry-type": "all",
 		"x-delayed-retry-min":  3600000,
 	}), c.queue(nil)
+
 	for _, body := range []string{"stuck", "second", "stuck too", "fourth"} {
 		harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"k": "a"}})
 	}
@@ -168,6 +178,7 @@ func TestMoveFromPausedQueueWithOrderByKey(t *testing.T) {
 	a.Must(t, "POST", "queues/%2F/"+from+"/pause", nil)
 	a.run(from, "move", object{"queue": to, "filter": object{"text": "stuck"}}, 2, 0)
 	a.Must(t, "POST", "queues/%2F/"+from+"/resume", nil)
+
 	c.expect(to, "stuck", "stuck too")
 	c.expect(from, "second", "fourth")
 }
@@ -196,6 +207,7 @@ func TestRedriveReturnsOnlyToTheOriginAsOftenAsAsked(t *testing.T) {
 		Body:    []byte("a"),
 		Headers: amqp.Table{"x-deduplication-id": "once"},
 	})
+
 	c.publish("", second, "b")
 	c.publish("", dead, "never died")
 	for range 3 {
@@ -203,6 +215,7 @@ func TestRedriveReturnsOnlyToTheOriginAsOftenAsAsked(t *testing.T) {
 		c.reject(second, dead)
 		a.run(dead, "redrive", object{}, 2, 1)
 	}
+
 	d := c.expect(first, "a")[0]
 	if count := d.Headers["x-death"].([]any)[0].(amqp.Table)["count"]; d.Exchange != "amq.direct" ||
 		d.RoutingKey != first || count != int64(3) {
@@ -224,12 +237,14 @@ func TestForgedDeathNeedsTheCreatorsPermissions(t *testing.T) {
 			Headers: amqp.Table{"x-death": []any{death}},
 		})
 	}
+
 	user := a.addUser("management", "^("+dead+"|"+allowed+")$")
 	if s := user.run(dead, "redrive", object{}, 1, 1); !strings.Contains(s.LastError, "refused for user") {
 		t.Errorf("last error: got %q, want a missing permission", s.LastError)
 	}
 	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": secret})
 	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+secret+"/move", object{"queue": allowed})
+
 	vhost := harness.Name("vhost")
 	a.Must(t, "PUT", "vhosts/"+vhost, nil)
 	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": allowed, "vhost": vhost})
@@ -258,6 +273,7 @@ func TestRedriveDoesNotRepeatAMessageForASecondShareGroup(t *testing.T) {
 	harness.Must(t, err)
 	c.publish("", queue, "a")
 	c.reject(queue, dead)
+
 	if s := a.run(dead, "redrive", object{}, 0, 1); !strings.Contains(s.LastError, "other share groups") {
 		t.Errorf("last error: got %q, want it to name the other share groups", s.LastError)
 	}
@@ -277,12 +293,14 @@ func TestRedriveTakesNoAddressFromAClient(t *testing.T) {
 		"exchange":     "amq.topic",
 		"routing-keys": []any{"secret"},
 	}
+
 	for _, first := range []string{dead, before} {
 		harness.PublishConfirmed(t, c.Channel, "", first, amqp.Publishing{
 			Body:    []byte("a"),
 			Headers: amqp.Table{"x-death": []any{death}},
 		})
 	}
+
 	wait.Equal(t, "both messages", 2, func() int { return c.length(dead) })
 	a.run(dead, "redrive", object{}, 2, 0)
 	for _, d := range c.expect(queue, "a", "a") {

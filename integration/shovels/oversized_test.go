@@ -36,6 +36,7 @@ func TestOversizedMessageForARemoteQueueIsDeadLettered(t *testing.T) {
 		c.publish("", from, "1", "too large", "2")
 		name := a.shovel(object{"src-queue": from, "dest-uri": amqpURI(other), "dest-queue": to})
 		s := a.await(name, "counts", func(s status) bool { return s.idle() && s.Forwarded == 2 && s.DeadLettered == 1 })
+
 		if !strings.Contains(s.LastError, "x-max-length-bytes of 4") {
 			t.Errorf("last error: got %q, want the queue's limit", s.LastError)
 		}
@@ -51,6 +52,7 @@ func TestOversizedDeadLetterStaysAtTheRemoteBroker(t *testing.T) {
 	t.Parallel()
 	other := otherBroker(t)
 	a, c, remote := guest(t, shared), dial(t, shared), dial(t, other)
+
 	// A second node cannot hold a message of over 16 MiB, so the queues get a lower limit.
 	large, limit := "too large", amqp.Table{"x-max-length-bytes": 4}
 	if *rabbitMQPrefix != "" {
@@ -63,6 +65,7 @@ func TestOversizedDeadLetterStaysAtTheRemoteBroker(t *testing.T) {
 		Body:    []byte(large),
 		Headers: amqp.Table{"CC": []any{from}, "n": int32(2)},
 	})
+
 	remote.publish(in, "key", "3")
 	name := a.shovel(object{
 		"src-uri":            amqpURI(other),
@@ -72,6 +75,7 @@ func TestOversizedDeadLetterStaysAtTheRemoteBroker(t *testing.T) {
 		"dest-wait-for-room": true,
 		"dead-letter-queue":  dead,
 	})
+
 	a.await(name, "blocked by the missing queue", func(s status) bool {
 		return strings.Contains(s.Reason, "at the source's broker did not take it")
 	})
@@ -84,11 +88,13 @@ func TestOversizedDeadLetterStaysAtTheRemoteBroker(t *testing.T) {
 		"dest-wait-for-room": true,
 		"dead-letter-queue":  dead,
 	}})
+
 	s := a.await(name, "a dead letter", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
 	if !strings.Contains(s.LastError, "is in queue '"+dead+"' at the source's broker") {
 		t.Errorf("last error: got %q, want the place of the message", s.LastError)
 	}
 	c.expectBodies(to, []string{"1", "3"})
+
 	h := remote.expect(dead, large)[0].Headers
 	if h["x-shovel-exchange"] != in || h["x-shovel-routing-key"] != "key" ||
 		h["x-shovel-error"] == nil || h["n"] != int32(2) || h["CC"] != nil {

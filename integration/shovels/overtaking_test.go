@@ -81,11 +81,13 @@ func keyedSources(t *testing.T, node harness.Addresses) map[string]keyedSource {
 		name := c.queue(arguments)
 		return keyedSource{with(object{"src-uri": uri, "src-queue": name}, more), "queue=" + name + "&key="}
 	}
+
 	topic := func(uri string) keyedSource {
 		name := harness.Name("topic")
 		a.Must(t, "PUT", "topics/%2F/"+name, object{"partitions": 2})
 		return keyedSource{object{"src-uri": uri, "src-topic": name}, "kafka_topic=" + name + "&key="}
 	}
+
 	filter := func(uri string) keyedSource {
 		name := harness.Name("devices")
 		return keyedSource{object{"src-uri": uri, "src-topic": name + "/#"}, "mqtt_topic=" + name + "/"}
@@ -179,6 +181,7 @@ func TestStatusNamesAFailingKeyAndTheOneThatFillsTheWindow(t *testing.T) {
 func TestBoundedShovelEndsOnlyAfterAMessageThatWasOvertaken(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	bodies := readings(2, "bad", "a", "b", "c")
 	for _, c := range []struct {
 		kind  string
@@ -266,6 +269,7 @@ func TestEditsWithABacklogGiveEachMessageOneID(t *testing.T) {
 			}
 			defer a.Must(t, "DELETE", statusPath(shovel), nil)
 			e.repaired.Store(true)
+
 			e.await(t, bodies...)
 			source.publish(a, "bad/last", "good/last")
 			e.await(t, append(bodies, "bad/last", "good/last")...)

@@ -180,6 +180,7 @@ func startRabbitMQPeer(t *testing.T, links []*link.Link) peer {
 		Nodes:      1,
 		Management: true,
 	}).Nodes[0]}
+
 	for _, l := range links {
 		l.ForwardTo(r.AMQP)
 	}
@@ -229,6 +230,7 @@ func (r rabbitMQ) target(t *testing.T, name string, l *link.Link) remoteEnd {
 		"dest-uri":      fmt.Sprintf("amqp://%s:%[1]s@%s", name, l.Address),
 		"dest-exchange": "amq.topic",
 	})
+
 	guest(t, r.Addresses).Must(t, http.MethodPut, "topic-permissions/%2F/"+name,
 		object{"exchange": "amq.topic", "write": "reading$", "read": ""})
 	e.collect = func() func() []string { return collectQueue(t, r.Addresses, name) }
@@ -250,6 +252,7 @@ func startKafkaPeer(t *testing.T, links []*link.Link) peer {
 		"super.users=User:ANONYMOUS",
 		"sasl.enabled.mechanisms=PLAIN",
 	}
+
 	protocols := "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
 	var listeners, advertised []string
 	for i, l := range links {

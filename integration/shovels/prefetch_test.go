@@ -27,11 +27,13 @@ func (a api) fullQueue(c client) (queue string, open func()) {
 		"pattern":    "^" + queue + "$",
 		"definition": object{"max-length": 1, "overflow": "reject-publish"},
 	})
+
 	wait.For(c.t, "the queue to refuse messages", func() bool {
 		confirm, err := c.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{})
 		harness.Must(c.t, err)
 		return !confirm.Wait()
 	})
+
 	return queue, func() {
 		for range c.length(queue) {
 			harness.Must(c.t, c.next(queue).Ack(false))
@@ -55,6 +57,7 @@ func (c client) expectBodies(queue string, want []string) {
 func TestRemoteQueueWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	a, c := guest(t, shared), dial(t, shared)
 	from, bodies := c.queue(nil), largeBodies()
 	to, open := a.fullQueue(c)
@@ -66,9 +69,11 @@ func TestRemoteQueueWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 		"dest-uri":         amqpURI(shared),
 		"dest-queue":       to,
 	})
+
 	a.await(name, "blocked with all messages as its lag", func(s status) bool {
 		return s.State == "blocked" && s.Lag != nil && *s.Lag > len(bodies)/2
 	})
+
 	open()
 	c.expectBodies(to, bodies)
 }
@@ -77,12 +82,14 @@ func TestRemoteMQTTWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	peer := harness.Start(t)
+
 	a, c := guest(t, shared), dial(t, shared)
 	bodies := largeBodies()[:30] // the client keeps a second copy
 	to, open := a.fullQueue(c)
 	publisher, _ := subscribe(t, peer.Addresses, "unused")
 	harness.WaitToken(t, publisher.Publish("large", 1, true, "retained"))
 	name := a.shovel(object{"src-uri": "mqtt://guest:guest@" + peer.MQTT, "src-topic": "large", "dest-queue": to})
+
 	a.awaitState(name, "blocked")
 	for _, body := range bodies {
 		harness.WaitToken(t, publisher.Publish("large", 1, false, body))
@@ -96,10 +103,12 @@ func TestRemoteMQTTWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 func TestTargetFillsWhileARemoteSourceIsPaused(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	a, c := guest(t, shared), dial(t, shared)
 	from, to, bodies := c.queue(nil), c.queue(amqp.Table{"x-max-length": 100, "x-overflow": "reject-publish"}), largeBodies()[:40]
 	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-queue": to})
 	a.await(name, "no lag", status.idle)
+
 	c.publish("", to, numbers(0, 100)...)
 	c.publish("", from, bodies...)
 	a.awaitState(name, "blocked")

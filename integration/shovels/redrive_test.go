@@ -26,6 +26,7 @@ func TestDeadLettersOfEveryKindOfSourceAreRedriven(t *testing.T) {
 				"pattern":    "^" + target + "$",
 				"definition": object{"max-length-bytes": 50, "overflow": "reject-publish"},
 			})
+
 			name := a.webhook(with(source.settings, object{"dest-queue": target}))
 			a.awaitState(name, "running")
 
@@ -50,12 +51,14 @@ func TestDeadLettersOfEveryKindOfSourceAreRedriven(t *testing.T) {
 func TestDeniedMessageIsRedrivenToItsOwnTopic(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	a, peer := guest(t, shared), harness.Start(t)
 	root := harness.Name("devices")
 	allow := func(filter string) {
 		peer.API().Must(t, "PUT", "rules/%2F/gateway",
 			object{"mqtt": []object{{"effect": "allow", "access": "write", "filter": filter}}})
 	}
+
 	peer.API().Must(t, "PUT", "users/gateway", object{"password": "secret", "tags": ""})
 	allow("site/" + root + "/reading")
 	_, atPeer := subscribe(t, peer.Addresses, "site/#")
@@ -66,6 +69,7 @@ func TestDeniedMessageIsRedrivenToItsOwnTopic(t *testing.T) {
 		"dest-uri":          "mqtt://gateway:secret@" + peer.MQTT,
 		"dest-topic-prefix": "site/",
 	})
+
 	a.Must(t, "POST", "publish/%2F?mqtt_topic="+root+"/v1.0/debug", "denied")
 	a.Must(t, "POST", "publish/%2F?mqtt_topic="+root+"/reading", "allowed")
 	expectMQTT(t, atPeer, "site/"+root+"/reading", "allowed")
@@ -82,6 +86,7 @@ func TestDeniedMessageIsRedrivenToItsOwnTopic(t *testing.T) {
 func TestRedrivenRecordHasTheHeadersOfItsProducer(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	a, from, to := guest(t, shared), harness.Name("topic"), harness.Name("topic")
 	a.Must(t, "PUT", "topics/%2F/"+from, object{"partitions": 1})
 	a.Must(t, "PUT", "topics/%2F/"+to, object{"partitions": 1})
@@ -106,6 +111,7 @@ func TestRedrivenRecordHasTheHeadersOfItsProducer(t *testing.T) {
 		"dest-topic":       to,
 		"prevent-loops":    false,
 	})
+
 	dead := a.awaitState(name, "finished").DeadLetterQueue
 	limit("5000")
 	a.run(dead, "redrive", object{}, 1, 0)

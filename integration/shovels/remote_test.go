@@ -74,6 +74,7 @@ func expectFullMessage(t *testing.T, d amqp.Delivery) {
 		AppId:           d.AppId,
 		Body:            d.Body,
 	}
+
 	if want := fullMessage(); !reflect.DeepEqual(got, want) {
 		t.Errorf("message: got %+v, want %+v", got, want)
 	}
@@ -83,6 +84,7 @@ func TestRemoteAMQPOverTLSKeepsProperties(t *testing.T) {
 	t.Parallel()
 	authority := harness.NewAuthority(t)
 	peer, secure := harness.StartSecure(t, authority)
+
 	a, here, there := guest(t, shared), dial(t, shared), dial(t, peer.Addresses)
 	first, last, middle := here.queue(nil), here.queue(nil), harness.Name("queue")
 	untrusted := "amqps://guest:guest@" + secure.AMQP
@@ -91,6 +93,7 @@ func TestRemoteAMQPOverTLSKeepsProperties(t *testing.T) {
 		"blocked"); !strings.Contains(s.Reason, "certificate") {
 		t.Errorf("reason without the CA: got %q, want a certificate error", s.Reason)
 	}
+
 	a.shovel(object{"src-queue": first, "dest-uri": uri, "dest-queue": middle})
 	back := a.shovel(object{"src-uri": uri, "src-queue": middle, "dest-queue": last})
 	harness.PublishConfirmed(t, here.Channel, "", first, fullMessage())
@@ -152,12 +155,14 @@ func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 		"dest-uri":           amqpURI(shared),
 		"dest-queue":         to,
 	})
+
 	a.awaitState(name, "blocked")
 	lost := harness.Receive(t, accepted)
 	harness.Must(t, lost.client.Close())
 	a.Must(t, "DELETE", statusPath(name)+"/restart", nil)
 	next := harness.Receive(t, accepted)
 	const toSubscribe = 12 // at most
+
 	wait.Above(t, "the shovel keeps asking for the consumers", toSubscribe, func() int64 { return next.requests.Load() })
 	harness.Must(t, lost.server.Close())
 	c.expectSequence(to, 5, nil)
@@ -168,6 +173,7 @@ func TestRemoteStreamResumesAfterRestarts(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	node, peer := harness.Start(t), harness.Start(t)
+
 	a, there := guest(t, node.Addresses), dial(t, peer.Addresses)
 	stream := there.queue(amqp.Table{"x-queue-type": "stream"})
 	there.publish("", stream, "1", "2")
@@ -177,11 +183,13 @@ func TestRemoteStreamResumesAfterRestarts(t *testing.T) {
 		"src-consumer-args": object{"x-stream-offset": "first"},
 		"dest-queue":        "copy",
 	})
+
 	a.await(name, "no lag", func(s status) bool { return s.idle() && s.Forwarded == 2 })
 	node.Kill()
 	peer.Kill()
 	node.Run()
 	a.awaitState(name, "blocked")
+
 	peer.Run()
 	dial(t, peer.Addresses).publish("", stream, "3")
 	dial(t, node.Addresses).expect("copy", "1", "2", "3")
@@ -190,6 +198,7 @@ func TestRemoteStreamResumesAfterRestarts(t *testing.T) {
 func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const topic, count = "events", 300
 	for _, pulls := range []bool{true, false} {
 		t.Run(fmt.Sprintf("pulls=%t", pulls), func(t *testing.T) {
@@ -202,6 +211,7 @@ func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 				value[map[bool]string{true: "src-uri", false: "dest-uri"}[pulls]] = "kafka://guest:guest@" + nodes[1-i].Kafka
 				names = append(names, guest(t, node.Addresses).shovel(value))
 			}
+
 			sent := map[string]*kgo.Record{}
 			for i, node := range nodes {
 				var records []*kgo.Record
@@ -219,6 +229,7 @@ func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 					}
 					records, sent[string(r.Key)] = append(records, r), r
 				}
+
 				harness.Must(t, node.DialKafka(t,
 					kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), records...).FirstErr())
 				for k, node := range nodes { // each record is copied once, and recognized on its way back
@@ -227,6 +238,7 @@ func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 					})
 				}
 			}
+
 			for _, node := range nodes {
 				got, err := harness.Records(t.Context(), node.DialKafka(t, kgo.ConsumeTopics(topic)), 2*count)
 				harness.Must(t, err)
@@ -265,10 +277,12 @@ func TestMosquittoIsBridgedBothWays(t *testing.T) {
 	harness.NeedProgram(t, "mosquitto", "mosquitto_pub")
 	t.Parallel()
 	node, peer := harness.Start(t), harness.StartMosquitto(t)
+
 	a := guest(t, node.Addresses)
 	there, atPeer := subscribe(t, peer.Addresses, "site/#")
 	harness.WaitToken(t, there.Publish("site/dev/state", 1, true, "retained"))
 	expectMQTT(t, atPeer, "site/dev/state", "retained")
+
 	here, atNode := subscribe(t, node.Addresses, "dev/#")
 	c := dial(t, node.Addresses)
 	harness.Declare(t, c.Channel, "properties", "dev.v5")
@@ -279,12 +293,14 @@ func TestMosquittoIsBridgedBothWays(t *testing.T) {
 		"dest-uri":          "mqtt://" + peer.MQTT,
 		"dest-topic-prefix": "site/",
 	})
+
 	in := a.shovel(object{
 		"src-uri":          "mqtt://" + peer.MQTT,
 		"src-topic":        "site/dev/#",
 		"src-topic-prefix": "site/",
 		"dest-uri":         "mqtt://",
 	})
+
 	expectMQTT(t, atNode, "dev/state", "retained")
 	for _, body := range numbers(0, 100) {
 		here.Publish("dev/up", 1, false, body)
@@ -293,11 +309,13 @@ func TestMosquittoIsBridgedBothWays(t *testing.T) {
 		expectMQTT(t, atNode, "dev/up", body)
 		expectMQTT(t, atPeer, "site/dev/up", body)
 	}
+
 	host, port, _ := strings.Cut(peer.MQTT, ":")
 	harness.Client(t, harness.Timeout, "mosquitto_pub", "-h", host,
 		"-p", port, "-V", "5", "-q", "1", "-t", "site/dev/v5", "-m", "v5",
 		"-D", "publish", "content-type", "text/plain", "-D", "publish", "correlation-data", "7",
 		"-D", "publish", "user-property", "unit", "K")
+
 	expectMQTT(t, atPeer, "site/dev/v5", "v5")
 	expectMQTT(t, atNode, "dev/v5", "v5")
 	if d := c.expect("properties", "v5")[0]; d.ContentType != "text/plain" || d.CorrelationId != "7" || d.Headers["unit"] != "K" {

@@ -22,6 +22,7 @@ func TestStatusAfterARestartIsNotThatOfTheReplacedWorker(t *testing.T) {
 		}
 		<-hang
 	})
+
 	queue := c.queue(nil)
 	c.publish("", queue, "1")
 	name := a.webhook(object{"src-queue": queue, "dest-uri": e.URL, "dest-timeout": "60s"})
@@ -54,6 +55,7 @@ func TestStatusSaysThatANewSourceWaitsForTheFormerOne(t *testing.T) {
 func TestCountsOfAnIdleShovelSurviveACrash(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const messages = 5
 	dir := t.TempDir()
 	node := harness.Start(t, "--data", dir)

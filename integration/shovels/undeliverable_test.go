@@ -26,6 +26,7 @@ func TestUnroutableCopyIsCountedAndPassed(t *testing.T) {
 		c.publish(from, to, "a")
 		c.publish(from, "unwanted", "b")
 		c.publish(from, to, "c")
+
 		c.expect(to, "a", "c")
 		a.await(name, "counts", func(s status) bool {
 			return s.idle() && s.Forwarded == 2 && s.Unroutable == 1 && s.DeadLettered == 0
@@ -49,6 +50,7 @@ func TestUnroutableMessageOfAQueueIsDeadLettered(t *testing.T) {
 			Expiration: "3600000",
 			Headers:    amqp.Table{"n": int32(2)},
 		})
+
 		c.publish(in, to, "3")
 		c.expect(to, "1", "3")
 		s := a.await(name, "counts", func(s status) bool { return s.idle() && s.Forwarded == 2 && s.DeadLettered == 1 })
@@ -57,6 +59,7 @@ func TestUnroutableMessageOfAQueueIsDeadLettered(t *testing.T) {
 			s.LastError != why || d.RoutingKey != from || d.Expiration != "" {
 			t.Errorf("got last error %q and dead letter %+v, want the reason, the routing key and no expiration", s.LastError, d)
 		}
+
 		harness.Must(t, d.Nack(false, true))
 		trivium(t, shared, 0, dead, "shovel", "describe", name)
 
@@ -80,6 +83,7 @@ func TestDeadLetterQueueOutlivesItsShovel(t *testing.T) {
 			"dest-exchange":     "amq.direct",
 			"dead-letter-queue": named,
 		})
+
 		s := a.await(name, "a dead letter", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
 		a.Must(t, "DELETE", statusPath(name), nil)
 		if named != "" && s.DeadLetterQueue != named {
@@ -96,6 +100,7 @@ func TestShovelWaitsForPermissionOnItsDeadLetterQueue(t *testing.T) {
 	user := a.addUser("policymaker", "^("+from+"|"+to+"|amq.default)$")
 	c.publish("", from, "too large", "2")
 	name := user.shovel(object{"src-queue": from, "dest-queue": to})
+
 	a.await(name, "refused", func(s status) bool { return strings.Contains(s.Reason, "dead-letter queue") })
 	a.grant(user.User, ".*")
 	a.await(name, "no lag", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
@@ -112,6 +117,7 @@ func TestShovelWaitsForAMissingTarget(t *testing.T) {
 			c.publish("", from, "1")
 			name := a.shovel(object{"src-queue": from, "dest-uri": uri, key: to, "dest-predeclared": true})
 			a.awaitState(name, "blocked")
+
 			_, err := c.QueueDeclare(to, true, false, false, false, nil)
 			harness.Must(t, err)
 			// The exchange routes from its first moment.
@@ -134,6 +140,7 @@ func TestRemoteTargetsRefusalDoesNotReconnectTheSource(t *testing.T) {
 		"dest-uri":      amqpURI(shared),
 		"dest-exchange": exchange,
 	})
+
 	a.await(name, "a closed channel", func(s status) bool { return strings.Contains(s.Reason, "NOT_FOUND") })
 	harness.Must(t, c.ExchangeDeclare(exchange, "direct", true, false, false, false,
 		amqp.Table{"alternate-exchange": c.fanout(to)}))

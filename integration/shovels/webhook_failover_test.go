@@ -131,6 +131,7 @@ func TestWebhookGetsEveryConfirmedMessageAcrossALeaderKill(t *testing.T) {
 	var publishers sync.WaitGroup
 	defer publishers.Wait()
 	defer cancel()
+
 	for key := range keys {
 		publishers.Go(func() {
 			for n := 0; n < perKey && ctx.Err() == nil; {
@@ -213,6 +214,7 @@ func killWebhookOfSpreadTopic(t *testing.T, partitions int) {
 			}))
 		}
 	}
+
 	publish(0)
 	a.await(name, "a refused connection", func(s status) bool { return s.State == "blocked" })
 
@@ -224,6 +226,7 @@ func killWebhookOfSpreadTopic(t *testing.T, partitions int) {
 			a = guest(t, n.Addresses)
 		}
 	}
+
 	e.serve(address)
 	publish(1)
 

@@ -122,6 +122,7 @@ func TestWebhookRequestHasOnlyTheDocumentedHeaders(t *testing.T) {
 		ContentType: "application/json",
 		Headers:     amqp.Table{"traceparent": trace},
 	})
+
 	harness.PublishConfirmed(t, c.Channel, exchange, "../x y+é\r\nEvil: 1", amqp.Publishing{
 		ContentType:     "text/plain\r\nEvil: 1",
 		ContentEncoding: "gzip",
@@ -226,6 +227,7 @@ func TestWebhookWaitsForRetryAfterAndSaysWhy(t *testing.T) {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}
 	})
+
 	queue := c.queue(nil)
 	c.publish("", queue, "0", "1", "2")
 	name := a.webhook(object{"src-queue": queue, "dest-uri": e.URL})
@@ -233,6 +235,7 @@ func TestWebhookWaitsForRetryAfterAndSaysWhy(t *testing.T) {
 	a.await(name, "a pause of an hour", func(s status) bool {
 		return s.State == "blocked" && strings.Contains(s.Reason, "pause of 1h")
 	})
+
 	requests := e.received()
 	if got, want := bodiesOf(requests), []string{"0", "1", "1"}; !slices.Equal(got, want) {
 		t.Fatalf("got the requests %q, want %q", got, want)
@@ -336,6 +339,7 @@ func TestWebhookReadsEveryKindOfSource(t *testing.T) {
 		device + "/v1.0":                        {"src-uri": "mqtt://", "src-topic": device + "/#", "src-retained": true},
 		"$SYS/clients/" + device + "/connected": {"src-uri": "mqtt://", "src-topic": "$SYS/clients/" + device + "/#"},
 	}
+
 	endpoints := map[string]*hookEndpoint{}
 	for want, value := range sources {
 		endpoints[want] = startEndpoint(t, nil)
@@ -403,6 +407,7 @@ func TestWebhookUsesTheProxyOfTheEnvironment(t *testing.T) {
 			w.WriteHeader(http.StatusProxyAuthRequired)
 		}
 	})
+
 	b := harness.Start(t)
 	b.Stop()
 	b.Env = append(os.Environ(), "HTTP_PROXY="+proxy.URL, "HTTPS_PROXY="+proxy.URL, "NO_PROXY=other.invalid")
@@ -478,12 +483,14 @@ func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
 				w.WriteHeader(http.StatusBadRequest)
 			}
 		}), startEndpoint(t, nil)
+
 		name := a.webhook(object{
 			"src-uri":      source.uri,
 			"src-topic":    root + source.filter,
 			"dest-uri":     e.URL,
 			"dest-headers": object{"X-Token": "fixed"},
 		})
+
 		a.webhook(object{"src-uri": source.uri, "src-topic": root + source.filter, "dest-uri": other.URL})
 		for _, body := range []string{"1", "bad", "2"} {
 			publish(body)
@@ -505,6 +512,7 @@ func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
 		if got, want := bodiesOf(requests), []string{"1", "bad", "2", "1", "bad", "2", "last"}; !slices.Equal(got, want) {
 			t.Fatalf("%s: the webhook got %q, want %q", topic, got, want)
 		}
+
 		for i, r := range requests[3:6] {
 			h, first := r.header, requests[i]
 			if h.Get("Trivium-Topic") != topic || h.Get("Trivium-Key") != first.header.Get("Trivium-Key") ||
@@ -512,6 +520,7 @@ func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
 				t.Errorf("%s: got the headers %v, want those of %v with a new ID", topic, h, first.header)
 			}
 		}
+
 		if got, want := bodiesOf(other.await(t, 4)), []string{"1", "bad", "2", "last"}; !slices.Equal(got, want) {
 			t.Errorf("%s: the other subscriber got %q, want %q", topic, got, want)
 		}
@@ -522,6 +531,7 @@ func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
 func TestWebhookSecretsAppearOnlyInTheParameter(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
+
 	a, c := guest(t, b.Addresses), dial(t, b.Addresses)
 	e := startEndpoint(t, func(w http.ResponseWriter, r hookRequest, _ int) {
 		echo := r.uri + r.header.Get("X-Token")
@@ -548,6 +558,7 @@ func TestWebhookSecretsAppearOnlyInTheParameter(t *testing.T) {
 		"dest-secret":  signingSecret,
 		"dest-headers": object{"X-Token": "hidden3"},
 	})
+
 	s := a.await(name, "both failures", func(s status) bool { return s.DeadLettered == 1 && s.State == "blocked" })
 	wait.For(t, "the failure in the log", func() bool { return strings.Contains(b.Output(), "failed to move messages") })
 

@@ -46,6 +46,7 @@ func resources(t *testing.T, b *harness.Broker) []*resource {
 	gauge := func(name string, unit float64) func() float64 {
 		return func() float64 { return b.Metric(t, name) / unit }
 	}
+
 	// Garbage and the log cache, which has a fixed limit, are left out because they vary between samples.
 	liveHeap := func() float64 {
 		b.API().Must(t, "GET", "/debug/pprof/heap?gc=1", nil)
@@ -89,13 +90,16 @@ func TestSoak(t *testing.T) {
 			r.samples = append(r.samples, v)
 			fmt.Fprintf(&line, ", %s %.0f", r.name, v)
 		}
+
 		if round%200 == 0 {
 			t.Logf("%v: round %d%s", time.Since(start).Round(time.Second), round, &line)
 		}
 	}
+
 	if code := b.Stop(); code != 0 {
 		t.Errorf("broker exit code = %d, want 0", code)
 	}
+
 	if rounds < minRounds {
 		t.Skipf("the workload succeeded; checking growth takes at least %v", minRounds*roundInterval)
 	}

@@ -62,6 +62,7 @@ func (w *workload) sessions(round int) {
 		harness.Must(t, err)
 		return c
 	}
+
 	wait := uint(harness.Timeout.Milliseconds())
 	c, topic := connect(round, false), fmt.Sprint("session/", round)
 	harness.WaitToken(t, c.SubscribeMultiple(map[string]byte{topic: 1, topic + "/+": 1}, nil))
@@ -71,9 +72,11 @@ func (w *workload) sessions(round int) {
 		return
 	}
 	c = connect(round-lifetime, false)
+
 	if got := harness.Receive(t, received); !bytes.Equal(got, message) {
 		t.Fatalf("resumed session received %x, want %x", got, message)
 	}
+
 	c.Disconnect(wait)
 	connect(round-lifetime, true).Disconnect(wait)
 }
@@ -85,18 +88,21 @@ func (w *workload) queues(round int) {
 	_, ch, socket, err := w.broker.OpenAMQP()
 	harness.Must(t, err)
 	defer socket.Close()
+
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, name, name)
 	_, err = ch.QueueDeclare("", false, true, true, false, nil)
 	harness.Must(t, err)
 	deliveries, err := ch.Consume(name, "", false, false, false, false, nil)
 	harness.Must(t, err)
+
 	for range 2 {
 		harness.PublishConfirmed(t, ch, "amq.topic", name, amqp.Publishing{
 			DeliveryMode: amqp.Persistent,
 			Body:         w.payload[:16<<10],
 		})
 	}
+
 	harness.Must(t, harness.Receive(t, deliveries).Ack(false))
 	harness.Receive(t, deliveries)
 	if round >= lifetime {

@@ -27,6 +27,7 @@ func TestReport(t *testing.T) {
 {"Action":"output","Package":"b","Output":"FAIL\tb\t9s\n"}
 {"Action":"fail","Package":"b"}
 `
+
 	const want = `not JSON
 FAIL	c [build failed]
 ok  	a	1.5s
@@ -50,6 +51,7 @@ FAIL	b	9s
 
 1 passed, 3 failed, 1 skipped
 `
+
 	var out, full strings.Builder
 	r := newReport(&out, &full)
 

@@ -16,12 +16,14 @@ import (
 func TestBackupsOutliveTheObjectsOfTheirCluster(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const n = 4 * perMiB
 	s3 := s3server.Start(t)
 	b := harness.Start(t, append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s")...)
 	declareStream(t, b.Addresses, "history")
 	newProducer(t, b.Addresses, "history").write(t, n)
 	awaitEvicted(t, b.Addresses, 2)
+
 	archive := filepath.Join(t.TempDir(), "backup.tar")
 	harness.ExpectOutput(t, 0, cli(b.Addresses, "backup", "--bucket", "--rate", "0"))
 	harness.ExpectOutput(t, 0, cli(b.Addresses, "backup", "--file", archive, "--rate", "0"))

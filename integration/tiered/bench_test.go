@@ -21,6 +21,7 @@ func BenchmarkRemoteReplay(b *testing.B) {
 	s3 := s3server.Start(b)
 	node := harness.Start(b, append(s3.Args(), "--tiered-storage-enabled")...)
 	admin := kadm.NewClient(node.DialKafka(b))
+
 	for _, topic := range [][2]string{{"remote", "0"}, {"local", "-1"}} {
 		_, err := admin.CreateTopic(b.Context(), 1, 1, map[string]*string{"local.retention.ms": &topic[1]}, topic[0])
 		harness.Must(b, err)
@@ -31,6 +32,7 @@ func BenchmarkRemoteReplay(b *testing.B) {
 			awaitEvicted(b, node.Addresses, mib-1)
 		}
 	}
+
 	wait.For(wait.Within(b, patience), "the uploads", func() bool {
 		return metric(b, node.Addresses, "local_only_bytes") < 32<<20
 	})
@@ -52,18 +54,21 @@ func BenchmarkRemoteReplay(b *testing.B) {
 		stop()
 		latencies[phase] = append(latencies[phase], <-measured...)
 	}
+
 	for range rounds {
 		during("idle", func() { <-time.After(time.Second) })
 		for _, topic := range []string{"local", "remote"} {
 			during(topic, func() { replayKafka(b, node.Addresses, topic, mib*perMiB) })
 		}
 	}
+
 	p99 := map[string]float64{}
 	for phase, list := range latencies {
 		slices.Sort(list)
 		p99[phase] = list[len(list)*99/100].Seconds() * 1000
 		b.ReportMetric(p99[phase], "p99-ms-"+phase)
 	}
+
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(mib*rounds/took["local"].Seconds(), "MiB/s-local")
 	b.ReportMetric(mib*rounds/took["remote"].Seconds(), "MiB/s-remote")
@@ -76,6 +81,7 @@ func BenchmarkRemoteReplay(b *testing.B) {
 func ping(ctx context.Context, ch *amqp.Channel, deliveries <-chan amqp.Delivery) (latencies []time.Duration) {
 	pace := time.NewTicker(2 * time.Millisecond)
 	defer pace.Stop()
+
 	for ctx.Err() == nil {
 		began := time.Now()
 		if ch.Publish("", "live", false, false, amqp.Publishing{Body: noise[:100], DeliveryMode: amqp.Persistent}) != nil {

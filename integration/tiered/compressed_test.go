@@ -34,6 +34,7 @@ func TestCompressedSegmentsSurviveKillsDamageAndRestore(t *testing.T) {
 		b.Kill()
 		b.Run()
 	}
+
 	wait.For(wait.Within(t, patience), "two segments to be only in the object store", func() bool {
 		return len(segmentKeys(t, s3)) >= 2 && metric(t, b.Addresses, "local_bytes") == 0
 	})
@@ -44,6 +45,7 @@ func TestCompressedSegmentsSurviveKillsDamageAndRestore(t *testing.T) {
 	replay := func(at harness.Addresses) {
 		t.Helper()
 		_, ch := at.DialAMQP(t)
+
 		deliveries := consumeAMQP(t, ch, "readings", "first")
 		for i := range n {
 			select {

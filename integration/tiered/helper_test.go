@@ -113,6 +113,7 @@ func (p *producer) write(t testing.TB, n int) {
 		defer close(done)
 		p.send(t.Context(), n)
 	}()
+
 	p.await(t, total)
 	<-done
 }
@@ -164,6 +165,7 @@ func expectAMQP(t testing.TB, deliveries <-chan amqp.Delivery, next, end int) {
 	t.Helper()
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
+
 	for ; next < end; next++ {
 		timeout.Reset(patience)
 		select {

@@ -15,6 +15,7 @@ import (
 func TestLinkedSegmentIsUploadedBackedUpAndEvicted(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const n = 80 * perMiB
 	s3 := s3server.Start(t)
 	args := append(s3.Args(), "--tiered-storage-enabled")
@@ -24,11 +25,13 @@ func TestLinkedSegmentIsUploadedBackedUpAndEvicted(t *testing.T) {
 		harness.Must(t, err)
 		return len(names)
 	}
+
 	declareStream(t, b.Addresses, "history")
 	newProducer(t, b.Addresses, "history").write(t, n)
 	wait.Above(wait.Within(t, patience), "the upload of a segment", 0, func() float64 {
 		return metric(t, b.Addresses, "remote_bytes")
 	})
+
 	if links() == 0 {
 		t.Skip("the log was written too slowly for a segment to link it")
 	}

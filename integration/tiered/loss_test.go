@@ -36,12 +36,14 @@ func expectAllBut(t *testing.T, at harness.Addresses, n int, lost lostRange) {
 	t.Helper()
 	conn, ch := at.DialAMQP(t)
 	defer conn.Close()
+
 	deliveries := consumeAMQP(t, ch, "jobs", nil)
 	expectAMQP(t, deliveries, 0, lost.First)
 	expectAMQP(t, deliveries, lost.Last+1, n)
 	if got, want := at.Discards(t)["lost"], lost.Last+1-lost.First; got != want {
 		t.Errorf("%d messages count as lost, want %d", got, want)
 	}
+
 	client := consumeKafka(t, at, "jobs")
 	defer client.Close()
 	expectKafka(t, client, 0, lost.First)
@@ -59,10 +61,12 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			_, ch := b.DialAMQP(t)
 			harness.Declare(t, ch, "jobs")
 			producer := newProducer(t, b.Addresses, "jobs")
+
 			for range n / 8 { // so that a segment has several batches
 				producer.write(t, 8)
 			}
 			awaitEvicted(t, b.Addresses, 3)
+
 			b.Stop()
 			key := segmentKeys(t, s3)[1]
 			if kind == "absent" {
@@ -70,16 +74,19 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			} else {
 				damage(t, s3, key)
 			}
+
 			b.Run()
 			reader := consumeKafka(t, b.Addresses, "jobs")
 			wait.Equal(wait.Within(t, patience), "the report of the loss", 1, func() int {
 				reader.PollFetches(nil) //nolint:staticcheck // a nil context does not wait
 				return len(statusOf(t, b.Addresses).Lost)
 			})
+
 			reader.Close()
 			lost := statusOf(t, b.Addresses).Lost[0]
 			offsets := fmt.Sprintf("offsets %d to %d", lost.First, lost.Last)
 			harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status"), "jobs", offsets)
+
 			problems := func() string { return b.API().Must(t, http.MethodGet, "problems", nil) }
 			wait.Contains(t, "the problems", "lost_records", problems)
 			if state := harness.Get[struct{ State string }](t, b.API(), "queues/%2F/jobs").State; state != "blocked" {
@@ -99,6 +106,7 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 				"trivium_backup_failures_total"); success != 0 || failures != 1 {
 				t.Errorf("the last success is at %v and %v backups have failed, want 0 and 1", success, failures)
 			}
+
 			for _, from := range [][]string{{"--from", archive}, {"--backup", "latest"}} {
 				args := []string{"--data", t.TempDir()}
 				if from[0] == "--backup" {
@@ -107,6 +115,7 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 				restore := slices.Concat([]string{"restore"}, from, args)
 				harness.ExpectOutput(t, 1, restore, "--accept-loss")
 				harness.ExpectOutput(t, 0, append(restore, "--accept-loss"))
+
 				restored := harness.Start(t, args...)
 				wait.Contains(wait.Within(t, patience), "the restored node gives up the messages", "accepted the loss",
 					func() string { return restored.Output() })
@@ -131,18 +140,21 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 func TestChangedPrefixIsRefusedUntilTheObjectsAreCopied(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const n = 3 * perMiB
 	s3 := s3server.Start(t)
 	b := harness.Start(t, evictAtOnce(s3)...)
 	declareStream(t, b.Addresses, "history")
 	p := newProducer(t, b.Addresses, "history")
 	p.write(t, n)
+
 	awaitEvicted(t, b.Addresses, 2)
 	b.Stop()
 	keys := segmentKeys(t, s3)
 	b.AddArgs("--object-store-prefix", "typo")
 	b.Run()
 	p.write(t, n)
+
 	wait.For(wait.Within(t, patience), "a new segment and the refusal", func() bool {
 		return metric(t, b.Addresses, "local_only_bytes") > 0 && strings.Contains(b.Output(), "refusing to use the object store")
 	})
@@ -164,6 +176,7 @@ func TestChangedPrefixIsRefusedUntilTheObjectsAreCopied(t *testing.T) {
 func TestDeletedQueueLeavesTheBucketAlthoughAStreamSharesItsSegments(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const ticks = 12
 	s3 := s3server.Start(t)
 	b := harness.Start(t, append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s")...)
@@ -172,16 +185,19 @@ func TestDeletedQueueLeavesTheBucketAlthoughAStreamSharesItsSegments(t *testing.
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "bulk")
 	bulk := newProducer(t, b.Addresses, "bulk")
+
 	for i := range uint32(ticks) {
 		bulk.write(t, perMiB/2)
 		harness.PublishConfirmed(t, ch, "", "heartbeat", amqp.Publishing{Body: binary.BigEndian.AppendUint32(nil, i)})
 	}
+
 	awaitEvicted(t, b.Addresses, 4)
 	_, err := ch.QueueDelete("bulk", false, false, false)
 	harness.Must(t, err)
 	wait.For(wait.Within(t, patience), "less than 64 KiB of remote segments", func() bool {
 		return metric(t, b.Addresses, "remote_bytes") < 64<<10
 	})
+
 	deliveries := consumeAMQP(t, ch, "heartbeat", "first")
 	for i := range uint32(ticks) {
 		if got := binary.BigEndian.Uint32(harness.Receive(t, deliveries).Body); got != i {

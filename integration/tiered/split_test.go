@@ -26,6 +26,7 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 		Guest:      true,
 		Args:       append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s"),
 	})
+
 	harness.Must(t, c.WaitHealthy(patience))
 	at := c.Nodes[0].Addresses
 	var producers []*producer
@@ -33,11 +34,13 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 		declareStream(t, at, name)
 		producers = append(producers, newProducer(t, at, name))
 	}
+
 	for range rounds {
 		for _, p := range producers {
 			p.write(t, perRound)
 		}
 	}
+
 	for _, node := range c.Nodes {
 		awaitEvicted(t, node.Addresses, 2)
 	}
@@ -48,6 +51,7 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 		_, err := c.Nodes[0].Isolate("leaves")
 		refused <- err
 	}()
+
 	wait.For(wait.Within(t, patience), "the withdrawal of the split", func() bool {
 		harness.ExpectOutput(t, 0, cli(at, "cluster", "rebalance", "--withdraw"))
 		return len(refused) > 0
@@ -71,6 +75,7 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 		if !hasObjects() {
 			t.Fatalf("data group %d has no objects, want those of %s", group, name)
 		}
+
 		_, err := ch.QueueDelete(name, false, false, false)
 		harness.Must(t, err)
 		wait.For(wait.Within(t, patience), "the deletion of the objects of "+name, func() bool { return !hasObjects() })
@@ -84,6 +89,7 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 	harness.Must(t, c.WaitHealthy(patience))
 	replayKafka(t, at, "leaves", n+perRound)
 	archive := filepath.Join(t.TempDir(), "backup.tar")
+
 	harness.ExpectOutput(t, 0, cli(at, "backup", "--file", archive, "--rate", "0"))
 	_, ch = at.DialAMQP(t)
 	deleteStream("leaves", group)

@@ -29,6 +29,7 @@ func cli(at harness.Addresses, args ...string) []string {
 func TestReadersWaitOutAnOutage(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const n = 4 * perMiB
 	s3 := s3server.Start(t)
 	b := harness.Start(t, evictAtOnce(s3)...)
@@ -41,15 +42,18 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	harness.WaitToken(t, device.Subscribe("sensor", 1, nil))
 	device.Disconnect(1000)
 	sensor := b.DialMQTT(t, "sensor")
+
 	for i := range n {
 		harness.WaitToken(t, sensor.Publish("sensor", 1, false, message(i)))
 	}
 	p := newProducer(t, b.Addresses, "history")
 	p.write(t, n/2)
 	middle := time.Now().Truncate(time.Second).Add(time.Second) // AMQP timestamps are seconds
+
 	wait.Above(wait.Within(t, patience), "the next second", 100*time.Millisecond, func() time.Duration {
 		return time.Since(middle)
 	})
+
 	p.write(t, n/2)
 	declareStream(t, b.Addresses, "filler") // so that all the above is checkpointed
 	newProducer(t, b.Addresses, "filler").write(t, n)
@@ -64,6 +68,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 		harness.Must(t, err)
 		return ch
 	}
+
 	stream := consumeAMQP(t, channel(), "history", "first")
 	byTime := consumeAMQP(t, channel(), "history", middle)
 	backlog := consumeAMQP(t, channel(), "backlog", nil)
@@ -72,6 +77,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	b.DialMQTT(t, "device", persistent, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { received <- m.Payload() })
 	})
+
 	wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 {
 		return metric(t, b.Addresses, "store_up")
 	})
@@ -81,6 +87,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	live := consumeAMQP(t, ch, "live", nil)
 	newProducer(t, b.Addresses, "live").write(t, 2*perMiB)
 	expectAMQP(t, live, 0, 2*perMiB)
+
 	kafka.AddConsumeTopics("live")
 	expectKafka(t, kafka, 0, 2*perMiB)
 	kafka.PauseFetchTopics("live")
@@ -93,6 +100,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	expectAMQP(t, byTime, n/2, n)
 	expectAMQP(t, backlog, 0, n)
 	expectKafka(t, kafka, 0, n)
+
 	for i := range n {
 		select {
 		case body := <-received:
@@ -101,6 +109,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 			t.Fatalf("MQTT: timed out waiting for message %d", i)
 		}
 	}
+
 	if discards := b.Discards(t); len(discards) > 0 {
 		t.Errorf("discards are %v, want none", discards)
 	}
@@ -110,6 +119,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const n = 6 * perMiB
 	s3 := s3server.Start(t)
 	b := harness.Start(t, append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s")...)
@@ -117,6 +127,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	harness.Declare(t, ch, "orders")
 	began := time.Now().Add(-time.Hour).Truncate(time.Second)
 	client := b.DialKafka(t, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
+
 	for i := range n {
 		r := &kgo.Record{
 			Topic:     "orders",
@@ -126,6 +137,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 		}
 		harness.Must(t, client.ProduceSync(t.Context(), r).FirstErr())
 	}
+
 	awaitEvicted(t, b.Addresses, 4)
 	restart := func() { // empties the caches
 		b.Kill()
@@ -156,6 +168,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 		return metric(t, b.Addresses, "damaged_objects")
 	})
 	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status", "-o", "json"), key)
+
 	cluster, _, _ := strings.Cut(key, "/")
 	harness.Must(t, objectstore.PutBytes(t.Context(), s3.Store(),
 		objectstore.BackupFileKey(cluster, sha256.Sum256(intact)), intact))
@@ -175,12 +188,14 @@ func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
 	s3 := s3server.Start(t)
 	b := harness.Start(t, evictAtOnce(s3)...)
 	admin := kadm.NewClient(b.DialKafka(t))
+
 	_, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{
 		"remote.storage.enable": new("true"),
 		"local.retention.ms":    new("-1"),
 	}, "events")
 	harness.Must(t, err)
 	newProducer(t, b.Addresses, "events").write(t, 3*perMiB)
+
 	wait.Above(wait.Within(t, patience), "a local segment", 0, func() float64 { return metric(t, b.Addresses, "local_bytes") })
 	s3.Stop()
 	replayKafka(t, b.Addresses, "events", 3*perMiB)
@@ -193,6 +208,7 @@ func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
 func TestClusterKeepsHistoryAcrossKillsOfTheLeader(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+
 	const mib = 12
 	s3 := s3server.Start(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1, Args: evictAtOnce(s3)})
@@ -202,9 +218,11 @@ func TestClusterKeepsHistoryAcrossKillsOfTheLeader(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go p.send(ctx, mib*perMiB)
+
 	p.await(t, mib*perMiB/3) // uploads are running
 	killLeader(t, c)
 	p.await(t, mib*perMiB)
+
 	for _, n := range c.Nodes {
 		awaitEvicted(t, n.Addresses, mib/2)
 	}

@@ -41,6 +41,7 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 				DataGroups: 1,
 				Args:       append(s3.Args(), "--tiered-storage-enabled"),
 			}
+
 			for range nodes {
 				config.Dirs = append(config.Dirs, mountVolume(t, volume))
 			}
@@ -66,6 +67,7 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 			wait.For(wait.Within(t, 5*patience), "the disk alarm or the last message", func() bool {
 				return p.acked.Load() == int64(total) || at.MetricOrZero(t, "trivium_alarm") > 0
 			})
+
 			t.Logf("the producer reached %d MiB during the outage", p.acked.Load()/perMiB)
 			s3.Start()
 			p.await(t, total)

@@ -21,6 +21,7 @@ func dialAMQP10(t *testing.T, at harness.Addresses, token string) (*session, err
 		<-conn.Done()
 		s.ended <- fmt.Sprint(conn.Err())
 	}()
+
 	s.write = func(name string) error {
 		own, err := conn.NewSession(t.Context(), nil) // a refusal ends it
 		if err != nil {
@@ -42,6 +43,7 @@ func putToken(t *testing.T, links *amqp10.Session, token string) error {
 		Name:           pair,
 		SettlementMode: amqp10.SenderSettleModeSettled.Ptr(),
 	})
+
 	if err != nil {
 		return err
 	}

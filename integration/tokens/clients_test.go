@@ -67,6 +67,7 @@ func dialAMQP(t *testing.T, at harness.Addresses, token string) (*session, error
 	conn, err := amqp.DialConfig("amqp://"+at.AMQP+"/", amqp.Config{
 		SASL: []amqp.Authentication{&amqp.PlainAuth{Password: token}},
 	})
+
 	if err != nil {
 		return nil, refusedIf(errors.Is(err, amqp.ErrCredentials), err)
 	}
@@ -97,6 +98,7 @@ func dialMQTT3(t *testing.T, at harness.Addresses, token string) (*session, erro
 	c, _, err := at.OpenMQTT(harness.Name("device"), func(o *mqtt.ClientOptions) {
 		o.SetUsername("any").SetPassword(token).SetConnectionLostHandler(func(mqtt.Client, error) { s.ended <- "closed" })
 	})
+
 	if err != nil {
 		return nil, refusedIf(errors.Is(err, mqttpackets.ErrorRefusedBadUsernameOrPassword), err)
 	}
@@ -125,6 +127,7 @@ func dialMQTT5(method string) dialer {
 			AuthHandler:        oneStep{},
 			OnServerDisconnect: func(d *paho.Disconnect) { s.ended <- fmt.Sprintf("DISCONNECT %#x", d.ReasonCode) },
 		})
+
 		connect := &paho.Connect{ClientID: harness.Name("device"), CleanStart: true}
 		if method == "" {
 			connect.Password = []byte(token)
@@ -133,6 +136,7 @@ func dialMQTT5(method string) dialer {
 			connect.Properties = &paho.ConnectProperties{AuthMethod: method, AuthData: []byte(token)}
 			s.renew = func(token string) error { return reauthenticate(c, method, token) }
 		}
+
 		if ack, err := c.Connect(context.Background(), connect); err != nil {
 			return nil, refusedIf(ack != nil && ack.ReasonCode == packets.ConnackBadUsernameOrPassword, err)
 		}
@@ -157,6 +161,7 @@ func reauthenticate(c *paho.Client, method, token string) error {
 		ReasonCode: packets.AuthReauthenticate,
 		Properties: &paho.AuthProperties{AuthMethod: method, AuthData: []byte(token)},
 	})
+
 	if err == nil && answer.ReasonCode != packets.AuthSuccess {
 		err = fmt.Errorf("reason code %#x", answer.ReasonCode)
 	}
@@ -209,6 +214,7 @@ func newKafkaClient(t *testing.T, at harness.Addresses, token func() (string, er
 		socket, err := net.Dial(network, address)
 		return &watchedConn{socket, c}, err
 	}
+
 	c.Client = at.DialKafka(t, kgo.Dialer(dial), kgo.SASL(oauth.Oauth(func(context.Context) (oauth.Auth, error) {
 		text, err := token()
 		return oauth.Auth{Token: text}, err

@@ -44,6 +44,7 @@ func (c *kafkaConn) read() {
 		}
 		c.responses <- frame[4:]
 	}
+
 	close(c.responses)
 	c.ended <- "closed"
 }
@@ -71,6 +72,7 @@ func (c *kafkaConn) authenticate(m sasl.Mechanism) error {
 		handshake.ErrorCode != 0 {
 		return errors.Join(err, kerr.ErrorForCode(handshake.ErrorCode))
 	}
+
 	_, message, err := m.Authenticate(context.Background(), "")
 	if err != nil {
 		return err
@@ -101,6 +103,7 @@ func (c *kafkaConn) createTopic(name string) error {
 			ReplicationFactor: -1,
 		}},
 	}, &resp)
+
 	if err != nil || resp.Topics[0].ErrorCode == kerr.TopicAlreadyExists.Code {
 		return err
 	}

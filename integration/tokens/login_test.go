@@ -53,9 +53,11 @@ func TestBadTokensAreRefusedOnEveryProtocol(t *testing.T) {
 				}
 			})
 		}
+
 		logins.Wait()
 		mustDial(t, dial, b.Addresses, p.Token(permitted("sub", "bob"))) // from the address that has failed so often
 	})
+
 	events, err := request(b.Addresses, basic("guest", "guest"), "GET", "client-events", "")
 	harness.Must(t, err)
 	bad["none"] = good
@@ -69,6 +71,7 @@ func TestBadTokensAreRefusedOnEveryProtocol(t *testing.T) {
 func TestPermissionsComeFromScopesAndRoles(t *testing.T) {
 	// By default an MQTT 3 client cannot tell that its publish was refused.
 	p, b := start(t, "--oidc-role-claims", "realm_access.roles", "--mqtt-close-on-denial")
+
 	put(t, b.Addresses, "roles/operator",
 		`{"tags":["management"],"permissions":[{"vhost":"/","configure":"^alice$","write":".*","read":"",
 		"topics":[{"exchange":"amq.topic","write":"^{username}$","read":""}]}]}`)
@@ -98,6 +101,7 @@ func TestIssuerGrantsOnlyItsTenantsAndTags(t *testing.T) {
 	if _, err := request(b.Addresses, bearer(token), "GET", "users", ""); !errors.Is(err, errRefused) {
 		t.Errorf("listing users: got %v, want it refused", err)
 	}
+
 	for topic, login := range map[string]oauth.Auth{
 		"extension": {Token: token, Extensions: map[string]string{"tenant": "shop"}},
 		"authzid":   {Token: token, Zid: "shop:guest"},
@@ -109,6 +113,7 @@ func TestIssuerGrantsOnlyItsTenantsAndTags(t *testing.T) {
 		harness.Must(t, c.createTopic(topic))
 		harness.ExpectOutput(t, 0, []string{"topic", "list", "-t", "shop", "--url", "http://" + b.HTTP, "--token", token}, topic)
 	}
+
 	for name, login := range map[string]oauth.Auth{
 		"another tenant": {Token: token, Extensions: map[string]string{"tenant": "bank"}},
 		"another user":   {Token: token, Zid: "bob"},
@@ -139,6 +144,7 @@ func TestIssuersAreSeparate(t *testing.T) {
 	t.Parallel()
 	first := oidctest.Start(t)
 	second := oidctest.Start(t)
+
 	second.Down.Store(true)
 	dir := t.TempDir()
 	harness.Must(t, os.WriteFile(filepath.Join(dir, "key.pem"), second.PublicKey(), 0o600))
@@ -146,12 +152,14 @@ func TestIssuersAreSeparate(t *testing.T) {
 		filepath.Join(dir, "key.pem") + ", tenants: [/], tags: [management]}"
 	harness.Must(t, os.WriteFile(filepath.Join(dir, "trivium.yaml"), []byte(config), 0o600))
 	b := harness.Start(t, append(issuerArgs(first.URL), "--config", filepath.Join(dir, "trivium.yaml"))...)
+
 	for name, p := range map[string]*oidctest.Issuer{"ext:oidc:alice": first, "ext:partner:alice": second} {
 		if got, err := request(b.Addresses,
 			bearer(p.Token(permitted("jti", name))), "GET", "whoami", ""); !strings.Contains(got, name) {
 			t.Errorf("whoami: got %s, %v; want %s", got, err, name)
 		}
 	}
+
 	if _, err := dialAMQP(t, b.Addresses, second.Token(permitted("iss", first.URL))); !errors.Is(err, errRefused) {
 		t.Errorf("token signed by the other issuer: got %v, want it refused", err)
 	}
@@ -164,22 +172,26 @@ func TestKeysFileIsReloadedUnlessItIsBroken(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	p := oidctest.Start(t)
+
 	p.Down.Store(true)
 	path := filepath.Join(t.TempDir(), "keys.pem")
 	replace := func(content []byte) {
 		harness.Must(t, os.WriteFile(path+".new", content, 0o600))
 		harness.Must(t, os.Rename(path+".new", path))
 	}
+
 	replace(p.PublicKey())
 	b := harness.Start(t, append(issuerArgs(p.URL), "--oidc-keys-file", path)...)
 	login := func(token string) error {
 		_, err := request(b.Addresses, bearer(token), "GET", "whoami", "")
 		return err
 	}
+
 	awaitLog := func(text string) {
 		t.Helper()
 		wait.Contains(t, "the log line "+text, text, func() string { return b.Output() })
 	}
+
 	old := p.Token(permitted("jti", "1"))
 	harness.Must(t, login(old))
 
@@ -192,6 +204,7 @@ func TestKeysFileIsReloadedUnlessItIsBroken(t *testing.T) {
 	p.Rotate()
 	replace(p.PublicKey())
 	awaitLog("keys of an issuer reloaded")
+
 	if err := login(p.Token(permitted("jti", "3"))); err != nil {
 		t.Errorf("login with the new key: got %v, want success", err)
 	}
@@ -204,6 +217,7 @@ func TestProviderOutageAffectsNoOneElse(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	p := oidctest.Start(t)
+
 	p.Down.Store(true)
 	b := harness.Start(t, issuerArgs(p.URL)...)
 	token := p.Token(permitted("jti", "1"))
@@ -211,6 +225,7 @@ func TestProviderOutageAffectsNoOneElse(t *testing.T) {
 	if _, err := request(b.Addresses, bearer(token), "GET", "whoami", ""); err == nil || !strings.Contains(err.Error(), "503") {
 		t.Errorf("login without keys: got %v, want status 503", err)
 	}
+
 	p.Down.Store(false)
 	mustDial(t, dialAMQP, b.Addresses, token)
 	open := make(map[string]*session)
@@ -225,6 +240,7 @@ func TestProviderOutageAffectsNoOneElse(t *testing.T) {
 		}
 		mustDial(t, dial, b.Addresses, token)
 	})
+
 	for name, s := range open {
 		if err := s.write("orders"); err != nil {
 			t.Errorf("%s: open connection: %v", name, err)

@@ -22,6 +22,7 @@ func TestMQTTRulesHoldForTokensAndCertificates(t *testing.T) {
 	b, secure := harness.StartSecure(t, ca, append(issuerArgs(p.URL), "--oidc-role-claims", "roles",
 		"--tls-client-ca=", "--mqtt-client-auth", "require", "--ca-file", ca.CA,
 		"--ca-tenants", "/", "--ca-roles", "operator")...)
+
 	put(t, b.Addresses, "roles/operator", `{"permissions":[{"vhost":"/","configure":"","write":"","read":"","mqtt":[
 		{"effect":"allow","access":"readwrite","filter":"dev/{username}/#"},{"effect":"deny","access":"readwrite","filter":"dev/+/key"}]}]}`)
 	withToken := func(claims oidctest.Claims) func(*mqtt.ClientOptions) {
@@ -40,12 +41,14 @@ func TestMQTTRulesHoldForTokensAndCertificates(t *testing.T) {
 			})
 		},
 	}
+
 	const last = "dev/d.1/last"
 	publishAll := func(c mqtt.Client) {
 		for _, topic := range []string{"dev/d/1/state", "dev/d2/state", "dev/d.1/key", "dev/d.1/state", last} {
 			harness.WaitToken(t, c.Publish(topic, 1, false, "x"))
 		}
 	}
+
 	check := func(what string, from, to mqtt.Client) {
 		topics := make(chan string, 16)
 		harness.WaitToken(t, to.Subscribe("#", 1, func(_ mqtt.Client, m mqtt.Message) { topics <- m.Topic() }))
@@ -59,11 +62,13 @@ func TestMQTTRulesHoldForTokensAndCertificates(t *testing.T) {
 				t.Fatalf("%s: got %q, want also %s", what, got, last)
 			}
 		}
+
 		if want := []string{"dev/d.1/state", last}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", what, got, want)
 		}
 		harness.WaitToken(t, to.Unsubscribe("#"))
 	}
+
 	root := b.DialMQTT(t, "root", withToken(permitted("sub", "root")))
 	for name, login := range logins {
 		device := b.DialMQTT(t, name, login, func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })

@@ -31,6 +31,7 @@ func TestClientsSurviveRotationAndExpiryAtRealProvider(t *testing.T) {
 		}
 		return token
 	}
+
 	old := token(time.Hour)
 	open := make(map[string]*session)
 	for name, dial := range dialers {
@@ -45,6 +46,7 @@ func TestClientsSurviveRotationAndExpiryAtRealProvider(t *testing.T) {
 			t.Errorf("%s after the rotation: %v", name, err)
 		}
 	}
+
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	clients.Go(func() {
@@ -55,6 +57,7 @@ func TestClientsSurviveRotationAndExpiryAtRealProvider(t *testing.T) {
 			outlastToken(t, dial, b.Addresses, token)
 		})
 	})
+
 	withShortTokens(t, func(lifetime time.Duration) error {
 		c := newKafkaClient(t, b.Addresses, func() (string, error) { return p.Token(allScopes, lifetime) })
 		return produceBeyond(t, c, lifetime)
@@ -76,6 +79,7 @@ func produceBeyond(t *testing.T, c *kafkaClient, lifetime time.Duration) error {
 			return err
 		}
 	}
+
 	if last := c.producer.Load(); last != socket {
 		return fmt.Errorf("got Produce requests from %v and %v, want one connection", socket.LocalAddr(), last.LocalAddr())
 	}

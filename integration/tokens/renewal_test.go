@@ -30,6 +30,7 @@ func outlastToken(t *testing.T, dial dialer, at harness.Addresses, token func(li
 	withShortTokens(t, func(lifetime time.Duration) error {
 		short := token(lifetime)
 		renewed, err := dial(t, at, short)
+
 		if err != nil || renewed.ended == nil {
 			return err
 		}
@@ -45,9 +46,11 @@ func outlastToken(t *testing.T, dial dialer, at harness.Addresses, token func(li
 		case <-time.After(lifetime + harness.Timeout):
 			return errors.New("the connection has outlived its token")
 		}
+
 		if _, err := dial(t, at, short); !errors.Is(err, errRefused) {
 			t.Errorf("login after the first connection has ended: got %v, want the token refused", err)
 		}
+
 		if renewed.renew == nil {
 			return nil
 		}
@@ -85,9 +88,11 @@ func TestRenewalKeepsTheSubjectAndReplacesPermissions(t *testing.T) {
 		harness.Must(t, s.write("invoices"))
 		harness.Must(t, s.renew(p.Token(oidctest.Claims{"scope": "trivium.write:*/*/orders trivium.configure:*/orders"})))
 		harness.Must(t, s.write("orders"))
+
 		if s.write("invoices") == nil {
 			t.Error("a permission of the previous token is still in force")
 		}
+
 		for name, next := range map[string]string{
 			"another user": p.Token(permitted("sub", "bob")),
 			"wrong signature": p.BadTokens(permitted("jti",

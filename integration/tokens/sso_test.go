@@ -41,6 +41,7 @@ func (b *browser) authorize(n *harness.Node, p *oidctest.Issuer, claims oidctest
 	if status != http.StatusOK {
 		b.t.Fatalf("start: got %d %v, want 200", status, answer)
 	}
+
 	flow["secret"] = answer["secret"].(string)
 	flow["code"], flow["state"] = p.Authorize(answer["url"].(string), claims, nil)
 	return flow
@@ -69,6 +70,7 @@ func TestSingleSignOnWorksThroughAnyNode(t *testing.T) {
 		DataGroups: 1,
 		Args:       append(issuerArgs(p.URL), "--oidc-client-id", "console"),
 	})
+
 	first, second := c.Nodes[0], c.Nodes[1]
 	b := &browser{t, http.Header{}}
 	flow := b.authorize(first, p, permitted("jti", "1"))
@@ -104,6 +106,7 @@ func TestFailedSingleSignOnsAreThrottled(t *testing.T) {
 	for range 5 {
 		b.API().Anonymous().Expect(t, http.StatusUnauthorized, "POST", "/sso/finish", flow)
 	}
+
 	if took := time.Since(begin); took < 1250*time.Millisecond {
 		t.Errorf("five failures took %v, want 250 ms each", took)
 	}

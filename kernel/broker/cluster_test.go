@@ -28,9 +28,11 @@ func TestFailover(t *testing.T) {
 	leader, term := peers[0].Node.Leader(group)
 	i := slices.IndexFunc(peers, func(p *brokertest.Peer) bool { return p.Node.ID() == leader })
 	peers[i].Stop(t)
+
 	if err := peers[i].Ready(); err == nil {
 		t.Error("the broker of a stopped node is ready")
 	}
+
 	other := peers[(i+1)%3]
 	if got := brokertest.QueueLength(t, other.Broker); got != 100 {
 		t.Errorf("after the change the queue has %d messages, want 100", got)
@@ -49,6 +51,7 @@ func TestClonedDirectory(t *testing.T) {
 	p := brokertest.OpenPeer(t, dir, "1", at, "")
 	joined := t.TempDir()
 	second := brokertest.OpenPeer(t, joined, "2", ports.Address(t), at)
+
 	second.Stop(t)
 	_, err := broker.Open(brokertest.Soon(t), broker.Config{
 		DataDir: t.TempDir(),
@@ -56,6 +59,7 @@ func TestClonedDirectory(t *testing.T) {
 		Logger:  zerolog.Nop(),
 		Cluster: node.Cluster{Listen: ports.Address(t), Join: []string{at}},
 	})
+
 	if err == nil {
 		t.Error("an empty directory took the place of node 2")
 	}
@@ -67,6 +71,7 @@ func TestClonedDirectory(t *testing.T) {
 	}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("as another node: %v", err)
 	}
+
 	second = brokertest.OpenPeer(t, joined, "2", ports.Address(t), at)
 	second.Stop(t)
 	p.Stop(t)

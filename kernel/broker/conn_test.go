@@ -27,10 +27,12 @@ func TestOperatorClosesConnection(t *testing.T) {
 	}
 	defer c.Close()
 	list, _ := b.Status.Connections(t.Context(), &statuspb.ConnectionsRequest{Traffic: true})
+
 	if len(list) != 1 || list[0].Id != uint64(c.ID()) || string(list[0].GivenName) != "x" ||
 		len(list[0].Channels) != 1 || list[0].Connected == 0 {
 		t.Fatalf("connections: %+v", list)
 	}
+
 	if err := b.Status.CloseConnection(t.Context(), c.ID(), "maintenance"); err != nil {
 		t.Fatal(err)
 	}
@@ -38,6 +40,7 @@ func TestOperatorClosesConnection(t *testing.T) {
 	if reason.Error() != "maintenance" || kernel.CodeOf(reason) != kernel.CodeNotAllowed {
 		t.Errorf("told %v", reason)
 	}
+
 	c.Close()
 	if found := b.Status.ConnectionsByID(t.Context(), []uint64{uint64(c.ID())}, false); len(found) > 0 {
 		t.Errorf("after Close: got connections %v, want none", found)
@@ -54,6 +57,7 @@ func TestOperate(t *testing.T) {
 	}
 	id := kernel.Identity{User: "guest", Tenant: "other"}
 	_, err := b.Connect(id, kernel.ConnectionInfo{Protocol: "test"}, nil)
+
 	brokertest.WantCode(t, err, kernel.CodeAccessRefused)
 	c, err := b.Operate(id, kernel.ConnectionInfo{Protocol: "test"})
 	if err != nil {
@@ -62,9 +66,11 @@ func TestOperate(t *testing.T) {
 	defer c.Close()
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.Bind(t, c, "amq.topic", "q", "a.*")
+
 	if _, ok := b.Status.Queue("other", "q"); !ok {
 		t.Error("the queue is not there")
 	}
+
 	_, err = b.Operate(kernel.Identity{User: "guest", Tenant: "none"}, kernel.ConnectionInfo{Protocol: "test"})
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 }
@@ -100,16 +106,19 @@ func TestDrain(t *testing.T) {
 		<-asked
 		polite.Close()
 	}()
+
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := b.Close(ctx); err != nil {
 		t.Error(err)
 	}
 	brokertest.WantCode(t, b.Ready(), kernel.CodeUnavailable)
+
 	_, err = b.Connect(id, kernel.ConnectionInfo{}, nil)
 	brokertest.WantCode(t, err, kernel.CodeUnavailable)
 	_, err = stubborn.DeclareQueue(context.Background(), topology.QueueSpec{Name: "r"})
 	brokertest.WantCode(t, err, kernel.CodeUnavailable)
+
 	_, err = stubborn.Publisher(nil).ToExchange("", "q", &kernel.Record{}, kernel.PublishOptions{}, 1)
 	brokertest.WantCode(t, err, kernel.CodePressure) // the node has no lease
 	if in.Reason != nil {                            // the data group may stop before the connection is closed

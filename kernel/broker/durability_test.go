@@ -48,6 +48,7 @@ func snapshot(t *testing.T, b *broker.Broker) string {
 		tenant.Table().Exchanges(func(x kernel.Exchange) { add("exchange", x) })
 		tenant.Table().AllBindings(func(bd kernel.Binding) { add("binding", bd) })
 	}
+
 	location := kernel.Location{Group: 1}
 	_, err := b.Groups.Ops(location).Sync(brokertest.Soon(t), &datagrouppb.SyncRequest{Revision: b.View.Revision()})
 	brokertest.Must(t, err)
@@ -58,6 +59,7 @@ func snapshot(t *testing.T, b *broker.Broker) string {
 		add("group", fmt.Sprintf("%s %v %v %+v ready %d",
 			g.Spec.Address.Tenant, g.Spec.Address, g.Spec.Owner, limits, ready+held))
 	}
+
 	for _, name := range store.Sessions() {
 		add("numbers", fmt.Sprintf("%q %v", name, store.QoS2Deliveries(name)))
 	}
@@ -67,6 +69,7 @@ func snapshot(t *testing.T, b *broker.Broker) string {
 		}
 		return nil
 	}))
+
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
 }
@@ -81,6 +84,7 @@ func fillAll(t *testing.T, b *broker.Broker) {
 		Password: &password,
 		Tags:     []string{"management"},
 	}))
+
 	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{
 		Tenant:    "two",
 		User:      "u",
@@ -88,6 +92,7 @@ func fillAll(t *testing.T, b *broker.Broker) {
 		Write:     "w.*",
 		Read:      "",
 	}))
+
 	brokertest.Must(t, b.PutTopicPermission(brokertest.Soon(t), kernel.TopicPermission{
 		Tenant:   "two",
 		User:     "u",
@@ -95,6 +100,7 @@ func fillAll(t *testing.T, b *broker.Broker) {
 		Write:    "a",
 		Read:     "b",
 	}))
+
 	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{
 		Tenant:    "two",
 		User:      "guest",
@@ -102,6 +108,7 @@ func fillAll(t *testing.T, b *broker.Broker) {
 		Write:     ".*",
 		Read:      ".*",
 	}))
+
 	other, err := b.Connect(kernel.Identity{User: "guest", Tenant: "two"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	brokertest.Must(t, err)
 	for _, c := range []*broker.Conn{brokertest.Connect(t, b), other} {
@@ -118,11 +125,13 @@ func fillTenant(t *testing.T, c *broker.Conn) {
 		Durable:   true,
 		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "amq.fanout"}},
 	}))
+
 	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
 		Name:    "hash",
 		Type:    kernel.ConsistentHash,
 		Durable: true,
 	}))
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{
 		Name:    "q",
 		Durable: true,
@@ -130,17 +139,20 @@ func fillTenant(t *testing.T, c *broker.Conn) {
 			{Name: "x-dead-letter-exchange", Value: "h"}, {Name: "x-max-length", Value: int64(100)},
 			{Name: "x-message-ttl", Value: int64(1e9)}},
 	})
+
 	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{
 		Exchange:  "h",
 		Queue:     "q",
 		Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}},
 	}))
+
 	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{
 		Exchange:   "amq.direct",
 		Queue:      "hash",
 		Key:        "k",
 		ToExchange: true,
 	}))
+
 	brokertest.Bind(t, c, "hash", "q", "1")
 	s, _, err := c.AttachSession(brokertest.Soon(t), session.Request{
 		ClientID: "client",
@@ -176,6 +188,7 @@ func TestAllStateSurvivesRestart(t *testing.T) {
 			t.Errorf("nothing of %q in\n%s", part, want)
 		}
 	}
+
 	killed := fs.CrashClone(nil)
 	brokertest.Close(t, b)
 	for name, fs := range map[string]*vfstest.MemFS{"stopped": fs, "killed": killed} {
@@ -184,6 +197,7 @@ func TestAllStateSurvivesRestart(t *testing.T) {
 			if got := snapshot(t, b); got != want {
 				t.Errorf("%s, start %d:%s", name, round, difference(want, got))
 			}
+
 			if round == 2 { // the packet IDs are visible only to an attachment
 				c := brokertest.Connect(t, b)
 				s, _ := brokertest.AttachSession(t, c, "client", false, time.Hour)
@@ -205,6 +219,7 @@ func difference(want, got string) string {
 			d.WriteString("\n- " + l)
 		}
 	}
+
 	for _, l := range g {
 		if !slices.Contains(w, l) {
 			d.WriteString("\n+ " + l)
@@ -218,6 +233,7 @@ func difference(want, got string) string {
 func TestTenantDeleteIsAtomic(t *testing.T) {
 	disk := vfstest.NewMem()
 	b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = disk })
+
 	fillAll(t, b)
 	brokertest.Close(t, b)
 	there := 0
@@ -231,6 +247,7 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 				left.Store(work.CrashClone(nil))
 			}
 		}})
+
 		b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = fault })
 		armed.Store(true)
 		brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "two"))
@@ -245,11 +262,13 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 			there++
 			brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "two"))
 		}
+
 		wait.For(t, fmt.Sprintf("the tenant's state is gone after a crash at operation %d", after), func() bool {
 			return !strings.Contains(snapshot(t, b), "two")
 		})
 		brokertest.Close(t, b)
 	}
+
 	if there == 0 {
 		t.Error("no crash happened before the delete took effect")
 	}
@@ -268,12 +287,14 @@ func TestCrashDuringChange(t *testing.T) {
 		}
 		brokertest.NewPublisher(t, c).ToTopic("q", "1")
 	}
+
 	queue := func(t *testing.T, c *broker.Conn) {
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/other/q", Durable: true})
 		brokertest.Bind(t, c, "amq.direct", "q", "k")
 		brokertest.NewPublisher(t, c).ToExchange("amq.direct", "k", "1")
 	}
+
 	ready := func(want int64) func(t *testing.T, c *broker.Conn) {
 		return func(t *testing.T, c *broker.Conn) {
 			if info, err := c.Queue("q"); err != nil || info.Ready != want {
@@ -281,6 +302,7 @@ func TestCrashDuringChange(t *testing.T) {
 			}
 		}
 	}
+
 	for _, tt := range []struct {
 		name          string
 		before        func(t *testing.T, c *broker.Conn)
@@ -361,6 +383,7 @@ func TestCrashDuringChange(t *testing.T) {
 			fault := vfstest.NewFault(disk)
 			b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = fault })
 			c := brokertest.Connect(t, b)
+
 			if tt.before != nil {
 				tt.before(t, c)
 			}
@@ -375,6 +398,7 @@ func TestCrashDuringChange(t *testing.T) {
 					gaps = append(gaps, disk.CrashClone(nil))
 				},
 			})
+
 			tt.change(t, c)
 			fault.Clear()
 			mu.Lock()
@@ -400,6 +424,7 @@ func TestCrashDuringChange(t *testing.T) {
 func TestBindUnbindRace(t *testing.T) {
 	b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = vfstest.NewMem() })
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bd := kernel.Binding{Exchange: kernel.ExchangeDirect, Queue: "q", Key: "k"}
 	for round := range 200 {
@@ -415,6 +440,7 @@ func TestBindUnbindRace(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		durable := false
 		b.Node.Catalog.State().Bindings(func(*catalog.Binding) { durable = true })
@@ -429,6 +455,7 @@ func TestBindUnbindRace(t *testing.T) {
 func TestRaces(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
+
 	const workers, rounds = 8, 15
 	var wg sync.WaitGroup
 	for w := range workers {
@@ -441,6 +468,7 @@ func TestRaces(t *testing.T) {
 			p.Close()
 		})
 	}
+
 	wg.Wait()
 	before := summary(t, b)
 	brokertest.Close(t, b)
@@ -462,19 +490,23 @@ func churn(t *testing.T, c *broker.Conn, p *publish.Publisher, w, i int) {
 			t.Errorf("worker %d, round %d: %v", w, i, err)
 		}
 	}
+
 	check(err)
 	check(c.DeclareExchange(ctx, x))
 	check(c.Bind(ctx, kernel.Binding{Exchange: x.Name, Queue: q, Key: "a.#"}))
+
 	for n := range 5 {
 		_, err = p.ToExchange(x.Name, "a.b", &kernel.Record{Value: []byte("v")}, kernel.PublishOptions{}, uint64(i*10+n))
 		check(err)
 	}
+
 	consumer, err := c.Join(ctx, kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, brokertest.NewInbox())
 	check(err)
 	if err == nil {
 		consumer.Credit(3)
 		defer consumer.Leave()
 	}
+
 	switch (w + i) % 4 {
 	case 0:
 		_, err = c.DeleteQueue(ctx, q, false, false)

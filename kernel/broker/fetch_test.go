@@ -45,16 +45,19 @@ func TestReadLogsChecksPermissions(t *testing.T) {
 	r := &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}}}
 	c.ReadLogs(brokertest.Soon(t), r)
 	brokertest.Must(t, r.Parts[0].Err)
+
 	if c.May(kernel.Write, topology.KindTopic, "log") || c.May(kernel.Configure, topology.KindTopic, "log") {
 		t.Error("the reader may write to the topic or configure it, want neither")
 	}
 	if c.MayAny(topology.KindTopic, "other") {
 		t.Error("the reader has a permission on another topic, want none")
 	}
+
 	c = brokertest.ConnectAs(t, b, "writer", "", "log", "")
 	r = &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}}}
 	c.ReadLogs(brokertest.Soon(t), r)
 	brokertest.WantCode(t, r.Parts[0].Err, kernel.CodeAccessRefused)
+
 	a := c.LogOffsets(brokertest.Soon(t), []datagroup.LogQuery{{Topic: kt.ID}})
 	brokertest.Must(t, a[0].Err) // any permission implies Describe
 	a = brokertest.ConnectAs(t, b, "stranger", "", "other", "").LogOffsets(brokertest.Soon(t),

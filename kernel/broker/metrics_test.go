@@ -23,11 +23,13 @@ func TestNodeReportsTraffic(t *testing.T) {
 		"trivium_messages_received_bytes_total": 30,
 		"trivium_messages_delivered_total":      0,
 	}
+
 	for _, f := range families {
 		if v, ok := want[f.GetName()]; ok && len(f.GetMetric()) == 1 && f.GetMetric()[0].GetCounter().GetValue() == v {
 			delete(want, f.GetName())
 		}
 	}
+
 	if len(want) > 0 {
 		t.Errorf("missing: %v", want)
 	}
@@ -38,6 +40,7 @@ func TestNodeReportsTraffic(t *testing.T) {
 func TestNodeReportsStoreMetrics(t *testing.T) {
 	b, reg := measured(t)
 	c := brokertest.Connect(t, b)
+
 	for range 2 { // the second declaration waits until the leader has stored the queue
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	}
@@ -57,12 +60,14 @@ func TestNodeReportsStoreMetrics(t *testing.T) {
 		"trivium_log_records_total":        2,
 		"trivium_commit_seconds":           2,
 	}
+
 	gauges := map[string]float64{
 		"trivium_data_groups_led":     1,
 		"trivium_data_group_replicas": 1,
 		"trivium_queues":              1,
 		"trivium_connections":         1,
 	}
+
 	for _, f := range families {
 		if series[f.GetName()] == len(f.GetMetric()) {
 			delete(series, f.GetName())
@@ -71,6 +76,7 @@ func TestNodeReportsStoreMetrics(t *testing.T) {
 			delete(gauges, f.GetName())
 		}
 	}
+
 	if len(series)+len(gauges) > 0 {
 		t.Errorf("missing: the numbers of series %v and the values %v", series, gauges)
 	}

@@ -16,6 +16,7 @@ func TestPassiveDeclareWaitsForOtherNodes(t *testing.T) {
 	_, _, peers := brokertest.ThreePeers(t)
 	declaring := brokertest.Connect(t, peers[0].Broker)
 	asking := brokertest.Connect(t, peers[1].Broker)
+
 	check := func(name string, declare func(context.Context) error, find func() error) {
 		t.Helper()
 		before := peers[1].Controller.State().Revision()
@@ -29,13 +30,16 @@ func TestPassiveDeclareWaitsForOtherNodes(t *testing.T) {
 		if err != nil {
 			t.Fatalf("passive declare of %s: %v", name, err)
 		}
+
 		if got := peers[1].Controller.Synced(); got <= before {
 			t.Errorf("%s was reported when all nodes were known to have revision %d, want more than %d", name, got, before)
 		}
+
 		if err := <-declared; err != nil {
 			t.Fatalf("declare %s: %v", name, err)
 		}
 	}
+
 	for i := range 20 {
 		queue := fmt.Sprint("queue", i)
 		check(queue, func(ctx context.Context) error {
@@ -45,6 +49,7 @@ func TestPassiveDeclareWaitsForOtherNodes(t *testing.T) {
 			_, err := asking.Queue(queue)
 			return err
 		})
+
 		exchange := fmt.Sprint("exchange", i)
 		check(exchange, func(ctx context.Context) error {
 			return declaring.DeclareExchange(ctx, kernel.Exchange{Name: exchange, Type: kernel.Direct, Durable: true})

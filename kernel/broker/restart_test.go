@@ -37,12 +37,14 @@ func TestRestart(t *testing.T) {
 func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	t.Helper()
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{
 		Name:      "q",
 		Durable:   true,
 		Type:      kernel.Quorum,
 		Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}},
 	})
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "volatile"})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/audit/q", Durable: true})
 	for _, x := range []kernel.Exchange{
@@ -53,6 +55,7 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 			t.Fatal(err)
 		}
 	}
+
 	brokertest.Bind(t, c, "x", "q", "a.#")
 	brokertest.Bind(t, c, "gone", "q", "k")
 	if err := c.Bind(brokertest.Soon(t), kernel.Binding{
@@ -63,12 +66,14 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	p := brokertest.NewPublisher(t, c)
 	p.ToExchange("x", "a.b", "1")
 	p.ToExchange("amq.direct", "k", "2")
 	p.ToExchange("", "waiting", "w")
 	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
+
 	// Settle does not wait for the disk, so a power loss could undo it.
 	if err := consumer.Commit(brokertest.Soon(t), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
 		t.Fatal(err)
@@ -100,18 +105,21 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, producer int64) {
 	t.Helper()
 	c := brokertest.Connect(t, b)
+
 	info := brokertest.DeclareQueue(t, c, topology.QueueSpec{
 		Name:      "q",
 		Durable:   true,
 		Type:      kernel.Quorum,
 		Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}},
 	})
+
 	if info.Ready != 1 {
 		t.Errorf("%+v", info)
 	}
 	if info, err := c.Queue("$share/audit/q"); err != nil || info.Ready != 2 {
 		t.Errorf("%+v, %v", info, err)
 	}
+
 	_, err := c.Queue("volatile")
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 	wait.Equal(t, "the group of the session without expiry is deleted", kernel.CodeNotFound, func() kernel.Code {
@@ -121,6 +129,7 @@ func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, prod
 	if kt, ok := c.Topic("waiting"); !ok || kt.ExpiresAt.IsZero() {
 		t.Errorf("%+v, %v", kt, ok)
 	}
+
 	p := brokertest.NewPublisher(t, c)
 	if n := p.ToExchange("x", "a.c", "3"); n != 1 {
 		t.Errorf("matched %d", n)
@@ -128,6 +137,7 @@ func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, prod
 	if n := p.ToExchange("amq.direct", "k", "4"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
+
 	_, err = c.Exchange("gone")
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 	if got, err := c.Offsets(brokertest.Soon(t), "readers"); err != nil || !slices.Equal(got, []consumergroup.Offset{offset}) {
@@ -136,10 +146,12 @@ func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, prod
 	if next, err := c.NewProducerID(brokertest.Soon(t)); err != nil || next <= producer {
 		t.Errorf("producer id %d after %d, %v", next, producer, err)
 	}
+
 	s, present := brokertest.AttachSession(t, c, "client", false, time.Hour)
 	if subs := s.Resume().Subscriptions; !present || len(subs) != 3 {
 		t.Fatalf("present %v, %+v", present, subs)
 	}
+
 	box := brokertest.Subscribe(t, s, "s/+", 1)
 	if got := box.Wait(t, 1); got[0] != "kept" {
 		t.Errorf("got %q", got)
@@ -147,6 +159,7 @@ func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, prod
 	if info, err := c.Queue("$share/g/s/#"); err != nil || info.Ready != 1 {
 		t.Errorf("%+v, %v", info, err)
 	}
+
 	_, present = brokertest.AttachSession(t, brokertest.Connect(t, b), "temporary", false, 0)
 	if present {
 		t.Error("a session without expiry outlived the process")
@@ -182,6 +195,7 @@ func TestTornTailIsLogged(t *testing.T) {
 	if err != nil || len(files) != 1 {
 		t.Fatal(files, err)
 	}
+
 	data, err := os.ReadFile(files[0])
 	if err != nil {
 		t.Fatal(err)
@@ -193,6 +207,7 @@ func TestTornTailIsLogged(t *testing.T) {
 	}
 	var out bytes.Buffer
 	brokertest.Close(t, brokertest.Open(t, dir, func(c *broker.Config) { c.Logger = zerolog.New(zerolog.SyncWriter(&out)) }))
+
 	if got := strings.Count(out.String(), "truncated the write-ahead log"); got != 1 {
 		t.Errorf("%d lines: %s", got, &out)
 	}

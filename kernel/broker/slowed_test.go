@@ -12,6 +12,7 @@ func TestLargestTenantIsSlowedWhileNoMemoryIsFree(t *testing.T) {
 	const limit = 256 << 20
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	throttle := c.Throttle()
 	defer throttle.Cancel()
 	accounts := b.View.Accounts()
@@ -31,6 +32,7 @@ func TestLargestTenantIsSlowedWhileNoMemoryIsFree(t *testing.T) {
 	if !delayed() {
 		t.Error("100 MiB of publishes without free memory: got no delay, want one")
 	}
+
 	c.Tenant().Account().Add(account.Buffers, -limit)
 	accounts.UpdateSlowed()
 	if delayed() {

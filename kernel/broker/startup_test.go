@@ -26,12 +26,14 @@ func TestExpiredAtStart(t *testing.T) {
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
+
 	const n = 50
 	for i := range n {
 		p.ToExchange("", fmt.Sprintf("provisional-%d", i), "x")
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: fmt.Sprintf("kept-%d", i), Durable: true})
 		brokertest.Bind(t, c, "amq.direct", fmt.Sprintf("kept-%d", i), "k")
 	}
+
 	for i := range n {
 		s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), fmt.Sprintf("client-%d", i), true, time.Hour)
 		brokertest.Subscribe(t, s, fmt.Sprintf("s/%d/+", i), 1)
@@ -70,6 +72,7 @@ func TestStandaloneAfterFailedFirstStart(t *testing.T) {
 		NodeID:  "1",
 		Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true},
 	})
+
 	if !errors.Is(err, datadir.ErrCluster) {
 		t.Fatal(err)
 	}

@@ -72,6 +72,7 @@ func (p *markedProducer) end(commit bool) {
 func TestCommittedReadListsAbortedTransactions(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	topic, _ := logTopic(t, c, "log", 1)
 	first := newMarkedProducer(t, b, topic, 1)
 	second := newMarkedProducer(t, b, topic, 2)
@@ -97,6 +98,7 @@ func TestCommittedReadListsAbortedTransactions(t *testing.T) {
 		c.ReadLogs(t.Context(), r)
 		return &r.Parts[0], r.Parts[0].AbortedTransactions(r.Data)
 	}
+
 	for _, tc := range []struct {
 		offset   int64
 		maxBytes int
@@ -124,6 +126,7 @@ func TestCommittedReadListsAbortedTransactions(t *testing.T) {
 			browsed = append(browsed, string(v.Value))
 			return true
 		})
+
 	if want := []string{"committed"}; err != nil || !slices.Equal(browsed, want) {
 		t.Errorf("Browse = %q, %v, want %q", browsed, err, want)
 	}
@@ -133,6 +136,7 @@ func TestCommittedReadListsAbortedTransactions(t *testing.T) {
 		part, _ := read(7, 1<<20, time.Hour)
 		polled <- part.Offset
 	}()
+
 	first.send("open")
 	first.end(true)
 	select {
@@ -150,6 +154,7 @@ func TestRepeatedCommitFinishesForwardingOnce(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	topic, _ := logTopic(t, c, "log", 1)
 	session, _ := brokertest.AttachSession(t, c, "device", false, time.Hour)
 	brokertest.Subscribe(t, session, "log", 1)
@@ -171,6 +176,7 @@ func TestRepeatedCommitFinishesForwardingOnce(t *testing.T) {
 	p.send("c")
 	p.end(true)
 	session, _ = brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Hour)
+
 	if got, want := brokertest.Subscribe(t, session, "log", 1).Wait(t, 3), []string{"a", "b", "c"}; !slices.Equal(got, want) {
 		t.Errorf("messages of the session = %q, want %q", got, want)
 	}
@@ -179,6 +185,7 @@ func TestRepeatedCommitFinishesForwardingOnce(t *testing.T) {
 func TestForwardingUsesPermissionsOfProducer(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	topic, _ := logTopic(t, c, "log", 1)
 	session, _ := brokertest.AttachSession(t, c, "device", true, 0)
 	in := brokertest.Subscribe(t, session, "log", 1)
@@ -190,6 +197,7 @@ func TestForwardingUsesPermissionsOfProducer(t *testing.T) {
 	allowed := newMarkedProducer(t, b, topic, 2)
 	allowed.send("allowed")
 	allowed.end(true)
+
 	if got := in.Wait(t, 1); got[0] != "log=allowed" {
 		t.Errorf("messages of the session = %q, want only that of the permitted user", got)
 	}
@@ -200,6 +208,7 @@ func TestIdempotentBatchReachesSubscribersOnceAndOnlyIfStored(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	topic, _ := logTopic(t, c, "log", 1)
 	produce := func(sequence int32, value string) error {
 		var batch record.Builder
@@ -209,11 +218,13 @@ func TestIdempotentBatchReachesSubscribersOnceAndOnlyIfStored(t *testing.T) {
 		brokertest.Must(t, p.Raw.ToPartition(topic, 0, batch.Bytes(), 1))
 		return p.Outcomes.Wait(t, 1).Err
 	}
+
 	persistent, _ := brokertest.AttachSession(t, c, "persistent", false, time.Hour)
 	brokertest.Subscribe(t, persistent, "log", 1)
 	clean, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "clean", true, 0)
 	live := brokertest.Subscribe(t, clean, "log", 1)
 	brokertest.WantCode(t, produce(5, "refused"), kernel.CodeSequenceGap)
+
 	brokertest.Must(t, produce(0, "a"))
 	brokertest.Must(t, produce(0, "a"))
 	if got := live.Wait(t, 1); got[0] != "log=a" {

@@ -36,11 +36,13 @@ func TestAppendsWaitForALeader(t *testing.T) {
 			appendValue(t, c.nodes[0].Group(group1), 1, &out, i)
 		}
 		c.newQueue(group1, leader)
+
 		for token, res := range out.await(t, 100) {
 			if res != (kernel.Result{Offset: int64(token)}) {
 				t.Fatalf("leader %d: outcome of append %d = %+v, want that offset", leader, token, res)
 			}
 		}
+
 		if leader == 0 {
 			wait.For(t, "appends are direct calls again", func() bool { return c.nodes[0].group(group1).direct.Load() != nil })
 		}
@@ -74,6 +76,7 @@ func TestCloseFailsWaitingAppends(t *testing.T) {
 func TestAppendsWaitOutPressure(t *testing.T) {
 	c := newCluster(t)
 	q := c.newQueue(group1, 0)
+
 	refusals := []error{kernel.NewError(kernel.CodePressure, "low disk"), kernel.ErrBusy}
 	c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) (err error) {
 		if len(refusals) > 0 {
@@ -82,6 +85,7 @@ func TestAppendsWaitOutPressure(t *testing.T) {
 		}
 		return q.store.Append(q.set, a.Record, done, token)
 	})
+
 	var out outcomes
 	for i := range uint64(10) {
 		appendValue(t, c.nodes[1].Group(group1), 1, &out, i)
@@ -101,6 +105,7 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t)
+
 			g := c.nodes[from].Group(group1)
 			var waiting, refused outcomes
 			for i := range uint64(5) {
@@ -113,6 +118,7 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 					t.Fatalf("Append: %v", err)
 				}
 			}
+
 			var relieved atomic.Bool
 			var stored atomic.Int64
 			c.leadWith(group1, 0, func(_ *Append, done kernel.Completion, token uint64) error {
@@ -123,11 +129,13 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 				done.Flush()
 				return nil
 			})
+
 			for token, res := range refused.await(t, 5) {
 				if kernel.CodeOf(res.Err) != kernel.CodePressure {
 					t.Errorf("outcome of fail-fast append %d = %+v, want CodePressure", token, res)
 				}
 			}
+
 			relieved.Store(true)
 			for token, res := range waiting.await(t, 5) {
 				if res != (kernel.Result{Offset: int64(token)}) {
@@ -150,9 +158,11 @@ func TestBrokenStreamStoresNothingAfterItsReplacement(t *testing.T) {
 			return len(log.inFlight)
 		})
 	}
+
 	var out outcomes
 	appendValue(t, c.nodes[1].Group(group1), 8, &out, 0)
 	awaitInFlight(1)
+
 	c.nodes[1].breakStreams()
 	awaitInFlight(2)
 	log.commit()
@@ -168,6 +178,7 @@ func TestSequenceEndsAtAnUnknownOutcome(t *testing.T) {
 		close(started)
 		return nil // it is in flight when the stream breaks
 	})
+
 	c.nodes[1].leaderWait = 10 * time.Millisecond
 	var sequence Sequence
 	var out outcomes
@@ -178,14 +189,17 @@ func TestSequenceEndsAtAnUnknownOutcome(t *testing.T) {
 	<-started
 	c.depose(group1)
 	c.nodes[1].breakStreams()
+
 	if err := out.await(t, 1)[0].Err; kernel.CodeOf(err) != kernel.CodeUnknown {
 		t.Errorf("outcome of an append in doubt without a leader = %v, want CodeUnknown", err)
 	}
+
 	c.leadWith(group1, 0, confirm)
 	next := &Append{Targets: testTargets, Record: &kernel.Record{Value: []byte("next")}, Sequence: &sequence}
 	if err := g.Append(next, &out, 1); kernel.CodeOf(err) != kernel.CodeUnknown {
 		t.Errorf("next append of the sequence = %v, want CodeUnknown", err)
 	}
+
 	appendValue(t, g, 1, &out, 1)
 	if err := out.await(t, 2)[1].Err; err != nil {
 		t.Errorf("outcome of an append outside the sequence = %v, want success", err)
@@ -203,6 +217,7 @@ func TestBrokenSequenceDoesNotReachTheNextLeader(t *testing.T) {
 		}
 		appendValue(t, g, 1, &out, 1)
 		sequence.record(errSequenceBroken)
+
 		out.await(t, 1)
 		c.newQueue(group1, leader)
 		got := out.await(t, 2)
@@ -219,6 +234,7 @@ func TestUnreachableProcess(t *testing.T) {
 	const size = 8 << 20
 	appendValue(t, g, size, &out, 0)
 	wait.For(t, "Wait no longer delays publishers", func() bool { return g.awaitRoom() == nil })
+
 	n := 1
 	for g.Append(&Append{Targets: testTargets, Batch: make([]byte, size)}, &out, uint64(n)) == nil {
 		n++
@@ -226,12 +242,14 @@ func TestUnreachableProcess(t *testing.T) {
 			t.Fatalf("%d appends of %d bytes were queued, want a limit of %d bytes", n, size, maxQueueBytes)
 		}
 	}
+
 	if g.awaitRoom() == nil {
 		t.Error("Wait does not delay publishers whose appends would be refused")
 	}
 	if err := g.Wait(nil); !errors.Is(err, kernel.ErrBusy) {
 		t.Errorf("Wait for a full queue = %v, want %v", err, kernel.ErrBusy)
 	}
+
 	c.endProcess(9)
 	for token, res := range out.await(t, n) {
 		if res.Err != nil {
@@ -248,9 +266,11 @@ func TestFullQueueDelaysOnlyItsGroup(t *testing.T) {
 	g := c.nodes[0].group(group1)
 	appendValue(t, g, queueBytes, &waiting, 0)
 	room := g.awaitRoom()
+
 	if room == nil {
 		t.Fatal("Wait does not delay publishers although the queue is full")
 	}
+
 	appendValue(t, c.nodes[0].Group(group2), 1, &out, 0)
 	out.await(t, 1)
 	c.leadWith(group1, 1, confirm)
@@ -272,6 +292,7 @@ func TestTargetsAreSentOnce(t *testing.T) {
 		}
 		return confirm(a, done, token)
 	})
+
 	const sets = maxSlots + 100
 	var out outcomes
 	for i := range uint64(sets) {
@@ -285,6 +306,7 @@ func TestTargetsAreSentOnce(t *testing.T) {
 			}
 		}
 	}
+
 	out.await(t, 2*sets)
 	if changes.Load() != sets {
 		t.Errorf("the leader saw %d target sets, want %d", changes.Load(), sets)
@@ -313,6 +335,7 @@ func BenchmarkRemoteAppend(b *testing.B) {
 			Headers: []kernel.Header{{Key: "h", Value: []byte("v")}},
 		},
 	}
+
 	b.ReportAllocs()
 	for range b.N {
 		if err := g.Wait(nil); err != nil || g.Append(a, &done, 0) != nil {

@@ -56,11 +56,13 @@ func newCluster(t testing.TB) *testCluster {
 		terms:   map[kernel.Location]context.CancelFunc{},
 		ended:   map[kernel.Location]bool{},
 	}
+
 	var conns [3]*grpc.ClientConn
 	for i := range c.nodes {
 		n := &testNode{testCluster: c}
 		router := rpc.NewRouter(strconv.Itoa(i), n)
 		n.Client = New(Config{Router: router, Logger: zerolog.Nop(), Discards: kernel.NewDiscards(zerolog.Nop())})
+
 		n.confirmWait = 5 * time.Millisecond
 		n.process.Store(uint32(i + 1))
 		listener := bufconn.Listen(1 << 16)
@@ -80,6 +82,7 @@ func newCluster(t testing.TB) *testCluster {
 			server.Stop()
 		})
 	}
+
 	for _, n := range c.nodes {
 		n.conns = conns
 	}
@@ -210,6 +213,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { replica.Close() })
+
 	ctx, topic := c.t.Context(), testTargets.Partitions[0].Topic
 	if err := replica.WaitReady(ctx); err != nil {
 		c.t.Fatal(err)
@@ -222,6 +226,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 		Owner:     true,
 		FromStart: true,
 	}, 1)
+
 	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)
 	}
@@ -232,6 +237,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 		set:         replica.Targets(replica.Topics()[0].Partitions[0].ID),
 		id:          replica.ShareGroups()[0].ID,
 	}
+
 	q.moveTo(leader)
 	return q
 }
@@ -308,6 +314,7 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 	} else {
 		c, err = q.store.Join(q.id, opt, to)
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -322,6 +329,7 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 			lost = append(lost, req.Held[i])
 		}
 	}
+
 	to.(kernel.Holder).Lost(lost)
 	q.joinMu.Lock()
 	defer q.joinMu.Unlock()
@@ -432,6 +440,7 @@ func (c *testConsumer) Deliver(batch []kernel.Delivery) {
 		d.Record = d.Record.Clone()
 		c.got = append(c.got, d)
 	}
+
 	if c.onDeliver != nil {
 		c.onDeliver(batch)
 	}

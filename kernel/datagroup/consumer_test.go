@@ -35,6 +35,7 @@ func TestRejoinWithRemainingCredit(t *testing.T) {
 		c := q.join(0, kernel.ConsumerOptions{})
 		c.Credit(3)
 		c.expect(0, 1)
+
 		q.fail(c)
 		c.Settle(kernel.Accept, 0, 0, 0)
 		c.Credit(1)
@@ -54,11 +55,13 @@ func TestAcksOfLostRecords(t *testing.T) {
 		c := q.join(0, kernel.ConsumerOptions{})
 		c.Credit(2)
 		c.expect(0, 1)
+
 		q.fail(c)
 		thief, err := q.store.Join(q.id, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil || slices.Contains(thief.Reacquire([]kernel.RecordID{{Offset: 0}, {Offset: 1}}), false) {
 			t.Fatalf("failed to take the records: %v", err)
 		}
+
 		q.moveTo(next)
 		c.Credit(1)
 		c.expect(0, 1, 2)
@@ -86,6 +89,7 @@ func TestHolderKeepsItsRecords(t *testing.T) {
 		if err != nil || !thief.Reacquire([]kernel.RecordID{{Offset: 0}})[0] {
 			t.Fatalf("failed to take record 0: %v", err)
 		}
+
 		h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
 		h.Settle(kernel.Accept, 0, 1, 1)
 		h.BindQoS2(kernel.QoS2ID{PacketID: 2, Count: 2}, 0, 2)
@@ -99,6 +103,7 @@ func TestHolderKeepsItsRecords(t *testing.T) {
 				t.Errorf("lost = %v and its bind has an outcome = %v; want record 0 and false", h.lost, bound)
 			}
 		})
+
 		if ready, held, _ := q.store.Count(q.id); ready != 0 || held != 3 {
 			t.Errorf("acks without a leader: %d records are ready and %d held, want 0 and 3", ready, held)
 		}
@@ -113,6 +118,7 @@ func TestPendingQoS2CallIsRepeatedAtTheNextLeader(t *testing.T) {
 		h := q.joinHolder(0)
 		h.Credit(1)
 		h.expect(0)
+
 		id := kernel.QoS2ID{PacketID: 1, Count: 1}
 		if committed {
 			h.BindQoS2(id, 0, 0)
@@ -121,6 +127,7 @@ func TestPendingQoS2CallIsRepeatedAtTheNextLeader(t *testing.T) {
 			}
 			h.locked(func() { clear(h.bound) })
 		}
+
 		q.nodes[0].group(group1).remote.dropRequests()
 		h.BindQoS2(id, 0, 0)
 		q.fail(h.testConsumer)
@@ -142,6 +149,7 @@ func TestCommitContinuesAtTheNextLeader(t *testing.T) {
 	c := q.join(0, kernel.ConsumerOptions{})
 	c.Credit(1)
 	c.expect(0)
+
 	q.nodes[0].group(group1).remote.dropRequests()
 	result := make(chan error, 1)
 	go func() { result <- c.Commit(t.Context(), []kernel.Ack{{}}) }()
@@ -151,6 +159,7 @@ func TestCommitContinuesAtTheNextLeader(t *testing.T) {
 		defer cons.mu.Unlock()
 		return len(cons.ledger.unconfirmed)
 	})
+
 	q.fail(c)
 	q.moveTo(2)
 	if err := <-result; err != nil {
@@ -174,12 +183,14 @@ func TestQoS2CallsWaitDuringATransfer(t *testing.T) {
 			h := q.joinHolder(node)
 			h.Credit(1)
 			h.expect(0)
+
 			resume := q.nodes[0].Pause(t.Context(), group1)
 			h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
 			if succeeds {
 				q.fail(h.testConsumer)
 				q.moveTo(2)
 			}
+
 			resume()
 			if err := h.awaitOutcome(h.bound, 1); err != nil {
 				t.Errorf("node %d, transfer succeeds = %v: Bound = %v, want success", node, succeeds, err)
@@ -194,6 +205,7 @@ func TestCommitWaitsForALeader(t *testing.T) {
 		c := q.join(0, kernel.ConsumerOptions{})
 		c.Credit(1)
 		c.expect(0)
+
 		q.fail(c)
 		go q.moveTo(next)
 		if err := c.Commit(t.Context(), []kernel.Ack{{}}); err != nil {
@@ -230,6 +242,7 @@ func TestConsumerOfAProcess(t *testing.T) {
 	c := q.join(1, kernel.ConsumerOptions{Exclusive: true})
 	q.nodes[1].breakStreams()
 	wait.Equal(t, "the consumer has joined again", 2, func() int { return len(q.joined()) })
+
 	q.endProcess(1)
 	c.until("the consumer has ended", func() bool { return c.ended != nil })
 	if kernel.CodeOf(c.ended) != kernel.CodeDropped {
@@ -243,6 +256,7 @@ func TestReplayResumes(t *testing.T) {
 		c := q.join(0, kernel.ConsumerOptions{Exclusive: true, Replay: &kernel.Replay{}})
 		c.Credit(2)
 		c.expect(0, 1)
+
 		q.fail(c)
 		q.moveTo(next)
 		wait.Equal(t, "the consumer has joined again", 2, func() int { return len(q.joined()) })
@@ -268,6 +282,7 @@ func TestAcquireWaitsForALeader(t *testing.T) {
 func TestUnresponsiveNode(t *testing.T) {
 	const records, size = 200, 256 << 10
 	q := newCluster(t).newQueue(group1, 0)
+
 	c := q.join(1, kernel.ConsumerOptions{})
 	thaw := q.nodes[1].freeze()
 	c.Credit(records)
@@ -276,6 +291,7 @@ func TestUnresponsiveNode(t *testing.T) {
 	local.mu.Lock()
 	stream := local.consumerServers[q.nodes[1].id]
 	local.mu.Unlock()
+
 	wait.Above(t, "the consumer is throttled", 0, func() int {
 		stream.mu.Lock()
 		defer stream.mu.Unlock()
@@ -284,6 +300,7 @@ func TestUnresponsiveNode(t *testing.T) {
 	if _, held, _ := q.store.Count(q.id); held*size > 4*outboxBytes {
 		t.Errorf("%d bytes were taken for a node that does not read, want at most %d", held*size, 4*outboxBytes)
 	}
+
 	thaw()
 	c.until("all records are delivered", func() bool { return len(c.got) == records })
 	if got := c.offsets(); !slices.IsSorted(got) {
@@ -303,6 +320,7 @@ func TestUnresponsiveNode(t *testing.T) {
 func TestManyConsumersRejoin(t *testing.T) {
 	const n = 3000
 	q := newCluster(t).newQueue(group1, 0)
+
 	for range n {
 		q.join(0, kernel.ConsumerOptions{})
 	}
@@ -319,11 +337,13 @@ func TestManyConsumersRejoin(t *testing.T) {
 func BenchmarkRejoin(b *testing.B) {
 	const consumers = 50_000
 	q := newCluster(b).newQueue(group1, 0)
+
 	q.fill(consumers, 1)
 	for range consumers {
 		q.join(2, kernel.ConsumerOptions{}).Credit(1)
 	}
 	q.awaitCounts(0, consumers)
+
 	for next := 1; b.Loop(); next = 1 - next {
 		q.moveTo(next)
 		q.nodes[2].group(group1).awaitRejoins(b.Context(), q.nodes[next].group(group1).local.link.leader)

@@ -49,14 +49,17 @@ func contractAppend(t *testing.T, q *testQueue, node int) {
 			t.Fatal(err)
 		}
 	}
+
 	for token, res := range out.await(t, n) {
 		if res != (kernel.Result{Offset: int64(token)}) {
 			t.Fatalf("outcome of append %d = %+v, want that offset", token, res)
 		}
 	}
+
 	c := q.join(node, kernel.ConsumerOptions{AutoSettle: true})
 	c.Credit(n)
 	c.until("all records are delivered", func() bool { return len(c.got) == n })
+
 	for i, d := range c.got {
 		if h, _ := d.Record.Header("h"); d.Offset != int64(i) ||
 			d.Record.Value[0] != byte(i) || h[0] != byte(i) || d.Record.Key != nil {
@@ -122,6 +125,7 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 			}
 			return kernel.ErrQueueFull
 		})
+
 		var out outcomes
 		err := q.nodes[node].Group(group1).Append(want, &out, 0)
 		if err == nil {
@@ -161,12 +165,14 @@ func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 			},
 		},
 	}
+
 	m, err := q.nodes[node].Group(group1).Join(t.Context(), &want, q.newConsumer())
 	if err != nil {
 		t.Fatal(err)
 	}
 	want.Remote = node != 0
 	want.ID = m.(*consumer).req.ID
+
 	if !reflect.DeepEqual(q.joined()[0], want) {
 		t.Errorf("the leader got %+v, want %+v", q.joined()[0], want)
 	}
@@ -182,12 +188,14 @@ func contractCredit(t *testing.T, q *testQueue, node int) {
 	q.fill(4, 1)
 	c.expect(0, 1)
 	q.awaitCounts(2, 2)
+
 	c.Settle(kernel.Release, 0, 0, 0)
 	c.Credit(1)
 	c.expect(0, 1, 0)
 	if d := c.got[2]; !d.Redelivered || d.Acquired != 2 {
 		t.Errorf("redelivery = %+v, want the second delivery", d)
 	}
+
 	if err := c.Commit(t.Context(), []kernel.Ack{{First: 0, Last: 1}}); err != nil {
 		t.Fatalf("Commit: %v", err)
 	}
@@ -206,6 +214,7 @@ func contractAutoSettle(t *testing.T, q *testQueue, node int) {
 		c.Leave()
 		all = append(all, c.offsets()...)
 	}
+
 	for i, offset := range all {
 		if offset != int64(i) {
 			t.Fatalf("delivery %d has offset %d", i, offset)
@@ -222,6 +231,7 @@ func contractAdmit(t *testing.T, q *testQueue, node int) {
 		slow.Credit(-6)
 		return false
 	}
+
 	slow.Credit(6)
 	slow.until("a delivery is deferred", func() bool { return refused })
 	q.awaitCounts(6, 0)
@@ -244,10 +254,12 @@ func contractAcquire(t *testing.T, q *testQueue, node int) {
 		}
 		return offset, ready
 	}
+
 	c.locked(func() { c.admit = func(int) bool { return false } })
 	if offset, _ := acquire(); offset != -1 {
 		t.Errorf("Acquire passed on record %d, which was not admitted", offset)
 	}
+
 	c.locked(func() { c.admit = nil })
 	if offset, ready := acquire(); offset != 0 || ready != 2 {
 		t.Errorf("Acquire = record %d with %d ready, want 0 with 2", offset, ready)
@@ -255,6 +267,7 @@ func contractAcquire(t *testing.T, q *testQueue, node int) {
 	if got := c.Reacquire([]kernel.RecordID{{Offset: 2}, {Offset: 9}}); !slices.Equal(got, []bool{true, false}) {
 		t.Errorf("Reacquire = %v, want [true false]", got)
 	}
+
 	for offset, want := range map[int64]bool{1: true, 9: false} {
 		called := false
 		ok, err := c.Read(kernel.RecordID{Offset: offset}, func(v *kernel.View) { called = v.Offset == offset })
@@ -269,10 +282,12 @@ func contractStop(t *testing.T, q *testQueue, node int) {
 	c := q.join(node, kernel.ConsumerOptions{})
 	c.Credit(9)
 	c.expect(0, 1)
+
 	c.Stop()
 	q.fill(1, 1)
 	c.Settle(kernel.Accept, 0, 0, 0)
 	q.awaitCounts(1, 1)
+
 	c.Leave()
 	c.Leave()
 	if ready, held, consumers := q.store.Count(q.id); ready != 2 || held != 0 || consumers != 0 || q.abandoned != 0 {
@@ -293,6 +308,7 @@ func contractExclusive(t *testing.T, q *testQueue, node int) {
 func contractDeletion(t *testing.T, q *testQueue, node int) {
 	c := q.join(node, kernel.ConsumerOptions{})
 	batch := q.store.NewBatch(store.VolatileTerm)
+
 	batch.DropTopic(testTargets.Partitions[0].Topic, 2)
 	if err := batch.Commit(t.Context()); err != nil {
 		t.Fatal(err)
@@ -332,12 +348,14 @@ func contractQoS2(t *testing.T, q *testQueue, node int) {
 	h := q.joinHolder(node)
 	h.Credit(2)
 	h.expect(0, 1)
+
 	for i := range int64(2) {
 		h.BindQoS2(kernel.QoS2ID{PacketID: uint16(i + 1), Count: uint64(i + 1)}, 0, i)
 		if err := h.awaitOutcome(h.bound, uint16(i+1)); err != nil {
 			t.Fatalf("Bound: %v", err)
 		}
 	}
+
 	h.RejectQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
 	h.Leave() // a bound delivery can still be finished
 	h.AcceptQoS2(kernel.QoS2ID{PacketID: 2, Count: 2}, 0, 1)

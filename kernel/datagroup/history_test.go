@@ -72,6 +72,7 @@ func (m *logTerm) Append(a *Append, done kernel.Completion, token uint64) error 
 	case refusedByModel(id):
 		return errModelRefusal
 	}
+
 	l.inFlight = append(l.inFlight, modelAppend{id, done, token})
 	return nil
 }
@@ -99,6 +100,7 @@ func (l *modelLog) resolve(leaderFails bool, fate func(at float64) error) {
 		l.term.failed.Store(true)
 		l.term = nil
 	}
+
 	for i, a := range l.inFlight {
 		err := fate(float64(i) / float64(len(l.inFlight)))
 		if err == nil {
@@ -167,6 +169,7 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 		sent       atomic.Int64
 		publishers sync.WaitGroup
 	)
+
 	c.lead(group1, leader, log.newTerm)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -181,15 +184,18 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 					t.Errorf("Append: %v", err)
 					return
 				}
+
 				sent.Add(1)
 				id++
 			}
 		})
 	}
+
 	for range 25 {
 		before := out.count()
 		log.commitUntil(t, "appends are confirmed", func() bool { return out.count() > before+500 })
 		wait.Above(t, "appends are in flight", 100, func() int { return int(sent.Load()) - out.count() })
+
 		switch fault, a, b := rng.IntN(4), rng.Float64(), rng.Float64(); {
 		case planned || fault == 0:
 			var resume atomic.Value
@@ -225,6 +231,7 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 			c.lead(group1, leader, log.newTerm)
 		}
 	}
+
 	stop()
 	publishers.Wait()
 	log.commitUntil(t, "every append has an outcome", func() bool { return out.count() == int(sent.Load()) })
@@ -239,6 +246,7 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 		}
 		stored[id], next[id>>32] = true, id+1
 	}
+
 	for id, res := range out.await(t, int(sent.Load())) {
 		switch {
 		case res.Err == nil && !stored[id]:
@@ -268,12 +276,14 @@ func TestConsumerHistories(t *testing.T) { eachSeed(t, consumerHistory) }
 func consumerHistory(t *testing.T, rng *rand.Rand) {
 	const records, prefetch = 1500, 5
 	c := newCluster(t)
+
 	queues := []*testQueue{c.newQueue(group1, 0), c.newQueue(kernel.Location{Group: 2}, 1)}
 	var (
 		consumers []*historyConsumer
 		pools     []*kernel.SharedPrefetch
 		accepted  = map[*historyConsumer]map[int64]bool{}
 	)
+
 	for _, q := range queues {
 		q.fill(records, 1)
 	}
@@ -294,10 +304,12 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 				if h.pool != nil && pooled.Add(int64(len(batch))) > prefetch {
 					t.Errorf("violation: deliveries exceed the shared prefetch of %d", prefetch)
 				}
+
 				for _, d := range batch {
 					h.unacked = append(h.unacked, d.Offset)
 				}
 			}
+
 			consumers = append(consumers, h)
 			if len(consumers) <= 2 {
 				accepted[h] = map[int64]bool{}
@@ -306,6 +318,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			}
 		}
 	}
+
 	step := func(h *historyConsumer, calm bool) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -321,19 +334,23 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 				h.Settle(kernel.Release, 0, offset, offset)
 			}
 		}
+
 		h.unacked = h.unacked[n:]
 		if h.pool != nil {
 			h.pooled.Add(int64(-n))
 			h.pool.Put(n)
 		}
+
 		grant := max(8-h.credit, 0)
 		if !calm && rng.IntN(20) == 0 {
 			grant = -max(h.credit, 0)
 			h.withdrawn = max(h.withdrawn, -grant)
 		}
+
 		h.credit += grant
 		h.Credit(grant)
 	}
+
 	for range 40 {
 		for range rng.IntN(200) {
 			step(consumers[rng.IntN(len(consumers))], false)
@@ -348,6 +365,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			q.moveTo(rng.IntN(3))
 		}
 	}
+
 	for i, q := range queues {
 		q.moveTo(rng.IntN(3))
 		wait.Equal(t, "the queue is empty", 0, func() int64 {
@@ -361,6 +379,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			t.Errorf("violation: the queue is empty after %d of its %d records were accepted", got, records)
 		}
 	}
+
 	for _, h := range consumers {
 		h.Leave()
 		step(h, true)
@@ -368,6 +387,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			t.Errorf("violation: a consumer ended with %v", h.ended)
 		}
 	}
+
 	for _, pool := range pools {
 		if free := pool.Take(&remoteConsumer{}, 2*prefetch); free != prefetch {
 			t.Errorf("violation: %d units of the shared prefetch are free at the end, want %d", free, prefetch)

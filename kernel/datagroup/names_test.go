@@ -14,6 +14,7 @@ func TestNamesAndUnmatchedReachOtherNodes(t *testing.T) {
 		return []kernel.InboxName{{Name: fmt.Sprint("dev/", i/2)}, {Name: strings.Repeat("\xff", 200), Plain: true}}[:i%3]
 	}
 	c := newCluster(t)
+
 	c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) error {
 		i := a.Record.Timestamp
 		if !slices.Equal(a.Names, namesOf(i)) {
@@ -23,6 +24,7 @@ func TestNamesAndUnmatchedReachOtherNodes(t *testing.T) {
 		done.Flush()
 		return nil
 	})
+
 	var out outcomes
 	for i := range int64(100) {
 		r := &kernel.Record{Timestamp: i, Value: make([]byte, i%5/4*kernel.LargeDelivery)}
@@ -34,6 +36,7 @@ func TestNamesAndUnmatchedReachOtherNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for i, res := range out.await(t, 100) {
 		if want := i%4 > 1; res.Unmatched != want {
 			t.Errorf("append %d: Unmatched = %v, want %v", i, res.Unmatched, want)

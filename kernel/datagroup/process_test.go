@@ -18,12 +18,14 @@ func TestAppendToSilentProcessIsDroppedWhenItEnds(t *testing.T) {
 		arrived.Add(1)
 		return nil
 	})
+
 	var out outcomes
 	appendValue(t, n.Group(process9), 1, &out, 0)
 	wait.Above(t, "the append arrives", 0, func() int32 { return arrived.Load() })
 	if out.count() != 0 {
 		t.Fatal("the append was confirmed before the process had ended")
 	}
+
 	c.endProcess(9)
 	if err := out.await(t, 1)[0].Err; err != nil {
 		t.Errorf("outcome = %v, want success", err)
@@ -45,6 +47,7 @@ func TestAppendToProcessIsResentAfterABrokenStream(t *testing.T) {
 		}
 		return confirm(a, done, token)
 	})
+
 	var out outcomes
 	appendValue(t, n.Group(process9), 1, &out, 0)
 	<-arrived
@@ -67,6 +70,7 @@ func TestAppendsOfAnEndedProcessAreNotStored(t *testing.T) {
 	if err := out.await(t, 2)[1].Err; kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("outcome of the ended process's append = %v, want CodeUnavailable", err)
 	}
+
 	n.process.Store(4)
 	appendValue(t, n.Group(group1), 1, &out, 2)
 	if got, want := out.await(t, 3)[2], (kernel.Result{Offset: 1}); got != want {

@@ -75,6 +75,7 @@ func (t *modelTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 			}
 		}
 	})
+
 	to.(kernel.Holder).Lost(lost)
 	return m, nil
 }
@@ -100,6 +101,7 @@ func (m *modelConsumer) Acquire(_ int, fn func([]kernel.Delivery, int64)) error 
 			t.accepted[int64(i)] = m.auto
 		}
 	})
+
 	fn(batch, 0)
 	return nil
 }
@@ -144,10 +146,12 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 	const records = 400
 	c := newCluster(t)
 	source := c.newQueue(kernel.Location{Group: 2}, 0)
+
 	source.fill(records, 1)
 	reader := source.join(0, kernel.ConsumerOptions{})
 	reader.Credit(records)
 	reader.until("all records are read", func() bool { return len(reader.got) == records })
+
 	q := &modelQueue{records: reader.got, committed: map[int64]bool{}}
 	for node := range c.nodes {
 		c.leadWith(kernel.Location{Process: kernel.ProcessID(node + 1)}, node, nil)
@@ -164,6 +168,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 		}
 		q.locked(func() { q.term.claimable = false })
 	}
+
 	join := func() *worker {
 		w := &worker{auto: rng.IntN(4) == 0}
 		var err error
@@ -173,6 +178,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 		}
 		return w
 	}
+
 	taken := map[int64]bool{} // held or accepted
 	acquire := func(w *worker) (found bool) {
 		err := w.Acquire(1, func(batch []kernel.Delivery, _ int64) {
@@ -192,6 +198,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 		}
 		return found
 	}
+
 	var workers []*worker
 	act := func(hasLeader bool) {
 		i := rng.IntN(len(workers))
@@ -218,6 +225,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 			acquire(w)
 		}
 	}
+
 	lead()
 	for round := 0; round < 12 && !t.Failed(); round++ {
 		for len(workers) < 6 {
@@ -232,6 +240,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 				return q.syncs.Load() >= syncs || !slices.ContainsFunc(workers, (*worker).unconfirmed)
 			})
 		}
+
 		c.depose(group1)
 		q.locked(func() { q.term = nil })
 		for _, w := range workers {
@@ -252,6 +261,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 			}
 			w.held = nil
 		}
+
 		acquire(workers[len(workers)-1])
 		committed := 0
 		q.locked(func() {
@@ -261,6 +271,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 				}
 			}
 		})
+
 		if committed == records {
 			break
 		}
@@ -268,6 +279,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 			t.Errorf("violation: the acks of %d records are committed, want %d", committed, records)
 		}
 	}
+
 	for _, w := range workers {
 		w.Leave()
 	}
@@ -295,6 +307,7 @@ func TestRecordSetMatchesAMap(t *testing.T) {
 			}
 			continue
 		}
+
 		set.removeRange(r.Partition, r.Offset, last, func(from, to int64) {
 			for at := (kernel.RecordID{Partition: r.Partition, Offset: from}); at.Offset <= to; at.Offset++ {
 				if !want[at] || at.Offset < r.Offset || at.Offset > last {
@@ -303,6 +316,7 @@ func TestRecordSetMatchesAMap(t *testing.T) {
 				delete(want, at)
 			}
 		})
+
 		got := set.sorted()
 		if len(got) != len(want) || slices.ContainsFunc(got, func(at kernel.RecordID) bool {
 			return !want[at] || at.Partition == r.Partition && r.Offset <= at.Offset && at.Offset <= last

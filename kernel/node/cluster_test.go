@@ -132,21 +132,25 @@ func (c *testCluster) awaitBalanced(groups int) {
 					err = fmt.Errorf("node %s sees group %+v led by %q", n.ID(), g, leader)
 				}
 			})
+
 			for _, r := range n.Replicas() {
 				if servers := r.Store.Raft().Servers(); len(servers) != min(3, len(nodes)) {
 					err = fmt.Errorf("group %d has the members %v", r.ID, servers)
 				}
 				open = append(open, r.ID)
 			}
+
 			if fair := min(3, len(nodes)) * groups / len(nodes); !slices.Equal(open, assigned) ||
 				len(open) < fair || len(open) > fair+1 {
 				err = fmt.Errorf("node %s has the replicas %v and is assigned %v, want about %d", n.ID(), open, assigned, fair)
 			}
+
 			total += len(open)
 			if err != nil {
 				return err
 			}
 		}
+
 		if want := min(3, len(nodes)) * groups; total != want {
 			return fmt.Errorf("the cluster has %d replicas, want %d", total, want)
 		}
@@ -214,6 +218,7 @@ func TestGrowAndShrink(t *testing.T) {
 	if s := c.nodes[5].Cluster.Status(); len(s.Groups[0].Voters) != 5 || len(s.Groups[0].Learners) != 1 {
 		t.Errorf("catalog = %+v, want five voters and a learner", s.Groups[0])
 	}
+
 	put(t, c.nodes, 6, "after")
 	for _, i := range []int{0, 3, 4} { // the remaining nodes get back replicas that they have deleted
 		if pending, err := c.nodes[5].Cluster.Remove(t.Context(), strconv.Itoa(i+1), false, nil); pending != nil {
@@ -223,6 +228,7 @@ func TestGrowAndShrink(t *testing.T) {
 		}
 		c.stop(i)
 	}
+
 	c.awaitBalanced(6)
 	wantKey(t, c.running(), 3, "before")
 	wantKey(t, c.running(), 6, "after")
@@ -243,13 +249,16 @@ func TestLostNodeIsReplaced(t *testing.T) {
 		}
 		return nil
 	})
+
 	put(t, c.running(), 4, "after")
 	c.nodes[0] = openNode(t, c.configs[0])
 	c.awaitBalanced(4)
+
 	for i := range c.nodes { // each restart is checked for a rollback
 		c.stop(i)
 		c.nodes[i] = openNode(t, c.configs[i])
 	}
+
 	c.awaitBalanced(4)
 	wantKey(t, c.nodes, 4, "after")
 	for _, n := range c.nodes {
@@ -267,11 +276,13 @@ func TestMoveAndRebalance(t *testing.T) {
 		wait.NoError(t, "the cluster settles", func() error { return n.Cluster.Move(t.Context(), group, "2") })
 	}
 	c.awaitBalanced(3)
+
 	for _, g := range n.Cluster.Status().Groups {
 		if g.Leader != "2" {
 			t.Errorf("after Move, group %d is led by %q, want node 2", g.Group, g.Leader)
 		}
 	}
+
 	if err := n.Cluster.Rebalance(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -294,6 +305,7 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 	c.awaitBalanced(4)
 	put(t, c.nodes, 4, "key")
 	wantKey(t, c.nodes, 4, "key")
+
 	to, restored := filepath.Join(t.TempDir(), "backup"), t.TempDir()
 	if _, err := c.nodes[0].Backup(t.Context(), backup.Request{Dir: to}); err != nil {
 		t.Fatal(err)
@@ -302,6 +314,7 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 		backup.Target{FS: vfs.OS(), Dir: restored, NodeID: "9"}); err != nil {
 		t.Fatal(err)
 	}
+
 	alone := []*Node{openNode(t, testConfig(t, "9", restored))}
 	put(t, alone, 4, "new")
 	wantKey(t, alone, 4, "key")
@@ -312,6 +325,7 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := backup.VerifyArchive(&archive); err != nil {
 		t.Error(err)
 	}
@@ -328,12 +342,14 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 		c.stop(i)
 	}
 	dir := c.configs[0].DataDir
+
 	if _, err := datadir.ForceNewCluster(vfs.OS(), dir, false, time.Now()); !errors.Is(err, datadir.ErrIncomplete) {
 		t.Fatalf("ForceNewCluster without a replica of every group = %v, want ErrIncomplete", err)
 	}
 	if c, err := datadir.ForceNewCluster(vfs.OS(), dir, true, time.Now()); err != nil || len(c.Lacks) != 1 {
 		t.Fatalf("ForceNewCluster = %+v, %v; want one missing group", c, err)
 	}
+
 	alone[0] = openNode(t, testConfig(t, "1", dir))
 	put(t, alone, 4, "new")
 	for _, r := range alone[0].Replicas() {

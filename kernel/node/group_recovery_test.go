@@ -26,6 +26,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 		}
 		return nil
 	})
+
 	put(t, c.nodes, 1, "before")
 	wantKey(t, c.nodes, 1, "before")
 	c.stop(0)
@@ -38,6 +39,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 		return err
 	})
 	c.awaitBalanced(1)
+
 	put(t, c.running(), 1, "after")
 	wantKey(t, c.running(), 1, "after")
 	for _, id := range []string{"1", "2"} {
@@ -58,6 +60,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 		backup.Target{FS: vfs.OS(), Dir: restored, NodeID: "1"}); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := 2; i < 5; i++ {
 		c.stop(i)
 	}

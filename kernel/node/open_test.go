@@ -39,9 +39,11 @@ func TestRejoinInterrupted(t *testing.T) {
 				t.Fatalf("step %d: %v", step, err)
 			}
 		}
+
 		if now, err := datadir.LoadIdentity(disk, "", "2", false); err != nil || now.Raft != r.Raft || now.Used {
 			t.Fatalf("step %d: %+v, %v", step, now, err)
 		}
+
 		if err := datadir.Unused(disk, ""); err != nil {
 			t.Fatalf("step %d: %v", step, err)
 		}
@@ -53,9 +55,11 @@ func TestRejoinInterrupted(t *testing.T) {
 				t.Errorf("step %d: %v", step, err)
 			}
 		}
+
 		if was, err := datadir.LoadIdentity(disk, r.Aside, "2", false); err != nil || was.Raft != r.Former.Raft {
 			t.Errorf("step %d: aside is %+v, %v", step, was, err)
 		}
+
 		if !interrupted {
 			return
 		}
@@ -79,12 +83,14 @@ func TestRejoinTurnedOff(t *testing.T) {
 		}
 		return n
 	}
+
 	if n := resume(false); n.rejoin != nil || n.Identity.Raft != "2-old" {
 		t.Errorf("%+v", n.Identity)
 	}
 	if n := resume(true); n.rejoin == nil {
 		t.Error("it does not go on")
 	}
+
 	alone, err := datadir.LoadIdentity(disk, "", "2", false)
 	if err != nil {
 		t.Fatal(err)
@@ -93,6 +99,7 @@ func TestRejoinTurnedOff(t *testing.T) {
 	if err := datadir.WriteIdentity(disk, "", alone); err != nil {
 		t.Fatal(err)
 	}
+
 	if n := resume(true); n.rejoin != nil || n.Identity.Incarnation != "alone" {
 		t.Errorf("%+v", n.Identity)
 	}
@@ -115,6 +122,7 @@ func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identit
 		Secret:         []byte("s"),
 		Used:           true,
 	}
+
 	if err := datadir.WriteIdentity(fsys, "", old); err != nil {
 		t.Fatal(err)
 	}
@@ -128,6 +136,7 @@ func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identit
 			t.Fatal(err)
 		}
 	}
+
 	r = &datadir.Rejoin{
 		Raft:        "2-new",
 		Incarnation: "new",
@@ -135,6 +144,7 @@ func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identit
 		Found:       "rot",
 		Former:      cluster.Former{Raft: old.Raft, Incarnation: old.Incarnation, Cluster: old.Cluster},
 	}
+
 	if err := statefile.Write(fsys, datadir.RejoinName, r); err != nil {
 		t.Fatal(err)
 	}

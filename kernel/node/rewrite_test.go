@@ -14,6 +14,7 @@ import (
 func TestNodeWaitsForSpaceToRewriteItsLog(t *testing.T) {
 	slow.Skip(t)
 	disk := vfstest.NewFault(vfs.OS())
+
 	cfg := testConfig(t, "1", t.TempDir())
 	cfg.FS = disk
 	n := openNode(t, cfg)
@@ -36,6 +37,7 @@ func TestNodeWaitsForSpaceToRewriteItsLog(t *testing.T) {
 			}
 		},
 	})
+
 	if _, err := Open(ctx, cfg); !errors.Is(err, context.Canceled) || !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Open on a full disk = %v, want it to wait until it is canceled", err)
 	}

@@ -50,9 +50,11 @@ func TestNodeStartsOnALowDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		files, err := vfs.OS().List(dir)
+
 		if err != nil || (len(files) > 0) != onDisk {
 			t.Errorf("%d MiB free: files %v, %v", free>>20, files, err)
 		}
+
 		if err := b.kv.Close(); err != nil {
 			t.Error(err)
 		}

@@ -17,10 +17,12 @@ func TestAccess(t *testing.T) {
 	if !s.Unclaimed() {
 		t.Error("a new catalog reports that it is initialized")
 	}
+
 	s = apply(t, s, PutTenant{kernel.Tenant{Name: "/"}}, PutTenant{kernel.Tenant{Name: "/b"}},
 		PutUser{kernel.User{Name: "u"}}, PutUser{kernel.User{Name: "v"}})
 	_, _, err := s.Apply([]Op{PutPermission{kernel.Permission{Tenant: "none", User: "u"}}})
 	wantCode(t, err, kernel.CodeNotFound)
+
 	_, _, err = s.Apply([]Op{PutTopicPermission{kernel.TopicPermission{Tenant: "/", User: "none"}}})
 	wantCode(t, err, kernel.CodeNotFound)
 	for _, tenant := range []string{"/", "/b"} {
@@ -29,6 +31,7 @@ func TestAccess(t *testing.T) {
 				PutTopicPermission{kernel.TopicPermission{Tenant: tenant, User: user, Exchange: "amq.topic"}})
 		}
 	}
+
 	s = apply(t, s, PutExchange{kernel.Exchange{Tenant: "/", Name: "x", Type: kernel.Direct, Durable: true}}, queueTopic(1, "q"),
 		PutBinding{binding("x", "q", "k")}, PutBinding{binding(kernel.ExchangeTopic, "q", "k")})
 	counts := func(s *State) (p, tp, rest int) {
@@ -39,9 +42,11 @@ func TestAccess(t *testing.T) {
 		s.Bindings(func(*Binding) { rest++ })
 		return p, tp, rest
 	}
+
 	if p, tp, rest := counts(apply(t, s, DropUser{"u"})); p != 2 || tp != 2 || rest != 4 {
 		t.Errorf("after DropUser: %d permissions, %d topic permissions, %d other objects; want 2, 2, 4", p, tp, rest)
 	}
+
 	// "/" is a prefix of "/b", which stays.
 	after := apply(t, s, DropTenant{"/"}, DropTenant{"/"})
 	if p, tp, rest := counts(after); p != 2 || tp != 2 || rest != 0 {
@@ -105,6 +110,7 @@ func accessOps(t *rapid.T) []Op {
 			return DropPermission{n, u}
 		}
 	}
+
 	list := make([]Op, rapid.IntRange(1, 4).Draw(t, "ops"))
 	for i := range list {
 		list[i] = one()
@@ -124,6 +130,7 @@ func TestAccessReplay(t *testing.T) {
 			}
 			s, _, _ = s.Apply(got.Ops)
 		}
+
 		var a, b bytes.Buffer
 		if err := s.Write(&a); err != nil {
 			t.Fatal(err)
@@ -132,6 +139,7 @@ func TestAccessReplay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := restored.Write(&b); err != nil || !bytes.Equal(a.Bytes(), b.Bytes()) {
 			t.Fatalf("snapshot differs after a round trip (error: %v)", err)
 		}

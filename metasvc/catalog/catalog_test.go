@@ -51,6 +51,7 @@ func TestTopics(t *testing.T) {
 	s = apply(t, s, queueTopic(1, "q")) // repeated
 	_, _, err := s.Apply([]Op{queueTopic(2, "q")})
 	wantCode(t, err, kernel.CodeExists)
+
 	// A filter with the same name is a separate topic.
 	filter := queueTopic(3, "q")
 	filter.Topic.Kind = kernel.Filter
@@ -60,6 +61,7 @@ func TestTopics(t *testing.T) {
 			Topic:   kernel.TopicID{1},
 		}},
 		PutBinding{binding(kernel.ExchangeTopic, "q", "a.#")})
+
 	_, _, err = s.Apply([]Op{PutShareGroup{ShareGroup{Topic: kernel.TopicID{9}}}})
 	wantCode(t, err, kernel.CodeNotFound)
 	before := s
@@ -68,6 +70,7 @@ func TestTopics(t *testing.T) {
 	s.Topics(func(*kernel.Topic) { n++ })
 	s.ShareGroups(func(*ShareGroup) { n += 10 })
 	s.Bindings(func(*Binding) { n += 100 })
+
 	if n != 1 {
 		t.Errorf("after DropTopic: topics + 10*groups + 100*bindings = %d, want 1", n)
 	}
@@ -88,10 +91,12 @@ func TestSpreadTopicIsIndexedInEachGroup(t *testing.T) {
 			s.TopicsAt(kernel.Location{Group: group}, func(*kernel.Topic) { topics++ })
 			got += fmt.Sprintf("%d/%d ", topics, int(s.WithCounts(group, kernel.Load{})[kernel.LoadPartitions]))
 		}
+
 		if got != want {
 			t.Errorf("topics/partitions by data group = %q, want %q", got, want)
 		}
 	}
+
 	topic := kernel.Topic{
 		ID:         kernel.TopicID{1},
 		Tenant:     "/",
@@ -100,6 +105,7 @@ func TestSpreadTopicIsIndexedInEachGroup(t *testing.T) {
 		Location:   kernel.Location{Group: 2},
 		Spread:     []uint32{2, 1},
 	}
+
 	s := apply(t, &State{}, PutTopic{topic})
 	check(s, "1/1 1/1 0/0 ")
 	topic.Partitions, topic.Spread = 4, []uint32{2, 1, 3, 2}
@@ -113,12 +119,14 @@ func TestBindings(t *testing.T) {
 	s := apply(t, &State{}, queueTopic(1, "q"), queueTopic(2, "q2"), x)
 	_, _, err := s.Apply([]Op{PutBinding{binding("none", "q", "k")}})
 	wantCode(t, err, kernel.CodeNotFound)
+
 	_, _, err = s.Apply([]Op{PutBinding{binding("x", "none", "k")}})
 	wantCode(t, err, kernel.CodeNotFound)
 	changed := x
 	changed.Exchange.Type = kernel.Fanout
 	_, _, err = s.Apply([]Op{changed})
 	wantCode(t, err, kernel.CodeExists)
+
 	with := binding("x", "q", "k")
 	with.Arguments = []kernel.Argument{{Name: "n", Value: int64(1)}}
 	s = apply(t, s, PutBinding{binding("x", "q", "k")}, PutBinding{binding("x", "q", "k")},
@@ -127,6 +135,7 @@ func TestBindings(t *testing.T) {
 		s.Bindings(func(*Binding) { n++ })
 		return n
 	}
+
 	if n := count(s); n != 3 {
 		t.Errorf("got %d bindings, want 3", n)
 	}
@@ -139,6 +148,7 @@ func TestBindings(t *testing.T) {
 	if n := count(apply(t, s, DropExchange{"/", "x"})); n != 0 {
 		t.Errorf("got %d bindings after DropExchange, want 0", n)
 	}
+
 	// A command is atomic.
 	next, res, err := s.Apply([]Op{DropExchange{"/", "x"}, PutBinding{binding("x", "q", "k")}})
 	if next != s || err == nil || res.Revision != s.Revision() {
@@ -167,17 +177,21 @@ func TestEndProcess(t *testing.T) {
 		DropBinding{binding("inner", "own", "")}, DropBinding{outer}, DropExchange{"/", "outer"}, DropExchange{"/", "inner"},
 		DropHolder{id, "own", "h"}, DropShareGroup{id, "own"}, DropTopic{id}, EndProcess{1}, RegisterProcess{"a"},
 	}
+
 	if err != nil || res.Process != 3 || !reflect.DeepEqual(res.Changes, want) {
 		t.Fatalf("second registration = process %d, changes %+v, %v; want 3 and %+v", res.Process, res.Changes, err, want)
 	}
+
 	for id, want := range map[kernel.ProcessID]bool{0: false, 1: true, 2: false, 3: false, 4: false} {
 		if got := s.ProcessEnded(id); got != want {
 			t.Errorf("ProcessEnded(%d) = %v, want %v", id, got, want)
 		}
 	}
+
 	if got := s.WithCounts(FirstDataGroup, kernel.Load{})[kernel.LoadQueues]; got != 1 {
 		t.Errorf("queues of the first data group = %v, want 1", got)
 	}
+
 	_, _, err = s.Apply([]Op{own})
 	wantCode(t, err, kernel.CodeNotFound)
 }
@@ -201,6 +215,7 @@ func TestCreationRevisions(t *testing.T) {
 		PutTenant{kernel.Tenant{Name: "/"}}, PutUser{kernel.User{Name: "u"}}, queueTopic(1, "q"),
 		PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "q"), Topic: id}},
 	}
+
 	check := func(s *State, want uint64) {
 		t.Helper()
 		g, _ := s.ShareGroup(id, "q")
@@ -210,6 +225,7 @@ func TestCreationRevisions(t *testing.T) {
 			t.Errorf("creation revisions of tenant, user, topic and group = %v, want %d", got, want)
 		}
 	}
+
 	s := apply(t, apply(t, &State{}, put...), put...)
 	check(s, 1)
 	check(apply(t, apply(t, s, DropTenant{"/"}, DropUser{"u"}), put...), 4)
@@ -252,6 +268,7 @@ func ops(t *rapid.T) []Op {
 		{Name: "b", Value: true}, {Name: "f", Value: 1.5}, {Name: "i", Value: int64(-7)}, {Name: "n", Value: nil},
 		{Name: "r", Value: kernel.Raw("x")}, {Name: "s", Value: "text"}, {Name: "y", Value: []byte{1, 2}},
 	}})
+
 	queue := func() *kernel.Queue {
 		if rapid.Bool().Draw(t, "queue") {
 			return &kernel.Queue{
@@ -264,6 +281,7 @@ func ops(t *rapid.T) []Op {
 		}
 		return nil
 	}
+
 	id := func(n string) kernel.TopicID { return kernel.TopicID{n[0], 0, 1} }
 	draw := func() Op {
 		n := name.Draw(t, "name")
@@ -369,6 +387,7 @@ func ops(t *rapid.T) []Op {
 			return TakeProducers{1000}
 		}
 	}
+
 	list := make([]Op, rapid.IntRange(1, 4).Draw(t, "ops"))
 	for i := range list {
 		list[i] = draw()
@@ -390,6 +409,7 @@ func TestReplay(t *testing.T) {
 			direct, _, _ = direct.Apply(cmd.Ops)
 			decoded, _, _ = decoded.Apply(got.Ops)
 		}
+
 		var a, b bytes.Buffer
 		if err := errors.Join(direct.Write(&a), decoded.Write(&b)); err != nil {
 			t.Fatal(err)
@@ -402,12 +422,14 @@ func TestReplay(t *testing.T) {
 		if err := restored.Write(&c); err != nil {
 			t.Fatal(err)
 		}
+
 		if !bytes.Equal(a.Bytes(), b.Bytes()) || !bytes.Equal(a.Bytes(), c.Bytes()) {
 			t.Fatal("replayed, restored and direct states differ")
 		}
 		if restored.Revision() != direct.Revision() {
 			t.Fatalf("revision %d, want %d", restored.Revision(), direct.Revision())
 		}
+
 		direct.Topics(func(topic *kernel.Topic) {
 			derived := func(s *State) [4]int {
 				return [...]int{
@@ -421,6 +443,7 @@ func TestReplay(t *testing.T) {
 				t.Fatalf("restored creation revision and counts of topic %s = %v, want %v", topic.Name, got, want)
 			}
 		})
+
 		n := rapid.IntRange(0, a.Len()-1).Draw(t, "cut")
 		if _, err := Read(bytes.NewReader(a.Bytes()[:n])); !errors.Is(err, codec.ErrCorrupt) {
 			t.Fatalf("snapshot truncated to %d bytes: got %v, want ErrCorrupt", n, err)
@@ -435,15 +458,18 @@ func TestVersions(t *testing.T) {
 	if got, want := hex.EncodeToString(b), "04"+"090100000000000000"+"1002"+"1a081206"+"0a012f"+"120178"; got != want {
 		t.Errorf("encoding = %s, want %s", got, want)
 	}
+
 	b[0] = Version + 1
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown command version: got %v, want ErrVersion", err)
 	}
+
 	b[0] = Version
 	b = append(b[:12], 0x1a, 0x03, 0xfa, 0x7f, 0x00) // an op with the unassigned field number 2047
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown op: got %v, want ErrVersion", err)
 	}
+
 	var snap bytes.Buffer
 	if err := (&State{}).Write(&snap); err != nil {
 		t.Fatal(err)
@@ -460,10 +486,12 @@ func FuzzDecodeCommand(f *testing.F) {
 		PutShareGroup{ShareGroup{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
 		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RegisterProcess{"a"}, PutValue{"k", []byte{1}},
 	}
+
 	for i := range seeds {
 		cmd := Command{ID: CommandID{7, uint64(i)}, Ops: seeds[:i+1]}
 		f.Add(cmd.Append(nil))
 	}
+
 	f.Add([]byte{Version, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		cmd, err := DecodeCommand(b)
@@ -473,6 +501,7 @@ func FuzzDecodeCommand(f *testing.F) {
 			}
 			return
 		}
+
 		again, err := DecodeCommand(cmd.Append(nil))
 		if err != nil || !bytes.Equal(again.Append(nil), cmd.Append(nil)) {
 			t.Fatalf("round trip = %+v, %v; want %+v", again, err, cmd)

@@ -19,6 +19,7 @@ func with(t *testing.T, s *State, ops ...Op) *State {
 		}
 		ops[i] = back.Ops[0]
 	}
+
 	next, _, err := s.Apply(ops)
 	if err != nil {
 		t.Fatal(err)
@@ -44,6 +45,7 @@ func TestNodes(t *testing.T) {
 		Version:     "1",
 		Listeners:   []Listener{{"amqp", "h:5672"}, {"kafka", "h:9092"}},
 	}
+
 	s := with(t, &State{}, PutNode{one}, DrainNode{"1", true})
 	moved := one
 	moved.Address = "h:2"
@@ -52,6 +54,7 @@ func TestNodes(t *testing.T) {
 	if n, _ := s.Node("1"); !reflect.DeepEqual(*n, moved) {
 		t.Errorf("node = %+v, want the new address with Draining preserved", n)
 	}
+
 	other := one
 	other.Raft, other.Incarnation = "1-bbbb", "bbbb"
 	refused(t, s, kernel.CodeExists, PutNode{other})
@@ -59,6 +62,7 @@ func TestNodes(t *testing.T) {
 	s = with(t, s, DropNode{"1"}, DropNode{"1"})
 	refused(t, s, kernel.CodeNotAllowed, PutNode{one})
 	s = with(t, s, PutNode{other})
+
 	if n, ok := s.Node("1"); !ok || n.Raft != "1-bbbb" || !s.Removed("1") || s.Removed("1-bbbb") {
 		t.Errorf("node = %+v, want 1-bbbb with only the old incarnation marked removed", n)
 	}
@@ -69,6 +73,7 @@ func TestNodesSurviveASnapshot(t *testing.T) {
 		PutNode{Node{ID: "2", Raft: "2-x"}},
 		PutNode{Node{ID: "3", Raft: "3-x"}}, DrainNode{"2", true},
 		LeaveNode{ID: "2"}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"3"})
+
 	var file bytes.Buffer
 	if err := s.Write(&file); err != nil {
 		t.Fatal(err)
@@ -78,9 +83,11 @@ func TestNodesSurviveASnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n, ok := back.Node("2"); !ok || !n.Draining || !n.Leaving || !back.Removed("3-x") {
 		t.Errorf("restored node 2 = %+v, %v; want it draining and leaving, and 3-x removed", n, ok)
 	}
+
 	var again bytes.Buffer
 	if err := back.Write(&again); err != nil || !bytes.Equal(first, again.Bytes()) {
 		t.Error("snapshot differs after a round trip; error:", err)
@@ -119,9 +126,11 @@ func TestForgetNodes(t *testing.T) {
 	}
 	s = with(t, s, cmd.Ops...)
 	s.Nodes(func(n *Node) { t.Errorf("node %+v remains after ForgetNodes", n) })
+
 	if s.Removed("1") {
 		t.Error("node 1 is still marked removed after ForgetNodes")
 	}
+
 	s = with(t, s, PutNode{Node{ID: "1", Raft: "1"}})
 	var file bytes.Buffer
 	if err := s.Write(&file); err != nil {

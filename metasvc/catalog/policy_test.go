@@ -31,6 +31,7 @@ func TestPoliciesSurviveASnapshot(t *testing.T) {
 			t.Errorf("restored policy (operator: %v) = %+v, want it unchanged", want.Operator, got)
 		}
 	}
+
 	if s, _, err = s.Apply([]Op{DropPolicy{Tenant: "/", Name: "p"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -40,6 +41,7 @@ func TestPoliciesSurviveASnapshot(t *testing.T) {
 	if _, ok := s.Policy("/", true, "p"); !ok {
 		t.Error("DropPolicy also deleted the operator policy of the same name")
 	}
+
 	s, _, _ = s.Apply([]Op{DropTenant{"/"}})
 	if s.policies.Len() != 0 {
 		t.Error("policies remain after DropTenant")

@@ -21,6 +21,7 @@ func TestSnapshotKeepsRolesAndRevocations(t *testing.T) {
 			Topics:    []kernel.TopicRule{{Exchange: "x", Write: "tw", Read: "tr"}},
 		}},
 	}
+
 	s := &State{}
 	for _, op := range []Op{
 		PutRole{role}, PutUser{kernel.User{Name: "u", Roles: []string{"gone", "r"}}}, DropRole{"gone"},
@@ -35,6 +36,7 @@ func TestSnapshotKeepsRolesAndRevocations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var snapshot bytes.Buffer
 	if err := s.Write(&snapshot); err != nil {
 		t.Fatal(err)
@@ -43,12 +45,14 @@ func TestSnapshotKeepsRolesAndRevocations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, _ := s.Role("r"); !reflect.DeepEqual(got, &role) {
 		t.Errorf("role = %+v, want %+v", got, role)
 	}
 	if u, _ := s.User("u"); !reflect.DeepEqual(u.Roles, []string{"r"}) {
 		t.Errorf("roles of the user = %v, want only r", u.Roles)
 	}
+
 	for user, want := range map[string]uint64{"ext:a:other": 1, "ext:a:revoked": 0, "ext:a:restored": 4} {
 		if got := s.UserCreated(user); got != want {
 			t.Errorf("UserCreated(%s) = %d, want %d", user, got, want)

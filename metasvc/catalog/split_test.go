@@ -49,6 +49,7 @@ func TestNewClusterDropsARequestedSplitAndTakesOverALoggedOne(t *testing.T) {
 	if _, ok := s.PendingSplit(1); ok {
 		t.Error("the split is pending after ForgetNodes, want it dropped")
 	}
+
 	s = applyAll(t, s, FinishSplit{Split: split, Replicas: []string{"new", "b", "c"}})
 	if g, _ := s.DataGroup(2); !slices.Equal(g.Replicas, []string{"new"}) {
 		t.Errorf("replicas of the new group: got %v, want those of its source", g.Replicas)
@@ -62,6 +63,7 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 		Topics: []SplitTopic{{ID: wholeTopic.ID}, {ID: spreadTopic.ID, Partitions: []int32{0, 2}}},
 		Slots:  []SplitSlots{{Tenant: "/", Slots: []uint8{255}}},
 	}})
+
 	var snapshot bytes.Buffer
 	if err := s.Write(&snapshot); err != nil {
 		t.Fatal(err)
@@ -71,6 +73,7 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	pending, ok := s.PendingSplit(1)
+
 	if !ok || s.SplitDone(2) || s.HasTopics(2) || s.NextDataGroupID() != 3 {
 		t.Fatalf("after BeginSplit: pending %v, done %v, topics moved %v, next ID %d; want true, false, false, 3",
 			ok, s.SplitDone(2), s.HasTopics(2), s.NextDataGroupID())
@@ -85,6 +88,7 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 		Replicas: []string{"a"},
 		Inboxes:  []InboxCopy{{From: inboxTopic.ID, ID: copied, Name: "inbox.2"}},
 	}
+
 	s = applyAll(t, s, finish)
 	// Neither a repeat nor changes that were computed before the split undo it.
 	s = applyAll(t, s, finish, PutTopic{wholeTopic}, PutTopic{spreadTopic}, PutTopic{inboxTopic},
@@ -96,6 +100,7 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 	if g, _ := s.DataGroup(2); g.Source != 1 {
 		t.Errorf("source of the new group: got %d, want 1", g.Source)
 	}
+
 	for id, want := range map[kernel.TopicID][]int32{
 		wholeTopic.ID:  {0, 1},
 		spreadTopic.ID: {0, 2},
@@ -107,9 +112,11 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 			t.Errorf("partitions of %s in the new group: got %v, want %v", topic.Name, got, want)
 		}
 	}
+
 	if from, _ := s.TopicByID(inboxTopic.ID); !slices.Equal(from.Copies, []kernel.TopicID{copied}) {
 		t.Errorf("copies of the inbox: got %v, want %v", from.Copies, copied)
 	}
+
 	slots, _ := s.Value(SlotsKey("/"))
 	if got, want := slots[len(slots)-8:], []byte{0, 0, 0, 1, 0, 0, 0, 2}; !bytes.Equal(got, want) {
 		t.Errorf("last two slots: got %v, want %v", got, want)
@@ -163,6 +170,7 @@ func TestLinkedTopicsLeaveWithTheirPlainTopics(t *testing.T) {
 			Group:  2,
 			Topics: []SplitTopic{{ID: wholeTopic.ID}, {ID: spreadTopic.ID, Partitions: []int32{1}}},
 		}})
+
 	pending, _ := s.PendingSplit(1)
 	s = applyAll(t, s, FinishSplit{Split: *pending, Replicas: []string{"a"}})
 	for id, want := range map[kernel.TopicID][]int32{linkedWhole.ID: {0, 1}, linkedSpread.ID: {1}} {

@@ -24,6 +24,7 @@ func TestFinalizeNeedsEveryMember(t *testing.T) {
 		!strings.Contains(err.Error(), "node 3 runs program 3") {
 		t.Errorf("Finalize with an old member: got %v, want CodePrecondition that names node 3", err)
 	}
+
 	ops, err := s.Finalize(supporting("3", 2))
 	if err != nil {
 		t.Fatal(err)
@@ -31,6 +32,7 @@ func TestFinalizeNeedsEveryMember(t *testing.T) {
 	if _, _, err := with(t, s, PutNode{supporting("1", 1)}).Apply(ops); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("finalizing after a concurrent rollback: got %v, want CodePrecondition", err)
 	}
+
 	s = with(t, s, ops...)
 	s = with(t, s, RaiseVersion{Version: 1}, ForgetNodes{})
 	if s.Version() != 2 {
@@ -58,6 +60,7 @@ func TestUnknownFieldOfACommandIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
 		t.Errorf("DecodeCommand: got %v, want ErrVersion", err)
 	}

@@ -155,6 +155,7 @@ func (m *member) enter(founds bool) error {
 		m.node.SetBootstrapped("cluster", []byte("secret"))
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
 	defer cancel()
 	w, err := m.node.Join(ctx)
@@ -170,6 +171,7 @@ func (m *member) enter(founds bool) error {
 func (m *member) open() {
 	t, d := m.t, m.dir
 	t.Helper()
+
 	var err error
 	m.logFaults = vfstest.NewFault(d.disk)
 	if m.wal, err = wal.Open(m.logFaults, "wal", wal.Options{FileSize: 1 << 20}); err != nil {
@@ -180,6 +182,7 @@ func (m *member) open() {
 		// the reconciler sets the real address later
 		bootstrap = []raftgroup.Server{{ID: d.identity.Raft, Address: d.identity.Raft}}
 	}
+
 	timing := raftgroup.Timing{Heartbeat: 300 * time.Millisecond, Lease: 250 * time.Millisecond, Commit: 20 * time.Millisecond}
 	m.catalog, err = metasvc.Open(metasvc.Config{
 		WAL:       m.wal,
@@ -239,6 +242,7 @@ func (m *member) stop() {
 		_ = m.dataGroup.Close()
 		_ = m.catalog.Close()
 	}
+
 	_ = m.node.Close()
 	if m.wal != nil {
 		_ = m.wal.Close()
@@ -288,6 +292,7 @@ func until(t *testing.T, what string, fn func() bool) {
 			dumpStacks()
 		}
 	}()
+
 	wait.For(t, what, fn)
 	passed = true
 }
@@ -304,6 +309,7 @@ func votes(members ...*member) bool {
 				}
 				voting[s.ID] = true
 			}
+
 			if len(voting) != len(members) {
 				return false
 			}
@@ -324,6 +330,7 @@ func startThreeNodes(t *testing.T) []*member {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	list := []*member{first}
 	for i := 2; i <= 3; i++ {
 		m, err := start(t, newDir(fmt.Sprint(i)), "", first.address())
@@ -339,6 +346,7 @@ func startThreeNodes(t *testing.T) []*member {
 			}
 		}
 	}()
+
 	until(t, "three voters", func() bool {
 		return votes(list...) && !slices.ContainsFunc(list, func(m *member) bool { return !m.node.joinDone() })
 	})
@@ -376,10 +384,12 @@ func TestThreeNodes(t *testing.T) {
 		}
 		return true
 	})
+
 	// A wiped directory cannot use the ID of a member.
 	list[2].stop()
 	_, err := start(t, newDir("3"), "", list[0].address())
 	refusedWith(t, err, transport.CodeIncarnation)
+
 	// The original directory is accepted, even at a new address.
 	again, err := start(t, list[2].dir, "")
 	if err != nil {
@@ -393,6 +403,7 @@ func TestThreeNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "two voters", func() bool { return votes(list[0], list[1]) })
+
 	select {
 	case r := <-list[2].refused:
 		if r.Code != transport.CodeRemoved {
@@ -401,12 +412,15 @@ func TestThreeNodes(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("the removed node was not notified")
 	}
+
 	if s := list[2].node.Status(); s.Refused == "" {
 		t.Errorf("status of the removed node = %+v, want Refused to be set", s)
 	}
+
 	list[2].stop()
 	_, err = start(t, list[2].dir, "", list[0].address())
 	refusedWith(t, err, transport.CodeRemoved)
+
 	// The removed node can reuse its ID with an empty directory.
 	fresh, err := start(t, newDir("3"), "", list[1].address())
 	if err != nil {
@@ -429,6 +443,7 @@ func TestThreeSecureNodes(t *testing.T) {
 		}
 		list, seeds = append(list, m), []string{m.address()}
 	}
+
 	until(t, "three voters", func() bool { return votes(list...) })
 	propose(t, list...)
 }
@@ -461,6 +476,7 @@ func TestDrain(t *testing.T) {
 		}
 		return ""
 	}
+
 	until(t, "a leader is elected", func() bool { leader = find(); return leader != "" })
 	if err := list[1].node.Drain(t.Context(), leader, false); err != nil {
 		t.Fatal(err)
@@ -469,6 +485,7 @@ func TestDrain(t *testing.T) {
 	until(t, "a transfer to the drained node is rejected", func() bool {
 		return kernel.CodeOf(list[2].node.Move(t.Context(), placedGroup, leader)) == kernel.CodePrecondition
 	})
+
 	if err := list[2].node.Undrain(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
@@ -481,6 +498,7 @@ func TestDrain(t *testing.T) {
 func TestRemovePreservesQuorum(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	list[2].stop()
 	// The removal is rejected even before the failure is detected.
 	if err := list[0].remove("2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
@@ -499,6 +517,7 @@ func TestRemovePreservesQuorum(t *testing.T) {
 	if err := list[0].remove("2", false); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
+
 	// Force does not help: the remaining node could not commit the change without the
 	// failed one.
 	if err := list[0].remove("2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
@@ -509,6 +528,7 @@ func TestRemovePreservesQuorum(t *testing.T) {
 	}
 	until(t, "the failed node is removed", func() bool { return list[0].remove("3", false) == nil })
 	until(t, "two voters", func() bool { return votes(list[0], list[1]) })
+
 	// The leader can remove itself.
 	for _, m := range list[:2] {
 		if leads, _ := m.dataGroup.Leader(); leads {

@@ -14,6 +14,7 @@ import (
 func TestLeaderChangePropagatesImmediately(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	until(t, "a leader is elected", func() bool { return leading(list) != nil })
 	serves := func(m *member, of string) bool {
 		for _, n := range m.node.Known().Nodes {
@@ -25,6 +26,7 @@ func TestLeaderChangePropagatesImmediately(t *testing.T) {
 		}
 		return false
 	}
+
 	const moves = 8
 	var took time.Duration
 	for i := range moves {
@@ -33,12 +35,14 @@ func TestLeaderChangePropagatesImmediately(t *testing.T) {
 		until(t, "leadership is transferred", func() bool {
 			return next.node.Move(t.Context(), placedGroup, name) == nil && leading(list) == next
 		})
+
 		begin := time.Now()
 		for _, m := range list {
 			until(t, "every node knows the new leader", func() bool { return serves(m, name) })
 		}
 		took += time.Since(begin)
 	}
+
 	t.Logf("mean time to propagate a leader change: %v", (took / moves).Round(time.Millisecond))
 	if took > moves*heartbeatInterval*3/10 { // heartbeats alone would average half an interval
 		t.Error("mean propagation time exceeds 0.3 status heartbeat intervals")
@@ -51,11 +55,13 @@ func TestTransferToNewlyReplicatedNode(t *testing.T) {
 	list := startThreeNodes(t)
 	first, next := list[0].node, list[1]
 	until(t, "the first node leads", func() bool { return first.Move(t.Context(), placedGroup, first.Self().Node) == nil })
+
 	next.dir.lacks.Store(true)
 	until(t, "the leader learns that the target is missing segments", func() bool {
 		g := first.view().replica(next.dir.identity.Raft, placedGroup)
 		return g != nil && !g.FullyReplicated
 	})
+
 	next.dir.lacks.Store(false)
 	if err := first.Move(t.Context(), placedGroup, next.dir.identity.Node); err != nil {
 		t.Error(err)
@@ -83,6 +89,7 @@ func TestCanceledCallKeepsConnection(t *testing.T) {
 	before := n.links.known(other.Raft, other.Address)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	if n.exchange(ctx, other.Raft, other.Address) == nil || before == nil || n.links.known(other.Raft, other.Address) != before {
 		t.Error("want the canceled call to fail and its connection to stay open")
 	}
@@ -98,6 +105,7 @@ func TestFullyReplicatedTimeoutKeepsConnection(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
 	n.FullyReplicated(ctx, placedGroup)
+
 	if before == nil || n.links.known(other.Raft, other.Address) != before {
 		t.Error("the connection did not survive the call's timeout")
 	}
@@ -122,6 +130,7 @@ func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 			t.Errorf("term %d, last index %d: caught up = %v, want %v", c.term, c.last, got, c.near)
 		}
 	}
+
 	d.Acknowledged(1, "b", 5, 9000, true)
 	w = d.of[watermarkKey{1, 0, "b"}]
 	if !w.near(5, 9100) {
@@ -137,6 +146,7 @@ func TestRebalanceWithFailedLeader(t *testing.T) {
 	until(t, "the first node leads", func() bool {
 		return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone
 	})
+
 	asked.heartbeatAll()
 	gone.stop()
 	if err := asked.Rebalance(t.Context()); err != nil {

@@ -15,6 +15,7 @@ import (
 func TestRaftNameCannotBeSpoofed(t *testing.T) {
 	ours := newAuthority(t)
 	a, thief := startNode(t, "1", ours.change), startNode(t, "9", ours.change)
+
 	if _, err := a.Transport(1, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +37,7 @@ func TestRaftNameCannotBeSpoofed(t *testing.T) {
 			t.Errorf("dial to a peer posing as %q: got %v, want a Raft ID mismatch", name, err)
 		}
 	}
+
 	if got := a.peers.get("2"); got.id.Address != "" {
 		t.Errorf("node 2 was recorded at %s, want no address", got.id.Address)
 	}
@@ -61,6 +63,7 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 	stranger := openUnjoined(t, "9", func(string) []string { return nil })
 	stranger.updateSelf(func(i *Identity) { i.Cluster = self.Cluster })
 	_, _, err := stranger.mux.Dial(t.Context(), self.Address, transport.Hello{Kind: transport.KindBroker, To: self.Raft})
+
 	if err == nil || !strings.Contains(err.Error(), "is not a member") {
 		t.Errorf("broker connection from a non-member: got %v, want a membership error", err)
 	}
@@ -72,6 +75,7 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 				Kind: clusterpb.Operation_DRAIN,
 				Node: []byte("2"),
 			})
+
 			if err == nil && reply.Error == nil {
 				t.Fatal("a drain request from a non-member succeeded")
 			}
@@ -126,14 +130,17 @@ func TestJoinRequestValidation(t *testing.T) {
 func TestStaleCatalogAcceptsRejoinedNode(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	replacement := list[1].node.Self()
 	replacement.Incarnation = NewIncarnation()
 	replacement.Raft, replacement.Boot = RaftName("2", replacement.Incarnation), replacement.Boot+1
 	until(t, "the first node leads", func() bool { leads, _ := list[0].catalog.Raft().Leader(); return leads })
 	refusedWith(t, list[0].node.checkMembership(replacement), transport.CodeIncarnation)
+
 	if err := list[2].node.checkMembership(replacement); err != nil {
 		t.Errorf("follower rejected an unknown incarnation: %v", err)
 	}
+
 	// End to end: node 3 has a checkpoint with the old incarnation and crashes while the
 	// new one leads.
 	list[2].stop()
@@ -141,6 +148,7 @@ func TestStaleCatalogAcceptsRejoinedNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "three voters", func() bool { return votes(list[0], list[1], back) })
 	if err := list[0].remove("2", false); err != nil {
 		t.Fatal(err)
@@ -150,6 +158,7 @@ func TestStaleCatalogAcceptsRejoinedNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "three voters again", func() bool { return votes(list[0], second, back) })
 	until(t, "the rejoined node leads", func() bool {
 		for _, m := range []*member{list[0], back} { // on a busy machine either node may be the leader
@@ -158,12 +167,14 @@ func TestStaleCatalogAcceptsRejoinedNode(t *testing.T) {
 		leads, _ := second.catalog.Raft().Leader()
 		return leads
 	})
+
 	crashed := back.dir.copied()
 	back.stop()
 	if back, err = start(t, crashed, back.address()); err != nil {
 		t.Fatal(err)
 	}
 	propose(t, second, list[0], back)
+
 	until(t, "the restarted node has a leader and applies the removal", func() bool {
 		_, leader := back.catalog.Raft().Leader()
 		return leader != "" && back.catalog.State().Removed(list[1].node.Self().Raft)

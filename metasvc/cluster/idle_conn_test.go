@@ -47,6 +47,7 @@ func TestClosedPortCountsOnlyAfterAnOrderlyEnd(t *testing.T) {
 				port = &resettableListener{Listener: cfg.Listener}
 				cfg.Listener = port
 			})
+
 			if err := a.exchange(t.Context(), "2", b.Self().Address); err != nil {
 				t.Fatal(err)
 			}

@@ -13,6 +13,7 @@ import (
 func TestIsolateWaitsForASettledGroup(t *testing.T) {
 	slowtest.Skip(t)
 	all := startThreeNodes(t)
+
 	first := all[0]
 	topic := kernel.Topic{
 		ID:         kernel.TopicID{1},
@@ -21,6 +22,7 @@ func TestIsolateWaitsForASettledGroup(t *testing.T) {
 		Partitions: 1,
 		Location:   kernel.Location{Group: placedGroup},
 	}
+
 	until(t, "the topic is created", func() bool {
 		_, _ = first.catalog.Do(t.Context(), catalog.PutTenant{
 			Tenant: kernel.Tenant{Name: kernel.DefaultTenant},
@@ -36,6 +38,7 @@ func TestIsolateWaitsForASettledGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "node 4 has joined", fourth.node.joinDone)
 	removed := make(chan error, 1)
 	go func() { removed <- all[1].remove("3", false) }()
@@ -47,6 +50,7 @@ func TestIsolateWaitsForASettledGroup(t *testing.T) {
 		_, err := first.node.Isolate(ctx, topic.ID)
 		isolated <- err
 	}()
+
 	hasBegun := func() bool {
 		_, pending := first.catalog.State().PendingSplit(placedGroup)
 		return pending

@@ -39,12 +39,14 @@ func TestFirstSeedBootstraps(t *testing.T) {
 	second := openUnjoined(t, "2", func(own string) []string { return []string{first.Self().Address, own} })
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
+
 	if _, err := second.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Join on the second seed: got %v, want DeadlineExceeded", err)
 	}
 	if _, err := first.Join(t.Context()); !errors.Is(err, ErrBootstrap) {
 		t.Errorf("Join on the first seed: got %v, want the request to bootstrap", err)
 	}
+
 	// Unreachable seeds may belong to a cluster that is down.
 	wiped := openUnjoined(t, "7", func(own string) []string { return []string{own, nobody, "127.0.0.1:2"} })
 	ctx, cancel = context.WithTimeout(t.Context(), bootstrapAfter+time.Second)
@@ -52,16 +54,19 @@ func TestFirstSeedBootstraps(t *testing.T) {
 	if _, err := wiped.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Join on the first seed with the others down: got %v, want DeadlineExceeded", err)
 	}
+
 	alone := openUnjoined(t, "3", func(own string) []string { return []string{own} })
 	if _, err := alone.Join(t.Context()); !errors.Is(err, ErrBootstrap) {
 		t.Errorf("Join on the only seed: got %v, want the request to bootstrap", err)
 	}
+
 	member, err := start(t, newDir("4"), "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	late := openUnjoined(t, "5", func(own string) []string { return []string{own, member.address()} })
 	w, err := late.Join(t.Context())
+
 	if err != nil || w.Cluster != "cluster" || late.Self().Cluster != "cluster" {
 		t.Errorf("Join on the first seed = %+v, %v; want it to join the existing cluster", w, err)
 	}
@@ -74,6 +79,7 @@ func TestNodeThatMetMemberNeverBootstraps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	open := func(d *dir, seeds func(own string) []string) *Manager {
 		l := listen(t, "")
 		n, err := Open(Config{
@@ -89,12 +95,14 @@ func TestNodeThatMetMemberNeverBootstraps(t *testing.T) {
 		t.Cleanup(func() { _ = n.Close() })
 		return n
 	}
+
 	met := newDir("3") // the ID of a member, so the join is refused
 	until(t, "the survivor is in its catalog", func() bool { return len(survivor.node.Members()) == 1 })
 	n := open(met, func(own string) []string { return []string{own, survivor.address()} })
 	if _, err := n.Join(t.Context()); !Final(err) {
 		t.Fatalf("Join with the ID of a member: got %v, want a permanent refusal", err)
 	}
+
 	_ = n.Close()
 	survivor.stop()
 
@@ -117,6 +125,7 @@ func TestJoinWithUnreachableAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "the first node leads the catalog", func() bool { leads, _ := member.catalog.Raft().Leader(); return leads })
 	n := openUnjoined(t, "2", func(string) []string { return []string{member.address()} })
 	n.updateSelf(func(i *Identity) { i.Address = "127.0.0.1:1" })
@@ -153,11 +162,13 @@ func TestSeedBootstrappedAnotherCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "a member of the original cluster leads", func() bool {
 		two, _ := second.catalog.Raft().Leader()
 		three, _ := third.catalog.Raft().Leader()
 		return two || three
 	})
+
 	third.stop()
 	_, err = start(t, list[2].dir, list[2].address(), first)
 	refusedWith(t, err, transport.CodeCluster)

@@ -12,6 +12,7 @@ func TestConnectionIsClosedOnlyWhenItsPeerIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		c := newWatchedConn(near)
+
 		start, answers := time.Now(), 10
 		go c.watch(dialerPatience, func() bool {
 			if answers > 0 {

@@ -51,11 +51,13 @@ func (d *firewallListener) shut() {
 func TestUnreachableLeaderTransfersLeadership(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	var first *member
 	until(t, "the leader reaches both peers", func() bool {
 		first = leading(list)
 		return first != nil && first.node.reached() == 2
 	})
+
 	first.listener.shut()
 	until(t, "another node leads", func() bool { now := leading(list); return now != nil && now != first })
 	until(t, "the unreachable node does not lead the catalog", func() bool {
@@ -101,6 +103,7 @@ func TestStatusReportsLowDisk(t *testing.T) {
 	if s := n.DiskShortage(); s.Voters != 0 {
 		t.Errorf("shortage with one low voter = %+v, want none", s)
 	}
+
 	list[2].dir.low.Store(true)
 	until(t, "two low voters are a shortage", func() bool { s := n.DiskShortage(); return s.Short == 2 && s.Voters == 3 })
 	list[0].dir.low.Store(true)
@@ -130,6 +133,7 @@ func TestDiskShortage(t *testing.T) {
 				v.infos[id] = &Info{Low: state == 'l', Groups: []*GroupInfo{g}}
 			}
 		}
+
 		if got := v.diskShortage().Voters > 0; got != want {
 			t.Errorf("voters %s: shortage = %v, want %v", voters, got, want)
 		}
@@ -156,11 +160,13 @@ func TestLowInMemoryGroupBlocksOtherNodes(t *testing.T) {
 func TestLeadershipReturnsToPreferredNode(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	address := list[0].address()
 	list[0].node.Resign(t.Context())
 	if leading(list) == list[0] {
 		t.Error("the node still leads after Resign")
 	}
+
 	list[0].stop()
 	list[0].dir.lacks.Store(true)
 	back, err := start(t, list[0].dir, address)
@@ -175,6 +181,7 @@ func TestLeadershipReturnsToPreferredNode(t *testing.T) {
 		}
 		<-time.After(100 * time.Millisecond)
 	}
+
 	back.dir.lacks.Store(false)
 	until(t, "the preferred node leads", func() bool { return leading(list) == back })
 }
@@ -184,9 +191,11 @@ func TestLeadershipReturnsToPreferredNode(t *testing.T) {
 func TestLowDiskTransfersLeadership(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	leader := func() *member { return leading(list) }
 	var first *member
 	until(t, "a leader is elected", func() bool { first = leader(); return first != nil })
+
 	first.dir.low.Store(true)
 	until(t, "a node with free space leads", func() bool { now := leader(); return now != nil && now != first })
 	var second *member
@@ -194,12 +203,14 @@ func TestLowDiskTransfersLeadership(t *testing.T) {
 	until(t, "a transfer to the node with low disk space is rejected", func() bool {
 		return kernel.CodeOf(second.node.Move(t.Context(), placedGroup, first.dir.identity.Node)) == kernel.CodePrecondition
 	})
+
 	var third *member
 	for _, m := range list {
 		if m != first && m != second {
 			third = m
 		}
 	}
+
 	second.dir.low.Store(true)
 	until(t, "the last node with free space leads", func() bool { return leader() == third })
 }
@@ -210,6 +221,7 @@ func TestLowDiskTransfersLeadership(t *testing.T) {
 func TestSlowDiskTransfersLeadership(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	var first *member
 	until(t, "a leader is elected", func() bool { first = leading(list); return first != nil })
 	var others []*member
@@ -218,12 +230,14 @@ func TestSlowDiskTransfersLeadership(t *testing.T) {
 			others = append(others, m)
 		}
 	}
+
 	others[0].dir.low.Store(true)
 	others[1].dir.slow.Store(true)
 	until(t, "the followers report their disk health", func() bool {
 		a, b := first.node.fresh(others[0].node.Self().Raft), first.node.fresh(others[1].node.Self().Raft)
 		return a != nil && a.Low && b != nil && b.Slow && leading(list) == first
 	})
+
 	first.dir.slow.Store(true)
 	until(t, "a transfer to the node with low disk space is rejected", func() bool {
 		return kernel.CodeOf(first.node.Move(t.Context(), placedGroup, others[0].dir.identity.Node)) == kernel.CodePrecondition
@@ -231,6 +245,7 @@ func TestSlowDiskTransfersLeadership(t *testing.T) {
 	if leading(list) != first {
 		t.Error("leadership moved to a node whose disk is no healthier")
 	}
+
 	others[1].dir.slow.Store(false)
 	until(t, "the node with a healthy disk leads", func() bool { return leading(list) == others[1] })
 	until(t, "the status shows the slow disk", func() bool {
@@ -243,6 +258,7 @@ func TestSlowDiskTransfersLeadership(t *testing.T) {
 func TestTransferPrefersHealthyDisks(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	n := list[0].node
 	for _, pair := range [][2]*member{{list[1], list[2]}, {list[2], list[1]}} {
 		good, bad := pair[0].node.Self().Raft, pair[1].node.Self().Raft

@@ -29,6 +29,7 @@ func TestRejoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "three voters again", func() bool { return votes(list[0], list[1], again) })
 	until(t, "the node catches up", func() bool { return again.fsm.applied() >= 1 })
 	_, err = start(t, was.dir, "", list[0].address())
@@ -41,6 +42,7 @@ func TestRejoin(t *testing.T) {
 func TestRejoinBootstrapNode(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	first := list[0]
 	first.stop()
 	again, err := rejoin(t, first.dir, first.address(), first.address(), list[1].address(), list[2].address())
@@ -55,6 +57,7 @@ func TestRejoinBootstrapNode(t *testing.T) {
 func TestRejoinWaitsForQuorum(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	was, down := list[2], list[1]
 	was.stop()
 	down.stop()
@@ -66,6 +69,7 @@ func TestRejoinWaitsForQuorum(t *testing.T) {
 		again, err = rejoin(t, was.dir, address, list[0].address(), down.address())
 		done <- err
 	}()
+
 	until(t, "the node listens", func() bool { return isListening(address) })
 	until(t, "the catalog has no leader", func() bool { _, leader := list[0].catalog.Raft().Leader(); return leader == "" })
 	select {
@@ -73,9 +77,11 @@ func TestRejoinWaitsForQuorum(t *testing.T) {
 		t.Fatalf("rejoin returned %v without quorum, want it to wait", err)
 	case <-time.After(3 * joinPause):
 	}
+
 	if !isMember(list[0].node.view().replica(list[0].dir.identity.Raft, placedGroup), was.dir.identity.Raft) {
 		t.Error("the old identity was removed from the Raft groups too early")
 	}
+
 	back, err := start(t, down.dir, down.address())
 	if err != nil {
 		t.Fatal(err)
@@ -91,6 +97,7 @@ func TestRejoinWaitsForQuorum(t *testing.T) {
 func TestRejoinWaitsForData(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	was := list[2]
 	was.stop()
 	for _, m := range list[:2] {
@@ -104,6 +111,7 @@ func TestRejoinWaitsForData(t *testing.T) {
 		}
 		return true
 	})
+
 	done := make(chan error, 1)
 	var again *member
 	address, seed := was.address(), list[0].address()
@@ -112,15 +120,18 @@ func TestRejoinWaitsForData(t *testing.T) {
 		again, err = rejoin(t, was.dir, address, seed)
 		done <- err
 	}()
+
 	until(t, "the node listens", func() bool { return isListening(address) })
 	select {
 	case err := <-done:
 		t.Fatalf("rejoin returned %v with no fully replicated peer, want it to wait", err)
 	case <-time.After(3 * joinPause):
 	}
+
 	if !isMember(list[0].node.view().replica(list[0].dir.identity.Raft, placedGroup), was.dir.identity.Raft) {
 		t.Error("the old identity was removed from the Raft groups too early")
 	}
+
 	list[1].dir.lacks.Store(false)
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -153,6 +164,7 @@ func TestRejoinDuplicateNode(t *testing.T) {
 func TestRejoinAnotherCluster(t *testing.T) {
 	list := startThreeNodes(t)
 	d := newDir("4")
+
 	d.former = &Former{Raft: "4", Incarnation: "x", Cluster: "another"}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -170,6 +182,7 @@ func TestRejoinAnotherCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
+
 	until(t, "the leader rejects the join", func() bool {
 		_, err = n.askToJoin(t.Context(), []string{list[0].address()})
 		r, ok := errors.AsType[*Refusal](err)

@@ -26,9 +26,11 @@ func TestTunnelReachesTheTarget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			from, to, _, via := startRelayedNodes(t, change)
 			path, err := from.dialRelayed(t.Context(), "2", via)
+
 			if err != nil || path.who != to.Self() {
 				t.Fatalf("dial through node 3 reached %+v with error %v, want node 2", path.who, err)
 			}
+
 			_ = path.conn.Close()
 			if got := to.peers.get("1").id; got != from.Self() {
 				t.Errorf("node 2 saw the caller %+v, want node 1", got)
@@ -53,6 +55,7 @@ func TestTunnelAuthenticatesBothEnds(t *testing.T) {
 		}
 		return err
 	}
+
 	if dial("2", nil) == nil {
 		t.Error("node 2 accepted a hello without TLS inside a tunnel")
 	}

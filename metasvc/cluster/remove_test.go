@@ -38,15 +38,18 @@ func TestRemoveWithSplitLeadership(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "two voters", func() bool { return votes(a, b) })
 	lead(t, a, b, func(m *member) *raftgroup.Group { return m.dataGroup })
 	lead(t, b, a, catalogOf)
 	if err := b.remove("1", false); err != nil {
 		t.Fatal(err)
 	}
+
 	if r := <-a.refused; r.Code != transport.CodeRemoved {
 		t.Errorf("refusal = %+v, want CodeRemoved", r)
 	}
+
 	a.stop()
 	until(t, "one voter", func() bool { return votes(b) })
 	propose(t, b)
@@ -63,18 +66,21 @@ func TestRemoveLastPeer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "two voters", func() bool { return votes(a, b) })
 	until(t, "the peer is in the peer cache", func() bool { return len(Others(a.dir.disk, "")) == 1 })
 	if err := a.remove("2", false); err != nil {
 		t.Fatal(err)
 	}
 	b.stop()
+
 	until(t, "the peer cache is empty", func() bool { return len(Others(a.dir.disk, "")) == 0 })
 	a.stop()
 	again, err := start(t, a.dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "one voter", func() bool { return votes(again) })
 	propose(t, again)
 }
@@ -84,6 +90,7 @@ func TestRemoveLastPeer(t *testing.T) {
 func TestRemoveWithoutQuorum(t *testing.T) {
 	slowtest.Skip(t)
 	all := startThreeNodes(t)
+
 	for _, m := range all[1:] {
 		m.stop()
 	}
@@ -91,6 +98,7 @@ func TestRemoveWithoutQuorum(t *testing.T) {
 		return all[0].node.fresh(all[1].node.Self().Raft) == nil && all[0].node.fresh(all[2].node.Self().Raft) == nil
 	})
 	until(t, "the node is not the leader", func() bool { leads, _ := all[0].catalog.Raft().Leader(); return !leads })
+
 	begin := time.Now()
 	err := all[0].remove("2", true)
 	if kernel.CodeOf(err) != kernel.CodeUnavailable ||
@@ -111,6 +119,7 @@ func TestRemoveFailedNodeOfTwo(t *testing.T) {
 	all := startThreeNodes(t)
 	until(t, "node 3 is removed", func() bool { return all[0].remove("3", false) == nil })
 	until(t, "two voters", func() bool { return votes(all[0], all[1]) })
+
 	lead(t, all[0], all[1], catalogOf) // a request to a leader that has failed has an unknown outcome
 	all[1].stop()
 	err := all[0].remove("2", true)
@@ -129,12 +138,14 @@ func TestCancelRemoval(t *testing.T) {
 	slowtest.Skip(t)
 	all := startThreeNodes(t)
 	incomplete := newDir("4")
+
 	incomplete.lacks.Store(true) // it cannot be promoted
 	fourth, err := start(t, incomplete, "", all[0].address())
 	if err != nil {
 		t.Fatal(err)
 	}
 	until(t, "node 4 has joined", fourth.node.joinDone)
+
 	ended := make(chan error, 1)
 	go func() { ended <- all[1].remove("3", false) }()
 	until(t, "the status shows the removal waiting for the replacement", func() bool {
@@ -145,12 +156,14 @@ func TestCancelRemoval(t *testing.T) {
 	if err := all[0].node.Undrain(t.Context(), "3"); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("Undrain during the removal: got %v, want CodePrecondition", err)
 	}
+
 	if err := all[0].node.CancelRemoval(t.Context(), "3"); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "was canceled") {
 		t.Errorf("Remove: got %v, want an error that says it was canceled", err)
 	}
+
 	incomplete.lacks.Store(false)
 	until(t, "the data group has settled, and node 3 votes in the catalog", func() bool {
 		s := all[0].node.Status()
@@ -158,6 +171,7 @@ func TestCancelRemoval(t *testing.T) {
 		return len(g.Learners) == 0 && len(g.Voters) == 3 && len(s.Nodes) == 4 &&
 			s.Nodes[2].Removal == nil && slices.Contains(s.Groups[0].Voters, "3")
 	})
+
 	if err := all[2].node.Refused(); err != nil {
 		t.Errorf("node 3 was refused after the cancellation: %v", err)
 	}

@@ -28,9 +28,11 @@ func TestDelayedStatusIsNotRollback(t *testing.T) {
 	if err := n.recordInfo(who, info, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
+
 	if !n.peers.get("2-a").checked {
 		t.Fatal("the peer was not checked for rollback")
 	}
+
 	n.rollback.Acknowledged(1, "2-a", 5, 11, true)
 	if err := n.recordInfo(who, info, time.Time{}); err != nil {
 		t.Errorf("a delayed status was treated as a rollback: %v", err)
@@ -73,6 +75,7 @@ func TestHeartbeatDoesNotRaiseTermWatermark(t *testing.T) {
 	if w := d.of[key]; w.term != 4 {
 		t.Errorf("recorded term = %d, want 4", w.term)
 	}
+
 	d.Acknowledged(1, "2-a", 5, 11, true)
 	d.Voted(1, "2-a", 6)
 	if w := d.of[key]; w.term != 6 || w.index != 11 {
@@ -86,6 +89,7 @@ func TestRolledBackFollower(t *testing.T) {
 	list := startThreeNodes(t)
 	propose(t, list...)
 	until(t, "all nodes apply the entry", func() bool { return list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1 })
+
 	for i, m := range list { // use the first follower
 		leads, _ := m.dataGroup.Leader()
 		if leads {
@@ -95,6 +99,7 @@ func TestRolledBackFollower(t *testing.T) {
 		for range 5 {
 			propose(t, list...)
 		}
+
 		until(t, "the follower applies all entries", func() bool { return m.fsm.applied() >= 6 })
 		m.stop()
 		wantRollbackRefusal(t, old, "", list[(i+1)%3].address())
@@ -114,6 +119,7 @@ func TestRefusalIsNotSentBack(t *testing.T) {
 		t.Errorf("answer to the healthy node: got %v, want an error that it retries", err)
 	}
 	until(t, "the rolled-back node learns of its refusal", func() bool { return old.Refused() != nil })
+
 	if err := healthy.Refused(); err != nil {
 		t.Errorf("refusal of the healthy node: got %v, want none", err)
 	}
@@ -143,6 +149,7 @@ func TestRolledBackLeader(t *testing.T) {
 			return m == lead || m.fsm.applied() >= all && m.dataGroup.CommitIndex() >= index &&
 				m.node.rollback.of[watermarkKey{placedGroup, 0, lead.dir.identity.Raft}].floor >= applied
 		}
+
 		for placedLeader(list) == lead && lead.dataGroup.Term() == term {
 			if known(list[0]) && known(list[1]) && known(list[2]) {
 				return true
@@ -151,12 +158,14 @@ func TestRolledBackLeader(t *testing.T) {
 		}
 		return false
 	})
+
 	var seeds []string
 	for _, m := range list {
 		if m != lead {
 			seeds = append(seeds, m.address())
 		}
 	}
+
 	lead.stop()
 	wantRollbackRefusal(t, old, "", seeds...)
 }
@@ -165,6 +174,7 @@ func TestRolledBackLeader(t *testing.T) {
 func TestUnsyncedEntryOfLeaderIsNotRollback(t *testing.T) {
 	slowtest.Skip(t)
 	list := startThreeNodes(t)
+
 	propose(t, list...)
 	var lead *member
 	until(t, "a leader", func() bool {
@@ -181,6 +191,7 @@ func TestUnsyncedEntryOfLeaderIsNotRollback(t *testing.T) {
 			<-powerOff
 		},
 	})
+
 	index := lead.dataGroup.LastIndex() + 1
 	lead.dataGroup.Propose([]byte("unsynced"), func(error) {})
 	for _, m := range followers {
@@ -198,6 +209,7 @@ func TestUnsyncedEntryOfLeaderIsNotRollback(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the former leader is refused: %v", err)
 	}
+
 	until(t, "the former leader catches up", func() bool {
 		if len(back.refused) > 0 {
 			t.Fatalf("the former leader is refused: %v", <-back.refused)
@@ -230,6 +242,7 @@ func TestRollbackDetectedAfterFullRestart(t *testing.T) {
 	list := startThreeNodes(t)
 	propose(t, list...)
 	until(t, "all nodes apply the entry", func() bool { return list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1 })
+
 	old := list[2].dir.copied()
 	for range 5 {
 		propose(t, list...)
@@ -245,11 +258,13 @@ func TestRollbackDetectedAfterFullRestart(t *testing.T) {
 			})
 		}
 	}
+
 	var addresses []string
 	for _, m := range list {
 		addresses = append(addresses, m.address())
 		m.stop()
 	}
+
 	for i := range 2 {
 		if _, err := start(t, list[i].dir, addresses[i], addresses...); err != nil {
 			t.Fatal(err)
@@ -263,6 +278,7 @@ func TestRollbackDetectedAfterFullRestart(t *testing.T) {
 func wantRollbackRefusal(t *testing.T, old *dir, listen string, seeds ...string) {
 	t.Helper()
 	back, err := start(t, old, listen, seeds...)
+
 	if err == nil {
 		select {
 		case err = <-back.refused:

@@ -52,6 +52,7 @@ func TestFetchSegmentFromPeers(t *testing.T) {
 		b, err := io.ReadAll(r)
 		return b, errors.Join(err, r.Close())
 	}
+
 	for range 4 {
 		for _, from := range []int64{0, 300_001, int64(len(content))} {
 			if b, err := get(1, from); err != nil || !bytes.Equal(b, content[from:]) {
@@ -59,18 +60,21 @@ func TestFetchSegmentFromPeers(t *testing.T) {
 			}
 		}
 	}
+
 	for range 4 {
 		if _, err := get(2, 0); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = get(3, 0) // a request for another segment must not take the turn of the second peer
 	}
+
 	if opened[1].Load() != 14 || opened[2].Load() != 2 {
 		t.Fatalf("peers served %d and %d requests, want 14 and 2", opened[1].Load(), opened[2].Load())
 	}
 	if _, err := get(3, 0); !errors.Is(err, ErrNoSegment) || !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("segment missing on all peers: got %v, want ErrNoSegment and ErrNotExist", err)
 	}
+
 	list[2].stop()
 	if _, err := get(3, 0); !errors.Is(err, ErrNoSegment) || errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("segment missing with one peer down: got %v, want ErrNoSegment without ErrNotExist", err)
@@ -140,12 +144,14 @@ func TestStalledSegmentStreamsTimeOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range maxSegmentStreams {
 		if _, err := clusterpb.NewNodeClient(k.conn).Segment(t.Context(),
 			&clusterpb.SegmentRequest{Group: placedGroup, Id: 7}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for range maxSegmentStreams {
 		<-closed
 	}

@@ -36,6 +36,7 @@ func TestUserTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if d := userTimeoutOf(t, c); d != userTimeout {
 		t.Errorf("TCP user timeout of a cluster connection = %v, want %v", d, userTimeout)
 	}

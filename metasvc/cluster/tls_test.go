@@ -44,6 +44,7 @@ func newAuthority(t *testing.T) *testAuthority {
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageCertSign,
 	}, a.key)
+
 	a.write("ca.pem", "CERTIFICATE", der)
 	a.cert, _ = x509.ParseCertificate(der)
 	return a
@@ -88,6 +89,7 @@ func (a *testAuthority) node(id string) *TLS {
 		DNSNames:    []string{CertificateName(id)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, key)
+
 	raw, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		a.t.Fatal(err)
@@ -107,6 +109,7 @@ func (a *testAuthority) change(c *Config) { c.TLS = a.node(c.Identity.Node) }
 func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	a := startNode(t, "1", ours.change)
+
 	reach := func(from, to *Manager) error {
 		c, _, err := from.mux.Dial(t.Context(), to.Self().Address, transport.Hello{
 			Kind: transport.KindBroker,
@@ -117,6 +120,7 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 		}
 		return err
 	}
+
 	if err := reach(startNode(t, "2", ours.change), a); err != nil {
 		t.Fatal(err)
 	}
@@ -126,6 +130,7 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 			t.Errorf("peer certificate (%s): connection succeeded, want it rejected", name)
 		}
 	}
+
 	if err := reach(plain, a); err == nil ||
 		!strings.Contains(err.Error(), a.Self().Address+": connection closed without an answer; the peer may require TLS") {
 		t.Errorf("plaintext dial to a TLS node: got %v, want a hint that the peer uses TLS", err)
@@ -133,6 +138,7 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 	if err := reach(foreign, a); err == nil || !strings.Contains(err.Error(), "TLS with "+a.Self().Address) {
 		t.Errorf("dial with a certificate from another CA: got %v, want a TLS error", err)
 	}
+
 	// The impostor has the certificate of node 3 but claims to be node 2.
 	impostor := startNode(t, "3", ours.change)
 	impostor.updateSelf(func(i *Identity) { i.Node = "2" })
@@ -141,9 +147,11 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 			t.Errorf("connection with an impostor: got %v, want CodeCertificate", err)
 		}
 	}
+
 	if err := theirs.node("2").Check("3"); err == nil {
 		t.Error("Check accepted another node's certificate")
 	}
+
 	mixed := ours.node("2")
 	mixed.CA = filepath.Join(theirs.dir, "ca.pem")
 	if err := mixed.Check("2"); err == nil {
@@ -159,6 +167,7 @@ func TestCertificateReload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	old, _ := k.current()
 	ours.node("1")
 	k.read = time.Time{}
@@ -166,6 +175,7 @@ func TestCertificateReload(t *testing.T) {
 	if renewed == old {
 		t.Error("the renewed certificate was not loaded")
 	}
+
 	ours.write("1.pem", "CERTIFICATE", ours.cert.Raw)
 	k.read = time.Time{}
 	if now, _ := k.current(); now != renewed {
@@ -181,6 +191,7 @@ func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var log bytes.Buffer
 	k.log = zerolog.New(&log)
 	good, _ := k.current()
@@ -200,6 +211,7 @@ func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 			k.node = "2"
 		}
 		log.Reset()
+
 		if now, _ := k.current(); now != good {
 			t.Errorf("%s: the invalid certificate was loaded", name)
 		}
@@ -208,6 +220,7 @@ func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 		}
 		k.node = "1"
 	}
+
 	k.files, k.read = files, time.Time{}
 	ours.node("1")
 	if now, _ := k.current(); now == good {
@@ -228,9 +241,11 @@ func TestCertificateExpiryIsLogged(t *testing.T) {
 	k.log = zerolog.New(&log)
 	n := &Manager{keys: k}
 	until, ok := n.CertificateExpiry()
+
 	if left := time.Until(until); !ok || left > ours.life || left < ours.life-time.Minute {
 		t.Errorf("CertificateExpiry() = %v, %v; want the certificate's NotAfter, true", until, ok)
 	}
+
 	for _, tc := range []struct {
 		before time.Duration
 		text   string
@@ -256,6 +271,7 @@ func TestCertificateExpiryIsLogged(t *testing.T) {
 func TestHandshakeLimiter(t *testing.T) {
 	ours := newAuthority(t)
 	a, b := startNode(t, "1", ours.change), startNode(t, "2", ours.change)
+
 	for _, begin := range [][]byte{nil, {22}, {22, 3, 1, 1, 0, 1}, []byte("GET / HTTP/1.1\r\n\r\n")} {
 		c, err := net.Dial("tcp", b.Self().Address)
 		if err != nil {
@@ -266,6 +282,7 @@ func TestHandshakeLimiter(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	half, err := net.Dial("tcp", b.Self().Address)
 	if err != nil {
 		t.Fatal(err)
@@ -282,6 +299,7 @@ func TestHandshakeLimiter(t *testing.T) {
 			_ = c.Close()
 		})
 	}
+
 	stranger := tls.Client(half, &tls.Config{InsecureSkipVerify: true})
 	if err := stranger.Handshake(); err == nil { // TLS 1.3 reports the rejection on the first read
 		_, err = stranger.Read(make([]byte, 1))
@@ -289,6 +307,7 @@ func TestHandshakeLimiter(t *testing.T) {
 			t.Error("a client without a certificate was accepted")
 		}
 	}
+
 	work.Wait()
 	for name, slots := range map[string]handshakeLimiter{
 		"the dialing node":   a.keys.outgoing,
@@ -309,9 +328,11 @@ func TestHandshakeReleasesSlotOnClose(t *testing.T) {
 	c.release()
 	c.release()
 	c.acquire()
+
 	if err := c.Close(); err != nil || len(slots) != 0 {
 		t.Errorf("Close() = %v with %d slots held, want nil and 0", err, len(slots))
 	}
+
 	c.acquire() // as if it had been waiting for a slot during Close
 	if len(slots) != 0 {
 		t.Error("a slot is held after Close")

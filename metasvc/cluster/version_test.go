@@ -42,6 +42,7 @@ func TestPeerOutsideTheClusterVersionIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wantRefused := func(what string, err error) {
 		t.Helper()
 		if !Final(err) || !strings.Contains(err.Error(),
@@ -49,11 +50,13 @@ func TestPeerOutsideTheClusterVersionIsRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want a final refusal that says what to install", what, err)
 		}
 	}
+
 	first.node.updateSelf(func(id *Identity) { id.Versions = transport.Versions{Min: 1, Max: 90, Current: 90, Release: "9.0.0"} })
 	wantRefused("running member", <-second.refused)
 	second.stop()
 	_, err = start(t, second.dir, "", first.address())
 	wantRefused("restarted member", err)
+
 	_, err = start(t, newDir("3"), "", first.address())
 	wantRefused("new node", err)
 	if err := first.node.Refused(); err != nil {

@@ -31,6 +31,7 @@ func convergeVoters(t *testing.T, w *wanted, have []raftgroup.Server) []raftgrou
 		c.server.Learner = c.server.Learner || c.act == demote
 		have = append(have, c.server)
 	}
+
 	t.Fatalf("the voters do not converge: %v", have)
 	return nil
 }
@@ -51,12 +52,14 @@ func TestCatalogSurvivesTheLossOfAZoneInAnyJoinOrder(t *testing.T) {
 					return string(zones[i])
 				},
 			}
+
 			have := []raftgroup.Server{{ID: "0"}}
 			for i := range zones {
 				w.members = append(w.members, raftgroup.Server{ID: fmt.Sprint(i)})
 				w.maxVoters = w.catalogVoterCount()
 				have = convergeVoters(t, &w, have)
 			}
+
 			voters := slices.DeleteFunc(have, func(s raftgroup.Server) bool { return s.Learner })
 			for _, s := range voters {
 				if inZone := 1 + w.votersBeside(s.ID, voters); len(voters) != w.maxVoters || 2*inZone >= len(voters) {

@@ -16,6 +16,7 @@ func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
 		process := slow.Process()
 		slow.slow.Store(true)
 		wait.For(c.t, "the slow node has no lease", func() bool { return !slow.HasLease() })
+
 		c.pass(DefaultLease)
 		for range 5 { // longer than the node timeout
 			slow.stopReplication()
@@ -24,6 +25,7 @@ func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
 			if err != nil || time.Since(begun) > DefaultLease/10 {
 				t.Fatalf("change on a healthy node: got %v after %v, want no wait for the slow node", err, time.Since(begun))
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), 6*DefaultLease)
 			err = slow.AwaitLease(ctx)
 			cancel()
@@ -33,15 +35,18 @@ func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
 			if err == nil {
 				t.Fatal("AwaitLease returned on a node that lacks a complete change")
 			}
+
 			slow.rejoin()
 			if !slow.AwaitRenewal(nil) || slow.State().Revision() < res.Revision {
 				t.Fatalf("revision after AwaitRenewal: got %d, want %d", slow.State().Revision(), res.Revision)
 			}
 			c.pass(DefaultLease / 4)
 		}
+
 		if slow.Process() != process {
 			t.Errorf("process of the slow node: got %d, want it to stay %d", slow.Process(), process)
 		}
+
 		slow.slow.Store(false)
 		wait.For(c.t, "the node has a lease again", slow.HasLease)
 	})
@@ -99,6 +104,7 @@ func TestSlowNodeWhoseDiskHangsIsEnded(t *testing.T) {
 		process := others[0].Process()
 		others[0].slow.Store(true)
 		wait.For(c.t, "the slow node has no lease", func() bool { return !others[0].HasLease() })
+
 		others[0].stopReplication()
 		if _, err := leader.Do(t.Context(), catalog.TakeProducers{Count: 1}); err != nil {
 			t.Fatal(err)

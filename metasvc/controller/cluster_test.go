@@ -71,14 +71,17 @@ func newCluster(t *testing.T, size int) *testCluster {
 		n.router = rpc.NewRouter(n.id, n)
 		c.nodes, servers = append(c.nodes, n), append(servers, raftgroup.Server{ID: n.id, Address: n.id})
 	}
+
 	for _, n := range c.nodes {
 		n.rejoin()
 		n.openCatalog(servers)
 	}
+
 	for _, n := range c.nodes {
 		n.start()
 		t.Cleanup(func() { _ = n.Close(context.Background()) }) // it fails without a quorum
 	}
+
 	for _, n := range c.nodes {
 		wait.For(c.t, n.id+" has a lease", n.HasLease)
 	}
@@ -229,6 +232,7 @@ type testConn struct {
 func (c testConn) Invoke(ctx context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	ctx = grpc.NewContextWithServerTransportStream(metadata.NewIncomingContext(ctx, md), testMethod{name: method})
+
 	err := c.to.router.Handle(nil, testStream{ctx: ctx, req: req.(proto.Message), reply: reply.(proto.Message)})
 	if c.delay > 0 {
 		select {
@@ -237,6 +241,7 @@ func (c testConn) Invoke(ctx context.Context, method string, req, reply any, _ .
 			return status.FromContextError(ctx.Err()).Err()
 		}
 	}
+
 	c.to.cluster.mu.Lock()
 	after := c.to.cluster.afterCommit
 	c.to.cluster.mu.Unlock()

@@ -66,6 +66,7 @@ func TestUpdateSeesChangeThatIsBeingApplied(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		n.onNextApply.Store(&react)
 		n.update(t, increment("k"))
 		if got := <-seen; got != 1 {
@@ -83,6 +84,7 @@ func TestConflictingUpdatesAreSerialized(t *testing.T) {
 			wg.Go(func() { c.checkFresh(c.nodes[i%3].update(t, increment("k"))) })
 		}
 		wg.Wait()
+
 		if got := counter(c.nodes[0].State(), "k"); got != 60 {
 			t.Errorf("counter after 60 increments = %d", got)
 		}
@@ -173,6 +175,7 @@ func TestCommandIsAppliedOnceAfterLostResponse(t *testing.T) {
 					}
 					return first
 				})
+
 				for _, want := range []int64{0, 10} {
 					if res, err := others[0].Do(t.Context(), catalog.TakeProducers{Count: 10}); err != nil ||
 						res.Producers != want {
@@ -204,10 +207,12 @@ func TestLeaseImpliesFreshCatalog(t *testing.T) {
 					c.checkFresh(revision)
 					return t.Failed() || time.Since(start) > DefaultLease+2*time.Second
 				})
+
 				ids, err := leader.Lagging(t.Context(), revision)
 				if want := []kernel.ProcessID{others[0].Process()}; err != nil || !slices.Equal(ids, want) {
 					t.Errorf("Lagging = %v, %v; want %v", ids, err, want)
 				}
+
 				others[0].rejoin()
 				if err := others[0].AwaitLease(t.Context()); err != nil {
 					t.Fatal(err)
@@ -246,9 +251,11 @@ func TestFencedProcessDelaysNoChange(t *testing.T) {
 		c.pass((leasesUntilFence + 1) * DefaultLease)
 		start := time.Now()
 		leader.update(t, increment("k"))
+
 		if took, fenced := time.Since(start), leader.State().ProcessFenced(id); !fenced || took > DefaultLease/10 {
 			t.Errorf("fenced = %v and the update took %v, want true and no wait", fenced, took)
 		}
+
 		n.rejoin()
 		if !n.AwaitRenewal(nil) || unavailable.Load() || n.Process() != id || leader.State().ProcessFenced(id) {
 			t.Errorf("after a lapse of %v: lease = %v, was unavailable = %v, process = %d; want true, false and %d",
@@ -269,9 +276,11 @@ func TestFoundObjectDoesNotWaitForLaterChanges(t *testing.T) {
 		}
 		start := time.Now()
 		n.update(t, func(tx *Tx) error { tx.Found(complete); return nil })
+
 		if took := time.Since(start); took > 0 {
 			t.Errorf("finding the effect of a complete change took %v, want no wait", took)
 		}
+
 		n.update(t, func(tx *Tx) error { tx.Found(pending.Revision); return nil })
 		c.checkFresh(pending.Revision)
 	})
@@ -289,12 +298,14 @@ func TestLeaseImpliesFreshCatalogWhileHeartbeatsDiffer(t *testing.T) {
 				}); err != nil {
 					t.Fatal(err)
 				}
+
 				n := others[0]
 				if err := n.Close(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				n.ownLease = LeaseFor(slow)
 				n.start()
+
 				wait.For(c.t, "the restarted node has a lease", n.HasLease)
 				n.isolate()
 				c.checkFresh(leader.update(t, increment("k")))
@@ -311,10 +322,12 @@ func TestLostProcessIsEnded(t *testing.T) {
 		n.OnProcess(func(ctx context.Context, _ kernel.ProcessID) { contexts = append(contexts, ctx) })
 		n.isolate()
 		start := time.Now()
+
 		wait.For(c.t, "the process has ended", func() bool { return leader.State().ProcessEnded(old) })
 		if took := time.Since(start); took < 9*time.Second || took > 11*time.Second {
 			t.Errorf("the process was ended after %v, want 10s", took)
 		}
+
 		n.rejoin()
 		wait.For(c.t, "the node has a lease again", n.HasLease)
 		if id := n.Process(); id <= old || n.endedAs.Load() != uint32(id) {
@@ -335,6 +348,7 @@ func TestProcessWithClosedPortIsEndedEarly(t *testing.T) {
 		if leader.State().LeaseLost(id) {
 			t.Fatal("a process that renews has lost its lease because its port is closed")
 		}
+
 		n.isolate()
 		start := time.Now()
 		wait.For(c.t, "the process has ended", func() bool { return leader.State().ProcessEnded(id) })
@@ -356,6 +370,7 @@ func TestNewControllerProbesAtOnce(t *testing.T) {
 			second, _ := others[1].cfg.Catalog.Leadership()
 			return first.Leader || second.Leader
 		})
+
 		elected := time.Now()
 		wait.For(c.t, "the former one is fenced", func() bool {
 			return others[0].State().ProcessFenced(id) || others[1].State().ProcessFenced(id)
@@ -375,6 +390,7 @@ func TestNodeTimeoutIsASetting(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		id := others[0].Process()
 		others[0].isolate()
 		start := time.Now()
@@ -412,6 +428,7 @@ func TestCloseEndsProcessAtOnce(t *testing.T) {
 		}
 		others[0].isolate()
 		leader.update(t, increment("k"))
+
 		if took := time.Since(start); took > time.Second || others[0].HasLease() {
 			t.Errorf("after Close: an update took %v and HasLease = %v, want no wait and false", took, others[0].HasLease())
 		}
@@ -437,6 +454,7 @@ func TestForgottenLocksConflict(t *testing.T) {
 	if n := len(h.current) + len(h.previous); n > 2*historySize {
 		t.Errorf("the history holds %d keys, want at most %d", n, 2*historySize)
 	}
+
 	for key := uint64(1); key <= 3*historySize; key++ {
 		if !h.conflicts(lockSet{key: false}, key-1) {
 			t.Fatalf("no conflict with the lock at revision %d", key)

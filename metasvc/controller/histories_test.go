@@ -49,6 +49,7 @@ func (h *leaseHistory) check() {
 	complete := h.complete
 	h.mu.Unlock()
 	h.checkFresh(complete)
+
 	for _, n := range h.nodes {
 		// A fence that the process has applied is complete at the latest with the next change.
 		state := n.State()
@@ -92,18 +93,21 @@ func (h *leaseHistory) round() {
 			others[2].stopReplication()
 		}
 	}
+
 	switch h.rand.IntN(4) {
 	case 0:
 		victim.isolate()
 	case 1, 2:
 		victim.stopReplication()
 	}
+
 	h.run(h.upTo(DefaultLease), quiet, bystander)
 	h.run(h.upTo(4*DefaultLease), 200*time.Millisecond, bystander)
 	for _, n := range h.nodes {
 		n.rejoin()
 		h.setLink(victim, n, linkFault{})
 	}
+
 	h.run(DefaultLease, 500*time.Millisecond, victim)
 	wait.For(h.t, "all nodes have a lease", func() bool {
 		h.check()
@@ -127,6 +131,7 @@ func TestLeaseHistories(t *testing.T) {
 			count = 2
 		}
 	}
+
 	for seed := first; seed < first+count && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			withCluster(t, 3+2*int(seed%2), func(t *testing.T, c *testCluster) {

@@ -90,6 +90,7 @@ func (p *Planner) rest(t *testing.T) (changes []Change) {
 		}
 		return n
 	}
+
 	before := countUnits()
 	for changed := false; len(changes) < 30*len(p.Nodes); {
 		if !changed || len(changes)%(1+len(p.Nodes)/4) == 0 { // Plan takes most of the time in a large cluster
@@ -103,6 +104,7 @@ func (p *Planner) rest(t *testing.T) (changes []Change) {
 			changed = false
 			continue
 		}
+
 		changed = true
 		if !ok {
 			if after := countUnits(); after != before {
@@ -110,15 +112,18 @@ func (p *Planner) rest(t *testing.T) (changes []Change) {
 			}
 			return changes
 		}
+
 		old := p.Groups[c.Group-1].Replicas
 		if added := slices.DeleteFunc(slices.Clone(c.Replicas), func(id string) bool {
 			return slices.Contains(old, id)
 		}); len(added) > 1 {
 			t.Fatalf("group %d moves from %v to %v, want one replica at a time", c.Group, old, c.Replicas)
 		}
+
 		p.Apply(c)
 		changes = append(changes, c)
 	}
+
 	t.Fatalf("%d nodes are not at rest after %d changes", len(p.Nodes), len(changes))
 	return nil
 }
@@ -166,11 +171,13 @@ func TestFilledNodeGrowsToThreeAndSixAndShrinks(t *testing.T) {
 		if changes := p.rest(t); changes != nil {
 			t.Fatalf("changes on a single node = %+v, want none", changes)
 		}
+
 		for _, n := range []int{3, 6} {
 			p.grow(n)
 			p.rest(t)
 			p.checkEven(t, 1.35)
 		}
+
 		p.remove(t, 3)
 		p.rest(t)
 		p.checkEven(t, 1.35)
@@ -185,6 +192,7 @@ func TestGrowthToThreeTakesTwoSplits(t *testing.T) {
 	if got := p.Imbalance(); !got.Any || got.Report != "node 1 leads 3.0 times the mean of queues" || got.Partitions == 0 {
 		t.Errorf("Imbalance() = %+v, want all, with a report of the queues", got)
 	}
+
 	changes := p.rest(t)
 	if splits, deletions := countKind(changes, kernel.RebalanceSplit), countKind(changes, kernel.RebalanceDelete); splits != 2 ||
 		deletions != 2 {
@@ -214,15 +222,18 @@ func TestTwoHundredNodesComeToRestBalancedOverZones(t *testing.T) {
 				changes := p.rest(t)
 				t.Logf("%d nodes: %d changes, %d of them splits; %d groups",
 					n, len(changes), countKind(changes, kernel.RebalanceSplit), p.sharedGroups())
+
 				p.checkEven(t, 1.5)
 				if groups := p.sharedGroups(); groups > GroupsPerNode*n {
 					t.Fatalf("%d nodes have %d groups, want at most %d each", n, groups, GroupsPerNode)
 				}
 			}
+
 			p.checkSpread(t, "at rest")
 			if changes := p.rest(t); changes != nil {
 				t.Errorf("changes after the cluster came to rest = %+v, want none", changes)
 			}
+
 			p.remove(t, last-5)
 			p.rest(t)
 			p.checkEven(t, 1.5)
@@ -237,6 +248,7 @@ func TestSmallVariationsAreNotReported(t *testing.T) {
 	p.grow(12)
 	p.rest(t)
 	rng := rand.New(rand.NewPCG(1, 0))
+
 	for _, g := range p.Groups {
 		g.Load = g.Load.Times(0.95 + 0.1*rng.Float64())
 	}
@@ -265,6 +277,7 @@ func TestHotQueueIsNotPassedAround(t *testing.T) {
 	hot[0].Load[kernel.LoadQueues] = 1
 	p.store(0, hot)
 	p.grow(3)
+
 	if changes := p.rest(t); changes != nil {
 		t.Errorf("changes for one queue = %+v, want none", changes)
 	}
@@ -280,9 +293,11 @@ func TestNewlySpreadTopicGetsDifferentLeaders(t *testing.T) {
 		}
 		spread := partitions(0, c.partitions)
 		p.store(0, spread)
+
 		if got := p.Imbalance(); got.Partitions == 0 {
 			t.Errorf("%+v: Imbalance() = %+v, want partitions", c, got)
 		}
+
 		p.rest(t)
 		for _, m := range p.up {
 			if n := m.spread[spread[0].Topic]; n > c.most {
@@ -311,9 +326,11 @@ func TestOnlyRepairGoesOnWhileBalancingIsStopped(t *testing.T) {
 				t.Errorf("%s: group %d moves to %v, want it to stay", name, g.ID, g.Replicas)
 			}
 		}
+
 		if changes := p.rest(t); changes != nil {
 			t.Errorf("%s: changes = %+v, want none", name, changes)
 		}
+
 		p.Nodes[0].State = Lost
 		p.converge(t)
 		if n := p.member("1").replicas; n != 0 {
@@ -357,6 +374,7 @@ func TestUnusedGroupsAreDeletedDownToOnePerNode(t *testing.T) {
 	p.Groups[7].Dedicated = true
 	p.remove(t, 3)
 	p.rest(t)
+
 	p.checkBalanced(t)
 	if n := p.sharedGroups(); n != 3 || !p.Groups[7].Deleted() {
 		t.Errorf("got %d groups and the dedicated group %+v, want 3 and that one deleted", n, p.Groups[7].DataGroup)

@@ -121,6 +121,7 @@ func (s *simulation) step() bool {
 		s.checkRoom(c.To, g.DiskBytes, fmt.Sprint("the move of group ", g.ID))
 		s.copied += g.DiskBytes
 	}
+
 	s.Apply(c)
 	return true
 }
@@ -180,6 +181,7 @@ func TestUnchangedClusterWithRoomCopiesNothingInTwoWeeks(t *testing.T) {
 			s.balance()
 			reported = reported || s.Imbalance().Report != ""
 		}
+
 		if s.copied != 0 || s.splits != 0 || !reported {
 			t.Errorf("seed %d: got %d bytes copied, %d splits, imbalance reported %v; want 0, 0, true",
 				seed, s.copied, s.splits, reported)

@@ -35,6 +35,7 @@ func TestNewQueuesArePlacedByLoad(t *testing.T) {
 			groups[i].Load[kernel.LoadQueues]++
 			got[i]++
 		}
+
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: queues per group = %v, want %v", name, got, c.want)
 		}

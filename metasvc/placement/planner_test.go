@@ -55,9 +55,11 @@ func (p *Planner) checkBalanced(t *testing.T) {
 			replicas, leaders = append(replicas, m.replicas), append(leaders, m.leaders+m.pinned)
 		}
 	}
+
 	if slices.Max(replicas)-slices.Min(replicas) > 1 || slices.Max(leaders)-slices.Min(leaders) > 1 {
 		t.Errorf("nodes have %v replicas and %v leaders, want a difference of at most one", replicas, leaders)
 	}
+
 	for _, g := range p.Groups {
 		if want := min(p.Factor, len(replicas)); !g.Deleted() && (len(g.Replicas) != want || !g.Ready) {
 			t.Errorf("group %+v, want it ready with %d replicas", g.DataGroup, want)
@@ -89,6 +91,7 @@ func TestPlanBalancesShrinkingCluster(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		p := newTestPlanner(0, 3)
+
 		p.grow(8)
 		p.converge(t)
 		for _, i := range rng.Perm(8)[:7] {
@@ -110,6 +113,7 @@ func TestPlanReplacesOnlyLostNodes(t *testing.T) {
 	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes without a spare node = %+v, want none", changed)
 	}
+
 	p.Nodes[2].State = Up
 	p.grow(4)
 	p.converge(t)
@@ -117,12 +121,14 @@ func TestPlanReplacesOnlyLostNodes(t *testing.T) {
 	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes for a node that is briefly down = %+v, want none", changed)
 	}
+
 	p.Nodes[2].State = Lost
 	p.converge(t)
 	if n := p.member("3").replicas; n != 0 {
 		t.Errorf("the lost node has %d replicas, want 0", n)
 	}
 	p.checkBalanced(t)
+
 	p.Nodes[2].State = Up
 	p.converge(t)
 	p.checkBalanced(t)
@@ -146,9 +152,11 @@ func TestPlanWaitsForVotersOfNewGroup(t *testing.T) {
 	p.grow(3)
 	p.Plan()
 	g := p.Groups[2]
+
 	if g.Bootstrap != "3" || g.Replicas[0] != "3" {
 		t.Errorf("new group = %+v, want the new node to bootstrap and lead it", g.DataGroup)
 	}
+
 	for _, voters := range [][]string{nil, {"3"}, {"3", "1"}, {"3", "1", "2"}} {
 		g.Voters = voters
 		p.Plan()
@@ -168,6 +176,7 @@ func TestPlanAbandonsGroupOfLostBootstrapNode(t *testing.T) {
 	p.converge(t)
 	p.Nodes[3].State = Up
 	p.converge(t)
+
 	if !p.Groups[3].Deleted() || len(p.Groups) != 5 {
 		t.Errorf("group 4 = %+v of %d groups, want it abandoned and replaced by group 5", p.Groups[3].DataGroup, len(p.Groups))
 	}
@@ -183,11 +192,13 @@ func TestPlanKeepsPinnedLeaders(t *testing.T) {
 	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes after pinning one group = %+v, want none", changed)
 	}
+
 	p.grow(9)
 	p.converge(t)
 	if g.Replicas[0] != "2" || !g.Pinned {
 		t.Errorf("after growth the pinned group is %+v, want node 2 first", g.DataGroup)
 	}
+
 	p.Nodes[1].State = Leaving
 	p.converge(t)
 	if g.Pinned {

@@ -36,6 +36,7 @@ func TestPlanSpreadsReplicasOverZonesInAnyJoinOrder(t *testing.T) {
 				p.Nodes[i].Zone = string(zone)
 				p.converge(t)
 			}
+
 			p.checkSpread(t, string(zones))
 			if layout == "aabbcc" || layout == "aaabbbccc" {
 				p.checkBalanced(t)
@@ -52,13 +53,16 @@ func TestPlanSpreadsReplicasAgainWhenAZoneReturns(t *testing.T) {
 		p.Nodes[i].Zone = string(zone)
 	}
 	p.converge(t)
+
 	p.checkSpread(t, "after the nodes got zones")
 	p.Nodes[0].State = Lost
 	p.converge(t)
 	p.checkSpread(t, "after the loss of a node")
+
 	p.Nodes[1].State = Lost
 	p.converge(t)
 	p.checkBalanced(t)
+
 	p.Nodes[0].State, p.Nodes[1].State = Up, Up
 	p.converge(t)
 	p.checkSpread(t, "after the zone returned")

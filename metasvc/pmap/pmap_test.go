@@ -18,6 +18,7 @@ func TestMap(t *testing.T) {
 			m    Map[int]
 			want map[string]int
 		}
+
 		now := snapshot{want: map[string]int{}}
 		history := []snapshot{now}
 		key := rapid.StringOfN(rapid.RuneFrom([]rune("ab\x00é")), 0, 4, -1)
@@ -37,9 +38,11 @@ func TestMap(t *testing.T) {
 				})
 				maps.DeleteFunc(next.want, func(o string, _ int) bool { return strings.HasPrefix(o, k) })
 			}
+
 			now = next
 			history = append(history, now)
 		}
+
 		prefix := key.Draw(t, "prefix")
 		for _, s := range history {
 			check(t, s.m, s.want, prefix)
@@ -51,6 +54,7 @@ func check(t *rapid.T, m Map[int], want map[string]int, prefix string) {
 	if m.Len() != len(want) {
 		t.Fatalf("length %d, want %d", m.Len(), len(want))
 	}
+
 	var keys, values []string
 	got := map[string]int{}
 	m.Walk("", func(k string, v int) bool {
@@ -58,13 +62,16 @@ func check(t *rapid.T, m Map[int], want map[string]int, prefix string) {
 		got[k] = v
 		return true
 	})
+
 	if !maps.Equal(got, want) || !slices.IsSorted(keys) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
+
 	m.Each(func(int) { values = append(values, "") })
 	if len(values) != len(want) {
 		t.Fatalf("Each made %d calls, want one per entry", len(values))
 	}
+
 	under := 0
 	for k, v := range want {
 		if g, ok := m.Get(k); !ok || g != v || !m.Has(k) {
@@ -74,6 +81,7 @@ func check(t *rapid.T, m Map[int], want map[string]int, prefix string) {
 			under++
 		}
 	}
+
 	n := 0
 	m.Walk(prefix, func(k string, _ int) bool { n++; return strings.HasPrefix(k, prefix) })
 	if n != under || m.HasPrefix(prefix) != (under > 0) {
@@ -97,6 +105,7 @@ func TestMapIsBalanced(t *testing.T) {
 			case "random":
 				rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 			}
+
 			var m Map[int]
 			for i, k := range keys {
 				m = m.Put(k, i)
@@ -105,6 +114,7 @@ func TestMapIsBalanced(t *testing.T) {
 			if order == "ascending" && leaves(m.tree.root) > len(keys)/(maxItems-1)+1 {
 				t.Errorf("got %d leaves for %d ascending keys, want densely packed leaves", leaves(m.tree.root), len(keys))
 			}
+
 			full := m
 			rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 			for n, k := range keys {
@@ -116,6 +126,7 @@ func TestMapIsBalanced(t *testing.T) {
 					checkInvariants(t, m, len(keys)-n-1)
 				}
 			}
+
 			checkInvariants(t, full, len(keys))
 			if m.tree.root != nil || m.Len() != 0 {
 				t.Fatalf("Len() = %d after deleting all keys, want 0 and a nil root", m.Len())
@@ -135,9 +146,11 @@ func checkInvariants(t *testing.T, m Map[int], want int) {
 		last, n = k, n+1
 		return true
 	})
+
 	if n != want || m.Len() != want {
 		t.Fatalf("%d entries, Len %d, want %d", n, m.Len(), want)
 	}
+
 	depths := make(map[int]bool)
 	shape(t, m.tree.root, 0, depths)
 	if len(depths) > 1 {
@@ -152,6 +165,7 @@ func shape(t *testing.T, n *node, depth int, depths map[int]bool) {
 	if len(n.items) == 0 || len(n.items) > maxItems || n.children != nil && len(n.children) != len(n.items)+1 {
 		t.Fatalf("invalid node with %d items and %d children", len(n.items), len(n.children))
 	}
+
 	if n.children == nil {
 		depths[depth] = true
 	}
@@ -174,6 +188,7 @@ func leaves(n *node) int {
 func BenchmarkPut(b *testing.B) {
 	keys := make([]string, 100_000)
 	rng := rand.New(rand.NewPCG(1, 2))
+
 	for i := range keys {
 		keys[i] = fmt.Sprintf("%016x", rng.Uint64())
 	}
@@ -190,11 +205,13 @@ func BenchmarkPut(b *testing.B) {
 func BenchmarkGet(b *testing.B) {
 	keys := make([]string, 100_000)
 	rng := rand.New(rand.NewPCG(1, 2))
+
 	var m Map[*int]
 	for i := range keys {
 		keys[i] = fmt.Sprintf("%016x", rng.Uint64())
 		m = m.Put(keys[i], nil)
 	}
+
 	b.ReportAllocs()
 	b.ResetTimer()
 	for i := range b.N {

@@ -120,6 +120,7 @@ func TestCallLeavesPausedLeader(t *testing.T) {
 			<-ctx.Done()
 			return nil
 		})
+
 		if !once {
 			if err := c.call(t.Context(), group); err != nil || repeats.Load() != 1 {
 				t.Errorf("got error %v and %d calls at the next leader, want none and 1", err, repeats.Load())
@@ -139,10 +140,12 @@ func TestCallWithoutLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	end()
+
 	if err := c.routers["a"].At(group).(conn).attempt(t.Context(), grpc_health_v1.Health_Check_FullMethodName,
 		&grpc_health_v1.HealthCheckRequest{}, &grpc_health_v1.HealthCheckResponse{}, nil); err != ErrNotLeader {
 		t.Errorf("call after the term has ended: got %v, want %v", err, ErrNotLeader)
 	}
+
 	c.lead(term, "", nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()

@@ -76,6 +76,7 @@ func TestTimeoutSparesAResponseThatIsArriving(t *testing.T) {
 			}
 			return stream.SendMsg(wrapperspb.String(large))
 		}))
+
 		go func() { _ = server.Serve(listener) }()
 		defer server.Stop()
 
@@ -83,6 +84,7 @@ func TestTimeoutSparesAResponseThatIsArriving(t *testing.T) {
 			c, err := listener.Dial()
 			return narrowConn{c}, err
 		}
+
 		conn, err := grpc.NewClient("passthrough:///b",
 			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(dial))
 		if err != nil {

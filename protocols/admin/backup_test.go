@@ -22,6 +22,7 @@ func (f *fakeCluster) Backup(ctx context.Context, request backup.Request) (backu
 func TestBackupResource(t *testing.T) {
 	f := &fakeCluster{}
 	node := startWithoutQuorum(t, f)
+
 	for _, tt := range []struct {
 		user, method, body string
 		status             int
@@ -40,6 +41,7 @@ func TestBackupResource(t *testing.T) {
 			t.Errorf("%s %q as %q: got %d %s, want %d with %q", tt.method, tt.body, tt.user, status, b, tt.status, tt.wantBody)
 		}
 	}
+
 	if f.backup.Dir != "/b" || f.backup.Rate != 5 {
 		t.Errorf("backup request: got %+v, want directory /b and rate 5", f.backup)
 	}

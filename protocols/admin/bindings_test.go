@@ -21,6 +21,7 @@ func TestPropertiesKey(t *testing.T) {
 		}
 		seen[key] = fmt.Sprint(c)
 	}
+
 	// The expected values are from RabbitMQ 3.10.8.
 	for key, want := range map[string]string{
 		"":      "~",
@@ -35,6 +36,7 @@ func TestPropertiesKey(t *testing.T) {
 			t.Errorf("%q is %s, want %s", key, got, want)
 		}
 	}
+
 	for given, want := range map[string]string{
 		"a.#":   "a.%23",
 		"a.%23": "a.%23",
@@ -47,6 +49,7 @@ func TestPropertiesKey(t *testing.T) {
 			t.Errorf("%s does not match %s", given, want)
 		}
 	}
+
 	if matchesPropertiesKey("a~b", "a%7Eb") || matchesPropertiesKey("a b+c", "a+b%2Bc") || matchesPropertiesKey("", "~") {
 		t.Error("a key matched another binding")
 	}

@@ -31,6 +31,7 @@ func FuzzPolicy(f *testing.F) {
 			t.Fatalf("%s cannot be read: %v", once, err)
 		}
 		twice, err := json.Marshal(again)
+
 		if err != nil || string(once) != string(twice) {
 			t.Fatalf("%s, then %s, %v", once, twice, err)
 		}

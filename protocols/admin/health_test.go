@@ -19,6 +19,7 @@ func startWithPeers(t *testing.T, f *fakeCluster) *testNode {
 func TestLocalAndClusterAlarmChecks(t *testing.T) {
 	here := &fakeCluster{}
 	n := startWithPeers(t, here)
+
 	check := func(path string, status int, want ...string) {
 		t.Helper()
 		got, body := get(t, n.url, "/api/health/checks/"+path)
@@ -27,13 +28,16 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 				t.Errorf("%s: %s, want %s", path, body, part)
 			}
 		}
+
 		if got != status {
 			t.Errorf("%s: %d, want %d: %s", path, got, status, body)
 		}
 	}
+
 	check("local-alarms", http.StatusOK, `"ok"`)
 	here.alarms.LowDisk = alarm.State{On: true, Reason: "0 MiB are free"}
 	check("local-alarms", http.StatusServiceUnavailable, localAlarms, `"trivium@1"`, `"0 MiB are free"`)
+
 	here.alarms.LowDisk.On = false
 	n.setReady(errors.New("no leader"))
 	check("local-alarms", http.StatusServiceUnavailable, "no leader")
@@ -48,6 +52,7 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 	if _, body := get(t, n.url, "/api/nodes/trivium@1"); !strings.Contains(body, `"disk_free_alarm":false`) {
 		t.Errorf("wrong disk_free_alarm in %s", body)
 	}
+
 	here.nodes[1].Low = false
 	check("alarms", http.StatusOK)
 	here.alarms.Replicas = alarm.State{On: true}
@@ -76,6 +81,7 @@ func TestNodesListsAllMembers(t *testing.T) {
 		Name    string
 		Running bool
 	}
+
 	if err := json.Unmarshal([]byte(body), &nodes); err != nil ||
 		len(nodes) != 4 || nodes[1].Name != "trivium@2" || !nodes[1].Running {
 		t.Errorf("nodes: %s, %v", body, err)

@@ -17,11 +17,13 @@ func TestLenientJSONTypes(t *testing.T) {
 			t.Errorf("%s: %v %v", text, f, err)
 		}
 	}
+
 	for _, text := range []string{`1`, `"yes"`, `{}`} {
 		if json.Unmarshal([]byte(text), &f) == nil {
 			t.Errorf("%s was accepted as a boolean", text)
 		}
 	}
+
 	var o fieldtable.Object
 	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &o); err != nil {
 		t.Fatal(err)
@@ -30,6 +32,7 @@ func TestLenientJSONTypes(t *testing.T) {
 	if got := fmt.Sprintf("%#v", o); got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
+
 	var tags definitions.Tags
 	for text, want := range map[string]string{`"a, b,,"`: "a b", `["a","b"]`: "a b", `""`: "", `[]`: ""} {
 		if err := json.Unmarshal([]byte(text), &tags); err != nil || strings.Join(tags, " ") != want {

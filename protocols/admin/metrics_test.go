@@ -32,6 +32,7 @@ func TestDeadLetterTargetsAreMarked(t *testing.T) {
 	} {
 		queues = append(queues, fmt.Sprintf(`{"name":%q,"vhost":"/","durable":true,"arguments":{%s}}`, name, arguments))
 	}
+
 	n.mustSend(t, http.MethodPost, "definitions", `{"queues":[`+strings.Join(queues, ",")+`],
 		"exchanges":[{"name":"outer","vhost":"/","type":"direct","durable":true},{"name":"inner","vhost":"/","type":"direct","durable":true}],
 		"policies":[{"name":"p","vhost":"/","pattern":"^work$","apply-to":"queues","definition":{"dead-letter-exchange":"outer"}}],
@@ -54,6 +55,7 @@ func TestDeadLetterTargetsAreMarked(t *testing.T) {
 		if slices.Equal(got, want) {
 			return
 		}
+
 		if time.Now().After(deadline) {
 			t.Fatalf("dead-letter targets: got %v, want %v", got, want)
 		}

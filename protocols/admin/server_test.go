@@ -51,6 +51,7 @@ func newTestNode(t testing.TB) *testNode {
 		Log:       zerolog.Nop(),
 		Listeners: func() []Listener { return []Listener{{Protocol: "http", Address: l.Addr()}} },
 	})
+
 	served := make(chan error, 1)
 	go func() { served <- n.Serve(l) }()
 	t.Cleanup(func() {
@@ -79,11 +80,13 @@ func start(t testing.TB, replace ...func(*backend)) *testNode {
 			t.Errorf("close the broker: %v", err)
 		}
 	})
+
 	if err := b.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	n := newTestNode(t)
 	n.Open(b)
+
 	for _, fn := range replace {
 		fn(&n.backend)
 	}
@@ -95,16 +98,19 @@ func start(t testing.TB, replace ...func(*backend)) *testNode {
 func startWithQueues(t *testing.T) *testNode {
 	t.Helper()
 	n := start(t)
+
 	for _, change := range [][2]string{
 		{"vhosts/other", ""}, {"queues/other/$share%2Fworkers%2Fs%2F%23", `{"durable":true}`},
 		{"queues/%2F/b%2Fc", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`},
 	} {
 		n.mustSend(t, http.MethodPut, change[0], change[1])
 	}
+
 	for range 10 {
 		n.mustSend(t, http.MethodPost, "exchanges/%2F/amq.default/publish",
 			`{"routing_key":"b/c","properties":{},"payload":"x","payload_encoding":"string"}`)
 	}
+
 	conn, err := n.broker.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "amqp"}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -162,6 +168,7 @@ func send(t testing.TB, method, url, user, password, body string) (int, string) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if user != "" {
 		req.SetBasicAuth(user, password)
 	}
@@ -174,6 +181,7 @@ func send(t testing.TB, method, url, user, password, body string) (int, string) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if resp.StatusCode == http.StatusUnauthorized && resp.Header.Get("WWW-Authenticate") == "" {
 		t.Error("401 without WWW-Authenticate")
 	}
@@ -193,12 +201,14 @@ func testShutdownWithIdleClient(t *testing.T) {
 	go func() { done <- s.Serve(l) }()
 	synctest.Wait()
 	begin := time.Now()
+
 	if err := s.Shutdown(t.Context()); err == nil {
 		t.Error("Shutdown returned nil, want an error for the idle connection")
 	}
 	if took := time.Since(begin); took > drainTime {
 		t.Errorf("Shutdown took %v, want at most %v", took, drainTime)
 	}
+
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
@@ -258,9 +268,11 @@ func TestStatus(t *testing.T) {
 			t.Errorf("%s %s as %q: %d %s, want %d with %s", c.method, c.path, c.user, status, body, c.want, c.contains)
 		}
 	}
+
 	if n := n.refused.Load(); n != 1 {
 		t.Errorf("refused logins: got %d, want 1", n)
 	}
+
 	n.setReady(errors.New("the log is being replayed"))
 	if status, body := get(t, base, "/health/ready"); status != 503 || !strings.Contains(body, "replayed") {
 		t.Errorf("readiness: got %d %s, want 503 with the reason", status, body)
@@ -295,24 +307,28 @@ func TestQueueShape(t *testing.T) {
 			t.Errorf("%s = %v, want %v", field, got, want)
 		}
 	}
+
 	if stats := q["message_stats"].(map[string]any); stats["publish"] != 10.0 || stats["ack"] != 1.0 {
 		t.Errorf("message_stats %v", stats)
 	}
 	if args := q["arguments"].(map[string]any); args["x-queue-type"] != "quorum" {
 		t.Errorf("arguments %v", args)
 	}
+
 	_, body = get(t, base, "/api/queues?page=1&page_size=2&columns=name,message_stats.publish")
 	want := `{"filtered_count":3,"item_count":2,"items":[{"message_stats":{"publish":0},"name":"a"},` +
 		`{"message_stats":{"publish":10},"name":"b/c"}],"page":1,"page_count":2,"page_size":2,"total_count":3}`
 	if body != want {
 		t.Errorf("page:\n%s\nwant\n%s", body, want)
 	}
+
 	for _, column := range []string{"messages", "message_bytes"} {
 		_, body = get(t, base, "/api/queues?sort_reverse=true&columns=name&sort="+column)
 		if !strings.HasPrefix(body, `[{"name":"b/c"}`) {
 			t.Errorf("sorted by %s: got %s, want b/c first", column, body)
 		}
 	}
+
 	_, body = get(t, base, "/api/queues?name=%5Ea&use_regex=true&columns=name")
 	if body != `[{"name":"a"}]` {
 		t.Errorf("by regular expression: %s", body)
@@ -331,6 +347,7 @@ func TestOverviewShape(t *testing.T) {
 		MessageStats      struct{ Publish int }  `json:"message_stats"`
 		Listeners         []struct{ Port int }
 	}
+
 	if err := json.Unmarshal([]byte(body), &o); err != nil {
 		t.Fatal(err)
 	}
@@ -361,6 +378,7 @@ func TestMalformedBody(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := io.WriteString(conn, head+body); err != nil {
 			t.Error(err)
 		}
@@ -368,6 +386,7 @@ func TestMalformedBody(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if resp.StatusCode != http.StatusBadRequest {
 			t.Errorf("%q: got %s, want 400", body, resp.Status)
 		}

@@ -18,6 +18,7 @@ func TestHiddenAndUncommittedKafkaGroupsWouldLoseSettledRecords(t *testing.T) {
 		}
 		return kafkaGroup{KafkaGroupDetails: details, offsets: offsets}
 	}
+
 	all := []kafkaGroup{
 		group("hidden", nil, kafkaOffset{topic, 0, 4}),
 		group("done", map[string][]int32{"orders": {0}}, kafkaOffset{topic, 0, 10}),

@@ -18,6 +18,7 @@ func TestSpreadTopicDefinitions(t *testing.T) {
 		strings.Count(body, `"data_group":1`) != 3 {
 		t.Errorf("imported topic = %s, want placement spread and a data group for each partition", body)
 	}
+
 	for _, c := range [][2]string{
 		{"topics/%2F/wide", `{"partitions":2,"placement":"single"}`},
 		{"topics/%2F/other", `{"placement":"everywhere"}`},

@@ -70,6 +70,7 @@ func BenchmarkPublishConfirm(b *testing.B) {
 		stream = wire.AppendPublish(stream, 1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"},
 			&benchProps, make([]byte, 100), DefaultFrameMax)
 	}
+
 	c := benchConn(&loop{b: stream})
 	ch := &channel{c: c, id: 1, consumers: map[string]*consumer{}}
 	ch.content.ch = ch
@@ -86,6 +87,7 @@ func BenchmarkPublishConfirm(b *testing.B) {
 				c.out.Buf = c.out.Buf[:0]
 				c.in.Now = time.Now().UnixMilli() // what a read does
 			}
+
 			fr, err := c.frames.Next()
 			if err != nil {
 				b.Fatal(err)
@@ -135,11 +137,13 @@ func BenchmarkDeliverAck(b *testing.B) {
 		&benchProps, make([]byte, 100), "guest"); err != nil {
 		b.Fatal(err)
 	}
+
 	bld.Append(&rec.Record)
 	var it record.Iter
 	if err := it.Reset(bld.Bytes(), nil); err != nil || !it.Next() {
 		b.Fatal(err)
 	}
+
 	b.ReportAllocs()
 	offset, tag := int64(0), uint64(0)
 	for i := 0; b.Loop(); i++ {
@@ -150,6 +154,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 			deliveries[j] = kernel.Delivery{Record: it.View(), Offset: offset, Acquired: 1}
 			offset++
 		}
+
 		cons.Deliver(deliveries)
 		c.out.Buf = c.out.Buf[:0]
 		for range deliveries {
@@ -161,6 +166,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 		}
 		c.flushSettles()
 	}
+
 	if m.settled != offset {
 		b.Fatalf("%d of %d settled", m.settled, offset)
 	}

@@ -43,12 +43,14 @@ func TestCloseWhileBlocked(t *testing.T) {
 					r.send(1, &wire.ConfirmSelect{})
 					want[wire.ConfirmSelectOk](r)
 				}
+
 				n.alarm(true)
 				for range 3 {
 					r.bytes(wire.AppendMethod(nil, 1, &wire.BasicPublish{RoutingKey: "q"}))
 					r.bytes(headerFrame(60, 1, 0))
 					r.bytes(frame(3, 1, []byte("m")))
 				}
+
 				begin := time.Now()
 				over := time.AfterFunc(tc.alarm, func() { n.alarm(false) })
 				defer over.Stop()
@@ -75,12 +77,14 @@ func TestCloseWhileBlocked(t *testing.T) {
 					}
 					break
 				}
+
 				if tc.confirms && told != 3 || !tc.confirms && told != 0 {
 					t.Errorf("%d confirms or nacks", told)
 				}
 				if took := time.Since(begin); took < tc.waits || took > tc.waits+time.Second {
 					t.Errorf("answered after %v, want %v", took, tc.waits)
 				}
+
 				n.mu.Lock()
 				defer n.mu.Unlock()
 				if len(q.batches) != tc.stored {

@@ -29,12 +29,14 @@ func TestNoWait(t *testing.T) {
 	} {
 		r.send(1, m)
 	}
+
 	r.send(1, &wire.ChannelFlow{Active: true})
 	want[wire.ChannelFlowOk](r)
 	r.send(1, &wire.AccessRequest{Realm: "/data"})
 	if m := want[wire.AccessRequestOk](r); m.Ticket != 1 {
 		t.Errorf("ticket %d", m.Ticket)
 	}
+
 	r.send(1, &wire.BasicRecover{Requeue: true})
 	want[wire.BasicRecoverOk](r)
 	r.send(1, &wire.ChannelClose{})
@@ -63,6 +65,7 @@ func TestConfirmsCoalesce(t *testing.T) {
 		burst = wire.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("x"), 4096)
 	}
 	r.bytes(burst)
+
 	awaitNode(t, n, func() bool { return len(n.held) == 50 })
 	for _, done := range n.held {
 		done(nil)
@@ -70,6 +73,7 @@ func TestConfirmsCoalesce(t *testing.T) {
 	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true},
 		&wire.Properties{}, []byte("back"), 4096))
 	m, body, err := r.next()
+
 	if ret, ok := m.(*wire.BasicReturn); err != nil || !ok || ret.ReplyCode != 312 || string(body) != "back" {
 		t.Fatalf("got %+v with body %q, error %v; want basic.return 312", m, body, err)
 	}
@@ -86,9 +90,11 @@ func TestDiscardAfterChannelClose(t *testing.T) {
 	want[wire.QueueDeclareOk](r)
 	late := wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("late"), 4096)
 	r.bytes(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), late, late, methodFrame(&wire.QueueDelete{Queue: "q"})))
+
 	if m := want[wire.ChannelClose](r); m.ReplyCode != 406 || m.ClassID != 60 || m.MethodID != 80 {
 		t.Errorf("channel.close = %+v, want 406 for basic.ack", m)
 	}
+
 	r.send(1, &wire.ChannelCloseOk{})
 	r.send(1, &wire.ChannelOpen{})
 	want[wire.ChannelOpenOk](r)
@@ -96,6 +102,7 @@ func TestDiscardAfterChannelClose(t *testing.T) {
 	if m := want[wire.QueueDeclareOk](r); m.MessageCount != 0 {
 		t.Errorf("%d messages were published on a closed channel", m.MessageCount)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.queues) != 1 {
@@ -133,6 +140,7 @@ func TestContentInPieces(t *testing.T) {
 		wire.NewFrameReader(bytes.NewReader(streams[0]), 4096),
 		wire.NewFrameReader(bytes.NewReader(streams[1]), 4096),
 	}
+
 	for range 5 { // method, header, three bodies
 		for i, f := range frames {
 			fr, err := f.Next()
@@ -143,14 +151,17 @@ func TestContentInPieces(t *testing.T) {
 			r.bytes(b[len(b)/2:])
 		}
 	}
+
 	r.send(1, &wire.QueueDeclare{Queue: "q", Passive: true})
 	if m := want[wire.QueueDeclareOk](r); m.MessageCount < 1 {
 		t.Errorf("%d messages", m.MessageCount)
 	}
+
 	r.send(2, &wire.QueueDeclare{Queue: "q", Passive: true})
 	if m := want[wire.QueueDeclareOk](r); m.MessageCount != 2 {
 		t.Errorf("%d messages", m.MessageCount)
 	}
+
 	for i := range bodies {
 		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 		if _, body, err := r.next(); err != nil || !bytes.Equal(body, bodies[i]) {
@@ -164,6 +175,7 @@ func TestContentInPieces(t *testing.T) {
 func TestPublishNotStoredInTime(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	c := dial(t, addr)
+
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
 	ch := openChannel(t, c)
 	_, err := ch.QueueDeclare("q", true, false, false, false, nil)
@@ -173,6 +185,7 @@ func TestPublishNotStoredInTime(t *testing.T) {
 	n.mu.Lock()
 	n.unsure = kernel.NewError(kernel.CodeUnavailable, "earlier publishes are not yet persisted")
 	n.mu.Unlock()
+
 	if _, err := ch.QueuePurge("q", false); err == nil {
 		t.Error("queue.purge succeeded, want an error")
 	}
@@ -198,6 +211,7 @@ func TestPublishNotStored(t *testing.T) {
 func TestLowDisk(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	n.refuse = kernel.NewError(kernel.CodeLimit, "the disk is low")
+
 	r := rawOpen(t, addr, 0)
 	publish := func() {
 		r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
@@ -210,6 +224,7 @@ func TestLowDisk(t *testing.T) {
 			t.Errorf("nack = %+v, want the tag of the last publish", m)
 		}
 	}
+
 	n.mu.Lock()
 	n.refuse = nil
 	n.mu.Unlock()
@@ -217,6 +232,7 @@ func TestLowDisk(t *testing.T) {
 	if m := want[wire.BasicAck](r); m.DeliveryTag != 3 {
 		t.Errorf("confirm = %+v, want tag 3", m)
 	}
+
 	n.mu.Lock()
 	n.refuse = kernel.NewError(kernel.CodeLimit, "the disk is low")
 	n.mu.Unlock()
@@ -245,6 +261,7 @@ func TestAcksCoalesce(t *testing.T) {
 			acks = wire.AppendMethod(acks, 1, &wire.BasicAck{DeliveryTag: uint64(i + 1)})
 		}
 	}
+
 	r.bytes(burst)
 	for range 100 {
 		want[wire.BasicDeliver](r)
@@ -255,6 +272,7 @@ func TestAcksCoalesce(t *testing.T) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.records != 100 || n.settles > 5 {
 		t.Errorf("%d records in %d settles", n.records, n.settles)
 	}

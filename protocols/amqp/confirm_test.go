@@ -20,6 +20,7 @@ func TestNoNackBeforeClose(t *testing.T) {
 	want[wire.ConfirmSelectOk](r)
 	r.bytes(wire.AppendContent(wire.AppendMethod(nil, 1, &wire.BasicPublish{Exchange: "missing", RoutingKey: "k"}),
 		1, &wire.Properties{}, []byte("x"), 4096))
+
 	if m := want[wire.ChannelClose](r); m.ReplyCode != 404 {
 		t.Errorf("closed with %d", m.ReplyCode)
 	}
@@ -30,6 +31,7 @@ func TestNoNackBeforeClose(t *testing.T) {
 func TestConfirmsDoNotSpan(t *testing.T) {
 	ch := &channel{id: 1, c: &conn{out: flow.NewOutbox((&account.Pool{Limit: 1 << 20}).Of(nil), &framing)}}
 	cf := newConfirms(ch)
+
 	for range 8 {
 		cf.begin()
 	}
@@ -62,12 +64,14 @@ func TestConfirmsDoNotSpan(t *testing.T) {
 			tag = m.DeliveryTag
 			multiple = m.Multiple
 		}
+
 		s := fmt.Sprint(name, " ", tag)
 		if multiple {
 			s += "+"
 		}
 		got = append(got, s)
 	}
+
 	if want := []string{"nack 3", "ack 6", "ack 2+", "ack 5+", "ack 7", "nack 8"}; !slices.Equal(got, want) {
 		t.Errorf("answers %q, want %q", got, want)
 	}
@@ -104,6 +108,7 @@ func TestPublishError(t *testing.T) {
 		r.send(1, &wire.QueueDeclare{Queue: "not"})
 		missing(want[wire.ChannelClose](r))
 		r.send(1, &wire.ChannelCloseOk{})
+
 		if n.queues["not"] != nil {
 			t.Error("what came after the mistake was done")
 		}
@@ -127,9 +132,11 @@ func TestAsyncTransientPublishError(t *testing.T) {
 	r.send(1, &wire.ConfirmSelect{})
 	want[wire.ConfirmSelectOk](r)
 	publishRaw(r, "", "q")
+
 	if m := want[wire.BasicNack](r); m.DeliveryTag != 1 {
 		t.Errorf("nack = %+v, want tag 1", m)
 	}
+
 	r = rawOpen(t, addr, 0)
 	publishRaw(r, "", "q")
 	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||

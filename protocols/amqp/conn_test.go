@@ -33,6 +33,7 @@ func startServer(t testing.TB, cfg Config) (*fakeNode, string) {
 func startServing(t testing.TB, cfg Config) (*fakeNode, *Server, string) {
 	t.Helper()
 	n := newFakeNode()
+
 	cfg.Logger = zerolog.Nop()
 	s := newServer(cfg, n)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -102,6 +103,7 @@ func publish(t testing.TB, ch *amqp.Channel, key string, p amqp.Publishing) {
 func TestRoundTrip(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
+
 	q, err := ch.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	must(t, ch.Confirm(false))
@@ -129,20 +131,24 @@ func TestRoundTrip(t *testing.T) {
 		AppId:           "a",
 		Body:            []byte("hello"),
 	}
+
 	confirm, err := ch.PublishWithDeferredConfirm("", q.Name, false, false, sent)
 	must(t, err)
 	if !confirm.Wait() {
 		t.Fatal("publish was nacked, want ack")
 	}
+
 	got, ok, err := ch.Get("q", true)
 	if err != nil || !ok {
 		t.Fatalf("basic.get found = %v, error %v; want a message", ok, err)
 	}
+
 	for name, want := range sent.Headers {
 		if have := got.Headers[name]; !equal(have, want) {
 			t.Errorf("%s: %#v, want %#v", name, have, want)
 		}
 	}
+
 	if len(got.Headers) != len(sent.Headers) {
 		t.Errorf("headers %v", got.Headers)
 	}
@@ -184,6 +190,7 @@ func plain(v any) any {
 func TestConsume(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
+
 	_, err := ch.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	must(t, ch.Qos(10, 0, false))
@@ -218,6 +225,7 @@ func awaitNode(t testing.TB, n *fakeNode, ok func() bool) {
 func TestPrefetchIsExact(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
+
 	_, err := ch.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	for range 20 {
@@ -232,13 +240,16 @@ func TestPrefetchIsExact(t *testing.T) {
 	}
 	q, err := ch.QueueDeclarePassive("q", true, false, false, false, nil)
 	must(t, err)
+
 	if q.Messages != 17 || len(deliveries) != 0 {
 		t.Errorf("%d ready, %d more delivered", q.Messages, len(deliveries))
 	}
+
 	must(t, last.Reject(true)) // comes back at once, to the only consumer
 	if d := receive(t, deliveries); !d.Redelivered || d.DeliveryTag != 4 {
 		t.Errorf("redelivered = %v, tag = %d; want true, 4", d.Redelivered, d.DeliveryTag)
 	}
+
 	must(t, ch.Cancel("c", false))
 	must(t, ch.Nack(0, true, true))
 	if q, err = ch.QueueDeclarePassive("q", true, false, false, false, nil); err != nil || q.Messages != 20 {
@@ -259,6 +270,7 @@ func TestConfirmsOutOfOrder(t *testing.T) {
 		must(t, err)
 		confirms = append(confirms, c)
 	}
+
 	awaitNode(t, n, func() bool { return len(n.held) == 6 })
 	n.held[2](nil)
 	n.held[4](kernel.NewError(kernel.CodeUnknown, "unknown"))
@@ -273,9 +285,11 @@ func TestConfirmsOutOfOrder(t *testing.T) {
 	_ = done
 	c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{}) // its Flush sends all confirms
 	must(t, err)
+
 	if !c.Wait() {
 		t.Error("last publish was nacked, want ack")
 	}
+
 	for i, c := range confirms {
 		if got := c.Wait(); got != (i != 4) {
 			t.Errorf("confirm %d: %v", i, got)
@@ -286,12 +300,14 @@ func TestConfirmsOutOfOrder(t *testing.T) {
 func TestNackWhenUnavailable(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
+
 	must(t, ch.Confirm(false))
 	n.mu.Lock()
 	n.refuse = kernel.NewError(kernel.CodeUnavailable, "no leader")
 	n.mu.Unlock()
 	c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{})
 	must(t, err)
+
 	if c.Wait() {
 		t.Error("publish was acked, want nack")
 	}
@@ -300,6 +316,7 @@ func TestNackWhenUnavailable(t *testing.T) {
 func TestMandatory(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
+
 	must(t, ch.Confirm(false))
 	returns := ch.NotifyReturn(make(chan amqp.Return, 1))
 	c, err := ch.PublishWithDeferredConfirm("", "none", true, false, amqp.Publishing{AppId: "a", Body: []byte("b")})
@@ -307,6 +324,7 @@ func TestMandatory(t *testing.T) {
 	if !c.Wait() {
 		t.Error("returned publish was nacked, want ack")
 	}
+
 	select { // before the confirm, so it is there
 	case r := <-returns:
 		if r.ReplyCode != 312 || r.ReplyText != "NO_ROUTE" || r.RoutingKey != "none" || r.AppId != "a" || string(r.Body) != "b" {
@@ -321,6 +339,7 @@ func TestQueueDeleted(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	c := dial(t, addr)
 	ch := openChannel(t, c)
+
 	_, err := ch.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	deliveries, err := ch.Consume("q", "tag", false, false, false, false, nil)
@@ -328,6 +347,7 @@ func TestQueueDeleted(t *testing.T) {
 	cancels := ch.NotifyCancel(make(chan string, 1))
 	_, err = openChannel(t, c).QueueDelete("q", false, false, false)
 	must(t, err)
+
 	if tag := receive(t, cancels); tag != "tag" {
 		t.Errorf("cancelled consumer = %q, want tag", tag)
 	}
@@ -339,6 +359,7 @@ func TestQueueDeleted(t *testing.T) {
 func TestLargeMessages(t *testing.T) {
 	_, addr := startServer(t, Config{MaxMessage: 1 << 20})
 	ch := openChannel(t, dial(t, addr))
+
 	_, err := ch.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	body := make([]byte, 1<<20)
@@ -347,12 +368,14 @@ func TestLargeMessages(t *testing.T) {
 	}
 	deliveries, err := ch.Consume("q", "", true, false, false, false, nil)
 	must(t, err)
+
 	for _, n := range []int{0, 1, 4088, 131064, 131065, 262128, 1 << 20} {
 		publish(t, ch, "q", amqp.Publishing{Body: body[:n]})
 		if d := receive(t, deliveries); string(d.Body) != string(body[:n]) {
 			t.Errorf("%d bytes came back as %d", n, len(d.Body))
 		}
 	}
+
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	publish(t, ch, "q", amqp.Publishing{Body: append(body, 0)})
 	if e := receive(t, closed); e.Code != 406 ||
@@ -375,6 +398,7 @@ func testShutdownWithIdleClients(t *testing.T) {
 		l.accept <- far
 		return newRaw(t, near)
 	}
+
 	all := []*raw{client(), client(), client(), client()}
 	all[0].open(60) // and idle
 	all[1].bytes([]byte(wire.ProtocolHeader))
@@ -386,6 +410,7 @@ func testShutdownWithIdleClients(t *testing.T) {
 	synctest.Wait()
 	begin := time.Now()
 	must(t, s.Shutdown(t.Context()))
+
 	if took := time.Since(begin); took > flow.CloseTimeout+flow.CloseTimeout/2 {
 		t.Errorf("it took %v", took)
 	}
@@ -413,6 +438,7 @@ func (l pipes) Addr() net.Addr { return nil }
 func TestForcedClose(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	c := dial(t, addr)
+
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
 	n.mu.Lock()
 	end := n.end

@@ -24,10 +24,12 @@ func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int,
 	if fr, err := f.Next(); err != nil || fr.Type != wire.FrameMethod {
 		t.Fatal(fr.Type, err)
 	}
+
 	fr, err := f.Next()
 	if err != nil || fr.Type != wire.FrameHeader {
 		t.Fatal(fr.Type, err)
 	}
+
 	var p wire.Properties
 	if _, _, err := wire.ParseHeader(fr.Payload, &p); err != nil {
 		t.Fatal(err)
@@ -38,6 +40,7 @@ func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int,
 	if got := wire.HeaderFrameSize(&p); got != len(fr.Payload)+wire.FrameOverhead {
 		t.Errorf("a header frame of %d bytes was reckoned to have %d", len(fr.Payload)+wire.FrameOverhead, got)
 	}
+
 	var list []string
 	for w := fieldtable.WalkTable(p.Headers); w.Next(); {
 		list = append(list, string(w.Name))
@@ -60,6 +63,7 @@ func TestHeaderFrameFits(t *testing.T) {
 		}
 		return list
 	}
+
 	own := func(names ...string) []kernel.Header {
 		return append(over(names...), kernel.Header{Key: kernel.HeaderExchange, Value: []byte{}})
 	}
@@ -70,6 +74,7 @@ func TestHeaderFrameFits(t *testing.T) {
 		}
 		return append(own(), kernel.Header{Key: kernel.HeaderTable, Value: table})
 	}
+
 	many := make([]string, 1000)
 	for i := range many {
 		many[i] = "n" + strconv.Itoa(i)
@@ -139,6 +144,7 @@ func TestHeaderFrameFits(t *testing.T) {
 					Value:   tc.value,
 					Headers: tc.headers,
 				}, tc.failed)
+
 				if size > tc.frameMax {
 					t.Errorf("a header frame of %d bytes, frame_max is %d", size, tc.frameMax)
 				}
@@ -149,6 +155,7 @@ func TestHeaderFrameFits(t *testing.T) {
 					t.Errorf("marked as cut: %v", !tc.cut)
 				}
 			}
+
 			if n := c.counters.HeadersDropped.Load(); (n == 2) != tc.cut {
 				t.Errorf("counted %d", n)
 			}

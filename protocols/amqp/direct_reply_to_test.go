@@ -23,6 +23,7 @@ func named(t testing.TB, ch *amqp.Channel, requests <-chan amqp.Delivery, key st
 func TestReplyTo(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	ch, server := openChannel(t, dial(t, addr)), openChannel(t, dial(t, addr))
+
 	q, err := server.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	requests, err := server.Consume(q.Name, "", true, false, false, false, nil)
@@ -30,19 +31,23 @@ func TestReplyTo(t *testing.T) {
 	answers, err := ch.Consume(replyToQueue, "tag", true, true, false, false, amqp.Table{"x-priority": int32(1)})
 	must(t, err)
 	name := named(t, ch, requests, "q")
+
 	if !kernel.IsReply(name) || name != named(t, ch, requests, "q") {
 		t.Errorf("the name is %q", name)
 	}
+
 	publish(t, server, name, amqp.Publishing{CorrelationId: "c", Body: []byte("answer")})
 	if d := receive(t, answers); d.CorrelationId != "c" || d.ConsumerTag != "tag" ||
 		d.Exchange != "" || d.RoutingKey != name || d.Redelivered {
 		t.Errorf("reply = %+v, want the published one", d)
 	}
+
 	must(t, ch.Cancel("tag", false))
 	if _, err := openChannel(t, dial(t, addr)).QueueDeclarePassive(name, false,
 		false, false, false, nil); err.(*amqp.Error).Code != amqp.NotFound {
 		t.Error(err)
 	}
+
 	_, err = ch.Consume(replyToQueue, "", true, false, false, false, nil)
 	must(t, err)
 	if named(t, ch, requests, "q") == name {
@@ -63,6 +68,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) {
 		for taken < 100 && n.reply(n.replyName(), reply) {
 			taken++
 		}
+
 		if taken < 16 || taken > flow.MaxReplyBacklog>>20 {
 			t.Errorf("%d replies of 1 MiB were buffered, want 16 to %d", taken, flow.MaxReplyBacklog>>20)
 		}
@@ -74,6 +80,7 @@ func TestUnreadRepliesDoNotAffectOtherRequesters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNode()
 		s := newServer(Config{OutTotal: 16 << 20}, n)
+
 		listen := func() string {
 			n.replies.Clear() // replyName needs a single address
 			r := piped(t, s)
@@ -83,6 +90,7 @@ func TestUnreadRepliesDoNotAffectOtherRequesters(t *testing.T) {
 			want[wire.BasicConsumeOk](r)
 			return n.replyName()
 		}
+
 		reply := &kernel.Record{Value: make([]byte, 100<<10)}
 		for stalled := listen(); n.reply(stalled, reply); {
 		}
@@ -98,6 +106,7 @@ func TestUnreadRepliesDoNotAffectOtherRequesters(t *testing.T) {
 func TestRequestAfterCancelIsRejected(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
+
 	_, err := ch.Consume(replyToQueue, "tag", true, false, false, false, nil)
 	must(t, err)
 	must(t, ch.Cancel("tag", false))
@@ -131,6 +140,7 @@ func TestReplyNameOfHeldPublish(t *testing.T) {
 		synctest.Wait()
 		n.mu.Lock()
 		defer n.mu.Unlock()
+
 		if len(q.batches) != 1 || !strings.Contains(string(q.batches[0]), name) {
 			t.Errorf("%q, want a message with %s", q.batches, name)
 		}

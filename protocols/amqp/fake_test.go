@@ -175,6 +175,7 @@ func (l *fakeClient) DeclareQueue(_ context.Context, q topology.QueueSpec) (topo
 		l.n.names++
 		q.Name = fmt.Sprintf("amq.gen-%d", l.n.names)
 	}
+
 	if l.n.queues[q.Name] == nil {
 		l.n.queues[q.Name] = &fakeQueue{name: q.Name, spec: q, node: l.n, failed: map[int64]int32{}}
 	}
@@ -352,6 +353,7 @@ func (p *fakePublisher) publish(exchange, key string, r *kernel.Record, opt kern
 		return 0, kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
 			"cannot publish to internal exchange '%s' in vhost '/'", exchange)
 	}
+
 	matched := 0
 	if exchange == "" {
 		if q := n.queues[key]; q != nil {
@@ -361,10 +363,12 @@ func (p *fakePublisher) publish(exchange, key string, r *kernel.Record, opt kern
 			matched++
 		}
 	}
+
 	for _, name := range n.bindings[[2]string{exchange, key}] {
 		matched++
 		n.queues[name].append(r)
 	}
+
 	if matched == 0 && opt.Mandatory {
 		return 0, nil
 	}
@@ -399,6 +403,7 @@ func (q *fakeQueue) pump() {
 			tried++
 			continue
 		}
+
 		tried = 0
 		one := m.hand()
 		if size := one[0].Record.Size; size >= kernel.LargeDelivery && !m.to.(kernel.FlowController).Admit(1, size) {
@@ -406,6 +411,7 @@ func (q *fakeQueue) pump() {
 			q.ready = slices.Insert(q.ready, 0, one[0].Offset)
 			continue
 		}
+
 		m.credit--
 		m.to.Deliver(one)
 	}
@@ -492,6 +498,7 @@ func (m *fakeConsumer) Acquire(max int, fn func([]kernel.Delivery, int64)) error
 		fn(nil, 0)
 		return nil
 	}
+
 	at := m.q.ready[0]
 	one := m.hand()
 	if size := one[0].Record.Size; size >= kernel.LargeDelivery && !m.to.(kernel.FlowController).Admit(1, size) {
@@ -499,6 +506,7 @@ func (m *fakeConsumer) Acquire(max int, fn func([]kernel.Delivery, int64)) error
 		m.q.ready = slices.Insert(m.q.ready, 0, at)
 		return nil
 	}
+
 	fn(one, int64(len(m.q.ready)))
 	return nil
 }

@@ -31,12 +31,14 @@ func TestPropertiesArriveByteForByte(t *testing.T) {
 			Timestamp:    rapid.SampledFrom([]uint64{0, 1_700_000_000, math.MaxUint64}).Draw(rt, "timestamp"),
 			Expiration:   []byte(rapid.SampledFrom([]string{"0", "60000", "+5", "007"}).Draw(rt, "expiration")),
 		}
+
 		for _, text := range []*[]byte{
 			&p.ContentType, &p.ContentEncoding, &p.CorrelationID, &p.ReplyTo,
 			&p.MessageID, &p.Type, &p.UserID, &p.AppID, &p.ClusterID,
 		} {
 			*text = append([]byte{}, rapid.SliceOfN(rapid.Byte(), 0, math.MaxUint8).Draw(rt, "text property")...)
 		}
+
 		var headers wire.Table
 		for range rapid.IntRange(0, 5).Draw(rt, "headers") {
 			headers = append(headers, wire.Field{Name: names.Draw(rt, "name"), Value: values.Draw(rt, "value")})
@@ -50,6 +52,7 @@ func TestPropertiesArriveByteForByte(t *testing.T) {
 		}
 		var e encoder
 		e.Read(stored(t, &b.Record), "q")
+
 		if got := wire.AppendContent(nil, 1, &e.Properties, nil, DefaultFrameMax); !bytes.Equal(got, want) {
 			rt.Fatalf("delivered header frame\n%q, want\n%q", got, want)
 		}
@@ -70,6 +73,7 @@ func TestServerProperties(t *testing.T) {
 	props := want[wire.ConnectionStart](r).ServerProperties
 	product, _ := props.Get("product")
 	version, _ := props.Get("version")
+
 	if product != "RabbitMQ" || !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(version.(string)) {
 		t.Errorf("product = %v, version = %v; want RabbitMQ and dotted numbers", product, version)
 	}

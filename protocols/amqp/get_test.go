@@ -17,6 +17,7 @@ func TestGetWaitsForMemory(t *testing.T) { synctest.Test(t, testGetWaitsForMemor
 func testGetWaitsForMemory(t *testing.T) {
 	const clients, size, limit = 40, 256 << 10, 4 << 20
 	n := newFakeNode()
+
 	q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}
 	n.queues["q"] = q
 	s := newServer(Config{OutTotal: limit}, n)
@@ -42,6 +43,7 @@ func testGetWaitsForMemory(t *testing.T) {
 		r.open(0)
 		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 	}
+
 	synctest.Wait()
 	n.mu.Lock()
 	ready := len(q.ready)
@@ -49,6 +51,7 @@ func testGetWaitsForMemory(t *testing.T) {
 	if used := s.out.Of(nil).Used(); ready == 0 || used < limit || used > limit+2*size {
 		t.Errorf("%d bytes wait for clients that do not read, %d messages are left", used, ready)
 	}
+
 	var read sync.WaitGroup
 	for _, r := range all {
 		read.Go(func() { want[wire.BasicGetOk](r) })
@@ -57,6 +60,7 @@ func testGetWaitsForMemory(t *testing.T) {
 	all[0].send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 	want[wire.BasicGetEmpty](all[0])
 	end()
+
 	if used := s.out.Of(nil).Used(); used != 0 {
 		t.Errorf("%d bytes are still booked", used)
 	}

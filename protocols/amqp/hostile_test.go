@@ -189,6 +189,7 @@ var hostile = []struct {
 func TestHostile(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	beside := openChannel(t, dial(t, addr))
+
 	_, err := beside.QueueDeclare("beside", true, false, false, false, nil)
 	must(t, err)
 	var before, after runtime.MemStats
@@ -221,6 +222,7 @@ func TestHostile(t *testing.T) {
 			default:
 				t.Fatalf("got %v, want a close method", m.ID())
 			}
+
 			if wire.Code(code) != tc.code || !strings.HasPrefix(text, tc.code.String()+" - ") ||
 				!strings.Contains(text, tc.text) {
 				t.Errorf("closed with %d %q, want the code and text of the table", code, text)
@@ -228,6 +230,7 @@ func TestHostile(t *testing.T) {
 			must(t, beside.PublishWithContext(t.Context(), "", "beside", false, false, amqp.Publishing{}))
 		})
 	}
+
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 16<<20 {
@@ -260,6 +263,7 @@ func TestIncompleteBodies(t *testing.T) {
 			}
 		}
 	}()
+
 	for {
 		m, _, err := r.next()
 		must(t, err)
@@ -290,6 +294,7 @@ func TestOtherProtocols(t *testing.T) {
 			}
 		})
 	}
+
 	r := rawDial(t, addr)
 	r.nc.Close() // a health check
 }
@@ -304,10 +309,12 @@ func TestHandshakeTimeLimit(t *testing.T) {
 				r.bytes([]byte(wire.ProtocolHeader))
 				want[wire.ConnectionStart](r)
 			}
+
 			if said > 1 {
 				r.send(0, rawStartOk("guest"))
 				want[wire.ConnectionTune](r)
 			}
+
 			if said > 2 {
 				r.send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: 4096, Heartbeat: 60})
 			}
@@ -350,23 +357,27 @@ func TestHandshakeRefusals(t *testing.T) {
 		want[wire.ConnectionStart](r)
 		return r
 	}
+
 	closed := func(t *testing.T, r *raw, code uint16, text string) {
 		t.Helper()
 		if m := want[wire.ConnectionClose](r); m.ReplyCode != code || !strings.Contains(m.ReplyText, text) {
 			t.Errorf("closed with %d %q, want the given code and text", m.ReplyCode, m.ReplyText)
 		}
 	}
+
 	tuned := func(t *testing.T) *raw {
 		r := start(t)
 		r.send(0, rawStartOk("guest"))
 		want[wire.ConnectionTune](r)
 		return r
 	}
+
 	t.Run("large frame", func(t *testing.T) {
 		r := start(t)
 		r.bytes([]byte{1, 0, 0, 0, 1, 0, 0})
 		closed(t, r, 501, "{frame_too_large,65536,32760}")
 	})
+
 	t.Run("wrong password", func(t *testing.T) {
 		before := n.counters.Refused.Load()
 		r := start(t)
@@ -376,6 +387,7 @@ func TestHandshakeRefusals(t *testing.T) {
 			t.Errorf("refused logins: got %d, want 1", got)
 		}
 	})
+
 	t.Run("wrong password, old client", func(t *testing.T) {
 		r := start(t)
 		r.send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
@@ -383,27 +395,32 @@ func TestHandshakeRefusals(t *testing.T) {
 			t.Errorf("got %v, error %v; want a close without a reply", m.ID(), err)
 		}
 	})
+
 	t.Run("mechanism", func(t *testing.T) {
 		r := start(t)
 		r.send(0, &wire.ConnectionStartOk{Mechanism: "EXTERNAL"})
 		closed(t, r, 503, "unknown authentication mechanism 'EXTERNAL'")
 	})
+
 	t.Run("response", func(t *testing.T) {
 		r := start(t)
 		r.send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "guest"})
 		closed(t, r, 502, "malformed")
 	})
+
 	t.Run("AMQPLAIN", func(t *testing.T) {
 		r := start(t)
 		login := fieldtable.Append(nil, wire.Table{{Name: "LOGIN", Value: "guest"}, {Name: "PASSWORD", Value: "guest"}})
 		r.send(0, &wire.ConnectionStartOk{Mechanism: "AMQPLAIN", Response: string(login[4:])})
 		want[wire.ConnectionTune](r)
 	})
+
 	t.Run("out of order", func(t *testing.T) {
 		r := start(t)
 		r.send(0, &wire.ConnectionOpen{VirtualHost: "/"})
 		closed(t, r, 504, "expected 'connection.start-ok'")
 	})
+
 	for text, m := range map[string]*wire.ConnectionTuneOk{
 		"negotiated channel_max = 0 (no limit) is higher than the maximum allowed value (2047)": {FrameMax: 131072},
 		"negotiated channel_max = 2048 is higher than the maximum allowed value (2047)":         {ChannelMax: 2048, FrameMax: 131072},
@@ -416,6 +433,7 @@ func TestHandshakeRefusals(t *testing.T) {
 			closed(t, r, 530, "NOT_ALLOWED - "+text)
 		})
 	}
+
 	t.Run("virtual host", func(t *testing.T) {
 		r := tuned(t)
 		r.send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: 4096})
@@ -435,6 +453,7 @@ func TestHeartbeats(t *testing.T) {
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("the first heartbeat came after %v", took)
 		}
+
 		r.gone() // we are silent: closed after two intervals
 		if took := time.Since(began); took < time.Second || took > 4*time.Second {
 			t.Errorf("closed after %v", took)
@@ -455,6 +474,7 @@ func TestContentFramesDoNotInterleave(t *testing.T) {
 		r.send(ch+1, &wire.BasicConsume{Queue: string(rune('a' + ch)), NoAck: true})
 		want[wire.BasicConsumeOk](r)
 	}
+
 	const each = 200
 	for ch := range uint16(2) {
 		p := openChannel(t, dial(t, addr))
@@ -467,6 +487,7 @@ func TestContentFramesDoNotInterleave(t *testing.T) {
 			}
 		}()
 	}
+
 	for range 2 * each {
 		if m, _, err := r.next(); err != nil || m.ID() != wire.IDBasicDeliver { // next checks the frames
 			t.Fatalf("got %v, error %v; want basic.deliver", m, err)
@@ -490,6 +511,7 @@ func TestSlowConsumer(t *testing.T) {
 	for range total {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, size)})
 	}
+
 	awaitNode(t, n, func() bool { return len(n.queues["q"].batches) == total })
 	n.mu.Lock()
 	ready := len(n.queues["q"].ready)
@@ -497,6 +519,7 @@ func TestSlowConsumer(t *testing.T) {
 	if handed := total - ready; handed*size > 16<<20 {
 		t.Errorf("%d messages were handed out to a client that reads nothing", handed)
 	}
+
 	for range total { // and all of it arrives when it does read
 		if m, _, err := r.next(); err != nil || m.ID() != wire.IDBasicDeliver {
 			t.Fatalf("got %v, error %v; want basic.deliver", m, err)

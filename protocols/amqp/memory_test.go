@@ -18,6 +18,7 @@ import (
 func TestCreditFollowsSize(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	p := openChannel(t, dial(t, addr))
+
 	_, err := p.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	r := rawOpen(t, addr, 0)
@@ -33,6 +34,7 @@ func TestCreditFollowsSize(t *testing.T) {
 	for range large {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, 8<<20)})
 	}
+
 	awaitNode(t, n, func() bool { return len(n.queues["q"].batches) == small+large })
 	n.mu.Lock()
 	handed := large - len(n.queues["q"].ready)
@@ -48,6 +50,7 @@ func TestOutTotal(t *testing.T) { synctest.Test(t, testOutTotal) }
 func testOutTotal(t *testing.T) {
 	const clients, size, total, limit = 20, 256 << 10, 400, 4 << 20
 	n := newFakeNode()
+
 	q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}
 	n.queues["q"] = q
 	s := newServer(Config{OutTotal: limit}, n)
@@ -70,6 +73,7 @@ func testOutTotal(t *testing.T) {
 		want[wire.BasicConsumeOk](r)
 		return r
 	}
+
 	publish := func(messages int) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -77,12 +81,14 @@ func testOutTotal(t *testing.T) {
 			q.append(&kernel.Record{Value: make([]byte, size)})
 		}
 	}
+
 	ready := func() int {
 		synctest.Wait()
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return len(q.ready)
 	}
+
 	reader := consume()
 	publish(1)
 	want[wire.BasicDeliver](reader)
@@ -92,9 +98,11 @@ func testOutTotal(t *testing.T) {
 		consume()
 	}
 	stuck := before - ready()
+
 	if used := s.out.Of(nil).Used(); used < limit || used > limit+limit/2 {
 		t.Errorf("%d bytes wait for clients that do not read", used)
 	}
+
 	for range total - stuck {
 		want[wire.BasicDeliver](reader)
 	}
@@ -174,6 +182,7 @@ func TestLargePublishesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 8, 1_500_000, 1 << 20
 		s, q := newQueueServer(Config{InTotal: limit})
+
 		var all sync.WaitGroup
 		for range clients {
 			r := pipedOpen(t, s)

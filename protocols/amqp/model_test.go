@@ -57,6 +57,7 @@ func TestUnackedModel(t *testing.T) {
 				}
 				model = slices.Clone(model[len(want):])
 			}
+
 			var have []uint64
 			for e := range u.all() {
 				have = append(have, e.tag)
@@ -104,6 +105,7 @@ func TestConfirmsModel(t *testing.T) {
 						res.Err = kernel.NewError(kernel.CodeUnknown, "unknown")
 						truth[open[i]] = nacked
 					}
+
 					cf.Completed(open[i], res)
 					open = slices.Delete(open, i, i+1)
 				}
@@ -142,6 +144,7 @@ func told(t *rapid.T, c *conn, truth, known map[uint64]outcome) {
 			tag = m.DeliveryTag
 			multiple = m.Multiple
 		}
+
 		first := tag
 		if multiple {
 			first = 1

@@ -99,9 +99,11 @@ func (r *raw) next() (wire.Method, []byte, error) {
 			return m, nil, err
 		}
 		fr, err = r.frames.Next()
+
 		if err != nil || fr.Type != wire.FrameHeader {
 			r.t.Fatalf("no header after %v: %v", m.ID(), err)
 		}
+
 		var p wire.Properties
 		_, size, err := wire.ParseHeader(fr.Payload, &p)
 		must(r.t, err)

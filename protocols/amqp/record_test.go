@@ -17,6 +17,7 @@ func stored(t testing.TB, r *kernel.Record) *kernel.View {
 	b.SetAttributes(record.AttrBrokerEncoded)
 	b.Append(r)
 	it := new(record.Iter)
+
 	if err := it.Reset(b.Finish(nil), nil); err != nil || !it.Next() {
 		t.Fatal(err, it.Err())
 	}
@@ -32,6 +33,7 @@ func TestDeliveryCount(t *testing.T) {
 		{Key: kernel.HeaderExchange, Value: []byte{}}, {Key: kernel.HeaderTable, Value: h},
 		{Key: kernel.HeaderContentType, Value: []byte("text/plain")},
 	}}, 3)
+
 	w := fieldtable.WalkTable(table)
 	if names != amqpmessage.HeaderDeliveryCount || !w.Next() || len(w.Value) != 8 || w.Value[7] != 3 {
 		t.Errorf("headers %q, %v", names, w.Value)

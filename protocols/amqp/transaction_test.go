@@ -35,6 +35,7 @@ func TestCommitDuringAlarm(t *testing.T) {
 				n.alarm(false)
 				want[wire.TxCommitOk](r)
 			}
+
 			synctest.Wait()
 			if len(q.batches) != stored || s.in.Large(nil).Used() != 0 {
 				t.Errorf("close=%v: %d messages stored and %d bytes held, want %d and 0",

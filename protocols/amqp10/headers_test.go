@@ -55,12 +55,14 @@ func FuzzConversion(f *testing.F) {
 		{Key: "BCC", Value: 1.5},
 		{Key: "b", Value: []byte{1}},
 	})
+
 	f.Add(bytes.Join([][]byte{
 		annotated(wire.Map{{Key: "k", Value: wire.List{int8(1)}}}),
 		properties,
 		application,
 		wire.AppendDataHeader(nil, 0),
 	}, nil))
+
 	f.Add(annotated(manyNulls))
 	f.Add(annotated(make(wire.List, 2000)))
 

@@ -15,6 +15,7 @@ const (
 func warmWindow(t *testing.T, size int, pause float64) *incomingWindow {
 	w := &incomingWindow{}
 	w.open(math.MaxUint32-100, testBuffer, 1<<30, testMaxFrame)
+
 	for i := range 5000 {
 		w.received(size, int64(float64(i)*pause))
 		w.renew()

@@ -34,6 +34,7 @@ func TestClientThatWithholdsOutputIsEvictedOnlyIfOthersWait(t *testing.T) {
 			other.Reserve(1)
 			other.Unlock()
 		}
+
 		holder.End()
 		if err := <-ended; !errors.Is(err, account.ErrSlowHolder) {
 			t.Errorf("while another client waits: got %v, want ErrSlowHolder", err)

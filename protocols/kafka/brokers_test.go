@@ -20,6 +20,7 @@ func TestClusterBrokerList(t *testing.T) {
 			}
 		}
 	})
+
 	var got []string
 	for _, b := range ask[*kmsg.MetadataResponse](dial(t, addr), &kmsg.MetadataRequest{Version: 12}).Brokers {
 		got = append(got, fmt.Sprintf("%d@%s:%d", b.NodeID, b.Host, b.Port))
@@ -38,6 +39,7 @@ func TestTopicsFollowTheirDataGroups(t *testing.T) {
 		cfg.Leader = func(group uint32) (string, uint64) { return fmt.Sprint(3 + group), uint64(10 + group) }
 		cfg.Replicas = func(group uint32) []string { return []string{fmt.Sprint(3 + group), "3"} }
 	})
+
 	p := dial(t, addr)
 	p.createTopic("a", 1)
 	p.createTopic("b", 1)
@@ -67,6 +69,7 @@ func TestClusterReplicationFactor(t *testing.T) {
 		topic.ReplicationFactor = factor
 		req.Topics = append(req.Topics, topic)
 		got := ask[*kmsg.CreateTopicsResponse](p, req).Topics[0]
+
 		if (got.ErrorCode == 0) != ok {
 			t.Errorf("replication factor %d: error %d", factor, got.ErrorCode)
 		}
@@ -84,29 +87,35 @@ func TestDeadNodeLeavesOnlyTheISR(t *testing.T) {
 			}
 		}
 	})
+
 	p := dial(t, addr)
 	created := ask[*kmsg.CreateTopicsResponse](p, &kmsg.CreateTopicsRequest{
 		Version: 7,
 		Topics:  []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 1, ReplicationFactor: 3}},
 	}).Topics[0]
+
 	if created.ErrorCode != 0 || created.ReplicationFactor != 3 {
 		t.Fatalf("create with factor 3: got error %d and factor %d, want 0 and 3", created.ErrorCode, created.ReplicationFactor)
 	}
+
 	const want = "[3 4 5] [3] [5]"
 	meta := ask[*kmsg.MetadataResponse](p, &kmsg.MetadataRequest{Version: 12})
 	m := meta.Topics[0].Partitions[0]
 	if got := fmt.Sprint(m.Replicas, m.ISR, m.OfflineReplicas); got != want || len(meta.Brokers) != 2 {
 		t.Errorf("Metadata: got replicas, ISR and offline %s with %d brokers, want %s with 2", got, len(meta.Brokers), want)
 	}
+
 	d := ask[*kmsg.DescribeTopicPartitionsResponse](p, kmsg.NewPtrDescribeTopicPartitionsRequest()).Topics[0].Partitions[0]
 	if got := fmt.Sprint(d.Replicas, d.ISR, d.OfflineReplicas); got != want {
 		t.Errorf("DescribeTopicPartitions: got replicas, ISR and offline %s, want %s", got, want)
 	}
+
 	all := ask[*kmsg.DescribeClusterResponse](p, &kmsg.DescribeClusterRequest{
 		Version:              2,
 		EndpointType:         1,
 		IncludeFencedBrokers: true,
 	}).Brokers
+
 	if len(all) != 3 || all[1].IsFenced || !all[2].IsFenced {
 		t.Errorf("DescribeCluster: got %+v, want 3 brokers with the last one fenced", all)
 	}

@@ -81,6 +81,7 @@ func TestClientCodecs(t *testing.T) {
 func TestClientGroup(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
+
 	ctx := testContext(t)
 	admin := kadm.NewClient(kgoClient(t, addr))
 	if _, err := admin.CreateTopics(ctx, 6, 1, nil, "t"); err != nil {
@@ -91,6 +92,7 @@ func TestClientGroup(t *testing.T) {
 			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 			kgo.HeartbeatInterval(50*time.Millisecond), kgo.SessionTimeout(6*time.Second))...)
 	}
+
 	var seen atomic.Int64
 	consume := func(ctx context.Context, cl *kgo.Client) {
 		for ctx.Err() == nil {
@@ -98,12 +100,14 @@ func TestClientGroup(t *testing.T) {
 			seen.Add(int64(fetches.NumRecords()))
 		}
 	}
+
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	a := member()
 	go consume(running, a)
 	b := member()
 	go consume(running, b)
+
 	wait.For(t, "two members share six partitions", func() bool {
 		gs, err := admin.DescribeGroups(ctx, "g")
 		if err != nil {
@@ -112,18 +116,21 @@ func TestClientGroup(t *testing.T) {
 		g := gs["g"]
 		return g.State == "Stable" && len(g.Members) == 2 && len(g.AssignedPartitions()["t"]) == 6
 	})
+
 	producer := kgoClient(t, addr, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	for i := range 60 {
 		if err := producer.ProduceSync(ctx, &kgo.Record{Topic: "t", Value: []byte(fmt.Sprint(i))}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	wait.For(t, "all records are seen", func() bool { return seen.Load() >= 60 })
 	for _, cl := range []*kgo.Client{a, b} {
 		if err := cl.CommitUncommittedOffsets(ctx); err != nil {
 			t.Errorf("commit: %v", err)
 		}
 	}
+
 	lag, err := admin.Lag(ctx, "g")
 	if err != nil || lag["g"].Lag.Total() != 0 {
 		t.Errorf("lag %d, error %v", lag["g"].Lag.Total(), err)
@@ -131,18 +138,21 @@ func TestClientGroup(t *testing.T) {
 	if _, err := admin.DeleteGroup(ctx, "g"); !errors.Is(err, kerr.NonEmptyGroup) {
 		t.Errorf("delete a group with members: %v", err)
 	}
+
 	b.Close()
 	wait.For(t, "the other takes over", func() bool {
 		gs, _ := admin.DescribeGroups(ctx, "g")
 		g := gs["g"]
 		return g.State == "Stable" && len(g.Members) == 1 && len(g.AssignedPartitions()["t"]) == 6
 	})
+
 	stop()
 	a.Close()
 	wait.For(t, "the group is empty", func() bool {
 		gs, _ := admin.ListGroups(ctx)
 		return gs["g"].State == "Empty"
 	})
+
 	if _, err := admin.DeleteGroup(ctx, "g"); err != nil {
 		t.Errorf("delete: %v", err)
 	}
@@ -155,6 +165,7 @@ func TestClientAdmin(t *testing.T) {
 	// Disable auto-creation, or the client's metadata requests would recreate the
 	// topic.
 	addr, _ := start(t, newFake(), func(cfg *Config) { cfg.Settings = &broker.Settings{AutoCreatePartitions: 1} })
+
 	ctx := testContext(t)
 	cl := kgoClient(t, addr)
 	admin := kadm.NewClient(cl)
@@ -163,6 +174,7 @@ func TestClientAdmin(t *testing.T) {
 	if err != nil || created.ID == (kadm.TopicID{}) {
 		t.Fatalf("create: %+v, %v", created, err)
 	}
+
 	configs, err := admin.DescribeTopicConfigs(ctx, "a_b")
 	if err != nil {
 		t.Fatal(err)
@@ -172,6 +184,7 @@ func TestClientAdmin(t *testing.T) {
 			t.Errorf("retention.ms = %s from %v", *c.Value, c.Source)
 		}
 	}
+
 	if _, err := admin.ValidateCreateTopics(ctx, 1, 1, nil, "validated"); err != nil {
 		t.Errorf("validate: %v", err)
 	}
@@ -179,16 +192,19 @@ func TestClientAdmin(t *testing.T) {
 	if err != nil || len(topics) != 1 || len(topics["a_b"].Partitions) != 2 {
 		t.Errorf("topics %v, error %v", topics, err)
 	}
+
 	meta, err := admin.BrokerMetadata(ctx)
 	if err != nil || meta.Cluster != "test-cluster" || meta.Controller != 3 {
 		t.Errorf("cluster %+v, error %v", meta, err)
 	}
+
 	if _, err := admin.DeleteTopic(ctx, "a_b"); err != nil {
 		t.Errorf("delete: %v", err)
 	}
 	if _, err := admin.DeleteTopic(ctx, "a_b"); !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("delete twice: %v", err)
 	}
+
 	// A commit by name would reach the server only while the client's metadata cache has the topic.
 	commit := kadm.OffsetsByID{created.ID: {0: {At: 5, LeaderEpoch: -1}}}
 	rs, err := admin.CommitOffsetsByID(ctx, "reader", commit)
@@ -208,6 +224,7 @@ func TestClientSASL(t *testing.T) {
 	}
 	bad := kgoClient(t, addr, kgo.SASL(saslplain.Auth{User: "guest", Pass: "wrong"}.AsMechanism()),
 		kgo.RetryTimeout(time.Millisecond))
+
 	if err := bad.Ping(ctx); err == nil {
 		t.Error("a wrong password was accepted")
 	}
@@ -225,6 +242,7 @@ func TestUnsupportedCoordinatorTypes(t *testing.T) {
 		for v := int16(1); v <= 6; v++ {
 			p := dial(t, addr)
 			req := kmsg.NewFindCoordinatorRequest()
+
 			req.Version = v
 			req.CoordinatorType = kind
 			req.CoordinatorKey = "k"
@@ -239,6 +257,7 @@ func TestUnsupportedCoordinatorTypes(t *testing.T) {
 				text = one.ErrorMessage
 				node = one.NodeID
 			}
+
 			if code != want.code.Code || text == nil || !strings.Contains(*text, want.text) || node != -1 {
 				t.Errorf("type %d, version %d: code %d, text %v, node %d", kind, v, code, text, node)
 			}

@@ -55,10 +55,12 @@ func TestHomeLeaderCoordinates(t *testing.T) {
 		p := dial(t, addr)
 		find := kmsg.NewPtrFindCoordinatorRequest()
 		find.Version, find.CoordinatorKeys = 4, []string{name}
+
 		if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != 0 ||
 			got.NodeID != id || got.Port == 0 {
 			t.Errorf("%s: %+v", name, got)
 		}
+
 		code := int16(0)
 		if id != 3 {
 			code = kerr.NotCoordinator.Code
@@ -66,6 +68,7 @@ func TestHomeLeaderCoordinates(t *testing.T) {
 		if got := ask[*kmsg.JoinGroupResponse](p, joinRequest(name)); got.ErrorCode != code {
 			t.Errorf("join %s: error %d, want %d", name, got.ErrorCode, code)
 		}
+
 		beat := kmsg.NewPtrHeartbeatRequest()
 		beat.Group, beat.MemberID = name, "nobody"
 		if code == 0 {
@@ -74,6 +77,7 @@ func TestHomeLeaderCoordinates(t *testing.T) {
 		if got := ask[*kmsg.HeartbeatResponse](p, beat).ErrorCode; got != code {
 			t.Errorf("heartbeat %s: error %d, want %d", name, got, code)
 		}
+
 		leave := kmsg.NewPtrLeaveGroupRequest()
 		leave.Group, leave.MemberID = name, "nobody"
 		if got := ask[*kmsg.LeaveGroupResponse](p, leave).ErrorCode; got != code {
@@ -105,20 +109,24 @@ func TestFindCoordinatorWaitsForAnElection(t *testing.T) {
 					what, got.ErrorCode, got.NodeID, wait, wantCode, wantNode, wantWait)
 			}
 		}
+
 		elect := func() {
 			leader.Store("")
 			time.AfterFunc(2*time.Second, func() { leader.Store("5-b") })
 		}
+
 		elect()
 		check("election", 0, 5, 2*time.Second)
 		leader.Store("9-unreachable")
 		check("coordinator without an address", kerr.CoordinatorNotAvailable.Code, -1, leaderWaitTimeout)
 		check("second request in an outage", kerr.CoordinatorNotAvailable.Code, -1, 0)
+
 		leader.Store("3-a")
 		check("end of the outage", 0, 3, 0)
 		time.Sleep(coordinatorOutage)
 		elect()
 		check("next election", 0, 5, 2*time.Second)
+
 		_ = near.Close()
 		if err := s.Shutdown(t.Context()); err != nil {
 			t.Error(err)
@@ -132,12 +140,15 @@ func TestEndedEpochUnloadsGroups(t *testing.T) {
 	for _, next := range []uint64{0, 2} {
 		n := newFake()
 		addr, s := start(t, n, twoNodes)
+
 		if joined := ask[*kmsg.JoinGroupResponse](dial(t, addr), joinRequest("g")); joined.ErrorCode != 0 {
 			t.Fatalf("join: error %d", joined.ErrorCode)
 		}
+
 		waiting := dial(t, addr)
 		correlation := waiting.send(joinRequest("g")) // until the first has joined again
 		wait.For(t, "the second join is pending", func() bool { return s.groupSize("/", "g") == 2 })
+
 		n.setEpoch(next)
 		resp := kmsg.NewPtrJoinGroupResponse()
 		resp.Version = 3
@@ -164,6 +175,7 @@ func TestPartitionLeaders(t *testing.T) {
 	} {
 		addr, _ := start(t, newFake(), c.change)
 		p := dial(t, addr)
+
 		p.createTopic("t", 4)
 		name := "t"
 		meta := kmsg.NewPtrMetadataRequest()
@@ -175,6 +187,7 @@ func TestPartitionLeaders(t *testing.T) {
 				t.Errorf("%s: %+v", what, part)
 			}
 		}
+
 		if fmt.Sprint(count) != fmt.Sprint(c.count) {
 			t.Errorf("%s: %v, want %v", what, count, c.count)
 		}
@@ -191,6 +204,7 @@ func stableGroup(t *testing.T, p *peer, name string) *kmsg.JoinGroupResponse {
 	sync.MemberID = joined.MemberID
 	sync.Generation = joined.Generation
 	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("work")}}
+
 	if got := ask[*kmsg.SyncGroupResponse](p, sync); joined.ErrorCode != 0 ||
 		got.ErrorCode != 0 || string(got.MemberAssignment) != "work" {
 		t.Fatalf("join %d, sync %+v", joined.ErrorCode, got)
@@ -253,12 +267,14 @@ func TestNextCoordinatorLoadsGroups(t *testing.T) {
 		n := newFake()
 		addr, first := start(t, n, nil)
 		p := dial(t, addr)
+
 		p.createTopic("t", 1)
 		as := stableGroup(t, p, "g")
 		if err := first.Shutdown(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		next, _ := start(t, n, nil)
+
 		if !right(dial(t, next), as) {
 			t.Errorf("%s: the new coordinator did not restore the group", what)
 		}
@@ -272,6 +288,7 @@ func TestGroupStoreFailures(t *testing.T) {
 	n.storeErr = kernel.NewError(kernel.CodeInternal, "broken")
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	if got := ask[*kmsg.JoinGroupResponse](p, joinRequest("g")).ErrorCode; got != kerr.CoordinatorNotAvailable.Code {
 		t.Errorf("join: error %d", got)
@@ -279,6 +296,7 @@ func TestGroupStoreFailures(t *testing.T) {
 	if got := commitOffset(p, "g", "t"); got != kerr.CoordinatorNotAvailable.Code {
 		t.Errorf("commit: error %d", got)
 	}
+
 	n.mu.Lock()
 	n.storeErr = kernel.NewError(kernel.CodePressure, "disk full")
 	n.mu.Unlock()

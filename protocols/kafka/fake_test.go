@@ -330,6 +330,7 @@ func (c *fakeClient) log(id kernel.TopicID, index int32) (*fakeLog, error) {
 func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	timer := time.NewTimer(r.Wait)
 	defer timer.Stop()
+
 	ready := make(chan struct{}, 1)
 	for {
 		r.MaxBytes = r.Admit(r.MaxBytes)
@@ -345,6 +346,7 @@ func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 			l, _ := c.log(r.Parts[i].Topic, r.Parts[i].Index)
 			cancels = append(cancels, l.Watch(r.Parts[i].Offset, ready))
 		}
+
 		over := false
 		select {
 		case <-ready:
@@ -353,6 +355,7 @@ func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 		case <-ctx.Done():
 			over = true
 		}
+
 		for _, cancel := range cancels {
 			cancel()
 		}
@@ -371,6 +374,7 @@ func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enoug
 		p.Err = err
 		return true
 	}
+
 	p.Start, p.End = l.Bounds()
 	p.Stable = p.End
 	at := len(r.Data)
@@ -383,11 +387,13 @@ func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enoug
 		p.Offset = next
 		r.Data, p.Err = l.Read(p.Offset, max(room, 1), r.Data)
 	}
+
 	if p.Err != nil {
 		p.Start, p.End = -1, -1
 		p.Stable = -1
 		return true
 	}
+
 	for run := r.Data[at:]; len(run) > 0; {
 		batch, rest, _ := kernel.SplitBatch(run)
 		batch.SetLeaderEpoch(c.epoch)
@@ -395,6 +401,7 @@ func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enoug
 		p.Records = p.Records + batch.Count()
 		run = rest
 	}
+
 	p.Chunks, p.Bytes = append(p.Chunks, [2]int{at, len(r.Data)}), p.Bytes+len(r.Data)-at
 	return p.Offset < p.End
 }
@@ -408,6 +415,7 @@ func (c *fakeClient) LogOffsets(_ context.Context, list []datagroup.LogQuery) []
 			*a = datagroup.LogAnswer{Offset: -1, Timestamp: -1, Err: err}
 			continue
 		}
+
 		start, end := l.Bounds()
 		*a = datagroup.LogAnswer{Offset: start, Timestamp: -1, Epoch: c.epoch}
 		switch q.Point {
@@ -484,14 +492,17 @@ func (p *fakePublisher) ToPartition(t *kernel.Topic, index int32, batch []byte, 
 		p.done.Flush()
 		return nil
 	}
+
 	finish := func() {
 		p.done.Completed(token, kernel.Result{Offset: l.append(batch)})
 		p.done.Flush()
 	}
+
 	if p.c.hold == nil {
 		finish()
 		return nil
 	}
+
 	go func() { <-p.c.hold; finish() }() // the test closes hold
 	return nil
 }
@@ -556,6 +567,7 @@ func (l *fakeLog) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 		l.corruptReads++
 		return dst, kernel.Errorf(kernel.CodeCorrupt, "partition", "", "offset %d", offset)
 	}
+
 	at := len(dst)
 	for _, b := range l.batches {
 		if record.LastOffset(b) < offset {

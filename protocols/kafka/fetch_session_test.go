@@ -16,6 +16,7 @@ import (
 func TestFetchSessionServesPartitionsInTurn(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	req := fetchRequest(12, "a", p.createTopic("a", 1), 0, 0)
 	req.Topics = append(req.Topics, fetchRequest(12, "b", p.createTopic("b", 1), 0, 0).Topics...)
 	req.SessionEpoch = 0
@@ -32,9 +33,11 @@ func TestFetchSessionServesPartitionsInTurn(t *testing.T) {
 		}
 		return listed, served
 	}
+
 	if listed, _ := next(); listed != nil {
 		t.Errorf("without news: got topics %v, want none", listed)
 	}
+
 	p.produce("a", makeBatch("1"))
 	p.produce("b", makeBatch("1"))
 	for _, want := range []string{"a", "b", "a"} {
@@ -53,6 +56,7 @@ func TestFetchSessionsAreBoundedAndPrivate(t *testing.T) {
 		s, code := cache.open(user, req, at)
 		return sessionID(s), code
 	}
+
 	first, _ := open(owner, 0, 0, now)
 	for range maxFetchSessions - 1 {
 		open(owner, 0, 0, now)
@@ -60,11 +64,13 @@ func TestFetchSessionsAreBoundedAndPrivate(t *testing.T) {
 	if id, code := open(owner, 0, 0, now); id != 0 || code != 0 {
 		t.Errorf("full cache: got session %d and error %d, want neither", id, code)
 	}
+
 	stranger := kernel.Identity{User: "b"}
 	open(stranger, first, -1, now)
 	if _, code := open(stranger, first, 1, now); code != kerr.FetchSessionIDNotFound.Code {
 		t.Errorf("another user's session: got error %d, want FETCH_SESSION_ID_NOT_FOUND", code)
 	}
+
 	later := now.Add(sessionIdleTime)
 	if id, code := open(owner, first, 1, later); id != first {
 		t.Errorf("own session: got session %d and error %d, want %d", id, code, first)

@@ -41,6 +41,7 @@ func TestOffsetForLeaderEpoch(t *testing.T) {
 		qt.Partitions = append(qt.Partitions, qp)
 		req.Topics = append(req.Topics, qt)
 		got := ask[*kmsg.OffsetForLeaderEpochResponse](p, req).Topics[0].Partitions[0]
+
 		if got.EndOffset != c.end || got.LeaderEpoch != c.wantEpoch || got.ErrorCode != c.code {
 			t.Errorf("%+v: %+v", c, got)
 		}
@@ -65,10 +66,12 @@ func TestLeaderEpochsAgree(t *testing.T) {
 	if got := ask[*kmsg.MetadataResponse](p, meta).Topics[0].Partitions[0].LeaderEpoch; got != leaderEpoch {
 		t.Errorf("metadata: epoch %d", got)
 	}
+
 	fetched := ask[*kmsg.FetchResponse](p, fetchRequest(13, "t", id, 0, time.Second)).Topics[0].Partitions[0]
 	if got := record.LeaderEpoch(fetched.RecordBatches); got != leaderEpoch {
 		t.Errorf("fetched batch: epoch %d", got)
 	}
+
 	list := kmsg.NewPtrListOffsetsRequest()
 	list.Version = 7
 	lt := kmsg.NewListOffsetsRequestTopic()
@@ -77,6 +80,7 @@ func TestLeaderEpochsAgree(t *testing.T) {
 	lp.CurrentLeaderEpoch, lp.Timestamp = leaderEpoch, -1
 	lt.Partitions = append(lt.Partitions, lp)
 	list.Topics = append(list.Topics, lt)
+
 	if got := ask[*kmsg.ListOffsetsResponse](p, list).Topics[0].Partitions[0]; got.LeaderEpoch != leaderEpoch ||
 		got.ErrorCode != 0 {
 		t.Errorf("list offsets: %+v", got)

@@ -44,15 +44,18 @@ func TestLoginTimeLimit(t *testing.T) {
 					s.serve(far)
 					ended <- time.Since(begun)
 				}()
+
 				for _, b := range drip {
 					if _, err := near.Write([]byte{b}); err != nil {
 						break
 					}
 					<-time.After(4 * time.Second)
 				}
+
 				if took := <-ended; took != want {
 					t.Errorf("closed after %v, want %v", took, want)
 				}
+
 				_ = near.Close()
 				if err := s.Shutdown(t.Context()); err != nil {
 					t.Error(err)
@@ -67,6 +70,7 @@ func TestLoginTimeLimit(t *testing.T) {
 func TestClientErrorLogsAreLimited(t *testing.T) {
 	var log lines
 	addr, s := start(t, newFake(), func(cfg *Config) { cfg.Log = zerolog.New(&log).Level(zerolog.InfoLevel) })
+
 	for _, garbage := range []string{
 		"GET / HTTP/1.1\r\nHost: a\r\n\r\n",
 		"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
@@ -76,12 +80,14 @@ func TestClientErrorLogsAreLimited(t *testing.T) {
 		p.write([]byte(garbage))
 		p.wantClosed()
 	}
+
 	for range 2 * maxClientLogsPerMinute {
 		p := dial(t, addr)
 		ask[*kmsg.MetadataResponse](p, kmsg.NewPtrMetadataRequest())
 		p.write([]byte{0xff, 0xff, 0xff, 0xff})
 		p.wantClosed()
 	}
+
 	if err := s.Shutdown(t.Context()); err != nil { // everything that would be logged has been
 		t.Error(err)
 	}
@@ -133,6 +139,7 @@ func TestTransientLoginFailureClosesConnection(t *testing.T) {
 			addr, _ := start(t, failingAuth{newFake(), test.err}, nil)
 			p := dial(t, addr)
 			handshake := kmsg.NewPtrSASLHandshakeRequest()
+
 			handshake.Version, handshake.Mechanism = 1, mechanismPlain
 			ask[*kmsg.SASLHandshakeResponse](p, handshake)
 			login := kmsg.NewPtrSASLAuthenticateRequest()
@@ -186,6 +193,7 @@ func TestLoginWaitsForLeader(t *testing.T) {
 					want = leaderWaitTimeout
 					ask[*kmsg.SASLHandshakeResponse](p, handshake)
 				}
+
 				begun := time.Now()
 				p.send(last)
 				if n, err := near.Read(make([]byte, 1)); n > 0 || err == nil {
@@ -194,6 +202,7 @@ func TestLoginWaitsForLeader(t *testing.T) {
 				if took := time.Since(begun); took != want {
 					t.Errorf("closed after %v, want %v", took, want)
 				}
+
 				_ = near.Close()
 				if err := s.Shutdown(t.Context()); err != nil {
 					t.Error(err)
@@ -207,11 +216,13 @@ func TestLoginWaitsForLeader(t *testing.T) {
 func TestRefusedLoginIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	n := newFake()
+
 	n.closed = true
 	addr, s := start(t, n, func(cfg *Config) { cfg.Log = zerolog.New(zerolog.SyncWriter(&log)).Level(zerolog.InfoLevel) })
 	p := dial(t, addr)
 	p.send(kmsg.NewPtrMetadataRequest())
 	p.wantClosed()
+
 	p = dial(t, addr)
 	ask[*kmsg.SASLHandshakeResponse](p, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "GSSAPI"})
 	ask[*kmsg.SASLHandshakeResponse](p, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanismPlain})

@@ -30,12 +30,14 @@ func bomb(t *testing.T) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	zeros := make([]byte, 1<<20)
 	for range 70 {
 		if _, err := z.Write(zeros); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := z.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -49,12 +51,14 @@ func bomb(t *testing.T) []byte {
 func TestProduceRefusals(t *testing.T) {
 	addr, _ := start(t, newFake(), func(c *Config) { c.MaxBatchBytes = 1 << 20 })
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	change := func(fn func(b []byte)) []byte {
 		b := makeBatch("one", "two")
 		fn(b)
 		return fixCRC(b)
 	}
+
 	noise := make([]byte, 1<<20)
 	for i := range noise {
 		noise[i] = byte(rand.Uint32())
@@ -106,6 +110,7 @@ func TestProduceRefusals(t *testing.T) {
 func TestProduceEveryVersion(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	id := p.createTopic("t", 1)
 	for v := int16(3); v <= 13; v++ {
 		resp := ask[*kmsg.ProduceResponse](p, produceRequest(v, "t", id, -1, makeBatch("a", "b")))
@@ -114,6 +119,7 @@ func TestProduceEveryVersion(t *testing.T) {
 			t.Errorf("version %d: error %d, offset %d", v, got.ErrorCode, got.BaseOffset)
 		}
 	}
+
 	resp := ask[*kmsg.ProduceResponse](p, produceRequest(13, "", [16]byte{1}, -1, makeBatch("a")))
 	if code := resp.Topics[0].Partitions[0].ErrorCode; code != kerr.UnknownTopicID.Code {
 		t.Errorf("unknown topic id: error %d", code)
@@ -123,11 +129,13 @@ func TestProduceEveryVersion(t *testing.T) {
 func TestAcksZero(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	p.send(produceRequest(9, "t", [16]byte{}, 0, makeBatch("a"))) // no answer to this one
 	if got := p.produce("t", makeBatch("b")); got.BaseOffset != 1 {
 		t.Errorf("offset %d, want 1: the unanswered one is before it", got.BaseOffset)
 	}
+
 	p.send(produceRequest(9, "missing", [16]byte{}, 0, makeBatch("a")))
 	p.wantClosed()
 }
@@ -136,6 +144,7 @@ func TestFetchEveryVersion(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
+
 	id := p.createTopic("t", 1)
 	want := append(makeBatch("a", "b"), makeBatch("c")...)
 	p.produce("t", makeBatch("a", "b"))
@@ -153,6 +162,7 @@ func TestFetchEveryVersion(t *testing.T) {
 			}
 		}
 	}
+
 	if n.counters.Out.Load() != 15*2*3 {
 		t.Errorf("%d records counted", n.counters.Out.Load())
 	}
@@ -161,6 +171,7 @@ func TestFetchEveryVersion(t *testing.T) {
 func TestFetchErrors(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	id := p.createTopic("t", 1)
 	code := func(req *kmsg.FetchRequest) int16 {
 		return ask[*kmsg.FetchResponse](p, req).Topics[0].Partitions[0].ErrorCode
@@ -179,6 +190,7 @@ func TestFetchErrors(t *testing.T) {
 			t.Errorf("%s: error %d, want %d", name, got, c.want.Code)
 		}
 	}
+
 	epoch := fetchRequest(11, "t", id, 0, time.Minute)
 	epoch.Topics[0].Partitions[0].CurrentLeaderEpoch = 9
 	if got := code(epoch); got != kerr.UnknownLeaderEpoch.Code {
@@ -215,6 +227,7 @@ func TestFetchLongPoll(t *testing.T) {
 	writer.produce("t", makeBatch("b"))
 	writer.produce("t", makeBatch("c"))
 	reader.receive(correlation, resp)
+
 	if got := resp.Topics[0].Partitions[0]; len(got.RecordBatches) < 3*size || got.HighWatermark != 3 {
 		t.Errorf("%d bytes, high watermark %d", len(got.RecordBatches), got.HighWatermark)
 	}
@@ -226,6 +239,7 @@ func TestFetchWaitsAfterCorruptRecords(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	reader, writer := dial(t, addr), dial(t, addr)
+
 	id := reader.createTopic("t", 1)
 	writer.produce("t", makeBatch("a", "b"))
 	log := n.logs[id][0]
@@ -233,9 +247,11 @@ func TestFetchWaitsAfterCorruptRecords(t *testing.T) {
 	log.lost = 2
 	log.mu.Unlock()
 	empty := ask[*kmsg.FetchResponse](reader, fetchRequest(12, "t", id, 0, 50*time.Millisecond))
+
 	if got := empty.Topics[0].Partitions[0]; got.ErrorCode != 0 || len(got.RecordBatches) != 0 || got.HighWatermark != 2 {
 		t.Errorf("got %+v, want ErrorCode 0 and len(RecordBatches) 0 and HighWatermark 2", got)
 	}
+
 	correlation := reader.send(fetchRequest(12, "t", id, 0, time.Minute))
 	writer.produce("t", makeBatch("c"))
 	resp := kmsg.NewPtrFetchResponse()
@@ -243,9 +259,11 @@ func TestFetchWaitsAfterCorruptRecords(t *testing.T) {
 	reader.receive(correlation, resp)
 	want := makeBatch("c")
 	record.Stamp(want, 2, 0)
+
 	if got := resp.Topics[0].Partitions[0]; !bytes.Equal(got.RecordBatches, want) {
 		t.Errorf("%d bytes, error %d", len(got.RecordBatches), got.ErrorCode)
 	}
+
 	log.mu.Lock()
 	defer log.mu.Unlock()
 	if log.corruptReads != 2 {
@@ -256,6 +274,7 @@ func TestFetchWaitsAfterCorruptRecords(t *testing.T) {
 func TestFetchLimits(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	id := p.createTopic("t", 1)
 	for i := range 10 {
 		p.produce("t", makeBatch(fmt.Sprint(i)))
@@ -272,6 +291,7 @@ func TestFetchLimits(t *testing.T) {
 			t.Errorf("%s: %d bytes, want %d", name, got, 3*size)
 		}
 	}
+
 	one := fetchRequest(12, "t", id, 0, time.Minute)
 	one.MaxBytes = 1
 	if got := len(ask[*kmsg.FetchResponse](p, one).Topics[0].Partitions[0].RecordBatches); got != size {
@@ -283,6 +303,7 @@ func TestFetchLimits(t *testing.T) {
 func TestFetchWithoutRoomKeepsItsFirstBatch(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	reader, writer := dial(t, addr), dial(t, addr)
+
 	id := reader.createTopic("t", 1)
 	writer.produce("t", makeBatch("a"))
 	req := fetchRequest(12, "t", id, 0, time.Minute)
@@ -292,6 +313,7 @@ func TestFetchWithoutRoomKeepsItsFirstBatch(t *testing.T) {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.Version = 12
 	reader.receive(correlation, resp)
+
 	if got, want := resp.Topics[0].Partitions[0].RecordBatches, makeBatch("a"); !bytes.Equal(got, want) {
 		t.Errorf("batches = %x, want %x", got, want)
 	}
@@ -302,6 +324,7 @@ func TestShutdownEndsLongPolls(t *testing.T) {
 	n := newFake()
 	addr, s := start(t, n, nil)
 	p := dial(t, addr)
+
 	id := p.createTopic("t", 1)
 	correlation := p.send(fetchRequest(12, "t", id, 0, time.Minute))
 	meta := kmsg.NewPtrMetadataRequest()
@@ -314,6 +337,7 @@ func TestShutdownEndsLongPolls(t *testing.T) {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.Version = 12
 	p.receive(correlation, resp)
+
 	p.wantClosed()
 	other.wantClosed()
 }
@@ -323,6 +347,7 @@ func TestProduceWaitsForLease(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	regained := make(chan struct{})
 	n.loseLease(rpc.ErrNotLeader, regained)
@@ -339,6 +364,7 @@ func TestProduceWaitsForLease(t *testing.T) {
 			t.Errorf("%d: %+v", i, got)
 		}
 	}
+
 	n.loseLease(rpc.ErrNotLeader, nil)
 	for range 2 {
 		if got := p.produce("t", makeBatch("d")); got.ErrorCode != kerr.NotLeaderForPartition.Code {
@@ -353,6 +379,7 @@ func TestUnknownOutcomeStopsLaterBatches(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
+
 	id := p.createTopic("t", 2)
 	n.unknown = true
 	req := produceRequest(9, "t", id, -1, makeBatch("a"))
@@ -360,10 +387,12 @@ func TestUnknownOutcomeStopsLaterBatches(t *testing.T) {
 	next.Partition, next.Records = 1, makeBatch("b")
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, next)
 	got := ask[*kmsg.ProduceResponse](p, req).Topics[0].Partitions
+
 	if got[0].ErrorCode != kerr.NotEnoughReplicasAfterAppend.Code || got[1].ErrorCode != kerr.NotLeaderForPartition.Code {
 		t.Errorf("got %+v, want [0] ErrorCode NotEnoughReplicasAfterAppend and [1] ErrorCode NotLeaderForPartition", got)
 	}
 	p.wantClosed()
+
 	for i, log := range n.logs[id] {
 		if _, end := log.Bounds(); end != 0 {
 			t.Errorf("partition %d has %d records", i, end)

@@ -35,6 +35,7 @@ func TestEveryVersionIsAnswered(t *testing.T) {
 func TestApiVersions(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	for v := int16(0); v <= 4; v++ {
 		req := kmsg.NewPtrApiVersionsRequest()
 		req.Version = v
@@ -42,15 +43,18 @@ func TestApiVersions(t *testing.T) {
 			t.Errorf("version %d: error %d, %d keys", v, resp.ErrorCode, len(resp.ApiKeys))
 		}
 	}
+
 	// A newer version gets a v0 response, regardless of its body (KIP-511).
 	newer := kmsg.NewPtrApiVersionsRequest()
 	newer.Version = 5
 	correlation := p.send(newer)
 	old := kmsg.NewPtrApiVersionsResponse()
 	p.receive(correlation, old)
+
 	if old.ErrorCode != kerr.UnsupportedVersion.Code {
 		t.Errorf("error %d, want 35", old.ErrorCode)
 	}
+
 	ranges := map[int16][2]int16{}
 	for _, k := range old.ApiKeys {
 		ranges[k.ApiKey] = [2]int16{k.MinVersion, k.MaxVersion}
@@ -111,6 +115,7 @@ func TestHostileFrames(t *testing.T) {
 func TestUnsupportedAPIGetsAnErrorIfItsResponseHasOne(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	for _, version := range []int16{1, 3} { // the second is flexible
 		req := kmsg.NewPtrDescribeDelegationTokenRequest()
 		req.Version = version
@@ -127,11 +132,13 @@ func TestUnsupportedAPIGetsAnErrorIfItsResponseHasOne(t *testing.T) {
 func TestLargeFirstRequest(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
+
 	dial(t, addr).createTopic("t", 1)
 	large := produceRequest(9, "t", [16]byte{}, -1, makeBatch(strings.Repeat("x", 900<<10)))
 	if got := ask[*kmsg.ProduceResponse](dial(t, addr), large).Topics[0].Partitions[0]; got.ErrorCode != 0 {
 		t.Errorf("produce: %v", kerr.ErrorForCode(got.ErrorCode))
 	}
+
 	private := newFake()
 	private.closed = true
 	addr, _ = start(t, private, nil)
@@ -144,12 +151,14 @@ func TestUnknownTagsAreSkipped(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
 	req := kmsg.NewPtrMetadataRequest()
+
 	req.Version = 12
 	req.UnknownTags.Set(77, []byte("from the future"))
 	resp := ask[*kmsg.MetadataResponse](p, req)
 	if len(resp.Brokers) != 1 || *resp.ClusterID != "test-cluster" || resp.ControllerID != 3 {
 		t.Errorf("unexpected response %+v", resp)
 	}
+
 	host, port := resp.Brokers[0].Host, resp.Brokers[0].Port
 	if got := fmt.Sprintf("%s:%d", host, port); got != addr {
 		t.Errorf("advertised %s, connected to %s", got, addr)
@@ -159,10 +168,12 @@ func TestUnknownTagsAreSkipped(t *testing.T) {
 func TestAdvertise(t *testing.T) {
 	addr, _ := start(t, newFake(), func(c *Config) { c.Advertise = "kafka.example:19092" })
 	p := dial(t, addr)
+
 	resp := ask[*kmsg.MetadataResponse](p, kmsg.NewPtrMetadataRequest())
 	if b := resp.Brokers[0]; b.Host != "kafka.example" || b.Port != 19092 {
 		t.Errorf("advertised %s:%d", b.Host, b.Port)
 	}
+
 	for _, bad := range []string{"0.0.0.0:9092", "[::]:9092", ":9092", "host", "host:0", "host:99999"} {
 		if _, err := newServer(newFake().node(), Config{Advertise: bad}); err == nil {
 			t.Errorf("%q may be advertised", bad)
@@ -203,17 +214,20 @@ func TestSASL(t *testing.T) {
 		req.Version, req.Mechanism = version, mechanism
 		return ask[*kmsg.SASLHandshakeResponse](p, req)
 	}
+
 	authenticate := func(p *peer, msg string) *kmsg.SASLAuthenticateResponse {
 		req := kmsg.NewPtrSASLAuthenticateRequest()
 		req.Version, req.SASLAuthBytes = 2, []byte(msg)
 		return ask[*kmsg.SASLAuthenticateResponse](p, req)
 	}
+
 	t.Run("anonymous access refused", func(t *testing.T) {
 		p := dial(t, addr)
 		ask[*kmsg.ApiVersionsResponse](p, kmsg.NewPtrApiVersionsRequest())
 		p.send(kmsg.NewPtrMetadataRequest())
 		p.wantClosed()
 	})
+
 	t.Run("plain", func(t *testing.T) {
 		p := dial(t, addr)
 		if resp := handshake(p, 1, "SCRAM-SHA-1"); resp.ErrorCode != kerr.UnsupportedSaslMechanism.Code ||
@@ -230,11 +244,13 @@ func TestSASL(t *testing.T) {
 		if resp := authenticate(p, "\x00guest\x00guest"); resp.ErrorCode != 0 {
 			t.Fatalf("error %d", resp.ErrorCode)
 		}
+
 		ask[*kmsg.MetadataResponse](p, kmsg.NewPtrMetadataRequest())
 		if resp := handshake(p, 1, "PLAIN"); resp.ErrorCode != kerr.IllegalSaslState.Code {
 			t.Errorf("a second time: error %d", resp.ErrorCode)
 		}
 	})
+
 	for name, msg := range map[string]string{
 		"wrong password":         "\x00guest\x00wrong",
 		"other authorization id": "root\x00guest\x00guest",
@@ -243,6 +259,7 @@ func TestSASL(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := dial(t, addr)
+
 			handshake(p, 1, "PLAIN")
 			if resp := authenticate(p, msg); resp.ErrorCode != kerr.SaslAuthenticationFailed.Code {
 				t.Errorf("error %d", resp.ErrorCode)
@@ -253,6 +270,7 @@ func TestSASL(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("another request during the exchange", func(t *testing.T) {
 		addr, _ := start(t, newFake(), nil) // which admits anonymous peers
 		p := dial(t, addr)
@@ -260,6 +278,7 @@ func TestSASL(t *testing.T) {
 		p.send(kmsg.NewPtrMetadataRequest())
 		p.wantClosed()
 	})
+
 	t.Run("bare", func(t *testing.T) {
 		p := dial(t, addr)
 		handshake(p, 0, "PLAIN")
@@ -278,15 +297,18 @@ func TestFrameBufferGrowsIncrementally(t *testing.T) {
 	if _, err := r.body(maxFrame); err == nil {
 		t.Fatal("a cut frame was read")
 	}
+
 	body := make([]byte, 300_000)
 	for i := range body {
 		body[i] = byte(i)
 	}
 	r = frameReader{bodies: bytes.NewReader(body)}
 	got, err := r.body(len(body))
+
 	if err != nil || !bytes.Equal(got, body) || cap(got) > len(body) {
 		t.Errorf("read %d bytes in %d, error %v", len(got), cap(got), err)
 	}
+
 	r = frameReader{bodies: bytes.NewReader(nil)}
 	if _, err := r.body(maxFrame); err == nil || cap(r.buf) > firstChunk {
 		t.Errorf("error %v; %d bytes kept for a claim", err, cap(r.buf))
@@ -298,6 +320,7 @@ func TestLowDisk(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	for _, c := range []struct {
 		err  *kernel.Error
@@ -312,6 +335,7 @@ func TestLowDisk(t *testing.T) {
 			t.Errorf("%v: answered %+v", c.err, r)
 		}
 	}
+
 	n.refuse = nil
 	if r := p.produce("t", makeBatch("x")); r.ErrorCode != 0 || r.BaseOffset != 0 {
 		t.Errorf("afterwards: %+v", r)
@@ -341,12 +365,14 @@ func TestProduceArraysAreBounded(t *testing.T) {
 			t.Errorf("version %d: %v", v, err)
 		}
 	}
+
 	many := kmsg.NewPtrProduceRequest()
 	many.Version = 9
 	many.Topics = make([]kmsg.ProduceRequestTopic, maxProduceParts+1)
 	if err := checkProduce(9, many.AppendTo(nil)); err == nil {
 		t.Error("too many topics were accepted")
 	}
+
 	many.Topics = many.Topics[:1]
 	many.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, maxProduceParts)
 	if err := checkProduce(9, many.AppendTo(nil)); err == nil {
@@ -375,6 +401,7 @@ func FuzzHeader(f *testing.F) {
 			f.Add(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1)[4:])
 		}
 	}
+
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		h, rest, err := parseHeader(frame)
 		if err != nil {
@@ -393,6 +420,7 @@ func FuzzHeader(f *testing.F) {
 				return
 			}
 		}
+
 		if h.key == keyProduce && checkProduce(h.version, rest) != nil {
 			if req.ReadFrom(rest) == nil {
 				t.Fatalf("%x decodes and was refused", rest)

@@ -29,6 +29,7 @@ func startZonedNode(t *testing.T) *zonedNode {
 				{ID: 3, Node: "3", Rack: "c"},
 			}
 		}
+
 		cfg.Leader = func(uint32) (string, uint64) { return n.leader.Load().(string), 0 }
 		cfg.FollowerServes = func(uint32) bool { return n.readable.Load() }
 		cfg.ReadableReplicas = func(uint32) []string {

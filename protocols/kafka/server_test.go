@@ -31,6 +31,7 @@ func start(t testing.TB, n interface{ node() node }, change func(*Config)) (addr
 		Log:       zerolog.Nop(),
 		Groups:    coordinator.Limits{InitialDelay: time.Millisecond},
 	}
+
 	if change != nil {
 		change(&cfg)
 	}
@@ -71,6 +72,7 @@ func dial(t testing.TB, addr string) *peer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = nc.Close() })
+
 	if err := nc.SetDeadline(time.Now().Add(45 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
@@ -112,6 +114,7 @@ func (p *peer) receive(correlation int32, resp kmsg.Response) {
 	if got := b.Int32(); got != correlation {
 		p.t.Fatalf("got response to request %d, want %d", got, correlation)
 	}
+
 	if resp.IsFlexible() && resp.Key() != keyApiVersions {
 		kmsg.SkipTags(&b)
 	}
@@ -143,6 +146,7 @@ func (p *peer) wantClosed() {
 func (p *peer) createTopic(name string, partitions int32) [16]byte {
 	p.t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
+
 	req.Version = 7
 	qt := kmsg.NewCreateTopicsRequestTopic()
 	qt.Topic = name
@@ -150,6 +154,7 @@ func (p *peer) createTopic(name string, partitions int32) [16]byte {
 	qt.ReplicationFactor = -1
 	req.Topics = append(req.Topics, qt)
 	resp := ask[*kmsg.CreateTopicsResponse](p, req)
+
 	if resp.Topics[0].ErrorCode != 0 {
 		p.t.Fatalf("create %s: %v", name, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
 	}

@@ -40,6 +40,7 @@ func TestShareMembersExpire(t *testing.T) {
 	if _, err := s.member(key, "m", epoch, now.Add(time.Minute)); err != nil {
 		t.Errorf("at the session timeout: got %v, want the member", err)
 	}
+
 	if _, err := s.member(key, "m", epoch, now.Add(2*time.Minute)); err != kerr.UnknownMemberID {
 		t.Errorf("after the session timeout: got %v, want UNKNOWN_MEMBER_ID", err)
 	}

@@ -21,6 +21,7 @@ func TestRegexSelectsWholeNamesThatTheUserMayRead(t *testing.T) {
 	n := newFake()
 	addr, srv := start(t, n, nil)
 	p := dial(t, addr)
+
 	for _, name := range []string{"a", "ab", "a-secret", "ba", "c"} {
 		p.createTopic(name, 1)
 	}
@@ -40,6 +41,7 @@ func TestRegexSelectsWholeNamesThatTheUserMayRead(t *testing.T) {
 			t.Errorf("%s: got %v and error %v, want %v", pattern, got, err, want)
 		}
 	}
+
 	for _, pattern := range []string{
 		"(", "a)|(b", `(a)\1`, strings.Repeat("(ab){1000}", 20), strings.Repeat("a", maxRegexBytes+1),
 	} {
@@ -47,6 +49,7 @@ func TestRegexSelectsWholeNamesThatTheUserMayRead(t *testing.T) {
 			t.Errorf("%.30s: got no error, want one", pattern)
 		}
 	}
+
 	for i := range maxRegexResults + 10 {
 		_, _ = srv.regexes.match(cl, fmt.Sprint(i)) // only the cache matters
 	}

@@ -28,6 +28,7 @@ func TestMetadata(t *testing.T) {
 		req.Topics = append(req.Topics, qt)
 		return ask[*kmsg.MetadataResponse](p, req).Topics[0]
 	}
+
 	if got := topic("orders", false); len(got.Partitions) != 3 ||
 		got.Partitions[2].Leader != 3 || got.Partitions[2].LeaderEpoch != 0 {
 		t.Errorf("orders: %+v", got)
@@ -41,6 +42,7 @@ func TestMetadata(t *testing.T) {
 	if got := topic("made", true); got.ErrorCode != 0 || len(got.Partitions) != 2 {
 		t.Errorf("made: %+v", got)
 	}
+
 	byID := kmsg.NewPtrMetadataRequest()
 	byID.Version = 12
 	for _, want := range [][16]byte{id, {9}} {
@@ -48,10 +50,12 @@ func TestMetadata(t *testing.T) {
 		qt.TopicID = want
 		byID.Topics = append(byID.Topics, qt)
 	}
+
 	got := ask[*kmsg.MetadataResponse](p, byID).Topics
 	if *got[0].Topic != "orders" || got[1].ErrorCode != kerr.UnknownTopicID.Code {
 		t.Errorf("by id: %+v", got)
 	}
+
 	n.mu.Lock()
 	n.topics["a/b"] = n.topics["orders"]
 	hidden := *n.topics["orders"]
@@ -60,14 +64,17 @@ func TestMetadata(t *testing.T) {
 	n.mu.Unlock()
 	all := kmsg.NewPtrMetadataRequest()
 	all.Version = 1
+
 	if topics := ask[*kmsg.MetadataResponse](p, all).Topics; len(topics) != 3 {
 		t.Errorf("%d topics, want 3 without the hidden one", len(topics))
 	}
+
 	none := kmsg.NewPtrMetadataRequest()
 	none.Version, none.Topics = 1, []kmsg.MetadataRequestTopic{}
 	if topics := ask[*kmsg.MetadataResponse](p, none).Topics; len(topics) != 0 {
 		t.Errorf("an empty list from version 1 on means none, got %d", len(topics))
 	}
+
 	all.Version, all.Topics = 0, []kmsg.MetadataRequestTopic{}
 	if topics := ask[*kmsg.MetadataResponse](p, all).Topics; len(topics) != 3 {
 		t.Errorf("an empty list in version 0 means all, got %d", len(topics))
@@ -86,6 +93,7 @@ func TestMetadataWithoutLeader(t *testing.T) {
 		n := newFake()
 		addr, _ := start(t, n, nil)
 		p := dial(t, addr)
+
 		id, name := p.createTopic("orders", 3), "orders"
 		n.loseLease(kernel.NewError(code, "no leader is available"), nil)
 		req := kmsg.NewPtrMetadataRequest()
@@ -104,6 +112,7 @@ func TestMetadataWithoutLeader(t *testing.T) {
 func TestListOffsets(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	p.produce("t", makeBatch("a", "b", "c")) // at 1000, 1001, 1002
 	for _, c := range []struct {
@@ -124,6 +133,7 @@ func TestListOffsets(t *testing.T) {
 		qt.Partitions = append(qt.Partitions, qp)
 		req.Topics = append(req.Topics, qt)
 		got := ask[*kmsg.ListOffsetsResponse](p, req).Topics[0].Partitions[0]
+
 		if got.Offset != c.offset || got.Timestamp != c.at || got.ErrorCode != c.code {
 			t.Errorf("version %d, %d: offset %d at %d, error %d; want %d at %d, %d",
 				c.version, c.timestamp, got.Offset, got.Timestamp, got.ErrorCode, c.offset, c.at, c.code)
@@ -136,6 +146,7 @@ func TestListOffsetsEdgeCases(t *testing.T) {
 	node := newFake()
 	addr, _ := start(t, node, nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	var b record.Builder
 	b.Append(&record.Record{Value: []byte("a"), Timestamp: 5})
@@ -156,21 +167,26 @@ func TestListOffsetsEdgeCases(t *testing.T) {
 			qp.Timestamp = ts
 			qt.Partitions = append(qt.Partitions, qp)
 		}
+
 		req.Topics = append(req.Topics, qt)
 		return ask[*kmsg.ListOffsetsResponse](p, req).Topics[0].Partitions
 	}
+
 	if got := list(-3)[0]; got.Offset != 1 || got.Timestamp != math.MaxInt64 || got.ErrorCode != 0 {
 		t.Errorf("highest: %+v", got)
 	}
+
 	twice := list(-1, -2)
 	for _, got := range twice {
 		if got.ErrorCode != kerr.InvalidRequest.Code || got.Offset != -1 {
 			t.Errorf("twice: %+v", got)
 		}
 	}
+
 	if len(twice) != 2 {
 		t.Errorf("%d answers", len(twice))
 	}
+
 	log.mu.Lock()
 	log.timeErr, log.batches = kernel.Errorf(kernel.CodeCorrupt, "partition", "1", "corrupt"), nil
 	log.mu.Unlock()
@@ -184,6 +200,7 @@ func TestListOffsetsEdgeCases(t *testing.T) {
 func TestCreateTopics(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	p.createTopic("there", 1)
 	for _, c := range []struct {
 		name         string
@@ -211,6 +228,7 @@ func TestCreateTopics(t *testing.T) {
 			qc.Name, qc.Value = c.config, &c.with
 			qt.Configs = append(qt.Configs, qc)
 		}
+
 		req.Topics = append(req.Topics, qt)
 		got := ask[*kmsg.CreateTopicsResponse](p, req).Topics[0]
 		if err := kerr.ErrorForCode(got.ErrorCode); err == nil && c.want != nil || err != nil && err != c.want {
@@ -229,6 +247,7 @@ func TestCreateTopics(t *testing.T) {
 func TestDescribeConfigs(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	p := dial(t, addr)
+
 	p.createTopic("t", 1)
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version, req.IncludeSynonyms = 4, true
@@ -240,6 +259,7 @@ func TestDescribeConfigs(t *testing.T) {
 		q.ResourceType, q.ResourceName = kind, name
 		req.Resources = append(req.Resources, q)
 	}
+
 	for _, res := range ask[*kmsg.DescribeConfigsResponse](p, req).Resources {
 		if res.ErrorCode != 0 || len(res.Configs) == 0 {
 			t.Errorf("%s: error %d, %d settings", res.ResourceName, res.ErrorCode, len(res.Configs))
@@ -263,13 +283,16 @@ func TestTopicByIDWithEmptyName(t *testing.T) {
 			Version: 12,
 			Topics:  []kmsg.MetadataRequestTopic{{Topic: name, TopicID: id}, {Topic: new("t")}},
 		}).Topics
+
 		if len(meta) != 1 || meta[0].ErrorCode != 0 || value(meta[0].Topic) != "t" {
 			t.Errorf("Metadata: got %+v, want topic t once", meta)
 		}
+
 		deleted := ask[*kmsg.DeleteTopicsResponse](p, &kmsg.DeleteTopicsRequest{
 			Version: 6,
 			Topics:  []kmsg.DeleteTopicsRequestTopic{{Topic: name, TopicID: id}},
 		}).Topics[0]
+
 		if deleted.ErrorCode != 0 || value(deleted.Topic) != "t" {
 			t.Fatalf("DeleteTopics: got %+v, want topic t without an error", deleted)
 		}

@@ -35,6 +35,7 @@ func newAuthority(t testing.TB) *authority {
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageCertSign,
 	}, a.key)
+
 	a.pool.AddCert(a.cert)
 	return a
 }
@@ -51,6 +52,7 @@ func newKey(t testing.TB) *ecdsa.PrivateKey {
 func (a *authority) sign(template *x509.Certificate, key *ecdsa.PrivateKey) *x509.Certificate {
 	a.t.Helper()
 	template.SerialNumber = big.NewInt(a.next)
+
 	a.next++
 	template.NotBefore = time.Now().Add(-time.Hour)
 	if template.NotAfter.IsZero() {
@@ -88,6 +90,7 @@ func (a *authority) write(name, kind string, der []byte) string {
 func (a *authority) files(name string, until time.Time) Files {
 	a.t.Helper()
 	key := newKey(a.t)
+
 	cert := a.sign(&x509.Certificate{
 		Subject:  pkix.Name{CommonName: name},
 		DNSNames: []string{"localhost"},
@@ -95,6 +98,7 @@ func (a *authority) files(name string, until time.Time) Files {
 			0, 0, 1)},
 		NotAfter: until,
 	}, key)
+
 	der, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
 		a.t.Fatal(err)

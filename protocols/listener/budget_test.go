@@ -26,6 +26,7 @@ func TestAcceptLimiter(t *testing.T) {
 		if took := time.Since(begin); took != 2*time.Second { // the first ten are the burst
 			t.Errorf("accepting 30 connections took %v, want 2s", took)
 		}
+
 		time.Sleep(time.Hour)
 		begin = time.Now()
 		for range 11 {
@@ -208,6 +209,7 @@ func TestLargeInputOfOneAddressKeepsNobodyOut(t *testing.T) {
 		}
 		Authenticated(nc)
 	}
+
 	if n := l.Stats().Displaced.Load(); n != 0 {
 		t.Errorf("got %d displaced connections, want none", n)
 	}
@@ -227,6 +229,7 @@ func TestFleetWithLargeInputWaitsAndFinishes(t *testing.T) {
 			Authenticated(nc)
 		})
 	}
+
 	close(start)
 	fleet.Wait()
 
@@ -270,6 +273,7 @@ func TestHandshakeTimeout(t *testing.T) {
 		HandshakeTimeout: 50 * time.Millisecond,
 		OnError:          func(err error) { refused <- err },
 	})
+
 	c := dial(t, l)
 	_, _ = io.WriteString(c, "PRO")
 	if err := <-refused; !errors.Is(err, ErrHandshake) {

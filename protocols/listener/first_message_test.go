@@ -83,6 +83,7 @@ func TestIncompleteFirstMessagesTakeNoPlace(t *testing.T) {
 			}
 			Authenticated(nc)
 		}
+
 		expect(dial(t, l.Listener), request)
 		for i, c := range stalled {
 			expect(c, request[i+1:])
@@ -105,6 +106,7 @@ func TestIncompleteFirstMessageEndsWithItsInputOrItsTimeout(t *testing.T) {
 		HandshakeTimeout: 50 * time.Millisecond,
 		OnError:          func(err error) { failed <- err },
 	})
+
 	_, _ = io.WriteString(dial(t, l.Listener), "GET")
 	if err := <-failed; !errors.Is(err, ErrNoHandshake) {
 		t.Errorf("after the timeout: got %v, want ErrNoHandshake", err)

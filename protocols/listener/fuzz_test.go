@@ -45,6 +45,7 @@ func FuzzWebSocket(f *testing.F) {
 			}
 			return
 		}
+
 		read, buf := 0, make([]byte, 512)
 		for {
 			n, err := stream.Read(buf)
@@ -56,6 +57,7 @@ func FuzzWebSocket(f *testing.F) {
 				t.Fatal("Read returned neither bytes nor an error")
 			}
 		}
+
 		if read > len(frames)+len(head) {
 			t.Fatalf("read %d bytes from %d bytes of input", read, len(frames))
 		}

@@ -61,6 +61,7 @@ func TestBudget(t *testing.T) {
 			_, _ = io.Copy(io.Discard, c)
 		})
 	}()
+
 	first := dial(t, l)
 	<-accepted
 	second := dial(t, l)
@@ -70,12 +71,14 @@ func TestBudget(t *testing.T) {
 	if _, err := second.Read(make([]byte, 1)); err == nil {
 		t.Error("a connection over the budget was served")
 	}
+
 	_ = first.Close()
 	// The budget is released when the handler returns; until then dials are refused.
 	go func() {
 		for range refused {
 		}
 	}()
+
 	for served := false; !served; {
 		c := dial(t, l)
 		select {
@@ -85,6 +88,7 @@ func TestBudget(t *testing.T) {
 		}
 		_ = c.Close()
 	}
+
 	if err := g.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -97,6 +101,7 @@ func TestBudget(t *testing.T) {
 func TestWritevIsReachable(t *testing.T) {
 	l := listen(t, Options{Budgets: []*Budget{NewBudget(1)}})
 	dial(t, l)
+
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -124,6 +129,7 @@ func TestShutdownAwaits(t *testing.T) {
 			running.Add(-1)
 		})
 	}()
+
 	dial(t, l) // never closed by the client: Shutdown must do it
 	<-started
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -134,6 +140,7 @@ func TestShutdownAwaits(t *testing.T) {
 	if n := running.Load(); n != 0 {
 		t.Errorf("%d handlers outlived Shutdown", n)
 	}
+
 	if err := <-served; err != nil {
 		t.Errorf("Serve: %v", err)
 	}

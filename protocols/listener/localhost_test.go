@@ -30,6 +30,7 @@ func TestLocalhostAcceptsBothFamilies(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		server, err := l.Accept()
 		if err != nil || server.RemoteAddr().String() != client.LocalAddr().String() {
 			t.Fatalf("accept from %s: got %v and error %v, want the client", host, server, err)

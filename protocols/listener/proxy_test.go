@@ -61,6 +61,7 @@ func TestProxyHeaders(t *testing.T) {
 					failed <- err
 				},
 			})
+
 			c := dial(t, l)
 			// Send the header byte by byte, followed by application data.
 			for _, b := range []byte(test.header + "AMQP\x00\x00\x09\x01") {
@@ -68,12 +69,14 @@ func TestProxyHeaders(t *testing.T) {
 					break
 				}
 			}
+
 			if test.remote == "" {
 				if err := <-failed; !errors.Is(err, ErrHandshake) {
 					t.Errorf("reported %v", err)
 				}
 				return
 			}
+
 			nc, err := l.Accept()
 			if err != nil {
 				t.Fatal(err)
@@ -85,6 +88,7 @@ func TestProxyHeaders(t *testing.T) {
 			if got := nc.LocalAddr().String(); !strings.HasPrefix(got, test.local) {
 				t.Errorf("local %s, want %s", got, test.local)
 			}
+
 			first := make([]byte, 8)
 			if _, err := io.ReadFull(nc, first); err != nil || string(first) != "AMQP\x00\x00\x09\x01" {
 				t.Errorf("read %q, %v", first, err)
@@ -102,6 +106,7 @@ func TestProxyUntrustedSource(t *testing.T) {
 	if err := <-failed; !errors.Is(err, errNotTrusted) {
 		t.Errorf("reported %v", err)
 	}
+
 	l = listen(t, Options{Proxy: &Proxy{Trusted: elsewhere}})
 	c := dial(t, l)
 	const line = "PROXY TCP4 192.0.2.7 198.51.100.1 40000 5672\r\n"
@@ -114,6 +119,7 @@ func TestProxyUntrustedSource(t *testing.T) {
 	}
 	defer nc.Close()
 	got := make([]byte, len(line))
+
 	if _, err := io.ReadFull(nc, got); err != nil || string(got) != line || !strings.HasPrefix(nc.RemoteAddr().String(), local) {
 		t.Errorf("read %q from %s, %v", got, nc.RemoteAddr(), err)
 	}
@@ -126,11 +132,13 @@ func outside(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, a := range addrs {
 		if n, ok := a.(*net.IPNet); ok && n.IP.To4() != nil && !n.IP.IsLoopback() {
 			return n.IP.String()
 		}
 	}
+
 	t.Skip("this machine has the loopback only")
 	return ""
 }
@@ -160,6 +168,7 @@ func TestProxyClaimsLoopback(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := io.WriteString(c, header); err != nil {
 				t.Fatal(err)
 			}
@@ -167,9 +176,11 @@ func TestProxyClaimsLoopback(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if got, _, _ := net.SplitHostPort(nc.RemoteAddr().String()); got != want {
 				t.Errorf("%q to %s: from %s, want %s", header, host, got, want)
 			}
+
 			_ = nc.Close()
 			_ = c.Close()
 		}

@@ -85,6 +85,7 @@ func TestTryWriteNeitherWaitsNorReorders(t *testing.T) {
 				}
 				written <- err
 			}()
+
 			_, err := io.ReadFull(client, got[taken:])
 			if err = errors.Join(err, <-written); err != nil {
 				t.Fatal(err)

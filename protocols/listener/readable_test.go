@@ -24,12 +24,14 @@ func TestAfterInput(t *testing.T) {
 		"default":   AfterInput,
 		"goroutine": func(nc net.Conn, fn func()) { go socketOf(nc).awaitInput(fn) },
 	}
+
 	events := map[string]func(client, server net.Conn){
 		"input":         func(client, _ net.Conn) { _, _ = client.Write([]byte{1}) },
 		"client closes": func(client, _ net.Conn) { _ = client.Close() },
 		"server closes": func(_, server net.Conn) { _ = server.Close() },
 		"deadline":      func(_, server net.Conn) { _ = server.SetReadDeadline(time.Now().Add(time.Millisecond)) },
 	}
+
 	for kind, wait := range waits {
 		for name, event := range events {
 			for _, eventFirst := range []bool{false, true} {
@@ -47,6 +49,7 @@ func TestAfterInput(t *testing.T) {
 					}
 					event(client, server)
 				}
+
 				select {
 				case <-called:
 				case <-time.After(30 * time.Second):
@@ -74,6 +77,7 @@ func TestAfterInputMissesNoInput(t *testing.T) {
 					t.Errorf("not called for byte %d", i)
 					return
 				}
+
 				if _, err := server.Read(make([]byte, 1)); err != nil {
 					t.Error(err)
 					return

@@ -56,6 +56,7 @@ func TestPeerUser(t *testing.T) {
 			t.Error("Secure = false for a TLS connection")
 		}
 	}
+
 	l := listen(t, Options{})
 	dial(t, l)
 	server, err := l.Accept()
@@ -63,6 +64,7 @@ func TestPeerUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
+
 	if _, ok := PeerUser(server); ok || Secure(server) {
 		t.Error("a plain connection is secure")
 	}
@@ -92,6 +94,7 @@ func TestTLSRefuses(t *testing.T) {
 					failed <- err
 				},
 			})
+
 			c := dial(t, l)
 			if test.config == nil {
 				_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n\r\n")
@@ -104,6 +107,7 @@ func TestTLSRefuses(t *testing.T) {
 					}
 				}
 			}
+
 			if err := <-failed; !errors.Is(err, ErrHandshake) || errors.Is(err, ErrNoHandshake) != test.noise {
 				t.Errorf("reported %v", err)
 			}
@@ -128,9 +132,11 @@ func TestReload(t *testing.T) {
 	}
 	l := listen(t, Options{TLS: secure})
 	oldServer, oldClient := pair(t, l, a.trust())
+
 	if changed, err := certs.ReloadChanged(); changed || err != nil {
 		t.Errorf("unchanged files: ReloadChanged = %v, %v", changed, err)
 	}
+
 	a.files("second", time.Time{})
 	if changed, err := certs.ReloadChanged(); !changed || err != nil {
 		t.Errorf("changed %v: %v", changed, err)
@@ -144,10 +150,12 @@ func TestReload(t *testing.T) {
 	if changed, err := certs.ReloadChanged(); !changed || !errors.Is(err, errExpired) {
 		t.Errorf("expired: %v %v", changed, err)
 	}
+
 	a.write("key.pem", "EC PRIVATE KEY", []byte("no key"))
 	if changed, err := certs.ReloadChanged(); !changed || err == nil {
 		t.Errorf("no key: %v %v", changed, err)
 	}
+
 	if err := os.Remove(files.Cert); err != nil {
 		t.Fatal(err)
 	}
@@ -196,9 +204,11 @@ func TestTLSWriteResumesAfterTimeout(t *testing.T) {
 		if err == nil {
 			break
 		}
+
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatal(err)
 		}
+
 		stalls++
 		if stalls == 2 { // the client reads from now on
 			go func() {
@@ -208,12 +218,14 @@ func TestTLSWriteResumesAfterTimeout(t *testing.T) {
 			}()
 		}
 	}
+
 	if stalls < 2 {
 		t.Fatalf("got %d write timeouts, want more", stalls)
 	}
 	if len(rest) != 0 || !bytes.Equal(<-got, want) {
 		t.Error("what was written did not arrive")
 	}
+
 	// A close does not wait for a client that does not read.
 	for {
 		if err := server.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)); err != nil {
@@ -223,6 +235,7 @@ func TestTLSWriteResumesAfterTimeout(t *testing.T) {
 			break
 		}
 	}
+
 	begin := time.Now()
 	_ = server.Close()
 	if took := time.Since(begin); took > 4*time.Second { // tls.Conn alone would wait five seconds

@@ -39,9 +39,11 @@ func upgrade(
 		return nil, nil, resp.StatusCode
 	}
 	t.Cleanup(func() { _ = client.Close() })
+
 	if resp.Header.Get("Sec-Websocket-Extensions") != "" {
 		t.Error("compression was agreed")
 	}
+
 	server, err = l.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -76,6 +78,7 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("%s: status %d, want %d", test.name, status, test.status)
 		}
 	}
+
 	any := web(t, WebSocket{Origins: []string{"*"}})
 	if _, _, status := upgrade(t, any, "/mqtt", from("https://evil.example.com"), "mqtt"); status != 101 {
 		t.Errorf("any origin: status %d", status)
@@ -161,21 +164,25 @@ func TestFrameBoundariesAreIgnored(t *testing.T) {
 	} {
 		sent = append(sent, b...)
 	}
+
 	for _, b := range sent {
 		if _, err := raw.Write([]byte{b}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	got := make([]byte, 209)
 	if _, err := io.ReadFull(server, got); err != nil || string(got) != "abcdefghi"+strings.Repeat("j", 200) {
 		t.Fatalf("read %q, %v", got, err)
 	}
+
 	pong := make(chan string, 1)
 	client.SetPongHandler(func(data string) error { pong <- data; return nil })
 	large := bytes.Repeat([]byte("0123456789"), 10_000)
 	if n, err := server.Write(large); n != len(large) || err != nil {
 		t.Fatal(n, err)
 	}
+
 	kind, message, err := client.ReadMessage()
 	if kind != websocket.BinaryMessage || err != nil || !bytes.Equal(message, large) || <-pong != "ping" {
 		t.Fatalf("%d bytes of kind %d, %v", len(message), kind, err)
@@ -215,6 +222,7 @@ func TestFramesRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err := io.Copy(io.Discard, server)
+
 			if (err == nil) != (test.code == websocket.CloseNormalClosure) {
 				t.Errorf("the server's reader got %v", err)
 			}
@@ -236,6 +244,7 @@ func TestWebSocketDeadlines(t *testing.T) {
 	if server.RemoteAddr().String() != client.NetConn().LocalAddr().String() {
 		t.Errorf("remote address %s", server.RemoteAddr())
 	}
+
 	written := make(chan error, 1)
 	go func() {
 		for { // until the client's window is full
@@ -245,6 +254,7 @@ func TestWebSocketDeadlines(t *testing.T) {
 			}
 		}
 	}()
+
 	read := make(chan error, 1)
 	go func() { _, err := server.Read(make([]byte, 1)); read <- err }()
 	if err := server.SetDeadline(time.Unix(1, 0)); err != nil {
@@ -264,6 +274,7 @@ func TestWebSocketDeadlines(t *testing.T) {
 	if _, _, err := client.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
 		t.Errorf("the client got %v", err)
 	}
+
 	_ = client.Close()
 	if _, err := io.Copy(io.Discard, server); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Logf("the end: %v", err) // a reset also counts as closed
@@ -279,6 +290,7 @@ func expire(t *testing.T, c net.Conn) {
 	if n, err := c.Read(make([]byte, 8)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("read %d, %v, want a deadline", n, err)
 	}
+
 	if err := c.SetReadDeadline(time.Time{}); err != nil {
 		t.Fatal(err)
 	}
@@ -296,6 +308,7 @@ func TestReadResumesAfterTimeout(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	read := func(want string) {
 		t.Helper()
 		got := make([]byte, len(want))
@@ -303,6 +316,7 @@ func TestReadResumesAfterTimeout(t *testing.T) {
 			t.Fatalf("read %q, %v, want %q", got, err, want)
 		}
 	}
+
 	expire(t, server)
 	write(0x82, 0x82, 0, 0, 0, 0, 'a', 'b')
 	read("ab")
@@ -335,15 +349,18 @@ func TestReadResumesAfterTimeout(t *testing.T) {
 		n, _ := server.Read(b)
 		next <- string(b[:n])
 	}()
+
 	if got := <-pongs; got != "there?" {
 		t.Errorf("pong %q", got)
 	}
+
 	if err := client.WriteMessage(websocket.BinaryMessage, []byte("h")); err != nil {
 		t.Fatal(err)
 	}
 	if got := <-next; got != "h" {
 		t.Errorf("read %q behind the ping", got)
 	}
+
 	_ = client.Close()
 	if _, err := server.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("read after close: unexpected result %v", err)

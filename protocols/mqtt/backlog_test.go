@@ -36,6 +36,7 @@ func TestUploadWaitsInItsSocketBeyondItsKeepAlive(t *testing.T) {
 				}
 			}
 		}()
+
 		for begin := time.Now(); time.Since(begin) < 10*time.Second; {
 			p.want(wire.Pingresp)
 		}

@@ -50,6 +50,7 @@ func benchConn(b *testing.B, version byte) *conn {
 	b.Helper()
 	srv := newServer(&fakeNode{}, Limits{}, zerolog.Nop())
 	c := newConn(srv, sinkConn{})
+
 	c.version = version
 	c.out.init(version, 0, 1024, &srv.limits)
 	c.client = &fakeClient{node: &fakeNode{}}
@@ -89,6 +90,7 @@ func BenchmarkDeliver(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			c := benchConn(b, v)
 			s := newSubscriber(c, kernel.Subscription{Filter: "t", QoS: 1})
+
 			s.activate(session.Subscribed{Consumer: &countingConsumer{}})
 			r := rec("sensors/room/1/temp", string(make([]byte, 128)), "mq.qos", "1", "content-type", "text/plain", "k", "v")
 			view := viewOf(b, r)
@@ -110,6 +112,7 @@ func BenchmarkDeliver(b *testing.B) {
 						ids = append(ids, id)
 					}
 				}
+
 				for _, id := range ids {
 					ack = wire.AppendAck(ack[:0], wire.Puback, v, id, wire.Success)
 					if err := c.handle(ack[0], ack[2:]); err != nil {

@@ -72,19 +72,23 @@ func TestConnectRefused(t *testing.T) {
 		{"property twice", raw("\x00\x04MQTT\x05\x02\x00\x3c\x06\x21\x00\x01\x21\x00\x01\x00\x01a"), "20 00 82"},
 		{"bytes at the end", append([]byte{0x10, 14}, "\x00\x04MQTT\x04\x02\x00\x3c\x00\x01ax"...), ""},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			r := newRig(t, Limits{})
 			p := r.dial()
+
 			p.send(c.send)
 			first, body := p.next()
 			got := ""
 			if first != 0 {
 				got = fmt.Sprintf("%x % x", first, body[:2])
 			}
+
 			if c.want != got {
 				t.Errorf("got %q %q, want %q", got, body, c.want)
 			}
+
 			if first != 0 {
 				p.wantEnd(wire.Success)
 			}
@@ -240,6 +244,7 @@ func TestPubackOrder(t *testing.T) {
 		p.send(publishPacket(wire.V5, 1, id+1, "t", "x"))
 	}
 	p.send(wiretest.AppendPingreq(nil))
+
 	p.want(wire.Pingresp) // nothing acknowledged yet
 	ms := r.node.messages()
 	done := ms[0].done
@@ -247,6 +252,7 @@ func TestPubackOrder(t *testing.T) {
 	done.Completed(ms[1].token, kernel.Result{Err: kernel.NewError(kernel.CodeLimit, "full")})
 	done.Flush()
 	p.send(wiretest.AppendPingreq(nil))
+
 	p.want(wire.Pingresp)
 	done.Completed(ms[0].token, kernel.Result{})
 	done.Flush()
@@ -269,6 +275,7 @@ func TestPubackReasons(t *testing.T) {
 			return 1, nil
 		}
 	}
+
 	cases := []struct {
 		name string
 		on   func(published) (int, error)
@@ -290,6 +297,7 @@ func TestPubackReasons(t *testing.T) {
 		{"it has let go of the session", later(kernel.CodeFenced), wire.UnspecifiedError, true},
 		{"the same, at once", fail(kernel.CodeFenced), wire.UnspecifiedError, true},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			r := newRig(t, Limits{})
@@ -302,6 +310,7 @@ func TestPubackReasons(t *testing.T) {
 				id != 9 || code != c.want {
 				t.Errorf("PUBACK %d 0x%x %v", id, code, err)
 			}
+
 			p, _ = r.connect(v4("b"))
 			p.send(publishPacket(wire.V311, 1, 9, "t", "x"))
 			if c.want < wire.UnspecifiedError {
@@ -354,6 +363,7 @@ func TestReceiveMaximum(t *testing.T) {
 	if a.ReceiveMaximum != 2 {
 		t.Fatal(a.ReceiveMaximum)
 	}
+
 	for id := range uint16(3) {
 		p.send(publishPacket(wire.V5, 1, id+1, "t", "x"))
 	}
@@ -368,6 +378,7 @@ func TestReceiveMaximum(t *testing.T) {
 	first := ms[len(ms)-2]
 	first.done.Completed(first.token, kernel.Result{})
 	first.done.Flush()
+
 	p.want(wire.Puback)
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
@@ -386,6 +397,7 @@ func TestWills(t *testing.T) {
 		}
 		return req
 	}
+
 	check := func(t *testing.T, r *rig, want int) {
 		t.Helper()
 		synctest.Wait()
@@ -393,6 +405,7 @@ func TestWills(t *testing.T) {
 		if len(ms) != want {
 			t.Fatalf("%d wills published, want %d", len(ms), want)
 		}
+
 		if want > 0 {
 			m := ms[0]
 			if m.topic != "will" || string(m.rec.Value) != "gone" || m.header("mq.qos") != "1" {
@@ -400,11 +413,13 @@ func TestWills(t *testing.T) {
 			}
 		}
 	}
+
 	run := func(name string, f func(t *testing.T, r *rig)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { f(t, newRig(t, Limits{})) })
 		})
 	}
+
 	run("connection lost", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 0))
 		_ = p.c.Close()
@@ -414,24 +429,28 @@ func TestWills(t *testing.T) {
 			t.Errorf("unexpected will headers %+v", m.rec.Headers)
 		}
 	})
+
 	run("3.1.1 protocol error", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V311, 0))
 		p.send([]byte{0, 0})
 		p.wantEnd(0)
 		check(t, r, 1)
 	})
+
 	run("normal disconnect", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 0))
 		p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
 		p.wantEnd(0)
 		check(t, r, 0)
 	})
+
 	run("disconnect with will", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 0))
 		p.send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
 		p.wantEnd(0)
 		check(t, r, 1)
 	})
+
 	run("delayed", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 10))
 		_ = p.c.Close()
@@ -441,25 +460,30 @@ func TestWills(t *testing.T) {
 		pass(2 * time.Second)
 		check(t, r, 1)
 	})
+
 	run("delay ends with the session", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 1000))
 		_ = p.c.Close()
 		pass(101 * time.Second)
 		check(t, r, 1)
 	})
+
 	run("cancelled by reconnect", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 10))
 		_ = p.c.Close()
 		check(t, r, 0)
+
 		req := willed(wire.V5, 0)
 		req.Will = nil
 		_, a := r.connect(req)
 		if !a.SessionPresent {
 			t.Error("session not present")
 		}
+
 		pass(20 * time.Second)
 		check(t, r, 0)
 	})
+
 	run("clean start ends the session", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 10))
 		_ = p.c.Close()
@@ -469,12 +493,14 @@ func TestWills(t *testing.T) {
 		r.connect(req)
 		check(t, r, 1)
 	})
+
 	run("taken over", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 10))
 		go r.connect(v5("a"))
 		p.wantEnd(wire.SessionTakenOver)
 		check(t, r, 0)
 	})
+
 	run("keep alive", func(t *testing.T, r *rig) {
 		req := willed(wire.V5, 0)
 		req.KeepAlive = 60000 // more than fits a uint16 after multiplication
@@ -482,11 +508,13 @@ func TestWills(t *testing.T) {
 		pass(80_000 * time.Second)
 		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp)
+
 		pass(89_000 * time.Second)
 		check(t, r, 0)
 		p.wantEnd(wire.KeepAliveTimeout)
 		check(t, r, 1)
 	})
+
 	run("shutdown", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 0))
 		q, _ := r.connect(wiretest.ConnectRequest{
@@ -495,6 +523,7 @@ func TestWills(t *testing.T) {
 			SessionExpiry: 100,
 			Will:          &wire.Will{Topic: "will", Payload: []byte("gone"), QoS: 1, Delay: 50},
 		})
+
 		_ = q.c.Close()
 		go func() { _ = r.srv.Shutdown(context.Background()) }()
 		p.wantEnd(wire.ServerShuttingDown)
@@ -506,6 +535,7 @@ func TestConnectTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Limits{})
 		p := r.dial()
+
 		p.send([]byte{0x10})
 		start := time.Now()
 		if first, _ := p.next(); first != 0 {
@@ -524,6 +554,7 @@ func TestShutdownAwaitsCommits(t *testing.T) {
 	p.send(publishPacket(wire.V5, 1, 5, "t", "x"))
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
+
 	done := make(chan error)
 	go func() { done <- r.srv.Shutdown(context.Background()) }()
 	m := r.node.messages()[0]
@@ -531,6 +562,7 @@ func TestShutdownAwaitsCommits(t *testing.T) {
 	m.done.Flush()
 	p.want(wire.Puback)
 	p.wantEnd(wire.ServerShuttingDown)
+
 	if err := <-done; err != nil {
 		t.Error(err)
 	}

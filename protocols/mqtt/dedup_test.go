@@ -14,6 +14,7 @@ import (
 func TestDeduplicationID(t *testing.T) {
 	n := &fakeNode{}
 	c := newConn(newServer(n, Limits{}, zerolog.Nop()), sinkConn{})
+
 	c.version = wire.V5
 	c.out.init(wire.V5, 0, 1024, &c.server.limits)
 	c.client = &fakeClient{node: n}
@@ -27,6 +28,7 @@ func TestDeduplicationID(t *testing.T) {
 		}
 		p = n.messages()[len(n.messages())-1]
 	}
+
 	two := wire.AppendUser(wire.AppendUser(wire.AppendUser(nil, "a", "b"), kernel.HeaderDedup, "1"), kernel.HeaderDedup, "2")
 	for qos := range byte(2) {
 		send(qos, 7, two)
@@ -38,6 +40,7 @@ func TestDeduplicationID(t *testing.T) {
 			t.Errorf("QoS %d: got ID %x left over from the previous publish", qos, p.id)
 		}
 	}
+
 	send(0, 0, wire.AppendUser(nil, kernel.HeaderDedup, ""))
 	if p.id != (kernel.DedupID{}) {
 		t.Errorf("empty: id %x", p.id)

@@ -50,6 +50,7 @@ func testDeliverAndSettle(t *testing.T) {
 	if codes := p.subscribe(wire.Filter{Name: "t", QoS: 1}); !slices.Equal(codes, []byte{1}) {
 		t.Fatalf("granted % x", codes)
 	}
+
 	m := r.consumer("a", "t")
 	m.wait(t, "credit is given", func() bool { return m.credit == 10 })
 	m.deliver(t, 40, true, recs(10, "mq.qos", "1")...)
@@ -61,6 +62,7 @@ func testDeliverAndSettle(t *testing.T) {
 		}
 		got = append(got, msg)
 	}
+
 	var acks []byte
 	for i, msg := range got {
 		code := wire.Success
@@ -69,6 +71,7 @@ func testDeliverAndSettle(t *testing.T) {
 		}
 		acks = wire.AppendAck(acks, wire.Puback, wire.V5, msg.ID, code)
 	}
+
 	synctest.Wait() // otherwise the writer may grant credit for only some of the acks
 	p.send(acks)
 	m.wait(t, "all is settled", func() bool { return len(m.settled) == 3 })
@@ -76,6 +79,7 @@ func testDeliverAndSettle(t *testing.T) {
 	if !slices.Equal(m.settled, want) {
 		t.Errorf("settled %+v", m.settled)
 	}
+
 	m.wait(t, "credit is back", func() bool { return m.credit == 10 })
 	p.puback(got[0], wire.Success) // a duplicate has no effect
 	p.send(wiretest.AppendPingreq(nil))
@@ -102,17 +106,21 @@ func TestDeliverWithoutAck(t *testing.T) {
 		rec("t", "expired", "mq.qos", "1", "mq.expires-at", "1000"),
 		rec("t", string(make([]byte, 200)), "mq.qos", "1"),
 		rec("t", "last", "mq.qos", "1", "mq.expires-at", fmt.Sprint(time.Now().UnixMilli()+9500)))
+
 	if msg := p.wantMessage(); string(msg.Payload) != "plain" || msg.QoS != 0 || msg.Dup {
 		t.Errorf("unexpected message %+v", msg)
 	}
+
 	msg := p.wantMessage()
 	if string(msg.Payload) != "last" || msg.QoS != 1 {
 		t.Errorf("unexpected message %+v", msg)
 	}
+
 	msg.Properties.Next()
 	if msg.Properties.ID != wire.PropMessageExpiry || msg.Properties.Num < 9 || msg.Properties.Num > 10 {
 		t.Errorf("expiry %d", msg.Properties.Num)
 	}
+
 	m.wait(t, "three are settled", func() bool { return slices.Equal(m.settled, []settlement{{first: 0, last: 2}}) })
 	if n := r.node.counters.Discards.Count(kernel.DiscardTooLarge); n != 1 {
 		t.Errorf("%d dropped", n)
@@ -162,6 +170,7 @@ func TestWindowIsShared(t *testing.T) {
 			m.deliver(t, int64(n), false, rec("t", fmt.Sprint(n), "mq.qos", "1"))
 		}
 	}()
+
 	seen := 0
 	var open []wire.Message
 	for seen < 40 {
@@ -194,6 +203,7 @@ func TestFullWindowRevokesCredit(t *testing.T) {
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 		consumers = append(consumers, m)
 	}
+
 	for round := range 3 {
 		m := consumers[round]
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
@@ -224,21 +234,25 @@ func TestSessionResumes(t *testing.T) {
 	p.subscribe(wire.Filter{Name: "t", QoS: 1}, wire.Filter{Name: "$share/g/t", QoS: 1})
 	p.send([]byte{0xE0, 7, 0, 5, 0x11, 0, 0, 0, 60}) // shortens the expiry
 	p.wantEnd(0)
+
 	req := v5("a")
 	req.SessionExpiry = 10
 	p, a := r.connect(req)
 	if !a.SessionPresent {
 		t.Fatal("session not present")
 	}
+
 	// CONNACK precedes the new consumers, and PINGRESP follows them.
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
+
 	m := r.consumer("a", "$share/g/t")
 	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 	m.deliver(t, 1, true, rec("t", "again", "mq.qos", "1"))
 	if msg := p.wantMessage(); !msg.Dup || string(msg.Payload) != "again" {
 		t.Errorf("unexpected message %+v", msg)
 	}
+
 	u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"t", "nothing"}}
 	p.send(u.Append(nil, wire.V5))
 	if _, codes, err := wiretest.ParseSuback(wire.Unsuback, wire.V5, p.want(wire.Unsuback)); err != nil ||
@@ -260,6 +274,7 @@ func TestSubackReasons(t *testing.T) {
 		if got := p.subscribe(wire.Filter{Name: "$queue/q", QoS: 1}); !slices.Equal(got, []byte{byte(want)}) {
 			t.Errorf("code %d: % x", code, got)
 		}
+
 		p, _ = r.connect(v4("b"))
 		if got := p.subscribe(wire.Filter{Name: "$queue/q", QoS: 1}); !slices.Equal(got, []byte{0x80}) {
 			t.Errorf("code %d: % x", code, got)
@@ -272,6 +287,7 @@ func TestUnreadResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Limits{})
 		p, _ := r.connect(v4("a"))
+
 		pings := bytes.Repeat(wiretest.AppendPingreq(nil), 16<<10)
 		for n := 0; ; n++ {
 			if n > 2*maxUnreadAcks/len(pings) {
@@ -282,6 +298,7 @@ func TestUnreadResponses(t *testing.T) {
 				break
 			}
 		}
+
 		begin := time.Now()
 		// Output that was written before the disconnect may still arrive.
 		if _, err := io.Copy(io.Discard, p.c); time.Since(begin) > lastWrite {
@@ -297,6 +314,7 @@ func TestTotalBacklog(t *testing.T) { synctest.Test(t, testTotalBacklog) }
 func testTotalBacklog(t *testing.T) {
 	r := newRig(t, Limits{SubscriberBuffer: 1 << 20, OutTotal: 1 << 20})
 	p, _ := r.connect(v5("a"))
+
 	p.subscribe(wire.Filter{Name: "x", QoS: 0})
 	q, _ := r.connect(v5("b"))
 	q.subscribe(wire.Filter{Name: "x", QoS: 0})
@@ -311,9 +329,11 @@ func testTotalBacklog(t *testing.T) {
 		defer s.mu.Unlock()
 		return s.backlog()
 	}
+
 	if n := queued("a"); n < 900<<10 || n > 1<<20 {
 		t.Errorf("a has %d bytes waiting", n)
 	}
+
 	r.srv.queued.Of(nil).Add(1 << 20) // used by other connections
 	for range 2000 {
 		live(t, r, "b", "x", 0, rec("x", big, "mq.qos", "0"))
@@ -321,6 +341,7 @@ func testTotalBacklog(t *testing.T) {
 	if n := queued("b"); n > tightBytes {
 		t.Errorf("b has %d bytes waiting", n)
 	}
+
 	r.srv.queued.Of(nil).Add(-1 << 20)
 	_, _ = p.c.Close(), q.c.Close()
 	r.wg.Wait()

@@ -18,6 +18,7 @@ import (
 func TestLostRecordsAreNotSent(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c", SessionExpiry: 600})
+
 	p.subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 2})
 	one, two := r.consumer("c", "a"), r.consumer("c", "b")
 	for _, m := range []*fakeConsumer{one, two} {
@@ -25,6 +26,7 @@ func TestLostRecordsAreNotSent(t *testing.T) {
 	}
 	one.deliver(t, 10, false, rec("a", "1", "mq.qos", "1"), rec("a", "2", "mq.qos", "1"))
 	first := p.wantMessage()
+
 	p.wantMessage()
 	p.send(wire.AppendAck(nil, wire.Puback, wire.V5, first.ID, wire.Success))
 	one.wait(t, "it is settled", func() bool { return len(one.settled) == 1 })
@@ -32,6 +34,7 @@ func TestLostRecordsAreNotSent(t *testing.T) {
 	two.wait(t, "both are to be pinned", func() bool { return len(two.acts) == 2 })
 	two.subscriber.Lost([]kernel.RecordID{{Offset: 20}})
 	two.commit(t, 2)
+
 	if m := p.wantMessage(); string(m.Payload) != "4" {
 		t.Errorf("got %q", m.Payload)
 	}
@@ -51,9 +54,11 @@ func TestDropQueued(t *testing.T) {
 		}
 		w.enqueue(queued{frame: frame{bytes: make([]byte, 10)}, subscriber: to, qos: 1, offset: i})
 	}
+
 	if _, ok := w.dequeue(); !ok {
 		t.Fatal("no delivery is queued")
 	}
+
 	w.dropQueued(func(p *queued) bool { return p.subscriber == s && p.offset < 4 })
 	var left []int64
 	for p, ok := w.dequeue(); ok; p, ok = w.dequeue() {
@@ -90,6 +95,7 @@ func TestEvictions(t *testing.T) {
 func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
+
 	batchAck := func(on bool) {
 		r.node.mu.Lock()
 		r.node.alarms.Leader.On = on
@@ -97,12 +103,14 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 		r.node.mu.Unlock()
 		connackSent()
 	}
+
 	batchAck(true)
 	p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
 	p.quiet()
 	if n := len(r.node.messages()); n != 0 {
 		t.Errorf("got %d publishes during the alarm, want 0", n)
 	}
+
 	p.send(publishPacket(wire.V5, 1, 2, "t", "w"))
 	p.quiet()
 	batchAck(false)
@@ -112,11 +120,13 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 			t.Errorf("PUBACK of %d: 0x%02x, %v", id, code, err)
 		}
 	}
+
 	list := r.node.messages()
 	if len(list) != 2 || string(list[0].rec.Value) != "v" ||
 		string(list[0].rec.Key) != "t" || list[0].header(kernel.HeaderQoS) != "1" {
 		t.Errorf("unexpected publishes %+v", list)
 	}
+
 	p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
 	p.wantEnd(wire.Success)
 }
@@ -126,12 +136,14 @@ func TestPublishWaitsForALeaseAsForALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Limits{})
 		p, _ := r.connect(v5("c"))
+
 		setAlarm := func(on bool) {
 			r.node.mu.Lock()
 			r.node.alarms.Leader.On = on
 			r.node.mu.Unlock()
 			r.node.last.onAlarm()
 		}
+
 		setAlarm(true)
 		p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
 		time.Sleep(rpc.Timeout - time.Second)
@@ -160,6 +172,7 @@ func TestDiskAlarmEndsUnansweredPublish(t *testing.T) {
 		idleClient.onAlarm()
 		r.node.last.onAlarm()
 		time.Sleep(stalledAckTimeout)
+
 		p.wantEnd(wire.UnspecifiedError)
 		idle.quiet()
 	})
@@ -181,6 +194,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 				p.done.Flush()
 				return 1, nil
 			}
+
 			p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
 			pt := []byte{0, wire.Puback, wire.Pubrec}[qos]
 			recordPubrec := func(id uint16, code wire.Code) {
@@ -193,6 +207,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 					t.Errorf("QoS %d: %d was answered 0x%02x, %v", qos, got, reason, err)
 				}
 			}
+
 			begin := time.Now()
 			time.AfterFunc(leaderWaitTimeout-time.Second, func() { serves.Store(true) })
 			p.send(publishPacket(wire.V5, qos, 1, "t", "v"))
@@ -201,12 +216,14 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 				recordPubrec(id+1, wire.Success)
 			}
 			list := r.node.messages()
+
 			if len(list) < 3 || string(list[len(list)-2].rec.Value) != "v" || string(list[len(list)-1].rec.Value) != "w" {
 				t.Errorf("QoS %d: unexpected number of attempts %d", qos, len(list))
 			}
 			if took := time.Since(begin); qos > 0 && took < leaderWaitTimeout-time.Second {
 				t.Errorf("QoS %d: answered after %v", qos, took)
 			}
+
 			serves.Store(false)
 			begin = time.Now()
 			p.send(publishPacket(wire.V5, qos, 3, "t", "x"))
@@ -217,6 +234,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 			if n := r.node.counters.Discards.Count(kernel.DiscardPublishFailed); n != map[byte]uint64{0: 1}[qos] {
 				t.Errorf("QoS %d: unexpected discard count %d", qos, n)
 			}
+
 			p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
 			p.wantEnd(wire.Success)
 		})

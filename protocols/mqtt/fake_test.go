@@ -149,6 +149,7 @@ func (c *fakeClient) Attach(
 		s.onTakeover()
 		<-s.detached
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s, present := n.sessions[id]
@@ -159,6 +160,7 @@ func (c *fakeClient) Attach(
 			n.publishWill(s)
 		}
 	}
+
 	if clean || !present {
 		s, present = &fakeSession{
 			node:        n,
@@ -169,6 +171,7 @@ func (c *fakeClient) Attach(
 		}, false
 		n.sessions[id] = s
 	}
+
 	s.expiry = expiry
 	s.onTakeover = onTakeover
 	s.detached = make(chan struct{})
@@ -238,6 +241,7 @@ func (p *fakePublisher) Publish(number uint16, name string, r *kernel.Record, op
 		p.done.Flush()
 		return 1, nil
 	}
+
 	n, err := p.publish(name, r, opt, token)
 	if err != nil {
 		fs.mu.Lock()
@@ -307,11 +311,13 @@ func (s *fakeSession) Subscribe(_ context.Context, specs []session.Spec) ([]sess
 			out[i].Consumer = s.feed(spec)
 			continue
 		}
+
 		out[i].Number = s.number(sub.Filter)
 		if sub.Filter == s.node.denied {
 			out[i].Err = kernel.Errorf(kernel.CodeAccessRefused, "topic", sub.Filter, "refused")
 		}
 	}
+
 	s.countCall()
 	if s.node.onSubscribe != nil {
 		s.node.onSubscribe()
@@ -390,6 +396,7 @@ func (s *fakeSession) Release(ids []uint16, done func([]uint16, error)) {
 		}
 		delete(s.ids, n)
 	}
+
 	err := s.releaseErr
 	s.mu.Unlock()
 	done(unknown, err)
@@ -443,6 +450,7 @@ func (s *fakeSession) Detach(e session.Ending) {
 	} else {
 		s.node.publishWill(s)
 	}
+
 	if expiry == 0 && s.node.sessions[s.id] == s {
 		delete(s.node.sessions, s.id)
 	}
@@ -506,6 +514,7 @@ func (m *fakeConsumer) Settle(o kernel.Outcome, partition int32, first, last int
 			last:      last,
 		})
 	}
+
 	m.mu.Unlock()
 	m.note()
 }
@@ -577,12 +586,14 @@ func (m *fakeConsumer) deliver(t testing.TB, offset int64, redelivered bool, rec
 		bytes += v.Size
 		ds = append(ds, kernel.Delivery{Record: &v, Offset: offset + int64(len(ds)), Acquired: 1, Redelivered: redelivered})
 	}
+
 	if bytes >= kernel.LargeDelivery && !m.subscriber.Admit(n, bytes) {
 		m.mu.Lock()
 		m.credit += n // credit was revoked
 		m.mu.Unlock()
 		return 0
 	}
+
 	m.subscriber.Deliver(ds)
 	return n
 }

@@ -23,6 +23,7 @@ func FuzzConn(f *testing.F) {
 		}, nil)
 		f.Add(v, session)
 	}
+
 	f.Add(byte(0), []byte{0x10, 0x80, 0x80, 0x80, 0x01})
 	f.Add(wire.V5, []byte{0x82, 6, 0, 1, 0, 0, 1, 'a'})
 	f.Fuzz(func(t *testing.T, version byte, data []byte) {
@@ -32,6 +33,7 @@ func FuzzConn(f *testing.F) {
 			defer func() { _ = b.Close() }()
 			r.srv.handle(b, func() {})
 		})
+
 		if version == wire.V311 || version == wire.V5 {
 			req := wiretest.ConnectRequest{
 				Version:       version,
@@ -41,10 +43,12 @@ func FuzzConn(f *testing.F) {
 			}
 			data = append(req.Append(nil), data...)
 		}
+
 		go func() {
 			_, _ = a.Write(data)
 			_ = a.Close()
 		}()
+
 		said, _ := io.ReadAll(a)
 		_ = a.Close()
 		r.wg.Wait()
@@ -54,6 +58,7 @@ func FuzzConn(f *testing.F) {
 			if err != nil || ok && wire.CheckFlags(first) != nil {
 				t.Fatalf("server sent invalid output % x", said)
 			}
+
 			if ok {
 				continue
 			}

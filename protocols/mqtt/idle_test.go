@@ -49,6 +49,7 @@ func TestIdleConnectionKeepsItsPublisherUntilItEnds(t *testing.T) {
 		r.awaitIdle()
 		wait.Equal(t, "bytes of kept publishers", fakePublisherBytes, r.keptBytes)
 	}
+
 	if got := r.node.trims.Load(); got != 0 {
 		t.Errorf("the publisher was freed %d times, want 0", got)
 	}
@@ -103,6 +104,7 @@ func TestAckOfAQuietConnectionNeedsNoWriter(t *testing.T) {
 	c.out.mu.Lock()
 	hasWriter, unsent := c.out.wake != nil, len(c.out.buf)
 	c.out.mu.Unlock()
+
 	if hasWriter || unsent > 0 {
 		t.Errorf("after Flush: writer running %v with %d bytes unsent, want neither", hasWriter, unsent)
 	}

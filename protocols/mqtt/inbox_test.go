@@ -58,6 +58,7 @@ func TestLookAheadIsBoundedAndCanceled(t *testing.T) {
 		if m.deliverTo(t, 1, 2, "1") {
 			t.Fatal("the connection read ahead before the window had stalled")
 		}
+
 		time.Sleep(2 * stallTime)
 		n := int64(2)
 		for n < 10*lookAhead && m.deliverTo(t, 1, n, "1") {
@@ -67,6 +68,7 @@ func TestLookAheadIsBoundedAndCanceled(t *testing.T) {
 			t.Errorf("the connection took %d deliveries, want %d", n, 2+lookAhead)
 		}
 		p.wantPayloads("0", "1")
+
 		_ = p.c.Close()
 		m.wait(t, "the unsent deliveries are canceled", func() bool { return m.cancels == lookAhead && m.credit == 0 })
 	})
@@ -107,10 +109,12 @@ func TestDeniedSubscriptionDoesNotBlockInbox(t *testing.T) {
 			m.deliverTo(t, 1, i, "1")
 		}
 		m.deliverTo(t, 2, 9999, "1")
+
 		p.wantPayloads("9999")
 		if len(m.settled) != 5 || slices.ContainsFunc(m.settled, func(s settlement) bool { return !s.reject }) {
 			t.Errorf("got %d settlements, want 5 rejections", len(m.settled))
 		}
+
 		r.node.denied = ""
 		p.subscribe(wire.Filter{Name: "t", QoS: 1})
 		m.wait(t, "the withheld deliveries are returned", func() bool { return m.cancels == maxWithheld })
@@ -134,6 +138,7 @@ func TestPipelinedSubscribesShareOneCall(t *testing.T) {
 				}
 			}
 		}
+
 		p.wantEnd(wire.TopicFilterInvalid)
 		if calls := r.session("a").calls; calls != 3 {
 			t.Errorf("got %d calls of the session, want 3", calls)

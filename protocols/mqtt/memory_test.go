@@ -34,6 +34,7 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 30, 256 << 10, 4 << 20
 		r := newRig(t, Limits{OutTotal: limit, WriteTimeout: time.Hour})
+
 		peers := stalledClients(r, clients, wire.Filter{Name: "t", QoS: 1}, 1000)
 		body := string(make([]byte, size))
 		var took, refused []int
@@ -46,12 +47,14 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 				refused = append(refused, i)
 			}
 		}
+
 		if used := r.srv.queued.Of(nil).Used(); used < limit || used > limit+2*size {
 			t.Errorf("%d bytes buffered, limit is %d", used, limit)
 		}
 		if len(refused) == 0 {
 			t.Fatal("no delivery was refused, want some")
 		}
+
 		credit := func() (n int) {
 			synctest.Wait()
 			for _, i := range refused {
@@ -62,10 +65,12 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 			}
 			return n
 		}
+
 		pass(account.Patience / 2) // after Patience, the stalled clients are closed
 		if n := credit(); n != 0 {
 			t.Errorf("got %d credit while the budget is exhausted", n)
 		}
+
 		for _, i := range took {
 			peers[i].wantMessage()
 		}
@@ -73,6 +78,7 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 		if n := credit(); n < len(refused) {
 			t.Errorf("got %d credit for %d clients after memory was freed", n, len(refused))
 		}
+
 		m := r.consumer(fmt.Sprint("c", refused[0]), "t")
 		if m.deliver(t, 0, false, rec("t", body, "mq.qos", "1")) != 1 {
 			t.Error("delivery refused after memory was freed")
@@ -88,6 +94,7 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 		const clients, size, limit = 30, 256 << 10, 4 << 20
 		r := newRig(t, Limits{OutTotal: limit, WriteTimeout: time.Hour})
 		reader, _ := r.connect(v5("reader"))
+
 		reader.subscribe(wire.Filter{Name: "x", QoS: 1})
 		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
 		send := func(id string) bool {
@@ -95,16 +102,19 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 			_, ok := live(t, r, id, "x", 0, rec("x", distinctBody(id, size), "mq.qos", "1"))
 			return ok
 		}
+
 		if !send("reader") {
 			t.Error("the first message was refused")
 		}
 		reader.wantMessage()
+
 		taken := 0
 		for i := range clients {
 			if send(fmt.Sprint("c", i)) {
 				taken++
 			}
 		}
+
 		if used := r.srv.queued.Of(nil).Used(); taken == clients || used > limit+2*size {
 			t.Errorf("%d bytes buffered for %d accepted messages, want fewer", used, taken)
 		}
@@ -112,12 +122,14 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 			t.Error("a client that reads was blocked")
 		}
 		reader.wantMessage()
+
 		last := fmt.Sprint("c", clients-1)
 		space := r.consumer(last, "x").subscriber.Writable()
 		for _, p := range peers[:taken] {
 			p.wantMessage()
 		}
 		<-space
+
 		if !send(last) {
 			t.Error("message refused after memory was freed")
 		}
@@ -129,6 +141,7 @@ func TestBroadcastIsChargedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size = 30, 256 << 10
 		r := newRig(t, Limits{OutTotal: 4 * size})
+
 		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
 		for i := range clients {
 			synctest.Wait()
@@ -153,6 +166,7 @@ func TestLargeResendWaitsForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 4 << 20
 		r := newRig(t, Limits{OutTotal: limit})
+
 		p := r.durable("a", 10)
 		p.subscribe(wire.Filter{Name: "t", QoS: 1})
 		m := r.consumer("a", "t")
@@ -168,6 +182,7 @@ func TestLargeResendWaitsForMemory(t *testing.T) {
 		p, _ = r.connect(req)
 		p.quiet()
 		r.srv.queued.Of(nil).Add(-2 * limit)
+
 		if again := p.wantMessage(); again.ID != first.ID || !again.Dup {
 			t.Errorf("resent with ID %d and DUP %v, want ID %d with DUP", again.ID, again.Dup, first.ID)
 		}

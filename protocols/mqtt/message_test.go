@@ -53,6 +53,7 @@ func shown(t testing.TB, m *message) string {
 			out = append(out, fmt.Sprintf("corr:%x", p.Data))
 		}
 	}
+
 	if p.Err() != nil {
 		t.Fatalf("properties: %v", p.Err())
 	}
@@ -118,6 +119,7 @@ func TestRecordToMessage(t *testing.T) {
 			[]string{"mq.qos", "1", "x-reply-to-topic", "a/#"}, "t", "t q1 x-reply-to-topic=a/#"},
 		{"expiry that is no number", "t", []string{"mq.qos", "1", "mq.expires-at", "soon"}, "t", "t q1"},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			r := rec(c.key, "p", c.headers...)
@@ -126,12 +128,14 @@ func TestRecordToMessage(t *testing.T) {
 			if got := shown(t, &m); got != c.want {
 				t.Errorf("got  %q\nwant %q", got, c.want)
 			}
+
 			m.fromView(viewOf(t, r), c.topic, false)
 			if len(m.props) != 0 || !strings.HasPrefix(c.want, fmt.Sprintf("%s q%d", m.topic, m.qos)) {
 				t.Errorf("3.1.1: %s %d %q", m.topic, m.qos, m.props)
 			}
 		})
 	}
+
 	null := viewOf(t, kernel.Record{Key: []byte("t"), Headers: []kernel.Header{{Key: "n"}}})
 	var m message
 	m.fromView(null, "t", true)
@@ -198,14 +202,17 @@ func TestMessageToRecord(t *testing.T) {
 			for _, h := range in.rec.Headers {
 				stored = append(stored, h.Key+"="+string(h.Value))
 			}
+
 			if got := strings.Join(stored, " "); got != c.stored {
 				t.Errorf("stored %q\nwant   %q", got, c.stored)
 			}
+
 			var out message
 			out.fromView(viewOf(t, in.rec), "t", true)
 			if got := shown(t, &out); got != c.shown {
 				t.Errorf("shown %q\nwant  %q", got, c.shown)
 			}
+
 			out.fromRecord(&in.rec, "t", true)
 			if got := shown(t, &out); got != c.shown {
 				t.Errorf("live  %q\nwant  %q", got, c.shown)

@@ -40,6 +40,7 @@ func TestQoS2Receiver(t *testing.T) {
 		req := v5("a")
 		req.Version, req.SessionExpiry = version, 100
 		p, _ := r.connect(req)
+
 		for _, again := range []bool{false, true, false} {
 			b := publishPacket(version, 2, 7, "t", "x")
 			if again {
@@ -48,19 +49,23 @@ func TestQoS2Receiver(t *testing.T) {
 			p.send(b)
 			p.wantAck(wire.Pubrec, 7, wire.Success)
 		}
+
 		p2, a := r.connect(req) // takes over
 		if !a.SessionPresent {
 			t.Error("session not present")
 		}
+
 		p2.send(dup(publishPacket(version, 2, 7, "t", "x")))
 		p2.wantAck(wire.Pubrec, 7, wire.Success)
 		if got := r.node.messages(); len(got) != 1 || got[0].header(kernel.HeaderQoS) != "2" {
 			t.Fatalf("unexpected publishes %+v", got)
 		}
+
 		p2.ack(wire.Pubrel, 7, wire.Success)
 		p2.wantAck(wire.Pubcomp, 7, wire.Success)
 		p2.ack(wire.Pubrel, 7, wire.Success)
 		p2.wantAck(wire.Pubcomp, 7, unknown)
+
 		p2.send(publishPacket(version, 2, 7, "t", "y"))
 		p2.wantAck(wire.Pubrec, 7, wire.Success)
 		if got := r.node.messages(); len(got) != 2 {
@@ -89,14 +94,17 @@ func TestQoS2Refused(t *testing.T) {
 			p.done.Flush()
 			return 0, nil
 		}
+
 		p, _ := r.connect(v5("a"))
 		for range 3 { // the failed publish does not count against the limit
 			p.send(publishPacket(wire.V5, 2, 7, "t", "x"))
 			p.wantAck(wire.Pubrec, 7, c.want)
 		}
+
 		reject = false
 		p.send(publishPacket(wire.V5, 2, 7, "t", "x"))
 		p.wantAck(wire.Pubrec, 7, wire.NoMatchingSubscribers) // a success
+
 		p.ack(wire.Pubrel, 7, wire.Success)
 		p.wantAck(wire.Pubcomp, 7, wire.Success)
 		reject = true
@@ -110,9 +118,11 @@ func TestQoS2Refused(t *testing.T) {
 func TestQoS2ReceiveMaximum(t *testing.T) {
 	r := newRig(t, Limits{ReceiveMaximum: 3})
 	p, a := r.connect(v5("a"))
+
 	if a.ReceiveMaximum != 3 {
 		t.Fatal(a.ReceiveMaximum)
 	}
+
 	for round := range uint16(5) {
 		for id := 3*round + 1; id <= 3*round+3; id++ {
 			p.send(publishPacket(wire.V5, 2, id, "t", "x"))
@@ -123,10 +133,12 @@ func TestQoS2ReceiveMaximum(t *testing.T) {
 			p.wantAck(wire.Pubcomp, id, wire.Success)
 		}
 	}
+
 	for id := range uint16(3) {
 		p.send(publishPacket(wire.V5, 2, id+1, "t", "x"))
 		p.wantAck(wire.Pubrec, id+1, wire.Success)
 	}
+
 	p.send(publishPacket(wire.V5, 2, 2, "t", "x")) // a duplicate does not count again
 	p.wantAck(wire.Pubrec, 2, wire.Success)
 	p.send(publishPacket(wire.V5, 2, 4, "t", "x"))
@@ -162,12 +174,14 @@ func TestQoS2Order(t *testing.T) {
 		p.send(publishPacket(wire.V5, byte(1+id%2), id+1, "t", "x"))
 	}
 	p.send(wiretest.AppendPingreq(nil))
+
 	p.want(wire.Pingresp)
 	got := r.node.messages()
 	for i := range got {
 		m := got[len(got)-1-i]
 		m.done.Completed(m.token, kernel.Result{})
 	}
+
 	got[0].done.Flush()
 	for id := range uint16(4) {
 		pt := byte(wire.Puback)
@@ -201,6 +215,7 @@ func (m *fakeConsumer) commit(t testing.TB, n int) {
 			released = append(released, id)
 		}
 	}
+
 	if len(persisted) > 0 {
 		m.subscriber.Bound(persisted, nil)
 	}
@@ -230,6 +245,7 @@ func TestQoS2Sender(t *testing.T) {
 	if codes := p.subscribe(wire.Filter{Name: "t", QoS: 2}); !slices.Equal(codes, []byte{2}) {
 		t.Fatalf("granted % x", codes)
 	}
+
 	m := r.consumer("a", "t")
 	m.wait(t, "credit is given", func() bool { return m.credit == 2 })
 	m.deliver(t, 10, false, recs(2, "mq.qos", "2")...)
@@ -237,6 +253,7 @@ func TestQoS2Sender(t *testing.T) {
 	m.commit(t, 2)
 	p.wantPublish("0", 2, 1, false)
 	p.wantPublish("1", 2, 2, false)
+
 	p.ack(wire.Pubrec, 1, wire.Success)
 	p.ack(wire.Puback, 2, wire.Success) // the wrong ack type is ignored
 	m.wait(t, "it is taken", func() bool { return len(m.acts) == 1 })
@@ -244,10 +261,12 @@ func TestQoS2Sender(t *testing.T) {
 	if m.acts[0] != "take 1@10" || len(m.settled) > 0 || m.credit > 0 {
 		t.Fatal(m.acts, m.settled, m.credit)
 	}
+
 	m.commit(t, 1)
 	p.wantAck(wire.Pubrel, 1, wire.Success)
 	p.ack(wire.Pubrec, 1, wire.Success) // twice
 	p.wantAck(wire.Pubrel, 1, wire.Success)
+
 	p.ack(wire.Pubcomp, 1, wire.Success)
 	p.ack(wire.Pubcomp, 1, wire.Success)
 	p.ack(wire.Pubrec, 2, wire.QuotaExceeded)
@@ -255,10 +274,12 @@ func TestQoS2Sender(t *testing.T) {
 	if want := []string{"unpin 1@-1", "refuse 2@11"}; !slices.Equal(m.acts, want) {
 		t.Errorf("%q, want %q", m.acts, want)
 	}
+
 	p.ack(wire.Pubrec, 9, wire.Success) // unknown packet ID
 	p.wantAck(wire.Pubrel, 9, wire.PacketIDNotFound)
 	m.deliver(t, 12, false, rec("t", "one", "mq.qos", "1")) // min(2, message)
 	p.wantPublish("one", 1, 3, false)
+
 	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 	m.deliver(t, 13, false, rec("t", "none", "mq.qos", "0"))
 	p.wantPublish("none", 0, 0, false)
@@ -287,11 +308,13 @@ func TestLeaderChangeDuringQoS2CommitIsNotAnExceededQuota(t *testing.T) {
 			m.wait(t, "the record is being bound", func() bool { return len(m.acts) == 1 })
 			return p, m
 		}
+
 		t.Run(c.name+" before PUBLISH", func(t *testing.T) {
 			p, m := deliver(t)
 			m.subscriber.Bound([]uint16{1}, err)
 			p.wantEnd(c.want)
 		})
+
 		t.Run(c.name+" before PUBREL", func(t *testing.T) {
 			p, m := deliver(t)
 			m.commit(t, 1)
@@ -301,6 +324,7 @@ func TestLeaderChangeDuringQoS2CommitIsNotAnExceededQuota(t *testing.T) {
 			m.subscriber.Received([]uint16{1}, err)
 			p.wantEnd(c.want)
 		})
+
 		t.Run(c.name+" before PUBCOMP", func(t *testing.T) {
 			r := newRig(t, Limits{})
 			p := r.durable("a", 1)
@@ -325,12 +349,14 @@ func TestQoS2OrderAcrossSubscriptions(t *testing.T) {
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 		m.deliver(t, int64(i), false, rec("t", fmt.Sprint(i), "mq.qos", "2"))
 	}
+
 	first.commit(t, 2)
 	second.commit(t, 1)
 	for i := range uint16(3) {
 		p.wantPublish(fmt.Sprint(i), 2, i+1, false)
 		p.ack(wire.Pubrec, i+1, wire.Success)
 	}
+
 	second.commit(t, 1)
 	first.commit(t, 2)
 	for i := range uint16(3) {
@@ -350,14 +376,17 @@ func TestQoS2InMemory(t *testing.T) {
 		m := r.consumer("a", "$share/g/t")
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 		m.deliver(t, 5, false, rec("t", "shared", "mq.qos", "2"))
+
 		p.wantPublish("shared", 2, 1, false)
 		p.ack(wire.Pubrec, 1, wire.Success)
 		p.wantAck(wire.Pubrel, 1, wire.Success)
+
 		m.wait(t, "it is settled", func() bool { return slices.Equal(m.settled, []settlement{{first: 5, last: 5}}) })
 		p.ack(wire.Pubcomp, 1, wire.Success)
 		live := rec("u", "live", "mq.qos", "2")
 		r.consumer("a", "u").subscriber.Offer(&kernel.TransientMessage{Name: "u", Record: &live}, 0)
 		p.wantPublish("live", 2, 2, false)
+
 		p.ack(wire.Pubrec, 2, wire.Success)
 		p.wantAck(wire.Pubrel, 2, wire.Success)
 		p.ack(wire.Pubcomp, 2, wire.Success)
@@ -374,6 +403,7 @@ func TestQoS2InMemory(t *testing.T) {
 func TestQoS2RejectedAtSessionEnd(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("a"))
+
 	p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2})
 	m := r.consumer("a", "$share/g/t")
 	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
@@ -381,6 +411,7 @@ func TestQoS2RejectedAtSessionEnd(t *testing.T) {
 		m.deliver(t, int64(i), false, rec("t", fmt.Sprint(i), "mq.qos", qos))
 		p.wantPublish(fmt.Sprint(i), qos[0]-'0', uint16(i+1), false)
 	}
+
 	p.ack(wire.Pubrec, 1, wire.Success)
 	p.wantAck(wire.Pubrel, 1, wire.Success)
 	_ = p.c.Close()
@@ -410,16 +441,19 @@ func TestResume(t *testing.T) {
 		}
 		p.wantPublish(fmt.Sprint(i), byte(1+i%2), uint16(i+1), false)
 	}
+
 	p.ack(wire.Puback, 3, wire.Success)
 	p.ack(wire.Pubrec, 4, wire.Success)
 	m.commit(t, 1)
 	p.wantAck(wire.Pubrel, 4, wire.Success)
+
 	delete(s.records, 2) // settled
 	s.qos2s = []session.Delivery{
 		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"},
 		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 4, Count: 4}, Offset: 3, Received: true}, Filter: "t"},
 		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 77, Count: 6}, Offset: 9}}, // its group has gone
 	}
+
 	req := v5("a")
 	req.SessionExpiry, req.ReceiveMaximum = 1000, 4
 	p, a := r.connect(req) // takes over
@@ -427,14 +461,17 @@ func TestResume(t *testing.T) {
 		t.Fatal("session not present")
 	}
 	p.wantPublish("0", 1, 1, true)
+
 	m = r.consumer("a", "t")       // CONNACK precedes the new consumer; the first resend follows it
 	p.wantPublish("1", 2, 2, true) // two more hold PUBRELs: the window is full
 	p.wantAck(wire.Pubrel, 4, wire.Success)
 	p.wantAck(wire.Pubrel, 77, wire.Success)
+
 	p.quiet()
 	if m.credit > 0 {
 		t.Fatal("got credit for new messages before the resends:", m.credit)
 	}
+
 	p.ack(wire.Pubcomp, 77, wire.PacketIDNotFound)
 	p.wantPublish("4", 1, 5, true)
 	p.ack(wire.Pubcomp, 4, wire.Success)
@@ -442,6 +479,7 @@ func TestResume(t *testing.T) {
 	if len(s.qos2s) != 2 {
 		t.Error("the QoS 2 delivery without a group was not removed:", s.qos2s)
 	}
+
 	m.deliver(t, 20, false, rec("t", "new", "mq.qos", "1"))
 	p.wantPublish("new", 1, 78, false) // follows the last assigned ID
 	p.ack(wire.Pubrec, 2, wire.Success)
@@ -458,6 +496,7 @@ func TestResentPublishIsNotRefused(t *testing.T) {
 	p, _ := r.connect(req)
 	p.send(publishPacket(wire.V5, 2, 7, "t", "x"))
 	p.wantAck(wire.Pubrec, 7, wire.Success) // reports the leader as lost
+
 	p, _ = r.connect(req)
 	p.quiet()
 	r.node.mu.Lock()
@@ -466,6 +505,7 @@ func TestResentPublishIsNotRefused(t *testing.T) {
 	r.node.mu.Unlock()
 	connackSent()
 	p.send(publishPacket(wire.V5, 2, 8, "t", "y"))
+
 	p.wantAck(wire.Pubrec, 8, wire.QuotaExceeded)
 	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
 	p.wantEnd(wire.UnspecifiedError)
@@ -497,6 +537,7 @@ func TestDuplicates(t *testing.T) {
 		}
 		return token
 	}
+
 	answers := func(want ...wire.Code) {
 		t.Helper()
 		var got []wire.Code
@@ -506,10 +547,12 @@ func TestDuplicates(t *testing.T) {
 			}
 			a.drop()
 		}
+
 		if !slices.Equal(got, want) {
 			t.Fatalf("answers %v, want %v", got, want)
 		}
 	}
+
 	refused, _ := add(7, false), add(7, true)
 	answers()
 	a.complete(refused, errNoLeader, false)

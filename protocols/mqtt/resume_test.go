@@ -48,6 +48,7 @@ func TestResumeStateIsBounded(t *testing.T) {
 			0,
 		})
 	}
+
 	const limit = 1 << 20
 	b, complete := r.encode(limit)
 	if len(b) > limit || complete {
@@ -93,6 +94,7 @@ func TestNoCreditDuringLastResend(t *testing.T) {
 			t.Errorf("credit before the last resend: got %d, want 0", m.credit)
 		}
 	}
+
 	p = r.durable("a", 10)
 	p.wantPublish("old", 1, 1, true)
 	m = r.consumer("a", "t")

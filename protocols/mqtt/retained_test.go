@@ -37,21 +37,25 @@ func TestRetainedPublish(t *testing.T) {
 		p.send(b)
 		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp)
+
 		m := r.node.messages()[0]
 		if !m.kept || m.header(kernel.HeaderRetain) != "1" {
 			t.Errorf("unexpected message %+v", m)
 		}
+
 		m.done.Completed(m.token, kernel.Result{})
 		m.done.Flush()
 		if _, code, err := wire.ParseAck(wire.Puback, v, p.want(wire.Puback)); code != wire.Success || err != nil {
 			t.Errorf("PUBACK 0x%02x %v", code, err)
 		}
+
 		p.send(publishPacket(v, 0, 0, "a/b", "x"))
 		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp)
 		if m := r.node.messages()[1]; m.kept || m.header(kernel.HeaderRetain) != "-" {
 			t.Errorf("unexpected message %+v", m)
 		}
+
 		r.node.mu.Lock()
 		r.node.published = nil
 		r.node.mu.Unlock()
@@ -94,6 +98,7 @@ func TestRetainHandling(t *testing.T) {
 					}
 				}
 			}
+
 			p.subscribe(wire.Filter{Name: "a/#", QoS: c.qos, Options: c.handling << 4})
 			if c.want {
 				for i, topic := range []string{"a", "a/1", "a/2"} {
@@ -104,10 +109,12 @@ func TestRetainHandling(t *testing.T) {
 					}
 				}
 			}
+
 			p.send(wiretest.AppendPingreq(nil))
 			p.want(wire.Pingresp)
 		})
 	}
+
 	// 4.8.2: shared subscriptions get no retained messages.
 	r.node.retained["$share/g/a/#"] = r.node.retained["a/#"]
 	p, _ := r.connect(v5("shared"))
@@ -138,12 +145,14 @@ func TestRetainedProperties(t *testing.T) {
 			kept("old", "v", "1", in(0)),
 			kept("last", "", "0"),
 		}}
+
 		p, _ := r.connect(v5("c"))
 		p.send((&wiretest.SubscribeRequest{
 			ID:         7,
 			Identifier: 9,
 			Filters:    []wire.Filter{{Name: "#", QoS: 1}},
 		}).Append(nil, wire.V5))
+
 		p.want(wire.Suback)
 		m := p.wantMessage()
 		var got []string
@@ -157,6 +166,7 @@ func TestRetainedProperties(t *testing.T) {
 				got = append(got, fmt.Sprintf("%d:%d", q.ID, q.Num))
 			}
 		}
+
 		const want = "2:3 b=1 a=2 b=3 1:1 3:x/y 8:re 9:\x00\x01 11:9"
 		if s := strings.Join(got, " "); s != want {
 			t.Errorf("got  %q\nwant %q", s, want)
@@ -191,9 +201,11 @@ func TestRetainedReceiveMaximum(t *testing.T) {
 		}
 		ids = append(ids[1:], m.ID)
 	}
+
 	p.send(append(ackPacket(wire.V5, ids[0]), ackPacket(wire.V5, ids[1])...))
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
+
 	m := r.consumer("c", "#")
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -221,6 +233,7 @@ func TestRetainedBackPressure(t *testing.T) { synctest.Test(t, testRetainedBackP
 func testRetainedBackPressure(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("c"))
+
 	p.subscribe(wire.Filter{Name: "t", QoS: 0})
 	synctest.Wait() // SUBACK is sent before the subscriber is added
 	r.srv.mu.Lock()
@@ -236,15 +249,18 @@ func testRetainedBackPressure(t *testing.T) {
 		cursor:     e,
 		more:       true,
 	})
+
 	c.streams.some.Store(true)
 	c.out.mu.Unlock()
 	c.replenish()
 	c.out.mu.Lock()
 	waiting := c.out.backlog()
 	c.out.mu.Unlock()
+
 	if waiting > lowMark+retainedPage*1100 {
 		t.Errorf("backlog of %d bytes is too large", waiting)
 	}
+
 	for range 2000 { // sending continues as the client reads
 		p.wantMessage()
 	}
@@ -270,6 +286,7 @@ func TestRetainedSuperseded(t *testing.T) {
 		m := p.wantMessage()
 		got, id = append(got, string(m.Topic)+"="+string(m.Payload)), m.ID
 	}
+
 	if s := strings.Join(got, " "); strings.Contains(s, "c=old") || !strings.Contains(s, "c=new") {
 		t.Errorf("got %s", s)
 	}

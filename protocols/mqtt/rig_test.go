@@ -26,6 +26,7 @@ type rig struct {
 func newRig(t testing.TB, l Limits) *rig {
 	n := &fakeNode{sessions: map[string]*fakeSession{}}
 	n.counters.Discards = kernel.NewDiscards(zerolog.Nop())
+
 	r := &rig{t: t, node: n, srv: newServer(n, l, zerolog.Nop())}
 	t.Cleanup(func() {
 		for _, c := range r.ends {
@@ -71,6 +72,7 @@ func (r *rig) dial() *peer {
 func (r *rig) connect(req wiretest.ConnectRequest) (*peer, *wire.ConnectAnswer) {
 	r.t.Helper()
 	p := r.dial()
+
 	p.version = req.Version
 	p.send(req.Append(nil))
 	a, err := wiretest.ParseConnack(req.Version, p.want(wire.Connack))
@@ -128,6 +130,7 @@ func (p *peer) wantEnd(code wire.Code) {
 		}
 		first, body = p.next()
 	}
+
 	if first != 0 {
 		p.t.Fatalf("got packet %d (% x), want the end", first>>4, body)
 	}
@@ -149,6 +152,7 @@ func (p *peer) wantMessage() wire.Message {
 	if first>>4 != wire.Publish {
 		p.t.Fatalf("got packet %d (% x), want PUBLISH", first>>4, body)
 	}
+
 	var m wire.Message
 	if err := m.Parse(p.version, first, body); err != nil {
 		p.t.Fatal(err)

@@ -26,25 +26,30 @@ func live(
 func TestTransient(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("a"))
+
 	p.send((&wiretest.SubscribeRequest{
 		ID:         7,
 		Identifier: 300,
 		Filters: []wire.Filter{
 			{Name: "x/#", QoS: 1}, {Name: "own", QoS: 0, Options: wire.OptionNoLocal}},
 	}).Append(nil, wire.V5))
+
 	p.want(wire.Suback)
 	origin := r.node.lastID
 	if _, ok := live(t, r, "a", "own", origin, rec("own", "mine", "mq.qos", "0")); !ok {
 		t.Error("Offer refused the client's own message")
 	}
+
 	for i, qos := range []string{"0", "1"} {
 		if _, ok := live(t, r, "a", "x/#", 99, rec("x/y", "p"+qos, "mq.qos", qos)); !ok {
 			t.Error("Offer refused a message")
 		}
+
 		m := p.wantMessage()
 		if string(m.Payload) != "p"+qos || m.QoS != byte(i) || string(m.Topic) != "x/y" {
 			t.Errorf("unexpected message %+v", m)
 		}
+
 		m.Properties.Next()
 		if m.Properties.ID != wire.PropSubscriptionIdentifier || m.Properties.Num != 300 {
 			t.Errorf("identifier %d", m.Properties.Num)
@@ -66,6 +71,7 @@ func TestTransientSharedEncoding(t *testing.T) {
 		p.subscribe(wire.Filter{Name: "x", QoS: byte(i / 4)})
 		peers = append(peers, p)
 	}
+
 	for range 3 {
 		rc := rec("x", "hello", "mq.qos", "1", "k", "v", "mq.expires-at", fmt.Sprint(time.Now().UnixMilli()+5000))
 		lm := &kernel.TransientMessage{Name: "x", Record: &rc}
@@ -74,10 +80,12 @@ func TestTransientSharedEncoding(t *testing.T) {
 				t.Fatal("Offer refused a message")
 			}
 		}
+
 		if sh := lm.Frame.(*frameCache); len(sh.encodings) != 4 {
 			t.Errorf("unexpected number of encodings %d", len(sh.encodings))
 		}
 	}
+
 	for n := range 3 {
 		for i, p := range peers {
 			m := p.wantMessage()
@@ -103,6 +111,7 @@ func TestTransientSharedEncoding(t *testing.T) {
 func TestTransientSlowSubscriber(t *testing.T) {
 	r := newRig(t, Limits{SubscriberBuffer: 1 << 16})
 	p, _ := r.connect(v5("a"))
+
 	p.subscribe(wire.Filter{Name: "x", QoS: 1})
 	big := string(make([]byte, 1<<10))
 	taken := 0
@@ -111,10 +120,12 @@ func TestTransientSlowSubscriber(t *testing.T) {
 			t.Fatal("Offer refused a QoS 0 message")
 		}
 	}
+
 	dropped := r.node.counters.Discards.Count(kernel.DiscardSlowSubscriber)
 	if dropped < 800 || dropped > 990 {
 		t.Errorf("%d dropped", dropped)
 	}
+
 	for range 1000 - int(dropped) {
 		p.wantMessage()
 	}
@@ -124,21 +135,25 @@ func TestTransientSlowSubscriber(t *testing.T) {
 		booked = out.backlog() == 0
 		out.mu.Unlock()
 	}
+
 	for {
 		if _, ok := live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "1")); !ok {
 			break
 		}
 		taken++
 	}
+
 	if taken < 50 || released > 130 {
 		t.Errorf("%d taken", taken)
 	}
+
 	space := r.consumer("a", "x").subscriber.Writable()
 	select {
 	case <-space:
 		t.Error("Writable fired while the buffer was full")
 	default:
 	}
+
 	for range taken {
 		p.puback(p.wantMessage(), wire.Success)
 	}

@@ -18,6 +18,7 @@ func TestWindowModel(t *testing.T) {
 			f *subscriber
 			n int64
 		}
+
 		var subscribers []*subscriber
 		var queuedItems []item
 		wire2 := map[uint16]item{}
@@ -36,6 +37,7 @@ func TestWindowModel(t *testing.T) {
 				credits[s] += n
 			}
 		}
+
 		send := func(s *subscriber, n int64) {
 			id := w.take(s, 1, 0, n)
 			if _, dup := wire2[id]; dup || id == 0 {
@@ -46,6 +48,7 @@ func TestWindowModel(t *testing.T) {
 				t.Fatalf("%d in flight of %d", len(wire2), w.quota)
 			}
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"join": func(t *rapid.T) {
 				if len(subscribers) < 10 {
@@ -74,6 +77,7 @@ func TestWindowModel(t *testing.T) {
 						}
 					}
 				}
+
 				deliver(s, min(credits[s], rapid.IntRange(1, 50).Draw(t, "n")))
 				for open := slices.Clone(w.recall(s, false)); len(open) > 0; open = open[1:] {
 					r, s := open[0], feedOf[open[0].to]
@@ -83,6 +87,7 @@ func TestWindowModel(t *testing.T) {
 						open = append(open, w.recall(s, false)...)
 					}
 				}
+
 				if w.inFlight+w.queuedShared >= w.quota && w.credit > 0 {
 					t.Fatalf("a full window left %d credit, want 0", w.credit)
 				}
@@ -99,10 +104,12 @@ func TestWindowModel(t *testing.T) {
 						}
 					}
 				})).Draw(t, "id")
+
 				s, ok := w.free(id)
 				if !ok || s.subscriber != wire2[id].f || s.offset != wire2[id].n {
 					t.Fatalf("freed %+v, want %+v", s, wire2[id])
 				}
+
 				delete(wire2, id)
 				for {
 					p, ok := w.dequeue()
@@ -112,6 +119,7 @@ func TestWindowModel(t *testing.T) {
 					if p.offset != queuedItems[0].n {
 						t.Fatalf("dequeued %d, want %d", p.offset, queuedItems[0].n)
 					}
+
 					queuedItems = queuedItems[1:]
 					send(p.subscriber, p.offset)
 				}
@@ -137,15 +145,18 @@ func TestWindowModel(t *testing.T) {
 					}
 					sum += s.credit
 				}
+
 				if sum != w.credit || w.inFlight != len(wire2) || w.queuedShared != len(queuedItems) {
 					t.Fatalf("window/model mismatch: credit %d/%d, in flight %d/%d, queued %d/%d",
 						w.credit, sum, w.inFlight, len(wire2), w.queuedShared, len(queuedItems))
 				}
+
 				for _, s := range subscribers { // a consumer may lack credit only while the window is full
 					if s.credit <= 0 && w.inFlight+w.queuedShared < w.quota {
 						t.Fatalf("consumer has no credit while only %d of %d are in flight", w.inFlight, w.quota)
 					}
 				}
+
 				if len(queuedItems) > 0 && w.inFlight < w.quota {
 					t.Fatal("a delivery is queued although a slot is free")
 				}

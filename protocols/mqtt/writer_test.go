@@ -41,6 +41,7 @@ func TestInputBeforeResetIsProcessed(t *testing.T) {
 		p.send(publishPacket(wire.V5, 0, 0, "a/b", "last"))
 		_ = client.Close()
 		synctest.Wait()
+
 		if got := len(r.node.messages()); got != 1 {
 			t.Errorf("publishes processed after the failed write: got %d, want 1", got)
 		}

@@ -23,6 +23,7 @@ func endlessBroker(t *testing.T, buffer *prefetch, size int) (conn net.Conn, rea
 		for n := uint64(0); binary.Write(server, binary.BigEndian, n) == nil; n++ {
 		}
 	}()
+
 	queued := make(chan int64, 10_000) // as in the client libraries
 	go func() {
 		defer close(queued)
@@ -32,6 +33,7 @@ func endlessBroker(t *testing.T, buffer *prefetch, size int) (conn net.Conn, rea
 			time.Sleep(time.Microsecond) // lets the other goroutine add it
 		}
 	}()
+
 	go func() {
 		for n := range queued {
 			buffer.add(&shovel.Message{Offset: n, View: &kernel.View{Size: size}}, 0)
@@ -55,9 +57,11 @@ func TestPrefetchStopsReadingWhenItIsFull(t *testing.T) {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)
+
 				if got := read.Load(); got != int64(c.want) {
 					t.Errorf("messages read ahead: got %d, want %d", got, c.want)
 				}
+
 				for next := int64(0); next < 3*int64(c.want); { // after the deadline
 					batch, err := buffer.receive(t.Context(), nil, nil)
 					if err != nil {

@@ -63,6 +63,7 @@ func latest(t testing.TB, s *Store) uint64 {
 	b, err := io.ReadAll(r)
 	must(t, errors.Join(err, r.Close()))
 	want := meta(m.Index)
+
 	if !bytes.Equal(b, state(m.Index)) || int64(len(b)) != m.Size || m.Term != want.Term ||
 		!bytes.Equal(m.Configuration, want.Configuration) || m.ConfigurationIndex != want.ConfigurationIndex {
 		t.Errorf("checkpoint %d differs from the one written", m.Index)
@@ -81,9 +82,11 @@ func indexes(s *Store) []uint64 {
 func TestWriteAndKeep(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
+
 	if got := latest(t, s); got != 0 {
 		t.Fatalf("latest index of an empty store = %d, want 0", got)
 	}
+
 	release := func() {}
 	for i, want := range [][]uint64{{7}, {8, 7}, {20, 8}, {21, 20, 8}, {30, 21, 8}} {
 		must(t, write(s, []uint64{7, 8, 20, 21, 30}[i]))
@@ -100,6 +103,7 @@ func TestWriteAndKeep(t *testing.T) {
 			t.Errorf("checkpoints after reopening = %v, want %v", got, want)
 		}
 	}
+
 	release()
 	release()
 	must(t, write(s, 30)) // overwrites the existing checkpoint
@@ -123,6 +127,7 @@ func TestReaderOutlivesFile(t *testing.T) {
 	}
 	b, err := io.ReadAll(r)
 	must(t, errors.Join(err, r.Close()))
+
 	if !bytes.Equal(b, state(5)) {
 		t.Error("payload of an open checkpoint changed after its removal")
 	}
@@ -131,15 +136,18 @@ func TestReaderOutlivesFile(t *testing.T) {
 func TestFailedWrite(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
+
 	must(t, write(s, 3))
 	cause := errors.New("cause")
 	if err := s.Write(meta(4), func(w io.Writer) error { _, _ = w.Write([]byte("x")); return cause }); !errors.Is(err, cause) {
 		t.Errorf("Write = %v, want the callback's error", err)
 	}
+
 	disk.SetFree(100)
 	if err := write(s, 5); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("Write on a full disk = %v, want ErrNoSpace", err)
 	}
+
 	disk.SetFree(-1)
 	names, err := disk.List("c")
 	must(t, err)
@@ -154,11 +162,13 @@ func TestFailedWrite(t *testing.T) {
 func TestCorruption(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
+
 	must(t, write(s, 7))
 	must(t, s.Write(meta(9), func(w io.Writer) error { _, err := w.Write(make([]byte, 50)); return err }))
 	name := "c/" + meta(9).ID() + suffix
 	size, err := disk.Size(name)
 	must(t, err)
+
 	for off := range size {
 		clone := disk.CrashClone(nil)
 		flip(t, clone, name, off)
@@ -174,11 +184,13 @@ func TestCorruption(t *testing.T) {
 			t.Errorf("byte %d corrupt: checkpoints = %v, want [7]", off, got)
 		}
 	}
+
 	flip(t, disk, name, 100)
 	flip(t, disk, "c/"+meta(7).ID()+suffix, 50)
 	if _, _, err := open(t, disk).Latest(); !errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNone) {
 		t.Errorf("Latest with all checkpoints corrupt = %v, want ErrCorrupt and not ErrNone", err)
 	}
+
 	// The next Open must not mistake the store for an empty one.
 	if _, _, err := open(t, disk).Latest(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("Latest after reopening = %v, want ErrCorrupt", err)
@@ -189,6 +201,7 @@ func flip(t testing.TB, disk vfs.FS, name string, off int64) {
 	t.Helper()
 	f, err := disk.OpenFile(name)
 	must(t, err)
+
 	b := make([]byte, 1)
 	_, err = f.ReadAt(b, off)
 	must(t, err)
@@ -212,9 +225,11 @@ func TestVersion(t *testing.T) {
 	binary.LittleEndian.PutUint32(head[headerSize-4:], headerSum(head[:headerSize+n]))
 	_, err = f.WriteAt(head, 0)
 	must(t, err)
+
 	if _, err := Open(disk, "c"); !errors.Is(err, ErrVersion) {
 		t.Errorf("Open with an unsupported version = %v, want ErrVersion", err)
 	}
+
 	head[4] = version
 	binary.LittleEndian.PutUint32(head[headerSize-4:], headerSum(head[:headerSize+n]))
 	head[4] = version + 1 // no longer matches the checksum
@@ -233,6 +248,7 @@ func TestCrash(t *testing.T) {
 			rng := rand.New(rand.NewSource(seed))
 			disk := vfstest.NewMem()
 			fault := vfstest.NewFault(disk)
+
 			var left *vfstest.MemFS
 			n := 0
 			fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
@@ -241,6 +257,7 @@ func TestCrash(t *testing.T) {
 					left = disk.CrashClone(rng)
 				}
 			}})
+
 			s, err := Open(fault, "c")
 			must(t, err)
 			done := uint64(0)
@@ -250,6 +267,7 @@ func TestCrash(t *testing.T) {
 					done = i
 				}
 			}
+
 			if left == nil {
 				break
 			}
@@ -257,6 +275,7 @@ func TestCrash(t *testing.T) {
 			if got != done && got != done+1 {
 				t.Fatalf("seed %d, operation %d: latest index = %d, want %d or the next", seed, at, got, done)
 			}
+
 			names, err := left.List("c")
 			must(t, err)
 			for _, name := range names {

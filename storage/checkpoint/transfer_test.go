@@ -17,9 +17,11 @@ func TestSend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Send(); !errors.Is(err, ErrNone) {
 		t.Fatalf("Send on an empty store = %v, want ErrNone", err)
 	}
+
 	f, err := fs.Create("beside")
 	if err != nil {
 		t.Fatal(err)
@@ -44,9 +46,11 @@ func TestSend(t *testing.T) {
 			t.Fatalf("ReadAt = %d, %v; want a full read", n, err)
 		}
 	}
+
 	if n, err := sent.ReadAt(make([]byte, 10), sent.Size()-4); n != 4 || err != io.EOF {
 		t.Fatalf("ReadAt across the end = %d, %v; want 4, EOF", n, err)
 	}
+
 	if err := sent.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -68,15 +72,18 @@ func TestSend(t *testing.T) {
 	}
 	defer r.Close()
 	b, err := io.ReadAll(r)
+
 	if err != nil || string(b) != string(payload)+"beside" || got.ID() != meta.ID() ||
 		got.ConfigurationIndex != 5 || string(got.Configuration) != "who is in it" {
 		t.Fatalf("received checkpoint = %+v, %d bytes, %v; want the sent metadata, payload and attachment", got, len(b), err)
 	}
+
 	for _, n := range []int{0, 7, 20, headerSize + 9, len(all) - 1} {
 		if _, err := other.Receive(bytes.NewReader(all[:n])); err == nil {
 			t.Fatalf("Receive accepted a stream truncated to %d bytes", n)
 		}
 	}
+
 	all[8+headerSize] ^= 1
 	if _, err := other.Receive(bytes.NewReader(all)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("Receive with a corrupt configuration = %v, want ErrCorrupt", err)

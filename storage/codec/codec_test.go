@@ -14,11 +14,13 @@ func TestRoundTrip(t *testing.T) {
 	if u, i, s := r.Uint(), r.Int(), r.String(); u != 1<<64-1 || i != -5 || s != "text" {
 		t.Errorf("decoded %d, %d, %q; want MaxUint64, -5, text", u, i, s)
 	}
+
 	var x, y, z bool
 	r.Flags(&x, &y, &z)
 	if !x || y || !z {
 		t.Errorf("flags = %v, %v, %v; want true, false, true", x, y, z)
 	}
+
 	if err := r.Done(); err != nil {
 		t.Error(err)
 	}

@@ -25,6 +25,7 @@ func sample(n int) []Entry {
 		}
 		out = append(out, e)
 	}
+
 	out = append(out, Entry{Key: []byte("large"), Value: make([]byte, 3*blockBytes), Index: 1}, Entry{Key: []byte("z"), Index: 2})
 	return out
 }
@@ -57,11 +58,13 @@ func write(t testing.TB, fs vfs.FS, kind Kind, entries []Entry) Meta {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, e := range entries {
 		if err := w.Add(e); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	m, err := w.Finish()
 	if err != nil {
 		t.Fatal(err)
@@ -92,6 +95,7 @@ func TestRoundTrip(t *testing.T) {
 			i++
 			return nil
 		})
+
 		if err != nil || i != len(want) {
 			t.Fatalf("read %d entries, want %d; error: %v", i, len(want), err)
 		}
@@ -123,12 +127,14 @@ func TestCorruption(t *testing.T) {
 			t.Fatalf("read of a file truncated at %d = %v, want a corruption error", at, err)
 		}
 	}
+
 	bad := bytes.Clone(all)
 	bad[7]++ // another version, with a valid checksum
 	binary.BigEndian.PutUint32(bad[28:], crc32.Checksum(bad[:28], castagnoli))
 	if err := readAll(bytes.NewReader(bad), m, none); !errors.Is(err, ErrVersion) {
 		t.Fatalf("read with an unsupported version = %v, want ErrVersion", err)
 	}
+
 	bad = bytes.Clone(all)
 	bad[7]++
 	if err := readAll(bytes.NewReader(bad), m, none); !errors.Is(err, ErrCorrupt) {
@@ -137,6 +143,7 @@ func TestCorruption(t *testing.T) {
 	if err := readFile(fs, "d", Meta{Kind: Delta, Index: 77, Size: 1}, none); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("read of a missing file = %v, want a corruption error", err)
 	}
+
 	other := m
 	other.Sum++
 	if err := readFile(fs, "d", other, none); !errors.Is(err, ErrCorrupt) {
@@ -156,16 +163,19 @@ func TestFailedWrite(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, e := range sample(1000) {
 			if err = w.Add(e); err != nil {
 				break
 			}
 		}
+
 		if err == nil {
 			_, err = w.Finish()
 		} else if abort := w.Abort(); abort != nil {
 			t.Fatal(abort)
 		}
+
 		if names, _ := mem.List("d"); !errors.Is(err, vfs.ErrNoSpace) || len(names) > 0 {
 			t.Fatalf("write returned %v and left files %v, want ErrNoSpace and none", err, names)
 		}
@@ -211,6 +221,7 @@ func TestChain(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for key := range 200 {
 				if rng.Intn(3) > 0 {
 					continue
@@ -221,21 +232,25 @@ func TestChain(t *testing.T) {
 					Index:   uint64(i),
 					Deleted: i > 0 && rng.Intn(3) == 0,
 				}
+
 				want[string(e.Key)] = string(e.Value)
 				if e.Deleted {
 					delete(want, string(e.Key))
 					e.Value = nil
 				}
+
 				if err := w.Add(e); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			m, err := w.Finish()
 			if err != nil {
 				t.Fatal(err)
 			}
 			chain = append(chain, m)
 		}
+
 		got, last := map[string]string{}, ""
 		err := ReadChain(fs, "d", chain, func(e Entry) error {
 			if string(e.Key) <= last {
@@ -245,6 +260,7 @@ func TestChain(t *testing.T) {
 			got[last] = string(e.Value)
 			return nil
 		})
+
 		if err != nil || !maps.Equal(got, want) {
 			t.Fatalf("ReadChain differs from the model (error %v): got %d keys, want %d", err, len(got), len(want))
 		}

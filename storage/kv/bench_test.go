@@ -12,6 +12,7 @@ func BenchmarkIterate(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer s.Close()
+
 	l, err := s.Load(0, true)
 	if err != nil {
 		b.Fatal(err)
@@ -22,6 +23,7 @@ func BenchmarkIterate(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	if err := l.Finish(); err != nil {
 		b.Fatal(err)
 	}

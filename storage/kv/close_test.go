@@ -12,6 +12,7 @@ func TestReadsDuringClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var started, readers sync.WaitGroup
 		for range 4 {
 			started.Add(1)
@@ -21,6 +22,7 @@ func TestReadsDuringClose(t *testing.T) {
 				}
 			})
 		}
+
 		started.Wait()
 		if err := s.Close(); err != nil {
 			t.Errorf("Close = %v, want success", err)

@@ -48,6 +48,7 @@ func want(t rapid.TB, s *Store, key, value string, index uint64) {
 		}
 		return
 	}
+
 	if !ok || string(v) != value || at != index {
 		t.Fatalf("Get(%s) = %q at index %d (found: %v), want %q at index %d", key, v, at, ok, value, index)
 	}
@@ -61,9 +62,11 @@ func TestDeleteUpToSparesLaterWrites(t *testing.T) {
 		b.DeleteUpTo(k, index, upTo)
 		must(t, s.Commit(&b))
 	}
+
 	must(t, s.Put(k, []byte("v"), 10))
 	deleteUpTo(11, 9)
 	want(t, s, "k", "v", 10)
+
 	deleteUpTo(12, 10)
 	want(t, s, "k", "", 0)
 	deleteUpTo(13, 10)
@@ -76,15 +79,18 @@ func TestIterate(t *testing.T) {
 		must(t, s.Put(fmt.Appendf(nil, "a/%02d", i), fmt.Appendf(nil, "%d", i), uint64(i+1)))
 		must(t, s.Put(fmt.Appendf(nil, "b/%02d", i), nil, 1))
 	}
+
 	must(t, s.Delete([]byte("a/03"), 50))
 	var got []string
 	must(t, s.Iterate([]byte("a/"), func(key, value []byte, index uint64) error {
 		got = append(got, fmt.Sprintf("%s=%s@%d", key, value, index))
 		return nil
 	}))
+
 	if len(got) != 19 || got[0] != "a/00=0@1" || got[3] != "a/04=4@5" {
 		t.Fatalf("Iterate = %v, want a/00 to a/19 without a/03", got)
 	}
+
 	n := 0
 	must(t, s.Iterate(nil, func(_, _ []byte, _ uint64) error {
 		n++
@@ -93,9 +99,11 @@ func TestIterate(t *testing.T) {
 		}
 		return nil
 	}))
+
 	if n != 5 {
 		t.Fatalf("Iterate visited %d keys, want it to stop after 5", n)
 	}
+
 	bad := errors.New("bad")
 	if err := s.Iterate(nil, func(_, _ []byte, _ uint64) error { return bad }); !errors.Is(err, bad) {
 		t.Fatalf("Iterate = %v, want the callback's error", err)
@@ -109,6 +117,7 @@ func TestReplay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		run++
 		rng := rand.New(rand.NewSource(rapid.Int64().Draw(t, "seed")))
+
 		key := func(i int) []byte { return fmt.Appendf(nil, "%d/%d", run, i) }
 		model := map[int]string{}
 		written := map[int]int{}
@@ -130,6 +139,7 @@ func TestReplay(t *testing.T) {
 				story = append(story, func(b *Batch) { b.Put(key(k), fmt.Appendf(nil, "v%d", index), uint64(index)) })
 			}
 		}
+
 		apply := func(from int) {
 			var b Batch
 			for _, step := range story[from:] {
@@ -141,6 +151,7 @@ func TestReplay(t *testing.T) {
 			}
 			must(t, s.Commit(&b))
 		}
+
 		apply(0)
 		apply(rng.Intn(len(story)))
 		got := map[string]string{}
@@ -148,9 +159,11 @@ func TestReplay(t *testing.T) {
 			got[string(k)] = string(v)
 			return nil
 		}))
+
 		if len(got) != len(model) {
 			t.Fatalf("state after replay = %v, want %v", got, model)
 		}
+
 		for k, v := range model {
 			if got[string(key(k))] != v {
 				t.Fatalf("key %d after replay = %q, want %q", k, got[string(key(k))], v)
@@ -165,6 +178,7 @@ func TestLargeValuesAndReopen(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(dir, nil)
 	must(t, err)
+
 	var b Batch
 	large := bytes.Repeat([]byte("x"), 300<<10)
 	for i := range 30 { // far beyond one transaction
@@ -177,6 +191,7 @@ func TestLargeValuesAndReopen(t *testing.T) {
 	n := 0
 	count := func(_, _ []byte, _ uint64) error { n++; return nil }
 	must(t, s.Iterate(nil, count))
+
 	if n != 20_030 {
 		t.Fatalf("store has %d keys, want 20030", n)
 	}
@@ -190,6 +205,7 @@ func TestLargeValuesAndReopen(t *testing.T) {
 	if n != 0 {
 		t.Errorf("reopened store has %d keys, want 0", n)
 	}
+
 	must(t, s.Close())
 	must(t, os.WriteFile(filepath.Join(dir, "MANIFEST"), []byte("nonsense"), 0o600))
 	s, err = Open(dir, nil)
@@ -203,10 +219,12 @@ func TestClear(t *testing.T) {
 		must(t, s.Put(fmt.Appendf(nil, "a/%02d", i), []byte("v"), 7))
 		must(t, s.Put(fmt.Appendf(nil, "b/%02d", i), []byte("v"), 7))
 	}
+
 	must(t, s.Delete([]byte("a/03"), 50))
 	must(t, s.Clear([]byte("a/")))
 	want(t, s, "a/04", "", 0)
 	want(t, s, "b/04", "v", 7)
+
 	must(t, s.Put([]byte("a/03"), []byte("w"), 1))
 	want(t, s, "a/03", "w", 1)
 }
@@ -223,17 +241,21 @@ func TestLowDiskSpace(t *testing.T) {
 	available = MinFreeBytes + 100
 	var b Batch
 	b.Put([]byte("k"), make([]byte, 100), 2)
+
 	if err := s.Commit(&b); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Commit = %v, want ErrNoSpace", err)
 	}
 	want(t, s, "k", "v", 1)
+
 	available = MinFreeBytes + 1<<20
 	must(t, s.Commit(&b))
 	want(t, s, "k", string(make([]byte, 100)), 2)
+
 	available = 0
 	if err := s.Clear(nil); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("Clear = %v, want ErrNoSpace", err)
 	}
+
 	must(t, s.Clear([]byte("unused"))) // as when a replica is opened for the first time
 	must(t, s.Close())
 	if _, err := Open(dir, free); !errors.Is(err, vfs.ErrNoSpace) {
@@ -249,12 +271,14 @@ func TestMemory(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc
 	}
+
 	before := heap()
 	s, err := Open(t.TempDir(), nil)
 	must(t, err)
 	for i := range 100 {
 		must(t, s.Put(fmt.Appendf(nil, "%d", i), make([]byte, 100), 1))
 	}
+
 	if grew := int64(heap()) - int64(before); grew > 30<<20 {
 		t.Errorf("an idle store uses %d bytes of heap, want at most 30 MiB", grew)
 	} else {
@@ -272,6 +296,7 @@ func TestCloseWithoutFiles(t *testing.T) {
 	must(t, err)
 	must(t, s.Put([]byte("a"), []byte("b"), 1))
 	must(t, os.RemoveAll(dir))
+
 	if err := s.Close(); !errors.Is(err, ErrNotClosed) {
 		t.Errorf("Close = %v, want ErrNotClosed", err)
 	}

@@ -37,6 +37,7 @@ func awaitSize(t *testing.T, s *Store, pattern string, limit int64) {
 				size += info.Size()
 			}
 		}
+
 		if size <= limit {
 			return
 		}
@@ -75,6 +76,7 @@ func TestDiskUseFollowsLiveData(t *testing.T) {
 				must(t, s.Delete(fmt.Append(nil, i), 2))
 				want(t, s, "0", string(value), 1) // also during a compaction
 			}
+
 			awaitSize(t, s, "*", limit)
 			want(t, s, "0", string(value), 1)
 			want(t, s, "1", "", 0)
@@ -98,6 +100,7 @@ func TestBlobOutlivesItsReaders(t *testing.T) {
 			}
 			return nil
 		}
+
 		must(t, s.Iterate(nil, check))
 		must(t, s.Iterate(nil, func(key, value []byte, index uint64) error {
 			var b Batch
@@ -108,6 +111,7 @@ func TestBlobOutlivesItsReaders(t *testing.T) {
 			must(t, s.Clear([]byte("d")))
 			return check(key, value, index)
 		}))
+
 		awaitSize(t, s, "*.blob", valueThreshold)
 		want(t, s, "a", string(old), 1)
 		want(t, s, "b", "small", 3)

@@ -37,9 +37,11 @@ func TestAbortPlans(t *testing.T) {
 		}
 		plan.Release()
 	}
+
 	if names, _ := f.fs.List(dir); len(names) != 1 {
 		t.Fatalf("files after the abort = %v, want only the first segment", names)
 	}
+
 	want := append(append(append(numbered("old", 2, 0), numbered("a", 2, 2)...), numbered("b", 2, 4)...), numbered("c", 2, 6)...)
 	equal(t, scan(t, p, 0), want)
 	m := f.flush()
@@ -47,6 +49,7 @@ func TestAbortPlans(t *testing.T) {
 		t.Fatalf("got %d segments and %d unflushed bytes, want 2 and 0", len(m.Segments), n)
 	}
 	equal(t, scan(t, p, 0), want)
+
 	f.wal.cut(m.Index + 1)
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
@@ -90,12 +93,14 @@ func TestCancelOfAnInstalledMergeFailsAlsoAfterALaterOneWasAborted(t *testing.T)
 func TestAbortPlansOnFullDisk(t *testing.T) {
 	f := newFixture(t, 0)
 	f.log.fs = vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
+
 	p := f.create(1)
 	f.publish(batch("a", 2, 0), p)
 	plan := f.log.BeginFlush(f.wal.append([]byte("flush")))
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Write = %v, want ErrNoSpace", err)
 	}
+
 	if err := f.log.AbortAll(); err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,7 @@ func TestAppendBoundary(t *testing.T) {
 			f.flush()
 		}
 	}
+
 	check := func(when string) {
 		t.Helper()
 		young := 0
@@ -46,19 +47,23 @@ func TestAppendBoundary(t *testing.T) {
 			if young < len(times) {
 				want.Next = times[young]
 			}
+
 			if got, err := p.AppendBoundary(time, 0, math.MaxInt64); err != nil || got != want {
 				t.Fatalf("%s: AppendBoundary(%d) = %+v, %v; want %+v", when, time, got, err, want)
 			}
 		}
+
 		for offset := p.Start(); offset < p.End(); offset++ {
 			if got, err := p.AppendTime(offset); err != nil || got != times[offset/2] {
 				t.Fatalf("%s: AppendTime(%d) = %d, %v; want %d", when, offset, got, err, times[offset/2])
 			}
 		}
 	}
+
 	check("after flushes")
 	f.mergeAll()
 	check("after a merge")
+
 	p.Trim(401)
 	check("after a trim")
 }
@@ -68,6 +73,7 @@ func TestAppendBoundary(t *testing.T) {
 func TestAppendTimeOfSharedBatch(t *testing.T) {
 	const appended, created = 5000, 100
 	f := newFixture(t, 0)
+
 	stamped, plain := f.create(1), f.create(2)
 	for range 2 {
 		data := append([]byte("entry:"), batch("b", 1, created)...)
@@ -76,6 +82,7 @@ func TestAppendTimeOfSharedBatch(t *testing.T) {
 		plain.Link(plain.End(), body, 6, len(data)-6, 0, created)
 		f.flush()
 	}
+
 	check := func(when string) {
 		t.Helper()
 		for p, want := range map[*Partition]int64{stamped: appended, plain: created} {
@@ -85,6 +92,7 @@ func TestAppendTimeOfSharedBatch(t *testing.T) {
 			if _, got, err := p.TimeOffset(0); err != nil || got != want {
 				t.Errorf("%s: TimeOffset of partition %d found timestamp %d, %v; want %d", when, p.ID(), got, err, want)
 			}
+
 			rest, err := p.Read(0, 1<<20, nil)
 			for err == nil && len(rest) > 0 {
 				var b []byte
@@ -103,6 +111,7 @@ func TestAppendTimeOfSharedBatch(t *testing.T) {
 			}
 		}
 	}
+
 	check("after flushes")
 	f.mergeAll()
 	check("after a merge")

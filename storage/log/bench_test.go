@@ -87,6 +87,7 @@ func BenchmarkRead(b *testing.B) {
 func TestIdlePartitionIsSmall(t *testing.T) {
 	var before, after runtime.MemStats
 	f := newFixture(t, 0)
+
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	const n = 10_000
@@ -97,6 +98,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	each := int64(after.HeapAlloc-before.HeapAlloc) / n
 	t.Logf("%d bytes for an idle partition", each)
+
 	if each > 400 {
 		t.Errorf("an idle partition uses %d bytes, want at most 400", each)
 	}

@@ -118,6 +118,7 @@ func TestCacheGrowsForIndexPagesThatWritesEvict(t *testing.T) {
 		}
 		b.write(8 * scaledMiB)
 	}
+
 	if reads > 5*pages {
 		t.Errorf("got %d reads of %d pages in %d rounds, want at most five each", reads, pages, rounds)
 	}

@@ -30,6 +30,7 @@ func readKeyed(t *testing.T, p *Partition) (out []keyed) {
 		if v == nil {
 			return out
 		}
+
 		if v.Timestamp != v.Offset {
 			t.Fatalf("timestamp at offset %d = %d, want it unchanged", v.Offset, v.Timestamp)
 		}
@@ -97,6 +98,7 @@ func (r *compactionReplica) finish(n int) {
 				r.t.Fatal(err)
 			}
 		}
+
 		plan.Release()
 		if err := r.log.Sweep(r.checkpoint); err != nil {
 			r.t.Fatal(err)
@@ -151,6 +153,7 @@ func (m *compactionModel) publish(id uint64) {
 		b.Append(&r)
 		m.written[id] = append(m.written[id], keyed{offset, string(r.Key), string(r.Value)})
 	}
+
 	data := append([]byte("entry:"), stamped(b.Finish(nil))...)
 	m.run(data, func(l *Log, index uint64) *Plan { link(l, index, data, l.Partition(id)); return nil })
 }
@@ -198,6 +201,7 @@ func (m *compactionModel) check() {
 				m.t.Fatalf("partition %d after %d commands: last values = %v, want %v",
 					id, len(m.commands), lastValues(got), want)
 			}
+
 			want := all[max(p.Start(), m.protected[id]):]
 			if len(got) < len(want) || !slices.Equal(got[len(got)-len(want):], want) {
 				m.t.Fatalf("partition %d: records = %v, want all from offset %d on", id, got, m.protected[id])
@@ -220,6 +224,7 @@ func TestCompactionModel(t *testing.T) {
 				follower: newCompactionReplica(t, w, 1+int(seed%3)),
 				now:      1000,
 			}
+
 			m.run(nil, func(l *Log, _ uint64) *Plan {
 				for id := range uint64(3) {
 					if _, err := l.Create(id+1, 0); err != nil {
@@ -228,6 +233,7 @@ func TestCompactionModel(t *testing.T) {
 				}
 				return nil
 			})
+
 			for range 250 {
 				id := uint64(1 + m.rng.Intn(2))
 				end := int64(len(m.written[id]))
@@ -245,11 +251,13 @@ func TestCompactionModel(t *testing.T) {
 				default:
 					m.compact(id, end-m.rng.Int63n(30), m.rng.Float64()/2)
 				}
+
 				m.now++
 				if m.now%3 == 0 {
 					m.check()
 				}
 			}
+
 			m.run(nil, (*Log).BeginFlush)
 			for id := uint64(1); id <= 2; id++ {
 				for range 2 {
@@ -260,6 +268,7 @@ func TestCompactionModel(t *testing.T) {
 					}
 					m.now += 20
 				}
+
 				p := m.leader.log.Partition(id)
 				got := readKeyed(t, p)
 				if n := len(got); n > 0 && got[n-1].offset == p.End()-1 && got[n-1].value == "" {
@@ -273,6 +282,7 @@ func TestCompactionModel(t *testing.T) {
 						len(tail), err)
 				}
 			}
+
 			m.follower.finish(len(m.follower.pending))
 			m.check()
 			if !maps.Equal(m.leader.files, m.follower.files) {
@@ -322,6 +332,7 @@ func TestCompactionKeepsTombstonesAndOtherPartitions(t *testing.T) {
 			t.Errorf("at %d: due = %v, records = %s; want %v, %s", c.now, ok, got, c.due, c.want)
 		}
 	}
+
 	if got := len(scan(t, other, 0)); got != 4 {
 		t.Errorf("the other partition has %d records, want 4", got)
 	}
@@ -340,6 +351,7 @@ func TestCompactionKeepsLastRecord(t *testing.T) {
 		f.publish(b.Bytes(), p)
 		f.flush()
 	}
+
 	compact := func(now int64, want string) {
 		t.Helper()
 		for steps := 0; ; steps++ {
@@ -350,12 +362,14 @@ func TestCompactionKeepsLastRecord(t *testing.T) {
 				TombstoneAge: 100,
 				StepBytes:    1 << 20,
 			})
+
 			if !ok {
 				break
 			}
 			if steps == 3 {
 				t.Fatalf("at %d: compaction does not finish", now)
 			}
+
 			plan := f.log.Compact(f.wal.append(nil), due.CompactionStep)
 			if err := errors.Join(plan.Write(), f.log.Install(plan)); err != nil {
 				t.Fatal(err)
@@ -366,6 +380,7 @@ func TestCompactionKeepsLastRecord(t *testing.T) {
 			t.Errorf("at %d: records = %s, want %s", now, got, want)
 		}
 	}
+
 	publish("a", "b")
 	compact(1000, "[{0 a } {1 b }]")
 	compact(1100, "[{1 b }]")
@@ -388,6 +403,7 @@ func TestSupersededRunsDoNotGrowTheManifest(t *testing.T) {
 		if !ok {
 			t.Fatalf("round %d: no compaction is due", i)
 		}
+
 		plan := f.log.Compact(f.wal.append(nil), due.CompactionStep)
 		if err := errors.Join(plan.Write(), f.log.Install(plan), f.log.IndexRuns()); err != nil {
 			t.Fatal(err)

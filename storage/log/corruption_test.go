@@ -19,6 +19,7 @@ func flip(t *testing.T, fs vfs.FS, name string, pos int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := make([]byte, 1)
 	if _, err := f.ReadAt(b, pos); err != nil {
 		t.Fatal(err)
@@ -62,6 +63,7 @@ func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Corru
 			from, raw = record.LastOffset(b)+1, rest
 		}
 	}
+
 	c := p.Cursor()
 	var same []rec
 	for {
@@ -82,6 +84,7 @@ func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Corru
 		}
 		same = append(same, rec{v.Offset, string(v.Value)})
 	}
+
 	equal(t, same, got)
 	return got, lost
 }
@@ -96,6 +99,7 @@ func TestCorruption(t *testing.T) {
 		}
 		m := f.flush()
 		seg, table, err := segment.Open(f.fs, f.log.path(m.Segments[0].ID))
+
 		check(t, err)
 		run := table.Runs[0]
 		var entries []segment.Entry
@@ -113,6 +117,7 @@ func TestCorruption(t *testing.T) {
 	}
 	_, _, _, _, entries := build()
 	block := slices.DeleteFunc(slices.Clone(entries), func(e segment.Entry) bool { return e.Pos != entries[500].Pos })
+
 	if !block[0].InBlock() || block[0].Base == 0 || len(block) > n/2 {
 		t.Fatalf("batch 500 is stored with %d others from offset %d on, want a block in the middle", len(block), block[0].Base)
 	}
@@ -134,6 +139,7 @@ func TestCorruption(t *testing.T) {
 			return []int64{r.IndexPos + int64(r.IndexBytes) - 1}
 		}, 1536, 1999},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			f, p, m, run, entries := build()
@@ -144,6 +150,7 @@ func TestCorruption(t *testing.T) {
 			if len(lost) != 1 || lost[0].First != c.first || lost[0].Last != c.last {
 				t.Fatalf("corrupt ranges = %v, want only offsets %d to %d", lost, c.first, c.last)
 			}
+
 			var want []rec
 			for i := range n {
 				for _, r := range numbered(fmt.Sprint(i), 2, int64(2*i)) {
@@ -152,6 +159,7 @@ func TestCorruption(t *testing.T) {
 					}
 				}
 			}
+
 			equal(t, got, want)
 			if err := f.log.Check(m.Segments[0].ID); !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("Check = %v, want a corruption error", err)
@@ -184,11 +192,13 @@ func TestCorruptRecordsWithValidCRC(t *testing.T) {
 				c.SeekTo(e.Last + 1)
 				continue
 			}
+
 			if err != nil || v == nil {
 				t.Fatalf("Next = %v, %v; want a record", v, err)
 			}
 			got = append(got, rec{v.Offset, string(v.Value)})
 		}
+
 		equal(t, got, want)
 		if fmt.Sprint(lost) != "[2-3 4-5]" {
 			t.Fatalf("corrupt ranges = %v, want [2-3 4-5]", lost)
@@ -217,6 +227,7 @@ func TestMissingSegment(t *testing.T) {
 	for _, how := range []string{"removed", "corrupt"} {
 		saved := make([]byte, size)
 		file, _ := f.fs.Open(name)
+
 		if _, err := file.ReadAt(saved, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -227,17 +238,20 @@ func TestMissingSegment(t *testing.T) {
 		} else {
 			flip(t, f.fs, name, size-segment.FooterSize-30) // the run table
 		}
+
 		g := open(t, f.fs, f.wal, 0, m3)
 		missing := g.log.Missing()
 		if len(missing) != 1 || missing[0].ID != m.Segments[1].ID ||
 			!errors.Is(missing[0].Err, fs.ErrNotExist) && !errors.Is(missing[0].Err, ErrCorrupt) {
 			t.Fatalf("%s: Missing = %v, want only the second segment", how, missing)
 		}
+
 		p, q = g.log.Partition(1), g.log.Partition(2)
 		var gap *MissingError
 		if _, err := p.Read(4, 100, nil); !errors.Is(err, ErrMissing) || !errors.As(err, &gap) || *gap != (MissingError{4, 5}) {
 			t.Fatalf("Read(4) = %v, want ErrMissing for offsets 4 to 5", err)
 		}
+
 		c := q.Cursor()
 		if _, err := c.Next(); !errors.Is(err, ErrMissing) {
 			t.Fatalf("Next = %v, want ErrMissing", err)
@@ -248,16 +262,19 @@ func TestMissingSegment(t *testing.T) {
 		if raw, err := p.Read(0, 10000, nil); err != nil || record.LastOffset(raw) != 2 {
 			t.Fatalf("Read(0) did not return the batch before the gap; error: %v", err)
 		}
+
 		if err := writeFile(g.fs, name, saved); err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(g.log.Check(missing[0].ID), g.log.Adopt(missing[0].ID)); err != nil {
 			t.Fatal(err)
 		}
+
 		equal(t, scan(t, p, 0), append(append(numbered("a", 3, 0), numbered("b", 3, 3)...), numbered("c", 3, 6)...))
 		if v, err := c.Next(); err != nil || string(v.Value) != "q/0" {
 			t.Fatalf("Next after Adopt = %v, %v; want q/0", v, err)
 		}
+
 		if err := g.log.Adopt(missing[0].ID); err != nil { // replaces the segment with itself
 			t.Fatalf("second Adopt failed: %v", err)
 		}
@@ -265,6 +282,7 @@ func TestMissingSegment(t *testing.T) {
 		if err := g.log.Adopt(999); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("Adopt of an unknown segment = %v, want ErrNotExist", err)
 		}
+
 		if err := g.log.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -279,6 +297,7 @@ func TestReadersWaitForMissingSegmentsUntilTheyAreDropped(t *testing.T) {
 		f.publish(batch(label, 2, int64(10*i)), p)
 		m = f.flush()
 	}
+
 	if err := errors.Join(f.log.Close(), f.fs.Remove(f.log.path(m.Segments[1].ID))); err != nil {
 		t.Fatal(err)
 	}
@@ -298,6 +317,7 @@ func TestReadersWaitForMissingSegmentsUntilTheyAreDropped(t *testing.T) {
 			t.Fatalf("WholeLosses of segment %d = %+v, %v; want %v", i, got, err, lost)
 		}
 	}
+
 	if at, _, err := p.TimeOffset(11); at > 2 || AsPending(err) == nil {
 		t.Errorf("TimeOffset(11) = %d, %v; want to wait, and at most 2", at, err)
 	}
@@ -310,15 +330,18 @@ func TestReadersWaitForMissingSegmentsUntilTheyAreDropped(t *testing.T) {
 		}
 		plan.Release()
 	}
+
 	if !l.Complete() || len(l.Segments()) != 2 {
 		t.Errorf("segments after the drops = %+v, want two intact ones", l.Segments())
 	}
 	equal(t, scan(t, p, 0), append(numbered("a", 2, 0), numbered("c", 2, 4)...))
+
 	for ts, want := range map[int64]int64{1: 1, 2: 4, 11: 4, 21: 5, 30: 8} {
 		if at, _, err := p.TimeOffset(ts); at != want || err != nil {
 			t.Errorf("TimeOffset(%d) = %d, %v; want %d", ts, at, err, want)
 		}
 	}
+
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -333,6 +356,7 @@ func TestSegmentPermissionError(t *testing.T) {
 		t.Fatal(err)
 	}
 	disk := vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpOpen, Name: "*.seg", Err: fs.ErrPermission})
+
 	if _, err := Open(disk, dir, Options{Source: f.wal}, m); !errors.Is(err, fs.ErrPermission) {
 		t.Fatalf("Open = %v, want ErrPermission", err)
 	}
@@ -354,10 +378,12 @@ func TestRepair(t *testing.T) {
 		}
 		flip(t, f.fs, f.log.path(seg.ID), pos)
 		g := open(t, f.fs, f.wal, 0, m)
+
 		equal(t, scan(t, g.log.Partition(1), 0), numbered("a", 3, 0))
 		if got := g.log.Repaired(); len(got) != 1 || got[0] != seg.ID {
 			t.Errorf("byte %d corrupt: Repaired = %v, want the one segment", pos, got)
 		}
+
 		if err := errors.Join(g.log.Check(seg.ID), g.log.Close()); err != nil {
 			t.Fatal(err)
 		}

@@ -37,9 +37,11 @@ func TestFetch(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := open(t, f.fs, f.wal, 0, m)
+
 	if g.log.Complete() {
 		t.Fatal("log reports that it is fully replicated although a segment is missing")
 	}
+
 	part, err := g.log.Fetch(id)
 	if err != nil {
 		t.Fatal(err)
@@ -56,27 +58,32 @@ func TestFetch(t *testing.T) {
 	if err != nil || part.Offset() != 1000 || part.Size() != int64(len(bytes)) {
 		t.Fatalf("resumed fetch starts at %d, want 1000; error: %v", part.Offset(), err)
 	}
+
 	wrong := append([]byte(nil), bytes[1000:]...)
 	wrong[50] ^= 1
 	if _, err := part.Write(append(wrong, 0)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("Write beyond the segment size = %v, want a corruption error", err)
 	}
+
 	if _, err := part.Write(wrong); err != nil {
 		t.Fatal(err)
 	}
 	if err := part.Finish(); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("Finish with corrupt data = %v, want a corruption error", err)
 	}
+
 	part, err = g.log.Fetch(id)
 	if err != nil || part.Offset() != 0 {
 		t.Fatalf("fetch after corruption starts at %d, want 0; error: %v", part.Offset(), err)
 	}
+
 	if _, err = part.Write(bytes); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(part.Finish(), g.log.Adopt(id)); err != nil {
 		t.Fatal(err)
 	}
+
 	equal(t, scan(t, g.log.Partition(1), 0), numbered("a", 300, 0))
 	if _, err := g.log.Fetch(12345); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("Fetch of an unknown segment = %v, want ErrNotExist", err)
@@ -90,6 +97,7 @@ func TestFetchThatResumesAfterFailedSyncIsDurable(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
 	f := newFixture(t, 0)
+
 	f.publish(batch("a", 300, 0), f.create(1))
 	m := f.flush()
 	id := m.Segments[0].ID
@@ -146,6 +154,7 @@ func TestCursorReadsRestoredSegment(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	part, err := f.log.Fetch(id)
 	if err != nil {
 		t.Fatal(err)
@@ -183,14 +192,17 @@ func TestFetchRepairsOpenSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	flip(t, f.fs, f.log.path(id), int64(len(bytes))/2+40)
+
 	if _, lost := readSkippingCorruption(t, p); len(lost) == 0 {
 		t.Fatal("reading the corrupt segment reported no corruption")
 	}
+
 	for range 19 {
 		if _, err := c.Next(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	part, err := f.log.Fetch(id)
 	if err != nil {
 		t.Fatal(err)
@@ -201,14 +213,17 @@ func TestFetchRepairsOpenSegment(t *testing.T) {
 	if err := errors.Join(part.Finish(), f.log.Adopt(id)); err != nil {
 		t.Fatal(err)
 	}
+
 	if got, lost := readSkippingCorruption(t, p); len(lost) > 0 || len(got) != 200 {
 		t.Fatalf("after the repair: %d records, corrupt ranges %v; want 200 and none", len(got), lost)
 	}
+
 	for range 180 {
 		if v, err := c.Next(); err != nil || v == nil {
 			t.Fatalf("Next after the repair = %v, %v; want a record", v, err)
 		}
 	}
+
 	f.log.Drop(1)
 	part, err = f.log.Fetch(id)
 	if err != nil {
@@ -223,6 +238,7 @@ func TestFetchRepairsOpenSegment(t *testing.T) {
 	if err := part.Finish(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := f.log.Adopt(id); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("Adopt of a segment removed by Sweep = %v, want ErrNotExist", err)
 	}

@@ -80,6 +80,7 @@ func openReplica(t *testing.T, fsys vfs.FS) *replica {
 	var err error
 	r.wal, err = realwal.Open(fsys, "data/wal", realwal.Options{FileSize: walFileSize, NoPrecreate: true, TailCacheBytes: 1})
 	check(t, err)
+
 	r.group = r.wal.Group(1)
 	m := &Manifest{Partitions: []PartitionMeta{{ID: 1}, {ID: 2}}}
 	if file, err := fsys.Open(manifestName); !errors.Is(err, fs.ErrNotExist) {
@@ -87,6 +88,7 @@ func openReplica(t *testing.T, fsys vfs.FS) *replica {
 		m, _, err = DecodeManifest(content(t, file))
 		check(t, err)
 	}
+
 	r.log, err = Open(fsys, dir, Options{Cache: NewCache(1), Source: impatientSource{r.group}}, m)
 	check(t, err)
 	r.last, _ = r.group.LastIndex() // never fails
@@ -150,9 +152,11 @@ func (r *replica) checkpoint(plan *Plan) *Manifest {
 	r.t.Helper()
 	check(r.t, plan.Write())
 	check(r.t, r.log.Install(plan))
+
 	m, err := plan.Manifest()
 	check(r.t, err)
 	check(r.t, vfs.ReplaceFile(r.fs, manifestName, m.Append(nil)))
+
 	plan.Release()
 	check(r.t, r.log.Sweep(m))
 	check(r.t, r.group.DeleteRange(0, m.Index-1))
@@ -164,6 +168,7 @@ func (r *replica) links() (links []string) {
 	r.t.Helper()
 	names, err := r.fs.List(dir)
 	check(r.t, err)
+
 	for _, name := range names {
 		owner, ok := segment.LinkOwner(name)
 		if !ok {
@@ -226,6 +231,7 @@ func TestLinkedSegmentEqualsCopiedSegment(t *testing.T) {
 	if got := copied.checkpoint(copied.beginFlush()).Segments[0]; got != meta || len(copied.links()) > 0 {
 		t.Fatalf("without hard links the segment is %+v with links %v, want %+v and none", got, copied.links(), meta)
 	}
+
 	file, err := segment.OpenContent(linked.fs, linked.log.path(meta.ID))
 	check(t, err)
 	if !bytes.Equal(content(t, file), raw(t, copied.log, meta.ID)) {
@@ -284,6 +290,7 @@ func TestLinkDoesNotRetainOtherData(t *testing.T) {
 			r.publish(1)
 			check(t, r.wal.Group(2).StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, largeValue)}))
 		}
+
 		r.checkpoint(r.beginFlush())
 		if links := r.links(); len(links) > 0 {
 			t.Errorf("got links %v, want none", links)
@@ -297,6 +304,7 @@ func TestPowerLossDuringLinkedFlushLosesNothing(t *testing.T) {
 	disk := newLinkingFS(vfstest.NewMem())
 	r := openReplica(t, disk)
 	rng := rand.New(rand.NewSource(1))
+
 	crashes := 0
 	crash := func(op vfstest.Op, name string) {
 		if op == vfstest.OpRead || op == vfstest.OpOpen {
@@ -311,15 +319,18 @@ func TestPowerLossDuringLinkedFlushLosesNothing(t *testing.T) {
 			})
 		}
 	}
+
 	for round := range 2 {
 		r.publish(2 * perFlush)
 		if round == 1 {
 			r.log.Partition(1).Trim(4 * perFlush)
 			r.log.Partition(2).Trim(4 * perFlush)
 		}
+
 		plan := r.beginFlush()
 		disk.Add(vfstest.Rule{Before: crash})
 		r.checkpoint(plan)
+
 		disk.Clear()
 		crash(vfstest.OpAny, "end")
 		links := r.links()
@@ -333,6 +344,7 @@ func TestFailedLinkedFlushCanBeRetriedOrAborted(t *testing.T) {
 	for _, op := range []vfstest.Op{vfstest.OpWrite, vfstest.OpSync, vfstest.OpRename, vfstest.OpSyncDir} {
 		disk := newLinkingFS(vfstest.NewMem())
 		r := openReplica(t, disk)
+
 		r.publish(perFlush)
 		plan := r.beginFlush()
 		disk.Add(vfstest.Rule{Op: op, Times: 1, Err: vfs.ErrNoSpace})
@@ -344,6 +356,7 @@ func TestFailedLinkedFlushCanBeRetriedOrAborted(t *testing.T) {
 			t.Errorf("the retry after a failure of operation %d made no link", op)
 		}
 		check(t, r.log.AbortAll())
+
 		plan.Release()
 		if links := r.links(); len(links) > 0 {
 			t.Errorf("got links %v after AbortAll, want none", links)
@@ -359,10 +372,12 @@ func TestDamagedLinkedSegmentIsDetectedAndReplaced(t *testing.T) {
 		check(r.t, err)
 		size, err := file.Size()
 		check(r.t, err)
+
 		pos = (size + pos) % size
 		b := make([]byte, 1)
 		_, err = file.ReadAt(b, pos)
 		check(r.t, err)
+
 		_, err = file.WriteAt([]byte{^b[0]}, pos)
 		check(r.t, errors.Join(err, file.Close()))
 	}
@@ -388,6 +403,7 @@ func TestDamagedLinkedSegmentIsDetectedAndReplaced(t *testing.T) {
 			if err := r.log.Check(meta.ID); !errors.Is(err, ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("Check = %v, want ErrCorrupt or ErrNotExist", err)
 			}
+
 			fetch, err := r.log.Fetch(meta.ID)
 			check(t, err)
 			_, err = fetch.Write(intact)
@@ -409,6 +425,7 @@ func TestMergeCopiesLinkedSegments(t *testing.T) {
 	r, meta := linkedReplica(t)
 	plan := r.log.Merge(r.last+1000, meta.ID)
 	check(t, errors.Join(plan.Write(), r.log.Install(plan)))
+
 	plan.Release()
 	check(t, r.log.Sweep())
 	r.wantRecords(r.want)
@@ -426,6 +443,7 @@ func TestLinkOverheadCountsEachLinkedFileOnce(t *testing.T) {
 	check(t, next.Write()) // before the log is truncated
 	r.checkpoint(plan)
 	r.checkpoint(next)
+
 	var counted, stored int64
 	for _, st := range r.log.Segments() {
 		size, err := r.fs.Size(r.log.path(st.ID))
@@ -433,6 +451,7 @@ func TestLinkOverheadCountsEachLinkedFileOnce(t *testing.T) {
 		stored += size
 		counted += st.Size + r.log.LinkOverhead()[st.ID]
 	}
+
 	files := make(map[string]bool)
 	for _, s := range r.log.segments {
 		for link := range segment.MaxLinks {
@@ -441,6 +460,7 @@ func TestLinkOverheadCountsEachLinkedFileOnce(t *testing.T) {
 			}
 		}
 	}
+
 	for data := range files {
 		stored += int64(len(data))
 	}

@@ -176,9 +176,11 @@ func fetch(t testing.TB, p *Partition, from int64, maxBytes int) []rec {
 			if err := record.CheckCRC(b); err != nil {
 				t.Fatal(err)
 			}
+
 			if got, want := record.LeaderEpoch(b), int32(batchEpoch); got != want {
 				t.Fatalf("leader epoch = %d, want the appended %d", got, want)
 			}
+
 			var it record.Iter
 			if err := it.Reset(b, nil); err != nil {
 				t.Fatal(err)
@@ -222,6 +224,7 @@ func TestHeadThenSegment(t *testing.T) {
 		f.publish(batch(label, 1+i%5, int64(1000*i)), p)
 		want = append(want, numbered(label, 1+i%5, p.End()-int64(1+i%5))...)
 	}
+
 	check := func() {
 		t.Helper()
 		equal(t, scan(t, p, 0), want)
@@ -232,15 +235,18 @@ func TestHeadThenSegment(t *testing.T) {
 			equal(t, fetch(t, p, from, 700), want[from:])
 		}
 	}
+
 	check()
 	if f.log.HeadBytes() == 0 {
 		t.Fatal("HeadBytes = 0 before the flush, want more")
 	}
+
 	needed := f.flush().Index + 1
 	if f.log.HeadBytes() != 0 || needed != f.wal.last+1 {
 		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d",
 			f.log.HeadBytes(), needed, f.wal.last)
 	}
+
 	f.wal.cut(needed)
 	check()
 	f.publish(batch("tail", 2, 1), p)
@@ -258,10 +264,12 @@ func TestOutOfRangeAndDrop(t *testing.T) {
 			t.Errorf("Read(%d) = %v, want ErrOutOfRange", off, err)
 		}
 	}
+
 	if out, err := p.Read(4, 100, []byte("x")); err != nil || string(out) != "x" {
 		t.Errorf("Read at the end = %q, %v; want the buffer unchanged", out, err)
 	}
 	equal(t, scan(t, p, 0), numbered("a", 4, 0)[2:])
+
 	c := p.Cursor()
 	f.log.Drop(1)
 	if _, err := p.Read(3, 100, nil); !errors.Is(err, ErrDropped) {
@@ -287,43 +295,52 @@ func TestWatch(t *testing.T) {
 			return false
 		}
 	}
+
 	ch := make(chan struct{}, 1)
 	p.Watch(0, ch)
 	if fired(ch) {
 		t.Fatal("watch fired on an empty partition")
 	}
+
 	f.publish(batch("a", 3, 0), p)
 	if !fired(ch) {
 		t.Fatal("watch did not fire on append")
 	}
+
 	f.publish(batch("a", 1, 0), p)
 	if fired(ch) {
 		t.Fatal("watch fired twice")
 	}
+
 	p.Watch(2, ch)
 	if !fired(ch) {
 		t.Fatal("watch of an existing offset did not fire immediately")
 	}
+
 	p.Watch(10, ch)
 	f.publish(batch("a", 1, 0), p)
 	if fired(ch) {
 		t.Fatal("watch fired before its offset was appended")
 	}
+
 	p.Trim(1)
 	if !fired(ch) {
 		t.Fatal("watch did not fire on Trim")
 	}
+
 	p.Watch(10, ch)
 	p.Unwatch(ch)
 	f.publish(batch("a", 20, 0), p)
 	if fired(ch) || p.watches != nil {
 		t.Fatal("watch fired or is still registered after Unwatch")
 	}
+
 	p.Watch(100, ch)
 	f.log.Drop(1)
 	if !fired(ch) {
 		t.Fatal("watch did not fire on Drop")
 	}
+
 	p.Watch(100, ch)
 	if !fired(ch) {
 		t.Fatal("watch of a dropped partition did not fire")
@@ -340,12 +357,14 @@ func TestSharedBatch(t *testing.T) {
 		f.publish(batch("own", int(1+id%3), 0), p)
 		parts = append(parts, p)
 	}
+
 	big := batch("shared", 500, 0)
 	f.publish(big, parts...)
 	m := f.flush()
 	if size := m.Segments[0].Size; size > int64(len(big))+50*300 {
 		t.Fatalf("segment has %d bytes, want about one copy of the %d-byte batch", size, len(big))
 	}
+
 	for id, p := range parts {
 		want := append(numbered("own", 1+id%3, 0), numbered("shared", 500, int64(1+id%3))...)
 		equal(t, scan(t, p, 0), want)
@@ -364,6 +383,7 @@ func TestEviction(t *testing.T) {
 		f.publish(batch(label, 3, 0), p)
 		want = append(want, numbered(label, 3, int64(3*i))...)
 	}
+
 	if got := f.log.cache.Bytes(); got > 2000 {
 		t.Fatalf("cache holds %d bytes, want at most 2000", got)
 	}
@@ -371,12 +391,14 @@ func TestEviction(t *testing.T) {
 	if f.wal.reads == 0 {
 		t.Fatal("no WAL reads, want reads of evicted bodies")
 	}
+
 	c := p.Cursor()
 	for range 10 {
 		if _, err := c.Next(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	f.wal.cut(f.flush().Index + 1)
 	for i := 10; i < len(want); i++ {
 		v, err := c.Next()
@@ -384,6 +406,7 @@ func TestEviction(t *testing.T) {
 			t.Fatalf("record %d after the flush: Next = %v, %v; want the published record", i, v, err)
 		}
 	}
+
 	if v, err := c.Next(); v != nil || err != nil {
 		t.Fatalf("Next at the end = %v, %v; want nil, nil", v, err)
 	}
@@ -398,6 +421,7 @@ func TestUncachedReadLeavesTheCacheAlone(t *testing.T) {
 			f.flush()
 		}
 	}
+
 	newest := f.log.cache.ring.next
 	got, err := p.ReadUncached(0, 1<<20, nil)
 	if err != nil || f.wal.reads == 0 {
@@ -422,19 +446,23 @@ func TestVolatile(t *testing.T) {
 	body := int64(len(data)) + bodyOverhead
 	link(l, 0, data, p, q)
 	link(l, 0, data, p)
+
 	if l.Bytes() != 2*body+3*refOverhead {
 		t.Fatalf("Bytes = %d, want the size of two bodies", l.Bytes())
 	}
+
 	c := q.Cursor()
 	c.SeekTo(4)
 	v, err := c.Next()
 	if err != nil || string(v.Value) != "x/4" {
 		t.Fatalf("Next = %v, %v; want x/4", v, err)
 	}
+
 	p.Trim(10)
 	if l.Bytes() != 2*body+2*refOverhead {
 		t.Fatalf("Bytes = %d after trimming one partition, want the shared body retained", l.Bytes())
 	}
+
 	q.Trim(10)
 	if l.Bytes() != body+refOverhead {
 		t.Fatalf("Bytes = %d after trimming both partitions, want the size of one body", l.Bytes())
@@ -443,10 +471,12 @@ func TestVolatile(t *testing.T) {
 		t.Fatalf("Next after Trim = %v, %v; want x/5", v, err) // the cursor holds the batch
 	}
 	equal(t, scan(t, p, 0), numbered("x", 10, 10))
+
 	l.Drop(1)
 	if l.Bytes() != 0 || l.HeadBytes() != 0 {
 		t.Fatalf("Bytes, HeadBytes after Drop = %d, %d; want 0, 0", l.Bytes(), l.HeadBytes())
 	}
+
 	l.Drop(2)
 	if len(l.parts) != 0 || len(l.dirty) != 0 {
 		t.Errorf("log tracks %d partitions and %d dirty ones after Drop, want none", len(l.parts), len(l.dirty))
@@ -473,6 +503,7 @@ func TestCursorHoles(t *testing.T) {
 		}
 		f.flush()
 	}
+
 	f.publish(batch("z", 1, 0), p)
 	equal(t, scan(t, p, 1), []rec{{1, "a/1"}, {3, "z/0"}})
 	// A hole between batches.

@@ -13,21 +13,25 @@ func TestManifestCodec(t *testing.T) {
 		Segments:   []SegmentMeta{{3, 100, 0xdead}, {1, 5, 6}},
 		Partitions: []PartitionMeta{{1, 0, 4}, {8, 2, 2}},
 	}
+
 	m.Superseded = []SupersededRange{{1, 0, 2}, {1, 4, 4}, {8, 0, 6}}
 	b := m.Append(nil)
 	got, rest, err := DecodeManifest(append(b, "rest"...))
 	if err != nil || fmt.Sprint(got) != fmt.Sprint(m) || string(rest) != "rest" {
 		t.Fatalf("DecodeManifest = %v, %q, %v; want the original manifest and the trailing bytes", got, rest, err)
 	}
+
 	for cut := range b {
 		if _, _, err := DecodeManifest(b[:cut]); !errors.Is(err, ErrManifest) {
 			t.Fatalf("DecodeManifest of the first %d bytes = %v, want ErrManifest", cut, err)
 		}
 	}
+
 	b[0]++
 	if _, _, err := DecodeManifest(b); !errors.Is(err, ErrManifest) {
 		t.Fatalf("DecodeManifest with an unsupported version = %v, want ErrManifest", err)
 	}
+
 	b[0]--
 	binary.BigEndian.PutUint32(b[17:], 1<<31)
 	if _, _, err := DecodeManifest(b); !errors.Is(err, ErrManifest) {

@@ -171,6 +171,7 @@ func (m *machine) tryFlush() error {
 		plan.Release()
 		return m.log.Sweep(m.kept...)
 	}
+
 	manifest, err := plan.Manifest()
 	if err != nil {
 		return err
@@ -216,6 +217,7 @@ func (m *machine) start() {
 		}
 		_ = f.Close()
 	}
+
 	l, err := Open(m.fs, dir, Options{Cache: NewCache(m.cache), Source: m.wal}, manifest)
 	if err != nil {
 		m.t.Fatal(err)
@@ -223,11 +225,13 @@ func (m *machine) start() {
 	if missing := l.Missing(); len(missing) > 0 {
 		m.t.Fatalf("segments missing after restart: %v\n%v", missing, m.fs)
 	}
+
 	l.indexes.segmentsDue = 2
 	m.log, m.kept = l, []*Manifest{manifest}
 	if m.wal.first > manifest.Index+1 {
 		m.t.Fatalf("WAL starts at index %d, leaving a gap after the checkpoint at %d", m.wal.first, manifest.Index)
 	}
+
 	for index := manifest.Index + 1; index <= m.wal.last && !m.closed; index++ {
 		m.apply(index, m.wal.entries[index])
 	}
@@ -244,6 +248,7 @@ func (m *machine) check(rng *rand.Rand) {
 		if p.Start() != want.start || p.End() != want.end {
 			m.t.Fatalf("partition %d: [%d,%d), want [%d,%d)", id, p.Start(), p.End(), want.start, want.end)
 		}
+
 		c := p.Cursor()
 		from := want.start
 		if n := want.end - want.start; n > 0 {
@@ -259,6 +264,7 @@ func (m *machine) check(rng *rand.Rand) {
 				m.t.Fatalf("partition %d: got %v, %v, want %v", id, v, err, r)
 			}
 		}
+
 		if v, err := c.Next(); v != nil || err != nil {
 			m.t.Fatalf("partition %d: Next at the end = %v, %v; want nil, nil", id, v, err)
 		}
@@ -292,6 +298,7 @@ func (m *machine) checkRead(p *Partition, want *modelPart, from int64) {
 	if (len(raw) == 0) != (from == want.end) {
 		m.t.Fatalf("Read(%d) with end offset %d returned %d bytes, want 0 exactly at the end", from, want.end, len(raw))
 	}
+
 	for len(raw) > 0 {
 		b, rest, err := record.Split(raw)
 		if err != nil {
@@ -397,18 +404,21 @@ func crashEverywhere(t *testing.T, story int64) {
 	for crash := 0; ; crash++ {
 		rng := rand.New(rand.NewSource(int64(crash)))
 		mem := vfstest.NewMem()
+
 		m := &machine{t: t, fs: mem, wal: newWAL(), cache: 4000, model: map[uint64]*modelPart{}}
 		m.start()
 		fault := vfstest.NewFault(mem, vfstest.Rule{After: crash, Err: errors.New("power loss"), Short: rng.Intn(600)})
 		m.fs, m.log.fs = fault, fault
 		var next byte
 		script := rand.New(rand.NewSource(story)) // the same commands for every crash point
+
 		for range 120 {
 			if m.closed {
 				break
 			}
 			m.step(script, &next)
 		}
+
 		if !m.closed {
 			if crash < 50 {
 				t.Fatalf("the scenario has only %d disk operations, want at least 50", crash)
@@ -416,9 +426,11 @@ func crashEverywhere(t *testing.T, story int64) {
 			t.Logf("%d crashes survived", crash)
 			return
 		}
+
 		m.fs = mem.CrashClone(rng)
 		m.start()
 		m.check(rng)
+
 		m.propose(cmdFlush, nil, nil)
 		m.finishFlush()
 		m.check(rng)
@@ -434,6 +446,7 @@ func TestDeterministic(t *testing.T) {
 	first := &machine{t: t, fs: vfstest.NewMem(), wal: newWAL(), cache: 1, model: map[uint64]*modelPart{}}
 	first.start()
 	rng := rand.New(rand.NewSource(5))
+
 	var next byte
 	var story [][]byte
 	for range 600 {
@@ -442,6 +455,7 @@ func TestDeterministic(t *testing.T) {
 			story = append(story, first.wal.entries[first.wal.last])
 		}
 	}
+
 	all := newWAL()
 	for _, data := range story {
 		all.append(data)
@@ -470,6 +484,7 @@ func TestDeterministic(t *testing.T) {
 		}
 		plans = nil
 	}
+
 	for i, data := range story {
 		index := uint64(i + 1)
 		switch data[0] {
@@ -485,6 +500,7 @@ func TestDeterministic(t *testing.T) {
 			install() // later than the first replica, and several plans at once
 		}
 	}
+
 	install()
 	want := first.kept[0]
 	found := false
@@ -494,6 +510,7 @@ func TestDeterministic(t *testing.T) {
 			t.Fatalf("manifests of the replicas differ:\n%v\n%v", m, want)
 		}
 	}
+
 	if len(want.Segments) == 0 || merges == 0 || !found {
 		t.Fatal("the scenario produced no segments, no compaction or no manifest to compare")
 	}

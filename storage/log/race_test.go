@@ -24,6 +24,7 @@ func TestConcurrentReaders(t *testing.T) {
 		wg.Go(func() { followFetch(t, p, total) })
 		wg.Go(func() { seekRandomly(t, p, int64(i), total) })
 	}
+
 	rng := rand.New(rand.NewSource(1))
 	n := 0
 	for ; n < total; n++ {
@@ -36,11 +37,13 @@ func TestConcurrentReaders(t *testing.T) {
 			}
 		}
 	}
+
 	wg.Wait()
 	for _, p := range parts {
 		p.Trim(total)
 	}
 	check(t, f.log.ReleaseTrimmed())
+
 	m := f.flush()
 	if err := f.log.Sweep(m); err != nil || len(f.log.Segments()) != 0 {
 		t.Fatalf("Sweep returned %v and left segments %v, want nil and none", err, f.log.Segments())
@@ -61,6 +64,7 @@ func follow(t *testing.T, p *Partition, total int64) {
 			<-ch
 			continue
 		}
+
 		if v.Offset != at || string(v.Value) != fmt.Sprintf("%d/0", at) {
 			t.Errorf("want record %d, got value %q at offset %d", at, v.Value, v.Offset)
 			return
@@ -79,10 +83,12 @@ func followFetch(t *testing.T, p *Partition, total int64) {
 			t.Error(err)
 			return
 		}
+
 		if len(buf) == 0 {
 			p.Watch(at, ch)
 			<-ch
 		}
+
 		for rest := buf; len(rest) > 0; {
 			var b []byte
 			if b, rest, err = record.Split(rest); err != nil || record.CheckCRC(b) != nil || record.BaseOffset(b) != at {
@@ -110,6 +116,7 @@ func seekRandomly(t *testing.T, p *Partition, seed, total int64) {
 			t.Errorf("want record %d, got value %q at offset %d", at, v.Value, v.Offset)
 			return
 		}
+
 		if _, _, err := p.TimeOffset(0); err != nil {
 			t.Error(err)
 		}

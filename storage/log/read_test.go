@@ -11,6 +11,7 @@ func TestTimeAndRetainedOffset(t *testing.T) {
 			f.flush()
 		}
 	}
+
 	for _, c := range []struct{ ts, offset, found int64 }{
 		{-5, 0, 0}, {0, 0, 0}, {1, 1, 1}, {3, 3, 100}, {402, 14, 402}, {403, 15, 500}, {900, 27, 900}, {903, 30, -1},
 	} {
@@ -19,10 +20,12 @@ func TestTimeAndRetainedOffset(t *testing.T) {
 			t.Errorf("TimeOffset(%d) = %d, %d, %v; want %d, %d", c.ts, off, ts, err, c.offset, c.found)
 		}
 	}
+
 	one := int64(len(batch("b", 3, 0)))
 	if p.Bytes() != 10*one {
 		t.Errorf("Bytes = %d, want %d", p.Bytes(), 10*one)
 	}
+
 	for _, c := range []struct{ keep, offset int64 }{
 		{1, 27}, {one, 27}, {one + 1, 24}, {5 * one, 15}, {6*one + 1, 9}, {10*one - 1, 0}, {11 * one, 0},
 	} {
@@ -30,6 +33,7 @@ func TestTimeAndRetainedOffset(t *testing.T) {
 			t.Errorf("RetainedOffset(%d) = %d, %v; want %d", c.keep, off, err, c.offset)
 		}
 	}
+
 	p.Trim(20)
 	if off, ts, err := p.TimeOffset(0); err != nil || off != 20 || ts != 602 {
 		t.Errorf("TimeOffset(0) after Trim = %d, %d, %v; want 20, 602", off, ts, err)

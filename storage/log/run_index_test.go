@@ -81,6 +81,7 @@ func checkCounters(t interface{ Fatalf(string, ...any) }, l *Log) {
 			}
 			size += r.Bytes
 		}
+
 		for _, r := range p.head {
 			size += int64(r.length)
 		}
@@ -88,6 +89,7 @@ func checkCounters(t interface{ Fatalf(string, ...any) }, l *Log) {
 			t.Fatalf("partition %d: Bytes = %d, want %d; error: %v", id, p.Bytes(), size, err)
 		}
 	}
+
 	for _, st := range l.Segments() {
 		if got := (SegmentStat{Runs: st.Runs, LiveBytes: st.LiveBytes, LiveStored: st.LiveStored}); got != want[st.ID] {
 			t.Fatalf("segment %x: counters = %+v, want %+v", st.ID, got, want[st.ID])
@@ -98,6 +100,7 @@ func checkCounters(t interface{ Fatalf(string, ...any) }, l *Log) {
 func TestOldRunsAreNeitherInMemoryNorOpened(t *testing.T) {
 	const segments = 2*maxMembers + 100
 	h := newHistory(t, segments)
+
 	opened := 0
 	h.restart(vfstest.NewFault(h.fs, vfstest.Rule{
 		Op:   vfstest.OpOpen,
@@ -106,6 +109,7 @@ func TestOldRunsAreNeitherInMemoryNorOpened(t *testing.T) {
 			opened++
 		},
 	}))
+
 	if inMemory := len(h.log.Partition(1).runs); opened >= indexSegments || inMemory >= indexSegments+8 {
 		t.Errorf("Open read %d of %d segments and keeps %d items for a partition, want about %d at most",
 			opened, segments, inMemory, indexSegments)
@@ -121,6 +125,7 @@ func TestOldRunsAreNeitherInMemoryNorOpened(t *testing.T) {
 func TestSearchesInOldRunsAreExact(t *testing.T) {
 	const segments = 100
 	h := newHistory(t, segments)
+
 	p, size := h.log.Partition(2), int64(len(batch("0000", 2, 0)))
 	list := h.log.Segments()
 	oldest := make(map[uint64]bool)
@@ -179,6 +184,7 @@ func TestTrimmingOldRunsFreesTheirSegmentsAndIndexFiles(t *testing.T) {
 		h.wantRecords()
 		checkCounters(t, h.log)
 	}
+
 	if left := h.files(""); len(left) > 0 {
 		t.Errorf("files after all is trimmed = %v, want none", left)
 	}
@@ -187,6 +193,7 @@ func TestTrimmingOldRunsFreesTheirSegmentsAndIndexFiles(t *testing.T) {
 func TestNewIndexFileRewritesOneFileWithHoles(t *testing.T) {
 	const large = maxMembers - indexSegments // the members of a file that takes in no more
 	f := newFixture(t, 0)
+
 	f.log.indexes.segmentsDue = indexSegments
 	kept, dropped := f.create(1), f.create(2)
 	for i := range 2*large + indexSegments {
@@ -198,6 +205,7 @@ func TestNewIndexFileRewritesOneFileWithHoles(t *testing.T) {
 		f.publish(batch("x", 1, 0), p)
 		f.flush()
 	}
+
 	f.log.Drop(2)
 	check(t, f.log.ReleaseTrimmed())
 
@@ -209,6 +217,7 @@ func TestNewIndexFileRewritesOneFileWithHoles(t *testing.T) {
 		}
 		return n
 	}
+
 	before := withHoles()
 	check(t, f.log.IndexRuns())
 	if after := withHoles(); before != 2 || after != 1 {
@@ -363,6 +372,7 @@ func TestLackOfFileDescriptorsIsNotCorruption(t *testing.T) {
 				t.Errorf("%s cannot be opened: read = %v, want ErrNoFiles and not ErrCorrupt", name, err)
 			}
 		}
+
 		disk.Clear()
 		h.wantRecords()
 	}
@@ -409,6 +419,7 @@ func TestSingleReadingsTakeLittleDisk(t *testing.T) {
 		})
 		f.publish(stamped(b.Finish(nil)), p, other)
 	}
+
 	before := p.Bytes()
 	size := f.flush().Segments[0].Size
 
@@ -416,6 +427,7 @@ func TestSingleReadingsTakeLittleDisk(t *testing.T) {
 		t.Errorf("%d bytes on disk for each reading, and Bytes = %d; want at most 45, and %d as before",
 			size/n, p.Bytes(), before)
 	}
+
 	for _, p := range []*Partition{p, other} {
 		if got := p.Usage().Disk; got > size || got < size*3/4 || len(fetch(t, p, 0, 10_000)) != n {
 			t.Errorf("partition %d takes %d bytes, want most of the segment's %d, and all its records", p.ID(), got, size)
@@ -477,6 +489,7 @@ func TestSegmentsAreListedOnceUntilTheyChange(t *testing.T) {
 	for id := range uint64(3) {
 		h.log.Partition(id + 1).Trim(2)
 	}
+
 	check(t, h.log.ReleaseTrimmed())
 	if st := h.log.Segments()[0]; st.Runs != 0 || !st.Remote || len(h.log.UnlistedRemote()) > 0 {
 		t.Errorf("the first segment = %+v, want it dead, remote and listed", st)
@@ -507,12 +520,14 @@ func TestMergeRepairsACorruptRunTableFromTheIndexFile(t *testing.T) {
 	plan := h.log.Merge(h.wal.append([]byte("merge")), meta.ID)
 	check(t, plan.Write())
 	check(t, h.log.Install(plan))
+
 	plan.Release()
 	h.manifest = h.flush()
 	h.restart(h.fs)
 	for _, s := range h.manifest.Segments {
 		check(t, h.log.Check(s.ID))
 	}
+
 	h.wantRecords()
 	checkCounters(t, h.log)
 }
@@ -522,6 +537,7 @@ func TestManifestOmitsAMergedSegmentWhoseTrimmedRunsStillCount(t *testing.T) {
 	source := h.manifest.Segments[10]
 	plan := h.log.Merge(h.wal.append([]byte("merge")), source.ID)
 	check(t, plan.prepareMerge())
+
 	plan.resolved = true
 	h.log.Drop(3) // while the merge reads the run tables
 	check(t, plan.Write())

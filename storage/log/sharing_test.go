@@ -147,6 +147,7 @@ func TestLayoutKeepsReplaysCheapAndCopiesFew(t *testing.T) {
 			for _, cache := range []int64{0, 64 << 20} { // two replicas
 				f := newLayoutFixture(t, cache, c.queues, c.topics)
 				random := rand.New(rand.NewPCG(1, 2))
+
 				check := func(after string) {
 					copies, amplification := f.measure()
 					if copies > c.maxCopies {

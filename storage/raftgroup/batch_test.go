@@ -71,6 +71,7 @@ func TestAppendsAreBoundedInBytes(t *testing.T) {
 			}
 			return nil
 		}
+
 		c := newCluster(t, nodeOptions{wire: func(w raft.Transport) raft.Transport {
 			return inspected{w.(peerTransport), inspect}
 		}})
@@ -94,6 +95,7 @@ func TestShortenedAppendIsNotTheEndOfTheLog(t *testing.T) {
 		f.away = req.PrevLogEntry == 12
 		return nil
 	}}
+
 	req, data := entries(10, 3), make([]byte, maxAppendBytes)
 	for _, e := range req.Entries {
 		e.Data = data

@@ -37,6 +37,7 @@ func BenchmarkPropose(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			outstanding := make(release, 4)
 			lead := make(chan struct{}, 1)
 			g, err := Open(Config{
@@ -71,6 +72,7 @@ func BenchmarkPropose(b *testing.B) {
 					}
 				}
 			}
+
 			s := w.Stats()
 			b.ReportMetric(float64(s.Syncs-before.Syncs)/float64(b.N), "syncs/op")
 			b.ReportMetric(float64((s.SyncTime-before.SyncTime).Microseconds())/float64(s.Syncs-before.Syncs), "µs/sync")

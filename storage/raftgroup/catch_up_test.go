@@ -81,12 +81,14 @@ func (t *catchUpTransport) send(req *raft.AppendEntriesRequest) error {
 func TestLaggingFollowerIsNotPipelined(t *testing.T) {
 	last := uint64(5000)
 	_, tr := newFaulty(&last)
+
 	if err := tr.send(entries(100, 16)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := tr.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Fatalf("pipeline for a follower at 116 of 5000: got %v, want ErrPipelineReplicationNotSupported", err)
 	}
+
 	if err := tr.send(heartbeatRequest()); err != nil { // a heartbeat carries no log position
 		t.Fatal(err)
 	}
@@ -97,6 +99,7 @@ func TestLaggingFollowerIsNotPipelined(t *testing.T) {
 	if err != nil {
 		t.Fatalf("pipeline for a follower at 4986 of 5000 failed: %v", err)
 	}
+
 	for _, c := range []struct {
 		after, last uint64
 		n           int
@@ -119,21 +122,25 @@ func TestAppendsWaitForUnreachableFollower(t *testing.T) {
 func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	last := uint64(100)
 	f, tr := newFaulty(&last)
+
 	f.away = true
 	if tr.send(entries(1, 1)) == nil {
 		t.Fatal("append to an unreachable follower succeeded")
 	}
+
 	begin := time.Now()
 	if err := tr.send(entries(1, 1)); !errors.Is(err, errUnreachable) || time.Since(begin) != unreachableWait || f.sent != 1 {
 		t.Fatalf("append returned after %v with %d requests sent and error %v; want a timeout with 1 sent",
 			time.Since(begin), f.sent, err)
 	}
+
 	got := make(chan error, 1)
 	go func() { got <- tr.send(entries(1, 1)) }()
 	synctest.Wait()
 	if tr.send(heartbeatRequest()) == nil {
 		t.Fatal("heartbeat to an unreachable follower succeeded")
 	}
+
 	f.away = false
 	if err := tr.send(heartbeatRequest()); err != nil {
 		t.Fatal(err)
@@ -150,6 +157,7 @@ func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	if err := <-got; !errors.Is(err, errUnreachable) {
 		t.Fatalf("waiting append at shutdown: got %v, want the unreachable error", err)
 	}
+
 	_ = tr.send(heartbeatRequest())
 	if err := tr.send(entries(2, 1)); errors.Is(err, errUnreachable) {
 		t.Fatal("an append waited for the follower after shutdown")
@@ -171,6 +179,7 @@ func TestCatchUpBatchesSmallEntries(t *testing.T) {
 				},
 			})
 		}})
+
 		lead := c.leader(t, 0, 1, 2)
 		away := (lead + 1) % 3
 		c.net.Isolate(c.nodes[away].id)
@@ -178,6 +187,7 @@ func TestCatchUpBatchesSmallEntries(t *testing.T) {
 		syncs.Store(0)
 		c.net.Rejoin(c.nodes[away].id)
 		c.waitEqual(t, lead, away)
+
 		if n := syncs.Load(); n > 4000/catchUpEntries+12 {
 			t.Errorf("catching up took %d syncs, want about one per full catch-up batch", n)
 		}
@@ -188,6 +198,7 @@ func TestCatchUpBatchesSmallEntries(t *testing.T) {
 func TestCatchUpBatchLimits(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{timing: fastTiming})
 	defer n.close(t)
+
 	n.waitLeader(t)
 	g := n.group
 	small := g.LastIndex()
@@ -210,6 +221,7 @@ func TestCatchUpBatchLimits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		g.extendBatch(&req, catchUpEntries)
 		if len(req.Entries) != c.want {
 			t.Errorf("%s: got %d entries, want %d", name, len(req.Entries), c.want)

@@ -43,6 +43,7 @@ func testChaos(t *testing.T, rng *rand.Rand) {
 				})
 			}
 		}
+
 		for _, n := range c.nodes {
 			n.machine.mu.Lock()
 			for data := range n.machine.seen {
@@ -51,9 +52,11 @@ func testChaos(t *testing.T, rng *rand.Rand) {
 			n.machine.mu.Unlock()
 		}
 	}
+
 	for _, n := range c.nodes {
 		c.net.Rejoin(n.id)
 	}
+
 	// A leader that was partitioned may not have stepped down yet.
 	lead := c.leader(t, 0, 1, 2)
 	for deadline := time.Now().Add(waitTimeout); ; lead = c.leader(t, 0, 1, 2) {
@@ -65,11 +68,13 @@ func testChaos(t *testing.T, rng *rand.Rand) {
 			t.Fatalf("barrier after all nodes were reconnected: %v", err)
 		}
 	}
+
 	c.nodes[lead].propose(t, "last", 10, 10)
 	c.waitEqual(t, c.leader(t, 0, 1, 2), 0, 1, 2)
 	if _, count, _ := c.nodes[lead].machine.state(); count < uint64(len(confirmed)) {
 		t.Errorf("final state has %d commands, want at least the %d applied earlier", count, len(confirmed))
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}

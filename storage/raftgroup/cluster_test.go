@@ -38,18 +38,21 @@ func testLaggingFollower(t *testing.T) {
 		if first, _ := c.nodes[lead].wal.Group(7).FirstIndex(); first < meta.Index-1 {
 			t.Fatalf("log starts at %d, want it compacted up to the checkpoint at %d", first, meta.Index)
 		}
+
 		c.start(t, away, disk)
 		c.nodes[lead].propose(t, fmt.Sprint("after", round), 20, 500)
 		c.waitEqual(t, lead, away, other)
 		if got := c.nodes[away].store.List()[0].Index; got < meta.Index {
 			t.Errorf("follower's checkpoint index = %d, want at least %d", got, meta.Index)
 		}
+
 		// The follower counts toward quorum again.
 		c.net.Isolate(c.nodes[other].id)
 		c.nodes[lead].propose(t, fmt.Sprint("majority", round), 20, 500)
 		c.net.Rejoin(c.nodes[other].id)
 		c.waitEqual(t, lead, away, other)
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}
@@ -78,6 +81,7 @@ func testStaleTail(t *testing.T) {
 			t.Errorf("stale proposal: got %v, want ErrUnknown or ErrNotApplied", err)
 		}
 	}
+
 	c.nodes[lead].propose(t, "new", 30, 100)
 	c.waitEqual(t, lead, a, b)
 	c.nodes[a].checkpoint(t)
@@ -85,6 +89,7 @@ func testStaleTail(t *testing.T) {
 	if last, _ := c.nodes[old].wal.Group(7).LastIndex(); last <= c.nodes[lead].store.List()[0].Index {
 		t.Fatalf("stale tail ends at %d, want it to extend past the checkpoint", last)
 	}
+
 	c.net.Rejoin(c.nodes[old].id)
 	lead = c.leader(t, a, b)
 	c.nodes[lead].propose(t, "end", 10, 100)
@@ -92,6 +97,7 @@ func testStaleTail(t *testing.T) {
 	if c.nodes[old].machine.restores == 0 {
 		t.Error("no checkpoint was installed, so the scenario was not exercised")
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}
@@ -109,6 +115,7 @@ func testTruncateDuringReplay(t *testing.T) {
 	c.waitEqual(t, lead, 0, 1, 2)
 	synctest.Wait()
 	follower.group.restart() // the fake clock stands still, so the leader sends no commit index yet
+
 	follower.checkpoint(t)
 	c.nodes[lead].propose(t, "after", 20, 100)
 	c.waitEqual(t, lead, 0, 1, 2)
@@ -117,6 +124,7 @@ func testTruncateDuringReplay(t *testing.T) {
 	if first, _ := follower.wal.Group(7).FirstIndex(); first < meta.Index-1 {
 		t.Errorf("after the replay the log starts at %d, want it compacted up to the checkpoint at %d", first, meta.Index)
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}
@@ -134,9 +142,11 @@ func testTransferAndMembers(t *testing.T) {
 	}
 	next := c.leader(t, (lead+1)%3, (lead+2)%3)
 	c.nodes[next].propose(t, "x", 5, 10)
+
 	if err := c.nodes[lead].group.VerifyLeader(ctx); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("VerifyLeader on the old leader: got %v, want ErrNotLeader", err)
 	}
+
 	if err := c.nodes[next].group.DemoteServer(ctx, c.nodes[lead].id); err != nil {
 		t.Fatal(err)
 	}
@@ -145,11 +155,13 @@ func testTransferAndMembers(t *testing.T) {
 			t.Errorf("server = %+v, want only the old leader to be a learner", s)
 		}
 	}
+
 	c.nodes[next].propose(t, "y", 5, 10)
 	meta := c.nodes[next].checkpoint(t)
 	if meta.ConfigurationIndex <= 1 {
 		t.Errorf("checkpoint's configuration index = %d, want more than 1", meta.ConfigurationIndex)
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}
@@ -172,6 +184,7 @@ func testCloseWithoutQuorum(t *testing.T) {
 			t.Errorf("proposal failed with %v, want ErrUnknown or ErrNotApplied", err)
 		}
 	}
+
 	c.nodes[(lead+1)%3].close(t)
 	c.nodes[(lead+2)%3].close(t)
 }
@@ -189,6 +202,7 @@ func TestOverTCP(t *testing.T) {
 		muxes[i] = transport.NewMux(transport.MuxConfig{Listener: l, Logger: zerolog.Nop()})
 		servers = append(servers, Server{ID: fmt.Sprintf("n%d", i), Address: l.Addr().String()})
 	}
+
 	c := &cluster{nodes: make([]*node, 3)}
 	for i := range opts {
 		opts[i] = nodeOptions{
@@ -200,18 +214,21 @@ func TestOverTCP(t *testing.T) {
 		}
 		c.nodes[i] = startNode(t, servers[i].ID, vfstest.NewMem(), opts[i])
 	}
+
 	lead := c.leader(t, 0, 1, 2)
 	away := (lead + 1) % 3
 	disk := c.nodes[away].fs
 	c.nodes[away].close(t)
 	c.nodes[lead].propose(t, "away", 100, 2000)
 	c.nodes[lead].checkpoint(t)
+
 	c.nodes[away] = startNode(t, servers[away].ID, disk, opts[away])
 	c.nodes[lead].propose(t, "after", 20, 2000)
 	c.waitEqual(t, lead, away, (lead+2)%3)
 	if c.nodes[away].machine.restores == 0 {
 		t.Error("no checkpoint was installed")
 	}
+
 	for i, n := range c.nodes {
 		n.close(t)
 		if err := muxes[i].Close(); err != nil {
@@ -247,15 +264,18 @@ func testRetiredReplica(t *testing.T) {
 	c.start(t, emptied, disk)
 	c.start(t, stale, c.nodes[stale].fs)
 	<-time.After(20 * fastTiming.Heartbeat)
+
 	if _, id := c.nodes[stale].group.Leader(); id != "" || c.nodes[emptied].group.MayVote() {
 		t.Errorf("leader = %q, want none while the emptied replica may not vote", id)
 	}
+
 	c.start(t, lead, c.nodes[lead].fs)
 	c.nodes[c.leader(t, lead)].propose(t, "after", 1, 10)
 	c.waitEqual(t, lead, stale, emptied)
 	if !c.nodes[emptied].group.MayVote() {
 		t.Error("the replica may not vote after catching up")
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}

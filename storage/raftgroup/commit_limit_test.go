@@ -27,6 +27,7 @@ func TestFollowerCommitsOnlyEntriesThatMatch(t *testing.T) {
 			}
 			return t
 		}})
+
 		c.first.propose(t, "common", 60, 10)
 		c.waitEqual(t, c.from(c.lead)...)
 

@@ -36,6 +36,7 @@ func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 			},
 		})
 	}})
+
 	lead := c.leader(t, 0, 1, 2)
 	old := c.nodes[lead]
 	old.propose(t, "before", 5, 10)
@@ -48,6 +49,7 @@ func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 	if leads, _ := old.group.Leader(); !leads {
 		t.Error("the leader stepped down after a slow sync")
 	}
+
 	proceed <- struct{}{}
 	old.machine.waitFor(t, "the slow proposal", func() bool { return old.machine.seen["slow"] != 0 })
 
@@ -56,6 +58,7 @@ func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 	if leads, _ := old.group.Leader(); leads || old.group.Leadership().Leader {
 		t.Error("the stalled node still reports leadership after the failover")
 	}
+
 	c.nodes[next].propose(t, "after", 5, 10)
 	hung.Store(nil)
 	proceed <- struct{}{}
@@ -64,6 +67,7 @@ func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 	} else if err := <-failed; !errors.Is(err, ErrUnknown) {
 		t.Errorf("in-flight proposal: got %v, want ErrUnknown", err)
 	}
+
 	c.waitEqual(t, next, (next+1)%3, (next+2)%3)
 	for _, n := range c.nodes {
 		n.close(t)
@@ -87,6 +91,7 @@ func TestDiskStallOnFirstLeaderWrite(t *testing.T) {
 				},
 			})
 		}})
+
 		first := c.leader(t, 0, 1, 2)
 		second := (first + 1) % 3
 		hung.Store(c.nodes[second])
@@ -116,6 +121,7 @@ func testSingleVoterDiskStall(t *testing.T) {
 			}
 		},
 	}), nodeOptions{timing: fastTiming})
+
 	n.waitLeader(t)
 	diskStalled.Store(true)
 	n.group.Propose([]byte("hangs"), func(err error) { t.Errorf("proposal failed: %v", err) })
@@ -123,6 +129,7 @@ func testSingleVoterDiskStall(t *testing.T) {
 	diskStalled.Store(false)
 	close(proceed)
 	n.machine.waitFor(t, "the stalled proposal", func() bool { return n.machine.seen["hangs"] != 0 })
+
 	if leads, _ := n.group.Leader(); !leads {
 		t.Error("the single voter stepped down")
 	}

@@ -96,6 +96,7 @@ func (d *disks) copies(t *testing.T, index, term uint64) (count int) {
 			t.Errorf("open a crash copy of %s: %v", id, err)
 			continue
 		}
+
 		if got, _ := log.Group(7).Term(index); got == term {
 			count++
 		}

@@ -38,6 +38,7 @@ func TestSingleVoter(t *testing.T) {
 	if i, c, s := n.machine.state(); i != index || c != count || s != sum {
 		t.Errorf("replayed index, count, hash = %d %d %x, want %d %d %x", i, c, s, index, count, sum)
 	}
+
 	meta := n.checkpoint(t)
 	n.propose(t, "y", 50, 100)
 	index, count, sum = n.machine.state()
@@ -51,10 +52,12 @@ func TestSingleVoter(t *testing.T) {
 	if n.machine.restores != 1 || meta.Index == 0 || meta.ConfigurationIndex != 1 {
 		t.Errorf("got %d restores from checkpoint %+v, want 1 with configuration index 1", n.machine.restores, meta)
 	}
+
 	n.close(t)
 	if err := n.group.Close(); !errors.Is(err, ErrClosed) {
 		t.Errorf("second Close: got %v, want ErrClosed", err)
 	}
+
 	failed := make(chan error, 1)
 	n.group.Propose(nil, func(err error) { failed <- err })
 	if err := <-failed; !errors.Is(err, ErrNotApplied) {
@@ -69,6 +72,7 @@ func TestTruncatePrefixKeepsTrailingBytes(t *testing.T) {
 	meta := n.checkpoint(t)
 	first, _ := n.wal.Group(7).FirstIndex()
 	kept := n.wal.Group(7).Bytes(first, meta.Index)
+
 	if kept < 10<<10 || kept > 12<<10 {
 		t.Errorf("kept %d bytes from index %d to %d, want 10 to 12 KiB", kept, first, meta.Index)
 	}
@@ -110,12 +114,14 @@ func TestReconcile(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer w.Close()
+
 			g := w.Group(1)
 			for i := tt.first; i > 0 && i <= tt.last; i++ {
 				if err := g.StoreLog(&raft.Log{Index: i, Term: 2}); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			err = ReconcileLog(g, checkpoint.Meta{Index: tt.index, Term: tt.term})
 			if errors.Is(err, ErrCorrupt) != tt.corrupt || (err != nil && !tt.corrupt) {
 				t.Fatalf("ReconcileLog() = %v, want ErrCorrupt for a corrupt log and nil otherwise", err)
@@ -130,6 +136,7 @@ func TestReconcile(t *testing.T) {
 func TestOpenRefusesWrongState(t *testing.T) {
 	disk := vfstest.NewMem()
 	n := startNode(t, "a", disk, nodeOptions{})
+
 	n.waitLeader(t)
 	n.propose(t, "x", 3, 10)
 	meta := n.checkpoint(t)
@@ -140,6 +147,7 @@ func TestOpenRefusesWrongState(t *testing.T) {
 	}
 	defer w.Close()
 	_, err = Open(Config{Group: w.Group(7), NodeID: "a", Checkpoints: n.store, Machine: newHashFSM(), Restored: meta.Index - 1})
+
 	if err == nil {
 		t.Error("Open succeeded with an FSM that is behind the checkpoint")
 	}
@@ -153,6 +161,7 @@ func TestInterruptedBootstrap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Group(7).SetUint64([]byte(KeyCurrentTerm), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -170,6 +179,7 @@ func TestFailedSync(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
 	n := startNode(t, "a", fault, nodeOptions{})
+
 	n.waitLeader(t)
 	n.propose(t, "x", 10, 100)
 	index, count, sum := n.machine.state()
@@ -181,12 +191,14 @@ func TestFailedSync(t *testing.T) {
 			t.Errorf("proposal failed with %v, want ErrUnknown or ErrNotApplied", err)
 		}
 	}
+
 	if !errors.Is(n.wal.Err(), wal.ErrFailed) {
 		t.Errorf("WAL error = %v, want ErrFailed", n.wal.Err())
 	}
 	if err := n.group.VerifyLeader(context.Background()); err == nil {
 		t.Error("VerifyLeader succeeded after the sync failure")
 	}
+
 	n.close(t)
 	if i, c, s := n.machine.state(); i != index || c != count || s != sum {
 		t.Error("a command was applied after the failure")
@@ -205,6 +217,7 @@ func TestFailedSync(t *testing.T) {
 func TestFullDisk(t *testing.T) {
 	disk := vfstest.NewMem()
 	n := startNode(t, "a", disk, nodeOptions{fileSize: 64 << 10, timing: fastTiming})
+
 	n.waitLeader(t)
 	disk.SetFree(0)
 	failed := make(chan error, 1)
@@ -217,12 +230,15 @@ func TestFullDisk(t *testing.T) {
 			n.machine.cond.Wait()
 			timer.Stop()
 		}
+
 		full = len(failed) > 0
 		n.machine.mu.Unlock()
 	}
+
 	if err := <-failed; !errors.Is(err, ErrNotApplied) || !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("proposal on a full disk: got %v, want ErrNotApplied and ErrNoSpace", err)
 	}
+
 	disk.SetFree(-1)
 	n.waitLeader(t)
 	n.propose(t, "again", 10, 100)
@@ -247,6 +263,7 @@ func TestCheckpointWhileApplying(t *testing.T) {
 			t.Error("CheckpointMeta succeeded for an unapplied index")
 		}
 	}
+
 	n.machine.mu.Unlock()
 	n.propose(t, "x", 20, 100)
 	n.close(t)

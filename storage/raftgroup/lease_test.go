@@ -33,12 +33,14 @@ func TestLease(t *testing.T) {
 		},
 		OnLease: func() { renewals++ },
 	})
+
 	is := func(want int64) {
 		t.Helper()
 		if got := l.Until.Load(); got != want {
 			t.Fatalf("lease expiry = %d, want %d", got, want)
 		}
 	}
+
 	l.Acked("b", 7, 990)
 	is(0) // not the leader yet
 	l.Begin(7, voters("a", "b", "c"))
@@ -63,9 +65,11 @@ func TestLease(t *testing.T) {
 	now = 1095
 	l.Acked("b", 7, 1094)
 	now = 1300
+
 	if renewals != 1 { // the lease had just expired
 		t.Fatalf("got %d renewals, want 1", renewals)
 	}
+
 	l.Suspend()
 	is(0)
 	l.Acked("b", 7, 1299)
@@ -74,9 +78,11 @@ func TestLease(t *testing.T) {
 	is(0)
 	l.Acked("c", 7, 1300)
 	is(1400)
+
 	if renewals != 2 {
 		t.Fatalf("got %d renewals, want 2", renewals)
 	}
+
 	l.Begin(0, raft.Configuration{})
 	is(0)
 }
@@ -91,15 +97,18 @@ func testLeaseEnds(t *testing.T) {
 	g := c.nodes[lead].group
 	held := func(g *Group) bool { return g.lease.now() < g.Lease() }
 	wait.For(t, "a lease", func() bool { return held(g) })
+
 	c.net.Isolate(c.nodes[lead].id)
 	others := []int{(lead + 1) % 3, (lead + 2) % 3}
 	next := c.leader(t, others...)
 	if held(g) {
 		t.Fatal("the old leader holds a lease while another node leads")
 	}
+
 	c.net.Rejoin(c.nodes[lead].id)
 	g = c.nodes[next].group
 	wait.For(t, "the new leader's lease", func() bool { return held(g) })
+
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	wait.NoError(t, "a transfer", func() error {
@@ -108,10 +117,12 @@ func testLeaseEnds(t *testing.T) {
 	if held(g) {
 		t.Fatal("the old leader holds a lease after the transfer")
 	}
+
 	c.nodes[c.leader(t, lead)].propose(t, "x", 3, 10)
 	if err := g.TransferLeadershipTo(ctx, "nobody"); err == nil {
 		t.Fatal("transfer to an unknown server succeeded")
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}
@@ -135,12 +146,14 @@ func TestNoVoteAfterStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	now := int64(0)
 	s := &store{Group: log.Group(7), now: func() int64 { return now }}
 	s.quiet.Store(100)
 	if err := s.SetUint64([]byte(keyVoteTerm), 3); !errors.Is(err, errVotingDisabled) || s.mayVote() {
 		t.Fatalf("storing a vote right after startup: got %v, want voting to be blocked", err)
 	}
+
 	if err := s.SetUint64([]byte(KeyCurrentTerm), 3); err != nil {
 		t.Fatal(err)
 	}
@@ -148,6 +161,7 @@ func TestNoVoteAfterStart(t *testing.T) {
 	if !s.mayVote() {
 		t.Error("voting is still blocked after the lease period")
 	}
+
 	if err := errors.Join(s.SetUint64([]byte(keyVoteTerm), 3),
 		s.Set([]byte("LastVoteCand"), []byte("b")), log.Close()); err != nil {
 		t.Fatal(err)
@@ -161,6 +175,7 @@ func TestCandidacy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g := &Group{store: &store{Group: log.Group(7), now: func() int64 { return 1 }, self: []byte("a")}}
 	for _, vote := range []struct {
 		term uint64
@@ -174,6 +189,7 @@ func TestCandidacy(t *testing.T) {
 				vote.whom, vote.term, got, vote.want, err)
 		}
 	}
+
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -32,6 +32,7 @@ func TestRaftLogLevels(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		l := newLogger(zerolog.New(&out))
+
 		args := []any{"error", tc.err}
 		if tc.err == nil {
 			args = nil
@@ -44,6 +45,7 @@ func TestRaftLogLevels(t *testing.T) {
 		if got := out.String(); !strings.Contains(got, `"level":"`+tc.want+`"`) || !strings.Contains(got, tc.msg) {
 			t.Errorf("%s (%v): logged %s, want level %s", tc.msg, tc.err, got, tc.want)
 		}
+
 		out.Reset()
 		l = newLogger(zerolog.New(&out).Level(zerolog.WarnLevel))
 		l.Warn(tc.msg, args...)

@@ -48,6 +48,7 @@ func (m *hashFSM) Apply(entries []Entry) {
 			m.errs = append(m.errs, fmt.Errorf("entry %d applied after entry %d", e.Index, m.index))
 		}
 		h := fnv.New64a()
+
 		_ = binary.Write(h, binary.LittleEndian, []uint64{m.sum, e.Index, e.Term})
 		_, _ = h.Write(e.Data)
 		m.sum, m.index = h.Sum64(), e.Index
@@ -184,6 +185,7 @@ func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) 
 	case !errors.Is(err, checkpoint.ErrNone):
 		return nil, err
 	}
+
 	if o.servers == nil {
 		o.servers = []Server{{ID: id, Address: id}}
 	}
@@ -203,6 +205,7 @@ func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) 
 		Logger:    zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
 		Watch:     func(l Leadership) { n.watch <- l },
 	})
+
 	if err != nil {
 		return nil, errors.Join(err, n.wal.Close())
 	}
@@ -217,6 +220,7 @@ func (n *node) close(t testing.TB) {
 	if err := n.wal.Close(); err != nil && n.wal.Err() == nil && !errors.Is(err, errPower) {
 		t.Error(err)
 	}
+
 	n.machine.mu.Lock()
 	defer n.machine.mu.Unlock()
 	for _, err := range n.machine.errs {
@@ -254,6 +258,7 @@ func (n *node) propose(t testing.TB, prefix string, count, size int) {
 			<-slots
 		}()
 	}
+
 	for range cap(slots) {
 		slots <- struct{}{}
 	}
@@ -301,6 +306,7 @@ func newCluster(t testing.TB, o nodeOptions) *cluster {
 		id := fmt.Sprintf("n%d", i)
 		c.opts.servers = append(c.opts.servers, Server{ID: id, Address: id})
 	}
+
 	for i := range c.nodes {
 		disk := vfs.FS(vfstest.NewMem())
 		if o.disk != nil {

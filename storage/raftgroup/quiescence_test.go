@@ -18,6 +18,7 @@ func testHeartbeatsAreCoalesced(t *testing.T) {
 	for i := range at {
 		last := uint64(0)
 		_, t := newFaulty(&last)
+
 		period := t.period
 		go func() {
 			defer func() { done <- struct{}{} }()
@@ -28,6 +29,7 @@ func testHeartbeatsAreCoalesced(t *testing.T) {
 			}
 		}()
 	}
+
 	for range at {
 		<-done
 	}
@@ -40,6 +42,7 @@ func testHeartbeatsAreCoalesced(t *testing.T) {
 			}
 		}
 	}
+
 	if len(instants) > 30 { // 20, plus the unaligned first heartbeats
 		t.Errorf("80 heartbeats were sent at %d instants, want at most 30", len(instants))
 	}
@@ -51,6 +54,7 @@ func TestShutdownReleasesHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
 		_, tr := newFaulty(&last)
+
 		_ = tr.send(heartbeatRequest())
 		time.Sleep(tr.period / 2)
 		begin := time.Now()
@@ -60,6 +64,7 @@ func TestShutdownReleasesHeartbeats(t *testing.T) {
 				t.Errorf("heartbeat was delayed by %v, want 0", d)
 			}
 		}()
+
 		synctest.Wait()
 		tr.release(true)
 	})
@@ -72,6 +77,7 @@ func TestNoQuiescenceForSlowFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
 		f, tr := newFaulty(&last)
+
 		p, err := tr.AppendEntriesPipeline("b", "b")
 		if err != nil {
 			t.Fatal(err)
@@ -85,6 +91,7 @@ func TestNoQuiescenceForSlowFollower(t *testing.T) {
 			if time.Since(begin) != f.takes {
 				t.Errorf("heartbeat took %v, want only the follower's response time", time.Since(begin))
 			}
+
 			before := f.sent
 			_, _ = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, LeaderCommitIndex: 1}, nil)
 			if f.sent == before {
@@ -103,6 +110,7 @@ func TestPipelineSuppressesIdleAppends(t *testing.T) {
 func testPipelineSuppressesIdleAppends(t *testing.T) {
 	last := uint64(100)
 	f, tr := newFaulty(&last)
+
 	_ = tr.send(heartbeatRequest())
 	if err := tr.send(entries(99, 1)); err != nil {
 		t.Fatal(err)
@@ -131,18 +139,22 @@ func testPipelineSuppressesIdleAppends(t *testing.T) {
 			t.Errorf("%s: unexpected result: sent = %t, error = %v", c.what, f.sent > before, err)
 		}
 	}
+
 	said := func() bool {
 		before := f.sent
 		_, _ = p.AppendEntries(empty(1), nil)
 		return f.sent > before
 	}
+
 	if said() {
 		t.Error("a commit index already sent with an entry was sent again")
 	}
+
 	time.Sleep(maxQuiescence)
 	if !said() || said() {
 		t.Error("want exactly one empty append after the suppression period")
 	}
+
 	f.away = true
 	_ = tr.send(heartbeatRequest())
 	f.away = false
@@ -151,6 +163,7 @@ func testPipelineSuppressesIdleAppends(t *testing.T) {
 			t.Error("an append to an unreachable follower was suppressed")
 		}
 	}
+
 	_ = tr.send(heartbeatRequest())
 	if said() {
 		t.Error("a redundant append was sent after the follower became reachable")
@@ -176,10 +189,12 @@ func testRestartedMemberLearnsTheCommit(t *testing.T) {
 		c.start(t, away, disk)
 		begin := time.Now()
 		c.waitEqual(t, lead, away)
+
 		if d := time.Since(begin); d > 2*maxQuiescence {
 			t.Errorf("after %v of downtime, catching up took %v, want at most two suppression periods", gone, d)
 		}
 	}
+
 	for _, n := range c.nodes {
 		n.close(t)
 	}

@@ -20,19 +20,23 @@ func TestIsolate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
+
 	g := w.Group(1)
 	if _, err := Isolate(g, checkpoint.Meta{}, "3"); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("Isolate on an empty group: got %v, want ErrCorrupt", err)
 	}
+
 	three := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "1"}, {ID: "2-a"}, {ID: "3-b"}}})
 	at := checkpoint.Meta{Index: 7, Term: 2, Configuration: three}
 	if err := errors.Join(Begin(g, 5),
 		g.StoreLogs([]*raft.Log{{Index: 8, Term: 2, Data: []byte("a")}, {Index: 9, Term: 4, Data: []byte("b")}})); err != nil {
 		t.Fatal(err)
 	}
+
 	if names, err := Members(g, at); err != nil || !slices.Equal(names, []string{"1", "2-a", "3-b"}) {
 		t.Errorf("Members() = %v, %v; want [1 2-a 3-b]", names, err)
 	}
+
 	for i := range uint64(2) {
 		meta, err := Isolate(g, at, "3", []byte("c"))
 		if err != nil || meta.Index != 11+2*i || meta.Term != 6+i || !Sole(meta.Configuration, "3") {
@@ -42,11 +46,13 @@ func TestIsolate(t *testing.T) {
 			t.Errorf("Members() = %v, %v; want [3]", names, err)
 		}
 	}
+
 	var all []string
 	err = Commands(g, 8, func(e Entry) error {
 		all = append(all, string(e.Data))
 		return nil
 	})
+
 	if err != nil || !slices.Equal(all, []string{"b", "c", "c"}) {
 		t.Errorf("commands after index 8 = %v, %v; want [b c c]", all, err)
 	}

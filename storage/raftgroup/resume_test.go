@@ -16,6 +16,7 @@ func TestOnlyTheLeaderCampaignsRightAfterAPause(t *testing.T) {
 		if got := r.waits(at(5)); got == led {
 			t.Errorf("led = %v: waits after a pause = %v, want %v", led, got, !led)
 		}
+
 		r.tick(at(5), led)
 		if r.waits(at(8)) {
 			t.Errorf("led = %v: waits after a second pause in a row = true, want false", led)

@@ -16,6 +16,7 @@ import (
 func TestSettings(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	defer n.close(t)
+
 	c := n.group.raftConfig()
 	for what, ok := range map[string]bool{
 		"proposals are batched into one sync":                     c.BatchApplyCh,
@@ -35,6 +36,7 @@ func TestSettings(t *testing.T) {
 			t.Errorf("configuration does not ensure that %s", what)
 		}
 	}
+
 	if _, err := n.group.fsm.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		t.Errorf("Snapshot: got %v, want ErrNothingNewToSnapshot", err)
 	}
@@ -45,6 +47,7 @@ func TestSettings(t *testing.T) {
 func TestGroupCommit(t *testing.T) {
 	fault := vfstest.NewFault(vfstest.NewMem())
 	n := startNode(t, "a", fault, nodeOptions{})
+
 	n.waitLeader(t)
 	n.propose(t, "before", 1, 10)
 	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Delay: 20 * time.Millisecond})
@@ -54,9 +57,11 @@ func TestGroupCommit(t *testing.T) {
 		n.group.Propose([]byte("x"), func(err error) { t.Errorf("proposal failed: %v", err) })
 	}
 	n.machine.waitFor(t, "all proposals", func() bool { return n.machine.count == had+uint64(count) })
+
 	if syncs := n.wal.Stats().Syncs - before; syncs > int64(count)/4 {
 		t.Errorf("got %d syncs for %d proposals, want at most a quarter as many", syncs, count)
 	}
+
 	fault.Clear()
 	n.close(t)
 }
@@ -85,16 +90,19 @@ func testPreVotePreventsDisruption(t *testing.T) {
 		c.nodes[lead].propose(t, fmt.Sprint("after", round), 3, 10)
 		c.waitEqual(t, lead, away, (lead+2)%3)
 	}
+
 	// Asymmetric partition: the follower can send but not receive.
 	for _, n := range c.nodes {
 		if n != c.nodes[away] {
 			c.net.Cut(n.id, c.nodes[away].id)
 		}
 	}
+
 	time.Sleep(20 * fastTiming.Heartbeat)
 	if ok, _ := c.nodes[lead].group.Leader(); !ok || c.nodes[lead].group.Term() != term {
 		t.Errorf("the partitioned follower deposed the leader: term = %d, want %d", c.nodes[lead].group.Term(), term)
 	}
+
 	for _, n := range c.nodes {
 		c.net.Rejoin(n.id)
 	}

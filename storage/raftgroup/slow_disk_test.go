@@ -43,6 +43,7 @@ func newSlowCluster(t *testing.T, size int, syncTime func() time.Duration) *slow
 			},
 		})
 	}
+
 	c.cluster = newCluster(t, nodeOptions{size: size, timing: nodeTiming, callTimeout: 30 * time.Second, disk: disk})
 	return c
 }
@@ -142,6 +143,7 @@ func TestTransferSucceedsWithSlowDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSlowCluster(t, 3, func() time.Duration { return time.Second })
 		defer c.close(t)
+
 		lead := c.anyLeader(t)
 		leader, target := c.nodes[lead], (lead+1)%3
 		term := leader.group.Term()
@@ -221,6 +223,7 @@ func testHeartbeatAnswerOutlastsAFailedAppend(t *testing.T) {
 			}
 		}}
 	}
+
 	c := newCluster(t, nodeOptions{timing: nodeTiming, fileSize: smallFile, callTimeout: time.Minute, disk: d.attach, wire: wire})
 	defer c.close(t)
 	lead := c.anyLeader(t)
@@ -255,6 +258,7 @@ func TestHeartbeatOfAnotherTermWaitsForTheLibrary(t *testing.T) {
 		var d disks
 		c := newCluster(t, nodeOptions{timing: nodeTiming, disk: d.attach})
 		defer c.close(t)
+
 		lead := c.anyLeader(t)
 		leader, follower := c.nodes[lead], c.nodes[(lead+1)%3]
 		term := leader.group.Term()

@@ -202,6 +202,7 @@ func TestSyncFailureEndsLeadership(t *testing.T) {
 		default:
 			t.Error("violation: the proposal has not failed, want ErrUnknown")
 		}
+
 		wantUncommitted(t, index, c.first)
 		if leads, _ := c.first.group.Leader(); leads {
 			t.Fatal("violation: the node leads after its sync has failed")
@@ -461,6 +462,7 @@ func (h *syncHistory) checkEnd() {
 	defer machine.mu.Unlock()
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	for data := range h.applied {
 		if machine.seen[data] == 0 {
 			h.t.Errorf("violation: %s was applied and is lost", data)

@@ -51,6 +51,7 @@ func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.T
 		_, wires[i] = raft.NewInmemTransport(raft.ServerAddress(id))
 		servers = append(servers, Server{ID: id, Address: id})
 	}
+
 	c := &cluster{nodes: make([]*node, 3)}
 	for i, wire := range wires {
 		for _, other := range wires {
@@ -155,6 +156,7 @@ func TestTransferToUnreachableFollower(t *testing.T) {
 				t.Errorf("Barrier after the rejected transfer failed: %v", err)
 			}
 		}
+
 		if err := leader.group.TransferLeadership(t.Context()); err != nil {
 			t.Errorf("transfer to any follower failed: %v", err)
 		}
@@ -206,6 +208,7 @@ func TestTransferToStalledFollower(t *testing.T) {
 				_ = leader.group.TransferLeadershipTo(t.Context(), stalled)
 				synctest.Wait()
 			}
+
 			if err := leader.group.TransferLeadership(t.Context()); err != nil {
 				t.Errorf("transfer to any follower failed after %d attempts at the stalled one: %v", tries, err)
 			}

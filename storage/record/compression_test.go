@@ -73,6 +73,7 @@ func TestCodecs(t *testing.T) {
 		"lz4":    recompress(plain, Lz4, compress(t, Lz4, section)),
 		"zstd":   recompress(plain, Zstd, compress(t, Zstd, section)),
 	}
+
 	for name, batch := range cases {
 		t.Run(name, func(t *testing.T) {
 			if err := validateAll(batch, nil); err != nil {
@@ -126,6 +127,7 @@ func TestDecompressionBombs(t *testing.T) {
 			if !errors.Is(err, ErrTooLarge) {
 				t.Fatalf("Decompress = %v, want ErrTooLarge", err)
 			}
+
 			// The bound allows for a doubling output buffer and the decoder's window.
 			if got := after.TotalAlloc - before.TotalAlloc; got > 40<<20 {
 				t.Fatalf("Decompress allocated %d bytes, want at most 40 MiB", got)
@@ -157,12 +159,14 @@ func TestSnappyWithImpossibleSize(t *testing.T) {
 	if _, err := new(Decompressor).Decompress(Snappy, lie); err == nil {
 		t.Fatal("Decompress accepted an impossible declared size")
 	}
+
 	allocs := testing.Benchmark(func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
 			_, _ = new(Decompressor).Decompress(Snappy, lie)
 		}
 	}).AllocedBytesPerOp()
+
 	if allocs > 4096 {
 		t.Fatalf("Decompress allocated %d bytes, want at most 4096", allocs)
 	}

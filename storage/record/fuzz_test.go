@@ -18,6 +18,7 @@ func FuzzBatch(f *testing.F) {
 			b[posMagic] = Magic
 			fixHeader(b)
 		}
+
 		valid := validateAll(b, d) == nil
 		var it Iter
 		if err := it.Reset(b, d); err != nil {
@@ -26,6 +27,7 @@ func FuzzBatch(f *testing.F) {
 			}
 			return
 		}
+
 		n := 0
 		for it.Next() {
 			n++
@@ -38,9 +40,11 @@ func FuzzBatch(f *testing.F) {
 			}
 			_ = v.Record()
 		}
+
 		if valid && (it.Err() != nil || n != int(Count(b))) {
 			t.Fatalf("read %d records, want %d; error: %v", n, Count(b), it.Err())
 		}
+
 		_ = it.Reset(b, d)
 		it.SkipTo(BaseOffset(b) + 1)
 		it.Next()

@@ -69,6 +69,7 @@ func walkAll(t rapid.TB, batch []byte) []Record {
 	for it.Next() {
 		out = append(out, it.View().Clone().Record())
 	}
+
 	if it.Err() != nil {
 		t.Fatal(it.Err())
 	}
@@ -96,6 +97,7 @@ func TestKnownBytes(t *testing.T) {
 		2, 'k', 1, // key, null value
 		2, 2, 'h', 2, 'v', // one header
 	}
+
 	binary.BigEndian.PutUint32(want[posLength:], uint32(len(want)-12))
 	binary.BigEndian.PutUint32(want[posCRC:], crc32.Checksum(want[21:], crc32.MakeTable(crc32.Castagnoli)))
 	if !bytes.Equal(batch, want) {
@@ -114,6 +116,7 @@ func TestRoundTrip(t *testing.T) {
 		BaseSequence(batch) != -1 || ProducerEpoch(batch) != -1 {
 		t.Fatalf("batch header %x does not match the appended records", batch[:HeaderSize])
 	}
+
 	for i, got := range walkAll(t, batch) {
 		sameRecord(t, got, recs[i])
 	}
@@ -126,9 +129,11 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	it.SkipTo(1001)
+
 	if !it.Next() || it.View().Offset != 1001 || LeaderEpoch(batch) != 7 {
 		t.Fatalf("offset, leader epoch = %d, %d; want 1001, 7", it.View().Offset, LeaderEpoch(batch))
 	}
+
 	it.SkipTo(5000)
 	if it.Next() || it.Err() != nil {
 		t.Fatalf("Next past the end returned a record or an error: %v", it.Err())
@@ -143,9 +148,11 @@ func TestAgainstKmsg(t *testing.T) {
 	if err := rb.ReadFrom(batch); err != nil {
 		t.Fatal(err)
 	}
+
 	if rb.NumRecords != 3 || rb.Magic != 2 || int(rb.Length) != len(batch)-12 {
 		t.Fatalf("kmsg decoded %+v, want 3 records, magic 2 and the batch's length", rb)
 	}
+
 	r := kbin.Reader{Src: rb.Records}
 	for i := range recs {
 		n := r.Varint()
@@ -157,11 +164,13 @@ func TestAgainstKmsg(t *testing.T) {
 		for _, h := range kr.Headers {
 			got.Headers = append(got.Headers, Header{h.Key, h.Value})
 		}
+
 		sameRecord(t, got, recs[i])
 		if int(kr.OffsetDelta) != i {
 			t.Fatalf("offset delta = %d, want the record's position", kr.OffsetDelta)
 		}
 	}
+
 	if len(r.Src) != 0 {
 		t.Fatalf("%d bytes follow the last record, want 0", len(r.Src))
 	}
@@ -177,6 +186,7 @@ func TestValidate(t *testing.T) {
 			return fixHeader(b)
 		}
 	}
+
 	record := func(at int, v byte) func([]byte) []byte {
 		return func(b []byte) []byte { b[HeaderSize+at] = v; return fixHeader(b) }
 	}
@@ -229,6 +239,7 @@ func TestValidate(t *testing.T) {
 		{"header count", record(8, 0x7e), ErrInvalid},
 		{"header key null", record(9, 1), ErrInvalid},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			b := c.change(build(t, sample()...))
@@ -265,6 +276,7 @@ func TestBuilderProducerAndAttributes(t *testing.T) {
 		BaseSequence(batch) != 40 || Attributes(batch) != AttrTransactional {
 		t.Fatalf("batch = %x, want producer 77, epoch 3, sequence 40 and only AttrTransactional", batch)
 	}
+
 	if err := validateUncompressed(batch); err != nil {
 		t.Fatal(err)
 	}
@@ -272,6 +284,7 @@ func TestBuilderProducerAndAttributes(t *testing.T) {
 	if b.Bytes() != nil || b.Size() != HeaderSize || b.Count() != 0 {
 		t.Fatal("reset builder is not empty")
 	}
+
 	b.Append(&Record{})
 	if ProducerID(b.Bytes()) != -1 {
 		t.Fatal("Reset did not clear the producer ID")
@@ -292,12 +305,14 @@ func TestAppendViewKeepsOffsets(t *testing.T) {
 			b.AppendView(v, int32(v.Offset-10))
 		}
 	}
+
 	b.SetLastOffsetDelta(2)
 	out := b.Finish(nil)
 	Stamp(out, 10, 0)
 	if Count(out) != 1 || LastOffset(out) != 12 {
 		t.Fatalf("Count, LastOffset = %d, %d; want 1, 12", Count(out), LastOffset(out))
 	}
+
 	got := walkAll(t, out)
 	sameRecord(t, got[0], sample()[1])
 }
@@ -307,6 +322,7 @@ func TestViewHeaders(t *testing.T) {
 	if err := it.Reset(build(t, sample()...), nil); err != nil || !it.Next() {
 		t.Fatal(err)
 	}
+
 	v := it.View()
 	if val, ok := v.Header("a"); !ok || string(val) != "1" {
 		t.Fatalf("Header(a) = %q, %v; want 1, true", val, ok)
@@ -330,6 +346,7 @@ func TestProperty(t *testing.T) {
 		}
 		return str.Draw(t, "bytes")
 	})
+
 	rec := rapid.Custom(func(t *rapid.T) Record {
 		r := Record{Key: opt.Draw(t, "key"), Value: opt.Draw(t, "value"), Timestamp: rapid.Int64Range(-1, 1<<50).Draw(t, "ts")}
 		for range rapid.IntRange(0, 4).Draw(t, "headers") {
@@ -337,6 +354,7 @@ func TestProperty(t *testing.T) {
 		}
 		return r
 	})
+
 	rapid.Check(t, func(t *rapid.T) {
 		recs := rapid.SliceOfN(rec, 1, 20).Draw(t, "records")
 		var b Builder
@@ -347,6 +365,7 @@ func TestProperty(t *testing.T) {
 				t.Fatalf("EncodedSize = %d, but Append added %d bytes", EncodedSize(&recs[i]), grew)
 			}
 		}
+
 		batch := b.Bytes()
 		if err := validateUncompressed(batch); err != nil {
 			t.Fatal(err)
@@ -386,6 +405,7 @@ func BenchmarkAppend(b *testing.B) {
 				Timestamp: 1_700_000_000_000,
 				Headers:   []Header{{"content-type", []byte("application/json")}},
 			}
+
 			var bld Builder
 			b.ReportAllocs()
 			for b.Loop() {
@@ -409,6 +429,7 @@ func BenchmarkWalk(b *testing.B) {
 			Headers:   []Header{{"content-type", []byte("application/json")}},
 		})
 	}
+
 	batch := bld.Bytes()
 	var it Iter
 	b.ReportAllocs()
@@ -429,6 +450,7 @@ func BenchmarkValidate(b *testing.B) {
 			Headers:   []Header{{"content-type", []byte("application/json")}},
 		})
 	}
+
 	batch := bld.Bytes()
 	b.ReportAllocs()
 	for b.Loop() {

@@ -25,22 +25,26 @@ func TestViewEncodingRoundTrip(t *testing.T) {
 		if err := it.Reset(b.Bytes(), nil); err != nil || !it.Next() {
 			t.Fatal(err)
 		}
+
 		it.View().Offset = 1<<40 + 7
 		wire := it.View().AppendWire([]byte("before"))
 		if n := len(wire) - len("before"); n > it.View().WireSize() {
 			t.Errorf("encoded view has %d bytes, want at most %d", n, it.View().WireSize())
 		}
+
 		var got View
 		rest, err := got.ReadWire(append(wire, "behind"...)[len("before"):])
 		if err != nil || string(rest) != "behind" {
 			t.Fatalf("decoding left %q, error %v; want only the trailing bytes", rest, err)
 		}
+
 		want := *it.View()
 		if !reflect.DeepEqual(got.Record(), want.Record()) || got.Offset != want.Offset || got.Size != want.Size ||
 			got.IsBrokerEncoded() != want.IsBrokerEncoded() ||
 			got.ProducerID != want.ProducerID || got.HeaderCount() != want.HeaderCount() {
 			t.Errorf("view %+v was decoded as %+v", want, got)
 		}
+
 		for n := range min(len(wire)-len("before"), 100) {
 			if _, err := got.ReadWire(wire[len("before"):][:n]); err == nil {
 				t.Errorf("decoding accepted a view truncated to %d bytes", n)

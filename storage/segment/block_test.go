@@ -101,6 +101,7 @@ func TestCompressionResumesAfterRandomData(t *testing.T) {
 		t.Errorf("compressed = %v for random data and %v for the readings after it, want false and true",
 			entries[100].InBlock(), entries[500].InBlock())
 	}
+
 	for _, e := range entries {
 		if e.BlockPos >= blockBytes {
 			t.Fatalf("offset %d is at %d in its block, want less than %d", e.Base, e.BlockPos, blockBytes)

@@ -19,6 +19,7 @@ func TestRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+
 	for _, pos := range []int64{0, 7, 9, 31, 32, size / 2, size - FooterSize - 1, size - FooterSize, size - 30, size - 1} {
 		corrupt := bytes.Clone(whole)
 		corrupt[pos] ^= 4
@@ -34,6 +35,7 @@ func TestRepair(t *testing.T) {
 			t.Errorf("byte %d corrupt: Repair = %v, want a corruption error and the file unchanged", pos, err)
 		}
 	}
+
 	if _, err := file.WriteAt(whole, 0); err != nil {
 		t.Fatal(err)
 	}

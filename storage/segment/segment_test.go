@@ -80,6 +80,7 @@ func build(t testing.TB, fs vfs.FS) (size int64, sum uint64) {
 		})
 		must(t, w.Append(b, nil))
 	}
+
 	w.EndBlock()
 	own := batch("nine")
 	must(t, w.Append(own, nil))
@@ -111,6 +112,7 @@ func raw(t testing.TB, fs vfs.FS) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	size, _ := f.Size()
 	b := make([]byte, size)
 	if _, err := f.ReadAt(b, 0); err != nil {
@@ -122,6 +124,7 @@ func raw(t testing.TB, fs vfs.FS) []byte {
 func with(t testing.TB, content []byte) vfs.FS {
 	t.Helper()
 	fs := vfstest.NewMem()
+
 	f, err := fs.Create(name)
 	if err != nil {
 		t.Fatal(err)
@@ -139,10 +142,12 @@ func TestRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if f.ID() != 77 || f.Size() != size || f.Checksum() != sum || f.Verify() != nil {
 		t.Fatalf("ID, Size, Checksum, Verify = %d, %d, %x, %v; want the writer's values and no error",
 			f.ID(), f.Size(), f.Checksum(), f.Verify())
 	}
+
 	runs := table.Runs
 	if r := runs[0]; r.Base != 0 || r.End != 2992 || r.MaxTime != 299 || r.Entries != 300 {
 		t.Fatalf("first run = %+v, want offsets [0, 2992), MaxTime 299 and 300 entries", r)
@@ -166,6 +171,7 @@ func TestRoundTrip(t *testing.T) {
 			want[9] = append(want[9], b...)
 		}
 	}
+
 	for _, r := range runs {
 		got, err := f.Batches([]byte("before"), new(RecentBlocks), allEntries(t, f, &r)...)
 		if err != nil || string(got) != "before"+string(want[r.Partition]) {
@@ -173,6 +179,7 @@ func TestRoundTrip(t *testing.T) {
 				r.Partition, len(got), err, len(want[r.Partition]))
 		}
 	}
+
 	for i, e := range allEntries(t, f, &runs[0]) {
 		if e.MaxTime != int64(i) || e.Appended != int64(1000-i%7) || e.Shared != (i < 2) {
 			t.Fatalf("entry %d = %+v, want the fields that were written", i, e)
@@ -211,6 +218,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			t.Fatalf("Open of a file truncated at %d = %v, want a corruption error", cut, err)
 		}
 	}
+
 	_, runs, err := Open(fs, name)
 	must(t, err)
 	for pos := range whole {
@@ -230,6 +238,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := g.Verify(); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("byte %d corrupt: Verify = %v, want a corruption error", pos, err)
 		}

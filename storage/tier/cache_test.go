@@ -30,6 +30,7 @@ func newFixture(t *testing.T, size, cacheBytes int64) *fixture {
 	f.bucket = NewBucket(Config{Settings: Settings{CacheBytes: cacheBytes}, Store: f.store, Cluster: "c"})
 	t.Cleanup(f.bucket.Close)
 	f.manager = f.bucket.NewManager(1, nil)
+
 	_, _ = rand.NewChaCha8([32]byte{}).Read(f.data) // never fails
 	if err := objectstore.PutBytes(t.Context(), f.store, f.manager.Key(f.meta), f.data); err != nil {
 		t.Fatal(err)
@@ -55,6 +56,7 @@ func (f *fixture) read(t *testing.T, pos, n int64) {
 func TestConcurrentReadersProgressWithinTheCacheLimit(t *testing.T) {
 	const size, limit, readers = 16<<20 + 5, 2 << 20, 16
 	f := newFixture(t, size, limit)
+
 	var all sync.WaitGroup
 	for i := range int64(readers) {
 		all.Go(func() {
@@ -93,6 +95,7 @@ func TestOutageIsNotDamage(t *testing.T) {
 		f.bucket.Outage() == nil || f.manager.isDamaged(f.meta.ID) {
 		t.Errorf("the read gives %v and the outage is %v; want a pending read, an outage and no damage", err, f.bucket.Outage())
 	}
+
 	f.store.SetUnavailable(false)
 	f.read(t, 0, 1)
 	if err := f.bucket.Outage(); err != nil {

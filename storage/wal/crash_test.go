@@ -66,15 +66,18 @@ func (m *model) diff(g *Group) error {
 			!bytes.Equal(l.Extensions, w.Extensions) || !l.AppendedAt.Equal(w.AppendedAt) {
 			return fmt.Errorf("group %d entry %d differs from the one written", g.id, i)
 		}
+
 		if term, err := g.Term(i); err != nil || term != w.Term {
 			return fmt.Errorf("group %d: Term(%d) = %d, %v; want %d", g.id, i, term, err, w.Term)
 		}
 	}
+
 	for k, v := range m.kv {
 		if got, err := g.Get([]byte(k)); err != nil || string(got) != v {
 			return fmt.Errorf("group %d: Get(%s) = %q, %v; want %q", g.id, k, got, err, v)
 		}
 	}
+
 	if len(g.kv) != len(m.kv) {
 		return fmt.Errorf("group %d has %d keys, want %d", g.id, len(g.kv), len(m.kv))
 	}
@@ -109,6 +112,7 @@ func (h *history) logs(from uint64, n int) []*raft.Log {
 			Data:       make([]byte, size),
 			AppendedAt: time.Unix(0, h.rng.Int63()),
 		}
+
 		h.rng.Read(l.Data)
 		if h.rng.Intn(8) == 0 {
 			l.Extensions = []byte("extension")
@@ -169,6 +173,7 @@ func (h *history) step() error {
 		h.allowed = []*model{after}
 		err = g.Set([]byte("CurrentTerm"), []byte(after.kv["CurrentTerm"]))
 	}
+
 	if err == nil && h.left == nil {
 		h.models[id] = after
 	}
@@ -186,6 +191,7 @@ func (h *history) check() error {
 				h.models[id], err = h.allowed[i], nil
 			}
 		}
+
 		if err != nil {
 			return err
 		}
@@ -218,6 +224,7 @@ func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.Mem
 			fault.Add(vfstest.Rule{Err: errCrash})
 		}
 	}})
+
 	w, err := Open(fault, "wal", Options{FileSize: 8 << 10, TailCacheBytes: 2000, NoPrecreate: true, Rand: h.rng})
 	if err != nil {
 		if h.left == nil {
@@ -225,12 +232,14 @@ func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.Mem
 		}
 		return h.left, nil
 	}
+
 	h.wal = w
 	err = h.check()
 	if h.left != nil { // the power failed during the check
 		_ = w.Close()
 		return h.left, nil
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -240,6 +249,7 @@ func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.Mem
 			return nil, fmt.Errorf("step: %w", err)
 		}
 	}
+
 	_ = w.Close()
 	return h.left, nil
 }
@@ -258,6 +268,7 @@ func crashHistory(seed int64) error {
 		h.models[id] = newModel()
 	}
 	disk := vfstest.NewMem()
+
 	for life := range 6 {
 		left, err := h.runUntilCrash(disk, life%3 == 2)
 		if err != nil {
@@ -265,6 +276,7 @@ func crashHistory(seed int64) error {
 		}
 		disk = left
 	}
+
 	w, err := Open(disk, "wal", Options{FileSize: 8 << 10, NoPrecreate: true})
 	if err != nil {
 		return err

@@ -26,12 +26,14 @@ func wantSurvives(t *testing.T, disk *vfstest.MemFS, rng *rand.Rand, g *Group) {
 		return
 	}
 	left := w.Group(g.id)
+
 	if left.next <= synced && synced >= bounds(g)[0] && synced > 0 {
 		t.Errorf("violation: group %d has entries %v after a power loss, want all up to %d", g.id, bounds(left), synced)
 	}
 	if got, _ := left.GetUint64([]byte("CurrentTerm")); got < term {
 		t.Errorf("violation: group %d has term %d after a power loss, want %d", g.id, got, term)
 	}
+
 	if err := w.Close(); err != nil {
 		t.Error(err)
 	}
@@ -127,6 +129,7 @@ func TestDeferredAndOtherWritesShareSyncs(t *testing.T) {
 					} else {
 						err = g.StoreLogs(entries(index, index, 10))
 					}
+
 					if took := time.Since(begin); err != nil || took > 2*syncTime || g.LimitToSynced(index) != index {
 						t.Errorf("group %d: entry %d: error %v after %v, synced up to %d; want it synced within two syncs",
 							id, index, err, took, g.LimitToSynced(index))
@@ -154,6 +157,7 @@ func TestDeferredSyncCountsAsSlow(t *testing.T) {
 			}
 			must(t, g.Sync(math.MaxUint64))
 		}
+
 		if !w.Slow(time.Minute) {
 			t.Error("Slow = false after four slow syncs with fast writes between them, want true")
 		}

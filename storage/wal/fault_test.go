@@ -19,6 +19,7 @@ func TestFailureIsFinal(t *testing.T) {
 	} {
 		disk := vfstest.NewMem()
 		fault := vfstest.NewFault(disk)
+
 		var reported error
 		w := openTest(t, fault, Options{OnFailure: func(err error) { reported = err }})
 		g := w.Group(1)
@@ -49,6 +50,7 @@ func TestFullDisk(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 16 << 10})
 	defer w.Close()
+
 	g := w.Group(1)
 	disk.SetFree(0)
 	next := uint64(1)
@@ -57,14 +59,17 @@ func TestFullDisk(t *testing.T) {
 		err = g.StoreLogs(entries(next, next, 1000))
 	}
 	next--
+
 	if !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) || w.Err() != nil {
 		t.Fatalf("StoreLogs on a full disk = %v, want a non-fatal ErrNoSpace", err)
 	}
+
 	must(t, g.SetUint64([]byte("CurrentTerm"), 7))
 	must(t, g.DeleteRange(1, next-2))
 	if err := g.StoreLogs(entries(next, next, 1000)); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("second StoreLogs on a full disk = %v, want ErrNoSpace", err)
 	}
+
 	disk.SetFree(1 << 20)
 	must(t, g.StoreLogs(entries(next, next+20, 1000)))
 	must(t, g.DeleteRange(1, next+19))
@@ -78,6 +83,7 @@ func TestNoFileDescriptor(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
 	w := openTest(t, fault, Options{FileSize: 16 << 10})
+
 	g := w.Group(1)
 	must(t, g.SetUint64([]byte("CurrentTerm"), 6))
 	for _, op := range []vfstest.Op{vfstest.OpCreate, vfstest.OpSyncDir} {
@@ -90,13 +96,16 @@ func TestNoFileDescriptor(t *testing.T) {
 			err = g.StoreLogs(entries(next, next, 1000))
 		}
 		next--
+
 		if !errors.Is(err, vfs.ErrNoFiles) || errors.Is(err, ErrFailed) || w.Err() != nil {
 			t.Fatalf("StoreLogs = %v and Err = %v, want a non-fatal ErrNoFiles and nil", err, w.Err())
 		}
+
 		must(t, g.SetUint64([]byte("CurrentTerm"), 7))
 		fault.Clear()
 		must(t, g.StoreLogs(entries(next, next+20, 1000)))
 	}
+
 	want := bounds(g)
 	must(t, w.Close())
 	w = openTest(t, disk, Options{FileSize: 16 << 10})
@@ -122,6 +131,7 @@ func TestMissingLog(t *testing.T) {
 func TestIdleGroup(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 16 << 10, TailCacheBytes: 1})
+
 	idle, busy := w.Group(1), w.Group(2)
 	must(t, idle.StoreLogs(entries(1, 3, 50)))
 	must(t, idle.Set([]byte("vote"), []byte("x")))
@@ -137,23 +147,28 @@ func TestIdleGroup(t *testing.T) {
 			}
 		}
 	}
+
 	for range 2 {
 		if got := bounds(idle); got != [2]uint64{1, 5} {
 			t.Fatalf("index range of the idle group = %v, want [1 5]", got)
 		}
+
 		for i := uint64(1); i <= 5; i++ {
 			data, err := idle.Data(i)
 			if err != nil || !bytes.Equal(data, entries(i, i, 50)[0].Data) {
 				t.Errorf("entry %d differs from the one written; error: %v", i, err)
 			}
 		}
+
 		if v, err := idle.Get([]byte("vote")); err != nil || string(v) != "x" {
 			t.Errorf("Get(vote) = %q, %v; want x", v, err)
 		}
+
 		must(t, w.Close())
 		w = openTest(t, disk, Options{FileSize: 16 << 10})
 		idle = w.Group(1)
 	}
+
 	must(t, idle.Drop())
 	must(t, w.Close())
 	w = openTest(t, disk, Options{})
@@ -167,6 +182,7 @@ func TestIdleGroup(t *testing.T) {
 func TestLargeIdleGroup(t *testing.T) {
 	disk, opts := vfstest.NewMem(), Options{FileSize: 16 << 10, TailCacheBytes: 1}
 	w := openTest(t, disk, opts)
+
 	idle, busy := w.Group(1), w.Group(2)
 	for i := uint64(1); i <= 80; i++ { // three files
 		must(t, idle.StoreLogs(entries(i, i, 500)))
@@ -181,12 +197,14 @@ func TestLargeIdleGroup(t *testing.T) {
 			t.Fatalf("%d files at index %d, want at most %d", n, i, 3*pinnedFiles)
 		}
 	}
+
 	// A dropped group may start again at a lower index.
 	must(t, busy.Drop())
 	must(t, busy.StoreLogs(entries(1, 3, 500)))
 	must(t, w.Close())
 	w = openTest(t, disk, opts)
 	defer w.Close()
+
 	for group, last := range map[uint32]uint64{1: 80, 2: 3} {
 		if got := bounds(w.Group(group)); got != [2]uint64{1, last} {
 			t.Fatalf("index range of group %d = %v, want [1 %d]", group, got, last)
@@ -205,16 +223,19 @@ func TestPageCache(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
 	w := openTest(t, fault, Options{})
+
 	must(t, w.Group(1).StoreLogs(entries(1, 3, 100)))
 	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Err: io.ErrUnexpectedEOF})
 	if err := w.Group(1).StoreLogs(entries(4, 5, 100)); !errors.Is(err, ErrFailed) {
 		t.Fatalf("StoreLogs = %v, want ErrFailed", err)
 	}
+
 	_ = w.Close()
 	w = openTest(t, disk, Options{})
 	if got := bounds(w.Group(1)); got != [2]uint64{1, 5} {
 		t.Fatalf("index range after a process crash = %v, want [1 5]", got)
 	}
+
 	w = openTest(t, disk.CrashClone(nil), Options{})
 	if got := bounds(w.Group(1)); got != [2]uint64{1, 5} {
 		t.Errorf("index range after a power loss = %v, want [1 5]", got)
@@ -228,6 +249,7 @@ func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 	fault := vfstest.NewFault(disk)
 	w, err := Open(fault, "wal", Options{FileSize: 16 << 10})
 	must(t, err)
+
 	g := w.Group(1)
 	fault.Add(vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal", Err: vfs.ErrNoSpace})
 	next := uint64(1)
@@ -235,9 +257,11 @@ func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 		must(t, g.StoreLogs(entries(next, next, 1000)))
 	}
 	w.ahead.Wait()
+
 	if err := w.RetrySpace(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("space check with a half-full file = %v, want ErrNoSpace", err)
 	}
+
 	must(t, g.StoreLogs(entries(next, next, 1000))) // the current file still has space
 	w.ahead.Wait()
 	fault.Clear()
@@ -246,6 +270,7 @@ func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 	if err := w.RetrySpace(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("space check before the retry finished = %v, want ErrNoSpace", err)
 	}
+
 	close(checked)
 	w.ahead.Wait()
 	must(t, w.RetrySpace())

@@ -26,6 +26,7 @@ func fuzzFrames(b []byte) []byte {
 			length:  uint32(len(data)),
 			dataSum: dataSum(data, nil),
 		}
+
 		if b[7] > 250 {
 			h.term = -uint64(b[7])
 		}
@@ -42,6 +43,7 @@ func fuzzFrames(b []byte) []byte {
 func FuzzRecover(f *testing.F) {
 	disk := vfstest.NewMem()
 	w := openTest(f, disk, Options{FileSize: 4 << 10, Rand: bytes.NewReader(make([]byte, 100))})
+
 	must(f, w.Group(1).StoreLogs(entries(1, 3, 30)))
 	must(f, w.Group(1).Set([]byte("key"), []byte("value")))
 	must(f, w.Group(1).DeleteRange(1, 1))
@@ -60,6 +62,7 @@ func FuzzRecover(f *testing.F) {
 		}
 		return b
 	}
+
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 5}, [12]byte{kindEntry, 0, 1, 5},
 		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindCopy, 0, 1, 3},
 		[12]byte{kindTruncatePrefix, 0, 1, 4}, [12]byte{kindCopy, 0, 1, 4}), true)
@@ -71,6 +74,7 @@ func FuzzRecover(f *testing.F) {
 			body = fuzzFrames(body)
 		}
 		disk := vfstest.NewMem()
+
 		must(t, disk.MkdirAll("wal"))
 		file, err := disk.Create(fileName("wal", 1))
 		must(t, err)
@@ -89,6 +93,7 @@ func FuzzRecover(f *testing.F) {
 			}
 			must(t, g.StoreLogs(entries(1+b[1], 2+b[1], 10)))
 		}
+
 		must(t, w.Close())
 		w = openTest(t, disk, Options{FileSize: 4 << 10})
 		must(t, w.Close())
@@ -107,9 +112,11 @@ func FuzzFrame(f *testing.F) {
 		}
 		out := make([]byte, frameHeaderSize)
 		h.put(out, salt)
+
 		if !bytes.Equal(out, b[:frameHeaderSize]) {
 			t.Errorf("frame header %x was re-encoded as %x", b[:frameHeaderSize], out)
 		}
+
 		kv := map[string][]byte{}
 		_ = readPairs(b, kv)
 	})
@@ -121,6 +128,7 @@ func BenchmarkAppend(b *testing.B) {
 			w, err := Open(vfs.OS(), b.TempDir(), Options{})
 			must(b, err)
 			defer w.Close()
+
 			g := w.Group(1)
 			logs := entries(1, 4, size)
 			b.SetBytes(int64(4 * size))

@@ -27,6 +27,7 @@ func afterFailedSync(t *testing.T, opts Options, size int) *vfstest.MemFS {
 			fault.Add(vfstest.Rule{Op: vfstest.OpSync, Err: io.ErrUnexpectedEOF})
 		},
 	})
+
 	if err := w.Group(1).StoreLogs(entries(101, 101, size)); !errors.Is(err, ErrFailed) {
 		t.Fatalf("StoreLogs = %v, want ErrFailed", err)
 	}
@@ -107,6 +108,7 @@ func TestRewriteOnFullDiskHoldsBackAllWrites(t *testing.T) {
 func TestRewriteRepeatsZerosAfterFailedSync(t *testing.T) {
 	disk, opts := vfstest.NewMem(), Options{FileSize: 64 << 10}
 	w := openTest(t, disk, opts)
+
 	must(t, w.Group(1).StoreLogs(entries(1, 1, 1000)))
 	name, off := w.cur.name, w.cur.end
 	must(t, w.Group(1).StoreLogs(entries(2, 3, 1000)))

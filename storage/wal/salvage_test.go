@@ -14,6 +14,7 @@ func TestSalvage(t *testing.T) {
 	opts := Options{FileSize: 4 << 10, NoPrecreate: true}
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, opts)
+
 	for i := uint64(1); i <= 20; i++ {
 		must(t, w.Group(1+uint32(i)%2).StoreLogs(entries((i+1)/2, (i+1)/2, 400)))
 	}
@@ -21,6 +22,7 @@ func TestSalvage(t *testing.T) {
 	if loss, err := Salvage(disk, "wal", nil, opts); err != nil || loss.File != "" || len(loss.Groups) != 0 {
 		t.Errorf("Salvage of an intact log = %+v, %v; want no loss", loss, err)
 	}
+
 	names, err := disk.List("wal")
 	must(t, err)
 	rng := rand.New(rand.NewSource(1))
@@ -40,6 +42,7 @@ func TestSalvage(t *testing.T) {
 		} else if !corrupt {
 			t.Fatal(err)
 		}
+
 		loss, err := Salvage(clone, "wal", nil, opts)
 		if err != nil {
 			t.Fatalf("Salvage with %s corrupt: %v", name, err)
@@ -47,6 +50,7 @@ func TestSalvage(t *testing.T) {
 		if corrupt != (loss.File != "") {
 			t.Errorf("%s: Open detected corruption: %v, but Salvage reported %+v", name, corrupt, loss)
 		}
+
 		w = openTest(t, clone, opts)
 		for id := uint32(1); id <= 2; id++ {
 			b := bounds(w.Group(id))
@@ -56,6 +60,7 @@ func TestSalvage(t *testing.T) {
 				}
 			}
 		}
+
 		for _, g := range loss.Groups {
 			if g.Last > g.Seen && g.Seen != 0 {
 				t.Errorf("group loss = %+v, want Last <= Seen", g)
@@ -71,6 +76,7 @@ func logWithCopies(t *testing.T, opts Options) *vfstest.MemFS {
 	t.Helper()
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, opts)
+
 	must(t, w.Group(1).SetUint64([]byte("CurrentTerm"), 3))
 	must(t, w.Group(1).StoreLogs(entries(1, 5, 20)))
 	for i := uint64(1); i <= 60; i++ {
@@ -79,9 +85,11 @@ func logWithCopies(t *testing.T, opts Options) *vfstest.MemFS {
 			must(t, w.Group(2).DeleteRange(1, busyBase-5))
 		}
 	}
+
 	if w.files[0].seq == 1 {
 		t.Fatal("the first file still exists, so the idle group's entries were not copied")
 	}
+
 	must(t, w.Close())
 	return disk
 }
@@ -105,6 +113,7 @@ func TestSalvageCopies(t *testing.T) {
 		name = "wal/" + name
 		size, err := disk.Size(name)
 		must(t, err)
+
 		for _, at := range []int64{-1, 8, 18, fileHeaderSize + 20, size / 10, size / 2, size * 7 / 10} {
 			clone := disk.CrashClone(nil)
 			if at < 0 {
@@ -119,6 +128,7 @@ func TestSalvageCopies(t *testing.T) {
 				_, err = f.WriteAt(b, at)
 				must(t, errors.Join(err, f.Sync(), f.Close()))
 			}
+
 			loss, err := Salvage(clone, "wal", base, opts)
 			if err != nil {
 				t.Fatalf("%s corrupt at %d: Salvage: %v", name, at, err)
@@ -131,11 +141,13 @@ func TestSalvageCopies(t *testing.T) {
 				}
 				last[g.Group] = g.Last
 			}
+
 			b := bounds(w.Group(2))
 			if loss.File != "" && (b[0] > busyBase+1 || b[1] != 0 && b[1] != last[2] || b[1] == 0 && last[2] != busyBase) {
 				t.Errorf("%s corrupt at %d: index range of group 2 = %v, inconsistent with its checkpoint or loss %+v",
 					name, at, b, loss)
 			}
+
 			for id := uint32(1); id <= 2; id++ {
 				b := bounds(w.Group(id))
 				for i := b[0]; i > 0 && i <= b[1]; i++ {
@@ -145,12 +157,14 @@ func TestSalvageCopies(t *testing.T) {
 					}
 				}
 			}
+
 			if b := bounds(w.Group(1)); b[0] == 1 && b[1] == 5 {
 				idle++
 				if term, err := w.Group(1).GetUint64([]byte("CurrentTerm")); err != nil || term != 3 {
 					t.Errorf("%s corrupt at %d: CurrentTerm = %d, %v; want 3", name, at, term, err)
 				}
 			}
+
 			// The salvaged log accepts and persists new entries.
 			next := max(bounds(w.Group(2))[1], busyBase) + 1
 			must(t, w.Group(2).StoreLogs(entries(next, next+20, 400)))
@@ -162,6 +176,7 @@ func TestSalvageCopies(t *testing.T) {
 			must(t, w.Close())
 		}
 	}
+
 	if idle < 7*(len(names)-3) {
 		t.Errorf("the idle group survived only %d cases, want it lost only with the files that hold its entries", idle)
 	}

@@ -19,6 +19,7 @@ func TestOnlyFullFilesAreShareable(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer w.Close()
+
 		g := w.Group(1)
 		data := bytes.Repeat([]byte("data"), 1<<10)
 		store := func(from, to uint64) {
@@ -28,6 +29,7 @@ func TestOnlyFullFilesAreShareable(t *testing.T) {
 				}
 			}
 		}
+
 		store(1, 10)
 		name, offset, _ := g.Locate(2)
 		file, err := fs.Open(name)
@@ -35,16 +37,19 @@ func TestOnlyFullFilesAreShareable(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := make([]byte, len(data))
+
 		if _, err := file.ReadAt(got, offset); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("the bytes at the located offset %d are not the entry's data; error: %v", offset, err)
 		}
 		if g.Shareable(name) {
 			t.Error("the file that is being written is shareable")
 		}
+
 		time.AfterFunc(fullWait/2, func() { store(11, 100) })
 		if !g.Shareable(name) {
 			t.Error("a file that filled during the wait is not shareable")
 		}
+
 		synctest.Wait()
 		if w.Group(2).Shareable(name) {
 			t.Error("a file is shareable for a group that has no entries in it")

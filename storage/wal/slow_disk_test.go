@@ -18,6 +18,7 @@ func TestSlowSyncs(t *testing.T) {
 		Before: func(vfstest.Op, string) { now.Add(step.Load()) },
 	}),
 		Options{SlowWrite: time.Second, Now: func() time.Time { return time.Unix(0, now.Load()) }})
+
 	last := uint64(0)
 	write := func(took time.Duration) {
 		t.Helper()
@@ -25,34 +26,40 @@ func TestSlowSyncs(t *testing.T) {
 		last++
 		must(t, w.Group(1).StoreLogs(entries(last, last, 10)))
 	}
+
 	is := func(slow bool, why string) {
 		t.Helper()
 		if w.Slow(time.Minute) != slow {
 			t.Errorf("%s: Slow = %v, want %v", why, !slow, slow)
 		}
 	}
+
 	is(false, "new")
 	fast := func(rounds int) {
 		for range rounds {
 			write(time.Second - 1)
 		}
 	}
+
 	for range 5 {
 		write(time.Minute)
 		is(false, "isolated slow sync")
 		fast(20)
 	}
+
 	for range 4 {
 		is(false, "fewer than four slow syncs")
 		write(2 * time.Second)
 		fast(2)
 	}
+
 	is(true, "four slow syncs with few others between them")
 	fast(30)
 	is(true, "fast syncs within the period")
 	if w.WriteDuration() != 0 {
 		t.Error("WriteDuration is nonzero with no sync in progress")
 	}
+
 	now.Add(int64(time.Minute))
 	is(false, "a minute later")
 	write(6 * time.Second)
@@ -69,6 +76,7 @@ func TestSlowSyncs(t *testing.T) {
 			is(true, "second very slow sync in progress")
 		},
 	})
+
 	last++
 	must(t, w.Group(1).StoreLogs(entries(last, last, 10)))
 	w.fs.(*vfstest.Fault).Clear()

@@ -42,6 +42,7 @@ func TestTruncatedBytesAreSaved(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			disk, opts := vfstest.NewMem(), Options{FileSize: 4 << 10}
 			w := openTest(t, disk, opts)
+
 			must(t, w.Group(1).StoreLogs(entries(1, 1, 1600)))
 			saved := map[string][]byte{}
 			for range 2 { // the second copy must not replace the first
@@ -53,10 +54,12 @@ func TestTruncatedBytesAreSaved(t *testing.T) {
 				}
 				saved[got[0].SavedAs] = tail
 			}
+
 			must(t, w.Close())
 			if len(saved) != 2 {
 				t.Errorf("got %d copies, want 2", len(saved))
 			}
+
 			for file, want := range saved {
 				if got := fileContent(t, disk.CrashClone(nil), file); !bytes.Equal(got, want) {
 					t.Errorf("%s after a power loss = %x, want %x", file, got, want)
@@ -70,6 +73,7 @@ func TestTruncatedBytesAreSaved(t *testing.T) {
 func TestTruncationWhenSavingFails(t *testing.T) {
 	disk, opts := vfstest.NewMem(), Options{FileSize: 4 << 10}
 	w := openTest(t, disk, opts)
+
 	must(t, w.Group(1).StoreLogs(entries(1, 1, 400)))
 	corruptLastWrite(t, disk, w, 400)
 	failing := func(err error) vfs.FS {
@@ -78,6 +82,7 @@ func TestTruncationWhenSavingFails(t *testing.T) {
 	if _, err := Open(failing(io.ErrShortWrite), "wal", opts); !errors.Is(err, io.ErrShortWrite) {
 		t.Fatalf("Open = %v, want %v", err, io.ErrShortWrite)
 	}
+
 	w = openTest(t, failing(vfs.ErrNoSpace), opts)
 	defer w.Close()
 	if got := w.Recovery().Truncations; len(got) != 1 || got[0].SavedAs != "" || !errors.Is(got[0].SaveErr, vfs.ErrNoSpace) {

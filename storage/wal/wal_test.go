@@ -52,6 +52,7 @@ func bounds(g *Group) [2]uint64 {
 func TestExactErrors(t *testing.T) {
 	w := openTest(t, vfstest.NewMem(), Options{})
 	defer w.Close()
+
 	g := w.Group(1)
 	if err := g.GetLog(1, &raft.Log{}); err != raft.ErrLogNotFound { // the library compares with ==
 		t.Errorf("GetLog = %v, want raft.ErrLogNotFound", err)
@@ -67,6 +68,7 @@ func TestExactErrors(t *testing.T) {
 func TestLog(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{TailCacheBytes: 1000})
+
 	g := w.Group(3)
 	must(t, g.StoreLogs(entries(5, 20, 100))) // an empty log may start at any index
 	steps := []struct {
@@ -88,6 +90,7 @@ func TestLog(t *testing.T) {
 		{"append to the emptied log", func() error { return g.StoreLogs(entries(3, 4, 10)) }, false, [2]uint64{3, 4}},
 		{"index zero", func() error { return g.StoreLogs(entries(0, 0, 10)) }, true, [2]uint64{3, 4}},
 	}
+
 	for _, s := range steps {
 		if err := s.do(); (err != nil) != s.fails {
 			t.Errorf("%s: error = %v, want failure: %v", s.name, err, s.fails)
@@ -95,6 +98,7 @@ func TestLog(t *testing.T) {
 		if got := bounds(g); got != s.expect {
 			t.Errorf("%s: index range = %v, want %v", s.name, got, s.expect)
 		}
+
 		must(t, w.Close())
 		w = openTest(t, disk, Options{TailCacheBytes: 1000})
 		g = w.Group(3)
@@ -111,6 +115,7 @@ func TestTailCache(t *testing.T) {
 	fault := vfstest.NewFault(disk)
 	w := openTest(t, fault, Options{TailCacheBytes: 10 * (1000 + cacheOverhead)})
 	defer w.Close()
+
 	g := w.Group(1)
 	logs := entries(1, 30, 1000)
 	must(t, g.StoreLogs(logs))
@@ -122,9 +127,11 @@ func TestTailCache(t *testing.T) {
 			t.Errorf("entry %d was copied, want the cached slice", i)
 		}
 	}
+
 	if _, err := g.Data(20); err == nil {
 		t.Error("entry 20 was served from the cache, want a disk read")
 	}
+
 	fault.Clear()
 	if data, err := g.Data(20); err != nil || !bytes.Equal(data, logs[19].Data) {
 		t.Errorf("entry 20 differs from the one written; error: %v", err)
@@ -159,15 +166,18 @@ func TestTermDoesNotReadTheDisk(t *testing.T) {
 func TestCorruption(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 4 << 10, Rand: rand.New(rand.NewSource(1))})
+
 	g := w.Group(1)
 	for i := uint64(1); i <= 12; i++ {
 		must(t, g.StoreLogs(entries(i, i, 400)))
 	}
 	lastEnd := w.cur.end - frameSize(400, 0)
 	lastFile := w.cur.name
+
 	if w.Stats().Files < 2 {
 		t.Fatal("log has one file, want at least 2")
 	}
+
 	must(t, w.Close())
 	names, err := disk.List("wal")
 	must(t, err)
@@ -179,6 +189,7 @@ func TestCorruption(t *testing.T) {
 			clone := disk.CrashClone(nil)
 			f, err := clone.OpenFile(name)
 			must(t, err)
+
 			b := make([]byte, 1)
 			_, err = f.ReadAt(b, off)
 			must(t, err)
@@ -192,12 +203,14 @@ func TestCorruption(t *testing.T) {
 				}
 				continue
 			}
+
 			last, _ := w.Group(1).LastIndex()
 			atEnd := name == lastFile && off >= lastEnd
 			for i := uint64(1); i <= last; i++ {
 				_, err := w.Group(1).Data(i)
 				must(t, err)
 			}
+
 			if last != 12 && !atEnd {
 				t.Errorf("%s corrupt at %d: entries after %d were lost without an error", name, off, last)
 			}
@@ -211,15 +224,18 @@ func TestBitRot(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{TailCacheBytes: 1})
 	defer w.Close()
+
 	g := w.Group(1)
 	must(t, g.StoreLogs(entries(1, 3, 2000)))
 	f, err := disk.OpenFile(w.cur.name)
 	must(t, err)
 	_, err = f.WriteAt([]byte("rot"), fileHeaderSize+frameSize(0, 0)+frameHeaderSize+100)
 	must(t, err)
+
 	if _, err := g.Data(1); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("Data of a corrupt entry = %v, want ErrCorrupt", err)
 	}
+
 	if _, err := g.Data(2); err != nil {
 		t.Error(err)
 	}
@@ -228,6 +244,7 @@ func TestBitRot(t *testing.T) {
 func TestMissingFile(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 4 << 10})
+
 	for i := uint64(1); i <= 30; i++ {
 		must(t, w.Group(1).StoreLogs(entries(i, i, 500)))
 	}
@@ -248,15 +265,18 @@ func TestVersion(t *testing.T) {
 	must(t, err)
 	_, err = f.WriteAt([]byte{fileVersion + 1}, 4)
 	must(t, err)
+
 	if _, err := Open(disk, "wal", Options{}); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("Open with a corrupt version byte = %v, want ErrCorrupt", err)
 	}
+
 	head := make([]byte, fileHeaderSize)
 	_, err = f.ReadAt(head, 0)
 	must(t, err)
 	binary.LittleEndian.PutUint32(head[20:], crc32.Checksum(head[:20], castagnoli))
 	_, err = f.WriteAt(head, 0)
 	must(t, err)
+
 	if _, err := Open(disk, "wal", Options{}); !errors.Is(err, ErrVersion) {
 		t.Errorf("Open with an unsupported version = %v, want ErrVersion", err)
 	}
@@ -276,6 +296,7 @@ func TestLock(t *testing.T) {
 func TestVote(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
+
 	g := w.Group(1)
 	must(t, g.SetUint64([]byte(keyVoteTerm), 3))
 	must(t, g.Set([]byte(keyVoteCandidate), []byte("a")))
@@ -284,10 +305,12 @@ func TestVote(t *testing.T) {
 	if got := w.Stats().Syncs; got != syncs {
 		t.Error("the vote's term was synced without its candidate")
 	}
+
 	reopened := openTest(t, disk.CrashClone(nil), Options{})
 	if term, err := reopened.Group(1).GetUint64([]byte(keyVoteTerm)); err != nil || term != 3 {
 		t.Errorf("vote term after an incomplete vote = %d, %v; want 3", term, err)
 	}
+
 	must(t, g.Set([]byte(keyVoteCandidate), []byte("b")))
 	reopened = openTest(t, disk.CrashClone(nil), Options{})
 	if term, err := reopened.Group(1).GetUint64([]byte(keyVoteTerm)); err != nil || term != 4 {
@@ -302,6 +325,7 @@ func TestSkipSync(t *testing.T) {
 	for seed := range int64(100) {
 		rng := rand.New(rand.NewSource(seed))
 		disk := vfstest.NewMem()
+
 		opts := Options{FileSize: 8 << 10, SkipSync: true}
 		w := openTest(t, disk, opts)
 		last := map[uint32]uint64{}
@@ -314,6 +338,7 @@ func TestSkipSync(t *testing.T) {
 				must(t, w.Group(id).DeleteRange(1, last[id]/2))
 			}
 		}
+
 		w = openTest(t, disk.CrashClone(rng), opts)
 		for _, id := range w.Groups() {
 			b := bounds(w.Group(id))
@@ -335,6 +360,7 @@ func TestConcurrent(t *testing.T) {
 	disk := vfstest.NewMem()
 	w, err := Open(disk, "wal", Options{FileSize: 32 << 10, TailCacheBytes: 4 << 10})
 	must(t, err)
+
 	const groups, rounds = 8, 60
 	var mu sync.Mutex
 	confirmed := map[uint32]uint64{}
@@ -349,6 +375,7 @@ func TestConcurrent(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				mu.Lock()
 				confirmed[id] = 3 + 3*i
 				if id == 1 && i == rounds/2 {
@@ -358,12 +385,14 @@ func TestConcurrent(t *testing.T) {
 					}
 					left = disk.CrashClone(rand.New(rand.NewSource(7)))
 				}
+
 				mu.Unlock()
 				if i%10 == 9 {
 					if err := g.DeleteRange(1, 3*i-5); err != nil {
 						t.Error(err)
 					}
 				}
+
 				var l raft.Log
 				if err := g.GetLog(3+3*i, &l); err != nil || l.Index != 3+3*i {
 					t.Errorf("GetLog did not return the entry just appended; error: %v", err)
@@ -371,6 +400,7 @@ func TestConcurrent(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	s := w.Stats()
 	// Group commit is not guaranteed: on one CPU, every call may need its own sync.
@@ -378,6 +408,7 @@ func TestConcurrent(t *testing.T) {
 	if s.Syncs > calls+files {
 		t.Errorf("got %d syncs, want at most one for each of %d calls and %d files", s.Syncs, calls, files)
 	}
+
 	must(t, w.Close())
 	for _, d := range []*vfstest.MemFS{left, disk.CrashClone(nil)} {
 		w := openTest(t, d, Options{})
@@ -390,6 +421,7 @@ func TestConcurrent(t *testing.T) {
 			if b[1] < want {
 				t.Errorf("group %d ends at index %d, want at least the acknowledged %d", id, b[1], want)
 			}
+
 			for i := b[0]; i > 0 && i <= b[1]; i++ {
 				if data, err := w.Group(id).Data(i); err != nil || len(data) != 300 || data[0] != byte(i) {
 					t.Errorf("group %d entry %d differs from the one written; error: %v", id, i, err)
@@ -403,6 +435,7 @@ func TestConcurrent(t *testing.T) {
 func TestGroupsAndClose(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
+
 	must(t, w.Group(9).StoreLogs(entries(1, 1, 1)))
 	must(t, w.Group(2).SetUint64([]byte("x"), 1))
 	must(t, w.Close())
@@ -412,6 +445,7 @@ func TestGroupsAndClose(t *testing.T) {
 	if err := w.Group(9).StoreLogs(entries(2, 2, 1)); !errors.Is(err, ErrClosed) {
 		t.Errorf("StoreLogs after Close = %v, want ErrClosed", err)
 	}
+
 	w = openTest(t, disk, Options{})
 	if got := w.Groups(); !slices.Equal(got, []uint32{2, 9}) {
 		t.Errorf("Groups = %v, want [2 9]", got)

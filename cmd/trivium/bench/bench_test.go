@@ -16,6 +16,7 @@ func TestHistogramQuantiles(t *testing.T) {
 			t.Errorf("quantile %v is %v ms, want %v within 4 %%", q, got, want)
 		}
 	}
+
 	if h.max() != 1000 {
 		t.Errorf("max is %v ms, want 1000", h.max())
 	}
@@ -29,6 +30,7 @@ func TestLostAndDuplicateMessagesAreCounted(t *testing.T) {
 	s.receive(1, 0)
 	s.receive(7, 0) // no such publisher
 	received, duplicates, lost := s.result([]uint64{5, 2})
+
 	if received != 6 || duplicates != 1 || lost != 3 { // publisher 0 lost messages 2 and 4; publisher 1 lost message 1
 		t.Errorf("got %d received, %d duplicates, %d lost; want 6, 1, 3", received, duplicates, lost)
 	}
@@ -40,9 +42,11 @@ func TestLostAndDuplicateMessagesAreCounted(t *testing.T) {
 func TestWindowConfirmsInAnyOrder(t *testing.T) {
 	var h histogram
 	w := newWindow(4, &h)
+
 	if seq, n := w.take(10); seq != 0 || n != 4 {
 		t.Fatalf("empty window: got %d slots from sequence %d, want 4 from 0", n, seq)
 	}
+
 	w.confirm(2, false)
 	w.confirm(2, false) // a duplicate confirm must not be counted
 	w.confirm(1, true)
@@ -52,6 +56,7 @@ func TestWindowConfirmsInAnyOrder(t *testing.T) {
 	if p, c := w.counts(); p != 7 || c != 3 {
 		t.Errorf("got %d published, %d confirmed; want 7, 3", p, c)
 	}
+
 	w.close(errors.New("gone"))
 	if _, n := w.take(1); n != 0 {
 		t.Errorf("closed window: got %d slots, want 0", n)

@@ -49,6 +49,7 @@ func run(t *testing.T, status int, answer, input string, args ...string) (got []
 	}))
 	defer node.Close()
 	t.Setenv(envURL, node.URL)
+
 	out, err = execute(input, args...)
 	return got, out, err
 }
@@ -139,6 +140,7 @@ func TestRoleIsDescribedInTables(t *testing.T) {
 	want := "NAME TAGS DESCRIPTION device management Pumps " +
 		"TENANT EFFECT ACCESS RESOURCE MATCH / allow write any pattern ^amq / allow read any pattern .* " +
 		"/ narrow write routing_key pattern ^up on amq.topic / narrow read routing_key pattern ^down on amq.topic / allow write mqtt dev/#"
+
 	if got := strings.Join(strings.Fields(out), " "); err != nil || got != want {
 		t.Errorf("role describe: got %q and error %v, want the cells %q", out, err, want)
 	}
@@ -209,6 +211,7 @@ func TestRequests(t *testing.T) {
 			t.Errorf("%s: got requests %v, error %v; want one request and no error", line, got, err)
 			continue
 		}
+
 		want.user = "guest:guest"
 		if got[0] != want {
 			t.Errorf("%s: got request\n%+v, want\n%+v", line, got[0], want)
@@ -221,11 +224,13 @@ func TestUserCommands(t *testing.T) {
 	if err == nil || len(got) != 1 {
 		t.Errorf("password change for an unknown user: got requests %v, error %v; want one lookup and an error", got, err)
 	}
+
 	got, _, err = run(t, 200, `{"name":"u","tags":["a","b"]}`, "from input\r\n", "user", "password", "u")
 	if err != nil || len(got) != 2 || got[1].body != `{"keep_tags":true,"password":"from input"}` {
 		t.Errorf("password from standard input: got requests %v, error %v; "+
 			"want a lookup, then an update with the trimmed password and keep_tags", got, err)
 	}
+
 	got, _, err = run(t, 200, `{}`, "", "user", "tags", "u", "monitoring", "x")
 	if err != nil || len(got) != 2 || got[1].body != `{"keep_password":true,"tags":["monitoring","x"]}` {
 		t.Errorf("user tags: got requests %v, error %v; want a lookup, then an update with the new tags and keep_password",
@@ -257,6 +262,7 @@ func TestBindingDelete(t *testing.T) {
 	if err != nil || len(got) != 2 || got[1].path != "/api/bindings/%2F/e/x/q/q/k" {
 		t.Errorf("binding delete --key k: got requests %v, error %v; want a lookup, then a request for binding k", got, err)
 	}
+
 	for _, several := range []string{
 		`[]`,
 		`[{"routing_key":"k","properties_key":"k"},{"routing_key":"k","properties_key":"k~x"}]`,
@@ -273,6 +279,7 @@ func TestErrors(t *testing.T) {
 	if e, ok := errors.AsType[*apiError](err); !ok || e.Error() != "why not" || e.status != 400 {
 		t.Errorf("rejected request: got error %v, want status 400 with the server's reason", err)
 	}
+
 	for _, line := range []string{
 		"queue", "queue nothing", "queue declare", "queue declare a b",
 		"queue list --bogus", "queue list -o xml", "queue declare q --argument x",
@@ -284,6 +291,7 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%q: got requests %v, error %v; want a usage error and no request", line, got, err)
 		}
 	}
+
 	for _, args := range [][]string{
 		{"queue", "delete", ""}, {"user", "add", "", "p"}, {"user", "add", "u", ""},
 		{"binding", "create", "", "q"}, {"binding", "create", "x", ""},
@@ -297,6 +305,7 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%q: got requests %v, error %v; want a usage error and only GET requests", args, got, err)
 		}
 	}
+
 	gone := httptest.NewServer(nil)
 	gone.Close()
 	_, err = execute("", "queue", "list", "--url", gone.URL)
@@ -369,6 +378,7 @@ func TestLocalAdministratorIsSentOnlyToTheLocalNode(t *testing.T) {
 	t.Setenv("TRIVIUM_ADMIN_USER", "admin")
 	t.Setenv("TRIVIUM_ADMIN_PASSWORD", "secret")
 	t.Setenv("TRIVIUM_HTTP_LISTEN", "10.0.0.1:15672")
+
 	for _, c := range []struct{ url, user, want string }{
 		{"", "", "admin:secret"},
 		{"http://localhost:1", "", "admin:secret"},

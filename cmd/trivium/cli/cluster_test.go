@@ -25,6 +25,7 @@ func TestClusterStatus(t *testing.T) {
 	if err != nil || len(got) != 1 || got[0].method != "GET" || got[0].path != "/api/cluster" {
 		t.Fatalf("cluster status: got requests %+v, error %v; want one GET /api/cluster", got, err)
 	}
+
 	want := `cluster c, as seen by node 1
 
 NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
@@ -35,6 +36,7 @@ DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LAGGING  LEARNERS  REPLICAS
 0           1       3     17      1,2
 1           1       4     99      1                2         1,2
 `
+
 	if out != want {
 		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
 	}
@@ -73,6 +75,7 @@ func TestClusterStatusShowsProgress(t *testing.T) {
 node 4 is being removed: it is still in the catalog, data group 2; 7 log entries and 3.0 MiB of segments remain to be copied
 node 5 is catching up with data group 2: 7 log entries and 3.0 MiB of segments remain
 `
+
 	if err != nil || !strings.HasSuffix(out, want) {
 		t.Errorf("cluster status: got %s, error %v; want it to end with%s", out, err, want)
 	}
@@ -112,9 +115,11 @@ func TestClusterCommands(t *testing.T) {
 			t.Errorf("cluster %v: got requests %+v, error %v; want only %+v", tt.args, got, err, tt.want)
 		}
 	}
+
 	if got, _, err := run(t, 200, "", "", "cluster", "move", "x", "2"); err == nil || len(got) > 0 {
 		t.Errorf("cluster move with a non-numeric group: got requests %+v, error %v; want an error and no request", got, err)
 	}
+
 	// With --wait, the command polls the node until the change has taken effect.
 	if got, _, err := run(t, 200, twoNodes, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 3 {
 		t.Errorf("cluster drain --wait: got requests %+v, error %v; want 3 requests and no error", got, err)
@@ -143,6 +148,7 @@ func TestClusterChangesAreReported(t *testing.T) {
 		if err != nil || !regexp.MustCompile(`^`+tt.line+`, \d+\.\d\d s\n$`).MatchString(out) {
 			t.Errorf("cluster %s: got %q, error %v; want %q and a duration", tt.args, out, err, tt.line)
 		}
+
 		_, out, err = run(t, 200, twoNodes, "", append(args, "-o", "json")...)
 		out = regexp.MustCompile(`"seconds": [0-9.e-]+`).ReplaceAllString(strings.Join(strings.Fields(out), " "), `"seconds": S`)
 		if want := tt.json; err != nil || out != "{ "+want+" }" && out != "{ "+want+`, "seconds": S }` {
@@ -179,28 +185,34 @@ func TestCerts(t *testing.T) {
 	if err := one.Check("1"); err != nil {
 		t.Error(err)
 	}
+
 	if err := one.Check("2"); err == nil {
 		t.Error("the certificate of node 1 was accepted for node 2, want an error")
 	}
+
 	mixed := cluster.TLS{CA: one.CA, Cert: one.Cert, Key: file("2-key.pem")}
 	if err := mixed.Check("1"); err == nil || !strings.Contains(err.Error(), mixed.Cert) ||
 		!strings.Contains(err.Error(), mixed.Key) {
 		t.Errorf("mismatched certificate and key: got error %v, want one that names both files", err)
 	}
+
 	raw, _ := os.ReadFile(file("1.pem"))
 	block, _ := pem.Decode(raw)
 	if leaf, err := x509.ParseCertificate(block.Bytes); err != nil ||
 		leaf.VerifyHostname("node1.example") != nil || leaf.VerifyHostname("10.0.0.1") != nil {
 		t.Errorf("the certificate of node 1 is not valid for both node1.example and 10.0.0.1 (parse error: %v)", err)
 	}
+
 	for _, key := range []string{"ca-key.pem", "1-key.pem"} {
 		if info, err := os.Stat(file(key)); err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("stat %s: got %v, error %v; want mode 0600", key, info, err)
 		}
 	}
+
 	if _, err := execute("", "cluster", "certs", "--out", dir, "3", "1"); !isUsage(err) {
 		t.Errorf("replacing a certificate without --renew: got error %v, want a usage error", err)
 	}
+
 	before, _ := os.ReadFile(file("ca.pem"))
 	if _, err := execute("", "cluster", "certs", "--out", dir, "--renew", "3", "1"); err != nil {
 		t.Fatal(err)
@@ -209,6 +221,7 @@ func TestCerts(t *testing.T) {
 	if string(before) != string(after) {
 		t.Error("--renew replaced the CA certificate, want it unchanged")
 	}
+
 	if err := (cluster.TLS{CA: file("ca.pem"), Cert: file("3.pem"), Key: file("3-key.pem")}).Check("3"); err != nil {
 		t.Error(err)
 	}

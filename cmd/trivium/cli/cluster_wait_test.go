@@ -80,6 +80,7 @@ func TestStatusWaitCondition(t *testing.T) {
 				},
 			},
 		}
+
 		tt.change(&info)
 		if info.healthy() != tt.want {
 			t.Errorf("%s: got healthy = %t, want %t", name, !tt.want, tt.want)

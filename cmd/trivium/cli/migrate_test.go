@@ -92,6 +92,7 @@ func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {
 		"queue 'unseen' in tenant '/': RabbitMQ has deleted it; " +
 			"any messages that it still held were not moved; --accept-deleted gives them up",
 	}
+
 	if !slices.Equal(lost, want) {
 		t.Errorf("left behind: got %q, want %q", lost, want)
 	}

@@ -101,6 +101,7 @@ func describeCommand(page *strings.Builder, cmd *cobra.Command, shared *pflag.Fl
 			parts = append(parts, strings.TrimRight(part, "\n"))
 		}
 	}
+
 	if len(parts) > 0 {
 		page.WriteString("\n" + indent(strings.Join(parts, "\n\n")))
 	}

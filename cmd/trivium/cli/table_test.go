@@ -18,6 +18,7 @@ func TestTablesFitAndKeepEveryNameWhole(t *testing.T) {
 			names = append(names, fmt.Sprintf("<%d, %s>", len(names), strings.Repeat("é", random.IntN(1+random.IntN(70)))))
 			return names[len(names)-1]
 		}
+
 		value := func(field string) any {
 			switch {
 			case random.IntN(4) == 0:
@@ -56,6 +57,7 @@ func TestTablesFitAndKeepEveryNameWhole(t *testing.T) {
 					t.Fatalf("got error %v and\n%s\nwant the name %s", err, text, name)
 				}
 			}
+
 			for line := range strings.SplitSeq(out.String(), "\n") {
 				if width(line) > tableWidth {
 					t.Fatalf("got a line of %d characters, want at most %d:\n%s", width(line), tableWidth, &out)
@@ -81,6 +83,7 @@ func TestWideTableContinuesBelowEachRow(t *testing.T) {
 	want := "TENANT  " + pad("NAME", len(name)) + "  TYPE    READY    UNACKED  CONSUMERS\n" +
 		"/       " + name + "  quorum  1234567  0        2\n" +
 		"  paused: true  disk: 1.2 MiB\n"
+
 	if _, out, err := run(t, http.StatusOK, answer, "", "queue", "list"); err != nil || out != want {
 		t.Errorf("queue list: got error %v and\n%s\nwant\n%s", err, out, want)
 	}

@@ -23,6 +23,7 @@ func load(t *testing.T, text string, env, args []string) (*Loaded, Problems) {
 		}
 		args = append([]string{"--config", file}, args...)
 	}
+
 	var f Flags
 	set := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	f.Register(set)
@@ -44,6 +45,7 @@ func TestDefaults(t *testing.T) {
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
+
 	c := l.Config
 	if c.Node.ID != 1 || c.Node.Data != "./data" || c.AMQP.Listen != "localhost:5672" || c.MQTT.Listen != "localhost:1883" ||
 		c.Kafka.Listen != "localhost:9092" || c.HTTP.Listen != "localhost:15672" || !c.Cluster.Listen.Off() ||
@@ -91,9 +93,11 @@ access: {anonymous: false}
 tls:
 `, []string{"PATH=/bin", "TRIVIUM_NODE_DATA=/b", "TRIVIUM_AMQP_LISTEN=127.0.0.1:2", "TRIVIUM_BIN=x", "TRIVIUM_MQTT_WS_PATH=/x"},
 		[]string{"--amqp", "127.0.0.1:3", "--topics-auto-create=false", "--node-drain-timeout", "2s"})
+
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
+
 	c := l.Config
 	if c.Node.ID != 7 || c.Node.Data != "/b" || c.AMQP.Listen != "127.0.0.1:3" ||
 		c.MQTT.Listen != "off" || c.MQTT.WSPath != "/x" ||
@@ -104,6 +108,7 @@ tls:
 		t.Errorf("got mqtt.ws_origins %v and proxy.trusted %v, want the two entries of each from the file",
 			c.MQTT.WSOrigins, c.Proxy.Trusted)
 	}
+
 	for name, want := range map[string]string{
 		"node.id":      "trivium.yaml:2",
 		"mqtt.listen":  "trivium.yaml:6",
@@ -140,6 +145,7 @@ proxy:
 		"TRIVIUM_AMQP_LISEN=x",
 		"TRIVIUM_NODE_ID=one",
 	}, []string{"--log-level", "loud", "--node-drain-timeout", "3 parsecs", "--access-anonymous=maybe"})
+
 	want := []string{
 		"trivium.yaml:2 unknown key amqp.lisen", `trivium.yaml:3 amqp.listen "5672" is neither`,
 		"trivium.yaml:4 unknown section ampq", "trivium.yaml:6 node must be a mapping",
@@ -151,6 +157,7 @@ proxy:
 		"TRIVIUM_NODE_ID node.id \"one\" is not a whole number", "--log-level log.level \"loud\" is not one of",
 		"--node-drain-timeout node.drain_timeout \"3 parsecs\" is not a duration", "--access-anonymous access.anonymous",
 	}
+
 	var got []string
 	for _, p := range problems {
 		got = append(got, strings.TrimSpace(p.Where+" "+p.Setting)+" "+p.Text)
@@ -160,6 +167,7 @@ proxy:
 			t.Errorf("no reported problem contains %q", w)
 		}
 	}
+
 	if len(got) != len(want) {
 		t.Errorf("%d problems, want %d:\n%s", len(got), len(want), strings.Join(got, "\n"))
 	}
@@ -212,6 +220,7 @@ func TestShow(t *testing.T) {
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
+
 	var yaml, text bytes.Buffer
 	if err := l.WriteYAML(&yaml); err != nil {
 		t.Fatal(err)
@@ -225,10 +234,12 @@ func TestShow(t *testing.T) {
 			t.Errorf("got output %s, want the password masked and its source named", out)
 		}
 	}
+
 	again, problems := load(t, yaml.String(), nil, nil)
 	if len(problems) > 0 {
 		t.Fatalf("failed to load the printed configuration: %v\n%s", problems, &yaml)
 	}
+
 	for _, s := range l.Settings {
 		if got := again.byName[s.Name].Value(); got != s.Value() {
 			t.Errorf("%s after a round trip: got %q, want %q", s.Name, got, s.Value())
@@ -237,10 +248,12 @@ func TestShow(t *testing.T) {
 			t.Errorf("%s is missing from the printed configuration", s.Name)
 		}
 	}
+
 	var parsed map[string]map[string]struct {
 		Value any
 		From  string
 	}
+
 	if err := json.Unmarshal(text.Bytes(), &parsed); err != nil {
 		t.Fatal(err)
 	}
@@ -297,6 +310,7 @@ func TestSizesAndDurationsHaveUnits(t *testing.T) {
 				t.Errorf("%s (%q) has type int, want Bytes or time.Duration", s.Name, s.About)
 			}
 		}
+
 		if len(good) == 0 {
 			continue
 		}
@@ -310,6 +324,7 @@ func TestSizesAndDurationsHaveUnits(t *testing.T) {
 				t.Errorf("--%s %s: got %s, error %v; want %s", s.Flag, text, s.Value(), err, want)
 			}
 		}
+
 		for _, text := range bad {
 			_, problems := load(t, "", nil, []string{"--" + s.Flag, text})
 			if len(problems) != 1 || !strings.HasPrefix(problems[0].String(), s.Name+": ") {
@@ -331,16 +346,19 @@ func TestSizeAndDurationValidation(t *testing.T) {
 		nil,
 		nil,
 	)
+
 	if c := l.Config; len(problems) > 0 || c.MQTT.MaxKeepAlive != 90*time.Second ||
 		c.MQTT.MaxPacket != 1<<16 || c.AMQP.FrameMax != 1<<16 || c.Backlog.Bytes != 1<<30 {
 		t.Errorf("got configuration %+v, problems %v; want the values from the file and no problems", c, problems)
 	}
+
 	for _, setting := range []string{"amqp.heartbeat", "mqtt.max_keep_alive"} {
 		_, problems := load(t, "", nil, []string{"--" + l.byName[setting].Flag, "1500ms"})
 		if len(problems) != 1 || !strings.HasPrefix(problems[0].String(), setting+": 1.5s is not a whole number of seconds") {
 			t.Errorf("%s = 1500ms: got problems %v, want one about fractional seconds", setting, problems)
 		}
 	}
+
 	if _, problems := load(t, "", nil, []string{"--mqtt-max-keep-alive", "20h"}); len(problems) != 1 ||
 		!strings.Contains(problems[0].Text, "20h is not between 0s and 65535s") {
 		t.Errorf("--mqtt-max-keep-alive 20h: got problems %v, want one with the range 0s to 65535s", problems)
@@ -408,6 +426,7 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 			environ = append(environ, service+"_"+v)
 		}
 	}
+
 	if _, err := Load(&Flags{}, environ); err != nil {
 		t.Errorf("Load with Service variables: got %v, want no error", err)
 	}

@@ -36,6 +36,7 @@ func TestSettingsWithoutEffectGetAWarning(t *testing.T) {
 				named = append(named, w.Setting)
 			}
 		}
+
 		if got := strings.Join(named, " "); got != want || len(problems) != len(named) {
 			t.Errorf("%q: got the problems %q, want warnings of %q", text, []Problem(problems), want)
 		}

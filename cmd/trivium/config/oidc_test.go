@@ -10,14 +10,17 @@ func TestNamedIssuerSections(t *testing.T) {
 oidc: {issuer: "https://a.example.com", tenants: ["*"]}
 oidc.partner-eu: {issuer: "https://b.example.com", tenants: [eu], client_id: console}
 `, []string{"TRIVIUM_OIDC_PARTNER_EU_CLIENT_SECRET=hidden"}, nil)
+
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
+
 	all := l.Config.Issuers()
 	if len(all) != 2 || all[0].Name != "oidc" || all[1].Name != "partner-eu" ||
 		all[1].Audience != "trivium" || all[1].ClientSecret != "hidden" {
 		t.Errorf("got issuers %+v, want oidc and partner-eu with its default audience and its secret", all)
 	}
+
 	var shown strings.Builder
 	if err := l.WriteYAML(&shown); err != nil || !strings.Contains(shown.String(), "\noidc.partner-eu:\n") ||
 		strings.Contains(shown.String(), "hidden") {

@@ -20,6 +20,7 @@ func TestReferenceIsCurrent(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -82,6 +82,7 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 			}
 		}
 	}
+
 	extend("", 3)
 	names = slices.DeleteFunc(slices.Clone(filters), func(f string) bool { return strings.ContainsAny(f, "+#") })
 
@@ -92,6 +93,7 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 		return rapid.SampledFrom([]string{"topic ", "pattern "}).Draw(t, "kind") +
 			rapid.SampledFrom([]string{"readwrite ", "deny ", "read ", "write "}).Draw(t, "access") + strings.Join(parts, "/")
 	})
+
 	rapid.Check(t, func(t *rapid.T) {
 		text := "user u\n" + strings.Join(rapid.SliceOfN(line, 1, 6).Draw(t, "lines"), "\n")
 		acl, rights := rightsOf(t, text)
@@ -103,6 +105,7 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 				t.Fatalf("write %q: got %t, want %t", name, got, want)
 			}
 		}
+
 		for _, filter := range rapid.SliceOfN(rapid.SampledFrom(filters), 40, 40).Draw(t, "filters") {
 			if !rights.MQTT(kernel.Read, filter).Allowed {
 				continue

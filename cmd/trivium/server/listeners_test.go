@@ -43,9 +43,11 @@ func TestAcceptLog(t *testing.T) {
 		a.report(fmt.Errorf("peer: %w", listener.ErrBudget))
 		a.report(errors.New("accept"))
 	}
+
 	if got := strings.Count(out.String(), "\n"); got != 2 {
 		t.Errorf("got %d log lines, want 2: %s", got, &out)
 	}
+
 	now = now.Add(acceptLogInterval)
 	out.Reset()
 	a.report(fmt.Errorf("peer: %w", listener.ErrBudget))

@@ -14,6 +14,7 @@ import (
 func TestBrokersInOneProcessAreSeparateAndLeaveNothing(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
+
 	limit, level := debug.SetMemoryLimit(-1), zerolog.GlobalLevel()
 	brokers := []*triviumtest.Broker{triviumtest.Start(t), triviumtest.Start(t, "--topics-partitions=3")}
 	for i, b := range brokers {

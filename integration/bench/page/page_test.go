@@ -45,6 +45,7 @@ func TestRemarksSayHowAPartFallsShort(t *testing.T) {
 			Idle:   true,
 			Cells:  []results.Cell{{Figures: map[results.Figure]results.Runs{results.Rate: {1, 2, 3}}}},
 		}
+
 		change(&p)
 		r := renderer{file: &results.File{Commit: "new"}}
 		if got := strings.Join(r.shortcomings(&p), "; "); got != want {
@@ -60,6 +61,7 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 	must(t, err)
 	records := filepath.Join(root, "records")
 	t.Setenv(results.RecordVariable, records)
+
 	for _, rate := range []float64{1210, 1000, 1104} {
 		must(t, results.Record("Example", results.Trivium, results.Figures{results.Rate: rate}))
 		must(t, results.Record("Example", results.RabbitMQ, results.Figures{results.Rate: 2 * rate}))

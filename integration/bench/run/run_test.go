@@ -44,6 +44,7 @@ func TestDefaultRunHasEachPartOfTheDataFile(t *testing.T) {
 			t.Errorf("got no figures of the part %s in %s", p.name, results.Path)
 		}
 	}
+
 	if len(file.Parts) != measured {
 		t.Errorf("got %d parts in %s, want %d", len(file.Parts), results.Path, measured)
 	}

@@ -186,6 +186,7 @@ func TestCheck(t *testing.T) {
 			for _, v := range s.Check(c.rules) {
 				kinds = append(kinds, v.Kind)
 			}
+
 			if !slices.Equal(kinds, c.want) {
 				t.Errorf("found %v, want %v", s.Check(c.rules), c.want)
 			}
@@ -202,15 +203,18 @@ func TestRecorder(t *testing.T) {
 	topic.Publish("b", "p", 0, 1)(Refused)
 	topic.Publish("c", "p", 0, 2)(Unknown)
 	topic.Publish("d", "p", 0, 3) // still in flight
+
 	if left := topic.Undelivered("g"); !slices.Equal(left, []string{"a"}) {
 		t.Errorf("undelivered: %v", left)
 	}
+
 	d := topic.Deliver("a", "g", "x", false)
 	d.Settle()
 	d.End()
 	if left := topic.Undelivered("g"); len(left) > 0 {
 		t.Errorf("undelivered: %v", left)
 	}
+
 	topic.Replayed([]string{"a"})
 	if got, want := topic.Counts(), (Counts{
 		Messages:   4,

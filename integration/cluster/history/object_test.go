@@ -187,6 +187,7 @@ func TestObjectsExplained(t *testing.T) {
 			t.Errorf("step %d: %q", i, wrong)
 		}
 	}
+
 	wrong, _ := o.Check(time.Minute)
 	if len(wrong) != 1 || !strings.Contains(wrong[0], "cannot linearize "+o.format(o.ops[3])) ||
 		!strings.Contains(wrong[0], "\n* "+o.format(o.ops[1])) {

@@ -21,6 +21,7 @@ func TestNoisyClientEvictsOnlyItsOwnEvents(t *testing.T) {
 		l.Add(Client{User: text, ID: text}, address(1), LoginRefused, "wrong password")
 		l.Add(Client{User: "fleet", ID: "noisy"}, address(1), PublishRefused, text)
 	}
+
 	if got := l.Find(Query{ClientID: "quiet", Limit: 10}); len(got) != 2 {
 		t.Errorf("events of the quiet client: got %v, want 2", got)
 	}
@@ -32,6 +33,7 @@ func TestNoisyClientEvictsOnlyItsOwnEvents(t *testing.T) {
 func TestFleetIsBoundedAndKeepsRefusals(t *testing.T) {
 	const devices = 60_000
 	l := NewLog()
+
 	l.Add(Client{ID: "refused"}, address(0), LoginRefused, "wrong password")
 	for i := range devices {
 		l.Add(Client{User: "fleet", ID: strconv.Itoa(i)}, address(i), Connected, "")
@@ -40,6 +42,7 @@ func TestFleetIsBoundedAndKeepsRefusals(t *testing.T) {
 	if n := len(p.clients); n > connectionBytes/clientBytes || len(p.sources) != n || p.all.clients.Len() != n {
 		t.Errorf("got %d clients of %d sources, want equally many and at most %d", n, len(p.sources), connectionBytes/clientBytes)
 	}
+
 	for _, id := range []string{"refused", strconv.Itoa(devices - 1)} {
 		if got := l.Find(Query{ClientID: id, Limit: 10}); len(got) != 1 {
 			t.Errorf("events of %s: got %v, want one", id, got)

@@ -166,6 +166,7 @@ func TestEveryFieldOfAFileIsCompared(t *testing.T) {
 			if notCompared[path] != "" {
 				continue
 			}
+
 			if !ok {
 				t.Errorf("%s: got no entry in otherValues or notCompared, want one", path)
 				continue
@@ -266,6 +267,7 @@ roles: [{name: new, permissions: [{vhost: /, read: ".*"}]}]
 users: [{name: app, roles: [new]}]
 acls: [{user: app, vhost: /, rules: [{effect: deny, access: read, resource: queue, name: payroll}]}]`
 	)
+
 	b := brokertest.Open(t, t.TempDir())
 	mayRead := func(queue string) bool {
 		tenant, _ := b.View.Tenant("/")

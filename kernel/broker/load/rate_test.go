@@ -18,6 +18,7 @@ func TestRateIsRightFromTheFirstIntervalAndOutlastsAReopenedReplica(t *testing.T
 				after, r.messages, r.bytes, want, 10*want)
 		}
 	}
+
 	check("one sample", 9000, 90000, 0)
 	check("two samples", 9500, 95000, 100)
 	check("a reset of the byte counter", 10000, 0, 100)

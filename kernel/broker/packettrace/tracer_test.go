@@ -37,6 +37,7 @@ func connect(tr *Tracer, user string) *Tap {
 func TestTraceHasTheLoginOfItsClientOnly(t *testing.T) {
 	var tr Tracer
 	start(t, &tr, "1", Filter{User: "anna"})
+
 	send(connect(&tr, "ben"), "PUBLISH")
 	send(connect(&tr, "anna"), "SUBSCRIBE")
 	b, _ := tr.Read("1", "admin", 0)
@@ -44,6 +45,7 @@ func TestTraceHasTheLoginOfItsClientOnly(t *testing.T) {
 	for _, p := range b.Packets {
 		got = append(got, p.User+" "+p.Name)
 	}
+
 	if want := []string{"anna CONNECT", "anna connected", "anna SUBSCRIBE"}; !slices.Equal(got, want) {
 		t.Errorf("packets: got %q, want %q", got, want)
 	}
@@ -56,6 +58,7 @@ func TestUnreadPacketsAreBoundedAndCounted(t *testing.T) {
 	var tr Tracer
 	tap := connect(&tr, "anna")
 	start(t, &tr, "1", Filter{User: "anna"})
+
 	const sent = 10000
 	for range sent {
 		send(tap, "PUBLISH")
@@ -64,6 +67,7 @@ func TestUnreadPacketsAreBoundedAndCounted(t *testing.T) {
 	if b.Skipped == 0 || uint64(len(b.Packets))+b.Skipped != sent {
 		t.Fatalf("got %d packets and %d skipped, want some skipped and %d in all", len(b.Packets), b.Skipped, sent)
 	}
+
 	tr.Read("1", "admin", b.Next)
 	send(tap, "PUBLISH")
 	b, _ = tr.Read("1", "admin", b.Next)
@@ -76,19 +80,23 @@ func TestTracesAreLimitedAndEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tr Tracer
 		tap := connect(&tr, "anna")
+
 		for i := range 3 * maxTraces {
 			start(t, &tr, strconv.Itoa(i), Filter{User: "anna"})
 			if i < 2*maxTraces {
 				tr.Stop(strconv.Itoa(i), "admin")
 			}
 		}
+
 		if err := tr.Start("more", "admin", Filter{User: "anna"}, time.Minute); kernel.CodeOf(err) != kernel.CodeLimit {
 			t.Errorf("one trace too many: got %v, want CodeLimit", err)
 		}
+
 		time.Sleep(time.Minute + time.Second)
 		if b, _ := tr.Read("20", "admin", 0); tap.On() || !b.Ended {
 			t.Errorf("after the duration: got on = %v and ended = %v, want false and true", tap.On(), b.Ended)
 		}
+
 		time.Sleep(keepEnded)
 		if _, ok := tr.Read("20", "admin", 0); ok {
 			t.Error("an ended trace is still kept")
@@ -105,10 +113,12 @@ func TestPairsAreQuotedAndBounded(t *testing.T) {
 		Off, On     bool
 		Parts       []part
 	}{Name: "a\x1b", Secret: []byte("password"), On: true, Parts: []part{{0}, {1}}}, nil)
+
 	p.Any("x\n", false, nil)
 	if got, want := p.String(), `name="a\x1b" secret=(8 bytes) on=true parts=[{topic_id=0} {topic_id=1}] "x\n"=false`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+
 	p.Any("many", slices.Repeat([]string{strings.Repeat("\x00", 1<<10)}, 1<<10), nil)
 	if n := len(p.String()); n > 2*maxPairs {
 		t.Errorf("got %d bytes, want at most %d", n, 2*maxPairs)

@@ -49,6 +49,7 @@ func TestGroupWithTooFewCompleteVotersIsExposed(t *testing.T) {
 				Nodes:             []kernel.ClusterNode{{Name: "1"}, {Name: "2"}, c.third},
 				Groups:            []kernel.ClusterGroup{c.group},
 			}
+
 			figures := &statuspb.NodeFigures{Name: "3"}
 			if c.aside != "" {
 				figures.SetAside = [][]byte{[]byte(c.aside)}

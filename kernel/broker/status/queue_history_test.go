@@ -22,6 +22,7 @@ func TestQueueHistoryKeepsAnHourWithinItsBudget(t *testing.T) {
 		h.record(unused, now, queueCounts{})
 		h.finishRound(now, budget)
 	}
+
 	spans := 0
 	for _, list := range h.queues {
 		spans += len(list)
@@ -30,6 +31,7 @@ func TestQueueHistoryKeepsAnHourWithinItsBudget(t *testing.T) {
 		t.Errorf("got %d spans, %d of the idle queue and %d of the unused one; want at most %d, 1 and 0",
 			spans, len(h.queues[idle]), len(h.queues[unused]), budget)
 	}
+
 	points := h.points(0, now, queueCounts{published: total})
 	first, last := points[0], points[len(points)-1]
 	covered := time.Duration(last.Time-first.Time) * time.Millisecond

@@ -27,6 +27,7 @@ func TestRates(t *testing.T) {
 			t.Errorf("after %v: got rate %v and idle %t, want %v and %t", c.after, got, idle, c.want, c.idle)
 		}
 	}
+
 	s.prune(at.Add(time.Minute))
 	if len(s.objects) != 0 {
 		t.Errorf("got %d objects after pruning, want 0", len(s.objects))

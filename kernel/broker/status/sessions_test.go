@@ -18,6 +18,7 @@ func TestMergeScansStopsAtTheSlowestGroup(t *testing.T) {
 		}
 		return resp
 	}
+
 	groups := []kernel.Location{{Group: 1}, {Group: 2}, {Group: 3}, {Group: 4}}
 	got, next := mergeScans("/", groups, []*sessionpb.ScanResponse{
 		response("", "b", "z"), response("d"), nil, response("f", "a", "e"),

@@ -34,6 +34,7 @@ func gathered(t *testing.T, reg prometheus.Gatherer) map[string]float64 {
 func TestListings(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	brokertest.Bind(t, c, "amq.topic", "q", "a.*")
 	p := brokertest.NewPublisher(t, c)
@@ -52,21 +53,25 @@ func TestListings(t *testing.T) {
 	if _, ok := b.Status.Exchange("none", "amq.topic"); ok || len(b.Status.Exchanges("none")) != 0 {
 		t.Error("exchanges in no tenant")
 	}
+
 	from, to := b.Status.BindingsFrom("/", "amq.topic"), b.Status.BindingsOf("/", "q")
 	if len(from) != 1 || len(to) != 1 || from[0].Key != "a.*" || to[0].Exchange != "amq.topic" {
 		t.Errorf("bindings: %v %v", from, to)
 	}
+
 	queues := b.Status.Queues("/")
 	b.Status.MeasureShareGroups(t.Context(), queues, nil)
 	if len(queues) != 1 || queues[0].Name != "q" || queues[0].Queue().Type != kernel.Quorum ||
 		queues[0].Stats.GetConsumerCount() != 1 || !queues[0].Spec.Owner {
 		t.Fatalf("queues: %+v", queues)
 	}
+
 	for _, missing := range []string{"none", "$share/", "$share/a/b"} {
 		if _, ok := b.Status.Queue("/", missing); ok {
 			t.Errorf("there is a queue %q", missing)
 		}
 	}
+
 	consumers, _ := b.Status.Consumers(t.Context(), "", "")
 	if len(consumers) != 1 {
 		t.Fatalf("got consumers %+v, want 1", consumers)
@@ -76,6 +81,7 @@ func TestListings(t *testing.T) {
 		!m.Address.Kernel().IsOwn() || m.State.GetUnacked() != 2 {
 		t.Errorf("consumer: %+v", m)
 	}
+
 	consumer.Settle(kernel.Accept, 0, 0, 0)
 	soon := brokertest.Soon(t)
 	for {
@@ -84,6 +90,7 @@ func TestListings(t *testing.T) {
 		if len(progress) != 1 {
 			t.Fatalf("got progress %+v, want 1 partition", progress)
 		}
+
 		if p := progress[0]; p.Floor == 1 && p.End == 3 && p.Unsettled == 2 {
 			break
 		}
@@ -91,6 +98,7 @@ func TestListings(t *testing.T) {
 			t.Fatalf("progress stays at %+v", progress)
 		}
 	}
+
 	if groups := b.Status.ShareGroupsOfTopic("/", "q"); len(groups) != 1 || groups[0].Address != kernel.QueueAddress("/", "q") {
 		t.Errorf("groups: %+v", groups)
 	}
@@ -98,6 +106,7 @@ func TestListings(t *testing.T) {
 		!slices.Equal(members, []string{leader}) {
 		t.Errorf("placement: got leader %q and members %q, want this node", leader, members)
 	}
+
 	if _, err := c.CreateTopic(soon, topology.TopicSpec{Name: "log", Partitions: 3}); err != nil {
 		t.Fatal(err)
 	}
@@ -105,6 +114,7 @@ func TestListings(t *testing.T) {
 	if len(topics) != 2 || topics[0].Name != "log" || topics[1].Name != "q" {
 		t.Fatalf("topics: %+v", topics)
 	}
+
 	b.Status.MeasureTopics(t.Context(), topics)
 	if log := topics[0]; log.Partitions != 3 || len(log.Stats.GetPartitions()) != 3 || log.Length() != 0 {
 		t.Errorf("topic: %+v", log)
@@ -118,6 +128,7 @@ func TestStatus(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Registerer = reg; c.Version = "v" })
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "m"})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/g/q", Durable: true})
@@ -126,6 +137,7 @@ func TestStatus(t *testing.T) {
 	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	var o status.Totals
+
 	wait.Above(t, "what is held is counted", 0, func() int64 {
 		o = b.Status.Totals(brokertest.Soon(t))
 		return o.Measure.Count(statuspb.Unacked)
@@ -134,6 +146,7 @@ func TestStatus(t *testing.T) {
 		o.Measure.Count(statuspb.Ready) != 1 || o.Exchanges != 6 {
 		t.Errorf("%+v", o)
 	}
+
 	names := []string{}
 	for _, s := range b.Status.Queues("/") {
 		names = append(names, s.Name)
@@ -141,12 +154,14 @@ func TestStatus(t *testing.T) {
 	if !slices.Equal(names, []string{"$share/g/q", "m", "q"}) {
 		t.Errorf("%q", names)
 	}
+
 	consumer.Settle(kernel.Accept, 0, 0, 0)
 	var values map[string]float64
 	wait.Above(t, "what was settled is counted", 0, func() float64 {
 		values = gathered(t, reg)
 		return values["trivium_messages_settled_total"]
 	})
+
 	for name, want := range map[string]float64{
 		"trivium_messages_received_total":  1,
 		"trivium_messages_delivered_total": 1,
@@ -157,11 +172,13 @@ func TestStatus(t *testing.T) {
 			t.Errorf("%s = %v, want %v", name, values[name], want)
 		}
 	}
+
 	for _, name := range []string{"trivium_wal_syncs_total", "trivium_commit_seconds"} {
 		if values[name] == 0 {
 			t.Errorf("%s is 0", name)
 		}
 	}
+
 	if err := b.Ready(); err != nil {
 		t.Error(err)
 	}

@@ -40,6 +40,7 @@ func TestTotalsSurviveFailures(t *testing.T) {
 				when, m, got.MissingGroups, published, rate, missing)
 		}
 	}
+
 	check("both nodes up", &cache, 300, 20, nil, report("1", 1, 100, one), report("2", 2, 200, two))
 	check("node 2 down", &cache, 310, 10, []uint32{2}, report("1", 1, 110, one))
 	check("after the failover", &cache, 320, 10, nil, report("1", 1, 120, one, two))
@@ -72,6 +73,7 @@ func TestHistory(t *testing.T) {
 			now = now.Add(sampleEvery)
 			s.history.add(now, &totals)
 		}
+
 		points := s.History(0)
 		if len(points) != perHour {
 			t.Fatalf("got %d points, want %d", len(points), perHour)

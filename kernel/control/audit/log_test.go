@@ -69,6 +69,7 @@ func TestStalledOutputBlocksNobodyAndKeepsRoomForChanges(t *testing.T) {
 		l.Write(Entry{Event: Change, Action: "user.set"})
 		close(d.stall)
 	})
+
 	written, _ := d.count("action", "login")
 	_, dropped := d.count("reason", "queue_full")
 	if dropped == 0 || written+dropped != logins {
@@ -101,6 +102,7 @@ func TestFloodOfFailuresIsBoundedAndHidesNoOtherClient(t *testing.T) {
 			l.Write(Entry{Event: LoginFailed, Action: "guess", By: from(1, strconv.Itoa(i))})
 			l.Write(Entry{Event: Denial, Action: "repeat", By: from(1, "noisy")})
 		}
+
 		l.Write(Entry{Event: LoginFailed, Action: "other", By: from(2, "anna")})
 		l.Write(Entry{Event: Denial, Action: "other", By: from(1, "noisy")})
 		time.Sleep(interval)
@@ -108,11 +110,13 @@ func TestFloodOfFailuresIsBoundedAndHidesNoOtherClient(t *testing.T) {
 			l.Write(Entry{Event: LoginFailed, Action: "botnet", By: from(i, "anna")})
 		}
 	})
+
 	for action, want := range map[string]int{"guess": perSource, "repeat": perKind, "other": 2, "botnet": maxSources} {
 		if got, _ := d.count("action", action); got != want {
 			t.Errorf("entries of %s: got %d, want %d", action, got, want)
 		}
 	}
+
 	want := 3*flood - perSource - perKind - maxSources
 	if _, got := d.count("reason", "rate_limit"); got != want {
 		t.Errorf("reported drops: got %d, want %d", got, want)

@@ -32,6 +32,7 @@ func BenchmarkDeclare(b *testing.B) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "declares/s")
 }

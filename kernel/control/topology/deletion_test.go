@@ -98,6 +98,7 @@ func TestAnyReadMakesProvisionalQueuePermanent(t *testing.T) {
 		c.Now = clock.Now
 		c.Logger = zerolog.New(&log)
 	}
+
 	b := brokertest.Open(t, dir, configure)
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
@@ -107,10 +108,12 @@ func TestAnyReadMakesProvisionalQueuePermanent(t *testing.T) {
 		"kafka-share": openKafkaShareGroup,
 		"amqp-share":  declareAudit,
 	}
+
 	for name, read := range reads {
 		p.ToExchange("", name, "1")
 		read(t, c, name)
 	}
+
 	p.ToExchange("", "unread", "1")
 	p.ToExchange("", "unread", "2")
 	clock.Pass(t, b, 25*time.Hour)
@@ -188,6 +191,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 						return []kernel.GroupMember{{Assignment: map[string][]int32{string(topic): {0}}}}
 					}
 				})
+
 				c := brokertest.Connect(t, b)
 				if use.before != nil {
 					use.before(t, c, "q")
@@ -201,6 +205,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				if use.after != nil {
 					use.after(t, c, "q")
 				}
+
 				if got := b.Topology.PreviewDeletion(brokertest.Soon(t), kernel.QueueAddress("/", "q")).Topic; got == use.stays {
 					t.Errorf("the preview deletes the topic: %v, want %v", got, !use.stays)
 				}
@@ -215,6 +220,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 					consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 					consumer.Leave()
 				}
+
 				wait.For(t, "the queue is deleted", func() bool {
 					_, ok := b.Status.Queue("/", "q")
 					return !ok
@@ -222,6 +228,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				if got := hasQueue(b, "q"); got != use.stays {
 					t.Fatalf("the topic exists: %v, want %v", got, use.stays)
 				}
+
 				if !use.stays {
 					return
 				}
@@ -234,6 +241,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				if got := brokertest.DeclareQueue(t, c, spec).Ready; got != 0 {
 					t.Errorf("the redeclared queue has %d messages, want 0", got)
 				}
+
 				p.ToExchange("", "q", "new")
 				topic := topicNamed(t, c, "q")
 				if inQueue, inLog := ready(b, "q"), brokertest.StoreOf(t, b, topic).Length(topic.ID); inQueue != 1 || inLog != 2 {
@@ -256,6 +264,7 @@ func TestLastShareGroupLeavesTopicToConsumerGroup(t *testing.T) {
 	commitTo(t, c, "q")
 	_, err = c.DeleteQueue(brokertest.Soon(t), "$share/audit/q", false, false)
 	brokertest.Must(t, err)
+
 	if topic := topicNamed(t, c, "q"); topology.IsTemporary(topic) {
 		t.Errorf("topic = %+v, want a permanent one", topic)
 	}
@@ -289,6 +298,7 @@ func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
 		p.ToTopic("b/1", "1")
 		brokertest.Pass(2 * time.Minute)
 		brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Minute)
+
 		log.await(t, `"session":"device","messages":1`)
 		log.await(t, `"queue":"$share/g/b/#","messages":1`)
 		wait.Equal(t, "the discarded messages are counted", 4, func() uint64 {

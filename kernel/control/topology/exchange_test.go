@@ -27,6 +27,7 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		dir := t.TempDir()
 		b := brokertest.Open(t, dir)
 		c := brokertest.Connect(t, b)
+
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: durable})
 		for _, n := range []string{"a", "b", "c", "stays", "other"} {
 			brokertest.DeclareExchange(t, c, kernel.Exchange{
@@ -36,15 +37,18 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 				AutoDelete: n != "stays",
 			})
 		}
+
 		brokertest.BindExchange(t, c, "a", "b", "")
 		brokertest.BindExchange(t, c, "b", "c", "")
 		brokertest.BindExchange(t, c, "stays", "c", "")
 		brokertest.BindExchange(t, c, "other", "c", "")
 		brokertest.BindExchange(t, c, "other", "stays", "")
 		brokertest.Bind(t, c, "c", "q", "")
+
 		if n := len(c.Tenant().Table().BindingsTo("c")); n != 3 || c.Tenant().Table().Bindings() != 6 {
 			t.Errorf("%d bindings to c, %d in all", n, c.Tenant().Table().Bindings())
 		}
+
 		if _, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
 			t.Fatal(err)
 		}
@@ -55,15 +59,18 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		if n := c.Tenant().Table().Bindings(); n != 1 {
 			t.Errorf("%d bindings are left, want 1", n)
 		}
+
 		brokertest.Close(t, b)
 		b = brokertest.Open(t, dir)
 		c = brokertest.Connect(t, b)
 		if !durable {
 			want = nil
 		}
+
 		if got := there(c, "a", "b", "c", "stays", "other"); !slices.Equal(got, want) {
 			t.Errorf("left after a restart: %v", got)
 		}
+
 		if durable {
 			if err := c.DeleteExchange(brokertest.Soon(t), "stays", false); err != nil {
 				t.Fatal(err)
@@ -91,6 +98,7 @@ func TestUnbindDeletesAutoDeleteExchange(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := there(c, "a", "b"); got != nil {
 		t.Errorf("left: %v", got)
 	}
@@ -102,6 +110,7 @@ func TestRestartRoutes(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "last", Type: kernel.Fanout, Durable: true, Internal: true})
 	brokertest.DeclareExchange(t, c, kernel.Exchange{
@@ -110,6 +119,7 @@ func TestRestartRoutes(t *testing.T) {
 		Durable:   true,
 		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "y"}},
 	})
+
 	brokertest.DeclareExchange(t, c, kernel.Exchange{Name: "y", Type: kernel.Fanout, Durable: true})
 	brokertest.BindExchange(t, c, "y", "last", "")
 	brokertest.Bind(t, c, "last", "q", "")
@@ -122,6 +132,7 @@ func TestRestartRoutes(t *testing.T) {
 		b = brokertest.Open(t, dir)
 		c = brokertest.Connect(t, b)
 	}
+
 	other := kernel.Exchange{Name: "x", Type: kernel.Direct, Durable: true}
 	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), other), kernel.CodePrecondition)
 }
@@ -143,6 +154,7 @@ func TestBadBindings(t *testing.T) {
 	} {
 		brokertest.WantCode(t, c.Bind(brokertest.Soon(t), b), kernel.CodeInvalid)
 	}
+
 	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{
 		Exchange:   "hash",
 		Queue:      "none",
@@ -151,6 +163,7 @@ func TestBadBindings(t *testing.T) {
 	}), kernel.CodeNotFound)
 	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "hash", Queue: "", Key: "1", ToExchange: true}),
 		kernel.CodeAccessRefused)
+
 	for _, x := range []kernel.Exchange{
 		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashHeader, Value: int64(1)}}},
 		{Type: kernel.Direct, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: int64(1)}}},
@@ -171,6 +184,7 @@ func TestBadBindings(t *testing.T) {
 func TestExistingExchangeIsDeclaredWithoutMemory(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	x := kernel.Exchange{Name: "x", Type: kernel.Direct}
 	if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 		t.Fatal(err)

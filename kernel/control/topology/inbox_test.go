@@ -15,6 +15,7 @@ func leads() bool { return true }
 func TestInboxTopicLifetime(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
+
 	brokertest.Must(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: "fleet"}))
 	first, _, err := b.Topology.SetInboxFilters(brokertest.Soon(t), "fleet", 1, []string{"a"}, leads)
 	brokertest.Must(t, err)
@@ -32,6 +33,7 @@ func TestInboxTopicLifetime(t *testing.T) {
 	if topic, ok := tenant.Inbox(1); !ok || topic.ID != first.ID || !slices.Equal(topic.Filters, []string{"a", "b/#"}) {
 		t.Fatalf("inbox topic after a restart = %+v, want the first with the filters a and b/#", topic)
 	}
+
 	brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "fleet"))
 	if _, ok := b.View.State().TopicByID(first.ID); ok {
 		t.Error("the inbox topic outlived its tenant")
@@ -41,6 +43,7 @@ func TestInboxTopicLifetime(t *testing.T) {
 func TestInboxTopicIsOutsideMemoryQuota(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "orders", Durable: true})
 	c.Tenant().Account().SetQuota(kernel.Quotas{kernel.QuotaMemory: 0})
 	_, _, err := b.Topology.SetInboxFilters(brokertest.Soon(t), "/", 1, []string{"#"}, leads)

@@ -15,11 +15,13 @@ func TestSharedSubscriptionIsPlacedLikeItsTopic(t *testing.T) {
 		b := brokertest.OpenWithGroups(t, t.TempDir(), 3)
 		c := brokertest.Connect(t, b)
 		r := newSpreadRules(t, b)
+
 		subscribe := func(name string) {
 			addr := kernel.ShareGroupAddress{Tenant: kernel.DefaultTenant, Kind: kernel.Linked, Topic: name, Group: "g"}
 			brokertest.Must(t, b.Topology.Subscribe(brokertest.Soon(t), "session",
 				[]topology.SubscriptionGroup{{Address: addr, Create: true}})[0])
 		}
+
 		check := func(name string) {
 			t.Helper()
 			plain, _ := b.View.State().Topic(kernel.DefaultTenant, kernel.Plain, name)
@@ -30,6 +32,7 @@ func TestSharedSubscriptionIsPlacedLikeItsTopic(t *testing.T) {
 					name, linked.Partitions, linked.Location, linked.Spread, plain.Partitions, plain.Location, plain.Spread)
 			}
 		}
+
 		for _, placement := range []string{kernel.PlacementSingle, kernel.PlacementSpread} {
 			config := kernel.TopicConfig{kernel.Placement: placement}
 			before, after := "before-"+placement, "after-"+placement

@@ -33,12 +33,14 @@ func TestDeadLetterPermissions(t *testing.T) {
 func TestDeclareErrorOrder(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{
 		Name:      "q",
 		Type:      kernel.Quorum,
 		Durable:   true,
 		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(5)}},
 	})
+
 	u := brokertest.ConnectAs(t, b, "u", "mine", "", "")
 	for _, tc := range []struct {
 		c    *broker.Conn
@@ -67,10 +69,12 @@ func TestDeclareErrorOrder(t *testing.T) {
 			!strings.HasPrefix(err.Detail, "invalid arg 'x-consumer-timeout'") {
 			got = err.Detail
 		}
+
 		if got != tc.want {
 			t.Errorf("%+v: %q, want %q", tc.q, got, tc.want)
 		}
 	}
+
 	err := u.Allow(kernel.Write, topology.KindExchange, kernel.ExchangeDefault)
 	if e, ok := err.(*kernel.Error); !ok || e.Detail != "access to exchange 'amq.default' in vhost '/' refused for user 'u'" {
 		t.Error(err)
@@ -89,6 +93,7 @@ func TestAlternateExchangePermissions(t *testing.T) {
 			Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: alternate}},
 		}
 	}
+
 	c := brokertest.ConnectAs(t, b, "u", "^(a|b)$", "^to$", "^a$")
 	for _, tc := range []struct {
 		name, alternate string
@@ -107,11 +112,13 @@ func TestAlternateExchangePermissions(t *testing.T) {
 func TestBindToExchange(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	admin := brokertest.Connect(t, b)
+
 	for _, name := range []string{"from", "to"} {
 		if err := admin.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: name, Type: kernel.Topics}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	bd := kernel.Binding{Exchange: "from", Queue: "to", Key: "k.a", ToExchange: true}
 	for _, tc := range []struct {
 		user, write, read, keys string

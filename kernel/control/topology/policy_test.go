@@ -26,9 +26,11 @@ func placed(t testing.TB, b *broker.Broker, queue string) kernel.Limits {
 		addr, _, _ = kernel.ParseShare(kernel.DefaultTenant, queue)
 	}
 	topic, g := metacache.Lookup(b.View.State(), addr)
+
 	if g == nil {
 		t.Fatalf("no queue %s", queue)
 	}
+
 	store := brokertest.StoreOf(t, b, topic)
 	info, _ := store.ShareGroupByName(topic.ID, addr.Group)
 	l, _ := store.Limits(info.ID)
@@ -40,6 +42,7 @@ func placed(t testing.TB, b *broker.Broker, queue string) kernel.Limits {
 func TestPolicyAppliesToExistingQueues(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "orders", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "volatile"})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "dead", Durable: true})
@@ -48,17 +51,20 @@ func TestPolicyAppliesToExistingQueues(t *testing.T) {
 		p.ToExchange("", "orders", fmt.Sprint(i))
 		p.ToExchange("", "volatile", fmt.Sprint(i))
 	}
+
 	pol := brokertest.PolicyOf("trim", "^(orders|volatile)$", kernel.PolicyQueues,
 		"max-length", 3, "dead-letter-exchange", "", "dead-letter-routing-key", "dead")
 	brokertest.PutPolicy(t, b, pol)
 	wait.For(t, "both are trimmed", func() bool {
 		return ready(b, "orders") == 3 && ready(b, "volatile") == 3 && ready(b, "dead") == 14
 	})
+
 	p.ToExchange("", "orders", "10")
 	wait.For(t, "the next one drops the first", func() bool { return ready(b, "orders") == 3 && ready(b, "dead") == 15 })
 	brokertest.DropPolicy(t, b, "trim")
 	p.ToExchange("", "orders", "11")
 	wait.Equal(t, "nothing limits it", 4, func() int64 { return ready(b, "orders") })
+
 	_, in := brokertest.Consume(t, c, "orders", kernel.ConsumerOptions{}, 4)
 	if got := fmt.Sprint(in.Wait(t, 4)); got != "[8 9 10 11]" {
 		t.Errorf("kept %s", got)
@@ -73,10 +79,12 @@ func TestPolicyAppliesToExistingQueues(t *testing.T) {
 func TestPolicyAppliesToNewQueues(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	policies := func(queue string) policy.Effective {
 		addr, _ := c.Address(queue)
 		return c.Tenant().QueuePolicies(metacache.Lookup(b.View.State(), addr))
 	}
+
 	brokertest.PutPolicy(t, b, brokertest.PolicyOf("all", "", kernel.PolicyQueues, "max-length", 7))
 	operator := brokertest.PolicyOf("bound", "^b", kernel.PolicyQueues, "max-length", 5)
 	operator.Operator = true
@@ -91,10 +99,12 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 		Exclusive: true,
 		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(6)}},
 	})
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{
 		Name:      "small",
 		Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(2)}},
 	})
+
 	brokertest.NewPublisher(t, c).ToExchange("", "late", "1")
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/s/a", Durable: true})
 	for queue, want := range map[string]int64{"a": 7, "b": 5, "small": 2, "late": 7, "$share/s/a": 7} {
@@ -102,9 +112,11 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 			t.Errorf("%s: %d, want %d", queue, got, want)
 		}
 	}
+
 	if policies("late").Policy.Name != "all" {
 		t.Error("a queue that a publish made is listed without its policy")
 	}
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "late", Durable: true, Type: kernel.Quorum})
 	if l := placed(t, b, "late"); l.MaxLength != kernel.Unlimited || l.DeliveryLimit != 3 {
 		t.Errorf("declared at last: %+v", l)
@@ -113,6 +125,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 		len(e.Definition()) != 1 || e.Definition()[0].Value != int64(5) {
 		t.Errorf("listed: %+v", e)
 	}
+
 	// Policies apply only to queues.
 	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
 		Name:       "log",
@@ -121,6 +134,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	brokertest.Consume(t, c, "$share/g/log", kernel.ConsumerOptions{Create: true}, 0)
 	if l := placed(t, b, "$share/g/log"); l != kernel.NoLimits() {
 		t.Errorf("a group of a topic: %+v", l)
@@ -134,6 +148,7 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	for _, x := range []kernel.Exchange{
 		{Name: "x", Type: kernel.Direct, Durable: true}, {Name: "rest", Type: kernel.Fanout, Durable: true},
 		{
@@ -147,6 +162,7 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.Bind(t, c, "rest", "q", "")
 	p := brokertest.NewPublisher(t, c)
@@ -158,21 +174,25 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 			}
 		}
 	}
+
 	later := kernel.Exchange{Name: "later", Type: kernel.Direct, Durable: true}
 	brokertest.PutPolicy(t, b,
 		brokertest.PolicyOf("ae", "^(x|own|later|amq.direct)$", kernel.PolicyExchanges, "alternate-exchange", "rest"))
 	if err := c.DeclareExchange(brokertest.Soon(t), later); err != nil {
 		t.Fatal(err)
 	}
+
 	check(p, 1, 0, 1, 1)
 	if c.Tenant().Policies().Exchange("x").Name != "ae" || c.Tenant().Policies().Exchange("rest") != nil {
 		t.Error("listed otherwise")
 	}
+
 	c.Close()
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
 	p = brokertest.NewPublisher(t, brokertest.Connect(t, b))
 	check(p, 1, 0, 1, 1)
+
 	brokertest.DropPolicy(t, b, "ae")
 	check(p, 0, 0, 0, 0)
 }
@@ -183,6 +203,7 @@ func TestStartFinishesPolicies(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "was", Durable: true})
 	brokertest.PutPolicy(t, b, brokertest.PolicyOf("old", "^was$", kernel.PolicyQueues, "max-length", 1, "retention-age", 5000))
@@ -195,9 +216,11 @@ func TestStartFinishesPolicies(t *testing.T) {
 		}
 		return kernel.Retention{}
 	}
+
 	if got := retention(); got.Age != 5*time.Second {
 		t.Errorf("retention %+v", got)
 	}
+
 	p := brokertest.NewPublisher(t, c)
 	for i := range 5 {
 		p.ToExchange("", "q", fmt.Sprint(i))
@@ -212,6 +235,7 @@ func TestStartFinishesPolicies(t *testing.T) {
 	}
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
+
 	if l := placed(t, b, "q"); l.MaxLength != 2 {
 		t.Errorf("limits %+v", l)
 	}
@@ -231,12 +255,14 @@ func TestExpiryByPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
+
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a", Durable: true})
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{
 			Name:      "b",
 			Durable:   true,
 			Arguments: []kernel.Argument{{Name: "x-expires", Value: 3 * minute}},
 		})
+
 		// pass lets time pass, and returns the queues that are left.
 		pass := func(d time.Duration) (left string) {
 			brokertest.Pass(d)
@@ -247,11 +273,13 @@ func TestExpiryByPolicy(t *testing.T) {
 			}
 			return left
 		}
+
 		pass(2 * time.Minute)
 		brokertest.PutPolicy(t, b, brokertest.PolicyOf("p", "", kernel.PolicyQueues, "expires", int(2*minute)))
 		if got := pass(90 * time.Second); got != "ab" {
 			t.Fatalf("queues left = %q, want both: the time before the policy must not count", got)
 		}
+
 		brokertest.DropPolicy(t, b, "p")
 		if got := pass(time.Minute); got != "ab" {
 			t.Fatalf("queues left = %q, want both: the policy was deleted", got)
@@ -268,6 +296,7 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
+
 	var wg sync.WaitGroup
 	const rounds = 30
 	wg.Go(func() {
@@ -278,6 +307,7 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 			}
 		}
 	})
+
 	for w := range 3 {
 		wg.Go(func() {
 			for i := range rounds {
@@ -289,11 +319,13 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range rounds { // provisional, then declared
 		name := fmt.Sprintf("q3.%d", i)
 		p.ToExchange("", name, "1")
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: name, Durable: true})
 	}
+
 	wg.Wait()
 	for _, q := range b.Status.Queues("/") {
 		if got := placed(t, b, q.Name).MaxLength; got != rounds {
@@ -308,10 +340,12 @@ func TestPoliciesRefused(t *testing.T) {
 		brokertest.PolicyOf("p", "(", kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
 	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t),
 		brokertest.PolicyOf("p", strings.Repeat("a", 5000), kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
+
 	p := brokertest.PolicyOf("p", "", kernel.PolicyAll, "max-length", 1)
 	p.Tenant = "none"
 	brokertest.WantCode(t, b.Topology.PutPolicy(brokertest.Soon(t), p), kernel.CodeNotFound)
 	brokertest.WantCode(t, b.Topology.DropPolicy(brokertest.Soon(t), "/", false, "none"), kernel.CodeNotFound)
+
 	_, err := b.Topology.Policy("/", true, "none")
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 }
@@ -320,6 +354,7 @@ func TestPoliciesRefused(t *testing.T) {
 func BenchmarkPolicyOfManyQueues(b *testing.B) {
 	br := brokertest.Open(b, b.TempDir())
 	c := brokertest.Connect(b, br)
+
 	const n = 10_000
 	var wg sync.WaitGroup
 	for w := range 100 {
@@ -334,6 +369,7 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 			}
 		})
 	}
+
 	wg.Wait()
 	round := 0
 	for b.Loop() {

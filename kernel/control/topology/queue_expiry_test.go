@@ -106,11 +106,13 @@ func TestUnusedQueuesExpire(t *testing.T) {
 		brokertest.Run(t, tc.name, func(t *testing.T) {
 			b := brokertest.Open(t, t.TempDir())
 			c := brokertest.Connect(t, b)
+
 			brokertest.DeclareQueue(t, c, tc.spec)
 			brokertest.Pass(50 * time.Second)
 			if !hasQueue(b, "q") {
 				t.Fatal("deleted before its expiry")
 			}
+
 			if tc.use != nil {
 				tc.use(t, c)
 			}
@@ -118,6 +120,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			if hasQueue(b, "q") != tc.stays {
 				t.Fatalf("there: %v, want %v", !tc.stays, tc.stays)
 			}
+
 			if tc.stays {
 				brokertest.Pass(time.Minute)
 			}
@@ -153,6 +156,7 @@ func TestConsumersKeepQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
+
 		brokertest.DeclareQueue(t, c, expiring("q", minute))
 		consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 5)
 		brokertest.Pass(3 * time.Minute)
@@ -160,9 +164,11 @@ func TestConsumersKeepQueues(t *testing.T) {
 		in.Wait(t, 1)
 		consumer.Leave()
 		brokertest.Pass(59 * time.Second)
+
 		if !hasQueue(b, "q") {
 			t.Error("the expiry period started before the consumer left")
 		}
+
 		brokertest.Pass(2 * time.Second)
 		if hasQueue(b, "q") {
 			t.Error("the queue did not expire after its consumer left")
@@ -176,16 +182,19 @@ func TestExpiryRestartsWithNode(t *testing.T) {
 		dir := t.TempDir()
 		b := brokertest.Open(t, dir)
 		c := brokertest.Connect(t, b)
+
 		brokertest.DeclareQueue(t, c, expiring("long", minute))
 		brokertest.DeclareQueue(t, c, expiring("short", 100))
 		brokertest.Close(t, b)
 		brokertest.Pass(50 * time.Second)
 		b = brokertest.Open(t, dir)
 		wait.For(t, "the short one is gone", func() bool { return !hasQueue(b, "short") })
+
 		brokertest.Pass(50 * time.Second)
 		if !hasQueue(b, "long") {
 			t.Fatal("the time before the start counted")
 		}
+
 		brokertest.Pass(11 * time.Second)
 		if hasQueue(b, "long") {
 			t.Error("still present, want it deleted")
@@ -198,12 +207,14 @@ func TestManyQueuesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
+
 		const n = 200
 		for i := range n {
 			q := expiring("q"+string(rune('a'+i%26))+time.Duration(i).String(), minute*int64(1+i%2))
 			q.Durable = false
 			brokertest.DeclareQueue(t, c, q)
 		}
+
 		for minutes, want := range []int{n, n / 2, 0} {
 			if got := int(b.Topology.QueueCount(kernel.DefaultTenant)); got != want {
 				t.Errorf("after %d min: %d queues, want %d", minutes, got, want)

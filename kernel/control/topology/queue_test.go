@@ -23,24 +23,29 @@ func TestDefaultExchange(t *testing.T) {
 		t.Run(fmt.Sprintf("durable=%v", durable), func(t *testing.T) {
 			b := brokertest.Open(t, t.TempDir())
 			c := brokertest.Connect(t, b)
+
 			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: durable})
 			p := brokertest.NewPublisher(t, c)
 			if n := p.ToExchange("", "q", "one"); n != 1 {
 				t.Errorf("matched %d", n)
 			}
+
 			p.ToExchange("", "q", "two")
 			if info, err := c.Queue("q"); err != nil || info.Ready != 2 {
 				t.Errorf("%+v, %v", info, err)
 			}
+
 			consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 10)
 			if got := in.Wait(t, 2); !slices.Equal(got, []string{"one", "two"}) {
 				t.Errorf("got %q", got)
 			}
+
 			consumer.Settle(kernel.Accept, 0, 0, 1)
 			consumer.Leave()
 			if n, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil || n != 0 {
 				t.Errorf("delete: %d, %v", n, err)
 			}
+
 			_, err := c.Queue("q")
 			brokertest.WantCode(t, err, kernel.CodeNotFound)
 			if err.(*kernel.Error).Detail != "no queue 'q' in vhost '/'" {
@@ -53,6 +58,7 @@ func TestDefaultExchange(t *testing.T) {
 func TestEquivalence(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 	arg := func(v any) []kernel.Argument { return []kernel.Argument{{Name: "x-retention", Value: v}} }
 	base := topology.QueueSpec{Name: "q", Durable: true, Arguments: arg(int64(10))}
 	brokertest.DeclareQueue(t, c, base)
@@ -84,16 +90,19 @@ func TestEquivalence(t *testing.T) {
 			t.Errorf("got  %v\nwant %s", err, tc.detail)
 		}
 	}
+
 	x := kernel.Exchange{Name: "x", Type: kernel.Direct, Durable: true}
 	if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 		t.Fatal(err)
 	}
 	x.Type = kernel.Fanout
 	err := c.DeclareExchange(brokertest.Soon(t), x)
+
 	brokertest.WantCode(t, err, kernel.CodePrecondition)
 	if e := err.(*kernel.Error); e.Detail != "inequivalent arg 'type' for exchange 'x' in vhost '/': received 'fanout' but current is 'direct'" {
 		t.Error(e.Detail)
 	}
+
 	if err := c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
 		Name:    "amq.topic",
 		Type:    kernel.Topics,
@@ -109,6 +118,7 @@ func TestDeclareWhileDeleted(t *testing.T) {
 	slow.Skip(t)
 	b := brokertest.Open(t, t.TempDir())
 	c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 	ctx := brokertest.Soon(t)
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
@@ -124,12 +134,14 @@ func TestDeclareWhileDeleted(t *testing.T) {
 			}
 		}
 	})
+
 	for range 1000 {
 		if _, err := c.DeclareQueue(ctx, topology.QueueSpec{Name: "q"}); err != nil {
 			t.Error(err)
 			break
 		}
 	}
+
 	close(stop)
 	wg.Wait()
 }
@@ -137,10 +149,12 @@ func TestDeclareWhileDeleted(t *testing.T) {
 func TestNames(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	info := brokertest.DeclareQueue(t, c, topology.QueueSpec{Exclusive: true})
 	if !strings.HasPrefix(info.Name, "amq.gen-") || len(info.Name) != len("amq.gen-")+22 {
 		t.Errorf("server-made name %q", info.Name)
 	}
+
 	// a reserved name is allowed if the queue exists
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: info.Name, Exclusive: true})
 	for _, tc := range []struct {
@@ -158,6 +172,7 @@ func TestNames(t *testing.T) {
 		_, err := c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: tc.name, Durable: true})
 		brokertest.WantCode(t, err, tc.code)
 	}
+
 	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "amq.x", Type: kernel.Direct}),
 		kernel.CodeAccessRefused)
 	brokertest.WantCode(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "", Type: kernel.Direct}),
@@ -170,6 +185,7 @@ func TestNames(t *testing.T) {
 func TestExclusive(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "mine", Exclusive: true})
 	brokertest.Bind(t, c, "amq.fanout", "mine", "")
 	for name, call := range map[string]func() error{
@@ -193,17 +209,21 @@ func TestExclusive(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if _, ok := other.Topic("mine"); ok {
 		t.Error("an exclusive queue is listed as a topic")
 	}
+
 	p := brokertest.NewPublisher(t, other)
 	if n := p.ToExchange("", "mine", "for you"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
+
 	c.Close()
 	if n := p.ToExchange("amq.fanout", "", "late"); n != 0 {
 		t.Errorf("matched %d after the owner has gone", n)
 	}
+
 	// A late publish does not recreate the queue, but a declaration does.
 	if n := p.ToExchange("", "mine", "late"); n != 0 {
 		t.Errorf("a late reply recreated the queue")
@@ -215,6 +235,7 @@ func TestExclusive(t *testing.T) {
 func TestExclusiveChurn(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "first", Exclusive: true})
 	for i := range 150 {
 		name := fmt.Sprint("q", i)
@@ -223,6 +244,7 @@ func TestExclusiveChurn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	c.Close()
 	if _, ok := c.Tenant().Table().Topic(kernel.Plain, "first"); ok {
 		t.Error("a queue has outlived its connection")
@@ -233,6 +255,7 @@ func TestAutoDelete(t *testing.T) {
 	for _, durable := range []bool{false, true} {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
+
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", AutoDelete: true, Durable: durable})
 		if err := c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
 			Name:       "x",
@@ -242,6 +265,7 @@ func TestAutoDelete(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		brokertest.Bind(t, c, "x", "q", "k")
 		m1, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 		m2, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
@@ -251,6 +275,7 @@ func TestAutoDelete(t *testing.T) {
 		}
 		m2.Leave()
 		_, err := c.Queue("q")
+
 		brokertest.WantCode(t, err, kernel.CodeNotFound)
 		_, err = c.Exchange("x")
 		brokertest.WantCode(t, err, kernel.CodeNotFound)
@@ -262,18 +287,22 @@ func TestAutoDelete(t *testing.T) {
 func TestAutoDeleteAtCancel(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", AutoDelete: true, Durable: true})
 	brokertest.NewPublisher(t, c).ToExchange("", "q", "held")
 	m1, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	m2, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 	m1.Stop()
+
 	if q, err := c.Queue("q"); err != nil || q.Consumers != 1 {
 		t.Errorf("%+v, %v", q, err)
 	}
+
 	m2.Stop()
 	_, err := c.Queue("q")
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
+
 	m1.Settle(kernel.Accept, 0, 0, 0)
 	m1.Leave()
 	m2.Leave()
@@ -282,6 +311,7 @@ func TestAutoDeleteAtCancel(t *testing.T) {
 func TestDeleteConditions(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.Bind(t, c, "amq.direct", "q", "k")
 	p := brokertest.NewPublisher(t, c)
@@ -291,15 +321,18 @@ func TestDeleteConditions(t *testing.T) {
 	if n, err := c.PurgeQueue(brokertest.Soon(t), "q"); n != 1 || err != nil {
 		t.Errorf("purge: %d, %v", n, err)
 	}
+
 	consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 	_, err = c.DeleteQueue(brokertest.Soon(t), "q", true, true)
 	brokertest.WantCode(t, err, kernel.CodePrecondition)
+
 	consumer.Leave()
 	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 	if _, err = c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
 		t.Error(err)
 	}
 	in.Wait(t, 1)
+
 	brokertest.WantCode(t, in.Reason, kernel.CodeDropped)
 	consumer.Leave()
 	if n := p.ToExchange("amq.direct", "k", "two"); n != 0 {
@@ -308,16 +341,19 @@ func TestDeleteConditions(t *testing.T) {
 	if n, err := c.DeleteQueue(brokertest.Soon(t), "q", true, true); n != 0 || err != nil {
 		t.Errorf("delete of a missing queue: %d, %v", n, err)
 	}
+
 	x := kernel.Exchange{Name: "x", Type: kernel.Topics, Durable: true}
 	if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 		t.Fatal(err)
 	}
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.Bind(t, c, "x", "q", "a.#")
+
 	brokertest.WantCode(t, c.DeleteExchange(brokertest.Soon(t), "x", true), kernel.CodePrecondition)
 	if n := p.ToExchange("x", "a.b", "one"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
+
 	if err := c.Unbind(brokertest.Soon(t), kernel.Binding{Exchange: "x", Queue: "q", Key: "a.#"}); err != nil {
 		t.Error(err)
 	}
@@ -332,30 +368,37 @@ func TestProvisional(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
+
 	n, err := p.Raw.ToExchange("", "jobs", &kernel.Record{Value: []byte("no")}, kernel.PublishOptions{Mandatory: true}, 77)
 	if n != 0 || err != nil {
 		t.Errorf("mandatory: %d, %v", n, err)
 	}
+
 	for i := range 3 {
 		if n := p.ToExchange("", "jobs", fmt.Sprint(i)); n != 1 {
 			t.Errorf("matched %d", n)
 		}
 	}
+
 	if n := p.ToExchange("", "amq.gen-x", "no"); n != 0 {
 		t.Errorf("a reserved name was made: %d", n)
 	}
+
 	kt, _ := c.Topic("jobs")
 	if kt.ExpiresAt.IsZero() {
 		t.Error("no expiry happened")
 	}
+
 	info := brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "jobs", Type: kernel.Quorum, Durable: true})
 	if info.Ready != 3 {
 		t.Errorf("the declaration lost messages: %+v", info)
 	}
+
 	kt, _ = c.Topic("jobs")
 	if !kt.ExpiresAt.IsZero() || kt.Queue.Type != kernel.Quorum {
 		t.Errorf("%+v", kt)
 	}
+
 	p.ToExchange("", "taken", "1")
 	_, in := brokertest.Consume(t, c, "taken", kernel.ConsumerOptions{AutoSettle: true}, 5)
 	in.Wait(t, 1)
@@ -392,6 +435,7 @@ func TestProvisionalOff(t *testing.T) {
 func TestUnion(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a/b", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "bound", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "memory"})
@@ -400,12 +444,14 @@ func TestUnion(t *testing.T) {
 	brokertest.Bind(t, c, "amq.topic", "memory", "a.b")
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/w/a/+", Durable: true})
 	p := brokertest.NewPublisher(t, c)
+
 	if n := p.ToTopic("a/b", "1"); n != 4 {
 		t.Errorf("by name: matched %d, want 4", n)
 	}
 	if n := p.ToExchange("amq.topic", "a.b", "2"); n != 3 {
 		t.Errorf("by key: matched %d, want 3: nobody subscribes to a/b", n)
 	}
+
 	for name, want := range map[string]int64{"a/b": 1, "bound": 2, "memory": 2, "$share/w/a/+": 2} {
 		if info, err := c.Queue(name); err != nil || info.Ready != want {
 			t.Errorf("%s: %+v, %v, want %d ready", name, info, err, want)
@@ -417,12 +463,14 @@ func TestShareGroups(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "orders", Durable: true})
 	p.ToExchange("", "orders", "1")
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/audit/orders", Durable: true})
 	p.ToExchange("", "orders", "2")
 	_, own := brokertest.Consume(t, c, "$queue/orders", kernel.ConsumerOptions{}, 10)
 	_, audit := brokertest.Consume(t, c, "$share/audit/orders", kernel.ConsumerOptions{}, 10)
+
 	if got := own.Wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("own group: %q", got)
 	}
@@ -431,6 +479,7 @@ func TestShareGroups(t *testing.T) {
 	}
 	brokertest.WantCode(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "$share/audit/orders"}),
 		kernel.CodeNotAllowed)
+
 	// The queue is deleted; its topic remains for the other group.
 	if _, err := c.DeleteQueue(brokertest.Soon(t), "orders", false, false); err != nil {
 		t.Fatal(err)
@@ -439,6 +488,7 @@ func TestShareGroups(t *testing.T) {
 	if _, ok := c.Topic("orders"); !ok {
 		t.Error("the topic was deleted although another group reads it")
 	}
+
 	if _, err := c.DeleteQueue(brokertest.Soon(t), "$share/audit/orders", false, false); err != nil {
 		t.Fatal(err)
 	}
@@ -450,6 +500,7 @@ func TestShareGroups(t *testing.T) {
 func TestAdoptTopic(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
 		Name:       "log",
 		Partitions: 3,
@@ -457,6 +508,7 @@ func TestAdoptTopic(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	p := brokertest.NewPublisher(t, c)
 	for i := range 10 {
 		p.ToTopic("log", fmt.Sprint(i))
@@ -470,6 +522,7 @@ func TestAdoptTopic(t *testing.T) {
 		t.Errorf("%+v", kt)
 	}
 	brokertest.WantCode(t, c.DeleteTopic(brokertest.Soon(t), "log"), kernel.CodePrecondition)
+
 	if _, err := c.PurgeQueue(brokertest.Soon(t), "log"); err != nil {
 		t.Fatal(err)
 	}
@@ -483,6 +536,7 @@ func TestTopicUnderNonDurableQueueSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
 		Name:       "log",
 		Partitions: 1,
@@ -490,6 +544,7 @@ func TestTopicUnderNonDurableQueueSurvivesRestart(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	brokertest.NewPublisher(t, c).ToTopic("log", "record")
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log"})
 	brokertest.Close(t, b)
@@ -509,6 +564,7 @@ func TestRewind(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	spec := topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum}
 	brokertest.DeclareQueue(t, c, spec)
 	p := brokertest.NewPublisher(t, c)
@@ -524,16 +580,19 @@ func TestRewind(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	move(c, kernel.AtOffset, 3)
 	consumer.Credit(100)
 	if got := in.Wait(t, 17)[10:]; !slices.Equal(got, []string{"3", "4", "5", "6", "7", "8", "9"}) {
 		t.Fatalf("after a rewind: %q", got)
 	}
+
 	consumer.Leave()
 	move(c, kernel.AtEnd, 0)
 	if info := brokertest.DeclareQueue(t, c, spec); info.Ready != 0 {
 		t.Fatalf("at the end: %+v", info)
 	}
+
 	move(c, kernel.AtStart, 0)
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
@@ -541,10 +600,12 @@ func TestRewind(t *testing.T) {
 	if info := brokertest.DeclareQueue(t, c, spec); info.Ready != 10 {
 		t.Fatalf("after a restart: %+v", info)
 	}
+
 	move(c, kernel.AtTime, 0) // no record is older
 	if info := brokertest.DeclareQueue(t, c, spec); info.Ready != 10 {
 		t.Fatalf("by an old time: %+v", info)
 	}
+
 	move(c, kernel.AtTime, 1<<52)
 	if info := brokertest.DeclareQueue(t, c, spec); info.Ready != 0 {
 		t.Fatalf("lookup of a future time: %+v", info)
@@ -563,6 +624,7 @@ func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 				s.AutoCreateQueues = false
 				c.Settings = &s
 			})
+
 			c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
 			refused, deleted := 0, 0
 			for round := range 60 {
@@ -590,6 +652,7 @@ func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 						}
 					}
 				}()
+
 				<-start
 				_, err := c.DeleteQueue(brokertest.Soon(t), "q", false, true)
 				close(stop)
@@ -611,6 +674,7 @@ func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 					}
 				}
 			}
+
 			if deleted == 0 {
 				t.Error("never deleted")
 			}
@@ -626,6 +690,7 @@ func TestNonDurableStateEndsWithRestart(t *testing.T) {
 	b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = fs })
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
+
 	p.ToExchange("", "adopted", "1")
 	p.ToExchange("", "adopted exclusive", "1")
 	queues := []topology.QueueSpec{
@@ -634,6 +699,7 @@ func TestNonDurableStateEndsWithRestart(t *testing.T) {
 		{Name: "adopted"},
 		{Name: "adopted exclusive", Exclusive: true, Durable: true},
 	}
+
 	for _, q := range queues {
 		brokertest.DeclareQueue(t, c, q)
 		brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{
@@ -644,6 +710,7 @@ func TestNonDurableStateEndsWithRestart(t *testing.T) {
 		}))
 		brokertest.Bind(t, c, q.Name, q.Name, "")
 	}
+
 	crashed := fs.CrashClone(nil)
 	c = brokertest.Connect(t, brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = crashed }))
 	for _, q := range queues {
@@ -660,6 +727,7 @@ func TestTombstoneExpires(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	_, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false)
 	brokertest.Must(t, err)
@@ -673,6 +741,7 @@ func TestTombstoneExpires(t *testing.T) {
 			t.Errorf("a publish %v after the deletion reached %d queues, want %d", tc.after, got, tc.want)
 		}
 	}
+
 	wait.Equal(t, "the tombstone is removed", 0, func() int {
 		n := 0
 		b.View.State().Values("tombstone/", func(string, []byte) { n++ })
@@ -694,6 +763,7 @@ func TestQueueQuotaIsExact(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if got := b.Topology.QueueCount("/"); got != 5 {
 		t.Errorf("concurrent declares created %d queues, want the quota of 5", got)
@@ -726,6 +796,7 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 		}
 		wg.Wait()
 	}
+
 	each(func(holder string, groups []topology.SubscriptionGroup) error {
 		return errors.Join(b.Topology.Subscribe(t.Context(), holder, groups)...)
 	})
@@ -734,6 +805,7 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 		state.Holders(topic.ID, "g") != 20 {
 		t.Errorf("got %d groups and %d holders, want 21 and 20", state.ShareGroupCount(topic.ID), state.Holders(topic.ID, "g"))
 	}
+
 	each(func(holder string, groups []topology.SubscriptionGroup) error {
 		return b.Topology.Unsubscribe(t.Context(), holder, groups, func() bool { return true })
 	})

@@ -14,6 +14,7 @@ import (
 func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	admin, device := brokertest.Connect(t, b), brokertest.ConnectAs(t, b, "device", "", "", ".*")
+
 	brokertest.DeclareQueue(t, admin, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := brokertest.AttachSession(t, device, "device", false, time.Hour)
 	brokertest.Subscribe(t, s, "q", 1)
@@ -34,6 +35,7 @@ func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
 		Name:       "log",
 		Partitions: 1,
@@ -41,12 +43,14 @@ func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})
 	consumer, err := c.Join(brokertest.Soon(t), kernel.QueueAddress("/", "log"), kernel.ConsumerOptions{}, brokertest.NewInbox())
 	if err != nil {
 		t.Fatal(err)
 	}
 	consumer.Leave()
+
 	if got, ok := c.Topic("log"); !ok || got.Queue != nil || got.Retention != kernel.RetainWeek {
 		t.Errorf("topic after its queue auto-deleted = %+v, want no queue and retention %+v", got, kernel.RetainWeek)
 	}

@@ -43,6 +43,7 @@ func checkSpread(t *testing.T, b *broker.Broker, name string, want ...int) *kern
 		for _, p := range info.Partitions {
 			stored = append(stored, p.Index)
 		}
+
 		if assigned := topic.PartitionsAt(loc); len(assigned) != n || !slices.Equal(stored, assigned) {
 			t.Errorf("%v is assigned partitions %v and stores %v, want the same %d", loc, assigned, stored, n)
 		}
@@ -99,9 +100,11 @@ func TestSpreadTopic(t *testing.T) {
 			if size, err := b.Status.Backlog(brokertest.Soon(t), topic, p.Index, 0); size.GetBytes() == 0 {
 				t.Errorf("partition %d: backlog = %v, %v, want more than 0 bytes", p.Index, size, err)
 			}
+
 			_, err := c.DeleteRecords(brokertest.Soon(t), topic.ID, p.Index, 1)
 			brokertest.Must(t, err)
 		}
+
 		measured := measureTopic(t, b, topic)
 		if got, want := fmt.Sprint(measured.Length(), len(measured.Stats.GetPartitions())), "15 6"; got != want {
 			t.Errorf("length and partitions = %s, want %s", got, want)
@@ -112,11 +115,13 @@ func TestSpreadTopic(t *testing.T) {
 				{Name: kernel.RetentionMs, Value: "1"}, {Name: kernel.CleanupPolicy, Value: "compact,delete"},
 			},
 		}))
+
 		for _, r := range b.Node.Replicas() {
 			if info, _ := r.Store.Topic(topic.ID); !info.Partitions[1].Retention.Compaction.Enabled {
 				t.Errorf("data group %d: retention = %+v, want compaction", r.ID, info.Partitions[1].Retention)
 			}
 		}
+
 		wait.For(t, "retention empties all partitions", func() bool {
 			measured := measureTopic(t, b, topic)
 			return measured.Stats != nil && measured.Length() == 0
@@ -136,6 +141,7 @@ func TestSpreadTopic(t *testing.T) {
 func TestPublishToSpreadTopic(t *testing.T) {
 	b := brokertest.OpenWithGroups(t, t.TempDir(), 3)
 	c := brokertest.Connect(t, b)
+
 	wide, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 6))
 	brokertest.Must(t, err)
 	narrow, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{
@@ -147,16 +153,19 @@ func TestPublishToSpreadTopic(t *testing.T) {
 	brokertest.Bind(t, c, kernel.ExchangeTopic, "wide", "k.#")
 	brokertest.Bind(t, c, kernel.ExchangeTopic, "narrow", "k.#")
 	p := brokertest.NewPublisher(t, c)
+
 	for i := range 20 {
 		p.ToExchange(kernel.ExchangeTopic, fmt.Sprint("k.", i), "x")
 		p.ToTopic(fmt.Sprint("k/", i), "x")
 	}
+
 	got, want := measureTopic(t, b, wide).Stats, measureTopic(t, b, narrow).Stats
 	for i, bounds := range want.Partitions {
 		if end := got.Partitions[i].End; end != bounds.End || end == 0 {
 			t.Errorf("partition %d has %d records, want %d, and more than 0", i, end, bounds.End)
 		}
 	}
+
 	if n := got.Measure.Count(statuspb.Published); n != 40 {
 		t.Errorf("published = %d, want 40", n)
 	}
@@ -222,6 +231,7 @@ func TestWhatNeedsOneLeaderIsRefusedWhicheverIsSetFirst(t *testing.T) {
 				})
 				return err
 			}
+
 			r.create(topic, 2, kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread})
 			r.refused(declare(), c.feature)
 			brokertest.Must(t, r.place(topic, kernel.PlacementSingle))
@@ -290,6 +300,7 @@ func TestTopicInSeveralDataGroupsStaysSpread(t *testing.T) {
 			Changes: []kernel.ConfigChange{change},
 		})
 	}
+
 	brokertest.WantCode(t, r.place("wide", kernel.PlacementSingle), kernel.CodeInvalid)
 	brokertest.WantCode(t, alter(false, kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}), kernel.CodeInvalid)
 	brokertest.Must(t, alter(true, kernel.ConfigChange{Name: kernel.RetentionMs, Value: "60000"}))

@@ -15,14 +15,17 @@ func TestTenants(t *testing.T) {
 	brokertest.WantCode(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: strings.Repeat("n", 256)}),
 		kernel.CodeInvalidName)
 	brokertest.WantCode(t, b.Topology.DropTenant(brokertest.Soon(t), "none"), kernel.CodeNotFound)
+
 	for _, name := range []string{"a", "a", "b"} {
 		if err := b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: name}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if list := b.Topology.Tenants(); len(list) != 3 || list[0].Name != "/" || list[2].Name != "b" {
 		t.Errorf("%+v", list)
 	}
+
 	if err := b.PutPermission(brokertest.Soon(t), kernel.Permission{
 		Tenant:    "a",
 		User:      "guest",
@@ -32,6 +35,7 @@ func TestTenants(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	ended := make(chan error, 1)
 	c, err := b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, func(err error) {
 		ended <- err
@@ -44,6 +48,7 @@ func TestTenants(t *testing.T) {
 		c.Close()
 		ended <- err
 	}()
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "v"})
 	brokertest.NewPublisher(t, c).ToExchange("", "q", "m")
@@ -54,15 +59,18 @@ func TestTenants(t *testing.T) {
 	if err := b.Topology.DropTenant(brokertest.Soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}
+
 	brokertest.WantCode(t, <-ended, kernel.CodeDropped)
 	if old.Table().Len() != 0 {
 		t.Error("something is left")
 	}
+
 	for _, loc := range []kernel.Location{{Group: 1}, {Process: b.Controller.Process()}} {
 		if l, _ := b.Host.Leader(loc); len(l.Store().Topics()) != 0 {
 			t.Errorf("%v stores %d topics, want none", loc, len(l.Store().Topics()))
 		}
 	}
+
 	_, err = b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 	// A stale publisher cannot create objects in the deleted tenant.

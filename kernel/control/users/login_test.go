@@ -40,6 +40,7 @@ func (j *logBuffer) String() string {
 func TestRefusedLoginIsLogged(t *testing.T) {
 	out := &logBuffer{}
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Logger = zerolog.New(out) })
+
 	from := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1234}
 	_, err := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "wrong", Remote: from})
 	brokertest.WantCode(t, err, kernel.CodeAccessRefused)
@@ -52,6 +53,7 @@ func TestRefusedLoginIsLogged(t *testing.T) {
 func TestOnlyTheLogExplainsTheRefusalOfARemoteGuest(t *testing.T) {
 	out := &logBuffer{}
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Logger = zerolog.New(out).Level(zerolog.WarnLevel) })
+
 	remote := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1234}
 	_, refused := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "guest", Remote: remote})
 	_, wrong := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "wrong", Remote: brokertest.Loopback})
@@ -82,6 +84,7 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 		t.Cleanup(func() { brokertest.Close(t, b) })
 		return b
 	}
+
 	for i := range 3 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -100,6 +103,7 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 		})
 		brokers = append(brokers, start(i))
 	}
+
 	for _, b := range brokers {
 		select {
 		case <-b.Node.Joined():
@@ -110,6 +114,7 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, b := range brokers {
 		brokertest.Close(t, b)
 	}
@@ -119,9 +124,11 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 		_, err := b.Login(t.Context(), auth.Credentials{User: user, Password: password, Remote: from})
 		return kernel.CodeOf(err)
 	}
+
 	if b.Node.CaughtUp() == nil {
 		t.Error("the node reports that it has caught up")
 	}
+
 	if _, err := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "guest", Remote: from}); err != nil {
 		t.Errorf("login of a known user: %v", err)
 	}
@@ -130,9 +137,11 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 			t.Errorf("%s: %v", user, got)
 		}
 	}
+
 	if said := out.String(); strings.Contains(said, "login refused") {
 		t.Errorf("the log says %s", said)
 	}
+
 	start(0)
 	if err := b.WaitReady(brokertest.Soon(t)); err != nil {
 		t.Fatal(err)
@@ -147,10 +156,12 @@ func TestAuthentication(t *testing.T) {
 		c.Settings = broker.DefaultSettings()
 		c.Settings.Anonymous = false
 	})
+
 	id, err := b.Authenticate(t.Context(), "", "/:guest", "guest", brokertest.Loopback)
 	if err != nil || id != (kernel.Identity{User: "guest", Tenant: "/"}) {
 		t.Errorf("%+v, %v", id, err)
 	}
+
 	_, err = b.Authenticate(t.Context(), "", "guest", "wrong", brokertest.Loopback)
 	brokertest.WantCode(t, err, kernel.CodeAccessRefused)
 	_, err = b.Anonymous(brokertest.Soon(t), "", brokertest.Loopback)
@@ -158,6 +169,7 @@ func TestAuthentication(t *testing.T) {
 	if !b.HasTenant("/") || b.HasTenant("other") {
 		t.Error("tenants")
 	}
+
 	_, err = b.Connect(kernel.Identity{Tenant: "other"}, kernel.ConnectionInfo{}, nil)
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 }

@@ -17,6 +17,7 @@ func TestVerifyToken(t *testing.T) {
 		mayCome              bool
 		age                  time.Duration
 	}
+
 	now := time.Now()
 	guest := &kernel.User{Name: "guest", Password: kernel.PasswordHash{Hash: "a"}}
 	token, proof := users.IssueToken([]byte("s"), guest, now)
@@ -60,11 +61,13 @@ func TestRevocationsAreBounded(t *testing.T) {
 			fullSize = len(rs.Append(nil))
 		}
 	}
+
 	encoded := rs.Append(nil)
 	rs, err := users.ReadRevocations(encoded)
 	if err != nil || len(encoded) != fullSize {
 		t.Fatalf("encoded revocations: got %d bytes, error %v; want %d, as at the first overflow", len(encoded), err, fullSize)
 	}
+
 	for n := range 3*listed + 1 {
 		if got, want := rs.Check(token(n)) != nil, n < 3*listed; got != want {
 			t.Errorf("token %d: got revoked=%v, want %v", n, got, want)

@@ -14,6 +14,7 @@ import (
 func TestUsers(t *testing.T) {
 	slow.Skip(t)
 	b := brokertest.Open(t, t.TempDir())
+
 	password := "pw"
 	hash := "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"
 	bad := "?"
@@ -24,6 +25,7 @@ func TestUsers(t *testing.T) {
 			t.Errorf("%+v was taken", spec)
 		}
 	}
+
 	put := func(spec users.UserSpec) *kernel.User {
 		t.Helper()
 		if err := b.PutUser(brokertest.Soon(t), spec); err != nil {
@@ -35,10 +37,12 @@ func TestUsers(t *testing.T) {
 		}
 		return &u
 	}
+
 	may := func(password string) bool {
 		_, err := b.Login(t.Context(), auth.Credentials{User: "u", Password: password, Remote: brokertest.Loopback})
 		return err == nil
 	}
+
 	if u := put(users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}); len(u.Scram) != 2 ||
 		!may("pw") || may("PW") {
 		t.Error("a password")
@@ -53,6 +57,7 @@ func TestUsers(t *testing.T) {
 	if u := put(users.UserSpec{Name: "u", NoPassword: true}); u.Password != (kernel.PasswordHash{}) || may("") || may("test12") {
 		t.Error("no password")
 	}
+
 	if _, err := b.Identify(brokertest.Soon(t), certificateOf("/:u")); err != nil {
 		t.Error(err)
 	}
@@ -64,6 +69,7 @@ func TestUsers(t *testing.T) {
 		kernel.CodeNotFound)
 	brokertest.WantCode(t, b.DropPermission(brokertest.Soon(t), "/", "u"), kernel.CodeNotFound)
 	brokertest.WantCode(t, b.DropTopicPermission(brokertest.Soon(t), "/", "u", ""), kernel.CodeNotFound)
+
 	if err := b.DropUser(brokertest.Soon(t), "u"); err != nil {
 		t.Fatal(err)
 	}

@@ -23,6 +23,7 @@ func TestLaterEpochReplacesConsumer(t *testing.T) {
 	old, in, err := q.tryJoin(datagroup.JoinRequest{Options: session, SessionEpoch: 1})
 	must(t, err)
 	old.Credit(1)
+
 	in.want(t, "a")
 	_, other := q.consume(kernel.ConsumerOptions{})
 	other.want(t, "b")
@@ -34,6 +35,7 @@ func TestLaterEpochReplacesConsumer(t *testing.T) {
 		t.Errorf("lost = %v, want %v", next.lost, want)
 	}
 	other.want(t, "b", "a")
+
 	_, _, err = q.tryJoin(datagroup.JoinRequest{Options: session, SessionEpoch: 1})
 	wantCode(t, err, kernel.CodeFenced)
 }
@@ -62,6 +64,7 @@ func TestYieldDelaysNewLeader(t *testing.T) {
 			return true
 		}
 		start := f.host.startLock(1)
+
 		if !start.TryRLock() {
 			return true
 		}
@@ -71,6 +74,7 @@ func TestYieldDelaysNewLeader(t *testing.T) {
 	if _, serves := f.host.Leader(location); serves {
 		t.Error("the new leader serves during a transfer, want it to wait")
 	}
+
 	resume()
 	wait.For(t, "the leader serves after the failed transfer", func() bool {
 		_, serves := f.host.Leader(location)
@@ -84,6 +88,7 @@ func TestRepeatedPurgeSparesNewerRecords(t *testing.T) {
 	q.publish("old")
 	progress, err := f.ops.Progress(soon(t), q.ref())
 	must(t, err)
+
 	for _, want := range []int64{1, 0} {
 		res, err := f.ops.Purge(soon(t), &datagrouppb.PurgeRequest{
 			Group: q.ref(),
@@ -108,6 +113,7 @@ func TestCheckCapacity(t *testing.T) {
 		Revision:   f.revision(),
 		Record:     &kernelpb.Record{},
 	}
+
 	ops := f.remote().Ops(location)
 	_, err := ops.CheckCapacity(soon(t), req)
 	must(t, err)
@@ -126,9 +132,11 @@ func TestJoinWaitsForLease(t *testing.T) {
 	f.lapsed.Store(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
+
 	if _, err := f.leader.Join(ctx, &req, &inbox{}); !kernel.UnavailableOrUnknown(err) {
 		t.Fatalf("Join without a lease: got %v, want an error that the caller retries", err)
 	}
+
 	f.lapsed.Store(false)
 	q.consume(req.Options)
 }

@@ -101,6 +101,7 @@ func TestPullDoesNotWaitForAnUncommittedJoin(t *testing.T) {
 	} else if err := <-pull; err != nil {
 		t.Errorf("Join of a pull = %v, want nil", err)
 	}
+
 	f.host.Lead(1, f.store, 0)
 	<-exclusive
 }
@@ -117,6 +118,7 @@ func TestUncommittedHolderDoesNotRefuseAnotherConsumer(t *testing.T) {
 		_, _, err := q.tryJoin(datagroup.JoinRequest{Connection: 7<<32 | 1, Remote: true})
 		first <- err
 	}()
+
 	wait.Equal(t, "the first consumer has entered the store", 1, func() int { return len(f.leader.Consumers(id)) })
 	second := q.startJoin(kernel.ConsumerOptions{Exclusive: true})
 	wait.For(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })

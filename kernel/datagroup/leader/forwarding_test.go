@@ -14,10 +14,12 @@ func TestBusyTenantDoesNotStopForwardingOfOthers(t *testing.T) {
 			t.Fatalf("take(%d, %q) = %v, want %v", id, tenant, got, want)
 		}
 	}
+
 	for id := range store.PartitionID(forwardWorkers) {
 		take(id, "noisy", true)
 		take(id, "noisy", false)
 	}
+
 	take(100, "noisy", false)
 	take(200, "quiet", true)
 	take(201, "quiet", false)

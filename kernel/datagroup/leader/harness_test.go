@@ -71,6 +71,7 @@ func newFixture(t testing.TB) *fixture {
 	t.Helper()
 	store, err := kv.OpenMemory()
 	must(t, err)
+
 	f := &fixture{t: t, fs: vfstest.NewMem(), kv: store, discards: kernel.NewDiscards(zerolog.Nop()), view: metacache.New()}
 	f.log = []command{{after: &catalog.State{}}}
 	f.apply(catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant}})
@@ -118,6 +119,7 @@ func (p peer) Conn(context.Context, string) (grpc.ClientConnInterface, error) {
 func (f *fixture) start(revision uint64) {
 	t := f.t
 	t.Helper()
+
 	must(t, f.fs.MkdirAll("/data"))
 	log, err := wal.Open(f.fs, "/data/wal", wal.Options{FileSize: 16 << 20})
 	must(t, err)
@@ -150,6 +152,7 @@ func (f *fixture) start(revision uint64) {
 		},
 		Now: func() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) },
 	})
+
 	f.mu.Unlock()
 	alone := f.alone
 	f.host.hasPeers = func(*store.Replica) bool { return !alone }
@@ -165,11 +168,13 @@ func (f *fixture) start(revision uint64) {
 			awaitNode(ctx, id)
 		}
 	}
+
 	f.host.Lead(1, f.store, f.store.Raft().Term())
 	wait.For(t, "the leader serves", func() (ok bool) {
 		f.leader, ok = f.host.Leader(location)
 		return ok
 	})
+
 	if awaitNode == nil {
 		<-f.leader.claimsEnded
 	}
@@ -296,6 +301,7 @@ func (f *fixture) declare(name string, q kernel.Queue) queue {
 		Location:   location,
 		Queue:      &q,
 	}
+
 	own := queue{f, topic, name}
 	f.apply(catalog.PutTopic{Topic: topic}, own.put(catalog.ShareGroup{Owner: true, FromStart: true}))
 	return own

@@ -110,6 +110,7 @@ func (h *history) work() {
 		h.join(q)
 		return
 	}
+
 	switch m, k := members[h.rng.IntN(len(members))], h.rng.IntN(12); {
 	case k == 0:
 		m.Leave()
@@ -144,6 +145,7 @@ func (h *history) join(q queue) {
 	default:
 		m.options.Pull = true
 	}
+
 	var err error
 	m.Consumer, _, err = q.tryJoin(datagroup.JoinRequest{Options: m.options, Connection: connectionOf(m.node)})
 	if m.options.Exclusive && len(h.membersOf(q)) > 0 {
@@ -177,11 +179,13 @@ func (h *history) acquire(m *member) {
 		if r.taken {
 			h.violation("record %d of %s is delivered again", d.Offset, m.q.name)
 		}
+
 		// The counts can fall, because a new leader knows only the failures that were logged.
 		if r.claimed && (d.Acquired > r.acquired+1 || d.Failed > r.failed+1) {
 			h.violation("a claim and a requeue took record %d of %s from %d deliveries and %d failures to %d and %d",
 				d.Offset, m.q.name, r.acquired, r.failed, d.Acquired, d.Failed)
 		}
+
 		*r = recordState{taken: true, acquired: d.Acquired, failed: d.Failed}
 		m.held = append(m.held, id)
 	}
@@ -220,6 +224,7 @@ func (h *history) replaceLeader() map[kernel.ProcessID]chan struct{} {
 		answers[id] = make(chan struct{})
 		h.apply(catalog.Process{ID: id, Node: fmt.Sprint("node ", id)})
 	}
+
 	asked := make(chan struct{}, otherNodes)
 	h.awaitNode = func(ctx context.Context, id kernel.ProcessID) {
 		asked <- struct{}{}
@@ -228,6 +233,7 @@ func (h *history) replaceLeader() map[kernel.ProcessID]chan struct{} {
 		case <-ctx.Done():
 		}
 	}
+
 	h.failOver(h.revision())
 	for range otherNodes {
 		select {
@@ -236,6 +242,7 @@ func (h *history) replaceLeader() map[kernel.ProcessID]chan struct{} {
 			h.violation("the claim period ended before any node had answered")
 		}
 	}
+
 	h.sync()
 	return answers
 }
@@ -252,6 +259,7 @@ func (h *history) claimPeriod() (ended bool) {
 			h.apply(catalog.FenceProcess{ID: node, Fenced: true})
 		}
 	}
+
 	for _, node := range nodes {
 		h.checkReserved()
 		if h.rng.IntN(12) == 0 {
@@ -260,6 +268,7 @@ func (h *history) claimPeriod() (ended bool) {
 			}
 			return false
 		}
+
 		members := slices.DeleteFunc(slices.Clone(h.members), func(m *member) bool { return m.node != node })
 		if h.rng.IntN(3) == 0 {
 			h.late = append(h.late, members...)
@@ -267,6 +276,7 @@ func (h *history) claimPeriod() (ended bool) {
 			h.claimEnded(members)
 			continue
 		}
+
 		for _, m := range members {
 			h.claim(m)
 			h.checkReserved()
@@ -310,6 +320,7 @@ func (h *history) checkReserved() {
 		h.limited.publish("x")
 		h.count(h.limited)
 	}
+
 	if q := h.exclusive; slices.ContainsFunc(h.membersOf(q), h.lives) {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel() // a join that would wait fails at once

@@ -32,6 +32,7 @@ func TestCloseChecksItsConditions(t *testing.T) {
 	if res := q.closeIf(true, true); !res.InUse || !res.NotEmpty {
 		t.Fatalf("Close = %v, want in use and not empty", res)
 	}
+
 	m.Settle(kernel.Accept, 0, 0, 0)
 	q.wantReady(0) // it is still open
 	m.Leave()
@@ -53,6 +54,7 @@ func TestClosedQueueStaysClosed(t *testing.T) {
 		t.Run(fmt.Sprint("reason ", why), func(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t)
+
 			f.failDeletions(errors.New("no catalog"))
 			q := f.declare("q", kernel.Queue{AutoDelete: true})
 			closeQueue(q)
@@ -65,6 +67,7 @@ func TestClosedQueueStaysClosed(t *testing.T) {
 			_, err = f.ops.Count(ctx, &datagrouppb.CountRequest{Group: q.ref()})
 			cancel()
 			wantCode(t, err, kernel.CodeUnavailable)
+
 			f.failDeletions(nil)
 			_, _, err = q.tryJoin(datagroup.JoinRequest{})
 			wantCode(t, err, kernel.CodeNotFound)
@@ -115,10 +118,12 @@ func TestAutoDelete(t *testing.T) {
 			q := f.declare("q", kernel.Queue{AutoDelete: true})
 			pull, _ := q.consume(kernel.ConsumerOptions{Pull: true})
 			pull.Leave()
+
 			q.wantExists(true, "before the first consumer")
 			m, _ := q.consume(kernel.ConsumerOptions{})
 			tc.use(q, m)
 			q.wantExists(tc.now, "at once")
+
 			q.pass(time.Minute)
 			q.wantExists(tc.now, "during the wait")
 			q.pass(time.Hour)
@@ -140,10 +145,12 @@ func TestAutomaticGroups(t *testing.T) {
 	m, _ := left.consume(kernel.ConsumerOptions{})
 	m.Leave()
 	left.wantExists(false, "after its consumer left")
+
 	unjoined.pass(time.Minute)
 	unjoined.wantExists(true, "while its creator may join")
 	unjoined.pass(time.Hour)
 	unjoined.wantExists(false, "after nobody joined")
+
 	held.pass(0)
 	held.wantExists(true, "with a holder")
 	f.apply(catalog.DropHolder(holder))
@@ -161,6 +168,7 @@ func TestHoldersKeepExpiringQueues(t *testing.T) {
 	q.pass(2 * time.Hour)
 	f.apply(catalog.DropHolder(holder))
 	q.pass(59 * time.Minute)
+
 	q.wantExists(true, "59 minutes after the holder left")
 	q.pass(2 * time.Minute)
 	q.wantExists(false, "61 minutes after the holder left")

@@ -35,6 +35,7 @@ func (f *fixture) logTopic(name string) (id kernel.TopicID, put func(partition i
 		Retention:  kernel.RetainWeek,
 		Location:   location,
 	}})
+
 	f.sync()
 	return id, func(partition int32, values ...string) { f.appendBatch(id, partition, batchOf(values...)) }
 }
@@ -86,6 +87,7 @@ func testFetch(t *testing.T, f *fixture, fetch fetchFunc) {
 			{Topic: id, Offset: 9, MaxBytes: 1}, {Topic: id, Offset: 3, MaxBytes: 1},
 		},
 	}
+
 	fetch(soon(t), r)
 	if p := r.Parts[0]; p.Err != nil || p.Start != 0 || p.End != 3 ||
 		p.Offset != 3 || p.Records != 3 || p.Bytes != p.Chunks[0][1]-p.Chunks[0][0] {
@@ -94,15 +96,18 @@ func testFetch(t *testing.T, f *fixture, fetch fetchFunc) {
 	if p := r.Parts[1]; p.Err != nil || p.End != 1 || p.Offset != 1 || p.Records != 1 {
 		t.Errorf("second: %+v", p)
 	}
+
 	for i, code := range map[int]kernel.Code{2: kernel.CodeNotFound, 3: kernel.CodeNotFound, 4: kernel.CodeOutOfRange} {
 		wantCode(t, r.Parts[i].Err, code)
 		if r.Parts[i].Start != -1 || r.Parts[i].End != -1 {
 			t.Errorf("part %d: %+v", i, r.Parts[i])
 		}
 	}
+
 	if p := r.Parts[5]; p.Err != nil || p.End != 3 || p.Bytes != 0 {
 		t.Errorf("at the end: %+v", p)
 	}
+
 	for run := kernel.Batch(r.Data); len(run) > 0; {
 		batch, rest, err := kernel.SplitBatch(run)
 		must(t, err)
@@ -117,10 +122,12 @@ func testFetch(t *testing.T, f *fixture, fetch fetchFunc) {
 		MaxBytes: 1,
 		Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}},
 	}
+
 	fetch(soon(t), r)
 	if len(r.Data) != size || r.Parts[0].Offset != 2 || r.Parts[1].Bytes != 0 || r.Parts[1].End != 1 {
 		t.Errorf("%d bytes: %+v", len(r.Data), r.Parts)
 	}
+
 	// A smaller memory reservation returns less.
 	var told []int
 	r = &datagroup.LogRead{
@@ -128,6 +135,7 @@ func testFetch(t *testing.T, f *fixture, fetch fetchFunc) {
 		Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}},
 		Admit:    func(n int) int { told = append(told, n); return min(n, size) },
 	}
+
 	fetch(soon(t), r)
 	if len(r.Data) != size || !slices.Equal(told, []int{1 << 20}) {
 		t.Errorf("%d bytes, admitted %v", len(r.Data), told)
@@ -148,6 +156,7 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 			Wait:     wait,
 			Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}, {Topic: id, Index: 1, MaxBytes: 1 << 20}},
 		}
+
 		r.Admit = func(n int) int {
 			select {
 			case waits <- struct{}{}:
@@ -155,6 +164,7 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 			}
 			return n
 		}
+
 		go func() { fetch(ctx, r); done <- nil }()
 		select {
 		case <-waits: // the fetch is waiting
@@ -163,6 +173,7 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 		}
 		return r, done
 	}
+
 	end := func(done chan error) error {
 		t.Helper()
 		select {
@@ -173,12 +184,14 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 			return nil
 		}
 	}
+
 	r, done := read(1, time.Hour, soon(t))
 	put(1, "a")
 	must(t, end(done))
 	if r.Parts[1].Records != 1 || r.Parts[0].Err != nil || r.Parts[0].End != 0 {
 		t.Errorf("woken: %+v", r.Parts)
 	}
+
 	r, done = read(3*len(batchOf("b")), time.Hour, soon(t))
 	put(0, "b")
 	put(0, "c")
@@ -186,11 +199,13 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 	if r.Parts[0].Records != 2 || r.Parts[1].Records != 1 {
 		t.Errorf("enough: %+v", r.Parts)
 	}
+
 	r, done = read(1<<20, 20*time.Millisecond, soon(t))
 	must(t, end(done))
 	if r.Parts[0].Records != 2 {
 		t.Errorf("when the wait is over: %+v", r.Parts)
 	}
+
 	id, _ = f.logTopic("empty")
 	ctx, cancel := context.WithCancel(t.Context())
 	r, done = read(1, time.Hour, ctx)
@@ -213,6 +228,7 @@ func TestFetchRechecksPermission(t *testing.T) {
 			Wait:     time.Hour,
 			Parts:    []datagroup.LogPart{{Topic: id, MaxBytes: 1 << 20}},
 		}
+
 		r.Allow = func(*datagroup.LogPart) error { return revoked }
 		r.Admit = func(bytes int) int {
 			if bytes == 0 && revoked == nil { // the fetch is about to wait
@@ -221,6 +237,7 @@ func TestFetchRechecksPermission(t *testing.T) {
 			}
 			return bytes
 		}
+
 		fetch(soon(t), r)
 		wantCode(t, r.Parts[0].Err, kernel.CodeAccessRefused)
 		if len(r.Data) > 0 {
@@ -272,6 +289,7 @@ func TestReadReplica(t *testing.T) {
 		put(0, "a", "b")
 		put(1, "c")
 	}
+
 	size := len(batchOf("a", "b"))
 	read := func(bytes int, parts ...datagroup.LogPart) (*datagroup.LogRead, bool) {
 		r := &datagroup.LogRead{MaxBytes: bytes, Parts: parts, Data: []byte("before")}
@@ -285,12 +303,14 @@ func TestReadReplica(t *testing.T) {
 		}
 		return r, done
 	}
+
 	whole := datagroup.LogPart{Topic: id, MaxBytes: 1 << 20}
 	if r, ok := read(2*size, whole); !ok || r.Parts[0].Offset != 4 || r.Parts[0].Records != 4 ||
 		r.Parts[0].End != 8 || r.Parts[0].Epoch != int32(f.leader.term) ||
 		len(r.Data) != len("before")+2*size || r.Parts[0].Chunks[0][0] != len("before") {
 		t.Errorf("%v: %+v", ok, r)
 	}
+
 	for what, parts := range map[string][]datagroup.LogPart{
 		"to the end":            {whole},
 		"at the end":            {{Topic: id, Offset: 8}},

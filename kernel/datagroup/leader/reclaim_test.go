@@ -89,6 +89,7 @@ func TestClaimsOfTheOnlyHolderKeepTheOrderUntilItEnds(t *testing.T) {
 	_, in := q.consume(kernel.ConsumerOptions{})
 	q.rejoin(kernel.ConsumerOptions{Priority: -1}, 0)
 	f.fence()
+
 	q.wantReady(2)
 	f.apply(catalog.EndProcess{ID: otherProcess})
 	in.want(t, "b", "c")
@@ -102,6 +103,7 @@ func TestSilentHolderKeepsItsRecordsWhileOthersGetNewOnes(t *testing.T) {
 		q.publish("a")
 		q.publish("b")
 		silent.want(t, "a", "b")
+
 		f.beginClaims()
 		f.fence()
 		_, in := q.consumeAt(otherProcess+1, kernel.ConsumerOptions{Priority: 1})
@@ -110,6 +112,7 @@ func TestSilentHolderKeepsItsRecordsWhileOthersGetNewOnes(t *testing.T) {
 		if lost := q.rejoin(kernel.ConsumerOptions{}, 0).lost; len(lost) > 0 {
 			t.Errorf("lost = %v, want none", lost)
 		}
+
 		f.endClaims()
 		in.want(t, "c", "b")
 	}
@@ -122,11 +125,13 @@ func TestClaimsWaitOnlyForHolders(t *testing.T) {
 	_, in := q.consumeAt(otherProcess+1, kernel.ConsumerOptions{})
 	q.publish("a")
 	in.want(t, "a")
+
 	left.Leave()
 	wait.Equal(t, "the process without consumers is no holder", 1, func() int {
 		info, _ := f.store.ShareGroupByName(q.topic.ID, q.name)
 		return len(info.Holders)
 	})
+
 	f.beginClaims()
 	_, in = q.consumeAt(otherProcess+2, kernel.ConsumerOptions{Exclusive: true})
 	in.want(t, "a")
@@ -142,6 +147,7 @@ func TestClaimsOfAProcessThatIsNoHolderAreRefused(t *testing.T) {
 		Held:       []kernel.RecordID{{}},
 	})
 	must(t, err)
+
 	if len(in.lost) != 1 {
 		t.Errorf("lost = %v, want the record", in.lost)
 	}
@@ -156,6 +162,7 @@ func TestClaimOfARecordThatTheHolderHasSettledIsNoLoss(t *testing.T) {
 	m, in := q.consume(kernel.ConsumerOptions{})
 	q.publish("a")
 	in.want(t, "a")
+
 	must(t, m.Commit(soon(t), []kernel.Ack{{Outcome: kernel.Accept}}))
 	f.beginClaims()
 	if lost := q.rejoin(kernel.ConsumerOptions{}, 0).lost; len(lost) > 0 {
@@ -190,9 +197,11 @@ func TestClaimsSurviveALeaderThatStopsDuringThePeriod(t *testing.T) {
 	f.sync()
 	f.host.Close()
 	info, _ := f.store.ShareGroupByName(q.topic.ID, q.name)
+
 	if ready, _, _ := f.store.Count(info.ID); ready != 2 {
 		t.Fatalf("the store has %d unclaimed records after its leader has stopped, want 2", ready)
 	}
+
 	f.failOver(f.revision())
 	if in := q.rejoin(kernel.ConsumerOptions{}, 0, 1); len(in.lost) > 0 {
 		t.Errorf("lost = %v, want none", in.lost)
@@ -209,6 +218,7 @@ func TestClaimsKeepTheActiveConsumer(t *testing.T) {
 	q.rejoin(kernel.ConsumerOptions{Priority: 1})
 	id, err := f.leader.ShareGroup(q.topic.ID, q.name)
 	must(t, err)
+
 	if _, active := f.store.ActiveTag(id); active {
 		t.Fatal("a standby consumer is active during the claim period, want none")
 	}
@@ -224,10 +234,12 @@ func TestClaimsKeepTheExclusiveConsumer(t *testing.T) {
 	f.sync()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
+
 	if _, err := f.leader.Join(ctx, &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name},
 		&inbox{}); !kernel.UnavailableOrUnknown(err) {
 		t.Fatalf("Join of a new consumer = %v, want it to wait", err)
 	}
+
 	q.rejoin(exclusive)
 	f.endClaims()
 	_, _, err := q.tryJoin(datagroup.JoinRequest{})
@@ -241,6 +253,7 @@ func TestClaimsAfterThePeriodAreRefused(t *testing.T) {
 	f.endClaims()
 	_, _, err := q.tryJoin(datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true}, Rejoin: datagroup.LaterJoin})
 	wantCode(t, err, kernel.CodeFenced)
+
 	in := q.rejoin(kernel.ConsumerOptions{}, 0, 1)
 	if len(in.lost) != 2 {
 		t.Errorf("lost = %v, want both records", in.lost)
@@ -270,11 +283,13 @@ func TestReplacedExclusiveConsumerIsCancelledByALaterLeader(t *testing.T) {
 			} else {
 				m.(datagroup.Abandoner).Abandon()
 			}
+
 			current := kernel.ConsumerOptions{Exclusive: c.exclusive, Tag: "current"}
 			q.consume(current)
 			f.beginClaims()
 			_, _, err := q.tryJoin(datagroup.JoinRequest{Options: old, Rejoin: datagroup.LaterJoin})
 			wantCode(t, err, kernel.CodeFenced)
+
 			q.publish("a")
 			q.rejoin(current).want(t, "a")
 		})
@@ -290,6 +305,7 @@ func TestReplacedSharedConsumerDoesNotDisplaceTheExclusiveOne(t *testing.T) {
 	q.consume(exclusive)
 	f.beginClaims()
 	_, _, err := q.tryJoin(datagroup.JoinRequest{Rejoin: datagroup.LaterJoin})
+
 	wantCode(t, err, kernel.CodeAccessRefused)
 	q.publish("a")
 	q.rejoin(exclusive).want(t, "a")

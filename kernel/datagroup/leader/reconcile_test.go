@@ -32,15 +32,18 @@ func TestAppendsWaitForTheView(t *testing.T) {
 		r.Value[0] = byte('a' + i)
 		must(t, f.leader.Append(&datagroup.Append{Targets: targets, Record: r}, done, 0))
 	}
+
 	if old.f.store.Length(old.topic.ID) != 1 || len(done) > 0 {
 		t.Fatal("an append was stored or confirmed before the view had its topic")
 	}
+
 	f.catchUp()
 	for range cap(done) {
 		must(t, done.next(t).Err)
 	}
 	_, in := old.consume(kernel.ConsumerOptions{})
 	in.want(t, "first", "a", "b", "c", "d")
+
 	_, in = fresh.consume(kernel.ConsumerOptions{})
 	in.want(t, "a", "c")
 }
@@ -64,6 +67,7 @@ func TestAppendToDeletedTopic(t *testing.T) {
 	done := make(outcomes, 1)
 	must(t, f.leader.Append(&datagroup.Append{Targets: targets, Record: &kernel.Record{}}, done, 0))
 	must(t, done.next(t).Err)
+
 	kept.wantReady(1)
 	if n := f.discards.Count(kernel.DiscardDeleted); n != 1 {
 		t.Errorf("%d records counted as discarded, want 1", n)
@@ -114,14 +118,17 @@ func TestFailoverToAnyView(t *testing.T) {
 							t.Fatalf("a view at revision %d set owner to %v", revision, info.Spec.Owner)
 						}
 					}
+
 					f.catchUp()
 					f.sync()
 					q.wantReady(step.own)
+
 					groups := 1
 					if step.other >= 0 {
 						other.wantReady(step.other)
 						groups++
 					}
+
 					if topics, got := len(f.store.Topics()), len(f.store.ShareGroups()); topics != 1 || got != groups {
 						t.Fatalf("the store has %d topics and %d share groups, want 1 and %d", topics, got, groups)
 					}
@@ -153,6 +160,7 @@ func TestCatalogLosesCommands(t *testing.T) {
 	f.sync()
 	q.wantReady(1)
 	other.wantReady(0)
+
 	own, _ := f.store.ShareGroupByName(q.topic.ID, "q")
 	if topics := f.store.Topics(); len(topics) != 1 || topics[0].Partitions[0].Retention != kernel.RetainUsed || !own.Spec.Owner {
 		t.Errorf("the store has %+v and %+v, want only q as it was declared", topics, own)
@@ -202,6 +210,7 @@ func TestManyShareGroups(t *testing.T) {
 	}
 	f.apply(ops...)
 	f.sync()
+
 	if groups, entries := len(f.store.ShareGroups()), f.store.Metrics().Entries.Load(); groups != n+2 || entries > 100 {
 		t.Fatalf("%d share groups took %d entries, want %d in at most 100", groups, entries, n+2)
 	}
@@ -212,6 +221,7 @@ func TestManyShareGroups(t *testing.T) {
 		f.leader, ok = f.host.Leader(location)
 		return ok
 	})
+
 	small.publish("m")
 	t.Logf("first confirm after %v", time.Since(began))
 	entries := f.store.Metrics().Entries.Load()

@@ -37,6 +37,7 @@ func TestTermsHoldStateOnlyDuringTheTerm(t *testing.T) {
 			running.Add(-1)
 		},
 	})
+
 	f.leadAgain()
 	first, _ := terms.At(location)
 	f.leadAgain()
@@ -44,6 +45,7 @@ func TestTermsHoldStateOnlyDuringTheTerm(t *testing.T) {
 	if first.Err() == nil || !ok || second.Err() != nil {
 		t.Fatalf("first term ended: %v, second term present: %v; want both", first.Err() != nil, ok)
 	}
+
 	terms.Close()
 	if left := slices.Collect(terms.All()); len(left) != 0 || running.Load() != 0 || terms.Go(func() {}) {
 		t.Errorf("after Close: %d states and %d goroutines, want none, and Go refused", len(left), running.Load())
@@ -67,6 +69,7 @@ func TestSupervisorReplacesWorkersOneAtATime(t *testing.T) {
 			<-ctx.Done()
 		}
 	}
+
 	s := NewSupervisor(f.host, func(add func(Job[string])) {
 		if v := version.Load(); v != 0 {
 			add(Job[string]{Key: "here", At: location, Version: v, New: func(*Leader) Worker { return workerFunc(work) }})
@@ -75,10 +78,12 @@ func TestSupervisorReplacesWorkersOneAtATime(t *testing.T) {
 	})
 	defer s.Close()
 	f.leadAgain()
+
 	wait.Equal(t, "a worker that returned is replaced", 2, func() int32 { return started.Load() })
 	version.Store(2)
 	s.Wake()
 	wait.Equal(t, "a new version replaces the worker", 3, func() int32 { return started.Load() })
+
 	f.leadAgain()
 	wait.Equal(t, "a new term replaces the worker", 4, func() int32 { return started.Load() })
 	version.Store(0)
@@ -117,17 +122,20 @@ func TestSweeperDeletesMatchingKeysAfterAFailure(t *testing.T) {
 	})
 	defer s.Close()
 	f.leadAgain()
+
 	wait.Equal(t, "the sweep is repeated", 2, func() int32 { return sweeps.Load() })
 	left := 0
 	must(t, f.store.Iterate([]byte("key/"), func(_, _ []byte) error {
 		left++
 		return nil
 	}))
+
 	other, err := f.store.Get([]byte("other"))
 	if left != deleteKeys+1 || other == nil {
 		t.Errorf("%d keys are left, and the key with another prefix is %v (%v); want %d, and that key kept",
 			left, other, err, deleteKeys+1)
 	}
+
 	s.Wake()
 	wait.Equal(t, "Wake causes a sweep", 3, func() int32 { return sweeps.Load() })
 }

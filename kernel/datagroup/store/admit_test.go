@@ -33,15 +33,18 @@ func TestUnadmittedRecordsGoToOtherConsumers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		done.wait(t, 5)
 		a, b := &choosy{sink: newSink()}, newSink()
 		a.m = join(t, g, id, kernel.ConsumerOptions{}, a)
 		a.m.Credit(3)
 		a.wait(t, 2)
 		settleDown(a.m)
+
 		if n := len(a.wait(t, 0)); n != 2 {
 			t.Errorf("got %d deliveries, want the 2 admitted", n)
 		}
+
 		join(t, g, id, kernel.ConsumerOptions{}, b).Credit(10)
 		for i, d := range b.wait(t, 3) {
 			if d.offset != int64(2+i) || d.failed != 0 {
@@ -69,11 +72,13 @@ func TestAcquireIsAdmitted(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		ps, id := queue(t, g, 1, 1, kernel.RetainDay)
 		done := newAnswers()
+
 		for n := range uint64(2) {
 			if err := g.Append(g.Targets(ps[0]), large(n), done, n); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		done.wait(t, 2)
 		u := &unwilling{sink: newSink()}
 		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, u)
@@ -82,12 +87,14 @@ func TestAcquireIsAdmitted(t *testing.T) {
 			must(t, c.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = append(got, batch...) }))
 			return got
 		}
+
 		if got := take(); got != nil {
 			t.Errorf("declined Acquire returned %+v, want nothing", got)
 		}
 		if r, h, _ := g.Count(id); r != 2 || h != 0 {
 			t.Errorf("got %d ready and %d unacked, want 2 and 0", r, h)
 		}
+
 		for i := range int64(2) {
 			if got := take(); len(got) != 1 || got[0].Offset != i || got[0].Failed != 0 {
 				t.Errorf("Acquire returned %+v, want record %d with no failures", got, i)

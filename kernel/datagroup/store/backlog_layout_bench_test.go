@@ -47,6 +47,7 @@ func measureLayout(b *testing.B, f fleet, layout backlogLayout) {
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)
 	}
+
 	checkpoint := func(name string) {
 		start := time.Now()
 		_, err := g.Checkpoint(soon(b))
@@ -54,6 +55,7 @@ func measureLayout(b *testing.B, f fleet, layout backlogLayout) {
 		must(b, g.awaitFlush(soon(b)))
 		b.ReportMetric(time.Since(start).Seconds()*1000, name+"-ms")
 	}
+
 	files := func() (size float64) { // of checkpoints and their KV state
 		must(b, filepath.Walk(filepath.Join(n.dir, "p1"), func(name string, info fs.FileInfo, err error) error {
 			if err == nil && !info.IsDir() && filepath.Ext(name) != ".seg" {
@@ -63,10 +65,12 @@ func measureLayout(b *testing.B, f fleet, layout backlogLayout) {
 		}))
 		return size
 	}
+
 	heapBefore, cpuBefore := heap(), cpuSeconds()
 	state := layout(b, g, f)
 	b.ReportMetric(cpuSeconds()-cpuBefore, "cpu-s")
 	checkpoint("first-checkpoint")
+
 	first := files()
 	checkpoint("next-checkpoint")
 	b.ReportMetric(first/1024, "first-checkpoint-KiB")
@@ -105,6 +109,7 @@ func indexedLog(lists int) backlogLayout {
 			}
 			puts = append(puts, kernel.KV{Key: binary.BigEndian.AppendUint64([]byte(name), uint64(i)), Value: block})
 		}
+
 		for chunk := range slices.Chunk(puts, 1000) {
 			must(b, g.Put(b.Context(), chunk))
 		}
@@ -118,6 +123,7 @@ func partitionPerFilter(b *testing.B, g *Replica, f fleet) any {
 		binary.BigEndian.PutUint64(id[:], uint64(filter+1))
 		return id
 	}
+
 	batch := g.NewBatch(g.leading.Load())
 	for i := range f.filters * f.sessionsPerFilter {
 		if i < f.filters {
@@ -128,12 +134,14 @@ func partitionPerFilter(b *testing.B, g *Replica, f fleet) any {
 			Group:  fmt.Sprint("device-", i),
 			Topic:  fmt.Sprintf("dev/%d/cmd", i%f.filters),
 		}
+
 		batch.CreateShareGroup(ShareGroupSpec{Topic: topic(i % f.filters), Address: addr, Owner: true, FromStart: true}, 1)
 		if i%1000 == 999 {
 			must(b, batch.Commit(b.Context()))
 			batch = g.NewBatch(g.leading.Load())
 		}
 	}
+
 	appendBacklog(b, g, f, func(filter int) PartitionID { return g.partitions(topic(filter))[0].ID })
 	return nil
 }

@@ -61,6 +61,7 @@ func TestFailingFlushRefusesPublishers(t *testing.T) {
 		n := newNode(t, fs, "data")
 		g := n.open()
 		defer n.close(g)
+
 		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
 		set := g.Targets(parts...)
 		queueFlushes(t, g, set)
@@ -68,6 +69,7 @@ func TestFailingFlushRefusesPublishers(t *testing.T) {
 		if err := g.Append(set, numbered(1), nil, 0); !errors.Is(err, errFlush) {
 			t.Errorf("Append while flushes fail = %v, want %v", err, errFlush)
 		}
+
 		fs.Clear()
 		must(t, g.awaitFlush(soon(t)))
 		publish(t, g, set, 1, 10)
@@ -99,6 +101,7 @@ func TestEveryWaiterSeesTheEndOfAFlush(t *testing.T) {
 		synctest.Wait()
 		resume()
 		synctest.Wait()
+
 		if got := len(outcomes); got != waiters {
 			t.Errorf("after the flush, %d waiters have returned, want %d", got, waiters)
 		}

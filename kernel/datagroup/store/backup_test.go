@@ -17,6 +17,7 @@ import (
 func TestBackupRetainsFiles(t *testing.T) {
 	disk := vfstest.NewMem()
 	n := newNode(t, disk, "data")
+
 	n.limits.FlushBytes, n.keep = 8<<10, 1
 	g := n.open()
 	defer n.close(g)
@@ -39,6 +40,7 @@ func TestBackupRetainsFiles(t *testing.T) {
 		}
 		must(t, g.DropTopic(soon(t), topicN(2), 1))
 	}
+
 	rounds()
 	next := b.First
 	must(t, b.Entries(func(l *raft.Log) error {
@@ -48,10 +50,12 @@ func TestBackupRetainsFiles(t *testing.T) {
 		next++
 		return nil
 	}))
+
 	if next != b.Last+1 || b.Last < index || b.Checkpoint.Index > index {
 		t.Errorf("last entry = %d, want %d; checkpoint index = %d, want the range between them to include %d",
 			next-1, b.Last, b.Checkpoint.Index, index)
 	}
+
 	rounds()
 	kinds := map[bool]int{}
 	for _, f := range b.Files {
@@ -61,9 +65,11 @@ func TestBackupRetainsFiles(t *testing.T) {
 		must(t, b.Check(f, nil))
 		kinds[f.segment != 0]++
 	}
+
 	if kinds[true] == 0 || kinds[false] < 2 {
 		t.Errorf("backup files = %+v, want a segment and at least 2 other files", b.Files)
 	}
+
 	b.Close()
 	rounds()
 	for _, f := range b.Files {

@@ -69,11 +69,13 @@ func benchmark(b *testing.B, g *Replica, publishers, window int) {
 					b.Error(err)
 				}
 			}
+
 			for range window {
 				c.room <- struct{}{}
 			}
 		})
 	}
+
 	wg.Wait()
 	<-consumer.reached
 	b.StopTimer()
@@ -98,6 +100,7 @@ func BenchmarkManyQueues(b *testing.B) {
 	n := newNode(b, vfs.OS(), b.TempDir())
 	g := n.open()
 	defer n.close(g)
+
 	var sets []*TargetSet
 	for i := range queues {
 		id := kernel.TopicID{0: byte(i >> 8), 1: byte(i), 2: 1}
@@ -109,11 +112,13 @@ func BenchmarkManyQueues(b *testing.B) {
 			FromStart: true,
 			Owner:     true,
 		})
+
 		c := &counter{want: 1 << 62}
 		c.handle = join(b, g, gid, kernel.ConsumerOptions{}, c)
 		c.handle.Credit(100)
 		sets = append(sets, g.Targets(parts...))
 	}
+
 	r := kernel.Record{Key: []byte("bench"), Value: make([]byte, 100), Timestamp: 1}
 	const window = 4000
 	c := &counter{room: make(chan struct{}, window)}
@@ -123,6 +128,7 @@ func BenchmarkManyQueues(b *testing.B) {
 		c.room <- struct{}{}
 		must(b, g.Append(sets[i%queues], &r, c, 0))
 	}
+
 	for range window {
 		c.room <- struct{}{}
 	}
@@ -141,6 +147,7 @@ func BenchmarkIdleQueue(b *testing.B) {
 		must(b, err)
 		group(b, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
 	}
+
 	b.StopTimer()
 	runtime.GC()
 	runtime.ReadMemStats(&after)
@@ -152,6 +159,7 @@ func BenchmarkSinglePublish(b *testing.B) {
 	n := newNode(b, vfs.OS(), b.TempDir())
 	g := n.open()
 	defer n.close(g)
+
 	parts, _ := queue(b, g, 1, 1, kernel.RetainUsed)
 	set := g.Targets(parts...)
 	c := &counter{room: make(chan struct{}, 1)}

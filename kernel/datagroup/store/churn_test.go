@@ -71,6 +71,7 @@ func (c *churn) act() {
 			c.entry = append(c.entry, c.command(body))
 		}
 	}
+
 	if h.quiet() {
 		c.resolve()
 	}
@@ -101,6 +102,7 @@ func (c *churn) draw() []byte {
 			return c.create()
 		}
 	}
+
 	topics := slices.Sorted(maps.Keys(c.then))
 	if len(topics) == 0 {
 		return c.create()
@@ -120,6 +122,7 @@ func (c *churn) draw() []byte {
 			return body
 		}
 	}
+
 	c.groups++
 	name, owner := fmt.Sprint("g", c.groups), h.rng.Intn(2) == 0
 	c.then[n].groups[name] = owner
@@ -179,6 +182,7 @@ func (c *churn) resolve() {
 			return // the next check determines the outcome
 		}
 	}
+
 	c.now = c.then
 	c.then = nil
 	c.entry = nil
@@ -210,6 +214,7 @@ func (c *churn) check() {
 		}
 		got[int(id[0])<<8|int(id[1])] = ct
 	}
+
 	is := fmt.Sprint(got)
 	switch {
 	case is == fmt.Sprint(c.now):

@@ -20,6 +20,7 @@ func TestLeaderChange(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{FlushBytes: 8 << 10})
 	defer c.close()
+
 	old := c.leader(0, 1, 2)
 	g := c.nodes[old]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -39,9 +40,11 @@ func TestLeaderChange(t *testing.T) {
 	others := []int{(old + 1) % 3, (old + 2) % 3}
 	lead := c.nodes[c.leader(others...)]
 	code(t, s.waitEnded(t), kernel.CodeUnavailable)
+
 	if v, err := lead.Get([]byte("k")); err != nil || string(v) != "v" {
 		t.Fatalf("Get on the new leader = %q, %v, want v", v, err)
 	}
+
 	s2 := newSink()
 	m2 := join(t, lead, id, kernel.ConsumerOptions{}, s2)
 	m2.Credit(1000)
@@ -50,11 +53,13 @@ func TestLeaderChange(t *testing.T) {
 			t.Fatalf("delivery %d after failover = %+v, want records from 50 in order, the first 50 redelivered", i, d)
 		}
 	}
+
 	publish(t, lead, lead.Targets(parts...), 500, 510)
 	c.net.Rejoin(c.peers[old].ID)
 	if res := a.wait(t, 1)[1]; kernel.CodeOf(res.Err) != kernel.CodeUnavailable {
 		t.Fatalf("uncommitted publish on the old leader = %+v, want CodeUnavailable", res)
 	}
+
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	ready := make(chan struct{}, 1)
@@ -73,6 +78,7 @@ func TestRestore(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}, {Key: []byte("gone"), Value: []byte("v")}}))
 	g.snapshots.ProposeFlush()
+
 	awaitCheckpoint(t, g)
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("gone")}, {Key: []byte("l"), Value: []byte("w")}}))
 	g.snapshots.ProposeFlush()
@@ -82,6 +88,7 @@ func TestRestore(t *testing.T) {
 		records += 100
 		waitForFlushes(t, g)
 	}
+
 	want := g.ShareGroups()
 	n.close(g)
 	store, err := checkpoint.Open(n.fs, "data/p1/checkpoints")
@@ -101,11 +108,13 @@ func TestRestore(t *testing.T) {
 		names, _, err := snapshot.Attached(from, m, payload)
 		return names, err
 	})
+
 	meta, r, err := store.Export(store.List()[0].ID()) // the form sent to a follower
 	must(t, err)
 	must(t, f.fsm.Restore(meta, r))
 	must(t, r.Close())
 	sameKeys(t, f, map[string]string{"k": "v", "l": "w"})
+
 	code(t, s.waitEnded(t), kernel.CodeUnavailable) // not CodeDropped: the queue was not deleted
 	c.Leave()
 	_, err = old.Read(0, 1, nil)
@@ -113,11 +122,13 @@ func TestRestore(t *testing.T) {
 	if got := f.ShareGroups(); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Fatalf("groups %+v, want %+v", got, want)
 	}
+
 	p, err := f.Partition(parts[0])
 	must(t, err)
 	if _, end := p.Bounds(); end == 0 {
 		t.Fatal("restored partition is empty, want records")
 	}
+
 	_, err = p.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable) // the segment has not been fetched yet
 	if stats := f.Stats(id); stats.Ready == 0 {

@@ -12,6 +12,7 @@ import (
 func TestGroupStartPosition(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	parts, _ := queue(t, g, 1, 2, kernel.RetainDay)
 	publish(t, g, g.Targets(parts[0]), 0, 6)
 	publish(t, g, g.Targets(parts[1]), 6, 8)
@@ -28,6 +29,7 @@ func TestGroupStartPosition(t *testing.T) {
 			t.Errorf("%s: %d ready, want %d", name, ready, want)
 		}
 	}
+
 	limits := kernel.NoLimits()
 	limits.MaxLength = 100
 	for range 2 {
@@ -41,6 +43,7 @@ func TestGroupStartPosition(t *testing.T) {
 		g = n.open()
 		ready(t, g)
 	}
+
 	begin("offset", kernel.Position{Kind: kernel.AtStart}, nil, 6)
 	n.close(g)
 }

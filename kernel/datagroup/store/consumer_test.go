@@ -65,6 +65,7 @@ func together(t *testing.T, n int, consumers ...*pooled) {
 			t.Fatalf("timed out with %d records delivered, want %d", got, n)
 		}
 	}
+
 	if got != n {
 		t.Errorf("consumers got %d records in total, want %d", got, n)
 	}
@@ -107,6 +108,7 @@ func TestSharedPrefetchIsExact(t *testing.T) {
 func TestSharedPrefetchIsFair(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	pool := kernel.NewSharedPrefetch(1)
+
 	pool.Add(1)
 	a, _ := joinPool(t, g, 1, 10, pool, 10)
 	settleDown(a.m)
@@ -149,6 +151,7 @@ func TestSharedPrefetchSkipsEndedConsumers(t *testing.T) {
 			settleDown(p.m)
 			gone = append(gone, p)
 		}
+
 		last, _ := joinPool(t, g, 4, 2, pool, 2)
 		settleDown(last.m)
 		gone[0].m.Leave()
@@ -174,6 +177,7 @@ func TestSharedPrefetchUnderLoad(t *testing.T) {
 		for n := byte(1); n <= queues; n++ {
 			parts, id := queue(t, g, n, 1, kernel.RetainDay)
 			s := newSink()
+
 			c := join(t, g, id, kernel.ConsumerOptions{SharedPrefetch: pool}, s)
 			s.each = func(d kernel.Delivery) {
 				if held := out.Add(1); held > most.Load() {
@@ -182,6 +186,7 @@ func TestSharedPrefetchUnderLoad(t *testing.T) {
 				if d.Redelivered {
 					t.Error("got a redelivery, want none")
 				}
+
 				offset := d.Offset
 				todo <- func() {
 					c.Settle(kernel.Accept, 0, offset, offset)
@@ -189,12 +194,14 @@ func TestSharedPrefetchUnderLoad(t *testing.T) {
 					pool.Put(1)
 				}
 			}
+
 			c.Credit(each)
 			wg.Go(func() {
 				publish(t, g, g.Targets(parts[0]), 0, each)
 				s.wait(t, each)
 			})
 		}
+
 		done := make(chan struct{})
 		go func() {
 			for settle := range todo {
@@ -202,6 +209,7 @@ func TestSharedPrefetchUnderLoad(t *testing.T) {
 			}
 			close(done)
 		}()
+
 		wg.Wait()
 		close(todo)
 		<-done

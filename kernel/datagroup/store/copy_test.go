@@ -63,12 +63,14 @@ func TestCopyKeepsItsOffsetsAcrossACheckpoint(t *testing.T) {
 		t.Fatalf("the position after a restart: got %+v, want %+v", got, want)
 	}
 	wait.Equal(t, "the ready records after a restart", 3, func() int64 { return g.Stats(id).Ready })
+
 	c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	defer c.Leave()
 	var got []uint64
 	for range 4 {
 		got = append(got, take(t, c, 5)...)
 	}
+
 	if want := []uint64{wideGap + 5, wideGap + 6, 2 * wideGap}; !slices.Equal(got, want) {
 		t.Errorf("the delivered records: got %v, want %v", got, want)
 	}
@@ -134,6 +136,7 @@ func TestLengthLimitsSpareACopy(t *testing.T) {
 			for range 4 {
 				got = append(got, take(t, consumer, 10)...)
 			}
+
 			if want := append([]uint64{0, 1, 2, wideGap}, c.kept...); !slices.Equal(got, want) {
 				t.Errorf("the delivered records: got %v, want %v", got, want)
 			}

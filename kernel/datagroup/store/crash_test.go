@@ -26,6 +26,7 @@ func TestHistories(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer keys.Close()
+
 	usual := int64(2000)
 	if testing.Short() {
 		usual = 200
@@ -47,6 +48,7 @@ func TestHistories(t *testing.T) {
 			}
 		}
 	}
+
 	t.Logf("coverage: %+v", all)
 	if n >= 500 && (all.inOpen == 0 || all.inLog == 0 || all.inFlush == 0 || all.full == 0 || all.restored < int(n)/10 ||
 		all.checkpoints < uint64(n) || all.delivered < 10*uint64(n) || all.settled < 5*uint64(n) || all.deadLettered < int(n) ||

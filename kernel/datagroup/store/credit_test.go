@@ -30,6 +30,7 @@ func TestCreditRevokedDuringDelivery(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		done.wait(t, 8)
 		a, b := newSink(), newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, a)
@@ -38,15 +39,18 @@ func TestCreditRevokedDuringDelivery(t *testing.T) {
 				c.Credit(-8)
 			}
 		}
+
 		c.Credit(10)
 		a.wait(t, 2)
 		settleDown(c)
 		c.Credit(1)
 		a.wait(t, 3)
 		settleDown(c)
+
 		if n := len(a.wait(t, 0)); n != 3 {
 			t.Errorf("got %d records with a credit of 3, want 3", n)
 		}
+
 		join(t, g, id, kernel.ConsumerOptions{}, b).Credit(10)
 		for i, d := range b.wait(t, 5) {
 			if d.offset != int64(3+i) {
@@ -72,6 +76,7 @@ func TestCreditRevokedAfterUse(t *testing.T) {
 				t.Fatalf("after credit %+d: got %d records in total, want %d", step.credit, n, step.total)
 			}
 		}
+
 		publish(t, g, g.Targets(parts[0]), 20, 21) // the 6 unused credits were revoked
 		settleDown(c)
 		if n := len(a.wait(t, 0)); n != 20 {
@@ -90,11 +95,13 @@ func TestCreditRevokedByOtherConsumer(t *testing.T) {
 			Topic:     topicN(1),
 			FromStart: true,
 		})
+
 		sinks := []*sink{newSink(), newSink()}
 		consumers := []*Consumer{
 			join(t, g, own, kernel.ConsumerOptions{}, sinks[0]),
 			join(t, g, further, kernel.ConsumerOptions{}, sinks[1]),
 		}
+
 		for i, s := range sinks {
 			s.each = func(kernel.Delivery) {
 				s.each = nil
@@ -102,6 +109,7 @@ func TestCreditRevokedByOtherConsumer(t *testing.T) {
 			}
 			consumers[i].Credit(1)
 		}
+
 		publish(t, g, g.Targets(parts[0]), 0, 1)
 		select {
 		case <-sinks[0].changed:
@@ -109,6 +117,7 @@ func TestCreditRevokedByOtherConsumer(t *testing.T) {
 		case <-soon(t).Done():
 			t.Fatal("timed out waiting for a delivery")
 		}
+
 		settleDown(consumers[0])
 		late := 1
 		if len(sinks[1].wait(t, 0)) == 1 {
@@ -117,6 +126,7 @@ func TestCreditRevokedByOtherConsumer(t *testing.T) {
 		if n := len(sinks[0].wait(t, 0)) + len(sinks[1].wait(t, 0)); n != 1 {
 			t.Fatalf("got %d records, want 1", n)
 		}
+
 		consumers[late].Credit(1)
 		if d := sinks[late].wait(t, 1)[0]; d.redelivered || d.acquired != 1 {
 			t.Errorf("deferred delivery = %+v, want a first delivery", d)

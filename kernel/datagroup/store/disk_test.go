@@ -29,12 +29,14 @@ func consume(t *testing.T, g *Replica, id ShareGroupID, n int) {
 func offer(t *testing.T, g *Replica, set *TargetSet, from, to uint64) uint64 {
 	t.Helper()
 	a, next := newAnswers(), from
+
 	for ; next < to; next++ {
 		if err := g.Append(set, numbered(next), a, next); err != nil {
 			code(t, err, kernel.CodePressure)
 			break
 		}
 	}
+
 	if next > from {
 		a.wait(t, int(next-from))
 	}
@@ -56,6 +58,7 @@ func publishPatiently(t *testing.T, g *Replica, set *TargetSet, from, to uint64)
 func TestFailedFlushTakesNewSnapshot(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
+
 	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
@@ -64,6 +67,7 @@ func TestFailedFlushTakesNewSnapshot(t *testing.T) {
 		next := offer(t, g, g.Targets(parts...), count, count+10)
 		count, full = next, next < count+10 // publishes are rejected once the flush has failed
 	}
+
 	consume(t, g, id, int(count))
 	awaitCheckpoint(t, g) // segment writes are still failing
 	fs.Clear()
@@ -84,12 +88,14 @@ func TestFailedFlushTakesNewSnapshot(t *testing.T) {
 func TestFlushRetriesAfterDiskFull(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Times: 2, Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
+
 	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	for i := uint64(0); i < 2000; i += 10 {
 		publishPatiently(t, g, g.Targets(parts...), i, i+10)
 	}
+
 	awaitCheckpoint(t, g)
 	n.close(g)
 
@@ -125,12 +131,14 @@ func TestLowDisk(t *testing.T) {
 		t.Helper()
 		code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodePressure)
 	}
+
 	refused()
 	queue(t, g, 1, 1, kernel.RetainUsed) // already exists
 	consume(t, g, id, 10)
 	if purged, err := g.Purge(soon(t), id); purged != 10 || err != nil {
 		t.Errorf("Purge = %d, %v, want 10", purged, err)
 	}
+
 	must(t, g.DropTopic(soon(t), topicN(2), 1))
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 
@@ -182,6 +190,7 @@ func TestLowDiskIsFreed(t *testing.T) {
 	n, fs := lowNode(t)
 	g := n.open()
 	defer n.close(g)
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	count := fillSegments(t, g, g.Targets(parts...), 3)
 	fs.SetFree(floor - 1)
@@ -194,6 +203,7 @@ func TestLowDiskIsFreed(t *testing.T) {
 		if len(names) == 0 {
 			return
 		}
+
 		if try == 1<<14 {
 			t.Fatalf("remaining segments = %v, want none", names)
 		}
@@ -211,6 +221,7 @@ func TestWritesTriggerDiskCheck(t *testing.T) {
 	for bytes := uint64(0); bytes <= 4*diskCheckBytes; bytes += diskCheckBytes / 4 {
 		d.wrote(bytes)
 	}
+
 	if looks != 4 || !d.low.Load() {
 		t.Errorf("got %d free-space checks, low = %v, want 4 and true", looks, d.low.Load())
 	}
@@ -226,6 +237,7 @@ func TestWALPreallocationFails(t *testing.T) {
 		After: 1,
 		Err:   vfs.ErrNoSpace,
 	})
+
 	n := newNode(t, fs, "data")
 	told := make(chan bool, 10)
 	n.onDisk = func(low bool, _, _ int64) { told <- low }
@@ -244,15 +256,18 @@ func TestWALPreallocationFails(t *testing.T) {
 		count++
 		a.wait(t, int(count))
 	}
+
 	if low := <-told; !low {
 		t.Error("OnDisk reported low = false, want true")
 	}
+
 	consume(t, g, id, int(count))
 	fs.Clear()
 	eventually(t, g, "the disk alarm to clear", func() bool { return !g.disk.low.Load() })
 	if low := <-told; low {
 		t.Error("OnDisk reported low = true after recovery, want false")
 	}
+
 	publish(t, g, set, count, count+10)
 	consume(t, g, id, 10)
 }
@@ -269,6 +284,7 @@ func TestLowDiskOnFollower(t *testing.T) {
 		!strings.Contains(text, "would refuse publishes as leader") {
 		t.Errorf("follower logged %s, want a low-disk warning", text)
 	}
+
 	out.Reset()
 	leads = true
 	d.led()
@@ -276,9 +292,11 @@ func TestLowDiskOnFollower(t *testing.T) {
 		!strings.Contains(text, "low disk space: publishes are refused") {
 		t.Errorf("leader logged %s, want a low-disk error", text)
 	}
+
 	out.Reset()
 	fs.SetFree(1 << 30)
 	d.check()
+
 	d.led()
 	if text := out.String(); !strings.Contains(text, "disk alarm cleared") || strings.Contains(text, "refused") {
 		t.Errorf("logged %s after space was freed, want only the recovery message", text)
@@ -299,6 +317,7 @@ func TestDiskAlarmAndRejectionAreAtomic(t *testing.T) {
 		runtime.Gosched()
 		told.Store(true)
 	}
+
 	d.check()
 	if !<-refused {
 		t.Error("publish was accepted, or rejected before the alarm was raised")

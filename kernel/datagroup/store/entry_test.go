@@ -26,9 +26,11 @@ func TestEntryRoundTrip(t *testing.T) {
 	data = entry.AppendCommandSection(data, []byte("command"))
 	var r entry.Reader
 	must(t, r.Reset(data))
+
 	if r.Header != h {
 		t.Fatalf("decoded header %+v differs from the encoded one", r.Header)
 	}
+
 	var bodies []string
 	for r.Next() {
 		if r.Body != nil && !bytes.Equal(data[r.Off:r.Off+len(r.Body)], r.Body) {
@@ -50,9 +52,11 @@ func TestEntryRoundTrip(t *testing.T) {
 		}
 		bodies = append(bodies, string(r.Body))
 	}
+
 	if r.Err() != nil || len(bodies) != 4 || bodies[3] != "command" {
 		t.Fatalf("section bodies = %q, %v, want 4 with the command last", bodies, r.Err())
 	}
+
 	for n := range len(data) {
 		must := r.Reset(data[:n])
 		for r.Next() {
@@ -132,6 +136,7 @@ func FuzzState(f *testing.F) {
 				return
 			}
 		}
+
 		if g.fsm.Load(sv) == nil {
 			for g.shards[0].step() {
 			}

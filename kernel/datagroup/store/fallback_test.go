@@ -44,11 +44,13 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id ShareGroup
 		keys[key] = value
 		waitForFlushes(t, g)
 	}
+
 	distinct := func() bool { // whether a key file belongs only to the newest checkpoint
 		kept := g.snapshots.Kept()
 		older, newest := kept[0].Chain, kept[1].Chain
 		return len(newest) > 0 && !slices.Contains(older, newest[len(newest)-1])
 	}
+
 	for n.close(g); !distinct(); n.close(g) {
 		g = n.open()
 		keys["last"] += "x"
@@ -66,6 +68,7 @@ func sameKeys(t *testing.T, g *Replica, want map[string]string) {
 		got[string(key)] = string(value)
 		return nil
 	}))
+
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("keys %v, want %v", got, want)
 	}
@@ -90,11 +93,13 @@ func TestCheckpointFallback(t *testing.T) {
 			t.Fatalf("corrupt %s: checkpoint files = %v, want one marked as corrupt", what, set)
 		}
 		sameKeys(t, g, keys)
+
 		consume(t, g, id, records)
 		for made := g.Metrics().Checkpoints.Load(); g.Metrics().Checkpoints.Load() < made+2; {
 			publish(t, g, g.Targets(1), 0, 10)
 			waitForFlushes(t, g)
 		}
+
 		n.close(g)
 		g = n.open()
 		sameKeys(t, g, keys)
@@ -113,6 +118,7 @@ func TestAllCheckpointsCorrupt(t *testing.T) {
 		must(t, err)
 		return names
 	}
+
 	segments, keys := list("segments"), list("keys")
 	for _, name := range list("checkpoints") {
 		spoil(t, fs, path.Join("data/p1/checkpoints", name))
@@ -123,6 +129,7 @@ func TestAllCheckpointsCorrupt(t *testing.T) {
 		}
 		must(t, n.wal.Close())
 	}
+
 	if after := list("segments"); !slices.Equal(segments, after) {
 		t.Fatalf("failed Open changed the segments from %q to %q", segments, after)
 	}
@@ -138,6 +145,7 @@ func TestKVDeltas(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
+
 	want := map[string]string{}
 	put := func(from, to int, mark byte) {
 		var list []kernel.KV
@@ -148,6 +156,7 @@ func TestKVDeltas(t *testing.T) {
 		}
 		must(t, g.Put(soon(t), list))
 	}
+
 	put(0, keys, 'a')
 	checkpoint := func() kvstate.Chain {
 		made := g.Metrics().Checkpoints.Load()
@@ -159,6 +168,7 @@ func TestKVDeltas(t *testing.T) {
 		defer g.kv.Mu.Unlock()
 		return g.kv.Chain
 	}
+
 	base := checkpoint()
 	if len(base) != 1 || base[0].Kind != keyfile.Base || base[0].Size < keys*size {
 		t.Fatalf("first chain = %+v, want one base file with all keys", base)
@@ -166,6 +176,7 @@ func TestKVDeltas(t *testing.T) {
 	if again := checkpoint(); len(again) != 1 || again[0] != base[0] {
 		t.Fatalf("chain changed from %+v to %+v without any write", base, again)
 	}
+
 	var written int64
 	bases := 0
 	const rounds = 120
@@ -176,6 +187,7 @@ func TestKVDeltas(t *testing.T) {
 			must(t, g.Put(soon(t), []kernel.KV{{Key: []byte(key)}}))
 			delete(want, key)
 		}
+
 		chain := checkpoint()
 		last := chain[len(chain)-1]
 		written += last.Size
@@ -184,19 +196,23 @@ func TestKVDeltas(t *testing.T) {
 		} else if last.Size > 2*100*size {
 			t.Fatalf("delta for 100 keys has %d bytes, want at most twice their size", last.Size)
 		}
+
 		if all := chain.Size(); all > 3*base[0].Size {
 			t.Fatalf("chain has %d bytes for %d values of %d bytes, want at most 3 times the base", all, keys, size)
 		}
 	}
+
 	if net := int64(rounds * 100 * size); written > 3*net || bases == 0 {
 		t.Errorf("wrote %d bytes for %d bytes of updates with %d bases, want amplification of at most 3 and a new base",
 			written, net, bases)
 	}
+
 	names, err := fs.List("data/p1/keys")
 	must(t, err)
 	if len(names) > kvstate.MaxChain {
 		t.Errorf("key files = %v, want at most MaxChain", names)
 	}
+
 	n.close(g)
 	must(t, n.kv.Clear(nil))
 	g = n.open()

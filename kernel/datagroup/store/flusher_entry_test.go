@@ -22,6 +22,7 @@ func inOneEntry(t *testing.T, g *Replica, calls ...func()) {
 			g.prop.mu.Unlock()
 		}
 	}
+
 	g.prop.sendMu.Unlock()
 	for range calls {
 		<-done
@@ -34,6 +35,7 @@ func inOneEntry(t *testing.T, g *Replica, calls ...func()) {
 func TestFlushIncludesEntireEntry(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	queue(t, g, 1, 1, kernel.RetainDay)
 	var second []PartitionID
 	inOneEntry(t, g,
@@ -50,6 +52,7 @@ func TestFlushIncludesEntireEntry(t *testing.T) {
 				t.Error(err)
 			}
 		})
+
 	awaitCheckpoint(t, g)
 	publish(t, g, g.Targets(second...), 0, 5)
 	third, _ := queue(t, g, 3, 1, kernel.RetainDay)
@@ -67,6 +70,7 @@ func TestFlushIncludesEntireEntry(t *testing.T) {
 			t.Errorf("partition %d ends at %d, want %d", id, end, want)
 		}
 	}
+
 	fourth, _ := queue(t, g, 4, 1, kernel.RetainDay)
 	if fourth[0] <= third[0] {
 		t.Errorf("partition ID %d was reused", fourth[0])
@@ -81,6 +85,7 @@ func awaitCheckpoint(t *testing.T, g *Replica) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
+
 	for end := time.After(time.Minute); g.Metrics().Checkpoints.Load() == 0; {
 		select {
 		case <-end:

@@ -15,6 +15,7 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	value := bytes.Repeat([]byte("v"), 16<<10)
@@ -26,9 +27,11 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	c.Credit(10)
 	s.wait(t, 10)
 	c.Settle(kernel.Accept, 0, 0, 3)
+
 	if made := g.Metrics().Checkpoints.Load(); made != 0 {
 		t.Fatalf("checkpoints before Close = %d, want 0", made)
 	}
+
 	crashed := newNode(t, fs.CrashClone(nil), "data")
 	n.close(g)
 	if made := g.Metrics().Checkpoints.Load(); made != 1 {
@@ -39,6 +42,7 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	if applied := g.Metrics().Bytes.Load(); applied > 1<<10 {
 		t.Errorf("replayed %d entries of %d bytes after a clean stop, want at most 1 KiB", g.Metrics().Entries.Load(), applied)
 	}
+
 	holds(t, g, id, 96, value)
 	n.close(g)
 	if made := g.Metrics().Checkpoints.Load(); made != 0 {
@@ -70,6 +74,7 @@ func TestCommitAcks(t *testing.T) {
 	n := newNode(t, fs, "data")
 	g := n.open()
 	defer n.close(g)
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()

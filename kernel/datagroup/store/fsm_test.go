@@ -17,6 +17,7 @@ func TestUnreadableEntry(t *testing.T) {
 	failures := 0
 	g.fsm.Fail = func(error) { failures++ }
 	done := newAnswers()
+
 	for token := range uint64(2) {
 		must(t, g.Append(g.Targets(part), numbered(token), done, token))
 		n := len(g.log.entries)
@@ -25,6 +26,7 @@ func TestUnreadableEntry(t *testing.T) {
 		}
 		g.commit(n-1, 1)
 	}
+
 	g.fsm.Apply([]raftgroup.Entry{{Index: 9, Term: 1, Data: []byte{0}}})
 	g.step()
 	got := done.wait(t, 2)
@@ -42,9 +44,11 @@ func TestKVWriteFails(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
+
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("1")}}))
 	_, err := g.kv.Save(1)
 	must(t, err)
+
 	// exceeds the store's value limit
 	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown)
 	if _, err := g.kv.Save(2); err == nil {

@@ -79,6 +79,7 @@ func (n *node) tryOpen() (*Replica, error) {
 		OnDeadLetters: n.onDeadLetters,
 		OnDisk:        n.onDisk,
 	}
+
 	if n.configure != nil {
 		n.configure(&cfg)
 	}
@@ -200,6 +201,7 @@ func (a *answers) wait(t testing.TB, n int) map[uint64]kernel.Result {
 			t.Fatalf("timed out with %d publishes completed, want %d", len(a.results), n)
 		}
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.twice > 0 {
@@ -237,6 +239,7 @@ func (s *sink) Deliver(batch []kernel.Delivery) {
 			s.each(d)
 		}
 	}
+
 	s.mu.Unlock()
 	kernel.Signal(s.changed)
 }

@@ -86,11 +86,13 @@ func (h *history) checkTomb() {
 			h.failf("read dead-letter partition: %v", err)
 			return
 		}
+
 		if v == nil {
 			break
 		}
 		there[numberOf(v)] = true
 	}
+
 	for n := range h.deadLettered {
 		if !there[n] {
 			h.failf("confirmed dead letter of record %d is missing", n)

@@ -75,6 +75,7 @@ func (p *qos2Sim) prepare() bool {
 		Owner:     true,
 		FromStart: true,
 	}, 1))
+
 	if ok {
 		p.group = ShareGroupID(res.IDs[0])
 	}
@@ -134,6 +135,7 @@ func (p *qos2Sim) publish(n int) {
 	case u.state == simEnding:
 		return
 	}
+
 	r, set := prioritized(u.token), g.Targets(p.part)
 	key := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n)}
 	done := &simStored{p: p, n: n, count: u.count, token: u.token}
@@ -213,6 +215,7 @@ func (p *qos2Sim) bind(n int) {
 	case x.state != simFree || len(p.held) == 0:
 		return
 	}
+
 	p.order++
 	*x = simDelivery{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.held[0]}
 	p.held = p.held[1:]
@@ -229,6 +232,7 @@ func (p *qos2Sim) take(n int) {
 		p.m.RejectQoS2(x.id, 0, x.offset)
 		return
 	}
+
 	x.state = simTaking
 	p.m.AcceptQoS2(x.id, 0, x.offset)
 }
@@ -381,6 +385,7 @@ func (p *qos2Sim) checkStored(part *partition) {
 			p.h.failf("read: %v", err)
 			return
 		}
+
 		if v == nil {
 			break
 		}
@@ -390,11 +395,13 @@ func (p *qos2Sim) checkStored(part *partition) {
 		}
 		there[token] = true
 	}
+
 	for token := range p.stored {
 		if !there[token] {
 			p.h.failf("record %d was confirmed and is missing", token)
 		}
 	}
+
 	for n := 1; n < simNumbers; n += 2 {
 		value, err := p.h.g.Get([]byte{100 + byte(n)})
 		if err == nil && p.uses[n].kept > 0 && (len(value) != 8 || binary.BigEndian.Uint64(value) < p.uses[n].kept) {
@@ -420,6 +427,7 @@ func (p *qos2Sim) nothingLeft() {
 			bound[x.offset] = true
 		}
 	}
+
 	w := p.h.g.shareGroup(p.group).window(0)
 	for off := w.part.Log.Start(); off < w.part.Log.End(); off++ {
 		if w.Settled(off) == bound[off] {

@@ -79,6 +79,7 @@ func newHistory(seed int64, keys *kv.Store) *history {
 		now:          time.UnixMilli(1_700_000_000_000),
 		keyID:        uint32(seed) << 8,
 	}
+
 	h.model.init(h)
 	h.churn = newChurn(h)
 	h.qos2Requests = newQoS2Sim(h)
@@ -108,6 +109,7 @@ func (h *history) run() error {
 			h.crash()
 			continue
 		}
+
 		h.check()
 		ops := 20 + h.rng.Intn(100)
 		for i := 0; i < ops && h.left == nil && h.err == nil; i++ {
@@ -117,6 +119,7 @@ func (h *history) run() error {
 			h.crash()
 		}
 	}
+
 	if h.err == nil {
 		h.settleDown()
 	}
@@ -140,6 +143,7 @@ func (h *history) start(armed bool) bool {
 			},
 		})
 	}
+
 	if h.rng.Intn(3) == 0 { // the disk is full for a while
 		disk.Add(vfstest.Rule{
 			Op:    vfstest.OpWrite,
@@ -149,6 +153,7 @@ func (h *history) start(armed bool) bool {
 			Err:   vfs.ErrNoSpace,
 		})
 	}
+
 	if err := h.open(disk); err != nil {
 		if h.left == nil {
 			h.failf("open: %v", err)
@@ -167,6 +172,7 @@ func (h *history) open(disk vfs.FS) error {
 		Rand:        h.rng,
 		Now:         clock,
 	})
+
 	if err != nil {
 		return err
 	}
@@ -183,6 +189,7 @@ func (h *history) open(disk vfs.FS) error {
 		Now:    clock,
 		Limits: Limits{FlushBytes: 3 << 10},
 	}
+
 	g, _, meta, err := openState(cfg)
 	if err != nil {
 		return err
@@ -315,6 +322,7 @@ func (h *history) do(body []byte) (fsm.CommandResult, bool) {
 		h.failf("command: %v", err)
 		return fsm.CommandResult{}, false
 	}
+
 	for h.left == nil && h.err == nil {
 		select {
 		case res := <-ch:
@@ -367,10 +375,12 @@ func (h *history) prepare() bool {
 				Owner:     k == 0,
 				FromStart: true,
 			}
+
 			if i == simLimited {
 				h.limited = h.model.parts[len(h.model.parts)-1]
 				spec.Limits = simLimits()
 			}
+
 			command := fsm.CreateShareGroupCommand(spec, 1)
 			res, ok := h.do(command)
 			if !ok {
@@ -379,11 +389,13 @@ func (h *history) prepare() bool {
 			h.model.addGroup(ShareGroupID(res.IDs[0]), k == 0).dying = i == simLimited
 		}
 	}
+
 	p := h.model.parts
 	h.sets = []*TargetSet{
 		h.g.Targets(p[0]), h.g.Targets(p[1]), h.g.Targets(p[2]), h.g.Targets(p[3]), h.g.Targets(p[4]),
 		h.g.Targets(p[0], p[1]), h.g.Targets(p...),
 	}
+
 	h.subs = nil
 	return h.quiet()
 }
@@ -444,6 +456,7 @@ func (h *history) crash() {
 		h.model.remember()
 		h.churn.resolve()
 	}
+
 	h.model.crash()
 	h.qos2Requests.crash()
 	h.disk = h.left
@@ -466,11 +479,13 @@ func (h *history) settleDown() {
 		}
 		s.m.Credit(1 << 20)
 	}
+
 	h.qos2Requests.settleDown()
 	for range 4 {
 		h.quiet()
 		h.g.tick() // retries failed dead letters
 	}
+
 	h.quiet()
 	for _, s := range h.subs {
 		for s.group.dying && len(s.held) > 0 { // a last attempt is delivered alone
@@ -480,12 +495,14 @@ func (h *history) settleDown() {
 			h.quiet()
 		}
 	}
+
 	h.check()
 	h.model.nothingLeft()
 	for _, s := range h.subs {
 		s.acceptAll()
 	}
 	h.quiet()
+
 	h.check()
 	h.model.allSettled()
 	h.qos2Requests.nothingLeft()

@@ -45,6 +45,7 @@ func ends(t testing.TB, g *Replica, parts ...PartitionID) (list []int64) {
 func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	ids, _ := queue(t, g, 1, 2, kernel.RetainDay)
 	reopen := func(doFlush bool) {
 		t.Helper()
@@ -55,12 +56,14 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 		n.close(g)
 		g = n.open()
 	}
+
 	want := func(end int64) {
 		t.Helper()
 		if got := ends(t, g, ids...); fmt.Sprint(got) != fmt.Sprint([]int64{end, end}) {
 			t.Fatalf("the partitions end at %v, want %d", got, end)
 		}
 	}
+
 	const s = "/\x00client"
 	send := func(session string, packetID uint16, part uint8, epoch uint64, parts ...PartitionID) error {
 		return appendIdempotent(t, g, g.Targets(parts...), kernel.IdempotencyKey{
@@ -70,6 +73,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 			Epoch:    epoch,
 		})
 	}
+
 	fence := func(session string, epoch, since uint64, want string) {
 		t.Helper()
 		state, err := g.FenceSession(soon(t), session, epoch, since)
@@ -77,18 +81,22 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 			t.Fatalf("FenceSession(%d) = %s, %v, want %s", epoch, got, err, want)
 		}
 	}
+
 	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // the group was never fenced
 	fence(s, 1, 1, "map[]")
 	must(t, send(s, 7, 0, 1, ids...))
 	want(1)
+
 	must(t, send(s, 7, 0, 1, ids...)) // duplicate
 	want(1)
 	reopen(false)
 	must(t, send(s, 7, 0, 1, ids...))
 	want(1)
+
 	reopen(true)
 	must(t, send(s, 7, 0, 1, ids[0])) // still a duplicate with different targets
 	want(1)
+
 	fence(s, 2, 1, "map[7:1]")
 	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // not a duplicate, which would be confirmed
 	release := SessionUpdate{Sequence: 1, Release: []uint16{7, 9}}
@@ -98,12 +106,14 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	must(t, g.UpdateSession(soon(t), s, 2, release))
 	must(t, g.UpdateSession(soon(t), s, 2, release))
 	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // a delayed duplicate that arrives after the release
+
 	want(1)
 	must(t, send(s, 7, 0, 2, ids...))
 	must(t, send(s, 8, 0, 2, ids...))
 	must(t, send(s, 8, 1, 2, ids...))
 	fence("/\x00other", 1, 1, "map[]")
 	must(t, send("/\x00other", 7, 0, 1, ids...))
+
 	want(5)
 	reopen(true)
 	must(t, g.UpdateSession(soon(t), s, 2, release)) // a delayed repeat
@@ -114,6 +124,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	must(t, g.ForgetSession(soon(t), s, 4))
 	code(t, send(s, 7, 0, 4, ids...), kernel.CodeFenced)
 	reopen(true)
+
 	if got := g.Sessions(); len(got) != 1 || got[0] != "/\x00other" {
 		t.Fatalf("Sessions = %q, want only the other session", got)
 	}
@@ -126,6 +137,7 @@ func TestDroppedPublishWritesNoKeys(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
+
 	ids, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	_, err := g.FenceSession(soon(t), "s", 2, 0)
 	must(t, err)
@@ -136,6 +148,7 @@ func TestDroppedPublishWritesNoKeys(t *testing.T) {
 			must(t, g.AppendWithKV(set, numbered(1),
 				[]kernel.KV{{Key: key, Value: []byte{byte(token)}}}, idempotency, a, uint64(token)))
 		}
+
 		results := a.wait(t, 3)
 		must(t, errors.Join(results[0].Err, results[1].Err))
 		code(t, results[2].Err, kernel.CodeFenced)
@@ -162,6 +175,7 @@ func TestIdempotentAppendInFlight(t *testing.T) {
 	if last := len(s.log.entries) - 1; last > first {
 		s.commit(last, 1)
 	}
+
 	if got := a.wait(t, 2); got[1].Err != nil || got[2].Err != nil {
 		t.Fatalf("publish results = %+v, want both to succeed", got)
 	}
@@ -176,6 +190,7 @@ func TestIdempotentAppendKeepsOrder(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
+
 	ids, group := queue(t, g, 1, 1, kernel.RetainDay)
 	a := newAnswers()
 	for i := range uint64(300) {
@@ -186,11 +201,13 @@ func TestIdempotentAppendKeepsOrder(t *testing.T) {
 			must(t, g.Append(g.Targets(ids...), numbered(i), a, i))
 		}
 	}
+
 	for token, res := range a.wait(t, 300) {
 		if res.Err != nil || res.Offset != int64(token) {
 			t.Fatalf("publish %d = %+v, want success at that offset", token, res)
 		}
 	}
+
 	to := newSink()
 	c := join(t, g, group, kernel.ConsumerOptions{AutoSettle: true}, to)
 	c.Credit(1000)

@@ -59,6 +59,7 @@ func (r replica) apply(index uint64, data []byte) {
 func (r replica) restored(t *testing.T) replica {
 	t.Helper()
 	other := newModelReplica()
+
 	var manifest log.Manifest
 	for id := PartitionID(1); r.partition(id) != nil; id++ {
 		end := r.partition(id).Log.End()
@@ -66,6 +67,7 @@ func (r replica) restored(t *testing.T) replica {
 		_, err := other.fsm.Log().Create(uint64(id), end)
 		must(t, err)
 	}
+
 	state := codec.AppendBytes(nil, r.fsm.Snapshot().AppendTo(nil))
 	sv, err := snapshot.Decode(append(codec.AppendBytes(state, manifest.Append(nil)), 0))
 	must(t, err)
@@ -105,6 +107,7 @@ func (h *idHistory) publish() {
 				m.publish(id, now)
 			}
 		}
+
 		var b record.Builder
 		b.Append(numbered(1))
 		sections = entry.AppendBatchSection(entry.AppendIDSection(sections, id), targets, b.Bytes())
@@ -156,6 +159,7 @@ func TestDedupModel(t *testing.T) {
 			h.entry(entry.AppendCommandSection(nil, fsm.CreatePartitionsCommand(topicN(byte(i+1)), []PartitionSpec{spec}, 1)))
 			h.models = append(h.models, &idModel{keep: window.Milliseconds()})
 		}
+
 		for range 500 {
 			switch h.rng.Intn(40) {
 			case 0:
@@ -170,6 +174,7 @@ func TestDedupModel(t *testing.T) {
 			}
 			h.check(t)
 		}
+
 		if n := h.a.metrics.Duplicates.Load(); n < 20 {
 			t.Fatalf("history had %d duplicates, want at least 20", n)
 		}

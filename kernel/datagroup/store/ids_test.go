@@ -22,6 +22,7 @@ func named(id string) kernel.IdempotencyKey {
 func identified(t testing.TB, g *Replica, set *TargetSet, ids ...string) {
 	t.Helper()
 	a := newAnswers()
+
 	for i, id := range ids {
 		must(t, g.AppendIdempotent(set, numbered(uint64(i)), named(id), a, uint64(i)))
 	}
@@ -48,15 +49,18 @@ func TestDedup(t *testing.T) {
 		identified(t, g, first, "a")
 		identified(t, g, first, "a", "b", "a", "b") // duplicates within one batch
 		wantEnds(t, g, parts, 2, 0)
+
 		identified(t, g, all, "a") // a duplicate for the first target only
 		identified(t, g, all, "a")
 		wantEnds(t, g, parts, 2, 1)
+
 		publish(t, g, all, 0, 3)
 		identified(t, g, all, "c")
 		wantEnds(t, g, parts, 6, 5)
 		if n := g.Metrics().Duplicates.Load(); n != 3+1+2 {
 			t.Errorf("duplicates = %d, want 6", n)
 		}
+
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
 		if table := g.fsm.DedupIDs(); table.Len != 0 || len(table.Snapshot()) != 0 {
 			t.Errorf("%d IDs remain after DropTopic, want empty deduplication state", table.Len)
@@ -69,6 +73,7 @@ func TestDedup(t *testing.T) {
 func TestDedupSurvivesRestart(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	identified(t, g, g.Targets(parts...), "a", "b")
 	for i := range 4 {
@@ -90,6 +95,7 @@ func TestDedupFailover(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{})
 	defer c.close()
+
 	old := c.leader(0, 1, 2)
 	g := c.nodes[old]
 	parts, _ := queue(t, g, 1, 1, kernel.Retention{Dedup: 24 * time.Hour}) // the clocks differ by hours
@@ -123,6 +129,7 @@ func TestDedupInFlight(t *testing.T) {
 			s.tick()
 			s.step()
 		}
+
 		got := a.wait(t, 2)
 		if got[2].Err != nil || (got[1].Err == nil) != applied {
 			t.Fatalf("publish results = %+v, want the retry to succeed, and the original only if applied", got)
@@ -152,6 +159,7 @@ func TestDedupWindow(t *testing.T) {
 		}
 		wantEnds(t, g, parts, want)
 	}
+
 	send(0, true)
 	send(kernel.DefaultDedup-time.Millisecond, false)
 	send(time.Millisecond, false)
@@ -170,6 +178,7 @@ func TestDedupWindow(t *testing.T) {
 		r.Dedup = d
 		must(t, g.SetRetention(soon(t), topicN(1), r, revision))
 	}
+
 	keep(time.Second, 2)
 	send(time.Second, false)
 	send(time.Millisecond, true)
@@ -203,6 +212,7 @@ func TestDedupBounds(t *testing.T) {
 			t.Fatalf("ID %s in partition %d: stored = %v, want the opposite", id, part, got)
 		}
 	}
+
 	for i := range 101 {
 		send(parts[0], fmt.Sprint(i), true)
 	}
@@ -217,9 +227,11 @@ func TestDedupBounds(t *testing.T) {
 	send(parts[1], "12", false)
 	send(parts[0], "3", false)
 	send(parts[2], "0", true) // evicts an ID of another partition
+
 	if table.Len != 150 || len(parts) != 3 {
 		t.Fatalf("got %d IDs, want 150", table.Len)
 	}
+
 	s.now = s.now.Add(kernel.DefaultDedup + time.Second)
 	for range 20 { // any entry evicts expired IDs
 		s.command(t, fsm.BarrierCommand())
@@ -242,12 +254,14 @@ func TestDedupFullQueue(t *testing.T) {
 		l.Overflow = kernel.RejectPublishDeadLetter
 		l.DeadLetter = true
 	}))
+
 	others, _ := queue(t, g, 2, 1, kernel.RetainDay)
 	only, all := g.Targets(part), g.Targets(part, others[0])
 	identified(t, g, only, "a")
 	identified(t, g, only, "b")
 	identified(t, g, only, "a", "b", "a")
 	identified(t, g, all, "b")
+
 	wantEnds(t, g, []PartitionID{part, others[0]}, 2, 1)
 	a := newAnswers()
 	must(t, g.AppendIdempotent(all, numbered(7), named("c"), a, 7))
@@ -267,6 +281,7 @@ func TestDedupFullQueue(t *testing.T) {
 func TestDedupWithPacketID(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	send := func(count uint64, id string, want int64) {
 		t.Helper()
@@ -278,6 +293,7 @@ func TestDedupWithPacketID(t *testing.T) {
 		barrier(t, g)
 		wantEnds(t, g, parts, want)
 	}
+
 	send(1, "a", 1)
 	send(1, "b", 1)
 	send(2, "a", 1)

@@ -44,6 +44,7 @@ func BenchmarkKVStart(b *testing.B) {
 				}
 			}
 		}
+
 		save := func(name string) kvstate.Chain {
 			begin := time.Now()
 			chain, err := s.Save(index)
@@ -56,6 +57,7 @@ func BenchmarkKVStart(b *testing.B) {
 			b.ReportMetric(float64(chain[len(chain)-1].Size)/(1<<20), name+"-MiB")
 			return chain
 		}
+
 		put(0, keys)
 		save("base")
 		put(5000, 6000)
@@ -75,9 +77,11 @@ func BenchmarkKVStart(b *testing.B) {
 		}
 		b.ReportMetric(time.Since(begin).Seconds(), "start-s")
 		n := 0
+
 		if err := cfg.KV.Iterate(s.Prefix, func(_, _ []byte, _ uint64) error { n++; return nil }); err != nil || n != keys {
 			b.Fatalf("loaded %d keys (error %v), want 1000000", n, err)
 		}
+
 		if err := cfg.KV.Close(); err != nil {
 			b.Fatal(err)
 		}

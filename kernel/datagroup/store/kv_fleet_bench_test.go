@@ -50,6 +50,7 @@ func BenchmarkKVFleet(b *testing.B) {
 		must(b, err)
 		g = n.open()
 	}
+
 	open()
 	parts, _ := queue(b, g, 1, 1, kernel.RetainDay)
 	phase := func(name string, work func(first int)) {
@@ -71,6 +72,7 @@ func BenchmarkKVFleet(b *testing.B) {
 				}
 			}
 		})
+
 		for w := range writers {
 			workers.Go(func() {
 				for first := w * perCommit; first < sessions; first += writers * perCommit {
@@ -78,6 +80,7 @@ func BenchmarkKVFleet(b *testing.B) {
 				}
 			})
 		}
+
 		workers.Wait()
 		close(done)
 		publisher.Wait()
@@ -87,6 +90,7 @@ func BenchmarkKVFleet(b *testing.B) {
 		b.ReportMetric(confirms.times[len(confirms.times)*99/100].Seconds()*1000, name+"-p99-ms")
 		b.ReportMetric(confirms.times[len(confirms.times)-1].Seconds()*1000, name+"-max-ms")
 	}
+
 	write := func(first int, value func(session int) []byte) {
 		var puts []kernel.KV
 		for i := range 5 * perCommit {
@@ -96,6 +100,7 @@ func BenchmarkKVFleet(b *testing.B) {
 			b.Error(err)
 		}
 	}
+
 	for b.Loop() {
 		phase("create", func(first int) {
 			write(first, func(session int) []byte { return fmt.Appendf(nil, "%040d", session*session) })
@@ -118,6 +123,7 @@ func BenchmarkKVFleet(b *testing.B) {
 		})
 		phase("delete", func(first int) { write(first, func(int) []byte { return nil }) })
 	}
+
 	n.close(g)
 	must(b, n.kv.Close())
 }

@@ -17,21 +17,25 @@ func TestKVState(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
+
 	for i := range 5 {
 		must(t, g.Put(soon(t), []kernel.KV{
 			{Key: fmt.Appendf(nil, "k/%d", i), Value: fmt.Append(nil, i)},
 			{Key: fmt.Append(nil, "other", i), Value: []byte("x")},
 		}))
 	}
+
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k/2")}, {Key: []byte("k/3"), Value: []byte("three")}}))
 	var list []string
 	must(t, g.Iterate([]byte("k/"), func(key, value []byte) error {
 		list = append(list, string(key)+"="+string(value))
 		return nil
 	}))
+
 	if got := fmt.Sprint(list); got != "[k/0=0 k/1=1 k/3=three k/4=4]" {
 		t.Fatalf("Iterate = %s, want [k/0=0 k/1=1 k/3=three k/4=4]", got)
 	}
+
 	code(t, g.Put(soon(t), []kernel.KV{{Value: []byte("x")}}), kernel.CodeInvalid)
 	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("x"), Value: make([]byte, 17<<20)}}), kernel.CodeTooLarge)
 	v := volatileGroup(t, Limits{})
@@ -41,6 +45,7 @@ func TestKVState(t *testing.T) {
 func TestKVStateCountsForTheSizeOfAReplica(t *testing.T) {
 	const size = 256 << 10
 	n := newNode(t, vfstest.NewMem(), "data")
+
 	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -72,6 +77,7 @@ func TestKVStateIsRebuilt(t *testing.T) {
 		}
 		must(t, g.Put(soon(t), []kernel.KV{e}))
 	}
+
 	put("kept", "1")
 	put("changed", "1")
 	put("gone", "1")
@@ -92,13 +98,16 @@ func TestKVStateIsRebuilt(t *testing.T) {
 			got = append(got, string(key)+"="+string(value))
 			return nil
 		}))
+
 		if want := "[changed=2 kept=1 late=1]"; fmt.Sprint(got) != want {
 			t.Errorf("KV state = %v, want %s", got, want)
 		}
 	}
+
 	must(t, n.kv.Clear(nil)) // simulate a lost directory
 	g = n.open()
 	check(g)
+
 	n.close(g)
 	must(t, n.kv.Put(g.kv.Key([]byte("invented")), []byte("x"), 1<<40)) // simulate corruption
 	must(t, n.kv.Put(g.kv.Key([]byte("kept")), []byte("wrong"), 1<<40))
@@ -126,6 +135,7 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("1")}}))
 	free.Store(full)
 	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("2")}}), kernel.CodeUnavailable)
+
 	// Bypass the check in Put, as if the disk filled with the write in flight.
 	first, err := g.prop.command(fsm.PutCommand([]kernel.KV{{Key: []byte("k"), Value: []byte("3")}}))
 	must(t, err)
@@ -134,15 +144,18 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	for before := looks.Load(); looks.Load() < before+2; { // wait for a failed write attempt
 		runtime.Gosched()
 	}
+
 	if len(first)+len(second) > 0 {
 		t.Fatal("command completed before the KV write was stored")
 	}
+
 	free.Store(1 << 40)
 	for _, ch := range []<-chan fsm.CommandResult{first, second} {
 		if res := <-ch; res.Err != nil {
 			t.Fatal(res.Err)
 		}
 	}
+
 	value, err := g.Get([]byte("k"))
 	must(t, err)
 	if string(value) != "3" {
@@ -156,6 +169,7 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	if res := <-third; res.Err == nil {
 		t.Error("KV write on a full disk succeeded, want an error")
 	}
+
 	free.Store(1 << 40)
 	g = n.open()
 	defer n.close(g)
@@ -186,9 +200,11 @@ func TestFullDiskDoesNotStallOperationsBehindKVWrite(t *testing.T) {
 	must(t, err)
 	published := newAnswers()
 	must(t, g.Append(set, numbered(1), published, 1))
+
 	if res := published.wait(t, 1)[1]; res.Err != nil {
 		t.Errorf("publish behind the KV write: got %v, want a confirm", res.Err)
 	}
+
 	code(t, (<-put).Err, kernel.CodeUnknown)
 	if purged, err := g.Purge(soon(t), id); purged != 1 || err != nil {
 		t.Errorf("Purge = %d, %v, want 1", purged, err)
@@ -222,6 +238,7 @@ func TestPublishesOvertakeASlowKVWrite(t *testing.T) {
 	must(t, err)
 	defer store.Close()
 	n := newNode(t, vfstest.NewMem(), "data")
+
 	n.kv = store
 	g := n.open()
 	defer n.close(g)
@@ -240,13 +257,16 @@ func TestPublishesOvertakeASlowKVWrite(t *testing.T) {
 	case <-soon(t).Done():
 		t.Error("a publish without KV writes was not confirmed during the KV write")
 	}
+
 	if len(withKV) > 0 {
 		t.Error("the publisher of the KV write got a confirm before the write, want none")
 	}
+
 	close(resume)
 	if first, second := <-withKV, <-withKV; first != 1 || second != 2 {
 		t.Errorf("confirms came in the order %d, %d, want 1, 2", first, second)
 	}
+
 	must(t, g.out.Run(func() error { return nil }))
 	if len(plain) > 0 || len(g.out.overtaking.waiting) > 0 {
 		t.Errorf("%d repeated confirms and %d waiting publishers remain, want none", len(plain), len(g.out.overtaking.waiting))
@@ -265,6 +285,7 @@ func TestKVDeletionsSurviveCheckpoints(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
+
 			g.kv.Dirty.Most = most
 			checkpoint := func(puts []kernel.KV) {
 				must(t, g.Put(soon(t), puts))
@@ -272,6 +293,7 @@ func TestKVDeletionsSurviveCheckpoints(t *testing.T) {
 				must(t, err)
 				must(t, g.awaitFlush(soon(t)))
 			}
+
 			var created, changed []kernel.KV
 			for i := range 100 {
 				key := fmt.Appendf(nil, "k%02d", i)
@@ -280,9 +302,11 @@ func TestKVDeletionsSurviveCheckpoints(t *testing.T) {
 					changed = append(changed, kernel.KV{Key: key})
 				}
 			}
+
 			checkpoint(created)
 			checkpoint(append(changed, kernel.KV{Key: []byte("k03"), Value: []byte("new")},
 				kernel.KV{Key: []byte("k04"), UpTo: 1}))
+
 			want := g.kv.Sum()
 			n.close(g)
 			g = n.open()

@@ -47,6 +47,7 @@ func TestAppendWithKV(t *testing.T) {
 			t.Errorf("publish %d = %+v, want success at offset %d", token, result, wantOffset)
 		}
 	}
+
 	if entries := replica.metrics.Entries.Load() - entriesBefore; entries > count/2 {
 		t.Errorf("got %d entries for %d publishes, want at most half as many", entries, count)
 	}
@@ -99,10 +100,12 @@ func TestDeleteUpTo(t *testing.T) {
 		must(t, replica.Put(soon(t), []kernel.KV{{Key: key, Value: []byte(value)}}))
 		return lastIndex
 	}
+
 	deleteUpTo := func(index uint64) {
 		t.Helper()
 		must(t, replica.Put(soon(t), []kernel.KV{{Key: key, UpTo: index}}))
 	}
+
 	checkValue := func(want string) {
 		t.Helper()
 		if got, err := replica.Get(key); err != nil || string(got) != want {

@@ -30,6 +30,7 @@ func TestLargeRecordIsNotCopiedIntoItsEntry(t *testing.T) {
 		encode := func(reserve bool) (data, buffer []byte) {
 			var e pendingEntry
 			b := e.open(set, new(batch))
+
 			if reserve {
 				b.reserveEntry(record.EncodedSize(r))
 			}

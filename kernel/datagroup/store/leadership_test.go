@@ -42,6 +42,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 			}
 		})
 	}()
+
 	shard := g.shareGroup(id).topic.shard
 	wait.For(t, "Acquire to block", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
@@ -50,6 +51,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 	if ready, held, _ := g.Count(id); ready != 100 || held != 0 || len(s.list) != 0 {
 		t.Fatalf("without a lease: %d ready, %d unacked, %d delivered, want 100, 0, 0", ready, held, len(s.list))
 	}
+
 	until.Store(raftgroup.Forever)
 	g.onLease()
 	must(t, <-acquired)
@@ -66,6 +68,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 	if _, held, _ := g.Count(id); held != 51 {
 		t.Fatalf("unacked after lease expiry = %d, want 51", held)
 	}
+
 	go func() {
 		acquired <- puller.Acquire(1, func([]kernel.Delivery, int64) { t.Error("Acquire delivered without a lease") })
 	}()
@@ -73,6 +76,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held
 	})
+
 	g.onUnlead()
 	code(t, <-acquired, kernel.CodeUnavailable)
 	code(t, s.waitEnded(t), kernel.CodeUnavailable)

@@ -85,6 +85,7 @@ func TestMessageTTL(t *testing.T) {
 		if ready, _, _ := g.Count(id); ready != 10 && time.Since(begin) < 290*time.Millisecond {
 			t.Fatalf("ready before the TTL = %d, want 10", ready)
 		}
+
 		readySoon(t, g, id, 0)
 		if d := time.Since(begin); d < 290*time.Millisecond {
 			t.Errorf("records expired after %v, want about 300ms", d)
@@ -101,6 +102,7 @@ func TestRequeueKeepsTTL(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
+
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
 		c.Credit(2)
 		const ttl = 50 * time.Millisecond
@@ -110,6 +112,7 @@ func TestRequeueKeepsTTL(t *testing.T) {
 		came := time.Now() // no earlier than the append time
 		comesTrue(func() bool { return time.Since(came) > 2*ttl })
 		c.Settle(kernel.Release, 0, 0, 0)
+
 		if !comesTrue(func() bool { return g.cfg.Discards.Count(kernel.DiscardExpired) > 0 }) {
 			t.Error("requeued record did not expire")
 		}
@@ -124,6 +127,7 @@ func TestUnackedRecordsDoNotExpire(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
+
 		join(t, g, id, kernel.ConsumerOptions{}, s).Credit(1)
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 50 * time.Millisecond }), 2))
 		publish(t, g, g.Targets(parts...), 0, 2)
@@ -145,6 +149,7 @@ func TestTTLZero(t *testing.T) {
 					l.MessageTTL = 0
 				}
 			})
+
 			part, id := limitedQueue(t, g, 1, l)
 			send := func(n uint64) {
 				a := newAnswers()
@@ -155,9 +160,11 @@ func TestTTLZero(t *testing.T) {
 						Value: strconv.AppendInt(nil, time.Now().UnixMilli(), 10),
 					}}
 				}
+
 				must(t, g.Append(g.Targets(part), r, a, n))
 				a.wait(t, 1)
 			}
+
 			send(0)
 			readySoon(t, g, id, 0)
 			s := newSink()
@@ -167,9 +174,11 @@ func TestTTLZero(t *testing.T) {
 			send(2)
 			send(3) // beyond the credit
 			got := s.wait(t, 2)
+
 			if got[0].packetID != 1 || got[1].packetID != 2 {
 				t.Fatalf("deliveries = %+v, want records 1 and 2", got)
 			}
+
 			readySoon(t, g, id, 0)
 			c.Settle(kernel.Release, 0, 1, 1)
 			c.Credit(1)
@@ -190,6 +199,7 @@ func TestPerMessageTTLWithoutConsumer(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
+
 		for n, ttl := range []time.Duration{100 * time.Millisecond, time.Hour, 0} {
 			r := numbered(uint64(n))
 			r.Headers = []kernel.Header{{
@@ -198,6 +208,7 @@ func TestPerMessageTTLWithoutConsumer(t *testing.T) {
 			}}
 			must(t, g.Append(g.Targets(parts...), r, a, uint64(n)))
 		}
+
 		a.wait(t, 3)
 		readySoon(t, g, id, 2) // the expired third record is not at the head
 		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
@@ -216,15 +227,18 @@ func TestSetLimits(t *testing.T) {
 		if ready, _, _ := g.Count(id); ready != 4 {
 			t.Fatalf("ready = %d, want 4", ready)
 		}
+
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MaxLength = 1 }), 6))
 		if ready, _, _ := g.Count(id); ready != 4 {
 			t.Fatalf("ready after a stale revision = %d, want 4", ready)
 		}
+
 		must(t, g.SetLimits(soon(t), id, kernel.NoLimits(), 8))
 		publish(t, g, g.Targets(parts...), 10, 20)
 		if ready, _, _ := g.Count(id); ready != 14 {
 			t.Fatalf("ready without limits = %d, want 14", ready)
 		}
+
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 0 }), 9))
 		if ready, _, _ := g.Count(id); ready != 14 {
 			t.Fatalf("ready after a TTL was set: got %d, want 14", ready)
@@ -243,10 +257,12 @@ func TestDropHead(t *testing.T) {
 		if got := take(t, c, 2); len(got) != 2 {
 			t.Fatalf("acquired %v, want 2 records", got)
 		}
+
 		publish(t, g, g.Targets(part), 2, 10)
 		if ready, held, _ := g.Count(id); ready != 3 || held != 2 {
 			t.Fatalf("got %d ready and %d unacked, want 3 and 2", ready, held)
 		}
+
 		c.Settle(kernel.Release, 0, 0, 1) // these are the oldest, so they are dropped
 		if ready, _, _ := g.Count(id); ready != 3 {
 			t.Fatalf("ready after requeue = %d, want 3", ready)
@@ -265,11 +281,13 @@ func TestDropHead(t *testing.T) {
 func TestMaxBytes(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxBytes = 30 }))
 	publish(t, g, g.Targets(part), 0, 10) // 8 bytes each
 	if ready, _, _ := g.Count(id); ready != 3 {
 		t.Fatalf("ready = %d, want 3", ready)
 	}
+
 	n.close(g)
 	g = n.open()
 	publish(t, g, g.Targets(part), 10, 11)
@@ -277,6 +295,7 @@ func TestMaxBytes(t *testing.T) {
 	if got := take(t, c, 10); !slices.Equal(got, []uint64{8, 9, 10}) {
 		t.Fatalf("acquired %v, want [8 9 10]", got)
 	}
+
 	c.Leave()
 	n.close(g)
 }
@@ -297,22 +316,26 @@ func TestRejectPublish(t *testing.T) {
 					must(t, g.Append(set, numbered(n), a, n))
 					return a.wait(t, 1)[n].Err
 				}
+
 				only := g.Targets(part)
 				for n := range uint64(6) {
 					if err := send(n, only); (err == nil) != (n < 3) || err != nil && !IsQueueFull(err) {
 						t.Fatalf("publish %d = %v, want success below 3, then queue full", n, err)
 					}
 				}
+
 				if err := send(6, g.Targets(part, others[0])); !IsQueueFull(err) {
 					t.Fatalf("publish to both queues = %v, want queue full", err)
 				}
 				if ready, _, _ := g.Count(other); ready != 1 {
 					t.Fatal("queue without a limit did not store the record")
 				}
+
 				c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 				if got := take(t, c, 10); !slices.Equal(got, []uint64{0, 1, 2}) {
 					t.Fatalf("acquired %v, want [0 1 2]", got)
 				}
+
 				g.Count(id)                        // waits for the shard to update the length
 				for n := uint64(10); n < 14; n++ { // unacked records do not count
 					if err := send(n, only); (err == nil) != (n < 13) {
@@ -371,17 +394,20 @@ func TestDeadLetters(t *testing.T) {
 	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), OnDeadLetters: c.onDeadLetters})
 	must(t, err)
 	t.Cleanup(g.Close)
+
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) {
 		l.MaxLength = 2
 		l.DeadLetter = true
 		l.DeliveryLimit = 0
 	}))
+
 	publish(t, g, g.Targets(part), 0, 3)
 	c.wait(t, "0 maxlen")
 	consumer := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	if got := take(t, consumer, 10); len(got) != 2 {
 		t.Fatalf("acquired %v, want 2 records", got)
 	}
+
 	consumer.Settle(kernel.Reject, 0, 1, 1)
 	c.wait(t, "0 maxlen", "1 rejected")
 	consumer.Settle(kernel.Release, 0, 2, 2)
@@ -396,9 +422,11 @@ func TestDeadLetters(t *testing.T) {
 		l.Overflow = kernel.RejectPublishDeadLetter
 		l.DeadLetter = true
 	}), 3))
+
 	if res := publish(t, g, g.Targets(part), 4, 5); !IsQueueFull(res[4].Err) {
 		t.Fatalf("publish = %v, want queue full", res[4].Err)
 	}
+
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit", "3 expired", "4 maxlen")
 	readySoon(t, g, id, 0)
 }
@@ -419,12 +447,14 @@ func TestLimitsSurviveRestart(t *testing.T) {
 		publish(t, g, g.Targets(part), i, i+10)
 		waitForFlushes(t, g)
 	}
+
 	n.close(g)
 	pass(20 * time.Minute)
 	g = n.open()
 	if l, ok := g.Limits(id); !ok || l.MessageTTL != time.Hour {
 		t.Fatalf("limits after restart = %+v, want a TTL of 1h", l)
 	}
+
 	before, _, _ := g.Count(id)
 	pass(11 * time.Minute)
 	c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
@@ -432,6 +462,7 @@ func TestLimitsSurviveRestart(t *testing.T) {
 	if ready, _, _ := g.Count(id); ready != before-10 {
 		t.Fatalf("ready = %d, want 10 fewer than %d", ready, before)
 	}
+
 	c.Leave()
 	n.close(g)
 }

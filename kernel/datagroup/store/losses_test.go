@@ -45,12 +45,14 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 					flushNow(t, g)
 				}
 			}
+
 			for _, replica := range c.nodes {
 				wait.For(t, "three evicted segments", func() bool {
 					s := replica.TierStatus()
 					return s.RemoteSegments == 3 && s.LocalBytes == 0
 				})
 			}
+
 			runs, err := g.fsm.Log().LiveRuns(g.fsm.Log().Segments()[1].ID)
 			must(t, err)
 			key := store.Keys(objectPrefix)[1]
@@ -66,14 +68,17 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			join(t, g, id, kernel.ConsumerOptions{}, to).Credit(3 * perSegment)
 			want := []LostRecords{{Object: key, First: perSegment, Last: perSegment + lost - 1, Count: lost}}
 			wait.Above(t, "the report of the loss", 0, func() int { return len(g.Losses().List()) })
+
 			want[0].Cause = g.Losses().List()[0].Cause
 			if got := g.Losses().List(); !slices.Equal(got, want) || !g.Losses().Blocks(id) {
 				t.Fatalf("the losses are %+v, blocking the queue: %v; want %+v and true", got, g.Losses().Blocks(id), want)
 			}
+
 			accepted, err := g.Losses().Accept(soon(t))
 			if err != nil || !slices.Equal(accepted, want) {
 				t.Fatalf("Accept = %+v, %v; want %+v", accepted, err, want)
 			}
+
 			for i, d := range to.wait(t, int(3*perSegment-lost)) {
 				n := uint64(i)
 				if i >= perSegment {
@@ -83,10 +88,12 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 					t.Fatalf("delivery %d is %+v, want %+v", i, d, want)
 				}
 			}
+
 			if n := g.cfg.Discards.Count(kernel.DiscardLost); n != uint64(lost) ||
 				len(g.Losses().List()) > 0 || g.Losses().Blocks(id) {
 				t.Errorf("%d records count as lost and %+v are listed, want %d and none", n, g.Losses().List(), lost)
 			}
+
 			flushNow(t, g)
 			flushNow(t, g)
 			wait.For(t, "the deletion of the object", func() bool { return !slices.Contains(store.Keys(objectPrefix), key) })
@@ -99,10 +106,12 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 func TestLossIsNotAcceptedDuringAnOutage(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	x.evictedQueue()
 	must(t, x.store.Delete(soon(t), x.store.Keys(objectPrefix)[1]))
 	x.restart()
 	wait.Above(t, "the report of the loss", 0, func() int { return len(x.g.Losses().List()) })
+
 	x.store.SetUnavailable(true)
 	if _, err := x.g.Losses().Accept(soon(t)); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("Accept gives %v, want CodeUnavailable", err)
@@ -119,10 +128,12 @@ func TestSparseRemoteSegmentIsRewrittenOnceOnAllReplicas(t *testing.T) {
 	publish(t, g, g.Targets(small...), 0, 3)
 	publish(t, g, g.Targets(bulk...), 0, 2000)
 	flushNow(t, g)
+
 	awaitEvicted(t, g)
 	key := store.Keys(objectPrefix)[0]
 	must(t, g.DropTopic(soon(t), topicN(2), 2))
 	wait.Above(t, "the rewrite", 0, func() uint64 { return g.metrics.Merges.Load() })
+
 	flushNow(t, g)
 	g.compactor.releaseInputs(g.clock.mono() + int64(inputHold))
 	wait.For(t, "a small object in place of the sparse one", func() bool {
@@ -130,6 +141,7 @@ func TestSparseRemoteSegmentIsRewrittenOnceOnAllReplicas(t *testing.T) {
 		return len(keys) == 1 && keys[0] != key
 	})
 	awaitEvicted(t, g)
+
 	consumeAll(t, g, id, 3)
 	if n := g.metrics.Merges.Load(); n != 1 {
 		t.Errorf("%d merges, want 1", n)
@@ -142,6 +154,7 @@ func TestBudgetCountsLinkedFiles(t *testing.T) {
 		{SegmentMeta: log.SegmentMeta{ID: 1}, LiveBytes: 400, LiveStored: 40},
 		{SegmentMeta: log.SegmentMeta{ID: 2}, LiveBytes: 400, LiveStored: 40},
 	}
+
 	s := new(shard)
 	s.evictable.Store(&budgetUsage{segments: map[uint64]int64{1: 40, 2: 40}})
 	b := budget{bytes: 100}
@@ -149,6 +162,7 @@ func TestBudgetCountsLinkedFiles(t *testing.T) {
 	if cut := b.cut.Load(); cut != nil {
 		t.Errorf("80 of 100 bytes cut %v, want nothing", *cut)
 	}
+
 	b.update(segments, map[uint64]int64{2: 50}, []*shard{s})
 	if cut := b.cut.Load(); cut == nil || len(*cut) != 1 || !(*cut)[1] {
 		t.Errorf("50 more bytes in linked files cut %v, want the oldest segment", cut)

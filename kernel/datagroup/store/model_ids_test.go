@@ -22,6 +22,7 @@ func (m *model) publishNamed(parts []PartitionID) {
 	default:
 		m.h.seen.repeats++
 	}
+
 	var id kernel.DedupID
 	id[0], id[1], id[2] = byte(s.token), byte(s.token>>8), 1
 	to := &namedOutcome{m: m, s: s}

@@ -76,6 +76,7 @@ func (m *model) addGroup(id ShareGroupID, owner bool) *groupModel {
 			return g
 		}
 	}
+
 	g := &groupModel{
 		id:        id,
 		owner:     owner,
@@ -85,6 +86,7 @@ func (m *model) addGroup(id ShareGroupID, owner bool) *groupModel {
 		now:       map[place]bool{},
 		settled:   map[place]bool{},
 	}
+
 	m.groupList = append(m.groupList, g)
 	m.groups = append(m.groups, g)
 	return g
@@ -109,6 +111,7 @@ func (m *model) publish() {
 			m.publishNamed(set.parts)
 			continue
 		}
+
 		s := m.newSent(m.h.rng.Intn(3), set.parts)
 		r := prioritized(s.token)
 		r.Key = make([]byte, m.h.rng.Intn(60))
@@ -135,6 +138,7 @@ func (m *model) publishBatch() {
 			open++
 		}
 	}
+
 	if open >= dedup.ProducerBatches {
 		return // Kafka clients have the same in-flight limit
 	}
@@ -148,6 +152,7 @@ func (m *model) publishBatch() {
 		s.sequence = m.sequences[part]
 		m.sequences[part]++
 	}
+
 	var b record.Builder
 	b.SetProducer(7, 0, s.sequence)
 	b.Append(numbered(s.token))
@@ -200,17 +205,20 @@ func (m *model) crash() {
 			m.retry = append(m.retry, s)
 		}
 	}
+
 	clear(m.known) // verify all offsets again
 	for _, g := range m.groupList {
 		clear(g.held)
 		clear(g.now)
 	}
+
 	for _, list := range m.puts {
 		for _, p := range list {
 			p.poll()
 			p.done = nil
 		}
 	}
+
 	if m.h.rng.Intn(2) == 0 {
 		m.h.keyID++ // start with an empty KV store instead of one that may be ahead of the log
 	}
@@ -233,6 +241,7 @@ func (h *history) check() {
 		h.model.checkPartition(h.g.partition(id))
 	}
 	h.model.eachWindow(h.model.checkWindow)
+
 	h.model.checkKeys()
 	h.checkTomb()
 	h.churn.check()
@@ -257,6 +266,7 @@ func (m *model) checkPartition(p *partition) {
 			h.failf("partition %d: read: %v", p.ID, err)
 			return
 		}
+
 		if v == nil {
 			break
 		}
@@ -265,12 +275,14 @@ func (m *model) checkPartition(p *partition) {
 		}
 		next++
 		token := numberOf(v)
+
 		m.checkContent(p.ID, v.Offset, token)
 		s := m.sent[token]
 		if s == nil || !slices.Contains(s.parts, p.ID) {
 			h.failf("partition %d: record %d was not published to this partition", p.ID, token)
 			return
 		}
+
 		if seen[token] {
 			h.failf("partition %d: record %d is stored twice", p.ID, token)
 		}
@@ -280,6 +292,7 @@ func (m *model) checkPartition(p *partition) {
 		}
 		last[s.publisher] = int64(token)
 	}
+
 	if next != end {
 		h.failf("partition %d: end offset is %d, but records end at %d", p.ID, end, next)
 	}
@@ -385,6 +398,7 @@ func (m *model) checkKeys() {
 			m.h.failf("get: %v", err)
 			return
 		}
+
 		list, ok := m.puts[key], false
 		for i := len(list) - 1; i >= 0 && !ok; i-- {
 			list[i].poll()
@@ -393,6 +407,7 @@ func (m *model) checkKeys() {
 				break
 			}
 		}
+
 		confirmed := slices.ContainsFunc(list, func(p *put) bool { return p.confirmed })
 		if !ok && (confirmed || value != nil) {
 			m.h.failf("key %d = %v, want the last confirmed value or a later one", key, value)
@@ -460,6 +475,7 @@ func (m *model) dropTopic() {
 		Topic:     id,
 		FromStart: true,
 	}, 1))
+
 	if !ok {
 		return
 	}
@@ -482,6 +498,7 @@ func (m *model) dropTopic() {
 		h.failf("publishes before and after DropTopic = %+v, %+v, want both confirmed, the second at offset -1",
 			before.result, after.result)
 	}
+
 	if kernel.CodeOf(end.reason) != kernel.CodeDropped {
 		h.failf("consumer of a dropped group ended with %v, want CodeDropped", end.reason)
 	}

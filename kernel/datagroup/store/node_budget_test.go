@@ -17,6 +17,7 @@ func TestNodeBudget(t *testing.T) {
 				got[i] = node.retention(&groups[i], tt.live[i], 900)
 			}
 		}
+
 		if got != tt.want {
 			t.Errorf("parts of 900 bytes for groups with %v = %v, want %v", tt.live, got, tt.want)
 		}

@@ -18,14 +18,17 @@ func TestMarkIfEmpty(t *testing.T) {
 		empty := false
 		look := func() { sg.topic.shard.call(func() { ends, empty = sg.emptyAt(false) }) }
 		look()
+
 		if !empty || len(ends) != 2 {
 			t.Fatalf("emptyAt = %v, %v, want 2 end offsets and true", ends, empty)
 		}
+
 		publish(t, g, g.Targets(parts[1]), 0, 1)
 		for range 2 { // a command may be applied twice
 			_, err := g.do(soon(t), fsm.MarkCommand(id, 2, ends))
 			code(t, err, kernel.CodePrecondition)
 		}
+
 		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodePrecondition)
 		s := newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -35,9 +38,11 @@ func TestMarkIfEmpty(t *testing.T) {
 		c.Settle(kernel.Accept, s.list[0].partition, 0, 0)
 		must(t, g.MarkIfEmpty(soon(t), id, 1))
 		must(t, g.Mark(soon(t), id, 4))
+
 		if got := g.ShareGroups()[0].Marks; got != 5 {
 			t.Errorf("marks = %d, want 5", got)
 		}
+
 		must(t, g.DropGroup(soon(t), id, 9))
 		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodeNotFound)
 		code(t, g.Mark(soon(t), id, 1), kernel.CodeNotFound)
@@ -63,9 +68,11 @@ func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
 	_, second := g.PurgeBelow(impatient, id, ends)
 	close(stalled)
 	code(t, first, kernel.CodeUnknown)
+
 	if second == nil {
 		t.Error("second purge succeeded before the first was persisted, want an error")
 	}
+
 	if _, err := g.PurgeBelow(soon(t), id, ends); err != nil {
 		t.Error(err)
 	}

@@ -41,6 +41,7 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{FlushBytes: 4 << 20})
 	defer c.close()
+
 	lead := c.leader()
 	parts, _ := queue(t, c.nodes[lead], 1, 1, kernel.RetainDay)
 	answered := newAnswers()
@@ -54,12 +55,14 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 			defer close(stopped)
 			tick := time.NewTicker(time.Millisecond) // limits the publish rate
 			defer tick.Stop()
+
 			for {
 				select {
 				case <-stop:
 					return
 				case <-tick.C:
 				}
+
 				burst := 50
 				if leads, _ := g.Raft().Leader(); !leads {
 					burst = 1
@@ -71,11 +74,13 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 				}
 			}
 		}()
+
 		wait.Above(t, "publishes", int(from)+20, func() int {
 			answered.mu.Lock()
 			defer answered.mu.Unlock()
 			return len(answered.results)
 		})
+
 		others := []int{(lead + 1) % 3, (lead + 2) % 3}
 		if round%2 == 0 {
 			must(t, g.Raft().TransferLeadershipTo(soon(t), c.peers[others[round/2%2]].ID))
@@ -86,11 +91,13 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 			lead = c.leader(others...)
 			c.net.Rejoin(c.peers[old].ID)
 		}
+
 		close(stop)
 		<-stopped
 		// a commit in the new term resolves earlier publishes
 		publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32+uint64(round), 1<<32+uint64(round)+1)
 	}
+
 	results := answered.wait(t, int(next))
 	c.sameState(lead, (lead+1)%3, (lead+2)%3)
 	there := numbersIn(t, c.nodes[lead], parts[0])
@@ -118,6 +125,7 @@ func TestStaleTail(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
+
 	old := c.leader()
 	g := c.nodes[old]
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -142,6 +150,7 @@ func TestStaleTail(t *testing.T) {
 		a.wait(t, 50)
 		waitForFlushes(t, n)
 	}
+
 	last, err := c.wals[old].Group(1).LastIndex()
 	must(t, err)
 	first, err := c.wals[lead].Group(1).FirstIndex()
@@ -151,10 +160,12 @@ func TestStaleTail(t *testing.T) {
 		t.Fatalf("setup: stale tail is %d to %d, checkpoint at %d, leader's log starts at %d; "+
 			"want the tail to span the checkpoint and the log truncated past its start", common+1, last, at, first)
 	}
+
 	c.net.Rejoin(c.peers[old].ID)
 	lead = c.leader()
 	publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32, 1<<32+10)
 	c.sameState(lead, (lead+1)%3, (lead+2)%3)
+
 	// The old leader counts towards the quorum again.
 	other := (lead + 1) % 3
 	if other == old {

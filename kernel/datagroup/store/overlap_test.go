@@ -74,6 +74,7 @@ func TestSmallEntriesOverlapOnlyWithDistantReplicas(t *testing.T) {
 						t.Fatalf("%d entries are in flight, want at most %d", d.prop.running, c.inFlight)
 					}
 				}
+
 				if res := a.results[n]; res.Err != nil || res.Offset != offset {
 					t.Fatalf("publish %d has the result %+v, want the offset %d", n, res, offset)
 				}
@@ -96,6 +97,7 @@ func TestOverlappingEntriesAreLimitedWhileCommitsStall(t *testing.T) {
 		must(t, s.Append(set, numbered(n), nil, 0))
 		s.prop.overlapTimeout()
 	}
+
 	if got := len(s.log.entries) - first; got != overlapMax {
 		t.Fatalf("%d entries were proposed, want %d", got, overlapMax)
 	}

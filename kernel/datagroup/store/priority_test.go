@@ -21,6 +21,7 @@ func prioritized(n uint64) *kernel.Record {
 func TestPriorityIndexIsRebuilt(t *testing.T) {
 	const count, levels, consumed = 3 * rankBudget / rankOverhead / 2, 3, 100
 	n := newNode(t, vfstest.NewMem(), "data")
+
 	n.limits.FlushBytes, n.keep = 64<<10, 1
 	g := n.open()
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxPriority = levels - 1 }))
@@ -30,6 +31,7 @@ func TestPriorityIndexIsRebuilt(t *testing.T) {
 		must(t, g.Append(set, prioritized(i), done, i))
 		want = append(want, i)
 	}
+
 	done.wait(t, count)
 	slices.SortStableFunc(want, func(a, b uint64) int { return int(b%levels) - int(a%levels) })
 	var got []uint64
@@ -42,10 +44,12 @@ func TestPriorityIndexIsRebuilt(t *testing.T) {
 			}
 			got = append(got, batch...)
 		}
+
 		c.Leave()
 		n.close(g)
 		g = n.open()
 	}
+
 	n.close(g)
 	if !slices.Equal(got, want) {
 		t.Errorf("records were not delivered by priority: got %v..., want %v...",

@@ -15,6 +15,7 @@ import (
 func produceFirst(t *testing.T, g *Replica, part PartitionID, id int64, count int) error {
 	t.Helper()
 	a := newAnswers()
+
 	var b record.Builder
 	for i := range count {
 		b.Reset()
@@ -24,6 +25,7 @@ func produceFirst(t *testing.T, g *Replica, part PartitionID, id int64, count in
 			return err
 		}
 	}
+
 	a.wait(t, count)
 	return nil
 }
@@ -62,6 +64,7 @@ func TestTenantAtItsLimitForgetsOnlyItsOwnIdleProducers(t *testing.T) {
 	if err := produceFirst(t, g, own[0], 100, 1); !account.IsRefusal(err) {
 		t.Errorf("new producer at the limit: got %v, want a refusal", err)
 	}
+
 	must(t, produceFirst(t, g, own[0], 2, 1))
 	for _, c := range []struct {
 		idle       time.Duration
@@ -72,9 +75,11 @@ func TestTenantAtItsLimitForgetsOnlyItsOwnIdleProducers(t *testing.T) {
 			t.Errorf("after %v: got %d and %d producers, want %d and %d", c.idle, len(got[0]), len(got[1]), c.own, c.other)
 		}
 	}
+
 	if got := g.metrics.ProducersForgotten.Load(); got != 10 {
 		t.Errorf("got %d producers counted as forgotten early, want 10", got)
 	}
+
 	must(t, produceFirst(t, g, own[0], 100, 1))
 	g.Close()
 	if got := noisy.Usage().Total + quiet.Usage().Total; got != 0 {

@@ -51,6 +51,7 @@ type stepped struct {
 func newStepped(t testing.TB) *stepped {
 	s := &stepped{log: &fakeLog{term: 1}, now: time.UnixMilli(1_700_000_000_000)}
 	g := newReplica(Config{Shards: 1, Boot: 7, Now: func() time.Time { return s.now }})
+
 	g.fsm.SetLog(newVolatileLog())
 	g.prop.log = s.log
 	g.prop.delay = func() { s.delayed++ }
@@ -108,6 +109,7 @@ func TestOutcomes(t *testing.T) {
 			}})
 		}
 	}
+
 	later := func(s *stepped, _ int) { s.now = s.now.Add(unknownTimeout); s.tick() }
 	lost := func(s *stepped, _ int) { s.onUnlead() }
 	lead := func(term uint64) act { return func(s *stepped, _ int) { s.onLead(term) } }
@@ -165,6 +167,7 @@ func TestOutcomes(t *testing.T) {
 				(res.Err == nil) != (c.want == kernel.CodeInternal) || res.Err == nil && res.Offset != 0:
 				t.Fatalf("publish result = %+v, want code %d (CodeInternal means success at offset 0)", res, c.want)
 			}
+
 			if a.twice > 0 {
 				t.Fatal("publish completed twice")
 			}
@@ -183,13 +186,16 @@ func TestUnsentPublishesFailOnStepDown(t *testing.T) {
 	}
 	s.onUnlead()
 	s.step()
+
 	if len(a.results) != 2 || kernel.CodeOf(a.results[1].Err) != kernel.CodeUnavailable {
 		t.Fatalf("publish results = %+v, want CodeUnavailable for the 2 unsent", a.results)
 	}
+
 	code(t, s.Append(set, numbered(9), a, 9), kernel.CodeUnavailable)
 	if s.prop.bytes.Load() == 0 {
 		t.Fatal("in-flight bytes = 0, want the first publish counted")
 	}
+
 	s.commit(len(s.log.entries)-1, 1)
 	if n := s.prop.bytes.Load(); n != 0 {
 		t.Fatalf("in-flight bytes after commit = %d, want 0", n)
@@ -208,10 +214,12 @@ func TestGroupCommit(t *testing.T) {
 			t.Fatalf("%d entries, want %d", n, want)
 		}
 	}
+
 	add := func(size int) {
 		t.Helper()
 		must(t, s.Append(set, &kernel.Record{Value: make([]byte, size)}, nil, 0))
 	}
+
 	add(8)
 	sent(1)
 	for range 1000 {
@@ -224,6 +232,7 @@ func TestGroupCommit(t *testing.T) {
 		add(entryTarget)
 		sent(3 + i)
 	}
+
 	for range 20 {
 		add(entryTarget)
 	}
@@ -234,10 +243,12 @@ func TestGroupCommit(t *testing.T) {
 		}
 		s.commit(base+i, 1)
 	}
+
 	p := s.partition(1)
 	if want := int64(1020 + entriesMax); p.Log.End() != want {
 		t.Fatalf("partition has %d records, want %d", p.Log.End(), want)
 	}
+
 	add(2 << 20) // an oversized record gets its own entry
 	s.commit(len(s.log.entries)-1, 1)
 	if want := int64(1021 + entriesMax); p.Log.End() != want {
@@ -259,35 +270,42 @@ func TestSettlementsAreBatched(t *testing.T) {
 	must(t, err)
 	c.Credit(10)
 	s.step()
+
 	if s.delayed != 1 { // deliveries are persisted lazily
 		t.Fatalf("settlement timer started %d times, want 1", s.delayed)
 	}
+
 	before := len(s.log.entries)
 	c.Settle(kernel.Accept, 0, 0, 0)
 	s.step()
 	if len(s.log.entries) != before {
 		t.Fatal("settlement was proposed before the delay")
 	}
+
 	s.prop.settleTimeout()
 	if len(s.log.entries) != before+1 {
 		t.Fatal("settlement was not proposed after the delay")
 	}
+
 	w := s.shareGroup(id).windows[0]
 	s.commit(before, 2) // committed in a later term than it was created in
 	if w.Settled(0) {
 		t.Fatal("settlement from an earlier term was applied")
 	}
+
 	c.Settle(kernel.Accept, 0, 1, 1)
 	s.step()
 	must(t, s.Append(set, numbered(2), nil, 0))
 	if len(s.log.entries) != before+2 {
 		t.Fatal("publish and pending settlement were not proposed as one entry")
 	}
+
 	s.log.entries[before+1].failed(raftgroup.ErrNotApplied)
 	s.prop.settleTimeout()
 	if len(s.log.entries) != before+3 {
 		t.Fatal("unapplied settlement was not proposed again")
 	}
+
 	s.commit(before+2, 1)
 	if !w.Settled(1) || w.part.Log.End() != 2 {
 		t.Fatalf("settled = %v with %d records, want true and 2", w.Settled(1), w.part.Log.End())
@@ -304,6 +322,7 @@ func TestOrder(t *testing.T) {
 			s.Targets(parts...), s.Targets(parts[0]), s.Targets(parts[1]), s.Targets(parts[1], parts[2], parts[1]),
 			s.Targets(parts[2], parts[3]), s.Targets(parts[0], 99),
 		}
+
 		want := make(map[PartitionID][]uint64)
 		next := len(s.log.entries)
 		a := newAnswers()
@@ -320,6 +339,7 @@ func TestOrder(t *testing.T) {
 				next++
 			}
 		}
+
 		for ; next < len(s.log.entries); next++ {
 			s.commit(next, 1)
 		}
@@ -328,6 +348,7 @@ func TestOrder(t *testing.T) {
 				rt.Fatalf("partition %d: %v, want %v", id, got, want[id])
 			}
 		}
+
 		for n, res := range a.results {
 			if res.Err != nil {
 				rt.Fatalf("record %d: %v", n, res.Err)
@@ -379,6 +400,7 @@ func TestBatchesAreShared(t *testing.T) {
 	for r.Next() {
 		counts = append(counts, fmt.Sprint(record.Count(r.Body), r.Targets))
 	}
+
 	if got := fmt.Sprint(counts); got != "[10 [1 2] 1 [1] 1 [1 2] 1 [2]]" || r.Err() != nil {
 		t.Fatalf("batch sizes and targets = %s, %v, want [10 [1 2] 1 [1] 1 [1 2] 1 [2]]", got, r.Err())
 	}
@@ -419,6 +441,7 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 				l.Overflow = kernel.RejectPublishDeadLetter
 				l.DeadLetter = true
 			}))
+
 			others, other := queue(t, g, 2, 1, kernel.RetainDay)
 			set := g.Targets(full, others[0])
 			for i := range uint64(3) {
@@ -429,10 +452,12 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 				} else if !way.idempotent || !IsQueueFull(err) {
 					t.Fatalf("publish %d failed synchronously: %v", i, err)
 				}
+
 				if (err == nil) != (i < 2) || err != nil && !IsQueueFull(err) {
 					t.Fatalf("publish %d = %v, want success below 2, then queue full", i, err)
 				}
 			}
+
 			dead.wait(t, "2 maxlen")
 			want := int64(3)
 			if way.idempotent {
@@ -442,6 +467,7 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 			if way.name == "plain" || way.name == "once" {
 				return
 			}
+
 			if v, err := g.Get([]byte("k")); err != nil || int64(v[0]) != want-1 {
 				t.Fatalf("Get(k) = %v, %v, want the value of the last stored publish", v, err)
 			}
@@ -457,6 +483,7 @@ func TestEveryAppendExpires(t *testing.T) {
 			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
 			defer func() { n.close(g) }()
+
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 			r, a := numbered(1), newAnswers()
 			at := time.Now().Add(100 * time.Millisecond).UnixMilli()
@@ -465,6 +492,7 @@ func TestEveryAppendExpires(t *testing.T) {
 			if res := a.wait(t, 1)[1]; res.Err != nil {
 				t.Fatal(res.Err)
 			}
+
 			readySoon(t, g, id, 0)
 			if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 1 {
 				t.Fatalf("expired = %d, want 1", n)

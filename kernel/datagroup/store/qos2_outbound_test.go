@@ -41,12 +41,14 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 					n.close(g)
 					g = n.open()
 				}
+
 				var other *sink
 				if !away {
 					other = newSink()
 					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
 					other.wait(t, 2)
 				}
+
 				must(t, g.ForgetSession(soon(t), name, 0))
 				if deadLetter {
 					dead.wait(t, "1 rejected", "2 rejected", "3 rejected")
@@ -63,10 +65,12 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 						g = n.open()
 					}
 				}
+
 				if other == nil {
 					other = newSink()
 					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
 				}
+
 				publish(t, g, g.Targets(part), 6, 7)
 				var packetIDs []uint64
 				for _, d := range other.wait(t, 3) {
@@ -75,6 +79,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 				if !slices.Equal(packetIDs, []uint64{4, 5, 6}) {
 					t.Fatalf("other consumer got %v, want [4 5 6]", packetIDs)
 				}
+
 				barrier(t, g)
 				if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
 					t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
@@ -94,6 +99,7 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
 		s.commit(len(s.log.entries)-1, 1)
 	}
+
 	s.command(t, fsm.AppendQoS2Run(fsm.QoS2Command(nil), "s", 1, fsm.AppendBind(nil, pid(1), 0, id, part, 0)))
 	s.command(t, fsm.ForgetCommand("s", 0))
 	s.step()
@@ -101,6 +107,7 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	if w.Settled(0) || s.orphans() != 1 {
 		t.Fatal("abandoned delivery was settled before its rejection was committed")
 	}
+
 	s.onUnlead()
 	s.step()
 	s.log.term = 2
@@ -108,6 +115,7 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	to := newSink()
 	join(t, s.Replica, id, kernel.ConsumerOptions{}, to).Credit(10)
 	s.step()
+
 	if got := to.wait(t, 1); got[0].packetID != 1 {
 		t.Fatalf("deliveries = %+v, want record 1 first", got)
 	}

@@ -83,6 +83,7 @@ func TestQoS2Deliveries(t *testing.T) {
 			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
 			defer func() { n.close(g) }()
+
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 			publish(t, g, g.Targets(parts...), 0, 10)
 			to := newQoS2Receiver()
@@ -94,9 +95,11 @@ func TestQoS2Deliveries(t *testing.T) {
 			}
 			c.BindQoS2(pid(99), 0, 9) // not delivered to c
 			to.waitCallbacks(t, 6, 0)
+
 			if len(to.errs) != 1 {
 				t.Fatalf("bind errors = %v, want one", to.errs)
 			}
+
 			c.AcceptQoS2(pid(101), 0, 1)
 			c.AcceptQoS2(pid(102), 0, 2)
 			c.RejectQoS2(pid(103), 0, 3)
@@ -110,6 +113,7 @@ func TestQoS2Deliveries(t *testing.T) {
 				{QoS2ID: pid(101), Received: true, Group: kernel.QueueAddress("/", "q1"), Offset: 1},
 				{QoS2ID: pid(104), Group: kernel.QueueAddress("/", "q1"), Offset: 4},
 			})
+
 			name := kernel.SessionName("/", "c")
 			restart := func() {
 				if doFlush {
@@ -119,10 +123,12 @@ func TestQoS2Deliveries(t *testing.T) {
 				n.close(g)
 				g = n.open()
 			}
+
 			for range 2 {
 				if got := fmt.Sprint(g.QoS2Deliveries(name)); got != want {
 					t.Fatalf("QoS2Deliveries =\n%s, want\n%s", got, want)
 				}
+
 				other := newSink() // a consumer outside the session
 				o := join(t, g, id, kernel.ConsumerOptions{}, other)
 				o.Credit(100)
@@ -130,12 +136,14 @@ func TestQoS2Deliveries(t *testing.T) {
 				for _, d := range other.wait(t, 5) {
 					packetIDs = append(packetIDs, d.packetID)
 				}
+
 				if !slices.Equal(packetIDs, []uint64{5, 6, 7, 8, 9}) {
 					t.Fatalf("other consumer got %v, want [5 6 7 8 9]", packetIDs)
 				}
 				if ready, held, _ := g.Count(id); ready != 0 || held != 7 {
 					t.Fatalf("got %d ready and %d unacked, want 0 and 7", ready, held)
 				}
+
 				o.Leave()
 				restart()
 			}
@@ -150,15 +158,18 @@ func TestQoS2Deliveries(t *testing.T) {
 			if ok, _ := c.Read(kernel.RecordID{Offset: 10}, func(*kernel.View) {}); ok {
 				t.Fatal("Read past the end offset succeeded")
 			}
+
 			c.AcceptQoS2(pid(104), 0, 4)
 			to.waitCallbacks(t, 0, 1)
 			c.CompleteQoS2(pid(104))
 			c.CompleteQoS2(pid(101))
 			c.Leave()
 			restart()
+
 			if got := g.QoS2Deliveries(name); len(got) != 1 || got[0].PacketID != 100 || got[0].Received {
 				t.Fatalf("QoS2Deliveries = %v, want only packet ID 100, not received", got)
 			}
+
 			other := newSink()
 			o := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other)
 			o.Credit(100)
@@ -166,6 +177,7 @@ func TestQoS2Deliveries(t *testing.T) {
 			must(t, g.ForgetSession(soon(t), name, 0))
 			barrier(t, g)
 			publish(t, g, g.Targets(parts...), 10, 11)
+
 			if last := other.wait(t, 6)[5]; last.packetID != 10 {
 				t.Fatalf("last delivery = %+v, want record 10", last)
 			}
@@ -183,6 +195,7 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 3)
 	to := newQoS2Receiver()
@@ -206,6 +219,7 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 		n.close(g)
 		g = n.open()
 	}
+
 	must(t, completeQoS2(g, name, pid(2)))
 	barrier(t, g)
 	if got := g.QoS2Deliveries(name); len(got) > 0 {
@@ -232,6 +246,7 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 	logged := len(s.log.entries)
 	c.BindQoS2(pid(3), 0, 0)
 	s.step()
+
 	if !slices.Equal(to.bound, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
 		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0",
 			to.bound, to.errs, len(s.log.entries)-logged)
@@ -252,13 +267,16 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 	s.step()
 	c.BindQoS2(pid(7), 0, 0)
 	s.step()
+
 	if len(to.bound) > 0 {
 		t.Fatal("Bound was called before the commit")
 	}
+
 	s.commit(len(s.log.entries)-1, 1)
 	if !slices.Equal(to.bound, []uint16{7}) {
 		t.Fatalf("bound packet IDs = %v, want [7]", to.bound)
 	}
+
 	c.AcceptQoS2(pid(7), 0, 0)
 	s.step()
 	var r entry.Reader
@@ -267,9 +285,11 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 	for r.Next() {
 		kinds = append(kinds, r.Kind)
 	}
+
 	if !slices.Equal(kinds, []byte{entry.SectionSettlement, entry.SectionCommand}) || len(to.taken) > 0 {
 		t.Fatalf("got section kinds %v and received IDs %v, want a settlement, a command and no IDs", kinds, to.taken)
 	}
+
 	s.commit(len(s.log.entries)-1, 1)
 	if w := s.shareGroup(id).window(0); !slices.Equal(to.taken, []uint16{7}) || w.AckFloor() != 1 {
 		t.Fatalf("got received IDs %v and ack floor %d, want [7] and 1", to.taken, w.AckFloor())
@@ -293,9 +313,11 @@ func TestBindOfFencedConsumer(t *testing.T) {
 	c.BindQoS2(pid(1), 0, 0)
 	to.waitCallbacks(t, 1, 0)
 	code(t, errors.Join(to.errs...), kernel.CodeFenced)
+
 	if got := g.QoS2Deliveries(name); len(got) > 0 {
 		t.Errorf("QoS2Deliveries = %v, want none", got)
 	}
+
 	c.Credit(1)
 	to.wait(t, 2)
 }

@@ -33,6 +33,7 @@ func evictedKeys(t *testing.T, g *Replica) PartitionID {
 		done.wait(t, segmentRecords)
 		flushNow(t, g)
 	}
+
 	awaitEvicted(t, g)
 	return parts[0]
 }
@@ -74,6 +75,7 @@ func TestOutageDuringReadBackStopsNoFlushes(t *testing.T) {
 					return s.RemoteSegments == readBackSegments && s.LocalBytes == 0
 				})
 			}
+
 			var reads atomic.Int32
 			store.SetFault(func(op objectstoretest.Op, _ string) error {
 				if op == objectstoretest.Get {
@@ -84,6 +86,7 @@ func TestOutageDuringReadBackStopsNoFlushes(t *testing.T) {
 				}
 				return nil
 			})
+
 			enableCompaction(t, g)
 			wait.Above(t, "the outage", served, func() int32 { return reads.Load() })
 

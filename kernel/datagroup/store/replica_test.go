@@ -27,9 +27,11 @@ func TestPublishDeliverSettle(t *testing.T) {
 				t.Fatalf("publish %d = %+v, want success at that offset", n, res)
 			}
 		}
+
 		if stats := g.Stats(id); stats.Ready != 100 || stats.Held != 0 || stats.Consumers != 0 {
 			t.Fatalf("before Join: %d ready, %d unacked, %d consumers, want 100, 0, 0", stats.Ready, stats.Held, stats.Consumers)
 		}
+
 		s := newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
 		c.Credit(60)
@@ -38,17 +40,20 @@ func TestPublishDeliverSettle(t *testing.T) {
 				t.Fatalf("delivery %d = %+v, want the first delivery of that record", i, d)
 			}
 		}
+
 		c.Settle(kernel.Accept, 0, 0, 49)
 		c.Credit(50)
 		s.wait(t, 100)
 		if left := c.Leave(); left != 0 {
 			t.Fatalf("Leave = %d remaining consumers, want 0", left)
 		}
+
 		stats := g.Stats(id)
 		if stats.Ready != 50 || stats.Held != 0 || stats.Delivered != 100 || stats.Settled != 50 {
 			t.Fatalf("after Leave: %d ready, %d unacked, %d delivered, %d settled, want 50, 0, 100, 50",
 				stats.Ready, stats.Held, stats.Delivered, stats.Settled)
 		}
+
 		s2 := newSink()
 		m2 := join(t, g, id, kernel.ConsumerOptions{}, s2)
 		m2.Credit(1000)

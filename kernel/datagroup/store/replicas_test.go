@@ -45,6 +45,7 @@ func newCluster(t testing.TB, limits Limits, configure ...func(i int, cfg *Confi
 		id := fmt.Sprint("n", i)
 		c.peers = append(c.peers, raftgroup.Server{ID: id, Address: id})
 	}
+
 	c.wals, c.nodes = make([]*wal.WAL, 3), make([]*Replica, 3)
 	for i := range 3 {
 		keys, err := kv.OpenMemory()
@@ -83,6 +84,7 @@ func (c *cluster) start(i int) {
 			Timing:    raftgroup.Timing{Heartbeat: time.Second},
 		},
 	}
+
 	for _, configure := range c.configure {
 		configure(i, &cfg)
 	}
@@ -124,6 +126,7 @@ func (c *cluster) leader(among ...int) int {
 			}
 		}()
 	}
+
 	select {
 	case i := <-found:
 		return i
@@ -186,6 +189,7 @@ func (c *cluster) sameState(nodes ...int) {
 		g := c.nodes[i]
 		// a checkpoint just installed lacks its segments
 		wait.For(c.t, fmt.Sprintf("node %d to be fully replicated", i), g.FullyReplicated)
+
 		state, err := g.StateChecksum(soon(c.t))
 		must(c.t, err)
 		list = append(list, state)
@@ -200,12 +204,14 @@ func (c *cluster) sameState(nodes ...int) {
 		}
 		return list
 	}
+
 	var want, got string
 	defer func() {
 		if c.t.Failed() {
 			c.t.Logf("replicas:\n%s\n%s", want, got)
 		}
 	}()
+
 	wait.For(c.t, "equal replicas", func() bool { // the leader may still append entries
 		c.waitApplied(nodes...)
 		want = fmt.Sprintf("%+v", sums(nodes[0]))
@@ -266,6 +272,7 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 			}
 			continue
 		}
+
 		n.from = append(n.from, from)
 		length := size - from
 		if n.cut > 0 {

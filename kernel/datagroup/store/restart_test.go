@@ -15,6 +15,7 @@ import (
 func TestRestart(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
@@ -25,9 +26,11 @@ func TestRestart(t *testing.T) {
 	c.Settle(kernel.Accept, 0, 6, 6)
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte{}}}))
 	n.close(g)
+
 	if s.waitEnded(t) == nil {
 		t.Fatal("consumer did not end with an error on Close")
 	}
+
 	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodeUnavailable)
 	_, err := g.Join(id, kernel.ConsumerOptions{}, s)
 	code(t, err, kernel.CodeUnavailable)
@@ -38,6 +41,7 @@ func TestRestart(t *testing.T) {
 	if stats := g.Stats(id); stats.Ready != 95 {
 		t.Fatalf("ready after restart = %d, want 95", stats.Ready)
 	}
+
 	s = newSink()
 	c = join(t, g, id, kernel.ConsumerOptions{}, s)
 	c.Credit(1000)
@@ -47,9 +51,11 @@ func TestRestart(t *testing.T) {
 			t.Fatalf("delivery %d = %+v, want unacked records in order, redelivered below 10", i, d)
 		}
 	}
+
 	if last := s.list[94]; last.packetID != 99 || last.redelivered {
 		t.Fatalf("last delivery = %+v, want record 99, not redelivered", last)
 	}
+
 	c.Leave()
 	for key, want := range map[string][]byte{"a": []byte("1"), "b": {}, "c": nil} {
 		if v, err := g.Get([]byte(key)); err != nil || !bytes.Equal(v, want) || (v == nil) != (want == nil) {
@@ -64,6 +70,7 @@ func TestRedeliveredFlagAfterRestart(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 10)
 	s := newSink()
@@ -86,6 +93,7 @@ func TestRedeliveredFlagAfterRestart(t *testing.T) {
 		publish(t, g, g.Targets(parts...), 10+i, 11+i)
 		s.wait(t, 11+int(i))
 	}
+
 	c.Leave()
 	publish(t, g, g.Targets(parts...), 110, 120)
 	n.close(g)
@@ -98,6 +106,7 @@ func TestReservationOfWaitingConsumerEndsWithItsTerm(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	s := newSink()
 	c := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -122,6 +131,7 @@ func marks(t *testing.T, n *node, id ShareGroupID, redelivered, all int) {
 	g := n.open()
 	defer n.close(g)
 	s := newSink()
+
 	c := join(t, g, id, kernel.ConsumerOptions{}, s)
 	defer c.Leave()
 	c.Credit(1000)
@@ -146,6 +156,7 @@ func TestFlushUnderLoad(t *testing.T) {
 			c.Settle(kernel.Accept, 0, d.Offset, d.Offset)
 		}
 	}
+
 	c.Credit(1 << 20)
 	records := 0
 	for ctx := soon(t); g.Metrics().Checkpoints.Load() < 3; records += 1000 {
@@ -154,6 +165,7 @@ func TestFlushUnderLoad(t *testing.T) {
 		}
 		publish(t, g, g.Targets(parts...), uint64(records), uint64(records+1000))
 	}
+
 	for i, d := range s.wait(t, records) {
 		if d.packetID != uint64(i) {
 			t.Fatalf("delivery %d = %+v, want publish order", i, d)
@@ -166,6 +178,7 @@ func TestFlushUnderLoad(t *testing.T) {
 	if stats := g.Stats(id); stats.Ready != int64(records/10) {
 		t.Fatalf("ready after restart = %d, want a tenth of the records", stats.Ready)
 	}
+
 	s = newSink()
 	c = join(t, g, id, kernel.ConsumerOptions{}, s)
 	c.Credit(1 << 20)
@@ -174,6 +187,7 @@ func TestFlushUnderLoad(t *testing.T) {
 			t.Fatalf("delivery %d = %+v, want every tenth record, redelivered", i, d)
 		}
 	}
+
 	c.Leave()
 	p, err := g.Partition(parts[0])
 	must(t, err)
@@ -193,6 +207,7 @@ func TestRetentionUsed(t *testing.T) {
 			Owner:     true,
 			FromStart: true,
 		})
+
 		publish(t, g, g.Targets(parts...), 0, 2000)
 		take := func(id ShareGroupID) {
 			s := newSink()
@@ -202,21 +217,25 @@ func TestRetentionUsed(t *testing.T) {
 			c.Settle(kernel.Accept, 0, 0, 1989)
 			c.Leave()
 		}
+
 		p, err := g.Partition(parts[0])
 		must(t, err)
 		moved := make(chan struct{}, 1)
 		defer p.Watch(2000, moved)()
 		take(id)
 		g.tick()
+
 		if start, _ := p.Bounds(); start != 0 {
 			t.Fatalf("start offset before the second group acked = %d, want 0", start)
 		}
+
 		take(other)
 		select {
 		case <-moved:
 		case <-soon(t).Done():
 			t.Fatal("timed out waiting for a trim")
 		}
+
 		if start, end := p.Bounds(); start != 1990 || end != 2000 {
 			t.Fatalf("bounds = %d to %d, want 1990 to 2000", start, end)
 		}
@@ -235,10 +254,12 @@ func TestRetentionAge(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	free, err := g.CreatePartitions(soon(t), topicN(2), []PartitionSpec{{Retention: kernel.Retention{Age: time.Hour}}}, 1)
 	must(t, err)
+
 	for i := range uint64(10) {
 		publish(t, g, g.Targets(parts[0], free[0]), i*10, i*10+10)
 		ms.Add(6 * time.Hour.Milliseconds())
 	}
+
 	s := newSink()
 	c := join(t, g, id, kernel.ConsumerOptions{}, s)
 	c.Credit(100)
@@ -255,6 +276,7 @@ func TestRetentionAge(t *testing.T) {
 				cancel()
 				return
 			}
+
 			select {
 			case <-moved:
 			case <-soon(t).Done():
@@ -264,12 +286,14 @@ func TestRetentionAge(t *testing.T) {
 			cancel()
 		}
 	}
+
 	wait(free[0], 100) // no group, all older than an hour
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	if start, _ := p.Bounds(); start != 0 {
 		t.Fatalf("start offset with unsettled records = %d, want 0", start)
 	}
+
 	c.Settle(kernel.Accept, 0, 0, 99)
 	c.Leave()
 	wait(parts[0], 70) // the seventh round is 24 hours old
@@ -300,12 +324,14 @@ func TestProducer(t *testing.T) {
 		must(t, g.AppendBatch(parts[0], b.Bytes(), a, 1))
 		return a.wait(t, 1)[1]
 	}
+
 	ok := func(epoch int16, seq int32, count int, want int64) {
 		t.Helper()
 		if res := send(epoch, seq, count); res.Err != nil || res.Offset != want {
 			t.Fatalf("epoch %d, sequence %d: %+v, want offset %d", epoch, seq, res, want)
 		}
 	}
+
 	ok(0, 0, 2, 0)
 	ok(0, 2, 3, 2)
 	ok(0, 0, 2, 0) // duplicate
@@ -326,6 +352,7 @@ func TestProducerWithFurtherTarget(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
+
 	parts, _ := queue(t, g, 1, 3, kernel.RetainDay)
 	send := func(to PartitionID, seq int32) kernel.Result {
 		var b record.Builder
@@ -335,6 +362,7 @@ func TestProducerWithFurtherTarget(t *testing.T) {
 		must(t, g.AppendBatch(to, b.Bytes(), a, 1, parts[0]))
 		return a.wait(t, 1)[1]
 	}
+
 	for _, to := range parts[1:] {
 		for _, seq := range []int32{0, 1, 1} {
 			if res := send(to, seq); res.Err != nil || res.Offset != int64(seq) {
@@ -343,6 +371,7 @@ func TestProducerWithFurtherTarget(t *testing.T) {
 		}
 		code(t, send(to, 5).Err, kernel.CodeSequenceGap)
 	}
+
 	further, err := g.Partition(parts[0])
 	must(t, err)
 	if _, end := further.Bounds(); end != 4 {
@@ -355,12 +384,14 @@ func TestCloseWhilePublishing(t *testing.T) {
 	for round := range 6 {
 		var g *Replica
 		n := newNode(t, vfstest.NewMem(), "data")
+
 		n.limits.InFlightBytes = 64 << 10
 		if round%2 == 0 {
 			g = n.open()
 		} else {
 			g = volatileGroup(t, n.limits)
 		}
+
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		c := join(t, g, id, kernel.ConsumerOptions{}, newSink())
 		c.Credit(1 << 30)
@@ -382,6 +413,7 @@ func TestCloseWhilePublishing(t *testing.T) {
 				}
 			})
 		}
+
 		for range 4 {
 			<-begun
 		}
@@ -390,11 +422,13 @@ func TestCloseWhilePublishing(t *testing.T) {
 		} else {
 			g.Close()
 		}
+
 		wg.Wait()
 		res := a.wait(t, int(accepted.Load()))
 		if len(res) != int(accepted.Load()) {
 			t.Fatalf("%d publishes were accepted but %d completed", accepted.Load(), len(res))
 		}
+
 		g.Close()
 		c.Leave()
 		code(t, c.Acquire(1, nil), kernel.CodeUnavailable)

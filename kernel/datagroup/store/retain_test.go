@@ -22,6 +22,7 @@ func fillLog(t *testing.T, g *Replica, count uint64, size int) PartitionID {
 	must(t, err)
 	key := make([]byte, size)
 	a := newAnswers()
+
 	for k := range count {
 		r := numbered(k)
 		r.Key = key
@@ -31,6 +32,7 @@ func fillLog(t *testing.T, g *Replica, count uint64, size int) PartitionID {
 			waitForFlushes(t, g)
 		}
 	}
+
 	_, err = g.Checkpoint(soon(t))
 	must(t, err)
 	return parts[0]
@@ -70,6 +72,7 @@ func TestOneLiveRecordPinsNoOtherTraffic(t *testing.T) {
 		}
 		return size
 	}
+
 	if got := segmentBytes(); got < 150<<20 { // the last flush may be in progress
 		t.Fatalf("the segments have %d bytes before Retain, want at least 150 MiB", got)
 	}
@@ -85,6 +88,7 @@ func TestOneLiveRecordPinsNoOtherTraffic(t *testing.T) {
 func TestRetainWritesEqualReplicasAndIsReplayed(t *testing.T) {
 	c := newCluster(t, Limits{FlushBytes: 256 << 10})
 	defer c.close()
+
 	leader := c.leader(0, 1, 2)
 	g := c.nodes[leader]
 	const count, end = 1000, 990
@@ -98,6 +102,7 @@ func TestRetainWritesEqualReplicasAndIsReplayed(t *testing.T) {
 			live = append(live, kernel.OffsetRange{First: offset, Last: offset})
 		}
 	}
+
 	live = live[:len(live)-(count-end)]
 	code(t, g.Retain(soon(t), g.leading.Load()+1, id, end, nil), kernel.CodeUnavailable)
 	code(t, g.Retain(soon(t), g.leading.Load(), id, end, []kernel.OffsetRange{live[1], live[0]}), kernel.CodeInvalid)
@@ -105,10 +110,12 @@ func TestRetainWritesEqualReplicasAndIsReplayed(t *testing.T) {
 		must(t, g.Retain(soon(t), g.leading.Load(), id, end, live))
 		return slices.Equal(storedOffsets(t, g, id), want)
 	})
+
 	follower := (leader + 1) % 3
 	c.stop(follower) // a follower writes no checkpoint when it stops, so it replays the steps
 	c.start(follower)
 	c.sameState(leader, follower, (leader+2)%3)
+
 	segments := func(g *Replica) (list []log.SegmentMeta) {
 		for _, s := range g.fsm.Log().Segments() {
 			if s.Runs > 0 {
@@ -117,6 +124,7 @@ func TestRetainWritesEqualReplicasAndIsReplayed(t *testing.T) {
 		}
 		return list
 	}
+
 	for i, other := range c.nodes {
 		wait.For(t, "equal segment files", func() bool { return slices.Equal(segments(other), segments(g)) })
 		if got := storedOffsets(t, other, id); !slices.Equal(got, want) {
@@ -130,6 +138,7 @@ func TestRetainStepKeepsRecordsOutsideItsRange(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
+
 	id := fillLog(t, g, 10, 10)
 	step := log.CompactionStep{
 		Partition: uint64(id),
@@ -139,6 +148,7 @@ func TestRetainStepKeepsRecordsOutsideItsRange(t *testing.T) {
 		ByOffset:  true,
 		Live:      []log.OffsetRange{{First: 2, Last: 3}},
 	}
+
 	_, err := g.do(soon(t), fsm.CompactCommand(step))
 	must(t, err)
 	wait.Equal(t, "the step", 1, func() uint64 { return g.Metrics().KeyCompactions.Load() })

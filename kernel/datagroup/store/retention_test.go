@@ -62,6 +62,7 @@ func TestRetentionKeepsNewRecords(t *testing.T) {
 func TestRetentionAgeAppliesToExistingRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newReplica(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
+
 	g.fsm.SetLog(log.NewVolatile())
 	applyAt(g, wall-1000, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{}}, 1))
 	applyAt(g, wall-1000, nil)
@@ -69,9 +70,11 @@ func TestRetentionAgeAppliesToExistingRecords(t *testing.T) {
 	s, p := g.shards[0], g.partition(1)
 	s.step()
 	s.clock.now = func() time.Time { return time.UnixMilli(wall - 1) }
+
 	if start := s.deletable(p); start != 0 {
 		t.Errorf("deletable offset before the retention age = %d, want 0", start)
 	}
+
 	s.clock.now = func() time.Time { return time.UnixMilli(wall + 1000/ageSearchFraction) }
 	if start := s.deletable(p); start != 1 {
 		t.Errorf("deletable offset after the retention age = %d, want 1", start)
@@ -91,16 +94,19 @@ func TestTrimRetriedAfterFailover(t *testing.T) {
 		Topic:   topicN(1),
 		Owner:   true,
 	}, 1))
+
 	trims := func() int {
 		g.tick()
 		g.step()
 		g.prop.settleTimeout()
 		return len(g.log.entries)
 	}
+
 	before := len(g.log.entries)
 	if trims() != before+1 {
 		t.Fatal("no trim was proposed")
 	}
+
 	g.log.entries[before].failed(raftgroup.ErrUnknown)
 	g.onUnlead()
 	g.onLead(3) // the entry is lost
@@ -129,6 +135,7 @@ func TestHandlesAfterCheckpointInstall(t *testing.T) {
 		Owner:     true,
 		FromStart: true,
 	}, 1))
+
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
@@ -153,6 +160,7 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 		Owner:     true,
 		FromStart: true,
 	}, 1))
+
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.onUnlead()
@@ -173,6 +181,7 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 		g.step()
 		g.prop.settleTimeout()
 	}
+
 	if len(g.log.entries) > before {
 		t.Error("trim was proposed for a record that an owner group has not settled")
 	}
@@ -183,6 +192,7 @@ func wide(k uint64) *kernel.Record { return incompressible(k, 1000) }
 func publishWide(t *testing.T, g *Replica, set *TargetSet, n int) {
 	t.Helper()
 	a := newAnswers()
+
 	for k := range uint64(n) {
 		must(t, g.Append(set, wide(k), a, k))
 		if k%10 == 9 {
@@ -216,10 +226,12 @@ func TestRetentionBytes(t *testing.T) {
 	must(t, err)
 	publishWide(t, g, g.Targets(parts[0], free[0]), 500)
 	p, q := g.partition(parts[0]).Log, g.partition(free[0]).Log
+
 	eventually(t, g, "a trim of the topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes*5/4 })
 	if p.Start() != 0 {
 		t.Fatalf("start offset with unsettled records = %d, want 0", p.Start())
 	}
+
 	consume(t, g, id, 300)
 	eventually(t, g, "a trim of the queue", func() bool { return p.BytesFrom(p.Start())-p.BytesFrom(300) <= keep.Bytes*5/4 })
 	if ready, _, _ := g.Count(id); ready != 200 || p.Start() > 300 {
@@ -228,6 +240,7 @@ func TestRetentionBytes(t *testing.T) {
 	if settled := p.BytesFrom(p.Start()) - p.BytesFrom(300); settled < keep.Bytes*9/10 || settled > keep.Bytes*5/4 {
 		t.Errorf("retained %d settled bytes, want 90 to 125 KiB", settled)
 	}
+
 	n.close(g)
 	g = n.open()
 	defer n.close(g)
@@ -271,6 +284,7 @@ func TestRetentionBudget(t *testing.T) {
 			}
 			return bytes
 		}
+
 		// Unflushed records are not in segments, so check the offsets as well as the size.
 		eventually(t, g, "disk usage to drop", func() bool {
 			later := b.Start()
@@ -280,10 +294,12 @@ func TestRetentionBudget(t *testing.T) {
 			}
 			return size() < 640<<10 && a.Start() >= 500 && b.Start() >= 100
 		})
+
 		for range 3 { // further ticks must not count deleted bytes again
 			g.tick()
 			g.CommitAcks(soon(t))
 		}
+
 		if b.BytesFrom(b.Start()) < n.limits.RetentionBudget/2 {
 			t.Errorf("start offsets = %d and %d, want at least half the budget retained", a.Start(), b.Start())
 		}
@@ -307,6 +323,7 @@ func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 		consume(t, g, id, 300)
 		kept[parts[0]] = r
 	}
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publishWide(t, g, g.Targets(parts...), 600)
 	n.close(g)
@@ -314,14 +331,17 @@ func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 	defer n.close(g)
 	consume(t, g, id, 600)
 	history := g.partition(parts[0]).Log
+
 	eventually(t, g, "eviction of the default history", func() bool { return history.Start() >= 250 })
 	for range 3 {
 		g.tick()
 		g.CommitAcks(soon(t))
 	}
+
 	if got, want := history.BytesFrom(history.Start()), n.limits.RetentionBudget/2; got < want {
 		t.Errorf("default history has %d bytes, want at least %d", got, want)
 	}
+
 	for id, r := range kept {
 		if start := g.partition(id).Log.Start(); start != 0 {
 			t.Errorf("partition with retention %+v starts at %d, want 0", r, start)
@@ -349,6 +369,7 @@ func newChanging(t *testing.T, owner bool) *changing {
 		Owner:     owner,
 		FromStart: !owner,
 	}, 1))
+
 	g.part, g.applied = g.partition(id), len(g.log.entries)
 	g.now = g.now.Add(time.Minute)
 	return g
@@ -424,15 +445,18 @@ func TestTrimAfterChange(t *testing.T) {
 				g.sweep() // the change is not applied yet
 			}
 			g.all()
+
 			if start := g.part.Log.Start(); start != 0 {
 				t.Fatalf("start offset with a protected record = %d, want 0", start)
 			}
+
 			g.change(fsm.DropTopicCommand(topicN(2), 1)) // unrelated command
 			g.change(fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
 			for _, info := range g.ShareGroups() {
 				g.change(fsm.DropShareGroupCommand(info.ID, 1))
 			}
 			g.all()
+
 			if start := g.part.Log.Start(); start != 1 {
 				t.Fatalf("start offset after removing the protection = %d, want 1", start)
 			}
@@ -452,6 +476,7 @@ func TestChangeAfterTrim(t *testing.T) {
 			if start := g.part.Log.Start(); start != 1 {
 				t.Fatalf("the partition starts at %d, want 1", start)
 			}
+
 			for _, info := range g.ShareGroups() {
 				if w := g.shareGroup(info.ID).windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
 					t.Errorf("group %d: ack floor = %d, want 1 and nothing unsettled", info.ID, w.AckFloor())
@@ -473,6 +498,7 @@ func TestChangesInOneStep(t *testing.T) {
 	for g.out.step() {
 	}
 	g.all()
+
 	if start := g.part.Log.Start(); start != 0 {
 		t.Errorf("start offset with a protected record = %d, want 0", start)
 	}
@@ -489,6 +515,7 @@ func TestMarkIfEmptyDuringRewind(t *testing.T) {
 	if err != errChanging {
 		t.Fatalf("markIfEmpty during rewind = %v, want %v", err, errChanging)
 	}
+
 	g.all()
 	if _, err = s.markIfEmpty(sg, 2, false); err != fsm.ErrNotEmpty {
 		t.Errorf("markIfEmpty after rewind = %v, want %v", err, fsm.ErrNotEmpty)
@@ -504,12 +531,14 @@ func TestUnappliedTrimIsRecomputed(t *testing.T) {
 	if len(g.log.entries) != g.applied {
 		t.Fatal("no trim was proposed")
 	}
+
 	g.log.entries[g.applied-1].failed(raftgroup.ErrNotApplied)
 	g.step()
 	g.prop.settleTimeout()
 	if len(g.log.entries) != g.applied {
 		t.Fatal("failed trim was resent immediately")
 	}
+
 	for range trimRetryTicks {
 		g.sweep()
 	}
@@ -543,6 +572,7 @@ func TestPendingChangesAreCleared(t *testing.T) {
 				g.step()
 				g.prop.settleTimeout()
 				g.all()
+
 				if len(g.prop.changes) > 0 {
 					t.Errorf("pending changes = %v, want none", g.prop.changes)
 				}

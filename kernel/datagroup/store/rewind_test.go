@@ -15,6 +15,7 @@ func TestStaleAckAfterRewind(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
+
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 6)
 	to := newSink()
@@ -29,18 +30,22 @@ func TestStaleAckAfterRewind(t *testing.T) {
 			t.Fatalf("%s: %d ready, %d unacked, want %d and %d", step, r, h, ready, held)
 		}
 	}
+
 	want("before", 0, 4)
 	must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
 	to.wait(t, 12)
 	want("moved", 0, 6)
+
 	c.Settle(kernel.Accept, 0, 2, 3)
 	want("stale deliveries acked", 0, 6)
 	c.Settle(kernel.Release, 0, 4, 4)
 	want("stale delivery released", 0, 6)
+
 	c.Settle(kernel.Accept, 0, 0, 3) // current deliveries
 	want("current deliveries acked", 0, 2)
 	c.Settle(kernel.Accept, 0, 4, 5) // 4 is current, 5 is stale
 	want("one current and one stale delivery acked", 0, 1)
+
 	c.Settle(kernel.Accept, 0, 5, 5)
 	want("last delivery acked", 0, 0)
 
@@ -49,9 +54,11 @@ func TestStaleAckAfterRewind(t *testing.T) {
 		must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
 		to.wait(t, 18+6*i)
 	}
+
 	c.Settle(kernel.Accept, 0, 0, 5)
 	c.Settle(kernel.Accept, 0, 0, 5)
 	want("stale deliveries of two rewinds acked", 0, 6)
+
 	c.Settle(kernel.Accept, 0, 0, 5)
 	want("all", 0, 0)
 	c.Leave()
@@ -69,6 +76,7 @@ func TestStaleDeliveries(t *testing.T) {
 			stale[kernel.RecordID{Partition: 1, Offset: off}]++
 			count[off]++
 		}
+
 		first := rng.Int63n(20)
 		a := kernel.Ack{First: first, Last: first + rng.Int63n(20)}
 		var got, want []int64
@@ -77,6 +85,7 @@ func TestStaleDeliveries(t *testing.T) {
 				got = append(got, off)
 			}
 		})
+
 		for off := a.First; off <= a.Last; off++ {
 			if count[off] == 0 {
 				want = append(want, off)
@@ -84,9 +93,11 @@ func TestStaleDeliveries(t *testing.T) {
 				count[off]--
 			}
 		}
+
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("filterAcks(%d-%d) = %d, want %d", a.First, a.Last, got, want)
 		}
+
 		for off := range int64(40) {
 			if stale[kernel.RecordID{Offset: off}] != count[off] {
 				t.Fatalf("offset %d: %d stale deliveries, want %d", off, stale[kernel.RecordID{Offset: off}], count[off])

@@ -33,6 +33,7 @@ func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
 func TestScrubFindsCorruption(t *testing.T) {
 	s, n, scrub := newScrubbed(t)
 	defer n.close(s.g)
+
 	scrub.rate = 1 << 10
 	var size uint64
 	for _, st := range s.g.fsm.Log().Segments() {
@@ -40,12 +41,14 @@ func TestScrubFindsCorruption(t *testing.T) {
 	}
 	must(t, scrub.pass())
 	m := s.g.Metrics()
+
 	if read := m.ScrubBytes.Load(); !s.g.FullyReplicated() || m.ScrubCorrupt.Load() != 0 ||
 		read < size || size == 0 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
 		t.Fatalf(
 			"clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least %d bytes at 1 KiB/s",
 			s.g.Losses().List(), m.ScrubCorrupt.Load(), read, s.slept, size)
 	}
+
 	id := s.g.fsm.Log().Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))
 	must(t, err)
@@ -54,6 +57,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	must(t, scrub.pass())
 	runs, err := s.g.fsm.Log().LiveRuns(id)
 	must(t, err)
+
 	if m.ScrubCorrupt.Load() != 1 || m.ScrubPasses.Load() != 2 {
 		t.Fatalf("got %d corrupt segments after %d passes, want one after 2", m.ScrubCorrupt.Load(), m.ScrubPasses.Load())
 	}
@@ -77,6 +81,7 @@ func TestScrubStops(t *testing.T) {
 		must(t, ctx.Err())
 	}
 	n.close(g)
+
 	if n := g.Metrics().ScrubPasses.Load(); n > 1 {
 		t.Errorf("scrub passes = %d, want at most 1", n)
 	}

@@ -35,6 +35,7 @@ func files(t *testing.T, fs vfs.FS) (n int, bytes int64) {
 func TestCompactionReclaimsSpace(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
+
 	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	gone, id := queue(t, g, 1, 1, kernel.RetainUsed)
@@ -49,12 +50,14 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 		a.wait(t, int(count+10+count/10+1))
 		waitForFlushes(t, g)
 	}
+
 	lp := g.partition(stay[0]).Log
 	cursor := lp.Cursor() // positioned in a segment that compaction replaces
 	v, err := cursor.Next()
 	if err != nil || v == nil {
 		t.Fatalf("Next = %v, %v, want a record", v, err)
 	}
+
 	_, before := files(t, fs)
 	consume(t, g, id, int(count))
 	for try := 0; ; try++ {
@@ -69,12 +72,14 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 				n, after, before, g.Metrics().Merges.Load())
 		}
 	}
+
 	for k := uint64(10); k < count; k += 10 {
 		v, err := cursor.Next()
 		if err != nil || v == nil || numberOf(&kernel.View{Value: v.Value}) != k {
 			t.Fatalf("cursor did not return record %d after compaction: got %+v, %v", k, v, err)
 		}
 	}
+
 	n.close(g)
 	g = n.open()
 	defer n.close(g)
@@ -86,6 +91,7 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
+
 	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	defer func() { n.close(g) }()
@@ -112,9 +118,11 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 		}
 		must(t, g.Put(ctx, nil))
 	}
+
 	if after := g.fsm.Log().Segments(); fmt.Sprint(after[:2]) != fmt.Sprint(list[:2]) || g.Metrics().Merges.Load() != 0 {
 		t.Fatalf("segments = %v, want %v and no compaction", after, list)
 	}
+
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
@@ -122,6 +130,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	if ready, _, _ := g.Count(id); ready == 0 {
 		t.Error("no records are ready after the failed compaction, want some")
 	}
+
 	made, ctx := g.Metrics().Checkpoints.Load(), soon(t) // flushes still work
 	g.snapshots.ProposeFlush()
 	for g.Metrics().Checkpoints.Load() == made {

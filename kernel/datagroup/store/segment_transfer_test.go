@@ -36,6 +36,7 @@ func TestLaggingReplica(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
+
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
@@ -53,6 +54,7 @@ func TestLaggingReplica(t *testing.T) {
 	late := c.nodes[away]
 	c.waitApplied(lead, other)
 	wait.For(t, "a checkpoint", func() bool { return len(late.snapshots.Store.List()) > 0 && !late.FullyReplicated() })
+
 	p, err := late.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
@@ -78,12 +80,14 @@ func TestLaggingReplica(t *testing.T) {
 			}
 		}
 	})
+
 	if n := late.Metrics().Repair.Pulled.Load(); resumed == 0 || n < uint64(len(missing)) {
 		t.Fatalf("fetched %d of %d segments with %d resumed transfers, want all and at least 1", n, len(missing), resumed)
 	}
 	if v, err := late.Get([]byte("k")); err != nil || string(v) != "v" {
 		t.Fatalf("Get(k) = %q, %v, want v", v, err)
 	}
+
 	p, err = late.Partition(parts[0]) // a newer checkpoint may have invalidated the handle
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
@@ -97,12 +101,14 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
+
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	c.source.set(func() { c.source.block = true })
 	lead, away, other := c.lag(parts, 0)
 	c.start(away)
 	late := c.nodes[away]
+
 	wait.For(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
 	c.waitApplied(lead, away)
 	c.elect(away)
@@ -118,12 +124,14 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	s := newSink()
 	consumer := join(t, late, id, kernel.ConsumerOptions{}, s)
 	consumer.Credit(1000)
+
 	wait.For(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
 	_, _, _ = late.Count(id)
 	if len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
 		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0",
 			len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
+
 	c.source.set(func() { c.source.block = false })
 	for i, d := range s.wait(t, 150) {
 		if d.packetID != uint64(i) {
@@ -157,6 +165,7 @@ func unread(p *Partition) (at int64, err error) {
 func TestCorruptSegmentIsRefetched(t *testing.T) {
 	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
+
 	lead := c.leader()
 	g := c.nodes[lead]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -166,12 +175,14 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 		records += 50
 		waitForFlushes(t, g)
 	}
+
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
 	var had [3]uint64 // segments already fetched because of lag
 	for i, n := range c.nodes {
 		wait.For(t, "segments", func() bool { return len(n.fsm.Log().Segments()) >= 3 && n.FullyReplicated() })
 		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
+
 	segments := g.fsm.Log().Segments()
 	c.corrupt(lead, segments[0].ID)
 	s := newSink()
@@ -182,6 +193,7 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
 		}
 	}
+
 	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Repair.Pulled.Load() != had[lead]+1 {
 		t.Fatalf("got %d records lost and %d segments fetched in total, want no loss and one new fetch",
 			g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
@@ -213,9 +225,11 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	must(t, err)
 	at, err = unread(q)
 	code(t, err, kernel.CodeUnavailable)
+
 	wait.For(t, "the segment to count as lost", func() bool {
 		return slices.ContainsFunc(third.fetcher.Damage(), func(d repair.Damage) bool { return d.Lost && d.Corrupt() })
 	})
+
 	_, err = q.Read(at, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
 	consumer.Leave()
@@ -239,12 +253,14 @@ func TestMissingSegmentsDeletedOnPeers(t *testing.T) {
 func goneSegments(t *testing.T) bool {
 	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
+
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	c.source.set(func() { c.source.block = true })
 	lead, away, other := c.lag(parts, 0)
 	c.start(away)
 	late := c.nodes[away]
+
 	wait.For(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
 	missing := late.fsm.Log().Missing()
 
@@ -269,10 +285,12 @@ func goneSegments(t *testing.T) bool {
 		}
 		return true
 	}
+
 	wait.For(t, "peers to delete the segments", gone)
 	if start, _ := p.Bounds(); start == 0 || late.FullyReplicated() {
 		t.Fatal("setup: want a trimmed partition and a replica with missing segments")
 	}
+
 	c.source.set(func() { c.source.block = false })
 	c.sameState(lead, away, other)
 	if late.Metrics().Repair.Rebased.Load() == 0 {
@@ -280,6 +298,7 @@ func goneSegments(t *testing.T) bool {
 	}
 	c.pass(away)
 	publish(t, late, late.Targets(parts...), 1<<40, 1<<40+20)
+
 	c.sameState(away, lead, other)
 	return true
 }
@@ -288,6 +307,7 @@ func goneSegments(t *testing.T) bool {
 func TestSegmentLostOnAllReplicasCausesNoInstallAndBlocksNoFlush(t *testing.T) {
 	c := newCluster(t, Limits{})
 	defer c.close()
+
 	g := c.nodes[c.leader()]
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	writeSegments(t, g, parts, 1)
@@ -322,6 +342,7 @@ func TestSegmentLostOnAllReplicasCausesNoInstallAndBlocksNoFlush(t *testing.T) {
 func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 	c := newCluster(t, Limits{})
 	defer c.close()
+
 	lead := c.leader()
 	g, follower := c.nodes[lead], c.nodes[(lead+1)%3]
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -341,10 +362,12 @@ func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 		} else if errors.Is(err, fs.ErrNotExist) {
 			got = "none"
 		}
+
 		if got != want {
 			t.Errorf("checkpoint for %s = %s (%v), want %s", what, got, err, want)
 		}
 	}
+
 	check("a segment that is gone", listed-1, "sent")
 	check("a segment that it lists", listed, "none")
 	check("a later segment", listed+1000, "retry")

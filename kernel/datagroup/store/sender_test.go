@@ -27,6 +27,7 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 		b.Append(numbered(0))
 		return b.Bytes()
 	}
+
 	must(t, s.Append(set, numbered(1), sender, 1))
 	must(t, s.AppendBatch(part, batch(0), sender, 2))
 	must(t, s.AppendBatch(part, batch(9), sender, 3))
@@ -43,6 +44,7 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 		{Offset: -1}, {Offset: 1}, {Offset: -1, Err: &kernel.Error{Code: kernel.CodeSequenceGap}}, {Offset: -1, Err: errTooLarge},
 		{Offset: -1, Unmatched: true}, {Offset: -1, Err: kernel.ErrQueueFull}, {Offset: -1, Err: errUnknown}, {Offset: -1},
 	}
+
 	equal := func(a, b kernel.Result) bool {
 		return a.Offset == b.Offset && a.Unmatched == b.Unmatched && errors.Is(a.Err, b.Err)
 	}
@@ -71,6 +73,7 @@ func TestNumberedAppendsAreAppliedOnlyInOrderAndInTheirTerm(t *testing.T) {
 			must(t, s.Append(set, large, sender, 1))
 			must(t, s.Append(set, large, sender, 2))
 			apply(s)
+
 			if stored := s.fsm.Metrics.Records.Load(); stored != 0 || !errors.Is(results[2].Err, errNotApplied) {
 				t.Errorf("%d records are stored, and the second outcome is %v; want none, and %v",
 					stored, results[2].Err, errNotApplied)

@@ -96,6 +96,7 @@ func digestOf(g *Replica) (d digest, err error) {
 	d.windows = xxhash.Sum64(snapshot.AppendWindows(nil, all))
 	d.keys = g.kv.Sum()
 	sum := xxhash.New()
+
 	for _, id := range g.partitionIDs() {
 		p := g.partition(id).Log
 		_, _ = fmt.Fprintln(sum, id, p.Start(), p.End())
@@ -111,6 +112,7 @@ func digestOf(g *Replica) (d digest, err error) {
 			at = int64(binary.BigEndian.Uint64(b)) + int64(binary.BigEndian.Uint32(b[23:])) + 1
 		}
 	}
+
 	d.records = sum.Sum64()
 	return d, nil
 }
@@ -152,6 +154,7 @@ func (s *shadow) open() {
 			Err:   vfs.ErrNoSpace,
 		})
 	}
+
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 16 << 10, NoPrecreate: true, Rand: s.rng, Now: now})
 	must(s.t, err)
 	s.wal = log
@@ -167,12 +170,14 @@ func (s *shadow) open() {
 		Now:    now,
 		Limits: Limits{FlushBytes: 3 << 10},
 	}
+
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, nil } // marks the group as replicated
 	if s.peer != nil {
 		cfg.Raft.Source = s
 	}
 	g, store, meta, err := openState(cfg)
 	must(s.t, err)
+
 	for _, sh := range g.shards {
 		sh.manual = true
 	}
@@ -201,6 +206,7 @@ func (s *shadow) apply(n int) {
 		}
 		s.terms[e.Index] = e.Term
 	}
+
 	s.next += len(list)
 	s.g.fsm.Apply(slices.Clone(list))
 	s.ahead = max(s.ahead, s.g.fsm.Index())
@@ -258,6 +264,7 @@ func (s *shadow) check() {
 	if want.keys == 0 || s.g.fsm.Index() < s.ahead {
 		want.keys, got.keys = 0, 0
 	}
+
 	if got != want {
 		s.t.Fatalf("index %d with %d shards: digest = %x, want %x", s.g.fsm.Index(), s.shards, got, want)
 	}
@@ -361,6 +368,7 @@ func (s *shadow) finish() {
 		if errors.Is(err, fs.ErrNotExist) {
 			s.t.Fatalf("peer no longer has a required segment: %v", err)
 		}
+
 		s.flush()
 		if s.g.snapshots.Queued() == 0 && s.g.FullyReplicated() &&
 			before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
@@ -387,6 +395,7 @@ func TestReplicasAreEqual(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	must(t, err)
 	defer keys.Close()
+
 	n, first := setting("TEST_HISTORIES", 30), setting("TEST_SEED", 1)
 	var sent, pulls, digests int
 	var merges uint64
@@ -394,6 +403,7 @@ func TestReplicasAreEqual(t *testing.T) {
 	covered := func() bool {
 		return n < 30 || sent >= int(n)/8 && pulls >= int(n) && digests >= 3*int(n) && merges > 0 && full >= int(n)/4
 	}
+
 	// Any change to the histories redistributes the rare events, so more seeds run if needed.
 	for seed := first; seed < first+n || !covered() && seed < first+3*n; seed++ {
 		h := newHistory(seed, keys)
@@ -411,14 +421,17 @@ func TestReplicasAreEqual(t *testing.T) {
 				b.act()
 			}
 		}
+
 		a.finish()
 		b.finish()
 		a.check()
 		b.check()
+
 		one, two := a.segments(), b.segments()
 		if !slices.Equal(one, two) {
 			t.Fatalf("TEST_SEED=%d: replicas have different segments: %v and %v", seed, one, two)
 		}
+
 		full += a.full + b.full
 		sent = sent + b.sent
 		pulls = pulls + b.pulls
@@ -428,6 +441,7 @@ func TestReplicasAreEqual(t *testing.T) {
 			must(t, errors.Join(s.g.fsm.Log().Close(), s.wal.Close()))
 		}
 	}
+
 	t.Logf("%d checkpoints sent, %d fetches, %d digests, %d compactions, %d flushes on a full disk",
 		sent, pulls, digests, merges, full)
 	if !covered() {

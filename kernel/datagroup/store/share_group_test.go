@@ -21,6 +21,7 @@ func TestConsumersShareRecords(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 3, kernel.RetainDay)
 		a, b := newSink(), newSink()
+
 		ma, mb := join(t, g, id, kernel.ConsumerOptions{}, a), join(t, g, id, kernel.ConsumerOptions{}, b)
 		ma.Credit(1000)
 		mb.Credit(1000)
@@ -34,6 +35,7 @@ func TestConsumersShareRecords(t *testing.T) {
 			defer b.mu.Unlock()
 			return len(a.list) + len(b.list)
 		}
+
 		for total() < 300 {
 			select {
 			case <-a.changed:
@@ -42,9 +44,11 @@ func TestConsumersShareRecords(t *testing.T) {
 				t.Fatalf("timed out with %d deliveries, want 300", total())
 			}
 		}
+
 		if len(a.list) < 100 || len(b.list) < 100 {
 			t.Errorf("consumers got %d and %d records, want at least 100 each", len(a.list), len(b.list))
 		}
+
 		seen := map[uint64]bool{}
 		for _, d := range append(a.list, b.list...) {
 			if seen[d.packetID] || d.partition != int32(d.packetID/100) || d.offset != int64(d.packetID%100) {
@@ -52,6 +56,7 @@ func TestConsumersShareRecords(t *testing.T) {
 			}
 			seen[d.packetID] = true
 		}
+
 		if stats := g.Stats(id); stats.Consumers != 2 {
 			t.Errorf("consumers = %d, want 2", stats.Consumers)
 		}
@@ -98,14 +103,17 @@ func TestAcquire(t *testing.T) {
 			}
 			return list, ready
 		}
+
 		if list, ready := take(5); len(list) != 0 || ready != 0 {
 			t.Fatalf("Acquire on an empty queue = %v, %d ready, want nothing", list, ready)
 		}
+
 		publish(t, g, g.Targets(parts...), 0, 5)
 		list, ready := take(2)
 		if len(list) != 2 || list[1].packetID != 1 || ready != 3 {
 			t.Fatalf("Acquire = %+v, %d ready, want records 0 and 1, 3 ready", list, ready)
 		}
+
 		c.Settle(kernel.Accept, 0, 0, 0)
 		c.Settle(kernel.Release, 0, 1, 1)
 		list, ready = take(10)
@@ -114,6 +122,7 @@ func TestAcquire(t *testing.T) {
 			more, ready = take(10)
 			list = append(list, more...)
 		}
+
 		if len(list) != 4 || list[0].packetID != 1 || !list[0].redelivered || list[1].redelivered || ready != 0 {
 			t.Fatalf("Acquire = %+v, %d ready, want redelivered record 1 and 3 new ones, 0 ready", list, ready)
 		}
@@ -128,15 +137,18 @@ func TestStopKeepsUnackedDeliveries(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
+
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
 		c.Credit(100)
 		publish(t, g, g.Targets(parts...), 0, 10)
 		s.wait(t, 10)
 		c.Stop()
 		publish(t, g, g.Targets(parts...), 10, 20)
+
 		if stats := g.Stats(id); stats.Held != 10 || stats.Consumers != 0 || stats.Ready != 10 {
 			t.Fatalf("after Stop: %d ready, %d unacked, %d consumers, want 10, 10, 0", stats.Ready, stats.Held, stats.Consumers)
 		}
+
 		c.Settle(kernel.Accept, 0, 0, 4)
 		c.Leave()
 		s.mu.Lock()
@@ -152,6 +164,7 @@ func TestAutoSettle(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
+
 		c := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
 		c.Credit(1 << 30)
 		publish(t, g, g.Targets(parts...), 0, 50)
@@ -172,6 +185,7 @@ func TestDeliveryLimit(t *testing.T) {
 			FromStart: true,
 			Limits:    limited(func(l *kernel.Limits) { l.DeliveryLimit = 2 }),
 		})
+
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s := newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -183,6 +197,7 @@ func TestDeliveryLimit(t *testing.T) {
 			}
 			c.Settle(kernel.Release, 0, 0, 0)
 		}
+
 		c.Leave()
 		eventually(t, g, "the delivery-limit discard", func() bool {
 			return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0
@@ -210,6 +225,7 @@ func TestExpiry(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		a.wait(t, 10)
 		s := newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -219,6 +235,7 @@ func TestExpiry(t *testing.T) {
 				t.Fatalf("delivery %d = %+v, want odd records in order", i, d)
 			}
 		}
+
 		c.Settle(kernel.Accept, 0, 0, 9)
 		c.Leave()
 		if stats := g.Stats(id); stats.Ready != 0 || g.cfg.Discards.Count(kernel.DiscardExpired) != 5 {
@@ -237,22 +254,26 @@ func TestPurge(t *testing.T) {
 		s.wait(t, 10)
 		publish(t, g, g.Targets(parts[1]), 30, 50)
 		n, err := g.Purge(soon(t), id)
+
 		if err != nil || n != 40 {
 			t.Fatalf("Purge = %d, %v, want 40", n, err)
 		}
 		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 10 {
 			t.Fatalf("got %d ready and %d unacked, want 0 and 10", stats.Ready, stats.Held)
 		}
+
 		c.Leave() // requeues ten records
 		if n, err := g.Purge(soon(t), id); err != nil || n != 10 {
 			t.Fatalf("Purge = %d, %v, want 10", n, err)
 		}
+
 		_, err = g.Purge(soon(t), 99)
 		code(t, err, kernel.CodeNotFound)
 		p, err := g.Partition(parts[0])
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if start, end := p.Bounds(); start != 0 || end != 30 {
 			t.Fatalf("bounds after Purge = %d to %d, want 0 to 30", start, end)
 		}
@@ -268,6 +289,7 @@ func TestDropWhileDelivering(t *testing.T) {
 			c := join(t, g, id, kernel.ConsumerOptions{}, s)
 			c.Credit(1 << 20)
 			a := newAnswers()
+
 			for n := range uint64(2000) {
 				if err := g.Append(set, numbered(n), a, n); err != nil {
 					t.Fatal(err)
@@ -284,11 +306,13 @@ func TestDropWhileDelivering(t *testing.T) {
 					}
 				}
 			}
+
 			for _, res := range a.wait(t, 2000) { // late publishes are acknowledged
 				if res.Err != nil {
 					t.Fatal(res.Err)
 				}
 			}
+
 			code(t, s.waitEnded(t), kernel.CodeDropped)
 			c.Settle(kernel.Accept, 0, 0, 100)
 			c.Credit(1)
@@ -309,6 +333,7 @@ func TestGroupStartsAtEnd(t *testing.T) {
 		if again := group(t, g, spec); again != id {
 			t.Fatalf("repeated CreateGroup returned IDs %d and %d, want the same", id, again)
 		}
+
 		publish(t, g, g.Targets(parts...), 10, 20)
 		s := newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -316,6 +341,7 @@ func TestGroupStartsAtEnd(t *testing.T) {
 		if d := s.wait(t, 10)[0]; d.packetID != 10 {
 			t.Fatalf("first delivery = %+v, want record 10", d)
 		}
+
 		c.Leave()
 		spec.Topic = topicN(77)
 		_, err := g.CreateGroup(soon(t), spec, 1)
@@ -329,6 +355,7 @@ func TestBatchWithGapAndControlRecord(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
+
 		var b record.Builder
 		b.Append(numbered(0))
 		b.Append(numbered(1))
@@ -340,9 +367,11 @@ func TestBatchWithGapAndControlRecord(t *testing.T) {
 		must(t, g.AppendBatch(parts[0], b.Bytes(), a, 2))
 		must(t, g.Append(g.Targets(parts...), numbered(6), a, 3))
 		res := a.wait(t, 3)
+
 		if res[1].Offset != 0 || res[2].Offset != 5 || res[3].Offset != 6 {
 			t.Fatalf("publish results = %+v, want offsets 0, 5 and 6", res)
 		}
+
 		code(t, g.AppendBatch(parts[0], []byte("nonsense"), a, 4), kernel.CodeCorrupt)
 		s := newSink()
 		c := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -351,6 +380,7 @@ func TestBatchWithGapAndControlRecord(t *testing.T) {
 		if len(list) != 3 || list[1].packetID != 1 || list[2].packetID != 6 || list[2].offset != 6 {
 			t.Fatalf("deliveries = %+v, want records 0, 1 and 6", list)
 		}
+
 		c.Settle(kernel.Accept, 0, 0, 6)
 		c.Leave()
 		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 0 {
@@ -378,9 +408,11 @@ func TestReaders(t *testing.T) {
 		publish(t, g, g.Targets(parts...), 0, 10)
 		<-ready
 		cancel()
+
 		if start, end := p.Bounds(); start != 0 || end != 10 {
 			t.Fatalf("bounds = %d to %d, want 0 to 10", start, end)
 		}
+
 		data, err := p.Read(3, 1<<20, nil)
 		must(t, err)
 		var packetIDs []uint64
@@ -397,6 +429,7 @@ func TestReaders(t *testing.T) {
 			}
 			data = rest
 		}
+
 		if n := len(packetIDs); n < 7 || packetIDs[n-1] != 9 {
 			t.Fatalf("read records %v, want at least 3 to 9", packetIDs)
 		}
@@ -406,6 +439,7 @@ func TestReaders(t *testing.T) {
 		if off, ts, err := p.TimeOffset(5000); off != 10 || ts != -1 || err != nil {
 			t.Fatal("TimeOffset(5000) did not return offset 10 and timestamp -1")
 		}
+
 		_, err = p.Read(11, 1, nil)
 		code(t, err, kernel.CodeOutOfRange)
 		cancel = p.Watch(10, ready)
@@ -425,6 +459,7 @@ func TestListings(t *testing.T) {
 		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainDay, 5))
 		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainWeek, 4)) // stale revision
 		topics, groups := g.Topics(), g.ShareGroups()
+
 		if len(topics) != 3 || len(groups) != 3 {
 			t.Fatalf("got %d topics and %d groups, want 3 and 3", len(topics), len(groups))
 		}
@@ -432,10 +467,12 @@ func TestListings(t *testing.T) {
 			tp.Partitions[2].Index != 2 || tp.Partitions[2].Retention != kernel.RetainDay {
 			t.Fatalf("topic = %+v, want topic 2 at revision 5 with 3 partitions and RetainDay", tp)
 		}
+
 		must(t, g.SetOwner(soon(t), groups[1].ID, false))
 		if gr := g.ShareGroups()[1]; gr.Spec.Owner || gr.Spec.Address != kernel.QueueAddress("/", "q1") {
 			t.Fatalf("group = %+v, want q1, not an owner", gr)
 		}
+
 		code(t, g.SetOwner(soon(t), 99, true), kernel.CodeNotFound)
 		must(t, g.DropGroup(soon(t), groups[1].ID, 2))
 		must(t, g.DropGroup(soon(t), groups[1].ID, 2))
@@ -463,6 +500,7 @@ func TestManyShareGroupsOnOneTopic(t *testing.T) {
 			consumers[i] = join(t, g, id, kernel.ConsumerOptions{}, sinks[i])
 			consumers[i].Credit(1000)
 		}
+
 		publish(t, g, g.Targets(parts...), 0, 100)
 		for i, s := range sinks {
 			for k, d := range s.wait(t, 100) {

@@ -22,6 +22,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		s.command(b, fsm.CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
 		s.command(b, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
 	}
+
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {

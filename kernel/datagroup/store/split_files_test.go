@@ -27,6 +27,7 @@ const newObjectPrefix = "c/segments/2/"
 func splitOff(t *testing.T, n *node, g *Replica, topics ...byte) *Replica {
 	t.Helper()
 	s := new(Split)
+
 	s.Group = 2
 	s.Members = g.Raft().Voters()
 	for _, topic := range topics {
@@ -58,6 +59,7 @@ func writeMixed(t *testing.T, g *Replica, n byte) (groups []ShareGroupID) {
 		parts, id := queue(t, g, topic+1, 1, kernel.Retention{Delete: true})
 		sets, groups = append(sets, g.Targets(parts...)), append(groups, id)
 	}
+
 	for i := range uint64(3) {
 		for _, set := range sets {
 			publish(t, g, set, i*segmentRecords, (i+1)*segmentRecords)
@@ -82,16 +84,19 @@ func TestHalvesOfASplitDeleteOnlyTheirOwnObjects(t *testing.T) {
 			x := newTiered(t, 0)
 			groups := writeMixed(t, x.g, 2)
 			awaitEvicted(t, x.g)
+
 			halves := []*Replica{x.g, splitOff(t, x.node, x.g, 2)}
 			prefixes := []string{objectPrefix, newObjectPrefix}
 			gone, kept := 0, 1
 			if first != "source" {
 				gone, kept = 1, 0
 			}
+
 			x.awaitNoObjects(halves[gone], byte(gone+1), prefixes[gone])
 			if halves[kept].Vacant() {
 				t.Error("the other half is vacant, want it to have its queue and objects")
 			}
+
 			consumeAll(t, halves[kept], groups[kept], 3*segmentRecords)
 			checkNothingDiscarded(t, halves[kept])
 			x.awaitNoObjects(halves[kept], byte(kept+1), prefixes[kept])
@@ -105,10 +110,12 @@ func TestSplitCopiesOnlyTheObjectsThatLeave(t *testing.T) {
 	parts, id := queue(t, x.g, 2, 1, kernel.Retention{Delete: true})
 	writeSegments(t, x.g, parts, 1)
 	awaitEvicted(t, x.g)
+
 	half := splitOff(t, x.node, x.g, 2)
 	if keys := x.store.Keys(newObjectPrefix); len(keys) != 1 {
 		t.Errorf("the new group has the objects %v, want one", keys)
 	}
+
 	flushNow(t, x.g)
 	flushNow(t, x.g)
 	wait.Equal(t, "the source to delete the object that has left", 3, func() int { return len(x.store.Keys(objectPrefix)) })
@@ -132,6 +139,7 @@ func TestSplitCopiesTheObjectsOfAFormerClusterID(t *testing.T) {
 		}
 		return nil
 	})
+
 	x.config.Cluster = "d"
 	x.config.Former = []string{"c"}
 	x.restart()
@@ -147,6 +155,7 @@ func TestSplitWaitsForTheObjectStore(t *testing.T) {
 	if err := x.g.PrepareSplit(soon(t), x.g.leading.Load(), s); err == nil {
 		t.Fatal("PrepareSplit succeeded during an outage, want an error")
 	}
+
 	x.store.SetUnavailable(false)
 	parts, _ := queue(t, x.g, 2, 1, kernel.Retention{Delete: true})
 	writeSegments(t, x.g, parts, 1)
@@ -170,6 +179,7 @@ func segmentFiles(t *testing.T, g *Replica) (files []os.FileInfo, bytes int64) {
 func TestSplitLinksSegmentsAndMergesFreeThem(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, vfs.OS(), t.TempDir())
+
 	n.limits.FlushBytes = 64 << 10 // so that such small segments are worth a merge
 	g := n.open()
 	t.Cleanup(func() { n.close(g) })
@@ -177,6 +187,7 @@ func TestSplitLinksSegmentsAndMergesFreeThem(t *testing.T) {
 	whole, wholeBytes := segmentFiles(t, g)
 	half := splitOff(t, n, g, 4)
 	linked, _ := segmentFiles(t, half)
+
 	if len(linked) == 0 || !os.SameFile(linked[0], whole[0]) {
 		t.Fatalf("the new group has the segment files %v, want links to those of the source", linked)
 	}
@@ -196,6 +207,7 @@ func TestSplitLinksSegmentsAndMergesFreeThem(t *testing.T) {
 			_, bytes := segmentFiles(t, rep)
 			return bytes < wholeBytes/3
 		})
+
 		for _, st := range rep.fsm.Log().Segments() {
 			must(t, rep.fsm.Log().Check(st.ID))
 		}
@@ -208,6 +220,7 @@ func TestInspectNamesTheLossesOfANewGroup(t *testing.T) {
 	n := newNode(t, vfs.OS(), t.TempDir())
 	g := n.open()
 	t.Cleanup(func() { n.close(g) })
+
 	writeMixed(t, g, 2)
 	half := splitOff(t, n, g, 2)
 	segments := path.Join(half.cfg.Dir, "segments")
@@ -216,6 +229,7 @@ func TestInspectNamesTheLossesOfANewGroup(t *testing.T) {
 	must(t, os.Remove(path.Join(segments, log.SegmentName(first))))
 	in, err := Inspect(n.fs, 2, half.cfg.Dir, segments)
 	must(t, err)
+
 	if want := []LostRange{{Topic: topicN(2), Last: segmentRecords - 1}}; len(in.Segments) != 1 ||
 		!slices.Equal(in.Segments[0].Lost, want) {
 		t.Errorf("Inspect reports %+v, want one segment with the losses %+v", in.Segments, want)
@@ -252,6 +266,7 @@ func TestIncompleteReplicaFetchesItsSegmentsBeforeASplit(t *testing.T) {
 	c.waitApplied(lead, away)
 	must(t, g.Resign(term))
 	must(t, g.LogSplit(soon(t), term, s))
+
 	wait.For(t, "the leader to create the new group", created[lead].Load)
 	wait.For(t, "the incomplete replica to reach the split", func() bool {
 		return late.fetcher.Urgent.Load() || created[away].Load()
@@ -263,6 +278,7 @@ func TestIncompleteReplicaFetchesItsSegmentsBeforeASplit(t *testing.T) {
 	must(t, err)
 	got, err := c.disks[away].List("new/segments")
 	must(t, err)
+
 	if len(want) == 0 || !slices.Equal(got, want) {
 		t.Errorf("segment files of the new group = %v, want those of the leader: %v", got, want)
 	}

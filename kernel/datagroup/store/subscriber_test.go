@@ -32,6 +32,7 @@ func (h *history) subscribeTo(i int, opt kernel.ConsumerOptions) *subscriber {
 		h.failf("join: %v", err)
 		return nil
 	}
+
 	s.m = c
 	h.subs = append(h.subs, s)
 	return s
@@ -50,6 +51,7 @@ func (s *subscriber) Deliver(batch []kernel.Delivery) {
 		at := place{part, d.Offset}
 		h.note(int(g.id), int(part), int(d.Offset), int(d.Acquired))
 		h.model.checkContent(part, d.Offset, numberOf(d.Record))
+
 		switch {
 		case g.held[at] != nil:
 			h.failf("group %d, partition %d: offset %d was delivered to two consumers", g.id, part, d.Offset)
@@ -58,11 +60,13 @@ func (s *subscriber) Deliver(batch []kernel.Delivery) {
 		case g.delivered[at] && !d.Redelivered:
 			h.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, part, d.Offset)
 		}
+
 		g.delivered[at] = true
 		if s.auto {
 			g.acked[at], g.now[at] = true, true
 			continue
 		}
+
 		g.held[at] = s
 		s.held = append(s.held, at)
 	}
@@ -98,6 +102,7 @@ func (s *subscriber) acquire() {
 		s.settle()
 		return
 	}
+
 	s.wait = make(chan error, 1)
 	a := &acquisition{
 		consumer: s.m,
@@ -122,6 +127,7 @@ func (s *subscriber) settle() {
 	case 1:
 		o = kernel.Reject
 	}
+
 	from := s.h.rng.Intn(len(s.held))
 	n := 1 + s.h.rng.Intn(len(s.held)-from)
 	for _, at := range s.held[from : from+n] {

@@ -51,6 +51,7 @@ func newTiered(t *testing.T, localRetention time.Duration) *tiered {
 		store:  objectstoretest.NewMemory(),
 		topics: map[kernel.TopicID]kernel.TopicConfig{},
 	}
+
 	x.config = tier.Config{Settings: tier.Settings{Enabled: true, LocalRetention: localRetention}, Store: x.store, Cluster: "c"}
 	x.configure = func(cfg *Config) {
 		x.bucket = tier.NewBucket(x.config)
@@ -61,6 +62,7 @@ func newTiered(t *testing.T, localRetention time.Duration) *tiered {
 			return x.topics[id]
 		}
 	}
+
 	x.g = x.open()
 	t.Cleanup(x.stop)
 	return x
@@ -154,13 +156,16 @@ func TestRestartReadsNothingFromTheStore(t *testing.T) {
 	must(t, err)
 	x.store.SetUnavailable(true)
 	x.restart()
+
 	if !x.g.FullyReplicated() {
 		t.Error("the replica misses segments after a restart without the store")
 	}
+
 	in, err := Inspect(x.fs, 1, "data/p1", "data/p1/segments")
 	if err != nil || len(in.Segments) > 0 {
 		t.Errorf("Inspect reports %+v, %v; want no bad segments", in, err)
 	}
+
 	x.store.SetUnavailable(false)
 	wait.For(t, "the same checksum", func() bool {
 		after, err := x.g.Checksum(soon(t), part)
@@ -201,6 +206,7 @@ func TestOutageSkipsNothingAndStallsNoOtherQueue(t *testing.T) {
 				}
 				return nil
 			})
+
 			to := newSink()
 			join(t, x.g, id, kernel.ConsumerOptions{}, to).Credit(3 * segmentRecords)
 			for n := range byte(2) { // one on each shard
@@ -208,15 +214,18 @@ func TestOutageSkipsNothingAndStallsNoOtherQueue(t *testing.T) {
 				writeSegments(t, x.g, parts, 1)
 				consumeAll(t, x.g, live, segmentRecords)
 			}
+
 			for range 6 {
 				x.g.tick()
 				x.g.Count(id)
 			}
+
 			must(t, join(t, x.g, id, kernel.ConsumerOptions{Pull: true}, nil).Acquire(1, func(batch []kernel.Delivery, _ int64) {
 				if len(batch) > 0 {
 					t.Errorf("a pull got offset %d during the outage, want nothing", batch[0].Offset)
 				}
 			}))
+
 			p, err := x.g.Partition(part)
 			must(t, err)
 			if _, _, err := p.TimeOffset(0); kernel.CodeOf(err) != kernel.CodeUnavailable {
@@ -225,6 +234,7 @@ func TestOutageSkipsNothingAndStallsNoOtherQueue(t *testing.T) {
 			if s := x.g.TierStatus(); s.LocalOnlyBytes == 0 {
 				t.Errorf("status is %+v, want the new segments to stay local", s)
 			}
+
 			end()
 			checkBacklog(t, to.wait(t, 3*segmentRecords))
 			awaitEvicted(t, x.g)
@@ -236,6 +246,7 @@ func TestOutageSkipsNothingAndStallsNoOtherQueue(t *testing.T) {
 func TestLimitsWaitForRemoteRecords(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	var letters atomic.Int64
 	x.onDeadLetters = func(b *DeadLetterBatch) {
 		for i := range b.Letters {
@@ -243,6 +254,7 @@ func TestLimitsWaitForRemoteRecords(t *testing.T) {
 			b.Done(i, false)
 		}
 	}
+
 	_, id := x.evictedQueue()
 	x.store.SetUnavailable(true)
 	x.restart()
@@ -250,9 +262,11 @@ func TestLimitsWaitForRemoteRecords(t *testing.T) {
 	limits.MaxBytes = 8 * 10
 	limits.DeadLetter = true
 	must(t, x.g.SetLimits(soon(t), id, limits, 2))
+
 	if ready, _, _ := x.g.Count(id); ready != 3*segmentRecords {
 		t.Errorf("%d records are ready while their sizes are unknown, want all", ready)
 	}
+
 	x.store.SetUnavailable(false)
 	wait.Equal(t, "the records beyond the limit to be dead-lettered", 3*segmentRecords-10, func() int64 { return letters.Load() })
 	if ready, _, _ := x.g.Count(id); ready != 10 {
@@ -299,9 +313,11 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 				c.change(n, r)
 				must(t, x.g.Append(x.g.Targets(part), r, done, n))
 			}
+
 			done.wait(t, 6)
 			flushNow(t, x.g)
 			awaitEvicted(t, x.g)
+
 			x.store.SetUnavailable(true)
 			x.now = func() time.Time { return time.Now().Add(2 * time.Hour) }
 			x.restart()
@@ -309,6 +325,7 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 			if got := take(t, pull, 1); len(got) > 0 {
 				t.Fatalf("a pull got %v during the outage, want nothing", got)
 			}
+
 			pull.Leave()
 			x.store.SetUnavailable(false)
 			if name == "expiry" {
@@ -316,6 +333,7 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 					return x.g.cfg.Discards.Count(kernel.DiscardExpired)
 				})
 			}
+
 			var got []uint64
 			to := newSink()
 			to.each = func(d kernel.Delivery) { got = append(got, numberOf(d.Record)) }
@@ -323,6 +341,7 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 			consumer.Credit(6)
 			to.wait(t, len(c.want))
 			consumer.Leave()
+
 			if !slices.Equal(got, c.want) {
 				t.Errorf("the deliveries are %v, want %v", got, c.want)
 			}
@@ -345,6 +364,7 @@ func TestRetentionBySizeDeletesRemoteRecordsDuringAnOutage(t *testing.T) {
 func TestLocalRetentionOfTopics(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	x.setTopic(1, kernel.TopicConfig{"local.retention.ms": "-1"})
 	kept, _ := queue(t, x.g, 1, 1, kernel.Retention{})
 	other, _ := queue(t, x.g, 2, 1, kernel.Retention{})
@@ -358,6 +378,7 @@ func TestLocalRetentionOfTopics(t *testing.T) {
 			})
 		})
 	}
+
 	evicted(false, false, true)
 	x.setTopic(1, kernel.TopicConfig{"local.retention.ms": "-1", "local.retention.bytes": "1"})
 	evicted(true, false, true)
@@ -382,6 +403,7 @@ func (nearlyFull) Free(string) (int64, error)     { return 1 << 30, nil }
 func TestDamagedUploadIsNotRecorded(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	var damaged atomic.Int32
 	x.store.SetFault(func(op objectstoretest.Op, key string) error {
 		if op == objectstoretest.Get && damaged.Add(1) == 1 {
@@ -389,6 +411,7 @@ func TestDamagedUploadIsNotRecorded(t *testing.T) {
 		}
 		return nil
 	})
+
 	_, id := x.evictedQueue()
 	consumeAll(t, x.g, id, 3*segmentRecords)
 }
@@ -411,6 +434,7 @@ func (x *tiered) keepLocalOnceRemote() (evict func() ShareGroupID) {
 	x.now = func() time.Time { return time.Now().Add(time.Hour) } // so that it need not wait for a merge
 	x.restart()
 	wait.Equal(x.t, "the upload", 1, func() int { return x.g.TierStatus().RemoteSegments })
+
 	x.restart() // forgets that the object was verified
 	return func() ShareGroupID {
 		x.setTopic(1, nil)
@@ -421,6 +445,7 @@ func (x *tiered) keepLocalOnceRemote() (evict func() ShareGroupID) {
 func TestCorruptLocalCopyIsReplacedByTheObject(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	x.keepLocalOnceRemote()
 	file, err := x.fs.OpenFile("data/p1/segments/" + log.SegmentName(x.g.fsm.Log().Segments()[0].ID))
 	must(t, err)
@@ -444,6 +469,7 @@ func TestDamagedObjectIsKeptUntilABackupRepairsIt(t *testing.T) {
 			} else {
 				must(t, x.store.Delete(soon(t), key))
 			}
+
 			to := newSink()
 			join(t, x.g, id, kernel.ConsumerOptions{}, to).Credit(3 * segmentRecords)
 			to.wait(t, segmentRecords)
@@ -454,6 +480,7 @@ func TestDamagedObjectIsKeptUntilABackupRepairsIt(t *testing.T) {
 			if kind == "changed" && !slices.Contains(x.store.Keys(objectPrefix), key) {
 				t.Error("the damaged object was deleted")
 			}
+
 			sum := x.g.fsm.Log().RemoteSegments()[1].SHA256
 			must(t, objectstore.PutBytes(soon(t), x.store, objectstore.BackupFileKey("c", sum), intact))
 			checkBacklog(t, to.wait(t, 3*segmentRecords))
@@ -466,11 +493,13 @@ func TestDamagedObjectIsKeptUntilABackupRepairsIt(t *testing.T) {
 func TestNewClusterIDCopiesTheObjectsOfTheFormerOne(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	_, id := x.evictedQueue()
 	x.config.Cluster = "d"
 	x.config.Former = []string{"c"}
 	x.restart()
 	wait.Equal(t, "the copies", 3, func() int { return len(x.store.Keys("d/")) })
+
 	consumeAll(t, x.g, id, 3*segmentRecords)
 	if n := len(x.store.Keys("c/")); n != 3 {
 		t.Errorf("the former cluster has %d objects, want 3", n)
@@ -480,6 +509,7 @@ func TestNewClusterIDCopiesTheObjectsOfTheFormerOne(t *testing.T) {
 func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	x.evictedQueue()
 	b, err := x.g.Backup(soon(t), 0)
 	must(t, err)
@@ -489,9 +519,11 @@ func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 			keys = append(keys, f.Key)
 		}
 	}
+
 	if want := x.store.Keys(objectPrefix); !slices.Equal(keys, want) || len(b.Missing) > 0 {
 		t.Errorf("the backup lists the objects %v and misses %v, want %v", keys, b.Missing, want)
 	}
+
 	must(t, x.g.DropTopic(soon(t), topicN(1), 2))
 	flushNow(t, x.g)
 	flushNow(t, x.g)
@@ -501,6 +533,7 @@ func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 	if n := len(x.store.Keys(objectPrefix)); n != 4 {
 		t.Errorf("%d objects while the backup is open, want 4", n)
 	}
+
 	x.store.SetFault(func(op objectstoretest.Op, key string) error {
 		for _, r := range x.g.fsm.Log().RemoteSegments() {
 			if op == objectstoretest.Delete && key == x.g.tier.Key(r.SegmentMeta) {
@@ -509,9 +542,11 @@ func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.Close()
 	flushNow(t, x.g)
 	wait.Equal(t, "the deletion", 1, func() int { return len(x.store.Keys(objectPrefix)) })
+
 	names, err := x.fs.List("data/p1/segments")
 	if err != nil || len(names) != 1 {
 		t.Errorf("the files are %v, %v; want one summary", names, err)
@@ -523,6 +558,7 @@ func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	x.evictedQueue()
 	x.stop()
 	const orphan = objectPrefix + "0000000000000001-0000000000000001.seg"
@@ -535,6 +571,7 @@ func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 		must(t, objectstore.PutBytes(soon(t), x.store, key, []byte("x")))
 		x.store.SetModified(key, time.Now().Add(-25*time.Hour))
 	}
+
 	var audits atomic.Int32
 	x.store.SetFault(func(op objectstoretest.Op, _ string) error {
 		if op == objectstoretest.List {
@@ -542,16 +579,19 @@ func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 		}
 		return nil
 	})
+
 	var ahead atomic.Int64
 	x.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	x.g = x.open()
 	advance := func(d time.Duration) { ahead.Add(int64(d)) }
 	wait.AtLeast(t, "the first audit", 1, func() int32 { return audits.Load() })
+
 	advance(2 * time.Hour)
 	wait.AtLeast(t, "the second audit", 2, func() int32 { return audits.Load() })
 	if !slices.Contains(x.store.Keys(""), orphan) {
 		t.Fatal("the orphan was deleted within two hours of being found")
 	}
+
 	must(t, objectstore.PutBytes(soon(t), x.store, strings.Replace(orphan, "1-", "2-", 1), []byte("x")))
 	want := slices.DeleteFunc(x.store.Keys(""), func(key string) bool { return key == orphan })
 	advance(23 * time.Hour)
@@ -561,6 +601,7 @@ func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 func TestBackupChecksTheLocalCopyOfARemoteSegment(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)
+
 	x.keepLocalOnceRemote()
 	b, err := x.g.Backup(soon(t), 0)
 	must(t, err)
@@ -571,6 +612,7 @@ func TestBackupChecksTheLocalCopyOfARemoteSegment(t *testing.T) {
 	must(t, err)
 	_, err = file.WriteAt([]byte("damage"), segment.HeaderSize+30)
 	must(t, errors.Join(err, file.Close()))
+
 	if err := b.Check(remote, nil); err == nil {
 		t.Error("the check of the corrupt local copy passes, want an error so that the backup reads the object")
 	}
@@ -584,6 +626,7 @@ func TestGroupThatStartsAtATimeIsCreatedDuringAnOutage(t *testing.T) {
 	x.restart()
 	start := kernel.Position{Kind: kernel.AtTime, Value: numbered(segmentRecords + 10).Timestamp}
 	id := group(t, x.g, ShareGroupSpec{Address: kernel.QueueAddress("/", "late"), Topic: topicN(1), Start: start})
+
 	if err := x.g.Rewind(soon(t), id, start); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("a rewind gives %v, want CodeUnavailable", err)
 	}
@@ -601,12 +644,14 @@ func TestCompactedTopicsStayLocal(t *testing.T) {
 		FlushAge:   time.Hour,
 		FlushBytes: 1 << 30,
 	}
+
 	compacted, id := queue(t, x.g, 1, 1, kernel.Retention{Compaction: compaction})
 	other, _ := queue(t, x.g, 2, 1, kernel.Retention{})
 	publish(t, x.g, x.g.Targets(compacted...), 0, 10)
 	publish(t, x.g, x.g.Targets(other...), 0, 1000)
 	flushNow(t, x.g)
 	wait.Equal(t, "the eviction of the mixed segment", 1, func() uint64 { return x.bucket.Metrics.Evicted.Load() })
+
 	x.store.SetUnavailable(true)
 	consumeAll(t, x.g, id, 10)
 }
@@ -631,12 +676,14 @@ func tieredCluster(t *testing.T, configure ...func(*Config)) (c *cluster, store 
 	c = newCluster(t, Limits{}, func(i int, cfg *Config) {
 		cfg.Now = time.Now
 		cfg.Bucket = tier.NewBucket(tier.Config{Settings: tier.Settings{Enabled: true}, Store: store, Cluster: "c"})
+
 		cfg.TopicConfig = func(kernel.TopicID) kernel.TopicConfig {
 			if keep[i].Load() {
 				return kernel.TopicConfig{"local.retention.ms": "-1"}
 			}
 			return nil
 		}
+
 		for _, change := range configure {
 			change(cfg)
 		}
@@ -653,12 +700,14 @@ func TestNewReplicaFetchesOnlySummaries(t *testing.T) {
 	g := c.nodes[lead]
 	parts, _ := queue(t, g, 1, 1, kernel.Retention{})
 	writeSegments(t, g, parts, 5)
+
 	awaitEvicted(t, g)
 	flushNow(t, g)
 	flushNow(t, g)
 	c.start(away)
 	back := c.nodes[away]
 	wait.For(t, "the replica to catch up", func() bool { return back.TierStatus().RemoteSegments == 5 && back.FullyReplicated() })
+
 	m := &back.cfg.Bucket.Metrics
 	got := m.DownloadedBytes.Load() + m.VerifiedBytes.Load() + back.metrics.Repair.PulledBytes.Load()
 	if all := g.TierStatus().RemoteBytes; got == 0 || got > uint64(all)/4 {
@@ -676,6 +725,7 @@ func TestNewReplicaLearnsOfLaterUploadsFromTheLog(t *testing.T) {
 	g := c.nodes[lead]
 	parts, _ := queue(t, g, 1, 1, kernel.Retention{})
 	writeSegments(t, g, parts, 5)
+
 	awaitEvicted(t, g)
 	c.waitApplied(lead, other)
 	awaitEvicted(t, c.nodes[other])
@@ -696,6 +746,7 @@ func TestDamagedObjectIsRepairedFromAPeer(t *testing.T) {
 	g := c.nodes[lead]
 	parts, id := queue(t, g, 1, 1, kernel.Retention{})
 	writeSegments(t, g, parts, 1)
+
 	awaitEvicted(t, g)
 	store.Corrupt(store.Keys(objectPrefix)[0], segment.HeaderSize+30)
 	consumeAll(t, g, id, segmentRecords)
@@ -714,6 +765,7 @@ func TestDeposedLeaderDeletesNothing(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.Retention{})
 	writeSegments(t, g, parts, 1)
 	awaitEvicted(t, g)
+
 	term := g.leading.Load()
 	next := (lead + 1) % 3
 	c.pass(next)
@@ -721,6 +773,7 @@ func TestDeposedLeaderDeletesNothing(t *testing.T) {
 	if err := (tierReplica{g}).ForgetRemote(soon(t), term, []uint64{r.ID}); !errors.Is(err, tier.ErrNotLeader) {
 		t.Errorf("the deposed leader's command gives %v, want ErrNotLeader", err)
 	}
+
 	consumeAll(t, c.nodes[next], id, segmentRecords)
 	if n := len(store.Keys(objectPrefix)); n != 1 {
 		t.Errorf("%d objects, want 1", n)
@@ -737,6 +790,7 @@ func (x *tiered) segmentReads() *atomic.Int64 {
 		Name:   "*.seg",
 		Before: count,
 	}, vfstest.Rule{Op: vfstest.OpRead, Name: "*.idx", Before: count})
+
 	x.g = x.open()
 	return reads
 }

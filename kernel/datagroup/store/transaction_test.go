@@ -44,6 +44,7 @@ func (p *transactor) try(values ...uint64) kernel.Result {
 		r.Key = p.key
 		b.Append(r)
 	}
+
 	a := newAnswers()
 	must(p.t, p.g.AppendTransactional(p.part, b.Bytes(), Transaction{ID: fmt.Sprint("txn-", p.id), Number: p.number}, a, 1))
 	res := a.wait(p.t, 1)[1]
@@ -103,6 +104,7 @@ func drainValues(t *testing.T, g *Replica, id ShareGroupID) (values []uint64) {
 			}
 		}))
 	}
+
 	must(t, g.SyncAcks(soon(t), c))
 	return values
 }
@@ -137,10 +139,12 @@ func TestQueueWaitsAtLastStableOffset(t *testing.T) {
 	publish(t, g, g.Targets(parts...), 3, 4)
 	b.end(false)
 	to.wait(t, 1)
+
 	wantReadyCount(t, g, q, 0)
 	if open, ok := g.OldestTransaction(topicN(1)); !ok || open.ID != "txn-1" || open.FirstOffset != 1 || open.Waiting != 3 {
 		t.Errorf("oldest transaction = %+v, want txn-1 at offset 1 with 3 messages waiting", open)
 	}
+
 	a.end(true)
 	var values []uint64
 	for _, d := range to.wait(t, 4) {
@@ -164,6 +168,7 @@ func TestMarkersFenceLateBatchesAndRepeats(t *testing.T) {
 	p.end(true)
 	p.send(91) // the same epoch and the next sequence, as before KIP-890
 	p.mark(true, 2)
+
 	if open := g.OpenTransactions(); len(open) != 1 || open[0].Number != 3 {
 		t.Fatalf("open transactions after a repeated marker = %+v, want number 3", open)
 	}
@@ -177,6 +182,7 @@ func TestMarkersFenceLateBatchesAndRepeats(t *testing.T) {
 	p.sequence = 0
 	p.send(2)
 	p.end(true)
+
 	wantValues(t, "committed records", committedValues(t, g, parts[0]), 1, 2)
 	if _, end := openPartition(t, g, parts[0]).Bounds(); end != 7 {
 		t.Errorf("end offset = %d, want 7: three records and four markers", end)
@@ -197,6 +203,7 @@ func TestOpenTransactionSurvivesManyOtherProducers(t *testing.T) {
 		b.Append(numbered(id))
 		must(t, g.AppendBatch(parts[1], b.Bytes(), a, id))
 	}
+
 	a.wait(t, others)
 	p.send(2)
 	p.end(true)
@@ -212,6 +219,7 @@ func TestLengthLimitIgnoresMarkersAndAbortedRecords(t *testing.T) {
 		limits.Overflow = overflow
 		must(t, g.SetLimits(soon(t), q, limits, 2))
 		p := newTransactor(t, g, parts[0], 1)
+
 		for n := range 3 {
 			p.send(90)
 			p.end(false)
@@ -236,6 +244,7 @@ func TestMarkersAndAbortedRecordsDoNotExpire(t *testing.T) {
 			b.Done(i, false)
 		}
 	}
+
 	g := n.open()
 	defer n.close(g)
 	parts, q := queue(t, g, 1, 1, kernel.RetainUsed)
@@ -248,10 +257,12 @@ func TestMarkersAndAbortedRecordsDoNotExpire(t *testing.T) {
 	p.end(false)
 	p.send(1)
 	p.end(true)
+
 	wait.For(t, "all offsets are settled", func() bool {
 		progress, err := g.Progress(q)
 		return err == nil && progress[0].Floor == 5
 	})
+
 	mu.Lock()
 	defer mu.Unlock()
 	if dead != 1 {
@@ -268,9 +279,11 @@ func TestPurgeSparesOpenTransaction(t *testing.T) {
 	p.send(1)
 	p.end(true)
 	p.send(2)
+
 	if n, err := g.Purge(soon(t), q); n != 1 || err != nil {
 		t.Fatalf("Purge = %d, %v, want 1", n, err)
 	}
+
 	code(t, g.MarkIfEmpty(soon(t), q, 1), kernel.CodePrecondition)
 	p.end(true)
 	wantValues(t, "queue", drainValues(t, g, q), 2)
@@ -279,6 +292,7 @@ func TestPurgeSparesOpenTransaction(t *testing.T) {
 func TestDeleteRecordsSparesOpenAndUnforwardedRecords(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
+
 	parts, err := g.CreatePartitions(soon(t), topicN(1), []PartitionSpec{{}}, 1)
 	must(t, err)
 	wantStart := func(want int64) {
@@ -287,11 +301,13 @@ func TestDeleteRecordsSparesOpenAndUnforwardedRecords(t *testing.T) {
 			t.Fatalf("DeleteRecords = %d, %v, want %d", start, err, want)
 		}
 	}
+
 	p := newTransactor(t, g, parts[0], 1)
 	p.send(90)
 	p.end(false)
 	p.send(1, 2)
 	wantStart(2)
+
 	p.forward = true
 	p.end(true)
 	_, err = g.do(soon(t), fsm.FlushCommand())
@@ -308,6 +324,7 @@ func TestDeleteRecordsSparesOpenAndUnforwardedRecords(t *testing.T) {
 	}); len(got) != 1 || !slices.Equal(got[0].Ranges, want) {
 		t.Fatalf("unforwarded offsets after a restart = %v, want %v", got, want)
 	}
+
 	must(t, g.Forwarded(soon(t), parts[0], 4))
 	wantStart(5)
 	_, outcomes := part.p.Stable()
@@ -320,6 +337,7 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
+
 	parts, err := g.CreatePartitions(soon(t), topicN(1), []PartitionSpec{{}}, 1)
 	must(t, err)
 	part := openPartition(t, g, parts[0])
@@ -331,6 +349,7 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 			bytes, _ := part.p.Log.Unflushed()
 			return bytes
 		})
+
 		stable, _ := part.Stable()
 		now := time.Now().Add(time.Hour).UnixMilli()
 		steps := g.Metrics().KeyCompactions.Load()
@@ -342,6 +361,7 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 			Horizon:   now + 1,
 		}))
 		must(t, err)
+
 		wait.Above(t, "the step", steps, func() uint64 { return g.Metrics().KeyCompactions.Load() })
 		data, err := part.Read(0, 1<<20, nil)
 		must(t, err)
@@ -353,6 +373,7 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 		}
 		return offsets
 	}
+
 	p := newTransactor(t, g, parts[0], 1)
 	p.key = []byte("k")
 	p.send(1)
@@ -360,10 +381,12 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 	p.send(90)
 	p.end(false)
 	p.send(2)
+
 	if got, want := compact(), []int64{0, 1, 3, 4}; !slices.Equal(got, want) {
 		t.Fatalf("offsets after the first pass = %v, want %v", got, want)
 	}
 	wantValues(t, "committed records", committedValues(t, g, parts[0]), 1)
+
 	p.end(true)
 	if got, want := compact(), []int64{4, 5}; !slices.Equal(got, want) {
 		t.Fatalf("offsets after the second pass = %v, want %v", got, want)
@@ -381,6 +404,7 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 	for seed := range int64(4) {
 		rng := rand.New(rand.NewSource(seed))
 		n := newNode(t, vfstest.NewMem(), "data")
+
 		n.limits.FlushBytes = 2000
 		g := n.open()
 		parts, q := queue(t, g, 1, 1, kernel.RetainDay)
@@ -391,6 +415,7 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 			limits.MessageTTL = time.Hour
 			must(t, g.SetLimits(soon(t), q, limits, 2))
 		}
+
 		var producers []*transactor
 		for id := range int64(3) {
 			producers = append(producers, newTransactor(t, g, parts[0], id))
@@ -429,6 +454,7 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 				must(t, g.Rewind(soon(t), q, kernel.Position{Kind: kernel.AtStart}))
 				consumed = 0
 			}
+
 			var visible []uint64
 			for _, w := range history {
 				if w.open != nil {
@@ -438,6 +464,7 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 					visible = append(visible, w.value)
 				}
 			}
+
 			switch {
 			case action == 32:
 				late := group(t, g, ShareGroupSpec{
@@ -451,6 +478,7 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 				wantValues(t, "deliveries", drainValues(t, g, q), visible[consumed:]...)
 				consumed = len(visible)
 			}
+
 			wantReadyCount(t, g, q, len(visible)-consumed)
 			wantValues(t, "committed records", committedValues(t, g, parts[0]), visible...)
 			if got := g.Length(topicN(1)); got != int64(len(visible)) {

@@ -16,6 +16,7 @@ import (
 func TestRecordsKeepTheirTTL(t *testing.T) {
 	var elapsed atomic.Int64
 	n := newNode(t, vfstest.NewMem(), "data")
+
 	n.limits.FlushBytes, n.keep = 2<<10, 1
 	n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
 	g := n.open()
@@ -24,11 +25,13 @@ func TestRecordsKeepTheirTTL(t *testing.T) {
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), uint64(i+2)))
 		publish(t, g, g.Targets(part), uint64(i), uint64(i+1))
 	}
+
 	filler, _ := limitedQueue(t, g, 2, nil)
 	for want := g.Metrics().Checkpoints.Load() + 2; g.Metrics().Checkpoints.Load() < want; {
 		publish(t, g, g.Targets(filler), 0, 10)
 		waitForFlushes(t, g)
 	}
+
 	n.close(g)
 	elapsed.Store(int64(10 * time.Minute))
 	g = n.open()
@@ -37,9 +40,11 @@ func TestRecordsKeepTheirTTL(t *testing.T) {
 	for range 5 {
 		got = append(got, take(t, c, 5)...)
 	}
+
 	if want := []uint64{0, 2, 4}; !slices.Equal(got, want) {
 		t.Errorf("records left after 10 minutes: got %v, want %v", got, want)
 	}
+
 	c.Leave()
 	n.close(g)
 }
@@ -55,12 +60,14 @@ func TestManyTTLChangesKeepBacklog(t *testing.T) {
 			must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), i+1))
 			publish(t, g, g.Targets(part), i, i+1)
 		}
+
 		published := time.Now()
 		comesTrue(func() bool { return time.Since(published) > 20*time.Millisecond })
 		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		if got := take(t, c, 1); !slices.Equal(got, []uint64{0}) {
 			t.Fatalf("first record: got %v, want [0]", got)
 		}
+
 		// Record 1 lost its TTL when its span was merged with that of record 0.
 		must(t, c.Acquire(1, func(batch []kernel.Delivery, ready int64) {
 			if len(batch) != 1 || ready != 0 {
@@ -76,6 +83,7 @@ func TestTTLCountsFromAppend(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		var elapsed atomic.Int64
 		n := newNode(t, vfstest.NewMem(), "data")
+
 		n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
 		g := n.open()
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }))
@@ -86,6 +94,7 @@ func TestTTLCountsFromAppend(t *testing.T) {
 				n.close(g)
 				g = n.open()
 			}
+
 			c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 			defer c.Leave()
 			take(t, c, 0)
@@ -93,6 +102,7 @@ func TestTTLCountsFromAppend(t *testing.T) {
 				t.Fatalf("restart %v, at %v: %d ready, want %d", restart, time.Duration(elapsed.Load()), ready, want)
 			}
 		}
+
 		for i := range uint64(2) {
 			after(2*time.Hour, 0)
 			publish(t, g, g.Targets(part), i, i+1)

@@ -96,6 +96,7 @@ func newDamagedQueue(t *testing.T, fault string, discardCorrupt bool) *damagedQu
 	t.Helper()
 	disk := vfstest.NewFault(vfstest.NewMem())
 	n := newNode(t, disk, "data")
+
 	n.limits.DiscardCorrupt = discardCorrupt
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -137,6 +138,7 @@ func (q *damagedQueue) checkContinues(t *testing.T) {
 	wait.For(t, "the segment to be given up", func() bool {
 		return q.g.FullyReplicated() && q.g.cfg.Discards.Count(kernel.DiscardLost) > 0
 	})
+
 	lost := int(q.g.cfg.Discards.Count(kernel.DiscardLost))
 	list := q.to.wait(t, 3*segmentRecords-lost)
 	checkBacklog(t, list[:segmentRecords])
@@ -183,6 +185,7 @@ func TestLossIsNotAcceptedWhileAReplicaIsDown(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{})
 	defer c.close()
+
 	lead := c.leader()
 	parts, _ := queue(t, c.nodes[lead], 1, 1, kernel.RetainDay)
 	writeSegments(t, c.nodes[lead], parts, 1)
@@ -193,6 +196,7 @@ func TestLossIsNotAcceptedWhileAReplicaIsDown(t *testing.T) {
 	g := c.nodes[lead]
 	g.fetcher.Suspect(id)
 	wait.Above(t, "the failed repair", 0, func() int { return len(g.fetcher.Damage()) })
+
 	g.losses.mu.Lock()
 	defer g.losses.mu.Unlock()
 	g.losses.examineAll()
@@ -237,6 +241,7 @@ func TestReplicaAnswersThatItHasNoCopyOfADamagedSegmentWithoutLiveRecords(t *tes
 	n := newNode(t, disk, "data")
 	g := n.open()
 	defer n.close(g)
+
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	writeSegments(t, g, parts, 1)
 	records := g.fsm.Log()
@@ -320,6 +325,7 @@ func TestUndecodableRecordsAreDiscardedAndCounted(t *testing.T) {
 			t.Errorf("next offset = %d, stalled = %v, want 20 and false", next, sg.readFailed)
 		}
 	})
+
 	if lost := g.cfg.Discards.Count(kernel.DiscardCorrupt); lost != 10 {
 		t.Errorf("corrupt discards = %d, want 10", lost)
 	}

@@ -74,6 +74,7 @@ func (s *spilling) sendUntilRefused(parts []PartitionID) (int, error) {
 func (s *spilling) drain(id ShareGroupID, n int) {
 	s.t.Helper()
 	to := newSink()
+
 	c := join(s.t, s.Replica, id, kernel.ConsumerOptions{}, to)
 	defer c.Leave()
 	var numbers []uint64
@@ -110,6 +111,7 @@ func (s *spilling) awaitTicking(what string, ok func() bool) {
 func TestVolatileBacklogMovesToDisk(t *testing.T) {
 	const records = 2000
 	s := newSpilling(t)
+
 	s.fs.Add(vfstest.Rule{Op: vfstest.OpSync, Err: errors.New("scratch files must not be synced")})
 	parts, id := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 	for n := range records {
@@ -118,6 +120,7 @@ func TestVolatileBacklogMovesToDisk(t *testing.T) {
 			t.Fatalf("memory after %d records = %d bytes, want about %d at most", n+1, used, spillMemory)
 		}
 	}
+
 	s.drain(id, records)
 	s.awaitTicking("settled records to be freed", func() bool { return s.diskBytes() == 0 && s.fsm.Log().Bytes() == 0 })
 }
@@ -129,6 +132,7 @@ func TestVolatileCloseRemovesFiles(t *testing.T) {
 		must(t, s.send(parts, n))
 	}
 	wait.Above(t, "a spill", 0, func() int64 { return s.diskBytes() })
+
 	s.Close()
 	if names, err := s.fs.List(spillDir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("scratch directory after Close: %v, %v; want it removed", names, err)
@@ -138,6 +142,7 @@ func TestVolatileCloseRemovesFiles(t *testing.T) {
 func TestVolatileIdleQueueDoesNotKeepSettledFiles(t *testing.T) {
 	const records, every = 2000, 50
 	s := newSpilling(t)
+
 	busy, busyID := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 	idle, idleID := queue(t, s.Replica, 2, 1, kernel.RetainUsed)
 	for n := range records {
@@ -146,6 +151,7 @@ func TestVolatileIdleQueueDoesNotKeepSettledFiles(t *testing.T) {
 			must(t, s.send(idle, n/every))
 		}
 	}
+
 	s.drain(busyID, records)
 	s.awaitTicking("the sparse segments to be merged", func() bool { return s.diskBytes() < spillMemory })
 	s.drain(idleID, records/every)
@@ -154,6 +160,7 @@ func TestVolatileIdleQueueDoesNotKeepSettledFiles(t *testing.T) {
 func TestVolatileRecordsSettledDuringSpill(t *testing.T) {
 	const records = 70 // just over half of the memory
 	s := newSpilling(t)
+
 	writing, resume := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(resume) })
 	defer release()
@@ -165,15 +172,18 @@ func TestVolatileRecordsSettledDuringSpill(t *testing.T) {
 			<-resume
 		},
 	})
+
 	kept, keptID := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 	settled, settledID := queue(t, s.Replica, 2, 1, kernel.RetainUsed)
 	for n := range records / 2 {
 		must(t, s.send(kept, n))
 		must(t, s.send(settled, n))
 	}
+
 	<-writing
 	s.drain(settledID, records/2)
 	s.awaitTicking("the trim", func() bool { return s.partition(settled[0]).Log.Bytes() == 0 })
+
 	release()
 	wait.For(t, "the spill to end", func() bool { return !s.spiller.due() })
 	if failures := s.metrics.FlushFailures.Load(); failures != 0 {
@@ -197,6 +207,7 @@ func TestVolatileRefusesWithoutUsableDisk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSpilling(t)
+
 			parts, id := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 			c.breakDisk(s.fs)
 			s.tick()
@@ -207,6 +218,7 @@ func TestVolatileRefusesWithoutUsableDisk(t *testing.T) {
 			if got, want := s.alarm.Load(), c.want == errLowDisk; got != want {
 				t.Errorf("disk alarm = %v, want %v", got, want)
 			}
+
 			s.fs.Clear()
 			s.awaitTicking("publishes to be accepted again", func() bool { return s.send(parts, stored) == nil })
 			s.drain(id, stored+1)

@@ -56,6 +56,7 @@ func (n *worldReplica) churn() {
 			Dedup: time.Duration(n.w.rng.Intn(3)) * time.Hour,
 		},
 	}}
+
 	var body []byte
 	switch n.w.rng.Intn(5) {
 	case 0:

@@ -20,23 +20,27 @@ func (w *world) converge() {
 			n.start()
 		}
 	}
+
 	w.net.Advance(400 * time.Millisecond) // lets paused nodes resume
 	for _, c := range w.clients {
 		if l := c.at(); l != nil {
 			c.leave()
 		}
 	}
+
 	if w.disks != nil {
 		w.disks.endFaults()
 		if w.over() {
 			return
 		}
 	}
+
 	for _, g := range w.truth.groups {
 		for _, part := range w.truth.partsOf(g.topic) {
 			w.subscribe(g, false).fixed = part
 		}
 	}
+
 	for round := 0; !w.done(); round++ {
 		for _, d := range w.data {
 			l := w.leader(d)
@@ -46,29 +50,35 @@ func (w *world) converge() {
 			w.dropWithdrawnSplit(d) // each attempt would cause an election
 			l.beginSplit()
 		}
+
 		if round == 60 {
 			w.failf("%w: %s", errUnsettled, w.stuck())
 			return
 		}
+
 		for _, c := range w.clients {
 			if s, ok := c.(*worldConsumer); ok {
 				s.drain()
 			}
 		}
+
 		w.advance()
 		for _, l := range w.replicas() {
 			l.pull()
 			l.g.tick()
 			l.endClaims()
 		}
+
 		w.net.Advance(100 * time.Millisecond)
 		w.advance()
 	}
+
 	for _, d := range w.data {
 		w.compare(d)
 		w.disks.compareSegments(d)
 		w.truth.check(w.nodes[0].replica(d))
 	}
+
 	for _, l := range w.replicas() {
 		w.count(l)
 	}
@@ -162,6 +172,7 @@ func (w *world) compare(d *worldDataGroup) {
 			w.failf("node %d: %v", i, err)
 			return
 		}
+
 		if i == 0 {
 			want = got
 		}
@@ -186,6 +197,7 @@ func (t *truth) check(n *worldReplica) {
 			return
 		}
 	}
+
 	for _, id := range owned.among(t.parts) {
 		t.checkPartition(n.g.partition(id))
 	}
@@ -197,11 +209,13 @@ func (t *truth) check(n *worldReplica) {
 			t.checkWindow(x, w)
 		}
 	}
+
 	deadLetters := n.g.partition(t.deadLetterPart)
 	if deadLetters.topic.ID != n.data.deadLetterTopic {
 		t.w.failf("data group %d has its dead letters in topic %v, want %v",
 			n.data.id, deadLetters.topic.ID, n.data.deadLetterTopic)
 	}
+
 	there := t.read(deadLetters)
 	for token := range n.data.tombed {
 		if !slices.Contains(there, token) && !t.lostDeadLetters {
@@ -219,6 +233,7 @@ func (t *truth) read(p *partition) (tokens []uint64) {
 			t.w.failf("partition %d: %v", p.ID, err)
 			return tokens
 		}
+
 		if v == nil {
 			return tokens
 		}
@@ -251,10 +266,12 @@ func (t *truth) checkPartition(p *partition) {
 			unobserved++
 			continue
 		}
+
 		if !ok {
 			t.w.failf("partition %d: offset %d was never observed", p.ID, o)
 			return
 		}
+
 		s := t.sent[token]
 		if old, ok := places[token]; ok {
 			t.w.failf("partition %d: record %d is stored twice, at %d and %d", p.ID, token, old, o)
@@ -273,6 +290,7 @@ func (t *truth) checkPartition(p *partition) {
 			last[conn] = token
 		}
 	}
+
 	for _, s := range t.sent {
 		_, there := places[s.token]
 		if s.confirmed == 0 || there || !slices.Contains(s.parts, p.ID) {

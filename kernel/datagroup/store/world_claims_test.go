@@ -41,6 +41,7 @@ func (s *worldConsumer) reclaim() {
 			g.heldIn[at.place] != at.epoch || !g.unclaimed(s.sh, at.place) {
 			continue
 		}
+
 		open := shard.claims.open
 		if open { // before the call, at whose end delivery may resume
 			g.handed[at.place] = shard.term
@@ -49,6 +50,7 @@ func (s *worldConsumer) reclaim() {
 			s.term = shard.term
 			s.w.seen.reclaimed++
 		}
+
 		id := kernel.RecordID{Partition: s.w.truth.indexes[at.part], Offset: at.offset}
 		if got := s.m.Reclaim([]kernel.RecordID{id})[0]; got != open {
 			s.w.failf("group %d, partition %d: Reclaim(%d) = %v while the claim period is open = %v",

@@ -73,9 +73,11 @@ func (s *worldConsumer) join() bool {
 	default:
 		s.part = parts[s.w.rng.Intn(len(parts))]
 	}
+
 	if !s.connect() {
 		return false
 	}
+
 	// Each Join gets its own receiver.
 	now := *s
 	now.ended, now.held = false, nil
@@ -88,6 +90,7 @@ func (s *worldConsumer) join() bool {
 		s.leave()
 		return false
 	}
+
 	fresh.m, fresh.sh = c, c.share
 	s.w.clients[slices.Index(s.w.clients, client(s))] = fresh
 	fresh.reclaim()
@@ -122,6 +125,7 @@ func (g *worldShareGroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) 
 	w.seen.delivered++
 	w.note(int(g.id), int(at.part), int(d.Offset), int(d.Acquired))
 	said := g.said[at]
+
 	g.checkWithheld(w, sg)
 	w.truth.is(at, numberOf(d.Record))
 	switch {
@@ -142,6 +146,7 @@ func (g *worldShareGroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) 
 	case g.delivered[at] && !d.Redelivered:
 		w.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, at.part, at.offset)
 	}
+
 	if slices.ContainsFunc(said, func(x worldOutcome) bool { return x.outcome == kernel.Accept }) {
 		w.seen.pairs++ // an earlier ack was lost in a failover or undone by a rewind
 	}
@@ -170,6 +175,7 @@ func (s *worldConsumer) settle() {
 	case 1:
 		o = kernel.Reject
 	}
+
 	from := s.w.rng.Intn(len(s.held))
 	s.settleRun(o, from, 1+s.w.rng.Intn(len(s.held)-from))
 }

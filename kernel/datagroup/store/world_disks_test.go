@@ -133,6 +133,7 @@ func (n *worldProcess) stopsFor(err error) bool {
 		d.failedSyncs++
 		n.left = n.disk.RestartClone()
 	}
+
 	if n.left == nil {
 		n.left = n.disk.CrashClone(n.w.rng)
 	}
@@ -189,6 +190,7 @@ func (d *worldDisks) mayStart(n *worldNode) bool {
 			d.w.failf("node %d: its log opens although %s is truncated: %v", n.i, d.shortFile, opened.Close())
 		}
 	}
+
 	d.remove()
 	return false
 }
@@ -267,6 +269,7 @@ func (d *worldDisks) spoil(n *worldNode, name string) (truncated bool) {
 	} else {
 		_, err = f.WriteAt([]byte{data[at] ^ 1<<rng.Intn(8)}, int64(at))
 	}
+
 	d.must(errors.Join(err, f.Sync(), f.Close()))
 	return kind == 1 && at > 0
 }
@@ -389,6 +392,7 @@ func (n *worldReplica) compactOrMerge() {
 			ByOffset:  true,
 		})
 	}
+
 	if _, err := n.g.prop.commandIn(n.viewTerm, command); err != nil {
 		n.g.snapshots.ReleaseMerge()
 	}
@@ -414,6 +418,7 @@ func (n *worldReplica) giveUp(findings []finding) {
 			n.w.disks.accepted++
 			n.w.truth.lose(n.data, f.losses)
 		}
+
 		if _, err = losses.archiveAll(f.losses); err == nil {
 			_, err = n.g.prop.commandIn(n.viewTerm, f.command())
 		}
@@ -446,6 +451,7 @@ func (d *worldDisks) round() {
 			n.start()
 		}
 	}
+
 	for range 10 {
 		w.advance()
 	}
@@ -517,6 +523,7 @@ func (d *worldDisks) endFaults() {
 				n.crash()
 			}
 		}
+
 		for _, group := range w.data {
 			group.terms[d.victim.i] = 0
 		}

@@ -24,6 +24,7 @@ func RunSplitHistories(t *testing.T, dir DataDir) {
 		w.splits.dir = &dir
 		w.splits.left = 1 + w.rng.Intn(maxWorldSplits)
 	})
+
 	enough := all.splits > n && all.halves > 5*n && all.missed > n/5 && all.interrupted > n/2 &&
 		all.repeated > n/10 && all.fenced > 0 && all.divided > n/2 && all.withdrawn > n/10
 	if n >= 100 && !enough {
@@ -87,6 +88,7 @@ func (n *worldReplica) checkLoaded(index uint64) {
 			delete(want, factKey(k))
 		}
 	}
+
 	if s == n.data.origin {
 		want[worldFact{what: factSender}] = fmt.Sprint([]kernel.Result(nil))
 	}
@@ -110,17 +112,20 @@ func (n *worldReplica) describe(keys [worldKeys][]byte) worldState {
 		{what: "inbound packet IDs"}: fmt.Sprint(g.fsm.PacketIDs(simPublisher)),
 		{what: factSender}:           fmt.Sprint(g.fsm.SenderOutcomes(simSender, 1, 1<<20)),
 	}
+
 	for k, key := range keys {
 		if key != nil {
 			value, err := g.Get(key)
 			state[factKey(k)] = fmt.Sprint(value, err)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(n.w.truth.topics)) {
 		if p := g.partition(id); p != nil {
 			n.describePartition(state, p)
 		}
 	}
+
 	if n.left != nil {
 		return nil
 	}
@@ -142,17 +147,20 @@ func (n *worldReplica) describePartition(state worldState, p *partition) {
 		batch, err := p.Log.Read(at, 1, nil)
 		add(fmt.Sprint(factRecords, at), batch, err)
 	}
+
 	for _, producer := range g.Producers([]PartitionID{p.ID})[0] {
 		add("producers", producer.ProducerInfo)
 		if open := producer.Transaction; open != nil {
 			add("open transactions", *open)
 		}
 	}
+
 	for _, s := range n.w.truth.sent {
 		if len(g.fsm.MissingTargets([]PartitionID{p.ID}, dedupIDOf(s), 0)) == 0 {
 			add("deduplication IDs", s.token)
 		}
 	}
+
 	for _, info := range g.fsm.ShareGroupsOf(p.topic.ID) {
 		sg := g.shareGroup(info.ID)
 		add("share groups", info.ID, info.Spec.Address, info.Spec.Owner,
@@ -205,6 +213,7 @@ func (p *worldTransactor) act() {
 			return
 		}
 	}
+
 	var b record.Builder
 	b.SetAttributes(record.AttrTransactional)
 	b.SetProducer(simTransactor, 0, sequence)

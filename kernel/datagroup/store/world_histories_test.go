@@ -41,6 +41,7 @@ func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, a
 		}
 		return w
 	}
+
 	n, first := setting("TEST_HISTORIES", usual), setting("TEST_SEED", 1)
 	for seed := first; seed < first+n; seed++ {
 		w := run(seed)
@@ -52,6 +53,7 @@ func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, a
 			t.Fatalf("seed %d is not deterministic: trace %x, then %x", seed, w.trace.Sum64(), again.trace.Sum64())
 		}
 	}
+
 	t.Logf("coverage: %+v", all)
 	return int(n), all
 }

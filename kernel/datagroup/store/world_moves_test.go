@@ -48,6 +48,7 @@ func (t *truth) moved(g *worldShareGroup, part PartitionID, s *sharegroup.Settle
 			delete(g.settled, at)
 		}
 	}
+
 	for o := range s.SeekTo {
 		if at := (place{part, o}); g.settled[at] == 0 {
 			g.settled[at] = index

@@ -168,6 +168,7 @@ func (p *worldProducer) act() {
 			p.send(b)
 		}
 	}
+
 	most := dedup.ProducerBatches
 	if p.first {
 		most = 1 // like Kafka, the log accepts any first sequence from a new producer
@@ -252,6 +253,7 @@ func (p *worldQoS2Publisher) sync() bool {
 		p.wait, _ = p.life.g.prop.command(fsm.FenceCommand(simPublisher, p.epoch, 0))
 		return false
 	}
+
 	select {
 	case res := <-p.wait:
 		p.wait = nil
@@ -262,6 +264,7 @@ func (p *worldQoS2Publisher) sync() bool {
 	default:
 		return false
 	}
+
 	p.synced = p.life
 	packetIDs := p.life.g.fsm.PacketIDs(simPublisher)
 	for n := range p.uses {
@@ -311,6 +314,7 @@ func (p *worldQoS2Publisher) use(n int) {
 	case u.s == nil:
 		u.s, u.stored = p.w.truth.newSent(p.w.truth.parts[1]), false
 	}
+
 	p.count++
 	u.count, u.sent = p.count, true
 	s := u.s
@@ -325,6 +329,7 @@ func (p *worldQoS2Publisher) use(n int) {
 			p.leave()
 		}
 	})
+
 	key := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Epoch: p.epoch}
 	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), key, a, 0))
 }
@@ -374,6 +379,7 @@ func (p *worldKVWriter) act() {
 		p.leave()
 		return
 	}
+
 	x := &worldPut{began: t.event()}
 	p.puts[k] = append(p.puts[k], x)
 	done := worldCompletion(func(res kernel.Result) {
@@ -386,6 +392,7 @@ func (p *worldKVWriter) act() {
 			}
 		}
 	})
+
 	n := len(p.puts[k])
 	err := p.life.g.AppendWithKV(nil, nil,
 		[]kernel.KV{{Key: key, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
@@ -407,6 +414,7 @@ func (p *worldKVWriter) check(n *worldReplica) {
 			p.w.failf("get: %v", err)
 			return
 		}
+
 		is := 0 // 0 means the key is absent
 		if len(value) == 2 {
 			is = int(value[0]) | int(value[1])<<8
@@ -419,6 +427,7 @@ func (p *worldKVWriter) check(n *worldReplica) {
 				p.w.failf("node %d: key %d has the value of write %d, a later one was confirmed", n.i, k, is)
 			}
 		}
+
 		if is > 0 && puts[is-1].refused {
 			p.w.failf("node %d: key %d has the value of write %d, which was refused", n.i, k, is)
 		}

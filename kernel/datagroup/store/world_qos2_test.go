@@ -47,6 +47,7 @@ func (p *worldQoS2Reader) leave() {
 			delete(p.g.held, at)
 		}
 	}
+
 	if l != nil && !life.gone && life.left == nil {
 		l.m.Leave()
 	}
@@ -67,6 +68,7 @@ func (p *worldQoS2Reader) here() bool {
 			p.leave()
 			return false
 		}
+
 		l.m = c
 		l.sh = c.share
 		p.link = l
@@ -185,6 +187,7 @@ func (p *worldQoS2Reader) take(n int, refuse bool) {
 		p.link.m.RejectQoS2(x.id, 0, x.at.offset)
 		return
 	}
+
 	x.state = simTaking
 	p.g.say(worldHeld{place: x.at}, term, kernel.Accept)
 	p.link.m.AcceptQoS2(x.id, 0, x.at.offset)
@@ -264,6 +267,7 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 	if !w.setUp() {
 		t.Fatal(w.err)
 	}
+
 	w.faultless = true
 	l := w.leader(w.data[0])
 	g := w.truth.groups[len(w.truth.groups)-1]
@@ -277,9 +281,11 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 	for range 20 {
 		w.advance()
 	}
+
 	if kernel.CodeOf(told) != kernel.CodeUnknown || told == nil {
 		t.Errorf("stale bind = %v, want CodeUnknown", told)
 	}
+
 	for _, n := range w.nodes {
 		if qos2Requests := n.replica(l.data).g.QoS2Deliveries(simReader); len(qos2Requests) > 0 {
 			t.Errorf("node %d: QoS 2 deliveries = %v, want none", n.i, qos2Requests)
@@ -294,6 +300,7 @@ func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
 	if !w.setUp() {
 		t.Fatal(w.err)
 	}
+
 	w.faultless = true
 	l := w.leader(w.data[0])
 	s := l.g.shards[0]
@@ -301,6 +308,7 @@ func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
 		fsm.AppendQoS2Op(nil, fsm.OpAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
 	l.g.onUnlead()
 	s.step()
+
 	if open := l.g.prop.open; !open.empty() || len(open.commands) > 0 {
 		t.Errorf("open entry has %d commands after step-down, want it empty", len(open.commands))
 	}

@@ -66,6 +66,7 @@ func (w *world) run() error {
 			}
 		}
 	}
+
 	if !w.over() {
 		w.converge()
 	}
@@ -108,6 +109,7 @@ func (w *world) setUp() bool {
 		&worldQoS2Publisher{worldConn: worldConn{w: w, part: w.truth.parts[1]}},
 		&worldSender{worldConn: worldConn{w: w, data: w.data[0]}, order: new(int), base: 1},
 	)
+
 	for _, g := range w.truth.groups {
 		for range 1 + w.rng.Intn(2) {
 			w.subscribe(g, w.rng.Intn(8) == 0)
@@ -142,6 +144,7 @@ func (n *worldReplica) commit(command []byte) []uint64 {
 			w.advance()
 		}
 	}
+
 	w.failf("command did not complete")
 	return nil
 }
@@ -156,6 +159,7 @@ func (n *worldReplica) createObjects() bool {
 			return false
 		}
 	}
+
 	if !n.createQoS2Queue() {
 		return false
 	}
@@ -445,6 +449,7 @@ func (n *worldReplica) toggleOwner() {
 			turning = append(turning, g)
 		}
 	}
+
 	g := turning[n.w.rng.Intn(len(turning))]
 	// The model has one flag for a share group, which two data groups would set independently.
 	if n.serves() && n.w.splits.dir == nil {

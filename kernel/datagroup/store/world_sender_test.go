@@ -48,6 +48,7 @@ func (p *worldSender) act() {
 		p.queue, p.tries = p.queue[1:], p.tries[1:]
 		p.base++
 	}
+
 	p.sender.Forget(p.base)
 	for n := p.w.rng.Intn(4); n > 0 && !p.w.faultless && len(p.queue) < 12; n-- {
 		if parts := p.life.view.among(p.w.truth.someParts()); len(parts) > 0 {
@@ -56,6 +57,7 @@ func (p *worldSender) act() {
 			p.queue = append(p.queue, &worldAppend{s: s, parts: parts})
 		}
 	}
+
 	for sender, g := p.sender, p.life.g; p.sender == sender && len(p.tries) < len(p.queue); {
 		a, number := p.queue[len(p.tries)], p.base+uint64(len(p.tries))
 		p.tries = append(p.tries, p.w.truth.try(a.s, a.parts, p.life, p.order, func(res kernel.Result) {
@@ -80,6 +82,7 @@ func (p *worldSender) resume() bool {
 			return false
 		}
 	}
+
 	if p.recall == nil {
 		return true
 	}
@@ -92,6 +95,7 @@ func (p *worldSender) resume() bool {
 	default:
 		return false
 	}
+
 	applied := g.fsm.SenderOutcomes(simSender, p.base, first)
 	for i, a := range p.tries {
 		switch {
@@ -101,6 +105,7 @@ func (p *worldSender) resume() bool {
 			a.Completed(0, applied[i])
 		}
 	}
+
 	p.queue = slices.DeleteFunc(p.queue, func(a *worldAppend) bool { return a.stored })
 	p.recall, p.tries, p.base = nil, nil, first
 	for ; p.splits < p.life.view.splits; p.splits++ {

@@ -88,6 +88,7 @@ func (n *worldReplica) pull() {
 		n.w.failf("data group %d, node %d: segments count as lost, but no history loses any: %v",
 			n.data.id, n.i, n.g.fsm.Log().Missing())
 	}
+
 	if !n.raft.Leads() || n.raft.Transferring() || !n.g.fetcher.NeedsCheckpoint() {
 		return
 	}
@@ -115,21 +116,25 @@ func (n *worldReplica) Segment(_ context.Context, _ uint32, id uint64, from int6
 			all = false
 			continue
 		}
+
 		f, size, err := o.replica(n.data).g.OpenSegment(id)
 		if err != nil {
 			all = all && errors.Is(err, fs.ErrNotExist)
 			continue
 		}
+
 		b, err := io.ReadAll(io.NewSectionReader(f, from, size-from))
 		if err = errors.Join(err, f.Close()); err != nil {
 			all = false
 			continue
 		}
+
 		if n.w.rng.Intn(4) == 0 {
 			b = b[:n.w.rng.Intn(len(b)+1)]
 		}
 		return io.NopCloser(bytes.NewReader(b)), nil
 	}
+
 	if !all {
 		return nil, errApart
 	}

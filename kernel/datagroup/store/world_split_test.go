@@ -107,6 +107,7 @@ func (w *world) addData(id uint32, net *raftsim.SimNet) *worldDataGroup {
 		entries:         map[uint64]uint64{},
 		tombed:          map[uint64]bool{},
 	}
+
 	net.Seen = func(l *raft.Log) { w.truth.committed(d, l) }
 	w.data = append(w.data, d)
 	return d
@@ -136,6 +137,7 @@ func (w *world) actOnSplits(n *worldNode) {
 	}
 	l := n.replica(d)
 	w.checkWithdrawals(d)
+
 	switch k := w.rng.Intn(100); {
 	case k < 30:
 		n.process.openSplitOff()
@@ -235,6 +237,7 @@ func (w *world) newSplit(d *worldDataGroup, id uint32) *worldSplit {
 			s.leaving.parts = append(s.leaving.parts, part)
 		}
 	}
+
 	s.Topics = append(s.Topics, SplitTopic{ID: topicN(byte(100 + w.rng.Intn(4)))}) // see churn
 	for k, key := range owned.keys {
 		switch choice := w.rng.Intn(3); {
@@ -304,6 +307,7 @@ func (n *worldReplica) finishSplit() bool {
 			n.w.failf("data group %d, node %d: note of the last split = %q, want %q", n.data.id, n.i, note, d.origin.Note)
 		}
 	}
+
 	n.view, n.viewTerm = n.data.owned[id], term
 	return true
 }
@@ -336,6 +340,7 @@ func (n *worldReplica) stepSplit() (busy bool) {
 			return false
 		}
 	}
+
 	switch s.steps++; {
 	case s.steps == 1:
 		s.applied, err = n.g.prop.commandIn(s.term, fsm.FlushCommand())
@@ -354,6 +359,7 @@ func (n *worldReplica) stepSplit() (busy bool) {
 		n.raft.Campaign(s.term)
 		n.splitting = nil
 	}
+
 	if err != nil && s.steps <= 3 { // a leader that has resigned goes on to the election
 		n.splitting = nil
 	}
@@ -380,6 +386,7 @@ func (n *worldReplica) createReplica(id uint32, write func(dir string, log *wal.
 		w.failf("data group %d, node %d: the split to group %d took effect after its withdrawal", n.data.id, n.i, id)
 		return nil
 	}
+
 	if slices.ContainsFunc(n.replicas, func(l *worldReplica) bool { return l.data.id == id }) {
 		return nil
 	}
@@ -387,6 +394,7 @@ func (n *worldReplica) createReplica(id uint32, write func(dir string, log *wal.
 		w.failf("data group %d, node %d: created data group %d while segments were missing: %v",
 			n.data.id, n.i, id, n.g.fsm.Log().Missing())
 	}
+
 	switch k := w.rng.Intn(6); {
 	case w.faultless:
 	case k < 2:
@@ -394,11 +402,13 @@ func (n *worldReplica) createReplica(id uint32, write func(dir string, log *wal.
 	case k < 3:
 		n.fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", After: w.rng.Intn(4), Times: 1, Err: vfs.ErrNoSpace})
 	}
+
 	written := false
 	err := w.splits.dir.CreateGroup(n.fs, ".", n.wal.Group(id), func(dir string, log *wal.Group) error {
 		written = true
 		return write(dir, log)
 	})
+
 	switch {
 	case err != nil:
 		w.seen.interrupted++

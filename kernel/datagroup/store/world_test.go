@@ -186,6 +186,7 @@ func (n *worldNode) start() {
 		knows:     n.knew,
 		wall:      time.UnixMilli(1_700_000_000_000).Add(w.net.Now() + time.Duration(w.rng.Int63n(2*skew)-skew)),
 	}
+
 	l.fs = l.fault
 	if n.i%2 == 0 {
 		l.fs = linkingFS{l.fault, l}
@@ -203,6 +204,7 @@ func (n *worldNode) start() {
 			Err:   vfs.ErrNoSpace,
 		})
 	}
+
 	if err := l.open(); err != nil {
 		if l.left == nil && !l.stopsFor(err) {
 			w.failf("node %d: open: %v", n.i, err)
@@ -239,6 +241,7 @@ func (n *worldProcess) open() (err error) {
 		opts.TailCacheBytes = 1 << 10
 		opts.OnFailure = func(err error) { n.stopsFor(err) }
 	}
+
 	n.wal, err = wal.Open(n.fs, "wal", opts)
 	if err != nil {
 		return err
@@ -286,6 +289,7 @@ func (n *worldReplica) open() error {
 		OnDeadLetters: n.publishDeadLetters,
 		AwaitClaims:   true,
 	}
+
 	if w.disks != nil {
 		cfg.Cache = log.NewCache(1 << 10)
 	}
@@ -311,6 +315,7 @@ func (n *worldReplica) open() error {
 		Watch:       n.turned,
 		OnLease:     g.onLease,
 	})
+
 	if err != nil {
 		return err
 	}
@@ -322,6 +327,7 @@ func (n *worldReplica) open() error {
 	}
 	g.prop.log, g.snapshots.Raft = n, n
 	g.fetcher.SetInstall(n.install)
+
 	n.checkLoaded(meta.Index)
 	return nil
 }
@@ -373,6 +379,7 @@ func (n *worldNode) crash() {
 		n.w.count(l)
 		l.data.terms[n.i] = l.raft.Term()
 	}
+
 	for _, d := range n.w.data {
 		d.net.Drop(n.i)
 	}

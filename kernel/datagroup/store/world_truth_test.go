@@ -164,10 +164,12 @@ func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 		t.w.failf("entry %d: %v", l.Index, err)
 		return
 	}
+
 	if split := d.lastSplit; split != nil && r.Term <= split.term {
 		t.w.seen.fenced++
 		return // its leader did not know the split
 	}
+
 	for r.Next() {
 		switch r.Kind {
 		case entry.SectionSender:
@@ -197,6 +199,7 @@ func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 			}
 		}
 	}
+
 	if r.Err() != nil {
 		t.w.failf("entry %d: %v", l.Index, r.Err())
 	}
@@ -214,6 +217,7 @@ func (t *truth) batch(d *worldDataGroup, r *entry.Reader) {
 			d.tombed[token] = true
 			continue
 		}
+
 		if token >= uint64(len(t.sent)) {
 			continue // not tracked by the model
 		}
@@ -235,10 +239,12 @@ func (t *truth) settlement(d *worldDataGroup, group ShareGroupID, part Partition
 		t.w.failf("settlement: %v", err)
 		return
 	}
+
 	if s.Seek {
 		t.moved(g, part, &s, l.Index)
 		return
 	}
+
 	if s.SeekEpoch != g.epochs[part] {
 		return // predates a rewind
 	}
@@ -247,6 +253,7 @@ func (t *truth) settlement(d *worldDataGroup, group ShareGroupID, part Partition
 			t.settle(d, g, place{part, o}, kernel.Accept, l)
 		}
 	}
+
 	for _, span := range s.Archived {
 		for o := span.First; o <= span.Last; o++ {
 			if g.settled[place{part, o}] == 0 {
@@ -379,6 +386,7 @@ func (a *attempt) Completed(_ uint64, res kernel.Result) {
 	case code != kernel.CodeSequenceGap:
 		w.failf("record %d: %v", a.s.token, res.Err)
 	}
+
 	if a.then != nil {
 		a.then(res)
 	}

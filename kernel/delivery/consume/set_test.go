@@ -20,6 +20,7 @@ func TestQueueType(t *testing.T) {
 			topology.QueueSpec{Name: tc.name, Durable: true, Type: tc.kind}); info.Type != tc.kind {
 			t.Errorf("%s is declared as %d, want %d", tc.name, info.Type, tc.kind)
 		}
+
 		addr, err := c.Address(tc.name)
 		if err != nil {
 			t.Fatal(err)
@@ -34,6 +35,7 @@ func TestQueueType(t *testing.T) {
 func TestExclusiveConsumer(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Exclusive: true}, 1)
 	addr, _ := c.Address("q")
@@ -42,6 +44,7 @@ func TestExclusiveConsumer(t *testing.T) {
 	if err.(*kernel.Error).Detail != "queue 'q' in vhost '/' in exclusive use" {
 		t.Error(err)
 	}
+
 	consumer.Leave()
 	brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 }
@@ -49,15 +52,18 @@ func TestExclusiveConsumer(t *testing.T) {
 func TestJoinCreates(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	addr, _ := c.Address("$share/w/in/+")
 	_, err := c.Join(brokertest.Soon(t), addr, kernel.ConsumerOptions{}, brokertest.NewInbox())
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
+
 	consumer, in := brokertest.Consume(t, c, "$share/w/in/+", kernel.ConsumerOptions{Create: true, AutoSettle: true}, 10)
 	p := brokertest.NewPublisher(t, c)
 	p.ToTopic("in/1", "1")
 	in.Wait(t, 1)
 	consumer.Leave()
 	_, err = c.Queue("$share/w/in/+")
+
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 	if n := p.ToTopic("in/1", "2"); n != 0 {
 		t.Errorf("the filter topic outlived its last subscription: %d", n)

@@ -115,6 +115,7 @@ func (w *worker) Deliver(batch []kernel.Delivery) {
 	if w.held > w.prefetch {
 		w.t.Errorf("the consumer holds %d records, want at most %d", w.held, w.prefetch)
 	}
+
 	for _, d := range batch {
 		d.Record = nil
 		w.got <- d
@@ -187,11 +188,13 @@ func testOnePrefetch(t *testing.T, b *broker.Broker) {
 			stats := q.measure(&statuspb.Detail{Consumers: 10, Progress: true, History: true}).Stats
 			return len(stats.Consumers) == 1 && int(stats.Consumers[0].Unacked) == c.prefetch && len(stats.Progress) == 6
 		})
+
 		w.drain(6*c.records, next)
 		for p := range int32(6) { // one at a time, so that the other data groups are idle
 			q.produce(1, c.size, p)
 			w.drain(1, next)
 		}
+
 		w.Leave()
 		q.wantCounts(0, 0, 0)
 	}
@@ -207,6 +210,7 @@ func testBusyConsumer(t *testing.T, b *broker.Broker) {
 	for range 10 {
 		free.settle(kernel.Accept, free.next())
 	}
+
 	q.wantCounts(0, 1, 2)
 	busy.Leave()
 	if d := free.next(); d.Partition != 0 || !d.Redelivered {
@@ -222,6 +226,7 @@ func testSharedPrefetch(t *testing.T, b *broker.Broker) {
 	pool := kernel.NewSharedPrefetch(2)
 	w.SetSharedPrefetch(pool, func() int { return 1 })
 	q.produce(5, 1)
+
 	q.wantCounts(14, 2, 1)
 	pool.SetLimit(10)
 	q.wantCounts(12, 4, 1)
@@ -241,9 +246,11 @@ func testPull(t *testing.T, b *broker.Broker) {
 			}
 		}))
 	}
+
 	if want := []int64{3, 2, 1, 0, 0}; len(acks) != 4 || !slices.Equal(depths, want) {
 		t.Errorf("pulled %d records with depths %v, want 4 and %v", len(acks), depths, want)
 	}
+
 	brokertest.Must(t, w.Commit(brokertest.Soon(t), acks))
 	q.wantCounts(0, 0, 0)
 }
@@ -268,6 +275,7 @@ func testPausePurgeRewind(t *testing.T, b *broker.Broker) {
 		t.Errorf("purged %d, %v, want 12", n, err)
 	}
 	q.wantCounts(0, 0, 1)
+
 	brokertest.Must(t, q.c.RewindGroup(brokertest.Soon(t), q.name, kernel.Position{Kind: kernel.AtOffset, Value: 1}))
 	q.wantCounts(6, 0, 1)
 	brokertest.Must(t, q.c.PauseQueue(q.name, false))
@@ -282,6 +290,7 @@ func testPausePurgeRewind(t *testing.T, b *broker.Broker) {
 	for _, p := range progress {
 		floors = append(floors, p.Floor)
 	}
+
 	if want := []int64{1, 0, 1, 1, 1, 2}; !slices.Equal(floors, want) {
 		t.Errorf("offsets = %v, want %v", floors, want)
 	}
@@ -292,6 +301,7 @@ func testDeadLetters(t *testing.T, b *broker.Broker) {
 		{Name: "x-dead-letter-exchange", Value: ""}, {Name: "x-dead-letter-routing-key", Value: "dead"},
 		{Name: "x-delayed-retry-type", Value: "all"}, {Name: "x-delayed-retry-min", Value: int64(20)},
 	}})
+
 	brokertest.DeclareQueue(t, q.c, topology.QueueSpec{Name: "dead", Durable: true})
 	_, dead := brokertest.Consume(t, q.c, "dead", kernel.ConsumerOptions{}, 100)
 	w := q.join(1, kernel.ConsumerOptions{})
@@ -303,6 +313,7 @@ func testDeadLetters(t *testing.T, b *broker.Broker) {
 			w.settle(kernel.Fail, d)
 		}
 	}
+
 	dead.Wait(t, 3)
 	w.Leave()
 	brokertest.PutPolicy(t, b, brokertest.PolicyOf("ttl", "TTL", kernel.PolicyAll, "message-ttl", 1))
@@ -317,6 +328,7 @@ func testConditionalDeletion(t *testing.T, b *broker.Broker) {
 	_, err := q.c.DeleteQueue(brokertest.Soon(t), q.name, false, true)
 	brokertest.WantCode(t, err, kernel.CodePrecondition)
 	brokertest.WantCode(t, q.c.DeleteTopic(brokertest.Soon(t), q.name), kernel.CodePrecondition)
+
 	w := q.join(0, kernel.ConsumerOptions{})
 	_, err = q.c.DeleteQueue(brokertest.Soon(t), q.name, true, false)
 	brokertest.WantCode(t, err, kernel.CodePrecondition)
@@ -363,6 +375,7 @@ func testQoS2(t *testing.T, b *broker.Broker) {
 		worker: &worker{t: t, prefetch: 3, got: make(chan kernel.Delivery, 3), ended: make(chan error, 1)},
 		bound:  make(chan error, 3),
 	}
+
 	out, err := s.Subscribe(brokertest.Soon(t),
 		[]session.Spec{{Subscription: kernel.Subscription{Filter: "$queue/" + q.name, QoS: 2}, To: to}})
 	brokertest.Must(t, cmp.Or(err, out[0].Err))
@@ -373,6 +386,7 @@ func testQoS2(t *testing.T, b *broker.Broker) {
 		out[0].Consumer.BindQoS2(kernel.QoS2ID{PacketID: uint16(i + 1), Count: uint64(i + 1)}, d.Partition, d.Offset)
 		brokertest.Must(t, <-to.bound)
 	}
+
 	s, _ = brokertest.AttachSession(t, brokertest.Connect(t, b), "exact", false, time.Hour)
 	if got := s.Resume().Deliveries; len(got) != 3 {
 		t.Errorf("resumed deliveries = %+v, want 3", got)

@@ -30,6 +30,7 @@ func TestReplyAddressNeedsNoPermission(t *testing.T) {
 	if matched := p.ToExchange("", l.Name(), "one"); matched != 1 || len(in) != 1 {
 		t.Errorf("got %d matches and %d replies, want 1 and 1", matched, len(in))
 	}
+
 	mute := brokertest.ConnectAs(t, b, "mute", "", "", "").Publisher(nil)
 	defer mute.Close()
 	_, err := mute.ToExchange("", l.Name(), &kernel.Record{Value: []byte("no")}, kernel.PublishOptions{}, 0)
@@ -48,6 +49,7 @@ func TestReplyAddressNeedsNoPermission(t *testing.T) {
 func TestReplyAddressNeedsNoCatalogCommit(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	before := b.Controller.State().Revision()
 	l := c.ListenForReplies(make(replies, 1))
 	brokertest.NewPublisher(t, c).ToExchange("", l.Name(), "one")

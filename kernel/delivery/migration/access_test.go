@@ -62,6 +62,7 @@ func TestACLsOnUnrelatedTopicsAreLeftOut(t *testing.T) {
 		parseACL("User:b write topic *", true, anyHost),
 		parseACL("User:b write topic mine", false, anyHost),
 	}
+
 	here := tenantAccess{unrelated: []string{"pay.roll"}}
 	if p := here.plan(acls); len(p.added) != 1 || aclOf(p.added[0]) != acls[0] {
 		t.Errorf("the imported ACLs: got %v, want only %v", p.added, acls[0])

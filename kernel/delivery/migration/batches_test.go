@@ -20,6 +20,7 @@ func batchAt(base int64, n int, producer int64, attributes int16) []byte {
 		attributes |= record.AttrTransactional
 		b.SetProducer(producer, 0, 0)
 	}
+
 	b.SetAttributes(attributes)
 	for range n {
 		b.Append(&record.Record{Value: []byte("v"), Timestamp: 1})
@@ -80,6 +81,7 @@ func TestChunkHasTheCommittedBatchesOfARead(t *testing.T) {
 				t.Errorf("%s: got attributes %x, producer %d and %v, want none",
 					c.name, record.Attributes(batch), record.ProducerID(batch), err)
 			}
+
 			var it record.Iter
 			for _ = it.Reset(batch, nil); it.Next(); {
 				offsets = append(offsets, it.View().Offset)

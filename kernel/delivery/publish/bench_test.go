@@ -22,6 +22,7 @@ func BenchmarkPublish(b *testing.B) {
 		b.Run(fmt.Sprintf("durable=%v", durable), func(b *testing.B) {
 			br := brokertest.Open(b, b.TempDir())
 			c := brokertest.Connect(b, br)
+
 			if _, err := c.DeclareQueue(context.Background(), topology.QueueSpec{Name: "q", Durable: durable}); err != nil {
 				b.Fatal(err)
 			}

@@ -29,6 +29,7 @@ func awaitCounts(t *testing.T, c *broker.Conn, name string, ready, held int64) {
 		if info.Ready == ready && info.Held == held {
 			return
 		}
+
 		if time.Now().After(end) {
 			t.Fatalf("%s has %d ready and %d held, want %d and %d", name, info.Ready, info.Held, ready, held)
 		}
@@ -67,6 +68,7 @@ func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 		t.Run(way, func(t *testing.T) {
 			b := brokertest.Open(t, t.TempDir())
 			c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 			brokertest.DeclareQueue(t, other, topology.QueueSpec{Name: "dead", Durable: true})
 			brokertest.DeclareQueue(t, c, topology.QueueSpec{
 				Name:       "q",
@@ -74,6 +76,7 @@ func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 				Exclusive:  way == "exclusive",
 				Arguments:  []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
 			})
+
 			p := brokertest.NewPublisher(t, c)
 			for i := range n {
 				p.Token++
@@ -82,6 +85,7 @@ func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, n)
 			in.Wait(t, n)
 			consumer.Settle(kernel.Reject, 0, 0, n-1)
@@ -97,12 +101,14 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	slow.Skip(t)
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	must(c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "x", Type: kernel.Fanout, Durable: true}))
 	full := []kernel.Argument{{Name: "x-max-length", Value: int64(1)}, text("x-overflow", "reject-publish")}
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "free", Durable: true})
@@ -115,12 +121,14 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 		Durable:   true,
 		Arguments: atLeastOnce("x", 100),
 	})
+
 	p := brokertest.NewPublisher(t, c)
 	p.ToExchange("", "full", "first")
 	p.ToExchange("", "q", "dies")
 	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	consumer.Settle(kernel.Reject, 0, 0, 0)
+
 	awaitCounts(t, c, "free", 1, 0)
 	wait.AtLeast(t, "the dead letter was retried three times", 3, func() uint64 {
 		_, retries := b.DeadLetters.Counts()
@@ -128,6 +136,7 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	})
 	awaitCounts(t, c, "free", 1, 0)
 	awaitCounts(t, c, "q", 0, 1)
+
 	_, err := c.PurgeQueue(brokertest.Soon(t), "full")
 	must(err)
 	awaitCounts(t, c, "full", 1, 0)
@@ -145,6 +154,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := brokertest.Open(t, t.TempDir())
 			c := brokertest.Connect(t, b)
+
 			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
 			p := brokertest.NewPublisher(t, c)
 			consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
@@ -153,21 +163,25 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			}
 			in.Wait(t, most)
 			consumer.Settle(kernel.Reject, 0, 0, most-1)
+
 			awaitCounts(t, c, "q", 0, most)
 			p.Token++
 			_, err := p.Raw.ToExchange("", "q", &kernel.Record{Value: []byte("x")}, kernel.PublishOptions{}, p.Token)
 			if err == nil {
 				err = p.Outcomes.Wait(t, p.Token).Err
 			}
+
 			if !errors.Is(err, kernel.ErrQueueFull) {
 				t.Errorf("published: %v", err)
 			}
+
 			_, err = c.DeleteQueue(brokertest.Soon(t), "q", false, true)
 			brokertest.WantCode(t, err, kernel.CodePrecondition)
 			begin := time.Now()
 			if _, err = c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
+
 			if d := time.Since(begin); d >= 15*time.Second {
 				t.Errorf("its deletion took %v", d)
 			}
@@ -178,12 +192,14 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 func TestDeadLetterWithMalformedHeaderTableIsStored(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "dead", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{
 		Name:      "q",
 		Durable:   true,
 		Arguments: []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
 	})
+
 	p := brokertest.NewPublisher(t, c)
 	p.Token++
 	r := &kernel.Record{Value: []byte("v"), Headers: []kernel.Header{{Key: kernel.HeaderTable, Value: []byte{1, 2, 3}}}}

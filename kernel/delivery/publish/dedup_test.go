@@ -19,6 +19,7 @@ func TestDedupPerTarget(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "durable", Durable: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "volatile"})
 	brokertest.Bind(t, c, "amq.topic", "durable", "a.#")
@@ -27,16 +28,19 @@ func TestDedupPerTarget(t *testing.T) {
 	brokertest.Subscribe(t, reader, "a/+", 1)
 	reader.Close()
 	p, q := brokertest.NewPublisher(t, c), brokertest.NewPublisher(t, other)
+
 	for range 2 {
 		if n := p.WithDedupID("1", "amq.topic", "a.b", "x"); n != 3 {
 			t.Errorf("matched %d", n)
 		}
 	}
+
 	q.WithDedupID("1", "amq.topic", "a.b", "x")
 	q.Token++
 	_, err := q.Raw.Send("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")},
 		publish.Options{ID: kernel.NewDedupID([]byte("1"))}, q.Token)
 	q.WantOutcome("x", err)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "late", Durable: true})
 	brokertest.Bind(t, c, "amq.topic", "late", "a.b")
 	p.WithDedupID("1", "amq.topic", "a.b", "x")
@@ -57,6 +61,7 @@ func TestDedupPerTarget(t *testing.T) {
 			t.Errorf("%s: %q", name, got)
 		}
 	}
+
 	reader, _ = brokertest.AttachSession(t, c, "reader", false, time.Hour)
 	in := brokertest.Subscribe(t, reader, "a/+", 1)
 	if got := in.Wait(t, 4); !slices.Equal(got, []string{"x", "y", "z", "z"}) {
@@ -69,6 +74,7 @@ func TestDedupPerTarget(t *testing.T) {
 func TestDedupDeadLetter(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	args := func(to string) []kernel.Argument {
 		return []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", to)}
 	}
@@ -81,9 +87,11 @@ func TestDedupDeadLetter(t *testing.T) {
 	in.Wait(t, 1)
 	consumer.Settle(kernel.Reject, 0, 0, 0)
 	r, out := brokertest.Consume(t, c, "retry", kernel.ConsumerOptions{}, 10)
+
 	if got := out.Wait(t, 2); !slices.Equal(got, []string{"y", "x"}) {
 		t.Fatalf("retry: %q", got)
 	}
+
 	r.Settle(kernel.Reject, 0, 1, 1)
 	in.Wait(t, 2)
 	p.WithDedupID("1", "", "work", "x")
@@ -97,10 +105,12 @@ func TestDedupDeadLetter(t *testing.T) {
 func TestDedupRetained(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	for _, q := range []string{"durable", "volatile"} {
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: q, Durable: q == "durable"})
 		brokertest.Bind(t, c, "amq.topic", q, "a")
 	}
+
 	p := brokertest.NewPublisher(t, c)
 	s, _ := brokertest.AttachSession(t, c, "writer", true, time.Hour)
 	id := kernel.NewDedupID([]byte("1"))
@@ -109,16 +119,20 @@ func TestDedupRetained(t *testing.T) {
 		p.Token++
 		_, err := p.Raw.Send("a", r, publish.Options{Retain: true, ID: id}, p.Token)
 		p.WantOutcome("retained", err)
+
 		p.Token++
 		_, err = s.PublishQoS2(p.Raw, i+1, "a", r, publish.Options{Retain: true, ID: id}, p.Outcomes, p.Token)
 		p.WantOutcome("retained once", err)
+
 		p.Token++
 		_, err = s.PublishQoS2(p.Raw, i+10, "a", r, publish.Options{ID: id}, p.Outcomes, p.Token)
 		p.WantOutcome("once", err)
 	}
+
 	if n := b.Retained.Len(); n != 1 {
 		t.Errorf("%v retained messages", n)
 	}
+
 	for _, q := range []string{"durable", "volatile"} {
 		awaitCounts(t, c, q, 1, 0)
 	}
@@ -130,6 +144,7 @@ func TestDedupWindowSettings(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	window := func(ms int) []kernel.Argument {
 		return []kernel.Argument{{Name: "x-" + queuesettings.DedupWindow, Value: int64(ms)}}
 	}
@@ -147,24 +162,30 @@ func TestDedupWindowSettings(t *testing.T) {
 			}
 		}
 	}
+
 	want(0, time.Minute, kernel.DefaultDedup)
 	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 3600_000))
 	want(0, time.Minute, time.Hour)
+
 	brokertest.PutPolicy(t, b,
 		brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 1000, queuesettings.RetentionAge, 0))
 	want(0, time.Second, time.Second)
+
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
 	want(0, time.Second, time.Second)
+
 	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 0))
 	want(0, 0, 0)
 	brokertest.DropPolicy(t, b, "hour")
 	want(0, time.Minute, kernel.DefaultDedup)
+
 	p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
 	for range 2 {
 		p.WithDedupID("1", "", "off", "x")
 		p.WithDedupID("1", "", "minute", "x")
 	}
+
 	c = brokertest.Connect(t, b)
 	awaitCounts(t, c, "off", 2, 0)
 	awaitCounts(t, c, "minute", 1, 0)

@@ -35,6 +35,7 @@ func TestUnmatchedOnlyWithoutOtherTargets(t *testing.T) {
 			o.alone = true
 			o.discards = new(kernel.Discards)
 		}
+
 		if _, err := p.send(route, &kernel.Record{}, o, 1); err != nil {
 			t.Fatal(err)
 		}
@@ -44,6 +45,7 @@ func TestUnmatchedOnlyWithoutOtherTargets(t *testing.T) {
 			}
 			g.complete(tc.results[i])
 		}
+
 		if len(got.flushed) != 1 || got.flushed[0].Unmatched != tc.want || o.traffic.out.Load() != tc.routed {
 			t.Errorf("%s: got %v and %d routed copies, want Unmatched = %v and %d",
 				tc.name, got.flushed, o.traffic.out.Load(), tc.want, tc.routed)
@@ -63,12 +65,14 @@ func TestBatchWaitsForEveryCopy(t *testing.T) {
 			to:     []target{{group: first}, {group: second}},
 			batch:  make([]byte, record.HeaderSize),
 		}
+
 		b.Completed(1, kernel.Result{Offset: 7})
 		synctest.Wait()
 		first.complete(kernel.Result{Offset: 99})
 		if len(got.flushed) > 0 {
 			t.Fatalf("got %v after the first of two copies, want no outcome", got.flushed)
 		}
+
 		second.complete(kernel.Result{Offset: -1, Unmatched: true})
 		if want := (kernel.Result{Offset: 7}); len(got.flushed) != 1 || got.flushed[0] != want {
 			t.Errorf("outcomes = %v, want %v", got.flushed, want)
@@ -91,11 +95,13 @@ func TestRetriedBatchIsCopiedUntilStored(t *testing.T) {
 				to:     []target{{group: inbox}},
 				batch:  make([]byte, record.HeaderSize),
 			}
+
 			b.Completed(1, kernel.Result{Offset: 7})
 			synctest.Wait()
 			if copies := inbox.done != nil; copies != tc.copies {
 				t.Fatalf("attempt %d: copied = %v, want %v", attempt, copies, tc.copies)
 			}
+
 			if tc.copies {
 				inbox.complete(kernel.Result{Err: tc.err})
 			}

@@ -31,6 +31,7 @@ func TestRouteCacheHoldsAThousandKeysUntilTheTableChanges(t *testing.T) {
 		}
 		return n
 	}
+
 	table := new(routing.Table)
 	misses(table)
 	misses(table) // growing has dropped some routes

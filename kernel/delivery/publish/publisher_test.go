@@ -21,6 +21,7 @@ func TestPublisherSettle(t *testing.T) {
 		}
 		p := c.Publisher(done)
 		defer p.Close()
+
 		for i := range int64(50) {
 			r := &kernel.Record{Key: []byte(name), Value: []byte("v")}
 			if _, err := p.ToExchange("amq.direct", name, r, kernel.PublishOptions{}, uint64(i)); err != nil {
@@ -35,9 +36,11 @@ func TestPublisherSettle(t *testing.T) {
 				}
 			}
 		}
+
 		if n, err := c.PurgeQueue(brokertest.Soon(t), name); err != nil || n != 50 {
 			t.Errorf("purged %d, %v", n, err)
 		}
+
 		// Without a target there is nothing to wait for.
 		if _, err := p.ToExchange("amq.direct", "none", &kernel.Record{}, kernel.PublishOptions{}, 50); err != nil {
 			t.Error(err)

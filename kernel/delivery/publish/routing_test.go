@@ -21,6 +21,7 @@ func TestPermissionChangeInvalidatesRoutes(t *testing.T) {
 		_, err := p.ToExchange("", "q", &kernel.Record{Value: []byte("m")}, kernel.PublishOptions{}, 0)
 		return err
 	}
+
 	for range 3 {
 		if err := send(); err != nil {
 			t.Fatal(err)
@@ -30,6 +31,7 @@ func TestPermissionChangeInvalidatesRoutes(t *testing.T) {
 		brokertest.WantCode(t, send(), kernel.CodeAccessRefused) // from the route cache
 		brokertest.Grant(t, b, "u", "", ".*", "")
 	}
+
 	if err := b.DropUser(brokertest.Soon(t), "u"); err != nil {
 		t.Fatal(err)
 	}
@@ -41,6 +43,7 @@ func TestPermissionChangeInvalidatesRoutes(t *testing.T) {
 func TestCachedRouteSkipsPermissionCheck(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.ConnectAs(t, b, "u", "", "^amq\\.(direct|default)$", "")
+
 	p := c.Publisher(nil)
 	defer p.Close()
 	r := &kernel.Record{}
@@ -73,6 +76,7 @@ func TestDynamicRoutes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	brokertest.BindExchange(t, c, kernel.ExchangeTopic, "amq.headers", "a.#")
 	done := brokertest.NewOutcomes()
 	p := c.Publisher(done)
@@ -86,6 +90,7 @@ func TestDynamicRoutes(t *testing.T) {
 		done.Wait(t, token)
 		return n
 	}
+
 	one := typed{{Name: "n", Kind: kernel.FieldInt, Bits: 1}}
 	two := kernel.Header{Key: "n", Value: []byte("2")}
 	for range 3 {
@@ -98,6 +103,7 @@ func TestDynamicRoutes(t *testing.T) {
 		if n := send(kernel.PublishOptions{}); n != 0 {
 			t.Errorf("none: %d targets", n)
 		}
+
 		token++
 		if n, err := p.ToTopic("a/b", &kernel.Record{Key: []byte("a/b"), Headers: []kernel.Header{two}}, token); n != 1 ||
 			err != nil {
@@ -105,6 +111,7 @@ func TestDynamicRoutes(t *testing.T) {
 		}
 		done.Wait(t, token)
 	}
+
 	for q, want := range map[string]int64{"one": 3, "two": 6} {
 		if info, err := c.Queue(q); err != nil || info.Ready != want {
 			t.Errorf("%s: %+v, %v", q, info, err)
@@ -134,6 +141,7 @@ func TestMultipleRoutingKeys(t *testing.T) {
 		done.Wait(t, uint64(i))
 		got[x] = n
 	}
+
 	if want := map[string]int{"amq.direct": 2, "": 2}; !maps.Equal(got, want) {
 		t.Errorf("targets %v", got)
 	}
@@ -155,6 +163,7 @@ func BenchmarkDynamic(b *testing.B) {
 		}
 		consumer.Credit(1 << 30)
 	}
+
 	p := c.Publisher(&counter{})
 	keys := []string{"k1", "k2", "k3", "k4", "k5", "k6", "k7"}
 	r := &kernel.Record{Key: []byte("k"), Value: make([]byte, 100), Timestamp: 1}

@@ -75,9 +75,11 @@ func TestFanOutConfirmsAfterLastGroup(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.complete(kernel.Result{Err: tc.first})
+
 		if len(got.flushed) > 0 {
 			t.Fatalf("early outcome: got %v after the first of two groups, want none", got.flushed)
 		}
+
 		b.complete(kernel.Result{Err: tc.last})
 		if len(got.flushed) != 1 || got.flushed[0].Err != tc.want {
 			t.Errorf("outcomes after %v and %v = %v, want one with %v", tc.first, tc.last, got.flushed, tc.want)
@@ -101,6 +103,7 @@ func TestFanOutRefusals(t *testing.T) {
 	if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != refuses.refusal || accepts.done != nil {
 		t.Errorf("refusal by the first group: got %v, appended %v; want the refusal and no append", err, accepts.done != nil)
 	}
+
 	p, route = fanOut(got, accepts, refuses)
 	if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil {
 		t.Fatal(err)
@@ -133,6 +136,7 @@ func TestBatchCopy(t *testing.T) {
 				to:     []target{{group: linked}},
 				batch:  make([]byte, record.HeaderSize),
 			}
+
 			b.Completed(1, kernel.Result{Offset: 7, Err: tc.partition})
 			b.Flush()
 			synctest.Wait()
@@ -161,9 +165,11 @@ func TestSettleIsCancellable(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
+
 	if err := s.await(ctx, 2); !errors.Is(err, context.Canceled) {
 		t.Errorf("await with a canceled context = %v, want its error", err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		if err := newSink(nil).await(context.Background(), 1); kernel.CodeOf(err) != kernel.CodeUnavailable {
 			t.Errorf("await without an outcome = %v, want CodeUnavailable", err)

@@ -25,6 +25,7 @@ func TestShrunkPublisherKeepsNoRoutingTable(t *testing.T) {
 		brokertest.Must(t, p.Settle(brokertest.Soon(t)))
 		return matched
 	}
+
 	empty := p.Shrink()
 	publish()
 

@@ -11,6 +11,7 @@ import (
 func TestSporadicPublishesWaitOnlyAmongManyOfTheirTenant(t *testing.T) {
 	var rates sporadicRates
 	fleet, neighbour := new(metacache.Tenant), new(metacache.Tenant)
+
 	now := time.Now()
 	waiting := func(tenant *metacache.Tenant, n int, interval time.Duration) (waited int) {
 		for range n {
@@ -40,6 +41,7 @@ func TestSporadicPublishesWaitOnlyAmongManyOfTheirTenant(t *testing.T) {
 func TestOnlySporadicPublishesThatReachTheDiskAreCounted(t *testing.T) {
 	disk, memory := kernel.Location{Group: 1}, kernel.Location{Process: 1}
 	record, names := new(kernel.Record), []kernel.InboxName{{Name: "a"}}
+
 	queue := Append{target: &target{location: disk}, record: record}
 	inbox := Append{target: &target{location: disk, names: names}, record: record}
 	for name, c := range map[string]struct {

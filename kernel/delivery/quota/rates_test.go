@@ -48,6 +48,7 @@ func (n *simulatedNode) step(limit int64, now time.Time, elapsed time.Duration) 
 			n.waiting = b
 			n.ticket = ticket
 		}
+
 		if n.waiting.poll(n.ticket, n.size, now) > 0 {
 			return
 		}
@@ -70,6 +71,7 @@ func TestNodesTogetherKeepToTheRate(t *testing.T) {
 				nodes[i] = simulatedNode{rates: newRates(), want: c.want[i], size: c.size[i]}
 				nodes[i].rates.nodes.Store(3)
 			}
+
 			begin := time.Now()
 			for elapsed := time.Duration(0); elapsed < duration; elapsed += 5 * time.Millisecond {
 				now := begin.Add(elapsed)
@@ -86,6 +88,7 @@ func TestNodesTogetherKeepToTheRate(t *testing.T) {
 					}
 				}
 			}
+
 			for i := range nodes {
 				if got := nodes[i].sent / duration.Seconds(); math.Abs(got-c.gets[i]) > 0.05*c.gets[i] {
 					t.Errorf("rate of node %d: got %.0f, want %.0f within 5%%", i, got, c.gets[i])
@@ -98,11 +101,13 @@ func TestNodesTogetherKeepToTheRate(t *testing.T) {
 func TestCanceledTicketCostsNothing(t *testing.T) {
 	now := time.Now()
 	b := newBucket(10, competition{nodes: 1}, now)
+
 	b.take(20, now)
 	before := b.backlog(now)
 	if _, ready, _ := b.take(1e6, now); ready {
 		t.Fatal("a ticket was ready although the bucket is in debt")
 	}
+
 	b.cancel(1e6)
 	if got := b.backlog(now); got != before {
 		t.Errorf("backlog after the cancellation: got %v, want %v", got, before)
@@ -117,6 +122,7 @@ func TestIdleBucketIsDroppedButOneInDebtIsNot(t *testing.T) {
 	for elapsed := interval; elapsed < 3*idleTime; elapsed += interval {
 		r.share(now.Add(elapsed))
 	}
+
 	if r.buckets[idle] != nil || r.buckets[indebted] == nil {
 		t.Errorf("got buckets %v, want only that of %v", r.buckets, indebted)
 	}

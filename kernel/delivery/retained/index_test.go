@@ -49,11 +49,13 @@ func TestMessageRoundTrip(t *testing.T) {
 		if expiry(b) != ExpiresAt(&r) {
 			t.Errorf("expiry %d of %+v", expiry(b), r)
 		}
+
 		for n := range len(b) {
 			if _, err := ReadMessage(b[:n]); err == nil {
 				t.Errorf("%d of %d bytes are accepted", n, len(b))
 			}
 		}
+
 		b[0]++
 		if _, err := ReadMessage(b); err == nil {
 			t.Error("another version is accepted")
@@ -120,9 +122,11 @@ func TestIndexAgainstMap(t *testing.T) {
 				delete(model, n)
 				continue
 			}
+
 			model[n] = value(0, strings.Repeat("x", rapid.IntRange(0, 20).Draw(t, "size")))
 			x.Put(n, model[n], index)
 		}
+
 		var bytes int64
 		for n, v := range model {
 			bytes += int64(len(n) + len(v))
@@ -130,6 +134,7 @@ func TestIndexAgainstMap(t *testing.T) {
 		if x.Len() != len(model) || x.Bytes() != bytes {
 			t.Fatalf("%d topics of %d bytes, want %d of %d", x.Len(), x.Bytes(), len(model), bytes)
 		}
+
 		for range 10 {
 			levels := rapid.SliceOfN(level, 1, 4).Draw(t, "levels")
 			if rapid.Bool().Draw(t, "rest") {
@@ -142,11 +147,13 @@ func TestIndexAgainstMap(t *testing.T) {
 					want = append(want, n)
 				}
 			}
+
 			slices.SortFunc(want, kernel.CompareTopics)
 			if got := find(x, filter, rapid.IntRange(1, 9).Draw(t, "page")); !slices.Equal(got, want) {
 				t.Fatalf("%q matches %q, want %q", filter, got, want)
 			}
 		}
+
 		for n := range model {
 			x.Delete(n, math.MaxUint64)
 		}
@@ -175,6 +182,7 @@ func TestPageScanIsBounded(t *testing.T) {
 			t.Fatal(found)
 		}
 	}
+
 	if pages < 2 {
 		t.Errorf("%d pages", pages)
 	}
@@ -187,13 +195,16 @@ func TestExpire(t *testing.T) {
 	x.Put("c", value(10, "1"), 3)
 	x.Put("c", value(0, "for ever"), 4)
 	x.Put("d", value(30, "1"), 5)
+
 	if list, wait := x.Expire(9, 10); len(list) != 0 || wait != 10 {
 		t.Error(list, wait)
 	}
+
 	list, wait := x.Expire(20, 10)
 	if want := []Expired{{"a", 1}, {"b", 2}}; !slices.Equal(list, want) || wait != 30 {
 		t.Error(list, wait)
 	}
+
 	x.Put("b", value(0, "newer"), 6)
 	for _, e := range list {
 		x.Delete(e.Name, e.Index)
@@ -204,6 +215,7 @@ func TestExpire(t *testing.T) {
 	if _, ok := x.Size("b"); !ok {
 		t.Error("a newer message went with an expired one")
 	}
+
 	for i := range 10_000 { // stale expiry entries must not accumulate
 		x.Put("d", value(int64(1000+i), "1"), uint64(10+i))
 	}
@@ -225,10 +237,12 @@ func TestReplacedMessagesAreFreed(t *testing.T) {
 			found, _, _ = x.Page(NewFilter("#"), "", 10, nil)
 		}
 	}
+
 	x.Delete("b", math.MaxUint64)
 	if n := cap(x.blocks[0].bytes); len(x.blocks) != 1 || n > 4<<10 {
 		t.Errorf("%d blocks, the first of %d bytes", len(x.blocks), n)
 	}
+
 	now, _, _ := x.Page(NewFilter("#"), "", 10, nil)
 	for i, list := range [][]Found{found, now} {
 		if want := 4 - i; len(list) != want {
@@ -260,9 +274,11 @@ func TestAMillionTopics(t *testing.T) {
 		x.Put(fmt.Sprintf("a/%07d/c", i), v, 1)
 	}
 	t.Logf("a million put in %v, %d MB with the messages", time.Since(begin), (heap()-before)>>20)
+
 	if mb := (heap() - before) >> 20; mb > 100 {
 		t.Errorf("%d MB", mb)
 	}
+
 	for _, c := range []struct {
 		filter string
 		want   int
@@ -277,6 +293,7 @@ func TestAMillionTopics(t *testing.T) {
 			page, from, more = x.Page(f, from, 256, page[:0])
 			got += len(page)
 		}
+
 		took := time.Since(begin)
 		t.Logf("%-12s %7d found in %v", c.filter, got, took)
 		if got != c.want || took > 20*time.Second { // restarting each page from the beginning would take minutes

@@ -56,6 +56,7 @@ func TestRetained(t *testing.T) {
 	b := brokertest.Open(t, dir, func(c *broker.Config) { c.Limits.Retained.Memory = 100 }) // most messages are read from disk
 	c := brokertest.Connect(t, b)
 	in := brokertest.NewInbox()
+
 	b.Transient.Subscribe(c.Client, transient.Spec{Filter: "a/#", QoS: 1, To: in})
 	p := brokertest.NewPublisher(t, c)
 	for _, e := range [][2]string{
@@ -66,12 +67,14 @@ func TestRetained(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	p.ToTopic("a/1", "not retained")
 	if got := in.Wait(t, 7); !slices.Equal(got, []string{
 		"a/1=old", "a/1=new", "a/2=" + strings.Repeat("x", 200), "a=0", "a/3=3", "a/3=", "a/1=not retained",
 	}) {
 		t.Errorf("forwarded %q", got)
 	}
+
 	check := func(c *broker.Conn) {
 		t.Helper()
 		wantRetainedAt(t, c, "a/#", "a=0", "a/1=new", "a/2="+strings.Repeat("x", 200))
@@ -80,10 +83,12 @@ func TestRetained(t *testing.T) {
 		wantRetainedAt(t, c, "$x/#", "$x/1=hidden")
 		wantRetainedAt(t, c, "a/3")
 	}
+
 	check(c)
 	brokertest.WantCode(t, p.Retain("a/+", "x"), kernel.CodeInvalidName)
 	brokertest.WantCode(t, p.Retain("", "x"), kernel.CodeInvalidName)
 	brokertest.WantCode(t, p.Retain(strings.Repeat("x", kernel.MaxMQTTName+1), "x"), kernel.CodeInvalidName)
+
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
 	check(brokertest.Connect(t, b))
@@ -95,6 +100,7 @@ func TestRetainedPowerLoss(t *testing.T) {
 	fs := vfstest.NewMem()
 	b := brokertest.Open(t, "data", func(c *broker.Config) { c.FS = fs })
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	brokertest.Bind(t, c, kernel.ExchangeTopic, "q", "a.#")
 	p := brokertest.NewPublisher(t, c)
@@ -103,9 +109,11 @@ func TestRetainedPowerLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	crashed := fs.CrashClone(nil)
 	c = brokertest.Connect(t, brokertest.Open(t, "data", func(c *broker.Config) { c.FS = crashed }))
 	wantRetainedAt(t, c, "#", "a/x=49")
+
 	_, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 100)
 	in.Wait(t, 50)
 }
@@ -115,6 +123,7 @@ func TestRetainedPowerLoss(t *testing.T) {
 func TestRetainedFollowsLogOrder(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "x", Durable: true})
 	_, in := brokertest.Consume(t, c, "x", kernel.ConsumerOptions{}, 100)
 	var wg sync.WaitGroup
@@ -128,6 +137,7 @@ func TestRetainedFollowsLogOrder(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	got := in.Wait(t, 80)
 	wantRetainedAt(t, c, "x", "x="+got[79])
@@ -137,6 +147,7 @@ func TestRetainedLimits(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Retained.Messages, c.Limits.Retained.Bytes = 2, 100 })
 	c := brokertest.Connect(t, b)
 	p := brokertest.NewPublisher(t, c)
+
 	for _, e := range []struct {
 		name, value string
 		code        kernel.Code
@@ -159,6 +170,7 @@ func TestRetainedExpires(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
 		p := brokertest.NewPublisher(t, c)
+
 		soonOver := expiresAt(time.Now().Add(2 * time.Second))
 		for _, e := range []error{
 			p.Retain("a", "1", expiresAt(time.Now().Add(time.Hour))), p.Retain("b", "1", soonOver),
@@ -168,6 +180,7 @@ func TestRetainedExpires(t *testing.T) {
 				t.Fatal(e)
 			}
 		}
+
 		wantRetainedAt(t, c, "#", "a=1", "b=1", "c=2", "d=1")
 		brokertest.Pass(3 * time.Second)
 		wantRetainedAt(t, c, "#", "a=1", "c=2", "d=1")
@@ -194,12 +207,14 @@ func TestRetainedEndsWithTenant(t *testing.T) {
 		t.Cleanup(c.Close)
 		return c
 	}
+
 	old := create()
 	store := homeStore(t, old)
 	brokertest.Must(t, brokertest.NewPublisher(t, old).Retain("a", "old"))
 	brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "v"))
 	c := create()
 	brokertest.Must(t, brokertest.NewPublisher(t, c).Retain("b", "new"))
+
 	wantRetainedAt(t, c, "#", "b=new")
 	wait.For(t, "the old key is deleted", func() bool {
 		v, err := store.Get(retained.Key(retained.Scope(old.Tenant()), "a"))
@@ -213,6 +228,7 @@ func TestRetainedEndsWithTenant(t *testing.T) {
 func TestRetainedWaitsForPublishes(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	p := c.Publisher(nil)
 	for i := range 200 {
 		v := fmt.Sprint(i)
@@ -246,12 +262,14 @@ func TestStartWithManyRetained(t *testing.T) {
 			puts = puts[:0]
 		}
 	}
+
 	brokertest.Close(t, b)
 	begin := time.Now()
 	b = brokertest.Open(t, dir)
 	t.Logf("opened with %d retained messages in %v", n, time.Since(begin))
 	c = brokertest.Connect(t, b)
 	brokertest.Must(t, brokertest.NewPublisher(t, c).Retain("site/9999/temperature", "")) // the load may not have reached it
+
 	if got, err := b.Retained.Count(brokertest.Soon(t), c.Tenant()); got != n-1 {
 		t.Errorf("Count = %d, %v; want %d", got, err, n-1)
 	}
@@ -268,6 +286,7 @@ func TestRetainedCursorSurvivesFailover(t *testing.T) {
 		leader = slices.IndexFunc(peers, func(p *brokertest.Peer) bool { _, ok := p.Host.Leader(home); return ok })
 		return leader
 	})
+
 	c := brokertest.Connect(t, peers[(leader+1)%3].Broker)
 	p := brokertest.NewPublisher(t, c)
 	for _, name := range []string{"a", "b", "d"} {
@@ -283,6 +302,7 @@ func TestRetainedCursorSurvivesFailover(t *testing.T) {
 		}
 		return !more
 	}
+
 	wait.For(t, "the first page is read", func() bool { return next() || len(got) > 0 })
 	brokertest.Must(t, p.Retain("c", "later"))
 	peers[leader].Stop(t)

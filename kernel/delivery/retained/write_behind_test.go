@@ -17,6 +17,7 @@ func TestUnconfirmedValueIsDurableAfterASecond(t *testing.T) {
 		fs := vfstest.NewMem()
 		b := brokertest.Open(t, "data", func(c *broker.Config) { c.FS = fs })
 		p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
+
 		retain := func(value string) {
 			p.Token++
 			_, err := p.Raw.Send("a", &kernel.Record{Value: []byte(value)},

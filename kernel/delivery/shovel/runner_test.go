@@ -150,6 +150,7 @@ func (s *modelSource) Receive(context.Context) (batch []*shovel.Message, _ error
 			})
 		}
 	}
+
 	if len(batch) == 0 {
 		return nil, shovel.ErrEnd
 	}
@@ -218,6 +219,7 @@ func TestOvertakingLosesNothingAndKeepsTheOrderOfEachKey(t *testing.T) {
 			concurrency: rapid.IntRange(1, 4).Draw(t, "concurrency"),
 			hangsUp:     func(call int) bool { return slices.Contains(hangUps, call) },
 		}
+
 		if m.concurrency == 1 && slices.Contains(keys, "denied") {
 			m.hangsUp = nil // the message that would overtake a repeated one may be settled
 		}
@@ -335,6 +337,7 @@ func TestRevokedAccountWaitsAndLosesNothing(t *testing.T) {
 					want = append(want, int64(offset))
 				}
 			}
+
 			if err := m.check(); err != nil || !finished || !slices.Equal(m.deadLetters, want) {
 				t.Errorf("with topic %s forbidden: got finished = %t, %v and the dead letters %v, want %v",
 					forbidden, finished, err, m.deadLetters, want)

@@ -89,16 +89,19 @@ func TestSlowNonDurableSubscriber(t *testing.T) {
 		if d := offer(kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}); d != 0 || s.Feed.Overflowed() {
 			t.Errorf("waited %v for an at-most-once message", d)
 		}
+
 		go func() { // drain while the publisher waits
 			time.Sleep(time.Second)
 			in.drain()
 		}()
+
 		if d := offer(); d != time.Second || s.Feed.Overflowed() {
 			t.Errorf("waited %v", d)
 		}
 		if d := offer(); d != stallBudget-time.Second || !s.Feed.Overflowed() {
 			t.Errorf("waited %v, in all more or less than %v", d, stallBudget)
 		}
+
 		time.Sleep(stallRefill)
 		in.drain() // a message after the gap must not be delivered, even with free capacity
 		if d := offer(); d != 0 {
@@ -124,9 +127,11 @@ func TestPublisherWaitBudget(t *testing.T) {
 		for range 100 {
 			waited += offer()
 		}
+
 		if waited != stallBudget {
 			t.Errorf("20 stalled subscribers held up the publisher for %v", waited)
 		}
+
 		time.Sleep(stallRefill / 2)
 		offer = feeder(c, slowFeed(fullInbox(0)))
 		if d := offer(); d != stallBudget/2 {
@@ -147,6 +152,7 @@ func TestPublisherWaitBudget(t *testing.T) {
 				}
 			}
 		}()
+
 		for range 200 {
 			offer()
 		}

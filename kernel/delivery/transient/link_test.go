@@ -38,6 +38,7 @@ func feed(size int, r Receipt, to ...*routing.Subscription) {
 func TestOneCopyPerNode(t *testing.T) {
 	a := newTestLink()
 	b := newTestLink()
+
 	r := &receipt{}
 	feed(1, r, &routing.Subscription{Link: a, Handle: 2}, &routing.Subscription{Link: b, Handle: 2},
 		&routing.Subscription{Link: a, Handle: 4, QoS: 1})
@@ -46,9 +47,11 @@ func TestOneCopyPerNode(t *testing.T) {
 			t.Errorf("sent %v, want one message for the filters %v", got, want)
 		}
 	}
+
 	if r.held != 1 {
 		t.Errorf("%d holds before the acknowledgement, want 1 for the node with a QoS 1 subscriber", r.held)
 	}
+
 	a.acknowledge(1)
 	if r.held != 0 || a.bytes != 0 {
 		t.Errorf("%d holds and %d bytes after the acknowledgement, want none", r.held, a.bytes)
@@ -62,14 +65,17 @@ func TestBrokenLinkKeepsMessagesUntilItCloses(t *testing.T) {
 	l.next()
 	l.reset()
 	feed(1, r, to)
+
 	if n := l.s.cfg.Discards.Count(kernel.DiscardUnreachable); n != 0 || r.held != 0 {
 		t.Errorf("%d discards and %d holds, want none", n, r.held)
 	}
+
 	for number := uint64(1); number <= 2; number++ {
 		if b := l.next(); b.Number != number || len(b.Messages) != 1 || len(b.Lost) != 0 {
 			t.Errorf("the next stream sends %v, want batch %d with one message", b, number)
 		}
 	}
+
 	l.reset()
 	l.close()
 	feed(1, r, to)
@@ -106,9 +112,11 @@ func TestFullLink(t *testing.T) {
 		go feed(1, nil, reliable)
 		synctest.Wait()
 		l.next()
+
 		if l.next() != nil {
 			t.Error("a full link took another message")
 		}
+
 		l.acknowledge(1)
 		synctest.Wait()
 		if b := l.next(); b == nil || len(b.Messages) != 1 || len(b.Lost) != 0 {

@@ -23,6 +23,7 @@ func TestMemoryAlarm(t *testing.T) {
 		use.cycles++
 		now = now.Add(time.Second)
 	}
+
 	for i, step := range []struct {
 		live, total int64
 		on          bool
@@ -39,6 +40,7 @@ func TestMemoryAlarm(t *testing.T) {
 			t.Errorf("step %d: %v", i, err)
 		}
 	}
+
 	use.live = 900
 	m.Check(monitor)
 	collected, m.after = 0, now
@@ -46,6 +48,7 @@ func TestMemoryAlarm(t *testing.T) {
 		m.Check(monitor)
 		now = now.Add(time.Second)
 	}
+
 	if collected != 1 {
 		t.Errorf("%d collections", collected)
 	}
@@ -74,14 +77,17 @@ func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
 			t.Error(got)
 		}
 	}
+
 	monitor.SetDisk(false, true, 0, 0)
 	monitor.SetDisk(true, true, 300<<20, 200<<20)
 	if got := monitor.diskReason(300<<20, 200<<20); !strings.Contains(got, "write failed") {
 		t.Error(got)
 	}
+
 	use := memoryUse{live: 80 << 20}
 	m := &MemoryGauge{limit: 100 << 20, read: func() memoryUse { return use }, now: time.Now, collect: func() {}}
 	m.Check(monitor)
+
 	use.live = 90 << 20
 	m.Check(monitor)
 	if got := monitor.memoryReason(); !strings.HasPrefix(got, "90 MiB") {

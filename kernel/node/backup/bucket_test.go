@@ -29,6 +29,7 @@ func must(t *testing.T, err error) {
 func startJob(t *testing.T, store objectstore.Store, request Request) *job {
 	t.Helper()
 	fsys := vfstest.NewMem()
+
 	must(t, fsys.MkdirAll("data"))
 	source := &Source{FS: fsys, DataDir: "data", Objects: store, DeleteDelay: time.Hour, Now: time.Now}
 	j := &job{
@@ -39,6 +40,7 @@ func startJob(t *testing.T, store objectstore.Store, request Request) *job {
 		manifest: *sampleManifest(),
 		meter:    meter{ctx: t.Context()},
 	}
+
 	j.manifest.Files = nil
 	j.manifest.Begun = time.Now().UTC()
 	must(t, j.prepare())
@@ -96,6 +98,7 @@ func wantFiles(t *testing.T, store *objectstoretest.Memory, contents ...string) 
 		want = append(want, keyOf(content))
 	}
 	slices.Sort(want)
+
 	if got := store.Keys("c/backups/files/"); !slices.Equal(got, want) {
 		t.Errorf("files in the bucket: got %q, want those of %q", got, contents)
 	}
@@ -176,6 +179,7 @@ func TestIncompleteBackupsDoNotReplaceTheLastCompleteOne(t *testing.T) {
 		j.markCorrupt(new(segmentFile("lost")))
 		must(t, commit(j))
 	}
+
 	must(t, bucket{store, "c"}.prune(t.Context(), 1, locked))
 	wantFiles(t, store, "complete", "second")
 }
@@ -246,6 +250,7 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 		openLocal := func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("local")), nil }
 		must(t, j.addRemoteSegment(segmentFile("local"), "c/segments/1/local", openLocal))
 		must(t, commit(j))
+
 		if want := []string{
 			"group-1/segments/damaged",
 			"group-1/segments/lost",
@@ -254,12 +259,14 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 				j.to, j.manifest.Corrupt, len(j.manifest.Files), want)
 		}
 	}
+
 	late := startJob(t, store, Request{Bucket: true})
 	late.manifest.Begun = late.manifest.Begun.Add(-time.Hour)
 	if err := late.addRemoteSegment(segmentFile("expired"),
 		"c/segments/1/expired", nil); !errors.Is(err, objectstore.ErrNotFound) {
 		t.Errorf("absent object after the delete delay: got %v, want the backup to fail", err)
 	}
+
 	for _, key := range store.Keys("c/segments/") {
 		must(t, store.Delete(t.Context(), key))
 	}
@@ -269,17 +276,20 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 func TestTruncatedOrChangedArchiveIsRefused(t *testing.T) {
 	var archive bytes.Buffer
 	j := startJob(t, nil, Request{Archive: &archive})
+
 	addSegments(t, j, "first", "second")
 	must(t, commit(j))
 	whole := archive.Bytes()
 	if s, err := VerifyArchive(bytes.NewReader(whole)); err != nil || s.Files != 2 {
 		t.Fatalf("VerifyArchive = %+v, %v; want two files", s, err)
 	}
+
 	for size := range bytes.LastIndexByte(whole, '\n') {
 		if _, err := VerifyArchive(bytes.NewReader(whole[:size])); !errors.Is(err, ErrBackup) {
 			t.Fatalf("archive cut at %d: got %v, want ErrBackup", size, err)
 		}
 	}
+
 	whole[512] ^= 1 // the first file's content
 	if _, err := VerifyArchive(bytes.NewReader(whole)); !errors.Is(err, ErrBackup) {
 		t.Errorf("changed archive: got %v, want ErrBackup", err)

@@ -44,12 +44,14 @@ func TestCorruptManifest(t *testing.T) {
 	if _, err := readManifest(fsys, "b"); !errors.Is(err, ErrBackup) {
 		t.Errorf("without any: %v", err)
 	}
+
 	if err := writeManifest(fsys, "b", sampleManifest()); err != nil {
 		t.Fatal(err)
 	}
 	if m, err := readManifest(fsys, "b"); err != nil || m.Groups[1].Last != 9 || len(m.Files) != 1 {
 		t.Fatalf("%+v, %v", m, err)
 	}
+
 	f, err := fsys.OpenFile(path.Join("b", manifestName))
 	if err != nil {
 		t.Fatal(err)
@@ -68,6 +70,7 @@ func TestCorruptManifest(t *testing.T) {
 			t.Errorf("%s at %d: %v", what, at, err)
 		}
 	}
+
 	for at := range size {
 		_, err := f.WriteAt([]byte{whole[at] ^ 1}, at)
 		if err != nil {
@@ -79,6 +82,7 @@ func TestCorruptManifest(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	_, err = f.WriteAt([]byte("\n"), size)
 	if err != nil {
 		t.Fatal(err)
@@ -117,6 +121,7 @@ func TestManifestNames(t *testing.T) {
 		if err := writeManifest(fsys, "b", m); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := readManifest(fsys, "b"); !errors.Is(err, ErrBackup) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -141,6 +146,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	if err := writeManifest(fsys, "b", sampleManifest()); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"),
 		Target{FS: fsys, Dir: "d", NodeID: "1"}); !errors.Is(err, ErrBackup) {
 		// another checksum
@@ -149,6 +155,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	if names, err := fsys.List("d"); err != nil || len(names) > 0 {
 		t.Errorf("%v is left, %v", names, err)
 	}
+
 	fsys.SetFree(0)
 	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"),
 		Target{FS: fsys, Dir: "d", NodeID: "1"}); !errors.Is(err, vfs.ErrNoSpace) {
@@ -157,6 +164,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	if names, err := fsys.List("d"); err != nil || len(names) > 0 {
 		t.Errorf("%v is left, %v", names, err)
 	}
+
 	fsys.SetFree(-1)
 	if _, _, err := Restore(t.Context(), FromPath(fsys, "b"),
 		Target{FS: fsys, Dir: "b", NodeID: "1"}); !errors.Is(err, ErrNotEmpty) {

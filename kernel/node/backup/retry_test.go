@@ -36,6 +36,7 @@ func TestBarrierIsRetriedDuringAnElection(t *testing.T) {
 					}
 					return 7, nil
 				}}}
+
 				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
 				defer cancel()
 				index, err := j.barrier(ctx, 1)
@@ -63,6 +64,7 @@ func TestFetchIsRetriedDuringAnElection(t *testing.T) {
 			return io.NopCloser(strings.NewReader("")), nil
 		}},
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	_, err := j.fetch(ctx, 1)
 	cancel()

@@ -23,6 +23,7 @@ import (
 func TestClusterID(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
+
 	first := b.Node.ClusterID()
 	brokertest.Close(t, b)
 	if raw, err := base64.RawURLEncoding.DecodeString(first); err != nil || len(raw) != 16 {
@@ -39,19 +40,23 @@ func TestClusterID(t *testing.T) {
 func TestDataDirectory(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir, func(c *broker.Config) { c.NodeID = "n1" })
+
 	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrLocked) {
 		t.Errorf("second process: %v", err)
 	}
+
 	brokertest.Close(t, b)
 	if _, err := broker.Open(brokertest.Soon(t),
 		broker.Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("another node: %v", err)
 	}
+
 	cluster := b.Node.ClusterID()
 	b = brokertest.Open(t, dir)
 	if b.Node.Identity.Node != "n1" || b.Node.ClusterID() != cluster {
 		t.Errorf("node id %q, cluster id %q after %q", b.Node.Identity.Node, b.Node.ClusterID(), cluster)
 	}
+
 	brokertest.Close(t, b)
 	file := fmt.Sprintf(`{"cluster_version":%d,"node":"n1","used":true}`, version.Latest+1)
 	if err := os.WriteFile(filepath.Join(dir, datadir.NodeFileName), []byte(file), 0o600); err != nil {
@@ -117,10 +122,12 @@ func TestFirstStartInterrupted(t *testing.T) {
 				once.Do(func() { left = disk.CrashClone(nil) })
 			},
 		})
+
 		if b, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: "/node", FS: fault}); err == nil {
 			_ = b.WaitReady(brokertest.Soon(t)) // it may have failed
 			brokertest.Close(t, b)
 		}
+
 		if left == nil {
 			return
 		}

@@ -30,6 +30,7 @@ func recoverable(t *testing.T, count int) string {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir, func(c *broker.Config) { c.Limits.Store.FlushBytes = 1 << 20 })
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	p := brokertest.NewPublisher(t, c)
 	for i := range count {
@@ -69,6 +70,7 @@ func files(t *testing.T, dir, suffix string) []string {
 func fingerprint(t *testing.T, dir string) string {
 	t.Helper()
 	h := sha256.New()
+
 	err := filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || strings.Contains(name, "/kv/") || strings.EqualFold(d.Name(), "lock") {
 			return err
@@ -95,10 +97,12 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 	if fingerprint(t, dir) != before {
 		t.Fatal("a dry run modified the directory")
 	}
+
 	again, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())
 	if err != nil || !slices.Equal(again.Findings, found.Findings) {
 		t.Fatalf("%+v, %v; the check has told %+v", again, err, found)
 	}
+
 	report, err := os.ReadFile(filepath.Join(again.Aside, "report.txt"))
 	for _, f := range found.Findings {
 		if err != nil || !strings.Contains(string(report), f.File) {
@@ -112,6 +116,7 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 func heldIn(t *testing.T, b *broker.Broker) (got []int) {
 	t.Helper()
 	c := brokertest.Connect(t, b)
+
 	info, err := c.Queue("q")
 	if err != nil {
 		t.Fatal(err)
@@ -152,15 +157,18 @@ func TestRecoverLog(t *testing.T) {
 		!strings.Contains(err.Error(), "trivium recover") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
+
 	found := recovered(t, dir)
 	if len(found) != 1 || !strings.Contains(found[0].Lost, "messages and sessions of data group 1: entries") {
 		t.Fatalf("%+v", found)
 	}
+
 	b := brokertest.Open(t, dir)
 	got := heldIn(t, b)
 	if len(got) == 0 || len(got) >= count {
 		t.Fatalf("%d messages are left", len(got))
 	}
+
 	for i, n := range got {
 		if n != i {
 			t.Fatalf("message %d is %d", i, n)
@@ -179,10 +187,12 @@ func TestRecoverMember(t *testing.T) {
 	}
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	corruptByte(t, log[len(log)-1], 150<<10)
+
 	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) ||
 		!strings.Contains(err.Error(), "--join") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
+
 	before := fingerprint(t, dir)
 	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) ||
 		len(found.Findings) != 1 {
@@ -203,15 +213,18 @@ func TestRecoverNoLog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
 		t.Fatal(err)
 	}
+
 	found := recovered(t, dir)
 	if len(found) != 3 || !strings.Contains(found[0].What, "no write-ahead log") ||
 		!strings.Contains(found[1].Lost, "users): entries from ") ||
 		!strings.Contains(found[2].Lost, "messages and sessions of data group 1: entries from ") {
 		t.Fatalf("%+v", found)
 	}
+
 	b := brokertest.Open(t, dir)
 	if len(heldIn(t, b)) == 0 {
 		t.Error("no message is left")
@@ -231,6 +244,7 @@ func TestRecoverCheckpoints(t *testing.T) {
 			if len(list) != 2 {
 				t.Fatalf("%d checkpoints", len(list))
 			}
+
 			corruptByte(t, list[1], -1)
 			if all {
 				corruptByte(t, list[0], -1)
@@ -239,12 +253,14 @@ func TestRecoverCheckpoints(t *testing.T) {
 					t.Fatalf("got %v, want a start-up error with instructions", err)
 				}
 			}
+
 			found := recovered(t, dir)
 			for _, f := range found {
 				if all != strings.Contains(f.Lost, "everything") || !strings.Contains(f.What, ".ckpt") {
 					t.Errorf("%+v", f)
 				}
 			}
+
 			b := brokertest.Open(t, dir)
 			want := count
 			if all {
@@ -271,6 +287,7 @@ func TestRecoverSegment(t *testing.T) {
 	found := recovered(t, dir)
 	var first, last int
 	at := strings.Index(found[0].Lost, "offsets ")
+
 	if len(found) != 1 || at < 0 {
 		t.Fatalf("%+v", found)
 	}
@@ -278,6 +295,7 @@ func TestRecoverSegment(t *testing.T) {
 		first != 0 || last <= first || last >= count {
 		t.Fatalf("%+v, %v", found, err)
 	}
+
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
 	_, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, count)
@@ -300,6 +318,7 @@ func TestRecoverIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	found, err := datadir.Recover(vfs.OS(), dir, id.Node, true, time.Now())
+
 	if err != nil || len(found.Findings) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
@@ -318,6 +337,7 @@ func TestRecoverNothing(t *testing.T) {
 	if err != nil || len(found.Findings) > 0 || found.Aside != "" || fingerprint(t, dir) != before {
 		t.Fatalf("%+v, %v", found, err)
 	}
+
 	brokertest.Open(t, dir)
 	if _, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrLocked) {
 		t.Fatal(err)
@@ -339,6 +359,7 @@ func TestRecoverCopies(t *testing.T) {
 		c.FS = smallVolume{vfs.OS()}
 		c.Limits.Store.FlushBytes = 8 << 20
 	})
+
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	p := brokertest.NewPublisher(t, c)
@@ -347,9 +368,11 @@ func TestRecoverCopies(t *testing.T) {
 	}
 	brokertest.Close(t, b)
 	log := files(t, filepath.Join(src, "wal"), ".wal")
+
 	if strings.HasSuffix(log[0], "0001.wal") {
 		t.Fatalf("%v: no entries were copied to newer files", log)
 	}
+
 	for i, name := range log {
 		for _, at := range []int64{3 << 20, 28 << 20, -1} {
 			t.Run(fmt.Sprintf("file=%d,at=%d", i, at), func(t *testing.T) {
@@ -368,12 +391,14 @@ func TestRecoverCopies(t *testing.T) {
 				} else {
 					corruptByte(t, name, at)
 				}
+
 				if b, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: dir}); err == nil {
 					brokertest.Close(t, b)
 					return // the byte was unused
 				} else if !strings.Contains(err.Error(), "trivium recover") {
 					t.Fatal(err)
 				}
+
 				found := recovered(t, dir)
 				b := brokertest.Open(t, dir)
 				if len(heldIn(t, b)) == 0 {

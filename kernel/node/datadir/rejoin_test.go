@@ -43,18 +43,22 @@ func TestRejoinAfterCorruption(t *testing.T) {
 	was := peers[i].Node.ID()
 	corruptByte(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off := broker.Config{DataDir: dirs[i], NodeID: fmt.Sprint(i + 1), Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[i]}}
+
 	if _, err := broker.Open(brokertest.Soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("without rejoin: %v", err)
 	}
+
 	peers[i] = brokertest.OpenPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "") // uses its cached peer addresses
 	if peers[i].Node.ID() == was {
 		t.Error("the node kept its ID, want a new one")
 	}
+
 	brokertest.CaughtUp(t, peers[i], b)
 	aside := asides(t, dirs[i])
 	if len(aside) != 1 {
 		t.Fatalf("%v", aside)
 	}
+
 	for _, name := range []string{
 		datadir.WALDir, datadir.CatalogDir, datadir.GroupDir(1), datadir.GroupDir(3), datadir.NodeFileName, datadir.RejoinName,
 	} {
@@ -62,12 +66,14 @@ func TestRejoinAfterCorruption(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if _, err := os.Stat(filepath.Join(dirs[i], datadir.RejoinName)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the node is still joining: %v", err)
 	}
 	if got := brokertest.QueueLength(t, peers[i].Broker); got != 100 {
 		t.Fatalf("the queue has %d messages, want 100", got)
 	}
+
 	peers[i].Stop(t)
 	peers[i] = brokertest.OpenPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "")
 	peers[i].Stop(t)
@@ -77,6 +83,7 @@ func TestRejoinAfterCorruption(t *testing.T) {
 		!strings.Contains(err.Error(), filepath.Base(aside[0])) {
 		t.Errorf("a second time: %v", err)
 	}
+
 	for j, p := range peers {
 		if j != i {
 			p.Stop(t)
@@ -103,6 +110,7 @@ func TestRejoinNotForAMissingLog(t *testing.T) {
 		Logger:  zerolog.Nop(),
 		Cluster: node.Cluster{Listen: at[1], Rejoin: true},
 	})
+
 	if !errors.Is(err, datadir.ErrIncomplete) || !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("%v", err)
 	}

@@ -46,6 +46,7 @@ func TestKeptOwnerHasEarlierAndLaterDenials(t *testing.T) {
 		owner, _ := d.Keep(kernel.NewOwner("anna"), "/")
 		return owner
 	}
+
 	for when, r := range map[string]*Rights{
 		"earlier": plain.OwnerRights(kept(denying), "/", ""),
 		"later":   denying.OwnerRights(kept(plain), "/", ""),

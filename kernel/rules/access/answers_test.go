@@ -124,6 +124,7 @@ func questions(t *testing.T) (list []question) {
 			return kernel.NewError(kernel.CodeAccessRefused, "skipped")
 		}, "MQTT receive %s from #", topic)
 	}
+
 	for _, filter := range []string{"dev/+", "dev/#", "admin/#", "#"} {
 		add(func(c *broker.Conn) error { return c.AllowPrivateSubscription(kernel.Filter, filter) }, "MQTT subscribe %s", filter)
 		add(func(c *broker.Conn) error {
@@ -140,17 +141,20 @@ func questions(t *testing.T) (list []question) {
 			return c.AllowPublish(c.Tenant().Table(), &to)
 		}, "AMQP publish %q %s %v", to.Exchange, to.Key, to.MoreKeys)
 	}
+
 	for _, key := range []string{"dev.1.#", "dev/1/#", "dev.#.x", "admin.#", "other.#", "#"} {
 		add(func(c *broker.Conn) error {
 			return c.Bind(t.Context(), kernel.Binding{Exchange: "amq.topic", Queue: "own", Key: key})
 		}, "AMQP bind own to amq.topic by %s", key)
 	}
+
 	add(func(c *broker.Conn) error {
 		if b := c.BindingFor(kernel.Binding{Exchange: "amq.topic", Queue: "own", Key: "dev.1.#"}); b.Key != "dev/1/#" {
 			return kernel.NewError(kernel.CodeAccessRefused, "unchanged")
 		}
 		return nil
 	}, "AMQP key dev.1.# becomes a filter")
+
 	add(func(c *broker.Conn) error {
 		return c.Bind(t.Context(), kernel.Binding{Exchange: "own", Queue: "amq.topic", ToExchange: true})
 	}, "AMQP bind amq.topic to own")
@@ -163,6 +167,7 @@ func questions(t *testing.T) (list []question) {
 			Arguments: arguments,
 		})
 	}, "AMQP declare with the alternate amq.topic")
+
 	add(func(c *broker.Conn) error {
 		arguments := []kernel.Argument{{Name: "x-dead-letter-exchange", Value: "amq.topic"}}
 		_, err := c.DeclareQueue(t.Context(), topology.QueueSpec{
@@ -188,6 +193,7 @@ func questions(t *testing.T) (list []question) {
 			}, "Kafka %s topic %s", op, name)
 		}
 	}
+
 	for _, group := range []string{"own", "other"} {
 		add(func(c *broker.Conn) error { return c.Allow(kernel.Read, topology.KindGroup, group) }, "Kafka join %s", group)
 		add(func(c *broker.Conn) error {

@@ -102,11 +102,13 @@ func (u drawnUser) directory(t *testing.T) *access.Directory {
 		catalog.PutTenant{Tenant: kernel.Tenant{Name: tenant}},
 		catalog.PutUser{User: kernel.User{Name: "u", Roles: []string{"r"}}},
 	}
+
 	if p := u.patterns; p != nil {
 		ops = append(ops, catalog.PutPermission{
 			Permission: kernel.Permission{Tenant: tenant, User: "u", Configure: p[0], Write: p[1], Read: p[2]},
 		})
 	}
+
 	if u.keys != "" {
 		p := kernel.TopicPermission{Tenant: tenant, User: "u", Exchange: kernel.ExchangeTopic, Write: u.keys, Read: u.keys}
 		ops = append(ops, catalog.PutTopicPermission{Permission: p})
@@ -158,6 +160,7 @@ func requests() (list []request) {
 			return access.Decision{Allowed: c.PrivateSubscription(kernel.Filter, "#").Allowed && c.Rights.Delivery("#", topic)}
 		}, "MQTT receive %s from #", topic)
 	}
+
 	for _, filter := range mqttFilters {
 		add(func(c access.Checker) access.Decision {
 			return c.PrivateSubscription(kernel.Filter, filter)
@@ -176,12 +179,14 @@ func requests() (list []request) {
 	} {
 		add(func(c access.Checker) access.Decision { return c.Publish(to[0], to[1:]...) }, "publish %q", to)
 	}
+
 	for _, key := range []string{"dev.1.#", "dev/1/#", "dev.#.x", "admin.#", "#"} {
 		add(func(c access.Checker) access.Decision {
 			_, d := c.Bind(kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: "own", Key: key})
 			return d
 		}, "bind by %s", key)
 	}
+
 	add(func(c access.Checker) access.Decision {
 		return c.Rights.WholeExchange(kernel.OpWrite, kernel.ExchangeTopic)
 	}, "bind amq.topic to an exchange")
@@ -203,6 +208,7 @@ func requests() (list []request) {
 			return c.ByCluster(kernel.OpDelete, access.KindTopic, name)
 		}, "delete the topic %s", name)
 	}
+
 	for _, resource := range aclResources {
 		for _, name := range aclNames[resource] {
 			for _, op := range resource.Operations() {

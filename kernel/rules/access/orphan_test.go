@@ -133,6 +133,7 @@ func TestScopeHasAllThatASubscriptionMayGet(t *testing.T) {
 			t.Fatalf("the scopes of %s for %v: got %s and then %s, want them to grow within the filter",
 				filter, user.rules, scope, wider)
 		}
+
 		for rights, scope := range map[*access.Rights]string{first: scope, second: wider} {
 			for _, topic := range modelTopics {
 				if rights != nil && access.Covers(filter, topic) &&

@@ -15,6 +15,7 @@ func TestLargePatternsStayWithinCache(t *testing.T) {
 		if m.re != nil {
 			t.Fatalf("matcher %d holds a pattern of %d bytes, want at most %d", i, m.size(), maxHeld)
 		}
+
 		name := fmt.Sprint("q", i)
 		own, _ := m.match(name)
 		other, _ := m.match("other")
@@ -22,6 +23,7 @@ func TestLargePatternsStayWithinCache(t *testing.T) {
 			t.Fatalf("matcher %d: want a match of %s alone", i, name)
 		}
 	}
+
 	if ps.bytes > cacheBytes || len(ps.kept) == len(held) {
 		t.Errorf("the cache holds %d patterns of %d bytes, want at most %d bytes", len(ps.kept), ps.bytes, cacheBytes)
 	}

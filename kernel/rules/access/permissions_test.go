@@ -78,6 +78,7 @@ func TestDirectory(t *testing.T) {
 			{"b", "u"}:    {Configure: "((", Write: "amq\\.default", Read: "^(a|b)$"},
 		},
 	}
+
 	d := NewDirectory(src, nil)
 	for _, tc := range []struct {
 		user, tenant string
@@ -103,6 +104,7 @@ func TestDirectory(t *testing.T) {
 			t.Errorf("%s may %s %q in %s: %v", tc.user, tc.act, tc.name, tc.tenant, got)
 		}
 	}
+
 	if d.Rights("none", "/", "") != nil || d.Rights("u", "/", "") == nil {
 		t.Error("access to a tenant is a permission in it")
 	}
@@ -118,6 +120,7 @@ func TestTopicPermissions(t *testing.T) {
 			{"/", "u.1", "x"}:         {Write: "^a{2}$", Read: "^{vhost}"},
 		},
 	}
+
 	d := NewDirectory(src, nil)
 	for _, tc := range []struct {
 		client   string
@@ -141,6 +144,7 @@ func TestTopicPermissions(t *testing.T) {
 			t.Errorf("client %q, %s of %q at %s: %v", tc.client, tc.act, tc.key, tc.exchange, got)
 		}
 	}
+
 	if d.Rights("nobody", "/", "").mayKey(kernel.Read, "other", "k") {
 		t.Error("no rights, but a key")
 	}
@@ -155,6 +159,7 @@ func TestTopicPermissionsMatchWholeLevels(t *testing.T) {
 			topics:      map[[3]string]*kernel.TopicPermission{{"/", who, "amq.topic"}: {Write: rule, Read: rule}},
 		}, nil).Rights(who, "/", who)
 	}
+
 	const byUser, byClient = `^dev\.{username}\.`, `^dev\.{client_id}(\.|$)|^all\.`
 	for _, tc := range []struct {
 		rule, who, name string
@@ -184,6 +189,7 @@ func TestTopicPermissionsMatchWholeLevels(t *testing.T) {
 				tc.rule, tc.who, tc.name, read, write, tc.read, tc.write)
 		}
 	}
+
 	for _, user := range []string{"*", "#", "d1.#"} {
 		if key := "dev." + user + ".cmd"; rights(byUser, user).mayKey(kernel.Read, "amq.topic", key) {
 			t.Errorf("user %q may bind with %q, want a refusal", user, key)

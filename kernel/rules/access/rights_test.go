@@ -38,11 +38,13 @@ func TestVariablesOfRolesAreLiteral(t *testing.T) {
 		if !r.may(kernel.Read, value+"-in") || r.may(kernel.Read, "d1-in") {
 			t.Errorf("%q: want read on its own queue and not on that of d1", value)
 		}
+
 		for _, name := range []string{"dev/d1/cmd/x", "dev/+/cmd", "dev/#"} {
 			if r.mayName(kernel.Read, name) {
 				t.Errorf("%q may subscribe to %s, want a refusal", value, name)
 			}
 		}
+
 		if r.mayKey(kernel.Read, kernel.ExchangeTopic, "dev.*.cmd") || r.mayKey(kernel.Read, kernel.ExchangeTopic, "dev.#.cmd") {
 			t.Errorf("%q may bind with a wildcard, want a refusal", value)
 		}
@@ -73,11 +75,13 @@ func TestKeysOfOneRuleDoNotApplyToAnotherExchange(t *testing.T) {
 func TestGrantStaysRevokedAfterRestore(t *testing.T) {
 	src := roleSource()
 	d := NewDirectory(src, nil)
+
 	old := external("u", kernel.Grant{Roles: []string{"jobs", "ops"}})
 	src.revocations[old.User] = &kernel.Revocation{Revision: 7, Lifted: true}
 	if d.OwnerRights(OwnerOf(old), "/", "") != nil || len(d.Tags(old)) > 0 {
 		t.Error("a grant from before the revocation has permissions or tags, want none")
 	}
+
 	old.Grant.Generation = 7
 	if d.OwnerRights(OwnerOf(old), "/", "") == nil {
 		t.Error("a grant from after the restore has no permissions, want those of its role")

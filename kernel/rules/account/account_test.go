@@ -32,12 +32,14 @@ func TestLargestTenantIsRefusedFirst(t *testing.T) {
 	if !IsRefusal(err) || !strings.Contains(err.Error(), "vhost 'noisy' holds 131 MiB, of which 131 MiB for catalog") {
 		t.Errorf("refusal: got %v, want one at half of the limit", err)
 	}
+
 	if err := quiet.Charge(Catalog, 20*mib); err != nil {
 		t.Errorf("another tenant: %v", err)
 	}
 	if err := noisy.Charge(Consumers, mib); err != nil {
 		t.Errorf("consumers of the largest tenant: %v", err)
 	}
+
 	if noisy.Admit(Catalog, 1) == nil || noisy.Admit(Catalog, 0) != nil {
 		t.Error("the largest tenant may grow, or may not stay as it is")
 	}
@@ -61,6 +63,7 @@ func TestQuotaLeavesRoomToLogInAndConsume(t *testing.T) {
 	if err := fill(a, Catalog); a.Held(Catalog) != 16*mib || !strings.Contains(err.Error(), "its quota is 16 MiB") {
 		t.Errorf("got %d bytes and %v, want a refusal at the quota", a.Held(Catalog), err)
 	}
+
 	for _, k := range []Kind{Connections, Consumers} {
 		if err := fill(a, k); a.Held(k) != 256<<10 {
 			t.Errorf("%s beyond the quota: got %d bytes and %v, want 256 KiB", k, a.Held(k), err)
@@ -77,6 +80,7 @@ func TestLargeHeapSlowsOnlyTheLargestOfSeveralTenants(t *testing.T) {
 	if noisy.Admit(Catalog, 1) == nil || l.Slowed() != nil {
 		t.Error("a tenant that is alone may grow, or is slowed")
 	}
+
 	if err := quiet.Charge(Connections, mib); err != nil {
 		t.Errorf("a small tenant: %v", err)
 	}
@@ -84,6 +88,7 @@ func TestLargeHeapSlowsOnlyTheLargestOfSeveralTenants(t *testing.T) {
 	if l.Slowed() != noisy {
 		t.Error("the largest tenant is not slowed")
 	}
+
 	l.SetHeap(60 * mib)
 	l.UpdateSlowed()
 	if noisy.Admit(Catalog, mib) != nil || l.Slowed() != nil {
@@ -114,6 +119,7 @@ func TestChargesEndWithTheirContext(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		c.Add("a", -100)
+
 		if got := l.total.Load(); got != 0 {
 			t.Errorf("got %d bytes, want 0", got)
 		}

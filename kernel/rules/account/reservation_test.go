@@ -55,6 +55,7 @@ func (u *uploader) upload(t *testing.T, in *Input, a *Account, size, sent, rate 
 		case <-t.Context().Done():
 			return false
 		}
+
 		n := min(rate/10, sent-got, allocated-got)
 		r.Received(n)
 		got += n
@@ -77,6 +78,7 @@ func TestManyUploadsWaitAndStayWithinTheLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const limit, size, clients = 4 * mib, mib, 20
 			in := NewInput(limit)
+
 			var done atomic.Int32
 			all := background(t)
 			for range clients {
@@ -198,6 +200,7 @@ func TestSlowReaderIsEvictedOnlyAfterOthersHaveWaited(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 			}
+
 			poll(w, time.Hour)
 			poll(nil, Patience-time.Second)
 			if d.evicted.Load() {

@@ -29,15 +29,18 @@ func TestToJSONReturnsThePropertiesGivenToFromJSON(t *testing.T) {
 			"table": map[string]any{"e": true},
 		},
 	}
+
 	r, _, err := FromJSON("amq.direct", "k", given, []byte("body"), "guest")
 	if err != nil {
 		t.Fatal(err)
 	}
 	exchange, key, got := ToJSON(stored(t, r), "q")
 	given["timestamp"] = uint64(1700000000)
+
 	if exchange != "amq.direct" || key != "k" || !reflect.DeepEqual(got, given) {
 		t.Errorf("ToJSON = %s %s %v, want the input of FromJSON", exchange, key, got)
 	}
+
 	r, _, err = FromJSON("", "q", nil, nil, "guest")
 	if err != nil {
 		t.Fatal(err)

@@ -20,6 +20,7 @@ func stored(t testing.TB, r *kernel.Record) *kernel.View {
 	b.SetAttributes(record.AttrBrokerEncoded)
 	b.Append(r)
 	it := new(record.Iter)
+
 	if err := it.Reset(b.Finish(nil), nil); err != nil || !it.Next() {
 		t.Fatal(err, it.Err())
 	}
@@ -48,6 +49,7 @@ func shown(t testing.TB, r *kernel.Record) string {
 			fmt.Fprintf(&s, " %s=%q", x.name, *x.of(p))
 		}
 	}
+
 	if p.Has(HasHeaders) {
 		table, err := fieldtable.Read(p.Headers)
 		must(t, err)
@@ -181,6 +183,7 @@ func TestStoredRecords(t *testing.T) {
 					fmt.Fprintf(&s, " %s=%q", h.Key, h.Value)
 				}
 			}
+
 			if s.String() != tc.want {
 				t.Errorf("%s\nwant %s", s.String(), tc.want)
 			}
@@ -200,11 +203,13 @@ func TestDefaultTimestamp(t *testing.T) {
 	if at := b.Record.Timestamp; at < begin || at > time.Now().UnixMilli() {
 		t.Errorf("%d, it was sent at %d", at, begin)
 	}
+
 	b.Now = 12345
 	must(t, b.Build("", "", &Properties{}, nil, "guest"))
 	if b.Record.Timestamp != 12345 {
 		t.Errorf("record timestamp = %d, want 12345", b.Record.Timestamp)
 	}
+
 	must(t, b.Build("", "", &Properties{Flags: HasTimestamp, Timestamp: 99}, nil, "guest"))
 	if b.Record.Timestamp != 12345 {
 		t.Errorf("record timestamp with a timestamp property = %d, want the arrival time 12345", b.Record.Timestamp)
@@ -219,11 +224,13 @@ func TestHeaderBuffersAreFreed(t *testing.T) {
 	if n := len(b.Record.Headers); n < 10_000 {
 		t.Fatalf("%d headers", n)
 	}
+
 	b.Trim()
 	if cap(b.Record.Headers) > keptHeaders || cap(b.text) > keptText ||
 		cap(b.withoutBCC) > keptText || cap(b.keys) > keptHeaders {
 		t.Errorf("room for %d headers and %d bytes is kept", cap(b.Record.Headers), cap(b.text))
 	}
+
 	must(t, b.Build("", "k", &Properties{}, nil, "guest"))
 	if string(b.Record.Key) != "k" || len(b.Record.Headers) != 2 {
 		t.Errorf("the next message: %+v", b.Record)
@@ -246,6 +253,7 @@ func TestTableRoundTrip(t *testing.T) {
 		must(t, b.Build("", "rk", &props, []byte("x"), "guest"))
 		var r Reader
 		r.Read(stored(t, &b.Record), "q")
+
 		if !r.Properties.Has(HasHeaders) || !bytes.Equal(r.Properties.Headers, content) ||
 			r.Key != "rk" || r.Properties.Has(HasDeliveryMode) {
 			t.Errorf("%v came back as %x, key %q", table, r.Properties.Headers, r.Key)
@@ -261,11 +269,13 @@ func TestTimes(t *testing.T) {
 	if b.Record.Timestamp < before {
 		t.Errorf("record timestamp = %d, want the current time", b.Record.Timestamp)
 	}
+
 	var r Reader
 	r.Read(stored(t, &b.Record), "q")
 	if r.Properties.Timestamp != 1_700_000_000 || string(r.Properties.Expiration) != "60000" {
 		t.Errorf("timestamp = %d, expiration = %s; want 1700000000, 60000", r.Properties.Timestamp, r.Properties.Expiration)
 	}
+
 	props = Properties{Flags: HasTimestamp, Timestamp: 1 << 63}
 	must(t, b.Build("", "", &props, nil, ""))
 	r.Read(stored(t, &b.Record), "q")
@@ -325,12 +335,14 @@ func TestDeduplicationID(t *testing.T) {
 		if string(b.id) != tc.want {
 			t.Errorf("%v: id %q", tc.table, b.id)
 		}
+
 		for _, h := range b.Record.Headers {
 			if h.Key == kernel.HeaderDedup && tc.want != "" && string(h.Value) != tc.want && string(h.Value) != "b" {
 				t.Errorf("%v: header %q", tc.table, h.Value)
 			}
 		}
 	}
+
 	_, opt, err := FromJSON("", "q", map[string]any{"headers": map[string]any{kernel.HeaderDedup: "a"}}, nil, "guest")
 	if err != nil || opt.ID != kernel.NewDedupID([]byte("a")) {
 		t.Errorf("over HTTP: %x, %v", opt.ID, err)

@@ -39,6 +39,7 @@ func TestPasswords(t *testing.T) {
 		}
 		return h
 	}
+
 	for _, tc := range []struct {
 		hash     kernel.PasswordHash
 		password string
@@ -63,17 +64,20 @@ func TestPasswords(t *testing.T) {
 			t.Errorf("%s: %q is %v, want %v", tc.hash.Algorithm, tc.password, got, tc.want)
 		}
 	}
+
 	for algorithm, size := range map[kernel.HashAlgorithm]int{kernel.HashSHA256: 36, kernel.HashSHA512: 68, kernel.HashMD5: 20} {
 		if h := parse(base64.StdEncoding.EncodeToString(make([]byte, size))); h.Algorithm != algorithm {
 			t.Errorf("%d bytes are %s, want %s", size, h.Algorithm, algorithm)
 		}
 	}
+
 	for _, bad := range []string{"", "xyz!", "$2a$10$short", base64.StdEncoding.EncodeToString(make([]byte, 30)),
 		"$2a$31$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"} {
 		if _, err := ParseHash(bad, kernel.HashNone); kernel.CodeOf(err) != kernel.CodeInvalid {
 			t.Errorf("hash %q: %v", bad, err)
 		}
 	}
+
 	if _, err := HashPassword(""); kernel.CodeOf(err) != kernel.CodeInvalid {
 		t.Errorf("an empty password: %v", err)
 	}

@@ -28,6 +28,7 @@ func TestLinkGrantsOnlyWhatIsAllowed(t *testing.T) {
 		link := Link{Name: "idp", Allow: allow}
 		return kernel.Identity{User: kernel.ExternalUser("idp", "u"), Tenant: "/", Grant: link.Grant(&claims, netip.Addr{})}
 	}
+
 	id := external(Allowed{Tenants: []string{"/", "s*p"}, Roles: []string{"dev*", "ops"}, Tags: []string{"m*"}}, Claims{
 		Roles: []string{"device", "jobs", "ops"},
 		Tags: []string{"administrator",

@@ -22,6 +22,7 @@ func TestMosquittoHashesVerify(t *testing.T) {
 		if err != nil || FormatHash(h) != text {
 			t.Fatalf("ParseHash(%s): got %v, %v, want the same text", text, h, err)
 		}
+
 		u := &kernel.User{Name: "u", Password: h}
 		for given, want := range map[string]Verdict{password: Right, password + "\x00": Wrong, "other": Wrong} {
 			if got, _, err := v.Check(t.Context(), u, given, nil); got != want || err != nil {

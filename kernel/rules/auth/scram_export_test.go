@@ -16,12 +16,14 @@ func TestExportedScramKeysBelongToOneHash(t *testing.T) {
 	}
 	u := &kernel.User{Password: SaltedHash("secret"), Scram: keys}
 	exported := ExportScram(u)
+
 	if got, err := exported.KeysFor(u.Password); err != nil || !reflect.DeepEqual(got, keys) {
 		t.Errorf("keys for the same hash = %v, %v; want %v", got, err, keys)
 	}
 	if got, err := exported.KeysFor(SaltedHash("other")); err != nil || got != nil {
 		t.Errorf("keys for another hash = %v, %v; want none", got, err)
 	}
+
 	exported.Checksum = ""
 	if got, err := exported.KeysFor(u.Password); err != nil || got != nil {
 		t.Errorf("keys without a checksum = %v, %v; want none", got, err)
@@ -39,6 +41,7 @@ func TestImportedScramKeysAreValidated(t *testing.T) {
 	}).KeysFor(SaltedHash("x")); err != nil {
 		t.Errorf("keys at the bounds: got %v, want no error", err)
 	}
+
 	for name, keys := range map[string][]string{
 		"empty":               {""},
 		"unknown mechanism":   {key("SCRAM-SHA-1", 4096, 16, 20, 20)},

@@ -42,6 +42,7 @@ func TestScramOfRFC7677(t *testing.T) {
 	if err != nil || string(challenge) != rfcChallenge {
 		t.Fatalf("%q, %v", challenge, err)
 	}
+
 	proof, ok, err := s.Final([]byte(rfcFinal))
 	if err != nil || !ok || string(proof) != rfcProof || s.User() != "user" {
 		t.Errorf("%q, %v, %v", proof, ok, err)
@@ -82,12 +83,14 @@ func TestScramRefusesBadMessages(t *testing.T) {
 			t.Errorf("%.60q: %v", first, err)
 		}
 	}
+
 	for _, first := range []string{"y,,n=user,r=x", "n,a=user,n=user,r=x", "n,,n=user,r=x,ext=1"} {
 		s, find := rfc7677(t)
 		if _, err := s.First([]byte(first), find); err != nil {
 			t.Errorf("%q: %v", first, err)
 		}
 	}
+
 	for _, final := range []string{
 		"", "c=biws", "c=biws,r=other,p=dHzb", strings.Replace(rfcFinal, "biws", "eSws", 1),
 		strings.Replace(rfcFinal, "biws", "b", 1),
@@ -102,6 +105,7 @@ func TestScramRefusesBadMessages(t *testing.T) {
 			t.Errorf("%.60q: %v, %v", final, ok, err)
 		}
 	}
+
 	s, _ := NewScram(ScramSHA256)
 	if _, _, err := s.Final([]byte(rfcFinal)); !errors.Is(err, ErrScram) {
 		t.Errorf("the last message first: %v", err)
@@ -128,10 +132,12 @@ func TestScramWithClient(t *testing.T) {
 				t.Fatal(err)
 			}
 			s, _ := NewScram(m.name)
+
 			challenge, err := s.First(msg, func(name string) (kernel.ScramKey, bool) { return ScramKeyOf(u, name, m.name, nil) })
 			if err != nil || s.User() != u.Name {
 				t.Fatalf("%q, %v", s.User(), err)
 			}
+
 			if _, msg, err = session.Challenge(challenge); err != nil {
 				t.Fatal(err)
 			}
@@ -139,6 +145,7 @@ func TestScramWithClient(t *testing.T) {
 			if ok != want || err != nil {
 				t.Errorf("%s, %s: %v, %v", m.name, password, ok, err)
 			}
+
 			if want {
 				if done, _, err := session.Challenge(proof); !done || err != nil {
 					t.Errorf("%s: the client does not believe the server: %v", m.name, err)
@@ -155,6 +162,7 @@ func TestScramKeysOfUnknownUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, real := range keys {
 		first, known := ScramKeyOf(nil, "nobody", real.Mechanism, secret)
 		again, _ := ScramKeyOf(&kernel.User{Name: "nobody"}, "nobody", real.Mechanism, secret)

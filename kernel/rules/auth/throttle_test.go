@@ -42,14 +42,17 @@ func TestFailuresSlowDown(t *testing.T) {
 			took, err := try(t, th, "u", "192.0.2.1", false)
 			wantTook(t, fmt.Sprintf("failure %d", i+1), took, want*time.Millisecond+time.Second, err)
 		}
+
 		took, err := try(t, th, "u", "192.0.2.2", true)
 		wantTook(t, "the user elsewhere", took, 0, err)
 		took, err = try(t, th, "other", "192.0.2.1", true)
 		wantTook(t, "another user there", took, 0, err)
+
 		took, err = try(t, th, "u", "192.0.2.1", true)
 		wantTook(t, "the right password", took, 5*time.Second, err)
 		took, err = try(t, th, "u", "192.0.2.1", true)
 		wantTook(t, "after it", took, 0, err)
+
 		for range 6 {
 			_, _ = try(t, th, "u", "192.0.2.1", false)
 		}
@@ -82,10 +85,12 @@ func TestConcurrentGuesses(t *testing.T) {
 					a.Fail(t.Context())
 				}()
 			}
+
 			synctest.Wait()
 			if n := looked.Load(); n != freeOfPair+1 {
 				t.Errorf("%d looked at in the first moment", n)
 			}
+
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			if n := looked.Load(); n > 20 || n+refused.Load() != 300 {
@@ -167,6 +172,7 @@ func TestConcurrentValidLogins(t *testing.T) {
 				}
 			}()
 		}
+
 		synctest.Wait()
 		if in.Load() != 1000 || time.Since(begun) != 0 {
 			t.Errorf("%d are in after %v", in.Load(), time.Since(begun))
@@ -183,6 +189,7 @@ func TestGuessingDoesNotLockOutUser(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		took, err := try(t, th, "u", "192.0.2.1", true)
+
 		wantTook(t, "from a new address", took, userDelay, err)
 		took, err = try(t, th, "u", "192.0.2.1", true)
 		wantTook(t, "from one where he was", took, 0, err)
@@ -201,12 +208,14 @@ func TestThrottleIsBounded(t *testing.T) {
 				}
 			}()
 		}
+
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
 		if n := th.Stats().Waiting.Load(); n != 0 {
 			t.Errorf("%d wait after their end", n)
 		}
+
 		for i := range 1000 {
 			a, err := th.Begin(t.Context(), fmt.Sprint(i), at(fmt.Sprintf("10.1.%d.%d", i/250, i%250)), "password")
 			if err != nil {
@@ -217,6 +226,7 @@ func TestThrottleIsBounded(t *testing.T) {
 				a.Succeed()
 			}
 		}
+
 		for name, n := range map[string]int{
 			"pairs":     len(th.pairs.now) + len(th.pairs.before),
 			"users":     len(th.users.now) + len(th.users.before),
@@ -241,6 +251,7 @@ func TestClientAddr(t *testing.T) {
 			t.Errorf("%s: %s", tc[0], got)
 		}
 	}
+
 	near, far := net.Pipe()
 	defer near.Close()
 	defer far.Close()

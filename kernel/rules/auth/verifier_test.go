@@ -31,12 +31,14 @@ func TestVerifier(t *testing.T) {
 	for _, scram := range []bool{false, true} {
 		u := userWith(t, "right", scram)
 		v := NewVerifier()
+
 		wantWrong := func(u *kernel.User, password string) {
 			t.Helper()
 			if got, _, err := v.Check(t.Context(), u, password, nil); got != Wrong || err != nil {
 				t.Errorf("password %q of %v: got verdict %v and error %v, want Wrong", password, u, got, err)
 			}
 		}
+
 		wantWrong(u, "wrong")
 		wantWrong(u, "right\x00")
 		var wg sync.WaitGroup
@@ -47,6 +49,7 @@ func TestVerifier(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if len(v.right) != 1 {
 			t.Errorf("%d checks are remembered, want 1", len(v.right))
@@ -66,6 +69,7 @@ func TestOnlyFailuresAndImportedHashesWaitForBcrypt(t *testing.T) {
 	if got, _, err := v.Check(t.Context(), userWith(t, "right", true), "right", nil); got != Right || err != nil {
 		t.Errorf("valid login with a SCRAM key: got verdict %v and error %v, want Right", got, err)
 	}
+
 	for name, tc := range map[string]struct {
 		user *kernel.User
 		want Verdict

@@ -29,6 +29,7 @@ func TestRetryIsDroppedOnlyAfterASuccess(t *testing.T) {
 	store(t, &f, "t", "2", 2)
 	wantAdmit(t, &f, "t", "1", 3, false)
 	wantAdmit(t, &f, "other", "1", 3, true)
+
 	f.Succeeded(key("t", "from another node"), 3)
 	wantAdmit(t, &f, "t", "from another node", 4, false)
 	wantAdmit(t, &f, "t", "1", 1+window, true)

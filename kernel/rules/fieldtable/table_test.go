@@ -52,10 +52,12 @@ func TestTables(t *testing.T) {
 			if got := Append(nil, tc.table); !bytes.Equal(got, want) {
 				t.Errorf("encoded %x\nwant    %x", got, want)
 			}
+
 			got, err := Read(want[4:])
 			if err != nil || !equalTables(got, tc.table) {
 				t.Errorf("decoded %#v, %v", got, err)
 			}
+
 			if err := Check(want[4:]); err != nil {
 				t.Errorf("checked: %v", err)
 			}
@@ -67,6 +69,7 @@ func TestTables(t *testing.T) {
 				}
 				walked++
 			}
+
 			if walked != len(tc.table) || w.c.Err != nil {
 				t.Errorf("walked %d, %v", walked, w.c.Err)
 			}
@@ -89,6 +92,7 @@ func nested(kind byte, depth int) []byte {
 		}
 		b = appendLongstr(append(b, kind), inner)
 	}
+
 	if kind == 'A' {
 		b = append([]byte{1, 'k'}, b...)
 	}
@@ -151,6 +155,7 @@ func FuzzTable(f *testing.F) {
 		if checked := Check(content); (checked == nil) != (err == nil) {
 			t.Fatalf("read: %v, checked: %v", err, checked)
 		}
+
 		if err != nil {
 			return
 		}
@@ -159,6 +164,7 @@ func FuzzTable(f *testing.F) {
 		for w.Next() {
 			n++
 		}
+
 		if w.c.Err != nil || n != len(table) {
 			t.Fatalf("walked %d of %d: %v", n, len(table), w.c.Err)
 		}

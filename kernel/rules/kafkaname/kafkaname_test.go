@@ -81,6 +81,7 @@ func TestNamesRoundTrip(t *testing.T) {
 			}
 			return
 		}
+
 		if back, ok := ToTopic(k); back != name || !ok {
 			t.Fatalf("%q is shown as %q, which reads %q, %v", name, k, back, ok)
 		}

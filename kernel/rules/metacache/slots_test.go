@@ -12,6 +12,7 @@ func TestSlotsAreStableAndSpreadSequentialIDs(t *testing.T) {
 			t.Errorf("slot of %q: got %#x, want 0x99", id, got)
 		}
 	}
+
 	const each = 400
 	var counts [SlotCount]int
 	for i := range each * SlotCount {

@@ -34,12 +34,14 @@ func dump(v *View) string {
 			rt, _ := table.TopicByID(topic.ID)
 			fmt.Fprintf(&b, "%p %d %v\n", rt.Topic, rt.Created, rt.Subscribed)
 		})
+
 		table.AllBindings(func(bd kernel.Binding) { fmt.Fprintln(&b, bd) })
 		table.Exchanges(func(x kernel.Exchange) {
 			var m routing.Match
 			table.Route(&m, x.Name, &routing.Message{Key: "k"}) // shows the alternate exchange
 			fmt.Fprintln(&b, x, len(m.Topics))
 		})
+
 		t.Routes().Each(func(g *catalog.ShareGroup) { fmt.Fprintln(&b, g.Address, g.Created) })
 		fmt.Fprintf(&b, "%p\n", t.Policies().Exchange("x"))
 	}
@@ -64,21 +66,25 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 		Kind:       kind,
 		Partitions: 1,
 	}
+
 	if old, ok := s.Topic(tenant, kind, name); ok {
 		topic.ID, topic.Location = old.ID, old.Location
 	} else if flag("volatile") {
 		s.Processes(func(id kernel.ProcessID, _ string) { topic.Location.Process = id })
 	}
+
 	if flag("provisional") {
 		topic.ExpiresAt = time.UnixMilli(1)
 	} else if flag("declared") {
 		topic.Queue = &kernel.Queue{}
 	}
+
 	group := pick("group", name, "g", "h", "$route/"+name+fmt.Sprint(kind))
 	binding := catalog.Binding{
 		Tenant:  tenant,
 		Binding: kernel.Binding{Exchange: exchange, Queue: name, Key: pick("key", "k", "other")},
 	}
+
 	if flag("to exchange") {
 		binding.Queue, binding.ToExchange = pick("destination", "x", "y"), true
 	}
@@ -94,6 +100,7 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 		Topic: topic.ID,
 		Auto:  flag("auto"),
 	}}
+
 	putExchange := catalog.PutExchange{
 		Exchange: kernel.Exchange{Tenant: tenant, Name: exchange, Type: kernel.Direct, AutoDelete: exchange == "y"},
 	}
@@ -145,6 +152,7 @@ func TestRebuildKeepsTenantAndSubscriptions(t *testing.T) {
 	v.Apply(v.State(), v.State(), nil)
 	var m routing.Match
 	tenant.Table().RouteName(&m, "a/b", &routing.Message{})
+
 	if now, _ := v.Tenant("/"); now != tenant || len(m.Live) != 1 {
 		t.Errorf("after a rebuild: same tenant %v with %d subscriptions, want true with 1", now == tenant, len(m.Live))
 	}
@@ -164,6 +172,7 @@ func TestUnrelatedChangeKeepsTableAndDirectory(t *testing.T) {
 				Topic:   id,
 			},
 		})
+
 	if tenant.Table() != table || v.Directory() != directory {
 		t.Errorf("same table %v, same directory %v, want both true", tenant.Table() == table, v.Directory() == directory)
 	}

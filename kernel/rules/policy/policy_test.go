@@ -18,6 +18,7 @@ func define(args ...any) []kernel.Argument {
 		}
 		list = append(list, kernel.Argument{Name: args[i].(string), Value: value})
 	}
+
 	Sort(list)
 	return list
 }
@@ -95,6 +96,7 @@ func TestHighestPriorityApplies(t *testing.T) {
 			Definition: define(queuesettings.MaxLength, 4),
 		},
 	})
+
 	for _, tc := range []struct {
 		queue          string
 		typ            kernel.QueueType
@@ -114,9 +116,11 @@ func TestHighestPriorityApplies(t *testing.T) {
 			t.Errorf("%s: %s and %q, want %s and %q", tc.queue, e.Policy.Name, op, tc.policy, tc.opName)
 		}
 	}
+
 	if p := set.Exchange("orders"); p == nil || p.Name != "x" {
 		t.Errorf("exchange: %v", p)
 	}
+
 	var none *Set
 	if none.Exchange("x") != nil || none.For(Subject{Kind: Queue, Name: "q"}) != (Effective{}) {
 		t.Error("an absent set has policies")

@@ -31,6 +31,7 @@ func message(t *testing.T, payload string) *kernel.View {
 			{Key: "a<b", Value: []byte("1")},
 		},
 	})
+
 	var it record.Iter
 	if err := it.Reset(b.Bytes(), nil); err != nil || !it.Next() {
 		t.Fatalf("read the record: %v", err)
@@ -167,6 +168,7 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 	spec.Key = "orders.eu"
 	spec.Headers = ParseConditions([]string{"type=rush", "tries>9"})
 	p := compile(t, spec)
+
 	if n := testing.AllocsPerRun(10, func() { p.Match(v) }); n != 0 || !p.Match(v) {
 		t.Errorf("got %v allocations and match %v, want 0 and true", n, p.Match(v))
 	}

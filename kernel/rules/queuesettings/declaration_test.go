@@ -19,6 +19,7 @@ func TestResolveSetsTypeAndRetention(t *testing.T) {
 	if d.Type != kernel.Quorum || d.Retention == nil || d.Retention.Age.Milliseconds() != 5000 {
 		t.Errorf("declaration = %+v, want a quorum queue with 5 s retention", d)
 	}
+
 	d = Declaration{Name: "q", Arguments: define("x-max-length", "ten")}
 	if err := d.Resolve("/", kernel.Classic); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("wrongly typed argument: error %v, want CodePrecondition", err)
@@ -57,6 +58,7 @@ func TestDeduplicationWindowIsMilliseconds(t *testing.T) {
 			}
 			continue
 		}
+
 		want := "invalid arg 'x-deduplication-window' for queue '" + tc.name + "' in vhost '/': " + tc.want
 		if kernel.CodeOf(err) != kernel.CodePrecondition || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("window %v: error %v, want CodePrecondition with the reason", tc.v, err)

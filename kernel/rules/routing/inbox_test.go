@@ -33,6 +33,7 @@ func TestRouteToInboxes(t *testing.T) {
 		table = table.PutTopic(&Topic{Topic: queue})
 		table, _ = table.Bind(kernel.Binding{Exchange: kernel.ExchangeDirect, Queue: queue.Name, Key: queue.Name})
 	}
+
 	type names = []kernel.InboxName
 	for _, tc := range []struct {
 		name, exchange string
@@ -60,6 +61,7 @@ func TestRouteToInboxes(t *testing.T) {
 			groups = append(groups, topic.ID[0])
 		}
 		slices.Sort(groups)
+
 		if !slices.Equal(groups, tc.groups) || !slices.Equal(m.Names, tc.names) {
 			t.Errorf("%s: got the inboxes %v with the names %v, want %v with %v", tc.name, groups, m.Names, tc.groups, tc.names)
 		}

@@ -51,17 +51,20 @@ func TestConsistentHash(t *testing.T) {
 			}
 		}
 	}
+
 	near := func(what string, got int, share float64) {
 		sigma := math.Sqrt(n * share * (1 - share))
 		if d := math.Abs(float64(got) - n*share); d > 4*sigma {
 			t.Errorf("%s: %d of %d, want %.0f", what, got, n, n*share)
 		}
 	}
+
 	near("q0", got["q0"], 1.0/8)
 	near("q1", got["q1"], 1.0/8)
 	near("q2", got["q2"], 2.0/8)
 	near("q3", got["q3"], 4.0/8)
 	near("moved", moved, 2.0/10)
+
 	// The mapping is stable and independent of the binding order.
 	if q := chosen(t, table, Message{Key: "key-1"}); q != "q3" {
 		t.Errorf("key-1 belongs to %s now", q)
@@ -87,6 +90,7 @@ func TestHashOf(t *testing.T) {
 			}
 			seen[q] = true
 		}
+
 		if len(seen) != 3 {
 			t.Errorf("%s: %v", tc.value, seen)
 		}
@@ -108,6 +112,7 @@ func TestOneOfMany(t *testing.T) {
 				t.Errorf("%s: %s got %d of 3000", kind, q, n)
 			}
 		}
+
 		var m Match
 		if !spreading(kind, nil).Route(&m, "x", &Message{Record: &kernel.Record{}}) || len(m.Topics) > 0 {
 			t.Errorf("%s without bindings", kind)
@@ -142,6 +147,7 @@ func BenchmarkHeaders(b *testing.B) {
 			Arguments: []kernel.Argument{{Name: "type", Value: "a"}, {Name: "n", Value: fmt.Sprint(i)}},
 		})
 	}
+
 	r := &kernel.Record{
 		Headers: []kernel.Header{
 			{Key: "mq.exchange", Value: []byte("x")},
@@ -150,6 +156,7 @@ func BenchmarkHeaders(b *testing.B) {
 			{Key: "z", Value: []byte("z")},
 		},
 	}
+
 	var m Match
 	var msg Message
 	b.ReportAllocs()

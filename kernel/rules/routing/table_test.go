@@ -76,6 +76,7 @@ func (m *model) bound(to, seen map[string]bool, exchange string, keys []string) 
 			to["p"+b.Queue] = true
 		}
 	}
+
 	if !matched {
 		m.bound(to, seen, x.Text(kernel.ArgAlternate), keys)
 	}
@@ -120,6 +121,7 @@ func (m *model) key(exchange string, keys ...string) map[string]bool {
 			}
 		}
 	}
+
 	m.bound(to, seen, exchange, keys)
 	for _, key := range keys {
 		if !seen["amq.topic"] {
@@ -131,6 +133,7 @@ func (m *model) key(exchange string, keys ...string) map[string]bool {
 		}
 		m.filtered(to, name)
 	}
+
 	m.exact(to)
 	return to
 }
@@ -154,6 +157,7 @@ func reached(t *rapid.T, m Match) map[string]bool {
 		}
 		to[k] = true
 	}
+
 	for _, topic := range m.Topics {
 		add(map[kernel.TopicKind]string{kernel.Plain: "p", kernel.Filter: "f"}[topic.Kind] + topic.Name)
 	}
@@ -185,6 +189,7 @@ func (tt *tableTest) put(t *rapid.T, kind kernel.TopicKind, name string) {
 		Topic:      &kernel.Topic{ID: kernel.TopicID{tt.nextID}, Name: name, Kind: kind},
 		Subscribed: rapid.Bool().Draw(t, "subscribed"),
 	}
+
 	if old := tt.model.topics[prefix+name]; old != nil {
 		topic.ID = old.ID
 	}
@@ -222,12 +227,14 @@ func (tt *tableTest) exchange(t *rapid.T) {
 		})
 		return
 	}
+
 	x := kernel.Exchange{
 		Name: name,
 		Type: rapid.SampledFrom([]kernel.ExchangeType{
 			kernel.Direct, kernel.Fanout, kernel.Topics, kernel.Headers,
 		}).Draw(t, "type"),
 	}
+
 	if alternate := drawSource.Draw(t, "alternate"); rapid.Bool().Draw(t, "has alternate") {
 		x.Arguments = []kernel.Argument{{Name: kernel.ArgAlternate, Value: alternate}}
 	}
@@ -262,9 +269,11 @@ func (tt *tableTest) bind(t *rapid.T) {
 	}
 	want := isThere && target && at < 0
 	var ok bool
+
 	if tt.table, ok = tt.table.Bind(b); ok != want {
 		t.Fatalf("bind %+v: %v", b, ok)
 	}
+
 	if ok {
 		m.bindings = append(m.bindings, b)
 	}
@@ -333,6 +342,7 @@ func compare(t *rapid.T, table *Table, m *model) {
 			}
 		}
 	}
+
 	for _, x := range append(slices.Sorted(maps.Keys(m.exchanges)), "") {
 		for _, keys := range [][]string{{"a"}, {"a.b"}, {"a.b.a"}, {""}, {"a/b"}, {"a", "a.b"}, {"a.b", "a.b", "a/b", "a"}} {
 			for _, msg := range pair(keys...) {
@@ -357,9 +367,11 @@ func compare(t *rapid.T, table *Table, m *model) {
 			}
 		}
 	}
+
 	if _, ok := table.Key("none", "a"); ok {
 		t.Fatal("a missing exchange matched")
 	}
+
 	all := 0
 	table.AllBindings(func(kernel.Binding) { all++ })
 	if table.Bindings() != len(m.bindings) || all != len(m.bindings) || table.Len() != len(m.topics) {
@@ -378,6 +390,7 @@ func BenchmarkDeclare(b *testing.B) {
 		})
 		table, _ = table.Bind(kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: name, Key: "a." + name + ".#"})
 	}
+
 	for i := range 10_000 {
 		add(i)
 	}

@@ -42,6 +42,7 @@ func TestTemplateKeepsValuesInTheirLevel(t *testing.T) {
 		}
 		headers := []kernel.Header{{Key: "site", Value: []byte("first")}, {Key: "site", Value: []byte("last")}}
 		got, err := template.Expand(nil, &kernel.Record{Key: []byte(c.key), Headers: headers})
+
 		if (err != nil) != (c.want == refused) || err == nil && string(got) != c.want {
 			t.Errorf("%s with key %.20q: got %.20q, %v; want %q", c.template, c.key, got, err, c.want)
 		}

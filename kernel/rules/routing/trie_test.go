@@ -17,11 +17,13 @@ func naive(g *grammar, pattern, name string) bool {
 		}
 		return strings.Split(s, string(g.sep))
 	}
+
 	p, n := split(pattern), split(name)
 	if g.hidden != 0 && len(p) > 0 && len(n) > 0 &&
 		strings.HasPrefix(name, string(g.hidden)) && (p[0] == g.one || p[0] == g.rest) {
 		return false
 	}
+
 	var match func(p, n []string) bool
 	match = func(p, n []string) bool {
 		switch {
@@ -105,6 +107,7 @@ func TestTrie(t *testing.T) {
 					trie trie[string]
 					have []string
 				}
+
 				now := snapshot{}
 				history := []snapshot{now}
 				for range rapid.IntRange(1, 20).Draw(t, "steps") {
@@ -117,6 +120,7 @@ func TestTrie(t *testing.T) {
 					}
 					history = append(history, now)
 				}
+
 				for range 5 {
 					k := key.Draw(t, "key")
 					for _, s := range history {
@@ -126,18 +130,21 @@ func TestTrie(t *testing.T) {
 								want = append(want, p)
 							}
 						}
+
 						slices.Sort(want)
 						if got := matches(s.trie, g, k); !slices.Equal(got, want) {
 							t.Fatalf("%q of %q: got %q, want %q", k, s.have, got, want)
 						}
 					}
 				}
+
 				for _, p := range now.have {
 					if _, ok := now.trie.exact(g, p).Get("id"); !ok {
 						t.Fatalf("%q is not found", p)
 					}
 					now.trie = now.trie.delete(g, p, "id")
 				}
+
 				if now.trie.root != nil {
 					t.Fatal("an empty trie keeps nodes")
 				}

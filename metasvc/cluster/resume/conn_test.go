@@ -55,6 +55,7 @@ func connect(t *testing.T, table *Table) (dialer, listener *Conn, cut *atomic.Bo
 func TestMovesLoseAndRepeatNothing(t *testing.T) {
 	var table Table
 	dialer, listener, cut := connect(t, &table)
+
 	want := make([]byte, 4<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(want)
 	var wg sync.WaitGroup
@@ -71,6 +72,7 @@ func TestMovesLoseAndRepeatNothing(t *testing.T) {
 			rest = rest[n:]
 		}
 	})
+
 	got := make([]byte, len(want))
 	for i, step := 0, len(want)/64; i < 64; i++ {
 		if _, err := io.ReadFull(dialer, got[i*step:][:step]); err != nil {
@@ -80,19 +82,23 @@ func TestMovesLoseAndRepeatNothing(t *testing.T) {
 		var near, far net.Conn
 		near, far, cut = testPath(t)
 		dialer.Move(near)
+
 		if table.Accept("a", far) != nil {
 			t.Fatal("Accept returned a new stream for a move")
 		}
 	}
+
 	if !bytes.Equal(got, want) {
 		t.Error("the echo differs from what was written")
 	}
+
 	// The last Write may not have returned yet, and it needs a reader for the acknowledgements.
 	wg.Go(func() {
 		if n, _ := io.Copy(io.Discard, dialer); n != 0 {
 			t.Errorf("read %d bytes after the echo, want 0", n)
 		}
 	})
+
 	<-written
 	_ = errors.Join(dialer.Close(), listener.Close())
 	wg.Wait()
@@ -138,6 +144,7 @@ func TestCheckNoticesOnlyACutPath(t *testing.T) {
 			t.Fatal("the ping on a working path got no answer")
 		}
 	}
+
 	cut.Store(true)
 	for deadline := time.Now().Add(20 * time.Second); !dialer.Check(); {
 		if time.Now().After(deadline) {

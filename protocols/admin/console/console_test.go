@@ -30,6 +30,7 @@ func TestServe(t *testing.T) {
 	if got := get("/", "If-None-Match", page.Header().Get("ETag")).Code; got != http.StatusNotModified {
 		t.Errorf("GET / with its ETag: got %d, want 304", got)
 	}
+
 	for _, url := range []string{prefix, prefix + "lib", prefix + "missing.js", prefix + "..%2Fconsole.go"} {
 		if got := get(url).Code; got != http.StatusNotFound {
 			t.Errorf("GET %s: got %d, want 404", url, got)
@@ -52,6 +53,7 @@ func TestReferencesAreEmbedded(t *testing.T) {
 		if w.Code != http.StatusOK || w.Header().Get("Content-Type") == "" {
 			t.Errorf("%s: got %d with content type %q, want 200 with a type", name, w.Code, w.Header().Get("Content-Type"))
 		}
+
 		if pattern, ok := references[path.Ext(name)]; ok {
 			for _, m := range pattern.FindAllStringSubmatch(w.Body.String(), -1) {
 				if _, err := fs.Stat(static, path.Join(path.Dir(name), m[1])); err != nil {

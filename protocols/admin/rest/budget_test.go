@@ -22,6 +22,7 @@ func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 		if err != nil || held.bytes != 100 {
 			t.Fatalf("a request larger than a share: got %d bytes and %v, want 100", held.bytes, err)
 		}
+
 		var waiting sync.WaitGroup
 		for range maxRequests - 1 {
 			waiting.Go(func() {
@@ -30,15 +31,18 @@ func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 				}
 			})
 		}
+
 		synctest.Wait()
 		begin := time.Now()
 		if _, err := p.acquire(t.Context(), "slow", "", 1); err == nil {
 			t.Error("a request beyond maxRequests was admitted")
 		}
+
 		other, err := p.acquire(t.Context(), "other", "", 100)
 		if err != nil || time.Since(begin) > 0 {
 			t.Errorf("another user: got %v after %v, want memory at once", err, time.Since(begin))
 		}
+
 		waiting.Wait()
 		other.shrink(10)
 		other.release()
@@ -125,6 +129,7 @@ func TestWriteStringKeepsCharactersWhole(t *testing.T) {
 	if err := writeString(w, want); err != nil || w.Flush() != nil {
 		t.Fatal(err)
 	}
+
 	var got string
 	if err := json.Unmarshal([]byte(text.String()), &got); err != nil || got != want {
 		t.Errorf("got %d bytes and %v, want the same %d bytes", len(got), err, len(want))

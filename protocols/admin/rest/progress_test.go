@@ -35,6 +35,7 @@ func TestProgressReports(t *testing.T) {
 				time.Sleep(progressEvery / 2)
 				report(i+1, 4)
 			}
+
 			if !slices.Equal(w.reports, want) {
 				t.Errorf("request header %q: got reports %v, want %v", header, w.reports, want)
 			}

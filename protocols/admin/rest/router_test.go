@@ -109,6 +109,7 @@ func newBasketRouter(template api.Declaration, changes *[]putBasketRequest) *Rou
 			*changes = append(*changes, *req)
 			return api.NoContent{}, nil
 		})
+
 	Handle(router, testOperation[api.NamePath, api.NoContent](declare("DELETE")),
 		func(*Request, *api.NamePath) (api.NoContent, error) {
 			*changes = append(*changes, putBasketRequest{})
@@ -164,6 +165,7 @@ func TestInputIsUsedOrRefused(t *testing.T) {
 func TestMistakenDryRunChangesNothing(t *testing.T) {
 	var changes []putBasketRequest
 	router := newBasketRouter(api.Declaration{Lenient: true, DryRun: api.ListsStops}, &changes)
+
 	expect := func(want int, request, body string, headers ...string) {
 		t.Helper()
 		if status, text := send(router, request, body, headers...); status != want || len(changes) > 0 {
@@ -182,6 +184,7 @@ func TestMistakenDryRunChangesNothing(t *testing.T) {
 		} {
 			expect(400, request+"?"+query, "")
 		}
+
 		for _, body := range []string{`{"dry_run":true}`, `{"owner":"x","dryRun":"true"}`, `dry_run=true`} {
 			expect(400, request, body)
 		}
@@ -192,6 +195,7 @@ func TestMistakenDryRunChangesNothing(t *testing.T) {
 func TestCallArrivesAsItsRequest(t *testing.T) {
 	var changes []putBasketRequest
 	router := newBasketRouter(api.Declaration{}, &changes)
+
 	put := testOperation[putBasketRequest, api.NoContent](api.Declaration{Route: "PUT /baskets/{name}"})
 	want := putBasketRequest{
 		NamePath: api.NamePath{Name: "a/b {name}?%"},

@@ -18,6 +18,7 @@ func TestFrameErrors(t *testing.T) {
 		{"unknown type", "09 0000 00000002 0102 ce", "type 9, all octets = <<1,2>>: unknown_frame"},
 		{"other protocol", "16 0301 00ee0100 00ea0303", "type 22, all octets = <<0,234,3,3>>: unknown_frame"},
 	}
+
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
 			f := NewFrameReader(bytes.NewReader(unhex(t, tc.wire)), 4096)
@@ -31,6 +32,7 @@ func TestFrameErrors(t *testing.T) {
 			}
 		})
 	}
+
 	long := (&FrameError{Type: 1, Octets: make([]byte, 20), Problem: "x"}).Error()
 	if !strings.HasPrefix(long, "type 1, first 16 octets = <<0,0,") {
 		t.Errorf("error text = %q, want the first 16 octets", long)
@@ -49,6 +51,7 @@ func TestFrameEnds(t *testing.T) {
 			t.Errorf("after %d bytes: %v", n, err)
 		}
 	}
+
 	f := NewFrameReader(strings.NewReader("GET / HTTP"), 4096)
 	if b, err := f.ReadRaw(8); err != nil || string(b) != "GET / HT" {
 		t.Errorf("ReadRaw = %q, %v; want the first 8 bytes", b, err)
@@ -67,11 +70,13 @@ func TestFrameStream(t *testing.T) {
 		stream = AppendHeartbeat(stream)
 		want = append(want, body)
 	}
+
 	readers := map[string]func(io.Reader) io.Reader{
 		"whole":    func(r io.Reader) io.Reader { return r },
 		"bytewise": iotest.OneByteReader,
 		"half":     iotest.HalfReader,
 	}
+
 	for name, wrap := range readers {
 		t.Run(name, func(t *testing.T) {
 			f := NewFrameReader(wrap(bytes.NewReader(stream)), 4096)
@@ -86,6 +91,7 @@ func TestFrameStream(t *testing.T) {
 					}
 					held, copies = nil, nil
 				}
+
 				fr, err := f.Next()
 				if err == io.EOF {
 					break
@@ -101,9 +107,11 @@ func TestFrameStream(t *testing.T) {
 					bodies[len(bodies)-1] = append(bodies[len(bodies)-1], fr.Payload...)
 				}
 			}
+
 			if len(bodies) != len(want) {
 				t.Fatalf("%d bodies", len(bodies))
 			}
+
 			for i := range want {
 				if !bytes.Equal(bodies[i], want[i]) {
 					t.Errorf("body %d: %d bytes, want %d", i, len(bodies[i]), len(want[i]))
@@ -140,10 +148,12 @@ func TestContent(t *testing.T) {
 		" 0a 746578742f706c61696e 04 677a6970 00000003 016b56 02 09 02 ff00 01 72 05 3630303030 01 6d"+
 		" 000000006553f100 01 74 05 6775657374 01 61 01 63 ce"+
 		" 03 0005 00000005 68656c6c6f ce")
+
 	want[6] = byte(len(want) - 13 - FrameOverhead) // size of the header frame
 	if !bytes.Equal(got, want) {
 		t.Errorf("encoded %x\nwant    %x", got, want)
 	}
+
 	f := NewFrameReader(bytes.NewReader(got), 4096)
 	fr, err := f.Next()
 	if err != nil {
@@ -151,14 +161,17 @@ func TestContent(t *testing.T) {
 	}
 	var back Properties
 	class, size, err := ParseHeader(fr.Payload, &back)
+
 	if err != nil || class != ClassBasic || size != 5 || !reflect.DeepEqual(back, p) {
 		t.Errorf("parsed %v %v %+v, %v", class, size, back, err)
 	}
+
 	for cut := range fr.Payload {
 		if _, _, err := ParseHeader(fr.Payload[:cut], &back); !errors.Is(err, ErrSyntax) {
 			t.Errorf("cut to %d: %v", cut, err)
 		}
 	}
+
 	split := AppendContent(nil, 1, &Properties{}, make([]byte, 4088*2+1), 4096)
 	if n := bytes.Count(split, []byte{0xce}); n != 4 { // header and three body frames
 		t.Errorf("%d frames", n)
@@ -177,6 +190,7 @@ func TestHostileHeaders(t *testing.T) {
 			t.Errorf("%s: error %v, want ErrSyntax", name, err)
 		}
 	}
+
 	_, size, err := ParseHeader(unhex(t, "003c 0000 8000000000000000 0000"), &p)
 	if err != nil || size != 1<<63 {
 		t.Errorf("a body of 2^63: %d, %v", size, err)

@@ -28,6 +28,7 @@ func FuzzMethod(f *testing.F) {
 		if err != nil {
 			t.Fatalf("decoding re-encoded %v: %v", m.ID(), err)
 		}
+
 		if second := again.append(nil); !bytes.Equal(first, second) {
 			t.Fatalf("%v: %x, then %x", m.ID(), first, second)
 		}
@@ -47,6 +48,7 @@ func FuzzHeader(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if got := appendProperties(nil, &p); !bytes.Equal(got, payload[12:]) {
 			t.Fatalf("%x, want %x", got, payload[12:])
 		}

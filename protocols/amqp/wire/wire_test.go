@@ -83,10 +83,12 @@ func TestMethods(t *testing.T) {
 			if got := AppendMethod(nil, tc.channel, tc.method); !bytes.Equal(got, want) {
 				t.Errorf("encoded %x\nwant    %x", got, want)
 			}
+
 			fr, err := NewFrameReader(bytes.NewReader(want), 4096).Next()
 			if err != nil || fr.Type != FrameMethod || fr.Channel != tc.channel {
 				t.Fatalf("frame %v, %v", fr, err)
 			}
+
 			got, err := ReadMethod(fr.Payload)
 			if err != nil || !reflect.DeepEqual(got, tc.method) {
 				t.Errorf("decoded %+v, %v", got, err)
@@ -111,19 +113,23 @@ func TestMethodsAll(t *testing.T) {
 			fill(reflect.ValueOf(m).Elem())
 			payload := m.append(nil)
 			got, err := ReadMethod(payload)
+
 			if err != nil || !reflect.DeepEqual(got, m) {
 				t.Errorf("%v: round trip = %+v, %v; want the original method", m.ID(), got, err)
 			}
+
 			for cut := 4; cut < len(payload); cut++ {
 				if _, err := ReadMethod(payload[:cut]); !errors.Is(err, ErrSyntax) {
 					t.Errorf("%v cut to %d: %v", m.ID(), cut, err)
 				}
 			}
+
 			if _, err := ReadMethod(append(payload, 0)); !errors.Is(err, ErrSyntax) {
 				t.Errorf("%v with a byte too many: %v", m.ID(), err)
 			}
 		}
 	}
+
 	if n != 66 {
 		t.Errorf("%d methods", n)
 	}
@@ -159,6 +165,7 @@ func TestShortstr(t *testing.T) {
 	if got := appendShortstr(nil, strings.Repeat("b", 255)); got[0] != 255 {
 		t.Errorf("cut to %d", got[0])
 	}
+
 	m := &BasicConsumeOk{ConsumerTag: "\xff\xfe"}
 	if _, err := ReadMethod(m.append(nil)); !errors.Is(err, ErrSyntax) {
 		t.Errorf("bytes that are not UTF-8: %v", err)
@@ -174,9 +181,11 @@ func TestAliased(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+
 	if allocs != 0 || m.RoutingKey != "key" {
 		t.Errorf("%v allocations, %+v", allocs, m)
 	}
+
 	payload[len(payload)-2] = 'x'
 	if m.RoutingKey != "kex" {
 		t.Errorf("not aliased: %q", m.RoutingKey)

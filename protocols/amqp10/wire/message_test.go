@@ -170,6 +170,7 @@ func FuzzMessage(f *testing.F) {
 		}
 		f.Add(payload)
 	}
+
 	f.Add(Append(AppendKind(nil, KindMessageAnnotations), Map{{Symbol("x-a"), arraysOfNulls(100)}}))
 	f.Add(Append(AppendKind(nil, KindValue), manyNulls))
 
@@ -182,6 +183,7 @@ func FuzzMessage(f *testing.F) {
 			_ = ours.ParseRequest(payload)
 			err = ours.Parse(payload)
 		})
+
 		if err != nil {
 			return
 		}
@@ -195,6 +197,7 @@ func FuzzMessage(f *testing.F) {
 				return
 			}
 		}
+
 		var theirs amqp.Message
 		if theirs.UnmarshalBinary(payload) != nil {
 			return

@@ -39,6 +39,7 @@ func checkComplete(t *testing.T, members []assignee, result [][]Partition) {
 			owned[p] = true
 		}
 	}
+
 	want := 0
 	for _, topic := range subscribedTopics(members) {
 		want += int(topic.Partitions)
@@ -54,6 +55,7 @@ func reassign(t *testing.T, members []assignee) (lost int) {
 	t.Helper()
 	result := assignUniformly(members)
 	checkComplete(t, members, result)
+
 	for i, set := range result {
 		for j := range members {
 			if len(set) > len(result[j])+1 && slices.ContainsFunc(set, func(p Partition) bool {
@@ -62,6 +64,7 @@ func reassign(t *testing.T, members []assignee) (lost int) {
 				t.Fatalf("member %d has %d partitions, and member %d with %d could take one", i, len(set), j, len(result[j]))
 			}
 		}
+
 		_, gone := split(members[i].previous, set)
 		lost += len(gone)
 		members[i].previous = set
@@ -104,6 +107,7 @@ func TestUniformMovesOnlyWhatItMust(t *testing.T) {
 				t.Fatalf("seed %d: member %d took %d partitions, want %d", seed, len(members), lost, want)
 			}
 		}
+
 		for len(members) > 1 {
 			i := r.IntN(len(members))
 			members = slices.Delete(members, i, i+1)
@@ -125,6 +129,7 @@ func TestRangesAreConsecutiveAndFollowInstanceIDs(t *testing.T) {
 			}
 		}
 	}
+
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		topics, members := randomTopics(r), make([]assignee, 1+r.IntN(8))

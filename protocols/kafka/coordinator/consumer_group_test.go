@@ -110,6 +110,7 @@ func TestPartitionsAreRevokedBeforeTheyAreAssigned(t *testing.T) {
 		r.beat(a, 2)
 		r.failOver()
 		r.beat(b, 0)
+
 		r.expect("commit during the revocation", r.c.Commit(r.key, "a", "", first), OK)
 		a.owned = a.told
 		r.beat(a, 2)
@@ -118,6 +119,7 @@ func TestPartitionsAreRevokedBeforeTheyAreAssigned(t *testing.T) {
 		r.expect("fetch from before the revocation", r.c.CheckFetch(r.key, "a", first), StaleMemberEpoch)
 		r.expect("commit of a stranger", r.c.Commit(r.key, "", "", -1), UnknownMember)
 		r.expect("heartbeat from the future", (<-r.start(a, 99)).Err, FencedMemberEpoch)
+
 		second := a.epoch
 		<-r.start(b, LeaveEpoch)
 		r.beat(a, 4)
@@ -136,6 +138,7 @@ func TestMemberIsRemovedWhenItsTimeoutExpires(t *testing.T) {
 		r.beat(b, 0)
 		time.Sleep(2 * time.Second)
 		r.beat(b, 4)
+
 		r.expect("heartbeat after the rebalance timeout", (<-r.start(a, a.epoch)).Err, UnknownMember)
 		time.Sleep(59 * time.Second)
 		r.beat(c, 0)
@@ -151,6 +154,7 @@ func TestStaticConsumerKeepsItsPartitions(t *testing.T) {
 		r.beat(old, 4)
 		r.expect("join while the instance runs", (<-r.start(restarted, 0)).Err, UnreleasedInstance)
 		r.expect("leave", (<-r.start(old, StaticLeaveEpoch)).Err, OK)
+
 		r.failOver()
 		r.beat(restarted, 4)
 		if restarted.epoch != old.epoch {
@@ -170,6 +174,7 @@ func TestNewTopicCausesOneRebalance(t *testing.T) {
 		r.topics = append(r.topics, testTopic(1, 4))
 		r.beat(a, 2)
 		r.beat(b, 2)
+
 		if b.epoch != want {
 			t.Errorf("epoch = %d, want %d", b.epoch, want)
 		}
@@ -203,11 +208,13 @@ func TestOnlyPlainConsumersAreUpgraded(t *testing.T) {
 				Session:      time.Minute,
 				Rebalance:    time.Minute,
 			}, func(j Joined) { joined <- j })
+
 			generation := (<-joined).Generation
 			all := kmsg.ConsumerMemberAssignment{
 				Topics:   []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t0", Partitions: []int32{0, 1, 2, 3}}},
 				UserData: c.userData,
 			}
+
 			r.c.Sync(r.key.Tenant, Sync{
 				Group:       "g",
 				Member:      "old",
@@ -215,11 +222,13 @@ func TestOnlyPlainConsumersAreUpgraded(t *testing.T) {
 				Assignments: map[string][]byte{"old": all.AppendTo(nil)},
 			},
 				func(s Synced) { synced <- s })
+
 			<-synced
 			s := <-r.start(newTestConsumer("new"), 0)
 			if s.Err != c.want || len(s.Assignment) > 0 {
 				t.Errorf("join of %+v: got error %d and partitions %v, want none", c, s.Err, s.Assignment)
 			}
+
 			r.failOver()
 			r.expect("commit of the classic member", r.c.Commit(r.key, "old", "", generation), OK)
 		})
@@ -241,6 +250,7 @@ func TestNoPartitionEverHasTwoOwners(t *testing.T) {
 					m.names = append(m.names, topic.Name)
 				}
 			}
+
 			exchange := func(m *testConsumer, faulty bool) {
 				done := r.start(m, m.epoch)
 				if faulty && rnd.IntN(10) == 0 {
@@ -253,12 +263,14 @@ func TestNoPartitionEverHasTwoOwners(t *testing.T) {
 				default:
 					m.receive(s)
 				}
+
 				for _, o := range members {
 					if both, _ := split(m.owned, o.owned); o != m && len(both) > 0 {
 						t.Fatalf("seed %d: %s and %s both own %v", seed, m.id, o.id, both)
 					}
 				}
 			}
+
 			for step := range 200 {
 				i := rnd.IntN(max(len(members), 1))
 				switch action := rnd.IntN(20); {
@@ -278,6 +290,7 @@ func TestNoPartitionEverHasTwoOwners(t *testing.T) {
 					exchange(members[i], true)
 				}
 			}
+
 			var assignees []assignee
 			var result [][]Partition
 			for round := range 5 {
@@ -304,6 +317,7 @@ func FuzzConsumerMetadata(f *testing.F) {
 			Topics:  []Topic{testTopic(0, 4)},
 		}, func(int) bool { return true }, time.Time{})
 	}
+
 	f.Add(g.appendMetadata(nil)[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, err := decodeConsumerGroup(append([]byte{consumerMetadataVersion}, b...))
@@ -312,6 +326,7 @@ func FuzzConsumerMetadata(f *testing.F) {
 		}
 		encoded := g.appendMetadata(nil)
 		again, err := decodeConsumerGroup(encoded)
+
 		if err != nil || !bytes.Equal(again.appendMetadata(nil), encoded) {
 			t.Fatalf("the metadata changes when it is decoded and encoded again: %v", err)
 		}

@@ -33,11 +33,13 @@ func TestCoordinatorTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, nil)
 		defer c.Close()
+
 		started := time.Now()
 		j := <-joinOne(c, "", 10*time.Second)
 		if j.Err != OK || time.Since(started) != 500*time.Millisecond {
 			t.Fatalf("joined %+v after %v", j, time.Since(started))
 		}
+
 		key := Key{"/", "g"}
 		if d, ok := c.Describe(key); !ok || d.State != Completing || len(d.Members) != 1 {
 			t.Errorf("described %+v", d)
@@ -45,11 +47,13 @@ func TestCoordinatorTimers(t *testing.T) {
 		if err := c.Heartbeat(key, j.Member, "", 1); err != OK {
 			t.Errorf("heartbeat: %d", err)
 		}
+
 		time.Sleep(11 * time.Second) // no heartbeat
 		synctest.Wait()
 		if d, _ := c.Describe(key); d.State != Empty || d.ProtocolType != "consumer" {
 			t.Errorf("after the session timeout: got %+v, want an Empty consumer group", d)
 		}
+
 		time.Sleep(c.limits.EmptyRetention)
 		synctest.Wait()
 		if _, ok := c.Describe(key); ok {
@@ -100,6 +104,7 @@ func TestCoordinatorRefusals(t *testing.T) {
 	if err := c.Heartbeat(Key{"/", "none"}, "m", "", 1); err != UnknownMember {
 		t.Errorf("heartbeat to no group: %d", err)
 	}
+
 	<-joinOne(c, "", 10*time.Second)
 	c.Join("other tenant", Join{
 		Group:        "g",
@@ -182,17 +187,20 @@ func TestGroupInvariants(t *testing.T) {
 			case "time":
 				now = now.Add(time.Duration(rapid.IntRange(0, 15).Draw(t, "seconds")) * time.Second)
 			}
+
 			for ticks := 0; !g.next().After(now); ticks++ {
 				if ticks > 100 {
 					t.Fatalf("timers keep firing in state %v", g.state)
 				}
 				g.tick(now)
 			}
+
 			held, g.afterSave = append(held, g.afterSave...), nil
 			for len(held) > 0 && rapid.Bool().Draw(t, "kept") {
 				held[0](OK, now)
 				held = held[1:]
 			}
+
 			forgotten := rapid.IntRange(0, 30).Draw(t, "forgotten") == 0
 			if forgotten {
 				g.close(NotAvailable)
@@ -201,6 +209,7 @@ func TestGroupInvariants(t *testing.T) {
 				}
 				held = nil
 			}
+
 			out := g.out
 			g.out = nil
 			for _, reply := range out {
@@ -209,9 +218,11 @@ func TestGroupInvariants(t *testing.T) {
 			if forgotten {
 				g = newGroup(&limits)
 			}
+
 			checkGroup(t, g, asked-answered, len(held))
 			checkMetadata(t, g)
 		}
+
 		for _, k := range held {
 			k(OK, now)
 		}
@@ -220,6 +231,7 @@ func TestGroupInvariants(t *testing.T) {
 			g.tick(now)
 			now = now.Add(time.Hour)
 		}
+
 		for _, reply := range g.out {
 			reply()
 		}
@@ -243,6 +255,7 @@ func checkGroup(t *rapid.T, g *group, unanswered, held int) {
 		}
 		leads = leads || m.id == g.leader
 	}
+
 	switch {
 	case size != g.size:
 		t.Fatalf("%d bytes, accounted %d", size, g.size)

@@ -16,6 +16,7 @@ func TestFormatOfGroupMetadata(t *testing.T) {
 			}
 			return g.appendMetadata(nil), nil
 		}
+
 		m, err := decodeMetadata(value)
 		if err != nil {
 			return nil, err

@@ -100,6 +100,7 @@ func (c *client) join() {
 		RequireKnownID: c.version4,
 		CanSkip:        c.canSkip,
 	}
+
 	c.r.g.join(q, c.r.now, func(j Joined) {
 		c.joined = append(c.joined, j)
 		if j.Err == OK || j.Err == MemberIDRequired {
@@ -191,16 +192,19 @@ func (r *rig) stabilize(clients ...*client) {
 		c.enter()
 		c.waits()
 	}
+
 	r.after(time.Second)
 	assignments := map[string][]byte{}
 	for _, c := range clients {
 		c.wantJoin(OK)
 		assignments[c.id] = []byte("for " + c.id)
 	}
+
 	for _, c := range clients[1:] {
 		c.sync(nil)
 		c.waits()
 	}
+
 	clients[0].sync(assignments)
 	for _, c := range clients {
 		if s := c.wantSync(OK); string(s.Assignment) != "for "+c.id {
@@ -220,6 +224,7 @@ func TestFirstGeneration(t *testing.T) {
 	a.waits()
 	r.after(200 * time.Millisecond)
 	ja, jb := a.wantJoin(OK), b.wantJoin(OK)
+
 	if ja.Leader != a.id || jb.Leader != a.id || len(ja.Members) != 2 || len(jb.Members) != 0 {
 		t.Errorf("leader's answer %+v, member's %+v", ja, jb)
 	}
@@ -252,6 +257,7 @@ func TestVoting(t *testing.T) {
 		m.enter()
 	}
 	r.after(time.Second)
+
 	if j := a.wantJoin(OK); j.Protocol != "y" {
 		t.Errorf("protocol %q, want y: two of three prefer it and all support it", j.Protocol)
 	}
@@ -266,6 +272,7 @@ func TestThirdMemberRebalances(t *testing.T) {
 	if err := a.heartbeat(); err != RebalanceInProgress {
 		t.Errorf("heartbeat: %d", err)
 	}
+
 	a.join()
 	a.waits()
 	b.join()
@@ -275,6 +282,7 @@ func TestThirdMemberRebalances(t *testing.T) {
 	}
 	b.wantJoin(OK)
 	c.wantJoin(OK)
+
 	old := *b
 	old.generation = 1
 	old.sync(nil)
@@ -296,6 +304,7 @@ func TestMemberThatDoesNotRejoinIsRemoved(t *testing.T) {
 	r.after(19 * time.Second)
 	a.waits()
 	r.after(2 * time.Second)
+
 	if j := a.wantJoin(OK); len(j.Members) != 2 || j.Generation != 2 {
 		t.Errorf("answer %+v, want a generation of two", j)
 	}
@@ -313,12 +322,14 @@ func TestSilentMemberExpires(t *testing.T) {
 			t.Fatalf("heartbeat: %d", err)
 		}
 	}
+
 	if r.g.byID(b.id) != nil {
 		t.Fatal("a member without heartbeats is still there")
 	}
 	if err := b.heartbeat(); err != UnknownMember {
 		t.Errorf("heartbeat of the removed member: %d", err)
 	}
+
 	a.join()
 	a.wantJoin(OK)
 	r.wantState(Completing, 2)
@@ -333,6 +344,7 @@ func TestLeaveRebalancesAndEmpties(t *testing.T) {
 	if err := b.leave(); err != UnknownMember {
 		t.Errorf("second leave: %d", err)
 	}
+
 	a.join()
 	a.wantJoin(OK)
 	if err := a.leave(); err != OK {
@@ -349,6 +361,7 @@ func TestLeaderLeaves(t *testing.T) {
 	if err := a.leave(); err != OK {
 		t.Fatalf("leave: %d", err)
 	}
+
 	b.join()
 	if j := b.wantJoin(OK); j.Leader != b.id || len(j.Members) != 1 {
 		t.Errorf("answer %+v, want to lead alone", j)
@@ -363,6 +376,7 @@ func TestLeaderThatDoesNotSyncIsRemoved(t *testing.T) {
 	a.enter()
 	b.enter()
 	r.after(time.Second)
+
 	a.wantJoin(OK)
 	b.wantJoin(OK)
 	b.sync(nil)
@@ -372,6 +386,7 @@ func TestLeaderThatDoesNotSyncIsRemoved(t *testing.T) {
 	if r.g.byID(a.id) != nil {
 		t.Error("the silent leader is still a member")
 	}
+
 	b.join()
 	if j := b.wantJoin(OK); j.Leader != b.id {
 		t.Errorf("leader %q", j.Leader)
@@ -384,11 +399,13 @@ func TestRepeatedRequests(t *testing.T) {
 	if j := b.wantJoin(OK); j.Generation != 1 || len(j.Members) != 0 {
 		t.Errorf("unexpected response %+v", j)
 	}
+
 	b.sync(nil)
 	if s := b.wantSync(OK); string(s.Assignment) != "for "+b.id {
 		t.Errorf("assigned %q", s.Assignment)
 	}
 	r.wantState(Stable, 1)
+
 	a.join() // the leader asks for a rebalance by joining again
 	a.waits()
 	r.wantState(Preparing, 1)
@@ -405,6 +422,7 @@ func TestStaticMemberReturns(t *testing.T) {
 		again.instance, again.canSkip = "i1", canSkip
 		again.join()
 		j := again.wantJoin(OK)
+
 		r.wantState(Stable, 1)
 		if j.Member == oldID || j.Generation != 1 || j.SkipAssignment != canSkip {
 			t.Errorf("unexpected response %+v", j)
@@ -415,6 +433,7 @@ func TestStaticMemberReturns(t *testing.T) {
 		if !canSkip && (j.Leader != oldID || len(j.Members) != 0) {
 			t.Errorf("a leader that cannot skip must not think it leads: %+v", j)
 		}
+
 		again.sync(nil)
 		if s := again.wantSync(OK); string(s.Assignment) != "for "+oldID {
 			t.Errorf("assigned %q", s.Assignment)
@@ -443,6 +462,7 @@ func TestStaticMemberRestartKeepsGeneration(t *testing.T) {
 		again.wantJoin(OK)
 		r.wantState(Stable, 1)
 	}
+
 	other := r.client("sticky")
 	other.instance = "i2"
 	other.join()
@@ -460,6 +480,7 @@ func TestStaticMemberSurvivesRebalanceTimeout(t *testing.T) {
 	a.join()
 	a.waits()
 	r.after(21 * time.Second) // b is silent, but its session is not over
+
 	if j := a.wantJoin(OK); len(j.Members) != 3 {
 		t.Errorf("%d members, want the silent static one among 3", len(j.Members))
 	}
@@ -492,10 +513,12 @@ func TestPendingIDsExpire(t *testing.T) {
 	if r.g.idle() {
 		t.Fatal("the id was forgotten")
 	}
+
 	r.after(11 * time.Second)
 	if !r.g.idle() {
 		t.Fatal("an unused id is kept")
 	}
+
 	a.join()
 	a.wantJoin(UnknownMember)
 }
@@ -507,6 +530,7 @@ func TestLimits(t *testing.T) {
 	big.protocols[0].Metadata = make([]byte, 5000)
 	big.join()
 	big.wantJoin(Full)
+
 	for range 2 {
 		r.client("range").enter()
 	}

@@ -23,6 +23,7 @@ func checkMetadata(t *rapid.T, g *group) {
 	}
 	next := newGroup(g.limits)
 	next.restore(m, t0)
+
 	if got := next.appendMetadata(nil); !bytes.Equal(got, b) {
 		t.Fatalf("%q becomes %q", b, got)
 	}
@@ -63,21 +64,26 @@ func TestNextCoordinatorKeepsGeneration(t *testing.T) {
 	if err := next.g.commit(b.id, "", 1, next.now); err != OK {
 		t.Errorf("commit: %d", err)
 	}
+
 	b.sync(nil) // the member missed the response
 	if s := b.wantSync(OK); string(s.Assignment) != "for "+b.id {
 		t.Errorf("assigned %q", s.Assignment)
 	}
+
 	b.join() // not the leader, and nothing has changed
 	if j := b.wantJoin(OK); j.Generation != 1 || j.Leader != a.id {
 		t.Errorf("got %+v, want Generation 1 and Leader a.id", j)
 	}
+
 	for range 3 {
 		next.after(4 * time.Second)
 		_ = a.heartbeat()
 	}
+
 	if next.g.byID(b.id) != nil {
 		t.Fatal("a member that died with its coordinator is still there")
 	}
+
 	a.join()
 	if j := a.wantJoin(OK); j.Leader != a.id || len(j.Members) != 1 {
 		t.Errorf("got %+v, want Leader a.id and len(Members) 1", j)
@@ -114,6 +120,7 @@ func TestGenerationsAreNotReused(t *testing.T) {
 		}
 		m.to(before)
 	}
+
 	for _, m := range []*client{a, b} {
 		if err := m.heartbeat(); err != IllegalGeneration {
 			t.Errorf("heartbeat in a generation that was not persisted: %d", err)
@@ -122,18 +129,21 @@ func TestGenerationsAreNotReused(t *testing.T) {
 			t.Errorf("commit in a generation that was not persisted: %d", err)
 		}
 	}
+
 	c.sync(nil)
 	c.wantSync(UnknownMember)
 	for _, m := range []*client{a, b} {
 		m.sync(nil)
 		m.wantSync(IllegalGeneration)
 	}
+
 	a.join()
 	b.join()
 	if j := a.wantJoin(OK); j.Generation != 2+generationGap {
 		t.Errorf("got %+v, want Generation 2+generationGap", j)
 	}
 	b.wantJoin(OK)
+
 	a.sync(map[string][]byte{a.id: []byte("a")})
 	a.wantSync(OK)
 	a.join() // as the leader, so that there is one more
@@ -164,6 +174,7 @@ func TestSyncWaitsForSave(t *testing.T) {
 	r.after(time.Second)
 	a.wantJoin(OK)
 	b.wantJoin(OK)
+
 	r.hold = true
 	b.sync(nil)
 	a.sync(map[string][]byte{a.id: []byte("a"), b.id: []byte("b")})
@@ -175,12 +186,14 @@ func TestSyncWaitsForSave(t *testing.T) {
 	if err := r.g.commit(a.id, "", 1, r.now); err != RebalanceInProgress {
 		t.Errorf("commit: %d", err)
 	}
+
 	a.sync(map[string][]byte{a.id: []byte("other")}) // again: its first request is answered, and the assignment stays
 	a.wantSync(RebalanceInProgress)
 	r.wantState(Completing, 1)
 	if len(r.held) != 1 {
 		t.Fatalf("got %d pending saves, want 1", len(r.held))
 	}
+
 	r.completeSaves(OK)
 	r.flush()
 	r.wantState(Stable, 1)
@@ -200,6 +213,7 @@ func TestSyncWaitsForSave(t *testing.T) {
 	a.sync(nil)
 	d := r.client("range")
 	d.enter()
+
 	a.wantSync(RebalanceInProgress)
 	b.wantSync(RebalanceInProgress)
 	r.completeSaves(OK) // of a generation that is over
@@ -222,9 +236,11 @@ func TestStaticRejoinWaitsForSave(t *testing.T) {
 	next := r.restored()
 	r.completeSaves(OK)
 	r.flush()
+
 	if j := again.wantJoin(OK); j.Generation != 1 || next.g.byInstance("i2").id != j.Member {
 		t.Errorf("got %+v, want Generation 1 and g.byInstance('i2').id Member", j)
 	}
+
 	third := r.client("range")
 	third.instance = "i2"
 	third.join()
@@ -242,9 +258,11 @@ func TestMalformedMetadata(t *testing.T) {
 			t.Fatalf("of the first %d bytes: %+v, %v", i, m, err)
 		}
 	}
+
 	if _, err := decodeMetadata(append(bytes.Clone(good), 0)); err == nil {
 		t.Error("with a byte too many")
 	}
+
 	for name, change := range map[string]func(g *group){
 		"version":     nil,
 		"generation":  func(g *group) { g.generation = 0 },
@@ -269,6 +287,7 @@ func TestMalformedMetadata(t *testing.T) {
 			change(r.g)
 			bad = r.g.appendMetadata(nil)
 		}
+
 		if m, err := decodeMetadata(bad); err == nil || !errors.Is(err, errBadMetadata) {
 			t.Errorf("%s: %+v, %v", name, m, err)
 		}
@@ -297,6 +316,7 @@ func FuzzMetadata(f *testing.F) {
 		})
 		f.Add(g.appendMetadata(nil))
 	}
+
 	g.members[0].instance = "i"
 	f.Add(g.appendMetadata(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -310,9 +330,11 @@ func FuzzMetadata(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if len(again.members) != len(next.members) || again.leader != next.leader || next.size < len(b)/2 && len(b) > 4096 {
 			t.Fatalf("%+v, %d bytes for %d", again, next.size, len(b))
 		}
+
 		now := t0
 		for range 200 {
 			now = now.Add(time.Hour)
@@ -321,6 +343,7 @@ func FuzzMetadata(f *testing.F) {
 			}
 			next.tick(now)
 		}
+
 		if !next.idle() || next.size != 0 {
 			t.Fatalf("%d members stay, %d bytes", len(next.members), next.size)
 		}

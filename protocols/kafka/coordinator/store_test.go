@@ -43,6 +43,7 @@ func (s *memStore) call(ctx context.Context, epoch uint64) Error {
 	case <-ctx.Done():
 		return NotAvailable
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fails != OK {
@@ -106,6 +107,7 @@ func oneMember(t *testing.T, c *Coordinator, session time.Duration) Joined {
 	if err := c.Load(t.Context(), groupG); err != OK {
 		t.Fatal(err)
 	}
+
 	j := <-joinOne(c, "", session)
 	if j.Err != OK {
 		t.Fatalf("got %+v, want Err OK", j)
@@ -134,12 +136,14 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
+
 		j := oneMember(t, first, 10*time.Second)
 		first.Close()
 		next := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer next.Close()
 		s.set(func() { s.epoch = 2 })
 		next.BeginEpoch("/", 2)
+
 		if err := next.Heartbeat(groupG, j.Member, "", j.Generation); err != NotAvailable {
 			t.Errorf("heartbeat before the group is loaded: %d", err)
 		}
@@ -149,6 +153,7 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		if j := <-joinOne(next, "", 10*time.Second); j.Err != NotAvailable {
 			t.Errorf("join before the group is loaded: %+v", j)
 		}
+
 		s.set(func() { s.slow, s.calls = time.Second, 0 })
 		done := make(chan Error, 10)
 		for range cap(done) {
@@ -159,6 +164,7 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 				t.Errorf("load: %d", err)
 			}
 		}
+
 		if s.calls != 1 {
 			t.Errorf("loaded %d times", s.calls)
 		}
@@ -179,11 +185,13 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		if list := next.List("/"); len(list) != 1 || list[0].State != Empty {
 			t.Errorf("after the last member left: got %+v, want one Empty group", list)
 		}
+
 		time.Sleep(next.limits.EmptyRetention + 2*time.Second)
 		synctest.Wait()
 		if len(s.values) != 0 || len(next.groups) != 0 || charged(next) != 0 || len(next.timers) != 0 {
 			t.Errorf("got %d stored and %d loaded groups, want none", len(s.values), len(next.groups))
 		}
+
 		s.set(func() { s.calls = 0 })
 		if err := next.Load(t.Context(), groupG); err != OK || s.calls != 0 {
 			t.Errorf("a group that is known to be empty: %d, asked %d times", err, s.calls)
@@ -196,20 +204,24 @@ func TestMemberThatDiedWithTheCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
+
 		oneMember(t, first, 10*time.Second)
 		first.Close()
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		next := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer next.Close()
+
 		if err := next.Load(t.Context(), groupG); err != OK {
 			t.Fatal(err)
 		}
+
 		time.Sleep(9 * time.Second)
 		synctest.Wait()
 		if d, _ := next.Describe(groupG); len(d.Members) != 1 {
 			t.Error("the member expired before its session timeout")
 		}
+
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if d, _ := next.Describe(groupG); d.State != Empty || s.storedMembers(t) != 0 {
@@ -225,17 +237,20 @@ func TestFailedSaveUnloadsGroup(t *testing.T) {
 		s := newMemStore()
 		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
+
 		j := oneMember(t, c, 10*time.Second)
 		stored := bytes.Clone(s.values[groupG])
 		again := <-joinOne(c, j.Member, 10*time.Second) // the leader
 		if again.Err != OK || again.Generation != 2 {
 			t.Fatalf("got %+v, want Err OK and Generation 2", again)
 		}
+
 		synctest.Wait()
 		s.set(func() { s.fails = NotAvailable })
 		if got := <-syncOne(c, again); got.Err != NotAvailable {
 			t.Errorf("got %+v, want Err NotAvailable", got)
 		}
+
 		synctest.Wait()
 		if !bytes.Equal(s.values[groupG], stored) || len(c.groups) != 0 || charged(c) != 0 {
 			t.Errorf("%d groups, %d bytes", len(c.groups), charged(c))
@@ -243,6 +258,7 @@ func TestFailedSaveUnloadsGroup(t *testing.T) {
 		if err := c.Load(t.Context(), groupG); err != NotAvailable {
 			t.Errorf("load: %d", err)
 		}
+
 		synctest.Wait()
 		s.set(func() { s.fails = OK })
 		if err := c.Load(t.Context(), groupG); err != OK {
@@ -251,10 +267,12 @@ func TestFailedSaveUnloadsGroup(t *testing.T) {
 		if err := c.Heartbeat(groupG, j.Member, "", 2); err != IllegalGeneration {
 			t.Errorf("heartbeat: %d", err)
 		}
+
 		again = <-joinOne(c, j.Member, 10*time.Second)
 		if again.Generation != 2+generationGap {
 			t.Errorf("got %+v, want Generation 2+generationGap", again)
 		}
+
 		s.set(func() { s.epoch = 7 }) // another node has it meanwhile
 		if got := <-syncOne(c, again); got.Err != NotCoordinator {
 			t.Errorf("got %+v, want Err NotCoordinator", got)
@@ -268,6 +286,7 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 		s := newMemStore()
 		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
+
 		j := oneMember(t, c, 10*time.Second)
 		again := <-joinOne(c, j.Member, 10*time.Second)
 		s.set(func() { s.slow = time.Second })
@@ -278,21 +297,25 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 		synctest.Wait()
 		c.BeginEpoch("/", 1)
 		synctest.Wait()
+
 		if got := <-waits; got.Err != NotCoordinator {
 			t.Errorf("got %+v, want Err NotCoordinator", got)
 		}
 		if err := <-loading; err != NotCoordinator {
 			t.Errorf("load: %d", err)
 		}
+
 		s.set(func() { s.epoch = 1 })
 		if err := c.Load(t.Context(), groupG); err != OK {
 			t.Errorf("load: %d", err)
 		}
+
 		synctest.Wait()
 		c.EndEpoch("/", 0)
 		if len(c.groups) != 1 || c.BeginEpoch("/", 1) {
 			t.Error("an earlier or repeated epoch unloaded the group")
 		}
+
 		c.EndEpoch("/", 1)
 		if n := len(c.groups) + len(c.absent) + len(c.loads); n != 0 || charged(c) != 0 {
 			t.Errorf("after the epoch: %d groups of %d bytes, want none", n, charged(c))
@@ -307,12 +330,14 @@ func TestMetadataDeletionIsRetried(t *testing.T) {
 		s := newMemStore()
 		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
+
 		j := oneMember(t, c, 10*time.Second)
 		synctest.Wait()
 		s.set(func() { s.fails = NotAvailable })
 		if err := c.Leave(groupG, j.Member, ""); err != OK {
 			t.Fatal(err)
 		}
+
 		time.Sleep(5500 * time.Millisecond)
 		synctest.Wait()
 		if s.storedMembers(t) != 1 || len(c.groups) != 1 || s.calls > 10 {
@@ -321,12 +346,14 @@ func TestMetadataDeletionIsRetried(t *testing.T) {
 		if err := c.Commit(groupG, "", "", -1); err != OK {
 			t.Errorf("commit to a group without members: %d", err)
 		}
+
 		s.set(func() { s.fails = OK })
 		time.Sleep(1100 * time.Millisecond)
 		synctest.Wait()
 		if got := s.storedMembers(t); got != 0 {
 			t.Errorf("after the retry: got %d stored members, want 0", got)
 		}
+
 		s.set(func() { s.fails = NotAvailable })
 		time.Sleep(c.limits.EmptyRetention)
 		s.set(func() { s.fails = OK })
@@ -335,11 +362,13 @@ func TestMetadataDeletionIsRetried(t *testing.T) {
 		if len(s.values) != 0 || len(c.groups) != 0 {
 			t.Errorf("%d stored groups, %d groups", len(s.values), len(c.groups))
 		}
+
 		j = oneMember(t, c, 10*time.Second)
 		s.set(func() { s.slow = 10 * time.Millisecond })
 		if err := c.Leave(groupG, j.Member, ""); err != OK {
 			t.Fatal(err)
 		}
+
 		joined := joinOne(c, "", 10*time.Second) // while that is removed
 		time.Sleep(time.Second)
 		synctest.Wait()
@@ -359,6 +388,7 @@ func TestUnreadableMetadata(t *testing.T) {
 		if err := c.Load(t.Context(), groupG); err != OK {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		if len(s.values) != 0 || !slices.Equal(s.lost, []Key{groupG}) {
 			t.Errorf("%v, %v", s.values, s.lost)
@@ -372,6 +402,7 @@ func TestLoadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
+
 		oneMember(t, first, 10*time.Second)
 		first.Close()
 		accounts := account.NewLedger()
@@ -379,18 +410,22 @@ func TestLoadsAreBounded(t *testing.T) {
 		if err := small.Load(t.Context(), groupG); err != OK || accounts.Of("/").Held(account.Groups) == 0 {
 			t.Errorf("load: got error %d and accounts %v, want a charged group", err, accounts.List())
 		}
+
 		for i := range 10 {
 			if err := small.Load(t.Context(), Key{"/", string(rune('A' + i))}); err != OK {
 				t.Error(err)
 			}
 		}
+
 		if len(small.absent) > 2 { // no concurrent access
 			t.Errorf("%d groups are cached as absent, want at most 2", len(small.absent))
 		}
+
 		small.Close()
 		if left := accounts.List(); len(left) != 0 {
 			t.Errorf("accounts after Close: got %v, want none", left)
 		}
+
 		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		s.set(func() { s.slow = time.Minute })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -398,6 +433,7 @@ func TestLoadsAreBounded(t *testing.T) {
 		if err := c.Load(ctx, groupG); err != NotAvailable {
 			t.Error(err)
 		}
+
 		c.Close()
 		if err := c.Load(t.Context(), groupG); err != OK {
 			t.Error(err)
@@ -416,6 +452,7 @@ func TestEmptyGroup(t *testing.T) {
 		if err := first.Delete(t.Context(), groupG); err != NonEmpty {
 			t.Errorf("Delete with a member = %d, want NonEmpty", err)
 		}
+
 		first.Leave(groupG, j.Member, "")
 		synctest.Wait()
 		first.Close()
@@ -427,6 +464,7 @@ func TestEmptyGroup(t *testing.T) {
 		if d, _ := c.Describe(groupG); d.State != Empty || d.ProtocolType != "consumer" {
 			t.Errorf("with offsets: got %+v, want an Empty consumer group", d)
 		}
+
 		synctest.Wait()
 		other := Key{"/", "other"}
 		c.Load(t.Context(), other)
@@ -438,9 +476,11 @@ func TestEmptyGroup(t *testing.T) {
 			Session:      time.Minute,
 			NewID:        "m",
 		}, func(j Joined) { joined <- j })
+
 		if j := <-joined; j.Err != OK {
 			t.Errorf("join at the group limit: got error %d, want the empty group to be evicted", j.Err)
 		}
+
 		c.Leave(other, "m", "")
 		synctest.Wait()
 

@@ -34,6 +34,7 @@ func TestDescribeSeparatesContentAndOmitsCredentials(t *testing.T) {
 		if !ok || len(rest) > 0 {
 			t.Fatalf("CutPacket(%q): got ok = %v and %d further bytes, want a whole packet", c.packet, ok, len(rest))
 		}
+
 		var fields, content words
 		name := Describe(V5, first, body, &fields, &content)
 		if got := name + fields.String(); got != c.fields || content.String() != c.content {

@@ -30,6 +30,7 @@ func FuzzPacket(f *testing.F) {
 		Properties: AppendUser(nil, "k", "v"),
 		Payload:    []byte("x"),
 	}).Append(nil)
+
 	seed(p)
 	seed(AppendDisconnect(nil, V5, SessionTakenOver, "x"))
 	seed((&ConnectAnswer{Version: V5, MaximumQoS: 1, AssignedClientID: "a"}).Append(nil))
@@ -49,6 +50,7 @@ func FuzzPacket(f *testing.F) {
 				}
 				continue
 			}
+
 			if _, err := r.Fill(); err != nil {
 				return
 			}
@@ -102,12 +104,14 @@ func parsePublish(t *testing.T, v, first byte, body []byte) {
 	var m Message
 	err := m.Parse(v, first, body)
 	check(t, err)
+
 	if err != nil {
 		return
 	}
 	section := m.Properties.Unread()
 	for m.Properties.Next() {
 	}
+
 	check(t, m.Properties.Err())
 	if m.Properties.Err() != nil {
 		return
@@ -122,6 +126,7 @@ func parsePublish(t *testing.T, v, first byte, body []byte) {
 		Properties: section,
 		Payload:    m.Payload,
 	}
+
 	out, _, _ := f.Append(nil)
 	if len(out) != f.Size() || out[0] != first || !bytes.Equal(out[len(out)-len(body):], body) {
 		t.Fatalf("% x\nbecame % x", body, out)

@@ -20,18 +20,21 @@ func TestPull(t *testing.T) {
 	if _, err := r.Fill(); err != nil {
 		t.Fatal(err)
 	}
+
 	if n := r.Pull(Pingreq << 4); n != 4 || r.Buffered() != len(one)+len(two)+4 {
 		t.Errorf("Pull removed %d packets and left %d bytes", n, r.Buffered())
 	}
 	if n := r.Pull(Pingreq << 4); n != 0 {
 		t.Errorf("second Pull removed %d packets, want 0", n)
 	}
+
 	for _, want := range [][]byte{one, two} {
 		first, body, ok, err := r.Take()
 		if err != nil || !ok || first != want[0] || !bytes.Equal(body, want[2:]) {
 			t.Errorf("%x %x %v %v", first, body, ok, err)
 		}
 	}
+
 	if _, _, ok, err := r.Take(); ok || err != nil {
 		t.Error(ok, err)
 	}
@@ -49,9 +52,11 @@ func TestReaderBounds(t *testing.T) {
 			break
 		}
 	}
+
 	if len(r.buf) > readerLarge {
 		t.Errorf("%d bytes of buffer for 100 bytes", len(r.buf))
 	}
+
 	var stream []byte
 	stream = append(append(stream, AppendVarint([]byte{0x30}, 1<<20)...), make([]byte, 1<<20)...)
 	for range shrinkAfter + 3 {
@@ -70,9 +75,11 @@ func TestReaderBounds(t *testing.T) {
 			break
 		}
 	}
+
 	if len(r.buf) != readerSmall {
 		t.Errorf("%d bytes of buffer for pings", len(r.buf))
 	}
+
 	for limit, code := range map[int]Code{10: PacketTooLarge} {
 		r := NewReader(bytes.NewReader([]byte{0x30, 9}), limit)
 		_, _ = r.Fill()

@@ -105,6 +105,7 @@ func TestAppend(t *testing.T) {
 			}),
 			"32 10 0001 61 000a 0a 26 0001 6b 0001 76 0b ac02"},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			if want := unhex(t, c.want); !bytes.Equal(c.got, want) {
@@ -123,6 +124,7 @@ func TestFrameOffsets(t *testing.T) {
 		Properties: AppendFour(nil, PropMessageExpiry, 5),
 		Identifier: 9,
 	}
+
 	b, id, props := f.Append([]byte("before"))
 	b = b[len("before"):]
 	if b[id] != 1 || b[id+1] != 2 || b[props] != PropMessageExpiry || len(b) != f.Size() {
@@ -148,31 +150,37 @@ func TestRoundTrips(t *testing.T) {
 		RequestProblem:    true,
 		Will:              &Will{Topic: "w", Payload: []byte{}, QoS: 1, Retain: true, Delay: 9},
 	}
+
 	first, body := one(t, connect.Append(nil))
 	got, err := ParseConnect(body, 1024)
 	if err != nil || first != 0x10 {
 		t.Fatal(err)
 	}
+
 	got.Will.RawProperties = nil
 	if !reflect.DeepEqual(*got, ConnectRequest(connect)) {
 		t.Errorf("got  %+v\nwant %+v", *got, connect)
 	}
+
 	for _, v := range []byte{V311, V5} {
 		s := wiretest.SubscribeRequest{ID: 3, Filters: []Filter{{Name: "a/+", QoS: 2}, {Name: "b", QoS: 1}}}
 		if v == V5 {
 			s.Identifier = 268435455
 			s.Filters[0].Options = OptionNoLocal | OptionRetainAsPublished | 2<<4
 		}
+
 		_, body = one(t, s.Append(nil, v))
 		if got, err := ParseSubscribe(v, body, 1024, 1024); err != nil || !reflect.DeepEqual(*got, SubscribeRequest(s)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, s)
 		}
+
 		u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"a", "b"}}
 		_, body = one(t, u.Append(nil, v))
 		if got, err := ParseUnsubscribe(v, body, 1024, 1024); err != nil || !reflect.DeepEqual(*got, UnsubscribeRequest(u)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, u)
 		}
 	}
+
 	for _, b := range []string{"e0 00", "e0 01 04", "e0 02 04 00", "e0 07 04 05 11 00000009"} {
 		_, body := one(t, unhex(t, b))
 		d, err := ParseDisconnect(V5, body)
@@ -180,17 +188,20 @@ func TestRoundTrips(t *testing.T) {
 			t.Errorf("%s: %+v %v", b, d, err)
 		}
 	}
+
 	for _, b := range []string{"f0 00", "f0 01 00", "f0 02 00 00"} {
 		_, body := one(t, unhex(t, b))
 		if a, err := ParseAuth(body); a.Code != 0 || a.Method != "" || a.Data != nil || err != nil {
 			t.Errorf("%s: %+v %v", b, a, err)
 		}
 	}
+
 	want := AuthExchange{Code: ContinueAuth, Method: "m", Data: []byte{1, 0}, Reason: "r"}
 	_, body = one(t, want.Append(nil))
 	if a, err := ParseAuth(body); err != nil || !reflect.DeepEqual(a, want) {
 		t.Errorf("%+v, %v", a, err)
 	}
+
 	for _, b := range []string{"f0 01 04", "f0 02 18 01", "f0 06 18 04 16 0001 61", "f0 04 18 02 11 00"} {
 		_, body := one(t, unhex(t, b))
 		if a, err := ParseAuth(body); err == nil {
@@ -214,6 +225,7 @@ func TestOracle(t *testing.T) {
 		Identifier: 200,
 		Payload:    []byte("x"),
 	}
+
 	b, _, _ := f.Append(nil)
 	cp, err := packets.ReadPacket(bytes.NewReader(b))
 	if err != nil {
@@ -221,22 +233,26 @@ func TestOracle(t *testing.T) {
 	}
 	p := cp.Content.(*packets.Publish)
 	q := p.Properties
+
 	if p.Topic != "a/b" || p.PacketID != 77 || p.QoS != 1 || !p.Duplicate || string(p.Payload) != "x" || *q.PayloadFormat != 1 ||
 		q.ContentType != "text/x" || q.ResponseTopic != "re" ||
 		string(q.CorrelationData) != "\x00\xff" || *q.MessageExpiry != 70 ||
 		*q.SubscriptionIdentifier != 200 || len(q.User) != 2 || q.User[0].Key != "b" {
 		t.Errorf("%+v %+v", p, q)
 	}
+
 	var out bytes.Buffer
 	if _, err := p.WriteTo(&out); err != nil {
 		t.Fatal(err)
 	}
 	first, body := one(t, out.Bytes())
 	var m Message
+
 	if err := m.Parse(V5, first, body); err != nil || string(m.Topic) != "a/b" ||
 		m.ID != 77 || string(m.Payload) != "x" || !m.Dup {
 		t.Errorf("%+v %v", m, err)
 	}
+
 	n := 0
 	for m.Properties.Next() {
 		n++
@@ -254,6 +270,7 @@ func TestReader(t *testing.T) {
 		stream = append(stream, p...)
 		want = append(want, p[len(p)-n:])
 	}
+
 	for name, src := range map[string]io.Reader{
 		"whole":  bytes.NewReader(stream),
 		"bytes":  iotest.OneByteReader(bytes.NewReader(stream)),
@@ -272,6 +289,7 @@ func TestReader(t *testing.T) {
 				i++
 				continue
 			}
+
 			if _, err := r.Fill(); err != nil {
 				t.Fatal(name, err)
 			}
@@ -291,6 +309,7 @@ func BenchmarkParsePublish(b *testing.B) {
 		Properties: AppendUser(nil, "k", "v"),
 		Payload:    make([]byte, 128),
 	}
+
 	p, _, _ := f.Append(nil)
 	first, body := one(b, p)
 	var m Message
@@ -313,6 +332,7 @@ func BenchmarkAppendPublish(b *testing.B) {
 		Properties: AppendUser(nil, "k", "v"),
 		Payload:    make([]byte, 128),
 	}
+
 	var buf []byte
 	b.ReportAllocs()
 	for b.Loop() {

@@ -37,6 +37,7 @@ func TestTickersAreAligned(t *testing.T) {
 			tickers[i] = NewTicker(p)
 			time.Sleep(37 * time.Millisecond) // synctest fake time
 		}
+
 		for len(at[2]) < 5 {
 			select {
 			case now := <-tickers[0].C:
@@ -47,6 +48,7 @@ func TestTickersAreAligned(t *testing.T) {
 				at[2] = append(at[2], now.UnixNano())
 			}
 		}
+
 		for i, beats := range at {
 			for k, at := range beats {
 				if at%int64(period) != 0 {
@@ -57,6 +59,7 @@ func TestTickersAreAligned(t *testing.T) {
 				}
 			}
 		}
+
 		for _, x := range tickers {
 			x.Stop()
 		}
@@ -65,6 +68,7 @@ func TestTickersAreAligned(t *testing.T) {
 			<-tickers[0].C
 		}
 		time.Sleep(10 * period)
+
 		if len(tickers[0].C) > 0 {
 			t.Error("ticker fired after Stop")
 		}
@@ -76,6 +80,7 @@ func TestTickIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := NewTicker(period)
 		defer x.Stop()
+
 		time.Sleep(10 * period)
 		<-x.C
 		select {

@@ -29,6 +29,7 @@ func runUntilCrash(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]boo
 			fault.Add(vfstest.Rule{Err: io.ErrClosedPipe})
 		}
 	}})
+
 	w, err := wal.Open(fault, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: rng})
 	if err != nil {
 		return left, err
@@ -105,6 +106,7 @@ func TestSimIsDeterministic(t *testing.T) {
 	run := func() []byte {
 		rng := rand.New(rand.NewSource(42))
 		disk := vfstest.NewMem()
+
 		for range 3 {
 			left, err := runUntilCrash(rng, disk, map[string]bool{})
 			if left == nil {
@@ -112,6 +114,7 @@ func TestSimIsDeterministic(t *testing.T) {
 			}
 			disk = left
 		}
+
 		var all bytes.Buffer
 		for _, dir := range []string{"wal", "checkpoints"} {
 			names, err := disk.List(dir)
@@ -123,11 +126,13 @@ func TestSimIsDeterministic(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				size, _ := f.Size()
 				b := make([]byte, size)
 				if _, err := f.ReadAt(b, 0); err != nil && size > 0 {
 					t.Fatal(err)
 				}
+
 				fmt.Fprintln(&all, name, size)
 				all.Write(b)
 			}
@@ -166,6 +171,7 @@ func (m *countingFSM) Apply(entries []raftgroup.Entry) {
 			m.errs = append(m.errs, fmt.Errorf("entry %d applied after entry %d", e.Index, m.index))
 		}
 		h := fnv.New64a()
+
 		_ = binary.Write(h, binary.LittleEndian, []uint64{m.sum, e.Index, e.Term})
 		_, _ = h.Write(e.Data)
 		m.sum, m.index = h.Sum64(), e.Index

@@ -47,6 +47,7 @@ func newSimWorld(seed int64, size int) *simWorld {
 			w.err = fmt.Errorf("proposal %s failed with ErrNotApplied but was committed", l.Data)
 		}
 	}
+
 	for range ids {
 		w.nodes = append(w.nodes, &simReplica{disk: vfstest.NewMem()})
 	}
@@ -56,6 +57,7 @@ func newSimWorld(seed int64, size int) *simWorld {
 func (w *simWorld) start(i int) error {
 	n := w.nodes[i]
 	disk := vfstest.NewFault(n.disk)
+
 	n.fault = disk
 	if !w.last && w.rng.Intn(2) == 0 {
 		disk.Add(vfstest.Rule{
@@ -68,6 +70,7 @@ func (w *simWorld) start(i int) error {
 			},
 		})
 	}
+
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: w.rng})
 	if err != nil {
 		return err
@@ -114,12 +117,14 @@ func (w *simWorld) act(i int) {
 		w.crash(i)
 		return
 	}
+
 	if n.node == nil {
 		if w.rng.Intn(4) == 0 {
 			w.revive(i)
 		}
 		return
 	}
+
 	switch k := w.rng.Intn(20); {
 	case k < 6:
 		w.proposed++
@@ -178,6 +183,7 @@ func (w *simWorld) run() error {
 			return fmt.Errorf("%w %s", w.err, w.net.Broken)
 		}
 	}
+
 	w.net.Heal()
 	w.last = true
 	for _, n := range w.nodes {
@@ -185,6 +191,7 @@ func (w *simWorld) run() error {
 			n.fault.Clear()
 		}
 	}
+
 	for range 300 {
 		for i, n := range w.nodes {
 			if n.left != nil {
@@ -194,6 +201,7 @@ func (w *simWorld) run() error {
 				w.revive(i)
 				continue
 			}
+
 			_, _ = n.node.Step(100)
 			n.node.Call()
 		}
@@ -241,6 +249,7 @@ func TestSimNet(t *testing.T) {
 		all.Unsynced += w.net.Unsynced
 		all.committed += w.net.committed
 	}
+
 	t.Logf("%d elections, %d log truncations, %d checkpoints sent, %d transfers, %d entries",
 		all.Elections, all.Truncations, all.Installs, all.Transfers, all.committed)
 	if all.Elections < 1000 || all.Truncations < 30 || all.Installs < 50 || all.Transfers < 100 {

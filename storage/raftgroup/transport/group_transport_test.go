@@ -28,6 +28,7 @@ func TestPipelineFailsSendsAfterRaftStopsReading(t *testing.T) {
 					}
 				}
 			}()
+
 			p, err := client.AppendEntriesPipeline("b", raft.ServerAddress(b.cfg.Advertise))
 			if err != nil {
 				t.Fatal(err)
@@ -43,9 +44,11 @@ func TestPipelineFailsSendsAfterRaftStopsReading(t *testing.T) {
 					}
 				}
 			}()
+
 			if got := (<-p.Consumer()).Response(); got.Term != response.Term || got.Success != response.Success {
 				t.Errorf("got the response %+v, want %+v", got, response)
 			}
+
 			select {
 			case <-failed:
 			case <-time.After(30 * time.Second):

@@ -65,17 +65,20 @@ func TestMuxGroups(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := b.Group(id, 0); err == nil {
 			t.Error("opening a second transport for the same group succeeded")
 		}
 		if _, ok := client.(raft.WithPreVote); !ok {
 			t.Error("the transport does not implement raft.WithPreVote")
 		}
+
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
 			answer(t, server, &raft.RequestVoteResponse{Term: uint64(id), Granted: true})
 		}()
+
 		var resp raft.RequestVoteResponse
 		if err := client.RequestVote("b", to, &raft.RequestVoteRequest{}, &resp); err != nil || resp.Term != uint64(id) {
 			t.Errorf("group %d: RequestVote() = %+v, %v; want the response of that group", id, resp, err)
@@ -90,6 +93,7 @@ func TestMuxSeparatesEpochs(t *testing.T) {
 		return client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise),
 			&raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 	}
+
 	stale, _ := a.Group(1, 0)
 	_, _ = b.Group(1, 1)
 	if r, ok := errors.AsType[*Refusal](call(stale)); !ok || r.Code != CodeNoGroup {
@@ -103,6 +107,7 @@ func TestMuxSeparatesEpochs(t *testing.T) {
 		t.Fatalf("call within an epoch: %v", err)
 	}
 	a.Fence(2, 1)
+
 	if err := call(client); err == nil {
 		t.Error("a call on a pooled connection succeeded after Fence")
 	}
@@ -121,6 +126,7 @@ func TestMuxHeartbeat(t *testing.T) {
 	go answer(t, server, &raft.AppendEntriesResponse{Success: true})
 	req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("a")}, Term: 3}
 	var resp raft.AppendEntriesResponse
+
 	if err := client.AppendEntries("b", raft.ServerAddress(b.cfg.Advertise), &req, &resp); err != nil || !resp.Success {
 		t.Errorf("heartbeat response = %+v, %v; want success", resp, err)
 	}
@@ -137,6 +143,7 @@ func TestMuxCloseGroup(t *testing.T) {
 		result <- client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise),
 			&raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 	}()
+
 	<-server.Consumer() // never answered
 	if err := client.(raft.WithClose).Close(); err != nil {
 		t.Error(err)
@@ -144,6 +151,7 @@ func TestMuxCloseGroup(t *testing.T) {
 	if err := <-result; err == nil {
 		t.Error("an in-flight RPC succeeded after its transport closed")
 	}
+
 	if _, err := a.Group(1, 0); err != nil {
 		t.Error(err)
 	}
@@ -159,9 +167,11 @@ func TestMuxKinds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if who.Node != "2" || who.Address != "there" {
 		t.Errorf("peer identity = %+v, want node 2 and its address", who)
 	}
+
 	if _, err := c.Write([]byte("bytes")); err != nil {
 		t.Fatal(err)
 	}
@@ -171,9 +181,11 @@ func TestMuxKinds(t *testing.T) {
 	}
 	defer nc.Close()
 	h := nc.(*Conn).Hello
+
 	if h.From.Raft != "1-aa" || h.From.Boot != 7 || h.To != "2" {
 		t.Errorf("received hello = %+v, want the one sent", h)
 	}
+
 	got := make([]byte, 5)
 	if _, err := io.ReadFull(nc, got); err != nil || string(got) != "bytes" {
 		t.Errorf("read %q, %v; want the payload sent", got, err)
@@ -192,6 +204,7 @@ func TestMuxRefuses(t *testing.T) {
 			return nil
 		}
 	})
+
 	other := startMux(t, nil)
 	if _, err := m.Group(1, 0); err != nil {
 		t.Fatal(err)
@@ -212,6 +225,7 @@ func TestMuxRefuses(t *testing.T) {
 			t.Errorf("%s: got %v, want a refusal with code %d and a reason", tt.name, err, tt.code)
 		}
 	}
+
 	for _, bytes := range []string{
 		"RFT1\x00\x00\x00\x01",
 		"PRI * HTTP/2.0\r\n",
@@ -222,6 +236,7 @@ func TestMuxRefuses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := c.Write([]byte(bytes)); err != nil {
 			t.Fatal(err)
 		}
@@ -259,6 +274,7 @@ func FuzzHello(f *testing.F) {
 		if err := writeHello(&again, h); err != nil {
 			t.Fatal(err)
 		}
+
 		if h2, err := readHello(&again); err != nil || !reflect.DeepEqual(h, h2) {
 			t.Errorf("hello %+v became %+v after a round trip (error: %v)", h, h2, err)
 		}
@@ -284,6 +300,7 @@ func testMemoryCut(t *testing.T) {
 		defer close(over)
 		return a.RequestVote("b", "b", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 	}
+
 	if err := call(); err != nil {
 		t.Error(err)
 	}
@@ -291,6 +308,7 @@ func testMemoryCut(t *testing.T) {
 	if err := call(); err == nil {
 		t.Error("an RPC succeeded across a partition")
 	}
+
 	net.Heal("a", "b")
 	if err := call(); err != nil {
 		t.Error(err)

@@ -23,6 +23,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 			}
 		}
 	}()
+
 	var silent []net.Conn
 	for range 3 * places {
 		c, err := net.Dial("tcp", b.cfg.Advertise)
@@ -32,6 +33,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 		defer c.Close()
 		silent = append(silent, c)
 	}
+
 	for range 2 {
 		c, _, err := a.Dial(t.Context(), b.cfg.Advertise, Hello{Kind: KindRPC})
 		if err != nil {
@@ -39,11 +41,13 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 		}
 		_ = c.Close()
 	}
+
 	for _, c := range silent[:2*places] { // closed by eviction, not by a timeout
 		if _, err := c.Read(make([]byte, 1)); err == nil {
 			t.Error("Read on an evicted connection succeeded")
 		}
 	}
+
 	if err := writeHello(silent[3*places-1], Hello{Kind: KindRPC}); err != nil {
 		t.Fatal(err)
 	}
@@ -61,6 +65,7 @@ func TestAuthenticatedHandshakesAreNotEvicted(t *testing.T) {
 		t.Cleanup(func() { _ = errors.Join(c.Close(), other.Close()) })
 		return c
 	}
+
 	a := conn()
 	b := conn()
 	c := conn()
@@ -74,11 +79,13 @@ func TestAuthenticatedHandshakesAreNotEvicted(t *testing.T) {
 	if p.authenticated(c) != nil || p.add(d) {
 		t.Error("an authenticated connection was evicted")
 	}
+
 	p.remove(b)
 	p.remove(a)
 	if !p.add(d) || p.silent.Len() != 1 || len(p.all) != 2 {
 		t.Error("removing a connection did not free its slot")
 	}
+
 	p.close()
 	if p.add(conn()) {
 		t.Error("a connection was admitted after close")

@@ -31,6 +31,7 @@ func narrowLink(t *testing.T, buffer, limit int) (caller, callee net.Conn) {
 			chunks <- b[:n]
 		}
 	}()
+
 	go func() {
 		for b := range chunks {
 			time.Sleep(time.Second) // synctest fake time

@@ -21,6 +21,7 @@ func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
 			}
 		}
 	}
+
 	want := func(when string, roundTrip time.Duration, window int) {
 		t.Helper()
 		if got, gotWindow := gt.RoundTrip(), gt.window("a"); got != roundTrip || gotWindow != window {
@@ -33,11 +34,13 @@ func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
 	want("after a slow start", 0, nearAppends)
 	heartbeats(roundTripSamples, map[raft.ServerID]time.Duration{"a": 30 * ms, "b": ms})
 	want("with one near peer", ms, distantAppends)
+
 	heartbeats(roundTripSamples-1, map[raft.ServerID]time.Duration{"a": 90 * ms, "b": 90 * ms})
 	want("while the peers are busy", ms, distantAppends)
 	heartbeats(1, map[raft.ServerID]time.Duration{"b": ms})
 	heartbeats(2*roundTripSamples, map[raft.ServerID]time.Duration{"a": 30 * ms})
 	want("after the near peer has failed", 30*ms, distantAppends)
+
 	heartbeats(1, map[raft.ServerID]time.Duration{"a": ms})
 	want("after one fast response", ms, nearAppends)
 }
@@ -114,6 +117,7 @@ func TestPipelineFollowsItsWindow(t *testing.T) {
 				t.Errorf("%d appends were sent with a window of %d, want %d", got, window.Load(), wantSent)
 			}
 		}
+
 		respond(true, 1+nearAppends)
 		window.Store(distantAppends)
 		respond(true, 2+distantAppends)

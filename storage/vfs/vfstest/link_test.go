@@ -22,6 +22,7 @@ func TestLink(t *testing.T) {
 	if err := os.Remove(from); err != nil {
 		t.Fatal(err)
 	}
+
 	if b, err := os.ReadFile(to); err != nil || string(b) != "content" {
 		t.Errorf("linked file = %q, %v; want the original content", b, err)
 	}

@@ -19,6 +19,7 @@ func TestUnsynced(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewSource(seed))
 			disk, model := NewMem(), NewMem()
+
 			must(t, disk.MkdirAll("d"))
 			must(t, model.MkdirAll("d"))
 			for range 4 { // process restarts
@@ -29,6 +30,7 @@ func TestUnsynced(t *testing.T) {
 					}
 					step(t, rng, u, model)
 				}
+
 				same(t, "before the kill", u, model)
 				model = model.CrashClone(nil)
 				same(t, "after a kill", NewUnsynced(disk), model)
@@ -63,6 +65,7 @@ func step(t *testing.T, rng *rand.Rand, u *Unsynced, model *MemFS) {
 		}
 		results = append(results, err)
 	}
+
 	if (results[0] == nil) != (results[1] == nil) ||
 		errors.Is(results[0], fs.ErrNotExist) != errors.Is(results[1], fs.ErrNotExist) {
 		t.Fatalf("operation %d on %s = %v, want %v", kind, from, results[0], results[1])
@@ -95,6 +98,7 @@ func same(t *testing.T, when string, u vfs.FS, model vfs.FS) {
 	if !slices.Equal(got, want) {
 		t.Fatalf("%s: List = %v, want %v", when, got, want)
 	}
+
 	for _, name := range want {
 		if read(t, u, "d/"+name) != read(t, model, "d/"+name) {
 			t.Fatalf("%s: content of %s differs from the model", when, name)

@@ -24,6 +24,7 @@ func must(t testing.TB, err error) {
 func read(t testing.TB, f vfs.FS, name string) string {
 	t.Helper()
 	h, err := f.Open(name)
+
 	if errors.Is(err, fs.ErrNotExist) {
 		return "-"
 	}
@@ -31,9 +32,11 @@ func read(t testing.TB, f vfs.FS, name string) string {
 	size, err := h.Size()
 	must(t, err)
 	b := make([]byte, size)
+
 	if n, err := h.ReadAt(b, 0); int64(n) != size {
 		t.Fatal(err)
 	}
+
 	must(t, h.Close())
 	return string(b)
 }
@@ -71,10 +74,12 @@ func TestImplementations(t *testing.T) {
 				bufs = append(bufs, b)
 				want = append(want, b...)
 			}
+
 			n, err := h.WritevAt(bufs, 10)
 			if err != nil || n != len(want) {
 				t.Fatalf("WritevAt wrote %d bytes, want %d; error: %v", n, len(want), err)
 			}
+
 			got := make([]byte, len(want))
 			_, err = h.ReadAt(got, 10)
 			must(t, err)
@@ -84,20 +89,24 @@ func TestImplementations(t *testing.T) {
 			if n, err := h.ReadAt(make([]byte, 8), int64(len(want))+6); n != 4 || !errors.Is(err, io.EOF) {
 				t.Errorf("ReadAt across the end = %d, %v; want 4, EOF", n, err)
 			}
+
 			must(t, h.Preallocate(1<<20))
 			must(t, h.Preallocate(100))
 			must(t, h.Sync())
 			if size, err := f.Size(dir + "/x"); err != nil || size != 1<<20 {
 				t.Errorf("Size after Preallocate = %d, %v; want 1 MiB", size, err)
 			}
+
 			must(t, h.Truncate(12))
 			if size, err := h.Size(); err != nil || size != 12 {
 				t.Errorf("Size after Truncate = %d, %v; want 12", size, err)
 			}
+
 			must(t, h.Truncate(20))
 			if b := read(t, f, dir+"/x"); b[12:] != string(make([]byte, 8)) {
 				t.Errorf("Truncate extended the file with %q, want zeros", b[12:])
 			}
+
 			must(t, h.Close())
 			if err := h.Close(); !errors.Is(err, vfs.ErrClosed) {
 				t.Errorf("second Close = %v, want ErrClosed", err)
@@ -113,10 +122,12 @@ func names(t *testing.T, f vfs.FS, dir string) {
 	if got := read(t, f, dir+"/x"); got != "yy" {
 		t.Errorf("content after Rename = %q, want yy", got)
 	}
+
 	write(t, f, dir+"/a", "", true)
 	if got, err := f.List(dir); err != nil || !slices.Equal(got, []string{"a", "x"}) {
 		t.Errorf("List = %v, %v; want [a x]", got, err)
 	}
+
 	must(t, f.Remove(dir+"/a"))
 	must(t, f.SyncDir(dir))
 	for what, err := range map[string]error{
@@ -133,17 +144,20 @@ func names(t *testing.T, f vfs.FS, dir string) {
 			t.Errorf("%s of a missing file = %v, want ErrNotExist", what, err)
 		}
 	}
+
 	l, err := f.Lock(dir + "/LOCK")
 	must(t, err)
 	if _, err := f.Lock(dir + "/LOCK"); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("second Lock = %v, want ErrLocked", err)
 	}
+
 	must(t, l.Close())
 	l, err = f.Lock(dir + "/LOCK")
 	must(t, err)
 	must(t, l.Close())
 	h, err := f.Open(dir + "/x")
 	must(t, err)
+
 	if _, err := h.WriteAt([]byte("z"), 0); err == nil {
 		t.Error("wrote to a file opened for reading")
 	}
@@ -173,9 +187,11 @@ func TestCrashClone(t *testing.T) {
 			t.Errorf("%s after a crash = %q, want %q", name, got, want)
 		}
 	}
+
 	if got := read(t, m, "d/synced"); got != "new longer" {
 		t.Errorf("CrashClone changed the original file to %q", got)
 	}
+
 	must(t, h.Sync())
 	must(t, m.SyncDir("d"))
 	c = m.CrashClone(rand.New(rand.NewSource(1)))
@@ -198,6 +214,7 @@ func TestCrashSectors(t *testing.T) {
 	must(t, err)
 	seen := map[string]bool{}
 	rng := rand.New(rand.NewSource(1))
+
 	for range 200 {
 		b := read(t, m.CrashClone(rng), "f")
 		var pattern []byte
@@ -210,9 +227,11 @@ func TestCrashSectors(t *testing.T) {
 		}
 		seen[string(pattern)] = true
 	}
+
 	if len(seen) != 16 {
 		t.Errorf("saw %d subsets of sectors, want all 16", len(seen))
 	}
+
 	a := read(t, m.CrashClone(rand.New(rand.NewSource(5))), "f")
 	if b := read(t, m.CrashClone(rand.New(rand.NewSource(5))), "f"); a != b {
 		t.Error("CrashClone gave different results for the same seed")
@@ -227,12 +246,14 @@ func TestNoSpace(t *testing.T) {
 	must(t, h.Preallocate(80))
 	_, err = h.WriteAt(make([]byte, 90), 0)
 	must(t, err)
+
 	if _, err := h.WriteAt(make([]byte, 20), 85); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("WriteAt = %v, want ErrNoSpace", err)
 	}
 	if err := h.Preallocate(200); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("Preallocate = %v, want ErrNoSpace", err)
 	}
+
 	must(t, m.Remove("f"))
 	h, err = m.Create("g")
 	must(t, err)
@@ -242,6 +263,7 @@ func TestNoSpace(t *testing.T) {
 func TestFault(t *testing.T) {
 	cause := errors.New("cause")
 	f := NewFault(NewMem(), Rule{Op: OpWrite, Name: "*.log", After: 1, Times: 1, Err: cause, Short: 3})
+
 	h, err := f.Create("a.log")
 	must(t, err)
 	other, err := f.Create("a.txt")
@@ -254,15 +276,18 @@ func TestFault(t *testing.T) {
 		_, err = other.WriteAt([]byte("x"), 0)
 		must(t, err)
 	}
+
 	if got := read(t, f, "a.log")[10:14]; got != "abc\x00" {
 		t.Errorf("short write left %q, want only the first 3 bytes", got)
 	}
+
 	calls := 0
 	f.Add(Rule{Before: func(Op, string) { calls++ }})
 	f.Add(Rule{Op: OpSync, Err: os.ErrDeadlineExceeded})
 	if err := h.Sync(); !errors.Is(err, os.ErrDeadlineExceeded) || calls != 1 {
 		t.Errorf("Sync = %v with %d Before calls, want ErrDeadlineExceeded and 1", err, calls)
 	}
+
 	f.Clear()
 	must(t, h.Sync())
 }
@@ -272,6 +297,7 @@ func TestFree(t *testing.T) {
 	if n, err := m.Free("."); n != math.MaxInt64 || err != nil {
 		t.Errorf("Free without a limit = %d, %v; want MaxInt64", n, err)
 	}
+
 	m.SetFree(100)
 	f, err := m.Create("f")
 	if err != nil {
@@ -280,6 +306,7 @@ func TestFree(t *testing.T) {
 	if err := f.Preallocate(40); err != nil {
 		t.Fatal(err)
 	}
+
 	if n, err := NewFault(m).Free("."); n != 60 || err != nil {
 		t.Errorf("Free = %d, %v; want 60", n, err)
 	}

@@ -22,6 +22,7 @@ func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *B
 	t.Helper()
 	s := httptest.NewServer(service)
 	t.Cleanup(s.Close)
+
 	cfg := Config{
 		UserURL:      s.URL + "/user",
 		VHostURL:     s.URL + "/vhost",
@@ -31,6 +32,7 @@ func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *B
 		CacheTTL:     time.Hour,
 		CacheEntries: 4,
 	}
+
 	change(&cfg)
 	b, err := New(t.Context(), cfg)
 	if err != nil {
@@ -50,17 +52,20 @@ func TestRequestsHaveRabbitMQsParameters(t *testing.T) {
 			seen <- r.Method + " " + r.URL.Path + "?" + r.Form.Encode()
 			_, _ = io.WriteString(w, "allow management monitoring\n")
 		}, func(c *Config) { c.UseGet = method == "GET" })
+
 		check := func(want string) {
 			t.Helper()
 			if got := <-seen; got != method+" "+want {
 				t.Errorf("request = %s, want %s %s", got, method, want)
 			}
 		}
+
 		claims, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: "a&b"})
 		if err != nil || fmt.Sprint(claims.Tags) != "[management monitoring]" {
 			t.Fatalf("claims = %v, %v; want two tags", claims, err)
 		}
 		check("/user?password=a%26b&username=u")
+
 		for want, q := range map[string]access.Question{
 			"/vhost?ip=192.0.2.1&tags=a+b&username=u&vhost=v": {
 				User:     "u",
@@ -108,6 +113,7 @@ func TestFailuresDeny(t *testing.T) {
 			c.UseGet = true
 			c.Timeout = 100 * time.Millisecond
 		})
+
 		_, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: "secret"})
 		if kernel.CodeOf(err) != kernel.CodeUnavailable || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: login error = %v, want CodeUnavailable without the password", name, err)
@@ -128,6 +134,7 @@ func TestCacheIsBoundedAndComparesPasswords(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, verdict)
 	}, func(*Config) {})
+
 	for _, password := range []string{"right", "right", "wrong"} {
 		if _, err := b.Authenticate(t.Context(),
 			&auth.Credentials{User: "u", Password: password}); (err == nil) != (password == "right") {
@@ -135,14 +142,17 @@ func TestCacheIsBoundedAndComparesPasswords(t *testing.T) {
 		}
 		allows(b, readQueue, false)
 	}
+
 	if got := requests.Load(); got != 3 {
 		t.Errorf("got %d requests, want one for each password and one for the permission", got)
 	}
+
 	for i := range 10 {
 		q := readQueue
 		q.Name = fmt.Sprint(i)
 		allows(b, q, false)
 	}
+
 	if got := b.answers.Len(); got != 4 {
 		t.Errorf("the cache has %d entries, want 4", got)
 	}
@@ -162,11 +172,13 @@ func TestSharedCallersDoNotWaitForAHangingService(t *testing.T) {
 		c.Timeout = time.Hour
 		c.CacheTTL = -1
 	})
+
 	allows(b, readQueue, false)
 	hang.Store(true)
 	if !allows(b, readQueue, true) {
 		t.Error("an earlier permission is denied, want the last answer")
 	}
+
 	for i := range 10 * maxBackground {
 		q := readQueue
 		q.Name = fmt.Sprint(i)
@@ -233,6 +245,7 @@ func TestWaitForATurnEndsOnlyWhenTheServiceStopsResponding(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go func() {
 			for range 60 {
 				time.Sleep(time.Second)

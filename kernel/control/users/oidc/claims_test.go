@@ -26,6 +26,7 @@ func TestScopesBecomeRules(t *testing.T) {
 			t.Errorf("scope %s: got %+v, %t; want %+v", scope, got, ok, want)
 		}
 	}
+
 	for _, scope := range []string{
 		"", "write", "write:*", "write:/*", "write:a/b/c/d", "delete:*/*", "write:%2A/*",
 		"write:v/%zz", "write:v/{missing}", "write:v/*/{path}",
@@ -60,6 +61,7 @@ func TestClaimsAreFoundByPath(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got.Name != "a@example.com" || got.Tenant != "shop" {
 		t.Errorf("name and tenant: got %s and %s, want a@example.com and shop", got.Name, got.Tenant)
 	}
@@ -100,6 +102,7 @@ func TestMQTTScopesBecomeRulesOrRefuseTheToken(t *testing.T) {
 		if err == nil && out.Rules[0].Tenant == "/" && out.Rules[0].MQTT[0].Deny {
 			got = out.Rules[0].MQTT[0].Filter
 		}
+
 		if got != want || (err != nil) != (want == "") {
 			t.Errorf("scope %s: got a denial of %q and error %v, want %q", scope, got, err, want)
 		}

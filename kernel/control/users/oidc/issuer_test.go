@@ -59,10 +59,12 @@ func TestBadTokensAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	static := startIssuer(t, p.URL, func(c *Config) { c.Keys = keys })
+
 	wantAccepted(t, static, "static key", p.Token(nil))
 	if n := p.Fetches.Load(); n != 0 {
 		t.Errorf("fetches with a static key: got %d, want 0", n)
 	}
+
 	for _, i := range []*Issuer{static, startIssuer(t, p.URL)} {
 		wantAccepted(t, i, "several audiences", p.Token(oidctest.Claims{"aud": []string{"other", oidctest.Audience}}))
 		wantAccepted(t, i, "issuer's clock ahead", p.Token(oidctest.Claims{"nbf": time.Now().Unix() + 30}))
@@ -114,6 +116,7 @@ func TestCachedKeysWorkWhileTheProviderIsDown(t *testing.T) {
 	i := startIssuer(t, p.URL)
 	old := p.Token(nil)
 	wantCode(t, "down from the start", authenticate(i, old), kernel.CodeUnavailable)
+
 	p.Down.Store(false)
 	wantAccepted(t, i, "after the provider has started", old)
 	p.Down.Store(true)
@@ -132,6 +135,7 @@ func TestUnknownKeysShareFetches(t *testing.T) {
 		logins.Go(func() { wantCode(t, "unknown key", authenticate(i, token), kernel.CodeAccessRefused) })
 	}
 	logins.Wait()
+
 	if got, most := p.Fetches.Load(), int64(time.Since(start)/testGap)+1; got > most {
 		t.Errorf("fetches: got %d, want at most %d", got, most)
 	}
@@ -180,6 +184,7 @@ func TestSharedSecretIsNoStaticKey(t *testing.T) {
 func TestBrowserLoginIsBoundToItsFlow(t *testing.T) {
 	p := oidctest.Start(t)
 	i := startIssuer(t, p.URL, func(c *Config) { c.Client.ID = "console" })
+
 	mine := Flow{Secret: "mine", RedirectURI: "https://mq.example.com/"}
 	theirs := Flow{Secret: "theirs", RedirectURI: mine.RedirectURI}
 	authorize := func(f Flow, access, id oidctest.Claims) Callback {
@@ -190,12 +195,14 @@ func TestBrowserLoginIsBoundToItsFlow(t *testing.T) {
 		code, state := p.Authorize(address, access, id)
 		return Callback{Code: code, State: state}
 	}
+
 	good := authorize(mine, oidctest.Claims{}, nil)
 	token, err := i.Exchange(t.Context(), mine, good)
 	if err != nil {
 		t.Fatal(err)
 	}
 	wantAccepted(t, i, "access token", token)
+
 	token, err = i.Exchange(t.Context(), mine, authorize(mine, nil, nil))
 	if c, ok := i.peek(token); err != nil || !ok || c.text("nonce") == "" {
 		t.Errorf("opaque access token: got %q, %v; want the ID token", token, err)

@@ -29,6 +29,7 @@ func consumerGroupKeys(t testing.TB, b *broker.Broker) (n int) {
 func TestGroupMetadata(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
+
 	by := brokertest.CoordinatorEpoch(t, b, "/")
 	read := func(want string) {
 		t.Helper()
@@ -37,6 +38,7 @@ func TestGroupMetadata(t *testing.T) {
 			t.Errorf("metadata = %q, %v; want %q", value, err, want)
 		}
 	}
+
 	read("")
 	brokertest.Must(t, b.ConsumerGroups.PutMetadata(brokertest.Soon(t), by, "g", []byte("first")))
 	read("first")
@@ -58,16 +60,19 @@ func TestGroupMetadata(t *testing.T) {
 		_, err := groups.Metadata(stale, "g")
 		brokertest.WantCode(t, err, kernel.CodeFenced)
 	}
+
 	read("first")
 	for _, group := range []string{"", "a\x00b"} {
 		brokertest.WantCode(t, groups.PutMetadata(brokertest.Soon(t), by, group, nil), kernel.CodeInvalidName)
 	}
 	const limit = 9 << 20
 	brokertest.WantCode(t, groups.PutMetadata(brokertest.Soon(t), by, "g", make([]byte, limit+1)), kernel.CodeTooLarge)
+
 	brokertest.Must(t, groups.PutMetadata(brokertest.Soon(t), by, "large", make([]byte, limit)))
 	if _, names, err := groups.StoredGroups(by); err != nil || !slices.Equal(names, []string{"g", "large"}) {
 		t.Errorf("groups with metadata = %v, %v; want g and large", names, err)
 	}
+
 	brokertest.Must(t, groups.PutMetadata(brokertest.Soon(t), by, "g", nil))
 	read("")
 }
@@ -84,12 +89,14 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 func TestOffsetsOfDeletedTopicAreDeleted(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	var offsets []consumergroup.Offset
 	for _, name := range []string{"deleted", "kept"} {
 		topic, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: name, Partitions: 1})
 		brokertest.Must(t, err)
 		offsets = append(offsets, consumergroup.Offset{Topic: topic.ID, Offset: 7, LeaderEpoch: -1, Metadata: name})
 	}
+
 	brokertest.Must(t, c.CommitOffsets(brokertest.CoordinatorEpoch(t, b, "/").Number, "g", offsets))
 	brokertest.Must(t, c.DeleteTopic(brokertest.Soon(t), "deleted"))
 	if got, err := c.Offsets(brokertest.Soon(t), "g"); err != nil || !slices.Equal(got, offsets[1:]) {
@@ -106,6 +113,7 @@ func TestRecreatedTenantHasNoConsumerGroups(t *testing.T) {
 	brokertest.Must(t, groups.PutMetadata(brokertest.Soon(t), old, "g", []byte("members")))
 	brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "v"))
 	brokertest.Must(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: "v"}))
+
 	brokertest.WantCode(t, groups.PutMetadata(brokertest.Soon(t), old, "g", []byte("late")), kernel.CodeFenced)
 	if list, err := groups.List(brokertest.Soon(t), "v", ""); err != nil || len(list) != 0 {
 		t.Errorf("groups of the recreated tenant = %+v, %v; want none", list, err)
@@ -118,6 +126,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	kept, err := c.AutoCreateTopic(brokertest.Soon(t), "kept")
 	if err != nil {
 		t.Fatal(err)
@@ -133,6 +142,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := c.DeleteTopic(brokertest.Soon(t), "gone"); err != nil {
 		t.Fatal(err)
 	}
@@ -146,6 +156,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 func TestOffsets(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	topic, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 301})
 	brokertest.Must(t, err)
 	id := topic.ID
@@ -154,6 +165,7 @@ func TestOffsets(t *testing.T) {
 		brokertest.Must(t, err)
 		return names
 	}
+
 	for _, g := range []string{"a", "ab", "b"} {
 		if err := c.CommitOffsets(brokertest.EpochOf(t, c), g, []consumergroup.Offset{
 			{Topic: id, Offset: 1},
@@ -162,9 +174,11 @@ func TestOffsets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if got := groups(); !slices.Equal(got, []string{"a", "ab", "b"}) {
 		t.Errorf("groups %q", got)
 	}
+
 	if err := c.DeleteOffsets(brokertest.EpochOf(t, c), "a"); err != nil {
 		t.Fatal(err)
 	}

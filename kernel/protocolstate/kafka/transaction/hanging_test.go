@@ -35,6 +35,7 @@ func TestOnlyTransactionsThatTheCoordinatorLacksAreAborted(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	topic, err := c.AutoCreateTopic(t.Context(), "t")
 	brokertest.Must(t, err)
 	known, err := c.InitTransactions(t.Context(), "known", transaction.Producer{ID: -1}, time.Minute)
@@ -66,6 +67,7 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	topic, err := c.AutoCreateTopic(t.Context(), "t")
 	brokertest.Must(t, err)
 	session, _ := brokertest.AttachSession(t, c, "device", false, time.Hour)
@@ -75,6 +77,7 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 	replica := brokertest.StoreOf(t, b, topic)
 	part, err := replica.PartitionOf(topic.ID, 0)
 	brokertest.Must(t, err)
+
 	for id, p := range map[string]transaction.Producer{"known": known, "lost": {ID: known.ID + 1}} {
 		publisher := brokertest.NewPublisher(t, c)
 		brokertest.Must(t, publisher.Raw.InTransaction(topic, 0,
@@ -89,6 +92,7 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 	replica = brokertest.StoreOf(t, b, topic)
 	all := func(store.PartitionID, kernel.TopicID) bool { return true }
 	wait.Equal(t, "the records are released", 0, func() int { return len(replica.Unforwarded(all)) })
+
 	c = brokertest.Connect(t, b)
 	brokertest.NewPublisher(t, c).ToTopic("t", "end")
 	session, _ = brokertest.AttachSession(t, c, "device", false, time.Hour)

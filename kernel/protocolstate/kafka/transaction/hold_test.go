@@ -25,6 +25,7 @@ func TestHoldDelaysCommitsForALimitedTime(t *testing.T) {
 		if err := l.begin(ctx, commit); err != nil || time.Since(start) != holdLimit {
 			t.Errorf("commit during a hold: got %v after %v, want success after %v", err, time.Since(start), holdLimit)
 		}
+
 		l.end(commit)
 		if l.release(1) {
 			t.Error("release after a commit = true, want false")

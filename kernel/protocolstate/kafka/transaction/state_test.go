@@ -34,6 +34,7 @@ func newSubject(t *testing.T) (*subject, *pb.Producer) {
 			},
 		},
 	}
+
 	s.want("first init", s.start(nil), nil)
 	return s, s.r.Producer
 }
@@ -46,6 +47,7 @@ func (s *subject) apply(transition func() (*pb.Record, error)) error {
 	if !proto.Equal(before, s.r) {
 		s.t.Fatalf("the record was modified: got %v, want %v", s.r, before)
 	}
+
 	if err == nil {
 		s.r = next
 	}
@@ -88,6 +90,7 @@ func TestRepeatedEndReportsTheSameOutcome(t *testing.T) {
 			s, p := newSubject(t)
 			s.want("add", s.write(p, 0, false), nil)
 			s.want("end", s.finish(p, commit, newEpoch), nil)
+
 			for _, r := range []*pb.Record{s.r, complete(s.r)} {
 				s.r = r
 				s.want("repeated end", s.finish(p, commit, newEpoch), nil)
@@ -106,6 +109,7 @@ func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	s.want("add before the markers", s.write(p, 0, false), errEnding)
 	s.want("verify before the markers", s.write(p, 0, true), errNotAdded)
 	s.want("init before the markers", s.start(nil), errEnding)
+
 	s.r = complete(s.r)
 	s.want("add after the markers", s.write(p, 1, false), nil)
 	s.want("number within the same millisecond", s.r.Number, number+1)
@@ -118,6 +122,7 @@ func TestNewInstanceAbortsAndFences(t *testing.T) {
 	s.want("init", s.start(nil), nil)
 	s.want("state", s.r.State, pb.State_PREPARE_ABORT)
 	s.want("epoch of the markers", s.r.Marker.Epoch, old.Epoch+1)
+
 	s.r = complete(s.r)
 	s.want("state after the markers", s.r.State, pb.State_EMPTY)
 	s.want("add of the old instance", s.write(old, 0, false), errFenced)
@@ -141,9 +146,11 @@ func TestTimedOutProducerCannotCommitButCanContinue(t *testing.T) {
 	s.want("add", s.write(p, 0, false), nil)
 	s.now += 100
 	s.want("overdue at the timeout", s.overdue(s.r), false)
+
 	s.now++
 	s.want("overdue after it", s.overdue(s.r), true)
 	s.want("revoke", s.apply(func() (*pb.Record, error) { return s.revoke(s.r) }), nil)
+
 	s.r = complete(s.r)
 	s.want("add", s.write(p, 1, false), errFenced)
 	s.want("commit", s.finish(p, true, true), errFenced)
@@ -159,6 +166,7 @@ func TestExhaustedEpochGivesANewProducerID(t *testing.T) {
 	s.want("commit", s.finish(p, true, true), nil)
 	s.want("markers have the old ID", sameProducer(s.r.Marker, &pb.Producer{Id: p.Id, Epoch: lastEpoch + 1}), true)
 	s.want("producer has a new ID", sameProducer(s.r.Producer, &pb.Producer{Id: p.Id + 1}), true)
+
 	s.r = complete(s.r)
 	s.want("repeated commit", s.finish(p, true, true), nil)
 	s.want("add with the old ID", s.write(p, 0, false), errFenced)
@@ -191,6 +199,7 @@ func TestOnlyACommitWritesTheLatestOffsets(t *testing.T) {
 				return s.add(s.r, &pb.AddRequest{Caller: &pb.Caller{Producer: p}, Group: group})
 			}), nil)
 		}
+
 		s.want("end", s.finish(p, commit, true), nil)
 		var written []byte
 		for _, kv := range s.offsets {
@@ -215,9 +224,11 @@ func TestOpenTransactionsOfATenantAreBounded(t *testing.T) {
 		ids.settle(e, err == nil)
 		return err
 	}
+
 	if err := store(0, "a", maxRecordBytes); kernel.CodeOf(err) != kernel.CodeTooLarge {
 		t.Errorf("one large transaction: got %v, want CodeTooLarge", err)
 	}
+
 	var stored byte
 	for store(stored, "a", maxRecordBytes-100) == nil {
 		stored++
@@ -225,6 +236,7 @@ func TestOpenTransactionsOfATenantAreBounded(t *testing.T) {
 	if want := 3; int(stored) != want || ids.len() != want {
 		t.Errorf("stored %d transactions in %d entries, want %d", stored, ids.len(), want)
 	}
+
 	if err := store(stored, "b", maxRecordBytes-100); err != nil {
 		t.Errorf("transaction of another tenant: %v", err)
 	}

@@ -31,6 +31,7 @@ func TestCursorAgreesWithAStateForEachDelivery(t *testing.T) {
 				model[i] = to
 			}
 		}
+
 		for step, next := 0, 0; step < 300; step++ {
 			i := r.IntN(min(next+4, deliveries))
 			p := at(i)
@@ -71,6 +72,7 @@ func TestCursorAgreesWithAStateForEachDelivery(t *testing.T) {
 					change(i, held, released)
 				}
 			}
+
 			var counts [settled + 1]int32
 			for _, d := range c.pending {
 				counts[d.state]++
@@ -78,6 +80,7 @@ func TestCursorAgreesWithAStateForEachDelivery(t *testing.T) {
 			if counts != c.counts {
 				t.Fatalf("seed %d: counts: got %v, want %v", seed, c.counts, counts)
 			}
+
 			for i, want := range model {
 				if got := stateOf(&c, at(i)); got != want {
 					t.Fatalf("seed %d, step %d: state of %v: got %d, want %d", seed, step, at(i), got, want)
@@ -92,6 +95,7 @@ func TestBlockKeepsItsEntries(t *testing.T) {
 		{offset: 7, time: 1000, size: 1},
 		{offset: 1 << 40, time: 2000, expires: 5000, size: 16 << 20, plain: true, qos0: true},
 	}
+
 	value := encodeBlock(want)
 	if got, err := decodeBlock(nil, value); err != nil || !slices.Equal(got, want) {
 		t.Errorf("decoded block: got %v, %v, want %v", got, err, want)
@@ -124,6 +128,7 @@ func TestTailAgreesWithASlice(t *testing.T) {
 		}
 		at := model[0].offset + r.Int64N(offset-model[0].offset+2)
 		want := from(model, at)
+
 		if got := chunked.next(at); !slices.Equal(got, want[:len(got)]) || len(got) == 0 && len(want) > 0 {
 			t.Fatalf("entries from %d: got %d, want the first of %d", at, len(got), len(want))
 		}

@@ -46,13 +46,16 @@ func TestMessageIsStoredOnceAndOnlyIfWanted(t *testing.T) {
 			t.Errorf("outcome without a subscription: got %+v, want Unmatched", res)
 		}
 	}
+
 	if _, end := f.bounds(); end != 1 || f.keys("test/") != 1 {
 		t.Errorf("records and written keys: got %d and %d, want 1 and 1", end, f.keys("test/"))
 	}
 	f.until("offline sessions leave memory", func() bool { return f.x.SessionsInMemory(f.topic) == 0 })
+
 	late := f.attach("late").subscribe(subscription("all", 1)).join(10)
 	f.publish("all", "n")
 	late.want("n")
+
 	for _, id := range numbers(0, 10) {
 		f.attach(id).join(10).want("m", "n")
 	}
@@ -63,20 +66,24 @@ func TestOnlySentMessagesAreRedelivered(t *testing.T) {
 	c := f.attach("c").subscribe(subscription("a", 1)).join(4)
 	f.publish("a", numbers(0, 5)...)
 	c.want("0", "1", "2", "3")
+
 	c.settle(kernel.Accept, "1")
 	c.settle(kernel.Cancel, "3")
 	c.detach()
 	f.until("the session leaves memory", func() bool { return f.x.SessionsInMemory(f.topic) == 0 })
+
 	c = f.attach("c").join(10)
 	c.want("0*", "2*", "3", "4")
 
 	old := c
 	c = f.attach("c").join(0)
 	old.until("the old consumer ends", func() bool { return kernel.CodeOf(old.ended) == kernel.CodeFenced })
+
 	records := append(old.recordsOf("2"), kernel.RecordID{Partition: 1, Offset: 1})
 	if got := c.Reacquire(records); !slices.Equal(got, []bool{true, false}) {
 		t.Errorf("Reacquire of an unacknowledged and an acknowledged message: got %v", got)
 	}
+
 	c.Credit(10)
 	c.want("0*", "3*", "4*")
 }
@@ -88,6 +95,7 @@ func TestQoS0ReachesOnlyConnectedSessions(t *testing.T) {
 	if res := f.append(message("a", "nobody", qos0)); res.Unmatched || res.Offset >= 0 {
 		t.Errorf("QoS 0 message for offline sessions: got %+v, want it matched and not stored", res)
 	}
+
 	online := f.attach("online").subscribe(subscription("a", 0)).join(10)
 	f.append(message("a", "early", qos0))
 	f.publish("a", "queued")
@@ -114,6 +122,7 @@ func TestPlainBatchReachesOnlyLinkedSubscriptions(t *testing.T) {
 	linked := f.attach("linked").subscribe(sub).join(10)
 	f.append(datagroup.Append{Names: []kernel.InboxName{{Name: "q", Plain: true}}, Batch: brokertest.BatchOf("k1", "k2")})
 	f.publish("q", "m")
+
 	linked.want("k1", "k2", "m")
 	unlinked.want("m", "m")
 }
@@ -135,6 +144,7 @@ func TestLoweringQoSKeepsTheBacklog(t *testing.T) {
 	f.publish("a", "0", "1", "2")
 	c := f.attach("c").subscribe(subscription("a", 0)).join(1)
 	c.want("0")
+
 	c.settle(kernel.Accept, "0")
 	c.detach()
 	f.publish("a", "offline")
@@ -159,6 +169,7 @@ func TestUnlinkingDiscardsOnlyPlainMessages(t *testing.T) {
 		f.append(datagroup.Append{Names: []kernel.InboxName{{Name: "q", Plain: true}}, Batch: brokertest.BatchOf("k" + suffix)})
 		f.publish("q", "m"+suffix)
 	}
+
 	c.want("k0", "m0")
 	c.detach()
 	f.until("the session leaves memory", func() bool { return f.x.SessionsInMemory(f.topic) == 0 })
@@ -192,11 +203,13 @@ func TestQoS2PacketIDsOutliveConnectionsAndSubscriptions(t *testing.T) {
 	c := f.attach("c").subscribe(subscription("a", 2)).join(10)
 	f.publish("a", "0", "1", "2")
 	c.want("0", "1", "2")
+
 	first, second := kernel.QoS2ID{PacketID: 7, Count: 1}, kernel.QoS2ID{PacketID: 8, Count: 2}
 	c.BindQoS2(first, 1, 0)
 	c.BindQoS2(second, 1, 1)
 	c.AcceptQoS2(first, 1, 0)
 	c.until("the calls are committed", func() bool { return c.events == 3 })
+
 	c.detach()
 	f.until("the session leaves memory", func() bool { return f.x.SessionsInMemory(f.topic) == 0 })
 
@@ -206,6 +219,7 @@ func TestQoS2PacketIDsOutliveConnectionsAndSubscriptions(t *testing.T) {
 		t.Errorf("deliveries: got %v, want %v", c.state.Deliveries, want)
 	}
 	c.want("2*")
+
 	c.CompleteQoS2(first)
 	brokertest.Must(t, f.x.Unsubscribe(brokertest.Soon(t), f.name("c"), []string{"a"}, nil))
 	want[1].Received = true
@@ -221,6 +235,7 @@ func TestStalledConsumerDoesNotDelayOthers(t *testing.T) {
 	f.publish("a", numbers(0, 5000)...)
 	fast.want(numbers(0, 5000)...)
 	stalled.want("0")
+
 	backlogs, err := f.x.Backlogs(brokertest.Soon(t), f.name("stalled"))
 	if err != nil || backlogs[0].Ready != 4999 || backlogs[0].Unacked != 1 {
 		t.Errorf("backlog: got %+v, %v, want 4999 ready and 1 unacknowledged", backlogs, err)
@@ -228,6 +243,7 @@ func TestStalledConsumerDoesNotDelayOthers(t *testing.T) {
 	if n, err := f.x.Purge(brokertest.Soon(t), f.name("stalled")); n != 4999 || err != nil {
 		t.Errorf("purged: got %d, %v, want 4999", n, err)
 	}
+
 	stalled.Credit(10)
 	f.publish("a", "last")
 	stalled.want("last")
@@ -243,6 +259,7 @@ func TestOneCopyIsForTheHighestQoS(t *testing.T) {
 			f.until("blocks are stored", func() bool { return f.blocks() > 0 })
 		}
 	}
+
 	c := f.attach("c").joinForOneCopy(10_000)
 	c.want(values...)
 	for i, value := range values {
@@ -250,6 +267,7 @@ func TestOneCopyIsForTheHighestQoS(t *testing.T) {
 			t.Fatalf("subscription of message %d: got %d, want %d", i, got, want)
 		}
 	}
+
 	c.settle(kernel.Accept, values...)
 	f.wantEmptyLog()
 }
@@ -259,10 +277,12 @@ func TestOneCopyIsRedeliveredOnce(t *testing.T) {
 	old := f.attach("c").subscribe(subscription("a", 2), subscription("#", 1)).joinForOneCopy(10)
 	f.publish("a", numbers(0, 4)...)
 	old.want(numbers(0, 4)...)
+
 	old.settle(kernel.Accept, "0")
 	id := kernel.QoS2ID{PacketID: 7, Count: 1}
 	old.BindQoS2(id, 1, 1)
 	old.until("the packet ID is committed", func() bool { return old.events == 1 })
+
 	old.detach()
 	f.until("the session leaves memory", func() bool { return f.x.SessionsInMemory(f.topic) == 0 })
 

@@ -31,6 +31,7 @@ func (ib *Inboxes) SpoilLastBlock(topic kernel.TopicID) error {
 		last = bytes.Clone(key)
 		return nil
 	})
+
 	if err != nil {
 		return err
 	}
@@ -44,6 +45,7 @@ func (ib *Inboxes) ForgetIndex(topic kernel.TopicID) error {
 		writes = append(writes, kernel.KV{Key: bytes.Clone(key)})
 		return nil
 	})
+
 	if err != nil {
 		return err
 	}

@@ -18,10 +18,12 @@ func TestRestartMarksOnlyMessagesOfConnectedSessions(t *testing.T) {
 	f.attach("offline").subscribe(subscription("a", 1)).detach()
 	c := f.attach("online").subscribe(subscription("+", 1)).join(10)
 	f.publish("a", "0", "1")
+
 	c.want("0", "1")
 	c.settle(kernel.Accept, "0")
 	brokertest.Must(t, c.Commit(brokertest.Soon(t), nil))
 	f.until("blocks are stored", func() bool { return f.blocks() == 2 })
+
 	f.publish("a", "2")
 	brokertest.Close(t, f.broker)
 
@@ -36,11 +38,13 @@ func TestConsumerContinuesAfterTheLeaderLosesItsMemory(t *testing.T) {
 	c := f.attach("c").subscribe(subscription("a", 1), subscription("b", 0)).join(4)
 	f.publish("a", numbers(0, 6)...)
 	c.want("0", "1", "2", "3")
+
 	f.x.Reload(f.topic)
 	c.settle(kernel.Accept, "0", "2")
 	f.append(message("b", "live", qos0))
 	c.Credit(10)
 	c.want("4", "5", "live")
+
 	c.settle(kernel.Accept, "3", "5")
 	c.detach()
 	f.attach("c").join(10).want("1*", "4*")
@@ -61,11 +65,13 @@ func TestConsumerContinuesAtTheNextLeader(t *testing.T) {
 		}
 		return voters
 	})
+
 	f.use(brokers[0], brokers...)
 	first := slices.IndexFunc(brokers, func(b *broker.Broker) bool {
 		_, leads := b.Host.Leader(f.location)
 		return leads
 	})
+
 	f.use(brokers[(first+1)%3], brokers...)
 	c := f.attach("c").subscribe(subscription("a", 1)).join(4)
 	f.publish("a", numbers(0, 6)...)
@@ -78,6 +84,7 @@ func TestConsumerContinuesAtTheNextLeader(t *testing.T) {
 	f.append(message("a", "live", qos0))
 	c.Credit(10)
 	c.want("4", "5", "live")
+
 	c.settle(kernel.Accept, "3", "5")
 	c.detach()
 	f.attach("c").join(10).want("1*", "4*")

@@ -161,6 +161,7 @@ func (c *client) join(credit int) *client {
 		SessionEpoch: c.epoch,
 		Options:      kernel.ConsumerOptions{Session: c.id, OneCopy: c.oneCopy},
 	}
+
 	var err error
 	c.Consumer, err = c.f.broker.Groups.Group(c.f.location).Join(brokertest.Soon(c.f.t), req, c)
 	brokertest.Must(c.f.t, err)

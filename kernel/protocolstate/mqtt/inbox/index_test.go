@@ -40,6 +40,7 @@ func randomPath(r *rand.Rand, levels ...string) string {
 func TestIndexMatchesLikeTheSpecification(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	x := newIndex()
+
 	filters := make(map[string]*filter)
 	var m matcher
 	for range 2000 {
@@ -70,6 +71,7 @@ func TestIndexMatchesLikeTheSpecification(t *testing.T) {
 				}
 			}
 		}
+
 		found := m.match(x, names)
 		got := make(map[*filter]bool)
 		for _, f := range found {
@@ -79,10 +81,12 @@ func TestIndexMatchesLikeTheSpecification(t *testing.T) {
 			t.Fatalf("matches of %v: got %d, want %d", names, len(found), len(want))
 		}
 	}
+
 	for text, f := range filters {
 		x.remove(f, text)
 		x.release(f)
 	}
+
 	if n := len(x.slots) + len(x.prefixes); n != 0 {
 		t.Errorf("keys of an empty index: got %d, want 0", n)
 	}
@@ -91,6 +95,7 @@ func TestIndexMatchesLikeTheSpecification(t *testing.T) {
 func TestFloorIsTheLowestOfTheSubscriptions(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	l := newLists(false)
+
 	var subs []*subscription
 	for range 5000 {
 		switch i := r.IntN(6); {
@@ -105,6 +110,7 @@ func TestFloorIsTheLowestOfTheSubscriptions(t *testing.T) {
 			l.remove(subs[i])
 			subs = append(subs[:i], subs[i+1:]...)
 		}
+
 		want := int64(never)
 		for _, s := range subs {
 			want = min(want, s.floor)
@@ -113,6 +119,7 @@ func TestFloorIsTheLowestOfTheSubscriptions(t *testing.T) {
 		if f.floor > want {
 			t.Fatalf("floor before a refresh: got %d, want at most %d", f.floor, want)
 		}
+
 		if r.IntN(2) == 0 {
 			continue
 		}
@@ -135,6 +142,7 @@ func BenchmarkOfflineSession(b *testing.B) {
 	for b.Loop() {
 		before := heap()
 		l := newLists(false)
+
 		for i := range sessions {
 			for _, format := range []string{"dev/%d/cmd", "dev/%d/cfg/#"} {
 				s := new(subscription)
@@ -142,6 +150,7 @@ func BenchmarkOfflineSession(b *testing.B) {
 				l.add(s)
 			}
 		}
+
 		b.ReportMetric((heap()-before)/sessions, "B/session")
 		runtime.KeepAlive(l)
 	}

@@ -59,6 +59,7 @@ func TestWiderScopeKeepsTheBacklogAndRepeatsNothing(t *testing.T) {
 		if len(counts) != 1 || counts[0].Ready != int64(len(want)) {
 			t.Fatalf("the backlog: got %+v, want one subscription with %d messages", counts, len(want))
 		}
+
 		c = f.attach("d1").join(2000)
 		c.want(want...)
 

@@ -38,6 +38,7 @@ func TestLogIsTrimmedOnceNoSessionNeedsIt(t *testing.T) {
 		t.Errorf("messages of the deleted session: got %d, %v, want 1200", n, err)
 	}
 	f.wantDiscards(kernel.DiscardDeleted, 2400)
+
 	c := f.attach("acks").join(2000)
 	c.want(numbers(0, 1200)...)
 	c.settle(kernel.Accept, numbers(0, 700)...)
@@ -45,6 +46,7 @@ func TestLogIsTrimmedOnceNoSessionNeedsIt(t *testing.T) {
 		start, _ := f.bounds()
 		return start == 700
 	})
+
 	c.settle(kernel.Accept, numbers(700, 1200)...)
 	f.wantEmptyLog()
 	if got := f.attach("deleted").state; len(got.Subscriptions) != 0 {
@@ -58,6 +60,7 @@ func TestBacklogLimitsDropTheOldestMessages(t *testing.T) {
 			cfg.Limits.Sessions.BacklogBytes = 3500
 			cfg.Limits.Sessions.BacklogAge = 10 * time.Minute
 		})
+
 		for _, id := range []string{"returns", "stays"} {
 			f.attach(id).subscribe(subscription("a", 1), subscription("expiring", 1)).detach()
 		}
@@ -86,6 +89,7 @@ func TestBacklogLimitsDropTheOldestMessages(t *testing.T) {
 func TestPendingMessageDoesNotPinOtherTraffic(t *testing.T) {
 	slow.Skip(t)
 	f := newFixture(t, func(cfg *broker.Config) { cfg.Limits.Store.FlushBytes = 4 << 20 })
+
 	f.attach("offline").subscribe(subscription("cmd", 1)).detach()
 	busy := f.attach("busy").subscribe(subscription("data", 1)).join(1000)
 	f.publish("cmd", "pending")
@@ -95,6 +99,7 @@ func TestPendingMessageDoesNotPinOtherTraffic(t *testing.T) {
 		busy.want(value)
 		busy.settle(kernel.Accept, value)
 	}
+
 	f.until("at most a fifth of the 50 MiB remains", func() bool {
 		_, size, _ := f.leader.Store().PartitionUsage(f.topic, 0)
 		return size < 10<<20
@@ -105,6 +110,7 @@ func TestPendingMessageDoesNotPinOtherTraffic(t *testing.T) {
 func TestSupersetShrinksAfterUnsubscribe(t *testing.T) {
 	slow.Skip(t)
 	f := newFixture(t)
+
 	f.attach("c").subscribe(subscription("cmd/+", 1), subscription("telemetry/#", 1))
 	brokertest.Must(t, f.x.Unsubscribe(brokertest.Soon(t), f.name("c"), []string{"telemetry/#"}, nil))
 	f.until("the superset has only the remaining filter", func() bool {
@@ -123,6 +129,7 @@ func TestDeletedTenantLeavesNothing(t *testing.T) {
 	f.publish("a", "m")
 	brokertest.Must(t, f.broker.Topology.DropTenant(brokertest.Soon(t), f.tenant))
 	brokertest.Must(t, f.broker.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: f.tenant}))
+
 	if got := f.attach("c").state; len(got.Subscriptions) != 0 {
 		t.Errorf("subscriptions in the new tenant: got %v, want none", got.Subscriptions)
 	}
@@ -146,6 +153,7 @@ func TestBacklogLimitsApplyToAllFiltersOfASession(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t, limit)
+
 			f.attach("wide").subscribe(subscription("0", 1), subscription("1", 1), subscription("2", 1)).detach()
 			f.attach("narrow").subscribe(subscription("0", 1)).detach()
 			f.attach("overlapping").subscribe(subscription("1", 1), subscription("1/#", 1)).detach()
@@ -153,6 +161,7 @@ func TestBacklogLimitsApplyToAllFiltersOfASession(t *testing.T) {
 			for i, value := range values {
 				f.publish(fmt.Sprint(i%3), value)
 			}
+
 			f.wantDiscards(kernel.DiscardSessionBacklog, 5)
 			f.attach("wide").join(10).want(values[5:]...)
 			f.attach("narrow").join(10).want(values[0], values[3], values[6])
@@ -166,20 +175,24 @@ func TestExpiredMessagesDoNotCountAgainstTheLimits(t *testing.T) {
 		f := newFixture(t, func(cfg *broker.Config) {
 			cfg.Limits.Sessions.BacklogMessages = 5
 		})
+
 		f.attach("c").subscribe(subscription("a", 1)).detach()
 		expires := kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, time.Now().Add(time.Minute).UnixMilli())}
 		f.publish("a", "command")
 		for range 4 {
 			f.append(message("a", "tick", expires))
 		}
+
 		f.until("the backlog is stored", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
 		brokertest.Pass(2 * time.Minute)
 		f.publish("a", numbers(0, 4)...)
 		f.wantDiscards(kernel.DiscardExpired, 4)
 		f.until("the rewritten blocks are counted", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
+
 		c := f.attach("c").join(10)
 		want := append([]string{"command"}, numbers(0, 4)...)
 		c.want(want...)
+
 		c.settle(kernel.Accept, want...)
 		f.wantEmptyLog()
 	})

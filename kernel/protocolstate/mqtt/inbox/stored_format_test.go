@@ -33,6 +33,7 @@ func TestFormatOfInboxes(t *testing.T) {
 			parts, err := decodeSubscription(0, value)
 			return encodeSubscription(parts), err
 		}
+
 		c, err := decodeCursor(value)
 		return c.encode(), err
 	})

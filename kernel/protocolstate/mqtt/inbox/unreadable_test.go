@@ -41,6 +41,7 @@ func TestIndexerPassesAnUnreadableMessageAndReturnsToIt(t *testing.T) {
 		values = append(values, label+string(noise))
 		f.publish("a", values[i])
 	}
+
 	f.until("a block is stored", func() bool { return f.blocks() == 1 })
 	brokertest.Must(t, f.x.ForgetIndex(f.topic))
 	_, err := f.leader.Store().Checkpoint(brokertest.Soon(t))

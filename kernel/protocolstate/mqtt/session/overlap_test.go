@@ -15,6 +15,7 @@ func TestFilterTreeBoundsTheOverlap(t *testing.T) {
 		}
 		return strings.Join(parts, "/")
 	}
+
 	var tree filterTree
 	filters := make(map[string]func(string) bool)
 	for range 1000 {
@@ -28,6 +29,7 @@ func TestFilterTreeBoundsTheOverlap(t *testing.T) {
 			tree.add(filter, 1)
 			filters[filter] = Matcher(filter)
 		}
+
 		name, matching := path("a", "b", ""), 0
 		shapes := make(map[string]bool)
 		for filter, matches := range filters {
@@ -36,11 +38,13 @@ func TestFilterTreeBoundsTheOverlap(t *testing.T) {
 				matching++
 			}
 		}
+
 		if tree.overlap < matching || tree.overlap > len(shapes) {
 			t.Fatalf("overlap: got %d, want between the %d matches of %q and the %d shapes",
 				tree.overlap, matching, name, len(shapes))
 		}
 	}
+
 	for filter := range filters {
 		tree.add(filter, -1)
 	}

@@ -22,6 +22,7 @@ func TestSessionHasAnOwner(t *testing.T) {
 	b := brokertest.Open(t, dir)
 	alice, mallory := brokertest.ConnectAs(t, b, "alice", ".*", ".*",
 		".*"), brokertest.ConnectAs(t, b, "mallory", ".*", ".*", ".*")
+
 	refused := func(clean bool) {
 		t.Helper()
 		_, _, err := mallory.AttachSession(brokertest.Soon(t), session.Request{
@@ -31,6 +32,7 @@ func TestSessionHasAnOwner(t *testing.T) {
 		}, nil)
 		brokertest.WantCode(t, err, kernel.CodeLocked)
 	}
+
 	s, _ := attach(t, alice, "dev", false, time.Hour)
 	subscribe(t, s, "a/#", 1)
 	refused(false)
@@ -47,17 +49,20 @@ func TestSessionHasAnOwner(t *testing.T) {
 		t.Cleanup(c.Close)
 		return c
 	}
+
 	mallory = reconnect("mallory")
 	refused(true)
 	s, present := attach(t, reconnect("alice"), "dev", false, time.Hour)
 	if !present || len(s.Resume().Subscriptions) != 1 {
 		t.Errorf("alice's session: %v, %v", present, s.Resume())
 	}
+
 	detach(s, time.Hour)
 	s, present = attach(t, brokertest.Connect(t, b), "dev", false, time.Hour)
 	if !present {
 		t.Error("an administrator could not take over the session")
 	}
+
 	detach(s, time.Hour)
 	_, _, err := reconnect("alice").AttachSession(brokertest.Soon(t), session.Request{ClientID: "dev", Expiry: time.Hour}, nil)
 	brokertest.WantCode(t, err, kernel.CodeLocked)
@@ -68,15 +73,18 @@ func TestSessionHasAnOwner(t *testing.T) {
 func TestSessionWithoutOwner(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
+
 	value, err := proto.Marshal(&sessionpb.Session{Epoch: 1, Since: 1, Durable: true, Expiry: int64(time.Hour)})
 	brokertest.Must(t, err)
 	brokertest.Must(t, sessionStore(t, b).Put(brokertest.Soon(t), []kernel.KV{{Key: []byte("s//\x00old"), Value: value}}))
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
 	s, present := attach(t, brokertest.ConnectAs(t, b, "alice", ".*", ".*", ".*"), "old", false, time.Hour)
+
 	if !present {
 		t.Error("the session is not there")
 	}
+
 	detach(s, time.Hour)
 	_, _, err = brokertest.ConnectAs(t, b, "mallory", ".*", ".*", ".*").AttachSession(brokertest.Soon(t),
 		session.Request{ClientID: "old", Expiry: time.Hour}, nil)
@@ -88,6 +96,7 @@ func TestSessionWithoutOwner(t *testing.T) {
 func TestSessionsAreDeletedWithUser(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	alice := brokertest.ConnectAs(t, b, "alice", ".*", ".*", ".*")
+
 	s, _ := attach(t, alice, "away", false, time.Hour)
 	detach(s, time.Hour)
 	there, _ := attach(t, alice, "there", false, time.Hour)
@@ -96,6 +105,7 @@ func TestSessionsAreDeletedWithUser(t *testing.T) {
 	}
 	detach(there, time.Hour) // as its connection would when closed
 	again := brokertest.ConnectAs(t, b, "alice", ".*", ".*", ".*")
+
 	for _, id := range []string{"away", "there"} {
 		if s, present := attach(t, again, id, false, time.Hour); present {
 			t.Errorf("%s exists: %v", id, s.Resume())
@@ -111,6 +121,7 @@ func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 	low, high := brokertest.ConnectAs(t, b, "low", "^$", "^$",
 		`^amq\.topic$`), brokertest.ConnectAs(t, b, "high", ".*", ".*", ".*")
 	shared := brokertest.ConnectAs(t, b, "shared", "^$", "^$", `^(amq\.topic|\$share/g/q)$`)
+
 	for _, c := range []*broker.Conn{low, high, shared} {
 		s, _ := attach(t, c, c.Identity().User, false, time.Hour)
 		filter := "q"
@@ -120,6 +131,7 @@ func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 		subscribe(t, s, filter, 1)
 		detach(s, time.Hour)
 	}
+
 	brokertest.DeclareQueue(t, admin, topology.QueueSpec{Name: "q", Durable: true})
 	p := brokertest.NewPublisher(t, admin)
 	for i := range 3 {
@@ -142,6 +154,7 @@ func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 		if !present || len(subs) != 1 {
 			t.Fatalf("%s: %v, %v", tc.conn.Identity().User, present, subs)
 		}
+
 		_, in := subscribe(t, s, subs[0].Filter, subs[0].QoS)
 		if got := in.Wait(t, len(tc.want)); fmt.Sprint(got) != fmt.Sprint(tc.want) {
 			t.Errorf("%s: %v, want %v", tc.conn.Identity().User, got, tc.want)

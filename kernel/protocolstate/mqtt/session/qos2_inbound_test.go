@@ -20,6 +20,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
+
 	queues := []string{"a/b", "bound"}
 	for _, q := range queues {
 		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: q, Durable: true})
@@ -37,16 +38,19 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	})
 	brokertest.Must(t, err)
 	p := brokertest.NewPublisher(t, c1)
+
 	for range 2 {
 		if n := p.QoS2(s, 1, "a/b", "1"); n != 4 {
 			t.Errorf("matched %d", n)
 		}
 	}
+
 	c2 := brokertest.Connect(t, b) // takes over
 	s, present := attach(t, c2, "writer", false, time.Hour)
 	if !present {
 		t.Error("the session is not there")
 	}
+
 	p = brokertest.NewPublisher(t, c2)
 	p.QoS2(s, 1, "a/b", "1")
 	p.QoS2(s, 2, "a/b", "2")
@@ -56,6 +60,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	if unknown := p.Release(s, 1); !slices.Equal(unknown, []uint16{1}) {
 		t.Errorf("unknown: %d", unknown)
 	}
+
 	p.QoS2(s, 1, "a/b", "3")
 	if got := live.Wait(t, 3); !slices.Equal(got, []string{"a/b=1", "a/b=2", "a/b=3"}) {
 		t.Errorf("live: %q", got)
@@ -78,6 +83,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 			t.Errorf("%s: %q", q, got)
 		}
 	}
+
 	reader, _ = attach(t, c, "reader", false, time.Hour)
 	_, in := subscribe(t, reader, "a/+", 1)
 	if got := in.Wait(t, len(want)); !slices.Equal(got, want) {
@@ -90,6 +96,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	if unknown := p.Release(s, 1); len(unknown) != 1 {
 		t.Error("the packet IDs of the old session remain")
 	}
+
 	p.QoS2(s, 1, "a/b", "6")
 	detach(s, 0)
 	if names := sessionStore(t, b).Sessions(); len(names) > 0 {
@@ -102,6 +109,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 func TestQoS2InNonPersistentSession(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "c", true, 0)
 	p := brokertest.NewPublisher(t, c)
@@ -109,12 +117,14 @@ func TestQoS2InNonPersistentSession(t *testing.T) {
 	p.QoS2(s, 1, "q", "1")
 	p.Release(s, 1)
 	p.QoS2(s, 1, "q", "2")
+
 	if n := p.QoS2(s, 2, "nobody", "x"); n != 0 {
 		t.Errorf("matched %d", n)
 	}
 	if n := p.QoS2(s, 2, "q", "x"); n != 0 { // a duplicate, regardless of the payload
 		t.Errorf("matched %d", n)
 	}
+
 	_, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 100)
 	if got := in.Wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("%q", got)
@@ -122,6 +132,7 @@ func TestQoS2InNonPersistentSession(t *testing.T) {
 	if names := sessionStore(t, b).Sessions(); len(names) > 0 {
 		t.Errorf("packet IDs of %q are in the log", names)
 	}
+
 	detach(s, 0)
 	if _, err := s.PublishQoS2(p.Raw, 3, "q", &kernel.Record{},
 		publish.Options{}, p.Outcomes, 99); kernel.CodeOf(err) != kernel.CodeFenced {
@@ -151,6 +162,7 @@ func TestPacketIDsAreBounded(t *testing.T) {
 		c.Limits.Sessions.PacketIDs, c.Limits.Sessions.AllPacketIDs = 3, 5
 	})
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "a", false, time.Hour)
 	p := brokertest.NewPublisher(t, c)
@@ -159,6 +171,7 @@ func TestPacketIDsAreBounded(t *testing.T) {
 		_, err := s.PublishQoS2(p.Raw, packetID, "q", &kernel.Record{Key: []byte("q")}, publish.Options{}, p.Outcomes, 99)
 		brokertest.WantCode(t, err, kernel.CodeLimit)
 	}
+
 	for n := range uint16(3) {
 		p.QoS2(s, n+1, "q", "x")
 	}
@@ -200,6 +213,7 @@ func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -209,9 +223,11 @@ func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	brokertest.NewPublisher(t, c).QoS2(s, 1, "q", "x")
 	detach(s, time.Hour)
 	c.Close()
+
 	if got := sessionStore(t, b).Sessions(); len(got) != 1 {
 		t.Fatalf("%q", got)
 	}
+
 	if err := b.Topology.DropTenant(brokertest.Soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}

@@ -24,6 +24,7 @@ func TestInboxDoesNotChangeOtherParts(t *testing.T) {
 		}
 		return parts
 	}
+
 	both, queue, inbox := partsOf(false, true), partsOf(false)[false], partsOf(true)[true]
 	if queue == inbox || both[false] != queue || both[true] != inbox {
 		t.Errorf(

@@ -50,6 +50,7 @@ func newWorld(t *testing.T) *world {
 	t.Cleanup(cancel)
 	w.start()
 	t.Cleanup(w.stop)
+
 	for i, q := range queues {
 		for {
 			changed := w.b.Controller.Changed()
@@ -62,6 +63,7 @@ func newWorld(t *testing.T) *world {
 				t.Fatalf("data group %d did not become ready", i+1)
 			}
 		}
+
 		_, err := w.admin.DeclareQueue(ctx, topology.QueueSpec{
 			Name:      q,
 			Durable:   true,
@@ -70,6 +72,7 @@ func newWorld(t *testing.T) *world {
 		w.must(err)
 		w.must(w.admin.Bind(ctx, binding(q)))
 	}
+
 	w.reconnect(true)
 	return w
 }
@@ -157,6 +160,7 @@ func (w *world) check(want ...string) {
 		if c.Location().Group != uint32(i+1) {
 			w.t.Fatalf("%s is in %v, want data group %d", q, c.Location(), i+1)
 		}
+
 		var got []string
 		for before := -1; before < len(got); {
 			before = len(got)
@@ -166,6 +170,7 @@ func (w *world) check(want ...string) {
 				}
 			}))
 		}
+
 		c.Leave()
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
@@ -216,6 +221,7 @@ func TestFencedConnection(t *testing.T) {
 				t.Errorf("clean = %v: the old connection's %s returned %v, want CodeFenced", clean, what, err)
 			}
 		}
+
 		w.conn.Stall()
 		w.reconnect(false)
 		w.must(w.conn.publish(1, "b"))
@@ -265,9 +271,11 @@ func runHistory(w *world, rng *rand.Rand) {
 		default:
 			return false
 		}
+
 		w.reconnect(false)
 		return true
 	}
+
 	for n := range 30 {
 		id, value := uint16(1+rng.IntN(2)), fmt.Sprint(n)
 		sent = append(sent, value)

@@ -41,6 +41,7 @@ func TestSessionLimitIsExactOnOneNode(t *testing.T) {
 	if got := admitted(t, b, 150); got != 50 {
 		t.Errorf("sessions with the node's limit: got %d, want 50", got)
 	}
+
 	for _, step := range []struct{ limit, want int }{{70, 70}, {0, 70}} { // existing sessions resume
 		brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant,
 			setQuota(kernel.QuotaSessions, int64(step.limit))))
@@ -53,6 +54,7 @@ func TestSessionLimitIsExactOnOneNode(t *testing.T) {
 func TestUserLimitsSpareOtherUsersAndExistingSessions(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Sessions.UserSubscriptions = 2 })
 	first := brokertest.ConnectAs(t, b, "anna", ".*", ".*", ".*")
+
 	brokertest.Must(t, b.SetUserQuotas(brokertest.Soon(t), "anna", setQuota(kernel.QuotaSessions, 1)))
 	s, _ := attach(t, first, "a", false, time.Hour)
 	lastRefused := func(filters ...string) {
@@ -63,6 +65,7 @@ func TestUserLimitsSpareOtherUsersAndExistingSessions(t *testing.T) {
 		}
 		out, err := s.Subscribe(brokertest.Soon(t), specs)
 		brokertest.Must(t, err)
+
 		for i, o := range out {
 			if i == len(out)-1 {
 				brokertest.WantCode(t, o.Err, kernel.CodeLimit)
@@ -71,6 +74,7 @@ func TestUserLimitsSpareOtherUsersAndExistingSessions(t *testing.T) {
 			}
 		}
 	}
+
 	lastRefused("x", "y", "z")
 	lastRefused("x", "z") // replaces x
 	_, err := s.Unsubscribe(brokertest.Soon(t), "y")
@@ -100,6 +104,7 @@ func TestSessionLimitHoldsAcrossNodes(t *testing.T) {
 		}
 		return true
 	})
+
 	brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant,
 		setQuota(kernel.QuotaSessions, limit)))
 	if got := admitted(t, b, 3*limit); got < limit || got > limit+2 {

@@ -49,6 +49,7 @@ func BenchmarkCommandToFleet(b *testing.B) {
 				s.MQTT = []kernel.MQTTRule{{Actions: kernel.Actions(0).With(kernel.Read), Filter: "dev/{client_id}/cmd"}}
 			},
 		}))
+
 		inParallel(fleet, func(i int) {
 			id, filter := fmt.Sprint(i), "dev/+/cmd"
 			if kind == "exact" {

@@ -25,6 +25,7 @@ func TestSessionExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		b := brokertest.Open(t, dir)
+
 		for _, id := range []string{"short", "long", "ever"} {
 			c := brokertest.Connect(t, b)
 			expiry := map[string]time.Duration{"short": time.Hour, "long": 3 * time.Hour, "ever": kernel.SessionForever}[id]
@@ -32,6 +33,7 @@ func TestSessionExpiry(t *testing.T) {
 			brokertest.Subscribe(t, s, id+"/#", 1)
 			s.Detach(session.Ending{Expiry: expiry})
 		}
+
 		brokertest.Close(t, b)
 		brokertest.Pass(2 * time.Hour)
 		b = brokertest.Open(t, dir)
@@ -98,6 +100,7 @@ func storedSession(t testing.TB, b *broker.Broker, id string) *sessionpb.Session
 func TestNonDurableSubscriptions(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	s, _ := attach(t, c, "c", true, 0)
 	_, exact := subscribe(t, s, "a/b", 1)
 	_, wild := subscribe(t, s, "a/#", 0)
@@ -109,10 +112,12 @@ func TestNonDurableSubscriptions(t *testing.T) {
 	if n := p.ToExchange("amq.topic", "a.b", "2"); n != 3 {
 		t.Errorf("matched %d", n)
 	}
+
 	p.ToTopic("$other/x", "hidden")
 	if _, ok := c.Topic("a/b"); ok {
 		t.Error("a non-durable subscription stores messages")
 	}
+
 	// A subscription without wildcards also receives writes to the queue of its name.
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a/b", Durable: true})
 	p.ToExchange("", "a/b", "3")
@@ -121,9 +126,11 @@ func TestNonDurableSubscriptions(t *testing.T) {
 			t.Errorf("got %q", got)
 		}
 	}
+
 	if got := exact.Wait(t, 3); !slices.Equal(got, []string{"a/b=1", "a/b=2", "a/b=3"}) {
 		t.Errorf("got %q", got)
 	}
+
 	// Replacing a subscription does not duplicate deliveries.
 	_, again := subscribe(t, s, "#", 0)
 	p.ToTopic("x", "4")
@@ -135,10 +142,12 @@ func TestNonDurableSubscriptions(t *testing.T) {
 	if existed, err := s.Unsubscribe(brokertest.Soon(t), "#"); err != nil || existed[0] {
 		t.Error(existed, err)
 	}
+
 	detach(s, 0)
 	if n := p.ToTopic("a/c", "5"); n != 0 {
 		t.Errorf("a non-durable subscription outlived its session: %d", n)
 	}
+
 	_, _, err := trySubscribe(t, s, "x", 0)
 	brokertest.WantCode(t, err, kernel.CodeFenced)
 }
@@ -146,16 +155,19 @@ func TestNonDurableSubscriptions(t *testing.T) {
 func TestDurableSession(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	s, present := attach(t, c, "c", false, time.Hour)
 	if present {
 		t.Error("present although new")
 	}
+
 	_, in := subscribe(t, s, "a/+", 1)
 	a, exact := subscribe(t, s, "plain/name", 1)
 	p := brokertest.NewPublisher(t, c)
 	if n := p.ToTopic("a/1", "1"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
+
 	in.Wait(t, 1) // unacked, so it is redelivered
 	p.ToTopic("plain/name", "x")
 	exact.Wait(t, 1)
@@ -163,6 +175,7 @@ func TestDurableSession(t *testing.T) {
 	if n := p.ToExchange("amq.topic", "plain.name", "y"); n != 1 {
 		t.Errorf("a subscribed name is not reached by key: %d", n)
 	}
+
 	detach(s, time.Hour)
 	p.ToTopic("a/2", "2")
 	p.ToTopic("a/3", "3")
@@ -172,10 +185,12 @@ func TestDurableSession(t *testing.T) {
 	if !present || len(s.Resume().Subscriptions) != 2 {
 		t.Fatalf("present %v, %+v", present, s.Resume())
 	}
+
 	a, in = subscribe(t, s, "a/+", 1)
 	if got := in.Wait(t, 3); !slices.Equal(got, []string{"1", "2", "3"}) {
 		t.Errorf("got %q", got)
 	}
+
 	a.Consumer.Settle(kernel.Accept, 0, 0, 2)
 	// Replacing the subscription loses nothing: deliveries in flight stay with the old
 	// consumer.
@@ -186,6 +201,7 @@ func TestDurableSession(t *testing.T) {
 	in2.Wait(t, 1)
 	a.Consumer.Settle(kernel.Accept, 0, in.Offsets["4"], in.Offsets["4"])
 	b2.Consumer.Settle(kernel.Accept, 0, in2.Offsets["5"], in2.Offsets["5"])
+
 	if existed, err := s.Unsubscribe(brokertest.Soon(t), "a/+"); err != nil || !existed[0] {
 		t.Error(existed, err)
 	}
@@ -207,6 +223,7 @@ func TestDurableSession(t *testing.T) {
 func TestManySessionsOneFilter(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	const n = 20
 	boxes := make([]*brokertest.Inbox, n)
 	sessions := make([]*session.Session, n)
@@ -214,16 +231,19 @@ func TestManySessionsOneFilter(t *testing.T) {
 		sessions[i], _ = attach(t, brokertest.Connect(t, b), fmt.Sprintf("c%d", i), true, time.Hour)
 		_, boxes[i] = subscribe(t, sessions[i], "s/#", 1)
 	}
+
 	p := brokertest.NewPublisher(t, c)
 	if got := p.ToTopic("s/1", "m"); got != 1 {
 		t.Errorf("stored %d times", got)
 	}
+
 	for _, in := range boxes {
 		in.Wait(t, 1)
 	}
 	for _, s := range sessions {
 		detach(s, 0)
 	}
+
 	if got := p.ToTopic("s/1", "m"); got != 0 {
 		t.Errorf("matched %d", got)
 	}
@@ -232,10 +252,12 @@ func TestManySessionsOneFilter(t *testing.T) {
 func TestShareSubscriptions(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	s1, _ := attach(t, brokertest.Connect(t, b), "c1", true, 0)
 	s2, _ := attach(t, brokertest.Connect(t, b), "c2", true, time.Hour)
 	_, _, err := trySubscribe(t, s1, "$queue/none", 1)
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
+
 	_, in1 := subscribe(t, s1, "$share/g/t/+", 1)
 	subscribe(t, s2, "$share/g/t/+", 0)
 	detach(s2, time.Hour)
@@ -243,6 +265,7 @@ func TestShareSubscriptions(t *testing.T) {
 	if n := p.ToTopic("t/1", "1"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
+
 	in1.Wait(t, 1)
 	detach(s1, 0)
 	// c2 is offline, but its subscription keeps the group alive.
@@ -251,6 +274,7 @@ func TestShareSubscriptions(t *testing.T) {
 	if err != nil || info.Ready != 2 {
 		t.Errorf("%+v, %v", info, err)
 	}
+
 	s2, _ = attach(t, brokertest.Connect(t, b), "c2", false, time.Hour)
 	if _, err := s2.Unsubscribe(brokertest.Soon(t), "$share/g/t/+"); err != nil {
 		t.Error(err)
@@ -265,6 +289,7 @@ func TestShareSubscriptions(t *testing.T) {
 	if info, _ := c.Queue("jobs"); info.Consumers != 2 {
 		t.Errorf("%+v", info)
 	}
+
 	detach(s2, 0)
 	if info, err := c.Queue("jobs"); err != nil || info.Consumers != 0 {
 		t.Errorf("%+v, %v", info, err)
@@ -274,14 +299,17 @@ func TestShareSubscriptions(t *testing.T) {
 func TestHiddenTopics(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c, other := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "reply", Exclusive: true})
 	s, _ := attach(t, other, "spy", true, time.Hour)
 	_, _, err := trySubscribe(t, s, "$queue/reply", 1)
 	brokertest.WantCode(t, err, kernel.CodeLocked)
+
 	p := brokertest.NewPublisher(t, other)
 	if n := p.ToTopic("reply", "x"); n != 0 {
 		t.Errorf("an MQTT publish matched %d targets, want 0", n)
 	}
+
 	// The MQTT topic stays usable, and receives nothing from the exclusive queue.
 	for _, sub := range []kernel.Subscription{{Filter: "reply"}, {Filter: "reply", QoS: 1}, {Filter: "$share/x/reply", QoS: 1}} {
 		_, in := subscribe(t, s, sub.Filter, sub.QoS)
@@ -291,6 +319,7 @@ func TestHiddenTopics(t *testing.T) {
 			t.Errorf("%+v received %q, want only the MQTT publish", sub, got)
 		}
 	}
+
 	for _, bad := range []string{"", "a/#/b", "a+/b", "a/b#", "x\x00"} {
 		_, _, err := trySubscribe(t, s, bad, 1)
 		brokertest.WantCode(t, err, kernel.CodeInvalidName)
@@ -300,6 +329,7 @@ func TestHiddenTopics(t *testing.T) {
 func TestTakeover(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	first, second := brokertest.Connect(t, b), brokertest.Connect(t, b)
+
 	told := make(chan struct{})
 	s1, _, err := first.AttachSession(brokertest.Soon(t), session.Request{
 		ClientID: "c",
@@ -314,14 +344,17 @@ func TestTakeover(t *testing.T) {
 		<-told
 		detach(s1, time.Hour)
 	}()
+
 	s2, present := attach(t, second, "c", false, time.Hour)
 	if !present {
 		t.Error("the session was not kept")
 	}
+
 	detach(s1, 0) // a repeated, late detach has no effect
 	if len(s2.Resume().Subscriptions) != 1 {
 		t.Errorf("%+v", s2.Resume())
 	}
+
 	// Closing the connection detaches the session.
 	second.Close()
 	third := brokertest.Connect(t, b)
@@ -329,6 +362,7 @@ func TestTakeover(t *testing.T) {
 	if !present {
 		t.Error("the session was not kept")
 	}
+
 	third.Close()
 	_, present = attach(t, brokertest.Connect(t, b), "c", false, 0)
 	if present {
@@ -353,6 +387,7 @@ func TestSubscribeAll(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir, func(c *broker.Config) { c.Limits.Sessions.Subscriptions = 102 })
 	c := brokertest.Connect(t, b)
+
 	s, _ := attach(t, c, "many", false, time.Hour)
 	in := brokertest.NewInbox()
 	spec := func(filter string, qos byte, id uint32) session.Spec {
@@ -365,14 +400,17 @@ func TestSubscribeAll(t *testing.T) {
 	before := b.Node.WAL.Stats().Syncs
 	results, err := s.Subscribe(brokertest.Soon(t), specs)
 	brokertest.Must(t, err)
+
 	for i, r := range results {
 		if r.Err != nil || r.Number == 0 {
 			t.Fatalf("%d: %+v", i, r)
 		}
 	}
+
 	if n := b.Node.WAL.Stats().Syncs - before; n > 20 {
 		t.Errorf("%d syncs for %d subscriptions", n, len(specs))
 	}
+
 	mixed, err := s.Subscribe(brokertest.Soon(t), []session.Spec{
 		spec("twice", 1, 1), spec("$queue/missing", 1, 0), spec("a/#/b", 1, 0),
 		spec("twice", 1, 2), spec("$share/g/x", 1, 0), spec("one/too/many", 1, 0),
@@ -385,9 +423,11 @@ func TestSubscribeAll(t *testing.T) {
 			t.Errorf("%d: %+v, want code %d", i, r, want[i])
 		}
 	}
+
 	if mixed[0].Number != mixed[3].Number {
 		t.Errorf("number of a replaced subscription: got %d, want %d", mixed[3].Number, mixed[0].Number)
 	}
+
 	detach(s, time.Hour)
 	brokertest.Close(t, b)
 	s, present := attach(t, brokertest.Connect(t, brokertest.Open(t, dir)), "many", false, time.Hour)
@@ -395,11 +435,13 @@ func TestSubscribeAll(t *testing.T) {
 	if !present || len(state) != 102 {
 		t.Errorf("present %v, %d subscriptions", present, len(state))
 	}
+
 	for _, sub := range state {
 		if sub.Filter == "twice" && sub.Identifier != 2 {
 			t.Errorf("%+v", sub)
 		}
 	}
+
 	_, _, err = trySubscribe(t, s, "a/#/b", 0)
 	brokertest.WantCode(t, err, kernel.CodeInvalidName)
 	detach(s, 0)
@@ -412,6 +454,7 @@ func TestSubscribeAll(t *testing.T) {
 func TestTakeoverStorm(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Sessions.Takeovers = 6000 })
 	c := brokertest.Connect(t, b)
+
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "c", false, time.Hour)
 	detach(s, time.Hour)
@@ -432,6 +475,7 @@ func TestTakeoverStorm(t *testing.T) {
 						}
 					}()
 				}
+
 				mu.Lock()
 				var present bool
 				var err error
@@ -440,6 +484,7 @@ func TestTakeoverStorm(t *testing.T) {
 					_, err = s.PublishQoS2(c.Publisher(nil), uint16(round+1), "q",
 						&kernel.Record{Key: []byte("q")}, publish.Options{}, brokertest.NewOutcomes(), 1)
 				}
+
 				mu.Unlock()
 				if err != nil && kernel.CodeOf(err) != kernel.CodeFenced {
 					t.Error(err)
@@ -450,6 +495,7 @@ func TestTakeoverStorm(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	_, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 1000)
 	in.Wait(t, rounds)
@@ -461,6 +507,7 @@ func TestTakeoverRateLimit(t *testing.T) {
 			c.Limits.Sessions.Takeovers = 1
 			c.Limits.Sessions.TakeoverBurst = 2
 		})
+
 		take := func() error {
 			return attachUntilAsked(t, b, session.Ending{Expiry: time.Hour, Reason: session.ReasonTakenOver})
 		}
@@ -508,15 +555,18 @@ func TestSessionExpirySurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		b := brokertest.Open(t, dir)
+
 		for id, expiry := range map[string]time.Duration{"short": time.Hour, "long": 2 * time.Hour} {
 			s, _ := attach(t, brokertest.Connect(t, b), id, true, expiry)
 			subscribe(t, s, id+"/#", 1)
 			detach(s, expiry)
 		}
+
 		brokertest.Close(t, b)
 		brokertest.Pass(90 * time.Minute)
 		b = brokertest.Open(t, dir)
 		wait.For(t, "the expired session is deleted", func() bool { return storedSession(t, b, "short") == nil })
+
 		p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
 		wait.Equal(t, "the expired session matches nothing", 0, func() int { return p.ToTopic("short/1", "m") })
 		if n := p.ToTopic("long/1", "m"); n != 1 {
@@ -529,12 +579,14 @@ func TestSessionExpirySurvivesRestart(t *testing.T) {
 func TestFormerLeaderCannotUnsubscribe(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	s, _ := attach(t, c, "c", true, time.Hour)
 	subscribe(t, s, "$share/g/a/#", 1)
 	detach(s, time.Hour)
 	groups := []topology.SubscriptionGroup{{
 		Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "a/#"},
 	}}
+
 	if err := b.Topology.Unsubscribe(brokertest.Soon(t), "c", groups, func() bool {
 		return false
 	}); !kernel.UnavailableOrUnknown(err) {
@@ -550,6 +602,7 @@ func TestFormerLeaderCannotUnsubscribe(t *testing.T) {
 func TestResumeRepairsShareGroups(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	s, _ := attach(t, c, "c", true, time.Hour)
 	filters := []string{"a/#", "$share/g/b/#"}
 	for _, filter := range filters {
@@ -565,6 +618,7 @@ func TestResumeRepairsShareGroups(t *testing.T) {
 	}
 	detach(s, time.Hour)
 	p := brokertest.NewPublisher(t, c)
+
 	if private, shared := p.ToTopic("a/1", "m"), p.ToTopic("b/1", "m"); private != 1 || shared != 1 {
 		t.Errorf("matched %d private and %d shared groups, want 1 each", private, shared)
 	}
@@ -574,6 +628,7 @@ func TestResumeRepairsShareGroups(t *testing.T) {
 func TestConcurrentAttachesShareCommits(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
+
 	sessions := make([]*session.Session, 300)
 	before := b.Node.WAL.Stats().Syncs
 	var wg sync.WaitGroup
@@ -586,6 +641,7 @@ func TestConcurrentAttachesShareCommits(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if t.Failed() {
 		return
@@ -593,6 +649,7 @@ func TestConcurrentAttachesShareCommits(t *testing.T) {
 	if n := b.Node.WAL.Stats().Syncs - before; n >= int64(len(sessions)) {
 		t.Errorf("%d syncs for %d attaches, want fewer", n, len(sessions))
 	}
+
 	for _, s := range sessions {
 		wg.Go(s.Close)
 	}

@@ -57,6 +57,7 @@ func TestAddingDataGroupsLosesNoSession(t *testing.T) {
 	revision := b.View.Revision()
 	_, err := b.Controller.Do(brokertest.Soon(t), catalog.PutSettings{Settings: settings})
 	brokertest.Must(t, err)
+
 	// New sessions arrive at each step of the growth.
 	stored := before
 	for len(topology.ReadyGroups(b.View.State())) < 3 {
@@ -65,12 +66,15 @@ func TestAddingDataGroupsLosesNoSession(t *testing.T) {
 		visitFleet(t, b, stored, stored+burst, time.Hour, false)
 		stored += burst
 	}
+
 	if got := groupsOf(b, before); !maps.Equal(got, placed) {
 		t.Errorf("data groups of the sessions: got %v, want %v", got, placed)
 	}
+
 	visitFleet(t, b, 0, stored, time.Hour, true)
 	visitFleet(t, b, stored, stored+100, time.Hour, false)
 	wantCounted(t, b, int64(stored+100))
+
 	s, _ := attach(t, brokertest.Connect(t, b), deviceID(0), false, time.Hour)
 	if _, in := subscribe(t, s, "dev/0/cmd", 1); in.Wait(t, 1)[0] != "queued" {
 		t.Error("the message that was queued before the change is missing")

@@ -61,6 +61,7 @@ func visitFleet(t testing.TB, b *broker.Broker, first, end int, expiry time.Dura
 			return
 		}
 		defer c.Close()
+
 		if present, err := visitDevice(t, c, first+i, expiry); err != nil || present != wantPresent {
 			t.Errorf("session %d: got present = %v and error %v, want present = %v", first+i, present, err, wantPresent)
 		}
@@ -90,6 +91,7 @@ func TestOfflineSessionsTakeNoMemoryAndExpireInBatches(t *testing.T) {
 		const fleet = 700 // several batches
 		dir := t.TempDir()
 		b := brokertest.Open(t, dir)
+
 		goroutines := runtime.NumGoroutine()
 		visitFleet(t, b, 0, fleet, time.Hour, false)
 		visitFleet(t, b, 0, 10, 3*time.Hour, true)
@@ -100,6 +102,7 @@ func TestOfflineSessionsTakeNoMemoryAndExpireInBatches(t *testing.T) {
 		if got := storedKeys(t, b, "se/"); got != fleet {
 			t.Errorf("keys in the index of due work: got %d, want %d", got, fleet)
 		}
+
 		brokertest.Close(t, b)
 		brokertest.Pass(2 * time.Hour)
 		b = brokertest.Open(t, dir)
@@ -124,6 +127,7 @@ func TestLowerMaximumExpiryShortensStoredSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		b := brokertest.Open(t, dir)
+
 		visitFleet(t, b, 0, 5, kernel.SessionForever, false)
 		brokertest.Close(t, b)
 		brokertest.Pass(90 * time.Minute)
@@ -133,6 +137,7 @@ func TestLowerMaximumExpiryShortensStoredSessions(t *testing.T) {
 		b = brokertest.Open(t, dir, func(c *broker.Config) {
 			c.Limits.Sessions.Expiry = time.Hour
 		})
+
 		wantCounted(t, b, 3)
 		wait.Equal(t, "the other sessions have an expiry time", 3, func() int { return storedKeys(t, b, "se/") })
 

@@ -44,6 +44,7 @@ func (w *wills) want(values ...string) {
 func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value string) (*session.Session, *broker.Conn) {
 	w.t.Helper()
 	c := brokertest.Connect(w.t, w.b)
+
 	req := session.Request{ClientID: id, Clean: clean, Expiry: expiry}
 	if topic := "will/" + id; value != "" {
 		req.Will = &kernel.Will{Topic: topic, Delay: delay, Record: kernel.Record{Key: []byte(topic), Value: []byte(value)}}
@@ -64,6 +65,7 @@ func TestWills(t *testing.T) {
 			if !w.stored("plain") {
 				t.Errorf("expiry %v: the will is not persisted", expiry)
 			}
+
 			detach(s, expiry)
 			w.want("will/plain=1")
 			if w.stored("plain") {
@@ -77,13 +79,16 @@ func TestWills(t *testing.T) {
 			c.Close()
 			w.want("will/closed=3")
 		}
+
 		// The end of the session cuts a longer delay short.
 		s, _ := w.client("short", true, 10*time.Millisecond, time.Hour, "4")
 		detach(s, 10*time.Millisecond)
 		w.want("will/short=4")
+
 		s, _ = w.client("short", true, time.Hour, time.Hour, "5") // expiry shortened at disconnect
 		detach(s, 0)
 		w.want("will/short=5")
+
 		s, _ = w.client("delayed", true, time.Hour, 20*time.Millisecond, "6")
 		detach(s, time.Hour)
 		w.want("will/delayed=6")
@@ -99,10 +104,12 @@ func TestWillDelay(t *testing.T) {
 	if !w.stored("a") {
 		t.Error("not persisted")
 	}
+
 	s, _ = w.client("a", false, time.Hour, time.Hour, "") // resumes without a will
 	if w.stored("a") {
 		t.Error("a cancelled will is still persisted")
 	}
+
 	detach(s, time.Hour)
 	s, _ = w.client("a", false, time.Hour, time.Hour, "2")
 	detach(s, time.Hour)
@@ -114,6 +121,7 @@ func TestWillDelay(t *testing.T) {
 	w.client("b", true, time.Hour, 0, "4")
 	w.client("b", false, time.Hour, 0, "5")
 	w.want("will/b=4")
+
 	w.client("c", true, time.Hour, time.Hour, "6")
 	w.client("c", false, time.Hour, 0, "7")
 	s, _ = w.client("c", true, time.Hour, 0, "")
@@ -138,6 +146,7 @@ func TestWillsSurviveRestart(t *testing.T) {
 		due := time.Now().Add(time.Minute)
 		s, _ = w.client("published", true, 2*time.Hour, 0, "4")
 		detach(s, 2*time.Hour)
+
 		w.want("will/published=4")
 		s, _ = w.client("left", true, 2*time.Hour, 0, "5")
 		s.Detach(session.Ending{Expiry: 2 * time.Hour, DropWill: true})
@@ -154,6 +163,7 @@ func TestWillsSurviveRestart(t *testing.T) {
 		_, in := subscribe(t, keep, "will/#", 1)
 		got := in.Wait(t, 3)
 		slices.Sort(got)
+
 		if !slices.Equal(got, []string{"2", "6", "7"}) {
 			t.Errorf("got %q", got)
 		}
@@ -165,11 +175,13 @@ func TestWillsSurviveRestart(t *testing.T) {
 			return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil &&
 				len(storedSession(t, b, "at-once").Outbox) == 0
 		})
+
 		brokertest.Pass(time.Until(due) - time.Second)
 		w.b = b
 		if !w.stored("waits") || w.stored("connected") {
 			t.Error(w.stored("waits"), w.stored("connected"))
 		}
+
 		brokertest.Close(t, b) // a clean shutdown behaves the same
 		brokertest.Pass(time.Second)
 		b = start(crashed)
@@ -177,6 +189,7 @@ func TestWillsSurviveRestart(t *testing.T) {
 		_, in = subscribe(t, keep, "will/#", 1)
 		got = in.Wait(t, 4) // three were not settled
 		slices.Sort(got)
+
 		if !slices.Equal(got, []string{"2", "3", "6", "7"}) {
 			t.Errorf("got %q", got)
 		}
@@ -187,6 +200,7 @@ func TestWillMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, t.TempDir())
 		c := brokertest.Connect(t, b)
+
 		headers := []kernel.Header{{Key: "a", Value: []byte("1")}, {Key: "a", Value: nil}}
 		w := &kernel.Will{
 			Topic:  "t",
@@ -194,6 +208,7 @@ func TestWillMessage(t *testing.T) {
 			Expiry: time.Minute,
 			Record: kernel.Record{Key: []byte("t"), Value: []byte("v"), Headers: headers},
 		}
+
 		req := session.Request{ClientID: "c", Clean: true, Expiry: time.Hour, Will: w}
 		s, _, err := c.AttachSession(brokertest.Soon(t), req, nil)
 		brokertest.Must(t, err)
@@ -202,9 +217,11 @@ func TestWillMessage(t *testing.T) {
 		detach(s, time.Hour)
 		s, _ = attach(t, c, "c", true, time.Hour)
 		list, _, err := s.Retained("t").Next(10, 1000, nil)
+
 		if err != nil || len(list) != 1 {
 			t.Fatal(list, err)
 		}
+
 		rec := list[0].Record
 		if len(rec.Headers) != 3 || rec.Headers[0].Key != "a" ||
 			string(rec.Headers[0].Value) != "1" || rec.Headers[1].Value != nil {
@@ -216,6 +233,7 @@ func TestWillMessage(t *testing.T) {
 		if at := retained.ExpiresAt(&rec) - rec.Timestamp; at != 60_000 {
 			t.Errorf("expires after %d ms", at)
 		}
+
 		w.Topic = "a/+"
 		_, _, err = brokertest.Connect(t, b).AttachSession(brokertest.Soon(t), req, nil)
 		brokertest.WantCode(t, err, kernel.CodeInvalidName)
@@ -231,6 +249,7 @@ func TestWillWaitsForAlarm(t *testing.T) {
 		s, _ := w.client("c", true, expiry, 0, "1")
 		detach(s, expiry)
 	}
+
 	w.want()
 	proceed()
 	w.want("will/c=1", "will/c=1")
@@ -257,12 +276,14 @@ func TestPendingWillSurvivesTakeover(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWills(t, brokertest.Open(t, t.TempDir()))
+
 			proceed := w.hold()
 			s, _ := w.client("c", true, time.Hour, 0, "1")
 			detach(s, time.Hour)
 			next(w)
 			proceed()
 			w.want("will/c=1")
+
 			own := name == "with one" || name == "clean start"
 			if w.stored("c") != own {
 				t.Errorf("the will of the next connection is persisted: %v", !own)
@@ -284,6 +305,7 @@ func TestPendingWillSurvivesPowerLoss(t *testing.T) {
 	subscribe(t, keep, "will/#", 1)
 	proceed := w.hold()
 	defer proceed()
+
 	for _, value := range []string{"1", "2", "3"} { // the third client is connected at the power loss
 		w.client("c", false, time.Hour, 0, value)
 	}

@@ -82,6 +82,7 @@ func TestSizeCoversMemory(t *testing.T) {
 				t.Fatalf("Compile(%.40q): %v", expr, err)
 			}
 		}
+
 		if got := (heapBytes() - before) / len(patterns); got > patterns[0].Size()*3/2 {
 			t.Errorf("%.40q holds %d bytes, want about its Size of %d or less", expr, got, patterns[0].Size())
 		}

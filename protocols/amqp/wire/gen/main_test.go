@@ -22,6 +22,7 @@ func TestGeneratedIsCurrent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if !bytes.Equal(got, want) {
 		t.Error("methods_gen.go is not what spec.txt says: run go generate in protocols/amqp/wire")
 	}

@@ -27,6 +27,7 @@ func TestPipelineToANodeThatCloses(t *testing.T) {
 		if err := to.(raft.WithClose).Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := f.Error(); err != raft.ErrTransportShutdown {
 			t.Errorf("pending append: got %v, want ErrTransportShutdown", err)
 		}

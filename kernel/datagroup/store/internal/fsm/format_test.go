@@ -101,8 +101,10 @@ func TestFormatOfCheckpoints(t *testing.T) {
 						what, filepath.Base(dir), v, got, want, formats.Advice)
 				}
 			}
+
 			store, err := checkpoint.Open(vfs.OS(), filepath.Join(dir, "checkpoints"))
 			must(err)
+
 			meta, payload, err := store.Latest()
 			must(err)
 			var stored bytes.Buffer
@@ -110,6 +112,7 @@ func TestFormatOfCheckpoints(t *testing.T) {
 			must(errors.Join(err, payload.Close()))
 			state, _, err := snapshot.Read(bytes.NewReader(stored.Bytes()), meta.Size)
 			must(err)
+
 			for what, part := range map[string][]byte{
 				"manifest": state.Manifest.Append(nil),
 				"window list": snapshot.AppendWindows(nil,
@@ -120,6 +123,7 @@ func TestFormatOfCheckpoints(t *testing.T) {
 					same(what, part, stored.Bytes())
 				}
 			}
+
 			for _, w := range state.Windows {
 				window, _, err := sharegroup.Decode(w.Data)
 				must(err)

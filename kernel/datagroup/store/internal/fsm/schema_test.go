@@ -85,6 +85,7 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 		specs = append(specs, spec)
 		mustApply(t, m, CreateShareGroupCommand(spec, 2))
 	}
+
 	mustApply(t, m, SetLimitsCommand(1, &quorum, 3))
 	mustApply(t, m, LastConsumerCommand(2, 7))
 	mustApply(t, m, HoldersCommand(2, []kernel.ProcessID{3, 4}))
@@ -95,17 +96,20 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, want := range partitions {
 		if got := restored.topics[topic].parts[i].retention; got != want.Retention {
 			t.Errorf("retention of partition %d = %+v, want %+v", i, got, want.Retention)
 		}
 	}
+
 	groups := restored.ShareGroupInfos()
 	for i, want := range specs {
 		if got := groups[i].Spec; !reflect.DeepEqual(got, want) {
 			t.Errorf("group %d = %+v with limits %+v, want %+v with %+v", i, got, got.Limits, want, want.Limits)
 		}
 	}
+
 	if want := m.ShareGroupInfos(); !reflect.DeepEqual(groups, want) {
 		t.Errorf("restored groups = %+v, want %+v", groups, want)
 	}
@@ -117,16 +121,19 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 func TestUnknownFieldsAreRefused(t *testing.T) {
 	field := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1)
 	m := newTestMachine()
+
 	create := CreatePartitionsCommand(kernel.TopicID{1}, []PartitionSpec{{}}, 1)
 	mustApply(t, m, create)
 	mustApply(t, m, CreateShareGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{1}}, 1))
 	if err := newTestMachine().applyCommand(append(create, field...)); !errors.Is(err, entry.ErrFormat) {
 		t.Errorf("command with an unknown field: got %v, want ErrFormat", err)
 	}
+
 	rows := []string{"Tables", "Topic", "Partition", "ShareGroup"}
 	for _, changed := range rows {
 		var tables []byte
 		d := entry.NewDecoder(m.Snapshot().AppendTo(nil))
+
 		for _, name := range rows {
 			row := bytes.Clone(d.Prefixed())
 			if name == changed {
@@ -134,6 +141,7 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 			}
 			tables = codec.AppendBytes(tables, row)
 		}
+
 		if _, err := load(m, append(tables, d.B...)); !errors.Is(err, entry.ErrFormat) {
 			t.Errorf("%s with an unknown field: got %v, want ErrFormat", changed, err)
 		}

@@ -21,6 +21,7 @@ func BenchmarkTables(b *testing.B) {
 		mustApply(b, m, CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
 		mustApply(b, m, CreateShareGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
 	}
+
 	tables := m.Snapshot().AppendTo(nil)
 	b.Run("copy and encode", func(b *testing.B) {
 		b.ReportAllocs()
@@ -29,6 +30,7 @@ func BenchmarkTables(b *testing.B) {
 		}
 		b.ReportMetric(float64(len(tables)), "encoded-bytes")
 	})
+
 	b.Run("load", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {

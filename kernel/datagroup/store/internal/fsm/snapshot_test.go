@@ -26,20 +26,24 @@ func TestSnapshotIsImmutable(t *testing.T) {
 			}, 1))
 		}
 	}
+
 	want := m.Snapshot().AppendTo(nil)
 	s := m.Snapshot()
 	for id := range m.groups {
 		mustApply(t, m, SetOwnerCommand(id, false))
 	}
 	mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: 9}, []PartitionSpec{{}}, 1))
+
 	if bytes.Equal(want, m.Snapshot().AppendTo(nil)) {
 		t.Fatal("setup: the commands did not change the FSM")
 	}
+
 	for range 2 { // a checkpoint may be retried
 		if !bytes.Equal(want, s.AppendTo(nil)) {
 			t.Fatal("encoded snapshot differs from the state at which it was taken")
 		}
 	}
+
 	if room := s.size(); room < len(want) || room > 4*len(want) {
 		t.Errorf("size estimate = %d, want 1 to 4 times %d", room, len(want))
 	}

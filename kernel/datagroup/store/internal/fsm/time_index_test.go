@@ -37,6 +37,7 @@ func TestTimeIndex(t *testing.T) {
 					if below > 0 && now-times[below-1] < age {
 						t.Fatalf("record %d expired at age %d, want at least %d", below-1, now-times[below-1], age)
 					}
+
 					if below > offset {
 						continue
 					}
@@ -48,6 +49,7 @@ func TestTimeIndex(t *testing.T) {
 					}
 				}
 			}
+
 			var back TimeIndex
 			d := entry.NewDecoder(ti.appendTo(nil))
 			back.decode(d, tc.scale.marks)

@@ -19,6 +19,7 @@ func TestFetchIsRateLimited(t *testing.T) {
 			return goesOn
 		},
 	}
+
 	second := func(bytes int) time.Duration {
 		t.Helper()
 		waited = 0
@@ -29,17 +30,21 @@ func TestFetchIsRateLimited(t *testing.T) {
 		}
 		return waited
 	}
+
 	if d := second(leaderFetchRate); d < 999*time.Millisecond || d > time.Second {
 		t.Errorf("leader: %d bytes took %v, want 1s", leaderFetchRate, d)
 	}
+
 	serves = false
 	if d := second(pullIdle); d < 999*time.Millisecond || d > time.Second {
 		t.Errorf("follower: %d bytes took %v, want 1s", pullIdle, d)
 	}
+
 	f.Urgent.Store(true)
 	if d := second(pullIdle); d != 0 {
 		t.Errorf("urgent fetch paused for %v, want 0", d)
 	}
+
 	f.Urgent.Store(false)
 	goesOn = false
 	if !errors.Is(f.pace(pullChunk), context.Canceled) {

@@ -26,11 +26,13 @@ func TestChooseSegmentsToCompact(t *testing.T) {
 		}
 		return st
 	}
+
 	var small, missing []log.SegmentStat
 	for i := range uint64(8) {
 		small = append(small, seg(i, 10, 10))
 		missing = append(missing, seg(i, 10, 10))
 	}
+
 	missing[3].Missing = true
 	for i, c := range []struct {
 		list    []log.SegmentStat

@@ -26,14 +26,17 @@ func (c *catalog) subscribe(t *testing.T, filter string) {
 	}
 	next := c.set.Add(filter)
 	c.set = *New(next)
+
 	if !c.set.Covers(filter) || len(next) <= len(c.list) || len(next) > MaxPatterns || !slices.IsSorted(next) {
 		t.Fatalf("adding %q to %q gave %q, want a longer sorted list that covers it", filter, c.list, next)
 	}
+
 	for _, entry := range next {
 		if len(entry) > len(routing.ExactPrefix)+maxPatternBytes {
 			t.Fatalf("adding %q gave a pattern of %d bytes", filter, len(entry))
 		}
 	}
+
 	c.list = next
 	c.commits++
 }
@@ -69,6 +72,7 @@ func TestFleetsConverge(t *testing.T) {
 				c.subscribe(t, prefix+"/cmd")
 				c.subscribe(t, prefix+"/cfg/#")
 			}
+
 			if c.commits > tc.commits {
 				t.Errorf("got %d commits, want at most %d: %q", c.commits, tc.commits, c.list)
 			}
@@ -140,12 +144,14 @@ func randomFilter(random *rand.Rand, values, depth int) (filter, name string) {
 		}
 		levels = append(levels, level)
 	}
+
 	if random.IntN(4) == 0 {
 		levels = append(levels[:len(levels)-random.IntN(2)], "#")
 		for range random.IntN(3) {
 			words = append(words, randomLevel(random, values))
 		}
 	}
+
 	filter, name = strings.Join(levels, "/"), strings.Join(words, "/")
 	if filter == "" || name == "" {
 		return randomFilter(random, values, depth)
@@ -168,6 +174,7 @@ func TestSupersetLosesNoName(t *testing.T) {
 			rebuilt.Add(filter)
 			names[filter] = name
 		}
+
 		t.Logf("%d values, %d levels: %d commits, %d patterns after a rebuild", values, depth, c.commits, len(rebuilt.List()))
 		for _, list := range [][]string{c.list, rebuilt.List()} {
 			table, set := tableOf(list), New(list)
