@@ -9,14 +9,19 @@ export function describeOwned(owned) {
   return [
     ...owned.slice(0, shown).map((o) => `The ${o.kind.replace("_", " ")} ${o.name} in ${o.vhost} ${o.effect}.`),
     owned.length > shown && `The command line with --dry-run lists ${plural(owned.length - shown, "more object")}.`,
-  ].filter(Boolean).join(" ");
+  ]
+    .filter(Boolean)
+    .join(" ");
 }
 
 const preview = (method, url, body) => request(method, `${url}?dry_run=true`, { body }).then(describeOwned);
 
 /** Returns the text and run of a confirmation. The text goes on with what the request would stop. */
 export function accessChange(text, method, url, body) {
-  return { text: async () => `${text} ${await preview(method, url, body)}`.trim(), run: () => request(method, url, { body }) };
+  return {
+    text: async () => `${text} ${await preview(method, url, body)}`.trim(),
+    run: () => request(method, url, { body }),
+  };
 }
 
 /** Returns a function that sends the request of a form. If that would stop something, it first fails once with the list. */

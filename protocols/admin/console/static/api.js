@@ -58,7 +58,11 @@ export async function request(method, url, { body, headers, signal, raw, onLine,
       method,
       signal,
       body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),
-      headers: { "Content-Type": "application/json", "X-CSRF-Token": localStorage.getItem(csrfKey) ?? "none", ...headers },
+      headers: {
+        "Content-Type": "application/json",
+        "X-CSRF-Token": localStorage.getItem(csrfKey) ?? "none",
+        ...headers,
+      },
     });
     if (onLine && response.ok) return await readLines(response, onLine);
     text = await response.text();
@@ -137,7 +141,8 @@ export function usePolling(load, dependencies, interval = 5000) {
       } catch (error) {
         if (!signal.aborted) setState((last) => ({ data: last.data, error }));
       }
-      if (interval && !signal.aborted) timer = setTimeout(pollWhenVisible, typeof interval === "function" ? interval() : interval);
+      if (interval && !signal.aborted)
+        timer = setTimeout(pollWhenVisible, typeof interval === "function" ? interval() : interval);
     }
     function pollWhenVisible() {
       if (document.hidden) document.addEventListener("visibilitychange", poll, { once: true, signal });

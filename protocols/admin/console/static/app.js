@@ -38,42 +38,70 @@ const menu = [
   { title: "Overview", icon: "layout-dashboard", pages: [{ segment: "", title: "Overview", list: Overview }] },
   { title: "Flow map", icon: "workflow", pages: [{ segment: "flow", title: "Flow map", list: Flow }] },
   { title: "Queues", icon: "layers", pages: [{ segment: "queues", title: "Queues", list: Queues, detail: Queue }] },
-  { title: "Topics", icon: "scroll-text", pages: [{ segment: "topics", title: "Topics", list: Topics, detail: Topic }] },
-  { title: "Routing", icon: "git-fork", pages: [
-    { segment: "exchanges", title: "Exchanges", list: Exchanges, detail: Exchange },
-    { segment: "routes", title: "Routes", list: Routes },
-    { segment: "shovels", title: "Shovels", list: Shovels },
-    { segment: "route-test", title: "Route test", list: RouteTest },
-  ] },
-  { title: "MQTT", icon: "radio-tower", pages: [
-    { segment: "tree", title: "Topic tree", list: TopicTree },
-    { segment: "retained", title: "Retained messages", list: Retained },
-    { segment: "sessions", title: "MQTT sessions", list: Sessions, detail: Session },
-  ] },
-  { title: "Kafka", icon: "users-round", pages: [
-    { segment: "groups", title: "Kafka groups", list: KafkaGroups, detail: KafkaGroup },
-    { segment: "transactions", title: "Transactions", list: Transactions },
-  ] },
-  { title: "Clients", icon: "plug", pages: [
-    { segment: "connections", title: "Connections", list: Connections, detail: Connection },
-    { segment: "events", title: "Client events", list: ClientEvents },
-    { segment: "trace", title: "Trace", list: Trace, role: "administrator" },
-  ] },
+  {
+    title: "Topics",
+    icon: "scroll-text",
+    pages: [{ segment: "topics", title: "Topics", list: Topics, detail: Topic }],
+  },
+  {
+    title: "Routing",
+    icon: "git-fork",
+    pages: [
+      { segment: "exchanges", title: "Exchanges", list: Exchanges, detail: Exchange },
+      { segment: "routes", title: "Routes", list: Routes },
+      { segment: "shovels", title: "Shovels", list: Shovels },
+      { segment: "route-test", title: "Route test", list: RouteTest },
+    ],
+  },
+  {
+    title: "MQTT",
+    icon: "radio-tower",
+    pages: [
+      { segment: "tree", title: "Topic tree", list: TopicTree },
+      { segment: "retained", title: "Retained messages", list: Retained },
+      { segment: "sessions", title: "MQTT sessions", list: Sessions, detail: Session },
+    ],
+  },
+  {
+    title: "Kafka",
+    icon: "users-round",
+    pages: [
+      { segment: "groups", title: "Kafka groups", list: KafkaGroups, detail: KafkaGroup },
+      { segment: "transactions", title: "Transactions", list: Transactions },
+    ],
+  },
+  {
+    title: "Clients",
+    icon: "plug",
+    pages: [
+      { segment: "connections", title: "Connections", list: Connections, detail: Connection },
+      { segment: "events", title: "Client events", list: ClientEvents },
+      { segment: "trace", title: "Trace", list: Trace, role: "administrator" },
+    ],
+  },
   { title: "Find a message", icon: "search", pages: [{ segment: "find", title: "Find a message", list: Find }] },
-  { title: "Access", icon: "shield", pages: [
-    { segment: "users", title: "Users", list: Users, detail: User, role: "administrator" },
-    { segment: "roles", title: "Roles", list: Roles, detail: Role, role: "administrator" },
-    { segment: "rules", title: "Rules", list: Rules, role: "administrator" },
-    { segment: "identities", title: "Identities", list: Identities, role: "administrator" },
-    { segment: "vhosts", title: "Tenants", list: VirtualHosts, role: "administrator" },
-  ] },
-  { title: "Administration", icon: "server", pages: [
-    { segment: "cluster", title: "Cluster", list: Cluster, role: "monitoring" },
-    { segment: "policies", title: "Policies", list: Policies },
-    { segment: "quotas", title: "Quotas", list: Quotas },
-    { segment: "memory", title: "Memory", list: Memory },
-    { segment: "definitions", title: "Definitions", list: Definitions, role: "administrator" },
-  ] },
+  {
+    title: "Access",
+    icon: "shield",
+    pages: [
+      { segment: "users", title: "Users", list: Users, detail: User, role: "administrator" },
+      { segment: "roles", title: "Roles", list: Roles, detail: Role, role: "administrator" },
+      { segment: "rules", title: "Rules", list: Rules, role: "administrator" },
+      { segment: "identities", title: "Identities", list: Identities, role: "administrator" },
+      { segment: "vhosts", title: "Tenants", list: VirtualHosts, role: "administrator" },
+    ],
+  },
+  {
+    title: "Administration",
+    icon: "server",
+    pages: [
+      { segment: "cluster", title: "Cluster", list: Cluster, role: "monitoring" },
+      { segment: "policies", title: "Policies", list: Policies },
+      { segment: "quotas", title: "Quotas", list: Quotas },
+      { segment: "memory", title: "Memory", list: Memory },
+      { segment: "definitions", title: "Definitions", list: Definitions, role: "administrator" },
+    ],
+  },
 ];
 
 const visiblePages = (entry) => entry?.pages.filter((page) => !page.role || hasRole(page.role)) ?? [];
@@ -112,8 +140,10 @@ function Login() {
         <label class="form-label">Password<input class="form-control" name="password" type="password" autocomplete="current-password" required /></label>
         ${error && html`<${Alert}>${reasons[error.message] ?? error.message}<//>`}
         <button class="btn btn-primary" disabled=${status.busy}>Log in</button>
-        ${providers.map((provider) => html`
-          <button class="btn btn-plain" type="button" onClick=${() => startSSO(provider.name)}>Log in with ${provider.label}</button>`)}
+        ${providers.map(
+          (provider) => html`
+          <button class="btn btn-plain" type="button" onClick=${() => startSSO(provider.name)}>Log in with ${provider.label}</button>`,
+        )}
       </form>
     </main>`;
 }
@@ -121,25 +151,37 @@ function Login() {
 /** Shows the cluster's alarms on the pages without the list of problems. The health check reports them with status 503. */
 function Alarms() {
   const alarms = useApi(hasRole("monitoring") ? "health/checks/alarms" : null, 10000).error?.body?.alarms ?? [];
-  return alarms.map((alarm) => html`<${Alert}><strong><span class="text-capitalize">${alarm.resource}</span> alarm</strong> on ${alarm.node}: ${alarm.detail}<//>`);
+  return alarms.map(
+    (alarm) =>
+      html`<${Alert}><strong><span class="text-capitalize">${alarm.resource}</span> alarm</strong> on ${alarm.node}: ${alarm.detail}<//>`,
+  );
 }
 
 function Navigation({ current }) {
   return html`
     <nav aria-label="Main">
-      ${menu.filter((entry) => visiblePages(entry).length).map((entry) => html`
-        <a href=${href(visiblePages(entry)[0].segment)} aria-current=${entry === current ? "true" : null}><${Icon} name=${entry.icon} />${entry.title}</a>`)}
+      ${menu
+        .filter((entry) => visiblePages(entry).length)
+        .map(
+          (entry) => html`
+        <a href=${href(visiblePages(entry)[0].segment)} aria-current=${entry === current ? "true" : null}><${Icon} name=${entry.icon} />${entry.title}</a>`,
+        )}
     </nav>`;
 }
 
 /** The pages of a menu entry that has several. */
 function PageTabs({ entry, current }) {
   const pages = visiblePages(entry);
-  return pages.length > 1 && html`
+  return (
+    pages.length > 1 &&
+    html`
     <nav class="nav nav-underline" aria-label="Pages">
-      ${pages.map((page) => html`
-        <a class="nav-link ${page === current ? "active" : ""}" href=${href(page.segment)} aria-current=${page === current ? "page" : null}>${page.title}</a>`)}
-    </nav>`;
+      ${pages.map(
+        (page) => html`
+        <a class="nav-link ${page === current ? "active" : ""}" href=${href(page.segment)} aria-current=${page === current ? "page" : null}>${page.title}</a>`,
+      )}
+    </nav>`
+  );
 }
 
 function Content({ page, args }) {
@@ -157,7 +199,11 @@ async function loadVhosts(signal) {
 }
 
 function Shell({ user }) {
-  const { path, query, segments: [segment, ...args] } = route.use();
+  const {
+    path,
+    query,
+    segments: [segment, ...args],
+  } = route.use();
   const entry = menu.find((e) => e.pages.some((p) => p.segment === segment));
   const page = entry?.pages.find((p) => p.segment === segment);
   const [names, selected, dark] = [vhosts.use(), selectedVhost.use(), theme.use() === "dark"];

@@ -9,9 +9,13 @@ const height = 190;
 const maxMarkedPoints = 100;
 
 /** Resolves a color of console.css, because a canvas cannot use CSS variables. */
-const color = (name) => getComputedStyle(document.documentElement).getPropertyValue("--" + name).trim();
+const color = (name) =>
+  getComputedStyle(document.documentElement)
+    .getPropertyValue("--" + name)
+    .trim();
 
-const clock = (seconds, withSeconds) => new Date(seconds * 1000).toLocaleTimeString("sv-SE").slice(0, withSeconds ? 8 : 5);
+const clock = (seconds, withSeconds) =>
+  new Date(seconds * 1000).toLocaleTimeString("sv-SE").slice(0, withSeconds ? 8 : 5);
 
 /** Returns a range around the values, which may be negative or far from zero. */
 function fitted(_, min, max) {
@@ -37,9 +41,24 @@ function options(series, width, onCursor, fit) {
     scales: { y: { range: fit ? fitted : (_, min, max) => [0, Math.max(max ?? 0, 1) * 1.1] } },
     axes: [
       { ...axis, size: 28, space: 80, grid: { show: false }, values: timeLabels },
-      { ...axis, size: 52, space: 36, grid: { stroke: color("line"), width: 1 }, values: (_, ticks) => ticks.map(compact) },
+      {
+        ...axis,
+        size: 52,
+        space: 36,
+        grid: { stroke: color("line"), width: 1 },
+        values: (_, ticks) => ticks.map(compact),
+      },
     ],
-    series: [{}, ...series.map((s) => ({ stroke: color(s.color), fill: series.length < 3 && !fit ? color(s.color) + "14" : null, width: 1.75, spanGaps: Boolean(fit), points: { show: fit ? (plot) => plot.data[0].length < maxMarkedPoints : false, size: 4 } }))],
+    series: [
+      {},
+      ...series.map((s) => ({
+        stroke: color(s.color),
+        fill: series.length < 3 && !fit ? color(s.color) + "14" : null,
+        width: 1.75,
+        spanGaps: Boolean(fit),
+        points: { show: fit ? (plot) => plot.data[0].length < maxMarkedPoints : false, size: 4 },
+      })),
+    ],
   };
 }
 
@@ -56,7 +75,11 @@ export function Chart({ title, points, series, seconds, format = count, actions,
   const shown = points.filter((point) => point.timestamp >= end - seconds * 1000);
 
   useLayoutEffect(() => {
-    const created = new uPlot(options(series, container.current.clientWidth, setCursor, fit), [[], ...series.map(() => [])], container.current);
+    const created = new uPlot(
+      options(series, container.current.clientWidth, setCursor, fit),
+      [[], ...series.map(() => [])],
+      container.current,
+    );
     const resize = new ResizeObserver(([entry]) => created.setSize({ width: entry.contentRect.width, height }));
     resize.observe(container.current);
     plot.current = created;
@@ -68,7 +91,10 @@ export function Chart({ title, points, series, seconds, format = count, actions,
 
   useEffect(() => {
     plot.current.batch(() => {
-      plot.current.setData([shown.map((point) => point.timestamp / 1000), ...series.map((s) => shown.map((point) => s.value(point) ?? null))]);
+      plot.current.setData([
+        shown.map((point) => point.timestamp / 1000),
+        ...series.map((s) => shown.map((point) => s.value(point) ?? null)),
+      ]);
       plot.current.setScale("x", { min: end / 1000 - seconds, max: end / 1000 });
     });
   }, [shape, points, seconds]);
@@ -78,8 +104,10 @@ export function Chart({ title, points, series, seconds, format = count, actions,
     <${Card} title=${title} actions=${shown[cursor] ? html`<span class="chart-time">${clock(current.timestamp / 1000, true)}</span>` : actions}>
       <div class="chart" ref=${container} role="img" aria-label="${title} over time" />
       <ul class="legend">
-        ${series.map((s) => html`
-          <li><i style=${{ background: `var(--${s.color})` }} /><span>${s.label}</span><b>${format(current && s.value(current))}</b></li>`)}
+        ${series.map(
+          (s) => html`
+          <li><i style=${{ background: `var(--${s.color})` }} /><span>${s.label}</span><b>${format(current && s.value(current))}</b></li>`,
+        )}
       </ul>
     <//>`;
 }
@@ -89,7 +117,11 @@ export function useSamples(data, sample) {
   const [points, setPoints] = useState([]);
   useEffect(() => {
     const timestamp = Date.now();
-    if (data) setPoints((all) => [...all.filter((point) => point.timestamp > timestamp - 3600e3), { timestamp, ...sample(data) }]);
+    if (data)
+      setPoints((all) => [
+        ...all.filter((point) => point.timestamp > timestamp - 3600e3),
+        { timestamp, ...sample(data) },
+      ]);
   }, [data]);
   return points;
 }

@@ -58,11 +58,14 @@ export function Page({ title, parent, badges, description, actions, children }) 
 export function Card({ title, note, actions, children }) {
   return html`
     <section class="card">
-      ${(title || actions) && html`
+      ${
+        (title || actions) &&
+        html`
         <div class="card-header">
           <div><h2>${title}</h2>${note && html`<p>${note}</p>`}</div>
           <div class="actions">${actions}</div>
-        </div>`}
+        </div>`
+      }
       ${children}
     </section>`;
 }
@@ -110,10 +113,12 @@ export function Stats({ items }) {
   const inRow = tilesInRow(tiles.length, useWidth(element));
   return html`
     <dl class="stats" ref=${element}>
-      ${tiles.map(([label, value, detail], i) => html`
+      ${tiles.map(
+        ([label, value, detail], i) => html`
         <div class="card" style=${{ "--in-row": String(inRow[i]) }}>
           <dt>${label}</dt><dd>${value}</dd>${detail && html`<dd class="detail">${detail}</dd>`}
-        </div>`)}
+        </div>`,
+      )}
     </dl>`;
 }
 
@@ -148,7 +153,8 @@ export function Loading() {
 
 /** Renders children(data) for a result of useApi, or its loading or error state. */
 export function Loaded({ result: { data, error }, children }) {
-  if (error?.status === 404) return html`<${Empty} icon="search" title="Not found">It does not exist, or it has been deleted.<//>`;
+  if (error?.status === 404)
+    return html`<${Empty} icon="search" title="Not found">It does not exist, or it has been deleted.<//>`;
   if (error?.status === 401) return html`<${Empty} icon="shield" title="Access denied">${error.message}<//>`;
   return html`
     ${error && html`<${Alert}>${error.message}${data != null && " The data below may be out of date."}<//>`}
@@ -159,8 +165,10 @@ export function Loaded({ result: { data, error }, children }) {
 export function Choice({ label, options, value, onChange }) {
   return html`
     <div class="choice" role="group" aria-label=${label}>
-      ${Object.entries(options).map(([key, text]) => html`
-        <button type="button" aria-pressed=${key === value} onClick=${() => onChange(key)}>${text}</button>`)}
+      ${Object.entries(options).map(
+        ([key, text]) => html`
+        <button type="button" aria-pressed=${key === value} onClick=${() => onChange(key)}>${text}</button>`,
+      )}
     </div>`;
 }
 
@@ -171,9 +179,11 @@ export function Tabs({ tabs }) {
   const selected = names.includes(query.tab) ? query.tab : names[0];
   return html`
     <nav class="nav nav-underline" aria-label="Sections">
-      ${names.map((name) => html`
+      ${names.map(
+        (name) => html`
         <a class="nav-link ${name === selected ? "active" : ""}" aria-current=${name === selected ? "page" : null}
-          href=${withQuery("#/" + path, { kind: query.kind, tab: name })}>${tabs[name][0]}</a>`)}
+          href=${withQuery("#/" + path, { kind: query.kind, tab: name })}>${tabs[name][0]}</a>`,
+      )}
     </nav>
     <div class="stack" key=${selected}>${tabs[selected][1]()}</div>`;
 }
@@ -199,8 +209,10 @@ export function Table({ columns, rows, rowKey, sort, descending, onSort, empty }
       <table class="table table-hover">
         <thead><tr>${columns.map(heading)}</tr></thead>
         <tbody>
-          ${rows.map((row) => html`
-            <tr key=${rowKey?.(row)}>${columns.map((column) => html`<td class=${align(column)}>${column.cell(row)}</td>`)}</tr>`)}
+          ${rows.map(
+            (row) => html`
+            <tr key=${rowKey?.(row)}>${columns.map((column) => html`<td class=${align(column)}>${column.cell(row)}</td>`)}</tr>`,
+          )}
         </tbody>
       </table>
     <//>`;
@@ -220,7 +232,15 @@ export const wide = (column) => column && { ...column, wide: true };
 
 /** The tenant column, if a list can span several. */
 export function vhostColumn() {
-  return vhosts.get().length > 1 && !selectedVhost.get() && { title: "Tenant", sort: "vhost", wide: true, cell: (row) => html`<${Muted}>${row.vhost}<//>` };
+  return (
+    vhosts.get().length > 1 &&
+    !selectedVhost.get() && {
+      title: "Tenant",
+      sort: "vhost",
+      wide: true,
+      cell: (row) => html`<${Muted}>${row.vhost}<//>`,
+    }
+  );
 }
 
 /** A search field that reports its text after a pause in typing. */
@@ -253,10 +273,22 @@ export function Pager({ text, onPrevious, onNext }) {
 const pageSize = 50;
 
 /** A table of an API list. The server searches, sorts and pages; those settings are part of the URL. */
-export function List({ url, noun, columns, icon, hint, actions, maxSorted = Infinity, searchParameter = "name", rowKey = (row) => `${row.vhost}\0${row.name}` }) {
+export function List({
+  url,
+  noun,
+  columns,
+  icon,
+  hint,
+  actions,
+  maxSorted = Infinity,
+  searchParameter = "name",
+  rowKey = (row) => `${row.vhost}\0${row.name}`,
+}) {
   const { search, sort, desc, cursor, page: pageText } = route.use().query;
   const page = Math.max(parseInt(pageText) || 1, 1);
-  const result = useApi(withQuery(url, { page, page_size: pageSize, cursor, [searchParameter]: search, sort, sort_reverse: Boolean(desc) }));
+  const result = useApi(
+    withQuery(url, { page, page_size: pageSize, cursor, [searchParameter]: search, sort, sort_reverse: Boolean(desc) }),
+  );
   const outOfRange = result.error?.kind === "page_out_of_range"; // rows were deleted
   useEffect(() => {
     if (outOfRange) setQuery({ page: null });
@@ -284,8 +316,11 @@ export function List({ url, noun, columns, icon, hint, actions, maxSorted = Infi
           <${Table} columns=${columns} rows=${data.items} rowKey=${rowKey} empty=${empty} sort=${sort} descending=${Boolean(desc)}
             onSort=${data.total_count > maxSorted ? null : (field, descending) => setQuery({ sort: field, desc: descending, page: null, cursor: null })} />
           ${data.missing_data_groups && html`<div class="toolbar"><${Muted}>The ${noun} in data group ${data.missing_data_groups.join(", ")} are missing: no leader answered.<//></div>`}
-          ${(data.item_count > 0 || onNext || cursor) && html`
-            <${Pager} text=${data.item_count > 0 ? range : data.cursor ? "The search is not finished" : "No more matches"} onPrevious=${onPrevious} onNext=${onNext} />`}`;
+          ${
+            (data.item_count > 0 || onNext || cursor) &&
+            html`
+            <${Pager} text=${data.item_count > 0 ? range : data.cursor ? "The search is not finished" : "No more matches"} onPrevious=${onPrevious} onNext=${onNext} />`
+          }`;
       }}<//>
     <//>`;
 }

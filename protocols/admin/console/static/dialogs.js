@@ -55,11 +55,17 @@ function parseObject(field, text) {
   throw new Error(`${field.label} must be a JSON object.`);
 }
 
-function Field({ field: { label, type = "text", options, help, required, placeholder, readOnly, min }, value, values, onChange }) {
+function Field({
+  field: { label, type = "text", options, help, required, placeholder, readOnly, min },
+  value,
+  values,
+  onChange,
+}) {
   const id = useId();
   const common = { id, required, placeholder, readOnly, "aria-describedby": help && id + "-help" };
   const text = { ...common, value, spellcheck: false, onInput: (event) => onChange(event.target.value) };
-  const note = help && html`<div class="form-text" id="${id}-help">${typeof help === "function" ? help(values) : help}</div>`;
+  const note =
+    help && html`<div class="form-text" id="${id}-help">${typeof help === "function" ? help(values) : help}</div>`;
   if (type === "checkbox") {
     return html`
       <div class="form-check">
@@ -90,7 +96,9 @@ function sectionsOf(fields) {
 function FormDialog({ form: { title, text, fields = [], action, danger, submit } }) {
   fields = fields.filter(Boolean);
   const element = useRef();
-  const [values, setValues] = useState(() => Object.fromEntries(fields.map((f) => [f.name, f.value ?? Object.keys(f.options ?? {})[0] ?? ""])));
+  const [values, setValues] = useState(() =>
+    Object.fromEntries(fields.map((f) => [f.name, f.value ?? Object.keys(f.options ?? {})[0] ?? ""])),
+  );
   const [status, setStatus] = useState({});
   useLayoutEffect(() => element.current.showModal(), []);
   const [loaded, setLoaded] = useState(null);
@@ -120,10 +128,12 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
     <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => dialog.set(null)}>
       <form class="stack" onSubmit=${onSubmit}>
         <h2 id="dialog-title">${title}</h2>
-        ${text && html`<p>${loads ? loaded ?? "Checking what would be lost…" : text}</p>`}
-        ${sectionsOf(shown).map(({ title, members }) => (title
-          ? html`<fieldset key=${title}><legend>${title}</legend>${members.map(input)}</fieldset>`
-          : input(members[0])))}
+        ${text && html`<p>${loads ? (loaded ?? "Checking what would be lost…") : text}</p>`}
+        ${sectionsOf(shown).map(({ title, members }) =>
+          title
+            ? html`<fieldset key=${title}><legend>${title}</legend>${members.map(input)}</fieldset>`
+            : input(members[0]),
+        )}
         ${status.error && html`<${Alert}>${status.error.message}<//>`}
         <div class="actions">
           <${Button} onClick=${() => element.current.close()}>Cancel<//>

@@ -22,9 +22,19 @@ export function bytes(n) {
 export function duration(ms) {
   if (ms == null) return unknown;
   const s = Math.max(Math.floor(ms / 1000), 0);
-  const parts = [`${Math.floor(s / 86400)}d`, `${Math.floor(s / 3600) % 24}h`, `${Math.floor(s / 60) % 60}m`, `${s % 60}s`];
+  const parts = [
+    `${Math.floor(s / 86400)}d`,
+    `${Math.floor(s / 3600) % 24}h`,
+    `${Math.floor(s / 60) % 60}m`,
+    `${s % 60}s`,
+  ];
   const first = parts.findIndex((part) => part[0] !== "0");
-  return first < 0 ? "0s" : parts.slice(first, first + 2).filter((part) => part[0] !== "0").join(" ");
+  return first < 0
+    ? "0s"
+    : parts
+        .slice(first, first + 2)
+        .filter((part) => part[0] !== "0")
+        .join(" ");
 }
 
 /** Formats Unix milliseconds in local time, in ISO order. */
@@ -45,7 +55,9 @@ export const protocolNames = { amqp: "AMQP", amqp10: "AMQP 1.0", mqtt: "MQTT", k
 
 /** Returns the bytes of a message from the API. */
 export function payloadBytes({ payload, payload_encoding }) {
-  return payload_encoding === "base64" ? Uint8Array.from(atob(payload), (c) => c.charCodeAt(0)) : new TextEncoder().encode(payload);
+  return payload_encoding === "base64"
+    ? Uint8Array.from(atob(payload), (c) => c.charCodeAt(0))
+    : new TextEncoder().encode(payload);
 }
 
 export const hex = (data) => Array.from(data, (b) => b.toString(16).padStart(2, "0")).join(" ");

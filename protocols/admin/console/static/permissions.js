@@ -22,7 +22,8 @@ function newBatch() {
 /** Resolves to whether [vhost, permission, kind, name] is allowed. */
 async function ask(check) {
   const parameter = "check=" + encodeURIComponent(JSON.stringify(check));
-  if (!batch || batch.parameters.length === maxChecks || batch.length + parameter.length > maxQueryLength) batch = newBatch();
+  if (!batch || batch.parameters.length === maxChecks || batch.length + parameter.length > maxQueryLength)
+    batch = newBatch();
   const { parameters, answers } = batch;
   if (!parameters.includes(parameter)) {
     parameters.push(parameter);
@@ -41,8 +42,9 @@ function useAnswers(checks) {
  * exchange, topic, group or mqtt) to a name, as in {vhost, read: {queue: "orders"}}. The kind vhost stands for any name.
  */
 export function useAllowed({ vhost, configure, write, read }) {
-  const checks = Object.entries({ configure, write, read })
-    .flatMap(([permission, names]) => Object.entries(names || {}).map(([kind, name]) => [vhost, permission, kind, name]));
+  const checks = Object.entries({ configure, write, read }).flatMap(([permission, names]) =>
+    Object.entries(names || {}).map(([kind, name]) => [vhost, permission, kind, name]),
+  );
   return useAnswers(checks)?.every(Boolean) ?? false;
 }
 

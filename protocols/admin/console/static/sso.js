@@ -34,8 +34,12 @@ export async function finishSSO() {
   dispatchEvent(new HashChangeEvent("hashchange"));
   try {
     if (!flow.secret) throw new Error("The login was not started in this tab. Log in again.");
-    if (answer.error) throw new Error(`The identity provider refused the login: ${answer.error_description ?? answer.error}`);
-    startSession(await send("POST", "finish", { ...flow, code: answer.code, state: answer.state, iss: answer.iss }), flow.provider);
+    if (answer.error)
+      throw new Error(`The identity provider refused the login: ${answer.error_description ?? answer.error}`);
+    startSession(
+      await send("POST", "finish", { ...flow, code: answer.code, state: answer.state, iss: answer.iss }),
+      flow.provider,
+    );
     return true;
   } catch (error) {
     ssoError.set(error);

@@ -24,7 +24,11 @@ export function createStore(value) {
 function parseLocation() {
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
   try {
-    return { path, segments: path.split("/").map(decodeURIComponent), query: Object.fromEntries(new URLSearchParams(query)) };
+    return {
+      path,
+      segments: path.split("/").map(decodeURIComponent),
+      query: Object.fromEntries(new URLSearchParams(query)),
+    };
   } catch {
     return { path, segments: [path], query: {} }; // malformed percent-encoding matches no page
   }
@@ -58,7 +62,8 @@ export const selectedVhost = createStore("");
 export const defaultVhost = () => selectedVhost.get() || vhosts.get()[0];
 
 /** Restricts the path of a list to the selected tenant. */
-export const inSelectedVhost = (url) => (selectedVhost.get() ? `${url}/${encodeURIComponent(selectedVhost.get())}` : url);
+export const inSelectedVhost = (url) =>
+  selectedVhost.get() ? `${url}/${encodeURIComponent(selectedVhost.get())}` : url;
 
 const themeKey = "trivium.theme";
 const systemDark = matchMedia("(prefers-color-scheme: dark)");

@@ -49,7 +49,10 @@ async function loadProtocols(vhost, signal) {
 /** Resolves to the lists of a tenant by name. One that the user may not read is empty. */
 export async function loadLists(vhost, signal) {
   const emptyIfDenied = (error) => (error.status === 401 || error.status === 403 ? [] : Promise.reject(error));
-  const load = (name) => request("GET", name + path`/${vhost}` + (columns[name] ? `?columns=${columns[name]}` : ""), { signal }).catch(emptyIfDenied);
+  const load = (name) =>
+    request("GET", name + path`/${vhost}` + (columns[name] ? `?columns=${columns[name]}` : ""), { signal }).catch(
+      emptyIfDenied,
+    );
   const names = [...Object.keys(columns), "routes", "shovels", "problems"];
   const [protocols, ...lists] = await Promise.all([loadProtocols(vhost, signal), ...names.map(load)]);
   return { protocols, ...Object.fromEntries(names.map((name, i) => [name, lists[i]])) };
@@ -65,7 +68,8 @@ const filterOfKey = (key) => (key.includes("/") ? key : key.replaceAll(".", "/")
 
 /** Returns where a shovel's URI leads: {host} for another broker or tenant, and {} for its own tenant. */
 function placeOf(uri, vhost) {
-  const [, host = "", tenant = ""] = String([uri].flat()[0] ?? "").match(/^\w+:\/\/(?:[^/?]*@)?([^/?]*)\/?([^?]*)/) ?? [];
+  const [, host = "", tenant = ""] =
+    String([uri].flat()[0] ?? "").match(/^\w+:\/\/(?:[^/?]*@)?([^/?]*)\/?([^?]*)/) ?? [];
   if (host) return { host };
   return tenant && tenant !== encodeURIComponent(vhost) ? { host: `tenant ${tenant}` } : {};
 }
@@ -123,7 +127,14 @@ class Builder {
   }
 
   filter(filter) {
-    const id = this.add(filterID(filter), { kind: "filter", name: filter, caption: "MQTT filter", tone: "mqtt", page: ["tree"], query: { search: filter } });
+    const id = this.add(filterID(filter), {
+      kind: "filter",
+      name: filter,
+      caption: "MQTT filter",
+      tone: "mqtt",
+      page: ["tree"],
+      query: { search: filter },
+    });
     this.connect(this.exchange("amq.topic"), id);
     return id;
   }
@@ -139,7 +150,10 @@ class Builder {
         caption: isStream ? "stream" : topic.queue ? "queue" : "Kafka topic",
         tone: topic.queue ? "accent" : "kafka",
         page: [topic.queue ? "queues" : "topics", this.vhost, topic.name],
-        figures: { rate: topic.publish_rate, ...(queue && !isStream ? { waiting: queue.messages } : { stored: topic.messages }) },
+        figures: {
+          rate: topic.publish_rate,
+          ...(queue && !isStream ? { waiting: queue.messages } : { stored: topic.messages }),
+        },
       });
     }
   }
@@ -153,10 +167,24 @@ class Builder {
       let id = null;
       if (group.kind === "kafka") {
         const figures = { members: group.members, behind: group.lag };
-        id = this.add(`group:${group.name}`, { kind: "group", name: group.name, caption: "Kafka group", tone: "kafka", page: ["groups", this.vhost, group.name], figures });
+        id = this.add(`group:${group.name}`, {
+          kind: "group",
+          name: group.name,
+          caption: "Kafka group",
+          tone: "kafka",
+          page: ["groups", this.vhost, group.name],
+          figures,
+        });
       } else if (group.kind === "share" && !shovels.has(shareName)) {
         const figures = { waiting: group.lag };
-        id = this.add(logID(group.name), { kind: "share", name: shareName, caption: "share group", tone: "accent", page: ["queues", this.vhost, group.name], figures });
+        id = this.add(logID(group.name), {
+          kind: "share",
+          name: shareName,
+          caption: "share group",
+          tone: "accent",
+          page: ["queues", this.vhost, group.name],
+          figures,
+        });
       }
 
       for (const topic of id ? group.topics : []) {
@@ -181,7 +209,15 @@ class Builder {
       if (!source || !protocolNames[protocol]) continue;
 
       const figures = { consumers: counts.get(id) ?? 0 };
-      this.add(id, { kind: "consumers", name: `${protocolNames[protocol]} consumers`, caption: `of ${source.name}`, tone: protocol, page: source.page, parent: source.id, figures });
+      this.add(id, {
+        kind: "consumers",
+        name: `${protocolNames[protocol]} consumers`,
+        caption: `of ${source.name}`,
+        tone: protocol,
+        page: source.page,
+        parent: source.id,
+        figures,
+      });
       this.connect(source.id, id);
     }
   }
@@ -216,7 +252,13 @@ class Builder {
 
   addRoutes() {
     for (const route of this.lists.routes) {
-      const id = this.add(`route:${route.name}`, { kind: "route", name: route.name, caption: `route to ${route.template}`, page: ["routes"], figures: { behind: route.lag } });
+      const id = this.add(`route:${route.name}`, {
+        kind: "route",
+        name: route.name,
+        caption: `route to ${route.template}`,
+        page: ["routes"],
+        figures: { behind: route.lag },
+      });
       this.connect(logID(route.topic), id);
       this.connect(id, this.exchange(route.exchange ?? "amq.topic"));
       if (route.dead_letter) this.connect(id, logID(route.dead_letter), "dead");
@@ -225,7 +267,9 @@ class Builder {
 
   /** Returns the ID of one end of a shovel. side is "src" or "dest". */
   endOf(shovel, side) {
-    const [protocol, queue, exchange, topic] = ["protocol", "queue", "exchange", "topic"].map((name) => shovel[`${side}_${name}`]);
+    const [protocol, queue, exchange, topic] = ["protocol", "queue", "exchange", "topic"].map(
+      (name) => shovel[`${side}_${name}`],
+    );
     const { host } = placeOf(shovel[`${side}_uri`], this.vhost);
     if (host) {
       const caption = queue ?? exchange ?? topic ?? `${protocolNames[protocol] ?? protocol} broker`;
@@ -266,15 +310,25 @@ class Builder {
     }
 
     const senders = ["amqp", "amqp10", "http"].filter((protocol) => protocol === "amqp" || active.has(protocol));
-    const isEntry = (node) => node.kind === "exchange" && node.name !== "amq.topic" && !this.exchanges.get(node.name)?.internal;
-    for (const node of [...this.nodes.values()].filter((n) => isEntry(n) && (hasNoSource(n) || n.name === "amq.default"))) {
+    const isEntry = (node) =>
+      node.kind === "exchange" && node.name !== "amq.topic" && !this.exchanges.get(node.name)?.internal;
+    for (const node of [...this.nodes.values()].filter(
+      (n) => isEntry(n) && (hasNoSource(n) || n.name === "amq.default"),
+    )) {
       senders.forEach((protocol) => this.connect(this.publishers(protocol), node.id, "possible"));
     }
     if (this.nodes.has(exchangeID("amq.topic"))) this.connect(this.publishers("mqtt"), exchangeID("amq.topic"));
   }
 
   addProblems() {
-    const ids = { queue: logID, topic: logID, exchange: exchangeID, consumer_group: (n) => `group:${n}`, route: (n) => `route:${n}`, shovel: (n) => `shovel:${n}` };
+    const ids = {
+      queue: logID,
+      topic: logID,
+      exchange: exchangeID,
+      consumer_group: (n) => `group:${n}`,
+      route: (n) => `route:${n}`,
+      shovel: (n) => `shovel:${n}`,
+    };
     for (const problem of this.lists.problems) {
       this.nodes.get(ids[problem.object_type]?.(problem.object))?.problems.push(problem);
     }

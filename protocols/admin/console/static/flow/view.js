@@ -52,7 +52,10 @@ function assignBoxes({ nodes, edges }, likeness, alone) {
       return likeness(node, [...sources].sort().join());
     };
 
-    for (const [key, members] of Map.groupBy(nodes.filter((node) => node.kind === kind), keyOf)) {
+    for (const [key, members] of Map.groupBy(
+      nodes.filter((node) => node.kind === kind),
+      keyOf,
+    )) {
       const isGroup = members.length >= (kind === "consumers" ? 2 : minAlike);
       members.forEach((node) => boxOf.set(node.id, isGroup ? `alike:${kind}:${key}` : node.id));
     }
@@ -82,14 +85,18 @@ export function condense(graph, alone) {
 
   const byID = (a, b) => (a[0] < b[0] ? -1 : 1); // the order of the lists must not affect the layout
   return {
-    boxes: [...Map.groupBy(graph.nodes, (node) => boxOf.get(node.id))].sort(byID).map(([id, members]) => ({ id, members })),
+    boxes: [...Map.groupBy(graph.nodes, (node) => boxOf.get(node.id))]
+      .sort(byID)
+      .map(([id, members]) => ({ id, members })),
     edges: [...edges].sort(byID).map(([, edge]) => ({ ...edge, keys: [...edge.keys].sort() })),
   };
 }
 
 /** Returns the pattern that the names of a box's members share, or null. */
 export function sharedPattern(members) {
-  const shared = likenesses.slice(0, 2).find((likeness) => members.every((node) => likeness(node) === likeness(members[0])));
+  const shared = likenesses
+    .slice(0, 2)
+    .find((likeness) => members.every((node) => likeness(node) === likeness(members[0])));
   return shared?.(members[0]) ?? null;
 }
 
@@ -107,7 +114,11 @@ function labelOf({ kind, keys }) {
 function curve(waypoints, from, to) {
   const side = (to.x > from.x ? box.width : -box.width) / 2;
   const heightAt = (end, next) => (side > 0 ? end.y : end.y + (next.y > end.y ? box.height : -box.height) / 3);
-  const points = [{ x: from.x + side, y: heightAt(from, waypoints[1]) }, ...waypoints.slice(1, -1), { x: to.x - side, y: heightAt(to, waypoints.at(-2)) }];
+  const points = [
+    { x: from.x + side, y: heightAt(from, waypoints[1]) },
+    ...waypoints.slice(1, -1),
+    { x: to.x - side, y: heightAt(to, waypoints.at(-2)) },
+  ];
   const segments = points.slice(1).map((p, i) => {
     const middle = (points[i].x + p.x) / 2;
     return `C${middle},${points[i].y} ${middle},${p.y} ${p.x},${p.y}`;
@@ -120,7 +131,15 @@ export function layOut({ boxes, edges }) {
   const stages = [...new Set(boxes.map(({ members }) => kinds[members[0].kind].stage))].sort();
   const columnOf = new Map(boxes.map(({ id, members }) => [id, stages.indexOf(kinds[members[0].kind].stage)]));
 
-  const graph = new Graph().setGraph({ rankdir: "LR", nodesep: 14, edgesep: 12, ranksep: 28, marginx: 16, marginy: 16, acyclicer: "greedy" });
+  const graph = new Graph().setGraph({
+    rankdir: "LR",
+    nodesep: 14,
+    edgesep: 12,
+    ranksep: 28,
+    marginx: 16,
+    marginy: 16,
+    acyclicer: "greedy",
+  });
   boxes.forEach(({ id }) => graph.setNode(id, { ...box }));
   for (const edge of edges) {
     const span = columnOf.get(edge.to) - columnOf.get(edge.from);
@@ -141,6 +160,11 @@ export function layOut({ boxes, edges }) {
   return {
     ...graph.graph(),
     places: new Map(graph.nodes().map((id) => [id, graph.node(id)])),
-    edges: graph.edges().map((ends) => ({ ...graph.edge(ends), d: curve(graph.edge(ends).points, graph.node(ends.v), graph.node(ends.w)) })),
+    edges: graph
+      .edges()
+      .map((ends) => ({
+        ...graph.edge(ends),
+        d: curve(graph.edge(ends).points, graph.node(ends.v), graph.node(ends.w)),
+      })),
   };
 }

@@ -11,8 +11,16 @@ function facts({ bucket, interval_seconds, keep, next_at, running, last_success:
   return [
     ["Schedule", `${interval_seconds ? `Every ${duration(interval_seconds * 1000)}` : "None"}, keeping ${keep}`],
     running ? ["Running since", started(running)] : next_at && ["Next", dateTime(Date.parse(next_at))],
-    ["Last success", success ? `${started(success)}: ${bytes(success.bytes)}, of which ${bytes(success.stored_bytes ?? 0)} new` : "None"],
-    failure && ["Last failure", html`${!recovered && html`<${Badge} tone="bad">failing<//>`} ${started(failure)}: ${failure.error}`],
+    [
+      "Last success",
+      success
+        ? `${started(success)}: ${bytes(success.bytes)}, of which ${bytes(success.stored_bytes ?? 0)} new`
+        : "None",
+    ],
+    failure && [
+      "Last failure",
+      html`${!recovered && html`<${Badge} tone="bad">failing<//>`} ${started(failure)}: ${failure.error}`,
+    ],
   ];
 }
 

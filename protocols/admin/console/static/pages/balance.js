@@ -5,7 +5,8 @@ import { openForm } from "../dialogs.js";
 import { bytes } from "../format.js";
 
 function describeStep({ kind, data_group, new_data_group, from, to, load }) {
-  if (kind === "split") return `splitting data group ${new_data_group} off data group ${data_group} (${bytes(load.bytes)})`;
+  if (kind === "split")
+    return `splitting data group ${new_data_group} off data group ${data_group} (${bytes(load.bytes)})`;
   if (kind === "delete") return `deleting the empty data group ${data_group}`;
   return `moving the ${kind} of data group ${data_group} from node ${from} to node ${to} (${bytes(load.bytes)})`;
 }
@@ -16,13 +17,17 @@ function describe({ paused, active, waiting, held, imbalance, step, steps }) {
   if (waiting) return `Balancing waits: ${waiting}.`;
   if (active) return "Balancing is choosing its next step.";
   if (held) return `Balancing cannot go further: ${held}.`;
-  return imbalance ? `Balancing is at rest, but ${imbalance}. Run trivium cluster rebalance if that lasts.` : "Balancing is at rest.";
+  return imbalance
+    ? `Balancing is at rest, but ${imbalance}. Run trivium cluster rebalance if that lasts.`
+    : "Balancing is at rest.";
 }
 
 function setPaused(paused) {
   openForm({
     title: paused ? "Pause balancing?" : "Resume balancing?",
-    text: paused ? "The current step is completed. Repairs and removals go on." : "Data groups are moved again if the load is uneven.",
+    text: paused
+      ? "The current step is completed. Repairs and removals go on."
+      : "Data groups are moved again if the load is uneven.",
     action: paused ? "Pause balancing" : "Resume balancing",
     async submit() {
       await request(paused ? "PUT" : "DELETE", "cluster/rebalance/pause");
@@ -44,7 +49,12 @@ export function Balance({ cluster: { nodes, rebalance } }) {
     numberColumn("Led", "bytes", bytes),
     numberColumn("Stored", "stored_bytes", bytes),
   ];
-  const actions = hasRole("administrator") && html`
+  const actions =
+    hasRole("administrator") &&
+    html`
     <${Button} variant="quiet" onClick=${() => setPaused(!rebalance.paused)}>${rebalance.paused ? "Resume balancing" : "Pause balancing"}<//>`;
-  return nodes.length > 1 && html`<${Card} title="Load" note=${describe(rebalance)} actions=${actions}><${Table} columns=${columns} rows=${rows} /><//>`;
+  return (
+    nodes.length > 1 &&
+    html`<${Card} title="Load" note=${describe(rebalance)} actions=${actions}><${Table} columns=${columns} rows=${rows} /><//>`
+  );
 }

@@ -1,6 +1,19 @@
 // Recent connects, disconnects and refusals of clients.
 import { hasRole, useApi, withQuery } from "../api.js";
-import { Badge, Card, Empty, Link, Loaded, Muted, Page, Protocol, Search, Table, html, vhostColumn } from "../components.js";
+import {
+  Badge,
+  Card,
+  Empty,
+  Link,
+  Loaded,
+  Muted,
+  Page,
+  Protocol,
+  Search,
+  Table,
+  html,
+  vhostColumn,
+} from "../components.js";
 import { count, dateTime } from "../format.js";
 import { route, setQuery } from "../state.js";
 
@@ -22,7 +35,11 @@ function Kind({ event: e }) {
 function EventTable({ filter }) {
   const result = useApi(withQuery("client-events", { ...filter, count: shown }));
   const columns = [
-    { title: "Time", cell: (e) => html`<span class="text-nowrap" title="On ${e.node}"><${Muted}>${dateTime(e.timestamp).slice(0, 19)}<//></span>` },
+    {
+      title: "Time",
+      cell: (e) =>
+        html`<span class="text-nowrap" title="On ${e.node}"><${Muted}>${dateTime(e.timestamp).slice(0, 19)}<//></span>`,
+    },
     { title: "Event", cell: (e) => html`<${Kind} event=${e} />` },
     !filter.client_id && {
       title: "Client",
@@ -31,7 +48,10 @@ function EventTable({ filter }) {
     },
     { title: "User", cell: (e) => html`<span class="event-name" title=${e.user}>${e.user}</span>` },
     !filter.vhost && vhostColumn(),
-    { title: "Address", cell: (e) => html`<span class="text-nowrap" title="Port ${e.peer_port}"><${Muted}>${e.peer_host}<//></span>` },
+    {
+      title: "Address",
+      cell: (e) => html`<span class="text-nowrap" title="Port ${e.peer_port}"><${Muted}>${e.peer_host}<//></span>`,
+    },
     { title: "Reason", cell: (e) => html`<span class="text-break">${e.reason}</span>` },
   ];
   return html`

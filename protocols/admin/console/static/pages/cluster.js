@@ -35,9 +35,18 @@ export function Nodes() {
 function drain({ name, draining }) {
   openForm({
     title: draining ? `Let node ${name} lead again?` : `Drain node ${name}?`,
-    text: draining ? "The node can be elected leader again." : "Other nodes take over its groups until you resume it. Its clients stay connected.",
+    text: draining
+      ? "The node can be elected leader again."
+      : "Other nodes take over its groups until you resume it. Its clients stay connected.",
     action: draining ? "Resume" : "Drain",
-    fields: [!draining && { name: "force", label: "Drain even if a group needs this node for its quorum", type: "checkbox", value: false }],
+    fields: [
+      !draining && {
+        name: "force",
+        label: "Drain even if a group needs this node for its quorum",
+        type: "checkbox",
+        value: false,
+      },
+    ],
     async submit({ force }) {
       await request(draining ? "DELETE" : "PUT", withQuery(path`cluster/nodes/${name}/drain`, { force }));
       return draining ? `Resumed node ${name}.` : `Draining node ${name}.`;
@@ -99,17 +108,24 @@ function Members({ cluster }) {
     </span>`;
   const nodes = [
     { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
-    cluster.nodes.some((n) => n.zone) && { title: "Zone", cell: (n) => (n.zone ? html`<span class="text-nowrap">${n.zone}</span>` : html`<${Muted}>None<//>`) },
+    cluster.nodes.some((n) => n.zone) && {
+      title: "Zone",
+      cell: (n) => (n.zone ? html`<span class="text-nowrap">${n.zone}</span>` : html`<${Muted}>None<//>`),
+    },
     { title: "State", cell: state },
     { title: "Leads", cell: (n) => n.leads.map(groupName).join(", ") || html`<${Muted}>None<//>` },
     { title: "Cluster address", cell: (n) => n.address },
     { title: "Client listeners", cell: (n) => html`<${Pairs} of=${n.listeners} />` },
     { title: "Version", cell: (n) => html`<span class="text-nowrap">${n.version}</span>` },
-    hasRole("administrator") && cluster.nodes.length > 1 && {
-      cell: (n) => n.removal ? html`<${Button} variant="quiet" onClick=${() => cancelRemoval(n)}>Cancel removal<//>` : html`
+    hasRole("administrator") &&
+      cluster.nodes.length > 1 && {
+        cell: (n) =>
+          n.removal
+            ? html`<${Button} variant="quiet" onClick=${() => cancelRemoval(n)}>Cancel removal<//>`
+            : html`
         ${(n.draining || stateTones[n.state] !== "bad") && html`<${Button} variant="quiet" onClick=${() => drain(n)}>${n.draining ? "Resume" : "Drain"}<//>`}
         <${Button} variant="quiet" icon="trash" label="Remove node ${n.name}" onClick=${() => remove(n)} />`,
-    },
+      },
   ];
   const replica = (group, name) => {
     const node = cluster.nodes.find((n) => n.name === name);
@@ -122,7 +138,11 @@ function Members({ cluster }) {
     { title: "Data group", cell: (g) => html`${g.data_group} <${Muted}>(${purpose(g)})<//>` },
     { title: "Leader", cell: (g) => g.leader || html`<${Badge} tone="bad">none<//>` },
     { title: "Quorum", cell: (g) => (g.quorum ? "Yes" : html`<${Badge} tone="bad">no<//>`) },
-    { title: "Replicas", cell: (g) => html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>` },
+    {
+      title: "Replicas",
+      cell: (g) =>
+        html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>`,
+    },
     numberColumn("Term", "term"),
     numberColumn("Commit index", "commit"),
   ];
@@ -146,16 +166,24 @@ function finalize({ available }) {
 /** The cluster version, and the versions that each node's program supports. */
 function Versions({ versions }) {
   const { cluster_version: current, available, nodes } = versions;
-  const range = (n) => (n.min_cluster_version === n.max_cluster_version ? n.max_cluster_version : `${n.min_cluster_version} to ${n.max_cluster_version}`);
+  const range = (n) =>
+    n.min_cluster_version === n.max_cluster_version
+      ? n.max_cluster_version
+      : `${n.min_cluster_version} to ${n.max_cluster_version}`;
   const columns = [
     { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
     { title: "Version", cell: (n) => html`<span class="text-nowrap">${n.version}</span>` },
     { title: "Supports cluster version", cell: range },
   ];
   let note = "No upgrade is in progress.";
-  if (nodes.some((n) => n.max_cluster_version > current)) note = "Some nodes are upgraded. They can still be rolled back.";
-  if (available > current) note = `All nodes support version ${available}. They can be rolled back until you finalize the upgrade.`;
-  const actions = available > current && hasRole("administrator") && html`<${Button} onClick=${() => finalize(versions)}>Finalize upgrade<//>`;
+  if (nodes.some((n) => n.max_cluster_version > current))
+    note = "Some nodes are upgraded. They can still be rolled back.";
+  if (available > current)
+    note = `All nodes support version ${available}. They can be rolled back until you finalize the upgrade.`;
+  const actions =
+    available > current &&
+    hasRole("administrator") &&
+    html`<${Button} onClick=${() => finalize(versions)}>Finalize upgrade<//>`;
   return html`<${Card} title="Cluster version ${current}" note=${note} actions=${actions}><${Table} columns=${columns} rows=${nodes} /><//>`;
 }
 
@@ -163,7 +191,11 @@ export function Cluster() {
   const result = useApi("cluster");
   const standalone = result.error?.status === 404;
   const listeners = [
-    { title: "Protocol", cell: (l) => html`<${Badge} tone=${["amqp", "mqtt", "kafka"].find((name) => l.protocol.includes(name))}>${l.protocol}<//>` },
+    {
+      title: "Protocol",
+      cell: (l) =>
+        html`<${Badge} tone=${["amqp", "mqtt", "kafka"].find((name) => l.protocol.includes(name))}>${l.protocol}<//>`,
+    },
     { title: "Address", cell: (l) => l.ip_address },
     { title: "Port", cell: (l) => l.port },
   ];

@@ -1,6 +1,23 @@
 // Client connections of all protocols.
 import { path, request, useApi } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pairs, Table, asText, html, numberColumn, vhostColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Facts,
+  Link,
+  List,
+  Loaded,
+  Muted,
+  Page,
+  Pairs,
+  Table,
+  asText,
+  html,
+  numberColumn,
+  vhostColumn,
+} from "../components.js";
 import { confirm } from "../dialogs.js";
 import { bytes, count, dateTime, duration, rate } from "../format.js";
 import { mayManageClientOf } from "../permissions.js";
@@ -20,14 +37,21 @@ function close(c) {
     text: `The client at ${c.peer_host}:${c.peer_port} is disconnected, and its unacknowledged messages are redelivered. It may reconnect.`,
     action: "Close connection",
     done: "Closed the connection.",
-    run: () => request("DELETE", path`connections/${c.name}`, { headers: { "X-Reason": "Closed from the web console" } }).then(() => navigate("connections")),
+    run: () =>
+      request("DELETE", path`connections/${c.name}`, { headers: { "X-Reason": "Closed from the web console" } }).then(
+        () => navigate("connections"),
+      ),
   });
 }
 
 export function Connections() {
   const vhost = selectedVhost.get();
   const columns = [
-    { title: "Address", sort: "name", cell: (c) => html`<${Link} to=${["connections", c.name]}>${c.peer_host}:${c.peer_port}<//>` },
+    {
+      title: "Address",
+      sort: "name",
+      cell: (c) => html`<${Link} to=${["connections", c.name]}>${c.peer_host}:${c.peer_port}<//>`,
+    },
     { title: "Client", cell: (c) => html`<span class="name">${clientName(c)}</span>` },
     { title: "Protocol", sort: "protocol", cell: (c) => html`<${ProtocolVersion} connection=${c} />` },
     { title: "User", sort: "user", cell: (c) => c.user },
@@ -37,7 +61,11 @@ export function Connections() {
     numberColumn("From client", "recv_oct_details.rate", byteRate),
     numberColumn("To client", "send_oct_details.rate", byteRate),
     numberColumn("Connected", "connected_at", (at) => `${duration(Date.now() - at)} ago`),
-    { cell: (c) => mayManageClientOf(c.user) && html`<${Button} variant="quiet" icon="unplug" label="Close ${c.name}" onClick=${() => close(c)} />` },
+    {
+      cell: (c) =>
+        mayManageClientOf(c.user) &&
+        html`<${Button} variant="quiet" icon="unplug" label="Close ${c.name}" onClick=${() => close(c)} />`,
+    },
   ];
   return html`
     <${Page} title="Connections" description="AMQP, MQTT and Kafka clients on all nodes.">
@@ -49,7 +77,10 @@ export function Connections() {
 function Channels({ name }) {
   const columns = [
     { title: "Channel", cell: (ch) => ch.number },
-    { title: "Mode", cell: (ch) => (ch.confirm && "Confirms") || (ch.transactional && "Transactions") || html`<${Muted}>Default<//>` },
+    {
+      title: "Mode",
+      cell: (ch) => (ch.confirm && "Confirms") || (ch.transactional && "Transactions") || html`<${Muted}>Default<//>`,
+    },
     numberColumn("Consumers", "consumer_count"),
     numberColumn("Prefetch", "prefetch_count"),
     numberColumn("Unacked", "messages_unacknowledged"),
@@ -87,7 +118,12 @@ export function Connection({ args: [name] }) {
         <div class="columns">
           <${Card} title="Connection">
             <${Facts} items=${[
-              ["Client", c.protocol.startsWith("MQTT") ? html`<${Link} to=${["sessions", c.vhost, c.client_id]}>${c.client_id}<//>` : clientName(c)],
+              [
+                "Client",
+                c.protocol.startsWith("MQTT")
+                  ? html`<${Link} to=${["sessions", c.vhost, c.client_id]}>${c.client_id}<//>`
+                  : clientName(c),
+              ],
               ["User", c.user],
               ["Authentication", c.auth_mechanism],
               ["Tenant", c.vhost],
@@ -101,9 +137,11 @@ export function Connection({ args: [name] }) {
             ]} />
           <//>
           <${Card} title="Client properties">
-            ${Object.keys(c.client_properties).length
-              ? html`<${Facts} items=${Object.entries(c.client_properties).map(([key, value]) => [key, isTable(value) ? html`<${Pairs} of=${value} />` : asText(value)])} />`
-              : html`<${Empty} title="The client sent none" />`}
+            ${
+              Object.keys(c.client_properties).length
+                ? html`<${Facts} items=${Object.entries(c.client_properties).map(([key, value]) => [key, isTable(value) ? html`<${Pairs} of=${value} />` : asText(value)])} />`
+                : html`<${Empty} title="The client sent none" />`
+            }
           <//>
         </div>
         ${c.protocol.startsWith("AMQP") && html`<${Channels} name=${name} />`}`}

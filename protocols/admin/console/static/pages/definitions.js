@@ -28,11 +28,14 @@ function upload(event, setWarnings) {
 }
 
 function Warnings({ list }) {
-  return list.length > 0 && html`
+  return (
+    list.length > 0 &&
+    html`
     <${Alert} tone="warning">
       The file was imported, but these parts of it have no effect:
       <ul>${list.map((w) => html`<li>${w.kind} <code>${w.name}</code>${w.vhost && ` in the tenant ${w.vhost}`}: ${w.reason}</li>`)}</ul>
-    <//>`;
+    <//>`
+  );
 }
 
 export function Definitions() {
@@ -45,9 +48,11 @@ export function Definitions() {
       <div class="columns">
         <${Card} title="Export">
           <div class="card-body">
-            <p>${vhost
-              ? `The queues, exchanges, bindings and policies of the tenant ${vhost}.`
-              : "All tenants, users, permissions, queues, exchanges, bindings and policies. The file contains password hashes."}</p>
+            <p>${
+              vhost
+                ? `The queues, exchanges, bindings and policies of the tenant ${vhost}.`
+                : "All tenants, users, permissions, queues, exchanges, bindings and policies. The file contains password hashes."
+            }</p>
             <${Button} variant="primary" icon="download" onClick=${() => download().catch((error) => notify(error.message))}>Download definitions<//>
           </div>
         <//>

@@ -8,12 +8,15 @@ const retried = { all: "Returned and failed messages", returned: "Returned messa
 
 const orderedBy = ({ order_by }) => (order_by === "key" ? "key" : `header ${order_by.slice("header:".length)}`);
 const retryDelay = ({ min, max, multiplier }) =>
-  min === max || multiplier === 1 ? `${count(min)} ms` : `${count(min)} to ${count(max)} ms${multiplier ? `, multiplied by ${multiplier}` : ""}`;
+  min === max || multiplier === 1
+    ? `${count(min)} ms`
+    : `${count(min)} to ${count(max)} ms${multiplier ? `, multiplied by ${multiplier}` : ""}`;
 
 function togglePause({ vhost, name, paused }) {
   openForm({
     title: `${paused ? "Resume" : "Pause"} ${name}?`,
-    text: paused ? "Its consumers receive messages again."
+    text: paused
+      ? "Its consumers receive messages again."
       : "Its consumers stay connected but receive nothing until it is resumed. Publishes, acknowledgements, TTLs and length limits continue.",
     action: paused ? "Resume" : "Pause",
     async submit() {

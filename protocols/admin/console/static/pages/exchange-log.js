@@ -13,13 +13,21 @@ function turnOn(url, name) {
     text: "Your topic permissions decide which messages are logged.",
     action: "Turn on",
     fields: [
-      { name: "topic", label: "Topic", value: `${name}.log`, required: true, help: "It is created if it does not exist." },
+      {
+        name: "topic",
+        label: "Topic",
+        value: `${name}.log`,
+        required: true,
+        help: "It is created if it does not exist.",
+      },
       { name: "partitions", label: "Partitions", type: "number", placeholder: "1" },
       { name: "days", label: "Retention in days", type: "number", placeholder: "7" },
       hasRole("administrator") && { name: "user", label: "Run as", help: "A local user. Leave empty to use your own." },
     ],
     async submit({ topic, partitions, days, user }) {
-      await request("PUT", url, { body: { topic, user, partitions: partitions || undefined, retention_ms: days ? days * dayMs : undefined } });
+      await request("PUT", url, {
+        body: { topic, user, partitions: partitions || undefined, retention_ms: days ? days * dayMs : undefined },
+      });
       return `Logging ${name} to ${topic}.`;
     },
   });
@@ -52,11 +60,14 @@ export function ExchangeLog({ exchange: { vhost, name, log } }) {
   return html`
     ${log?.reason && html`<${Alert}>Nothing is logged: ${log.reason}. Turn the log off and on to make it yours.<//>`}
     <${Card} title="Exchange log" note="Keeps every message in a topic that Kafka consumers can replay. It does not count as a route." actions=${allowed ? toggle : log ? "On" : "Off"}>
-      ${log && html`<${Facts} items=${[
-        ["Topic", html`<${Link} to=${["topics", vhost, log.topic]}>${log.topic}<//>`],
-        ["Partitions", log.partitions],
-        ["Retention", retention(log)],
-        ["Permissions of", log.user],
-      ]} />`}
+      ${
+        log &&
+        html`<${Facts} items=${[
+          ["Topic", html`<${Link} to=${["topics", vhost, log.topic]}>${log.topic}<//>`],
+          ["Partitions", log.partitions],
+          ["Retention", retention(log)],
+          ["Permissions of", log.user],
+        ]} />`
+      }
     <//>`;
 }

@@ -1,6 +1,24 @@
 // Exchanges and bindings.
 import { path, request, useApi, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pairs, Stats, Table, Tabs, html, numberColumn, vhostColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Facts,
+  Link,
+  List,
+  Loaded,
+  Muted,
+  Page,
+  Pairs,
+  Stats,
+  Table,
+  Tabs,
+  html,
+  numberColumn,
+  vhostColumn,
+} from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { exchangeID } from "../flow/model.js";
 import { count, rate } from "../format.js";
@@ -25,11 +43,18 @@ function addBinding({ vhost, queue, exchange }) {
       { name: "source", label: "From exchange", value: exchange, readOnly: Boolean(exchange), required: true },
       exchange && { name: "type", label: "Destination type", options: { q: "Queue", e: "Exchange" } },
       { name: "destination", label: "Destination", value: queue, readOnly: Boolean(queue), required: true },
-      { name: "key", label: "Routing key", help: ({ source, key }) => (source === "amq.topic" ? html`<${TopicKey} value=${key} />` : "To receive MQTT messages, bind to amq.topic.") },
+      {
+        name: "key",
+        label: "Routing key",
+        help: ({ source, key }) =>
+          source === "amq.topic" ? html`<${TopicKey} value=${key} />` : "To receive MQTT messages, bind to amq.topic.",
+      },
       { name: "args", label: "Arguments", type: "json" },
     ],
     async submit({ source, type = "q", destination, key, args }) {
-      await request("POST", path`bindings/${vhost}/e/${source}/${type}/${destination}`, { body: { routing_key: key, arguments: args } });
+      await request("POST", path`bindings/${vhost}/e/${source}/${type}/${destination}`, {
+        body: { routing_key: key, arguments: args },
+      });
       return `Bound ${destination} to ${source}.`;
     },
   });
@@ -41,7 +66,11 @@ function unbind(b) {
     text: `${b.destination} will no longer receive messages from ${b.source}${b.routing_key && ` with the key ${b.routing_key}`}.`,
     action: "Unbind",
     done: "Removed the binding.",
-    run: () => request("DELETE", path`bindings/${b.vhost}/e/${b.source}/${b.destination_type[0]}/${b.destination}/${b.properties_key}`),
+    run: () =>
+      request(
+        "DELETE",
+        path`bindings/${b.vhost}/e/${b.source}/${b.destination_type[0]}/${b.destination}/${b.properties_key}`,
+      ),
   });
 }
 
@@ -49,11 +78,23 @@ function unbind(b) {
 export function Bindings({ vhost, url, queue, exchange, readOnly, title = "Bindings" }) {
   const result = useApi(withQuery(url, { page: 1, page_size: maxListedBindings }), 15000);
   const columns = [
-    { title: "From", cell: (b) => html`<${Link} to=${["exchanges", vhost, exchangeName(b.source)]}>${exchangeName(b.source)}<//>` },
+    {
+      title: "From",
+      cell: (b) => html`<${Link} to=${["exchanges", vhost, exchangeName(b.source)]}>${exchangeName(b.source)}<//>`,
+    },
     { title: "Routing key", cell: (b) => html`<code>${b.routing_key}</code>` },
-    { title: "To", cell: (b) => html`<${Link} to=${[pageOf(b.destination_type), vhost, b.destination]}>${b.destination}<//>${b.destination_type === "exchange" && html`<${Muted}> (exchange)<//>`}` },
+    {
+      title: "To",
+      cell: (b) =>
+        html`<${Link} to=${[pageOf(b.destination_type), vhost, b.destination]}>${b.destination}<//>${b.destination_type === "exchange" && html`<${Muted}> (exchange)<//>`}`,
+    },
     { title: "Arguments", cell: (b) => html`<${Pairs} of=${b.arguments} />` },
-    { cell: (b) => b.source && !readOnly && html`<${Allowed} vhost=${vhost} read=${{ exchange: b.source }} write=${{ [b.destination_type]: b.destination }}><${Button} variant="quiet" icon="trash" label="Unbind ${b.destination} from ${b.source}" onClick=${() => unbind(b)} /><//>` },
+    {
+      cell: (b) =>
+        b.source &&
+        !readOnly &&
+        html`<${Allowed} vhost=${vhost} read=${{ exchange: b.source }} write=${{ [b.destination_type]: b.destination }}><${Button} variant="quiet" icon="trash" label="Unbind ${b.destination} from ${b.source}" onClick=${() => unbind(b)} /><//>`,
+    },
   ];
   const needs = queue ? { write: { queue }, read: { vhost: "" } } : { write: { vhost: "" }, read: { exchange } };
   const canBind = !readOnly && (queue || (exchange && exchange !== "amq.default"));
@@ -67,7 +108,10 @@ export function Bindings({ vhost, url, queue, exchange, readOnly, title = "Bindi
 }
 
 async function createExchange() {
-  const types = await request("GET", "overview?columns=exchange_types").then((o) => o.exchange_types.map((t) => t.name), () => ["direct", "fanout", "topic", "headers"]);
+  const types = await request("GET", "overview?columns=exchange_types").then(
+    (o) => o.exchange_types.map((t) => t.name),
+    () => ["direct", "fanout", "topic", "headers"],
+  );
   openForm({
     title: "Create an exchange",
     action: "Create",
@@ -101,7 +145,11 @@ function ExchangeFeatures({ exchange: x }) {
 
 export function Exchanges() {
   const columns = [
-    { title: "Name", sort: "name", cell: (x) => html`<${Link} to=${["exchanges", x.vhost, exchangeName(x.name)]}>${exchangeName(x.name)}<//>` },
+    {
+      title: "Name",
+      sort: "name",
+      cell: (x) => html`<${Link} to=${["exchanges", x.vhost, exchangeName(x.name)]}>${exchangeName(x.name)}<//>`,
+    },
     vhostColumn(),
     { title: "Type", sort: "type", cell: (x) => html`<${ExchangeFeatures} exchange=${x} />` },
     numberColumn("In", "message_stats.publish_in_details.rate", rate),
@@ -117,15 +165,19 @@ export function Exchanges() {
 export function Exchange({ args: [vhost, name] }) {
   const url = path`exchanges/${vhost}/${name}`;
   const result = useApi(url);
-  const remove = () => confirm({
-    title: `Delete ${name}?`,
-    text: "Its bindings are deleted too, and publishing to it will fail."
-      + (result.data.type === "x-delayed-message" ? " The delayed messages that wait in it are discarded." : ""),
-    action: "Delete",
-    done: `Deleted ${name}.`,
-    run: () => request("DELETE", url).then(() => navigate("exchanges")),
-  });
-  const actions = result.data && html`
+  const remove = () =>
+    confirm({
+      title: `Delete ${name}?`,
+      text:
+        "Its bindings are deleted too, and publishing to it will fail." +
+        (result.data.type === "x-delayed-message" ? " The delayed messages that wait in it are discarded." : ""),
+      action: "Delete",
+      done: `Deleted ${name}.`,
+      run: () => request("DELETE", url).then(() => navigate("exchanges")),
+    });
+  const actions =
+    result.data &&
+    html`
     <${FlowLink} vhost=${vhost} id=${exchangeID(name)} />
     <${Button} icon="search" onClick=${() => (location.hash = withQuery(href("route-test"), { vhost, exchange: name }))}>Test a routing key<//>
     ${!result.data.internal && html`<${Allowed} vhost=${vhost} write=${{ exchange: name }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, exchange: name })}>Publish<//><//>`}
@@ -135,14 +187,29 @@ export function Exchange({ args: [vhost, name] }) {
       <${Loaded} result=${result}>${(x) => html`
         <${Stats} items=${[
           ["Rate in", rate(x.message_stats?.publish_in_details.rate), `${count(x.message_stats?.publish_in)} in total`],
-          ["Rate out", rate(x.message_stats?.publish_out_details.rate), `${count(x.message_stats?.publish_out)} in total`],
+          [
+            "Rate out",
+            rate(x.message_stats?.publish_out_details.rate),
+            `${count(x.message_stats?.publish_out)} in total`,
+          ],
         ]} />
         <${ExchangeLog} exchange=${x} />
         <${Tabs} tabs=${{
-          outgoing: ["Outgoing", () => html`<${Bindings} title="Bindings from this exchange" vhost=${vhost} url="${url}/bindings/source" exchange=${name} />`],
-          incoming: ["Incoming", () => html`<${Bindings} title="Bindings to this exchange" vhost=${vhost} url="${url}/bindings/destination" />`],
-          settings: ["Settings", () => html`
-            <${Card}><${Facts} items=${[["Tenant", vhost], ["Type", x.type], ["Arguments", html`<${Pairs} of=${x.arguments} />`], ["Policy", x.policy]]} /><//>`],
+          outgoing: [
+            "Outgoing",
+            () =>
+              html`<${Bindings} title="Bindings from this exchange" vhost=${vhost} url="${url}/bindings/source" exchange=${name} />`,
+          ],
+          incoming: [
+            "Incoming",
+            () =>
+              html`<${Bindings} title="Bindings to this exchange" vhost=${vhost} url="${url}/bindings/destination" />`,
+          ],
+          settings: [
+            "Settings",
+            () => html`
+            <${Card}><${Facts} items=${[["Tenant", vhost], ["Type", x.type], ["Arguments", html`<${Pairs} of=${x.arguments} />`], ["Policy", x.policy]]} /><//>`,
+          ],
         }} />`}
       <//>
     <//>`;

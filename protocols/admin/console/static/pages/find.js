@@ -18,26 +18,46 @@ const inputs = [
   { name: "until", label: "Arrived until", type: "datetime-local" },
 ];
 
-const placeKinds = { queue: "Queue", topic: "Topic", subscription: "Shared MQTT subscription", sessions: "MQTT sessions", delayed: "Delayed exchange" };
-const groupKinds = { queue: "Queue", share: "Share group", route: "Route", replay: "Stream consumer", kafka: "Kafka consumer group", session: "MQTT session" };
+const placeKinds = {
+  queue: "Queue",
+  topic: "Topic",
+  subscription: "Shared MQTT subscription",
+  sessions: "MQTT sessions",
+  delayed: "Delayed exchange",
+};
+const groupKinds = {
+  queue: "Queue",
+  share: "Share group",
+  route: "Route",
+  replay: "Stream consumer",
+  kafka: "Kafka consumer group",
+  session: "MQTT session",
+};
 
 const states = {
   ready: { text: "Waiting", tone: "accent" },
   unacked: { text: "Held", tone: "warn", title: "Delivered and not yet acknowledged" },
   delayed: { text: "Waiting for a retry", tone: "warn" },
-  settled: { text: "Settled", tone: "neutral", title: "Acknowledged, committed, rejected, expired, dropped or purged, or older than the group" },
+  settled: {
+    text: "Settled",
+    tone: "neutral",
+    title: "Acknowledged, committed, rejected, expired, dropped or purged, or older than the group",
+  },
 };
 
 const copyKey = (m) => [m.kind, m.topic_kind, m.name, m.partition, m.offset, m.arrived].join("\0");
 
 function Place({ vhost, copy: { kind, name, topic_kind } }) {
   const to = { queue: "queues", topic: "topics", subscription: "topics", delayed: "exchanges" }[kind];
-  return to ? html`<${Link} to=${[to, vhost, name]} query=${{ kind: to === "topics" && topic_kind }}>${name}<//>` : html`<span class="name">${name}</span>`;
+  return to
+    ? html`<${Link} to=${[to, vhost, name]} query=${{ kind: to === "topics" && topic_kind }}>${name}<//>`
+    : html`<span class="name">${name}</span>`;
 }
 
 /** Returns the dead letter that a group made of a copy, unless it was not found or could be that of an identical message. */
 function deadLetterOf(copy, group, copies) {
-  const settled = (m) => m.fingerprint === copy.fingerprint && m.groups.some((g) => g.name === group.name && g.state === "settled");
+  const settled = (m) =>
+    m.fingerprint === copy.fingerprint && m.groups.some((g) => g.name === group.name && g.state === "settled");
   if (group.state !== "settled" || copies.some((m) => m !== copy && settled(m))) return undefined;
   return copies.find(({ dead_letter: d }) => d?.queue === group.name && d.fingerprint === copy.fingerprint);
 }
@@ -52,15 +72,21 @@ function Consumer({ group: { state, consumer: c } }) {
 function GroupRow({ vhost, group: g, letter }) {
   const page = { share: "queues", kafka: "groups", session: "sessions" }[g.kind];
   const state = states[g.state];
-  const notes = [g.filter && `subscribed to ${g.filter}`, g.offline && "offline", g.failed_deliveries && `delivery failed ${plural(g.failed_deliveries, "time")}`];
+  const notes = [
+    g.filter && `subscribed to ${g.filter}`,
+    g.offline && "offline",
+    g.failed_deliveries && `delivery failed ${plural(g.failed_deliveries, "time")}`,
+  ];
   return html`
     <tr>
       <td><${Muted}>${groupKinds[g.kind]}<//> ${page ? html`<${Link} to=${[page, vhost, g.name]}>${g.name}<//>` : html`<span class="name">${g.name}</span>`}</td>
       <td>
         <span class="badges">
-          ${letter
-            ? html`<${Badge} tone="bad">Dead-lettered<//><span>to <${Place} vhost=${vhost} copy=${letter} /></span><${Muted}>${deathReason(letter.dead_letter.reason)}<//>`
-            : html`<${Badge} tone=${state.tone} title=${state.title}>${state.text}<//>`}
+          ${
+            letter
+              ? html`<${Badge} tone="bad">Dead-lettered<//><span>to <${Place} vhost=${vhost} copy=${letter} /></span><${Muted}>${deathReason(letter.dead_letter.reason)}<//>`
+              : html`<${Badge} tone=${state.tone} title=${state.title}>${state.text}<//>`
+          }
           ${g.retry_at && html`<span>at ${dateTime(g.retry_at)}</span>`}
           ${g.consumer && g.kind !== "replay" && html`<${Consumer} group=${g} />`}
           <${Muted}>${notes.filter(Boolean).join(" · ")}<//>
@@ -88,8 +114,12 @@ function Copy({ vhost, copy: m, copies }) {
         <tbody>
           ${m.groups.map((g) => html`<${GroupRow} vhost=${vhost} group=${g} letter=${deadLetterOf(m, g, copies)} />`)}
           ${m.due && html`<tr><td><${Muted}>Not routed yet<//></td><td><span class="badges"><${Badge} tone="warn">Waiting<//><span>until ${dateTime(m.due)}</span></span></td></tr>`}
-          ${!m.due && (m.incomplete || m.groups.length === 0) && html`
-            <tr><td colspan="2"><${Muted}>${m.incomplete ? "There may be more groups." : "No group reads it."}<//></td></tr>`}
+          ${
+            !m.due &&
+            (m.incomplete || m.groups.length === 0) &&
+            html`
+            <tr><td colspan="2"><${Muted}>${m.incomplete ? "There may be more groups." : "No group reads it."}<//></td></tr>`
+          }
         </tbody>
       </table>
     </section>`;
@@ -115,20 +145,33 @@ export function Find() {
       <${Card}>
         <div class="find"><${SearchForm} inputs=${inputs} run=${run} /></div>
         ${search?.error && html`<${Alert}>${search.error.message}<//>`}
-        ${skipped.length > 0 && html`
+        ${
+          skipped.length > 0 &&
+          html`
           <${Alert} tone="warning">
-            Copies may be missing. Failed to search ${skipped.slice(0, 10).map((s) => s.name || placeKinds[s.kind]).join(", ")}${skipped.length > 10 && ` and ${count(skipped.length - 10)} more`}: ${skipped[0].reason}.
-          <//>`}
-        ${search && html`
+            Copies may be missing. Failed to search ${skipped
+              .slice(0, 10)
+              .map((s) => s.name || placeKinds[s.kind])
+              .join(", ")}${skipped.length > 10 && ` and ${count(skipped.length - 10)} more`}: ${skipped[0].reason}.
+          <//>`
+        }
+        ${
+          search &&
+          html`
           <div class="card-footer">
             <${Progress} search=${search} />
             <div class="actions">
               ${search.running && html`<${Button} icon="pause" onClick=${stop}>Cancel<//>`}
               ${!search.running && !search.done && html`<${Button} icon="play" onClick=${() => run(search)}>Continue<//>`}
             </div>
-          </div>`}
-        ${search?.done && copies.length === 0 && html`
-          <${Empty} icon="search" title="No copy found">Messages that retention has deleted cannot be found. MQTT sessions and temporary queues delete a message when it is acknowledged.<//>`}
+          </div>`
+        }
+        ${
+          search?.done &&
+          copies.length === 0 &&
+          html`
+          <${Empty} icon="search" title="No copy found">Messages that retention has deleted cannot be found. MQTT sessions and temporary queues delete a message when it is acknowledged.<//>`
+        }
       <//>
       ${copies.map((m) => html`<${Copy} key=${copyKey(m)} vhost=${vhost} copy=${m} copies=${copies} />`)}
     <//>`;

@@ -1,7 +1,22 @@
 // The flow map: how a tenant's messages get from publishers to consumers.
 import { useMemo, useRef } from "../lib/preact-hooks.js";
 import { hasRole, usePolling, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Icon, Link, Loaded, Muted, Page, Scroller, Search, Table, html, useWidth } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Icon,
+  Link,
+  Loaded,
+  Muted,
+  Page,
+  Scroller,
+  Search,
+  Table,
+  html,
+  useWidth,
+} from "../components.js";
 import { graphBuilder, kinds, loadLists } from "../flow/model.js";
 import { around, box, condense, layOut, sharedPattern } from "../flow/view.js";
 import { compact, count, rate, sum } from "../format.js";
@@ -52,10 +67,13 @@ function describeBox(members) {
 function ProblemMark({ problems }) {
   const isError = problems.some((problem) => problem.severity === "error");
   const titles = [...new Set(problems.map((problem) => problem.title))].join("; ");
-  return problems.length > 0 && html`
+  return (
+    problems.length > 0 &&
+    html`
     <span class="flow-problem tone-${isError ? "bad" : "warn"}" role="img" title=${titles} aria-label="${isError ? "Error" : "Warning"}: ${titles}">
       <${Icon} name="triangle-exclamation-point" />${problems.length > 1 && count(problems.length)}
-    </span>`;
+    </span>`
+  );
 }
 
 function Box({ vhost, members, place, selected }) {
@@ -63,10 +81,15 @@ function Box({ vhost, members, place, selected }) {
   const isGroup = members.length > 1;
   const [title, caption] = describeBox(members);
   const focus = flowOf(vhost, first.id, isGroup);
-  const style = { left: `${place.x - box.width / 2}px`, top: `${place.y - box.height / 2}px`, width: `${box.width}px`, height: `${box.height}px` };
+  const style = {
+    left: `${place.x - box.width / 2}px`,
+    top: `${place.y - box.height / 2}px`,
+    width: `${box.width}px`,
+    height: `${box.height}px`,
+  };
   return html`
     <li class="flow-box flow-${first.kind} tone-${first.tone ?? "neutral"} ${isGroup ? "alike" : ""}" style=${style} aria-current=${selected ? "true" : null}
-      onClick=${(event) => event.target.closest("a") || (location.hash = focus)}>
+      onClick=${(event) => event.target.closest("a") || ((location.hash = focus))}>
       <a class="name" href=${isGroup ? focus : withQuery(href(...first.page), first.query ?? {})} title=${title}>${title}</a>
       <a class="flow-select" href=${focus} title="Show only its flow" aria-label="Flow of ${title}, ${caption}"><${Icon} name="focus" /></a>
       <small title=${caption}>${caption}</small>
@@ -76,13 +99,18 @@ function Box({ vhost, members, place, selected }) {
 }
 
 function Edges({ drawing: { width, height, edges } }) {
-  const arrow = (id) => html`<marker id=${id} viewBox="0 0 8 8" refX="8" refY="4" markerWidth="6" markerHeight="6" orient="auto"><path d="M0 0L8 4L0 8z" /></marker>`;
+  const arrow = (id) =>
+    html`<marker id=${id} viewBox="0 0 8 8" refX="8" refY="4" markerWidth="6" markerHeight="6" orient="auto"><path d="M0 0L8 4L0 8z" /></marker>`;
   return html`
     <svg width=${width} height=${height} aria-hidden="true">
       ${arrow("arrow")}${arrow("arrow-dead")}
       ${edges.map((e) => html`<path class="edge edge-${e.kind}" d=${e.d} marker-end="url(#arrow${e.kind === "dead" ? "-dead" : ""})" />`)}
-      ${edges.filter((e) => e.label).map((e) => html`
-        <text x=${e.x} y=${e.y + 4}><title>${e.keys.slice(0, maxListed).join("\n")}</title>${e.label}</text>`)}
+      ${edges
+        .filter((e) => e.label)
+        .map(
+          (e) => html`
+        <text x=${e.x} y=${e.y + 4}><title>${e.keys.slice(0, maxListed).join("\n")}</title>${e.label}</text>`,
+        )}
     </svg>`;
 }
 
@@ -94,15 +122,19 @@ function Drawing({ vhost, view, selected }) {
   const zoom = Math.min(Math.max(available / drawing.width, minZoom), 1);
 
   // In the order of reading, for the keyboard.
-  const boxes = view.boxes.map((b) => ({ ...b, place: drawing.places.get(b.id) })).sort((a, b) => a.place.x - b.place.x || a.place.y - b.place.y);
+  const boxes = view.boxes
+    .map((b) => ({ ...b, place: drawing.places.get(b.id) }))
+    .sort((a, b) => a.place.x - b.place.x || a.place.y - b.place.y);
   return html`
     <div class="flow" ref=${container}>
       <${Scroller} label="Flow map">
         <div class="flow-drawing" style=${{ width: `${drawing.width}px`, height: `${drawing.height}px`, zoom: String(zoom) }}>
           <${Edges} drawing=${drawing} />
           <ul aria-label="Objects, from publishers to consumers">
-            ${boxes.map(({ id, members, place }) => html`
-              <${Box} key=${id} vhost=${vhost} members=${members} place=${place} selected=${selected.has(members[0].id)} />`)}
+            ${boxes.map(
+              ({ id, members, place }) => html`
+              <${Box} key=${id} vhost=${vhost} members=${members} place=${place} selected=${selected.has(members[0].id)} />`,
+            )}
           </ul>
         </div>
       <//>
@@ -123,12 +155,17 @@ function Legend() {
 /** Lists nodes, those with problems and the longest backlogs first. */
 function Members({ vhost, title, nodes }) {
   const backlog = (node) => node.figures.waiting ?? node.figures.behind ?? 0;
-  const rows = nodes.toSorted((a, b) => b.problems.length - a.problems.length || backlog(b) - backlog(a)).slice(0, maxListed);
+  const rows = nodes
+    .toSorted((a, b) => b.problems.length - a.problems.length || backlog(b) - backlog(a))
+    .slice(0, maxListed);
   const columns = [
     { title: "Name", cell: (node) => html`<${Link} to=${node.page} query=${node.query}>${node.name}<//>` },
     { title: "Kind", wide: true, cell: (node) => html`<${Muted}>${node.caption}<//>` },
     { title: "Figures", cell: (node) => describeFigures([node]) },
-    { title: "Problem", cell: ({ problems: [p] }) => p && html`<${Badge} tone=${p.severity === "error" ? "bad" : "warn"}>${p.title}<//>` },
+    {
+      title: "Problem",
+      cell: ({ problems: [p] }) => p && html`<${Badge} tone=${p.severity === "error" ? "bad" : "warn"}>${p.title}<//>`,
+    },
     { cell: (node) => html`<a href=${flowOf(vhost, node.id)} aria-label="Flow of ${node.name}">Flow</a>` },
   ];
   return html`
@@ -144,7 +181,16 @@ function select(graph, focus, alike) {
   const members = whole.boxes.find((b) => b.members.some((node) => node.id === focus))?.members ?? [];
   const selected = alike ? members : members.filter((node) => node.id === focus);
   if (!selected.length) return { view: whole, selected };
-  return { view: condense(around(graph, selected.map((node) => node.id)), alike ? null : focus), selected };
+  return {
+    view: condense(
+      around(
+        graph,
+        selected.map((node) => node.id),
+      ),
+      alike ? null : focus,
+    ),
+    selected,
+  };
 }
 
 function FlowMap({ vhost, graph }) {
@@ -161,9 +207,12 @@ function FlowMap({ vhost, graph }) {
           ${focus && html`<${Button} onClick=${() => (location.hash = flowOf(vhost))}>Show everything<//>`}
         </div>
       </div>
-      ${!matches && (view.boxes.length
-        ? html`<${Drawing} vhost=${vhost} view=${view} selected=${new Set(selected.map((node) => node.id))} /><${Legend} />`
-        : html`<${Empty} icon="workflow" title="Nothing to show yet">Create a queue or a topic, and it appears here with its publishers and consumers.<//>`)}
+      ${
+        !matches &&
+        (view.boxes.length
+          ? html`<${Drawing} vhost=${vhost} view=${view} selected=${new Set(selected.map((node) => node.id))} /><${Legend} />`
+          : html`<${Empty} icon="workflow" title="Nothing to show yet">Create a queue or a topic, and it appears here with its publishers and consumers.<//>`)
+      }
     <//>
     ${matches && html`<${Members} vhost=${vhost} title="Matching objects" nodes=${matches} />`}
     ${!matches && selected.length > 1 && html`<${Members} vhost=${vhost} title=${describeBox(selected).join(": ")} nodes=${selected} />`}`;
@@ -172,7 +221,11 @@ function FlowMap({ vhost, graph }) {
 function TenantFlow({ vhost }) {
   const build = useMemo(() => graphBuilder(vhost), []);
   const size = useRef(0);
-  const result = usePolling(async (signal) => build(await loadLists(vhost, signal)), [], () => (size.current > manyObjects ? 15000 : 5000));
+  const result = usePolling(
+    async (signal) => build(await loadLists(vhost, signal)),
+    [],
+    () => (size.current > manyObjects ? 15000 : 5000),
+  );
   size.current = result.data?.nodes.length ?? 0;
   return html`<${Loaded} result=${result}>${(graph) => html`<${FlowMap} vhost=${vhost} graph=${graph} />`}<//>`;
 }

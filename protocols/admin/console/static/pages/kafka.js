@@ -1,6 +1,21 @@
 // Kafka consumer groups.
 import { path, request, useApi } from "../api.js";
-import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Stats, Table, html, numberColumn, vhostColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Link,
+  List,
+  Loaded,
+  Muted,
+  Page,
+  Stats,
+  Table,
+  html,
+  numberColumn,
+  vhostColumn,
+} from "../components.js";
 import { confirm } from "../dialogs.js";
 import { count } from "../format.js";
 import { Allowed } from "../permissions.js";
@@ -11,7 +26,8 @@ function State({ group }) {
   return group.members ? html`<${Badge} tone="good">active<//>` : html`<${Badge}>no members<//>`;
 }
 
-const TopicLink = ({ vhost, name }) => html`<${Link} to=${["topics", vhost, name]} query=${{ kind: "plain" }}>${name}<//>`;
+const TopicLink = ({ vhost, name }) =>
+  html`<${Link} to=${["topics", vhost, name]} query=${{ kind: "plain" }}>${name}<//>`;
 
 export function KafkaGroups() {
   const topics = (g) => html`
@@ -47,12 +63,16 @@ function deleteGroup({ vhost, name }) {
 export function KafkaGroup({ args: [vhost, name] }) {
   const result = useApi(path`kafka-groups/${vhost}/${name}`, 2000);
   const g = result.data;
-  const owner = (p) => g.member_details.find((m) => Object.hasOwn(m.assignment, p.topic) && m.assignment[p.topic]?.includes(p.partition));
+  const owner = (p) =>
+    g.member_details.find((m) => Object.hasOwn(m.assignment, p.topic) && m.assignment[p.topic]?.includes(p.partition));
   const partitions = [
     { title: "Topic", cell: (p) => html`<${TopicLink} vhost=${vhost} name=${p.topic} />` },
     { title: "Partition", cell: (p) => p.partition },
     { title: "Consumer", cell: (p) => owner(p)?.client_id ?? html`<${Muted}>None<//>` },
-    { title: "Oldest to newest", cell: (p) => html`<${PositionBar} length=${p.end_offset - p.start_offset} lag=${p.lag} />` },
+    {
+      title: "Oldest to newest",
+      cell: (p) => html`<${PositionBar} length=${p.end_offset - p.start_offset} lag=${p.lag} />`,
+    },
     numberColumn("Committed offset", "committed_offset"),
     numberColumn("End offset", "end_offset"),
     numberColumn("Lag", "lag"),
@@ -60,16 +80,23 @@ export function KafkaGroup({ args: [vhost, name] }) {
   const members = [
     { title: "Client ID", cell: (m) => m.client_id },
     { title: "Host", cell: (m) => m.peer_host },
-    { title: "Assignment", cell: (m) => html`<span class="pairs">${Object.entries(m.assignment).map(([topic, list]) => html`<code>${topic}: ${list?.join(", ")}</code>`)}</span>` },
+    {
+      title: "Assignment",
+      cell: (m) =>
+        html`<span class="pairs">${Object.entries(m.assignment).map(([topic, list]) => html`<code>${topic}: ${list?.join(", ")}</code>`)}</span>`,
+    },
     { title: "Member ID", cell: (m) => html`<${Muted}>${m.member_id}<//>` },
   ];
   return html`
     <${Page} title=${name} parent=${["Kafka groups", "groups"]} badges=${g && html`<${State} group=${g} />`}
-      actions=${g?.members === 0 && html`
+      actions=${
+        g?.members === 0 &&
+        html`
         <${Allowed} vhost=${vhost} read=${{ group: name }}>
           ${g.partitions.length > 0 && html`<${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//>`}
           <${Button} icon="trash" onClick=${() => deleteGroup(g)}>Delete<//>
-        <//>`}>
+        <//>`
+      }>
       <${Loaded} result=${result}>${() => html`
         <${Stats} items=${[["Lag", count(g.lag)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
         <${Card} title="Offsets"><${Table} columns=${partitions} rows=${g.partitions} empty=${html`<${Empty} title="No committed offsets" />`} /><//>

@@ -1,7 +1,25 @@
 // The page of one queue or topic: its log, and the groups of all protocols that read it.
 import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Chart, useSamples } from "../chart.js";
-import { Badge, Button, Card, Empty, Facts, Link, Loaded, Muted, Page, Pairs, Protocol, Scroller, Stats, Table, Tabs, html, numberColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Facts,
+  Link,
+  Loaded,
+  Muted,
+  Page,
+  Pairs,
+  Protocol,
+  Scroller,
+  Stats,
+  Table,
+  Tabs,
+  html,
+  numberColumn,
+} from "../components.js";
 import { openForm } from "../dialogs.js";
 import { filterID, logID } from "../flow/model.js";
 import { count, plural, rate, retention, sum } from "../format.js";
@@ -12,17 +30,34 @@ import { Bindings } from "./exchanges.js";
 import { FlowLink } from "./flow.js";
 import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueHistory, backlogStat } from "./queue-history.js";
-import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteSettled, deleteTopic, hasBacklog, purgeQueue, spaceStat } from "./queues.js";
+import {
+  Leader,
+  QueueFeatures,
+  TopicKind,
+  deleteQueue,
+  deleteSettled,
+  deleteTopic,
+  hasBacklog,
+  purgeQueue,
+  spaceStat,
+} from "./queues.js";
 import { TopicSettings } from "./topic-settings.js";
 import { MoveActions } from "./shovels.js";
 import { WaitingForTransaction } from "./transactions.js";
 import { MessageSearch } from "./search.js";
 
 const refreshInterval = 2000;
-const groupKinds = { queue: "Queue", share: "Share group", route: "Route", replay: "Stream consumer", kafka: "Kafka consumer group" };
+const groupKinds = {
+  queue: "Queue",
+  share: "Share group",
+  route: "Route",
+  replay: "Stream consumer",
+  kafka: "Kafka consumer group",
+};
 const seriesColors = { queue: "amqp", share: "accent", route: "good", replay: "amqp", kafka: "kafka" };
 
-const groupKey = (group) => [group.kind, group.topic_kind, group.name, group.kind === "replay" && group.consumers[0].connection_name].join("\0");
+const groupKey = (group) =>
+  [group.kind, group.topic_kind, group.name, group.kind === "replay" && group.consumers[0].connection_name].join("\0");
 const logLength = (partitions) => sum(partitions, (p) => p.end_offset - p.start_offset);
 
 /** Moves a group to another position. topic restricts a Kafka group to one of its topics. */
@@ -33,14 +68,20 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
     action: "Rewind",
     danger: true,
     fields: [
-      { name: "to", label: "New position", options: { start: "Oldest message", time: "A point in time", offset: "An offset", end: "End of the log" } },
+      {
+        name: "to",
+        label: "New position",
+        options: { start: "Oldest message", time: "A point in time", offset: "An offset", end: "End of the log" },
+      },
       { name: "time", label: "Time", type: "datetime-local", required: true, when: (v) => v.to === "time" },
       { name: "offset", label: "Offset", type: "number", required: true, when: (v) => v.to === "offset" },
     ],
     async submit({ to, time, offset }) {
       if (to === "time") to = new Date(time).toISOString();
       if (to === "offset") to = offset;
-      await request("POST", path`groups/${vhost}/${name}/rewind`, { body: { to, topic, kind: kafka ? "kafka" : undefined } });
+      await request("POST", path`groups/${vhost}/${name}/rewind`, {
+        body: { to, topic, kind: kafka ? "kafka" : undefined },
+      });
       return `Moved ${name}.`;
     },
   });
@@ -48,13 +89,24 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
 
 /** Draws a log from its oldest to its newest message, divided at a group's position. */
 export function PositionBar({ length, lag, unacked = 0 }) {
-  const parts = [["done", length - lag, "consumed"], ["unacked", unacked, "unacknowledged"], ["waiting", lag - unacked, "waiting"]].filter(([, n]) => n > 0);
+  const parts = [
+    ["done", length - lag, "consumed"],
+    ["unacked", unacked, "unacknowledged"],
+    ["waiting", lag - unacked, "waiting"],
+  ].filter(([, n]) => n > 0);
   const label = parts.map(([, n, text]) => `${count(n)} ${text}`).join(", ") || "empty";
   return html`<div class="position" role="img" aria-label=${label} title=${label}>${parts.map(([name, n]) => html`<i key=${name} class=${name} style=${{ flexGrow: n }} />`)}</div>`;
 }
 
 function ConsumerRow({ consumer: c }) {
-  const details = [c.user_provided_name, c.user, c.peer_host, c.prefetch_count && `prefetch ${count(c.prefetch_count)}`, c.partitions && `partition ${c.partitions.join(", ")}`, c.standby && "standby"];
+  const details = [
+    c.user_provided_name,
+    c.user,
+    c.peer_host,
+    c.prefetch_count && `prefetch ${count(c.prefetch_count)}`,
+    c.partitions && `partition ${c.partitions.join(", ")}`,
+    c.standby && "standby",
+  ];
   return html`
     <tr class="consumer">
       <td><${Protocol} name=${c.protocol} />${c.connection_name ? html`<${Link} to=${["connections", c.connection_name]}>${c.name}<//>` : c.name}</td>
@@ -66,8 +118,15 @@ function ConsumerRow({ consumer: c }) {
 
 function GroupRows({ log, group, exclusive }) {
   const { partitions, kind } = group;
-  const page = { kafka: ["groups", log.vhost, group.name], share: ["queues", log.vhost, group.name], route: ["routes"] }[kind];
-  const rewindable = !exclusive && logLength(partitions) > 0 && (kind === "kafka" ? group.members === 0 : kind === "queue" || kind === "share");
+  const page = {
+    kafka: ["groups", log.vhost, group.name],
+    share: ["queues", log.vhost, group.name],
+    route: ["routes"],
+  }[kind];
+  const rewindable =
+    !exclusive &&
+    logLength(partitions) > 0 &&
+    (kind === "kafka" ? group.members === 0 : kind === "queue" || kind === "share");
   const hidden = group.members - group.consumers.length;
   return html`
     <tbody>
@@ -86,11 +145,14 @@ function GroupRows({ log, group, exclusive }) {
         <td class="text-end lag"><strong>${count(partitions.length ? group.lag : null)}</strong></td>
         <td class="text-end">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
         <td class="text-end">
-          ${rewindable && html`
+          ${
+            rewindable &&
+            html`
             <${Allowed} vhost=${log.vhost} ...${kind === "kafka" ? { read: { group: group.name, topic: log.name } } : { read: { queue: group.name }, configure: { queue: group.name } }}>
               <${Button} icon="rewind" label="Rewind ${group.name}"
                 onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>
-            <//>`}
+            <//>`
+          }
         </td>
       </tr>
       ${group.consumers.map((consumer) => html`<${ConsumerRow} consumer=${consumer} />`)}
@@ -102,10 +164,17 @@ function Groups({ log, exclusive }) {
     <ul class="legend p-0">
       <li><i class="done" />Consumed</li><li><i class="unacked" />Unacknowledged</li><li><i class="waiting" />Waiting</li>
     </ul>`;
-  const groups = log.group_details.toSorted((a, b) => Object.keys(groupKinds).indexOf(a.kind) - Object.keys(groupKinds).indexOf(b.kind));
+  const groups = log.group_details.toSorted(
+    (a, b) => Object.keys(groupKinds).indexOf(a.kind) - Object.keys(groupKinds).indexOf(b.kind),
+  );
   return html`
     <${Card} title="Consumers of this log" note="Each group has its own position. Consumers within a group share its messages." actions=${legend}>
-      ${log.state === "down" ? html`<${Empty} title="The leader is not available" />` : groups.length === 0 ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>` : html`
+      ${
+        log.state === "down"
+          ? html`<${Empty} title="The leader is not available" />`
+          : groups.length === 0
+            ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>`
+            : html`
         <${Scroller}>
           <table class="table groups">
             <thead>
@@ -116,13 +185,17 @@ function Groups({ log, exclusive }) {
             </thead>
             ${groups.map((group) => html`<${GroupRows} key=${groupKey(group)} log=${log} group=${group} exclusive=${exclusive} />`)}
           </table>
-        <//>`}
+        <//>`
+      }
       ${log.omitted_groups > 0 && html`<div class="card-footer">${plural(log.omitted_groups, "more group")} not shown</div>`}
     <//>`;
 }
 
 function sampleLog(log) {
-  return { rate: log.publish_rate, lag: Object.fromEntries(log.group_details.map((group) => [groupKey(group), group.lag])) };
+  return {
+    rate: log.publish_rate,
+    lag: Object.fromEntries(log.group_details.map((group) => [groupKey(group), group.lag])),
+  };
 }
 
 /** The charts that start when the page is opened. A queue's history has the publish rate already. */
@@ -149,7 +222,8 @@ function Settings({ log, queue }) {
     numberColumn("Next offset", "end_offset"),
     { title: "Messages", numeric: true, cell: (p) => count(p.end_offset - p.start_offset) },
   ];
-  if (log.placement) partitions.push({ title: "Leader", cell: (p) => p.leader }, numberColumn("Data group", "data_group"));
+  if (log.placement)
+    partitions.push({ title: "Leader", cell: (p) => p.leader }, numberColumn("Data group", "data_group"));
   const group = !log.placement && log.data_group;
   const { names } = queue ?? log;
   const name = (text) => text && html`<code>${text}</code>`;
@@ -159,13 +233,20 @@ function Settings({ log, queue }) {
         <${Facts} items=${[
           ["Tenant", log.vhost],
           ["AMQP name", name(names.amqp)],
-          ["MQTT topic", names.mqtt && html`${name(names.mqtt)} <${Muted}>${log.receives_mqtt ? "is received" : "is not received"}<//>`],
+          [
+            "MQTT topic",
+            names.mqtt &&
+              html`${name(names.mqtt)} <${Muted}>${log.receives_mqtt ? "is received" : "is not received"}<//>`,
+          ],
           ["MQTT subscription", name(names.mqtt_subscription)],
           ["Kafka topic", name(names.kafka)],
           ["Storage", log.durable ? "Durable" : "Memory only"],
           ["Leader", html`<${Leader} of=${log} />`],
           group && ["Data group", group],
-          group && ["Replicas", log.members.map((name) => (log.online.includes(name) ? name : `${name} (down)`)).join(", ")],
+          group && [
+            "Replicas",
+            log.members.map((name) => (log.online.includes(name) ? name : `${name} (down)`)).join(", "),
+          ],
           ["Retention", retention(log)],
           ...(queue ? deliveryFacts(queue) : []),
           queue && ["Arguments", html`<${Pairs} of=${queue.arguments} />`],
@@ -183,12 +264,16 @@ function Settings({ log, queue }) {
 /** Says that MQTT publishes to the log's name do not reach it, and lets an administrator change that. */
 function NotReceivingMQTT({ log }) {
   if (!log.names.mqtt || log.receives_mqtt) return null;
-  const turnOn = () => openForm({
-    title: `Receive the MQTT topic ${log.name}?`,
-    text: "Its readers then get those messages, unless their MQTT rules deny the topic. This cannot be undone.",
-    action: "Receive",
-    submit: () => request("PUT", path`topics/${log.vhost}/${log.name}/receive-mqtt`).then(() => `${log.name} receives its MQTT topic.`),
-  });
+  const turnOn = () =>
+    openForm({
+      title: `Receive the MQTT topic ${log.name}?`,
+      text: "Its readers then get those messages, unless their MQTT rules deny the topic. This cannot be undone.",
+      action: "Receive",
+      submit: () =>
+        request("PUT", path`topics/${log.vhost}/${log.name}/receive-mqtt`).then(
+          () => `${log.name} receives its MQTT topic.`,
+        ),
+    });
   return html`
     <p class="mb-0">
       <${Muted}>It does not receive the MQTT topic of its name, because its creator could not subscribe to that. <//>
@@ -210,12 +295,23 @@ function LogPage({ vhost, name, kind, parent }) {
   const ready = ownGroup ? Math.max(ownGroup.lag - unacked - (queue?.messages_delayed ?? 0), 0) : queue?.messages_ready;
   const points = useSamples(log, sampleLog);
   const exclusive = Boolean(queue?.exclusive); // only its own connection may read or change it
-  const readable = useAllowed({ vhost, read: log && (log.kind === "filter" ? { mqtt: log.name } : { topic: log.name }) }) && !exclusive;
+  const readable =
+    useAllowed({ vhost, read: log && (log.kind === "filter" ? { mqtt: log.name } : { topic: log.name }) }) &&
+    !exclusive;
   const backlog = hasDepth && hasBacklog({ ...queue, messages_ready: ready });
-  const shareGroups = log?.group_details.filter((group) => group.topic_kind === "plain" && ["queue", "share", "route"].includes(group.kind)) ?? [];
-  const hasSettled = !exclusive && log?.kind === "plain" && shareGroups.length > 0 && shareGroups.every((group) => group.lag < log.messages);
+  const shareGroups =
+    log?.group_details.filter(
+      (group) => group.topic_kind === "plain" && ["queue", "share", "route"].includes(group.kind),
+    ) ?? [];
+  const hasSettled =
+    !exclusive &&
+    log?.kind === "plain" &&
+    shareGroups.length > 0 &&
+    shareGroups.every((group) => group.lag < log.messages);
 
-  const actions = log && html`
+  const actions =
+    log &&
+    html`
     <${FlowLink} vhost=${vhost} id=${log.kind === "filter" && !isShare ? filterID(name) : logID(name)} />
     ${log.kind === "plain" && html`<${Allowed} vhost=${vhost} write=${{ exchange: "amq.default" }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//><//>`}
     ${hasDepth && !exclusive && html`<${Allowed} vhost=${vhost} configure=${{ queue: name }}><${PauseButton} queue=${queue} /><//>`}
@@ -223,7 +319,9 @@ function LogPage({ vhost, name, kind, parent }) {
     ${backlog && html`<${Allowed} vhost=${vhost} read=${{ queue: name }}><${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//><//>`}
     ${hasSettled && html`<${Allowed} vhost=${vhost} configure=${{ topic: log.name }}><${Button} icon="eraser" onClick=${() => deleteSettled(log)}>Free space<//><//>`}
     ${(queue ? !exclusive : log.kind === "plain" && !log.queue) && html`<${Allowed} vhost=${vhost} configure=${queue ? { queue: name } : { topic: name }}><${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//><//>`}`;
-  const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Tenant">tenant ${vhost}<//>
+  const badges =
+    log &&
+    html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Tenant">tenant ${vhost}<//>
     ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">${log.placement ?? `leader ${log.leader}`}<//>`}`;
   return html`
     <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>
@@ -233,18 +331,48 @@ function LogPage({ vhost, name, kind, parent }) {
         <${Stats} items=${[
           hasDepth && ["Ready", count(ready), "waiting for a consumer"],
           hasDepth && delayedStat(queue),
-          hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats?.ack_details.rate)} acknowledged, ${rate(queue.message_stats?.redeliver_details.rate)} redelivered`],
+          hasDepth && [
+            "Unacknowledged",
+            count(unacked),
+            `${rate(queue.message_stats?.ack_details.rate)} acknowledged, ${rate(queue.message_stats?.redeliver_details.rate)} redelivered`,
+          ],
           hasDepth && backlogStat(queue),
-          ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats?.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
-          ["Consumers", count(down ? null : sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
+          [
+            "Publish rate",
+            rate(log.publish_rate),
+            queue
+              ? `${rate(queue.message_stats?.deliver_get_details.rate)} delivered`
+              : plural(log.partitions, "partition"),
+          ],
+          [
+            "Consumers",
+            count(down ? null : sum(log.group_details, (group) => group.members)),
+            `in ${plural(log.group_details.length, "group")}`,
+          ],
           ["Messages in log", count(log.messages), `retention: ${retention(log).toLowerCase()}`],
           spaceStat(log),
         ]} />
         <${Tabs} tabs=${{
-          consumers: ["Consumers", () => html`<${Groups} log=${log} exclusive=${exclusive} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`],
-          messages: (readable || route.get().query.tab === "messages") && ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
-          search: readable && ["Search", () => html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} />`],
-          bindings: log.kind === "plain" && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url=${path`topics/${vhost}/${name}/bindings`} queue=${name} readOnly=${exclusive} />`],
+          consumers: [
+            "Consumers",
+            () =>
+              html`<${Groups} log=${log} exclusive=${exclusive} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`,
+          ],
+          messages: (readable || route.get().query.tab === "messages") && [
+            "Messages",
+            () =>
+              html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`,
+          ],
+          search: readable && [
+            "Search",
+            () => html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} />`,
+          ],
+          bindings: log.kind === "plain" &&
+            !isShare && [
+              "Bindings",
+              () =>
+                html`<${Bindings} vhost=${vhost} url=${path`topics/${vhost}/${name}/bindings`} queue=${name} readOnly=${exclusive} />`,
+            ],
           settings: ["Settings", () => html`<${Settings} log=${log} queue=${queue} /><${TopicSettings} log=${log} />`],
         }} />`}
       <//>

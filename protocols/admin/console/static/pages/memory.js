@@ -3,7 +3,16 @@ import { List, Page, html } from "../components.js";
 import { bytes } from "../format.js";
 import { inSelectedVhost } from "../state.js";
 
-const kinds = ["Catalog", "Connections", "Consumers", "Subscriptions", "Groups", "Producers", "Transactions", "Buffers"];
+const kinds = [
+  "Catalog",
+  "Connections",
+  "Consumers",
+  "Subscriptions",
+  "Groups",
+  "Producers",
+  "Transactions",
+  "Buffers",
+];
 
 export function Memory() {
   const columns = [

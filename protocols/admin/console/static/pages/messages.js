@@ -1,7 +1,21 @@
 // The message browser and the publish form.
 import { useEffect, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Icon, Loaded, Muted, Pager, Protocol, Scroller, asText, html } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Facts,
+  Icon,
+  Loaded,
+  Muted,
+  Pager,
+  Protocol,
+  Scroller,
+  asText,
+  html,
+} from "../components.js";
 import { openForm } from "../dialogs.js";
 import { bytes, count, dateTime, plural } from "../format.js";
 import { Payload, preview } from "../payload/viewer.js";
@@ -15,7 +29,12 @@ const states = {
   ready: { text: "Ready", tone: "accent", title: "Waiting for a consumer" },
   delayed: { text: "Delayed", tone: "warn", title: "Waiting for its retry" },
   unacked: { text: "Unacked", tone: "warn", title: "Delivered and not yet acknowledged" },
-  settled: { text: "Settled", tone: "neutral", title: "No longer in the queue: acknowledged, rejected, expired, dropped or purged. The log keeps it until its retention ends." },
+  settled: {
+    text: "Settled",
+    tone: "neutral",
+    title:
+      "No longer in the queue: acknowledged, rejected, expired, dropped or purged. The log keeps it until its retention ends.",
+  },
 };
 
 /** Publishes to an exchange, or to a queue or topic through the default exchange. */
@@ -24,14 +43,22 @@ export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
     title: `Publish to ${queue ?? exchange}`,
     action: "Publish",
     fields: [
-      queue === undefined && { name: "key", label: "Routing key", help: exchange === "amq.topic" && "MQTT subscribers receive a.b as the topic a/b." },
+      queue === undefined && {
+        name: "key",
+        label: "Routing key",
+        help: exchange === "amq.topic" && "MQTT subscribers receive a.b as the topic a/b.",
+      },
       { name: "payload", label: "Payload", type: "textarea" },
       { name: "encoding", label: "Payload encoding", options: { string: "Text", base64: "Base64" } },
       { name: "contentType", label: "Content type", placeholder: "application/json" },
       { name: "headers", label: "Headers", type: "json", placeholder: '{"trace-id": "42"}' },
     ],
     async submit({ key = queue, payload, encoding, contentType, headers }) {
-      const properties = { delivery_mode: 2, content_type: contentType || undefined, headers: Object.keys(headers).length ? headers : undefined };
+      const properties = {
+        delivery_mode: 2,
+        content_type: contentType || undefined,
+        headers: Object.keys(headers).length ? headers : undefined,
+      };
       const body = { routing_key: key, payload, payload_encoding: encoding, properties };
       const { routed } = await request("POST", path`exchanges/${vhost}/${exchange}/publish`, { body });
       if (!routed) throw new Error("The message matched no queue or subscription and was not stored.");
@@ -65,7 +92,9 @@ export function MessageDetails({ message: m }) {
         ["Routing key", m.routing_key],
         ["Record key", m.key],
         ...Object.entries(properties).map(([name, value]) => [name, asText(value)]),
-        ...Object.entries(headers).filter(([name]) => !inHistory(name)).map(([name, value]) => [html`<code>${name}</code>`, asText(value)]),
+        ...Object.entries(headers)
+          .filter(([name]) => !inHistory(name))
+          .map(([name, value]) => [html`<code>${name}</code>`, asText(value)]),
       ]} />
     </div>
     ${deaths && html`<${DeathHistory} deaths=${deaths} />`}`;
@@ -112,7 +141,10 @@ function useMessages(url, query) {
   useEffect(() => {
     const abort = new AbortController();
     const limit = query.live ? tailLength : pageSize;
-    const read = (cursor) => request("GET", withQuery(url, { count: limit, from: query.from, partition: query.partition, cursor }), { signal: abort.signal });
+    const read = (cursor) =>
+      request("GET", withQuery(url, { count: limit, from: query.from, partition: query.partition, cursor }), {
+        signal: abort.signal,
+      });
     let timer, data;
     async function load() {
       try {
@@ -120,9 +152,10 @@ function useMessages(url, query) {
           data = await read(query.cursors.at(-1));
         } else if (!document.hidden) {
           const next = await read(data.cursor);
-          data = next.messages.length === limit
-            ? { ...(await read()), skipped: true }
-            : { ...next, messages: [...data.messages, ...next.messages].slice(-tailLength) };
+          data =
+            next.messages.length === limit
+              ? { ...(await read()), skipped: true }
+              : { ...next, messages: [...data.messages, ...next.messages].slice(-tailLength) };
         }
         if (!abort.signal.aborted) setResult({ data });
       } catch (error) {
@@ -176,27 +209,35 @@ export function MessageBrowser({ url, partitions }) {
           </select>
           ${form.mode === "offset" && html`<input class="form-control form-control-sm" type="number" min="0" required aria-label="Offset" value=${form.offset} onInput=${edit("offset")} />`}
           ${form.mode === "time" && html`<input class="form-control form-control-sm" type="datetime-local" step="1" required aria-label="Time" value=${form.time} onInput=${edit("time")} />`}
-          ${partitions > 1 && html`
+          ${
+            partitions > 1 &&
+            html`
             <select class="form-select form-select-sm" aria-label="Partition" value=${form.partition} onChange=${edit("partition", true)}>
               <option value="">All partitions</option>
               ${Array.from({ length: partitions }, (_, p) => html`<option value=${p}>Partition ${p}</option>`)}
-            </select>`}
+            </select>`
+          }
           <${Button} type="submit">Load<//>
           <${Muted}>Browsing does not consume messages.<//>
         </div>
         <${Button} variant=${query.live ? "primary" : "plain"} icon=${query.live ? "pause" : "play"} onClick=${toggleTail}>${query.live ? "Pause" : "Live tail"}<//>
       </form>
       <${Loaded} result=${result}>${({ messages, cursor, skipped }) => html`
-        ${messages.length
-          ? html`<${Messages} messages=${newestFirst ? messages.toReversed() : messages} showPartition=${partitions > 1}
+        ${
+          messages.length
+            ? html`<${Messages} messages=${newestFirst ? messages.toReversed() : messages} showPartition=${partitions > 1}
               onInspect=${query.live ? toggleTail : null} />`
-          : html`<${Empty} title=${query.live ? "Waiting for messages" : "No messages"}>The log has none at this position.<//>`}
-        ${newestFirst
-          ? messages.length > 0 && html`<div class="card-footer">${plural(messages.length, "message")}, newest first${skipped && ". Some were skipped to keep up."}</div>`
-          : html`
+            : html`<${Empty} title=${query.live ? "Waiting for messages" : "No messages"}>The log has none at this position.<//>`
+        }
+        ${
+          newestFirst
+            ? messages.length > 0 &&
+              html`<div class="card-footer">${plural(messages.length, "message")}, newest first${skipped && ". Some were skipped to keep up."}</div>`
+            : html`
             <${Pager} text="${plural(messages.length, "message")}, oldest first"
               onPrevious=${query.cursors.length ? () => setQuery({ ...query, cursors: query.cursors.slice(0, -1) }) : null}
-              onNext=${messages.length ? () => setQuery({ ...query, cursors: [...query.cursors, cursor] }) : null} />`}`}
+              onNext=${messages.length ? () => setQuery({ ...query, cursors: [...query.cursors, cursor] }) : null} />`
+        }`}
       <//>
     <//>`;
 }

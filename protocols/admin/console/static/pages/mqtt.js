@@ -1,7 +1,25 @@
 // MQTT sessions and retained messages.
 import { useState } from "../lib/preact-hooks.js";
 import { path, request, useApi, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pager, Scroller, Search, Table, html, numberColumn, vhostColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Facts,
+  Link,
+  List,
+  Loaded,
+  Muted,
+  Page,
+  Pager,
+  Scroller,
+  Search,
+  Table,
+  html,
+  numberColumn,
+  vhostColumn,
+} from "../components.js";
 import { confirm } from "../dialogs.js";
 import { bytes, dateTime, duration, plural } from "../format.js";
 import { Allowed, mayManageClientOf } from "../permissions.js";
@@ -25,9 +43,10 @@ function expiry(session) {
 function deleteSession(s) {
   confirm({
     title: `Delete the session of ${s.client_id}?`,
-    text: `Its ${plural(s.subscriptions, "subscription")} and ${plural(s.messages_ready + s.messages_unacknowledged, "stored message")} will be deleted.`
-      + " A shared subscription that has no other subscriber is deleted with its messages, unless it was declared as a queue."
-      + (s.connected ? " The client is disconnected." : ""),
+    text:
+      `Its ${plural(s.subscriptions, "subscription")} and ${plural(s.messages_ready + s.messages_unacknowledged, "stored message")} will be deleted.` +
+      " A shared subscription that has no other subscriber is deleted with its messages, unless it was declared as a queue." +
+      (s.connected ? " The client is disconnected." : ""),
     action: "Delete",
     done: "Deleted the session.",
     run: () => request("DELETE", path`mqtt/sessions/${s.vhost}/${s.client_id}`).then(() => navigate("sessions")),
@@ -36,7 +55,11 @@ function deleteSession(s) {
 
 export function Sessions() {
   const columns = [
-    { title: "Client ID", sort: "client_id", cell: (s) => html`<${Link} to=${["sessions", s.vhost, s.client_id]}>${s.client_id}<//>` },
+    {
+      title: "Client ID",
+      sort: "client_id",
+      cell: (s) => html`<${Link} to=${["sessions", s.vhost, s.client_id]}>${s.client_id}<//>`,
+    },
     vhostColumn(),
     { title: "State", sort: "connected", cell: (s) => html`<${State} session=${s} />` },
     { title: "User", sort: "user", cell: (s) => s.user },
@@ -44,7 +67,11 @@ export function Sessions() {
     numberColumn("Subscriptions", "subscriptions"),
     numberColumn("Queued", "messages_ready"),
     numberColumn("In flight", "messages_unacknowledged"),
-    { cell: (s) => mayManageClientOf(s.user) && html`<${Button} variant="quiet" icon="trash" label="Delete ${s.client_id}" onClick=${() => deleteSession(s)} />` },
+    {
+      cell: (s) =>
+        mayManageClientOf(s.user) &&
+        html`<${Button} variant="quiet" icon="trash" label="Delete ${s.client_id}" onClick=${() => deleteSession(s)} />`,
+    },
   ];
   return html`
     <${Page} title="MQTT sessions" description="Connected clients, and offline clients whose subscriptions still collect messages.">
@@ -60,9 +87,10 @@ export function Session({ args: [vhost, clientID] }) {
     { title: "QoS", cell: (sub) => sub.qos },
     {
       title: "Stored in",
-      cell: (sub) => (sub.topic
-        ? html`<${Link} to=${["topics", vhost, sub.topic]} query=${{ kind: sub.topic_kind }}>${sub.topic}<//>`
-        : html`<${Muted}>${storageNames[sub.storage]}<//>`),
+      cell: (sub) =>
+        sub.topic
+          ? html`<${Link} to=${["topics", vhost, sub.topic]} query=${{ kind: sub.topic_kind }}>${sub.topic}<//>`
+          : html`<${Muted}>${storageNames[sub.storage]}<//>`,
     },
     numberColumn("Queued", "messages_ready"),
     numberColumn("In flight", "messages_unacknowledged"),
@@ -75,7 +103,10 @@ export function Session({ args: [vhost, clientID] }) {
           <${Facts} items=${[
             ["Tenant", vhost],
             ["User", s.user],
-            ["Connection", s.connection_name && html`<${Link} to=${["connections", s.connection_name]}>${s.connection_name}<//>`],
+            [
+              "Connection",
+              s.connection_name && html`<${Link} to=${["connections", s.connection_name]}>${s.connection_name}<//>`,
+            ],
             ["Expires", expiry(s)],
             ["Data group", s.data_group],
           ]} />
@@ -126,7 +157,10 @@ export function Retained() {
           <${Muted}>Tenant ${vhost}<//>
         </div>
         <${Loaded} result=${result}>${({ messages, more }) => html`
-          ${messages.length === 0 ? html`<${Empty} icon="pin" title="No retained messages">${search && "Use + for one topic level, and # for all remaining levels."}<//>` : html`
+          ${
+            messages.length === 0
+              ? html`<${Empty} icon="pin" title="No retained messages">${search && "Use + for one topic level, and # for all remaining levels."}<//>`
+              : html`
             <${Scroller}>
               <table class="table table-hover">
                 <thead>
@@ -134,10 +168,14 @@ export function Retained() {
                 </thead>
                 <tbody>${messages.map((m) => html`<${RetainedRow} key=${m.topic} vhost=${vhost} message=${m} />`)}</tbody>
               </table>
-            <//>`}
-          ${(more || pages.length > 0) && html`
+            <//>`
+          }
+          ${
+            (more || pages.length > 0) &&
+            html`
             <${Pager} text="Page ${pages.length + 1}" onPrevious=${pages.length ? () => setPages(pages.slice(0, -1)) : null}
-              onNext=${more ? () => setPages([...pages, messages.at(-1).topic]) : null} />`}`}
+              onNext=${more ? () => setPages([...pages, messages.at(-1).topic]) : null} />`
+          }`}
         <//>
       <//>
     <//>`;

@@ -15,7 +15,11 @@ const depthSeries = [
 ];
 
 function byProtocol(field, protocols = ["amqp", "amqp10", "mqtt", "kafka"]) {
-  return protocols.map((name) => ({ label: protocolNames[name], color: name, value: (point) => point.protocols[name]?.[field] ?? 0 }));
+  return protocols.map((name) => ({
+    label: protocolNames[name],
+    color: name,
+    value: (point) => point.protocols[name]?.[field] ?? 0,
+  }));
 }
 
 /** Charts of the broker's own history. After the first request only new points are transferred. */
@@ -51,7 +55,10 @@ function OwnCharts({ overview, seconds }) {
 }
 
 function DeepestQueues() {
-  const result = useApi("queues?page=1&page_size=5&sort=messages&sort_reverse=true&columns=name,vhost,messages,consumers", 15000);
+  const result = useApi(
+    "queues?page=1&page_size=5&sort=messages&sort_reverse=true&columns=name,vhost,messages,consumers",
+    15000,
+  );
   const columns = [
     { title: "Queue", cell: (q) => html`<${Link} to=${["queues", q.vhost, q.name]}>${q.name}<//>` },
     numberColumn("Consumers", "consumers"),
@@ -67,7 +74,10 @@ function DeepestQueues() {
 
 function Missing({ overview: { missing_nodes = [], missing_data_groups = [] } }) {
   const names = [...missing_nodes, ...missing_data_groups.map((id) => `data group ${id}`)];
-  return names.length > 0 && html`<${Alert} tone="warning">No answer from ${names.join(", ")}. The totals may be out of date.<//>`;
+  return (
+    names.length > 0 &&
+    html`<${Alert} tone="warning">No answer from ${names.join(", ")}. The totals may be out of date.<//>`
+  );
 }
 
 export function Overview() {
@@ -84,8 +94,11 @@ export function Overview() {
         <${Stats} items=${[
           ["Publish rate", rate(stats.publish_details.rate), `${count(stats.publish)} in total`],
           ["Delivery rate", rate(stats.deliver_get_details.rate), `${rate(stats.redeliver_details.rate)} redelivered`],
-          monitor && ["Unroutable rate", rate(stats.drop_unroutable_details.rate + stats.return_unroutable_details.rate),
-            `${count(stats.drop_unroutable)} dropped, ${count(stats.return_unroutable)} returned`],
+          monitor && [
+            "Unroutable rate",
+            rate(stats.drop_unroutable_details.rate + stats.return_unroutable_details.rate),
+            `${count(stats.drop_unroutable)} dropped, ${count(stats.return_unroutable)} returned`,
+          ],
           ["Ready messages", count(depth.messages_ready), `${count(depth.messages_unacknowledged)} unacknowledged`],
           ["Queues", count(objects.queues), plural(objects.exchanges, "exchange")],
           ["Connections", count(objects.connections), plural(objects.consumers, "consumer")],

@@ -5,7 +5,12 @@ import { confirm, openForm, vhostField } from "../dialogs.js";
 import { withMatches } from "../matches.js";
 import { inSelectedVhost } from "../state.js";
 
-const queueTargets = { queues: "Queues", classic_queues: "Classic queues", quorum_queues: "Quorum queues", streams: "Streams" };
+const queueTargets = {
+  queues: "Queues",
+  classic_queues: "Classic queues",
+  quorum_queues: "Quorum queues",
+  streams: "Streams",
+};
 const targets = { ...queueTargets, exchanges: "Exchanges", all: "Queues and exchanges" };
 
 /** Creates a policy, or edits the given one. */
@@ -17,10 +22,36 @@ function editPolicy(resource, old) {
     fields: [
       !old && { name: "name", label: "Name", required: true },
       !old && vhostField(),
-      { name: "pattern", label: "Pattern", value: old?.pattern, placeholder: "^orders\\.", required: true, help: "A regular expression over names." },
-      { name: "apply-to", label: "Apply to", value: old?.["apply-to"], options: resource === "policies" ? targets : queueTargets },
-      { name: "definition", label: "Definition", type: "json", required: true, value: old && JSON.stringify(old.definition), placeholder: '{"max-length": 10000, "message-ttl": 60000}' },
-      { name: "priority", label: "Priority", type: "number", required: true, value: String(old?.priority ?? 0), help: "Of the matching policies, the one with the highest priority applies, unless one of its keys does not suit the queue’s type." },
+      {
+        name: "pattern",
+        label: "Pattern",
+        value: old?.pattern,
+        placeholder: "^orders\\.",
+        required: true,
+        help: "A regular expression over names.",
+      },
+      {
+        name: "apply-to",
+        label: "Apply to",
+        value: old?.["apply-to"],
+        options: resource === "policies" ? targets : queueTargets,
+      },
+      {
+        name: "definition",
+        label: "Definition",
+        type: "json",
+        required: true,
+        value: old && JSON.stringify(old.definition),
+        placeholder: '{"max-length": 10000, "message-ttl": 60000}',
+      },
+      {
+        name: "priority",
+        label: "Priority",
+        type: "number",
+        required: true,
+        value: String(old?.priority ?? 0),
+        help: "Of the matching policies, the one with the highest priority applies, unless one of its keys does not suit the queue’s type.",
+      },
     ],
     async submit({ name = old.name, vhost = old.vhost, ...body }) {
       const url = path`${resource}/${vhost}/${name}`;
@@ -30,13 +61,14 @@ function editPolicy(resource, old) {
 }
 
 function PolicyList({ resource, editable }) {
-  const remove = (p) => confirm({
-    title: `Delete ${p.name}?`,
-    text: "Its settings stop applying. Another matching policy may take its place.",
-    action: "Delete",
-    done: `Deleted ${p.name}.`,
-    run: () => request("DELETE", path`${resource}/${p.vhost}/${p.name}`),
-  });
+  const remove = (p) =>
+    confirm({
+      title: `Delete ${p.name}?`,
+      text: "Its settings stop applying. Another matching policy may take its place.",
+      action: "Delete",
+      done: `Deleted ${p.name}.`,
+      run: () => request("DELETE", path`${resource}/${p.vhost}/${p.name}`),
+    });
   const columns = [
     { title: "Name", sort: "name", cell: (p) => html`<span class="name">${p.name}</span>` },
     vhostColumn(),
@@ -60,7 +92,10 @@ export function Policies() {
     <${Page} title="Policies" description="Policies set limits, TTLs and dead lettering on all queues that match a pattern.">
       <${Tabs} tabs=${{
         policies: ["Policies", () => html`<${PolicyList} resource="policies" editable=${hasRole("policymaker")} />`],
-        operator: hasRole("policymaker") && ["Operator policies", () => html`<${PolicyList} resource="operator-policies" editable=${hasRole("administrator")} />`],
+        operator: hasRole("policymaker") && [
+          "Operator policies",
+          () => html`<${PolicyList} resource="operator-policies" editable=${hasRole("administrator")} />`,
+        ],
       }} />
     <//>`;
 }

@@ -56,7 +56,9 @@ function ProblemList({ problems }) {
 /** Shows the problems whose objects link to a page. A queue and its topic have the same problems. */
 export function PageProblems({ segments }) {
   const address = ([page, ...args]) => [page === "topics" ? "queues" : page, ...args].join("\0");
-  const hasObjects = Object.values(pages).map((page) => page({})).some((to) => to[0] === segments[0] && to.length === segments.length);
+  const hasObjects = Object.values(pages)
+    .map((page) => page({}))
+    .some((to) => to[0] === segments[0] && to.length === segments.length);
   const { data } = useApi(hasObjects ? (segments.length > 1 ? path`problems/${segments[1]}` : "problems") : null, 5000);
   const own = data?.filter((p) => pages[p.object_type] && address(pages[p.object_type](p)) === address(segments));
   return own?.length > 0 && html`<${ProblemList} problems=${own} />`;

@@ -16,7 +16,11 @@ const rates = [
 
 /** Returns the item of Stats with the age and size of a queue's backlog. */
 export function backlogStat(queue) {
-  return ["Oldest message", duration(queue.head_message_timestamp ? queue.oldest_message_age_ms : null), `${bytes(queue.message_bytes)} queued`];
+  return [
+    "Oldest message",
+    duration(queue.head_message_timestamp ? queue.oldest_message_age_ms : null),
+    `${bytes(queue.message_bytes)} queued`,
+  ];
 }
 
 export function QueueHistory({ url }) {

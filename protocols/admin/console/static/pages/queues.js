@@ -16,30 +16,97 @@ const whole = { type: "number", min: 0 };
 const argumentFields = [
   { name: "x-max-length", label: "Maximum messages", section: "Limits", ...whole, when: isQueue },
   { name: "x-max-length-bytes", label: "Maximum size in MiB", section: "Limits", ...whole, unit: 2 ** 20 },
-  { name: "x-message-ttl", label: "Message lifetime in seconds", section: "Limits", ...whole, unit: 1000, when: isQueue },
-  { name: "x-overflow", label: "When it is full", section: "Limits", options: { "": "Drop the oldest", "reject-publish": "Refuse publishes" }, when: hasLimit },
-  { name: "deadLetters", label: "Send dead letters to", section: "Dead letters", options: { "": "Nowhere", queue: "A queue", exchange: "An exchange" }, when: isQueue },
-  { name: "deadLetterQueue", label: "Dead-letter queue", section: "Dead letters", required: true, help: "It is created if it is missing.", when: (v) => isQueue(v) && v.deadLetters === "queue" },
-  { name: "x-dead-letter-exchange", label: "Dead-letter exchange", section: "Dead letters", required: true, when: (v) => isQueue(v) && v.deadLetters === "exchange" },
-  { name: "x-dead-letter-routing-key", label: "Dead-letter routing key", section: "Dead letters", placeholder: "That of the message", when: (v) => isQueue(v) && v.deadLetters === "exchange" },
-  { name: "x-delayed-retry-min", label: "Retry delay in seconds", section: "Retries", ...whole, unit: 1000, when: isQueue },
-  { name: "x-delayed-retry-max", label: "Longest delay in seconds", section: "Retries", ...whole, unit: 1000, when: (v) => isQueue(v) && v["x-delayed-retry-min"] > 0 },
-  { name: "x-delivery-limit", label: "Retries before a dead letter", section: "Retries", ...whole, placeholder: "20", when: (v) => v.type === "quorum" },
+  {
+    name: "x-message-ttl",
+    label: "Message lifetime in seconds",
+    section: "Limits",
+    ...whole,
+    unit: 1000,
+    when: isQueue,
+  },
+  {
+    name: "x-overflow",
+    label: "When it is full",
+    section: "Limits",
+    options: { "": "Drop the oldest", "reject-publish": "Refuse publishes" },
+    when: hasLimit,
+  },
+  {
+    name: "deadLetters",
+    label: "Send dead letters to",
+    section: "Dead letters",
+    options: { "": "Nowhere", queue: "A queue", exchange: "An exchange" },
+    when: isQueue,
+  },
+  {
+    name: "deadLetterQueue",
+    label: "Dead-letter queue",
+    section: "Dead letters",
+    required: true,
+    help: "It is created if it is missing.",
+    when: (v) => isQueue(v) && v.deadLetters === "queue",
+  },
+  {
+    name: "x-dead-letter-exchange",
+    label: "Dead-letter exchange",
+    section: "Dead letters",
+    required: true,
+    when: (v) => isQueue(v) && v.deadLetters === "exchange",
+  },
+  {
+    name: "x-dead-letter-routing-key",
+    label: "Dead-letter routing key",
+    section: "Dead letters",
+    placeholder: "That of the message",
+    when: (v) => isQueue(v) && v.deadLetters === "exchange",
+  },
+  {
+    name: "x-delayed-retry-min",
+    label: "Retry delay in seconds",
+    section: "Retries",
+    ...whole,
+    unit: 1000,
+    when: isQueue,
+  },
+  {
+    name: "x-delayed-retry-max",
+    label: "Longest delay in seconds",
+    section: "Retries",
+    ...whole,
+    unit: 1000,
+    when: (v) => isQueue(v) && v["x-delayed-retry-min"] > 0,
+  },
+  {
+    name: "x-delivery-limit",
+    label: "Retries before a dead letter",
+    section: "Retries",
+    ...whole,
+    placeholder: "20",
+    when: (v) => v.type === "quorum",
+  },
 ];
 
 /** Returns the queue arguments of the form's named fields. */
 function argumentsOf(values) {
-  const given = argumentFields.filter(({ name, when }) => name.startsWith("x-") && values[name] !== "" && (when?.(values) ?? true));
-  const args = Object.fromEntries(given.map(({ name, type, unit = 1 }) => [name, type === "number" ? values[name] * unit : values[name]]));
+  const given = argumentFields.filter(
+    ({ name, when }) => name.startsWith("x-") && values[name] !== "" && (when?.(values) ?? true),
+  );
+  const args = Object.fromEntries(
+    given.map(({ name, type, unit = 1 }) => [name, type === "number" ? values[name] * unit : values[name]]),
+  );
 
   if (args["x-delayed-retry-min"] > 0) args["x-delayed-retry-type"] = "all";
-  if (isQueue(values) && values.deadLetters === "queue") Object.assign(args, { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": values.deadLetterQueue });
+  if (isQueue(values) && values.deadLetters === "queue")
+    Object.assign(args, { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": values.deadLetterQueue });
   if (!isClassic(values)) args["x-queue-type"] = values.type;
   return args;
 }
 
 async function createIfMissing(url) {
-  const missing = await request("GET", url).then(() => false, (error) => error.status === 404);
+  const missing = await request("GET", url).then(
+    () => false,
+    (error) => error.status === 404,
+  );
   if (missing) await request("PUT", url, { body: { durable: true } });
 }
 
@@ -50,11 +117,22 @@ function createQueue() {
     fields: [
       { name: "name", label: "Name", required: true },
       vhostField(),
-      { name: "type", label: "Type", options: { classic: "Classic", quorum: "Quorum", stream: "Stream" }, help: (v) => isClassic(v) && "Only a quorum queue limits the number of retries." },
+      {
+        name: "type",
+        label: "Type",
+        options: { classic: "Classic", quorum: "Quorum", stream: "Stream" },
+        help: (v) => isClassic(v) && "Only a quorum queue limits the number of retries.",
+      },
       { name: "durable", label: "Durable", type: "checkbox", value: true, when: isClassic },
       { name: "auto_delete", label: "Delete after the last consumer leaves", type: "checkbox", when: isClassic },
       ...argumentFields,
-      { name: "args", label: "Arguments", type: "json", placeholder: '{"x-single-active-consumer": true}', help: "Any others, as JSON." },
+      {
+        name: "args",
+        label: "Arguments",
+        type: "json",
+        placeholder: '{"x-single-active-consumer": true}',
+        help: "Any others, as JSON.",
+      },
     ],
     async submit(values) {
       const { name, vhost, durable, auto_delete, args } = values;
@@ -62,7 +140,8 @@ function createQueue() {
       const repeated = Object.keys(named).find((key) => key in args);
       if (repeated) throw new Error(`Arguments has ${repeated}, which another field sets too.`);
 
-      if (isQueue(values) && values.deadLetters === "queue") await createIfMissing(path`queues/${vhost}/${values.deadLetterQueue}`);
+      if (isQueue(values) && values.deadLetters === "queue")
+        await createIfMissing(path`queues/${vhost}/${values.deadLetterQueue}`);
       const flags = isClassic(values) ? { durable, auto_delete: Boolean(auto_delete) } : { durable: true };
       await request("PUT", path`queues/${vhost}/${name}`, { body: { ...flags, arguments: { ...args, ...named } } });
       return `Created queue ${name}.`;
@@ -75,8 +154,9 @@ function createQueue() {
  * A busy queue counts, so that its buttons do not come and go.
  */
 export const hasBacklog = (queue) =>
-  !queue.exclusive && queue.type !== "stream"
-  && (queue.messages_ready > 0 || queue.messages_delayed > 0 || queue.message_stats?.publish_details?.rate > 0);
+  !queue.exclusive &&
+  queue.type !== "stream" &&
+  (queue.messages_ready > 0 || queue.messages_delayed > 0 || queue.message_stats?.publish_details?.rate > 0);
 
 export function purgeQueue({ vhost, name, messages_ready, messages_delayed }) {
   confirm({
@@ -163,8 +243,24 @@ function createTopic() {
       { name: "name", label: "Name", required: true },
       vhostField(),
       { name: "partitions", label: "Partitions", type: "number", value: "1", required: true },
-      { name: "placement", label: "Placement", value: "", options: { "": "Default", single: "One leader", spread: "Spread over the nodes" } },
-      { name: "keep", label: "Retention", value: String(7 * day), options: { [day / 24]: "1 hour", [day]: "1 day", [7 * day]: "7 days", [30 * day]: "30 days", "-1": "Unlimited" } },
+      {
+        name: "placement",
+        label: "Placement",
+        value: "",
+        options: { "": "Default", single: "One leader", spread: "Spread over the nodes" },
+      },
+      {
+        name: "keep",
+        label: "Retention",
+        value: String(7 * day),
+        options: {
+          [day / 24]: "1 hour",
+          [day]: "1 day",
+          [7 * day]: "7 days",
+          [30 * day]: "30 days",
+          "-1": "Unlimited",
+        },
+      },
     ],
     async submit({ name, vhost, partitions, placement, keep }) {
       const body = { partitions: Number(partitions), placement: placement || undefined, retention_ms: Number(keep) };
@@ -178,8 +274,10 @@ function createTopic() {
 /** Says what the deletion of a topic removes, from the response of GET logs/{vhost}/{name}. */
 function describeTopicDeletion({ messages, partitions, group_details }) {
   const groups = group_details.filter((group) => group.topic_kind === "plain").map((group) => group.name);
-  return `The topic is deleted with ${plural(messages, "message")} in ${plural(partitions, "partition")}, its settings and its bindings, `
-    + `and every group loses its position in it${groups.length > 0 ? `: ${groups.join(", ")}` : ""}. This cannot be undone.`;
+  return (
+    `The topic is deleted with ${plural(messages, "message")} in ${plural(partitions, "partition")}, its settings and its bindings, ` +
+    `and every group loses its position in it${groups.length > 0 ? `: ${groups.join(", ")}` : ""}. This cannot be undone.`
+  );
 }
 
 export function deleteTopic({ vhost, name }, leavePage) {
@@ -195,9 +293,15 @@ export function deleteTopic({ vhost, name }, leavePage) {
 /** Says what is deleted and who loses it, from the response of GET topics/{vhost}/{name}/settled. */
 function describeSettled({ records, unread_by }) {
   const kinds = { kafka: "Kafka group", stream: "stream", replay: "a replay consumer of" };
-  const readers = unread_by.map((reader) => `${kinds[reader.kind]} ${reader.name || "that you may not see"} (${plural(reader.records, "message")})`);
-  return `This deletes ${plural(records, "message")} that all share groups have acknowledged. They can no longer be replayed. `
-    + (readers.length > 0 ? `These readers lose messages: ${readers.join(", ")}.` : "No Kafka group or stream loses messages.");
+  const readers = unread_by.map(
+    (reader) => `${kinds[reader.kind]} ${reader.name || "that you may not see"} (${plural(reader.records, "message")})`,
+  );
+  return (
+    `This deletes ${plural(records, "message")} that all share groups have acknowledged. They can no longer be replayed. ` +
+    (readers.length > 0
+      ? `These readers lose messages: ${readers.join(", ")}.`
+      : "No Kafka group or stream loses messages.")
+  );
 }
 
 export function deleteSettled({ vhost, name }) {
@@ -223,13 +327,18 @@ export function spaceStat({ disk_bytes, bucket_bytes, oldest_record_age_ms: age 
 }
 
 export function TopicKind({ topic }) {
-  if (topic.kind !== "plain") return html`<${Badge} tone="mqtt" title="Stores messages for MQTT subscribers">MQTT subscription<//>`;
+  if (topic.kind !== "plain")
+    return html`<${Badge} tone="mqtt" title="Stores messages for MQTT subscribers">MQTT subscription<//>`;
   return topic.queue ? html`<${Badge} tone="amqp">queue<//>` : html`<${Badge} tone="kafka">topic<//>`;
 }
 
 export function Topics() {
   const columns = [
-    { title: "Name", sort: "name", cell: (t) => html`<${Link} to=${["topics", t.vhost, t.name]} query=${{ kind: t.kind }}>${t.name}<//>` },
+    {
+      title: "Name",
+      sort: "name",
+      cell: (t) => html`<${Link} to=${["topics", t.vhost, t.name]} query=${{ kind: t.kind }}>${t.name}<//>`,
+    },
     vhostColumn(),
     { title: "Created as", wide: true, cell: (t) => html`<${TopicKind} topic=${t} />` },
     wide(leaderColumn),
@@ -239,7 +348,12 @@ export function Topics() {
     wide(numberColumn("On disk", "disk_bytes", bytes)),
     wide(numberColumn("Oldest", "oldest_record_age_ms", (ms) => (ms ? duration(ms) : ""))),
     wide(numberColumn("Publish", "publish_rate", rate)),
-    { cell: (t) => t.kind === "plain" && !t.queue && html`<${Allowed} vhost=${t.vhost} configure=${{ topic: t.name }}><${Button} variant="quiet" icon="trash" label="Delete ${t.name}" onClick=${() => deleteTopic(t)} /><//>` },
+    {
+      cell: (t) =>
+        t.kind === "plain" &&
+        !t.queue &&
+        html`<${Allowed} vhost=${t.vhost} configure=${{ topic: t.name }}><${Button} variant="quiet" icon="trash" label="Delete ${t.name}" onClick=${() => deleteTopic(t)} /><//>`,
+    },
   ];
   return html`
     <${Page} title="Topics" description="Every queue, Kafka topic and stored MQTT subscription is a log."

@@ -8,8 +8,16 @@ import { inSelectedVhost } from "../state.js";
 const eachUser = ["each-in-vhost", "each"];
 const quotas = {
   "max-message-rate": { title: "Messages per second", format: rate, scopes: ["vhost", "user", ...eachUser] },
-  "max-byte-rate": { title: "Bytes per second", format: (n) => `${bytes(n)}/s`, scopes: ["vhost", "user", ...eachUser] },
-  "max-consume-byte-rate": { title: "Consumed bytes per second", format: (n) => `${bytes(n)}/s`, scopes: ["vhost", "user", ...eachUser] },
+  "max-byte-rate": {
+    title: "Bytes per second",
+    format: (n) => `${bytes(n)}/s`,
+    scopes: ["vhost", "user", ...eachUser],
+  },
+  "max-consume-byte-rate": {
+    title: "Consumed bytes per second",
+    format: (n) => `${bytes(n)}/s`,
+    scopes: ["vhost", "user", ...eachUser],
+  },
   "max-stored-bytes": { title: "Stored bytes", format: bytes, scopes: ["vhost"] },
   "max-memory": { title: "Memory on each node", format: bytes, scopes: ["vhost"] },
   "max-connections": { title: "Connections", format: count, scopes: ["vhost", "user", ...eachUser] },
@@ -19,9 +27,17 @@ const quotas = {
   "max-subscriptions": { title: "MQTT subscriptions", format: count, scopes: ["vhost", "user"] },
 };
 
-const limitField = (value) => ({ name: "limit", label: "Limit", type: "number", required: true, value, help: "Sizes are in bytes. -1 is unlimited." });
+const limitField = (value) => ({
+  name: "limit",
+  label: "Limit",
+  type: "number",
+  required: true,
+  value,
+  help: "Sizes are in bytes. -1 is unlimited.",
+});
 
-const save = ({ vhost, user, each_user }, name, limit) => request("PUT", "quotas", { body: { vhost, user, each_user, limits: { [name]: limit } } });
+const save = ({ vhost, user, each_user }, name, limit) =>
+  request("PUT", "quotas", { body: { vhost, user, each_user, limits: { [name]: limit } } });
 
 function describeScope({ vhost, user, each_user }) {
   if (each_user) return vhost ? `Each user in ${vhost}` : "Each user";
@@ -36,7 +52,15 @@ function addQuota(kind, title) {
     fields: [
       ["vhost", "each-in-vhost"].includes(kind) && vhostField(),
       kind === "user" && { name: "user", label: "User", required: true },
-      { name: "name", label: "Quota", options: Object.fromEntries(Object.entries(quotas).filter(([, q]) => q.scopes.includes(kind)).map(([name, q]) => [name, q.title])) },
+      {
+        name: "name",
+        label: "Quota",
+        options: Object.fromEntries(
+          Object.entries(quotas)
+            .filter(([, q]) => q.scopes.includes(kind))
+            .map(([name, q]) => [name, q.title]),
+        ),
+      },
       limitField(),
     ],
     async submit({ vhost, user, name, limit }) {
@@ -46,24 +70,26 @@ function addQuota(kind, title) {
   });
 }
 
-const editQuota = (q) => openForm({
-  title: `Edit ${q.name}`,
-  text: describeScope(q),
-  action: "Save",
-  fields: [limitField(String(q.limit))],
-  async submit({ limit }) {
-    await save(q, q.name, Number(limit));
-    return `Saved ${q.name}.`;
-  },
-});
+const editQuota = (q) =>
+  openForm({
+    title: `Edit ${q.name}`,
+    text: describeScope(q),
+    action: "Save",
+    fields: [limitField(String(q.limit))],
+    async submit({ limit }) {
+      await save(q, q.name, Number(limit));
+      return `Saved ${q.name}.`;
+    },
+  });
 
-const removeQuota = (q) => confirm({
-  title: `Delete ${q.name}?`,
-  text: `${describeScope(q)} is no longer limited by it. A default may take its place.`,
-  action: "Delete",
-  done: `Deleted ${q.name}.`,
-  run: () => save(q, q.name, null),
-});
+const removeQuota = (q) =>
+  confirm({
+    title: `Delete ${q.name}?`,
+    text: `${describeScope(q)} is no longer limited by it. A default may take its place.`,
+    action: "Delete",
+    done: `Deleted ${q.name}.`,
+    run: () => save(q, q.name, null),
+  });
 
 function Usage({ quota: { name, limit, usage } }) {
   if (usage == null) return html`<${Muted}>per user<//>`;
@@ -85,7 +111,9 @@ export function Quotas() {
         <${Button} variant="quiet" icon="trash" label="Delete ${q.name}" onClick=${() => removeQuota(q)} />`,
     },
   ];
-  const actions = editable && html`
+  const actions =
+    editable &&
+    html`
     <${Button} variant="primary" icon="plus" onClick=${() => addQuota("vhost", "Set a quota of a tenant")}>Tenant<//>
     <${Button} icon="plus" onClick=${() => addQuota("user", "Set a quota of a user")}>User<//>
     <${Button} icon="plus" onClick=${() => addQuota("each-in-vhost", "Set a default for each user in a tenant")}>Each user in a tenant<//>

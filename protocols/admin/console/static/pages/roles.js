@@ -1,7 +1,20 @@
 // Roles and external identities.
 import { accessChange, accessSubmitter } from "../access.js";
 import { path, request, useApi } from "../api.js";
-import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Link,
+  List,
+  Loaded,
+  Muted,
+  Page,
+  Table,
+  html,
+  numberColumn,
+} from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { withMatches } from "../matches.js";
 import { defaultVhost, navigate } from "../state.js";
@@ -23,10 +36,16 @@ function editRole(role) {
     fields: [
       !role && { name: "name", label: "Name", required: true },
       { name: "description", label: "Description", value: role?.description },
-      { name: "tags", label: "Tags", value: role?.tags.join(", "), help: "Comma-separated. Everyone with the role gets them." },
+      {
+        name: "tags",
+        label: "Tags",
+        value: role?.tags.join(", "),
+        help: "Comma-separated. Everyone with the role gets them.",
+      },
     ],
     async submit({ name = role.name, description, tags }) {
-      if (!role && (await request("GET", path`roles/${name}`).catch(() => null))) throw new Error(`The role ${name} already exists.`);
+      if (!role && (await request("GET", path`roles/${name}`).catch(() => null)))
+        throw new Error(`The role ${name} already exists.`);
       await save({ ...role, name, description, tags });
       if (!role) navigate("roles", name);
       return role ? `Saved ${name}.` : `Created ${name}.`;
@@ -35,8 +54,18 @@ function editRole(role) {
 }
 
 function deleteRole({ name }) {
-  const { text, run } = accessChange("Everyone with this role loses its permissions and tags, also on open connections.", "DELETE", path`roles/${name}`);
-  confirm({ title: `Delete ${name}?`, text, action: "Delete", done: `Deleted ${name}.`, run: () => run().then(() => navigate("roles")) });
+  const { text, run } = accessChange(
+    "Everyone with this role loses its permissions and tags, also on open connections.",
+    "DELETE",
+    path`roles/${name}`,
+  );
+  confirm({
+    title: `Delete ${name}?`,
+    text,
+    action: "Delete",
+    done: `Deleted ${name}.`,
+    run: () => run().then(() => navigate("roles")),
+  });
 }
 
 export function Roles() {
@@ -45,7 +74,10 @@ export function Roles() {
     { title: "Description", cell: (r) => html`<${Muted}>${r.description}<//>` },
     { title: "Tags", cell: (r) => html`<${Tags} tags=${r.tags} />` },
     { title: "Tenants", cell: (r) => r.permissions.map((p) => p.vhost).join(", ") },
-    { cell: (r) => html`<${Button} variant="quiet" icon="trash" label="Delete ${r.name}" onClick=${() => deleteRole(r)} />` },
+    {
+      cell: (r) =>
+        html`<${Button} variant="quiet" icon="trash" label="Delete ${r.name}" onClick=${() => deleteRole(r)} />`,
+    },
   ];
   return html`
     <${Page} title="Roles" description="Named sets of permissions for users, tokens and certificates."
@@ -66,7 +98,13 @@ function editPermissions(role, old) {
     text: "Regular expressions, which may contain {username}, {vhost} and {client_id}. Use .* to allow everything and ^$ to allow nothing.",
     action: "Save",
     fields: [
-      { name: "vhost", label: "Tenant", value: old?.vhost ?? defaultVhost(), required: true, help: "* matches any text." },
+      {
+        name: "vhost",
+        label: "Tenant",
+        value: old?.vhost ?? defaultVhost(),
+        required: true,
+        help: "* matches any text.",
+      },
       ...Object.entries(actions).map(([name, label]) => ({ name, label, value: old?.[name] ?? "^$" })),
       { name: "restrict", label: "Restrict routing keys and MQTT topics", type: "checkbox", value: Boolean(topic) },
       { name: "exchange", label: "Exchange", value: topic?.exchange ?? "amq.topic", required: true, when: restricted },
@@ -85,16 +123,18 @@ function editPermissions(role, old) {
 }
 
 function Permissions({ role }) {
-  const remove = (old) => confirm({
-    title: `Remove the permissions in ${old.vhost}?`,
-    action: "Remove",
-    done: "Removed the permissions.",
-    ...accessChange("Connections that have no other permissions there are closed.", "PUT", path`roles/${role.name}`, {
-      ...role,
-      permissions: role.permissions.filter((p) => p !== old),
-    }),
-  });
-  const topics = (p) => p.topics.map((t) => html`<div>${t.exchange}: write <code>${t.write}</code>, read <code>${t.read}</code></div>`);
+  const remove = (old) =>
+    confirm({
+      title: `Remove the permissions in ${old.vhost}?`,
+      action: "Remove",
+      done: "Removed the permissions.",
+      ...accessChange("Connections that have no other permissions there are closed.", "PUT", path`roles/${role.name}`, {
+        ...role,
+        permissions: role.permissions.filter((p) => p !== old),
+      }),
+    });
+  const topics = (p) =>
+    p.topics.map((t) => html`<div>${t.exchange}: write <code>${t.write}</code>, read <code>${t.read}</code></div>`);
   const columns = [
     { title: "Tenant", cell: (p) => p.vhost },
     ...Object.entries(actions).map(([name, title]) => ({ title, cell: (p) => html`<code>${p[name]}</code>` })),
@@ -115,7 +155,9 @@ function Permissions({ role }) {
 export function Role({ args: [name] }) {
   const result = useApi(path`roles/${name}`);
   const role = result.data;
-  const buttons = role && html`
+  const buttons =
+    role &&
+    html`
     <${Button} onClick=${() => editRole(role)}>Edit role<//>
     <${Button} icon="trash" onClick=${() => deleteRole(role)}>Delete<//>`;
   return html`
@@ -151,11 +193,19 @@ function restore({ name }) {
 
 export function Identities() {
   const columns = [
-    { title: "Name", sort: "name", cell: (i) => html`<span class="name">${i.name}</span> ${i.revoked && html`<${Badge} title=${i.revoked_at}>revoked<//>`}` },
+    {
+      title: "Name",
+      sort: "name",
+      cell: (i) =>
+        html`<span class="name">${i.name}</span> ${i.revoked && html`<${Badge} title=${i.revoked_at}>revoked<//>`}`,
+    },
     numberColumn("Connections", "connections"),
     numberColumn("MQTT sessions", "sessions"),
     numberColumn("Queues", "queues"),
-    { cell: (i) => html`<${Button} variant="quiet" onClick=${() => (i.revoked ? restore(i) : revoke(i))}>${i.revoked ? "Restore" : "Revoke"}<//>` },
+    {
+      cell: (i) =>
+        html`<${Button} variant="quiet" onClick=${() => (i.revoked ? restore(i) : revoke(i))}>${i.revoked ? "Restore" : "Revoke"}<//>`,
+    },
   ];
   return html`
     <${Page} title="External identities" description="Clients of tokens, certificates and the HTTP backend that are connected or revoked, or have queues or sessions."

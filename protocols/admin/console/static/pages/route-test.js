@@ -1,9 +1,28 @@
 // Shows where a routing key or MQTT topic leads, without publishing.
 import { path, useApi, withQuery } from "../api.js";
-import { Alert, Badge, Button, Card, Choice, Empty, Link, Loaded, Muted, Page, Pairs, Table, html } from "../components.js";
+import {
+  Alert,
+  Badge,
+  Button,
+  Card,
+  Choice,
+  Empty,
+  Link,
+  Loaded,
+  Muted,
+  Page,
+  Pairs,
+  Table,
+  html,
+} from "../components.js";
 import { defaultVhost, route, setQuery } from "../state.js";
 
-const kinds = { queue: ["Queue", "queues"], share: ["Share group", "queues"], topic: ["Topic", "topics"], exchange_log: ["Exchange log", "topics"] };
+const kinds = {
+  queue: ["Queue", "queues"],
+  share: ["Share group", "queues"],
+  topic: ["Topic", "topics"],
+  exchange_log: ["Exchange log", "topics"],
+};
 const ways = { binding: "A binding", name: "Its name", filter: "Its topic filter" };
 
 function Result({ vhost, url, client }) {
@@ -12,13 +31,22 @@ function Result({ vhost, url, client }) {
     { title: "Kind", cell: (d) => kinds[d.kind][0] },
     {
       title: "Reached by",
-      cell: (d) => html`${d.kind === "exchange_log" ? `The exchange ${d.via}` : ways[d.via]} ${d.withheld && html`<${Badge} tone="warn">withheld by its user’s permissions<//>`}`,
+      cell: (d) =>
+        html`${d.kind === "exchange_log" ? `The exchange ${d.via}` : ways[d.via]} ${d.withheld && html`<${Badge} tone="warn">withheld by its user’s permissions<//>`}`,
     },
   ];
   const steps = [
     { title: "From exchange", cell: (s) => html`<${Link} to=${["exchanges", vhost, s.source]}>${s.source}<//>` },
-    { title: "Binding key", cell: (s) => (s.alternate ? html`<${Muted}>No binding matches: alternate exchange<//>` : html`<code>${s.routing_key}</code>`) },
-    { title: "To", cell: (s) => html`<${Link} to=${[s.destination_type + "s", vhost, s.destination]}>${s.destination}<//>${s.destination_type === "exchange" && html`<${Muted}> (exchange)<//>`}` },
+    {
+      title: "Binding key",
+      cell: (s) =>
+        s.alternate ? html`<${Muted}>No binding matches: alternate exchange<//>` : html`<code>${s.routing_key}</code>`,
+    },
+    {
+      title: "To",
+      cell: (s) =>
+        html`<${Link} to=${[s.destination_type + "s", vhost, s.destination]}>${s.destination}<//>${s.destination_type === "exchange" && html`<${Muted}> (exchange)<//>`}`,
+    },
     { title: "Arguments", cell: (s) => html`<${Pairs} of=${s.arguments} />` },
   ];
   const subscriptions = [
@@ -26,8 +54,14 @@ function Result({ vhost, url, client }) {
     { title: "Filter", cell: (s) => html`<code>${s.filter}</code>` },
     { title: "QoS", cell: (s) => s.qos },
     { title: "User", cell: (s) => s.user },
-    { title: "State", cell: (s) => (s.connected ? html`<${Badge} tone="good">connected<//>` : html`<${Badge}>offline<//>`) },
-    { title: "Stored in", cell: (s) => html`<${Muted}>${s.storage === "session" ? "The session" : "Nowhere: delivered from memory"}<//>` },
+    {
+      title: "State",
+      cell: (s) => (s.connected ? html`<${Badge} tone="good">connected<//>` : html`<${Badge}>offline<//>`),
+    },
+    {
+      title: "Stored in",
+      cell: (s) => html`<${Muted}>${s.storage === "session" ? "The session" : "Nowhere: delivered from memory"}<//>`,
+    },
   ];
   const noSubscription = html`
     <${Empty} icon="radio-tower" title=${client ? `No subscription of ${client} matches` : "No subscription matches"}>

@@ -11,18 +11,48 @@ function editRoute(old) {
   const admin = hasRole("administrator");
   openForm({
     title: old ? `Edit ${old.name}` : "Create a route",
-    text: admin ? "The route publishes with the permissions of its user." : "The route publishes with your permissions.",
+    text: admin
+      ? "The route publishes with the permissions of its user."
+      : "The route publishes with your permissions.",
     action: "Save",
     fields: [
       !old && { name: "name", label: "Name", required: true },
       !old && vhostField(),
       { name: "topic", label: "Topic", value: old?.topic, required: true, readOnly: Boolean(old) },
-      { name: "to", label: "Destination", value: toExchange(old) ? "exchange" : "mqtt", options: { mqtt: "MQTT", exchange: "An exchange" } },
-      { name: "exchange", label: "Exchange", value: old?.exchange, when: (v) => v.to === "exchange", help: "Leave empty for the default exchange." },
-      { name: "template", label: "Template", value: old?.template, placeholder: "dev/{key}/cmd", help: "The MQTT topic or routing key, with {key} and {header.NAME} taken from each record." },
+      {
+        name: "to",
+        label: "Destination",
+        value: toExchange(old) ? "exchange" : "mqtt",
+        options: { mqtt: "MQTT", exchange: "An exchange" },
+      },
+      {
+        name: "exchange",
+        label: "Exchange",
+        value: old?.exchange,
+        when: (v) => v.to === "exchange",
+        help: "Leave empty for the default exchange.",
+      },
+      {
+        name: "template",
+        label: "Template",
+        value: old?.template,
+        placeholder: "dev/{key}/cmd",
+        help: "The MQTT topic or routing key, with {key} and {header.NAME} taken from each record.",
+      },
       { name: "qos", label: "QoS", value: String(old?.qos ?? 1), options: { 0: "0", 1: "1", 2: "2" } },
-      { name: "retain", label: "Retain the messages", type: "checkbox", value: old?.retain ?? false, when: (v) => v.to === "mqtt" },
-      { name: "dead_letter", label: "Dead-letter queue", value: old?.dead_letter, help: "Without one, unusable records are counted and logged." },
+      {
+        name: "retain",
+        label: "Retain the messages",
+        type: "checkbox",
+        value: old?.retain ?? false,
+        when: (v) => v.to === "mqtt",
+      },
+      {
+        name: "dead_letter",
+        label: "Dead-letter queue",
+        value: old?.dead_letter,
+        help: "Without one, unusable records are counted and logged.",
+      },
       admin && { name: "user", label: "User", value: old?.user, help: "Leave empty to use your own." },
       !old && { name: "from_beginning", label: "Start at the oldest record", type: "checkbox", value: false },
     ],
@@ -56,7 +86,10 @@ export function Routes() {
     { title: "Name", sort: "name", cell: (r) => html`<span class="name">${r.name}</span>` },
     vhostColumn(),
     { title: "Topic", sort: "topic", cell: (r) => html`<${Link} to=${["topics", r.vhost, r.topic]}>${r.topic}<//>` },
-    { title: "Destination", cell: (r) => html`${toExchange(r) ? r.exchange || "Default exchange" : "MQTT"} <code>${r.template}</code>` },
+    {
+      title: "Destination",
+      cell: (r) => html`${toExchange(r) ? r.exchange || "Default exchange" : "MQTT"} <code>${r.template}</code>`,
+    },
     { title: "State", sort: "state", cell: (r) => html`<${State} route=${r} />` },
     numberColumn("Lag", "lag"),
     numberColumn("Routed", "routed"),

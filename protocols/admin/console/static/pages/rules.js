@@ -8,9 +8,18 @@ import { withMatches } from "../matches.js";
 import { defaultVhost } from "../state.js";
 
 const denyOthers = "deny --others";
-const mqttLines = (rules) => (rules ?? []).flatMap((r) => [r.others ? denyOthers : `${r.effect} ${r.access} ${r.filter}`, ...(r.except ?? []).map((filter) => `except ${filter}`)]);
-const aclLines = (acls) => (acls ?? []).map((a) => `${a.effect} ${a.access} ${a.resource}${a.prefix ? "-prefix" : ""} ${a.name}`);
-const splitLines = (text) => text.split("\n").map((s) => s.trim()).filter(Boolean);
+const mqttLines = (rules) =>
+  (rules ?? []).flatMap((r) => [
+    r.others ? denyOthers : `${r.effect} ${r.access} ${r.filter}`,
+    ...(r.except ?? []).map((filter) => `except ${filter}`),
+  ]);
+const aclLines = (acls) =>
+  (acls ?? []).map((a) => `${a.effect} ${a.access} ${a.resource}${a.prefix ? "-prefix" : ""} ${a.name}`);
+const splitLines = (text) =>
+  text
+    .split("\n")
+    .map((s) => s.trim())
+    .filter(Boolean);
 
 /** Returns a line of text for each rule of a user, or of a role's entry. */
 const ruleLines = ({ mqtt, acls }) => [...mqttLines(mqtt), ...aclLines(acls)];
@@ -39,7 +48,9 @@ export function ruleFields(old) {
 
 export function parseACLs(text) {
   return splitLines(text).map((line) => {
-    const acl = line.match(/^(allow|deny) +(\w+) +(queue|exchange|topic|group|transactional_id|cluster)(-prefix)?(?: +(.+))?$/);
+    const acl = line.match(
+      /^(allow|deny) +(\w+) +(queue|exchange|topic|group|transactional_id|cluster)(-prefix)?(?: +(.+))?$/,
+    );
     if (!acl) throw new Error(`“${line}” is not a rule.`);
     return { effect: acl[1], access: acl[2], resource: acl[3], prefix: Boolean(acl[4]), name: acl[5] };
   });
@@ -61,7 +72,10 @@ export function parseMQTT(text) {
 /** Returns those of some rules that old, which may be undefined, does not have. */
 export function addedRules(old, { mqtt, acls }) {
   const known = new Set([...(old?.mqtt ?? []).map((r) => mqttLines([r]).join("\n")), ...aclLines(old?.acls)]);
-  return { mqtt: mqtt.filter((r) => !known.has(mqttLines([r]).join("\n"))), acls: acls.filter((a) => !known.has(aclLines([a])[0])) };
+  return {
+    mqtt: mqtt.filter((r) => !known.has(mqttLines([r]).join("\n"))),
+    acls: acls.filter((a) => !known.has(aclLines([a])[0])),
+  };
 }
 
 export function RuleList({ rules }) {
@@ -81,13 +95,19 @@ function editRules(user, old) {
     text: "A user may do what one of its rules, patterns or roles allows and none denies.",
     action: "Save",
     fields: [
-      !user && { name: "name", label: "User", required: true, help: "* stands for everyone who has access to the tenant." },
+      !user && {
+        name: "name",
+        label: "User",
+        required: true,
+        help: "* stands for everyone who has access to the tenant.",
+      },
       !old && vhostField(),
       ...ruleFields(old),
     ],
     async submit({ name = user, vhost = old.vhost, mqtt, acls }) {
       const url = path`rules/${vhost}/${name}`;
-      if (!old && (await request("GET", url).catch(() => null))) throw new Error(`The user has rules in ${vhost} already. Edit those.`);
+      if (!old && (await request("GET", url).catch(() => null)))
+        throw new Error(`The user has rules in ${vhost} already. Edit those.`);
       const rules = { mqtt: parseMQTT(mqtt), acls: parseACLs(acls) };
       return withMatches("Saved the rules.", { url, body: addedRules(old, rules) }, () => send("PUT", url, rules));
     },
@@ -99,7 +119,11 @@ function removeRules({ user, vhost }) {
     title: `Remove the rules of ${user} in ${vhost}?`,
     action: "Remove",
     done: "Removed the rules.",
-    ...accessChange("The user’s patterns and roles stay. Without these denials they may allow more.", "DELETE", path`rules/${vhost}/${user}`),
+    ...accessChange(
+      "The user’s patterns and roles stay. Without these denials they may allow more.",
+      "DELETE",
+      path`rules/${vhost}/${user}`,
+    ),
   });
 }
 
@@ -125,7 +149,8 @@ export function UserRules({ user }) {
 
 /** All that applies to a user, from every source. */
 export function UserAccess({ user }) {
-  const source = (r) => (r.role ? html`Role <${Link} to=${["roles", r.role]}>${r.role}<//>` : r.user === user ? "The user" : "All users");
+  const source = (r) =>
+    r.role ? html`Role <${Link} to=${["roles", r.role]}>${r.role}<//>` : r.user === user ? "The user" : "All users";
   const tones = { allow: "good", deny: "warn", narrow: "neutral" };
   const columns = [
     { title: "Tenant", cell: (r) => r.vhost },
@@ -147,9 +172,14 @@ export function UserAccess({ user }) {
 }
 
 export function Rules() {
-  const userColumn = { title: "User", sort: "user", cell: (p) => html`<span class="name">${p.user === "*" ? "All users (*)" : p.user}</span>` };
+  const userColumn = {
+    title: "User",
+    sort: "user",
+    cell: (p) => html`<span class="name">${p.user === "*" ? "All users (*)" : p.user}</span>`,
+  };
   const roleColumn = { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` };
-  const ofRoles = (roles) => roles.flatMap((role) => role.permissions.filter((p) => p.mqtt || p.acls).map((p) => ({ ...p, role: role.name })));
+  const ofRoles = (roles) =>
+    roles.flatMap((role) => role.permissions.filter((p) => p.mqtt || p.acls).map((p) => ({ ...p, role: role.name })));
   return html`
     <${Page} title="Rules" description="A user may do what one of its rules allows and none denies, in every protocol."
       actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => editRules()}>Set rules<//>`}>
@@ -165,13 +195,23 @@ export function Rules() {
 function TestResult({ url }) {
   const columns = [
     { title: "Access", cell: (c) => c.access[0].toUpperCase() + c.access.slice(1).replace("_", " ") },
-    { title: "Result", cell: (c) => html`<${Badge} tone=${c.allowed ? "good" : "warn"}>${c.allowed ? "allowed" : "denied"}<//>` },
+    {
+      title: "Result",
+      cell: (c) => html`<${Badge} tone=${c.allowed ? "good" : "warn"}>${c.allowed ? "allowed" : "denied"}<//>`,
+    },
     { title: "Reason", cell: (c) => c.reason },
   ];
   return html`<${Loaded} result=${useApi(url, 0)}>${(rows) => html`<${Table} columns=${columns} rows=${rows} />`}<//>`;
 }
 
-const resources = { mqtt: "MQTT topic", queue: "Queue", exchange: "Exchange", topic: "Kafka topic", group: "Group", transactional_id: "Transactional ID" };
+const resources = {
+  mqtt: "MQTT topic",
+  queue: "Queue",
+  exchange: "Exchange",
+  topic: "Kafka topic",
+  group: "Group",
+  transactional_id: "Transactional ID",
+};
 
 /** Tests a resource for a local user, or for an identity that has only the given role. */
 export function RuleTest({ user, role }) {

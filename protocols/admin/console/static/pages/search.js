@@ -23,7 +23,12 @@ const inputs = [
 function conditionsOf(form) {
   const values = Object.fromEntries(new FormData(form));
   const time = (text) => text && new Date(text).toISOString();
-  return { ...values, since: time(values.since), until: time(values.until), ignore_case: !form.querySelector("[type=checkbox]").checked };
+  return {
+    ...values,
+    since: time(values.since),
+    until: time(values.until),
+    ignore_case: !form.querySelector("[type=checkbox]").checked,
+  };
 }
 
 /** Returns [search, run, stop]. search is {conditions, messages, skipped, cursor, position, total, scanned, running, done, error}, or null. */
@@ -41,10 +46,25 @@ export function useSearch(url) {
     while (state.running) {
       try {
         const query = { ...state.conditions, cursor: state.cursor, count: limit - state.messages.length };
-        const { messages: found, skipped = [], cursor, position, total, scanned } = await request("GET", withQuery(url, query), { signal });
+        const {
+          messages: found,
+          skipped = [],
+          cursor,
+          position,
+          total,
+          scanned,
+        } = await request("GET", withQuery(url, query), { signal });
         const messages = [...state.messages, ...found];
         state = { ...state, skipped: [...state.skipped, ...skipped], scanned: state.scanned + scanned };
-        state = { ...state, messages, cursor, position, total, done: !cursor, running: Boolean(cursor) && messages.length < limit };
+        state = {
+          ...state,
+          messages,
+          cursor,
+          position,
+          total,
+          done: !cursor,
+          running: Boolean(cursor) && messages.length < limit,
+        };
       } catch (error) {
         state = { ...state, error, running: false };
       }
@@ -95,8 +115,10 @@ export function SearchForm({ inputs, run }) {
         <${Button} type="submit" variant="primary" icon="search">Search<//>
       </div>
       <div class="conditions">
-        ${inputs.map(({ label, type = "text", ...attributes }) => html`
-          <label>${label}<input class="form-control form-control-sm" type=${type} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`)}
+        ${inputs.map(
+          ({ label, type = "text", ...attributes }) => html`
+          <label>${label}<input class="form-control form-control-sm" type=${type} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`,
+        )}
       </div>
     </form>`;
 }
@@ -104,12 +126,17 @@ export function SearchForm({ inputs, run }) {
 /** url is the API path of a log. */
 export function MessageSearch({ name, url, kind, partitions }) {
   const [search, run, stop] = useSearch(withQuery(url + "/search", { kind }));
-  const save = () => download(name, withQuery(url + "/messages", { kind }), search.messages).catch((error) => notify(`The download failed. ${error.message}`));
+  const save = () =>
+    download(name, withQuery(url + "/messages", { kind }), search.messages).catch((error) =>
+      notify(`The download failed. ${error.message}`),
+    );
   return html`
     <${Card}>
       <${SearchForm} inputs=${inputs} run=${run} />
       ${search?.error && html`<${Alert}>${search.error.message}<//>`}
-      ${search && html`
+      ${
+        search &&
+        html`
         <div class="card-footer">
           <${Progress} search=${search} />
           <div class="actions">
@@ -117,7 +144,8 @@ export function MessageSearch({ name, url, kind, partitions }) {
             ${!search.running && !search.done && html`<${Button} icon="play" onClick=${() => run(search)}>Continue<//>`}
             ${search.messages.length > 0 && html`<${Button} icon="download" onClick=${save}>Download<//>`}
           </div>
-        </div>`}
+        </div>`
+      }
       ${search?.messages.length > 0 && html`<${Messages} messages=${search.messages} showPartition=${partitions > 1} />`}
       ${search?.done && search.messages.length === 0 && html`<${Empty} icon="search" title="No message matches">Messages that retention has deleted cannot be found.<//>`}
       ${!search && html`<${Empty} icon="search" title="Find messages in the log">A message must meet all conditions. Searching does not consume messages.<//>`}

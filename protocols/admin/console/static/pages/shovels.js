@@ -8,18 +8,49 @@ import { inSelectedVhost } from "../state.js";
 
 const statusUrl = ({ vhost, name }) => path`shovels/vhost/${vhost}/${name}`;
 
-const operators = { "=": "Is", "!=": "Is not", "<": "Is less than", "<=": "Is at most", ">": "Is greater than", ">=": "Is at least" };
+const operators = {
+  "=": "Is",
+  "!=": "Is not",
+  "<": "Is less than",
+  "<=": "Is at most",
+  ">": "Is greater than",
+  ">=": "Is at least",
+};
 
 const filterFields = [
-  { name: "by", label: "Messages", options: { all: "All that are ready", text: "With a text", key: "With a key", headers: "With a header", fields: "With a JSON field" } },
-  { name: "part", label: "Name", required: true, placeholder: "order.id", when: (v) => v.by === "headers" || v.by === "fields" },
+  {
+    name: "by",
+    label: "Messages",
+    options: {
+      all: "All that are ready",
+      text: "With a text",
+      key: "With a key",
+      headers: "With a header",
+      fields: "With a JSON field",
+    },
+  },
+  {
+    name: "part",
+    label: "Name",
+    required: true,
+    placeholder: "order.id",
+    when: (v) => v.by === "headers" || v.by === "fields",
+  },
   { name: "operator", label: "Comparison", options: operators, when: (v) => v.by === "headers" || v.by === "fields" },
-  { name: "value", label: "Value", required: true, when: (v) => v.by !== "all", help: "The other messages stay as they are." },
+  {
+    name: "value",
+    label: "Value",
+    required: true,
+    when: (v) => v.by !== "all",
+    help: "The other messages stay as they are.",
+  },
 ];
 
 function filterOf({ by, part, operator, value }) {
   if (by === "all") return {};
-  return { [by]: by === "text" || by === "key" ? value : [{ name: part, value, ...(operator !== "=" && { operator }) }] };
+  return {
+    [by]: by === "text" || by === "key" ? value : [{ name: part, value, ...(operator !== "=" && { operator }) }],
+  };
 }
 
 /** How long a dialog waits for a move before it leaves the rest to the list of shovels, in ms. */
@@ -28,13 +59,14 @@ const moveWait = 10000;
 /** Starts a move or a redrive, and returns its notification. It throws if messages were left behind. */
 async function runMove({ vhost, name }, verb, body, done) {
   const started = await request("POST", path`queues/${vhost}/${name}/${verb}`, { body });
-  for (const deadline = Date.now() + moveWait; Date.now() < deadline;) {
+  for (const deadline = Date.now() + moveWait; Date.now() < deadline; ) {
     await new Promise((resolve) => setTimeout(resolve, 250));
     const { state, reason, forwarded, refused, last_error } = await request("GET", statusUrl(started));
     const moved = `${done} ${plural(forwarded, "message")}`;
     if (state === "blocked") return `${moved}. The rest waits: ${reason}. See Shovels.`;
     if (state !== "finished") continue;
-    if (refused > 0) throw new Error(`${moved}, and left ${plural(refused, "message")} in the queue. The last: ${last_error}.`);
+    if (refused > 0)
+      throw new Error(`${moved}, and left ${plural(refused, "message")} in the queue. The last: ${last_error}.`);
     return `${moved}.`;
   }
   return "The messages are on their way. See Shovels for the progress.";
@@ -45,7 +77,11 @@ function moveMessages(queue) {
     title: `Move messages from ${queue.name}`,
     text: "They keep their order, exchange and routing key. Messages that a consumer holds stay.",
     action: "Move",
-    fields: [{ name: "target", label: "To queue", required: true }, { ...vhostField(), value: queue.vhost }, ...filterFields],
+    fields: [
+      { name: "target", label: "To queue", required: true },
+      { ...vhostField(), value: queue.vhost },
+      ...filterFields,
+    ],
     submit: (v) => runMove(queue, "move", { queue: v.target, vhost: v.vhost, filter: filterOf(v) }, "Moved"),
   });
 }
@@ -83,19 +119,53 @@ function endpointFields(side, title) {
     { name: side + "Kind", label: title, options: kinds },
     { name: side + "Name", label: `${title} name`, required: side === "src", help: hint, when: isBroker },
     { name: side + "Key", label: `${title} key`, when: (v) => v[side + "Kind"] === "exchange" },
-    hasRole("administrator") && { name: side + "Uri", label: `${title} broker`, placeholder: "amqp://user:password@host/vhost", help: "Leave empty for this tenant.", when: isBroker },
+    hasRole("administrator") && {
+      name: side + "Uri",
+      label: `${title} broker`,
+      placeholder: "amqp://user:password@host/vhost",
+      help: "Leave empty for this tenant.",
+      when: isBroker,
+    },
   ];
 }
 
 const isWebhook = (v) => v.destKind === "http";
 
 const webhookFields = [
-  { name: "url", label: "URL", required: true, placeholder: "https://example.com/hook", help: "Each message is one POST request." },
-  { name: "secret", label: "Signing secret", type: "password", placeholder: "whsec_...", help: "Leave empty to send requests without a signature." },
-  { name: "previous", label: "Previous secret", type: "password", help: "Signs the requests too, while the endpoint changes its secret." },
+  {
+    name: "url",
+    label: "URL",
+    required: true,
+    placeholder: "https://example.com/hook",
+    help: "Each message is one POST request.",
+  },
+  {
+    name: "secret",
+    label: "Signing secret",
+    type: "password",
+    placeholder: "whsec_...",
+    help: "Leave empty to send requests without a signature.",
+  },
+  {
+    name: "previous",
+    label: "Previous secret",
+    type: "password",
+    help: "Signs the requests too, while the endpoint changes its secret.",
+  },
   { name: "fixed", label: "Headers", type: "json", placeholder: '{"Authorization": "Bearer ..."}' },
-  { name: "concurrency", label: "Requests at once", type: "number", placeholder: "1", help: "With more than one, only the messages of each key or MQTT topic keep their order." },
-  { name: "attempts", label: "Attempts", type: "number", help: "A message that fails this often is a dead letter. Leave empty to try forever." },
+  {
+    name: "concurrency",
+    label: "Requests at once",
+    type: "number",
+    placeholder: "1",
+    help: "With more than one, only the messages of each key or MQTT topic keep their order.",
+  },
+  {
+    name: "attempts",
+    label: "Attempts",
+    type: "number",
+    help: "A message that fails this often is a dead letter. Leave empty to try forever.",
+  },
 ].map((field) => ({ ...field, when: isWebhook }));
 
 function webhookOf(v) {
@@ -116,7 +186,11 @@ const sourceFilterFields = [
   { ...filterFields[0], options: { ...filterFields[0].options, all: "All" }, when: isCopied },
   { ...filterFields[1], when: (v) => isCopied(v) && filterFields[1].when(v) },
   { ...filterFields[2], when: (v) => isCopied(v) && filterFields[2].when(v) },
-  { ...filterFields[3], when: (v) => isCopied(v) && filterFields[3].when(v), help: "The other messages are counted and passed over." },
+  {
+    ...filterFields[3],
+    when: (v) => isCopied(v) && filterFields[3].when(v),
+    help: "The other messages are counted and passed over.",
+  },
 ];
 
 function endpointOf(side, v) {
@@ -141,7 +215,11 @@ function createShovel() {
       ...sourceFilterFields,
       ...endpointFields("dest", "Target"),
       ...webhookFields,
-      { name: "dead", label: "Dead-letter queue", help: "For messages that the target refuses for good. Leave empty for one with the shovel's name." },
+      {
+        name: "dead",
+        label: "Dead-letter queue",
+        help: "For messages that the target refuses for good. Leave empty for one with the shovel's name.",
+      },
       hasRole("administrator") && { name: "user", label: "Run as", help: "A local user. Leave empty to use your own." },
       { name: "more", label: "Other settings", type: "json", placeholder: '{"src-delete-after": "queue-length"}' },
     ],
@@ -184,9 +262,15 @@ function Endpoint({ shovel: s, side }) {
   if (side === "dest" && s.type === "redrive") return html`<${Muted}>Where each came from<//>`;
   const [, host, vhost] = uri.match(/^\w+:\/\/([^/]*)\/?(.*)$/);
   const unnamed = s[side + "_protocol"] === "http" ? "Webhook" : "Original address";
-  const name = s.type === "migration" ? "Migrated topics" : queue ?? topic ?? (exchange === "" ? "Default exchange" : exchange) ?? unnamed;
-  if (host) return html`<span class="name">${name}</span><div><${Muted}>${uri.replace(/\/\/.*@/, "//").replace(/\?.*/, "")}<//></div>`;
-  return queue ? html`<${Link} to=${["queues", vhost || "/", queue]}>${queue}<//>` : html`<span class="name">${name}</span>`;
+  const name =
+    s.type === "migration"
+      ? "Migrated topics"
+      : (queue ?? topic ?? (exchange === "" ? "Default exchange" : exchange) ?? unnamed);
+  if (host)
+    return html`<span class="name">${name}</span><div><${Muted}>${uri.replace(/\/\/.*@/, "//").replace(/\?.*/, "")}<//></div>`;
+  return queue
+    ? html`<${Link} to=${["queues", vhost || "/", queue]}>${queue}<//>`
+    : html`<span class="name">${name}</span>`;
 }
 
 const tones = { running: "good", blocked: "bad", down: "bad", stopped: "warn" };

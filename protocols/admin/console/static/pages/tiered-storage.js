@@ -17,7 +17,9 @@ const lostColumns = [
 export function TieredStorage() {
   const tier = useApi("tiered-storage", 10000).data;
   if (!tier) return null;
-  const lost = tier.lost.length > 0 && html`<${Card} title="Lost messages" note=${lostNote}><${Table} columns=${lostColumns} rows=${tier.lost} /><//>`;
+  const lost =
+    tier.lost.length > 0 &&
+    html`<${Card} title="Lost messages" note=${lostNote}><${Table} columns=${lostColumns} rows=${tier.lost} /><//>`;
   if (!tier.enabled && !tier.replicas.some((r) => r.remote_segments > 0)) return lost || null;
   const state = () => html`
     <span class="badges">

@@ -21,8 +21,13 @@ const downloaded = { bytes: 256 << 20, payload: 8 << 20 };
 
 /** Resolves to the queues and topics that get a topic's messages. The user's readable ones with the longest history come first. */
 async function findLogs(vhost, topic, signal) {
-  const { destinations } = await request("GET", withQuery(path`route-test/${vhost}`, { mqtt_topic: topic }), { signal });
-  const names = [...new Set(destinations.filter((d) => d.kind !== "share" && !d.withheld).map((d) => d.name))].slice(0, maxLogs);
+  const { destinations } = await request("GET", withQuery(path`route-test/${vhost}`, { mqtt_topic: topic }), {
+    signal,
+  });
+  const names = [...new Set(destinations.filter((d) => d.kind !== "share" && !d.withheld).map((d) => d.name))].slice(
+    0,
+    maxLogs,
+  );
   if (!names.length) return [];
 
   const checks = names.map((name) => "check=" + encodeURIComponent(JSON.stringify([vhost, "read", "topic", name])));
@@ -43,7 +48,9 @@ async function* search({ vhost, log, topic }, { since, until }, truncate, signal
   const conditions = { kind: "plain", topic, since: time(since), until: time(until), count: pageSize, truncate };
   for (let cursor, scanned = 0; ; ) {
     try {
-      const page = await request("GET", withQuery(path`logs/${vhost}/${log}/search`, { ...conditions, cursor }), { signal });
+      const page = await request("GET", withQuery(path`logs/${vhost}/${log}/search`, { ...conditions, cursor }), {
+        signal,
+      });
       scanned += page.scanned;
       cursor = page.cursor;
       yield { messages: page.messages, fraction: cursor ? scanned / (scanned + page.total - page.position || 1) : 1 };
@@ -59,7 +66,11 @@ async function* search({ vhost, log, topic }, { since, until }, truncate, signal
 function partsOf(range, now) {
   const reaches = [range];
   while (reaches[0] / growth >= shortestPart) reaches.unshift(reaches[0] / growth);
-  return reaches.map((reach, i) => ({ since: Math.round(now - reach), until: i > 0 ? Math.round(now - reaches[i - 1]) : null, reach }));
+  return reaches.map((reach, i) => ({
+    since: Math.round(now - reach),
+    until: i > 0 ? Math.round(now - reaches[i - 1]) : null,
+    reach,
+  }));
 }
 
 const byTime = (a, b) => a.timestamp - b.timestamp;
@@ -76,8 +87,13 @@ async function load(source, range, signal, changed) {
       size += messages.reduce((sum, message) => sum + message.payload.length, 0);
 
       // An unfinished part would leave a gap before the newer ones.
-      if (found.length + newer.length > shown.messages || size > shown.bytes) return changed({ ...state, messages: newer, limited: true, done: true });
-      state = { ...state, messages: found.toSorted(byTime).concat(newer), progress: (reached + fraction * (part.reach - reached)) / range };
+      if (found.length + newer.length > shown.messages || size > shown.bytes)
+        return changed({ ...state, messages: newer, limited: true, done: true });
+      state = {
+        ...state,
+        messages: found.toSorted(byTime).concat(newer),
+        progress: (reached + fraction * (part.reach - reached)) / range,
+      };
       changed(state);
     }
 
@@ -98,7 +114,8 @@ export function useHistory(source, range) {
     const abort = new AbortController();
     const changed = (next) => abort.signal.aborted || setState(next);
     changed({ messages: [], progress: 0 });
-    if (source) load(source, range, abort.signal, changed).catch((error) => changed((last) => ({ ...last, error, done: true })));
+    if (source)
+      load(source, range, abort.signal, changed).catch((error) => changed((last) => ({ ...last, error, done: true })));
     return () => abort.abort();
   }, [JSON.stringify(source), range]);
   return state;
@@ -115,13 +132,21 @@ const fileFormats = {
   csv: {
     type: "text/csv",
     head: "time,topic,payload,payload_encoding\r\n",
-    line: (m, topic) => [new Date(m.timestamp).toISOString(), topic, m.payload, m.payload_encoding].map(csvField).join(",") + "\r\n",
+    line: (m, topic) =>
+      [new Date(m.timestamp).toISOString(), topic, m.payload, m.payload_encoding].map(csvField).join(",") + "\r\n",
   },
   jsonl: {
     type: "application/x-ndjson",
     head: "",
     line: ({ timestamp, payload, payload_encoding, truncated, properties }, topic) =>
-      JSON.stringify({ time: new Date(timestamp).toISOString(), topic, payload, payload_encoding, truncated: truncated || undefined, properties }) + "\n",
+      JSON.stringify({
+        time: new Date(timestamp).toISOString(),
+        topic,
+        payload,
+        payload_encoding,
+        truncated: truncated || undefined,
+        properties,
+      }) + "\n",
   },
 };
 
@@ -135,7 +160,8 @@ export async function downloadHistory(source, range, extension, signal) {
       lines.push({ timestamp: message.timestamp, text: format.line(message, source.topic) });
       size += lines.at(-1).text.length;
     }
-    if (size > downloaded.bytes) throw new Error("The range exceeds 256 MiB. Choose a shorter one, or use trivium topic search --topic.");
+    if (size > downloaded.bytes)
+      throw new Error("The range exceeds 256 MiB. Choose a shorter one, or use trivium topic search --topic.");
   }
 
   const name = `${source.topic.replace(/[^\w.-]+/g, "-")}.${extension}`;
@@ -150,10 +176,26 @@ export function storeTopic(vhost, topic) {
     text: "Later messages are stored in a new Kafka topic. The oldest are deleted when it reaches either limit.",
     action: "Keep history",
     fields: [
-      { name: "filter", label: "Topic filter", value: topic, required: true, help: ({ filter }) => html`<${TopicKey} value=${filter} />` },
+      {
+        name: "filter",
+        label: "Topic filter",
+        value: topic,
+        required: true,
+        help: ({ filter }) => html`<${TopicKey} value=${filter} />`,
+      },
       { name: "name", label: "Kafka topic", value: `history.${topic.replace(/[^\w.-]+/g, ".")}`, required: true },
-      { name: "age", label: "Maximum age", value: String(7 * day), options: { [day]: "1 day", [7 * day]: "7 days", [30 * day]: "30 days", [365 * day]: "1 year" } },
-      { name: "size", label: "Maximum size", value: String(gib), options: { [gib / 8]: "128 MiB", [gib]: "1 GiB", [10 * gib]: "10 GiB", [100 * gib]: "100 GiB" } },
+      {
+        name: "age",
+        label: "Maximum age",
+        value: String(7 * day),
+        options: { [day]: "1 day", [7 * day]: "7 days", [30 * day]: "30 days", [365 * day]: "1 year" },
+      },
+      {
+        name: "size",
+        label: "Maximum size",
+        value: String(gib),
+        options: { [gib / 8]: "128 MiB", [gib]: "1 GiB", [10 * gib]: "10 GiB", [100 * gib]: "100 GiB" },
+      },
     ],
     async submit({ filter, name, age, size }) {
       const url = path`topics/${vhost}/${name}`;

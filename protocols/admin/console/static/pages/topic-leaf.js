@@ -24,12 +24,22 @@ const watchDelay = 3000;
 
 const hour = 3600e3;
 const ranges = { "5m": hour / 12, "1h": hour, "6h": 6 * hour, "24h": 24 * hour, "7d": 168 * hour, "30d": 720 * hour };
-const rangeLabels = { "5m": "5 min", "1h": "1 hour", "6h": "6 hours", "24h": "1 day", "7d": "7 days", "30d": "30 days" };
+const rangeLabels = {
+  "5m": "5 min",
+  "1h": "1 hour",
+  "6h": "6 hours",
+  "24h": "1 day",
+  "7d": "7 days",
+  "30d": "30 days",
+};
 
 /** Returns the live messages with further ones, which have arrived evenly during the last interval ms. */
 function withMessages(live, messages, interval) {
   const now = Date.now();
-  const added = messages.map((message, i) => ({ ...message, timestamp: now - (interval * (messages.length - 1 - i)) / messages.length }));
+  const added = messages.map((message, i) => ({
+    ...message,
+    timestamp: now - (interval * (messages.length - 1 - i)) / messages.length,
+  }));
   const all = [...live, ...added].slice(-maxLive.messages);
 
   let size = 0;
@@ -43,7 +53,11 @@ function useLive(vhost, topic) {
     const abort = new AbortController();
     const { signal } = abort;
     function onLine({ topics, interval_ms }) {
-      setState((last) => (topics.length || last.error || !last.started ? { live: withMessages(last.live, topics, interval_ms), started: true } : last));
+      setState((last) =>
+        topics.length || last.error || !last.started
+          ? { live: withMessages(last.live, topics, interval_ms), started: true }
+          : last,
+      );
     }
 
     (async () => {
@@ -116,7 +130,10 @@ function useRetained(vhost, topic, latest) {
   useEffect(() => {
     const abort = new AbortController();
     const url = withQuery(path`mqtt/retained/${vhost}`, { filter: topic, count: 1, truncate: maxPayload });
-    request("GET", url, { signal: abort.signal }).then(({ messages }) => setRetained(messages[0] ?? null), () => {});
+    request("GET", url, { signal: abort.signal }).then(
+      ({ messages }) => setRetained(messages[0] ?? null),
+      () => {},
+    );
     return () => abort.abort();
   }, [latest]);
   return retained;
@@ -127,14 +144,21 @@ function publishTo(vhost, topic, last) {
     title: `Publish to ${topic}`,
     action: "Publish",
     fields: [
-      { name: "payload", label: "Payload", type: "textarea", value: last?.payload_encoding === "string" ? last.payload : "" },
+      {
+        name: "payload",
+        label: "Payload",
+        type: "textarea",
+        value: last?.payload_encoding === "string" ? last.payload : "",
+      },
       { name: "qos", label: "QoS", options: { 0: "0", 1: "1", 2: "2" }, value: "1" },
       { name: "retain", label: "Retain", type: "checkbox", value: false },
     ],
     async submit({ payload, qos, retain }) {
       const url = withQuery(path`publish/${vhost}`, { mqtt_topic: topic, qos, retain });
       const { routed } = await request("POST", url, { body: payload, headers: { "Content-Type": "" } });
-      return routed ? "Published the message." : "No subscription or binding matches the topic, so nobody got the message.";
+      return routed
+        ? "Published the message."
+        : "No subscription or binding matches the topic, so nobody got the message.";
     },
   });
 }
@@ -155,10 +179,17 @@ function Numbers({ points, range }) {
   const namesOf = (point) => point.numbers.map(([name]) => name);
   const fields = [...new Set(points.slice(-fieldPoints).flatMap(namesOf))].slice(0, 20);
   const shown = fields.filter((name) => !hidden.has(name)).slice(0, colors.length);
-  const series = shown.map((name, i) => ({ label: name, color: colors[i], value: (point) => point.numbers.find(([other]) => other === name)?.[1] }));
-  const toggle = (name) => setHidden(new Set(hidden.has(name) ? [...hidden].filter((other) => other !== name) : [...hidden, name]));
+  const series = shown.map((name, i) => ({
+    label: name,
+    color: colors[i],
+    value: (point) => point.numbers.find(([other]) => other === name)?.[1],
+  }));
+  const toggle = (name) =>
+    setHidden(new Set(hidden.has(name) ? [...hidden].filter((other) => other !== name) : [...hidden, name]));
   const seconds = Math.min(Math.max((points.at(-1).timestamp - points[0].timestamp) / 1000, 10), range / 1000);
-  const choice = fields.length > 1 && html`
+  const choice =
+    fields.length > 1 &&
+    html`
     <div class="choice" role="group" aria-label="Fields">
       ${fields.map((name) => html`<button type="button" aria-pressed=${shown.includes(name)} onClick=${() => toggle(name)}>${name}</button>`)}
     </div>`;
@@ -177,16 +208,20 @@ function Source({ vhost, topic, logs, log, onChange }) {
       ${!logs.length && html`<${AllowedToCreate}><${Button} icon="plus" onClick=${() => storeTopic(vhost, topic)}>Keep history<//><//>`}`;
   }
 
-  const reach = log.oldest_record_age_ms > 0 ? `goes back ${duration(log.oldest_record_age_ms)}` : "has no older messages";
+  const reach =
+    log.oldest_record_age_ms > 0 ? `goes back ${duration(log.oldest_record_age_ms)}` : "has no older messages";
   return html`
     <p>
       From the ${log.queue ? "queue" : "Kafka topic"} <${Link} to=${[log.queue ? "queues" : "topics", vhost, log.name]}>${log.name}<//>,
       ${" "}which ${reach}. <${Muted}>Retention: ${retention(log)}.<//>
     </p>
-    ${readable.length > 1 && html`
+    ${
+      readable.length > 1 &&
+      html`
       <select class="form-select form-select-sm" aria-label="Log" value=${log.name} onChange=${(event) => onChange(event.target.value)}>
         ${readable.map(({ name }) => html`<option value=${name}>${name}</option>`)}
-      </select>`}`;
+      </select>`
+    }`;
 }
 
 function Downloads({ source, range }) {
@@ -196,7 +231,9 @@ function Downloads({ source, range }) {
   async function download(extension) {
     const abort = new AbortController();
     setRunning(abort);
-    await downloadHistory(source, range, extension, abort.signal).catch((error) => abort.signal.aborted || notify(`The download failed. ${error.message}`));
+    await downloadHistory(source, range, extension, abort.signal).catch(
+      (error) => abort.signal.aborted || notify(`The download failed. ${error.message}`),
+    );
     setRunning(null);
   }
   return html`
@@ -205,7 +242,8 @@ function Downloads({ source, range }) {
 }
 
 function Progress({ history: { messages, progress, done, limited } }) {
-  if (!done) return html`<div class="actions"><progress aria-label="History" value=${progress} /><span role="status">Searching, ${count(messages.length)} found</span></div>`;
+  if (!done)
+    return html`<div class="actions"><progress aria-label="History" value=${progress} /><span role="status">Searching, ${count(messages.length)} found</span></div>`;
   if (!limited) return html`<span role="status">${plural(messages.length, "stored message")}, then live</span>`;
   return html`<span role="status">The range has too many messages to show, so these are the newest ${count(messages.length)}. A download has all.</span>`;
 }
@@ -219,7 +257,11 @@ function Values({ messages, digests, onSelect }) {
   }
 
   const columns = [
-    { title: "Time", cell: (m) => html`<button type="button" class="value-time" title="Show this value" onClick=${() => onSelect(m)}>${dateTime(m.timestamp).slice(isToday(m) ? 11 : 0)}</button>` },
+    {
+      title: "Time",
+      cell: (m) =>
+        html`<button type="button" class="value-time" title="Show this value" onClick=${() => onSelect(m)}>${dateTime(m.timestamp).slice(isToday(m) ? 11 : 0)}</button>`,
+    },
     { title: "Value", cell: (m) => html`<span class="preview">${summary(m).slice(0, 60)}</span>` },
     { title: "Size", numeric: true, cell: (m) => bytes(m.payload_bytes) },
   ];
@@ -240,7 +282,8 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
 
   const { data: logs, error: logsError } = useLogs(vhost, topic);
   const [logName, setLogName] = useState(null);
-  const log = logs?.find(({ name, readable }) => readable && name === logName) ?? logs?.find(({ readable }) => readable);
+  const log =
+    logs?.find(({ name, readable }) => readable && name === logName) ?? logs?.find(({ readable }) => readable);
   useEffect(() => setLogName(log?.name), [log?.name]); // a later load may order the logs differently
 
   const { query } = route.use();

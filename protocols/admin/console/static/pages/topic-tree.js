@@ -1,7 +1,20 @@
 // A live tree of MQTT topics. It is a subscription with the user's permissions while the page is visible.
 import { useEffect, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
-import { Alert, Badge, Button, Card, Empty, Icon, Loading, Muted, Page, Scroller, Search, html } from "../components.js";
+import {
+  Alert,
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Icon,
+  Loading,
+  Muted,
+  Page,
+  Scroller,
+  Search,
+  html,
+} from "../components.js";
 import { openForm } from "../dialogs.js";
 import { count, plural, rate } from "../format.js";
 import { preview } from "../payload/viewer.js";
@@ -57,11 +70,16 @@ function decay(node, factor) {
   node.children.forEach((child) => decay(child, factor));
 }
 
-const whenVisible = (signal) => new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true, signal }));
+const whenVisible = (signal) =>
+  new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true, signal }));
 
 /** Fills a tree until signal is aborted, and calls changed after each second. */
 async function watch(tree, vhost, filter, signal, changed) {
-  const retained = await request("GET", withQuery(path`mqtt/retained/${vhost}`, { filter, count: maxRetained, truncate: 250 }), { signal }).catch(() => null);
+  const retained = await request(
+    "GET",
+    withQuery(path`mqtt/retained/${vhost}`, { filter, count: maxRetained, truncate: 250 }),
+    { signal },
+  ).catch(() => null);
   retained?.messages.forEach((message) => record(tree, { ...message, retained: true }, 0));
 
   function onLine({ interval_ms, topics, omitted }) {
@@ -99,13 +117,22 @@ function bindBranch(vhost, node) {
     text: "Later messages on these topics are stored in a queue or Kafka topic, which is created if it is missing.",
     action: "Bind",
     fields: [
-      { name: "filter", label: "Topic filter", value: node.children.size ? `${node.topic}/#` : node.topic, required: true, help: ({ filter }) => html`<${TopicKey} value=${filter} />` },
+      {
+        name: "filter",
+        label: "Topic filter",
+        value: node.children.size ? `${node.topic}/#` : node.topic,
+        required: true,
+        help: ({ filter }) => html`<${TopicKey} value=${filter} />`,
+      },
       { name: "kind", label: "Store in", options: { topics: "Kafka topic", queues: "Queue" } },
       { name: "name", label: "Name", value: node.topic.replace(/[^\w.-]+/g, "."), required: true },
     ],
     async submit({ filter, kind, name }) {
       const url = kind + path`/${vhost}/${name}`;
-      const missing = await request("GET", url).then(() => false, (error) => error.status === 404);
+      const missing = await request("GET", url).then(
+        () => false,
+        (error) => error.status === 404,
+      );
       if (missing) await request("PUT", url, { body: kind === "queues" ? { durable: true } : {} });
       await request("POST", path`bindings/${vhost}/e/amq.topic/q/${name}`, { body: { routing_key: filter } });
       navigate(kind, vhost, name);
@@ -133,17 +160,20 @@ const find = (tree, topic) => topic.split("/").reduce((node, level) => node?.chi
 
 function Row({ vhost, row: { node, depth, open, hidden }, onToggle }) {
   const indent = { paddingLeft: `${1 + Math.min(depth, 12) * 1.1}rem` };
-  if (!node) return html`<tr><td colspan="5" style=${indent}><${Muted}>${plural(hidden, "more level")}; narrow the filter to see them<//></td></tr>`;
+  if (!node)
+    return html`<tr><td colspan="5" style=${indent}><${Muted}>${plural(hidden, "more level")}; narrow the filter to see them<//></td></tr>`;
   const name = node.level ? html`<span class="name">${node.level}</span>` : html`<${Muted}>(empty)<//>`;
   const select = () => setQuery({ topic: node.topic });
   return html`
     <tr aria-current=${route.get().query.topic === node.topic ? "true" : null}>
       <td style=${indent}>
-        ${node.children.size
-          ? html`<button type="button" aria-expanded=${open} onClick=${() => onToggle(node.topic, !open)}><${Icon} name=${open ? "chevron-down" : "chevron-right"} />${name}</button>
+        ${
+          node.children.size
+            ? html`<button type="button" aria-expanded=${open} onClick=${() => onToggle(node.topic, !open)}><${Icon} name=${open ? "chevron-down" : "chevron-right"} />${name}</button>
             <${Muted}> ${plural(node.topics, "topic")}<//>
             ${node.last && html` <${Button} variant="quiet" icon="search" label="Open ${node.topic}" onClick=${select} />`}`
-          : html`<button type="button" class="leaf" aria-label="Open ${node.topic}" onClick=${select}>${name}</button>`}
+            : html`<button type="button" class="leaf" aria-label="Open ${node.topic}" onClick=${select}>${name}</button>`
+        }
       </td>
       <td class="clipped preview">${node.last?.retained && html`<${Badge}>retained<//> `}${node.last && preview(node.last)}</td>
       <td class="text-end">${rate(node.rate)}</td>
@@ -155,7 +185,8 @@ function Row({ vhost, row: { node, depth, open, hidden }, onToggle }) {
 function Tree({ vhost, tree }) {
   const [toggled, setToggled] = useState(new Map());
   const rows = flatten(tree.root, 0, (node, depth) => toggled.get(node.topic) ?? depth < 2, []);
-  if (!rows.length) return html`<${Empty} icon="radio-tower" title="Waiting for messages">Topics appear when a client publishes to them.<//>`;
+  if (!rows.length)
+    return html`<${Empty} icon="radio-tower" title="Waiting for messages">Topics appear when a client publishes to them.<//>`;
   const onToggle = (topic, open) => setToggled(new Map(toggled).set(topic, open));
   return html`
     <${Scroller}>

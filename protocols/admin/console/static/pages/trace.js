@@ -26,7 +26,12 @@ function useTrace() {
       for (let cursor; state.running; ) {
         const page = await request("GET", withQuery(url.current, { cursor }));
         const packets = [...state.packets, ...page.packets].slice(-kept);
-        state = { packets, skipped: page.skipped, missing: [...new Set([...absent, ...page.missing_nodes])], running: !page.ended };
+        state = {
+          packets,
+          skipped: page.skipped,
+          missing: [...new Set([...absent, ...page.missing_nodes])],
+          running: !page.ended,
+        };
         cursor = page.cursor;
         setTrace(state);
         if (state.running) await new Promise((resolve) => setTimeout(resolve, pollInterval));
@@ -42,14 +47,26 @@ function useTrace() {
 
 function Packets({ trace }) {
   const columns = [
-    { title: "Time", cell: (p) => html`<span class="text-nowrap" title="On node ${p.node}"><${Muted}>${dateTime(Date.parse(p.time)).slice(11)}<//></span>` },
+    {
+      title: "Time",
+      cell: (p) =>
+        html`<span class="text-nowrap" title="On node ${p.node}"><${Muted}>${dateTime(Date.parse(p.time)).slice(11)}<//></span>`,
+    },
     {
       title: "Client",
-      cell: (p) => html`<span class="d-flex gap-2 align-items-center text-nowrap" title="${p.user} in ${p.vhost} from ${p.peer}">
+      cell: (
+        p,
+      ) => html`<span class="d-flex gap-2 align-items-center text-nowrap" title="${p.user} in ${p.vhost} from ${p.peer}">
         <${Protocol} name=${p.protocol} /><span class="event-name">${p.client_id || p.peer}</span></span>`,
     },
-    { title: "Direction", cell: (p) => html`<${Badge} tone=${directions[p.direction][1]}>${directions[p.direction][0]}<//>` },
-    { title: "Packet", cell: (p) => html`<span class="text-nowrap" title=${plural(p.bytes, "byte")}>${p.packet}</span>` },
+    {
+      title: "Direction",
+      cell: (p) => html`<${Badge} tone=${directions[p.direction][1]}>${directions[p.direction][0]}<//>`,
+    },
+    {
+      title: "Packet",
+      cell: (p) => html`<span class="text-nowrap" title=${plural(p.bytes, "byte")}>${p.packet}</span>`,
+    },
     {
       title: "Details",
       cell: (p) => html`<span class="text-break font-monospace small">${p.fields} ${p.content}</span>
@@ -57,7 +74,9 @@ function Packets({ trace }) {
     },
   ];
   const empty = html`<${Empty} icon="radio-tower" title=${trace.running ? "Waiting for packets" : "No packets"} />`;
-  const actions = trace.packets.length > 0 && html`<${Button} icon="download" onClick=${() => saveJSON("trace.json", JSON.stringify(trace.packets, null, 2))}>Download<//>`;
+  const actions =
+    trace.packets.length > 0 &&
+    html`<${Button} icon="download" onClick=${() => saveJSON("trace.json", JSON.stringify(trace.packets, null, 2))}>Download<//>`;
   return html`
     <${Card} title="Packets" note="Newest first" actions=${actions}>
       <${Table} columns=${columns} rows=${trace.packets.slice(-shown).reverse()} empty=${empty} />
@@ -75,7 +94,9 @@ export function Trace() {
     if (running) return;
     const form = Object.fromEntries(new FormData(event.target));
     setStarting(true);
-    start({ ...form, seconds: Number(form.seconds), vhost: vhost ?? selectedVhost.get() }).finally(() => setStarting(false));
+    start({ ...form, seconds: Number(form.seconds), vhost: vhost ?? selectedVhost.get() }).finally(() =>
+      setStarting(false),
+    );
   }
   return html`
     <${Page} title="Trace" description="The packets of one client or user, on all nodes. Credentials are never shown, and each trace is audited.">

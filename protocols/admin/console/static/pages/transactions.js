@@ -10,8 +10,9 @@ const stateNames = { Ongoing: "open", PrepareCommit: "committing", PrepareAbort:
 function abortTransaction({ vhost, transactional_id: id, started_at, topics }) {
   confirm({
     title: `Abort the transaction of ${id}?`,
-    text: `What it has written${topics.length ? ` to ${topics.join(", ")}` : ""} is never delivered, and its offsets are not committed.`
-      + " Its producer gets an error and must start again.",
+    text:
+      `What it has written${topics.length ? ` to ${topics.join(", ")}` : ""} is never delivered, and its offsets are not committed.` +
+      " Its producer gets an error and must start again.",
     action: "Abort",
     done: "Aborted the transaction.",
     run: () => request("POST", withQuery(path`transactions/${vhost}/${id}/abort`, { started_at })),
@@ -46,8 +47,10 @@ export function Transactions() {
     { title: "Age", sort: "age_ms", cell: (t) => duration(t.age_ms) },
     { title: "Timeout", sort: "timeout_ms", cell: (t) => duration(t.timeout_ms) },
     {
-      cell: (t) => t.state === "Ongoing" && hasRole("administrator")
-        && html`<${Button} aria-label="Abort ${t.transactional_id}" onClick=${() => abortTransaction(t)}>Abort<//>`,
+      cell: (t) =>
+        t.state === "Ongoing" &&
+        hasRole("administrator") &&
+        html`<${Button} aria-label="Abort ${t.transactional_id}" onClick=${() => abortTransaction(t)}>Abort<//>`,
     },
   ];
   return html`

@@ -1,7 +1,20 @@
 // Users, their permissions, and tenants.
 import { accessChange, accessSubmitter, describeOwned } from "../access.js";
 import { path, request, session, useApi } from "../api.js";
-import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Link,
+  List,
+  Loaded,
+  Muted,
+  Page,
+  Table,
+  html,
+  numberColumn,
+} from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural } from "../format.js";
 import { navigate } from "../state.js";
@@ -23,15 +36,33 @@ function editUser(user) {
         name: "password",
         label: "Password",
         type: "password",
-        help: user ? "Leave empty to keep it. A new password logs the user out of the console." : "Without a password, the user needs a client certificate.",
+        help: user
+          ? "Leave empty to keep it. A new password logs the user out of the console."
+          : "Without a password, the user needs a client certificate.",
       },
-      { name: "tags", label: "Tags", value: user?.tags.join(", "), help: "Comma-separated. The console needs management, policymaker, monitoring or administrator." },
-      { name: "roles", label: "Roles", value: user?.roles?.join(", "), help: "Comma-separated. The user also gets their permissions and tags." },
+      {
+        name: "tags",
+        label: "Tags",
+        value: user?.tags.join(", "),
+        help: "Comma-separated. The console needs management, policymaker, monitoring or administrator.",
+      },
+      {
+        name: "roles",
+        label: "Roles",
+        value: user?.roles?.join(", "),
+        help: "Comma-separated. The user also gets their permissions and tags.",
+      },
     ],
     async submit({ name = user.name, password, tags, roles }) {
       const url = path`users/${name}`;
       if (!user && (await request("GET", url).catch(() => null))) throw new Error(`The user ${name} already exists.`);
-      const body = { tags, roles: roles.split(",").map((role) => role.trim()).filter(Boolean) };
+      const body = {
+        tags,
+        roles: roles
+          .split(",")
+          .map((role) => role.trim())
+          .filter(Boolean),
+      };
       await send("PUT", url, password ? { ...body, password } : { ...body, keep_password: true });
       if (!user) navigate("users", name);
       return user ? `Saved ${name}.` : `Created ${name}. Grant permissions to give access.`;
@@ -48,7 +79,9 @@ function deleteUser({ name }) {
         name === session.get().name && "This is your own user.",
         "The user’s connections are closed, and their permissions and MQTT sessions are deleted, with the messages stored for those sessions.",
         describeOwned(owned),
-      ].filter(Boolean).join(" ");
+      ]
+        .filter(Boolean)
+        .join(" ");
     },
     action: "Delete",
     done: `Deleted ${name}.`,
@@ -59,14 +92,21 @@ function deleteUser({ name }) {
 export function Users() {
   const permissions = useApi("permissions?columns=user,vhost", 30000).data;
   const rules = useApi("rules?columns=user,vhost", 30000).data;
-  const vhostsOf = (user) => new Set([...permissions, ...rules].filter((p) => p.user === user.name).map((p) => p.vhost));
-  const access = (user) => permissions && rules && ([...vhostsOf(user)].join(", ") || html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
+  const vhostsOf = (user) =>
+    new Set([...permissions, ...rules].filter((p) => p.user === user.name).map((p) => p.vhost));
+  const access = (user) =>
+    permissions &&
+    rules &&
+    ([...vhostsOf(user)].join(", ") || html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
   const columns = [
     { title: "Name", sort: "name", cell: (u) => html`<${Link} to=${["users", u.name]}>${u.name}<//>` },
     { title: "Tags", cell: (u) => html`<${Tags} tags=${u.tags} />` },
     { title: "Roles", cell: (u) => u.roles?.join(", ") },
     { title: "Tenants", cell: access },
-    { cell: (u) => html`<${Button} variant="quiet" icon="trash" label="Delete ${u.name}" onClick=${() => deleteUser(u)} />` },
+    {
+      cell: (u) =>
+        html`<${Button} variant="quiet" icon="trash" label="Delete ${u.name}" onClick=${() => deleteUser(u)} />`,
+    },
   ];
   return html`
     <${Page} title="Users" description="One set of users and permissions applies to all protocols."
@@ -96,26 +136,38 @@ const permissionKinds = {
 function Permissions({ user, resource }) {
   const kind = permissionKinds[resource];
   const patterns = Object.entries(kind.patterns);
-  const edit = (old, send = accessSubmitter()) => openForm({
-    title: `${kind.title} of ${user}${old ? ` in ${old.vhost}` : ""}`,
-    text: "Use .* to allow everything and ^$ to allow nothing.",
-    action: "Save",
-    fields: [
-      !old && vhostField(),
-      kind.perExchange && { name: "exchange", label: "Exchange", value: old?.exchange ?? "amq.topic", readOnly: Boolean(old), required: true },
-      ...patterns.map(([name, label]) => ({ name, label, value: old?.[name] ?? ".*" })),
-    ],
-    async submit({ vhost = old.vhost, ...body }) {
-      await send("PUT", path`${resource}/${vhost}/${user}`, body);
-      return "Saved the permissions.";
-    },
-  });
-  const remove = (p) => confirm({
-    title: `Remove the ${kind.title.toLowerCase()} in ${p.vhost}?`,
-    action: "Remove",
-    done: "Removed the permissions.",
-    ...accessChange(kind.revoked, "DELETE", path`${resource}/${p.vhost}/${user}` + (kind.perExchange ? path`/${p.exchange}` : "")),
-  });
+  const edit = (old, send = accessSubmitter()) =>
+    openForm({
+      title: `${kind.title} of ${user}${old ? ` in ${old.vhost}` : ""}`,
+      text: "Use .* to allow everything and ^$ to allow nothing.",
+      action: "Save",
+      fields: [
+        !old && vhostField(),
+        kind.perExchange && {
+          name: "exchange",
+          label: "Exchange",
+          value: old?.exchange ?? "amq.topic",
+          readOnly: Boolean(old),
+          required: true,
+        },
+        ...patterns.map(([name, label]) => ({ name, label, value: old?.[name] ?? ".*" })),
+      ],
+      async submit({ vhost = old.vhost, ...body }) {
+        await send("PUT", path`${resource}/${vhost}/${user}`, body);
+        return "Saved the permissions.";
+      },
+    });
+  const remove = (p) =>
+    confirm({
+      title: `Remove the ${kind.title.toLowerCase()} in ${p.vhost}?`,
+      action: "Remove",
+      done: "Removed the permissions.",
+      ...accessChange(
+        kind.revoked,
+        "DELETE",
+        path`${resource}/${p.vhost}/${user}` + (kind.perExchange ? path`/${p.exchange}` : ""),
+      ),
+    });
   const columns = [
     { title: "Tenant", cell: (p) => p.vhost },
     kind.perExchange && { title: "Exchange", cell: (p) => p.exchange },
@@ -137,7 +189,9 @@ function Permissions({ user, resource }) {
 export function User({ args: [name] }) {
   const result = useApi(path`users/${name}?columns=name,tags,roles`);
   const user = result.data;
-  const actions = user && html`
+  const actions =
+    user &&
+    html`
     <${Button} onClick=${() => editUser(user)}>Edit user<//>
     <${Button} icon="trash" onClick=${() => deleteUser(user)}>Delete<//>`;
   return html`
@@ -156,7 +210,10 @@ function createVirtualHost() {
     title: "Create a tenant",
     text: "You get full permissions in it.",
     action: "Create",
-    fields: [{ name: "name", label: "Name", required: true }, { name: "description", label: "Description" }],
+    fields: [
+      { name: "name", label: "Name", required: true },
+      { name: "description", label: "Description" },
+    ],
     async submit({ name, description }) {
       await request("PUT", path`vhosts/${name}`, { body: { description } });
       return `Created ${name}.`;
@@ -185,7 +242,10 @@ export function VirtualHosts() {
     { title: "Description", cell: (v) => html`<${Muted}>${v.description}<//>` },
     numberColumn("Ready", "messages_ready"),
     numberColumn("Unacked", "messages_unacknowledged"),
-    { cell: (v) => html`<${Button} variant="quiet" icon="trash" label="Delete ${v.name}" onClick=${() => deleteVirtualHost(v)} />` },
+    {
+      cell: (v) =>
+        html`<${Button} variant="quiet" icon="trash" label="Delete ${v.name}" onClick=${() => deleteVirtualHost(v)} />`,
+    },
   ];
   return html`
     <${Page} title="Tenants" description="Separate namespaces. AMQP clients name one as their vhost. MQTT and Kafka clients select one by logging in as tenant:user."

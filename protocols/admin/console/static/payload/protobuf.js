@@ -53,7 +53,9 @@ function readValue(reader, typeName, resolved, depth) {
 
   // The shortest decimal that is the same float, such as 21.3 instead of 21.299999237060547.
   const value = exact(reader[typeName]());
-  return typeName === "float" ? [6, 7, 8, 9].map((n) => Number(value.toPrecision(n))).find((v) => Math.fround(v) === value) ?? value : value;
+  return typeName === "float"
+    ? ([6, 7, 8, 9].map((n) => Number(value.toPrecision(n))).find((v) => Math.fround(v) === value) ?? value)
+    : value;
 }
 
 /** Reads an entry of a map, which is a message with the key in field 1 and the value in field 2. */
@@ -78,7 +80,8 @@ function readMessage(type, data, depth) {
     const tag = reader.uint32();
     const [field, wireType] = [type.fieldsById[tag >>> 3], tag & 7];
     const scalar = field?.resolvedType instanceof protobuf.Enum ? "int32" : field?.type;
-    const expected = field?.map || field?.resolvedType instanceof protobuf.Type ? lengthDelimited : protobuf.types.basic[scalar];
+    const expected =
+      field?.map || field?.resolvedType instanceof protobuf.Type ? lengthDelimited : protobuf.types.basic[scalar];
 
     if (!field) {
       const start = reader.pos;

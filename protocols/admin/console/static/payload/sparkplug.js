@@ -2,7 +2,8 @@
 import { decodeProtobuf } from "./protobuf.js";
 
 // Data sets, properties and metadata are shown as bytes under their field numbers.
-const schema = [`
+const schema = [
+  `
   syntax = "proto2";
   message Payload {
     optional uint64 timestamp = 1;
@@ -37,7 +38,8 @@ const schema = [`
   enum DataType {
     Unknown = 0; Int8 = 1; Int16 = 2; Int32 = 3; Int64 = 4; UInt8 = 5; UInt16 = 6; UInt32 = 7; UInt64 = 8; Float = 9; Double = 10;
     Boolean = 11; String = 12; DateTime = 13; Text = 14; UUID = 15; DataSet = 16; Bytes = 17; File = 18; Template = 19;
-  }`];
+  }`,
+];
 
 const signedBits = { Int8: 8, Int16: 16, Int32: 32, Int64: 64 };
 

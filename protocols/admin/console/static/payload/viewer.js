@@ -15,7 +15,10 @@ export function preview(message) {
 
 /** Returns why a message cannot be decoded yet, or null. */
 function obstacle(message, { format, type }) {
-  if (format === "protobuf" && !type) return schema.get().types.length ? "Select the type of the message." : "Pick its .proto file, with the files that it imports.";
+  if (format === "protobuf" && !type)
+    return schema.get().types.length
+      ? "Select the type of the message."
+      : "Pick its .proto file, with the files that it imports.";
   return message.truncated ? "Only the start of this payload is loaded. Search for the message and download it." : null;
 }
 
@@ -41,12 +44,15 @@ function SchemaPicker({ message, decoding }) {
   return html`
     <div class="actions">
       <input type="file" class="form-control form-control-sm" accept=".proto" multiple aria-label="Protobuf schema" onChange=${onPick} />
-      ${types.length > 0 && html`
+      ${
+        types.length > 0 &&
+        html`
         <select class="form-select form-select-sm" aria-label="Message type" value=${decoding.type ?? ""}
           onChange=${(event) => choose(message, { type: event.target.value })}>
           <option value="">Message type</option>
           ${types.map((name) => html`<option value=${name}>${name}</option>`)}
-        </select>`}
+        </select>`
+      }
     </div>
     ${error && html`<${Alert}>The schema is not valid: ${error.message}<//>`}`;
 }
@@ -95,7 +101,10 @@ function viewsOf(message, decoded) {
 
 function describeSize(message, decoded) {
   const size = `${message.truncated ? `first ${bytes(payloadBytes(message).length)} of ` : ""}${bytes(message.payload_bytes)}`;
-  const expanded = decoded?.data && decoded.data.length !== message.payload_bytes ? `, ${bytes(decoded.data.length)} uncompressed` : "";
+  const expanded =
+    decoded?.data && decoded.data.length !== message.payload_bytes
+      ? `, ${bytes(decoded.data.length)} uncompressed`
+      : "";
   const isCut = Math.max(decoded?.data?.length ?? 0, decoded?.json?.length ?? 0) > maxShown;
   return `${size}${expanded}${isCut ? `; the first ${bytes(maxShown)} are shown` : ""}`;
 }

@@ -43,7 +43,8 @@ function plain(value, budget = { left: maxValues }, depth = 0) {
 
 const decoders = {
   cbor: (data) => decodeCBOR(data),
-  msgpack: (data) => decodeMessagePack(data, { useBigInt64: true, maxArrayLength: data.length, maxMapLength: data.length }),
+  msgpack: (data) =>
+    decodeMessagePack(data, { useBigInt64: true, maxArrayLength: data.length, maxMapLength: data.length }),
   sparkplug: decodeSparkplug,
   protobuf: (data, { schema, type }) => decodeProtobuf(schema, type, data),
 };
