@@ -160,11 +160,9 @@ export function layOut({ boxes, edges }) {
   return {
     ...graph.graph(),
     places: new Map(graph.nodes().map((id) => [id, graph.node(id)])),
-    edges: graph
-      .edges()
-      .map((ends) => ({
-        ...graph.edge(ends),
-        d: curve(graph.edge(ends).points, graph.node(ends.v), graph.node(ends.w)),
-      })),
+    edges: graph.edges().map((ends) => ({
+      ...graph.edge(ends),
+      d: curve(graph.edge(ends).points, graph.node(ends.v), graph.node(ends.w)),
+    })),
   };
 }
