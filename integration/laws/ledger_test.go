@@ -156,7 +156,16 @@ func (l *ledger) publish(m *message) exit {
 // enter adds the arrivals that a publish may have caused by itself.
 func (l *ledger) enter(m *message) {
 	e := l.publish(m)
-	for _, d := range l.possible(m.to, m.during) {
+	reached := l.possible(m.to, m.during)
+
+	// A binding to a destination that is denied to the publisher does not count as a match, so the alternate exchange
+	// may get the message.
+	if slices.ContainsFunc(reached, func(d *destination) bool { return l.mayBeWithheld(m, d) }) {
+		never := func(_, _ period) bool { return false }
+		reached = l.reach(m.to, m.during, period.overlaps, never)
+	}
+
+	for _, d := range reached {
 		if !l.isWithheld(m, d) {
 			a := l.arrive(d, m, e, 1)
 			a.isDirect = m.during.to != forever
@@ -315,14 +324,19 @@ func (l *ledger) deaths(d *destination, a *arrival, s settings) (reasons []strin
 		reasons = append(reasons, "delivery_limit")
 	}
 
-	// A message that was sent with QoS 2 never goes to another consumer.
-	abandons := func(at attachment) bool {
-		return at.from == d.name && at.qos == 2 && at.session == "" && a.stay.hasAny([]int{at.life.to}) && at.life.to != forever
-	}
-	if slices.ContainsFunc(l.attachments, abandons) {
+	if l.mayBeAbandoned(d, a) {
 		reasons = append(reasons, "abandoned")
 	}
 	return reasons
+}
+
+// mayBeAbandoned reports whether an MQTT session may have ended while it held a message with QoS 2. Such a message never
+// goes to another consumer.
+func (l *ledger) mayBeAbandoned(d *destination, a *arrival) bool {
+	return slices.ContainsFunc(l.attachments, func(at attachment) bool {
+		hasEnded := at.life.to != forever && a.stay.hasAny([]int{at.life.to})
+		return at.from == d.name && at.qos == 2 && at.session == "" && hasEnded
+	})
 }
 
 // mayOverflow reports whether enough messages may have been behind a message to push it out of a queue.
