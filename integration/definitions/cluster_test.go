@@ -16,7 +16,8 @@ func TestEveryNodeReportsARefusedDefinitionsFile(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--definitions-file", path}})
 	restartWith := func(text string) {
 		harness.Must(t, os.WriteFile(path, []byte(text), 0o600))
-		c.Nodes[2].Stop()
+		_, err := c.Nodes[2].Stop()
+		harness.Must(t, err)
 		harness.Must(t, c.Nodes[2].Start())
 	}
 

@@ -49,6 +49,7 @@ func newChecker(t *testing.T, api harness.API) *checker {
 		"unit":              "days",
 		"component":         "federation",
 		"kafka-groups/name": "readers",
+		"identities/user":   "ext:devices:sample",
 	}
 
 	for _, schema := range c.doc.Components.Schemas {
