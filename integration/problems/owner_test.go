@@ -174,7 +174,7 @@ func TestNewUserOfADeletedAdministratorsNameInheritsNothing(t *testing.T) {
 	if out := run(t, b.Addresses, "rule deny * write topic history"); !strings.Contains(out, "exchange_log") {
 		t.Errorf("a later denial: got %q, want the log to stop", out)
 	}
-	await(t, b.API(), "exchange_log", "error", "'boss'")
+	await(t, b.API(), "exchange_log", "warning", "'boss'")
 }
 
 func TestBindingThatItsAuthorMayNotReadIsCountedAndListed(t *testing.T) {
