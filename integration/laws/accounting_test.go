@@ -278,7 +278,7 @@ func (l *ledger) mayRepeat(d *destination) bool {
 		return false
 	}
 
-	// A member that has lost a partition may commit an old offset, and a replay begins anew on each connection.
+	// A member that has lost a partition may commit an old offset, and a replay begins again on each connection.
 	var last *attachment
 	for _, at := range l.attachments {
 		if at.from != d.name {

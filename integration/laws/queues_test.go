@@ -11,7 +11,7 @@ import (
 // settings are the keys of a policy. With the prefix "x-" they are the arguments of a queue.
 type settings map[string]any
 
-// TTLs in milliseconds. The first passes before a run is at rest, and the second outlasts a run.
+// TTLs in milliseconds. The first passes before a run is at rest, and the second is longer than a run.
 const (
 	shortTTL = 50
 	longTTL  = 3_600_000

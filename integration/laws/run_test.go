@@ -251,11 +251,11 @@ func (r *run) command(s *step, args []string) outcome {
 	return outcome{refused, errors.New(strings.TrimSpace(string(out)))}
 }
 
-// maxExtensions is the number of times that a wait begins anew because clients still get something done.
+// maxExtensions is the number of times that a wait begins again because clients still get something done.
 const maxExtensions = 3
 
 // await polls until try returns nil. If patience ends first, a law is broken. A violation from try says which.
-// An overloaded broker is slow, but does not stand still, so patience begins anew if consumers have received messages meanwhile.
+// An overloaded broker is slow, but does not stand still, so patience begins again if consumers have received messages meanwhile.
 func (r *run) await(l law, kind string, try func() error) *violation {
 	const firstPause, longestPause = 5 * time.Millisecond, 500 * time.Millisecond
 	deadline, received, extensions := time.Now().Add(r.patience), r.journal.received(), 0

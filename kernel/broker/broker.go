@@ -253,7 +253,7 @@ func (b *Broker) registerMetrics() error {
 // created. Where two services call each other, the earlier one gets a closure. For example, ConsumerGroups reaches
 // Quotas through a closure, because Quotas needs ConsumerGroups.Bytes.
 func (b *Broker) startServices() {
-	// The router carries a call to the node that serves a data group or a process, which may be this node.
+	// The router carries a call to the node that leads a data group or runs a process, which may be this node.
 	router := rpc.NewRouter(b.Node.ID(), locator{b.Node, b.View})
 	b.Node.ServeBroker(router.Handle)
 	b.View.Watch(b.onCatalog)
