@@ -9,16 +9,16 @@ import (
 )
 
 // Group delivers records to the consumers of one share group, on the
-// leader. It is not safe for concurrent use; one goroutine steps it.
+// leader. It is not safe for concurrent use.
 type Group struct {
 	policy  Policy
 	windows []*Window // by partition
 
 	byID      map[ConsumerID]*consumer
 	lastID    ConsumerID
-	consumers int  // consumers pushed to
-	exclusive bool // one of them is exclusive
-	joins     uint64
+	consumers int    // the number of consumers that are neither stopped nor pulling
+	exclusive bool   // one of the consumers is exclusive
+	joins     uint64 // the number of joins so far, which orders the consumers
 	// rings holds one round-robin ring of consumers with credit per consumer priority,
 	// highest first. Each entry is the consumer whose turn it is.
 	rings     []*consumer
@@ -31,12 +31,12 @@ type Group struct {
 	active   *consumer // see Policy.SingleActive
 	draining bool      // active was preempted and gets no more records
 
-	ready    []*Window // may have something available, first in line first
-	dirties  []*Window // may have something to log or dead-letter
-	deadline int64     // no lock ends before
+	ready    []*Window // windows that may have available records, in the order in which they are served
+	dirties  []*Window // windows that may have something to log or dead-letter
+	deadline int64     // no record's lock expires before this time
 
-	outs  []Assignment
-	stamp uint64 // number of the pump
+	outs  []Assignment // the result of the latest Pump, whose memory the next one reuses
+	stamp uint64       // changes with each Pump; a consumer with this stamp has an entry in outs
 }
 
 // NewGroup returns a group without windows and consumers.
@@ -44,7 +44,7 @@ func NewGroup(p Policy) *Group {
 	return &Group{policy: p, byID: make(map[ConsumerID]*consumer), deadline: math.MaxInt64}
 }
 
-// Lead makes the window of a partition lead (see Window.Lead) and serves it.
+// Lead adds the window of a partition to the group, and starts delivery from that window; see Window.Lead.
 func (g *Group) Lead(partition int32, w *Window, term uint64, end int64) {
 	g.Unlead(partition)
 	w.partition, w.host = partition, groupHost{g}
@@ -86,8 +86,8 @@ func (g *Group) index(partition int32) (int, bool) {
 	})
 }
 
-// Window returns the window of a partition, nil if the group does not serve it.
-// Every method of it may be called but Lead and Unlead; the group notices.
+// Window returns the window of a partition, or nil if the group does not serve that partition.
+// The caller may call any method of the window except Lead and Unlead. The window reports its changes to the group.
 func (g *Group) Window(partition int32) *Window {
 	if len(g.windows) == 1 && g.windows[0].partition == partition {
 		return g.windows[0]
@@ -131,7 +131,7 @@ func (g *Group) Settle(partition int32, a Ack, now int64) (Settled, error) {
 }
 
 // Dirty yields the windows that have something to log (Pending, Take) or to
-// dead-letter (TakeDead). One that still has after its turn stays listed.
+// dead-letter (TakeDead). A window that still has such work after it was yielded is yielded again by the next call.
 func (g *Group) Dirty() iter.Seq[*Window] {
 	return func(yield func(*Window) bool) {
 		list := g.dirties
@@ -179,8 +179,8 @@ func (g *Group) NextDeadline() (deadline int64, ok bool) {
 	return g.deadline, g.deadline != math.MaxInt64
 }
 
-// Exact is Window.Exact on all windows: before a planned end, when no consumer takes
-// records any more.
+// Exact calls Window.Exact on all windows. Call it before a planned end of the leadership, once no consumer takes
+// records any more. The next leader then flags only the records that were really delivered as redelivered.
 func (g *Group) Exact() {
 	for _, w := range g.windows {
 		w.Exact()
@@ -211,8 +211,8 @@ func (g *Group) Held(id ConsumerID) (n int) {
 	return n
 }
 
-// Consumers returns how many consumers there are, and how many of them are
-// consumers: neither stopped nor pulling.
+// Consumers returns the number of all consumers, and the number of those to which the group pushes records,
+// which are neither stopped nor pulling.
 func (g *Group) Consumers() (all, consumers int) { return len(g.byID), g.consumers }
 
 // groupHost is the Group as its windows see it.

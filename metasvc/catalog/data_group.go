@@ -15,15 +15,15 @@ type DataGroup struct {
 	ID        uint32
 	Replicas  []string // Raft IDs; the first is the preferred leader
 	Bootstrap string   // Raft ID of the node that creates the group
-	Ready     bool     // topics may be placed on it
+	Ready     bool     // topics may be placed on the group
 	Pinned    bool     // an administrator chose the preferred leader
-	Dedicated bool     // it was split off for one topic, and no others are placed on it
+	Dedicated bool     // the group was split off for one topic, and takes no other topics
 
 	// Epoch counts the recoveries from a loss of quorum. Replicas of earlier epochs are stale: their
 	// logs may have diverged. Survivor is the Raft ID of the replica from which the epoch continues.
 	Epoch    uint32
 	Survivor string
-	// Source is the group from which it was split, or 0. PutDataGroup does not change it.
+	// Source is the group from which this group was split, or 0. PutDataGroup does not change Source.
 	Source uint32
 }
 
@@ -34,9 +34,13 @@ func (g *DataGroup) Deleted() bool { return !g.Ready && len(g.Replicas) == 0 }
 // Open reports whether new topics, tenants and session slots are placed on the group.
 func (g *DataGroup) Open() bool { return g.Ready && !g.Dedicated }
 
-// PutDataGroup creates or replaces a data group. It fails with
-// CodePrecondition if the change can only stem from an outdated state: a group is bootstrapped
-// by one node, stays Ready, never returns to an earlier epoch, and stays Deleted.
+// PutDataGroup creates or replaces a data group. It fails with CodePrecondition if the change breaks one of
+// these rules, because the caller must then have read an outdated state:
+//
+//   - The epoch never decreases.
+//   - A deleted group stays deleted.
+//   - Once Bootstrap is set, Bootstrap does not change, a ready group stays ready, and a group without
+//     replicas gets none.
 type PutDataGroup struct{ Group DataGroup }
 
 func (op PutDataGroup) apply(s *State, res *Result) error {

@@ -1,8 +1,8 @@
 package cluster
 
-// A data group that has lost all its replicas can only be given up. That is a recovery as in
-// group_recovery.go, whose survivor is a node without data: the group starts empty in a new epoch. Its
-// queues and topics are in the catalog, so the new leader creates them again.
+// If a data group has lost all its replicas, an operator can only give up its data. The procedure is the recovery
+// of group_recovery.go, except that the survivor (the node from which the group continues) has no data: the group
+// starts empty in a new epoch. The group's queues and topics are in the catalog, so the new leader creates them again.
 
 import (
 	"context"
@@ -21,7 +21,8 @@ import (
 const maxListedNames = 200
 
 // emptySurvivor returns the Raft ID of the node on which a group without a reachable replica should start
-// empty: the one with the fewest replicas. The view must be new.
+// empty: the one with the fewest replicas. The view must come from viewSince, because an old status could
+// hide a node that has returned with a replica.
 func (v *view) emptySurvivor(d *catalog.DataGroup) (string, error) {
 	var candidates []string
 	for _, c := range v.nodes {
@@ -118,7 +119,8 @@ func (mgr *Manager) startsEmpty(v *view, d *catalog.DataGroup) bool {
 		return false
 	}
 
-	// A node that replays the catalog's log sees earlier recoveries, also those of a former node with its ID.
+	// While a node replays the catalog's log, d may describe an old recovery, even one of a former node with the same ID.
+	// So the catalog must name this data directory, no later epoch may be known, and no replica may report any entries.
 	self := v.node(v.self)
 	newest, _ := v.group(d.ID)
 	return self != nil && self.Incarnation == mgr.Self().Incarnation &&

@@ -91,7 +91,7 @@ func (r *Router) Register(ctx context.Context, l kernel.Location, desc *grpc.Ser
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if ctx.Err() != nil { // it must not replace the service of a later term
+	if ctx.Err() != nil { // a service whose Raft term has ended must not replace the service of a later term
 		return
 	}
 	r.services[key] = s
@@ -192,9 +192,9 @@ var Once grpc.CallOption = once{}
 
 type once struct{ grpc.EmptyCallOption }
 
-// WithTimeout is a call option that replaces Timeout. Unlike a deadline, it does not fail a large request or
-// response that is crossing a narrow link. If the bytes of a response stop moving, the connection ends, and
-// the call with it.
+// WithTimeout is a call option that replaces Timeout. Unlike a context deadline, the timeout does not fail a large
+// request or response that is still being transferred over a slow network; see Watchdog. If the transfer of a response
+// stalls, the connection ends, and the call fails.
 func WithTimeout(d time.Duration) grpc.CallOption { return timeoutOption{timeout: d} }
 
 type timeoutOption struct {
@@ -314,7 +314,7 @@ func invokeWatched(
 		return err
 	}
 
-	if header, _ := stream.Header(); header != nil { // RecvMsg returns the error
+	if header, _ := stream.Header(); header != nil { // if Header fails, RecvMsg returns the error
 		watchdog.Stop()
 		defer watchdog.Reset()
 	}
@@ -339,8 +339,8 @@ func (c conn) NewStream(
 	return s, nil
 }
 
-// handoverWait is how long calls to a former leader may finish. After a leadership transfer
-// it still reports their outcomes; after a failure it never does.
+// handoverWait is how long calls to a former leader may continue. A leader that has transferred its leadership
+// still answers those calls, but a leader that has failed never does.
 const handoverWait = 200 * time.Millisecond
 
 // dial connects to the node that serves the location. The returned context names the location

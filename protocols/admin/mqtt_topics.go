@@ -20,9 +20,10 @@ const (
 	// maxWatches limits the watches on a node, and maxUserWatches those of a user.
 	maxWatches     = 32
 	maxUserWatches = 4
-	// watchedPayload is how much of a payload is shown. It leaves room to find the end of a character.
+	// watchedPayload is how many bytes of a payload a watch of a filter shows. The broker keeps a few bytes more, so
+	// that describePayload can see whether the limit would cut a UTF-8 character in half.
 	watchedPayload = 250
-	// wholePayload is the same for a watch of one topic.
+	// wholePayload replaces watchedPayload in a watch of one topic.
 	wholePayload = 256<<10 - utf8.UTFMax
 )
 
@@ -67,7 +68,8 @@ func watchTopics(c *httpCaller, req *api.WatchTopicsRequest) error {
 	return nil
 }
 
-// streamActivity ends early if the client leaves or loses its permission. Its next request gets the error.
+// streamActivity writes the lines of a watch. It ends early, without reporting an error, if the client leaves or loses
+// its permission. The client's next request then gets the error.
 func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.TopicWatch, seconds, limit int) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

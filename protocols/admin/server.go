@@ -76,7 +76,7 @@ type Config struct {
 	OpenFiles func() (used, limit int)
 	// Issuers are the issuers of tokens. Those with a label offer single sign-on.
 	Issuers []*oidc.Issuer
-	// Configured are the users and roles that pruning spares.
+	// Configured are the users and roles that the node's configuration names. An import of definitions does not prune them.
 	Configured definitions.Configured
 	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
@@ -85,7 +85,7 @@ type Config struct {
 	Memory int64
 	// MaxBody limits the bodies of POST /api/publish.
 	MaxBody BodyLimits
-	// Forwarding names the clients of reverse proxies.
+	// Forwarding finds the client's address in a request from a trusted reverse proxy.
 	Forwarding listener.Forwarding
 	Audit      *audit.Log // may be nil
 	Log        zerolog.Logger
@@ -216,8 +216,8 @@ func (w lineWriter) Write(p []byte) (int, error) {
 
 type connKey struct{}
 
-// markAuthenticated lifts the limits on the connection of a request whose user is known. It fails if too many
-// connections have logged in.
+// markAuthenticated exempts the connection of a request whose user is known from the limits for connections that
+// have not logged in. It fails if http.max_connections is reached.
 func (c *httpCaller) markAuthenticated() error {
 	if c.s.occupyPlace(c.r, c.user) {
 		return nil

@@ -55,7 +55,7 @@ func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 
 	f.read.MinBytes = int(req.MinBytes)
 	f.read.Committed = req.IsolationLevel == readCommitted
-	f.read.MaxBytes = min(max(int(req.MaxBytes), 1), c.srv.cfg.MaxFetchBytes) // admit takes 0 for a release
+	f.read.MaxBytes = min(max(int(req.MaxBytes), 1), c.srv.cfg.MaxFetchBytes) // at least 1: admit(0) releases the buffer
 	f.read.Wait = min(max(time.Duration(req.MaxWaitMillis)*time.Millisecond, 0), maxWait)
 	f.reservation.Of = c.srv.fetches
 	f.read.Admit = f.admit
@@ -100,7 +100,7 @@ type fetchPart struct {
 	index      int32
 	code       int16
 	read       int   // index into read.Parts, or -1
-	offset     int64 // that the client has asked for
+	offset     int64 // the offset that the client has asked for
 	start, end int64
 	stable     int64
 	chunks     [][2]int // ranges in read.Data
@@ -138,12 +138,13 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 	}
 }
 
-// addPart adds a partition to the read, unless its consumer gets an error or another replica.
+// addPart adds a partition to the read, unless the partition has an error or the consumer is redirected to another replica.
 func (f *fetch) addPart(p *fetchPart, t *kernel.Topic, q *kmsg.FetchRequestTopicPartition) {
 	p.code = f.conn.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch)
 	p.route.serve = true
 
-	// A follower that cannot serve may not know the epoch, so it sends the consumer back in any case.
+	// A follower that lags may not know the current leader epoch. So a follower routes the consumer even if the epoch
+	// check has failed, and can then send the consumer back to the leader.
 	router := &f.conn.reads
 	exists := q.Partition >= 0 && q.Partition < t.Partitions
 	if f.rack != "" && exists && (p.code == 0 || router.follows(t, q.Partition)) {
@@ -196,8 +197,8 @@ func (f *fetch) respond(ctx context.Context, w *writer) error {
 	return w.write(f.encode())
 }
 
-// admit implements LogRead.Admit. The buffer comes and goes with the reservation, so that a fetch
-// that waits for its first record holds no memory.
+// admit implements LogRead.Admit. It takes a buffer from the pool when memory is reserved, and returns the buffer
+// when size is 0, so that a fetch that waits for its first record holds no memory.
 func (f *fetch) admit(size int) int {
 	granted := f.reservation.Set(size)
 	switch {
@@ -219,11 +220,12 @@ func (f *fetch) shrink() {
 	f.reservation.Set(cap(f.read.Data))
 }
 
-// minRateWait is how long a fetch waits for the consume rate at least, for clients that ignore the
-// throttle time.
+// minRateWait replaces a shorter max_wait while the client exceeds its consume rate. Otherwise a client that ignores
+// the throttle time could repeat its fetch without a pause.
 const minRateWait = 100 * time.Millisecond
 
-// awaitRate waits out max_wait for the consume rate, and reports whether the fetch may read.
+// awaitRate waits until the client's consume rate quota allows a read, or until max_wait expires. It reports whether
+// the fetch may read.
 func (f *fetch) awaitRate(ctx context.Context) bool {
 	meter := f.conn.client.reads.Meter()
 	f.read.MaxBytes = meter.Cap(f.read.MaxBytes)
@@ -446,7 +448,7 @@ func (e *fetchEncoder) finish() net.Buffers {
 	return append(bufs, e.dst[from:])
 }
 
-// smallFetchBuffer is the largest buffer of a fetch that may read less than that.
+// smallFetchBuffer divides the two pools of a bufferPool, so that a fetch of up to this size never holds a larger buffer.
 const smallFetchBuffer = 2 << 20
 
 // bufferPool recycles fetch buffers. Growing a new one costs more than reading the log into it.

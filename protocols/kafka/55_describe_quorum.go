@@ -18,7 +18,7 @@ import (
 //
 // The quorum is the Raft group of the catalog, and its offsets are catalog revisions. A node that is
 // in sync is reported at the revision of the node that is asked; the position of any other is
-// unknown, -1. It needs Describe on the cluster, or the monitoring tag.
+// unknown, -1. The client needs Describe on the cluster, or the monitoring tag.
 
 // quorumTopic is the name of Kafka's metadata log.
 const quorumTopic = "__cluster_metadata"

@@ -35,12 +35,13 @@ const streamBytes = 512 << 10
 // write to a key wins. Other writers block until the load ends. If the data does not fit
 // on the disk, the error matches vfs.ErrNoSpace.
 func (s *Store) Load(bytes int64, sorted bool) (*Loader, error) {
-	if err := s.CheckSpace(int(bytes / 2)); err != nil { // tables are written once or twice
+	// CheckSpace allows for four copies of the data, but a load writes the data at most twice.
+	if err := s.CheckSpace(int(bytes / 2)); err != nil {
 		return nil, err
 	}
 
 	s.compacting.Lock()
-	defer s.compacting.Unlock() // no compaction starts while the loader holds write
+	defer s.compacting.Unlock() // no compaction starts while the loader holds s.write
 
 	s.write.Lock()
 	l := &Loader{store: s}
@@ -66,7 +67,7 @@ func (s *Store) isEmpty() bool {
 	return empty && err == nil
 }
 
-// Put sets a key. It copies key and value.
+// Put sets a key. index is the Raft log index of the key's last write. Put copies key and value.
 func (l *Loader) Put(key, value []byte, index uint64) error {
 	if l.last != nil && bytes.Compare(key, l.last) <= 0 {
 		return fmt.Errorf("%w: %q after %q", ErrUnsorted, key, l.last)

@@ -15,8 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// The records of a segment that has no intact copy are given up by a merge that omits them. That
-// leaves gaps like those of compaction, which all readers pass, and no other state.
+// If no intact copy of a segment exists, a merge gives up the unreadable records by omitting them. The merge
+// leaves gaps in the offsets, as compaction does. All readers skip such gaps, so the log keeps no other state about a loss.
 
 // maxLossRanges limits Loss.Ranges, and so the size of the command.
 const maxLossRanges = 1024
@@ -24,7 +24,7 @@ const maxLossRanges = 1024
 // Loss is the unreadable part of a partition's run in a segment.
 type Loss struct {
 	Partition uint64
-	Ranges    []OffsetRange // ascending; they begin and end with batches
+	Ranges    []OffsetRange // ascending; they begin and end at batch boundaries
 	Pages     []int         // unreadable index pages, ascending
 
 	// ReadFailed means that some of the bytes could not be read at all, so they may be intact.
@@ -47,10 +47,10 @@ func (l *Loss) skipsPage(r *segment.Run, page int) bool {
 	return l != nil && (slices.Contains(l.Pages, page) || l.covers(r.Base, r.End-1))
 }
 
-// FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local
-// copy, or else object. If that is nil, all of an evicted segment is lost. Every error of object
-// counts as a loss. The error matches fs.ErrNotExist if the segment's run table is missing too;
-// see WholeLosses.
+// FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local copy or, if
+// that was evicted, object, which is the copy in the object store. If object is nil, all of an evicted segment
+// is lost. Every read error of object counts as a loss. The returned error matches fs.ErrNotExist if the segment's
+// run table is missing too; use WholeLosses then.
 func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err error) {
 	runs, err := l.LiveRuns(id)
 	s, _ := l.wanted(id)
@@ -90,7 +90,7 @@ func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err erro
 }
 
 // findLoss reads the index of a run and then its batches, so that the reads are sequential. It fails
-// only for reasons that say nothing about the file.
+// only with a transient error (see segment.Transient), which does not show that the file is damaged.
 func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 	loss := Loss{Partition: r.Partition}
 	pages := make([][]segment.Entry, r.Pages())
@@ -171,8 +171,8 @@ func heldRuns(s *segmentFile, parts []capture, cause error) (table []segment.Run
 	return table, nil
 }
 
-// WholeLosses returns the offsets that are lost if a missing segment is dropped, by partition. They are all gaps that
-// it may fill, including those that compaction has left.
+// WholeLosses returns the offsets that are lost if a missing segment is dropped, by partition. The content of the
+// segment is unknown, so the result has every gap that the segment may fill, including gaps that compaction has left.
 func (l *Log) WholeLosses(id uint64) (losses []Loss, err error) {
 	for _, c := range l.captureAll() {
 		loss := Loss{Partition: c.p.id}
@@ -225,7 +225,8 @@ func (p *Plan) prepareDrop() error {
 	return nil
 }
 
-// drop removes a segment's runs from the partitions, and the segment from the manifests of later plans. Writer only.
+// drop removes a segment's runs from the partitions, and the segment from the manifests of later plans. Only the
+// log's writer may call drop.
 func (l *Log) drop(s *segmentFile) {
 	for _, p := range l.parts { // all of them, because the segment may have been adopted since the plan began
 		p.mu.Lock()
@@ -267,8 +268,8 @@ func (p *Plan) Omit(losses []Loss) {
 	}
 }
 
-// emptyPos is the source position of an empty batch. It takes the last offset of a run whose last
-// batch is lost, so that readers still reach the end of the run.
+// emptyPos is the source position of an empty batch. If the last batch of a run is lost, a merge writes an empty
+// batch at the run's last offset, so that readers still reach the end of the run.
 const emptyPos = -1
 
 func emptyEntry(r *segment.Run) segment.Entry {

@@ -14,16 +14,20 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// The runs of the newest segments are in memory. Once there are enough of them, IndexRuns writes an
-// index file, and the partitions keep spans instead (span.go). The new file takes in those that are not
-// much larger, until it is full, so each run is written a few times. Open reads the directories of the
-// index files, and opens only the segments that they do not cover.
+// A run is the batches of one partition in one segment. The partitions keep the runs of the newest segments
+// in memory. Once there are enough such runs, IndexRuns writes them to an index file, and the partitions keep
+// only spans, which are totals of several runs (span.go). The segments that an index file covers are its members.
+// A member is live while it has runs that have not been trimmed or dropped, and dead afterwards.
+//
+// A new index file also absorbs the existing index files that are not much larger, up to maxMembers segments,
+// so each run is rewritten only a few times. Open reads only the directory in each index file, and
+// opens only the segments that no index file covers.
 const (
 	// An index file is due for indexSegments segments, or for a few that have indexRuns runs together.
 	indexSegments    = 32
 	indexRuns        = 16 << 10
 	minIndexSegments = 4
-	// indexGrowth is how much larger than a new file those are that it takes in.
+	// A new index file absorbs an existing one that has at most indexGrowth times as many live members.
 	indexGrowth = 4
 )
 
@@ -94,7 +98,7 @@ func (l *Log) IndexDue() bool {
 	})
 }
 
-// ReleaseTrimmed reads from the index files which runs were trimmed or dropped. Until then those count
+// ReleaseTrimmed reads from the index files which runs were trimmed or dropped. Until then, those runs count
 // in Segments and Partition.Bytes, and keep their segments in new manifests. It may run in any
 // goroutine, and may be repeated after an error.
 func (l *Log) ReleaseTrimmed() error {
@@ -161,10 +165,10 @@ func (l *Log) IndexRuns() error {
 // indexUse is the state of an index file's members.
 type indexUse struct {
 	file       *runIndex
-	live       int
-	present    bool // some have not been removed
-	holes      bool // a dead one follows a live one, which divides the spans
-	unreadable bool // the run table of a live one is
+	live       int  // the number of live members
+	present    bool // some members have not been removed
+	holes      bool // a dead member follows a live member, which divides the spans
+	unreadable bool // the run table of a live member cannot be read
 }
 
 // use examines the members of a file. The caller holds Log.mu.
@@ -200,13 +204,15 @@ func (l *Log) chooseIndex() (segments []*segmentFile, replaced []*runIndex) {
 // chooseIndexAmong is chooseIndex for a caller that holds mu.
 func (l *Log) chooseIndexAmong(files []*runIndex) (segments []*segmentFile, replaced []*runIndex) {
 	chosen := l.unindexed()
-	mayCloseHoles := len(chosen) > 0 // in one file, because a flush waits for the rewrite
+	mayCloseHoles := len(chosen) > 0 // at most one file is rewritten only for its holes, because a flush waits for the rewrite
 	uses := make([]indexUse, len(files))
 	for i, x := range files {
 		uses[i] = x.use()
 	}
 	slices.SortStableFunc(uses, func(a, b indexUse) int { return cmp.Compare(a.live, b.live) })
 
+	// From the smallest file up, replace those that fit into the new file, are damaged, have holes, or have no members left.
+	// A file with an unreadable member stays, because the run table of that member could not be copied.
 	size := len(chosen)
 	for _, use := range uses {
 		fits := use.live > 0 && use.live <= indexGrowth*size && use.live+size <= maxMembers
@@ -306,7 +312,7 @@ func (l *Log) reindex(segments []*segmentFile, replaced []*runIndex) error {
 }
 
 // noteUnreadable keeps a segment whose run table has caused err out of later index files, and returns
-// err. It removes the damaged ones among files from the disk, so that the next Open examines their segments.
+// err. It also deletes each damaged index file in files, so that the next Open examines the segments of that file.
 func (l *Log) noteUnreadable(err error, files []*runIndex) error {
 	table, ok := errors.AsType[unreadableTable](err)
 	if !ok || segment.Transient(err) {
@@ -325,7 +331,7 @@ func (l *Log) noteUnreadable(err error, files []*runIndex) error {
 
 // removeRetired deletes the index files that are no longer in use. The caller holds runIndexes.busy.
 func (l *Log) removeRetired() error {
-	if err := l.releaseTrimmed(); err != nil { // which may read them
+	if err := l.releaseTrimmed(); err != nil { // releaseTrimmed may still read the retired files
 		return err
 	}
 
@@ -364,8 +370,8 @@ func (c *indexChange) add(x *runIndex, spans []run) {
 	c.files = append(c.files, x)
 }
 
-// apply returns the runs of a partition with spans of the new files. Those files also have dead runs,
-// which it leaves out.
+// apply returns the runs of a partition after the change: spans of the new files replace the runs and spans that
+// those files cover. The new files may also list runs that the partition no longer has, and apply leaves those out.
 func (c *indexChange) apply(partition uint64, runs []run) (next []run, err error) {
 	held := make([]memberSet, len(c.files))
 	for _, r := range runs {
@@ -519,7 +525,7 @@ func (l *Log) openIndex(name string, names map[string]bool) (err error) {
 }
 
 // divideSpans returns the spans of the live and the dead runs in the usable members of an index file.
-// It reads only those pages that have both.
+// It reads the page of a span only if the span is divided.
 func (l *Log) divideSpans(spans []run, usable *memberIDs) (live, dead []run, err error) {
 	live = make([]run, 0, len(spans))
 	for _, r := range spans {
@@ -559,8 +565,8 @@ func (m *member) isListed(names map[string]bool) bool {
 	return links >= len(m.info.links)
 }
 
-// hasItsSize reports whether the member's local file, if it has one, is as long as it should be. Otherwise
-// Open examines the segment, and finds it missing if it is truncated.
+// hasItsSize reports whether the member's local file, if there is one, has the expected size. If not,
+// Open examines the segment, and treats a truncated segment as missing.
 func (l *Log) hasItsSize(m *member, names map[string]bool) bool {
 	if !names[SegmentName(m.meta.ID)] {
 		return true

@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
-// All objects of a cluster are in one location, which is recorded before the first upload. A node
-// that is configured with another one acts as in an outage: it uploads, evicts, repairs and deletes
-// nothing, and takes no object for lost.
+// All objects of a cluster are in one location (a bucket and a prefix), which is recorded before the first upload.
+// A node that is configured with another location acts as in an outage of the object store: the node uploads, evicts,
+// repairs and deletes nothing, and does not treat an absent object as lost.
 
 // Home is the cluster's record of the objectstore.Store.Location of its objects.
 type Home interface {

@@ -55,8 +55,8 @@ func (s *Service) expectsLeader(loc kernel.Location) bool {
 	return !loc.IsProcess() && !slices.ContainsFunc(s.cfg.Node.Nodes(), down)
 }
 
-// acrossSplits calls measure. If a split has meanwhile moved the topic of a row, its former leader may have
-// reported it as empty. It then updates the topic and calls measure again.
+// acrossSplits calls measure. If a split has meanwhile moved the topic of a row, the former leader may have
+// reported that topic as empty. acrossSplits then updates the row's topic and calls measure again.
 func acrossSplits[T any](s *Service, rows []T, topic func(*T) **kernel.Topic, measure func()) {
 	for moved := true; moved; {
 		measure()
@@ -120,8 +120,8 @@ func askLeaders[T any](rows []T, locate func(*T) kernel.Location, ask func(kerne
 }
 
 // askProcesses calls a method of all processes in parallel. It returns the responses, this node's
-// first, and the sorted names of the nodes that did not answer. It calls this node directly, which
-// also works before its process is registered. If want is not nil, it selects the other processes.
+// first, and the sorted names of the nodes that did not answer. This node is called through local, which also
+// works before its process is registered. If want is not nil, only the other processes that want accepts are called.
 func askProcesses[Req, Resp any](ctx context.Context, s *Service, req Req, want func(kernel.ProcessID) bool,
 	local func(context.Context, Req) (Resp, error),
 	remote func(statuspb.ProcessClient, context.Context, Req, ...grpc.CallOption) (Resp, error),

@@ -8,10 +8,11 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
-// OrphanObjects is a users.Orphaner for bindings, queues, policies, exchange logs and routes.
+// OrphanObjects gives new owners to the bindings, queues, policies, exchange logs and routes of a user who is being
+// deleted or disabled. access.Departure chooses the owners. OrphanObjects is a users.Orphaner.
 func OrphanObjects(tx *controller.Tx, user *access.Departure) {
 	put := func(tenant string, op catalog.Op) {
-		tx.Lock(tenant) // so that it cannot undo another change of the object
+		tx.Lock(tenant) // so that op cannot overwrite a concurrent change of the object
 		tx.Add(op)
 	}
 
@@ -52,14 +53,15 @@ func OrphanObjects(tx *controller.Tx, user *access.Departure) {
 	})
 }
 
-// orphanTopic returns a topic without the user as its creator or declarer, if it has that.
+// orphanTopic returns a copy of t in which the user is no longer the creator of the topic or the declarer of its
+// queue. If t needs no change, the result is nil and false.
 func orphanTopic(state *catalog.State, t *kernel.Topic, user *access.Departure) (_ *kernel.Topic, changed bool) {
 	queue := orphanQueue(t.Queue, t.Tenant, user)
 	isCreator := user.Deletes(kernel.NewOwner(t.Creator))
 	if queue == t.Queue && !isCreator {
 		return nil, false
 	}
-	if _, runs := state.Process(t.Location.Process); t.Volatile() && !runs { // it only waits for its deletion
+	if _, runs := state.Process(t.Location.Process); t.Volatile() && !runs { // the topic is about to be deleted
 		return nil, false
 	}
 
@@ -71,7 +73,8 @@ func orphanTopic(state *catalog.State, t *kernel.Topic, user *access.Departure) 
 	return &next, true
 }
 
-// orphanGroup is orphanTopic for a share group and its route.
+// orphanGroup returns a copy of g with the next owners of the share group, its queue and its route. If g needs no
+// change, the result is nil and false.
 func orphanGroup(g *catalog.ShareGroup, user *access.Departure) (_ *catalog.ShareGroup, changed bool) {
 	tenant := g.Address.Tenant
 	queue, creator, route := orphanQueue(g.Queue, tenant, user), user.Declarer(g.Creator, tenant), g.Route
@@ -102,8 +105,8 @@ func orphanQueue(q *kernel.Queue, tenant string, user *access.Departure) *kernel
 	return &next
 }
 
-// holdOwner orders a change that gives an object to c's user with the deletion of that user, which would
-// otherwise miss the object. It returns CodeAccessRefused if the user is gone.
+// holdOwner makes a change that gives an object to c's user conflict with a concurrent deletion of that user.
+// Otherwise OrphanObjects could miss the new object. holdOwner returns CodeAccessRefused if the user is gone.
 func (ch *change) holdOwner(c *Client) error {
 	if c.operator || c.grant.Load() != nil {
 		return nil

@@ -9,13 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// SubscriptionGroup is the share group that a shared MQTT subscription reads. The session is one
-// of its holders.
+// SubscriptionGroup is the share group that a shared MQTT subscription reads. The catalog lists each subscribed
+// session, by its client ID, as a holder of the group. An automatic group is not deleted while it has holders.
 type SubscriptionGroup struct {
 	Address kernel.ShareGroupAddress
 	// Create allows creating the group and its topic.
 	Create bool
-	// Isolated is Client.Isolates of the topic's name. It matters only for a new plain topic.
+	// Isolated becomes kernel.Topic.Isolated if a plain topic is created. Get the value from Client.Isolates.
 	Isolated bool
 }
 
@@ -24,8 +24,9 @@ type SubscriptionGroup struct {
 // has one error for each group: nil, CodeNotFound, CodeInvalidName, CodeLocked, CodeAccessRefused,
 // CodeLimit, CodePressure or that of the command.
 //
-// A group that starts at the end has its position once its leader has applied the command, which
-// precedes any later append. Join returns CodeNotFound if a shared group was being deleted.
+// A new group that starts at the end of the log misses no message that is published after the call, because the
+// leader applies the command before any later append. If a group was being deleted during the call, joining that
+// group fails with CodeNotFound.
 func (s *Service) Subscribe(ctx context.Context, holder string, groups []SubscriptionGroup) []error {
 	errs := make([]error, len(groups))
 	err := s.updateGroups(ctx, groups, func(ch *change) error {
@@ -88,7 +89,7 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 // and returns rpc.ErrNotLeader, because another leader may have created the groups again.
 func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []SubscriptionGroup, leads func() bool) error {
 	err := s.updateGroups(ctx, groups, func(ch *change) error {
-		if !leads() { // checked after ch.state was read, so later changes conflict with this one
+		if !leads() { // checked after ch.state was read, so a change by a later leader conflicts with this change
 			return rpc.ErrNotLeader
 		}
 		for _, sub := range groups {

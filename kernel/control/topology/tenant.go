@@ -97,7 +97,8 @@ func (s *Service) PutTenants(ctx context.Context, tenants []kernel.Tenant) error
 	return err
 }
 
-// newHome returns the ready data group with the lowest count in tenants.
+// newHome chooses the home group of a new tenant: the open data group that is home to the fewest tenants.
+// tenants holds those numbers by data group.
 func newHome(s *catalog.State, tenants map[uint32]int) (home uint32) {
 	s.DataGroups(func(g *catalog.DataGroup) {
 		if g.Open() && (home == 0 || tenants[g.ID] < tenants[home]) {
@@ -125,10 +126,10 @@ func (s *Service) SetTenantQuotas(ctx context.Context, name string, change func(
 const UserQuotasPrefix = "user-quotas/"
 
 // UserQuotasKey returns the key of the default quotas of a tenant's users, or of all users if tenant
-// is empty. The latter, followed by its name, is the key of an external identity.
+// is empty. The quotas of one external identity have the key UserQuotasKey("") + name.
 func UserQuotasKey(tenant string) string { return UserQuotasPrefix + tenant + "\x00" }
 
-// QueueCount returns the number that a tenant's kernel.QuotaQueues limits.
+// QueueCount returns the number of a tenant's queues, as counted for kernel.QuotaQueues.
 func (s *Service) QueueCount(tenant string) int64 {
 	if t, ok := s.view.Tenant(tenant); ok {
 		return int64(t.Table().Queues())
@@ -139,7 +140,7 @@ func (s *Service) QueueCount(tenant string) int64 {
 // DropTenant deletes a tenant with its topics, exchanges, policies and permissions. Each node
 // then closes the tenant's connections, and the leaders delete its data. Errors: CodeNotFound.
 func (s *Service) DropTenant(ctx context.Context, name string) error {
-	if t, ok := s.view.Tenant(name); ok { // there may be too many for one command
+	if t, ok := s.view.Tenant(name); ok { // the tenant may have too many tombstones for one command
 		if err := s.dropTombstones(ctx, t, batchSize); err != nil {
 			return err
 		}
@@ -167,7 +168,7 @@ func (s *Service) DropTenant(ctx context.Context, name string) error {
 	return err
 }
 
-// syncAll is sync for all topics of all data groups and processes.
+// syncAll waits until the leaders of all data groups, and all processes, have applied the latest catalog changes; see sync.
 func (s *Service) syncAll(ctx context.Context) {
 	var wg sync.WaitGroup
 	state := s.view.State()

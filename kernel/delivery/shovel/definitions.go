@@ -22,7 +22,8 @@ import (
 const MaxShovels = 10000
 
 const (
-	// maxUserMoves limits the unfinished moves of a user in a tenant, because a move needs no tag.
+	// maxUserMoves limits the unfinished moves (see Spec.IsMove) of a user in a tenant, because a user needs
+	// the policymaker tag for other shovels, but not for a move.
 	// keptMoves is how many finished moves a tenant lists.
 	maxUserMoves = 16
 	keptMoves    = 50
@@ -54,8 +55,8 @@ func (s *Service) specs(state *catalog.State, prefix string) (list []*Spec) {
 	return list
 }
 
-// decodeOnce returns the same pointer to all callers that pass the current value of a catalog key. Another
-// pointer would restart the shovel, so a caller with an older state does not replace it.
+// decodeOnce returns the same pointer to all callers that pass the current value of a catalog key. A new
+// pointer would restart the shovel's worker, so a value from an older catalog state is decoded but not cached.
 func (s *Service) decodeOnce(key string, value []byte) (*Spec, bool) {
 	s.decodeMu.Lock()
 	defer s.decodeMu.Unlock()
@@ -71,8 +72,8 @@ func (s *Service) decodeOnce(key string, value []byte) (*Spec, bool) {
 	return spec, ok
 }
 
-// isSuperseded reports whether the worker of a result of specs is about to be stopped. Unlike isCurrent, it
-// notices a restart, which leaves the definition as it was.
+// isSuperseded reports whether the worker that runs spec is about to be stopped. spec must come from specs. Unlike
+// isCurrent, isSuperseded also notices a restart of the shovel, which stores the same definition again.
 func (s *Service) isSuperseded(spec *Spec) bool {
 	latest, _ := s.decoded.Load(topology.ShovelKey(spec.Tenant, spec.Name))
 	return latest != any(spec)
@@ -97,7 +98,7 @@ func (s *Service) Get(tenant, name string) (*Spec, bool) {
 // SourceQueue is a queue or share group of this cluster that a shovel reads.
 type SourceQueue struct {
 	Tenant, Name string
-	Own          bool // the shovel declares it, and deletes it when it ends
+	Own          bool // the shovel declares the queue, and deletes the queue when the shovel ends
 }
 
 // SourceQueues returns the queues of a shovel's present and former sources in this cluster. They need not exist.
@@ -115,8 +116,9 @@ func noShovel(tenant, name string) error {
 	return kernel.Errorf(kernel.CodeNotFound, kindShovel, name, "no shovel '%s' in vhost '%s'", name, tenant)
 }
 
-// change commits what edit makes of a shovel, which is nil if there is none. A nil result deletes
-// it. edit may be called several times. change returns the definitions before and after.
+// change passes the definition of a shovel to edit, and commits the result. edit gets nil if the shovel does not
+// exist, returns nil to delete the shovel, and returns old to change nothing. edit may be called several times.
+// change returns the definitions before and after.
 func (s *Service) change(
 	ctx context.Context,
 	tenant, name string,
@@ -151,8 +153,9 @@ func (s *Service) change(
 	}
 
 	if next != nil && next.Result == nil && !next.Source.Remote() {
-		// A subscription is then in force when the call returns, and begins before the one that it
-		// replaces ends. The shovel repeats this and reports a failure.
+		// Declare the source now, so that its queue collects messages as soon as the call returns. A stopped shovel
+		// needs that only if its new subscription replaces an old one, which must not end first. The error is ignored,
+		// because the shovel's worker declares the source again and reports a failure.
 		if !next.Stopped || (old != nil && old.Source.collects() && next.Source.collects() && old.ID != next.ID) {
 			_ = s.declareSource(ctx, next)
 		}
@@ -164,13 +167,13 @@ func (s *Service) change(
 	return old, next, err
 }
 
-// Put creates or replaces a shovel. A replaced one keeps its backlog, its progress if its source is the
-// same and it has not finished, and each password for which the new URI has Redacted. A shovel that
-// lacks a password is stored as stopped.
+// Put creates or replaces a shovel. A replaced shovel keeps its backlog. It also keeps its progress, unless its
+// source changes or it has finished. Where a new URI has Redacted as its password, the stored password is kept.
+// A shovel that still lacks a password is stored as stopped.
 //
-// The caller decides who may name spec.Owner and who may reach other brokers. If authorize is set,
-// that user must now have the permissions that the shovel needs; otherwise it may start out
-// blocked. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
+// The caller decides who may name spec.Owner and who may reach other brokers. If authorize is set, the owner
+// must already have the permissions that the shovel needs. An import of definitions does not set authorize, so an
+// imported shovel may start out blocked. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
 func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
 	if err := spec.Check(); err != nil {
 		return false, err
@@ -215,7 +218,8 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 		next.restoreSecrets(old)
 
-		// An import starts no stopped shovel: after a restore, it would take the messages of the original cluster.
+		// An import never starts a stopped shovel. In a restored cluster, the shovel would take messages that are
+		// meant for the original cluster.
 		staysStopped := !authorize && old.Stopped
 		next.Stopped = next.Stopped || staysStopped || next.LacksPassword()
 		if err := next.inherit(old, returned); err != nil {
@@ -233,7 +237,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		return false, err
 	}
 
-	_ = s.storeFormerEnds(ctx, stored) // the shovel repeats this and reports a failure
+	_ = s.storeFormerEnds(ctx, stored) // the shovel's worker repeats this call and reports a failure
 	if stored.Warning != "" {
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).
 			Msg("changed the source of a shovel; " + stored.Warning)
@@ -318,8 +322,9 @@ func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped b
 const reasonNoPassword = "has a URI whose password is " + Redacted +
 	", or another such secret; set it again with the password or secret"
 
-// finish records the result of a shovel, or deletes it, unless it has been replaced. A shovel stays if it has left
-// messages behind, or dead letters that a redrive can only send to its target.
+// finish records the result of a shovel, or deletes the shovel if it has DeleteWhenDone. finish does nothing if the
+// shovel has been replaced. Despite DeleteWhenDone, a shovel stays if its target has refused messages, or if a redrive
+// of its dead letters needs the definition to find the target (isOrigin).
 func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
 	isOrigin := result.DeadLettered > 0 && !returnsToSource(s.cfg.View.State(), spec)
 	_, kept, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
@@ -335,7 +340,7 @@ func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
 	})
 
 	if err == nil && isOrigin && spec.DeleteWhenDone && kept != nil && kept.Result != nil {
-		s.deleteOwnQueue(ctx, spec, false) // it would collect for ever
+		s.deleteOwnQueue(ctx, spec, false) // the queue would otherwise collect messages for ever
 	}
 	return err
 }

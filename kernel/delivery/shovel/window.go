@@ -17,8 +17,9 @@ type windowLimits struct {
 }
 
 // window accounts for the messages that a runner has received from an open source and has not settled.
-// Messages get their outcomes in any order. The window settles one that is not Independent only after all
-// earlier ones, so neither a position nor a cumulative acknowledgement passes a pending message.
+// Messages get their outcomes in any order. Unless they are Independent, the window settles them in the order of
+// their arrival, so neither a stored position nor a cumulative acknowledgement passes a pending message. For example,
+// if messages 2 and 3 are done before message 1, they wait in behind, and all three are settled together.
 type window struct {
 	task   Task
 	source Source
@@ -27,8 +28,8 @@ type window struct {
 	received int64              // the order of the next message
 	oldest   int64              // the order of the oldest unsettled message, unless they are Independent
 	behind   map[int64]*Message // by order: those that have an outcome and wait for an earlier one
-	pending  int
-	bytes    int // of the unsettled messages
+	pending  int                // the number of messages without an outcome
+	bytes    int                // of the unsettled messages
 }
 
 func newWindow(task Task, source Source, limits windowLimits) *window {

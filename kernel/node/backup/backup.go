@@ -29,9 +29,9 @@ import (
 )
 
 const (
-	// backupBarrier bounds the wait for a checkpoint.
+	// backupBarrier bounds the time to open the data groups and to export the catalog.
 	backupBarrier = 5 * time.Minute
-	// openAttempts is how often a backup tries to open the data groups between two transactions.
+	// openAttempts is how often a backup tries to open the data groups while no Kafka transaction commits.
 	openAttempts = 3
 	// splitPause is the delay before the data groups are opened again after a split.
 	splitPause = 200 * time.Millisecond
@@ -42,7 +42,7 @@ type Request struct {
 	Dir     string    // on the node's own file system, absolute, new or empty
 	Archive io.Writer // receives a tar archive
 	Bucket  bool      // the node's object store
-	// Full makes a backup to the bucket store again the files that earlier ones have stored.
+	// Full applies to the bucket. All files are uploaded, even those that an earlier backup has stored.
 	Full bool
 	Rate int64 // read limit in bytes per second; 0 means unlimited
 	// Progress, if not nil, is called on the backup's goroutine with the bytes that are done and
@@ -217,9 +217,9 @@ func (j *job) prepare() (err error) {
 	return err
 }
 
-// run fixes the last indexes of the data groups together, before any slow copy, and exports the
-// catalog afterwards: a leader can bring its group in line with a newer catalog, but would drop
-// the topics that an older one lacks.
+// run writes the backup. It first opens all data groups at once, which decides the last log entry of each group
+// before any slow copy begins. The catalog is exported afterwards, so that it is at least as new as the data groups.
+// After a restore, a leader creates the topics that only the catalog has, but would drop those that the catalog lacks.
 func (j *job) run() error {
 	ctx, cancel := context.WithTimeout(j.ctx, backupBarrier)
 	defer cancel()
@@ -297,6 +297,7 @@ func (j *job) openBetweenSplits(ctx context.Context) (ids []uint32, _ []replica,
 			after.PendingSplits(func(*catalog.Split) { again = true })
 		}
 
+		// A replica may already contain a split that the catalog did not show as finished.
 		for _, r := range replicas {
 			again = again || (r.header().Split != 0 && !before.SplitDone(r.header().Split))
 		}
@@ -328,7 +329,7 @@ func readyGroups(state *catalog.State) (ids []uint32) {
 	return ids
 }
 
-// discardCatalog undoes catalog.
+// discardCatalog removes the export that job.catalog has written.
 func (j *job) discardCatalog() error {
 	j.manifest.Groups = nil
 	dir := path.Join(j.scratch, datadir.CatalogDir)
@@ -413,7 +414,7 @@ func (j *job) catalog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	v := s.Catalog.State().Version() // read last, so that no copied file is of a later one
+	v := s.Catalog.State().Version() // read last, so that no copied file has a later cluster version
 	j.manifest.ClusterVersion, j.manifest.Release = v, v.Release()
 	j.manifest.Groups = append(j.manifest.Groups, backupGroup{
 		metasvc.CatalogGroup, meta.Index, meta.Index, s.Catalog.Raft().Term(),
@@ -421,7 +422,7 @@ func (j *job) catalog(ctx context.Context) error {
 	return nil
 }
 
-// createdFiles returns the files that log has written.
+// createdFiles returns the files that job.catalog and job.log have written to the scratch directory.
 func (j *job) createdFiles() (files []input, err error) {
 	for _, dir := range []string{datadir.CatalogDir, datadir.WALDir} {
 		names, err := j.fs.List(path.Join(j.scratch, dir))
@@ -487,7 +488,7 @@ func (j *job) read(w io.Writer, in input) (objectstore.Checksum, error) {
 	return sum, errors.Join(err, r.Close())
 }
 
-// readToFile is read for a new file.
+// readToFile creates the file name, and copies in to it as job.read does.
 func (j *job) readToFile(name string, in input) (objectstore.Checksum, error) {
 	w, err := createFile(j.fs, name)
 	if err != nil {
@@ -526,6 +527,7 @@ func (j *job) log(ids []uint32, replicas []replica) error {
 	return j.fs.Remove(path.Join(dir, "LOCK"))
 }
 
+// tail copies a replica's term, and its entries after the checkpoint, to the backup's WAL.
 func (j *job) tail(log *wal.Group, r replica) error {
 	err := raftgroup.Begin(log, r.header().Term)
 	if err != nil {

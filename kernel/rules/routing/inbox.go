@@ -13,9 +13,10 @@ import (
 const (
 	// AnyDollar, as the first level, matches every first level that begins with $.
 	AnyDollar = "$+"
-	// ExactPrefix precedes a pattern with wildcards that stands for subscriptions without
-	// wildcards. What is written to a queue or Kafka topic reaches only such subscriptions, so
-	// other patterns with wildcards do not match it.
+	// ExactPrefix marks a pattern with wildcards that summarizes subscriptions without wildcards. For example,
+	// "#=sensors/+" may stand for subscriptions to sensors/1 and sensors/2. A message that is written to a queue or
+	// Kafka topic reaches only subscriptions without wildcards, so a pattern with wildcards matches such a message
+	// only if the pattern has this prefix.
 	ExactPrefix = "#="
 )
 

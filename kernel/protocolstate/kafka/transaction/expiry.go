@@ -17,8 +17,8 @@ const (
 	tickInterval = time.Second
 	// expiryInterval is the longest time between two searches for unused IDs.
 	expiryInterval = time.Minute
-	// crowdedExpiry replaces Limits.Expiry for a tenant whose IDs leave it little memory. Some
-	// applications, such as Flink, use a new ID for each transaction.
+	// crowdedExpiry replaces a longer Limits.Expiry once a tenant's transactional IDs use 90 % of the memory that
+	// they may use. Some applications, such as Flink, use a new ID for each transaction.
 	crowdedExpiry = time.Hour
 	// maxWrites limits the concurrent writes of the background work.
 	maxWrites = 256
@@ -46,8 +46,8 @@ func (c *coordinator) run() {
 	}
 }
 
-// visit calls fn in the turn of each ID that still exists. After a failure the ID is still due, so
-// the next round repeats it.
+// visit calls fn for each ID that still exists, while holding that ID's lock (entry.turn). If fn fails, the
+// next call of tick or expire finds the ID again.
 func (c *coordinator) visit(ctx context.Context, keys []key, fn func(e *entry, r *pb.Record) error) {
 	var writes errgroup.Group
 	writes.SetLimit(maxWrites)
@@ -71,10 +71,13 @@ func (c *coordinator) visit(ctx context.Context, keys []key, fn func(e *entry, r
 	}
 }
 
-// tick aborts the transactions that may not stay open, and stores completions.
+// tick aborts the transactions that have timed out, or whose user or tenant was deleted. It also stores the records
+// of finished transactions that are complete only in memory (entry.unsaved).
 func (c *coordinator) tick(ctx context.Context) {
 	s := c.step(ctx)
 	state := c.s.cfg.View.State()
+
+	// The age of a transaction comes from the monotonic clock, so that a step of the wall clock aborts nothing.
 	overdue := func(e *entry, r *pb.Record) bool {
 		monotonic := s
 		monotonic.now = r.GetStarted() + e.openFor().Milliseconds()
@@ -137,13 +140,13 @@ func (c *coordinator) expire(ctx context.Context) {
 	})
 }
 
-// userDeleted reports whether the owner of an ID has been deleted. A user who is newer than state,
-// or who was never in the catalog, has not.
+// userDeleted reports whether the owner of an ID has been deleted. The result is false for a user who was created
+// after the revision of state, or who was never in the catalog.
 func userDeleted(state *catalog.State, r *pb.Record) bool {
 	return r.UserCreated != 0 && r.UserCreated <= state.Revision() && state.UserCreated(string(r.User)) != r.UserCreated
 }
 
-// tenantDeleted is userDeleted for a tenant.
+// tenantDeleted reports whether a tenant has been deleted. The result is false for a tenant that is newer than state.
 func tenantDeleted(state *catalog.State, t tenantKey) bool {
 	return t.created <= state.Revision() && state.TenantCreated(t.name) != t.created
 }
