@@ -18,7 +18,11 @@ const (
 	Nack                   // Release by basic.nack, which a group with delayed retry does not count
 	Fail                   // Release by basic.reject, which delayed retry treats like the loss of the consumer
 	PutBack                // requeue a record that its consumer got and did not try; no failure, but delayed retry treats it like Nack
+	Abandon                // Reject, because the MQTT session that held the record with QoS 2 has ended
 )
+
+// IsFinal reports whether the outcome ends the deliveries of a record.
+func (o Outcome) IsFinal() bool { return o == Accept || o == Reject || o == Abandon }
 
 // UnlimitedCapacity is the capacity of a consumer that holds any number of records.
 const UnlimitedCapacity = math.MaxInt32

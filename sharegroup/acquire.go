@@ -40,12 +40,14 @@ func (r Run) Len() int { return int(r.Last - r.First + 1) }
 type Reason uint8
 
 // Rejected comes from the Reject outcome and OverLimit from the group's Limit. The
-// driver passes Expired and MaxLen to EvictOldest.
+// driver passes Expired and MaxLen to EvictOldest. It gives Abandoned as the Reason of an Ack
+// when it rejects a record whose consumer has gone, and which no other consumer may receive.
 const (
 	Rejected Reason = iota + 1
 	OverLimit
 	Expired
 	MaxLen
+	Abandoned
 )
 
 // Dead is a record that is to be dead-lettered and archived.

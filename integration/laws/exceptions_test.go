@@ -59,16 +59,7 @@ type knownFault struct {
 	reason   string
 }
 
-var knownFaults = []knownFault{
-	// If a session ends with its connection, the MQTT adapter settles its QoS 2 deliveries as if the client had rejected
-	// them. They should be counted as abandoned.
-	{discards: abandonedWithoutDeadLetter, reason: "rejected"},
-}
-
-func abandonedWithoutDeadLetter(l *ledger, d *destination, a *arrival) bool {
-	discards := func(s settings) bool { return s.deadLetterTarget() == nil }
-	return l.mayBeAbandoned(d, a) && slices.ContainsFunc(d.during(a.stay), discards)
-}
+var knownFaults []knownFault
 
 // avoidedFaults returns the faults that the test does not look for.
 func avoidedFaults() []knownFault {

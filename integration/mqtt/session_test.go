@@ -2,11 +2,13 @@ package mqtt
 
 import (
 	"bytes"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -391,4 +393,26 @@ func TestAckThenDisconnect(t *testing.T) {
 
 	p.WantEnd(0)
 	open(t, shared, req).Ping()
+}
+
+// 4.8.2-5: a message that was sent with QoS 2 goes to no other consumer. If the session ends before PUBREC, the queue has
+// lost the message, which the counter must tell apart from a client's rejection.
+func TestQoS2DeliveryOfAnEndedSessionIsCountedAsAbandoned(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	queue := name("jobs")
+	_, ch := b.DialAMQP(t)
+	harness.Declare(t, ch, queue)
+
+	worker := open(t, b.Addresses, clean(wire.V5))
+	worker.mustSubscribe("$queue/"+queue, 2)
+	pub := open(t, b.Addresses, clean(wire.V5))
+	pub.publishAt(2, queue, "rejected")
+	pub.publishAt(2, queue, "abandoned")
+	sent := worker.WantMessages(false, "rejected", "abandoned")
+
+	worker.ack(wire.Pubrec, sent[0].ID, wire.UnspecifiedError)
+	worker.Disconnect()
+
+	wait.Equal(t, "the discards are counted", "map[abandoned:1 rejected:1]", func() string { return fmt.Sprint(b.Discards(t)) })
 }

@@ -47,7 +47,7 @@ func (l *ledger) settled(a kernel.Ack) (lost bool) {
 		return false
 	}
 	l.held.removeRange(a.Partition, a.First, a.Last, func(first, last int64) {
-		if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
+		if a.Outcome.IsFinal() {
 			l.keep(a.Outcome, a.Partition, first, last)
 		}
 	})

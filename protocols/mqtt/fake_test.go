@@ -507,7 +507,7 @@ func (m *fakeConsumer) Settle(o kernel.Outcome, partition int32, first, last int
 		m.cancels++
 	} else {
 		m.settled = append(m.settled, settlement{
-			reject:    o == kernel.Reject,
+			reject:    o == kernel.Reject || o == kernel.Abandon,
 			putBack:   o == kernel.PutBack,
 			partition: partition,
 			first:     first,

@@ -416,7 +416,8 @@ func TestQoS2RejectedAtSessionEnd(t *testing.T) {
 	p.wantAck(wire.Pubrel, 1, wire.Success)
 	_ = p.c.Close()
 	m.wait(t, "they are refused", func() bool {
-		return slices.Equal(m.settled, []settlement{{first: 0, last: 0}, {reject: true, first: 2, last: 3}})
+		want := []settlement{{first: 0, last: 0}, {reject: true, first: 2, last: 2}, {reject: true, first: 3, last: 3}}
+		return slices.Equal(m.settled, want)
 	})
 }
 

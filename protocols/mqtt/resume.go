@@ -65,11 +65,16 @@ func (c *conn) abandon() {
 	}
 	defer s.mu.Unlock()
 
-	slices.SortFunc(list, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
-	for i := range list {
-		s.batchAck(list[i].subscriber, true, list[i].partition, list[i].offset)
-	}
 	s.flushSettlement()
+	slices.SortFunc(list, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
+	for _, e := range list {
+		// Only a shared subscription loses a message by this. The other subscriptions end with the session.
+		outcome := kernel.Reject
+		if kernel.IsShare(e.subscriber.filter) {
+			outcome = kernel.Abandon
+		}
+		e.subscriber.consumer.Settle(outcome, e.partition, e.offset, e.offset)
+	}
 }
 
 // resume attaches the subscriptions of an existing session and resends its in-flight

@@ -103,6 +103,7 @@ var deathReasons = [...]kernel.DeathReason{
 	sharegroup.OverLimit: kernel.DiedLimit,
 	sharegroup.Expired:   kernel.DiedExpired,
 	sharegroup.MaxLen:    kernel.DiedMaxLen,
+	sharegroup.Abandoned: kernel.DiedRejected,
 }
 
 // deadLetterWorker passes batches to Config.OnDeadLetters on its own goroutine, which
@@ -141,7 +142,7 @@ func (w *deadLetterWorker) step() bool {
 // collectDead queues a group's newly dead records.
 func (s *shard) collectDead(sg *shareGroup, partition int32) {
 	for _, d := range s.dead {
-		s.countFailed(sg, partition, d)
+		s.countFailed(sg, d)
 		if sg.policy.DeadLetter {
 			sg.enqueueDeadLetter(pendingDeadLetter{offset: d.Offset, partition: partition, reason: d.Reason})
 		}

@@ -25,14 +25,13 @@ func (s *shard) countDead(sg *shareGroup, reason kernel.DiscardReason, n int64) 
 
 // countFailed counts a record whose delivery failed for good. Records that expire
 // or overflow are counted in bulk where that happens.
-func (s *shard) countFailed(sg *shareGroup, partition int32, d sharegroup.Dead) {
-	switch {
-	case d.Reason == sharegroup.OverLimit:
+func (s *shard) countFailed(sg *shareGroup, d sharegroup.Dead) {
+	switch d.Reason {
+	case sharegroup.OverLimit:
 		s.countDead(sg, kernel.DiscardDeliveryLimit, 1)
-	case d.Reason != sharegroup.Rejected:
-	case sg.abandoned[kernel.RecordID{Partition: partition, Offset: d.Offset}] != nil:
+	case sharegroup.Abandoned:
 		s.countDead(sg, kernel.DiscardAbandoned, 1)
-	default:
+	case sharegroup.Rejected:
 		s.countDead(sg, kernel.DiscardRejected, 1)
 	}
 }

@@ -244,7 +244,7 @@ func (s *shard) acknowledge(c *Consumer, acks []kernel.Ack) (settled int, commit
 		if res.Records > 0 {
 			c.countOutcome(a)
 		}
-		if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
+		if a.Outcome.IsFinal() {
 			settled += res.Records
 		}
 	}

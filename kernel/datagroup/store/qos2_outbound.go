@@ -443,6 +443,7 @@ func (s *shard) rejectAbandoned(sg *shareGroup, at kernel.RecordID, o *abandoned
 		First:    at.Offset,
 		Last:     at.Offset,
 		Outcome:  sharegroup.Reject,
+		Reason:   sharegroup.Abandoned,
 	}, s.clock.mono())
 	s.closeSessionHolder(sg, "")
 }

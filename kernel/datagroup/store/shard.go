@@ -303,6 +303,7 @@ var outcomes = [...]sharegroup.Outcome{
 	kernel.Renew:   sharegroup.Renew,
 	kernel.Cancel:  sharegroup.Cancel,
 	kernel.PutBack: sharegroup.PutBack,
+	kernel.Abandon: sharegroup.Reject,
 }
 
 func (s *shard) settle(c *Consumer, a *kernel.Ack, now int64) {
@@ -317,18 +318,23 @@ func (s *shard) settle(c *Consumer, a *kernel.Ack, now int64) {
 }
 
 func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
-	res, err := c.share.group.Settle(a.Partition, sharegroup.Ack{
+	ack := sharegroup.Ack{
 		Consumer: c.id,
 		First:    a.First,
 		Last:     a.Last,
 		Outcome:  outcomes[a.Outcome],
-	}, now)
+	}
+	if a.Outcome == kernel.Abandon {
+		ack.Reason = sharegroup.Abandoned
+	}
+
+	res, err := c.share.group.Settle(a.Partition, ack, now)
 	if err != nil {
 		return
 	}
 
 	c.countOutcome(a)
-	if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
+	if a.Outcome.IsFinal() {
 		c.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}

@@ -70,7 +70,7 @@ func (c *Consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 }
 
 func countSettled(counters *kernel.TrafficCounters, o kernel.Outcome, first, last int64) {
-	if (o == kernel.Accept || o == kernel.Reject) && last >= first {
+	if o.IsFinal() && last >= first {
 		counters.Settled.Add(uint64(last-first) + 1)
 	}
 }

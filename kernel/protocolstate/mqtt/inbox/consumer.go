@@ -222,7 +222,7 @@ func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	defer c.box.mu.Unlock()
 
 	n := c.settle(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
-	if n > 0 && (o == kernel.Accept || o == kernel.Reject) {
+	if n > 0 && o.IsFinal() {
 		c.countCompletion()
 	}
 	if o == kernel.Reject {
