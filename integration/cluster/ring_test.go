@@ -8,12 +8,14 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-// With one link cut, all nodes stay available after repeated elections.
+// With one link cut, all nodes stay available after repeated elections. During a failover, an exclusive consumer may get
+// a 403 although the queue has no other consumer.
 func TestElectionsInARing(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true}, 11)
 
 	middle := a.inRing()
+	firstKill := time.Now()
 	for range 5 {
 		a.kill(middle)
 		a.waitAvailable(a.nodes()...)
@@ -21,6 +23,7 @@ func TestElectionsInARing(t *testing.T) {
 
 	a.c.Net.Heal()
 	a.waitHealthy()
+	a.l.objects.FailedOver(firstKill)
 	a.verify()
 }
 

@@ -2,6 +2,7 @@ package history
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -48,8 +49,15 @@ const askTime = time.Second
 type Objects struct {
 	begin time.Time
 
-	mu  sync.Mutex
-	ops []porcupine.Operation
+	mu        sync.Mutex
+	ops       []porcupine.Operation
+	failovers []span
+}
+
+// A span is a period, in nanoseconds since the history began.
+type span struct {
+	from  int64
+	until int64
 }
 
 // NewObjects returns an empty history.
@@ -106,6 +114,20 @@ func (o *Objects) Slept(since time.Time) {
 	}
 }
 
+// FailedOver records a failover that ends now. A new leader keeps a lock for its former holder, who may still return,
+// so an Acquire during a failover may be denied although the lock is free. Two holders remain a fault.
+func (o *Objects) FailedOver(since time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.failovers = append(o.failovers, span{int64(since.Sub(o.begin)), int64(time.Since(o.begin))})
+}
+
+// isDeniedInFailover reports whether an operation is an Acquire that was denied during a failover. The caller holds mu.
+func (o *Objects) isDeniedInFailover(op porcupine.Operation) bool {
+	overlaps := func(s span) bool { return op.Call <= s.until && op.Return >= s.from }
+	return op.Input.(action).verb == Acquire && op.Output == Denied && slices.ContainsFunc(o.failovers, overlaps)
+}
+
 // Len returns the number of operations.
 func (o *Objects) Len() int {
 	o.mu.Lock()
@@ -117,7 +139,7 @@ func (o *Objects) Len() int {
 // check timed out.
 func (o *Objects) Check(timeout time.Duration) (wrong []string, undecided bool) {
 	o.mu.Lock()
-	ops := append([]porcupine.Operation(nil), o.ops...)
+	ops := slices.DeleteFunc(slices.Clone(o.ops), o.isDeniedInFailover)
 	o.mu.Unlock()
 	byObject := map[string][]porcupine.Operation{}
 	for _, op := range ops {

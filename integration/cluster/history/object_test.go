@@ -175,6 +175,28 @@ func TestObjectsOfANodeThatSlept(t *testing.T) {
 	}
 }
 
+func TestAFailoverExcusesADenialButNoSecondHolder(t *testing.T) {
+	for what, c := range map[string]struct {
+		events []event
+		wrong  bool
+	}{
+		"denied during the failover": {events: []event{{"a", Acquire, Denied, 21, 22, 0}}},
+		"denied before the failover": {events: []event{{"a", Acquire, Denied, 1, 2, 0}}, wrong: true},
+		"two hold":                   {events: []event{{"a", Acquire, Done, 21, 22, 0}, {"b", Acquire, Done, 23, 24, 0}}, wrong: true},
+	} {
+		o := &Objects{begin: time.Now().Add(-100 * time.Second)}
+		for _, e := range c.events {
+			o.add(action{"x", e.client, e.verb, e.token}, e.answer, time.Duration(e.call*1e9), time.Duration(e.end*1e9))
+		}
+
+		o.FailedOver(o.begin.Add(20 * time.Second))
+
+		if wrong, _ := o.Check(time.Minute); len(wrong) > 0 != c.wrong {
+			t.Errorf("%s: got the faults %q, want a fault: %v", what, wrong, c.wrong)
+		}
+	}
+}
+
 // A failure report names the first operation that cannot be linearized.
 func TestObjectsExplained(t *testing.T) {
 	o := NewObjects()
