@@ -22,6 +22,8 @@ type loss struct {
 	reasons []string // for which it may have been discarded. A loss without any is unexplained
 }
 
+func (l loss) String() string { return fmt.Sprintf("%s in %s %v", l.message.id, l.at.name, l.reasons) }
+
 // checkLosses checks that each acknowledged message has arrived, or was discarded for a reason that explains it and was
 // counted. All queues must have been read to their ends.
 func (l *ledger) checkLosses(counted map[string]int) *violation {
@@ -38,8 +40,8 @@ func (l *ledger) checkLosses(counted map[string]int) *violation {
 
 	if lost, ok := firstUncounted(toCount, counted); ok {
 		return broken(accounting, "a discard is not counted",
-			"%s %s lacks %s, which %v would explain; the broker has counted %v%s",
-			lost.at.kind, lost.at.name, lost.message.id, slices.Compact(lost.reasons), counted, l.describe(lost.message))
+			"%s %s lacks %s, which %v would explain; the broker has counted %v%s\n\tall losses: %v",
+			lost.at.kind, lost.at.name, lost.message.id, slices.Compact(lost.reasons), counted, l.describe(lost.message), toCount)
 	}
 	return nil
 }
@@ -297,7 +299,7 @@ func (l *ledger) isFinal(d *destination, got delivery) bool {
 	switch {
 	case got.disposition != accept && got.disposition != reject, got.certainty == unsure:
 		return false
-	case l.mayBeRevoked(d, got):
+	case l.mayBeRevoked(d, got), l.mayBeFetchedAgain(d, got):
 		return false
 	case got.certainty == durable:
 		return true
@@ -321,6 +323,18 @@ func (l *ledger) mayBeRevoked(d *destination, got delivery) bool {
 
 	at := l.attachments[got.attachment]
 	return l.isDenied(at.user, readQueue+d.name, period{at.life.from, got.held.to}, period.overlaps)
+}
+
+// mayBeFetchedAgain reports whether a member of a consumer group may have fetched a record twice before it committed
+// the record. After a restart of the broker, the member joins again and fetches from the last commit, while
+// the application still works on what the member had fetched before.
+func (l *ledger) mayBeFetchedAgain(d *destination, got delivery) bool {
+	if d.kind != readerKind || got.attachment < 0 {
+		return false
+	}
+
+	firstFetch := max(l.attachments[got.attachment].life.from, l.byID[idOf(got.body)].during.from)
+	return period{firstFetch, got.held.to}.hasAny(l.restarts)
 }
 
 // checkAnswers checks that the publishers got the answers that the installation explains.

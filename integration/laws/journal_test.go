@@ -30,6 +30,12 @@ func idOf(body string) string { return strings.TrimRight(body, padding) }
 
 func (m *message) isAcknowledged() bool { return m.answer == accepted || m.answer == unroutable }
 
+// isInFailedCommit reports whether a message is part of an AMQP transaction whose commit has failed. Such a commit is not
+// atomic, and ends at its first refusal, so the broker may store the message after the answer.
+func (m *message) isInFailedCommit() bool {
+	return m.protocol == amqp091 && m.manner == committed && m.answer == refused
+}
+
 // A disposition is what a consumer does with a message.
 type disposition string
 

@@ -149,6 +149,8 @@ func (l *ledger) publish(m *message) exit {
 		e.refused = "delayed_failed"
 	case m.protocol == kafka && m.manner == plainly:
 		e.repeats = l.isDisturbed(m.during) // the producer tries again
+	case m.isInFailedCommit():
+		e.during = since(m.during.from)
 	}
 	return e
 }
@@ -168,7 +170,7 @@ func (l *ledger) enter(m *message) {
 	for _, d := range reached {
 		if !l.isWithheld(m, d) {
 			a := l.arrive(d, m, e, 1)
-			a.isDirect = m.during.to != forever
+			a.isDirect = e.during.to != forever
 		}
 	}
 }

@@ -13,6 +13,7 @@ type backlog struct {
 	State     string         `json:"state"`
 	Ready     int            `json:"messages_ready"`
 	Unacked   int            `json:"messages_unacknowledged"`
+	Delayed   int            `json:"messages_delayed"`
 	Lag       int            `json:"lag"` // of a route
 	Arguments map[string]any `json:"arguments"`
 	Policy    map[string]any `json:"effective_policy_definition"`
@@ -59,6 +60,9 @@ func (r *run) backlogs() (map[string]backlog, error) {
 		if b.State == "down" {
 			return nil, fmt.Errorf("%s is down", b.Name)
 		}
+
+		// A message that waits for its retry is ready again in a moment.
+		b.Ready += b.Delayed
 		all[b.Name] = b
 	}
 	return all, nil
