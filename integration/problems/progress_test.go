@@ -87,6 +87,7 @@ var healthyApplications = []application{
 	{name: "quiet-browsed", start: browseOverHTTP},
 	{name: "quiet-reader", start: restartAtTheSameRecord(false)},
 	{name: "quiet-idle", start: restartWithNothingToDo},
+	{name: "quiet-resubscribing", start: resubscribeWithNothingToDo},
 	{name: "quiet-paused", start: pauseAndRepeatTheCommit},
 	{name: "quiet-abandoning", start: reconnectOneDevice(false)},
 	{name: "quiet-roaming", start: reconnectOneDevice(true)},
@@ -191,6 +192,21 @@ func TestAcknowledgementPauseOrPurgeEndsTheWarningOfAQueueAtOnce(t *testing.T) {
 
 	harness.Must(t, getOne(t, ch, "acknowledged").Ack(false))
 	run(t, b.Addresses, "queue pause paused", "queue purge purged")
+
+	wait.Equal(wait.Within(t, kernel.SymptomTime/2), "the number of warnings", 0, func() int {
+		return len(problemsAt(t, b.API())())
+	})
+}
+
+func TestWarningOfAMissingTopicEndsWhenTheTopicIsCreated(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(b.Kafka), kgo.ConsumeTopics("plant_x2F1")) // it creates no topics
+	harness.Must(t, err)
+	defer consumer.Close()
+	await(t, b.API(), "refusals", "warning", "topic 'plant/1'")
+
+	run(t, b.Addresses, "topic create plant/1")
 
 	wait.Equal(wait.Within(t, kernel.SymptomTime/2), "the number of warnings", 0, func() int {
 		return len(problemsAt(t, b.API())())
@@ -482,6 +498,12 @@ func loseTheMembership(s site) func(context.Context) {
 			Members: []kmsg.LeaveGroupRequestMember{{MemberID: joined.MemberID}},
 		}).RequestWith(ctx, client)
 	}
+}
+
+// resubscribeWithNothingToDo is a consumer that unsubscribes after each poll of an idle topic.
+func resubscribeWithNothingToDo(s site) func(context.Context) {
+	s.fillTopic(10)
+	return loseTheMembership(s)
 }
 
 // webhook returns a shovel whose endpoint answers every request with a status, and a Retry-After unless that is empty.

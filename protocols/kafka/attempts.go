@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // Kafka's clients keep their failures to themselves: they seek back, rejoin or ask for metadata again. This file
@@ -91,9 +92,9 @@ func (c *conn) recordMissingTopics(topics []foundTopic) {
 			continue
 		}
 
-		if c.countMissingTopic(*found.name, time.Now()) {
-			c.record(clientevent.RequestRefused,
-				fmt.Sprintf("the client keeps asking for topic '%s', which does not exist", *found.name))
+		waits := c.countMissingTopic(*found.name, time.Now())
+		if name, ok := kafkaname.ToTopic(*found.name); ok && waits {
+			c.recordError(clientevent.RequestRefused, &clientevent.MissingTopicError{Topic: name})
 		}
 		return
 	}

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
@@ -46,7 +47,10 @@ func (w *takeoverWatch) beforeDetach() {
 		return
 	}
 
+	// The new connection waits meanwhile, and loses the resume state if the old one detaches too late. A write to an
+	// abandoned connection must therefore not take the usual closeTimeout.
 	w.lingered = true
+	_ = w.c.net.SetWriteDeadline(time.Now().Add(linger)) // fails only if it is closed already
 	w.c.writer.Wait()
 	if w.c.lingerClose() {
 		w.count()

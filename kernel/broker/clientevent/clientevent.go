@@ -131,6 +131,18 @@ var refusedOperations = map[Kind]kernel.RefusedOperation{
 	RequestRefused:   kernel.RefusedRequest,
 }
 
+// RefusalMissingTopic is the reason of a refusal whose cause is a MissingTopicError. Its object is the topic.
+const RefusalMissingTopic kernel.RefusalReason = "missing_topic"
+
+// MissingTopicError is the cause of a refusal of a client that waits for a topic. Unlike other refusals, it leaves
+// the list of problems as soon as the topic exists, because consumers often start before their topics are created.
+type MissingTopicError struct{ Topic string }
+
+// Error implements error.
+func (e *MissingTopicError) Error() string {
+	return "the client keeps asking for topic '" + e.Topic + "', which does not exist"
+}
+
 func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 	refusal := kernel.Refusal{
 		Operation: refusedOperations[kind],
@@ -142,6 +154,10 @@ func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 	}
 	if e, ok := errors.AsType[*kernel.Error](cause); ok {
 		refusal.Object = e.Name
+	}
+	if e, ok := errors.AsType[*MissingTopicError](cause); ok {
+		refusal.Reason = RefusalMissingTopic
+		refusal.Object = e.Topic
 	}
 
 	switch {

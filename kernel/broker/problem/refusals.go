@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
@@ -24,6 +25,8 @@ var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 		"Remove the cause, which the clients are told. Other problems may give its details."},
 	kernel.RefusalWaiting: {"wait for long",
 		"Lower the load, or raise the quota if one is the cause, or check the disks and processors of the nodes."},
+	clientevent.RefusalMissingTopic: {"name a missing topic",
+		"Create the topic, or correct its name in the client."},
 	kernel.RefusalOther: {"are refused", "Correct the client, or create what it uses."},
 }
 
@@ -40,6 +43,9 @@ func (s *Service) ofRefusals(nodes []*statuspb.NodeFigures) (list []Problem) {
 		for _, m := range n.Refusals {
 			recent := m.Kernel()
 			k := key{recent.Example.Operation, recent.Example.Reason, recent.Example.Tenant}
+			if k.reason == clientevent.RefusalMissingTopic && s.queueOrTopic(k.tenant, recent.Example.Object) != (Object{}) {
+				continue // the topic has been created since
+			}
 
 			// Nodes are judged one by one, because a rolling restart has each of them refuse briefly.
 			if k.reason == kernel.RefusalUnavailable && recent.Last.Sub(recent.First) >= outageTime {

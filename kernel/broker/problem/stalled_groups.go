@@ -3,6 +3,7 @@ package problem
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -60,7 +61,7 @@ func (s *Service) stalledGroups(ctx context.Context, tenant string, series []*st
 			list = append(list, s.refetchingGroups(a, groups)...)
 		case a.Position != consumergroup.Position(offsets): // it has committed since
 		case kind == attempts.GroupFailure:
-			list = append(list, s.failingGroup(a))
+			list = append(list, s.failingGroup(ctx, a, offsets)...)
 		default:
 			ofJoins = append(ofJoins, s.rejoiningGroup(ctx, a, offsets)...)
 		}
@@ -88,12 +89,23 @@ func recordName(t *kernel.Topic, partition int32, offset int64) string {
 	return fmt.Sprintf("offset %d in partition %d of topic '%s'", offset, partition, t.Name)
 }
 
-func (s *Service) failingGroup(a *statuspb.Attempts) Problem {
+// failingGroup returns a problem unless the group only loses members and has nothing to commit. A consumer that
+// unsubscribes after each poll of an idle topic also loses its membership again and again.
+func (s *Service) failingGroup(ctx context.Context, a *statuspb.Attempts, offsets []consumergroup.Offset) []Problem {
 	cause := fmt.Sprintf("keeps failing to commit. Last error: %s", a.Detail)
 	if t, ok := s.cfg.View.State().TopicByID(kernelpb.TopicID(a.Topic)); ok {
 		cause += ", for " + recordName(t, a.Partition, a.Offset)
+	} else if s.hasCaughtUp(ctx, offsets) {
+		return nil
 	}
-	return stalledGroup(a, string(a.Name), cause, failingCommitsAdvice)
+	return []Problem{stalledGroup(a, string(a.Name), cause, failingCommitsAdvice)}
+}
+
+// hasCaughtUp reports whether a group has committed offsets, and no record waits behind any of them.
+func (s *Service) hasCaughtUp(ctx context.Context, offsets []consumergroup.Offset) bool {
+	topics := s.measureTopicsOf(ctx, []consumergroup.Group{{Offsets: offsets}}, func(*kernel.Topic) bool { return true })
+	lags := func(o consumergroup.Offset) bool { return lagOf(topics[o.Topic], o) > 0 }
+	return len(offsets) > 0 && !slices.ContainsFunc(offsets, lags)
 }
 
 // refetchingGroups returns the groups with members that have committed the offset which a consumer keeps fetching.
