@@ -103,6 +103,12 @@ func (r *run) takeStock() error {
 		}
 	}
 
+	backlogs, err := r.backlogs()
+	if err != nil {
+		return err
+	}
+
+	found := map[string]int{}
 	for cursor := ""; ; {
 		var page struct {
 			Cursor   string
@@ -118,8 +124,15 @@ func (r *run) takeStock() error {
 
 		for _, m := range page.Messages {
 			for _, g := range m.Groups {
-				if (g.Kind == "queue" || g.Kind == "share") && g.State != "settled" {
-					r.atRest[m.Payload+" in the group "+g.Name+" of "+m.Name] = true
+				if (g.Kind != "queue" && g.Kind != "share") || g.State == "settled" {
+					continue
+				}
+				r.atRest[m.Payload+" in the group "+g.Name+" of "+m.Name] = true
+
+				// A queue's count drops with an acknowledgement, but a search sees that only once it is stored.
+				found[g.Name]++
+				if b, isListed := backlogs[g.Name]; isListed && found[g.Name] > b.size() {
+					return fmt.Errorf("a search finds more messages in %s than its listing has: %v", g.Name, b)
 				}
 			}
 		}

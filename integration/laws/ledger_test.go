@@ -313,7 +313,8 @@ func (l *ledger) hasLock(index int) bool {
 
 // deaths returns the reasons for which a queue with the given settings may have made a message a dead letter.
 func (l *ledger) deaths(d *destination, a *arrival, s settings) (reasons []string) {
-	if a.expires || s.expires() {
+	// A message keeps the TTL that its queue had when it arrived.
+	if a.expires || s.expires() || slices.ContainsFunc(d.during(a.arrives), settings.expires) {
 		reasons = append(reasons, "expired")
 	}
 	if !s.refuses() && l.mayOverflow(d, a, s) {
