@@ -24,14 +24,14 @@ func TestPolicySetSaysWhatItMatched(t *testing.T) {
 		{"vhost":"/","name":"jobs.a"}, {"vhost":"/","name":"jobs.b"}, {"vhost":"/","name":"other"},
 		{"vhost":"/","name":"jobs.q","arguments":{"x-queue-type":"quorum"}}]}`)
 
-	expectReport(t, b, `policy set short ^jobs {"max-length":5}`, "'short' gets 3 queues (jobs.a, jobs.b, jobs.q)")
-	expectReport(t, b, `policy set retry ^jobs {"delivery-limit":3} --priority 1`, "gets 1 queue (jobs.q)",
+	expectReport(t, b, `policy set short ^jobs {"max-length":5}`, "'short' applies to 3 queues (jobs.a, jobs.b, jobs.q)")
+	expectReport(t, b, `policy set retry ^jobs {"delivery-limit":3} --priority 1`, "applies to 1 queue (jobs.q)",
 		"takes 1 queue (jobs.q) from the policy 'short'",
 		"passes over 2 classic queues (jobs.a, jobs.b), because its key 'delivery-limit'")
-	expectReport(t, b, `policy set short ^jobs.[aq] {"max-length":5}`, "gets 1 queue (jobs.a)",
+	expectReport(t, b, `policy set short ^jobs.[aq] {"max-length":5}`, "applies to 1 queue (jobs.a)",
 		"also matches 1 queue (jobs.q), where the policy 'retry' has precedence", "no longer applies to 1 queue (jobs.b)")
-	expectReport(t, b, `policy set cap ^jobs {"max-length":9} --operator`, "gets 3 queues")
-	expectReport(t, b, `policy set rest ^amq.fanout$ {"alternate-exchange":"x"}`, "gets 1 exchange (amq.fanout)")
+	expectReport(t, b, `policy set cap ^jobs {"max-length":9} --operator`, "applies to 3 queues")
+	expectReport(t, b, `policy set rest ^amq.fanout$ {"alternate-exchange":"x"}`, "applies to 1 exchange (amq.fanout)")
 	expectReport(t, b, `policy set lazy ^other {"queue-mode":"lazy","max-length":1}`,
 		"warning: these keys have no effect", ": queue-mode\n")
 	expectReport(t, b, `policy set filter jobs.# {"max-length":1}`,

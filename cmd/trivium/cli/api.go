@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -36,6 +37,7 @@ type client struct {
 	tenant         string // the selected one, or empty
 	http           *http.Client
 	preview        *accessPreview // nil unless the command may take rights away
+	hasFlags       bool           // the address and the login come from the common flags, so errors may name those flags
 }
 
 func (a *app) client(ctx context.Context) (*client, error) {
@@ -49,6 +51,7 @@ func (a *app) client(ctx context.Context) (*client, error) {
 		password: a.password,
 		token:    a.token,
 		tenant:   a.tenant,
+		hasFlags: true,
 	}
 	transport, err := newTransport(a.local, a.host, a.caFile)
 	if err != nil {
@@ -169,6 +172,9 @@ func (c *client) send(call api.Call) (*http.Response, error) {
 	}
 
 	resp, err := c.http.Do(req)
+	if c.hasFlags && errors.Is(err, syscall.ECONNREFUSED) {
+		err = fmt.Errorf("%w; start the node, or give its address with --url or %s", err, envURL)
+	}
 	if err != nil {
 		return nil, ConnectError{err}
 	}
@@ -188,6 +194,10 @@ func (c *client) newAPIError(resp *http.Response, payload []byte) error {
 	reason := resp.Status
 	if json.Unmarshal(payload, &failure) == nil && failure.Error != "" {
 		reason = describeError(fmt.Sprint(failure.Reason), resp.Request.URL, c.tenant)
+	}
+
+	if c.hasFlags && c.token == "" && reason == "Login failed" {
+		reason += fmt.Sprintf(" for the user '%s'; check --user and --password, or %s and %s", c.user, envUser, envPassword)
 	}
 	return &apiError{resp.StatusCode, reason}
 }

@@ -189,5 +189,5 @@ func (c *policyChange) describe(m *Match) string {
 	case Releases:
 		return fmt.Sprintf("%s no longer applies to %s.", subject, m.objects())
 	}
-	return fmt.Sprintf("%s gets %s.", subject, m.objects())
+	return fmt.Sprintf("%s applies to %s.", subject, m.objects())
 }
