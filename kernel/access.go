@@ -167,9 +167,9 @@ type Permission struct {
 	Configure, Write, Read string
 }
 
-// TopicPermission restricts the routing keys that a user may publish with to a
-// topic exchange, and bind or subscribe with. {username}, {vhost} and
-// {client_id} stand for the connection's. Without one every key is allowed.
+// TopicPermission restricts the routing keys that a user may publish with to a topic exchange, and bind or subscribe
+// with. {username}, {vhost} and {client_id} stand for the connection's user, tenant and client ID. Without a
+// TopicPermission, every key is allowed.
 type TopicPermission struct {
 	Tenant, User, Exchange string
 	Write, Read            string
@@ -200,6 +200,5 @@ func (s Actions) Has(a Action) bool { return s&(1<<a) != 0 }
 // AnyAction is the set of all actions.
 const AnyAction = Actions(1<<Configure | 1<<Write | 1<<Read)
 
-// DefaultExchangeResource is the name under which permissions know the default
-// exchange, whose own name is empty.
+// DefaultExchangeResource is the name of the default exchange in permissions, because its real name is empty.
 const DefaultExchangeResource = "amq.default"

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// ResourceType is the kind of object that an ACL is about. Kafka's types have its codes.
+// ResourceType is the kind of object that an ACL is about. The types that Kafka also has use Kafka's numeric codes.
 type ResourceType uint8
 
 // Kafka's resource types.
@@ -101,8 +101,8 @@ func nameAt(names []string, i int) string {
 // Describes reports whether the operation only shows a resource's state or settings.
 func (op Operation) Describes() bool { return op == OpDescribe || op == OpDescribeConfigs }
 
-// Operation returns the operation that a check of the action stands for. That of Configure is
-// OpCreate, so whatever changes or deletes a queue or topic must name its own.
+// Operation returns the ACL operation that is checked for the action. Configure maps to OpCreate, so code that changes
+// or deletes a queue or topic must check a more specific operation, such as OpDelete.
 func (a Action) Operation() Operation { return [...]Operation{OpCreate, OpWrite, OpRead}[a%3] }
 
 // Operations returns the operations that have an effect on resources of the type.
@@ -211,7 +211,8 @@ func (s ACLs) Matching(resource ResourceType, name string) iter.Seq[*ACL] {
 			}
 		}
 
-		// The prefixes of name sort before it. None lies between another name and what that shares with name.
+		// Walk backwards from name, because its prefixes sort before it. On reaching a name that is not a prefix, jump
+		// to the prefix that the two names share: no prefix of name sorts in between.
 		for n := s.countUpTo(resource, name); n > 0 && s.list[n-1].Resource == resource; {
 			acl := &s.list[n-1]
 			if shared := sharedPrefix(acl.Name, name); shared != acl.Name {
@@ -226,7 +227,7 @@ func (s ACLs) Matching(resource ResourceType, name string) iter.Seq[*ACL] {
 	}
 }
 
-// countUpTo returns the number of ACLs that do not sort after those of a resource.
+// countUpTo returns the number of ACLs whose resource type and name sort at or before the given pair.
 func (s ACLs) countUpTo(resource ResourceType, name string) int {
 	return sort.Search(len(s.list), func(i int) bool {
 		acl := &s.list[i]

@@ -17,7 +17,7 @@ const (
 	tagRaw
 )
 
-// AppendArguments appends declaration arguments for use as a key. Values of a type that
+// AppendArguments appends a binary encoding of declaration arguments to b, for use as a key. Values of a type that
 // Argument does not allow are written as nil.
 func AppendArguments(b []byte, args []Argument) []byte {
 	b = binary.AppendUvarint(b, uint64(len(args)))

@@ -8,9 +8,9 @@ import (
 // Timestamps, TTLs and retention follow the system clock, through Now and Millis. Leases and timeouts
 // use the monotonic clock.
 //
-// In a cluster, a process also knows the time of the majority of the nodes, as an offset from its own
-// monotonic clock. Each reading of the system clock is compared with it, so a step of the system clock
-// has no effect even before the next measurement. Nothing about the clock is stored.
+// In a cluster, a process also knows the time of the majority of the nodes, as an offset from its own monotonic clock.
+// Each reading of the system clock is compared with the majority's time, so a step of the system clock has no effect
+// even before the next measurement. Nothing about the clock is stored.
 
 // ClockTolerance is the largest difference between two clocks that agree.
 const ClockTolerance = 2 * time.Second
@@ -58,8 +58,8 @@ func ClockAgreed() bool {
 	return c == nil || !c.InDoubt
 }
 
-// ExpiryTime returns the time up to which deadlines count as passed at now. That is now, or 0 unless
-// ClockAgreed. Both are in Unix milliseconds.
+// ExpiryTime returns the time to compare deadlines with. That is normally now. While ClockAgreed is false it is 0, so
+// that nothing expires. The argument and the result are in Unix milliseconds.
 func ExpiryTime(now int64) int64 {
 	if !ClockAgreed() {
 		return 0

@@ -84,7 +84,7 @@ func (n *ClusterNode) WrongClock() bool { return n.ClockOffset.Abs() > ClockTole
 type NodeRemoval struct {
 	Groups       []uint32 // Raft groups that the node has yet to leave
 	Lag          uint64   // log entries that its replacements have yet to apply
-	MissingBytes int64    // segment bytes that they have yet to fetch
+	MissingBytes int64    // segment bytes that its replacements have yet to fetch
 	Blocked      string   // a failure that may hold up the removal; empty if none is known
 }
 
@@ -123,8 +123,7 @@ type ClusterGroup struct {
 // created holds no data.
 func (g *ClusterGroup) Serves() bool { return g.Group == 0 || g.Ready }
 
-// Survives reports whether a majority of the voters would be caught up if one more of those that
-// are caught up stopped.
+// Survives reports whether the group would keep a majority of caught-up voters if one caught-up voter stopped.
 func (g *ClusterGroup) Survives() bool { return 2*(len(g.Voters)-len(g.Lagging)-1) > len(g.Voters) }
 
 // GroupRecovery describes the replica from which a data group continues after a loss of quorum.

@@ -15,10 +15,10 @@ const (
 	Reject                 // dead-letter or drop
 	Renew                  // restart the lock of a fetched record
 	Cancel                 // requeue a record that never reached its consumer; the delivery is not counted
-	Nack                   // Release by basic.nack, which a group with delayed retry does not count
-	Fail                   // Release by basic.reject, which delayed retry treats like the loss of the consumer
+	Nack                   // like Release, for basic.nack; a group with delayed retry does not count it
+	Fail                   // like Release, for basic.reject; delayed retry treats it like the loss of the consumer
 	PutBack                // requeue a record that its consumer got and did not try; no failure, but delayed retry treats it like Nack
-	Abandon                // Reject, because the MQTT session that held the record with QoS 2 has ended
+	Abandon                // like Reject; the MQTT session that held the record with QoS 2 has ended
 )
 
 // IsFinal reports whether the outcome ends the deliveries of a record.
@@ -32,8 +32,8 @@ type Ack struct {
 	Outcome     Outcome
 	Partition   int32
 	First, Last int64
-	// Stale is set by a consumer's Acknowledge if it did not hold all of the records, for
-	// example because a lock expired. The others are settled regardless.
+	// Stale is set by a consumer's Acknowledge if the consumer did not hold all of the records, for example because a
+	// lock expired. The records that it did hold are settled regardless.
 	Stale bool
 }
 
@@ -46,8 +46,8 @@ type ConsumerOptions struct {
 	// SharedPrefetch is an optional limit shared with other consumers, in addition to
 	// credit.
 	SharedPrefetch *SharedPrefetch
-	// Create makes the group (and, with kind Filter or for subscriptions, the
-	// topic) if missing; else a missing one is CodeNotFound.
+	// Create creates the group if it is missing, and also the topic if that is of kind Filter or is for a subscription.
+	// Without Create, a missing group or topic is CodeNotFound.
 	Create bool
 	// FromStart makes a created group begin at the first record instead of at
 	// the end. A queue's own group always begins at the start.

@@ -18,8 +18,7 @@ const (
 	HeaderLastDeathReason    = "x-last-death-reason"
 	HeaderLastDeathExchange  = "x-last-death-exchange"
 
-	// HeaderTTL is the time to live as the publisher gave it, in milliseconds,
-	// decimal; beside HeaderExpiresAt.
+	// HeaderTTL is the time to live that the publisher gave, in decimal milliseconds. It accompanies HeaderExpiresAt.
 	HeaderTTL = "mq.ttl"
 )
 
@@ -88,8 +87,8 @@ func ReadDeaths(value []byte) []Death {
 	return list
 }
 
-// AddDeath puts a death in front of list, joined with the earlier one of the
-// same queue and reason if there is one.
+// AddDeath returns list with d at the front. If list has an entry with the same queue and reason, that entry moves to
+// the front instead and its Count rises. The oldest entries beyond MaxDeaths or MaxDeathBytes are dropped.
 func AddDeath(list []Death, d Death) []Death {
 	d.Count = 1
 	cut, moved := false, false

@@ -42,8 +42,8 @@ type IdempotencyKey struct {
 	// Part distinguishes the appends of one publish to one data group. Parts from 64 on are
 	// not checked for duplicates.
 	Part uint8
-	// Epoch is the session's attachment. The append fails with CodeFenced unless the data
-	// group was last fenced with it.
+	// Epoch is the session epoch, which numbers the connections of a session. The append fails with CodeFenced unless
+	// the data group last fenced the session with this epoch.
 	Epoch uint64
 	// Atomic rejects the publish for all targets if one full queue rejects it. Session
 	// implies Atomic.
@@ -51,7 +51,7 @@ type IdempotencyKey struct {
 	// Retried marks an atomic publish that is repeated until it is stored, so a full queue makes no
 	// dead letter of it.
 	Retried bool
-	// ID is looked up in each target by itself.
+	// ID is the deduplication ID. Each target checks it separately.
 	ID DedupID
 }
 

@@ -51,8 +51,8 @@ const (
 	numDiscardReasons
 )
 
-// discardReasons holds each reason's metric label and, unless the user asked for
-// such discards, its warning.
+// discardReasons holds each reason's metric label and the warning to log. The warning is empty for discards that users
+// ask for, such as by a TTL or a purge.
 var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardExpired:       {"expired", ""},
 	DiscardMaxLength:     {"max_length", ""},
@@ -98,7 +98,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 // String returns the reason's metric label.
 func (r DiscardReason) String() string { return discardReasons[r].label }
 
-// Known reports whether this program has the reason, which another node may have sent.
+// Known reports whether r is a reason that this version defines. Check it for a value that another node has sent.
 func (r DiscardReason) Known() bool { return r < numDiscardReasons }
 
 // Warning explains a reason. It is empty if users ask for such discards.
@@ -162,7 +162,8 @@ func (d *Discards) Add(reason DiscardReason, n int64, from DiscardSource) {
 		return
 	}
 
-	// One name only, so that a client with many topics does not hide other clients.
+	// The rate limit identifies a source by a single name, preferably the client's. Otherwise a client with many topics
+	// would use up the warnings and hide other clients.
 	name := cmp.Or(from.Client, from.Queue, from.Exchange, from.Topic)
 	now := time.Now()
 	state.mu.Lock()

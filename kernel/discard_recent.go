@@ -14,7 +14,7 @@ const (
 	// maxRecentTenants bounds the tenants that are told apart for one reason. The discards of
 	// others are reported without a tenant.
 	maxRecentTenants = 256
-	// exampleInterval is the least time between two copies of an example, which allocate.
+	// exampleInterval is the minimum time between two updates of an example, because copying one allocates.
 	exampleInterval = time.Second
 	// maxExampleText limits each text of an example, in bytes.
 	maxExampleText = 512
@@ -23,13 +23,13 @@ const (
 // RecentDiscards describes the discards of one reason and tenant that the user did not ask for.
 type RecentDiscards struct {
 	Reason DiscardReason
-	// Count is the number of messages since the last pause of RecentDiscardTime.
+	// Count is the number of discarded messages. It restarts after RecentDiscardTime without a discard.
 	Count   int64
 	Example DiscardSource
 	Since   time.Time // of the first of those messages
 	// Harmless is set if each recent message was a DiscardSource.Copy or DiscardSource.Unattended.
 	Harmless bool
-	// Losing is set if one that was neither has been discarded within SymptomTime.
+	// Losing is set if a message that was not harmless has been discarded within SymptomTime.
 	Losing bool
 }
 
@@ -65,7 +65,7 @@ func (s *discardState) remember(now time.Time, n int64, from *DiscardSource) {
 	}
 }
 
-// recentOf returns the state of a tenant, which it creates. The caller holds s.mu.
+// recentOf returns the state of a tenant, creating it if necessary. The caller holds s.mu.
 func (s *discardState) recentOf(now time.Time, tenant string) *recentState {
 	if r := s.recent[tenant]; r != nil {
 		return r

@@ -41,8 +41,8 @@ type Error struct {
 	Detail string // human-readable sentence without a trailing period
 }
 
-// Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also
-// matches a copy from another node, and one that names the queue.
+// Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also matches a copy that
+// came from another node or that has the queue's name set.
 var (
 	ErrQueueFull = &Error{
 		Code:   CodeLimit,

@@ -18,9 +18,9 @@ type Fetch struct {
 	MaxRecords, MaxHeld int
 	// Lock is how long the consumer may hold a record before it is released.
 	Lock time.Duration
-	// Take is offered acquired records and returns how many of the first it took. If
-	// that is not all, the rest count as never delivered and the fetch ends. It runs on
-	// a kernel goroutine and must not block. The batch is valid during the call only.
+	// Take is offered acquired records and returns how many it took from the front of the batch. If it leaves some,
+	// they count as never delivered and the fetch ends. Take runs on a kernel goroutine and must not block. The batch
+	// is valid during the call only.
 	Take func(batch []Delivery) int
 	// Done is called exactly once, after the last Take, and must not block. After an
 	// error the consumer is unusable.

@@ -9,7 +9,7 @@ import (
 // LocalAuthenticator is the name of the authenticator of the users in the catalog.
 const LocalAuthenticator = "local"
 
-// ExternalPrefix begins the user name of every external identity, and that of no local user.
+// ExternalPrefix begins the user name of every external identity. No local user's name begins with it.
 const ExternalPrefix = "ext:"
 
 // ExternalUser returns the user name of the identity that an authenticator knows as name.
@@ -31,8 +31,8 @@ func SplitUser(user string) (authenticator, name string) {
 	return authenticator, name
 }
 
-// Name returns the name under which the authenticator knows the identity. It replaces {username}
-// in permissions and is the user ID of messages. Only User is unique.
+// Name returns the name under which the authenticator knows the identity. It replaces {username} in permissions and is
+// the user ID of messages. Unlike User, it is not unique across authenticators.
 func (id Identity) Name() string {
 	_, name := SplitUser(id.User)
 	return name
@@ -58,7 +58,7 @@ type Grant struct {
 	// the grant.
 	Generation uint64
 
-	// The rest is not stored with wills, queues and messages.
+	// The remaining fields are left out when a grant is stored with a will, a queue or a message.
 
 	Expires    time.Time  // when the connection ends; zero for never
 	Address    netip.Addr // of the client, if known

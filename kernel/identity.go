@@ -60,9 +60,8 @@ type Socket interface {
 	Bytes() (received, sent uint64)
 }
 
-// ChannelLister lists the channels of a connection whose protocol has several
-// on one. It is called from any goroutine, until the connection is closed, and
-// must be quick.
+// ChannelLister lists the channels of a connection, for protocols that multiplex channels. It is called from any
+// goroutine, until the connection is closed, and must be quick.
 type ChannelLister interface {
 	Channels() []ChannelStatus
 }

@@ -21,8 +21,9 @@ type Limits struct {
 	// MessageTTL is how long after its append a record may be delivered. 0 allows only
 	// immediate delivery; negative is unlimited.
 	MessageTTL time.Duration
-	// Provisional marks the group of a topic that has Topic.ExpiresAt. If the limits that end this state
-	// have another MessageTTL, it also applies to the records that wait.
+	// Provisional marks the share group of a provisional topic, which a publish created before any declaration (see
+	// Topic.ExpiresAt). If the group later gets non-provisional limits with a different MessageTTL, the new TTL also
+	// applies to the records that are already waiting.
 	Provisional bool
 	// Expires is how long a queue may be unused before it is deleted, 0 = for ever.
 	Expires time.Duration
@@ -99,8 +100,8 @@ type DelayedRetry struct {
 	Returned, Failed bool
 	// The delay is Min times the number of failed deliveries, at least Min and at most Max.
 	Min, Max time.Duration
-	// Multiplier, unless it is 0, makes the delay Min at first and this many times longer after each
-	// further delivery, up to Max.
+	// Multiplier, unless it is 0, selects exponential backoff instead: the delay starts at Min and is multiplied after
+	// each further delivery, up to Max.
 	Multiplier int64
 }
 

@@ -33,9 +33,8 @@ func (l Load) Times(factor float64) Load {
 	return l
 }
 
-// CountsAs returns whether each partition of the topic counts as one of LoadQueues or of
-// LoadPartitions. ok is false for the topics of delayed messages and inboxes, whose partitions
-// cost nothing until they are used.
+// CountsAs returns the kind of load that each partition of the topic adds to: LoadQueues or LoadPartitions. ok is false
+// for the topics of delayed messages and inboxes, whose partitions cost nothing until they are used.
 func (t *Topic) CountsAs() (kind LoadKind, ok bool) {
 	switch {
 	case t.Kind == Delay || t.Kind == Inbox:
@@ -70,10 +69,10 @@ type RebalanceStep struct {
 // Rebalancing is the state of a cluster's balancing.
 type Rebalancing struct {
 	Paused    bool
-	Active    bool           // the cluster has not come to rest
+	Active    bool           // balancing has not finished
 	Waiting   string         // why no step can start, such as a node that is down; empty if one can
 	Held      string         // why a step that would help cannot run, such as a lack of disk space; may be empty
-	Imbalance string         // the load that is most uneven, if it is by much; may be empty
+	Imbalance string         // the most uneven load, if it is very uneven; may be empty
 	Step      *RebalanceStep // in progress; may be nil
-	Steps     int            // started since the cluster was last at rest
+	Steps     int            // started since balancing last finished
 }

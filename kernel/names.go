@@ -126,8 +126,8 @@ func CheckFilter(filter string) error {
 // KeyOfName converts an MQTT topic name to its amq.topic routing key.
 func KeyOfName(name string) string { return strings.ReplaceAll(name, "/", ".") }
 
-// KeyIsName reports whether a routing key is written as an MQTT topic name, so that its
-// dots do not separate levels.
+// KeyIsName reports whether a routing key contains a slash. Such a key is taken as an MQTT topic name, in which dots do
+// not separate levels.
 func KeyIsName(key string) bool { return strings.IndexByte(key, '/') >= 0 }
 
 // NameOfKey returns the MQTT topic name of a key published to ExchangeTopic.

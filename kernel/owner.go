@@ -5,16 +5,16 @@ import "strings"
 // Owner says whose permissions apply to an object that acts without a connection, such as a binding, a
 // route or the dead letters of a queue. The zero value allows nothing. An Owner is comparable.
 //
-// It carries permissions, so never take one from a client.
+// An Owner carries permissions, so never accept one from a client.
 type Owner struct {
 	subject      string
 	unrestricted bool
 }
 
-// Unrestricted is the Owner of what the operator defines. It allows everything.
+// Unrestricted is the Owner of the objects that the operator defines. It allows everything.
 var Unrestricted = Owner{unrestricted: true}
 
-// NewOwner returns the Owner that acts as an access.Subject. That of a local user is its name.
+// NewOwner returns the Owner for a result of access.Subject. The subject of a local user is the user's name.
 func NewOwner(subject string) Owner { return Owner{subject: subject} }
 
 // Subject is the inverse of NewOwner. It is empty for Unrestricted.
@@ -26,8 +26,8 @@ func (o Owner) User() string {
 	return user
 }
 
-// Orphaned reports whether o stands for a local user who was deleted, or an administrator who was disabled. It
-// has a copy of the rules that its object still needs, and a later user of that name is not its owner.
+// Orphaned reports whether o stands for a local user who was deleted, or an administrator who was disabled. Such an
+// Owner carries a copy of the rules that its object still needs. A later user of the same name does not own the object.
 func (o Owner) Orphaned() bool { return o.User() != o.subject && !IsExternal(o.subject) }
 
 // The first byte of an encoded Owner.

@@ -41,10 +41,9 @@ func NewSharedPrefetch(limit int) *SharedPrefetch {
 	}
 }
 
-// NewPrefetchProxy returns a limit without units of its own, for one consumer whose
-// SharedPrefetch is on another node. It calls report with the units that the consumer did not
-// use, which it removes, and with the number that it waits for. A request is not repeated until
-// Put has answered it. report must not block or call the proxy.
+// NewPrefetchProxy returns a stand-in for a SharedPrefetch on another node. The proxy serves one consumer and has no
+// units of its own. It calls report to hand back the units that the consumer did not use, or to request the units that
+// the consumer waits for. A request is not repeated until Put has answered it. report must not block or call the proxy.
 func NewPrefetchProxy(report func(unused, wanted int)) *SharedPrefetch {
 	p := NewSharedPrefetch(0)
 	p.free, p.report = 0, report
@@ -102,7 +101,7 @@ func (p *SharedPrefetch) Take(m PrefetchWaiter, n int) int {
 	return got
 }
 
-// Return gives back n unused units of the last Take. more queues the consumer again.
+// Return gives back n unused units of the last Take. If more is set, the consumer rejoins the wait queue.
 func (p *SharedPrefetch) Return(m PrefetchWaiter, n int, more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,6 +144,7 @@ func (p *SharedPrefetch) Forget(m PrefetchWaiter) {
 	p.wakeWaiters()
 }
 
+// wait adds m to the wait queue. With first, m goes to the front even if it is already waiting. The caller holds p.mu.
 func (p *SharedPrefetch) wait(m PrefetchWaiter, first bool) {
 	at := slices.Index(p.waiting, m)
 	switch {
@@ -158,7 +158,8 @@ func (p *SharedPrefetch) wait(m PrefetchWaiter, first bool) {
 	}
 }
 
-// wakeWaiters wakes as many consumers as there are free units.
+// wakeWaiters wakes as many consumers as there are free units. Once no woken consumer is left, a proxy also reports its
+// unused or wanted units. The caller holds p.mu.
 func (p *SharedPrefetch) wakeWaiters() {
 	for len(p.waiting) > 0 && p.free > len(p.woken) {
 		m := p.waiting[0]

@@ -35,9 +35,9 @@ type PublishOptions struct {
 	// target matches; the caller sees matched == 0. It also keeps a publish to
 	// the default exchange from creating the queue.
 	Mandatory bool
-	// Returned, if not nil, keeps the publish of a Mandatory message without matches from waiting
-	// for an exchange log. If a log stores the message, *Returned is set and the publish does get a
-	// Completed call, but not before the caller has called *Returned.
+	// Returned, if not nil, concerns a Mandatory message that matches no target but that an exchange log stores. The
+	// publish call then does not wait for the log, and stores a function in *Returned. Such a publish does get a
+	// Completed call, but only after the caller has called that function.
 	Returned *func()
 	// Confirm says that the client gets a publisher confirm. It affects only statistics.
 	Confirm bool
@@ -45,11 +45,11 @@ type PublishOptions struct {
 	// record waits for that publish, at most a few milliseconds, so that both share a disk
 	// sync.
 	More bool
-	// Keys are routing keys beyond the record's: each target is reached once.
+	// Keys are additional routing keys. A target that several keys match gets the message once.
 	Keys []string
 	// ExplicitKey says that the publisher chose the record's key, which is otherwise the routing key.
 	ExplicitKey bool
-	// Fields gives the typed headers. Nil: the record's, as texts.
+	// Fields gives the typed headers. If it is nil, the record's headers are used as text.
 	Fields Fields
 	// ID is the deduplication ID; zero means none.
 	ID DedupID

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// SymptomTime is how long a refusal or a loss counts as going on after its last occurrence. It is longer
-// than the pauses between the attempts of common clients, and than two usual scrape intervals.
+// SymptomTime is how long a refusal or a loss counts as ongoing after its last occurrence. It is longer than the pauses
+// between the attempts of common clients, and than two usual scrape intervals.
 const SymptomTime = 40 * time.Second
 
 // LongWait is how long a publish or login waits before that is recorded as RefusalWaiting.
@@ -74,8 +74,8 @@ type Refusal struct {
 	Text                 string // what the client was told
 }
 
-// RecentRefusals describes the refusals of one operation, reason and tenant since the last pause of
-// SymptomTime. For RefusalUnavailable they are those of the latest outage, which a shorter pause ends.
+// RecentRefusals describes a series of refusals with the same operation, reason and tenant. A new series begins after
+// SymptomTime without a refusal, or after the shorter outagePause for RefusalUnavailable.
 type RecentRefusals struct {
 	Example     Refusal
 	Count       int64
@@ -135,7 +135,7 @@ func (r *Refusals) Add(refusal Refusal) {
 	}
 }
 
-// stateOf returns the state of a key, which it creates. The caller holds r.mu.
+// stateOf returns the state of a key, creating it if necessary. The caller holds r.mu.
 func (r *Refusals) stateOf(now time.Time, k refusalKey) *refusalState {
 	if s := r.recent[k]; s != nil {
 		return s

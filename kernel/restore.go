@@ -9,13 +9,14 @@ type Restore struct {
 	Revision uint64 `json:"revision"` // of the catalog in the backup
 }
 
-// Restores lists the restores of a cluster, oldest first. What a backup holds does not age between
-// the backup and its restore. Otherwise a restored cluster would begin by deleting it.
+// Restores lists the restores of a cluster, oldest first. Data does not age between a backup and its restore. Otherwise
+// a restored cluster would begin by deleting the restored data as expired.
 type Restores []Restore
 
 func (r Restore) gap() int64 { return max(r.Restored-r.Taken, 0) }
 
-// Since returns the time from which the age of something counts that was stored at ms.
+// Since returns the time from which to count the age of data that was stored at ms. It moves ms forward by the time
+// between each later restore and its backup.
 func (list Restores) Since(ms int64) int64 {
 	for _, r := range list {
 		if ms < r.Restored {

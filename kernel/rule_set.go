@@ -4,7 +4,7 @@ import "slices"
 
 // MQTTRule allows or denies actions on the MQTT topics that match a filter. It is immutable.
 //
-// In its filters, {username} and {client_id} stand for the connection's, and "{{" for "{".
+// In its filters, {username} and {client_id} stand for the connection's user name and client ID, and "{{" for "{".
 type MQTTRule struct {
 	Deny    bool
 	Actions Actions // Read, Write or both

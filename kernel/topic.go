@@ -61,7 +61,8 @@ func ParseQueueType(name string) (t QueueType, ok bool) {
 	return QueueType(max(i, 0)), i >= 0
 }
 
-// Retention controls how long settled records and deduplication IDs are kept.
+// Retention controls how long settled records and deduplication IDs are kept. A record is settled once a share group
+// has finished with it.
 type Retention struct {
 	// Delete drops a record as soon as every owner group has settled it.
 	Delete bool
@@ -149,21 +150,21 @@ type Topic struct {
 	// Log is set on a topic that was created as a topic, or kept as one when its queue was deleted.
 	// A queue declared on it cannot shorten its retention or delete it.
 	Log bool
-	// Fetched is set on a topic without Log once a Kafka consumer has read it or committed an
-	// offset in it. No consumer group reads a topic that has neither flag. A Kafka producer and a route
-	// also set it on a non-durable queue, which then survives a restart.
+	// Fetched is set on a topic without Log once a Kafka consumer has read the topic or committed an offset in it. So a
+	// topic with neither Log nor Fetched has no consumer group. A Kafka producer or a route also sets Fetched on a
+	// non-durable queue, which then survives a restart.
 	Fetched bool
 	// Transactional is set before the first Kafka transaction writes to the topic. The leaders of its
 	// partitions then forward records to the MQTT subscribers of its name, in the order of the log.
 	Transactional bool
-	// QueueDeleted is set once the topic has outlived a queue of its name. Later ones start at the
-	// end of the log.
+	// QueueDeleted is set once the topic has outlived a queue of its name. Later queues of that name start at the end
+	// of the log.
 	QueueDeleted bool
-	// Isolated is set on a Plain topic whose creator was not allowed to subscribe
-	// to the MQTT topic of the same name. MQTT publishes do not reach it by name. It is never set
-	// later, because the readers of the topic would then escape the rules for its MQTT messages.
+	// Isolated is set on a Plain topic whose creator was not allowed to subscribe to the MQTT topic of the same name.
+	// MQTT publishes do not reach it by name. The flag is never set after the topic's creation, because the readers of
+	// the topic would then escape the rules for its MQTT messages.
 	Isolated bool
-	// Creator is the user who created an Isolated topic, if that is known. It may clear the flag.
+	// Creator is the user who created an Isolated topic, if that is known. That user may clear Isolated.
 	Creator string
 	// Queue is set once the topic was declared as a queue: it then has its own
 	// share group of the same name.
@@ -174,8 +175,8 @@ type Topic struct {
 	// Filters is set on an Inbox topic. It is sorted, and matches every topic name that a
 	// subscription of the topic's sessions matches, and possibly others.
 	Filters []string
-	// Copies lists the Inbox topics that splits have made from this one, oldest first. A message that was
-	// routed before one of them existed must reach it too.
+	// Copies lists the Inbox topics that splits have made from this one, oldest first. A message that was routed to
+	// this topic before a copy existed must reach that copy too.
 	Copies []TopicID
 	// DefaultPlacement is set if the Placement in Config is the broker's default, and no user has chosen it.
 	DefaultPlacement bool

@@ -351,8 +351,8 @@ func (c TopicConfig) Cleanup(r Retention) Retention {
 	return r
 }
 
-// Configure replaces t.Config and updates the limits of t.Retention whose settings were
-// set, changed or removed. A queue keeps the limits of its declaration until then.
+// Configure replaces t.Config and updates the limits of t.Retention whose settings were set, changed or removed. The
+// other limits stay, so a queue keeps the retention of its declaration until a setting overrides it.
 func (t *Topic) Configure(next TopicConfig) {
 	changed := func(name string) bool { return next[name] != t.Config[name] }
 	r := &t.Retention

@@ -644,7 +644,8 @@ func (l locator) Conn(ctx context.Context, raftID string) (grpc.ClientConnInterf
 	return l.BrokerConn(ctx, raftID)
 }
 
-// errNoLease is the reason of the alarm that is on while the node has had no lease for seconds.
+// errNoLease says that the node has no catalog lease. Its text is the reason of the alarm that is raised after some
+// seconds without a lease.
 var errNoLease = kernel.NewError(kernel.CodeUnavailable, "this node cannot reach a majority of the cluster")
 
 func (b *Broker) onAvailable(available bool) {
@@ -700,9 +701,10 @@ func (b *Broker) bootstrap() {
 	}
 }
 
-// watch passes alarm and permission changes to the connections until the broker closes.
+// watch passes alarm and permission changes to the connections until the broker closes. After applying a permission
+// change it pauses before it applies the next; see reauthorizeRest.
 func (b *Broker) watch() {
-	catalogChanged := b.catalogChanged // nil until rested
+	catalogChanged := b.catalogChanged // nil during the pause
 	var rested <-chan time.Time
 	for directory := b.View.Directory(); ; {
 		select {

@@ -24,8 +24,8 @@ type clients struct {
 	mu           sync.Mutex
 	byID         map[kernel.ConnectionID]*Conn
 	byTenant     map[string]int64              // connections that count toward quotas
-	byUser       map[quota.Subject]int64       // with both names set
-	withChannels map[string]map[*Conn]struct{} // those of them that can have channels, by user
+	byUser       map[quota.Subject]int64       // each key has both Tenant and User
+	withChannels map[string]map[*Conn]struct{} // the counted connections that can have channels, by user
 }
 
 func (cs *clients) init(log zerolog.Logger) {

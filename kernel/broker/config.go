@@ -44,7 +44,8 @@ type Config struct {
 	Starting func() bool
 	Logger   zerolog.Logger
 	Audit    *audit.Log // nil = none
-	// Tasks and Refusals feed the list of problems. The caller sets them if it reports to them too.
+	// Tasks and Refusals feed the list of problems. If they are nil, the broker creates its own. A caller sets them to
+	// report its own tasks and refusals too.
 	Tasks    *background.Registry
 	Refusals *kernel.Refusals
 	// Registerer takes the metrics; nil = none.

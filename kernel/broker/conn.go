@@ -37,10 +37,9 @@ type Conn struct {
 	expiry   *time.Timer // nil unless the grant expires
 }
 
-// Connect registers a connection. end is called at most once, on a kernel goroutine, when a
-// shutdown, an operator, a permission change or ErrExpired closes the connection; it must not block.
-// Errors: CodeNotFound (tenant), CodeAccessRefused, CodeLimit (quota), CodeUnavailable. The adapter passes
-// them to its login.Attempt.
+// Connect registers a connection. end is called at most once, on a kernel goroutine, when a shutdown, an operator, a
+// permission change or ErrExpired closes the connection; it must not block. Errors: CodeNotFound (tenant),
+// CodeAccessRefused, CodeLimit (quota), CodeUnavailable. The adapter passes these errors to its login.Attempt.
 func (b *Broker) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*Conn, error) {
 	if err := b.Topology.AllowEnter(id, &info); err != nil {
 		return nil, err
@@ -99,7 +98,8 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	c.Counters().Opened.Add(1)
 	c.scheduleExpiry()
 
-	// A change that came before the connection was listed has not reached it.
+	// A change of the process or of the permissions reaches only the connections in b.clients. Check for a change that
+	// happened before c was added.
 	if b.Controller.Process() != process {
 		c.askToEnd(errNoLease)
 	} else if err := c.Revoke(); err != nil {
@@ -138,8 +138,8 @@ func (c *Conn) Revoke() error {
 // WatchPermissions has fn called whenever the connection's permissions may have changed. fn must not block.
 func (c *Conn) WatchPermissions(fn func()) { c.onRevoke.Store(&fn) }
 
-// reauthorize closes the connection, or cancels the consumers, that its user may no longer
-// have. Publishes check permissions themselves.
+// reauthorize applies the user's current permissions. It closes the connection if the user has lost access, and
+// otherwise cancels the consumers that are no longer allowed. Publishes check permissions themselves.
 func (c *Conn) reauthorize() {
 	if err := c.Revoke(); err != nil {
 		c.askToEnd(err)

@@ -22,7 +22,7 @@ const (
 type readableReplicas struct {
 	mu      sync.Mutex
 	expires time.Time
-	ended   uint64 // catalog.State.EndedProcesses, whose change also ends the reuse
+	ended   uint64 // catalog.State.EndedProcesses, whose change also invalidates the cache
 	byGroup map[uint32][]string
 }
 
@@ -70,8 +70,8 @@ func (b *Broker) findReadableReplicas(state *catalog.State) map[uint32][]string 
 	return byGroup
 }
 
-// FollowerServes reports whether this node's replica of a data group may serve consumers in place of the leader. It
-// adds to ReadableReplicas what this node knows before the others.
+// FollowerServes reports whether this node's replica of a data group may serve consumers in place of the leader.
+// Besides ReadableReplicas, which relies on heartbeats, it checks the current state of the local replica.
 func (b *Broker) FollowerServes(group uint32) bool {
 	replica, ok := b.Node.Replica(group)
 	if !ok || !replica.FullyReplicated() {

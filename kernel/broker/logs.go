@@ -26,8 +26,8 @@ func (c *Conn) locateLog(op kernel.Operation, id kernel.TopicID, partition int32
 	return t.LocationOf(partition), nil
 }
 
-// ReadLogs is datagroup.Client.Fetch with permission checks. It sets the locations, Revision, Followers and
-// Allow. Records far behind the end come from this node's replicas if another node leads.
+// ReadLogs is datagroup.Client.Fetch with permission checks. It sets the Location of each part, and r.Revision,
+// r.Followers and r.Allow. Records far behind the end come from this node's replicas if another node leads.
 func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	r.Allow = func(p *datagroup.LogPart) error {
 		loc, err := c.locateLog(kernel.OpRead, p.Topic, p.Index)
@@ -46,7 +46,7 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 		remote = remote || (!leads && !p.FromFollower)
 	}
 
-	// A fetch does not depend on the catalog's leader. After a failure the next one tries again.
+	// The error is ignored so that a fetch works while the catalog has no leader. The next fetch tries again.
 	_ = c.markFetched(func(yield func(kernel.TopicID) bool) {
 		for i := range r.Parts {
 			if p := &r.Parts[i]; p.Err == nil && !yield(p.Topic) {
@@ -61,7 +61,8 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	}
 }
 
-// markFetched is MarkFetched for the topics that need it, which are usually none.
+// markFetched sets kernel.Topic.Fetched on those of the topics that need it. Usually none does, and the catalog is not
+// changed.
 func (c *Conn) markFetched(topics iter.Seq[kernel.TopicID]) error {
 	var unmarked []kernel.TopicID
 	for id := range topics {

@@ -8,11 +8,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
-// Quotas of tenants and users apply to the whole cluster. They refuse new connections and
-// channels and never close existing ones. The newcomer is counted before the nodes are asked,
-// so concurrent ones cannot exceed a quota together. A node that does not answer counts as empty.
+// Quotas of tenants and users apply to the whole cluster. They refuse new connections and channels and never close
+// existing ones. A new connection or channel is registered before the nodes are asked for their counts, so concurrent
+// attempts cannot exceed a quota together. A node that does not answer counts as having none.
 
-// The estimated memory of an idle connection, in bytes. One of MQTT has no goroutines or buffers.
+// The estimated memory of an idle connection, in bytes. An idle MQTT connection has no goroutines or buffers.
 const (
 	connectionBytes     = 24 << 10
 	mqttConnectionBytes = 6 << 10
@@ -86,7 +86,7 @@ func (c *Conn) AdmitChannel(ctx context.Context) error {
 // through it, and cancel it when the connection ends.
 func (c *Conn) Throttle() quota.Throttle { return c.b.Quotas.Throttle(c.Client) }
 
-// Meter returns the meter of the connection's reads. Its consumers use it by themselves.
+// Meter returns the meter of the connection's reads. The connection's consumers are metered automatically.
 func (c *Conn) Meter() *quota.Meter { return c.consumers.Meter() }
 
 // countUsage implements quota.Config.Count.

@@ -2,18 +2,19 @@ package broker
 
 import "strconv"
 
-// restoresMark names the number of restores after which a node has started.
+// restoresMark is the name of the mark (see topology.Service.Mark) that records how many restores the cluster had at
+// the last start. A different number identifies the first start after a restore.
 const restoresMark = "restores"
 
 // RestartedAlone reports whether this process is an ordinary start of a single node. As in RabbitMQ, such a start
 // deletes what is not durable and imports the definitions file again. The result is valid once the broker is ready.
 //
-// A node that expects peers is no single node, even while it is alone. Neither is a node at its first start after
-// a restore, which must serve what the backup holds.
+// The result is false for a node that expects peers, even while it is alone. It is also false at the first start after
+// a restore, when the node must serve everything that the backup holds.
 func (b *Broker) RestartedAlone() bool { return b.restartedAlone.Load() }
 
-// finishRestart decides what kind of start this is, and deletes what does not outlive it. It can be repeated after
-// an error.
+// finishRestart decides the result of RestartedAlone and, if that is true, deletes the non-durable objects. It can be
+// repeated after an error.
 func (b *Broker) finishRestart() error {
 	if restores := len(b.View.State().Restores()); restores > 0 {
 		mark := strconv.Itoa(restores)

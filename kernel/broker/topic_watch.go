@@ -61,9 +61,8 @@ func (a *TopicActivity) keepLast() {
 	}
 }
 
-// TopicWatch keeps a count and the last value of each MQTT topic that matches a filter. It is no
-// destination: it changes no outcome or counter of a publish, and never makes a publisher wait. It is safe
-// for concurrent use.
+// TopicWatch keeps a count and the last value of each MQTT topic that matches a filter. It only observes: it changes no
+// outcome or counter of a publish, and never makes a publisher wait. It is safe for concurrent use.
 type TopicWatch struct {
 	conn   *Conn
 	filter string
@@ -82,7 +81,7 @@ func (c *Conn) WatchTopics(ctx context.Context, filter string) (*TopicWatch, err
 	return c.watchTopics(ctx, filter, false)
 }
 
-// WatchTopic is WatchTopics for one topic, of which it keeps whole payloads and more than the last.
+// WatchTopic watches a single topic. Unlike WatchTopics, it keeps whole payloads, including some before the last.
 func (c *Conn) WatchTopic(ctx context.Context, topic string) (*TopicWatch, error) {
 	if kernel.HasWildcard(topic) {
 		return nil, kernel.Errorf(kernel.CodeInvalidName, "topic", "", "the topic must have no wildcard")

@@ -18,9 +18,10 @@ const (
 	entryBytes  = 64
 )
 
-// pool holds events by client. When it is full, it evicts the client whose last event is oldest. A
-// client displaces only its own events once it has maxEntries, and so does a source once it has its
-// share, because a client can take a new ID for each connection.
+// pool holds events by client, in bounded memory. When the pool is full, it evicts the client whose last event is
+// oldest. Two limits keep one client from pushing out the others. A client with maxEntries events loses its own oldest
+// event. And because a client can take a new ID for each connection, a source (see group) that exceeds its share of the
+// pool loses its own least recently active client.
 type pool struct {
 	limit int // bytes
 	seed  maphash.Seed
@@ -60,7 +61,8 @@ func newPool(limit int) *pool {
 	return &pool{limit: limit, seed: maphash.MakeSeed(), clients: map[uint64]*client{}, sources: map[uint64]*group{}}
 }
 
-// add records an event. With merge, it replaces an earlier one of the same kind and reason.
+// add records an event. With merge, the event replaces the client's earlier event of the same kind and reason, and
+// continues its count.
 func (p *pool) add(id Client, host string, e entry, merge bool) {
 	source := [2]string{host, id.User}
 	if e.kind == LoginRefused {

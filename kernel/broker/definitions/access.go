@@ -53,7 +53,7 @@ func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
 	switch {
 	case s.Password != nil && IsVariableReference(*s.Password):
 		return users.UserSpec{}, invalid("the password is a reference to a variable, which is not expanded")
-	case s.Password != nil && *s.Password != "": // it may have been added to an export, which has a hash
+	case s.Password != nil && *s.Password != "": // a password wins, as it may have been added to an export with a hash
 		spec.Password = s.Password
 	case s.Hash != nil && *s.Hash == "":
 		spec.NoPassword = true

@@ -40,9 +40,9 @@ func (r *Report) LogWarnings(log zerolog.Logger) {
 // ErrInvalid matches the error of Load for a file that must be corrected.
 var ErrInvalid = errors.New("invalid definitions")
 
-// Load imports a whole-broker definitions file, in YAML or JSON, on behalf of the configuration. If skipUnsupported
-// is set, the report has what it left out; otherwise any problem is an ErrInvalid and nothing is imported.
-// log may be nil.
+// Load imports a whole-broker definitions file, in YAML or JSON, on behalf of the configuration. If skipUnsupported is
+// set, Load skips the objects with problems and lists them in the report; otherwise any problem is an ErrInvalid and
+// nothing is imported. log may be nil.
 func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, skipUnsupported bool) (Report, error) {
 	f, err := parseFile(text)
 	if err != nil {
@@ -68,7 +68,7 @@ func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, sk
 // protocol labels the connections of Load like those of an import through the HTTP API.
 const protocol kernel.Protocol = "http"
 
-// Importer is who applies a plan.
+// Importer holds what Plan.Apply needs from its caller: the actor to audit, a way to connect, and a progress callback.
 type Importer struct {
 	Audit *audit.Log // may be nil
 	Actor audit.Actor
@@ -160,7 +160,8 @@ func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 		return err
 	}
 
-	// The file may have more queues than its own limit allows, so that limit comes last.
+	// The file may have more queues than its own queue limit allows. So that limit is lifted here and set after the
+	// queues are declared.
 	for vhost, limits := range p.vhostLimits {
 		if _, ok := limits[kernel.QuotaQueues]; ok {
 			if err := p.setLimits(ctx, vhost, func(q kernel.Quotas) kernel.Quotas {

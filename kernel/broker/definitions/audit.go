@@ -7,7 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
-// fields are the details of an audit entry. Each is named, so that no secret reaches the log.
+// fields are the details of an audit entry. The functions below list each field explicitly, so that no secret reaches
+// the log.
 type fields = map[string]any
 
 // UserFields returns the audit details of a user.

@@ -18,11 +18,11 @@ import (
 // Comparison says how a cluster differs from a file, as the changes that remove the differences. It has no secrets.
 type Comparison struct {
 	Changes []Change `json:"changes"`
-	// Problems are the invalid parts of the file. With any, nothing is applied.
+	// Problems are the invalid parts of the file. If there are any, nothing is applied.
 	Problems []Problem `json:"problems"`
-	// Warnings are about what the file says without effect. They are no differences.
+	// Warnings describe the parts of the file that have no effect. They do not count as differences.
 	Warnings []Problem `json:"warnings"`
-	// Unlisted are objects that only the cluster has, and that stay. They are no differences.
+	// Unlisted are objects that only the cluster has, and that stay. They do not count as differences.
 	Unlisted []Unlisted `json:"unlisted"`
 	// Confirmation is set if a change has a risk. Applying the changes then needs this value.
 	Confirmation string `json:"confirmation,omitempty"`
@@ -86,11 +86,11 @@ func (c *Change) Summary() string {
 	return strings.Join(parts, "; ")
 }
 
-// Options are the circumstances of Compare.
+// Options configures Compare.
 type Options struct {
-	// Prune has those of PruneKinds that are deleted if only the cluster has them.
+	// Prune lists the kinds of object, from PruneKinds, that are deleted if the cluster has them and the file does not.
 	Prune []string
-	// Caller keeps its access, whatever Prune is.
+	// Caller is the identity that asks for the comparison. Pruning spares its user, roles and rights.
 	Caller kernel.Identity
 	// Configured are the users and roles that the node's configuration names.
 	Configured Configured
@@ -109,8 +109,8 @@ type Changes struct {
 	tenants map[string]bool // that the file names
 }
 
-// Compare compares a file with the cluster, and changes nothing. A field that the file omits, an omitted owner
-// and a secret that is REDACTED are no differences. Errors: CodeInvalid for an invalid Options.Prune.
+// Compare compares a file with the cluster, and changes nothing. A field that the file omits, an omitted owner and a
+// secret that is REDACTED do not count as differences. Errors: CodeInvalid for an invalid Options.Prune.
 func Compare(ctx context.Context, b *broker.Broker, f *File, options Options) (*Changes, error) {
 	if err := checkPrune(options.Prune, f.tenant); err != nil {
 		return nil, err
@@ -143,7 +143,8 @@ func Compare(ctx context.Context, b *broker.Broker, f *File, options Options) (*
 	return c, ctx.Err()
 }
 
-// readCluster reads the export of the tenants that the file names, in the sections that the file's document keeps.
+// readCluster fills c.cluster from an export of the tenants that the file names. It reads only the sections that
+// c.file.keeps selects.
 func (c *Changes) readCluster() {
 	c.tenants = map[string]bool{}
 	for _, o := range c.file.objects {
@@ -171,8 +172,8 @@ func (c *Changes) readCluster() {
 	}
 }
 
-// findChanges lists a creation or an update for each object of the file that differs. For users, it also lists
-// updates without differences, to which comparePasswords may add one.
+// findChanges lists a creation or an update for each object of the file that differs. For users, it also lists updates
+// without differences, because comparePasswords may still find that the password differs.
 func (c *Changes) findChanges() {
 	for _, want := range c.file.objects {
 		change := Change{
@@ -336,8 +337,9 @@ func (c *Comparison) Refusal() error {
 	return describeProblems(problems)
 }
 
-// confirmation returns a checksum of the changes that have a risk, or "" if there are none. With it, a user
-// confirms the changes that the user has seen, and not those that a later state of the cluster would need.
+// confirmation returns a checksum of the changes that have a risk, or "" if there are none. A user passes the checksum
+// back to confirm exactly the changes that were shown. If the cluster changes meanwhile and needs other risky changes,
+// the checksum no longer matches.
 func (c *Comparison) confirmation() string {
 	var risky []string
 	for _, change := range c.Changes {

@@ -13,9 +13,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
-// Applying a Comparison takes many commits, and may be interrupted after any of them. Clients go on meanwhile. The
-// steps are ordered so that no state in between allows what neither the cluster nor the file allowed, and so that
-// a replacement exists before what it replaces is deleted:
+// Applying a Comparison takes many commits, and may be interrupted after any of them. Clients keep working meanwhile.
+// The steps are ordered so that no state in between allows what neither the cluster nor the file allowed, and so that a
+// replacement exists before what it replaces is deleted:
 //
 //  1. Add the new restrictions: revocations, topic permissions and denials.
 //  2. Create and update all objects. Rules keep their old denials, and users their old roles. The targets of dead
@@ -111,7 +111,9 @@ func (c *Changes) schedule(s *steps, change *Change) {
 	}
 }
 
-// scheduleUser creates a user before its topic permissions, which need it, but gives it its roles after them.
+// scheduleUser creates a new user in the first step, because topic permissions need the user to exist. The user gets
+// roles only in the second step, once those restrictions are in place. An existing user keeps the old roles until the
+// step takeRoles.
 func scheduleUser(s *steps, change *Change) {
 	final := change.definition()
 	roles, givesRoles := change.want.state["roles"].([]string)
@@ -133,8 +135,9 @@ func scheduleUser(s *steps, change *Change) {
 	s.add.add(userKind, final)
 }
 
-// scheduleRules writes a list of rules, in which grants and denials are mixed, in up to three steps. merge returns
-// the first list with the denials of the second.
+// scheduleRules writes a list of rules, in which grants and denials are mixed, in up to three steps. It first adds the
+// new denials, then writes the new rules together with the old denials, and finally removes the old denials. merge
+// returns base plus the denials of other.
 func scheduleRules[T any](s *steps, change *Change, field string, merge func(base, other []T) []T) {
 	k := change.id.kind
 	var old []T
@@ -171,7 +174,7 @@ func scheduleRules[T any](s *steps, change *Change, field string, merge func(bas
 	}
 }
 
-// with returns a copy of an object's fields in which one is replaced.
+// with returns a copy of an object's fields in which the named field is set to value.
 func with(given fields, name string, value any) fields {
 	next := maps.Clone(given)
 	next[name] = value
@@ -225,7 +228,7 @@ func (c *Changes) updateInPlace(ctx context.Context, conns *importConns) error {
 }
 
 func updateTopic(ctx context.Context, conn *broker.Conn, change *Change) error {
-	// One commit has all settings, so that a new cleanup policy never meets the old retention.
+	// All settings change in one commit, so that a new cleanup policy never runs with the old retention.
 	if err := conn.AlterConfig(ctx, topology.KindTopic, change.Name,
 		kernel.ConfigUpdate{Changes: change.topicSettings()}); err != nil {
 		return err
@@ -257,7 +260,8 @@ func (c *Changes) delete(ctx context.Context, conns *importConns, ofKinds ...*ki
 			}
 		}
 
-		// A policy that is deleted early would hand its queues to one with lower priority, whose limits discard at once.
+		// Delete policies from the lowest priority upwards. Otherwise the queues of a deleted policy would fall to a
+		// lower one that is about to be deleted too, and its limits would discard messages at once.
 		slices.SortStableFunc(objects, func(a, b *object) int {
 			return cmp.Or(cmp.Compare(priorityOf(a), priorityOf(b)), cmp.Compare(b.name, a.name))
 		})

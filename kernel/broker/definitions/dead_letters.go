@@ -44,7 +44,8 @@ func split[T any](objects []inVHost[T], selected map[objectKey]bool, name func(*
 	return in, out
 }
 
-// findDeadLetterTargets looks at the virtual hosts that already have queues, and get a policy that can discard messages.
+// findDeadLetterTargets returns the objects that dead letters can reach. It examines only the virtual hosts that
+// already have queues and that get a policy which can discard messages.
 func (p *Plan) findDeadLetterTargets() *deadLetterTargets {
 	limited := map[string]bool{}
 	isLimit := func(a kernel.Argument) bool { return slices.Contains(DiscardingKeys, a.Name) }

@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// Difference is a field in which an object of the cluster differs from that of a file. The values are JSON texts,
-// and never secrets. A list differs in single elements, each of which has only one of the two values.
+// Difference is a field in which an object of the cluster differs from that of a file. The values are JSON texts, and
+// never secrets. For a list, each added or removed element is a Difference of its own, with only File or only Cluster
+// set.
 type Difference struct {
 	Field   string `json:"field"`             // Such as priority, or definition.max-length.
 	Cluster string `json:"cluster,omitempty"` // Empty if the cluster has no value.

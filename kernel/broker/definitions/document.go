@@ -31,7 +31,7 @@ type object struct {
 	index   int    // in the section
 
 	given fields // as they were written
-	state fields // those that are compared, in one spelling
+	state fields // the fields that are compared, in normalized form
 }
 
 // text returns a given field that is a string.
@@ -51,7 +51,7 @@ type document struct {
 	foreign    int    // how many objects are left out because they name another tenant
 	// keeps reports whether the objects of a section are needed. The others are only checked for unknown fields.
 	keeps func(section string) bool
-	// strict is set for diff and apply. What an import only warns of is then a problem.
+	// strict is set for diff and apply. It turns the warnings of an import into problems.
 	strict bool
 
 	problems, warnings []Problem
@@ -60,7 +60,7 @@ type document struct {
 
 // unknownField counts the objects of a section that have a field which Trivium does not know.
 type unknownField struct {
-	vhost, name string // of the first
+	vhost, name string // of the first such object
 	count       int
 }
 
@@ -100,7 +100,7 @@ func (d *document) readFile(f *File) {
 	}
 	d.reportUnknownFields()
 
-	if d.foreign > 0 { // pruning by the file of another tenant would delete everything
+	if d.foreign > 0 { // with another tenant's file, pruning would delete everything
 		isOnlyForeign := !slices.ContainsFunc(d.objects, func(o *object) bool { return o.vhost == d.tenant })
 		d.report(isOnlyForeign, Problem{
 			Kind:   "vhost",
@@ -116,8 +116,8 @@ var otherSections = []string{
 	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "original_vhost_name", "original_cluster_name",
 }
 
-// readTenantSettings reads the settings that the export of one tenant has at its top level. The description and
-// the tags tell the tenant from others, so a file that is meant for any tenant does not set them.
+// readTenantSettings reads the settings that the export of one tenant has at its top level. It skips the description
+// and the tags: they describe one particular tenant, and such a file can be imported into any tenant.
 func (d *document) readTenantSettings(f *File) {
 	e := &entry{d: d, section: "vhosts", given: fields{"name": d.tenant}}
 	if named := f.Metadata.DefaultType; named != "" && named != undefined {
@@ -201,8 +201,9 @@ type entry struct {
 	given   fields
 }
 
-// belongsToTenant moves the entry into the document's only tenant, if there is one. An import does that with all
-// objects, as RabbitMQ does. For diff and apply, the objects that name another tenant are left out.
+// belongsToTenant reports whether the entry should be read. If the document is restricted to one tenant, it also
+// assigns the entry to that tenant. An import takes all objects this way, as RabbitMQ does, whereas diff and apply
+// leave out the objects that name another tenant.
 func (e *entry) belongsToTenant() bool {
 	d := e.d
 	if d.tenant == "" {
@@ -225,8 +226,8 @@ func (e *entry) vhost() string {
 	return vhost
 }
 
-// pick returns the fields of a decoded struct that the members of its JSON text give, and records the other
-// members as unknown. A member that is null counts as omitted.
+// pick returns those fields of the struct decoded that were present in its JSON text. members holds the members of that
+// text. A member that the struct lacks is recorded as unknown, and a null member counts as omitted.
 func (e *entry) pick(members map[string]json.RawMessage, prefix string, decoded any) fields {
 	value := reflect.ValueOf(decoded).Elem()
 	known := fieldsOf(value.Type())
@@ -317,7 +318,8 @@ func (e *entry) contradict(k *kind, name, reason string) {
 	e.d.report(e.d.strict, objectID{k, e.vhost(), name}.problem(reason))
 }
 
-// refuse reports an entry that is no object of any kind. For an import, the Plan does that.
+// refuse reports an entry that cannot be read as any kind of object. It does nothing for an import, whose Plan reports
+// such entries.
 func (e *entry) refuse(kindName, name, reason string) {
 	if e.d.strict {
 		e.d.report(true, Problem{clip(kindName), clip(e.vhost()), clip(name), reason})

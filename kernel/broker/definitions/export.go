@@ -55,7 +55,8 @@ type exporter struct {
 	onlyTenant string // set for the export of one tenant
 	// complete adds the objects that a file may name although no export has them, such as amq.topic.
 	complete bool
-	// shovelQueues are left out with their bindings. A copy would outlive its shovel, or miss an edit of it.
+	// shovelQueues are left out with their bindings. An imported copy of such a queue would outlive its shovel, and
+	// would not follow changes to the shovel.
 	shovelQueues map[objectKey]bool
 }
 
@@ -224,7 +225,8 @@ func (e *exporter) revocations(add func(any)) {
 	}
 }
 
-// ownQuotas would make RabbitMQ refuse the limits of a tenant or user.
+// ownQuotas are the quotas that only Trivium has. RabbitMQ would refuse the limits of a tenant or user that include
+// them.
 var ownQuotas = []string{
 	kernel.QuotaMessageRate, kernel.QuotaByteRate, kernel.QuotaConsumeByteRate, kernel.QuotaStoredBytes, kernel.QuotaMemory,
 }

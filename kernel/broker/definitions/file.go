@@ -1,10 +1,10 @@
-// Package definitions reads and writes definitions files, in RabbitMQ's format with Trivium's extensions, as JSON
-// or YAML. [Export] describes a cluster. [Compare] finds how a cluster differs from a [File], and its result can be
-// applied. A [Plan] imports a file by RabbitMQ's rules, and warns of the differences that those leave. Both validate
-// the whole file before anything is written. The package also has the JSON forms of the objects in a file, which
-// the HTTP API shares.
+// Package definitions reads and writes definitions files, in RabbitMQ's format with Trivium's extensions, as JSON or
+// YAML. [Export] describes a cluster. [Compare] finds how a cluster differs from a [File], and its result can be
+// applied. A [Plan] imports a file by RabbitMQ's rules, and warns of the differences that such an import leaves. Both
+// validate the whole file before anything is written. The package also has the JSON forms of the objects in a file,
+// which the HTTP API shares.
 //
-// It is in this layer because a file also defines shovels and quotas.
+// The package is in the broker layer because a file also defines shovels and quotas.
 package definitions
 
 import (
@@ -163,7 +163,7 @@ type Topic struct {
 	Name           string `json:"name"`
 	VHost          string `json:"vhost,omitempty"`
 	Partitions     Int    `json:"partitions"`
-	Retention      *int64 `json:"retention_ms"` // as in topicInfo
+	Retention      *int64 `json:"retention_ms"` // -1 without a limit; see RetentionMillis
 	RetentionBytes int64  `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
 	Config TopicConfig `json:"config,omitempty"`

@@ -112,7 +112,8 @@ func readVHost(e *entry, v *vhostImport) {
 		}
 	}
 
-	// RabbitMQ exports the settings twice. As in an import, those outside the metadata count, unless they are empty.
+	// RabbitMQ exports the settings twice, at the top level and in the metadata. As in an import, the top-level values
+	// win unless they are empty.
 	for name, value := range metadata {
 		outer, given := e.given[name]
 		switch {
@@ -144,8 +145,8 @@ func readUser(e *entry, v *userImport) {
 	e.addQuotas(QuotaScope{User: v.Name}, v.Limits)
 }
 
-// readRole, readMQTTPermission and readACLs spell the rules as an export does, in which readwrite is two ACLs.
-// A Plan reports invalid rules.
+// readRole, readMQTTPermission and readACLs normalize the rules to the form of an export. For example, an ACL with
+// readwrite becomes two ACLs. A Plan reports invalid rules.
 func readRole(e *entry, v *Role) {
 	o := e.add(roleKind, v.Name)
 	if role, err := v.Parse(); err == nil && v.Permissions != nil {
@@ -209,7 +210,8 @@ func readPolicy(e *entry, v *policyImport) {
 		return
 	}
 
-	// An export has this policy twice, and an edit of RabbitMQ's copy would be lost.
+	// The policy was already read from trivium_policies, and this is its copy for RabbitMQ. An edit of only this copy
+	// would have no effect, so report any difference between the two.
 	portable := &object{state: maps.Clone(e.given)}
 	normalizePolicy(portable, &v.PolicySettings)
 	for _, name := range []string{"pattern", "apply-to", "priority", "definition"} {

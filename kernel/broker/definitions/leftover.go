@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// leftSections are the sections with objects that an import does not replace in every field.
+// leftSections are the sections in which an import can leave differences between the file and the cluster.
 var leftSections = []string{
 	"vhosts", "parameters", "policies", "trivium_policies", "topics", "queues", "exchanges", "bindings", "topic_bindings",
 }
@@ -16,8 +16,8 @@ var leftSections = []string{
 // and for each difference that the import will leave. As in RabbitMQ, an import changes no existing queue, topic
 // or exchange, and deletes nothing.
 //
-// Clients may add bindings, so an old binding gets a warning only if the import adds another between the same
-// objects, or if known has that warning from an earlier import.
+// Clients may add bindings, so a binding that only the cluster has is normally not reported. It gets a warning only if
+// the import adds another binding between the same objects, or if known has that warning from an earlier import.
 func importWarnings(b *broker.Broker, f *File, known []string) []Problem {
 	c := &Changes{b: b, file: newDocument()}
 	c.file.keeps = func(section string) bool {
@@ -73,7 +73,7 @@ func bindingEnds(o *object) [4]string {
 const maxStoredWarnings = 20
 
 // Warnings describes the unknown fields of a file in YAML or JSON, and the differences from the cluster that an import
-// would leave now. An invalid file has none. known are the warnings of the file's import.
+// would leave now. An invalid file has none. known holds the warnings from the earlier import of the file.
 func Warnings(b *broker.Broker, text []byte, known []string) (lines []string) {
 	f, err := parseFile(text)
 	if err != nil {

@@ -8,11 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
-// KeptPermissions are the rules that an object has kept from its deleted owner. An exchange log, a route or
-// a shovel acts with them. They only limit a binding, a queue's dead letters or a policy.
+// KeptPermissions are the rules that an object has kept from its deleted owner. An exchange log, a route or a shovel
+// acts with them. For a binding, a queue's dead letters or a policy, they only serve as a restriction.
 type KeptPermissions []Rule
 
-// DescribeKept returns the KeptPermissions of an owner, or nil if it has its user's current ones.
+// DescribeKept returns the KeptPermissions of an owner, or nil if the owner is not orphaned and so uses its user's
+// current permissions.
 func DescribeKept(owner kernel.Owner) KeptPermissions {
 	if !owner.Orphaned() {
 		return nil
@@ -60,8 +61,8 @@ func DescribeOwnership(dir *access.Directory, owner kernel.Owner, byRule bool) O
 	return o
 }
 
-// parseOwnership returns the owner of a binding, a queue or a policy, which is zero if o names none. It warns of a
-// user who will not exist. Apply makes such an owner an orphan; see orphanIfUnknown.
+// parseOwnership returns the owner of a binding, a queue or a policy, which is zero if o names none. It warns of a user
+// who will not exist. Apply makes such an owner an orphan; see departureOf.
 func (p *Plan) parseOwnership(kind, vhost, name string, o *Ownership) (kernel.Owner, error) {
 	if o.User == "" {
 		return kernel.Owner{}, nil
@@ -91,16 +92,17 @@ func (p *Plan) hasUser(name string) bool {
 	return err == nil || p.userNames[name]
 }
 
-// departureOf returns a departure that orphans the objects of an owner if its user does not exist, and changes
-// no owner otherwise. A name may have denials without a user, so the rules of the file must have been applied.
+// departureOf returns an access.Departure that turns owner into an orphan if its user does not exist, and otherwise
+// leaves owner unchanged. Call it after the rules of the file have been applied, because a name may have denials even
+// without a user.
 func (p *Plan) departureOf(owner kernel.Owner) *access.Departure {
 	user, dir := owner.User(), p.b.View.Directory()
 	_, exists := dir.User(user)
 	return dir.Departure(user, user != "" && !exists)
 }
 
-// transferOwner checks the user of an imported exchange log, route or shovel, and returns its owner. An orphan's
-// user need not exist. An object that names no user keeps the stored owner, and is the operator's if that is zero.
+// transferOwner checks the user of an imported exchange log, route or shovel, and returns its owner. An orphan's user
+// need not exist. An object that names no user keeps its stored owner, or belongs to the operator if there is none.
 func (p *Plan) transferOwner(vhost string, o Ownership, stored kernel.Owner) (kernel.Owner, error) {
 	switch {
 	case o.User == "":

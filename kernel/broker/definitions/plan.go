@@ -102,8 +102,8 @@ type objectCounts struct {
 	added  map[objectKey]bool // a file may have an object twice
 }
 
-// admit counts a new object, unless its virtual host has reached the limit. existing returns how many such
-// objects the virtual host has without the file.
+// admit counts a new object and returns true, unless its virtual host has reached the limit. existing returns how many
+// such objects the virtual host has without the file.
 func (c *objectCounts) admit(key objectKey, existing func() int, limit int) bool {
 	if c.totals == nil {
 		c.totals, c.added = map[string]int{}, map[objectKey]bool{}
@@ -270,8 +270,8 @@ func (u userImport) spec() (users.UserSpec, error) {
 	return u.Spec(u.Name)
 }
 
-// keepsPassword reports whether no file changes the password of a user. An export often has guest with the default
-// password, which must not work from other hosts.
+// keepsPassword reports whether files must leave a user's password unchanged. That holds for an existing guest who may
+// log in remotely: an export often has guest with the default password, which must not work from other hosts.
 func keepsPassword(b *broker.Broker, user string) bool {
 	_, err := b.User(user)
 	return err == nil && user == auth.DefaultUser && b.Settings().RemoteGuest

@@ -63,8 +63,9 @@ func checkPrune(words []string, tenant string) error {
 	return nil
 }
 
-// findUnlisted turns the objects that only the cluster has into deletions, or lists them. A section that the file
-// omits says nothing, so its objects are listed only if something is pruned.
+// findUnlisted turns the objects that only the cluster has into deletions, or lists them. If the file omits a whole
+// section, the objects of that section are considered only if their kind is pruned. Queues and topics are also listed
+// if any other kind is pruned.
 func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 	p := newPruner(c)
 	last := map[*kind]int{} // the index in c.Unlisted
@@ -117,10 +118,10 @@ type pruner struct {
 	*Changes
 	otherTenants []string // that the file does not name
 
-	// By user.
+	// These three maps are keyed by user name.
 	inside    map[string]bool   // has rights in the file's tenants
 	elsewhere map[string]string // another tenant in which it has rights
-	needed    map[string]string // an object of the file that cannot do without it
+	needed    map[string]string // an object of the file that needs the user
 
 	heldRoles   map[string]bool // by users of the file
 	callerRoles []string
@@ -181,7 +182,8 @@ func newPruner(c *Changes) *pruner {
 	return p
 }
 
-// isDefinition reports whether an object is worth naming: someone has defined it, and the caller has asked about it.
+// isDefinition reports whether an object that only the cluster has should be listed or pruned. It excludes quotas,
+// objects that the broker or a shovel has created, and other tenants if the file is restricted to one.
 func (p *pruner) isDefinition(o *object) bool {
 	switch o.kind {
 	case quotasKind:
@@ -236,7 +238,8 @@ func (p *pruner) whySpared(ctx context.Context, o *object) string {
 	return ""
 }
 
-// isNamed reports whether the configuration names a user or role. A lone * stands for all, and so names none.
+// isNamed reports whether the configuration names a user or role. A lone * is ignored, because it names nobody in
+// particular.
 func isNamed(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		return pattern != "*" && access.MatchAny([]string{pattern}, name)

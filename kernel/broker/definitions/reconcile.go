@@ -18,8 +18,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// reconcile rewrites the states of an object in the cluster and in the file where their meaning depends on each
-// other, so that a plain comparison of their fields is right afterwards.
+// reconcile adjusts the states of an object in the cluster (have) and in the file (want), so that they can be compared
+// field by field. Some fields need this because their meaning depends on the other side: a quota that the file omits,
+// for example, keeps its value.
 func (c *Changes) reconcile(have, want *object) {
 	if want.kind.owned {
 		c.reconcileOwner(have, want)
@@ -48,7 +49,7 @@ func (c *Changes) keepHalted(have, want *object, field, warning string) {
 	}
 }
 
-// reconcileOwner treats the fields of Ownership as one, which the field user gives or omits.
+// reconcileOwner treats the fields of Ownership as a unit. If the file omits the field user, none of them is compared.
 func (c *Changes) reconcileOwner(have, want *object) {
 	user := want.text("user")
 	if user == "" {
@@ -83,8 +84,8 @@ func (c *Changes) willHaveRights(user, tenant string) bool {
 	return c.b.View.Directory().Rights(user, tenant, "") != nil || c.file.byID[objectID{permissionKind, tenant, user}] != nil
 }
 
-// declaredField is a field of a topic's state. It is false for the topic of a queue and for one that a client has
-// caused, both of which can end by themselves.
+// declaredField is a field of a topic's state. It mirrors kernel.Topic.Log, and is false for the topic of a queue and
+// for a topic that was created as a side effect of a client's request. Such topics can be deleted automatically.
 const declaredField = "declared_as_topic"
 
 // retentionFields are the fields of a topic that its config can give too, with the names of those settings.
@@ -167,7 +168,8 @@ func (c *Change) topicSettings() []kernel.ConfigChange {
 	return changed.changes()
 }
 
-// reconcileShovel replaces both values by tables without secrets. A key whose secret alone differs is a secret.
+// reconcileShovel replaces the field value on both sides by a table without secrets. If a key differs only in its
+// secret, the file's side gets secret{}, so that the difference is reported without its values.
 func (c *Changes) reconcileShovel(have, want *object) {
 	stored, exists := c.b.Shovels.Get(want.vhost, want.name)
 	value, given := want.state["value"].(json.RawMessage)
@@ -211,7 +213,8 @@ func shovelKeys(value json.RawMessage) fields {
 	return keys
 }
 
-// standsFor reports whether a value of a file equals the stored one, with or without each of the secrets in it.
+// standsFor reports whether a value of a file matches the stored value. The file may give each secret in it either in
+// clear, as in actual, or redacted.
 func standsFor(given, actual, redacted any) bool {
 	switch given := given.(type) {
 	case []any:
@@ -238,8 +241,8 @@ func standsFor(given, actual, redacted any) bool {
 	return jsonText(given) == jsonText(actual) || jsonText(given) == jsonText(redacted)
 }
 
-// comparePasswords adds a difference to each user whose password the file changes. Checking a password in clear
-// is slow, so it leaves half the CPUs to clients.
+// comparePasswords adds a difference to each user whose password the file changes. Checking a clear-text password
+// against its hash is slow, so the checks use only half of the CPUs.
 func (c *Changes) comparePasswords(ctx context.Context) {
 	var checks errgroup.Group
 	checks.SetLimit(max(runtime.GOMAXPROCS(0)/2, 1))

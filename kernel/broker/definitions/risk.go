@@ -74,8 +74,8 @@ func (c *Changes) riskOfCreation(o *object) string {
 	return ""
 }
 
-// riskOfNewQueue looks for a queue that clients have used without declaring it. No export has such a queue, but the
-// declaration takes over its messages.
+// riskOfNewQueue returns the risk of declaring a queue that clients already use without a declaration. Such a queue is
+// in no export and so looks new, but the declaration applies to its existing messages.
 func (c *Changes) riskOfNewQueue(o *object) string {
 	if _, isInUse := c.b.Status.Queue(o.vhost, o.name); !isInUse {
 		return ""

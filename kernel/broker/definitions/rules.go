@@ -117,7 +117,7 @@ const (
 	configure = "configure" // as in RabbitMQ
 )
 
-// Operations returns the operations that an ACL names. One that is unknown is zero.
+// Operations returns the operations that an ACL names. An unknown operation is returned as zero.
 func (a *ACL) Operations() []kernel.Operation {
 	resource := kernel.ParseResourceType(a.Resource)
 	switch {
@@ -239,7 +239,7 @@ func (p *Plan) addMQTTPermissions(f *File) {
 	slices.SortStableFunc(p.mqttPermissions, func(a, b kernel.RuleSet) int { return users.AnyUserFirst(a.User, b.User) })
 }
 
-// addACLs is addMQTTPermissions for ACLs.
+// addACLs plans the ACLs of users. As in addMQTTPermissions, invalid ones are replaced by a denial of everything.
 func (p *Plan) addACLs(f *File) {
 	for _, v := range f.ACLs {
 		if err := cmp.Or(p.needVHost(v.VHost), kernel.CheckName("user", v.User)); err != nil {

@@ -84,8 +84,8 @@ func (l *uriList) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*[]string)(l))
 }
 
-// endpoint reads the keys that begin with side, which is "src" or "dest". As in RabbitMQ, a URI
-// without a host means this cluster, and its path is the virtual host. Without a URI it is vhost.
+// endpoint reads the keys that begin with side, which is "src" or "dest". As in RabbitMQ, a URI without a host means
+// this cluster, and its path is the virtual host. Without a URI, the endpoint is in this cluster's virtual host vhost.
 func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 	var uris uriList
 	var protocol shovel.Protocol
@@ -261,7 +261,7 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	r.read("dead-letter-queue", &spec.DeadLetterQueue)
 	var mode string
 	if r.read("ack-mode", &mode) && !slices.Contains([]string{"on-confirm", "on-publish", "no-ack"}, mode) {
-		// all wait for the confirm
+		// The mode is only validated: a shovel waits for the confirm in all modes.
 		r.fail("'ack-mode' must be on-confirm, on-publish or no-ack")
 	}
 
@@ -285,8 +285,8 @@ func ShovelWithSecrets(spec *shovel.Spec) json.RawMessage {
 	return withSecrets(value, spec, spec.Webhook, func(uri string) string { return uri })
 }
 
-// withSecrets encodes a valid parameter value with the URIs of spec, as show presents them, and with the
-// secrets and the headers of hook, which may be nil.
+// withSecrets encodes a valid parameter value after replacing its sensitive parts. The URIs become those of spec, each
+// passed through show. The secrets and headers become those of hook, which may be nil.
 func withSecrets(
 	value map[string]json.RawMessage,
 	spec *shovel.Spec,

@@ -25,7 +25,7 @@ const (
 	// node leads cannot be measured yet.
 	sampleEvery = 5 * time.Second
 	sampleAgain = 500 * time.Millisecond
-	// maxSamplingShare limits measuring to this fraction of one core.
+	// maxSamplingShare limits measuring to about 1/maxSamplingShare of one core.
 	maxSamplingShare = 100
 	// maxLag is the number of log entries by which a replica may lag while its rates are measured.
 	maxLag = 1000
@@ -58,7 +58,8 @@ type Meter struct {
 	observed map[uint32]observation // owned by run
 }
 
-// observation holds since when a replica has been up to date, and since when it has stored nothing.
+// observation holds two times of a replica: since is when it became up to date, and vacant is when it became empty.
+// vacant is zero while the replica stores something.
 type observation struct{ since, vacant time.Time }
 
 // New starts to measure. Call it before the Host runs leaders. It returns nil on a node without a
@@ -112,7 +113,7 @@ func (m *Meter) run(ctx context.Context) {
 			pause = sampleAgain
 		}
 		took := time.Since(begun)
-		if !kernel.Sleep(ctx, min(took*maxSamplingShare/10, sampleEvery)) { // even if it is woken
+		if !kernel.Sleep(ctx, min(took*maxSamplingShare/10, sampleEvery)) { // a minimum pause that m.wake cannot cut short
 			return
 		}
 
@@ -218,8 +219,8 @@ func (m *Meter) DiskBytes(group uint32) int64 {
 	return m.sizes[group]
 }
 
-// Units implements cluster.Meter. It leaves out the tenants' homes and the topics that are pinned to the
-// group. The records of an inbox are not divided among its slots, because each half may need them all.
+// Units implements cluster.Meter. It leaves out the tenants' homes and the topics that are pinned to the group. The
+// records of an inbox are not counted towards its slots, because after a split both groups may need all of them.
 func (m *Meter) Units(group uint32) (units []placement.Unit) {
 	state, loc := m.cfg.View.State(), kernel.Location{Group: group}
 	l, leads := m.cfg.Host.Leader(loc)

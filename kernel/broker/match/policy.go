@@ -20,7 +20,7 @@ type policyChange struct {
 	before, after *policy.Set
 	alone         *policy.Set     // only the new policy
 	versions      *policy.Set     // the new policy and the one that it replaces
-	acting        map[string]bool // the keys that act on an object that the policy gets
+	acting        map[string]bool // the keys with an effect on some object that the policy applies to
 }
 
 // Policy returns what would change if a policy or an operator policy were set. Errors: CodeNotFound (tenant), and
@@ -93,8 +93,8 @@ func (c *policyChange) examineTopics(state *catalog.State) {
 	})
 }
 
-// examine counts a queue, a share group or a topic. What is not declared as a queue counts only if a key of its
-// new or its former policy acts on it.
+// examine counts a queue, a share group or a topic. An object that is not declared as a queue counts only if a key of
+// its new or its former policy has an effect on it.
 func (c *policyChange) examine(kind string, subject policy.Subject) {
 	if !c.versions.Matches(subject) {
 		return
@@ -119,7 +119,8 @@ func (c *policyChange) examine(kind string, subject policy.Subject) {
 	}
 }
 
-// compare counts an object by its policies, which may be nil. eligible means that the new policy could apply.
+// compare counts an object under the outcomes that follow from its policy before and after the change. Either policy
+// may be nil. eligible means that the new policy could apply.
 func (c *policyChange) compare(kind, name string, before, after *kernel.Policy, eligible bool) {
 	hadIt := before != nil && before.Name == c.policy.Name
 	switch {

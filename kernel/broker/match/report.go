@@ -1,8 +1,8 @@
 // Package match says what a policy, a rule or a revocation matches, and warns if it matches nothing or if its
 // pattern seems to be written in another syntax. It changes nothing and checks no permissions.
 //
-// A report is for people who make a change. Its size does not grow with the number of objects, and neither
-// does the time that it takes beyond a limit.
+// A report is for people who make a change. Its size is bounded by maxLines and maxNames, and the time to compute it by
+// MaxTime, however many objects there are.
 package match
 
 import (

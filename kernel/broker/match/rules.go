@@ -15,7 +15,8 @@ import (
 
 // RuleQuery asks what some rules of a user or a role match.
 type RuleQuery struct {
-	// Rules has the tenant, which for a role may contain "*". Its user counts only without a Role.
+	// Rules holds the rules and their tenant, which for a role may contain "*". Rules.User is used only if Role is
+	// empty.
 	Rules          kernel.RuleSet
 	Role           string
 	Authenticators Authenticators
@@ -260,7 +261,8 @@ func describeACL(acl kernel.ACL) string {
 	return fmt.Sprintf("%s %s '%s'", effect, resource, acl.Name)
 }
 
-// addWarnings names the patterns that match nothing. A name that an object has is not mistaken, whatever it looks like.
+// addWarnings warns of the patterns that match nothing. A pattern that matches an object gets no warning, even if it
+// looks like another syntax.
 func (c *ruleChange) addWarnings() {
 	matched := map[string]bool{}
 	for class := range c.matches {
@@ -277,7 +279,8 @@ func (c *ruleChange) addWarnings() {
 		}
 	}
 
-	// An MQTT topic needs no declaration, so an allow rule often precedes everything that it is for.
+	// An MQTT topic needs no declaration, so an allow rule often exists before any matching topic. Only a denial gets a
+	// warning for matching nothing.
 	for _, r := range c.Rules.MQTT {
 		f := mqttFilter{text: r.Filter}
 		problem := filterSyntax(r.Filter)

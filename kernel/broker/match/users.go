@@ -78,7 +78,7 @@ func (c *ruleChange) examineRole() {
 	}
 }
 
-// examineAuthenticators counts those that may give access to the tenant, and satisfy a condition.
+// examineAuthenticators counts the authenticators that may give access to the tenant and that wanted accepts.
 func (c *ruleChange) examineAuthenticators(wanted func(auth.Allowed) bool) {
 	for name, allowed := range c.Authenticators {
 		inTenant := strings.Contains(c.Rules.Tenant, "*") || access.MatchAny(allowed.Tenants, c.Rules.Tenant)

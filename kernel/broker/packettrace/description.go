@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxPairs is the length from which Pairs takes no more values, and maxValue that at which it
-	// cuts off a value. Both are in bytes.
+	// maxPairs is the length of a line at which Pairs stops taking values. maxValue is the length at which a value is
+	// truncated. Both are in bytes.
 	maxPairs = 2 << 10
 	maxValue = 256
 )

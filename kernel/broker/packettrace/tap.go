@@ -43,8 +43,8 @@ func (t *Tap) selected() bool {
 	return false
 }
 
-// Add records a packet of size bytes. Call it only if On reports true. It calls describe unless
-// no trace has room, so that a client that is faster than the reader is not slowed down.
+// Add records a packet of size bytes. Call it only if On reports true. If no trace has room, Add skips describe, so
+// that a client that is faster than the trace's reader is not slowed down.
 func (t *Tap) Add(dir Direction, size int, describe func(*Description)) {
 	if !t.admit() {
 		return

@@ -18,7 +18,8 @@ import (
 const (
 	// MaxDuration is the longest trace.
 	MaxDuration = time.Hour
-	// maxTraces limits the traces that a node runs at once. It keeps as many that have ended.
+	// maxTraces limits the traces that a node runs at once. Including those that have ended, the node keeps at most
+	// twice as many.
 	maxTraces = 8
 	// maxUnread limits the memory of a trace, in bytes. Further packets are counted and skipped.
 	maxUnread = 1 << 20

@@ -14,7 +14,8 @@ import (
 
 // ofAttempts returns the MQTT clients and Kafka groups that keep trying and complete nothing.
 func (s *Service) ofAttempts(ctx context.Context) (list []Problem) {
-	// Of the series that several nodes have for one client, date keeps the first, which is thus the oldest.
+	// Several nodes may report attempts of the same client. The function date keeps only the first of identical
+	// problems, so put the oldest first.
 	series := s.cfg.Status.FutileAttempts(ctx)
 	slices.SortFunc(series, func(a, b *statuspb.Attempts) int { return cmp.Compare(a.First, b.First) })
 

@@ -25,9 +25,10 @@ type destination struct {
 	isExchange   bool
 }
 
-// ofBindings returns one problem for each destination with a stopped binding that needs attention. A denial that
-// keeps messages from its own user does what it was set for. It is an error if another user consumes the queue and
-// misses them too. An orphaned binding is a warning, because no rule of its user can start it again.
+// ofBindings returns one problem for each destination with a stopped binding that needs attention. A denial that only
+// keeps messages from the binding's owner works as intended, and is not reported. It is an error if another user
+// consumes the queue and misses those messages too. Otherwise a binding whose owner was deleted is a warning, because
+// no change of that user's rules can start it again.
 func (s *Service) ofBindings(ctx context.Context) (list []Problem) {
 	stopped := s.stoppedBindings()
 	consumers := s.consumersOf(ctx, stopped)

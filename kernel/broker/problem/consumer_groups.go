@@ -17,7 +17,8 @@ import (
 // tenantsAtOnce is how many tenants' consumer groups are in memory at a time.
 const tenantsAtOnce = 8
 
-// ofConsumerGroups returns the Kafka consumer groups whose committed offsets retention has passed.
+// ofConsumerGroups returns the Kafka consumer groups that have missed records, because retention deleted the records at
+// their committed offsets.
 func (s *Service) ofConsumerGroups(ctx context.Context) []Problem {
 	tenants := s.cfg.View.Tenants()
 	found := make([][]Problem, len(tenants))

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
-// expectedDiscards are the reasons that a limit or a permission was set for, or that affect only the client that
-// causes them. Any other reason is an error while messages are being lost.
+// expectedDiscards are the reasons that are only a warning: the discard is the purpose of a limit or a permission, or
+// it affects only the client that causes it. Any other reason is an error while messages are being lost.
 var expectedDiscards = map[kernel.DiscardReason]bool{
 	kernel.DiscardUnroutable:     true,
 	kernel.DiscardPublishFailed:  true,

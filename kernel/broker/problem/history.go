@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Watch surveys the cluster now and then until Close, so that the age of a problem is known also if nobody has
-// asked for the list meanwhile.
+// Watch computes the list of problems periodically until Close, so that the age of a problem is known even if nobody
+// asks for the list.
 func (s *Service) Watch() {
 	const pause, largeClusterFactor = 20 * time.Second, 100
 	for took := time.Duration(0); kernel.Sleep(s.ctx, max(pause, largeClusterFactor*min(took, time.Second))); {
@@ -17,7 +17,7 @@ func (s *Service) Watch() {
 	}
 }
 
-// identity is what makes problems of two surveys, or of two data groups, the same problem.
+// identity is the key by which two problems are recognized as the same, across surveys or data groups.
 type identity struct {
 	kind                      Kind
 	tenant, node, name, title string
@@ -29,8 +29,9 @@ func (p *Problem) identity() identity {
 	return identity{p.Kind, p.Tenant, p.Node, p.Name, p.Title, p.Object, p.errorAfter}
 }
 
-// date sets Since where the cause has not, from an earlier list or else to now. It turns the warnings that have
-// lasted for their errorAfter into errors. Of problems with one identity, it keeps the first.
+// date fills in each problem's Since if its check has left that zero: from the same problem in the earlier list, or
+// else with now. It also turns the warnings that have lasted for their errorAfter into errors. Of several problems with
+// the same identity, it keeps only the first.
 func date(list, earlier []Problem, now time.Time) (dated []Problem) {
 	firstSeen := map[identity]time.Time{}
 	for i := range earlier {

@@ -65,7 +65,8 @@ func (s *Service) clusterStatus(ctx context.Context) kernel.ClusterStatus {
 		}
 	}
 
-	// A node that the heartbeats have also missed is not merely late.
+	// late means that a node is unreachable now, although the regular heartbeats have missed no node. Its answer may
+	// only be delayed, so the status is taken again.
 	isUnreachable := func(n kernel.ClusterNode) bool { return n.State == kernel.NodeUnreachable }
 	late := slices.ContainsFunc(first.Nodes, isUnreachable) &&
 		!slices.ContainsFunc(s.cfg.Node.Cluster.Known().Nodes, isUnreachable)

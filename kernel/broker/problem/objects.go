@@ -22,7 +22,7 @@ const (
 	DataGroupObject ObjectType = "data_group" // the catalog has the number 0
 )
 
-// Object is what a problem is about. It is zero if there is no one such thing.
+// Object is what a problem is about. It is zero if the problem is not about a single object.
 type Object struct {
 	Type ObjectType
 	Name string

@@ -11,7 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// unprotectedQueues are the queues that have no dead-letter exchange because they pass over one policy.
+// unprotectedQueues are the queues that lack a dead-letter exchange because they pass over a policy that has one. A
+// queue passes over a policy if the pattern matches but one of the keys does not suit the queue's type.
 type unprotectedQueues struct {
 	count int64
 	first policy.Subject
@@ -78,8 +79,8 @@ func findUnprotected(ctx context.Context, state *catalog.State, tenant *metacach
 	return found
 }
 
-// withheldPolicy returns the first policy with a dead-letter exchange that a queue passes over, unless the policy
-// that it takes instead has one too.
+// withheldPolicy returns the first policy with a dead-letter exchange that a queue passes over, or nil if the policy
+// that applies to the queue instead has a dead-letter exchange too.
 func withheldPolicy(all *policy.Set, queue policy.Subject) (withheld *kernel.Policy) {
 	for p := range all.Matching(queue, false) {
 		applies := queue.UnsuitableKey(p) == ""

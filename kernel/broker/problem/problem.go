@@ -36,7 +36,8 @@ const (
 	// Error needs an operator now: accepted messages are being lost against the configuration, work is stuck
 	// or failing, the node refuses valid clients, or redundancy is gone.
 	Error Severity = "error"
-	// Warning is what one client causes or a limit was set to do, and what may become an error.
+	// Warning marks a problem that a single client causes, that is the intended effect of a limit, or that may become
+	// an error.
 	Warning Severity = "warning"
 )
 
@@ -103,7 +104,7 @@ type Problem struct {
 	Since time.Time
 	// Message has the details, and Advice says what to do. Both are sentences.
 	Message, Advice string
-	// Public replaces them for users who may not monitor the cluster. It names no users, clients, MQTT
+	// Public replaces Message and Advice for users who may not monitor the cluster. It names no users, clients, MQTT
 	// topics, nodes or other tenants. A problem without it is hidden from those users.
 	Public Text
 
@@ -183,8 +184,8 @@ func (s *Service) List(ctx context.Context) ([]Problem, error) {
 	return s.listSince(ctx, time.Now(), true)
 }
 
-// listSince returns the result of a survey that started after a time, or that may be reused. requested
-// says that a client asks.
+// listSince returns the result of a survey that started after a time, or that may be reused. requested is true for a
+// client's request, and false for Watch.
 func (s *Service) listSince(ctx context.Context, since time.Time, requested bool) ([]Problem, error) {
 	for {
 		finished, pending, err := s.findOrStartSurvey(since, requested)

@@ -8,7 +8,8 @@ import (
 // askOperator is the advice for a user who can do nothing about a problem.
 const askOperator = "Tell the operator of the cluster."
 
-// example returns a sentence with those of alternating labels and names that are not empty.
+// example returns a sentence such as " For example: queue 'a', user 'b'.". pairs alternates labels and names. Pairs
+// with an empty name are skipped.
 func example(pairs ...string) string {
 	var parts []string
 	for i := 0; i < len(pairs); i += 2 {

@@ -14,7 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// takeOver returns the advice that precedes the command with which a user takes over a blocked object.
+// takeOver returns the advice that precedes the command with which a user takes over a blocked object. That is the
+// given advice, unless the owner was deleted and the object has kept no permissions.
 func takeOver(owner kernel.Owner, advice string) string {
 	if owner.Orphaned() && !access.IsKept(owner) {
 		return "Its user was deleted, and a new user of that name does not inherit it. Take it over with "
@@ -22,7 +23,8 @@ func takeOver(owner kernel.Owner, advice string) string {
 	return advice
 }
 
-// ofExchangeLogs returns the exchange logs that lack a permission. One that a denial stops is a warning.
+// ofExchangeLogs returns the exchange logs that lack a permission. A log that an explicit denial stops is only a
+// warning.
 func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 	dir := s.cfg.View.Directory()
 	s.cfg.View.State().ExchangeLogs(func(l *catalog.ExchangeLog) {
@@ -53,7 +55,8 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 	return list
 }
 
-// ofRoutes returns the topic routes that are blocked or route nothing. One without a leader shows as a missing quorum.
+// ofRoutes returns the topic routes that are blocked or route nothing. A route without a leader shows as a missing
+// quorum.
 func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 	state := s.cfg.View.State()
 	var routes []status.ShareGroup

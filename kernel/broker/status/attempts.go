@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 )
 
-// FutileAttempts returns the futile series in the attempts.Log of each node that answers. Several nodes can have one
-// with the same key.
+// FutileAttempts returns the series of repeated attempts that complete nothing, from the attempts.Log of each node that
+// answers. Several nodes may report a series with the same key.
 func (s *Service) FutileAttempts(ctx context.Context) (list []*statuspb.Attempts) {
 	responses, _ := askProcesses(ctx, s, &kernelpb.Empty{}, nil, s.process.FutileAttempts, statuspb.ProcessClient.FutileAttempts)
 	for _, r := range responses {

@@ -129,8 +129,8 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 	return list, missing
 }
 
-// ConsumersOf returns, for each group, the consumers among the Consumers of its Stats, by connection
-// and tag. It asks only their nodes.
+// ConsumersOf returns, for each group, the consumers that its Stats lists, together with their connections and sorted
+// by connection and tag. It asks only the nodes that hold those connections.
 func (s *Service) ConsumersOf(ctx context.Context, groups []ShareGroup) [][]Consumer {
 	var ids []uint64
 	for _, g := range groups {

@@ -25,8 +25,9 @@ const (
 	findStepTimeout = 30 * time.Second
 	// findMemory is charged for the list of topics and for the response of one step.
 	findMemory = 1 << 20
-	// sharedBlock is the number of offsets of a shared log that are searched without a pause. The
-	// cursor would otherwise stop after a match that the user may not read, and reveal it.
+	// sharedBlock is the number of offsets of a shared topic (see isShared) that are searched without interruption. If
+	// a call could end within a block, the cursor could stop just after a match that the user may not read, and so
+	// reveal that match.
 	sharedBlock = 1024
 )
 
@@ -35,7 +36,8 @@ const (
 type FindCursor struct {
 	Kind kernel.TopicKind
 	Name string
-	// Topic tells the topic from a later one of the same name, which is searched from its start.
+	// Topic is the ID of the named topic. If the topic has been recreated, the ID differs and the search starts at its
+	// beginning.
 	Topic kernel.TopicID
 	SearchCursor
 }
@@ -143,7 +145,7 @@ type finder struct {
 	inBlock    bool // the last step ended within a sharedBlock
 }
 
-// findTarget is a topic with the bounds of its partitions. It has none if the user may not read it.
+// findTarget is a topic with the bounds of its partitions. bounds is nil if the user may not read the topic.
 type findTarget struct {
 	*kernel.Topic
 	bounds []offsetBounds
@@ -190,7 +192,7 @@ func (f *finder) listTopics() (topics []*kernel.Topic) {
 	return topics
 }
 
-// nextTargets returns at least one of the first topics.
+// nextTargets returns a non-empty prefix of topics with the bounds of their partitions, which it queries in batches.
 func (f *finder) nextTargets(ctx context.Context, topics []*kernel.Topic) (targets []findTarget) {
 	type partition struct {
 		target int
@@ -246,7 +248,7 @@ func (f *finder) nextTargets(ctx context.Context, topics []*kernel.Topic) (targe
 	return targets
 }
 
-// offsets answers queries at one location. It waits for a data group that is down only once.
+// offsets answers queries at one location. After a data group has failed to answer, later queries to it fail at once.
 func (f *finder) offsets(ctx context.Context, loc kernel.Location, queries []datagroup.LogQuery) []datagroup.LogAnswer {
 	if err := f.down[loc]; err != nil {
 		return slices.Repeat([]datagroup.LogAnswer{{Err: err}}, len(queries))
@@ -316,7 +318,8 @@ func (f *finder) skip(t *findTarget) {
 	}
 }
 
-// step runs one step at the cursor, and moves that past the records that it has dealt with.
+// step searches at the cursor with one request to the partition's leader, and moves the cursor past the records that it
+// has processed.
 func (f *finder) step(ctx context.Context, t *kernel.Topic) error {
 	r := f.result
 	at := &r.Next.SearchCursor

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// copyMemoryFactor times the encoded size of a copy is charged for it and for its description.
+// copyMemoryFactor estimates the memory of a Copy and its description, as a multiple of the encoded size.
 const copyMemoryFactor = 3
 
 // StateReady is the state of a record that waits for a consumer.
@@ -45,8 +45,8 @@ type Copy struct {
 // isShared reports whether the permission to read a topic differs from record to record.
 func isShared(t *kernel.Topic) bool { return t.Kind == kernel.Inbox || t.Kind == kernel.Delay }
 
-// mayReadTopic reports whether Browse would open a topic, or whether the user may read some records of
-// a shared one. A refusal is not a denial, and is not logged.
+// mayReadTopic reports whether Browse would open a topic, or whether the user may read some records of a shared one. A
+// false result is not logged or counted as a permission denial.
 func (f *finder) mayReadTopic(t *kernel.Topic) bool {
 	if isShared(t) {
 		return !f.client.Rights().MayNothing(kernel.Read)

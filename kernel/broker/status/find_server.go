@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// maxCopyGroups limits the share groups whose states a step reports, and apart from those the
-// stream and replay consumers.
+// maxCopyGroups limits the share groups whose states a step reports for one record. The same limit applies separately
+// to stream and replay consumers.
 const maxCopyGroups = 100
 
 // stepDescriber is the part of a step that only Find needs. It runs at the leader of the partition.

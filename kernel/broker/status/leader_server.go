@@ -23,7 +23,7 @@ type leaderServer struct {
 	topics  series[kernel.TopicID]
 	history queueHistory
 	sampled atomic.Pointer[statuspb.GroupTotals] // nil before the first sample
-	waits   atomic.Pointer[waits]                // likewise
+	waits   atomic.Pointer[waits]                // nil before the first sample
 }
 
 // creationWait bounds how long a query waits for share groups that are declared and not stored yet.
@@ -173,7 +173,7 @@ func (s *leaderServer) counts(
 	}, stats.Consumers + readers
 }
 
-// bounds returns the bounds of a topic's partitions. One that this group does not store is empty.
+// bounds returns the bounds of a topic's partitions. A partition that this data group does not store has empty bounds.
 func (s *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
 	list := make([]*statuspb.Bounds, topic.Partitions)
 	for i := range list {
@@ -235,7 +235,7 @@ func (s *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 		sum.Unacked += stats.Held - delayed
 		sum.Delayed += delayed
 		if topic, ok := state.TopicByID(g.Spec.Topic); !ok || topic.Location == loc {
-			// the other data groups have the same consumers
+			// Count a spread topic only at its first data group, because the others have the same consumers.
 			readers, _, _ := s.l.ReplayStats(g.ID)
 			sum.Queues++
 			sum.Consumers += int64(stats.Consumers + readers)
@@ -253,7 +253,7 @@ func (s *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 	return sum
 }
 
-// sample samples the share groups and topics. historySpans is its part of queueHistorySpans.
+// sample samples the share groups and topics. historySpans is this leader's share of queueHistorySpans.
 func (s *leaderServer) sample(now time.Time, historySpans int) {
 	state, replica := s.s.cfg.View.State(), s.l.Store()
 	waiting := waits{}

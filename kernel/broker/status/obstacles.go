@@ -15,11 +15,12 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Work is stuck if it waits, someone is there to do it, and its position has not moved for stuckTime. The
-// leader needs no knowledge of the cause for that: each sample notes what waits and at which position, and
-// a sample that finds another position, or nothing waiting, starts the time again.
+// Work is stuck if it is waiting, something is there to process it, and its position has not moved for stuckTime. The
+// leader detects this without knowing the cause: each sample records what is waiting and at which position. The timer
+// restarts when a sample finds another position or nothing waiting.
 //
-// Consumers that keep failing move that position and complete nothing. The store recognizes those itself.
+// Consumers that keep failing do move the position, although they complete nothing. The store detects that case itself;
+// see store.Retries.
 //
 // A query looks only at what the last sample has noted, so its cost does not grow with the healthy share
 // groups. It observes those objects again, so an obstacle clears at once.
@@ -100,7 +101,8 @@ func (s *leaderServer) observeSessionLogs(w waits) {
 	}
 }
 
-// follow sets the times of w, given the observations of an earlier round.
+// follow sets the field since of each observation in w. An observation at the same position as in the earlier round
+// keeps its earlier time.
 func (w waits) follow(earlier waits, now time.Time) {
 	for key, current := range w {
 		current.since = now

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// queueHistorySpans is how many spans of 48 bytes a node keeps for all queues that change. Each
-	// gets an equal part, within the next two limits.
+	// queueHistorySpans is how many spans, of 48 bytes each, a node keeps in total. They are divided equally among the
+	// queues whose counts change, with at least minQueueSpans and at most maxQueueSpans for each.
 	queueHistorySpans = 400_000
 	minQueueSpans     = 4
 	maxQueueSpans     = 240

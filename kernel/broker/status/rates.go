@@ -13,8 +13,8 @@ const (
 	// sampleEvery is the interval between rate samples (RabbitMQ's default). A rate covers the
 	// last one to two intervals.
 	sampleEvery = 5 * time.Second
-	// maxSamplingShare limits sampling to this fraction of one core. With very many queues the
-	// interval grows instead.
+	// maxSamplingShare limits sampling to 1/maxSamplingShare of one core. With very many queues the interval grows
+	// instead.
 	maxSamplingShare = 100
 )
 
@@ -86,7 +86,7 @@ func (s *series[K]) record(key K, now time.Time, current counts) samples {
 	return *o
 }
 
-// measure is record that returns the object's counts and rates.
+// measure calls record, and returns the object's counts and rates.
 func (s *series[K]) measure(key K, now time.Time, current counts) *statuspb.Measure {
 	o := s.record(key, now, current)
 	m := current.measure()

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
-// Limits of one call of Search. It starts no further step once it has reached one.
+// Limits of one call of Search. Search starts no further step once it has reached any of them.
 const (
 	searchTime       = 500 * time.Millisecond
 	searchBytes      = 256 << 20
@@ -161,8 +161,8 @@ func (s *search) advance(ctx context.Context, bounds offsetBounds) error {
 	return nil
 }
 
-// enter starts the search of a partition. The time index skips the records before the time range.
-// Those after it are read, because timestamps need not ascend.
+// enter starts the search of a partition. The time index skips the records before the time range. The records after the
+// range are still read, because timestamps need not ascend.
 func (s *search) enter(ctx context.Context, bounds offsetBounds) error {
 	at := &s.result.Next
 	at.End = bounds.end

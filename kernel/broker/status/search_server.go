@@ -27,9 +27,9 @@ const (
 	stepCheckBytes = 64 << 10
 )
 
-// newSearchSlots returns the number of steps that a node runs at once, as a semaphore. It leaves
-// three quarters of the CPUs to clients, and bounds the memory of decompressed batches. Steps
-// wait in order of arrival, so searches take turns.
+// newSearchSlots returns the semaphore that limits how many steps a node runs at once. It leaves three quarters of the
+// CPUs to clients, and bounds the memory of decompressed batches. Steps wait in order of arrival, so searches take
+// turns.
 func newSearchSlots() *semaphore.Weighted {
 	return semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/4, 1)))
 }

@@ -27,8 +27,8 @@ func (s *Service) listingAt(loc kernel.Location) sessionpb.ListingClient {
 	return sessionpb.NewListingClient(s.cfg.Router.At(loc))
 }
 
-// Session returns where the session of a client ID is stored, if it exists. It returns false if the
-// tenant has never had a session.
+// Session returns the location that stores the session of a client ID, without checking that the session exists. It
+// returns false if the tenant has never had a session.
 func (s *Service) Session(tenant, clientID string) (Session, bool) {
 	t, ok := s.cfg.View.Tenant(tenant)
 	if !ok {

@@ -12,7 +12,7 @@ import (
 // maxConsumers consumers.
 func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 	sum.Measure = addMeasures(sum.Measure, part.Measure)
-	sum.ConsumerCount = max(sum.ConsumerCount, part.ConsumerCount) // each joins every data group
+	sum.ConsumerCount = max(sum.ConsumerCount, part.ConsumerCount) // each consumer joins every data group
 	sum.Space = addSpaces(sum.Space, part.Space)
 	sum.Blocked = sum.Blocked || part.Blocked
 	sum.Full = sum.Full || part.Full
@@ -49,7 +49,7 @@ func addSpaces(a, b *statuspb.Space) *statuspb.Space {
 	return &statuspb.Space{Disk: a.Disk + b.Disk, Bucket: a.Bucket + b.Bucket, Oldest: earlier(a.Oldest, b.Oldest)}
 }
 
-// earlier returns the earlier of two times, of which 0 is unknown.
+// earlier returns the earlier of two times, ignoring a time of 0, which means unknown.
 func earlier(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // addMeasures returns the measure of two parts of an object. Both may be nil.
@@ -88,8 +88,9 @@ func addConsumers(list, more []*statuspb.ConsumerState, limit int) []*statuspb.C
 	return list
 }
 
-// addHistories returns the sum of two histories at the times of the first, from when both have begun.
-// Between two points the counts of the second change evenly. The last points are both current.
+// addHistories returns the sum of two histories, with one point for each point of a from the time at which both have
+// begun. The counts of b at those times are interpolated linearly. The last points of a and b are both current, so they
+// are added as they are.
 func addHistories(a, b []*statuspb.QueuePoint) (sum []*statuspb.QueuePoint) {
 	next := 0
 	for i, p := range a {

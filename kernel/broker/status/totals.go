@@ -18,8 +18,8 @@ const maxPastRuns = 256
 
 // Totals holds the sums over the cluster.
 //
-// Counters include the last known values of nodes that have stopped, and gauges those of data
-// groups without a leader, so that a failure does not make the totals jump.
+// So that a failure does not make the totals jump, counters include the last known values of nodes that have stopped,
+// and gauges include the last known values of data groups without a leader.
 type Totals struct {
 	// Measure sums the traffic of all protocols. Its Ready and Unacked cover MQTT sessions and
 	// all share groups except routes.

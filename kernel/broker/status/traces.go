@@ -35,8 +35,8 @@ func (s *Service) StartTrace(
 	return id, missing, nil
 }
 
-// ReadTrace returns the packets of a trace from the nodes that have it, after it has stopped the trace
-// if req says so. missing names the nodes that did not answer. Errors: CodeNotFound.
+// ReadTrace returns the packets of a trace from the nodes that have it. With req.Stop it stops the trace instead, and
+// the parts have no packets. missing names the nodes that did not answer. Errors: CodeNotFound.
 func (s *Service) ReadTrace(
 	ctx context.Context,
 	req *statuspb.ReadTraceRequest,

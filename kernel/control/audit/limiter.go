@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// In each interval, a limiter admits perSource entries from each of maxSources sources, of which
-// perKind may be alike. The limits are per source so that one client cannot hide the others.
+// In each interval, a limiter admits up to perSource entries from each of up to maxSources sources. At most perKind
+// entries may be alike; see Entry.kind. The limits are per source so that one client cannot hide the others.
 const (
 	interval   = time.Minute
 	maxSources = 200

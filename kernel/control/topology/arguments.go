@@ -98,7 +98,8 @@ func asFloat(v any) (float64, bool) {
 // describe shows a value with its type.
 func describe(a *kernel.Argument) string { return beside(a, nil) }
 
-// beside formats a, including its type if that differs from other's.
+// beside formats a for an error message that compares it with other. The type of a is shown unless other has the same
+// type.
 func beside(a, other *kernel.Argument) string {
 	if a == nil {
 		return "none"

@@ -32,9 +32,9 @@ func checkBinding(b *kernel.Binding) error {
 	return nil
 }
 
-// Bind adds a binding; a duplicate is not an error. The user takes over an existing one that is orphaned, or that
-// its owner's rules restrict. It returns CodeNotFound if the source or destination is missing, and CodeInvalid for
-// a key or arguments that the exchange type rejects. What it adds is BindingFor(b).
+// Bind adds a binding; a duplicate is not an error. If the binding exists but is orphaned, or is restricted by its
+// owner's rules, the user becomes its new owner. Bind returns CodeNotFound if the source or destination is missing, and
+// CodeInvalid for a key or arguments that the exchange type rejects. The stored binding is BindingFor(b).
 func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 	return c.bind(b, func(stored kernel.Binding, old *catalog.Binding) routing.Author {
 		if old != nil && !old.Author.Orphaned() && decideBinding(c.s.view.Directory(), old).Allowed {
@@ -47,8 +47,8 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 	})
 }
 
-// ImportBinding is Bind for the operator, who names the author. If that is zero, an existing binding keeps
-// its own, and a new one belongs to the operator.
+// ImportBinding is Bind for the operator, who names the author. If author is zero, an existing binding keeps its
+// author, and a new binding belongs to the operator.
 func (c *Client) ImportBinding(b kernel.Binding, author routing.Author) error {
 	if !c.operator {
 		return kernel.NewError(kernel.CodeAccessRefused, "only an import can name the owner of a binding")
@@ -158,7 +158,7 @@ func (c *Client) BindingFor(b kernel.Binding) kernel.Binding {
 	return b
 }
 
-// decideBinding says whether the rules of a binding's author leave it all that it matches.
+// decideBinding decides whether the rules of a binding's author allow every message that the binding matches.
 func decideBinding(dir *access.Directory, b *catalog.Binding) access.Decision {
 	return dir.Author(b.Author, b.Tenant).Binding(b.Binding, b.ByRule)
 }

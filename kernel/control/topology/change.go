@@ -33,7 +33,8 @@ func (s *Service) changeContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.ctx, changeTimeout)
 }
 
-// change is a transaction within one tenant.
+// change is a catalog transaction within one tenant. Its methods take locks and add operations, and Service.update
+// commits the operations as one command.
 type change struct {
 	s        *Service
 	ctx      context.Context
@@ -46,8 +47,9 @@ type change struct {
 	unknown  error // set if the change depends on a permission that is not known
 }
 
-// update runs fn, possibly several times, and commits its operations. It returns once every
-// node with a lease has applied them, and also waits if there are none; see change.found.
+// update runs fn, possibly several times, and commits its operations. It returns once every node with a lease has
+// applied them. Without operations it still waits, so that the objects that fn has found exist on those nodes too; see
+// change.found.
 func (s *Service) update(ctx context.Context, tenant *metacache.Tenant, fn func(*change) error) error {
 	_, err := s.updateAt(ctx, tenant, fn)
 	return err
@@ -94,9 +96,8 @@ func (ch *change) reserve() error {
 	return nil
 }
 
-// Lock kinds. A topic's lock covers its share groups, and the topics of every kind with that
-// name. A change that only adds or removes a group may instead hold it for reading, together
-// with the group's lock.
+// Lock kinds. A topic's lock covers its share groups, and the topics of every kind with that name. A change that only
+// adds or removes a group may instead hold the topic's lock for reading, together with the group's lock.
 const (
 	lockTopic    = "topic"
 	lockGroup    = "group"
@@ -131,9 +132,9 @@ func (ch *change) topic(name string) (*kernel.Topic, bool) {
 	return ch.state.Topic(ch.tenant.Name(), kernel.Plain, name)
 }
 
-// confirmMissing runs lookup, which reports whether this node's catalog has an object. A node
-// without a lease may lack an object that another client has declared, so it repeats a lookup
-// that found nothing once it has a lease. The error is CodeUnavailable.
+// confirmMissing runs lookup, which reports whether this node's catalog has an object. A node without a lease may lack
+// an object that another client has declared, so if such a node finds nothing, confirmMissing waits for a lease and
+// runs lookup again. The error is CodeUnavailable.
 func (s *Service) confirmMissing(ctx context.Context, lookup func() bool) error {
 	current := s.cfg.Controller.HasLease()
 	if lookup() || current {
@@ -227,7 +228,8 @@ func (s *Service) ops(g shareGroup) datagroup.ShareGroup {
 	return s.cfg.Groups.ShareGroup(g.topic, g.Address.Group, g.Created, g.revision)
 }
 
-// count returns a share group's counts or errClosed. touch restarts x-expires.
+// count returns a share group's counts or errClosed. If touch is set, the call also restarts the queue's x-expires
+// timer.
 func (s *Service) count(ctx context.Context, g shareGroup, touch bool) (*datagrouppb.Counts, error) {
 	counts, err := s.ops(g).Count(ctx, touch)
 	return counts, closedIfMissing(err)

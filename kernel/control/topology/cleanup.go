@@ -66,7 +66,8 @@ func (c *cleanupState) watch(_, _ *catalog.State, changes []catalog.Op) {
 	}
 }
 
-// runCleanup removes the metadata that no client will.
+// runCleanup removes the metadata that no client will delete: expired tombstones, and the queues and topics that closed
+// connections and ended processes have left behind. It runs until the service closes.
 func (s *Service) runCleanup() {
 	defer s.view.Watch(s.cleanup.watch)()
 	s.cleanup.scan.Store(true)

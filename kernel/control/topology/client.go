@@ -30,7 +30,8 @@ type Client struct {
 	operator  bool              // skips permission checks
 	directory *access.Directory // replaces the current one if set; see ActorIn
 	rights    atomic.Pointer[Permissions]
-	// hadMQTTRules stays set, because subscriptions that only rules permit can outlast those briefly.
+	// hadMQTTRules is set once the user has had MQTT rules. It is never cleared, because a subscription that only those
+	// rules permitted can briefly outlive them, and MayReceive must keep checking its messages.
 	hadMQTTRules atomic.Bool
 	onDenial     atomic.Pointer[func(permission string, err error)]
 
@@ -79,8 +80,8 @@ func (s *Service) NewClient(
 	return c, nil
 }
 
-// Actor returns a client that acts for an owner without a connection. If the owner has no access to the
-// tenant, it has no permissions. Its traffic is not reported.
+// Actor returns a client that has no connection and acts with an owner's permissions. If the owner has no access to the
+// tenant, the client has no permissions. Its traffic is not reported.
 func (s *Service) Actor(tenant *metacache.Tenant, owner kernel.Owner) *Client {
 	id := access.ParseSubject(owner.Subject(), tenant.Name())
 	c := &Client{
@@ -160,7 +161,7 @@ func (c *Client) call(fn func(context.Context) error) error {
 	return c.s.retry(ctx, func() error { return fn(ctx) })
 }
 
-// change is call for a change that is a single transaction.
+// change is a shorthand for Client.call with a single catalog transaction.
 func (c *Client) change(fn func(*change) error) error {
 	return c.call(func(ctx context.Context) error { return c.s.update(ctx, c.tenant, fn) })
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
-// succeed returns q with c as its declarer, if the former one was deleted or has no access to the
-// tenant. Otherwise it returns nil. Without it, only deleting the queue would let its dead letters
-// reach MQTT again after an application has changed its user. An external declarer also succeeds
-// itself if its grant has changed.
+// succeed lets c take over a queue that it redeclares. It returns a copy of q with c as the declarer if the former
+// declarer was deleted or has no access to the tenant, or if c is the same external identity with a changed grant.
+// Otherwise it returns nil. Without this takeover, an application that has changed its user would have to delete the
+// queue before its dead letters could reach MQTT again.
 func (c *Client) succeed(q *kernel.Queue) *kernel.Queue {
 	regranted := !c.operator && q.Declarer.User() == c.identity.User && q.Declarer != c.Owner()
 	if !regranted && c.s.view.Directory().OwnerRights(q.Declarer, c.tenant.Name(), "") != nil {
@@ -44,9 +44,9 @@ func (g shareGroup) deadLetterOwner() (kernel.Owner, *kernel.Queue) {
 	return g.Creator, nil
 }
 
-// DeadLetterSender returns the current permissions with which a share group's dead letters are routed. author
-// is kernel.Limits.DeadLetterAuthor. The decision refuses if the owner or the author that has chosen the
-// exchange may not read the group's messages, or is denied that exchange. They must then stay in the group.
+// DeadLetterSender returns the current permissions with which a share group's dead letters are routed. author is
+// kernel.Limits.DeadLetterAuthor. The decision refuses if the owner or the author that has chosen the exchange may not
+// read the group's messages, or is denied that exchange. The dead letters must then stay in the group.
 func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress, author kernel.Owner) (Sender, access.Decision) {
 	return s.deadLetterSender(s.view.Directory(), addr, author)
 }
@@ -67,7 +67,7 @@ func (s *Service) deadLetterSender(
 		owner, q := g.deadLetterOwner()
 		from.Declarer, from.Rights = owner, dir.OwnerRights(owner, addr.Tenant, "")
 		switch {
-		case g.Route != nil && from.Rights == nil: // they stop with the route, whose owner keeps no denials
+		case g.Route != nil && from.Rights == nil: // dead letters stop with the route, whose owner keeps no denials
 			d = access.Decision{Rule: access.Rule{Source: access.NoAccess}}
 		case q != nil && namesDeadLetterExchange(q.Arguments):
 			from.ByRule = q.ByRule
@@ -85,7 +85,8 @@ func (s *Service) deadLetterSender(
 	return from, d
 }
 
-// decideOwnDeadLetters says whether a declarer's denials leave it the dead-letter exchange that it has named.
+// decideOwnDeadLetters decides whether a declarer's denials still allow the dead-letter exchange that the declarer
+// named in the queue's arguments.
 func decideOwnDeadLetters(
 	declarer access.Author,
 	t *metacache.Tenant,

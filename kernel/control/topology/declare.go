@@ -113,7 +113,8 @@ func (c *Client) declare(
 
 	info, err := c.queueInfo(ctx, name, addr)
 	if err = closedIfMissing(err); err == errClosed && !existed {
-		// After errClosed the queue was created and deleted since. Another attempt would undo that.
+		// This call created the queue, and it has been deleted since. A retry would undo that deletion, so report
+		// success.
 		return QueueInfo{Name: name, Type: q.Type}, nil
 	}
 	return info, err
@@ -232,7 +233,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 		}
 	}
 
-	// Its dead letters would carry what the MQTT topic of that name has put into the log.
+	// The queue's dead letters would expose the messages that the MQTT topic of the same name has put into the log.
 	if namesDeadLetterExchange(q.Arguments) && c.Checker().IsGuardedAsMQTT(t.Name) {
 		if err := c.Enforce(c.Rights().UnlessMQTTDenied(kernel.Read, t.Name)); err != nil {
 			return err

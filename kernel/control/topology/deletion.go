@@ -103,8 +103,8 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 	r := ch.s.view.RetentionLimits(t) // the queue's policies stop applying
 	r.Dedup = t.Retention.Dedup
 
-	// The retention of a queue covers only settled records. Kafka readers do not hold records
-	// back, so they would lose their backlog with the queue's.
+	// A queue's retention applies only to settled records, so it can be short. Kafka readers do not keep records from
+	// being deleted, so with that retention they would lose their backlog.
 	kafkaReads := log
 	ch.state.ShareGroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
 	if kafkaReads && offeredAsLog(t) && (r.Evictable || r.Delete) {

@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
-// denial is the error for a missing permission, until it has been reported.
+// denial is the error for a missing permission that has not been logged and counted yet. Client.denied reports it and
+// returns the error for the client.
 type denial struct {
 	error             // a *kernel.Error with CodeAccessRefused
 	permission string // for the log, such as "write"
@@ -45,7 +46,7 @@ func (c *Client) refusal(d access.Decision) error {
 	return &denial{error: c.refusalError(d), permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}
 }
 
-// refusalError returns what a client is told, which is RabbitMQ's text where that has one.
+// refusalError returns the error that a client is told. It uses RabbitMQ's text where RabbitMQ has an equivalent.
 func (c *Client) refusalError(d access.Decision) *kernel.Error {
 	n, tenant, user := d.Need, c.tenant.Name(), c.identity.User
 	switch {
@@ -126,7 +127,7 @@ func (s *Service) ReportDenial(d users.Denial) {
 	})
 }
 
-// AllowEnter is MayEnter for a client that connects.
+// AllowEnter calls MayEnter for a client that connects, and logs and counts a denial.
 func (s *Service) AllowEnter(id kernel.Identity, info *kernel.ConnectionInfo) error {
 	err := s.MayEnter(id)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {

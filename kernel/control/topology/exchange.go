@@ -106,7 +106,8 @@ func (c *Client) Exchange(name string) (kernel.Exchange, error) {
 		if err != nil || !found {
 			return err
 		}
-		// The declaration may still be in progress. No node may report the exchange as missing afterwards.
+		// The declaration may not have reached every node yet. Wait for it, so that no node reports the exchange as
+		// missing after this call has returned it.
 		declared := c.s.recent.revision(exchangeKey(c.tenant.Name(), name))
 		predeclared := c.s.recent.revision(exchangeKey(c.tenant.Name(), kernel.ExchangeDefault))
 		return c.s.cfg.Controller.AwaitComplete(ctx, max(declared, predeclared))

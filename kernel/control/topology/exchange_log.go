@@ -9,13 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// ExchangeLogSpec asks for the log of an exchange.
+// ExchangeLogSpec describes an exchange log, which stores the messages published to an exchange in a topic.
 type ExchangeLogSpec struct {
 	Exchange string
 	// Topic is created if it is missing. Of an existing topic only the name is used.
 	Topic TopicSpec
-	// Owner is the client's own if it is zero. Only an operator may give a kept or unrestricted one, and only
-	// an administrator another user.
+	// Owner is whose permissions the log runs with. Zero means the client itself. Only an administrator may name
+	// another user, and only an operator may give an unrestricted owner or one with kept permissions.
 	Owner kernel.Owner
 }
 

@@ -35,7 +35,7 @@ func (s *Service) SetInboxFilters(
 	filters = slices.Sorted(slices.Values(filters))
 	var topic kernel.Topic
 	revision, err := s.updateAt(ctx, t, func(ch *change) error {
-		if !leads() { // checked after ch.state was read, so later changes conflict with this one
+		if !leads() { // checked after ch.state was read, so a change by a later leader conflicts with this change
 			return rpc.ErrNotLeader
 		}
 

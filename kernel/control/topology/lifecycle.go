@@ -14,14 +14,14 @@ import (
 // provisionalTTL is how long a queue created by a publish lasts unless it is declared, bound or read.
 const provisionalTTL = 24 * time.Hour
 
-// durable reports whether a topic is meant to survive a restart. In a cluster a non-durable
-// queue does so too.
+// durable reports whether a topic is meant to survive a restart. In a cluster, non-durable queues survive a restart
+// too.
 func durable(t *kernel.Topic) bool {
 	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
 }
 
-// offeredAsLog reports whether a topic may be used as a log. A non-durable queue may, because most
-// AMQP clients declare one by default, unless it ends with its connection or its consumers.
+// offeredAsLog reports whether a topic may be used as a log, for example by Kafka clients. That includes non-durable
+// queues, which most AMQP clients declare by default, unless the queue ends with its connection or its consumers.
 func offeredAsLog(t *kernel.Topic) bool {
 	return durable(t) || (!t.Volatile() && !endsWithClients(t.Queue))
 }
@@ -29,15 +29,14 @@ func offeredAsLog(t *kernel.Topic) bool {
 // endsWithClients reports whether a queue is exclusive, or both non-durable and auto-delete.
 func endsWithClients(q *kernel.Queue) bool { return q.Exclusive || (!q.Durable && q.AutoDelete) }
 
-// keptForReaders reports whether a topic was created as one, or has had readers other than its
-// queue. Its clients must neither make the declaration of a non-durable queue fail, nor lose the
-// topic through it.
+// keptForReaders reports whether a topic was created or configured as a topic, or has had readers other than its queue.
+// A non-durable queue may still be declared on such a topic, but the topic stays durable for those readers.
 func keptForReaders(t *kernel.Topic) bool {
 	return t.Log || t.QueueDeleted || t.Fetched || len(t.Config) > 0
 }
 
-// IsTemporary reports whether a topic is deleted with its last reader, or unless
-// it is declared in time.
+// IsTemporary reports whether a topic is deleted automatically: either with its last reader, or because it is
+// provisional and is not declared in time.
 func IsTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero() }
 
 // keptAsLog returns a copy of t with the lifetime and retention that it would have if a Kafka
@@ -53,8 +52,8 @@ func keptAsLog(t *kernel.Topic) kernel.Topic {
 	return next
 }
 
-// ownGroup returns a queue's own group. That of a stream does not hold back deletion, because
-// retention alone decides what a stream keeps.
+// ownGroup returns a queue's own group. A stream's group does not keep records from being deleted, because retention
+// alone decides what a stream keeps.
 func ownGroup(tenant, name string, kind kernel.QueueType) catalog.ShareGroup {
 	return catalog.ShareGroup{Address: kernel.QueueAddress(tenant, name), Owner: kind != kernel.Stream, FromStart: true}
 }
@@ -135,8 +134,8 @@ func (ch *change) createGroup(t *kernel.Topic, g catalog.ShareGroup) error {
 	return nil
 }
 
-// createReader adds a share group, and its topic if that is missing. Such a topic is deleted with
-// its last group. by matters only for a new plain topic.
+// createReader adds a share group, and its topic if that is missing. Such a topic is deleted with its last group. keep
+// and by apply to a new topic: keep is its retention, and by matters only for a new plain topic.
 func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, by creator) error {
 	addr := g.Address
 	if t, ok := ch.state.Topic(addr.Tenant, addr.Kind, addr.Topic); ok {
@@ -215,9 +214,9 @@ func (c *Client) Provision(name string) error {
 	return err
 }
 
-// KeepForProducer makes a topic outlive its readers and a restart before a Kafka producer writes to it,
-// because a produce response promises that. It costs nothing if the topic does already. The caller
-// checks the permission to write. Errors: those of KeepAsLog.
+// KeepForProducer makes a topic outlive its readers and a restart before a Kafka producer writes to it, because a
+// produce response promises that. It commits nothing if the topic is permanent and durable already. The caller checks
+// the permission to write. Errors: those of KeepAsLog.
 func (c *Client) KeepForProducer(t *kernel.Topic) error {
 	switch {
 	case IsTemporary(t):

@@ -11,7 +11,8 @@ import (
 // split moves both. A shared MQTT subscription is thus spread with the topic, whichever was created
 // first. A message is stored once for both, and a Kafka share consumer finds them at one leader.
 
-// partner returns the other one of a plain topic and the linked topic of its name, if it is in a data group.
+// partner returns the linked topic of a plain topic, or the plain topic of a linked topic. It returns false if there is
+// none, or if the partner is stored in memory.
 func (ch *change) partner(t *kernel.Topic) (*kernel.Topic, bool) {
 	kind := kernel.Linked
 	if t.Kind == kernel.Linked {
@@ -79,8 +80,8 @@ func (ch *change) updateLinked() error {
 	return nil
 }
 
-// updateLinkedOf leaves the linked topic as it is if it cannot follow. Its subscribers must not be able to
-// block a change of the plain topic.
+// updateLinkedOf gives the linked topic of plain the same partitions and placement. If the linked topic cannot have
+// that placement, it stays as it is, because its subscribers must not be able to block a change of the plain topic.
 func (ch *change) updateLinkedOf(plain *kernel.Topic) error {
 	linked, ok := ch.partner(plain)
 	if !ok || (linked.Partitions >= plain.Partitions && linked.Config.Spreads() == plain.Config.Spreads()) {

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// checkMigratedSettings refuses new settings for a topic that is being migrated, because the migration would
-// replace them with those of its source. It keeps only the placement.
+// checkMigratedSettings refuses new settings for a topic that is being migrated, because the migration would replace
+// them with those of its source. Only the placement may change.
 func checkMigratedSettings(t *kernel.Topic, next kernel.TopicConfig) error {
 	if !t.Migrating() {
 		return nil
@@ -59,8 +59,8 @@ func checkMigratable(t *kernel.Topic, spec TopicSpec) error {
 	return nil
 }
 
-// BeginMigration creates a topic that only a migration may write to, or makes an existing one such a topic.
-// That gets the partitions and settings of spec, but keeps its placement. The caller checks that it has no
+// BeginMigration creates a topic that only a migration may write to, or makes an existing one such a topic. An existing
+// topic gets the partitions and settings of spec, but keeps its placement. The caller checks that the topic has no
 // records of its own. Errors: those of CreateTopic, and CodePrecondition.
 func (c *Client) BeginMigration(ctx context.Context, spec TopicSpec) error {
 	if _, exists := c.Topic(spec.Name); !exists {

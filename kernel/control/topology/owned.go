@@ -16,7 +16,8 @@ type Stop struct {
 	Effect string // a clause, such as "stops: ..."
 }
 
-// BindingName returns the name of a binding in a Stop. It has the source, unless that is kernel.ExchangeTopic.
+// BindingName returns the name of a binding in a Stop. The name includes the source exchange, unless that is
+// kernel.ExchangeTopic.
 func BindingName(b *kernel.Binding) string {
 	switch {
 	case b.Exchange == kernel.ExchangeTopic:
@@ -86,8 +87,8 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 	return list
 }
 
-// decideDeadLetters says whether permissions let a group's dead letters go where its limits name. Where they go by
-// bindings, or by their own keys, is not known before they are routed.
+// decideDeadLetters decides whether permissions let a group's dead letters go to the exchange and key in its limits. It
+// cannot check the destinations that depend on bindings or on a message's own key, which are known only during routing.
 func (s *Service) decideDeadLetters(dir *access.Directory, addr kernel.ShareGroupAddress, limits *kernel.Limits) access.Decision {
 	from, d := s.deadLetterSender(dir, addr, limits.DeadLetterAuthor)
 	switch key := limits.DeadLetterKey; {

@@ -28,8 +28,8 @@ type Permissions struct {
 	serial uint64         // identifies it without keeping the directory in memory
 }
 
-// Permissions returns a pointer that changes whenever the permissions of this client or of any
-// local user may have, so results may be cached by it.
+// Permissions returns the client's current permissions. The pointer changes whenever the permissions of this client or
+// of any local user may have changed, so callers may use it as a cache key.
 func (c *Client) Permissions() *Permissions {
 	d := cmp.Or(c.directory, c.s.view.Directory())
 	if h := c.rights.Load(); h != nil && h.dir == d && h.grant == c.grant.Load() && !h.rights.Stale() {
@@ -57,8 +57,9 @@ func (c *Client) Permissions() *Permissions {
 // Rights returns the user's current permissions.
 func (c *Client) Rights() *access.Rights { return c.Permissions().rights }
 
-// Checker returns what decides the user's requests now. It reports no denial, so it is for listings and for choices
-// between objects. The methods of Client named Allow... authorize a request: they log and count a denial.
+// Checker returns an access.Checker with the user's current permissions. The Checker and the May methods of Client
+// report no denial, so they suit listings and choices between objects. To authorize a request, use the Allow methods,
+// which log and count a denial.
 func (c *Client) Checker() access.Checker {
 	return access.Checker{
 		Rights:              c.Rights(),
@@ -81,12 +82,12 @@ func (c *Client) May(act kernel.Action, kind, name string) bool {
 // MayAny reports whether the user may describe an object, which any permission on it implies.
 func (c *Client) MayAny(kind, name string) bool { return c.MayDo(kernel.OpDescribe, kind, name) }
 
-// MayDoByCluster is access.Checker.ByCluster without the rule.
+// MayDoByCluster reports whether access.Checker.ByCluster allows the operation.
 func (c *Client) MayDoByCluster(op kernel.Operation, kind, name string) bool {
 	return c.Checker().ByCluster(op, kind, name).Allowed
 }
 
-// MayMonitor is access.Checker.Monitor without the rule.
+// MayMonitor reports whether access.Checker.Monitor allows the operation.
 func (c *Client) MayMonitor(op kernel.Operation) bool { return c.Checker().Monitor(op).Allowed }
 
 // MayReadTopic reports whether AllowTopic would succeed.
@@ -118,13 +119,13 @@ func (c *Client) Allow(act kernel.Action, kind, name string) error {
 	return c.AllowOperation(act.Operation(), kind, name)
 }
 
-// AllowAny is MayAny for a request, such as a passive declare.
+// AllowAny returns CodeAccessRefused unless MayAny is true. It is for requests such as a passive declare.
 func (c *Client) AllowAny(kind, name string) error {
 	return c.AllowOperation(kernel.OpDescribe, kind, name)
 }
 
-// AllowOneOf is AllowOperation for what several kinds of requests need. It reports the first operation
-// as missing.
+// AllowOneOf returns CodeAccessRefused unless the user may perform at least one of ops. The denial names the first
+// operation as missing.
 func (c *Client) AllowOneOf(kind, name string, ops ...kernel.Operation) error {
 	if slices.ContainsFunc(ops[1:], func(op kernel.Operation) bool { return c.MayDo(op, kind, name) }) {
 		return nil
@@ -132,12 +133,12 @@ func (c *Client) AllowOneOf(kind, name string, ops ...kernel.Operation) error {
 	return c.AllowOperation(ops[0], kind, name)
 }
 
-// AllowByCluster is MayDoByCluster for a request.
+// AllowByCluster returns CodeAccessRefused unless MayDoByCluster is true.
 func (c *Client) AllowByCluster(op kernel.Operation, kind, name string) error {
 	return c.Enforce(c.Checker().ByCluster(op, kind, name))
 }
 
-// AllowMonitor is MayMonitor for a request.
+// AllowMonitor returns CodeAccessRefused unless MayMonitor is true.
 func (c *Client) AllowMonitor(op kernel.Operation) error { return c.Enforce(c.Checker().Monitor(op)) }
 
 // AllowTag returns CodeAccessRefused unless the user has one of the tags.
@@ -167,8 +168,8 @@ func (c *Client) AllowSubscription(addr kernel.ShareGroupAddress) error {
 	return c.Enforce(c.Checker().SharedSubscription(addr))
 }
 
-// AllowConsumer checks that a consumer may stay in a share group after a change of permissions. kafka
-// is set if it joined with a ShareGroupSpec. It does not block, so the answers of an access.Authorizer stand.
+// AllowConsumer checks that a consumer may stay in a share group after a change of permissions. kafka is set if it
+// joined with a ShareGroupSpec. It does not block, so an access.Authorizer is not asked again.
 func (c *Client) AllowConsumer(addr kernel.ShareGroupAddress, kafka bool) error {
 	switch r := c.Rights(); {
 	case r.Delegated():

@@ -31,7 +31,7 @@ func (s *Service) Policies() []kernel.Policy {
 	return list
 }
 
-// Policy returns a policy, or operator policy: CodeNotFound.
+// Policy returns a policy, or an operator policy if operator is set. Errors: CodeNotFound.
 func (s *Service) Policy(tenant string, operator bool, name string) (kernel.Policy, error) {
 	if p, ok := s.view.State().Policy(tenant, operator, name); ok {
 		return *p, nil

@@ -4,8 +4,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// A user with an MQTT rule that allows may have a private subscription to any filter, and MayReceive checks its
-// messages. Whatever others can read too, such as a shared subscription or a binding, needs the
+// A user who has an MQTT allow rule may have a private (non-shared) subscription to any filter, because MayReceive
+// checks each of its messages. Anything that others can read too, such as a shared subscription or a binding, needs the
 // permission for the whole filter. See "MQTT rules" in docs/reference/access.md.
 
 // AllowPrivateSubscription checks that the user may have an MQTT subscription that is not shared.
@@ -22,7 +22,7 @@ func (c *Client) MaySubscribePrivately(kind kernel.TopicKind, filter string) boo
 // ReadCheck caches what MayReceive knows about one subscription. The zero value is ready to use. It
 // is not safe for concurrent use.
 type ReadCheck struct {
-	serial uint64 // of the Permissions that gave whole
+	serial uint64 // of the Permissions from which whole was computed
 	whole  bool   // the user may read all that the filter matches
 }
 

@@ -35,7 +35,7 @@ func (c *Client) checkPublish(table *routing.Table, p *ExchangePublish) error {
 	return c.refusal(p.Decide(checker))
 }
 
-// Decide returns the answer of the permissions to p.
+// Decide checks all the permissions that p needs.
 func (p *ExchangePublish) Decide(checker access.Checker) access.Decision {
 	d := checker.Publish(p.Exchange, p.Key)
 	if !d.Allowed {

@@ -78,7 +78,8 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 		if err != nil {
 			return err
 		}
-		// The declaration may still be in progress. No node may report the queue as missing afterwards.
+		// The declaration may not have reached every node yet. Wait for it, so that no node reports the queue as
+		// missing after this call has returned it.
 		return c.s.cfg.Controller.AwaitComplete(ctx, c.s.recent.revision(groupKey(addr)))
 	})
 	return info, err
@@ -238,8 +239,8 @@ const (
 	purgePoll = 20 * time.Millisecond
 )
 
-// purgeLimits returns, by partition, stable offsets below which lie all messages that were
-// confirmed before the call.
+// purgeLimits returns, for each partition, a stable offset that is above all messages that were confirmed before the
+// call. It waits up to purgeWait for open transactions to end.
 func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (map[int32]int64, error) {
 	below := make(map[int32]int64)
 	for deadline := time.Now().Add(purgeWait); ; {

@@ -7,9 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// A plain topic receives the MQTT topic of its name unless it is kernel.Topic.Isolated. Otherwise a user
-// could read any MQTT topic by creating a queue of that name. For the same reason, the declaration of
-// another user does not end the isolation: the creator may still be reading.
+// A plain topic receives the messages of the MQTT topic with the same name, unless it is kernel.Topic.Isolated. A topic
+// is isolated if its creator may not subscribe to that MQTT topic. Without isolation, a user could read any MQTT topic
+// by creating a queue of that name. For the same reason, a declaration by another user does not end the isolation: the
+// creator may still be reading.
 
 // creator holds what a new plain topic takes from the user who creates it.
 type creator struct {

@@ -12,9 +12,9 @@ import (
 // minRecent is the size below which recentChanges is not pruned.
 const minRecent = 1024
 
-// recentChanges remembers when objects were last written, for as long as some node may not have
-// applied that. A declaration that finds its object then waits for that change alone. It is safe
-// for concurrent use.
+// recentChanges remembers the catalog revision at which each object was last written, for as long as some node may not
+// have applied that revision. A declaration that finds its object already there must wait until all nodes have it. With
+// recentChanges it waits only for that revision, and not for unrelated later changes. It is safe for concurrent use.
 type recentChanges struct {
 	synced  func() uint64 // controller.Client.Synced
 	visible func() uint64 // the latest revision that any part of the view shows
@@ -78,7 +78,8 @@ func (r *recentChanges) watch(_, after *catalog.State, changes []catalog.Op) {
 	}
 }
 
-// found declares that a change has found these objects as it wants them; see controller.Tx.Found.
+// found records that the change relies on these objects, which already exist in the wanted form. The transaction then
+// waits for their last writes; see controller.Tx.Found.
 func (ch *change) found(keys ...objectKey) {
 	for _, key := range keys {
 		ch.tx.Found(ch.s.recent.revision(key))

@@ -15,14 +15,13 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Kafka names a share group by a group ID and a topic (KIP-932). That is the group at
-// $share/<group>/<topic>, and so the queue's own group if both names are equal. A group
-// that Kafka creates is not an owner and lasts until it is deleted; declaring it as a
-// queue makes it an ordinary one.
+// Kafka names a share group by a group ID and a topic (KIP-932). That is the group at $share/<group>/<topic>, and so
+// the queue's own group if both names are equal. A group that Kafka creates is not an owner (it does not keep records
+// from being deleted) and lasts until it is deleted; declaring it as a queue makes it an ordinary one.
 //
-// With patterns, all methods in this file require read permission on the group ID, on the group's queue
-// name and on the topic. Moving or deleting a group also requires configure on its queue name. An ACL
-// on the group ID replaces the permissions on the queue name, unless the group is a queue's own.
+// Under RabbitMQ-style permission patterns, all methods in this file require read permission on the group ID, on the
+// group's queue name and on the topic. Moving or deleting a group also requires configure on its queue name. An ACL on
+// the group ID replaces the permissions on the queue name, unless the group is a queue's own.
 
 // What a request does with a share group.
 var (
@@ -72,7 +71,7 @@ func (c *Client) shareGroupAddress(
 	return addr, c.denied(err)
 }
 
-// checkShareGroup is shareGroupAddress for listings: it reports no denial.
+// checkShareGroup does the work of shareGroupAddress without logging or counting a denial, which suits listings.
 func (c *Client) checkShareGroup(
 	s *catalog.State,
 	use access.GroupUse,

@@ -31,16 +31,16 @@ type Sender struct {
 	Rights *access.Rights
 	// Declarer is the owner of a dead letter's Rights, which are nil while it has no access.
 	Declarer kernel.Owner
-	// Limits takes the place of Rights in refusing while those are nil, so that losing access lifts no denial.
-	// See access.Author.Limits.
+	// Limits supplies the denials to apply while Rights is nil, so that losing access lifts no denial. See
+	// access.Author.Limits.
 	Limits *access.Rights
 	// ByRule is kernel.Queue.ByRule.
 	ByRule bool
 	// DeadLetter marks the sender of dead letters. No publish has checked its permission on an
 	// exchange, so it needs write on kernel.ExchangeTopic wherever it crosses from there to MQTT.
 	DeadLetter bool
-	// Entered names the delayed exchange that has held the message, if a publish was allowed to enter that. A
-	// later denial there must not discard what was confirmed.
+	// Entered names the delayed exchange that has held the message, if the publish to that exchange was allowed.
+	// Denials on that exchange are then ignored, so that a later denial does not discard a confirmed message.
 	Entered string
 	// Authors lists the users whose policies redirected the message; see kernel.Policy.Author.
 	// Each needs the permissions in Tenant that a dead letter's declarer needs.
@@ -150,8 +150,9 @@ func (c *Client) MayReadPlain(name string) bool {
 	return c.Rights().Log(kernel.OpRead, name).Allowed
 }
 
-// PlainReader returns a MayReadPlain for one name that never blocks. If an access.Authorizer decides,
-// its present answer stands, unless an ACL denies the name.
+// PlainReader returns a function that works like MayReadPlain for the given name and never blocks. If an
+// access.Authorizer decides the user's permissions, it is asked once, now. Afterwards only an ACL that denies the name
+// can change the answer.
 func (c *Client) PlainReader(name string) func(name string) bool {
 	if !c.Rights().Delegated() {
 		return c.MayReadPlain

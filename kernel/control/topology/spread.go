@@ -12,9 +12,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Each leader of a spread topic runs its share groups for its own partitions. A change is refused if
-// one of them would afterwards have a setting that needs one leader for all, whether it changes the
-// topic, the share group or a policy. The leaders refuse such consumers.
+// Each leader of a spread topic runs the topic's share groups for its own partitions only. Some settings, such as a
+// length limit, need a single leader for all partitions. A change to a topic, a share group or a policy is refused if
+// it would give such a setting to a share group of a spread topic. Consumers that need a single leader are refused by
+// the leaders themselves.
 
 // oneLeaderSetting names a setting of l that needs one leader for all partitions, or returns "". l
 // may be nil.
@@ -164,8 +165,8 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 	return nil
 }
 
-// checkSpreadConsumers returns CodePrecondition if a consumer of a topic needs one leader. One that
-// joins after the check is cancelled when it next loses its leader, which precedes any move.
+// checkSpreadConsumers returns CodePrecondition if a consumer of a topic needs one leader. Such a consumer that joins
+// after the check is cancelled when it next loses its leader, and that happens before any partition moves.
 func (s *Service) checkSpreadConsumers(ctx context.Context, state *catalog.State, t *kernel.Topic) (err error) {
 	state.AnyShareGroup(t.ID, func(g *catalog.ShareGroup) bool {
 		counts, countErr := s.count(ctx, shareGroup{g, t, state.Revision()}, false)

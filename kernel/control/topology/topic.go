@@ -234,9 +234,10 @@ func (c *Client) DeleteTopic(_ context.Context, name string) error {
 	})
 }
 
-// checkUnowned returns CodePrecondition if an owner group prevents a topic's deletion. Any
-// additional group does, because it would miss later publishes. With final set, an own group
-// other than the closed one gives errClosed, so that its backlog is checked too.
+// checkUnowned returns CodePrecondition if an owner group, which keeps records until it has settled them, prevents a
+// topic's deletion. Any owner group besides the queue's own does, because it would miss later publishes. closed is the
+// own group that closeTopic has checked and closed, or nil. With final set, any other own group gives errClosed, so
+// that the caller retries and checks that group's backlog too.
 func checkUnowned(s *catalog.State, t *kernel.Topic, closed *catalog.ShareGroup, final bool) (err error) {
 	s.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 		switch {
@@ -310,7 +311,7 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 	return resp.GetStart(), c.Audited("topic.delete_records", t.Name, err)
 }
 
-// IsLog reports whether Kafka clients can see a topic: it is plain and visible, and no non-durable
+// IsLog reports whether Kafka clients can see a topic: it must be plain and visible, and must not be a non-durable
 // auto-delete queue.
 func IsLog(t *kernel.Topic) bool { return t.Kind == kernel.Plain && offeredAsLog(t) && t.Visible() }
 

@@ -10,8 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// A topic route is an owner group whose only consumers, republishers, run at the topic's
-// leaders. The definition is part of the group, so both are created and deleted together.
+// A topic route is stored as a share group that keeps records until it has settled them. Its only consumers run at the
+// topic's leaders and republish the records. The route's definition is part of the group, so both are created and
+// deleted together.
 
 const (
 	kindRoute = "route"
@@ -79,8 +80,8 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	return c.checkOwner(topic.Topic)
 }
 
-// AllowRunningRoute is AllowRoute that also refuses if the user is denied every MQTT topic of the route's template.
-// That is not the fault of a record, so the route must wait.
+// AllowRunningRoute calls AllowRoute, and also refuses if the user is denied every MQTT topic that the route's template
+// can produce. No single record is at fault then, so the route must wait instead of rejecting records.
 func (c *Client) AllowRunningRoute(r *kernel.TopicRoute) error {
 	reachesMQTT := !r.ToExchange || r.Exchange == kernel.ExchangeTopic
 	if err := c.AllowRoute(r); err != nil || !reachesMQTT || !c.Rights().HasMQTTRules() {

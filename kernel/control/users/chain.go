@@ -20,8 +20,8 @@ import (
 // maxSubject limits the encoded grant of an identity, which its wills and queues store.
 const maxSubject = 32 << 10
 
-// link is an auth.Link with its state. Each has a throttle of its own, so that a slow provider
-// delays no other logins.
+// link is one external authenticator in the Manager's chain, with its state. Each link has a throttle of its own, so
+// that a slow provider delays no other logins.
 type link struct {
 	auth.Link
 	throttle *auth.Throttle
@@ -107,7 +107,8 @@ func (m *Manager) Login(ctx context.Context, c auth.Credentials) (Account, error
 	return a, err
 }
 
-// identify runs the chain. tenant is Claims.Tenant.
+// identify authenticates credentials with the first link that claims them, or else against the local users. tenant is
+// the auth.Claims.Tenant of an external identity.
 func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account, tenant string, err error) {
 	ctx, cancel := m.untilStop(ctx)
 	defer cancel()
@@ -183,7 +184,8 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 		return m.loginSigned(ctx, l, user, c)
 	}
 
-	// The provider may have changed the user, so it is also asked about repeated credentials.
+	// The user may have changed at the provider, so the provider is asked even if the same credentials have failed
+	// before.
 	attempt, err := beginAttempt(ctx, l.throttle, user, c.Remote, c.Tenant, c.Bearer())
 	if err != nil {
 		return kernel.Identity{}, err

@@ -15,9 +15,9 @@ func Claimed(login string) kernel.Identity {
 // ClaimedUser returns the unverified user name of the exchange, or "" before the first message.
 func (s *Scram) ClaimedUser() string { return s.user }
 
-// splitLogin is splitUser for a cluster whose user names may contain colons, as Kafka's do. It takes the last
-// colon that separates an existing tenant from a local user. Without one, a local user with the whole name
-// logs in to the default tenant.
+// splitLogin splits "tenant:user" like splitUser, but allows for user names that contain colons, as Kafka's do. It
+// splits at the last colon that separates an existing tenant from a local user. If there is no such colon and a local
+// user has the whole name, that user logs in to the default tenant.
 func (m *Manager) splitLogin(tenant, login string) (string, string) {
 	if tenant != "" || len(login) > 2*kernel.MaxName+1 {
 		return splitUser(tenant, login)

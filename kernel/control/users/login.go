@@ -158,12 +158,13 @@ func beginAttempt(
 	return nil, errLoginCanceled(err)
 }
 
-// errLoginCanceled wraps its cause, which tells a client that has left from one that has waited in vain.
+// errLoginCanceled returns a CodeUnavailable error that wraps cause, so that callers can tell a client that has left
+// from a login that has timed out.
 func errLoginCanceled(cause error) error {
 	return fmt.Errorf("%w: %w", kernel.NewError(kernel.CodeUnavailable, "login canceled"), cause)
 }
 
-// remoteGuestAdvice is for the log only. The client gets the answer to a wrong password.
+// remoteGuestAdvice is for the log only. The client gets the same error as for a wrong password.
 const remoteGuestAdvice = "Create a user for this client with `trivium user create`, and give it permissions. " +
 	"To admit guest from any address, set admin.user to guest and set admin.password, or use --dev for tests."
 

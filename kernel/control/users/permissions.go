@@ -16,7 +16,7 @@ func (m *Manager) Permissions() []kernel.Permission {
 	return list
 }
 
-// Permission returns a user's permissions in a tenant: CodeNotFound.
+// Permission returns a user's permissions in a tenant. Errors: CodeNotFound.
 func (m *Manager) Permission(tenant, user string) (kernel.Permission, error) {
 	if p, ok := m.cfg.View.State().Permission(tenant, user); ok {
 		return *p, nil
@@ -60,9 +60,9 @@ func (m *Manager) TopicPermissions() []kernel.TopicPermission {
 	return list
 }
 
-// PutTopicPermission restricts the keys that a user may use with an exchange,
-// which need not exist. Durable and at once, as PutPermission. CodeNotFound
-// (tenant or user), CodeInvalid (pattern), CodeInvalidName (exchange).
+// PutTopicPermission restricts the keys that a user may use with an exchange, which need not exist. As with
+// PutPermission, the change is durable on return and applies immediately. Errors: CodeNotFound (tenant or user),
+// CodeInvalid (pattern), CodeInvalidName (exchange).
 func (m *Manager) PutTopicPermission(ctx context.Context, p kernel.TopicPermission) error {
 	return m.PutTopicPermissions(ctx, []kernel.TopicPermission{p})
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// Presume returns the identity that a login as a user would give, for a diagnosis without that login. roles are
-// those of an external identity, and may be empty if its CA gives the same to all. complete is false if the login
-// may give roles that the result lacks. It does not check that a local user exists.
+// Presume returns the identity that a user would get by logging in, so that permissions can be diagnosed without the
+// user's credentials. roles are the roles of an external identity. They may be empty if its CA gives all certificates
+// the same roles. complete is false if a real login may give roles that the result lacks. Presume does not check that a
+// local user exists.
 //
-// Errors: CodeInvalid if roles are given for a local user, or are missing for a certificate that names its own.
+// Errors: CodeInvalid if roles are given for a local user, or are missing for a certificate that names its own roles.
 func (m *Manager) Presume(tenant, user string, roles []string) (id kernel.Identity, complete bool, err error) {
 	id = kernel.Identity{User: user, Tenant: tenant}
 	if !kernel.IsExternal(user) {

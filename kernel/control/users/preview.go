@@ -14,8 +14,8 @@ type preview struct{ state *catalog.State }
 
 type previewKey struct{}
 
-// Preview calls change with a context under which the Manager's methods check their changes but commit
-// nothing, and returns the users and permissions that they would leave. change must not use it concurrently.
+// Preview calls change with a context under which the Manager's methods check their changes but commit nothing, and
+// returns the users and permissions that they would leave. change must not use the context concurrently.
 func (m *Manager) Preview(ctx context.Context, change func(context.Context) error) (*access.Directory, error) {
 	p := &preview{state: m.cfg.View.State()}
 	if err := change(context.WithValue(ctx, previewKey{}, p)); err != nil {

@@ -163,8 +163,8 @@ const (
 	maxToken = 3900
 )
 
-// IssueToken returns a login token for an account that has authenticated; see Token. That of an
-// external identity carries its grant and expires with it. Errors: CodeTooLarge.
+// IssueToken returns a login token for an account that has authenticated; see Token. The token of an external identity
+// carries its grant and expires with that grant. Errors: CodeTooLarge.
 func (m *Manager) IssueToken(a *Account) (token, proof string, err error) {
 	now := m.cfg.Now()
 	u := &a.User

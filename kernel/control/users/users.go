@@ -43,7 +43,7 @@ func (m *Manager) Users() []kernel.User {
 	return list
 }
 
-// User returns a user: CodeNotFound.
+// User returns a user. Errors: CodeNotFound.
 func (m *Manager) User(name string) (kernel.User, error) {
 	if u, ok := m.cfg.View.State().User(name); ok {
 		return *u, nil
@@ -58,9 +58,8 @@ func noUser(name string) error {
 // PasswordHash writes a user's password hash as UserSpec.PasswordHash reads it.
 func PasswordHash(u *kernel.User) string { return auth.FormatHash(u.Password) }
 
-// PutUser makes a user or replaces tags and password of the one of that name.
-// Open connections stay. It is durable when it returns. CodeInvalidName,
-// CodeInvalid.
+// PutUser creates a user, or replaces the tags and password of an existing one. Open connections stay open. The change
+// is durable on return. Errors: CodeInvalidName, CodeInvalid.
 func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
 	return m.PutUsers(ctx, []UserSpec{spec})
 }
@@ -143,7 +142,8 @@ func (m *Manager) SetUserQuotas(ctx context.Context, name string, change func(ke
 	})
 }
 
-// secret sets the password of u. keep reports that spec has none.
+// secret sets the password hash and SCRAM keys of u from spec. keep is true if spec says nothing about the password, so
+// that an existing user keeps it.
 func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 	given := 0
 	for _, is := range []bool{spec.Password != nil, spec.PasswordHash != nil, spec.NoPassword} {
@@ -195,8 +195,8 @@ func (m *Manager) DropUser(ctx context.Context, name string) error {
 	})
 }
 
-// An Orphaner adds to the deletion or disabling of a user the ops that give each of its objects its next owner.
-// It may be called several times, and must lock what it changes.
+// An Orphaner runs in the transaction that deletes or disables a user, and adds the operations that give the user's
+// objects their next owners. It may be called several times, and must lock what it changes.
 type Orphaner func(tx *controller.Tx, user *access.Departure)
 
 // OwnerLock returns the lock that the deletion of a user holds, for controller.Tx.
@@ -273,8 +273,8 @@ func guestTenants(state *catalog.State) (names []string) {
 	return names
 }
 
-// isBuiltInGuest reports whether u is the user that a first start creates, or a copy of it. No
-// other has both a SHA-256 hash and SCRAM keys.
+// isBuiltInGuest reports whether u is the user that a first start creates, or a copy of it. No other user has both a
+// SHA-256 hash and SCRAM keys.
 func isBuiltInGuest(u *kernel.User) bool {
 	return u.Name == auth.DefaultUser && u.Password.Algorithm == kernel.HashSHA256 && len(u.Scram) > 0 &&
 		auth.CheckPassword(u.Password, auth.DefaultPassword)

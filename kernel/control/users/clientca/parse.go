@@ -114,8 +114,8 @@ func (r *revocations) add(list *x509.RevocationList) {
 	}
 }
 
-// olderThan compares the numbers only of lists from the same second, so that a CA that was restored
-// from a backup can still revoke.
+// olderThan reports whether r was issued before other. CRL numbers decide only between lists from the same second, so
+// that a CA that was restored from a backup, and so has lower numbers, can still revoke.
 func (r *revocations) olderThan(other *revocations) bool {
 	if r.thisUpdate.Equal(other.thisUpdate) {
 		return r.number.Cmp(other.number) < 0

@@ -76,8 +76,8 @@ func (s *Store) Changed() bool {
 	return false
 }
 
-// Reload reads all files. One that is invalid, or has an older revocation list than before, keeps
-// its previous content and adds to the error. The others take effect.
+// Reload reads all files. A file that is invalid, or has an older revocation list than before, keeps its previous
+// content and adds to the error. The others take effect.
 func (s *Store) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -79,8 +79,8 @@ func (t *trust) addLists(lists map[string]*revocations) {
 	}
 }
 
-// linkParents finds the issuers of the anchors. A verified chain ends at the first anchor, which
-// the list of its own issuer may revoke.
+// linkParents finds the issuers of the anchors. A verified chain ends at the first anchor, but that anchor may itself
+// be revoked by its issuer, so check also follows the parents.
 func (t *trust) linkParents() {
 	for _, a := range t.anchors {
 		for _, parent := range t.anchors {

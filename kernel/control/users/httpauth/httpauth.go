@@ -35,15 +35,15 @@ const (
 	maxLogins   = 96
 	// maxAnswer is the longest response body in bytes.
 	maxAnswer = 1024
-	// A caller that works for many clients waits at most sharedWait for an answer. If it gets none,
-	// no such caller waits for the next sharedRest.
+	// A shared caller is one that works for many clients, and so must not block for long. It waits at most sharedWait
+	// for an answer. After such a timeout, no shared caller waits at all for the next sharedRest.
 	sharedWait = time.Second
 	sharedRest = 10 * time.Second
 	// maxBackground limits the requests for such callers.
 	maxBackground = 32
-	// failureRest is how long everything is denied to a user after a failed request. A denial by
-	// failure is then not followed by a permission from the cache, which would look like a
-	// deliberate restriction and could narrow a stored subscription.
+	// failureRest is how long everything is denied to a user after a failed request. Otherwise a failed check could be
+	// followed by a related check that the cache allows. That mix would look like a deliberate restriction and could
+	// narrow a stored subscription.
 	failureRest = time.Second
 )
 

@@ -173,7 +173,7 @@ func (p *provider) logChange(err error) {
 		Msg("failed to fetch the keys of the identity provider; only tokens signed with cached keys are accepted")
 }
 
-// start returns the fetch that callers have been waiting for. Later ones wait for another.
+// start begins the fetch that callers of awaitFetch have been waiting for. Later callers wait for the next fetch.
 func (p *provider) start() *fetch {
 	p.mu.Lock()
 	defer p.mu.Unlock()

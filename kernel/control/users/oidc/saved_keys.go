@@ -31,7 +31,7 @@ type savedKeys struct {
 	KeySet  json.RawMessage `json:"key_set"`
 }
 
-// restoreKeys makes the saved keys current, unless they are of other settings or too old.
+// restoreKeys makes the saved keys current, unless they are too old, or were fetched for another issuer or key URL.
 func (p *provider) restoreKeys() {
 	if p.cfg.SavedKeys == "" || len(p.cfg.Keys) > 0 {
 		return
