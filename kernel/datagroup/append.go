@@ -35,8 +35,9 @@ import (
 //   - One goroutine, group.send, opens streams and sends. It runs while there are entries or a stream.
 
 const (
-	// From queueBytes on Wait delays publishers, and from busyQueueBytes on it tells them to wait
-	// again. From maxQueueBytes on Append fails with kernel.ErrBusy, because many can pass Wait at once.
+	// These limit the size of a group's append queue. At queueBytes, Wait delays publishers. At busyQueueBytes, Wait
+	// also returns kernel.ErrBusy, which tells them to wait again. At maxQueueBytes, Append fails with kernel.ErrBusy;
+	// this limit is needed because many publishers can pass Wait at once.
 	queueBytes     = 8 << 20
 	busyQueueBytes = 64 << 20
 	maxQueueBytes  = 128 << 20
@@ -45,8 +46,9 @@ const (
 
 	// maxWait is the longest delay of one Wait call.
 	maxWait = 2 * time.Second
-	// stallTime is how long a process may leave appends unanswered before Wait stops delaying
-	// their publishers, which have other targets. It delays them again from busyQueueBytes on.
+	// stallTime is how long the in-memory group of a process may leave appends unanswered before Wait stops delaying
+	// their publishers, which may also publish to other groups. Wait delays them again once the queue reaches
+	// busyQueueBytes.
 	stallTime = time.Second
 )
 
@@ -62,8 +64,8 @@ type appendQueue struct {
 	sent    int
 	bytes   int
 	sending bool            // group.send is running
-	wake    chan struct{}   // tells it about new entries
-	room    kernel.Notifier // for Wait
+	wake    chan struct{}   // tells group.send about new entries
+	room    kernel.Notifier // wakes the publishers that Wait delays
 	// progress is when the last outcome arrived, or the queue stopped being empty.
 	progress time.Time
 }
@@ -76,7 +78,7 @@ type entry struct {
 	token    uint64
 	size     int
 	queued   time.Time
-	process  uint32    // this node's when the append was made, or 0
+	process  uint32    // this node's process ID when the append was made, or 0
 	failFast bool      // Append.FailFast
 	sequence *Sequence // may be nil
 
@@ -141,7 +143,7 @@ func (g *group) checkBusy() error {
 
 	limit := busyQueueBytes
 	if g.draining() {
-		limit = queueBytes // the leader's own budget is in use besides
+		limit = queueBytes // lower, because the local leader buffers appends too
 	}
 	if g.queue.bytes >= limit {
 		return kernel.ErrBusy
@@ -205,7 +207,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 // errClosed, kernel.ErrBusy, errSequenceBroken.
 func (g *group) enqueue(e *entry) error {
 	g.mu.Lock()
-	if parts := g.moved(e.targets); parts != nil { // under mu, so that collect misses no entry
+	if parts := g.moved(e.targets); parts != nil { // checked under mu, so that collect misses no entry
 		g.mu.Unlock()
 		return g.client.enqueueAll(g.divide(e, parts))
 	}
@@ -226,7 +228,7 @@ func (g *group) enqueue(e *entry) error {
 	return nil
 }
 
-// queued accounts for entries that were added to the queue, and has them sent. The caller holds mu.
+// queued accounts for entries that were added to the queue, and starts or wakes the send goroutine. The caller holds mu.
 func (g *group) queued(bytes int, now time.Time) {
 	q := &g.queue
 	if q.bytes == 0 {
@@ -292,7 +294,8 @@ func (g *group) send() {
 	}
 }
 
-// completeQueued completes the appends that were queued up to a time. No stream may be open.
+// completeQueued completes the appends that were queued no later than upTo with err, which may be nil. An append in
+// doubt gets CodeUnknown in place of a non-nil err. No stream may be open.
 func (g *group) completeQueued(upTo time.Time, err error) {
 	var list []*entry
 	g.mu.Lock()
@@ -322,8 +325,8 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 	g.reportUnanswered(list)
 }
 
-// failEnded fails the appends of this node's ended processes. Their clients have been given up, and may
-// have published newer messages through another node. No stream may be open.
+// failEnded fails the appends of this node's ended processes. The cluster treats the clients of such a process as
+// disconnected, so they may have published newer messages through another node. No stream may be open.
 func (g *group) failEnded() {
 	var last time.Time
 	g.mu.Lock()
@@ -339,8 +342,8 @@ func (g *group) failEnded() {
 	}
 }
 
-// reportUnanswered is report for entries that got no outcome from a leader. Those without an error
-// were dropped, because the process has ended.
+// reportUnanswered reports the results of entries that no leader has answered. An entry without an error was meant for
+// the in-memory group of a process that has ended, and is counted as discarded.
 func (g *group) reportUnanswered(list []*entry) {
 	for _, e := range list {
 		if e.result.Err == nil && e.targets != nil {
@@ -350,7 +353,8 @@ func (g *group) reportUnanswered(list []*entry) {
 	g.report(list)
 }
 
-// failBrokenSequences fails the unsent appends that must not overtake a client's repeat.
+// failBrokenSequences fails the unsent appends whose Sequence is broken. Otherwise they could be stored before an
+// earlier message that their client is about to repeat.
 func (g *group) failBrokenSequences() {
 	g.failQueued(errSequenceBroken, func(e *entry) bool { return e.sequence.isBroken() })
 }
@@ -374,7 +378,8 @@ func (g *group) failQueued(err error, selected func(*entry) bool) {
 	g.report(list)
 }
 
-// unsend takes the numbers from the sent entries. No leader has applied those that are incomplete.
+// unsend makes the sent entries unsent again, so that they get new numbers, and removes the complete entries. The caller
+// must know that no leader has applied the incomplete ones.
 func (q *appendQueue) unsend() {
 	for _, e := range q.entries[:q.sent] {
 		if !e.complete {

@@ -19,7 +19,8 @@ const pressureWait = 2 * stallTime
 // underPressure reports whether a leader refused an append for lack of disk space or memory.
 func underPressure(err error) bool { return err != nil && kernel.CodeOf(err) == kernel.CodePressure }
 
-// endsStream reports whether an outcome is not final. No later append of its stream is applied.
+// endsStream reports whether the error of an append ends its stream. Such an error is not a final outcome, and no later
+// append of the stream is applied.
 func endsStream(err error) bool {
 	return err != nil && (kernel.UnavailableOrUnknown(err) || underPressure(err))
 }
@@ -54,13 +55,13 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 	return err
 }
 
-// appendServer is the leader's side of an append stream. It is an appendConn, which the leader's own
-// node calls directly.
+// appendServer is the leader's side of an append stream. It implements appendConn, so that the leader's own node can
+// call it without gRPC.
 type appendServer struct {
 	server *server
 	sender Sender
 	stream context.Context
-	ctx    context.Context // once it has ended, no further append is applied
+	ctx    context.Context // once ctx has ended, no further append is applied
 	stop   context.CancelFunc
 	wake   chan struct{}
 
@@ -132,7 +133,7 @@ func (s *server) removeAppender(client uint64, a *appendServer) {
 	s.changed.Broadcast()
 }
 
-// close refuses even the appends that the leader has taken but not yet proposed.
+// close stops the stream. It also fails the appends that the leader has taken but not yet proposed.
 func (a *appendServer) close() {
 	a.stop()
 	a.sender.Close()
@@ -236,7 +237,8 @@ func (a *appendServer) Completed(number uint64, res kernel.Result) {
 // Flush implements kernel.Completion.
 func (a *appendServer) Flush() { kernel.Signal(a.wake) }
 
-// outcomeRuns encodes the outcomes of appends.
+// outcomeRuns run-length encodes the outcomes of appends. Appends with consecutive numbers share a run if their outcomes
+// are equal apart from consecutive offsets.
 type outcomeRuns struct {
 	runs    []*datagrouppb.AppendRun
 	lastErr error // of the last run

@@ -11,7 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/invariants"
 )
 
-// maxSlots and maxSlotPartitions bound the target sets that a stream remembers.
+// A stream sends each Targets only once, under a number called its slot. Later appends name just the slot. maxSlots and
+// maxSlotPartitions bound the slots of a stream and the total of their partitions.
 const (
 	maxSlots          = 4096
 	maxSlotPartitions = 1 << 18
@@ -39,8 +40,8 @@ type appendStream struct {
 	pressure error // set if the leader has ended the stream for lack of disk space or memory
 }
 
-// openAppends opens a stream to the leader, which is local unless that is nil. The leader first reports
-// which of the appends in doubt were applied. The others are then sent again, with new numbers.
+// openAppends opens a stream to the leader. local is the leader's server if this node leads, and otherwise nil. The
+// leader first reports which of the appends in doubt were applied. The others are then sent again, with new numbers.
 func (g *group) openAppends(local *server) (*appendStream, error) {
 	if !g.collect() {
 		return nil, g.errNoLeader()
@@ -120,7 +121,7 @@ func (s *appendStream) localIsNeedless() bool {
 	return len(s.queue.entries) == 0 && s.local.group.Alone()
 }
 
-// next numbers a batch of appends and returns it. It returns nil if there are none, or unless open.
+// next numbers a batch of appends and returns it. It returns nil if no append is unsent or if open is false.
 func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,8 +181,8 @@ func (s *appendStream) receive() error {
 	}
 }
 
-// record stores outcomes in their entries, and appends the entries that are complete to list. An error
-// for which again is true does not complete its entry. The caller holds mu.
+// record stores outcomes in their entries, and appends the entries that are complete to list. If again returns true for
+// an error, the entry stays incomplete so that it can be sent again. The caller holds mu.
 func (s *appendStream) record(msg *datagrouppb.AppendOutcomes, again func(error) bool, list []*entry) []*entry {
 	q := &s.queue
 	for _, run := range msg.Runs {
@@ -210,8 +211,8 @@ func (s *appendStream) record(msg *datagrouppb.AppendOutcomes, again func(error)
 	return list
 }
 
-// resolve notes that the stream has ended with cause. If the leader has said that it applied none of the
-// remaining appends, as in a planned leader change, the next one need not be asked about them.
+// resolve notes that the stream has ended with cause. If the leader has said that it applied none of the remaining
+// appends, as in a planned leader change, they become unsent at once, and the next leader need not be asked about them.
 func (s *appendStream) resolve(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

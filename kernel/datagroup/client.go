@@ -58,7 +58,7 @@ type Client struct {
 	confirmWait time.Duration
 
 	consumers topicConsumers
-	followed  atomic.Pointer[catalog.State] // the latest one for which the consumers are being regrouped
+	followed  atomic.Pointer[catalog.State] // the latest state that followTopics has handled
 	advanced  kernel.Notifier               // followed has changed
 	rerouting sync.Mutex                    // see reroute; acquired before group.mu
 
@@ -90,16 +90,16 @@ func (c *Client) Close() { c.cancel() }
 // Group returns the message path of the group at loc. The value is the same on every call and
 // follows the group's leader.
 //
-// Appends are numbered. After a leader change or a broken stream, the leader reports the outcomes of
-// those that were applied, and the others are sent again in order. After 30 s without a leader they
-// complete with CodeUnavailable, or with CodeUnknown if a leader may have applied them. So do those
-// of a process that has ended, which leaders refuse. Appends to a silent process wait until it answers
-// or ends. They then count as stored, because its queues were deleted.
+// Appends are numbered. After a leader change or a broken stream, the leader reports the outcomes of those that were
+// applied, and the others are sent again in order. After 30 s without a leader they complete with CodeUnavailable, or
+// with CodeUnknown if a leader may have applied them. Appends made by a process that has ended fail in the same way,
+// because leaders refuse them. Appends to the in-memory group of a silent process wait until that process answers or
+// ends. If it ends, they count as stored, because its queues were deleted.
 //
-// A consumer joins again at each new leader. It keeps its unacked records and its role, and its
-// uncommitted acks are sent again, unless its process has ended. The records
-// are then delivered again, and an exclusive consumer ends with CodeFenced.
-// A fetching consumer joins only at this node's leader, is a Fetcher, and ends with the term.
+// A consumer joins again at each new leader. It keeps its unacked records and its role, and its uncommitted acks are
+// sent again, unless its process has ended. If the process has ended, the records are delivered again, and an exclusive
+// consumer ends with CodeFenced. A fetching consumer joins only at this node's leader, is a Fetcher, and ends with the
+// term.
 func (c *Client) Group(loc kernel.Location) Group { return c.group(loc) }
 
 func (c *Client) group(loc kernel.Location) *group {
@@ -133,8 +133,8 @@ func (c *Client) ended(process uint32) bool {
 	return gone
 }
 
-// Direct reports whether appends to the group at loc are direct calls now, which return a refusal
-// instead of passing it to their Completion.
+// Direct reports whether appends to the group at loc currently call the local leader without being queued. A direct
+// Append returns a refusal as its error, whereas a queued append passes it to the Completion.
 func (c *Client) Direct(loc kernel.Location) bool { return c.group(loc).directLeader() != nil }
 
 // Ops returns a client for the other operations of the group at loc. The leader runs them after
@@ -144,6 +144,7 @@ func (c *Client) Ops(loc kernel.Location) datagrouppb.GroupClient {
 	return datagrouppb.NewGroupClient(opsConn{c.cfg.Router.At(loc), c.group(loc)})
 }
 
+// opsConn is the connection behind Client.Ops. It orders each call after this node's earlier acks.
 type opsConn struct {
 	grpc.ClientConnInterface
 	group *group
@@ -174,7 +175,7 @@ func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Leader
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	if ctx.Err() != nil { // it must not replace a later term
+	if ctx.Err() != nil { // a term that has ended must not replace a later one
 		return
 	}
 	s := newServer(ctx, g, local)
@@ -223,7 +224,8 @@ type group struct {
 	client *Client
 	loc    kernel.Location
 
-	// direct is local while it is not paused and nothing is queued. Appends then call it if it is alone.
+	// direct equals the field local while that server is not paused and nothing is queued, and is otherwise nil. Appends
+	// bypass the queue if direct is set and no other node can lead; see directLeader.
 	direct atomic.Pointer[server]
 	// collected is set once no other group has queued appends for this one; see collect.
 	collected atomic.Bool
@@ -233,14 +235,14 @@ type group struct {
 	calls sync.RWMutex
 
 	consumers roster
-	exclusive roster // the exclusive ones among them
+	exclusive roster // counts only the exclusive consumers
 
 	mu      sync.Mutex
 	local   *server         // nil unless this node leads
-	remote  *consumerStream // the latest one, or nil
+	remote  *consumerStream // the latest stream to a remote leader, or nil
 	changed kernel.Notifier // local, its pause or remote has changed, or the process has ended
 	dialing bool
-	waiters int // for a link
+	waiters int // callers that wait in awaitLink
 	queue   appendQueue
 }
 
@@ -261,6 +263,7 @@ func (g *group) update() {
 	g.queue.room.Broadcast()
 }
 
+// gone reports whether the group is the in-memory group of a process that has ended.
 func (g *group) gone() bool {
 	_, _, gone := g.client.cfg.Router.Locate(g.loc)
 	return gone

@@ -15,7 +15,7 @@ func (r *LogRead) limit(part *LogPart) int64 {
 	return part.End
 }
 
-// batches yields the batches of a run, up to the first malformed one.
+// batches yields the record batches that are concatenated in run, up to the first malformed one.
 func batches(run []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for len(run) > 0 {
@@ -28,7 +28,7 @@ func batches(run []byte) iter.Seq[[]byte] {
 	}
 }
 
-// stableSize returns the size of a run without its batches from the last stable offset on.
+// stableSize returns the size of the batches in run that begin below stable, the last stable offset.
 func stableSize(run []byte, stable int64) (size int) {
 	for batch := range batches(run) {
 		if record.BaseOffset(batch) >= stable {
@@ -61,9 +61,9 @@ func (part *LogPart) isAborted(batch []byte) bool {
 // its next marker (KIP-98).
 type AbortedTransaction struct{ ProducerID, FirstOffset int64 }
 
-// AbortedTransactions returns the aborted transactions that have records in the chunks of a
-// Committed read, in order. data is LogRead.Data. FirstOffset is that of the first such batch, which
-// is later than the start of the transaction if the read began inside it.
+// AbortedTransactions returns the aborted transactions that have records in the chunks of a Committed read, in order.
+// data is LogRead.Data. FirstOffset is the base offset of the transaction's first batch in the read, which is later than
+// the start of the transaction if the read began inside it.
 func (part *LogPart) AbortedTransactions(data []byte) (list []AbortedTransaction) {
 	if len(part.aborted) == 0 {
 		return nil

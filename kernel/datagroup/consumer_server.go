@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// outboxBytes is how much may wait to be sent on a consumer stream before its consumers lose their
-// credit. Each of them can exceed it by one batch below kernel.LargeDelivery.
+// outboxBytes is how much may wait to be sent on a consumer stream before its consumers lose their credit. Each consumer
+// can exceed the limit by one batch that is smaller than kernel.LargeDelivery.
 const outboxBytes = 4 << 20
 
 // consumerServer is the leader's side of a consumer stream.
@@ -85,8 +85,8 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 	}
 }
 
-// watch suspends the consumers when the stream or the client's process ends, and abandons those that do not
-// join again. It runs beside the sender, which blocks while the client is unresponsive.
+// watch suspends the consumers when the stream or the client's process ends, and abandons those that do not join again.
+// It has its own goroutine, because the send loop in Consume blocks while the client is unresponsive.
 func (c *consumerServer) watch(client, stream uint64) {
 	s := c.server
 	for c.ctx.Err() == nil {
@@ -272,6 +272,7 @@ func (c *servedConsumer) grant() {
 	c.given = want
 }
 
+// update applies the parts of a request that need no reply: credit, acks, QoS 2 calls, capacity and prefetch.
 func (served *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
 	c := served.stream
 	c.mu.Lock()
@@ -397,8 +398,8 @@ func (c *servedConsumer) forget() {
 	}
 }
 
-// suspend is forget for a stream that has ended. Only the consumers that compete for records need to wait
-// for their node.
+// suspend is called in place of forget when the stream has ended. A consumer that competes for records is suspended, so
+// that it keeps them until its node joins again. Any other consumer is abandoned.
 func (c *servedConsumer) suspend() {
 	defer c.stream.joined.Done()
 	c.joining.Lock()
@@ -411,6 +412,8 @@ func (c *servedConsumer) suspend() {
 	}
 }
 
+// newProxy returns the leader's stand-in for a shared prefetch limit that is kept on the client's node. The proxy sends
+// events to ask that node for prefetch units, and to return those that it has not used.
 func (served *servedConsumer) newProxy() *kernel.SharedPrefetch {
 	c := served.stream
 	proxy := kernel.NewPrefetchProxy(func(unused, wanted int) {
@@ -450,8 +453,8 @@ func (c *servedConsumer) Admit(int, int) bool {
 	return c.pull || !c.throttle()
 }
 
-// throttle withdraws the consumer's credit if the stream is behind, and reports that. The caller
-// holds stream.mu.
+// throttle withdraws the consumer's credit if at least outboxBytes wait to be sent, and reports whether that is the
+// case. The caller holds stream.mu.
 func (served *servedConsumer) throttle() bool {
 	c := served.stream
 	if c.bytes < outboxBytes {

@@ -126,8 +126,8 @@ func (s *consumerStream) start(req *datagrouppb.ConsumerRequest, onReply func(*d
 	}
 }
 
-// call is start that waits for the reply and returns its error. onReply, which may be nil, gets
-// only a successful one, and may still run after ctx has ended.
+// call sends the call of req, waits for the reply and returns its error. onReply, which may be nil, gets only a
+// successful reply, and may still run after ctx has ended.
 func (s *consumerStream) call(
 	ctx context.Context,
 	req *datagrouppb.ConsumerRequest,
@@ -247,7 +247,7 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 	return nil
 }
 
-// end closes the stream's consumers and frees the units that the leader still had.
+// end closes the stream's consumers and frees the shared prefetch units that they had lent to the leader.
 func (s *consumerStream) end() {
 	s.mu.Lock()
 	consumers := s.consumers

@@ -17,7 +17,7 @@ const entryOverhead = 256
 
 var builders = sync.Pool{New: func() any { return new(record.Builder) }}
 
-// encodeAppend copies a, except for its targets, and returns about how much memory the copy takes.
+// encodeAppend copies a into msg, except for its targets, and returns about how much memory the copy takes.
 func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 	msg.Batch, msg.More = bytes.Clone(a.Batch), a.More
 	var short [128]byte
@@ -131,8 +131,8 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 	return a, nil
 }
 
-// setRecord is View.Record without its allocations. It reuses the list of headers, and their names, which
-// are usually those of the previous record.
+// setRecord converts v into d.record. Unlike View.Record it avoids allocations: it reuses the list of headers, and their
+// names, which are usually those of the previous record.
 func (d *decodedAppend) setRecord(v *record.View) {
 	previous := d.record.Headers
 	headers := previous[:0]
@@ -208,7 +208,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 	return msg
 }
 
-// decodeJoin leaves Options.SharedPrefetch to the caller.
+// decodeJoin reverses encodeJoin. The caller must set Options.SharedPrefetch.
 func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 	req := &JoinRequest{
 		Topic:        kernelpb.TopicID(msg.Topic),
@@ -321,7 +321,7 @@ func (d *decodedDeliveries) decode(msg *datagrouppb.Deliveries) (_ []kernel.Deli
 	return d.batch, nil
 }
 
-// callQoS2 makes the call on m.
+// callQoS2 calls the QoS 2 method of m that c describes.
 func callQoS2(m Consumer, c qos2Call) {
 	switch c.kind {
 	case datagrouppb.QoS2Call_BIND:

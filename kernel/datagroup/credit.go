@@ -39,8 +39,8 @@ const (
 type creditState struct {
 	credit   int  // granted and not delivered
 	capacity int  // see SetCapacity
-	exact    bool // excess records can be returned; those that are settled on delivery cannot
-	paused   bool // all deliveries are excess
+	exact    bool // records beyond the credit can be returned; false with AutoSettle
+	paused   bool // all deliveries are returned to their leaders
 	turn     int  // the member that is served first
 	ticking  bool // timer will call tick
 	timer    *time.Timer
@@ -50,11 +50,11 @@ type creditState struct {
 type memberCredit struct {
 	credit int // granted and not delivered
 	idle   bool
-	// returning is set from a return until no more deliveries are under way. They are returned too, so
-	// that they do not overtake.
+	// returning is set from the time the member returns a record until no more deliveries are in flight. Those
+	// deliveries are returned too, so that they do not overtake the first.
 	returning bool
-	// The member becomes idle when unused, the ticks since its last delivery, exceeds patience. That
-	// doubles with each return, so that a slow leader does not always lose to a fast one.
+	// The member becomes idle when unused, the ticks since its last delivery, exceeds patience. patience doubles with
+	// each return, so that a slow leader does not always lose to a fast one.
 	unused, patience int
 }
 
@@ -71,7 +71,7 @@ func (t *topicConsumer) Credit(n int) {
 	t.divide()
 }
 
-// SetCapacity implements Consumer. A burst may arrive in any one data group, so each member has all of it.
+// SetCapacity implements Consumer. A burst may arrive in any one data group, so each member gets the whole capacity.
 func (t *topicConsumer) SetCapacity(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,7 +150,7 @@ func (t *topicConsumer) startTicking() {
 	t.ticking = true
 }
 
-// tick makes the members idle that do not use their credit.
+// tick marks the busy members that have left their credit unused for too long as idle.
 func (t *topicConsumer) tick() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

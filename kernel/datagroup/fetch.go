@@ -60,7 +60,8 @@ type LogPart struct {
 	Index    int32
 	Offset   int64 // start offset; on return, the next offset
 	MaxBytes int
-	// FromFollower reads this node's replica, which may lag. Only the leader can tell whether its errors are true.
+	// FromFollower reads this node's replica, which may lag. An error may be due to that lag, so only the leader can
+	// confirm it.
 	FromFollower bool
 
 	Epoch      int32    // the leader's term, which is stamped on the batches
@@ -129,10 +130,10 @@ type logReader struct {
 	strict bool // the next batch must be within the limits
 }
 
-// Fetch reads partitions of any data groups, without encoding if this node leads them. It
-// returns when MinBytes is reached, Wait elapses or ctx ends. Corrupt records give an error once
-// and are then skipped. A partition with an error has no chunks. Nor has one whose records are
-// still loading from the object store; its Offset stays below its end.
+// Fetch reads partitions of any data groups, without encoding if this node leads them. It returns when MinBytes is
+// reached, Wait elapses or ctx ends. Corrupt records give an error once and are then skipped. A partition with an error
+// has no chunks. A partition whose records are still loading from the object store has no chunks either; its Offset
+// stays below its end.
 func (c *Client) Fetch(ctx context.Context, r *LogRead) {
 	l := &logReader{r: r, client: c}
 	l.open(ctx, func(loc kernel.Location) LogSource {
@@ -181,8 +182,9 @@ func (l *logReader) open(ctx context.Context, sourceOf func(kernel.Location) Log
 	}
 }
 
-// await waits until any partition has more to read. It returns false if ctx ends first. Only what
-// has been read is reserved meanwhile, which is why other nodes report records instead of sending them.
+// await waits until any partition has more to read. It returns false if ctx ends first. During the wait, memory is
+// reserved only for what has been read. Remote leaders therefore only report that they have records, and the next read
+// fetches them.
 func (l *logReader) await(ctx context.Context) bool {
 	if l.total > 0 && l.r.Shrink != nil {
 		l.r.Shrink()
@@ -375,7 +377,8 @@ func (l *logReader) request(parts []*LogPart) *datagrouppb.ReadRequest {
 	return req
 }
 
-// readRemote is readPart for the partitions of a data group that another node leads.
+// readRemote continues reading the partitions of a data group that another node leads. more reports that a limit stopped
+// it.
 func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts []*LogPart) (more bool) {
 	parts = slices.DeleteFunc(slices.Clone(parts), func(p *LogPart) bool { return p.Err != nil })
 
@@ -456,10 +459,9 @@ func ServeAwait(ctx context.Context, source LogSource, req *datagrouppb.ReadRequ
 	}
 }
 
-// ReadReplicas serves a lagging fetch from this node's replicas, whether or not they lead.
-// sourceOf returns nil for a data group without one. It succeeds only if every partition has more
-// data than the limits allow, so that a client never mistakes a replica's end for the log's end;
-// otherwise r is unchanged.
+// ReadReplicas serves a lagging fetch from this node's replicas, whether or not they lead. sourceOf returns nil for a
+// data group of which this node has no replica. ReadReplicas succeeds only if every partition has more data than the
+// limits allow, so that a client never mistakes a replica's end for the log's end; otherwise r is unchanged.
 func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location) LogSource) bool {
 	before := *r
 	r.Parts = slices.Clone(r.Parts)

@@ -71,7 +71,9 @@ type Targets struct {
 	// Revision is a catalog revision at which all partitions existed. A leader that has not
 	// applied it yet waits, so that it does not mistake a new topic for a deleted one.
 	Revision uint64
-	// Copies is the length of kernel.Topic.Copies in the route, if the only partition is that of an inbox topic.
+	// Copies is set if the only partition is that of an inbox topic. It is the length that kernel.Topic.Copies had when
+	// the message was routed. A longer list means that a split has since copied the topic, and the copies need the
+	// message too.
 	Copies int
 	// Resolved is the leader's cache. Only package leader uses it.
 	Resolved atomic.Value
@@ -84,13 +86,13 @@ type Append struct {
 	// Targets may be nil if there are only Puts. A deleted partition counts as stored.
 	Targets *Targets
 	Record  *kernel.Record
-	// Batch is a validated RecordBatch v2. The first target checks its producer sequence and
-	// provides the offset of the outcome; the others get it if the first does.
+	// Batch is a validated RecordBatch v2. The first target checks the batch's producer sequence and provides the offset
+	// of the outcome. The other targets store the batch only if the first does.
 	Batch []byte
 	// Transaction is set if Batch is transactional. There is then one target.
 	Transaction Transaction
-	// Forward lists the topics whose partitions among the targets keep the Record or Batch for the MQTT
-	// subscribers of their names. The writer must be allowed to reach those. The slice is immutable.
+	// Forward lists the topics whose partitions among the targets keep the Record or Batch for the MQTT subscribers of
+	// their names. The writer must be allowed to publish to those subscribers. The slice is immutable.
 	Forward []kernel.TopicID
 	// Key applies to a Record. Its ID also applies to a Batch without a producer ID.
 	Key  kernel.IdempotencyKey
@@ -101,9 +103,9 @@ type Append struct {
 	Names []kernel.InboxName
 	// More is kernel.PublishOptions.More.
 	More bool
-	// Unconfirmed says that no client gets a confirm of the append, and that its publisher has no earlier one
-	// in flight. The leader may then report success before the message is durable, or without storing it. Only a
-	// direct call passes it on, because the next leader could not tell whether to repeat such an append.
+	// Unconfirmed says that no client gets a confirm of the append, and that its publisher has no earlier one in flight.
+	// The leader may then report success before the message is durable, or without storing it. The flag is honored only
+	// when the local leader is called directly, because the next leader could not tell whether to repeat such an append.
 	Unconfirmed bool
 	// FailFast makes the append fail with CodePressure if it was queued and its leader stays short
 	// of disk space or memory. Otherwise it waits until the shortage ends.
@@ -112,10 +114,10 @@ type Append struct {
 	Sequence *Sequence
 }
 
-// Transaction is what a coordinator has confirmed about a transactional batch: that its partition
-// is part of this ongoing transaction. The partition refuses the batch with CodeFenced if it knows a
-// later epoch of the producer, and with CodePrecondition if the transaction has ended there or
-// another one is open. A marker that overtakes the batch thus leaves no transaction hanging (KIP-890).
+// Transaction identifies the ongoing transaction of a batch. The coordinator has confirmed that the batch's partition is
+// part of that transaction. The partition refuses the batch with CodeFenced if it knows a later epoch of the producer,
+// and with CodePrecondition if the transaction has ended there or another one is open. A marker that overtakes the batch
+// thus leaves no transaction hanging (KIP-890).
 type Transaction struct {
 	ID string // the transactional ID, for listings
 	// Number is above 0, and higher than that of each earlier transaction of the producer ID.
@@ -129,8 +131,8 @@ type JoinRequest struct {
 	// Revision is a catalog revision at which the share group existed.
 	Revision uint64
 	Options  kernel.ConsumerOptions
-	// Partitions lists those that the consumer expects in the data group. The join fails with
-	// CodeNotFound if one is not there.
+	// Partitions lists the partitions that the consumer expects in the data group. The join fails with CodeNotFound if
+	// one is not there.
 	Partitions []int32
 	// Prepare, if not nil, runs on the consumer's node before each join in a data group.
 	Prepare func(context.Context, kernel.Location) error
@@ -152,8 +154,8 @@ type JoinRequest struct {
 	Remote bool
 }
 
-// NoOffset is the offset of a delivery from an inbox that has not stored the message. It is the only one in
-// its batch. Settling it has no effect, and it is never delivered again.
+// NoOffset is the offset of a delivery from an inbox that has not stored the message. Such a delivery is alone in its
+// batch. Settling it has no effect, and it is never delivered again.
 const NoOffset = -1
 
 // Rejoin is the reason for a join.
@@ -172,7 +174,7 @@ func (r *JoinRequest) IsInbox() bool { return r.Group == "" && r.Options.Session
 // Abandoner is a Consumer that can be removed without its client's consent, because its node
 // is unreachable or it is about to join again.
 type Abandoner interface {
-	// Abandon is Leave, except that an auto-delete queue waits for the consumer to return. It
+	// Abandon removes the consumer as Leave does, except that an auto-delete queue waits for the consumer to return. It
 	// may follow Leave, and then does nothing.
 	Abandon()
 }
@@ -196,13 +198,14 @@ type Consumer interface {
 	// Credit allows n more deliveries; a negative n withdraws unused credit. It never blocks.
 	Credit(n int)
 	// SetCapacity says how many unsettled records the client would hold, including those that it has, or
-	// kernel.UnlimitedCapacity. Credit may come in smaller steps, and length limits and TTLs spare the records
-	// that fit the rest. It is 0 at first, so that only the credit counts. It never blocks.
+	// kernel.UnlimitedCapacity. Credit may be granted in smaller steps, so length limits and TTLs use the capacity to
+	// spare the records that the client still has room for. The capacity is 0 at first, so that only the credit counts.
+	// It never blocks.
 	SetCapacity(n int)
 	// Settle settles the records first..last that the consumer holds. It never blocks.
 	Settle(o kernel.Outcome, partition int32, first, last int64)
-	// Commit is Settle that waits until these and all earlier acks are durable. It waits
-	// for a leader, also for the next one. It fails if the consumer has lost one of the records.
+	// Commit applies acks as Settle does, and waits until they and all earlier acks are durable. It keeps waiting across
+	// a leader change. It fails if the consumer has lost one of the records.
 	Commit(ctx context.Context, acks []kernel.Ack) error
 	// Acquire takes up to max records without credit and passes them to fn, with the number
 	// that are still ready. fn is not called if a kernel.FlowController defers the records.

@@ -17,8 +17,8 @@ func (c *consumer) currentGroup() *group {
 	return c.group
 }
 
-// followSlot makes the consumer of an inbox join where the view has the slot of its session. The new
-// group of a split has the same offsets under another topic ID, so the ledger stays valid.
+// followSlot points the consumer of an inbox at the data group that, according to the view, now has its session's slot.
+// The new group of a split has the same offsets under another topic ID, so the ledger stays valid.
 func (c *consumer) followSlot() {
 	client := c.group.client
 	if !c.inbox || client.cfg.View == nil {
@@ -38,12 +38,13 @@ func (c *consumer) followSlot() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	to.consumers.move(nil, c.lastLink) // first; see awaitInboxConsumers
+	to.consumers.move(nil, c.lastLink) // before it leaves the old roster; see awaitInboxConsumers
 	c.currentGroup().consumers.move(c.lastLink, nil)
 	c.moved.Store(to)
 }
 
-// inboxOf returns the inbox topic that has a session which once was in the inbox topic id, or nil.
+// inboxOf returns the inbox topic that now has the session of clientID, or nil. id is an inbox topic that had the
+// session earlier, and only identifies the tenant.
 func inboxOf(state *catalog.State, id kernel.TopicID, clientID string) *kernel.Topic {
 	old, ok := state.TopicByID(id)
 	if !ok {
@@ -57,8 +58,8 @@ func inboxOf(state *catalog.State, id kernel.TopicID, clientID string) *kernel.T
 	return topic
 }
 
-// awaitInboxConsumers waits until a group that was split off has the consumers of its inboxes in its
-// roster, and reports false if ctx ends first. They come from the source, whose term ended with the split.
+// awaitInboxConsumers waits until a group that was split off has the consumers of its inboxes in its roster, and reports
+// false if ctx ends first. Those consumers come from the source group of the split, whose term ended with the split.
 func (g *group) awaitInboxConsumers(ctx context.Context) bool {
 	c := g.client
 	if g.inboxesFollowed.Load() || c.cfg.View == nil {

@@ -37,8 +37,8 @@ func (t *topicConsumer) busyCredit() (sum int) {
 	return sum
 }
 
-// checkDivision checks that divide has not granted the busy members more than the consumer has. They had
-// before at its start. The caller holds mu.
+// checkDivision checks that divide has not granted the busy members more than the consumer has. before is their total
+// credit when divide began. The caller holds mu.
 func (t *topicConsumer) checkDivision(before int) {
 	after := t.busyCredit()
 	invariants.Check(after <= max(before, t.credit), "the busy members have the credit %d, and their consumer %d",

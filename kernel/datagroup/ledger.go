@@ -55,6 +55,8 @@ func (l *ledger) settled(a kernel.Ack) (lost bool) {
 	return lost
 }
 
+// keep adds an ack to unconfirmed. It extends the last ack if the two are adjacent, unless a confirmer already waits for
+// that one.
 func (l *ledger) keep(o kernel.Outcome, partition int32, first, last int64) {
 	if n := len(l.unconfirmed); n > l.confirming {
 		if a := &l.unconfirmed[n-1]; a.Last+1 == first && a.Outcome == o && a.Partition == partition {
@@ -75,7 +77,8 @@ func (l *ledger) confirmed() {
 	}
 }
 
-// claims returns JoinRequest.Held, which includes more.
+// claims returns the value for JoinRequest.Held: the held records, the records of the unconfirmed acks, and the records
+// in more.
 func (l *ledger) claims(more []kernel.RecordID) []kernel.RecordID {
 	all := recordSet{words: maps.Clone(l.held.words)}
 	for _, r := range more {
@@ -153,7 +156,7 @@ func (c *confirmer) run() {
 	}
 }
 
-// requestConfirm has the consumer's unconfirmed acks confirmed. The caller holds mu.
+// requestConfirm adds the consumer to its confirmer's next round if it has unconfirmed acks. The caller holds mu.
 func (c *consumer) requestConfirm() {
 	if a := c.attachment; a != nil && !a.confirming && len(c.ledger.unconfirmed) > 0 {
 		a.confirming = true

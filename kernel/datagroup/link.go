@@ -64,8 +64,8 @@ func (l *link) remove(a *attachment) {
 	delete(l.attached, a)
 }
 
-// setPaused holds back or releases the consumers' acks and QoS 2 calls. None is being passed on
-// when it returns.
+// setPaused holds back or releases the consumers' acks and QoS 2 calls. After setPaused(true) has returned, no ack or
+// call is still on its way into the link.
 func (l *link) setPaused(paused bool) {
 	l.paused.Store(paused)
 	for _, a := range l.attachments() {

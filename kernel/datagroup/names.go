@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// AppendNames appends the form in which names are sent to a leader: for each, a varint of twice
-// its length, plus 1 if it is plain, and then its bytes.
+// AppendNames appends the encoding in which names are sent to a leader. Each name is a varint followed by the name's
+// bytes. The varint is twice the length, plus 1 if InboxName.Plain is set.
 func AppendNames(dst []byte, names []kernel.InboxName) []byte {
 	for _, n := range names {
 		head := uint64(len(n.Name)) << 1

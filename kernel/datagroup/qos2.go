@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 )
 
-// termEndWait is how long a consumer may stay with a leader that has failed to commit one of its
-// QoS 2 calls. The call is repeated if the term ends meanwhile, and otherwise fails.
+// termEndWait is how long the failure is withheld when a leader could not commit a QoS 2 call. If the leader's term ends
+// in that time, the call is repeated at the next leader. Otherwise the failure is reported.
 const termEndWait = 5 * time.Second
 
 var errQoS2Unknown = kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: the leader of the data group has changed")
@@ -23,7 +23,7 @@ type qos2Call struct {
 	record kernel.RecordID
 }
 
-// pendingCall is a bind or an accept without an outcome.
+// pendingCall is a BindQoS2 or AcceptQoS2 call that has no outcome yet.
 type pendingCall struct {
 	qos2Call
 	number uint64 // orders the calls of a consumer
@@ -55,7 +55,8 @@ func (q qos2Methods) CompleteQoS2(id kernel.QoS2ID) {
 // qos2State tracks a consumer's QoS 2 calls. consumer.mu guards it.
 type qos2State struct {
 	queued []qos2Call // wait for a leader that is not paused
-	// The first repeats calls of queued were passed to an earlier leader, which may have committed them.
+	// repeats is the number of calls at the start of queued that were passed to an earlier leader, which may have
+	// committed them.
 	repeats int
 	// pending holds the calls that await Bound and Received from the current leader, by packet ID.
 	pending [datagrouppb.QoS2Call_ACCEPT + 1]map[uint16]pendingCall
@@ -142,8 +143,8 @@ func (c *consumer) repeatQoS2() {
 	q.repeats += len(pending)
 }
 
-// repeatedBinds returns the records that the consumer holds unless an earlier leader has committed
-// their binds. q may be nil.
+// repeatedBinds returns the records of the binds that are being repeated. The consumer still holds such a record unless
+// an earlier leader has committed the bind. q may be nil.
 func (q *qos2State) repeatedBinds() (records []kernel.RecordID) {
 	if q == nil {
 		return nil

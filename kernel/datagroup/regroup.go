@@ -40,7 +40,8 @@ var (
 	errAcksInherited = kernel.NewError(kernel.CodeUnknown, "partitions of the queue have moved during a commit")
 )
 
-// regrouping stands in a data group's roster for the consumers that are about to get a member there.
+// regrouping is a placeholder link. A data group's roster counts it while consumers are about to get a member in that
+// group, so that the group's claim period does not end early.
 var regrouping = &link{ctx: context.Background()}
 
 // topicConsumers holds the consumers that may still join a leader. It is safe for concurrent use.
@@ -223,7 +224,7 @@ func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) 
 		if m == nil || slices.Contains(replaced, m) {
 			m = t.newMember(loc, topic)
 			m.consumer.stopped = t.stopped
-			m.consumer.left = t.stopped // unless it inherits a member, it holds nothing
+			m.consumer.left = t.stopped // it holds nothing, unless handOver overrides this
 			m.consumer.reason = t.reason
 			m.consumer.capacity = t.capacity
 			added = append(added, m)
@@ -254,8 +255,8 @@ func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) 
 	return added
 }
 
-// handOver divides the state of a detached consumer among consumers that have not started, and ends
-// it. The caller holds op.
+// handOver divides the ledger, acks and QoS 2 calls of the detached consumer c among heirs, which have not started yet.
+// It then ends c. The caller holds op.
 func (c *consumer) handOver(heirs []*consumer, topic *kernel.Topic) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

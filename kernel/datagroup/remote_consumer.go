@@ -10,18 +10,18 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 )
 
-// allUnits makes repay free every unit.
+// allUnits makes repay free every lent unit. A unit is the right to one unacked delivery under a kernel.SharedPrefetch.
 const allUnits = 1 << 30
 
-// errReplayDeferred makes a replaying consumer join again at its position, because it has no way to
-// return records.
+// errReplayDeferred ends the attachment of a replaying consumer that cannot take a delivery. Such a consumer has no way
+// to return records, so it joins again at its position.
 var errReplayDeferred = kernel.NewError(kernel.CodeUnavailable, "the consumer deferred a delivery")
 
 // remoteConsumer implements Consumer on a consumer stream.
 //
-// Deliveries that were under way when the consumer withdrew its credit, and those that it does
-// not admit, are returned to the leader rather than buffered. The leader gets credit again only
-// after all of them, which keeps the order.
+// Deliveries that were under way when the consumer withdrew its credit, and those that it does not admit, are returned
+// to the leader rather than buffered. The leader gets credit again only after all of them have been returned, which
+// keeps the order.
 type remoteConsumer struct {
 	qos2Methods
 	stream      *consumerStream
@@ -107,7 +107,8 @@ func (c *remoteConsumer) admits(batch []kernel.Delivery) bool {
 	return bytes < kernel.LargeDelivery || !ok || to.Admit(len(batch), bytes)
 }
 
-// deliver passes on as much of batch as the consumer takes and returns the rest.
+// deliver passes as much of batch to the Receiver as its credit and flow control allow, and gives the rest back to the
+// leader.
 func (c *remoteConsumer) deliver(batch []kernel.Delivery) {
 	s := c.stream
 	s.mu.Lock()
@@ -230,8 +231,8 @@ func (c *remoteConsumer) do(a datagrouppb.ConsumerAction) {
 
 // SetSharedPrefetch implements Consumer.
 func (c *remoteConsumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
-	// The reply separates the deliveries that held counts from those that use lent units. If there
-	// is none, the caller counts them.
+	// held counts the deliveries that arrive before the reply. Those after the reply use lent units. If no reply
+	// arrives, the caller counts the deliveries.
 	_ = c.stream.call(context.Background(), action(c.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH),
 		func(*datagrouppb.ConsumerReply) error {
 			pool.Add(held())

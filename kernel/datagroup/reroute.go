@@ -36,7 +36,8 @@ import (
 //   - Entries that change queues are merged in the order of their Append calls.
 //   - Entries change queues only under Client.rerouting, so collect finds each one in some queue.
 
-// placement tells where the partitions of a Targets are, until the next split.
+// placement caches the data groups in which the partitions of a Targets are. It is valid until the next split, which
+// changes records.
 type placement struct {
 	records int    // catalog.State.DataGroupRecords
 	parts   []part // nil if none has moved
@@ -84,7 +85,8 @@ func (c *Client) MovedTo(from kernel.Location, t *Targets) (others []kernel.Loca
 	return others
 }
 
-// locate computes group.moved for targets that were routed to from.
+// locate divides targets that were routed to from by the data groups that have them now. It returns nil if none has
+// moved.
 func locate(state *catalog.State, from kernel.Location, t *Targets) (parts []part) {
 	locationOf := func(p Partition) kernel.Location {
 		if topic, ok := state.TopicByID(p.Topic); ok && p.Index < topic.Partitions {
@@ -114,7 +116,8 @@ func locate(state *catalog.State, from kernel.Location, t *Targets) (parts []par
 	return parts
 }
 
-// appendInboxes appends a part for an inbox topic, and for each of its copies after the first known ones.
+// appendInboxes appends a part for an inbox topic, and for each copy that splits have made of it. It skips
+// topic.Copies[:known], which the route already covers.
 func appendInboxes(parts []part, state *catalog.State, topic *kernel.Topic, known int) []part {
 	targets := &Targets{Partitions: []Partition{{Topic: topic.ID}}, Revision: state.Revision(), Copies: len(topic.Copies)}
 	parts = append(parts, part{topic.Location, targets})
@@ -162,7 +165,8 @@ func (g *group) divide(e *entry, parts []part) []routed {
 		return list
 	}
 
-	// Only the first target knows the producer's sequence, so the others get the batch if that one does.
+	// Only the first target knows the producer's sequence, so the other parts wait until the first is stored, and get
+	// the batch without its producer ID.
 	batch := bytes.Clone(e.msg.Batch)
 	record.ClearProducer(batch)
 	outcome.afterFirst = list[1:]
@@ -227,8 +231,8 @@ func (g *group) reroute() {
 	g.rerouteLocked()
 }
 
-// rerouteLocked is reroute for a caller that holds Client.rerouting, so that collect finds each entry in
-// some queue.
+// rerouteLocked does the work of reroute. The caller holds Client.rerouting, so that collect finds each entry in some
+// queue.
 func (g *group) rerouteLocked() {
 	leaving := make(map[kernel.Location][]*entry)
 	g.mu.Lock()
@@ -304,7 +308,7 @@ func (g *group) collect() bool {
 	return true
 }
 
-// holdsFor reports whether the queue has an entry without an outcome of which a target has moved to loc.
+// holdsFor reports whether the queue has an incomplete entry with a target that has moved to loc.
 func (g *group) holdsFor(loc kernel.Location) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -370,8 +374,8 @@ func (d *dividedAppend) add(index uint64, res kernel.Result, finished int) (_ ke
 		return d.result, d.pending == 0
 	}
 
-	// A refusal would let the client take the message for unstored, and reuse a QoS 2 packet ID.
-	// Only a full queue refuses a message that other queues have taken, as in RabbitMQ.
+	// A refusal would let the client assume that the message was not stored, and reuse a QoS 2 packet ID. Only a full
+	// queue refuses a message that other queues have taken, as in RabbitMQ.
 	mayRefusePartly := errors.Is(err, kernel.ErrQueueFull) && !d.qos2
 	if d.stored && !mayRefusePartly {
 		err = kernel.NewError(kernel.CodeUnknown, "the message was stored in only some of its topics: %v", err)
@@ -386,7 +390,7 @@ func (d *dividedAppend) Flush() {
 	}
 }
 
-// locationOf returns where the view has a partition that was at from.
+// locationOf returns the current location of p according to the view, or from if the view does not know it.
 func (c *Client) locationOf(p Partition, from kernel.Location) kernel.Location {
 	if c.cfg.View == nil || from.IsProcess() {
 		return from

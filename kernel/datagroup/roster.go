@@ -18,7 +18,8 @@ type roster struct {
 	emptied kernel.Notifier // a link has lost its last consumer
 }
 
-// move moves one consumer. from is nil for a new one, and to for one that does not join again.
+// move moves one consumer from one link to another. from is nil for a new consumer, and to is nil for a consumer that
+// will not join again.
 func (r *roster) move(from, to *link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,7 +64,8 @@ func (r *roster) await(ctx context.Context, stale func(*link) bool) bool {
 	}
 }
 
-// awaitRejoins waits until all consumers have joined a leader, and reports false if ctx ends first.
+// awaitRejoins waits until all of this node's consumers have joined the given leader (see link.leader), and reports
+// false if ctx ends first.
 func (g *group) awaitRejoins(ctx context.Context, leader uint64) bool {
 	if !g.client.awaitKnown(ctx, g.loc) || !g.awaitInboxConsumers(ctx) {
 		return false
@@ -95,7 +97,7 @@ func (s *server) awaitClaims(process kernel.ProcessID, stream uint64) {
 	ctx, cancel := context.WithTimeout(s.link.ctx, MaxClaimPeriod)
 	defer cancel()
 
-	if process == 0 { // it cannot be asked
+	if process == 0 { // a node without a process ID cannot be asked
 		<-ctx.Done()
 		return
 	}
@@ -108,8 +110,8 @@ func (s *server) awaitClaims(process kernel.ProcessID, stream uint64) {
 	}
 }
 
-// awaitSuccessors waits until no consumer is on the stream with a number or on an earlier one, and reports false if
-// ctx ends first. This node may not have noticed yet that the stream has ended.
+// awaitSuccessors waits until no consumer is left on an ended link, on the stream with the given number or on an earlier
+// stream. It reports false if ctx ends first. This node may not have noticed yet that the numbered stream has ended.
 func (g *group) awaitSuccessors(ctx context.Context, stream uint64) bool {
 	return g.consumers.await(ctx, func(l *link) bool { return l.ended() || (l.stream != 0 && l.stream <= stream) })
 }

@@ -26,7 +26,7 @@ type Scan struct {
 	Location  kernel.Location
 	Partition Partition
 	Revision  uint64 // a catalog revision at which the partition existed
-	// Next is the first offset to read. On return it is that of the first record not accepted.
+	// Next is the first offset to read. On return it is the offset of the first record not accepted.
 	Next int64
 	// End is exclusive, and must not exceed the last stable offset.
 	End int64

@@ -9,9 +9,9 @@ import (
 // errSequenceBroken has CodeUnknown, so that the publisher treats it like the failure that caused it.
 var errSequenceBroken = kernel.NewError(kernel.CodeUnknown, "the outcome of an earlier publish is unknown")
 
-// Sequence ties together the appends of a client that reconnects and repeats them in order if one
-// gets no answer from a leader. Once that has happened to a queued append, those that were not sent
-// yet fail too, because the next leader would store them before the repeat. The zero value is ready
+// Sequence keeps the order of a client that reconnects and repeats its publishes when one is not confirmed. If a queued
+// append of the sequence gets no answer from a leader, the sequence is broken, and its unsent appends fail too.
+// Otherwise the next leader would store them before the client's repeat of the earlier message. The zero value is ready
 // to use. It is safe for concurrent use.
 type Sequence struct{ broken atomic.Bool }
 

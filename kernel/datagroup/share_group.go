@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// ShareGroup runs the operations of datagrouppb.Group on a share group in all data groups of its
-// topic, in parallel. One that fails may have taken effect in some of them. CodeNotFound may also
-// mean that partitions have moved, so the caller should look the share group up again.
+// ShareGroup runs the operations of datagrouppb.Group on a share group in all data groups of its topic, in parallel. An
+// operation that fails may have taken effect in some of them. CodeNotFound may also mean that partitions have moved, so
+// the caller should look the share group up again.
 //
 // Every consumer joins the first data group, kernel.Topic.Location. Its leader therefore decides
 // when the share group is unused, and closes it.
@@ -30,7 +30,7 @@ func (c *Client) ShareGroup(topic *kernel.Topic, name string, created, revision 
 	return ShareGroup{c, topic, name, created, revision}
 }
 
-// At names the share group in a request to one of its data groups.
+// At returns the reference to the share group for a request to the data group at loc.
 func (g ShareGroup) At(loc kernel.Location) *datagrouppb.ShareGroup {
 	return &datagrouppb.ShareGroup{
 		Topic:      g.topic.ID[:],
@@ -41,8 +41,8 @@ func (g ShareGroup) At(loc kernel.Location) *datagrouppb.ShareGroup {
 	}
 }
 
-// ask makes one call to each of the data groups, and returns the responses in their order. That of
-// a call that failed is nil.
+// ask makes one call to each of the data groups, and returns the responses in their order. The response of a failed call
+// is nil.
 func ask[R any](
 	g ShareGroup,
 	locations []kernel.Location,
@@ -123,7 +123,7 @@ func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.Close
 	return res, err
 }
 
-// CloseOthers is Close without conditions for all data groups but the first. It returns their counts.
+// CloseOthers closes the share group unconditionally in all data groups but the first. It returns their counts.
 func (g ShareGroup) CloseOthers(ctx context.Context) (*datagrouppb.Counts, error) {
 	list, err := ask(g, g.topic.Locations()[1:],
 		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.CloseResponse, error) {
@@ -207,7 +207,7 @@ func (g ShareGroup) Available(ctx context.Context, partition int32, offsets []in
 	return res.GetAvailable(), err
 }
 
-// Withdraw durably settles those of a partition's records that are available.
+// Withdraw durably settles the records at the given offsets of a partition. It skips records that are not available.
 func (g ShareGroup) Withdraw(ctx context.Context, partition int32, offsets []int64) error {
 	loc := g.topic.LocationOf(partition)
 	_, err := g.client.Ops(loc).Withdraw(ctx, &datagrouppb.RecordsRequest{

@@ -31,7 +31,8 @@ import (
 //     when an auto-delete queue is deleted, which must not happen after a join that failed elsewhere,
 //     or before the other leaders have the acks.
 
-// countWait is how long a pull waits for the depth of a data group before it turns to the others.
+// countWait is how long a pull waits for a data group to report its number of ready records before it turns to the other
+// groups.
 const countWait = time.Second
 
 // topicConsumer implements Consumer for all partitions of a topic. It has one member in each of the
@@ -53,9 +54,9 @@ type topicConsumer struct {
 	pulls      atomic.Int32 // Acquire calls in progress
 
 	mu      sync.Mutex
-	topic   *kernel.Topic      // the placement that members has
+	topic   *kernel.Topic      // the version of the topic that members matches
 	members []*member          // immutable, in the order of topic.Locations
-	added   map[int32]*member  // the sources of the partitions that topic lacks
+	added   map[int32]*member  // who delivers each new partition that topic lacks
 	bound   map[uint16]*member // where QoS 2 packet IDs are in use, if there are several members
 	stopped bool
 	reason  error // why a leader has ended it, or nil
@@ -74,10 +75,10 @@ type member struct {
 
 func (m *member) location() kernel.Location { return m.consumer.group.loc }
 
-// Join adds a consumer to a share group in every data group of its topic. It is Group.Join, except
-// that the consumer has one credit for all of them, and follows the partitions that are added or
-// move to another group. It cannot fetch or read an inbox. rpc.ErrMoved, and possibly CodeNotFound,
-// mean that a partition has moved; the caller tries again.
+// Join adds a consumer to a share group in every data group of its topic. It works like Group.Join, except that the
+// consumer has one credit for all of them, and follows the partitions that are added or move to another group. It cannot
+// fetch or read an inbox. rpc.ErrMoved, and possibly CodeNotFound, mean that a partition has moved; the caller tries
+// again.
 func (c *Client) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
 	topic, ok := c.cfg.View.State().TopicByID(req.Topic)
 	if !ok {
@@ -204,7 +205,8 @@ func (t *topicConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	}
 }
 
-// Acquire implements Consumer. It takes records from one data group, and from each in turn.
+// Acquire implements Consumer. Each call takes records from only one data group, and successive calls start at each
+// group in turn.
 func (t *topicConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	t.pulls.Add(1)
 	defer t.pulls.Add(-1)
@@ -231,8 +233,8 @@ func (t *topicConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready 
 	}
 }
 
-// acquireFrom takes records from the first member that has some. Those whose leader does not report
-// a depth come last.
+// acquireFrom takes records from the first member that has some. Members whose leader does not report its number of
+// ready records are tried last.
 func (t *topicConsumer) acquireFrom(members []*member, topic *kernel.Topic, max int, fn func([]kernel.Delivery, int64)) error {
 	ctx, cancel := context.WithTimeout(t.client.ctx, countWait)
 	defer cancel()
@@ -279,8 +281,8 @@ func (t *topicConsumer) acquireFrom(members []*member, topic *kernel.Topic, max 
 	return nil
 }
 
-// noteAdded remembers the source of the partitions that a leader has before this node's catalog. The
-// caller holds mu.
+// noteAdded remembers which member delivers a new partition that this node's catalog does not show yet, so that its acks
+// reach that member. The caller holds mu.
 func (t *topicConsumer) noteAdded(from *member, batch []kernel.Delivery) {
 	for i := range batch {
 		if p := batch[i].Partition; p >= t.topic.Partitions {
@@ -377,8 +379,9 @@ func (t *topicConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, er
 	return m.consumer.Read(r, fn)
 }
 
-// qos2 passes a call to the member that has its record. A packet ID is freed in all data groups
-// unless it was bound since the last move, which may have copied it.
+// qos2 passes a call to the member that has its record. CompleteQoS2 names no record, and goes to the member at which
+// its packet ID was bound. If a split has replaced that member, the ID may have been copied, so the call goes to all
+// members.
 func (t *topicConsumer) qos2(c qos2Call) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// delayedBytes is the size of the delayed appends at which Wait holds publishers back. Append
-	// fails at four times this.
+	// delayedBytes is the size of the delayed appends at which Wait holds publishers back. Append fails at four times
+	// this size. See delayedAppends.
 	delayedBytes = 16 << 20
 	// delayedOverhead is the memory of a delayed append apart from its data.
 	delayedOverhead = 256
-	// delayedTimeout is how long appends wait for their topics, and delayedRetry the pause after a
-	// failed change to one.
+	// delayedTimeout is how long appends wait for their topics, and delayedRetry is the pause after a failed change to a
+	// topic.
 	delayedTimeout = 10 * time.Second
 	delayedRetry   = 50 * time.Millisecond
 	// maxPublishDelay bounds one Wait.
@@ -31,7 +31,7 @@ const (
 
 var errDelayed = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes waiting for topics to be created or changed"}
 
-// resolved is the leader's cache in a datagroup.Targets.
+// resolved holds the store's partitions for a datagroup.Targets. The leader caches it in Targets.Resolved.
 type resolved struct {
 	leader     *Leader
 	generation atomic.Uint64 // of the reconciler, when the topics last matched the view
@@ -40,8 +40,8 @@ type resolved struct {
 	err        error // why nothing may be appended; such a value is not cached
 }
 
-// delayedAppends holds the appends whose topics do not match the view yet, and all later ones, to
-// keep their order. It is normally empty.
+// delayedAppends holds the appends to topics that the store has not yet created or changed as the catalog view requires.
+// All later appends wait there too, to keep the order. It is normally empty.
 type delayedAppends struct {
 	bytes atomic.Int64 // includes the append that is being stored
 
@@ -155,7 +155,8 @@ func (l *Leader) resolve(targets *datagroup.Targets) (_ *resolved, ok bool) {
 	return r, true
 }
 
-// cached is lookUp with the cache in targets, which may be nil. Partition IDs never change.
+// cached returns the partitions of targets, which may be nil. It calls lookUp only if targets has no result from this
+// leader yet, because partition IDs never change.
 func (l *Leader) cached(targets *datagroup.Targets) *resolved {
 	if targets == nil || len(targets.Partitions) == 0 {
 		return nil

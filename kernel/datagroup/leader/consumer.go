@@ -20,7 +20,8 @@ type consumer struct {
 	req     datagroup.JoinRequest
 	counted bool // in g.consumers; guarded by l.mu
 
-	// leaving is held while the consumer leaves or is succeeded. It is taken before shareGroup.entering.
+	// leaving is held while the consumer leaves, or while a new join takes its place. It is taken before
+	// shareGroup.entering.
 	leaving sync.Mutex
 	left    bool
 
@@ -258,7 +259,8 @@ func (c *consumer) Suspend() {
 	c.g.suspended[c.req.ID] = c
 }
 
-// lockSuspended returns the suspended consumer with a JoinRequest.ID, with its mutex leaving held, or nil.
+// lockSuspended returns the suspended consumer whose JoinRequest.ID is id, or nil. The caller must unlock the consumer's
+// leaving mutex.
 func (l *Leader) lockSuspended(g *shareGroup, id uint64) *consumer {
 	l.mu.Lock()
 	c := g.suspended[id]

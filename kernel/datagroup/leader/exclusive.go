@@ -39,7 +39,7 @@ func errExclusiveUse(g *shareGroup) error {
 		name, g.addr.Tenant)
 }
 
-// Values of store.ShareGroupInfo.LastConsumer. Each higher one identifies an exclusive consumer.
+// Values of store.ShareGroupInfo.LastConsumer. Each higher value identifies an exclusive consumer.
 const (
 	neverExclusive = iota // no exclusive consumer has been logged
 	sharedConsumer        // a consumer that is not exclusive has joined since the last one
@@ -93,8 +93,8 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 	return nil
 }
 
-// enterAndLog is enter followed by the commits of the join. A join that could conflict waits for
-// them, because a consumer whose commit fails must not have caused another one to be refused.
+// enterAndLog calls enter and then logJoin. It holds shareGroup.entering meanwhile, so a join that could conflict waits
+// for the commits. Otherwise a consumer whose commit later fails could cause another consumer to be refused.
 func (c *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err error) {
 	switch o := &c.req.Options; {
 	case o.Pull: // it conflicts with no consumer

@@ -8,8 +8,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
-// startTTL returns a, or a copy whose record's time to live begins now. The publisher's node has set the deadline
-// with its own clock, but the leader's clock ends it. A deadline without kernel.HeaderTTL, as MQTT has it, stays.
+// startTTL returns a, or a copy whose record's time to live begins now. The publisher's node has set the deadline with
+// its own clock, but the leader's clock decides when the record expires. A deadline without kernel.HeaderTTL, as in MQTT
+// messages, is left unchanged.
 func startTTL(a *datagroup.Append) *datagroup.Append {
 	if a.Record == nil {
 		return a

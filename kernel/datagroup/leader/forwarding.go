@@ -45,8 +45,8 @@ type forwarding struct {
 	released kernel.Notifier
 }
 
-// forwardSlots tracks the partitions that have a worker. A tenant without one may exceed
-// forwardWorkers, because slow subscribers can occupy a worker for a long time.
+// forwardSlots tracks the partitions that have a worker. A tenant that has no worker gets one even if forwardWorkers are
+// running, because slow subscribers can occupy a worker for a long time.
 type forwardSlots struct {
 	tenants map[store.PartitionID]string
 	workers map[string]int // by tenant
@@ -56,7 +56,7 @@ func newForwardSlots() *forwardSlots {
 	return &forwardSlots{make(map[store.PartitionID]string), make(map[string]int)}
 }
 
-// take reports whether a partition gets a worker, which must call release.
+// take reserves a worker for a partition and reports whether it succeeded. If so, release must be called later.
 func (s *forwardSlots) take(id store.PartitionID, tenant string) bool {
 	if _, busy := s.tenants[id]; busy || (len(s.tenants) >= forwardWorkers && s.workers[tenant] > 0) {
 		return false
@@ -118,7 +118,7 @@ func (f *forwarding) run() {
 	}
 }
 
-// forward forwards the ranges of a partition up to the first failure, and releases what it has done.
+// forward forwards the ranges of a partition up to the first failure, and releases the records that it has forwarded.
 func (f *forwarding) forward(u store.Unforwarded) error {
 	l := f.leader
 	p, err := l.openPartition(l.ctx, datagroup.Partition{Topic: u.Topic, Index: u.Index}, l.host.cfg.View.Revision())

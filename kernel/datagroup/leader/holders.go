@@ -30,8 +30,8 @@ import (
 
 // awaitedProcesses holds the processes for which the claim period still waits.
 type awaitedProcesses struct {
-	ids     atomic.Pointer[[]kernel.ProcessID] // nil means all
-	silent  bool                               // all are fenced; only collectClaims uses it
+	ids     atomic.Pointer[[]kernel.ProcessID] // nil means all processes
+	silent  bool                               // all of ids are fenced; only collectClaims uses it
 	changed kernel.Notifier                    // ids has changed, or the period has ended
 }
 
@@ -126,7 +126,8 @@ func (l *Leader) logHolders(g *shareGroup) error {
 	defer g.logging.Unlock()
 
 	logged := l.holders(g)
-	// A process stops being awaited after its consumers have entered, so this comes first.
+	// A process stops being awaited after its consumers have entered, so the awaited processes must be read before
+	// g.processes.
 	holders := slices.DeleteFunc(slices.Clone(logged), func(id kernel.ProcessID) bool { return !l.awaits(id) })
 
 	l.mu.Lock()
@@ -151,8 +152,8 @@ func (l *Leader) logHolders(g *shareGroup) error {
 	return l.store.SetHolders(l.ctx, l.term, g.id, holders)
 }
 
-// updateHolders runs logHolders in the background. After a failure the next leader waits for a
-// process too many, or the term has ended.
+// updateHolders runs logHolders in the background. A failure is harmless: at worst the next leader waits for a process
+// that no longer holds records.
 func (l *Leader) updateHolders(g *shareGroup) {
 	go func() { _ = l.logHolders(g) }()
 }

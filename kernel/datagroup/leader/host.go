@@ -56,8 +56,8 @@ type Host struct {
 
 	deletionLog zerolog.Logger // rate-limited
 
-	hasPeers, hasLease func(*store.Replica) bool                                // tests replace them
-	awaitRejoins       func(context.Context, kernel.Location, kernel.ProcessID) // and this; see datagroup.Client.AwaitRejoins
+	hasPeers, hasLease func(*store.Replica) bool                                // tests replace these functions
+	awaitRejoins       func(context.Context, kernel.Location, kernel.ProcessID) // see datagroup.Client.AwaitRejoins
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
 	revision atomic.Uint64
@@ -66,7 +66,7 @@ type Host struct {
 	router        *rpc.Router
 	groups        *datagroup.Client
 	onLead        []func(*Leader) // see NewTerms
-	onResume      []func()        // a leader allows its own work again
+	onResume      []func()        // called when Yield ends its hold on a leader's ownWork
 	onKV          []func(group uint32, index uint64, kvs []kernel.KV)
 	onDeadLetters func(*store.DeadLetterBatch)
 	forwarder     Forwarder // may be nil
@@ -115,8 +115,8 @@ func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []kernel.KV)) {
 // OnDeadLetters sets the publisher of dead letters; see store.Config.OnDeadLetters.
 func (h *Host) OnDeadLetters(fn func(*store.DeadLetterBatch)) { h.onDeadLetters = fn }
 
-// PutCheck checks the Puts of an append. An error rejects the append, and with omit it is made without
-// them. mayPostpone allows the check to omit the Puts and commit them itself later. It must not block.
+// PutCheck checks the Puts of an append. An error rejects the append. If omit is true, the append is made without its
+// Puts. mayPostpone allows the check to omit the Puts and commit them itself later. It must not block.
 type PutCheck func(loc kernel.Location, a *datagroup.Append, mayPostpone bool) (omit bool, err error)
 
 // OnPut adds a check of the Puts of each append.
@@ -125,9 +125,9 @@ func (h *Host) OnPut(fn PutCheck) { h.onPut = append(h.onPut, fn) }
 // OnUse sets the hook that tells how the broker itself uses a queue. fn must not block.
 func (h *Host) OnUse(fn func(kernel.ShareGroupAddress) Use) { h.usedAs = fn }
 
-// OnIdle sets the hook that deletes a share group from the catalog, unless it is missing or its
-// creation revision differs. The Reason says whether the hook may still keep it. After an error
-// other than CodePrecondition, the leader logs it and tries again.
+// OnIdle sets the hook that deletes a share group from the catalog, unless it is missing or its creation revision
+// differs. The Reason says whether the hook may still keep it. If the hook returns an error other than CodePrecondition,
+// the leader logs the error and tries again.
 func (h *Host) OnIdle(fn func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error) {
 	h.onIdle = fn
 }
@@ -138,7 +138,7 @@ func (h *Host) Start(router *rpc.Router, groups *datagroup.Client) {
 	h.awaitRejoins = groups.AwaitRejoins
 }
 
-// isLocal reports whether a process is this node's, or was before a restart.
+// isLocal reports whether a process is this node's current process, or one that it ran before a restart.
 func (h *Host) isLocal(id kernel.ProcessID) bool {
 	_, local, _ := h.router.Locate(kernel.Location{Process: id})
 	return local
@@ -153,8 +153,8 @@ func (h *Host) Close() {
 	h.workers.Wait()
 }
 
-// Lead ends the leader of a data group, and starts one unless term is 0. It does not block. This
-// and the next three methods, and Yield, are callbacks of the node's replicas.
+// Lead ends the current Leader of a data group, if any, and starts a new one unless term is 0. It does not block. Lead,
+// Written, DeadLetters and Yield are callbacks of the node's replicas.
 func (h *Host) Lead(group uint32, store *store.Replica, term uint64) {
 	h.lead(kernel.Location{Group: group}, store, term)
 }
@@ -177,7 +177,8 @@ func (h *Host) DeadLetters(group uint32, b *store.DeadLetterBatch) {
 	}
 }
 
-// beginDeadLetters counts a batch as its leader's own work. It reports false if the batch must wait.
+// beginDeadLetters registers a batch in its leader's ownWork, so that a planned leader change waits for it. It reports
+// false if the batch must wait.
 func (h *Host) beginDeadLetters(group uint32, b *store.DeadLetterBatch) bool {
 	l, ok := h.Leader(kernel.Location{Group: group})
 	if !ok || b.Refused { // no leader repeats the dead letter of a refused publish

@@ -28,18 +28,21 @@ const (
 	// Unsubscribed means that an undeclared automatic share group has no consumers and no holders.
 	// It must be kept if it has been declared or has a holder again.
 	Unsubscribed
-	// Provisional means that the ExpiresAt of the share group's topic has passed. The topic must be
-	// kept if it no longer has one.
+	// Provisional means that the ExpiresAt of the share group's topic has passed. The topic must be kept if it no longer
+	// has an ExpiresAt.
 	Provisional
 )
 
-// Use is how the broker itself uses a queue, as a shovel does, also while it is no consumer.
+// Use says how the broker itself uses a queue, for example as the source or destination of a shovel. A Use delays the
+// queue's automatic deletion even while the broker has no consumer on it.
 type Use uint8
 
 const (
-	// Written suspends x-expires, and the deletion of a queue that a publish has created.
+	// Written means that the broker publishes to the queue. It suspends x-expires, and the deletion of a queue that a
+	// publish has created.
 	Written Use = iota + 1
-	// Read also keeps an auto-delete queue.
+	// Read means that the broker consumes from the queue. It has the effect of Written, and also keeps an auto-delete
+	// queue.
 	Read
 )
 
@@ -75,8 +78,8 @@ type idleState struct {
 	expires  time.Duration // x-expires at the last check
 
 	lastUse  time.Time
-	joinBy   time.Time // the client that created it may be about to join
-	rejoinBy time.Time // consumers may be about to rejoin
+	joinBy   time.Time // until then, the client that created it may still join
+	rejoinBy time.Time // until then, consumers may still rejoin
 	retryAt  time.Time
 	timer    *time.Timer
 }
@@ -110,8 +113,8 @@ func (l *Leader) touch(g *shareGroup) {
 	}
 }
 
-// deadline returns when and why a share group is deleted unless it is used, or 0 if that is never.
-// l.mu is held.
+// deadline returns when and why a share group is deleted unless it is used, or a Reason of 0 if no deletion is due. l.mu
+// is held.
 func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	topic, spec := l.spec(g)
 	if spec == nil || g.addr.IsPrivate() || l.host.onIdle == nil {
@@ -200,8 +203,8 @@ func (l *Leader) keptAfterRestore(g *shareGroup) (until time.Time) {
 	return until
 }
 
-// localTime converts a stored deadline to the host's clock. It stays in the future while the cluster's
-// clocks disagree.
+// localTime converts a stored deadline to the host's clock. The result stays in the future while the cluster's clocks
+// disagree.
 func (l *Leader) localTime(deadline time.Time) time.Time {
 	now := l.host.cfg.Now()
 	left := deadline.Sub(kernel.Corrected(now).Round(0))
@@ -282,7 +285,7 @@ func (l *Leader) delete(g *shareGroup, why Reason) error {
 			return err
 		}
 	}
-	if why != Provisional && why != Unsubscribed { // the hook may keep those
+	if why != Provisional && why != Unsubscribed { // for those two reasons the hook may keep the share group
 		l.flushDeadLetters(g.id, g.addr)
 	}
 
@@ -311,7 +314,7 @@ func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
 	case Unsubscribed:
 		cause = "its last subscription ended"
 	case Provisional:
-		log = &l.host.cfg.Logger // no client asked for it, so none is omitted
+		log = &l.host.cfg.Logger // not rate-limited, because no client asked for this deletion
 		cause = "a publish created it, and no client declared, bound or read it in time"
 	}
 	log.Warn().Str("vhost", g.addr.Tenant).Str("queue", metacache.QueueName(g.addr)).Int64("messages", messages).
@@ -336,8 +339,8 @@ func (l *Leader) mark(g *shareGroup, flag store.Mark, set func(context.Context, 
 	return nil
 }
 
-// closeIf closes a share group if the conditions hold. The caller deletes it from the catalog;
-// after retryWait the leader does.
+// closeIf closes a share group if the conditions hold. The caller then deletes it from the catalog. If the caller has
+// not done so after retryWait, the leader deletes it.
 func (l *Leader) closeIf(ctx context.Context, g *shareGroup, req *datagrouppb.CloseRequest) (*datagrouppb.CloseResponse, error) {
 	if limits, _ := l.store.Limits(g.id); req.IfEmpty && limits.DeadLetter && !limits.AtLeastOnce {
 		ctx, cancel := context.WithTimeout(ctx, deadLetterWait)

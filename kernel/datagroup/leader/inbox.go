@@ -15,9 +15,9 @@ var errNoInboxes = &kernel.Error{Code: kernel.CodeNotFound, Detail: "the data gr
 type Inboxes interface {
 	// Match reports whether a subscription in topic may match one of the names.
 	Match(ctx context.Context, topic kernel.TopicID, names []kernel.InboxName) (bool, error)
-	// Append is datagroup.Group.Append for an append with Names. set holds its only target.
+	// Append stores an append that has Names, under the contract of datagroup.Group.Append. set holds its only target.
 	Append(a *datagroup.Append, set *store.TargetSet, done kernel.Completion, token uint64) error
-	// Join is datagroup.Group.Join for a request for which IsInbox is true.
+	// Join adds the consumer of a session's inbox, under the contract of datagroup.Group.Join. req.IsInbox is true.
 	Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error)
 	// SyncAcks waits until the acks that have arrived are committed.
 	SyncAcks(ctx context.Context) error

@@ -63,7 +63,8 @@ func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64
 	return l
 }
 
-// run serves until the term ends. What it does first takes the same time for any number of topics.
+// run serves until the term ends. The steps before it serves take the same time for any number of topics, which keeps a
+// failover short.
 func (l *Leader) run() {
 	if l.store.WaitReady(l.ctx) != nil || !l.finishSplit() {
 		return
@@ -133,8 +134,8 @@ func hasPeers(store *store.Replica) bool {
 // Alone implements datagroup.Leader.
 func (l *Leader) Alone() bool { return l.alone.Load() }
 
-// noteReplicas ends Alone for the term when the catalog assigns a second replica, which is before that
-// one can vote.
+// noteReplicas makes Alone return false for the rest of the term once the catalog assigns a second replica. That happens
+// before the new replica can vote.
 func (l *Leader) noteReplicas(state *catalog.State) {
 	if g, ok := state.DataGroup(l.location.Group); ok && len(g.Replicas) > 1 && l.alone.Swap(false) {
 		go l.logAllHolders()

@@ -91,8 +91,8 @@ func newest(p *store.Partition) (offset, timestamp int64, err error) {
 	return offset, timestamp, nil
 }
 
-// ReadReplica is datagroup.ReadReplicas on this node's replicas. Committed data is immutable, so
-// a follower may serve it.
+// ReadReplica serves a lagging fetch from this node's replicas; see datagroup.ReadReplicas. Committed data is immutable,
+// so a follower may serve it.
 func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group uint32) (*store.Replica, bool)) bool {
 	return datagroup.ReadReplicas(ctx, r, func(loc kernel.Location) datagroup.LogSource {
 		if store, ok := replica(loc.Group); ok {

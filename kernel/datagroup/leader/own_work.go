@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// ownWork counts the work in which a leader publishes a message and then settles it: the workers of a
-// Supervisor and batches of dead letters. A planned leader change holds it first, because the next
-// leader would repeat what is published and not settled. It is safe for concurrent use.
+// ownWork counts the work in which a leader publishes a message and then settles it: the workers of a Supervisor and
+// batches of dead letters. A planned leader change first stops that work (see hold), because the next leader would
+// repeat what is published and not settled. It is safe for concurrent use.
 type ownWork struct {
 	mu      sync.Mutex
 	holds   int
@@ -19,8 +19,8 @@ type ownWork struct {
 	idle    kernel.Notifier
 }
 
-// begin starts a piece of work, which should finish once allowed has ended, and must then call end. ok
-// is false during a hold.
+// begin starts a piece of work, unless a hold is in effect. The work should finish soon after allowed has ended, and
+// must call end when it has finished. ok reports whether the work may start.
 func (w *ownWork) begin() (allowed context.Context, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -34,8 +34,8 @@ func (w *ownWork) begin() (allowed context.Context, ok bool) {
 	return w.allowed, true
 }
 
-// BeginWork starts work that a planned leader change or stop waits for. It should finish once allowed has
-// ended, and must then call end. ok is false while such a change is in progress.
+// BeginWork starts work that a planned leader change or stop waits for. The work should finish soon after allowed has
+// ended, and must call end when it has finished. ok is false while such a change is in progress.
 func (l *Leader) BeginWork() (allowed context.Context, end func(), ok bool) {
 	allowed, ok = l.work.begin()
 	return allowed, l.work.end, ok

@@ -14,7 +14,7 @@ const forgetInterval = 5 * time.Second
 func (l *Leader) forgetProducers() {
 	for kernel.Sleep(l.ctx, forgetInterval) {
 		if kernel.ClockAgreed() {
-			_ = l.store.ForgetProducers(l.ctx, kernel.Corrected(l.host.cfg.Now())) // they are still due at the next check
+			_ = l.store.ForgetProducers(l.ctx, kernel.Corrected(l.host.cfg.Now())) // a failure is retried
 		}
 	}
 }

@@ -115,7 +115,8 @@ func (c *consumer) reclaim(held []kernel.RecordID, holder bool, to kernel.Receiv
 	lost := held
 	if holder {
 		lost = except(held, c.Reclaim(held))
-		if len(lost) > 0 && c.l.awaits(c.process()) { // nobody else has had them, so its own acks have settled them
+		// No other consumer has had these records, so those that are settled were acked by this one.
+		if len(lost) > 0 && c.l.awaits(c.process()) {
 			lost = except(lost, c.Settled(lost))
 		}
 	}

@@ -18,13 +18,14 @@ const (
 	verifyChunk = 256
 	// retryWait is the pause after a failed change of the store or the catalog.
 	retryWait = time.Second
-	// catchUpWait is how long a leader waits for a revision before it doubts that the catalog has it.
+	// catchUpWait is how long a leader waits for a revision before it checks whether the catalog was rolled back; see
+	// catchUp.
 	catchUpWait = time.Second
 )
 
-// reconciler tracks the topics whose stored state may differ from the view. Each has a goroutine
-// while it is compared, so that a large topic does not delay the others; their changes share
-// commits. Leader.mu guards all but the channels and atomics.
+// reconciler tracks the topics whose stored state may differ from the view. Each topic has its own goroutine while it is
+// compared, so that a large topic does not delay the others; their changes share commits. Leader.mu guards all but the
+// channels and atomics.
 type reconciler struct {
 	pending map[kernel.TopicID]*comparison
 	running map[kernel.TopicID]*comparison
@@ -291,7 +292,7 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 	}
 	l.failed[id] = true
 	if l.pending[id] != nil {
-		l.request(id) // its waiters rely on the failed changes too
+		l.request(id) // the next comparison must repeat the failed changes
 	}
 	if l.ctx.Err() != nil {
 		return
@@ -363,7 +364,7 @@ func missingPartitions(indexes []int32, stored store.TopicInfo) []int32 {
 	})
 }
 
-// compareGroup is compareTopic for a share group. spec is nil if the catalog does not have it.
+// compareGroup adds the changes that make a stored share group match spec. spec is nil if the catalog does not have it.
 func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string, spec *catalog.ShareGroup, c *comparison) {
 	info, exists := l.store.ShareGroupByName(topic.ID, name)
 	if exists && (spec == nil || spec.Created != info.Revision) {

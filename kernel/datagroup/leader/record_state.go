@@ -9,7 +9,8 @@ import (
 // RecordState is the state of a record in a share group, or for one of its stream or replay consumers.
 type RecordState struct {
 	sharegroup.RecordDetail
-	// Replay is set for a stream or replay consumer. A record is settled once it has passed it.
+	// Replay is set for a stream or replay consumer. For such a consumer, a record counts as settled once the consumer
+	// has read past it.
 	Replay bool
 	// Connection and Tag identify that consumer, or the one that holds the record. Connection is 0
 	// if there is none.
@@ -18,8 +19,9 @@ type RecordState struct {
 	Pull       bool
 }
 
-// RecordStates returns the states of each offset of a partition: that in a share group, and those for
-// up to maxReplays of its stream and replay consumers. It waits for the store's shard once.
+// RecordStates returns a list of states for each of the given offsets of a partition. The first is the record's state in
+// the share group. The others are its states for up to maxReplays stream and replay consumers. It waits for the store's
+// shard once.
 func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []int64, maxReplays int) [][]RecordState {
 	details := l.store.Details(id, partition, offsets, kernel.Millis())
 	// The store names the holder of a record only by its store.Consumer. The connection and the tag are in

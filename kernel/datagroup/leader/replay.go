@@ -15,9 +15,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// Streams, and replay of ordinary queues. A replaying consumer does not join the
-// share group: it has a goroutine with a cursor on each partition and writes nothing to
-// the log. It needs no leader lease, because committed records never change.
+// This file serves the consumers of streams, and the consumers that replay an ordinary queue. A replaying consumer does
+// not join the share group: it has a goroutine with a cursor on each partition and writes nothing to the log. It needs
+// no leader lease, because committed records never change.
 
 const (
 	replayRecords = 1024    // records examined per round
@@ -149,7 +149,8 @@ func (r *replayReader) Credit(n int) {
 	}
 }
 
-// SetCapacity implements datagroup.Consumer. No limit depends on a replay.
+// SetCapacity implements datagroup.Consumer. It does nothing, because replaying consumers do not affect length limits or
+// TTLs.
 func (r *replayReader) SetCapacity(int) {}
 
 // Wake implements kernel.PrefetchWaiter.
@@ -170,7 +171,7 @@ func (r *replayReader) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func(
 	}
 }
 
-// Settle implements datagroup.Consumer. It only counts.
+// Settle implements datagroup.Consumer. It only updates the stream's statistics.
 func (r *replayReader) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	if r.stream {
 		r.g.stream.settled.Add(uint64(max(last-first+1, 0)))

@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// shareGroup is the leader's state for a share group in its store. It exists only for those that
-// were used in this term or may become idle.
+// shareGroup is the leader's state for a share group in its store. It exists only for share groups that were used in
+// this term or may become idle.
 type shareGroup struct {
 	id      store.ShareGroupID
 	topic   kernel.TopicID
@@ -62,7 +62,8 @@ func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, re
 	return info, nil
 }
 
-// lookUpGroup is find for the leader's own state. It does not wait for a deletion in progress.
+// lookUpGroup returns the leader's state of a share group that existed at a catalog revision. It waits for the leader
+// lease. It does not wait for a deletion in progress.
 func (l *Leader) lookUpGroup(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (*shareGroup, error) {
 	info, err := l.find(ctx, topic, name, revision)
 	if err == nil {
@@ -85,8 +86,8 @@ const leasePoll = 5 * time.Millisecond
 // HasLease reports whether the term continues and no other node can have been elected.
 func (l *Leader) HasLease() bool { return l.host.hasLease(l.store) && l.ctx.Err() == nil }
 
-// awaitLease waits until this node is certainly the only leader. One that was replaced without
-// noticing, for example during a slow fsync, would otherwise admit a second exclusive consumer.
+// awaitLease waits until this node is certainly the only leader. A leader that was replaced without noticing, for
+// example during a slow fsync, would otherwise admit a second exclusive consumer.
 func (l *Leader) awaitLease(ctx context.Context) error {
 	for !l.HasLease() {
 		select {
@@ -144,8 +145,8 @@ func (l *Leader) lock(ctx context.Context, g *shareGroup) error {
 	}
 }
 
-// lockOpen is lock for a share group that is not closed. It waits until a closed one is deleted
-// before it returns CodeNotFound, so that the caller can create it again.
+// lockOpen acquires l.mu as lock does, but fails if g is closed. In that case it waits until g is deleted and then
+// returns CodeNotFound, so that the caller can create the share group again.
 func (l *Leader) lockOpen(ctx context.Context, g *shareGroup) error {
 	if err := l.lock(ctx, g); err != nil || g.closedFor() == 0 {
 		return err
@@ -189,7 +190,8 @@ func (l *Leader) isStream(g *shareGroup) bool {
 
 // count returns the exact counts of a share group. It waits for the store's shard.
 func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
-	waiting := l.store.BehindTransactions(g.topic) // first, so that a marker cannot hide them from both counts
+	// counted first, so that a concurrent transaction marker cannot hide records from both counts.
+	waiting := l.store.BehindTransactions(g.topic)
 	ready, held, consumers := l.store.Count(g.id)
 	if l.isStream(g) { // the group's counts would miss the records that shared subscriptions acked
 		ready, held = l.store.Length(g.topic), 0
@@ -222,7 +224,7 @@ type ConsumerInfo struct {
 	Pull       bool
 	Activity   kernel.Activity
 	Unacked    int
-	Timeout    time.Duration // its own or its share group's; 0 if there is none
+	Timeout    time.Duration // the consumer timeout, its own or its share group's; 0 if none
 	// Replay is the position of a stream or replay consumer, which does not share the group's. It
 	// is nil for other consumers.
 	Replay []store.Progress

@@ -27,7 +27,7 @@ import (
 // no leader with an outdated view can split a group of which the catalog says that it stays whole.
 
 const (
-	// splitRetry is the pause after a failed attempt to split. Each one may cost clients a leader change.
+	// splitRetry is the pause after a failed attempt to split. Each attempt may cost clients a leader change.
 	splitRetry = 5 * time.Second
 	// splitPatience is how long a leader repeats a split that fails before it withdraws it.
 	splitPatience = time.Minute
@@ -155,9 +155,9 @@ func (l *Leader) withdrawSplit(request *catalog.Split) {
 	})
 }
 
-// splitFailure says when the attempts of this node to make one split have failed.
+// splitFailure records the times of this node's first and last failed attempts at one split.
 type splitFailure struct {
-	group       uint32 // the new one
+	group       uint32 // the data group that the split would create
 	first, last time.Time
 }
 
@@ -181,7 +181,7 @@ func (l *Leader) splitFailed(request *catalog.Split, err error) {
 	h.splitFailures[request.Source] = failure
 }
 
-// prepareSplit does what is possible while the leader serves.
+// prepareSplit does the parts of a split that can run while the leader still serves clients.
 func (l *Leader) prepareSplit(ctx context.Context, request *catalog.Split) (*store.Split, error) {
 	if err := l.SyncCatalog(ctx); err != nil { // for the inbox topics that earlier leaders have created
 		return nil, err
@@ -243,7 +243,7 @@ func (l *Leader) split(request *catalog.Split, s *store.Split) {
 	resigned := l.store.Resign(l.term) == nil
 	l.cancel()
 	if resigned {
-		l.describeSplit(request, s) // nothing is created here any more
+		l.describeSplit(request, s) // again, now that this leader can create no more topics
 		if err := l.store.LogSplit(h.ctx, l.term, s); err != nil && h.ctx.Err() == nil {
 			l.splitFailed(request, err)
 		}
@@ -255,7 +255,8 @@ func (l *Leader) split(request *catalog.Split, s *store.Split) {
 	}
 }
 
-// endAlone makes a group without other replicas log the holders of its records, as a leader change needs.
+// endAlone makes Alone return false, and logs the holders that a group without other replicas has left unlogged. The
+// leaders after a split need them to accept claims.
 func (l *Leader) endAlone() {
 	if !l.alone.Swap(false) {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
-// checkPartitions returns CodeNotFound unless the store has the partitions that a request expects.
-// The caller would otherwise take a part of the share group for the whole.
+// checkPartitions returns CodeNotFound unless the store has the partitions that a request expects. The caller would
+// otherwise mistake a part of the share group for the whole.
 func (l *Leader) checkPartitions(g *shareGroup, expected []int32) error {
 	if len(expected) == 0 {
 		return nil
@@ -47,15 +47,15 @@ func (l *Leader) needsOneLeader(g *shareGroup) bool {
 	return len(g.readers) > 0
 }
 
-// A shovel keeps the order of each partition. On an ordinary topic its consumer ends with the leader's term,
-// and so do its deliveries. On a spread topic the deliveries outlive it: other leaders keep them for its node,
-// and a new leader waits for its claims. Both would give later records to the shovel's next consumer.
+// A shovel keeps the order of each partition. On an ordinary topic its consumer ends with the leader's term, and so do
+// its deliveries. On a spread topic the deliveries outlive the consumer: other leaders keep them for its node, and a new
+// leader waits for its claims. Both would give later records to the shovel's next consumer.
 //
 // The invariant is that a shovel has one consumer at a time in each data group. The next one joins only
 // when the previous one has left, and can no longer rejoin.
 
-// isSpreadShovel reports whether a consumer is that of a shovel on a spread topic. It names a process but no
-// connection in it, so a client cannot pose as one.
+// isSpreadShovel reports whether a consumer is that of a shovel on a spread topic. The connection ID of such a consumer
+// names only a process, so a client cannot pose as a shovel.
 func isSpreadShovel(req *datagroup.JoinRequest) bool {
 	onlyProcess := req.Connection != 0 && uint32(req.Connection) == 0
 	return onlyProcess && strings.HasPrefix(req.Options.Tag, metacache.ShovelPrefix)

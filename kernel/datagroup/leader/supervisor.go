@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// planRest is the pause after a plan as a multiple of its duration, so that many catalog changes
-	// beside many workers take at most a tenth of a CPU. maxPlanRest limits it.
+	// After each run of the plan function, the Supervisor pauses for planRest times as long as the run took, and at most
+	// maxPlanRest. Planning thus takes at most a tenth of a CPU, even with many workers and frequent catalog changes.
 	planRest    = 9
 	maxPlanRest = time.Second
 	// restartPause is the delay before a worker that has returned by itself is replaced.

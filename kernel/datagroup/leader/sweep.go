@@ -65,8 +65,8 @@ type sweepTerm struct {
 	due    chan struct{}
 }
 
-// NewSweeper returns a sweeper for the leaders of h, except that of the in-memory group. It must be
-// called before h leads a group. A sweep follows Wake after pause, so that it covers many deletions.
+// NewSweeper returns a sweeper for the leaders of h, except that of the in-memory group. It must be called before h
+// leads a group. After Wake, the sweeper waits for pause before it calls sweep, so that one sweep covers many deletions.
 // what names the state in the log.
 func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Context, *Leader) error) *Sweeper {
 	open := func(ctx context.Context, l *Leader) *sweepTerm { return &sweepTerm{ctx, l, make(chan struct{}, 1)} }

@@ -26,7 +26,7 @@ var (
 // Tasks returns a reporter for background work on the data group. Its outcomes end with the term.
 func (l *Leader) Tasks() *background.Reporter { return l.TenantTasks("") }
 
-// TenantTasks is Tasks for work that concerns one tenant.
+// TenantTasks returns a reporter for background work that concerns one tenant in the data group.
 func (l *Leader) TenantTasks(tenant string) *background.Reporter {
 	var object background.Object
 	if !l.location.IsProcess() {

@@ -99,7 +99,7 @@ func (ts *Terms[T]) All() iter.Seq[T] {
 	}
 }
 
-// Go runs fn in a goroutine for which Close waits. After Close it does not, and reports false.
+// Go runs fn in a goroutine for which Close waits. After Close, Go does not run fn, and returns false.
 func (ts *Terms[T]) Go(fn func()) bool {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()

@@ -9,12 +9,12 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// The records before a clock step (see fsm.ClockStep) may have times that lie in the future. They must not
-// hold up the expiry and retention of later records. But if the clock was wrong after the step, as on a
-// machine that starts in 1970, they must not look decades old once it is corrected.
+// A clock step is a backward jump of the leader's wall clock; see fsm.ClockStep. The records before a step may have
+// times that lie in the future. They must not hold up the expiry and retention of later records. But if the clock was
+// wrong after the step, as on a machine that starts in 1970, they must not look decades old once it is corrected.
 //
-// Either way they are at least as old as the step. Its age is measured with the monotonic clock, which no
-// correction changes. A record counts as appended at its own time or at that of the step, whichever is earlier.
+// Either way those records are at least as old as the step. The step's age is measured with the monotonic clock, which
+// no correction changes. A record counts as appended at its own time or at that of the step, whichever is earlier.
 
 // arrivals tells when records count as appended. Times are Unix milliseconds. It is safe for concurrent use.
 type arrivals struct {
@@ -33,8 +33,8 @@ func (a *arrivals) latest(s fsm.ClockStep) int64 {
 	key := [2]int64{s.Before, s.After}
 	at, known := a.steps[key]
 	if !known {
-		// The step may precede this process. If the clock is nearer to the time that the step has left
-		// than to the one that it has set, the step may have been undone, and its age is unknown.
+		// The step may precede this process. If the clock is now nearer to s.Before than to s.After, the step may have
+		// been undone, and its age is unknown.
 		at = mono
 		if now > s.After && now-s.After < s.Before-now {
 			at -= now - s.After
@@ -47,7 +47,8 @@ func (a *arrivals) latest(s fsm.ClockStep) int64 {
 	return min(s.Before, now-(mono-at))
 }
 
-// boundary is log.Partition.AppendBoundary for all records of a partition.
+// boundary finds the first record of a partition that counts as appended at or after time. It calls
+// log.Partition.AppendBoundary for each range between clock steps, because append times rise only within such a range.
 func (a *arrivals) boundary(p *fsm.Partition, time int64) (log.AppendBoundary, error) {
 	end := p.Log.End() // read first, so that all steps below it are visible
 	var from int64
@@ -69,7 +70,7 @@ func (a *arrivals) boundary(p *fsm.Partition, time int64) (log.AppendBoundary, e
 	return p.Log.AppendBoundary(time, from, max(from, end))
 }
 
-// at is fsm.TimeIndex.At for a partition that may have clock steps.
+// at returns the time at which the record at offset counts as appended. It corrects fsm.TimeIndex.At for clock steps.
 func (a *arrivals) at(p *fsm.Partition, offset int64) int64 {
 	at := p.Arrivals.At(offset)
 	if steps := stepsAfter(p, offset); len(steps) > 0 && at >= earliestAfter(steps) {
@@ -78,7 +79,8 @@ func (a *arrivals) at(p *fsm.Partition, offset int64) int64 {
 	return at
 }
 
-// before is fsm.TimeIndex.Before for a partition that may have clock steps.
+// before returns the offset below which all records count as appended by time. It corrects fsm.TimeIndex.Before for
+// clock steps.
 func (a *arrivals) before(p *fsm.Partition, time int64) int64 {
 	below := p.Arrivals.Before(time)
 	steps := p.ClockSteps()
@@ -104,8 +106,8 @@ func stepsAfter(p *fsm.Partition, offset int64) []fsm.ClockStep {
 	return steps
 }
 
-// earliestAfter returns the earliest time that one of the steps has set. The time index has lost the
-// later times of the records before them.
+// earliestAfter returns the earliest time that one of the steps has set. The time index has lost the later times of the
+// records before those steps.
 func earliestAfter(steps []fsm.ClockStep) int64 {
 	earliest := int64(math.MaxInt64)
 	for _, s := range steps {

@@ -58,8 +58,8 @@ func (p *Partition) Backlog(offset int64) Backlog {
 	return Backlog{Bytes: p.p.Log.BytesFrom(offset), Oldest: p.p.timestampAt(offset, recordTime)}
 }
 
-// timestampAt returns timeOf the first record at or after offset, or 0. For a
-// record in the object store it estimates the append time, so that statistics download nothing.
+// timestampAt applies timeOf to the first record at or after offset, and returns 0 if it can read none. For a record in
+// the object store it estimates the append time, so that statistics download nothing.
 func (p *partition) timestampAt(offset int64, timeOf func(*record.View) int64) int64 {
 	if at, ok := p.Log.EvictedTime(offset); ok {
 		return at
@@ -76,7 +76,8 @@ func (p *partition) timestampAt(offset int64, timeOf func(*record.View) int64) i
 
 func recordTime(v *record.View) int64 { return max(v.Timestamp, 0) }
 
-// maxPublisherTime is the last second of the year 9999. A later property has another unit.
+// maxPublisherTime is the last second of the year 9999. A higher timestamp property cannot be in seconds, and is
+// ignored.
 const maxPublisherTime = 253402300799
 
 // publisherTime returns a record's timestamp property in Unix milliseconds, or else its timestamp.

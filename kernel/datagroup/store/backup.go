@@ -29,8 +29,7 @@ type Backup struct {
 	// ahead of the checkpoint. Last is First-1 if there are none.
 	First, Last uint64
 	Files       []BackupFile
-	// Missing names the segment files that no replica has, unless an operator
-	// has accepted that.
+	// Missing names the segment files that no replica has. It omits those whose loss an operator has accepted.
 	Missing []string
 	// Split is the new group of the last split that the backup may contain, or 0.
 	Split uint32
@@ -123,7 +122,7 @@ func (b *Backup) findSplit() error {
 	})
 }
 
-// list names the files.
+// list fills Files and Missing.
 func (b *Backup) list() error {
 	dir, records := b.group.cfg.Dir, b.group.fsm.Log()
 	add := func(segment uint64, name ...string) {

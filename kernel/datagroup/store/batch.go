@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// Batch proposes changes to topics and share groups without waiting for each, so that they
-// share commits. They apply in order but not atomically, and all may be repeated. A revision is
-// that of the catalog from which a change was derived. A Batch is not safe for concurrent use.
+// Batch proposes changes to topics and share groups without waiting for each, so that they share commits. They apply in
+// order but not atomically, and each may safely be repeated. A revision argument is the catalog revision from which a
+// change was derived. A Batch is not safe for concurrent use.
 type Batch struct {
 	g        *Replica
 	term     uint64
@@ -67,9 +67,9 @@ func (b *Batch) CreateShareGroup(spec ShareGroupSpec, revision uint64) {
 	}
 }
 
-// Configure sets whether a share group is an owner, and its limits unless a higher revision
-// was applied. Excess records are dropped immediately; a new TTL applies only to later records,
-// unless the group was provisional.
+// Configure sets whether a share group is an owner, which keeps its unsettled records from being deleted. It also sets
+// the group's limits, unless a higher revision was applied. Excess records are dropped immediately; a new TTL applies
+// only to later records, unless the group was provisional.
 func (b *Batch) Configure(info ShareGroupInfo, owner bool, l kernel.Limits, revision uint64) {
 	if err := checkLimits(&l); err != nil {
 		b.err = err
@@ -144,8 +144,8 @@ func (rep *Replica) createCommand(spec ShareGroupSpec, revision uint64) ([]byte,
 		return fsm.CreateShareGroupCommand(spec, revision), nil
 	}
 
-	// While the object store fails, the group starts early. An error would make the whole topic
-	// unavailable, because it would not match the catalog.
+	// While the object store fails, the group starts at an earlier offset than requested. An error would make the whole
+	// topic unavailable, because it would not match the catalog.
 	offsets, err := rep.positions(t, spec.Start)
 	if err != nil && log.AsPending(err) == nil {
 		return nil, err

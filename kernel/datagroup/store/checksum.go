@@ -15,7 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Checksum is equal on replicas that applied the same entries.
+// Checksum summarizes a partition or a group's state, so that replicas can be compared. It is equal on replicas that
+// applied the same entries.
 type Checksum struct {
 	Index      uint64 // applied log index
 	Start, End int64  // offsets of the partition, 0 for the state
@@ -26,9 +27,8 @@ type Checksum struct {
 // checksumTries limits rereads of a partition that is trimmed during the checksum.
 const checksumTries = 10
 
-// Checksum reads a partition from begin to end, and returns the checksums of it and
-// of its share groups' windows, all as of one place in the log. Errors as for
-// Partition.Read; CodeUnavailable if the group has stopped.
+// Checksum reads a whole partition, and returns the checksums of its records and of its share groups' windows, all as of
+// one log index. Errors as for Partition.Read; CodeUnavailable if the group has stopped.
 func (rep *Replica) Checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
 	for range checksumTries {
 		if c, err = rep.checksum(ctx, id); kernel.CodeOf(err) != kernel.CodeOutOfRange {
@@ -86,8 +86,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	return c, err
 }
 
-// StateChecksum returns the checksums of the tables with the KV state, and of all
-// windows, as of one place in the log.
+// StateChecksum returns the checksums of the tables with the KV state, and of all windows, as of one log index.
 func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
 	m := rep.fsm
 	keys := make(chan uint64, 1)

@@ -21,7 +21,7 @@ func newClock(now func() time.Time, step func() time.Duration) clock {
 	return clock{now: now, start: now(), step: step}
 }
 
-// wall is milliseconds since 1970, as kernel.Millis.
+// wall returns the corrected time in Unix milliseconds, like kernel.Millis.
 func (c clock) wall() int64 {
 	now := kernel.Corrected(c.now())
 	if c.step != nil {
@@ -30,11 +30,11 @@ func (c clock) wall() int64 {
 	return now.UnixMilli()
 }
 
-// mono is nanoseconds since the clock was made.
+// mono returns the monotonic time in nanoseconds since the clock was created.
 func (c clock) mono() int64 { return int64(c.now().Sub(c.start)) }
 
-// logClockStep proposes an entry if this replica leads and its clock is behind the log. An idle group
-// would otherwise not learn of the step.
+// logClockStep proposes an entry if this replica leads and its clock is behind the log. An idle group would otherwise
+// not learn that the clock was set back.
 func (rep *Replica) logClockStep() {
 	term := rep.leading.Load()
 	if term != 0 && rep.clock.wall() < rep.fsm.Time()-kernel.ClockTolerance.Milliseconds() {

@@ -40,7 +40,7 @@ type completer struct {
 	done   []*proposal
 	writes []kvstate.Write
 
-	rest   []task // of this step, from the one whose KV writes are being made
+	rest   []task // the step's remaining tasks, during a KV write
 	peeked int    // tasks in box that answerEarly has seen
 
 	overtaking overtaking
@@ -135,9 +135,9 @@ func (c *completer) flushMarked() {
 	clear(c.marked)
 }
 
-// answerEarly answers the proposals that wait behind a KV write, which may not succeed until
-// consumers, purges or deletions have freed disk space. Those with KV writes get CodeUnknown,
-// because reads do not see the writes yet. Only the write function may call it.
+// answerEarly answers the proposals that wait behind a KV write, which may not succeed until consumers, purges or
+// deletions have freed disk space. Proposals with KV writes get CodeUnknown, because reads do not see the writes yet.
+// Only the write function may call it.
 func (c *completer) answerEarly(cause error) {
 	c.overtaking.mu.Lock()
 	defer c.overtaking.mu.Unlock()
@@ -186,12 +186,13 @@ func (c *completer) writeKV(list []task) (n int, err error) {
 		return n, nil
 	}
 
-	if !errors.Is(err, vfs.ErrNoSpace) { // else the group stops anyway
+	if !errors.Is(err, vfs.ErrNoSpace) { // ErrNoSpace means that the group is already stopping
 		c.failed(err)
 	}
 	return n, kernel.NewError(kernel.CodeUnknown, "KV state: %v", err)
 }
 
+// answer passes the results of a proposal to its publish completions and command channels, at most once.
 func (c *completer) answer(pr *proposal, now int64) {
 	if pr.answered {
 		return

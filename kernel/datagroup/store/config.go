@@ -40,7 +40,7 @@ type Config struct {
 	TopicName func(kernel.TopicID) (tenant, name string)
 	// Account returns the account that pays for the producers of a topic, or nil. It may be nil.
 	Account func(kernel.TopicID) *account.Account
-	// Restores are the periods in which records have not aged.
+	// Restores are the periods between a backup and its restore, which do not count towards the age of records.
 	Restores kernel.Restores
 
 	Shards int // goroutines for windows and dispatch; 0 = number of CPUs
@@ -77,8 +77,8 @@ type Config struct {
 	// OnLead reports leadership changes in order, after the replica starts or stops serving.
 	// It must not block, and may be nil.
 	OnLead func(raftgroup.Leadership)
-	// OnFailure is called when the replica cannot continue; the node should stop
-	// then. It must not call Close itself, which would wait for it. May be nil.
+	// OnFailure is called when the replica cannot continue; the node should stop then. It must not call Close itself,
+	// because Close would wait for OnFailure to return. May be nil.
 	OnFailure func(error)
 }
 
@@ -106,8 +106,8 @@ type Limits struct {
 	// VolatileBytes is the memory for the records of an in-memory group (default 64 MiB).
 	// At half of it the records are written to disk, and at all of it Wait delays publishers.
 	VolatileBytes int64
-	// FlushBytes is how much log is replayed at most after a restart: a flush is
-	// due when that much has been applied since the last one, 64 MiB.
+	// FlushBytes is the amount of applied log after which a flush is due (default 64 MiB). It thus bounds how much log
+	// is replayed after a restart.
 	FlushBytes int64
 	// DiskFloor is the free space below which publishes are refused, reserved for
 	// operations that free space. The default depends on the volume; see FloorOf.
@@ -140,7 +140,7 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// held refuses publishes for reasons outside the group.
+// held returns the error of Config.Hold, which refuses publishes for reasons outside the group.
 func (rep *Replica) held() error {
 	if rep.cfg.Hold == nil {
 		return nil

@@ -37,17 +37,17 @@ type Consumer struct {
 	rampUp      rampUp
 	suspended   bool  // see Suspend
 	timedOut    error // nil unless its consumer timeout has ended it
-	// browsing is set for a pull until it acquires a record after settling another. An operator who looks at a
-	// queue acquires once and returns the records, which is no failed attempt.
+	// browsing is set for a pull consumer that has acquired records, but none since it settled one. This is how an
+	// operator looks at a queue: acquire once and return the records. Such a return is not a failed attempt.
 	browsing   bool
 	hasSettled bool
 
 	// busy is held while the receiver is called.
 	busy    sync.Mutex
-	stopped bool // no more calls
+	stopped bool // the receiver gets no more calls
 
-	// mu guards requests that the shard has not seen. Negative credit was withdrawn after
-	// the group had already used it.
+	// mu guards requests that the shard has not seen. credit stays negative if credit was withdrawn after the group had
+	// already used it.
 	mu           sync.Mutex
 	credit       int
 	reported     int // the argument of the last SetCapacity
@@ -239,9 +239,10 @@ func (c *Consumer) Leave() (remaining int) {
 	return int(c.share.stat.consumers.Load())
 }
 
-// A consumer with a shared prefetch keeps its credit here, not in the share group.
-// Before each dispatch round the available units are lent to the group, and unused ones
-// are returned right after. Only the shard touches this state.
+// A shared prefetch is one limit on the unacked records of several consumers. Each delivery takes one of its units. A
+// consumer with a shared prefetch keeps its credit in prefetchState, not in the share group. Before each dispatch round
+// the available units are lent to the group, and unused ones are returned right after. Only the shard touches this
+// state.
 
 // prefetchState is a consumer's shared prefetch state.
 type prefetchState struct {
@@ -349,8 +350,8 @@ func (s *shard) lend(sg *shareGroup) {
 	}
 }
 
-// updateRoom tells the share group after a round how many records the consumer is about to take. Its capacity
-// is no room as far as other consumers have used up the units.
+// updateRoom tells the share group after a round how many records the consumer is about to take. If other consumers have
+// used up the shared units, that is less than the consumer's capacity.
 func (c *Consumer) updateRoom() {
 	group := c.share.group
 	switch {

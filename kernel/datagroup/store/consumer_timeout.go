@@ -26,8 +26,7 @@ func (s *shard) timeOut(c *Consumer, timeout time.Duration) {
 	c.timedOut = kernel.NewError(kernel.CodeTimeout,
 		"no acknowledgement within %d ms (x-consumer-timeout or the consumer-timeout policy)", timeout.Milliseconds())
 
-	// Unlike end, this also reaches a stopped consumer, whose acks would otherwise be
-	// ignored without notice.
+	// Unlike Consumer.End, this also reaches a stopped consumer, whose acks would otherwise be ignored without notice.
 	c.busy.Lock()
 	c.stopped = true
 	if c.to != nil {

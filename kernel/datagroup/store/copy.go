@@ -10,7 +10,7 @@ import (
 )
 
 type (
-	// Copy is a range of another broker's partition, which keeps its offsets here.
+	// Copy is a range of records that is migrated from another broker's partition. The records keep their offsets.
 	Copy = fsm.Copy
 	// CopyPosition is how far a partition is copied.
 	CopyPosition = fsm.CopyPosition
@@ -21,8 +21,8 @@ func (rep *Replica) CopyPosition(p *Partition) CopyPosition {
 	return rep.fsm.CopyPosition(&p.p.Partition)
 }
 
-// Copy durably appends a range as the leader of term. It has no effect unless the partition ends at
-// c.From and has only copies; see CopyPosition. The caller has checked the records of the batches.
+// Copy durably appends a range as the leader of term. It has no effect unless the partition ends at c.From and holds
+// only copied records; see CopyPosition. The caller has checked the records of the batches.
 //
 // Copy also asks for the deletion of the records below c.Start that no owner group needs, and does not
 // wait for that. An empty range does only that. Errors: CodeInvalid, CodeTooLarge, and those of Append.
@@ -78,8 +78,8 @@ func (rep *Replica) appendCopy(ctx context.Context, term uint64, p *Partition, c
 	return err
 }
 
-// skipCopiedGaps archives the gaps of a copy from the first unread offset on, so that they do not expire
-// one by one as if they were records. It returns the offset, at most below, up to which none is left.
+// skipCopiedGaps archives the gaps of a copy from the first unread offset on, so that they do not expire one by one as
+// if they were records. It returns the offset, at most below, up to which no gap is left.
 func (s *shard) skipCopiedGaps(sg *shareGroup, w *window, head, below int64) int64 {
 	next := max(head, w.Unread())
 	if next >= w.part.CopiedEnd() {

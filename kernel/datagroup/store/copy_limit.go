@@ -6,8 +6,9 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// A length limit counts only the records after the end of a copy, and drops no copied record. The offsets of
-// a copy have gaps, so its length is unknown, and no publisher has put its records into the queue.
+// A partition may begin with records that were copied from another broker; see Replica.Copy. A length limit counts only
+// the records after them, and drops no copied record. The copied offsets have gaps, so their number is unknown, and no
+// publisher has put those records into the queue.
 
 // hasCopies reports whether a window may have copied records that are available or waiting.
 func (w *window) hasCopies() bool {

@@ -31,11 +31,12 @@ type DeadLetter struct {
 	// Reached lists the topics that already have the dead letter. The publisher adds to it
 	// before Done, for the next attempt.
 	Reached []kernel.TopicID
-	// Logs is nil until the publisher sets it, because the dead letter has reached an exchange log.
+	// Logs is nil until the dead letter has reached an exchange log. The publisher then sets it.
 	Logs *DeadLetterLogs
 }
 
-// DeadLetterLogs lists the topics that have a dead letter through exchange logs, which are not routes.
+// DeadLetterLogs lists the topics that got a dead letter as exchange logs. They are kept apart from DeadLetter.Reached
+// because an exchange log does not count as a route.
 type DeadLetterLogs struct{ Reached []kernel.TopicID }
 
 // DeadLetterBatch holds dead letters of one group. Each original is archived only after
@@ -44,7 +45,7 @@ type DeadLetterBatch struct {
 	Address kernel.ShareGroupAddress
 	Limits  kernel.Limits
 	Letters []DeadLetter
-	// Denied is set by the publisher if it holds a letter because of a denial.
+	// Denied is set by the publisher if it holds a letter because a permission was denied.
 	Denied bool
 	// Last means that the group is being deleted, so there is no retry.
 	Last bool
@@ -68,7 +69,7 @@ func (b *DeadLetterBatch) Done(i int, keep bool) {
 	}
 }
 
-// AfterDone has fn called once the store knows the outcomes of all letters. It must precede Done and
+// AfterDone arranges for fn to be called once the store knows the outcomes of all letters. It must precede Done and
 // Hold. fn must not block.
 func (b *DeadLetterBatch) AfterDone(fn func()) {
 	over := b.over
@@ -274,7 +275,7 @@ func (s *shard) finishDeadLetters(sg *shareGroup, b *DeadLetterBatch, term uint6
 	}
 	if len(again) > 0 {
 		sg.deadLetters = append(again, sg.deadLetters...)
-		if b.Last || len(sg.deadLetterWaiters) == 0 { // else the last try comes now
+		if b.Last || len(sg.deadLetterWaiters) == 0 { // otherwise FlushDeadLetters waits, so retry at once
 			s.postpone(sg)
 		}
 	}
@@ -384,7 +385,7 @@ func (sg *shareGroup) recountBytes() {
 	}
 }
 
-// waitingDead is how many dead records wait for their dead letters.
+// waitingDead returns the number of records whose dead-letter copies are not stored yet.
 func (sg *shareGroup) waitingDead() int64 {
 	n := int64(len(sg.deadLetters) + len(sg.heldDeadLetters))
 	if sg.deadLetterBatch != nil {
@@ -402,9 +403,9 @@ func (sg *shareGroup) deadLetterCapacity() int64 {
 	return max(0, maxPendingDeadLetters-sg.waitingDead())
 }
 
-// FlushDeadLetters waits for a group's pending dead letters before its deletion,
-// dropping those that no queue accepts. Held ones stay in the queue. It returns the number of the
-// others that are still pending when ctx ends, which is 0 for a missing group or on a follower.
+// FlushDeadLetters waits for a group's pending dead letters before its deletion, dropping those that no queue accepts.
+// Held dead letters stay in the queue. It returns the number of other dead letters that are still pending when ctx ends,
+// which is 0 for a missing group or on a follower.
 func (rep *Replica) FlushDeadLetters(ctx context.Context, id ShareGroupID) (left int64) {
 	sg := rep.shareGroup(id)
 	if sg == nil {

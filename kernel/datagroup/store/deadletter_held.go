@@ -1,8 +1,8 @@
 package store
 
-// A dead letter that permissions leave without a target is held: it waits apart from the other
-// pending dead letters, so that it does not delay them. Each tick retries one batch of a group's
-// held dead letters, in rotation, which bounds the work however many there are.
+// A dead letter is held if permissions allow none of its targets: it waits apart from the other pending dead letters, so
+// that it does not delay them. Each tick retries one batch of a group's held dead letters, in rotation, which bounds the
+// work however many there are.
 
 // holdDeadLetter sets a dead letter aside until a later tick.
 func (s *shard) holdDeadLetter(sg *shareGroup, g pendingDeadLetter) {

@@ -5,8 +5,8 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// countDiscarded counts n records that a share will never deliver. Only the leader
-// counts, so that followers and log replay do not count them again.
+// countDiscarded counts n records that a share group will never deliver. Only the leader counts, so that followers and
+// log replay do not count them again.
 func (s *shard) countDiscarded(sg *shareGroup, reason kernel.DiscardReason, n int64) {
 	if s.term != 0 && n > 0 {
 		from := sg.Address().DiscardSource()
@@ -15,8 +15,7 @@ func (s *shard) countDiscarded(sg *shareGroup, reason kernel.DiscardReason, n in
 	}
 }
 
-// countDead is countDiscarded for records that are dead-lettered instead if the
-// share has a dead-letter exchange.
+// countDead counts n records as discarded, unless the share group has a dead-letter exchange and so dead-letters them.
 func (s *shard) countDead(sg *shareGroup, reason kernel.DiscardReason, n int64) {
 	if !sg.policy.DeadLetter {
 		s.countDiscarded(sg, reason, n)
@@ -36,7 +35,7 @@ func (s *shard) countFailed(sg *shareGroup, d sharegroup.Dead) {
 	}
 }
 
-// countDeleted counts the ready and in-flight records of a share that is being deleted.
+// countDeleted counts the ready and in-flight records of a share group that is being deleted.
 func (s *shard) countDeleted(sg *shareGroup) {
 	sg.publish()
 	st := &sg.stat

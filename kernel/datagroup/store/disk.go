@@ -98,8 +98,7 @@ func (d *disk) check() {
 	}
 }
 
-// logLow logs the consequence of low disk space. For a follower's disk the leader
-// decides.
+// logLow logs the consequence of low disk space. A follower only warns, because it is the leader that refuses publishes.
 func (d *disk) logLow(free int64, cramped bool) {
 	e, means := d.logger.Error(), "publishes are refused"
 	if d.leads != nil && !d.leads() {
@@ -125,8 +124,8 @@ func (d *disk) change(low bool, free int64) {
 	}
 }
 
-// refuses reports whether the disk is low, consistently with the alarm: a refused
-// publisher sees the alarm, and one that saw the alarm is refused.
+// refuses reports whether the disk is low, consistently with the alarm: a refused publisher sees the alarm, and a
+// publisher that saw the alarm is refused.
 func (d *disk) refuses() bool {
 	if !d.low.Load() {
 		return false

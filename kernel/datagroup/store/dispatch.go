@@ -21,8 +21,8 @@ import (
 //	expired    It is dead-lettered or discarded, and counted.
 //	missing    The log no longer has it. It is archived.
 //
-// A pull, which is an acquisition here, is answered at once or waits: it is parked at its share group
-// for a delivery mark, for claims or for the object store, and held at the shard for the lease.
+// A pull (see acquisition) is answered at once if possible. Otherwise it waits in shareGroup.parked for a delivery mark,
+// for claims or for the object store, or in shard.held for the leader lease.
 //
 // The invariants are:
 //
@@ -67,7 +67,7 @@ func (s *shard) deliver(sg *shareGroup, c *Consumer, runs []sharegroup.Run, now 
 		}
 
 		switch c.deliver(s.batch, s.bytes) {
-		case deliverStopped: // just now
+		case deliverStopped: // it stopped after the records were assigned
 			s.settleRuns(sg, c, part, sharegroup.Release, now)
 			s.settleRuns(sg, c, runs, sharegroup.Release, now)
 			return
@@ -176,7 +176,7 @@ func (s *shard) settleRuns(sg *shareGroup, c *Consumer, runs []sharegroup.Run, o
 // runs. All are valid until the next read.
 func (s *shard) read(sg *shareGroup, c *Consumer, runs []sharegroup.Run, limit int, now int64) (read, rest []sharegroup.Run) {
 	clear(s.views)                                    // lets go of the last batch's bytes
-	s.views = slices.Grow(s.views[:0], records(runs)) // deliveries point into it: it must not move
+	s.views = slices.Grow(s.views[:0], records(runs)) // so that the deliveries' pointers stay valid
 	s.batch = s.batch[:0]
 	most := limit
 	defer func() { s.bytes = most - limit }()
@@ -292,8 +292,8 @@ type acquisition struct {
 	done     chan<- error
 }
 
-// acquire serves an Acquire. If deliveries wait for a reservation in the log it
-// is parked, and retried when that has been applied.
+// acquire serves an Acquire. If deliveries wait for a delivery mark to be committed, the call is parked, and retried
+// when the mark has been applied.
 func (s *shard) acquire(a *acquisition) {
 	c := a.consumer
 	sg := c.share
@@ -410,7 +410,8 @@ func (s *shard) checkConsumer(c *Consumer) error {
 	return nil
 }
 
-// lowerMarks makes a group's delivery marks exact where the rate has dropped. It repeats while one is ahead.
+// lowerMarks lowers a group's delivery marks to the records that were really delivered, where the delivery rate has
+// dropped. It repeats at each tick while a mark is ahead of the deliveries.
 func (s *shard) lowerMarks(sg *shareGroup) {
 	now := s.clock.mono()
 	for _, w := range sg.windows {

@@ -90,7 +90,7 @@ func (d *drivers) run(wake <-chan struct{}, step func() bool) {
 	})
 }
 
-// shard is run for a shard, which is also woken when something expires.
+// shard steps a shard until it is idle, on each wakeup and whenever its next deadline is due.
 func (d *drivers) shard(s *shard) {
 	timer := time.NewTimer(time.Hour)
 	timer.Stop()
@@ -157,13 +157,13 @@ func (d *drivers) compact(c *compactor) {
 	}
 }
 
-// A pull that has failed is tried again after a pause that doubles.
+// A failed segment fetch is retried after a pause that doubles from pullRetry to pullRetryMax.
 const (
 	pullRetry    = 100 * time.Millisecond
 	pullRetryMax = 5 * time.Second
 )
 
-// pull brings segments as they are found to be missing.
+// pull fetches segments from other replicas as they are found to be missing.
 func (d *drivers) pull(f *repair.Fetcher, tasks *background.Reporter) {
 	pause := pullRetry
 	retry := time.NewTimer(0) // fetch segments missing at startup
@@ -200,7 +200,8 @@ const (
 	kvPatience = 2 * time.Second
 )
 
-// pause waits a moment; it returns false when the group stops.
+// pause reports a KV write that has failed on a full disk, and waits before its retry. It returns false when the group
+// stops.
 func (d *drivers) pause(rep *Replica, err error, tries int) bool {
 	rep.tasks.Report(stateWriteTask, err)
 	if tries%kvLogEvery == 0 {
@@ -285,7 +286,7 @@ func (rep *Replica) tick() {
 	}
 }
 
-// readiness lets others wait for the leadership.
+// readiness lets callers wait until this replica leads and is ready to serve.
 type readiness struct {
 	mu      sync.Mutex
 	stopped bool
@@ -300,7 +301,7 @@ func (r *readiness) init(leads func() uint64) { r.ch, r.leads = make(chan struct
 func (r *readiness) set(term uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	on := term != 0 && r.leads() == term // else it is over already
+	on := term != 0 && r.leads() == term // otherwise that term has already ended
 	switch {
 	case on == r.on || r.stopped:
 		return
@@ -312,7 +313,7 @@ func (r *readiness) set(term uint64) {
 	r.on = on
 }
 
-// close ends all waiting, for ever.
+// close makes all current and later waits return errStopped.
 func (r *readiness) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,8 +18,8 @@ type pendingFetch struct {
 	*kernel.Fetch
 	left  int  // records it may still take
 	taken bool // it has taken a record
-	// partial means that it excludes some partitions. Credit applies to all of them, so
-	// such a fetch has none and acquires from each partition after the other consumers.
+	// partial means that it excludes some partitions. Credit would apply to all partitions, so such a fetch has no
+	// credit and acquires from each partition after the other consumers.
 	partial bool
 }
 
@@ -51,7 +51,7 @@ func (s *shard) startFetch(c *Consumer, f *kernel.Fetch) {
 	sg.group.BeginFetch(c.id)
 	sg.group.SetCapacity(c.id, sg.group.Held(c.id)+p.left)
 	if !p.partial {
-		sg.group.Grant(c.id, p.left) //nolint:errcheck // it is a consumer
+		sg.group.Grant(c.id, p.left) //nolint:errcheck // the consumer is known to the group
 	}
 
 	// Deliver now, because the StopFetch of a fetch without a wait is the next event.
@@ -164,9 +164,8 @@ func (s *shard) deliverFetched(sg *shareGroup, c *Consumer, runs []sharegroup.Ru
 	}
 }
 
-// setDeliveryCounts derives delivery counts from the failure counts, if the group keeps
-// them. Those are what the delivery limit applies to: they survive a failover and
-// exclude deliveries that were canceled before they reached a client.
+// setDeliveryCounts derives delivery counts from the failure counts, if the group keeps them. The delivery limit applies
+// to the failure counts: they survive a failover and exclude deliveries that were canceled before they reached a client.
 func (sg *shareGroup) setDeliveryCounts(batch []kernel.Delivery) {
 	if sg.policy.CountsFailures() {
 		for i := range batch {
@@ -200,9 +199,9 @@ func (c *Consumer) Held() (n int) {
 	return n
 }
 
-// Acknowledge applies acks, sets their Stale fields and returns the number of accepted
-// and rejected records. It waits for the shard, but not for the commit: wait does that.
-// A rejected record with a dead letter is archived later, once that is committed.
+// Acknowledge applies acks, sets their Stale fields and returns the number of accepted and rejected records. It waits
+// for the shard, but not for the commit: wait does that. A rejected record with a dead letter is archived later, once
+// the dead letter is committed.
 func (c *Consumer) Acknowledge(acks []kernel.Ack) (settled int, wait func(context.Context) error, err error) {
 	var committed <-chan fsm.CommandResult
 	err = errStopped

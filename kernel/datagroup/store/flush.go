@@ -57,7 +57,7 @@ const (
 	// finalFlushBytes is the unflushed log size above which shutdown writes a checkpoint.
 	// Less than that replays quickly.
 	finalFlushBytes = 1 << 20
-	// finalFlushWait bounds shutdown's wait for the checkpoint. One already being written is
+	// finalFlushWait bounds shutdown's wait for the checkpoint. A checkpoint that is already being written is still
 	// finished.
 	finalFlushWait = 3 * time.Second
 )

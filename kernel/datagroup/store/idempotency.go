@@ -10,10 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 )
 
-// AppendIdempotent is Append with an idempotency key, logged in the record's entry. A
-// duplicate is dropped and completes without error; deduplication IDs are checked per
-// target. If a full target rejects an atomic publish, no target gets it and its packet
-// ID stays unused. A publish of a fenced session completes with CodeFenced.
+// AppendIdempotent appends a record as Append does, and logs an idempotency key in the same entry. A duplicate is
+// dropped and completes without error; deduplication IDs are checked per target. If a full target rejects an atomic
+// publish, no target gets it and its packet ID stays unused. A publish of a fenced session completes with CodeFenced.
 func (rep *Replica) AppendIdempotent(
 	set *TargetSet,
 	r *kernel.Record,
@@ -35,9 +34,9 @@ type SessionState struct {
 	Deliveries []kernel.QoS2Delivery
 }
 
-// FenceSession makes epoch the only one that may change a session's QoS 2 state, and returns
-// that state. State last fenced before the epoch since belongs to an earlier session of that
-// name and is deleted. It is idempotent, and returns CodeFenced if a later epoch came first.
+// FenceSession makes epoch the only one that may change a session's QoS 2 state, and returns that state. If the state
+// was last fenced with an epoch below since, it belongs to an earlier session of that name and is deleted. FenceSession
+// is idempotent, and returns CodeFenced if a later epoch came first.
 func (rep *Replica) FenceSession(ctx context.Context, session string, epoch, since uint64) (s SessionState, err error) {
 	if _, err := rep.do(ctx, fsm.FenceCommand(session, epoch, since)); err != nil {
 		return s, err
@@ -74,7 +73,7 @@ func (rep *Replica) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 // post adds a command that reports to a completion.
 func (e *pendingEntry) post(body []byte, done kernel.Completion, token uint64) {
 	e.commands = append(e.commands, body)
-	e.proposal.commands = append(e.proposal.commands, nil) // keeps the answers in step
+	e.proposal.commands = append(e.proposal.commands, nil) // keeps the indexes of commands and answers equal
 	if done != nil {
 		e.number(done, token, nil)
 		e.proposal.pend = append(e.proposal.pend, pending{done: done, token: token, batch: noBatch, needsKV: true})

@@ -32,7 +32,7 @@ type BadSegment struct {
 	Lost []LostRange
 }
 
-// LostRange is offsets of a partition of which some cannot be read any more.
+// LostRange is a range of a partition's offsets in which some records can no longer be read.
 type LostRange struct {
 	Topic       kernel.TopicID
 	Partition   int32
@@ -166,7 +166,7 @@ func verify(fsys vfs.FS, name string, meta log.SegmentMeta) (*BadSegment, []segm
 	return nil, runs
 }
 
-// gaps are the offsets of a partition that no run has.
+// gaps returns the inclusive ranges of a partition's offsets that no run covers.
 func gaps(p log.PartitionMeta, runs []segment.Run) (out [][2]int64) {
 	next := p.Start
 	for next < p.End {

@@ -40,7 +40,9 @@ type compactor struct {
 	burstStart int64       // monotonic; 0 while idle
 	nextFlush  int64       // monotonic
 	nextLog    int64       // monotonic; see logPause
-	flushDue   atomic.Bool // a segment was read back; until the next checkpoints, it stays and a restart repeats that
+	// flushDue is set when a segment was read back from the object store. Until later checkpoints are written, that
+	// segment is kept, and a restart would read it back again.
+	flushDue atomic.Bool
 
 	mu      sync.Mutex
 	retryAt map[PartitionID]int64 // monotonic; partitions whose last step failed
@@ -149,8 +151,8 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		return false
 	}
 	if run, in, remote := p.Log.FirstRemote(); remote && run.Base < due.Limit {
-		// The step must not read remote records. It waits until the local ones have doubled, so that
-		// they are not rewritten after each run that is read back.
+		// The step must not read remote records. It waits until the local records have doubled, so that they are not
+		// rewritten after each run that is read back.
 		policy.Limit = run.Base
 		policy.DirtyRatio = max(policy.DirtyRatio, 0.5)
 		policy.Overdue = -1

@@ -62,8 +62,8 @@ func hashKey(key []byte) sharegroup.Key {
 	return sharegroup.Key(maphash.Bytes(keySeed, key) | 1)
 }
 
-// needsKeys reports whether readKeys has work. During the claim period it has none, so that all
-// claimed records are known to be held when their keys are read.
+// needsKeys reports whether readKeys has work. During the claim period readKeys does nothing, so that all claimed
+// records are known to be held when their keys are read.
 func (sg *shareGroup) needsKeys() bool {
 	if sg.policy.OrderBy == "" || sg.policy.Paused || sg.withheld || len(sg.consumers) == 0 {
 		return false
@@ -89,7 +89,8 @@ func (s *shard) readKeys(sg *shareGroup) (progressed bool) {
 	return true
 }
 
-// keyBudget is rankBudget for keys. It is smaller because deliveries wait meanwhile.
+// keyBudget is how many bytes a group reads for their keys in one step. It is smaller than rankBudget because deliveries
+// wait meanwhile.
 const keyBudget = 512 << 10
 
 func (s *shard) readWindowKeys(sg *shareGroup, w *window, budget int) {
@@ -127,8 +128,8 @@ func (s *shard) readWindowKeys(sg *shareGroup, w *window, budget int) {
 	}
 }
 
-// releasingKeys reports whether records wait for their keys while acks are being committed. A pull
-// waits for that, or a client that has just acked would find the queue empty.
+// releasingKeys reports whether records wait for their keys while acks are being committed. A pull waits for that
+// commit; otherwise a client that has just acked would find the queue empty.
 func (sg *shareGroup) releasingKeys() bool {
 	if sg.group.WaitingForKeys() == 0 {
 		return false

@@ -14,9 +14,8 @@ import (
 // maxKey is the longest key of the KV state.
 const maxKey = 16 << 10
 
-// Put writes KV state: all entries or none, durable when it returns. The
-// last writer wins. CodeUnavailable: also when the disk is full. CodeUnknown as for
-// every command; it may be repeated.
+// Put writes KV state: all entries or none, durable when it returns. The last writer wins. A full disk is among the
+// causes of CodeUnavailable. After CodeUnknown, which any command can return, the Put may be repeated.
 func (rep *Replica) Put(ctx context.Context, entries []kernel.KV) error {
 	if err := rep.checkPut(entries); err != nil {
 		return err
@@ -89,7 +88,7 @@ func (rep *Replica) Iterate(prefix []byte, fn func(key, value []byte) error) err
 	return rep.IterateFrom(prefix, prefix, fn)
 }
 
-// IterateFrom is Iterate for the keys that are not below from.
+// IterateFrom is like Iterate, but skips the keys below from.
 func (rep *Replica) IterateFrom(prefix, from []byte, fn func(key, value []byte) error) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
@@ -113,9 +112,8 @@ func (rep *Replica) FirstKey(prefix, from []byte) ([]byte, error) {
 	return key[len(rep.kv.Prefix):], nil
 }
 
-// AppendWithKV is Append with KV writes in the same log entry, so both happen or
-// neither, in record order. Get sees the writes when the completion runs. With a nil set
-// only the writes are made.
+// AppendWithKV appends a record and makes KV writes in the same log entry, so both happen or neither, in record order.
+// Get sees the writes when the completion runs. With a nil set only the writes are made.
 //
 // Unless the key names a session, the writes are also made for a duplicate, and when a
 // full target rejects the record. Errors are those of Append and Put, except that a disk
@@ -170,10 +168,10 @@ func (rep *Replica) putSize(puts []kernel.KV) (size int, err error) {
 	return size, nil
 }
 
-// noBatch is the batch of a publish that has no record in the entry.
+// noBatch is the value of pending.batch for a publish that has no record in the entry.
 const noBatch = math.MaxInt32
 
-// IterateAt is Iterate that gives the log index which wrote each key, too.
+// IterateAt is like Iterate, but also passes fn the index of the log entry that wrote each key.
 func (rep *Replica) IterateAt(prefix []byte, fn func(key, value []byte, index uint64) error) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys

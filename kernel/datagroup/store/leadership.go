@@ -29,7 +29,7 @@ const transferTimeout = 3 * time.Second
 type leadershipState struct {
 	mu      sync.Mutex
 	present raftgroup.Leadership
-	passed  int64 // when the leadership was offered to all, 0 = never
+	passed  int64 // when transferCandidates last returned all voters; 0 = never
 	retryAt int64 // no earlier than this does transferIfStuck start another transfer
 }
 
@@ -54,8 +54,8 @@ func (rep *Replica) onLeadership(l raftgroup.Leadership) {
 	rep.setLeader(l)
 }
 
-// transferIfStuck starts a transfer if this leader has lacked something for too long, or needs a
-// peer's checkpoint, which only a follower can install.
+// transferIfStuck starts a transfer if this leader has lacked readable data for repairPatience, or needs a peer's
+// checkpoint, which only a follower can install.
 func (rep *Replica) transferIfStuck(lacking time.Duration) {
 	if lacking < repairPatience && !rep.fetcher.NeedsCheckpoint() {
 		return
@@ -117,9 +117,9 @@ func (rep *Replica) transferToComplete() bool {
 	return false
 }
 
-// transferCandidates returns the voters that are fully replicated. It returns all if that is unknown, or
-// if none is and this replica needs a checkpoint, which only a follower can install.
-// An incomplete one transfers onward, and leads if elected a second time.
+// transferCandidates returns the voters that are fully replicated. It returns all other voters if their state is
+// unknown, or if none is complete and this replica needs a checkpoint, which only a follower can install. A voter that
+// is also incomplete then transfers the leadership onward, and keeps it if it is elected a second time.
 func (rep *Replica) transferCandidates(ctx context.Context) []string {
 	var voters []string
 	for _, s := range rep.raft.Load().Servers() {
@@ -218,7 +218,7 @@ func (rep *Replica) PauseDelivery(paused bool) {
 	}
 }
 
-// lease is raftgroup.Group.Lease of the group's log.
+// lease returns the end of the leader lease (see raftgroup.Group.Lease), or 0 if the Raft group is not open.
 func (rep *Replica) lease() int64 {
 	if rg := rep.raft.Load(); rg != nil {
 		return rg.Lease()

@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// Limits returns the limits of a group, false if it does not exist or none were
-// ever given.
+// Limits returns the limits of a share group. The bool is false if the group does not exist or never had limits.
 func (rep *Replica) Limits(id ShareGroupID) (kernel.Limits, bool) {
 	if info, ok := rep.fsm.ShareGroupInfo(id); ok && info.Spec.Limits != nil {
 		return *info.Spec.Limits, true
@@ -28,7 +27,7 @@ func checkLimits(l *kernel.Limits) error {
 	return nil
 }
 
-// setLimits applies limits to a share; nil means none.
+// setLimits applies limits to a share group; nil means none.
 func (sg *shareGroup) setLimits(l *kernel.Limits) {
 	sg.limits = kernel.NoLimits()
 	p := &sg.policy
@@ -81,8 +80,8 @@ func (s *shard) applyLimits(sg *shareGroup, change *fsm.LimitsChange) {
 	s.retry(sg)
 }
 
-// bounded reports whether the group's limits need enforcing, its retries releasing or its priorities indexing,
-// even without consumers.
+// bounded reports whether the group needs work even without consumers: to enforce limits, release retries or index
+// priorities.
 func (sg *shareGroup) bounded() bool {
 	l := &sg.limits
 	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sg.abandoned) > 0 || sg.mayDelay() ||
@@ -196,7 +195,7 @@ func (s *shard) drop(sg *shareGroup, w *window, n int64) int64 {
 	return n
 }
 
-// longest returns the window that has most ready, nil if none has anything.
+// longest returns the window with the most records that count against a length limit, or nil if all are empty.
 func (sg *shareGroup) longest() (longest *window) {
 	most := int64(0)
 	for _, w := range sg.windows {
@@ -207,9 +206,9 @@ func (sg *shareGroup) longest() (longest *window) {
 	return longest
 }
 
-// unlimitedRoom returns how many records a consumer without prefetch may fall behind before a length limit
-// applies. To discard is worse than to exceed the limit for a moment, so that takes the largest prefetch of
-// AMQP. A refused publisher can try again, and gets what RabbitMQ's quorum queues allow.
+// unlimitedRoom returns how many records a consumer without prefetch may fall behind before a length limit applies. With
+// DropHead, discarding records is worse than exceeding the limit for a moment, so the result is the largest AMQP
+// prefetch. In the other modes a refused publisher can try again, so the result is what RabbitMQ's quorum queues allow.
 func unlimitedRoom(overflow kernel.Overflow) int {
 	if overflow == kernel.DropHead {
 		return math.MaxUint16

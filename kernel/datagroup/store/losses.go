@@ -16,13 +16,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/tier"
 )
 
-// Losses reports the records that a leader can neither read nor restore, and gives them up on request. Until
-// then their readers wait. It is safe for concurrent use.
+// Losses reports the records that a leader can neither read nor restore, and accepts their loss on request. Until then,
+// the readers of those records wait. It is safe for concurrent use.
 type Losses struct {
 	rep *Replica
 
 	mu     sync.Mutex // held while segments are examined, or a loss is accepted
-	marked []uint64   // what is left to do of log.Log.MarkedLost
+	marked []uint64   // the segments of log.Log.MarkedLost that are not handled yet
 
 	local atomic.Pointer[[]finding] // in the segments that are not remote; written under mu
 }
@@ -38,7 +38,7 @@ type LostRecords struct {
 	Tenant, Topic string
 	Partition     int32
 	First, Last   int64 // offsets
-	Count         int64 // of the lost offsets among those
+	Count         int64 // number of lost offsets from First to Last
 }
 
 // finding is the unreadable part of one segment.
@@ -87,8 +87,8 @@ func (l *Losses) List() (list []LostRecords) {
 	return list
 }
 
-// describe appends at least one item to list. It omits offsets that the list has already, because adjacent missing
-// segments cannot be told apart.
+// describe appends the records of a finding to list, as at least one item. It omits offsets that the list has already,
+// because adjacent missing segments cannot be told apart.
 func (l *Losses) describe(list []LostRecords, f *finding) []LostRecords {
 	earlier, object := list, LostRecords{Object: f.name}
 	if f.cause != nil {
@@ -155,7 +155,7 @@ func (l *Losses) report(d tier.Damage) {
 			"its readers wait until it is put back or `trivium accept-loss` is run")
 }
 
-// log logs a finding. field is the key for its name.
+// log logs a finding, with the segment's name under the log key field.
 func (l *Losses) log(f *finding, field, message string) {
 	list := l.describe(nil, f)
 	for _, r := range list[:min(len(list), reportedPartitions)] {
@@ -171,8 +171,8 @@ func (l *Losses) log(f *finding, field, message string) {
 // reexamineAfter is how long the finding in a damaged segment is kept. Each examination reads the whole file.
 const reexamineAfter = 30 * time.Second
 
-// step examines the local segments that cannot be restored, and gives up what needs no operator. It is called
-// every second at the leader.
+// step examines the local segments that cannot be restored, and accepts the losses that need no operator's decision. It
+// is called every second at the leader.
 func (l *Losses) step(ctx context.Context) {
 	if !l.mu.TryLock() {
 		return
@@ -194,8 +194,8 @@ func (l *Losses) unattended() []finding {
 	})
 }
 
-// markedWithoutBucket returns the marked segments that are only in the object store, if none is configured. Nothing
-// else reports those. The caller holds mu.
+// markedWithoutBucket returns the marked segments that are only in the object store, if none is configured. No other
+// code reports such segments. The caller holds mu.
 func (l *Losses) markedWithoutBucket() (list []finding) {
 	records := l.rep.fsm.Log()
 	for _, id := range l.marked {
@@ -382,8 +382,8 @@ func (f *finding) command() []byte {
 	return fsm.MergeCommand([]uint64{f.segment.ID}, f.losses...)
 }
 
-// archiveAll calls archive, and returns the losses that no share group has counted. It leaves out offsets that
-// may be in another missing segment. They are archived with the last such segment.
+// archiveAll calls archive for each loss, and returns the losses that no share group has counted. It leaves out offsets
+// that may be in another missing segment. They are archived with the last such segment.
 func (l *Losses) archiveAll(losses []log.Loss) (unread []log.Loss, err error) {
 	for _, loss := range losses {
 		if loss.Shared {

@@ -30,15 +30,14 @@ func (rep *Replica) SetLastConsumer(ctx context.Context, term uint64, id ShareGr
 	return err
 }
 
-// MarkIfEmpty is Mark if the share group has no ready or in-flight records, and otherwise
-// returns CodePrecondition. The check is repeated when the command applies, so concurrent
-// publishes are seen.
+// MarkIfEmpty sets flags as Mark does if the share group has no ready or in-flight records, and otherwise returns
+// CodePrecondition. The check is repeated when the command applies, so concurrent publishes are seen.
 func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark) error {
 	return rep.markIfEmpty(ctx, id, mark, false)
 }
 
-// MarkIfDelivered is like MarkIfEmpty, but disregards the records that consumers hold. Those that wait
-// for a retry or to be dead-lettered count.
+// MarkIfDelivered is like MarkIfEmpty, but disregards the records that consumers hold. Records that wait for a retry or
+// to be dead-lettered still make the group non-empty.
 func (rep *Replica) MarkIfDelivered(ctx context.Context, id ShareGroupID, mark Mark) error {
 	return rep.markIfEmpty(ctx, id, mark, true)
 }

@@ -20,10 +20,10 @@ func queueFull(queue string) *kernel.Error {
 
 func isQueueFull(err error) bool { return err != nil && errors.Is(err, kernel.ErrQueueFull) }
 
-// maxLengthGuard rejects publishes to a full queue. The shard reports how many records
-// are no longer ready; all others, including uncommitted ones, count as ready. The
-// estimate is high by at most the in-flight amount, and exact for a publisher that waits
-// for confirms.
+// maxLengthGuard rejects publishes to a full queue. The proposer checks it without waiting for the shard, so it
+// estimates the length. The shard reports in gone how many of the topic's records are no longer ready. All others,
+// including uncommitted ones, count as ready. The estimate is high by at most the in-flight amount, and exact for a
+// publisher that waits for confirms.
 type maxLengthGuard struct {
 	share       *shareGroup
 	refusal     *kernel.Error // names the queue
@@ -36,15 +36,14 @@ type maxLengthGuard struct {
 	pending, pendingBytes int64 // accepted and not applied; under the proposer's mutex
 }
 
-// guarded is the amount that a proposal holds against a guard.
+// guarded is the number and size of a proposal's records that are pending at one guard.
 type guarded struct {
 	guard *maxLengthGuard
 	n     int64
 	bytes int64
 }
 
-// full reports whether n records of so many bytes are too much. The proposer's mutex
-// is held.
+// full reports whether n more records with a total size of bytes would exceed a limit. The proposer's mutex is held.
 func (g *maxLengthGuard) full(n, bytes int64) bool {
 	t := g.share.topic
 	if g.max >= 0 && t.Ends.Load()-g.gone.Load()+g.pending+n > g.max {
@@ -94,7 +93,7 @@ func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
 	}
 
 	ready := sg.group.Ready()
-	wanted := sg.group.Room(sharegroup.MaxOffset) // consumers are about to take so many, the ready ones first
+	wanted := sg.group.Room(sharegroup.MaxOffset) // how many records consumers are about to take
 	if sg.group.WaitingForKeys() > 0 {
 		wanted = 0
 	}
