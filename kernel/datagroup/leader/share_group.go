@@ -190,7 +190,8 @@ func (l *Leader) isStream(g *shareGroup) bool {
 
 // count returns the exact counts of a share group. It waits for the store's shard.
 func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
-	// counted first, so that a concurrent transaction marker cannot hide records from both counts.
+	// The records behind open transactions are counted first, so that a concurrent transaction marker cannot hide them
+	// from both counts.
 	waiting := l.store.BehindTransactions(g.topic)
 	ready, held, consumers := l.store.Count(g.id)
 	if l.isStream(g) { // the group's counts would miss the records that shared subscriptions acked

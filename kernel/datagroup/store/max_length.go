@@ -365,7 +365,7 @@ func (sg *shareGroup) measuring() bool {
 	return slices.ContainsFunc(sg.windows, func(w *window) bool { return w.sizes != nil && w.sizes.partial })
 }
 
-// forget drops the first n.
+// forget drops the sizes of the first n records.
 func (s *sizes) forget(n int64) {
 	gone := s.sums[n-1]
 	sums := make([]int64, len(s.sums)-int(n))
@@ -397,8 +397,7 @@ func (sg *shareGroup) readyBytes() (n int64) {
 	return n
 }
 
-// over returns how many of the oldest available records have at least that many
-// bytes together.
+// over returns how many of the oldest available records must be dropped to free at least the given number of bytes.
 func (w *window) over(bytes int64) (n int64) {
 	s := w.measured(w.known)
 	for sp := range w.droppable() {

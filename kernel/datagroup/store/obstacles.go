@@ -2,7 +2,7 @@ package store
 
 import "sync/atomic"
 
-// Obstacles describes what keeps the records of a share group from moving at one moment. Each of its
+// Obstacles describes what currently blocks the publishes, deliveries or dead letters of a share group. Each of its
 // conditions also occurs briefly in a healthy group, so a caller compares them over time.
 type Obstacles struct {
 	// Full is set if the group's length limit refuses any publish.
@@ -15,7 +15,7 @@ type Obstacles struct {
 	DeadLetters, HeldDeadLetters int64
 	// DeadLettered counts the records that have stopped waiting since the process started.
 	DeadLettered uint64
-	// Denied is set if a denial holds those dead letters, and not a missing permission.
+	// Denied is set if the held dead letters are held by an explicit denial, rather than by a missing permission.
 	Denied bool
 	// Retries is nil unless consumers keep failing, and accept nothing. That does not occur in a healthy group.
 	Retries *Retries

@@ -107,7 +107,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 		remote = rep.tier
 	}
 
-	// open opens the log as of the last manifest. The others are those of retained checkpoints.
+	// open opens the log as of the last manifest in kept. The earlier manifests belong to retained checkpoints.
 	open := func(kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
 		opts := log.Options{

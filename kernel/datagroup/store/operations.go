@@ -66,7 +66,7 @@ func (rep *Replica) SyncAllAcks(ctx context.Context, term uint64) error {
 	return err
 }
 
-// Ends returns the end of each partition of a topic, nil if it is not there.
+// Ends returns the end offset of each partition of a topic. The map is empty if the replica does not have the topic.
 func (rep *Replica) Ends(id kernel.TopicID) map[PartitionID]int64 {
 	ends := make(map[PartitionID]int64)
 	for _, p := range rep.partitions(id) {

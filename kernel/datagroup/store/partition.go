@@ -13,8 +13,7 @@ import (
 // Partition reads one partition's log. Safe for concurrent use.
 type Partition struct{ p *partition }
 
-// PartitionOf opens the partition of a topic with that number in it, on any replica:
-// CodeNotFound.
+// PartitionOf opens a partition by its topic and its index in that topic. It works on any replica. Errors: CodeNotFound.
 func (rep *Replica) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) {
 	if p := rep.fsm.PartitionOf(id, index); p != nil {
 		return &Partition{partitionOf(p)}, nil
@@ -28,23 +27,22 @@ func (rep *Replica) PartitionUsage(id kernel.TopicID, index int32) (start, bytes
 	return rep.fsm.PartitionUsage(id, index)
 }
 
-// ID returns the partition's number.
+// ID returns the partition's ID within the data group.
 func (p *Partition) ID() PartitionID { return p.p.ID }
 
-// Bounds returns the first readable offset and the next offset to be given.
+// Bounds returns the first readable offset and the next offset to be assigned.
 func (p *Partition) Bounds() (start, end int64) { return p.p.Log.Start(), p.p.Log.End() }
 
-// Read appends whole stored batches to dst, beginning with the one that
-// contains offset, until maxBytes is reached; at least one batch if there is
-// any, even if larger. Nothing is appended at end. CodeOutOfRange,
-// CodeDropped, CodeUnavailable (not at the moment). The latter wraps a
-// log.PendingError if the records cannot be read now; Watch then waits for them.
+// Read appends whole stored batches to dst, beginning with the one that contains offset, until maxBytes is reached. The
+// first batch is appended even if it is larger. At the end of the log nothing is appended. Errors: CodeOutOfRange,
+// CodeDropped, and CodeUnavailable, which is temporary. CodeUnavailable wraps a log.PendingError if the records cannot
+// be read now; Watch then waits for them.
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	dst, err := p.p.Log.Read(offset, maxBytes, dst)
 	return dst, p.translate(err)
 }
 
-// ReadUncached is Read without adding to the node's cache.
+// ReadUncached is like Read, but adds nothing to the node's cache.
 func (p *Partition) ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	dst, err := p.p.Log.ReadUncached(offset, maxBytes, dst)
 	return dst, p.translate(err)
@@ -101,10 +99,9 @@ func awaitLoaded(search func() error) error {
 	return log.Await(ctx, search)
 }
 
-// Watch sends on ready (without blocking; give it capacity 1) as soon as end >
-// offset, the start moves or the partition is dropped, at once if there is
-// something to read already. If that cannot be read now, it sends when a read is
-// worth repeating. cancel ends the watch.
+// Watch sends on ready as soon as the partition's end exceeds offset, its start moves or it is dropped. It sends at once
+// if there is already something to read. If the records at offset cannot be read now, it sends when a read is worth
+// repeating. The send does not block, so ready should have capacity 1. cancel ends the watch.
 func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 	pending := p.p.Log.Pending(offset)
 	if pending != nil && pending.Ready == nil {
@@ -165,14 +162,15 @@ func (p *Partition) Cursor(offset int64) Cursor {
 	return c
 }
 
-// Next is log.Cursor.Next with the errors of Partition.Read, and CodeCorrupt, which wraps a log.DecodeError.
+// Next returns the next record, as log.Cursor.Next does. Its errors are those of Partition.Read, and CodeCorrupt, which
+// wraps a log.DecodeError.
 func (c Cursor) Next() (*kernel.View, error) {
 	v, err := c.Cursor.Next()
 	return v, c.p.translate(err)
 }
 
-// Trim asks the leader to delete the records below offset, which must not exceed the
-// end. It does not wait, and the request may be lost: repeat it until Bounds shows it.
+// Trim asks the leader to delete the records below offset, which must not exceed the end. It does not wait, and the
+// request may be lost: repeat it until Bounds shows the new start.
 func (p *Partition) Trim(offset int64) {
 	s := p.p.topic.shard
 	s.ask(func() {

@@ -9,14 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// A priority queue is an ordinary log, so Kafka reads it in publish order. The leader
-// reads each record's priority header once and indexes it in the share group. The index is
-// not persisted: a new leader rebuilds it from the unsettled records, in steps, before it
-// delivers.
+// A priority queue is an ordinary log, so Kafka reads it in publish order. The leader reads each record's priority
+// header once and indexes it in the share group, which is called ranking the record. The index is not persisted: a new
+// leader rebuilds it from the unsettled records, in steps, before it delivers.
 
 const (
-	// rankBudget bounds the bytes that one group reads for its index per shard step. Each
-	// record counts rankOverhead more.
+	// rankBudget bounds the bytes that one group reads for its index per shard step. Each record is charged rankOverhead
+	// bytes on top of its size.
 	rankBudget   = 4 << 20
 	rankOverhead = 128
 
@@ -102,8 +101,8 @@ func (s *shard) rankBelow(sg *shareGroup, w *window, below int64, budget int) {
 	}
 }
 
-// reacquire is sharegroup.Group.Reacquire. It first indexes the earlier records, which
-// would otherwise lose their priorities.
+// reacquire gives a record back to a consumer with sharegroup.Group.Reacquire. It first indexes the earlier records,
+// which would otherwise lose their priorities.
 func (s *shard) reacquire(sg *shareGroup, id sharegroup.ConsumerID, at kernel.RecordID) bool {
 	if w := sg.window(at.Partition); w != nil {
 		s.rankBelow(sg, w, at.Offset+1, math.MaxInt)

@@ -29,24 +29,24 @@ type pending struct {
 // proposal is an in-flight log entry with the callers that await its outcome.
 type proposal struct {
 	counter    uint64
-	term       uint64 // leadership that made its settlements
+	term       uint64 // the term in which its settlements were made
 	pend       []pending
 	commands   []chan<- fsm.CommandResult // in entry order, capacity 1; nil if not awaited
 	settles    []byte                     // its settlement sections, to repeat them
-	changes    []kernel.TopicID           // whose changes end with it
+	changes    []kernel.TopicID           // topics that it changes; see the type changes
 	bytes      int64                      // held against the in-flight budget
 	guards     []guarded                  // amounts held against length limits
 	proposedAt int64                      // monotonic nanoseconds
 
-	// unknown is set when Raft cannot tell the outcome. Applying any entry of a term above
-	// suspect proves that this one was lost. deadline ends the wait, in nanoseconds.
+	// unknown is set when Raft cannot tell the outcome. Applying any entry of a term above suspect proves that this
+	// proposal's entry was lost. deadline is the monotonic time in nanoseconds at which the wait for an outcome ends.
 	unknown  bool
 	suspect  uint64
 	deadline int64
 	skipped  bool // an installed checkpoint may contain it
 
 	answered bool // its callers have their results; only the completer uses it
-	examined bool // by completer.overtake
+	examined bool // completer.overtake has seen it
 
 	fsm.Outcome // set when it is resolved
 }
@@ -106,8 +106,7 @@ type TargetSet struct {
 	batch *batch // opened last for this set
 }
 
-// Partitions returns the partitions of the set. The caller does not change
-// the slice.
+// Partitions returns the partitions of the set. The caller must not change the slice.
 func (s *TargetSet) Partitions() []PartitionID { return s.parts }
 
 // Forwarding returns a set like s in which the partitions in forward keep the records until
@@ -138,7 +137,7 @@ type batch struct {
 	raw          []byte // a pre-encoded batch, if not empty
 	targets      []PartitionID
 	forward      []PartitionID
-	set          *TargetSet // whose records may join; nil for a ready batch
+	set          *TargetSet // the set whose further records may be added; nil if none may
 	pendingEntry *pendingEntry
 	index        int32                 // position in the entry
 	key          kernel.IdempotencyKey // idempotency key, if any
@@ -204,7 +203,7 @@ func (e *pendingEntry) joinable(set *TargetSet) *batch {
 	return b
 }
 
-// flag marks a batch that gets a record with its own expiry or a priority.
+// flag sets the batch's attributes if r has its own expiry time or a priority.
 func (b *batch) flag(r *kernel.Record) {
 	before := b.attributes
 	for i := range r.Headers {
@@ -234,7 +233,7 @@ func (e *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *ba
 	}
 }
 
-// encode makes the entry. The slice is new: the log keeps it.
+// encode returns the encoded log entry. The slice is newly allocated, because the Raft log keeps it.
 func (e *pendingEntry) encode(h entry.Header) []byte {
 	framing := h.Append(e.framing[:0])
 	for i := range e.senders {
@@ -374,7 +373,7 @@ func (rep *Replica) Targets(parts ...PartitionID) *TargetSet {
 	return s
 }
 
-// single is Targets of one partition.
+// single returns the interned set of one partition.
 func (t *setTable) single(rep *Replica, id PartitionID) *TargetSet {
 	t.mu.RLock()
 	s := t.one[id].Value()
@@ -402,7 +401,7 @@ func (t *setTable) single(rep *Replica, id PartitionID) *TargetSet {
 func (t *setTable) cleanSet(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.sets[key].Value() == nil { // else it was rebuilt
+	if t.sets[key].Value() == nil { // otherwise a new set has this key
 		delete(t.sets, key)
 	}
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// A Raft entry and its fsync cost far more than a message, so the proposer puts all publishes,
-// settlements and commands that arrive during one commit into the next entry. It needs no timer for
-// that. Settlements wait for a timer, because no client waits for them. With distant replicas an entry does
-// not wait for a whole commit; see overlap.go.
+// A Raft entry and its fsync cost far more than a message, so the proposer puts all publishes, settlements and commands
+// that arrive during one commit into the next entry. Publishes and commands need no timer for that. Settlements alone
+// wait for a timer, because no client waits for them. With distant replicas an entry does not wait for a whole commit;
+// see overlap.go.
 //
 // An entry goes through these states:
 //
@@ -38,12 +38,12 @@ import (
 //   - The settlements of an entry that was not applied are proposed again while their term lasts. After
 //     that, consumers repeat their acks at the next leader.
 
-// Entry batching. While one entry is in flight the next is filled, and is sent
+// These constants control the batching of entries. While one entry is in flight the next is filled, and is sent
 // concurrently only if it is large or may overlap.
 const (
 	entryTarget = 128 << 10 // size at which an entry is sent concurrently
 	entryCap    = 512 << 10 // bytes from which no record is added
-	entriesMax  = 8         // in flight at the same time
+	entriesMax  = 8         // most entries in flight at the same time
 
 	settleCap   = 64 << 10              // settlement bytes that are sent without delay
 	settleDelay = 10 * time.Millisecond // batching delay for fewer settlements
@@ -110,7 +110,7 @@ type encodedBatch struct {
 	transaction Transaction    // may be zero
 }
 
-// appendBatch is Replica.AppendBatch.
+// appendBatch adds a pre-encoded batch to the open entry; see Replica.AppendBatch.
 func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Completion, token uint64) error {
 	raw := e.raw
 	first := e.first
@@ -149,7 +149,7 @@ func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Comp
 	return nil
 }
 
-// admit reports whether something may be added now.
+// admit returns an error if no append may be added now. The caller holds mu.
 func (p *proposer) admit() error {
 	switch {
 	case p.stopped:
@@ -176,7 +176,8 @@ func (p *proposer) entryFor(size int) *pendingEntry {
 	return p.open
 }
 
-// added accounts for something of size bytes that waits for its commit.
+// added accounts for a record, batch or command of size bytes that was added to e. It marks e as urgent, because a
+// caller waits for the commit.
 func (p *proposer) added(e *pendingEntry, size int) {
 	e.size += size
 	e.urgent = true
@@ -203,7 +204,8 @@ func (p *proposer) settle(term uint64, section []byte, urgent bool) {
 // unlockAndSchedule unlocks mu after adding non-urgent content to e, and sends or schedules it.
 func (p *proposer) unlockAndSchedule(e *pendingEntry) {
 	due := p.due()
-	wait := !due && !e.urgent && p.armTimer() // also behind an in-flight entry, whose completion does not send them
+	// The timer is needed even if an entry is in flight, because its completion sends only urgent content.
+	wait := !due && !e.urgent && p.armTimer()
 	p.mu.Unlock()
 	switch {
 	case due:
@@ -220,7 +222,7 @@ func (p *proposer) armTimer() bool {
 	return first
 }
 
-// settleTimeout is called settleDelay after delay was.
+// settleTimeout is called when the batching timer fires, settleDelay after p.delay has started it.
 func (p *proposer) settleTimeout() {
 	p.mu.Lock()
 	p.timerArmed, p.lapsed = false, !p.open.empty()
@@ -233,7 +235,7 @@ func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan fsm.Co
 	return p.commandIn(0, body, topics...)
 }
 
-// commandIn is command in one term only, unless that is 0.
+// commandIn is like command, but fails unless this node leads in term. A term of 0 stands for any term.
 func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
 	otherTerm := term != 0 && term != p.term
@@ -368,7 +370,8 @@ func (p *proposer) failed(counter uint64, cause error) {
 	}
 }
 
-// markNotApplied gives a proposal that outcome, and repeats its settlements. The caller holds mu.
+// markNotApplied fails a proposal with errNotApplied. If its term continues, its settlements are proposed again. The
+// caller holds mu.
 func (p *proposer) markNotApplied(pr *proposal) {
 	if pr.term == p.term && len(pr.settles) > 0 {
 		p.retry(pr)
@@ -410,8 +413,7 @@ func (p *proposer) Take(boot, counter uint64) fsm.Proposal {
 	return pr
 }
 
-// Reached records that all entries before term are applied, so missing ones of lower
-// terms are lost.
+// Reached records that all entries before term are applied, so unresolved proposals of lower terms are lost.
 func (p *proposer) Reached(term uint64) {
 	p.mu.Lock()
 	p.reachedTerm = max(p.reachedTerm, term)
@@ -440,7 +442,7 @@ func (p *proposer) tick() {
 	p.resolve(func(pr *proposal) bool { return pr.unknown && now >= pr.deadline }, errUnknown)
 }
 
-// abandon answers everything in flight: the log has ended.
+// abandon fails all proposals in flight with errUnknown. It is called after the log has closed.
 func (p *proposer) abandon() {
 	p.resolve(func(*proposal) bool { return true }, errUnknown)
 }
@@ -544,8 +546,8 @@ func (rep *Replica) publish(p *publication) error {
 	return err
 }
 
-// appendLacking is appendPartly, except that a full target that already has the message
-// does not reject it.
+// appendLacking appends a publish that a full target has rejected to the other targets, as appendPartly does. It first
+// leaves out the targets that already have the message's deduplication ID, so that those cannot reject it.
 func (rep *Replica) appendLacking(p *publication) error {
 	if p.key.ID == (kernel.DedupID{}) {
 		return rep.appendPartly(p)
@@ -626,8 +628,8 @@ func (p *proposer) append(pub *publication, most int) error {
 	return nil
 }
 
-// addRecord adds a record to an entry. An idempotent one gets its own batch so that it
-// can be dropped alone. The caller holds mu.
+// addRecord adds a record to an entry. An idempotent record gets its own batch so that it can be dropped alone. The
+// caller holds mu.
 func (p *proposer) addRecord(e *pendingEntry, pub *publication) {
 	var b *batch
 	idempotent, extra := !pub.key.IsZero(), 0
@@ -770,7 +772,7 @@ func (p *proposer) congested() bool {
 	return p.bytes.Load() > p.shared.inFlight(p.limit) || p.flushLags()
 }
 
-// wait is Replica.Wait.
+// wait implements Replica.Wait.
 func (p *proposer) wait(stop <-chan struct{}) error {
 	if !p.congested() {
 		return nil
@@ -798,7 +800,7 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 		case <-stop:
 			return nil
 		case <-timer.C:
-			if p.bytes.Load() > 2*p.limit { // half of what admit allows, for those who have passed already
+			if p.bytes.Load() > 2*p.limit { // half of admit's limit; the rest is for publishers past wait
 				return errBusy
 			}
 			return nil

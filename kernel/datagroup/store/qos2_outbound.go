@@ -10,9 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// A bound record moves to its session's holder: a pull consumer that survives
-// connections. After a restart or failover the holders reacquire their records before
-// any delivery.
+// Before a record is sent with MQTT QoS 2, it is bound: the log ties it to a session and a packet ID. A bound record
+// moves to its session's holder, an internal pull consumer that outlives the session's connections. After a restart or
+// failover the holders reacquire their records before any delivery.
 
 // qos2Binding is the session and the packet ID to which a record is bound.
 type qos2Binding struct {
@@ -29,8 +29,8 @@ type qos2Request struct {
 	offset    int64
 }
 
-// SetEpoch names the consumer's attachment to its session. BindQoS2 fails with CodeFenced
-// once FenceSession has replaced it.
+// SetEpoch sets the session epoch of the consumer's connection. BindQoS2 fails with CodeFenced once FenceSession has set
+// a later epoch.
 func (c *Consumer) SetEpoch(epoch uint64) { c.epoch.Store(epoch) }
 
 // BindQoS2 binds an acquired record to the consumer's session. The binding is durable
@@ -130,7 +130,8 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 		return
 	}
 
-	// A consumer of an earlier term repeats its requests when it joins again. Its ID may now be that of another one.
+	// A consumer of an earlier term repeats its requests when it joins again. Its ID may now be that of another
+	// consumer.
 	if c.group != c.share.group {
 		return
 	}
@@ -143,8 +144,9 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 		case fsm.OpBind:
 			w := sg.window(a.partition)
 
-			// A consumer repeats its binds after a leader change or a broken stream. One that had failed must not succeed
-			// if the record was bound again meanwhile, because the client would get the record under both packet IDs.
+			// A consumer repeats its binds after a leader change or a broken stream. A bind that had failed must not
+			// succeed if the record was bound again meanwhile, because the client would get the record under both packet
+			// IDs.
 			at, binding := kernel.RecordID{Partition: a.partition, Offset: a.offset}, qos2Binding{c.session, a.id}
 			repeat := sg.bound[at] == binding || sg.binding[at] == binding
 			if w == nil || sg.takeStale(c, a.partition, a.offset) ||

@@ -46,7 +46,8 @@ func (c *compactor) download(ctx context.Context, in log.SegmentMeta, writes int
 	return nil
 }
 
-// readBack proposes the step that copies a run out of the remote segment in, and reports whether it did.
+// readBack proposes the step that copies run out of its remote segment, which the parameter in names. It reports whether
+// it proposed the step.
 func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.SegmentMeta) bool {
 	g := c.g
 	id := PartitionID(run.Partition)
@@ -127,7 +128,8 @@ func (c *compactor) awaitMerge(ctx context.Context) bool {
 	return true
 }
 
-// releaseInputs releases the local copies that are due. Only a checkpoint then removes the dead ones.
+// releaseInputs releases the local copies that are due. It then requests a flush, because only a checkpoint removes the
+// segments that have no live records left.
 func (c *compactor) releaseInputs(now int64) {
 	if c.inputs.expire(now, c.g.cfg.Bucket.Outage() != nil) {
 		c.flushDue.Store(true)

@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// readWaits resumes the share groups of a shard whose records cannot be read: when a load from the
-// object store has ended, and otherwise at the next tick. The shard itself never waits. It owns its readWaits, whose
-// zero value is empty.
+// readWaits resumes the share groups of a shard whose records cannot be read: when a load from the object store has
+// ended, and otherwise at the next tick. The shard itself never blocks on such a read. Only the shard uses its
+// readWaits. The zero value is empty.
 type readWaits struct {
 	topics map[<-chan struct{}]map[*topic]struct{} // by log.PendingError.Ready, which may be nil
 }
@@ -35,7 +35,8 @@ func (p *partition) awaitReadable(err error) bool {
 	return pending != nil
 }
 
-// stallForRead is awaitReadable for a read that delivery depends on. It stalls the group.
+// stallForRead reports whether a read that delivery depends on has failed because its records cannot be read now. If so,
+// it pauses the group's deliveries until the read can be repeated.
 func (sg *shareGroup) stallForRead(w *window, err error) bool {
 	if !w.part.awaitReadable(err) {
 		return false
@@ -74,7 +75,8 @@ func (r *readWaits) add(t *topic, ready <-chan struct{}) {
 }
 
 func (r *readWaits) resume(ready <-chan struct{}) {
-	topics := slices.SortedFunc(maps.Keys(r.topics[ready]), func(a, b *topic) int { // histories replay in the same order
+	// A fixed order keeps simulations deterministic.
+	topics := slices.SortedFunc(maps.Keys(r.topics[ready]), func(a, b *topic) int {
 		return bytes.Compare(a.ID[:], b.ID[:])
 	})
 	delete(r.topics, ready)

@@ -12,23 +12,24 @@ import (
 
 var errWithheld = kernel.NewError(kernel.CodeUnavailable, "the new leader waits for consumers to reclaim their messages")
 
-// maxReserved bounds the records that one share group reserves. With more it stays withheld.
+// maxReserved bounds the records that one share group reserves. A group with more unclaimed records stays withheld; see
+// claimPeriod.
 const maxReserved = 1 << 16
 
 // claimPeriod is the start of a term, in which the consumers of earlier leaders reclaim their
 // records and the role of single active consumer. Only the shard uses it.
 //
-// A share group is withheld while it has an unclaimed record that may have been delivered. It
-// then delivers, expires and drops nothing: a later record would overtake the unclaimed ones that
-// no consumer has received. It waits only for the processes that are logged as its holders. If
-// those are silent and it has others, it reserves the unclaimed records and delivers later ones,
-// unless it promises an order.
+// A share group is withheld while it has an unclaimed record that may have been delivered. It then delivers, expires and
+// drops nothing: a later record would overtake the unclaimed ones that no consumer has received. It waits only for the
+// processes that are logged as its holders. If the holders that have not answered are all fenced and the group has other
+// holders, it reserves the unclaimed records for the fenced ones and delivers later records, unless it promises an order
+// (see keepsOrder).
 type claimPeriod struct {
 	enabled bool // see Config.AwaitClaims
 	open    bool
-	waiting []*shareGroup // that are withheld, reserve records or defer their election
+	waiting []*shareGroup // groups that are withheld, reserve records or defer their election
 
-	awaited []kernel.ProcessID // that have not rejoined; nil means all
+	awaited []kernel.ProcessID // processes that have not rejoined; nil means all
 	silent  bool               // all of awaited are fenced
 }
 
@@ -85,8 +86,8 @@ func (rep *Replica) SetHolders(ctx context.Context, term uint64, id ShareGroupID
 	return nil
 }
 
-// NarrowClaims makes the claim period of a term wait only for some processes, at least one. silent
-// means that they are all fenced. It keeps awaited, does not block, and precedes all later calls.
+// NarrowClaims makes the claim period of a term wait only for some processes, at least one. silent means that they are
+// all fenced. NarrowClaims retains the slice awaited. It does not block, and takes effect before any later call.
 func (rep *Replica) NarrowClaims(term uint64, awaited []kernel.ProcessID, silent bool) {
 	for _, s := range rep.shards {
 		s.ask(func() {
@@ -124,7 +125,8 @@ func (sg *shareGroup) keepsOrder() bool {
 	return sg.policy.SingleActive || sg.policy.OrderBy != "" || sg.policy.Retry.Enabled()
 }
 
-// reserveUnclaimed gives the unclaimed records to a consumer that stands in for the silent ones.
+// reserveUnclaimed gives the unclaimed records to an internal consumer, shareGroup.reserver, which holds them on behalf
+// of the fenced holders.
 func (s *shard) reserveUnclaimed(sg *shareGroup) {
 	// a pull is never refused
 	sg.reserver, _ = sg.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited})
@@ -161,8 +163,8 @@ func (s *shard) resumeUnclaimed(sg *shareGroup) {
 	s.retry(sg)
 }
 
-// EndClaims ends the claim period of a term. Unclaimed records become available, and later claims
-// are refused. It does not block, and precedes all later calls.
+// EndClaims ends the claim period of a term. Unclaimed records become available, and later claims are refused. It does
+// not block, and takes effect before any later call.
 func (rep *Replica) EndClaims(term uint64) {
 	for _, s := range rep.shards {
 		s.ask(func() {

@@ -49,7 +49,7 @@ type Replica struct {
 	raft        atomic.Pointer[raftgroup.Group] // nil: not open yet, volatile, or a simulation
 	sets        *setTable
 
-	leading atomic.Uint64 // term of the leadership, 0 = none; ready follows when the shards do
+	leading atomic.Uint64 // the term in which it leads, or 0; ready is set once the shards lead too
 	ready   readiness
 	drivers drivers
 	close   sync.Once
@@ -266,20 +266,18 @@ func (rep *Replica) Discards() *kernel.Discards { return rep.cfg.Discards }
 // Metrics returns the replica's counters.
 func (rep *Replica) Metrics() *Metrics { return &rep.metrics }
 
-// Append adds r to every partition of set, in the order of the calls. It
-// copies r. An error (CodeTooLarge; CodeUnavailable: not leading or stopped;
-// CodePressure: the disk is low, or Config.Hold refuses; CodeLimit: too many bytes are in
-// flight) means that nothing happened; otherwise done.Completed(token) follows
-// exactly once, on a goroutine of the replica. done may be nil; its dynamic type
-// must be comparable (a pointer). It does not wait: see Wait. A target that is
-// full and rejects (kernel.ErrQueueFull) is left out and is the outcome, perhaps from
-// within the call.
+// Append adds r to every partition of set, in the order of the calls. It copies r. It does not wait for capacity; see
+// Wait. An error means that nothing was stored. The errors are CodeTooLarge, CodeUnavailable (not leading or stopped),
+// CodePressure (the disk is low, or Config.Hold refuses) and CodeLimit (too many bytes are in flight). Otherwise
+// done.Completed(token) follows exactly once, on a goroutine of the replica. done may be nil; its dynamic type must be
+// comparable (a pointer). If a full target rejects the record, the other targets still get it, and the outcome is
+// kernel.ErrQueueFull. That outcome may be reported within the call.
 func (rep *Replica) Append(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 	return rep.publish(&publication{set: set, r: r, done: done, token: token})
 }
 
-// AppendMore is Append for a record that another one follows at once. Like a settlement,
-// it does not start a log entry by itself until settleDelay has passed.
+// AppendMore is like Append, but the caller promises that another record follows at once. Like a settlement, the record
+// does not start a log entry by itself until settleDelay has passed.
 func (rep *Replica) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 	if rep.volatile {
 		return rep.Append(set, r, done, token)
@@ -287,20 +285,19 @@ func (rep *Replica) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Com
 	return rep.publish(&publication{set: set, r: r, done: done, token: token, more: true})
 }
 
-// AppendBatch adds a ready RecordBatch, which the caller has validated and the
-// replica copies, to a partition. A batch with a producer id is checked when
-// applied: a repeated one completes with the offset of the first, else
-// CodeSequenceGap or CodeFenced. Errors as for Append, CodeCorrupt for bytes that
-// are not exactly one batch, and CodeLimit for a full share group that rejects.
-// If p takes the batch, so do the partitions in also; it is stored once.
+// AppendBatch adds a ready RecordBatch, which the caller has validated and the replica copies, to a partition. A batch
+// with a producer id is checked when applied: a duplicate completes with the offset of the original, and an invalid
+// sequence or epoch with CodeSequenceGap or CodeFenced. Errors as for Append, CodeCorrupt for bytes that are not exactly
+// one batch, and CodeLimit for a full share group that rejects. If p takes the batch, so do the partitions in also; it
+// is stored once.
 func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64, also ...PartitionID) error {
 	var parts [2]PartitionID
 	set := rep.Targets(append(append(parts[:0], p), also...)...)
 	return rep.appendBatch(set, &encodedBatch{first: p, raw: batch}, done, token)
 }
 
-// AppendBatchOnce is AppendBatch with a deduplication ID, which may be zero. A target that has
-// seen the ID drops the batch and completes without an error.
+// AppendBatchOnce is like AppendBatch, but takes a target set and a deduplication ID, which may be zero. A target that
+// has seen the ID drops the batch and completes without an error.
 func (rep *Replica) AppendBatchOnce(set *TargetSet, batch []byte, id kernel.DedupID, done kernel.Completion, token uint64) error {
 	return rep.appendBatch(set, &encodedBatch{raw: batch, id: id}, done, token)
 }
@@ -375,8 +372,8 @@ func (rep *Replica) Stats(id ShareGroupID) ShareGroupStats {
 	}
 }
 
-// Count is an exact Stats. It asks the shard, so it includes all completed publishes and
-// earlier acks.
+// Count returns the exact counts of a share group. Unlike Stats, it asks the shard, so it includes all completed
+// publishes and earlier acks.
 func (rep *Replica) Count(id ShareGroupID) (ready, held int64, consumers int) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
@@ -403,8 +400,8 @@ func (rep *Replica) Join(id ShareGroupID, opt kernel.ConsumerOptions, to kernel.
 	return rep.JoinFrom(0, id, opt, to)
 }
 
-// JoinFrom is Join for a consumer that ends with a client's connection, as do the connection's
-// other consumers.
+// JoinFrom is like Join, but also names the client's connection. The consumer ends with that connection, as do the
+// connection's other consumers.
 func (rep *Replica) JoinFrom(
 	conn kernel.ConnectionID,
 	id ShareGroupID,
@@ -425,7 +422,7 @@ func (rep *Replica) JoinFrom(
 	return c, err
 }
 
-// Partition opens a partition for reading: CodeNotFound.
+// Partition opens a partition for reading. Errors: CodeNotFound.
 func (rep *Replica) Partition(id PartitionID) (*Partition, error) {
 	p := rep.partition(id)
 	if p == nil {

@@ -5,9 +5,8 @@ import "github.com/trivium-mq/trivium/storage/raftgroup"
 // replicator is the log under a group: a raftgroup.Group for durable data, or a memLog
 // for non-durable data.
 type replicator interface {
-	// Propose hands over an entry without waiting. Success is seen when the
-	// machine applies it; else failed is called at most once, by Propose itself
-	// or later, with an error matching raftgroup.ErrNotApplied or ErrUnknown.
+	// Propose hands over an entry without waiting. On success the state machine applies the entry. Otherwise failed is
+	// called at most once, by Propose itself or later, with an error matching raftgroup.ErrNotApplied or ErrUnknown.
 	Propose(data []byte, failed func(error))
 	// Candidacy returns the last term in which this node may have appended proposals.
 	Candidacy() uint64
@@ -51,7 +50,7 @@ func (l *memLog) Close() error {
 // VolatileTerm is the only term of a memLog.
 const VolatileTerm = 1
 
-// Propose is replicator.Propose.
+// Propose implements replicator.
 func (l *memLog) Propose(data []byte, failed func(error)) {
 	if !l.box.post(data) {
 		failed(raftgroup.ErrNotApplied)

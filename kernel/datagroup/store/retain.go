@@ -73,7 +73,7 @@ func (c *compactor) retain(ctx context.Context, term uint64, p *partition, polic
 			break
 		}
 
-		// If a compaction is pending, the step is chosen again from the runs that it leaves.
+		// If a compaction is pending, the step is chosen again from the runs that remain after it.
 		if g.snapshots.ClaimMerge(g.clock.mono()) {
 			if err := c.propose(ctx, term, due.CompactionStep); err != nil {
 				g.snapshots.ReleaseMerge()

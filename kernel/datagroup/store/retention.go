@@ -39,7 +39,7 @@ type trimState struct {
 type sizeSearch struct {
 	done   bool
 	offset int64 // the result
-	excess int64 // log.Partition.Appended less the bytes to keep
+	excess int64 // log.Partition.Appended minus the bytes to keep
 }
 
 // A large partition may exceed its size limit by a fraction before the search is repeated.
@@ -76,7 +76,8 @@ func (s *shard) olderThan(p *partition, age time.Duration) int64 {
 	stepped := len(stepsAfter(&p.Partition, p.Log.Start())) > 0
 	mayHaveMoved := cutoff > a.Next || stepped
 	if cutoff < a.cutoff || (mayHaveMoved && cutoff-a.cutoff >= interval) {
-		a.AppendBoundary, _ = s.arrivals.boundary(&p.Partition, cutoff) // an error only lowers it; the scrubber reports the cause
+		// An error only lowers the boundary. The scrubber reports the cause.
+		a.AppendBoundary, _ = s.arrivals.boundary(&p.Partition, cutoff)
 		a.cutoff = cutoff
 		if stepped {
 			a.Next = cutoff // the records after a step may be older than the next one
@@ -195,9 +196,10 @@ func (s *shard) deletable(p *partition) int64 {
 	return min(max(start, min(old, owned)), end)
 }
 
-// floors returns two lowest ack floors: that of the owner groups or, without owners, of
-// all groups; and that of the owners alone. Both are MaxInt64 without groups. Transactions
-// hold records back as owners do.
+// floors returns the offsets from which the share groups still need a partition. used is the lowest ack floor of the
+// owner groups or, without owners, of all groups. owned is the lowest ack floor of the owners alone. Each is MaxInt64
+// without such groups. Open transactions and unforwarded records (see fsm.Partition.Needed) hold records back as owners
+// do.
 func (s *shard) floors(p *partition) (used, owned int64) {
 	used, owned = math.MaxInt64, math.MaxInt64
 	for _, sg := range p.topic.state.shares {
@@ -245,10 +247,9 @@ func (s *shard) trimmed(p *partition, start int64) {
 	}
 }
 
-// budget bounds the default replay history of all queues of a node: the settled
-// records of partitions whose retention is Evictable. Beyond it, those in the
-// oldest segments are deleted. No other record counts or is deleted. The leader
-// decides once a second and the shards propose the trims.
+// budget bounds the default replay history of all queues of a node: the settled records of partitions whose retention is
+// Evictable. When the history exceeds the budget, its records in the oldest segments are deleted. No other record counts
+// or is deleted. The leader decides once a second and the shards propose the trims.
 type budget struct {
 	bytes  int64                           // of the whole node; 0 = no bound
 	shared *NodeBudget                     // may be nil
@@ -403,7 +404,8 @@ func (rep *Replica) changed(proposals []*proposal) {
 	}
 }
 
-// changed ends a change. Trims of this step may have been decided before it came.
+// changed ends a change. It first passes this step's trims to the proposer, which still refuses those that were decided
+// before the shard saw the change.
 func (s *shard) changed(id kernel.TopicID) {
 	s.commitTrims()
 	s.prop.changed(id)

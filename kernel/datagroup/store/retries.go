@@ -13,7 +13,7 @@ import (
 // restart of a consumer, also in a healthy group.
 const repeatedDelivery = 3
 
-// These values of Retries.Deliveries are no counts.
+// These values of Retries.Deliveries have a special meaning and are not counts.
 const (
 	rejected = 0
 	resent   = -1 // a resumed MQTT session has read the record to send it again
@@ -69,7 +69,8 @@ func (st *retryStat) reset() {
 	r.Retries = Retries{}
 }
 
-// futile returns a copy of the Retries if they are futile, and otherwise nil. It is safe for concurrent use.
+// futile returns a copy of the Retries if attempts.Series.IsFutile is true for them, and otherwise nil. It is safe for
+// concurrent use.
 func (st *retryStat) futile() *Retries {
 	r := st.state.Load()
 	if r == nil {
@@ -97,8 +98,9 @@ func (c *Consumer) countRetry(batch []kernel.Delivery) {
 	}
 }
 
-// countOutcome follows an ack that has changed records. A rejection is no completion: a queue whose dead letters
-// come back after a delay can reject the same message forever.
+// countOutcome updates the retry statistics after an ack that has changed records. Only an accept ends a series of
+// retries. A rejection counts as a failed attempt, because a queue whose dead letters come back after a delay can reject
+// the same message forever.
 func (c *Consumer) countOutcome(a *kernel.Ack) {
 	c.hasSettled = true
 	switch {

@@ -26,8 +26,8 @@ func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Posit
 	return rep.seek(ctx, sg, offsets)
 }
 
-// RewindPartitions is Rewind for the given partitions only. Offsets are clamped to the
-// bounds of the log.
+// RewindPartitions is like Rewind, but moves the group only in the given partitions. Offsets are clamped to the bounds
+// of the log.
 func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) error {
 	sg := rep.shareGroup(id)
 	if sg == nil {

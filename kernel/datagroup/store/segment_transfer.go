@@ -68,7 +68,8 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 	}
 
 	if verify {
-		// The check has read the file in the directory. The log may still have a damaged one open that it has replaced.
+		// The check has read the file in the directory. The log may still have an older, damaged file open that this
+		// file has replaced, so the file is opened again.
 		file, err := segment.OpenContent(rep.cfg.FS, rep.fsm.Log().Path(request.Index))
 		if err != nil {
 			release()
@@ -94,7 +95,7 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 	}, r.Size(), nil
 }
 
-// checkRequest returns nil if the newest checkpoint is one that a peer asks for.
+// checkRequest returns nil if this replica's newest checkpoint satisfies a peer's request.
 func (rep *Replica) checkRequest(request repair.Request) error {
 	stuck := rep.fetcher.Stuck()
 	newest := raftgroup.NewestCheckpoint(rep.snapshots.Store).Index
@@ -116,7 +117,7 @@ func (rep *Replica) checkRequest(request repair.Request) error {
 	return fmt.Errorf("store: this replica has no checkpoint after entry %d yet", request.Index)
 }
 
-// checkReplaces returns nil if the newest checkpoint, which has that index, does not need a segment.
+// checkReplaces returns nil if the newest checkpoint, whose log index is newest, does not need the segment id.
 func (rep *Replica) checkReplaces(id, newest uint64) error {
 	st, listed := rep.fsm.Log().Segment(id)
 	switch name := log.SegmentName(id); {
@@ -129,7 +130,7 @@ func (rep *Replica) checkReplaces(id, newest uint64) error {
 		return fmt.Errorf("store: no checkpoint replaces segment %s: %w", name, fs.ErrNotExist)
 	case newest < id:
 		return fmt.Errorf("store: this replica has not reached segment %s", name)
-	case rep.isLearner(): // it does not create the new group of a split, which its checkpoint may follow
+	case rep.isLearner(): // its checkpoint may follow a split whose new group it has not created
 		return errors.New("store: a learner sends no checkpoint")
 	}
 	return nil

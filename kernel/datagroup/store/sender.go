@@ -16,10 +16,10 @@ var errSenderClosed = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "an ea
 // whose Completion is a Sender, and whose token is its number, is logged with that number. A later
 // leader can then tell the node which appends were applied, so that it sends only the others again.
 //
-// Numbers are above 0, rise by one with each append, and are never used twice for one ID. The caller
-// passes an error that an append returns to Completed before it makes the next one. The appends that
-// are applied are a prefix of those made: after an outcome with CodeUnavailable, CodeUnknown or
-// CodePressure, later ones fail with CodeUnavailable.
+// Numbers are above 0, rise by one with each append, and are never used twice for one ID. If an append returns an error,
+// the caller must pass that error to Completed before it makes the next append. The appends that are applied are a
+// prefix of those made: after an outcome with CodeUnavailable, CodeUnknown or CodePressure, later ones fail with
+// CodeUnavailable.
 //
 // It is safe for concurrent use.
 type Sender struct {
@@ -140,7 +140,8 @@ func senderOf(done kernel.Completion) (_ *Sender, amended *Amended) {
 	}
 }
 
-// admitAppend is admit for an append. The caller holds mu.
+// admitAppend calls admit, but first refuses the append of a Sender that is closed or belongs to another term. The
+// caller holds mu.
 func (p *proposer) admitAppend(done kernel.Completion) error {
 	if s, _ := senderOf(done); s != nil && p.term != 0 && (s.closed || s.term != p.term) {
 		return errSenderClosed

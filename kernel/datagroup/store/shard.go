@@ -73,8 +73,8 @@ type shard struct {
 	runQueue     []*shareGroup // groups with records to deliver
 	spare        []*shareGroup
 	touched      []*shareGroup
-	withTickWork []*shareGroup // whose tickWork is not empty
-	trims        []*partition  // whose floors have moved
+	withTickWork []*shareGroup // groups whose tickWork is not empty
+	trims        []*partition  // partitions whose ack floors have moved
 	readWaits    readWaits
 	ticks        uint64
 	dues         dueHeap
@@ -189,12 +189,12 @@ func (s *shard) post(events []event) {
 
 func (s *shard) enlist(c *Consumer) { s.events.add(nil, c) }
 
-// ask posts a function to be run by the shard; false if it has ended.
+// ask posts a function for the shard to run, and does not wait. It returns false if the shard has stopped.
 func (s *shard) ask(fn func()) bool {
 	return s.events.add([]event{{call: fn}}, nil)
 }
 
-// call runs a function on the shard and waits for it; false if it has ended.
+// call runs a function on the shard and waits for it. It returns false if the shard has stopped.
 func (s *shard) call(fn func()) bool {
 	done := make(chan error, 1)
 	if !s.ask(func() { fn(); done <- nil }) {
@@ -453,7 +453,7 @@ func (s *shard) encodeSettlements(sg *shareGroup) {
 	}
 }
 
-// settled applies a settlement of the log to the durable layer.
+// settled applies a committed settlement to the replicated state of its window.
 func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 	w := sg.window(p.Index)
 	if sg.gone || w == nil {
@@ -520,7 +520,7 @@ func (s *shard) addPartition(p *partition) {
 	l.parts = append(l.parts, p)
 }
 
-// dropTopic forgets a topic; its share groups have gone before.
+// dropTopic forgets a topic; its share groups have already been dropped.
 func (s *shard) dropTopic(t *topic) {
 	last := len(s.topics) - 1
 	moved := s.topics[last]
@@ -590,7 +590,7 @@ func (s *shard) endConsumers(sg *shareGroup, reason error) {
 		ids = append(ids, id)
 	}
 
-	slices.Sort(ids) // histories replay in the same order
+	slices.Sort(ids) // a fixed order keeps simulations deterministic
 	for _, id := range ids {
 		s.leavePrefetch(sg.consumers[id])
 		sg.consumers[id].End(reason)

@@ -25,7 +25,7 @@ type shareGroup struct {
 	earlierTTLs fsm.TTLHistory
 	enforced    bool // limits are enforced even without consumers
 	due         int64
-	dueAt       int // place in the shard's list of those with something to expire, from 1
+	dueAt       int // its index in the shard's dueHeap plus 1, or 0
 	guard       *maxLengthGuard
 
 	deadLetters       []pendingDeadLetter // awaiting their dead-letter copies
@@ -64,7 +64,7 @@ type shareGroup struct {
 type shareStat struct {
 	ready, held        atomic.Int64
 	delayed            atomic.Int64 // included in held
-	seen               atomic.Int64 // sum of the ends that ready refers to, -1 before it is known
+	seen               atomic.Int64 // sum of the partition ends when ready was computed; -1 before that
 	consumers          atomic.Int64
 	delivered, settled atomic.Uint64
 	consumerTimeout    atomic.Int64 // of the group, in nanoseconds
@@ -77,7 +77,7 @@ type shareStat struct {
 	retries            retryStat
 }
 
-// window is a share's window on one partition.
+// window is a share group's state on one partition, with the cursors that read its records.
 type window struct {
 	*sharegroup.Window
 	part   *partition
@@ -146,7 +146,7 @@ func (sg *shareGroup) extend() {
 	}
 }
 
-// publish makes the state of the share visible to others.
+// publish copies the share group's counts to stat, where other goroutines can read them.
 func (sg *shareGroup) publish() {
 	var ready, held, delayed, seen int64
 	consumers := 0
@@ -183,8 +183,8 @@ func (sg *shareGroup) publish() {
 	}
 }
 
-// reserving reports whether any delivery waits for a delivery mark to commit or for the
-// priority index or keys; waiting reports whether all do.
+// reserving reports whether any delivery waits for a delivery mark to commit, for the priority index or for ordering
+// keys.
 func (sg *shareGroup) reserving() bool {
 	if sg.policy.Paused || sg.group == nil {
 		return false
@@ -200,6 +200,7 @@ func (sg *shareGroup) reserving() bool {
 	return false
 }
 
+// waiting reports whether reserving is true and no record can be delivered meanwhile.
 func (sg *shareGroup) waiting() bool {
 	for _, w := range sg.windows {
 		if w.HasAvailable() {
@@ -209,7 +210,7 @@ func (sg *shareGroup) waiting() bool {
 	return sg.reserving()
 }
 
-// addShare and removeShare keep a list of shares in the order of their ids.
+// addShare and removeShare keep a list of share groups in the order of their IDs.
 func addShare(list []*shareGroup, sg *shareGroup) []*shareGroup {
 	i, _ := searchShare(list, sg)
 	return slices.Insert(list, i, sg)

@@ -38,7 +38,8 @@ func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) err
 	}
 
 	rep.tierHeld.Store(true)
-	// The flush leaves little for that of the split to write, and follows the uploads that were logged.
+	// This flush leaves little for the split's own flush to write. It is also ordered after the uploads that were
+	// logged.
 	flushed, err := rep.prop.commandIn(term, fsm.FlushCommand())
 	if err == nil {
 		_, err = result(ctx, flushed)
@@ -150,7 +151,8 @@ func (rep *Replica) LogSplit(ctx context.Context, term uint64, s *Split) error {
 	return err
 }
 
-// proposeSplit sets s.Omitted only now, because s may have more topics than when it was prepared.
+// proposeSplit proposes the split command. It sets s.Omitted only now, because s may have more topics than when it was
+// prepared.
 func (rep *Replica) proposeSplit(term uint64, s *Split) (<-chan fsm.CommandResult, error) {
 	_, unused, _ := rep.segmentsOf(s)
 	copied := setOf(s.Copied) // the new group must know these objects to delete them

@@ -97,8 +97,8 @@ func (p *Partition) Messages(from int64) int64 {
 	return max(n, 0)
 }
 
-// WatchStable is Watch for the last stable offset. While a transaction is open it also sends
-// after an append that does not move that offset.
+// WatchStable is like Watch, but waits until the last stable offset exceeds offset. While a transaction is open it also
+// sends after an append that does not move that offset.
 func (p *Partition) WatchStable(offset int64, ready chan<- struct{}) (cancel func()) {
 	end := p.p.Log.End()
 	if stable, _ := p.p.Stable(); stable > offset {

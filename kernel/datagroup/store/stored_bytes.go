@@ -46,8 +46,8 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 	return stored, true
 }
 
-// TrimHistory asks the leader to delete the oldest part, between 0 and 1, of the default replay
-// history of each of the topics. It does not wait, and the request may be lost.
+// TrimHistory asks the leader to delete the oldest records of each topic's default replay history. part is the fraction
+// to delete, from 0 to 1. It does not wait, and the request may be lost.
 func (rep *Replica) TrimHistory(ids []kernel.TopicID, part float64) {
 	for s, topics := range rep.byShard([][]kernel.TopicID{ids}) {
 		s.ask(func() {

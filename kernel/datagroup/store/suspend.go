@@ -24,8 +24,9 @@ func (c *Consumer) Suspend() {
 	})
 }
 
-// Resume replaces a suspended consumer with one that has no credit and holds those of its records that are in
-// claims. The others are requeued, and count no failure. The error says why the consumer has ended meanwhile.
+// Resume replaces a suspended consumer with a new consumer that has no credit. The new consumer takes over the held
+// records that are in claims. The other held records are requeued, and count no failure. The error says why the consumer
+// has ended meanwhile.
 func (c *Consumer) Resume(opt kernel.ConsumerOptions, claims []kernel.RecordID, to kernel.Receiver) (next *Consumer, err error) {
 	claimed := make(map[kernel.RecordID]bool, len(claims))
 	for _, at := range claims {

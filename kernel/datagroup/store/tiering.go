@@ -22,7 +22,7 @@ func (rep *Replica) TierStatus() tier.Status {
 	return rep.tier.Status()
 }
 
-// AbsentObjects is tier.Manager.Absent. It needs Config.Bucket.
+// AbsentObjects returns the result of tier.Manager.Absent for this replica. It needs Config.Bucket.
 func (rep *Replica) AbsentObjects(ctx context.Context) ([]string, error) { return rep.tier.Absent(ctx) }
 
 // listRemote returns the files for the remote segments of a backup's manifest, and the other
@@ -95,7 +95,7 @@ func (t tierReplica) Term() uint64 {
 	return t.rep.leading.Load()
 }
 
-// LowOnSpace reports whether less than a tenth of the volume is free, or twice the alarm threshold.
+// LowOnSpace reports whether less than a tenth of the volume is free, or less than twice the alarm threshold.
 func (t tierReplica) LowOnSpace() bool {
 	cfg := &t.rep.cfg
 	free, err := cfg.FS.Free(cfg.Dir)
@@ -148,7 +148,7 @@ func (t tierReplica) commit(ctx context.Context, term uint64, command []byte) er
 	return err
 }
 
-// Separate runs a compaction step that removes nothing.
+// Separate moves a run into a segment of its own, with a compaction step that removes nothing.
 func (t tierReplica) Separate(ctx context.Context, term uint64, run segment.Run) bool {
 	rep := t.rep
 	failed := func() bool { return rep.compactor.failedRecently(PartitionID(run.Partition), rep.clock.mono()) }

@@ -20,9 +20,8 @@ type (
 	ForwardRange    = fsm.ForwardRange
 )
 
-// AppendTransactional is AppendBatch for a transactional batch. It also completes with
-// CodePrecondition if the partition has ended the transaction, or has another one of the producer
-// open.
+// AppendTransactional appends a batch that belongs to a transaction, as AppendBatch does. It also completes with
+// CodePrecondition if the partition has ended the transaction, or has another transaction of the same producer open.
 func (rep *Replica) AppendTransactional(p PartitionID, batch []byte, t Transaction, done kernel.Completion, token uint64) error {
 	return rep.appendBatch(rep.Targets(p), &encodedBatch{first: p, raw: batch, transaction: t}, done, token)
 }
@@ -34,8 +33,8 @@ func (rep *Replica) WriteMarkers(ctx context.Context, targets []MarkerTarget, ma
 	return err
 }
 
-// Unforwarded lists the partitions that take accepts, among those with stable records that they keep
-// because of Forwarding or MarkerTarget.Forward. take must not block or call the Replica.
+// Unforwarded lists the partitions that keep stable records for MQTT subscribers, because of Forwarding or
+// MarkerTarget.Forward. It omits a partition if take returns false for it. take must not block or call the Replica.
 func (rep *Replica) Unforwarded(take func(PartitionID, kernel.TopicID) bool) []Unforwarded {
 	return rep.fsm.Unforwarded(take)
 }
@@ -53,8 +52,8 @@ func (rep *Replica) Forwarded(ctx context.Context, p PartitionID, below int64) e
 // math.MaxInt64.
 func (p *Partition) Needed() int64 { return p.p.Needed() }
 
-// BehindTransactions returns the number of a topic's messages that wait behind open transactions,
-// without the records of those. It is cheap if none is open.
+// BehindTransactions returns the number of a topic's messages that wait behind open transactions, not counting the
+// records of those transactions. It is cheap if none is open.
 func (rep *Replica) BehindTransactions(id kernel.TopicID) (n int64) {
 	if t := rep.fsm.Topic(id); t != nil {
 		for _, w := range rep.fsm.Waiting(t) {

@@ -117,12 +117,12 @@ func ttlOf(v *record.View) int64 {
 // headMemo remembers the expiry of a record at the head.
 type headMemo struct {
 	offset  int64
-	expires int64 // 0 is not known
+	expires int64 // 0 means unknown
 	ttl     int64 // see ttlOf
 }
 
-// peek reads a record, nil if it is not there or cannot be read now. The view is
-// valid until the next peek.
+// peek returns the record at offset, or nil if it does not exist or cannot be read now. The view is valid until the next
+// peek.
 func (w *window) peek(offset int64) *record.View {
 	if w.peekCursor == nil {
 		w.peekCursor = w.part.Log.Cursor()
@@ -143,8 +143,8 @@ func (w *window) releasePeek() {
 	}
 }
 
-// ExpiryOf returns the expiry time in a record's header, postponed by the restores since its TTL began.
-// It is in Unix milliseconds, and math.MaxInt64 if the record has none. keepExpired is that of kernel.Limits.
+// ExpiryOf returns the expiry time in a record's header, postponed by the restores since its TTL began. It is in Unix
+// milliseconds, and math.MaxInt64 if the record has none. keepExpired is kernel.Limits.KeepExpired.
 func ExpiryOf(v *record.View, restores kernel.Restores, keepExpired bool) int64 {
 	if !v.IsBrokerEncoded() || v.HeaderCount() == 0 {
 		return never
@@ -180,7 +180,7 @@ func (s *shard) reserveForWaiting(sg *shareGroup, w *window, end int64) {
 		return
 	}
 	if sg.group.Ready() > 0 && !sg.withheld {
-		s.expireHead(sg, w, s.clock.wall()) // they use up no credit
+		s.expireHead(sg, w, s.clock.wall()) // so that expired records use up no credit
 	}
 	ready := sg.group.Ready()
 	if spare := sg.group.Room(ready+end-w.known) - ready; spare > 0 {
@@ -235,10 +235,10 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 	return l.now >= at
 }
 
-// dueHeap is the shares with something to expire, soonest first.
+// dueHeap is a min-heap of the share groups that have a record to expire or a retry to release, ordered by due time.
 type dueHeap struct{ list []*shareGroup }
 
-// Len, Less, Swap, Push and Pop are heap.Interface.
+// Len, Less, Swap, Push and Pop implement heap.Interface.
 func (h *dueHeap) Len() int           { return len(h.list) }
 func (h *dueHeap) Less(i, j int) bool { return h.list[i].due < h.list[j].due }
 func (h *dueHeap) Swap(i, j int) {
@@ -259,7 +259,7 @@ func (h *dueHeap) Pop() any {
 	return sg
 }
 
-// set says when a share is due, in milliseconds of the shard's clock.
+// set sets when a share group is due, in milliseconds of the shard's clock.
 func (h *dueHeap) set(sg *shareGroup, due int64) {
 	switch {
 	case due == never:
