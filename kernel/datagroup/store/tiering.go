@@ -22,7 +22,8 @@ func (rep *Replica) TierStatus() tier.Status {
 	return rep.tier.Status()
 }
 
-// AbsentObjects returns the result of tier.Manager.Absent for this replica. It needs Config.Bucket.
+// AbsentObjects returns the keys of the replica's live remote segments that the object store lacks. It needs
+// Config.Bucket.
 func (rep *Replica) AbsentObjects(ctx context.Context) ([]string, error) { return rep.tier.Absent(ctx) }
 
 // listRemote returns the files for the remote segments of a backup's manifest, and the other

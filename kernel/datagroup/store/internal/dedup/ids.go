@@ -43,7 +43,7 @@ type idWindow struct {
 type IDTable struct {
 	windows                   map[entry.PartitionID]*idWindow
 	keep                      func(entry.PartitionID) int64
-	ring                      idWindow // root: next is swept next
+	ring                      idWindow // sentinel of the ring; ring.next is swept next
 	Len                       int
 	MaxPerPartition, MaxTotal int // bounds
 }
@@ -115,7 +115,7 @@ func (w *idWindow) note(n TimedID) {
 	w.len++
 }
 
-// oldest returns the id noted first; there is one.
+// oldest returns the ID that was noted first. The window must not be empty.
 func (w *idWindow) oldest() *TimedID { return &w.chunks[0][w.head] }
 
 // evict removes one ID if a limit is reached. It prefers w, which may be nil, so that a
@@ -172,8 +172,8 @@ func (t *IDTable) Sweep(now int64) {
 	}
 }
 
-// Limit treats the IDs that have a later time as seen at now. After the clock was set back, they would
-// otherwise outlive their window.
+// Limit lowers the time of each ID that is later than now to now. After the clock was set back, they would otherwise
+// outlive their window.
 func (t *IDTable) Limit(now int64) {
 	for w := t.ring.next; w != &t.ring; w = w.next {
 		chunks, head := w.chunks, w.head // snapshots may share them

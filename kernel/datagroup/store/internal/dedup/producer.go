@@ -52,7 +52,7 @@ type partitionProducers struct {
 	open int         // producers with an open transaction
 
 	// These are not replicated state.
-	oldest  int64            // at most the lowest producer.used among those without an open transaction
+	oldest  int64            // a lower bound of producer.used among those without an open transaction
 	account *account.Account // nil until the node knows the tenant
 }
 
@@ -77,9 +77,9 @@ func (pp *partitionProducers) charge(sign int64) {
 	pp.account.Add(account.Transactions, sign*transactionCost*int64(pp.open))
 }
 
-// Producers tracks idempotent producers. It is replicated state, so every replica detects the same
-// duplicates. It has no limit: it charges the tenants, and the leader refuses new producers and logs
-// which idle ones to forget. Admit and Idle may be called concurrently with the other methods.
+// Producers tracks idempotent producers. It is replicated state, so every replica detects the same duplicates. The table
+// itself has no size limit. It charges its memory to the tenants' accounts, and the leader refuses new producers and
+// logs which idle ones to forget. Admit and Idle may be called concurrently with the other methods.
 type Producers struct {
 	accountOf func(entry.PartitionID) *account.Account
 
@@ -93,8 +93,8 @@ func (ps *Producers) Init(accountOf func(entry.PartitionID) *account.Account) {
 	ps.parts = make(map[entry.PartitionID]*partitionProducers)
 }
 
-// Admit returns a refusal if a batch needs memory that its tenant may not have. accountOf returns the
-// tenant's account.
+// Admit returns an error if a batch would add a producer or a transaction, and the tenant's account refuses the memory
+// for it. accountOf returns the tenant's account.
 func (ps *Producers) Admit(part entry.PartitionID, batch []byte, accountOf func() *account.Account) error {
 	var cost int64
 	kind := account.Producers
@@ -218,8 +218,8 @@ func (pp *partitionProducers) update(p *producer, transaction uint64, now int64)
 	pp.oldest = min(pp.oldest, now)
 }
 
-// Idle returns the partitions that may have a producer to Forget by the time before, and whose
-// account, which may be nil, matches.
+// Idle returns the partitions in which Forget(part, before) may remove a producer. It omits a partition if match returns
+// false for its account, which may be nil.
 func (ps *Producers) Idle(before int64, match func(*account.Account) bool) (parts []entry.PartitionID) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -21,7 +21,8 @@ type Senders struct {
 	byID map[uint64]*sender
 }
 
-// sender is the union of a sender's sections. Its Outcomes have no Batch, and end at or above Floor.
+// sender accumulates the applied log sections (entry.Appends) of one sender. Its Outcomes have no Batch, and end at or
+// above Floor.
 type sender struct {
 	entry.Appends
 	index uint64 // of its last entry
@@ -37,7 +38,7 @@ func (ss *Senders) Continues(a *entry.Appends) bool {
 	return a.First == last+1 || (a.First > last && a.Floor >= a.First)
 }
 
-// Record adds a section that was applied at a log index. batch returns the result of a batch of its entry.
+// Record adds a section that was applied at a log index. batch returns the result of the ith batch of that log entry.
 func (ss *Senders) Record(a *entry.Appends, index uint64, batch func(i uint64) (base int64, err error)) {
 	s := ss.byID[a.Sender]
 	if s == nil {
@@ -55,7 +56,7 @@ func (ss *Senders) Record(a *entry.Appends, index uint64, batch func(i uint64) (
 			base, err := batch(o.Batch - 1)
 			o.Batch = 0
 			switch {
-			case err != nil: // without its text, which may differ between the releases of the replicas
+			case err != nil: // keep only the code; the text may differ between the replicas' releases
 				o.Result = kernel.Result{
 					Offset: -1,
 					Err:    &kernel.Error{Code: kernel.CodeOf(err), Detail: "the partition refused the message"},

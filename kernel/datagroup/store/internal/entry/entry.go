@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/codec"
 )
 
-// An entry is one command of the log: docs/internals/formats/entry.md. It is a header
-// and any number of sections, each a kind byte and its content.
+// An entry consists of a header and any number of sections. Each section is a kind byte followed by its content. See
+// docs/internals/formats/entry.md.
 const (
 	entryVersion = 3
 	HeaderSize   = 1 + 8 + 8 + 8 + 8
@@ -69,7 +69,7 @@ type ShareGroupID uint64
 type Header struct {
 	Time    int64  // wall clock of the proposer, ms since 1970
 	Boot    uint64 // random number of the proposing process
-	Counter uint64 // number of the entry in it: (boot, counter) is the batch id
+	Counter uint64 // numbers the entries of that process; (Boot, Counter) identifies the proposal
 	Term    uint64 // term that the settlements and trims were made in
 }
 

@@ -20,8 +20,8 @@ type Appends struct {
 // Outcome is the result of consecutive appends that were not simply stored.
 type Outcome struct {
 	First, Count uint64
-	// Batch is 1 plus the index of the entry's batch that can still refuse the append or give it an
-	// offset, or 0.
+	// Batch is not 0 if the outcome depends on applying a batch of the entry, which can still refuse the append or give
+	// it an offset. It is then that batch's index plus 1.
 	Batch uint64
 	kernel.Result
 }

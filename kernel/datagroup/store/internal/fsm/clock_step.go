@@ -8,9 +8,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 )
 
-// The log time is that of the last entry. It ignores a decrease within kernel.ClockTolerance, as between
-// two leaders. A larger one is a clock step: the log time follows it, so that the records after a
-// correction have the right time.
+// The log time is the time in the header of the last applied entry. It ignores a decrease within kernel.ClockTolerance,
+// such as the clocks of two leaders may show. A larger decrease is a clock step: the log time follows it, so that the
+// records after a correction have the right time.
 //
 // The state machine cannot know whether the time before a step was wrong or the time after it. It
 // therefore changes no record's time, and only notes in each partition where the step is. The append
@@ -115,8 +115,8 @@ func (p *Partition) decodeClockSteps(d *entry.Decoder) {
 	}
 }
 
-// trimClockSteps drops the steps that no record precedes. The last of them stays while there are records,
-// because their segment may also hold deleted ones from before it, which a search must skip.
+// trimClockSteps drops the steps that no record precedes. The last such step stays while the partition has records,
+// because their segment may also hold deleted records from before the step, which a search must skip.
 func (p *Partition) trimClockSteps() {
 	steps, start := p.ClockSteps(), p.Log.Start()
 	drop := 0

@@ -12,9 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// Commands: the first byte of a command section's body. The rest is a message of package storepb,
-// except for the frequent commands: puts, cmdUpdate and cmdQoS2. See
-// docs/internals/formats/entry.md.
+// These are the kinds of commands. The kind is the first byte of a command section's body. The rest is a message of
+// package storepb, except for the frequent commands: puts, cmdUpdate and cmdQoS2. See docs/internals/formats/entry.md.
 const (
 	cmdBarrier          = 1 // no effect; marks all earlier entries as applied
 	cmdCreatePartitions = 2
@@ -65,7 +64,7 @@ func CreatePartitionsCommand(topic kernel.TopicID, specs []PartitionSpec, revisi
 	return encodeCommand(cmdCreatePartitions, c)
 }
 
-// SetRetentionCommand sets a topic's retention, unless a later revision has.
+// SetRetentionCommand sets a topic's retention, unless a later revision has already set it.
 func SetRetentionCommand(topic kernel.TopicID, r kernel.Retention, revision uint64) []byte {
 	return encodeCommand(cmdSetRetention, &storepb.SetRetention{
 		TopicId:   topic[:],
@@ -97,7 +96,8 @@ func DropTopicCommand(id kernel.TopicID, revision uint64) []byte {
 // PutCommand writes KV state.
 func PutCommand(entries []kernel.KV) []byte { return kvstate.AppendPuts([]byte{cmdPut}, entries) }
 
-// CreateAtCommand is CreateGroupCommand with start offsets by partition index.
+// CreateAtCommand creates a share group that starts at the given offsets, which are keyed by partition index. In the
+// other partitions it starts as spec says.
 func CreateAtCommand(spec ShareGroupSpec, offsets map[int32]int64, revision uint64) []byte {
 	c := &storepb.CreateShareGroup{
 		TopicId:  spec.Topic[:],
@@ -119,7 +119,7 @@ type PartitionEnd struct {
 	Offset    int64
 }
 
-// MarkCommand sets flags on a share group, unless a partition has grown past its end.
+// MarkCommand sets flags on a share group, unless a partition has grown past its offset in ends.
 func MarkCommand(id ShareGroupID, mark Mark, ends []PartitionEnd) []byte {
 	c := &storepb.Mark{ShareGroup: uint64(id), Marks: uint32(mark)}
 	for _, e := range ends {
@@ -149,7 +149,8 @@ func LastConsumerCommand(id ShareGroupID, consumer uint64) []byte {
 	return encodeCommand(cmdMark, &storepb.Mark{ShareGroup: uint64(id), LastConsumer: consumer})
 }
 
-// MergeCommand compacts up to snapshot.MaxMerge adjacent segments, or one segment without its losses.
+// MergeCommand compacts up to snapshot.MaxMerge adjacent segments, or rewrites one segment without the unreadable
+// records in losses.
 func MergeCommand(ids []uint64, losses ...log.Loss) []byte {
 	c := &storepb.Merge{Segments: ids}
 	for _, loss := range losses {

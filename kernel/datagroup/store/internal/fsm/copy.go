@@ -11,10 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// A migration copies the partition of another broker at its own offsets. The source's aborted records
-// and markers, and the records that it has deleted, leave gaps. The log allows those as it does after
-// compaction. The gaps between batches are also listed in the partition's Outcomes, so that share groups
-// do not count them as messages.
+// A migration copies the partition of another broker, and keeps the source's offsets. The source's aborted records and
+// markers, and the records that it has deleted, leave gaps. The log allows those as it does after compaction. The gaps
+// between batches are also listed in the partition's Outcomes, so that share groups do not count them as messages.
 //
 // The invariants are:
 //
@@ -41,8 +40,8 @@ type CopyPosition struct {
 	Epoch  int32 // of that Copy, or -1
 }
 
-// CopyCommand appends a range to a partition. now is the timestamp of a closing marker, in ms. It fails
-// if a batch is malformed, out of order or outside the range.
+// CopyCommand appends a range to a partition. now is the timestamp in ms of the marker that closes a range which ends in
+// a gap. CopyCommand fails if a batch is malformed, out of order or outside the range.
 func CopyCommand(p PartitionID, c *Copy, now int64) ([]byte, error) {
 	row := &storepb.Copy{Partition: uint64(p), From: uint64(c.From), Start: uint64(c.Start), Epoch: c.Epoch}
 	if c.From < 0 || c.To <= c.From || c.To > maxCopiedOffset || c.Start < 0 || c.Start > c.To {
@@ -201,7 +200,7 @@ func (m *Machine) excludeGaps(p *Partition, batches []copiedBatch, end int64) *O
 	m.transactionsOf(p)
 	o := p.outcomes.Load().successor(from)
 	o.Below = end
-	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // first, so that the windows learn of all new ones
+	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // before adding, so no new range is dropped
 	for _, gap := range gaps {
 		o.commits.add(gap)
 	}

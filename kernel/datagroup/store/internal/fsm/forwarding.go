@@ -18,7 +18,8 @@ const maxUnforwarded = 1024
 // topic's name. It is neither trimmed nor compacted.
 type ForwardRange struct {
 	log.OffsetRange
-	// Subject is the writer if its permission is still to be checked, and otherwise empty.
+	// Subject identifies the writer of the records if the writer's permission is still to be checked, and otherwise
+	// empty.
 	Subject string
 }
 
@@ -30,7 +31,7 @@ type Unforwarded struct {
 	Ranges    []ForwardRange // ascending; not empty
 }
 
-// keepBatch keeps a batch that is about to be linked at base.
+// keepBatch marks a batch as kept for MQTT subscribers. The batch is about to be appended at offset base.
 func (m *Machine) keepBatch(p *Partition, base int64, batch []byte) {
 	ts := m.transactionsOf(p)
 	last := base + int64(record.LastOffsetDelta(batch))
@@ -51,8 +52,8 @@ func (ts *transactions) keepTransaction(t *transaction, subject string) {
 	slices.SortFunc(ts.forwarding, func(a, b ForwardRange) int { return cmp.Compare(a.First, b.First) })
 }
 
-// noteForwarding lists a partition while it keeps stable records. A range never spans the last
-// stable offset, because that offset is in an open transaction.
+// noteForwarding keeps a partition in Machine.forwarding while it has stable records to forward. A range never spans the
+// last stable offset, because that offset is in an open transaction.
 func (m *Machine) noteForwarding(p *Partition) {
 	if ts := p.transactions; len(ts.forwarding) == 0 || ts.forwarding[0].First > ts.firstOpen() {
 		delete(m.forwarding, p.ID)
@@ -62,8 +63,8 @@ func (m *Machine) noteForwarding(p *Partition) {
 	}
 }
 
-// Unforwarded lists the partitions that keep stable records and that take accepts. take is called
-// with the lock held.
+// Unforwarded lists the partitions that keep stable records for MQTT subscribers. It omits a partition if take returns
+// false for it. take is called with the lock held.
 func (m *Machine) Unforwarded(take func(PartitionID, kernel.TopicID) bool) (list []Unforwarded) {
 	m.Lock()
 	defer m.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// SetLimitsCommand sets a share group's limits, unless a later revision has.
+// SetLimitsCommand sets a share group's limits, unless a later revision has already set them.
 func SetLimitsCommand(id ShareGroupID, l *kernel.Limits, revision uint64) []byte {
 	return encodeCommand(cmdSetLimits, &storepb.SetLimits{
 		ShareGroup: uint64(id),
@@ -123,7 +123,8 @@ func (t *Topic) measure(now int64) {
 	t.trackPriorities()
 }
 
-// provisionalScale serves any TTL that a declaration may set, with less precision and memory.
+// provisionalScale is the scale of a provisional queue, whose TTL is not known until it is declared. It covers any TTL,
+// with less precision and less memory.
 var provisionalScale = timeScale{
 	shortest: time.Second.Milliseconds(),
 	longest:  (24 * time.Hour).Milliseconds(),
@@ -243,7 +244,7 @@ type scan struct {
 	it record.Iter
 }
 
-// measure begins or ends the count.
+// measure starts or stops counting. Either resets the total to 0.
 func (c *ByteCounter) measure(parts []*Partition, on bool) {
 	if c.on.Load() == on {
 		return

@@ -61,8 +61,8 @@ type Machine struct {
 	nextGroup     ShareGroupID
 	producers     dedup.Producers
 	senders       dedup.Senders
-	transactional map[PartitionID]*Partition // those that have had a transaction
-	forwarding    map[PartitionID]*Partition // those that may keep records for MQTT subscribers
+	transactional map[PartitionID]*Partition // partitions that have had a transaction
+	forwarding    map[PartitionID]*Partition // partitions that may keep records for MQTT subscribers
 	packetIDs     packetIDTables
 	ids           dedup.IDTable
 	index         uint64 // last applied index
@@ -86,7 +86,7 @@ type Machine struct {
 	numbered    numbered
 	key         kernel.IdempotencyKey // idempotency key of the next batch
 	transaction entry.Section         // of the next batch; its Number is 0 if there is none
-	forward     []PartitionID         // that keep the next batch for MQTT subscribers
+	forward     []PartitionID         // partitions that keep the next batch for MQTT subscribers
 	batches     uint64                // batches of the entry so far
 	dropped     []uint64              // indexes of its duplicate and fenced QoS 2 batches
 	entry       raftgroup.Entry
@@ -125,7 +125,7 @@ func (m *Machine) Log() *log.Log { return m.logRef.Load() }
 // Index returns the last applied log index. The caller holds the lock.
 func (m *Machine) Index() uint64 { return m.index }
 
-// Apply applies committed entries: offsets are given here, and nowhere else.
+// Apply applies committed entries. It is the only place where offsets are assigned.
 func (m *Machine) Apply(entries []raftgroup.Entry) {
 	m.Lock()
 	for i := range entries {
@@ -341,7 +341,8 @@ func CheckBatch(b []byte) error {
 	return nil
 }
 
-// link puts a batch at the end of a partition.
+// link appends a batch to a partition at offset base. The batch is not copied: the log refers to its bytes in the Raft
+// entry.
 func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	if m.body == nil {
 		m.body = m.log.NewBody(m.entry.Index, m.time, m.entry.Data)

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// offsetRanges is an ascending list of ranges that do not touch. Copies share memory and stay
-// valid while the newest copy is changed. The zero value is empty.
+// offsetRanges is an ascending list of ranges that neither overlap nor adjoin. Copies share memory and stay valid while
+// the newest copy is changed. The zero value is empty.
 type offsetRanges struct {
 	earlier []log.OffsetRange // only appended to and cut at the front
 	last    log.OffsetRange   // kept apart because it may grow
@@ -58,7 +58,7 @@ func (rs *offsetRanges) find(offset int64) (_ log.OffsetRange, ok bool) {
 	return rs.at(i), true
 }
 
-// from yields the ranges, without their offsets below the given one.
+// from yields the parts of the ranges that lie at or above offset.
 func (rs *offsetRanges) from(offset int64) iter.Seq[log.OffsetRange] {
 	return func(yield func(log.OffsetRange) bool) {
 		for i := rs.search(offset); i < rs.len(); i++ {

@@ -12,9 +12,9 @@ import (
 // before the oldest one counts the earlier markers as messages until it reaches them.
 const maxCommitMarkers = 1 << 14
 
-// Outcomes lists the offsets below a partition's last stable offset that hold no messages:
-// aborted records, markers, and the gaps of a copy. The Machine replaces it at each of them.
-// It is safe for concurrent use, and nil is the value of a partition that has had none.
+// Outcomes lists the offsets below a partition's last stable offset that hold no messages: aborted records, markers, and
+// the gaps of a copy. The Machine replaces a partition's Outcomes with a new value at each marker or gap. It is safe for
+// concurrent use. A nil *Outcomes stands for a partition that has had no such offsets.
 type Outcomes struct {
 	// Below is the last stable offset when the value was made. All listed offsets are lower.
 	Below int64

@@ -11,7 +11,8 @@ import (
 
 const (
 	// producerRetention is how long a partition remembers a producer after its last write (Kafka's
-	// producer.id.expiration.ms). It may keep it for expirySlack longer, so that one command covers many.
+	// producer.id.expiration.ms). A producer may be kept for expirySlack longer, so that one command removes many
+	// producers.
 	producerRetention = 24 * time.Hour
 	expirySlack       = 10 * time.Minute
 	// minProducerRetention applies instead while the tenant has less than lowRoom bytes left for producers.
@@ -29,8 +30,8 @@ func (m *Machine) accountOf(p *Partition) *account.Account {
 	return m.Account(p.topic.ID)
 }
 
-// AdmitProducer returns a refusal if the batch of an idempotent producer needs memory that its tenant
-// may not have. The leader calls it before it proposes the batch.
+// AdmitProducer returns an error if the batch of an idempotent producer needs memory that its tenant's account refuses.
+// The leader calls it before it proposes the batch.
 func (m *Machine) AdmitProducer(part PartitionID, batch []byte) error {
 	return m.producers.Admit(part, batch, func() *account.Account {
 		m.table.mu.RLock()

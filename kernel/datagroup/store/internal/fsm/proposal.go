@@ -54,7 +54,7 @@ func (o *Outcome) outcome() *Outcome { return o }
 
 // BatchResult is the result of applying one batch.
 type BatchResult struct {
-	Base int64 // offset of its first record, -1 if it has not exactly one target
+	Base int64 // offset of its first record, or -1 if there is none to report; see applyBatch
 	Err  error
 }
 

@@ -20,7 +20,8 @@ type qos2Delivery struct {
 	group  ShareGroupID
 	part   PartitionID
 	offset int64
-	taken  bool
+	// taken is set once the delivery has no record bound to it, and only occupies its packet ID.
+	taken bool
 }
 
 // Operations in a QoS2Command.
@@ -47,7 +48,7 @@ func AppendQoS2Op(b []byte, op byte, id kernel.QoS2ID) []byte {
 	return binary.AppendUvarint(b, id.Count)
 }
 
-// AppendQoS2Run encodes a session's operations. changes holds ops of them.
+// AppendQoS2Run encodes a session's operations. changes holds the encoded operations, and ops is their number.
 func AppendQoS2Run(b []byte, session string, ops int, changes []byte) []byte {
 	b = codec.AppendString(b, session)
 	b = binary.AppendUvarint(b, uint64(ops))
@@ -64,9 +65,9 @@ func (m *Machine) applyQoS2(d *entry.Decoder) {
 	}
 }
 
-// outdated reports whether a command that depends on the leader's state was made in an
-// earlier term: a session's record may have gone to another consumer since, or a group may
-// need the records to be compacted. The entry's waiters then get an unknown outcome.
+// outdated reports whether a command that depends on the leader's state was made in an earlier term. Such a command is
+// skipped, because a session's record may have gone to another consumer since, or a group may need the records to be
+// compacted. The entry's waiters then get an unknown outcome.
 func (m *Machine) outdated(command []byte) bool {
 	if m.reader.Term == m.entry.Term || len(command) == 0 || (command[0] != cmdQoS2 && command[0] != cmdCompact) {
 		return false
@@ -266,7 +267,8 @@ func (m *Machine) decodeQoS2(d *entry.Decoder) {
 	}
 }
 
-// abandon moves an ended delivery that still has a record to its abandonedName.
+// abandon keeps the record of an ended delivery bound, under the reserved session name that abandonedName returns. It
+// does nothing if the delivery has no record.
 func (m *Machine) abandon(session string, p *qos2Delivery) {
 	g, part := m.groups[p.group], m.parts[p.part]
 	if p.taken || g == nil || part == nil {

@@ -56,7 +56,7 @@ func (m *Machine) recordSenders() {
 	}
 }
 
-// SenderOutcomes is dedup.Senders.Outcomes.
+// SenderOutcomes returns the outcomes of a sender's applied appends; see dedup.Senders.Outcomes.
 func (m *Machine) SenderOutcomes(sender, first, end uint64) []kernel.Result {
 	m.Lock()
 	defer m.Unlock()

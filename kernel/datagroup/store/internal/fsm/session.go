@@ -19,7 +19,7 @@ const maxSession = 2 * MaxName
 // outbound ones in flight. It is replicated state, so every replica detects the same
 // duplicates.
 type packetIDTable struct {
-	epoch      uint64                   // the attachment that may change the table
+	epoch      uint64                   // the session epoch that may change the table
 	sequence   uint64                   // of its last SessionUpdate
 	used       map[uint16]uint64        // see Machine.PacketIDs
 	deliveries map[uint16]*qos2Delivery // by packet ID
@@ -30,7 +30,7 @@ type packetIDTable struct {
 // deleted.
 type packetIDTables map[string]*packetIDTable
 
-// epoch returns 0 for a missing session, which fences every attachment.
+// epoch returns a session's epoch. For a missing session it returns 0, which fences every connection.
 func (ts packetIDTables) epoch(session string) uint64 {
 	if t := ts[session]; t != nil {
 		return t.epoch
@@ -47,7 +47,7 @@ func (ts packetIDTables) of(session string) *packetIDTable {
 	return t
 }
 
-// appendTo encodes all, by session.
+// appendTo encodes all tables, ordered by session.
 func (ts packetIDTables) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ts)))
 	for _, session := range slices.Sorted(maps.Keys(ts)) {
@@ -97,7 +97,8 @@ func (t *packetIDTable) release(d *entry.Decoder) {
 	}
 }
 
-// FenceCommand raises a session's epoch. It deletes state last fenced before since.
+// FenceCommand raises a session's epoch. If the stored epoch is below since, the state belongs to an earlier session of
+// that name and is deleted first.
 func FenceCommand(session string, epoch, since uint64) []byte {
 	return encodeCommand(cmdFence, &storepb.FenceSession{Session: []byte(session), Epoch: epoch, FirstEpoch: since})
 }

@@ -238,8 +238,7 @@ func (w *rowWriter) writeShareGroup(g *groupSnapshot) {
 	w.write(&w.shareGroup)
 }
 
-// Restore replaces the whole state by that of a checkpoint which the leader
-// has sent, since this node was too far behind.
+// Restore replaces the whole state with a checkpoint that the leader has sent because this node was too far behind.
 func (m *Machine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	sv, rest, err := snapshot.Read(r, meta.Size)
 	if err != nil {

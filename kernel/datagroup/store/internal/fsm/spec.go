@@ -32,7 +32,7 @@ type ShareGroupSpec struct {
 	// Start overrides FromStart unless its Kind is 0. It does not affect an existing
 	// group.
 	Start kernel.Position
-	// Limits bound its backlog; nil is none.
+	// Limits bound the group's backlog. Nil means no limits.
 	Limits *kernel.Limits
 }
 

@@ -196,16 +196,16 @@ func (m *Machine) SplitIndex() uint64 { return m.splitIndex.Load() }
 // split. Its appends could be for partitions that have left.
 func (m *Machine) precedesSplit() bool { return m.split != nil && m.reader.Term <= m.split.Term }
 
-// LastSplit returns the new group and the note of the last split, from which this group may stem, or 0.
-// pending reports whether this replica has yet to write its files.
+// LastSplit returns the new group and the note of the last split, which may be the split that created this group. group
+// is 0 if there was none. pending reports whether this replica has yet to write the split's files.
 func (m *Machine) LastSplit() (group uint32, note []byte, pending bool) {
 	m.Lock()
 	defer m.Unlock()
 	return m.split.GetGroup(), m.split.GetNote(), m.storage.Writer != nil && m.storage.Writer.Splitting()
 }
 
-// divide drops what the other group of the last split owns. The state is that at the split's index, in
-// the source or in the new group.
+// divide drops what the other group of the last split owns. It runs in both the source and the new group, on the state
+// as of the split's log index.
 func (m *Machine) divide() {
 	c := m.split
 	m.split = &storepb.Split{Group: c.Group, Term: c.Term, Note: c.Note, Divided: true}
@@ -283,9 +283,9 @@ func (m *Machine) renameCopies(topics []*storepb.Split_Topic) {
 	}
 }
 
-// divideQoS2 leaves each outbound delivery in the group of its partition, and those without one in the
-// source. Both groups keep the epochs and the inbound packet IDs, because a repeated publish may reach
-// either. The source records the copy, so that it is fenced and released too.
+// divideQoS2 leaves each outbound delivery in the group of its partition, and the deliveries without a partition in the
+// source. Both groups keep the epochs and the inbound packet IDs, because a repeated publish may reach either. The
+// source records the copy, so that it is fenced and released too.
 func (m *Machine) divideQoS2(group uint32, foreign func(*Partition) bool) {
 	isNew := group == m.Group
 	for _, name := range slices.Sorted(maps.Keys(m.packetIDs)) {

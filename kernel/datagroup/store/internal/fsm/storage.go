@@ -68,7 +68,7 @@ func (m *Machine) cancelMerge(d *entry.Decoder) {
 	}
 }
 
-// compact starts a compaction step at the end of the entry, unless that has a flush.
+// compact starts a compaction step at the end of the entry, unless the entry also requests a flush.
 func (m *Machine) compact(d *entry.Decoder) {
 	var c storepb.Compact
 	decodeCommand(d, &c)
@@ -111,9 +111,9 @@ func toRanges(d *entry.Decoder, distances []uint64) (ranges []log.OffsetRange) {
 	return ranges
 }
 
-// startFiles starts the flush or compaction that the entry requested. It runs after the
-// whole entry, because replay resumes at the next. An entry creates at most one file, so a
-// flush wins and the leader proposes the compaction again.
+// startFiles starts the flush or compaction that the entry requested. It runs after the whole entry, because replay
+// resumes at the next entry. An entry creates at most one file, so a flush wins and the leader proposes the compaction
+// again.
 func (m *Machine) startFiles() {
 	index := m.entry.Index
 	switch {
@@ -141,8 +141,8 @@ func (m *Machine) startFiles() {
 	m.compactDue = nil
 }
 
-// isReplayed reports whether a partition keeps its history because a user has asked for that, which a queue's
-// default history is not. The retention is replicated state, so all replicas agree.
+// isReplayed reports whether a partition keeps its history because a user has asked for that. A queue's default history
+// does not count. The retention is replicated state, so all replicas agree.
 func (m *Machine) isReplayed(id uint64) bool {
 	p := m.parts[PartitionID(id)]
 	return p != nil && !p.retention.Delete && !p.retention.Evictable

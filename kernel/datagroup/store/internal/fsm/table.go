@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// Topic is the replicated state of a topic. Exported fields are constant or synchronized.
-// The Machine changes the others under its lock, and under the table's if queries read them.
+// Topic is the replicated state of a topic. Exported fields are constant or synchronized. The Machine changes the other
+// fields under its own lock. For the fields that queries read, it also holds table.mu.
 type Topic struct {
 	ID       kernel.TopicID
 	Dispatch any // belongs to the Dispatcher
@@ -31,7 +31,7 @@ type Topic struct {
 	prioritizing bool          // a group delivers by priority
 }
 
-// Partition is the replicated state of a partition. Its fields follow the rule of Topic.
+// Partition is the replicated state of a partition. Its fields are synchronized as those of Topic are.
 type Partition struct {
 	ID       PartitionID
 	Index    int32
@@ -43,7 +43,8 @@ type Partition struct {
 	// Prioritized is an offset above all records with a priority. It is maintained while a
 	// group delivers by priority, and raised before those records become visible.
 	Prioritized atomic.Int64
-	// FirstOutcomes applies to the Dispatcher until its first EventOutcomes. It may then clear it.
+	// FirstOutcomes is the Outcomes that the Dispatcher uses until it handles its first EventOutcomes for the partition.
+	// The Dispatcher may then clear the field.
 	FirstOutcomes atomic.Pointer[Outcomes]
 
 	transactions *transactions // nil until the first transaction
@@ -56,12 +57,12 @@ type Partition struct {
 	retention kernel.Retention
 	touched   bool      // appended to in this Apply
 	ttl       timeScale // of Arrivals; zero if no group has a message TTL
-	expiring  int64     // records with an expiry of their own lie below
+	expiring  int64     // all records with an expiry of their own lie below this offset
 	counted   int64     // records below it are in the byte counter, whose lock guards this
 }
 
-// ShareGroup is the replicated state of a share group, except for its windows, which the
-// Dispatcher derives from events. Its fields follow the rule of Topic.
+// ShareGroup is the replicated state of a share group, except for its windows, which the Dispatcher derives from events.
+// Its fields are synchronized as those of Topic are.
 type ShareGroup struct {
 	ID       ShareGroupID
 	Dispatch any         // belongs to the Dispatcher

@@ -48,8 +48,8 @@ func (ti *TimeIndex) reset(now int64) {
 	ti.marks, ti.last = nil, now
 }
 
-// limit treats the records that have a later time as appended at now, which keeps the marks in order
-// after a clock step.
+// limit treats the records whose time is later than now as appended at now, which keeps the marks in order after a clock
+// step.
 func (ti *TimeIndex) limit(now int64) {
 	ti.mu.Lock()
 	defer ti.mu.Unlock()

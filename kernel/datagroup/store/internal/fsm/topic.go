@@ -125,7 +125,9 @@ func (m *Machine) releasePartition(p *Partition) {
 	m.ids.Drop(p.ID)
 	m.producers.Drop(p.ID)
 	m.log.Drop(uint64(p.ID))
-	if !p.Replaced.Load() { // else it may return, and cached sets of targets must share its tail with new ones
+	// A partition that a checkpoint replaces may come back. The proposer then keeps its state for it, so that cached
+	// target sets and new ones share that state.
+	if !p.Replaced.Load() {
 		m.Proposer.Forget(p.ID)
 	}
 }

@@ -182,7 +182,7 @@ func (m *Machine) endTransaction(p *Partition, marker record.Marker, target *sto
 	ts.stabilize(next, min(ts.firstOpen(), offset+1))
 	next.limit.Store(ts.firstOpen())
 	p.needed.Store(ts.needed())
-	p.outcomes.Store(next) // first, because linking wakes the readers
+	p.outcomes.Store(next) // before link, which wakes the readers
 	m.link(p, offset, s)
 
 	unstable := offset + 1 - next.Below
@@ -198,7 +198,7 @@ func (ts *transactions) stabilize(o *Outcomes, stable int64) {
 	}
 
 	o.Below = stable
-	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // first, so that the windows learn of all new ones
+	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // before adding, so no new range is dropped
 	slices.SortFunc(ts.excluded, func(a, b excludedRange) int { return cmp.Compare(a.First, b.First) })
 
 	n := 0

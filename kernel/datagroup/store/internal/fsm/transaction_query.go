@@ -61,7 +61,7 @@ func (m *Machine) OpenTransactions() (list []OpenTransaction) {
 	return list
 }
 
-// OpenTransactionsOf is OpenTransactions for one topic.
+// OpenTransactionsOf lists the open transactions of one topic, by partition and then oldest first.
 func (m *Machine) OpenTransactionsOf(t *Topic) (list []OpenTransaction) {
 	m.Lock()
 	defer m.Unlock()

@@ -17,11 +17,11 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
-// Chain is the files that hold the KV state of a checkpoint: a base, then
-// deltas, oldest first. No file: there are no keys.
+// Chain lists the files that hold the KV state of a checkpoint: a base file with all keys, then delta files with the
+// later changes, oldest first. An empty chain means that there are no keys.
 type Chain []keyfile.Meta
 
-// MaxChain is how many files a chain has at most: a start reads them all.
+// MaxChain limits the number of files in a chain, because a node reads them all at startup.
 const MaxChain = 64
 
 // full reports whether the next file should be a base. That happens once the deltas are
@@ -184,8 +184,7 @@ func (s *State) scanChanged(w *keyfile.Writer) error {
 	return err
 }
 
-// Saved says that the checkpoint at index, with the chain that save returned, is
-// durable.
+// Saved records that the checkpoint at index, with the chain that Save returned, is durable.
 func (s *State) Saved(chain Chain, index uint64) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
@@ -270,7 +269,7 @@ func (s *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
 		return err
 	}
 
-	if here { // else the next checkpoint has files of its own
+	if here { // a chain that a peer has sent is not on disk, so the next Save writes a base
 		s.Chain = chain
 		s.chainBytes.Store(chain.Size())
 		s.complete = true
@@ -296,7 +295,7 @@ func (s *State) loadFiles(chain Chain) error {
 	return l.Finish()
 }
 
-// loadSent loads the keys of a chain whose files come one after the other.
+// loadSent loads the keys of a chain that a peer has sent. rest holds the chain's files one after the other.
 func (s *State) loadSent(chain Chain, rest *bufio.Reader) error {
 	l, err := s.DB.Load(chain.Size(), false)
 	if err != nil {

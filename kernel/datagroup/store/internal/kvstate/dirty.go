@@ -30,11 +30,11 @@ type dirtyKeys struct {
 type dirtySet struct {
 	keys  map[string]struct{} // written or deleted
 	bytes int                 // of keys
-	// over is set instead of keys when there are too many. The checkpoint then scans all keys
-	// for their log indexes, which finds all but the deleted ones.
+	// over is set, and keys is dropped, when too many keys have changed. The checkpoint then scans all keys for their
+	// log indexes, which finds all but the deleted ones.
 	over    bool
 	deleted keyList
-	// lost is set instead of deleted when there are too many. See needsBase.
+	// lost is set, and deleted is dropped, when too many keys were deleted. See needsBase.
 	lost bool
 }
 
@@ -104,7 +104,7 @@ func (s *dirtySet) merge(other dirtySet) {
 	s.limit(maxDirtyKeys)
 }
 
-// keyList is keys with length prefixes, in any order and with repetitions.
+// keyList is a concatenation of length-prefixed keys, in any order and possibly with duplicates.
 type keyList []byte
 
 // sorted returns the distinct keys in ascending order. They alias the list.

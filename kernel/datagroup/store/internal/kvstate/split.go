@@ -15,7 +15,7 @@ import (
 // Selector selects keys that leave in a split. Such a key consists of Prefix, Skip bytes and Name. If
 // Slots is not empty, an MQTT client ID of one of those slots follows, and then a NUL or the end.
 //
-// Of the selectors of one split, no Prefix or NewPrefix may begin with a different one.
+// Within one split, no selector's Prefix or NewPrefix may begin with a different Prefix or NewPrefix.
 type Selector struct {
 	Prefix []byte
 	// NewPrefix, if not empty, replaces Prefix in the new group.
@@ -78,8 +78,8 @@ func (s *State) eachSelected(selectors []Selector, fn func(key []byte, renamed k
 // ErrReplaced means that a checkpoint from a peer has replaced the keys that a split needs.
 var ErrReplaced = errors.New("store: a checkpoint has replaced the KV state of the split")
 
-// checkSplit returns an error unless the keys that leave are as of the split at index. The log does not
-// write them after it. The caller holds Mu.
+// checkSplit returns an error unless the keys that leave still have their values as of the split at index. No later log
+// entry writes those keys, so only a failed write or a loaded checkpoint can have changed that. The caller holds Mu.
 func (s *State) checkSplit(index uint64) error {
 	if err := s.failed.Load(); err != nil {
 		return *err
@@ -90,7 +90,8 @@ func (s *State) checkSplit(index uint64) error {
 	return nil
 }
 
-// Export writes the selected keys for the checkpoint at index of the group whose files are under dir.
+// Export writes the selected keys to a base file for the first checkpoint of a split's new group. dir is that group's
+// directory, and index is the split's log index.
 func (s *State) Export(selectors []Selector, dir string, index uint64) (Chain, error) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()

@@ -21,7 +21,7 @@ import (
 type State struct {
 	DB      *kv.Store // nil: a volatile group has none
 	Prefix  []byte
-	batch   kv.Batch    // for write, which has one caller
+	batch   kv.Batch    // reused by Write, which has one caller
 	written []kernel.KV // its writes
 
 	fs    vfs.FS
@@ -124,7 +124,7 @@ func (s *State) addToBatch(index uint64, body []byte) error {
 
 var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no KV state"}
 
-// Sum is of all keys, their values, and the indexes that have written them.
+// Sum returns a checksum of all keys, their values and the log indexes that wrote them. It returns 0 after an error.
 func (s *State) Sum() uint64 {
 	if s.DB == nil {
 		return 0
@@ -146,13 +146,13 @@ func (s *State) Sum() uint64 {
 
 func (s *State) clear() error { return s.DB.Clear(s.Prefix) }
 
-// Empty makes the state that has no keys, and needs no files.
+// Empty deletes all keys. It is the starting state of a group without a checkpoint, and needs no files.
 func (s *State) Empty() error {
 	s.complete = true
 	return s.clear()
 }
 
-// Write is the KV writes of one entry.
+// Write holds the KV writes of one log entry.
 type Write struct {
 	Index uint64
 	Puts  [][]byte

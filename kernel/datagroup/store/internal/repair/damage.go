@@ -143,8 +143,8 @@ func (s *suspect) checkedRecently(st log.SegmentStat, now int64) bool {
 	return s.failure != nil && now-s.checkedAt < int64(pause)
 }
 
-// recheck reads the local file of a segment again, and reports whether that leaves nothing to fetch. The error may
-// have passed, or an operator may have put the file back.
+// recheck reads the local file of a segment again, and reports whether the file is intact, so that nothing has to be
+// fetched. The error may have passed, or an operator may have put the file back.
 func (f *Fetcher) recheck(st log.SegmentStat) (done bool) {
 	now := f.Now()
 	f.mu.Lock()
@@ -158,7 +158,7 @@ func (f *Fetcher) recheck(st log.SegmentStat) (done bool) {
 	records := f.store.Log()
 	err := records.Check(st.ID)
 	if err == nil {
-		err = f.Exclusively(func() error { return f.store.Adopt(records, st.ID) }) // the open file may be another one
+		err = f.Exclusively(func() error { return f.store.Adopt(records, st.ID) }) // the file may have been replaced
 	}
 
 	logger := f.Logger.With().Uint32("data_group", f.Group).Str("segment", log.SegmentName(st.ID)).Logger()
@@ -215,7 +215,7 @@ func (f *Fetcher) Whole() bool {
 	return f.entries == nil && f.stuck == Stuck{}
 }
 
-// noteProgress ends a Step.
+// noteProgress restores the rate limit at the end of a Step if nothing is lacking any more.
 func (f *Fetcher) noteProgress() {
 	if f.Whole() {
 		f.Urgent.Store(false)

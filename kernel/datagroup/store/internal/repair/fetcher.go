@@ -16,8 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// Fetch rates in bytes per second. A leader fetches more slowly; neither limit applies
-// while a reader waits.
+// leaderFetchRate and pullIdle are the fetch rates of a leader and of a follower, in bytes per second. Neither limit
+// applies while a reader waits.
 const (
 	leaderFetchRate = 32 << 20
 	pullIdle        = 128 << 20
@@ -66,7 +66,7 @@ const (
 	notAsked  answer = iota
 	undecided        // a peer may have it
 	noCopy           // no peer has an intact copy
-	lost             // nor a checkpoint that replaces it
+	lost             // no peer has an intact copy, or a checkpoint that replaces it
 )
 
 // SegmentStore is the local replica that a Fetcher repairs.
@@ -109,8 +109,8 @@ func (f *Fetcher) Notify() {
 	}
 }
 
-// Step tries to restore all missing and damaged segments. After an error the caller retries later. It
-// returns none for what it cannot change, so the caller also calls it from time to time unless the replica is Whole.
+// Step tries to restore all missing and damaged segments. After an error the caller retries later. Step returns no error
+// for a segment that no peer has, so the caller also calls it from time to time unless the replica is Whole.
 func (f *Fetcher) Step(ctx context.Context) error {
 	defer f.store.Repaired() // a merge or a split may have waited
 
@@ -184,7 +184,7 @@ func (f *Fetcher) forget(id uint64) {
 }
 
 // NeedInput schedules the fetch of a segment that a merge or a compaction step cannot read, even if it has no live
-// records. It replaces the previous request; 0 only cancels that.
+// records. It replaces the previous request; an id of 0 only cancels the previous request.
 func (f *Fetcher) NeedInput(id uint64) {
 	if f.input.Swap(id) != id && id != 0 {
 		f.Notify()

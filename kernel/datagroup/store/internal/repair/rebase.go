@@ -16,8 +16,9 @@ import (
 // replaces it. Until then the replica does not carry out a split. Its next checkpoint would lack records that a
 // peer still has, and that peer would delete them if it installed the checkpoint.
 
-// Stuck is the request for a checkpoint of a replica that can write none until it has one: CheckpointAfterMerge
-// or CheckpointAfterCancellation. The zero value means that the replica is not stuck.
+// Stuck describes why a replica is stuck: it can write no checkpoint of its own until it has installed a peer's. The
+// value is the Request for that checkpoint, of kind CheckpointAfterMerge or CheckpointAfterCancellation. The zero value
+// means that the replica is not stuck.
 type Stuck = Request
 
 // NeedsCheckpoint reports whether a peer has a checkpoint that this replica needs. A
@@ -77,7 +78,7 @@ func (f *Fetcher) Stuck() Stuck {
 	return f.stuck
 }
 
-// SetInstall sets the function that installs a peer's checkpoint. None is installed before.
+// SetInstall sets the function that installs a peer's checkpoint. No checkpoint is installed before this call.
 func (f *Fetcher) SetInstall(fn func(io.Reader) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

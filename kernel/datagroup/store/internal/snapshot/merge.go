@@ -153,7 +153,8 @@ func (w *Writer) awaitInput(j *Job, cause error) error {
 	return fmt.Errorf("store: merge %d: %w", j.index, cause)
 }
 
-// abandonIf promises never to carry out a merge if it is hopeless.
+// abandonIf abandons a merge if hopeless is true. To abandon a merge is a durable promise never to carry it out; see the
+// store's DESIGN.md.
 func (w *Writer) abandonIf(j *Job, hopeless bool, cause error) error {
 	if !hopeless {
 		return nil
@@ -190,7 +191,8 @@ func (w *Writer) awaitDecision(j *Job) {
 	}
 }
 
-// laterAbandoned returns the first merge behind j that no voter can pass, unless it is cancelled already, or nil.
+// laterAbandoned returns the first merge queued behind j that no voter can pass, because each has abandoned it or an
+// earlier merge. It returns nil if there is none, or if that merge is already cancelled.
 func (w *Writer) laterAbandoned(j *Job) *Job {
 	w.mu.Lock()
 	later := slices.DeleteFunc(slices.Clone(w.queue), func(q *Job) bool { return !q.merge || q.index <= j.index })
@@ -208,12 +210,13 @@ func (w *Writer) laterAbandoned(j *Job) *Job {
 	return later[at]
 }
 
-// SetDiverged marks the flush of a cancellation that has come too late for this replica. It must precede Reached.
+// SetDiverged marks the flush that a cancellation starts, if this replica has already installed the cancelled merge. It
+// must precede Reached.
 func (j *Job) SetDiverged() { j.diverged = true }
 
-// awaitsCheckpoint reports whether a flush must not be written, because the replica has installed a merge that
-// the others have cancelled. That takes a replica that had no vote at the time. If all have installed it after
-// all, they do not differ, and continue.
+// awaitsCheckpoint reports whether a flush must not be written, because the replica has installed a merge that the
+// others have cancelled. This can happen to a replica that had no vote at the time. If it turns out that all replicas
+// have installed the merge, they do not differ, and continue.
 func (w *Writer) awaitsCheckpoint(j *Job) bool {
 	if !j.diverged {
 		return false
@@ -338,10 +341,9 @@ func (w *Writer) held() bool {
 	return true
 }
 
-// ChooseMerge returns the adjacent segments most worth compacting, or none. It writes at
-// most two units and at most the given space, and must either join eight small segments
-// or free more than it writes and at least an eighth of a unit. Remote segments are
-// not chosen, because they must be downloaded first. All sizes are before compression.
+// ChooseMerge returns the adjacent segments most worth compacting, or none. The merge writes at most 2*unit bytes and at
+// most room bytes, and must either join eight small segments or free more than it writes and at least an eighth of a
+// unit. Remote segments are not chosen, because they must be downloaded first. All sizes are before compression.
 func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room int64) []uint64 {
 	var best []uint64
 	var bestGain int64

@@ -41,10 +41,10 @@ func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
 
 // splitAwaitsSegments reports whether a split must wait for segments that are being fetched.
 //
-// The new group gets its segments only from the replicas that carry out the split. A replica that
-// installs a later checkpoint skips it, and all but one may do so. Therefore no replica writes the
-// checkpoint of a split while it may still fetch a segment, and the first to write it gives the new group
-// every segment that is not lost. A later one may have evicted some, which the new group then fetches.
+// The new group gets its segments only from the replicas that carry out the split. A replica that installs a later
+// checkpoint skips the split, and all replicas but one may do so. Therefore no replica writes the checkpoint of a split
+// while it may still fetch a segment, and the first to write it gives the new group every segment that is not lost. A
+// replica that writes it later may have evicted some segments, which the new group then fetches.
 func (w *Writer) splitAwaitsSegments() bool {
 	lacksFile := w.Fetcher.Recoverable()
 	if lacksFile {
@@ -110,11 +110,13 @@ func (w *Writer) writeReplica(j *Job, dir string, meta checkpoint.Meta) error {
 	return store.Write(meta, func(out io.Writer) error { return j.write(out, manifest, chain) })
 }
 
-// splitWaste is the inverse of the dead part from which a segment of both halves of a split is rewritten.
+// splitWaste sets when a segment that both groups of a split share is rewritten: once more than 1/splitWaste of it is
+// dead.
 const splitWaste = 32
 
-// chooseSplitMerge is ChooseMerge for the segments from before the split at an index. Both halves have those,
-// so a file is freed only when both have rewritten it, even if one of them needs most of it.
+// chooseSplitMerge chooses adjacent segments to rewrite among those from before the split at splitIndex. It accepts far
+// less gain than ChooseMerge. Both groups of the split hard-link those segments, so a file is freed only when both have
+// rewritten it, even if one of them needs most of it.
 func chooseSplitMerge(list []log.SegmentStat, excluded map[uint64]bool, splitIndex uint64, unit, room int64) (ids []uint64) {
 	var written int64
 	for _, st := range list {

@@ -36,7 +36,7 @@ type State struct {
 	Chain    kvstate.Chain // files that hold the KV data
 }
 
-// Window is the durable layer of a share group's window on one partition.
+// Window is the encoded replicated state of a share group's window on one partition.
 type Window struct {
 	Group     entry.ShareGroupID
 	Partition entry.PartitionID
@@ -56,7 +56,7 @@ const (
 	windowRoom  = 256
 )
 
-// Add copies the durable layer of w.
+// Add encodes the replicated state of w and adds it to the list.
 func (l *WindowList) Add(group entry.ShareGroupID, partition entry.PartitionID, w *sharegroup.Window) {
 	if cap(l.buf)-len(l.buf) < windowRoom {
 		l.buf = make([]byte, 0, windowChunk)

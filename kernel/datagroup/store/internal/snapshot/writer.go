@@ -104,7 +104,7 @@ type Writer struct {
 	excluded map[uint64]bool // segments that cannot be compacted
 	queue    []*Job
 	resets   atomic.Uint64   // calls of Reset; written under mu
-	warned   bool            // about the length of queue, since it was last empty
+	warned   bool            // a long queue was logged since it was last empty
 	waiting  atomic.Int32    // length of queue
 	wake     chan struct{}   // capacity 1
 	stepped  kernel.Notifier // a step has ended
@@ -423,8 +423,8 @@ type Job struct {
 	cancelAt  int64             // monotonic; see awaitDecision
 }
 
-// NewFlush returns the job that writes plan and a checkpoint at index. bytes is the log
-// size since the previous flush. Each shard must call AddWindows, and the completer Reached.
+// NewFlush returns the job that writes plan and a checkpoint at index. bytes is the log size since the previous flush.
+// Each shard must call AddWindows, and the completer must call Reached.
 func (w *Writer) NewFlush(index uint64, bytes int64, plan *log.Plan, tables Tables, shards int) *Job {
 	j := &Job{
 		writer:  w,
@@ -439,8 +439,8 @@ func (w *Writer) NewFlush(index uint64, bytes int64, plan *log.Plan, tables Tabl
 	return j
 }
 
-// NewMerge returns the job that compacts the segments ids or, if it is not 0, the keys of
-// partition. Each shard and the completer must call Reached.
+// NewMerge returns the job that compacts the segments in ids or, if partition is not 0, the keys of that partition. Each
+// shard and the completer must call Reached.
 func (w *Writer) NewMerge(index uint64, plan *log.Plan, ids []uint64, partition entry.PartitionID, shards int) *Job {
 	w.merging.Store(max(w.Now(), 1)) // also for a follower, which may become the leader
 	j := &Job{writer: w, resets: w.resets.Load(), index: index, plan: plan, merge: true, ids: ids, partition: partition}
