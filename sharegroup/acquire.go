@@ -12,8 +12,8 @@ import "math/bits"
 //	requeued  the pages' requeued masks, lowest offset first
 //	unread    the range that begins at inFlight.next
 //
-// A record that is taken becomes held, or settling if the consumer settles on delivery. One that has
-// failed too often becomes dead instead, and does not count towards the n records that were asked for.
+// A record that is taken becomes held, or settling if the consumer settles on delivery. A record that has failed too
+// often becomes dead instead, and does not count towards the n records that were asked for.
 //
 // The invariants are:
 //
@@ -23,13 +23,13 @@ import "math/bits"
 //   - Under an order by key, unread records are never taken directly. AddKey requeues the first record
 //     of each key.
 
-// Run is a range of records delivered together that have the same history.
+// Run is a range of records that are delivered together and have the same counts and redelivered flag.
 type Run struct {
 	First, Last int64
 	Acquisition uint64 // number of the delivery, rising within a term
 	Partition   int32
 	Acquired    uint16 // deliveries, this one included
-	Failed      uint16 // counted returns
+	Failed      uint16 // failed deliveries before this one
 	Redelivered bool   // delivered before, or possibly so by an earlier leader
 }
 
@@ -39,9 +39,9 @@ func (r Run) Len() int { return int(r.Last - r.First + 1) }
 // Reason says why a record is dead.
 type Reason uint8
 
-// Rejected comes from the Reject outcome and OverLimit from the group's Limit. The
-// driver passes Expired and MaxLen to EvictOldest. It gives Abandoned as the Reason of an Ack
-// when it rejects a record whose consumer has gone, and which no other consumer may receive.
+// Rejected comes from the Reject outcome and OverLimit from the group's Limit. The caller passes Expired and MaxLen to
+// EvictOldest. The caller sets Abandoned as the Reason of an Ack to reject a record whose consumer has gone and which
+// no other consumer may receive.
 const (
 	Rejected Reason = iota + 1
 	OverLimit
@@ -58,10 +58,11 @@ type Dead struct {
 	Reason   Reason
 }
 
-// Acquire delivers up to n records to a consumer and appends them to dst: by priority, and
-// within a level the lowest requeued ones first, then the next unread. now is in
-// nanoseconds. It delivers fewer if nothing more is available or when
-// ReadAhead is reached (then Urgent is true until the settlement is applied).
+// Acquire delivers up to n records to a consumer and appends them to dst. Higher priority levels come first. Within a
+// level, requeued records precede unread records, each in offset order. now is in nanoseconds.
+//
+// Acquire delivers fewer than n records if no more are available, or if the next record is not yet covered by the
+// delivery mark; see Policy.ReadAhead. In the second case, Urgent reports that a settlement must be proposed.
 func (w *Window) Acquire(dst []Run, t Taker, n int, now int64) []Run {
 	f := w.inFlight
 	if f == nil || n <= 0 {
@@ -118,7 +119,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	return dst
 }
 
-// lowestRequeued returns the lowest requeued record, a nil page if there is none.
+// lowestRequeued returns the page and slot index of the lowest requeued record, or a nil page if there is none.
 func (f *inFlight) lowestRequeued() (*page, int) {
 	for f.returned > 0 {
 		if p := f.pages.find(f.requeuedPages[0].key); p != nil {
@@ -138,7 +139,8 @@ func (w *Window) takeRequeued(dst []Run, h *holder, p *page, i int, deadline int
 	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
 	acquired, failed := s.acquired, s.failed
-	redelivered := acquired > 0 || offset < max(f.redeliverBelow, f.inherited) // 0 if unsent or canceled
+	// acquired is 0 if the record was never sent, or if its only delivery was canceled.
+	redelivered := acquired > 0 || offset < max(f.redeliverBelow, f.inherited)
 	f.removeRequeued(p, i)
 	if f.policy.over(failed) {
 		f.drain(p)
@@ -163,8 +165,8 @@ func (w *Window) nextIsCovered() bool {
 	return w.inFlight.policy.ReadAhead == 0 || w.covered() > w.inFlight.next
 }
 
-// claim moves next over up to n unread records and returns them. It returns
-// false if deliveryMark has to be logged first.
+// claim moves next past up to n unread records and returns their range. It returns false if a higher delivery mark has
+// to be logged first.
 func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	f := w.inFlight
 	to := min(f.next+int64(n), f.gap, f.end)
@@ -172,7 +174,7 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 		if !w.nextIsCovered() {
 			f.wait(now)
 			w.want(n)
-			w.markDirty() // a mark that was taken earlier has become urgent
+			w.markDirty() // a pending raise of the mark may have become urgent
 			return 0, 0, false
 		}
 		to = min(to, w.covered())
@@ -192,8 +194,8 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	return first, last, true
 }
 
-// takeNext delivers unread records. Those that have failed under an earlier
-// leader have a history of their own.
+// takeNext delivers the unread records first..last and returns how many it delivered. A record that failed under an
+// earlier leader keeps its failure count, and becomes dead if that count is over the limit.
 func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]Run, int) {
 	if len(w.failed) == 0 {
 		return w.takeFresh(dst, h, first, last, 0, deadline), int(last - first + 1)
@@ -212,8 +214,8 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 	return dst, took
 }
 
-// takeFresh delivers unread records of one history. Every counted return was
-// preceded by a delivery, so that is where the acquired count starts.
+// takeFresh delivers unread records that have the same failure count. Each failure was preceded by a delivery, so the
+// acquired count starts at the failure count.
 func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint16, deadline int64) []Run {
 	f := w.inFlight
 	acquired := bump(failed)
@@ -255,7 +257,7 @@ func (w *Window) taken(h *holder, offset, deadline int64) {
 	}
 }
 
-// pushRun appends r to dst, joined with the last run if it continues that.
+// pushRun appends r to dst, or extends the last run of dst if r continues that run.
 func pushRun(dst []Run, r Run) []Run {
 	if n := len(dst); n > 0 && r.continues(&dst[n-1]) {
 		dst[n-1].Last = r.Last

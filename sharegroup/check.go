@@ -26,7 +26,8 @@ func (w *Window) Size() int {
 	return n
 }
 
-// CheckDelivery returns an error unless a record may be passed to the consumer that has just acquired it.
+// CheckDelivery returns an error unless a record that was just acquired may be sent to its consumer: the record must be
+// unacked and, with Policy.ReadAhead, covered by a delivery mark.
 func (w *Window) CheckDelivery(offset int64) error {
 	if state := w.State(offset); state != RecordUnacked {
 		return fmt.Errorf("offset %d is delivered while it is %s", offset, state)
@@ -54,7 +55,8 @@ func (w *Window) checkSettled() error {
 	return nil
 }
 
-// checkSlots checks that a record with a slot is either held or requeued, and is counted as that.
+// checkSlots checks that a record with a slot is either held or requeued, and that the counters of both states agree
+// with the pages.
 func (w *Window) checkSlots() error {
 	f := w.inFlight
 	held, requeued := 0, 0

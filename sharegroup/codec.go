@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// appendSpans encodes blocks of sorted, disjoint spans, n in all, that lie at
-// or above base, as distances.
+// appendSpans encodes n sorted, disjoint spans, which may be divided into several blocks and lie at or above base. Each
+// offset is written as its distance from the end of the previous span or from the start of its own span.
 func appendSpans(dst []byte, base int64, n int, blocks ...[]Span) []byte {
 	dst = binary.AppendUvarint(dst, uint64(n))
 	for _, spans := range blocks {
@@ -40,7 +40,7 @@ func appendMarks(dst []byte, marks []int64) []byte {
 	return dst
 }
 
-// reader takes values from the front of b. The first failure sticks.
+// reader decodes values from the front of b. It keeps the first error in err, and later reads return zero.
 type reader struct {
 	b   []byte
 	err error

@@ -16,21 +16,22 @@ var ErrNoConsumer = errors.New("sharegroup: no such consumer")
 
 // Options say how a consumer joins.
 type Options struct {
-	// Lock is the time limit of a delivery in nanoseconds, 0 for session-bound.
+	// Lock is how long the consumer may hold a record before the record is requeued, in nanoseconds. With 0, the
+	// consumer holds a record until it acks the record or leaves.
 	Lock int64
-	// Auto accepts by handing out.
+	// Auto accepts each record when it is delivered, so the consumer sends no acks.
 	Auto bool
-	// Exclusive wants to be the only pushed-to consumer.
+	// Exclusive asks to be the only consumer to which the group pushes records.
 	Exclusive bool
-	// Pull is a consumer that only calls Acquire (basic.get, ShareFetch): it is never
-	// pushed to and does not count for Exclusive.
+	// Pull marks a consumer that only calls Acquire (basic.get, ShareFetch). Pump gives it no records, and it does not
+	// conflict with an exclusive consumer.
 	Pull bool
 	// Priority ranks the consumer for Pump and for Policy.SingleActive; higher is first.
 	Priority int
 	// WasActive means that the consumer was the single active consumer at the previous leader.
 	// It counts only under Policy.DeferElection.
 	WasActive bool
-	// Since, if positive, orders the consumers that joined an earlier leader. They precede all
+	// Since, if positive, is the consumer's position in the join order at an earlier leader. Such consumers precede all
 	// others as candidates for the single active consumer.
 	Since int64
 	// Timeout overrides Policy.ConsumerTimeout unless it is 0. Negative is unlimited.
@@ -38,11 +39,11 @@ type Options struct {
 	// Batch gives the consumer a run of records per turn instead of one. See
 	// Group.BeginFetch.
 	Batch bool
-	// Unthrottled exempts a consumer that cannot fail a delivery from the batch limits of
-	// records that have failed often. Auto implies it.
+	// Unthrottled exempts a consumer that cannot fail a delivery from the throttle, which limits the batches of records
+	// that have failed often; see throttle.go. Auto implies Unthrottled.
 	Unthrottled bool
-	// Connection, unless it is 0, identifies consumers that die together. Those batch limits
-	// apply to the sum of their suspect records.
+	// Connection, unless it is 0, identifies the client connection, whose consumers fail together. The throttle applies
+	// its limits to the records that all those consumers hold.
 	Connection uint64
 }
 
@@ -63,10 +64,10 @@ type consumer struct {
 	wasActive bool
 	joined    uint64 // position in join order
 
-	// Round-robin ring of consumers with credit.
+	// prev and next link the consumer into the round-robin ring of its priority. They are nil outside a ring.
 	prev, next *consumer
-	out        int    // index of its delivery of pump number stamp
-	stamp      uint64 // pump that out belongs to
+	out        int    // index of the consumer's Assignment in Group.outs
+	stamp      uint64 // out is valid while this equals Group.stamp
 }
 
 // Join adds a consumer without credit.
@@ -112,8 +113,8 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	return c.Consumer, nil
 }
 
-// Grant adds credit: so many records more may be delivered to the consumer. A
-// negative n takes credit back, down to none.
+// Grant adds n to a consumer's credit, the number of records that it may still be sent. A negative n takes credit back,
+// but not below 0.
 func (g *Group) Grant(id ConsumerID, n int) error {
 	c := g.byID[id]
 	if c == nil {
@@ -142,7 +143,7 @@ func (g *Group) SetLock(id ConsumerID, lock int64) {
 	}
 }
 
-// Credit returns how many records more the consumer may get.
+// Credit returns how many more records the consumer may be sent.
 func (g *Group) Credit(id ConsumerID) int {
 	if c := g.byID[id]; c != nil {
 		return c.credit
@@ -166,8 +167,8 @@ func (g *Group) Stop(id ConsumerID) error {
 	return nil
 }
 
-// Leave removes a consumer, requeues its records, optionally as failed, and returns
-// their number. The last consumer's departure releases the reserved delivery mark.
+// Leave removes a consumer, requeues its records and returns their number. If counted is set, each record counts as a
+// failed delivery. When the last consumer leaves, the unused reservation of the delivery mark is released.
 func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
 	c := g.byID[id]
 	if c == nil {
@@ -208,8 +209,8 @@ func (g *Group) deactivate(c *consumer) {
 	}
 }
 
-// updateRing adds a consumer at the end of its priority's ring, or removes it, according
-// to its credit.
+// updateRing adds a consumer at the end of its priority's ring if it has credit and may be sent records. Otherwise
+// updateRing removes the consumer from the ring.
 func (g *Group) updateRing(c *consumer) {
 	wanted := c.credit > 0 && !c.stopped && !c.pull && !c.throttle.paused && g.eligible(c)
 	if wanted == (c.next != nil) {

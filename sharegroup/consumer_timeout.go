@@ -6,8 +6,9 @@ import (
 	"sort"
 )
 
-// Deliveries carry no timestamp. Instead Overdue samples each window's acquisition number,
-// which dates every delivery to the first call after it.
+// Deliveries carry no timestamp, only a rising acquisition number. Each call of Overdue records the current time with
+// each window's latest acquisition number. The time of a delivery is then taken to be that of the first call after the
+// delivery.
 
 // sample records that all acquisitions up to a number had happened at a time.
 type sample struct {

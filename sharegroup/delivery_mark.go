@@ -1,36 +1,38 @@
 package sharegroup
 
-// reservation keeps the logged delivery mark above all deliveries. Deliveries wait for
-// the mark to commit; pace decides how far ahead to reserve.
+// reservation is the leader's state for the delivery mark, the logged offset below which records may have been
+// delivered. A new leader flags the records below the mark as redelivered. With Policy.ReadAhead, a delivery therefore
+// waits until an applied mark covers its record. Raising the mark for records that are not delivered yet is called
+// reserving them. pace decides how far ahead to reserve.
 //
-// Lowering the mark is safe because nothing above the new value is delivered until the
-// lowering is applied; see covered.
+// Unused reservations are released by lowering the mark. That is safe because nothing above the new value is delivered
+// until the lowering is applied; see covered.
 type reservation struct {
 	delivered int64  // end of the delivered offsets
-	logged    int64  // deliveryMark of the settlements taken so far
+	logged    int64  // delivery mark of the latest settlement returned by Take
 	lowered   uint64 // times the mark was lowered
-	base      int64  // value of the last lowering
-	lower     bool   // it is to be lowered
-	wanted    int64  // deliveries could go on to there now
-	expected  int64  // the consumers' credit reaches there, also beyond the log end; see expect
-	blockedAt int64  // blocked offset, if it is still next
+	base      int64  // value to which the mark was last lowered
+	lower     bool   // the next settlement should lower the mark
+	wanted    int64  // mark that the current demand for records needs
+	expected  int64  // mark that the consumers' credit needs, possibly beyond the log end; see expect
+	blockedAt int64  // offset whose delivery waits for the mark; stale unless it equals next
 	pace
 }
 
 // notBlocked means that no delivery is blocked.
 const notBlocked = -1
 
-// pace decides whether to reserve ahead of demand: only when deliveries have waited
-// again and again, so that the mark of a slow group is exact.
+// pace decides how far to reserve ahead of demand. It reserves ahead only after deliveries have repeatedly waited for
+// the mark, so a slow group's mark covers no undelivered records.
 type pace struct {
 	margin     int64 // records reserved ahead
-	streak     int64 // waits in quick succession, long ones counted more
+	streak     int64 // number of waits in quick succession, weighted by load; see pause
 	run        int64 // records delivered for the first time since the last wait
-	paused     bool  // a wait is not over yet
+	paused     bool  // deliveries are waiting for the mark
 	lastUnread int64 // records that were unread when the last wait began
 	resumed    int64 // when deliveries went on after a wait
 	checkedAt  int64 // time of the last Decay
-	fresh      int64 // records delivered for the first time since then
+	fresh      int64 // records delivered for the first time since checkedAt
 }
 
 // Pacing parameters. Reserving ahead starts after a streak of waits less than quickly
@@ -61,12 +63,12 @@ func (f *inFlight) seen() int64 { return max(f.redeliverBelow, f.delivered) }
 // needed returns the lowest mark that also covers the consumers' credit.
 func (f *inFlight) needed() int64 { return max(f.seen(), f.expected) }
 
-// expect reserves for the consumers' credit before the records exist. The mark is then logged
-// no later than the next publish, whose delivery needs no second commit. It stays exact,
-// because these records are delivered as soon as they are appended.
+// expect reserves for the consumers' credit before the records exist. The mark is then logged no later than the next
+// publish, so delivering that record needs no second commit. The mark still covers no undelivered records, because the
+// reserved records are delivered as soon as they are appended.
 //
-// That does not hold with several partitions, which share the credit, or if records are
-// delivered out of order.
+// expect reserves nothing if the group has several partitions, which share the credit, or delivers by priority or key.
+// A new record might then not be delivered at once.
 func (g *Group) expect() {
 	if g.policy.ReadAhead == 0 || len(g.windows) == 0 {
 		return
@@ -91,8 +93,9 @@ func (g *Group) expect() {
 	}
 }
 
-// lastingCredit is like credit, but leaves out borrowed credit, which ends with the Pump. The next Pump would
-// take that for a withdrawal and lower the mark, just before the consumer has borrowed again for the same records.
+// lastingCredit returns the consumers' total credit, up to most. It leaves out borrowed credit (see SetBorrowing),
+// which ends with the Pump. If borrowed credit counted, the next Pump would see it as withdrawn and lower the mark,
+// just before the consumer borrows again for the same records.
 func (g *Group) lastingCredit(most int64) (n int64) {
 	for _, first := range g.rings {
 		for c := first; n < most; {
@@ -112,8 +115,8 @@ func (g *Group) lastingCredit(most int64) (n int64) {
 // moves, so that the delivery is retried.
 func (f *inFlight) blocked() bool { return f.blockedAt == f.next }
 
-// covered returns the offset below which delivery is allowed: the applied mark, capped
-// by an in-flight lowering.
+// covered returns the offset below which delivery is allowed. That is the applied mark, but no more than the value of a
+// lowering that is not applied yet.
 func (w *Window) covered() int64 {
 	if w.lowered < w.inFlight.lowered {
 		return min(w.deliveryMark, w.inFlight.base)
@@ -134,8 +137,8 @@ func (w *Window) Urgent() bool {
 	return f != nil && ((f.blocked() && f.readTarget() > f.logged) || (f.levelBlocked() && f.ranked.raise))
 }
 
-// Blocked reports whether records wait for a settlement that raises deliveryMark past
-// them. If so, an empty Acquire does not mean an empty window.
+// Blocked reports whether records wait for a settlement that raises the delivery mark past them. If so, Acquire may
+// return nothing although the window has records.
 func (w *Window) Blocked() bool {
 	return w.inFlight != nil && (w.inFlight.blocked() || w.inFlight.levelBlocked())
 }
@@ -147,8 +150,8 @@ func (w *Window) Ahead() bool {
 	return f != nil && f.policy.ReadAhead > 0 && (f.logged > f.needed() || f.ranked.ahead())
 }
 
-// Exact lowers the mark to the delivered offsets with the next settlement, and cancels
-// waits. Use it when no consumer is active.
+// Exact makes the next settlement lower the mark to the end of the delivered offsets, and cancels the deliveries that
+// wait for the mark. Use it when no consumer is active.
 func (w *Window) Exact() {
 	f := w.inFlight
 	if f == nil || f.policy.ReadAhead == 0 {
@@ -158,7 +161,8 @@ func (w *Window) Exact() {
 	w.dropMargin()
 }
 
-// dropMargin lowers the mark to what is needed with the next settlement, and cancels waits.
+// dropMargin stops reserving ahead. It makes the next settlement lower the mark to inFlight.needed, and cancels the
+// deliveries that wait for the mark.
 func (w *Window) dropMargin() {
 	f := w.inFlight
 	f.pace = pace{}
@@ -189,7 +193,7 @@ func (w *Window) Decay(now int64) {
 	w.dropMargin()
 }
 
-// want records demand for n more records.
+// want asks for a mark that covers the next n unread records, or ReadAhead records if that is fewer.
 func (w *Window) want(n int) {
 	f := w.inFlight
 	n = min(n, f.policy.ReadAhead)
@@ -199,7 +203,7 @@ func (w *Window) want(n int) {
 	}
 }
 
-// queue adds one more waiter's demand.
+// queue adds the demand of one more waiting pull, for n records, to the demand that is already recorded.
 func (w *Window) queue(n int) {
 	if f := w.inFlight; f.levelBlocked() {
 		f.ranked.pulled = min(f.ranked.pulled+n, f.policy.ReadAhead)
@@ -209,8 +213,8 @@ func (w *Window) queue(n int) {
 	w.want(n + int(max(0, w.inFlight.wanted-w.inFlight.next)))
 }
 
-// readTarget returns the mark to log: current demand plus a margin under load, renewed
-// when half is used. Nothing is reserved without demand.
+// readTarget returns the delivery mark that should be logged. It covers the delivered records, the current demand and,
+// under load, a margin. Each reservation is renewed when half of it is used. Nothing is reserved without demand.
 func (f *inFlight) readTarget() int64 {
 	target := f.delivered
 	if f.policy.ReadAhead == 0 {
@@ -261,7 +265,7 @@ func (f *inFlight) wait(now int64) {
 	f.pause(now)
 }
 
-// pause adapts the margin to a new wait.
+// pause notes that deliveries have begun to wait for the mark, and adapts the margin.
 func (f *inFlight) pause(now int64) {
 	if f.paused {
 		return
@@ -272,7 +276,8 @@ func (f *inFlight) pause(now int64) {
 	f.paused, f.run = true, 0
 	f.lastUnread = f.unread()
 
-	// A margin that lasted long was too small, not unnecessary, unless the rate has dropped.
+	// A long time since the last wait ends the streak. The exception is a margin under which deliveries went on at a
+	// high rate: such a margin was too small, not unnecessary.
 	if idle := (now - f.resumed) / quickly; idle > 0 && (f.margin == 0 || run < idle) {
 		f.streak, f.margin = 0, 0
 		return

@@ -5,9 +5,9 @@ import (
 	"math/bits"
 )
 
-// Hole reports that first..last has no records, because of compaction, control records
-// or trimming. Consumers holding them get their credit back. Unread offsets are archived
-// when reached, and the others immediately. Offsets beyond the log end are ignored.
+// Hole reports that first..last has no records, because of compaction, control records or trimming. A consumer that
+// holds such an offset gets its credit back. Offsets at or above next are archived when next reaches them, and the
+// others immediately. Offsets beyond the log end are ignored.
 func (w *Window) Hole(first, last int64) {
 	f := w.inFlight
 	if f == nil {
@@ -48,10 +48,9 @@ func (w *Window) Hole(first, last int64) {
 	w.wake() // the record that blocked delivery may be gone
 }
 
-// PurgeBelow archives the available and waiting records below an offset and returns how
-// many. Unlike those of EvictOldest they are never listed as dead, whatever the policy,
-// and the unread ones are one range, however many they are. Held records stay
-// with their holders.
+// PurgeBelow archives the available and waiting records below an offset and returns their number. Unlike EvictOldest,
+// it never lists records as dead, whatever the policy, and it archives all unread records as one range. Held records
+// stay with their holders.
 func (w *Window) PurgeBelow(below int64) (n int64) {
 	f := w.inFlight
 	if f == nil {
@@ -85,7 +84,7 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 	return n
 }
 
-// purgeRequeued is PurgeBelow for requeued records.
+// purgeRequeued archives the requeued records below an offset and returns their number.
 func (w *Window) purgeRequeued(below int64) (n int64) {
 	f := w.inFlight
 	for {
@@ -138,9 +137,9 @@ func (w *Window) SeekTo(offset int64) (Settlement, error) {
 	}, nil
 }
 
-// archiveRange is archive for a range that may be separated from the previous one only
-// by settled records. Joining them keeps the purge of a partly consumed priority queue
-// small.
+// archiveRange archives first..last. In a window with priorities, it joins the range to the previous archived range if
+// only settled records lie between them. That keeps the settlement small when a partly consumed priority queue is
+// purged.
 func (w *Window) archiveRange(first, last int64) {
 	if list := w.inFlight.pending.Archived; len(list) > 0 && w.inFlight.ranked != nil {
 		from := list[len(list)-1].Last + 1
@@ -151,7 +150,8 @@ func (w *Window) archiveRange(first, last int64) {
 	w.archive(first, last)
 }
 
-// dropTracked forgets the slots and priorities of first..last.
+// dropTracked forgets the slots and priorities of first..last. If refund is set, a consumer gets one credit back for
+// each of those records that it held.
 func (w *Window) dropTracked(first, last int64, refund bool) {
 	f := w.inFlight
 	if f.rankedCount() > 0 {
@@ -205,7 +205,7 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 	}
 }
 
-// evictAvailable is EvictOldest without the waiting records.
+// evictAvailable evicts up to most requeued, ranked and unread records below an offset, and returns their number.
 func (w *Window) evictAvailable(below, most int64, why Reason) (n int64) {
 	f := w.inFlight
 	for n < most {
@@ -251,8 +251,8 @@ func (f *inFlight) removeRequeued(p *page, i int) {
 	}
 }
 
-// evictUnread evicts unread records. Failure counts from earlier terms appear only in
-// the dead list.
+// evictUnread evicts the unread records first..last. With Policy.DeadLetter, each is listed as dead with its failure
+// count from earlier terms.
 func (w *Window) evictUnread(first, last int64, why Reason) {
 	w.inFlight.dequeued += last - first + 1
 	if !w.inFlight.policy.DeadLetter {
@@ -265,7 +265,7 @@ func (w *Window) evictUnread(first, last int64, why Reason) {
 	}
 }
 
-// evict lists a dead record or, without dead-lettering, archives n records.
+// evict lists the record d as dead. Without Policy.DeadLetter, it instead archives the n records from d.Offset on.
 func (w *Window) evict(d Dead, n int64) {
 	if w.inFlight.policy.DeadLetter {
 		w.markDead(d)
@@ -287,9 +287,8 @@ func (w *Window) Unread() int64 {
 	return w.inFlight.next
 }
 
-// Available yields the ranges of the available records, first the requeued and then the
-// unread ones, each in offset order. The latter include delayed records that next has not reached.
-// The window must not change meanwhile.
+// Available yields the ranges of the available records, first the requeued and then the unread ones, each in offset
+// order. The unread ranges include delayed records that next has not reached. The window must not change meanwhile.
 func (w *Window) Available() iter.Seq[Span] {
 	return func(yield func(Span) bool) {
 		f := w.inFlight
@@ -308,7 +307,7 @@ func (w *Window) Available() iter.Seq[Span] {
 	}
 }
 
-// eachUnread yields the ranges from an offset on, at least next, that are neither settled nor closing.
+// eachUnread yields the ranges at or above from that are neither settled nor closing. from must be at least next.
 func (w *Window) eachUnread(from int64, yield func(Span) bool) {
 	f := w.inFlight
 	for off := from; off < f.end; {

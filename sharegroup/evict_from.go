@@ -2,9 +2,10 @@ package sharegroup
 
 import "iter"
 
-// A length limit may exempt the records below an offset. It must then evict records that next has not
-// reached, while earlier ones stay unread. Such records enter closing, so that they are neither counted nor
-// delivered. Without dead-lettering they are archived at once. With it they also enter dying.
+// A length limit may exempt the records below an offset. The window must then evict records that inFlight.next has not
+// reached, while earlier records stay unread. The evicted records enter the set inFlight.closing, so that they are
+// neither counted nor delivered. Without dead-lettering they are archived at once. With dead-lettering they also enter
+// inFlight.dying, where they wait until their dead letters are stored.
 //
 // The invariant is that a record in dying is archived by Archive or by a purge, but not because next passes
 // it. A new leader therefore finds every dead record whose dead letter may not be stored.
@@ -36,7 +37,8 @@ func (w *Window) QueuedFrom(from int64) iter.Seq[Span] {
 	}
 }
 
-// EvictFrom is EvictOldest for the first records that QueuedFrom yields. The records below from stay.
+// EvictFrom evicts the first records that QueuedFrom(from) yields, up to most, and returns their number. They are
+// dead-lettered or archived as by EvictOldest. The records below from stay.
 func (w *Window) EvictFrom(from, most int64, why Reason) (n int64) {
 	var spans []Span
 	for sp := range w.QueuedFrom(from) {

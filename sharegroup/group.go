@@ -215,7 +215,7 @@ func (g *Group) Held(id ConsumerID) (n int) {
 // which are neither stopped nor pulling.
 func (g *Group) Consumers() (all, consumers int) { return len(g.byID), g.consumers }
 
-// groupHost is the Group as its windows see it.
+// groupHost implements host, through which windows notify their Group.
 type groupHost struct{ *Group }
 
 func (g groupHost) available(w *Window) {

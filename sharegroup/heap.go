@@ -1,7 +1,7 @@
 package sharegroup
 
-// mark is an entry of a markHeap: a deadline and the offset it is for, or the
-// base of a page.
+// mark is an entry of a markHeap, ordered by key and then by offset. The key depends on the heap: for example a lock's
+// deadline, a retry time or the base of a page. It is unrelated to the delivery mark.
 type mark struct {
 	key, offset int64
 }
@@ -10,7 +10,7 @@ func (m mark) before(o mark) bool {
 	return m.key < o.key || (m.key == o.key && m.offset < o.offset)
 }
 
-// markHeap is a min-heap with lazy deletion.
+// markHeap is a min-heap with lazy deletion: obsolete entries stay until its user pops them or calls filter.
 type markHeap []mark
 
 func (h *markHeap) push(m mark) {

@@ -7,16 +7,16 @@ import (
 // ConsumerID identifies a consumer within one term. 0 is invalid.
 type ConsumerID uint32
 
-// Taker is a consumer as a window sees it.
+// Taker holds the options of a consumer that a window needs to deliver records to it.
 type Taker struct {
 	Consumer ConsumerID
-	// Lock is how long a delivery may be held, in nanoseconds; 0 is until it is
-	// settled or the consumer leaves.
+	// Lock is how long a delivered record may be held, in nanoseconds. With 0, the record is held until it is acked or
+	// the consumer leaves.
 	Lock int64
-	// Auto accepts a record by handing it out (AMQP no_ack, MQTT QoS 0).
+	// Auto accepts a record when it is delivered (AMQP no_ack, MQTT QoS 0).
 	Auto bool
-	// Pull takes the available records and waits for the delivery mark only if there are
-	// none.
+	// Pull makes the consumer take the records that the delivery mark already covers. It waits for a higher mark only
+	// if there are none.
 	Pull bool
 }
 
@@ -33,7 +33,7 @@ type holder struct {
 // compacted. The threshold keeps the amortized cost per dead entry constant.
 func stale(n, useful int) bool { return n > 4*useful+slack }
 
-// slack is how many useless entries are never worth sweeping.
+// slack is the number of obsolete entries that any list may have without being compacted.
 const slack = 64
 
 // note adds a delivery to the consumer's log.
@@ -75,7 +75,7 @@ func clip[T any](s []T) []T {
 	return s
 }
 
-// holderOf returns the entry of a consumer, made if it is missing.
+// holderOf returns the holder of a consumer, and creates it if necessary.
 func (f *inFlight) holderOf(t Taker) *holder {
 	if h := f.last; h != nil && h.Consumer == t.Consumer {
 		h.Taker = t
@@ -95,7 +95,7 @@ func (f *inFlight) holderOf(t Taker) *holder {
 	return h
 }
 
-// lookup returns the entry of a consumer, or nil.
+// lookup returns the holder of a consumer, or nil.
 func (f *inFlight) lookup(id ConsumerID) *holder {
 	if f.last != nil && f.last.Consumer == id {
 		return f.last
@@ -117,8 +117,8 @@ func (f *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
 	return p, i, p.held&(1<<i) != 0 && p.slots[i].member == h.Consumer
 }
 
-// Pass transfers an acquired record to another consumer without a lock timeout or a
-// change of counts. It returns false if the first consumer does not hold it.
+// Pass transfers a held record from one consumer to another. The record loses its lock timeout and keeps its counts.
+// Pass returns false if from does not hold the record.
 func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
 	f := w.inFlight
 	if f == nil {
@@ -144,13 +144,15 @@ func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
 	return true
 }
 
-// Reacquire gives a specific record to a consumer that held it before, regardless of
-// credit and without a lock timeout, unless another holds it. Unread records before it
-// become requeued, since they must have been delivered earlier, unless they are ranked.
-// The caller should rank the records up to offset first; any left get level 0.
+// Reacquire gives a specific record to a consumer that held it before, regardless of credit and without a lock timeout.
+// It returns false if the record is not available, for example because another consumer holds it.
+//
+// Unread records before offset become requeued, since they must have been delivered earlier. Ranked records are exempt,
+// because they are not delivered in offset order. The caller should rank the records up to offset first; any that it
+// has not ranked get level 0.
 func (w *Window) Reacquire(id ConsumerID, offset int64) bool { return w.reacquire(id, offset, true) }
 
-// reacquire is Reacquire, which adds to the delivery count if counted is set.
+// reacquire implements Reacquire. It adds to the record's delivery count only if counted is set.
 func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 	f := w.inFlight
 	if f == nil || offset < w.ackFloor || offset >= f.end || w.Settled(offset) {
@@ -225,14 +227,14 @@ func (w *Window) passOver(offset int64) {
 	w.wake()
 }
 
-// Pass is Window.Pass on the window of a partition.
+// Pass calls Window.Pass on the window of a partition.
 func (g *Group) Pass(from, to ConsumerID, partition int32, offset int64) bool {
 	w := g.Window(partition)
 	return w != nil && g.byID[to] != nil && w.Pass(from, to, offset)
 }
 
-// Reacquire calls Window.Reacquire on a partition's window. It refuses a record that has
-// failed so often that the consumer holds too many other suspects for it.
+// Reacquire calls Window.Reacquire on a partition's window. It returns false if the throttle refuses the record: the
+// record has failed often, and the consumer's client already holds too many such records.
 func (g *Group) Reacquire(id ConsumerID, partition int32, offset int64) bool {
 	w, c := g.Window(partition), g.byID[id]
 	return w != nil && c != nil && g.reacquireThrottled(w, c, offset)

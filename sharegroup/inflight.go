@@ -12,11 +12,11 @@ type inFlight struct {
 	policy         Policy
 	end            int64 // log end offset
 	next           int64 // the next unread record; never a settled one
-	gap            int64 // next..gap-1 is known to hold no settled or closing offset
+	gap            int64 // next..gap-1 is known to hold no settled, closing or waiting offset
 	redeliverBelow int64 // records below may have been delivered before next passed them
 	inherited      int64 // records below may be held by consumers of an earlier leader; 0 after a seek
 	failedBelow    int64 // records below may have failed under an earlier leader
-	ahead          int64 // settled offsets at or above next
+	ahead          int64 // number of settled offsets at or above next
 
 	closing spanSet // holes at or above next, archived when next steps over them
 	dying   spanSet // dead records that EvictFrom has put into closing; only Archive archives them
@@ -29,7 +29,7 @@ type inFlight struct {
 	withheld    withheldRecords
 	retries     markHeap // delayed records by retry time; may have stale entries
 	keys        keyIndex
-	unsentWaits bool // if blocked, then by a requeued record; see Window.covers
+	unsentWaits bool // the wait for the delivery mark is for a requeued record; see Window.covers
 
 	pages         pageDirectory
 	requeuedPages markHeap // pages with requeued records, lowest first
@@ -38,14 +38,14 @@ type inFlight struct {
 
 	acquisition uint64
 	holders     map[ConsumerID]*holder
-	last        *holder  // the one used last
+	last        *holder  // cache of the holder that was used last
 	samples     []sample // see Group.Overdue
 	locks       markHeap
 	timed       int // held records with a deadline
 
 	pending Settlement
 	ticket  uint64 // last ticket given to a settlement
-	wrote   bool   // pending was added to since it was last cleared
+	wrote   bool   // pending has grown since Settle last reset this flag
 	dead    []Dead
 
 	failedKept int // length of pending.Failed when last compacted
@@ -64,7 +64,7 @@ func (w *Window) Lead(term uint64, end int64, policy Policy) {
 	w.open()
 }
 
-// open starts the in-flight state at the ack floor with a new pending settlement.
+// open initializes the in-flight state: next starts at the ack floor, and the pending settlement is empty.
 func (w *Window) open() {
 	f := w.inFlight
 	f.next = w.ackFloor
@@ -175,7 +175,7 @@ func (w *Window) advance() {
 	}
 }
 
-// settleAhead is settle for a span that reaches next or beyond.
+// settleAhead marks first..last as settled when last is at or above next, and updates next and ahead.
 func (w *Window) settleAhead(first, last int64) {
 	f := w.inFlight
 	f.end = max(f.end, last+1)
@@ -241,8 +241,8 @@ func (w *Window) Settling() int64 {
 	return f.next - w.ackFloor - settledBelow - int64(f.acquired+f.returned+f.waiting.len) + f.waiting.ahead - f.rankedCount()
 }
 
-// HasAvailable reports whether Acquire would return a record, given ReadAhead and
-// the progress of ranking.
+// HasAvailable reports whether Acquire may return a record. It is false while records must be ranked first, or while
+// deliveries wait for the delivery mark.
 func (w *Window) HasAvailable() bool {
 	f := w.inFlight
 	if f == nil || f.ranking() || (f.unsentWaits && f.blocked()) {
@@ -278,7 +278,7 @@ func (w *Window) Held(id ConsumerID) int {
 	return 0
 }
 
-// HeldBy appends the offsets that a consumer holds to dst, in their order.
+// HeldBy appends the offsets that a consumer holds to dst, in ascending order.
 func (w *Window) HeldBy(dst []int64, id ConsumerID) []int64 {
 	if w.inFlight == nil {
 		return dst
@@ -298,8 +298,8 @@ type Footprint struct {
 	Spans   int // settled ranges above the floor, and holes ahead
 	Failed  int // failed counts
 	Logged  int // entries in the logs of consumers
-	Locks   int // timed locks, some of them over
-	Pending int // entries of the settlement being gathered
+	Locks   int // timed locks, including obsolete entries
+	Pending int // entries of the pending settlement
 }
 
 // Footprint walks the window and counts its data structures, for tests and metrics.

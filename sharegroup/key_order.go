@@ -11,7 +11,7 @@ const (
 	// examined until some of those are delivered.
 	LookAhead = 100_000
 
-	// keyedAhead is how many available records a window keeps in stock.
+	// keyedAhead is the number of available records at which a window stops asking for more keys.
 	keyedAhead = 1024
 )
 
@@ -27,6 +27,7 @@ type keyOrder struct {
 	free  int32     // list of unused nodes
 }
 
+// keyNode is an element of one key's doubly linked list. prev and next are indexes into keyOrder.nodes.
 type keyNode struct {
 	key        Key
 	offset     int64
@@ -37,7 +38,7 @@ type keyNode struct {
 // keyIndex is a window's part of the keyOrder.
 type keyIndex struct {
 	order *keyOrder        // nil without Policy.OrderBy
-	nodes offsetMap[int32] // of the unsettled records with keys
+	nodes offsetMap[int32] // index in keyOrder.nodes of each unsettled record with a key
 	end   int64            // records below it have been passed to AddKey; never above next
 }
 
@@ -163,7 +164,7 @@ func (f *inFlight) isHeld(offset int64) bool {
 	return p != nil && p.held&(1<<(offset&pageMask)) != 0
 }
 
-// keyBusy reports whether another record is first in a record's list.
+// keyBusy reports whether the record at offset must wait, because an earlier record with its key is unsettled.
 func (f *inFlight) keyBusy(offset int64) bool {
 	if f.keys.order == nil {
 		return false
@@ -224,8 +225,9 @@ func (k *keyOrder) add(w *Window, offset int64, key Key) int32 {
 	return i
 }
 
-// prepend puts a claimed record first in a list that has only records of other partitions. The
-// previous leader may have read the partitions in another order.
+// prepend puts node i first in the list that ends at tail, and reports whether it did. It does so only if the list has
+// no record of i's partition. Node i is a record that a consumer already holds: the previous leader may have read the
+// partitions in another order, and delivered that record first.
 func (k *keyOrder) prepend(i, tail int32) bool {
 	var head int32
 	for at := tail; at != 0; at = k.nodes[at].prev {
@@ -270,6 +272,7 @@ func (k *keyOrder) remove(i int32) {
 	}
 }
 
+// promote makes available a record that has become the first of its list, unless the record waits for a retry.
 func (k *keyOrder) promote(n *keyNode) {
 	w := k.group.Window(n.partition)
 	if r, ok := w.inFlight.waiting.get(n.offset); ok && r.due == 0 {
@@ -282,8 +285,8 @@ func (k *keyOrder) promote(n *keyNode) {
 // unsent reports whether a requeued record has only waited for its key, and was never delivered.
 func (s *slot) unsent() bool { return s.acquisition == 0 && s.acquired == 0 }
 
-// covers reports whether a requeued record may be delivered. If it is an unsent one above the
-// delivery mark, delivery waits for a higher mark.
+// covers reports whether a requeued record may be delivered, and if so accounts for the delivery. A record that was
+// never sent must be below the delivery mark; otherwise delivery waits for a higher mark.
 func (w *Window) covers(p *page, i int, now int64) bool {
 	f, offset := w.inFlight, p.base+int64(i)
 	if !p.slots[i].unsent() {

@@ -46,10 +46,10 @@ func (c *chunk) seek(i int64, set bool) int64 {
 // offset. Offsets are added in ascending order, so the search for each level's oldest
 // record only moves forward.
 type levelIndex struct {
-	chunks []*chunk // by base; none is empty
+	chunks []*chunk // sorted by base; none is empty
 	hot    int      // index of the chunk used last
 	levels []levelQueue
-	top    int // no level above it has records
+	top    int // no level above top has records
 	count  int64
 }
 
@@ -137,7 +137,7 @@ func (x *levelIndex) highest() int {
 	return x.top
 }
 
-// first returns the lowest offset of a level that has records.
+// first returns the lowest offset in a level. The level must have records.
 func (x *levelIndex) first(level int) int64 {
 	q := &x.levels[level]
 	q.from = x.find(level, q.from)

@@ -13,7 +13,7 @@ func (w *Window) lock(offset, deadline int64) {
 	}
 }
 
-// sweepLocks drops the locks that are over once they are most of the list.
+// sweepLocks removes the obsolete entries from the heap of locks once they make up most of it.
 func (f *inFlight) sweepLocks() {
 	if stale(len(f.locks), f.timed) {
 		f.locks.filter(f.locked)
@@ -30,7 +30,8 @@ func (f *inFlight) locked(m mark) bool {
 	return p.held&(1<<i) != 0 && p.slots[i].deadline == m.key
 }
 
-// renew restarts the locks of records that h holds with a timer.
+// renew restarts the lock timeouts of the records of p whose bits are set in mine. It does nothing if h has no lock
+// timeout.
 func (w *Window) renew(p *page, mine uint32, h *holder, now int64) {
 	if h.Lock <= 0 {
 		return
@@ -51,8 +52,7 @@ func (w *Window) renew(p *page, mine uint32, h *holder, now int64) {
 	}
 }
 
-// Expire gives back, counted as failed, every record whose lock is over at now,
-// and returns how many.
+// Expire requeues every record whose lock has expired at now, as a failed delivery, and returns their number.
 func (w *Window) Expire(now int64) (n int) {
 	f := w.inFlight
 	if f == nil {

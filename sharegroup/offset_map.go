@@ -9,8 +9,8 @@ import (
 // offsetBlock is the most entries that one block of an offsetMap holds.
 const offsetBlock = 128
 
-// offsetMap is an ordered map from offsets to values, as a list of sorted blocks. No block is
-// empty. Unlike pages, it costs the same for scattered offsets as for neighbouring ones.
+// offsetMap is an ordered map from offsets to values, stored as a list of sorted blocks. No block is empty. Unlike a
+// pageDirectory, it needs no more memory for scattered offsets than for adjacent offsets.
 type offsetMap[V any] struct {
 	blocks [][]offsetEntry[V]
 	len    int

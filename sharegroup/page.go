@@ -16,14 +16,13 @@ const (
 type slot struct {
 	member      ConsumerID // holder, if held
 	acquired    uint16     // deliveries so far
-	failed      uint16     // counted returns so far, logged or on their way
+	failed      uint16     // failed deliveries so far, whether logged yet or not
 	acquisition uint64     // number of the last delivery
-	deadline    int64      // end of the lock, 0 for a session-bound one
+	deadline    int64      // when the lock expires; 0 without a lock timeout
 }
 
-// page holds the slots of pageSize neighbouring offsets. A record has a slot
-// while its bit is in held or requeued; it is never in both. Pages hold no pointers,
-// so the garbage collector passes them by.
+// page holds the slots of pageSize adjacent offsets, starting at base. A record has a slot while its bit is set in held
+// or in requeued; the bit is never set in both. Pages hold no pointers, so the garbage collector does not scan them.
 type page struct {
 	base     int64
 	held     uint32          // acquired by a consumer
@@ -59,8 +58,8 @@ type pageRef struct {
 
 func (d *pageDirectory) live() []pageRef { return d.buf[d.head:] }
 
-// search returns the index of the first page with a base >= base. While no page
-// is missing the two bounds meet and nothing is searched.
+// search returns the index of the first page with a base >= base. The distances from the first and the last page bound
+// that index. If the pages are contiguous, the two bounds are equal and no binary search is needed.
 func (d *pageDirectory) search(base int64) int {
 	refs := d.live()
 	n := len(refs)
@@ -97,7 +96,7 @@ func (d *pageDirectory) find(offset int64) *page {
 	return nil
 }
 
-// from returns the first page that ends behind offset, or nil.
+// from returns the page that contains offset, or else the first page after offset, or nil.
 func (d *pageDirectory) from(offset int64) *page {
 	if refs, i := d.live(), d.search(offset&^pageMask); i < len(refs) {
 		return refs[i].p
@@ -130,7 +129,7 @@ func (d *pageDirectory) ensure(offset int64) *page {
 // keepDir is the capacity of a directory that an empty window keeps.
 const keepDir = 64
 
-// free gives an empty page back.
+// free removes an empty page from the directory and returns it to pagePool.
 func (d *pageDirectory) free(p *page) {
 	refs := d.live()
 	i := d.search(p.base)

@@ -2,21 +2,23 @@ package sharegroup
 
 import "math"
 
-// Policy holds a group's settings. Only the leader uses it, and settlements carry
-// results, so it may change at any time.
+// Policy holds a group's settings. It may change at any time without replicas diverging, because only the leader uses
+// it and settlements carry only the resulting state.
 type Policy struct {
 	// Limit is the point at which a record is archived instead of requeued.
 	Limit Limit
-	// CountFailed makes counted returns durable also without a limit on them.
+	// CountFailed logs the failure counts even if Limit and Retry do not need them.
 	CountFailed bool
-	// DeadLetter holds archiving back until the driver says, by Archive, that the
-	// copy of the record is safe. Otherwise a dead record is archived at once.
+	// DeadLetter delays archiving a dead record until the caller confirms, by calling Archive, that the record's dead
+	// letter is stored. Otherwise a dead record is archived at once.
 	DeadLetter bool
-	// ReadAhead is how the redelivered flag survives a crash. 0: deliveryMark is logged
-	// with the next settlement, and a record delivered but not yet covered
-	// comes back unmarked. n > 0: nothing is delivered that an applied deliveryMark
-	// does not cover; at a low rate just that is marked redelivered, and under load
-	// up to n records more, which are reserved ahead.
+	// ReadAhead determines whether the redelivered flag survives a crash.
+	//
+	// With 0, deliveries do not wait. The delivery mark is logged with the next settlement, so a record that was
+	// delivered just before a crash may come back without the flag.
+	//
+	// With n > 0, a record is delivered only once an applied delivery mark covers it. At a low rate, a crash flags only
+	// the delivered records. Under load it flags up to n more, which were reserved ahead.
 	ReadAhead int
 
 	// Levels is the number of priority levels, up to MaxLevels. Below 2, records have no
@@ -30,8 +32,8 @@ type Policy struct {
 	// SingleActive delivers to one consumer at a time. When it stops or leaves, the
 	// consumer with the highest priority that joined first takes over.
 	SingleActive bool
-	// Preempt lets a consumer with a higher priority replace the active one, after that
-	// one has settled its records.
+	// Preempt lets a consumer with a higher priority replace the active consumer, once the active consumer has settled
+	// its records.
 	Preempt bool
 	// DeferElection leaves the group without an active consumer for now, so that the
 	// previous one can rejoin after a failover.
@@ -44,9 +46,9 @@ type Policy struct {
 	UnlimitedRoom int
 	// Retry delays redeliveries.
 	Retry RetryPolicy
-	// OrderBy, unless it is empty, delivers one record per key at a time, in offset order. It names
-	// the source of the keys, which are read again when it changes. Priorities then apply among the
-	// first records of the keys. See Window.AddKey.
+	// OrderBy, unless it is empty, delivers one record per key at a time, in offset order. It names the source of the
+	// keys. When OrderBy changes, the keys are read again. Priorities apply only among the records that are first for
+	// their keys. See Window.AddKey.
 	OrderBy string
 	// Paused stops all deliveries. Consumers keep their records and can settle them.
 	Paused bool
@@ -63,7 +65,7 @@ type Limit struct {
 	Max     uint32
 }
 
-// CountsFailures reports whether counted returns are logged.
+// CountsFailures reports whether failed deliveries are counted and logged.
 func (p *Policy) CountsFailures() bool { return p.CountFailed || p.Limit.Enabled || p.Retry.Enabled() }
 
 // over reports whether a record that failed this often must not be delivered again.

@@ -9,10 +9,10 @@ const MaxLevels = 256
 // normal one.
 const highPerNormal = 2
 
-// priorities is the leader's state for a window with prioritised records. Ranking moves
-// next past an unread record and files it in the index, from which it is delivered out of
-// offset order. Unread records at or above next that need no ranking have level 0 and
-// follow the ranked ones, so a backlog without priorities is never indexed.
+// priorities is the leader's state for a window with prioritised records. To rank an unread record is to move next past
+// it and add it, with its priority level, to the levelIndex. Ranked records are delivered by level instead of in offset
+// order. Unread records at or above next that need no ranking have level 0 and follow the ranked records, so a backlog
+// without priorities is never indexed.
 type priorities struct {
 	levelIndex
 	requeued markHeap // requeued records above level 0, keyed by negated level
@@ -20,7 +20,7 @@ type priorities struct {
 	marks   []levelMark
 	blocked bool // the next delivery waits for a level mark
 	raise   bool // a level mark must be raised by the next settlement
-	pulled  int  // records that blocked pulls wait for
+	pulled  int  // number of records that blocked pulls wait for
 }
 
 // levelMark is the reservation of one level. Each level is first delivered in offset
@@ -30,8 +30,8 @@ type levelMark struct {
 	delivered      int64 // end of the delivered offsets
 	wanted         int64 // mark that deliveries need
 	logged         int64 // mark of the settlements taken so far
-	base           int64 // value of the last lowering
-	reach          int64 // offsets that were last reserved ahead
+	base           int64 // value to which the mark was last lowered
+	reach          int64 // number of offsets that were last reserved ahead
 }
 
 func (m *levelMark) seen() int64 { return max(m.redeliverBelow, m.delivered) }
@@ -103,7 +103,7 @@ func (f *inFlight) rankedCount() int64 {
 // A choice is the record that priorities select for the next delivery.
 type choice struct {
 	offset   int64
-	level    int // of an unread record
+	level    int // set only for an unread record
 	requeued bool
 }
 
@@ -140,8 +140,9 @@ func (f *inFlight) isRequeued(m mark) bool {
 	return p != nil && p.requeued&(1<<(m.offset&pageMask)) != 0
 }
 
-// requeueRanked returns a requeued record to its level. With Policy.Weighted it precedes
-// all levels instead, unless records are ordered by key: then all available ones are requeued.
+// requeueRanked returns a requeued record to its level. With Policy.Weighted it does nothing, because requeued records
+// then precede all levels. That exception does not apply under Policy.OrderBy, where every available record is in the
+// requeued set.
 func (f *inFlight) requeueRanked(offset int64, level uint8) {
 	if f.policy.Weighted && f.policy.OrderBy == "" {
 		return
@@ -200,7 +201,8 @@ func (w *Window) claimRanked(c choice, now int64) {
 	}
 }
 
-// takeRanked is takeNext for one claimed record.
+// takeRanked delivers the record that claimRanked has removed from the index. If the record is over the delivery limit,
+// takeRanked marks it dead and returns false.
 func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]Run, bool) {
 	f := w.inFlight
 	failed := w.failed[c.offset]
@@ -254,7 +256,7 @@ func (w *Window) Head() (offset int64, ok bool) {
 	return w.Peek()
 }
 
-// EvictHead is EvictOldest in delivery order, so the highest priority is evicted first,
+// EvictHead evicts up to most records like EvictOldest, but in delivery order: the highest priority is evicted first,
 // as in RabbitMQ. It evicts nothing while ranking is incomplete.
 func (w *Window) EvictHead(most int64, why Reason) (n int64) {
 	f := w.inFlight
@@ -294,7 +296,7 @@ func (f *inFlight) removeRanked(below, most int64, fn func(first, last int64)) (
 	return n
 }
 
-// coveredLevel is covered for one level.
+// coveredLevel returns the offset below which the records of a level may be delivered; see covered.
 func (w *Window) coveredLevel(level int) int64 {
 	switch {
 	case level >= len(w.levelMarks):
@@ -346,8 +348,8 @@ func (w *Window) wantRanked(n int) {
 	}
 }
 
-// reserveLevelsAhead reserves about margin records of every level, judging by the level's
-// density.
+// reserveLevelsAhead reserves about margin records of every level. It estimates how many offsets those records span
+// from the level's share of the ranked offsets.
 func (w *Window) reserveLevelsAhead() {
 	f, x := w.inFlight, w.inFlight.ranked
 	for level := range x.marks {

@@ -3,19 +3,19 @@ package sharegroup
 // Assignment is the records that one consumer gets in one step.
 type Assignment struct {
 	Consumer ConsumerID
-	Auto     bool // accepted already, nothing to settle
+	Auto     bool // the records are already accepted, and need no ack
 	Runs     []Run
 }
 
-// quantum is how many records a window may hand out before the next one's turn.
-// Within it consumers alternate record by record.
+// quantum is how many records one window may deliver before the next window has its turn. Within a window's turn,
+// consumers alternate record by record.
 const quantum = 64
 
-// Pump hands out up to budget records to consumers with credit, one record per turn,
-// and takes them off the credit. A consumer gets records only while none with a higher
-// priority has credit. The result is grouped by consumer, in the order of
-// first turns; it and all in it is reused by the next Pump or Acquire. more says
-// that the budget ended the step: pump again, after others have had their turn.
+// Pump assigns up to budget records to the consumers with credit, one record per turn, and subtracts them from that
+// credit. A consumer gets records only while no consumer with a higher priority has credit.
+//
+// outs has one Assignment per consumer, in the order of their first turns. The next Pump or Acquire reuses its memory.
+// If more is true, work is left: the caller should let other groups run, and then pump again.
 func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	defer g.expect()
 	g.begin()
@@ -61,15 +61,16 @@ func (g *Group) assign(now int64, budget int) int {
 		budget += left
 		g.demand(w)
 		if paused && !g.hasTaker() {
-			break // w stays first, or other partitions would keep the consumers too full for it
+			// w stays first in the queue. Otherwise records of other partitions could keep the consumers' throttles
+			// full, and w would never be served.
+			break
 		}
 		g.rotate(w)
 	}
 	return budget
 }
 
-// demand reports the consumers' total credit to a window if that exceeds its
-// reservation.
+// demand asks w to reserve records for the consumers' total credit, unless its delivery mark is already high enough.
 func (g *Group) demand(w *Window) {
 	if g.policy.ReadAhead == 0 || len(g.rings) == 0 {
 		return
@@ -94,7 +95,7 @@ func (g *Group) Demand() int64 {
 	return g.credit(MaxOffset)
 }
 
-// credit is Demand, but stops counting at most.
+// credit returns the total credit of the consumers in the rings, but no more than most.
 func (g *Group) credit(most int64) (n int64) {
 	for _, first := range g.rings {
 		for c := first; n < most; {
@@ -132,7 +133,7 @@ func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 	return given, paused
 }
 
-// give acquires for a consumer into its delivery and returns how many it got.
+// give acquires up to n records of w for a consumer, adds them to the consumer's Assignment, and returns their number.
 func (g *Group) give(w *Window, c *consumer, n int, now int64) int {
 	if c.stamp != g.stamp {
 		c.stamp, c.out = g.stamp, len(g.outs)
@@ -156,17 +157,17 @@ func (g *Group) give(w *Window, c *consumer, n int, now int64) int {
 		got += r.Len()
 	}
 
-	if len(out.Runs) == 0 { // it was added just now, so it is the last one
+	if len(out.Runs) == 0 { // the empty Assignment was added just now, so it is the last one
 		g.outs = g.outs[:c.out]
 		c.stamp = 0
 	}
 	return got
 }
 
-// keepRuns bounds the memory a delivery keeps for reuse.
+// keepRuns is the largest capacity of Assignment.Runs that is kept for reuse.
 const keepRuns = 1024
 
-// begin starts a step with an empty result.
+// begin starts a step, which is one call of Pump, Acquire or AcquireFrom, with an empty result.
 func (g *Group) begin() {
 	for i := range g.outs {
 		if cap(g.outs[i].Runs) > keepRuns {
@@ -179,7 +180,7 @@ func (g *Group) begin() {
 	g.finishDraining()
 }
 
-// extend adds a delivery, reusing the memory of an earlier one.
+// extend adds an Assignment to outs, and reuses the memory of an earlier Assignment if it can.
 func (g *Group) extend() {
 	if n := len(g.outs); n < cap(g.outs) {
 		g.outs = g.outs[:n+1]
@@ -202,10 +203,10 @@ func (g *Group) rotate(w *Window) {
 	w.runnable = false
 }
 
-// Acquire hands out up to n records to a consumer at once, whatever its credit
-// and whose turn it is, and takes nothing off its credit. The partitions follow
-// each other. The batch limits of records that have failed often apply, so it may return nothing
-// although records are available. The result is valid until the next Pump or Acquire.
+// Acquire delivers up to n records to a consumer at once, from one partition after another. It ignores the round-robin
+// order, and neither checks nor reduces the consumer's credit. The throttle for records that have failed often does
+// apply, so Acquire may return nothing although records are available. The result is valid until the next Pump or
+// Acquire.
 func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	g.begin()
 	c := g.byID[id]
@@ -230,8 +231,8 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	return g.outs[0].Runs, nil
 }
 
-// pull gives a consumer up to n records from the ready windows in turn. If the throttle
-// refuses one, its window stays first.
+// pull gives a consumer up to n records from the ready windows in turn. If the throttle refuses a record, pull stops,
+// and that record's window stays first in the queue.
 func (g *Group) pull(c *consumer, n int, now int64) {
 	for tries := len(g.ready); tries > 0 && n > 0; tries-- {
 		w := g.ready[0]
@@ -255,8 +256,7 @@ func (g *Group) await(n int) {
 	}
 }
 
-// AcquireFrom is Acquire on one partition, within the batch limits of records that have
-// failed often.
+// AcquireFrom delivers up to n records of one partition to a consumer, under the same rules as Acquire.
 func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([]Run, error) {
 	g.begin()
 	c, w := g.byID[id], g.Window(partition)

@@ -19,7 +19,8 @@ func (g *Group) Unclaimed() bool {
 	})
 }
 
-// Unclaimed returns the lowest offset for which Group.Unclaimed is true.
+// Unclaimed returns the lowest available or waiting offset, and whether a consumer of an earlier leader may still hold
+// that record.
 func (w *Window) Unclaimed() (offset int64, ok bool) {
 	offset, ok = w.Oldest()
 	return offset, ok && offset < w.inFlight.inherited

@@ -3,7 +3,8 @@ package sharegroup
 // RecordDetail is the state of a record, with what an operator needs to explain it.
 type RecordDetail struct {
 	State RecordState
-	// Holder has the record, if Held is set. An unacked record without a holder is being settled.
+	// Holder is the consumer that holds the record, if Held is set. An unacked record without a holder is being
+	// settled.
 	Holder ConsumerID
 	Held   bool
 	// Due is the retry time of a delayed record, in Unix milliseconds.

@@ -2,17 +2,17 @@ package sharegroup
 
 import "slices"
 
-// maxRefillWait is how long in total, in nanoseconds, consumers wait for the credit of one with a
-// higher priority.
+// maxRefillWait is the total time, in nanoseconds, for which one consumer may keep consumers of lower priority waiting
+// for its next grant.
 const maxRefillWait = 1_000_000_000
 
-// refill describes a consumer whose credit comes in steps that are smaller than its prefetch.
-// When it runs out of credit it is not busy, so consumers with a lower priority wait for its
-// next grant.
+// refill is the state of a consumer whose credit comes in steps that are smaller than its prefetch. Such a consumer can
+// run out of credit without being busy. Consumers with a lower priority then wait for its next grant, instead of taking
+// the records.
 type refill struct {
 	prefetch int   // see ExpectRefill
-	awaited  bool  // others wait for its credit
-	since    int64 // start of the part of that wait that is not in waited yet
+	awaited  bool  // other consumers are waiting for this consumer's next grant
+	since    int64 // when waited was last updated
 	waited   int64 // sum of all waits
 }
 
@@ -50,7 +50,7 @@ func (g *Group) endRefills(now int64) {
 	})
 }
 
-// hasTaker reports whether a consumer has credit and need not wait for another's.
+// hasTaker reports whether a consumer has credit and need not wait for the refill of a consumer with a higher priority.
 func (g *Group) hasTaker() bool {
 	if len(g.rings) == 0 {
 		return false

@@ -51,8 +51,8 @@ type retryTime struct {
 	level uint8
 }
 
-// Due records get slots, and a scattered one takes a page. Beyond maxDuePages they therefore stay
-// delayed until fewer than minDueRecords are available.
+// A record whose retry is due gets a slot, and each scattered record takes a whole page. To bound that memory, a window
+// with maxDuePages pages keeps due records delayed until fewer than minDueRecords records are requeued.
 const (
 	maxDuePages   = 1 << 16
 	minDueRecords = 1024
@@ -100,7 +100,8 @@ func (w *Window) resumeRetries() {
 	}
 }
 
-// nextRetry returns the delayed record that is due first, unless there is no room for it.
+// nextRetry returns the delayed record that is due first. It returns false if there is none, or if the window has too
+// many pages; see maxDuePages.
 func (f *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
 	if len(f.pages.live()) >= maxDuePages && f.returned >= minDueRecords {
 		return 0, r, false
@@ -116,8 +117,8 @@ func (f *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
 	return 0, r, false
 }
 
-// ReleaseDue ends the delay of the records that are due at now, in Unix milliseconds, and returns
-// their number. It releases up to most of each window.
+// ReleaseDue ends the delay of the records that are due at now, in Unix milliseconds, and returns their number. It
+// releases no more than most records per window.
 func (g *Group) ReleaseDue(now int64, most int) (n int) {
 	for _, w := range g.windows {
 		for range most {
@@ -143,7 +144,7 @@ func (g *Group) NextRetry() (due int64, ok bool) {
 	return due, ok
 }
 
-// HasRetries reports whether an unsettled record has a retry time, on any replica.
+// HasRetries reports whether an unsettled record has a retry time. It also works on followers.
 func (w *Window) HasRetries() bool { return w.retryTimes.len > 0 }
 
 // Delayed returns how many records wait for their retry times.
@@ -193,7 +194,7 @@ func appendRetries(dst []byte, list []Retry) []byte {
 	return dst
 }
 
-// appendRetryTimes is appendRetries for a snapshot.
+// appendRetryTimes encodes the window's retry times for a snapshot, in the format of appendRetries.
 func (w *Window) appendRetryTimes(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(w.retryTimes.len))
 	var e retryEncoder

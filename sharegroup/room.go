@@ -2,13 +2,14 @@ package sharegroup
 
 import "math"
 
-// An adapter grants credit in steps that are smaller than a consumer's capacity, to bound its buffers. A
-// burst may therefore use up the credit of a consumer that has room for all of it. Length limits and TTLs
-// must not discard such records, so the rest of the capacity counts as room too.
+// Room is the number of records that the consumers are about to take. Length limits and TTLs must not discard those
+// records. Credit alone would understate the room: to bound its buffers, a protocol adapter grants credit in steps that
+// are smaller than the consumer's capacity, the number of records that its client would hold. A burst may thus use up
+// the credit of a consumer that could take the whole burst. The rest of the capacity therefore counts as room too.
 //
-// The next grant comes at once unless the client does not read. The rest of the capacity therefore stops
-// counting if the group has not caught up within maxCreditWait after the consumer first ran out of credit.
-// That also bounds the backlog if the capacity is unlimited.
+// The next grant normally comes at once, but not if the client has stopped reading. The rest of the capacity therefore
+// stops counting if the group has not caught up within maxCreditWait after the consumer first ran out of credit. That
+// time limit also bounds the backlog if the capacity is unlimited.
 
 // maxCreditWait is in nanoseconds.
 const maxCreditWait = 2_000_000_000
@@ -16,20 +17,21 @@ const maxCreditWait = 2_000_000_000
 // UnlimitedCapacity is the capacity of a consumer that may hold any number of records.
 const UnlimitedCapacity = math.MaxInt32
 
-// room is a consumer's part of the state.
+// room is the state that Group.Room needs for one consumer.
 type room struct {
 	capacity int    // see SetCapacity
 	borrows  bool   // see SetBorrowing
-	backlog  uint64 // 1 + groupRoom.backlog when it last ran out of credit
-	until    int64  // end of maxCreditWait in that backlog
+	backlog  uint64 // 1 + groupRoom.backlog at the time when the consumer last ran out of credit
+	until    int64  // when the consumer's free capacity stops counting in that backlog
 }
 
-// groupRoom is the group's part of the state.
+// groupRoom is the state that Group.Room needs for the whole group. Here a backlog is a period that begins when a
+// consumer runs out of credit, and ends when the group has no more records to deliver.
 type groupRoom struct {
 	now     int64  // time of the last Pump
 	until   int64  // latest room.until
 	backlog uint64 // number of backlogs that have ended
-	behind  bool   // a consumer has run out of credit in the current one
+	behind  bool   // a consumer has run out of credit in the current backlog
 }
 
 // ranOut notes that a consumer has used up its credit.
@@ -58,24 +60,25 @@ func (g *Group) noteCaughtUp() {
 	}
 }
 
-// SetCapacity says how many records a consumer's client would hold, including those that it has. It is 0 at
-// first, so that only the credit counts as room.
+// SetCapacity sets how many records a consumer's client would hold, including those that it holds now. The capacity is
+// 0 at first, so that only the credit counts as room.
 func (g *Group) SetCapacity(id ConsumerID, capacity int) {
 	if c := g.byID[id]; c != nil {
 		c.room.capacity = capacity
 	}
 }
 
-// SetBorrowing declares that a consumer has credit only during a Pump, so that it keeps up although it has
-// none. The caller must call ExpectCredit after each Pump that leaves records ready.
+// SetBorrowing declares that a consumer has credit only during a Pump, as under a shared prefetch. Room then counts the
+// consumer's free capacity although it has no credit between Pumps. The caller must call ExpectCredit after each Pump
+// that leaves records ready.
 func (g *Group) SetBorrowing(id ConsumerID) {
 	if c := g.byID[id]; c != nil {
 		c.room.borrows = true
 	}
 }
 
-// Room returns how many records the consumers are about to take without settling any: their credit and
-// the rest of their capacity. It stops counting at most.
+// Room returns how many records the consumers are about to take without settling any: their credit and the rest of
+// their capacity. The result is no more than most.
 func (g *Group) Room(most int64) int64 {
 	if g.policy.Paused {
 		return 0

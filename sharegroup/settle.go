@@ -15,12 +15,14 @@ var ErrNotLeader = errors.New("sharegroup: window does not lead")
 // Outcome is an acknowledgement type.
 type Outcome uint8
 
-// Accept, Reject and Gap settle a record: as processed, as dead, or as nonexistent
-// (Kafka's type 0). Release and Fail requeue it; Fail counts a failure. Renew restarts
-// its lock. Cancel requeues a record that never reached the consumer and takes back its
-// delivery count. Return and Nack are Fail by a consumer that asks for a retry, which
-// RetryPolicy tells apart. Under an enabled RetryPolicy, Nack counts no failure. PutBack is
-// a Nack that never counts one.
+// Accept, Reject and Gap settle a record: as processed, as dead, or as nonexistent (Kafka's type 0).
+//
+// Release and Fail requeue a record, and Fail counts a failure. Renew restarts the record's lock. Cancel requeues a
+// record that never reached the consumer, and does not count that delivery.
+//
+// Return, Nack and PutBack requeue a record for a consumer that asks for a retry, so that RetryPolicy can treat them
+// differently from Fail. Return counts a failure, Nack counts one unless a RetryPolicy is enabled, and PutBack never
+// does.
 const (
 	Accept Outcome = iota + 1
 	Release
@@ -44,10 +46,9 @@ type Ack struct {
 	First, Last int64
 	Outcome     Outcome
 	Term        uint64 // term of the delivery; 0 skips the check
-	// Acquisition , if not 0, excludes records redelivered to the consumer after that
-	// acquisition.
+	// Acquisition, if not 0, excludes records that were redelivered to the consumer after that acquisition.
 	Acquisition uint64
-	// Exact changes nothing unless all of First..Last is held.
+	// Exact makes the Ack fail with ErrStale, without a change, unless the consumer holds all of First..Last.
 	Exact bool
 	// Reason is the dead-letter reason for Reject; 0 means Rejected.
 	Reason Reason
@@ -56,8 +57,7 @@ type Ack struct {
 // Settled is the result of an Ack.
 type Settled struct {
 	Records int
-	// Ticket is the Seq of the settlement that makes it durable; 0 if nothing is
-	// to be waited for.
+	// Ticket is the Seq of the settlement that makes the ack durable, or 0 if there is nothing to wait for.
 	Ticket uint64
 }
 
@@ -100,7 +100,7 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 	return res, nil
 }
 
-// settleHeld walks the pages of the range.
+// settleHeld applies an Ack to each page in its range, and returns the number of records that it affected.
 func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
 	f := w.inFlight
 	if p := f.pages.find(a.First); p != nil && a.Last < p.base+pageSize {
@@ -117,7 +117,7 @@ func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
 	return n
 }
 
-// mine returns which records of the page an Ack is about.
+// mine returns the mask of the page's records that h holds and that the Ack applies to.
 func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 	for todo := p.held & p.mask(a.First, a.Last); todo != 0; todo &= todo - 1 {
 		i := bits.TrailingZeros32(todo)
@@ -212,14 +212,14 @@ func (f *inFlight) unhold(p *page, mine uint32, h *holder) {
 	f.sweepLocks()
 }
 
-// drain gives the page back if no record has a slot in it.
+// drain frees the page if no record has a slot in it.
 func (f *inFlight) drain(p *page) {
 	if p.held|p.requeued == 0 {
 		f.pages.free(p)
 	}
 }
 
-// accept gathers first..last as accepted.
+// accept adds first..last to the pending settlement as accepted.
 func (w *Window) accept(first, last int64) {
 	f := w.inFlight
 	f.pending.Accepted = pushSpan(f.pending.Accepted, first, last)
@@ -227,7 +227,7 @@ func (w *Window) accept(first, last int64) {
 	w.markDirty()
 }
 
-// archive gathers first..last as archived.
+// archive adds first..last to the pending settlement as archived.
 func (w *Window) archive(first, last int64) {
 	f := w.inFlight
 	f.pending.Archived = pushSpan(f.pending.Archived, first, last)
@@ -235,7 +235,8 @@ func (w *Window) archive(first, last int64) {
 	w.markDirty()
 }
 
-// markDead lists a record as dead. With dead-lettering it awaits Archive.
+// markDead lists a record as dead. Without Policy.DeadLetter the record is archived at once; otherwise it awaits
+// Archive.
 func (w *Window) markDead(d Dead) {
 	w.inFlight.dead = append(w.inFlight.dead, d)
 	if !w.inFlight.policy.DeadLetter {
@@ -244,7 +245,8 @@ func (w *Window) markDead(d Dead) {
 	w.markDirty()
 }
 
-// requeue makes a released record available again, now or after a wait, or dead if it reached the limit.
+// requeue makes a released record available again, now or after a wait, or marks it dead if it is over the delivery
+// limit. If last is set, the record goes behind the records that are ready; see Policy.RequeueLast.
 func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
 	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
@@ -293,8 +295,8 @@ func (f *inFlight) addRequeued(p *page, i int) {
 	}
 }
 
-// pushFailed gathers a count. A record that is refused over and over must not
-// make the list grow, so the list is compacted whenever it has doubled.
+// pushFailed adds a failure count to the pending settlement. A record that fails over and over must not make the list
+// grow without bound, so duplicates are removed once the list has grown severalfold; see stale.
 func (f *inFlight) pushFailed(failedCount FailedCount) {
 	list := append(f.pending.Failed, failedCount)
 	if stale(len(list), f.failedKept) {

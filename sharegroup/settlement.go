@@ -10,18 +10,20 @@ import (
 // Settlement is the logged change to a window's durable state. Its values are absolute,
 // so proposing or applying it twice is harmless.
 type Settlement struct {
-	Term         uint64        // of the leader that made it
-	SeekEpoch    uint32        // number of seeks before it
-	Seq          uint64        // ticket that Settle, Purge and the others gave for it
-	DeliveryMark int64         // offsets below may have been delivered
-	Lowered      uint64        // number of times DeliveryMark was lowered, this one included; the first thing to compare
-	LevelMarks   []int64       // DeliveryMark of each priority level; empty if nothing was ranked
-	Accepted     []Span        // sorted, disjoint
-	Archived     []Span        // sorted, disjoint; may overlap Accepted
-	Failed       []FailedCount // sorted by offset
-	Retries      []Retry       // sorted by offset
-	Seek         bool          // the settlement is a seek to SeekTo and nothing else
-	SeekTo       int64
+	Term         uint64 // term of the leader that made the settlement
+	SeekEpoch    uint32 // number of seeks before this settlement
+	Seq          uint64 // number of the settlement, which Settle and Archive return as a ticket
+	DeliveryMark int64  // offsets below may have been delivered
+	// Lowered counts the lowerings of DeliveryMark, including one by this settlement. Of two marks, the one with the
+	// higher count wins.
+	Lowered    uint64
+	LevelMarks []int64       // DeliveryMark of each priority level; empty if nothing was ranked
+	Accepted   []Span        // sorted, disjoint
+	Archived   []Span        // sorted, disjoint; may overlap Accepted
+	Failed     []FailedCount // sorted by offset
+	Retries    []Retry       // sorted by offset
+	Seek       bool          // the settlement is a seek to SeekTo and nothing else
+	SeekTo     int64
 }
 
 // FailedCount is a record's number of failed deliveries.
@@ -46,7 +48,7 @@ func (s *Settlement) reset() {
 	}
 }
 
-// normalize brings lists gathered in arrival order into the order of offsets.
+// normalize sorts the lists, which were built in arrival order, by offset, and merges duplicates.
 func (s *Settlement) normalize() {
 	s.Accepted = normalize(s.Accepted)
 	s.Archived = normalize(s.Archived)
@@ -163,9 +165,8 @@ func (w *Window) Take(s *Settlement) bool {
 	return true
 }
 
-// TakeDead appends the records to be dead-lettered to dst, each once. If the
-// policy says DeadLetter the caller calls Archive when the copy is safe, else
-// they are archived already.
+// TakeDead appends the records that have become dead since the last call to dst. With Policy.DeadLetter, the caller
+// must call Archive once a record's dead letter is stored. Otherwise the records are already archived.
 func (w *Window) TakeDead(dst []Dead) []Dead {
 	f := w.inFlight
 	if f == nil || len(f.dead) == 0 {
@@ -179,9 +180,8 @@ func (w *Window) TakeDead(dst []Dead) []Dead {
 	return dst
 }
 
-// Archive gathers dead records of first..last, whose copies are safe, as
-// archived and returns the ticket. Records that are available or held are left
-// alone.
+// Archive adds the dead records of first..last to the pending settlement as archived, and returns the settlement's
+// ticket. Call it once their dead letters are stored. Records that are available or held are left alone.
 func (w *Window) Archive(first, last int64) (ticket uint64) {
 	f := w.inFlight
 	if f == nil {

@@ -54,7 +54,9 @@ func (g *Group) finishDraining() {
 	}
 }
 
-// compareCandidates orders consumers by their claim to become active, strongest first.
+// compareCandidates returns a negative number if a should become the active consumer rather than b. The consumer that
+// was active at the previous leader wins, unless Policy.Preempt is set and the priorities differ. Next the higher
+// priority wins, and then the earlier join.
 func (g *Group) compareCandidates(a, b *consumer) int {
 	priority := cmp.Compare(b.priority, a.priority)
 	if a.wasActive != b.wasActive && (priority == 0 || !g.policy.Preempt) {

@@ -7,12 +7,12 @@ import (
 
 const snapshotVersion = 4
 
-// AppendTo appends a snapshot of the durable layer. Windows that have applied
-// the same settlements give the same bytes.
+// AppendTo appends a snapshot of the window's replicated state. Windows that have applied the same settlements give the
+// same bytes.
 //
-// The format is a version byte, then varints: floor, deliveryMark, how often
-// that was lowered, term, epoch, the settled spans and the failed counts as distances,
-// the level marks and the retry times.
+// The format is a version byte, then varints: the ack floor, the delivery mark, the number of times the mark was
+// lowered, the term, the seek epoch, the settled spans and the failure counts (with delta-encoded offsets), the level
+// marks and the retry times.
 func (w *Window) AppendTo(dst []byte) []byte {
 	dst = append(dst, snapshotVersion)
 	dst = binary.AppendUvarint(dst, uint64(w.ackFloor))

@@ -6,7 +6,7 @@ import (
 	"sort"
 )
 
-// MaxOffset is the highest offset a window takes; it leaves room for sums.
+// MaxOffset is the highest offset that a window accepts. The sum of two offsets thus cannot overflow.
 const MaxOffset = int64(1)<<62 - 1
 
 // Span is a range of offsets, both ends included.
@@ -102,7 +102,7 @@ func (s *spanSet) add(first, last int64) int64 {
 	return s.count - before
 }
 
-// mergeFollowing joins the spans that blocks[bi][i] now reaches.
+// mergeFollowing merges into blocks[bi][i] the later spans that it now overlaps or touches.
 func (s *spanSet) mergeFollowing(bi, i int) {
 	at := &s.blocks[bi][i]
 	absorb := func(b []Span) int {
@@ -134,7 +134,7 @@ func (s *spanSet) mergeFollowing(bi, i int) {
 	s.blocks = slices.Delete(s.blocks, bi+1, whole)
 }
 
-// pushBack adds a span that lies behind all others and touches none.
+// pushBack adds a span that lies after all others and touches none.
 func (s *spanSet) pushBack(sp Span) {
 	s.spans++
 	s.count += sp.Len()
@@ -145,7 +145,7 @@ func (s *spanSet) pushBack(sp Span) {
 	s.blocks = append(s.blocks, []Span{sp})
 }
 
-// insert adds a span that touches none before blocks[bi][i].
+// insert adds sp before blocks[bi][i]. sp must not touch another span.
 func (s *spanSet) insert(bi, i int, sp Span) {
 	s.spans++
 	s.count += sp.Len()
@@ -177,7 +177,7 @@ func (s *spanSet) countFrom(offset int64) (n int64) {
 	return n
 }
 
-// cut takes first..last out of the set. It rebuilds the set: for small sets.
+// cut removes first..last from the set. It rebuilds the whole set, so use it only on small sets.
 func (s *spanSet) cut(first, last int64) {
 	old := *s
 	*s = spanSet{}
@@ -203,8 +203,7 @@ func (s *spanSet) all() iter.Seq[Span] {
 	}
 }
 
-// pushSpan appends first..last to a list in arrival order, joined with the last
-// one if they touch.
+// pushSpan appends first..last to an unsorted list, or extends the list's last span if the two are adjacent.
 func pushSpan(list []Span, first, last int64) []Span {
 	if n := len(list); n > 0 {
 		tail := &list[n-1]

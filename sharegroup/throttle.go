@@ -17,9 +17,9 @@ const (
 	throttledAttempts = 10
 )
 
-// batchLimit returns the size of the largest batch for a record that has failed so often. It
-// applies once half of the attempts are used, halves with each failure, and is 1 for the last
-// attempt.
+// batchLimit returns the size of the largest batch that may contain a record with the given failure count. The limit
+// applies once half of the attempts are used, halves with each failure, and is 1 for the last attempt. For example,
+// with Max = 5, records that have failed 3, 4 and 5 times have the limits 4, 2 and 1.
 func (l Limit) batchLimit(failed uint16) int {
 	left := int64(l.Max) - int64(failed)
 	if !l.Enabled || left >= int64(failed) || left >= throttledAttempts {
@@ -34,14 +34,14 @@ func (l Limit) batchLimit(failed uint16) int {
 // suspects than that limit. Other records pass the suspects that must wait, except under
 // Policy.SingleActive, which promises their order; see withhold.go.
 //
-// For a consumer with Options.Batch, the batch limit of any record limits the size of the fetch
-// instead, as in Kafka. Such a client may send its acks only after the next fetch has returned,
-// so it is made to wait for them only around the last attempt of a suspect record, which it holds alone.
+// For a consumer with Options.Batch, the batch limit of any record limits the size of the fetch instead, as in Kafka.
+// Such a client may send its acks only after the next fetch has returned. The throttle therefore waits for those acks
+// only before and after the last attempt of a suspect record, because the client must hold that record alone.
 type throttle struct {
 	suspects  map[client][]suspect    // may include records that are no longer held
 	consumers map[client][]ConsumerID // built on demand; nil after a consumer joins or leaves
-	paused    []*consumer             // out of their rings until the next Pump
-	stopped   bool                    // a suspect that others may pass has stopped a consumer in this step
+	paused    []*consumer             // consumers that were taken out of their rings until the next Pump
+	stopped   bool                    // in this step, a consumer was refused a suspect that later records may pass
 	passing   bool                    // see passSuspects
 }
 
@@ -58,7 +58,7 @@ type throttleState struct {
 	exempt     bool
 	paused     bool
 	fetched    int // records in the current fetch
-	fetchLimit int // lowest batch limit among them
+	fetchLimit int // lowest batch limit among those records
 }
 
 func (c *consumer) client() client {
@@ -84,8 +84,8 @@ func (g *Group) BeginFetch(id ConsumerID) {
 	}
 }
 
-// giveThrottled is give within the throttle. full reports that the throttle
-// refused an available record.
+// giveThrottled calls give for up to n records, as far as the throttle allows. full reports that the throttle refused
+// an available record.
 func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int, full bool) {
 	t := &c.throttle
 	if t.exempt || !g.policy.Limit.Enabled || !w.HasAvailable() { // give also notes a wait for the delivery mark
@@ -99,7 +99,7 @@ func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int
 		fetchLimit := t.fetchLimit
 		next := suspect{limit: unlimited}
 		if w.hasFailedRecords() {
-			most = 1 // each has its own limits
+			most = 1 // each record has its own limits
 			head, _ := w.Head()
 			var inFetch int
 			next, inFetch = w.limits(head, c.batch)
@@ -158,7 +158,7 @@ func (g *Group) throttleRoom(c *consumer, next suspect) int {
 	return limit - len(held)
 }
 
-// reacquireThrottled is Window.Reacquire within the throttle.
+// reacquireThrottled calls Window.Reacquire, unless the throttle refuses the record.
 func (g *Group) reacquireThrottled(w *Window, c *consumer, offset int64) bool {
 	if c.throttle.exempt || !g.policy.Limit.Enabled {
 		return w.Reacquire(c.Consumer, offset)
@@ -171,7 +171,7 @@ func (g *Group) reacquireThrottled(w *Window, c *consumer, offset int64) bool {
 	return true
 }
 
-// add notes that a consumer was given a record, if that limits its client.
+// add notes that a consumer was given a record. It ignores a record without a limit.
 func (t *throttle) add(c *consumer, s suspect) {
 	if s.limit == unlimited {
 		return
@@ -229,8 +229,8 @@ func (w *Window) hasFailedRecords() bool {
 	return w.inFlight.returned > 0 || w.Unread() < w.inFlight.failedBelow
 }
 
-// limits returns an available record with its limit on the records that the client holds,
-// and its limit on the size of a fetch.
+// limits returns the two limits of an available record. next.limit limits the records that the client may hold with it,
+// and inFetch limits the size of the fetch. batch is the consumer's Options.Batch.
 func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
 	failed := w.failed[offset]
 	if p, i := w.inFlight.pages.find(offset), offset&pageMask; p != nil && p.requeued&(1<<i) != 0 {

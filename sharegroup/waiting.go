@@ -4,18 +4,18 @@ package sharegroup
 // retry time, withheld ones, and those that wait for an earlier record with their key. They have no slots. Purges,
 // TTLs and length limits treat them like available records.
 //
-// A new leader starts with delayed records at or above next, which steps over them.
+// A new leader starts with delayed records at or above next. They stay in the set when next moves past them.
 type waitingSet struct {
 	offsetMap[waitingRecord]
 	delayed  int64
 	withheld int64
-	ahead    int64 // at or above next
+	ahead    int64 // number of waiting records at or above next
 
 	size  func(offset int64) int64 // see WaitingBytes
-	bytes int64                    // of those below next
+	bytes int64                    // total size of the waiting records below next
 }
 
-// waitingRecord is the history of a record without a slot.
+// waitingRecord holds the counts and the priority level of a record without a slot, and the reason for its wait.
 type waitingRecord struct {
 	due      int64 // retry time; 0 if the record is withheld or waits for its key
 	acquired uint16
@@ -87,7 +87,8 @@ func (w *Window) endWait(offset int64, r waitingRecord) {
 	}
 }
 
-// offer makes a record without a slot available, unless an earlier one has its key.
+// offer makes a record without a slot available. If an earlier unsettled record has the same key, the record waits
+// instead.
 func (w *Window) offer(offset int64, r waitingRecord) {
 	f := w.inFlight
 	if f.keyBusy(offset) {
@@ -157,8 +158,9 @@ func (w *Window) Deliverable() int64 {
 	return n
 }
 
-// WaitingBytes returns the size of the waiting records that Available omits. The first call of a term
-// sums size over them. The window then keeps size to maintain the sum, until ForgetSizes.
+// WaitingBytes returns the total size of the waiting records that Available omits. size returns the size of one record.
+// The first call of a term adds up all sizes. The window then keeps the size function and updates the sum as records
+// enter and leave the set, until ForgetSizes is called.
 func (w *Window) WaitingBytes(size func(offset int64) int64) int64 {
 	s := &w.inFlight.waiting
 	if s.size == nil {

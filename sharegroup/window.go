@@ -4,12 +4,11 @@ import (
 	"slices"
 )
 
-// Window is the state of one group on one partition: a durable layer that is
-// equal on every replica, and on the leader the in-flight state. It is not safe for
-// concurrent use.
+// Window is the state of one group on one partition. It has the replicated state, which is equal on every replica, and
+// on the leader also the in-flight state. It is not safe for concurrent use.
 type Window struct {
 	ackFloor     int64   // every offset below is settled
-	settled      spanSet // above floor, never touching it
+	settled      spanSet // settled ranges above ackFloor; none is adjacent to it
 	failed       map[int64]uint16
 	retryTimes   offsetMap[retryTime]
 	deliveryMark int64
@@ -30,18 +29,17 @@ type Window struct {
 type host interface {
 	available(w *Window)                   // something can be delivered
 	dirty(w *Window)                       // something is to be logged or dead-lettered
-	locked(deadline int64)                 // a lock ends then
+	locked(deadline int64)                 // a record was locked until deadline
 	moved()                                // a seek was applied
-	refund(member ConsumerID, records int) // deliveries were holes
+	refund(member ConsumerID, records int) // delivered offsets had no records; return the credit
 }
 
 // New returns a window that does not lead and whose first record is start.
 func New(start int64) *Window { return &Window{ackFloor: start, deliveryMark: start} }
 
-// Apply changes the durable layer by one logged settlement, and the in-flight state with
-// it if the window leads. It returns false, having changed nothing, if the
-// settlement was made before a seek or by a leader older than one already
-// applied. Applying twice is the same as applying once.
+// Apply applies one logged settlement to the replicated state, and also to the in-flight state if the window leads. It
+// returns false, having changed nothing, if the settlement was made before a seek, or has a lower term than a
+// settlement that was already applied. Applying twice is the same as applying once.
 func (w *Window) Apply(s *Settlement) bool {
 	if s.Term < w.term {
 		return false
@@ -141,7 +139,7 @@ func (w *Window) Exclude(first, last int64) {
 	w.wake()
 }
 
-// settle makes first..last settled, whatever they were.
+// settle marks first..last as settled, whatever their state was.
 func (w *Window) settle(first, last int64) {
 	first = max(first, w.ackFloor)
 	if first > last {
@@ -168,7 +166,7 @@ func (w *Window) settle(first, last int64) {
 	}
 }
 
-// settleSpan adds first..last to the durable layer; first >= floor.
+// settleSpan marks first..last as settled in the replicated state. first must be at least ackFloor.
 func (w *Window) settleSpan(first, last int64) {
 	if first > w.ackFloor {
 		w.settled.add(first, last)
@@ -245,7 +243,7 @@ func (w *Window) Settled(offset int64) bool {
 // Failed returns the durable failed count of a record.
 func (w *Window) Failed(offset int64) int { return int(w.failed[offset]) }
 
-// Unsettled returns how many offsets below end are not settled, on any replica.
+// Unsettled returns how many offsets below end are not settled. It also works on followers.
 func (w *Window) Unsettled(end int64) int64 {
 	if end <= w.ackFloor {
 		return 0

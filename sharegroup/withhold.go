@@ -1,11 +1,11 @@
 package sharegroup
 
-// Two kinds of requeued records let later ones pass: a suspect that no client has room for, and a record
-// that was returned under Policy.RequeueLast. They are withheld: they move to the waiting set, so that
-// passing them costs nothing, however many there are.
+// Two kinds of requeued records let later records pass: a suspect (a record near the delivery limit; see throttle.go)
+// that no client has room for, and a record that was returned under Policy.RequeueLast. Such records are withheld: they
+// move to the waiting set, so that passing them costs nothing, however many there are.
 //
-// Each step of delivery begins by making the first withheld suspect of a partition available, and each
-// delivery makes the next one available. Pump offers it to all consumers before it is withheld again.
+// Each Pump or Acquire begins by making the first withheld suspect of a partition available, and each delivery makes
+// the next suspect available. Pump offers that record to all consumers before withholding it again.
 //
 // The invariants are:
 //
@@ -15,10 +15,10 @@ package sharegroup
 // withheldRecords orders the withheld records of a window. Its lists may have stale entries.
 type withheldRecords struct {
 	suspects markHeap // by offset
-	last     []mark   // in the order of their returns; the key is the log's end at that time
+	last     []mark   // see putLast; in the order of return, with the log end at that time as the key
 }
 
-// withholdSuspect takes the head record out of the available ones.
+// withholdSuspect withholds the record at offset, which is the next record to be delivered.
 func (w *Window) withholdSuspect(offset int64) {
 	f := w.inFlight
 	if offset >= f.next {

@@ -14,9 +14,9 @@ import (
 
 // Task describes a kind of background work.
 type Task struct {
-	Name   string // one word for programs, such as "flush"; several tasks may share it
+	Name   string // one word for programs to match, such as "flush"; several tasks may share it
 	Title  string // what is wrong while it fails, in a few words and without a period
-	Advice string // sentences that say what to do then
+	Advice string // sentences that tell the operator what to do about a failure
 	// Patience is for how long attempts must have failed, without a success in between, before the task is
 	// failing. With 0, one failure is enough.
 	Patience time.Duration
@@ -25,7 +25,7 @@ type Task struct {
 	Expiry time.Duration
 }
 
-// Retried is the Patience of work that is repeated within seconds. It is longer than an election.
+// Retried is the Patience for work that is retried within seconds. It is longer than a Raft election takes.
 const Retried = 10 * time.Second
 
 // Object is what a task works on. All fields are optional.
@@ -49,7 +49,7 @@ type Failure struct {
 type Registry struct {
 	mu      sync.Mutex
 	states  map[key]*state
-	pruneAt int // the number of states at which those of ended reporters are deleted
+	pruneAt int // when states reaches this size, the entries of ended reporters are deleted
 }
 
 type key struct {
@@ -107,7 +107,7 @@ func (p *Reporter) Report(task Task, err error) {
 	s.err = text[:min(len(text), maxError)]
 }
 
-// stateOf returns the state of a task, which it creates. The caller holds r.mu.
+// stateOf returns the state of a task, and creates it if necessary. The caller holds r.mu.
 func (r *Registry) stateOf(ctx context.Context, k key) *state {
 	if s := r.states[k]; s != nil && s.ctx.Err() == nil {
 		s.ctx = ctx

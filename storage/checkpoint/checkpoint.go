@@ -87,8 +87,8 @@ func Open(fsys vfs.FS, dir string) (*Store, error) {
 		}
 	}
 
-	// The last process may have ended before the name of its checkpoint was durable. The caller may now
-	// truncate the log up to it.
+	// The previous process may have crashed after renaming a checkpoint but before syncing the directory. Sync it now,
+	// because the caller may truncate the log up to that checkpoint.
 	if len(s.files) > 0 {
 		if err := fsys.SyncDir(dir); err != nil {
 			return nil, fmt.Errorf("checkpoint: %w", err)
