@@ -16,7 +16,8 @@ const (
 	headerSize = 48
 	footerSize = 16
 
-	// maxConfiguration bounds the configuration before it is allocated.
+	// maxConfiguration limits the size of the configuration in bytes, so that a corrupt length cannot cause a huge
+	// allocation.
 	maxConfiguration = 1 << 20
 )
 
@@ -27,15 +28,14 @@ var (
 	// ErrCorrupt is returned when a file fails its checks.
 	ErrCorrupt = errors.New("checkpoint: corrupt file")
 
-	// ErrVersion is returned for a file that a newer (or unknown) version of
-	// this program wrote. It is never skipped: falling back to an older
-	// checkpoint would lose state that is there.
+	// ErrVersion is returned for a file that a newer (or unknown) version of this program wrote. Such a file is never
+	// skipped, because falling back to an older checkpoint would lose the file's state.
 	ErrVersion = errors.New("checkpoint: unsupported format version")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encodeHeader returns the header and the configuration behind it.
+// encodeHeader returns the header followed by the configuration.
 func encodeHeader(m Meta) []byte {
 	b := make([]byte, headerSize, headerSize+len(m.Configuration))
 	copy(b, magic)
@@ -74,8 +74,8 @@ func decodeFixed(b []byte) (m Meta, configuration int, err error) {
 	return m, int(n), nil
 }
 
-// checkHeader checks the header and the configuration behind it. The checksum comes first, so that a
-// corrupt version byte counts as corruption.
+// checkHeader checks the header and the configuration that follows it. The checksum is checked first, so that a corrupt
+// version byte gives ErrCorrupt rather than ErrVersion.
 func checkHeader(b []byte) error {
 	if binary.LittleEndian.Uint32(b[headerSize-4:]) != headerSum(b) {
 		return fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)

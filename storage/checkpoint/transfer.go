@@ -137,8 +137,8 @@ func receiveHeader(r io.Reader) (Meta, error) {
 // that belong to it. It must be called before the store is used concurrently.
 func (s *Store) Attach(fn func(m Meta, payload io.Reader) ([]string, error)) { s.attached = fn }
 
-// Export is like Read, but the attached files follow the payload and count in Meta.Size.
-// It is for checkpoints that leave the node.
+// Export opens a checkpoint that is to leave the node. It differs from Read in that the attached files follow the
+// payload and count in Meta.Size.
 func (s *Store) Export(id string) (Meta, io.ReadCloser, error) {
 	m, r, err := s.Read(id)
 	if err != nil || s.attached == nil {

@@ -18,17 +18,17 @@ func AppendUint(b []byte, v uint64) []byte { return binary.AppendUvarint(b, v) }
 // AppendInt appends v as a zigzag varint.
 func AppendInt(b []byte, v int64) []byte { return binary.AppendVarint(b, v) }
 
-// AppendString appends the length of s and s.
+// AppendString appends the length of s, followed by s.
 func AppendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// AppendBytes appends the length of p and p.
+// AppendBytes appends the length of p, followed by p.
 func AppendBytes(b, p []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(p))), p...)
 }
 
-// AppendFlags appends up to eight booleans as one byte, the first lowest.
+// AppendFlags appends up to eight booleans as one byte. The first boolean is the lowest bit.
 func AppendFlags(b []byte, flags ...bool) []byte {
 	var v byte
 	for i, f := range flags {
@@ -39,8 +39,7 @@ func AppendFlags(b []byte, flags ...bool) []byte {
 	return append(b, v)
 }
 
-// Reader reads what the Append functions wrote. Its zero value with B set is
-// ready.
+// Reader decodes what the Append functions wrote. To use it, set B to the input; each read consumes the front of B.
 type Reader struct {
 	B   []byte
 	err error
@@ -49,7 +48,7 @@ type Reader struct {
 // Err returns the first error.
 func (r *Reader) Err() error { return r.err }
 
-// Done returns the first error, or one if bytes are left over.
+// Done returns the first error, or a new error if bytes are left over.
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.B) > 0 {
 		r.Fail("bytes left over")
@@ -98,7 +97,8 @@ func (r *Reader) Int() int64 {
 	return v
 }
 
-// Count reads a number of items, each of at least one byte.
+// Count reads the length of a list whose items take at least one byte each. It fails if the remaining input is too
+// short for that many items.
 func (r *Reader) Count() int {
 	n := r.Uint()
 	if n > uint64(len(r.B)) {
@@ -108,7 +108,8 @@ func (r *Reader) Count() int {
 	return int(n)
 }
 
-// CountOf reads a number of items, each of at least size bytes.
+// CountOf reads the length of a list whose items take at least size bytes each. It fails if the remaining input is too
+// short for that many items.
 func (r *Reader) CountOf(size int) int { return r.UpTo(len(r.B) / size) }
 
 // UpTo reads a varint between 0 and limit.

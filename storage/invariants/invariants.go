@@ -8,7 +8,7 @@
 //		s.checkLists()
 //	}
 //
-// A check must not change any state, and must hold whatever clients, disks and other nodes do.
+// A check must not change any state. Its condition must hold whatever clients, disks and other nodes do.
 package invariants
 
 import (

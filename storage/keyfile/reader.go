@@ -226,8 +226,7 @@ func (c *chainReader) lowest() (low *chainFile) {
 	return low
 }
 
-// pass advances all files past the current key of f. It advances f last, because the key
-// aliases its buffer.
+// pass advances all files past the current key of f. It advances f last, because the key aliases f's buffer.
 func (c *chainReader) pass(f *chainFile) error {
 	for _, o := range c.files {
 		if o != f && o.more && bytes.Equal(o.entry.Key, f.entry.Key) {

@@ -17,7 +17,7 @@ type op struct {
 	key, value []byte
 	index      uint64
 	remove     bool
-	upTo       uint64 // if not 0, a removal spares a value written at a higher index
+	upTo       uint64 // if not 0, the removal skips a value that was written at an index above upTo
 }
 
 // Put sets key to value, as of the log index.
@@ -101,7 +101,7 @@ type txn struct {
 	*badger.Txn
 	store   *Store
 	changes []blobChange // take effect on commit
-	deleted int64        // bytes
+	deleted int64        // estimated size of the deleted entries, in bytes
 }
 
 type blobChange struct {
@@ -124,9 +124,9 @@ func (tx *txn) put(storedKey []byte, o *op) error {
 	return nil
 }
 
-// sizeSample is the number of deletions for each one whose size is looked up. A lookup costs
-// several times as much as the deletion, and only the approximate sum matters. It is a prime,
-// so that it does not fall into step with the keys of an object.
+// sizeSample is the sampling interval for the size of deleted entries: only every sizeSample-th deletion looks up its
+// entry. A lookup costs several times as much as the deletion, and only the approximate sum matters. The interval is
+// prime, so that the sample does not always hit the same key of objects that have several keys.
 const sizeSample = 13
 
 func (tx *txn) remove(storedKey []byte, o *op) error {
@@ -147,7 +147,7 @@ func (tx *txn) remove(storedKey []byte, o *op) error {
 	return nil
 }
 
-// track notes a write if it makes a blob or may replace one.
+// track records a write in tx.changes if the write creates a blob or may replace a blob.
 func (tx *txn) track(key []byte, id blobID) {
 	if id != 0 || len(tx.changes) > 0 || tx.store.blobs.byKey[string(key)] != 0 {
 		tx.changes = append(tx.changes, blobChange{key, id})

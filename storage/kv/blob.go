@@ -39,7 +39,7 @@ type blobs struct {
 
 type obsoleteBlob struct {
 	id    blobID
-	epoch uint64 // the last one whose readers may see the blob
+	epoch uint64 // the last epoch whose readers may see the blob
 }
 
 func (b *blobs) path(id blobID) string {
@@ -69,8 +69,8 @@ func (b *blobs) encode(value []byte, index uint64) (raw []byte, meta byte, id bl
 	return binary.BigEndian.AppendUint64(raw, uint64(len(value))), metaBlob, id, nil
 }
 
-// resolve returns the value of an entry: stored itself, or the content of the
-// blob that it refers to. The caller is between pin and unpin.
+// resolve returns the value of an entry: either stored itself, or the content of the blob that stored refers to. The
+// caller must have called pin, and not yet unpin.
 func (b *blobs) resolve(stored []byte, meta byte) ([]byte, error) {
 	if meta != metaBlob {
 		return stored, nil

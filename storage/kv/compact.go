@@ -15,7 +15,8 @@ func (s *Store) noteDeleted(n int64) {
 	}
 }
 
-// compactionDue is called with write held.
+// compactionDue reports whether enough data was deleted to justify a compaction, and the disk has room for it. The
+// caller holds write.
 func (s *Store) compactionDue() bool {
 	if s.garbage < minGarbage {
 		return false

@@ -228,7 +228,7 @@ func (s *Store) Iterate(prefix []byte, fn func(key, value []byte, index uint64) 
 	return s.IterateFrom(prefix, prefix, fn)
 }
 
-// IterateFrom is Iterate for the keys that are not below from.
+// IterateFrom is like Iterate, but skips the keys below from.
 func (s *Store) IterateFrom(prefix, from []byte, fn func(key, value []byte, index uint64) error) error {
 	if bytes.Compare(from, prefix) < 0 {
 		from = prefix
@@ -270,8 +270,8 @@ func (s *Store) First(prefix, from []byte) (key []byte, ok bool, err error) {
 	return key, ok, err
 }
 
-// each iterates without prefetching values, which would cost a goroutine per value
-// although nearly all are stored with their keys.
+// each calls fn for every stored key with the prefix. It does not prefetch values: that would cost a goroutine per
+// value, although nearly all values are stored with their keys.
 func (s *Store) each(prefix []byte, fn func(*badger.Item) error) error {
 	return s.eachFrom(prefix, prefix, fn)
 }
@@ -302,8 +302,8 @@ func (s *Store) Clear(prefix []byte) error {
 	return nil
 }
 
-// remove deletes the keys with the prefix from the database. It needs free space only if there are any. The
-// caller holds write.
+// remove deletes the keys with the prefix from the database. A lack of free space is an error only if there are such
+// keys. The caller holds write.
 func (s *Store) remove(prefix []byte) error {
 	noSpace := s.CheckSpace(0)
 	wb := s.db.NewWriteBatch()

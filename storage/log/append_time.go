@@ -9,11 +9,10 @@ import (
 
 // AppendBoundary divides a partition by the time at which its records were appended.
 type AppendBoundary struct {
-	// Offset is at least Start. All records below it were appended before the time, and none
-	// from it on.
+	// Offset is at least Start. The records below Offset were appended before the given time, and the other records at
+	// or after that time.
 	Offset int64
-	// Next is the earliest time, in ms, at which a record from Offset on can have been
-	// appended, of those that the partition has now.
+	// Next is a lower bound, in ms, for the append times of the partition's current records from Offset on.
 	Next int64
 }
 
@@ -74,7 +73,7 @@ func (w *walker) appendBoundary(s boundarySearch) (AppendBoundary, error) {
 	switch {
 	case !w.inHead() && !s.reached(w.run.Base, w.run.FirstAppended):
 		return w.searchRun(b, s)
-	case w.absent(): // a missing run may lie at the boundary
+	case w.absent(): // the boundary may lie in a missing segment
 		return b, w.seek(max(b.Offset, w.start))
 	case !w.inHead():
 		b.Next = w.run.FirstAppended

@@ -53,8 +53,8 @@ func (l *Log) NewBody(index uint64, time int64, data []byte) *Body {
 	return b
 }
 
-// Shorten tells the body that its batches end within the first n bytes. If they are a small part
-// of the entry, only they are cached. Writer only.
+// Shorten tells the body that its batches end within the first n bytes. If those bytes are a small part of the entry,
+// the cache keeps only them. Writer only.
 func (b *Body) Shorten(n int) {
 	const minSaving = 1 << 10
 	if data := b.data.Load(); data != nil && b.log.source != nil && len(*data)-n >= max(n, minSaving) {
@@ -113,8 +113,8 @@ func (b *Body) load() ([]byte, error) {
 	return data, err
 }
 
-// peek is like load but does not fill the cache, because a flush or a scan reads each
-// body only once. If scratch is not nil, the result may be valid only until its next use.
+// peek returns the entry's payload like load, but does not fill the cache, because a flush or a scan reads each body
+// only once. If scratch is not nil, the result may be valid only until scratch is used again.
 func (b *Body) peek(scratch *[]byte) ([]byte, error) {
 	if p := b.data.Load(); p != nil {
 		return *p, nil

@@ -8,10 +8,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// Cache holds data that can be reread or recomputed: bodies of log entries, batches and
-// index pages of segments, and decompressed batches. One cache serves all logs of a node
-// and limits their total size in bytes. Evicted slices stay valid for readers that still
-// hold them. It also limits their open files.
+// Cache holds data that can be reread or recomputed: bodies of log entries, batches and index pages of segments, and
+// decompressed batches. One cache serves all logs of a node and limits the total size of that data in bytes. Evicted
+// slices stay valid for readers that still hold them. The cache also limits the number of files that the logs keep
+// open.
 //
 // Eviction uses the second-chance algorithm. See cacheLimit for how much it holds.
 type Cache struct {
@@ -55,7 +55,7 @@ const (
 	blockRunPage                      // page of an index file
 	blockRecords                      // record section of a head batch, decompressed
 
-	// These only identify misses.
+	// The remaining kinds are not keys of Cache.blocks. They only identify misses for cacheLimit.
 	blockBody       // body that a reader needed
 	blockPeekedBody // body that a flush or a scan needed
 )
@@ -63,7 +63,7 @@ const (
 // itemOverhead is the estimated memory use of an item without its data, in bytes.
 const itemOverhead = 128
 
-// DefaultCacheBytes is the default of the most that a cache holds.
+// DefaultCacheBytes is the default maximum size of a cache.
 const DefaultCacheBytes = 64 << 20
 
 // NewCache returns a cache of at most max bytes; 0 means DefaultCacheBytes.
@@ -165,7 +165,7 @@ func (c *Cache) block(key blockKey, read func() ([]byte, error)) ([]byte, error)
 	return data, nil
 }
 
-// page is block for a decoded index page.
+// page returns a cached, decoded index page, or calls read and caches the result.
 func (c *Cache) page(key blockKey, read func() ([]segment.Entry, error)) ([]segment.Entry, error) {
 	if it, _ := c.find(key); it != nil {
 		return it.entries, nil
@@ -188,7 +188,7 @@ func (c *Cache) find(key blockKey) (*blockItem, []byte) {
 	return nil, nil
 }
 
-// add stores an item, unless a concurrent reader has.
+// add stores an item, unless a concurrent reader has already stored an item with the key.
 func (c *Cache) add(key blockKey, it *blockItem, data []byte, size int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,10 +9,11 @@ import (
 // serves both, and the operating system caches the files anyway. But the partitions of a log share entries and
 // blocks. When many of them lag, or are flushed, a small cache would read the same entry once for each.
 //
-// The limit of a Cache therefore follows the need. It rises by the size of whatever has to be read a second time,
-// and falls back slowly.
+// The limit of a Cache therefore adapts to the load. It rises by the size of each item that has to be read a second
+// time, and falls back slowly.
 const (
-	// minCacheBytes is the usual limit, unless the maximum is lower or over eight times as high.
+	// minCacheBytes is the usual lower bound of the limit. The bound is the cache's maximum if that is less, and an
+	// eighth of the maximum if that is more.
 	minCacheBytes = 8 << 20
 	// cacheDecay is how fast the limit falls, in bytes per second.
 	cacheDecay = 2 << 20
@@ -23,7 +24,7 @@ const (
 // cacheLimit is the number of bytes that a Cache may hold. Cache.mu guards it.
 type cacheLimit struct {
 	least, most int64
-	extra       int64     // above least
+	extra       int64     // bytes by which the current limit exceeds least
 	updated     time.Time // when extra last fell
 	now         func() time.Time
 	seed        maphash.Seed

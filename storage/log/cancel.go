@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Replicas must agree on whether a merge or compaction step has happened. One that cannot write it
-// abandons it, which is a durable promise never to write it. The step is cancelled on all replicas once all
-// voters have abandoned it.
+// Replicas must agree on whether a merge or compaction step has happened. A replica that cannot write a step's segment
+// abandons the step: it durably promises never to write that segment. Once all voters have abandoned the step, the step
+// is cancelled on all replicas.
 
 // abandonedSuffix ends the name of the empty file that marks a step as abandoned.
 const abandonedSuffix = ".abandoned"
@@ -33,8 +33,8 @@ func (p *Plan) Abandon() error {
 // Abandoned reports whether Abandon has been called for the plan's index, in this process or an earlier one.
 func (p *Plan) Abandoned() bool { return p.abandoned || slices.Contains(p.log.abandoned, p.index) }
 
-// readAbandoned finds the marks of Abandon among the directory's entries. It removes those up to the index of the
-// oldest checkpoint, which are never replayed.
+// readAbandoned finds the marker files of Abandon among the directory's entries. It removes the markers up to oldest,
+// the index of the oldest checkpoint, because those steps are never replayed.
 func (l *Log) readAbandoned(names []string, oldest uint64) error {
 	for _, name := range names {
 		stem, marks := strings.CutSuffix(name, abandonedSuffix)
@@ -52,10 +52,12 @@ func (l *Log) readAbandoned(names []string, oldest uint64) error {
 	return nil
 }
 
-// Cancel prevents the installation of the merge or compaction step at a log index. The caller of Write must
-// then pass its plan to AbortMerge. Cancel returns false if it may be too late: the log has installed the step,
-// or was opened from the manifest of a log that has. Steps are not cancelled in order, and the log remembers only the
-// last that it has aborted, so it returns false for earlier ones too. Writer only.
+// Cancel prevents the installation of the merge or compaction step at a log index. The caller of Write must then pass
+// its plan to AbortMerge.
+//
+// Cancel returns false if it may be too late: this log has installed the step, or was opened from the manifest of a log
+// that had installed it. Steps are not cancelled in order, and the log remembers only the latest step that it has
+// aborted, so Cancel also returns false for earlier aborted steps. Writer only.
 func (l *Log) Cancel(index uint64) bool {
 	for _, p := range l.plans {
 		if p.index == index && p.merge {

@@ -28,17 +28,19 @@ type CompactionStep struct {
 	Partition uint64
 	// First and End select the runs that overlap [First, End).
 	First, End int64
-	// Limit is the offset from which records are neither removed nor supersede others.
+	// Limit is the end of the compacted range. Records from Limit on are not removed, and supersede no others.
 	Limit int64
-	// Now is the time in ms at which delete horizons are evaluated. Horizon becomes the
-	// delete horizon of tombstones that are compacted for the first time.
+	// Now is the time in ms at which delete horizons are evaluated. A delete horizon is the time from which a batch's
+	// tombstones may be removed. Horizon becomes the delete horizon of tombstones that are compacted for the first
+	// time.
 	Now, Horizon int64
 	// ByOffset makes the step ignore keys, Now and Horizon. It removes the records in [First, End)
 	// that are below Limit and in none of the ascending ranges in Live. See Retainer.
 	ByOffset bool
 	Live     []OffsetRange
-	// Aborted reports whether a transactional batch below Limit was aborted. Its records are removed
-	// and supersede nothing. Each replica sets it from its own state; nil means that none was.
+	// Aborted reports whether the transactional batch at base, which is below Limit, was aborted. The records of such a
+	// batch are removed and supersede nothing. Each replica sets Aborted from its own state; nil means that no batch
+	// was aborted.
 	Aborted func(base int64) bool
 }
 
@@ -53,12 +55,12 @@ type CompactionPolicy struct {
 	Limit int64
 	// DirtyRatio is the uncompacted fraction of the bytes below Limit that starts a pass.
 	DirtyRatio float64
-	// Overdue starts a pass if the first uncompacted batch has at most this timestamp or
-	// append time (ms).
+	// Overdue is a time in ms. A pass starts if the timestamp or the append time of the first uncompacted batch is not
+	// later than Overdue.
 	Overdue int64
 	// Now is the current time and TombstoneAge the time for which tombstones stay, in ms.
 	Now, TombstoneAge int64
-	// StepBytes limits the input of a step, which however has at least one run.
+	// StepBytes limits the input of a step. A step always has at least one run, even if that run is larger.
 	StepBytes int64
 }
 
@@ -103,8 +105,8 @@ func (p *Partition) MayCompact(policy CompactionPolicy) bool {
 	return slices.ContainsFunc(s.runs, func(r run) bool { return r.hasExpired(policy.Now, min(clean, limit)) })
 }
 
-// hasExpired reports whether a run has tombstones that a step up to target may remove at now. For a span it
-// may also be true if none of its runs has.
+// hasExpired reports whether a run has tombstones that a step up to target may remove at now. For a span, the result
+// may be true although none of the span's runs has such tombstones.
 func (r *run) hasExpired(now, target int64) bool {
 	end := r.End
 	if r.span != nil {
@@ -220,9 +222,9 @@ type compaction struct {
 	CompactionStep
 	clean int64 // cleanOffset of the partition at the plan's index
 	last  int64 // last offset of the partition at that index
-	runs  []run // of the partition at that index; nil if older plans were still changing them
+	runs  []run // the partition's runs at that index; nil if older plans were still changing them
 
-	superseded supersededRanges // of the partition after the step
+	superseded supersededRanges // the partition's superseded ranges after the step
 }
 
 // Compact begins a compaction step at the given log index, which becomes the ID of the new
@@ -371,7 +373,7 @@ func malformed(e *segment.Entry, err error) error {
 func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*segment.Entry, []byte) error) error {
 	var (
 		pending []segment.Entry // not read yet
-		size    int             // of those batches
+		size    int             // total length of the pending batches
 		buf     []byte
 		blocks  segment.RecentBlocks
 	)
@@ -448,14 +450,14 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 	var (
 		w       = runWriter{Writer: segment.NewWriter(file, p.index), pace: p.pace}
 		filter  = record.Filter{Decompressor: p.log.decomp}
-		horizon int64 // earliest among the remaining tombstones
+		horizon int64 // earliest delete horizon of the remaining tombstones
 		expired bool  // the horizon of the current batch has passed
 		aborted bool  // the current batch was aborted
 	)
 
-	// A tombstone may go only when no older record of its key remains: below step.clean.
-	// As in Kafka, the partition's last record stays. Some clients start again from the
-	// beginning when a log ends in an empty batch.
+	// A tombstone may be removed only when no older record of its key remains, which is the case below step.clean. As
+	// in Kafka, the partition's last record always stays, because some clients start again from the beginning when a
+	// log ends in an empty batch.
 	keep := func(v *record.View) bool {
 		switch {
 		case v.Offset < c.start, aborted && v.Offset < keys.to:
@@ -505,9 +507,9 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 	return w.finish(c.p.id, compacted, horizon)
 }
 
-// markerExpired reports whether a transaction marker may be removed. A consumer needs an abort
-// marker only after aborted records, and an earlier pass has removed those. It needs no commit
-// marker. Like tombstones, markers stay for a while so that readers in progress are not affected.
+// markerExpired reports whether a transaction marker may be removed. A consumer needs an abort marker only after
+// aborted records, which an earlier pass has removed, and never needs a commit marker. Like tombstones, markers stay
+// for a while so that readers in progress are not affected.
 func (c *compaction) markerExpired(e *segment.Entry) bool {
 	age := c.Horizon - c.Now
 	return e.Last() < c.clean && e.Last() != c.last && e.Appended+age <= c.Now
@@ -566,8 +568,8 @@ func earlierHorizon(a, b int64) int64 {
 	return a
 }
 
-// listCompacted adds the segment of an installed step to the plan's manifest, after the
-// step's sources. They stay listed for their other partitions. The caller holds Log.mu.
+// listCompacted adds the segment of an installed step to the plan's manifest, after the step's source segments. The
+// sources stay listed, because other partitions may have runs in them. The caller holds Log.mu.
 func (p *Plan) listCompacted(step *Plan) {
 	for i, meta := range slices.Backward(p.manifest.Segments) {
 		if slices.ContainsFunc(step.sources, func(s *segmentFile) bool { return s.meta.ID == meta.ID }) {

@@ -13,8 +13,8 @@ type Cursor struct {
 	it   record.Iter
 	next int64 // offset that Next looks for
 	w    walker
-	open bool // it is iterating over the current batch of w
-	// sequential means that it has reached its position by reading, so that read-ahead is worthwhile.
+	open bool // Cursor.it is iterating over the current batch of w
+	// sequential means that the cursor has reached its position by reading, so that read-ahead is worthwhile.
 	sequential bool
 }
 

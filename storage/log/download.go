@@ -56,8 +56,8 @@ func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	return f, nil
 }
 
-// rewriteTail writes the end of a partial file again. If its sync has failed, the bytes are readable, but
-// no later sync would make them durable.
+// rewriteTail writes the end of a partial file again and syncs it. If an earlier sync of those bytes failed, they are
+// still readable, but no later sync would make them durable without a new write.
 func (f *Fetch) rewriteTail() error {
 	tail := make([]byte, min(f.at, fetchSync))
 	if len(tail) == 0 {
@@ -144,7 +144,7 @@ func (f *Fetch) Finish() error {
 		return fmt.Errorf("log: fetch: %w", err)
 	}
 
-	if err := segment.RemoveLinks(l.fs, l.path(f.meta.ID)); err != nil { // of the replaced file
+	if err := segment.RemoveLinks(l.fs, l.path(f.meta.ID)); err != nil { // the links belong to the replaced file
 		return fmt.Errorf("log: fetch: %w", err)
 	}
 	return nil
@@ -186,7 +186,7 @@ func (l *Log) reopen(s *segmentFile) error {
 	}
 
 	l.mu.Lock()
-	if s.removed { // by a concurrent Sweep
+	if s.removed { // a concurrent Sweep has removed the segment
 		l.mu.Unlock()
 		return errors.Join(fmt.Errorf("log: adopt segment %x: %w", s.meta.ID, fs.ErrNotExist), l.fs.Remove(l.path(s.meta.ID)))
 	}

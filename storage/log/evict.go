@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// summarySuffix ends the name of the file that stays of an evicted segment. It holds the result of
-// segment.ReadSummary, so the log opens without the object store.
+// summarySuffix ends the name of a summary file, which is all that remains on disk of a segment that was evicted to the
+// object store. The file holds the result of segment.ReadSummary, so the log can open without the object store.
 const summarySuffix = ".runs"
 
 // ErrInUse is returned by Evict while a merge, a backup or a peer needs the local copy.
@@ -89,8 +89,8 @@ func SummaryRuns(fsys vfs.FS, dir string, meta SegmentMeta) ([]segment.Run, erro
 	return table.Runs, err
 }
 
-// CheckSummary verifies the summary of an evicted segment. If it is damaged, CheckSummary tells
-// Options.Remote, which can save it again, and returns an error.
+// CheckSummary verifies the summary of an evicted segment. If the summary is damaged, CheckSummary reports that to
+// Options.Remote, which can save the summary again, and returns an error.
 func (l *Log) CheckSummary(meta SegmentMeta) error {
 	_, err := readSummary(l.fs, l.dir, meta)
 	if s, _ := l.wanted(meta.ID); err == nil || refused(err) || s == nil || !s.evicted.Load() {
@@ -100,8 +100,8 @@ func (l *Log) CheckSummary(meta SegmentMeta) error {
 	return err
 }
 
-// SaveSummary writes a segment's summary file, unless there is an intact one. It reads the segment
-// from r, or from the local copy if r is nil. A missing segment can then be adopted.
+// SaveSummary writes a segment's summary file, unless an intact summary exists. It reads the segment from r, or from
+// the local copy if r is nil. Once its summary is saved, a missing segment can be passed to Adopt.
 func (l *Log) SaveSummary(meta SegmentMeta, r io.ReaderAt) error {
 	l.summaryMu.Lock()
 	defer l.summaryMu.Unlock()
@@ -150,7 +150,8 @@ func (l *Log) Evict(meta SegmentMeta) (remove func() error, err error) {
 		return nil, ErrInUse
 	}
 
-	old := l.setFile(s, segmentInfo{tablePos: table.Pos, saved: table.Saved}, true) // its readers get vfs.ErrClosed and retry
+	// readers of the old file get vfs.ErrClosed and retry.
+	old := l.setFile(s, segmentInfo{tablePos: table.Pos, saved: table.Saved}, true)
 	return func() error { return errors.Join(old.Close(), l.removeIfExists(l.path(meta.ID))) }, nil
 }
 
@@ -185,7 +186,8 @@ func (l *Log) pinLocal(segments ...*segmentFile) (release func()) {
 	}
 }
 
-// waitingFile is file for merges and compactions. Its reads wait for the object store, unless that fails.
+// waitingFile returns the segment's file for merges and compactions. If the segment is evicted, reads wait until the
+// bytes have arrived from the object store or the store has failed, instead of returning a PendingError at once.
 func (s *segmentFile) waitingFile() *segment.File {
 	file := s.file()
 	if !s.evicted.Load() {
@@ -204,7 +206,8 @@ func (r waitingReader) ReadAt(b []byte, pos int64) (n int, err error) {
 	return n, err
 }
 
-// rewriteError is Log.readError for the error of a merge or a compaction step.
+// rewriteError returns the error with which a merge or a compaction step fails. If err names a corrupt segment,
+// rewriteError reports the damage through Log.readError.
 func (p *Plan) rewriteError(err error) error {
 	if pending := AsPending(err); pending != nil {
 		return pending

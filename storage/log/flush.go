@@ -26,7 +26,7 @@ type Plan struct {
 	pinned   []*segmentFile // segments listed in the manifest
 	needs    []*Plan        // older plans with live data that were not installed when this one began
 	ids      []uint64       // IDs of the segments to merge
-	present  []*segmentFile // those of them whose runs the partitions had at the index
+	present  []*segmentFile // segments of ids that were present at the plan's index
 	sources  []*segmentFile // segments to merge, resolved by prepare
 	pace     func(bytes int) error
 
@@ -41,8 +41,9 @@ type Plan struct {
 	installed  bool
 	aborted    bool
 	seg        *segmentFile // nil when there was nothing to write
-	gone       [][]ref      // references that Release unlinks: retained, or removed from the heads by Install
-	runs       []segment.Run
+	// references that Release unlinks: those kept by retain, and those that Install removed from the heads.
+	gone [][]ref
+	runs []segment.Run
 }
 
 // capture is one partition's share of a plan: head references for a flush, runs for a
@@ -52,7 +53,7 @@ type capture struct {
 	start, end int64
 	refs       []ref
 	runs       []run
-	held       []run // all that the partition had at the index of a merge
+	held       []run // all runs that the partition had at the index of a merge
 	loss       *Loss // what a merge omits; may be nil
 	replayed   bool  // see Plan.SetReplayed
 }
@@ -84,8 +85,8 @@ func (l *Log) BeginFlush(index uint64) *Plan {
 	return plan
 }
 
-// unflushed yields at least the partitions that have a head. A volatile log keeps no list
-// of them, because it may never flush, and the list would hold every dropped partition.
+// unflushed yields every partition that has a head, and possibly others. A volatile log keeps no list of those
+// partitions, because it may never flush, and the list would then hold every dropped partition.
 func (l *Log) unflushed() iter.Seq[*Partition] {
 	if l.source == nil {
 		return maps.Values(l.parts)
@@ -118,8 +119,8 @@ func (l *Log) begin(plan *Plan) {
 	plan.manifest.Segments = slices.Grow(plan.manifest.Segments, len(l.segments)+1)
 	plan.pinned = slices.Grow(plan.pinned, len(l.segments)+1)
 	for _, s := range l.segments {
-		// Trimmed runs count until ReleaseTrimmed, also in the source of a merge. Listed beside its
-		// replacement, that source would give the other partitions their runs twice after a restart.
+		// A segment that a merge has replaced may still count runs, because trimmed runs count until ReleaseTrimmed. It
+		// must not be listed beside its replacement: after a restart, the other partitions would have their runs twice.
 		if s.file() == nil || (s.runs.Load() > 0 && !s.replaced) {
 			plan.pin(s)
 			plan.manifest.Segments = append(plan.manifest.Segments, s.meta)
@@ -267,10 +268,9 @@ func (l *Log) Install(p *Plan) error {
 	return nil
 }
 
-// AbortAll cancels all uninstalled plans, so that the next flush captures only those of
-// their records that are still live. This helps on a full disk. Write and Install of the
-// canceled plans fail; the caller must still call Release. No plan may be in Write.
-// Writer only.
+// AbortAll cancels all uninstalled plans, so that the next flush captures only those of their records that are still
+// live. This helps on a full disk. Write and Install of the canceled plans fail; the caller must still call Release. No
+// call of Write may be running. Writer only.
 func (l *Log) AbortAll() error {
 	var errs []error
 	for i := len(l.plans) - 1; i >= 0; i-- { // the oldest plan comes last, because it has the lowest offsets
@@ -312,7 +312,7 @@ func (p *Plan) complete() {
 
 	p.installed = true
 	switch {
-	case !p.merge: // exactly the older plans are installed, as on every replica
+	case !p.merge: // now the older plans and no others are installed, so this state is equal on all replicas
 		p.manifest.Superseded = l.pruneSuperseded(&p.manifest)
 		p.manifest.Aborted = l.aborted
 	case p.compaction == nil:
@@ -335,7 +335,7 @@ func (p *Plan) complete() {
 
 	l.segments = slices.Concat(l.segments[:at], []*segmentFile{p.seg}, l.segments[at:])
 	l.byID[p.index] = p.seg
-	l.updateRemote(p.index) // the upload of another replica may have come first
+	l.updateRemote(p.index) // another replica may already have uploaded the segment
 	for _, q := range append([]*Plan{p}, l.plans...) {
 		switch {
 		case q != p && !slices.Contains(q.needs, p):
@@ -376,9 +376,9 @@ func (p *Plan) addSegment(s *segmentFile, instead []*segmentFile) {
 	*metas = slices.DeleteFunc(slices.Insert(*metas, at, s.meta), replaced)
 }
 
-// Release ends the plan, after its checkpoint is durable or abandoned. Until then Sweep
-// keeps the files in its manifest. Release also frees the flushed log entries, which can
-// be slow, so the writer should leave the call to another goroutine.
+// Release ends the plan, after its checkpoint is durable or abandoned. Until then Sweep keeps the files that the plan's
+// manifest lists. Release also frees the flushed log entries, which can be slow, so the writer should leave the call to
+// another goroutine.
 func (p *Plan) Release() {
 	for _, refs := range p.gone {
 		unlink(refs)
@@ -388,7 +388,7 @@ func (p *Plan) Release() {
 	p.pinned = nil
 }
 
-// install replaces the references below end by r and returns them.
+// install replaces the head's references below end by the run r, and returns the removed references.
 func (p *Partition) install(end int64, r run) (gone []ref) {
 	p.mu.Lock()
 	n, _ := slices.BinarySearchFunc(p.head, end, func(r ref, end int64) int { return cmp.Compare(r.base, end) })

@@ -28,12 +28,13 @@ type sourceFile struct {
 	offsets map[*Body]int64 // positions of their entries
 }
 
-// link creates hard links to the files that hold the plan's large batches, and returns the
-// entries in them. Batches in other files, or on a file system without hard links, are copied.
+// link creates hard links to the write-ahead log files that hold the plan's large batches. It returns the position of
+// each of those log entries in the linked files. Batches in other files, or on a file system without hard links, are
+// copied into the segment.
 //
-// A link keeps a whole file on disk, so there are none for a small segment, or for a file from
-// which the segment needs little. Which large batches will be compressed is not known yet, so the
-// previous flush decides.
+// A link keeps a whole file on disk, so link creates none for a small segment, or for a file from which the segment
+// needs little. A batch that gets compressed is not linked either. It is not known yet which batches will compress, so
+// link creates no links if the previous flush compressed many large batches.
 func (p *Plan) link() (map[*Body]segment.Link, error) {
 	l := p.log
 	source, ok := l.source.(FileSource)
@@ -42,7 +43,7 @@ func (p *Plan) link() (map[*Body]segment.Link, error) {
 	}
 
 	name := l.path(p.index)
-	if err := segment.RemoveLinks(l.fs, name); err != nil { // of an earlier attempt
+	if err := segment.RemoveLinks(l.fs, name); err != nil { // an earlier attempt may have left links
 		return nil, err
 	}
 
@@ -149,7 +150,7 @@ func (l *Log) sumLinkOverhead() (overhead map[uint64]int64) {
 	return overhead
 }
 
-// removeOrphanLinks removes those of the directory's entries that are links of no segment file.
+// removeOrphanLinks removes the links among names whose segment file does not exist.
 func (l *Log) removeOrphanLinks(names map[string]bool) error {
 	for name := range names {
 		owner, ok := segment.LinkOwner(name)

@@ -2,13 +2,13 @@ package log
 
 import "sync/atomic"
 
-// Several tasks examine all segments each second, and a terabyte has 16,000. They share what they compute
-// until a segment changes.
+// Several tasks examine all segments each second, and a terabyte of data has 16,000 segments. The results are therefore
+// cached, and shared between the tasks, until a segment changes.
 
 // derived is a value that is computed from the segments. The zero value is ready to use.
 type derived[T any] struct{ last atomic.Pointer[versioned[T]] }
 
-// versioned is a value as of a value of Log.changes.
+// versioned is a computed value with the value that Log.changes had before the computation.
 type versioned[T any] struct {
 	version uint64
 	value   T
@@ -17,7 +17,7 @@ type versioned[T any] struct {
 // get returns the last result of compute, or calls it if the segments have changed since. The caller
 // holds Log.mu.
 func (d *derived[T]) get(l *Log, compute func() T) T {
-	version := l.changes.Load() // first, because the counters of the segments change without the lock
+	version := l.changes.Load() // loaded first, because the counters of the segments change without the lock
 	known := d.last.Load()
 	if known == nil || known.version != version {
 		known = &versioned[T]{version, compute()}
@@ -32,7 +32,7 @@ type SegmentStat struct {
 	RawSize    int64 // Size before compression
 	Runs       int   // live runs
 	LiveBytes  int64 // size of their batches before compression; a shared batch counts once per run
-	LiveStored int64 // the same after compression, with their index
+	LiveStored int64 // size of those batches after compression, including their index
 	Missing    bool  // see Log.Missing
 	Remote     bool  // the object store has it
 	Evicted    bool  // this replica has no copy of its own
@@ -41,7 +41,7 @@ type SegmentStat struct {
 // listing describes all segments.
 type listing struct {
 	stats  []SegmentStat
-	remote int // how many of them are
+	remote int // number of remote segments in stats
 }
 
 // list returns the current listing. The caller holds mu.

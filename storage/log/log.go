@@ -1,11 +1,11 @@
-// Package log stores the records of one data group. A partition consists of runs in
-// segment files, followed by a head of references into log entries that are not flushed
-// yet.
+// Package log stores the records of one data group. A partition consists of runs, followed by a head. A run is the
+// batches of one partition in one segment file. The head is a list of references to batches in Raft log entries, which
+// a flush has not yet written to a segment.
 //
-// There is a single writer, the group's state machine. It creates and drops partitions,
-// links batches, trims, and begins and installs flushes, all without I/O. Any number of
-// readers may run concurrently. Segment contents depend only on the log entries, so
-// replicas that apply the same entries write identical files.
+// There is a single writer, the group's state machine. It creates and drops partitions, links batches, trims, and
+// begins and installs flushes, all without I/O. Only the writer may call the methods marked "Writer only". Any number
+// of readers may run concurrently. Segment contents depend only on the log entries, so replicas that apply the same
+// entries write identical files.
 package log
 
 import (
@@ -25,7 +25,7 @@ var (
 	ErrOutOfRange = errors.New("log: offset out of range")
 	// ErrDropped is returned after the partition was dropped.
 	ErrDropped = errors.New("log: partition dropped")
-	// ErrMissing reports that records cannot be read at present. A read returns it as a *PendingError.
+	// ErrMissing reports that records cannot be read at present. A read returns it wrapped in a *PendingError.
 	ErrMissing = errors.New("log: segment file missing")
 	// ErrExists is returned by Create for an existing partition.
 	ErrExists = errors.New("log: partition exists")
@@ -91,14 +91,14 @@ type Log struct {
 
 	repaired   []uint64 // segments repaired by Open
 	markedLost []uint64 // see MarkedLost
-	abandoned  []uint64 // merges that Open found marked; see Plan.Abandon
+	abandoned  []uint64 // merges that Open found marked as abandoned; see Plan.Abandon
 
 	indexes    runIndexes
 	placements atomic.Uint64 // counts the changes of where segments are stored; see placement
 	// changes is incremented after each change of the segments or their counters; see derived.
 	changes      atomic.Uint64
 	listing      derived[listing]
-	order        derived[map[*segmentFile]int] // positions in segments
+	order        derived[map[*segmentFile]int] // position of each segment in segments
 	linkOverhead derived[map[uint64]int64]
 	// largeShrinks means that the last flush compressed many large batches; see Plan.link.
 	largeShrinks atomic.Bool
@@ -118,7 +118,7 @@ type Log struct {
 	byID     map[uint64]*segmentFile // the same segments
 	missing  map[uint64]*segmentFile // segments without a usable file
 	spare    []uint64                // files that only an older checkpoint refers to
-	uploaded []RemoteSegment         // sorted by ID; manifests share it, so it only grows in place
+	uploaded []RemoteSegment         // remote segments by ID; manifests share the slice, so any change but an append copies it
 
 	superseded map[uint64]supersededRanges // by partition; guarded by mu
 }
@@ -131,8 +131,8 @@ type Log struct {
 // reported by Missing, and reads that may need them return ErrMissing. Open fails if it
 // lacks the permission or the file descriptors to open a file.
 //
-// Open does not read the segments that an index file covers. It reports those that are absent.
-// Readers and Check find the corrupt ones.
+// Open does not read the segments that an index file covers. Missing reports such a segment if its file is absent, but
+// corruption is found only later, by readers and by Check.
 func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	l := newLog(opts)
 	l.fs, l.dir = fs, dir
@@ -141,7 +141,7 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
 	}
 
-	// The last process may have ended before the name of a fetched segment was durable.
+	// The previous process may have crashed after renaming a fetched segment but before syncing the directory.
 	if len(m.Segments) > 0 {
 		if err := fs.SyncDir(dir); err != nil {
 			return nil, fmt.Errorf("log: open %s: %w", dir, err)
@@ -228,8 +228,7 @@ func (l *Log) Partition(partition uint64) *Partition {
 // HeadBytes returns the size of the batches that are not flushed yet.
 func (l *Log) HeadBytes() int64 { return l.headBytes.Load() }
 
-// Close closes the segment files; concurrent reads fail. No plan may be in Write. Writer
-// only.
+// Close closes the segment files; concurrent reads fail. No call of Plan.Write may be running. Writer only.
 func (l *Log) Close() error {
 	l.closeIndexes()
 

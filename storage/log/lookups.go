@@ -9,24 +9,25 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// Retention, quotas, compaction and statistics ask the same questions about a partition's old runs each
-// second. The partition keeps the last answers, so that only a new question reads a file.
+// Retention, quotas, compaction and statistics repeat the same lookups in a partition's old runs each second. The
+// partition caches the latest results, so that only a new lookup reads a file.
 
-// lookups holds those answers. Each value is immutable.
+// lookups caches those results. Each value is immutable.
 type lookups struct {
 	positions atomic.Pointer[[]spanPosition] // newest first
 	oldest    atomic.Pointer[spanBytes]
 	batchTime atomic.Pointer[batchTime]
 }
 
-// keptPositions covers the start of a partition and the ack floors of a few share groups.
+// keptPositions is the number of cached results of locate. It is enough for the start of a partition and the ack floors
+// of a few share groups.
 const keptPositions = 4
 
 // spanPosition is one run of a span.
 type spanPosition struct {
 	span   *span
 	run    segment.Run
-	before int64 // Run.Bytes of the earlier runs
+	before int64 // sum of Run.Bytes over the span's earlier runs
 }
 
 // locate returns the run of the span r that holds offset.
@@ -67,8 +68,8 @@ type segmentBytes struct {
 	bytes int64
 }
 
-// oldestBytes divides the records [from, to) of the span r into groups of 1, 1, 2, 4, 8 and more runs. After
-// an error, the records do not count.
+// oldestBytes returns the size on disk of the records [from, to) of the span r, in groups of 1, 1, 2, 4, 8 and more
+// runs, so that the oldest records are attributed most precisely. Records whose runs cannot be read are left out.
 func (p *Partition) oldestBytes(r *run, from, to int64) []segmentBytes {
 	from, to = max(from, r.Base), min(to, r.End)
 	if known := p.lookups.oldest.Load(); known != nil && known.span == r.span && known.from == from && known.to == to {

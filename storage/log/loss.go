@@ -47,10 +47,11 @@ func (l *Loss) skipsPage(r *segment.Run, page int) bool {
 	return l != nil && (slices.Contains(l.Pages, page) || l.covers(r.Base, r.End-1))
 }
 
-// FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local copy or, if
-// that was evicted, object, which is the copy in the object store. If object is nil, all of an evicted segment
-// is lost. Every read error of object counts as a loss. The returned error matches fs.ErrNotExist if the segment's
-// run table is missing too; use WholeLosses then.
+// FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local copy. If that copy
+// was evicted, it reads object, the copy in the object store, and every read error of object counts as a loss. If
+// object is nil, all of an evicted segment is lost.
+//
+// The returned error matches fs.ErrNotExist if the segment's run table is missing too; use WholeLosses then.
 func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err error) {
 	runs, err := l.LiveRuns(id)
 	s, _ := l.wanted(id)
@@ -96,13 +97,14 @@ func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 	pages := make([][]segment.Entry, r.Pages())
 	for n := range pages {
 		var err error
-		if pages[n], err = file.Page(r, n); segment.Transient(err) { // nil if it is lost
+		if pages[n], err = file.Page(r, n); segment.Transient(err) { // the page stays nil if it is lost
 			return loss, err
 		}
 		loss.note(err)
 	}
 
-	next, lost := r.Base, false // the offset after the last intact batch, and whether some are lost since
+	// next is the offset after the last intact batch. lost reports whether batches were lost since then.
+	next, lost := r.Base, false
 	var buf []byte
 	var blocks segment.RecentBlocks
 	for n, page := range pages {
@@ -135,7 +137,7 @@ func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 	return loss, nil
 }
 
-// note records the kind of an error, which may be nil.
+// note sets ReadFailed if err is a CorruptionError that is not permanent. err may be nil.
 func (l *Loss) note(err error) {
 	if corrupt, ok := errors.AsType[*CorruptionError](err); ok && !corrupt.Permanent {
 		l.ReadFailed = true
@@ -155,8 +157,8 @@ func (l *Log) captureAll() []capture {
 	return all
 }
 
-// heldRuns stands in for the run table of a segment that cannot be read. It returns the segment's runs among those
-// that the partitions hold in memory, or else cause.
+// heldRuns reconstructs the run table of a segment whose own table cannot be read, from the runs that the partitions
+// hold in memory. It returns cause if one of the segment's runs is in a span, and thus not in memory.
 func heldRuns(s *segmentFile, parts []capture, cause error) (table []segment.Run, err error) {
 	for i := range parts {
 		for _, r := range parts[i].held {
@@ -190,7 +192,7 @@ func (l *Log) WholeLosses(id uint64) (losses []Loss, err error) {
 	return losses, nil
 }
 
-// addGaps adds the offsets to loss that a missing segment may have.
+// addGaps adds to loss the gaps in the partition's offsets that the missing segment id may have filled.
 func (p *Partition) addGaps(loss *Loss, id uint64) error {
 	s := p.snapshot()
 	for i := range len(s.runs) + 1 {
@@ -228,7 +230,7 @@ func (p *Plan) prepareDrop() error {
 // drop removes a segment's runs from the partitions, and the segment from the manifests of later plans. Only the
 // log's writer may call drop.
 func (l *Log) drop(s *segmentFile) {
-	for _, p := range l.parts { // all of them, because the segment may have been adopted since the plan began
+	for _, p := range l.parts { // check every partition, because the segment may have been adopted since the plan began
 		p.mu.Lock()
 		if from, to := p.runsIn([]*segmentFile{s}); from < to {
 			p.releaseRuns(p.runs[from:to])

@@ -33,7 +33,8 @@ type PartitionMeta struct {
 // segments by content, oldest first.
 type Manifest struct {
 	Index uint64
-	// Aborted is the index of the last merge or compaction step before Index that was not installed, or 0.
+	// Aborted is the index of the last merge or compaction step before Index that was aborted instead of installed, or
+	// 0.
 	Aborted    uint64
 	Segments   []SegmentMeta
 	Partitions []PartitionMeta

@@ -9,10 +9,9 @@ import (
 // ErrNotAdjacent is returned if a live segment lies between the segments to merge.
 var ErrNotAdjacent = errors.New("log: segments are not adjacent")
 
-// Merge begins rewriting segments into one file, which keeps the batches that are live
-// at the given log index. The index becomes the ID of the file. ids must be adjacent in
-// the order of Segments; an unknown ID is taken for a segment without live data. Writer
-// only.
+// Merge begins rewriting segments into one file, which keeps the batches that are live at the given log index. The
+// index becomes the ID of the file. ids must be adjacent in the order of Segments; an unknown ID is treated as a
+// segment without live data. Writer only.
 //
 // The plan is written and installed in order with flushes, but has no checkpoint. Sweep
 // removes the source segments once no retained checkpoint lists them.
@@ -76,7 +75,7 @@ func (p *Plan) prepareMerge() error {
 	at := make(map[uint64]int, len(p.parts))
 	for i := range p.parts {
 		at[p.parts[i].p.id] = i
-		p.parts[i].runs = nil // of a failed attempt
+		p.parts[i].runs = nil // a failed attempt may have added runs
 	}
 
 	for _, s := range sources {

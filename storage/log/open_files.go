@@ -15,7 +15,7 @@ const maxOpenFiles = 256
 // openFiles keeps the most recently read files open. It is safe for concurrent use.
 type openFiles struct {
 	mu          sync.Mutex
-	descriptors int       // of the open files
+	descriptors int       // number of descriptors that the open files use
 	recent      list.List // of *lazyFile; the open ones, least recently read first
 }
 
@@ -32,10 +32,11 @@ type lazyFile struct {
 	closed  bool
 }
 
-// fileHandle is an open file. The last of its readers and its lazyFile closes it.
+// fileHandle is an open file with a reference count. Its lazyFile and each active reader hold one reference, and the
+// last release closes the file.
 type fileHandle struct {
 	file        vfs.File
-	descriptors int // with those of linked files
+	descriptors int // number of descriptors, including those of linked files
 	users       int // guarded by openFiles.mu
 }
 
@@ -65,7 +66,8 @@ func (f *lazyFile) open() (*fileHandle, error) {
 		}
 	}
 	if err != nil {
-		if h, closed := f.use(nil); h != nil || closed != nil { // it is closed before it is removed
+		// A file is closed before it is removed, so a removed file gives vfs.ErrClosed instead of err.
+		if h, closed := f.use(nil); h != nil || closed != nil {
 			return h, closed
 		}
 		return nil, err
@@ -88,8 +90,8 @@ func (f *lazyFile) checkSize(file vfs.File) error {
 	return err
 }
 
-// use returns the file's handle, which the caller must release. If the file is not open, it takes
-// over opened, which may be nil.
+// use returns the file's handle, which the caller must release. If the file is not open, opened becomes its handle. If
+// opened is nil too, use returns nil and no error.
 func (f *lazyFile) use(opened *fileHandle) (*fileHandle, error) {
 	f.pool.mu.Lock()
 	defer f.pool.mu.Unlock()
@@ -109,7 +111,8 @@ func (f *lazyFile) use(opened *fileHandle) (*fileHandle, error) {
 	return f.handle, nil
 }
 
-// detach takes the file's handle, if it has one, which the caller must release. The caller holds pool.mu.
+// detach removes the handle from the file and returns it, or nil if the file is not open. The caller holds pool.mu, and
+// must release the handle afterwards.
 func (f *lazyFile) detach() *fileHandle {
 	h := f.handle
 	if h != nil {
@@ -120,7 +123,7 @@ func (f *lazyFile) detach() *fileHandle {
 	return h
 }
 
-// Close ends all later reads.
+// Close makes all later reads fail with vfs.ErrClosed.
 func (f *lazyFile) Close() error {
 	f.pool.mu.Lock()
 	f.closed = true

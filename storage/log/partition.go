@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// ref locates a batch in the head, that is, one that is not flushed yet. The field order
-// keeps its size at 40 bytes.
+// ref locates a batch in the head, the part of a partition that is not flushed yet. The field order keeps the struct at
+// 40 bytes.
 type ref struct {
 	base          int64
 	maxTS         int64
@@ -90,8 +90,8 @@ func (p *Partition) Start() int64 { return p.start.Load() }
 // End returns the offset that the next record will get.
 func (p *Partition) End() int64 { return p.end.Load() }
 
-// Bytes returns the size of the partition's batches. A batch in the head counts until it
-// is entirely below Start, a batch in a segment until its whole run is; see also Log.ReleaseTrimmed.
+// Bytes returns the size of the partition's batches. A batch in the head counts until it is entirely below Start. A
+// batch in a segment counts until its whole run is below Start; see also Log.ReleaseTrimmed.
 func (p *Partition) Bytes() int64 { return p.size.Load() }
 
 // Appended returns the size of the batches that were linked since the log was opened.
@@ -102,14 +102,14 @@ func (p *Partition) Appended() int64 { return p.appended.Load() }
 // has validated the batch. Link panics if base is below End, because offsets are never
 // reused.
 //
-// A batch with several targets must be linked to them consecutively, so that it is
-// recognized as shared and stored once.
+// A batch that goes to several partitions must be linked to them consecutively, so that it is recognized as shared and
+// stored once.
 func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int32, maxTS int64) {
 	p.link(base, body, off, length, lastDelta, maxTS, false)
 }
 
-// LinkWithAppendTime is Link for a batch whose records get the body's time as their timestamp
-// (KIP-32) when they are read from this partition. Its other targets are not affected.
+// LinkWithAppendTime appends a batch like Link, but its records get the body's time as their timestamp (KIP-32) when
+// they are read from this partition. Other partitions that share the batch are not affected.
 func (p *Partition) LinkWithAppendTime(base int64, body *Body, off, length int, lastDelta int32) {
 	p.link(base, body, off, length, lastDelta, body.time, true)
 }
@@ -180,7 +180,7 @@ func (p *Partition) setRuns(runs []run) {
 // appendRun adds a run after the others. The caller holds mu.
 func (p *Partition) appendRun(r run) {
 	runs := p.runs
-	if n := len(runs); n == cap(runs) { // append would double the size
+	if n := len(runs); n == cap(runs) { // grow by a quarter, because append would double the capacity
 		runs = append(make([]run, 0, n+n/4+1), runs...)
 	}
 	p.setRuns(append(runs, r))

@@ -18,8 +18,8 @@ func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 	return p.read(offset, maxBytes, dst, false)
 }
 
-// ReadUncached is Read for a scan of much data that will not be read again. It adds nothing to the
-// cache, and so evicts nothing that consumers need.
+// ReadUncached reads like Read, but adds nothing to the cache, and so evicts nothing that consumers need. Use it to
+// scan much data that will not be read again.
 func (p *Partition) ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	return p.read(offset, maxBytes, dst, true)
 }
@@ -90,8 +90,8 @@ func (w *walker) readHead(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// readRun reads the following batches of the current index page, and leaves the walker on the last
-// of them.
+// readRun appends the current batch to dst, and the following batches of its index page as long as dst stays within
+// limit bytes. It leaves the walker on the last of those batches.
 func (w *walker) readRun(dst []byte, limit int, blocks segment.BlockReader) ([]byte, error) {
 	seg := w.run.seg
 	if seg.evicted.Load() {
@@ -110,7 +110,7 @@ func (w *walker) readRun(dst []byte, limit int, blocks segment.BlockReader) ([]b
 
 	at := len(dst)
 	dst, err := seg.file().Batches(dst, blocks, w.entries[first:end]...)
-	for i := first; at < len(dst); i++ { // after an error, dst has the batches before it
+	for i := first; at < len(dst); i++ { // after an error, dst has the batches that precede the failed one
 		next := at + int(w.entries[i].Length)
 		applyAppendTime(dst[at:next], &w.entries[i])
 		at = next
@@ -118,8 +118,8 @@ func (w *walker) readRun(dst []byte, limit int, blocks segment.BlockReader) ([]b
 	return dst, w.batchError(err)
 }
 
-// readBlocks is the segment.BlockReader of one Read. A block is usually read once, so it caches only
-// those with shared batches, between which a run may alternate.
+// readBlocks is the segment.BlockReader of one Read. A block is usually read once, so only blocks with shared batches
+// go into the cache: a run may alternate between such blocks.
 type readBlocks struct {
 	log      *Log
 	uncached bool
@@ -210,8 +210,8 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 	return w.end, -1, err
 }
 
-// RetainedOffset returns the highest batch boundary after which the partition holds at least
-// keep bytes, or Start if it is smaller than that. keep must be positive.
+// RetainedOffset returns the highest batch boundary after which the partition holds at least keep bytes, or Start if
+// the whole partition is smaller than keep. keep must be positive.
 func (p *Partition) RetainedOffset(keep int64) (int64, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
@@ -222,8 +222,8 @@ func (p *Partition) RetainedOffset(keep int64) (int64, error) {
 	}
 }
 
-// batchExceeding adds up the batches from the newest to the oldest, and returns the base offset
-// of the one with which they exceed size bytes, or 0 if there is none.
+// batchExceeding adds up the sizes of the batches from the newest to the oldest. It returns the base offset of the
+// batch at which the sum exceeds size, or 0 if the sum never does.
 func (w *walker) batchExceeding(size int64) (base int64, err error) {
 	if w.dropped {
 		return 0, ErrDropped
@@ -258,8 +258,8 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 	return 0, nil
 }
 
-// batchExceedingIn returns the base offset of the batch with which the first batches of a run reach
-// excess bytes.
+// batchExceedingIn adds up the sizes of a run's batches from the oldest on, and returns the base offset of the batch at
+// which the sum reaches excess.
 func (w *walker) batchExceedingIn(r *run, excess int64) (base int64, err error) {
 	for err = w.seek(r.Base); err == nil && !w.done && w.entry.Base < r.End; err = w.next() {
 		excess -= int64(w.entry.Length)

@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// A segment is remote once a log command has recorded that it is in the object store. That is
-// replicated state. Each replica then decides when to evict its own copy, of which only the
-// summary stays on disk. Reads of an evicted segment never wait; see PendingError.
+// A segment is remote once a log command has recorded that it is in the object store. Whether a segment is remote is
+// replicated state. Each replica decides for itself when to evict its local copy, which leaves only a summary file on
+// disk. Reads of an evicted segment never block; see PendingError.
 
 // RemoteSegment identifies a segment in the object store.
 type RemoteSegment struct {
@@ -102,7 +102,7 @@ func (l *Log) ForgetRemote(ids ...uint64) {
 	}
 }
 
-// updateRemote follows a change of a segment's entry in uploaded. The caller holds mu.
+// updateRemote updates segmentFile.remote after the segment's entry in uploaded has changed. The caller holds mu.
 func (l *Log) updateRemote(id uint64) {
 	if s := l.byID[id]; s != nil {
 		s.remote = l.isUploaded(s.meta)
@@ -142,7 +142,7 @@ func (l *Log) RemoteSegments() []RemoteSegment {
 	return l.remoteSegments()
 }
 
-// remoteSegments is RemoteSegments for a caller that holds mu.
+// remoteSegments implements RemoteSegments. The caller holds mu.
 func (l *Log) remoteSegments() []RemoteSegment {
 	if len(l.uploaded) == 0 {
 		return nil
@@ -216,7 +216,8 @@ func (p *Partition) FirstRemote() (first segment.Run, in SegmentMeta, ok bool) {
 		if !s.runs[i].isIn(p.log.hasObject) {
 			continue
 		}
-		runs, _ := expand(s.runs[i:i+1], s.start) // without them, NextCompaction finds no step either
+		// after an error, NextCompaction cannot read the runs and finds no step either.
+		runs, _ := expand(s.runs[i:i+1], s.start)
 		for _, r := range runs {
 			if p.log.hasObject(r.seg) {
 				return r.Run, r.seg.meta, true
@@ -258,10 +259,10 @@ func (p *Partition) EvictedTime(offset int64) (appended int64, ok bool) {
 
 // Limits of reads from evicted segments, in bytes.
 const (
-	remoteRead     = 1 << 20   // contiguous batches that are needed at once
-	readAheadBytes = 8 << 20   // loaded ahead of a sequential reader
-	readAheadUnit  = 2 << 20   // by which that range advances, to keep requests large
-	readAheadStep  = 256 << 10 // that a cursor reads before it checks the range again
+	remoteRead     = 1 << 20   // most bytes of contiguous batches that one read asks for
+	readAheadBytes = 8 << 20   // bytes loaded ahead of a sequential reader
+	readAheadUnit  = 2 << 20   // step by which the read-ahead range advances, to keep requests large
+	readAheadStep  = 256 << 10 // bytes that a cursor reads before it checks the read-ahead range again
 	readAheadRuns  = 8
 )
 
@@ -291,7 +292,8 @@ func (w *walker) readAhead() {
 	}
 }
 
-// prefetch starts to load about n bytes from the current batch on. The run has rest more.
+// prefetch starts to load about n bytes from the current batch on. rest is the number of bytes from there to the end of
+// the run.
 func (w *walker) prefetch(n, rest int64) {
 	pos := w.entry.Pos
 	if n < rest {

@@ -25,13 +25,13 @@ const (
 
 // RetainPolicy tells a Retainer which records are needed.
 type RetainPolicy struct {
-	// The records from Limit on are needed, and those in Live, which ascends without overlaps.
+	// The needed records are those from Limit on and those in Live. The ranges of Live ascend and do not overlap.
 	Limit int64
 	Live  []OffsetRange
 	// Now is a monotonic time in ms.
 	Now int64
-	// MinBytes is the least that a step must free. StepBytes limits its input, which however
-	// has at least one run.
+	// MinBytes is the least that a step must free. StepBytes limits the input of a step, but a step always has at least
+	// one run.
 	MinBytes, StepBytes int64
 }
 

@@ -34,11 +34,11 @@ const (
 // runIndexes is a log's state about its index files.
 type runIndexes struct {
 	segmentsDue int           // indexSegments, except in tests
-	due         derived[bool] // whether the segments call for other index files
+	due         derived[bool] // whether an index file must be written or replaced
 
 	// busy is held while the files or the spans are changed. It is acquired before all other locks.
 	busy    sync.Mutex
-	retired []*runIndex // no longer in use, except by spans in dead
+	retired []*runIndex // files that are no longer in use, except by spans in dead
 	closed  bool
 
 	mu    sync.Mutex // acquired last
@@ -107,7 +107,7 @@ func (l *Log) ReleaseTrimmed() error {
 	return l.releaseTrimmed()
 }
 
-// releaseTrimmed is ReleaseTrimmed for a caller that holds runIndexes.busy.
+// releaseTrimmed implements ReleaseTrimmed. The caller holds runIndexes.busy.
 func (l *Log) releaseTrimmed() (failure error) {
 	x := &l.indexes
 	if x.closed {
@@ -201,7 +201,7 @@ func (l *Log) chooseIndex() (segments []*segmentFile, replaced []*runIndex) {
 	return l.chooseIndexAmong(files)
 }
 
-// chooseIndexAmong is chooseIndex for a caller that holds mu.
+// chooseIndexAmong implements chooseIndex for the existing index files. The caller holds mu.
 func (l *Log) chooseIndexAmong(files []*runIndex) (segments []*segmentFile, replaced []*runIndex) {
 	chosen := l.unindexed()
 	mayCloseHoles := len(chosen) > 0 // at most one file is rewritten only for its holes, because a flush waits for the rewrite
@@ -339,7 +339,7 @@ func (l *Log) removeRetired() error {
 	for _, file := range l.indexes.retired {
 		errs = append(errs, file.file.Close())
 		if slices.ContainsFunc(l.indexes.list(), func(other *runIndex) bool { return other.id == file.id }) {
-			continue // it was written again
+			continue // a new index file has the same name
 		}
 		if err := l.fs.Remove(file.file.name); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
@@ -434,8 +434,8 @@ func (p *Plan) separateSources() error {
 	return nil
 }
 
-// openIndexes gives the partitions the spans of the index files among the directory's entries, and
-// attaches their segments. It removes the files that are damaged or of no use.
+// openIndexes opens the index files among the directory's entries, gives their spans to the partitions, and attaches
+// their member segments. It removes the index files that are damaged or have no usable member.
 func (l *Log) openIndexes(names map[string]bool) error {
 	for _, name := range indexFiles(names) {
 		err := l.openIndex(name, names)
@@ -469,7 +469,7 @@ func indexFiles(names map[string]bool) (found []string) {
 	return found
 }
 
-// openIndex starts to use one index file. After an error, it has changed nothing.
+// openIndex starts to use one index file. If it returns an error, it has changed nothing.
 func (l *Log) openIndex(name string, names map[string]bool) (err error) {
 	id, err := strconv.ParseUint(strings.TrimSuffix(name, indexSuffix), 16, 64)
 	if err != nil {

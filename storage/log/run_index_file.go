@@ -23,9 +23,9 @@ import (
 //
 //	pages | directory | position of the directory | magic
 //
-// It depends only on the members' immutable content and says nothing about what is live, so it is valid
-// with any checkpoint. Each replica writes its own, and can write them again at any time. The name is
-// the XXH64 of the directory.
+// An index file depends only on the members' immutable content and says nothing about what is live, so it is valid with
+// any checkpoint. Each replica writes its own index files, and can write them again at any time. A file's name is the
+// XXH64 of its directory section.
 const (
 	indexSuffix      = ".idx"
 	indexMagic       = "TRIVIDX1"
@@ -40,9 +40,9 @@ type runIndex struct {
 	log      *Log
 	id       uint64
 	file     *lazyFile
-	segments []*segmentFile // the members; nil for one that the log does not read through this file
+	segments []*segmentFile // the members; nil for a member that the log does not use through this file
 
-	damaged   atomic.Bool // it must be written again
+	damaged   atomic.Bool // the file must be written again
 	placement atomic.Pointer[placement]
 }
 
@@ -54,7 +54,7 @@ func (x *runIndex) markDamaged() {
 	}
 }
 
-// member describes a segment in an index file, with all that the log needs to use it unopened.
+// member describes a segment in an index file, with all that the log needs to use the segment without opening it.
 type member struct {
 	meta                SegmentMeta
 	info                segmentInfo
@@ -72,7 +72,7 @@ func (x *runIndex) page(r *run) ([]byte, error) {
 	return x.log.cache.block(blockKey{x.log, blockRunPage, x.id, r.IndexPos}, func() ([]byte, error) { return x.readPage(r) })
 }
 
-// readPage is page without the cache.
+// readPage reads and verifies the page of a span, bypassing the cache.
 func (x *runIndex) readPage(r *run) ([]byte, error) {
 	b := make([]byte, r.IndexBytes)
 	if _, err := x.file.ReadAt(b, r.IndexPos); err != nil {
@@ -203,7 +203,7 @@ func (dir *directory) append(b []byte) []byte {
 		r := &dir.spans[i]
 		b = codec.AppendInt(r.Append(b, &previous), r.span.firstEnd-r.Base)
 		for _, word := range r.span.members {
-			b = codec.AppendUint(b, ^word) // most are full
+			b = codec.AppendUint(b, ^word) // most words have all bits set, so their complement encodes in one byte
 		}
 		previous = r.Run
 	}
@@ -298,8 +298,8 @@ func (x *runIndex) runsOf(member int) (runs []segment.Run, err error) {
 	return runs, nil
 }
 
-// runTable returns all runs of a segment. If its own table is corrupt, it takes the copy in an index file,
-// so that a merge can still write the records to an intact segment.
+// runTable returns all runs of a segment. If the segment's own run table is corrupt, runTable uses the copy in an index
+// file, so that a merge can still write the records to an intact segment.
 func (l *Log) runTable(s *segmentFile) ([]segment.Run, error) {
 	runs, err := s.file().Runs()
 	if !errors.Is(err, ErrCorrupt) {

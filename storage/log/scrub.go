@@ -24,9 +24,9 @@ func (l *Log) CheckPaced(id uint64, pace func(bytes int) error) error {
 	return errors.Join(err, file.Close())
 }
 
-// openFailure returns the error for a check that could not open the file of s, which may be nil. It does
-// what Open does for the segments that it reads: it repairs the header and footer, and takes a file that
-// is absent for damaged, unless the log has removed it.
+// openFailure returns the error for a check that could not open the file of s, which may be nil. Like Open, it repairs
+// a corrupt header or footer. It reports an absent file as corrupt, unless the log itself has removed or evicted the
+// file.
 func (l *Log) openFailure(s *segmentFile, cause error) error {
 	if s == nil {
 		return cause

@@ -76,14 +76,15 @@ type piece struct {
 	newRun bool // it is the first batch that its run stores
 }
 
-// layout writes batches and numbers them for the index.
+// layout writes the batches of a new segment and numbers them for the segment's index. It collects batches in window, a
+// buffer of about windowBytes, so that it can read them in the order of their sources.
 type layout struct {
 	w       *segment.Writer
 	pace    func(bytes int) error // may be nil
 	window  []byte
 	scratch []byte // for the evicted body that is being copied
 	pieces  []piece
-	order   []int32 // of the pieces in their sources
+	order   []int32 // indexes into pieces, sorted by source
 	blocks  segment.RecentBlocks
 	newRun  bool // the current run has not stored a batch yet
 	sharing *sharing
@@ -107,7 +108,7 @@ func (p *Plan) fill(file vfs.File) error {
 	}
 
 	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, sharing: shares, linked: linked}
-	var numbers []int32 // of the captured batches
+	var numbers []int32 // the number that place gave to each captured batch
 	for i := range p.parts {
 		if err := shares.beginRun(&p.parts[i]); err != nil {
 			return err
@@ -157,7 +158,8 @@ func (p *Plan) fill(file vfs.File) error {
 	return p.removeUnusedLinks(lay.w.LinksUsed())
 }
 
-// place returns the number of a batch, and schedules it for writing unless the run shares a stored one.
+// place returns the number of a batch in the new segment. It schedules the batch for writing, unless the run refers to
+// a copy that is already stored.
 func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 	number, isNew := lay.sharing.place(from, &e)
 	if !isNew {
@@ -168,7 +170,8 @@ func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 	lay.newRun = false
 
 	size, length := len(lay.window), int(e.Length)
-	// Only one batch can be most of its body, so this too reads an evicted body once.
+	// A large batch that makes up most of its body bypasses the window. A body has at most one such batch, so an
+	// evicted body is not reread for many direct writes.
 	direct := from.body != nil && length >= segment.LargeBatch && length > from.body.size/2
 	if size > 0 && (direct || size+length > windowBytes) {
 		if err := lay.flush(); err != nil {
@@ -183,7 +186,8 @@ func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 	}
 
 	if size+length > cap(lay.window) {
-		lay.window = slices.Grow(lay.window, max(length, min(7*size, windowBytes-size))) // few steps, because each is a copy
+		// grow in large steps, because each step copies the window.
+		lay.window = slices.Grow(lay.window, max(length, min(7*size, windowBytes-size)))
 	}
 	lay.window = lay.window[:size+length]
 	lay.pieces = append(lay.pieces, pc)

@@ -32,12 +32,12 @@ type segmentFile struct {
 	info       atomic.Pointer[segmentInfo]  // nil while the file is missing
 	indexed    atomic.Bool                  // an index file covers it
 	unreadable atomic.Bool                  // its run table could not be read for an index file
-	removed    bool                         // by Sweep; guarded by Log.mu
+	removed    bool                         // Sweep has removed the segment; guarded by Log.mu
 	pins       int                          // plans and transfers that need the file; guarded by Log.mu
 	replaced   bool                         // replaced by a merge; guarded by Log.mu
 	remote     bool                         // Log.uploaded has it; guarded by Log.mu
 	evicted    atomic.Bool                  // only the summary is on disk; written under Log.mu
-	localPins  int                          // those of pins that need the local copy; guarded by Log.mu
+	localPins  int                          // number of pins that need the local copy; guarded by Log.mu
 }
 
 // segmentInfo is what the log keeps of a segment's run table and links.
@@ -47,8 +47,8 @@ type segmentInfo struct {
 	links    []segment.LinkUse
 }
 
-// setFile makes readers use a segment's local copy, or else its summary and its object. It returns the
-// previous file, which the caller must close, or nil. The caller holds mu, unless s has no readers yet.
+// setFile makes readers use a segment's local copy or, if evicted is set, its summary file and its object. It returns
+// the previous file, which the caller must close, or nil. The caller holds mu, unless s has no readers yet.
 func (l *Log) setFile(s *segmentFile, info segmentInfo, evicted bool) (previous *segment.File) {
 	var content segment.Content
 	name := l.path(s.meta.ID)
@@ -166,8 +166,8 @@ func refused(err error) bool {
 	return segment.Transient(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// openUnindexed opens the segments that no index file covers. There are few, unless the index files
-// are lost. It then writes them as it goes, to limit its memory.
+// openUnindexed opens the segments that no index file covers. There are few such segments, unless the index files are
+// lost. In that case openUnindexed writes new index files as it goes, to limit its memory use.
 func (l *Log) openUnindexed() error {
 	opened := 0
 	for _, s := range l.segments {
@@ -234,7 +234,7 @@ func (l *Log) inspect(id uint64) (SegmentMeta, segmentInfo, []segment.Run, error
 	return SegmentMeta{file.ID(), file.Size(), file.Checksum()}, info, table.Runs, file.Close()
 }
 
-// inspectListed is inspect for a file that must match meta.
+// inspectListed calls inspect, and also checks that the file matches meta.
 func (l *Log) inspectListed(meta SegmentMeta) (segmentInfo, []segment.Run, error) {
 	found, info, runs, err := l.inspect(meta.ID)
 	if err == nil && found != meta {
@@ -243,8 +243,8 @@ func (l *Log) inspectListed(meta SegmentMeta) (segmentInfo, []segment.Run, error
 	return info, runs, err
 }
 
-// inspectOrRepair is inspectListed. If only the header or footer is corrupt, it rewrites them after
-// checking the rest against the manifest.
+// inspectOrRepair calls inspectListed. If only the file's header or footer is corrupt, it rewrites them after checking
+// the rest against the manifest.
 func (l *Log) inspectOrRepair(meta SegmentMeta) (segmentInfo, []segment.Run, error) {
 	info, runs, err := l.inspectListed(meta)
 	if l.repairEnds(meta, err) {
@@ -274,7 +274,7 @@ func (p *Partition) insertRun(r run) {
 	p.hold(&r)
 }
 
-// insertRunInPlace is insertRun while the log has no readers.
+// insertRunInPlace adds a run in offset order without copying the list. Use it only while the log has no readers.
 func (p *Partition) insertRunInPlace(r run) {
 	at, _ := slices.BinarySearchFunc(p.runs, r, compareRuns)
 	p.setRuns(slices.Insert(p.runs, at, r))
@@ -463,7 +463,7 @@ func (l *Log) unusedIn(manifests []*Manifest) map[uint64]bool {
 	return named
 }
 
-// removeFiles deletes a segment's file, its summary, and what is left of a download of a remote one.
+// removeFiles deletes a segment's file and, if the segment has a summary file, that summary and any partial download.
 func (l *Log) removeFiles(id uint64) error {
 	err := l.removeIfExists(l.path(id))
 	if _, sizeErr := l.fs.Size(l.summaryPath(id)); sizeErr == nil {

@@ -6,10 +6,11 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// A batch that several partitions have received can be stored once, with the run that is written first. A
-// reader decompresses whole blocks, however. If a queue has all messages and each of 24 partitions has a 24th
-// of them, every partition would read all blocks of the queue. So a run refers to stored batches only if they lie
-// together, and otherwise stores copies among its own batches.
+// A batch that several partitions have received can be stored once, with the run that is written first. A reader
+// decompresses whole blocks, however. If a queue has all messages and each of 24 partitions has a 24th of them, every
+// partition would read all blocks of the queue. So a run refers to already stored batches only if they lie close
+// together in the file. Otherwise the run stores its own copies. A replayed partition is one whose history is kept to
+// be read again; see Plan.SetReplayed.
 //
 // These invariants hold:
 //
@@ -24,9 +25,10 @@ const (
 	maxCopies         = 3
 	maxReplayedCopies = 8
 
-	// A run lies together if reading it takes at most 1/wasteDivisor more bytes than it has.
+	// A run's batches lie close together if the other bytes that a reader must read with them are at most
+	// 1/wasteDivisor of the run's size.
 	wasteDivisor = 4
-	// regionBytes is the size from which a region ends, as a block does.
+	// regionBytes is the size at which a region ends. A region is the estimate of a block; see storedBatch.
 	regionBytes = 32 << 10
 	// openRegions is how many regions a reader is assumed to keep.
 	openRegions = 4
@@ -46,18 +48,19 @@ type sharing struct {
 	merge    bool
 	stored   []storedBatch    // by number
 	first    map[source]int32 // the number of the first copy of each batch that runs may share
-	replayed map[source]uint8 // the references of replayed partitions, up to maxReplayedCopies+1
-	regions  []int32          // sizes in bytes
+	replayed map[source]uint8 // number of replayed partitions that refer to each batch, up to maxReplayedCopies+1
+	regions  []int32          // size of each region in bytes
 
 	// The remaining fields describe the current run.
 	run        *capture
-	ownRegion  bool        // it has stored a batch in the last region
-	candidates []candidate // its batches that are stored already
-	scattered  bool        // no copy of them lies together
-	preferred  int         // otherwise the copy that does, from 0
+	ownRegion  bool        // the run has stored a batch in the last region
+	candidates []candidate // the run's batches that are already stored
+	scattered  bool        // no stored copies of the candidates lie close together
+	preferred  int         // unless scattered, which copy of each candidate to use, counted from 0
 }
 
-// storedBatch is one copy of a batch. A region stands for its block, which is not known until the batch has been read.
+// storedBatch is one copy of a batch. Its real block is not known until the batch has been read, so sharing estimates
+// the blocks from the sizes alone, and calls the estimates regions.
 type storedBatch struct {
 	region int32
 	next   int32 // the number of the next copy, or 0

@@ -18,15 +18,15 @@ import (
 //
 // These invariants hold:
 //
-//   - The runs of a span have no offsets between them, so no other run ever belongs inside it.
+//   - The runs of a span have no gaps between their offsets, so no other run ever belongs inside the span.
 //   - A span never changes. It is replaced by other spans and runs that stand for the same runs, which
 //     readers cannot tell apart. A merge or a compaction step first takes its runs out of their spans.
 //   - The counters of a segment include its runs in spans. The writer does no I/O, so the runs that it
 //     trims from a span still count until ReleaseTrimmed has read their page. A segment may thus look
 //     live for a moment longer, but never looks dead too early.
 
-// span locates the runs that a run with this field stands for. The other fields of that run are their
-// totals and extremes, and its IndexPos and IndexBytes locate the page.
+// span is the part of a run value that makes it stand for several runs. The other fields of that run value hold the
+// totals and extremes of those runs, and its IndexPos and IndexBytes locate their page in the index file.
 type span struct {
 	index    *runIndex
 	members  memberSet // the segments of its runs; the page may have further runs
@@ -266,8 +266,8 @@ func (p *Partition) regroup(change func(runs []run) ([]run, error)) error {
 	}
 }
 
-// separate takes the partition's runs in some segments out of their spans. members has their places in
-// the index files.
+// separate takes the partition's runs in the given segments out of their spans. members holds the member numbers of
+// those segments in each index file.
 func (p *Partition) separate(segments []*segmentFile, members map[*runIndex]memberSet) error {
 	listed := func(s *segmentFile, _ *segment.Run) bool { return slices.Contains(segments, s) }
 	affected := func(r run) bool { return r.span != nil && r.span.members.and(members[r.span.index]) != memberSet{} }

@@ -63,9 +63,9 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 	return used, unused
 }
 
-// Without returns a copy of m for a log with the given partitions, which lacks the segments that another
-// replica has found unused. It keeps the files of those that this replica may need nevertheless, as after a
-// merge that it could not carry out. It may run in any goroutine.
+// Without returns a copy of m for a new log that has only the given partitions. The copy omits segments, which another
+// replica has found unused. It still lists those of their files that this replica may need, for example after a merge
+// that this replica could not carry out. Without may run in any goroutine.
 func (l *Log) Without(m *Manifest, segments, partitions []uint64) *Manifest {
 	omitted := make(map[uint64]bool, len(segments))
 	for _, id := range segments {
@@ -78,8 +78,8 @@ func (l *Log) Without(m *Manifest, segments, partitions []uint64) *Manifest {
 	return &c
 }
 
-// holding returns those among the segments of m that have live records of the partitions as of m, or
-// cannot be read.
+// holding reports which of the segments in among, as listed in m, have live records of the partitions or cannot be
+// read.
 func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) map[uint64]bool {
 	starts := make(map[uint64]int64, len(partitions))
 	for _, id := range partitions {
@@ -143,13 +143,13 @@ func (l *Log) lacking(starts map[uint64]int64) map[uint64]bool {
 	return found
 }
 
-// LinkSegments durably creates dir as the directory of another log that has the segments of m. It makes
-// hard links to this log's files, or else copies them. What is missing here is missing there too. It may
-// run in any goroutine.
+// LinkSegments durably creates dir as the directory of another log that has the segments of m. It makes hard links to
+// this log's files, or else copies them. A file that this log lacks is skipped. LinkSegments may run in any goroutine.
 func (l *Log) LinkSegments(dir string, m *Manifest) error {
 	defer l.PinLocal(m)()
 	wanted := make(map[string]bool)
-	for _, r := range m.Remote { // a summary without an object would keep a segment from being fetched
+	// Only remote segments get their summaries. A summary without an object would keep a segment from being fetched.
+	for _, r := range m.Remote {
 		wanted[SummaryName(r.ID)] = true
 	}
 
@@ -175,14 +175,16 @@ func (l *Log) LinkSegments(dir string, m *Manifest) error {
 		}
 
 		from, to := path.Join(l.dir, name), path.Join(dir, name)
-		// A link of an earlier attempt would fail this one, and the copy would then truncate the original.
+		// Remove the link of an earlier attempt first. Otherwise Link would fail, and copyFile would truncate the
+		// original through that link.
 		if err := l.fs.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if vfs.Link(l.fs, from, to) == nil {
 			continue
 		}
-		if err := copyFile(l.fs, from, to); err != nil && !errors.Is(err, fs.ErrNotExist) { // an eviction was finishing
+		// An eviction may just have removed the file.
+		if err := copyFile(l.fs, from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("log: copy %s: %w", from, err)
 		}
 	}

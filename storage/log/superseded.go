@@ -41,7 +41,8 @@ func (s supersededRanges) covers(first, last uint64) bool {
 // has reports whether the partition's run in a segment, if it has one, is superseded.
 func (s supersededRanges) has(id uint64) bool { return s.covers(id, id) }
 
-// after returns the ranges after the step at a log index. runs are all that the partition had at that index.
+// after returns the partition's ranges after the compaction step at a log index. runs are all runs that the partition
+// had at that index.
 func (s supersededRanges) after(index uint64, step *CompactionStep, runs []run) (next supersededRanges) {
 	rewritten, live := []uint64(nil), []uint64{index}
 	for i := range runs {

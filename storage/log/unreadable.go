@@ -6,9 +6,9 @@ import (
 	"path"
 )
 
-// A reader never passes records that cannot be read. Whether their segment is absent, corrupt or in the
-// object store, or the disk returns errors, it gets a PendingError and reads again later. The log tells
-// its Repairer meanwhile. Only a merge removes such records, and only if it is told to (loss.go).
+// A reader never skips records that cannot be read. If their segment is absent, corrupt or in the object store, or the
+// disk returns errors, the reader gets a PendingError and reads again later. Meanwhile the log notifies its Repairer.
+// Only a merge removes such records, and only if it is told to (loss.go).
 //
 // The one exception is an intact batch whose records cannot be decoded. Every copy of it is the same, so
 // there is nothing to wait for. The reader gets a DecodeError.
@@ -27,8 +27,8 @@ type noRepairer struct{}
 func (noRepairer) Suspect(uint64) {}
 func (noRepairer) Prioritize()    {}
 
-// PendingError reports that records cannot be read now. They are never to be skipped. It matches
-// ErrMissing and, for local data, the cause.
+// PendingError reports that records cannot be read now. The reader must not skip them. The error matches ErrMissing
+// and, for local data, the cause.
 type PendingError struct {
 	// Segment is the remote segment that has the records, or 0 for local data.
 	Segment uint64
@@ -156,8 +156,9 @@ type entryError struct {
 func (e *entryError) Error() string   { return fmt.Sprintf("log: read entry %d: %v", e.index, e.err) }
 func (e *entryError) Unwrap() []error { return []error{errGone, e.err} }
 
-// CheckEntries reads the entry of the Source again that a reader has last waited for, and returns an
-// error if that still fails. gone reports whether an error of the Source means that it no longer has the entry.
+// CheckEntries rereads the log entry whose read from the Source failed most recently, and returns an error if that read
+// still fails. gone reports whether an error of the Source means that the Source no longer has the entry, which is not
+// a failure.
 func (l *Log) CheckEntries(gone func(error) bool) error {
 	index := l.failedEntry.Load()
 	if index == 0 {
@@ -174,7 +175,7 @@ func (l *Log) CheckEntries(gone func(error) bool) error {
 // gap is a range of offsets that lies in none of a partition's runs, nor in its head.
 type gap struct {
 	OffsetRange
-	before, after *segmentFile // of the adjacent runs; nil if there is none
+	before, after *segmentFile // segments of the adjacent runs; nil if there is no such run
 }
 
 // gapBefore returns the offsets before s.runs[i], or before the head if i is len(s.runs). ok is false if
@@ -206,9 +207,9 @@ func (s *snapshot) gapBefore(i int) (g gap, ok bool) {
 	return g, true
 }
 
-// missingIn returns the IDs of the missing segments that may have records in a gap of a partition. Its runs
-// have the order of their segments, so only those between the adjacent runs may. The error is errGone if
-// a missing segment has been adopted since the snapshot, which may have filled the gap.
+// missingIn returns the IDs of the missing segments that may have records in a gap of a partition. A partition's runs
+// are in the same order as their segments, so only the segments between g.before and g.after qualify. The error is
+// errGone if a missing segment has been adopted since the snapshot, because that segment may have filled the gap.
 func (l *Log) missingIn(partition uint64, s *snapshot, g gap) (ids []uint64, err error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

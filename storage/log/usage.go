@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// part returns the share of size that the offsets [from, to) of a run have, as an estimate.
+// part estimates how much of size, a total for the run r, belongs to the offsets [from, to).
 func part(r *segment.Run, size, from, to int64) int64 {
 	n := min(r.End, to) - max(r.Base, from)
 	if n >= r.End-r.Base {
@@ -40,9 +40,9 @@ func (p *Partition) BytesFrom(offset int64) (n int64) {
 	return n
 }
 
-// SegmentBytes yields the ID of segments that hold records in [from, to), and the size of those records
-// on disk. The size of a partly covered run is an estimate. Only the oldest records are attributed
-// exactly; later ones may count for an older segment than their own. It may read a page of an index file.
+// SegmentBytes yields the IDs of the segments that hold records in [from, to), each with the size of those records on
+// disk. The size of a partly covered run is an estimate. Only the oldest records are attributed exactly; later records
+// may count for an older segment than their own. SegmentBytes may read a page of an index file.
 func (p *Partition) SegmentBytes(from, to int64) iter.Seq2[uint64, int64] {
 	return func(yield func(uint64, int64) bool) {
 		runs := p.snapshot().runs
@@ -143,7 +143,8 @@ func (p *Partition) Usage() (u Usage) {
 	return u
 }
 
-// FirstRunTime returns when the record at Start was appended, in ms, if it begins a run. It does no I/O.
+// FirstRunTime returns when the record at Start was appended, in ms. ok is false unless that record begins a run.
+// FirstRunTime does no I/O.
 func (p *Partition) FirstRunTime() (appended int64, ok bool) {
 	s := p.snapshot()
 	if s.absent() || len(s.runs) == 0 || s.runs[0].Base < s.start {

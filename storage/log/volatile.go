@@ -8,7 +8,7 @@ const (
 	refOverhead  = 48
 )
 
-// NewVolatile returns a volatile log without files. It must not be flushed.
+// NewVolatile returns a log that keeps its records in memory and has no files. It must not be flushed.
 func NewVolatile() *Log { return newLog(Options{}) }
 
 // NewScratch returns a volatile log whose flushes and merges write segment files to dir.

@@ -43,18 +43,18 @@ type walker struct {
 	entry segment.Entry // current batch; Location is set only in a run
 
 	run     *run            // current run, never a span; nil in the head
-	ahead   []run           // some of the runs that follow it in its span
+	ahead   []run           // some of the following runs of the same span
 	page    int             // current index page of the run
-	entries []segment.Entry // of that page
+	entries []segment.Entry // entries of the current index page
 	i       int             // current entry of the page, or current reference of the head
 	done    bool
 
-	blockKey blockKey // of the cached block that was used last
+	blockKey blockKey // key of block, the cached block that was used last
 	block    []byte
 
 	uncached bool   // see Partition.ReadUncached
 	peeked   *Body  // if uncached, the body read last, which the next batch may share
-	peekData []byte // its payload
+	peekData []byte // payload of peeked
 }
 
 // runsAhead is the number of runs that a walker takes from a span at once.
@@ -134,9 +134,8 @@ func (w *walker) seekRun(offset int64) error {
 	return w.next() // offset is in a gap after that batch
 }
 
-// search moves to the last entry of the current run for which before is true, or to the first entry
-// if there is none. before must be false for all entries after that one. Corrupt pages matter only if
-// they may hold the result.
+// search moves to the last entry of the current run for which before is true, or to the first entry if there is none.
+// before must be false for all later entries. A corrupt index page causes an error only if it may hold the result.
 func (w *walker) search(before func(*segment.Entry) bool) error {
 	lo, hi := 0, w.run.Pages()
 	for hi-lo > 1 {
@@ -305,7 +304,8 @@ func applyAppendTime(batch []byte, e *segment.Entry) {
 	}
 }
 
-// storedRecords is records without applyAppendTime.
+// storedRecords returns the header and the decompressed record section of the current batch, with the timestamps as
+// they are stored.
 func (w *walker) storedRecords() (header, records []byte, err error) {
 	l := w.p.log
 	if w.inHead() {
@@ -382,7 +382,7 @@ func (w *walker) batchError(err error) error {
 		return nil
 	}
 	corrupt, ok := errors.AsType[*CorruptionError](err)
-	if ok && !errors.Is(err, record.ErrCorrupt) { // which is about one batch
+	if ok && !errors.Is(err, record.ErrCorrupt) { // record.ErrCorrupt concerns only one batch, not its whole block
 		at, found := slices.BinarySearchFunc(w.entries, corrupt.First, func(e segment.Entry, base int64) int {
 			return cmp.Compare(e.Base, base)
 		})

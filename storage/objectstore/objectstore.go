@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Every error of a Store matches one of these, or is that of the context.
+// Every error of a Store matches one of these, or is the error of the context.
 var (
 	// ErrNotFound means that the store answered and has no object with the key.
 	ErrNotFound = errors.New("no such object")
