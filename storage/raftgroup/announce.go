@@ -9,9 +9,9 @@ import (
 // firstAnnouncePause is the first wait for a follower that does not have the announced entry yet.
 const firstAnnouncePause = 500 * time.Microsecond
 
-// AnnounceCommit makes a leader send its commit index to the followers now. Otherwise they learn it with
-// the next entry or after Timing.Commit, which remains so if the announcement is lost. It does not block,
-// and no node writes to its disk for it.
+// AnnounceCommit makes a leader send its commit index to the followers now. Without an announcement, or if the
+// announcement is lost, followers learn the index with the next entry or after Timing.Commit. AnnounceCommit does not
+// block, and causes no disk write on any node.
 //
 // The announcement is an empty append that follows the last committed entry. Only a follower that has
 // this entry accepts it, and by Raft's log matching property that follower has all earlier ones.
@@ -40,8 +40,8 @@ func (g *Group) AnnounceCommit() {
 	}
 }
 
-// announce sends req to a follower in the background, and tries for about as long as patience. Each
-// follower has one announcement in flight, and only the newest one waits.
+// announce sends req to a follower in the background, and retries for about as long as patience. Each follower has at
+// most one announcement in flight. Of the later announcements, only the newest is kept.
 func (t *catchUpTransport) announce(
 	id raft.ServerID,
 	addr raft.ServerAddress,
@@ -71,8 +71,8 @@ func (t *catchUpTransport) announce(
 	})
 }
 
-// nextAnnouncement takes a follower's waiting announcement. If it returns nil, the caller must end. The
-// channel is closed when the leadership ends.
+// nextAnnouncement removes and returns a follower's waiting announcement. If it returns nil, the calling goroutine must
+// exit. The returned channel is closed when the leadership ends.
 func (t *catchUpTransport) nextAnnouncement(id raft.ServerID) (*raft.AppendEntriesRequest, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,8 +87,8 @@ func (t *catchUpTransport) nextAnnouncement(id raft.ServerID) (*raft.AppendEntri
 	return req, t.released
 }
 
-// mustRepeat sends an announcement, and reports whether the follower does not have its entry yet. Other
-// failures are left to the library's appends.
+// mustRepeat tries to send an announcement, and reports whether it must be repeated because the follower does not have
+// the announced entry yet. Other failures are left to the library's appends.
 func (t *catchUpTransport) mustRepeat(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest) bool {
 	follower := t.known(id)
 	if follower.back != nil {

@@ -2,12 +2,10 @@
 // small interface and holds the workarounds that the library needs. A leader syncs
 // its log while it replicates; DESIGN.md explains why that is safe.
 //
-// The library's snapshot scheduling is not used. The owner of the state machine writes
-// checkpoints with [checkpoint.Store.Write] and then calls [Group.TruncatePrefix]. At
-// startup it restores the machine from [checkpoint.Store.Latest] before calling [Open],
-// and the group replays the log after that checkpoint. Only a follower that lags behind
-// the leader's first log entry receives a checkpoint over the network, through
-// [Machine.Restore].
+// The library's snapshot scheduling is not used. The owner of the state machine writes checkpoints with
+// [checkpoint.Store.Write] and then calls [Group.TruncatePrefix]. At startup the owner restores the machine from
+// [checkpoint.Store.Latest] before calling [Open], and the group replays the log after that checkpoint. Only a follower
+// that lags behind the leader's first log entry receives a checkpoint over the network, through [Machine.Restore].
 package raftgroup
 
 import (

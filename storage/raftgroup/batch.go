@@ -6,12 +6,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxAppendBytes limits the entries of one append, unless it has only one. A follower holds an append in
-// memory until it is complete, and a broken connection repeats all of it.
+// maxAppendBytes limits the total size of the entries in one append. A single entry may be larger. A follower holds an
+// append in memory until it has arrived completely, and a broken connection repeats the whole append.
 const maxAppendBytes = 4 << 20
 
-// splitAppend yields consecutive appends of at most maxAppendBytes that together equal req. The library
-// limits an append only by its number of entries. A request within the limit is yielded itself.
+// splitAppend yields consecutive appends of at most maxAppendBytes that together equal req. It is needed because the
+// library limits an append only by its number of entries. A request within the limit is yielded unchanged.
 func splitAppend(req *raft.AppendEntriesRequest) iter.Seq[*raft.AppendEntriesRequest] {
 	return func(yield func(*raft.AppendEntriesRequest) bool) {
 		if countFitting(req.Entries) == len(req.Entries) {

@@ -11,8 +11,8 @@ const (
 	// turnDivisor divides the heartbeat timeout to give the time between the campaigns of two voters.
 	turnDivisor = 10
 
-	// A refused pre-vote is asked for up to preVoteTries times, with pauses of the heartbeat timeout divided
-	// by preVoteDivisor. Together they exceed the time between two heartbeats.
+	// A refused pre-vote is requested up to preVoteTries times, with pauses of the heartbeat timeout divided by
+	// preVoteDivisor. Together the pauses exceed the time between two heartbeats.
 	preVoteTries   = 12
 	preVoteDivisor = 40
 
@@ -20,15 +20,16 @@ const (
 	// the term and then the vote.
 	voteFactor = 2 * stallFactor
 
-	// reloadTime lets the library read a new timeout before it gets the pre-vote. If both were waiting for it,
-	// it would take them in a random order, and a slow candidate might need a second election.
+	// reloadTime is a pause that lets the library read a new timeout before it gets the pre-vote response. If both were
+	// pending, the library would take them in a random order, and a slow candidate might need a second election.
 	reloadTime = time.Millisecond
 )
 
 // campaignTransport sends a candidate's requests so that its first election succeeds.
 //
-// With exact timers, all followers become candidates at nearly the same time. They therefore take turns, in
-// the order of their IDs, and ask a voter again whose own timer has not expired yet.
+// With exact timers (see electionTimer), all followers become candidates at nearly the same time. They therefore take
+// turns, in the order of their IDs. A candidate also repeats a refused pre-vote request, because the voter's own timer
+// may not have expired yet.
 //
 // The library abandons an election after one to two heartbeat timeouts, but an election takes four writes in
 // a row: the term and the vote, first at the candidate and then at the voter. Once the pre-vote is won, the
@@ -37,11 +38,12 @@ type campaignTransport struct {
 	peerTransport
 	g *Group
 
-	mu       sync.Mutex
-	round    *raft.RequestPreVoteRequest // of the latest pre-vote; the library passes the same one for each voter
-	granted  map[raft.ServerID]bool      // the voters that have granted it
-	refused  uint64                      // the last term in which a voter has refused its vote
-	extended bool                        // the library has the long timeout for this node's own writes
+	mu sync.Mutex
+	// The request of the latest pre-vote; the library passes the same pointer for each voter.
+	round    *raft.RequestPreVoteRequest
+	granted  map[raft.ServerID]bool // the voters that have granted that pre-vote
+	refused  uint64                 // the last term in which a voter has refused its vote
+	extended bool                   // the library's election timeout is extended, to cover this node's own writes
 }
 
 // RequestPreVote implements raft.WithPreVote.
@@ -60,7 +62,7 @@ func (t *campaignTransport) RequestPreVote(
 	pause := time.Duration(t.turn()) * timeout / turnDivisor
 	for range preVoteTries {
 		if !t.sleep(pause) || !t.mayCampaign(req) {
-			break // as if it was refused
+			break // the library sees a refusal
 		}
 
 		if err := t.peerTransport.RequestPreVote(id, addr, req, resp); err != nil {
@@ -92,7 +94,8 @@ func (t *campaignTransport) beginRound(req *raft.RequestPreVoteRequest) {
 	}
 }
 
-// turn returns how many voters campaign before this node. The silent leader is not among them.
+// turn returns how many voters campaign before this node: those with a lower ID, except the last leader, which has gone
+// silent.
 func (t *campaignTransport) turn() (before int) {
 	silent := t.g.lastLeader.Load()
 	for _, s := range t.g.voters() {
@@ -126,8 +129,9 @@ func (t *campaignTransport) isCandidate(term uint64) bool {
 	return r != nil && r.State() == raft.Candidate && t.g.store.guard.currentTerm() == term
 }
 
-// noteGranted records a pre-vote. With the one that completes a quorum, the library starts its timer and
-// then stores the term and its vote, so noteGranted extends the timeout. It reports whether it is extended.
+// noteGranted records a granted pre-vote, and reports whether the election timeout is extended. On the pre-vote that
+// completes a quorum, the library starts its timer and only then stores the term and its vote. noteGranted extends the
+// timeout to cover those writes.
 func (t *campaignTransport) noteGranted(id raft.ServerID, req *raft.RequestPreVoteRequest) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -198,8 +202,9 @@ func (t *campaignTransport) awaitVoter(id raft.ServerID, req *raft.RequestVoteRe
 	}
 }
 
-// extendElection gives the election another timeout, and reports whether the voter is worth that. It is if
-// it has just granted the pre-vote. A transfer has no pre-vote, and waits for all voters until one refuses.
+// extendElection gives the election another timeout if the voter is expected to answer, and reports whether it did. A
+// voter is expected to answer if it has just granted the pre-vote. A leadership transfer has no pre-vote, so all voters
+// are expected until one refuses.
 func (t *campaignTransport) extendElection(id raft.ServerID, req *raft.RequestVoteRequest) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

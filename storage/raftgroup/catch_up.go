@@ -36,7 +36,7 @@ type catchUpTransport struct {
 	calls sync.WaitGroup // TimeoutNow calls and announcements in progress
 
 	mu       sync.Mutex
-	timeout  time.Duration // timeout of those calls
+	timeout  time.Duration // how long TimeoutNow waits for its response
 	peers    map[raft.ServerID]*followerState
 	over     bool          // shutting down; sends do not wait
 	released chan struct{} // closed by release
@@ -45,7 +45,7 @@ type catchUpTransport struct {
 // followerState is the replication state of one follower.
 type followerState struct {
 	has        uint64        // last index accepted through a synchronous append
-	back       chan struct{} // closed when the follower is reachable again; nil while it is
+	back       chan struct{} // nil while the follower is reachable; otherwise closed when it is reachable again
 	batchLimit int           // see nextBatchLimit
 
 	failures uint64    // failed appends
@@ -56,9 +56,9 @@ type followerState struct {
 	lastSent time.Time // when an append near the end of the log was last sent
 	upTo     uint64    // last index of that append
 
-	target bool // of a leadership transfer in progress
+	target bool // the follower is the target of a leadership transfer in progress
 
-	announcement *raft.AppendEntriesRequest // the next one to send; may be nil
+	announcement *raft.AppendEntriesRequest // the next announcement to send; may be nil
 	announcing   bool                       // a goroutine sends the announcements
 }
 
@@ -157,8 +157,9 @@ func (t *catchUpTransport) AppendEntries(
 	return err
 }
 
-// appendInParts sends an append in parts of a limited size. If it stops after the follower has accepted some,
-// it shortens req to those and reports success, so that the library continues after them. complete is then false.
+// appendInParts sends an append in parts of a limited size. If it stops after the follower has accepted some parts, it
+// shortens req to the accepted entries and reports success, so that the library continues after them. complete is then
+// false.
 func (t *catchUpTransport) appendInParts(
 	id raft.ServerID,
 	addr raft.ServerAddress,
@@ -169,7 +170,7 @@ func (t *catchUpTransport) appendInParts(
 	released := t.released
 	t.mu.Unlock()
 
-	accepted := 0 // entries
+	accepted := 0 // number of entries
 	for part := range splitAppend(req) {
 		if accepted > 0 && isClosed(released) {
 			break

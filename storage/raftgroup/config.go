@@ -20,16 +20,16 @@ type Config struct {
 	Checkpoints *checkpoint.Store // this group's checkpoints
 	Machine     Machine
 
-	// Restored is the index of the checkpoint that Machine was restored from
-	// before Open, 0 for none. It must be the newest one of Checkpoints.
+	// Restored is the index of the checkpoint that Machine was restored from before Open, or 0 for none. That must be
+	// the newest checkpoint in Checkpoints.
 	Restored uint64
 
 	// Bootstrap lists the initial members of a group with no stored state. It must be
 	// identical on all of them. With nil, the node waits for a leader to add it.
 	Bootstrap []Server
 
-	// Recovered is the time of the last recovery that may have lost this group's latest terms, or zero.
-	// Open then skips terms, once for each such time. Set it only for a group's sole voter.
+	// Recovered is the time of the last recovery that may have lost this group's latest terms, or zero. Open then
+	// advances the term, once for each value of Recovered; see recovery_term.go. Set it only for a group's sole voter.
 	Recovered time.Time
 
 	// Transport creates the transport, and is called again whenever the library is

@@ -28,10 +28,9 @@ func (g *Group) diskStalled() bool {
 	return g.cfg.Group.WriteDuration() >= stallFactor*g.cfg.Timing.Heartbeat
 }
 
-// checkDiskStall reports a loss of leadership to Watch if the disk has stalled, and then
-// mutes the transport. The node stays muted until the library steps down, which it does
-// for lack of responses as soon as it is not blocked in a write, because another leader may
-// have been elected meanwhile. Only supervise calls it.
+// checkDiskStall reports a loss of leadership to Watch if the disk has stalled, and then mutes the transport. Another
+// leader may be elected meanwhile, so the node stays muted until the library steps down. The library does that for lack
+// of responses, as soon as it is not blocked in a write. Only supervise calls checkDiskStall.
 func (g *Group) checkDiskStall() {
 	l := g.leadership.Load()
 	if !l.Leader || !g.diskStalled() || g.Lease() == Forever { // the library never steps down without another voter

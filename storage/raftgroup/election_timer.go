@@ -7,13 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// lateDivisor divides the heartbeat timeout to give the delay from which a timer shows that the process
-// was not running.
+// A timer that fires later than the heartbeat timeout divided by lateDivisor shows that the process was paused.
 const lateDivisor = 5
 
-// electionTimer makes a follower notice its leader's silence after exactly the heartbeat timeout. The
-// library checks only every one to two timeouts, and refuses votes until it has. The timer merely makes it
-// check, so no election starts earlier than the library allows. It belongs to one goroutine.
+// electionTimer makes a follower notice its leader's silence after exactly the heartbeat timeout. The library checks
+// only every one to two timeouts, and refuses votes until that check. The timer merely triggers the check, so no
+// election starts earlier than the library allows. An electionTimer belongs to one goroutine.
 type electionTimer struct {
 	g     *Group
 	timer *time.Timer // the owner calls expire when it fires
@@ -22,7 +21,7 @@ type electionTimer struct {
 
 func newElectionTimer(g *Group) *electionTimer {
 	e := &electionTimer{g: g, timer: time.NewTimer(g.cfg.Timing.Heartbeat)}
-	e.timer.Stop() // until there is a leader
+	e.timer.Stop() // the first heartbeat starts the timer
 	return e
 }
 
@@ -65,8 +64,8 @@ type libraryTimers struct {
 // restart sets the library's election timeout, which also limits a leadership transfer. A candidate starts
 // its timer again, a follower checks its last contact, and a leader sends heartbeats.
 //
-// The library does all that when a reload shortens its heartbeat timeout. The timeout is therefore first
-// lengthened by a nanosecond, and is never shorter than configured.
+// The library does all that when ReloadConfig shortens its heartbeat timeout. restart therefore lengthens the timeout
+// by a nanosecond and then restores it, so that it is never shorter than configured.
 func (l *libraryTimers) restart(r *raft.Raft, electionTimeout time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -26,9 +26,9 @@ func SetEpoch(log *wal.Group, epoch uint32) error {
 	return log.SetUint64([]byte(keyEpoch), uint64(epoch))
 }
 
-// StartEpoch makes a node the only member of a stopped group in a new epoch; see Isolate. An empty replica
-// begins the group again without data. After a crash the replica may be in the new epoch with its old
-// members or none, where it has no quorum.
+// StartEpoch makes a node the only member of a stopped group in a new epoch; see Isolate. If the replica is empty, the
+// group starts again without data. A crash during the call may leave the replica in the new epoch with its old members
+// or with none. The replica then has no quorum.
 func StartEpoch(log *wal.Group, newest checkpoint.Meta, nodeID string, epoch uint32) error {
 	index, _, term, err := End(log, newest)
 	if err != nil {

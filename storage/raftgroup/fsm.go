@@ -45,8 +45,8 @@ var _ raft.BatchingFSM = (*fsm)(nil)
 // ApplyBatch implements raft.BatchingFSM. It skips entries that are already applied,
 // because a restarted library replays from the last checkpoint.
 //
-// The library counts a leader's entries toward the quorum before they are synced, so ApplyBatch first
-// waits for that sync. If it fails, the response to each entry is the error.
+// The library counts a leader's entries toward the quorum before they are synced, so ApplyBatch first waits for that
+// sync. If the sync fails, the response to each entry is the error.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	// After a failed sync nothing is applied any more, because later entries would follow a gap.
 	if f.halted == nil {

@@ -29,9 +29,9 @@ type Group struct {
 	stopped  bool           // guarded by gate; no more requests are accepted
 	inflight sync.WaitGroup // requests that the library has not completed
 
-	// When hashicorp/raft is restarted, it reads the log again from the newest checkpoint, although
-	// the state machine has applied it up to replayEnd. TruncatePrefix must keep the entries that
-	// it has yet to read. startMu guards replayEnd and excludes truncation during the restart.
+	// When hashicorp/raft is restarted, it reads the log again from the newest checkpoint, although the state machine
+	// has applied the log up to replayEnd. TruncatePrefix must keep the entries that the library has yet to read.
+	// startMu guards replayEnd and excludes truncation during the restart.
 	startMu   sync.Mutex
 	replayEnd uint64
 
@@ -43,7 +43,7 @@ type Group struct {
 	timers    libraryTimers
 	current   atomic.Pointer[raft.Transport]
 	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
-	measured  atomic.Pointer[roundTripper]     // the transport below it, if that measures the network
+	measured  atomic.Pointer[roundTripper]     // the transport that sent wraps, if it measures round-trip times
 
 	notify   chan bool             // from the library: leadership won or lost
 	observed chan raft.Observation // from the library: the leader has changed
@@ -122,7 +122,8 @@ func (g *Group) start(c checkpoint.Meta) error {
 
 	g.current.Store(&trans)
 	if term, _ := Retired(g.cfg.Group); (term > 0 || c.Index > 0) && !g.AwaitsFirstElection() {
-		// a new replica has supported no lease
+		// A leader's lease may rely on what this replica acknowledged before the restart, so delay voting. A new
+		// replica has acknowledged nothing, and may vote at once.
 		g.store.quiet.Store(g.lease.now() + g.lease.length)
 	}
 	g.store.self = trans.EncodePeer(raft.ServerID(g.cfg.NodeID), trans.LocalAddr())
@@ -230,7 +231,7 @@ func (g *Group) supervise() {
 	disk := beat.NewTicker(g.cfg.Timing.Heartbeat)
 	defer disk.Stop()
 
-	again := false // a won leadership has not been announced yet
+	again := false // a won leadership has not been announced yet, so lead must be retried
 	for {
 		select {
 		case leads := <-g.notify:
@@ -257,9 +258,9 @@ func (g *Group) supervise() {
 	}
 }
 
-// lead announces leadership once all earlier commits are applied. It returns true if it
-// must be retried: while a transfer from an earlier term awaits a response, the library
-// stays leader but rejects every request.
+// lead announces leadership once all earlier commits are applied. It returns true if the call must be retried. That
+// happens while a transfer from an earlier term awaits a response: the library then stays leader but rejects every
+// request.
 func (g *Group) lead() (again bool) {
 	r := g.raft.Load()
 	index, err := g.firstBarrier(r)
@@ -297,6 +298,7 @@ func (g *Group) failStop(r *raft.Raft) {
 	_ = f.Error()
 }
 
+// follow ends this node's lease, and announces the leader that the library now knows, if any.
 func (g *Group) follow() {
 	r := g.raft.Load()
 	_, id := r.LeaderWithID()
@@ -308,6 +310,7 @@ func (g *Group) follow() {
 	g.announce(Leadership{LeaderID: string(id), Term: r.CurrentTerm()})
 }
 
+// announce stores the leadership and passes it to Config.Watch, unless it is unchanged.
 func (g *Group) announce(l Leadership) {
 	if *g.leadership.Load() == l {
 		return

@@ -25,17 +25,17 @@ type peerTransport interface {
 	raft.WithClose
 }
 
-// inboundTransport queues the requests of peers for the library. The library handles them on the goroutine
-// that also waits for the disk, so a slow follower would look dead to its leader. While that goroutine is
-// busy, inboundTransport therefore answers heartbeats itself; voteGuard has the rules that make this safe.
-// It also runs the exact election timer.
+// inboundTransport queues the requests of peers for the library. The library handles them on the goroutine that also
+// waits for the disk, so a slow follower would look dead to its leader. While that goroutine is busy, inboundTransport
+// therefore answers heartbeats itself; voteGuard has the rules that make this safe. inboundTransport also runs the
+// electionTimer.
 //
-// Unlike the library's fast path, an answer changes no state of the library.
+// Unlike the library's own fast path for heartbeats, such an answer changes no state of the library.
 type inboundTransport struct {
 	peerTransport
 	g *Group
 
-	out  chan raft.RPC // to the library; unbuffered, so a send means that it has finished the previous request
+	out  chan raft.RPC // unbuffered, so a completed send means that the library has finished the previous request
 	stop func()
 	done chan struct{} // closed when run returns
 
@@ -108,7 +108,8 @@ func (t *inboundTransport) run(stopped <-chan struct{}) {
 			election.expire()
 		case <-stopped:
 			for _, rpc := range t.queue {
-				rpc.Respond(&raft.AppendEntriesResponse{}, raft.ErrTransportShutdown) // a pipeline reads it despite the error
+				// A pipeline reads the response despite the error.
+				rpc.Respond(&raft.AppendEntriesResponse{}, raft.ErrTransportShutdown)
 			}
 			return
 		}

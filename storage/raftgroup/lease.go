@@ -133,6 +133,8 @@ func (l *Lease) updateAndUnlock() {
 	}
 }
 
+// end computes the lease's expiry: the send time of the newest append that a quorum has accepted, plus the lease's
+// length. It returns 0 without a lease. The caller holds mu.
 func (l *Lease) end() int64 {
 	if l.term == 0 || l.suspended > 0 {
 		return 0

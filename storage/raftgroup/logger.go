@@ -78,6 +78,7 @@ type logger struct {
 	quiet *quiet
 }
 
+// quiet suppresses repeated messages; see repeatAfter.
 type quiet struct {
 	mu   sync.Mutex
 	last map[string]time.Time // by message; the library has a few dozen

@@ -156,8 +156,8 @@ func (g *Group) Barrier(ctx context.Context) error {
 
 var errSkipped = errors.New("raftgroup: committed entries were not applied because the log has failed")
 
-// barrierFuture fails if earlier entries were not applied. The library does not pass a barrier to
-// fsm.ApplyBatch, so its own future reports success even then.
+// barrierFuture fails if earlier entries were not applied. The library does not pass a barrier to fsm.ApplyBatch, so
+// the library's own future reports success even then.
 type barrierFuture struct {
 	raft.IndexFuture
 	fsm *fsm

@@ -8,12 +8,11 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
-// Quiescence. The library keeps a randomized timer per group and follower, and on an idle
-// node those wakeups dominate CPU use. The code below aligns heartbeats and suppresses
-// repeated empty appends.
+// The library keeps a randomized timer per group and follower, and on an idle node those wakeups dominate CPU use. The
+// code in this file aligns heartbeats and suppresses repeated empty appends.
 
-// It does so only while responses are fast. When they are slow, every message is needed as
-// evidence that the peer is alive.
+// It does so only while responses are fast. When they are slow, every message is needed as evidence that the peer is
+// alive.
 
 const (
 	// heartbeatDivisor divides the heartbeat timeout to give the heartbeat period. The
@@ -69,8 +68,8 @@ func (l *lastAppend) redundant(req *raft.AppendEntriesRequest, m followerState) 
 	repeats := len(req.Entries) == 0 && req.LeaderCommitIndex == l.commit && now.Sub(l.at) < maxQuiescence
 	healthy := m.fast && m.failures == l.failures
 
-	// The library sends empty appends without a pause until the target of a transfer has synced its log. Only
-	// waiting for their responses keeps it from spinning.
+	// Appends to the target of a leadership transfer are never suppressed. The library sends empty appends without a
+	// pause until the target has synced its log, and only waiting for their responses keeps the library from spinning.
 	if repeats && healthy && !m.target {
 		return true
 	}

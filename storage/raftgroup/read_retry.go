@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// The library panics if it cannot read an entry at its start, or one that it is about to apply. It tolerates
+// The library panics if it cannot read an entry while it starts, or an entry that it is about to apply. It tolerates
 // read errors everywhere else.
 const (
 	// readPatience limits the attempts to read an entry for the state machine. The group handles no requests
@@ -25,7 +25,7 @@ type retryingStore struct {
 	group *Group
 }
 
-// readError marks the failure of a read, so that the library's panic can be told from others.
+// readError marks the failure of a read, so that recoverReadError can tell the resulting panic from other panics.
 type readError struct{ error }
 
 func (e readError) Unwrap() error { return e.error }

@@ -7,16 +7,16 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// A recovery that loses history also loses the latest terms. Clients remember them as leader epochs, and
-// ignore a leader with a lower one (KIP-320). A fixed jump would give the same terms twice if one backup is
-// restored twice, so the terms after a recovery follow from its time.
+// A recovery that loses history also loses the latest terms. Kafka clients remember terms as leader epochs, and ignore
+// a leader with a lower epoch (KIP-320), so the recovered group must jump to a higher term. A fixed jump would give the
+// same terms twice if one backup is restored twice. The new term is therefore derived from the time of the recovery.
 //
 // The term clock counts half seconds since termOrigin. No group's term exceeds it: a recovery sets the term
 // to the clock's value, and elections are less frequent than its ticks. The term of a recovery is therefore
 // at least that of any earlier leader, in any copy of the group. It stays below 2^31 until 2060.
 const (
 	termTick = 500 * time.Millisecond
-	// maxClockTerm is the last value of the clock that is believed. It leaves room for 6,000 jumps of termGap.
+	// maxClockTerm is the highest value of the term clock that is trusted. It leaves room for 6,000 jumps of termGap.
 	maxClockTerm = math.MaxInt32 - 1<<26
 	// termGap is the jump if the system clock is wrong.
 	termGap = 10_000

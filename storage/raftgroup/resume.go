@@ -13,7 +13,7 @@ type resumeGuard struct {
 
 	mu     sync.Mutex
 	ticked time.Time
-	led    bool      // at that tick
+	led    bool      // the node was the leader at the last tick
 	until  time.Time // end of the wait after the last pause
 }
 
@@ -26,17 +26,17 @@ func (r *resumeGuard) tick(now time.Time, leads bool) {
 	r.led = leads
 }
 
-// notePause starts the wait if a tick is missing. A leader that has stepped down campaigns within two
-// heartbeat timeouts. The caller holds mu.
+// notePause detects a pause of the process by a missing tick, and then makes a follower wait. The wait is longer than
+// two heartbeat timeouts, within which a leader that has stepped down campaigns again. The caller holds mu.
 func (r *resumeGuard) notePause(now time.Time) {
 	if r.ticked.IsZero() || now.Sub(r.ticked) < 2*r.heartbeat {
 		return
 	}
-	// A process that is paused again and again must still get its turn.
+	// Waits do not follow each other directly, so that a process that is paused again and again can still campaign.
 	if !r.led && now.Sub(r.until) > 2*r.heartbeat {
 		r.until = now.Add(5 * r.heartbeat / 2)
 	}
-	r.ticked = time.Time{} // a tick that stays away counts once
+	r.ticked = time.Time{} // count each pause only once
 }
 
 // waits reports whether the node must not start an election now.

@@ -19,7 +19,8 @@ func SetFormerIndex(log *wal.Group, index uint64) error {
 	return log.SetUint64([]byte(keyFormerIndex), index)
 }
 
-// FormerIndex returns the index of SetFormerIndex, or 0. The members that entries up to it name are gone.
+// FormerIndex returns the index that was passed to SetFormerIndex, or 0. The members named in the entries up to that
+// index no longer exist.
 func FormerIndex(log *wal.Group) uint64 {
 	index, _ := log.GetUint64([]byte(keyFormerIndex)) // 0 if absent
 	return index
@@ -56,9 +57,9 @@ func (g *Group) AwaitsFirstElection() bool {
 	return split != 0 && term == split
 }
 
-// Campaign starts an election at once, if this node leads in term or AwaitsFirstElection. No other node
-// can then hold a lease that the votes would break. A leader must have stopped serving. Campaign does not
-// wait for the outcome.
+// Campaign starts an election at once if this node is the leader in term, or if AwaitsFirstElection is true. In both
+// cases no other node can hold a lease that the votes would break. A leader must have stopped serving before the call.
+// Campaign does not wait for the outcome.
 func (g *Group) Campaign(term uint64) error {
 	select {
 	case <-g.stop:

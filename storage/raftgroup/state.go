@@ -25,9 +25,8 @@ func (g *Group) Leader() (isLeader bool, leaderID string) {
 // Leadership returns the last value passed to Watch.
 func (g *Group) Leadership() Leadership { return *g.leadership.Load() }
 
-// MayVote reports whether this node may vote, including for itself. It may not for up to a
-// heartbeat timeout after startup, and a leadership transfer to it fails during that time.
-// See also Retire.
+// MayVote reports whether this node may vote, including for itself. The node must not vote for up to a heartbeat
+// timeout after startup, and a leadership transfer to the node fails during that time. See also Retire.
 func (g *Group) MayVote() bool { return g.store.mayVote() }
 
 // Term returns the current term.

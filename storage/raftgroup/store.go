@@ -30,7 +30,7 @@ type store struct {
 	timeout int64  // Timing.Heartbeat in nanoseconds
 	saved   uint64 // the term that was last stored, or 0
 
-	// floor is the index that last must reach before the node votes; see Retire.
+	// floor is the log index that last() must reach before the node votes; see Retire.
 	floor uint64
 	last  func() uint64
 
@@ -73,8 +73,8 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 	return s.Group.SetUint64(key, value)
 }
 
-// setTerm stores the current term. The library stores it again when a candidate hears from the leader of
-// that term. That write is left out, because the leader's heartbeat would wait for it.
+// setTerm stores the current term, unless it is stored already. The library stores the term again when a candidate
+// hears from the leader of that term, and the leader's heartbeat would have to wait for that write.
 func (s *store) setTerm(term uint64) {
 	if term == s.saved && term != 0 && !s.unsaved.Load() {
 		return
@@ -119,8 +119,8 @@ func (s *store) StoreLogs(logs []*raft.Log) error {
 	return s.Group.StoreLogs(logs)
 }
 
-// Retire prepares the empty log of a deleted replica for a later one with the same node ID.
-// term and index are the leader's term and commit index after it removed the replica.
+// Retire prepares the empty log of a deleted replica for a later replica with the same node ID. term and index are the
+// leader's term and commit index after it removed the replica.
 //
 // A member that missed the removal still counts this node as a voter, and the two could form
 // a quorum that lacks committed entries. The later replica therefore rejects leaders of

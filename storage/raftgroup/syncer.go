@@ -21,11 +21,13 @@ func newSyncer(g *Group) *syncer {
 	return &syncer{g: g, written: make(chan struct{}, 1), done: make(chan struct{})}
 }
 
-// mayDefer reports whether the library may go on before entries are synced. A follower's response
-// promises that it has synced them. The library acts on other entries than commands without passing
-// them through fsm.ApplyBatch first. The only voter has nothing to do during the sync.
+// mayDefer reports whether the library may go on before the entries are synced. That is allowed only for a leader's
+// commands in a group with other voters. A follower must sync first, because its response promises that the entries are
+// durable. The library acts on entries other than commands without waiting for fsm.ApplyBatch. A sole voter has nothing
+// to do during the sync.
 //
-// It runs on the library's main goroutine, which becomes a follower before it stores another leader's entries.
+// mayDefer runs on the library's main goroutine, which switches to the follower state before it stores another leader's
+// entries.
 func (s *syncer) mayDefer(logs []*raft.Log) bool {
 	r := s.g.raft.Load()
 	leads := r != nil && r.State() == raft.Leader

@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The library rejects commands during a leadership transfer, even after reporting it as
-// failed: until the target responds and its replication goroutine notices, which never
-// happens if leadership ends first. Transfers therefore go only to followers that are
-// keeping up, and wait only briefly for the response.
+// The library rejects commands during a leadership transfer, even after reporting the transfer as failed. It accepts
+// them again only when the target has responded and the target's replication goroutine has noticed, which never happens
+// if leadership ends first. Transfers therefore go only to followers that are keeping up, and wait only briefly for the
+// response.
 
 var (
 	errNoTransferTarget = fmt.Errorf("%w: no responsive, up-to-date voter to transfer leadership to", ErrNotApplied)
@@ -46,13 +46,14 @@ func (g *Group) answers(m followerState) bool {
 	return m.back == nil && time.Since(m.answered) < g.cfg.Timing.Heartbeat/2
 }
 
-// keepsUp allows for the library's idle pauses of up to twice Timing.Commit.
+// keepsUp reports whether a follower responds, and has recently been sent the end of the log. It allows for the
+// library's idle pauses of up to twice Timing.Commit.
 func (g *Group) keepsUp(m followerState) bool {
 	return g.answers(m) && time.Since(m.lastSent) < 2*g.cfg.Timing.Commit+g.cfg.Timing.Heartbeat/heartbeatDivisor
 }
 
-// awaitFit waits up to a heartbeat timeout for one of the servers to satisfy fit, and
-// returns the most up-to-date one.
+// awaitFit waits up to a heartbeat timeout for one of the servers to satisfy fit, and returns the most up-to-date
+// server that does.
 func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(followerState) bool) (Server, error) {
 	tick := time.NewTicker(g.cfg.Timing.Heartbeat / pollsPerTimeout)
 	defer tick.Stop()
@@ -106,7 +107,7 @@ func (g *Group) transferTimeout() time.Duration {
 	return min(timeout+writes*g.cfg.Group.LastWriteDuration(), stallFactor*timeout)
 }
 
-// handover is the future of a transfer.
+// handover is the future of a leadership transfer. Its Error method resumes the lease once the transfer has ended.
 type handover struct {
 	raft.Future
 	g  *Group

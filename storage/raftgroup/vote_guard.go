@@ -20,7 +20,7 @@ type voteGuard struct {
 	electing int64  // an election that this node takes part in may succeed until this time
 }
 
-// promise withholds votes until the given time, and reports whether a heartbeat of term may be answered.
+// promise reports whether a heartbeat of term may be answered. If so, it withholds votes until the given time.
 func (v *voteGuard) promise(term uint64, until int64) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -73,7 +73,8 @@ func (v *voteGuard) beginStore(term uint64) {
 	v.storing = true
 }
 
-// endStore follows beginStore. The election then has until the given time.
+// endStore must be called when the write that beginStore announced has ended. The node then refuses pre-votes until the
+// given time, so that the current election can finish.
 func (v *voteGuard) endStore(until int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -81,7 +82,7 @@ func (v *voteGuard) endStore(until int64) {
 	v.electing = until
 }
 
-// extendElection gives this node's own election until the given time.
+// extendElection makes the node refuse pre-votes until the given time, so that its own election can finish.
 func (v *voteGuard) extendElection(until int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

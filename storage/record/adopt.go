@@ -9,10 +9,10 @@ import (
 // adoptedAttributes are the attribute bits that Adopt keeps.
 const adoptedAttributes = AttrCodecMask | AttrLogAppendTime | AttrDeleteHorizon
 
-// Adopt checks a data batch from the log of another broker, and changes it in place so that it can be
-// stored here. It removes the producer and all attributes but the codec, the timestamp type and the
-// delete horizon, and corrects the maximum timestamp. Unlike a producer's batch, it may have any
-// base offset, and gaps from compaction. The batch must have passed CheckCRC.
+// Adopt checks a data batch from the log of another broker, and changes it in place so that it can be stored here.
+// Adopt removes the producer and all attributes but the codec, the timestamp type and the delete horizon, and corrects
+// the maximum timestamp. Unlike a batch from a producer, the batch may have any base offset, and gaps from compaction.
+// The batch must have passed CheckCRC.
 func Adopt(batch []byte) error {
 	count, last := Count(batch), LastOffsetDelta(batch)
 	switch {
@@ -35,8 +35,8 @@ func Adopt(batch []byte) error {
 	return nil
 }
 
-// Tail returns a new batch with the records of an adopted batch from an offset on, or nil if it
-// has none. Its base offset is that of its first record, and it is not compressed.
+// Tail returns a new batch with the records of an adopted batch from an offset on, or nil if there are no such records.
+// The new batch is not compressed, and its base offset is that of its first record.
 func Tail(batch []byte, from int64) ([]byte, error) {
 	var it Iter
 	if err := it.Reset(batch, nil); err != nil {
@@ -62,8 +62,8 @@ func Tail(batch []byte, from int64) ([]byte, error) {
 	return tail, nil
 }
 
-// Recompress returns a copy of a compressed batch that a Decompressor with the default limits can read, also
-// if batch expands by more than DefaultRatio. The error matches ErrTooLarge if its records have more than
+// Recompress returns a copy of a compressed batch that a Decompressor with the default limits can read, even if the
+// original expands by more than DefaultRatio. The error matches ErrTooLarge if the records take more than
 // DefaultMaxBytes.
 func Recompress(batch []byte) ([]byte, error) {
 	records, err := Records(batch, &Decompressor{Ratio: DefaultMaxBytes})
@@ -73,5 +73,5 @@ func Recompress(batch []byte) ([]byte, error) {
 
 	plain := slices.Concat(batch[:HeaderSize], records)
 	binary.BigEndian.PutUint16(plain[posAttributes:], uint16(Attributes(batch)&^AttrCodecMask))
-	return new(Filter).Compress(plain, Lz4) // its ratio is at most 255
+	return new(Filter).Compress(plain, Lz4) // LZ4 compresses by a ratio of at most 255
 }

@@ -30,7 +30,8 @@ func (b *Builder) Reset() {
 	*b = Builder{buf: b.buf[:0]}
 }
 
-// ResetTo empties the builder and makes it encode into the capacity of buf, for as long as that suffices.
+// ResetTo empties the builder and makes it encode into buf. The builder allocates only if it outgrows the capacity of
+// buf.
 func (b *Builder) ResetTo(buf []byte) {
 	*b = Builder{buf: buf[:0]}
 }

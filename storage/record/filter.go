@@ -40,10 +40,9 @@ func DeleteHorizon(batch []byte) int64 {
 	return FirstTimestamp(batch)
 }
 
-// Apply returns batch without the records for which keep returns false, and whether a
-// tombstone remains. Offsets, timestamps and producer fields do not change, and the result
-// may have no records. If a tombstone remains in a batch without a delete horizon, Apply
-// sets horizon, unless that is 0.
+// Apply returns batch without the records for which keep returns false, and whether a tombstone remains. Offsets,
+// timestamps and producer fields do not change, and the result may have no records. If a tombstone remains in a batch
+// without a delete horizon, and horizon is not 0, horizon becomes the batch's delete horizon.
 //
 // The result is batch itself if nothing changed. Otherwise it is valid until the next call.
 func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out []byte, tombstones bool, err error) {
@@ -71,7 +70,8 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 	first := FirstTimestamp(batch)
 
 	if tombstones && horizon != 0 && attributes&AttrDeleteHorizon == 0 {
-		// Longer deltas could push a huge batch over the limits. It then keeps its tombstones.
+		// The horizon replaces the base timestamp, so the timestamp deltas change. If longer deltas would push a huge
+		// batch over the size limits, the batch gets no horizon and keeps its tombstones.
 		f.rebased = appendRebased(f.rebased[:0], records, first-horizon)
 		if len(f.rebased) <= min(MaxBatchBytes-HeaderSize, f.Decompressor.limit(MaxBatchBytes)) {
 			records = f.rebased
@@ -100,8 +100,8 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 	return out, tombstones, nil
 }
 
-// Compress returns an uncompressed batch with its records compressed, if that makes it smaller. The
-// result is valid until the next call.
+// Compress takes an uncompressed batch and returns it with its records compressed, or uncompressed if compression would
+// not make it smaller. The result is valid until the next call.
 func (f *Filter) Compress(batch []byte, codec Codec) ([]byte, error) {
 	if codec == None {
 		return batch, nil

@@ -102,6 +102,6 @@ func sectionLimit(batch []byte) int64 {
 // and header count.
 const minRecordSize = 7
 
-// MaxHeaders limits the headers of one record, to more than fit in an AMQP header frame.
-// Headers compress to almost nothing, but each costs a reader about 40 bytes.
+// MaxHeaders limits the number of headers in one record. The limit is more than an AMQP header frame can hold. It is
+// needed because headers compress to almost nothing, but each costs a reader about 40 bytes.
 const MaxHeaders = 64 << 10

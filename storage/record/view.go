@@ -33,8 +33,7 @@ func (v *View) HeaderCount() int { return int(v.headerCount) }
 // Headers returns an iterator over the headers.
 func (v *View) Headers() HeaderIter { return HeaderIter{rest: v.headers, left: v.headerCount} }
 
-// Header returns the value of the first header of that name; a null value is
-// nil, true.
+// Header returns the value of the first header with the given name. For a null value it returns nil and true.
 func (v *View) Header(name string) (value []byte, ok bool) {
 	it := v.Headers()
 	for {

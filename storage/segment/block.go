@@ -12,22 +12,23 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// A block is adjacent batches of one run, as a zstd frame that is followed by its CRC. Replicas must
-// write the same bytes, so every rule in this file is part of the format, and so is the output of the
+// A block is a group of adjacent batches of one run, compressed as one zstd frame and followed by the frame's CRC.
+// Replicas must write the same bytes, so every rule in this file is part of the format, and so is the output of the
 // encoder.
 const (
 	// LargeBatch is the size in bytes from which a batch is stored as it is, unless the broker has
 	// collected it from many small messages.
 	LargeBatch = 32 << 10
 
-	// A block ends once it holds blockBytes before compression, or PageEntries batches. Damage to it
-	// then costs no more than damage to an index page.
+	// A block ends once it holds blockBytes before compression, or PageEntries batches. A damaged block then loses no
+	// more records than a damaged index page.
 	blockBytes = 32 << 10
 	// maxBlockBytes limits a block that consists of one large batch.
 	maxBlockBytes = 2 << 20
-	// smallRecord is the average size in bytes up to which the records of a large batch are compressed.
+	// smallRecord is the largest average record size, in bytes, at which a large batch is still compressed.
 	smallRecord = 1 << 10
-	// sampleBytes is the part of a block that is examined first after a block that did not shrink.
+	// sampleBytes is the size of the sample that is tested before a block is compressed, if the previous block did not
+	// shrink.
 	sampleBytes = 4 << 10
 )
 
@@ -159,9 +160,9 @@ type BlockReader interface {
 	Block(f *File, e *Entry) ([]byte, error)
 }
 
-// RecentBlocks is a BlockReader for one pass over some runs. It keeps the last block, and a few MiB
-// of blocks with shared batches, since a run may alternate between those of many other runs. The zero
-// value is ready to use. It is not safe for concurrent use.
+// RecentBlocks is a BlockReader for one pass over some runs. It keeps the last block, and a few MiB of blocks with
+// shared batches, since a run may alternate between the blocks of many other runs. The zero value is ready to use. It
+// is not safe for concurrent use.
 type RecentBlocks struct {
 	key         blockKey
 	last        []byte

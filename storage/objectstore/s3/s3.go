@@ -81,7 +81,7 @@ func New(c Config) (*Store, error) {
 // Location implements objectstore.Store. It omits the endpoint, because a server has many names.
 func (s *Store) Location() string { return s.bucket + "/" + s.prefix }
 
-// ParseEndpoint checks the URL of a server. The error does not repeat it, as it may hold a password.
+// ParseEndpoint parses and checks the URL of a server. The error does not repeat the URL, which may hold a password.
 func ParseEndpoint(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" ||
@@ -149,7 +149,8 @@ func (s *Store) Stat(ctx context.Context, key string) (objectstore.Info, error) 
 	object, err := s.client.StatObject(ctx, s.bucket, s.prefix+key, minio.StatObjectOptions{})
 	err = classify(ctx, "stat", key, err)
 	if errors.Is(err, objectstore.ErrNotFound) {
-		// The answer to HEAD has no body, so it is the same if the bucket is missing.
+		// The response to HEAD has no body, so a missing object looks the same as a missing bucket. A GET tells them
+		// apart.
 		if _, cause := objectstore.GetBytes(ctx, s, key, 1); cause != nil {
 			err = cause
 		}
@@ -198,9 +199,9 @@ func (s *Store) Copy(ctx context.Context, from, to string) error {
 	return classify(ctx, "copy", from, err)
 }
 
-// classify turns an error of the client into one of package objectstore. Of a server's answer it
-// keeps only the code, because the message may quote the access key. It does not wrap the cause,
-// so that callers cannot mistake a broken transfer for the end of a file.
+// classify converts an error of the S3 client into an error of package objectstore. It keeps only the error code of a
+// server's response, because the message may quote the access key. It does not wrap the cause, so that callers cannot
+// mistake a broken transfer for the end of a file.
 func classify(ctx context.Context, operation, key string, err error) error {
 	if err == nil {
 		return nil

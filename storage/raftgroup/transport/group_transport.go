@@ -40,8 +40,8 @@ func (*groupTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 // is not known.
 func (gt *groupTransport) RoundTrip() time.Duration { return time.Duration(gt.times.quorum.Load()) }
 
-// The number of appends that a pipeline has in flight. A follower syncs each append by itself, so a near
-// one is faster with few, which are then larger. A distant one needs enough to fill the round trip.
+// These are the numbers of appends that a pipeline may have in flight. A follower syncs each append separately, so a
+// nearby follower is faster with fewer, larger appends. A distant follower needs enough appends to fill the round trip.
 const (
 	nearAppends    = 2
 	distantAppends = 24
@@ -58,16 +58,16 @@ func (gt *groupTransport) window(id raft.ServerID) int {
 // slowAppend is the time per append from which a follower counts as slow, unless the round trip is similar.
 const slowAppend = 100 * time.Millisecond
 
-// followerPace tells whether a follower needs much longer to store an append than the network to carry it. A
-// second append in flight would then only wait for a sync of its own, and delay all later entries by that.
+// followerPace tells whether a follower needs much longer to store an append than the network needs to carry it. A
+// second append in flight would then only wait for a sync of its own, and that sync would delay all later entries.
 type followerPace struct {
 	slow     atomic.Bool
-	answered time.Time // of the previous append; only observe uses it
+	answered time.Time // when the previous append was answered; only observe uses it
 }
 
 // observe records the times of an append with entries and of its response.
 func (p *followerPace) observe(sent, answered time.Time, roundTrip time.Duration) {
-	took := min(answered.Sub(sent), answered.Sub(p.answered)) // without its wait for earlier appends
+	took := min(answered.Sub(sent), answered.Sub(p.answered)) // leave out the wait for earlier appends
 	p.answered = answered
 	p.slow.Store(took >= max(slowAppend, 4*roundTrip))
 }
@@ -181,10 +181,10 @@ func (gt *groupTransport) TimeoutNow(
 	return gt.NetworkTransport.TimeoutNow(id, gt.target(id, addr), req, resp)
 }
 
-// observedPipeline inspects responses before Raft receives them, and ends after the first that is
-// not a success. Raft reads none after that one, but may go on sending, and a send blocks until
-// earlier responses have been read (hashicorp/raft issue 612). It also limits the appends in flight,
-// because the library's limit is fixed.
+// observedPipeline inspects responses before Raft receives them, and closes the pipeline after the first response that
+// is not a success. Raft reads no further responses after such a response, but may go on sending, and a send blocks
+// until earlier responses have been read (hashicorp/raft issue 612). observedPipeline also limits the appends in
+// flight, because the library's limit is fixed.
 type observedPipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -208,8 +208,8 @@ func newObservedPipeline(p raft.AppendPipeline, look func(raft.AppendFuture), wi
 	return w
 }
 
-// AppendEntries implements raft.AppendPipeline. Like the library, it waits for room after it has sent the
-// request, so that the next one has all entries that were added meanwhile.
+// AppendEntries implements raft.AppendPipeline. Like the library, it waits for room after it has sent the request
+// rather than before, so that the next request has all entries that were added during the wait.
 func (p *observedPipeline) AppendEntries(
 	req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,

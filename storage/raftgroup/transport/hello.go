@@ -31,7 +31,7 @@ const (
 	KindRPC                    // gRPC of package cluster
 	KindBroker                 // gRPC between brokers
 	KindTunnel                 // carries another connection to Hello.Target
-	KindIdle                   // carries nothing; its end shows that the listener's process has closed it
+	KindIdle                   // carries nothing; the dialer only watches for the peer's process to close it
 )
 
 // Identity is the identity that a node claims.
@@ -48,7 +48,7 @@ type Identity struct {
 // Versions describes the cluster versions of a node.
 type Versions struct {
 	Min, Max uint32 // the range that its program supports
-	Current  uint32 // the highest that it knows its cluster to have reached; 0 until it has joined
+	Current  uint32 // the highest version that the node knows its cluster to have reached; 0 until it has joined
 	Release  string // the first release that supports Current
 }
 

@@ -56,8 +56,7 @@ type MuxConfig struct {
 	// AckObserver is notified of peers' acknowledgments and votes. It may be nil.
 	AckObserver AckObserver
 
-	// Timeout is how long a Raft call to a peer may make no progress; default 10 s. All nodes must
-	// have the same.
+	// Timeout is how long a Raft call to a peer may make no progress; default 10 s. All nodes must use the same value.
 	Timeout time.Duration
 
 	Logger zerolog.Logger
@@ -298,7 +297,7 @@ func (m *Mux) Dial(ctx context.Context, addr string, h Hello) (net.Conn, Identit
 	return m.DialWith(ctx, m.cfg.Dial, addr, h)
 }
 
-// DialWith is Dial with a replacement for MuxConfig.Dial.
+// DialWith is like Dial, but connects with dial instead of MuxConfig.Dial.
 func (m *Mux) DialWith(
 	ctx context.Context,
 	dial func(context.Context, string) (net.Conn, error),

@@ -15,9 +15,9 @@ import (
 // at every attempt. The connections here ignore that deadline, and fail a call only when it stops making
 // progress.
 //
-// The caller cannot see progress by itself, because buffers on the path take megabytes at once. The callee
-// therefore reports it. It sends its responses in frames, which are a big-endian uint16 length and that many
-// bytes, and an empty frame while it receives a request or works on one.
+// The caller cannot see progress by itself, because buffers on the path take megabytes at once. The callee therefore
+// reports its progress. It sends its responses in frames, each a big-endian uint16 length followed by that many bytes.
+// While the callee receives a request or works on a request, it periodically sends an empty frame.
 
 const (
 	frameHeader = 2
@@ -29,8 +29,8 @@ const (
 	workFactor = 6
 )
 
-// callerConn is the dialing end of a Raft connection. A Read or Write fails once it has waited for the
-// timeout without a frame from the callee. One of each may run at a time.
+// callerConn is the dialing end of a Raft connection. A Read or Write fails once it has waited for the timeout without
+// a frame from the callee. One Read and one Write may run at the same time.
 type callerConn struct {
 	net.Conn
 	timeout   time.Duration
@@ -139,9 +139,9 @@ func (c *callerConn) Close() error {
 	return err
 }
 
-// calleeConn is the accepting end of a Raft connection. It reports progress to the caller, and fails a Read
-// that waits for the rest of a request for the timeout. The library reads a checkpoint on its main
-// goroutine, so a caller that hangs would otherwise stop the replica.
+// calleeConn is the accepting end of a Raft connection. It reports progress to the caller. A Read in the middle of a
+// request fails if no bytes arrive within the timeout. The library reads a checkpoint on its main goroutine, so a
+// caller that hangs would otherwise stop the replica.
 //
 // The library alternates between reading a request and writing the response, and never does both at once.
 type calleeConn struct {

@@ -14,8 +14,8 @@ import (
 const LongRoundTrip = 2 * time.Millisecond
 
 const (
-	// roundTripSamples is the number of responses of which the fastest counts. The others may have waited
-	// for the peer's disk or processor.
+	// roundTripSamples is the number of recent responses that are kept per peer. The fastest is the estimate, because
+	// the others may have waited for the peer's disk or processor.
 	roundTripSamples = 16
 	// roundTripAge is how long a silent peer keeps its samples.
 	roundTripAge = 5 * time.Second
