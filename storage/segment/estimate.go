@@ -6,9 +6,9 @@ import "encoding/binary"
 // thousands of runs of encrypted or compressed payloads. looksRandom recognizes those in a fraction of
 // that time. It uses only integers, because its result is part of the format.
 const (
-	// Entropy coding cannot remove a third of the bytes unless two of them are equal once in evenBytes pairs.
+	// Entropy coding cannot remove a third of the bytes unless at least one in evenBytes pairs of bytes is equal.
 	evenBytes = 45
-	// Repetitions matter if they cover one in fewRepeats positions.
+	// Repetitions matter if at least one in fewRepeats positions begins a repeated word.
 	fewRepeats = 8
 
 	wordBytes = 8

@@ -36,8 +36,8 @@ func Transient(err error) bool {
 	return errors.Is(err, vfs.ErrClosed) || errors.Is(err, vfs.ErrNoFiles) || errors.Is(err, fs.ErrPermission)
 }
 
-// Open opens a segment, verifies its header, footer and run table, and returns the latter. The
-// error matches ErrCorrupt, ErrVersion or a file system error such as fs.ErrNotExist.
+// Open opens a segment, verifies its header, footer and run table, and returns the file with its run table. The error
+// matches ErrCorrupt, ErrVersion or a file system error such as fs.ErrNotExist.
 func Open(fsys vfs.FS, name string) (*File, Table, error) {
 	file, err := OpenContent(fsys, name)
 	if err != nil {
@@ -160,13 +160,12 @@ func (f *File) Checksum() uint64 { return f.checksum }
 // Close closes the file. Concurrent reads may fail.
 func (f *File) Close() error { return f.file.Close() }
 
-// storedEpoch is the leader epoch of every stored batch. Its CRC does not cover that field, so reads overwrite it.
-// Otherwise a merge would copy a flipped bit, and the replicas would differ.
+// storedEpoch is the leader epoch of every stored batch. A batch's CRC does not cover that field, so reads overwrite
+// the field with this value. Otherwise a merge would copy a flipped bit, and the replicas would differ.
 const storedEpoch = 0
 
-// Batches appends the batches of entries to dst and stamps each with its base offset. It reads
-// those that are contiguous in the file with one call. If a batch is corrupt, Batches returns those
-// before it and a *CorruptionError.
+// Batches appends the batches of entries to dst and stamps each with its base offset. Batches that are contiguous in
+// the file are read with one call. If a batch is corrupt, Batches returns the preceding batches and a *CorruptionError.
 func (f *File) Batches(dst []byte, blocks BlockReader, entries ...Entry) (_ []byte, err error) {
 	for len(entries) > 0 && err == nil {
 		n := 1

@@ -90,7 +90,7 @@ func decodeHeader(b []byte) (id uint64, err error) {
 // footer is the fixed-size end of the file.
 type footer struct {
 	tablePos int64
-	tableCRC uint32 // of the bytes from tablePos to the footer
+	tableCRC uint32 // CRC of the bytes from tablePos to the footer
 	checksum uint64 // XXH64 of every byte before the footer
 }
 

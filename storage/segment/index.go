@@ -14,8 +14,8 @@ import (
 //
 //	page 0 | page 1 | ... | start of page 1 | ...
 //
-// A page is its entries and their CRC. An entry is encoded as its difference from the previous one,
-// which takes four or five bytes for a message that was published alone.
+// A page consists of entries and their CRC. An entry is encoded as its difference from the previous entry, which takes
+// four or five bytes for a message that was published alone.
 const (
 	// PageEntries is the number of index entries in a page, which is the unit of index reads.
 	PageEntries = 128
@@ -40,9 +40,9 @@ type Entry struct {
 
 // Location is the place of a batch in a file.
 type Location struct {
-	Pos      int64 // of the batch, or of its block
+	Pos      int64 // position in the file of the batch, or of its block
 	BlockLen int32 // size of the block in the file; 0 if the batch is stored as it is
-	BlockPos int32 // of the batch in the decompressed block
+	BlockPos int32 // position of the batch in the decompressed block
 }
 
 // InBlock reports whether the batch is compressed in a block.
@@ -67,7 +67,7 @@ func (e *Entry) following() Location {
 	return Location{Pos: e.Pos + int64(e.Length)}
 }
 
-// beforePage returns the entry from which the first entry of each page is a difference.
+// beforePage returns the entry that the first entry of each page is encoded against, in place of a previous entry.
 func (r *Run) beforePage() Entry {
 	return Entry{Base: r.Base - 1, MaxTime: r.FirstAppended, Appended: r.FirstAppended}
 }

@@ -23,9 +23,9 @@ import (
 const (
 	// MaxLinks is the number of files that one segment can refer to.
 	MaxLinks = 4
-	// MinLinkedBatch is the size in bytes of the smallest batch that is linked. Each costs 32 bytes of
-	// memory while its segment is open, and a read of its own. The full batches of Kafka's Java producer,
-	// which are just below 16 KiB, must reach it.
+	// MinLinkedBatch is the size in bytes of the smallest batch that is linked. Each linked batch costs 32 bytes of
+	// memory while its segment is open, and needs a separate read. The value is low enough for the full batches of
+	// Kafka's Java producer, which are just below 16 KiB.
 	MinLinkedBatch = 12 << 10
 
 	linkMagic       = "TRSEGLNK"
@@ -94,7 +94,7 @@ func eachLink(op func(link int) error) error {
 	return nil
 }
 
-// HardLink is vfs.Link for a segment. It returns errors.ErrUnsupported for a linked segment,
+// HardLink creates a hard link to a segment file, like vfs.Link. It returns errors.ErrUnsupported for a linked segment,
 // which the caller must copy with OpenContent.
 func HardLink(fsys vfs.FS, from, to string) error {
 	file, err := OpenContent(fsys, from)
@@ -117,7 +117,7 @@ func OpenContent(fsys vfs.FS, name string) (vfs.File, error) {
 	return openContent(fsys, name, fsys.Open)
 }
 
-// openContent is OpenContent with a function that opens the segment's own file.
+// openContent implements OpenContent. It opens the segment's own file with open.
 func openContent(fsys vfs.FS, name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	file, err := open(name)
 	if err != nil {
@@ -159,7 +159,7 @@ type linkedFile struct {
 	links    [MaxLinks]vfs.File
 	uses     []LinkUse
 	ranges   []placedRange // ascending and disjoint
-	size     int64         // of the content
+	size     int64         // size of the content
 }
 
 type placedRange struct {
@@ -188,7 +188,7 @@ func (f *linkedFile) readTable() error {
 		return fmt.Errorf("%w: the link table is larger than the file", ErrCorrupt)
 	}
 
-	table := make([]byte, tableSize+4) // with the count
+	table := make([]byte, tableSize+4) // the checksum also covers the 4-byte count
 	if _, err := f.File.ReadAt(table, own); err != nil {
 		return fmt.Errorf("read the link table: %w", noEOF(err))
 	}
@@ -244,14 +244,14 @@ func (f *linkedFile) openLinks(fsys vfs.FS, name string) error {
 
 // LinkUse describes a file that a segment links to. Sizes are in bytes.
 type LinkUse struct {
-	// File is equal for the links to one file. It is a hash of the file's first bytes.
+	// File identifies the linked file, and is equal for all links to it. It is a hash of the file's first bytes.
 	File uint64
 	Size int64
-	Used int64 // by this segment
+	Used int64 // bytes of the file that this segment refers to
 }
 
-// PlausibleSize reports whether a segment's own file can have the given size in bytes. That of a linked
-// segment is not known exactly, because it depends on the number of linked ranges.
+// PlausibleSize reports whether own, in bytes, is a possible size for the file of a segment whose content has the size
+// content. The file size of a linked segment is not known exactly, because it depends on the number of linked ranges.
 func PlausibleSize(own, content int64, links []LinkUse) bool {
 	if own == content || len(links) == 0 {
 		return own == content
@@ -267,7 +267,7 @@ func PlausibleSize(own, content int64, links []LinkUse) bool {
 // Links describes the files that the segment links to. The caller must not modify the result.
 func (f *File) Links() []LinkUse { return LinksOf(f.file) }
 
-// LinksOf is File.Links for a result of OpenContent.
+// LinksOf describes the files that a result of OpenContent links to; see File.Links.
 func LinksOf(content Content) []LinkUse {
 	if linked, ok := content.(*linkedFile); ok {
 		return linked.uses
@@ -343,11 +343,12 @@ func (f *linkedFile) ReadAt(p []byte, pos int64) (n int, err error) {
 // few system calls.
 type readAhead struct {
 	file   vfs.File
-	offset int64 // of data
+	offset int64 // file offset of data
 	data   []byte
 }
 
-// read fills p from an offset that is not below that of the previous call. It reports whether it could.
+// read fills p from the given offset, and reports whether it could. The offset must not be below that of the previous
+// call.
 func (r *readAhead) read(p []byte, offset int64) bool {
 	if offset+int64(len(p)) > r.offset+int64(len(r.data)) {
 		buf := make([]byte, 64*baseOffsetSize)

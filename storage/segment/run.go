@@ -13,14 +13,14 @@ type Run struct {
 	Base, End int64 // first offset, and last offset plus one
 	MaxTime   int64 // highest record timestamp, ms
 	Bytes     int64 // size of its batches before compression, including shared ones
-	// Stored is the part of the file that it takes: its index, and its batches after compression,
-	// including shared ones.
+	// Stored is the number of bytes that the run takes in the file: its index, and its batches after compression,
+	// including shared batches.
 	Stored     int64
 	IndexPos   int64 // position of its first index page
 	IndexBytes uint32
 	Entries    uint32
-	// Compacted is at least Base, and may exceed End. No record of the partition below that
-	// offset has the key of an earlier record in this run.
+	// Compacted is the offset up to which compaction has compared this run with later records: no record of the
+	// partition below Compacted has the key of an earlier record in this run. It is at least Base, and may exceed End.
 	Compacted  int64
 	CleanBytes int64 // size of the batches below Compacted
 	Horizon    int64 // earliest delete horizon of a tombstone below Compacted, in ms; 0 = none
@@ -84,14 +84,14 @@ func (r *Run) check(tablePos int64) error {
 // Table is the run table of a file.
 type Table struct {
 	Runs []Run // in partition order
-	Pos  int64 // in the file
+	Pos  int64 // position of the table in the file
 	// Saved is the number of bytes by which compression has shortened the file.
 	Saved int64
 }
 
 const (
-	// tableEndSize is the size of Table.Saved and Table.Pos, which follow the runs. Repair finds
-	// the table by the latter.
+	// tableEndSize is the size of Table.Saved and Table.Pos, which follow the runs. Repair uses the stored Table.Pos to
+	// find the table.
 	tableEndSize = 16
 	// typicalRunSize is the usual size of an encoded run.
 	typicalRunSize = 24

@@ -31,7 +31,8 @@ func ReadSummary(r io.ReaderAt, size int64) ([]byte, error) {
 	return slices.Concat(head, rest), nil
 }
 
-// OpenReader is Open for a segment of the given size that is not in a file. name appears in errors.
+// OpenReader opens a segment of the given size like Open, but reads it from r instead of a file. name appears in
+// errors.
 func OpenReader(name string, r io.ReaderAt, size int64) (*File, Table, error) {
 	f := &File{name: name, file: unclosed{r}, size: size}
 	table, err := f.load()
@@ -46,7 +47,7 @@ func (f *File) WithReader(r io.ReaderAt) *File {
 	return NewFile(f.name, unclosed{r}, f.id, f.size, f.checksum)
 }
 
-// unclosed is Content that its owner closes.
+// unclosed is Content whose Close does nothing, because the owner of the reader closes it.
 type unclosed struct{ io.ReaderAt }
 
 func (unclosed) Close() error { return nil }

@@ -16,7 +16,7 @@ import (
 type Writer struct {
 	file     vfs.File
 	pos      int64 // position in the content, including buf
-	written  int64 // size of the file, which lacks buf and the linked ranges
+	written  int64 // size of the file so far, without buf and the linked ranges
 	linked   []linkedRange
 	buf      []byte // bytes not yet written to the file
 	hash     *xxhash.Digest
@@ -26,11 +26,12 @@ type Writer struct {
 	batches    []storedBatch // by number
 	block      []byte        // batches of the open block
 	blockStart int           // number of its first batch
-	blockLinks []*Link       // of its batches, if they are small; see Append
+	blockLinks []*Link       // link of each batch in the open block, if the batches are small; see Append
 	compressor compressor
 	saved      int64 // see Table.Saved
 
-	// linkable is the size of the batches of at least MinLinkedBatch, and shrunk that of the compressed ones among them.
+	// linkable is the total size of the batches of at least MinLinkedBatch. shrunk is the part of that total that was
+	// compressed.
 	linkable, shrunk int64
 
 	table      []byte // the encoded runs
@@ -40,8 +41,8 @@ type Writer struct {
 	pageStarts []byte // of the current run
 }
 
-// storedBatch is the place of a batch, and its part of the file in bytes. The latter is the size of
-// the batch while its block is open.
+// storedBatch is the location of a batch. stored is the batch's share of the file in bytes, or its uncompressed size
+// while its block is open.
 type storedBatch struct {
 	Location
 	stored int32
@@ -69,8 +70,8 @@ var noBaseOffset [baseOffsetSize]byte
 // Append writes a batch, which it does not retain. Batches are numbered from 0, and must all be
 // written before the first run.
 //
-// link is nil, or says where a linked file has the batch. Unless the batch is compressed, it is then
-// left out of the file, except for its base offset. The caller creates the links, and must not modify *link.
+// link is nil, or says where a linked file already holds the batch. If such a batch is not compressed, only its base
+// offset is written to the file. The caller creates the links, and must not modify *link.
 func (w *Writer) Append(batch []byte, link *Link) error {
 	if len(batch) >= MinLinkedBatch {
 		w.linkable += int64(len(batch))

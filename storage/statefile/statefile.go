@@ -63,7 +63,8 @@ func Read(fsys vfs.FS, name string, v any) error {
 	return nil
 }
 
-// ReadUnverified returns the bytes of a file, so that the caller can tell which program wrote one that Read refuses.
+// ReadUnverified returns the bytes of a file without checking them. If Read refuses a file, the caller can use them to
+// tell which program wrote it.
 func ReadUnverified(fsys vfs.FS, name string) ([]byte, error) {
 	f, err := fsys.Open(name)
 	if err != nil {

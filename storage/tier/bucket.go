@@ -22,7 +22,7 @@ type Settings struct {
 	// Enabled turns uploads and eviction on. Segments that are already remote are read, repaired
 	// and deleted regardless.
 	Enabled bool
-	// LocalRetention is how long after their append records keep their local copy by default.
+	// LocalRetention is the default time for which records keep their local copy after they were appended.
 	LocalRetention time.Duration
 	// DeleteDelay is how long an object stays after the leader has stopped referring to it.
 	DeleteDelay time.Duration
@@ -38,7 +38,7 @@ type Config struct {
 	// Former lists the IDs that the cluster has had before. Their objects are copied when needed,
 	// and never deleted.
 	Former []string
-	// Home records where the objects are. If it is nil, the location of Store is not checked.
+	// Home records the location of the cluster's objects. If it is nil, the location of Store is not checked.
 	Home   Home
 	Logger zerolog.Logger
 	Tasks  *background.Registry // may be nil
@@ -47,11 +47,11 @@ type Config struct {
 // Metrics holds a Bucket's counters.
 type Metrics struct {
 	UploadedBytes   atomic.Uint64
-	DownloadedBytes atomic.Uint64 // for readers
+	DownloadedBytes atomic.Uint64 // bytes downloaded for readers
 	VerifiedBytes   atomic.Uint64 // downloaded to verify objects
-	Evicted         atomic.Uint64 // local copies
-	Deleted         atomic.Uint64 // objects
-	Repaired        atomic.Uint64 // objects
+	Evicted         atomic.Uint64 // local copies deleted
+	Deleted         atomic.Uint64 // objects deleted
+	Repaired        atomic.Uint64 // objects repaired
 	Errors          atomic.Uint64 // requests that the store did not serve
 }
 
@@ -66,7 +66,7 @@ type Bucket struct {
 	tasks     *background.Reporter
 	outage    atomic.Pointer[error] // nil while the store answers
 	nextProbe atomic.Int64          // Unix nanoseconds
-	misplaced atomic.Bool           // the result of CheckLocation that was logged last
+	misplaced atomic.Bool           // whether CheckLocation failed when logLocation last ran
 }
 
 // NewBucket returns a Bucket. It sends no request.
@@ -86,8 +86,8 @@ func (b *Bucket) Settings() Settings { return b.cfg.Settings }
 // CacheBytes returns the memory that the cache uses.
 func (b *Bucket) CacheBytes() int64 { return b.cache.bytes() }
 
-// Outage returns why the store cannot be used, or nil if it is the right one and answered the last
-// read or probe.
+// Outage returns why the store cannot be used. It returns nil if the store is at the cluster's recorded location and
+// answered the last read or probe.
 func (b *Bucket) Outage() error {
 	if err := b.CheckLocation(); err != nil {
 		return err
@@ -155,8 +155,8 @@ func groupPrefix(cluster string, group uint32) string {
 	return fmt.Sprintf("%s/segments/%d/", cluster, group)
 }
 
-// objectName returns the end of a segment's key. It includes the checksum, so that all who write
-// a key write the same bytes.
+// objectName returns the last element of a segment's key. The name includes the checksum, so that all writers of a key
+// write the same bytes.
 func objectName(meta log.SegmentMeta) string {
 	return fmt.Sprintf("%016x-%016x.seg", meta.ID, meta.Checksum)
 }

@@ -14,7 +14,7 @@ import (
 const (
 	defaultCacheBytes = 64 << 20
 	blockSize         = 256 << 10
-	requestBlocks     = 8 // the most that one request loads
+	requestBlocks     = 8 // most blocks that one request loads
 
 	// slowLoad is the time after which readers are told that a load may take long.
 	slowLoad = 5 * time.Second
@@ -22,7 +22,8 @@ const (
 	retryDelay = time.Second
 	// roomDelay is the pause of a reader for whose blocks there is no room.
 	roomDelay = 20 * time.Millisecond
-	// An unread block is safe from other readers for unreadGrace, and from read-ahead for unreadAge.
+	// A block that was loaded but not read yet may be evicted for another reader after unreadGrace, and for read-ahead
+	// after unreadAge.
 	unreadGrace = time.Second
 	unreadAge   = 10 * time.Second
 )
@@ -85,8 +86,8 @@ type cache struct {
 
 	mu        sync.Mutex
 	blocks    map[blockID]*block
-	size      int64     // of all blocks
-	usedBytes int64     // of those in used
+	size      int64     // total size of all blocks
+	usedBytes int64     // total size of the blocks in used
 	unread    list.List // loaded and not read since, oldest first
 	used      list.List // least recently read first
 	expiring  map[blockID]chan struct{}
@@ -145,8 +146,8 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 	}
 	for i := first; i <= last; i++ {
 		if b := c.blocks[blockID{o.key, i}]; b != nil && b.load == nil {
-			// A waiting reader must not renew the grace of its blocks: readers that each hold a part of
-			// what they need would fill the cache for ever.
+			// A waiting reader must not restart unreadGrace for its blocks. Otherwise readers that each hold a part of
+			// what they need could fill the cache forever.
 			if complete || b.list != to {
 				c.moveTo(to, b)
 			}
@@ -161,7 +162,7 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 	// A batch that is larger than the cache exceeds the limit, because it could not be read otherwise.
 	limit := max(c.limit, (last-first+1)*blockSize)
 	for need := c.absentBytes(o, first, last); c.makeRoom(need, limit, unreadGrace); {
-		absent := c.absentBytes(o, first, last) // more than need if the room was made within the range
+		absent := c.absentBytes(o, first, last) // absent exceeds need if makeRoom has evicted blocks of this very range.
 		if absent == need {
 			c.startLoads(o, first, last)
 			break
@@ -200,7 +201,7 @@ func (c *cache) readAhead(o *object, pos, n int64) {
 			if c.size-c.usedBytes+need > c.limit*3/4 || !c.makeRoom(need, c.limit, unreadAge) {
 				return
 			}
-			if c.absentBytes(o, first, last) > need { // the room was made within the range
+			if c.absentBytes(o, first, last) > need { // makeRoom has evicted blocks of this range
 				return
 			}
 			c.startLoads(o, first, last)
@@ -226,8 +227,8 @@ func oldest(l *list.List, age time.Duration) *block {
 	return nil
 }
 
-// makeRoom evicts blocks until n more bytes fit, and reports whether they do. Unread blocks must
-// have the given age.
+// makeRoom evicts blocks until n more bytes fit, and reports whether they do. It evicts an unread block only if the
+// block has been unread for at least age.
 func (c *cache) makeRoom(n, limit int64, age time.Duration) bool {
 	for n > 0 && c.size+n > limit {
 		b := cmp.Or(oldest(&c.used, 0), oldest(&c.unread, age))
@@ -320,7 +321,7 @@ func (c *cache) run(o object, l *load, blocks []*block) {
 
 	if err != nil {
 		l.notify(err)
-		time.AfterFunc(retryDelay, func() { c.discard(l, blocks) }) // no goroutine outlives the Bucket
+		time.AfterFunc(retryDelay, func() { c.discard(l, blocks) }) // use a timer, so that no goroutine outlives the Bucket
 		return
 	}
 
@@ -342,7 +343,7 @@ func (c *cache) discard(l *load, blocks []*block) {
 	l.finish()
 }
 
-// watch wakes the readers of a load that takes long, so that those who cannot wait give up.
+// watch periodically wakes the readers of a slow load with an error, so that readers that cannot wait give up.
 func (c *cache) watch(l *load) {
 	time.AfterFunc(slowLoad, func() {
 		c.mu.Lock()
@@ -354,8 +355,8 @@ func (c *cache) watch(l *load) {
 	})
 }
 
-// expire drops the blocks of a damaged range after a pause, and then closes the result. Until
-// then the rest of their bytes is served, and the range is not downloaded again.
+// expire drops the blocks of a damaged range after a pause, and then closes the returned channel. During the pause the
+// blocks' other bytes are still served, and the range is not downloaded again.
 func (c *cache) expire(key string, pos, n int64) <-chan struct{} {
 	first := blockID{key, pos / blockSize}
 	c.mu.Lock()

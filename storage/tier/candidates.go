@@ -21,27 +21,27 @@ import (
 //
 // These invariants hold:
 //
-//   - A verdict can only delay a segment. One is returned as due only after its run table was read in the same call.
+//   - A verdict can only delay a segment. A segment is returned as due only after its run table was read in the same call.
 //   - A verdict is out of date once its obstacle has ended, the segment has lost runs, or rereadEvery has passed.
 //   - There are at most twice as many verdicts as segments that the search considers, when a step begins.
 
 const (
-	// examineTime is the pause per local segment before one that is not due is considered again. It
-	// keeps the cost of a step independent of their number.
+	// examineTime, multiplied by the number of segments in the search, is the pause before a segment that is not due is
+	// considered again. The cost of a step is thus independent of the number of segments.
 	examineTime = 10 * time.Millisecond
 	// rereadEvery limits how long an obstacle is trusted, because it may stand for only some of the runs.
 	rereadEvery = time.Hour
 )
 
-// obstacle reports without I/O whether a reason still holds for which a segment is not due.
+// obstacle reports, without I/O, whether the reason why a segment was not due still holds.
 type obstacle func() bool
 
-// transient is the obstacle for a failure that the next attempt may not have.
+// transient is the obstacle after a failure that may not recur. It never holds, so the segment is examined again.
 func transient() bool { return false }
 
 // search is the state of the search for uploads or evictions. Only Step uses it.
 type search struct {
-	remote bool // it considers the segments that have been uploaded, and otherwise the others
+	remote bool // the search is for evictions, among uploaded segments; otherwise it is for uploads
 
 	// The verdicts are void once one of these changes.
 	log *log.Log
@@ -53,9 +53,9 @@ type search struct {
 // verdict says that a segment is not due.
 type verdict struct {
 	holds     obstacle
-	liveBytes int64 // of the segment when its run table was read
+	liveBytes int64 // the segment's LiveBytes when its run table was read
 	read      time.Time
-	next      time.Time // when it is considered again
+	next      time.Time // when the segment is considered again
 }
 
 // current reports whether the verdict still stands for a segment.
@@ -65,7 +65,7 @@ func (v *verdict) current(st *log.SegmentStat, now time.Time) bool {
 	return sameRuns && recent && v.holds()
 }
 
-// considers reports whether the search is about a segment.
+// considers reports whether a segment is subject to this search.
 func (s *search) considers(st log.SegmentStat) bool {
 	return isLocal(st) && st.Runs > 0 && st.Remote == s.remote
 }
@@ -85,7 +85,8 @@ func (s *search) begin(l *log.Log, segments []log.SegmentStat, low bool) (consid
 	return considered
 }
 
-// forgetOthers drops the verdicts on segments that are no longer considered, once they are as many as the others.
+// forgetOthers drops the verdicts on segments that are no longer considered, once there are more than twice as many
+// verdicts as considered segments.
 func (s *search) forgetOthers(considered int) {
 	if len(s.verdicts) <= 2*considered {
 		return
@@ -172,19 +173,20 @@ func (m *Manager) localRetention(l *log.Log, runs []segment.Run) obstacle {
 	return nil
 }
 
-// retainedRun is what decides about the local retention of a run.
+// retainedRun holds what is needed to decide, without I/O, whether a run must still keep its local copy.
 type retainedRun struct {
 	m            *Manager
 	p            *log.Partition
 	lastAppended int64 // ms
 
-	// Measuring needs I/O, so it is done once, and only under a limit of bytes.
+	// Measuring the bytes after the run needs I/O, so it is done once, and only if Policy.Bytes sets a limit.
 	measured  bool
 	following int64 // bytes after the run, if measured
 	appended  int64 // Partition.Appended at that time
 }
 
-// holds is the obstacle: the run has reached neither limit of its current local retention. A negative limit is none.
+// holds reports whether the run must stay local: its topic is compacted, or it has reached neither limit of the current
+// local retention. A negative value means no limit.
 func (r retainedRun) holds() bool {
 	policy := r.m.replica.Policy(r.p.ID())
 	age := r.m.replica.Now().Sub(time.UnixMilli(r.lastAppended))

@@ -11,14 +11,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
-// The leader deletes an object only after it has committed a command in its term, and has then
-// seen that it does not refer to the segment. A dead segment never becomes live again and its key
-// is never reused, so the deletion is safe however late it reaches the store.
+// The leader deletes an object only after it has committed a command in its term, and has then seen that its log does
+// not refer to the segment. A dead segment never becomes live again and its key is never reused, so the deletion is
+// safe however late it reaches the store.
 
 const (
-	// orphanAge is how long an object stays that the log does not record, such as the upload of a
-	// leader that failed before its command. It counts from when this replica first finds the object
-	// so, because a recovery that rolls the log back makes orphans of old objects.
+	// orphanAge is how long an orphan is kept. An orphan is an object that the log does not record, such as the upload
+	// of a leader that failed before its command. The time counts from when this replica first finds the object
+	// unrecorded, because a recovery that rolls the log back makes orphans of old objects.
 	orphanAge = 24 * time.Hour
 	// auditEvery is the interval at which the leader compares the store's listing with the log.
 	auditEvery = time.Hour
@@ -33,10 +33,10 @@ const (
 // collector is the leader's state for deleting objects.
 type collector struct {
 	term      uint64
-	dead      map[uint64]time.Time // since when remote segments have had no reference
+	dead      map[uint64]time.Time // when each remote segment was first seen without a reference
 	orphans   []garbage
 	nextAudit time.Time
-	// unrecorded holds since when the log has not recorded objects, by key. It is kept across terms.
+	// unrecorded holds, by key, when each object was first seen without a record in the log. It is kept across terms.
 	unrecorded map[string]time.Time
 }
 
@@ -102,8 +102,8 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 	return errors.Join(auditErr, m.deleteObjects(ctx, l, term, due))
 }
 
-// deleteObjects commits the deletion of objects and carries it out. Those that remain after an
-// error are orphans.
+// deleteObjects commits the deletion of objects and carries it out. Objects that remain after an error become orphans,
+// which a later pass deletes.
 func (m *Manager) deleteObjects(ctx context.Context, l *log.Log, term uint64, list []garbage) error {
 	if len(list) == 0 {
 		return nil

@@ -15,7 +15,7 @@ import (
 type Home interface {
 	// Location returns the record, or "" if there is none. It does not block.
 	Location() string
-	// Claim sets the record unless there is one, and returns when Location shows the outcome.
+	// Claim records location, unless a location is already recorded. It returns once Location reflects the outcome.
 	Claim(ctx context.Context, location string) error
 }
 

@@ -16,7 +16,7 @@ type Damage struct {
 	Segment log.SegmentMeta
 	Key     string
 	Cause   error
-	// Losses are its unreadable records. They are unknown if this replica lacks the run table too.
+	// Losses are the segment's unreadable records. Unknown is set instead if this replica lacks the run table too.
 	Losses  []log.Loss
 	Unknown bool
 }
@@ -61,14 +61,16 @@ func (m *Manager) noteLoss(ctx context.Context, l *log.Log, meta log.SegmentMeta
 	return nil
 }
 
-// FindLosses is log.Log.FindLosses for a remote segment. It fails if the store does.
+// FindLosses calls log.Log.FindLosses for a remote segment, with the segment's object. It returns an error if the
+// object store fails.
 func (m *Manager) FindLosses(ctx context.Context, l *log.Log, meta log.SegmentMeta) ([]log.Loss, error) {
 	if err := m.bucket.Outage(); err != nil {
 		return nil, err
 	}
 	info, err := m.bucket.cfg.Store.Stat(ctx, m.Key(meta))
 	switch {
-	case errors.Is(err, objectstore.ErrNotFound), err == nil && info.Size < meta.Size: // the index is at the end
+	// A truncated object is useless, because its index is at the end.
+	case errors.Is(err, objectstore.ErrNotFound), err == nil && info.Size < meta.Size:
 		return l.FindLosses(meta.ID, nil)
 	case err != nil:
 		return nil, err
@@ -82,7 +84,7 @@ func (m *Manager) FindLosses(ctx context.Context, l *log.Log, meta log.SegmentMe
 type bufferedObject struct {
 	object objectReader
 	size   int64
-	pos    int64 // of buf
+	pos    int64 // position of buf in the object
 	buf    []byte
 	err    error
 }

@@ -27,14 +27,14 @@ type Replica interface {
 	Term() uint64
 	// Now returns the wall-clock time.
 	Now() time.Time
-	// LowOnSpace reports whether local copies should go before their local retention ends.
+	// LowOnSpace reports whether local copies should be evicted before their local retention ends.
 	LowOnSpace() bool
 	// Policy returns the settings of a partition's topic.
 	Policy(partition uint64) Policy
 
 	// AddRemote commits a command in term that calls log.Log.AddRemote on all replicas.
 	AddRemote(ctx context.Context, term uint64, r log.RemoteSegment) error
-	// ForgetRemote does the same for log.Log.ForgetRemote.
+	// ForgetRemote commits a command in term that calls log.Log.ForgetRemote on all replicas.
 	ForgetRemote(ctx context.Context, term uint64, ids []uint64) error
 	// Separate copies a run into a segment of its own on all replicas. It returns false if
 	// it cannot do so now.
@@ -54,8 +54,8 @@ type Replica interface {
 type Policy struct {
 	// Compacted topics stay local, because compaction rewrites them again and again.
 	Compacted bool
-	// A record needs no local copy once it is as old as Age, or is followed by Bytes in its
-	// partition. A negative value is no limit.
+	// A record needs no local copy once it is as old as Age, or once Bytes bytes follow it in its partition. A negative
+	// value means no limit.
 	Age   time.Duration
 	Bytes int64
 }
@@ -64,7 +64,7 @@ const (
 	stepEvery = time.Second
 	// transfers is the number of segments that a Manager uploads or verifies at once.
 	transfers = 4
-	// summaryTransfers is the same for summaries, which are small.
+	// summaryTransfers is the number of segment summaries that a Manager fetches at once. Summaries are small.
 	summaryTransfers = 16
 	// logEvery limits the log lines about failures.
 	logEvery = time.Minute
@@ -84,12 +84,12 @@ type Manager struct {
 
 	collector          collector
 	uploads, evictions search
-	sparse             map[uint64]time.Time // since when remote segments have been mostly dead; see rewriteDue
+	sparse             map[uint64]time.Time // when each remote segment was first seen mostly dead; see rewriteDue
 
 	mu       sync.Mutex
 	damage   map[uint64]*damage   // by segment ID
 	verified map[uint64]time.Time // when objects were last found intact; recent ones only
-	waiting  map[uint64]time.Time // segments that are not examined before that time
+	waiting  map[uint64]time.Time // by segment ID, the time before which the segment is not examined
 }
 
 // NewManager returns the Manager of a replica. It does not call replica.
@@ -144,7 +144,7 @@ func (m *Manager) Wake() {
 func (m *Manager) Run(ctx context.Context) {
 	var probing sync.WaitGroup
 	defer probing.Wait()
-	probing.Go(func() { // a transfer may hang for a long time
+	probing.Go(func() { // probe in a separate goroutine, because a transfer in Step may hang for a long time
 		repeat(ctx, nil, func() bool {
 			if m.active() {
 				m.bucket.probe(ctx)
@@ -201,7 +201,8 @@ func (m *Manager) Step(ctx context.Context) (progress bool) {
 	return progress
 }
 
-// fetchSummaries makes the remote segments readable that the replica has never had.
+// fetchSummaries downloads the summaries of remote segments that are missing on this replica, which makes those
+// segments readable.
 func (m *Manager) fetchSummaries(ctx context.Context, l *log.Log) (progress bool) {
 	var due []log.SegmentMeta
 	for _, s := range l.Missing() {

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
-// Any replica may repair an object, because all of them write the same bytes to its key. An object
-// without an intact copy is left as it is, so that its other batches are still served.
+// Any replica may repair an object, because all replicas write the same bytes to its key. An object without an intact
+// copy is left as it is, so that its undamaged batches are still served.
 
 // The pause between attempts to repair an object doubles within these limits.
 const (
@@ -95,7 +95,7 @@ func (m *Manager) repair(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 		err = m.replace(ctx, l, r, local && !corrupt)
 	}
 	if err == nil && st.Evicted {
-		err = l.SaveSummary(meta, objectReader{ctx, m.bucket, m.Key(meta)}) // unless it is intact
+		err = l.SaveSummary(meta, objectReader{ctx, m.bucket, m.Key(meta)}) // does nothing if the summary is intact
 	}
 	if err != nil || !corrupt || l.Check(meta.ID) == nil {
 		return err

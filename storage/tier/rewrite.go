@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// runOverhead exceeds the bytes that a segment has per run besides the batches, so that a rewritten
-// segment is not sparse again.
+// runOverhead is an upper bound on the bytes that a segment needs per run besides the batches. isSparse counts those
+// bytes as live, so that a segment is not sparse again right after its rewrite.
 const runOverhead = 256
 
 // rewriteRetry is the pause before a segment that could not be rewritten is tried again.
@@ -44,7 +44,8 @@ func (m *Manager) rewriteDue(ctx context.Context, l *log.Log, term uint64) (prog
 		return false
 	}
 	if !m.replica.Rewrite(ctx, term, *due) {
-		sparse[due.ID] = now.Add(rewriteRetry - m.bucket.cfg.DeleteDelay) // the others go first
+		// retry after rewriteRetry, and let other segments go first.
+		sparse[due.ID] = now.Add(rewriteRetry - m.bucket.cfg.DeleteDelay)
 		return false
 	}
 	return true

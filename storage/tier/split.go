@@ -29,8 +29,8 @@ func (m *Manager) CopyTo(ctx context.Context, group uint32, segments []log.Segme
 	return workers.Wait()
 }
 
-// copyTo copies one object, which may so far exist only under a former cluster ID. If there is none, the
-// new group repairs it or reports its loss, as this one would.
+// copyTo copies one object, which may so far exist only under a former cluster ID. A missing object is not an error:
+// the new group repairs the object or reports its loss, as this group would.
 func (m *Manager) copyTo(ctx context.Context, group uint32, meta log.SegmentMeta) error {
 	cfg := &m.bucket.cfg
 	key := groupPrefix(cfg.Cluster, group) + objectName(meta)

@@ -69,8 +69,8 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 	})
 }
 
-// prepareUpload returns why a segment is not due for an upload. Otherwise it copies the runs of compacted
-// topics out of it.
+// prepareUpload returns why a segment is not due for an upload, or nil if it is due. Before it returns nil, it tries to
+// copy the runs of compacted topics out of the segment, because those topics stay local.
 func (m *Manager) prepareUpload(
 	ctx context.Context,
 	l *log.Log,
@@ -131,7 +131,7 @@ func (m *Manager) upload(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 	if err != nil {
 		return r, fmt.Errorf("read %s: %w", log.SegmentName(meta.ID), err)
 	}
-	if err := l.Check(meta.ID); err != nil { // after Sum, so that it vouches for those bytes
+	if err := l.Check(meta.ID); err != nil { // check after Sum, so that the check also vouches for the bytes that Sum read
 		return r, err
 	}
 
@@ -182,7 +182,7 @@ func (m *Manager) evictDue(ctx context.Context, l *log.Log) (progress bool) {
 		_, intact := m.verified[meta.ID]
 		m.mu.Unlock()
 
-		if !intact { // this is the last chance to repair the object from this copy
+		if !intact { // once the local copy is gone, it can no longer repair the object
 			if err := m.verify(ctx, r); isDamage(err) {
 				m.suspect(meta, err)
 				return log.ErrInUse

@@ -115,9 +115,9 @@ func (w *WAL) handOver() {
 	}
 }
 
-// takeBatch dequeues the requests for one round: at most MaxSyncBytes, and at most one
-// change per group, so that each is checked against the result of the previous one. Either all
-// of them are deferred or none.
+// takeBatch dequeues the requests for one round. A round has at most MaxSyncBytes, and at most one change per group, so
+// that each change is checked against the result of the group's previous change. Either all requests of a round are
+// deferred or none is.
 func (w *WAL) takeBatch() []*request {
 	batch, rest := w.round.batch[:0], w.queue[:0]
 	deferred := w.queue[0].deferred
@@ -215,7 +215,8 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 	}
 	fits := cur.end+begin+total+reserve <= cur.limit
 
-	leavesUnsynced := !fits && cur.durable < cur.end // only the last file may be torn
+	// Only the last file may be torn, so cur must be synced before a new file begins.
+	leavesUnsynced := !fits && cur.durable < cur.end
 	exceedsLimit := len(w.unsynced) > 0 && w.unsyncedBytes()+total > w.opts.MaxSyncBytes
 	if leavesUnsynced || exceedsLimit {
 		if err := w.sync(cur); err != nil {
@@ -326,8 +327,8 @@ type round struct {
 	locs  []loc // entry locations, in order
 }
 
-// accept selects the requests that are valid in the state of their groups, and sets the
-// result of the others.
+// accept selects the requests that are valid in the current state of their groups, and sets the result of the other
+// requests.
 func (r *round) accept(batch []*request) (accepted []*request, total int64) {
 	r.accepted = r.accepted[:0]
 	for _, q := range batch {

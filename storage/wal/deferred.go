@@ -95,8 +95,9 @@ func (w *WAL) syncDeferred() error {
 	return nil
 }
 
-// releaseSyncs completes the Sync requests that were queued during the sync that they need. In a later
-// round they would also wait for newer entries. The caller is the writer and holds mu.
+// releaseSyncs completes the queued Sync requests if no entries are unsynced, as when they were queued during the sync
+// that they need. In a later round they would also have to wait for newer entries. The caller is the writer and holds
+// mu.
 func (w *WAL) releaseSyncs() {
 	if len(w.unsynced) > 0 {
 		return
@@ -110,8 +111,8 @@ func (w *WAL) releaseSyncs() {
 	})
 }
 
-// prefer moves the first request that is deferred, or the first that is not, to the front of the queue.
-// The two kinds of round thus alternate: neither starves, and one sync covers both. The caller holds mu.
+// prefer moves the first request whose deferred flag equals the argument to the front of the queue. runRound uses it to
+// alternate deferred and synced rounds, so that neither kind starves and one sync covers both. The caller holds mu.
 func (w *WAL) prefer(deferred bool) {
 	for i, r := range w.queue {
 		if r.deferred == deferred {

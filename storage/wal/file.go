@@ -55,7 +55,8 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 
 	err = f.Preallocate(size)
 	if err == nil {
-		err = syncFile(f) // before the header, because a file that is shorter than its header says is corrupt
+		// Sync the size before writing the header, because a file that is shorter than its header says is corrupt.
+		err = syncFile(f)
 	}
 	if err == nil {
 		_, err = f.WriteAt(putFileHeader(seq, salt, size), 0)
@@ -184,7 +185,7 @@ func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error
 	return f.readInto(make([]byte, size), off)
 }
 
-// readInto is read for a frame of len(buf) bytes. The results alias buf.
+// readInto reads and verifies the frame of len(buf) bytes at off. The results alias buf.
 func (f *file) readInto(buf []byte, off int64) (h frame, data, ext []byte, err error) {
 	size := int64(len(buf))
 	if n, err := f.ReadAt(buf, off); errors.Is(err, io.EOF) && int64(n) < size {

@@ -43,9 +43,8 @@ type frame struct {
 	logType uint8
 	group   uint32
 
-	// durable is the offset up to which the file was synced when this frame was written.
-	// If it lies beyond an invalid frame, that frame was once durable, which indicates
-	// corruption rather than a torn write.
+	// durable is the offset up to which the file was synced when this frame was written. If that offset lies beyond an
+	// invalid frame, the invalid frame was once durable, which indicates corruption rather than a torn write.
 	durable uint32
 
 	index uint64

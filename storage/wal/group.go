@@ -86,7 +86,7 @@ func (g *Group) LastIndex() (uint64, error) {
 // raft.ErrLogNotFound unwrapped. A corrupt entry fails the log.
 func (g *Group) GetLog(index uint64, l *raft.Log) error { return g.getLog(index, l, new([]byte)) }
 
-// getLog is GetLog with a buffer for the read, which it grows as needed.
+// getLog implements GetLog. A read from the disk uses *scratch, which grows as needed.
 func (g *Group) getLog(index uint64, l *raft.Log, scratch *[]byte) error {
 	g.mu.RLock()
 	if index < g.first || index >= g.next {
@@ -131,8 +131,8 @@ func (g *Group) Term(index uint64) (uint64, error) {
 // changed.
 func (g *Group) Data(index uint64) ([]byte, error) { return g.DataInto(index, new([]byte)) }
 
-// DataInto is Data for a caller that reads many entries in turn. A read from the disk uses *scratch, which grows as
-// needed, so the result is valid only until its next use.
+// DataInto returns the payload of one entry like Data, for a caller that reads many entries in turn. A read from the
+// disk uses *scratch, which grows as needed, so the result is valid only until scratch is used again.
 func (g *Group) DataInto(index uint64, scratch *[]byte) ([]byte, error) {
 	var l raft.Log
 	if err := g.getLog(index, &l, scratch); err != nil {

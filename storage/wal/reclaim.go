@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// pinnedFiles is the number of files from which on live entries are copied out of
-	// the oldest one.
+	// pinnedFiles is the number of files that the log must have before live entries are copied out of the oldest file.
 	pinnedFiles = 4
 
 	// A file is copied forward only if at most 1/copyFraction of it is live, so that the
@@ -21,9 +20,8 @@ const (
 	copyBytes = 2 << 20
 )
 
-// reclaim removes the oldest files that no group needs. If an idle group has
-// entries in an old file, it copies them forward, so that they do not retain all later
-// files.
+// reclaim removes the oldest files that no group needs. If an idle group has entries in an old file, reclaim copies
+// those entries to the end of the log, so that they do not retain all later files.
 func (w *WAL) reclaim() error {
 	if !w.reclaiming.TryLock() {
 		return nil // another goroutine is reclaiming
@@ -64,9 +62,9 @@ func (w *WAL) reclaim() error {
 	}
 }
 
-// wasteful reports whether the full files hold more dead bytes than live ones, and at least
-// pinnedFiles files of them. Copying then costs less than it frees, even if the oldest file is
-// mostly live. The caller holds mu.
+// wasteful reports whether the full files hold more dead bytes than live bytes, and the dead bytes would fill more than
+// pinnedFiles files. Copying then costs less than it frees, even if the oldest file is mostly live. The caller holds
+// mu.
 func (w *WAL) wasteful() bool {
 	var live, dead int64
 	for _, f := range w.files[:len(w.files)-1] {

@@ -28,7 +28,7 @@ func (w *WAL) recover() error {
 	}
 
 	rp := &replay{w: w, moved: map[uint32]map[uint64]loc{}}
-	var synced int64 // of the last file that is kept
+	var synced int64 // offset up to which the last kept file is known to be durable
 	for i, f := range w.files {
 		end, empty, err := rp.file(f, i)
 		if err != nil {
@@ -141,10 +141,10 @@ func (w *WAL) discard() error {
 	return nil
 }
 
-// prepareAppend readies the last file for appending. synced is the offset up to which it is known to be durable.
-// The frames after it are rewritten, and the bytes after the last frame are zeroed, so that a new frame can never
-// be followed by stale ones. It does not truncate the file, because a short file is corrupt. Then it reserves
-// the space again, which a copy of the file may lack.
+// prepareAppend readies the last file for appending. synced is the offset up to which the file is known to be durable.
+// The frames after that offset are rewritten, and the bytes after the last frame are zeroed, so that a new frame can
+// never be followed by stale frames. The file is not truncated, because a short file counts as corrupt. Finally the
+// file's space is reserved again, because a copied file may have lost its reservation.
 func (w *WAL) prepareAppend(synced int64) error {
 	f := w.cur
 	s, err := newScanner(f)
@@ -476,8 +476,8 @@ func (s *scanner) next() (f frame, data []byte, off int64, ok bool, err error) {
 	return f, body[:f.length], off, true, nil
 }
 
-// provenAfter searches beyond the invalid frame at bad for a frame that proves that bad
-// was synced. dirty reports whether any non-zero byte follows bad.
+// provenAfter searches beyond the invalid frame at offset bad for a frame whose durable field proves that bad was once
+// synced. dirty reports whether any non-zero byte follows bad.
 func (s *scanner) provenAfter(bad int64) (proven, dirty bool, err error) {
 	for from := bad; from < s.size; from += scanWindow {
 		b, err := s.window(from, scanWindow)
@@ -493,7 +493,7 @@ func (s *scanner) provenAfter(bad int64) (proven, dirty bool, err error) {
 	return false, dirty, nil
 }
 
-// search is provenAfter for the bytes b at offset from.
+// search does the work of provenAfter for the bytes b, which begin at offset from.
 func (s *scanner) search(b []byte, from, bad int64) (proven, dirty bool, err error) {
 	for i := 0; i < len(b); i += frameAlign {
 		word := b[i:min(len(b), i+frameAlign)]

@@ -5,9 +5,9 @@ import (
 	"io"
 )
 
-// After a failed sync, Linux keeps the pages readable, marks them clean and never writes them. The next
-// process can therefore read frames that are not on the disk, and a sync does not put them there. Frames
-// that it appends would follow a hole, and be lost with the page cache.
+// After a failed sync, Linux keeps the pages readable, marks them clean and never writes them. The next process can
+// therefore read frames that are not on the disk, and a sync does not put them there. Frames that this process appended
+// would follow a hole on the disk, and be lost together with the page cache.
 //
 // Recovery thus writes the uncertain tail of the last file again: the bytes that no frame proves to be
 // synced. It writes the same bytes in the same place, so a power loss meanwhile destroys nothing. No
@@ -62,9 +62,9 @@ func (w *WAL) rewriteTail() error {
 	return nil
 }
 
-// FinishRecovery returns nil once everything that Open has found is durable. Until then it tries again,
-// and returns an error that matches vfs.ErrNoSpace while the disk is full. The caller must not
-// acknowledge anything that it has read before FinishRecovery or a write has succeeded.
+// FinishRecovery returns nil once everything that Open has found is durable. Until then each call retries the rewrite,
+// and returns an error that matches vfs.ErrNoSpace while the disk is full. The caller must not acknowledge anything
+// that it has read from the log until FinishRecovery or a write has succeeded.
 func (w *WAL) FinishRecovery() error {
 	w.mu.Lock()
 	for w.busy {

@@ -118,9 +118,9 @@ func (w *WAL) precreate(cur *file) {
 	})
 }
 
-// preamble starts a file with the end of the previous file and the state of every group,
-// so that earlier files can be removed. The first frame counts the state frames; a file
-// that lacks any was never in use.
+// preamble starts a file with frames that record where the previous file ends and the state of every group, so that
+// earlier files can be removed. The first frame counts the state frames. If any of them is missing, the file was never
+// in use.
 func (w *WAL) preamble(f *file) {
 	h := frame{kind: kindRoll}
 	if prev := w.cur; prev != f {

@@ -112,7 +112,7 @@ func (s *salvage) run(opts Options) error {
 			return err
 		}
 	}
-	s.note(s.dir, 0) // if no frame is corrupt, something is missing
+	s.note(s.dir, 0) // if no frame was corrupt, report the directory: a file or its content is missing
 	return s.rebuild(seqs, opts)
 }
 

@@ -6,12 +6,12 @@ import (
 )
 
 const (
-	// fullWait limits how long Shareable waits for the last file to fill. A log that is slower
-	// leaves the disk time to copy its entries.
+	// fullWait limits how long Shareable waits for the last file to fill. If the log fills more slowly, the disk has
+	// enough spare time to copy the entries instead.
 	fullWait = time.Second
 	fullPoll = 5 * time.Millisecond
 
-	// A file is shared only if at most 1/foreignFraction of it is not the group's entries.
+	// A file is shared only if at most 1/foreignFraction of it holds anything other than the group's entries.
 	foreignFraction = 8
 )
 

@@ -18,7 +18,8 @@ type writeTimes struct {
 const (
 	// slowRoundScore is the score of a slow round. It is doubled if the round is five times as slow.
 	slowRoundScore = 10
-	// slowScore takes four slow rounds or two very slow ones, with few other rounds between them.
+	// slowScore is the score at which the disk counts as slow. Reaching it takes four slow rounds or two very slow
+	// rounds, with few other rounds between them.
 	slowScore = 32
 	maxScore  = slowScore + slowRoundScore
 	// timePerByte is the time that the size of a round may add on a healthy disk: 50 MB/s.
@@ -85,7 +86,7 @@ func (g *Group) LastWriteDuration() time.Duration { return time.Duration(g.w.tim
 // of them within the given period. Isolated slow rounds do not count. The current round counts once
 // it has taken that long. Slow does not block on a stalled disk.
 func (w *WAL) Slow(within time.Duration) bool {
-	score := w.times.score.Load() // first, so that a round that ends now is not counted twice
+	score := w.times.score.Load() // loaded first, so that a round that ends now is not counted twice
 	if added := w.scoreOf(w.WriteDuration()); added > 0 && score+added >= slowScore {
 		return true
 	}

@@ -15,8 +15,8 @@ import (
 // the last synced write look the same, so the bytes may hold acknowledged entries.
 type Truncation struct {
 	File   string
-	Offset int64 // of the first removed byte
-	Bytes  int64 // removed, not counting trailing zeros
+	Offset int64 // offset of the first removed byte
+	Bytes  int64 // number of removed bytes, not counting trailing zeros
 
 	// SavedAs names the copy of the removed bytes, which the log never deletes.
 	// If the disk had no space for it, SavedAs is empty and SaveErr is set.
@@ -102,8 +102,9 @@ func (w *WAL) savedCopies(f *file, off int64) (count int, largest int64, err err
 	}
 }
 
-// staleBytes returns how many bytes after the last frame of f must be zeroed. If dirty, some of them are not
-// zero, and it saves them. It includes those that an earlier recovery has zeroed, whose sync may have failed.
+// staleBytes returns how many bytes after the last frame of f must be zeroed. dirty means that some of those bytes are
+// not zero; staleBytes then saves a copy of them. The result includes the bytes that an earlier recovery has zeroed,
+// because the sync of those zeros may have failed.
 func (w *WAL) staleBytes(f *file, dirty bool) (int64, error) {
 	_, stale, err := w.savedCopies(f, f.end)
 	if err != nil {

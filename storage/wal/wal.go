@@ -1,10 +1,10 @@
 // Package wal is the node's write-ahead log: one sequence of files that holds the log
 // entries, terms and votes of every Raft group of the node (docs/internals/formats/wal.md).
 //
-// There is no writer goroutine. The first caller to find the log idle becomes the writer
-// and also writes the requests that others queue meanwhile, with one pwritev and one
-// fdatasync (group commit). Appends from a single goroutine are therefore deterministic.
-// [Group.WriteLogs] defers the sync, so that a Raft leader can replicate while it syncs.
+// There is no writer goroutine. The first caller to find the log idle becomes the writer and also writes the requests
+// that others queue meanwhile, with one pwritev and one fdatasync (group commit). One such write is called a round.
+// Appends from a single goroutine are therefore deterministic. [Group.WriteLogs] defers the sync, so that a Raft leader
+// can replicate while it syncs.
 //
 // A failed write or sync is final, because the kernel may have dropped the pages: every
 // later append fails with [ErrFailed], and the process should stop. A full disk is not
@@ -169,7 +169,7 @@ type WAL struct {
 type Recovery struct {
 	Files       int
 	Entries     int
-	Truncations []Truncation // at most two: the last file, and the end of the one before
+	Truncations []Truncation // at most two: of the last file, and of the end of the file before it
 }
 
 // Stats are counters since Open.
@@ -181,10 +181,9 @@ type Stats struct {
 	FileBytes     int64 // disk space reserved by the files
 }
 
-// Open opens the log in dir, makes it if there is none, and recovers it. An invalid
-// last write is removed (see [Truncation]); corruption anywhere else is an error
-// matching ErrCorrupt. When it returns, everything it found is durable, unless
-// the disk is full; see [WAL.FinishRecovery].
+// Open opens the log in dir, creates it if there is none, and recovers it. An invalid last write is removed (see
+// [Truncation]); corruption anywhere else is an error matching ErrCorrupt. When Open returns, everything that it found
+// is durable, unless the disk is full; see [WAL.FinishRecovery].
 func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("wal: %w", err)

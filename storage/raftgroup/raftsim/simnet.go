@@ -62,7 +62,7 @@ const (
 	simBeat      = 20 * time.Millisecond
 	simQuantum   = 5 * time.Millisecond // timer resolution
 	simSync      = 6 * time.Millisecond // longest usual duration of a leader's sync
-	simSlowSyncs = 40                   // one in so many takes much longer
+	simSlowSyncs = 40                   // one in this many syncs takes much longer
 	simBatch     = 16                   // entries per message
 )
 

@@ -372,7 +372,7 @@ func (n *SimNode) Call() bool {
 	return true
 }
 
-// tell corresponds to Group.supervise.
+// tell processes the oldest leadership event, as Group.supervise does, and reports whether it did.
 func (n *SimNode) tell() bool {
 	if len(n.news) == 0 || n.Stalled() {
 		return false

@@ -126,13 +126,13 @@ func (f *Fault) check(op Op, name string) (short int, err error) {
 	return short, err
 }
 
-// Create implements [FS].
+// Create implements [vfs.FS].
 func (f *Fault) Create(name string) (vfs.File, error) { return f.open(OpCreate, name, f.fs.Create) }
 
-// Open implements [FS].
+// Open implements [vfs.FS].
 func (f *Fault) Open(name string) (vfs.File, error) { return f.open(OpOpen, name, f.fs.Open) }
 
-// OpenFile implements [FS].
+// OpenFile implements [vfs.FS].
 func (f *Fault) OpenFile(name string) (vfs.File, error) { return f.open(OpOpen, name, f.fs.OpenFile) }
 
 func (f *Fault) open(op Op, name string, open func(string) (vfs.File, error)) (vfs.File, error) {
@@ -146,7 +146,7 @@ func (f *Fault) open(op Op, name string, open func(string) (vfs.File, error)) (v
 	return &faultFile{File: file, fs: f, name: name}, nil
 }
 
-// Remove implements [FS].
+// Remove implements [vfs.FS].
 func (f *Fault) Remove(name string) error {
 	if _, err := f.check(OpRemove, name); err != nil {
 		return err
@@ -154,7 +154,7 @@ func (f *Fault) Remove(name string) error {
 	return f.fs.Remove(name)
 }
 
-// Rename implements [FS]; rules match the new name.
+// Rename implements [vfs.FS]; rules match the new name.
 func (f *Fault) Rename(from, to string) error {
 	if _, err := f.check(OpRename, to); err != nil {
 		return err
@@ -162,7 +162,7 @@ func (f *Fault) Rename(from, to string) error {
 	return f.fs.Rename(from, to)
 }
 
-// MkdirAll implements [FS].
+// MkdirAll implements [vfs.FS].
 func (f *Fault) MkdirAll(dir string) error {
 	if _, err := f.check(OpMkdir, dir); err != nil {
 		return err
@@ -170,7 +170,7 @@ func (f *Fault) MkdirAll(dir string) error {
 	return f.fs.MkdirAll(dir)
 }
 
-// List implements [FS].
+// List implements [vfs.FS].
 func (f *Fault) List(dir string) ([]string, error) {
 	if _, err := f.check(OpList, dir); err != nil {
 		return nil, err
@@ -178,10 +178,10 @@ func (f *Fault) List(dir string) ([]string, error) {
 	return f.fs.List(dir)
 }
 
-// Size implements [FS].
+// Size implements [vfs.FS].
 func (f *Fault) Size(name string) (int64, error) { return f.fs.Size(name) }
 
-// Free implements [FS].
+// Free implements [vfs.FS].
 func (f *Fault) Free(dir string) (int64, error) {
 	f.mu.Lock()
 	full := f.full
@@ -192,10 +192,10 @@ func (f *Fault) Free(dir string) (int64, error) {
 	return f.fs.Free(dir)
 }
 
-// Capacity implements [FS].
+// Capacity implements [vfs.FS].
 func (f *Fault) Capacity(dir string) (int64, error) { return f.fs.Capacity(dir) }
 
-// SyncDir implements [FS].
+// SyncDir implements [vfs.FS].
 func (f *Fault) SyncDir(dir string) error {
 	if _, err := f.check(OpSyncDir, dir); err != nil {
 		return err
@@ -203,7 +203,7 @@ func (f *Fault) SyncDir(dir string) error {
 	return f.fs.SyncDir(dir)
 }
 
-// Lock implements [FS].
+// Lock implements [vfs.FS].
 func (f *Fault) Lock(name string) (io.Closer, error) {
 	if _, err := f.check(OpLock, name); err != nil {
 		return nil, err

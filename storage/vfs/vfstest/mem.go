@@ -36,7 +36,7 @@ type MemFS struct {
 // dirOp is one change of a directory that waits for SyncDir.
 type dirOp struct {
 	dir      string
-	set, del string   // names to point at node / to drop; "" = none
+	set, del string   // set is a name that now refers to node, del a name that is removed; "" = none
 	node     *memNode // for set
 }
 
@@ -63,7 +63,7 @@ func notExist(op, name string) error {
 	return &fs.PathError{Op: op, Path: name, Err: fs.ErrNotExist}
 }
 
-// Create implements [FS].
+// Create implements [vfs.FS].
 func (m *MemFS) Create(name string) (vfs.File, error) {
 	name = path.Clean(name)
 	m.mu.Lock()
@@ -83,10 +83,10 @@ func (m *MemFS) Create(name string) (vfs.File, error) {
 	return &memFile{fs: m, node: node, name: name, writable: true}, nil
 }
 
-// Open implements [FS].
+// Open implements [vfs.FS].
 func (m *MemFS) Open(name string) (vfs.File, error) { return m.open(name, false) }
 
-// OpenFile implements [FS].
+// OpenFile implements [vfs.FS].
 func (m *MemFS) OpenFile(name string) (vfs.File, error) { return m.open(name, true) }
 
 func (m *MemFS) open(name string, writable bool) (vfs.File, error) {
@@ -100,7 +100,7 @@ func (m *MemFS) open(name string, writable bool) (vfs.File, error) {
 	return &memFile{fs: m, node: node, name: name, writable: writable}, nil
 }
 
-// Remove implements [FS].
+// Remove implements [vfs.FS].
 func (m *MemFS) Remove(name string) error {
 	name = path.Clean(name)
 	m.mu.Lock()
@@ -141,7 +141,7 @@ func (m *MemFS) removeDir(name string) error {
 	return nil
 }
 
-// Rename implements [FS].
+// Rename implements [vfs.FS].
 func (m *MemFS) Rename(from, to string) error {
 	from, to = path.Clean(from), path.Clean(to)
 	m.mu.Lock()
@@ -187,7 +187,7 @@ func (m *MemFS) HardLink(from, to string) error {
 	return nil
 }
 
-// MkdirAll implements [FS].
+// MkdirAll implements [vfs.FS].
 func (m *MemFS) MkdirAll(dir string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -200,7 +200,7 @@ func (m *MemFS) MkdirAll(dir string) error {
 	return nil
 }
 
-// List implements [FS].
+// List implements [vfs.FS].
 func (m *MemFS) List(dir string) ([]string, error) {
 	dir = path.Clean(dir)
 	m.mu.Lock()
@@ -225,7 +225,7 @@ func (m *MemFS) List(dir string) ([]string, error) {
 	return out, nil
 }
 
-// Size implements [FS].
+// Size implements [vfs.FS].
 func (m *MemFS) Size(name string) (int64, error) {
 	name = path.Clean(name)
 	m.mu.Lock()
@@ -237,10 +237,10 @@ func (m *MemFS) Size(name string) (int64, error) {
 	return node.size, nil
 }
 
-// Capacity implements [FS]. The capacity is unknown.
+// Capacity implements [vfs.FS]. The capacity is unknown.
 func (m *MemFS) Capacity(string) (int64, error) { return math.MaxInt64, nil }
 
-// Free implements [FS].
+// Free implements [vfs.FS].
 func (m *MemFS) Free(string) (int64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -250,7 +250,7 @@ func (m *MemFS) Free(string) (int64, error) {
 	return m.free, nil
 }
 
-// SyncDir implements [FS].
+// SyncDir implements [vfs.FS].
 func (m *MemFS) SyncDir(dir string) error {
 	dir = path.Clean(dir)
 	m.mu.Lock()
@@ -282,7 +282,7 @@ func (op dirOp) apply(names map[string]*memNode) {
 	}
 }
 
-// Lock implements [FS]. Locks do not survive a CrashClone.
+// Lock implements [vfs.FS]. Locks do not survive a CrashClone.
 func (m *MemFS) Lock(name string) (io.Closer, error) {
 	name = path.Clean(name)
 	m.mu.Lock()

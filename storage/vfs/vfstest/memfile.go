@@ -88,7 +88,7 @@ func (n *memNode) clone() *memNode {
 	return &c
 }
 
-// resize changes the size with the lock held.
+// resize changes the size of n. The caller holds m.mu.
 func (m *MemFS) resize(n *memNode, size int64) {
 	if m.free >= 0 {
 		m.free += n.size - size

@@ -61,7 +61,7 @@ func (u *Unsynced) lookup(name string) (*unsyncedNode, error) {
 	return n, nil
 }
 
-// Create implements [FS].
+// Create implements [vfs.FS].
 func (u *Unsynced) Create(name string) (vfs.File, error) {
 	name = path.Clean(name)
 	u.mu.Lock()
@@ -90,10 +90,10 @@ func (u *Unsynced) Create(name string) (vfs.File, error) {
 	return &unsyncedFile{node: n, under: file, name: name, writable: true}, nil
 }
 
-// Open implements [FS].
+// Open implements [vfs.FS].
 func (u *Unsynced) Open(name string) (vfs.File, error) { return u.openName(name, false) }
 
-// OpenFile implements [FS].
+// OpenFile implements [vfs.FS].
 func (u *Unsynced) OpenFile(name string) (vfs.File, error) { return u.openName(name, true) }
 
 func (u *Unsynced) openName(name string, writable bool) (vfs.File, error) {
@@ -119,7 +119,7 @@ func (u *Unsynced) open(n *unsyncedNode, name string, writable bool) (vfs.File, 
 	return &unsyncedFile{node: n, under: file, name: name, writable: writable}, nil
 }
 
-// Remove implements [FS].
+// Remove implements [vfs.FS].
 func (u *Unsynced) Remove(name string) error {
 	name = path.Clean(name)
 	u.mu.Lock()
@@ -141,7 +141,7 @@ func (u *Unsynced) Remove(name string) error {
 	return nil
 }
 
-// Rename implements [FS].
+// Rename implements [vfs.FS].
 func (u *Unsynced) Rename(from, to string) error {
 	from, to = path.Clean(from), path.Clean(to)
 	u.mu.Lock()
@@ -157,7 +157,7 @@ func (u *Unsynced) Rename(from, to string) error {
 	return nil
 }
 
-// SyncDir implements [FS].
+// SyncDir implements [vfs.FS].
 func (u *Unsynced) SyncDir(dir string) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -206,7 +206,7 @@ func (u *Unsynced) apply(l link) error {
 	return nil
 }
 
-// List implements [FS].
+// List implements [vfs.FS].
 func (u *Unsynced) List(dir string) ([]string, error) {
 	dir = path.Clean(dir)
 	u.mu.Lock()
@@ -255,7 +255,7 @@ func (u *Unsynced) mine(real string) bool {
 	return slices.ContainsFunc(u.pending, func(l link) bool { return l.node != nil && l.node.real == real })
 }
 
-// Size implements [FS].
+// Size implements [vfs.FS].
 func (u *Unsynced) Size(name string) (int64, error) {
 	name = path.Clean(name)
 	u.mu.Lock()
@@ -271,14 +271,14 @@ func (u *Unsynced) Size(name string) (int64, error) {
 	return u.fs.Size(name)
 }
 
-// MkdirAll implements [FS].
+// MkdirAll implements [vfs.FS].
 func (u *Unsynced) MkdirAll(dir string) error { return u.fs.MkdirAll(dir) }
 
-// Free implements [FS].
+// Free implements [vfs.FS].
 func (u *Unsynced) Free(dir string) (int64, error) { return u.fs.Free(dir) }
 
-// Capacity implements [FS].
+// Capacity implements [vfs.FS].
 func (u *Unsynced) Capacity(dir string) (int64, error) { return u.fs.Capacity(dir) }
 
-// Lock implements [FS].
+// Lock implements [vfs.FS].
 func (u *Unsynced) Lock(name string) (io.Closer, error) { return u.fs.Lock(name) }

@@ -104,7 +104,7 @@ type unsyncedFile struct {
 	closed   bool
 }
 
-// ReadAt implements [File].
+// ReadAt implements [vfs.File].
 func (f *unsyncedFile) ReadAt(b []byte, off int64) (int, error) {
 	n := f.node
 	n.mu.Lock()
@@ -128,12 +128,12 @@ func (f *unsyncedFile) ReadAt(b []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// WriteAt implements [File].
+// WriteAt implements [vfs.File].
 func (f *unsyncedFile) WriteAt(b []byte, off int64) (int, error) {
 	return f.WritevAt([][]byte{b}, off)
 }
 
-// WritevAt implements [File].
+// WritevAt implements [vfs.File].
 func (f *unsyncedFile) WritevAt(bufs [][]byte, off int64) (done int, err error) {
 	if !f.writable {
 		return 0, errors.New("vfs: " + f.name + " is open for reading")
@@ -159,14 +159,14 @@ func (f *unsyncedFile) WritevAt(bufs [][]byte, off int64) (done int, err error) 
 	return done, nil
 }
 
-// Sync implements [File].
+// Sync implements [vfs.File].
 func (f *unsyncedFile) Sync() error {
 	f.node.mu.Lock()
 	defer f.node.mu.Unlock()
 	return f.node.flush(f.under)
 }
 
-// Truncate implements [File].
+// Truncate implements [vfs.File].
 func (f *unsyncedFile) Truncate(size int64) error {
 	f.node.mu.Lock()
 	defer f.node.mu.Unlock()
@@ -174,7 +174,7 @@ func (f *unsyncedFile) Truncate(size int64) error {
 	return nil
 }
 
-// Preallocate implements [File]. It reserves the space in the underlying file
+// Preallocate implements [vfs.File]. It reserves the space in the underlying file
 // immediately.
 func (f *unsyncedFile) Preallocate(size int64) error {
 	n := f.node
@@ -188,14 +188,14 @@ func (f *unsyncedFile) Preallocate(size int64) error {
 	return nil
 }
 
-// Size implements [File].
+// Size implements [vfs.File].
 func (f *unsyncedFile) Size() (int64, error) {
 	f.node.mu.Lock()
 	defer f.node.mu.Unlock()
 	return f.node.size, nil
 }
 
-// Close implements [File].
+// Close implements [vfs.File].
 func (f *unsyncedFile) Close() error {
 	f.once.Lock()
 	defer f.once.Unlock()
