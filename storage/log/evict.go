@@ -150,7 +150,7 @@ func (l *Log) Evict(meta SegmentMeta) (remove func() error, err error) {
 		return nil, ErrInUse
 	}
 
-	// readers of the old file get vfs.ErrClosed and retry.
+	// Readers of the old file get vfs.ErrClosed and retry.
 	old := l.setFile(s, segmentInfo{tablePos: table.Pos, saved: table.Saved}, true)
 	return func() error { return errors.Join(old.Close(), l.removeIfExists(l.path(meta.ID))) }, nil
 }

@@ -41,7 +41,7 @@ type Plan struct {
 	installed  bool
 	aborted    bool
 	seg        *segmentFile // nil when there was nothing to write
-	// references that Release unlinks: those kept by retain, and those that Install removed from the heads.
+	// gone holds the references that Release unlinks: those kept by retain, and those that Install removed from the heads.
 	gone [][]ref
 	runs []segment.Run
 }

@@ -216,7 +216,7 @@ func (p *Partition) FirstRemote() (first segment.Run, in SegmentMeta, ok bool) {
 		if !s.runs[i].isIn(p.log.hasObject) {
 			continue
 		}
-		// after an error, NextCompaction cannot read the runs and finds no step either.
+		// After an error, NextCompaction cannot read the runs and finds no step either.
 		runs, _ := expand(s.runs[i:i+1], s.start)
 		for _, r := range runs {
 			if p.log.hasObject(r.seg) {

@@ -186,7 +186,7 @@ func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 	}
 
 	if size+length > cap(lay.window) {
-		// grow in large steps, because each step copies the window.
+		// Grow in large steps, because each step copies the window.
 		lay.window = slices.Grow(lay.window, max(length, min(7*size, windowBytes-size)))
 	}
 	lay.window = lay.window[:size+length]

@@ -39,7 +39,7 @@ type campaignTransport struct {
 	g *Group
 
 	mu sync.Mutex
-	// The request of the latest pre-vote; the library passes the same pointer for each voter.
+	// round is the request of the latest pre-vote. The library passes the same pointer for each voter.
 	round    *raft.RequestPreVoteRequest
 	granted  map[raft.ServerID]bool // the voters that have granted that pre-vote
 	refused  uint64                 // the last term in which a voter has refused its vote

@@ -44,7 +44,7 @@ func (m *Manager) rewriteDue(ctx context.Context, l *log.Log, term uint64) (prog
 		return false
 	}
 	if !m.replica.Rewrite(ctx, term, *due) {
-		// retry after rewriteRetry, and let other segments go first.
+		// Retry after rewriteRetry, and let other segments go first.
 		sparse[due.ID] = now.Add(rewriteRetry - m.bucket.cfg.DeleteDelay)
 		return false
 	}
