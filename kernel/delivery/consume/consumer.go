@@ -111,7 +111,7 @@ func (c *Consumer) Leave() {
 	c.set.remove(c)
 }
 
-// Drain is Stop after which the receiver is not told if the share group is deleted.
+// Drain calls Stop, and also keeps the receiver from being told if the share group is deleted afterwards.
 func (c *Consumer) Drain() {
 	c.receiver.close()
 	c.Stop()
@@ -126,8 +126,8 @@ func (c *Consumer) end(reason error) {
 	c.Leave()
 }
 
-// StartFetch starts a fetch without blocking. The previous one must have ended. It must
-// not be called concurrently with itself or Acknowledge. The caller waits for Set.Meter.
+// StartFetch starts a fetch without blocking. The previous fetch must have ended. StartFetch must not be called
+// concurrently with itself or Acknowledge. It does not wait for the consume rate; the caller does that with Set.Meter.
 func (c *Consumer) StartFetch(f kernel.Fetch) {
 	take := f.Take
 	f.Take = func(batch []kernel.Delivery) int {

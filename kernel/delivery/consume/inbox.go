@@ -5,8 +5,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
-// inboxConsumer counts the traffic of an inbox. It is smaller than a Consumer, because every
-// connected persistent session has one.
+// inboxConsumer counts the traffic of the consumer of an MQTT session's inbox. It is kept smaller than a Consumer,
+// because every connected persistent session has an inboxConsumer.
 type inboxConsumer struct {
 	datagroup.Consumer
 	receiver countingReceiver

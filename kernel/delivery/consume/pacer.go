@@ -10,9 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
-// pacer withholds the credit of a consumer beyond a second's worth of its consume rate, and all of it
-// while that is exceeded, so that records stay in the log. It is safe for concurrent use. Changes of
-// credit add up in any order, so it passes them on without holding its lock.
+// pacer enforces the consume rate by withholding credit from a consumer, so that the records stay in the log. It passes
+// on at most one second's worth of credit, and none while the rate is exceeded.
+//
+// A pacer is safe for concurrent use. Changes of credit add up in any order, so they are passed on without holding mu.
 type pacer struct {
 	meter    *quota.Meter
 	consumer datagroup.Consumer // set before the first credit
@@ -31,7 +32,7 @@ func (p *pacer) credit(n int) {
 	p.unlock()
 }
 
-// delivered charges a batch that has used credit.
+// delivered charges a delivered batch to the meter, and deducts its records from the consumer's credit.
 func (p *pacer) delivered(batch []kernel.Delivery) {
 	bytes := charge(p.meter, batch)
 	p.mu.Lock()

@@ -17,7 +17,7 @@ type countingReceiver struct {
 	over bool       // Ended is not called any more
 }
 
-// Ended implements kernel.Receiver: the first reason counts.
+// Ended implements kernel.Receiver. Only the first call is passed on.
 func (r *countingReceiver) Ended(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -62,8 +62,8 @@ func (s *Set) Join(
 	return c, err
 }
 
-// JoinSession is Join for an attachment of an MQTT session, with opt.Session set. It neither
-// checks permissions nor creates the group; see topology.Service.Subscribe. prepare is
+// JoinSession adds a consumer for an attachment of an MQTT session. opt.Session must be set. Unlike Join, it neither
+// checks permissions nor creates the group; see topology.Service.Subscribe. prepare becomes
 // datagroup.JoinRequest.Prepare. Errors: CodeNotFound, CodeAccessRefused (exclusive use), CodeLocked, CodeFenced.
 func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, epoch uint64,
 	prepare func(context.Context, kernel.Location) error, to kernel.Receiver,
@@ -108,9 +108,10 @@ func (s *Set) JoinInbox(
 	return c, nil
 }
 
-// JoinShareGroup is topology.Client.OpenShareGroup followed by adding a consumer that receives
-// the records of one data group, that of partition, through StartFetch. tag names it in listings. It
-// returns CodeUnavailable unless this node leads the data group, and the consumer ends with that term.
+// JoinShareGroup opens a Kafka share group, as topology.Client.OpenShareGroup does, and adds a consumer to it. The
+// consumer fetches with StartFetch, and only from the data group that stores partition. tag names the consumer in
+// listings. JoinShareGroup returns CodeUnavailable unless this node leads that data group, and the consumer ends with
+// the leader's term.
 func (s *Set) JoinShareGroup(spec topology.ShareGroupSpec, partition int32, tag string) (c *Consumer, err error) {
 	err = s.client.AuthorizeJoin(topology.JoinSpec{Kafka: &spec, Partition: partition},
 		func(ctx context.Context, t topology.JoinTarget) error {
@@ -187,7 +188,7 @@ func (s *Set) join(
 	return c, nil
 }
 
-// filterBytes returns the estimated memory of a replay's filter, which its leader has too.
+// filterBytes returns the estimated memory of a replay's filter. It counts twice, because the leader has a copy.
 func filterBytes(values []string) (n int64) {
 	const perValue = 48
 	for _, v := range values {

@@ -40,7 +40,8 @@ func (a *attempt) retry() {
 	a.batch.Done(a.index, true)
 }
 
-// withhold keeps a letter that the queue's declarer, or the author of the policy that redirects it, may not read.
+// withhold keeps a letter in its queue instead of publishing it. It is called if the letter may not be read by the
+// queue's declarer, or by the author of the policy that redirects the letter.
 func (a *attempt) withhold(from topology.Sender) {
 	b := a.batch
 	switch {
@@ -81,7 +82,7 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 	switch {
 	case route.Routed:
 		a.routed = route.Live || len(state.Reached) > 0
-	case state.Held: // even if the subscriber that it was denied has since disconnected
+	case state.Held: // stays held, even if the subscriber that it could not reach has disconnected
 		a.unrouted = a.hold
 	case !b.Refused && r.Denied(t, m):
 		a.s.ReportDenied(t.Name(), from.Declarer, from.Authors, metacache.QueueName(b.Address), m.Exchange, m.Keys[0])
@@ -92,7 +93,8 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 		a.unrouted = a.drop
 	}
 
-	// A topic must not share an append with one that may get the letter again.
+	// A failed append is retried as a whole. Each topic therefore gets its own append if a retry could otherwise give
+	// the letter to a topic twice.
 	separate := b.Limits.AtLeastOnce || len(state.Reached) > 0
 	list := slices.DeleteFunc(route.Appends(separate), func(to publish.Append) bool {
 		return slices.Contains(*a.reached(&to), to.Partitions()[0].Topic)
@@ -107,7 +109,7 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 	}
 }
 
-// reached returns the list in which the topics of an append are noted once they have the letter.
+// reached returns the list that records which topics already have the letter. Exchange logs have a separate list.
 func (a *attempt) reached(to *publish.Append) *[]kernel.TopicID {
 	if to.ForLog() {
 		return &a.state().Logs.Reached

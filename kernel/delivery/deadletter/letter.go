@@ -85,8 +85,8 @@ func (l *letter) add(name string, value []byte) {
 	l.record.Headers = append(l.record.Headers, kernel.Header{Key: name, Value: value})
 }
 
-// copy copies the remaining headers and the history, and reports whether there was one.
-// Broker-only headers are trusted only in batches that the broker encoded.
+// copy copies the headers of v that newLetter does not replace, and reads the history into l.deaths. It reports whether
+// the message was dead-lettered before. Broker-only headers are trusted only in batches that the broker encoded.
 func (l *letter) copy(v *kernel.View) (died bool) {
 	own := v.IsBrokerEncoded()
 	it := v.Headers()
@@ -159,7 +159,7 @@ func addressOf(v *kernel.View, topic string) (a address) {
 	return a
 }
 
-// ttl is the time to live that a record had of its own, in milliseconds.
+// ttl returns the per-message time to live of a record, in milliseconds, or "" if it is absent or unknown.
 func (a *address) ttl(v *kernel.View) string {
 	if a.stated != "" || a.expires == "" || a.dated {
 		return a.stated
@@ -202,7 +202,8 @@ func Fields(table []byte, headers []kernel.Header) kernel.Fields {
 	return &deadFields{of: fieldtable.FieldsOf(table), death: headers}
 }
 
-// message returns what is published. Its publisher is the one that the original was stored with, if any.
+// message returns the letter as a message to publish. Its publisher is taken from the identity headers of the original,
+// if there are any.
 func (l *letter) message(from topology.Sender) *publish.Message {
 	m := &publish.Message{
 		Exchange: l.exchange,
@@ -214,7 +215,7 @@ func (l *letter) message(from topology.Sender) *publish.Message {
 	if l.table != nil {
 		m.Fields = Fields(l.table, l.record.Headers)
 	}
-	for _, h := range l.record.Headers { // copy has renamed those that a Kafka producer set
+	for _, h := range l.record.Headers { // letter.copy has renamed such headers if a Kafka producer set them
 		switch h.Key {
 		case kernel.HeaderPublisherUser:
 			m.Publisher.User = string(h.Value)

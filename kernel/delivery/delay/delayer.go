@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// maxLag is how late a message may leave a level and keep its schedule, in
-	// milliseconds. Keeping it preserves the order of equal delays. Beyond it, as after
-	// downtime, the rest of the delay is planned again so that the lag is not carried on.
+	// maxLag is how late, in milliseconds, a message may leave a level and still keep its schedule. Keeping the
+	// schedule preserves the order of messages with equal delays. If a message is later, as after downtime, the rest of
+	// its delay is planned again from the current time, so that the lag does not carry over to the next levels.
 	maxLag = 5000
 	// A round moves at most roundBytes, reading readBytes at a time.
 	roundBytes = 1 << 20
@@ -65,15 +65,17 @@ type level struct {
 	stored       []byte // the value of the level's key, or nil
 }
 
-// mayLeave reports whether the message at an offset, which is to leave the level at a time, does so now.
-// If the clock was set back since it entered, it would hold up later messages. It then leaves for the
-// level that fits its due time.
+// mayLeave reports whether the message at offset may leave the level now. leave is its scheduled time.
+//
+// A message also leaves early if the clock was set back after it entered, because it would hold up the messages behind
+// it. It then moves to the level that fits its due time.
 func (l *level) mayLeave(offset, leave, now int64) bool {
 	entered := leave - routing.DelayLevels[l.index]
 	return leave <= now || entered-kernel.ClockTolerance.Milliseconds() > min(now, l.part.StepAfter(offset))
 }
 
-// exchangeRef identifies a delayed exchange. One that is declared again is another exchange.
+// exchangeRef identifies a delayed exchange. An exchange that is deleted and declared again has a different
+// exchangeRef.
 type exchangeRef struct {
 	name    string
 	created uint64
@@ -245,8 +247,8 @@ func (d *delayer) discard(reason kernel.DiscardReason, n int64, exchange string,
 	d.s.cfg.Discards.Add(reason, n, kernel.DiscardSource{Tenant: d.t.Name(), Exchange: exchange, Err: err})
 }
 
-// trim deletes the messages that were moved and watches the empty levels. It returns
-// the time until the next round; ok is false if only a new message can need one.
+// trim deletes the messages that were moved and watches the empty levels. It returns the time until the next round. ok
+// is false if no round is needed until a new message arrives.
 func (d *delayer) trim() (wait time.Duration, ok bool) {
 	now, next := kernel.Millis(), int64(math.MaxInt64)
 	d.passed = slices.DeleteFunc(d.passed, func(r *level) bool { return r.next >= r.end })

@@ -82,7 +82,7 @@ func (d *delayer) tasks() *background.Reporter {
 	return d.s.cfg.Tasks.Reporter(d.ctx, background.Object{Tenant: d.t.Name()})
 }
 
-// postpone has a due message wait for another delay in milliseconds.
+// postpone puts a due message back into the levels for another delay, in milliseconds, and reports the cause.
 func (r *round) postpone(m *message, delay int64, cause error) {
 	m.Leave = r.now
 	m.Due = r.now + delay
@@ -139,7 +139,7 @@ func (r *round) dueMessage(m *message) *publish.Message {
 		Record:    m.Release(&m.record, r.now),
 		Due:       true,
 		Logged:    m.Logged,
-		ID:        m.Origin.DedupID(r.topic.ID), // unless it has one of its own
+		ID:        m.Origin.DedupID(r.topic.ID), // replaced below if the message has an ID of its own
 		Sender:    r.senderOf(m),
 		Publisher: publish.Identity{User: m.Publisher, ClientID: m.PublisherClient},
 	}

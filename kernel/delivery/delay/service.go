@@ -5,10 +5,10 @@
 // head has to be watched: memory does not depend on the number of messages. A message
 // passes through one level per unit of its delay; 90.5 s is 1 min, 30 s and 500 ms.
 //
-// A level is trimmed once its messages are stored in the next level or in their
-// queues. Its start offset is the only progress state, unless it has unreadable messages, so after a failover before the trim
-// those messages move again. Each is released with a deduplication ID, by which its queues
-// drop the second copy. See docs/internals/formats/delayed.md.
+// A level is trimmed once its messages are stored in the next level or in their queues. The start offset of a level is
+// the only record of its progress, unless the level has unreadable messages. After a failover before the trim, the same
+// messages therefore move again. Each message is released with a deduplication ID, by which its queues drop the second
+// copy. See docs/internals/formats/delayed.md.
 package delay
 
 import (

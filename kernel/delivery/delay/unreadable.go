@@ -11,12 +11,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// A level holds the messages of all exchanges of a tenant, so it waits only briefly for those that it cannot
-// read. It then passes their range, which from then on is read like a level of its own, once a second.
+// A level holds the messages of all exchanges of a tenant, so the delayer waits only briefly for messages that it
+// cannot read. It then skips their range of offsets and adds the range to delayer.passed. From then on the range is
+// read like a separate level, once a second.
 //
-// The level is not trimmed beyond such a range, so its start no longer tells its progress. While that is so, a key
-// holds the progress and the ranges. A leader that finds an older value, or none, moves some messages again, as after
-// any failover.
+// A level is not trimmed beyond such a range, so its start offset no longer shows its progress. As long as that lasts,
+// a key in the data group's KV store holds the progress and the ranges. A leader that finds an older value, or none,
+// moves some messages again, as after any failover.
 
 // readPatience is how long a level waits for an unreadable message, which keeps the order if another replica or a
 // second read restores it.
@@ -38,7 +39,8 @@ func (d *delayer) all() iter.Seq[*level] {
 	}
 }
 
-// bounds is store.Partition.Bounds for a level or a range.
+// bounds returns the start and end offsets of a level. For an unreadable range, the end is limited to that of the
+// range.
 func (l *level) bounds() (start, end int64) {
 	start, end = l.part.Bounds()
 	return start, min(end, l.end)

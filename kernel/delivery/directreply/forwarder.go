@@ -18,15 +18,15 @@ const (
 	replyOverhead  = 256
 )
 
-// forwarder sends replies to one other process, one batch at a time. It repeats a batch until the
-// process answers or ends, but publishers stop waiting for it after stallTime.
+// forwarder sends replies to one other process, one batch at a time. It repeats a batch until the process answers or
+// ends. Publishers stop waiting for the batch after stallTime.
 type forwarder struct {
 	s       *Service
 	process kernel.ProcessID
 	space   kernel.Notifier // bytes has decreased, or stalled was set
 
 	mu      sync.Mutex
-	queue   []queued // the batch in flight comes first; run is active unless it is empty
+	queue   []queued // the batch in flight comes first; run is active while the queue is not empty
 	bytes   int
 	stalled bool // the batch in flight is late
 }

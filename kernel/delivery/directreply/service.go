@@ -1,8 +1,8 @@
 // Package directreply delivers replies straight to the connection of a requester, on any node.
 //
-// The name of a reply address contains the requester's process, so an address needs no entry in
-// the catalog and no message to another node. Replies are kept only in memory. They arrive in
-// order and at most once, and those that do not are counted.
+// The name of a reply address contains the requester's process, so an address needs no entry in the catalog and no
+// message to another node. Replies are kept only in memory. They arrive in order and at most once. Lost replies are
+// counted as discards.
 package directreply
 
 import (
@@ -120,13 +120,14 @@ func (s *Service) remoteProcess(name string) kernel.ProcessID {
 	return id
 }
 
-// MayExist is Exists without a call to another node: an address of a running process counts.
+// MayExist reports whether a reply address may have a requester. Unlike Exists it calls no other node, and assumes that
+// every address of another running process exists.
 func (s *Service) MayExist(tenant, name string) bool {
 	return s.listener(tenant, name) != nil || s.remoteProcess(name) != 0
 }
 
-// Exists reports whether a reply address has a requester. It asks the address's node, and is true
-// if that has not answered within a second.
+// Exists reports whether a reply address has a requester. It asks the node of the address, and returns true if that
+// node has not answered within a second.
 func (s *Service) Exists(tenant, name string) bool {
 	id := s.remoteProcess(name)
 	if id == 0 {
@@ -145,8 +146,9 @@ func (s *Service) at(id kernel.ProcessID) directreplypb.RepliesClient {
 	return directreplypb.NewRepliesClient(s.cfg.Router.At(kernel.Location{Process: id}))
 }
 
-// Send delivers a reply and keeps no reference to it. It may wait for buffer space until stop is
-// closed. The receipt, which may be nil, is held until another node has the reply or is stalled.
+// Send delivers the reply r and keeps no reference to it. Send may wait for buffer space until stop is closed. If the
+// address is on another node, receipt is held until that node has the reply or has not answered for stallTime. receipt
+// may be nil.
 func (s *Service) Send(tenant, name string, r *kernel.Record, receipt transient.Receipt, stop <-chan struct{}) {
 	var b record.Builder
 	b.SetAttributes(record.AttrBrokerEncoded)

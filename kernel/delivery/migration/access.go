@@ -52,8 +52,8 @@ func overlaps(deny, allow ACL) bool {
 		shareName(deny.ACL, allow.ACL) && shareOperation(deny.Operation, allow.Operation)
 }
 
-// sharePrincipal reports whether two ACLs may apply to one user. A principal of another type, such as a
-// group, may stand for any.
+// sharePrincipal reports whether two ACLs may apply to the same user. A principal that is not a user, such as a group,
+// may stand for any user.
 func sharePrincipal(a, b ACL) bool {
 	isAny := func(principal string) bool {
 		return principal == userPrefix+"*" || !strings.HasPrefix(principal, userPrefix)
@@ -120,14 +120,15 @@ func (v *survey) readAccess(ctx context.Context, all bool) (*accessPlan, error) 
 	if isOpen {
 		v.advise("Kafka has no authorizer, so it allows every user everything; here each user needs permissions")
 	}
-	scram, _ := v.kafka.SCRAMUsers(ctx) // they only add to the advice, and older versions of Kafka cannot tell
+	scram, _ := v.kafka.SCRAMUsers(ctx) // the names only add to the advice; older Kafkas cannot list them
 	v.adviseOnUsers(acls, plan, scram, isOpen)
 	v.adviseOnACLs(acls, plan)
 	return plan, err
 }
 
-// unrelatedTopics returns the sorted names of the tenant's queues and topics that are no copies and do not
-// become copies now. It includes the names that Kafka clients see.
+// unrelatedTopics returns the sorted names of the tenant's queues and topics that are outside the migration: they are
+// not copies, and this request does not make them copies. The result also has their escaped names, which Kafka clients
+// see.
 func (v *survey) unrelatedTopics() (names []string) {
 	takenOver := map[kernel.TopicID]bool{}
 	for _, t := range v.Topics {

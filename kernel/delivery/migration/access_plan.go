@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
-// tenantAccess is what an import of ACLs finds in the tenant.
+// tenantAccess is the state of the tenant against which an import of ACLs is planned.
 type tenantAccess struct {
 	tenant    string
 	rules     []users.UserACL
@@ -24,9 +24,9 @@ type tenantAccess struct {
 // accessPlan is an import of ACLs. It grants no more than the ACLs do in Kafka, and removes no rule.
 type accessPlan struct {
 	rules    []users.UserACL // the ACLs of Kafka that the tenant has afterwards
-	added    []users.UserACL // those of rules that it lacks now
+	added    []users.UserACL // the subset of rules that the tenant lacks now
 	imported []uint64        // the next tenantAccess.imported
-	// omitted has a sentence about each ACL that is left out, and obstacles about each rule of the tenant
+	// omitted has a sentence about each ACL that is left out. obstacles has a sentence about each rule of the tenant
 	// that came from Kafka and allows more than Kafka does now.
 	omitted, obstacles []string
 }
@@ -64,7 +64,8 @@ func (a *tenantAccess) findUnrelated(acl ACL) string {
 	return ""
 }
 
-// checkNew returns why an ACL that the tenant lacks is left out, apart from overlaps, or nil.
+// checkNew returns the reason why an ACL that the tenant lacks cannot be imported, or nil. Overlaps with denials are
+// left to checkOverlap.
 func (a *tenantAccess) checkNew(acl ACL) error {
 	if _, err := acl.convert(); err != nil || a.all {
 		return err
@@ -108,7 +109,7 @@ func (a *tenantAccess) plan(acls []ACL) *accessPlan {
 			continue
 		}
 
-		rule, _ := acl.convert() // it is present or checked
+		rule, _ := acl.convert() // cannot fail: the ACL is present, or checkNew has accepted it
 		p.rules = append(p.rules, rule)
 		if !present[acl] {
 			p.added = append(p.added, rule)

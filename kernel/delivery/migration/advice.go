@@ -14,11 +14,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// Advice is a way in which clients would fare differently here than in Kafka. It is no obstacle, because the
-// migration cannot tell whether any client depends on it.
+// Advice describes a difference from Kafka that clients may notice. It does not keep a migration from finishing,
+// because the migration cannot tell whether any client depends on the difference.
 type Advice struct {
 	Problem  string   `json:"problem"`
-	Commands []string `json:"commands,omitempty"` // that remove it, in this order
+	Commands []string `json:"commands,omitempty"` // run in this order, they remove the problem
 }
 
 // Defaults holds the settings of this node that Kafka's brokers have too.
@@ -48,8 +48,8 @@ func (v *survey) admit(user, pattern string) string {
 	return v.command("permission set", user, pattern, pattern, pattern)
 }
 
-// adviseOnUsers names the users of Kafka who could not log in after an import. scram holds those with SCRAM
-// credentials. isOpen is set if Kafka has no authorizer.
+// adviseOnUsers adds advice about the users of Kafka who could not log in after an import. scram holds the names of the
+// users with SCRAM credentials. isOpen is set if Kafka has no authorizer.
 func (v *survey) adviseOnUsers(acls []ACL, plan *accessPlan, scram []string, isOpen bool) {
 	known, usesSCRAM, admitted := slices.Clone(scram), map[string]bool{}, map[string]bool{}
 	for _, name := range scram {
@@ -85,7 +85,7 @@ func (v *survey) adviseOnUsers(acls []ACL, plan *accessPlan, scram []string, isO
 	}
 }
 
-// adviseOnUser says why a user could not log in, if so. admitted is set if an imported ACL gives it access.
+// adviseOnUser adds advice if a user could not log in here. admitted is set if an imported ACL gives the user access.
 func (v *survey) adviseOnUser(name string, usesSCRAM, admitted bool, pattern string) {
 	if err := (&users.UserSpec{Name: name}).Check(); err != nil {
 		v.advise(fmt.Sprintf("user '%s' could not log in, and needs another name: %v", name, err))
@@ -117,7 +117,7 @@ func (v *survey) adviseOnUser(name string, usesSCRAM, admitted bool, pattern str
 	}
 }
 
-// administrative holds the operations on the cluster that take the administrator tag here.
+// administrative holds the operations on the cluster that require the administrator tag here.
 var administrative = []kernel.Operation{kernel.OpAll, kernel.OpAlter, kernel.OpAlterConfigs, kernel.OpClusterAction}
 
 // adviseOnACLs names the ACLs that have less effect here than in Kafka, or none.
@@ -178,7 +178,8 @@ func (v *survey) ruleCommand(acl ACL, name, flags string) string {
 // brokerDefault is a setting of Kafka's brokers with the value that applies here.
 type brokerDefault struct {
 	name, here string
-	// flag sets it here, and takes Kafka's value followed by unit. It is empty if the value is fixed.
+	// flag is the command-line flag that changes the setting here. Its argument is Kafka's value followed by unit. flag
+	// is empty if the setting cannot be changed.
 	flag, unit string
 }
 

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxBatchBytes is the largest batch that a topic accepts. A chunk ends before the batch that would take
-	// it above chunkBytes, unless that is its first.
+	// maxBatchBytes is the largest batch that a topic accepts. chunkBytes limits the size of a chunk, except that a
+	// chunk always takes its first batch.
 	maxBatchBytes = 16 << 20
 	chunkBytes    = 4 << 20
 )
@@ -25,9 +25,9 @@ type chunk struct {
 	epoch   int32 // the leader epoch of the offset before to
 }
 
-// committed returns the chunk that a read has brought. It leaves out aborted records and markers, as a
-// read_committed consumer does (KIP-98), and changes r.Batches. An error means that the batch at the end of
-// the chunk cannot be stored.
+// committed returns the committed records of a finished read as a chunk. It leaves out aborted records and markers, as
+// a read_committed consumer does (KIP-98), and modifies r.Batches. An error means that the batch at offset chunk.to
+// cannot be stored; the chunk is valid up to there.
 func committed(r *Read) (chunk, error) {
 	c := chunk{to: r.Offset, epoch: r.Epoch}
 	filter := newAbortFilter(r.Aborted)
@@ -79,7 +79,7 @@ func (c *chunk) add(batch []byte) (err error) {
 		return err
 	}
 
-	if record.BaseOffset(batch) < c.to { // the source starts inside it
+	if record.BaseOffset(batch) < c.to { // the batch begins before the first offset that is wanted
 		if batch, err = record.Tail(batch, c.to); batch == nil {
 			return err
 		}

@@ -12,17 +12,20 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
-// When a migration finishes, each group that Kafka has or had must have the same offsets on both sides, and
-// they must stand still. Finish stores Kafka's offsets in the topics in which a group has none of its own
-// here, so those may lag. In the other topics a difference needs a decision: Request.KeepOffsets or
-// Request.TakeOffsets. The start offsets of a share group are copied only then, so all that it has here are
-// its own.
+// A migration may finish only if each group that Kafka has or had ends up with the same offsets on both sides, and
+// those offsets no longer move. A group's "own" offsets are those that consumers have committed here, as opposed to
+// those that the migration has copied.
+//
+// In a topic in which a group has no own offsets, Finish stores Kafka's offsets, so the copied offsets may lag. In any
+// other topic a difference needs a decision: Request.KeepOffsets or Request.TakeOffsets. The start offsets of a share
+// group are not copied before Finish, so all offsets that a share group has here count as its own.
 
-// shareDeliveryLimit is the default of share.delivery.count.limit. A member sets the configured one.
+// shareDeliveryLimit is the default of share.delivery.count.limit. The configured limit is set later, by a member of
+// the group.
 const shareDeliveryLimit = 5
 
-// GroupReading has a digest of a group's offsets in Kafka, and one of its own offsets here. Each is empty if
-// there are none.
+// GroupReading holds a digest of a group's offsets in Kafka, and a digest of its own offsets here. A digest is empty if
+// there are no such offsets.
 type GroupReading struct {
 	Kafka string `json:"kafka,omitempty"`
 	Here  string `json:"here,omitempty"`
@@ -81,12 +84,12 @@ func (set offsetSet) summary() string {
 	return fmt.Sprintf("lag %d in %d partitions", lag, len(set))
 }
 
-// groupSides is a group on both sides, as far as it reads the topics that are being finished.
+// groupSides holds the offsets of one group in Kafka and here, limited to the topics that are being finished.
 type groupSides struct {
 	name        string
 	share       bool
 	kafka, here offsetSet
-	own         offsetSet // those of here that the migration has not stored
+	own         offsetSet // the subset of here that the migration has not stored
 	hasMembers  bool      // here
 	keep, take  bool
 }
@@ -145,8 +148,9 @@ func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
 	}
 }
 
-// noteUnknownGroups adds a note for each name of a flag that is not among the compared groups. That is no obstacle,
-// because a group that was meant keeps its own, and the same flags may be given for each set of topics.
+// noteUnknownGroups adds a note for each name given to a flag that is not among the compared groups. Such a name is not
+// an obstacle: if it is misspelled, the intended group still has its own obstacle, and the same flags may be given for
+// each set of topics.
 func (v *verdict) noteUnknownGroups(flag string, names []string) {
 	for _, name := range names {
 		if !slices.ContainsFunc(v.sides, func(g *groupSides) bool { return g.name == name }) {
@@ -158,8 +162,8 @@ func (v *verdict) noteUnknownGroups(flag string, names []string) {
 	}
 }
 
-// checkOwnOffsets adds the obstacles of a group that is to have Kafka's offsets. moved tells whether its own
-// have changed since the earlier reading.
+// checkOwnOffsets adds the obstacles of a group that is to get Kafka's offsets. moved tells whether the group's own
+// offsets have changed since the earlier reading.
 func (v *verdict) checkOwnOffsets(g *groupSides, moved bool) {
 	const keepHint = "stop them, or name it with --keep-offsets if it has moved here on purpose"
 	switch {
@@ -247,7 +251,7 @@ func (v *verdict) newSides(name string, share bool) *groupSides {
 	}
 }
 
-// add adds what a consumer group has here in the topics.
+// add records the offsets that a consumer group has here in the given topics, and whether it has members.
 func (g *groupSides) add(stored *StoredGroup, topics map[kernel.TopicID]*TopicReport) {
 	g.hasMembers = stored.Members > 0
 	for _, o := range stored.Offsets {
@@ -300,7 +304,8 @@ func (v *verdict) readShareGroup(g *groupSides) error {
 	return nil
 }
 
-// storeOffsets gives the consumer groups Kafka's offsets in the topics. finished is set once those are open.
+// storeOffsets gives the consumer groups Kafka's offsets in the topics. finished is set if the topics have already been
+// opened for writers.
 func (v *verdict) storeOffsets(ctx context.Context, topics []kernel.TopicID, finished bool) error {
 	selected := map[kernel.TopicID]bool{}
 	for _, id := range topics {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// startWait is how long a comparison waits for a partition to delete the records that Kafka has, and
-	// startPoll how often it looks.
+	// startWait is how long a comparison waits for a partition to delete the records that Kafka has deleted. startPoll
+	// is how often it checks.
 	startWait = 10 * time.Second
 	startPoll = 50 * time.Millisecond
 )
@@ -38,7 +38,7 @@ func (v *survey) compareStarts(ctx context.Context) {
 	for _, t := range v.unobstructed() {
 		for index, from := range t.source.Partitions {
 			switch start := t.positions[index].Start; {
-			case start > from.Start: // it was read before that of Kafka, so the copy has not caused this
+			case start > from.Start: // start was read before from.Start, so the copy has not caused this
 				t.objectf("partition %d starts at offset %d in Kafka, and at %d here; delete the topic here and copy it again",
 					index, from.Start, start)
 			case start < from.Start:
@@ -61,7 +61,8 @@ func (v *survey) compareStarts(ctx context.Context) {
 	}
 }
 
-// followStart gives a partition the start of its source, and updates its position until it has that or ctx ends.
+// followStart asks a partition to move its start offset to that of its source. It repeats the request, and updates
+// t.positions, until the partition has done so or ctx ends.
 func (v *survey) followStart(ctx context.Context, t *TopicReport, index int) {
 	id, start := datagroup.Partition{Topic: t.topic.ID, Index: int32(index)}, t.source.Partitions[index].Start
 	for pause := time.Duration(0); t.positions[index].Start < start && kernel.Sleep(ctx, pause); pause = startPoll {
@@ -97,9 +98,9 @@ func (v *survey) compareKeys(ctx context.Context) (hasRead bool) {
 	return hasRead
 }
 
-// staleKeys returns the offsets of the records of a partition that are the latest of their keys here, are no
-// tombstones, and are missing in Kafka, by the hash of the key. Its memory grows with the keys whose records
-// only Kafka has compacted.
+// staleKeys finds the keys of a partition that Kafka has deleted and the copy still has. A key is stale if its latest
+// record here is not a tombstone and is missing in Kafka. The result maps the hash of each such key to the offset of
+// that record. The memory used grows with the number of keys whose records only Kafka has compacted.
 func (v *survey) staleKeys(ctx context.Context, t *TopicReport, index int) (map[uint64]int64, error) {
 	at := t.positions[index]
 	source := offsetReader{
@@ -145,7 +146,7 @@ type offsetReader struct {
 	offsets []int64 // that were read and not asked for yet
 }
 
-// has reports whether there is a record at an offset. The offsets of its calls must ascend.
+// has reports whether Kafka has a record at an offset. It must be called with ascending offsets.
 func (r *offsetReader) has(ctx context.Context, offset int64) (bool, error) {
 	for {
 		i, found := slices.BinarySearch(r.offsets, offset)
@@ -159,7 +160,8 @@ func (r *offsetReader) has(ctx context.Context, offset int64) (bool, error) {
 	}
 }
 
-// readMore waits for the next batches. Kafka answers a client that it throttles without any.
+// readMore fetches until it gets further batches. It may need several fetches, because Kafka sends empty responses to a
+// client that it throttles.
 func (r *offsetReader) readMore(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

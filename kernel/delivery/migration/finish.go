@@ -58,7 +58,8 @@ func (s *Service) Finish(ctx context.Context, req *Request, earlier *Reading, dr
 	return &v.Report, err
 }
 
-// verdict is a survey that has looked for the obstacles to finishing.
+// verdict is a survey that has also looked for the obstacles to finishing. Finish opens the topics only if the verdict
+// has found no obstacle.
 type verdict struct {
 	*survey
 	req    *Request
@@ -107,7 +108,8 @@ func (v *survey) objectf(format string, args ...any) {
 	v.Obstacles = append(v.Obstacles, fmt.Sprintf(format, args...))
 }
 
-// checkShovel adds an obstacle if the copy is stopped or blocked, unless only another topic's is.
+// checkShovel adds an obstacle if the shovel is stopped or blocked, unless it is blocked by a topic that is not
+// selected.
 func (v *survey) checkShovel(ctx context.Context) {
 	v.describeShovel(ctx)
 	if v.Blocked == "" || len(v.copying()) == 0 {
@@ -242,7 +244,8 @@ func (v *survey) importAccess(ctx context.Context, access *accessPlan) error {
 	return v.s.cfg.Shovels.PutMigration(ctx, &next)
 }
 
-// topics returns the topics in which a group has offsets or assignments. It returns nil if those may be any.
+// topics returns the topics in which a group has offsets or assignments. It returns nil if they are unknown, so that
+// the group may read any topic.
 func (g *Group) topics() map[string]bool {
 	unknown := g.Err != nil || (g.Active && g.Assigned == nil)
 	if unknown && len(g.Offsets)+len(g.Assigned)+len(g.Unread) == 0 {

@@ -45,8 +45,8 @@ type SourceTopic struct {
 	ID         kernel.TopicID    // zero before Kafka 2.8
 	Partitions []SourcePartition // by index
 	Replicas   int
-	// Settings holds those that were set on the topic, and the broker's defaults that have an effect here
-	// and differ from ours.
+	// Settings holds the settings that were set on the topic, and the broker's defaults that have an effect here and
+	// differ from Trivium's.
 	Settings map[string]string
 	Err      error
 }

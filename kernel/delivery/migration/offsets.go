@@ -14,7 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
-// followOffsets copies the offsets of Kafka's groups until ctx ends. It takes at most a fifth of the time.
+// followOffsets copies the offsets of Kafka's groups again and again until ctx ends. It pauses four times as long as a
+// copy took, within refreshInterval and requestTimeout, so that copying takes about a fifth of the time at most.
 func (src *source) followOffsets(ctx context.Context) {
 	for pause := time.Duration(0); kernel.Sleep(ctx, pause); {
 		began := time.Now()
@@ -50,8 +51,9 @@ func (src *source) copyOffsetsOnce(ctx context.Context) error {
 	})
 }
 
-// copyOffsets stores the offsets that consumer groups have in Kafka. adjust selects those of each group, and
-// is called concurrently. copyOffsets goes on after a failure, and returns the first one.
+// copyOffsets stores the offsets that consumer groups have in Kafka. adjust may filter or change the offsets of each
+// group before they are stored, and is called concurrently. copyOffsets goes on after a failure, and returns the first
+// error.
 func (s *Service) copyOffsets(
 	ctx context.Context,
 	tenant string,

@@ -11,8 +11,8 @@ import (
 // probeBytes is how much of each partition a dry run asks for.
 const probeBytes = 64 << 10
 
-// probe reads from the leader of each partition where its copy would, and sets the Reason of the topics that
-// the copy could not read or store.
+// probe is the trial read of a dry run. It fetches from the leader of each partition in Kafka, at the offset where the
+// copy would continue, and sets the Reason of each topic that the copy could not read or store.
 func (v *survey) probe(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -34,7 +34,8 @@ func (v *survey) probe(ctx context.Context) {
 		}
 	}
 
-	// A response has no room for a batch of every partition, so those without one are read again.
+	// One response may not have room for a batch of every partition, so the partitions that got no batch are read
+	// again.
 	for isFirst := true; len(reads) > 0; isFirst = false {
 		v.kafka.Fetch(ctx, reads, 0)
 		if ctx.Err() != nil && !isFirst { // every leader has answered before

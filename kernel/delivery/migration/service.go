@@ -14,7 +14,8 @@
 //     Only Finish, which has compared the two sides, may do either.
 //   - Nothing is written to Kafka.
 //
-// The methods of Service keep no state, and work on any node.
+// In this package, "here" means the Trivium cluster, and the two "sides" are Kafka and Trivium. An "obstacle" is a
+// reason why a migration cannot finish yet. The methods of Service keep no state, and work on any node.
 package migration
 
 import (
@@ -50,7 +51,7 @@ type StoredGroup struct {
 	Members int
 }
 
-// OffsetCopy is a consumergroup.Copy.
+// OffsetCopy holds the offsets to store for one group. Its fields mean the same as those of consumergroup.Copy.
 type OffsetCopy struct {
 	Offsets  []Offset
 	Finished bool
@@ -65,7 +66,7 @@ type Config struct {
 	Quotas  *quota.Service
 	Shovels *shovel.Service
 	Users   *users.Manager
-	// CopyOffsets is consumergroup.Service.Copy, and ListGroups is its List.
+	// CopyOffsets and ListGroups stand for the methods Copy and List of consumergroup.Service.
 	CopyOffsets func(ctx context.Context, tenant, group string, c OffsetCopy) error
 	ListGroups  func(ctx context.Context, tenant string) ([]StoredGroup, error)
 	// MaxOffsetMetadata is the longest Offset.Metadata that CopyOffsets accepts.
@@ -125,7 +126,8 @@ func (s *Service) migrated(tenant string) (topics []*kernel.Topic) {
 // position is how far a partition is copied.
 type position = datagrouppb.CopyResponse
 
-// write sends a range to the leader of a partition, which follows a split. An empty range only asks for the
+// write sends a range of copied offsets to the leader of a partition, and returns the partition's position. It looks up
+// the partition's data group on each call, because a split may move the partition. An empty range only asks for the
 // position.
 func (s *Service) write(ctx context.Context, p datagroup.Partition, req *datagrouppb.CopyRequest) (*position, error) {
 	state := s.cfg.View.State()

@@ -40,8 +40,8 @@ type source struct {
 
 	partitions []*partitionCopy // those that can be read until the next refresh
 	refreshAt  time.Time
-	revision   uint64        // of the catalog when hasNewTopics last looked
-	topics     int           // that were being migrated then
+	revision   uint64        // the catalog revision at which hasNewTopics last counted
+	topics     int           // the number of topics that were being migrated at that revision
 	wait       time.Duration // of the next fetch
 	hadTopics  bool          // a refresh has found a topic that was being migrated
 
@@ -68,14 +68,15 @@ type partitionCopy struct {
 	source *SourceTopic
 	at     *position
 
-	// These last until the next refresh.
+	// The next refresh resets these flags.
 	failed    bool
 	startSent bool
 }
 
 func (p *partitionCopy) from() *SourcePartition { return &p.source.Partitions[p.id.Index] }
 
-// fault is an error that may pass. It ends when its part succeeds, or is no longer copied.
+// fault is an error of one part of the migration: a topic, a partition, or the groups' offsets. It may be temporary,
+// and is forgotten when that part succeeds or is no longer copied.
 type fault struct {
 	err         error
 	first, last time.Time
@@ -131,8 +132,8 @@ func (src *source) Receive(ctx context.Context) ([]*shovel.Message, error) {
 	return nil, ctx.Err()
 }
 
-// keepFresh calls refresh. After a failure the source reads nothing until the next one. It stays open, because
-// a new source would not know the other faults.
+// keepFresh calls refresh. After a failure the source reads nothing until the next refresh. The source stays open,
+// because a new source would not know the recorded faults.
 func (src *source) keepFresh(ctx context.Context) {
 	err := src.refresh(ctx)
 	if err != nil {
@@ -177,8 +178,8 @@ func (src *source) hasNewTopics() bool {
 	return src.topics > before
 }
 
-// refresh finds the partitions that can be read, and stops the copies that cannot go on. The next one is
-// due after ten times its duration, within refreshInterval and faultDelay.
+// refresh finds the partitions that can be read, and stops the copies that cannot go on. The next refresh is due after
+// ten times the duration of this call, but after at least refreshInterval and at most faultDelay.
 func (src *source) refresh(ctx context.Context) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -257,7 +258,8 @@ const (
 	reasonOwnRecords = "the topic has records that were not copied from Kafka"
 )
 
-// prepare reports whether a topic can be copied now, and gives it the partitions of its source, which may be nil.
+// prepare reports whether topic t can be copied now. It adds partitions to t if the source topic has more. from is nil
+// if Kafka does not list the topic.
 func (src *source) prepare(cluster string, t *kernel.Topic, from *SourceTopic) bool {
 	var err error
 	switch {
@@ -277,7 +279,7 @@ func (src *source) prepare(cluster string, t *kernel.Topic, from *SourceTopic) b
 	return err == nil
 }
 
-// locate sets the position of a partition. It asks the leader unless that is known.
+// locate sets the position of a partition. It asks the partition's leader unless the position is already known.
 func (src *source) locate(ctx context.Context, p *partitionCopy) {
 	src.mu.Lock()
 	p.at = src.positions[p.id]
@@ -329,7 +331,8 @@ func (src *source) stopCopy(t *kernel.Topic, reason string) {
 		Msg("failed to migrate a topic from Kafka; its copy has stopped, and stays read-only until it is deleted or aborted")
 }
 
-// followStarts returns the transfers that give partitions the start of their sources, once per refresh.
+// followStarts returns the transfers that move the start offsets of partitions to those of their sources. It returns at
+// most one transfer for a partition between two refreshes.
 func (src *source) followStarts() (batch []*shovel.Message) {
 	for _, p := range src.partitions {
 		if p.failed || p.startSent || p.from().Start <= p.at.Start {
@@ -419,7 +422,7 @@ type fetchStep struct {
 func (src *source) evaluate(step *fetchStep) *shovel.Message {
 	p, r := step.partition, &step.read
 	switch {
-	case p.failed: // with another partition of its topic
+	case p.failed: // stopped together with another partition of its topic
 	case errors.Is(r.Err, ErrDiverged):
 		src.stopCopy(p.topic, fmt.Sprintf("partition %d was truncated in Kafka below offset %d, up to which it was copied",
 			p.id.Index, r.Offset))
@@ -429,7 +432,7 @@ func (src *source) evaluate(step *fetchStep) *shovel.Message {
 		src.note(p.String(), nil)
 		p.from().Stable = max(p.from().Stable, r.Stable)
 		return newMessage(p, step.chunk)
-	case step.invalid != nil: // it passes if Kafka deletes the batch
+	case step.invalid != nil: // the fault ends if Kafka deletes the batch
 		src.fail(p, fmt.Errorf("the batch at offset %d cannot be stored: %w", r.Offset, step.invalid))
 	case r.Offset >= p.from().Stable: // otherwise other partitions have filled the response
 		src.note(p.String(), nil)

@@ -44,14 +44,14 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 		return &v.Report, nil
 	}
 
-	// No denial may come after the records that it protects.
+	// The ACLs are imported first, so that no record arrives before a denial that protects it.
 	if err := s.cfg.Users.AddACLs(ctx, req.Tenant, access.added); err != nil {
 		return nil, err
 	}
 	v.spec.Migration.ACLs = access.imported
 
-	// The shovel comes first, so that no topic is read-only without one. It is put again because another
-	// request may have found it unneeded meanwhile.
+	// The shovel is stored before the topics are changed, so that no topic is read-only without a shovel. It is stored
+	// again below if another request has deleted it as unneeded in the meantime.
 	if err := s.cfg.Shovels.PutMigration(ctx, v.spec); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (v *survey) readSettings(ctx context.Context) {
 	v.kafka.DescribeSettings(ctx, v.sources())
 }
 
-// describeSettings is readSettings that also names the settings that cannot be copied.
+// describeSettings reads the settings of the topics, and adds those that cannot be copied to NotCopied.
 func (v *survey) describeSettings(ctx context.Context) {
 	v.readSettings(ctx)
 	for _, from := range v.sources() {
@@ -82,7 +82,7 @@ func (v *survey) describeSettings(ctx context.Context) {
 	}
 }
 
-// topicSpec returns the topic that is the copy of a source, after describeSettings.
+// topicSpec returns the specification of the copy of a source topic. describeSettings must have been called.
 func (v *survey) topicSpec(from *SourceTopic) topology.TopicSpec {
 	from.Settings[kernel.ReplicationFactor] = strconv.Itoa(from.Replicas)
 	config, _ := topology.AcceptSettings(from.Settings)

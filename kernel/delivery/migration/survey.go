@@ -28,11 +28,11 @@ type Request struct {
 	// AllACLs also imports the ACLs that apply to queues and topics outside the migration, and those that
 	// were removed here after their import.
 	AllACLs bool
-	// KeepOffsets and TakeOffsets name the groups whose offsets may differ when the migration finishes. The
-	// former keep those that they have here, and the latter get those of Kafka.
+	// KeepOffsets and TakeOffsets name the groups whose offsets may differ between the two sides when the migration
+	// finishes. A group in KeepOffsets keeps the offsets that it has here. A group in TakeOffsets gets those of Kafka.
 	KeepOffsets, TakeOffsets []string
 
-	asOperator bool // it only reads, and needs no User
+	asOperator bool // the request only reads, and needs no User
 }
 
 // State is how far the migration of a topic is.
@@ -62,10 +62,10 @@ type Report struct {
 	Sides   []Side   `json:"sides,omitempty"`
 	Notes   []string `json:"notes,omitempty"`
 
-	// Start sets the rest, and Finish all but Groups.
+	// Start sets all of the following fields. Finish sets all except Groups.
 	Groups []string `json:"groups,omitempty"` // whose offsets are copied
 	ACLs   int      `json:"acls"`             // how many are imported
-	// NewACLs names those of them that the tenant did not have before.
+	// NewACLs names the imported ACLs that the tenant did not have before.
 	NewACLs []string `json:"new_acls,omitempty"`
 	// NotCopied has a sentence about each thing that stays behind.
 	NotCopied []string `json:"not_copied,omitempty"`
@@ -114,7 +114,8 @@ func (t *TopicReport) Reached(ends []int64) bool {
 	return t.Reason == ""
 }
 
-// survey is one comparison of the two sides.
+// survey is one comparison of the topics in Kafka with their copies here. Start, Status and Finish each make a survey
+// and return its Report.
 type survey struct {
 	Report
 	s       *Service
@@ -236,7 +237,7 @@ func (v *survey) locate(ctx context.Context) {
 		t.positions = make([]*position, t.topic.Partitions)
 		for index := range t.topic.Partitions {
 			queries = append(queries, func() {
-				// see evaluate
+				// After an error the position stays nil, which evaluate reports.
 				t.positions[index], _ = v.s.write(ctx,
 					datagroup.Partition{Topic: t.topic.ID, Index: index}, &datagrouppb.CopyRequest{})
 			})
@@ -308,7 +309,7 @@ func (t *TopicReport) hasOwnRecords() bool {
 	return slices.ContainsFunc(t.positions, func(at *position) bool { return at.GetEnd() != at.GetCopied() })
 }
 
-// describeShovel sets Blocked.
+// describeShovel sets Blocked if the migration's shovel is blocked, stopped or down.
 func (v *survey) describeShovel(ctx context.Context) {
 	if v.running == nil {
 		return

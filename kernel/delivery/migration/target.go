@@ -41,7 +41,7 @@ func (t *target) Send(ctx context.Context, batch []*shovel.Message) error {
 	return nil
 }
 
-// store makes a transfer, unless an earlier attempt has.
+// store appends the chunk of a transfer to its partition, unless an earlier attempt has succeeded.
 func (t *target) store(ctx context.Context, x *transfer) (err error) {
 	topic, ok := t.client.TopicByID(x.partition.id.Topic)
 	if x.done || !ok || !topic.Migrating() {

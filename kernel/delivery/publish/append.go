@@ -11,7 +11,7 @@ import (
 // Append is one write to one data group.
 type Append struct {
 	*target
-	// It has a record, a batch, or only puts.
+	// An append has either a record, or a batch, or only puts.
 	record *kernel.Record
 	batch  []byte
 	puts   []kernel.KV
@@ -69,8 +69,8 @@ type Pacing uint8
 const (
 	// Eager waits only for in-memory groups, which commit faster than they can move a backlog to disk.
 	Eager Pacing = iota + 1
-	// InOrder waits for every group. Once one cannot take an append for now, the rest fail with its
-	// error, so that they do not overtake the retry.
+	// InOrder waits for every data group. Once a group refuses an append with a temporary error, the remaining appends
+	// fail with the same error, so that they do not overtake the retry.
 	InOrder
 )
 
@@ -118,8 +118,8 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	req.Forward = a.forward
 
 	err := a.group.Append(req, done, token)
-	// Other publishers may take the room that this one has waited for. That is a reason to wait again, and
-	// not to fail the publish.
+	// Other publishers may have used the in-flight budget that this publisher waited for. The append then waits again
+	// instead of failing.
 	for app.mayRetry(err) {
 		if err = app.awaitRoom(a.group); err != nil {
 			break
@@ -137,8 +137,8 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 // busyPause keeps an append that is refused again and again from spinning.
 const busyPause = 10 * time.Millisecond
 
-// mayRetry reports, after a pause, whether an append was refused only because others had taken the room
-// that it had waited for.
+// mayRetry reports whether an append that failed with err should be tried again: the data group was busy, and this
+// source can wait. It sleeps for busyPause before it returns true.
 func (app *appender) mayRetry(err error) bool {
 	canWait := app.publisher != nil || app.pacing == InOrder
 	if err == nil || !canWait || !errors.Is(err, kernel.ErrBusy) {
@@ -212,8 +212,8 @@ func (app *appender) appendAll(list []Append, j *joint) {
 	}
 }
 
-// store makes the appends and passes their outcomes, in the same order, to finished. That is called
-// once, like kernel.Completion.Completed.
+// store makes the appends and passes their outcomes, in the same order, to finished. finished is called once, under the
+// rules of kernel.Completion.Completed.
 func (a *appender) store(list []Append, finished func([]kernel.Result)) {
 	results := make([]kernel.Result, len(list))
 	j := &joint{to: &callback{func(kernel.Result) { finished(results) }}, pending: 1, results: results}

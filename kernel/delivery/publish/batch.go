@@ -28,8 +28,8 @@ const maxLogRoutes = 1024
 type logRoute struct {
 	err    error
 	topic  *routing.Topic
-	target target   // the partition, and the topic of shared MQTT subscriptions if it is in that group
-	copies []target // that topic if it is in another group, and the inboxes
+	target target   // the partition, plus the topic of shared MQTT subscriptions if that is in the same data group
+	copies []target // the inboxes, and the topic of shared MQTT subscriptions if it is in another data group
 	live   []*routing.Subscription
 	alone  target // the partition without the topic of shared MQTT subscriptions
 
@@ -44,8 +44,8 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	return p.InTransaction(kt, partition, batch, datagroup.Transaction{}, token)
 }
 
-// Produce is ToPartition for one record, which it stores as if a Kafka producer had sent it. The record's
-// key selects the partition, or else its deduplication ID, which may be zero. Errors: also CodeInvalid.
+// Produce stores one record as if a Kafka producer had sent it. The record's key selects the partition. If the key is
+// nil, the deduplication ID does, which may be zero. Errors: CodeInvalid, and those of ToPartition.
 func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupID, token uint64) error {
 	key := r.Key
 	if key == nil && kt.Config.Compacts() {
@@ -66,8 +66,8 @@ func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupI
 	return p.ToPartition(kt, PartitionOf(key, kt.Partitions), batch, token)
 }
 
-// InTransaction is ToPartition for a batch of a transaction, unless txn is zero. MQTT subscribers
-// get its records after the commit; see forwarder.
+// InTransaction appends a batch of the transaction txn to a partition. With a zero txn it is the same as ToPartition.
+// MQTT subscribers get the records of a transaction only after its commit; see forwarder.
 func (p *Publisher) InTransaction(
 	kt *kernel.Topic,
 	partition int32,
@@ -107,7 +107,7 @@ func (p *Publisher) InTransaction(
 	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: p.opt.ID}, transaction: txn, forward: to.forward}
 	if txn.Number != 0 {
 		a.target = &to.alone
-		a.forward = nil // the marker decides
+		a.forward = nil // whether to forward is decided at the transaction's marker
 	} else if len(to.copies)+len(to.live) > 0 {
 		for i := range to.copies {
 			if err := p.awaitRoom(to.copies[i].group); err != nil {
@@ -282,7 +282,8 @@ type copier struct {
 	running bool
 }
 
-// batchCopy is one batch of a copier. It gets the outcome of the partition.
+// batchCopy is one batch of a copier. It is the kernel.Completion of the append to the batch's own partition, and
+// queues the copies once that append has succeeded.
 type batchCopy struct {
 	*copier
 	from   datagroup.Partition

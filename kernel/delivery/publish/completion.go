@@ -111,10 +111,11 @@ func (c *callback) Completed(_ uint64, res kernel.Result) { c.call(res) }
 // Flush implements kernel.Completion.
 func (*callback) Flush() {}
 
-// joint collects the outcomes of a publish with several parts, whatever its source: appends to data
-// groups, and deliveries to subscribers on other nodes. It reports one outcome after the last.
-// The source holds it until it has started them all.
-// Its outcome is unmatched if that of every inbox is; see inboxOutcome.
+// joint collects the outcomes of a publish with several parts, and reports one outcome after the last part. A part is
+// an append to a data group, or a delivery to subscribers on other nodes.
+//
+// A joint starts with one pending part, which the source of the publish releases after it has started all real parts.
+// The outcome is Unmatched if the outcome of every inbox is; see inboxOutcome.
 type joint struct {
 	to         kernel.Completion
 	token      uint64
@@ -188,7 +189,7 @@ func (j *joint) finishPartAndUnlock() (last bool) {
 	return true
 }
 
-// severity ranks the errors of a publish's appends. The highest one is its outcome.
+// severity ranks the errors of a publish's appends. The error with the highest rank becomes the outcome of the publish.
 func severity(err error) int {
 	return slices.Index([]kernel.Code{kernel.CodeUnknown, kernel.CodeFenced}, kernel.CodeOf(err))
 }

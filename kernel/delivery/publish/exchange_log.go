@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// The topic of an exchange log shares the appends of a message's other topics, so the record is
-// encoded once per data group. Neither that topic nor the MQTT subscribers to its name count as
-// matches.
+// An exchange log is a topic that stores the messages which pass through an exchange. That topic shares the appends of
+// a message's other topics, so the record is encoded once per data group. Neither the log's topic nor the MQTT
+// subscribers to its name count as matches.
 
 // logMatch lists what a message reaches only through exchange logs. It can be reused.
 type logMatch struct {
@@ -45,7 +45,8 @@ func (logs *exchangeLogs) accessOf(dir *access.Directory, l *routing.ExchangeLog
 	return a
 }
 
-// matchLogs sets dst to what the logs of m add to it. m is the match of msg.
+// matchLogs sets dst to the topics and subscribers that msg reaches only through the exchange logs in m.Logs. m is the
+// result of routing msg.
 func (s *Service) matchLogs(dst *logMatch, table *routing.Table, m *routing.Match, msg *routing.Message) {
 	dst.Release()
 	dst.withheld = dst.withheld[:0]
@@ -154,7 +155,7 @@ func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned
 	}
 
 	if returned != nil {
-		j := &joint{to: p.sink, token: token, pending: 2} // the logs and the return
+		j := &joint{to: p.sink, token: token, pending: 2} // one part for the logs, and one for the return to the client
 		if _, err := p.send(route, r, j, 0); err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ type Explanation struct {
 	routing.Trace
 	Topics  []*routing.Topic // includes those of shared subscriptions, but not those of Logs
 	Logs    []ExplainedLog
-	Inboxes []*routing.Topic // whose sessions may subscribe to one of Names
+	Inboxes []*routing.Topic // the inbox topics whose sessions may subscribe to the message
 	Skipped []ExplainedSkip
 	// Refused says why the publish would fail. The other fields are then empty.
 	Refused string
@@ -137,7 +137,7 @@ func refusal(checker access.Checker, p *Probe) string {
 	return ""
 }
 
-// explainSkips describes the skips of x, except those of queues that it reaches in another way.
+// explainSkips describes the destinations in x.Skips. It omits the queues that the message reaches in another way.
 func explainSkips(tenant string, x *Explanation, publisher *access.Rights, topic string) (list []ExplainedSkip) {
 	reached := map[string]bool{}
 	for _, t := range x.Topics {

@@ -14,8 +14,9 @@ import (
 // forwardDrainTime bounds the wait for non-durable subscribers on other nodes.
 const forwardDrainTime = time.Second
 
-// forwarder implements leader.Forwarder. It stores one batch at a time, so that a failure leaves no
-// gap before a later batch. Durable targets drop a repeated batch by its deduplication ID.
+// forwarder passes stored batches, such as those of committed transactions, to the MQTT subscribers of their topic's
+// name. It implements leader.Forwarder. It stores one batch at a time, so that a failure leaves no gap before a later
+// batch. Durable targets drop a repeated batch by its deduplication ID.
 type forwarder struct{ s *Service }
 
 // sender returns the permissions of an access.Subject in a topic's tenant.

@@ -71,5 +71,5 @@ func (s *Service) ToLevel(topic *routing.Topic, level int, r *kernel.Record) App
 		}
 		cached, _ = s.delayTargets.LoadOrStore(topic.ID, levels)
 	}
-	return Append{target: new(cached.([]target)[level]), record: r} // a copy, for isBounded
+	return Append{target: new(cached.([]target)[level]), record: r} // copied, because target.isBounded writes to it
 }

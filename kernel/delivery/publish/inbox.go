@@ -95,9 +95,9 @@ func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {
 	return false, err
 }
 
-// hasTarget reports whether m has a topic, a subscriber or an inbox that wants the message. It asks
-// the leaders of the inboxes only if nothing else matched. One that does not answer counts as a
-// target, and is not asked again for a while, so that a batch waits for it only once.
+// hasTarget reports whether m has a topic, a subscriber or an inbox that wants the message. It asks the leaders of the
+// inboxes only if nothing else matched. If a leader does not answer, hasTarget returns true, and does not ask again for
+// checkTime, so that a batch of messages waits for that leader only once.
 func (s *Service) hasTarget(m *routing.Match) bool {
 	if len(m.Topics)+len(m.Live) > 0 {
 		return true
@@ -118,8 +118,8 @@ func (s *Service) hasTarget(m *routing.Match) bool {
 	return matched || err != nil
 }
 
-// inboxOutcome receives the outcomes of publishes that were routed to inboxes. It does the
-// counting that had to wait for their leaders, and passes the outcomes on.
+// inboxOutcome receives the outcomes of publishes that were routed to inboxes, and passes them on. It also updates the
+// traffic and discard counters, because only the outcome tells whether a session wanted the message.
 type inboxOutcome struct {
 	kernel.Completion
 	traffic *exchangeCounters
@@ -146,8 +146,8 @@ func (o *inboxOutcome) Completed(token uint64, res kernel.Result) {
 	o.Completion.Completed(token, res)
 }
 
-// completion returns what gets the outcome of the current publish. reason counts the message if
-// no inbox wants it and it has no other target.
+// completion returns the Completion for the current publish. reason is the discard reason under which the message is
+// counted if no inbox wants it and it has no other target.
 func (p *Publisher) completion(
 	route *resolvedRoute,
 	traffic *exchangeCounters,

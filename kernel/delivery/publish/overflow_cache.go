@@ -16,9 +16,9 @@ const (
 // overflowCaches counts the overflow caches that have not been garbage collected.
 var overflowCaches atomic.Int32
 
-// overflowCache holds the routes that collide in a routeCache of full size, for a publisher with
-// many routing keys. The garbage collector may take it at any time, which frees it for another
-// publisher. The zero value is empty.
+// overflowCache holds the routes that collide in a routeCache of full size, for a publisher with many routing keys. The
+// routes are held by a weak pointer, so the garbage collector may free them at any time. Another publisher can then
+// have one of the maxOverflowCaches caches. The zero value is empty.
 type overflowCache struct {
 	routes weak.Pointer[overflowRoutes]
 }

@@ -21,8 +21,9 @@ type keylessTargets struct {
 	left    int // bytes until others are chosen
 }
 
-// keylessTargets returns route.targets for a record without a key. A deduplication ID takes the place
-// of the key, because only one partition remembers it.
+// keylessTargets returns the targets for a record without a key. If the record has a deduplication ID, the ID selects
+// the partition, because only the partition that stored the ID can recognize a duplicate. Otherwise the partitions are
+// random, and change after stickyBytes.
 func (route *resolvedRoute) keylessTargets(s *Service, r *kernel.Record, id kernel.DedupID) []target {
 	if id != (kernel.DedupID{}) {
 		return route.targetsFor(s, bytes.Clone(id[:]))

@@ -8,15 +8,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
-// GiveUpAfter makes a publish fail with kernel.ErrBusy, and without effect, if a data group has had no room
-// for it for that long. It is for protocols that can slow a publisher while they read on, and whose caller
-// tries again. Call it before publishing. It returns p.
+// GiveUpAfter makes a publish fail with kernel.ErrBusy, and without effect, if it has waited longer than patience for
+// the in-flight budget of a data group. It is for protocols that can slow a publisher down while they keep reading from
+// the connection, and that try the publish again. Call it before publishing. It returns p.
 func (p *Publisher) GiveUpAfter(patience time.Duration) *Publisher {
 	p.patience = patience
 	return p
 }
 
-// awaitRoomBriefly is awaitRoom within the limit of GiveUpAfter, for a publish that has stored nothing yet.
+// awaitRoomBriefly waits until a data group can take an append, or returns kernel.ErrBusy after the time set by
+// GiveUpAfter. It is for a publish that has stored nothing yet.
 func (p *Publisher) awaitRoomBriefly(g datagroup.Group) error {
 	if p.patience == 0 {
 		return p.awaitRoom(g)

@@ -42,7 +42,8 @@ type Publisher struct {
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
-	// keepsDenied says that the caller has the original of each message, and can wait; see ErrDenied.
+	// keepsDenied makes a mandatory publish fail with ErrDenied if a denial leaves it without a destination. It is set
+	// for callers that still have the original message and can retry.
 	keepsDenied bool
 	// class is passed to quota.Storage.Admit for all publishes.
 	class quota.Class
@@ -151,8 +152,9 @@ func (p *Publisher) Close() { p.sink.close() }
 // key defaults to the routing key. Errors: CodeNotFound, CodeAccessRefused (also for internal
 // exchanges), CodeTooLarge, CodeUnavailable, CodeUnknown.
 //
-// The matches include the inboxes that may want the message. If there are no others and none does,
-// the outcome is kernel.Result.Unmatched. A mandatory publish waits for that answer and returns 0.
+// The matches include the inboxes that may want the message. If inboxes are the only matches and none of them wants the
+// message, the outcome is kernel.Result.Unmatched. A mandatory publish waits for that answer, and returns 0 in that
+// case.
 //
 // Exchange logs are not matches. They also store a mandatory message without matches; see
 // kernel.PublishOptions.Returned.
@@ -329,8 +331,8 @@ type Options struct {
 	// WillTopic says that the publisher's connection has a retained will on the topic; see
 	// retained.WillOwner.
 	WillTopic bool
-	// Ordered makes the publish part of the publisher's datagroup.Sequence. After one of those ends
-	// with CodeUnknown or CodeUnavailable, all later ones may fail with CodeUnknown.
+	// Ordered makes the publish part of the publisher's datagroup.Sequence. After an ordered publish ends with
+	// CodeUnknown or CodeUnavailable, all later ordered publishes may fail with CodeUnknown.
 	Ordered bool
 	// Sporadic says that the client publishes only now and then, so that a delay of a few milliseconds
 	// does not lower its rate. The publish may then wait to share a disk sync with others.
@@ -345,7 +347,8 @@ type Waiter interface {
 	StillWaiting() error
 }
 
-// QoS2 ties a publish to a packet ID of a session. A full queue refuses it for all its targets.
+// QoS2 ties a publish to a packet ID of a session. If one of its queues is full, such a publish is refused for all its
+// targets.
 type QoS2 interface {
 	// Completion gets the outcome in place of the publisher's; see Publisher.Track. If
 	// only some appends fail, the outcome is CodeFenced or CodeUnknown.

@@ -20,20 +20,21 @@ type Message struct {
 	Record   *kernel.Record
 	Fields   kernel.Fields // nil: the record's headers, as texts
 	ID       kernel.DedupID
-	// Sender has the permissions for its way to MQTT, and Publisher is what binding options use.
+	// Sender holds the permissions that decide whether the message may reach MQTT subscribers. Publisher is the
+	// identity that binding options use.
 	Sender    topology.Sender
 	Publisher Identity
 	// Deaths is the history of a dead letter, which is not routed into a cycle.
 	Deaths []kernel.Death
-	// Due is set if Exchange has delayed the message. It has then been in the log of that exchange,
-	// and in the topics that Logged names.
+	// Due is set if Exchange has delayed the message. Before the delay, the message was already offered to the log of
+	// that exchange and to the topics that Logged names, so those logs are skipped now.
 	Due    bool
 	Logged []string
 }
 
-// Republisher routes and stores Messages as a Publisher does those of a client. It checks no
-// alarms, and leaves Route.Admit and retries to its caller, which has the original. It is not safe for
-// concurrent use.
+// Republisher routes and stores the messages that the broker publishes again, as a Publisher does for the messages of a
+// client. It checks no alarms. The caller, which still has the original message, must call Route.Admit and retry after
+// failures. A Republisher is not safe for concurrent use.
 type Republisher struct {
 	writer appender
 	router dynamic
@@ -47,10 +48,11 @@ func (s *Service) NewRepublisher(stop <-chan struct{}, pacing Pacing) *Republish
 
 // Route is where a Message goes.
 type Route struct {
-	// Routed reports whether it has a target other than exchange logs, and Live whether one is a
+	// Routed reports whether the message has a target other than exchange logs. Live reports whether a target is a
 	// non-durable subscriber or a direct reply-to address.
 	Routed, Live bool
-	// Logged reports whether an exchange log stores it, and Withheld whether the user of one may not read it.
+	// Logged reports whether an exchange log stores the message. Withheld reports whether a log is left out because its
+	// user may not read the message.
 	Logged, Withheld bool
 	// Cycle reports whether a queue was left out because of Message.Deaths.
 	Cycle bool
@@ -61,7 +63,7 @@ type Route struct {
 	tenant *metacache.Tenant
 	msg    *Message
 	to     *resolvedRoute
-	logs   routing.Match // what to has only because of exchange logs
+	logs   routing.Match // the topics and subscribers that only exchange logs add to the route
 }
 
 // Route routes a message by the current bindings. A missing exchange matches nothing. The node must
@@ -154,15 +156,15 @@ func (r *Republisher) Denied(t *metacache.Tenant, m *Message) bool {
 	return r.router.s.hasTarget(&probe.router.match)
 }
 
-// Store makes the appends and passes their outcomes, in the same order, to finished. That is called
-// once, possibly within the call or on a kernel goroutine, and must not block.
+// Store makes the appends and passes their outcomes, in the same order, to finished. finished is called once, either
+// before Store returns or on a kernel goroutine, and must not block.
 func (r *Republisher) Store(list []Append, finished func([]kernel.Result)) {
 	r.writer.store(list, finished)
 }
 
-// Appends returns the appends that store the message. They alias its record and stay valid. The topic
-// of an exchange log has an append of its own, and with separate every topic has, so that a rejection
-// identifies it.
+// Appends returns the appends that store the message. They alias its record and stay valid after the next call of
+// Republisher.Route. The topic of an exchange log always gets an append of its own. With separate, every topic does, so
+// that the caller can tell which topic rejected the message.
 func (r *Route) Appends(separate bool) (list []Append) {
 	for _, a := range r.to.appends(nil, r.s, r.msg.Record, r.msg.ID) {
 		a.target = new(*a.target) // the router reuses it
@@ -211,7 +213,7 @@ func (r *Route) Observe() {
 	}
 }
 
-// OfferToLogs is Offer for the subscribers to the topics of exchange logs. It also counts the logs
+// OfferToLogs hands the message to the non-durable subscribers to the topics of exchange logs. It also counts the logs
 // that the message is withheld from.
 func (r *Route) OfferToLogs() {
 	r.s.reportWithheld(r.to.logs.withheld)

@@ -7,8 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/duplicate"
 )
 
-// checkRetry reports whether this node has confirmed the current publish before. Non-durable
-// subscribers and the retained store have then had it. It returns what must get the outcome in place of done.
+// checkRetry reports whether this node has already confirmed a publish with the same topic name and deduplication ID.
+// If so, non-durable subscribers and the retained store have had the message. The second result is the Completion to
+// use in place of done.
 func (p *Publisher) checkRetry(route *resolvedRoute, done kernel.Completion) (retry bool, _ kernel.Completion) {
 	if p.opt.ID == (kernel.DedupID{}) || (len(route.live) == 0 && !p.opt.Retain) {
 		return false, done
@@ -18,7 +19,7 @@ func (p *Publisher) checkRetry(route *resolvedRoute, done kernel.Completion) (re
 	}
 
 	topic := retained.Key(retained.Scope(p.tenant), route.name)
-	if p.opt.Retain { // an earlier attempt without the flag has not retained it
+	if p.opt.Retain { // a separate key, because an earlier attempt without the flag has not retained the message
 		topic = append(topic, 0)
 	}
 	key, now := duplicate.NewKey(topic, p.opt.ID), kernel.Millis()

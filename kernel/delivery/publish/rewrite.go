@@ -26,7 +26,7 @@ func identityOf(c *topology.Client) Identity {
 	return Identity{User: c.Identity().Name(), ClientID: c.Info().ClientID}
 }
 
-// compileFor is compile with the binding options applied for a publisher.
+// compileFor builds a route from a match, as compile does, and also applies the binding options for the publisher from.
 func (s *Service) compileFor(from Identity, table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	if len(m.Options) == 0 {
 		return s.compile(table, m, key, name)

@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// resolvedRoute is the result of routing one key against one table. Only keyless and byChannel
-// change.
+// resolvedRoute is the result of routing one key against one routing table: where a message with that key goes. Once it
+// is built, only the fields keyless and byChannel change.
 type resolvedRoute struct {
 	targets      []target  // one per data group, followed by inboxes
 	inboxes      []target  // only their leaders know whether they want the message
@@ -56,7 +56,8 @@ func (route *resolvedRoute) addInboxes(s *Service, topics []*routing.Topic, name
 	route.matched += len(topics)
 }
 
-// onlyInboxes reports whether it depends on the inboxes whether the message has a target.
+// onlyInboxes reports whether inboxes are the only matches. Only their leaders then know whether the message has a
+// target.
 func (route *resolvedRoute) onlyInboxes() bool {
 	return route.matched > 0 && route.matched == len(route.inboxes)
 }
@@ -67,8 +68,8 @@ func (route *resolvedRoute) addReplies(names []string) {
 	route.reliableLink = route.reliableLink || len(names) > 0
 }
 
-// existingReplies returns a route without the reply addresses that have gone. Only with ask does it
-// wait for the answers of other nodes.
+// existingReplies returns route without the reply addresses that no longer exist. If ask is set, it asks other nodes
+// about their addresses. Otherwise it assumes that the addresses of running processes exist.
 func (p *Publisher) existingReplies(route *resolvedRoute, ask bool) *resolvedRoute {
 	tenant, replies := p.tenant.Name(), p.s.cfg.Replies
 	for _, name := range route.replies {
@@ -314,7 +315,8 @@ type dynamic struct {
 	names   []kernel.InboxName // its names; immutable
 }
 
-// dynamic returns the publisher's router for such routes, which most publishers never need.
+// dynamic returns the publisher's router for routes that depend on more than the routing key. The router is created on
+// first use, because most publishers never need it.
 func (p *Publisher) dynamic() *dynamic {
 	if p.dynamicRouter == nil {
 		p.dynamicRouter = &dynamic{s: p.s, client: p.client}
@@ -345,7 +347,7 @@ func (d *dynamic) toExchange(
 	return d.resolve(table, exchange, key)
 }
 
-// toName is toExchange for an MQTT topic name.
+// toName resolves a publish to an MQTT topic name. The result is valid until the next call.
 func (d *dynamic) toName(table *routing.Table, name string, r *kernel.Record) *resolvedRoute {
 	d.begin(r)
 	d.name = name
@@ -437,7 +439,7 @@ func (d *dynamic) resolveTopics(table *routing.Table, key string) {
 	}
 
 	d.to.targets, d.to.partitioned = at.resolved.targets, at.resolved.partitioned
-	if d.to.partitioned != nil && key != "" { // see appends
+	if d.to.partitioned != nil && key != "" { // the cached targets were chosen without a key; see resolvedRoute.appends
 		d.to.targets = d.s.targets(d.to.revision, d.to.partitioned, []byte(key))
 	}
 }

@@ -61,7 +61,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	return route.matched, nil
 }
 
-// observe is Route.Observe for the current publish.
+// observe shows the current publish to the route's watches, and counts the bindings that it is withheld from.
 func (p *Publisher) observe(route *resolvedRoute, r *kernel.Record) {
 	if len(route.withheld) > 0 {
 		p.s.reportWithheldBindings(p.tenant.Name(), route)
@@ -75,8 +75,8 @@ func (p *Publisher) observe(route *resolvedRoute, r *kernel.Record) {
 	p.message = kernel.TransientMessage{}
 }
 
-// store makes p.appends. If the publish has several parts, it returns their joint, which the caller
-// must release. With awaitsNodes, it always does.
+// store makes p.appends. If the publish has several parts, it returns their joint, which the caller must release.
+// awaitsNodes says that the confirm also waits for subscribers on other nodes, so store then always returns a joint.
 func (p *Publisher) store(
 	route *resolvedRoute,
 	r *kernel.Record,
@@ -111,8 +111,9 @@ func (p *Publisher) store(
 	return nil, nil
 }
 
-// qos2Key is QoS2.Key for an append. If a split has made its route outdated, the append is passed on to
-// other data groups, so the session must know those too. Later splits copy what it has prepared.
+// qos2Key returns the result of QoS2.Key for an append. If a split has made the route outdated, the append will be
+// passed on to other data groups, so QoS2.Key is called for those groups too. Later splits copy the state that the
+// session has prepared.
 func (p *Publisher) qos2Key(a *Append) (key kernel.IdempotencyKey, skip bool, err error) {
 	inbox := a.names != nil && !a.forLog
 	key, skip, err = p.opt.QoS2.Key(a.location, inbox)
@@ -157,8 +158,8 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 	return skipped, nil
 }
 
-// planRetain adds the write of the retained message to the append to the home group, and moves
-// that to the front, so that nothing is stored if a direct call refuses it.
+// planRetain adds the write of the retained message to the append that goes to the home group, or adds such an append.
+// It moves that append to the front, so that nothing is stored if a direct call to the home group refuses it.
 func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 	kept := r
 	if p.opt.WillTopic {
@@ -193,8 +194,9 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 			return err
 		}
 
-		// The first append checks for itself. A route must not send on, and no inbox may store the
-		// message, before the answer is known, which only a direct call gives at once.
+		// The first append needs no separate check, because it fails by itself if its queue is full. That suffices only
+		// if the refusal is known at once, as in a direct call, or if nothing depends on it: a topic route must not
+		// send its next message, and no inbox may store this message, before the answer is known.
 		if !a.key.Atomic || (i == 0 && !p.atomic && !hasInboxes) || a.set == nil || a.names != nil || !a.isBounded(p.s.cfg.View) {
 			continue
 		}
@@ -240,8 +242,8 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 	return err
 }
 
-// appendParts makes p.appends as parts of j. If the first is refused nothing has happened; if a later
-// one is, the publish completes with its error.
+// appendParts makes p.appends as parts of j. If the first append is refused, nothing is stored and appendParts returns
+// the error. If a later append is refused, its error becomes the outcome of the publish.
 func (p *Publisher) appendParts(j *joint) error {
 	rest := p.appends
 	if len(rest) > 0 && !j.stored {

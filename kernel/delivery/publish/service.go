@@ -1,8 +1,9 @@
 // Package publish routes messages and appends them to data groups.
 //
-// Every source takes the same path. Routing gives a resolvedRoute, its method appends turns that and
-// a record into one [Append] per data group and inbox, an appender makes them, and a joint reports
-// the outcome after the last. If any fails the publish fails, without a rollback.
+// Messages from every source take the same path. Routing produces a resolvedRoute. The method resolvedRoute.appends
+// turns the route and a record into one [Append] per data group and inbox. An appender makes those appends, and a joint
+// collects their outcomes and reports one outcome after the last. If any append fails, the publish fails, and the other
+// appends are not rolled back.
 //
 // A [Publisher] serves clients, wills, topic routes and shovels, and stores a Kafka batch as it came.
 // A [Republisher] serves packages deadletter and delay.

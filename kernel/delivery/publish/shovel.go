@@ -24,7 +24,8 @@ func (s *Service) NewShovelPublisher(c *topology.Client, stop <-chan struct{}, d
 // its user is denied writing to a queue or exchange on its way. Nothing is stored, so the caller can retry.
 var ErrDenied = errors.New("a rule denies writing")
 
-// checkDenied returns ErrDenied if that applies to a route without destinations.
+// checkDenied is called for a route without destinations. It returns ErrDenied if the publisher has keepsDenied set and
+// a rule denied writing to a queue or exchange on the route.
 func (p *Publisher) checkDenied(route *resolvedRoute) error {
 	if !p.keepsDenied {
 		return nil

@@ -8,13 +8,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// unmatched reports whether the current publish has no destination other than exchange logs, and no
-// better reason than that to be counted under.
+// unmatched reports whether the current publish counts as matching nothing: it has no destination other than exchange
+// logs, is not retained, and is not already counted as skipped or withheld.
 func (p *Publisher) unmatched(route *resolvedRoute) bool {
 	return route.matched == 0 && !p.opt.Retain && !route.skips()
 }
 
-// skips reports whether the message is counted for a destination that it is kept from.
+// skips reports whether the message is kept from a destination, in which case it is counted as a discard for that
+// destination.
 func (route *resolvedRoute) skips() bool { return len(route.skipped) > 0 || len(route.withheld) > 0 }
 
 // reportWithheldBindings counts and logs a message for each destination whose binding's author may not read it.
@@ -31,8 +32,8 @@ func (s *Service) reportWithheldBindings(tenant string, route *resolvedRoute) {
 	}
 }
 
-// reportSkips counts and logs a message for each destination that it is kept from: by a denial or a migration, or
-// as the queue or Kafka topic of its MQTT name.
+// reportSkips counts and logs a message once for each destination that it is kept from. The cause is a denial, a
+// migration, or that the queue or Kafka topic named like the MQTT topic does not take the message.
 func (p *Publisher) reportSkips(route *resolvedRoute) {
 	for _, skip := range route.skipped {
 		p.s.cfg.Discards.Add(discardReasonOf(skip.Reason), 1, kernel.DiscardSource{
@@ -131,7 +132,7 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 	return x
 }
 
-// decideSkip returns the answer that causes a skip for a publisher, or nil.
+// decideSkip returns the permission decision that causes a skip for a publisher with the rights r, or nil.
 func decideSkip(r *access.Rights, skip routing.Skip, topic string) *access.Decision {
 	switch skip.Reason {
 	case routing.SkipWriteDenied:

@@ -15,7 +15,8 @@ import (
 // Any other publish to the data group ends the wait.
 const (
 	sporadicWindow = 100 * time.Millisecond
-	// sporadicMin is the number in one window from which they wait. It gives two for each wait.
+	// sporadicMin is the number of stored publishes in one sporadicWindow from which such publishes wait. At that rate,
+	// two messages arrive during each wait.
 	sporadicMin = 20
 )
 
@@ -65,13 +66,13 @@ func (r *sporadicRate) advance(now time.Time) {
 	}
 }
 
-// countSporadic counts the current publish if a writes it to disk. It returns what must get the outcome
-// in place of done.
+// countSporadic counts the current publish if the append a writes it to disk. It returns the Completion to use in place
+// of done.
 func (app *appender) countSporadic(a *Append, done kernel.Completion) kernel.Completion {
 	switch {
 	case a.record == nil || a.location.IsProcess():
 		return done
-	case a.names != nil: // only the leader of an inbox knows
+	case a.names != nil: // only the leader of an inbox knows whether the message is stored
 		return sporadicOutcome{done, app.uncounted}
 	}
 

@@ -10,10 +10,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// The record key of a publish to the default exchange is the name of its queue, so all would go to one
-// partition. That defeats a topic with placement=spread. There the deduplication ID selects the
-// partition, because only one remembers it, or else the publisher's channel does, which keeps the
-// channel's order. A compacted topic needs all records of a key in one partition, and is left alone.
+// The record key of a publish to the default exchange is the name of its queue, so all such publishes would go to one
+// partition. That would defeat a topic with placement=spread. For such a topic, a deduplication ID selects the
+// partition, because only the partition that stored the ID can recognize a duplicate. Without an ID, the publisher's
+// channel selects the partition, which keeps the channel's order. A compacted topic needs all records of a key in one
+// partition, and is left alone.
 //
 // Dead letters, routes and shovels have no channel. They keep one partition, and with it their order.
 
@@ -77,8 +78,8 @@ func spreadsPublishes(t *routing.Topic) bool {
 	return t.Kind == kernel.Plain && t.Config.Spreads() && !t.Config.Compacts()
 }
 
-// spreadBy returns a copy of route in which partition selects among the partitions of the topics that
-// spread publishes. The topic of their shared MQTT subscriptions follows them.
+// spreadBy returns a copy of route in which the function partition chooses the partition of each topic that spreads
+// publishes. The topic of the shared MQTT subscriptions to such a topic's name uses the same function.
 func (route *resolvedRoute) spreadBy(s *Service, partition func(partitions int) int) *resolvedRoute {
 	targets := s.targetsBy(route.revision, route.partitioned, func(t *routing.Topic) int {
 		if slices.ContainsFunc(route.partitioned, func(plain *routing.Topic) bool {

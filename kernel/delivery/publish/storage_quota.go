@@ -6,9 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Essential marks the publishes as messages that nobody could send again, or that replace a stored
-// one. A full tenant still accepts them for a while; see quota.Storage.Admit. Call it before
-// publishing. It returns p.
+// Essential marks the publishes as messages that nobody could send again, or that replace a stored message. A full
+// tenant still accepts them for a while; see quota.Storage.Admit. Call it before publishing. It returns p.
 func (p *Publisher) Essential() *Publisher {
 	p.class = quota.Essential
 	return p
@@ -37,9 +36,8 @@ func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
 	return st.Admit(copies*storedSize(r), class, p.stop)
 }
 
-// Admit applies the storage quota to appends of the route, and reports whether they may be stored. If
-// not, the message must wait at its source. One that cannot wait is refused only if the tenant is full.
-// Admit does not block.
+// Admit applies the storage quota to appends of the route, and reports whether they may be stored. If not, the message
+// must wait at its source. With canWait false, a message is refused only if the tenant is full. Admit does not block.
 func (r *Route) Admit(list []Append, canWait bool) bool {
 	st := r.s.cfg.Quotas.Storage(r.tenant.Name())
 	if st == nil || len(list) == 0 {

@@ -35,7 +35,8 @@ func (s *Service) targets(revision uint64, topics []*routing.Topic, key []byte) 
 	return s.targetsBy(revision, topics, func(t *routing.Topic) int { return choose(key, int(t.Partitions)) })
 }
 
-// targetsBy is targets for the partitions that a function selects.
+// targetsBy returns one target for each data group of the chosen partitions. The function partition chooses the
+// partition of each topic.
 func (s *Service) targetsBy(revision uint64, topics []*routing.Topic, partition func(*routing.Topic) int) (list []target) {
 	for _, t := range topics {
 		index := int32(partition(t))

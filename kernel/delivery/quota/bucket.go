@@ -18,7 +18,7 @@ const (
 const unitConsumed = units
 
 const (
-	// burst is how long the buckets of all nodes together save an unused rate.
+	// burst limits the saved tokens: the buckets of all nodes together save at most this much time's worth of a rate.
 	burst = time.Second
 	// smoothing is the weight of the last interval in the average rate.
 	smoothing = 0.4
@@ -30,9 +30,9 @@ const (
 
 // bucket is a token bucket for this node's share of one rate. It is safe for concurrent use.
 //
-// A publish takes a ticket, which is the number of tokens taken before it, and proceeds once that
-// many have been earned. So publishes proceed in the order of their tickets, and one that is larger
-// than the bucket delays the next instead of waiting for ever.
+// A publish takes a ticket, which is the number of tokens taken before it, and proceeds once that many tokens have been
+// earned. Publishes therefore proceed in the order of their tickets. A publish that is larger than the bucket delays
+// the next publish instead of waiting forever.
 type bucket struct {
 	mu       sync.Mutex
 	limit    float64 // per second in the cluster
@@ -59,7 +59,7 @@ type competition struct {
 func newBucket(limit float64, others competition, now time.Time) *bucket {
 	b := &bucket{limit: limit, filledAt: now, sharedAt: now, usedAt: now}
 	b.setShare(0, others)
-	if len(others.demands) == 0 { // or else they have had the burst
+	if len(others.demands) == 0 { // otherwise the other nodes have already used the burst
 		b.earned = b.capacity
 	}
 	return b
@@ -109,8 +109,8 @@ func (b *bucket) charge(n float64, now time.Time) (debt time.Duration, ok bool) 
 	return b.timeFor(b.taken), true
 }
 
-// poll returns 0 if a ticket for n tokens is ready. Otherwise it returns the least time that it
-// will take, which is that at the rate of the whole cluster.
+// poll returns 0 if a ticket for n tokens is ready. Otherwise it returns the least time until the ticket can be ready,
+// which assumes that this node gets the rate of the whole cluster.
 func (b *bucket) poll(ticket, n float64, now time.Time) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()

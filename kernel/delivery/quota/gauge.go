@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// A measurement is reused for restPerTopic times the number of topics, so that measuring very many
-// takes a small part of a CPU.
+// A measurement is reused for restPerTopic times the number of topics, up to maxRest, so that measuring very many
+// topics takes only a small part of a CPU.
 const (
 	restPerTopic = 10 * time.Microsecond
 	maxRest      = 5 * time.Second
@@ -22,7 +22,7 @@ type gauge struct {
 	mu      sync.Mutex
 	last    *quotapb.Measurement // immutable
 	expires time.Time
-	trimmed bool // history has been trimmed by last
+	trimmed bool // trimHistory has already acted on this measurement
 
 	// topics lists the topics of the tenants with a storage quota, as of state.
 	state      *catalog.State
@@ -118,8 +118,8 @@ func (s *Service) measureGroup(l *leader.Leader) (group *quotapb.GroupBytes, ok 
 	return group, ok && l.Context().Err() == nil
 }
 
-// trimHistory trims a part of each given tenant's default replay history in the groups that this
-// node leads. It does so once per measurement.
+// trimHistory trims default replay history in the groups that this node leads. parts maps each tenant to the fraction
+// of its history to remove. trimHistory acts at most once per measurement.
 func (s *Service) trimHistory(parts map[string]float64) {
 	g := &s.gauge
 	g.mu.Lock()

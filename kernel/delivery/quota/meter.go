@@ -12,8 +12,8 @@ import (
 // Meter applies the consume rates of a user and a tenant to one connection. It is safe for
 // concurrent use. The zero value limits nothing.
 //
-// The size of a read is known only afterwards. So a read may start while no rate is in debt, and
-// its bytes delay the next one.
+// The size of a read is known only afterwards. A read may therefore start whenever no bucket is in debt, and its bytes
+// delay the next read.
 type Meter struct {
 	s      *Service
 	client *topology.Client
@@ -69,7 +69,7 @@ func (m *Meter) Charge(n int) (debt time.Duration) {
 	m.resolve(now)
 	for i := 0; i < len(m.buckets); {
 		d, ok := m.buckets[i].charge(float64(n), now)
-		if !ok { // it was idle for long, and has been replaced
+		if !ok { // the bucket was idle for long, and has been retired
 			m.version = nil
 			m.buckets = nil
 			m.resolve(now)

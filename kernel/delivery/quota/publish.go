@@ -60,7 +60,8 @@ func (d *Destination) permits(c *topology.Client) bool {
 // maxRemembered is the longest name in a lastPermitted, in bytes.
 const maxRemembered = 1024
 
-// lastPermitted saves the permission check while a client keeps to one destination.
+// lastPermitted remembers the last destination that a client was permitted to publish to. It saves the permission check
+// while the client keeps publishing there.
 type lastPermitted struct {
 	permissions    *topology.Permissions
 	revision       uint64 // of the routing table

@@ -15,8 +15,8 @@ import (
 const (
 	// announcementAge is how long the demand of a silent node counts.
 	announcementAge = 2 * time.Second
-	// A node announces the maxDemands largest demands of at least minDemand of their limit, so that
-	// a fleet of quiet devices with a default rate causes no traffic between nodes.
+	// A node announces only demands of at least minDemand times their limit, and only the maxDemands largest of those.
+	// A fleet of quiet devices with a default rate thus causes no traffic between nodes.
 	maxDemands = 8192
 	minDemand  = 0.02
 )

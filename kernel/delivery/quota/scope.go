@@ -116,9 +116,9 @@ func eachScope(state *catalog.State, fn func(Scope, kernel.Quotas)) {
 // Each calls fn for each scope that has quotas.
 func (s *Service) Each(fn func(Scope, kernel.Quotas)) { eachScope(s.cfg.View.State(), fn) }
 
-// OfUser returns the quota with the given name that applies to a user in a tenant: the user's own,
-// or else the tenant's default, or else the default of all users. by is what it counts. ok is false
-// if there is no limit.
+// OfUser returns the quota with the given name that applies to a user in a tenant: the user's own, or else the tenant's
+// default, or else the default of all users. by is the subject whose usage counts towards the quota. ok is false if
+// there is no limit.
 func (s *Service) OfUser(tenant, user, name string) (limit int64, by Subject, ok bool) {
 	if user == "" {
 		return 0, by, false

@@ -4,12 +4,11 @@
 // demand to each other, and each fills its bucket with its share of the rate. A [Throttle] tells an
 // adapter how long a publish has to wait, and a [Meter] when a consumer may read.
 //
-// Stored bytes are measured by the leaders of the data groups, and every node polls them. A
-// [Storage] refuses publishes while its tenant is full. The leaders trim default replay history
-// before that happens.
+// Stored bytes are measured by the leaders of the data groups, and every node polls those leaders. A [Storage] refuses
+// publishes while its tenant is full. The leaders trim default replay history before the tenant gets full.
 //
-// The quotas that count objects are enforced where those are created. None of the state is
-// replicated, except for the quotas themselves, which are in the catalog.
+// The quotas that count objects are enforced where the objects are created. None of the state is replicated, except for
+// the quotas themselves, which are in the catalog.
 package quota
 
 import (
@@ -223,7 +222,7 @@ func (s *Service) announce(demands []*quotapb.Demand) {
 		s.running.Go(func() {
 			ctx, cancel := context.WithTimeout(s.ctx, announcementAge)
 			defer cancel()
-			_, _ = s.at(id).Announce(ctx, req, rpc.Once) // the next one replaces it
+			_, _ = s.at(id).Announce(ctx, req, rpc.Once) // the next announcement replaces a lost one
 		})
 	}
 }

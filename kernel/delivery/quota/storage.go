@@ -31,13 +31,14 @@ const (
 	// Essential writes are those whose refusal would lose data or keep the tenant full. They are
 	// admitted up to twice the quota.
 	Essential
-	// Transfer is an essential write that replaces a stored message with one copy. Whether that frees
-	// the original depends on retention and on other consumers. So transfers are admitted at any size,
-	// but only until the tenant has grown by its quota since it was last smallest beyond twice that.
+	// Transfer is an essential write that replaces a stored message with one copy. Whether the original is then freed
+	// depends on retention and on other consumers. Transfers are therefore admitted even beyond twice the quota, but
+	// the growth is limited. The base is the tenant's smallest size since it reached twice the quota, and the tenant
+	// may grow beyond that base by its quota, or by minTransferRoom if that is more.
 	Transfer
 )
 
-// ForCopies returns the class of a write that stores so many copies.
+// ForCopies returns the class of a write of class c that stores n copies. With several copies it is not a Transfer.
 func (c Class) ForCopies(n int) Class {
 	if c == Transfer && n > 1 {
 		return Essential
@@ -54,7 +55,9 @@ func IsFull(err error) bool {
 	return ok && e.Code == kernel.CodeLimit && e.Object == fullObject
 }
 
-// Storage is a node's view of the storage quota of one tenant. It is safe for concurrent use.
+// Storage is a node's view of the storage quota of one tenant. Between two polls of the stored bytes, each node may
+// admit its allowance: an equal share of the room that the tenant had at the last poll. A Storage is safe for
+// concurrent use.
 type Storage struct {
 	poller   *storagePoller
 	counters *counters
@@ -66,7 +69,7 @@ type Storage struct {
 	// These are the results of the last poll.
 	stored atomic.Int64 // without default replay history
 	nodes  atomic.Int64 // that share the room; 0 before the first poll
-	lowest atomic.Int64 // of stored since it reached twice the quota; 0 while it is less
+	lowest atomic.Int64 // the lowest value of stored since it reached twice the quota; 0 while it is less
 
 	admitted atomic.Int64 // since the last poll began
 }
@@ -128,9 +131,8 @@ func (st *Storage) TryAdmit(n int, c Class) bool {
 	return allowed
 }
 
-// Admit returns an error for which IsFull is true if the tenant may not store n more bytes. If this
-// node has admitted what the last poll allowed, Admit waits for the next one. It admits the bytes
-// when stop is closed.
+// Admit returns an error for which IsFull is true if the tenant may not store n more bytes. If this node has used up
+// its allowance, Admit waits for the next poll. It admits the bytes anyway after pollWait, or when stop is closed.
 func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
 	var giveUp <-chan time.Time
 	for waiting := true; ; {
@@ -162,8 +164,8 @@ func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
 	}
 }
 
-// update applies a poll. covered is the value of admitted when it began, and nodes is the number of
-// nodes that share the room.
+// update applies the result of a poll. covered is the value of st.admitted when the poll began, and nodes is the number
+// of nodes that share the room.
 func (st *Storage) update(stored, covered int64, nodes int) {
 	if stored < st.bound(Essential) {
 		st.lowest.Store(0)

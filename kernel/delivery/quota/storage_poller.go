@@ -19,9 +19,9 @@ const (
 	minPollPause = 10 * time.Millisecond
 	// answerWait is how long a poll waits for another node. A later answer counts in the next poll.
 	answerWait = 200 * time.Millisecond
-	// measureTimeout bounds the call.
+	// measureTimeout bounds the Measure call to another node.
 	measureTimeout = 5 * time.Second
-	// renewalTime is how long a node does without new allowances while its figures are not current.
+	// renewalTime is how long a node waits for current measurements. After that, a poll renews its allowances anyway.
 	renewalTime = time.Second
 	// historyFill is the part of its quota up to which a tenant keeps default replay history.
 	historyFill = 0.9
@@ -142,7 +142,8 @@ func (p *storagePoller) poll() {
 	p.s.trimHistory(excess)
 }
 
-// logChange logs that a tenant has become full. One that stays near its quota would flood the log.
+// logChange logs that a tenant has become full. It does so at most once a minute, because a tenant that stays near its
+// quota would flood the log.
 func (p *storagePoller) logChange(st *Storage, stored int64) {
 	if stored >= st.limit && st.stored.Load() < st.limit && time.Since(st.loggedAt) > time.Minute {
 		st.loggedAt = time.Now()

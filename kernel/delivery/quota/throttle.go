@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
-// The bounds of the pause that Throttle.Delay asks for. The lower one makes a fast publisher
-// proceed in runs, which share a commit. The upper one limits how late it notices a changed quota.
+// The bounds of the pause that Throttle.Delay asks for. minPause makes a fast publisher proceed in bursts, which share
+// a commit. maxPause limits how late a publisher notices a changed quota.
 const (
 	minPause = 4 * time.Millisecond
 	maxPause = 500 * time.Millisecond
@@ -21,10 +21,10 @@ const (
 // Throttle applies the rates of a user and a tenant to one connection. It is not safe for
 // concurrent use. The zero value delays nothing.
 //
-// Connections take turns, one publish each. A publish waits for its user's rates first, so that a
-// user who is over them does not use up those of the tenant. Neither does a publish that will be
-// refused for lack of a permission: it counts towards the user's rates, and the connection waits as
-// if it had the tenant's rates to itself.
+// Connections take turns, one publish each. A publish waits for its user's rates first, so that a user who exceeds them
+// does not use up the tenant's rates. A publish that will be refused for lack of a permission does not use up the
+// tenant's rates either. It counts towards the user's rates, and the connection waits as if it had the tenant's rates
+// to itself.
 type Throttle struct {
 	s      *Service
 	client *topology.Client
@@ -34,8 +34,8 @@ type Throttle struct {
 // throttleState is the part of a Throttle that only a cluster with rates needs.
 type throttleState struct {
 	subject  Subject
-	version  *uint64          // Service.rateVersion of stages
-	slowed   *account.Account // Ledger.Slowed of stages
+	version  *uint64          // the Service.rateVersion for which stages was resolved
+	slowed   *account.Account // the result of Ledger.Slowed for which stages was resolved
 	stages   []stage
 	counters *counters
 
@@ -128,14 +128,16 @@ func (t *Throttle) setRefused(refused bool) {
 	}
 }
 
-// Refusal returns and logs CodeAccessRefused if the publish to an exchange that has just had its turn
-// lacks a permission. The tenant has not been charged for it. A caller that does not pass it to the
-// kernel at once must therefore refuse it now, or the client could gain the permission in between.
+// Refusal is called for a publish to an exchange that the throttle has just let proceed. If the publish lacks a
+// permission, Refusal logs that and returns CodeAccessRefused.
+//
+// The tenant's rates were not charged for such a publish. A caller that does not pass the publish to the kernel at once
+// must therefore refuse it now. Otherwise the client could gain the permission in between, and bypass those rates.
 func (t *Throttle) Refusal(to Destination) error {
 	if !t.Limited() || !t.limits.refused {
 		return nil
 	}
-	// The error keeps the names.
+	// The names are copied, because the error keeps them.
 	p := topology.ExchangePublish{Exchange: strings.Clone(to.exchange), Key: strings.Clone(to.name), Retain: to.retain}
 	for _, key := range to.moreKeys {
 		p.MoreKeys = append(p.MoreKeys, strings.Clone(key))
@@ -143,9 +145,9 @@ func (t *Throttle) Refusal(to Destination) error {
 	return t.client.AllowPublish(t.client.Tenant().Table(), &p)
 }
 
-// Delay returns 0 if a publish may proceed, and counts it. Otherwise it returns a pause. The publish
-// then has a place in line, and the caller must repeat the call after the pause or call Cancel. A call
-// with another size cancels it too.
+// Delay returns 0 if a publish may proceed, and counts it. Otherwise it returns a pause. The publish then has a place
+// in line, and the caller must repeat the call after the pause or call Cancel. A call for a publish of another size
+// also gives up the place.
 func (t *Throttle) Delay(p Publish) time.Duration {
 	if !t.Limited() {
 		return 0
@@ -195,7 +197,8 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 	return 0
 }
 
-// noteWait counts a publish that begins to wait, and records one that has waited for kernel.LongWait.
+// noteWait counts a publish that begins to wait. Once the publish has waited for kernel.LongWait, noteWait also adds it
+// to Config.Refusals.
 func (t *Throttle) noteWait(now time.Time) {
 	l := t.limits
 	if !l.waiting {

@@ -21,8 +21,8 @@ type Quota struct {
 	Scope
 	Name  string
 	Limit int64
-	// Usage is the cluster's, or -1 if the scope is each user. That of a rate is the average of about
-	// the last second, and that of memory is the highest of any node.
+	// Usage is the usage in the whole cluster, or -1 if the scope is each user. For a rate it is the average of about
+	// the last second. For memory it is the highest value of any node.
 	Usage int64
 }
 

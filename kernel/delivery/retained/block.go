@@ -8,13 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// block holds up to blockSize items, indexed by name and packed into a pointer-free byte
-// slice. Replaced items remain until they fill half of it. Written bytes never change,
-// so strings may alias them.
+// block holds up to blockSize items, sorted by name and packed into a pointer-free byte slice. The bytes of replaced
+// and removed items remain until they fill half of the slice. Written bytes never change, so strings may alias them.
 type block struct {
 	bytes []byte
 	at    []uint32 // where the items are, by name
-	waste int      // bytes
+	waste int      // bytes of replaced and removed items
 }
 
 // item is one topic's index entry.
@@ -28,7 +27,7 @@ type item struct {
 
 func (it *item) bytes() int { return len(it.name) + int(it.size) }
 
-// text returns n bytes of the block, which never change, and the rest.
+// text returns the first n bytes of b as a string, without a copy, and the rest of b. b must be part of a block.
 func text(b []byte, n uint64) (string, []byte) {
 	return unsafe.String(unsafe.SliceData(b), int(n)), b[n:]
 }

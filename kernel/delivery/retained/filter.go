@@ -5,11 +5,10 @@ import "strings"
 // Filter is a parsed topic filter. It is not safe for concurrent use.
 type Filter struct {
 	levels []string
-	// hidden: it begins with a wildcard, so that names beginning with $ do not
-	// match (MQTT 5.0, 4.7.2).
+	// hidden is set if the filter begins with a wildcard. Names that begin with $ then do not match (MQTT 5.0, 4.7.2).
 	hidden bool
 	first  string // no name before this one matches
-	target []byte // of seek
+	target []byte // the name to skip to after the verdict seek
 }
 
 // NewFilter takes apart a filter that kernel.CheckFilter accepts.
@@ -34,7 +33,8 @@ const (
 	ended           // no further name matches
 )
 
-// match compares a name with the filter.
+// match compares a name with the filter. If the name does not match, the verdict tells a scan in sorted order how far
+// it may skip. For example, with the filter a/+/c, the name a/b/a gives seek, with a/b/c as the target.
 func (f *Filter) match(name string) verdict {
 	if f.hidden && name != "" && name[0] == '$' {
 		f.target = append(f.target[:0], '$'+1)

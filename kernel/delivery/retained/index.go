@@ -51,7 +51,7 @@ type Index struct {
 	count  int
 	bytes  int64
 	due    dueHeap
-	timed  int    // items that expire
+	timed  int    // the number of items that have an expiry
 	newest uint64 // highest log index that was put
 }
 
@@ -137,7 +137,7 @@ func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 	x.newest = max(x.newest, index)
 	it := item{name: name, expires: max(expiry(value), 0), index: index, size: uint32(min(len(value), math.MaxUint32))}
 	if len(value) <= maxKept && x.budget.take(len(value)) {
-		it.value = unsafe.String(unsafe.SliceData(value), len(value)) // until it is copied
+		it.value = unsafe.String(unsafe.SliceData(value), len(value)) // aliases value until the block copies it
 	}
 	if ok {
 		x.blocks[b].replace(i, &it)
@@ -155,7 +155,7 @@ func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 	return it.expires
 }
 
-// Delete forgets a topic, unless a higher index than upTo wrote it.
+// Delete removes a topic, unless its message was written at a log index above upTo.
 func (x *Index) Delete(name string, upTo uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -296,7 +296,8 @@ func (p *position) seek(name string) {
 	}
 }
 
-// skip is seek of a name after the present one, which is often close.
+// skip moves forward to the first name that is not before the given name, as seek does. That name is often close, so
+// skip tries the next few items and the current block before it searches the whole index.
 func (p *position) skip(name string) {
 	const near = 4
 	for range near {
@@ -312,8 +313,7 @@ func (p *position) skip(name string) {
 	p.seek(name)
 }
 
-// due is when a message expires. The message of that name may have another
-// expiry by now.
+// due is an entry of the expiry heap. It may be stale, because the topic's message may have been replaced since.
 type due struct {
 	at   int64 // ms since 1970
 	name string
@@ -376,9 +376,8 @@ type Expired struct {
 	Index uint64 // log index of the expired write
 }
 
-// Expire returns up to max topics whose messages expired at or before now (ms
-// since 1970), each once. They stay in the index until Delete. wait is when the next
-// one expires, 0 = none does.
+// Expire returns up to max topics whose messages expired at or before now, in Unix milliseconds. Each topic is returned
+// only once, but stays in the index until Delete. wait is the time of the next expiry, or 0 if there is none.
 func (x *Index) Expire(now int64, max int) (list []Expired, wait int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -17,7 +17,7 @@ type indexer struct {
 	ctx    context.Context // ends with the term
 	leader *leader.Leader
 	loaded chan struct{} // closed once the indexes are complete
-	wake   chan struct{} // due has moved forward
+	wake   chan struct{} // signaled when due is set to an earlier time
 	empty  *Index        // stands in for a tenant without messages
 	behind writeBehind
 

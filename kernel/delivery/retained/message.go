@@ -18,8 +18,8 @@ const FormatVersion = 1
 // ErrVersion matches the error of a value of a version not known here.
 var ErrVersion = errors.New("retained: unknown version")
 
-// maxKeyTopic is the longest topic name in bytes that is stored in its key. The key of a
-// longer one has a NUL and the name's SHA-256 instead, and the name precedes the value.
+// maxKeyTopic is the length in bytes of the longest topic name that is stored in its key. For a longer name, the key
+// has a NUL and the name's SHA-256 instead, and the name itself precedes the message in the value.
 const maxKeyTopic = 8 << 10
 
 // IsHashed reports whether the key of a topic has a hash in place of the name.
@@ -33,8 +33,8 @@ func Value(topic string, r *kernel.Record) (b []byte) {
 	return AppendMessage(b, r)
 }
 
-// ParseEntry is the inverse of Key and Value. message is in the format of Append and aliases
-// value. For a deletion, which has a nil value, topic is empty if the key is hashed.
+// ParseEntry is the inverse of Key and Value. message is in the format of AppendMessage and aliases value. For a
+// deletion, which has a nil value, topic is empty if the key is hashed.
 func ParseEntry(key, value []byte) (tenant, topic string, message []byte, err error) {
 	rest, ok := strings.CutPrefix(string(key), prefix)
 	tenant, topic, cut := strings.Cut(rest, "\x00")
@@ -125,7 +125,7 @@ func appendBytes(dst, v []byte) []byte {
 	return append(codec.AppendUint(dst, uint64(len(v))+1), v...)
 }
 
-// ReadMessage decodes the output of Append. The slices of the record alias b.
+// ReadMessage decodes the output of AppendMessage. The slices of the record alias b.
 func ReadMessage(b []byte) (r kernel.Record, err error) {
 	rd := &codec.Reader{B: b}
 	if v := rd.Byte(); rd.Err() == nil && v != FormatVersion {

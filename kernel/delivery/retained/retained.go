@@ -1,9 +1,9 @@
 // Package retained stores MQTT retained messages.
 //
-// They are key-value state of their tenant's home group, written with the publish, so each topic
-// has the value of its last publish in log order. The group's leader indexes them, enforces their
-// limits, deletes those that expire, and may write unconfirmed ones a second later. Any node can read them.
-// docs/internals/formats/retained.md describes the encoding.
+// Retained messages are key-value state of their tenant's home group, and are written together with the publish. Each
+// topic therefore has the value of its last publish in log order. The group's leader indexes the messages, enforces
+// their limits, and deletes those that expire. It may delay the write of an unconfirmed publish by a second; see
+// writeBehind. Any node can read retained messages. docs/internals/formats/retained.md describes the encoding.
 package retained
 
 import (
@@ -27,8 +27,8 @@ import (
 
 // Limits bounds retained messages. Zero values select the defaults.
 type Limits struct {
-	// A tenant may have Messages (2,000,000), which with their names may take Bytes (1 GiB). A
-	// publish that would exceed them is refused.
+	// Messages limits the number of a tenant's retained messages (default 2,000,000). Bytes limits their size,
+	// including their names (default 1 GiB). A publish that would exceed a limit is refused.
 	Messages int
 	Bytes    int64
 	// Memory is how many bytes of small messages a node caches (64 MiB).
@@ -97,7 +97,8 @@ func (s *Service) checkPut(loc kernel.Location, a *datagroup.Append, mayPostpone
 		return false, err
 	}
 
-	// A retry is recognized only once its ID is committed, and the limits count only committed topics.
+	// A write with an idempotency key or to a new topic is never postponed: a retry is recognized only once its ID is
+	// committed, and the limits count only committed topics.
 	if mayPostpone && a.Key.IsZero() && len(a.Puts) == 1 && ix.replaces(a.Puts[0]) && ix.behind.collect(a.Puts[0]) {
 		return true, nil
 	}
@@ -118,7 +119,7 @@ func (s *Service) open(ctx context.Context, l *leader.Leader) *indexer {
 	return ix
 }
 
-// store returns the store of a data group, or nil if this node does not lead it.
+// store returns the indexer of a data group, or nil if this node does not lead the group.
 func (s *Service) store(group uint32) *indexer {
 	ix, _ := s.stores.At(kernel.Location{Group: group})
 	return ix
@@ -158,8 +159,8 @@ func (s *Service) Bytes(t *metacache.Tenant) int64 {
 	return 0
 }
 
-// Scope returns the name of a tenant in keys. It differs from that of any deleted tenant, whose
-// messages are removed in the background.
+// Scope returns the string that stands for a tenant in keys: its name and its creation revision. It therefore differs
+// from the scope of a deleted tenant of the same name, whose messages are removed in the background.
 func Scope(t *metacache.Tenant) string { return t.Name() + "@" + strconv.FormatUint(t.Created(), 10) }
 
 // Put returns the write to the tenant's home group that retains r, or that deletes the topic's

@@ -10,8 +10,9 @@ import (
 // Every replica notes the deduplication IDs in the retained messages that it applies, so a new leader
 // knows them too. The leader leaves out the write of a retry whose ID it has noted.
 
-// noteIDs records the deduplication IDs of committed writes. It leaves out those from before the start:
-// the log has only the later ones, and the retry of an earlier one would pass and stay retained.
+// noteIDs records the deduplication IDs of committed writes. It ignores messages from before this process started. The
+// log has only the more recent of those writes, so the retry of an older write would pass while the retry of a newer
+// write was dropped, and the older value would stay retained.
 func (s *Service) noteIDs(written []kernel.KV) {
 	for _, kv := range written {
 		if !IsKey(kv.Key) || !bytes.Contains(kv.Value, []byte(kernel.HeaderDedup)) {
@@ -43,7 +44,7 @@ func (s *Service) isRetry(puts []kernel.KV, id kernel.DedupID) bool {
 		return false
 	}
 	key := duplicate.NewKey(puts[0].Key, id)
-	if puts[0].Value == nil { // a deletion is stored without its ID, so it may be a retry that passes
+	if puts[0].Value == nil { // A deletion is stored without its ID, so it may be a retry that is not recognized.
 		s.written.Reset(key)
 		return false
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// loadedIndex returns a tenant's index once it is complete, and has the values that were published before.
+// loadedIndex returns a tenant's index. It waits until the index is loaded, and until the writes that writeBehind has
+// collected so far are committed.
 func (ix *indexer) loadedIndex(ctx context.Context, scope []byte) (*Index, error) {
 	if err := ix.behind.flush(ctx); err != nil {
 		return nil, err
@@ -23,7 +24,8 @@ func (ix *indexer) loadedIndex(ctx context.Context, scope []byte) (*Index, error
 	}
 }
 
-// checkTerm must follow a read, because the indexes are emptied when the term ends.
+// checkTerm returns rpc.ErrNotLeader if the term has ended. It must follow every read of an index, because the indexes
+// are emptied at the end of the term.
 func (ix *indexer) checkTerm() error {
 	if ix.ctx.Err() != nil {
 		return rpc.ErrNotLeader

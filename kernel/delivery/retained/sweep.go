@@ -18,7 +18,8 @@ const (
 	sweepBatch = 512
 )
 
-// sweepAt schedules a sweep at ms, in Unix milliseconds, unless one is due before. 0 does nothing.
+// sweepAt schedules a sweep at ms, in Unix milliseconds, unless an earlier sweep is scheduled. An ms of 0 does nothing,
+// and 1 means as soon as possible.
 func (ix *indexer) sweepAt(ms int64) {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
@@ -49,7 +50,9 @@ func (ix *indexer) runSweeps() {
 			ix.mu.Lock()
 			ix.due = 0
 			ix.mu.Unlock()
-			_ = ix.behind.flush(ix.ctx) // no value may follow the removal of its tenant; it fails only after the term
+			// Flush first, so that no collected value is written after its tenant's messages were deleted. The flush
+			// fails only after the term has ended.
+			_ = ix.behind.flush(ix.ctx)
 			ix.sweep()
 			last = time.Now()
 		case <-ix.ctx.Done():
@@ -107,7 +110,7 @@ func (ix *indexer) expire(scope string, x *Index) (next int64, err error) {
 
 // dropScope deletes the messages of a tenant that the view does not show.
 func (ix *indexer) dropScope(scope string) error {
-	// The tenant might be newer than the view. A command without effect brings it up to date.
+	// The tenant might be newer than the view. A command without effect brings the view up to date.
 	if _, err := ix.s.cfg.Controller.Do(ix.ctx, catalog.PutValue{Key: "retained"}); err != nil {
 		return err
 	}

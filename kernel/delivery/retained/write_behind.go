@@ -38,7 +38,7 @@ type writeBehind struct {
 
 	mu       sync.Mutex
 	open     *batch // nil if no value waits
-	proposed *batch // the latest one, or nil
+	proposed *batch // the latest proposed batch, or nil
 }
 
 // batch holds the values of one commit.
@@ -46,8 +46,8 @@ type batch struct {
 	values   map[string][]byte // by key; nil once it is resolved
 	bytes    int
 	wait     func(context.Context) error // for the commit; set before closed is closed
-	closed   chan struct{}               // it takes no more values
-	resolved chan struct{}               // its commit has succeeded or failed
+	closed   chan struct{}               // closed when the batch takes no more values
+	resolved chan struct{}               // closed when its commit has succeeded or failed
 }
 
 // collect copies a write to the open batch, and reports whether it did.

@@ -10,15 +10,16 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// The queue through which a shovel reads an exchange has exactly one binding. That is lost with the
-// exchange, and is another after an edit. It is restored whether or not the shovel is stopped.
+// A shovel reads an exchange through a queue of its own, which must have exactly one binding. The binding is lost if
+// the exchange is deleted, and an edit of the shovel may call for a different binding. The code in this file restores
+// the right binding, whether or not the shovel is stopped.
 
-// bindingChanges returns what the existing queues of a shovel lack, or nil, and the bindings that they
-// should not have.
+// bindingChanges compares the bindings of a shovel's existing queues with its definition. It returns the binding that
+// is missing, or nil, and the bindings that should be removed.
 func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding, stale []catalog.Binding) {
 	for i, source := range spec.sources() {
 		e := &source.Source
-		awaitsSuccessor := i > 0 && e.End == nil // it collects until the new source does
+		awaitsSuccessor := i > 0 && e.End == nil // a former queue collects until the new source does
 		if e.Exchange == nil || e.Remote() || awaitsSuccessor {
 			continue
 		}
@@ -45,7 +46,8 @@ func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding,
 	return missing, stale
 }
 
-// hasKey reports whether b is what binding with a key gives; see topology.Client.BindingFor.
+// hasKey reports whether b has the key that results from binding with key. At amq.topic the two may differ; see
+// topology.Client.BindingFor.
 func hasKey(b *catalog.Binding, key string) bool {
 	if b.Key == key || b.Exchange != kernel.ExchangeTopic {
 		return b.Key == key

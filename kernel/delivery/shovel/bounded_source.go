@@ -9,8 +9,8 @@ import (
 // emptyWait is how long a bounded source waits for a message before it checks whether any are left.
 const emptyWait = 500 * time.Millisecond
 
-// boundedSource ends after a number of messages, or when its source is empty. The runner ends once it has
-// settled them.
+// boundedSource ends after a number of messages or, with whenEmpty, when its source is empty. The runner ends once it
+// has settled the messages.
 type boundedSource struct {
 	Source
 	remaining int64
@@ -45,7 +45,8 @@ func (s *boundedSource) Receive(ctx context.Context) ([]*Message, error) {
 	return nil, ErrEnd
 }
 
-// receiveFor is Source.Receive that returns neither a message nor an error once a time has passed.
+// receiveFor calls source.Receive for at most wait. If nothing arrives in that time, it returns no messages and no
+// error.
 func receiveFor(ctx context.Context, source Source, wait time.Duration) ([]*Message, error) {
 	poll, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

@@ -23,8 +23,9 @@ func NewConfirms(classify func(error) error) *Confirms {
 	return &Confirms{classify: classify, flushed: make(chan struct{}, 1)}
 }
 
-// Send implements Target.Send. publish starts one publish, and Completed follows unless it returns
-// an error. After an error of Send, c must not be used again.
+// Send implements Target.Send. It calls publish for each message, which must start one publish with the given token.
+// Unless publish returns an error, a call of Completed must follow. After Send has returned an error, c must not be
+// used again.
 func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *Message, token uint64) error) error {
 	c.mu.Lock()
 	c.results = make([]kernel.Result, len(batch))
@@ -70,7 +71,8 @@ func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *M
 	return nil
 }
 
-// ErrUnmatched is passed to classify for kernel.Result.Unmatched. It may return nil for it.
+// ErrUnmatched is passed to the classify function of a Confirms for an outcome with kernel.Result.Unmatched. classify
+// may return nil to count the message as stored.
 var ErrUnmatched = &kernel.Error{Code: kernel.CodeNotFound, Detail: "no subscription matches the topic"}
 
 // add adds to the publishes in flight and returns their number.

@@ -17,7 +17,8 @@ const (
 	DeadLetterPrefix = "shovel-dead-letters."
 	// HeaderError says why a message is in a shovel's dead-letter queue.
 	HeaderError = "x-shovel-error"
-	// These hold the address of a dead letter at another broker, where it has that of its queue.
+	// These headers hold the original address of a dead letter that is stored at another broker. Its own address there
+	// names the dead-letter queue.
 	headerExchange   = "x-shovel-exchange"
 	headerRoutingKey = "x-shovel-routing-key"
 	// maxErrorRunes limits the value of HeaderError.
@@ -34,7 +35,7 @@ func (s *Spec) DeadLetters() (tenant, queue string) {
 	return tenant, cmp.Or(s.DeadLetterQueue, DeadLetterPrefix+s.nameIn(tenant))
 }
 
-// discards reports whether a refused message is a copy that nobody wants.
+// discards reports whether a refused message is dropped instead of dead-lettered: it is only a copy, and is unroutable.
 func (s *Spec) discards(m *Message) bool {
 	return !s.IsMove() && !s.Consumes() && m.Err == ErrUnroutable
 }
@@ -139,7 +140,8 @@ func addDeath(r *kernel.Record, history []kernel.Death, d kernel.Death) {
 	addHeader(r, kernel.HeaderLastDeathExchange, []byte(d.Exchange))
 }
 
-// classicQueue has no delivery limit, which looking at the dead letters would use up.
+// classicQueue holds the arguments of a dead-letter queue. A classic queue has no delivery limit, which inspecting the
+// dead letters would use up.
 var classicQueue = json.RawMessage(`{"x-queue-type":"classic"}`)
 
 // storeDeadLetters appends to the dead-letter queue, which it declares if that is missing. With an
@@ -159,7 +161,8 @@ func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (
 		return 0, err
 	}
 
-	// The queue is deleted after its shovel, if it is empty, and may drop what arrives from then on.
+	// The queue is deleted after its shovel, if it is empty, and may drop what arrives from then on. The letters
+	// therefore count as stored only if the shovel still exists and uses this queue.
 	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.definition) {
 		return 0, errReplaced
 	}

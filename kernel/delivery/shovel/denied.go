@@ -26,9 +26,9 @@ func (d destination) String() string {
 // deniedMessages holds the messages that another broker has denied, and the later ones for the same
 // destinations, while the forwarder sends those for other destinations.
 //
-// A denial does not say whether one topic is forbidden or the whole account. If the broker accepts a later
-// message, the account works, and the held messages before that one are overtaken. They are sent again, and
-// one that is denied then is a dead letter. The messages of a revoked account are never overtaken, so they wait.
+// A denial does not say whether one topic is forbidden or the whole account. If the broker accepts a later message, the
+// account works, and the held messages before the accepted message are "overtaken". They are sent again, and a message
+// that is denied again becomes a dead letter. The messages of a revoked account are never overtaken, so they wait.
 //
 // The zero value is empty.
 type deniedMessages struct {
@@ -59,8 +59,9 @@ func (d *deniedMessages) wasOvertaken(m *Message) bool { return m.order < d.acce
 // isOvertaken reports whether a held message was overtaken. d must not be empty.
 func (d *deniedMessages) isOvertaken() bool { return d.wasOvertaken(d.heads()[0]) }
 
-// setAside takes the denied messages of an attempt, and returns the others. It also takes one that was
-// accepted behind a denied one for the same destination, so that the newest is stored last.
+// setAside holds the denied messages of an attempt, and returns the others. It also holds a message that was accepted
+// after a denied message for the same destination. That message is sent again later, so that the newest message is
+// stored last.
 func (d *deniedMessages) setAside(batch []*Message) (done []*Message) {
 	done = make([]*Message, 0, len(batch))
 	for _, m := range batch {
@@ -101,8 +102,8 @@ func (d *deniedMessages) heads() []*Message {
 // takeOldest removes the oldest message. d must not be empty.
 func (d *deniedMessages) takeOldest() *Message { return d.takeHead(d.heads()[0]) }
 
-// takeInTurn removes the oldest message of another destination with each call, but never the oldest of
-// all. d must hold messages for several destinations.
+// takeInTurn removes and returns the oldest message of one destination, and goes through the destinations in turn with
+// each call. It skips the destination with the oldest message of all. d must hold messages for several destinations.
 func (d *deniedMessages) takeInTurn() *Message {
 	others := d.heads()[1:]
 	next := others[max(slices.IndexFunc(others, func(m *Message) bool { return m.order > d.probed }), 0)]

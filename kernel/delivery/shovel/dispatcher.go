@@ -12,7 +12,7 @@ const (
 	// settleInterval is how long a dispatcher whose requests are all in use gathers outcomes. Settling may
 	// wait for a commit, during which no request starts.
 	settleInterval = 50 * time.Millisecond
-	// reviewInterval is how often a dispatcher with pending messages looks for expired ones, and renews its state.
+	// reviewInterval is how often a dispatcher with pending messages looks for expired messages and updates its status.
 	reviewInterval = time.Second
 	// delayTime is how long a sequence must fail before the status names it.
 	delayTime = 5 * time.Second
@@ -40,7 +40,8 @@ type dispatcher struct {
 	reviewedAt time.Time
 	succeeded  time.Time // when the target last delivered or refused a message
 
-	// The task may forbid requests or fail to store a dead letter. Each is tried again after its time.
+	// notAdmitted is why the task forbids requests, and notStored why it failed to store a dead letter. They are tried
+	// again at admitAt and storeAt.
 	notAdmitted, notStored error
 	admitAt, storeAt       time.Time
 }
@@ -103,7 +104,8 @@ func (d *dispatcher) loop(ctx, grace context.Context) error {
 	return ctx.Err()
 }
 
-// step does all that is due, and returns when more will be, or the zero time.
+// step starts requests, settles outcomes and asks for more messages, as far as each is due. It returns when the next
+// step is due, or the zero time.
 func (d *dispatcher) step(ctx, grace context.Context) (wake time.Time, err error) {
 	now := time.Now()
 	if now.Sub(d.reviewedAt) >= reviewInterval {
@@ -327,7 +329,7 @@ func (d *dispatcher) settle(ctx context.Context) error {
 	return err
 }
 
-// report tells the runner whether all messages wait, or some, and why.
+// report tells the runner whether all messages are blocked or only some are delayed, and why.
 func (d *dispatcher) report(now time.Time) {
 	blocked := cmp.Or(d.r.askedToPause(), d.notAdmitted, d.notStored)
 

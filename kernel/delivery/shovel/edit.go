@@ -10,13 +10,14 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
-// What a shovel has collected from an exchange or an MQTT filter exists nowhere else, so an edit keeps
-// it. An exchange of this cluster is read through the same queue, whatever its name and key, and another
-// broker keeps the same queue or session. Any other queue with such messages becomes a former source.
+// The messages that a shovel has collected from an exchange or an MQTT filter exist nowhere else, so an edit must keep
+// them. An exchange of this cluster is read through the same queue after an edit, whatever its name and key, and
+// another broker keeps the same queue or session. Any other queue with such messages becomes a "former source", which
+// the shovel empties before it reads the new source.
 //
-// A former queue collects until it is deleted, so some messages are in two queues. The edit therefore declares the
-// new queue and then stores the end of the former one. No message falls between the two, and only those that are
-// published between these two steps are sent twice.
+// A former queue collects until it is deleted, so some messages are in two queues. The edit therefore declares the new
+// queue and then stores the end offsets of the former queue. No message falls between the two queues, and only the
+// messages that are published between these two steps are sent twice.
 
 // maxFormer limits Spec.Former and Spec.Cancelled.
 const maxFormer = 8
@@ -28,7 +29,7 @@ type Mark struct {
 	Time    int64           `json:"time"`    // in Unix milliseconds
 }
 
-// in returns the offsets of a mark in a topic, which are nil if the mark is from another one.
+// in returns the offsets of the mark, or nil if the mark was taken in another topic.
 func (k *Mark) in(topic kernel.TopicID) map[int32]int64 {
 	if k.Topic != topic.String() {
 		return nil
@@ -98,11 +99,12 @@ func (s *Service) storeFormerEnds(ctx context.Context, spec *Spec) error {
 // formerEnd is where the queue of a former source ended just before an edit returned to it.
 type formerEnd struct {
 	mark       *Mark
-	definition []byte // that the edit replaces
+	definition []byte // the encoded definition that the edit replaces
 }
 
-// endBeforeReturn returns that end if next has a former MQTT filter of the shovel as its source. The filter's queue
-// has gone on collecting what the sources since then have. Without the result, those messages are sent twice.
+// endBeforeReturn handles an edit that returns to a former MQTT filter of the shovel, and returns the current end of
+// that filter's queue. For any other edit the result is zero. The queue has gone on collecting messages that the later
+// sources also have. Without its end, those messages would be sent twice.
 func (s *Service) endBeforeReturn(ctx context.Context, next *Spec) formerEnd {
 	old, ok := s.Get(next.Tenant, next.Name)
 	if !ok || next.Source.Protocol != MQTT || !slices.ContainsFunc(old.Former, next.Source.isReturnTo) {
@@ -141,7 +143,7 @@ func (s *Spec) sources() []*Spec {
 	return list
 }
 
-// current returns the shovel with the source that it reads now: its oldest former one, or else its own.
+// current returns the definition with the source that the shovel reads now: the oldest former source, or else Source.
 func (s *Spec) current() *Spec {
 	if len(s.Former) == 0 {
 		return s
@@ -203,7 +205,7 @@ func (e *Endpoint) subscription() Subscription {
 	return Subscription{Exchange: orElse(e.Exchange, ""), Key: orElse(e.Key, ""), Filter: e.Topic}
 }
 
-// forgetFormer removes the oldest former source of a shovel, unless that has been replaced.
+// forgetFormer removes the oldest former source from a shovel's definition, unless an edit has changed it meanwhile.
 func (s *Service) forgetFormer(ctx context.Context, spec *Spec) error {
 	_, _, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
 		if old == nil || len(old.Former) == 0 || !reflect.DeepEqual(old.Former[0], spec.Former[0]) {
@@ -216,8 +218,8 @@ func (s *Service) forgetFormer(ctx context.Context, spec *Spec) error {
 	return err
 }
 
-// deleteUnusedQueues deletes the queues that old has declared for itself and next, which may be nil,
-// does not use. Those of former sources are deleted early if they are empty, so that they stop collecting.
+// deleteUnusedQueues deletes the queues that the definition old has declared for itself and that next does not use.
+// next may be nil. The queue of a former source is deleted early if it is empty, so that it stops collecting.
 func (s *Service) deleteUnusedQueues(ctx context.Context, old, next *Spec) {
 	state := s.cfg.View.State()
 	for _, source := range old.sources() {

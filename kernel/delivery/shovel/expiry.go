@@ -27,7 +27,7 @@ func (m *Message) Expired() bool {
 	return m.expires != 0 && m.expires <= kernel.ExpiryTime(kernel.Millis())
 }
 
-// omitIfExpired gives a message without an outcome that of an expired one, if it is due, and reports that.
+// omitIfExpired marks an expired message as omitted, unless it already has an outcome. It reports whether it did.
 func (m *Message) omitIfExpired() bool {
 	if !m.Expired() || m.Omit || m.Stored || m.Invalid != nil {
 		return false

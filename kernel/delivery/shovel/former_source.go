@@ -16,8 +16,8 @@ const formerInterval = 100 * time.Millisecond
 
 var errFormerHeld = errors.New("source: another consumer holds a message of the shovel's former queue")
 
-// formerSource reads the queue of a former source up to its stored end. The queue goes on collecting until it
-// is deleted, but the source that has replaced it has those messages.
+// formerSource reads the queue of a former source up to its stored end. The queue goes on collecting until it is
+// deleted, but the new source also has the messages beyond that end.
 type formerSource struct {
 	Source
 	queue datagroup.ShareGroup
@@ -27,8 +27,8 @@ type formerSource struct {
 	beyond    int          // messages that were received and lie beyond the end; Close returns them
 }
 
-// Receive implements Source. It asks the queue whether all before the end is settled, because messages expire,
-// come again and overtake each other.
+// Receive implements Source. To detect the end, it asks the queue whether all messages before the end are settled. The
+// received offsets cannot tell, because messages expire, are redelivered and overtake each other.
 func (s *formerSource) Receive(ctx context.Context) ([]*Message, error) {
 	for {
 		isIdle := s.unsettled.Load() == 0

@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// forwarder sends the messages of one open source in batches, in the order of the source. A failure
-// holds up all later messages. Only a denial does not; see deniedMessages.
+// forwarder sends the messages of one open source in batches, in the order of the source. A failed message holds up all
+// later messages, unless the failure is a denial; see deniedMessages.
 type forwarder struct {
 	r      *Runner
 	window *window
@@ -60,8 +60,8 @@ func (f *forwarder) add(batch []*Message, err error) ([]*Message, error) {
 	return batch, nil
 }
 
-// nextAfterDenial returns the messages to send while some are denied. There may be none. It first probes
-// with the oldest denied one, so that an account which works again gets its messages in order.
+// nextAfterDenial returns the messages to send while some are denied. The result may be empty. It first probes the
+// target with the oldest denied message, so that an account which works again gets its messages in order.
 func (f *forwarder) nextAfterDenial(ctx, grace context.Context) ([]*Message, error) {
 	if err := f.window.finish(grace, f.denied.takeExpired()); err != nil {
 		return nil, err
@@ -141,8 +141,8 @@ func (f *forwarder) forward(ctx, grace context.Context, batch []*Message) error 
 	return ctx.Err()
 }
 
-// step makes one attempt, after which the first n messages are finished or set aside. failure is that of
-// the attempt, and err that of the source.
+// step makes one attempt, after which the first n messages are finished or set aside. failure is the error of the
+// attempt, and err is an error of the source.
 func (f *forwarder) step(ctx, grace context.Context, batch []*Message) (n int, failure, err error) {
 	if shared, ok := f.window.source.(sharedSource); ok {
 		unlock, err := shared.lock(ctx)
@@ -168,8 +168,8 @@ func (f *forwarder) step(ctx, grace context.Context, batch []*Message) (n int, f
 	return n, failure, nil
 }
 
-// attempt sends messages once. It returns how many at the front have an outcome or are denied, and why the
-// next one has none.
+// attempt sends messages once. It returns how many messages at the front have an outcome or are denied, and why the
+// message after them has no outcome.
 func (f *forwarder) attempt(ctx, grace context.Context, batch []*Message) (int, error) {
 	if err := f.r.ready(ctx); err != nil {
 		return 0, err

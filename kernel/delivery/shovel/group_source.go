@@ -82,8 +82,8 @@ func JoinAtLeader(
 	return s, err
 }
 
-// joinSpread is JoinAtLeader for all partitions of a spread topic, wherever they are. Each leader lets it
-// wait for the previous consumer with its tag, which may hold older messages.
+// joinSpread adds a consumer that reads all partitions of a spread topic, in whichever data groups they are. Each
+// leader makes it wait for the previous consumer with the same tag, which may hold older messages.
 func (s *Service) joinSpread(
 	ctx context.Context,
 	t *kernel.Topic,
@@ -209,7 +209,7 @@ func (s *GroupSource) Settle(_ context.Context, batch []*Message) error {
 // Lag implements Source.
 func (s *GroupSource) Lag(ctx context.Context) (int64, error) { return s.lag(ctx) }
 
-// Close implements Source. The deliveries that it returns are not counted.
+// Close implements Source. It returns the unsettled messages to the share group, without counting their deliveries.
 func (s *GroupSource) Close() {
 	s.consumer.Stop() // no Deliver call follows
 	for _, m := range append(s.out, s.next...) {

@@ -30,7 +30,7 @@ type Source interface {
 	Close()
 }
 
-// Log is a Source that settling does not change. The shovel stores its position instead.
+// Log is a Source that does not remove messages when they are settled. The shovel stores its position instead.
 type Log interface {
 	Source
 	// Position returns for each partition an offset below which all messages are settled. The caller
@@ -41,7 +41,7 @@ type Log interface {
 // Queue is a Source at another broker that may have other consumers.
 type Queue interface {
 	Source
-	// Alone reports whether it had none when the source subscribed.
+	// Alone reports whether the queue had no other consumers when the source subscribed.
 	Alone() bool
 }
 
@@ -55,10 +55,10 @@ type Limited interface {
 
 // Resume is what a shovel has stored about its source. It is zero at first.
 type Resume struct {
-	// Position is that of a Log. It must not be modified.
+	// Position is the stored Log.Position. It must not be modified.
 	Position map[int32]int64
-	// Alone is that of a Queue. If it is set, a consumer of the queue is probably the shovel's own
-	// on a lost connection. Later messages must not overtake the ones that it holds.
+	// Alone is the stored Queue.Alone. If it is set, a consumer of the queue is probably the shovel's own, on a lost
+	// connection. Later messages must not overtake the messages that this consumer holds.
 	Alone bool
 }
 
@@ -102,8 +102,8 @@ type Task interface {
 	Admit(ctx context.Context) error
 	// Prepare is called once for each valid message.
 	Prepare(m *Message)
-	// Refuse gets the messages of an attempt whose Err is a refusal, before they are settled. With an
-	// error it returns how many at the front may be; the next one blocks the runner.
+	// Refuse gets the messages of an attempt whose Err is a refusal, before they are settled. With an error it returns
+	// how many messages at the front may be settled; the message after them blocks the runner.
 	Refuse(ctx context.Context, refused []*Message) (int, error)
 	// Wait precedes each pause in which the runner holds a message that it could not move.
 	Wait(m *Message)

@@ -11,7 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
-// fingerprint is equal in the deliveries of one message, and in messages that look the same.
+// fingerprint is a hash of a message's content. All deliveries of a message have the same fingerprint, and so do
+// different messages with the same topic, key, message ID and payload.
 type fingerprint [sha256.Size]byte
 
 func fingerprintOf(m *Message) fingerprint {
@@ -19,19 +20,19 @@ func fingerprintOf(m *Message) fingerprint {
 	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q %x", m.Topic, m.View.Key, id, sha256.Sum256(m.View.Value)))
 }
 
-// issuedIDs keeps the webhook IDs of the unsettled messages from a queue or session at another broker, which
-// does not identify its messages. An edit or a lost connection makes that broker deliver them again, before any
-// other and marked as redelivered. Each then gets back the ID of a message that looks the same.
+// issuedIDs remembers the webhook IDs of the unsettled messages from a queue or session at another broker, because such
+// a source does not identify its messages. After an edit or a lost connection, that broker delivers the messages again,
+// before any others and marked as redelivered. Each then gets back an ID that was issued for the same fingerprint.
 //
-// An ID is given back only once, so two messages in flight never share one. The IDs are in the memory of one
-// node, and outlive the runners of a shovel there. It is safe for concurrent use.
+// An ID is given back only once, so two messages in flight never share an ID. The IDs are in the memory of one node,
+// and outlive the runners of a shovel there. issuedIDs is safe for concurrent use.
 type issuedIDs struct {
 	mu       sync.Mutex
 	current  map[fingerprint][]string // of the open source, oldest first
-	returned map[fingerprint][]string // of earlier ones, until their messages come again
+	returned map[fingerprint][]string // of earlier sources, until their messages come again
 }
 
-// issuedIDsOf returns those of a shovel. They are forgotten when it is deleted.
+// issuedIDsOf returns the issued IDs of a shovel. They are forgotten when the shovel is deleted.
 func (s *Service) issuedIDsOf(spec *Spec) *issuedIDs {
 	ids, _ := s.issued.LoadOrStore(topology.ShovelKey(spec.Tenant, spec.Name), new(issuedIDs))
 	return ids.(*issuedIDs)

@@ -15,22 +15,23 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// A source in this cluster is always a share group. For an exchange, a topic, a stream or an MQTT
-// filter, the shovel declares a queue of its own, which is deleted with it.
+// A source in this cluster is always a share group. For an exchange, a topic, a stream or an MQTT filter, the shovel
+// declares its "own" queue, which is deleted with the shovel.
 
-// ownPrefix begins the name of such a queue.
+// ownPrefix begins the name of a shovel's own queue.
 const ownPrefix = metacache.ShovelPrefix
 
-// ownName returns the name of such a queue or share group.
+// ownName returns the name of a shovel's own queue or share group.
 func ownName(spec *Spec) string { return ownPrefix + spec.nameIn(spec.Source.Tenant) }
 
-// ownGroup returns the address of such a share group.
+// ownGroup returns the address of a shovel's own share group on a topic.
 func ownGroup(spec *Spec, topic string) string {
 	return kernel.ShareGroupAddress{Group: ownName(spec), Topic: topic}.String()
 }
 
-// nameIn names a shovel among those that declare queues in a tenant. Shovels of different tenants may
-// have one name and one source, and each must get all its messages.
+// nameIn returns the name that identifies a shovel in the names of the queues that it declares in tenant. For a shovel
+// of another tenant it adds a hash of that tenant, because shovels of different tenants may have the same name and
+// source, and each must get all messages.
 func (s *Spec) nameIn(tenant string) string {
 	if tenant == s.Tenant {
 		return s.Name
@@ -97,8 +98,8 @@ func findSource(state *catalog.State, spec *Spec) (*kernel.Topic, *catalog.Share
 	return findQueue(state, spec.Source.Tenant, name)
 }
 
-// locate returns the data group whose leader runs a shovel: that of its source, so that the two
-// fail together and the order survives, or else the tenant's home group.
+// locate returns the data group whose leader runs a shovel. For a source in this cluster it is the source's data group,
+// so that the shovel and its source fail together and the order survives. Otherwise it is the tenant's home group.
 func locate(state *catalog.State, spec *Spec) kernel.Location {
 	if topic, g := findSource(state, spec.current()); g != nil {
 		return topic.Location
@@ -213,8 +214,8 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 	return nil
 }
 
-// declareTarget creates a missing queue. It creates a missing topic once a message, which may be nil,
-// tells its partitions and settings.
+// declareTarget creates the target queue or Kafka topic if it is missing. A topic gets its partition count and settings
+// from the source of m, so it is not created if m is nil.
 func (s *Service) declareTarget(ctx context.Context, c *topology.Client, e *Endpoint, m *Message) error {
 	if e.Queue != "" {
 		if _, _, err := s.queueFor(c, e.Queue); kernel.CodeOf(err) != kernel.CodeNotFound {

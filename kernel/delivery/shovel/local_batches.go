@@ -12,8 +12,9 @@ import (
 // recordBatchBytes limits the records that a target puts into one Kafka batch, before compression.
 const recordBatchBytes = 128 << 10
 
-// batchTarget returns the topic in which the messages can be stored as Kafka batches. It returns nil if each
-// needs a decision of its own, because of its origin, a length limit, or the identity of its publisher.
+// batchTarget returns the topic in which the messages can be stored as Kafka batches. It returns nil if the messages
+// must be published one by one: because one of them did not come from a Kafka producer, or because the topic has a
+// length limit or records the identity of publishers.
 func (t *localTarget) batchTarget(messages []*Message) *kernel.Topic {
 	e := &t.spec.Target
 	if e.Protocol != Kafka || slices.ContainsFunc(messages, func(m *Message) bool { return m.View.IsBrokerEncoded() }) {

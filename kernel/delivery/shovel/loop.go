@@ -12,7 +12,8 @@ import (
 // A place is a hash of a broker and of a queue, a topic, an MQTT topic name, or an exchange and key.
 const HeaderPath = "x-shovel-path"
 
-// maxPlaces ends a loop in which the name changes with each pass.
+// maxPlaces limits the length of a path. It ends a loop in which the name changes with each pass, so that no place
+// repeats.
 const maxPlaces = 32
 
 var errLoop = errors.New("the message has passed too many shovels, which probably form a loop")

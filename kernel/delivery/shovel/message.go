@@ -26,7 +26,7 @@ type Message struct {
 	Omit        bool         // settle it without publishing it
 	Missed      int64        // records before it that the source deleted before the shovel had read them
 	Codec       record.Codec // of the batch that it was in
-	Records     int          // in a migration: how many it stands for
+	Records     int          // in a migration: how many records the message stands for
 	Redelivered bool         // another broker says that it has delivered the message before
 	// Independent says that the message may be settled before earlier ones. It is equal in all messages of a source.
 	Independent bool
@@ -78,7 +78,8 @@ func (m *Message) beginAttempt() bool {
 // hasFailed reports whether the latest attempt has neither stored, refused nor denied the message.
 func (m *Message) hasFailed() bool { return m.Err != nil && !isRefusal(m.Err) && !isDenial(m.Err) }
 
-// sequence is equal in the messages that a ConcurrentTarget must get in order, and empty if m has no such order.
+// sequence returns a name that is shared by the messages which a ConcurrentTarget must get in order. It is empty if m
+// need not keep an order.
 func (m *Message) sequence() string {
 	if m.Call != nil {
 		return m.Call.Sequence
@@ -125,8 +126,8 @@ var ErrUnroutable = Refusal(errors.New("no queue matches the routing key"))
 // earlier ones are settled. It is no failure, and the first message of a batch must not have it.
 var ErrPostponed = errors.New("the message was postponed")
 
-// NewView encodes a record. With brokerEncoded its reserved headers count, as for a record that an
-// adapter has built. Without, it is like a Kafka producer's. The result does not alias r.
+// NewView encodes a record. With brokerEncoded, its reserved headers are trusted, as in a record that an adapter has
+// built. Otherwise it is treated like the record of a Kafka producer. The result does not alias r.
 func NewView(r *kernel.Record, brokerEncoded bool) (*kernel.View, error) {
 	var b record.Builder
 	if brokerEncoded {
@@ -159,7 +160,8 @@ type address struct {
 	ownKey        bool   // the record's key is not the address
 }
 
-// reserved returns a header that counts only if the broker wrote it.
+// reserved returns the value of a header that is trusted only if the broker wrote it. It finds nothing in other
+// records.
 func reserved(v *kernel.View, name string) ([]byte, bool) {
 	if !v.IsBrokerEncoded() {
 		return nil, false
@@ -167,7 +169,7 @@ func reserved(v *kernel.View, name string) ([]byte, bool) {
 	return v.Header(name)
 }
 
-// address follows the section Addresses of docs/reference/properties.md.
+// address returns where m was published, by the rules in the section Addresses of docs/reference/properties.md.
 func (m *Message) address() address {
 	key, ownKey := reserved(m.View, kernel.HeaderRoute)
 	if !ownKey {
@@ -220,7 +222,8 @@ func copyRecord(r *kernel.Record, v *kernel.View) {
 	}
 }
 
-// EndCycle returns the value of a kernel.HeaderDeath for a message that is published again.
+// EndCycle returns the value of kernel.HeaderDeath for a message that is published again. It marks the latest death as
+// moved, so that the earlier deaths no longer count towards a dead-letter cycle.
 func EndCycle(value []byte) []byte {
 	deaths := kernel.ReadDeaths(value)
 	if len(deaths) == 0 || deaths[0].Moved {

@@ -13,14 +13,15 @@ import (
 // MigrationName is the name of the shovel that copies all topics which a tenant migrates from Kafka.
 const MigrationName = "migrate-kafka"
 
-// Migration is what the definition of that shovel has beyond the URI of its source.
+// Migration holds the settings that only the shovel MigrationName has.
 type Migration struct {
 	Cluster string `json:"cluster"` // the ID of the Kafka cluster
 	// ACLs holds the sorted hashes of the ACLs that the migration has imported.
 	ACLs []uint64 `json:"acls,omitempty"`
 }
 
-// Migrator opens the two ends of that shovel. Its messages have no View. It must be safe for concurrent use.
+// Migrator opens the source and the target of the shovel MigrationName. The messages of that shovel have no View. A
+// Migrator must be safe for concurrent use.
 type Migrator interface {
 	// OpenSource connects to Kafka. c has the permissions of the shovel's user.
 	OpenSource(ctx context.Context, spec *Spec, c *topology.Client) (Source, error)
@@ -34,7 +35,7 @@ type Faulty interface {
 	Fault() error
 }
 
-// SetMigrator must be called before the host leads a group.
+// SetMigrator sets the Migrator. It must be called before the host leads a group.
 func (s *Service) SetMigrator(m Migrator) { s.migrator = m }
 
 // NewMigration returns the definition of a tenant's migration from the Kafka cluster at a URI. Errors:

@@ -11,8 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
-// mayBeKept reports whether a shovel goes on when its owner is deleted as an administrator. One that connects to
-// another broker does not, so that deleting the user stops what leaves the cluster. Neither does a move.
+// mayBeKept reports whether a shovel may keep running after its owner, an administrator, is deleted. A move may not.
+// Neither may a shovel that connects to another broker, so that deleting the user stops the messages that leave the
+// cluster.
 func (s *Spec) mayBeKept() bool { return s.Parameters != nil && !s.Remote() }
 
 // OutlivesUser reports whether a shovel would go on if its user were deleted now.
@@ -59,7 +60,8 @@ func OrphanShovels(tx *controller.Tx, user *access.Departure) {
 	})
 }
 
-// Stops is topology.Service.Stops for shovels.
+// Stops lists the shovels that would stop if the users and permissions were changed to after. It complements
+// topology.Service.Stops.
 func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
 	check := func(dir *access.Directory, spec *Spec) error {
 		return cmp.Or(checkOwner(dir, spec), s.authorize(dir, spec))

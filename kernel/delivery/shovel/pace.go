@@ -19,25 +19,25 @@ const (
 	paceTimeout = 30 * time.Second
 )
 
-// pacedSource takes no more messages from a queue than a target in this cluster has room for. Those
-// that a shovel holds are kept from other consumers, and count against the queue's delivery limit
-// whenever its connection ends.
+// pacedSource takes no more messages from a queue than a target in this cluster has room for. Taking more would do
+// harm: the messages that a shovel holds are kept from other consumers, and count against the queue's delivery limit
+// whenever the shovel's connection ends.
 type pacedSource struct {
 	Limited
 	t *shovelTask
-	// ctx is that of the shovel. That of Receive may be short, and would interrupt a request.
+	// ctx is the context of the shovel. The context of Receive may be short, and would interrupt a request.
 	ctx     context.Context
 	full    kernel.Backoff
 	waiting bool // the target had no room at the last two checks
-	blocked bool // by this source
+	blocked bool // this source has reported the shovel as blocked
 }
 
 func newPacedSource(ctx context.Context, t *shovelTask, source Limited) *pacedSource {
 	return &pacedSource{Limited: source, t: t, ctx: ctx, full: kernel.Backoff{Min: minBackoff, Max: roomInterval}}
 }
 
-// adjust limits the source to the room at the target. full is why there is none, and err is a
-// failure of the source.
+// adjust limits the source to the room at the target. full says why there is no room, and err is a failure of the
+// source.
 func (p *pacedSource) adjust() (full, err error) {
 	ctx, cancel := context.WithTimeout(p.ctx, paceTimeout)
 	defer cancel()
@@ -129,5 +129,5 @@ func (p *pacedSource) wait(m *Message) {
 		p.t.update(func() { p.t.progress.Sample = sample })
 		_ = p.t.save(p.ctx) // without it, a restart takes the message once more
 	}
-	_, _ = p.adjust() // Settle meets a failure again
+	_, _ = p.adjust() // if the source has failed, Settle will notice
 }

@@ -32,7 +32,7 @@ func returnsToSource(state *catalog.State, spec *Spec) bool {
 	return g != nil && !own && !kernel.IsShare(name) && state.ShareGroupCount(topic.ID) == 1
 }
 
-// markOrigin adds those headers to r, the dead letter of m, if it needs them.
+// markOrigin adds headerOrigin and headerOriginTopic to r, the dead letter of m, if a redrive will need them.
 func (t *shovelTask) markOrigin(r *kernel.Record, m *Message) {
 	removeHeaders(r, headerOrigin, headerOriginTopic)
 	if returnsToSource(t.s.cfg.View.State(), t.spec) {

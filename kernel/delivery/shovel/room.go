@@ -56,7 +56,8 @@ func boundedOf(view *metacache.View, topics []*routing.Topic, waitForRoom bool) 
 	return list
 }
 
-// reachable routes a message this often to notice a random choice, and this often to find its outcomes.
+// reachable routes a message firstDraws more times to notice a random choice. If there is one, it routes the message
+// allDraws times to find the possible topics.
 const (
 	firstDraws = 16
 	allDraws   = 256
@@ -81,8 +82,9 @@ func reachable(table *routing.Table, exchange string, msg *routing.Message) []*r
 	return topics
 }
 
-// RefuseTooLarge looks at the messages that a queue behind an exchange has rejected as if it were full.
-// Those that would not fit into the empty queue get a refusal. c is the client that published them.
+// RefuseTooLarge checks the messages that a queue behind an exchange has rejected as full. A message that would not fit
+// even into the empty queue gets a refusal, because waiting cannot help it. c is the client that published the
+// messages.
 func RefuseTooLarge(view *metacache.View, c *topology.Client, batch []*Message) {
 	for _, m := range batch {
 		if !errors.Is(m.Err, kernel.ErrQueueFull) {
@@ -115,8 +117,8 @@ func (s *Service) roomIn(ctx context.Context, q boundedQueue) (*shovelpb.RoomRes
 	return s.at(q.topic.Location).Room(ctx, &shovelpb.RoomRequest{Topic: q.topic.ID[:], Group: []byte(q.group.Address.Group)})
 }
 
-// room returns how many messages like sample, which may be nil, a target in this cluster takes now.
-// If that is 0, it also returns why.
+// room returns how many messages like sample a target in this cluster can take now. sample may be nil. If the result is
+// 0, the error says why.
 func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample) (int64, error) {
 	queues, certain, err := s.boundedTargets(ctx, spec, sample)
 	if err != nil {
@@ -146,9 +148,9 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 	return max(n, 1), nil
 }
 
-// boundedTargets returns the bounded queues that a shovel's next message goes to. certain is false if
-// that depends on the message, and they are those of the last one that had to wait. It fails if the
-// target is missing or not permitted.
+// boundedTargets returns the bounded queues that a shovel's next message goes to. If the queues depend on the message,
+// it returns those of sample, the last message that had to wait, and certain is false unless that message is still
+// waiting. It fails if the target is missing or not permitted.
 func (s *Service) boundedTargets(
 	ctx context.Context,
 	spec *Spec,

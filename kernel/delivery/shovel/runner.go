@@ -59,7 +59,7 @@ type Runner struct {
 
 	target  Target // nil while it is closed
 	failing bool   // there was a failure since the last progress
-	logged  bool   // the current failure
+	logged  bool   // the current series of failures has been logged
 
 	// The target has asked for no attempt before resumeAt, and pauseReason says so.
 	resumeAt    time.Time
@@ -73,7 +73,8 @@ type Runner struct {
 	lastError error
 	// firstFailure and lastFailure bound the current series of failures. The first is zero after progress.
 	firstFailure, lastFailure time.Time
-	// obeysUntil is when the attempt after an ordinary pause must have ended.
+	// obeysUntil is the time until which the runner is not stuck, because it obeys a pause of at most maxOrdinaryPause
+	// that the target has asked for. It includes time for the attempt after the pause.
 	obeysUntil time.Time
 }
 
@@ -87,8 +88,8 @@ func NewRunner(task Task, maxBackoff time.Duration, log zerolog.Logger) *Runner 
 	}
 }
 
-// Move moves messages until ctx ends, or until the source has ended and all its messages are settled,
-// which it reports.
+// Move moves messages until ctx ends, or until the source has ended and all its messages are settled. It returns true
+// in the second case.
 func (r *Runner) Move(ctx context.Context) (finished bool) {
 	grace, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -105,8 +106,8 @@ func (r *Runner) Move(ctx context.Context) (finished bool) {
 	return false
 }
 
-// consume opens the source and moves its messages until it fails or ends. The target comes first,
-// because a source counts the deliveries that it has to repeat. grace ends stopWait after ctx.
+// consume opens the source and moves its messages until the source fails or ends. The target is opened first, because a
+// source counts the deliveries that it has to repeat. grace ends stopWait after ctx, which lets a batch finish.
 func (r *Runner) consume(ctx, grace context.Context) error {
 	if err := r.ready(ctx); err != nil {
 		return err

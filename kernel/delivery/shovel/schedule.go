@@ -9,7 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// outageSequences is how many sequences must begin to fail, with no success between, before all pause.
+// outageSequences is how many sequences must begin to fail, with no success in between, before the schedule assumes an
+// outage and pauses all sequences.
 const outageSequences = 4
 
 // sequence holds the pending messages that must arrive in order, such as those of one key.
@@ -18,7 +19,7 @@ type sequence struct {
 	messages []*Message // the one in flight is not among them
 	order    int64      // of its first message when it became ready
 
-	// These are set from a failure until the next answer that is none.
+	// These are set by a failed attempt, and apply until an attempt succeeds.
 	failure error
 	since   time.Time
 	due     time.Time // of the next attempt
@@ -35,10 +36,10 @@ func (q *sequence) explain() error {
 
 // schedule decides which message a dispatcher sends next. It does no I/O and reads no clock.
 //
-// Each sequence is in one of three states. It is ready if its latest attempt has not failed, waiting until
-// its retry is due, or in flight with its oldest message. So a sequence has one request at a time, and a
-// failure delays no other sequence. The ready sequence with the oldest message goes first. Retries go before
-// it, but have only half of the requests, so that those which hang cannot take them all.
+// Each sequence is in one of three states: ready, if its latest attempt has not failed; waiting until its retry is due;
+// or in flight with its oldest message. So a sequence has one request at a time, and a failure delays no other
+// sequence. Among the ready sequences, the one with the oldest message goes first. Retries go before ready sequences,
+// but may use only half of the concurrent requests, so that retries which hang cannot take them all.
 //
 // An outage fails every sequence, and would use up the attempts of each. Once outageSequences have begun to
 // fail without a success, the schedule is paused. It then starts one probe after each pause, until one succeeds.
@@ -143,7 +144,8 @@ func (s *schedule) next(now time.Time) (r request, ok bool, at time.Time) {
 	return r, true, time.Time{}
 }
 
-// choose removes the sequence that goes next from its list. Its second result is that of next.
+// choose removes the sequence that goes next from its list, and returns it. If no sequence may go now, it returns nil
+// and the time at which that changes by itself, which may be zero.
 func (s *schedule) choose(now time.Time) (*sequence, time.Time) {
 	if s.inFlight == s.concurrency {
 		return nil, time.Time{}
@@ -179,7 +181,7 @@ func take(list *[]*sequence, at int) *sequence {
 	return q
 }
 
-// delayProbes begins a pause. With ready, it also applies to the ready sequences.
+// delayProbes begins a pause for the waiting sequences. If ready is set, the pause also applies to the ready sequences.
 func (s *schedule) delayProbes(now time.Time, ready bool) {
 	s.nextRetry = now.Add(s.pause)
 	if ready {
@@ -259,8 +261,8 @@ func (s *schedule) takeExpired() (all []*Message) {
 	return all
 }
 
-// worst returns the failing sequence that holds up the most messages, or nil if none fails. Among equal
-// ones it is the one that has failed longest. earliest is when the first of all began to fail.
+// worst returns the failing sequence that holds up the most messages, or nil if none fails. A tie goes to the sequence
+// that has failed longest. earliest is when the first of all failing sequences began to fail.
 func (s *schedule) worst() (worst *sequence, earliest time.Time) {
 	for q := range s.failing {
 		if worst == nil || q.since.Before(earliest) {

@@ -81,7 +81,7 @@ type workerKey struct {
 // taskVersion holds what a shovel's worker depends on.
 type taskVersion struct {
 	spec   *Spec
-	spread bool // its source may have several leaders
+	spread bool // the source topic is spread, so it may have several leaders
 }
 
 // New returns a Service. It must be called before the host leads a group.

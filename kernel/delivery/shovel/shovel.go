@@ -43,8 +43,9 @@ type shovelTask struct {
 	filter                     *predicate.Predicate // nil if the source has none
 	origins                    map[string]*Spec     // of a redrive; see originsOf
 	issued                     *issuedIDs           // nil unless a webhook reads a queue or session of another broker
-	checksExpiry               bool                 // the open source is no log, whose copy has the expired records too
-	omitsAppendTime            bool                 // from the latest result of Settings
+	// False if the open source is a log, whose expired records are copied too.
+	checksExpiry    bool
+	omitsAppendTime bool // the latest call of Settings has left out LogAppendTime
 
 	saveMu  sync.Mutex    // held while the progress is stored, so that an older one cannot follow a newer one
 	counted chan struct{} // signaled when saveCounts has something to store
@@ -266,7 +267,8 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	return limited, nil
 }
 
-// limitSource adds to an open source when it pauses and when it ends.
+// limitSource wraps an open source so that it pauses and ends as the definition says. It also puts the retained
+// messages in front, if the source is to begin with them.
 func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, error) {
 	t.paced = nil
 	if limited, ok := source.(Limited); ok && t.spec.Paced() {
@@ -411,7 +413,8 @@ func (t *shovelTask) Prepare(m *Message) {
 	}
 }
 
-// convert makes a message one for the target of spec. It returns why that is not possible, or nil.
+// convert prepares a message for the target of spec: it sets the destination and adds the shovel's headers. It returns
+// why the message cannot be sent there, or nil.
 func (t *shovelTask) convert(m *Message, spec *Spec, sourceBroker, targetBroker string) error {
 	from := m.address()
 	if spec.Webhook != nil {
@@ -569,7 +572,7 @@ func (t *shovelTask) saveCounts(ctx context.Context) {
 			return
 		}
 
-		if err := t.save(ctx); err != nil { // no message depends on the counts, so only this is repeated
+		if err := t.save(ctx); err != nil { // no message depends on the counts, so just try again
 			kernel.Signal(t.counted)
 		}
 		kernel.Sleep(ctx, saveInterval)

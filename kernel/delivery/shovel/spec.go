@@ -66,11 +66,11 @@ type Endpoint struct {
 	Retained bool `json:"retained,omitempty"`
 	// FormerFilter is set only in Spec.Former. It is the Spec.Filter that the shovel had with this source.
 	FormerFilter *predicate.Spec `json:"former_filter,omitempty"`
-	// End is set only in Spec.Former. The shovel reads a former source up to there. It is nil until the
-	// source that has replaced it collects messages.
+	// End is set only in Spec.Former. The shovel reads a former source up to this mark. End is nil until the new source
+	// collects messages.
 	End *Mark `json:"end,omitempty"`
-	// Start is set in a source to which an edit has returned while it was a former one. What its queue has
-	// collected between that End and Start is passed over.
+	// Start is set if an edit has made a former source the current source again. The shovel skips the messages that the
+	// queue has collected between its End and Start, because the sources in between have them.
 	Start *Mark `json:"start,omitempty"`
 }
 
@@ -116,8 +116,8 @@ type Spec struct {
 	Count int64 `json:"count,omitempty"`
 	// DeleteWhenDone deletes a finished shovel, unless it has left messages behind.
 	DeleteWhenDone bool `json:"delete_when_done,omitempty"`
-	// Filter selects the messages of a move, which leaves the others in its queue, or those of a source
-	// that is copied, whose others are counted and passed over.
+	// Filter selects the messages to send. A move leaves the other messages in its queue. A shovel that copies its
+	// source counts the other messages and skips them.
 	Filter *predicate.Spec `json:"filter,omitempty"`
 	// Redrive makes a move return each dead letter to the queue that it came from, in the tenant
 	// of Target.
@@ -125,7 +125,8 @@ type Spec struct {
 
 	// KeepAddress keeps the exchange and routing key of messages for a queue in this cluster.
 	KeepAddress bool `json:"keep_address,omitempty"`
-	// WaitForRoom waits instead of making such a queue drop its oldest messages.
+	// WaitForRoom makes the shovel wait at a full queue in this cluster, instead of making the queue drop its oldest
+	// messages.
 	WaitForRoom bool `json:"wait_for_room,omitempty"`
 	// DeadLetterQueue replaces the default name; see DeadLetters.
 	DeadLetterQueue string `json:"dead_letter_queue,omitempty"`
@@ -328,8 +329,9 @@ func ParseURI(uri string) (*url.URL, error) {
 	return u, nil
 }
 
-// hasUnescapedPassword reports whether an @ follows the authority of a URI, which a special character in
-// a password has then ended. The paths of some webhooks have one, but no user or port before it.
+// hasUnescapedPassword reports whether an @ follows the authority of a URI. That happens if a special character in a
+// password has ended the authority early. The paths of some webhooks contain an @ too, so an HTTP URI without a user or
+// port is exempt.
 func hasUnescapedPassword(u *url.URL) bool {
 	if isHTTP(u) && u.User == nil && !strings.Contains(u.Host, ":") {
 		return false
@@ -441,7 +443,7 @@ func (e *Endpoint) broker() string {
 	return u.Host + "/" + cmp.Or(strings.TrimPrefix(u.Path, "/"), kernel.DefaultTenant)
 }
 
-// identity is equal for two sources if the position in one is valid in the other.
+// identity returns a string that is equal for two sources if a position in one is valid in the other.
 func (e *Endpoint) identity() string {
 	at := e.Tenant
 	if e.Remote() {

@@ -63,11 +63,11 @@ const (
 	numOutcomes
 )
 
-// outcomeLabels are their values in metrics.
+// outcomeLabels holds the metric label of each outcome.
 var outcomeLabels = [numOutcomes]string{"moved", "refused", "looped", "unroutable", "dead_lettered", "filtered", "expired"}
 
 const (
-	// describeTimeout limits the wait for a leader, and lagTimeout its wait for remote sources.
+	// describeTimeout limits the wait for a leader. lagTimeout limits the leader's wait for remote sources.
 	describeTimeout = 4 * time.Second
 	lagTimeout      = 2 * time.Second
 	// lagConcurrency is how many sources a leader asks at once.
@@ -191,7 +191,7 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 	if last != nil {
 		status.LastError = []byte(last.Error())
 	}
-	excused := t.IsExcused() // the failure may end before it is read, or begin
+	excused := t.IsExcused() // Checked before and after the failure is read, because a failure may begin or end in between.
 	if blocked := t.fault(); blocked != nil {
 		status.State, status.Reason = string(Blocked), []byte(blocked.Error())
 		status.Stuck = !excused && !t.IsExcused()

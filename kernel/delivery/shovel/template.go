@@ -20,7 +20,7 @@ type Template interface {
 // Configured is a Source that reads a topic at another broker.
 type Configured interface {
 	Source
-	// Settings returns those that a copy of the topic needs. The caller owns the map.
+	// Settings returns the topic settings that a copy of the topic needs. The caller owns the map.
 	Settings(ctx context.Context) (map[string]string, error)
 }
 

@@ -118,7 +118,8 @@ func (s *Spec) restoreWebhookSecrets(old *Spec) {
 	if w.Secret == Redacted && old.Webhook.Secret != "" {
 		w.Secret = old.Webhook.Secret
 	}
-	if w.PreviousSecret == Redacted { // a new secret begins a rotation
+	// If Secret has changed, a rotation begins, and the old Secret becomes the previous secret.
+	if w.PreviousSecret == Redacted {
 		previous := old.Webhook.PreviousSecret
 		if w.Secret != old.Webhook.Secret {
 			previous = old.Webhook.Secret
@@ -215,9 +216,9 @@ func (t *shovelTask) newCall(m *Message, spec *Spec, from address) *Call {
 	return call
 }
 
-// messageID returns Call.ID for a source in this cluster or a log of another broker. It follows from the place of
-// the record, so every leader derives the same one. The content is part of it, because a restored cluster uses
-// offsets again, and a retained message has none.
+// messageID returns Call.ID for a source in this cluster or a log of another broker. The ID is a hash of the record's
+// position, so every leader derives the same ID. The content is hashed too, because a restored cluster uses offsets
+// again, and a retained message has no offset.
 func (t *shovelTask) messageID(m *Message) string {
 	topic, timestamp := t.sourceTopic.String(), m.View.Timestamp
 	if e := &t.spec.Source; e.Remote() {

@@ -64,7 +64,7 @@ func (r *routeTask) status() Status {
 	status.RejectedSince = r.rejected.FutileSince(time.Now())
 	r.countsMu.Unlock()
 
-	excused := r.IsExcused() // the failure may end before it is read, or begin
+	excused := r.IsExcused() // Checked before and after the failure is read, because a failure may begin or end in between.
 	_, status.Blocked, _ = r.State()
 	status.Stuck = status.Blocked != nil && !excused && !r.IsExcused()
 	return status

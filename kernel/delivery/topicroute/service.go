@@ -1,5 +1,5 @@
-// Package topicroute runs topic routes, which publish the records of a topic to MQTT or to an exchange
-// under a name that a template makes of each record.
+// Package topicroute runs topic routes. A route publishes the records of a topic to MQTT or to an exchange, and a
+// template derives the topic name or routing key from each record.
 //
 // A route is a share group of its topic, which package topology declares. Its only consumer in each
 // data group is a [shovel.Runner] at that group's leader.

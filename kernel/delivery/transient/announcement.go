@@ -46,7 +46,7 @@ func (s *Service) announceVersion(ctx context.Context, version uint64) (revision
 	node, _ := s.cfg.Controller.State().Process(id)
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, uint32(id)), version)
 
-	// It does not end with ctx, because an abandoned command could overwrite a later one.
+	// The command does not end with ctx, because an abandoned command could overwrite a later announcement.
 	res, err := s.cfg.Controller.Submit(s.ctx, catalog.PutValue{Key: announcementPrefix + node, Value: value})
 	if err != nil {
 		return 0, err
@@ -83,7 +83,8 @@ func (s *Service) AwaitFilters(stop <-chan struct{}) {
 	}
 }
 
-// fetchFilters ends AwaitFilters for a value of s.wanted.
+// fetchFilters waits, for at most syncTimeout, until the links have received the filters of the other nodes. It then
+// raises s.ready to wanted, which ends the waits in AwaitFilters.
 func (s *Service) fetchFilters(wanted uint64) {
 	if s.cfg.Controller.AwaitRevision(s.ctx, s.announcedAt.Load()) != nil {
 		return
@@ -119,8 +120,8 @@ func (s *Service) fetchFilters(wanted uint64) {
 	s.changed.Broadcast()
 }
 
-// lacksFilters reports whether a process that is not fenced has subscriptions that this one may
-// have missed: it has announced them, or was registered first. See link.lacks for giveUp.
+// lacksFilters reports whether this process may have missed subscriptions of another process that is not fenced. That
+// is possible if the other process has announced its filters, or was registered first. See link.lacks for giveUp.
 func (s *Service) lacksFilters(giveUp bool) (lacks bool) {
 	self, state := s.cfg.Controller.Process(), s.cfg.Controller.State()
 	if _, registered := state.Process(self); !registered {

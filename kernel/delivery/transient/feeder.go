@@ -60,10 +60,11 @@ type remoteCopy struct {
 // NewFeeder returns a Feeder that does not wait once stop is closed.
 func NewFeeder(stop <-chan struct{}) Feeder { return Feeder{stop: stop} }
 
-// Feed delivers a message to matching subscriptions, on the caller's goroutine, and keeps no
-// reference to it. At a full buffer an at-most-once delivery is discarded. For any other, Feed
-// waits briefly, and a subscriber that is still full is disconnected. receipt may be nil.
-// The list has either only watches or none. Neither Feed nor Drain waits for a watch.
+// Feed delivers a message to the subscriptions in list, on the caller's goroutine, and keeps no reference to the
+// message. If a subscriber's buffer is full, an at-most-once delivery is discarded. For any other delivery Feed waits
+// briefly, and disconnects a subscriber that is still full. receipt may be nil.
+//
+// list must hold either only watches or no watches. Neither Feed nor Drain waits for a watch.
 func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.TransientMessage, receipt Receipt) {
 	for _, s := range list {
 		if s.Link == nil {
@@ -84,7 +85,8 @@ func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.Tra
 		return
 	}
 
-	record, _ := proto.Marshal(kernelpb.NewRecord(m.Record)) // it has no string that could be invalid
+	// Cannot fail: the message has no string field that could be invalid.
+	record, _ := proto.Marshal(kernelpb.NewRecord(m.Record))
 	name := []byte(m.Name)
 	watched := list[0].Watch
 	for _, c := range f.copies {

@@ -31,12 +31,12 @@ const (
 // watchBytes is the part of linkBytes that messages for watches may fill. The rest stays free for subscribers.
 const watchBytes = linkBytes / 16
 
-// link sends this node's publishes to the subscribers of another process, and keeps that
-// process's filters in the routing tables. While the stream is broken, the filters stay and the
-// messages are kept for the next one, until the process ends or the link is full.
+// link sends this node's publishes to the subscribers of another process, and keeps that process's filters in the
+// routing tables. While the stream is broken, the filters stay and the messages are kept for the next stream, until the
+// process ends or the link is full.
 type link struct {
 	s       *Service
-	owner   kernel.ProcessID // this node's process; the next one starts new links
+	owner   kernel.ProcessID // this node's process; a later process starts new links
 	process kernel.ProcessID
 	cancel  context.CancelFunc
 	wake    chan struct{}            // there is something to send
@@ -401,8 +401,8 @@ func (l *link) acknowledge(n int) {
 	l.release(done)
 }
 
-// reset prepares the batches of a stream that has ended for the next one, and reports whether it had
-// worked. Their publishers stop waiting.
+// reset is called after a stream has ended. It keeps the unacknowledged batches for the next stream, and ends the waits
+// of their publishers. It reports whether the stream had worked.
 func (l *link) reset() (wasUp bool) {
 	l.mu.Lock()
 	l.watchdog.Stop()

@@ -40,7 +40,8 @@ func (f *Feeder) offer(s *routing.Subscription, m *kernel.TransientMessage) {
 	}
 }
 
-// deliverChosen must follow the calls of offer for a message.
+// deliverChosen delivers a message to the subscriptions that offer has chosen. It must be called after the last call of
+// offer for that message.
 func (f *Feeder) deliverChosen(m *kernel.TransientMessage) {
 	c := f.choice
 	if c == nil {

@@ -1,12 +1,11 @@
 // Package transient delivers publishes from memory to non-durable subscriptions on all nodes.
 //
-// A subscription is an entry of its own node's routing table. Every other node has one entry
-// per distinct filter, and sends one copy of a matching message to each interested node. It
-// does so over a link: a stream that carries its messages one way, and the other node's filters
-// and acknowledgements back. A single node has no links.
+// A subscription is an entry of its own node's routing table. Every other node has one entry per distinct filter, and
+// sends one copy of a matching message to each interested node. It does so over a link: a stream that carries the
+// sender's messages one way, and the receiver's filters and acknowledgements back. A single node has no links.
 //
-// A subscriber that must get messages at least once never sees a gap: if one is lost to a full
-// buffer, its own or a link's, the subscriber is disconnected before it gets a later one.
+// A subscriber that must get messages at least once never sees a gap. If a message is lost because the buffer of the
+// subscriber or of a link is full, the subscriber is disconnected before it gets a later message.
 package transient
 
 import (
@@ -48,8 +47,8 @@ type Service struct {
 	changed kernel.Notifier // another node has made progress, or ready was set
 	ids     atomic.Uint64   // of entries in routing tables
 
-	// wanted counts the events after which this node may lack filters: its own registration and
-	// the announcements of others. ready equals it once the node has those filters.
+	// wanted counts the events after which this node may lack the filters of other nodes: its own registration, and the
+	// announcements of others. ready catches up with wanted once the node has those filters.
 	wanted, ready atomic.Uint64
 	announcedAt   atomic.Uint64 // catalog revision of the latest announcement
 	announcer     announcer

@@ -19,18 +19,19 @@ type source struct {
 	cancel context.CancelFunc
 	wake   chan struct{} // an Update is due
 
-	// unsent holds the filters that have changed since the last Update. The value is true for
-	// one that the node has never been sent on this stream.
+	// unsent holds the filters that have changed since the last Update. The value is true for a filter that has never
+	// been sent on this stream.
 	unsent    map[*filter]bool
 	delivered uint32 // batches that are not acknowledged yet
 	synced    uint64 // see transientpb.Batch
 }
 
-// origin is what the streams of another process have delivered.
+// origin records which batches of another process have been delivered. It outlives a stream, so that a batch which is
+// sent again on the next stream is not delivered twice.
 type origin struct {
 	process uint32
 
-	mu     sync.Mutex // held during a delivery, because a replaced stream may still be in one
+	mu     sync.Mutex // held during a delivery, because a replaced stream may still be delivering
 	number uint64     // of the last batch
 }
 
@@ -74,7 +75,7 @@ func (s server) Feed(stream transientpb.Transient_FeedServer) error {
 	defer context.AfterFunc(s.process, cancel)()
 	defer context.AfterFunc(s.ctx, cancel)()
 	from := s.origin(first)
-	if from.process != first.Process { // it has ended
+	if from.process != first.Process { // a later process of that node has connected
 		return rpc.ErrGone
 	}
 	src := s.addSource(first.Node, from, cancel)

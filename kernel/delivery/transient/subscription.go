@@ -14,8 +14,8 @@ import (
 // Spec describes a subscription.
 type Spec struct {
 	Filter string
-	// IsScope is set if Filter is a part of the client's own, which has a wildcard. Such a subscription gets
-	// nothing from the queue or Kafka topic of its name.
+	// IsScope is set if the client subscribed to a wider filter with a wildcard, and Filter is only a part of that
+	// filter. Such a subscription gets nothing from the queue or Kafka topic of its name.
 	IsScope bool
 	QoS     byte
 	Handle  uint64 // passed to To.Offer
@@ -25,8 +25,8 @@ type Spec struct {
 	// Replaces, if not nil, is the client's subscription to the same filter. It ends, and no
 	// message is missed in between.
 	Replaces *Subscription
-	// Overlap, if not nil, is the same for all subscriptions of the client. Of those that match a
-	// message, only one with the highest QoS gets it.
+	// Overlap, if not nil, is the same for all subscriptions of the client. If several of them match a message, only
+	// one subscription with the highest QoS gets it.
 	Overlap *Overlap
 }
 

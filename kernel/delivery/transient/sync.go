@@ -22,14 +22,14 @@ const (
 	barrierWait = 5 * time.Second
 )
 
-// Sync returns once every node with a lease routes to this node's subscriptions, and has
-// completed the retained publishes that it routed before. A new subscriber therefore gets each of
-// them from its subscription or from the retained messages. Sync fails with CodeUnavailable after
-// 10 seconds.
+// Sync returns once every node with a lease routes to this node's subscriptions, and has completed the retained
+// publishes that it routed before. A new subscriber therefore gets each retained publish either from its subscription
+// or from the retained messages. Sync fails with CodeUnavailable after 10 seconds.
 func (s *Service) Sync(ctx context.Context) error { return s.sync(ctx, true) }
 
-// SyncRetained is Sync for durable subscriptions, which the other nodes know from the catalog. It
-// does not wait again for a node that failed to apply the catalog change within a lease.
+// SyncRetained waits until every node has completed the retained publishes that it routed before. It takes the place of
+// Sync for durable subscriptions, which the other nodes learn from the catalog. It does not wait again for a node that
+// failed to apply the catalog change within a lease.
 func (s *Service) SyncRetained(ctx context.Context) error { return s.sync(ctx, false) }
 
 // SyncLocal waits only for the retained publishes of this node. It suffices for a subscription to
@@ -98,9 +98,9 @@ func allFenced(state *catalog.State, processes map[kernel.ProcessID]string) bool
 	return true
 }
 
-// findFailed sends the processes that a Sync need not wait for, repeatedly until ctx ends. With
-// filters, it sends none before the announcement of the version is complete. Without filters,
-// the announcement serves only to detect the processes that do not apply catalog changes.
+// findFailed sends to failed the processes that a Sync need not wait for, repeatedly until ctx ends. If filters is set,
+// it sends none before the announcement of version is complete. Otherwise the announcement serves only to detect the
+// processes that do not apply catalog changes.
 func (s *Service) findFailed(ctx context.Context, version uint64, filters bool, failed chan<- []kernel.ProcessID) {
 	for announce := filters; ; announce = true {
 		var revision uint64
@@ -127,9 +127,9 @@ func (s *Service) findFailed(ctx context.Context, version uint64, filters bool, 
 	}
 }
 
-// Barrier counts in-flight retained publishes by generation. A new subscriber starts a
-// generation and waits for the earlier ones: they were routed without it, so it must find them
-// among the retained messages. It is safe for concurrent use.
+// Barrier counts in-flight retained publishes by generation. A new subscriber starts a generation and waits for the
+// publishes of the earlier generations. Those were routed without the subscriber, so it must find them among the
+// retained messages. A Barrier is safe for concurrent use.
 type Barrier struct {
 	changed kernel.Notifier // a generation has ended
 

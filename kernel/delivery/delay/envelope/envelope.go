@@ -31,8 +31,8 @@ type Envelope struct {
 	Authors    []kernel.Owner // topology.Sender.Authors
 	// Denied counts how often permissions left the dead letter without a target.
 	Denied uint64
-	// Origin is where the message first waited, or zero while it does. It tells the copies that a failover
-	// makes of one message from other messages.
+	// Origin is the position at which the message first waited. It is zero while the message is still there. The copies
+	// that a failover makes of a message have the same Origin, so they can be deduplicated.
 	Origin Origin
 	// Logged names the topics of the exchange logs that the message reached before it was held.
 	Logged []string
@@ -127,8 +127,8 @@ func (e *Envelope) Enter(from int64) (level int) {
 	return level
 }
 
-// Strip returns the headers of a message that is held for delay milliseconds from now, after a first
-// one that is left for the envelope. It sets e.TTL. The values alias those of headers.
+// Strip returns the headers with which a message waits for delay milliseconds from now. The first element is left empty
+// for the envelope. Strip removes the expiry header and sets e.TTL instead. The values alias those of headers.
 func (e *Envelope) Strip(headers []kernel.Header, now, delay int64) []kernel.Header {
 	held := make([]kernel.Header, 1, 1+len(headers))
 	e.TTL = -1
@@ -148,7 +148,8 @@ func (e *Envelope) Strip(headers []kernel.Header, now, delay int64) []kernel.Hea
 	return held
 }
 
-// Release returns the record that is published now for a waiting one, which it aliases and does not change.
+// Release returns the record to publish for the waiting record held, which is now due. The result aliases held, which
+// is not changed.
 func (e *Envelope) Release(held *kernel.Record, now int64) *kernel.Record {
 	r := *held
 	r.Headers = slices.Clip(r.Headers[1:])
