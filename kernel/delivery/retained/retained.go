@@ -159,8 +159,8 @@ func (s *Service) Bytes(t *metacache.Tenant) int64 {
 	return 0
 }
 
-// Scope returns the string that stands for a tenant in keys: its name and its creation revision. It therefore differs
-// from the scope of a deleted tenant of the same name, whose messages are removed in the background.
+// Scope returns the string that stands for a tenant in keys. It includes Tenant.Created, so it differs from the scope
+// of a deleted tenant of the same name, whose messages are removed in the background.
 func Scope(t *metacache.Tenant) string { return t.Name() + "@" + strconv.FormatUint(t.Created(), 10) }
 
 // Put returns the write to the tenant's home group that retains r, or that deletes the topic's

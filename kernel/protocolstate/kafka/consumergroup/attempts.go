@@ -9,11 +9,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 )
 
-// A group makes progress when a commit changes one of its offsets. Commits do not report that. Instead, each failed
-// attempt notes the Position of the group, and a series of attempts lasts only while the position stays the same.
-// That also covers the commits of transactions, and an operator who moves the offsets.
+// A group makes progress when a commit changes one of its offsets. Commits do not report progress to Config.Attempts.
+// Instead, each failed attempt records the Position of the group, and a series of attempts lasts only while the
+// position stays the same. This also detects the commits of transactions, and an operator who moves the offsets.
 
-// Position returns a number that changes with any of a group's committed offsets. Their order does not matter.
+// Position returns a checksum of a group's committed offsets, which changes when any offset does. The order of the
+// offsets does not matter.
 func Position(offsets []Offset) (position uint64) {
 	for _, o := range offsets {
 		weight := (uint64(crc32.ChecksumIEEE(o.Topic[:]))<<32 | uint64(o.Partition)<<1) | 1
@@ -32,8 +33,8 @@ func (s *Service) RecordJoin(tenant, group string) {
 	}
 }
 
-// RecordFailure records that a member cannot commit, and why. refused holds the offsets of its commit. It is nil if
-// the member has lost its membership before it could send one.
+// RecordFailure records that a member cannot commit, and why. refused holds the offsets of the refused commit. It is
+// nil if the member has lost its membership before it could send a commit.
 func (s *Service) RecordFailure(tenant, group string, refused []Offset, cause string) {
 	a := attempts.Attempt{Key: attempts.Key{Kind: attempts.GroupFailure, Tenant: tenant, Name: group}, Detail: cause}
 	committed, ok := s.offsetsFor(a.Key)
@@ -52,8 +53,9 @@ func (s *Service) RecordFailure(tenant, group string, refused []Offset, cause st
 	s.cfg.Attempts.Add(a)
 }
 
-// offsetsFor reads the offsets of the group that a key names. It returns false if the attempt need not or cannot be
-// recorded, so the many members of a group cause one read for each round.
+// offsetsFor reads the offsets of the group that a key names. It returns false if the attempt cannot be recorded, or
+// need not be because it belongs to the current round (see attempts.Log.IsInRound). The many members of a group thus
+// cause only one read for each round.
 func (s *Service) offsetsFor(k attempts.Key) (offsets []Offset, ok bool) {
 	if s.cfg.Attempts.IsInRound(k) || kernel.CheckGroupID(k.Name) != nil {
 		return nil, false

@@ -18,8 +18,8 @@ const (
 // Epoch is a period in which this node coordinates a tenant's groups without interruption: one
 // term of the home group. Later periods on this node have higher numbers.
 //
-// A method that takes an Epoch returns CodeFenced once it has ended. A write is either visible
-// to the next coordinator or never applied. Such methods also return CodeInvalidName.
+// A method that takes an Epoch returns CodeFenced once the epoch has ended. A write is either visible to the next
+// coordinator or never applied. Such methods also return CodeInvalidName.
 type Epoch struct {
 	Tenant string
 	Number uint64
@@ -69,7 +69,7 @@ func (s *Service) current(by Epoch) (*epoch, error) {
 	return nil, kernel.NewError(kernel.CodeFenced, "the group coordinator has changed")
 }
 
-// forGroup is current for a call about one group.
+// forGroup checks a group ID, and returns the state of an epoch that has not ended.
 func (s *Service) forGroup(by Epoch, group string) (*epoch, error) {
 	if err := kernel.CheckGroupID(group); err != nil {
 		return nil, err

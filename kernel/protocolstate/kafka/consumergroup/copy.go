@@ -19,9 +19,9 @@ type Copy struct {
 	Replace []kernel.TopicID
 }
 
-// Copy stores the offsets of a migration atomically. It leaves out the topics in which the group has committed
-// here, except those in c.Replace, and, unless c.Finished is set, those that are not being migrated. Errors:
-// those of Reset, and *FullError.
+// Copy stores the offsets of a migration atomically. It skips the topics in which the group has committed offsets in
+// this cluster, unless they are in c.Replace. It also skips the topics that are not being migrated, unless c.Finished
+// is set. Errors: those of Reset, and *FullError.
 func (s *Service) Copy(ctx context.Context, tenant, group string, c Copy) error {
 	t, home, err := s.home(tenant)
 	if err != nil {
@@ -44,7 +44,8 @@ func (st *state) Copy(_ context.Context, req *pb.CopyRequest) (*kernelpb.Empty, 
 	if err := kernel.CheckGroupID(group); err != nil {
 		return nil, err
 	}
-	if due, stale, err := st.dueCopies(req); len(due)+len(stale) == 0 { // most groups have not moved, and must not delay commits
+	// A first check without the lock, because most groups have not moved, and their copies must not delay commits.
+	if due, stale, err := st.dueCopies(req); len(due)+len(stale) == 0 {
 		return &kernelpb.Empty{}, err
 	}
 
@@ -69,8 +70,8 @@ func (st *state) Copy(_ context.Context, req *pb.CopyRequest) (*kernelpb.Empty, 
 	return &kernelpb.Empty{}, st.put(req.Tenant, group, entries)
 }
 
-// dueCopies returns the offsets of a Copy that may be stored and differ from the stored ones, and the stored
-// ones that it deletes.
+// dueCopies compares a Copy with the stored offsets. due holds the offsets of the request that may be stored and differ
+// from the stored ones. stale holds the stored offsets to delete.
 func (st *state) dueCopies(req *pb.CopyRequest) (due, stale []*pb.Offset, err error) {
 	replaced := map[kernel.TopicID]bool{}
 	for _, id := range req.Replace {

@@ -131,8 +131,8 @@ func (st *state) expireGroup(t *pb.Tenant, group string) error {
 	return st.leader.Put(st.ctx, []kernel.KV{{Key: groupPrefix(metadataPrefix, t, group)}})
 }
 
-// checkExpiry reports whether a group has expired. It records the activity of one that has members,
-// which may be gone by the time that another node coordinates it.
+// checkExpiry reports whether a group has expired. If the group has members, it stores the current time as the group's
+// activity, because the members may be gone by the time that another node coordinates the group.
 func (st *state) checkExpiry(t *pb.Tenant, group string) (due bool, err error) {
 	if size := st.service.size.Load(); size != nil && (*size)(string(t.Name), group) > 0 {
 		return false, st.leader.Put(st.ctx, []kernel.KV{st.activity(t, group)})

@@ -29,7 +29,8 @@ func (s *Service) Forward(ctx context.Context, id kernel.Identity, clientHost st
 	return s.Ask(ctx, id, clientHost, request)
 }
 
-// Ask is Forward that also reaches a coordinator on this node.
+// Ask passes a client's request to the coordinator of the tenant's groups. Unlike Forward, it also reaches a
+// coordinator on this node.
 func (s *Service) Ask(ctx context.Context, id kernel.Identity, clientHost string, request []byte) ([]byte, error) {
 	_, home, err := s.home(id.Tenant)
 	if err != nil {

@@ -10,14 +10,15 @@ import (
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
 )
 
-// A tenant's offsets are measured again after minRest, or after restFactor times as long as it took.
+// A tenant's offsets are measured again after restFactor times as long as the last measurement took, but not before
+// minRest.
 const (
 	minRest    = 250 * time.Millisecond
 	restFactor = 50
 )
 
-// FullError refuses the offsets of a commit that a group did not have yet, because the tenant stores
-// twice its quota. Commit has stored the others.
+// FullError is the error of a commit in a tenant that stores twice its quota. It refuses only the offsets of partitions
+// in which the group had no offset yet. Commit has stored the other offsets.
 type FullError struct {
 	Err error
 	New []bool // by the index of the offset
@@ -35,7 +36,7 @@ type sizes struct {
 	due      chan struct{} // a size is wanted
 }
 
-// size is that of one tenant's offsets. Commits add to it at once. A measurement corrects it for
+// size holds the stored bytes of one tenant's offsets. Commits add to it at once. A measurement corrects it for
 // deletions and for transactions that were aborted.
 type size struct {
 	bytes  atomic.Int64

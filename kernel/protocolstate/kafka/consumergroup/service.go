@@ -1,8 +1,8 @@
 // Package consumergroup stores the committed offsets and the metadata of Kafka consumer groups.
 //
-// Both are key-value state of the tenant's home group. The leader of that group coordinates the
-// tenant's consumer groups and calls the methods that take an Epoch. The other methods work on
-// any node. None checks permissions. docs/internals/formats/kv.md describes the keys.
+// Both are key-value state of the tenant's home group. The leader of the home group coordinates the tenant's consumer
+// groups and calls the methods that take an Epoch. The other methods work on any node. No method checks permissions.
+// docs/internals/formats/kv.md describes the keys.
 package consumergroup
 
 import (
@@ -123,7 +123,7 @@ func (s *Service) watch(before, after *catalog.State, changes []catalog.Op) {
 	s.sweeper.Wake()
 }
 
-// home returns a tenant's current incarnation and its home group.
+// home returns a tenant's name with its creation revision, and its home group.
 func (s *Service) home(tenant string) (*pb.Tenant, kernel.Location, error) {
 	state := s.cfg.View.State()
 	t, ok := state.Tenant(tenant)

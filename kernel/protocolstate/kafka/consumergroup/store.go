@@ -86,7 +86,8 @@ type state struct {
 	leader  *leader.Leader
 	ctx     context.Context // ends with the term
 	sizes   sizes
-	// writing is shared by the writes that keep a group from expiring, and excludes its deletion and Copy.
+	// writing is held for reading by the writes that keep a group from expiring. It is held exclusively to delete an
+	// expired group, and by Copy.
 	writing sync.RWMutex
 }
 
@@ -175,7 +176,7 @@ func (st *state) scan(prefix string, t *pb.Tenant, group string, fn func(group s
 	return nil
 }
 
-// offsets is scan for the offsets in topics that were not deleted.
+// offsets calls fn for the offsets of a group, or of all groups if group is empty. It skips deleted topics.
 func (st *state) offsets(t *pb.Tenant, group string, fn func(group string, o *pb.Offset)) error {
 	state := st.service.cfg.View.State()
 	return st.scan(offsetPrefix, t, group, func(group string, value []byte) error {

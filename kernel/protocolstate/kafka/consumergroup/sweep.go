@@ -32,8 +32,8 @@ func (s *Service) sweep(ctx context.Context, l *leader.Leader) error {
 	)
 }
 
-// tenantDeleted reports whether the tenant at the start of key has been deleted. A tenant that
-// is newer than state has not.
+// tenantDeleted reports whether the tenant at the start of key has been deleted. The result is false for a tenant that
+// is newer than state.
 func tenantDeleted(state *catalog.State, key []byte) bool {
 	name, rest, _ := bytes.Cut(key, []byte{0})
 	if len(rest) < 8 {
@@ -43,7 +43,8 @@ func tenantDeleted(state *catalog.State, key []byte) bool {
 	return created <= state.Revision() && state.TenantCreated(string(name)) != created
 }
 
-// topicDeleted is tenantDeleted for the topic of an offset.
+// topicDeleted reports whether the topic of an offset has been deleted. The result is false for an offset that is newer
+// than state, whose topic state may not know yet.
 func topicDeleted(state *catalog.State, o *pb.Offset) bool {
 	_, exists := state.TopicByID(kernelpb.TopicID(o.Topic))
 	return o.Revision <= state.Revision() && !exists

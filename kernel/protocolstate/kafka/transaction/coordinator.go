@@ -25,8 +25,11 @@ const (
 	retryPause = 100 * time.Millisecond
 )
 
-// coordinator drives the state machines of the transactional IDs in one data group, during one
-// term in which this node leads it. It implements pb.TransactionsServer.
+// coordinator drives the state machines of the transactional IDs in one data group, during one term in which this node
+// leads that group. It implements pb.TransactionsServer.
+//
+// Each ID has a lock, called its turn (entry.turn). A request holds the turn from reading the ID's record until the
+// next record is stored.
 type coordinator struct {
 	s       *Service
 	leader  *leader.Leader
@@ -35,7 +38,7 @@ type coordinator struct {
 	loaded  chan struct{} // closed when ids has all stored records
 
 	order atomic.Uint64 // the highest pb.Offset.Order
-	// superseding must be held, from before the first turn, to have the turns of several IDs.
+	// superseding must be acquired before the first turn by a caller that takes the turns of several IDs.
 	superseding *semaphore.Weighted
 }
 
@@ -126,8 +129,8 @@ func (c *coordinator) put(entries []kernel.KV) error {
 	return kernel.NewError(kernel.CodeUnknown, "the transaction coordinator has changed")
 }
 
-// save stores the next record of an entry together with other writes, and starts the markers of a
-// decision. check, unless nil, runs once Pending shows the record, and can refuse it. The caller
+// save stores the next record of an entry together with other writes. If the record has a decision, save starts writing
+// its markers. check, unless nil, runs once Pending reports the record's offsets, and can refuse the record. The caller
 // has the entry's turn.
 func (c *coordinator) save(e *entry, next *pb.Record, writes []kernel.KV, check func() error) error {
 	value, err := proto.Marshal(next)
@@ -155,8 +158,8 @@ func (c *coordinator) save(e *entry, next *pb.Record, writes []kernel.KV, check 
 	return err
 }
 
-// finish writes the markers of a decided transaction. Its completion is stored later, usually by
-// the next transaction, because another coordinator would only repeat the markers.
+// finish writes the markers of a decided transaction, and marks it as complete in memory. The completion is stored
+// later, usually with the next transaction. If it is lost, the next coordinator merely writes the markers again.
 func (c *coordinator) finish(e *entry, r *pb.Record) {
 	defer c.commits.end(r)
 	if c.writeMarkers(e.key, r) {
@@ -164,7 +167,8 @@ func (c *coordinator) finish(e *entry, r *pb.Record) {
 	}
 }
 
-// awaitMarkers returns an entry's record once it is not decided, or after markerWait.
+// awaitMarkers waits until the markers of an entry's decided transaction are written, for at most markerWait. It
+// returns the entry's record.
 func (c *coordinator) awaitMarkers(ctx context.Context, e *entry) *pb.Record {
 	r, written := c.ids.read(e)
 	if written == nil {
@@ -192,9 +196,9 @@ func (c *coordinator) enter(ctx context.Context, k key) (*entry, error) {
 	return e, err
 }
 
-// serve runs fn in the turn of the caller's ID, which the caller must be allowed to write. A new
-// producer of any user takes the ID over. The current producer acts only for the user who started it,
-// because its records reach MQTT with that user's permissions.
+// serve runs fn while it holds the turn of the caller's ID. The caller must be allowed to write that ID. A new producer
+// of any user takes the ID over. The current producer acts only for the user who started it, because its records reach
+// MQTT with that user's permissions.
 func (c *coordinator) serve(ctx context.Context, by *pb.Caller, fn func(e *entry, r *pb.Record) error) error {
 	e, err := c.enter(ctx, keyOf(by.Tenant, by.Id))
 	if err != nil {
@@ -208,7 +212,8 @@ func (c *coordinator) serve(ctx context.Context, by *pb.Caller, fn func(e *entry
 	return fn(e, c.awaitMarkers(ctx, e))
 }
 
-// revoke is step.revoke. The caller has the entry's turn.
+// revoke aborts the open transaction of an entry, if any, and fences its producer; see step.revoke. It stores the
+// result, and counts and logs an abort. The caller has the entry's turn.
 func (c *coordinator) revoke(s step, e *entry, r *pb.Record, why outcome) error {
 	next, err := s.revoke(r)
 	if err == nil {
@@ -262,7 +267,7 @@ func (c *coordinator) Add(ctx context.Context, req *pb.AddRequest) (*pb.AddRespo
 	return &pb.AddResponse{Number: number}, err
 }
 
-// add is Add with a check for save.
+// add implements Add and AddOffsets. check, which may be nil, is passed to save.
 func (c *coordinator) add(ctx context.Context, req *pb.AddRequest, check func() error) (number uint64, err error) {
 	err = c.serve(ctx, req.Caller, func(e *entry, r *pb.Record) error {
 		s := c.step(ctx)

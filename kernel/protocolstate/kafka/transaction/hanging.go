@@ -14,12 +14,12 @@ import (
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
 )
 
-// hangingInterval is the time between two searches for transactions that nobody will end.
+// hangingInterval is the time between two searches for hanging transactions, which no coordinator will end.
 const hangingInterval = 10 * time.Second
 
-// watchPartitions ends the transactions in a leader's partitions that their coordinator does not
-// know, until the term ends. They arise when a restore or recovery loses the latest writes of the
-// coordinator or of the partition.
+// watchPartitions aborts the hanging transactions in a leader's partitions, until the term ends. A transaction hangs if
+// it is open in a partition and its coordinator does not know it. That happens when a restore or recovery loses the
+// latest writes of the coordinator or of the partition.
 func (s *Service) watchPartitions(l *leader.Leader) {
 	for delay := tickInterval; kernel.Sleep(l.Context(), delay); delay = hangingInterval {
 		s.endHanging(l)
@@ -56,8 +56,8 @@ func (s *Service) endHanging(l *leader.Leader) {
 	}
 }
 
-// findHanging returns those of a tenant's candidates that the coordinator does not know, and that
-// list still returns afterwards. The others were completed meanwhile.
+// findHanging returns those of a tenant's candidates that the coordinator does not know. It calls list again after
+// asking the coordinator, and leaves out the transactions that have been completed in the meantime.
 func (s *Service) findHanging(
 	ctx context.Context,
 	tenant string,

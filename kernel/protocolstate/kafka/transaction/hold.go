@@ -22,8 +22,9 @@ const (
 	holdLimit = 10 * time.Second
 )
 
-// commitLock is a reader-writer lock. A commit shares it from its decision to its last marker,
-// and a backup holds it exclusively.
+// commitLock lets a backup delay commits, so that it sees no transaction that is committed in only some data groups. It
+// is a reader-writer lock. A commit shares it from its decision to its last marker. A backup holds it exclusively,
+// which is called a hold.
 type commitLock struct {
 	shares *semaphore.Weighted
 
@@ -34,7 +35,8 @@ type commitLock struct {
 
 func newCommitLock() *commitLock { return &commitLock{shares: semaphore.NewWeighted(math.MaxInt64)} }
 
-// begin waits until a record may be stored. end must follow, after the record's markers.
+// begin takes a share of the lock if r decides a commit, and does nothing for other records. A call of end must follow,
+// after the record's markers are written.
 func (l *commitLock) begin(ctx context.Context, r *pb.Record) error {
 	if r.State != pb.State_PREPARE_COMMIT {
 		return nil
@@ -79,7 +81,7 @@ func (l *commitLock) hold(ctx context.Context, id uint64) error {
 	return nil
 }
 
-// release ends a hold and reports whether no commit has begun since it did.
+// release ends a hold, and reports whether no commit has begun since the hold began.
 func (l *commitLock) release(id uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,10 +106,11 @@ func (c *coordinator) ReleaseCommits(ctx context.Context, req *pb.HoldRequest) (
 	return &pb.ReleaseResponse{Held: held}, c.ready(ctx)
 }
 
-// HoldCommits waits until the coordinators in the data groups have written the markers of all
-// decided commits, and makes them delay further commits until release is called, or for 10 s.
-// release reports whether all of them committed nothing meanwhile. If so, every transaction was
-// committed in all of its groups or in none at any moment between the two calls.
+// HoldCommits waits until the coordinators in the given data groups have written the markers of all decided commits. It
+// makes them delay further commits until release is called, or for 10 s.
+//
+// release reports whether none of the coordinators has committed anything meanwhile. If so, at any moment between the
+// two calls every transaction was committed in all of its data groups or in none.
 func (s *Service) HoldCommits(ctx context.Context, groups []uint32) (release func() bool) {
 	req := &pb.HoldRequest{Id: rand.Uint64() | 1}
 	holding, cancel := context.WithTimeout(ctx, holdWait)

@@ -26,8 +26,8 @@ func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
 // viewPoll is the pause while the view lacks a change that another node has seen.
 const viewPoll = 5 * time.Millisecond
 
-// tryMarkers writes the markers where the view has the partitions. It reports whether a split has moved
-// one of them.
+// tryMarkers writes the markers to the data groups that have the partitions according to the view. It returns true if a
+// split has moved a partition, so that the call must be repeated.
 func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 	ctx := c.leader.Context()
 	state := c.s.cfg.View.State()

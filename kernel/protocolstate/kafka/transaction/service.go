@@ -1,10 +1,10 @@
 // Package transaction coordinates Kafka transactions (KIP-98, KIP-360, KIP-447, KIP-890).
 //
-// The leader of a tenant's home group is the coordinator of the tenant's transactional IDs. It
-// stores each ID's state in the group's key-value state, so the Raft term fences a former
-// coordinator. A transaction ends in two phases. The decision is stored in one write with the
-// transaction's consumer offsets. Markers then go to its partitions, and a new coordinator repeats
-// them. docs/internals/transactions.md has the details.
+// The leader of a tenant's home group is the coordinator of the tenant's transactional IDs. It stores each ID's state
+// in the group's key-value state, so the Raft term fences a former coordinator. A transaction ends in two phases. First
+// the decision, commit or abort, is stored in one write with the transaction's consumer offsets. Then markers are
+// written to the transaction's partitions. A new coordinator writes the markers of decided transactions again.
+// docs/internals/transactions.md has the details.
 //
 // No method checks permissions, but an ID can only be used by the user who created it.
 package transaction
@@ -101,7 +101,7 @@ func (s *Service) open(ctx context.Context, l *leader.Leader) *coordinator {
 // Limits returns the limits in force.
 func (s *Service) Limits() Limits { return s.cfg.Limits }
 
-// home returns a tenant's current incarnation and its home group.
+// home returns a tenant's name with its creation revision, and its home group.
 func (s *Service) home(tenant string) (*pb.Tenant, kernel.Location, error) {
 	state := s.cfg.View.State()
 	t, ok := state.Tenant(tenant)
@@ -146,9 +146,9 @@ func (s *Service) encodeCaller(by Caller) (*pb.Caller, kernel.Location, error) {
 	}, home, err
 }
 
-// Init gives a transactional ID to the caller, aborts its open transaction and fences its earlier
-// producers. A caller with a negative producer ID is a new instance; any other must be the current
-// one. Errors: CodeInvalid (timeout), CodeInvalidName, CodeLimit.
+// Init gives a transactional ID to the caller, aborts the ID's open transaction and fences its earlier producers. A
+// caller with a negative producer ID is a new instance. Any other caller must be the ID's current producer. Errors:
+// CodeInvalid (timeout), CodeInvalidName, CodeLimit.
 func (s *Service) Init(ctx context.Context, by Caller, timeout time.Duration) (Producer, error) {
 	caller, home, err := s.encodeCaller(by)
 	if err != nil {
@@ -198,7 +198,7 @@ func (s *Service) AddPartitions(
 	return datagroup.Transaction{ID: by.ID, Number: resp.GetNumber()}, err
 }
 
-// AddGroup is AddPartitions for a consumer group.
+// AddGroup adds a consumer group to the caller's transaction, and begins a transaction if none is open.
 func (s *Service) AddGroup(ctx context.Context, by Caller, group string) error {
 	caller, home, err := s.encodeCaller(by)
 	if err != nil {
@@ -254,9 +254,9 @@ func (s *Service) AddOffsets(
 	return err
 }
 
-// End commits or aborts the caller's transaction, and returns the producer of the next one, which
-// differs if newEpoch is set (KIP-890). A repeated call has the same result. It returns
-// CodePrecondition if no transaction is open and the last one had another outcome.
+// End commits or aborts the caller's transaction. It returns the producer to use for the next transaction, which
+// differs from the caller's if newEpoch is set (KIP-890). A repeated call has the same result. End returns
+// CodePrecondition if no transaction is open and the last transaction had another outcome.
 func (s *Service) End(ctx context.Context, by Caller, commit, newEpoch bool) (Producer, error) {
 	caller, home, err := s.encodeCaller(by)
 	if err != nil {

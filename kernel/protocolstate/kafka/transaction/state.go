@@ -12,7 +12,8 @@ import (
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
 )
 
-// lastEpoch is the highest epoch that a producer gets. The markers that fence it need one more.
+// lastEpoch is the highest epoch that a producer gets. It leaves room for the markers that fence the producer, which
+// have the next epoch.
 const lastEpoch = math.MaxInt16 - 1
 
 var (
@@ -102,7 +103,7 @@ func (s step) init(r *pb.Record, req *pb.InitRequest) (*pb.Record, error) {
 		next, err = s.nextEpoch(r, pb.Cause_REPLACED)
 	case sameProducer(p, r.Producer):
 		next, err = s.nextEpoch(r, pb.Cause_RENEWED)
-	case sameProducer(p, r.Previous) && r.Cause != pb.Cause_REPLACED: // it has not learned its new epoch
+	case sameProducer(p, r.Previous) && r.Cause != pb.Cause_REPLACED: // the producer has not learned its new epoch
 		next = s.edit(r)
 		next.Cause = pb.Cause_RENEWED
 	default:
@@ -226,8 +227,8 @@ func (s step) end(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets []
 		return nil, nil, errOutcome
 	}
 
-	// The producer cannot know whether a failed Produce began a transaction. The new epoch keeps a
-	// delayed one from doing so.
+	// The producer aborts although no transaction is open, because it cannot know whether a failed Produce began one.
+	// The new epoch keeps a delayed Produce from beginning a transaction.
 	if next, err = s.nextEpoch(r, pb.Cause_ENDED); err != nil {
 		return nil, nil, err
 	}
@@ -235,7 +236,8 @@ func (s step) end(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets []
 	return next, nil, nil
 }
 
-// decide is end for an open transaction of the caller.
+// decide commits or aborts the caller's open transaction. For a commit it also returns the writes of the transaction's
+// offsets.
 func (s step) decide(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets []kernel.KV, err error) {
 	if req.NewEpoch {
 		if next, err = s.nextEpoch(r, pb.Cause_ENDED); err != nil {

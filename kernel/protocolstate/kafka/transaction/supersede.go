@@ -64,10 +64,11 @@ func (t *table) index(e *entry, next *pb.Record) {
 type laterWrite struct {
 	groups []groupKey
 
-	// orders holds the pb.Offset.Order of each key that is written. It is nil if all offsets of the groups are.
+	// orders holds the pb.Offset.Order of each key that is written. It is nil if the write covers all offsets of the
+	// groups.
 	orders map[string]uint64
 
-	// deletes is set if the offsets are deleted. Earlier ones then also cease to be pending.
+	// deletes is set if the write deletes the offsets. Earlier offsets are then removed from their transactions.
 	deletes bool
 }
 
@@ -151,8 +152,9 @@ type superseded struct {
 	writes []kernel.KV
 }
 
-// supersede prepares the changes of a write to open transactions. The caller must have no turn. It
-// stores the writes with its own, calls stored if that succeeds, and always calls release.
+// supersede prepares the changes that a write makes to open transactions, and takes the turns of their IDs. The caller
+// must hold no turn. It must store s.writes together with its own writes, call s.stored if that succeeds, and always
+// call s.release.
 func (c *coordinator) supersede(ctx context.Context, w laterWrite) (s superseded, err error) {
 	keys := c.ids.affected(w)
 	if len(keys) == 0 {

@@ -56,7 +56,7 @@ func decodeKey(b []byte) (k key, ok bool) {
 // entry is a transactional ID in memory.
 type entry struct {
 	key  key
-	turn chan struct{} // capacity 1; held from reading the record until the next one is stored
+	turn chan struct{} // the ID's lock, with capacity 1; held from reading the record until the next record is stored
 	// opened is the local time at which the last transaction began. Its timeout ignores clock steps.
 	opened atomic.Pointer[time.Time]
 
@@ -80,12 +80,12 @@ type table struct {
 	mu       sync.Mutex
 	entries  map[key]*entry
 	active   map[*entry]struct{}              // unfinished, staged or unsaved
-	groups   map[groupKey]map[*entry]struct{} // whose record has the group
+	groups   map[groupKey]map[*entry]struct{} // the entries whose record names each consumer group
 	accounts *account.Ledger
-	memory   *account.Charges // of the staged record, if an entry has one
+	memory   *account.Charges // charges each entry's record to its tenant, or its staged record if it has one
 }
 
-// newTable returns a table that is charged to the tenants until ctx ends.
+// newTable returns an empty table. Its memory is charged to the tenants until ctx ends.
 func newTable(ctx context.Context, accounts *account.Ledger) *table {
 	return &table{
 		entries:  make(map[key]*entry),
@@ -161,8 +161,8 @@ func recordBytes(k key, r *pb.Record) int64 {
 // count charges a record, which may be nil, to its tenant n times. The caller holds mu.
 func (t *table) count(k key, r *pb.Record, n int64) { t.memory.Add(k.tenant.name, n*recordBytes(k, r)) }
 
-// stage announces the next record of an entry, unless it exceeds a limit. The caller must call
-// settle, also after an error.
+// stage sets the record that is about to be stored for an entry, so that Pending reports its offsets. It returns an
+// error if the record exceeds a limit. The caller must call settle, also after an error.
 func (t *table) stage(e *entry, next *pb.Record) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -43,12 +43,14 @@ type Name struct{ Tenant, ClientID string }
 // Subscription is a private subscription of a persistent session.
 type Subscription struct {
 	kernel.Subscription
-	// Linked is set if it also receives what is written to the queue or Kafka topic of its name.
+	// Linked is set if the subscription also receives the messages of the queue or Kafka topic that is named like its
+	// filter.
 	Linked bool
-	// Scope, unless it is empty, is a narrower filter than Filter. Only its messages are kept.
+	// Scope, unless it is empty, is a narrower filter than Filter: the part that the user may read. Only the messages
+	// that match Scope are kept.
 	Scope string
-	// Number identifies it in deliveries, as their partition. It is above 0, stays when the
-	// subscription is replaced, and is not reused by the session. Subscribe assigns it.
+	// Number identifies the subscription in deliveries, as their partition. It is above 0, stays when the subscription
+	// is replaced, and is not reused by the session. Subscribe assigns it.
 	Number int32
 }
 
@@ -70,7 +72,7 @@ type Backlog struct {
 	Subscription
 	Ready, Unacked int64
 
-	unreadPlain int64 // of Ready: not yet delivered, and only for a Linked subscription
+	unreadPlain int64 // the part of Ready that is not yet delivered and that only a Linked subscription gets
 }
 
 // Totals counts the pending deliveries of many sessions.

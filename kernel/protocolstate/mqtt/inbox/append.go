@@ -35,8 +35,8 @@ type decision struct {
 
 var appenders = sync.Pool{New: func() any { return new(appender) }}
 
-// wanted sets the names of a message, and reports whether a subscription may want it, and whether
-// one may match it. b is nil if the topic was deleted.
+// wanted encodes the topic names of a message into a.names. It reports whether a subscription may want the message
+// stored, and whether a subscription may match it at all. b is nil if the inbox topic was deleted.
 func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
 	a.names = appendNames(a.names[:0], names)
 	if b == nil {
@@ -172,8 +172,8 @@ func skip(replica *store.Replica, a *datagroup.Append, unmatched bool, done kern
 // chunkBytes is the size from which appendBatch starts another batch.
 const chunkBytes = 64 << 10
 
-// appendBatch stores the records of a Kafka batch, in chunks that are each stored once if id is
-// set. It omits a producer's reserved headers, which would be trusted in a record that the broker has
+// appendBatch stores the records of a Kafka batch in chunks. If id is set, each chunk is deduplicated by an ID derived
+// from it. appendBatch omits a producer's reserved headers, which would be trusted in a record that the broker has
 // encoded.
 func (a *appender) appendBatch(
 	replica *store.Replica,
@@ -219,7 +219,7 @@ func (a *appender) appendBatch(
 
 	err = cmp.Or(failed, err)
 	if err == nil && chunk.Count() > 0 {
-		if !stored { // with done itself, the append keeps its number; see store.Sender
+		if !stored { // A single chunk is appended with done itself, so that the append keeps its number; see store.Sender.
 			chunk.SetAttributes(record.AttrBrokerEncoded)
 			return replica.AppendBatchOnce(set, chunk.Bytes(), id, done, token)
 		}

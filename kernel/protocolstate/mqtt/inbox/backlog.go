@@ -25,7 +25,8 @@ func (ib *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, er
 	return backlogs, err
 }
 
-// backlogs counts the messages of subscriptions, given their current parts. The caller holds mu, which is released meanwhile.
+// backlogs counts the messages of subscriptions. subs holds the current part of each; see subscription. The caller
+// holds mu, which is released meanwhile.
 func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p precision) ([]Backlog, error) {
 	if len(subs) == 0 {
 		return nil, nil
@@ -72,8 +73,8 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 	return backlogs, nil
 }
 
-// countUnread counts the entries of a part that are yet to be delivered, and those of them that are plain. The caller
-// holds mu, which is released meanwhile.
+// countUnread counts the entries that a part of a subscription has yet to deliver, and how many of them have
+// entry.plain set. The caller holds mu, which is released meanwhile.
 func (b *box) countUnread(s *session, part *subscription, p precision) (all, plain int64, err error) {
 	var examined int64
 	next, err := b.eachEntry(part.filter, s.unread(part), min(part.filter.end, part.end), p, func(e *entry) {
@@ -92,9 +93,9 @@ func (b *box) countUnread(s *session, part *subscription, p precision) (all, pla
 	return all, plain, err
 }
 
-// eachEntry calls fn for the entries of a list from offset up to end, and stops at the end of a block
-// once it has had p of them. It returns the offset at which to continue. The caller holds mu, which
-// is released meanwhile, but not during fn.
+// eachEntry calls fn for the entries of a list from offset up to end. After p entries, it stops at the end of the
+// block. It returns the offset at which to continue. The caller holds mu, which is released meanwhile, but not during
+// fn.
 func (b *box) eachEntry(f *filter, offset, end int64, p precision, fn func(*entry)) (next int64, err error) {
 	for n := 0; offset < end && n < int(p); {
 		entries, err := b.readList(f, offset)

@@ -23,10 +23,11 @@ const (
 
 var errNoSpace = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "not enough disk space to change a session"}
 
-// box is the state of one inbox topic at its leader.
+// box is the state of one inbox topic at its leader: the sessions of one tenant in one data group, and the list of
+// matching offsets for each of their filters. DESIGN.md defines the terms list, block, tail, floor and watermark.
 //
-// Changes are made in memory and proposed under mu, so the log has them in the same order. If a
-// commit fails, the box ends and a new one reads the stored state, as after a leader change.
+// Changes are made in memory and proposed under mu, so the log has them in the same order. If a commit fails, the box
+// ends and a new box reads the stored state, as after a leader change.
 type box struct {
 	x        *Inboxes
 	cfg      *Config
@@ -53,11 +54,11 @@ type box struct {
 
 	mu       sync.Mutex
 	sessions map[string]*session
-	moved    map[*session]bool    // whose floors are out of date; true if the stored cursor is too
+	moved    map[*session]bool    // the sessions whose floors are out of date; true if the stored cursor is out of date too
 	loading  *loadProgress        // nil once loaded
 	indexed  int64                // the lists have all earlier records; -1 until loaded
-	stalled  []*consumer          // wait for the lease, the end of a pause or a readable log
-	passed   []kernel.OffsetRange // ascending; see unreadable.go
+	stalled  []*consumer          // the consumers that wait for the lease, the end of a pause or a readable log
+	passed   []kernel.OffsetRange // the unreadable ranges that were skipped, ascending; see unreadable.go
 	saver    saver
 	widest   int   // the most subscriptions that a session has had
 	largest  usage // no session has more stored entries, as of the sweeper's last scan
@@ -68,7 +69,7 @@ type box struct {
 	storedBytes  atomic.Int64 // the sum of filter.bytes
 	trims        atomic.Int64 // counts the blocks that lost entries
 	totals       atomic.Pointer[Totals]
-	unsubscribed atomic.Bool // since the superset was last rebuilt
+	unsubscribed atomic.Bool // a subscription was removed since the superset was last rebuilt
 	uncovered    atomic.Bool // the superset lacks a stored subscription
 }
 
@@ -190,8 +191,8 @@ func (b *box) writable() error {
 	return nil
 }
 
-// commit stores writes, with more in the last commit. The caller holds mu, which is released while
-// it waits. A failure ends the box.
+// commit stores writes, in several commits if they are many. The writes in more all go into the last commit. The caller
+// holds mu, which is released while commit waits. A failure ends the box.
 func (b *box) commit(writes, more []kernel.KV) error {
 	var waits []func(context.Context) error
 	err := b.err()

@@ -9,16 +9,17 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// A QoS 0 message is kept only for connected sessions. The log serves to order it behind their earlier
-// messages, and to hold it while they have no credit. If neither is needed, the message bypasses the
-// log, and the consumers get it at once with datagroup.NoOffset. That saves the commits of the message,
-// of the cursors and of the trim, each of which writes a page to the disk.
+// A QoS 0 message is kept only for connected sessions. The log serves to order it behind their earlier messages, and to
+// hold it while they have no credit. If neither is needed, the message bypasses the log, and the consumers get it at
+// once with datagroup.NoOffset. That saves the commits of the message, of the cursors and of the trim, each of which
+// writes a page to the disk.
 //
-// The order of each publisher is kept (MQTT 5, section 4.6), because it has no earlier message in flight
-// (datagroup.Append.Unconfirmed), the lists have all committed records, and each session has been given
-// all its entries. The publisher's next message follows the return of Append. The message may overtake
-// one of another publisher that is being committed. Waiting for that would start the next commit, so on a
-// slow disk no message would bypass the log again.
+// The order of each publisher is kept (MQTT 5, section 4.6), because the publisher has no earlier message in flight
+// (datagroup.Append.Unconfirmed), the lists have all committed records, and each session has been given all its
+// entries. The publisher's next message follows the return of Append.
+//
+// The message may overtake a message of another publisher that is being committed. To wait for that commit, the message
+// would have to be stored too, which starts the next commit. On a slow disk no message would then bypass the log again.
 
 // recipient is a subscription that gets a message from memory.
 type recipient struct {
@@ -35,8 +36,8 @@ type bypass struct {
 	batch         [1]kernel.Delivery
 }
 
-// deliver passes a record to all sessions that want it. If one of them cannot take it now, it passes it
-// to none and returns false.
+// deliver passes a record to all sessions that want it. If one session cannot take the record now, no session gets it,
+// and deliver returns false.
 func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel.Record) bool {
 	if b.cfg.QueueQoS0 || !b.exact.Load() || record.EncodedSize(r) >= kernel.LargeDelivery {
 		return false
@@ -65,7 +66,8 @@ func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel
 	return true
 }
 
-// reserve sets recipients and takes their credit, unless it returns false.
+// reserve sets p.recipients and takes one credit from each. If the message cannot bypass the log, it returns false and
+// takes no credit.
 func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -97,8 +99,9 @@ func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
 	return enough
 }
 
-// findSubscriptions sets subscriptions to the online ones of the matches, with those of a session together
-// and by number. It returns false if a session is not idle, or if there are many. The caller holds box.mu.
+// findSubscriptions sets p.subscriptions to the online subscriptions to the matched filters, grouped by session and
+// ordered by number. It returns false if a session is not idle, or if there are more than roundRecords. The caller
+// holds box.mu.
 func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
 	p.subscriptions = p.subscriptions[:0]
 	for _, m := range matches {
@@ -113,7 +116,8 @@ func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
 		}
 	}
 
-	sharesList := func(sub *subscription) bool { return sub.Scope != "" } // possibly with another of its session
+	// A scoped subscription may share its list with another subscription of its session.
+	sharesList := func(sub *subscription) bool { return sub.Scope != "" }
 	if len(matches) > 1 || slices.ContainsFunc(p.subscriptions, sharesList) {
 		slices.SortFunc(p.subscriptions, func(a, b *subscription) int {
 			return cmp.Or(cmp.Compare(a.session.clientID, b.session.clientID), cmp.Compare(a.Number, b.Number))

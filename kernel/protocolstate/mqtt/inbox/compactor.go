@@ -16,17 +16,19 @@ const (
 	maxCompactPause = 5 * time.Minute
 )
 
-// compactor has the store remove the records between those that lists refer to.
+// compactor frees the space of the records that no list refers to, but that lie between records which are still needed.
+// Trimming the start of the log cannot remove those.
 type compactor struct {
 	*box
 	trims int64 // box.trims when live was computed
 	end   int64 // the watermark then
 	live  []kernel.OffsetRange
 	pause time.Duration
-	next  time.Time // of the next call without a change
+	next  time.Time // when to compact again if nothing has changed
 }
 
-// run also returns to unreadable records, rebuilds the superset and limits the sessions, which is slow too.
+// run compacts the log until the box ends. It also does the other slow work of the box: it retries unreadable records,
+// applies the limits of sessions, and rebuilds the superset.
 func (c *compactor) run() {
 	coverage := c.x.coverageOf(c.tenant)
 	limiter := &limiter{box: c.box}
@@ -50,7 +52,7 @@ func (c *compactor) run() {
 	}
 }
 
-// compact returns how long it took to find the live records.
+// compact asks the store to keep only the live records, if that is due. It returns how long it took to find them.
 func (c *compactor) compact() (scanned time.Duration, err error) {
 	start, _ := c.partition.Bounds()
 	end, trims := c.watermark.Load(), c.box.trims.Load()
@@ -79,7 +81,7 @@ func (c *compactor) compact() (scanned time.Duration, err error) {
 	return scanned, c.store.Retain(c.ctx, c.x.leader.Term(), c.partition.ID(), end, c.live)
 }
 
-// liveRanges returns the offsets below end that are in a block, or that the indexer has passed.
+// liveRanges returns the offsets below end that are in a block, and those that the indexer has skipped as unreadable.
 func (c *compactor) liveRanges(end int64) ([]kernel.OffsetRange, error) {
 	live := make(offsetSet)
 	err := c.eachBlock(func(_ []byte, _ *filter, entries []entry) {

@@ -88,15 +88,15 @@ func (s *session) admits(c *consumer) bool {
 		return false
 	}
 
-	// A consumer that has stopped joins only to send its acks, possibly after Detach. It must not replace
-	// one that still gets deliveries.
+	// A consumer that has stopped joins only to send its acks, possibly after Detach. It must not replace a consumer
+	// that still gets deliveries.
 	if c.stopped {
 		return s.consumer == nil || s.consumer.stopped
 	}
 	return s.attached
 }
 
-// setConsumer gives a session without a consumer a new one. The caller holds mu.
+// setConsumer makes c the consumer of a session that has none. The caller holds mu.
 func (b *box) setConsumer(s *session, c *consumer, req *datagroup.JoinRequest) {
 	if req.Rejoin != datagroup.FirstJoin {
 		s.inherited = false // its claims say exactly what an earlier leader has delivered
@@ -133,8 +133,8 @@ func (c *consumer) claimAll(records []kernel.RecordID) (lost []kernel.RecordID) 
 	return lost
 }
 
-// claim holds a record that the client has received. It reports false if the record is settled, is bound to
-// a packet ID, or is none of the session's. The caller holds box.mu.
+// claim marks a record that the client has already received as held by c. It reports false if the record is settled, is
+// bound to a packet ID, or does not belong to the session. The caller holds box.mu.
 func (c *consumer) claim(r kernel.RecordID) bool {
 	s := c.session
 	isSubscribed := s.partAt(position{r.Offset, r.Partition}) != nil && r.Offset < c.box.end()
@@ -166,8 +166,8 @@ func (c *consumer) wake() {
 	}
 }
 
-// run delivers batches for as long as that is possible. It takes a reader's slot for each batch, so that a
-// long backlog takes turns with the others.
+// run delivers batches for as long as that is possible. It takes a slot of Inboxes.readers for each batch, so that a
+// consumer with a long backlog takes turns with the other consumers.
 func (c *consumer) run() {
 	b := c.box
 	for again := true; again; {
@@ -184,7 +184,7 @@ func (c *consumer) run() {
 	}
 }
 
-// finishRun ends a delivery by the indexer. What remains is a backlog, which the indexer leaves to run.
+// finishRun ends a delivery by the indexer. If the consumer has more to get, it starts run for that backlog.
 func (c *consumer) finishRun() {
 	c.box.mu.Lock()
 	defer c.box.mu.Unlock()

@@ -19,7 +19,8 @@ const (
 	stallPause = 50 * time.Millisecond
 )
 
-// courier holds the buffers of one Deliver call.
+// courier delivers a batch to a consumer: it picks the session's next deliveries from the lists, reads their records,
+// and passes them to the receiver. It holds the buffers for one Deliver call.
 type courier struct {
 	due    []*subscription // whose next entry may be the session's next record
 	picked []delivery
@@ -68,8 +69,8 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 	}
 }
 
-// pick holds the next deliveries of a consumer. The caller holds box.mu, which may be released
-// meanwhile.
+// pick chooses the next deliveries of a consumer, marks them as held, and adds them to co.picked. Redeliveries come
+// first. The caller holds box.mu, which may be released meanwhile.
 func (co *courier) pick(c *consumer) error {
 	b, s := c.box, c.session
 	b.moved[s] = true
@@ -116,7 +117,7 @@ func (co *courier) pick(c *consumer) error {
 	return nil
 }
 
-// pickReleased holds the deliveries that are to be made again.
+// pickReleased picks up to limit deliveries that are to be made again.
 func (co *courier) pickReleased(s *session, limit int) {
 	for i := 0; i < len(s.pending) && len(co.picked) < limit; i++ {
 		d := &s.pending[i]
@@ -131,8 +132,8 @@ func (co *courier) pickReleased(s *session, limit int) {
 	}
 }
 
-// pickDue holds the next entry of the subscriptions in due, which is the same record for all, and
-// passes it. It returns the size of what it has picked.
+// pickDue picks the next entry of the subscriptions in co.due, which is the same record for all of them, and moves the
+// cursor past it. It returns the size of the record, or 0 if nothing was picked.
 func (co *courier) pickDue(l *lists, s *session) (size int) {
 	if len(co.due) > 1 {
 		slices.SortFunc(co.due, func(a, b *subscription) int { return cmp.Compare(a.Number, b.Number) })
@@ -172,8 +173,8 @@ func (co *courier) pickDue(l *lists, s *session) (size int) {
 	return size
 }
 
-// pickCopy holds the released deliveries of one offset. Unless the consumer has another, it picks the
-// one with the highest QoS. The rest are spare.
+// pickCopy marks the released deliveries of one offset as held, for a session that gets one copy of each message. It
+// picks the delivery with the highest QoS, unless the consumer already has a copy. The others become spare.
 func (co *courier) pickCopy(s *session, copies []delivery) {
 	out := slices.ContainsFunc(copies, delivery.isOut)
 	var best *delivery
@@ -206,7 +207,8 @@ func (co *courier) add(s *session, d delivery) {
 	co.picked = append(co.picked, d)
 }
 
-// read fills batch with the records of the first done picked deliveries, and returns their size.
+// read fills co.batch with the records of the picked deliveries, up to about roundBytes. It returns how many of the
+// deliveries it has handled, and the size of their records.
 func (co *courier) read(c *consumer, recent []kernel.View) (done, size int, err error) {
 	co.views = slices.Grow(co.views[:0], len(co.picked))
 	co.batch = co.batch[:0]
@@ -259,8 +261,8 @@ func findView(views []kernel.View, offset int64) *kernel.View {
 	return nil
 }
 
-// readRecord returns a record, or nil if it is gone. It counts an undecodable one as discarded; the
-// sweeper has counted those that it removed.
+// readRecord returns a record, or nil if the record is gone or cannot be decoded. Only an undecodable record is counted
+// as discarded, because the sweeper has counted the records that it removed.
 func (b *box) readRecord(cursor store.Cursor, offset int64, clientID string) (*kernel.View, error) {
 	cursor.SeekTo(offset)
 	v, err := cursor.Next()

@@ -17,7 +17,9 @@ const (
 	longSuperset = 32
 )
 
-// coverage keeps the superset of a tenant's inbox topic wide enough for its subscriptions.
+// coverage keeps the superset of a tenant's inbox topic wide enough for its subscriptions. The superset is a short list
+// of patterns in the catalog, by which every node decides which publishes to send to the inbox topic; see package
+// superset.
 type coverage struct {
 	x      *Inboxes
 	tenant string
@@ -30,7 +32,7 @@ type coverage struct {
 	set      *superset.Set // in force on all nodes; nil if that is not known
 	topic    kernel.TopicID
 	revision uint64
-	wanted   []string          // wait for the next change
+	wanted   []string          // the filters that wait for the next change
 	recent   *superset.Builder // nil unless a rebuild is running; the filters covered since it began
 }
 
@@ -112,8 +114,8 @@ func (c *coverage) change(ctx context.Context, next func(current []string) []str
 	return err
 }
 
-// maintain rebuilds the superset from the stored subscriptions if some were removed, or if it does
-// not cover them, as after a restore of an older catalog. Only the compactor of b calls it.
+// maintain rebuilds the superset from the stored subscriptions. It does so if subscriptions were removed, or if the
+// superset does not cover all of them, as after the restore of an older catalog. Only the compactor of b calls it.
 func (c *coverage) maintain(b *box) error {
 	if !b.uncovered.Load() && (!b.unsubscribed.Load() || time.Now().Before(c.nextRebuild)) {
 		return nil
@@ -142,8 +144,8 @@ func (c *coverage) maintain(b *box) error {
 	return nil
 }
 
-// replace makes list, with the recent filters, the superset if that is worth a change. The caller
-// holds mu.
+// replace makes list, together with the filters in c.recent, the new superset. It skips the catalog change unless the
+// result is sufficiently shorter, or the old superset lacks a subscription. The caller holds mu.
 func (c *coverage) replace(b *box, list []string) error {
 	if err := c.beginChange(b.ctx); err != nil {
 		return err

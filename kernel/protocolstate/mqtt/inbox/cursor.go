@@ -54,8 +54,9 @@ type cursor struct {
 
 	flows map[uint16]kernel.QoS2Delivery // by packet ID
 
-	// oneCopy says that the last consumer gets one of the deliveries of an offset. The others are
-	// settled with it, and take its place if its subscription is removed. It is not stored.
+	// oneCopy says that the last consumer gets only one of the deliveries of an offset, if several subscriptions match.
+	// The other deliveries are "spare": they are settled with the delivered copy, and take its place if its
+	// subscription is removed. oneCopy is not stored.
 	oneCopy bool
 }
 
@@ -89,8 +90,7 @@ func (c *cursor) copies(offset int64) []delivery {
 	return c.pending[first:end]
 }
 
-// setSpares gives the deliveries of an offset that the consumer does not have the state of the one
-// that it had.
+// setSpares copies the state of the delivery d to the spare and released deliveries of the same offset.
 func (c *cursor) setSpares(d *delivery) {
 	if !c.oneCopy {
 		return
@@ -219,7 +219,8 @@ func (c *cursor) tidy() {
 // idleCapacity is the number of deliveries for which an idle cursor keeps memory.
 const idleCapacity = 16
 
-// compact removes the deliveries whose state follows from next.
+// compact removes the pending deliveries whose state is implied by next: settled deliveries before next, and released
+// deliveries from next on.
 func (c *cursor) compact() {
 	c.pending = slices.DeleteFunc(c.pending, func(d delivery) bool {
 		passed := d.before(c.next)
@@ -241,7 +242,7 @@ func (c *cursor) shrink() {
 	}
 }
 
-// firstUnsettled returns the lowest unsettled offset of each subscription that has a pending one.
+// firstUnsettled returns the lowest unsettled offset of each subscription that has an unsettled delivery in pending.
 func (c *cursor) firstUnsettled() (first map[int32]int64) {
 	for _, d := range c.pending {
 		if _, ok := first[d.number]; ok || d.state == settled {
@@ -276,7 +277,7 @@ func (c *cursor) bind(id kernel.QoS2ID, p position) bool {
 	return true
 }
 
-// receive settles the delivery of a packet ID, and reports whether it was unsettled.
+// receive handles a PUBREC. It settles the delivery of a packet ID, and reports whether that was unsettled.
 func (c *cursor) receive(id kernel.QoS2ID) bool {
 	f, ok := c.flows[id.PacketID]
 	if !ok || f.QoS2ID != id || f.Received {
@@ -292,7 +293,7 @@ func (c *cursor) receive(id kernel.QoS2ID) bool {
 	return true
 }
 
-// complete is receive that also frees the packet ID.
+// complete frees a packet ID. It first settles the ID's delivery, and reports whether that was unsettled.
 func (c *cursor) complete(id kernel.QoS2ID) (unsettled bool) {
 	unsettled = c.receive(id)
 	if c.flows[id.PacketID].QoS2ID == id {

@@ -30,7 +30,7 @@ func (k keys) passed(last int64) []byte {
 	return binary.BigEndian.AppendUint64(k.kind('u', 8), uint64(last))
 }
 
-// cursor is also the prefix of the session's subscriptions.
+// cursor returns the key of a session's cursor. It is also the prefix of the keys of the session's subscriptions.
 func (k keys) cursor(clientID string) []byte {
 	return append(append(k.kind('s', len(clientID)+5), clientID...), 0)
 }

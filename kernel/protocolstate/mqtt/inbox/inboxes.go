@@ -28,10 +28,9 @@ var (
 	errTimedOut = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "timed out waiting for the messages of the session"}
 )
 
-// Inboxes holds the inboxes of one data group for one term. It is safe for concurrent use, but
-// the caller must serialize the calls that change one session. Methods with the parameter more
-// commit those writes together with their own, also if they have none. After CodeUnknown or
-// CodeUnavailable a call may be repeated.
+// Inboxes holds the inboxes of one data group for one term. It is safe for concurrent use, but the caller must
+// serialize the calls that change one session. A method with the parameter more commits those writes together with its
+// own, even if it has no writes of its own. After CodeUnknown or CodeUnavailable a call may be repeated.
 type Inboxes struct {
 	service   *Service
 	leader    *leader.Leader

@@ -40,7 +40,7 @@ type filter struct {
 // audience counts the subscriptions to a filter.
 type audience struct {
 	all      int32
-	queueing int32 // that keep messages while their session is offline
+	queueing int32 // those that keep messages while their session is offline
 	linked   int32
 	online   int32
 }
@@ -55,8 +55,9 @@ type index struct {
 	used  uint32 // slots, including the free ones
 	free  []uint32
 
-	// prefixes is a trie of the filters with wildcards: it counts them by the hash of each prefix
-	// of levels. A collision costs only a needless step, because a match is confirmed in slots.
+	// prefixes stands for a trie of the filters with wildcards. For the hash of each prefix of levels, such as a, a/+
+	// and a/+/c, it counts the filters that begin with that prefix. A collision costs only a needless step, because a
+	// match is confirmed in slots.
 	prefixes map[uint32]uint32
 	seed     maphash.Seed
 }
@@ -188,8 +189,8 @@ func (m *matcher) matchName(name string) {
 	}
 }
 
-// walk visits the children of the trie node of m.text. rest holds the remaining levels of the name,
-// if there are more. wild says that m.text has a wildcard.
+// walk visits the children of node, the trie node of the prefix in m.text. more says whether the name has further
+// levels, and rest holds them. wild says that m.text has a wildcard.
 func (m *matcher) walk(node uint64, rest string, more, wild bool) {
 	length := len(m.text)
 	wildcards := length > 0 || !strings.HasPrefix(rest, "$") // MQTT 5.0, 4.7.2

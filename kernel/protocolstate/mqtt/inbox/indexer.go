@@ -30,8 +30,9 @@ type indexer struct {
 	direct  []*consumer
 	courier courier
 
-	earlier      []kernel.OffsetRange // what earlier indexers have passed, and this one has not reached
-	failingSince time.Time            // zero while the log can be read
+	// The unreadable ranges that earlier indexers have skipped, and that this indexer has not reached.
+	earlier      []kernel.OffsetRange
+	failingSince time.Time // zero while the log can be read
 }
 
 func (ix *indexer) run(offset int64) {
@@ -153,7 +154,8 @@ func (ix *indexer) notify(f *filter, offset int64) {
 	}
 }
 
-// awaitSweeper bounds the memory of the tails.
+// awaitSweeper bounds the memory of the tails. It wakes the sweeper once they hold half of maxUnstored entries, and
+// waits while they hold maxUnstored.
 func (ix *indexer) awaitSweeper() {
 	for ix.unstored() >= maxUnstored/2 {
 		kernel.Signal(ix.sweepNow)

@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	// minSpans is the least number of spans that add up to a limit, and spansPerFilter the least for
-	// each filter of the widest session. A list can exceed its share by one span.
+	// The limiter summarizes each list in spans. A span holds at most 1/n of a limit, where n is minSpans, or
+	// spansPerFilter times the filters of the session that has the most, if that is more. A list can exceed its share
+	// by one span.
 	minSpans       = 1024
 	spansPerFilter = 16
 	// maxCachedSpans bounds the memory for the lists that sessions share.
 	maxCachedSpans = 1 << 19
-	// limitRatio is how much longer than a pass of the limiter the pause after it is.
+	// The pause after a pass of the limiter is limitRatio times as long as the pass.
 	limitRatio = 20
 )
 
@@ -39,9 +40,9 @@ type span struct {
 	usage
 }
 
-// limiter applies the backlog limits to sessions with several filters; the sweeper applies them to
-// each list. Nothing counts the messages of a session, so it reads the stored sessions, but only if
-// the lists are long enough for one to exceed a limit. It errs in favour of the session.
+// limiter applies the backlog limits to sessions with several filters; the sweeper applies them to each single list. No
+// counter tracks the messages of a session, so the limiter reads the stored sessions. It does so only if the lists are
+// long enough for a session to exceed a limit. Where it must estimate, it errs in favour of the session.
 type limiter struct {
 	*box
 	next time.Time

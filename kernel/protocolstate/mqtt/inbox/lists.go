@@ -8,7 +8,7 @@ import (
 
 // lists holds the filters of an inbox topic with their subscribers and tails. box.mu guards it.
 type lists struct {
-	// matchMu is also held to change index or an audience, so appends need only this lock.
+	// matchMu is held in addition to box.mu to change index or an audience, so appends need only matchMu to read them.
 	matchMu    sync.RWMutex
 	index      *index
 	generation atomic.Uint64 // increases with each such change
@@ -16,8 +16,8 @@ type lists struct {
 	queueQoS0 bool
 	tails     map[*filter]*tail
 	unstored  int                         // entries in tails
-	online    map[*filter]*subscription   // the first of a linked list
-	floors    map[*filter]map[int64]int32 // subscriptions by floor, if there are several
+	online    map[*filter]*subscription   // the head of the linked list of each filter's online subscriptions
+	floors    map[*filter]map[int64]int32 // the number of subscriptions by floor, for filters that have several
 	raised    map[*filter]struct{}        // filters whose floor may have risen
 }
 
@@ -42,7 +42,7 @@ func (l *lists) unlockAudiences() {
 // queues reports whether a subscription keeps messages while its session is offline.
 func (l *lists) queues(s *subscription) bool { return s.QoS > 0 || l.queueQoS0 }
 
-// queuesAt is queues for the message at an offset.
+// queuesAt reports whether a subscription keeps the message at an offset while its session is offline.
 func (l *lists) queuesAt(s *subscription, offset int64) bool {
 	return l.queues(s) || offset < s.queuedEnd
 }
@@ -228,7 +228,7 @@ func (l *lists) setOffline(s *subscription) {
 	f.online--
 }
 
-// extend adds an entry to a list, and reports whether it is the first of this round.
+// extend adds an entry to a list, and reports whether it is the list's first entry in this round of the indexer.
 func (l *lists) extend(f *filter, e entry, round uint64) (first bool) {
 	t := l.tails[f]
 	if t == nil {

@@ -23,7 +23,7 @@ func (p *loadProgress) take(clientID string) bool {
 	return !registered
 }
 
-// pass is take for the loader.
+// pass records that the loader has reached a session, and reports whether the loader must register it.
 func (p *loadProgress) pass(clientID string) bool {
 	p.last = clientID
 	_, registered := p.early[clientID]
@@ -109,7 +109,8 @@ func (b *box) loadSessions() error {
 	return nil
 }
 
-// loadBlocks summarizes the stored lists, and deletes those without a filter.
+// loadBlocks reads the stored blocks and adds their totals to their filters. It deletes the blocks of filters that no
+// longer exist.
 func (b *box) loadBlocks() error {
 	var orphans []kernel.KV
 	err := b.eachBlock(func(key []byte, f *filter, entries []entry) {

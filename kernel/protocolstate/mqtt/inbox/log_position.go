@@ -8,8 +8,8 @@ import (
 // LogPosition says how far the log of a tenant's sessions has been handed to those sessions.
 type LogPosition struct {
 	Tenant  string
-	Next    int64 // the first offset that has not been
-	Waiting int64 // the offsets from there on
+	Next    int64 // the first offset that has not been indexed
+	Waiting int64 // the number of offsets from Next to the end of the log
 }
 
 // LogPositions returns the positions of the logs that are loaded, in no order.

@@ -8,8 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// change calls fn under box.mu with a session that has an inbox. For any other session it commits
-// only more.
+// change calls fn under box.mu with a session that has an inbox. If the session has no inbox, change only commits more.
 func (ib *Inboxes) change(ctx context.Context, n Name, more []kernel.KV, fn func(*box, *session) error) error {
 	b, err := ib.tenantBox(ctx, n.Tenant)
 	if err != nil {
@@ -45,9 +44,9 @@ func (b *box) with(clientID string, fn func(*session) error) error {
 	return fn(s)
 }
 
-// Attach ends the session's consumers of epochs below epoch, refuses later ones, and returns the
-// inbox's state. From now on QoS 0 messages are kept for the session. It commits nothing but more
-// for a session without an inbox, and does not wait for the subscriptions of other sessions to load.
+// Attach ends the session's consumer if its epoch is below epoch, refuses such consumers from now on, and returns the
+// inbox's state. From now on QoS 0 messages are kept for the session. For a session without an inbox, Attach only
+// commits more. It does not wait for the subscriptions of other sessions to load.
 func (ib *Inboxes) Attach(ctx context.Context, n Name, epoch uint64, more []kernel.KV) (state State, err error) {
 	var replaced *consumer
 	err = ib.change(ctx, n, more, func(b *box, s *session) error {
@@ -94,7 +93,8 @@ func (b *box) endAttachment(s *session) *consumer {
 	return c
 }
 
-// resolveInherited assumes that an earlier leader has sent all that it had. The caller holds mu.
+// resolveInherited handles a session that was attached at an earlier leader, when nobody can tell what that leader has
+// sent. It marks all that the log had when the box opened as possibly sent. The caller holds mu.
 func (b *box) resolveInherited(s *session) {
 	if s.inherited {
 		s.inherited = false
@@ -138,10 +138,10 @@ func (ib *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
 	return err
 }
 
-// Subscribe adds subscriptions with distinct filters to an attached session, or replaces those with
-// the same filters. A replaced one keeps its backlog, also with another Scope, except for the messages that need Linked if it
-// loses that. On return every node with a lease routes to them. The result lists only these
-// subscriptions, in order, and no deliveries.
+// Subscribe adds subscriptions with distinct filters to an attached session, or replaces those with the same filters. A
+// replaced subscription keeps its backlog, even if its Scope changes. If it loses Linked, it loses the messages that
+// only a Linked subscription gets. On return every node with a lease routes to the subscriptions. The result lists only
+// these subscriptions, in order, and no deliveries.
 func (ib *Inboxes) Subscribe(
 	ctx context.Context,
 	n Name,
@@ -329,8 +329,8 @@ func (ib *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mo
 	})
 }
 
-// unregister removes subscriptions from the lists. That follows the commit of their removal, so that
-// no message is refused for a subscription that survives a leader change. The caller holds mu.
+// unregister removes subscriptions from the lists. It must follow the commit of their removal, so that no message is
+// refused for a subscription that survives a leader change. The caller holds mu.
 func (b *box) unregister(subs []*subscription) {
 	for _, sub := range subs {
 		b.lists.remove(sub)
@@ -340,9 +340,9 @@ func (b *box) unregister(subs []*subscription) {
 	}
 }
 
-// Delete removes the inboxes of sessions, with one commit for each tenant unless they are large, and
-// more is in the last. It counts their messages as discarded, and returns their number, which is
-// an estimate for a long backlog.
+// Delete removes the inboxes of sessions. It makes one commit for each tenant, or several if the inboxes are large, and
+// adds more to the last commit. It counts the sessions' messages as discarded, and returns their number, which is an
+// estimate for a long backlog.
 func (ib *Inboxes) Delete(ctx context.Context, names []Name, more []kernel.KV) (discarded int64, err error) {
 	byBox := make(map[*box][]string)
 	for _, n := range names {

@@ -13,9 +13,9 @@ func NamesOf(v *kernel.View) []kernel.InboxName {
 	return decodeNames(nil, value, v.Key)
 }
 
-// RecordState returns the state of the record at an offset for a session's subscription to a filter
-// that matches it. The result is empty if there is no such subscription, or if it is newer than the
-// record. A record that the session will not get is settled.
+// RecordState returns the state of the record at an offset for a session's subscription to filter, which must match the
+// record. The result is empty if there is no such subscription, or if the subscription is newer than the record. A
+// record that the session will not get counts as settled.
 func (ib *Inboxes) RecordState(
 	ctx context.Context,
 	n Name,

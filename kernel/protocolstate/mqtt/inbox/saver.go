@@ -58,8 +58,8 @@ func (b *box) reportAfterSave(o outcome) {
 
 func (b *box) saveInBackground() { _ = b.saveAll() } // a failure is retried or ends the box
 
-// awaitSave is saveAll, but stops waiting when ctx ends. A leader with a slow disk must not delay
-// the transfer of its leadership.
+// awaitSave calls saveAll, but stops waiting when ctx ends. A leader with a slow disk must not delay the transfer of
+// its leadership.
 func (b *box) awaitSave(ctx context.Context) error {
 	saved := make(chan error, 1)
 	go func() { saved <- b.saveAll() }()
@@ -112,7 +112,7 @@ func (b *box) saveDirty() error {
 	b.saver.dirty = nil
 	return b.saveSessions(dirty, func(s *session) (kernel.KV, bool) {
 		s.dirty = false
-		if !s.online { // it leaves memory now, because the sweeper may be far behind
+		if !s.online { // Raise the floors now, so that the session can leave memory. The sweeper may be far behind.
 			return b.checkpoint(s), true
 		}
 		b.moved[s] = false

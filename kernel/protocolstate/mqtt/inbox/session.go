@@ -8,15 +8,15 @@ import (
 	"slices"
 )
 
-// subscription is a Subscription of a session that is in memory, or a part of one. A subscription whose scope has
-// changed has one part for each scope, because its backlog stays in the list of the former one. The parts have the same
-// number, and ranges of offsets that do not overlap.
+// subscription is a Subscription of a session that is in memory, or a part of such a Subscription. A subscription whose
+// scope has changed has one part for each scope, because its backlog stays in the list of the former scope. The parts
+// have the same number, and ranges of offsets that do not overlap.
 type subscription struct {
 	Subscription
 	start     int64 // its first offset
 	end       int64 // above its last offset; never for the current part
 	queuedEnd int64 // earlier messages were queued before its QoS was lowered to 0
-	floor     int64 // as registered with filter
+	floor     int64 // the lowest offset that it needs, as registered with filter
 	filter    *filter
 	session   *session
 
@@ -172,7 +172,7 @@ func (s *session) unread(sub *subscription) int64 {
 	return max(sub.start, s.next.offset+bit(sub.Number < s.next.number))
 }
 
-// receives reports whether an entry of its filter is for a subscription.
+// receives reports whether a subscription gets an entry of its filter's list.
 func (s *session) receives(l *lists, sub *subscription, e *entry) bool {
 	if e.offset < max(sub.start, sub.filter.first) || e.offset >= sub.end || (e.plain && !sub.Linked) {
 		return false
@@ -190,7 +190,7 @@ func (s *session) markReady(sub *subscription, offset int64) {
 
 // refill sets the buffer of a ready subscription to the next entries of its list.
 func (s *session) refill(sub *subscription, entries []entry) {
-	if sub.isFormer() { // it must not move the cursor past a position that belongs to the next part
+	if sub.isFormer() { // A former part must not move the cursor past a position that belongs to the next part.
 		entries = below(entries, sub.end)
 	}
 	if len(entries) == 0 || sub.heapIndex == 0 {

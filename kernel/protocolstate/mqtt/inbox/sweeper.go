@@ -10,7 +10,7 @@ import (
 
 const (
 	sweepInterval = time.Second
-	// scanRatio is how much longer than a scan of all filters or blocks the pause after it is.
+	// The pause after a scan of all filters or blocks is scanRatio times as long as the scan.
 	scanRatio = 50
 	// maxScanPause bounds how late a limit is applied.
 	maxScanPause = 10 * time.Second
@@ -200,8 +200,8 @@ func (sw *sweeper) trimLists(now int64) error {
 	return sw.flush()
 }
 
-// oversized reports whether a list alone exceeds the limits of a session. While it may have expired
-// entries that is not known, and the next scan removes them.
+// oversized reports whether a list alone exceeds the limits of a session. It returns false while the list may have
+// expired entries, which do not count. The next scan removes those.
 func (sw *sweeper) oversized(f *filter, now int64) bool {
 	return f.expires > now && sw.cfg.exceeds(f.usage())
 }
@@ -250,7 +250,8 @@ func (sw *sweeper) dropExpired(f *filter, now int64) error {
 		}
 
 		if len(writes) >= commitKeys || size >= commitBytes {
-			if err := sw.commit(nil, writes); err != nil { // undivided, so that a block is replaced at once
+			// The writes go into a single commit, so that a block is replaced atomically.
+			if err := sw.commit(nil, writes); err != nil {
 				return err
 			}
 			writes = nil
@@ -307,8 +308,8 @@ func (sw *sweeper) trimList(f *filter, now int64) error {
 	return nil
 }
 
-// dropHead removes the first entries of a block that are acknowledged or beyond a limit, counts the
-// latter as discarded, and returns the others.
+// dropHead removes entries from the front of a block while they are no longer needed, have expired or are beyond a
+// limit. It counts the expired and excess entries as discarded, and returns the remaining entries.
 func (sw *sweeper) dropHead(f *filter, entries []entry, now int64) []entry {
 	var expired, excess []int64
 	for ; len(entries) > 0; entries = entries[1:] {
@@ -347,7 +348,7 @@ func (sw *sweeper) countDiscards(f *filter, expired, excess []int64) {
 	}
 }
 
-// scan visits all filters. It marks those that are due, updates the totals, and returns the first
+// scan visits all filters. It marks the filters that are due for trimming, and updates the totals. It returns the first
 // offset of the log that is needed, and the lists that exceed a limit and may have expired entries.
 func (sw *sweeper) scan(now int64) (first int64, expiring []*filter) {
 	var total, longest usage

@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// The indexer serves all sessions of a tenant, and does not know which of them want a record that it cannot
-// read. It therefore waits only briefly, and then passes the range. When the records can be read again, they
-// are appended to the log once more, because lists and cursors only move forward.
+// The indexer serves all sessions of a tenant, and does not know which of them want a record that it cannot read. It
+// therefore waits only briefly, and then skips the range of offsets, which is called "passed". When the records can be
+// read again, they are appended to the log once more, because lists and cursors only move forward.
 //
 // The invariants are:
 //
@@ -108,7 +108,7 @@ func (ix *indexer) passUnreadable(cursor store.Cursor, cause error) error {
 
 func compareRanges(a, b kernel.OffsetRange) int { return cmp.Compare(a.First, b.First) }
 
-// withPassed adds the stored ranges to ascending ranges that do not overlap. The result does not either.
+// withPassed merges the passed ranges into ranges. The result is ascending and has no overlaps.
 func (b *box) withPassed(ranges []kernel.OffsetRange) (joined []kernel.OffsetRange) {
 	b.mu.Lock()
 	ranges = append(ranges, b.passed...)
@@ -125,7 +125,7 @@ func (b *box) withPassed(ranges []kernel.OffsetRange) (joined []kernel.OffsetRan
 	return joined
 }
 
-// returnToPassed appends the records of the stored ranges that can be read now.
+// returnToPassed tries to read the passed ranges again, and appends the records that can be read now to the log.
 func (b *box) returnToPassed() {
 	b.mu.Lock()
 	ranges := slices.Clone(b.passed)
@@ -202,7 +202,8 @@ func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
 	return first
 }
 
-// CheckSplit implements leader.Inboxes. The new group would not return to what the indexer has passed.
+// CheckSplit implements leader.Inboxes. It refuses a split while records are unreadable, because the new data group
+// would not read the passed ranges again.
 func (ib *Inboxes) CheckSplit(topic kernel.TopicID) error {
 	if slices.ContainsFunc(ib.allBoxes(), func(b *box) bool { return b.topic == topic && b.blocked.Load() }) {
 		return errUnreadable

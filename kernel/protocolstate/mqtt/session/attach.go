@@ -19,15 +19,15 @@ const (
 	// takeoverWait is how long a connection may take to give up its session,
 	// and the longest delay of a takeover by the rate limit.
 	takeoverWait = 5 * time.Second
-	// remoteTakeoverWait is the same if its node does not answer.
+	// remoteTakeoverWait replaces takeoverWait if the connection's node does not answer.
 	remoteTakeoverWait = time.Second
 	// maxDetaching is the number of concurrent detaches above which wills and presence events are
 	// left to the sweeper, which paces them.
 	maxDetaching = 1024
 )
 
-// Attach implements sessionpb.ManagerServer. It asks the current holder to detach, so that the
-// holder can save its deliveries in flight, and replaces one that does not.
+// Attach implements sessionpb.ManagerServer. It asks the connection that holds the session to detach, so that this
+// holder can save its deliveries in flight. A holder that does not detach in time is replaced.
 func (m *manager) Attach(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
 	if err := m.cfg.Controller.AwaitRevision(ctx, req.Revision); err != nil {
 		return nil, err
@@ -105,8 +105,7 @@ func (r *record) throttleTakeover() (time.Duration, error) {
 	return delay, nil
 }
 
-// disconnect tells a holder after delay to detach, and waits for that briefly. It fails only if
-// ctx ends.
+// disconnect waits for delay, tells a holder to detach, and waits briefly for it to do so. It fails only if ctx ends.
 func (m *manager) disconnect(ctx context.Context, holder *sessionpb.Attachment, delay time.Duration) error {
 	select {
 	case <-time.After(delay):
@@ -136,8 +135,8 @@ func (m *manager) disconnect(ctx context.Context, holder *sessionpb.Attachment, 
 	return ctx.Err()
 }
 
-// answers tells a process whose connection is still handling its input from one that is
-// unreachable.
+// answers reports whether a process responds to a call. This distinguishes a holder that is still handling its input
+// from a holder whose process is unreachable.
 func (m *manager) answers(ctx context.Context, id kernel.ProcessID) bool {
 	ctx, cancel := context.WithTimeout(ctx, remoteTakeoverWait*3/4)
 	defer cancel()

@@ -30,8 +30,8 @@ func (s *Service) managerAt(l kernel.Location) sessionpb.ManagerClient {
 	return c
 }
 
-// callLocal calls a method of the group's manager if that is on this node. The router must repeat
-// the call unless done is set.
+// callLocal calls a method of the group's manager directly, if the manager is on this node. If done is false, the
+// caller must make the call through the router.
 func callLocal[Req, Res any](
 	ctx context.Context,
 	c *managerClient,
@@ -85,8 +85,8 @@ func (c *managerClient) Subscribe(
 	return c.ManagerClient.Subscribe(ctx, req, opts...)
 }
 
-// attachAtSlot sends req to the manager of the session's slot, and sets s.attachedAt. After an error
-// that is zero if no manager was called.
+// attachAtSlot sends req to the manager of the session's slot, and sets s.attachedAt. After an error, s.attachedAt is
+// zero if no manager was called.
 func (s *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
 	cfg := &s.service.cfg
 	t := s.client.Tenant()

@@ -14,8 +14,8 @@ import (
 // maxSleep limits the wait for due work, because the wall clock may be set forward meanwhile.
 const maxSleep = 10 * time.Second
 
-// due is a session's entry in one of the two indexes of due work. It is written in the commits of
-// the record, from which it follows.
+// due is a session's entry in one of the two stored indexes of due work, which are sorted by time. The entry is derived
+// from the session's record, and is written in the same commits.
 type due struct {
 	at int64 // Unix milliseconds; 0 if there is no work
 	// publishes is set if a will or a presence event is due. Those have their own index, so that
@@ -53,7 +53,7 @@ type position struct {
 	name []byte // nil precedes all sessions
 }
 
-// dueIndex follows one index of due work. It is safe for concurrent use.
+// dueIndex tracks how far the sweeper has read one index of due work. It is safe for concurrent use.
 type dueIndex struct {
 	prefix string
 	wake   chan struct{} // capacity 1

@@ -32,8 +32,8 @@ func (in *inboxFeed) joined() datagroup.Consumer {
 	return nil
 }
 
-// JoinInbox returns the consumer of all subscriptions that have a Subscribed.Number, or nil if the
-// session has no inbox yet. Once there is a consumer, it is returned again and to is ignored.
+// JoinInbox returns the consumer of all subscriptions that have a Subscribed.Number, or nil if the session has no inbox
+// yet. Later calls return the same consumer, and ignore the receiver to.
 //
 // The partition of a delivery is the number of its subscription. The caller must settle every
 // delivery that it sends, and must not send those of subscriptions that Subscribe or Resubscribe has
@@ -52,7 +52,8 @@ func (s *Session) JoinInbox(ctx context.Context, to kernel.Receiver) (Consumer, 
 	target := topology.JoinTarget{Topic: in.topic, Location: s.location(), Revision: in.revision}
 	opt := kernel.ConsumerOptions{Session: s.clientID, OneCopy: s.oneCopy != nil}
 	for sub := range s.subs.all {
-		if sub.inbox && sub.to == nil { // it is not permitted, and would withhold the only copy
+		// The subscription is not permitted. If the only copy of a message went to it, the client would get none.
+		if sub.inbox && sub.to == nil {
 			opt.OneCopy = false
 		}
 	}

@@ -54,12 +54,12 @@ type manager struct {
 	unsettled map[name]struct{} // entries with a failed commit or unsaved writes
 }
 
-// entry is what the manager keeps in memory for a session that is attached, is being changed, or
-// could not be stored. Other sessions have none.
+// entry is what the manager keeps in memory for a session that is attached, is being changed, or could not be stored.
+// Other sessions have no entry.
 type entry struct {
 	mu    sync.Mutex // held while the session changes; guards the fields below users
 	users int32      // callers that hold or await mu; guarded by the manager's mutex
-	keep  bool       // it stays without users; also guarded by the manager's mutex
+	keep  bool       // the entry stays even without users; also guarded by the manager's mutex
 
 	known     bool              // counted is set
 	counted   share             // its part of the tally
@@ -94,7 +94,7 @@ func (s *Service) newManager(ctx context.Context, l *leader.Leader) *manager {
 // run does the background work of the term.
 func (m *manager) run() {
 	defer m.cfg.View.Watch(m.sweeper.watch)()
-	// Writes apply in order, so one more shows that all earlier ones have been applied.
+	// Writes apply in order, so the commit of a write without effect shows that all earlier writes have been applied.
 	if !m.retry(func() error { return m.leader.Put(m.ctx, []kernel.KV{{Key: []byte(sessionPrefix)}}) }) {
 		return
 	}
@@ -197,7 +197,7 @@ func (m *manager) open(n name, e *entry) (*record, error) {
 	return r, nil
 }
 
-// lockHeld is lock for a call of the session's holder. It returns CodeFenced for any other.
+// lockHeld locks a session for a call by the attachment h. It returns CodeFenced unless h holds the session.
 func (m *manager) lockHeld(ctx context.Context, h *sessionpb.Holder) (*record, error) {
 	r, err := m.lock(ctx, nameOf(h))
 	if err == nil && !r.Attachment.Is(h.GetAttachment()) {

@@ -14,9 +14,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
-// Wills and presence events enter a session's outbox in the commit that causes them, and leave
-// it once their publish is confirmed. A deduplication ID keeps a repeat after a failover out of
-// queues and topics.
+// The outbox is the list of messages in a session's record that wait to be published. Wills and presence events enter
+// it in the commit that causes them, and leave it once their publish is confirmed. If a failover repeats a publish,
+// queues and topics drop it by its deduplication ID.
 
 const (
 	// maxOutbox limits the messages of one session that wait to be published.
@@ -121,7 +121,7 @@ func (r *record) flush() error {
 			continue
 		}
 		r.Failures++
-		if kernel.CodeOf(err) != kernel.CodeLimit { // a limit does what it was set to do
+		if kernel.CodeOf(err) != kernel.CodeLimit { // a refusal by a limit is intended, and is no failure of the task
 			r.m.leader.TenantTasks(r.tenant).Report(outboxTask, err)
 		}
 		if r.Failures == 1 && r.m.ctx.Err() == nil {

@@ -6,10 +6,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// The leader of an inbox matches and lists a message once for each filter, in the order of the
-// log and for all sessions of the tenant. Limits.Overlap bounds the share of one session in that.
-// Filters with the same shape, that is with wildcards at the same levels, never match the same
-// name. So only a session with more shapes than the limit needs a closer look.
+// The leader of an inbox matches and lists a message once for each matching filter, in the order of the log and for all
+// sessions of the tenant. Limits.Overlap bounds how much of that work one session can cause.
+//
+// Two filters have the same "shape" if they have wildcards at the same levels, as a/+/c and b/+/d do. Such filters
+// never match the same name. Only a session with more shapes than the limit therefore needs a filterTree.
 
 // overlapCheck holds what a session knows about the overlap of its filters.
 type overlapCheck struct {
@@ -105,8 +106,8 @@ func (s *Session) forgetOverlap(sub *subscription) {
 // filterTree is a node in a tree of filter levels. A node with one filter holds its remaining levels
 // as text, so that a long filter takes little memory. The zero value is empty.
 type filterTree struct {
-	// overlap is at least the number of filters here and below that match one name. It assumes that
-	// the name can suit both a fixed level's filters and those with + in its place.
+	// overlap is an upper bound on the number of filters at and below this node that match one name. It assumes that a
+	// name can match both the filters below a fixed level and the filters with + at that level.
 	overlap  int
 	only     string // the remaining levels of the only filter, after a slash
 	ends     int    // 1 if a filter ends here
@@ -114,7 +115,8 @@ type filterTree struct {
 	fixed    map[int]int // the number of children with a fixed level, by their overlap
 }
 
-// add adds a filter that is absent if delta is 1, and removes one that is present if it is -1.
+// add adds a filter if delta is 1, and removes it if delta is -1. An added filter must be absent, and a removed filter
+// present.
 func (t *filterTree) add(filter string, delta int) { t.change("/"+filter, delta) }
 
 // change is add for the remaining levels, each of which follows a slash.

@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// A durable session has QoS 2 state in the data groups that it publishes to or consumes from.
-// Its record lists a group before the group has any, so an attach finds and fences them all. A split
-// copies the state to the new group, which the source names in its answers from then on.
+// A durable session has QoS 2 state in the data groups that it publishes to or consumes from. Its record lists a data
+// group before that group has any such state, so an attach finds and fences them all. A split copies the state to the
+// new data group, and from then on the old group names the new group in its answers.
 
 // packetIDServer implements sessionpb.PacketIDsServer at a data group's leader.
 type packetIDServer struct {
@@ -54,7 +54,8 @@ func (s packetIDServer) Update(ctx context.Context, req *sessionpb.PacketIDReque
 }
 
 func (s packetIDServer) Forget(ctx context.Context, req *sessionpb.PacketIDRequest) (*kernelpb.Empty, error) {
-	for _, id := range s.store.SessionCopies(string(req.Session)) { // first, because only this state names them
+	// The copies go first, because only this group's state names them.
+	for _, id := range s.store.SessionCopies(string(req.Session)) {
 		if _, err := s.service.packetIDsAt(kernel.Location{Group: id}).Forget(ctx, req); unlessGone(err) != nil {
 			return nil, err
 		}
@@ -79,8 +80,8 @@ func (m *manager) AddGroup(ctx context.Context, req *sessionpb.AddGroupRequest) 
 	return &kernelpb.Empty{}, err
 }
 
-// fence makes epoch the session's only one in the groups and in those that have copies of their state. It
-// returns the QoS 2 state of them all.
+// fence makes the given data groups, and those with copies of their state, accept only epoch for the session. It
+// returns the session's QoS 2 state in all of them.
 func (r *record) fence(ctx context.Context, epoch uint64, groups []*sessionpb.Location) (all []*sessionpb.GroupState, _ error) {
 	for len(groups) > 0 {
 		states, err := r.fenceEach(ctx, epoch, groups)
@@ -114,8 +115,8 @@ func (r *record) fenceEach(ctx context.Context, epoch uint64, groups []*sessionp
 	})
 }
 
-// forgetPacketIDs deletes the QoS 2 state of an ended session. An attach that failed may have
-// fenced a group with a later epoch than the record's, so it uses a new one.
+// forgetPacketIDs deletes the QoS 2 state of an ended session. It uses a new epoch, because a failed attach may have
+// fenced a group with a later epoch than the record's.
 func (r *record) forgetPacketIDs() error {
 	req := &sessionpb.PacketIDRequest{Session: []byte(r.name.String()), Epoch: max(r.m.epochs.Add(1), r.Epoch)}
 	return forEach(r.Groups, func(_ int, l *sessionpb.Location) error {

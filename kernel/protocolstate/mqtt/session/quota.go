@@ -12,20 +12,19 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
-// The limits of a tenant or user apply to all data groups together. A node knows the counts of the
-// groups that it leads, and asks for the others. After an answer it admits a hundredth of the
-// remaining room, or one request, before it asks again, so each other node can add about that much
-// to a limit.
+// The limits of a tenant or user apply to all data groups together. A node knows the counts of the groups that it
+// leads, and asks the leaders of the other groups for theirs. After an answer it admits a hundredth of the remaining
+// room, or one request, before it asks again. Each other node can therefore exceed a limit by about that much.
 
 const (
-	// estimateShare is the inverse of the part of the room that one answer is good for.
+	// After an answer, a node admits 1/estimateShare of the remaining room.
 	estimateShare = 100
-	// estimateAge is how long an answer is used. With more room than ampleRoom, an older one is
-	// used while the next is awaited.
+	// estimateAge is how long an answer is used. If there is more room than ampleRoom, an older answer is used while
+	// the next is awaited.
 	estimateAge = time.Second
 	ampleRoom   = 10_000
-	// usageWait is how long a data group may take to answer. For silentPause after that, its last
-	// answer is used without asking.
+	// usageWait is how long a data group may take to answer. If it does not answer, its last answer is used for
+	// silentPause without asking.
 	usageWait   = 250 * time.Millisecond
 	silentPause = 5 * time.Second
 	// countWait is how long after the start of a term new sessions and subscriptions wait for the
@@ -107,18 +106,18 @@ type estimates struct {
 	sequence uint64               // orders requests and questions
 }
 
-// estimate is the usage of a tenant or user in those groups.
+// estimate is the usage of a tenant or user in the data groups that other nodes lead.
 type estimate struct {
 	groups   map[uint32]counts
 	at       time.Time     // of the last answer
-	asked    uint64        // estimates.sequence when that was asked for
+	asked    uint64        // estimates.sequence when the last answer was asked for
 	admitted [2]int64      // by resource, on this node since then
 	pending  chan struct{} // closed by the next answer; nil if none is awaited
 }
 
-// admit counts up to n more of a resource for the session, before they are stored, so that
-// concurrent requests see them. If it admits fewer, err says why; that is CodeLimit or an error
-// after which the call may be repeated.
+// admit counts up to n more units of a resource for the session. It does so before they are stored, so that concurrent
+// requests see them. If it admits fewer than n, err says why: CodeLimit, or an error after which the call may be
+// repeated.
 func (r *record) admit(ctx context.Context, what resource, owner string, n int64) (admitted int64, err error) {
 	m := r.m
 	size := int64(storedSessionBytes)
@@ -194,8 +193,9 @@ func (m *manager) awaitCount() {
 	}
 }
 
-// room returns how much of a quota is left for a request for n that came at arrival, or else a
-// channel after which to ask again. The caller holds tallyMu.
+// room returns how much of a quota is left for a request for n units. arrival is the request's value of
+// estimates.sequence. If the estimate is not good enough to decide, room returns a channel instead, and the caller must
+// ask again once that is closed. The caller holds tallyMu.
 func (s *Service) room(q quota, n int64, arrival uint64) (room int64, wait <-chan struct{}) {
 	e := s.estimates.subjects[q.subject]
 	if e == nil {

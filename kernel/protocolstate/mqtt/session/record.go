@@ -13,7 +13,7 @@ import (
 const (
 	// deleteBatch is the size in bytes above which a session's keys are deleted in several commits.
 	deleteBatch = 1 << 20
-	// smallInbox is a number of subscriptions that an inbox certainly deletes with one commit.
+	// smallInbox is the number of subscriptions up to which an inbox is certain to be deleted in one commit.
 	smallInbox = 8
 	// maxCached is the size in bytes of the largest record that an entry keeps.
 	maxCached = 512
@@ -31,7 +31,7 @@ type record struct {
 	failed  bool // Session may differ from the stored record
 	corrupt bool // the stored record cannot be decoded
 	left    bool // the next commit must detach the inbox
-	expired bool // it has ended because its client stayed away
+	expired bool // the session has ended because its client stayed away
 }
 
 func (r *record) read() (err error) {
@@ -214,7 +214,8 @@ func (r *record) startDelays() {
 	r.dirty = true
 }
 
-// postponeExpiry adds the time that a detached session spent in backups to its expiry.
+// postponeExpiry moves the expiry of a detached session back after a restore, so that the time which the session spent
+// in backups does not count.
 func (r *record) postponeExpiry() {
 	since := r.m.cfg.View.State().Restores().Since(r.DetachedAt)
 	if at := since + time.Duration(r.Expiry).Milliseconds() + 1; since != r.DetachedAt && at > r.ExpiresAt {
@@ -223,7 +224,7 @@ func (r *record) postponeExpiry() {
 	}
 }
 
-// end ends a session without an attachment. remove must follow.
+// end marks a session without an attachment as ended, and makes its will due. A call of remove must follow.
 func (r *record) end() {
 	r.enqueueWill()
 	r.dropResumeState()
@@ -289,7 +290,7 @@ func (r *record) remove() error {
 	return err
 }
 
-// deleteInbox is a writer.
+// deleteInbox deletes the session's inbox, and commits more with that. It is a writer.
 func (r *record) deleteInbox(more []kernel.KV) error {
 	discarded, err := r.m.inboxes.Delete(r.m.ctx, []inbox.Name{r.inbox()}, more)
 	if discarded > 0 && r.expired {
@@ -327,7 +328,8 @@ func (r *record) finish() {
 	r.unlock()
 }
 
-// finishLater is finish that does not make the caller wait for commits.
+// finishLater unlocks the record like finish, but does any remaining work in the background, so that the caller does
+// not wait for commits.
 func (r *record) finishLater() {
 	if !r.failed && (r.dirty || r.Ended || len(r.Outbox) > 0) {
 		go r.finish()

@@ -13,7 +13,7 @@ import (
 // concurrent use.
 type Cursor struct {
 	stored *retained.Cursor
-	load   func() ([]kernel.Retained, error) // collects system; nil once it has
+	load   func() ([]kernel.Retained, error) // collects the statistics for system; nil once it has done so
 	system []kernel.Retained                 // statistics that were not returned yet, by name
 }
 

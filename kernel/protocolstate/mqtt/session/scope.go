@@ -18,7 +18,8 @@ import (
 // maxWideners is how many sessions store wider scopes at once, so that they share commits.
 const maxWideners = 256
 
-// storedScope returns subscription.scope for a scope of a filter.
+// storedScope returns the value of subscription.scope for a scope of a filter. It is empty if the scope is the whole
+// filter.
 func storedScope(filter, scope string) string {
 	if scope == filter {
 		return ""
@@ -49,12 +50,12 @@ func (s *Session) widerScope(sub *subscription) string {
 type scopedFeed struct {
 	to      kernel.TransientSubscriber
 	overlap *transient.Overlap
-	// narrower holds the feeds of its former scopes. They stay, so that no message is missed before all nodes
-	// know the new one. overlap makes a single copy of a message that several match.
+	// narrower holds the transient subscriptions to the former scopes. They stay, so that no message is missed before
+	// all nodes know the new scope. Because of overlap, a message that several of them match is delivered once.
 	narrower []*transient.Subscription
 }
 
-// startLive feeds sub from memory, in place of old.
+// startLive starts the delivery from memory for sub, which replaces old.
 func (s *Session) startLive(sub, old *subscription, to kernel.TransientSubscriber) {
 	overlap := s.oneCopy
 	if old.scoped != nil {

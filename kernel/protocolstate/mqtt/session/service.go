@@ -5,9 +5,9 @@
 // with its inbox, makes the catalog changes for its shared subscriptions, and publishes its will and
 // presence events. A new leader reads sessions by key, so clients do not notice a failover.
 //
-// A [Session] is one attachment, at the connection's node. It checks permissions, joins share
-// groups and tracks QoS 2 packet IDs. Every attachment has a higher epoch than the one before,
-// with which it fences the data groups that hold the session's QoS 2 state.
+// A [Session] is one attachment: the use of a session by one connection, on that connection's node. It checks
+// permissions, joins share groups and tracks QoS 2 packet IDs. Every attachment has a higher epoch than the attachment
+// before. The epoch fences earlier attachments at the data groups that hold the session's QoS 2 state.
 package session
 
 import (
@@ -35,9 +35,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// Limits bound sessions. Zero fields have the default.
+// Limits bound sessions. A zero field selects the default, which is given in parentheses.
 type Limits struct {
-	// Sessions of one tenant (2,000,000) and Subscriptions of one session (20,000).
+	// Sessions limits the sessions of one tenant (2,000,000), and Subscriptions the subscriptions of one session
+	// (20,000).
 	Sessions, Subscriptions int
 	// TenantSubscriptions limits the subscriptions of one tenant (10,000,000).
 	TenantSubscriptions int
@@ -47,8 +48,8 @@ type Limits struct {
 	Expiry time.Duration
 	// QueueQoS0 keeps QoS 0 messages for sessions that are offline.
 	QueueQoS0 bool
-	// SubscriptionBytes limits the total length of a session's filters (4 MiB), and
-	// FilterLevels the levels of one (200), each of which is a routing table node.
+	// SubscriptionBytes limits the total length of a session's filters (4 MiB). FilterLevels limits the levels of one
+	// filter (200), because each level is a node of the routing table.
 	SubscriptionBytes, FilterLevels int
 	// Overlap limits the filters with wildcards of a persistent session that can match one name (64).
 	Overlap int
@@ -57,9 +58,9 @@ type Limits struct {
 	// PacketIDs limits a session's inbound QoS 2 publishes awaiting PUBREL (8,192), and
 	// AllPacketIDs those of the node's connections (2,000,000). Each takes about 150 bytes.
 	PacketIDs, AllPacketIDs int
-	// Takeovers of one session per minute (30), after the first TakeoverBurst (10). They slow
-	// two clients with the same ID that keep displacing each other: a connection waits, and is
-	// refused if the wait would exceed five seconds.
+	// Takeovers limits the takeovers of one session per minute (30), after the first TakeoverBurst (10). The limit
+	// slows two clients with the same ID that keep displacing each other: a connection waits, and is refused if the
+	// wait would exceed five seconds.
 	Takeovers, TakeoverBurst int
 	// BacklogBytes, BacklogMessages and BacklogAge limit a session's backlog (256 MiB, no limit,
 	// 7 days). Beyond them the oldest messages are dropped.

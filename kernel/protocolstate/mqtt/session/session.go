@@ -90,10 +90,11 @@ type Ending struct {
 	State []byte
 }
 
-// Attach attaches c to a client ID's session, creating one if it is missing or Clean is set.
-// present reports whether it resumes one. taken, which may be nil and must not block, is called
-// at most once, possibly before Attach returns, when another connection wants the session.
-// The consumers of its subscriptions are added to consumers.
+// Attach attaches c to a client ID's session. It creates the session if that is missing or req.Clean is set. present
+// reports whether an existing session was resumed. The consumers of the session's subscriptions are added to consumers.
+//
+// taken is called when another connection wants the session: at most once, and possibly before Attach returns. It may
+// be nil and must not block.
 //
 // Errors: CodeLocked (another user's session), CodeLimit, CodeInvalidName
 // (the will's topic), CodeUnavailable and CodeUnknown (a data group has no leader).
@@ -244,7 +245,7 @@ func (s *Session) Resume() (r Resumed) {
 	return r
 }
 
-// Expiry returns Request.Expiry, reduced to the maximum. That also limits Ending.Expiry.
+// Expiry returns Request.Expiry, reduced to Limits.Expiry. That limit also applies to Ending.Expiry.
 func (s *Session) Expiry() time.Duration { return s.service.limitExpiry(s.expiry) }
 
 // Close is Detach with the expiry given at Attach.
@@ -302,7 +303,7 @@ func (s *Session) Detach(e Ending) {
 			}
 		}
 	}()
-	_ = await(ctx, s.released) // see above
+	_ = await(ctx, s.released) // after the timeout, the detach continues in the background
 }
 
 func (s *Session) release() {

@@ -37,8 +37,9 @@ func (m *manager) mayOccupy(n name) bool {
 type SlotSize struct {
 	Tenant         string
 	Slot, Sessions int
-	// Empty lists the group's slots without sessions since the previous one that has some, and for the last
-	// one also those after it. If they move with this slot, new sessions are divided like the stored ones.
+	// Empty lists the data group's slots without sessions between the previous SlotSize and this slot. For the last
+	// SlotSize it also lists the empty slots after it. If the empty slots move with this slot in a split, new sessions
+	// are divided like the stored sessions.
 	Empty []uint8
 }
 

@@ -32,7 +32,7 @@ func (s *Service) figures(t *metacache.Tenant, match func(topic string) bool) ([
 	q := &sessionpb.Query{Tenant: []byte(t.Name())}
 	totals := make(chan *sessionpb.Counts, 1)
 	go func() {
-		c, _ := s.sumCounts(ctx, t) // see above
+		c, _ := s.sumCounts(ctx, t) // groups that do not answer are left out
 		totals <- c
 	}()
 	retained, err := s.cfg.Retained.Count(ctx, t)
@@ -111,7 +111,8 @@ func (s *statistics) publish() {
 			continue
 		}
 
-		list, _ := s.figures(t, func(topic string) bool { return s.cfg.Publish.HasReaders(t, topic) }) // the next run repeats it
+		// After an error, the next run tries again.
+		list, _ := s.figures(t, func(topic string) bool { return s.cfg.Publish.HasReaders(t, topic) })
 		if len(list) == 0 {
 			continue
 		}

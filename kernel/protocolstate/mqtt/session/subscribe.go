@@ -110,7 +110,7 @@ func (sess *Session) stored(s *subscription) *sessionpb.Subscription {
 		Kind:       uint32(s.kind),
 		Isolated:   s.shared() && s.kind == kernel.Plain && sess.client.Isolates(sess.shareGroup(s).Topic),
 	}
-	if s.inbox { // any other has no backlog, and gets a new scope with each connection
+	if s.inbox { // A subscription outside the inbox has no backlog, and gets a new scope with each connection.
 		stored.Scope = []byte(s.scope)
 	}
 	return stored
@@ -207,8 +207,8 @@ func (s *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed,
 	return out, nil
 }
 
-// roundLength returns how many of the specs can be made together: one that replaces another has
-// to wait for it.
+// roundLength returns how many of the specs can be stored together in one round. A spec that repeats a filter of the
+// round starts the next round, because it replaces the earlier spec.
 func roundLength(specs []Spec) int {
 	seen, size := make(map[string]bool, min(len(specs), roundWidth)), 0
 	for i := range specs {
@@ -256,8 +256,8 @@ func (s *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
 	return round
 }
 
-// newSubscription chooses and authorizes the source of a subscription. It keeps the kind of old,
-// which may be nil, while the user may read that, or while a denial suspends it.
+// newSubscription chooses and authorizes the source of a subscription that replaces old, which may be nil. It keeps the
+// topic kind of old while the user may still read that source, or while a denial suspends old.
 func (sess *Session) newSubscription(sub kernel.Subscription, old *subscription) (s *subscription, err error) {
 	s = &subscription{Subscription: sub}
 	s.inbox = sess.durable && !s.shared()
@@ -300,8 +300,9 @@ func (sess *Session) mayKeep(s *subscription, topic string) bool {
 	return sess.client.MaySubscribePrivately(s.kind, topic)
 }
 
-// isSuspended reports whether an ACL denies reading the group of a shared subscription, and leaving the group
-// could delete it. Its backlog has messages from MQTT publishers, which a denial must not discard.
+// isSuspended reports whether a shared subscription must be kept although an ACL denies reading its group. That is so
+// if leaving the group could delete it. The group's backlog has messages from MQTT publishers, which a denial must not
+// discard.
 func (sess *Session) isSuspended(s *subscription) bool {
 	if !s.shared() {
 		return false
@@ -545,9 +546,10 @@ func (s *Session) drain(consumers []*consume.Consumer) {
 	}
 }
 
-// Revoke stops delivery on subscriptions that are no longer permitted, and tells their receivers.
-// If one is in the inbox, the whole inbox stops. They resume if the client reconnects with the
-// permission restored. It also widens the scopes of the others, if the user may now read more.
+// Revoke applies a change of permissions. It stops delivery on the subscriptions that are no longer permitted, and
+// tells their receivers. If such a subscription is in the inbox, the whole inbox stops. The subscriptions resume if the
+// client reconnects with the permission restored. Revoke also widens the scopes of the other subscriptions, if the user
+// may now read more.
 func (s *Session) Revoke() {
 	if s.lock() != nil {
 		return

@@ -24,8 +24,9 @@ const (
 	scanPage = 16384
 )
 
-// sweeper does the work of a manager's sessions that no client asks for. Its memory does not
-// depend on their number. Each kind of work has a goroutine, so that none waits for another.
+// sweeper does the work on a manager's sessions that no client asks for: it publishes due wills, removes expired
+// sessions, detaches the sessions of ended processes, and repeats failed commits. Its memory does not depend on the
+// number of sessions. Each kind of work has a goroutine, so that none waits for another.
 type sweeper struct {
 	m               *manager
 	wills, expiries *dueIndex
@@ -186,9 +187,9 @@ type visitor struct {
 
 func newVisitor(m *manager) *visitor { return &visitor{m, make(chan struct{}, maxVisits)} }
 
-// visit does the work of a batch, and then pauses for as long as a full batch took, which leaves at
-// least half of the time to clients. With skipLocked it leaves out sessions that are in use, whose
-// work is scheduled again when they are released.
+// visit does the due work of a batch of sessions. It then pauses for as long as the work took, less for a partial
+// batch, so that a long run of work leaves at least half of the time to clients. With skipLocked it leaves out sessions
+// that are in use, whose work is scheduled again when they are released.
 func (v *visitor) visit(names []name, skipLocked bool) {
 	m := v.m
 	if len(names) == 0 || m.ctx.Err() != nil {

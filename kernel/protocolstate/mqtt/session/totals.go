@@ -14,7 +14,7 @@ import (
 
 // counts describes a set of sessions.
 type counts struct {
-	records                            int64 // also those of ended sessions
+	records                            int64 // stored records, including those of ended sessions
 	sessions, connected, subscriptions int64
 }
 
@@ -54,8 +54,8 @@ func (r *record) share() (s share) {
 // subject is a tenant or a user. One of the fields is set.
 type subject struct{ tenant, user string }
 
-// tally counts the sessions of a manager. Until manager.counted is closed it lacks some that
-// earlier terms stored, and figures may be negative. Service.tallyMu guards it.
+// tally counts the sessions of a manager. Until manager.counted is closed, it lacks some of the sessions that earlier
+// terms stored, and its figures may be negative. Service.tallyMu guards it.
 type tally struct {
 	tenants   map[string]*tenantTally
 	users     map[string]counts

@@ -8,11 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Clients must be able to connect and consume while the disk is too full for key-value writes,
-// because that frees space. Changes that promise nothing durable then stay in the session's
-// entry until they can be stored. A failover meanwhile loses them.
+// Clients must be able to connect and consume while the disk is too full for key-value writes, because consuming frees
+// space. Changes that promise nothing durable then stay in entry.unsaved until they can be stored. A failover in the
+// meantime loses them.
 
-// put stores the session's unsaved writes and then puts, with write unless that is nil.
+// put stores the session's unsaved writes and then puts. It uses write for that, unless write is nil. If the disk is
+// full, it either keeps puts as unsaved or returns CodePressure.
 func (r *record) put(write writer, puts []kernel.KV) error {
 	e := r.entry
 	all := puts

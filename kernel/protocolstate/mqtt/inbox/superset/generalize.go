@@ -18,8 +18,8 @@ const (
 	anyValues = 32
 )
 
-// generalize returns p with wildcards at the levels in which it and similar patterns have many
-// values. ok is false if there are no such levels.
+// generalize returns p with wildcards at the levels in which p and similar patterns have many values. For example,
+// dev/1/cmd, dev/2/cmd, dev/3/cmd and dev/4/cmd become dev/+/cmd. ok is false if there are no such levels.
 func generalize(p pattern, others []pattern) (_ pattern, ok bool) {
 	var similar []pattern
 	var differences []positions

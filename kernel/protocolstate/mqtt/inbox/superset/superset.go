@@ -2,9 +2,9 @@
 // match at least the same names. The list is kernel.Topic.Filters of an inbox topic; package
 // routing defines its syntax. It does no I/O.
 //
-// Each change of the list costs a catalog commit. The list therefore only grows, and the longer it
-// is, the wider are the patterns that it gains, up to those that match everything. Whatever the
-// filters are, it changes at most MaxPatterns times until it is rebuilt.
+// Each change of the list costs a catalog commit. The list therefore only grows, and new patterns get wider as the list
+// gets longer, up to patterns that match everything. Whatever the filters are, the list changes at most MaxPatterns
+// times until it is rebuilt.
 package superset
 
 import (
@@ -51,12 +51,11 @@ func New(list []string) *Set {
 	return s
 }
 
-// Covers reports whether publishers find the set for every message that a subscription to a valid
-// filter receives.
+// Covers reports whether the set matches every message that a subscription to filter receives. filter must be valid.
 func (s *Set) Covers(filter string) bool { return covered(s.widest, parse(filter)) }
 
-// Add returns the sorted list that also covers valid filters. It does not change s. The result
-// equals the list of s if that covers them already, and is longer otherwise.
+// Add returns a sorted list that covers s and also the given filters, which must be valid. It does not change s. The
+// result equals the list of s if s covers the filters already, and is longer otherwise.
 func (s *Set) Add(filters ...string) []string {
 	b := Builder{kept: s.list, widest: slices.Clone(s.widest)}
 	for _, filter := range filters {
