@@ -43,9 +43,8 @@ type shovelTask struct {
 	filter                     *predicate.Predicate // nil if the source has none
 	origins                    map[string]*Spec     // of a redrive; see originsOf
 	issued                     *issuedIDs           // nil unless a webhook reads a queue or session of another broker
-	// False if the open source is a log, whose expired records are copied too.
-	checksExpiry    bool
-	omitsAppendTime bool // the latest call of Settings has left out LogAppendTime
+	checksExpiry               bool                 // false for a log, whose expired records are copied too
+	omitsAppendTime            bool                 // the latest Settings has left out LogAppendTime
 
 	saveMu  sync.Mutex    // held while the progress is stored, so that an older one cannot follow a newer one
 	counted chan struct{} // signaled when saveCounts has something to store

@@ -30,9 +30,8 @@ type indexer struct {
 	direct  []*consumer
 	courier courier
 
-	// The unreadable ranges that earlier indexers have skipped, and that this indexer has not reached.
-	earlier      []kernel.OffsetRange
-	failingSince time.Time // zero while the log can be read
+	earlier      []kernel.OffsetRange // the ranges that earlier indexers have skipped and this one has not reached
+	failingSince time.Time            // zero while the log can be read
 }
 
 func (ix *indexer) run(offset int64) {
