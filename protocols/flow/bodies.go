@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// alarmPatience is how long a connection with deliveries waits for memory during an alarm.
+// alarmPatience is how long Bodies.Grow waits for memory during an alarm that the client's acks could clear. The acks
+// cannot be read during that wait, so Grow then gives up with ErrAcksBlocked.
 const alarmPatience = 10 * time.Second
 
 // ErrIncompleteLimit means that a connection's incomplete messages exceed Bodies.Limit. Waiting cannot free
 // memory that only the same client can release.
 var ErrIncompleteLimit = errors.New("incomplete messages on this connection exceed the limit")
 
-// Body is the memory of one message that is being received. The zero value has none.
+// Body tracks the memory reserved for one message that is being received. The zero value has no memory.
 type Body struct {
 	announced int
 	allocated int
@@ -21,21 +22,22 @@ type Body struct {
 // Announced returns the bytes that the message is expected to have, or 0 before Bodies.Grow.
 func (b *Body) Announced() int { return b.announced }
 
-// Allocated returns the bytes that its buffer may have.
+// Allocated returns the bytes reserved so far for the message's buffer.
 func (b *Body) Allocated() int { return b.allocated }
 
-// Bodies is the memory of all messages that a connection is receiving. Its channels or links may interleave
-// their frames, so they share Input.Reservation: one that waited for another would never let that one
-// finish. It belongs to the reader.
+// Bodies tracks the memory of all messages that a connection is receiving. The connection's channels or links may
+// interleave the frames of several messages, so all messages share one Input.Reservation. With separate reservations,
+// waiting for the memory of one message would stop the reader, and the message that holds the memory could never
+// complete. Only the connection's reader goroutine may use Bodies.
 type Bodies struct {
 	Gate  *Gate
 	Limit int // announced bytes
 	total Body
 }
 
-// Grow waits until b may use allocated bytes for a message of announced bytes. The connection is not read
-// meanwhile, but its interrupts are handled, and Grow returns nil if one of them frees b. After an error,
-// which is ErrIncompleteLimit, ErrAcksBlocked or one of Input.Park, b must still be freed.
+// Grow waits until b may use allocated bytes for a message of announced bytes. The connection is not read meanwhile,
+// but its interrupts are handled, and Grow returns nil if an interrupt frees b. The error is ErrIncompleteLimit,
+// ErrAcksBlocked or an error of Input.Park. The caller must free b even after an error.
 func (all *Bodies) Grow(b *Body, announced, allocated int) error {
 	all.resize(b, Body{announced, allocated})
 	if all.total.announced > all.Limit {

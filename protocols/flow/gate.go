@@ -13,24 +13,25 @@ import (
 var (
 	// ErrBlocked means that an alarm has prevented a publish, which had no effect and can be retried.
 	ErrBlocked = errors.New("publishing is blocked by an alarm")
-	// ErrAcksBlocked means that a client's acks could clear an alarm, but cannot be read before its
-	// publishes. Only closing its connection frees its deliveries.
+	// ErrAcksBlocked means that a client's acks could clear an alarm, but cannot be read before its publishes. The
+	// connection must be closed, because nothing else frees the client's deliveries.
 	ErrAcksBlocked = errors.New("the buffer for blocked publishes is full")
 )
 
 const (
 	// HeldOverhead is the estimated memory of a held publish beyond its size, in bytes.
 	HeldOverhead = 512
-	// parkTime is how often a reader that waits looks at the alarms again.
+	// parkTime is how often a waiting reader checks the alarms again.
 	parkTime = time.Second
 )
 
 // Publish is a complete publish that owns its bytes.
 type Publish interface {
-	// Size returns its bytes.
+	// Size returns the size of the publish in bytes.
 	Size() int
-	// Try passes it to the kernel, unless it returns ErrBlocked or the pause until its turn under a
-	// rate quota or its next attempt. Any other error ends the connection.
+	// Try passes the publish to the kernel. The publish has not happened if Try returns ErrBlocked or a positive pause,
+	// which is the time until its turn under a rate quota or until its next attempt. Any other error ends the
+	// connection.
 	Try() (pause time.Duration, err error)
 }
 
@@ -38,8 +39,8 @@ type Publish interface {
 type GateConfig struct {
 	Input  *Input
 	Alarms func() *alarm.Snapshot
-	// Budget is charged for the held publishes, and Limit is how many bytes of them one connection may
-	// hold. A single message may exceed it.
+	// Budget is charged for the held publishes, and Limit is how many bytes of publishes one connection may hold. A
+	// single message may exceed Limit.
 	Budget *account.Buffer
 	Limit  int
 	// HoldsDeliveries reports whether the client has consumers or unsettled deliveries.
@@ -50,9 +51,9 @@ type GateConfig struct {
 
 // Gate holds a connection's publishes, in order, during an alarm or until their turn under a rate quota.
 //
-// Simply not reading would also stop the client's acks, which may be what clears the alarm. So the
-// connection reads on while the held publishes fit the limit. Beyond it, the reader waits, except during
-// an alarm that the client's acks could clear; then the connection is closed.
+// Simply not reading would also stop the client's acks, which may be what clears the alarm. So the connection keeps
+// reading while the held publishes fit within Limit. Beyond Limit, the reader waits. If an alarm is on that the
+// client's acks could clear, the connection is closed instead (ErrAcksBlocked).
 //
 // AlarmsChanged and Holding are safe for concurrent use. The other methods belong to the reader, whose interrupt
 // handler must call Retry.
@@ -64,7 +65,7 @@ type Gate struct {
 	turn    *time.Timer
 }
 
-// Holding reports whether a publish is held. A new one must then be held too.
+// Holding reports whether a publish is held. A new publish must then be held too.
 func (g *Gate) Holding() bool { return g.holding.Load() }
 
 // Held returns the held publishes in order. The slice is valid until the next call of another method.
@@ -80,30 +81,33 @@ func (g *Gate) AlarmsChanged() {
 // Hold keeps p until it can be published, and waits while too much is held.
 func (g *Gate) Hold(p Publish) error { return g.hold(p, g.Limit) }
 
-// HoldAllowed is Hold for a publish that the protocol's flow control has allowed. Only the budget limits
-// those, because the client is about to stop by itself.
+// HoldAllowed holds a publish that the protocol's flow control has allowed the client to send. Unlike Hold, it applies
+// only Budget and not Limit, because the client is about to stop by itself.
 func (g *Gate) HoldAllowed(p Publish) error { return g.hold(p, math.MaxInt) }
 
+// hold queues p, and waits until at most keep bytes are held. If the budget is exhausted, it waits until nothing is
+// held.
 func (g *Gate) hold(p Publish, keep int) error {
 	size := p.Size() + HeldOverhead
 	if len(g.held) == 0 {
 		keep = max(keep, size)
 	}
 
-	// A client over its rate leaves half of the budget to others. An alarm blocks those too.
+	// A client that is over its rate leaves half of the budget to other clients. During an alarm all clients are
+	// blocked, so the whole budget is available.
 	forOthers := g.Budget.Limit() / 2
 	if g.Alarms().Any() {
 		forOthers = 0
 	}
 	if !g.Budget.Reserve(size, -forOthers) {
-		g.Budget.Add(size) // it is in memory already
+		g.Budget.Add(size) // p is in memory already
 		keep = 0
 	}
 
 	g.bytes += size
 	g.held = append(g.held, p)
 	g.holding.Store(true)
-	if len(g.held) == 1 { // otherwise the first one has arranged for a retry
+	if len(g.held) == 1 { // otherwise a retry is already scheduled for the first held publish
 		if err := g.Retry(); err != nil {
 			return err
 		}
@@ -135,14 +139,14 @@ func (g *Gate) park(ready <-chan struct{}) error {
 	return g.Input.Park(ready, parkTime)
 }
 
-// acksMayClearAlarm reports whether an alarm is on that the client's acks could help to clear. Without a
-// leader they would free nothing.
+// acksMayClearAlarm reports whether an alarm is on that the client's acks could help to clear. Without a leader, acks
+// would free nothing.
 func (g *Gate) acksMayClearAlarm() bool {
 	alarms := g.Alarms()
 	return alarms.Any() && !alarms.Leader.On && g.HoldsDeliveries()
 }
 
-// Retry publishes the held messages until none is left, an alarm is on or a rate is reached.
+// Retry publishes the held messages until none is left, an alarm is on or a publish must wait for its turn.
 func (g *Gate) Retry() error {
 	for len(g.held) > 0 && !g.Alarms().Any() {
 		p := g.held[0]

@@ -18,10 +18,10 @@ const CloseTimeout = 3 * time.Second
 
 // Input reads a connection's socket for its reader goroutine.
 //
-// That goroutine owns the connection's state but is mostly blocked in Read. Other goroutines reach it
-// with Interrupt, which lets the read deadline expire; Read then calls the handler and reads on. The
-// deadline is therefore in one of three states: expired for an interrupt, CloseTimeout after Close, or
-// the idle timeout. A mutex orders the changes, so that no interrupt or close is overwritten.
+// That goroutine owns the connection's state but is mostly blocked in Read. Other goroutines wake the reader with
+// Interrupt, which makes the read deadline expire. Read then calls the onInterrupt handler and continues reading. The
+// deadline is therefore in one of three states: expired for an interrupt, CloseTimeout after Close, or the idle
+// timeout. A mutex orders the changes, so that no interrupt or close is overwritten.
 //
 // Interrupt, Close, Closing and Awaited are safe for concurrent use. The other methods belong to the reader.
 type Input struct {
@@ -58,7 +58,7 @@ func (in *Input) SetDeadline(at time.Time) {
 	}
 }
 
-// SetTimeout replaces the deadline with one that input renews. 0 means none.
+// SetTimeout replaces the deadline with an idle timeout, which restarts when input arrives. 0 means no timeout.
 func (in *Input) SetTimeout(d time.Duration) {
 	in.timeout = d
 	in.renew(time.Now())
@@ -74,7 +74,8 @@ func (in *Input) renew(now time.Time) {
 	in.SetDeadline(now.Add(in.timeout + in.timeout/8))
 }
 
-// Read implements io.Reader. A part of a TLS record counts as input too.
+// Read implements io.Reader. Receiving part of a TLS record also restarts the idle timeout, although it yields no bytes
+// yet.
 func (in *Input) Read(b []byte) (int, error) {
 	for {
 		if err := in.handleInterrupt(); err != nil {
@@ -113,8 +114,8 @@ func (in *Input) handleInterrupt() error {
 	return err
 }
 
-// ChargeBuffer charges a tenant for a frame buffer of size bytes, as far as a connection's own charge does
-// not cover it. Size 0 ends the charge. It does nothing while tenant is nil.
+// ChargeBuffer charges a tenant for a frame buffer of size bytes. The first 4 KiB are not charged, because the fixed
+// charge of a connection covers them. Size 0 ends the charge. It does nothing while tenant is nil.
 func (in *Input) ChargeBuffer(tenant *account.Account, size int) {
 	const covered = 4 << 10
 	if n := max(size-covered, 0); n != in.bufferBytes && tenant != nil {

@@ -1,7 +1,7 @@
-// Package flow has the flow control that the adapters for AMQP 0-9-1 and AMQP 1.0 share. An Outbox
-// buffers a connection's output, a Window keeps a consumer's credit within that buffer, an Input reads
-// the socket, a Gate holds publishes during an alarm or over a rate quota, and Bodies reserves the memory
-// of messages that arrive in several frames.
+// Package flow implements the flow control that the adapters for AMQP 0-9-1 and AMQP 1.0 share. An Outbox buffers a
+// connection's output, a Window keeps a consumer's credit within that buffer, an Input reads the socket, a Gate holds
+// publishes during an alarm or over a rate quota, and Bodies reserves the memory of messages that arrive in several
+// frames.
 package flow
 
 import (
@@ -112,9 +112,9 @@ func (out *Outbox) account() {
 	}
 }
 
-// overdraft returns how far the shared budget may be exceeded for a message of n
-// bytes. Only an idle fast reader gets an overdraft, so that stalled clients cannot
-// block it and the excess stays bounded. The caller holds the lock.
+// overdraft returns how far the shared budget may be exceeded for a message of n bytes. Only an idle fast reader gets
+// an overdraft, so that stalled clients cannot block that reader and the excess stays bounded. The caller holds the
+// lock.
 func (out *Outbox) overdraft(n int) int {
 	if out.fastReader && out.backlog() == 0 {
 		return max(out.total.Limit()/4, n)
@@ -122,8 +122,9 @@ func (out *Outbox) overdraft(n int) int {
 	return 0
 }
 
-// replyOverdraft is overdraft for a direct reply, which cannot wait for the budget. Every client
-// that keeps up gets it, so that clients which do not read cost others no replies.
+// replyOverdraft returns how far the shared budget may be exceeded for a direct reply of n bytes, which cannot wait for
+// the budget. Every client that keeps up gets this overdraft, so that clients that do not read cannot cause the replies
+// of other clients to be dropped.
 func (out *Outbox) replyOverdraft(n int) int {
 	if out.backlog() < fullBuffer {
 		return max(out.total.Limit()/4, n)
@@ -131,11 +132,11 @@ func (out *Outbox) replyOverdraft(n int) int {
 	return 0
 }
 
-// Reserve takes n bytes of the shared budget for the next append and reports whether it succeeded.
-// Charge(-n) returns them. The caller holds the lock.
+// Reserve takes n bytes of the shared budget for the next append and reports whether it succeeded. Charge(-n) releases
+// the bytes. The caller holds the lock.
 func (out *Outbox) Reserve(n int) bool { return out.reserveWithin(n, out.overdraft(n)) }
 
-// reserveWithin is Reserve with a given overdraft.
+// reserveWithin reserves n bytes like Reserve, and may exceed the shared budget by overdraft bytes.
 func (out *Outbox) reserveWithin(n, overdraft int) bool {
 	if !out.total.Reserve(n, overdraft) {
 		out.watch.Want(out.total)
@@ -169,6 +170,8 @@ func (out *Outbox) ChargeTo(total *account.Buffer) {
 	total.Add(out.counted)
 }
 
+// fills reports whether a backlog of the given bytes counts as a full buffer. The threshold is lower while the shared
+// budget is exceeded.
 func (out *Outbox) fills(bytes int) bool {
 	return bytes >= fullBuffer || (bytes >= lowMemoryBuffer && out.total.Over())
 }
@@ -188,7 +191,7 @@ func (out *Outbox) SetInterval(d time.Duration) {
 	out.Lock()
 	out.interval = d
 	out.Unlock()
-	out.wakeWriter() // let the writer see it
+	out.wakeWriter() // make the writer use the new interval
 }
 
 // End stops the writer after what is buffered has been written.
@@ -393,7 +396,7 @@ func (out *Outbox) Send(frames []byte) {
 	}
 }
 
-// SendLast is Send after which the Outbox is no longer open.
+// SendLast appends frames like Send, and marks them as the last: the Outbox is no longer open afterwards.
 func (out *Outbox) SendLast(frames []byte) {
 	out.Lock()
 	defer out.UnlockAndWake(len(out.Buf))
@@ -403,7 +406,8 @@ func (out *Outbox) SendLast(frames []byte) {
 	out.closing = true
 }
 
-// AnswerClose is SendLast for the answer to a client's close, which may cross the server's own.
+// AnswerClose appends the answer to a client's close as the last frames. Unlike SendLast, it also appends after the
+// server has sent its own close, because both sides may close at the same time.
 func (out *Outbox) AnswerClose(frames []byte) {
 	out.Lock()
 	defer out.UnlockAndWake(len(out.Buf))
@@ -423,8 +427,9 @@ func (out *Outbox) Pushed(n int) { out.pushed += n }
 // holds the lock.
 func (out *Outbox) Charge(n int) { out.reserved += n }
 
-// Withhold is Charge for output that the client's own flow control keeps out of Buf. Such a client is evicted
-// by the same rule as one that does not read. The caller holds the lock.
+// Withhold charges n bytes of output that the client's own flow control keeps out of Buf, or releases them if n is
+// negative. A client that keeps output withheld is evicted by the same rule as a client that does not read. The caller
+// holds the lock.
 func (out *Outbox) Withhold(n int) {
 	before := out.withheld
 	out.withheld += n
@@ -438,7 +443,7 @@ func (out *Outbox) Withhold(n int) {
 	}
 }
 
-// MaxReplyBacklog is the unread output of a connection, in bytes, from which direct replies to it are
+// MaxReplyBacklog is the size of a connection's unread output, in bytes, at which direct replies to the connection are
 // discarded. Replies have no queue to wait in.
 const MaxReplyBacklog = 64 << 20
 

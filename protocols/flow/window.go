@@ -13,7 +13,7 @@ const (
 type Consumer interface {
 	// Room returns how many more messages the client would take now.
 	Room() int
-	// Capacity returns how many unsettled messages the client would hold, including those that it has.
+	// Capacity returns how many unsettled messages the client would hold, including the messages that it holds now.
 	Capacity() int
 	// SetCapacity passes n to the kernel's consumer.
 	SetCapacity(n int)
@@ -23,11 +23,11 @@ type Consumer interface {
 
 // Window is the credit that an adapter has granted to the kernel for one consumer.
 //
-// A client may allow any number of messages, but each delivery is copied into the Outbox. The Window
-// therefore grants no more than the client's room, and no more than the consumer's share of the buffer
-// at the estimated size of its messages. When the buffer or the tenant's budget is full, the Window is
-// starved, and the writer refills it after its next write. So that length limits and TTLs spare
-// what the client has room for, the Window also tells the kernel the client's capacity.
+// A client may allow any number of messages, but each delivery is copied into the Outbox. The Window therefore grants
+// no more than the client's room, and no more than the consumer's share of the buffer at the estimated size of its
+// messages. When the buffer or the tenant's budget is full, the Window is starved: it gets no credit until the writer
+// refills it after the next write. The Window also tells the kernel the client's capacity, so that length limits and
+// TTLs do not drop messages that the client has room for.
 //
 // The caller of every method holds the lock of the Outbox.
 type Window struct {
@@ -89,7 +89,7 @@ func (w *Window) add(n int) {
 	w.consumer.Credit(n)
 }
 
-// wanted returns the credit to grant, which is none until half of the window is used.
+// wanted returns how much credit to grant. To batch the grants, it returns 0 until half of the window is used.
 func (w *Window) wanted() int {
 	size := w.size()
 	if w.credit > size/2 {
@@ -98,7 +98,7 @@ func (w *Window) wanted() int {
 	return max(min(size, w.consumer.Room())-w.credit, 0)
 }
 
-// size returns the most outstanding credit.
+// size returns the limit on this consumer's outstanding credit, in messages.
 func (w *Window) size() int {
 	bytes := creditBytes
 	if w.out.total.Over() {
@@ -107,9 +107,9 @@ func (w *Window) size() int {
 	return min(max(bytes/(w.avgBytes*max(w.out.consuming, 1)), 1), maxCredit)
 }
 
-// waitsForMemory reports whether the consumer's messages are too large for the remaining budget, and
-// makes the writer poll the budget if so. A fast reader still gets them one at a time. A consumer that
-// has had no message yet never waits here; Admit checks the actual size.
+// waitsForMemory reports whether the consumer's messages are too large for the remaining budget, and makes the writer
+// poll the budget if so. A fast reader still gets such messages one at a time. A consumer that has had no message yet
+// never waits here; Admit checks the actual size.
 func (w *Window) waitsForMemory() bool {
 	out := w.out
 	if w.avgBytes <= assumedBytes || out.total.CanReserve(out.overdraft(w.avgBytes)) {
@@ -139,7 +139,8 @@ func (w *Window) Admit(records, bytes int, pulled bool) bool {
 	return false
 }
 
-// Delivered records a batch that has used that much credit and was encoded to size bytes per message.
+// Delivered records the delivery of a batch. credit is the credit that the batch used, and size is its encoded bytes
+// per message.
 func (w *Window) Delivered(credit, size int) {
 	w.credit -= credit
 	w.out.reserved -= w.reserved // replaced by the encoded bytes

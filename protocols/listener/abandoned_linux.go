@@ -7,10 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Abandoned reports whether the client has closed its side of nc and last sent data at
-// least ago before now, whether or not that data was read. It asks the operating system,
-// so time during which this process was paused counts. It returns false if nc is not from
-// a Listener or the TCP state is unavailable.
+// Abandoned reports whether the client has closed its side of nc and has sent no data for at least the duration ago,
+// whether or not that data was read. It asks the operating system, so time during which this process was paused counts.
+// It returns false if nc is not from a Listener or the TCP state is unavailable.
 func Abandoned(nc net.Conn, ago time.Duration) (abandoned bool) {
 	c := socketOf(nc)
 	if c == nil || !HasInput(nc) { // the end of the stream counts as input

@@ -22,7 +22,7 @@ type Budget struct {
 
 	mu      sync.Mutex
 	pending []*Unauthenticated // of the listeners that use the budget
-	places  []*Places          // the same
+	places  []*Places          // of the listeners that use the budget
 }
 
 // NewBudget returns a budget of n connections; n <= 0 is no limit.
@@ -53,7 +53,8 @@ func (b *Budget) release() {
 	}
 }
 
-// register lets the connections in u, and the idle ones in p, give way when the budget is full. Either may be nil.
+// register allows makeRoom to close the connections in u, and the idle connections in p, when the budget is full.
+// Either argument may be nil.
 func (b *Budget) register(u *Unauthenticated, p *Places) {
 	if b == nil {
 		return
@@ -69,8 +70,9 @@ func (b *Budget) register(u *Unauthenticated, p *Places) {
 	}
 }
 
-// makeRoom closes a connection, and reports whether there was one that can give way. An idle one goes first, because
-// its client loses nothing. Otherwise it is one that has not logged in: the oldest of the source that has the most.
+// makeRoom closes one connection to make room in the budget, and reports whether it found one to close. It prefers an
+// idle connection, whose client loses nothing. Otherwise it closes a connection that has not logged in: the oldest
+// connection of the client address that has the most.
 func (b *Budget) makeRoom() bool {
 	b.mu.Lock()
 	all, places := b.pending, b.places
@@ -94,8 +96,8 @@ func (b *Budget) makeRoom() bool {
 	return victim != nil
 }
 
-// acquireAll counts one connection in every budget. If one is full and no connection gives way, it
-// counts none and returns an error that wraps ErrBudget.
+// acquireAll counts one connection in every budget. If a budget is full and makeRoom finds no connection to close,
+// acquireAll counts the connection in no budget and returns an error that wraps ErrBudget.
 func acquireAll(budgets []*Budget) error {
 	for i, b := range budgets {
 		for !b.acquire() {
@@ -111,7 +113,7 @@ func acquireAll(budgets []*Budget) error {
 	return nil
 }
 
-// clientOf returns the key under which Unauthenticated counts addr.
+// clientOf returns the key under which Unauthenticated counts addr: the IP address, or the /64 prefix for IPv6.
 func clientOf(addr net.Addr) netip.Addr {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok {

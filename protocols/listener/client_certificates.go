@@ -36,7 +36,7 @@ type ClientCertificates struct {
 
 	mu      sync.Mutex
 	conns   map[*conn]struct{}
-	checked *x509.CertPool // that of the last sweep
+	checked *x509.CertPool // the trusted CAs at the last sweep
 	expires time.Time      // no connection expires earlier; zero if there is none
 }
 
@@ -45,8 +45,8 @@ func NewClientCertificates(a Authorities, onRejection func(Rejection)) *ClientCe
 	return &ClientCertificates{authorities: a, onRejection: onRejection, conns: make(map[*conn]struct{})}
 }
 
-// track lists a connection with verified chains and then checks it, so that no change of the
-// authorities can fall between the two.
+// track adds a connection with verified chains to conns and then checks the chains. With this order, a concurrent
+// change of the authorities is seen either by this check or by the next Sweep.
 func (cc *ClientCertificates) track(c *conn) error {
 	cc.mu.Lock()
 	cc.conns[c] = struct{}{}
@@ -88,7 +88,8 @@ func (cc *ClientCertificates) Sweep() {
 	}
 }
 
-// due returns the connections if they must be checked again.
+// due returns all tracked connections if the authorities have changed or a certificate has expired since the last
+// sweep, and nil otherwise.
 func (cc *ClientCertificates) due() []*conn {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()

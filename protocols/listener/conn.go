@@ -52,7 +52,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// readBeforeLogin is Read within the budget of Options.Unauthenticated.
+// readBeforeLogin reads from a connection that has not logged in. It reads no more bytes than Options.Unauthenticated
+// grants, and may wait for a grant.
 func (c *conn) readBeforeLogin(p *pending, b []byte) (int, error) {
 	room, err := c.opt.Unauthenticated.awaitInputRoom(p)
 	if err != nil {
@@ -107,17 +108,18 @@ func (c *conn) Close() error {
 	return err
 }
 
-// displace closes a connection that has lost its place before its login.
+// displace closes a connection that has not logged in, to make room for other connections.
 func (c *conn) displace() {
 	l := c.listener
 	l.stats.Displaced.Add(1)
 	l.handshaker.remove(c)
 	_ = c.Close()
-	// Not RemoteAddr, which a handshake may be setting.
+	// Use the socket's address. c.RemoteAddr reads c.remote, which a handshake may be setting concurrently.
 	l.report(fmt.Errorf("%s -> %s: %w", c.TCPConn.RemoteAddr(), l.Addr(), ErrDisplaced))
 }
 
-// clientChanged follows a change of c.remote.
+// clientChanged must be called after c.remote has changed, so that Options.Unauthenticated counts the connection under
+// the new address.
 func (c *conn) clientChanged() {
 	if p := c.pending.Load(); p != nil {
 		c.opt.Unauthenticated.move(p)

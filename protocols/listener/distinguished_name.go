@@ -28,8 +28,8 @@ type nameAttribute struct {
 // relativeNameSET is one component of a name. Package asn1 takes its tag from the suffix of the type's name.
 type relativeNameSET []nameAttribute
 
-// distinguishedName returns the text of a DER-encoded name by RFC 2253, or "" if it is malformed. It is the
-// text of Java's X500Principal, which Kafka's ACLs have. pkix.Name.String would reorder the components.
+// distinguishedName returns the text of a DER-encoded name by RFC 2253, or "" if it is malformed. The text matches
+// Java's X500Principal, the form that Kafka's ACLs use. pkix.Name.String would reorder the components.
 func distinguishedName(der []byte) string {
 	var components []relativeNameSET
 	if rest, err := asn1.Unmarshal(der, &components); err != nil || len(rest) > 0 {

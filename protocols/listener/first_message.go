@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A FirstMessage returns how many bytes a client must have sent before the server can act, given the first
-// ones, of which there is at least one. It returns more than len(head) if it cannot tell yet, and at most
-// len(head) for input that the server refuses at once. It must not keep head.
+// A FirstMessage returns how many bytes a client must have sent before the server can act. head holds the bytes
+// received so far, and is never empty. The function returns more than len(head) if it cannot tell yet, and at most
+// len(head) for input that the server refuses at once. It must not retain head.
 //
-// Until those bytes or freeInput have arrived, they stay in the socket, and the connection needs neither a
-// goroutine nor a place among the admitted ones.
+// Until that many bytes, or freeInput bytes, have arrived, the input stays in the socket. Meanwhile the connection
+// needs no goroutine, and Unauthenticated does not have to admit it.
 type FirstMessage func(head []byte) int
 
 // tlsHello is the FirstMessage of TLS: the records that hold the ClientHello (RFC 8446, sections 4 and 5.1).
@@ -70,8 +70,9 @@ func (o *Options) firstMessage() FirstMessage {
 
 var peekBuffers = sync.Pool{New: func() any { return new([freeInput]byte) }}
 
-// missingInput returns how many bytes the socket holds, and how many it must hold for the first message to
-// be complete. It does not wait. After an error or the end of the input it asks for none, so that a read reports that.
+// missingInput returns how many bytes the socket holds, and how many it must hold for the first message to be complete.
+// It does not wait. After an error or the end of the input it returns zeros, so that the caller goes on to a read,
+// which reports the condition.
 func (c *conn) missingInput(first FirstMessage) (has, wants int) {
 	buffer := peekBuffers.Get().(*[freeInput]byte)
 	defer peekBuffers.Put(buffer)

@@ -12,14 +12,14 @@ import (
 // trusts no proxy.
 type Forwarding struct {
 	Trusted []netip.Prefix // the networks of the proxies
-	// Header is X-Forwarded-For or Forwarded (RFC 7239), in any case. Only one is read, because a
-	// proxy passes on the other as the client sent it. If it is empty, no header names a client.
+	// Header is X-Forwarded-For or Forwarded (RFC 7239), in any case. Only this header is read, because a proxy passes
+	// on the other header as the client sent it. If Header is empty, no header names a client.
 	Header string
 }
 
-// Client returns the address of the client of a request from peer. Each proxy appends the address
-// that it saw, so the client is the last one that is not a trusted proxy; those before it may be
-// forged. The result is a loopback address only if peer and all later addresses are.
+// Client returns the address of the client of a request from peer. Each proxy appends the address that it saw, so the
+// client is the last address that is not a trusted proxy. Earlier addresses may be forged. The result is a loopback
+// address only if peer and all later addresses are.
 func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 	if !trusts(f.Trusted, peer) {
 		return peer
@@ -52,8 +52,8 @@ func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 	return client
 }
 
-// unknownClient returns the address of a local proxy's client that is not known. It must not count
-// as local.
+// unknownClient returns 0.0.0.0, which stands for an unknown client behind a proxy on this host. Such a client must not
+// count as local.
 func unknownClient() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
 
 // parse returns the address in one element of the header. The port is 0 if it is not given.
@@ -78,7 +78,7 @@ func (f Forwarding) parse(element string) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(hop.Addr().Unmap().WithZone(""), hop.Port()), err == nil
 }
 
-// forward makes the client that a WebSocket request names the peer of c.
+// forward sets the remote address of c to the client that the headers of a WebSocket request name.
 func (c *conn) forward(f Forwarding, header http.Header) {
 	peer := c.RemoteAddr()
 	if client := f.Client(peer, header); client != peer {

@@ -21,8 +21,9 @@ var ErrHandshake = errors.New("handshake")
 // handshake, as with health checks and port scans.
 var ErrNoHandshake = errors.New("no handshake")
 
-// handshaker runs the handshakes between the TCP accept and Listener.Accept, each on its
-// own goroutine, with a timeout. It also holds the connections that wait for Options.Unauthenticated.
+// handshaker runs the handshakes between the TCP accept and Listener.Accept, each on its own goroutine, with a timeout.
+// It also holds the connections that wait for Options.Unauthenticated to admit them. A connection goes through these
+// steps: awaitInput, identify (with the PROXY protocol), awaitMessage, enqueue and prepare.
 type handshaker struct {
 	l      *Listener
 	ready  chan net.Conn
@@ -74,8 +75,8 @@ func (h *handshaker) accept() {
 	}
 }
 
-// awaitInput continues with a connection when its client has sent something. Until then it needs
-// neither a goroutine nor a place among the admitted connections.
+// awaitInput starts the next step for c once its client has sent something. Until then the connection needs no
+// goroutine, and Options.Unauthenticated does not have to admit it.
 func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
 	proxy := h.l.opt.Proxy
 	arrived := HasInput(c)
@@ -95,8 +96,8 @@ func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
 	}
 }
 
-// allowSilence closes a connection that has sent nothing until its deadline, unless Options.SilenceLimit lets it
-// stay. It then calls resume with a new deadline when there is input.
+// allowSilence closes a connection that has sent nothing until its deadline, unless Options.SilenceLimit allows a
+// longer wait. In that case allowSilence calls resume with a new deadline when input arrives.
 func (h *handshaker) allowSilence(c *conn, resume func(deadline time.Time)) {
 	opt := &h.l.opt
 	if opt.SilenceLimit == nil {
@@ -133,8 +134,9 @@ func (h *handshaker) identify(c *conn) {
 	h.awaitMessage(c, 0, time.Time{})
 }
 
-// awaitMessage continues with a connection when its FirstMessage is complete. An earlier call has waited
-// for the socket to hold awaited bytes, until deadline. Both are zero in the first call.
+// awaitMessage enqueues c once its FirstMessage is complete. While bytes are missing, it arranges to be called again
+// when more have arrived. In such a call, awaited is the number of bytes that the previous call waited for, and
+// deadline is the end of that wait. Both are zero in the first call.
 func (h *handshaker) awaitMessage(c *conn, awaited int, deadline time.Time) {
 	first := h.l.opt.firstMessage()
 	if first == nil || h.l.opt.Unauthenticated == nil {
@@ -169,7 +171,7 @@ func (h *handshaker) awaitMessage(c *conn, awaited int, deadline time.Time) {
 	}
 }
 
-// enqueue runs the other handshakes when the connection is admitted.
+// enqueue starts the TLS and WebSocket handshakes once Options.Unauthenticated admits the connection.
 func (h *handshaker) enqueue(c *conn) {
 	start := func() { h.spawn(func() { h.prepare(c) }) }
 	u := h.l.opt.Unauthenticated
@@ -259,7 +261,7 @@ func (h *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 		}
 	}
 
-	_ = c.SetReadDeadline(time.Time{}) // also for AfterInput; the next call fails too
+	_ = c.SetReadDeadline(time.Time{}) // resets the deadline of AfterInput too; SetDeadline reports any error
 	return nc, c.SetDeadline(time.Time{})
 }
 

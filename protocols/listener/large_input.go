@@ -6,23 +6,25 @@ import (
 )
 
 const (
-	// inputStep is how many bytes of large input are granted at a time. They count twice, as buffers double.
+	// inputStep is how many bytes of large input are granted at a time. Each step is charged twice (stepCost), because
+	// buffers grow by doubling.
 	inputStep = 16 << 10
 	stepCost  = 2 * inputStep
 )
 
-// largeInput is the part of an Unauthenticated budget for what clients send beyond freeInput before their
-// login, such as long certificate chains. Unauthenticated.mu guards it.
+// largeInput is the quarter of an Unauthenticated budget that pays for large input: the bytes beyond freeInput that a
+// client sends before its login, such as long certificate chains. Unauthenticated.mu guards it.
 //
-// A connection without room waits, unread, until its own deadline at most. Half of the part is shared, and
-// no source may hold more than sourceShare times what is free of that half. If all holders waited for more, none
-// would finish, so the other half is reserved for the oldest holder.
+// A connection that is granted no memory is not read, and waits at most until its own deadline. Half of this memory is
+// shared, and no source (client address) may hold more than sourceShare times the free part of that half. The other
+// half is reserved for the oldest holder. Otherwise all holders could wait for more memory, and none would finish.
 type largeInput struct {
 	used    int64
 	holders list.List // *pending, oldest first
 }
 
-// grant gives a connection another step if there is room. half is half of the part, in bytes.
+// grant gives a connection another inputStep if there is room, and reports whether it did. half is half of the budget
+// for large input, in bytes.
 func (l *largeInput) grant(p *pending, half int64) bool {
 	free := half - l.used
 	hasShare := free >= stepCost && p.source.large < sourceShare*free
@@ -53,8 +55,8 @@ func (l *largeInput) release(p *pending) {
 	p.large = 0
 }
 
-// awaitInputRoom returns how many bytes an admitted connection may read, which is at least one. Its error is
-// that of a read: the connection is closed, or its deadline has passed.
+// awaitInputRoom returns how many bytes an admitted connection may read, which is at least one. It waits for a grant if
+// necessary, and fails like a read if the connection is closed or its deadline has passed.
 func (u *Unauthenticated) awaitInputRoom(p *pending) (int, error) {
 	for pause := minPause; p.input.Load() >= freeInput; pause = min(2*pause, maxPause) {
 		if u.grantInput(p) {
@@ -62,7 +64,7 @@ func (u *Unauthenticated) awaitInputRoom(p *pending) (int, error) {
 			continue
 		}
 
-		// Room is rarely short, and only the socket knows its deadline, so the reader polls.
+		// Memory is rarely short, and only the socket knows its deadline, so the reader polls.
 		time.Sleep(pause)
 		if err := p.conn.checkReadable(); err != nil {
 			return 0, err
@@ -71,8 +73,8 @@ func (u *Unauthenticated) awaitInputRoom(p *pending) (int, error) {
 	return int(freeInput - p.input.Load()), nil
 }
 
-// grantInput reports whether a connection may read another step. It closes one that asks for more than
-// the oldest holder could get.
+// grantInput reports whether a connection may read another step. It closes a connection that asks for more than the
+// oldest holder could get.
 func (u *Unauthenticated) grantInput(p *pending) bool {
 	var e effects
 	u.mu.Lock()

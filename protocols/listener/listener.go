@@ -35,15 +35,15 @@ const (
 type Options struct {
 	// Budgets limit the open connections; all of them apply. Listeners may share a Budget.
 	Budgets []*Budget
-	// Places limits the connections that have logged in; nil means no limit. Unlike one of Budgets, a small
-	// limit is never reached by failing logins. Its idle connections also give way to new ones when one of
-	// Budgets is full. See Occupy.
+	// Places limits the connections that have logged in; nil means no limit. Unlike Budgets, it does not count failing
+	// logins, so they cannot exhaust a small limit. Its idle connections are also closed to make room for new ones when
+	// one of Budgets is full. See Occupy.
 	Places *Places
-	// Unauthenticated limits the connections that have not logged in; nil means no limit. They
-	// also give way to new ones when one of Budgets is full. See Authenticated.
+	// Unauthenticated limits the connections that have not logged in; nil means no limit. These connections are also
+	// closed to make room for new ones when one of Budgets is full. See Authenticated.
 	Unauthenticated *Unauthenticated
-	// FirstMessage is that of the application protocol. It is not used beneath TLS or WebSocket, which
-	// have their own. If it is nil, one byte is enough.
+	// FirstMessage tells when the first message of the application protocol is complete. It is not used with TLS or
+	// WebSocket, whose own handshakes come first. If it is nil, one byte is enough.
 	FirstMessage FirstMessage
 	// PerSecond is the accept rate and burst size; 0 means no limit. Excess connections
 	// wait.
@@ -57,12 +57,13 @@ type Options struct {
 	TLS *TLS
 	// WebSocket enables WebSocket framing if not nil.
 	WebSocket *WebSocket
-	// HandshakeTimeout limits the wait for the first bytes and the PROXY header, again that for the rest of the
-	// FirstMessage, and again the TLS and WebSocket handshakes; 0 means 10 s. Time in which a connection waits for
-	// its turn does not count.
+	// HandshakeTimeout limits each of three phases separately: the wait for the first bytes and the PROXY header, the
+	// wait for the rest of the FirstMessage, and the TLS and WebSocket handshakes. 0 means 10 s. Time in which a
+	// connection waits for its turn does not count.
 	HandshakeTimeout time.Duration
 	// SilenceLimit, if not nil, returns how much longer a client may stay when it has sent nothing within
-	// HandshakeTimeout. It holds only its socket meanwhile, and can be displaced. The function may block.
+	// HandshakeTimeout. Meanwhile the connection holds only its socket, and may be closed to make room for others. The
+	// function may block.
 	SilenceLimit func(remote net.Addr) time.Duration
 	// OnError, if not nil, is called for each temporary accept error, refused or closed connection
 	// (ErrBudget, ErrDisplaced) and failed handshake (ErrHandshake). It must not block and may be
@@ -213,7 +214,7 @@ func (l *Listener) accept() (*conn, error) {
 	}
 }
 
-// wait reports false if the listener was closed meanwhile.
+// wait sleeps for d. It reports false if the listener was closed meanwhile.
 func (l *Listener) wait(d time.Duration) bool {
 	if d <= 0 {
 		return true

@@ -82,7 +82,8 @@ func newListenerPair(first, second *net.TCPListener) *listenerPair {
 	return p
 }
 
-// acceptFrom stays one connection ahead of AcceptTCP, so the others wait in the socket's backlog.
+// acceptFrom passes the connections of one socket to AcceptTCP. It accepts only one connection ahead, so further
+// connections wait in the socket's backlog.
 func (p *listenerPair) acceptFrom(socket *net.TCPListener) {
 	for {
 		conn, err := socket.AcceptTCP()

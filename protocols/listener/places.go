@@ -12,16 +12,16 @@ import (
 // Places limits the connections that have logged in, for a protocol whose clients keep a connection open between
 // requests. It is safe for concurrent use.
 //
-// The problem is that a fleet of clients can hold all places, and lock out everyone else. Each connection with a
-// place is therefore in one of two states:
+// A place is one of the connections that the limit allows. A fleet of clients could hold all places and lock out
+// everyone else. To prevent that, each connection with a place is in one of two states:
 //
 //   - It is idle between requests. A connection that needs a place, and finds none free, takes that of the
 //     connection that has been idle longest, which is closed. Its client reconnects for the next request.
 //   - It is busy with a request of a party, such as a tenant, and cannot be displaced.
 //
-// Two invariants keep busy connections from locking anyone out. A tenth of the places is busy only for operators.
-// And a party with busy places gets another only while it has fewer than shareFactor times the number that would
-// then be left. A request that may not have a place yet waits for one.
+// Two invariants keep busy connections from locking anyone out. First, a tenth of the places can be made busy only by
+// operators. Second, a party that already has busy places gets another only while it has fewer than shareFactor times
+// the number of places that would then be left. A request that may not have a place yet waits for one.
 type Places struct {
 	limit    int // 0 = none
 	reserved int // the part of limit that is kept for operators
@@ -29,13 +29,13 @@ type Places struct {
 	mu      sync.Mutex
 	idle    list.List // *conn, longest idle first
 	busy    int
-	parties map[Party]*partyState // those with busy places or waiting requests
+	parties map[Party]*partyState // only parties with busy places or waiting requests
 }
 
-// Party names those who share one part of the places.
+// Party identifies a set of clients, such as a tenant, whose busy places are counted together.
 type Party struct {
 	Name     string
-	Operator bool // it may use the reserved places
+	Operator bool // the party may use the reserved places
 }
 
 // shareFactor lets one party make three quarters of the places busy, and a second three quarters of the rest.
@@ -69,9 +69,10 @@ func NewPlaces(n int) *Places {
 	return p
 }
 
-// Occupy is Authenticated for a request on a listener with Options.Places. The connection is busy for the party until
-// SetIdle or Close. If it gets no place before ctx is done, Occupy returns an error that wraps ErrBudget, and the
-// caller must refuse the request and close nc. It ignores connections from other packages.
+// Occupy records that a request on nc has logged in, like Authenticated, and first waits for a place in Options.Places.
+// The connection is busy for the party until SetIdle or Close. If the connection gets no place before ctx is done,
+// Occupy returns an error that wraps ErrBudget, and the caller must refuse the request and close nc. It ignores
+// connections from other packages.
 func Occupy(ctx context.Context, nc net.Conn, party Party) error {
 	c := socketOf(nc)
 	if c == nil {
@@ -91,7 +92,7 @@ func Occupy(ctx context.Context, nc net.Conn, party Party) error {
 	return nil
 }
 
-// occupy makes c busy, and reports whether it has.
+// occupy waits until c has a busy place or ctx is done, and reports whether c got a place.
 func (p *Places) occupy(ctx context.Context, c *conn, party Party) bool {
 	p.mu.Lock()
 	if c.place.busy != nil { // the request has logged in before
@@ -120,8 +121,8 @@ func (p *Places) occupy(ctx context.Context, c *conn, party Party) bool {
 	return c.place.busy != nil
 }
 
-// grant gives places to the waiting requests of a party, as far as it may have them. It returns the connections that
-// have lost theirs. The caller holds mu.
+// grant gives places to the waiting requests of a party, as far as mayGrow allows. It returns the idle connections that
+// have lost their places, which the caller must close. The caller holds mu.
 func (p *Places) grant(s *partyState) (displaced []*conn) {
 	for s.waiting.Len() > 0 && p.mayGrow(s) {
 		request := s.waiting.Remove(s.waiting.Front()).(*placeRequest)
@@ -133,7 +134,7 @@ func (p *Places) grant(s *partyState) (displaced []*conn) {
 		}
 		close(request.granted)
 
-		// busy is at most limit, so an excess is idle.
+		// p.busy never exceeds the limit, so there is an idle connection to displace if the total does.
 		if p.limit > 0 && p.busy+p.idle.Len() > p.limit {
 			displaced = append(displaced, p.takeLongestIdle())
 		}
@@ -157,8 +158,8 @@ func (p *Places) mayGrow(s *partyState) bool {
 // idleCandidates is how many connections takeLongestIdle examines.
 const idleCandidates = 8
 
-// takeLongestIdle takes the place of an idle connection, of which there must be one. The caller holds mu, and
-// must close the connection.
+// takeLongestIdle removes the connection that has been idle longest from its place, and returns it. At least one
+// connection must be idle. The caller holds mu, and must close the connection.
 func (p *Places) takeLongestIdle() *conn {
 	// A client cannot tell whether a request that met a closed connection has taken effect, so a connection
 	// whose next request has arrived is spared if possible.
@@ -186,7 +187,8 @@ func (p *Places) closeIdle() bool {
 	return len(displaced) > 0
 }
 
-// noteActivity ends the request of a busy connection, and makes a connection with a place the last to be displaced.
+// noteActivity makes a busy connection idle if its request has ended. That connection, or one that was idle already,
+// goes to the back of the idle list, so it is the last to be displaced.
 func (p *Places) noteActivity(c *conn, requestEnded bool) {
 	p.mu.Lock()
 	var displaced []*conn
@@ -215,7 +217,8 @@ func (p *Places) endIdle(c *conn) {
 	}
 }
 
-// endBusy passes the share of a busy connection on. The caller holds mu.
+// endBusy ends the busy state of c, if any, and grants places to the waiting requests. It returns the connections that
+// the caller must close. The caller holds mu.
 func (p *Places) endBusy(c *conn) (displaced []*conn) {
 	own := c.place.busy
 	if own == nil {

@@ -49,7 +49,7 @@ func (p *poller) remove(w *inputWait) {
 	p.closeIfEmpty()
 }
 
-// open creates the set. It is non-blocking, so that the runtime waits for it without a thread.
+// open creates the set. The descriptor is non-blocking, so that the Go runtime waits for it without a thread.
 func (p *poller) open() bool {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
@@ -105,7 +105,7 @@ func (p *poller) run(set *os.File) {
 	}
 }
 
-// pollEvents is epoll_wait(2) without a wait, as a raw call; see rawSocket.
+// pollEvents calls epoll_wait(2) with a timeout of zero, as a raw system call; see rawSocket.
 func pollEvents(set uintptr, events []unix.EpollEvent) (int, error) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, set, uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)), 0, 0, 0)
 	if errno != 0 {

@@ -14,8 +14,8 @@ import (
 // than the reads and writes themselves. A socket never blocks, so short reads and writes use raw calls,
 // of which the runtime knows nothing. Waits and deadlines are still those of net.TCPConn.
 
-// maxRawBytes is the largest buffer of a raw call. The goroutine cannot be preempted during the call, so a
-// long copy would delay the garbage collector and all that waits for it.
+// maxRawBytes is the largest buffer of a raw call. The goroutine cannot be preempted during the call, so a long copy
+// would delay the garbage collector and every goroutine that waits for the collector.
 const maxRawBytes = 64 << 10
 
 // rawSocket reads and writes like its TCPConn, with raw calls.
@@ -75,7 +75,8 @@ func (s *rawSocket) tryWrite(b []byte) int {
 	return t.n
 }
 
-// opError returns the error of net.TCPConn for a failed wait, or else for a failed call.
+// opError builds the error that net.TCPConn would return. wait is the error of waiting for the socket, and takes
+// precedence over call, the error of the system call.
 func (s *rawSocket) opError(op string, wait, call error) error {
 	if e, ok := errors.AsType[*net.OpError](wait); ok {
 		e.Op = op // in place of "raw-read" or "raw-write"

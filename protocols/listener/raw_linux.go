@@ -10,7 +10,7 @@ import (
 // rawRead is read(2) for a descriptor that does not block. b must not be empty.
 func rawRead(fd uintptr, b []byte) (int, error) { return rawTransfer(syscall.SYS_READ, fd, b) }
 
-// rawWrite is the same for write(2).
+// rawWrite is write(2) for a descriptor that does not block. b must not be empty.
 func rawWrite(fd uintptr, b []byte) (int, error) { return rawTransfer(syscall.SYS_WRITE, fd, b) }
 
 func rawTransfer(trap, fd uintptr, b []byte) (int, error) {

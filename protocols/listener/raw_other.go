@@ -4,8 +4,8 @@ package listener
 
 import "syscall"
 
-// Only Linux has a stable interface for raw calls. The race detector needs the ordinary ones too, because
-// they tell it that a write precedes the read of its bytes.
+// Only Linux has a stable interface for raw calls. The race detector needs ordinary system calls too, because they tell
+// the detector that a write precedes the read of its bytes.
 
 func rawRead(fd uintptr, b []byte) (int, error) { return syscall.Read(int(fd), b) }
 

@@ -46,7 +46,7 @@ func AfterInput(nc net.Conn, fn func()) {
 	}
 }
 
-// awaitInput is AfterInput without the poller.
+// awaitInput blocks until the socket has input, and then calls fn. AfterInput uses it if the poller is unavailable.
 func (c *conn) awaitInput(fn func()) {
 	if raw, err := c.SyscallConn(); err == nil {
 		_ = raw.Read(hasInput)

@@ -191,7 +191,7 @@ func PeerName(cert *x509.Certificate, field string) string {
 // count. It is safe for concurrent use.
 type Handshakes struct{ slots chan struct{} }
 
-// NewHandshakes returns a bound of n; 0 is half of the processors, at least one.
+// NewHandshakes returns a limit of n concurrent handshakes. 0 means half of the processors, but at least one.
 func NewHandshakes(n int) *Handshakes {
 	if n <= 0 {
 		n = max(runtime.GOMAXPROCS(0)/2, 1)

@@ -58,13 +58,13 @@ func (c *tlsConn) Write(b []byte) (n int, err error) {
 	}
 }
 
-// tryWrite is TryWrite. It takes all of b or nothing.
+// tryWrite implements TryWrite for TLS. It takes all of b or nothing.
 func (c *tlsConn) tryWrite(b []byte) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// The reader holds the lock of tls.Conn while it flushes a response. Once the socket is corked, it cannot
-	// begin that, so the Write does not wait for the client.
+	// The reader holds the lock of tls.Conn while it flushes a response. Once the socket is corked, the reader cannot
+	// begin such a flush, so the Write below does not wait for the client.
 	if !c.wire.corkIfIdle() {
 		return 0
 	}
@@ -73,7 +73,7 @@ func (c *tlsConn) tryWrite(b []byte) int {
 	return n
 }
 
-// writeRecords sends each buffer in records of its own, with as few system calls as Write needs.
+// writeRecords sends each buffer in its own TLS records, with as few system calls as Write needs.
 func (c *tlsConn) writeRecords(bufs net.Buffers) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -209,7 +209,8 @@ func (s *tlsSocket) corkIfIdle() bool {
 	return s.corked
 }
 
-// uncorkWithoutWait follows corkIfIdle. It sends the pending bytes, and starts a goroutine for those that do not fit.
+// uncorkWithoutWait undoes corkIfIdle. It sends the pending bytes that the socket takes at once, and starts a goroutine
+// to send the rest.
 func (s *tlsSocket) uncorkWithoutWait() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,8 +237,7 @@ func (s *tlsSocket) beginClose() {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(closeTimeout)) // also interrupts a blocked Write
 }
 
-// SetWriteDeadline sets the socket's deadline, capping the long one that tls.Conn sets for
-// close_notify.
+// SetWriteDeadline sets the socket's deadline, capping the long deadline that tls.Conn sets for close_notify.
 func (s *tlsSocket) SetWriteDeadline(t time.Time) error {
 	s.mu.Lock()
 	closing := s.closing

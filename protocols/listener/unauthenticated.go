@@ -13,14 +13,14 @@ import (
 var ErrDisplaced = errors.New("closed before its login to make room for other connections")
 
 const (
-	// connectionCost is the memory that an admitted connection is assumed to need before its login. It
-	// covers the first freeInput bytes that the client sends. Further ones are large input.
+	// connectionCost is the memory that an admitted connection is assumed to need before its login. It covers the first
+	// freeInput bytes that the client sends. Further bytes are charged separately; see largeInput.
 	connectionCost = 64 << 10
 	freeInput      = 16 << 10
 	// sourceShare is the most that one source may hold, as a multiple of the memory that is free.
 	sourceShare = 4
-	// minPending is the least limit on the connections that have not logged in. A larger budget allows
-	// one for each socketCost bytes, because a connection holds only its socket until it is admitted.
+	// minPending is the lower bound of the limit on connections that have not logged in. A larger budget allows one
+	// connection for each socketCost bytes, because a connection holds only its socket until it is admitted.
 	minPending = 1 << 16
 	socketCost = 1 << 10
 	// sourceSample is how many sources are compared to find the one with the most connections.
@@ -30,22 +30,23 @@ const (
 // Unauthenticated is the memory budget of the connections that have not logged in, on all listeners
 // that share it. It is safe for concurrent use.
 //
-// A connection is silent until its first message is complete; see FirstMessage. It then waits, unread, until
-// it is admitted. An admitted connection keeps its place until it logs in or reaches its own deadline,
-// however many others wait. Closing it for a newcomer would let no login finish during a storm.
+// A connection is silent until its first message is complete; see FirstMessage. It then waits, unread, until it is
+// admitted, which means that it is charged connectionCost and may be read. A connection stays admitted until it logs in
+// or reaches its own deadline, however many others wait. If newcomers could displace admitted connections, no login
+// would finish during a connection storm.
 //
-// The sources take turns. Half of the budget admits any connection, but no source may hold more than
-// sourceShare times what is free of that half. A quarter admits only the first connection of a source,
-// so a few addresses cannot keep the others out. The last quarter is for large input, which counts
-// against nothing else; see largeInput.
+// A source is one client address on one listener, and the sources take turns at admission. Half of the budget admits
+// any connection, but no source may hold more than sourceShare times the free part of that half. A quarter admits only
+// the first connection of a source, so a few addresses cannot keep the others out. The last quarter is used only for
+// large input, which is charged nowhere else; see largeInput.
 //
-// A connection is displaced only if it is idle (see SetIdle), if a limit on open connections is
+// A connection is displaced (closed to make room) only if it is idle (see SetIdle), if a limit on open connections is
 // reached, or if its own input is more than the budget could ever hold.
 type Unauthenticated struct {
 	limit int64
 
 	mu      sync.Mutex
-	used    int64 // by the places of admitted connections
+	used    int64 // bytes charged to admitted connections
 	large   largeInput
 	count   int // connections in any state
 	sources map[sourceKey]*source
@@ -59,6 +60,7 @@ type sourceKey struct {
 	address  netip.Addr
 }
 
+// source holds the connections that share a sourceKey, and the bytes that they are charged.
 type source struct {
 	key     sourceKey
 	used    int64
@@ -76,7 +78,8 @@ type pending struct {
 	cost   int64   // 0 until it is admitted
 	large  int64   // its part of largeInput.used
 
-	// input is how many more bytes it has read than it was granted as large input, since it was last idle.
+	// input is the number of bytes read since the connection was last idle, minus the bytes granted as large input. The
+	// reader needs another grant when input reaches freeInput.
 	input atomic.Int64
 
 	inAll, inWaiting, inIdle, inLarge *list.Element // nil if it is not in that list
@@ -87,7 +90,7 @@ func NewUnauthenticated(bytes int64) *Unauthenticated {
 	return &Unauthenticated{limit: bytes, sources: make(map[sourceKey]*source)}
 }
 
-// effects is what must be done after Unauthenticated.mu has been released.
+// effects lists the connections to close and the connections to start after Unauthenticated.mu has been released.
 type effects struct{ displaced, admitted []*pending }
 
 // admitAndUnlock admits the waiting connections that fit, releases mu and applies the effects.
@@ -137,7 +140,8 @@ func (u *Unauthenticated) hasRoomFor(s *source) bool {
 	return s.used == 0 || (free >= connectionCost && s.used < sourceShare*free)
 }
 
-// add counts a silent connection.
+// add registers a new, silent connection. If there are too many connections, it displaces the oldest connection of the
+// largest source.
 func (u *Unauthenticated) add(c *conn) {
 	var e effects
 	u.mu.Lock()
@@ -152,8 +156,8 @@ func (u *Unauthenticated) add(c *conn) {
 	c.pending.Store(p)
 }
 
-// enqueue makes a silent connection wait, and calls start when it is admitted. It reports false if the
-// connection has been closed.
+// enqueue queues a silent connection for admission, and calls start when the connection is admitted. It reports false
+// if the connection has been closed.
 func (u *Unauthenticated) enqueue(c *conn, start func()) bool {
 	u.mu.Lock()
 	defer u.admitAndUnlock(&effects{})
@@ -189,7 +193,7 @@ func (u *Unauthenticated) attach(p *pending) {
 	u.count++
 }
 
-// detach undoes attach for a connection that does not wait.
+// detach undoes attach for a connection that is not waiting for admission.
 func (u *Unauthenticated) detach(p *pending) {
 	s := p.source
 	s.all.Remove(p.inAll)
@@ -203,7 +207,8 @@ func (u *Unauthenticated) detach(p *pending) {
 	}
 }
 
-// follow moves a connection that does not wait to the source of the client that a proxy has named.
+// follow moves a connection to another source if a proxy has named a different client address. The connection must not
+// be waiting for admission.
 func (u *Unauthenticated) follow(p *pending) {
 	if p.source != nil && p.source.key.address != clientOf(p.conn.RemoteAddr()) {
 		u.detach(p)
@@ -211,7 +216,7 @@ func (u *Unauthenticated) follow(p *pending) {
 	}
 }
 
-// move is follow for an admitted connection.
+// move locks mu and calls follow for an admitted connection.
 func (u *Unauthenticated) move(p *pending) {
 	u.mu.Lock()
 	defer u.admitAndUnlock(&effects{})
@@ -255,8 +260,8 @@ func (u *Unauthenticated) endIdle(p *pending) {
 	}
 }
 
-// largestSource returns the source with the most connections, or nil. If in is not nil, it considers
-// only the sources that count against it.
+// largestSource returns the source with the most connections, or nil. If in is not nil, it considers only the sources
+// whose listener uses the Budget in.
 func (u *Unauthenticated) largestSource(in *Budget) (largest *source) {
 	compared := 0
 	for _, s := range u.sources {
@@ -277,8 +282,8 @@ func (u *Unauthenticated) largestSource(in *Budget) (largest *source) {
 
 func (s *source) oldest() *pending { return s.all.Front().Value.(*pending) }
 
-// candidate returns the connection that gives way when b is full, and the number of connections of its
-// source. It returns nil if none counts against b.
+// candidate returns the connection to close when b is full, and the number of connections of its source. It returns nil
+// if none counts against b.
 func (u *Unauthenticated) candidate(b *Budget) (p *pending, ofSource int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

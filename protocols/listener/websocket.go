@@ -42,7 +42,7 @@ type WebSocket struct {
 	// MaxMessage is the maximum message size in bytes; 0 means 16 MiB + 64 KiB. Messages
 	// are streamed, so this does not affect memory use.
 	MaxMessage int64
-	// Forwarding names the clients of reverse proxies.
+	// Forwarding finds the address of a client that connects through a reverse proxy.
 	Forwarding Forwarding
 }
 
@@ -139,7 +139,7 @@ func (w *WebSocket) rebindable(r *http.Request) bool {
 var privateSuffixes = []string{".svc", ".cluster.local", ".internal"}
 
 // IsRebindableHost reports whether a Host header holds a DNS name that a stranger could own, and could point at this
-// machine. IP addresses, names without a dot and private names are not.
+// machine. IP addresses, names without a dot and names that end in one of privateSuffixes are not rebindable.
 func IsRebindableHost(hostPort string) bool {
 	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: hostPort}).Hostname(), "."))
 	if _, err := netip.ParseAddr(host); err == nil || !strings.Contains(host, ".") {

@@ -61,8 +61,8 @@ func WriteWhileMoving(nc net.Conn, bufs net.Buffers, timeout time.Duration) erro
 	}
 }
 
-// consume is bufs.WriteTo. A single buffer is passed to Write, because the race detector knows that a
-// write precedes the read of its bytes, and does not know that of writev.
+// consume writes bufs to nc and removes the written bytes from bufs, like bufs.WriteTo. A single buffer is passed to
+// Write, because the race detector knows that a write precedes the read of its bytes, and does not know that of writev.
 func consume(nc net.Conn, bufs *net.Buffers) (int64, error) {
 	if len(*bufs) != 1 {
 		return bufs.WriteTo(nc)

@@ -2,8 +2,8 @@ package listener
 
 import "runtime"
 
-// writersPerProcessor bounds the long writes that are ready to run. It is enough to keep a processor
-// busy, and one part of each takes a few milliseconds in all.
+// writersPerProcessor bounds the long writes that are ready to run. That many writers keep a processor busy, and
+// together they need only a few milliseconds to write one part each.
 const writersPerProcessor = 16
 
 // runnableWriters has an element for each long write in the scheduler's queue. Like that queue, it belongs
@@ -16,8 +16,8 @@ var runnableWriters = make(chan struct{}, writersPerProcessor*runtime.GOMAXPROCS
 // large message goes to a thousand clients, every other goroutine would wait behind a thousand writers. That
 // is long enough for Raft to miss its heartbeats and elect a new leader.
 //
-// Only a few writers therefore wait in the scheduler's queue, and the others block here in order of arrival.
-// No writer holds its place during I/O, so a client that does not read delays no other.
+// Only a few writers therefore wait in the scheduler's queue, and the others block here in order of arrival. No writer
+// holds a slot in runnableWriters during I/O, so a client that does not read delays no other.
 func Yield() {
 	runnableWriters <- struct{}{}
 	runtime.Gosched()

@@ -18,7 +18,8 @@ import (
 // heartbeat is the longest interval that a connection negotiates. The broker's heartbeats keep an idle link alive.
 const heartbeat = 10 * time.Second
 
-// withShortHeartbeat returns a URI without a heartbeat parameter that would let an idle link be silent for longer.
+// withShortHeartbeat returns u as a string. It removes a heartbeat parameter that disables heartbeats or asks for a
+// longer interval than the heartbeat constant.
 func withShortHeartbeat(u url.URL) string {
 	query := u.Query()
 	if seconds, err := strconv.Atoi(query.Get("heartbeat")); err == nil &&
@@ -77,7 +78,7 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 	return err
 }
 
-// interruptAfter closes the socket when ctx ends, unless the result is called first.
+// interruptAfter closes the socket when ctx ends, unless stop is called first.
 func (c *amqpConn) interruptAfter(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = c.socket.Close() })
 }
@@ -90,7 +91,7 @@ func (c *amqpConn) Close() {
 	_ = c.Connection.Close() // the broker requeues what is not acknowledged
 }
 
-// withChannel calls fn with a channel of its own, which an error may close.
+// withChannel calls fn with a temporary channel, because an AMQP error closes the channel on which it occurs.
 func (c *amqpConn) withChannel(fn func(*amqp091.Channel) error) error {
 	ch, err := c.Channel()
 	if err != nil {

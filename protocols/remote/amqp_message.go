@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
-// textProperty is a text property in the forms of the client library and of the adapter.
+// textProperty pairs the two fields that hold one text property: the client library's and the AMQP adapter's.
 type textProperty struct {
 	flag   uint16
 	client *string
@@ -120,7 +120,7 @@ func clientValue(v any) any {
 	switch v := v.(type) {
 	case fieldtable.Table:
 		table := make(amqp091.Table, len(v))
-		for _, f := range slices.Backward(v) { // the first of a name counts
+		for _, f := range slices.Backward(v) { // the first field with a given name wins
 			table[f.Name] = clientValue(f.Value)
 		}
 		return table

@@ -17,23 +17,23 @@ import (
 
 const (
 	argumentMaxBytes = "x-max-length-bytes"
-	// A target asks for a queue's limit again after limitLifetime, or after refusalLifetime if it is about to
-	// refuse a message for it. The broker logs an error for each question.
+	// A target caches a queue's limit for limitLifetime, or only for refusalLifetime if the limit is about to make it
+	// refuse a message. The cache matters because the broker logs an error for each lookup.
 	limitLifetime   = time.Minute
 	refusalLifetime = time.Second
-	// maxDifferences bounds the declarations of one question.
+	// maxDifferences limits the queue declarations that one call of maxBytes sends.
 	maxDifferences = 16
 )
 
 // queueLimit is the x-max-length-bytes of a queue at another broker.
 type queueLimit struct {
 	queue string
-	bytes int64 // math.MaxInt64 if it has none, or the broker does not tell
+	bytes int64 // math.MaxInt64 if the queue has no limit, or the broker does not tell
 	asked time.Time
 }
 
-// rejection returns the outcome of a message that the broker has nacked. That is a refusal if the message
-// would not fit even into the empty queue.
+// rejection returns the outcome of a message that the broker has nacked. The outcome is a shovel.Refusal if the message
+// would not fit even into the empty queue, and errNack otherwise.
 func (t *amqpTarget) rejection(m *shovel.Message) error {
 	if m.Exchange != kernel.ExchangeDefault {
 		return errNack
@@ -53,8 +53,9 @@ func (t *amqpTarget) rejection(m *shovel.Message) error {
 // of a declaration.
 var difference = regexp.MustCompile(`inequivalent arg '([^']+)' .* but current is (?:the value )?'(.*?)'(?: of type '(\w+)')?$`)
 
-// maxBytes returns the value for queueLimit.bytes. AMQP shows the settings of a queue only by naming the
-// first that differs from a declaration, so each declaration adopts the one that the last has shown.
+// maxBytes returns the x-max-length-bytes of a queue, or math.MaxInt64 if it finds none. AMQP cannot read the settings
+// of a queue, but the error for a mismatched declaration names the first setting that differs and its value. maxBytes
+// therefore declares the queue repeatedly, each time adding the setting from the last error.
 func (c *amqpConn) maxBytes(queue string) int64 {
 	durable, autoDelete, arguments := true, false, amqp091.Table{}
 	for range maxDifferences {
@@ -88,7 +89,8 @@ func (c *amqpConn) maxBytes(queue string) int64 {
 	return math.MaxInt64
 }
 
-// redeclare declares a queue if it exists.
+// redeclare declares an existing queue again, so that the broker compares the settings. It fails if the queue is
+// missing.
 func (c *amqpConn) redeclare(queue string, durable, autoDelete bool, arguments amqp091.Table) error {
 	return c.withChannel(func(ch *amqp091.Channel) error {
 		if _, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil); err != nil {

@@ -20,7 +20,7 @@ const (
 	// lostConsumerWait is how long a broker may take to notice a lost connection: RabbitMQ needs up
 	// to three heartbeats.
 	lostConsumerWait = 3*heartbeat + 5*time.Second
-	// consumerInterval is how often a source counts the consumers meanwhile.
+	// consumerInterval is how often a source counts the queue's consumers during lostConsumerWait.
 	consumerInterval = 250 * time.Millisecond
 )
 
@@ -96,7 +96,7 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 			return err
 		}
 
-		if !e.Stream { // its consumers hold no messages
+		if !e.Stream { // the consumers of a stream hold no messages
 			if s.alone, err = s.awaitNoConsumers(ctx, from.Alone); err != nil {
 				return err
 			}
@@ -152,8 +152,8 @@ func (s *amqpSource) declare(spec *shovel.Spec) error {
 	return nil
 }
 
-// awaitNoConsumers reports whether the queue has no consumers. With wait, it gives the broker time
-// to cancel the one of a lost connection, and to requeue its messages.
+// awaitNoConsumers reports whether the queue has no consumers. If wait is set, it gives the broker time to cancel the
+// consumer of a lost connection, and to requeue that consumer's messages.
 func (s *amqpSource) awaitNoConsumers(ctx context.Context, wait bool) (bool, error) {
 	deadline := time.Now().Add(lostConsumerWait)
 	for {
@@ -238,15 +238,15 @@ func (s *amqpSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 	}
 }
 
-// rebind restores the binding once the backlog is moved, because a failure closes the channel. It does not wait
-// for the answer, which may follow more messages than the buffer holds.
+// rebind restores the binding. It does nothing while messages are unsettled, because a failed bind closes the channel.
+// It does not wait for the answer, which may follow more messages than the buffer holds.
 func (s *amqpSource) rebind() {
 	s.bound = time.Now()
 	if s.unsettled.Load() > 0 || s.binding.Swap(true) {
 		return
 	}
 
-	go func() { // it ends with the connection
+	go func() { // ends at the latest when the connection closes
 		defer s.binding.Store(false)
 		if err := s.bind(); err != nil {
 			s.fail(err)
@@ -254,7 +254,8 @@ func (s *amqpSource) rebind() {
 	}()
 }
 
-// Settle implements shovel.Source. A message that has overtaken a pending one is acknowledged alone.
+// Settle implements shovel.Source. While an earlier delivery is unsettled, each message is acknowledged separately,
+// because a cumulative ack would include that delivery.
 func (s *amqpSource) Settle(ctx context.Context, batch []*shovel.Message) error {
 	defer s.conn.interruptAfter(ctx)()
 	defer s.unsettled.Add(int64(-len(batch)))
@@ -278,14 +279,14 @@ func (s *amqpSource) Settle(ctx context.Context, batch []*shovel.Message) error 
 	return nil
 }
 
-// ackOrder decides which delivery tags one acknowledgement may cover. The zero value is that of a new channel.
+// ackOrder decides which delivery tags one acknowledgement may cover. The zero value is the state of a new channel.
 type ackOrder struct {
 	count   uint64 // of the acknowledged tags
-	highest uint64 // of them
+	highest uint64 // of the acknowledged tags
 }
 
-// add notes tags, which it sorts, as acknowledged. The acknowledgement of upTo, unless that is 0, also covers all
-// lower tags. Each of alone needs one of its own.
+// add sorts tags and records them as acknowledged. It returns the acks to send: either one cumulative ack for upTo and
+// all lower tags, or, if upTo is 0, a separate ack for each tag in alone.
 func (o *ackOrder) add(tags []uint64) (upTo uint64, alone []uint64) {
 	slices.Sort(tags)
 	last := tags[len(tags)-1]
@@ -298,15 +299,16 @@ func (o *ackOrder) add(tags []uint64) (upTo uint64, alone []uint64) {
 	return 0, tags
 }
 
-// Lag implements shovel.Source. A message in transit is in neither count, so the result may be
-// too low for a moment, but not before the first Receive, when it bounds a shovel.
+// Lag implements shovel.Source. It adds the ready and the unsettled messages. A message in transit is in neither count,
+// so the result may be too low for a moment. Before the first Receive, when the result sets the bound of a shovel, it
+// is never less than the initial length of the queue.
 func (s *amqpSource) Lag(ctx context.Context) (int64, error) {
 	ready, err := s.length(ctx)
 	return max(ready+s.unsettled.Load(), s.initial.Load()), err
 }
 
-// length asks the broker for the number of ready messages. While the buffer is full no answer can
-// arrive, so it returns an estimate, which lacks the messages published since the last one.
+// length asks the broker for the number of ready messages. While the buffer is full no answer can arrive, so length
+// returns an estimate, which lacks the messages published since the last answer.
 func (s *amqpSource) length(ctx context.Context) (int64, error) {
 	full := s.buffer.full()
 	select {

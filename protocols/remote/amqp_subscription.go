@@ -14,13 +14,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// AMQP 0-9-1 has no credit: each acknowledgement lets the broker deliver another message, and a
-// consumer's prefetch count is fixed. A source that must take fewer messages therefore cancels its
-// consumer, and subscribes again when it has settled those that it holds. The channel stays open, so
-// the broker counts no redelivery.
+// AMQP 0-9-1 has no credit: each acknowledgement lets the broker deliver another message, and a consumer's prefetch
+// count is fixed. A source that must take fewer messages therefore cancels its consumer, and subscribes again when it
+// has settled the messages that it holds. The channel stays open, so the broker counts no redelivery.
 
 const (
-	// keptWindow is the least prefetch count of a consumer that is never cancelled.
+	// keptWindow is the minimum prefetch count of a consumer that cannot be cancelled, because its queue might be
+	// deleted without a consumer.
 	keptWindow = 16
 	// A source that polls pauses for minPollPause when it gets nothing, doubling up to maxPollPause.
 	minPollPause = time.Millisecond
@@ -33,7 +33,8 @@ type subscription struct {
 	window    int
 	ended     chan struct{} // closed when all its deliveries are in the buffer
 	cancelled atomic.Bool
-	asked     chan struct{} // nil until Limit has asked for its end; closed when that is decided
+	// asked is nil until Limit calls cancel. It is closed when cancel has ended the consumer or decided to keep it.
+	asked chan struct{}
 }
 
 func isClosed(ch <-chan struct{}) bool {
@@ -80,7 +81,7 @@ func (s *amqpSource) convert(sub *subscription, deliveries <-chan amqp091.Delive
 	}
 }
 
-// poll takes the place of a consumer, with basic.get.
+// poll fills the buffer with basic.get instead of a consumer, until sub is cancelled or the channel closes.
 func (s *amqpSource) poll(sub *subscription) {
 	defer close(sub.ended)
 	pause := kernel.Backoff{Min: minPollPause, Max: maxPollPause}
@@ -107,7 +108,8 @@ func (s *amqpSource) poll(sub *subscription) {
 
 // accept adds a delivery to the buffer.
 func (s *amqpSource) accept(d *amqp091.Delivery) {
-	// The library drops a delivery that follows cancel-ok. Acknowledging a later one would include it.
+	// The library drops a delivery that follows cancel-ok. A cumulative ack of a later delivery would acknowledge the
+	// dropped message too, so a gap in the tags fails the source.
 	if d.DeliveryTag != s.lastTag+1 {
 		s.fail(errors.New("the broker has delivered a message to a cancelled consumer"))
 		return
@@ -121,7 +123,8 @@ func (s *amqpSource) accept(d *amqp091.Delivery) {
 	s.buffer.add(s.message(d), 0)
 }
 
-// Limit implements shovel.Limited. A new consumer takes half of n, so that it outlasts small changes.
+// Limit implements shovel.Limited. A new consumer gets a prefetch count of half of n, so that small changes of n do not
+// require another consumer.
 func (s *amqpSource) Limit(ctx context.Context, n int) error {
 	defer s.conn.interruptAfter(ctx)()
 	sub := s.current
@@ -149,8 +152,8 @@ func (s *amqpSource) Limit(ctx context.Context, n int) error {
 	return s.subscribe(window)
 }
 
-// cancel ends a subscription unless the queue needs it. It does not wait while the buffer is full,
-// because the broker's answers are then behind its messages.
+// cancel ends a subscription unless the queue might be deleted without its consumer. It does not wait while the buffer
+// is full, because the broker's answers are then behind its messages.
 func (s *amqpSource) cancel(sub *subscription) {
 	sub.asked = make(chan struct{})
 	go func() {
@@ -180,14 +183,14 @@ type lifetime uint8
 
 const (
 	unknown    lifetime = iota
-	lasting             // it stays
-	expiring            // it has x-expires
-	autoDelete          // it is deleted with its last consumer, or the broker does not tell
+	lasting             // the queue stays
+	expiring            // the queue has x-expires
+	autoDelete          // the queue is deleted with its last consumer, or the broker does not tell
 )
 
-// probe sets s.lifetime if that is unknown. AMQP shows the settings of a queue only by naming the first
-// that differs from a declaration. Brokers compare auto_delete before the arguments, and x-expires
-// before all arguments other than x-queue-type.
+// probe sets s.lifetime if that is unknown. AMQP cannot read the settings of a queue, so probe redeclares the queue and
+// reads the error, which names the first setting that differs. Brokers compare auto_delete before the arguments, and
+// x-expires before all arguments other than x-queue-type.
 func (s *amqpSource) probe() {
 	durable, arguments := true, amqp091.Table{}
 	for s.lifetime == unknown {

@@ -24,7 +24,7 @@ type amqpTarget struct {
 	conn      *amqpConn
 	isTrivium bool
 	limit     queueLimit // of the queue that last rejected a message
-	// denied holds the addresses that the broker has denied. A message for one of them is sent alone, because a
+	// denied holds the addresses that the broker has denied. A message for such an address is sent alone, because a
 	// denial closes the channel, and the confirms of earlier messages are lost with it.
 	denied map[amqpAddress]bool
 
@@ -99,8 +99,9 @@ func (t *amqpTarget) nextPart(batch []*shovel.Message) []*shovel.Message {
 	return batch
 }
 
-// noteDenial sets the outcome of the first unconfirmed message of a part. The denial is its own only if it was
-// alone. Otherwise it is a failure, after which the runner sends it alone.
+// noteDenial sets the outcome of the first unconfirmed message of a part after the broker has denied access. The denial
+// is known to concern that message only if the part has no other message. Otherwise the message gets an ordinary
+// failure, after which the shovel's runner sends it alone.
 func (t *amqpTarget) noteDenial(part []*shovel.Message, denial *amqp091.Error) {
 	i := slices.IndexFunc(part, func(m *shovel.Message) bool { return m.Err != nil && m.Err != shovel.ErrUnroutable })
 	switch {
@@ -152,7 +153,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 		}
 	}
 
-	// The broker refuses a message by closing the channel, which names it only if it was alone.
+	// The broker refuses a message by closing the channel, which identifies the message only if no other was in flight.
 	if e, ok := errors.AsType[*amqp091.Error](broken); ok && len(confirms) == 1 && batch[0].Err != nil &&
 		(e.Code == amqp091.PreconditionFailed || e.Code == amqp091.ContentTooLarge) {
 		batch[0].Err = shovel.Refusal(e)
@@ -174,8 +175,8 @@ func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {
 	return p, err
 }
 
-// markReturned fails the messages that the broker has returned. A return precedes the confirm and
-// carries no delivery tag, so it stands for every message with its address and body.
+// markReturned fails the messages that the broker has returned. A return precedes the confirm and carries no delivery
+// tag, so it is applied to every message with the same address and body.
 func (t *amqpTarget) markReturned(batch []*shovel.Message) {
 	for len(t.returned) > 0 {
 		r := <-t.returned

@@ -13,15 +13,16 @@ const (
 	countedWrite  = 16 << 10
 )
 
-// countedConn counts the bytes that the socket has accepted, where the system does not tell how many the
-// peer has. Its buffer and its writes are small, so that the two differ little.
+// countedConn counts the bytes that the socket has accepted, as a substitute where the operating system does not report
+// how many bytes the peer has acknowledged. The send buffer and the writes are kept small, so that the two counts
+// differ little.
 type countedConn struct {
 	net.Conn
 	writing sync.Mutex // keeps the parts of a write together
 	written atomic.Int64
 }
 
-// countWrites is meter without help from the system.
+// countWrites wraps socket in a countedConn. It is the fallback of meter where TCP_INFO is unavailable.
 func countWrites(socket *net.TCPConn) (net.Conn, func() int64) {
 	_ = socket.SetWriteBuffer(countedBuffer) // the next write reports a closed socket
 	c := &countedConn{Conn: socket}

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// metadataInterval is how often a source looks for new partitions. It also notices a lost
-	// broker then, because the client repeats its fetches in silence.
+	// metadataInterval is how often a source looks for new partitions. The same request detects a lost broker, which
+	// fetches do not reveal because the client retries them silently.
 	metadataInterval = 10 * time.Second
 	// kafkaDialTimeout is short enough that the client can try another broker within openTimeout.
 	kafkaDialTimeout = 10 * time.Second
@@ -74,8 +74,8 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 	return c, err
 }
 
-// dial connects to one broker of the cluster at a URI. It verifies the broker under its own name, unless the URI
-// gives one for all.
+// dial connects to one broker of the cluster at a URI. It verifies the broker's certificate against the broker's host
+// name, unless the URI gives one server name for all brokers.
 func (c *kafkaConn) dial(ctx context.Context, u *url.URL, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, kafkaDialTimeout)
 	defer cancel()
@@ -132,7 +132,7 @@ type kafkaSource struct {
 	*kafkaConn
 	assigned atomic.Int32 // number of partitions
 
-	// alive ends with the source, or with the cause for which watch has given up the cluster.
+	// alive is canceled when the source is closed or when watch gives up on the cluster. Its cause says why.
 	alive   context.Context
 	end     context.CancelCauseFunc
 	watcher sync.WaitGroup
@@ -226,7 +226,7 @@ func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 
 		fetches := s.client.PollRecords(poll, shovel.MaxBatch)
 		for _, failure := range fetches.Errors() {
-			if failure.Topic != "" || errors.Is(failure.Err, kgo.ErrClientClosed) { // the others are the end of the poll
+			if failure.Topic != "" || errors.Is(failure.Err, kgo.ErrClientClosed) { // other errors only end the poll
 				return nil, fmt.Errorf("partition %d: %w", failure.Partition, failure.Err)
 			}
 		}
@@ -242,8 +242,8 @@ func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 	return nil, ctx.Err()
 }
 
-// countMissed sets Missed in the first message of each partition. The client skips deleted records in
-// silence, and only the start of the log tells them from those that were compacted or aborted.
+// countMissed sets Missed in the first message of each partition. The client silently skips deleted records. Only the
+// log start offset distinguishes them from records that were compacted or aborted.
 func (s *kafkaSource) countMissed(batch []*shovel.Message) error {
 	var afterGap []*shovel.Message
 	position, seen := maps.Clone(s.read), map[int32]bool{}
@@ -263,7 +263,7 @@ func (s *kafkaSource) countMissed(batch []*shovel.Message) error {
 
 	starts, err := kadm.NewClient(s.client).ListStartOffsets(ctx, s.topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
-		return fmt.Errorf("list the start offsets: %v", err) // a timeout must not pass for that of the caller
+		return fmt.Errorf("list the start offsets: %v", err) // a timeout must not look like the caller's timeout
 	}
 
 	for _, m := range afterGap {
@@ -369,7 +369,8 @@ func (c *kafkaConn) maxBatchBytes(ctx context.Context) int32 {
 	return 1 << 20
 }
 
-// refresh reads the number of partitions. It creates a missing topic like the source.
+// refresh reads the number of partitions. If the topic is missing and t.create is set, refresh creates it with the
+// partition count and settings of the source's topic.
 func (t *kafkaTarget) refresh(ctx context.Context, first *shovel.Message) (err error) {
 	t.count, err = t.partitions(ctx)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) && t.create {
@@ -385,8 +386,8 @@ func (t *kafkaTarget) refresh(ctx context.Context, first *shovel.Message) (err e
 	return err
 }
 
-// Send implements shovel.Target. The client repeats its requests in silence, so Send gives up once it has made
-// no progress for silenceLimit.
+// Send implements shovel.Target. The client retries its requests silently, so Send gives up once it has made no
+// progress for silenceLimit.
 func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -427,7 +428,8 @@ func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 		case o := <-outcomes:
 			t.progress()
 			o.message.Err = o.err
-			// An error of the broker fails the records that share a batch.
+			// A broker's error fails all records of a Kafka batch, so it counts as a refusal only for a message that
+			// was sent alone.
 			if len(batch) == 1 && (errors.Is(o.err, kerr.MessageTooLarge) || errors.Is(o.err, kerr.InvalidRecord)) {
 				o.message.Err = shovel.Refusal(o.err)
 			}

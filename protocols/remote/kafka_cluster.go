@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// fetchBytes limits the responses of all brokers to one Fetch, and partitionFetchBytes the part of one
-	// partition. Each broker may exceed both with its first batch.
+	// fetchBytes limits the responses of all brokers to one Fetch, and partitionFetchBytes the part of one partition.
+	// Each broker may exceed both limits with its first batch.
 	fetchBytes          = 16 << 20
 	partitionFetchBytes = 4 << 20
 
@@ -240,8 +240,8 @@ func fetchRequest(reads []*migration.Read) *kmsg.FetchRequest {
 	return req
 }
 
-// fetchFrom sends a request to a broker, and sets the results of its reads. A broker that throttles the
-// client leaves them out.
+// fetchFrom sends a request to a broker, and sets the results of its reads. A broker that throttles the client omits
+// partitions from its response, and their reads get no result.
 func (c kafkaCluster) fetchFrom(ctx context.Context, leader int32, req *kmsg.FetchRequest, reads []*migration.Read) error {
 	if leader < 0 {
 		return kerr.LeaderNotAvailable

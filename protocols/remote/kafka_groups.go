@@ -100,7 +100,7 @@ func (c kafkaCluster) describeMembers(ctx context.Context, g *migration.Group, g
 	g.Assigned = assigned
 }
 
-// fetchOffsets sets the offsets or the error of each group that is no share group.
+// fetchOffsets sets the offsets or the error of each group that is not a share group.
 func (c kafkaCluster) fetchOffsets(ctx context.Context, groups []migration.Group) {
 	var names []string
 	for _, g := range groups {
@@ -142,7 +142,7 @@ func (c kafkaCluster) fetchShareOffsets(ctx context.Context, groups []migration.
 			names = append(names, g.Name)
 		}
 	}
-	if len(names) == 0 { // the client would describe all
+	if len(names) == 0 { // the client would describe all groups
 		return
 	}
 

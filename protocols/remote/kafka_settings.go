@@ -16,8 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
-// inheritedSettings decide which records a topic accepts and keeps. A copy needs their values also if they
-// are defaults of the source's brokers.
+// inheritedSettings decide which records a topic accepts and keeps. A copy of a topic needs these values even if the
+// source topic only inherits them from its brokers.
 var inheritedSettings = []string{
 	kernel.CleanupPolicy, kernel.RetentionMs, kernel.RetentionBytes,
 	kernel.DeleteRetentionMs, kernel.MinCompactionLagMs, kernel.MaxCompactionLagMs,

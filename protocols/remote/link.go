@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// silenceLimit is how long no bytes may move on a link that is being read or written. The brokers are
-	// pinged more often than that, and Kafka answers each request sooner.
+	// silenceLimit is the longest time that a read or write on a link may wait without any bytes moving. The brokers
+	// are pinged more often than that, and Kafka answers each request sooner.
 	silenceLimit = 30 * time.Second
 	// linkInterval is how often a link is checked.
 	linkInterval = 2 * time.Second
-	// minSentBytes is how much the peer must take for that to count as movement. It is more than the pings of
-	// silenceLimit, which a proxy acknowledges even if the broker behind it is dead.
+	// minSentBytes is how many bytes the peer must acknowledge for that to count as movement. It exceeds the size of
+	// the pings sent within silenceLimit, which a proxy acknowledges even if the broker behind it is dead.
 	minSentBytes = 1024
 )
 
@@ -32,9 +32,10 @@ func since(at int64) time.Duration { return time.Since(time.Unix(0, at)) }
 
 // link is a TCP connection to another broker that is alive for as long as bytes move on it, however slowly.
 //
-// The client libraries give up on an answer after a fixed time, although it may be waiting behind a large
-// message in either direction. A link ignores their deadlines. Instead it closes itself once a read or a write
-// has waited for silenceLimit, during which it has received nothing and the peer has acknowledged next to nothing.
+// The client libraries give up on an answer after a fixed time, although it may be waiting behind a large message in
+// either direction. A link ignores the deadlines that the libraries set. Instead, the link closes itself once a read or
+// a write has waited for silenceLimit, during which it has received nothing and the peer has acknowledged fewer than
+// minSentBytes.
 type link struct {
 	net.Conn
 	acknowledged func() int64 // the bytes that the peer has taken
@@ -145,7 +146,8 @@ func (l *link) SetReadDeadline(at time.Time) error { return l.Conn.SetReadDeadli
 // SetWriteDeadline implements net.Conn.
 func (l *link) SetWriteDeadline(at time.Time) error { return l.Conn.SetWriteDeadline(onlyPast(at)) }
 
-// onlyPast keeps a deadline that has passed, with which a library interrupts a call, and drops any other.
+// onlyPast turns a future deadline into no deadline. It keeps a past deadline, because libraries use that to interrupt
+// a call.
 func onlyPast(at time.Time) time.Time {
 	if at.After(time.Now()) {
 		return time.Time{}

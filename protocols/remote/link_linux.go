@@ -22,7 +22,7 @@ func meter(socket *net.TCPConn) (net.Conn, func() int64) {
 		})
 		return n
 	}
-	if acknowledged() == 0 { // the SYN counts as one, except in sandboxes and emulators that lack the field
+	if acknowledged() == 0 { // the SYN counts as one byte, except in sandboxes and emulators that lack the field
 		return countWrites(socket)
 	}
 	return socket, acknowledged

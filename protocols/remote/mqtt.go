@@ -21,18 +21,19 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
 
-// Both directions use QoS 1. QoS 0 has no confirm, a shovel repeats messages whatever their QoS,
-// and brokers do not keep the order between two levels.
+// bridgeQoS is the QoS of both sources and targets. QoS 0 has no confirm. QoS 2 would not help, because a shovel may
+// repeat messages at any QoS. A single level is used because brokers do not keep the order between levels.
 const bridgeQoS = 1
 
 const (
-	// pingInterval is how often a connection gives its broker something to answer; see link.
+	// pingInterval is how often a connection pings its broker, which keeps bytes moving on an idle link; see link.
 	pingInterval = 10 * time.Second
-	// A broker may not count the parts of a packet as signs of life, and a PINGREQ waits behind a large message.
-	// An MQTT 5 target therefore asks for a long keep alive, which the broker can lower. MQTT 3 would refuse it.
+	// A broker may not count the parts of a packet as signs of life, and a PINGREQ waits behind a large message. An
+	// MQTT 5 target therefore asks for a long keep alive, which the broker can lower. An MQTT 3 broker cannot lower the
+	// value, and would refuse the connection.
 	keepAliveSeconds     = 60
 	longKeepAliveSeconds = 1200
-	// noTimeout replaces the library's time for a SUBACK, which may follow a large message.
+	// noTimeout replaces the library's timeout for a SUBACK, which may follow a large message.
 	noTimeout = 365 * 24 * time.Hour
 	// ackInterval is how often the client library sends the acknowledgements that have gathered.
 	ackInterval = 20 * time.Millisecond
@@ -49,7 +50,8 @@ type mqttConn struct {
 	failure
 }
 
-// pinger implements paho.Pinger. Unlike that of the library it has no timeout, because the link has one.
+// pinger implements paho.Pinger. Unlike the library's pinger it has no timeout, because the link detects a dead
+// connection.
 type pinger struct{}
 
 func (pinger) Run(ctx context.Context, conn net.Conn, keepAlive uint16) error {
@@ -80,8 +82,8 @@ func (d disconnected) Error() string {
 // errMQTTVersion means that a broker has refused the protocol level of a CONNECT.
 var errMQTTVersion = errors.New("the broker does not support this version of MQTT")
 
-// openMQTT opens an endpoint with the version that its URI names. By default that is 5, or 3.1.1 if
-// the broker says that it lacks 5. Other failures must not cost the messages their properties.
+// openMQTT opens an endpoint with the version that its URI names. By default that is 5, or 3.1.1 if the broker says
+// that it lacks 5. No other failure causes the fallback, because MQTT 3.1.1 drops the properties of messages.
 func openMQTT[T any](
 	ctx context.Context,
 	spec *shovel.Spec,
@@ -98,7 +100,7 @@ func openMQTT[T any](
 	return v3(ctx, spec, u)
 }
 
-// dialMQTTSocket returns the connection for the packets, and the one below TLS, whose Close never waits.
+// dialMQTTSocket returns the connection for the packets, and the socket below TLS, whose Close never waits.
 func dialMQTTSocket(ctx context.Context, u *url.URL, t *traffic) (conn, socket net.Conn, err error) {
 	secure, err := tlsConfig(u)
 	if err != nil {
@@ -131,7 +133,7 @@ func (c *connackWatch) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// dial connects. It completes config and connect. buffer is nil for a target.
+// dial connects. It fills in the remaining fields of config and connect. buffer is nil for a target.
 func (c *mqttConn) dial(
 	ctx context.Context,
 	u *url.URL,
@@ -227,7 +229,7 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 		}
 		for _, old := range spec.Cancelled {
 			if old.Filter != "" {
-				// A refusal means that the session lacks it, and Receive reports a lost connection.
+				// A refusal means that the session has no such subscription, and Receive reports a lost connection.
 				_, _ = s.client.Unsubscribe(context.WithoutCancel(ctx), &paho.Unsubscribe{Topics: []string{old.Filter}})
 			}
 		}
@@ -319,8 +321,8 @@ func openMQTTTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 	return t, nil
 }
 
-// Send implements shovel.Target. Client.Publish would wait for each PUBACK in turn, so it uses the
-// client's session, which also applies the Receive Maximum.
+// Send implements shovel.Target. Client.Publish would wait for each PUBACK in turn, so Send writes through the client's
+// session, which also applies the Receive Maximum.
 func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	defer context.AfterFunc(ctx, func() { _ = t.socket.Close() })()
 	defer t.idle()
@@ -373,14 +375,15 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	if !isClosed(t.lost) {
 		return nil
 	}
-	// Some brokers deny a publish by disconnecting, which names the message only if it was alone.
+	// Some brokers deny a publish by disconnecting, which identifies the message only if it was sent alone.
 	if len(batch) == 1 && batch[0].Err != nil && t.reason == error(disconnected(packets.DisconnectNotAuthorized)) {
 		batch[0].Err = shovel.Denial(t.reason)
 	}
 	return t.reason
 }
 
-// awaitLoss waits for the reason of a connection that has ended. The library fails its publishes first.
+// awaitLoss waits until t.reason says why the connection has ended. The library fails the pending publishes before it
+// reports the reason.
 func (t *mqttTarget) awaitLoss() {
 	select {
 	case <-t.lost:

@@ -19,15 +19,15 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
 
-// The client of paho.mqtt.golang cannot pause its reads without missing PINGRESP, so only its packets
-// are used.
+// The client of paho.mqtt.golang cannot pause its reads without missing PINGRESP, so this file uses only the library's
+// packet codec and implements the client itself.
 
 const (
 	level311 = 4
 	// levelBridge is Mosquitto's try_private. It makes a broker keep the retain flag of the messages
 	// that it forwards.
 	levelBridge = level311 | 0x80
-	// maxRemainingLength is that of a packet (MQTT 3.1.1 section 2.2.3).
+	// maxRemainingLength is the largest Remaining Length of a packet (MQTT 3.1.1 section 2.2.3).
 	maxRemainingLength = 1<<28 - 1
 )
 
@@ -150,7 +150,7 @@ func (c *mqtt3Conn) Close() {
 	_ = c.socket.Close() // serve may have closed it
 }
 
-// mqtt3Source is mqttSource for MQTT 3.1.1.
+// mqtt3Source subscribes at an MQTT 3.1.1 broker, in a session that outlives the connection.
 type mqtt3Source struct {
 	mqtt3Conn
 	filter     string
@@ -258,7 +258,8 @@ func (s *mqtt3Source) Close() {
 	s.mqtt3Conn.Close()
 }
 
-// mqtt3Target is mqttTarget for MQTT 3.1.1, whose PUBACK has no reason code.
+// mqtt3Target publishes to an MQTT 3.1.1 broker. Unlike in MQTT 5, a PUBACK has no reason code, so every PUBACK counts
+// as success.
 type mqtt3Target struct {
 	mqtt3Conn
 	stallWatch

@@ -11,9 +11,9 @@ import (
 // prefetchBytes is the size of the buffered messages at which a source stops reading.
 const prefetchBytes = 32 << 20
 
-// prefetch holds the messages that a source has read ahead. Brokers limit only their number, and the
-// client libraries queue all that they read, so the size is limited by not reading from the socket.
-// It is safe for concurrent use by one goroutine that adds and one that receives.
+// prefetch holds the messages that a source has read ahead. Brokers limit only the number of messages, and the client
+// libraries queue everything that they read, so the size is limited by not reading from the socket. It is safe for
+// concurrent use by one goroutine that adds and one that receives.
 type prefetch struct {
 	messages chan prefetched
 	stopOnce sync.Once
@@ -35,8 +35,8 @@ func newPrefetch(count int) *prefetch {
 	return &prefetch{messages: make(chan prefetched, count), stopped: make(chan struct{}), filled: make(chan struct{})}
 }
 
-// add buffers a message, for which the client library keeps extra bytes. It blocks only if the broker
-// exceeds the count. After stop it drops the message, which is not acknowledged.
+// add buffers a message. extra is the number of additional bytes that the client library keeps for the message. add
+// blocks only if the broker exceeds the prefetch count. After stop it drops the message, which is not acknowledged.
 func (p *prefetch) add(m *shovel.Message, extra int) {
 	select {
 	case <-p.stopped:
@@ -79,7 +79,7 @@ func (p *prefetch) full() <-chan struct{} {
 	return p.filled
 }
 
-// stop ends the buffering, and with it the pauses.
+// stop makes add drop messages, and unblocks the reads that wait for room in the buffer.
 func (p *prefetch) stop() { p.stopOnce.Do(func() { close(p.stopped) }) }
 
 // receive implements shovel.Source.Receive. lost is closed with the connection, and reason then says why.
@@ -94,7 +94,7 @@ func (p *prefetch) receive(ctx context.Context, lost <-chan struct{}, reason fun
 	}
 
 	select {
-	case <-lost: // the broker delivers them again
+	case <-lost: // the broker delivers the buffered messages again
 		return nil, reason()
 	default:
 	}

@@ -101,9 +101,9 @@ func givenServerName(u *url.URL) string {
 	return ""
 }
 
-// tlsConfig returns the TLS configuration of a URI, or nil for a plain connection. It reads the files, so it is
-// called for each connection. The query parameters are those of RabbitMQ's URI specification. Unlike there, the
-// server is verified by default.
+// tlsConfig returns the TLS configuration of a URI, or nil for a plain connection. It reads the files, so it is called
+// for each connection. The query parameters are those of RabbitMQ's URI specification. Unlike in RabbitMQ, the server
+// is verified by default.
 func tlsConfig(u *url.URL) (*tls.Config, error) {
 	if !usesTLS(u) {
 		return nil, nil
@@ -125,7 +125,7 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 	return config, err
 }
 
-// loadRoots reads the authorities in a PEM file. Without a file it returns nil, which means those of the system.
+// loadRoots reads the authorities in a PEM file. Without a file it returns nil, which selects the system's authorities.
 func loadRoots(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil

@@ -11,8 +11,8 @@ import (
 var errUnconfirmed = errors.New(
 	"the broker does not confirm the messages; it may have a disk or memory alarm, or the link may be dead")
 
-// stallWatch notices a target that waits for confirms in vain. A broker with an alarm keeps the connection open
-// and confirms nothing, so no attempt fails. It is safe for concurrent use.
+// stallWatch detects a target whose broker has stopped confirming messages. A broker with an alarm keeps the connection
+// open and confirms nothing, so no attempt fails. It is safe for concurrent use.
 type stallWatch struct {
 	traffic *traffic     // of the target's links
 	at      atomic.Int64 // of the latest progress in Unix nanoseconds; 0 between two batches

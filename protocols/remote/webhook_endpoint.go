@@ -38,15 +38,15 @@ const (
 	// maxRetryAfter limits the pause that an endpoint can ask for.
 	maxRetryAfter = time.Hour
 
-	// timeWithMillis is the layout of a time in RFC 3339, which ends with maxYear.
+	// timeWithMillis is the layout of a time in RFC 3339, which cannot express years after maxYear.
 	timeWithMillis = "2006-01-02T15:04:05.000Z07:00"
 	maxYear        = 9999
 )
 
 // endpoint makes the requests of a webhook. It is safe for concurrent use.
 //
-// Its errors quote neither the URL nor anything that the server has sent, which may repeat the URL or a
-// header. They reach users who may not know these.
+// Its errors quote neither the URL nor anything that the server has sent, which may repeat the URL or a header. The
+// errors are shown to users who may not be allowed to see the URL or the headers.
 type endpoint struct {
 	url     string
 	headers http.Header // the fixed ones
@@ -115,7 +115,7 @@ type verdict uint8
 const (
 	delivered   verdict = iota
 	refused             // the message is at fault, and is a dead letter
-	failed              // either may be at fault; it counts towards the limit on attempts
+	failed              // the message or the endpoint may be at fault; counts towards the limit on attempts
 	unavailable         // the endpoint or its settings are at fault
 )
 

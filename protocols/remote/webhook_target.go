@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
-// sendTime is when Send starts no further request. A runner settles nothing until Send returns, and a failover
-// repeats what is not settled.
+// sendTime is the time after which a call of Send starts no further request. It is short because a shovel's runner
+// settles nothing until Send returns, and a failover repeats what is not settled.
 const sendTime = 500 * time.Millisecond
 
 // webhookTarget posts each message to an endpoint. It implements shovel.ConcurrentTarget.
@@ -45,7 +45,7 @@ func (t *webhookTarget) Send(ctx context.Context, batch []*shovel.Message) error
 	return nil
 }
 
-// record sets the outcome of a message. One that is delivered or refused is not sent again.
+// record sets the outcome of a message. A message that is delivered or refused is not sent again.
 func (t *webhookTarget) record(m *shovel.Message, a answer) {
 	switch a.verdict {
 	case delivered:

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
-// errTLSFile is in the error of a connection for which a certificate or key could not be read.
+// errTLSFile is wrapped by the error of a connection for which a certificate or key could not be read.
 var errTLSFile = errors.New("the TLS files of the webhook cannot be used")
 
 // webhookTLS makes the TLS connections of a webhook. It reads the files for each of them, so that a renewed
@@ -43,7 +43,8 @@ func (w webhookTLS) config(host string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		ServerName: host,
-		// The built-in verification takes only fixed authorities. VerifyConnection does the same with the current ones.
+		// The built-in verification takes only fixed authorities. VerifyConnection replaces it, and reads the current
+		// authorities for each connection.
 		InsecureSkipVerify:   true,
 		VerifyConnection:     func(state tls.ConnectionState) error { return w.verify(host, state.PeerCertificates) },
 		GetClientCertificate: w.clientCertificate,
