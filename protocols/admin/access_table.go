@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// listAccess lists what each user and role has under its own name.
+// listAccess lists the permissions, rules and tags that each user and role holds directly. It does not expand a user's
+// roles.
 func listAccess(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.AccessRow], error) {
 	rows := c.accessRows(func(string) bool { return true })
 	for _, u := range c.s.broker.Users() {
@@ -22,8 +23,8 @@ func listAccess(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.AccessRo
 	return listAccessRows(rows), nil
 }
 
-// userAccess lists all that applies to a user: what it has itself, what its roles
-// have, and the rules for all users in the tenants that it may enter. The user need not exist.
+// userAccess lists everything that applies to a user: its own permissions, rules and tags, those of its roles, and the
+// rules for all users in the tenants that it may enter. The user need not exist.
 func userAccess(c *caller, req *api.UserPath) (*rest.Rows[definitions.AccessRow], error) {
 	name := req.User
 	rows := c.accessRows(func(user string) bool { return user == name || user == kernel.AnyUser })
@@ -49,7 +50,7 @@ func userAccess(c *caller, req *api.UserPath) (*rest.Rows[definitions.AccessRow]
 	return listAccessRows(rows), nil
 }
 
-// accessRows returns the patterns, topic permissions and rules of some users.
+// accessRows returns the patterns, topic permissions and rules of the users that wanted accepts.
 func (c *caller) accessRows(wanted func(user string) bool) (rows []definitions.AccessRow) {
 	add := func(user string, rule definitions.Rule) {
 		rows = append(rows, rule.Rows(definitions.AccessRow{User: user})...)

@@ -18,7 +18,7 @@ const maxPermissionChecks = 100
 // Kinds of a permissionCheck besides those of package topology.
 const (
 	kindMQTT  = "mqtt"  // an MQTT topic name or filter
-	kindVHost = "vhost" // some name in the tenant
+	kindVHost = "vhost" // at least one name in the tenant
 )
 
 var (

@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 )
 
-// auditLogin records the result of login. Every request carries its credentials, so accepted ones
-// are recorded once a minute for each user and address. A console session is not a new login.
+// auditLogin records the result of login. Every request carries its credentials, so successful logins are recorded only
+// once a minute for each user and address. A console session is not a new login.
 func (c *httpCaller) auditLogin(err error) {
 	if errors.Is(err, errNoCredentials) || (c.r.Header.Get("Authorization") == "" && c.r.Header.Get(csrfHeader) != "") {
 		return
@@ -29,8 +29,8 @@ func (c *caller) actor() audit.Actor {
 	return audit.Actor{User: c.user.Name, Peer: c.Remote, Protocol: protocol}
 }
 
-// auditHashExport logs that the response to a read request reveals the password hashes of so many
-// users. Call it before the response is written.
+// auditHashExport logs that the response to a read request reveals the password hashes of userCount users. Call it
+// before the response is written.
 func (c *caller) auditHashExport(userCount int) {
 	c.s.cfg.Audit.Write(audit.Entry{
 		Event:   audit.Export,
@@ -40,7 +40,7 @@ func (c *caller) auditHashExport(userCount int) {
 	})
 }
 
-// auditUserListing is auditHashExport for a response that the columns parameter may restrict.
+// auditUserListing calls auditHashExport for a listing of users, unless the columns parameter leaves out the hashes.
 func (c *caller) auditUserListing(users int) {
 	columns := c.Options.Columns
 	if columns == "" || strings.Contains(columns, "password_hash") || strings.Contains(columns, "scram_") {

@@ -57,7 +57,7 @@ func (c *httpCaller) checkCredentials(credentials auth.Credentials) (users.Accou
 	credentials.Remote = c.Remote
 	begin := time.Now()
 	u, err := c.s.logins.Login(c.ctx, credentials)
-	if time.Since(begin) > time.Second { // the wait for a turn does not count
+	if time.Since(begin) > time.Second { // a slow login must not use up the request's time
 		c.renewDeadlines(err == nil)
 	}
 
@@ -72,8 +72,8 @@ func (c *httpCaller) checkCredentials(credentials auth.Credentials) (users.Accou
 	return users.Account{}, errLoginFailed
 }
 
-// renewDeadlines gives a request its full time again. Only a client that has logged in gets more time for
-// its body. An error shows in the next read or write.
+// renewDeadlines restarts the timeouts of a request. Only a client that has logged in gets more time to send its body.
+// Errors are ignored, because the next read or write reports them.
 func (c *httpCaller) renewDeadlines(loggedIn bool) {
 	conn := http.NewResponseController(c.w)
 	_ = conn.SetWriteDeadline(time.Now().Add(rest.WriteTimeout))
@@ -119,8 +119,8 @@ func (c *httpCaller) authorize() error {
 	return nil
 }
 
-// runAs returns the user that a route or shovel runs as: the named one, or else the caller. Only an
-// administrator, who could give itself any permission, may name another.
+// runAs returns the user that a route or shovel runs as: the user in named, or the caller if named is empty. Only an
+// administrator, who could give itself any permission, may name another user.
 func (c *caller) runAs(object, named string) (string, error) {
 	user := cmp.Or(named, c.user.Name)
 	if user != c.user.Name && !c.hasRole(api.RoleAdministrator) {
@@ -129,7 +129,7 @@ func (c *caller) runAs(object, named string) (string, error) {
 	return user, users.CheckRunsAs(object, user)
 }
 
-// bareName returns the user ID of the caller's messages.
+// bareName returns the user name that the caller's messages have as their user_id.
 func (c *caller) bareName() string { return c.user.Identity("").Name() }
 
 func (c *caller) hasAnyTag(tags ...string) bool {
@@ -178,7 +178,7 @@ func (c *caller) requireRole(l api.Role) error {
 	}
 }
 
-// denyTag is deny for a request that needs a tag.
+// denyTag denies a request because the user lacks a tag, and returns the error for the client.
 func (c *caller) denyTag(tag, reason string) error {
 	return c.deny(users.Denial{Permission: tag, Kind: "path", Name: c.Path()}, reason)
 }
@@ -190,7 +190,7 @@ func (c *caller) deny(d users.Denial, reason string) error {
 	return rest.Unauthorised(reason)
 }
 
-// checkVHost checks that the user has access to vhost. Monitoring users may read from any.
+// checkVHost checks that the user has access to vhost. Monitoring users may read from any virtual host.
 func (c *caller) checkVHost(vhost string) error {
 	reads := c.Operation.IsRead()
 	if !c.s.topology.HasTenant(vhost) {
@@ -227,7 +227,7 @@ func (c *caller) visibleVHosts() []string {
 	return names
 }
 
-// selectedVHosts returns the virtual host in the path, or all visible ones if that is empty.
+// selectedVHosts returns the virtual host in the path, or all visible virtual hosts if vhost is empty.
 func (c *caller) selectedVHosts(vhost string) []string {
 	if vhost != "" {
 		return []string{vhost}
@@ -266,9 +266,10 @@ func (c *httpCaller) checkOrigin() error {
 
 // mayBeRebound reports whether a foreign page could have sent the credentials of a request.
 //
-// After DNS rebinding, a foreign page is same-origin. Its GET requests carry no Origin header, so only Host
-// identifies it. It connects from the loopback address, or from any other behind a container's port mapping. A
-// guest who has a password of its own may come from elsewhere by any name, because no page knows that password.
+// After DNS rebinding, a foreign page is same-origin. Its GET requests carry no Origin header, so only Host identifies
+// it. The browser connects from the loopback address, or from any other address behind a container's port mapping. The
+// page can only send credentials that it can guess. A guest user whose password has been changed may therefore connect
+// from another host through any host name.
 func mayBeRebound(r *http.Request) bool {
 	user, password, _ := r.BasicAuth()
 	guessable := users.LoopbackOnly(user) && (password == auth.DefaultPassword || kernel.Loopback(remoteOf(r)))

@@ -20,7 +20,7 @@ type backend struct {
 	topology *topology.Service
 	status   *status.Service
 
-	// Tests replace the remaining parts.
+	// Tests replace the remaining fields with fakes.
 	waitReady   func(context.Context) error
 	logins      authenticator
 	refused     *atomic.Uint64 // counts failed logins

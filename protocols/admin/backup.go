@@ -95,7 +95,8 @@ func postBackupArchive(c *httpCaller, req *api.DownloadBackupRequest) error {
 		return err
 	}
 
-	// The status has been sent. Without the last chunk, every HTTP client sees that the body is incomplete.
+	// The status has been sent already, so the failure is signalled by breaking off the response. Without the final
+	// chunk of the chunked encoding, every HTTP client sees that the body is incomplete.
 	c.Audit(fields{"error": err.Error()})
 	conn := http.NewResponseController(c.w)
 	_ = conn.Flush()                           // sends the reason, if the client is still there

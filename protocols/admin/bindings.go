@@ -79,7 +79,7 @@ func matchesPropertiesKey(given, propertiesKey string) bool {
 	return key == propertiesKey
 }
 
-// sortedBindings returns the response with some bindings.
+// sortedBindings sorts rows and returns them as a list response.
 func (c *caller) sortedBindings(rows []bindingRow) *rest.Rows[api.Binding] {
 	slices.SortFunc(rows, func(a, b bindingRow) int {
 		return cmp.Or(cmp.Compare(a.vhost, b.vhost), cmp.Compare(a.Exchange, b.Exchange),
@@ -245,7 +245,7 @@ func postBinding(toExchange bool) handler[api.BindRequest, api.NoContent] {
 			return api.NoContent{}, err
 		}
 
-		// It is relative to the request, as in RabbitMQ.
+		// The location is relative to the request's path, as in RabbitMQ.
 		c.Header().Set("Location", url.PathEscape(req.Destination)+"/"+url.PathEscape(propertiesKey(b.Key, req.Body.Arguments)))
 
 		return api.NoContent{}, nil

@@ -101,8 +101,8 @@ func browsePositions(req *api.BrowseRequest, partitions int32, count int) (map[i
 	return positions, err
 }
 
-// browseMessages merges the partitions by
-// timestamp and returns a cursor that continues after the last message.
+// browseMessages reads messages from a log without consuming them. It merges the partitions by timestamp and returns a
+// cursor that continues after the last message.
 func browseMessages(c *httpCaller, req *api.BrowseRequest) error {
 	addr, err := c.logAddress(req.LogPath)
 	if err != nil {
@@ -155,7 +155,7 @@ func browseMessages(c *httpCaller, req *api.BrowseRequest) error {
 		}
 
 		page := api.BrowsedMessages{Cursor: strings.Join(cursor, ",")}
-		// the copy frees those that were trimmed
+		// Cloning the slice lets the garbage collector free the messages that were trimmed.
 		return writeMessages(c, page, slices.Clone(messages), browsedMemory, browsedPayload)
 	})
 }
@@ -245,7 +245,7 @@ func keepOldest(list []api.BrowsedMessage, count int) (kept, excess []api.Browse
 	return list[:n], list[n:]
 }
 
-// keepNewest is keepOldest from the end of the list.
+// keepNewest returns the last count messages of list, or fewer if they reach maxBrowseBytes.
 func keepNewest(list []api.BrowsedMessage, count int) []api.BrowsedMessage {
 	slices.Reverse(list)
 	list, _ = keepOldest(list, count)

@@ -24,10 +24,11 @@ type caller struct {
 
 	refusalRecorded bool // see recordRefusal
 
-	placements map[kernel.Location]api.Replicas // cache of placement
+	placements map[kernel.Location]api.Replicas // caches the results of caller.placement
 }
 
-// httpCaller is a caller together with its HTTP exchange. Logins and raw handlers have one.
+// httpCaller is a caller together with its HTTP exchange. The login code and raw handlers (see handleRaw) use it,
+// because they need the HTTP request or the response writer.
 type httpCaller struct {
 	*caller
 	w http.ResponseWriter

@@ -12,7 +12,8 @@ const (
 	maxClientEvents     = 1000
 )
 
-// listClientEvents shows users without the monitoring tag only their own events.
+// listClientEvents lists recent logins, refusals and disconnects. Users without the monitoring tag see only their own
+// events.
 func listClientEvents(c *caller, req *api.ListClientEventsRequest) ([]api.ClientEvent, error) {
 	count, err := intParameter("count", req.Count, defaultClientEvents, 1, maxClientEvents)
 	if err != nil {

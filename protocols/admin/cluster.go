@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// inCluster makes an operation exist only on nodes with a cluster listener.
+// inCluster wraps a handler so that it responds with 404 on a node without a cluster listener.
 func inCluster[Request, Response any](serve handler[Request, Response]) handler[Request, Response] {
 	return func(c *caller, req *Request) (none Response, _ error) {
 		if c.s.cluster == nil {
@@ -18,7 +18,8 @@ func inCluster[Request, Response any](serve handler[Request, Response]) handler[
 	}
 }
 
-// clusterRemove waits while the removal makes progress. It returns what is left if the removal stalls, and otherwise nil.
+// clusterRemove removes a node, and waits as long as the removal makes progress. If the removal stalls, it returns the
+// remaining work (status 202). Otherwise it returns nil (status 204).
 func clusterRemove(c *caller, req *api.ChangeNodeRequest) (*api.Removal, error) {
 	c.Audit(fields{"force": req.Force})
 	if err := c.RemoveDeadlines(); err != nil {
@@ -174,8 +175,8 @@ func (c *caller) describeCluster() *api.Cluster {
 	return &out
 }
 
-// clusterChecksums reads all local replicas in full, so
-// only administrators may call it.
+// clusterChecksums computes the checksums of this node's replicas. It reads all local replicas in full, so only
+// administrators may call it.
 func clusterChecksums(c *caller, _ *api.NoParameters) (*api.Checksums, error) {
 	sums, err := c.s.node.Checksums(c.ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ type rebalancer interface {
 	Isolate(ctx context.Context, topic kernel.TopicID) (group uint32, err error)
 }
 
-// clusterRebalance responds with the new status.
+// clusterRebalance starts balancing, and responds with the new status of the cluster.
 func clusterRebalance(c *caller, _ *api.NoParameters) (*api.Cluster, error) {
 	if err := c.s.cluster.Rebalance(c.ctx); err != nil {
 		return nil, err
@@ -26,8 +26,7 @@ func clusterRebalance(c *caller, _ *api.NoParameters) (*api.Cluster, error) {
 	return c.describeCluster(), nil
 }
 
-// rebalanceQueues also succeeds
-// without a cluster.
+// rebalanceQueues starts balancing under RabbitMQ's path. Without a cluster it does nothing and succeeds.
 func rebalanceQueues(c *caller, _ *api.NoParameters) (api.NoContent, error) {
 	if c.s.cluster != nil {
 		if err := c.s.cluster.Rebalance(c.ctx); err != nil {
@@ -49,7 +48,8 @@ func clusterRebalancePlan(c *caller, _ *api.NoParameters) (*api.RebalancePlan, e
 	return &api.RebalancePlan{Steps: list, Held: held}, nil
 }
 
-// clusterWithdrawSplits responds when no split is pending that it has found.
+// clusterWithdrawSplits withdraws the pending splits, and responds once none of the splits that it found is pending any
+// more.
 func clusterWithdrawSplits(c *caller, _ *api.NoParameters) (api.NoContent, error) {
 	if err := c.RemoveDeadlines(); err != nil {
 		return api.NoContent{}, err
@@ -64,7 +64,7 @@ func clusterPause(paused bool) handler[api.NoParameters, api.NoContent] {
 	}
 }
 
-// clusterIsolate responds when the topic is in a data group of its own.
+// clusterIsolate moves a queue or topic to a data group of its own, and responds when the move is complete.
 func clusterIsolate(c *caller, req *api.IsolateRequest) (*api.Isolation, error) {
 	if req.Body.VHost == "" || req.Body.Name == "" {
 		return nil, rest.BadRequest(`expected a body of the form {"vhost": "...", "name": "..."}`)

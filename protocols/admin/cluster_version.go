@@ -16,12 +16,13 @@ func (c *caller) clusterVersion() api.ClusterVersion {
 	return out
 }
 
-// getClusterVersion also answers on a node without a cluster listener.
+// getClusterVersion returns the cluster version and the versions that each node supports. It also works on a node
+// without a cluster listener.
 func getClusterVersion(c *caller, _ *api.NoParameters) (*api.ClusterVersion, error) {
 	return new(c.clusterVersion()), nil
 }
 
-// clusterFinalize responds like getClusterVersion.
+// clusterFinalize finalizes an upgrade, and responds with the resulting versions, like getClusterVersion.
 func clusterFinalize(c *caller, _ *api.NoParameters) (*api.ClusterVersion, error) {
 	if err := c.s.broker.Node.Finalize(c.ctx); err != nil {
 		return nil, err

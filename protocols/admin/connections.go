@@ -70,7 +70,8 @@ func (c *caller) connections(req *statuspb.ConnectionsRequest) []*statuspb.Conne
 	return slices.DeleteFunc(list, func(x *statuspb.Connection) bool { return !c.canSeeConnection(x) })
 }
 
-// visibleUser returns the only user whose clients the user may see, or "" for all.
+// visibleUser returns the caller's name if the caller may see only its own clients, and "" if it may see the clients of
+// all users.
 func (c *caller) visibleUser() string {
 	if c.hasRole(api.RoleMonitoring) {
 		return ""
@@ -82,15 +83,16 @@ func (c *caller) canSeeConnection(x *statuspb.Connection) bool {
 	return c.canSee(string(x.User), string(x.Tenant))
 }
 
-// connectionsOfUser returns those of a user that the caller may see, with their traffic.
+// connectionsOfUser returns the connections of a user that the caller may see, with their traffic.
 func (c *caller) connectionsOfUser(user string) []*statuspb.Connection {
-	if user == "" { // it would select all
+	if user == "" { // an empty name would select all users
 		return nil
 	}
 	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, User: []byte(user)})
 }
 
-// connectionsIn is connectionsOfUser for a virtual host, or for all if its name is empty.
+// connectionsIn returns the connections of a virtual host that the caller may see, with their traffic. An empty vhost
+// selects all virtual hosts.
 func (c *caller) connectionsIn(vhost string) []*statuspb.Connection {
 	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, Tenant: []byte(vhost)})
 }
@@ -107,7 +109,7 @@ func userConnections(c *caller, req *api.ListUserConnectionsRequest) (*rest.Rows
 	return c.searchConnections(c.connectionsOfUser(req.User), req.Search), nil
 }
 
-// searchConnections returns the response with those of some connections that match a text.
+// searchConnections returns a list response with the connections in all that match the search text.
 func (c *caller) searchConnections(all []*statuspb.Connection, search string) *rest.Rows[api.Connection] {
 	search = strings.ToLower(search)
 	rows := slices.DeleteFunc(all, func(x *statuspb.Connection) bool { return !matchesSearch(x, search) })

@@ -70,7 +70,8 @@ func (c *caller) canSee(owner, vhost string) bool {
 	return c.hasRole(api.RoleMonitoring) || (owner == c.user.Name && c.hasAccess(vhost))
 }
 
-// canSeeOwned is canSee for an object that acts without a connection.
+// canSeeOwned reports whether the user may see an object that acts for owner without a connection, such as a shovel or
+// a route. The rule is the same as in canSee.
 func (c *caller) canSeeOwned(owner kernel.Owner, vhost string) bool {
 	return c.hasRole(api.RoleMonitoring) || (c.owns(owner) && c.hasAccess(vhost))
 }

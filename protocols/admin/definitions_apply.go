@@ -14,7 +14,8 @@ func diffDefinitions(c *httpCaller, req *api.DiffRequest) error {
 	return c.withChanges(req, func(changes *definitions.Changes) error { return c.Respond(&changes.Comparison) })
 }
 
-// applyDefinitions compares again, because the cluster may have changed since the client has seen the plan.
+// applyDefinitions changes the cluster to match a definitions file. It compares the two again first, because the
+// cluster may have changed since the client has seen the plan.
 func applyDefinitions(c *httpCaller, req *api.ApplyRequest) error {
 	return c.withChanges(&req.DiffRequest, func(changes *definitions.Changes) error {
 		if err := changes.Refusal(); err != nil {

@@ -15,15 +15,17 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// progressTimeout is how long a client that does not read interim responses delays an import.
+// progressTimeout limits the write of an interim response, so that a client that does not read cannot hold up an
+// import.
 const progressTimeout = 5 * time.Second
 
-// maxYAML limits a file in YAML, in bytes. Its parser needs far more memory than that of JSON.
+// maxYAML limits a file in YAML, in bytes. The YAML parser needs far more memory than the JSON parser.
 const maxYAML = 1 << 20
 
-// withDefinitions calls fn with the file in the request's body, which vhost restricts to one tenant unless it is empty.
+// withDefinitions calls fn with the definitions file in the request's body. If vhost is not empty, the file is
+// restricted to that tenant.
 func (c *httpCaller) withDefinitions(vhost string, fn func(*definitions.File) error) error {
-	// A file may need more than the user's share of the memory budget, so requests with one take turns.
+	// A file may need more than the user's share of the memory budget, so only one such request runs at a time.
 	maxValues := c.Budget() / 2 * 3
 	raw, err := c.ReadBody(rest.LargestBody, maxValues)
 	if err != nil {
@@ -53,7 +55,9 @@ func (c *httpCaller) withDefinitions(vhost string, fn func(*definitions.File) er
 		return err
 	}
 
-	c.Keep(0) // the turn bounds the rest, and a long import must not block the user's other requests
+	// Release the reservation, so that a long import does not block the user's other requests. Memory stays bounded,
+	// because only one import runs at a time.
+	c.Keep(0)
 	if vhost != "" {
 		t, err := c.s.topology.Tenant(vhost)
 		if err != nil {
@@ -83,8 +87,8 @@ func (c *httpCaller) withoutTimeout(work func(context.Context, definitions.Impor
 	})
 }
 
-// importDefinitions changes nothing if the file has problems, unless the request says to skip them. A dry run only
-// reports them.
+// importDefinitions imports a definitions file. It changes nothing if the file has problems, unless the request says to
+// skip them. A dry run only reports the problems.
 func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 	return c.withDefinitions(req.VHost, func(f *definitions.File) error { return c.importFile(req, f) })
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// Exchange logs are a Trivium extension.
+// Exchange logs are a Trivium extension. An exchange log stores the messages that are published to an exchange in a
+// topic.
 
 // exchangeLog describes the log of an exchange, or returns nil.
 func (s *Server) exchangeLog(vhost, exchange string) *api.ExchangeLog {
@@ -47,8 +48,9 @@ func getExchangeLog(c *caller, req *api.ObjectPath) (*api.ExchangeLog, error) {
 	return info, nil
 }
 
-// putExchangeLog gives the log the permissions of the caller or of the user that an administrator names, also if it
-// replaces another user's. Partitions and retention also apply to an existing topic.
+// putExchangeLog starts or changes the log of an exchange. The log gets the permissions of the caller, or of the user
+// that an administrator names, even if it replaces another user's log. Partitions and retention also apply to an
+// existing topic.
 func putExchangeLog(c *caller, req *api.PutExchangeLogRequest) (api.PutResult, error) {
 	vhost, exchange := req.VHost, definitions.ExchangeName(req.Name)
 	// A request without a topic keeps the log's current topic, and does not go back to the default.

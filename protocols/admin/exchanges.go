@@ -60,7 +60,7 @@ func listExchanges(c *caller, req *api.TenantPath) (*rest.Rows[api.Exchange], er
 	return rest.List(rows, name, func(x *kernel.Exchange) api.Exchange { return c.s.exchangeInfo(x, traffic) }), nil
 }
 
-// exchange returns the exchange with a name as paths have it.
+// exchange returns the exchange that a path names. In paths, the default exchange is called defaultExchangeName.
 func (c *caller) exchange(vhost, name string) (kernel.Exchange, error) {
 	x, ok := c.s.status.Exchange(vhost, definitions.ExchangeName(name))
 	if !ok {

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// Kinds of a place.
+// The values of api.Place.Kind. A place is where a copy of a message is stored.
 const (
 	placeQueue        = "queue"
 	placeTopic        = "topic"
@@ -29,8 +29,8 @@ func copyMemory(fc *api.FoundCopy) int {
 	return browsedMemory(&fc.BrowsedMessage) + len(fc.Name) + len(fc.Groups)*messageBytes
 }
 
-// findMessages does a limited amount of work, and returns a cursor unless
-// the search is complete.
+// findMessages searches a tenant for the copies of a message. Each request does a limited amount of work, and returns a
+// cursor unless the search is complete.
 func findMessages(c *httpCaller, req *api.FindRequest) error {
 	limits, err := parseBrowseLimits(req.MessageLimits)
 	if err != nil {
@@ -93,7 +93,8 @@ func (c *caller) find(conn *broker.Conn, query status.FindQuery) (*status.FindRe
 }
 
 func parseFindQuery(req *api.FindRequest, limits browseLimits) (query status.FindQuery, err error) {
-	// describePayload needs more than it keeps, to tell that it cuts a payload or a character.
+	// Ask for a few extra bytes, so that describePayload can tell whether the limit cuts the payload or a UTF-8
+	// character.
 	query = status.FindQuery{MaxCopies: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
 	query.Predicate, err = parsePredicate(req.Conditions)
 	if err != nil {
@@ -117,7 +118,7 @@ func parseFindQuery(req *api.FindRequest, limits browseLimits) (query status.Fin
 	return query, err
 }
 
-// placeOf returns the place of a topic. Those of delayed messages and sessions have no name.
+// placeOf returns the place of a topic. The places of delayed messages and of sessions get no name here.
 func placeOf(t *kernel.Topic) api.Place {
 	switch {
 	case t.Kind == kernel.Delay:
@@ -152,7 +153,8 @@ func (c *caller) describeCopy(found *status.Copy, truncate int) api.FoundCopy {
 	fc.BrowsedMessage = c.describeBrowsed(v, fc.Name, found.Partition, truncate)
 	fc.Bytes = found.PayloadBytes
 
-	// An inbox stores a Kafka record as the broker's own, under the name of its topic.
+	// An inbox stores a Kafka record in the broker's own encoding, so publisherProtocol takes it for an MQTT message.
+	// Such a record is recognized by its inbox names, which all name plain topics.
 	if fc.Protocol == "mqtt" && len(found.Names) > 0 && !slices.ContainsFunc(found.Names, func(n kernel.InboxName) bool {
 		return !n.Plain
 	}) {
@@ -180,7 +182,9 @@ func (c *caller) describeCopy(found *status.Copy, truncate int) api.FoundCopy {
 	return fc
 }
 
-// fingerprint hashes what a dead letter has in common with its original, and a number of deaths.
+// fingerprint hashes what a dead letter has in common with its original, together with died, the number of times that
+// the message has been dead-lettered. Passing died-1 gives the fingerprint of the copy from which a dead letter was
+// made.
 func fingerprint(found *status.Copy, died int64) string {
 	id, _ := found.Record.Header(kernel.HeaderMessageID)
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %d %s", died, found.Record.Timestamp, found.PayloadBytes, found.Checksum, id))

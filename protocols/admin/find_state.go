@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// addCopyStates sets the groups of copies, which describe found.
+// addCopyStates sets the Groups field of each copy, which holds the copy's state for each of its readers. copies[i]
+// describes found[i].
 func (c *caller) addCopyStates(vhost string, copies []api.FoundCopy, found []status.Copy) {
 	// The connections and the Kafka groups are fetched once for all copies, because that asks other nodes.
 	var ids []uint64
@@ -60,7 +61,8 @@ func hasKafkaReaders(found status.Copy) bool {
 	return found.Topic.Kind == kernel.Plain && !found.Topic.Volatile()
 }
 
-// shareGroupState describes a state in a share group of a topic. conn is its consumer's, or nil.
+// shareGroupState describes the state of a record in one share group of topic t. conn is the connection of the consumer
+// that holds the record, or nil.
 func (c *caller) shareGroupState(
 	t *kernel.Topic,
 	g *statuspb.RecordState,
@@ -95,7 +97,8 @@ func (c *caller) shareGroupState(
 	return s, exists
 }
 
-// addKafkaStates adds the consumer groups that have an offset in the copy's topic, or a member on it.
+// addKafkaStates adds the consumer groups that have an offset in the copy's topic, or a member that is assigned to that
+// topic.
 func addKafkaStates(fc *api.FoundCopy, groups []kafkaGroup) {
 	added := 0
 	for i := range groups {

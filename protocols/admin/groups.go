@@ -71,7 +71,8 @@ func (c *caller) shareGroups(vhost string) []status.ShareGroup {
 	return c.s.status.ShareGroups(func(a kernel.ShareGroupAddress) bool { return a.Tenant == vhost })
 }
 
-// getGroup takes the name of a queue, a share address, a route group as listed, or a Kafka consumer group.
+// getGroup describes one group. The name in the path is a queue name, a share address, the name of a route's group as
+// listGroups shows it, or the ID of a Kafka consumer group.
 func getGroup(c *caller, req *api.ObjectPath) (*api.GroupDetails, error) {
 	vhost, name := req.VHost, req.Name
 	g, ok := c.s.status.Queue(vhost, name)
@@ -113,8 +114,8 @@ func (c *caller) describeKafkaGroup(vhost, name string) (*api.GroupDetails, erro
 	return &api.GroupDetails{Group: groups[0].asGroup(), Partitions: groups[0].Partitions}, nil
 }
 
-// deleteGroup takes a share address, or the name of a Kafka consumer or share group. It deletes neither a group with
-// members nor a queue.
+// deleteGroup deletes the group that the path names by a share address, or by the name of a Kafka consumer or share
+// group. It does not delete a group that has members, or a queue.
 func deleteGroup(c *caller, req *api.ObjectPath) (api.NoContent, error) {
 	vhost, name := req.VHost, req.Name
 	err := c.withConn(vhost, func(conn *broker.Conn) error {
@@ -151,7 +152,8 @@ func parsePosition(to string) (p kernel.Position, err error) {
 	return kernel.Position{Kind: kernel.AtTime, Value: at.UnixMilli()}, nil
 }
 
-// rewindGroup rewinds a consumer group only while it has no members, as Kafka does.
+// rewindGroup moves a group to another position. As in Kafka, a consumer group can be moved only while it has no
+// members.
 func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 	to, err := parsePosition(string(req.Body.To))
 	if err != nil {

@@ -25,7 +25,7 @@ func failed(reason string) *api.HealthCheck {
 // checkLive succeeds while the process is responsive.
 func checkLive(*caller, *api.NoParameters) (*api.HealthCheck, error) { return passed(), nil }
 
-// readiness fails with the reason if the node cannot serve clients.
+// readiness returns a passed check if the node can serve clients, and otherwise a failed check with the reason.
 func (s *Server) readiness() *api.HealthCheck {
 	if err := s.cfg.Ready(); err != nil {
 		return failed(err.Error())
@@ -77,7 +77,7 @@ func checkAlarms(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
 // localAlarms is RabbitMQ's reason for a failed local-alarms check.
 const localAlarms = "There are alarms in effect on the node"
 
-// checkLocalAlarms also fails if the node is not ready.
+// checkLocalAlarms fails if this node has a memory or disk alarm, or is not ready.
 func checkLocalAlarms(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
 	on := c.s.activeAlarms()
 	delete(on, "replicas")

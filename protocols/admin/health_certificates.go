@@ -21,7 +21,7 @@ type TLSListener struct {
 	CertFile string
 	Chain    [][]byte // the certificate and its intermediates, in DER
 	CAFile   string   // several paths are separated by commas
-	CAs      [][]byte // those that verify peers, in DER
+	CAs      [][]byte // the CAs that verify peers, in DER
 }
 
 // unitDays has the lengths of RabbitMQ's units of time.
@@ -68,7 +68,7 @@ func checkCertificateExpiry(c *caller, req *api.ExpiryPath) (*api.HealthCheck, e
 	return &api.HealthCheck{Status: api.CheckFailed, Reason: "Certificates expiring", Expired: expiring}, nil
 }
 
-// expiriesWithin returns the times in UTC, sorted, of the certificates that expire within so many days.
+// expiriesWithin returns the times in UTC, sorted, of the certificates that expire within the given number of days.
 func expiriesWithin(certificates [][]byte, days float64) []string {
 	const secondsPerDay = 24 * 60 * 60
 	deadline := float64(time.Now().Unix()) + days*secondsPerDay // a time.Duration ends at 292 years
@@ -82,8 +82,9 @@ func expiriesWithin(certificates [][]byte, days float64) []string {
 	return times
 }
 
-// certificates returns when each file of certificates that this node has loaded stops being usable. A chain
-// does so with its first certificate, and a file of CAs with its last, because a rotation leaves old ones in it.
+// certificates returns when each file of certificates that this node has loaded stops being usable. A chain is unusable
+// once its earliest certificate expires. A file of CAs is unusable only once its latest certificate expires, because a
+// rotation leaves old CAs in the file.
 func (s *Server) certificates() (list []*statuspb.Certificate) {
 	if s.cfg.TLSListeners == nil {
 		return nil

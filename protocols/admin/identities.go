@@ -17,7 +17,8 @@ const maxIdentitySessions = 2000
 // identityTable collects identities by name.
 type identityTable map[string]*api.Identity
 
-// of returns the entry of a user. That of a local user is not kept.
+// of returns the entry of a user, and adds it if necessary. For a local user it returns a temporary entry that is not
+// in the table.
 func (t identityTable) of(user string) *api.Identity {
 	if info, ok := t[user]; ok {
 		return info
@@ -31,7 +32,7 @@ func (t identityTable) of(user string) *api.Identity {
 }
 
 // listIdentities shows the external identities that are revoked or connected, or that have a queue or a session. The
-// broker keeps no list of the others.
+// broker keeps no list of other external identities.
 func listIdentities(c *caller, req *api.ListIdentitiesRequest) (*rest.Rows[api.Identity], error) {
 	all := identityTable{}
 	for _, r := range c.s.broker.RevokedIdentities() {

@@ -27,9 +27,9 @@ type kafkaOffset struct {
 	offset    int64
 }
 
-// kafkaGroups returns by name the consumer groups of vhost that have members or offsets; unless
-// name is empty, only that one. Users without the monitoring tag see those that they may read, as
-// in DescribeGroups.
+// kafkaGroups returns the consumer groups of vhost that have members or offsets, sorted by name. If name is not empty,
+// it returns only that group. Users without the monitoring tag see only the groups that they may describe, as in
+// Kafka's DescribeGroups.
 func (c *caller) kafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 	groups, err := c.allKafkaGroups(vhost, name)
 	if err != nil {
@@ -38,7 +38,7 @@ func (c *caller) kafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 	return c.visibleKafkaGroups(vhost, groups)
 }
 
-// allKafkaGroups is kafkaGroups with the groups that the user may not see.
+// allKafkaGroups returns the consumer groups that kafkaGroups selects, including those that the user may not see.
 func (c *caller) allKafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 	ctx, cancel, err := c.atHome(vhost)
 	if err != nil {
@@ -96,7 +96,7 @@ func (c *caller) allKafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 	return groups, nil
 }
 
-// visibleKafkaGroups returns those of groups that the user may see. It does not modify groups.
+// visibleKafkaGroups returns the elements of groups that the user may see. It does not modify groups.
 func (c *caller) visibleKafkaGroups(vhost string, groups []kafkaGroup) ([]kafkaGroup, error) {
 	if len(groups) == 0 || c.hasRole(api.RoleMonitoring) {
 		return groups, nil
@@ -111,8 +111,8 @@ func (c *caller) visibleKafkaGroups(vhost string, groups []kafkaGroup) ([]kafkaG
 	return groups, err
 }
 
-// availableKafkaGroups is kafkaGroups for a listing that also has other content. If the groups'
-// coordinator is down, it marks the response and returns none.
+// availableKafkaGroups returns the visible consumer groups of vhost, for a listing that also has other content. If the
+// groups' coordinator is down, it adds missingVHostsHeader to the response and returns no groups instead of failing.
 func (c *caller) availableKafkaGroups(vhost string) ([]kafkaGroup, error) {
 	groups, err := c.kafkaGroups(vhost, "")
 	return groups, c.tolerateDown(vhost, err)
@@ -169,7 +169,7 @@ func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 	}, true
 }
 
-// asGroup reports a consumer group's lag as its ready messages.
+// asGroup converts a consumer group to an entry of /api/groups. The group's lag is reported as its ready messages.
 func (g *kafkaGroup) asGroup() api.Group {
 	info := api.Group{Name: g.Name, VHost: g.VHost, Kind: "kafka", State: stateOf(!g.Incomplete)}
 	for _, o := range g.offsets {

@@ -6,10 +6,11 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// The operations on a migration need an administrator, because it connects to another broker and imports access rules.
+// The operations on a migration need an administrator, because a migration connects to another broker and imports
+// access rules.
 
 // migrationRequest audits and converts the body of a change. It lifts the timeouts, because each request to Kafka has
-// its own time limit, and a finish reads the compacted topics in full.
+// its own time limit, and finishing a migration reads the compacted topics in full.
 func (c *caller) migrationRequest(vhost string, body api.MigrationFinish) (*migration.Request, error) {
 	user, err := c.runAs("migration", body.User)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 // These are RabbitMQ's routes for quotas, which it calls limits. See also quotas.go.
 
-// limitRows returns the response with those of some tenants or users that have limits.
+// limitRows returns rows as a list response, without the tenants or users that have no limits.
 func limitRows(rows []api.Limits) *rest.Rows[api.Limits] {
 	rows = slices.DeleteFunc(rows, func(l api.Limits) bool { return len(l.Value) == 0 })
 	return rest.Items(rows, func(l *api.Limits) string { return l.VHost + l.User })
@@ -27,7 +27,7 @@ func listVHostLimits(c *caller, req *api.TenantPath) (*rest.Rows[api.Limits], er
 	return limitRows(rows), nil
 }
 
-// listUserLimits shows users without the monitoring tag only their own limits.
+// listUserLimits lists the limits of users. Users without the monitoring tag see only their own.
 func listUserLimits(c *caller, req *api.UserPath) (*rest.Rows[api.Limits], error) {
 	rows := []api.Limits{}
 	for _, u := range c.s.broker.Users() {
@@ -41,7 +41,7 @@ func listUserLimits(c *caller, req *api.UserPath) (*rest.Rows[api.Limits], error
 	return limitRows(rows), nil
 }
 
-// quotaChange returns the new quotas of a virtual host or user for its old ones.
+// quotaChange returns the new quotas of a virtual host or user given the old quotas.
 type quotaChange = func(kernel.Quotas) kernel.Quotas
 
 // setLimit audits and returns the change that sets a limit.
@@ -54,7 +54,8 @@ func (c *caller) setLimit(name string, body api.LimitSettings) (quotaChange, err
 	return func(q kernel.Quotas) kernel.Quotas { return q.With(kernel.Quotas{name: *body.Value}) }, nil
 }
 
-// removeLimit returns the change that removes a limit. As in RabbitMQ, one that is not set is not an error.
+// removeLimit returns the change that removes a limit. As in RabbitMQ, removing a limit that is not set is not an
+// error.
 func removeLimit(name string) quotaChange {
 	return func(q kernel.Quotas) kernel.Quotas { return q.Without(name) }
 }

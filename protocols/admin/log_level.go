@@ -30,7 +30,8 @@ func getLogLevel(c *caller, req *api.NodePath) ([]api.LogLevel, error) {
 	return list, nil
 }
 
-// putLogLevel sets the level in the body, or those of a list as getLogLevel returns it.
+// putLogLevel sets the level in the body, or the level of each node if the body is a list in the format that
+// getLogLevel returns.
 func putLogLevel(c *caller, req *api.PutLogLevelRequest) (api.NoContent, error) {
 	if req.Items == nil {
 		return api.NoContent{}, c.setLogLevel(nodeID(req.Node), req.Body.Level)
@@ -49,7 +50,7 @@ func putLogLevel(c *caller, req *api.PutLogLevelRequest) (api.NoContent, error) 
 	return api.NoContent{}, nil
 }
 
-// setLogLevel sets the level of a node, or of all if its ID is empty. It fails with 503 if a node did not answer;
+// setLogLevel sets the level of a node, or of all nodes if node is empty. It fails with 503 if a node did not answer;
 // the others then have the new level.
 func (c *caller) setLogLevel(node, level string) error {
 	if level == "" {

@@ -13,15 +13,14 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// maxLogGroups limits the share groups in a api.Log, and the consumers of each group.
+// maxLogGroups limits the share groups in an api.Log, and the consumers of each group.
 const maxLogGroups = 100
 
 // topicKinds holds the API names of the topic kinds.
 var topicKinds = []string{kernel.Plain: "plain", kernel.Filter: "filter", kernel.Linked: "linked"}
 
-// logAddress returns the topic in the path, with the group of its queue. The name is a
-// share address, or a topic of the kind in the query. Without one, the first kind that
-// exists is used.
+// logAddress returns the topic in the path, with the group of its queue. The name is a share address, or a topic of the
+// kind in the query. If the query names no kind, the first kind that exists is used.
 func (c *caller) logAddress(path api.LogPath) (kernel.ShareGroupAddress, error) {
 	if isShare(path.Name) {
 		q, err := c.queue(path.VHost, path.Name)

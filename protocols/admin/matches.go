@@ -13,10 +13,11 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// matchPolicy names only queues, topics and exchanges of the path's tenant, all of which the listings show the caller.
+// matchPolicy returns the handler that reports what a policy would match, without setting the policy. The report needs
+// no filtering: it names only queues, topics and exchanges of the path's tenant, and the caller can list all of those.
 func matchPolicy(operator bool) handler[api.PutPolicyRequest, *match.Report] {
 	return func(c *caller, req *api.PutPolicyRequest) (*match.Report, error) {
-		c.refusalRecorded = true // nothing is refused until the change itself is
+		c.refusalRecorded = true // this is only a preview, so its errors are not recorded as refusals
 		p, err := req.Body.Policy(req.VHost, operator, req.Name)
 		if err != nil {
 			return nil, err
@@ -78,7 +79,7 @@ func (s storedObjects) KafkaNames(ctx context.Context, tenant string, resource k
 func (s storedObjects) RetainedTopics(ctx context.Context, tenant, filter string, fn func(topic string) bool) error {
 	conn, err := s.c.connect(tenant)
 	if err != nil {
-		return nil // it has no access to the tenant
+		return nil // the administrator has no access to the tenant
 	}
 	defer conn.Close()
 

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// messagesMemory is reserved before messages are read, for them and for the read buffer.
+	// messagesMemory is reserved before messages are read. It covers the messages and the read buffer.
 	messagesMemory = 32 << 20
 	// messageBytes is the memory of a listed message without its payload, keys and properties.
 	messageBytes = 256
@@ -23,7 +23,8 @@ func (s *Server) describeRecord(v *kernel.View, topic string) (exchange, key str
 	return exchange, key, properties
 }
 
-// writeMessages is rest.WriteMessages with the memory of each message.
+// writeMessages responds with messages through rest.WriteMessages. memory estimates the bytes of one message, and the
+// request keeps the sum reserved while it writes.
 func writeMessages[M any](c *httpCaller, page any, messages []M, memory func(*M) int, payload func(*M) *string) error {
 	size := 0
 	for i := range messages {

@@ -41,7 +41,8 @@ func decodePayload(b *api.Publishing) ([]byte, error) {
 	return nil, rest.BadRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 }
 
-// publishJSON does not store an unroutable message. The response then has "routed": false.
+// publishJSON publishes a message that is given in RabbitMQ's JSON format. An unroutable message is not stored, and the
+// response then has "routed": false.
 func publishJSON(c *caller, req *api.PublishToExchangeRequest) (_ *api.Published, err error) {
 	conn, err := c.connect(req.VHost)
 	if err != nil {
@@ -206,8 +207,7 @@ func getMessages(c *httpCaller, req *api.GetMessagesRequest) error {
 		}
 		defer consumer.Leave()
 		list, err = c.acquireMessages(consumer, b, q.Address.Topic)
-		// The messages are settled only after all are acquired. Otherwise a requeued one would be fetched
-		// again.
+		// The messages are settled only after all are acquired. Otherwise a requeued message would be fetched again.
 		for i := range list {
 			consumer.Settle(mode.outcome, list[i].partition, list[i].offset, list[i].offset)
 		}

@@ -63,7 +63,7 @@ var (
 	metricCommitted = gauge("trivium_consumer_group_committed_offset", "Committed offset of the Kafka consumer group.")
 )
 
-// perObjectMetrics covers the virtual hosts that the user
+// perObjectMetrics serves the metrics of each queue, topic, group and other object in the virtual hosts that the user
 // may list.
 func perObjectMetrics(c *httpCaller, _ *api.NoParameters) error {
 	page := &metricsPage{lines: map[*objectMetric][]byte{}}
@@ -138,9 +138,9 @@ func (p *metricsPage) write(w io.Writer) {
 	}
 }
 
-// fill adds the objects that this node owns, so that each series comes from one node. The
-// exceptions are exchanges, for which each node counts its own clients' publishes, and the sessions
-// of a virtual host, of which each node counts those that it leads.
+// fill adds the objects that this node owns, so that each series comes from one node. There are two exceptions. For an
+// exchange, each node counts the publishes of its own clients. For the sessions of a virtual host, each node counts the
+// sessions that it leads.
 func (p *metricsPage) fill(c *caller) error {
 	vhosts := c.visibleVHosts()
 	for _, x := range c.s.status.LocalExchangeTraffic() {

@@ -31,7 +31,7 @@ func redrive(c *caller, req *api.RedriveRequest) (*api.ResourceName, error) {
 	return c.startMove(spec)
 }
 
-// newMove returns a shovel that empties a queue, and whose name begins with kind. Its target is incomplete.
+// newMove returns a shovel that empties a queue, and whose name begins with kind. The caller completes the target.
 func (c *caller) newMove(kind string, queue api.ObjectPath, selection api.MessageSelection) shovel.Spec {
 	spec := shovel.Spec{
 		Tenant:      queue.VHost,

@@ -13,7 +13,7 @@ func retainedMemory(info *api.Retained) int {
 	return messageBytes + len(info.Topic) + len(info.Payload)
 }
 
-// listRetained pages by topic name, because there may be millions of retained messages.
+// listRetained lists retained messages. It pages by topic name, because there may be millions of retained messages.
 func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	limits, err := parseBrowseLimits(req.MessageLimits)
 	if err != nil {
@@ -69,7 +69,8 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	})
 }
 
-// deleteRetained publishes an empty retained message as in MQTT, which current subscribers receive.
+// deleteRetained deletes a retained message as MQTT does, by publishing an empty retained message. Current subscribers
+// receive that empty message.
 func deleteRetained(c *caller, req *api.RetainedPath) (api.NoContent, error) {
 	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
 		result := make(publishResult, 1)

@@ -22,7 +22,8 @@ import (
 
 // A virtual host may have a million sessions, so no request holds all of them.
 const (
-	// maxSortedSessions limits a list in another order than that of the keys.
+	// maxSortedSessions limits a list that is not in key order (virtual host, then client ID), because such a list is
+	// sorted in memory.
 	maxSortedSessions = 5000
 	// maxSkippedSessions limits the sessions before a page that is addressed by its number.
 	maxSkippedSessions = 100_000
@@ -38,7 +39,7 @@ const (
 type sessionList struct {
 	c      *caller
 	req    *api.ListMQTTSessionsRequest
-	vhosts []string // those that remain, ascending; scan reads the first
+	vhosts []string // the virtual hosts left to read, ascending; scan reads the first
 	scan   status.SessionScan
 	counts status.SessionCounts
 }
@@ -131,8 +132,8 @@ func (l *sessionList) next(n int) ([]status.Session, error) {
 	return sessions, err
 }
 
-// markMissing names the virtual hosts with sessions in a data group that did not answer, and returns
-// those groups.
+// markMissing adds missingVHostsHeader for each virtual host with sessions in a data group that did not answer. It
+// returns those data groups.
 func (l *sessionList) markMissing() (groups []uint32) {
 	missing := func(loc kernel.Location) bool { return l.scan.Missing[loc] }
 	for loc := range l.scan.Missing {
@@ -147,7 +148,7 @@ func (l *sessionList) markMissing() (groups []uint32) {
 	return groups
 }
 
-// sendSorted responds with a short list in any order.
+// sendSorted reads up to maxSortedSessions sessions, and responds with them in the requested order.
 func (l *sessionList) sendSorted() error {
 	tooMany := rest.BadRequest(fmt.Sprintf(
 		"more than %d sessions can be listed only in the order of their client IDs; omit sort and sort_reverse, or add a filter",
@@ -173,8 +174,9 @@ func (l *sessionList) sendSorted() error {
 	return rest.Items(rows, func(s *api.MQTTSession) string { return s.ClientID }).Send(l.c.Request)
 }
 
-// readPage returns the sessions of a page and the cursor after them. seen counts them with those
-// before and after the page that it has read. With count it reads on while there is time.
+// readPage returns the sessions of a page and the cursor after them. seen is the number of sessions read, including
+// those before and after the page. If count is set, readPage keeps reading past the page to count the matches, until
+// sessionSearchTime has passed.
 func (l *sessionList) readPage(p rest.Pagination, count bool) (sessions []status.Session, cursor string, seen int, err error) {
 	first, end := (p.Number-1)*p.Size, p.Number*p.Size
 	deadline := time.Now().Add(sessionSearchTime)

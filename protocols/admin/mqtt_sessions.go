@@ -13,8 +13,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// canSeeSession applies the rule for connections: users without the monitoring tag see only their
-// own. A session whose leader did not answer was selected by its owner before.
+// canSeeSession applies the rule for connections: users without the monitoring tag see only their own. A session whose
+// leader did not answer has no known owner. It counts as visible, because the scan that found it has already filtered
+// by owner.
 func (c *caller) canSeeSession(s *status.Session) bool {
 	return s.Err != nil || (s.Description != nil && c.canSee(string(s.Description.Owner), s.Tenant))
 }
@@ -63,7 +64,8 @@ func describeSession(s *status.Session, connection string) api.MQTTSession {
 	return info
 }
 
-// describeSubscriptions also reports whether the leader of a share group did not answer.
+// describeSubscriptions describes the subscriptions of a session. incomplete is true if the leader of a share group did
+// not answer.
 func (c *caller) describeSubscriptions(subs []*sessionpb.SubscriptionDescription) (list []api.MQTTSubscription, incomplete bool) {
 	list = make([]api.MQTTSubscription, len(subs))
 	var groups []status.ShareGroup
@@ -125,9 +127,8 @@ func getMQTTSession(c *caller, req *api.MQTTSessionPath) (*api.MQTTSessionDetail
 	return &api.MQTTSessionDetails{MQTTSession: info, Details: details}, nil
 }
 
-// deleteMQTTSession acts like a client
-// that connects with a clean start and disconnects, so the owner or an administrator may
-// do it, and a connected client is disconnected.
+// deleteMQTTSession deletes a session by acting like a client that connects with a clean start and then disconnects.
+// The session's owner or an administrator may do that. A client that is connected to the session is disconnected.
 func deleteMQTTSession(c *caller, req *api.MQTTSessionPath) (api.NoContent, error) {
 	if _, _, err := c.mqttSession(req); err != nil {
 		return api.NoContent{}, err

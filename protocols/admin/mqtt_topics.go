@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// maxWatchSeconds limits a watch, so that it ends before rest.WriteTimeout and its login is checked again.
+	// maxWatchSeconds limits the duration of a watch (see watchTopics). The watch then ends before rest.WriteTimeout,
+	// and the client's next request has its login checked again.
 	maxWatchSeconds = 45
 	// maxWatches limits the watches on a node, and maxUserWatches those of a user.
 	maxWatches     = 32

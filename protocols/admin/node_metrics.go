@@ -15,7 +15,8 @@ import (
 // tenantLabel marks the series that name a tenant or its objects.
 const tenantLabel = "vhost"
 
-// nodeMetrics needs no login, so it is outside the memory budget.
+// nodeMetrics serves /metrics. The series of tenants are included only for a monitoring user. The operation needs no
+// login, so it is outside the memory budget.
 func nodeMetrics(c *httpCaller, _ *api.NoParameters) error {
 	page := c.s.publicMetrics
 	if c.mayMonitor() {
@@ -25,8 +26,8 @@ func nodeMetrics(c *httpCaller, _ *api.NoParameters) error {
 	return nil
 }
 
-// metricsHandlers returns the handlers of the page with all series, and of that without the series of tenants.
-// A timeout handler buffers each page, so a client that does not read it delays no other.
+// metricsHandlers returns two handlers for /metrics: full has all series, and public omits the series of tenants. A
+// timeout handler buffers each response, so a client that does not read delays no other client.
 func metricsHandlers(g prometheus.Gatherer) (full, public http.Handler) {
 	building := make(chan struct{}, maxScrapes)
 	handlerFor := func(g prometheus.Gatherer) http.Handler {
@@ -44,8 +45,8 @@ func metricsHandlers(g prometheus.Gatherer) (full, public http.Handler) {
 	return handlerFor(g), handlerFor(withoutTenants(g))
 }
 
-// mayMonitor reports whether a request has the credentials of a user who may see all tenants. A node
-// that is not ready cannot tell, and must still be scraped.
+// mayMonitor reports whether a request has the credentials of a user who may see all tenants. It returns false on a
+// node that is not ready, because such a node cannot check credentials but must still be scraped.
 func (c *httpCaller) mayMonitor() bool {
 	select {
 	case <-c.s.opened:

@@ -22,7 +22,7 @@ func isOnline(n *kernel.ClusterNode) bool {
 	return n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused
 }
 
-// figures measures this node.
+// figures returns this node's current resource usage, alarms, listeners and certificates.
 func (s *Server) figures() *statuspb.NodeFigures {
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(memory)
@@ -105,7 +105,7 @@ func describeNode(f *statuspb.NodeFigures) api.Node {
 	return info
 }
 
-// nodes describes all members, by name.
+// nodes describes all members of the cluster, sorted by name.
 func (c *caller) nodes() (list []api.Node) {
 	for _, f := range c.s.status.Nodes(c.ctx) {
 		list = append(list, describeNode(f))
@@ -136,7 +136,7 @@ func getNode(c *caller, req *api.NodePath) (*api.Node, error) {
 	return nil, rest.ErrNotFound
 }
 
-// getNodeMemory gives the node's mem_used for all totals.
+// getNodeMemory responds in the format of RabbitMQ's memory breakdown. All three totals are the node's mem_used.
 func getNodeMemory(c *caller, req *api.NodePath) (*api.NodeMemory, error) {
 	for _, n := range c.nodes() {
 		if n.Name != req.Node {

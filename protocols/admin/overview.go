@@ -34,7 +34,8 @@ var exchangeTypes = []api.ExchangeType{
 	{Name: "x-local-random", Description: "Random exchange that prefers its node", Enabled: true},
 }
 
-// getOverview shows the totals of all tenants and the listeners only to administrators and monitors, as RabbitMQ does.
+// getOverview serves GET /api/overview. As in RabbitMQ, only administrators and monitoring users see the listeners and
+// the totals of all tenants.
 func getOverview(c *caller, _ *api.NoParameters) (*api.Overview, error) {
 	s := c.s
 	out := api.Overview{

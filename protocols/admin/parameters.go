@@ -16,7 +16,7 @@ func emptyList[Request any](*caller, *Request) (*rest.Rows[struct{}], error) {
 	return rest.Items(nil, func(*struct{}) string { return "" }), nil
 }
 
-// noSuchObject handles the elements of an empty list.
+// noSuchObject responds with 404. It handles requests for an element of a list that is always empty.
 func noSuchObject[Request any](*caller, *Request) (api.NoContent, error) {
 	return api.NoContent{}, rest.ErrNotFound
 }

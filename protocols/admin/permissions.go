@@ -89,7 +89,7 @@ func (c *caller) topicPermissions(want func(kernel.TopicPermission) bool) []kern
 	return slices.DeleteFunc(c.s.broker.TopicPermissions(), func(p kernel.TopicPermission) bool { return !want(p) })
 }
 
-// topicPermissionsAt returns those of a user in a virtual host.
+// topicPermissionsAt returns the topic permissions of a user in a virtual host.
 func (c *caller) topicPermissionsAt(path api.TenantUserPath) []kernel.TopicPermission {
 	return c.topicPermissions(func(p kernel.TopicPermission) bool { return p.Tenant == path.VHost && p.User == path.User })
 }

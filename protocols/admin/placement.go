@@ -37,7 +37,8 @@ func stateOf(answered bool) string {
 	return "down"
 }
 
-// placement describes a location. answered says whether its leader has answered.
+// placement returns the leader and the replicas of a location (a data group or a process), and caches them for the
+// request. answered says whether its leader has answered.
 func (c *caller) placement(loc kernel.Location, answered bool) api.Replicas {
 	info, ok := c.placements[loc]
 	if !ok {
@@ -82,7 +83,8 @@ func (c *caller) atHome(vhost string) (context.Context, context.CancelFunc, erro
 	return ctx, cancel, nil
 }
 
-// tolerateDown returns err, unless it only means that a part of a listing is missing.
+// tolerateDown returns nil for an error that only leaves a listing incomplete, and err otherwise. If the tenant's data
+// group is unavailable, it adds vhost to missingVHostsHeader.
 func (c *caller) tolerateDown(vhost string, err error) error {
 	switch {
 	case err == nil || err == rest.ErrNotFound: // the tenant was deleted meanwhile

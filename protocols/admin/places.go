@@ -11,19 +11,20 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// placeTimeout is how long a request waits while its party's share of http.max_connections is busy.
+// placeTimeout is how long a request waits for a place, which is one of the http.max_connections connections. The
+// places are shared among parties, such as tenants; see listener.Places.
 const placeTimeout = 5 * time.Second
 
-// occupyPlace gives the connection of a request whose user is known one of http.max_connections. It reports
-// false if none became free in time. The caller must then refuse the request and close the connection.
+// occupyPlace takes a place for the connection of a request whose user has logged in. It reports false if no place
+// became free in time. The caller must then refuse the request and close the connection.
 func (s *Server) occupyPlace(r *http.Request, user users.Account) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), placeTimeout)
 	defer cancel()
 	return listener.Occupy(ctx, connOf(r), s.partyOf(r, user)) == nil
 }
 
-// partyOf returns the party in whose share a request counts. Publishers count by tenant, whoever their user is,
-// because a fleet may have a user for each device, or use an administrator's.
+// partyOf returns the party against whose share of the places a request counts. Publishers count by tenant and not by
+// user, because a fleet may have a user for each device, or use an administrator's.
 func (s *Server) partyOf(r *http.Request, user users.Account) listener.Party {
 	// The path has not been routed yet. A tenant follows the kind of resource, as in /api/queues/{tenant}.
 	var kind, tenant string

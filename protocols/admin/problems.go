@@ -13,7 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// listProblems includes the problems of the cluster, also in the list of one tenant.
+// listProblems lists the problems that the user may see. The list of one tenant also includes the problems of the
+// cluster.
 func listProblems(c *caller, req *api.TenantPath) (*rest.Rows[api.Problem], error) {
 	all, err := c.s.broker.Problems.List(c.ctx)
 	if err != nil {
@@ -40,8 +41,8 @@ func listProblems(c *caller, req *api.TenantPath) (*rest.Rows[api.Problem], erro
 	return rest.Items(rows, func(p *api.Problem) string { return p.Name }), nil
 }
 
-// describeProblem returns what the user may see of a problem. Users without the monitoring tag see those
-// of their virtual hosts, and that the cluster makes their clients wait.
+// describeProblem returns what the user may see of a problem. Users without the monitoring tag see the problems of
+// their virtual hosts, and the public text of cluster problems that make their clients wait.
 func (c *caller) describeProblem(p *problem.Problem) (_ api.Problem, visible bool) {
 	info := api.Problem{Severity: p.Severity, Kind: p.Kind, VHost: p.Tenant, Title: p.Title, Since: p.Since.UnixMilli()}
 	if c.hasRole(api.RoleMonitoring) {
@@ -63,7 +64,7 @@ func (c *caller) describeProblem(p *problem.Problem) (_ api.Problem, visible boo
 		problem.RouteObject, problem.ShovelObject, problem.GroupObject:
 		info.ObjectType, info.Object = p.Object.Type, p.Object.Name
 	}
-	if p.Name == info.Object || p.Kind == problem.Discards || p.Kind == problem.Refusals { // those are named by their reason
+	if p.Name == info.Object || p.Kind == problem.Discards || p.Kind == problem.Refusals { // these kinds are named by reason
 		info.Name = p.Name
 	}
 	return info, c.hasAccess(p.Tenant) && c.canSeeObjectOf(p)
@@ -76,7 +77,7 @@ func (c *caller) canSeeObjectOf(p *problem.Problem) (visible bool) {
 		spec, ok := c.s.broker.Shovels.Get(p.Tenant, p.Name)
 		return ok && c.canSeeShovel(spec)
 	case p.Object.Type == problem.GroupObject:
-		_ = c.withConn(p.Tenant, func(conn *broker.Conn) error { // after an error it stays hidden
+		_ = c.withConn(p.Tenant, func(conn *broker.Conn) error { // after an error the group stays hidden
 			visible = conn.MayDo(kernel.OpDescribe, topology.KindGroup, p.Name)
 			return nil
 		})
@@ -85,8 +86,8 @@ func (c *caller) canSeeObjectOf(p *problem.Problem) (visible bool) {
 	return true
 }
 
-// recordRefusal records the error of a request for the list of problems, which adapters do by their client events.
-// Only the first call for a request counts.
+// recordRefusal records the error of a request for the list of problems. The other protocols record their refusals
+// through client events. Only the first call for a request counts.
 func (c *caller) recordRefusal(operation kernel.RefusedOperation, vhost string, err error) {
 	e, ok := errors.AsType[*kernel.Error](err)
 	if !ok || c.refusalRecorded || !c.s.broker.HasTenant(vhost) {
@@ -113,7 +114,7 @@ func (c *caller) recordFailure(err error) {
 
 	namesObject := strings.Count(c.Operation.Route, "{") > 1
 	switch {
-	case c.Operation == api.Publish.Declaration && !c.refusalRecorded: // it has not reached its handler
+	case c.Operation == api.Publish.Declaration && !c.refusalRecorded: // refused before its handler ran
 		c.recordRefusedPublish(vhost, err)
 	case namesObject && kernel.CodeOf(err) != kernel.CodeNotFound:
 		c.recordRefusal(kernel.RefusedRequest, vhost, err)

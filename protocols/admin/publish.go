@@ -108,7 +108,7 @@ func messageHeaders(req *api.PublishRequest) (list []kernel.Header, err error) {
 			continue
 		}
 
-		// Every protocol must be able to deliver it.
+		// Every protocol must be able to deliver the header.
 		isProperty := name == kernel.HeaderContentType || name == kernel.HeaderContentEncoding
 		if !utf8.ValidString(value) || (isProperty && len(value) > kernel.MaxName) {
 			return nil, rest.BadRequest("the header " + name + " is too long, or is not UTF-8")
@@ -118,8 +118,8 @@ func messageHeaders(req *api.PublishRequest) (list []kernel.Header, err error) {
 	return list, nil
 }
 
-// dedupID returns the deduplication ID of a request with an Idempotency-Key. It takes the half of the hash
-// that kernel.NewDedupID does not, so no other user can suppress the message with an x-deduplication-id.
+// dedupID returns the deduplication ID of a request with an Idempotency-Key. It uses the half of the SHA-256 hash that
+// kernel.NewDedupID does not use, so no other user can suppress the message with an x-deduplication-id.
 func (c *caller) dedupID(to destination, key string) kernel.DedupID {
 	if key == "" {
 		return kernel.DedupID{}
@@ -128,7 +128,8 @@ func (c *caller) dedupID(to destination, key string) kernel.DedupID {
 	return kernel.DedupID(sum[sha256.Size/2:])
 }
 
-// publishError gives an error the status that HTTP clients expect, where that of RabbitMQ's API differs.
+// publishError gives an error the status that HTTP clients expect, such as 403 or 429, where RabbitMQ's API would use
+// another status.
 func (c *caller) publishError(err error) error {
 	switch code := kernel.CodeOf(err); {
 	case code == kernel.CodeAccessRefused:
@@ -158,7 +159,7 @@ func (c *caller) recordRefusedPublish(tenant string, err error) {
 	if err == nil {
 		return
 	}
-	if !c.hasAccess(tenant) { // a stranger must not add to its problems
+	if !c.hasAccess(tenant) { // a user without access must not add to the tenant's problems
 		tenant = ""
 	}
 	if e, ok := errors.AsType[*rest.Error](err); ok {

@@ -32,15 +32,16 @@ type destination interface {
 var errNoDestination = rest.BadRequest("the query needs one of mqtt_topic (with qos, retain and expiry), queue (with key and expiry), " +
 	"exchange (with routing_key, key and expiry) or kafka_topic (with key), and no other parameter")
 
-// parseDestination refuses an option that the destination does not take, because the message would otherwise
-// arrive without it.
+// parseDestination returns the destination that the query names. It refuses an option that the destination does not
+// take, because the message would otherwise arrive without that option.
 func parseDestination(d *api.Destination) (destination, error) {
 	expiry, err := parseExpiry(d.Expiry)
 	if err != nil {
 		return nil, err
 	}
 
-	// Each case lists the parameters that a destination may have. The first has only options.
+	// Each case lists the parameters that a destination may have. A case matches if all other parameters are absent.
+	// The first case matches a query that names no destination, which is an error.
 	switch key := valueOf(d.Key); *d {
 	case api.Destination{QoS: d.QoS, Retain: d.Retain, RoutingKey: d.RoutingKey, Key: d.Key, Expiry: d.Expiry}:
 	case api.Destination{MQTTTopic: d.MQTTTopic, QoS: d.QoS, Retain: d.Retain, Expiry: d.Expiry}:

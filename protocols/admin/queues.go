@@ -140,7 +140,7 @@ func previewQueueDeletion(c *caller, req *api.ObjectPath) (*api.QueueDeletion, e
 		Consumers:    int(q.Stats.ConsumerCount),
 	}
 	if deletes.Bindings && t.Kind == kernel.Plain {
-		d.Bindings = len(c.bindingsTo(t.Tenant, t.Name)) - 1 // without that of the default exchange
+		d.Bindings = len(c.bindingsTo(t.Tenant, t.Name)) - 1 // without the implicit binding from the default exchange
 	}
 	return &d, nil
 }
@@ -212,7 +212,7 @@ func (c *caller) describeQueue(q *status.ShareGroup) api.Queue {
 	return info
 }
 
-// isBriefColumn reports whether briefQueue has a column. Queues are usually sorted by these.
+// isBriefColumn reports whether briefQueue has a column. Queues are usually sorted by these columns.
 func isBriefColumn(column string) bool {
 	return strings.HasPrefix(column, "message_stats.") ||
 		slices.Contains([]string{
@@ -220,7 +220,8 @@ func isBriefColumn(column string) bool {
 		}, column)
 }
 
-// briefQueue is describeQueue without the policies and the backlog, which is read from the log.
+// briefQueue returns the columns of a queue that are cheap to compute, for sorting. Unlike describeQueue, it omits the
+// policies and the backlog, which is read from the log. It returns nil if column is not among its columns.
 func briefQueue(q *status.ShareGroup, column string) any {
 	if !isBriefColumn(column) {
 		return nil

@@ -17,7 +17,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// listQuotas shows users without the monitoring tag only the quotas that may apply to them.
+// listQuotas lists quotas with their usage. Users without the monitoring tag see only the quotas that may apply to
+// them.
 func listQuotas(c *caller, req *api.TenantPath) (*rest.Rows[api.Quota], error) {
 	vhosts := c.selectedVHosts(req.VHost)
 	monitors := c.hasRole(api.RoleMonitoring)
@@ -53,8 +54,8 @@ func listMemory(c *caller, req *api.TenantPath) (*rest.Rows[api.Memory], error) 
 // maxAuditedName limits the bytes of a scope in an audit entry, which is made before the scope is checked.
 const maxAuditedName = 1 << 10
 
-// putQuotas sets the given quotas of one scope and removes those that are null, or sets those of a list as
-// listQuotas returns it.
+// putQuotas sets the given quotas of one scope and removes those that are null. The body may instead be a list of
+// quotas in the format that listQuotas returns.
 func putQuotas(c *caller, req *api.PutQuotasRequest) (api.NoContent, error) {
 	changes := []api.QuotaSettings{req.Body}
 	if req.Items != nil {
@@ -120,8 +121,8 @@ func (c *caller) setQuotas(change api.QuotaSettings) error {
 	})
 }
 
-// publishTurnWait is how long a publish waits for its turn under a rate quota. Without a wait it
-// would never get one beside the clients of other protocols.
+// publishTurnWait is how long a publish waits for its turn under a rate quota. Without this wait, an HTTP publish would
+// never get a turn while clients of other protocols are waiting for theirs.
 const publishTurnWait = 50 * time.Millisecond
 
 // awaitTurn applies the rate quotas to a publish of size bytes.

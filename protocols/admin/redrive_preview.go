@@ -17,8 +17,8 @@ const (
 	redriveSampleBytes = 1 << 20
 )
 
-// previewRedrive reports whether the queue may hold dead
-// letters: they are routed to it, or one of its oldest messages is one, as after a move.
+// previewRedrive reports whether the queue may hold dead letters. That is the case if dead letters are routed to the
+// queue, or if one of its oldest messages is a dead letter, as after a move.
 func previewRedrive(c *caller, req *api.ObjectPath) (*api.RedrivePreview, error) {
 	q, err := c.queue(req.VHost, req.Name)
 	if err != nil {
@@ -64,7 +64,7 @@ func (c *caller) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (
 		Value: progress[i].Floor,
 	}, func(v *kernel.View) bool {
 		_, died := v.Header(kernel.HeaderDeath)
-		_, refused := v.Header(shovel.HeaderError) // one from another broker has no death
+		_, refused := v.Header(shovel.HeaderError) // a dead letter from another broker has no x-death header
 		found = (died || refused) && v.IsBrokerEncoded()
 		records++
 		bytes += v.Size

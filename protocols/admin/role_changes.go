@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// These operations change a part of a role within the commit. A client that reads a role and writes it back would
-// undo what others have changed meanwhile.
+// These operations change a part of a role atomically, within the catalog commit. A client that instead reads the whole
+// role and writes it back would undo what others have changed meanwhile.
 
 // changeRole changes a role atomically, and audits the result. edit may modify the role's list of permissions,
 // but not the slices of an element.
@@ -32,7 +32,8 @@ func (c *caller) changeRole(name string, create bool, edit func(*kernel.Role) er
 	return err
 }
 
-// permissionIn returns the index of a role's permission in a tenant, which it adds if necessary.
+// permissionIn returns the index of a role's permission in a tenant. It adds an empty permission if the role has none
+// there.
 func permissionIn(role *kernel.Role, tenant string) int {
 	if i := slices.IndexFunc(role.Rules, func(p kernel.Rule) bool { return p.Tenant == tenant }); i >= 0 {
 		return i

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// maxProbeRows limits each of the lists of steps and destinations in a api.RouteTest.
+	// maxProbeRows limits each of the lists of steps and destinations in an api.RouteTest.
 	maxProbeRows = 500
-	// maxProbeSubscribers limits its subscriptions.
+	// maxProbeSubscribers limits the subscriptions in an api.RouteTest.
 	maxProbeSubscribers = 100
 	// maxProbeHeaders limits the parameter headers, in bytes.
 	maxProbeHeaders = 16 << 10
@@ -31,8 +31,8 @@ func (c *caller) describeSkip(skip publishing.ExplainedSkip) api.RouteSkip {
 	return info
 }
 
-// testRoute shows no more than the listings do: all bindings
-// and queues of the virtual host, and without the monitoring tag only the user's own subscriptions.
+// testRoute reports where a message would go, without publishing it. It reveals no more than the listings do: all
+// bindings and queues of the virtual host, and without the monitoring tag only the user's own subscriptions.
 func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 	probe, err := c.newProbe(req)
 	if err != nil {
@@ -107,7 +107,9 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 	return &info, nil
 }
 
-// presumePublisher is users.Manager.Presume for the publisher of a probe. The caller's own login is known.
+// presumePublisher returns the identity whose permissions a route test uses. If the test names the caller and no roles,
+// that is the caller's actual login. Otherwise users.Manager.Presume derives the identity, and complete is false if its
+// roles are unknown.
 func (c *caller) presumePublisher(req *api.TestRouteRequest) (id kernel.Identity, complete bool, err error) {
 	switch {
 	case len(req.Roles) > 0 && !c.hasRole(api.RoleAdministrator):
@@ -199,7 +201,7 @@ func (c *caller) probeDestinations(x *publishing.Explanation) []api.RouteDestina
 				list = append(list, api.RouteDestination{Kind: "share", Name: g.Name, Via: via})
 			}
 		}
-		// A plain topic stores the message even if it is no queue, so it gets a row of its own.
+		// A plain topic stores the message even if it is not a queue, so it gets a row of its own.
 		if t.Kind == kernel.Plain && (len(list) == first || list[first].Kind != "queue") {
 			list = slices.Insert(list, first, api.RouteDestination{Kind: "topic", Name: t.Name, Via: via})
 		}

@@ -38,7 +38,7 @@ func (s *Server) newRouter() *rest.Router[*caller] {
 	return r
 }
 
-// orNotFound answers in the API's format for the paths that mux does not have.
+// orNotFound serves the paths of mux, and answers all other paths with a 404 in the API's JSON format.
 func orNotFound(mux *http.ServeMux) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, pattern := mux.Handler(r); pattern == "" || strings.HasPrefix(r.URL.Path, "/api/") {
@@ -49,7 +49,8 @@ func orNotFound(mux *http.ServeMux) http.Handler {
 	})
 }
 
-// handleRaw is rest.HandleRaw for a handler of this package.
+// handleRaw adds an operation whose handler writes the response itself. It wraps rest.HandleRaw, and passes the handler
+// an httpCaller.
 func handleRaw[Req, Resp any](router *rest.Router[*caller], op api.Operation[Req, Resp], serve func(*httpCaller, *Req) error) {
 	rest.HandleRaw(router, op, func(c *caller, req *Req, w http.ResponseWriter, r *http.Request) error {
 		return serve(&httpCaller{c, w, r}, req)

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// describeDecision returns the answer about an object with a name. If the decision is about another object, the
-// reason names that.
+// describeDecision converts the access decision for the object called name. what is the access that was tested. If the
+// decision depends on another object, the reason names that object.
 func describeDecision(what, name string, d access.Decision) api.RuleCheck {
 	check := api.RuleCheck{Access: what, Allowed: d.Allowed, Reason: d.Rule.String()}
 	if d.Need.Name != name && d.Need.Name != "" && d.Rule.Source != access.NoAccess {
@@ -29,10 +29,12 @@ func describeDecision(what, name string, d access.Decision) api.RuleCheck {
 	return check
 }
 
-// askForRoles ends a refusal that may be wrong, because only the login of an external identity tells its roles.
+// askForRoles is appended to a refusal that may be wrong, because only the login of an external identity tells its
+// roles.
 const askForRoles = "If its login gives it roles, name them with --roles."
 
-// testRules answers as a connection of the user would be answered; see users.Manager.Presume.
+// testRules reports what a user may do to an MQTT topic or a resource. It makes the checks that a connection of the
+// user would get; see users.Manager.Presume.
 func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 	isMQTT := req.Resource == nil
 	resource := kernel.ParseResourceType(valueOf(req.Resource))

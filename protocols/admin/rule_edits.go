@@ -16,8 +16,8 @@ import (
 // requests lose none of each other's rules. It must not modify the slices of the set, and may be called more than once.
 type ruleEdit func(*kernel.RuleSet) error
 
-// adding returns the edit that adds rules. A denial with other exceptions is added beside the existing one,
-// because adding a denial never gives a right.
+// adding returns the edit that adds rules. A denial with other exceptions is added beside the existing denial instead
+// of replacing it, because adding a denial must never grant a right.
 func adding(added kernel.RuleSet) ruleEdit {
 	type key struct {
 		deny    bool
@@ -93,7 +93,7 @@ func removing(holder string, named api.Rules) (ruleEdit, error) {
 	}, nil
 }
 
-// ruleKey is a way to name a rule in a request. An empty effect or except stands for any.
+// ruleKey is a way to name a rule in a request. An empty effect or except matches any value.
 type ruleKey struct {
 	effect, access, resource, name string
 	prefix                         bool
@@ -118,7 +118,8 @@ func mqttRemoval(r definitions.MQTTRule) removal {
 	return removal{text, []ruleKey{mqttKey(r)}}
 }
 
-// aclRemoval has a key for each operation, because an access such as configure is stored as several rules.
+// aclRemoval returns the removal of an ACL. The removal has a key for each operation, because an access such as
+// configure is stored as several rules.
 func aclRemoval(r definitions.ACL) removal {
 	if kernel.ParseResourceType(r.Resource) == kernel.ResourceCluster {
 		r.Name = cmp.Or(r.Name, kernel.ClusterName)

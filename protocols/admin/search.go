@@ -55,8 +55,8 @@ func (l *searchLimiter) finish(user string) {
 	}
 }
 
-// searchMessages does a limited amount of work, and
-// returns a cursor unless the search is complete.
+// searchMessages searches one log for messages that meet the conditions. Each request does a limited amount of work,
+// and returns a cursor unless the search is complete.
 func searchMessages(c *httpCaller, req *api.SearchRequest) error {
 	addr, err := c.logAddress(req.LogPath)
 	if err != nil {
@@ -101,7 +101,8 @@ func (c *caller) search(b *status.Browser, req *api.SearchRequest, limits browse
 		return nil, err
 	}
 
-	// describePayload needs more than it keeps, to tell that it cuts a payload or a character.
+	// Ask for a few extra bytes, so that describePayload can tell whether the limit cuts the payload or a UTF-8
+	// character.
 	query := status.SearchQuery{Predicate: spec, MaxMatches: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
 	if req.Cursor != "" {
 		if _, err := fmt.Sscanf(req.Cursor, "%d:%d:%d", &query.From.Partition, &query.From.Offset, &query.From.End); err != nil {

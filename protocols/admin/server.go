@@ -2,9 +2,9 @@
 // API that is compatible with RabbitMQ's (rabbitmq-management 4.2), so that existing
 // dashboards and scripts work.
 //
-// Every node runs a [Server], which answers for the whole cluster from the node's own broker.
-// Package api declares the operations, and package rest serves them. This package has their handlers,
-// in a file for each resource, and decides who is logged in. routes.go pairs the two.
+// Every node runs a [Server], which answers for the whole cluster from the node's own broker. Package api declares the
+// operations, and package rest serves them. This package has their handlers, in a file for each resource, and decides
+// who is logged in. routes.go pairs each operation with its handler.
 package admin
 
 import (
@@ -41,7 +41,7 @@ const (
 	drainTime = 2 * time.Second
 	// maxScrapes is how many responses to /metrics are built at once.
 	maxScrapes = 2
-	// readyTimeout is how long a request waits for the node to open, and again for its lease.
+	// readyTimeout is how long a request waits for the node to open, and then again for the node's catalog lease.
 	readyTimeout = 5 * time.Second
 )
 
@@ -49,7 +49,7 @@ const (
 type Listener struct {
 	Protocol string // "amqp", "mqtt", "kafka", "http"
 	Address  net.Addr
-	// Advertised is the HOST:PORT at which clients are told to reach it, or empty.
+	// Advertised is the HOST:PORT at which clients are told to reach the socket, or empty.
 	Advertised string
 }
 

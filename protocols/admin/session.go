@@ -104,7 +104,7 @@ func (c *httpCaller) startSession() error {
 	return c.Respond(&api.ConsoleSession{Name: c.user.Name, Tags: nonNil(c.user.Tags), CSRFToken: proof})
 }
 
-// deleteSession needs a quorum, unlike the other operations on a session.
+// deleteSession logs out by revoking the session's token. It needs a quorum, unlike the other operations on a session.
 func deleteSession(c *httpCaller, _ *api.NoParameters) error {
 	if err := c.s.broker.RevokeToken(c.ctx, sessionCookie(c.r), c.r.Header.Get(csrfHeader), c.Remote); err != nil {
 		return err

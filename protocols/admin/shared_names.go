@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// describeNames returns the names of a topic.
+// describeNames returns the names by which each protocol reaches a topic.
 func describeNames(t *kernel.Topic) (info api.SharedNames) {
 	if t.Kind != kernel.Plain {
 		return api.SharedNames{Names: api.NamesByProtocol{MQTT: t.Name}, ReceivesMQTT: true}
@@ -28,7 +28,8 @@ func describeNames(t *kernel.Topic) (info api.SharedNames) {
 	return info
 }
 
-// describeQueueNames returns the names of a share group of a topic, which is listed as name.
+// describeQueueNames returns the names by which each protocol reaches a share group of t. name is the group's name in
+// listings.
 func describeQueueNames(t *kernel.Topic, addr kernel.ShareGroupAddress, name string) api.SharedNames {
 	info := describeNames(t)
 	info.Names.AMQP = name

@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// definedShovels returns the shovels of vhosts that parameters define.
+// definedShovels returns the shovels of vhosts that were defined as runtime parameters, and not by a move, a redrive or
+// a migration.
 func (s *Server) definedShovels(vhosts ...string) (list []*shovel.Spec) {
 	for _, vhost := range vhosts {
 		list = append(list, s.broker.Shovels.List(vhost)...)
@@ -18,8 +19,8 @@ func (s *Server) definedShovels(vhosts ...string) (list []*shovel.Spec) {
 	return slices.DeleteFunc(list, func(spec *shovel.Spec) bool { return spec.Parameters == nil })
 }
 
-// readBack returns a shovel for the parameters API. As in RabbitMQ, an administrator gets it with its
-// passwords, so that a tool can compare it with what it has written.
+// readBack returns a shovel for the parameters API. As in RabbitMQ, an administrator also gets the passwords, so that a
+// tool can compare the shovel with the definition that the tool has written.
 func (c *caller) readBack(spec *shovel.Spec) definitions.ShovelParameter {
 	p := definitions.DescribeShovel(spec, spec.Tenant)
 	if c.hasRole(api.RoleAdministrator) {
@@ -47,8 +48,8 @@ func getShovelParameter(c *caller, req *api.ObjectPath) (*definitions.ShovelPara
 	return new(c.readBack(spec)), nil
 }
 
-// putShovelParameter gives the shovel the permissions of the caller or of the user that an administrator names, also
-// if it replaces another user's.
+// putShovelParameter creates or replaces a shovel. The shovel gets the permissions of the caller, or of the user that
+// an administrator names, even if it replaces another user's shovel.
 func putShovelParameter(c *caller, req *api.PutShovelRequest) (api.PutResult, error) {
 	if err := definitions.RequireKeys("value", req.Body.Value == nil); err != nil {
 		return api.PutResult{}, err

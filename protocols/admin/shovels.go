@@ -87,8 +87,8 @@ func (c *caller) describeShovels(specs []*shovel.Spec) []api.Shovel {
 	return list
 }
 
-// canSeeShovel reports whether the user may see a shovel of a visible virtual host. Its filter and
-// its errors may quote messages.
+// canSeeShovel reports whether the user may see a shovel of a visible virtual host. Visibility is restricted because a
+// shovel's filter and errors may quote messages.
 func (c *caller) canSeeShovel(spec *shovel.Spec) bool {
 	return c.canSeeOwned(spec.Owner, spec.Tenant) || (c.hasRole(api.RolePolicymaker) && spec.Parameters != nil)
 }
@@ -128,8 +128,8 @@ func (c *caller) requireRemoteShovels() error {
 		"Only an administrator may manage a shovel that connects to another broker or calls a webhook")
 }
 
-// changeableShovel returns the shovel that the path names, if the user may stop or delete it. With
-// start, the user must also be allowed to use the permissions of the shovel's user.
+// changeableShovel returns the shovel that the path names, if the user may stop or delete it. If start is set, the user
+// must also be allowed to use the permissions of the shovel's user.
 func (c *caller) changeableShovel(path *api.ObjectPath, start bool) (*shovel.Spec, error) {
 	spec, err := c.shovel(path)
 	switch {
@@ -153,7 +153,8 @@ func deleteShovel(c *caller, req *api.ObjectPath) (api.NoContent, error) {
 	return api.NoContent{}, err
 }
 
-// setShovelStopped returns the handler that stops or starts a shovel, once for each step.
+// setShovelStopped returns the handler that applies steps to a shovel in order: true stops the shovel and false starts
+// it. A restart is (true, false).
 func setShovelStopped(steps ...bool) handler[api.ObjectPath, api.NoContent] {
 	return func(c *caller, req *api.ObjectPath) (api.NoContent, error) {
 		spec, err := c.changeableShovel(req, slices.Contains(steps, false))

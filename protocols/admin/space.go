@@ -59,7 +59,8 @@ func isListed(t *kernel.Topic, vhosts []string) bool {
 	return !t.Internal && t.Kind != kernel.Delay && slices.Contains(vhosts, t.Tenant)
 }
 
-// settledRecords is an api.SettledRecords with the offsets of the records.
+// settledRecords describes the oldest records of a topic that all its share groups have settled. In each partition,
+// these are the offsets from start up to, but not including, end.
 type settledRecords struct {
 	api.SettledRecords
 	topic      *kernel.Topic
@@ -104,7 +105,8 @@ func (c *caller) settledRecords(vhost, name string) (*settledRecords, error) {
 	return s, nil
 }
 
-// addKafkaGroups adds all consumer groups, and names those that are visible.
+// addKafkaGroups adds the consumer groups that have not read all settled records to Readers. A group that is not in
+// visible is added without its name.
 func (s *settledRecords) addKafkaGroups(all, visible []kafkaGroup) {
 	named := make(map[string]bool, len(visible))
 	for i := range visible {
@@ -183,14 +185,14 @@ func floorsOf(progress []*datagrouppb.Progress, partitions int) []int64 {
 
 // from returns the number of settled records in a partition from an offset on.
 func (s *settledRecords) from(partition int32, offset int64) int64 {
-	if partition < 0 || int(partition) >= len(s.end) { // a client has assigned it, or it was added meanwhile
+	if partition < 0 || int(partition) >= len(s.end) { // an invalid assignment by a client, or a new partition
 		return 0
 	}
 	return max(s.end[partition]-max(offset, s.start[partition]), 0)
 }
 
-// addShareGroup adds a stream, which offers all its records to the next consumer, or else the slowest
-// of a group's replay consumers.
+// addShareGroup adds g to Readers if g would lose records. A stream would lose all settled records, because it offers
+// them to every new consumer. Any other group would lose what its slowest replay consumer has not read.
 func (s *settledRecords) addShareGroup(g *status.ShareGroup) {
 	if isStream(g) {
 		s.addReader(g.Name, "stream", s.Records)
@@ -231,7 +233,7 @@ func getSettled(c *caller, req *api.ObjectPath) (*api.SettledRecords, error) {
 	return &s.SettledRecords, nil
 }
 
-// deleteSettled needs the permission of Kafka's
+// deleteSettled deletes the records that all share groups have settled. It needs the permission of Kafka's
 // DeleteRecords, and force=true if a reader would lose records.
 func deleteSettled(c *caller, req *api.DeleteSettledRequest) (*api.SettledRecords, error) {
 	var s *settledRecords

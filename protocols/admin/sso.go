@@ -52,7 +52,7 @@ func startSSO(c *caller, req *api.StartSSORequest) (*api.SSOStart, error) {
 	return &api.SSOStart{URL: address, Secret: flow.Secret}, nil
 }
 
-// finishSSO answers like postSession.
+// finishSSO exchanges the provider's authorization code for a console session, and responds like postSession.
 func finishSSO(c *httpCaller, req *api.FinishSSORequest) error {
 	issuer, err := c.s.issuerOf(req.Body.SSOFlow)
 	if err != nil {
@@ -74,7 +74,7 @@ func finishSSO(c *httpCaller, req *api.FinishSSORequest) error {
 	return c.startSession()
 }
 
-// redeem exchanges the authorization code for a token, and authenticates that.
+// redeem exchanges the authorization code for a token, and logs in with the token.
 func (c *httpCaller) redeem(issuer *oidc.Issuer, req api.SSOCallback) (users.Account, error) {
 	token, err := c.exchangeCode(issuer, req)
 	if err != nil {
@@ -96,7 +96,8 @@ const (
 	failedExchangePause = 250 * time.Millisecond
 )
 
-// exchangeCode asks the provider for the token when the client's address has its turn.
+// exchangeCode asks the provider for the token in exchange for the code. At most maxExchanges calls run at a time, and
+// client addresses take turns.
 func (c *caller) exchangeCode(issuer *oidc.Issuer, req api.SSOCallback) (string, error) {
 	ctx := c.ctx
 	if err := c.s.ssoTurns.Acquire(ctx, auth.ClientAddr(c.Remote)); err != nil {

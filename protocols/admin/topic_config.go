@@ -25,7 +25,7 @@ func getTopicConfig(c *caller, req *api.ObjectPath) ([]api.TopicSetting, error) 
 }
 
 func (s *Server) describeConfig(t *kernel.Topic) (list []api.TopicSetting) {
-	// Queues and their policies set these without the setting.
+	// A queue's arguments and policies can set these two limits even if the topic's config does not.
 	limits := s.broker.View.RetentionLimits(t)
 	effective := map[string]int64{
 		kernel.RetentionMs:    definitions.RetentionMillis(limits),
@@ -45,8 +45,8 @@ func (s *Server) describeConfig(t *kernel.Topic) (list []api.TopicSetting) {
 	return list
 }
 
-// putTopicConfig changes the settings that the body
-// names, of which null restores the default, and adds partitions.
+// putTopicConfig changes the settings that the body names, and adds partitions. A null value restores the default of a
+// setting.
 func putTopicConfig(c *caller, req *api.PutTopicConfigRequest) (api.NoContent, error) {
 	name := req.Name
 	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
@@ -83,7 +83,7 @@ func configChanges(config map[string]json.RawMessage) (changes []kernel.ConfigCh
 	return changes
 }
 
-// editedSettings returns the changes that a client has made to the settings that it has read.
+// editedSettings compares the list that a client has sent back with the current settings, and returns the changes.
 func editedSettings(current, edited []api.TopicSetting) (changes []kernel.ConfigChange) {
 	for _, setting := range edited {
 		var old api.TopicSetting
@@ -101,8 +101,9 @@ func editedSettings(current, edited []api.TopicSetting) (changes []kernel.Config
 	return changes
 }
 
-// settingChanges returns the changes of a topic's config that a request asks for, in its config and in the fields that
-// stand for a setting. It refuses a request in which the two disagree. current is nil for a new topic.
+// settingChanges returns the changes of a topic's config that a request asks for, both in its config object and in
+// shorthand fields such as retention_bytes. It refuses a request in which a shorthand field contradicts the config
+// object. current is nil for a new topic.
 func settingChanges(body *api.TopicSettings, current kernel.TopicConfig) ([]kernel.ConfigChange, error) {
 	changes := configChanges(body.Config)
 	config, err := current.With(changes)
@@ -138,7 +139,8 @@ func settingChanges(body *api.TopicSettings, current kernel.TopicConfig) ([]kern
 	return changes, conflict
 }
 
-// cleanupPolicy returns the policy of a topic that GET shows with these values. retention may be nil.
+// cleanupPolicy returns the cleanup.policy that corresponds to the fields compacted and retention_ms, as GET shows
+// them. retention may be nil.
 func cleanupPolicy(compacted bool, retention *int64) string {
 	switch {
 	case !compacted:

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// Topic routes are a Trivium extension. Like RabbitMQ's shovels, policymakers manage them.
+// Topic routes are a Trivium extension. Users with the policymaker tag manage them, as they do RabbitMQ's shovels.
 
 func (c *caller) describeRoute(g *status.ShareGroup) api.Route {
 	info := api.Route{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
@@ -72,8 +72,8 @@ func getTopicRoute(c *caller, req *api.ObjectPath) (*api.Route, error) {
 	return new(c.describeRoute(&c.measure([]status.ShareGroup{r}, nil)[0])), nil
 }
 
-// putTopicRoute gives the route the caller's permissions, also if it replaces another user's. Only an administrator
-// may name a different user.
+// putTopicRoute creates or replaces a route. The route gets the caller's permissions, even if it replaces another
+// user's route. Only an administrator may name a different user.
 func putTopicRoute(c *caller, req *api.PutRouteRequest) (api.PutResult, error) {
 	if err := definitions.RequireKeys("topic", req.Body.Topic == ""); err != nil {
 		return api.PutResult{}, err

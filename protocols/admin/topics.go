@@ -156,7 +156,8 @@ func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.Topic
 		}
 	}
 
-	// GET shows a topic that is only compacted as unlimited, whatever its retention.ms is.
+	// GET shows a topic that is only compacted as unlimited, whatever its retention.ms is. A client that sends that
+	// value back must not overwrite the retention.
 	staysCompacted := t.Config.Compacts() && valueOf(body.Compacted)
 	if staysCompacted && valueOf(body.Retention) == definitions.RetentionMillis(t.Config.Cleanup(t.Retention)) {
 		return conn.UpdateTopic(t.Name, nil)

@@ -101,8 +101,8 @@ func parseTraceCursor(cursor string) (map[string]uint64, error) {
 	return from, nil
 }
 
-// describePackets merges the nodes' packets by time. A packet does not always name the queue or topic of
-// its messages, so their content needs the permission to read everything in the tenant.
+// describePackets merges the nodes' packets by time. A packet does not always name the queue or topic of its messages,
+// so the content is shown only to a user who may read everything in the tenant.
 func (c *caller) describePackets(parts []*statuspb.TracePart) []api.TracedPacket {
 	readable := map[string]bool{}
 	list := []api.TracedPacket{}

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// newOpenTransaction returns nil for nil.
+// newOpenTransaction converts t. It returns nil if t is nil.
 func newOpenTransaction(t *statuspb.Transaction) *api.OpenTransaction {
 	if t == nil {
 		return nil

@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// previewUserDeletion lists what stops and what goes on if the
-// user is deleted.
+// previewUserDeletion lists the objects that act with a user's permissions, and says whether each would stop if the
+// user were deleted.
 func previewUserDeletion(c *caller, req *api.UserPath) (*rest.Rows[api.Owned], error) {
 	user := req.User
 	if _, err := c.s.broker.User(user); err != nil {
@@ -52,7 +52,8 @@ func (s *Server) workersOf(user string, vhosts []string) (rows []api.Owned) {
 	return rows
 }
 
-// redirectsOf returns the policies and queues whose redirected messages need a user's permissions.
+// redirectsOf returns the policies and queues that redirect messages, for example as dead letters, with a user's
+// permissions.
 func (s *Server) redirectsOf(user string, vhosts []string) (rows []api.Owned) {
 	s.broker.View.State().Policies(func(p *kernel.Policy) {
 		if p.Author == kernel.NewOwner(user) {

@@ -58,7 +58,8 @@ func getUser(c *caller, req *api.UserPath) (*api.User, error) {
 	return new(describeUser(&u)), nil
 }
 
-// putUser removes the user's password if the body has neither password nor password_hash, as RabbitMQ does.
+// putUser creates or changes a user. By default it removes the user's password if the body has neither password nor
+// password_hash, as RabbitMQ does.
 func putUser(c *caller, req *api.PutUserRequest) (api.PutResult, error) {
 	spec, err := req.Body.Spec(req.User)
 	if err != nil {

@@ -98,7 +98,7 @@ func getVHost(c *caller, req *api.TenantPath) (*api.VHost, error) {
 	return new(c.s.vhostInfo(&t, c.measureVHosts(t.Name)[t.Name])), nil
 }
 
-// putVHost gives a local user who creates a virtual host full permissions in it.
+// putVHost creates or changes a virtual host. A local user who creates a virtual host gets full permissions in it.
 func putVHost(c *caller, req *api.PutVHostRequest) (api.PutResult, error) {
 	name, ctx := req.VHost, c.ctx
 	t, err := req.Body.Tenant(c.s.topology, name)

@@ -85,7 +85,7 @@ type BackupRequest struct {
 
 // BackupSettings is the body of a BackupRequest. It names either a directory or the bucket.
 type BackupSettings struct {
-	Directory string `json:"directory,omitempty"` // on the node that receives the request
+	Directory string `json:"directory,omitempty"` // a path on the node that receives the request
 	Bucket    bool   `json:"bucket,omitempty"`
 	Full      bool   `json:"full,omitempty"`
 	Rate      int64  `json:"rate,omitempty"` // bytes per second; 0 means unlimited
@@ -152,7 +152,7 @@ type Backup struct {
 	Files   int       `json:"files"`
 	Bytes   int64     `json:"bytes"`
 	Corrupt []string  `json:"corrupt_segments"`
-	Error   string    `json:"error,omitempty"` // it is incomplete, or its manifest is invalid
+	Error   string    `json:"error,omitempty"` // set if the backup is incomplete, or its manifest is invalid
 }
 
 // BackupRun describes an attempt to write a backup to the bucket.
@@ -170,7 +170,7 @@ type BackupRun struct {
 type Loss struct {
 	Object       string `json:"object"` // a key in the bucket, or a file at the leader
 	Cause        string `json:"cause"`
-	*LostOffsets        // nil if they are unknown, or no longer retained
+	*LostOffsets        // nil if the offsets are unknown, or no longer retained
 }
 
 // LostOffsets names the records of a Loss.
@@ -191,7 +191,7 @@ type TieredStorage struct {
 	LocalRetention int64         `json:"local_retention_ms"`
 	CacheBytes     int64         `json:"cache_bytes"`
 	Replicas       []TierReplica `json:"replicas"`
-	Lost           []Loss        `json:"lost"` // in the whole cluster
+	Lost           []Loss        `json:"lost"` // the losses of the whole cluster
 }
 
 // TierReplica describes where a replica has its segments.

@@ -142,7 +142,7 @@ type BindingPath struct {
 	Key string `path:"key"` // The binding's properties_key.
 }
 
-// BindRequest creates a binding. The header Location of the response has its path.
+// BindRequest creates a binding. The Location header of the response has the path of the new binding.
 type BindRequest struct {
 	BindingsPath
 	Body BindingSettings

@@ -18,8 +18,8 @@ type Call struct {
 	Body   any // nil, Bytes, or a value to encode as JSON
 }
 
-// Call returns the request of an operation. It omits the parameters that are zero, so that a node of an earlier
-// release refuses only what is used.
+// Call returns the request of an operation. It omits the parameters that are zero, so that a node of an earlier release
+// refuses an unknown parameter only if the caller uses it.
 func (o Operation[Request, Response]) Call(request Request) Call {
 	paths := o.Paths()
 	c := Call{Method: o.Method(), Path: paths[len(paths)-1], Query: url.Values{}, Header: http.Header{}}

@@ -48,7 +48,7 @@ var (
 
 // HistoryRequest selects points of the history.
 type HistoryRequest struct {
-	Since int64 `query:"since"` // Unix milliseconds. Keeps the later points.
+	Since int64 `query:"since"` // Returns only the points after this time, in Unix milliseconds.
 }
 
 // ListClientEventsRequest selects client events.
@@ -58,7 +58,7 @@ type ListClientEventsRequest struct {
 	ClientID string `query:"client_id"`
 	Address  string `query:"address"`
 	Search   string `query:"search"`
-	Count    *int   `query:"count"` // 100 by default, and at most 1,000.
+	Count    *int   `query:"count"` // The maximum number of events: 100 by default, and at most 1,000.
 }
 
 // StartTraceRequest starts a packet trace on all nodes.
@@ -71,7 +71,7 @@ type TraceSettings struct {
 	VHost    string `json:"vhost,omitempty"`
 	User     string `json:"user,omitempty"`
 	ClientID string `json:"client_id,omitempty"`
-	Seconds  *int32 `json:"seconds,omitempty"` // 60 by default
+	Seconds  *int32 `json:"seconds,omitempty"` // the duration of the trace; 60 by default
 }
 
 // StartedTrace identifies a packet trace.
@@ -83,7 +83,7 @@ type StartedTrace struct {
 // ReadTraceRequest reads the packets after a cursor, and frees those before it.
 type ReadTraceRequest struct {
 	IDPath
-	Cursor string `query:"cursor"` // That of the previous response.
+	Cursor string `query:"cursor"` // The cursor of the previous response.
 }
 
 // TracedPackets is a part of a packet trace.
@@ -124,5 +124,5 @@ type TracedPacket struct {
 	Size      int64     `json:"bytes"`
 	Fields    string    `json:"fields"`
 	Content   string    `json:"content,omitempty"`
-	Hidden    bool      `json:"content_hidden,omitempty"` // the user may not read it
+	Hidden    bool      `json:"content_hidden,omitempty"` // set if the user may not read the content
 }

@@ -117,7 +117,7 @@ var (
 // ChangeNodeRequest drains or removes a node.
 type ChangeNodeRequest struct {
 	NodePath
-	Force bool `query:"force"` // Goes on even if a data group loses its quorum or its data.
+	Force bool `query:"force"` // Proceeds even if a data group loses its quorum or its data.
 }
 
 // DataGroupPath names a data group.
@@ -151,7 +151,7 @@ type RecoverySettings struct {
 // GroupRecovery names the replica from which a data group was recovered.
 type GroupRecovery struct {
 	Group uint32 `json:"data_group"`
-	Index uint64 `json:"index"` // of its last log entry
+	Index uint64 `json:"index"` // the index of the replica's last log entry
 	Node  string `json:"node"`
 }
 
@@ -194,7 +194,7 @@ type ClusterNode struct {
 	Leads     []uint32          `json:"leads"`
 	Replicas  []ClusterReplica  `json:"replicas"`
 	Removal   *Removal          `json:"removal,omitempty"`
-	Load      Load              `json:"load"` // of the groups that it leads
+	Load      Load              `json:"load"` // the load of the data groups that the node leads
 	Stored    int64             `json:"stored_bytes"`
 
 	Mismatches  []string `json:"settings_mismatches,omitempty"`
@@ -231,7 +231,7 @@ type ClusterGroup struct {
 	Learners []string `json:"learners"`
 	Lagging  []string `json:"lagging"`
 	Quorum   bool     `json:"quorum"`
-	Replicas []string `json:"replicas"` // assigned; the first is the preferred leader
+	Replicas []string `json:"replicas"` // the assigned nodes; the first is the preferred leader
 	Pinned   bool     `json:"pinned"`   // an operator chose the preferred leader
 	Ready    bool     `json:"ready"`
 
@@ -257,14 +257,14 @@ type Checksum struct {
 // ClusterVersion is the response of GET /api/cluster/version.
 type ClusterVersion struct {
 	Current   uint32        `json:"cluster_version"`
-	Available uint32        `json:"available"` // the highest that all nodes support
+	Available uint32        `json:"available"` // the highest cluster version that all nodes support
 	Nodes     []NodeVersion `json:"nodes"`
 }
 
 // NodeVersion holds the versions that a node supports.
 type NodeVersion struct {
 	Name    string `json:"name"`
-	Version string `json:"version"` // of the program
+	Version string `json:"version"` // the version of the program
 	Min     uint32 `json:"min_cluster_version"`
 	Max     uint32 `json:"max_cluster_version"`
 }

@@ -98,7 +98,7 @@ var (
 
 // ListConnectionsRequest selects connections.
 type ListConnectionsRequest struct {
-	Search string `query:"search"` // Text in the address, the client ID, the name or the user.
+	Search string `query:"search"` // Keeps connections with this text in their address, client ID, name or user.
 }
 
 // ListVHostConnectionsRequest selects connections of a tenant.
@@ -130,7 +130,7 @@ type Connection struct {
 	Name      string         `json:"name"`
 	Given     string         `json:"user_provided_name,omitempty"`
 	ClientID  string         `json:"client_id,omitempty"`
-	Container string         `json:"container_id,omitempty"` // of AMQP 1.0
+	Container string         `json:"container_id,omitempty"` // set only for AMQP 1.0
 	Number    uint64         `json:"connection_id"`
 	Node      string         `json:"node"`
 	VHost     string         `json:"vhost"`
@@ -142,7 +142,7 @@ type Connection struct {
 	Type      string         `json:"type"`
 	Channels  int            `json:"channels"`
 	Consumers int            `json:"consumer_count"`
-	At        int64          `json:"connected_at"` // milliseconds
+	At        int64          `json:"connected_at"` // Unix milliseconds
 	Timeout   int            `json:"timeout"`      // heartbeat interval in seconds
 	PeerHost  string         `json:"peer_host"`
 	PeerPort  int            `json:"peer_port"`
@@ -185,8 +185,8 @@ type Channel struct {
 // Link describes a link of an AMQP 1.0 session.
 type Link struct {
 	Name    string `json:"name"`
-	Role    string `json:"role"`    // the client's: sender or receiver
-	Address string `json:"address"` // empty if each message has its own
+	Role    string `json:"role"`    // the client's role: sender or receiver
+	Address string `json:"address"` // empty if each message has its own address
 }
 
 // ChannelStats holds the message counters of a channel. Ack includes rejections.

@@ -99,7 +99,7 @@ var (
 type ImportRequest struct {
 	TenantPath
 	DryRun          bool `query:"dry_run"`          // Changes nothing, and lists the problems.
-	SkipUnsupported bool `query:"skip_unsupported"` // Imports all but the problems.
+	SkipUnsupported bool `query:"skip_unsupported"` // Skips the objects with problems, and imports the rest.
 	Body            Definitions
 }
 
@@ -115,7 +115,8 @@ type DiffRequest struct {
 // ApplyRequest makes the changes that a DiffRequest lists.
 type ApplyRequest struct {
 	DiffRequest
-	Confirmation string `query:"confirmation"` // That of the comparison, if a change has a risk.
+	// Confirmation is required if a change has a risk. Copy it from the response of the comparison.
+	Confirmation string `query:"confirmation"`
 }
 
 // Definitions is JSON or YAML in RabbitMQ's format, with the further fields that http.md lists.

@@ -90,7 +90,9 @@ type ExchangeLogSettings struct {
 	Topic      string           `json:"topic,omitempty"`
 	Partitions *definitions.Int `json:"partitions,omitempty"`
 	Retention  *int64           `json:"retention_ms,omitempty"` // -1 is unlimited
-	User       string           `json:"user,omitempty"`         // whose permissions it has; only an administrator may name another
+	// User is the user whose permissions the log has, by default the caller. Only an administrator may name another
+	// user.
+	User string `json:"user,omitempty"`
 }
 
 // ExchangeDetails describes a single exchange.
@@ -129,6 +131,6 @@ type ExchangeLog struct {
 	Partitions   int32  `json:"partitions"`
 	Retention    int64  `json:"retention_ms"`
 	State        string `json:"state"`            // running or blocked
-	Reason       string `json:"reason,omitempty"` // why it is blocked
+	Reason       string `json:"reason,omitempty"` // why the log is blocked
 	OutlivesUser bool   `json:"outlives_user"`
 }

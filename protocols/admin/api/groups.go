@@ -67,7 +67,7 @@ type RewindSettings struct {
 	To TextOrNumber `json:"to"`
 	// Kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
 	Kind string `json:"kind,omitempty"`
-	// Topic does the same, and moves the group in this topic only.
+	// Topic also selects a Kafka consumer group, and moves the group in this topic only.
 	Topic string `json:"topic,omitempty"`
 }
 
@@ -106,7 +106,7 @@ type GroupStats struct {
 	Members   int   `json:"members"`
 	Ready     int64 `json:"messages_ready"`
 	Held      int64 `json:"messages_unacknowledged"`
-	Delivered int64 `json:"delivered"` // since the leader's node started
+	Delivered int64 `json:"delivered"` // deliveries since the leader's node started
 	Settled   int64 `json:"settled"`
 	Lag       int64 `json:"lag"` // messages that are not acknowledged or committed
 }
@@ -135,7 +135,7 @@ type KafkaGroup struct {
 	Members int      `json:"members"`
 	Topics  []string `json:"topics"`
 	Lag     int64    `json:"lag"`
-	// Incomplete is set if the lag and the partitions lack topics that are down.
+	// Incomplete is set if some topics are down, and are therefore missing from the lag and the partitions.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 

@@ -209,7 +209,7 @@ var (
 	})
 )
 
-// checkStatuses are those of a health check that passes and of one that fails.
+// checkStatuses are the HTTP statuses of a passed and of a failed health check.
 var checkStatuses = []int{http.StatusOK, http.StatusServiceUnavailable}
 
 // PortPath names a TCP port.
@@ -217,7 +217,7 @@ type PortPath struct {
 	Port string `path:"port"`
 }
 
-// ProtocolPath names a protocol, as RabbitMQ or a listener does.
+// ProtocolPath names a protocol, by RabbitMQ's name for it or by the name of a listener.
 type ProtocolPath struct {
 	Protocol string `path:"protocol"`
 }
@@ -240,7 +240,7 @@ type HealthCheck struct {
 	Reason string `json:"reason,omitempty"`
 
 	Alarms     []Alarm            `json:"alarms,omitempty"`
-	DataGroups []uint32           `json:"data_groups,omitempty"` // those that would lose their quorum
+	DataGroups []uint32           `json:"data_groups,omitempty"` // the data groups that would lose their quorum
 	Expired    []ExpiringListener `json:"expired,omitempty"`
 	Missing    any                `json:"missing,omitempty"` // the port or protocol that has no listener
 	Port       int                `json:"port,omitempty"`

@@ -42,7 +42,7 @@ var (
 	})
 )
 
-// LogPath names a log. The name is a share address, or that of a topic.
+// LogPath names a log. The name is a share address or a topic name.
 type LogPath struct {
 	ObjectPath
 	Kind string `query:"kind"` // plain, linked or filter. By default the first of these that exists.
@@ -50,7 +50,7 @@ type LogPath struct {
 
 // MessageLimits bounds a response with messages.
 type MessageLimits struct {
-	Count    *int `query:"count"`    // 50 by default, and at most 500.
+	Count    *int `query:"count"`    // The maximum number of messages: 50 by default, and at most 500.
 	Truncate *int `query:"truncate"` // Payload bytes per message. 64 KiB by default, and at most 8 MiB.
 }
 
@@ -59,8 +59,8 @@ type BrowseRequest struct {
 	LogPath
 	MessageLimits
 	From      string `query:"from"`      // last (the default), start, end, an offset or an RFC 3339 time.
-	Partition *int   `query:"partition"` // By default all partitions are merged by timestamp.
-	Cursor    string `query:"cursor"`    // That of the previous response. It replaces from and partition.
+	Partition *int   `query:"partition"` // Reads one partition. By default all are merged by timestamp.
+	Cursor    string `query:"cursor"`    // The cursor of the previous response. It replaces from and partition.
 }
 
 // Conditions select messages. A message must meet all that are given.
@@ -81,17 +81,17 @@ type SearchRequest struct {
 	LogPath
 	MessageLimits
 	Conditions
-	Cursor string `query:"cursor"` // That of the previous response. Repeat the conditions with it.
+	Cursor string `query:"cursor"` // The cursor of the previous response. Send the same conditions again.
 }
 
-// FindRequest searches all of a tenant that the user may read.
+// FindRequest searches all logs of a tenant that the user may read.
 type FindRequest struct {
 	TenantPath
 	MessageLimits
 	Conditions
 	MessageID     string `query:"message_id"`
 	CorrelationID string `query:"correlation_id"`
-	Cursor        string `query:"cursor"` // That of the previous response. Repeat the conditions with it.
+	Cursor        string `query:"cursor"` // The cursor of the previous response. Send the same conditions again.
 }
 
 // The messages of a response, and the payload of a message, must be the last field; see rest.WriteMessages.
@@ -112,7 +112,7 @@ type SearchResult struct {
 // FindResult holds the copies in some of a tenant's logs.
 type FindResult struct {
 	SearchProgress
-	Position float64        `json:"position"` // counts logs, with a fraction within a log
+	Position float64        `json:"position"` // the number of logs searched, including a fraction of the current log
 	Skipped  []SkippedPlace `json:"skipped"`
 	Messages []FoundCopy    `json:"messages"`
 }
@@ -120,15 +120,15 @@ type FindResult struct {
 // SearchProgress says how far a search has come.
 type SearchProgress struct {
 	Cursor       string `json:"cursor,omitempty"` // absent if the search is complete
-	Scanned      int64  `json:"scanned"`          // records
+	Scanned      int64  `json:"scanned"`          // the number of records examined
 	ScannedBytes int64  `json:"scanned_bytes"`
-	Total        int64  `json:"total"` // the position at the end
+	Total        int64  `json:"total"` // the value of position when the search is complete
 }
 
 // Excerpt is a payload, which may be truncated.
 type Excerpt struct {
-	Bytes     int    `json:"payload_bytes"`    // before truncation
-	Encoding  string `json:"payload_encoding"` // "string", or "base64" if it is not UTF-8
+	Bytes     int    `json:"payload_bytes"`    // the size of the payload before truncation
+	Encoding  string `json:"payload_encoding"` // "string", or "base64" if the payload is not UTF-8
 	Truncated bool   `json:"truncated"`
 	Payload   string `json:"payload"`
 }
@@ -138,12 +138,12 @@ type BrowsedMessage struct {
 	Partition  int32           `json:"partition"`
 	Offset     int64           `json:"offset"`
 	Timestamp  int64           `json:"timestamp"` // Unix milliseconds
-	Protocol   string          `json:"protocol"`  // of the publisher; HTTP publishes count as AMQP
+	Protocol   string          `json:"protocol"`  // the publisher's protocol; HTTP publishes count as AMQP
 	Exchange   string          `json:"exchange"`
 	RoutingKey string          `json:"routing_key"`
 	Key        string          `json:"key"` // Kafka record key, up to 64 KiB; invalid UTF-8 is replaced
 	Properties json.RawMessage `json:"properties"`
-	// State is ready, delayed, unacked or settled: acknowledged, rejected, expired or purged.
+	// State is ready, delayed, unacked or settled. A settled message was acknowledged, rejected, expired or purged.
 	// State and Settled are absent for a topic that is not a queue.
 	State   string `json:"state,omitempty"`
 	Settled *bool  `json:"settled,omitempty"`
@@ -153,7 +153,7 @@ type BrowsedMessage struct {
 // Place is where a copy is stored.
 type Place struct {
 	Kind string `json:"kind"`
-	// Name is that of the queue, topic, topic filter, MQTT topic or exchange.
+	// Name is the name of the queue, topic, topic filter, MQTT topic or exchange.
 	Name string `json:"name"`
 	// TopicKind is the kind in /api/logs, for the places that are listed there.
 	TopicKind string `json:"topic_kind,omitempty"`
@@ -177,7 +177,7 @@ type DeadLetter struct {
 	Queue  string             `json:"queue"`
 	Reason kernel.DeathReason `json:"reason"`
 	Count  int64              `json:"count"`
-	// Fingerprint is that of the copy that was dead-lettered.
+	// Fingerprint is the fingerprint of the copy that was dead-lettered.
 	Fingerprint string `json:"fingerprint"`
 }
 
@@ -189,17 +189,18 @@ type SkippedPlace struct {
 
 // CopyState is the state of a copy for one of its readers.
 type CopyState struct {
-	// Kind is that of a LogGroup, or "session" for a subscription of an MQTT session.
+	// Kind is the kind of a group in /api/logs (queue, share, route, kafka or replay), or "session" for a subscription
+	// of an MQTT session.
 	Kind string `json:"kind"`
 	Name string `json:"name"`
 	// State is ready, unacked, delayed or settled, as in a BrowsedMessage.
 	State    string `json:"state"`
 	RetryAt  int64  `json:"retry_at,omitempty"` // Unix milliseconds
 	Failures int32  `json:"failed_deliveries,omitempty"`
-	Filter   string `json:"filter,omitempty"`  // of a session's subscription
+	Filter   string `json:"filter,omitempty"`  // the topic filter of a session's subscription
 	Offline  bool   `json:"offline,omitempty"` // the session has no connection
-	// Consumer holds an unacked copy, or is assigned the partition of one that a Kafka group has not
-	// committed. It is absent if the user may not see its connection.
+	// Consumer is the consumer that holds an unacked copy. For a Kafka group that has not committed the copy, it is the
+	// member that is assigned the copy's partition. It is absent if the user may not see the consumer's connection.
 	Consumer *LogConsumer `json:"consumer,omitempty"`
 }
 
@@ -209,7 +210,7 @@ type Log struct {
 	Topic
 	Bounds  []Partition `json:"partition_details"`
 	Groups  []LogGroup  `json:"group_details"`
-	Omitted int         `json:"omitted_groups"` // beyond the first 100, or down
+	Omitted int         `json:"omitted_groups"` // the number of groups left out: those beyond the first 100, and those that are down
 }
 
 // LogGroup describes a share group or Kafka consumer group on one log.
@@ -232,10 +233,10 @@ type LogConsumer struct {
 	Name       string          `json:"name"` // client ID or consumer tag
 	Host       string          `json:"peer_host"`
 	Connection string          `json:"connection_name,omitempty"`
-	GivenName  string          `json:"user_provided_name,omitempty"` // of the connection
+	GivenName  string          `json:"user_provided_name,omitempty"` // the name that the client gave its connection
 	User       string          `json:"user,omitempty"`
 	Prefetch   int             `json:"prefetch_count,omitempty"`
-	Unacked    *int            `json:"messages_unacknowledged,omitempty"` // unknown for consumers that only track offsets
-	Standby    bool            `json:"standby,omitempty"`                 // another is the single active consumer
+	Unacked    *int            `json:"messages_unacknowledged,omitempty"` // absent for consumers that only track offsets
+	Standby    bool            `json:"standby,omitempty"`                 // another consumer is the single active consumer
 	Partitions []int32         `json:"partitions,omitempty"`              // assigned by a Kafka consumer group
 }

@@ -2,7 +2,7 @@ package api
 
 import "github.com/trivium-mq/trivium/kernel/broker/match"
 
-// The operations that say what a change would match. They take the request of the change, and make none.
+// The operations that say what a change would match. Each takes the same request as the change, and changes nothing.
 var (
 	MatchPolicy = declare[PutPolicyRequest, *match.Report](sectionQueues, Declaration{
 		Route:   "POST /api/policies/{vhost}/{name}/matches",

@@ -50,8 +50,8 @@ type PublishRequest struct {
 	Destination
 
 	ContentType     string   `header:"Content-Type"`
-	ContentEncoding []string `header:"Content-Encoding"` // becomes that of the message
-	IdempotencyKey  string   `header:"Idempotency-Key"`  // with the user and the destination it is the deduplication ID
+	ContentEncoding []string `header:"Content-Encoding"` // becomes the content encoding of the message
+	IdempotencyKey  string   `header:"Idempotency-Key"`  // forms the deduplication ID, with the user and the destination
 	TraceParent     string   `header:"traceparent"`
 	TraceState      string   `header:"tracestate"`
 
@@ -61,11 +61,11 @@ type PublishRequest struct {
 // Destination is where a PublishRequest sends its message.
 type Destination struct {
 	MQTTTopic  *string `query:"mqtt_topic"`
-	QoS        *string `query:"qos"`    // with mqtt_topic; the default is 1
-	Retain     *bool   `query:"retain"` // with mqtt_topic
+	QoS        *string `query:"qos"`    // 0, 1 or 2, only with mqtt_topic; the default is 1
+	Retain     *bool   `query:"retain"` // only with mqtt_topic
 	Queue      *string `query:"queue"`
 	Exchange   *string `query:"exchange"`
-	RoutingKey *string `query:"routing_key"` // with exchange
+	RoutingKey *string `query:"routing_key"` // only with exchange
 	KafkaTopic *string `query:"kafka_topic"`
 	Key        *string `query:"key"`    // the record key; not with mqtt_topic
 	Expiry     *string `query:"expiry"` // a duration with its unit, such as 30s; not with kafka_topic

@@ -51,13 +51,13 @@ type StartMigrationRequest struct {
 	Body MigrationSettings
 }
 
-// FinishMigrationRequest compares both sides, and opens the copied topics if they agree.
+// FinishMigrationRequest compares Kafka with the copy, and opens the copied topics for writers if the two agree.
 type FinishMigrationRequest struct {
 	TenantPath
 	Body MigrationFinish
 }
 
-// AbortMigrationRequest opens the copied topics as they are.
+// AbortMigrationRequest stops a migration, and opens the copied topics for writers as they are.
 type AbortMigrationRequest struct {
 	TenantPath
 	Body MigrationScope
@@ -65,14 +65,14 @@ type AbortMigrationRequest struct {
 
 // MigrationScope selects what a request about a migration applies to.
 type MigrationScope struct {
-	Topics []TopicName `json:"topics,omitempty"` // by default all
-	User   string      `json:"user,omitempty"`   // whose permissions create and write the topics; by default the caller
+	Topics []TopicName `json:"topics,omitempty"` // by default all topics
+	User   string      `json:"user,omitempty"`   // the user who creates and writes the topics; by default the caller
 }
 
 // MigrationSettings is the body of a StartMigrationRequest.
 type MigrationSettings struct {
 	MigrationScope
-	URI     string `json:"uri,omitempty"` // by default that of the running migration
+	URI     string `json:"uri,omitempty"` // the Kafka cluster; by default the URI of the running migration
 	DryRun  bool   `json:"dry_run,omitempty"`
 	AllACLs bool   `json:"all_acls,omitempty"` // also imports the ACLs that apply outside the migration
 }
@@ -80,12 +80,12 @@ type MigrationSettings struct {
 // MigrationFinish is the body of a FinishMigrationRequest.
 type MigrationFinish struct {
 	MigrationSettings
-	Reading     *migration.Reading `json:"reading,omitempty"`      // that of an earlier response
+	Reading     *migration.Reading `json:"reading,omitempty"`      // the reading of an earlier response, to detect changes
 	KeepOffsets []string           `json:"keep_offsets,omitempty"` // the groups that keep their offsets
 	TakeOffsets []string           `json:"take_offsets,omitempty"` // the groups that get Kafka's offsets
 }
 
-// TopicName is the name of a topic. It also decodes from an object with a name, as a report has it.
+// TopicName is the name of a topic. It also decodes from an object with a name, which is how a report lists a topic.
 type TopicName string
 
 // UnmarshalJSON implements json.Unmarshaler.

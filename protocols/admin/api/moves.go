@@ -46,7 +46,7 @@ type MoveSettings struct {
 	Queue    string  `json:"queue,omitempty"`
 	Exchange *string `json:"exchange,omitempty"`
 	Key      *string `json:"routing_key,omitempty"`
-	VHost    string  `json:"vhost,omitempty"` // of the target; by default that of the source
+	VHost    string  `json:"vhost,omitempty"` // the target's tenant; by default the source's tenant
 	MessageSelection
 }
 
@@ -63,5 +63,6 @@ type MessageSelection struct {
 
 // RedrivePreview says whether a redrive may have work to do.
 type RedrivePreview struct {
-	DeadLetters bool `json:"dead_letters"` // they are routed to the queue, or one of its oldest messages is one
+	// DeadLetters is true if dead letters are routed to the queue, or if one of its oldest messages is a dead letter.
+	DeadLetters bool `json:"dead_letters"`
 }

@@ -56,9 +56,9 @@ var (
 // ListMQTTSessionsRequest selects MQTT sessions.
 type ListMQTTSessionsRequest struct {
 	TenantPath
-	Prefix string  `query:"prefix"` // Of the client ID. It is the fastest filter.
+	Prefix string  `query:"prefix"` // A prefix of the client ID. This is the fastest filter.
 	User   string  `query:"user"`
-	Cursor *string `query:"cursor"` // Empty for the first page, and then that of the previous page.
+	Cursor *string `query:"cursor"` // Empty for the first page, and then the cursor of the previous page.
 }
 
 // MQTTSessionPath names an MQTT session.
@@ -70,8 +70,8 @@ type MQTTSessionPath struct {
 // WatchTopicsRequest watches the topics of a filter, or the messages of one topic.
 type WatchTopicsRequest struct {
 	TenantPath
-	Seconds *int   `query:"seconds"` // 1 by default, and at most 45.
-	Filter  string `query:"filter"`  // # by default.
+	Seconds *int   `query:"seconds"` // How long to watch: 1 by default, and at most 45.
+	Filter  string `query:"filter"`  // An MQTT topic filter; # by default.
 	Topic   string `query:"topic"`
 }
 
@@ -79,7 +79,7 @@ type WatchTopicsRequest struct {
 type ListRetainedRequest struct {
 	TenantPath
 	MessageLimits
-	Filter string `query:"filter"` // # by default.
+	Filter string `query:"filter"` // An MQTT topic filter; # by default.
 	After  string `query:"after"`  // The last topic of the previous response.
 }
 
@@ -89,7 +89,7 @@ type RetainedPath struct {
 	Topic string `path:"topic"`
 }
 
-// RetainedMessages holds retained messages, by topic. They must be the last field; see rest.WriteMessages.
+// RetainedMessages holds retained messages, by topic. Messages must be the last field; see rest.WriteMessages.
 type RetainedMessages struct {
 	More     bool       `json:"more"`
 	Messages []Retained `json:"messages"`
@@ -148,15 +148,16 @@ type Retained struct {
 type TopicActivityLine struct {
 	Millis  int64           `json:"interval_ms"`
 	Topics  []TopicActivity `json:"topics"`
-	Omitted int64           `json:"omitted"` // messages
+	Omitted int64           `json:"omitted"` // the number of messages that topics leaves out
 }
 
 // TopicActivity counts the messages of a topic, and has the last of them.
 type TopicActivity struct {
 	Topic    string `json:"topic"`
 	Messages int64  `json:"messages"`
-	// ContentType is that of the last message of the interval. Only the watch of one topic has it.
+	// ContentType is the content type of the last message of the interval. It is set only when a single topic is
+	// watched.
 	ContentType     string `json:"content_type,omitempty"`
-	ContentEncoding string `json:"content_encoding,omitempty"` // Like content_type.
+	ContentEncoding string `json:"content_encoding,omitempty"` // Set under the same conditions as content_type.
 	Excerpt
 }

@@ -145,7 +145,7 @@ type DiagnoseSettings struct {
 	Seconds int `json:"cpu_seconds,omitempty"` // the length of the CPU profile
 }
 
-// ProfilePath names a profile of the Go runtime. Without one, the response lists them.
+// ProfilePath names a profile of the Go runtime. Without a name, the response lists the profiles.
 type ProfilePath struct {
 	Profile string `path:"profile"`
 }
@@ -176,7 +176,7 @@ type Overview struct {
 	Contexts          []Context      `json:"contexts"`
 	// Uptime is in milliseconds, as in RabbitMQ's node resource.
 	Uptime int64 `json:"uptime"`
-	// The totals hold the last known figures of these nodes and data groups, which did not answer.
+	// The nodes and data groups that did not answer. The totals use their last known figures.
 	MissingNodes  []string `json:"missing_nodes,omitempty"`
 	MissingGroups []uint32 `json:"missing_data_groups,omitempty"`
 }

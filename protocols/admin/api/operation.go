@@ -5,7 +5,8 @@
 // A request is a struct. Its fields with the tag path, query or header are parameters, and its field Body is
 // the JSON body. If GET at the same path returns an array, the field Items takes that array as the body.
 //
-// A response is encoded as JSON. [NoContent], [PutResult] and [List] have a meaning of their own.
+// A response is encoded as JSON. [NoContent], [PutResult] and [List] are special response types; see their
+// documentation.
 package api
 
 import (
@@ -39,7 +40,8 @@ type Declaration struct {
 	Columns bool
 	// SideEffects marks a GET that changes something. A page of another origin may not send it.
 	SideEffects bool
-	// Unmetered exempts a request from the memory that requests start with, so that it never waits for others.
+	// Unmetered exempts a request from the initial memory reservation, so that it never waits for other requests to
+	// free memory.
 	Unmetered bool
 
 	// MaxBody limits the body in bytes. Zero means 64 KiB.
@@ -47,10 +49,10 @@ type Declaration struct {
 	// HandlerReadsBody leaves the body to the handler, which may check a permission first.
 	HandlerReadsBody bool
 
-	// Statuses lists the statuses other than errors, if they are not those of the response's type. A response
-	// has the first, or 204 if it is a nil pointer.
+	// Statuses lists the statuses that are not errors, if they differ from the defaults for the response's type. A
+	// response gets the first status, or 204 if the response is a nil pointer.
 	Statuses []int
-	// MediaType is that of the response, if it is not JSON.
+	// MediaType is the media type of a response that is not JSON.
 	MediaType string
 
 	// The function declare sets the rest.
@@ -61,8 +63,8 @@ type Declaration struct {
 // Role says who may call an operation. The tag administrator satisfies every role.
 type Role uint8
 
-// The roles. RoleNodeMonitoring and RoleNodeAdministrator are for operations that RabbitMQ does not have, and
-// differ from their namesakes only in the text of the error.
+// The roles. RoleNodeMonitoring and RoleNodeAdministrator are for operations that RabbitMQ does not have, and differ
+// from RoleMonitoring and RoleAdministrator only in the text of the error.
 const (
 	RoleManagement    Role = iota + 1 // any of the four tags
 	RoleMonitoring                    // the tag monitoring
@@ -101,14 +103,14 @@ type DryRun uint8
 const (
 	// RefusesDryRun answers 400.
 	RefusesDryRun DryRun = iota
-	// ListsStops takes the parameter dry_run, and then responds with a list of [Owned] instead of making the change.
-	// The handler must make its changes only through the users.Manager.
+	// ListsStops takes the parameter dry_run, and then responds with the objects that the change would stop, as a list
+	// of [Owned], instead of making the change. The handler must make its changes only through the users.Manager.
 	ListsStops
-	// OwnDryRun leaves it to the handler. The request has a parameter or a field dry_run.
+	// OwnDryRun leaves the dry run to the handler. The request has a parameter or a field dry_run.
 	OwnDryRun
 )
 
-// Readiness is the state that the node must be in. A request waits some seconds for it.
+// Readiness is the state that the node must be in. A request waits a few seconds for that state.
 type Readiness uint8
 
 const (

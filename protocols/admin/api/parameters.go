@@ -8,7 +8,7 @@ const TenantParameter = "vhost"
 // DryRunParameter asks for a dry run. Its value is true or false.
 const DryRunParameter = "dry_run"
 
-// Where a parameter is. Each is also the key of a struct tag, whose value is the parameter's name.
+// The locations of a parameter in a request. Each is also the key of a struct tag, whose value is the parameter's name.
 const (
 	InPath   = "path"
 	InQuery  = "query"
@@ -23,7 +23,7 @@ type Parameter struct {
 	Field reflect.StructField
 }
 
-// Parameters returns those of a request type, including those of embedded structs.
+// Parameters returns the parameters of a request type, including those of embedded structs.
 func Parameters(request reflect.Type) (list []Parameter) {
 	for _, field := range reflect.VisibleFields(request) {
 		for _, in := range []string{InPath, InQuery, InHeader} {
@@ -40,18 +40,18 @@ type NoParameters struct{}
 
 // TenantPath names a tenant. If the segment is optional, the name is empty for all tenants that the user may see.
 type TenantPath struct {
-	VHost string `path:"vhost"` // A tenant. The default one is /, which is %2F in a URL.
+	VHost string `path:"vhost"` // A tenant. The default tenant is /, which is %2F in a URL.
 }
 
 // ObjectPath names an object of a tenant.
 type ObjectPath struct {
-	VHost string `path:"vhost"` // A tenant. The default one is /, which is %2F in a URL.
+	VHost string `path:"vhost"` // A tenant. The default tenant is /, which is %2F in a URL.
 	Name  string `path:"name"`
 }
 
 // TenantUserPath names a user in a tenant.
 type TenantUserPath struct {
-	VHost string `path:"vhost"` // A tenant. The default one is /, which is %2F in a URL.
+	VHost string `path:"vhost"` // A tenant. The default tenant is /, which is %2F in a URL.
 	User  string `path:"user"`
 }
 

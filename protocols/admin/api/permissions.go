@@ -140,7 +140,7 @@ type TopicPermissionSettings struct {
 	Read     *string `json:"read"`
 }
 
-// TopicPermissionPath names the topic permissions of a user in a tenant, or the one on an exchange.
+// TopicPermissionPath names the topic permissions of a user in a tenant, or only the permission on one exchange.
 type TopicPermissionPath struct {
 	TenantUserPath
 	Exchange string `path:"exchange"`

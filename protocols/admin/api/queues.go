@@ -118,9 +118,9 @@ type Queue struct {
 	Policy       *string        `json:"policy"`
 	OperatorPol  *string        `json:"operator_policy"`
 	EffectivePol map[string]any `json:"effective_policy_definition"`
-	Full         bool           `json:"full,omitempty"` // its length limit refuses publishes; absent otherwise
+	Full         bool           `json:"full,omitempty"` // present only while the length limit refuses publishes
 	DeliverySettings
-	// Placement is "spread" or absent. The replicas of a spread topic's queue are those of partition 0.
+	// Placement is "spread" or absent. For the queue of a spread topic, the replica fields describe partition 0.
 	Placement string `json:"placement,omitempty"`
 	SharedNames
 	Replicas
@@ -187,7 +187,7 @@ type QueueDetails struct {
 type QueueDeletion struct {
 	Topic        string `json:"topic"`
 	DeletesTopic bool   `json:"deletes_topic"`
-	Bindings     int    `json:"bindings"`     // those that are deleted
+	Bindings     int    `json:"bindings"`     // the number of bindings that would be deleted
 	LogMessages  int64  `json:"log_messages"` // in the topic, including acknowledged ones
 	Messages     int64  `json:"messages"`     // ready, delayed and unacknowledged
 	Consumers    int    `json:"consumers"`

@@ -122,7 +122,7 @@ type Quota struct {
 	definitions.QuotaScope
 	Name  string `json:"name"`
 	Limit int64  `json:"limit"`
-	Usage *int64 `json:"usage"` // null for each user
+	Usage *int64 `json:"usage"` // null for a quota that applies to each user separately
 }
 
 // Memory is the memory of a virtual host on the node where it holds the most, in bytes.

@@ -78,7 +78,7 @@ type RebalancePlan struct {
 	Steps []*Step `json:"steps"`
 }
 
-// Load is a kernel.Load.
+// Load is the load of a node or a data group; see kernel.Load.
 type Load struct {
 	Queues      int64 `json:"queues"`
 	Partitions  int64 `json:"partitions"`
@@ -88,7 +88,7 @@ type Load struct {
 	ByteRate    int64 `json:"byte_rate"`
 }
 
-// Step is a kernel.RebalanceStep.
+// Step is one change by which the cluster is balanced; see kernel.RebalanceStep.
 type Step struct {
 	Kind     kernel.RebalanceKind `json:"kind"`
 	Group    uint32               `json:"data_group"`
@@ -99,13 +99,13 @@ type Step struct {
 	Load     Load                 `json:"load"`
 }
 
-// Rebalance is a kernel.Rebalancing.
+// Rebalance is the state of the cluster's balancing; see kernel.Rebalancing.
 type Rebalance struct {
 	Paused    bool   `json:"paused"`
 	Active    bool   `json:"active"`
-	Waiting   string `json:"waiting,omitempty"`
-	Held      string `json:"held,omitempty"`
-	Imbalance string `json:"imbalance,omitempty"`
-	Step      *Step  `json:"step,omitempty"`
-	Steps     int    `json:"steps"`
+	Waiting   string `json:"waiting,omitempty"`   // why no step can start, such as a node that is down
+	Held      string `json:"held,omitempty"`      // why a useful step cannot run, such as a lack of disk space
+	Imbalance string `json:"imbalance,omitempty"` // the most uneven load, if it is very uneven
+	Step      *Step  `json:"step,omitempty"`      // the step in progress
+	Steps     int    `json:"steps"`               // steps started since the cluster was last at rest
 }

@@ -31,7 +31,7 @@ type Page[T any] struct {
 	Cursor string `json:"cursor,omitempty"`
 	// Partial means that the counts of MQTT sessions are lower bounds, and that a page may be short before the end.
 	Partial       bool     `json:"partial,omitempty"`
-	MissingGroups []uint32 `json:"missing_data_groups,omitempty"` // those with MQTT sessions that did not answer
+	MissingGroups []uint32 `json:"missing_data_groups,omitempty"` // data groups with MQTT sessions that did not answer
 }
 
 // Bytes is a body that is not JSON.
@@ -40,6 +40,6 @@ type Bytes []byte
 // Error is the body of a failed request, in RabbitMQ's format.
 type Error struct {
 	Kind     string                `json:"error"`
-	Problems []definitions.Problem `json:"problems,omitempty"` // of definitions that were not imported
+	Problems []definitions.Problem `json:"problems,omitempty"` // why definitions were not imported
 	Reason   string                `json:"reason"`
 }

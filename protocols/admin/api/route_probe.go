@@ -28,7 +28,7 @@ type TestRouteRequest struct {
 	RoutingKey  *string  `query:"routing_key"`
 	Headers     string   `query:"headers"`      // A JSON object.
 	User        string   `query:"user"`         // The publisher. Only an administrator may name another user.
-	Roles       []string `query:"role"`         // The publisher's roles, if it is an external identity whose CA has no fixed ones.
+	Roles       []string `query:"role"`         // The publisher's roles, if it is an external identity whose CA has no fixed roles.
 	PublisherID string   `query:"publisher_id"` // The publisher's client ID.
 	ClientID    string   `query:"client_id"`    // Keeps only the subscriptions of this client.
 }
@@ -50,7 +50,7 @@ type RouteTest struct {
 	Incomplete bool `json:"incomplete"`
 }
 
-// RouteSkip is a destination that the message is kept from.
+// RouteSkip is a destination that the message would not reach, with the reason.
 type RouteSkip struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`

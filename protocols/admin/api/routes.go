@@ -54,7 +54,7 @@ type RouteSettings struct {
 type Route struct {
 	definitions.Route
 	State        string `json:"state"`            // running, blocked or down
-	Reason       string `json:"reason,omitempty"` // why it is blocked
+	Reason       string `json:"reason,omitempty"` // why the route is blocked
 	OutlivesUser bool   `json:"outlives_user"`
 	*RouteStats         // nil while the state is down
 }
@@ -62,7 +62,7 @@ type Route struct {
 // RouteStats holds the fields that a route's leader provides.
 type RouteStats struct {
 	Lag           int64  `json:"lag"`
-	Routed        uint64 `json:"routed"` // since the leader was elected
+	Routed        uint64 `json:"routed"` // records routed since the leader was elected
 	Rejected      uint64 `json:"rejected"`
 	LastRejection string `json:"last_rejection,omitempty"`
 }

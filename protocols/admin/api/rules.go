@@ -173,11 +173,11 @@ type TestRulesRequest struct {
 	Topic    string   `query:"topic"`     // An MQTT topic name or filter.
 	ClientID string   `query:"client_id"` // Replaces {client_id} in MQTT rules.
 	Resource *string  `query:"resource"`  // queue, exchange, topic, group, transactional_id or cluster.
-	Name     string   `query:"name"`      // That of the resource.
-	Roles    []string `query:"role"`      // The roles of an external identity, unless its CA gives the same to all.
+	Name     string   `query:"name"`      // The name of the resource.
+	Roles    []string `query:"role"`      // The roles of an external identity, unless its CA gives all identities the same roles.
 }
 
-// RuleCheck is the answer of testRules for one access.
+// RuleCheck is the result of TestRules for one kind of access.
 type RuleCheck struct {
 	Access  string                `json:"access"`
 	Allowed bool                  `json:"allowed"`

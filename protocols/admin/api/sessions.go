@@ -69,7 +69,7 @@ var (
 	})
 )
 
-// ssoBody limits the bodies of single sign-on, which needs no login, in bytes.
+// ssoBody limits the request bodies of single sign-on, in bytes. It is small because these requests need no login.
 const ssoBody = 16 << 10
 
 // StartSSORequest asks for the address of a provider's login page.

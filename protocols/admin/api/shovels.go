@@ -161,7 +161,9 @@ type PutShovelRequest struct {
 type ShovelSettings struct {
 	Value   json.RawMessage  `json:"value"`
 	Stopped definitions.Bool `json:"stopped,omitempty"`
-	User    string           `json:"user,omitempty"` // whose permissions it has; only an administrator may name another
+	// User is the user whose permissions the shovel has, by default the caller. Only an administrator may name another
+	// user.
+	User string `json:"user,omitempty"`
 }
 
 // ComponentPath names a kind of RabbitMQ's runtime parameters.
@@ -207,13 +209,13 @@ type Shovel struct {
 	Moved     uint64       `json:"forwarded"`
 	Refused   uint64       `json:"refused"`
 	Looped    uint64       `json:"looped"`
-	Lag       *int64       `json:"lag"` // null if it is unknown
+	Lag       *int64       `json:"lag"` // messages that wait at the source; null if unknown
 	Created   string       `json:"timestamp"`
 
 	Unroutable      uint64 `json:"unroutable"`
 	DeadLettered    uint64 `json:"dead_lettered"`
 	Filtered        uint64 `json:"filtered"`                    // copies that did not match the filter
 	Expired         uint64 `json:"expired"`                     // messages whose MQTT expiry passed while the shovel held them
-	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // it exists once it has had a message
+	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // the queue is created for its first message
 	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`
 }

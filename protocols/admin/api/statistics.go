@@ -32,7 +32,7 @@ type Depth struct {
 
 // Space describes all that the log of a topic or queue keeps, acknowledged or not.
 type Space struct {
-	DiskBytes   int64 `json:"disk_bytes"` // of one replica, after compression
+	DiskBytes   int64 `json:"disk_bytes"` // the size on the disk of one replica, after compression
 	BucketBytes int64 `json:"bucket_bytes"`
 	RecordAge   int64 `json:"oldest_record_age_ms"` // 0 if the log is empty
 }

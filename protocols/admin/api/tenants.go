@@ -57,7 +57,7 @@ type VHost struct {
 	Tracing      bool              `json:"tracing"`
 	Delayed      int64             `json:"messages_delayed"`
 	ClusterState map[string]string `json:"cluster_state"`
-	Incomplete   bool              `json:"incomplete,omitempty"` // the counts lack queues that are down
+	Incomplete   bool              `json:"incomplete,omitempty"` // set if the counts omit queues that are down
 	Depth
 	MessageStats MessageStats `json:"message_stats"`
 }

@@ -95,7 +95,7 @@ type TopicSettings struct {
 	TopicConfig
 	Retention      *int64 `json:"retention_ms,omitempty"`    // -1 is unlimited; 0 deletes messages once they are acknowledged
 	RetentionBytes *int64 `json:"retention_bytes,omitempty"` // the same as the setting retention.bytes
-	Placement      string `json:"placement,omitempty"`       // single or spread; it must match that of an existing topic
+	Placement      string `json:"placement,omitempty"`       // single or spread; cannot be changed for an existing topic
 	Compacted      *bool  `json:"compacted,omitempty"`       // whether cleanup.policy includes compact
 }
 
@@ -116,7 +116,7 @@ type TopicConfig struct {
 // DeleteSettledRequest deletes the records that all share groups have settled.
 type DeleteSettledRequest struct {
 	ObjectPath
-	Force bool `query:"force"` // Deletes them even if a reader loses records.
+	Force bool `query:"force"` // Deletes the records even if a reader loses records.
 }
 
 // TopicDetails describes a single topic.
@@ -128,8 +128,8 @@ type TopicDetails struct {
 // SettledRecords describes the oldest records of a topic, up to the first that one of its share groups
 // has not settled. A topic without share groups has none.
 type SettledRecords struct {
-	Records int64          `json:"records"`   // counted as offsets
-	Readers []BehindReader `json:"unread_by"` // those that lose records if these are deleted
+	Records int64          `json:"records"`   // the number of settled records, counted as offsets
+	Readers []BehindReader `json:"unread_by"` // the readers that would lose records if the settled records were deleted
 }
 
 // Topic describes a topic.
@@ -147,7 +147,7 @@ type Topic struct {
 	// acknowledged.
 	Retention int64 `json:"retention_ms"`
 	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
-	// Placement is "spread" or absent. The replicas of a spread topic are those of partition 0.
+	// Placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
 	Placement string `json:"placement,omitempty"`
 	Migrating bool   `json:"migrating,omitempty"` // a read-only copy of a Kafka topic
 	SharedNames
@@ -159,7 +159,7 @@ type Topic struct {
 type TopicStats struct {
 	Transaction *OpenTransaction `json:"open_transaction,omitempty"`
 
-	Published   int64   `json:"published"` // since the leader's node started
+	Published   int64   `json:"published"` // records published since the leader's node started
 	PublishRate float64 `json:"publish_rate"`
 	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
 	Space
@@ -187,11 +187,11 @@ type Replicas struct {
 // SharedNames says how each protocol reaches a queue or topic.
 type SharedNames struct {
 	Names NamesByProtocol `json:"names"`
-	// ReceivesMQTT reports whether publishes to its MQTT name are stored in it.
+	// ReceivesMQTT reports whether the queue or topic stores the messages that are published to its MQTT name.
 	ReceivesMQTT bool `json:"receives_mqtt"`
 }
 
-// NamesByProtocol holds the names of a queue or topic. A protocol that cannot reach it has none.
+// NamesByProtocol holds the names of a queue or topic. The name is absent for a protocol that cannot reach it.
 type NamesByProtocol struct {
 	AMQP         string `json:"amqp,omitempty"`
 	MQTT         string `json:"mqtt,omitempty"`              // the topic or filter

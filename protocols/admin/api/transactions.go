@@ -43,7 +43,9 @@ type TransactionPath struct {
 // AbortTransactionRequest aborts a transaction and fences its producer.
 type AbortTransactionRequest struct {
 	TransactionPath
-	StartedAt *int64 `query:"started_at"` // Unix milliseconds. Spares a later transaction of the same ID.
+	// StartedAt is the start of the transaction to abort, in Unix milliseconds. A later transaction of the same ID is
+	// not aborted.
+	StartedAt *int64 `query:"started_at"`
 }
 
 // Transaction is an element of GET /api/transactions.
@@ -68,5 +70,5 @@ type OpenTransaction struct {
 	Age         int64  `json:"age_ms"`
 	Partition   int32  `json:"partition"`
 	FirstOffset int64  `json:"first_offset"`
-	Waiting     int64  `json:"messages_waiting"` // in or behind an open transaction, in all partitions
+	Waiting     int64  `json:"messages_waiting"` // messages in or behind an open transaction, in all partitions
 }

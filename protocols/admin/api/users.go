@@ -146,7 +146,7 @@ type PutUserRequest struct {
 	Body definitions.UserSettings
 }
 
-// DeleteUsersRequest deletes those of some users that exist.
+// DeleteUsersRequest deletes several users, and ignores names that do not exist.
 type DeleteUsersRequest struct {
 	Body UserNames
 }
@@ -168,7 +168,7 @@ type PatchRoleRequest struct {
 	Body RolePatch
 }
 
-// RolePatch holds the parts of a role to change. Those that it omits stay as they are.
+// RolePatch holds the parts of a role to change. Omitted parts stay as they are.
 type RolePatch struct {
 	Description *string           `json:"description,omitempty"`
 	Tags        *definitions.Tags `json:"tags,omitempty"`
@@ -181,18 +181,18 @@ type RolePatterns struct {
 	Configure string                  `json:"configure"`
 	Write     string                  `json:"write"`
 	Read      string                  `json:"read"`
-	Topics    []definitions.TopicRule `json:"topics,omitempty"` // each replaces the one of its exchange
+	Topics    []definitions.TopicRule `json:"topics,omitempty"` // each replaces the topic rule for the same exchange
 }
 
-// RoleTenantPath names what a role has in a tenant.
+// RoleTenantPath names a role's patterns and rules in a tenant.
 type RoleTenantPath struct {
 	NamePath
-	VHost string `path:"vhost"` // A tenant, in whose name * matches any text.
+	VHost string `path:"vhost"` // A tenant name, in which * matches any text.
 }
 
 // ListIdentitiesRequest selects external identities.
 type ListIdentitiesRequest struct {
-	Revoked bool `query:"revoked"` // Lists only the revoked ones, without their connections, sessions and queues.
+	Revoked bool `query:"revoked"` // Lists only the revoked identities, without their connections, sessions and queues.
 }
 
 // User describes a user in listings and exports.
@@ -223,7 +223,7 @@ type Identity struct {
 	Authenticator string    `json:"authenticator"`
 	Connections   int       `json:"connections"`
 	Sessions      int       `json:"sessions"`
-	Queues        int       `json:"queues"` // that it has declared
+	Queues        int       `json:"queues"` // the number of queues that the identity has declared
 	Revoked       bool      `json:"revoked"`
 	RevokedAt     time.Time `json:"revoked_at,omitzero"`
 }

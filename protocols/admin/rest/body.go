@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// smallBody is the size in bytes up to which a body needs no memory of its own. It is also the limit of most.
+	// smallBody is the size in bytes up to which a body needs no extra memory reservation. It is also the default limit
+	// on the body of an operation.
 	smallBody = 64 << 10
 	// LargestBody is the highest limit that an operation may have, in bytes.
 	LargestBody = 64 << 20
@@ -20,7 +21,7 @@ const (
 const (
 	// bodyChunkTimeout is how long a large body may take for each 64 KiB.
 	bodyChunkTimeout = 2 * time.Second
-	// bodyCopies is how often the text of a body is in memory: as read, as decoded and as converted.
+	// bodyCopies is how many copies of a body are in memory: as read, as decoded and as converted.
 	bodyCopies = 3
 )
 
@@ -58,8 +59,8 @@ func (q *Request) ReadBody(limit, decoded int64) ([]byte, error) {
 	return raw.Bytes(), nil
 }
 
-// copyBody copies the remainder of a large body, with a deadline for each chunk. A publish has none but
-// ReadTimeout, because a device may have a slow link, and tenantShares limits what such uploads hold.
+// copyBody copies the remainder of a large body, with a deadline for each chunk. A publish has only the overall
+// ReadTimeout, because a device may have a slow link. tenantShares limits the memory that such slow uploads hold.
 func (q *Request) copyBody(to io.Writer, body io.Reader) error {
 	control := http.NewResponseController(q.w)
 	end := time.Now().Add(ReadTimeout)
@@ -99,8 +100,8 @@ func (q *Request) ReadPayload(limit int64) ([]byte, error) {
 	return payload, nil
 }
 
-// refuse sends an error. It then discards what a known user still sends of a large
-// body, because most clients do not read a response before they have written the request.
+// refuse sends an error. It then discards the rest of a large body if the user has logged in, because most clients do
+// not read a response before they have written the request.
 func (q *Request) refuse(e *Error) {
 	control := http.NewResponseController(q.w)
 	large := q.r.ContentLength > smallBody || q.r.ContentLength < 0

@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	// defaultMemory and minMemory are the default and the least Config.Memory.
+	// defaultMemory and minMemory are the default and the minimum of Config.Memory.
 	defaultMemory = 256 << 20
 	minMemory     = 64 << 20
 	// MemoryTimeout is how long a request waits for memory.
 	MemoryTimeout = 15 * time.Second
 	// maxRequests limits one user's requests that hold or wait for memory in one pool.
 	maxRequests = 512
-	// tenantShares leaves a share of the large pool to operators and other tenants, however many of one
-	// tenant's devices upload slowly.
+	// tenantShares is how many user shares of a pool the publishes to one tenant may hold together. The large pool has
+	// three shares, so one share is left for operators and other tenants, however many of a tenant's devices upload
+	// slowly.
 	tenantShares = 2
 )
 
@@ -38,8 +39,8 @@ func newMemoryBudget(size int64) *memoryBudget {
 	return &memoryBudget{size: size, small: newMemoryPool(size/4, 8), large: newMemoryPool(size/4*3, 3)}
 }
 
-// allowance returns the memory that a request starts with. That of a read is larger, because the
-// size of a listing is known only after it has been built.
+// allowance returns the memory that a request starts with. The allowance of a read is larger, because the size of a
+// listing is known only after it has been built.
 func (b *memoryBudget) allowance(read bool) int64 {
 	if read {
 		return b.small.share / 8
@@ -47,14 +48,14 @@ func (b *memoryBudget) allowance(read bool) int64 {
 	return b.small.share / 32
 }
 
-// memoryPool is a number of bytes of which one user may hold only a share, and the publishes to one
-// tenant only tenantShares. It is safe for concurrent use.
+// memoryPool is a fixed amount of memory, divided into equal shares. One user may hold at most one share, and the
+// publishes to one tenant at most tenantShares shares. It is safe for concurrent use.
 type memoryPool struct {
 	free  *semaphore.Weighted
 	share int64
 
 	mu      sync.Mutex
-	holders map[holder]*holding // those that hold or wait for memory
+	holders map[holder]*holding // the users and tenants that hold or wait for memory
 }
 
 // holder is a user or a tenant.
@@ -63,7 +64,7 @@ type holder struct {
 	isTenant bool
 }
 
-// holding is what is left of the memory that a holder may have.
+// holding tracks a holder's use of a pool: the memory that the holder may still acquire, and its number of requests.
 type holding struct {
 	holder
 	free     *semaphore.Weighted
@@ -74,8 +75,8 @@ func newMemoryPool(size, shares int64) *memoryPool {
 	return &memoryPool{free: semaphore.NewWeighted(size), share: size / shares, holders: map[holder]*holding{}}
 }
 
-// acquire waits for n bytes, or for the user's whole share if that is less. tenant is empty unless they are
-// for a publish. A request for no bytes is only counted, and never waits. The error is errNoMemory.
+// acquire waits for n bytes, or for the user's whole share if that is less. tenant is empty unless the memory is for a
+// publish. A request for no bytes is only counted, and never waits. The error is errNoMemory.
 func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) (reservation, error) {
 	r := p.join(user, tenant)
 	if r.pool == nil {
@@ -105,7 +106,8 @@ func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) 
 	return r, nil
 }
 
-// join counts a request, and returns its empty reservation. That is zero if the user has too many.
+// join counts a request, and returns its empty reservation. It returns the zero reservation if the user already has
+// maxRequests requests.
 func (p *memoryPool) join(user, tenant string) reservation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -173,13 +175,15 @@ func (r *reservation) release() {
 	*r = reservation{}
 }
 
-// isMetered reports whether the request starts with an allowance. Anonymous clients must not take those of users.
+// isMetered reports whether the request starts with an allowance. Public operations get none, so that anonymous clients
+// cannot use up the memory of users.
 func (q *Request) isMetered() bool {
 	return !q.Operation.Unmetered && q.Operation.Role != api.RolePublic
 }
 
-// BeginPublish counts an unmetered request as a publish to a tenant, whose share its further memory is taken from.
-// A small body needs no reservation, because http.max_connections bounds their sum.
+// BeginPublish counts an unmetered request as a publish to a tenant, so that the memory that it reserves later counts
+// against the tenant's share. A small body needs no reservation, because http.max_connections bounds the total size of
+// small bodies.
 func (q *Request) BeginPublish(tenant string) (err error) {
 	q.memory, err = q.budget.small.acquire(q.Context(), q.user, "", 0) // only limits the requests of the user
 	q.publishesTo = tenant
@@ -209,8 +213,8 @@ func (q *Request) Reserve(n int64) error {
 	return q.Charge(n)
 }
 
-// Charge is Reserve for a request that has allocated some of the memory already. It keeps its
-// allowance while it waits, which limits the number of such requests.
+// Charge waits until the request holds n bytes in total, some of which it has allocated already. Unlike Reserve, it
+// keeps the request's allowance while it waits, which limits the number of such waiting requests.
 func (q *Request) Charge(n int64) error {
 	if q.covers(n) {
 		return nil
@@ -227,10 +231,10 @@ func (q *Request) Charge(n int64) error {
 
 func (q *Request) covers(n int64) bool { return q.memory.bytes >= min(n, q.budget.large.share) }
 
-// ChargeResponse is Charge for the n bytes that a read has built. Later reads of the same route
-// Reserve as much before they start.
+// ChargeResponse charges a read for the n bytes of the response that it has built. The route remembers its largest
+// response, and later reads reserve that much before they start.
 func (q *Request) ChargeResponse(n int64) error {
-	if !q.Operation.IsRead() || !q.isMetered() { // a change must not be reported as refused
+	if !q.Operation.IsRead() || !q.isMetered() { // a change that was made must not be reported as refused
 		return nil
 	}
 	for old := q.route.largest.Load(); n > old && !q.route.largest.CompareAndSwap(old, n); {
@@ -245,5 +249,5 @@ func (q *Request) Keep(n int64) { q.memory.shrink(n + q.budget.allowance(q.Opera
 // ReleaseMemory releases all that the request has reserved.
 func (q *Request) ReleaseMemory() { q.memory.release() }
 
-// Budget returns the memory of all requests and responses, in bytes.
+// Budget returns the memory budget of all requests and responses, in bytes.
 func (q *Request) Budget() int64 { return q.budget.size }

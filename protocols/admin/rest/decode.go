@@ -19,9 +19,9 @@ const (
 	// The estimated memory of a decoded JSON object and of any other value, without text.
 	objectBytes = 384
 	valueBytes  = 64
-	// MaxDecoded limits that memory for all bodies but definitions, in bytes.
+	// MaxDecoded limits the estimated memory of a decoded body, except for definitions, in bytes.
 	MaxDecoded = 16 << 20
-	// maxDepth limits the nesting of JSON. It exceeds that of AMQP tables.
+	// maxDepth limits the nesting of JSON. It is higher than the nesting limit of AMQP tables.
 	maxDepth = 128
 )
 
@@ -57,11 +57,12 @@ func (q *Request) decodeBody(request reflect.Value) error {
 	return q.Decode(raw, MaxDecoded, &struct{}{})
 }
 
-// Decode decodes a JSON object into the value that v points to, if its values need at most limit bytes, and charges
-// for them. An empty text leaves the value unchanged.
+// Decode decodes a JSON object into the value that v points to, and charges the request for the memory. It fails if the
+// decoded values would need more than limit bytes. An empty text leaves the value unchanged.
 //
-// Unless the operation is lenient, it refuses a field that the value does not have. A PUT may still have those
-// that GET returns at its path, so that a client can send back what it has read. They are read-only.
+// Unless the operation is lenient, it refuses a field that the value does not have. A PUT may still contain the fields
+// that GET returns at the same path, so that a client can send back what it has read. Those fields are read-only and
+// are ignored.
 func (q *Request) Decode(raw []byte, limit int64, v any) error {
 	size, err := decodedSize(raw)
 	if err != nil {
@@ -108,7 +109,7 @@ func (*skipped) UnmarshalJSON([]byte) error { return nil }
 // otherFields returns the sorted names of an object's fields that are not known. An invalid text has none.
 func otherFields(raw []byte, known map[string][]int) (names []string) {
 	var fields map[string]skipped
-	_ = json.Unmarshal(raw, &fields) // the decoding of the values reports it
+	_ = json.Unmarshal(raw, &fields) // the caller's decoding reports any error
 	for name := range fields {
 		if known[strings.ToLower(name)] == nil { // package json ignores case
 			names = append(names, name)

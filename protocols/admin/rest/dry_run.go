@@ -12,8 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// A change must not be made for a client that believes to have asked for a dry run. So even a lenient operation
-// refuses whatever resembles that request and is not where and how the operation takes it.
+// A change must never be made for a client that believes it has asked for a dry run. So even a lenient operation
+// refuses any parameter, header or field that resembles dry_run, unless the operation takes it in exactly that place
+// and form.
 
 // resemblesDryRun reports whether a name is dry_run, possibly misspelled.
 func resemblesDryRun(name string) bool {
@@ -28,7 +29,8 @@ func resemblesDryRun(name string) bool {
 	return strings.HasPrefix(letters, "dry") || strings.Contains(letters, "dryrun") || hasOneMistake
 }
 
-// refuseDryRuns returns an error if one of the names resembles a dry run. kind says what they are.
+// refuseDryRuns returns an error if one of the names resembles a dry run. kind says what the names are, such as "field"
+// or "header".
 func refuseDryRuns(kind string, names iter.Seq[string]) error {
 	for name := range names {
 		if resemblesDryRun(name) {
@@ -38,8 +40,9 @@ func refuseDryRuns(kind string, names iter.Seq[string]) error {
 	return nil
 }
 
-// takeDryRun checks how the query and the headers of a change ask for a dry run. It reports whether the response
-// is the list of stops, and removes the parameter from query unless the request has a field for it.
+// takeDryRun checks how the query and the headers of a change ask for a dry run. It reports whether to respond with the
+// objects that the change would stop (see api.ListsStops). It removes the parameter from query unless the request has a
+// field for it.
 func (q *Request) takeDryRun(query url.Values) (listsStops bool, err error) {
 	values, given := query[api.DryRunParameter]
 	if given && !slices.Equal(values, []string{"true"}) && !slices.Equal(values, []string{"false"}) {

@@ -31,10 +31,12 @@ type Listing[Row, Item any] struct {
 	All  []Row             // in their default order; the listing may reorder them
 	Name func(*Row) string // for the parameter name
 	Show func(*Row) Item
-	// Brief, if set, is a cheaper Show for sorting. It returns nil for the columns that it lacks.
+	// Brief, if set, is used instead of Show to get the sort column more cheaply. It returns nil for a column that it
+	// lacks, and Show is then used.
 	Brief func(row *Row, column string) any
-	// Load, if set, fetches what the rows need from other nodes: for sorting by a column, or with
-	// an empty column for Show. A page thus costs little, however long the list is.
+	// Load, if set, fetches the rows' data from other nodes. Before sorting, it is called with all rows and the sort
+	// column. Before Show, it is called with only the rows to send and an empty column. A page thus costs little,
+	// however long the list is.
 	Load func(rows []Row, column string)
 }
 
@@ -46,7 +48,7 @@ func List[Row, Item any](rows []Row, name func(*Row) string, show func(*Row) Ite
 	return Listing[Row, Item]{All: rows, Name: name, Show: show}.Rows()
 }
 
-// Items is List for rows that need no conversion.
+// Items returns a list response with items that need no conversion.
 func Items[Item any](items []Item, name func(*Item) string) *Rows[Item] {
 	return List(items, name, func(item *Item) Item { return *item })
 }
@@ -80,7 +82,7 @@ func (l *Listing[Row, Item]) respond(q *Request) error {
 	return l.send(q.w, NewRowEncoder(q.Options.Columns), p)
 }
 
-// rowBytes estimates what a row refers to, such as its statistics, and its sort key.
+// rowBytes estimates the memory that a row needs outside its struct, such as for its statistics and its sort key.
 const rowBytes = 256
 
 // memory estimates the bytes that the rows hold.

@@ -20,7 +20,7 @@ type Pagination struct {
 	Size      int
 
 	Total    int // entries of the list
-	Filtered int // those that match the filters
+	Filtered int // entries that match the filters
 	Count    int // pages; see SetCount
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// decode fills a request and q.Options. It reports whether the client asks for the list of stops instead of the change.
+// decode fills a request and q.Options. It reports whether the client asks for a dry run that lists the objects that
+// the change would stop (see api.ListsStops).
 func (q *Request) decode(request reflect.Value) (listsStops bool, err error) {
 	query, err := url.ParseQuery(q.r.URL.RawQuery)
 	if mayIgnore := q.Operation.Lenient && q.Operation.IsRead(); err != nil && !mayIgnore {
@@ -66,7 +67,7 @@ func (q *Request) refuseUnknownParameters(query url.Values) error {
 	return nil
 }
 
-// describeChoice ends the error for an unknown name.
+// describeChoice lists the known names, for the end of an error about an unknown name.
 func describeChoice(known []string) string {
 	if len(known) == 0 {
 		return "this request takes none"
@@ -101,8 +102,8 @@ func (q *Request) setParameters(request reflect.Value, parameters []api.Paramete
 	return nil
 }
 
-// setParameter sets a field to the values of its parameter, or says what is wrong with them. An empty value is
-// like none, unless the field is a pointer.
+// setParameter sets a field to the values of its parameter, or says what is wrong with them. An empty value counts as
+// absent, unless the field is a pointer.
 func (q *Request) setParameter(field reflect.Value, values []string) (problem string) {
 	text := values[0]
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// The times for reading a request and for writing its response. The http.Server must have the same.
+// The timeouts for reading a request and for writing its response. The http.Server must use the same values.
 const (
 	ReadTimeout  = 30 * time.Second
 	WriteTimeout = time.Minute
@@ -22,7 +22,7 @@ const (
 type Request struct {
 	Operation *api.Declaration
 	Remote    net.Addr        // the client's address
-	Options   api.ListOptions // zero but for those that the operation takes
+	Options   api.ListOptions // only the options that the operation takes are set
 
 	w        http.ResponseWriter
 	r        *http.Request
@@ -62,7 +62,8 @@ func (q *Request) pathParameter(name string) (value string, ok bool) {
 	return q.segments[i], true
 }
 
-// SetUser names the user who has logged in. The audit entry and the memory are that user's.
+// SetUser names the user who has logged in. The audit entry names that user, and the request's memory counts against
+// that user's share.
 func (q *Request) SetUser(name string) { q.user = name }
 
 // Header returns the headers of the response.
@@ -75,7 +76,7 @@ func (q *Request) RemoveDeadlines() error {
 	return errors.Join(conn.SetReadDeadline(time.Time{}), conn.SetWriteDeadline(time.Time{}))
 }
 
-// restoreDeadline limits the time for writing the response again.
+// restoreDeadline sets the write deadline again after RemoveDeadlines.
 func (q *Request) restoreDeadline() {
 	if q.deadlinesRemoved {
 		_ = http.NewResponseController(q.w).SetWriteDeadline(time.Now().Add(WriteTimeout)) // fails only on a closed connection

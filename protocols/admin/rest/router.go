@@ -40,14 +40,14 @@ type Config[C any] struct {
 	Authorize func(c C, w http.ResponseWriter, r *http.Request) error
 	// Preview calls change with a caller whose changes are only checked, and returns what they would stop.
 	Preview func(c C, change func(C) error) (*Rows[api.Owned], error)
-	// Failed is told the error of a request before the client is.
+	// Failed is called with the error of a failed request, before the response is sent.
 	Failed func(C, error)
 	// Remote returns the address of a request's client.
 	Remote func(*http.Request) net.Addr
 	// Fallback serves the paths that no operation has.
 	Fallback http.Handler
 
-	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and the least is 64 MiB.
+	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and the minimum is 64 MiB.
 	Memory int64
 	// Realm is named in a response with the status 401.
 	Realm string

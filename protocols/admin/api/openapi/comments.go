@@ -27,8 +27,8 @@ type comments struct {
 	err    error
 }
 
-// ofField returns the comment on a field of a struct, or of a struct that it embeds. Where a doc comment has the
-// Go name of one of the struct's fields, the result has its name in the API.
+// ofField returns the comment on a field of a struct, or of a struct that it embeds. In a comment that ends with a
+// period, the Go names of the struct's fields are replaced with their names in the API.
 func (c *comments) ofField(t reflect.Type, field reflect.StructField) string {
 	for _, i := range field.Index[:len(field.Index)-1] {
 		t = t.Field(i).Type
@@ -78,7 +78,8 @@ func (c *comments) parse(importPath, dir string) error {
 	return nil
 }
 
-// addFields prefers the comment behind a field to the one above it, which may be about several fields.
+// addFields records the comment of each field of a struct. It prefers a field's trailing comment to the comment above
+// the field, which may be about several fields.
 func (c *comments) addFields(importPath string, spec *ast.TypeSpec) {
 	structure, ok := spec.Type.(*ast.StructType)
 	if !ok {

@@ -60,11 +60,11 @@ var keywordOrder = []string{
 	"description", "parameters", "requestBody", "responses", "get", "put", "patch", "post", "delete", "paths",
 }
 
-// maxInline is the most characters of text that a mapping on one line has.
+// maxInline is the maximum text length of a mapping that is written on one line.
 const maxInline = 70
 
-// format orders the keywords below a node, and puts short mappings on one line. It returns the length of the node's text.
-// The keys of the node itself stay in their order if they are names of properties.
+// format orders the keywords below a node, and puts short mappings on one line. It returns the length of the node's
+// text. hasNames means that the node's own keys are property names and not keywords, so their order is kept.
 func format(n *yaml.Node, hasNames bool) (length int) {
 	if n.Kind == yaml.MappingNode && !hasNames {
 		rank := func(pair []*yaml.Node) uint { return uint(slices.Index(keywordOrder, pair[0].Value)) } // -1 is the largest

@@ -171,7 +171,7 @@ func (s *schemas) customizeStruct(t reflect.Type, schema *openapi3.Schema) error
 }
 
 // jsonFields returns the fields of a struct that have a JSON name, including those of embedded structs. Unlike
-// reflect.VisibleFields, it has those whose Go name is hidden.
+// reflect.VisibleFields, it includes the fields whose Go name is hidden by another field.
 func jsonFields(t reflect.Type) (fields []reflect.StructField) {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
