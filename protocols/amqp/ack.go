@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// keepEntries is the largest scratch space for multiple acks that a connection keeps.
+// keepEntries is the largest capacity of conn.entries that a connection keeps for reuse after a multiple ack.
 const keepEntries = 32 << 10
 
 func (ch *channel) onAck(m *wire.BasicAck) error {
@@ -30,7 +30,7 @@ func requeueOrReject(requeue bool, how kernel.Outcome) kernel.Outcome {
 	return kernel.Reject
 }
 
-// settle settles the delivery with the given tag, or all up to it if multiple is set.
+// settle settles the delivery with the given tag, or all deliveries up to that tag if multiple is set.
 func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
 	if ch.tx != nil {
 		if !ch.tx.addAcks(tag, multiple, how) {
@@ -90,8 +90,9 @@ func (ch *channel) settleTo(tag uint64, how kernel.Outcome) bool {
 	return ok
 }
 
-// batchSettle adds a settle to the consumer's current run, so that consecutive offsets
-// take one kernel call.
+// batchSettle adds a settled delivery to its consumer's run: consecutive offsets of one partition with the same
+// outcome. A whole run takes one kernel call. A delivery that does not continue the run flushes it and starts a new
+// run.
 func (c *conn) batchSettle(e *unackedEntry, how kernel.Outcome) {
 	cons := e.consumer
 	if cons.pooled {
@@ -174,9 +175,9 @@ type unackedEntry struct {
 // more than half of the entries are settled, so its memory depends on the number of
 // unsettled deliveries and not on the span of tags.
 type unacked struct {
-	entries []unackedEntry // from head on; the first is never settled
+	entries []unackedEntry // in use from head on; entries[head] is never settled
 	head    int
-	settled int // entries from head on that are settled
+	settled int // number of settled entries after head
 }
 
 const compactThreshold = 64

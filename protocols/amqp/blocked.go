@@ -10,9 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
-// blockedState is what AMQP 0-9-1 adds to flow.Gate, which holds the publishes during a disk or memory
-// alarm. A client that has published and has the connection.blocked capability is notified once per alarm,
-// and a connection.close waits for the held publishes.
+// blockedState holds a connection's state for disk and memory alarms. During an alarm, flow.Gate (the gate) keeps the
+// connection's publishes in memory, where they are said to be held. AMQP 0-9-1 adds two rules. A client that has
+// published and has the connection.blocked capability is notified once per alarm, and a connection.close waits for the
+// held publishes.
 //
 // The reader goroutine owns all fields except the atomics and notified.
 type blockedState struct {
@@ -36,7 +37,7 @@ type heldPublish struct {
 	reply    []byte // replacement for reply_to, or nil
 	header   []byte
 	body     []byte
-	admitted bool // it has had its turn under the rate quotas
+	admitted bool // the rate quotas have already let this publish pass
 }
 
 // watchAlarms subscribes the connection to alarm changes.

@@ -38,7 +38,7 @@ type channel struct {
 	nack   wire.BasicNack
 	reject wire.BasicReject
 
-	// guarded by the lock of out
+	// These are guarded by the lock of conn.out.
 	globalPrefetch int // the limit of pool, 0 = unlimited
 	consumers      map[string]*consumer
 	lastTag        uint64
@@ -141,7 +141,7 @@ func (ch *channel) release() {
 	ch.getters = nil
 	out.Unlock()
 
-	// Each consumer requeues its deliveries as it leaves, so the oldest go first.
+	// Each consumer requeues its deliveries as it leaves, so the consumer with the oldest delivery leaves first.
 	slices.SortFunc(leaving, func(a, b kernelConsumer) int { return cmp.Compare(oldest[a], oldest[b]) })
 	for _, m := range leaving {
 		m.Leave()

@@ -57,8 +57,8 @@ func (cf *confirms) begin() uint64 {
 	return seq
 }
 
-// undo reverts the last begin, for a publish that will be retried or that closes the
-// channel.
+// undo takes back the sequence number that begin assigned last. It is called for a publish that will be retried or that
+// closes the channel.
 func (cf *confirms) undo(seq uint64) {
 	cf.mu.Lock()
 	defer cf.mu.Unlock()
@@ -126,9 +126,9 @@ func (cf *confirms) finish(seq uint64, o outcome) {
 	}
 }
 
-// Flush implements kernel.Completion and sends the confirms. Each run of equal
-// outcomes at the start of the window becomes one frame with multiple set. Outcomes
-// beyond a pending publish are sent individually.
+// Flush implements kernel.Completion and sends the confirms. Each run of equal outcomes from base on becomes one frame
+// with multiple set. Outcomes after a pending publish are sent individually, because multiple would confirm the pending
+// publish too.
 func (cf *confirms) Flush() {
 	cf.mu.Lock()
 	defer cf.mu.Unlock()
@@ -152,7 +152,8 @@ func (cf *confirms) Flush() {
 
 // flushRuns confirms the completed prefix of the window and advances base.
 func (cf *confirms) flushRuns() {
-	// appendConfirm skips sent
+	// The loop tracks a run of equal outcomes, from first to last. The initial empty run has the outcome sent, for
+	// which appendConfirm appends nothing.
 	first := uint64(0)
 	last := uint64(0)
 	run := sent
@@ -161,7 +162,7 @@ func (cf *confirms) flushRuns() {
 		if o == pending {
 			break
 		}
-		if o != run { // a multiple confirm must not span one already sent
+		if o != run { // a multiple confirm must not span a confirm that was already sent
 			cf.appendConfirm(last, run, last != first)
 			first, run = cf.base, o
 		}
@@ -171,7 +172,7 @@ func (cf *confirms) flushRuns() {
 	cf.front = max(cf.front, cf.base)
 }
 
-// appendConfirm appends the ack or nack for seq. The caller holds both mutexes.
+// appendConfirm appends the ack or nack for seq. The caller holds cf.mu and the lock of conn.out.
 func (cf *confirms) appendConfirm(seq uint64, o outcome, multiple bool) {
 	out := cf.ch.c.out
 	if cf.closed || !out.Open() {

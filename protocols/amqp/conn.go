@@ -35,11 +35,12 @@ type conn struct {
 	out    *flow.Outbox
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
-	// login ends with the login or the connection. ready also ends with the handshake timeout, and bounds
-	// the wait for a node that is not ready.
+	// login and ready are the contexts of the handshake. login ends when the login is over or the connection closes.
+	// ready is derived from login and also ends at the handshake timeout, which bounds the wait for a node that is not
+	// ready.
 	login, ready context.Context
 	cancelLogin  context.CancelFunc
-	openBy       time.Time // end of the handshake timeout
+	openBy       time.Time // deadline of the handshake
 
 	client   *client // nil until connection.open
 	counters *kernel.TrafficCounters
@@ -404,7 +405,7 @@ func (c *conn) flush() {
 	c.pendingConfirms = c.pendingConfirms[:0]
 }
 
-// detach copies incomplete publishes out of the read buffer.
+// detach copies incomplete publishes out of the read buffer, which the next read from the socket overwrites.
 func (c *conn) detach() {
 	for i, ch := range c.partial {
 		ch.content.detach()

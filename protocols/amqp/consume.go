@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
-// consumer reads a share group, created by basic.consume or basic.get. It
-// implements kernel.Receiver.
+// consumer reads the share group of a queue for basic.consume or basic.get. It implements kernel.Receiver.
 type consumer struct {
 	ch     *channel
 	tag    string
@@ -27,7 +26,7 @@ type consumer struct {
 	hasRun       bool // the run fields are valid
 	listed       bool // in conn.settling
 	pooled       bool // counts against the channel's global prefetch
-	freed        int  // settles not yet returned to the pool
+	freed        int  // settled deliveries whose prefetch is not yet returned to ch.pool
 
 	// guarded by the lock of out
 	window      flow.Window

@@ -53,7 +53,8 @@ func (e *encoder) forget() {
 	e.deliver, e.getOk = wire.BasicDeliver{}, wire.BasicGetOk{}
 }
 
-// finish applies the consumer-specific changes to the message decoded by Read.
+// finish adjusts the headers of the message that Read has decoded for consumer c. It sets the stream offset or the
+// delivery count, and truncates headers that exceed the connection's frame_max.
 func (e *encoder) finish(c *consumer, d *kernel.Delivery) {
 	var added amqpmessage.Counter
 	switch {
@@ -72,9 +73,10 @@ func (e *encoder) finish(c *consumer, d *kernel.Delivery) {
 	}
 }
 
-// excess returns by how many bytes a header frame exceeds the connection's frame_max, and counts it if
-// it does. Such a frame cannot be split, and clients disconnect on it. Properties always fit: each is
-// at most 255 bytes. The caller holds the lock of out.
+// excess returns the number of bytes by which the header frame for p exceeds the connection's frame_max, or 0. It
+// counts each oversized frame in HeadersDropped. A header frame cannot be split, and clients disconnect if it is too
+// large, so the caller must drop headers. The other properties always fit: each is at most 255 bytes. The caller holds
+// the lock of out.
 func (c *conn) excess(p *wire.Properties) int {
 	over := wire.HeaderFrameSize(p) - c.frameMax
 	if over <= 0 {

@@ -9,10 +9,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// Direct reply-to (https://www.rabbitmq.com/docs/direct-reply-to). A client consumes
-// from replyToQueue and publishes requests with that reply_to on the same channel. The
-// server replaces it with the name of a reply address, which ends with its consumer. The
-// errors and their order follow RabbitMQ (rabbit_channel.erl).
+// This file implements direct reply-to (https://www.rabbitmq.com/docs/direct-reply-to). A client consumes from
+// replyToQueue and, on the same channel, publishes requests with replyToQueue as their reply_to. The server replaces
+// that property with the name of a reply address, which exists as long as the consumer. The errors and their order
+// follow RabbitMQ (rabbit_channel.erl).
 
 // replyConsumer is a channel's consumer of direct replies. It has no kernelConsumer and needs no
 // credit.
@@ -62,7 +62,8 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 	}
 
 	r := &replyConsumer{consumer: consumer{ch: ch, tag: tag, noAck: true}}
-	r.address = ch.c.client.replies.ListenForReplies(r) // no reply comes before a request has the name
+	// No reply can arrive before r.topic is set, because no request carries the new address yet.
+	r.address = ch.c.client.replies.ListenForReplies(r)
 	ch.c.out.Lock()
 	r.topic = r.address.Name()
 	ch.c.out.Unlock()
@@ -87,8 +88,8 @@ func (ch *channel) cancelReplyConsumer() {
 	ch.reply = nil
 }
 
-// replyTo returns the replacement for a message's reply_to, or nil to keep it. Without
-// a reply consumer, amqpmessage.Builder then rejects replyToQueue.
+// replyTo returns the replacement for a message's reply_to, or nil to keep the property. If the channel has no reply
+// consumer, replyToQueue is kept, and amqpmessage.Builder then rejects the message.
 func (ch *channel) replyTo(p *wire.Properties) []byte {
 	if !p.Has(wire.HasReplyTo) || string(p.ReplyTo) != replyToQueue || ch.reply == nil {
 		return nil

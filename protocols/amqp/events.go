@@ -20,7 +20,7 @@ type eventState struct {
 	forced      atomic.Pointer[exception] // why the server has closed the connection
 }
 
-// who returns the client of the connection's events.
+// who returns the identity of the client for the connection's events.
 func (c *conn) who() clientevent.Client {
 	return clientevent.Client{
 		Protocol: protocol,

@@ -13,7 +13,7 @@ import (
 // code closes the channel; a hard code closes the connection.
 type exception struct {
 	code  wire.Code
-	text  string  // after the code's name
+	text  string  // the part of the reply text after the name of code
 	id    wire.ID // the failed method, or 0
 	cause error   // the kernel's error, or nil
 }
@@ -49,7 +49,7 @@ var replyCodes = [...]wire.Code{
 	kernel.CodeFenced:         wire.InternalError,
 	kernel.CodeTimeout:        wire.PreconditionFailed,
 	kernel.CodeDropped:        wire.NotFound,
-	// RabbitMQ has no code for this: it never rejects declarations during an alarm
+	// RabbitMQ has no code for this case, because it never rejects declarations during an alarm.
 	kernel.CodePressure: wire.PreconditionFailed,
 }
 

@@ -14,7 +14,7 @@ type getterKey struct {
 	noAck bool
 }
 
-// maxGetters is the number of such consumers that a channel caches.
+// maxGetters is the most basic.get consumers that a channel caches.
 const maxGetters = 32
 
 func (ch *channel) onGet(m *wire.BasicGet) error {
@@ -156,7 +156,7 @@ func (ch *channel) getter(key getterKey) (*consumer, error) {
 	return c, nil
 }
 
-// dropGetter removes a cached consumer. It leaves the group once its deliveries are
+// dropGetter removes a basic.get consumer from the cache. The consumer leaves its share group once its deliveries are
 // settled.
 func (ch *channel) dropGetter(key getterKey) {
 	c := ch.getters[key]

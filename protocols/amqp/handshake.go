@@ -132,7 +132,8 @@ func await[M any, P interface {
 		case errors.Is(err, io.EOF):
 			return nil, err
 		case errors.Is(err, os.ErrDeadlineExceeded) && !c.in.Closing():
-			// A connection that is being closed also gets this error, which is then no timeout of the client.
+			// A connection that the server is closing also gets this error. That case is excluded, because the client
+			// has not timed out.
 			c.logRefused(sprintf("handshake timed out after %v waiting for %v", c.srv.cfg.HandshakeTimeout, want.ID()))
 			return nil, err
 		case err != nil:
@@ -353,12 +354,13 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 	return c.checkPassword(user, password)
 }
 
-// checkPassword may wait behind other logins. That does not count towards the handshake timeout.
+// checkPassword authenticates a user by password. The check may wait behind other logins, and that time does not count
+// towards the handshake timeout.
 func (c *conn) checkPassword(user, password string) (kernel.Identity, error) {
 	left := time.Until(c.openBy)
 	ctx := auth.WithAbandoned(c.login, func() bool { return listener.Abandoned(c.nc, 0) })
 	id, err := c.srv.backend.Authenticate(ctx, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
-	if left > 0 { // otherwise mechanisms has allowed time to report the error
+	if left > 0 { // otherwise conn.mechanisms has allowed time to report the error
 		c.in.SetDeadline(time.Now().Add(left))
 	}
 	return id, err
@@ -391,8 +393,8 @@ func parseAMQPlain(response []byte) (user, password string, ok bool) {
 	return user, password, okUser && okPassword
 }
 
-// isUnavailable reports whether err means that the broker could not decide. This must
-// not be reported as 403, because client libraries do not retry after that.
+// isUnavailable reports whether err means that the broker could not decide on a login. Such an error must not be
+// reported as 403, because client libraries do not retry after a 403.
 func isUnavailable(err error) bool {
 	return kernel.UnavailableOrUnknown(err) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
-// limitInput sets up the memory of blocked publishes and incomplete bodies once the tenant is known.
+// limitInput sets the memory limits for held publishes and incomplete message bodies. It runs once the tenant is known,
+// because the memory is charged to the tenant.
 func (c *conn) limitInput() {
 	cfg := &c.srv.cfg
 	c.in.Reservation = c.srv.in.Reserve(c.account, c)
@@ -23,7 +24,8 @@ func (c *conn) limitInput() {
 	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(cfg.InTotal, 2*cfg.MaxMessage)}
 }
 
-// inputException converts the errors with which the gate and the bodies refuse to wait.
+// inputException converts the limit errors of flow.Gate and flow.Bodies to exceptions. It returns other errors
+// unchanged.
 func (c *conn) inputException(err error) error {
 	switch {
 	case errors.Is(err, flow.ErrAcksBlocked):
@@ -35,7 +37,8 @@ func (c *conn) inputException(err error) error {
 	return err
 }
 
-// Awaited implements account.Sender. The connection is also not read while its client leaves replies unread.
+// Awaited implements account.Sender. It also reports true while the client is slow to read its output, because the
+// server does not read from the connection during that time.
 func (c *conn) Awaited() bool { return c.in.Awaited() || c.out.Slow() }
 
 // Evict implements account.Sender.

@@ -28,8 +28,8 @@ const (
 	keepBody = 64 << 10
 )
 
-// content assembles a publish from its frames. It aliases the read buffer for as long
-// as possible; detach copies the data before the buffer changes.
+// content assembles a publish from its frames. To avoid copying, content refers to the read buffer for as long as
+// possible. detach copies the data before the buffer changes.
 type content struct {
 	ch       *channel
 	state    contentState
@@ -232,10 +232,9 @@ func (ct *content) abort(e *exception) error {
 	return e
 }
 
-// publish passes a complete message to the kernel. m, p and body may alias the read
-// buffer; the kernel copies what it keeps. pub and confirms are those that the channel
-// had when the message arrived. flow.ErrBlocked means that the publish had no effect and
-// must be retried.
+// publish passes a complete message to the kernel. m, p and body may alias the read buffer; the kernel copies what it
+// keeps. pub and confirms are the values that the channel had when the message arrived, which can differ from the
+// current ones for a held publish. flow.ErrBlocked means that the publish had no effect and must be retried.
 func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPublish, p *wire.Properties, body []byte) error {
 	rec := &ch.c.rec
 	rec.Now = ch.c.in.Now
@@ -268,7 +267,7 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		return ch.publishFailed(confirms, seq, err)
 	case matched == 0 && m.Mandatory:
 		ch.returnMessage(m, p, body)
-		if rec.returned != nil { // the confirm waits for an exchange log
+		if rec.returned != nil { // an exchange log stores the message, and the confirm waits for that
 			rec.returned()
 			rec.returned = nil
 		} else if confirms != nil {
@@ -312,8 +311,8 @@ func (ch *channel) allowedUserID(p *wire.Properties) string {
 	return name
 }
 
-// firstPublishError reports a missing exchange in preference to err, an invalid
-// property, as RabbitMQ does.
+// firstPublishError chooses the error for a publish with an invalid property, which err describes. As in RabbitMQ, a
+// missing exchange takes precedence over err.
 func (ch *channel) firstPublishError(m *wire.BasicPublish, err error) error {
 	if m.Exchange == kernel.ExchangeDefault {
 		return err
@@ -334,7 +333,7 @@ func (ch *channel) publishFailed(confirms *confirms, seq uint64, err error) erro
 			confirms.undo(seq) // reported by channel.close, not by a nack
 		}
 		return ch.c.kernelException(err)
-	case confirms == nil && quota.IsFull(err): // the consumers on other channels must go on
+	case confirms == nil && quota.IsFull(err): // close only this channel, so that consumers go on
 		ch.c.recordError(clientevent.PublishRefused, err)
 		return ch.c.kernelException(err)
 	case confirms == nil:
@@ -364,8 +363,8 @@ func (ch *channel) reportAsyncError(err error) {
 	}
 }
 
-// raiseAsyncError raises the recorded error, a publish error as publishFailed does. A
-// returned error ends the connection.
+// raiseAsyncError raises the error that reportAsyncError has recorded. A publish error is first converted by
+// publishFailed. A channel exception closes the channel here; a returned error ends the connection.
 func (ch *channel) raiseAsyncError() error {
 	err := ch.asyncErr.Swap(nil)
 	if err == nil || ch.closing {

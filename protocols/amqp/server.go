@@ -69,8 +69,8 @@ type Config struct {
 	// They count against InTotal. A single message may exceed it.
 	BlockedBuffer int
 
-	// Version10 returns the server for the clients that ask for AMQP 1.0. It gets the Config with its
-	// defaults, and the budgets of OutTotal and InTotal. If it is nil, those clients are refused.
+	// Version10 creates the server for clients that ask for AMQP 1.0. It is called with this Config, with the defaults
+	// filled in, and with the budgets of OutTotal and InTotal. If Version10 is nil, AMQP 1.0 clients are refused.
 	Version10 func(cfg *Config, out *account.Pool, in *account.Input) Version10
 }
 
@@ -205,7 +205,7 @@ type client struct {
 	publishers publisherSource
 }
 
-// connection is the login of a client.
+// connection is the part of broker.Conn that deals with a client's login and lifetime.
 type connection interface {
 	Close()
 	Identity() kernel.Identity

@@ -7,8 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// Streams over AMQP 0-9-1 (https://www.rabbitmq.com/docs/streams). A consumer of a stream,
-// or one with x-stream-offset on any durable queue, reads the log (kernel.Replay).
+// This file implements streams over AMQP 0-9-1 (https://www.rabbitmq.com/docs/streams). A consumer of a stream reads
+// the log (kernel.Replay) and does not compete with other consumers. The same holds for a consumer of any durable queue
+// that sets x-stream-offset.
 
 const (
 	argStreamOffset    = "x-stream-offset" // also the header that gives a delivery's offset
@@ -30,7 +31,8 @@ func replayOptions(args wire.Table) *kernel.Replay {
 	return &r
 }
 
-// streamOffset is queuesettings.ParsePosition, except that a negative offset means first, as in RabbitMQ.
+// streamOffset parses the argument x-stream-offset with queuesettings.ParsePosition. As in RabbitMQ, a negative offset
+// means the start of the log.
 func streamOffset(v any) (p kernel.Position, problem string) {
 	if n, ok := fieldtable.Argument(v).(int64); ok && n < 0 {
 		return kernel.Position{Kind: kernel.AtStart}, ""

@@ -14,11 +14,11 @@ import (
 // before the message's body, so TCP slows the client and the node holds no memory for it. The
 // heartbeat timeout is suspended, and deliveries and confirms go on.
 //
-// A connection with deliveries keeps reading instead, so that its acks are not stuck behind its
-// publishes. Those are held as during an alarm, until the gate is full.
+// A connection with deliveries keeps reading instead, so that its acks are not stuck behind its publishes. The
+// publishes are held in flow.Gate as during an alarm, until the gate is full.
 
-// admitPublish applies the rates to a publish whose header has arrived. It reports false if the
-// publish has not had its turn and must be held.
+// admitPublish applies the rate quotas to a publish whose header has arrived. It reports false if the quotas do not
+// allow the publish yet, in which case the publish must be held.
 func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Properties, size int) (admitted bool, err error) {
 	if !c.throttle.Limited() {
 		return true, nil
@@ -35,7 +35,7 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 		return false, err
 	}
 
-	refusal := c.throttle.Refusal(p.To) // it cannot wait for the body or for tx.commit
+	refusal := c.throttle.Refusal(p.To) // A refusal is reported now. It cannot wait for the body or for tx.commit.
 	if refusal == nil {
 		return true, nil
 	}

@@ -14,10 +14,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// Transactions, with RabbitMQ's guarantees (https://www.rabbitmq.com/docs/semantics).
-// Publishes and acks are buffered until tx.commit, and commit-ok means that all of them
-// are durable. A commit that fails may have taken effect in part. Acks are applied only
-// after all publishes are stored, so a failure can duplicate work but not lose it.
+// This file implements transactions, with RabbitMQ's guarantees (https://www.rabbitmq.com/docs/semantics). Publishes
+// and acks are buffered until tx.commit, and commit-ok means that all of them are durable. A commit that fails may have
+// taken effect in part. Acks are applied only after all publishes are stored, so a failure can duplicate work but not
+// lose it.
 //
 // A commit runs on its own goroutine, so that the connection's other channels continue
 // and their commits share disk syncs.
@@ -55,7 +55,7 @@ type txBuffer struct {
 
 	publishes []txPublish
 	acks      []txAck
-	chunk     []byte // the publishes' newest chunk
+	chunk     []byte // the chunk that copyBytes is filling
 	bytes     int    // charged to the tenant's account
 }
 
@@ -256,7 +256,7 @@ func (tx *transaction) commit(b *txBuffer) error {
 		}
 	}
 
-	tx.rec = builder{} // it refers to the buffer
+	tx.rec = builder{} // drop the builder's references to the memory of b
 	if err := tx.results.wait(tx.ctx); err != nil {
 		return err
 	}
@@ -273,8 +273,8 @@ func (tx *transaction) load(p *txPublish, props *wire.Properties) {
 	_ = tx.rec.build(&p.method, props, p.body, alias(props.UserID))
 }
 
-// checkDestinations finds a missing exchange or permission before anything is published.
-// With a single destination, the first publish does that.
+// checkDestinations looks for a missing exchange or permission before anything is published. It skips the check if
+// there is only one destination, because the first publish would then fail in the same way.
 func (tx *transaction) checkDestinations(publishes []txPublish) error {
 	set := make(map[kernel.Destination]struct{})
 	for i := range publishes {
@@ -300,8 +300,8 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 	return nil
 }
 
-// publish passes one message to the kernel, waiting for alarms to clear. With followsHeld,
-// the held publishes go first. more is kernel.PublishOptions.More.
+// publish passes one message to the kernel, waiting for alarms to clear. If followsHeld is set, it also waits until the
+// gate holds no publishes, so that earlier messages go first. more is kernel.PublishOptions.More.
 func (tx *transaction) publish(p *txPublish, more, followsHeld bool) error {
 	c := tx.ch.c
 	var props wire.Properties

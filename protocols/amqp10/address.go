@@ -7,8 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// The addresses are those of RabbitMQ (https://www.rabbitmq.com/docs/amqp#addresses). Version 2 has
-// percent-encoded names. Version 1 is deprecated there, but generic clients use its bare queue names.
+// The address formats are those of RabbitMQ (https://www.rabbitmq.com/docs/amqp#addresses). Version 2, such as
+// /queues/QUEUE, has percent-encoded names. RabbitMQ has deprecated version 1, but generic clients use its bare queue
+// names.
 const (
 	managementAddress = "/management"
 	queuesPrefix      = "/queues/"
@@ -17,7 +18,8 @@ const (
 	maxName = 255 // bytes of a name or routing key, as in AMQP 0-9-1
 )
 
-// address is a parsed source or target. A queue is the routing key of the default exchange.
+// address is a parsed source or target. A queue is represented as the default exchange with the queue's name as the
+// routing key.
 type address struct {
 	kernel.Destination
 	isQueue    bool

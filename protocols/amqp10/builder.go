@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
-// The names of RabbitMQ's conversion (https://www.rabbitmq.com/docs/conversions).
+// These names are used by RabbitMQ's conversion between protocols (https://www.rabbitmq.com/docs/conversions).
 const (
 	annotationPrefix   = "x-"
 	annotationExchange = "x-exchange"
@@ -36,8 +36,9 @@ const (
 	keptBuffer = 16 << 10
 )
 
-// builder converts messages to records. It translates a message to the form of AMQP 0-9-1, from which the
-// kernel derives routing, expiry and the view of every other protocol, and adds the stored form.
+// builder converts AMQP 1.0 messages to records. It translates a message to AMQP 0-9-1 properties and headers, from
+// which the kernel derives routing, expiry and what the other protocols deliver. It also adds a storedForm header, from
+// which AMQP 1.0 consumers get the original message.
 type builder struct {
 	amqpmessage.Builder
 	message  wire.Message
@@ -48,7 +49,7 @@ type builder struct {
 	table, text, sections, stored []byte
 }
 
-// build converts a payload to b.Record, which aliases it, and returns the message's destination.
+// build converts payload to b.Record and returns the message's destination. The record aliases payload.
 func (b *builder) build(l *publisher, payload []byte) (address, error) {
 	c, m := l.s.c, &b.message
 	if err := m.Parse(payload); err != nil {
@@ -97,7 +98,8 @@ func (b *builder) convert(to address, user string) error {
 	return nil
 }
 
-// recordValue returns the content of a plain body, and otherwise the body's sections.
+// recordValue returns the value of the record for m. A plain body, which is a single data section or string, gives its
+// content. Any other body gives its encoded sections.
 func recordValue(m *wire.Message) (value []byte, plain bool) {
 	if content, ok := m.PlainBody(); ok {
 		return content, true
@@ -105,7 +107,8 @@ func recordValue(m *wire.Message) (value []byte, plain bool) {
 	return m.Body, false
 }
 
-// extraBytes returns the memory of the last record that a connection's own charge does not cover.
+// extraBytes returns the memory that the last record uses beyond keptBuffer. The fixed charge for a connection does not
+// cover that memory.
 func (b *builder) extraBytes() int64 {
 	const headerBytes = 40 // of a kernel.Header
 	size := cap(b.table) + cap(b.sections) + cap(b.stored) + headerBytes*cap(b.Record.Headers)
@@ -149,8 +152,9 @@ func (b *builder) destination(l *publisher) (to address, err error) {
 	return to, nil
 }
 
-// checkUser validates the property user-id and returns it. As the stored form reaches consumers unchanged,
-// a value of another type is refused too. Qpid Proton sends an empty one for none.
+// checkUser validates the property user-id and returns it. A user-id that is not a binary is refused, because the
+// stored form would carry it to consumers unchanged. An empty user-id counts as absent, which is how Qpid Proton sends
+// it.
 func (b *builder) checkUser(c *conn) (string, error) {
 	property := b.message.Properties[wire.UserID]
 	claimed, isBinary := property.Binary()
@@ -231,7 +235,7 @@ func (b *builder) translateProperties() {
 	b.set(amqpmessage.HasReplyTo, &p.ReplyTo, replyTo)
 }
 
-// set sets a text property, unless value is nil or too long for one.
+// set sets a text property, unless value is nil or longer than maxName.
 func (b *builder) set(flag uint16, property *[]byte, value []byte) {
 	if value != nil && len(value) <= maxName {
 		b.props.Flags |= flag
@@ -288,7 +292,7 @@ func (b *builder) translateHeaders(section wire.Value, annotations bool) {
 			b.set(amqpmessage.HasType, &b.props.Type, text)
 		case annotations && name == annotationCC:
 			b.table = b.headers.appendHeader(b.table, headerCC, value)
-		case name == headerCC || name == headerBCC: // only the annotation routes
+		case name == headerCC || name == headerBCC: // dropped: only the annotation x-cc adds routing keys
 		case isText:
 			b.table = fieldtable.AppendLongstrField(b.table, name, text)
 		default:
@@ -306,9 +310,10 @@ func isSetOnDelivery(name string) bool {
 	return kernel.IsDeathHeader(name) || kernel.IsPublisherHeader(strings.TrimPrefix(name, identityPrefix))
 }
 
-// bareSections returns the properties and application properties to store. They are unchanged, except
-// that, as in AMQP 0-9-1, consumers get neither BCC, a forged identity nor a deduplication ID under the
-// name that would make the broker drop a message that they forward.
+// bareSections returns the properties and application properties to store. As in AMQP 0-9-1, it makes two changes to
+// the application properties. It removes BCC and the headers with a publisher's identity, which could be forged. It
+// also renames the deduplication ID to kernel.HeaderOriginalDedup, so that the broker does not drop the message as a
+// duplicate if a consumer forwards it.
 func (b *builder) bareSections() []byte {
 	m := &b.message
 	b.sections = append(b.sections[:0], m.PropertiesSection...)

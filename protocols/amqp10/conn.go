@@ -49,8 +49,8 @@ type conn struct {
 	throttle   quota.Throttle
 	builder    builder
 	bodies     flow.Bodies
-	settling   []*consumer // those with a run of outcomes that the kernel has not seen
-	answering  []*session  // those with outcomes of publishes that the reader has decided
+	settling   []*consumer // consumers with a run of outcomes that the kernel has not seen
+	answering  []*session  // sessions with unsent publish outcomes that the reader has decided
 	background sync.WaitGroup
 
 	opened atomic.Bool                // the open frame was sent, so a close frame may follow
@@ -59,7 +59,8 @@ type conn struct {
 	lastDenial         atomic.Pointer[error]
 	permissionsChanged atomic.Bool
 
-	// These are guarded by the lock of out. Only the reader changes sessions, and reads it without the lock.
+	// These are guarded by the lock of out. Only the reader changes sessions, so the reader may read that map without
+	// the lock.
 	sessions         map[uint16]*session
 	encoder          encoder
 	waitingResponses int // bytes of management responses that wait for credit
@@ -217,8 +218,8 @@ func (c *conn) flushSettled() {
 	c.settling = c.settling[:0]
 }
 
-// resumePublishers handles an interrupt. It publishes what the gate holds, lets the sessions without held
-// publishes go on, and applies a change of permissions.
+// resumePublishers runs on the reader after flow.Input.Interrupt. It retries the publishes that the gate holds, renews
+// the window and link credit of the sessions that have no held publishes left, and applies a change of permissions.
 func (c *conn) resumePublishers() error {
 	err := c.gate.Retry()
 	c.flush()
@@ -240,14 +241,15 @@ func (c *conn) resumePublishers() error {
 	return err
 }
 
-// onPermissionsChanged is called on a kernel goroutine.
+// onPermissionsChanged interrupts the reader, so that resumePublishers checks the publishers' permissions again. It is
+// called on a kernel goroutine.
 func (c *conn) onPermissionsChanged() {
 	c.permissionsChanged.Store(true)
 	c.in.Interrupt()
 }
 
-// isDenial reports whether err has refused a request for a missing permission. As in RabbitMQ, that ends the
-// session, which its clients report as a security error.
+// isDenial reports whether err is the kernel's latest refusal of a request for a missing permission. As in RabbitMQ,
+// such a refusal ends the session, which RabbitMQ's clients report as a security error.
 func (c *conn) isDenial(err error) bool {
 	last := c.lastDenial.Load()
 	return last != nil && errors.Is(err, *last)
@@ -365,8 +367,9 @@ func (c *conn) holdsDeliveries() bool {
 
 func (c *conn) account() *account.Account { return c.client.Tenant().Account() }
 
-// Awaited implements account.Sender. The connection is also not read while its client leaves replies unread.
-// A client with held publishes may have no window to complete its message.
+// Awaited implements account.Sender. It also reports true while the client is slow to read its output, because the
+// server does not read from the connection during that time. The wait for input does not count while publishes are
+// held, because the client may have no session window to complete its message.
 func (c *conn) Awaited() bool { return (c.in.Awaited() && !c.gate.Holding()) || c.out.Slow() }
 
 // Evict implements account.Sender.

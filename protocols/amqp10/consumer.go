@@ -13,10 +13,10 @@ import (
 
 // consumer is a link on which the client receives: from a queue, a reply address or the management node.
 //
-// A message may be sent only while the link has credit and its session has a window, and the client can
-// take back either at any time. The kernel, in turn, delivers what it was granted earlier. So a message is
-// sent at once if it can be, and otherwise joins waiting, which is sent in order when the client allows it.
-// The invariants are:
+// A message may be sent only while the link has credit and its session has a window, and the client can take back
+// either at any time. The kernel, however, still delivers records against the credit that it was granted earlier. So a
+// message is sent at once if possible. Otherwise it is added to the field waiting, whose messages are sent in order
+// when the client allows it. The invariants are:
 //
 //   - The kernel has no credit while a message is waiting, so waiting holds at most one window.
 //   - A delivery ID is assigned with the first frame, so that IDs have no gaps.
@@ -43,15 +43,15 @@ type consumer struct {
 	deliveryCount uint32
 	credit        uint32
 	waiting       []outgoing
-	held          int // entries in session.unsettled
-	unflushed     int // outcomes in run
+	held          int // number of this link's entries in session.unsettled
+	unflushed     int // number of outcomes in run
 	released      bool
 	endedBy       error // why the kernel has ended the consumer before its attach was answered
 	attached      bool
 	drain         drainState
 }
 
-// outgoing is an encoded message, or what is left to send of one.
+// outgoing is an encoded message, or the part of a message that has not been sent yet.
 type outgoing struct {
 	parts      [3][]byte
 	record     kernel.RecordID
@@ -79,8 +79,9 @@ func (l *consumer) room() int {
 // prefetch returns how many records the consumer may hold. The caller holds the lock of the Outbox.
 func (l *consumer) prefetch() int { return l.held + int(min(l.credit, flow.MaxUnsettled)) }
 
-// Capacity implements flow.Consumer. Link credit is for one message each, so the capacity falls when the
-// kernel learns of an outcome. A credit beyond any prefetch of AMQP 0-9-1 counts as no limit.
+// Capacity implements flow.Consumer. Each delivery uses up one link credit for good, so the capacity is the remaining
+// credit plus the deliveries whose outcome the kernel has not seen. A credit above the largest prefetch of AMQP 0-9-1
+// counts as no limit.
 func (l *consumer) Capacity() int {
 	if l.credit > math.MaxUint16 {
 		return kernel.UnlimitedCapacity
@@ -105,7 +106,8 @@ func (l *consumer) Admit(records, bytes int) bool {
 // Deliver implements kernel.Receiver.
 func (l *consumer) Deliver(batch []kernel.Delivery) { l.deliver(batch, len(batch)) }
 
-// deliver encodes a batch that has used that much of the kernel's credit.
+// deliver encodes and sends a batch. credit is how much of the kernel's credit the batch has used, which is 0 for
+// records that a drain has pulled.
 func (l *consumer) deliver(batch []kernel.Delivery, credit int) {
 	c := l.s.c
 	c.out.Lock()
@@ -274,8 +276,9 @@ func (l *consumer) begin(m *outgoing) {
 	l.credit--
 }
 
-// settlesAtOnce reports whether a record is settled once it is sent. The outcomes of a replay change nothing,
-// and remembering its deliveries would let many links multiply the memory of one log.
+// settlesAtOnce reports whether a record is settled as soon as it is sent. That holds for a presettled link and for a
+// consumer that replays the log. The outcomes of a replay change nothing, and tracking its deliveries would take memory
+// for the same log once per link.
 func (l *consumer) settlesAtOnce() bool { return l.presettled || l.source.replays }
 
 // onFlow applies the link's part of a flow frame (section 2.6.7).
@@ -324,7 +327,7 @@ func (l *consumer) Ended(reason error) {
 	l.abort(failure)
 }
 
-// release returns the consumer's records to the queue. Those that it has not sent do not count as delivered.
+// release returns the consumer's records to the queue. Records that were never sent do not count as delivered.
 func (l *consumer) release() {
 	s, out := l.s, l.s.c.out
 	out.Lock()

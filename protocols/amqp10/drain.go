@@ -17,9 +17,10 @@ const (
 // drainState is the progress of a drain, in which the client asks for what is available now and for the
 // rest of its credit to be used up (section 2.6.7).
 //
-// Credit cannot tell that a queue is empty, so a goroutine withdraws the kernel's credit and pulls records
-// until there are none. A stream cannot be pulled; it keeps its credit until it has been quiet. A record
-// that was under way and arrives after the answer waits for the next credit.
+// Deliveries by credit do not show when a queue is empty. So a goroutine (runDrain) withdraws the kernel's credit and
+// pulls records until there are none. A stream cannot be pulled. Its consumer keeps the kernel's credit, and the drain
+// ends when nothing has arrived for drainPause. A record that was in flight and arrives after the answer waits for the
+// client's next credit.
 //
 // All fields are guarded by the lock of the Outbox.
 type drainState struct {
@@ -27,7 +28,7 @@ type drainState struct {
 	exhausted bool  // nothing more was available after the last request
 	serial    int   // counts the requests
 	running   bool  // the goroutine exists
-	pulls     bool  // the kernel must have no credit
+	pulls     bool  // the drain pulls records, so the kernel must have no credit
 	acquiring bool  // the goroutine is pulling
 	arrived   int   // counts the records that the kernel has delivered
 	ready     int64 // records that were left in the queue
@@ -64,10 +65,10 @@ func (l *consumer) answerDrain() {
 	l.appendFlow(true)
 }
 
-// runDrain looks for records until the drain needs no more.
+// runDrain pulls or waits for records until the drain is answered or canceled, or the source has no more.
 func (l *consumer) runDrain() {
 	out, d := l.s.c.out, &l.drain
-	l.member.Reacquire(nil) // a delivery that is under way goes first
+	l.member.Reacquire(nil) // let a delivery that is in flight arrive first
 
 	for {
 		out.Lock()
@@ -100,8 +101,8 @@ func (l *consumer) runDrain() {
 	}
 }
 
-// pull delivers up to n records. answered is false if they wait for memory. A queue without a leader has
-// nothing available.
+// pull delivers up to n records, and returns how many are left in the queue. answered is false if the records must wait
+// for memory. An error, as from a queue without a leader, counts as an answer that nothing is available.
 func (l *consumer) pull(n int) (ready int64, answered bool) {
 	err := l.member.Acquire(n, func(batch []kernel.Delivery, left int64) {
 		ready, answered = left, true

@@ -12,19 +12,21 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
-// identityPrefix precedes the name of an identity header in an annotation. The bare message must not
-// change, so the broker cannot add it to the application properties.
+// identityPrefix is prepended to the name of a header with the publisher's identity when that header is delivered as an
+// annotation. The broker cannot put it in the application properties, because they belong to the bare message, which
+// must not change.
 const identityPrefix = "x-opt-"
 
-// maxBodySections bounds the work of a delivery for a body that has passed through AMQP 0-9-1. One with
-// more sections is delivered as data.
+// maxBodySections bounds the work of delivering an AMQP 1.0 body that has passed through AMQP 0-9-1. A body with more
+// sections is delivered as one data section.
 const maxBodySections = 256
 
-// encoder converts records to messages. A record from AMQP 1.0 has its bare message in its stored form.
-// Any other is translated from the form of AMQP 0-9-1. It is guarded by the lock of the Outbox.
+// encoder converts records to messages. For a record that was published over AMQP 1.0, it takes the properties and the
+// body's framing from the record's storedForm. Any other record is translated from its AMQP 0-9-1 properties and
+// headers. An encoder is guarded by the lock of the Outbox.
 //
-// It runs in the kernel's delivery call, which other tenants wait for. So it copies, and neither checks nor
-// decodes what a publisher has nested.
+// The encoder runs in the kernel's delivery call, which other tenants wait for. To keep that call short, it copies a
+// publisher's nested values without checking or decoding them.
 type encoder struct {
 	amqpmessage.Reader
 	stored storedForm
@@ -35,7 +37,7 @@ type encoder struct {
 	bareStart int    // head[bareStart:bareEnd] are the properties and application properties
 	bareEnd   int
 	values    []byte // storage for the fields of the properties
-	pairs     int    // in the map that is being appended to head
+	pairs     int    // number of pairs in the map that is being appended to head
 }
 
 // encode returns the message for a delivery. It aliases the record and the encoder.
@@ -213,7 +215,8 @@ func (e *encoder) appendProperties() {
 	p := &e.Properties
 	var to wire.Properties
 	e.values = e.values[:0]
-	// set takes the buffer with one more value. Earlier values stay valid when it has grown.
+	// set takes grown, which is e.values with one value appended, and stores that value in a field of to. Earlier
+	// values stay valid if the buffer was reallocated.
 	set := func(field int, grown []byte) {
 		to[field], e.values = grown[len(e.values):], grown
 	}

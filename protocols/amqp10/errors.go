@@ -37,7 +37,7 @@ func errorf(condition wire.Symbol, format string, args ...any) *wire.Error {
 	return &wire.Error{Condition: condition, Description: fmt.Sprintf(format, args...)}
 }
 
-// conditions maps the kernel's error codes. The others are internal errors.
+// conditions maps the kernel's error codes to AMQP error conditions. Any other code becomes condInternal.
 var conditions = map[kernel.Code]wire.Symbol{
 	kernel.CodeNotFound:       condNotFound,
 	kernel.CodeExists:         condPrecondition,

@@ -41,7 +41,7 @@ type condition struct {
 	want  any
 }
 
-// parseFilters converts the filters of a source. It refuses one that it does not know.
+// parseFilters converts the filters of a source. It returns an error for an unknown filter.
 func parseFilters(set wire.Value) (*kernel.Replay, propertyFilter, error) {
 	var replay kernel.Replay
 	var filter propertyFilter
@@ -144,10 +144,10 @@ func (f *propertyFilter) add(value any, ofProperties bool) bool {
 	return true
 }
 
-// comparableOf returns a value that equals that of the same number or text in another encoding.
+// comparableOf normalizes v, so that the same number or text compares equal in any AMQP encoding.
 func comparableOf(v any) any {
 	switch v := v.(type) {
-	case wire.Timestamp: // as in RabbitMQ, it equals a long
+	case wire.Timestamp: // as in RabbitMQ, a timestamp equals a long
 		return int64(v)
 	case wire.UUID:
 		return v

@@ -91,8 +91,9 @@ func (c *conn) handshake() error {
 // refuseOpen tells the client why it is refused, in a close frame that must follow an open frame (section
 // 2.4.1). Clients that get the two in separate reads report a success first.
 //
-// RabbitMQ only closes the socket, and its Python client takes any close frame as a reason to connect again,
-// for ever. That client insists on RabbitMQ's product name, so a server with that name sends nothing either.
+// RabbitMQ sends no close frame and only closes the socket. Its Python client takes any close frame as a reason to
+// connect again, and would retry for ever. That client works only with a server whose product name is RabbitMQ, so
+// refuseOpen sends nothing if Config.Product has that value.
 func (c *conn) refuseOpen(reason error) {
 	if c.srv.cfg.Product != "RabbitMQ" {
 		c.out.SendLast(appendClose(c.openFrame(true), asError(reason)))
@@ -176,10 +177,10 @@ func (c *conn) mechanisms() []wire.Symbol {
 	return list
 }
 
-// authenticate may wait behind other logins.
+// authenticate verifies the client's SASL response. It may wait behind other logins.
 func (c *conn) authenticate(request *wire.SASLInit) (kernel.Identity, error) {
 	b, remote := c.srv.cfg.Broker, c.nc.RemoteAddr()
-	if err := b.Ready(); err != nil { // mechanisms has waited for it
+	if err := b.Ready(); err != nil { // conn.mechanisms has already waited for the node to become ready
 		return kernel.Identity{}, err
 	}
 
@@ -258,7 +259,7 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 
 // info describes the connection for listings.
 func (c *conn) info(open *wire.Open, mechanism string) kernel.ConnectionInfo {
-	properties, _ := open.Properties.Decode() // too many are not listed
+	properties, _ := open.Properties.Decode() // properties that are too many to decode are not listed
 	table, _ := toField(properties).(fieldtable.Table)
 	given, _ := open.Properties.Get("connection_name").Text()
 	name := string(given)

@@ -8,24 +8,25 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
-// This file converts the values of headers between the two encodings. It builds no Go values for lists and
-// maps, which would take a hundred times their bytes, so it is safe for every message.
+// This file converts header values between the AMQP 1.0 encoding and AMQP 0-9-1 field tables. It builds no Go values
+// for lists and maps, because those could take a hundred times the encoded size. The conversion is therefore safe to
+// run on every message.
 
-// freeElements is how many elements the headers of a message may have beyond one for each of their bytes.
-// Only arrays of a type without bytes, such as null, can use them.
+// freeElements is part of the limit on converted list and map elements: a message may have one element for each byte of
+// its headers, plus freeElements. Only arrays of a type without bytes, such as null, can have more elements than bytes.
 const freeElements = 1024
 
 // headerWriter appends the headers of one message to a field table.
 type headerWriter struct {
-	elements uint64 // that it may still convert
+	elements uint64 // number of elements that may still be converted
 }
 
 func newHeaderWriter(m *wire.Message) headerWriter {
 	return headerWriter{elements: uint64(len(m.Annotations) + len(m.Application) + freeElements)}
 }
 
-// appendHeader appends a table entry for a checked value. One with too many elements stays encoded. As in
-// RabbitMQ, a number that is not finite is left out, because it ends the connections of some clients.
+// appendHeader appends a table entry for a value that has passed wire.Value.Check. A value with too many elements is
+// stored as its encoded bytes. As in RabbitMQ, an infinity or NaN is left out, because some clients disconnect on it.
 func (w *headerWriter) appendHeader(table []byte, name string, value wire.Value) []byte {
 	n := value.Node().Plain()
 	if !isFinite(n.Scalar()) {
@@ -39,7 +40,8 @@ func (w *headerWriter) appendHeader(table []byte, name string, value wire.Value)
 	return converted
 }
 
-// appendValue is toField without the Go values. It reports false if n has too many elements.
+// appendValue appends n as a field table value. It converts as toField does, but builds no Go values for lists and
+// maps. It reports false if n has too many elements.
 func (w *headerWriter) appendValue(b []byte, n wire.Node) (_ []byte, ok bool) {
 	if !n.IsList() && !n.IsMap() {
 		scalar := n.Scalar()
@@ -86,8 +88,8 @@ func isFinite(v any) bool {
 	return !math.IsNaN(f) && !math.IsInf(f, 0)
 }
 
-// appendField appends the value of the entry at which a walk over a valid table stands. It is fromField
-// without the Go values.
+// appendField appends the AMQP 1.0 encoding of the current value of entry, which walks a valid table. It converts as
+// fromField does, but builds no Go values for arrays and tables.
 func appendField(b []byte, entry *fieldtable.Walk) []byte {
 	switch entry.Tag {
 	case 'S':

@@ -6,12 +6,14 @@ import (
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
-// A connection that is not read cannot settle deliveries, so publishers must be stopped by the protocol and
-// not by TCP. Link credit cannot do that, because it counts messages of any size. The session window
-// (section 2.5.6) counts frames, and the size of recent frames turns it into a number of bytes.
+// This file slows down publishers. If the server stopped reading from a connection, the client could not settle
+// deliveries either, so publishers must be stopped by the protocol and not by TCP. Link credit cannot do that, because
+// it counts messages of any size. The session window (section 2.5.6) counts frames, and the average size of recent
+// frames converts it to a number of bytes.
 //
-// The window reserves no memory. It is renewed as frames arrive, except while the gate holds a publish of
-// the session. The client then sends the rest of its window, which the gate holds too, and stops.
+// The window reserves no memory. It is renewed as frames arrive, except while the gate (flow.Gate) holds a publish of
+// the session, as it does during an alarm. The client then sends the rest of its window, which the gate holds too, and
+// stops.
 //
 // The invariants are:
 //
@@ -24,9 +26,10 @@ import (
 const (
 	// minWindow is the smallest window in frames.
 	minWindow = 2
-	// ratePeriod is the round trip, in milliseconds, up to which the window does not slow a fast session.
-	// Its window has the bytes of one such period, up to maxWindowFactor times the buffer and a quarter of
-	// the tenant's budget. The rate of a node bounds what that adds for all sessions together.
+	// ratePeriod is the period, in milliseconds, over which a session's rate is measured. The window of a fast session
+	// has the bytes of one period, so it does not slow a client whose round trip is shorter than that. This growth is
+	// limited to maxWindowFactor times amqp.blocked_buffer and to a quarter of the tenant's budget. The node's
+	// throughput bounds the growth of all sessions together.
 	ratePeriod      = 250
 	maxWindowFactor = 8
 )
@@ -35,7 +38,7 @@ const (
 // (RFC 1982). Only the reader changes it; state may be called from any goroutine.
 type incomingWindow struct {
 	next  atomic.Uint32 // number of the client's next frame
-	limit atomic.Uint32 // the client may send the frames before it
+	limit atomic.Uint32 // the client may send frames with numbers below limit
 
 	furthest   uint32 // the furthest limit so far
 	buffer     int    // amqp.blocked_buffer
@@ -43,7 +46,7 @@ type incomingWindow struct {
 	frameBytes int    // moving average of the memory that a held frame would take
 
 	period                 int64 // the current ratePeriod since 1970
-	periodBytes, lastBytes int   // received in it, and in the one before
+	periodBytes, lastBytes int   // bytes received in the current and in the previous period
 }
 
 // open sets the first window, which assumes frames of the largest size. budget is the tenant's memory
@@ -77,7 +80,7 @@ func (w *incomingWindow) received(size int, now int64) {
 	w.periodBytes += size
 }
 
-// allowed reports whether the last frame was within a window.
+// allowed reports whether the last frame was within the furthest limit that the client has been offered.
 func (w *incomingWindow) allowed() bool { return int32(w.furthest-w.next.Load()) >= 0 }
 
 // bytes returns the size of a whole window.
@@ -100,8 +103,9 @@ func (w *incomingWindow) renew() bool {
 	return true
 }
 
-// closeIfOverrun takes the window back if held bytes have filled it and the rest would do so again. It
-// reports whether the client must be told.
+// closeIfOverrun closes the window if held, the bytes of the session's held publishes, exceeds amqp.blocked_buffer and
+// the rest of the window would add more than maxWindowFactor times that buffer. It reports whether the client must be
+// told.
 func (w *incomingWindow) closeIfOverrun(held int) bool {
 	next, left := w.state()
 	if held <= w.buffer || int(left)*w.frameBytes <= maxWindowFactor*w.buffer {

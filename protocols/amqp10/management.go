@@ -38,7 +38,7 @@ type response struct {
 
 var noContent = response{status: http.StatusNoContent}
 
-// onRequest answers a request on the link with the same name.
+// onRequest runs a management request, and sends the response on the receiving link that has the same name as l.
 func (l *publisher) onRequest(m *message) error {
 	s := l.s
 	var msg wire.Message
@@ -59,7 +59,7 @@ func (l *publisher) onRequest(m *message) error {
 	method, _ := msg.Properties[wire.Subject].Text()
 	path, _ := msg.Properties[wire.To].Text()
 	r := &request{method: string(method), path: string(path), body: msg.BodyValue}
-	if r.path != tokensPath { // a renewal must not wait for a failover
+	if r.path != tokensPath { // a token renewal must not wait for a failover
 		if err := s.c.awaitPublishes(); err != nil {
 			return err
 		}
@@ -75,9 +75,9 @@ func (l *publisher) onRequest(m *message) error {
 	return nil
 }
 
-// serve runs a request and sends its response. A small request can have a large response, so it waits until
-// the client has read the earlier ones, and a large response also for the tenant's output budget. An error
-// ends the session or the connection.
+// serve runs a request and sends its response. A small request can have a large response, so serve first waits until
+// the client has read the earlier responses. For a large response it also waits for the tenant's output budget. An
+// error ends the session or the connection.
 func (l *consumer) serve(r *request, id wire.Value) error {
 	c := l.s.c
 	c.flush()
@@ -93,7 +93,8 @@ func (l *consumer) serve(r *request, id wire.Value) error {
 			return err
 		}
 
-		mayRepeat := r.method == http.MethodGet // the response to a change is no larger than its request
+		// Only a GET may run again after a wait for memory. The response to a change is no larger than its request.
+		mayRepeat := r.method == http.MethodGet
 		if l.respond(res.encode(id), mayRepeat) {
 			return nil
 		}
@@ -129,7 +130,8 @@ func (res response) encode(requestID wire.Value) []byte {
 	return wire.Append(wire.AppendKind(b, wire.KindValue), res.body)
 }
 
-// respond sends a response. If it may wait, it reports false for a large one that the budget has no room for.
+// respond sends a response. If mayWait is set and the output budget has no room for a large response, respond sends
+// nothing and reports false.
 func (l *consumer) respond(b []byte, mayWait bool) bool {
 	out := l.s.c.out
 	out.Lock()
@@ -148,7 +150,7 @@ func (l *consumer) respond(b []byte, mayWait bool) bool {
 	return true
 }
 
-// statuses maps the kernel's error codes. The others give status 500.
+// statuses maps the kernel's error codes to HTTP statuses. Any other code gives status 500.
 var statuses = map[kernel.Code]int{
 	kernel.CodeNotFound:       http.StatusNotFound,
 	kernel.CodeDropped:        http.StatusNotFound,

@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
-// settledToken is the token of every settled publish. That of an unsettled one is its delivery ID.
+// settledToken is the completion token of every publish that the client sent settled. The token of an unsettled publish
+// is its delivery ID, which is below settledToken.
 const settledToken = 1 << 32
 
 var (
@@ -38,7 +39,7 @@ type run struct {
 	failure     *wire.Error // for wire.KindRejected
 }
 
-// begin counts a publish that will have an outcome, and undo one that will not after all.
+// begin counts an unsettled publish as pending. undo reverts begin for a publish that will have no outcome.
 func (o *outcomes) begin(token uint64) {
 	if token != settledToken {
 		o.pending.Add(1)

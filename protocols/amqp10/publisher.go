@@ -20,12 +20,12 @@ const (
 	publisherCredit = 1024
 	// maxSections limits the bytes of a message outside its body, as frame_max does in AMQP 0-9-1.
 	maxSections = 128 << 10
-	// minPartBuffer is the first buffer for a message of several frames, in bytes.
+	// minPartBuffer is the initial size in bytes of the buffer for a message of several frames.
 	minPartBuffer = 64 << 10
 )
 
-// maxPayload returns the most bytes of an encoded message. Clients are told the limit of the body, as
-// RabbitMQ tells them, so that they do not send what would be refused.
+// maxPayload returns the largest accepted size of an encoded message, in bytes. As in RabbitMQ, the max-message-size
+// that clients are told is the lower limit for the body, so that they do not send a message that would be refused.
 func (c *conn) maxPayload() int { return c.srv.cfg.MaxMessage + maxSections }
 
 // publisher is a link on which the client sends. The reader owns all fields.
@@ -52,7 +52,7 @@ type message struct {
 	payload  []byte
 	id       uint32
 	settled  bool
-	admitted bool // it has had its turn under the rate quotas
+	admitted bool // the rate quotas have already let this message pass
 }
 
 func (s *session) attachPublisher(a *wire.Attach, charge int64) error {
@@ -104,8 +104,8 @@ func (c *conn) resolveTarget(t *wire.Terminus) (address, error) {
 	return to, nil
 }
 
-// reauthorize detaches the link if its user may no longer publish to its target. Clients expect that of an
-// idle link too.
+// reauthorize detaches the link if its user may no longer publish to its target. Clients expect the detach even if the
+// link is idle.
 func (l *publisher) reauthorize() {
 	hasFixedTarget := !l.anonymous && !l.management && !l.to.useSubject && l.temporary == ""
 	if !hasFixedTarget || l.detached.Load() {
@@ -118,7 +118,7 @@ func (l *publisher) reauthorize() {
 	}
 }
 
-// grant renews the link's credit if that is due.
+// grant renews the link's credit once half of it is used, unless the gate holds publishes of the session.
 func (l *publisher) grant() {
 	if l.credit <= publisherCredit/2 && l.s.held == 0 {
 		l.credit = publisherCredit
@@ -181,8 +181,8 @@ func (s *session) onTransfer(fr *wire.Frame) error {
 	return l.onTransfer(&t, fr.Payload)
 }
 
-// discardAfterDetach counts a settled message for a link that the server has detached. An unsettled one
-// has no outcome, so the client still has it.
+// discardAfterDetach counts a settled message as discarded if it arrives on a link that the server has detached. An
+// unsettled message is not counted: it gets no outcome, so the client still has it.
 func (s *session) discardAfterDetach(t *wire.Transfer) {
 	if t.Settled && !t.More {
 		s.countDiscard(errors.New("the link was detached"))
@@ -227,8 +227,8 @@ func (l *publisher) checkTransfer(t *wire.Transfer, size int) *wire.Error {
 	return nil
 }
 
-// onTransfer handles a valid frame. Credit is not enforced, because the gate and TCP bound what a client
-// that exceeds it can cost.
+// onTransfer handles a valid transfer frame. Link credit is not enforced, because the gate and TCP already bound the
+// memory of a client that exceeds its credit.
 func (l *publisher) onTransfer(t *wire.Transfer, payload []byte) error {
 	m := &l.current
 	if !l.incomplete {
@@ -260,8 +260,8 @@ func (l *publisher) onTransfer(t *wire.Transfer, payload []byte) error {
 	return err
 }
 
-// collect adds a frame to the incomplete message, and may wait for memory. The size that a message
-// announces is that of its first body section. The link can be detached meanwhile.
+// collect adds a frame to the incomplete message. It may wait for memory, and the link can be detached during the wait.
+// AMQP 1.0 does not announce the size of a message, so collect estimates it from the size of the first body section.
 func (l *publisher) collect(part []byte) error {
 	c, m := l.s.c, &l.current
 	need := len(m.payload) + len(part)
@@ -339,7 +339,9 @@ func (m *message) Try() (pause time.Duration, err error) {
 	return 0, err
 }
 
-// publish is Try for a message that may alias the read buffer.
+// publish converts m to a record and passes it to the kernel. A pause above 0 or flow.ErrBlocked means that m was not
+// stored and must be tried again. Any other failure is reported to the client. Unlike Try, publish does not update the
+// session's count of held publishes, so m may still alias the read buffer.
 func (m *message) publish() (pause time.Duration, err error) {
 	s := m.link.s
 	c, b := s.c, &s.c.builder
@@ -375,8 +377,8 @@ func (m *message) publish() (pause time.Duration, err error) {
 	return 0, nil
 }
 
-// store passes the record that was built last to the kernel. A publish is mandatory unless it is settled
-// and goes to an exchange, so that it never creates a queue.
+// store passes the record that was built last to the kernel. The publish is mandatory, so that it never creates a
+// queue. The exception is a settled message to an exchange other than the default exchange.
 func (m *message) store(to address) error {
 	s := m.link.s
 	b := &s.c.builder
@@ -423,9 +425,9 @@ func (m *message) token() uint64 {
 	return uint64(m.id)
 }
 
-// refuse reports a message that was not stored. An unsettled one is rejected and its link goes on, unless
-// the user lacks a permission or the link's target is gone. A settled one has no outcome, so only a
-// detach can tell the client.
+// refuse reports a message that was not stored. An unsettled message is rejected and its link stays attached, unless
+// the user lacks a permission or the link's target is gone. A settled message has no outcome, so only a detach can tell
+// the client.
 func (m *message) refuse(err error) {
 	l, failure := m.link, asError(err)
 	targetIsGone := failure.Condition == condNotFound && !l.anonymous

@@ -25,7 +25,7 @@ import (
 const protocol = "amqp10"
 
 const (
-	// compatibleVersion is the RabbitMQ version whose features the server has. Clients enable them by it.
+	// compatibleVersion is the RabbitMQ version whose features the server has. Clients enable features by this version.
 	compatibleVersion = "4.2.0"
 
 	handleMax       = 255      // as in RabbitMQ
@@ -53,7 +53,7 @@ type Config struct {
 // Server serves AMQP 1.0 connections. It is safe for concurrent use.
 type Server struct {
 	cfg      Config
-	refusals zerolog.Logger // limited, because clients without a login can cause its lines
+	refusals zerolog.Logger // rate limited, because unauthenticated clients can trigger it
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}

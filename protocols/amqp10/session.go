@@ -18,8 +18,8 @@ import (
 const (
 	// outgoingWindow is the number of frames that the server says it could send.
 	outgoingWindow = math.MaxInt32
-	// diskPatience is how long the reader waits for a slow disk before it holds a publish and reads on, and
-	// diskPause how long it then reads before it tries again.
+	// diskPatience is how long the reader waits for a slow disk before it holds a publish and continues to read frames.
+	// diskPause is the delay before the held publish is tried again.
 	diskPatience = 250 * time.Millisecond
 	diskPause    = 10 * time.Millisecond
 
@@ -36,7 +36,8 @@ type link interface {
 	release()
 }
 
-// endpoint is what all links have. The server uses the client's handle for its own end too.
+// endpoint holds the fields that publishers and consumers share. The server uses the client's handle for its own end of
+// the link too.
 type endpoint struct {
 	s       *session
 	name    string
@@ -44,8 +45,8 @@ type endpoint struct {
 	listing kernel.LinkStatus
 	charge  int64 // bytes of the tenant's account
 
-	// detached is set, with the Outbox locked, once the server has sent its detach frame. The link stays
-	// in its session, and ignores frames, until the client has sent one too.
+	// detached is set, with the Outbox locked, once the server has sent its detach frame. The link stays in its
+	// session, and ignores frames, until the client has sent its own detach frame.
 	detached atomic.Bool
 }
 
@@ -60,7 +61,8 @@ func (e *endpoint) appendDetach(closed bool, failure *wire.Error) {
 	}
 }
 
-// session is a pair of channels with the same number. The reader owns all fields unless noted otherwise.
+// session is an AMQP 1.0 session. The server sends on the same channel number as the client. The reader owns all fields
+// unless noted otherwise.
 type session struct {
 	c       *conn
 	channel uint16
@@ -68,21 +70,21 @@ type session struct {
 	publisher *publish.Publisher
 	outcomes  outcomes
 	listed    bool // in conn.answering
-	held      int  // publishes in the gate, which keep publisher open
+	held      int  // number of publishes in the gate; publisher stays open until it is 0
 	heldBytes int
 
 	incoming  incomingWindow
 	published atomic.Uint64
 
-	// These are guarded by the lock of the Outbox. Only the reader changes the first two, and reads them
-	// without the lock.
+	// These are guarded by the lock of the Outbox. Only the reader changes links and ended, so the reader may read
+	// those two without the lock.
 	links          map[uint32]link
 	ended          bool      // the server has sent its end frame
 	nextOutgoingID uint32    // of the server's next transfer frame
 	window         uint32    // transfer frames that the client accepts
 	unfinished     *consumer // has sent a part of a message, and goes first when the window opens
 	unsettled      unsettled
-	delivered      int64 // is also the number of the next delivery
+	delivered      int64 // count of deliveries, and thus the number of the next delivery
 	settled        uint64
 }
 
@@ -166,8 +168,8 @@ func (s *session) onEnd() error {
 	return nil
 }
 
-// awaitHeld waits until the gate holds no publish of the session. It does not wait for an alarm, and then
-// returns what to tell the client. An error ends the connection.
+// awaitHeld waits until the gate holds no publish of the session. It does not wait for an alarm to clear: if publishes
+// are still held, failure is the error to send to the client. err ends the connection.
 func (s *session) awaitHeld() (failure *wire.Error, err error) {
 	if s.held > 0 {
 		err = s.c.gate.Await()
@@ -188,8 +190,8 @@ func (s *session) end(failure *wire.Error) {
 	s.c.out.Send(wire.AppendFrame(nil, wire.FrameAMQP, s.channel, wire.Composite(wire.KindEnd, failure.Value())))
 }
 
-// awaitPublishes sends the outcomes of the publishes in flight. A client may forget them after a detach
-// or an end, and a management request must see their effect.
+// awaitPublishes waits for the publishes in flight and sends their outcomes. A client may forget those publishes after
+// a detach or an end, and a management request must see their effect.
 func (s *session) awaitPublishes() {
 	_ = s.publisher.Settle(s.c.ctx) // it fails only if the connection is closing
 	s.outcomes.Flush()
@@ -222,7 +224,7 @@ func (s *session) send(performative wire.Value) {
 // writable reports whether the session may send frames. The caller holds the lock of the Outbox.
 func (s *session) writable() bool { return !s.ended && s.c.out.Open() }
 
-// appendFrame is send for a caller that holds the lock of the Outbox.
+// appendFrame appends a frame without a payload to the output. The caller holds the lock of the Outbox.
 func (s *session) appendFrame(performative wire.Value) {
 	if out := s.c.out; s.writable() {
 		out.Buf = wire.AppendFrame(out.Buf, wire.FrameAMQP, s.channel, performative)
@@ -261,7 +263,8 @@ func (s *session) adjustWindow() {
 
 func some(n uint32) wire.Optional { return wire.Optional{Value: n, Set: true} }
 
-// remaining returns what is left of an allowance after used, which are sequence numbers apart (RFC 1982).
+// remaining returns allowance minus used, or 0 if used is larger. Callers compute used as the difference of two serial
+// numbers (RFC 1982).
 func remaining(allowance, used uint32) uint32 { return allowance - min(used, allowance) }
 
 // link returns the link of a handle.
@@ -375,7 +378,8 @@ var (
 	errNoResumption = errorf(condNotImplemented, "resuming a link is not supported")
 )
 
-// refuse answers an attach frame with one without a terminus, and detaches the link (section 2.6.3).
+// refuse rejects an attach. It answers with an attach frame that has no terminus, and then detaches the link (section
+// 2.6.3).
 func (s *session) refuse(a *wire.Attach, charge int64, failure *wire.Error) {
 	e := &endpoint{}
 	s.addLink(e, a, charge)

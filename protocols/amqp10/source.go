@@ -130,8 +130,9 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 		return err
 	}
 
-	// A consumer that competes would take the messages that it does not want, or only wants to look at. It
-	// is refused before it joins, because its leaving would delete an auto-delete queue.
+	// Filters and browsing need a consumer that reads the log. A consumer that competes for messages would remove those
+	// that it filters out or only wants to browse. Such a consumer is refused before it joins, because its leaving
+	// would delete an auto-delete queue.
 	filters := a.Source.Filter.Map()
 	needsLog, errNeedsLog := filters.More(), errFilterNeedsLog
 	if a.Source.Distribution == "copy" {

@@ -9,8 +9,9 @@ import (
 // a record that the broker has encoded, so a Kafka producer cannot forge it.
 const headerStored = kernel.HeaderReserved + "amqp10"
 
-// storedForm is what a record needs beside its value to reproduce a message from AMQP 1.0. The message is
-// its annotations, then prefix, the record's value and footer. It is encoded as an AMQP 1.0 list.
+// storedForm holds what a record needs beside its value to reproduce a message that was published over AMQP 1.0. The
+// message consists of annotations, sections, bodyPrefix, the record's value and footer, in that order. A storedForm is
+// encoded as an AMQP 1.0 list.
 type storedForm struct {
 	annotations wire.Value // a map, or null
 	sections    []byte     // the properties and application properties
@@ -29,7 +30,8 @@ func (f *storedForm) append(b []byte) []byte {
 	return wire.EndList(b, list, 5)
 }
 
-// read reports whether a record has a stored form that fits its value. The fields alias the record.
+// read decodes the stored form of a record into f. It reports false if the record has none, or if the stored size
+// differs from the size of the record's value. The fields of f alias the record.
 func (f *storedForm) read(v *kernel.View) bool {
 	if !v.IsBrokerEncoded() {
 		return false

@@ -8,7 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
-// This file finds or creates the queue behind a terminus, and describes it to the client.
+// This file finds or creates the queue behind a terminus, and describes it to the client. A terminus is the source or
+// the target of a link.
 
 // The capabilities of a terminus: those of the JMS mapping, and RabbitMQ's for direct reply-to.
 const (
@@ -43,9 +44,9 @@ func (c *conn) errNoQueue(name string) *wire.Error {
 	return errorf(condNotFound, "no queue '%s' in vhost '%s'", name, c.who.Tenant)
 }
 
-// declareIfMissing declares the queue of a version 1 address, unless it exists and is not provisional. The
-// queue is durable whatever the terminus says, because generic clients leave that at its default and still
-// take the outcome accepted to mean stored.
+// declareIfMissing declares the queue of a version 1 address if the queue is missing. It also declares a provisional
+// queue, whose topic has an expiry time, if the user may configure it. The queue is durable whatever the terminus says,
+// because generic clients leave durability at its default and still take the outcome accepted to mean stored.
 func (c *conn) declareIfMissing(a address) error {
 	if !a.declare || kernel.IsShare(a.Key) || kernel.IsReply(a.Key) {
 		return nil
@@ -64,7 +65,7 @@ func (c *conn) declareIfMissing(a address) error {
 	return err
 }
 
-// declareDynamic is declareTemporary for a dynamic terminus.
+// declareDynamic declares the temporary queue for a dynamic terminus. It refuses a request for a temporary topic.
 func (c *conn) declareDynamic(t *wire.Terminus) (name string, err error) {
 	if slices.Contains(t.Capabilities, capabilityTemporaryTopic) {
 		return "", errNoTemporaryTopic
@@ -78,15 +79,15 @@ func (c *conn) declareTemporary() (name string, err error) {
 	return info.Name, err
 }
 
-// deleteTemporary deletes such a queue, unless name is empty.
+// deleteTemporary deletes a queue that declareTemporary has declared. It does nothing if name is empty.
 func (c *conn) deleteTemporary(name string) {
 	if name != "" {
-		_, _ = c.client.DeleteQueue(c.ctx, name, false, false) // it also ends with the connection
+		_, _ = c.client.DeleteQueue(c.ctx, name, false, false) // on failure, the queue ends with the connection
 	}
 }
 
-// terminus is the server's end of a link as it is, which may be less than the client has asked for
-// (section 2.6.3).
+// terminus describes the server's end of a link. It has the properties that are in force, which may be fewer than the
+// client has asked for (section 2.6.3).
 type terminus struct {
 	kind       wire.Kind
 	address    string // empty for an anonymous target
@@ -126,8 +127,8 @@ func (c *conn) terminusAt(asked *wire.Terminus, at address) terminus {
 // consumerOutcomes are the outcomes that a source takes.
 var consumerOutcomes = []wire.Symbol{"amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"}
 
-// answer returns the terminus for the server's attach frame. Of what the client has asked for, it has only
-// what is in force. That includes all filters, because a link with any other is refused.
+// answer encodes the terminus for the server's attach frame. It repeats only those of the client's requests that are in
+// force. All requested filters are repeated, because a link with an unsupported filter is refused.
 func (t *terminus) answer(asked *wire.Terminus) wire.Value {
 	var address, expiry, distribution, capabilities any
 	if t.address != "" {

@@ -159,7 +159,7 @@ func parseBinding(parameters string) (b kernel.Binding, args string, err error) 
 	return b, values.Get("args"), err
 }
 
-// bindingsLike returns the bindings that differ from b in their arguments at most.
+// bindingsLike returns the bindings with the same source, destination and key as b, whatever their arguments.
 func (c *conn) bindingsLike(b kernel.Binding) []kernel.Binding {
 	table := c.client.Tenant().Table()
 	var candidates, found []kernel.Binding
@@ -177,7 +177,8 @@ func (c *conn) bindingsLike(b kernel.Binding) []kernel.Binding {
 	return found
 }
 
-// argumentsID identifies the arguments of a binding in its location. It is empty for none.
+// argumentsID returns a hash of a binding's arguments, or "" if it has none. The hash is part of the binding's
+// location, which is the path by which a client deletes the binding.
 func argumentsID(b *kernel.Binding) string {
 	if len(b.Arguments) == 0 {
 		return ""
@@ -186,9 +187,10 @@ func argumentsID(b *kernel.Binding) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }
 
-// argumentForms returns the arguments of a binding for a listing. The catalog does not keep the width of an
-// integer, but RabbitMQ's Java client unbinds only an entry whose arguments equal its own in their types too,
-// and otherwise reports a success. So it gets small integers in two forms: as ints and as longs.
+// argumentForms returns the arguments of a binding for a listing. The catalog does not keep the width of an integer.
+// RabbitMQ's Java client, however, unbinds only a listed entry whose arguments match its own in type as well as value,
+// and otherwise reports success without unbinding. So a Java client gets a binding with small integers twice: with ints
+// and with longs.
 func (c *conn) argumentForms(b *kernel.Binding) []wire.Map {
 	longs, ints := make(wire.Map, len(b.Arguments)), make(wire.Map, len(b.Arguments))
 	differ := false

@@ -42,7 +42,8 @@ func (c *conn) nextFrame() (wire.Frame, error) {
 	return fr, err
 }
 
-// mayHoldToken reports whether a frame is a transfer that is not known to be a publish.
+// mayHoldToken reports whether the payload of a frame could contain a login token, which a trace must hide. Tokens are
+// sent in management requests, so only a transfer on a known link that is not for management is safe to show.
 func (c *conn) mayHoldToken(fr *wire.Frame) bool {
 	var t wire.Transfer
 	s := c.sessions[fr.Channel]

@@ -14,8 +14,9 @@ type delivery struct {
 	id     kernel.RecordID
 }
 
-// unsettled holds a session's deliveries in order, so that the cost of a disposition depends on what it
-// settles and not on the width of its range. At most half of its entries are settled ones.
+// unsettled holds a session's deliveries in order, so that the cost of a disposition depends on the number of
+// deliveries that it settles and not on the width of its range. Settled entries are removed once they are more than
+// half of all entries.
 type unsettled struct {
 	entries []delivery
 	settled int
@@ -26,8 +27,8 @@ func (u *unsettled) len() int { return len(u.entries) - u.settled }
 // add adds a delivery with a number above all others.
 func (u *unsettled) add(d delivery) { u.entries = append(u.entries, d) }
 
-// settle offers the deliveries first to last to take, and removes those for which it returns true. take may
-// call add.
+// settle calls take for each unsettled delivery with a number from first to last, and removes those for which take
+// returns true. take may call add.
 func (u *unsettled) settle(first, last int64, take func(delivery) bool) {
 	i, _ := slices.BinarySearchFunc(u.entries, first, func(d delivery, n int64) int { return cmp.Compare(d.number, n) })
 	for end := len(u.entries); i < end && u.entries[i].number <= last; i++ {

@@ -21,7 +21,7 @@ const (
 	MinFrameMax    = 4096              // every peer takes frames of this size
 	defaultBuffer  = 4 << 10
 	maxIdleBuffer  = 64 << 10 // read buffers grow to this when reads fill them
-	shownOctets    = 16       // of a broken frame, in error texts
+	shownOctets    = 16       // most octets of a broken frame that an error text shows
 	heartbeatFrame = "\x08\x00\x00\x00\x00\x00\x00\xce"
 )
 
@@ -140,8 +140,8 @@ func (f *FrameReader) ReadRaw(n int) ([]byte, error) {
 	return b, nil
 }
 
-// Peek returns all unread bytes, after it has tried to read until there are n. A later read repeats an
-// error.
+// Peek tries to read until n bytes are buffered, and returns all unread bytes without consuming them. It ignores a read
+// error, which the next read reports again.
 func (f *FrameReader) Peek(n int) []byte {
 	_ = f.need(n)
 	return f.buf[f.r:f.w]

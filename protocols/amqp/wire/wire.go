@@ -1,7 +1,6 @@
-// Package wire is the pure codec of AMQP 0-9-1 in RabbitMQ's dialect: frames,
-// methods and content headers, both ways. It does no I/O of its
-// own (FrameReader reads from what it is given), keeps no state, and no input
-// makes it panic. Every length is checked before anything is allocated.
+// Package wire encodes and decodes the frames, methods and content headers of AMQP 0-9-1 in RabbitMQ's dialect. It does
+// no I/O of its own (FrameReader reads from the io.Reader that it is given), keeps no state, and no input makes it
+// panic. Every length is checked before anything is allocated.
 //
 // Sources: AMQP 0-9-1 specification, sections 4.2.2-4.2.6 (framing, methods,
 // content), and RabbitMQ's list of its field table types

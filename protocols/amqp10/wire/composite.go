@@ -92,7 +92,7 @@ func (v Value) Kind() (Kind, Value) {
 // AppendKind appends a descriptor. The described value must follow.
 func AppendKind(b []byte, k Kind) []byte { return append(b, codeDescribed, codeSmallUlong, byte(k)) }
 
-// Composite returns the encoding of a composite type with these fields, which are as for Append.
+// Composite returns the encoding of a composite type. Each field must have a type that Append accepts.
 func Composite(k Kind, fields ...any) Value { return Append(AppendKind(nil, k), List(fields)) }
 
 // Optional is a uint field that may be null.

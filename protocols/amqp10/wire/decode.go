@@ -33,8 +33,8 @@ const (
 
 var errTooManyValues = malformed("a value contains more than %d others, or more than it has bytes", MaxValues)
 
-// Decode returns a copy of v as a Go value. It refuses one that contains more than MaxValues others, or
-// far more than it has bytes.
+// Decode returns a copy of v as a Go value. It returns an error if v contains more than MaxValues values, or far more
+// values than it has bytes.
 func (v Value) Decode() (any, error) {
 	if err := v.Check(); err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func (v Value) Decode() (any, error) {
 	return d.decode(v.Node())
 }
 
-// decoder builds checked values.
+// decoder builds Go values from encodings that have passed Value.Check.
 type decoder struct {
 	left uint64 // values that it may still build
 }

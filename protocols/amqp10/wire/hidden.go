@@ -9,13 +9,13 @@ import (
 // but many receivers go by the counts. If the two disagree, those receivers take bytes from inside the body
 // for further sections, which replace the user-id or the publisher's identity that the broker has checked.
 //
-// Such a body must contain the descriptor of one of these sections. Few honest bodies do, so only those
-// that do are checked in full.
+// To hide a section in this way, a body must contain the descriptor of a section with properties or annotations. Few
+// honest bodies contain those bytes, so only the bodies that do are checked in full.
 
 // effort limits the work of checkHiddenSections.
 type effort struct {
-	bytes  int // a larger body is not searched, and counts as one that contains a descriptor
-	values int // a body with more is not checked to its end, and is refused
+	bytes  int // a larger body is not searched, and is assumed to contain a descriptor
+	values int // a body with more values is refused without checking the rest
 }
 
 var (
@@ -59,7 +59,9 @@ func containsDescriptor(b []byte) bool {
 	return false
 }
 
-// isDescriptor looks only at the last byte of a number, as some receivers do, and at the prefix of a name.
+// isDescriptor reports whether a value with this format code and the data b could be read as the descriptor of a
+// section with properties or annotations. Like some receivers, it looks only at the last byte of a number. Any symbol
+// with the prefix "amqp:" matches.
 func isDescriptor(code byte, b []byte) bool {
 	isSectionAt := func(i int) bool {
 		return i < len(b) && Kind(b[i]) >= KindDeliveryAnnotations && Kind(b[i]) <= KindApplicationProperties

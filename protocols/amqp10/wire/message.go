@@ -79,16 +79,16 @@ type Message struct {
 	// These are whole sections as they were received.
 	PropertiesSection, ApplicationSection, Body, Footer []byte
 
-	// BodyValue is what the body's section describes, if there is exactly one, and BodyKind is the kind
-	// of the body's sections.
+	// BodyValue is the value inside the body's section if the body has exactly one section. BodyKind is the kind of the
+	// body's sections.
 	BodyValue Value
 	BodyKind  Kind
 }
 
-// Parse checks a message and its order of sections. Of the body it checks only the kinds and boundaries
-// of the sections, because the broker does not read it, unless the body may hide another section. A message
-// without a body is accepted, because several clients send one. Delivery annotations are for the next hop and
-// are dropped.
+// Parse parses a message into m, and checks its sections and their order. The broker does not read the body, so only
+// the kinds and boundaries of body sections are checked, unless the body may hide another section (see hidden.go). A
+// message without a body is accepted, because several clients send such messages. Delivery annotations are for the next
+// hop and are dropped.
 func (m *Message) Parse(payload []byte) error {
 	if err := m.parse(payload, true); err != nil {
 		return err
@@ -96,11 +96,11 @@ func (m *Message) Parse(payload []byte) error {
 	return checkHiddenSections(m.Body, fullEffort)
 }
 
-// ParseTrusted is Parse for sections that it has accepted before. It does not look into their values.
+// ParseTrusted parses sections that Parse has accepted before. It does not check their values again.
 func (m *Message) ParseTrusted(payload []byte) error { return m.parse(payload, false) }
 
-// ParseRequest is Parse for a management request. As in RabbitMQ, its sections may have any order, the last
-// of each kind counts, and only an amqp-value is a body. RabbitMQ's Python client sends the body first.
+// ParseRequest parses a management request. RabbitMQ's Python client sends the body first, so, as in RabbitMQ, the
+// sections may have any order. The last section of each kind counts, and only an amqp-value is a body.
 func (m *Message) ParseRequest(payload []byte) error {
 	*m = Message{}
 	for len(payload) > 0 {
@@ -121,8 +121,8 @@ func (m *Message) ParseRequest(payload []byte) error {
 	return nil
 }
 
-// IsBody reports whether body has at most that many body sections, and nothing else. Its cost is bounded,
-// so it also reports false for a body that is too large to rule out a hidden section.
+// IsBody reports whether body consists only of body sections, and has at most the given number of them. Its cost is
+// bounded, so it also reports false for a body that is too large to rule out a hidden section.
 func IsBody(body []byte, sections int) bool {
 	b, first := body, Unknown
 	for ; len(b) > 0 && sections > 0; sections-- {
@@ -183,7 +183,7 @@ func (m *Message) parse(payload []byte, check bool) error {
 	return nil
 }
 
-// checkSection checks what a section describes.
+// checkSection checks the value inside a section.
 func checkSection(kind Kind, value Value) error {
 	if kind.isBody() {
 		return checkBody(kind, value)

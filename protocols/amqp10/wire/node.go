@@ -2,8 +2,8 @@ package wire
 
 import "math"
 
-// Node is a value without its constructor, so that it can also be an element of an array. It aliases the
-// input. Walking nodes allocates nothing.
+// Node is a value that is split into its format code and its data. Unlike a Value, a Node can also represent an element
+// of an array, which has no constructor of its own. It aliases the input. Walking nodes allocates nothing.
 type Node struct {
 	code byte
 	data []byte

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// The types in this file hold the fields of performatives (section 2.7) that a server needs. Each Parse
-// method takes Frame.Fields, which its Value and []byte fields alias.
+// The types in this file hold the fields of performatives (section 2.7) that a server needs. Each Parse method takes
+// Frame.Fields. The parsed fields of type Value and []byte alias that input.
 
 // Settlement modes (sections 2.8.2 and 2.8.3).
 const (

@@ -55,7 +55,8 @@ const (
 	codeArray8     = 0xe0
 	codeArray32    = 0xf0
 
-	// wide turns the code of a type with a size of one byte into that with four.
+	// wide is the bit that turns the code of a type with a one-byte size into the code with a four-byte size, for
+	// example codeList8 into codeList32.
 	wide = 0x10
 )
 

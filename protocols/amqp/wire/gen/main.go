@@ -42,7 +42,7 @@ func main() {
 	}
 }
 
-// parse reads the table.
+// parse reads the methods from the specification file at path.
 func parse(path string) ([]method, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -107,7 +107,8 @@ var goTypes = map[string]string{
 	"table":    "Table",
 }
 
-// cursor method that reads, and function that appends, a value of each type.
+// For each field type, readers names the cursor method that reads a value, appenders names the function that appends a
+// value, and zeros has the zero value.
 var (
 	readers = map[string]string{
 		"octet":    "Octet",
