@@ -14,15 +14,15 @@ import (
 // of the PUBLISH packets. Publishes complete in any order, but only completed entries at
 // the head are sent.
 //
-// The reader goroutine adds and submits entries, kernel goroutines complete them, and both
-// send them.
+// The reader goroutine adds and submits entries, kernel goroutines complete them, and both send them. Each entry has a
+// token, a sequence number that identifies its publish to the kernel.
 type ackQueue struct {
-	// submitted is the newest token whose publish call has returned. Until then it is
-	// unknown whether any subscriber matched.
+	// submitted is the newest token whose publish call has returned. The ack of a later token must wait, because only
+	// the result of that call tells whether any subscriber matched.
 	submitted atomic.Uint64
 
 	mu    sync.Mutex
-	ring  []ack  // power of two
+	ring  []ack  // indexed by token; the length is a power of two
 	head  uint64 // token of the oldest entry
 	next  uint64 // token of the next entry
 	limit int
@@ -46,11 +46,11 @@ type ack struct {
 	// outcomeUnknown means that no ack may be sent; see the function of that name.
 	outcomeUnknown bool
 	retained       bool
-	queueFull      bool // the reason for code
+	queueFull      bool // code was caused by a full queue
 	// resent marks a QoS 2 publish with DUP, which an earlier connection may have stored.
 	resent bool
-	// duplicate marks a repeat of a QoS 2 publish on this connection. It gets the result
-	// of the original, which has hasDuplicate set. It is not passed to the kernel.
+	// duplicate marks a repeat of a QoS 2 publish on this connection. A duplicate is not passed to the kernel. It gets
+	// the result of the original, which has hasDuplicate set.
 	duplicate, hasDuplicate bool
 	first                   uint64 // token of the original, if that was still queued
 }
@@ -132,10 +132,10 @@ func (a *ackQueue) grow() {
 
 func (a *ackQueue) at(token uint64) *ack { return &a.ring[token&uint64(len(a.ring)-1)] }
 
-// complete records the result of a publish. A resent QoS 2 publish that failed before
-// duplicate detection gets no error code: the client would reuse the packet ID (4.3.3),
-// and if the kernel still has the original under that ID, it would ack the next message as
-// a duplicate.
+// complete records the result of a publish. lost means that its outcome is unknown. A resent QoS 2 publish that failed
+// before duplicate detection also counts as unknown, and gets no ack. After an error code the client would reuse the
+// packet ID (4.3.3), and if the kernel still has the original under that ID, it would ack the next message as a
+// duplicate.
 func (a *ackQueue) complete(token uint64, err error, lost bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -151,8 +151,8 @@ func (a *ackQueue) complete(token uint64, err error, lost bool) {
 	}
 }
 
-// noSubscribers sets the reason code of a publish that matched no subscriber. It still waits for
-// its outcome, because an exchange log may store it.
+// noSubscribers sets the reason code of a publish that matched no subscriber. The ack still waits for the publish to
+// complete, because an exchange log may store the message.
 func (a *ackQueue) noSubscribers(token uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -16,8 +16,8 @@ const (
 	freeAliasBytes = 8 << 10
 )
 
-// defineAlias stores a client's Topic Alias and returns the topic. MQTT can refuse one only by closing
-// the connection.
+// defineAlias stores a client's Topic Alias and returns the topic. An error closes the connection, because MQTT has no
+// other way to refuse an alias.
 func (c *conn) defineAlias(alias int, topic string) (string, error) {
 	more := max(alias+1-len(c.aliases), 0)
 	growth := more*aliasOverhead + len(topic)

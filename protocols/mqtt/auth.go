@@ -16,7 +16,7 @@ import (
 // enhancedAuth is a connection's state of enhanced authentication (4.12).
 type enhancedAuth struct {
 	method string       // method chosen in CONNECT; "" = none
-	proof  []byte       // for CONNACK
+	proof  []byte       // final server message of SCRAM, to be sent in CONNACK
 	scram  *users.Scram // the exchange in progress
 	begun  time.Time    // start of that exchange
 }
@@ -58,8 +58,9 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	return loginError(err, given)
 }
 
-// checkPassword may wait behind other logins, which does not count towards the timeout. A client that has closed
-// the connection by the time of its turn is not checked, unless it has sent a publish without waiting for CONNACK.
+// checkPassword authenticates a client by password. The check may wait behind other logins, and that time does not
+// count towards the connect timeout. If the client closes the connection during the wait, the check is skipped, unless
+// the client has sent a publish without waiting for CONNACK.
 func (c *conn) checkPassword(req *wire.ConnectRequest) (kernel.Identity, error) {
 	check := func(ctx context.Context) (kernel.Identity, error) {
 		return c.server.node.Authenticate(ctx, "", req.User, string(req.Password), c.net.RemoteAddr())
@@ -78,7 +79,7 @@ func (c *conn) checkPassword(req *wire.ConnectRequest) (kernel.Identity, error) 
 	return id, err
 }
 
-// untilAbandoned returns the context of a login that is not checked if the client has closed the connection.
+// untilAbandoned returns a login context with which the kernel skips the check if the client has closed the connection.
 func (c *conn) untilAbandoned() context.Context {
 	return auth.WithAbandoned(c.ctx, func() bool { return listener.Abandoned(c.net, 0) })
 }
@@ -158,8 +159,8 @@ func (c *conn) beginExchange(method string) error {
 	return nil
 }
 
-// step passes one client message to SCRAM and sends the response as AUTH unless it is the
-// final one. The client may defer its first message until after an empty challenge.
+// step passes one client message to SCRAM. It sends the answer as AUTH, unless the exchange is done. The client may
+// defer its first message until after an empty challenge.
 func (c *conn) step(data []byte, first bool) (answer []byte, done bool, err error) {
 	e := &c.enhanced
 	if len(data) > 0 || !first {

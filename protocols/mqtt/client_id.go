@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// ClientIDRule says which client IDs a client may use, so that it cannot take the ID of another
-// client before that one has a session.
+// ClientIDRule says which client IDs a client may use. It keeps a client from taking the ID of another client that has
+// not yet created its session.
 type ClientIDRule string
 
 // Values of ClientIDRule. The zero value is ClientIDAny.
@@ -25,9 +25,9 @@ const (
 // because a login takes everything up to the last colon as the tenant.
 const userSeparator = ":"
 
-// apply returns the client ID of a client that asked for requested, which may be empty.
-// certified is the name in its certificate, if any. persistent is true if its session has an
-// expiry; an ID that is assigned to such a session is one that the rule accepts later.
+// apply returns the client ID of a client that asked for requested, which may be empty. certified is the name in the
+// client's certificate, if any. persistent is true if the session has an expiry. Such a session is assigned only an ID
+// that the rule accepts when the client reconnects with it.
 func (r ClientIDRule) apply(requested, user, certified string, persistent bool) (string, error) {
 	own, what := user, "the user name"
 	switch r {

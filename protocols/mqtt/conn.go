@@ -26,7 +26,8 @@ const (
 	linger    = time.Second
 	// lastWrite is the write timeout for the remaining output of a closing connection.
 	lastWrite = 5 * time.Second
-	// lastWriteIfSlow replaces it for a slow subscriber, which would otherwise rarely learn the reason.
+	// lastWriteIfSlow replaces lastWrite for a slow subscriber, which would otherwise rarely get to read why it was
+	// disconnected.
 	lastWriteIfSlow = 30 * time.Second
 )
 
@@ -60,7 +61,7 @@ type conn struct {
 	cancelReader atomic.Pointer[context.CancelFunc] // cancels readerState.ctx; for any goroutine
 
 	aliases     []string
-	aliasBytes  int                    // their charge
+	aliasBytes  int                    // memory charged for aliases
 	subscribers map[string]*subscriber // by filter
 	streams     retainedStreams        // pending retained messages; has its own locks
 	noLocals    int                    // durable subscriptions with No Local
@@ -69,7 +70,7 @@ type conn struct {
 	keepAlive   time.Duration
 	renewed     time.Time // when the deadline was last set
 	lastInput   time.Time // when input last arrived
-	inputBytes  int64     // listener.Received at that time
+	inputBytes  int64     // value of listener.Received at lastInput
 	reads       activity
 	kept        keptPublisher
 
@@ -101,7 +102,7 @@ type readerState struct {
 
 	throttle quota.Throttle
 	examined bool      // admitLargePublish has seen the incomplete PUBLISH
-	admitted bool      // the incomplete PUBLISH has had its turn
+	admitted bool      // the rate quotas have let the incomplete PUBLISH pass
 	pingedAt time.Time // see answerUnreadPing
 }
 
@@ -273,7 +274,8 @@ func (c *conn) finish(err error) {
 	}
 
 	if err == errTakenOver {
-		_ = c.session.publisher.Drain(c.ctx) // so that the client need not publish again; takeOver bounds it
+		// Draining spares the client from publishing again. The timer in takeOver bounds the wait.
+		_ = c.session.publisher.Drain(c.ctx)
 		c.Flush()
 	}
 	if e, ok := errors.AsType[*wire.Error](err); ok {
@@ -348,7 +350,7 @@ func (c *conn) stop() {
 // teardown releases the connection's resources. The session is detached before the socket
 // closes, so that a client that waits for the close finds its will published and is sent nothing more.
 func (c *conn) teardown() {
-	c.reader.Release() // others may be waiting for its memory
+	c.reader.Release() // other connections may be waiting for this memory
 	c.setUnfinished(false)
 	c.chargePublisher(0)
 
@@ -382,8 +384,8 @@ func (c *conn) teardown() {
 	_ = c.net.Close() // nothing more to write
 }
 
-// lingerClose waits for the client to close its side, so that a TCP reset does not discard
-// output it has not read. It reports whether the client has closed in order.
+// lingerClose waits for the client to close its side, so that a TCP reset does not discard output that the client has
+// not read. It reports whether the client closed its side normally within linger.
 func (c *conn) lingerClose() (answered bool) {
 	half, ok := c.net.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil {
@@ -449,7 +451,7 @@ func (c *conn) disconnect(body []byte) error {
 var (
 	// errDisconnect ends a connection after a DISCONNECT.
 	errDisconnect = fmt.Errorf("DISCONNECT: %w", io.EOF)
-	// errDisconnectWithWill is errDisconnect for one that keeps the will.
+	// errDisconnectWithWill ends a connection after a DISCONNECT that keeps the will. It wraps errDisconnect.
 	errDisconnectWithWill = fmt.Errorf("%w, with will", errDisconnect)
 )
 

@@ -71,7 +71,7 @@ func (c *conn) handshake() error {
 
 	c.reader.SetLimit(c.server.limits.MaximumPacketSize)
 	c.reader.Setting = "mqtt.max_packet"
-	return c.net.SetReadDeadline(time.Time{}) // arm sets the next one
+	return c.net.SetReadDeadline(time.Time{}) // conn.arm sets the next deadline
 }
 
 // firstPacket returns the body of the first packet, which must be CONNECT. Anything else
@@ -154,10 +154,9 @@ var errRefused = errors.New("CONNECT refused")
 // staleConnect is the age from which a CONNECT may count as abandoned.
 const staleConnect = 2 * time.Second
 
-// abandoned reports whether the client gave up on a CONNECT that was delayed on a hung or
-// partitioned node. Processing it would take over or clear the session that the client has
-// since opened on another node. A client without session expiry that publishes and closes
-// without waiting for CONNACK has not given up.
+// abandoned reports whether the client gave up on a CONNECT that was delayed on a hung or partitioned node. Processing
+// that CONNECT would take over or clear the session that the client has since opened on another node. A client without
+// session expiry that publishes and closes without waiting for CONNACK has not given up.
 func (c *conn) abandoned(req *wire.ConnectRequest) bool {
 	if req.ClientID == "" || !listener.Abandoned(c.net, staleConnect) {
 		return false

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// who returns the client of the connection's events.
+// who returns the identity of the client for the connection's events.
 func (c *conn) who() clientevent.Client {
 	return clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}
 }
@@ -30,7 +30,7 @@ func (c *conn) recordRefusedRenewal(err error) {
 // record adds a client event. After CONNACK it may be called from any goroutine.
 func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
 
-// recordWithCause is record for a refusal with its error.
+// recordWithCause adds a client event together with the error that caused it, which may be nil.
 func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
 	who := c.who()
 	c.server.node.ClientEvents().AddWithCause(who, c.net.RemoteAddr(), kind, reason, cause)

@@ -41,9 +41,9 @@ func (c *conn) diskAlarm() bool {
 	return s.Disk.On || s.Replicas.On
 }
 
-// endIfStalled closes the connection if the disk alarm lasts and a publish with a token below
-// next is unanswered. Replicas with full disks can neither commit nor refuse it, and an MQTT
-// client has no timeout that would make it publish again.
+// endIfStalled closes the connection if the disk alarm is still on and a publish with a token below next is unanswered.
+// Replicas with full disks can neither commit nor refuse that publish, and an MQTT client has no timeout that would
+// make it publish again.
 func (c *conn) endIfStalled(next uint64) {
 	if oldest, _ := c.acks.span(); oldest < next && c.diskAlarm() {
 		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown because a disk is full", errOutcomeUnknown)
@@ -179,7 +179,7 @@ func (c *conn) awaitLeader() bool {
 // errNoLeader is the result of requests while there is no leader.
 var errNoLeader = publish.ErrNoLease
 
-// Lost implements kernel.Holder.
+// Lost implements kernel.Holder. The next leader may deliver these records again, so their unsent copies are dropped.
 func (sub *subscriber) Lost(records []kernel.RecordID) {
 	lost := recordSet(records)
 	s := &sub.conn.out
@@ -196,8 +196,8 @@ func recordSet(records []kernel.RecordID) map[kernel.RecordID]bool {
 	return set
 }
 
-// dropUnsent drops the lost records that have not been sent to the subscribers for which owns is
-// true.
+// dropUnsent drops the queued and held deliveries of the records in lost. It considers only the subscribers for which
+// owns returns true.
 func (s *sender) dropUnsent(owns func(*subscriber) bool, lost map[kernel.RecordID]bool) {
 	isLost := func(p *queued) bool {
 		return owns(p.subscriber) && lost[kernel.RecordID{Partition: p.partition, Offset: p.offset}]

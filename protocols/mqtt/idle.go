@@ -13,9 +13,9 @@ const (
 	// idleAfter is how long a busy connection keeps its buffers and goroutines without traffic. It
 	// must be shorter than the shortest keep alive timeout, 1.5 s.
 	idleAfter = 400 * time.Millisecond
-	// quietIdleAfter is the same for any other connection that is likely to send more: it has just logged in,
-	// or is within a packet. The rest do not wait at all, so that many clients that report at once do
-	// not hold that memory together.
+	// quietIdleAfter replaces idleAfter for a connection that is not busy but is likely to send more: it has just
+	// logged in, or has sent part of a packet. All other connections become idle at once, so that many devices that
+	// publish at the same moment do not all hold buffers and goroutines.
 	quietIdleAfter = 25 * time.Millisecond
 	// busyAfter is the number of reads or writes, less than idleAfter apart, that make a
 	// connection busy.
@@ -24,7 +24,8 @@ const (
 	keepPublisherFor = time.Minute
 )
 
-// activity tells a busy direction of a connection from a quiet one.
+// activity counts the recent reads or writes of a connection, to tell whether that direction is busy (see busyAfter) or
+// quiet.
 type activity struct {
 	last  int64 // Unix nanoseconds
 	count int   // at most busyAfter
@@ -92,8 +93,9 @@ func (c *conn) idleDeadline() time.Time {
 	return past
 }
 
-// checkOpen must follow each change of the read deadline. end sets its flag and then a
-// deadline in the past, so the reader sees at least one of them. The same holds for takeOver.
+// checkOpen returns errEnded if the connection has ended or the server is stopping. It must follow each change of the
+// read deadline, which could overwrite the deadline that interrupts the reader. end sets its flag and then a deadline
+// in the past, so the reader sees at least one of the two. The same holds for takeOver.
 func (c *conn) checkOpen() error {
 	if c.ended.Load() || c.stopped.Load() {
 		return errEnded
@@ -110,8 +112,9 @@ func (c *conn) keepAliveDeadline(slack time.Duration) time.Time {
 	return c.lastInput.Add(c.keepAlive + c.keepAlive/2 + slack)
 }
 
-// readTimedOut checks the keep alive and moves the read deadline to its end. It returns
-// errIdle, or nil if the reader must keep its buffer.
+// readTimedOut handles a read that has reached its deadline. It fails if the keep alive has expired, and otherwise
+// moves the read deadline to the end of the keep alive. It then frees the reader's state and returns errIdle, or
+// returns nil if the reader must keep running.
 func (c *conn) readTimedOut() error {
 	if c.taken.Load() {
 		return nil
@@ -157,13 +160,13 @@ func (c *conn) readTimedOut() error {
 // keptPublisher is the state of a publisher that an idle connection keeps for its next message.
 type keptPublisher struct {
 	used    bool      // there was a publish since the connection was last idle
-	until   time.Time // zero unless it is kept
+	until   time.Time // when the publisher is to be freed; zero if it is not kept
 	charged int       // bytes in Server.keptPublishers
 }
 
-// trimPublisher frees the publisher unless it was used recently and its tenant has room for it. It returns when
-// it must be called again, or the zero time if the publisher is gone. That time becomes the read
-// deadline, so it needs no timer besides that of the keep alive.
+// trimPublisher frees the publisher, unless it was used recently and the tenant's budget has room for it. It returns
+// the time at which it must be called again, or the zero time if the publisher was freed. The caller uses that time as
+// the read deadline, so no separate timer is needed.
 func (c *conn) trimPublisher() time.Time {
 	now, kept := time.Now(), &c.kept
 	if kept.used {
@@ -202,8 +205,9 @@ func (c *conn) chargePublisher(n int) bool {
 	return true
 }
 
-// growStack gives a new goroutine the stack that a publish needs, while there is little to copy. Doubling it
-// three times from deep calls took a seventh of the CPU time for devices that publish now and then.
+// growStack grows the stack of a new goroutine to the size that a publish needs, while the stack is still cheap to
+// copy. Without it, the runtime doubles the stack three times from deep calls, which took a seventh of the CPU time for
+// devices that publish now and then.
 //
 //go:noinline
 func growStack(i int) byte {
@@ -240,8 +244,8 @@ func (a *ackQueue) shrink() {
 	}
 }
 
-// stopWriter releases the output buffers and reports that the writer may return, unless
-// it was given work meanwhile. unlock starts the next writer.
+// stopWriter releases the output buffers and reports true if the writer may return. It reports false if the writer was
+// given work meanwhile. sender.unlock starts the next writer.
 func (s *sender) stopWriter() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

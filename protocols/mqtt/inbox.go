@@ -9,15 +9,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
-// The subscriptions of a persistent session that are not shared have one consumer in the kernel, so that their
-// messages arrive in publish order. This file decides how much credit that consumer gets, and what becomes of a
-// delivery whose subscription changes while it is on its way.
+// The subscriptions of a persistent session that are not shared have one consumer in the kernel, the inbox, so that
+// their messages arrive in publish order. This file decides how much credit that consumer gets, and what happens to a
+// delivery whose subscription changes while the delivery is in flight.
 //
-// Credit is normally the free part of the connection's window, the QoS 1 and 2 messages that the client allows
-// in flight. A QoS 0 message needs no place in the window, but may follow one that waits for a place. Once that is
-// likely, the connection therefore reads ahead, and keeps the QoS 1 and 2 messages in its queue.
+// Credit is normally the free part of the connection's window, which is the number of QoS 1 and 2 messages that the
+// client allows in flight. A QoS 0 message needs no slot in the window, but it can be stuck in the inbox behind a
+// message that waits for a slot. When that is likely, the connection reads ahead: it takes more messages than the
+// window allows, sends those with QoS 0, and keeps the others in its queue.
 //
-// A delivery takes one of these ways:
+// A delivery is handled in one of these ways:
 //
 //	delivered  Its subscriber sends or queues it.
 //	deferred   A SUBSCRIBE is in progress. It waits for the SUBACK, and then takes another way.
@@ -39,8 +40,8 @@ const (
 	lookAheadBytes = 256 << 10
 )
 
-// stallTime is how long the window must be exhausted before a connection that has had no QoS 0
-// message reads ahead. A client that keeps up is thus spared the copies in the queue.
+// stallTime is how long the window must be exhausted before a connection that has had no QoS 0 message reads ahead. The
+// delay avoids copying messages into the queue for a client that keeps up.
 const stallTime = 20 * time.Millisecond
 
 // maxWithheld limits inbox.withheld, because the session's cursor lists each of them.
@@ -58,7 +59,7 @@ type inbox struct {
 	throttled bool // Admit has refused a batch, and the sender has not had room since
 
 	// These decide about reading ahead.
-	hasQoS0   bool   // it has delivered a QoS 0 message
+	hasQoS0   bool   // the inbox has delivered a QoS 0 message
 	watching  bool   // a timer checks for a stall
 	stalledAt uint64 // window.count at the last stall
 
@@ -163,7 +164,7 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 	in.adjustCredit()
 }
 
-// deliver sends one delivery on its way.
+// deliver sends, defers, withholds, cancels or rejects one delivery, as listed at the top of this file.
 func (in *inbox) deliver(d *kernel.Delivery, now int64) {
 	s := &in.conn.out
 	sub := in.find(d.Partition)
@@ -248,8 +249,8 @@ func (in *inbox) setCredit(n int) {
 	}
 }
 
-// adjustCredit grants credit for the free part of the window and the look-ahead, and revokes what
-// is too much for the recent message size or the output budget. in may be nil.
+// adjustCredit grants credit for the free part of the window and the look-ahead. It revokes credit that is too high for
+// the recent message size or the output budget. in may be nil.
 func (in *inbox) adjustCredit() {
 	if in == nil {
 		return
@@ -273,7 +274,7 @@ func (in *inbox) adjustCredit() {
 	}
 }
 
-// topUp raises the credit to target once half of that is used, so that one grant covers many deliveries.
+// topUp raises the credit to target once it has fallen to half of target, so that one grant covers many deliveries.
 func (in *inbox) topUp(target int) {
 	if target > 0 && 2*in.credit <= target {
 		in.setCredit(target)
@@ -334,7 +335,7 @@ func (in *inbox) Admit(records, bytes int) bool {
 	s.mu.Lock()
 	defer s.unlock()
 
-	if s.closed { // Deliver cancels it
+	if s.closed { // Deliver cancels the batch
 		return true
 	}
 	if s.admit(records, bytes) {
@@ -342,7 +343,7 @@ func (in *inbox) Admit(records, bytes int) bool {
 		return true
 	}
 
-	// The kernel gives the credit of a refused batch back, so that is revoked too.
+	// The kernel returns the credit of a refused batch to the consumer, so that credit is revoked too.
 	in.setCredit(min(0, in.credit-records))
 	in.throttled = true
 	return false

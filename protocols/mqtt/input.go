@@ -15,10 +15,11 @@ const unfinishedBytes = 16 << 10
 type inputCharges struct {
 	reservation *account.Reservation // for a packet that exceeds the buffer; nil without one
 	readAhead   int                  // bytes
-	unfinished  bool                 // unfinishedBytes
+	unfinished  bool                 // unfinishedBytes is charged
 }
 
-// input is the memory of a logged-in connection's reader. It implements wire.Memory and account.Sender.
+// input is a conn seen as the memory manager of its reader, after the login. It implements wire.Memory and
+// account.Sender.
 type input conn
 
 // ReadAhead implements wire.Memory.
@@ -69,8 +70,8 @@ func (in *input) Allocate(size, n int) error {
 	return c.arm()
 }
 
-// awaitBacklog leaves a packet of size bytes in the socket while too many large ones wait for the log. That time
-// does not count against the keep alive.
+// awaitBacklog leaves a large packet of size bytes in the socket while too many of the tenant's large packets are
+// waiting to be written to the log. The wait does not count against the keep alive.
 func (c *conn) awaitBacklog(size int) error {
 	if size <= account.LargeMessage {
 		return nil
@@ -96,8 +97,8 @@ func (c *conn) awaitBacklog(size int) error {
 	}
 }
 
-// StillWaiting implements publish.Waiter. The time that a publish waits does not count against the keep alive.
-// A connection that has ended gives up, so that it does not publish after its successor.
+// StillWaiting implements publish.Waiter. The time that a publish waits does not count against the keep alive. If the
+// connection has ended, the publish gives up, so that it is not stored after those of the client's next connection.
 func (in *input) StillWaiting() error {
 	c := (*conn)(in)
 	c.answerUnreadPing()

@@ -22,7 +22,7 @@ import (
 // The interfaces in this file are the parts of the kernel that the front-end uses. Tests
 // replace them.
 
-// node is a broker.Broker.
+// node is the part of broker.Broker that the server uses.
 type node interface {
 	WaitReady(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
@@ -35,7 +35,7 @@ type node interface {
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 
-// client is a broker.Conn.
+// client is the part of broker.Conn that a connection uses.
 type client interface {
 	ID() kernel.ConnectionID
 	Adopt(id kernel.Identity) error
@@ -69,7 +69,7 @@ type sessionState interface {
 
 // publisher serves the client's PUBLISH and PUBREL packets.
 type publisher interface {
-	// Publish publishes exactly once under a QoS 2 packet ID, or normally if that is 0.
+	// Publish publishes a record. With a packetID other than 0 it is a QoS 2 publish, which is stored exactly once.
 	Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (matched int, err error)
 	// Drain is publish.Publisher.Drain.
 	Drain(ctx context.Context) error
@@ -90,7 +90,7 @@ type subscriptionSet interface {
 	RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error)
 }
 
-// cursor is a session.Cursor.
+// cursor is the part of session.Cursor that reads retained messages.
 type cursor interface {
 	Next(max, bytes int, admit func(bytes int) bool) (list []kernel.Retained, more bool, err error)
 }

@@ -27,7 +27,7 @@ type reservations struct {
 	poll        bool          // work is waiting, so the writer must poll the budget
 	seen        bool          // the writer has seen poll
 	subscribers []*subscriber // consumers whose credit was revoked for lack of memory
-	large       int           // largest reservation that failed for one of them
+	large       int           // largest reservation that failed for a consumer
 	live        int           // size of the failed reservation for a transient message
 	resend      int           // size of the failed reservation for a redelivery
 }
@@ -45,9 +45,9 @@ func (c *conn) chargeTo(a *account.Account) {
 	s.tenantAccount = a
 }
 
-// overdraft returns by how many bytes the shared budget may be exceeded before reserving n
-// bytes. Only a prompt reader without backlog gets an overdraft, so stalled clients can
-// neither block it nor exceed the budget themselves. The caller holds mu.
+// overdraft returns by how many bytes the shared budget may already be exceeded when n bytes are reserved. Only a
+// client that reads promptly and has no backlog gets an overdraft. Stalled clients can therefore neither block such a
+// client nor exceed the budget themselves. The caller holds mu.
 func (s *sender) overdraft(n int) int {
 	if s.memory.prompt && s.backlog() == 0 {
 		return max(s.total.Limit()/4, n)
@@ -85,7 +85,7 @@ func (sub *subscriber) Admit(records, bytes int) bool {
 	s.mu.Lock()
 	defer s.unlock()
 
-	if s.closed || sub.gone || sub.consumer == nil { // Deliver drops it
+	if s.closed || sub.gone || sub.consumer == nil { // Deliver drops the batch
 		return true
 	}
 	if s.admit(records, bytes) {
@@ -107,7 +107,8 @@ func (sub *subscriber) Admit(records, bytes int) bool {
 	return false
 }
 
-// admit reserves memory for a batch, or starts to poll for it. The caller holds mu.
+// admit reserves memory for a batch and reports whether it could. If not, the writer starts to poll the budget. The
+// caller holds mu.
 func (s *sender) admit(records, bytes int) bool {
 	if s.reserveBytes(bytes) {
 		s.memory.reserved += bytes

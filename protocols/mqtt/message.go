@@ -219,7 +219,7 @@ func (m *message) user(name, value []byte) {
 	}
 }
 
-// userKey shows the record's key as a user property.
+// userKey appends the record's key as a user property.
 func (m *message) userKey() {
 	if m.v5 && m.key != nil {
 		m.user(bytesOf(kernel.HeaderKey), m.key)

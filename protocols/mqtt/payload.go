@@ -2,10 +2,10 @@ package mqtt
 
 import "github.com/trivium-mq/trivium/kernel/rules/account"
 
-// A large payload that goes to several clients is not copied into their buffers. Each holds the head of
-// its packet and a reference to an account.Payload, for which the tenant is charged once.
+// A large payload that goes to several clients is not copied into their output buffers. Each connection holds the head
+// of its packet and a reference to an account.Payload, for which the tenant is charged once.
 
-// payloadAt is a shared payload that follows the first at bytes of an output buffer.
+// payloadAt is a shared payload and its position: it is written at offset at of the output buffer.
 type payloadAt struct {
 	at      int
 	payload *account.Payload
@@ -40,14 +40,14 @@ func (s *sender) sharedPayload(m *message) *account.Payload {
 	return p
 }
 
-// appendPayload completes the packet whose head ends the buffer.
+// appendPayload adds p to the output as the payload of the packet whose head was appended last.
 func (s *sender) appendPayload(p *account.Payload) {
 	s.payloads = append(s.payloads, payloadAt{len(s.buf), p})
 	s.payloadBytes += len(p.Bytes())
 	s.holdPayload(p, +1)
 }
 
-// holdPayload adds a reference to p, which may be nil, or removes one.
+// holdPayload adds a reference to p if sign is +1, and removes a reference if sign is -1. p may be nil.
 func (s *sender) holdPayload(p *account.Payload, sign int) {
 	p.Hold(sign)
 	s.sharedBytes += sign * len(p.Bytes())

@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// withholds reports whether the user may not read a message that matches a subscription, and counts
-// it if so. The caller holds mu.
+// withholds reports whether a message on topic must not be sent to sub because the user may not read it. It counts such
+// a message as discarded. The caller holds mu.
 func (s *sender) withholds(sub *subscriber, topic string) bool {
 	if s.conn.client.MayReceive(&sub.readCheck, sub.filter, topic) {
 		return false
@@ -22,15 +22,15 @@ func (c *conn) isDenial(topic string, err error) bool {
 	return c.version != wire.V5 && c.lacksPermission(topic, err)
 }
 
-// lacksPermission is isDenial for all versions.
+// lacksPermission reports whether a publish of any MQTT version failed for a permission that the user definitely lacks.
 func (c *conn) lacksPermission(topic string, err error) bool {
 	code := kernel.CodeOf(err)
 	refused := code == kernel.CodeAccessRefused || (code == kernel.CodeInvalidName && reservedTopic(topic))
 	return refused && c.client.IsDeniedName(topic)
 }
 
-// acknowledgeDenial drops an MQTT 3 publish without permission, as Mosquitto does. After a close,
-// the client would resend it forever.
+// acknowledgeDenial drops and acknowledges an MQTT 3 publish without permission, as Mosquitto does. If the connection
+// were closed instead, the client would resend the message forever.
 func (c *conn) acknowledgeDenial(token uint64, topic string, err error) {
 	c.discardDenied(topic, err)
 	c.acks.complete(token, nil, false)

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// largePublish is the size in bytes beyond which a packet may have a buffer of its own.
+// largePublish is the size in bytes above which the reader may have allocated a buffer for one packet.
 const largePublish = 4 << 10
 
 // publish converts a PUBLISH to a record, passes it to the kernel and queues its ack. The
@@ -208,10 +208,9 @@ func (c *conn) discardPublish(topic string, err error) {
 	})
 }
 
-// outcomeUnknown reports whether a failed publish must not be acknowledged at all. That
-// includes a leader that stepped down or fenced the session, even if the message was
-// certainly not stored, because most clients treat every PUBACK as success. Closing the
-// connection makes them publish again.
+// outcomeUnknown reports whether a failed publish must not be acknowledged at all. That includes a publish whose leader
+// stepped down or fenced the session, even if the message was certainly not stored. Most clients treat every PUBACK as
+// success, whereas closing the connection makes them publish again.
 func outcomeUnknown(err error) bool {
 	return err != nil && (kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodeFenced)
 }
@@ -226,7 +225,7 @@ var (
 // 2 publish.
 var errInUse = errors.New("packet identifier in use")
 
-// publishReason is reasonOf for PUBACK and PUBREC.
+// publishReason returns the reason code of the PUBACK or PUBREC for a failed publish.
 func publishReason(err error) wire.Code {
 	if errors.Is(err, errInUse) {
 		return wire.PacketIDInUse
@@ -247,8 +246,8 @@ func (c *conn) Flush() {
 	}
 }
 
-// releaseAcks appends the acks that are ready to the output. It stops at and returns the
-// first one that cannot be sent.
+// releaseAcks appends the acks that are ready to the output. It stops at the first ack that cannot be sent, and returns
+// that ack. Otherwise it returns the zero ack.
 func (c *conn) releaseAcks() (bad ack) {
 	a, s := &c.acks, &c.out
 	a.mu.Lock()
@@ -264,7 +263,8 @@ func (c *conn) releaseAcks() (bad ack) {
 		switch {
 		case a.outdated(e):
 		case e.queueFull && c.reasonStrings:
-			// It does not name the queue, which may be another user's, behind a binding.
+			// The reason does not name the queue, because a binding may have routed the message to another user's
+			// queue.
 			s.refuseLocked(e.pt, e.id, e.code, kernel.ErrQueueFull.Detail)
 		default:
 			s.ackLocked(e.pt, e.id, e.code)

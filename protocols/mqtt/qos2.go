@@ -62,9 +62,8 @@ func (c *conn) completed(ids, unknown []uint16, err error) {
 // recorded and the record is settled. The consumer batches both, so nothing here blocks.
 // For a session without expiry, the state is kept only in the window.
 //
-// Each consumer reports its own commits, so a packet of any QoS may also wait for an earlier one
-// of another subscription. That keeps PUBLISH in delivery order and PUBREL in PUBREC order
-// (4.6.0-4).
+// Each consumer reports its commits independently. A packet of any QoS may therefore also have to wait for an earlier
+// packet of another subscription. That keeps PUBLISH in delivery order and PUBREL in PUBREC order (4.6.0-4).
 
 // stage is the state of an in-flight delivery.
 type stage uint8
@@ -77,14 +76,14 @@ const (
 	released               // PUBREL was sent; waiting for PUBCOMP
 )
 
-// heldPublish is a delivery that has passed the window, and waits until its own packet ID and
-// those before it are committed.
+// heldPublish is a delivery that the window has admitted but that is not sent yet. It waits until its own packet ID and
+// those of all earlier deliveries are committed.
 type heldPublish struct {
 	queued
 	id uint16 // 0 for QoS 0
 }
 
-// holdUntilBound holds a persistent QoS 2 delivery.
+// holdUntilBound holds a persistent QoS 2 delivery until the binding of its record to packet ID id is committed.
 func (s *sender) holdUntilBound(p *queued, id uint16) {
 	e := s.win.at(id)
 	e.stage, e.persisted = binding, true
@@ -165,8 +164,8 @@ func (s *subscriber) Bound(ids []uint16, err error) { s.conn.bound(s.is, ids, er
 // Received implements kernel.QoS2Receiver.
 func (s *subscriber) Received(ids []uint16, err error) { s.conn.received(ids, err) }
 
-// bound sends the PUBLISH packets whose packet IDs were committed by the consumer of the
-// subscribers for which owns is true.
+// bound handles the result of committing the packet IDs ids, and sends the PUBLISH packets that waited for the commit.
+// owns selects the subscribers of the consumer that reports the result.
 func (c *conn) bound(owns func(*subscriber) bool, ids []uint16, err error) {
 	s := &c.out
 	s.mu.Lock()
@@ -178,7 +177,7 @@ func (c *conn) bound(owns func(*subscriber) bool, ids []uint16, err error) {
 			e.stage = sent
 		case e.subscriber.ended() || (e.subscriber.gone && !e.subscriber.inInbox()):
 			s.dropHeld(func(p *heldPublish) bool { return p.id == id })
-		default: // it stays held, so that later messages cannot overtake the redelivery
+		default: // the delivery stays held, so that later messages cannot overtake its redelivery
 			fatal = true
 		}
 	}

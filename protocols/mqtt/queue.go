@@ -2,7 +2,7 @@ package mqtt
 
 import "slices"
 
-// maxPassed is the number of waiting QoS 0 deliveries that a later one may overtake.
+// maxPassed limits how many waiting QoS 0 deliveries a later QoS 0 delivery may overtake.
 const maxPassed = 32
 
 // queued is a delivery that waits for a slot, or for earlier messages to be sent.
@@ -10,7 +10,7 @@ type queued struct {
 	frame
 	subscriber *subscriber
 	qos        byte
-	paused     bool // it arrived during a pause
+	paused     bool // arrived while window.pauses was above 0
 	partition  int32
 	offset     int64
 	expires    int64  // ms since 1970, 0 = never
@@ -33,7 +33,7 @@ func (q *queue) first() *queued {
 	return &q.items[q.head]
 }
 
-// remove removes and returns the delivery that has i others before it.
+// remove removes and returns the delivery at position i, counted from the oldest.
 func (q *queue) remove(i int) queued {
 	front := q.items[q.head : q.head+i+1]
 	p := front[i]
@@ -51,7 +51,7 @@ func (q *queue) remove(i int) queued {
 // queueLen returns the number of queued deliveries.
 func (w *window) queueLen() int { return w.queued.len() + w.queuedQoS0.len() }
 
-// oldest returns the queue with the oldest delivery, which is empty if there is none.
+// oldest returns the queue that has the oldest delivery. If both queues are empty, it returns an empty queue.
 func (w *window) oldest() *queue {
 	a, b := w.queued.first(), w.queuedQoS0.first()
 	if b != nil && (a == nil || b.arrival < a.arrival) {
@@ -102,8 +102,9 @@ func (w *window) dequeue() (p queued, ok bool) {
 	return p, true
 }
 
-// overtake passes the queued QoS 0 deliveries to send if the window is exhausted, except those
-// that must wait. If one on a topic waits, so must all later ones on that topic.
+// overtake lets QoS 0 deliveries pass the QoS 1 and 2 deliveries that wait for a slot. While the window is exhausted,
+// it calls send for each queued QoS 0 delivery for which waits returns false. If waits returns true for a delivery, it
+// must do so for all later deliveries on the same topic.
 func (w *window) overtake(waits func(*queued) bool, send func(*queued)) {
 	q := &w.queuedQoS0
 	for i := 0; i < min(q.len(), maxPassed) && w.exhausted(); {

@@ -27,7 +27,7 @@ func reasonOf(err error) wire.Code {
 	}
 }
 
-// subscribeReason is reasonOf for SUBACK and UNSUBACK.
+// subscribeReason maps a kernel error to a reason code for SUBACK and UNSUBACK.
 func subscribeReason(err error) wire.Code {
 	if c := reasonOf(err); c != wire.TopicNameInvalid {
 		return c
@@ -35,9 +35,9 @@ func subscribeReason(err error) wire.Code {
 	return wire.TopicFilterInvalid
 }
 
-// commitReason is reasonOf for the DISCONNECT after a failed commit of QoS 2 state. A leader change
-// has one code whether or not its outcome is known, because the client resumes the exchange in
-// both cases.
+// commitReason returns the reason code of the DISCONNECT after a failed commit of QoS 2 state. A leader change gives
+// the same code whether or not the outcome of the commit is known, because the client resumes the exchange in both
+// cases.
 func commitReason(err error) wire.Code {
 	if kernel.CodeOf(err) == kernel.CodeUnavailable {
 		return wire.UnspecifiedError
@@ -45,7 +45,7 @@ func commitReason(err error) wire.Code {
 	return reasonOf(err)
 }
 
-// connectReason is reasonOf for CONNACK.
+// connectReason maps a kernel error to a reason code for CONNACK.
 func connectReason(err error) wire.Code {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeAccessRefused, kernel.CodeNotAllowed:

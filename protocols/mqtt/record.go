@@ -25,8 +25,9 @@ type inbound struct {
 	alias  uint16 // Topic Alias, if hasAlias
 	// hasAlias is set if the packet has a Topic Alias.
 	hasAlias bool
-	// routeAt is the index in rec.Headers that receives the topic name, or 0. It is the
-	// position of the x-kafka-key user property that set the key.
+	// routeAt is the index in rec.Headers of the header that receives the topic name, or 0 if there is none. The topic
+	// name is normally the record's key. If the user property x-kafka-key sets the key instead, the name goes into a
+	// kernel.HeaderRoute header at the position of that property.
 	routeAt int
 	id      []byte // deduplication id, nil = none
 	// will is set for a will. Its expiry (0 = none) starts at publication, so it is kept
@@ -134,7 +135,7 @@ func (in *inbound) userProperty(name, value []byte, user string) {
 
 // finish stores the topic name in the record.
 func (in *inbound) finish(topic string) {
-	if in.routeAt == 0 { // the first header is the QoS
+	if in.routeAt == 0 { // index 0 is the QoS header, so 0 means no route header
 		in.rec.Key = bytesOf(topic)
 		return
 	}

@@ -19,8 +19,8 @@ import (
 // when a connection closes; after the loss of its node their share groups redeliver them
 // under new packet IDs.
 
-// resumeState encodes the unacknowledged QoS 1 and retained deliveries for the session's next
-// connection. It returns nil to keep the state of the previous one.
+// resumeState encodes the unacknowledged QoS 1 and retained deliveries for the session's next connection. A nil result
+// tells the session to keep the state that the previous connection has left.
 func (c *conn) resumeState() []byte {
 	s := &c.out
 	s.mu.Lock()
@@ -68,7 +68,7 @@ func (c *conn) abandon() {
 	s.flushSettlement()
 	slices.SortFunc(list, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
 	for _, e := range list {
-		// Only a shared subscription loses a message by this. The other subscriptions end with the session.
+		// Only a shared subscription loses a message here. The other subscriptions end with the session anyway.
 		outcome := kernel.Reject
 		if kernel.IsShare(e.subscriber.filter) {
 			outcome = kernel.Abandon
@@ -283,8 +283,8 @@ func (s *sender) resendRecord(d *slot, v *kernel.View) bool {
 	return s.resendLocked(d, e, false)
 }
 
-// resendLocked is resendRecord for the message in s.msg, whose window slot is e. The
-// caller holds mu.
+// resendLocked resends the message in s.msg with DUP, for delivery d whose window slot is e. If the shared budget is
+// exhausted, it requeues the delivery and returns false. The caller holds mu.
 func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 	m, now := s.scratch(), kernel.Millis()
 	if s.withholds(d.subscriber, stringOf(m.topic)) {
@@ -378,7 +378,8 @@ func (state *resumeState) encode(limit int) (b []byte, complete bool) {
 		if _, ok := index[filter]; !ok {
 			more += len(filter)
 		}
-		// size keeps what did not fit. After the first refusal everything is refused, and complete is false.
+		// size also counts the items that did not fit. So after the first refusal all later items are refused too, and
+		// complete is false.
 		size += more + maxSlotSize
 		return size <= limit
 	}
@@ -392,7 +393,8 @@ func (state *resumeState) encode(limit int) (b []byte, complete bool) {
 		return uint64(i)
 	}
 
-	// The items are encoded apart, because the list of filters precedes them and is known only afterwards.
+	// The items are encoded into a separate buffer, because the list of filters precedes them and is known only
+	// afterwards. Each item begins with its kind: 0 for a record, 1 for a retained message and 2 for a stream.
 	var slots []byte
 	for i := range state.retained {
 		r := &state.retained[i]

@@ -16,7 +16,7 @@ const (
 	retainedBytes = 64 << 10
 	// maxSuperseded limits subscriber.superseded.
 	maxSuperseded = 10_000
-	// prefetchPage and prefetchBytes limit the first read of a stream that has others before it.
+	// prefetchPage and prefetchBytes limit the first read of each stream that conn.prefetch opens.
 	prefetchPage  = 4
 	prefetchBytes = 4 << 10
 	// maxStreams is the number of streams that a connection reads at the same time.
@@ -27,8 +27,7 @@ const (
 // changes of matches, last, page, at and more.
 type retainedStream struct {
 	parent *subscriber // the subscription
-	// subscriber represents the messages in the window. It has no consumer, because they
-	// need no settlement.
+	// subscriber stands in for parent in the window. It has no consumer, because retained messages need no settlement.
 	subscriber *subscriber
 	cursor     cursor            // opened when the stream's turn comes
 	matches    func(string) bool // nil until it is needed
@@ -46,13 +45,13 @@ type retainedStream struct {
 // retainedStreams is a connection's queue of retained streams. The reader and the writer
 // both advance it when they free capacity; neither blocks.
 type retainedStreams struct {
-	some    atomic.Bool // fast path: most connections have none
+	some    atomic.Bool // list is not empty; spares most connections the lock
 	working sync.Mutex  // held by the goroutine that is sending
 	again   atomic.Bool // another goroutine asked to send meanwhile
 
 	list []*retainedStream // sender.mu guards it
-	// superseded replaces subscriber.superseded if the connection gets one copy of each message, which
-	// may be for another subscription. sender.mu guards it.
+	// superseded is used instead of subscriber.superseded if the connection gets one copy of each message, because the
+	// copy of a newer message may arrive through another subscription. sender.mu guards it.
 	superseded map[string]struct{}
 }
 
@@ -153,7 +152,7 @@ func isRetained(r *kernel.Record) bool {
 	return false
 }
 
-// endStream removes a finished stream, which has i others before it.
+// endStream removes the finished stream at index i of the list.
 func (c *conn) endStream(i int) {
 	s, rs := &c.out, &c.streams
 	s.mu.Lock()
@@ -193,7 +192,7 @@ func (c *conn) sendRetained() (ended bool) {
 	for rs.some.Load() {
 		rs.again.Store(true)
 		if !rs.working.TryLock() {
-			break // the sending goroutine will see again
+			break // the goroutine that is sending will see rs.again and repeat
 		}
 		rs.again.Store(false)
 		ended = c.streamAll() || ended
@@ -205,8 +204,8 @@ func (c *conn) sendRetained() (ended bool) {
 	return ended
 }
 
-// streamAll advances the streams in order. One that waits for the window does not hold back the
-// next, whose messages may need no slot.
+// streamAll advances the streams in order, and reports whether any has ended. A stream that waits for the window does
+// not hold back the next stream, whose messages may need no slot.
 func (c *conn) streamAll() (ended bool) {
 	s := &c.out
 	for waiting, bytes := 0, 0; waiting < maxStreams && bytes < lowMark; {
@@ -229,7 +228,8 @@ func (c *conn) streamAll() (ended bool) {
 	return ended
 }
 
-// nextStream returns the stream behind the first waiting ones, or nil if it may not proceed.
+// nextStream returns the stream to advance next, given that the first waiting streams of the list are blocked. It
+// returns nil if there is no such stream or it may not proceed.
 func (c *conn) nextStream(waiting int) *retainedStream {
 	s := &c.out
 	s.mu.Lock()
@@ -258,7 +258,7 @@ func (c *conn) prefetch(list []*retainedStream) {
 	var wg sync.WaitGroup
 	for _, st := range list {
 		wg.Go(func() {
-			// streamSome reads again after an error
+			// The error is ignored, because streamSome repeats the read.
 			_ = c.readPage(st, prefetchPage, prefetchBytes, func(int) bool { return false })
 		})
 	}
@@ -357,8 +357,8 @@ func (s *sender) streamState(st *retainedStream) (ended, space bool) {
 // hasSpace reports whether more retained messages may be encoded. The caller holds mu.
 func (s *sender) hasSpace() bool { return !s.closed && s.backlog()+s.heldBytes < s.capped(lowMark) }
 
-// retained writes one retained message, with RETAIN set (3.3.1-8). It returns false
-// if it has to wait for the window. mu is held.
+// retained writes one retained message, with RETAIN set (3.3.1-8). It returns false if the message has to wait for the
+// window. The caller holds mu.
 func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) bool {
 	// A superseded message is skipped, because it would arrive after a newer message of its topic.
 	if _, outdated := (*st.parent.supersededTopics())[r.Name]; outdated || s.withholds(st.parent, r.Name) {
@@ -418,7 +418,8 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 type retainedRef struct {
 	name    string
 	version uint64
-	// message, if not empty, is a copy of an ordinary message instead; see copyInFlight.
+	// message is empty for a retained message. Otherwise the delivery is an ordinary message whose subscription was
+	// removed, and message is its encoded copy; see copyInFlight.
 	message string
 }
 
@@ -430,8 +431,8 @@ func (w *window) keep(id uint16, ref retainedRef) {
 	w.kept[id] = ref
 }
 
-// persistPacketIDs persists the packet IDs of the stream's pending QoS 2 deliveries, which are
-// then sent.
+// persistPacketIDs persists the packet IDs of the stream's pending QoS 2 deliveries. Each delivery is sent once its
+// packet ID is committed.
 func (c *conn) persistPacketIDs(st *retainedStream) {
 	for _, id := range st.qos2s {
 		c.session.ReservePacketID(id, func(err error) { st.subscriber.Bound([]uint16{id.PacketID}, err) })

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// smallBuffer is the largest output buffer that is reused however little it held.
+	// smallBuffer is the size up to which an output buffer is reused even if its last write was small.
 	smallBuffer = 64 << 10
 	// maxReusedBuffer is the largest buffer that is reused at all. From largeFrame on, the
 	// buffer grows to fit a packet in one step instead of by doubling.
@@ -46,8 +46,8 @@ type sender struct {
 
 	mu           sync.Mutex
 	buf          []byte         // whole packets, except for payloads
-	payloads     []payloadAt    // belong into buf
-	payloadBytes int            // their size
+	payloads     []payloadAt    // shared payloads to insert into buf when it is written
+	payloadBytes int            // size of payloads
 	sharedBytes  int            // size of the shared payloads in payloads, writing and held
 	watch        *account.Watch // nil if the writer is not running
 	writing      int            // bytes taken by the writer
@@ -65,18 +65,18 @@ type sender struct {
 	win         window
 	inbox       *inbox          // nil until the connection joins one; only the reader sets it
 	qos2s       bool            // QoS 2 deliveries are persisted in the log
-	held        []heldPublish   // from the oldest QoS 2 delivery that waits for that commit on
-	heldBytes   int             // their size
+	held        []heldPublish   // deliveries that wait for the commit of a QoS 2 packet ID, in order
+	heldBytes   int             // size of held
 	pubrelOrder []kernel.QoS2ID // deliveries whose PUBREL is not sent yet, in PUBREC order
 	settles     []settlement    // deliveries to settle once buf is written
 	acked       settlement      // range of acks not yet passed to the kernel
 	space       chan struct{}
 	msg         *message          // see scratch
 	aliases     map[string]uint16 // by topic name
-	aliasBytes  int               // their charge
+	aliasBytes  int               // memory charged for aliases
 	discards    *kernel.Discards  // nil until the login
 
-	writes     activity    // the writer uses it, or the holder of mu while there is none
+	writes     activity    // used by the writer, or by the holder of mu while no writer runs
 	overflowed atomic.Bool // the connection ends because its buffer was full
 }
 
@@ -93,7 +93,7 @@ func (s *sender) unlock() {
 		s.msg.props = nil
 	}
 	if s.msg != nil && len(s.msg.payload) >= account.MinPayload {
-		s.msg = nil // it would keep the buffer of its record alive, for which nobody is charged
+		s.msg = nil // drop the reference to a large record, whose memory is not charged to anyone
 	}
 
 	var wake chan struct{}
@@ -108,13 +108,14 @@ func (s *sender) unlock() {
 	s.mu.Unlock()
 
 	if wake != nil {
-		wake <- struct{}{} // capacity 1, and idle says it is empty
+		wake <- struct{}{} // does not block: the capacity is 1, and it is empty while idle is set
 	}
 }
 
-// unlockAfterAcks is unlock for a caller that has appended only acknowledgements. Those of a quiet connection
-// are written in place, which costs less than starting a writer. The writer gets what the socket does not
-// take at once. It also serves a busy connection, whose writes would delay the caller's other connections.
+// unlockAfterAcks releases mu for a caller that has appended only acknowledgements. On a quiet connection it first
+// writes them to the socket without blocking, which costs less than starting a writer. Bytes that the socket does not
+// take at once are left to the writer. A busy connection always uses the writer, because its writes would delay the
+// caller's other connections.
 func (s *sender) unlockAfterAcks() {
 	defer s.unlock()
 
@@ -213,8 +214,8 @@ func (s *sender) ackLocked(pt byte, id uint16, code wire.Code) {
 	s.control += len(s.buf) - n
 }
 
-// refuseLocked is ackLocked with a Reason String, for a client of version 5. It leaves the reason out if the packet
-// would be too large, or if it could bring a client with many publishes in flight to maxUnreadAcks.
+// refuseLocked appends an acknowledgement with a Reason String, for an MQTT 5 client. It leaves the reason out if the
+// packet would be too large, or if the longer acks could bring a client with many publishes in flight to maxUnreadAcks.
 func (s *sender) refuseLocked(pt byte, id uint16, code wire.Code, reason string) {
 	p := wire.AppendAckWithReason(nil, pt, id, code, reason)
 	if s.closed || s.tooLarge(len(p)) || s.control > maxUnreadAcks/2 {
@@ -283,7 +284,7 @@ func (s *sender) send(sub *subscriber, fr *wire.Frame, m *message, partition int
 	s.append(fr, m, now)
 }
 
-// sendEncoded is send for an encoded message.
+// sendEncoded transmits a message that is already encoded, or queues it if it must wait.
 func (s *sender) sendEncoded(p *queued, now int64) {
 	if s.isOpen(p.qos) {
 		s.transmit(p, now)
@@ -307,8 +308,8 @@ func (s *sender) persists(sub *subscriber, qos byte) bool {
 	return qos == 2 && s.qos2s && sub.consumer != nil
 }
 
-// transmit writes a delivery whose turn has come, or holds it for the commit of its own packet ID
-// or of an earlier one.
+// transmit assigns a packet ID to a delivery that the window admits, and writes the delivery. It holds the delivery
+// instead if its own packet ID, or that of an earlier delivery, must be committed first.
 func (s *sender) transmit(p *queued, now int64) {
 	var id uint16
 	if p.qos > 0 {
@@ -341,7 +342,7 @@ func (s *sender) discard(reason kernel.DiscardReason, topic string) {
 // discardUnsent counts a message whose subscription or connection has ended.
 func (s *sender) discardUnsent(sub *subscriber, offset int64) {
 	switch {
-	case sub.settles() && offset != datagroup.NoOffset: // it stays in the log
+	case sub.settles() && offset != datagroup.NoOffset: // the record stays in the log
 	case s.overflowed.Load():
 		s.discard(kernel.DiscardSlowSubscriber, sub.topic)
 	default:
@@ -379,8 +380,8 @@ func (s *sender) append(fr *wire.Frame, m *message, now int64) {
 	s.appendFrame(fr, s.sharedPayload(m), m.expiryAt, m.expires, now)
 }
 
-// appendFrame appends a PUBLISH. payload, unless it is nil, equals that of fr. expiryAt is the offset of
-// the Message Expiry Interval in its properties, or negative.
+// appendFrame appends a PUBLISH. If payload is not nil, it has the same bytes as fr.Payload and is referenced instead
+// of copied. expiryAt is the offset of the Message Expiry Interval in the properties of fr, or negative.
 func (s *sender) appendFrame(fr *wire.Frame, payload *account.Payload, expiryAt int, expires, now int64) {
 	if s.maxAliases > 0 {
 		s.alias(fr)
@@ -455,8 +456,8 @@ func (s *sender) settleOnWrite(sub *subscriber, partition int32, offset int64) {
 	s.settles = append(s.settles, settlement{subscriber: sub, partition: partition, first: offset, last: offset})
 }
 
-// expire ends a delivery whose message has expired while it waited in the connection or the session. The message of a
-// queue returns to that queue, which makes it a dead letter or counts the discard.
+// expire ends a delivery whose message has expired while it waited in the connection or the session. A message from a
+// queue is put back, so that the queue dead-letters it or counts the discard.
 func (s *sender) expire(sub *subscriber, partition int32, offset int64) {
 	if sub.isShared() && sub.settles() {
 		s.settles = append(s.settles, settlement{

@@ -126,9 +126,9 @@ type Server struct {
 	node   node
 	limits Limits
 	log    zerolog.Logger
-	// refusals is log with a rate limit, so that a reconnect loop cannot flood it.
+	// refusals logs refused connections. It is rate limited, so that a reconnect loop cannot flood the log.
 	refusals zerolog.Logger
-	// limitLog is the same for limits that connected clients reach.
+	// limitLog logs the limits that connected clients reach, with the same rate limit.
 	limitLog zerolog.Logger
 	conns    listener.Group
 	// certificateFirst is Config.CertificateFirst.
@@ -138,7 +138,8 @@ type Server struct {
 	allowDuplicates  bool
 	queued           *account.Pool  // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *account.Input // bytes of Limits.InTotal
-	// keptPublishers is the budget for the publishers of idle connections. Beyond it they are rebuilt for each message.
+	// keptPublishers is the budget for the publishers that idle connections keep. When it is used up, a connection
+	// creates a new publisher for each message.
 	keptPublishers   *account.Pool
 	keepPublisherFor time.Duration // tests shorten it
 

@@ -8,22 +8,26 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 )
 
-// Two clients with one client ID take the session from each other forever. One device on a bad link also takes its
-// session over at each reconnect, from a connection that it has abandoned. The difference is at the old connection:
-// a rival is still there, and answers the broker's close with its own. Only such takeovers count as attempts.
+// This file detects two clients that use the same client ID, and so take the session from each other forever. A single
+// device on a bad network also takes its session over at each reconnect, from a connection that it has abandoned. The
+// old connection tells the cases apart: a second client is still there, and answers the broker's close by closing its
+// own side. Only such takeovers are counted in the attempts.Log, which reports a series of them.
 //
-// A device may also close its old connection as soon as the new one is accepted, which looks like an answer. Before
-// a series of takeovers is reported, the old connection is therefore closed first, while the new one still waits for
-// the session. That delays a single device once by linger, and ends its series.
+// A single device may also close its old connection as soon as the new connection is accepted, which looks like an
+// answer. So before a series of takeovers is reported, the broker closes the old connection first, while the new
+// connection still waits for the session. A single device does not answer then. It is delayed once by linger, and its
+// series ends.
 
-// takeoverWatch judges the end of one connection. The zero value does nothing.
+// takeoverWatch decides whether the end of one connection counts as a takeover by a second client. The zero value does
+// nothing.
 type takeoverWatch struct {
 	c        *conn
 	log      *attempts.Log // nil unless the session was taken over
 	lingered bool          // beforeDetach has called lingerClose
 }
 
-// watchTakeover is called when the connection has ended. An end for another reason than a takeover also ends the series.
+// watchTakeover returns the takeoverWatch of a connection that has ended. If the reason was not a takeover, it ends the
+// client ID's series of takeovers and returns the zero value.
 func (c *conn) watchTakeover() takeoverWatch {
 	events := c.server.node.ClientEvents()
 	if !c.connected || events == nil {
@@ -47,8 +51,8 @@ func (w *takeoverWatch) beforeDetach() {
 		return
 	}
 
-	// The new connection waits meanwhile, and loses the resume state if the old one detaches too late. A write to an
-	// abandoned connection must therefore not take the usual closeTimeout.
+	// The new connection waits meanwhile, and loses the resume state if the old connection detaches too late. A write
+	// to an abandoned connection must therefore not take the usual closeTimeout.
 	w.lingered = true
 	_ = w.c.net.SetWriteDeadline(time.Now().Add(linger)) // fails only if it is closed already
 	w.c.writer.Wait()
@@ -59,7 +63,8 @@ func (w *takeoverWatch) beforeDetach() {
 	}
 }
 
-// afterClose takes the result of the usual lingerClose, which must not make a series futile.
+// afterClose counts the takeover if the client has answered the usual lingerClose, after the detach. That answer is not
+// reliable, so it does not count if it would cause the series to be reported.
 func (w *takeoverWatch) afterClose(answered bool) {
 	if w.log != nil && answered && !w.log.IsDecisive(w.c.takeoverKey()) {
 		w.count()

@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// pipelinedFilters is the number of filters from which no more SUBSCRIBE or UNSUBSCRIBE packets are
-// gathered for one commit.
+// pipelinedFilters limits a batch of SUBSCRIBE or UNSUBSCRIBE packets that share one commit. No packet is added once
+// the batch has this many filters.
 const pipelinedFilters = 1024
 
 // getsOneCopy reports whether overlapping subscriptions share one copy of a message (3.3.4-2).
@@ -35,7 +35,7 @@ type subscribeRequest struct {
 	subs []kernel.Subscription
 }
 
-// subscribe handles a SUBSCRIBE together with those that directly follow it in the input.
+// subscribe handles a SUBSCRIBE together with the SUBSCRIBE packets that directly follow it in the input.
 func (c *conn) subscribe(body []byte) error {
 	var batch []subscribeRequest
 	filters := make(map[string]bool)
@@ -45,7 +45,8 @@ func (c *conn) subscribe(body []byte) error {
 			return cmp.Or(c.subscribeBatch(batch), err)
 		}
 
-		// A subscription must start its retained messages before it is replaced.
+		// A repeated filter ends the batch, because a subscription must start its retained messages before it is
+		// replaced.
 		if slices.ContainsFunc(req.subs, func(s kernel.Subscription) bool { return filters[s.Filter] }) {
 			if err := c.subscribeBatch(batch); err != nil {
 				return err
@@ -87,16 +88,16 @@ func (c *conn) parseSubscribe(body []byte) (subscribeRequest, error) {
 	return subscribeRequest{req.ID, subs}, nil
 }
 
-// subscribeBatch makes the subscriptions of several packets and answers these in order. Deliveries
-// pause meanwhile, so that SUBACK and the retained messages precede newer messages.
+// subscribeBatch makes the subscriptions of several packets and answers the packets in order. Deliveries pause
+// meanwhile, so that SUBACK and the retained messages precede newer messages.
 func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 	var specs []session.Spec
 	for _, req := range batch {
 		specs = slices.Grow(specs, len(req.subs))
 		for _, sub := range req.subs {
 			s := newSubscriber(c, sub)
-			// This must precede the subscription, or a message that arrives meanwhile would not supersede a
-			// retained one.
+			// expectRetained must be called before subscribing. Otherwise a message that arrives meanwhile would not
+			// supersede the older retained message.
 			s.expectRetained(&sub)
 			specs = append(specs, session.Spec{Subscription: sub, To: s, Live: s, SkipsRetained: !s.awaitsRetained})
 		}
@@ -146,7 +147,8 @@ func (s *sender) beginSubscribe() {
 	s.win.subscribing = true
 }
 
-// endSubscribe must be followed by conn.replenish.
+// endSubscribe ends the pause of beginSubscribe and handles the inbox's deferred deliveries. It must be followed by
+// conn.replenish.
 func (s *sender) endSubscribe() {
 	s.mu.Lock()
 	defer s.unlock()
@@ -262,7 +264,7 @@ type unsubscribeRequest struct {
 	filters int
 }
 
-// unsubscribe handles an UNSUBSCRIBE together with those that directly follow it in the input.
+// unsubscribe handles an UNSUBSCRIBE together with the UNSUBSCRIBE packets that directly follow it in the input.
 func (c *conn) unsubscribe(body []byte) error {
 	var batch []unsubscribeRequest
 	var filters []string
@@ -286,7 +288,7 @@ func (c *conn) unsubscribe(body []byte) error {
 	return c.unsubscribeBatch(batch, filters)
 }
 
-// unsubscribeBatch removes all filters of several packets and answers these in order.
+// unsubscribeBatch removes all filters of several packets and answers the packets in order.
 func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error {
 	if len(batch) == 0 {
 		return nil
@@ -341,10 +343,10 @@ func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 	return existed, nil
 }
 
-// Deliveries that have begun must be completed after UNSUBSCRIBE (3.10.4-3), if necessary on
-// the session's next connection (4.4.0-1). Those of a shared subscription stay with its
-// consumer. The backlog of any other subscription is discarded, so the window keeps copies of
-// its unacknowledged messages, which are then resent like retained ones.
+// Deliveries that have begun must be completed after UNSUBSCRIBE (3.10.4-3), if necessary on the session's next
+// connection (4.4.0-1). The deliveries of a shared subscription stay with its consumer. The backlog of any other
+// subscription is discarded, so the window keeps copies of its unacknowledged messages, which are then resent like
+// retained messages.
 
 // copyInFlight reads the unacknowledged messages that would be deleted with the
 // subscriptions to filters, and returns them by packet ID.
@@ -377,7 +379,7 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 	for _, e := range slots {
 		s := e.subscriber
 		_, _ = s.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) {
-			// without a copy it is not resent
+			// A message that is not copied here is not resent.
 			if v.Size > space {
 				exceeded = true
 				return
@@ -418,7 +420,8 @@ func (m *message) fromCopy(ref retainedRef, v5 bool) {
 	m.topic, m.payload = bytesOf(ref.name), r.rest
 }
 
-// resendCopy is resendRecord for a copy.
+// resendCopy resends a delivery from the copy that copyInFlight has made. It returns false if the delivery must wait
+// for memory.
 func (s *sender) resendCopy(d *slot, ref retainedRef) bool {
 	s.mu.Lock()
 	defer s.unlock()
@@ -435,8 +438,9 @@ func (s *slot) awaitsAck() bool {
 	return s.id != 0 && (s.stage == sent || s.stage == due) && s.subscriber.consumer != nil
 }
 
-// finishInFlight takes over the deliveries of a removed subscription. Those that were not sent
-// yet are discarded, or go to another consumer of a shared one.
+// finishInFlight handles the deliveries of a removed subscription. Queued deliveries are discarded or, for a shared
+// subscription, released to its other consumers. The in-flight deliveries of a subscription that is not shared stay in
+// the window, with their copies and without a consumer.
 func (s *sender) finishInFlight(sub *subscriber, copies map[uint16]retainedRef) {
 	if !sub.settles() {
 		return

@@ -10,9 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// subscriber connects one subscription to its connection. It implements kernel.Receiver
-// for shared subscriptions and kernel.TransientSubscriber for transient ones; the others receive
-// through the inbox. sender.mu guards number and the fields after it.
+// subscriber connects one subscription to its connection. It implements kernel.Receiver for shared subscriptions and
+// kernel.TransientSubscriber for transient subscriptions. All other subscriptions receive through the inbox. sender.mu
+// guards number and the fields after it.
 type subscriber struct {
 	conn       *conn
 	filter     string
@@ -33,8 +33,8 @@ type subscriber struct {
 	// reservation failed; no credit is granted until memory is available.
 	reserved  int
 	throttled bool
-	// superseded holds the topics with a retained publish since the subscription began, while
-	// awaitsRetained says that the initial retained messages are not sent yet.
+	// awaitsRetained is set until the subscription's initial retained messages have been sent. During that time,
+	// superseded collects the topics on which a newer retained message has arrived.
 	awaitsRetained bool
 	superseded     map[string]struct{}
 	readCheck      topology.ReadCheck

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// A connection whose session is taken over handles its remaining input for at most
-	// takeoverTime and takeoverBytes, which is more than a socket buffers.
+	// takeoverTime and takeoverBytes limit how much of its remaining input a connection handles after its session is
+	// taken over. takeoverBytes is more than a socket buffers.
 	takeoverTime  = 2 * time.Second
 	takeoverBytes = 8 << 20
-	// partialInputWait is how long it waits for the rest of a TLS record or WebSocket frame.
+	// partialInputWait is how long such a connection waits for the rest of a TLS record or WebSocket frame.
 	partialInputWait = 20 * time.Millisecond
 
 	// settleTime is how long a connection that has ended waits for its publishes before it

@@ -13,7 +13,8 @@ import (
 // the shortest keep alive.
 const pingInterval = 500 * time.Millisecond
 
-// admitPublish is awaitTurn for a complete PUBLISH, unless that has had its turn.
+// admitPublish waits until the rate quotas allow a complete PUBLISH. It does not wait if admitLargePublish has already
+// done so for this packet.
 func (c *conn) admitPublish(topic string, size int) error {
 	c.examined = false
 	if c.admitted {
@@ -51,9 +52,9 @@ func (c *conn) awaitTurn(topic string, size int) error {
 	return nil
 }
 
-// admitLargePublish is awaitTurn for a PUBLISH that is about to need memory from the node's budget,
-// which it should not hold while it waits. If the buffered bytes do not name the topic, its permission is
-// unknown, and it takes its turn when it is complete.
+// admitLargePublish applies the rate quotas to an incomplete PUBLISH that is about to need memory from the node's
+// budget, so that the packet does not hold that memory while it waits. If the buffered bytes do not name the topic, the
+// permission for the packet is unknown, and admitPublish applies the quotas once the packet is complete.
 func (c *conn) admitLargePublish() error {
 	first, size := c.reader.PendingLarge()
 	if size == 0 || first>>4 != wire.Publish || c.examined {
@@ -77,14 +78,14 @@ func (c *conn) admitLargePublish() error {
 	return c.awaitTurn(topic, size)
 }
 
-// answerUnreadPing sends PINGRESP in case the unread input has a PINGREQ. That may be behind
-// minutes of publishes, and the client would close the connection without an answer.
+// answerUnreadPing sends PINGRESP in case the unread input has a PINGREQ. The PINGREQ may be behind minutes of
+// publishes, and the client would close the connection if it got no answer.
 func (c *conn) answerUnreadPing() {
 	now := time.Now()
 	if c.keepAlive == 0 || now.Sub(c.pingedAt) < pingInterval || (c.reader.Buffered() == 0 && !listener.HasInput(c.net)) {
 		return
 	}
-	if !c.pingedAt.IsZero() { // a short wait needs none
+	if !c.pingedAt.IsZero() { // skip the first call: a short wait needs no PINGRESP
 		c.out.pingresp()
 	}
 	c.pingedAt = now

@@ -25,7 +25,8 @@ type encoding struct {
 	frame
 }
 
-// seenOnce is stored in TransientMessage.Frame after the first subscriber.
+// seenOnce is stored in TransientMessage.Frame after the first subscriber. It tells the second subscriber to create the
+// real frameCache.
 var seenOnce = new(frameCache)
 
 // sendTransient queues a message for a transient subscription. If the buffer is full, it
@@ -138,8 +139,8 @@ func (s *sender) fits(size int) bool {
 	return used == 0 || used+size <= s.bufferLimit()
 }
 
-// dropLocked discards a QoS 0 message if the buffer is full, and reports whether it did. cost is the part
-// of its size that needs memory.
+// dropLocked discards a QoS 0 message if the buffer is full, and reports whether it did. cost is the number of bytes to
+// reserve, which is less than size if the payload is shared.
 func (s *sender) dropLocked(size, cost int, topic string) bool {
 	if s.fits(size) && s.reserveBytes(cost) {
 		return false

@@ -38,16 +38,16 @@ type slot struct {
 // Deliveries are sent in the order of their arrival, and queued while they cannot be. Only while
 // the window is exhausted may those with QoS 0 overtake.
 //
-// The inbox manages its own credit. The free part of the window is divided as credit among the
-// consumers of shared subscriptions. Since idle ones may hold credit that a busy one needs, the
-// busy one is overcommitted slightly, and all their credit is revoked once the window is full,
-// so that other clients get the messages.
+// The inbox manages its own credit. The free part of the window is divided as credit among the consumers of shared
+// subscriptions. An idle consumer may hold credit that a busy consumer needs, so the busy consumer may get slightly
+// more than the window has room for. Once the window is full, the credit of all these consumers is revoked, so that
+// other clients get the messages.
 type window struct {
 	quota       int
 	inFlight    int                    // slots taken
 	subscribers int                    // shared subscriptions with QoS 1 or 2
-	credit      int                    // granted to those, not delivered yet
-	slots       []slot                 // power of two, indexed by identifier
+	credit      int                    // granted to shared subscriptions, not delivered yet
+	slots       []slot                 // indexed by packet ID; the length is a power of two
 	last        uint16                 // last packet ID assigned
 	count       uint64                 // last sequence number assigned
 	kept        map[uint16]retainedRef // in-flight retained messages of a persistent session
@@ -59,7 +59,7 @@ type window struct {
 	// stream of retained messages. An old retained message thus never follows a newer
 	// message on its topic (4.6.0-6).
 	pauses      int
-	subscribing bool // one of them is a SUBSCRIBE
+	subscribing bool // one of the pauses is a SUBSCRIBE
 
 	queued         queue // QoS 1 and 2
 	queuedQoS0     queue
@@ -68,7 +68,7 @@ type window struct {
 	queuedInbox    int    // queued deliveries from the inbox
 	transientBytes int    // queued bytes of transient subscriptions
 	durableBytes   int    // queued bytes of durable subscriptions
-	sharedBytes    int    // the part of both that is in shared payloads
+	sharedBytes    int    // the part of transientBytes and durableBytes in shared payloads
 
 	needsCredit     []*subscriber // QoS 1 and 2 consumers waiting for credit, oldest first
 	needsCreditQoS0 []*subscriber // QoS 0 consumers waiting for credit
@@ -99,7 +99,7 @@ func (w *window) clear() bool { return w.queueLen() == 0 && !w.resending() && w.
 // acknowledgements.
 func (w *window) exhausted() bool { return w.inFlight >= w.quota && !w.resending() && !w.subscribing }
 
-// openQoS0 is open for a QoS 0 packet, which needs no slot.
+// openQoS0 reports whether a QoS 0 packet, which needs no slot, may be sent now.
 func (w *window) openQoS0() bool {
 	return w.clear() || (w.exhausted() && w.pauses == 0 && w.queuedQoS0.len() == 0)
 }
@@ -116,7 +116,7 @@ func (w *window) openRetained(qos byte) bool {
 	return next || (w.exhausted() && (first == nil || first.paused))
 }
 
-// take gives a free packet identifier to a delivery. inFlight is below quota.
+// take assigns a free packet identifier to a delivery. The caller has checked that inFlight is below quota.
 func (w *window) take(sub *subscriber, qos byte, partition int32, offset int64) uint16 {
 	if w.inFlight >= len(w.slots) {
 		w.grow()
@@ -289,7 +289,8 @@ func (w *window) recallIfFull() []grant {
 	return w.addRecalls()
 }
 
-// addRecalls is recallIfFull that keeps the earlier contents of recalls.
+// addRecalls revokes the credit of the holders if the window is full. It appends the revocations to w.recalls and
+// returns that slice.
 func (w *window) addRecalls() []grant {
 	if w.inFlight+w.queuedShared < w.quota {
 		return w.recalls
@@ -363,7 +364,7 @@ func (w *window) grant() (*subscriber, int) {
 		}
 	}
 
-	// A full window opens with the next acknowledgement, and grants then.
+	// A full window gets no grant now. The next acknowledgement frees a slot and calls grant again.
 	if w.pauses > 0 || (w.inFlight+w.queuedShared >= w.quota && w.transientBytes == 0) {
 		return nil, 0
 	}
@@ -385,7 +386,7 @@ func (w *window) grant() (*subscriber, int) {
 		w.credit += n
 		w.addHolder(s)
 		if s.credit <= 0 {
-			w.requestCredit(s) // it received more than its remaining credit
+			w.requestCredit(s) // the consumer had received more than its credit, so it still has none
 		}
 		return s, n
 	}

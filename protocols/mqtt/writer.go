@@ -27,7 +27,7 @@ const (
 type output struct {
 	buf      []byte
 	payloads []payloadAt
-	size     int // of both
+	size     int // bytes of buf and payloads
 	settles  []settlement
 }
 
@@ -144,8 +144,8 @@ func (w *writer) take() bool {
 	}
 }
 
-// split returns the output in pieces of at most writeChunk bytes. With records, each piece becomes a TLS
-// record, or several if it belongs to a large packet.
+// split returns the output in pieces of at most writeChunk bytes. records means that the connection uses TLS. Each
+// piece then becomes one TLS record, or several records if it belongs to a large packet.
 func (w *writer) split(records bool) net.Buffers {
 	w.pieces = w.pieces[:0]
 	from := 0
@@ -158,7 +158,7 @@ func (w *writer) split(records bool) net.Buffers {
 	return w.pieces
 }
 
-// addPackets adds packets, of which the last may lack its payload.
+// addPackets adds the packets in b to w.pieces. The last packet may lack its payload, if that is shared.
 func (w *writer) addPackets(b []byte, records bool) {
 	if !records {
 		w.addPieces(b, writeChunk)
@@ -221,8 +221,8 @@ func (w *writer) writeAll() error {
 	return nil
 }
 
-// renewCloseDeadline gives a connection that has ended the time for its next write. Others have no
-// deadline; see account.Watch.
+// renewCloseDeadline sets the deadline for the next write of a connection that has ended. An open connection has no
+// write deadline; see account.Watch.
 func (c *conn) renewCloseDeadline() {
 	if c.ended.Load() {
 		_ = c.net.SetWriteDeadline(time.Now().Add(c.closeTimeout())) // the write reports a closed connection
@@ -306,7 +306,8 @@ func (c *conn) replenish() {
 	}
 }
 
-// grant adds credit for shared subscriptions to the first n grants, and returns their new number.
+// grant computes credit for shared subscriptions and stores it in grants from index n on. It returns the new number of
+// grants.
 func (s *sender) grant(grants *[grantBatch]grant, n int) int {
 	for ; n < grantBatch && !s.closed && s.backlog() < s.capped(lowMark); n++ {
 		sub, credit := s.win.grant()

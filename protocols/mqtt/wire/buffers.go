@@ -8,8 +8,8 @@ import (
 
 var smallBuffers = sync.Pool{New: func() any { return new([readerSmall]byte) }}
 
-// largeBuffers holds unused buffers of at least readerLarge bytes, by the bit length of their size. Nobody is
-// charged for them, so they are held weakly: the next garbage collection frees them.
+// largeBuffers holds unused buffers of at least readerLarge bytes, by the bit length of their size. No tenant is
+// charged for them, so they are held by weak pointers: the next garbage collection frees them.
 var largeBuffers [bits.UintSize]sync.Pool
 
 // newBuffer returns a buffer of size bytes with arbitrary content.

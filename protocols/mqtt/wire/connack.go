@@ -12,7 +12,8 @@ type ConnectAnswer struct {
 	SessionPresent bool
 	Code           Code // a return code (0..5) in version 3.1.1
 
-	// Version 5, all but the last three only with Success.
+	// The remaining fields are for version 5. AuthMethod, AuthData and Reason are sent with any code, the others only
+	// with Success.
 	MaximumQoS        byte // stated if below 2
 	RetainAvailable   bool
 	ReceiveMaximum    uint16 // 0: not stated

@@ -202,7 +202,7 @@ func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 
 	q := &pk.Properties
 	c.SessionExpiry = q.SessionExpiryInterval
-	if q.ReceiveMaximum != 0 { // 0 is refused before
+	if q.ReceiveMaximum != 0 { // 0 means absent, because checkProperties refuses an explicit 0
 		c.ReceiveMaximum = q.ReceiveMaximum
 	}
 	c.MaximumPacketSize, c.TopicAliasMaximum = q.MaximumPacketSize, q.TopicAliasMaximum

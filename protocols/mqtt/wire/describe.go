@@ -9,7 +9,7 @@ import (
 type Describer interface {
 	// Value takes a number or a word.
 	Value(name string, value any)
-	// Flag takes a name that counts only if set.
+	// Flag takes a flag, which is shown only if set is true.
 	Flag(name string, set bool)
 	// Bytes takes text or data from the peer. value aliases the packet.
 	Bytes(name string, value []byte)

@@ -90,7 +90,7 @@ var rules = [...]rule{
 	},
 	PropReceiveMaximum:    {kind: two, nonzero: true, in: in(Connect, Connack)},
 	PropTopicAliasMaximum: {kind: two, in: in(Connect, Connack)},
-	PropTopicAlias:        {kind: two, in: in(Publish)}, // 0 is reported by the user of it as 0x94
+	PropTopicAlias:        {kind: two, in: in(Publish)}, // the caller reports an alias of 0, as 0x94
 	PropMaximumQoS:        {kind: flag, in: in(Connack)},
 	PropRetainAvailable:   {kind: flag, in: in(Connack)},
 	PropUser: {
@@ -116,7 +116,7 @@ type Properties struct {
 	rest  []byte
 	seen  uint64
 	users int
-	limit int // of users; 0 means no limit
+	limit int // most user properties; 0 means no limit
 	pt    byte
 	err   *Error
 }

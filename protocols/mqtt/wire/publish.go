@@ -7,13 +7,13 @@ import (
 
 // Message is a PUBLISH packet. Its slices alias the packet it was read from.
 type Message struct {
-	Topic   []byte // empty: the alias names it
+	Topic   []byte // empty if a Topic Alias names the topic
 	Payload []byte
 	ID      uint16 // 0 with QoS 0
 	QoS     byte
 	Dup     bool
 	Retain  bool
-	// Properties of a version 5 message, not walked yet: the walk checks them.
+	// Properties are those of a version 5 message. Parse does not check them; Properties.Next does.
 	Properties Properties
 }
 
@@ -114,9 +114,8 @@ func (f *Frame) properties() int {
 	return n
 }
 
-// Append appends the packet. idAt and propsAt are where, counted from the
-// packet's first byte, the packet identifier (0 with QoS 0) and the first of
-// Properties lie.
+// Append appends the packet. idAt is the offset of the packet identifier (0 with QoS 0), and propsAt is the offset of
+// the first byte of Properties. Both count from the first byte of the packet.
 func (f *Frame) Append(dst []byte) (out []byte, idAt, propsAt int) {
 	dst, idAt, propsAt = f.AppendHead(dst)
 	return append(dst, f.Payload...), idAt, propsAt

@@ -9,7 +9,7 @@ import (
 // Sizes of a Reader's buffer in bytes.
 const (
 	readerSmall = 4 << 10  // for light traffic
-	readerLarge = 64 << 10 // for a busy one; exceeded only while one packet needs it
+	readerLarge = 64 << 10 // for heavy traffic; exceeded only while one packet needs more
 
 	shrinkAfter = 32 // consecutive small reads after which the buffer shrinks
 )
@@ -36,8 +36,8 @@ type Reader struct {
 
 // Memory grants the buffer of a Reader.
 type Memory interface {
-	// ReadAhead asks for a buffer of n bytes more than the smallest, which only makes reading faster. It
-	// must not refuse less than it has granted.
+	// ReadAhead asks for a buffer that is n bytes larger than the smallest buffer. The extra bytes only make reading
+	// faster. ReadAhead must not refuse an n that is less than it has already granted.
 	ReadAhead(n int) bool
 	// Allocate waits until a buffer of n bytes may be used for a packet of size bytes. Fill returns its
 	// error.
@@ -237,8 +237,8 @@ func (r *Reader) setUsual(size int) bool {
 	return true
 }
 
-// growForPacket enlarges a buffer that is filled by a part of one packet. The last step ends with the
-// packet, so nothing is left in the buffer when that has been taken.
+// growForPacket enlarges a buffer that is filled by a part of one packet. The last step sizes the buffer to end exactly
+// with the packet, so the buffer is empty once the packet has been taken.
 func (r *Reader) growForPacket() error {
 	if r.need <= len(r.buf) {
 		return ErrBufferFull
