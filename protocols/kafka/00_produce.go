@@ -105,7 +105,7 @@ const maxProduceParts = 100_000
 func checkProduce(version int16, body []byte) error {
 	flexible := version >= 9
 	b := kbin.Reader{Src: body}
-	tags := int64(0) // the decoder keeps unknown ones in maps
+	tags := int64(0) // tagged fields count too, because the decoder keeps unknown tags in maps
 	length, skip := b.ArrayLen, func() {}
 	if flexible {
 		length, skip = b.CompactArrayLen, func() { tags += skipCountedTags(&b) }
@@ -283,9 +283,8 @@ func (c *conn) endDecode(batch kernel.Batch) {
 type producer struct {
 	conn *conn
 	to   publisher // used by the reader only
-	// broken is set when the outcome of a batch is unknown. No later batch of the
-	// connection is stored, because it could overtake that batch or leave a gap in the
-	// producer's sequence.
+	// broken is set when the outcome of a batch is unknown. From then on no batch of the connection is stored, because
+	// a later batch could overtake the batch in doubt or leave a gap in the producer's sequence.
 	broken atomic.Bool
 
 	mu    sync.Mutex
@@ -308,7 +307,7 @@ type produceCall struct {
 	reply        *reply
 	resp         *kmsg.ProduceResponse
 	acksZero     bool // acks=0
-	recordErrors int  // named in resp; used by the reader only
+	recordErrors int  // number of invalid records named in resp; used by the reader only
 	left         atomic.Int32
 	errors       atomic.Bool
 	// backpressure is set when a batch was refused for lack of disk space or memory.
@@ -379,7 +378,7 @@ func (p *producer) publish(t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition
 	return p.to.ToPartition(t, q.Partition, q.Records, token)
 }
 
-// errAfterUnknownOutcome refuses the batches that follow one with an unknown outcome.
+// errAfterUnknownOutcome refuses the batches that follow a batch with an unknown outcome.
 var errAfterUnknownOutcome = kernel.NewError(kernel.CodeUnavailable,
 	"outcome of an earlier batch is unknown; closing the connection")
 
@@ -456,7 +455,7 @@ func (call *produceCall) countDiscarded(topic string, records int, err error) {
 	}
 }
 
-// release drops n references to the call and sends the response with the last one.
+// release drops n references to the call. Dropping the last reference sends the response.
 func (call *produceCall) release(n int32) {
 	if call.left.Add(-n) != 0 {
 		return

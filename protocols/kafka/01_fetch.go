@@ -84,7 +84,7 @@ type fetch struct {
 	read        datagroup.LogRead
 	throttle    time.Duration
 	rack        string    // of the consumer; may be empty
-	began       time.Time // set with rack
+	began       time.Time // when the request arrived; set only if rack is not empty
 
 	reservation datagroup.FetchReservation // share of the node's fetch memory
 }

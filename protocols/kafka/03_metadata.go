@@ -20,10 +20,10 @@ import (
 // v10: topic IDs; v12: topics may be requested by ID alone
 // v13: top-level error code, always 0
 //
-// A new topic has a leader at once; LEADER_NOT_AVAILABLE means that the partition's data
-// group has none, or that this node cannot reach a majority. A listing contains the topics on which the user has any
-// permission; naming another one returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics and topics
-// whose name is too long are hidden.
+// A new topic has a leader at once. LEADER_NOT_AVAILABLE means that the partition's data group has no leader, or that
+// this node cannot reach a majority. A listing contains the topics on which the user has any permission. Asking for any
+// other topic by name returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics and topics whose name is
+// too long are hidden.
 
 func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	// Look up the topics first, so that the view shows the leader that a lookup waited for.
@@ -49,7 +49,7 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		out.TopicID = found.id
 		out.ErrorCode = metadataCode(found.code)
 		if found.name == nil && req.Version < 12 {
-			out.Topic = new("") // not nullable yet
+			out.Topic = new("") // the name is not nullable before version 12
 		}
 
 		if t := found.topic; t != nil {
@@ -124,8 +124,8 @@ func (c *conn) metadataTopics(req *kmsg.MetadataRequest) (list []foundTopic) {
 	return list
 }
 
-// byID reports whether a request identifies a topic by ID. Some clients then send a null
-// name, and Java sends an empty one.
+// byID reports whether a request identifies a topic by ID. With an ID, some clients send a null name, and the Java
+// client sends an empty name.
 func byID(name *string, id kernel.TopicID) bool { return name == nil || id != kernel.TopicID{} }
 
 // allTopics returns the visible topics on which the user has any permission. If they

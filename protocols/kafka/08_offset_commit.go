@@ -27,7 +27,8 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if req.Version < 1 {
 		generation = -1
 	}
-	// before the membership check, so that a later epoch fences the commit
+	// The coordinator epoch is read before the membership check. If the coordinator changes after the check, the commit
+	// carries the old epoch and is fenced.
 	epoch, refused := c.coordinateGroup(kernel.OpRead, req.Group)
 	var notMember int16
 	if refused == 0 {
@@ -105,7 +106,8 @@ func (c *conn) checkCommitter(req *kmsg.OffsetCommitRequest, generation int32) i
 	return code
 }
 
-// commitCode is groupCode for a write that is fenced by the coordinator epoch.
+// commitCode returns the error code for a write that carries the coordinator epoch. A fenced write gets
+// NOT_COORDINATOR, and other errors are mapped by groupCode.
 func commitCode(err error) int16 {
 	if err != nil && kernel.CodeOf(err) == kernel.CodeFenced {
 		return kerr.NotCoordinator.Code

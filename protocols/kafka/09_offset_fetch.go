@@ -99,8 +99,8 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 			rp.Partition = index
 			rp.Offset = -1
 			rp.Metadata = new(string)
-			// Before version 10, an unknown topic only has no offsets. From then on topics are named by ID,
-			// and an unknown ID is an error.
+			// Before version 10, an unknown topic is not an error, and just has no offsets. From version 10 on, topics
+			// are named by ID, and an unknown ID is an error.
 			if version >= 10 || code == kerr.TopicAuthorizationFailed.Code {
 				rp.ErrorCode = code
 			}

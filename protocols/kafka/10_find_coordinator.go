@@ -31,8 +31,8 @@ const (
 const (
 	// coordinatorPoll is the interval at which a waiting request looks for the coordinator.
 	coordinatorPoll = 100 * time.Millisecond
-	// coordinatorOutage is how long a connection does not wait again after a wait in vain, because
-	// a wait also delays its requests to other data groups.
+	// coordinatorOutage is how long a connection skips the wait for a coordinator after such a wait has timed out.
+	// Waiting again would also delay the connection's requests to other data groups.
 	coordinatorOutage = 30 * time.Second
 )
 
@@ -84,9 +84,9 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 	}
 }
 
-// awaitCoordinator returns the coordinator, and waits up to leaderWaitTimeout for its election.
-// Clients cannot be left to retry: in send_offsets_to_transaction, librdkafka asks three times
-// within 200 ms and then blocks forever.
+// awaitCoordinator returns the coordinator, and waits up to leaderWaitTimeout for its election. The server must wait
+// because not all clients retry: in send_offsets_to_transaction, librdkafka asks three times within 200 ms and then
+// blocks forever.
 func (c *conn) awaitCoordinator() (advertisedBroker, bool) {
 	start := time.Now()
 	for {

@@ -58,7 +58,8 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 	}
 
 	c.recordJoin(req.Group, req.MemberID == "")
-	if g := c.client.Identity().Grant; g != nil && g.Delegated && len(q.Protocols) > 0 { // its permission checks may block
+	// The permission checks of a delegated grant may block, so they must not run under the coordinator's lock.
+	if g := c.client.Identity().Grant; g != nil && g.Delegated && len(q.Protocols) > 0 {
 		q.Lookup = q.Lookup.Prefetch(q.Protocols[0].Metadata)
 	}
 	c.srv.groups.Join(c.client.Identity().Tenant, q, func(j coordinator.Joined) {

@@ -16,7 +16,8 @@ func (c *conn) handleHeartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatR
 		return
 	}
 	key := c.groupKey(req.Group)
-	if s, ok := c.srv.groups.Subscription(key, req.MemberID); ok { // in a consumer group, no leader watches the topics
+	// A classic member of a KIP-848 group has no group leader that watches its topics, so each heartbeat looks them up.
+	if s, ok := c.srv.groups.Subscription(key, req.MemberID); ok {
 		c.srv.groups.SetTopics(key, req.MemberID, coordinator.Lookup(c.lookupPermitted).Resolve(s.Names))
 	}
 	resp.ErrorCode = int16(c.srv.groups.Heartbeat(key, req.MemberID, value(req.InstanceID), req.Generation))

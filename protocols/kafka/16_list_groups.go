@@ -18,7 +18,7 @@ import (
 func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	epoch, code := c.coordinate()
 	if code != 0 {
-		// Clients ask every broker. An empty list is correct only if another one coordinates.
+		// Clients ask every broker. An empty list is correct only if another broker is the coordinator.
 		if node := c.coordinatorNode(); node == "" || node == c.srv.cfg.Node {
 			resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}

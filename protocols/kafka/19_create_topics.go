@@ -58,7 +58,7 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 	}
 }
 
-// create creates one topic, or only validates the request.
+// create creates one topic, or only validates the request. twice means that the request names the topic more than once.
 func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t *kernel.Topic, code int16, text string) {
 	if twice {
 		return nil, kerr.InvalidRequest.Code, "duplicate topic name in the request"

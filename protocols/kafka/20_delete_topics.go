@@ -37,7 +37,9 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 		}
 
 		t, code := c.findTopic(byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic), func(name string) int16 {
-			if _, exists := c.client.topics.Topic(name); !exists && c.mayDescribe(name) { // as in Kafka, it is then unknown
+			// As in Kafka, a missing topic that the user may describe is reported as unknown, even without Delete
+			// permission.
+			if _, exists := c.client.topics.Topic(name); !exists && c.mayDescribe(name) {
 				return topicCode(c.awaitLease())
 			}
 			return c.authorizeByCluster(kernel.OpDelete, topology.KindTopic, name)

@@ -18,7 +18,7 @@ import (
 // v3: the producer sends its current ID and epoch to have the epoch bumped (KIP-360)
 // v4, v5: more error codes (KIP-588, KIP-890)
 //
-// With a transactional ID, the response follows the abort of the ID's open transaction.
+// With a transactional ID, the response is sent after the ID's open transaction has been aborted.
 
 func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
@@ -70,7 +70,7 @@ func (c *conn) initTransactions(req *kmsg.InitProducerIDRequest, resp *kmsg.Init
 
 	resp.ErrorCode = transactionCode(err, req.Version >= 4)
 	if code := kernel.CodeOf(err); code == kernel.CodeLimit || code == kernel.CodeInvalid || code == kernel.CodeAccessRefused {
-		// the response has no message
+		// The reason is logged, because the response has no field for an error message.
 		c.srv.clientLog.Info().Err(err).Str("client", c.clientID).Msg("refused to start a transactional producer")
 	}
 }

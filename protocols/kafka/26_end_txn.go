@@ -15,7 +15,8 @@ import (
 // v4: more error codes (KIP-890)
 // v5: each transaction has its own epoch, and the response has the next one (KIP-890)
 //
-// The response follows the stored decision and, unless a data group is slow, the markers.
+// The response is sent after the decision to commit or abort is stored. Unless a data group is slow, the transaction
+// markers have been written by then too.
 
 func (c *conn) handleEndTxn(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) {
 	resp.ProducerID, resp.ProducerEpoch = -1, -1

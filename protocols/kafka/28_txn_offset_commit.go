@@ -19,7 +19,8 @@ import (
 // v4: more error codes (KIP-890)
 // v5: adds its group to the transaction (KIP-890)
 //
-// The offsets are stored with the transaction, and become the group's in the write that commits it.
+// The offsets are stored with the transaction. The write that commits the transaction also makes them the group's
+// committed offsets.
 
 func (c *conn) handleTxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnOffsetCommitResponse) {
 	refused := c.authorizeGroupInTransaction(req.TransactionalID, req.Group)
@@ -93,7 +94,7 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 	switch {
 	case refused != 0:
 		return refused
-	case code == kerr.ConcurrentTransactions.Code: // older clients do not retry it here
+	case code == kerr.ConcurrentTransactions.Code: // older clients do not retry this code for this request
 		return kerr.CoordinatorLoadInProgress.Code
 	}
 	return code

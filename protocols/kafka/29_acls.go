@@ -17,7 +17,7 @@ import (
 // v1: prefixes (KIP-290); version 0 sees only literal names
 // v3: the resource type USER, which is refused
 //
-// They act on the ACLs of users in the connection's tenant, and not on those of roles. A change needs the
+// These requests act on the ACLs of users in the connection's tenant, and not on the ACLs of roles. A change needs the
 // administrator tag, and applies on all nodes before the response.
 
 const (

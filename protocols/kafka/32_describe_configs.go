@@ -15,8 +15,8 @@ import (
 // v1: sources and synonyms (KIP-226)
 // v3: types and documentation (KIP-569)
 //
-// Topics report Kafka's full list of configs with their effective values, because
-// tools fail on missing ones. Brokers report the configs that clients ask for.
+// Topics report Kafka's full list of configs with their effective values, because tools fail if a config is missing.
+// Brokers report the configs that clients are known to ask for.
 
 func (c *conn) handleDescribeConfigs(req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
 	for i := range req.Resources {
@@ -39,7 +39,7 @@ func (c *conn) handleDescribeConfigs(req *kmsg.DescribeConfigsRequest, resp *kms
 	}
 }
 
-// settingDocs documents the topic configs that mean something else than in Kafka.
+// settingDocs documents the topic configs whose meaning differs from that in Kafka.
 var settingDocs = map[string]string{
 	"remote.storage.enable": "Has no effect. A segment holds records of many topics, so the broker setting tiered_storage.enabled " +
 		"decides for all topics. Compacted topics stay local.",

@@ -70,7 +70,7 @@ func (a *alteration) add(op kernel.ConfigOp, name string, v *string) {
 	a.Changes = append(a.Changes, kernel.ConfigChange{Op: op, Name: name, Value: value(v)})
 }
 
-// alterConfigs changes one resource. named counts the resources of the request.
+// alterConfigs changes one resource. named says how often the request names each resource.
 func (c *conn) alterConfigs(r configResource, a *alteration, named map[configResource]int) (code int16, text string) {
 	switch {
 	case named[r] > 1:

@@ -32,7 +32,7 @@ type saslState struct {
 	mechanism string       // negotiated mechanism, or ""
 	bare      bool         // the exchange comes in frames without headers (SaslHandshake v0)
 	scram     *users.Scram // nil before its first message
-	refusal   error        // why a token was refused, until the client acknowledges that
+	refusal   error        // why a token was refused; kept until the client acknowledges the refusal
 }
 
 func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *reply) {

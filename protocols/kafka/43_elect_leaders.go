@@ -11,10 +11,10 @@ import (
 //
 // v1: unclean elections (KIP-460); top-level error code
 //
-// The request moves no leader. The cluster returns leadership to a preferred leader by itself as
-// soon as that node is fit to lead, and Raft has no unclean election. The response says for each
-// partition whether it has the leader that the election would choose. It needs the administrator
-// tag. A request for all partitions lists only those that do not.
+// The request moves no leader. The cluster returns leadership to a preferred leader by itself as soon as that node is
+// fit to lead, and Raft has no unclean election. The response says for each partition whether it already has the leader
+// that the election would choose. A request for all partitions lists only the partitions that do not have that leader.
+// The request needs the administrator tag.
 
 const (
 	preferredElection = 0

@@ -16,9 +16,9 @@ import (
 //
 // v1: the client may forbid a change of the replication factor (KIP-860)
 //
-// A partition has the replicas of its data group, so no data moves. The request sets only the
-// number of replicas that are listed for the topic, at once and for all its partitions. An assignment
-// that Metadata would not list afterwards is refused. It needs the configure permission on the topic.
+// A partition has the replicas of its data group, so no data moves. The request only sets the number of replicas that
+// Metadata lists for the topic, at once and for all its partitions. An assignment is refused if it differs from the
+// replicas that Metadata would list afterwards. The request needs the configure permission on the topic.
 
 func (c *conn) handleAlterPartitionReassignments(
 	req *kmsg.AlterPartitionAssignmentsRequest,
@@ -106,6 +106,6 @@ func setReplicationFactor(factor int) kernel.ConfigChange {
 	return kernel.ConfigChange{Name: kernel.ReplicationFactor, Value: strconv.Itoa(factor)}
 }
 
-// factorIsNoConfig is the error message for a request that treats the replication factor as a
-// topic config, which it is only inside Trivium.
+// factorIsNoConfig is the error message for a request that sets the replication factor as a topic config. Trivium
+// stores it as a config, but Kafka does not have such a config.
 const factorIsNoConfig = "replication.factor is not a topic config; set it with CreateTopics or AlterPartitionReassignments"

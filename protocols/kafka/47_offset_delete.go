@@ -29,7 +29,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		resp.ErrorCode = code
 		return
 	case len(d.Members) > 0 && d.ProtocolType != coordinator.ConsumerProtocolType:
-		// Only the consumer protocol tells which topics the members read, so no offset is known to be unused.
+		// Only the protocol type "consumer" tells which topics the members read, so no offset is known to be unused.
 		resp.ErrorCode = kerr.NonEmptyGroup.Code
 		return
 	}
@@ -67,13 +67,14 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		return
 	}
 	resp.ErrorCode = commitCode(c.client.offsets.DeletePartitionOffsets(epoch, req.Group, list))
-	// The partitions above have no error code, which would say that their offsets were deleted.
+	// On failure the partitions are removed from the response. Their error code of 0 would say that their offsets were
+	// deleted.
 	if resp.ErrorCode != 0 {
 		resp.Topics = nil
 	}
 }
 
-// consumedTopics is subscribedTopics for a group that uses the consumer protocol.
+// consumedTopics returns a test for whether any member of a KIP-848 group subscribes to a topic.
 func consumedTopics(members []coordinator.ConsumerMember) func(topic string) bool {
 	topics := make(map[string]bool)
 	for _, m := range members {

@@ -16,8 +16,8 @@ import (
 //
 // v1: flexible
 //
-// The rates of a user are that user's quotas, and those of the default user are the defaults of all
-// users. Kafka has no names for the other quotas.
+// The byte rates of a Kafka user entity are that user's quotas, and the rates of the default user entity are the
+// default quotas of all users. Trivium's other quotas have no name in Kafka and are not shown.
 
 // The entity types.
 const (

@@ -16,9 +16,9 @@ import (
 // v1: fetch and catch-up times (KIP-836)
 // v2: error messages and the nodes' listeners (KIP-853)
 //
-// The quorum is the Raft group of the catalog, and its offsets are catalog revisions. A node that is
-// in sync is reported at the revision of the node that is asked; the position of any other is
-// unknown, -1. The client needs Describe on the cluster, or the monitoring tag.
+// The quorum is the Raft group of the catalog, and its offsets are catalog revisions. Every node that is in sync is
+// reported at the revision of the node that answers. The position of any other node is unknown, and reported as -1. The
+// client needs Describe on the cluster, or the monitoring tag.
 
 // quorumTopic is the name of Kafka's metadata log.
 const quorumTopic = "__cluster_metadata"

@@ -16,10 +16,10 @@ import (
 // v1: filter by duration (KIP-994)
 // v2: filter by a regular expression for the whole ID (KIP-1152)
 
-// maxIDPattern limits that expression in bytes.
+// maxIDPattern limits the regular expression for transactional IDs, in bytes.
 const maxIDPattern = 1024
 
-// unusedTransactionStates are the states of Kafka's that no ID has here.
+// unusedTransactionStates are Kafka's transaction states that never occur in Trivium. They are valid in a filter.
 var unusedTransactionStates = []string{"Dead", "PrepareEpochFence"}
 
 func (c *conn) handleListTransactions(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) {
@@ -68,7 +68,8 @@ func (c *conn) handleListTransactions(req *kmsg.ListTransactionsRequest, resp *k
 	}
 }
 
-// idFilter returns the test for an expression. An empty one matches all IDs.
+// idFilter returns a test for whether a transactional ID matches expr. An empty expr matches all IDs. ok is false if
+// expr is invalid or too long.
 func idFilter(expr string) (matches func(id string) bool, ok bool) {
 	if expr == "" || len(expr) > maxIDPattern {
 		return func(string) bool { return true }, expr == ""

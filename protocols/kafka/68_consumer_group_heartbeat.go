@@ -167,7 +167,7 @@ func (c *conn) subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) (s coordi
 	return s, 0
 }
 
-// ownedPartitions converts the partitions of a request. The result is nil only if topics is.
+// ownedPartitions converts the partitions of a request. The result is nil only if topics is nil.
 func ownedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) []coordinator.Partition {
 	if topics == nil {
 		return nil

@@ -10,9 +10,9 @@ import (
 
 // DescribeTopicPartitions, version 0 (KIP-966).
 //
-// It is Metadata with pagination: topics are sorted by name, and a response that reaches
-// the partition limit carries a cursor for the next request. An empty topic list means
-// all topics. Missing topics are not created. Raft has no eligible leader replicas.
+// The request returns topic metadata in pages: topics are sorted by name, and a response that reaches the partition
+// limit carries a cursor for the next request. An empty topic list means all topics. Missing topics are not created.
+// Raft has no eligible leader replicas.
 
 // maxDescribedPartitions is Kafka's max.request.partition.size.limit.
 const maxDescribedPartitions = 2000

@@ -76,7 +76,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 
 	if m.assignment, err = c.assignShareTopics(req.GroupID, config, m.topics); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = shareAdminCode(err), message(err)
-		if kernel.CodeOf(err) == kernel.CodePrecondition { // its config does not suit a topic
+		if kernel.CodeOf(err) == kernel.CodePrecondition { // the group's config does not suit one of the topics
 			resp.ErrorCode = kerr.InvalidRequest.Code
 		}
 		return
@@ -118,7 +118,8 @@ func checkShareHeartbeat(req *kmsg.ShareGroupHeartbeatRequest) string {
 	return ""
 }
 
-// assignShareTopics opens the group on each of the topics that exist and returns those.
+// assignShareTopics opens the share group on each of the topics that exists, and returns an assignment for each of
+// them.
 func (c *conn) assignShareTopics(group string, config groupConfig, topics []string) (list []shareAssignment, _ error) {
 	for _, k := range topics {
 		t, err := c.shareTopic(kernel.OpRead, k)

@@ -27,8 +27,8 @@ import (
 const (
 	// maxShareRecords caps max_records.
 	maxShareRecords = 10_000
-	// shareRotation is how long a fetch waits on some of its topics before it turns to
-	// the next, if it may take fewer records than it has topics.
+	// shareRotation applies to a fetch that may take fewer records than it has topics, and so cannot wait on all topics
+	// at once. It is how long the fetch waits on some of the topics before it turns to the next ones.
 	shareRotation = 50 * time.Millisecond
 )
 

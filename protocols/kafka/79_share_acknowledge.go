@@ -11,9 +11,9 @@ import (
 //
 // v2: renew (KIP-1222)
 //
-// The response follows the commit of the acknowledgements. If the member does not hold
-// some of the records, the partition gets INVALID_RECORD_STATE. Unlike in Kafka, the
-// others are acknowledged regardless, which avoids redelivering them.
+// The response is sent after the acknowledgements are committed. If the member does not hold some of the records, the
+// partition gets INVALID_RECORD_STATE. Unlike in Kafka, the records that the member does hold are still acknowledged,
+// which avoids redelivering them.
 
 func (c *conn) handleShareAcknowledge(req *kmsg.ShareAcknowledgeRequest, r *reply) {
 	clientID := c.clientID

@@ -15,8 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
-// Kafka's clients keep their failures to themselves: they seek back, rejoin or ask for metadata again. This file
-// recognizes those repetitions on one connection, and records them for the list of problems.
+// Kafka clients do not report their failures to the broker: they seek back, rejoin or ask for metadata again. This file
+// recognizes such repeated requests on one connection, and records them for the list of problems.
 
 // recordJoin records a request to join a group. isNew says that the request names no current membership.
 func (c *conn) recordJoin(group string, isNew bool) {
@@ -30,7 +30,7 @@ func (c *conn) recordJoin(group string, isNew bool) {
 	}
 }
 
-// recordRefusedCommit records that offsets, of which there may be none, were refused with an error code.
+// recordRefusedCommit records that a commit of offsets was refused. It does nothing if code is 0 or offsets is empty.
 func (c *conn) recordRefusedCommit(group string, offsets []consumergroup.Offset, code int16) {
 	if code != 0 && len(offsets) > 0 {
 		cause := "a commit was refused with " + kerr.TypedErrorForCode(code).Message
@@ -68,8 +68,9 @@ func (c *conn) recordFetched(p datagroup.Partition, offset int64) {
 }
 
 const (
-	// A client waits for a topic once it has asked for it missingTopicAsks times, over missingTopicTime. A client
-	// that checks whether the topic exists asks once. franz-go gives up after five requests, spread over its connections.
+	// A client counts as waiting for a missing topic once it has asked for the topic missingTopicAsks times, over at
+	// least missingTopicTime. A client that only checks whether the topic exists asks once. franz-go gives up after
+	// five requests, spread over its connections.
 	missingTopicAsks = 2
 	missingTopicTime = 400 * time.Millisecond
 )
@@ -81,8 +82,9 @@ type missingTopic struct {
 	first, last time.Time
 }
 
-// recordMissingTopics records a refusal if a client keeps asking for the first missing topic among some. A producer
-// sends no Produce request for such a topic, so its Metadata requests are the only sign.
+// recordMissingTopics records a refusal if a client keeps asking for a topic that does not exist. Only the first
+// missing topic of a request counts. A producer sends no Produce request for a missing topic, so its Metadata requests
+// are the only sign of the problem.
 func (c *conn) recordMissingTopics(topics []foundTopic) {
 	for _, found := range topics {
 		if found.code == 0 && *found.name == c.missingTopic.name {

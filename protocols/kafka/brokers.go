@@ -19,7 +19,7 @@ type Broker struct {
 	// Plain and Secure are the HOST:PORT for clients without and with TLS, or empty if
 	// unknown.
 	Plain, Secure string
-	// External is the same for the clients of Server.ServeExternal.
+	// External is the HOST:PORT for the clients of Server.ServeExternal, or empty if unknown.
 	External string
 	// Down is set if the node is unreachable, and Lagging if it is far behind the leader.
 	// Such a node is a replica, but not in the ISR.
@@ -51,8 +51,8 @@ func (c *conn) brokers() []advertisedBroker {
 	return slices.DeleteFunc(c.knownBrokers(), func(b advertisedBroker) bool { return b.down })
 }
 
-// knownBrokers is brokers including the nodes that are down. This node is listed with the
-// address that the client used, unless an advertised address is configured.
+// knownBrokers lists the nodes with a known address, sorted by ID, including the nodes that are down. This node is
+// listed with the address that the client used, unless an advertised address is configured.
 func (c *conn) knownBrokers() []advertisedBroker {
 	here := c.srv.cfg.NodeID
 	all := c.srv.cfg.Brokers()
@@ -108,7 +108,7 @@ type groupView struct {
 	leader int32 // -1 if there is none
 	term   int32
 	epoch  int32 // see Config.epochOf
-	code   int16 // of each partition
+	code   int16 // error code for each of the partitions
 
 	replicas, isr, offline []int32 // broker IDs, the preferred leader first
 }
@@ -138,8 +138,8 @@ func (v *clusterView) controller() int32 { return v.group(kernel.Location{}).lea
 // group returns the placement of a Raft group.
 func (v *clusterView) group(l kernel.Location) *groupView { return v.placement(placementKey{l, 0}) }
 
-// partition returns the placement of a partition, with as many replicas as its topic asked for.
-// Tools such as Terraform replace a topic that has another number.
+// partition returns the placement of a partition, with as many replicas as its topic's replication factor. Tools such
+// as Terraform would replace a topic that reports a different number than they asked for.
 func (v *clusterView) partition(t *kernel.Topic, index int32) *groupView {
 	key := placementKey{Location: t.LocationOf(index)}
 	if t.Config.Has(kernel.ReplicationFactor) {
@@ -148,8 +148,8 @@ func (v *clusterView) partition(t *kernel.Topic, index int32) *groupView {
 	return v.placement(key)
 }
 
-// placement implements group and partition. If the client cannot connect to the leader, this node is
-// named instead and forwards the requests. A listed node that holds no replica is not in the ISR.
+// placement computes and caches the placement for key. If the client cannot connect to the leader, this node is named
+// as the leader and forwards the requests. A listed node that holds no replica is not in the ISR.
 func (v *clusterView) placement(key placementKey) *groupView {
 	if g := v.groups[key]; g != nil {
 		return g
@@ -182,8 +182,8 @@ func (v *clusterView) placement(key placementKey) *groupView {
 	return g
 }
 
-// rankNodes returns all nodes, starting with the holders of a group's replicas in the order of
-// Config.Replicas. The leader always counts as a holder.
+// rankNodes returns all nodes, with those that hold a replica of the group first, in the order of Config.Replicas.
+// holders is the number of those nodes. The leader always counts as a holder.
 func (v *clusterView) rankNodes(group uint32, leader string) (nodes []Broker, holders int) {
 	nodes = slices.Clone(v.nodes)
 	replicas := v.cfg.Replicas(group)
@@ -205,7 +205,7 @@ func (s *Server) leaderEpoch(t *kernel.Topic, partition int32) int32 {
 	return s.cfg.epochOf(term)
 }
 
-// epochOf returns the leader epoch of the partitions of a data group in a term. It also increases when any node's process
-// ends, because only a new epoch makes franz-go leave a follower that no longer answers. Batches carry only the term, so
-// their epoch may be lower, as in Kafka.
+// epochOf returns the leader epoch of a data group's partitions in a Raft term. The epoch also increases when any
+// node's process ends, because only a new epoch makes franz-go leave a follower that no longer answers. Batches carry
+// only the term, so their epoch may be lower, as in Kafka.
 func (cfg *Config) epochOf(term uint64) int32 { return int32(term + cfg.EndedProcesses()) }

@@ -68,10 +68,10 @@ type conn struct {
 	reads         readRouter
 	notice        deadFollowerNotice
 	throttle      quota.Throttle
-	mutedFor      time.Duration // before the next request is read
+	mutedFor      time.Duration // throttle time to wait before the next request is read
 	started       time.Time
 	validRequest  bool // set after the first valid request
-	silent        bool // it has sent nothing within LoginTimeout, and may stay; see idle.go
+	silent        bool // sent nothing within LoginTimeout but may stay open; see idle.go
 	// coordinatorMissed is when awaitCoordinator last timed out.
 	coordinatorMissed time.Time
 	// clientID is the client ID of the latest request.
@@ -131,7 +131,9 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	err := c.read()
 	close(c.pending)
 	if c.client == nil && (errors.Is(err, errStopping) || kernel.UnavailableOrUnknown(err)) {
-		listener.Reset(nc) // franz-go takes an orderly close before its first response for missing SASL, and gives up
+		// Reset the connection. franz-go takes an orderly close before its first response to mean that SASL is missing,
+		// and gives up.
+		listener.Reset(nc)
 	}
 	if !errors.Is(err, errStopping) {
 		end(err) // the client will not read pending responses
@@ -229,8 +231,8 @@ func (c *conn) awaitFrame() (int, error) {
 	}
 }
 
-// deadline sets the read deadline to d from now, unless the server is stopping. Before
-// login the deadline is fixed at LoginTimeout after the connection started, unless it is silent.
+// deadline sets the read deadline to d from now, unless the server is stopping. Before the login, the deadline is fixed
+// at LoginTimeout after the connection started, unless c.silent is set.
 func (c *conn) deadline(d time.Duration) {
 	at := time.Now().Add(d)
 	if c.client == nil && !c.silent {
@@ -242,8 +244,7 @@ func (c *conn) deadline(d time.Duration) {
 	}
 }
 
-// postponeLogin extends the time for the login by the time since begin, in which the client has waited
-// for the broker.
+// postponeLogin extends the login deadline by the time since begin, which the client has spent waiting for the broker.
 func (c *conn) postponeLogin(begin time.Time) { c.started = c.started.Add(time.Since(begin)) }
 
 // queue reserves the next position in the response order. It blocks while maxPending
@@ -276,8 +277,8 @@ func (c *conn) handle(frame []byte) error {
 
 	c.clientID = h.clientID
 	a, known := apis[h.key]
-	// A newer client tries its own highest version first. It needs an answer from which it can choose
-	// another.
+	// A newer client tries its own highest version of ApiVersions first. It needs an answer from which it can choose a
+	// supported version.
 	if h.key == keyApiVersions && h.version > a.max {
 		return c.unsupportedApiVersions(h)
 	}

@@ -25,8 +25,9 @@ func (c *conn) coordinate() (epoch uint64, code int16) {
 	return e.Number, 0
 }
 
-// coordinateGroup is coordinate for a request about one consumer group. It also checks that the
-// user may perform op on the group, and loads its stored metadata.
+// coordinateGroup prepares a request about one consumer group. It checks that the user may perform op on the group and
+// that this node is the coordinator, and loads the group's stored metadata. It returns the coordinator epoch or an
+// error code.
 func (c *conn) coordinateGroup(op kernel.Operation, name string) (epoch uint64, code int16) {
 	code = c.authorize(op, topology.KindGroup, name)
 	if code != 0 {

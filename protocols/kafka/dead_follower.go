@@ -12,16 +12,17 @@ import (
 // firstMetadataWithEpoch is the Metadata version that has leader epochs.
 const firstMetadataWithEpoch = 7
 
-// deadFollowerNotice brings librdkafka before 2.1, as in Debian 12, back from a follower that has died. Those versions know
-// no leader epochs. They keep trying the follower for five minutes unless the leader changes, and ask for the topic's
-// metadata every second. So after the end of a process, a connection is told once that a partition with an offline replica
-// has no leader. Its next request finds the leader again.
+// deadFollowerNotice makes librdkafka before 2.1, as in Debian 12, stop reading from a follower that has died. Those
+// versions do not know leader epochs. They keep trying the follower for five minutes unless the leader changes, and ask
+// for the topic's metadata every second. So after a broker process has ended, a connection gets a notice once per
+// topic: Metadata reports no leader for the partitions that have an offline replica. The client's next request finds
+// the leader again.
 //
-// It belongs to the connection's reader.
+// A deadFollowerNotice belongs to the connection's reader.
 type deadFollowerNotice struct {
 	librdkafka bool
 	ended      uint64                  // Config.EndedProcesses at the last request
-	told       map[kernel.TopicID]bool // since it last changed; nil until then
+	told       map[kernel.TopicID]bool // topics with a notice since ended last changed; nil before the first change
 }
 
 // identify records the client's library.
@@ -30,7 +31,8 @@ func (n *deadFollowerNotice) identify(cfg *Config, software string) {
 	n.ended = cfg.EndedProcesses()
 }
 
-// isDue reports whether the response to req must give the notice for a topic, unless that has no offline replica.
+// isDue reports whether the response to req must give the notice for a topic. give then changes only the partitions
+// that have an offline replica.
 func (n *deadFollowerNotice) isDue(cfg *Config, req *kmsg.MetadataRequest, topic kernel.TopicID) bool {
 	if !n.librdkafka || req.Version >= firstMetadataWithEpoch || req.Topics == nil || cfg.Rack == "" {
 		return false
@@ -43,7 +45,7 @@ func (n *deadFollowerNotice) isDue(cfg *Config, req *kmsg.MetadataRequest, topic
 	return n.told != nil && !n.told[topic]
 }
 
-// give changes the partitions of a response that have an offline replica.
+// give reports no leader for those partitions of topic that have an offline replica.
 func (n *deadFollowerNotice) give(topic *kmsg.MetadataResponseTopic) {
 	for i := range topic.Partitions {
 		if p := &topic.Partitions[i]; len(p.OfflineReplicas) > 0 {

@@ -40,9 +40,9 @@ func topicCode(err error) int16 {
 	return codes[kernel.CodeOf(err)].topic.Code
 }
 
-// produceCode is topicCode for a batch that was not stored. A limit, usually low disk
-// space, is temporary and gets a retriable code. A full tenant does not, because clients
-// would retry it in silence until their delivery timeout.
+// produceCode returns the error code for a batch that was not stored. A limit, usually low disk space, is temporary and
+// gets a retriable code. A full tenant gets POLICY_VIOLATION, because clients would retry a retriable code silently
+// until their delivery timeout. Other errors are mapped by topicCode.
 func produceCode(err error) int16 {
 	if quota.IsFull(err) {
 		return kerr.PolicyViolation.Code
@@ -78,8 +78,8 @@ func groupCode(err error) int16 {
 	return codes[kernel.CodeOf(err)].group.Code
 }
 
-// controllerCode is topicCode for requests that clients send to the controller. Admin
-// clients retry NOT_CONTROLLER, but not the errors of a partition leader.
+// controllerCode returns the error code for a request that clients send to the controller. It replaces the errors of a
+// partition leader in the result of topicCode, because admin clients retry NOT_CONTROLLER but not those errors.
 func controllerCode(err error) int16 { return forController(topicCode(err)) }
 
 // forController converts the result of topicCode as controllerCode does.

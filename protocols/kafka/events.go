@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/login"
 )
 
-// identifyAs sets the client of the connection's events. It does not change after the login.
+// identifyAs sets the identity of the client for the connection's events. It has no effect after the login.
 func (c *conn) identifyAs(id kernel.Identity) {
 	if c.client == nil {
 		c.who = clientevent.Client{Protocol: protocol, Tenant: id.Tenant, User: id.User, ID: c.clientID}
@@ -33,8 +33,8 @@ func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error
 	}
 }
 
-// refuseLogin records the outcome of an attempt to log in or to renew the login, and logs it at a limited rate. A
-// connection can make several attempts, and the first error ends each.
+// refuseLogin records a failed attempt to log in or to renew the login, and logs it at a limited rate. A connection can
+// make several attempts, each of which ends with its first error.
 func (c *conn) refuseLogin(err error) {
 	remote := c.net.RemoteAddr()
 	if c.client != nil {
@@ -78,8 +78,8 @@ func recordDenials(c *broker.Conn) {
 	})
 }
 
-// recordRefusedDeclaration records the failure, if there is one, to create a topic or partitions. Clients
-// create a topic to make sure that it exists, and recordDenials has the denials.
+// recordRefusedDeclaration records a failure to create a topic or partitions. err may be nil. It skips CodeExists,
+// because clients create a topic to make sure that it exists, and CodeAccessRefused, which recordDenials records.
 func (c *conn) recordRefusedDeclaration(err error) {
 	if code := kernel.CodeOf(err); err != nil && code != kernel.CodeExists && code != kernel.CodeAccessRefused {
 		c.recordError(clientevent.RequestRefused, err)

@@ -14,10 +14,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
-// A fetch session (KIP-227) remembers a client's partitions, so that its requests list only those
-// whose position has changed, and responses only those with news. Permissions and leader epochs are
-// still checked for every partition on every request. A client that gets no session, or loses it,
-// sends full requests.
+// A fetch session (KIP-227) remembers a client's partitions. Its requests then list only the partitions whose position
+// has changed, and its responses only the partitions with records, an error or new offsets. Permissions and leader
+// epochs are still checked for every partition on every request. A client that gets no session, or loses it, sends full
+// requests.
 
 // Limits of the fetch sessions of a node.
 const (
@@ -65,7 +65,7 @@ type sessionPartition struct {
 	leaderEpoch, maxBytes int32
 	told                  bool
 	bounds                fetchBounds
-	served                bool // the response being built has records of it
+	served                bool // the response being built has records of this partition
 }
 
 // fetchBounds are the offsets that a response reports for a partition.
@@ -74,7 +74,7 @@ type fetchBounds struct{ start, stable, end int64 }
 // open returns the session of a request, which is nil if it has none, or an error code. It adds the
 // partitions that an incremental request omits to req.Topics.
 func (fs *fetchSessions) open(owner kernel.Identity, req *kmsg.FetchRequest, now time.Time) (*fetchSession, int16) {
-	owner.Grant = nil // it differs between connections and after a renewal
+	owner.Grant = nil // Grant differs between connections and after a renewal
 	if req.Version < 7 || (req.SessionID == 0 && req.SessionEpoch == -1) {
 		return nil, 0
 	}
@@ -269,9 +269,9 @@ func (s *fetchSession) topics() (topics []kmsg.FetchRequestTopic) {
 	return topics
 }
 
-// trim removes from a completed fetch the partitions that have no records, no error and no new
-// offsets. Those with records move to the end of the session, so that they cannot use up the size
-// limit of every response.
+// trim removes from a completed fetch the partitions that have no records, no error and no new offsets. Partitions with
+// records move to the end of the session's order, so that the same partitions cannot use up the size limit of every
+// response.
 func (s *fetchSession) trim(f *fetch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -314,7 +314,7 @@ func (p *sessionPartition) report(part *fetchPart) bool {
 	p.served = len(part.chunks) > 0
 	unread := part.code != 0 || part.preferred != noReplica
 	news := p.served || unread || !p.told || bounds != p.bounds
-	p.told = !unread // the client also hears when an error has ended
+	p.told = !unread // so that the first response after an error includes the partition
 	p.bounds = bounds
 	return news
 }

@@ -85,7 +85,7 @@ func (f *frameReader) body(size int) ([]byte, error) {
 		}
 	}
 
-	if cap(buf) <= maxRetainedBuffer { // a larger one is charged only until its request has been handled
+	if cap(buf) <= maxRetainedBuffer { // a larger buffer is charged only until its request has been handled
 		f.buf = buf
 	}
 	return buf, nil
@@ -182,7 +182,8 @@ func FirstMessage(head []byte) int {
 	}
 
 	size := binary.BigEndian.Uint32(head)
-	if size > maxPreAuthFrame { // it is refused, or its client is logged in as anonymous, before it is read
+	// Such a request is not awaited. Before its body is read, it is refused or its client is logged in as anonymous.
+	if size > maxPreAuthFrame {
 		return 0
 	}
 	return sizeField + int(size)

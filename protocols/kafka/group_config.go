@@ -35,7 +35,7 @@ const (
 type groupConfigDef struct {
 	name, fallback string
 	kind           kmsg.ConfigType
-	// check returns what a valid value looks like if value is not one, and "" otherwise.
+	// check returns "" for a valid value, and otherwise a description of the valid values.
 	check func(value string) string
 }
 

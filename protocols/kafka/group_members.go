@@ -15,7 +15,7 @@ func GroupMembers(metadata []byte) (members []kernel.GroupMember) {
 		m := kernel.GroupMember{ID: id, ClientID: clientID, Host: host, Assignment: map[string][]int32{}}
 		var a kmsg.ConsumerMemberAssignment
 		if protocolType == coordinator.ConsumerProtocolType && a.ReadFrom(assignment) == nil {
-			// other types, such as "connect", have other formats
+			// Other protocol types, such as "connect", have other assignment formats.
 			for _, t := range a.Topics {
 				if name, ok := kafkaname.ToTopic(t.Topic); ok {
 					m.Assignment[name] = t.Partitions

@@ -9,18 +9,19 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// A client that needs no SASL is logged in by its first request other than ApiVersions. Kafka lets it wait for
-// idleTimeout before that, and Sarama and kafka-go rely on it. When LoginTimeout has passed, a connection
-// that could log in without SASL is therefore treated by what it has shown:
+// A client that needs no SASL is logged in by its first request other than ApiVersions. Kafka lets a client wait for
+// idleTimeout before that request, and Sarama and kafka-go rely on this. So when LoginTimeout has passed, a connection
+// that could log in without SASL stays open, in one of two ways:
 //
-//   - One that has sent a request or a certificate is logged in, and counts against its user's quotas.
-//   - One that has sent nothing may be a port scan. It stays without a login, and gives way to other connections.
+//   - A connection that has sent a request or a certificate is logged in, and counts against its user's quotas.
+//   - A connection that has sent nothing may be a port scan. It stays without a login, and gives way to other connections.
 //
-// Any other connection is closed. That is no refused login, because it has attempted none.
+// Any other connection is closed. This does not count as a refused login, because the client has not attempted to log
+// in.
 
-// SilenceLimit returns how much longer a connection from remote may stay open when it has sent nothing
-// until its deadline, not even the start of a TLS handshake, which Sarama leaves to its first request. needsCertificate
-// is whether its listener requires a client certificate. See listener.Options.SilenceLimit.
+// SilenceLimit returns how much longer a connection from remote may stay open if it has sent nothing by its deadline,
+// not even the start of a TLS handshake. Sarama delays the handshake until its first request. needsCertificate says
+// whether the listener requires a client certificate. See listener.Options.SilenceLimit.
 func (s *Server) SilenceLimit(remote net.Addr, needsCertificate bool) time.Duration {
 	if needsCertificate {
 		return idleTimeout

@@ -88,7 +88,7 @@ type client struct {
 	shares       shareGroupService
 }
 
-// connection is the login of a client.
+// connection is the part of broker.Conn that deals with a client's login and lifetime.
 type connection interface {
 	Identity() kernel.Identity
 	Adopt(id kernel.Identity) error
@@ -110,8 +110,8 @@ type authorizer interface {
 	AllowTag(tags ...string) error
 }
 
-// userAdmin reads and changes the tenant's ACLs and all users' SCRAM keys. The caller must authorize
-// that. Changes get an audit entry.
+// userAdmin reads and changes the tenant's ACLs and all users' SCRAM keys. Its methods do not check permissions, so the
+// caller must. Changes get an audit entry.
 type userAdmin interface {
 	ACLs() []users.UserACL
 	AddACLs(ctx context.Context, list []users.UserACL) error

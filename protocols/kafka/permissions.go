@@ -16,7 +16,7 @@ func (c *conn) authorize(op kernel.Operation, kind, name string) int16 {
 	return resourceCode(kind, c.client.access.AllowOperation(op, kind, name))
 }
 
-// authorizeByCluster is authorize for creating or deleting a topic, which an ACL on the cluster allows too.
+// authorizeByCluster authorizes creating or deleting a topic. Unlike authorize, it also accepts an ACL on the cluster.
 func (c *conn) authorizeByCluster(op kernel.Operation, kind, name string) int16 {
 	if err := c.awaitLease(); err != nil {
 		return resourceCode(kind, err)
@@ -58,20 +58,20 @@ func (c *conn) operations(resource kernel.ResourceType, name string) (ops int32)
 	return ops
 }
 
-// topicOperations is operations for a topic, given by its Kafka name.
+// topicOperations returns the bit field of the user's permitted operations on a topic, given by its Kafka name.
 func (c *conn) topicOperations(kafkaName string) int32 {
 	name, _ := kafkaname.ToTopic(kafkaName)
 	return c.operations(kernel.ResourceTopic, name)
 }
 
-// clusterOperations is operations for the cluster. Every user may be an idempotent producer, and none
-// can alter the cluster's settings over the Kafka protocol.
+// clusterOperations returns the bit field of the user's permitted operations on the cluster. Every user may be an
+// idempotent producer, and no user can alter the cluster's settings over the Kafka protocol.
 func (c *conn) clusterOperations() int32 {
 	ops := 1<<kernel.OpIdempotentWrite | c.operations(kernel.ResourceCluster, kernel.ClusterName)&^(1<<kernel.OpDelete)
 	if c.client.access.MayMonitor(kernel.OpDescribeConfigs) {
 		ops |= 1 << kernel.OpDescribeConfigs
 	}
-	if c.client.access.HasTag(kernel.TagAdministrator) { // tools check it before they offer to change ACLs
+	if c.client.access.HasTag(kernel.TagAdministrator) { // tools check Alter before they offer to change ACLs
 		ops |= 1 << kernel.OpAlter
 	}
 	return ops

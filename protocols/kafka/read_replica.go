@@ -13,8 +13,8 @@ import (
 // A consumer that names its rack reads from a replica in that rack (KIP-392). The leader answers its fetch with the
 // replica's ID in place of records, and the consumer then fetches there.
 //
-// A replica applies only committed entries, so whatever it returns is correct, however old its view of the
-// cluster is. The problem is progress. These rules ensure it:
+// A replica applies only committed entries, so whatever it returns is correct, however old its view of the cluster is.
+// The risk is that a consumer gets stuck at a replica that cannot serve it. These rules prevent that:
 //
 //   - A follower never reports an error of its own log, such as OFFSET_OUT_OF_RANGE. It sends the consumer back to the
 //     leader, and does the same if it lags, has lost the leader or is being moved.
@@ -27,8 +27,8 @@ import (
 //     See deadFollowerNotice for a client without epochs.
 const (
 	redirectPause = 30 * time.Second
-	// sendBackDelay is the longest wait of a fetch that sends its consumer back. Clients follow without a pause, and
-	// during an election no node can serve them.
+	// sendBackDelay is the longest wait of a fetch that sends its consumer back to the leader. The wait prevents a busy
+	// loop: clients follow without a pause, and during an election no node can serve them.
 	sendBackDelay = 100 * time.Millisecond
 	// maxFollowerWait caps max_wait at a follower, which checks its state only when it reads.
 	maxFollowerWait = 5 * time.Second
@@ -50,7 +50,7 @@ type readRoute struct {
 type readRouter struct {
 	view       *clusterView
 	viewedAt   time.Time
-	serves     map[uint32]bool // results of Config.FollowerServes, as old as view
+	serves     map[uint32]bool // results of Config.FollowerServes, cached together with view
 	redirected map[redirectKey]time.Time
 	sweptAt    time.Time
 }
@@ -77,7 +77,7 @@ func (r *readRouter) refresh(c *conn, now time.Time) {
 	}
 }
 
-// follows reports whether another node leads a partition. Like route, it needs an earlier refresh.
+// follows reports whether another node leads a partition. refresh must be called before follows and route.
 func (r *readRouter) follows(t *kernel.Topic, index int32) bool {
 	return r.view.partition(t, index).leader != r.view.cfg.NodeID
 }
@@ -99,7 +99,7 @@ func (r *readRouter) route(t *kernel.Topic, index int32, rack string, now time.T
 
 	replica := r.replicaIn(rack, placed, key)
 	if replica == noReplica {
-		delete(r.redirected, key) // the consumer may go as soon as the follower has recovered
+		delete(r.redirected, key) // the consumer may be redirected as soon as the follower has recovered
 		return here
 	}
 	if at, ok := r.redirected[key]; ok && now.Sub(at) <= redirectPause {
@@ -139,7 +139,8 @@ func (r *readRouter) replicaIn(rack string, placed *groupView, key redirectKey) 
 	return found[int(key.index)%len(found)]
 }
 
-// wayBack returns the leader. If this node knows of none, it may be cut off, and returns another replica.
+// wayBack returns the broker to which a follower sends a consumer back, normally the leader. If this node knows of no
+// leader, it may be cut off from the cluster, so wayBack returns another replica.
 func (r *readRouter) wayBack(placed *groupView) int32 {
 	if placed.leader >= 0 {
 		return placed.leader

@@ -16,7 +16,8 @@ type recordRules struct {
 	earliest, latest int64 // allowed timestamps in ms (KIP-937)
 }
 
-// Reasons for refusing a record. Responses point to them, so they must not change.
+// Reasons for refusing a record. They are variables only because responses hold pointers to them, and must not be
+// modified.
 var (
 	reasonNoKey    = "a compacted topic cannot accept a record without a key"
 	reasonTooEarly = "the timestamp is too far in the past (" + kernel.TimestampBeforeMs + ")"

@@ -46,7 +46,8 @@ func (m *requestMemory) allocate(size, n int) error {
 	return nil
 }
 
-// Awaited implements account.Sender. A request also waits while its client leaves earlier responses unread.
+// Awaited implements account.Sender. It also reports true while a response is being written, because a request waits
+// while its client leaves earlier responses unread.
 func (m *requestMemory) Awaited() bool { return m.reading.Load() || m.writing.Load() }
 
 // Evict implements account.Sender.

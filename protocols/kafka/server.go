@@ -39,8 +39,9 @@ type Config struct {
 	// Replicas returns the Raft IDs of a data group's replicas, the preferred leader first. It must
 	// not block; nil or an empty result means all nodes.
 	Replicas func(group uint32) []string
-	// ReadableReplicas returns the Raft IDs of those that consumers may read in place of the leader, and FollowerServes
-	// reports whether this node's may serve them now. They must not block; nil means none.
+	// ReadableReplicas returns the Raft IDs of the replicas that consumers may read in place of the leader.
+	// FollowerServes reports whether this node's replica may serve consumers now. Neither may block; nil means that no
+	// follower serves consumers.
 	ReadableReplicas func(group uint32) []string
 	FollowerServes   func(group uint32) bool
 	// Revision returns the revision of this node's catalog. It must not block; nil means 0.
@@ -52,12 +53,12 @@ type Config struct {
 	// Advertise is the HOST:PORT that clients are told to connect to; empty is
 	// the address that each client connected to.
 	Advertise string
-	// AdvertiseTLS is the same for clients that connect with TLS.
+	// AdvertiseTLS is the Advertise address for clients that connect with TLS.
 	AdvertiseTLS string
 	// TLSHost, if not nil, replaces the IP address that a TLS client connected to by a name in the
 	// certificate. requested is the name that the client asked for, or empty.
 	TLSHost func(ip, requested string) string
-	// AdvertiseExternal is the same for the clients of ServeExternal, with or without TLS.
+	// AdvertiseExternal is the Advertise address for the clients of ServeExternal, with or without TLS.
 	AdvertiseExternal string
 	// OAuthBearer offers the SASL mechanism OAUTHBEARER.
 	OAuthBearer bool
@@ -238,8 +239,8 @@ func (s *Server) groupSize(tenant, name string) int {
 // error otherwise. It may be called for several listeners.
 func (s *Server) Serve(l net.Listener) error { return s.accept(l, s.serve) }
 
-// ServeExternal is Serve for clients in another network, which are given the external addresses of
-// all nodes. It corresponds to a second entry in Kafka's advertised.listeners.
+// ServeExternal accepts connections as Serve does, for clients in another network. These clients are given the external
+// addresses of all nodes. It corresponds to a second entry in Kafka's advertised.listeners.
 func (s *Server) ServeExternal(l net.Listener) error {
 	return s.accept(l, func(nc net.Conn) { s.serveConn(nc, true) })
 }
@@ -267,7 +268,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// forListener returns the one of three values that belongs to the connection's listener.
+// forListener returns plain, secure or external, depending on the listener that accepted the connection.
 func forListener[T any](c *conn, plain, secure, external T) T {
 	switch {
 	case c.external:

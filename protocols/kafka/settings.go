@@ -41,8 +41,9 @@ var configTypes = [...]kmsg.ConfigType{
 	kernel.ListSetting:   list,
 }
 
-// brokerSynonyms names the broker config that holds the default of a topic config
-// (Kafka's ServerTopicConfigSynonyms), where it is not "log." plus the topic config.
+// brokerSynonyms names the broker config that holds the default of a topic config (Kafka's ServerTopicConfigSynonyms).
+// An empty name means that there is no such broker config. For a topic config that is not listed, the name is "log."
+// followed by the topic config's name.
 var brokerSynonyms = map[string]string{
 	"compression.gzip.level":                  "compression.gzip.level",
 	"compression.lz4.level":                   "compression.lz4.level",
@@ -74,7 +75,7 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 	out := make([]setting, 0, len(kernel.TopicSettings))
 	for _, def := range kernel.TopicSettings {
 		own, isSet := t.Config[def.Name]
-		placement := def.Name == kernel.Placement // Kafka does not have it, so tools must not copy it
+		placement := def.Name == kernel.Placement // not a Kafka config; listed only if set, so tools do not copy it
 		if ((def.Legacy || placement) && !isSet) || def.Name == kernel.ReplicationFactor {
 			continue
 		}

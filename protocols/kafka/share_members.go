@@ -25,8 +25,8 @@ const (
 // which partitions they fetch from, and every member is assigned all partitions of its
 // topics. Deliveries and acks belong to the kernel's consumers (share_session.go).
 //
-// It is not persisted: after a failover members get UNKNOWN_MEMBER_ID and join again.
-// The zero value is ready to use, and it is safe for concurrent use.
+// Membership is not persisted: after a failover members get UNKNOWN_MEMBER_ID and join again. The zero value is ready
+// to use, and it is safe for concurrent use.
 type shareMembers struct {
 	accounts *account.Ledger // may be nil
 
@@ -104,8 +104,8 @@ func (s *shareMembers) remove(key coordinator.Key, id string) {
 	}
 }
 
-// member returns a member if epoch is its current one, or its previous one in case a
-// response was lost.
+// member returns the member with the given ID. epoch must be the member's current epoch, or its previous epoch in case
+// a response was lost.
 func (s *shareMembers) member(key coordinator.Key, id string, epoch int32, now time.Time) (shareMember, *kerr.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +125,8 @@ func (s *shareMembers) member(key coordinator.Key, id string, epoch int32, now t
 	return m, nil
 }
 
-// put adds or replaces a member and returns its epoch, which is raised if it is new or
-// changed. The error is CodeLimit.
+// put adds or replaces a member and returns the member's epoch. The epoch is raised if the member is new or changed is
+// set. The error is CodeLimit.
 func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now time.Time) (epoch int32, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 )
 
-// A share session (KIP-932) belongs to one connection and has one kernel consumer per
-// topic and data group. Ending the session or the connection releases the records that they hold. Only
-// the connection's writer goroutine uses sessions, so their requests run in order.
+// A share session (KIP-932) belongs to one connection and has one kernel consumer per topic and data group. Ending the
+// session or the connection releases the records that those consumers hold. Only the connection's writer goroutine uses
+// sessions, so their requests run in order.
 //
 // The partitions that another node leads get NOT_LEADER_OR_FOLLOWER.
 
@@ -138,7 +138,8 @@ func (s *shareSession) refresh() {
 		}
 	}
 
-	for _, t := range s.topics { // add appends only those whose partitions are in place
+	// Move each partition to the entry for its current data group. The entries that add appends need no such pass.
+	for _, t := range s.topics {
 		topic, ok := s.conn.client.topics.TopicByID(t.id)
 		if !ok {
 			continue
@@ -270,7 +271,7 @@ func (s *shareSession) join(t *shareTopic) shareError {
 	if e.code != 0 {
 		return e
 	}
-	if topic.LocationOf(t.partitions[0]) != t.location { // it has just moved
+	if topic.LocationOf(t.partitions[0]) != t.location { // the partition has just moved
 		return sharePartitionError(errNotLeader)
 	}
 
@@ -363,8 +364,8 @@ func (s *shareSession) acknowledge(list []partitionAcks, isRenew bool) (wait fun
 	}
 }
 
-// acknowledgeTopic is acknowledge for the partitions of one topic in one data group. It returns nil if
-// there is nothing to wait for.
+// acknowledgeTopic applies the acknowledgements for the partitions of one topic in one data group. It returns a
+// function that waits for their commit, or nil if there is nothing to wait for.
 func (s *shareSession) acknowledgeTopic(list []partitionAcks, loc kernel.Location, mayRenew bool) func(context.Context) {
 	stale := shareError{kerr.InvalidRecordState.Code, &notAcquired}
 	fail := func(e shareError) {
@@ -376,7 +377,7 @@ func (s *shareSession) acknowledgeTopic(list []partitionAcks, loc kernel.Locatio
 	}
 
 	var acks []kernel.Ack
-	ends := make([]int, len(list)) // of each partition's ranges in acks
+	ends := make([]int, len(list)) // where each partition's ranges end in acks
 	for i := range list {
 		acks, list[i].err = list[i].appendTo(acks, mayRenew)
 		ends[i] = len(acks)

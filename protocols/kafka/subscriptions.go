@@ -83,7 +83,7 @@ type regexCache struct {
 	names   int // in all results
 }
 
-// regexKey has the user, because users see different topics.
+// regexKey identifies a cached result. It includes the user, because users see different topics.
 type regexKey struct {
 	user    kernel.Identity
 	pattern string

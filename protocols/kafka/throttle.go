@@ -50,14 +50,15 @@ func (c *conn) describeProduce(version int16, qt *kmsg.ProduceRequestTopic) quot
 
 	for _, part := range qt.Partitions {
 		records, _ := kernel.BatchPayload(part.Records)
-		// The count is not checked yet, and a wrong one must not stop the tenant's other clients.
+		// The record count is not validated yet. It is clamped, so that a wrong count cannot throttle the tenant's
+		// other clients.
 		p.Messages += min(max(records, 0), len(part.Records))
 		p.Bytes += len(part.Records)
 	}
 	return p
 }
 
-// beginMute returns the throttle time of a request that has been counted.
+// beginMute returns the throttle time of a request that has been counted, and mutes the connection for that long.
 func (c *conn) beginMute() time.Duration {
 	d := min(c.throttle.Backlog(), maxThrottle).Truncate(time.Millisecond)
 	c.mutedFor = d

@@ -13,7 +13,7 @@ func (c *conn) topic(k string) (t *kernel.Topic, code int16) {
 	return c.topicFor(kernel.OpDescribe, false, kernel.TopicID{}, k)
 }
 
-// topicByID is topic for an ID.
+// topicByID looks up a visible topic by its ID, if the user may describe it, or returns an error code.
 func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
 	return c.topicFor(kernel.OpDescribe, true, id, "")
 }
@@ -23,12 +23,14 @@ func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kern
 	return c.topicFor(kernel.OpDescribe, useID, id, k)
 }
 
-// topicFor is topicByIDOrName for a request that needs another operation.
+// topicFor looks up a visible topic on which the user may perform op, or returns an error code. It looks by ID if useID
+// is set, and by the Kafka name k otherwise.
 func (c *conn) topicFor(op kernel.Operation, useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
 	return c.findTopic(useID, id, k, func(name string) int16 { return c.authorize(op, topology.KindTopic, name) })
 }
 
-// findTopic is topicByIDOrName with any authorization. For a name, that is checked before existence.
+// findTopic looks up a visible topic by ID or by the Kafka name k, and calls authorize with the topic's name. A lookup
+// by name is authorized first, so that the error code does not reveal whether the topic exists.
 func (c *conn) findTopic(
 	useID bool,
 	id kernel.TopicID,

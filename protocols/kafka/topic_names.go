@@ -14,9 +14,9 @@ func visible(t *kernel.Topic) (k string, ok bool) {
 	return kafkaname.FromTopic(t.Name)
 }
 
-// isKafkaInternal reports whether Kafka keeps its own state in a topic of this name. Trivium
-// has no such topics, and Kafka clients cannot create them: a tool that reads group offsets
-// from one would take an empty topic for a cluster without groups.
+// isKafkaInternal reports whether Kafka keeps its own state in a topic of this name. Trivium has no such topics, and
+// Kafka clients cannot create them. Otherwise a tool that reads group offsets from __consumer_offsets would find it
+// empty and conclude that the cluster has no groups.
 func isKafkaInternal(name string) bool {
 	return name == "__consumer_offsets" || name == "__transaction_state" || name == "__share_group_state"
 }

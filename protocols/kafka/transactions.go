@@ -134,8 +134,8 @@ var (
 		"the transactional batches of a request must have one producer ID and epoch")
 )
 
-// fetchStable is fetchGroup that withholds the offsets which a transaction may change, if the
-// request asks for that.
+// fetchStable returns the requested offsets of one group. If the request requires stable offsets, a partition whose
+// offset an open transaction may change gets UNSTABLE_OFFSET_COMMIT instead.
 func (c *conn) fetchStable(req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
 	if !req.RequireStable || !c.client.access.MayDo(kernel.OpDescribe, topology.KindGroup, q.Group) {
 		return c.fetchGroup(req.Version, q)

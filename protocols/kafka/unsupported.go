@@ -46,7 +46,7 @@ func errorResponse(h header, code int16, reason string) kmsg.Response {
 
 	success := resp.AppendTo(nil)
 	codeField.SetInt(int64(code))
-	if bytes.Equal(resp.AppendTo(nil), success) { // a later version has added the field
+	if bytes.Equal(resp.AppendTo(nil), success) { // this version does not encode the field
 		return nil
 	}
 	if text := fields.FieldByName("ErrorMessage"); text.Kind() == reflect.Pointer {

@@ -121,7 +121,7 @@ type uniform struct {
 	steps   int
 }
 
-// holder is a member with the partitions that it has so far. The last ones are moved first.
+// holder is a member with the partitions that it has so far. Partitions at the end of held are moved first.
 type holder struct {
 	subscribes []bool // by index into uniform.topics
 	held       []heldPartition
@@ -129,9 +129,9 @@ type holder struct {
 
 type heldPartition struct{ topic, index int32 }
 
-// assignUniformly returns the partitions of each member. No partition could go to another
-// subscriber that has at least two fewer than its owner. Members keep their previous
-// partitions unless that balance requires a move.
+// assignUniformly returns the partitions of each member. The result is balanced: no subscriber of a partition's topic
+// has two or more partitions fewer than the partition's owner. Members keep their previous partitions unless that
+// balance requires a move.
 func assignUniformly(members []assignee) [][]Partition {
 	u := &uniform{topics: subscribedTopics(members), members: make([]*holder, len(members))}
 	u.fill(u.keep(members))
@@ -148,8 +148,8 @@ func assignUniformly(members []assignee) [][]Partition {
 	return result
 }
 
-// keep gives each member those of its previous partitions that it may still have, and
-// returns them all.
+// keep gives each member those of its previous partitions that it may still have. It returns the set of all kept
+// partitions.
 func (u *uniform) keep(members []assignee) map[heldPartition]bool {
 	for i := range members {
 		u.members[i] = &holder{subscribes: make([]bool, len(u.topics))}
@@ -170,7 +170,7 @@ func (u *uniform) keep(members []assignee) map[heldPartition]bool {
 				kept[heldPartition{t, p.Index}] = true
 			}
 		}
-		// In this order, moves take partitions from all topics alike.
+		// Sorting by index interleaves the topics, so that moves take partitions from all topics alike.
 		slices.SortStableFunc(m.held, func(a, b heldPartition) int { return cmp.Compare(a.index, b.index) })
 	}
 	return kept
@@ -192,8 +192,8 @@ func (u *uniform) fill(kept map[heldPartition]bool) {
 
 func compareLoad(a, b *holder) int { return cmp.Compare(len(a.held), len(b.held)) }
 
-// balance moves partitions from the members that have the most to those that have the fewest,
-// and reports whether it moved any. A move can enable one that was impossible before.
+// balance moves partitions from the members that have the most to those that have the fewest, and reports whether it
+// moved any. A move can make another move possible, so the caller repeats the call.
 func (u *uniform) balance() (moved bool) {
 	order := slices.SortedStableFunc(slices.Values(u.members), compareLoad)
 	for len(order) > 1 && u.steps < maxBalanceSteps {

@@ -22,8 +22,8 @@ type consumerGroup struct {
 	names    map[TopicID]string      // of the topics that are subscribed to or owned
 	dirty    bool                    // changed since the last save began
 	saving   bool
-	inFlight []func(Error) // wait for the save in progress
-	waiting  []func(Error) // wait for the next save
+	inFlight []func(Error) // callbacks that wait for the save in progress
+	waiting  []func(Error) // callbacks that wait for the next save
 }
 
 // consumer is one member of a consumerGroup.
@@ -33,27 +33,27 @@ type consumer struct {
 	session, rebalance   time.Duration
 	assignor             string // preferred, or ""
 	subscription         Subscription
-	// topics is what the subscription resolves to, and resolved what the member's own last
-	// request found. They differ while another member has seen a change first.
+	// topics holds the topics that the subscription resolves to. resolved holds the topics that the member's own last
+	// request found. The two differ after predict has applied a change that another member saw first.
 	topics, resolved []Topic
 
 	epoch         int32
 	previousEpoch int32 // of the request whose response last raised the epoch
-	// oldestEpoch is the oldest epoch since which the member has lost no partition, or 0 if that
-	// will be its next one. Commits from that epoch on cannot overwrite another owner's (KIP-1251).
+	// oldestEpoch is the oldest epoch since which the member has lost no partition. 0 means that reconcile will set it
+	// to the member's next epoch. Commits from oldestEpoch on cannot overwrite the offsets of another owner (KIP-1251).
 	oldestEpoch int32
 	away        bool // a static member that has left and may return
 
 	target       []Partition
 	assigned     []Partition // what the member is told to own
-	revoking     []Partition // what it is told to give up, and may still own
-	acknowledged bool        // it has reported that it owns exactly assigned
+	revoking     []Partition // what the member is told to give up, and may still own
+	acknowledged bool        // the member has reported that it owns exactly assigned
 
 	seen     time.Time
 	deadline time.Time // for the revocation, or for a classic member's join or sync; may be zero
 
 	protocols []Protocol // only of a member that uses the classic protocol
-	syncing   bool       // such a member has joined and not yet synced
+	syncing   bool       // a classic member that has joined and not yet synced
 }
 
 // Subscription is what a member of a consumer group subscribes to.
@@ -225,7 +225,7 @@ func (g *consumerGroup) sender(q *ConsumerHeartbeat) (*consumer, Error) {
 	return c, OK
 }
 
-// joiner returns the member whose place a joining client takes, or a new member without an ID.
+// joiner returns the existing member that a joining client replaces, or a new member without an ID.
 func (g *consumerGroup) joiner(id, instance string) (*consumer, Error) {
 	c := g.byID[id]
 	switch {
@@ -263,8 +263,8 @@ func (g *consumerGroup) update(c, next *consumer, fits func(bytes int) bool) Err
 		growth += g.partitionGrowth(next.topics)
 	}
 
-	// The group's own limits give a final refusal. Memory may become free again, so the client may retry
-	// then.
+	// Exceeding the group's own limits is a final error. A lack of tenant memory gets a retriable error, because memory
+	// may become free again.
 	switch {
 	case isNew && len(g.members) >= g.limits.Members, growth > 0 && g.size+growth > g.limits.GroupBytes:
 		return Full
@@ -272,8 +272,8 @@ func (g *consumerGroup) update(c, next *consumer, fits func(bytes int) bool) Err
 		return NotAvailable
 	}
 
-	// The same subscription now yields other topics, for example because a topic was created. The other
-	// members would each find that later, and each cause a rebalance.
+	// The same subscription now yields other topics, for example because a topic was created. Without predict, each of
+	// the other members would find that out later and cause another rebalance.
 	if moved && !isNew && !resubscribed && !slices.Equal(c.resolved, next.topics) {
 		g.predict(c, next.topics)
 	}
@@ -307,9 +307,9 @@ func (g *consumerGroup) partitionGrowth(topics []Topic) (n int) {
 	return n
 }
 
-// predict gives the topics that c has just found to the members that had the same ones, so that
-// a new topic causes one rebalance and not one per member. A member with other permissions
-// corrects this in its next request, before it is assigned anything.
+// predict gives the topics that c has just found to the members that had the same subscription and topics as c, so that
+// a new topic causes one rebalance and not one per member. A member with other permissions corrects its topics in its
+// next request, before it is assigned anything.
 func (g *consumerGroup) predict(c *consumer, topics []Topic) {
 	for _, o := range g.members {
 		if o != c && o.subscription.equal(c.subscription) && slices.Equal(o.topics, c.topics) {

@@ -10,9 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 )
 
-// The metadata of a consumer group is its whole state except for timers.
-// docs/internals/formats/kv.md describes the format. Its first byte tells it from that of a
-// classic group.
+// The metadata of a consumer group is its whole state except for timers. docs/internals/formats/kv.md describes the
+// format. The first byte, consumerMetadataVersion, distinguishes it from the metadata of a classic group.
 const consumerMetadataVersion = 2
 
 // maxPartitionIndex limits partition counts and indexes when decoding.
@@ -85,7 +84,7 @@ func decodeConsumerGroup(b []byte) (*consumerGroup, error) {
 		g.names[t.ID] = t.Name
 	}
 
-	const least = 19 // bytes of a member
+	const least = 19 // smallest encoding of a member, in bytes
 	for n := r.countOf(least); n > 0 && !r.failed(); n-- {
 		g.members = append(g.members, readConsumer(r, topics))
 	}
@@ -122,7 +121,7 @@ func readConsumer(r *reader, topics []Topic) *consumer {
 		return Topic{}
 	}
 
-	const least = 2 // bytes of a topic or a partition
+	const least = 2 // smallest encoding of a topic or a partition, in bytes
 	for range r.countOf(least) {
 		t := readTopic()
 		t.Partitions = int32(r.upTo(maxPartitionIndex))

@@ -518,7 +518,8 @@ func (c *Coordinator) List(tenant string) []Description {
 func (g *group) describe() Description {
 	d := Description{Type: ClassicType, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol}
 	for _, m := range g.members {
-		protocol := m.protocols[max(m.find(g.protocol), 0)] // the preferred one until the group has selected one
+		// Until the group has selected a protocol, the member's preferred protocol is shown.
+		protocol := m.protocols[max(m.find(g.protocol), 0)]
 		d.Members = append(d.Members, Member{
 			ID:         m.id,
 			Instance:   m.instance,

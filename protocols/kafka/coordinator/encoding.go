@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 )
 
-// Group metadata consists of unsigned varints and of bytes that follow their length.
+// Group metadata consists of unsigned varints and of byte strings with a length prefix.
 
 func appendUint(b []byte, v uint64) []byte { return binary.AppendUvarint(b, v) }
 
@@ -35,7 +35,7 @@ func (r *reader) fail(problem string) {
 
 func (r *reader) failed() bool { return r.err != nil || !r.Ok() }
 
-// done returns the first error, or one if bytes are left over.
+// done returns the first error of the reader. Bytes that are left over are an error too.
 func (r *reader) done() error {
 	if len(r.Src) > 0 {
 		r.fail("bytes left over")

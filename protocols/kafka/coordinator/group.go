@@ -43,10 +43,11 @@ type group struct {
 	initial      time.Time            // end of the initial rebalance delay, or zero
 	syncBy       time.Time            // deadline for members to sync; zero once all have
 	assigned     bool                 // Completing: the leader's assignment is being persisted
-	gap          int32                // extra increment for the next generation
+	gap          int32                // extra increment for the next generation; see generationGap
 }
 
-// outbox holds what a group reports to the Coordinator. It stays when the group changes its type.
+// outbox holds what a group reports to the Coordinator. The same outbox is kept when the group is converted between the
+// classic and the consumer protocol.
 type outbox struct {
 	size      int  // bytes of all members
 	emptied   bool // a classic group has become Empty, which is not persisted yet

@@ -219,8 +219,8 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// growth returns the bytes that a join adds. A member that joins again as it was adds none, so a
-// group can rebalance when its tenant has no memory left.
+// growth returns the bytes that a join adds. A member that rejoins with unchanged protocols adds none, so a group can
+// rebalance even when its tenant has no memory left.
 func (g *group) growth(q *Join) int {
 	size := protocolsSize(q.Protocols)
 	if m, err := g.find(q.Member, q.Instance); err == OK {

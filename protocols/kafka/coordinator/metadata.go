@@ -19,7 +19,7 @@ const metadataVersion = 1
 
 // Limits enforced when decoding.
 const (
-	maxText    = math.MaxInt16 // Kafka's, of a client id
+	maxText    = math.MaxInt16 // Kafka's limit for a client ID
 	maxSession = 24 * time.Hour
 	// maxRestored leaves headroom for later generations.
 	maxRestored = math.MaxInt32 - 2*generationGap
@@ -75,7 +75,7 @@ func decodeMetadata(b []byte) (*groupMetadata, error) {
 	m.protocol = readText(r)
 	m.leader = readText(r)
 
-	const least = 8 // bytes of a member
+	const least = 8 // smallest encoding of a member, in bytes
 	for range r.countOf(least) {
 		m.members = append(m.members, readMember(r))
 		if r.failed() {
@@ -157,7 +157,7 @@ func readMember(r *reader) *member {
 }
 
 func readProtocols(r *reader) (protocols []Protocol) {
-	const least = 2 // bytes of a protocol
+	const least = 2 // smallest encoding of a protocol, in bytes
 	for range r.countOf(least) {
 		p := Protocol{Name: readText(r), Metadata: r.bytes()}
 		if r.failed() {
@@ -168,10 +168,9 @@ func readProtocols(r *reader) (protocols []Protocol) {
 	return protocols
 }
 
-// generationGap is added to the generation at the first rebalance after a load. The
-// previous coordinator may have announced generations that it never persisted. Their
-// numbers must not be reused, or a member of such a generation could commit in a
-// different one with the same number.
+// generationGap is added to the generation at the first rebalance after a load. The previous coordinator may have
+// announced generations that it never persisted. Their numbers must not be reused, or a member of such a generation
+// could commit offsets in a different generation with the same number.
 const generationGap = 1000
 
 // restore initializes a new group from metadata as Stable or Empty. Session timeouts start at

@@ -116,7 +116,7 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 	var assigned, claimed [][]Partition
 	for _, o := range old.members {
 		if o.isNew {
-			continue // it owns nothing and joins again
+			continue // the member owns nothing yet, and will join again
 		}
 
 		c := &consumer{
@@ -165,8 +165,9 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 	return g
 }
 
-// canDowngrade reports whether the group has only classic members, which all have the assignment
-// of the group epoch. An earlier conversion would fence those with an older epoch.
+// canDowngrade reports whether the group may become a classic group: it has no unsaved changes, and has only classic
+// members, which all have the assignment of the group epoch. An earlier conversion would fence the members with an
+// older epoch.
 func (g *consumerGroup) canDowngrade() bool {
 	return !g.dirty && !g.saving &&
 		!slices.ContainsFunc(g.members, func(c *consumer) bool { return !c.classic() || c.syncing || !g.reconciled(c) })
@@ -204,7 +205,7 @@ func (g *consumerGroup) downgrade(now time.Time) *group {
 	c.protocol = c.selectProtocol()
 	c.leader = c.members[0].id
 	c.afterSave = append(c.afterSave, func(Error, time.Time) {}) // requests a save
-	c.rebalance(now)                                             // a member must learn that it leads
+	c.rebalance(now)                                             // so that a member learns that it is the leader
 	return c
 }
 
@@ -302,7 +303,7 @@ func (g *consumerGroup) sync(q *Sync, now time.Time, reply func(Synced)) {
 	case q.ProtocolType != nil && *q.ProtocolType != ConsumerProtocolType:
 		result.Err = InconsistentProtocol
 	case !c.syncing && !g.reconciled(c), q.Protocol != nil && *q.Protocol != c.protocols[0].Name:
-		result.Err = RebalanceInProgress // it joined before the upgrade or under another coordinator
+		result.Err = RebalanceInProgress // the member joined before the upgrade or under another coordinator
 	default:
 		c.syncing = false
 		c.deadline = time.Time{}

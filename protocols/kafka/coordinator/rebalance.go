@@ -70,7 +70,7 @@ func (g *group) dropUnjoined(now time.Time) {
 		}
 	}
 	if !slices.ContainsFunc(g.members, func(m *member) bool { return m.joining != nil }) {
-		if len(g.members) > 0 { // only silent static members: wait for one of them
+		if len(g.members) > 0 { // only static members that have not rejoined: wait for one of them
 			g.joinBy = now.Add(g.rebalanceTimeout())
 			return
 		}

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// reconcile moves a member one step toward its target (KIP-848). It first revokes what it must
-// give up, and keeps its epoch until it reports that it has done so. It then enters the group
-// epoch and receives each partition of its target once the previous owner has released it. owned
-// is what the member says it owns, if reported is set.
+// reconcile moves a member one step toward its target assignment (KIP-848). The member is first told to give up the
+// partitions that are not in its target, and keeps its epoch until it reports that it has done so. It then enters the
+// group epoch, and receives each partition of its target once the previous owner has released that partition. If
+// reported is set, owned is what the member says it owns.
 func (g *consumerGroup) reconcile(c *consumer, owned []Partition, reported bool, now time.Time) {
 	if g.reconciled(c) && c.oldestEpoch > 0 {
 		return
@@ -46,8 +46,8 @@ func (g *consumerGroup) reconcile(c *consumer, owned []Partition, reported bool,
 	}
 }
 
-// reconciled reports whether a member owns its target in the group epoch. In that epoch its
-// assignment is a subset of the target.
+// reconciled reports whether a member owns its whole target in the group epoch. Comparing the lengths is enough,
+// because in that epoch the member's assignment is a subset of its target.
 func (g *consumerGroup) reconciled(c *consumer) bool {
 	return c.epoch == g.epoch && len(c.assigned) == len(c.target)
 }

@@ -326,7 +326,7 @@ func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
 	var out []func()
 	switch {
 	case retained:
-		e.expireAt = time.Time{} // starts another period
+		e.expireAt = time.Time{} // finish starts another EmptyRetention period
 		out = c.finish(e)
 	case err == OK:
 		e.stored = s.value != nil
