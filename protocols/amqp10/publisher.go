@@ -24,8 +24,8 @@ const (
 	minPartBuffer = 64 << 10
 )
 
-// maxPayload returns the largest accepted size of an encoded message, in bytes. As in RabbitMQ, the max-message-size
-// that clients are told is the lower limit for the body, so that they do not send a message that would be refused.
+// maxPayload returns the largest accepted size of an encoded message, in bytes. As in RabbitMQ, clients are told only
+// the limit of the body as max-message-size, so that they do not send a message that would be refused.
 func (c *conn) maxPayload() int { return c.srv.cfg.MaxMessage + maxSections }
 
 // publisher is a link on which the client sends. The reader owns all fields.

@@ -10,7 +10,7 @@ import (
 // ApiVersions, versions 0-4.
 //
 // v3: flexible request; the response header stays v0 (KIP-511); client software name
-// and version, ignored; features (KIP-584)
+// (see deadFollowerNotice) and version (ignored); features (KIP-584)
 // v4: a feature may have a minimum of 0 (KIP-1022)
 //
 // A newer version gets a v0 response with UNSUPPORTED_VERSION and all version ranges,

@@ -60,7 +60,7 @@ var groupConfigDefs = slices.Concat([]groupConfigDef{
 }, queueConfigDefs(), []groupConfigDef{
 	intConfig(configDeliveryLimit, 5, 1, 10000),
 	intConfig(configHeartbeat, 5000, 500, 60000),
-	// Both levels are the same without transactions.
+	// The isolation level has no effect: share consumers get only committed records.
 	choiceConfig("share.isolation.level", kmsg.ConfigTypeString, "read_uncommitted", "read_committed"),
 	intConfig(configMaxLocks, 2000, 1, 100000),
 	intConfig(configLockDuration, 30000, 1000, 3600000),
