@@ -29,8 +29,8 @@ import (
 const CatalogGroup = 0
 
 const (
-	// checkpointBytes is the least volume of commands that triggers a checkpoint. A larger
-	// catalog waits for its own size, which keeps the cost per command constant.
+	// checkpointBytes is the least volume of commands that triggers a checkpoint. If the last checkpoint was larger,
+	// its size is the threshold instead, which keeps the cost per command constant.
 	checkpointBytes = 1 << 20
 	// A changed catalog of up to smallCatalog bytes is also checkpointed every
 	// checkpointSoon, so that the log is not its only copy for long.
@@ -57,9 +57,10 @@ type Config struct {
 	// OnLead is called sequentially on every leadership change. It must not block and may
 	// be nil.
 	OnLead func(raftgroup.Leadership)
-	// OnApply is called sequentially after each successful command, before State returns after.
-	// changes is Result.Changes. It is nil for the initial state and for a restored snapshot,
-	// when derived state must be rebuilt from after. OnApply must not block and may be nil.
+	// OnApply is called sequentially after each successful command, with the states before and after the command. State
+	// returns the new state only once OnApply has returned. changes is Result.Changes. It is nil for the initial state
+	// and for a restored snapshot, when derived state must be rebuilt from after. OnApply must not block and may be
+	// nil.
 	OnApply func(before, after *catalog.State, changes []catalog.Op)
 	// OnFailure is called once if the catalog fails permanently. It may be nil.
 	OnFailure func(error)
@@ -212,8 +213,8 @@ func (c *Catalog) State() *catalog.State { return c.view.Load().state }
 // Revision returns the revision of State.
 func (c *Catalog) Revision() uint64 { return c.State().Revision() }
 
-// Notified returns the last revision that was passed to Config.OnApply. It exceeds Revision while
-// that call runs, so code that reacts to the call must wait for it before it reads State.
+// Notified returns the last revision that was passed to Config.OnApply. The result exceeds Revision while OnApply runs,
+// so code that OnApply triggers must wait until Revision has caught up before it reads State.
 func (c *Catalog) Notified() uint64 { return c.notified.Load() }
 
 // Do commits ops as one command and returns once it is applied locally. After an op's
@@ -224,7 +225,7 @@ func (c *Catalog) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, er
 	return c.Commit(ctx, catalog.Command{Ops: ops})
 }
 
-// Commit is Do for a command with an Origin or a Term. It assigns the command's ID.
+// Commit commits cmd as Do does, but lets the caller set the command's Origin and Term. Commit assigns the ID.
 func (c *Catalog) Commit(ctx context.Context, cmd catalog.Command) (catalog.Result, error) {
 	seq, result, err := c.begin(cmd)
 	if err != nil {
@@ -339,7 +340,7 @@ func (c *Catalog) WaitReady(ctx context.Context) error {
 	}
 }
 
-// fail latches the first failure.
+// fail records the first permanent failure, fails all waiting commands and calls Config.OnFailure.
 func (c *Catalog) fail(err error) {
 	c.mu.Lock()
 	first := c.failed == nil

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// SlotsPrefix and a tenant's name are the key of its session slots in the generic table. The value
-	// has the ID of each slot's data group, big-endian.
+	// SlotsPrefix, followed by a tenant's name, is the key of the tenant's MQTT session slots in the generic table (see
+	// PutValue). The value lists the ID of each slot's data group, big-endian.
 	SlotsPrefix = "slots/"
-	// SlotSize is the length of one slot.
+	// SlotSize is the number of bytes per slot in that value.
 	SlotSize = 4
 
 	// DataGroupPolicy is the policy key that names the data group of new queues.
@@ -22,8 +22,8 @@ const (
 	rebalancePausedKey = "rebalance_paused"
 )
 
-// DropDataGroup makes a data group Deleted. It fails with CodePrecondition while State.NamesDataGroup
-// holds. Later operations that place something on the group fail with that code too.
+// DropDataGroup deletes a data group; see DataGroup.Deleted. It fails with CodePrecondition while the group is in use,
+// as State.NamesDataGroup reports. Later operations that place something on the group fail with that code too.
 type DropDataGroup struct{ ID uint32 }
 
 func (op DropDataGroup) apply(s *State, res *Result) error {
@@ -79,7 +79,7 @@ func (s *State) checkNotDeleted(ids ...uint32) error {
 	return nil
 }
 
-// checkValue is checkNotDeleted for the groups that an entry of the generic table names.
+// checkValue returns CodePrecondition if op assigns a session slot to a deleted data group.
 func (s *State) checkValue(op PutValue) error {
 	if !strings.HasPrefix(op.Key, SlotsPrefix) {
 		return nil

@@ -38,9 +38,9 @@ type RemovedNode struct {
 	Number   uint64 // sequence number of the removal
 }
 
-// PutNode adds or updates a member. Draining and Leaving apply only to a new member. It
-// fails with CodeExists if the ID belongs to another data directory, CodeNotAllowed if the
-// Raft ID was removed, CodePrecondition if it does not support the cluster version, and CodeLimit at MaxNodes.
+// PutNode adds or updates a member. Draining and Leaving apply only to a new member. It fails with CodeExists if the ID
+// belongs to another data directory, CodeNotAllowed if the Raft ID was removed, CodePrecondition if the node does not
+// support the cluster version, and CodeLimit at MaxNodes.
 type PutNode struct{ Node Node }
 
 // LeaveNode starts the permanent removal of a member, which then leaves its Raft groups, or

@@ -20,9 +20,8 @@ type Result struct {
 	Producers int64
 	// Process is the ID that RegisterProcess issued.
 	Process kernel.ProcessID
-	// Changes lists the effects of the command in order. It omits drops of missing objects
-	// and includes cascaded drops: those of an object's parts precede its own. It is not nil
-	// after a successful command.
+	// Changes lists the effects of the command in order. It omits drops of missing objects and includes cascaded drops:
+	// the drops of an object's parts precede the drop of the object. Changes is not nil after a successful command.
 	Changes []Op
 }
 
@@ -67,7 +66,7 @@ type DropShareGroup struct {
 	Group string
 }
 
-// PutBinding adds a binding, or replaces the author of the equal one. It fails with CodeNotFound if the source or
+// PutBinding adds a binding, or replaces the author if the binding exists. It fails with CodeNotFound if the source or
 // the destination is missing.
 type PutBinding struct{ Binding Binding }
 
@@ -293,7 +292,7 @@ func (op PutBinding) apply(s *State, res *Result) error {
 		if old.Author == b.Author && old.ByRule == b.ByRule {
 			return nil
 		}
-		_ = res.changed(DropBinding{*old}) // unlike that op, a new author leaves an auto-delete exchange
+		_ = res.changed(DropBinding{*old}) // only reported: an auto-delete exchange must survive a change of author
 	}
 	s.bindings = s.bindings.Put(bindingKey(&b, target(&b), b.Exchange), &b)
 	s.sources = s.sources.Put(bindingKey(&b, b.Exchange, target(&b)), &b)

@@ -44,7 +44,7 @@ func (s *State) Policy(tenant string, operator bool, name string) (*kernel.Polic
 // tenant, operator policies first, and name.
 func (s *State) Policies(fn func(*kernel.Policy)) { s.policies.Each(fn) }
 
-// PoliciesOf is Policies for one tenant.
+// PoliciesOf calls fn for the policies of one tenant, in the same order as Policies.
 func (s *State) PoliciesOf(tenant string, fn func(*kernel.Policy)) {
 	each(s.policies, join(tenant, ""), fn)
 }

@@ -6,13 +6,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Process is a running process. As an op it restores the process from a snapshot.
+// Process is one run of a node; a restart gives the node a new process. Process is also the Op that restores a running
+// process from a snapshot.
 type Process struct {
 	ID   kernel.ProcessID
 	Node string // Raft ID
 	// Fenced is set while the process can hold no lease, because it has failed to renew one.
 	Fenced bool
-	// Slow is set while the process can hold no lease, because its disk is slow. It keeps serving.
+	// Slow is set while the process can hold no lease, because its disk is slow. The process keeps serving.
 	Slow bool
 }
 

@@ -5,16 +5,18 @@ import (
 	"time"
 )
 
-// recoveryKey is the value that holds a Recovery as JSON.
+// recoveryKey is the key of the catalog value that holds a Recovery as JSON.
 const recoveryKey = "recovery"
 
-// Producers that outlive a recovery keep IDs which the catalog may have forgotten. A new producer with such an
-// ID would make their records look like duplicates. The IDs after a recovery therefore begin at the number of
-// microseconds since producerOrigin, which no cluster outruns, also if one backup is restored twice.
+// Producers that outlive a recovery keep IDs which the catalog may have forgotten. A new producer with such an ID would
+// make their records look like duplicates. The IDs after a recovery therefore begin at the number of microseconds since
+// producerOrigin, which grows faster than a cluster issues IDs. The IDs are thus new even if one backup is restored
+// twice.
 const (
-	// maxClockProducer is the last such number that is believed, in 2097. Producer IDs must stay below 2^52.
+	// maxClockProducer is the highest ID that is taken from the clock, and is reached in 2097. A later time counts as a
+	// wrong clock. Producer IDs must stay below 2^52.
 	maxClockProducer = 1 << 51
-	// producerGap is the jump if the system clock is wrong.
+	// producerGap is the number of IDs that a recovery skips instead if the system clock is wrong.
 	producerGap = 1 << 32
 )
 
@@ -45,7 +47,7 @@ func (s *State) AddRecovery(now time.Time) Op {
 		first = next + producerGap
 	}
 
-	// it fails only after the year 9999
+	// Marshal fails only after the year 9999.
 	value, _ := json.Marshal(Recovery{Count: last.Count + 1, Time: now.UTC(), FirstProducer: first})
 	return PutValue{Key: recoveryKey, Value: value}
 }

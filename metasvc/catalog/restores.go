@@ -6,10 +6,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// restoresKey is the value that holds kernel.Restores as JSON.
+// restoresKey is the key of the catalog value that holds kernel.Restores as JSON.
 const restoresKey = "restores"
 
-// Restores returns the restores of the cluster. They do not change while it runs.
+// Restores returns the cluster's history of restores from a backup. The list does not change while the cluster runs.
 func (s *State) Restores() (list kernel.Restores) {
 	if value, ok := s.Value(restoresKey); ok {
 		_ = json.Unmarshal(value, &list) // AddRestore wrote it
@@ -19,7 +19,7 @@ func (s *State) Restores() (list kernel.Restores) {
 
 // AddRestore returns the op that records the restore of s. Times are Unix milliseconds.
 func (s *State) AddRestore(taken, restored int64) Op {
-	// numbers cannot fail
+	// Marshaling numbers cannot fail.
 	value, _ := json.Marshal(append(s.Restores(), kernel.Restore{Taken: taken, Restored: restored, Revision: s.Revision()}))
 	return PutValue{Key: restoresKey, Value: value}
 }

@@ -16,7 +16,8 @@ func SlotsKey(tenant string) string { return SlotsPrefix + tenant }
 // slotItem returns the item of a slot in the value of SlotsKey.
 func slotItem(value []byte, slot uint8) []byte { return value[int(slot)*SlotSize:] }
 
-// Split says what leaves a data group for a new one. Values are immutable.
+// Split describes the move of some topics, partitions and session slots from the data group Source to a new data group.
+// They are said to leave the source. A Split is immutable.
 type Split struct {
 	Source uint32
 	Group  uint32 // the new group
@@ -74,8 +75,9 @@ type FinishSplit struct {
 	Inboxes  []InboxCopy
 }
 
-// WithdrawSplit asks the leader of a split's source to withdraw it. The source's log decides, and its leader
-// then commits FinishSplit or DropSplit. It has no effect unless the split to Group is pending.
+// WithdrawSplit asks the leader of a split's source to cancel the split. That leader commits FinishSplit if the
+// source's log already has the split, and otherwise DropSplit. WithdrawSplit has no effect unless the split to Group is
+// pending.
 type WithdrawSplit struct{ Group uint32 }
 
 // DropSplit ends the pending split to Group, and records that group as Deleted so that its ID is not used
@@ -102,7 +104,8 @@ func (op DropSplit) apply(s *State, res *Result) error {
 	return PutDataGroup{DataGroup{ID: op.Group}}.apply(s, res)
 }
 
-// InboxCopy is the inbox topic that the new group of a split has for a tenant whose slots it gets.
+// InboxCopy describes an inbox topic that a split creates in the new group. When session slots of a tenant move, the
+// new group gets its own copy of the tenant's inbox topic.
 type InboxCopy struct {
 	From kernel.TopicID // in the source
 	ID   kernel.TopicID
@@ -260,7 +263,8 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 	return nil
 }
 
-// anyOfFormerCluster reports whether ForgetNodes has dropped one of the nodes that have logged a split of source.
+// anyOfFormerCluster reports whether one of replicas, the nodes that logged a split of source, is unknown to the
+// catalog. That happens if ForgetNodes has since dropped the node.
 func (s *State) anyOfFormerCluster(replicas []string, source *DataGroup) bool {
 	known := slices.Clone(source.Replicas)
 	s.Nodes(func(n *Node) { known = append(known, n.Raft) })
@@ -294,7 +298,8 @@ func setGroups(t *kernel.Topic, groups []uint32) {
 	}
 }
 
-// keepPlacement undoes what t, which replaces old, lacks if it was computed before a split.
+// keepPlacement copies the placement of old to t, which replaces old. t may have been computed before a split, and must
+// not move the existing partitions back or lose the list of inbox copies.
 func keepPlacement(t, old *kernel.Topic) {
 	t.Copies = old.Copies
 	if t.Volatile() || old.Volatile() {

@@ -26,7 +26,7 @@ type ShareGroup struct {
 	// AcquiredLimit is the delivery limit of a group that Kafka created. It is 0 for
 	// other groups, and once the group is declared as a queue.
 	AcquiredLimit int
-	// Arguments holds the other group configs of such a group, as queue arguments.
+	// Arguments holds the other group configs of a group that Kafka created, as queue arguments.
 	Arguments []kernel.Argument
 	// Paused stops delivery.
 	Paused bool
@@ -47,8 +47,8 @@ type ShareGroup struct {
 type Binding struct {
 	Tenant string
 	kernel.Binding
-	// Author owns the binding, which carries nothing that a denial keeps its author from reading.
-	// ByRule is set if only an MQTT rule allowed the binding. Neither is part of the binding's identity.
+	// Author owns the binding. The binding routes no message that a deny rule forbids Author to read. ByRule is set if
+	// only an MQTT rule allowed the binding. Neither is part of the binding's identity.
 	Author kernel.Owner
 	ByRule bool
 }

@@ -12,7 +12,7 @@ import (
 // fails with CodePrecondition if a member's record does not support the version.
 type RaiseVersion struct {
 	Version version.Number
-	Release string // the first release that supports Version, for the messages of earlier ones
+	Release string // the first release that supports Version; older programs name it in their errors
 }
 
 func (op RaiseVersion) apply(s *State, res *Result) error {
@@ -63,9 +63,9 @@ func (s *State) CommonVersion() (all, some version.Number) {
 	return all, some
 }
 
-// Finalize returns the ops that store the current records of some members and then raise the cluster
-// version as far as all members allow. The others count with their stored records. It fails with
-// CodePrecondition if the version cannot rise although a member supports a later one.
+// Finalize returns the ops that store the current records of some members and then raise the cluster version as far as
+// all members allow. For the other members, the stored records are used. Finalize fails with CodePrecondition if the
+// version cannot rise although a member supports a later one.
 func (s *State) Finalize(current ...Node) ([]Op, error) {
 	var ops []Op
 	for _, n := range current {

@@ -26,14 +26,14 @@ const (
 	stallTime = 30 * time.Second
 	// unsplitTime is how long a group is not split after a split of it was withdrawn.
 	unsplitTime = 10 * time.Minute
-	// resumeTime is how long after its end a run is resumed for a disk that was too slow to get load.
+	// resumeTime is how long after its end a run can still be resumed; see slowDisks.
 	resumeTime = 10 * time.Minute
 	// maxMoves is how often one run moves a group for each of its replicas. A run therefore ends even
 	// if the load keeps changing.
 	maxMoves = 3
 )
 
-// runKey is the catalog value that holds the placement.Run as JSON.
+// runKey is the key of the catalog value that holds the placement.Run as JSON.
 const runKey = "rebalance_run"
 
 func storedRun(state *catalog.State) (r placement.Run) {
@@ -48,8 +48,9 @@ func putRun(r placement.Run) catalog.Op {
 	return catalog.PutValue{Key: runKey, Value: value}
 }
 
-// balancer makes the planner's throttled changes, one at a time, while this node leads the catalog. The
-// state of its run is in the catalog, so the next leader continues it.
+// balancer evens out the load of the nodes while this node leads the catalog. It starts the changes that the planner
+// proposes (steps) one at a time. A run is one series of steps; see placement.Run. The state of the run is in the
+// catalog, so the next leader continues the run.
 type balancer struct {
 	mgr    *Manager
 	status atomic.Pointer[clusterpb.Rebalancing] // set while this node leads the catalog
@@ -67,15 +68,15 @@ type balancer struct {
 	logged    lastLogged
 }
 
-// groupProgress is how far a group that is not at rest has come, and since when it has come no further.
+// groupProgress tracks a data group that is changing, for example by copying a replica, in order to detect a stall.
 type groupProgress struct {
 	fetching bool  // its replicas have had bytes to fetch
-	least    int64 // the fewest of those since then
+	least    int64 // the fewest bytes left to fetch since fetching began
 	since    time.Time
 }
 
-// next returns the progress of a group whose replicas have yet to fetch that many bytes. Only a new minimum
-// counts, so that a group that goes back and forth stalls. A new replica reports none before it knows them.
+// next returns the progress of a group whose replicas have yet to fetch missing bytes. Only a new minimum counts, so
+// that a group that goes back and forth stalls. A new replica reports 0 until it knows what it lacks.
 func (g groupProgress) next(missing int64, now time.Time) groupProgress {
 	begins := !g.fetching && missing > 0
 	if g.since.IsZero() || begins || missing < g.least {
@@ -229,8 +230,8 @@ func slowNodes(p *placement.Planner) (n int) {
 	return n
 }
 
-// observeGroups marks the planner's groups that are stalled or have moved too often. It returns what a group
-// is doing whose step makes progress, and what one is doing whose step does not. Either may be empty.
+// observeGroups marks the planner's groups that are stalled or have moved too often. busy describes the first group
+// whose step makes progress, and stalled the first group whose step does not. Either may be empty.
 func (b *balancer) observeGroups(v *view, p *placement.Planner) (busy, stalled string) {
 	for _, g := range p.Groups {
 		g.Resting = b.moves[g.ID] >= maxMoves*p.Factor
@@ -367,8 +368,8 @@ func (b *balancer) start(v *view, c placement.Change, phase placement.Phase) err
 	return nil
 }
 
-// prepare gives the planner what only its throttled changes need. The result holds the first error
-// with which the planner fails to get the units of a group.
+// prepare completes the planner with the inputs that only balancing needs: which groups are unused, and a function that
+// lists the units of a group. The planner calls that function later, and its first error is stored in *failed.
 func (mgr *Manager) prepare(ctx context.Context, v *view, p *placement.Planner) (failed *error) {
 	failed = new(error)
 	for _, g := range p.Groups {

@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
-// Brokers call each other over a dedicated gRPC connection, so that client traffic cannot
-// delay Raft or cluster RPCs. It runs on a byte stream that a pathKeeper moves around a cut link.
+// Brokers call each other over a dedicated gRPC connection, so that client traffic cannot delay Raft or cluster RPCs.
+// It runs on a byte stream that a pathKeeper reroutes through another node if the direct link fails.
 const (
 	// maxBrokerStreams limits the concurrent calls from one node.
 	maxBrokerStreams = 1 << 17
@@ -36,7 +36,7 @@ type brokerConns struct {
 	handler atomic.Pointer[grpc.StreamHandler]
 	relayed sync.Map // the *pathKeeper values whose path has a relay
 
-	// open ends with close. Connections outlive the node's context, which ends at Detach.
+	// open is canceled by close. It is separate from the node's context, because connections must outlive Detach.
 	open context.Context
 	stop context.CancelFunc
 

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// pathCheckInterval is how often a connection between brokers is checked. It leaves a path
-	// that is silent for four to seven intervals.
+	// pathCheckInterval is how often a connection between brokers is checked. The connection leaves a path that is
+	// silent for four to seven intervals.
 	pathCheckInterval = 200 * time.Millisecond
 	// pathDialTimeout limits one search for another path.
 	pathDialTimeout = 2 * time.Second
@@ -23,8 +23,9 @@ const (
 	maxStall = 20 * time.Second
 )
 
-// pathKeeper keeps this node's connection to another broker on a working path, and on the direct
-// link when that works. The calls and streams on the connection do not notice a move.
+// pathKeeper keeps this node's connection to another broker on a working path, and on the direct link when that works.
+// A path is either the direct link or a tunnel through a third node (relay.go). The calls and streams on the connection
+// do not notice a move.
 type pathKeeper struct {
 	node    *Manager
 	conn    *resume.Conn

@@ -19,8 +19,8 @@ func changeOp(state *catalog.State, d *catalog.DataGroup, c placement.Change) ca
 	return catalog.PutDataGroup{Group: g}
 }
 
-// splitOf converts a planned split. It leaves out the topics that were deleted since they were listed,
-// or a group in which queues come and go could never be split.
+// splitOf converts a planned split. It leaves out the topics that were deleted since they were listed. Otherwise a
+// group in which queues come and go could never be split.
 func splitOf(state *catalog.State, c placement.Change) catalog.Split {
 	split := catalog.Split{Source: c.Group, Group: c.NewGroup}
 	topics, tenants := map[kernel.TopicID]int{}, map[string]int{} // indexes in split

@@ -10,11 +10,11 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 )
 
-// Each status heartbeat carries the sender's system clock. A node keeps one reading for each peer,
-// together with its own monotonic time, so a step of its own system clock changes no reading. The
-// cluster's time is the median of the readings and the node's own clock, if most of them are within
-// kernel.ClockTolerance of it. Those must also be as many as a quorum of the catalog. Any cluster that can
-// serve has that many nodes, and a node that is cut off does not trust its own clock.
+// Each status heartbeat carries the sender's system clock. A node keeps one reading for each peer, together with its
+// own monotonic time, so a step of its own system clock changes no reading. The cluster's time is the median of the
+// readings and the node's own clock, if most of them are within kernel.ClockTolerance of the median. The agreeing
+// clocks must also be at least as many as a quorum of the catalog. Any cluster that can serve has that many nodes, and
+// a node that is cut off does not trust its own clock.
 
 const (
 	// readingTTL is how long the reading of a silent peer counts.

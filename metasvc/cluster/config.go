@@ -17,15 +17,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Config configures a Node.
+// Config configures a Manager.
 type Config struct {
 	// Identity identifies this node. Cluster is empty until the node has joined. Open sets
 	// Address from Advertise, and Versions from ClusterVersion.
 	Identity Identity
-	// ClusterVersion is that of the data directory. It is ignored until the node has joined.
+	// ClusterVersion is the cluster version stored in the data directory. It is ignored until the node has joined.
 	ClusterVersion version.Number
-	// Listener accepts plain connections from other nodes. The Node closes it, even if
-	// Open fails.
+	// Listener accepts plain connections from other nodes. The Manager closes it, even if Open fails.
 	Listener net.Listener
 	// Advertise is the host:port at which other nodes reach Listener. It defaults to the
 	// listener's address.

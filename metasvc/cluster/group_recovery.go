@@ -26,8 +26,8 @@ import (
 // data, and returns once the group has a leader. Writes that this replica lacks are lost, even if
 // other replicas return. startEmpty gives up a group that has no reachable replica.
 //
-// It fails with CodePrecondition if the group has a quorum, if startEmpty does not match the state of
-// the group, and without acceptLoss. The error then names the replica, or lists what the group has stored.
+// Recover fails with CodePrecondition if the group has a quorum, if startEmpty does not match the state of the group,
+// or if acceptLoss is false. The error then names the replica, or lists what the group has stored.
 func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss, startEmpty bool) (kernel.GroupRecovery, error) {
 	var none kernel.GroupRecovery
 	r := mgr.replicas.Load()
@@ -141,9 +141,9 @@ func (v *view) approvedSurvivor(d *catalog.DataGroup, acceptLoss, startEmpty boo
 	return survivor, nil
 }
 
-// survivor returns the Raft ID of the replica from which a group should continue: in the latest
-// epoch, the one with every segment and the newest log. It is empty if no reachable node has one. The
-// view must be new.
+// survivor returns the Raft ID of the replica from which a group should continue: in the latest epoch, the one with
+// every segment and the newest log. It is empty if no reachable node has one. The view must come from viewSince, so
+// that it has no outdated status.
 func (v *view) survivor(d *catalog.DataGroup) (string, error) {
 	g, leader := v.group(d.ID)
 	alive := 0

@@ -68,8 +68,8 @@ func (t *peerTable) get(raftID string) peerStatus {
 	return peerStatus{}
 }
 
-// register records a peer process. If a different process was known under the same Raft
-// ID, it returns that process's identity and changes nothing.
+// register records a peer process. If a different process is known under the same Raft ID, register returns that
+// process's identity and changes nothing.
 func (t *peerTable) register(id Identity) (before Identity, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -218,7 +218,8 @@ func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, w
 	}
 
 	if refused != nil {
-		// A directory from before the first peer cache sends no heartbeats, so only Raft is told.
+		// A node whose directory was rolled back to before its first peer cache knows no peers and sends no heartbeats.
+		// Such a node learns of the rollback only from a refused Raft connection.
 		if h.Kind == transport.KindGroup && refused.Code == transport.CodeRolledBack {
 			mgr.expel(refused)
 		}

@@ -13,9 +13,9 @@ import (
 
 // idleConns keeps a connection without traffic to each other member, to tell a crash from a firewall.
 //
-// Both make a member's host refuse connections. But when a process dies, its operating system closes its
-// sockets in order, unless they hold unread data, which these never do. A firewall resets a connection or
-// leaves it silent. It is safe for concurrent use.
+// Both a crash and a firewall can make a member's host refuse connections. But when a process dies, its operating
+// system closes each socket in order (the peer reads EOF), unless the socket holds unread data, which an idle
+// connection never does. A firewall resets a connection or leaves it silent. idleConns is safe for concurrent use.
 type idleConns struct {
 	node *Manager
 

@@ -22,8 +22,8 @@ const (
 	// pingMethod belongs to no service. Any answer will do.
 	pingMethod = "/trivium.Keepalive/Ping"
 
-	// The dialing side closes a connection after this many silent intervals, and then dials again. The accepting
-	// side only frees its resources, and is longer than the longest node timeout.
+	// The dialing side closes a connection after this many silent intervals, and then dials again. The accepting side
+	// closes only to free its resources, and waits longer than the longest node timeout.
 	dialerPatience   = 3
 	listenerPatience = 5
 )
@@ -61,7 +61,8 @@ func (c *watchedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// watch calls each at every interval, and closes the connection after patience silent ones, or when each returns false.
+// watch calls the function each once per pingInterval. It closes the connection after patience consecutive silent
+// intervals, or when each returns false.
 func (c *watchedConn) watch(patience int, each func() bool) {
 	tick := beat.NewTicker(pingInterval)
 	defer tick.Stop()

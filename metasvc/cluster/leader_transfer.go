@@ -45,8 +45,8 @@ type transferCandidate struct {
 	since time.Time
 }
 
-// lasts records the current candidate, as reported at the given time, and returns whether
-// it has been the candidate for d.
+// lasts records raftID as the current candidate, as of the time reported, and reports whether that voter has been the
+// candidate for at least d without interruption.
 func (c *transferCandidate) lasts(raftID string, reported time.Time, d time.Duration) bool {
 	if c.raft != raftID {
 		*c = transferCandidate{raftID, reported}
@@ -234,8 +234,9 @@ func healthOf(i *Info) diskHealth {
 	return healthy
 }
 
-// healthIn returns healthOf for the voters of a group that this node leads. If half of them are slow,
-// every commit waits for a slow disk whichever of them leads, so that does not count.
+// healthIn returns a function that rates the disks of the voters of a group that this node leads, as healthOf does. If
+// at least half of the voters are slow, the function ignores slowness, because every commit then waits for a slow disk
+// whichever voter leads.
 func (v *view) healthIn(group uint32) func(*Info) diskHealth {
 	voters := v.replica(v.self, group).GetVoters()
 	slowVoters := 0

@@ -33,8 +33,8 @@ type Meter interface {
 	Units(group uint32) []placement.Unit
 }
 
-// SetMeter sets the source of this node's loads. Without one, the groups that it leads stop all
-// balancing unless they have no topics.
+// SetMeter sets the source of this node's loads. Without a Meter, a group that this node leads stays unmeasured, which
+// stops all balancing unless the group has no topics.
 func (mgr *Manager) SetMeter(m Meter) { mgr.meter.Store(&m) }
 
 // SendLoads sends this node's status to the other members without waiting for the next heartbeat.

@@ -63,7 +63,8 @@ type Manager struct {
 	stall        time.Duration // segmentStall
 
 	replicasMu sync.Mutex // serializes changes of replicas
-	// serializes changes of the catalog's data groups and settings, and the end of a removal with its cancellation
+	// planning serializes changes of the catalog's data groups and settings. It also keeps the end of a node's removal
+	// from racing with a cancellation.
 	planning sync.Mutex
 	placed   atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
 	joined   atomic.Bool                      // this process was admitted by Join
@@ -191,9 +192,8 @@ func (mgr *Manager) Transport(group, epoch uint32) (raft.Transport, error) {
 	return mgr.mux.Group(group, epoch)
 }
 
-// Attach registers the Raft groups and starts heartbeats and reconciliation. Only the
-// first call has an effect. From then on the Node opens and deletes replicas as
-// the catalog assigns them.
+// Attach registers the Raft groups and starts heartbeats and reconciliation. Only the first call has an effect. From
+// then on the Manager opens and deletes replicas as the catalog assigns them.
 func (mgr *Manager) Attach(r Replicas) {
 	mgr.attach.Do(func() {
 		for _, id := range r.WAL.Groups() {
@@ -241,15 +241,15 @@ func (mgr *Manager) dial(ctx context.Context, address string) (net.Conn, error) 
 	return mgr.keys.client(ctx, c)
 }
 
-// Detach stops heartbeats and reconciliation and waits for them. Afterwards the Node no
-// longer opens or closes replicas.
+// Detach stops heartbeats and reconciliation and waits for them. Afterwards the Manager no longer opens or closes
+// replicas.
 func (mgr *Manager) Detach() {
 	mgr.cancel()
 	mgr.work.Wait()
 }
 
-// Close closes all connections and waits for the Node's goroutines. Call Detach and close
-// the Raft groups first, because they lose their transports.
+// Close closes all connections and waits for the Manager's goroutines. Call Detach and close the Raft groups first,
+// because they lose their transports.
 func (mgr *Manager) Close() error {
 	err := ErrClosed
 	mgr.closed.Do(func() {

@@ -56,7 +56,7 @@ func (mgr *Manager) refuses(ctx context.Context, raftID string) bool {
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// findsClosed is refuses on the member witness.
+// findsClosed asks the member witness to run refuses for raftID, and returns the answer, or false after an error.
 func (mgr *Manager) findsClosed(ctx context.Context, witness, raftID string) bool {
 	client, err := mgr.peerClient(ctx, witness)
 	if err != nil {
@@ -66,8 +66,8 @@ func (mgr *Manager) findsClosed(ctx context.Context, witness, raftID string) boo
 	return reply.GetClosed()
 }
 
-// relayedGroups returns the replicas of a member that sends no heartbeats but can be reached
-// through a relay, or nil. Without them this node would not find the groups that it leads.
+// relayedGroups returns the replicas of a member that sends no heartbeats but can be reached through a relay, or nil.
+// Without this list, this node would not learn which groups that member leads.
 func (mgr *Manager) relayedGroups(raftID string) []*GroupInfo {
 	if len(mgr.relaysTo(raftID)) == 0 {
 		return nil

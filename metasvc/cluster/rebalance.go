@@ -75,8 +75,8 @@ func (mgr *Manager) pause(ctx context.Context, paused bool) (uint64, error) {
 	return res.Revision, err
 }
 
-// requestRun runs on the catalog leader. It makes a run due, together with more changes, and returns the
-// catalog's revision.
+// requestRun runs on the catalog leader. It requests a balancing run, commits the ops in more in the same command, and
+// returns the catalog's revision.
 func (mgr *Manager) requestRun(ctx context.Context, more ...catalog.Op) (uint64, error) {
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()

@@ -73,8 +73,8 @@ type leadership struct {
 	returned  handBack // kept across terms
 }
 
-// mark is a recent commit index. A replica that has reached it lags by no more than the
-// mark's age.
+// mark is a recent commit index that a learner must reach before it is promoted. A replica that has reached index lags
+// by no more than the time since at. newest, taken at nextAt, replaces index after markEvery.
 type mark struct {
 	at, nextAt    time.Time
 	index, newest uint64
@@ -275,7 +275,7 @@ func (mgr *Manager) recordsStep(v *view) step {
 
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
-		// Mark it removed only now: it stops on seeing the mark, and the groups needed it until here.
+		// Drop the node only now: it stops when it sees its removal, and its groups needed it until it had left them.
 		if c.Leaving && members.Committed && !isMember(members, c.Raft) && !v.inDataGroups(c.Raft) {
 			return func(ctx context.Context) error { return mgr.finishRemoval(ctx, c.ID) }
 		}

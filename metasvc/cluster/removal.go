@@ -97,7 +97,7 @@ func (mgr *Manager) startRemoval(ctx context.Context, op *clusterpb.Operation) (
 		return &clusterpb.Outcome{Index: r.Catalog.State().Revision()}, nil
 	case !ok:
 		return nil, unknownNode(node)
-	case m.Leaving: // a refusal now would not stop it
+	case m.Leaving: // the removal has already started, so the checks below could not prevent it
 		return &clusterpb.Outcome{Index: r.Catalog.State().Revision(), Raft: m.Raft}, nil
 	}
 
@@ -219,8 +219,8 @@ func (mgr *Manager) wasRemoved(id string) (found bool) {
 	return found
 }
 
-// checkRemovable returns an error if a group cannot lose the node. The view must be new,
-// because a configuration change that waits for a dead voter cannot be undone.
+// checkRemovable returns an error if a group cannot lose the node. The view must come from viewSince, because a
+// configuration change that waits for a dead voter cannot be undone.
 func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
 	g, _ := v.group(group)
 	left := len(g.GetVoters()) - 1

@@ -48,7 +48,7 @@ func newRollbackDetector(n *Manager) *rollbackDetector {
 // setEpoch records the epoch of the local replica of a group.
 func (d *rollbackDetector) setEpoch(group, epoch uint32) { d.epochs.Store(group, epoch) }
 
-// epoch returns what was passed to setEpoch, or 0.
+// epoch returns the epoch of the local replica of a group, or 0 if setEpoch was not called.
 func (d *rollbackDetector) epoch(group uint32) uint32 {
 	value, _ := d.epochs.Load(group)
 	epoch, _ := value.(uint32)
@@ -74,9 +74,8 @@ func (d *rollbackDetector) Voted(group uint32, raftID string, term uint64) {
 	d.note(group, raftID, func(w *watermark) { w.term = max(w.term, term) })
 }
 
-// noteLeader raises the floors of a peer in the groups that it leads to the index that it has applied.
-// The entries that it has sent prove nothing about its disk, because a leader may send an entry before it
-// has synced it.
+// noteLeader raises the floors of a peer in the groups that it leads to the index that it has applied. The entries that
+// the peer has sent prove nothing about its disk, because a leader may send an entry before it has synced it.
 func (d *rollbackDetector) noteLeader(info *Info) {
 	for _, g := range info.Groups {
 		if g.Leads && d.node.replicas.Load().group(g.Group) != nil {
