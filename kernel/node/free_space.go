@@ -11,8 +11,8 @@ const (
 	ampleSpaceAge = 100 * time.Millisecond
 )
 
-// freeSpace answers frequent questions for the free space of a volume. While there is ample space it
-// repeats a recent answer, which saves a system call for each write. It is safe for concurrent use.
+// freeSpace reports the free space of a volume to frequent callers. While there is ample space it returns a cached
+// reading, which saves a system call for each write. It is safe for concurrent use.
 type freeSpace struct {
 	measure func() (int64, error)
 	ample   atomic.Pointer[spaceReading] // nil unless the last reading was ample

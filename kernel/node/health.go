@@ -24,7 +24,7 @@ func (n *Node) SlowDisk() bool {
 	return log != nil && log.Slow(slowTime)
 }
 
-// AnySlowDisk is cluster.Manager.AnySlowDisk, and false without a cluster.
+// AnySlowDisk reports whether this node or a reachable member has a slow disk. It is false without a cluster.
 func (n *Node) AnySlowDisk() bool { return n.Cluster != nil && n.Cluster.AnySlowDisk() }
 
 // CurrentAlarms returns this node's alarms with up-to-date figures.
@@ -32,7 +32,7 @@ func (n *Node) CurrentAlarms() *alarm.Snapshot {
 	return n.Alarms.Current(n.disk)
 }
 
-// watchAlarms maintains the memory alarm and those for other nodes' disks until the node closes.
+// watchAlarms maintains the memory alarm and the alarms for other nodes' disks until the node closes.
 func (n *Node) watchAlarms() {
 	memory := alarm.NewMemoryGauge(n.cfg.MemoryBytes)
 	memory.Accounts = n.cfg.Accounts

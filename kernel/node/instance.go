@@ -5,9 +5,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 )
 
-// An orchestrator restarts a removed node until it deletes the node's pod, and gives the old volume
-// to a later pod. The node must stay out in the first case and join again in the second. Cluster.Instance
-// tells them apart.
+// An orchestrator may start a removed node on its old data directory in two cases. It restarts the same pod until it
+// deletes the pod, and the node must then stay out of the cluster. Or it gives the old volume to a later pod, and the
+// node must then join again. Cluster.Instance identifies the pod, and so tells the cases apart.
 
 // recordInstance notes that this instance is a member of the cluster.
 func (n *Node) recordInstance() {

@@ -39,7 +39,7 @@ type Config struct {
 	KV      *kv.Store // nil opens a store that the node owns
 	NodeID  string    // empty means the stored ID, or a random one
 	Version string
-	// Starting is cluster.Config.Starting.
+	// Starting reports whether the process has not been ready for clients yet; see cluster.Config.Starting.
 	Starting    func() bool
 	Cluster     Cluster
 	Limits      store.Limits
@@ -60,7 +60,8 @@ type Config struct {
 
 	// OnFailure is called when the replicas fail permanently. It may run before Open returns.
 	OnFailure func(error)
-	// OnCatalog is metasvc.Config.OnApply. It runs before Open returns.
+	// OnCatalog is called for each change of the catalog; see metasvc.Config.OnApply. The first call precedes the
+	// return of Open.
 	OnCatalog func(before, after *catalog.State, changes []catalog.Op)
 
 	// The remaining callbacks are not called before Start; the replicas wait for it.
@@ -73,7 +74,7 @@ type Config struct {
 	// OnYield is called before a planned transfer of a data group's leadership, and must
 	// return when ctx ends. resume is called when the transfer has succeeded or failed.
 	OnYield func(ctx context.Context, group uint32) (resume func())
-	// UpdateCatalog is controller.Client.Update. Only tiered storage needs it.
+	// UpdateCatalog commits a catalog change; see controller.Client.Update. Only tiered storage needs it.
 	UpdateCatalog func(context.Context, func(*controller.Tx) error) error
 	// OnDeadLetters and OnKV are the callbacks of store.Config.
 	OnDeadLetters func(group uint32, b *store.DeadLetterBatch)
@@ -100,12 +101,12 @@ type Cluster struct {
 	// Rejoin makes a member with a corrupt log or checkpoint rejoin as a new node instead
 	// of refusing to start.
 	Rejoin bool
-	// Instance identifies the pod or machine that runs the node. Unless it is empty, a node that was
-	// removed while it had another one rejoins as a new node.
+	// Instance identifies the pod or machine that runs the node. Unless it is empty, a node that was removed while it
+	// had a different Instance rejoins as a new node.
 	Instance string
 	// Zone names the node's failure domain; it may be empty.
 	Zone string
-	// OnClock, Defaulted and Compared are those of cluster.Config.
+	// OnClock, Defaulted and Compared are passed on to cluster.Config.
 	OnClock   func(kernel.ClusterTime)
 	Defaulted []string
 	Compared  map[string]string

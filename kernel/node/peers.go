@@ -88,7 +88,7 @@ func (n *Node) Nodes() []kernel.ClusterNode {
 	return n.Cluster.Known().Nodes
 }
 
-// Loads is cluster.Manager.Loads, and nil without a cluster.
+// Loads returns the last reported loads of the data groups, or nil without a cluster; see cluster.Manager.Loads.
 func (n *Node) Loads() map[uint32]kernel.Load {
 	if n.Cluster == nil {
 		return nil
@@ -320,7 +320,8 @@ func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnIn
 	return n.Cluster.BrokerConn(ctx, raftID)
 }
 
-// PortClosed is cluster.Manager.PortClosed, and false without a cluster.
+// PortClosed reports whether a majority finds the cluster port of a member closed, as after a crash. It is false
+// without a cluster; see cluster.Manager.PortClosed.
 func (n *Node) PortClosed(ctx context.Context, raftID string) bool {
 	return n.Cluster != nil && n.Cluster.PortClosed(ctx, raftID)
 }

@@ -9,11 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// splitPatience is how long a node waits for its own replica of a split's source to create that of the
-// new group, if the new group has a leader that could send it instead.
+// splitPatience limits the wait for a local split. Normally the node's replica of the source group creates the replica
+// of the new group. If the new group has a leader, the node waits this long at most, and then gets the data from that
+// leader instead.
 const splitPatience = time.Minute
 
-// newGroups orders the creation of replicas by splits with their opening. It is safe for concurrent use.
+// newGroups keeps a split from creating a replica that the node is opening or has opened. It is safe for concurrent
+// use.
 type newGroups struct {
 	mu      sync.Mutex
 	opened  map[uint32]bool      // since the process started
@@ -22,7 +24,7 @@ type newGroups struct {
 	creating sync.Mutex // held while a replica is created; acquired before mu
 }
 
-// markOpened ends the time in which a split may create a replica. It waits for one that does.
+// markOpened forbids a split to create the replica of a group from now on. It waits for a creation in progress.
 func (g *newGroups) markOpened(id uint32) {
 	g.creating.Lock()
 	defer g.creating.Unlock()

@@ -75,8 +75,8 @@ func (h objectHome) record(ctx context.Context, location string, replace bool) e
 	})
 }
 
-// RelocateObjects records this node's bucket and prefix as the location of the cluster's remote segments,
-// and returns it. Unless force is set, it must hold the objects of this node's replicas. Errors:
+// RelocateObjects records this node's bucket and prefix as the location of the cluster's remote segments, and returns
+// that location. Unless force is set, the bucket must already hold the objects of this node's replicas. Errors:
 // CodePrecondition, CodeUnavailable.
 func (n *Node) RelocateObjects(ctx context.Context, force bool) (location string, err error) {
 	if n.bucket == nil {

@@ -69,9 +69,9 @@ func (n *Node) ownRecord() []catalog.Node {
 	return []catalog.Node{record}
 }
 
-// initVersion brings the catalog up to the version of the data directory, if this node leads it
-// first. The directory is ahead in a new cluster, whose empty catalog has version.V1. Its nodes admit
-// no peer that lacks the directory's version.
+// initVersion brings the catalog up to the version of the data directory, if this node leads it first. The directory is
+// ahead in a new cluster, whose empty catalog has version.V1. The nodes of that cluster admit no peer that lacks the
+// directory's version.
 func (n *Node) initVersion() {
 	want := n.Identity.ClusterVersion
 	for n.ctx.Err() == nil && n.ClusterVersion() < want {

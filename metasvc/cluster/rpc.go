@@ -202,7 +202,7 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 	if err != nil {
 		return nil, err
 	}
-	if raftID != "" && who.Cluster == "" { // the connection would never register the peer
+	if raftID != "" && who.Cluster == "" { // the peer has not joined, so a pooled connection would never register it
 		_ = c.Close()
 		return nil, &Refusal{Code: transport.CodeStarting, Reason: "the node has not joined a cluster yet"}
 	}

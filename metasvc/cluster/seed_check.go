@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
-// seedCheckInterval is how often a node asks the seeds that are no reachable members for their cluster.
+// seedCheckInterval is how often a node checks which cluster its seeds belong to. Reachable members are skipped.
 const seedCheckInterval = 5 * time.Second
 
 var seedTask = background.Task{

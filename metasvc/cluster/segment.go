@@ -62,9 +62,9 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	return nil, errors.Join(errs...)
 }
 
-// peerTurns counts the requests for each segment, to choose the peer that is asked first. With a single
-// counter, two requests that alternate would each begin with the same peer every time. Segments share the
-// counters, whose number is a prime. It is safe for concurrent use.
+// peerTurns counts the requests for each segment, to choose the peer that is asked first. With a single counter, two
+// requests that alternate would each begin with the same peer every time. Each segment maps to one of a prime number of
+// shared counters. peerTurns is safe for concurrent use.
 type peerTurns [251]atomic.Uint32
 
 func (t *peerTurns) next(group uint32, id uint64) int {
@@ -106,7 +106,7 @@ func openStream[Req any](ctx context.Context, n *Manager, raftID string,
 		return nil, err
 	}
 
-	if old := n.transfers.known(raftID, address); old != nil && old.hasEnded() { // no other call notices that
+	if old := n.transfers.known(raftID, address); old != nil && old.hasEnded() { // no heartbeat notices when it ends
 		n.transfers.forget(raftID, old)
 	}
 	link, err := n.transfers.get(ctx, raftID, address)

@@ -22,7 +22,7 @@ const (
 	defaultReplaceAfter = 5 * time.Minute
 )
 
-// Limits of the settings. The configuration has the same.
+// Limits of the settings. The configuration has the same limits.
 const (
 	maxDataGroups   = 256
 	minReplaceAfter = time.Second
@@ -103,7 +103,7 @@ type heartbeatFile struct {
 type nodeSettings struct {
 	cfg        *Config
 	own        catalog.Settings  // Config.Settings with defaults
-	configured map[string]string // those that the operator has set, by name
+	configured map[string]string // the settings that the operator has set, by name
 
 	heartbeat  atomic.Int64 // what this process runs with; fixed once the node has joined
 	overrides  atomic.Bool  // the node started as the only member and has yet to store configured
@@ -114,7 +114,7 @@ type nodeSettings struct {
 	logged lastLogged
 }
 
-// openSettings chooses the heartbeat of this process. hasPeers is set if it has other members.
+// openSettings chooses the heartbeat of this process. hasPeers is set if the node knows other members.
 func openSettings(cfg *Config, hasPeers bool) (*nodeSettings, error) {
 	s := &nodeSettings{cfg: cfg, own: cfg.Settings, configured: map[string]string{}}
 	s.own.ReplicationFactor = cmp.Or(s.own.ReplicationFactor, defaultFactor)

@@ -12,8 +12,8 @@ func (mgr *Manager) awaitsSplit(d *catalog.DataGroup) bool {
 	return d.Source != 0 && awaits != nil && awaits(d)
 }
 
-// mayCampaign reports whether this node should start the first election of a group that was split off. Its
-// clients then do not wait for an election timeout. A majority of the replicas must be open to vote.
+// mayCampaign reports whether this node should start the first election of a group that was split off. The group's
+// clients then need not wait for an election timeout. A majority of the replicas must be open to vote.
 func mayCampaign(v *view, d *catalog.DataGroup, r *Replica) bool {
 	if d.Source == 0 || d.Replicas[0] != v.self || !r.Raft.AwaitsFirstElection() {
 		return false

@@ -166,8 +166,8 @@ type DiskShortage struct {
 	// Leader is the ID of another node that leads a group and is low on disk space, or "".
 	// A node's in-memory group counts while it needs the disk.
 	Leader string
-	// Short of a group's Voters are low on disk space or unreachable, which leaves no quorum.
-	// Both are 0 if there is no such group.
+	// Short and Voters describe a group that has no quorum left: of its Voters voters, Short are low on disk space or
+	// unreachable. Both are 0 if there is no such group.
 	Short, Voters int
 }
 

@@ -39,7 +39,7 @@ func CertificateName(node string) string { return "trivium-node-" + node }
 // reloadInterval is how long loaded TLS files are cached.
 const reloadInterval = 10 * time.Second
 
-// reloadTask has patience, because the files of a new certificate are replaced one by one.
+// reloadTask tolerates failures for a while, because the files of a new certificate are replaced one by one.
 var reloadTask = background.Task{
 	Name:     "reload",
 	Title:    "The cluster's TLS files cannot be loaded",

@@ -35,9 +35,9 @@ func supported(id Identity) version.Range {
 	return version.Range{Min: version.Number(id.Versions.Min), Max: version.Number(id.Versions.Max)}
 }
 
-// checkVersions refuses a peer unless both nodes support the cluster version, which is the higher
-// of the two that they know. The code is CodeVersion, which stops the peer, only if the peer is at
-// fault. This node learns of its own fault from the answer to its next heartbeat.
+// checkVersions refuses a peer unless both nodes support the cluster version, which is the higher of the two that they
+// know. The code is CodeVersion, which stops the peer, only if the peer is at fault. This node learns that its own
+// program is unsuitable from the answer to its next heartbeat.
 func checkVersions(self, peer Identity) error {
 	if self.Cluster != "" && peer.Cluster != "" && self.Cluster != peer.Cluster {
 		return nil // another cluster's version says nothing about this one

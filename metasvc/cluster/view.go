@@ -70,8 +70,8 @@ func (v *view) zone(raftID string) string {
 // up reports whether a node is reachable.
 func (v *view) up(raftID string) bool { return v.infos[raftID] != nil }
 
-// replica returns the status of a node's replica, or nil if the node is unreachable, has none, or
-// has a stale one.
+// replica returns the status of a node's replica, or nil if the node is unreachable, has none, or has a stale replica,
+// which is one of an earlier recovery epoch.
 func (v *view) replica(raftID string, group uint32) *GroupInfo {
 	if g := v.anyReplica(raftID, group); g.GetEpoch() >= v.infos[v.self].GetEpochs()[group] {
 		return g

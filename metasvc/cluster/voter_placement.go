@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
-// catalogVoterCount returns how many voters the catalog should have. More voters tolerate more
-// failed nodes, but are not used if only the smaller number survives the loss of a zone.
+// catalogVoterCount returns how many voters the catalog should have. Five voters tolerate more failed nodes than three.
+// The catalog still keeps three if they would survive the loss of a zone and five would not.
 func (w *wanted) catalogVoterCount() int {
 	if len(w.members) < maxCatalogVoters || (w.survivesZoneLoss(catalogVoters) && !w.survivesZoneLoss(maxCatalogVoters)) {
 		return catalogVoters

@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// catchUps replaces the lease of a process with a slow disk, which is either marked as slow or lags by
-// more than a lease while the catalog keeps changing. Each of its requests waits until it has applied
-// the revision that a later renewal has returned. Concurrent requests share a renewal.
+// catchUps lets a process with a slow disk serve requests without a lease. Such a process is either marked as slow, or
+// lags by more than a lease while the catalog keeps changing. A request waits for the next renewal to return the
+// controller's revision, and then until the process has applied that revision. This wait is a catch-up. Concurrent
+// requests share a renewal.
 type catchUps struct {
 	needed atomic.Bool   // the disk is slow
 	begun  atomic.Uint64 // number of the last renewal that has begun
@@ -16,7 +17,7 @@ type catchUps struct {
 	pending []catchUp // oldest first; only the goroutine that renews uses it
 }
 
-// catchUp is an answered renewal.
+// catchUp is a renewal that the controller has answered: its number, and the revision that the process must apply.
 type catchUp struct {
 	round    uint64
 	revision uint64
@@ -25,7 +26,8 @@ type catchUp struct {
 // maxCatchUps bounds the pending renewals of a process whose disk hangs.
 const maxCatchUps = 64
 
-// add queues a renewal. Replacing the last one only makes its requests wait for this one.
+// add queues a renewal. If the queue is full or its last renewal has the same revision, next replaces that renewal,
+// whose requests then wait for next.
 func (c *catchUps) add(next catchUp) {
 	if n := len(c.pending); n == maxCatchUps || (n > 0 && c.pending[n-1].revision == next.revision) {
 		c.pending = c.pending[:n-1]
@@ -48,8 +50,8 @@ func (l *lease) applied(revision uint64) {
 	l.changed.Broadcast()
 }
 
-// stayAvailable keeps a slow process available as a lease from start would. If its disk hangs, the
-// controller ends it.
+// stayAvailable keeps a slow process available for as long as a lease that began at start would. If the disk hangs, the
+// controller ends the process.
 func (l *lease) stayAvailable(start time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

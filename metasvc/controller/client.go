@@ -43,7 +43,7 @@ type Config struct {
 	PortClosed func(ctx context.Context, node string) bool
 	// Slow reports whether this node's disk is slow. It must not block. It may be nil.
 	Slow func() bool
-	// AnySlow is like Slow, for the disks of all nodes.
+	// AnySlow reports whether the disk of any node is slow. It must not block. It may be nil.
 	AnySlow func() bool
 	// OnEnded is called after the cluster has ended this node's process and the node has
 	// registered as id, before it gets a lease again. It may be nil.

@@ -13,15 +13,16 @@ import (
 // leasesUntilFence is how many leases a process may go without a renewal before it is fenced.
 const leasesUntilFence = 2
 
-// grants decides for one controller when changes are complete, and which processes to fence and
-// end. It cannot know who holds a lease, because a majority can grant one too.
+// grants tracks the processes for one controller. It decides when a change is complete (applied by every process with a
+// lease), and which processes to fence and end. The controller cannot know exactly who holds a lease, because a process
+// can also get one from a majority of the voters (majority.go).
 type grants struct {
 	cfg  *Config
 	wake chan struct{} // a fenced process has renewed, a port was found closed, or a disk's speed has changed
 
 	mu       sync.Mutex
 	all      map[kernel.ProcessID]*grant
-	commits  []commit      // of the last lease, oldest first
+	commits  []commit      // those within the last lease duration, oldest first
 	expired  uint64        // every lease that began before this revision has expired
 	synced   uint64        // every process with a lease has applied this revision
 	advanced chan struct{} // closed and replaced when synced grows

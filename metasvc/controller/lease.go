@@ -53,7 +53,7 @@ func (l *lease) now() time.Duration { return time.Since(l.origin) }
 // sole reports whether this node is the catalog's leader and only voter.
 func (l *lease) sole() bool { return l.cfg.Catalog.Raft().Lease() == raftgroup.Forever }
 
-// held reads the clock, because timers are late after the process was paused.
+// held reports whether the lease is valid. It reads the clock, because timers are late after the process was paused.
 func (l *lease) held() bool {
 	until := time.Duration(l.until.Load())
 	if until == forever {
@@ -64,8 +64,8 @@ func (l *lease) held() bool {
 
 func (l *lease) available() bool { return l.now() < time.Duration(l.outage.Load()) }
 
-// extend gives process id a lease, unless it is fenced or has ended. The replica must have applied
-// every change that was committed before start. A start of forever is that of the only voter.
+// extend gives process id a lease, unless it is fenced or has ended. The replica must have applied every change that
+// was committed before start. The catalog's only voter passes forever as start.
 func (l *lease) extend(id kernel.ProcessID, start time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,7 +148,8 @@ func (c *Client) HasLease() bool { return c.lease.held() }
 // It does not block.
 func (c *Client) Available() bool { return c.lease.available() }
 
-// AwaitRenewal is AwaitLease, but waits only while the node is available and stop is open.
+// AwaitRenewal waits as AwaitLease does, and reports whether it succeeded. It gives up when the node becomes
+// unavailable or stop is closed.
 func (c *Client) AwaitRenewal(stop <-chan struct{}) bool { return c.lease.await(stop, true) }
 
 // AwaitLease waits until State has every change that was complete before the call. That takes a

@@ -19,8 +19,8 @@ func (s replicaServer) LastChange(context.Context, *kernelpb.Empty) (*controller
 	return &controllerpb.LastChangeResponse{Index: s.c.cfg.Catalog.Raft().LastChange(), Synced: s.c.Synced()}, nil
 }
 
-// renewWithoutController asks the voters whenever the lease runs low, as it does during an
-// election. It returns when ctx ends.
+// renewWithoutController extends the lease when it runs low, as it does during an election, if a majority of the voters
+// confirms that this node has applied every change. It returns when ctx ends.
 func (c *Client) renewWithoutController(ctx context.Context, id kernel.ProcessID) {
 	for {
 		select {

@@ -91,7 +91,8 @@ func (s *service) Commit(ctx context.Context, req *controllerpb.CommitRequest) (
 	return &controllerpb.CommitResponse{Progress: s.grants.progress(), Refused: kernelpb.NewError(refused)}, nil
 }
 
-// commit returns a zero result after a conflict or a refusal.
+// commit checks a command for conflicts and commits it. refused is the error of an op that the catalog has rejected.
+// The result is zero after a conflict or a refusal.
 func (s *service) commit(ctx context.Context, req *controllerpb.CommitRequest) (res catalog.Result, refused, err error) {
 	cmd, err := catalog.DecodeCommand(req.Command)
 	if err != nil {

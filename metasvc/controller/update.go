@@ -104,14 +104,15 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 	}
 }
 
-// Do is Update for ops that do not depend on the state.
+// Do commits ops that do not depend on the state, and so need no locks. It waits for the other processes as Update
+// does.
 func (c *Client) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
 	return c.do(ctx, true, ops...)
 }
 
-// Submit is Do, but returns without waiting for the other processes. See Lagging.
+// Submit commits ops as Do does, but returns without waiting for the other processes to apply them. See Lagging.
 func (c *Client) Submit(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -132,8 +133,8 @@ func (c *Client) do(ctx context.Context, sync bool, ops ...catalog.Op) (catalog.
 	}
 }
 
-// commit makes one attempt. Without a result or err, the command will never be applied, and the
-// local replica has the commands that caused the conflict or the refusal.
+// commit makes one attempt to commit tx. If res and err are both nil, the command will never be applied, and the local
+// replica has the commands that caused the conflict or the refusal.
 func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Result, refused, err error) {
 	if ctx.Err() != nil {
 		return nil, nil, errBusy

@@ -8,10 +8,11 @@ import (
 )
 
 const (
-	// minGain is the least by which a change must lower the excess. It is that of a node 5 % above its limit.
+	// minGain is the least by which a change must lower the excess, the measure of a node's overload (see limits). It
+	// equals the excess of a node that is 5 % above its limit.
 	minGain = 0.05 * 0.05
-	// maxPassedOn is the largest part of its leader's excess that a group may pass on to the next one.
-	// It keeps a group that is too large for any node from going round.
+	// maxPassedOn limits a move of a leadership: the new leader's excess may grow by at most this fraction of what the
+	// old leader's excess falls. It keeps a group that is too large for any node from moving in circles.
 	maxPassedOn = 0.7
 )
 
@@ -91,8 +92,8 @@ func (p *Planner) MayDelete(g *Group) bool {
 	return g.Ready && !g.Pinned && (g.Dedicated || p.sharedGroups() > cmp.Or(p.Count, len(p.Nodes)))
 }
 
-// unusedGroup returns a group that can be deleted, or nil. Each node keeps one to lead, which takes
-// new topics.
+// unusedGroup returns a group that can be deleted, or nil. Each node keeps at least one group to lead, so that it can
+// get new topics.
 func (p *Planner) unusedGroup() *Group {
 	for _, g := range slices.Backward(p.Groups) {
 		if g.Unused && p.available(g) && p.MayDelete(g) && (g.Dedicated || p.member(g.Replicas[0]).leaders > 1) {
@@ -102,7 +103,7 @@ func (p *Planner) unusedGroup() *Group {
 	return nil
 }
 
-// choice is the best of the moves that it has been offered.
+// choice is the best move that Planner.offer has seen so far.
 type choice struct {
 	move
 	gain  float64

@@ -16,7 +16,7 @@ const (
 	negligible = 1e-9
 )
 
-// floors holds the differences between a node and the mean that never count, however low the mean is.
+// floors holds, for each kind of load, the amount by which a node may always exceed the mean, however low the mean is.
 var floors = kernel.Load{
 	kernel.LoadQueues:      1,
 	kernel.LoadPartitions:  1,
@@ -26,7 +26,7 @@ var floors = kernel.Load{
 	kernel.LoadByteRate:    256 << 10,
 }
 
-// lightBytes and lightSessions limit the groups that are moved without a throttle.
+// A group below lightBytes and lightSessions is light: it is cheap to copy, so it is moved without a throttle.
 const (
 	lightBytes    = 8 << 20
 	lightSessions = 10_000
@@ -92,7 +92,7 @@ func (l *limits) growth(load, more *kernel.Load, sign float64) (sum float64) {
 
 func square(x float64) float64 { return x * x }
 
-// census is what a Planner derives from its fields.
+// census holds the sums per node and the load limits, which takeCensus derives from the fields of a Planner.
 type census struct {
 	members     map[string]*member
 	up          []*member // in the order of Planner.Nodes
@@ -191,8 +191,8 @@ func (c *census) assign(g *Group, replicas []string) {
 	c.count(g, 1)
 }
 
-// spreadExcess is the excess of a node that leads some partitions of one spread topic. It may lead
-// a quarter more than its share.
+// spreadExcess returns the excess of a node that leads the given number of partitions of one spread topic. The node may
+// lead a quarter more than its share.
 func (c *census) spreadExcess(topic kernel.TopicID, partitions int) float64 {
 	share := max(c.shares[topic], 1)
 	return square(float64(max(partitions-share-share/4, 0)) / float64(share))
@@ -207,7 +207,7 @@ func (c *census) ledExcess(m *member) float64 {
 	return sum
 }
 
-// ledChange returns how much a node's excess grows if it leads sign times g more.
+// ledChange returns how much a node's excess grows if the node starts (sign 1) or stops (sign -1) leading g.
 func (c *census) ledChange(m *member, g *Group, sign int) float64 {
 	change := c.led.growth(&m.led, &g.Load, float64(sign))
 	for topic, n := range g.Spread {
@@ -216,7 +216,7 @@ func (c *census) ledChange(m *member, g *Group, sign int) float64 {
 	return change
 }
 
-// storedChange returns how much a node's excess grows if it stores sign times g more.
+// storedChange returns how much a node's excess grows if the node gets (sign 1) or loses (sign -1) a replica of g.
 func (c *census) storedChange(m *member, g *Group, sign int) float64 {
 	stored := Stored(g.Load)
 	return c.stored.growth(&m.stored, &stored, float64(sign))
@@ -252,14 +252,14 @@ func (m move) copies() (from, to string) {
 type Imbalance struct {
 	// Any is set if a node has somewhat more than the mean of anything. A run then balances by load.
 	Any bool
-	// Partitions counts those of spread topics that nodes lead above their limits.
+	// Partitions counts the partitions of spread topics that nodes lead above their limits.
 	Partitions int
-	// Report describes the load that exceeds its mean most, if that is by much. Otherwise it is empty.
+	// Report describes the load that exceeds its mean most. It is empty unless the difference is above reportTolerance.
 	Report string
 }
 
-// A load is uneven only if it exceeds the mean by startFloors times the floor. It is reported if it also
-// exceeds it by reportTolerance.
+// A load is uneven only if it exceeds the mean by startFloors times the floor. The load is reported if it also exceeds
+// the mean by the fraction reportTolerance.
 const (
 	reportTolerance = 0.3
 	startFloors     = 4

@@ -8,9 +8,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// A disk has two limits above its alarm. No step may take it below the lower one, even at its peak.
-// Below the higher one it is short, and passes groups to disks that stay above theirs. A disk that is not
-// short never passes a group to one that would become short, so no group goes back and forth.
+// A disk has two thresholds of free space above the level of its alarm. No step may take the disk below the lower
+// threshold, even at the step's peak (see Disk.Takes). Below the higher threshold the disk is called short, and its
+// groups move to disks that would not become short. A disk that is not short never passes a group to a disk that would
+// become short, so no group goes back and forth.
 
 const (
 	// CopyRate is the bytes per second at which a node sends segments to a replica that moves only for
@@ -29,8 +30,8 @@ type Disk struct {
 	Floor      int64 // the alarm is raised below this much free space
 }
 
-// Takes reports whether the disk stays clear of its alarm with that many more bytes. The margin is twice
-// that by which an alarm is cleared.
+// Takes reports whether the disk stays clear of its alarm with that many more bytes. The required margin above Floor is
+// twice the margin at which an alarm is cleared.
 func (d Disk) Takes(bytes int64) bool { return d.Size == 0 || d.Free-bytes >= d.Floor+d.Floor/4 }
 
 // lacks returns by how much the disk would be short with that many more bytes. It is not positive for
@@ -80,17 +81,17 @@ func (p *Planner) cramped(g *Group) string {
 	return ""
 }
 
-// hold records a step that is left out, unless one has been.
+// hold sets Held to the reason why a step is left out, unless Held has a reason already.
 func (p *Planner) hold(format string, args ...any) {
 	if p.Held == "" {
 		p.Held = fmt.Sprintf(format, args...)
 	}
 }
 
-// name returns how messages call a node.
+// name returns the node's name for messages.
 func (m *member) name() string { return cmp.Or(m.Name, m.ID) }
 
-// reliefMove returns a move of a whole group off the shortest disk that another node can relieve.
+// reliefMove returns a move of a replica off a short disk, or the zero move. It tries the fullest disk first.
 func (p *Planner) reliefMove() move {
 	short := slices.DeleteFunc(slices.Clone(p.up), func(m *member) bool { return !m.short() })
 	slices.SortStableFunc(short, func(a, b *member) int {

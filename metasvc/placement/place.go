@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Place extends placed, the data groups of a topic's first partitions, to count partitions. Each counts
-// as kind. It chooses among groups.
+// Place chooses among groups a data group for each new partition of a topic. placed holds the groups of the existing
+// partitions, and the result extends it to count partitions. kind is the kind of load that a partition adds.
 //
 // A partition goes to the preferred leader with the fewest partitions of this topic, and then with the
 // fewest of its kind. Sessions, bytes and rates make a leader count as having up to a tenth more. A

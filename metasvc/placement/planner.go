@@ -126,7 +126,7 @@ func (p *Planner) Unpin() {
 	}
 }
 
-// inZone counts the replicas of g in a zone, except the one on the node without.
+// inZone counts the replicas of g in a zone, ignoring the replica whose Raft ID is given as without.
 func (p *Planner) inZone(g *Group, zone, without string) (count int) {
 	for _, id := range g.Replicas {
 		if zone != "" && id != without && p.member(id).Zone == zone {
@@ -141,10 +141,9 @@ func (p *Planner) neighbors(g *Group, raftID string) int {
 	return p.inZone(g, p.member(raftID).Zone, raftID)
 }
 
-// candidate returns the best node for a replica of g that replaces the one on the node without,
-// which may be empty, or nil. It prefers a node with disk space, then the zone with the fewest
-// replicas of g, then a node that would not become short or store too much, then the one with the
-// fewest replicas.
+// candidate returns the best node for a new replica of g, or nil. without is the Raft ID of the replica that is being
+// replaced, or empty. It prefers a node with disk space, then the zone with the fewest replicas of g, then a node that
+// would not become short or store too much, then the one with the fewest replicas.
 func (p *Planner) candidate(g *Group, without string) (best *member) {
 	var bestRank [5]float64
 	for _, n := range p.up {

@@ -6,9 +6,10 @@ import (
 	"slices"
 )
 
-// Data is copied for balance only during a run. A run is due when the members change and on request. It
-// balances by load if that is uneven then, or when a topic has been spread. It ends when the planner has no
-// more changes. Traffic never starts one, because it comes in waves that no copy could follow.
+// Data is copied for balance only during a run, which is one series of balancing steps. A run starts when the members
+// change, and on request. It also balances by load if the load is uneven at that time, or when a topic has been spread.
+// A run ends when the planner has no more changes. Traffic alone never starts a run, because it varies faster than data
+// could be copied.
 
 // Phase is the state of a Run.
 type Phase uint8

@@ -72,7 +72,7 @@ func (g *Group) part(id uint32, units []Unit) *Group {
 	return part
 }
 
-// split is like part, and takes the units from g.
+// split returns the new group as part does, and also removes the units and their load from g.
 func (g *Group) split(id uint32, units []Unit) *Group {
 	part := g.part(id, units)
 	g.Load = g.Load.Plus(part.Load.Times(-1))
@@ -89,8 +89,9 @@ func (g *Group) split(id uint32, units []Unit) *Group {
 	return part
 }
 
-// bestSplit returns a split for the node with the highest excess that has one. It is chosen by the gain
-// of the move of the new group, which bestLoadMove finds next.
+// bestSplit returns a split that relieves an overloaded node, trying the node with the highest excess first. A split
+// moves no load by itself, so it is rated by the gain of moving the new group afterwards, which bestLoadMove finds
+// next.
 func (p *Planner) bestSplit() (_ Change, ok bool) {
 	groups, limit := p.sharedGroups(), GroupsPerNode*len(p.up)
 	if p.Units == nil || p.Count != 0 || groups >= 2*limit {
@@ -152,7 +153,7 @@ func (p *Planner) bestSplitOf(g *Group, from *member) (best choice) {
 	for _, aim := range []aim{upToMean, halfDifference} {
 		for _, to := range targets {
 			part := g.part(p.nextID(), p.divide(units, from, to, aim))
-			// or the group can move as it is
+			// If nothing would remain, the group can move as it is and needs no split.
 			remains := len(part.units) < len(units) || p.sizable(g.Load.Plus(part.Load.Times(-1)))
 			if remains && (p.sizable(part.Load) || p.crowded(from, part)) {
 				p.offerLeader(&best, part, to, true)
@@ -175,7 +176,8 @@ func (p *Planner) sizable(l kernel.Load) bool {
 	return false
 }
 
-// targets returns the nodes that have the least of what a node leads too much of in g, best first.
+// targets returns up to splitTargets nodes that could lead a part of g instead of from, best first. The best nodes have
+// the least of the kinds of load of which from leads too much.
 func (p *Planner) targets(g *Group, from *member) (best []*member) {
 	var weights kernel.Load
 	for k, scale := range p.led.scale {
@@ -218,10 +220,12 @@ func (p *Planner) targets(g *Group, from *member) (best []*member) {
 // aim returns how much of one kind of load a node should pass to another.
 type aim func(from, to, mean float64) float64
 
-// upToMean fills the other node once, which takes the fewest splits.
+// upToMean passes half the difference, but no more than brings the other node up to the mean. Filling each node once
+// takes the fewest splits.
 func upToMean(from, to, mean float64) float64 { return max(min((from-to)/2, mean-to), 0) }
 
-// halfDifference also relieves a node if every unit would take the other one above the mean.
+// halfDifference passes half the difference. Unlike upToMean, it relieves a node even if every unit would take the
+// other node above the mean.
 func halfDifference(from, to, _ float64) float64 { return max((from-to)/2, 0) }
 
 // divide chooses the units that one node should pass to another. It has an aim for each kind of load
@@ -263,8 +267,8 @@ func (p *Planner) divide(units []Unit, from, to *member, aim aim) (taken []Unit)
 	return taken
 }
 
-// largestFirst returns a copy of units, by descending size. A partition of a spread topic also
-// has the size that it has within its topic.
+// largestFirst returns a copy of units, by descending size. For a partition of a spread topic, the size also includes
+// its fraction of a node's share of that topic.
 func (p *Planner) largestFirst(units []Unit) []Unit {
 	order, sizes := make([]int, len(units)), make([]float64, len(units))
 	for i, u := range units {

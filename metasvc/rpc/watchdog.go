@@ -11,7 +11,7 @@ import (
 // minRate is the rate in bytes per second below which a request counts as not moving.
 const minRate = 16 << 10
 
-// Meter is implemented by the AuthInfo of a connection that knows how far its output has come.
+// Meter is implemented by the AuthInfo of a connection that knows how much of its output the peer has received.
 type Meter interface {
 	// Delivered returns the number of bytes that the peer has received. It must not block.
 	Delivered() uint64
@@ -89,7 +89,8 @@ func (w *Watchdog) check() {
 	}
 }
 
-// hasExpired sets the timer again if a request of the given size may still be moving.
+// hasExpired reports whether the wait is over. If a request of the given size may still be in transfer, it sets the
+// timer again and returns false.
 func (w *Watchdog) hasExpired(size int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -76,7 +76,7 @@ func (r Range) Check(program string, n Number, release string) error {
 	return fmt.Errorf("%w %d: %s supports cluster version %v; %s", ErrUnsupported, n, program, r, advice)
 }
 
-// Check is Range.Check for this program.
+// Check returns an error unless this program supports cluster version n; see Range.Check.
 func Check(n Number, release string) error {
 	if known := n.Release(); known != "" {
 		release = known

@@ -92,8 +92,8 @@ func (m *Monitor) Update(fn func(*Snapshot)) {
 	}
 }
 
-// SetDisk raises or clears the alarm for this node's disk, which the store logs. leads says
-// whether the node leads a data group.
+// SetDisk raises or clears the alarm for this node's disk. It logs nothing, because the store does. leads says whether
+// the node leads a data group.
 func (m *Monitor) SetDisk(low, leads bool, free, floor int64) {
 	m.Update(func(now *Snapshot) {
 		switch {

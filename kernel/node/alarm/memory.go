@@ -135,7 +135,7 @@ func (m *MemoryGauge) checkAccounts(monitor *Monitor) bool {
 	return true
 }
 
-// nameLargest gives the alarm the tenant that holds the most.
+// nameLargest records which tenant holds the most memory, so that the alarm's reason can name it.
 func (m *MemoryGauge) nameLargest(monitor *Monitor) {
 	var largest string
 	if list := m.Accounts.List(); len(list) > 0 {

@@ -64,7 +64,7 @@ func (a *archiveWriter) commit(manifest []byte) error {
 	return a.tar.Close()
 }
 
-// abort tells the reader the cause, which is possible only between two files.
+// abort appends a file with the cause, so that the reader learns it. That works only between two files of the archive.
 func (a *archiveWriter) abort(cause error) error {
 	if a.started {
 		_ = a.write(failureName, []byte(cause.Error())) // the missing manifest marks the failure anyway

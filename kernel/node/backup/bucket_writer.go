@@ -77,7 +77,8 @@ func has(sizes map[objectstore.Checksum]int64, f backupFile) bool {
 
 func (w *bucketWriter) String() string { return w.bucket.manifestKey(w.job.manifest.ID) }
 
-// put reads a file twice, because its checksum is its key.
+// put uploads a file unless the bucket has its content. It reads the file twice, because the checksum is the object's
+// key and must be known first.
 func (w *bucketWriter) put(in input) (sum objectstore.Checksum, err error) {
 	j := w.job
 	if in.path != "" {
@@ -108,8 +109,8 @@ func (w *bucketWriter) upload(in input) error {
 	return errors.Join(w.bucket.store.Put(w.job.ctx, w.bucket.fileKey(in.Sum), f, in.Size, in.Sum), f.Close())
 }
 
-// commit first checks that the files are still there. A node that has lost the lock may have had
-// a deletion under way, and a lifecycle rule may delete at any time.
+// commit stores the manifest, after checking that all files are still in the bucket. A node that has lost the lock may
+// have had a deletion under way, and a lifecycle rule may delete at any time.
 func (w *bucketWriter) commit(manifest []byte) error {
 	j := w.job
 	sizes, err := w.bucket.files(j.ctx)

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
-// stateKey is the catalog value that holds a backuppb.State.
+// stateKey is the key of the catalog value that holds a backuppb.State.
 const stateKey = "backup"
 
 var (
@@ -30,8 +30,7 @@ type bucketLock struct {
 	now           func() time.Time
 }
 
-// stateIn returns a copy of the stored state. That of another cluster, which a restore has
-// brought along, is ignored.
+// stateIn returns a copy of the stored state. A state that belongs to another cluster, as after a restore, is ignored.
 func (l *bucketLock) stateIn(c *catalog.State) *backuppb.State {
 	state := new(backuppb.State)
 	if value, _ := c.Value(stateKey); proto.Unmarshal(value, state) != nil || state.Cluster != l.cluster {
@@ -46,7 +45,8 @@ func (l *bucketLock) mine(state *backuppb.State) bool {
 	return state.Running != nil && kernel.ProcessID(state.Running.Process) == l.controller.Process()
 }
 
-// abandoned reports whether acquire would end the running backup.
+// abandoned reports whether the state lists a running backup that no longer runs: its process has ended or is unknown,
+// or it is this process, which is not making a backup when it asks. acquire ends such a backup.
 func (l *bucketLock) abandoned(c *catalog.State, state *backuppb.State) bool {
 	holder := kernel.ProcessID(state.Running.GetProcess()) // 0 if it took the lock before it had registered
 	return state.Running != nil && (holder == 0 || l.mine(state) || c.ProcessEnded(holder))

@@ -32,8 +32,9 @@ func (j *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.Re
 	}
 
 	content, size, err := j.openRemoteSegment(f, key, openLocal)
-	// An object that the cluster cannot have deleted yet is lost. Otherwise the backup was too slow
-	// and fails; the next one to the bucket gets further, because it reuses the stored files.
+	// Tiered storage keeps an unused object for DeleteDelay. If the object is missing well before that, it is lost.
+	// Otherwise the backup was too slow and fails; the next backup to the bucket gets further, because it reuses the
+	// stored files.
 	if errors.Is(err, objectstore.ErrNotFound) && j.node.Now().Sub(j.manifest.Begun) < j.node.DeleteDelay/2 {
 		j.manifest.Corrupt = append(j.manifest.Corrupt, f.Name)
 		return nil

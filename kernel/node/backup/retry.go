@@ -17,7 +17,7 @@ const (
 	retryMax = 2 * time.Second
 )
 
-// barrier is Source.Barrier across leader changes.
+// barrier calls Source.Barrier, and retries across leader changes.
 func (j *job) barrier(ctx context.Context, group uint32) (index uint64, err error) {
 	retry(ctx, func() bool {
 		index, err = j.node.Barrier(ctx, group)
@@ -26,8 +26,8 @@ func (j *job) barrier(ctx context.Context, group uint32) (index uint64, err erro
 	return index, err
 }
 
-// fetch is Source.Fetch across leader changes. It retries every error, because those of a stream
-// have no code. ctx ends only the retries; the stream lasts as long as the job.
+// fetch calls Source.Fetch, and retries across leader changes. It retries every error, because the errors of a stream
+// have no kernel code. ctx ends only the retries; the stream lasts as long as the job.
 func (j *job) fetch(ctx context.Context, group uint32) (stream io.ReadCloser, err error) {
 	retry(ctx, func() bool {
 		stream, err = j.node.Fetch(j.ctx, group)

@@ -46,8 +46,8 @@ type Config struct {
 	Logger      zerolog.Logger
 }
 
-// Service runs the backups of a node, and with the other nodes those on the cluster's schedule.
-// It is safe for concurrent use, and is a prometheus.Collector. Its errors have a kernel code.
+// Service runs the backups that are requested from this node, and shares the cluster's scheduled backups with the other
+// nodes. It is safe for concurrent use, and is a prometheus.Collector. Its errors have a kernel code.
 type Service struct {
 	cfg     Config
 	started time.Time
@@ -55,7 +55,7 @@ type Service struct {
 	running sync.Mutex // held during a backup of this node
 }
 
-// NewService returns a Service. The schedule needs Run.
+// NewService returns a Service. Scheduled backups are made only while Run is running.
 func NewService(cfg Config) *Service {
 	cfg.Schedule.Keep = cmp.Or(cfg.Schedule.Keep, defaultKeep)
 	return &Service{
@@ -86,8 +86,8 @@ func (s *Service) Write(ctx context.Context, request Request) (Report, error) {
 	return s.writeBucket(ctx, context.WithoutCancel(ctx), request)
 }
 
-// writeBucket makes a backup, prunes, and records the outcome unless recording ends first. The
-// caller has acquired the lock.
+// writeBucket makes a backup, prunes, and records the outcome unless the context recording ends first. The caller has
+// acquired the lock.
 func (s *Service) writeBucket(ctx, recording context.Context, request Request) (Report, error) {
 	request.checkLock = s.lock.check
 	report, err := s.cfg.Write(ctx, request)
@@ -150,7 +150,7 @@ func (s *Service) runIfDue(ctx context.Context) {
 func (s *Service) next(state *backuppb.State) time.Time {
 	interval := s.cfg.Schedule.Interval
 	begun := state.Success.GetBegun()
-	if state.Failure.GetId() != "" { // an earlier repeat would lack the same segments
+	if state.Failure.GetId() != "" { // the backup lacked segments, and an early retry would lack them too
 		begun = max(begun, state.Failure.Begun)
 	}
 
@@ -246,8 +246,8 @@ func (s *Service) List(ctx context.Context) ([]Listed, error) {
 	return list, nil
 }
 
-// Verify is the package's Verify for a backup of the cluster in the bucket. id may be Latest.
-// Errors: CodeNotFound, CodePrecondition (invalid manifest, or no object store), CodeUnavailable.
+// Verify checks the files of one of the cluster's backups in the bucket, and returns the names of the damaged files. id
+// may be Latest. Errors: CodeNotFound, CodePrecondition (invalid manifest, or no object store), CodeUnavailable.
 func (s *Service) Verify(ctx context.Context, id string, progress func(done, total int64)) (Summary, []string, error) {
 	if s.cfg.Objects == nil {
 		return Summary{}, nil, errNoBucket

@@ -35,7 +35,8 @@ type localReplica struct {
 	head *backuppb.Header
 }
 
-// openLocal waits until a replica has a checkpoint that covers index, and protects it.
+// openLocal waits until a replica has a checkpoint that covers index, and keeps the checkpoint's files from being
+// deleted until close.
 func openLocal(ctx context.Context, fsys vfs.FS, store *store.Replica, index uint64) (*localReplica, error) {
 	data, err := store.Backup(ctx, index)
 	if err != nil {

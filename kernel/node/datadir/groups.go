@@ -80,7 +80,8 @@ func StoredGroups(fsys vfs.FS, dir string, w *wal.WAL) (ids []uint32, err error)
 	return ids, nil
 }
 
-// dropMark holds the arguments of raftgroup.Retire, and the epoch to which they belong.
+// dropMark is the content of the file that marks a deletion in progress. It holds the arguments of raftgroup.Retire,
+// and the epoch to which they belong.
 type dropMark struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
@@ -121,7 +122,7 @@ func CreateGroup(fsys vfs.FS, dir string, log *wal.Group, write func(dir string,
 		return err
 	}
 	if term, index := raftgroup.Retired(log); term > 0 || index > 0 {
-		return fsys.SyncDir(dir) // an earlier call may have failed to
+		return fsys.SyncDir(dir) // an earlier call may have failed to sync it
 	}
 	if err := writeDropMark(fsys, dir, log.ID(), dropMark{Unfinished: true}); err != nil {
 		return err

@@ -144,7 +144,7 @@ func (r *recovery) listGroups() error {
 	return errors.Join(err, derr)
 }
 
-// parts are the directories that are worked on.
+// parts returns the subdirectories that a repair may change, and that are therefore copied first.
 func (r *recovery) parts() []string {
 	list := []string{WALDir, CatalogDir}
 	for _, id := range r.groups {
@@ -193,7 +193,7 @@ func (r *recovery) recordIn(log *wal.Group, raftID string) error {
 		return err
 	}
 	if err := raftgroup.BootstrapLog(log, newest, []raftgroup.Server{{ID: raftID, Address: raftID}}); err != nil {
-		// if all of it is lost
+		// BootstrapLog is needed if the whole catalog was lost.
 		return err
 	}
 

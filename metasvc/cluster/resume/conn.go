@@ -37,8 +37,8 @@ const (
 
 	flagPing = 1
 
-	// Check pings after busyChecks calls without input if there are unacknowledged bytes, and
-	// otherwise after idleChecks. The answer is due within answerChecks.
+	// Check sends a ping after busyChecks calls without input if there are unacknowledged bytes, and otherwise after
+	// idleChecks calls. The answer is due within answerChecks more calls.
 	busyChecks   = 2
 	idleChecks   = 5
 	answerChecks = 2
@@ -129,7 +129,7 @@ func (c *Conn) startPath(conn net.Conn, number uint64) {
 	c.flushSoon()
 }
 
-// Check pings a silent peer and reports Stalled. The dialer calls it at a regular interval.
+// Check pings a silent peer and returns the result of Stalled. The dialer calls Check at a regular interval.
 func (c *Conn) Check() (stalled bool) {
 	c.mu.Lock()
 	c.silent++
@@ -344,7 +344,7 @@ func (c *Conn) closeRetired() {
 	c.retired = nil
 }
 
-// failPath ends the stream unless it has left p.
+// failPath ends the stream if p is still its current path.
 func (c *Conn) failPath(p *path, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
