@@ -396,7 +396,7 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 	return nil
 }
 
-// takeOut moves a directory's files aside.
+// takeOut moves a directory's files aside. In a dry run it deletes the scratch copy of the directory instead.
 func (r *recovery) takeOut(dir string) error {
 	if r.work != r.dir {
 		return removeAll(r.fs, dir)

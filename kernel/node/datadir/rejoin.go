@@ -73,7 +73,7 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 	return nil
 }
 
-// ReadRejoin returns nil if there is no file.
+// ReadRejoin returns the plan that PlanRejoin has persisted, or nil if no rejoin is in progress.
 func ReadRejoin(fsys vfs.FS, dir string) (*Rejoin, error) {
 	r := &Rejoin{}
 	err := statefile.Read(fsys, path.Join(dir, RejoinName), r)

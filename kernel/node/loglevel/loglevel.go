@@ -25,7 +25,8 @@ func Parse(name string) (zerolog.Level, error) {
 	return zerolog.ParseLevel(name)
 }
 
-// Set changes the level, and writes the change to log whatever the levels are. Errors: CodeInvalid.
+// Set changes the level, and logs the change even if the old or the new level would hide that line. Errors:
+// CodeInvalid.
 func Set(log zerolog.Logger, name string) error {
 	level, err := Parse(name)
 	if err != nil {

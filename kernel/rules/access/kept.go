@@ -23,7 +23,8 @@ func (d *Directory) IsAdministrator(user string) bool {
 	return slices.Contains(d.Tags(kernel.Identity{User: user}), kernel.TagAdministrator)
 }
 
-// IsKept reports whether an owner is orphaned, but still acts with the copy of an administrator's rules.
+// IsKept reports whether an owner is a kept owner: one that is orphaned (see orphan.go), but still acts with the copy
+// of an administrator's rules.
 func IsKept(owner kernel.Owner) bool {
 	if !owner.Orphaned() {
 		return false

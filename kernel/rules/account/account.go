@@ -5,7 +5,8 @@
 // threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking 6(2), 1998): a tenant that is
 // alone gets four fifths, the largest tenant is refused first, and the rest remains for smaller ones.
 //
-// Memory that frees itself is waited for, not refused: see [Reservation] for input and [Watch] for output.
+// Buffers are freed as data flows, so a connection that needs one waits instead of being refused: see [Reservation] for
+// input and [Watch] for output.
 //
 // Charges are estimates. The ledger also learns the size of the heap, so memory that no account
 // holds is not taken to be free.
@@ -100,7 +101,7 @@ func (a *Account) Room(k Kind) int64 {
 	return min(a.nodeRoom(k), a.quotaRoom(k))
 }
 
-// nodeRoom is Room without the quota.
+// nodeRoom returns the room that the node's free memory allows, ignoring the tenant's quota.
 func (a *Account) nodeRoom(k Kind) int64 {
 	l := a.ledger
 	total := a.total.Load()
@@ -115,7 +116,7 @@ func (a *Account) nodeRoom(k Kind) int64 {
 // quota can log in and delete something.
 const loginRoom = 256 << 10
 
-// quotaRoom is Room without the node's limit.
+// quotaRoom returns the room that the tenant's quota allows, ignoring the node's free memory.
 func (a *Account) quotaRoom(k Kind) int64 {
 	quota := a.quota.Load()
 	if quota < 0 {
@@ -141,7 +142,8 @@ func (a *Account) Admit(k Kind, n int64) error {
 	return a.Refuse(k, n)
 }
 
-// Charge is Admit followed by Add. Concurrent calls can together exceed a limit by their own sizes.
+// Charge charges n bytes if Admit allows them, and otherwise returns the refusal. Concurrent calls can together exceed
+// a limit by their own sizes.
 func (a *Account) Charge(k Kind, n int64) error {
 	if err := a.Admit(k, n); err != nil {
 		return err

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// If the network is faster than the disk, readers fill the whole Input with complete messages that only wait
-// for the log. They could as well wait in their sockets. A Backlog therefore counts the complete large messages of a
-// tenant, and no connection begins to read another one while there are too many.
+// If the network is faster than the disk, readers fill the whole Input with complete messages that only wait for the
+// log. Those messages could just as well wait in their sockets. A Backlog therefore counts the complete large messages
+// of a tenant, and no connection begins to read another one while there are too many.
 //
 // These invariants hold:
 //
@@ -26,7 +26,7 @@ const (
 	releaseInterval = 10 * time.Millisecond
 )
 
-// Backlog is the complete large messages of a tenant that the log has not taken yet. It is safe for concurrent use.
+// Backlog counts the complete large messages of a tenant that the log has not taken yet. It is safe for concurrent use.
 type Backlog struct {
 	mu        sync.Mutex
 	bytes     int

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Pool is one use of buffers, such as the output of a protocol. Each tenant has its own Buffer in
-// it. It is safe for concurrent use, and must not be copied.
+// Pool groups the buffers for one purpose, such as the output of a protocol. Each tenant has its own Buffer in the
+// Pool. A Pool is safe for concurrent use, and must not be copied.
 type Pool struct {
 	// Limit is the most that a Buffer holds even if its account has more room, in bytes.
 	Limit int

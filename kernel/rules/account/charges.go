@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Charges is the memory of one kind that a table holds for several tenants, and that is freed all at
+// Charges tracks the memory of one kind that a table holds for several tenants, so that all of it can be released at
 // once, as at the end of a leader's term. It is safe for concurrent use.
 type Charges struct {
 	ledger *Ledger
@@ -20,14 +20,15 @@ type charge struct {
 	bytes   int64
 }
 
-// Until returns Charges that are released when ctx ends. Later ones are ignored.
+// Until returns Charges that are released when ctx ends. Calls of Add after that are ignored.
 func (l *Ledger) Until(ctx context.Context, k Kind) *Charges {
 	c := &Charges{ledger: l, kind: k, tenants: make(map[string]*charge)}
 	context.AfterFunc(ctx, c.release)
 	return c
 }
 
-// Add is Account.Add for a tenant. It does nothing if c is nil.
+// Add charges n bytes to a tenant regardless of any limit, or releases bytes if n is negative. It does nothing if c is
+// nil.
 func (c *Charges) Add(tenant string, n int64) {
 	if c == nil {
 		return

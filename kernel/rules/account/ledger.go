@@ -16,10 +16,11 @@ const (
 	capacityPercent = 64
 	// share is the most that an account may hold, as a multiple of the free memory.
 	share = 4
-	// reserveShare is the inverse of the part of a limit that a small tenant gets however large the
-	// heap is, and that any tenant gets for each kind that it needs to consume.
+	// reserveShare defines two reserves of 1/reserveShare of a limit. A small tenant gets that much of the node's limit
+	// however large the heap is. Any tenant gets that much for each kind of memory that it needs to consume its
+	// backlog.
 	reserveShare = 64
-	// slowShare is the inverse of the least part of the limit that a slowed tenant holds.
+	// slowShare exempts small tenants: only a tenant that holds at least 1/slowShare of the node's limit is slowed.
 	slowShare = 16
 	// assumedLimit stands in for the limit of a node whose memory is unknown, in bytes.
 	assumedLimit = 16 << 30
@@ -57,8 +58,8 @@ func (l *Ledger) capacity() int64 { return l.limit.Load() / 100 * capacityPercen
 func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveShare }
 func (l *Ledger) free() int64     { return l.capacity() - l.total.Load() - l.uncharged.Load() }
 
-// beginHugeOverdraft counts a reservation of over hugeMessage bytes that exceeds its tenant's buffer, if
-// the node has the memory or there is no other.
+// beginHugeOverdraft reports whether a reservation of over hugeMessage bytes may exceed its tenant's buffer, and counts
+// it if so. That is allowed if the node has the memory, or if no other such reservation exists on the node.
 func (l *Ledger) beginHugeOverdraft(size int64) bool {
 	if l.hugeOverdrafts.Add(1) == 1 || size <= l.free() {
 		return true
@@ -114,8 +115,8 @@ func (l *Ledger) TakeRefused() *Account { return l.refused.Swap(nil) }
 // Slowed returns the account whose tenant's publishes must be slowed, or nil. It costs one atomic load.
 func (l *Ledger) Slowed() *Account { return l.slowed.Load() }
 
-// UpdateSlowed chooses the result of Slowed. That is the largest tenant, while no memory is free and
-// another tenant has connections that an alarm would block.
+// UpdateSlowed chooses the tenant that Slowed returns. The largest tenant is slowed while no memory is free and another
+// tenant has connections, which a memory alarm would block too.
 func (l *Ledger) UpdateSlowed() {
 	var slowed *Account
 	if l.free() <= 0 {

@@ -9,8 +9,8 @@ import (
 const (
 	// MinPayload is the size in bytes from which a payload is worth sharing.
 	MinPayload = 16 << 10
-	// maxCopied is the largest payload, in bytes, that its first connection copies. Most messages have only
-	// one, and a connection reuses its buffer.
+	// maxCopied is the size in bytes up to which the first connection that sends a payload copies it instead of sharing
+	// it. Most messages go to only one connection, and a connection reuses its buffer.
 	maxCopied = 2 << 20
 	// payloadSample is the length of the parts of a payload from which its key is computed.
 	payloadSample = 128
@@ -78,8 +78,8 @@ func (p *Payload) Bytes() []byte {
 	return p.bytes
 }
 
-// Hold adds n holders, or removes them if n is negative. The content stays valid without any. It does
-// nothing if p is nil.
+// Hold adds n holders, or removes them if n is negative. The Buffer is charged while there is at least one holder, but
+// the content stays valid without any. Hold does nothing if p is nil.
 func (p *Payload) Hold(n int) {
 	if p == nil {
 		return

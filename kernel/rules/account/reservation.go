@@ -18,10 +18,10 @@ import (
 //   - Parked: its client was not sending while others waited, so it is again charged only for what it
 //     has allocated. It may fill that, and must then wait for the remainder.
 //
-// If the first in the queue does not fit and none is active, it is granted beyond the limit. That is the
-// overdraft. Only one reservation has it, and that one never waits. It keeps the overdraft until the
-// buffer is within its limit again. The memory is therefore bounded by the limit plus one reservation,
-// a message of any size fits, and the queue always moves unless a client stops sending. Such a client is
+// If the first reservation in the queue does not fit and no reservation is active, it is granted beyond the limit. This
+// is called the overdraft. Only one reservation at a time has the overdraft, and that reservation never waits. It keeps
+// the overdraft until the buffer is within its limit again. The memory is therefore bounded by the limit plus one
+// reservation, a message of any size fits, and the queue always moves unless a client stops sending. Such a client is
 // evicted under the rule of Patience.
 
 const (
@@ -88,7 +88,7 @@ type Reservation struct {
 	measuredBytes            int64     // received by then
 }
 
-// queue is the reservations of a Buffer.
+// queue holds the reservations of a Buffer.
 type queue struct {
 	mu        sync.Mutex
 	holders   list.List // *Reservation in any state
@@ -102,9 +102,9 @@ type queue struct {
 	sweeping  bool // a timer will call sweep
 }
 
-// Allocate asks to allocate a total of n bytes for incomplete messages that have announced size bytes.
-// If it returns false, the caller must stop reading, wait for Ready and ask again. Both figures may
-// fall when a message is complete, which never fails.
+// Allocate reports whether the caller may allocate a total of n bytes for incomplete messages that have announced size
+// bytes. If it returns false, the caller must stop reading, wait for Ready and ask again. size and n may fall when a
+// message is complete, and such a call never fails.
 func (r *Reservation) Allocate(size, n int) bool {
 	r.chooseBuffer(size)
 	b := r.buffer

@@ -106,7 +106,7 @@ func (w *Watch) Begin() {
 	}
 }
 
-// End follows the write.
+// End stops watching. Call it when the write has returned.
 func (w *Watch) End() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -122,8 +122,8 @@ func (w *Watch) End() {
 // Slow reports whether the current write has been slower than 1 kB/s for Patience.
 func (w *Watch) Slow() bool { return w.slow.Load() }
 
-// Want records that the connection lacks memory of b. That does not count while its own write is blocked,
-// because it could not use the memory. w may be nil if it is not writing.
+// Want records that the connection is waiting for memory of b. The request is ignored while the connection's own write
+// is blocked, because it could not use the memory. w may be nil if the connection is not writing.
 func (w *Watch) Want(b *Buffer) {
 	if b != nil && (w == nil || !w.blocked.Load()) {
 		b.demand.note(time.Now())

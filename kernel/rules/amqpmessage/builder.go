@@ -60,7 +60,7 @@ func isPropertyName(name string) bool {
 // Builder converts messages to records, reusing its buffers. The zero value is ready to use. It is
 // not safe for concurrent use.
 type Builder struct {
-	// Record is the last message that was built, which it aliases.
+	// Record is the result of the last Build. It aliases the arguments of that call.
 	Record kernel.Record
 	// Now is the arrival time of the next message in Unix milliseconds. 0 reads the clock.
 	Now int64
@@ -87,8 +87,8 @@ const (
 	keptText    = 16 << 10
 )
 
-// Trim releases the body of the last message, and frees buffers that one with many headers enlarged.
-// It invalidates the record.
+// Trim releases the body of the last message, and frees buffers that a message with many headers enlarged. It
+// invalidates the record.
 func (b *Builder) Trim() {
 	b.Record.Value = nil
 	if cap(b.Record.Headers) > keptHeaders {
@@ -139,8 +139,8 @@ func (b *Builder) SetOptions(opt *kernel.PublishOptions) {
 	opt.ID = kernel.NewDedupID(b.id)
 }
 
-// Build converts a message to b.Record, and removes BCC from the valid header table in p. user is
-// the only value that the user-id property may have. Errors: CodePrecondition.
+// Build converts a message to b.Record, and removes BCC from the header table in p, which must be valid. user is the
+// only value that the user-id property may have. Errors: CodePrecondition.
 func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user string) error {
 	b.text = b.text[:0]
 	b.keys = b.keys[:0]
@@ -474,7 +474,7 @@ func CC(table []byte) []string {
 	return b.keys
 }
 
-// WithoutCC returns a copy of such a value without those keys, or nil if nothing is left.
+// WithoutCC returns a copy of the value of a kernel.HeaderTable without the CC header, or nil if nothing is left.
 func WithoutCC(table []byte) []byte {
 	kept := fieldtable.Keep(append([]byte(nil), table...), func(name, _ []byte) bool { return string(name) != headerCC })
 	if len(kept) == 0 {

@@ -483,7 +483,7 @@ func (r *Reader) appendDeaths() {
 		list = append(list, t)
 	}
 
-	// without its length
+	// Encode returns the entries without the table's length, so they can be appended.
 	r.table = append(r.table, fieldtable.Encode(fieldtable.Table{{Name: kernel.HeaderDeath, Value: list}})...)
 	for _, d := range r.deathHeaders {
 		r.table = fieldtable.AppendLongstrField(r.table, d.name, d.value)

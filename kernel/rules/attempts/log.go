@@ -29,7 +29,7 @@ const (
 )
 
 const (
-	// maxSeries limits the series of one kind and tenant, and maxListed those of them that Futile returns.
+	// maxSeries limits the series of one kind and tenant, and maxListed limits how many of them Futile returns.
 	maxSeries = 1024
 	maxListed = 20
 	// maxText limits the bytes of a name or a detail.
@@ -47,7 +47,8 @@ type Key struct {
 // Attempt is one failed attempt. Only Key is required.
 type Attempt struct {
 	Key
-	// Position changes with each completion. It serves work whose owner does not call Log.Complete.
+	// Position is a value that changes whenever the work completes. A change starts a new series, so an owner that sets
+	// Position need not call Log.Complete.
 	Position uint64
 	// Topic, Partition and Offset locate the record, if there is one.
 	Topic     kernel.TopicID
@@ -144,7 +145,8 @@ func (l *Log) matches(k Key, condition func(*Entry, time.Time) bool) bool {
 	return e != nil && condition(e, time.Now())
 }
 
-// Futile returns the futile series, at most the 20 oldest of each kind and tenant. It also frees those that have ended.
+// Futile returns the futile series, at most the 20 oldest of each kind and tenant. It also frees the series that have
+// ended.
 func (l *Log) Futile() (list []Entry) {
 	if l == nil {
 		return nil

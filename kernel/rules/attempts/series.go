@@ -13,13 +13,15 @@ import (
 )
 
 const (
-	// A series is futile once it has minRounds and has lasted for minDuration, which is longer than a failover.
+	// A series is futile, and so worth reporting, once it has minRounds rounds and has lasted for minDuration, which is
+	// longer than a failover.
 	minRounds   = 3
 	minDuration = 20 * time.Second
-	// roundTime is for how long further attempts belong to the same round. For example, the messages of a
+	// roundTime is the length of a round: attempts within that time count as one try. For example, the messages of a
 	// consumer that has crashed are all redelivered at once.
 	roundTime = 2 * time.Second
-	// maxPause ends a series. It is twice the max.poll.interval.ms of Kafka's clients.
+	// maxPause is the time without an attempt after which a series ends. It is twice the max.poll.interval.ms of
+	// Kafka's clients.
 	maxPause = 10 * time.Minute
 )
 

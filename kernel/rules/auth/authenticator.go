@@ -51,7 +51,7 @@ type Claims struct {
 	Rules       []kernel.Rule
 	// Issued, unless zero, must be later than the identity's last revocation.
 	Issued time.Time
-	// Expires and Credential are those of kernel.Grant.
+	// Expires and Credential are copied to the kernel.Grant.
 	Expires    time.Time
 	Credential any
 }
@@ -116,7 +116,7 @@ func permitted(patterns, names []string) (list []string) {
 	return slices.Compact(list)
 }
 
-// Authorizers returns those of the links that also decide permissions, by name.
+// Authorizers returns the authenticators that also decide permissions, by name.
 func Authorizers(links []Link) map[string]access.Authorizer {
 	authorizers := make(map[string]access.Authorizer)
 	for _, l := range links {

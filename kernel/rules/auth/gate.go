@@ -6,12 +6,12 @@ import (
 	"sync"
 )
 
-// gate limits the logins that are in one stage. Its limit may change, so each call names it. The mutex of its
-// Throttle guards it.
+// gate limits how many logins are in one stage at a time. The limit may change, so each call passes a function that
+// returns it. A gate is guarded by the mutex of its Throttle.
 //
 // The waiting logins are admitted in order of arrival, until a client gives up. That shows that the queue is longer
-// than the clients' patience. The oldest login is then always about to be given up, and would be while it is
-// checked, so that no client ever gets in. From then on the newest login is admitted first, until the queue is empty.
+// than the clients' patience. The client of the oldest login would then always give up during the check, and no client
+// would ever get in. So from then on the newest login is admitted first, until the queue is empty.
 type gate struct {
 	inside      int
 	waiting     list.List // *waiter, oldest first

@@ -25,11 +25,11 @@ const (
 	bcryptBytes = 72
 	// maxPassword is the longest password in bytes.
 	maxPassword = 4096
-	// saltBytes begin a hash of RabbitMQ's formats.
+	// saltBytes is the length of the salt at the start of a hash in RabbitMQ's formats.
 	saltBytes = 4
 )
 
-// bcryptCost is that of new hashes: some 60 ms of one core. Tests lower it.
+// bcryptCost is the cost of new hashes: about 60 ms of one core. Tests lower it.
 var bcryptCost = 10
 
 // digests are the hashes of RabbitMQ's formats.
@@ -39,8 +39,8 @@ var digests = map[kernel.HashAlgorithm]func() hash.Hash{
 	kernel.HashMD5:    md5.New,
 }
 
-// HashPassword makes the hash that is stored for a password. CodeInvalid for one
-// that is empty or too long.
+// HashPassword returns the hash that is stored for a password. It returns CodeInvalid if the password is empty or too
+// long.
 func HashPassword(password string) (kernel.PasswordHash, error) {
 	if err := ValidatePassword(password); err != nil {
 		return kernel.PasswordHash{}, err
@@ -105,9 +105,8 @@ func CheckPassword(h kernel.PasswordHash, password string) bool {
 	return subtle.ConstantTimeCompare(d.Sum(nil), []byte(h.Hash[saltBytes:])) == 1
 }
 
-// ParseHash reads a hash as it is written in configuration and definitions:
-// bcrypt's or Mosquitto's text, or base64 of one of RabbitMQ's. algorithm "" tells them apart
-// by themselves. CodeInvalid.
+// ParseHash parses a hash as it is written in configuration and definitions: bcrypt's or Mosquitto's text, or a
+// RabbitMQ hash in base64. If algorithm is empty, the format is recognized from the text. Errors: CodeInvalid.
 func ParseHash(text string, algorithm kernel.HashAlgorithm) (kernel.PasswordHash, error) {
 	invalid := func(why string) (kernel.PasswordHash, error) {
 		return kernel.PasswordHash{}, kernel.Errorf(kernel.CodeInvalid, "user", "", "the password hash is not a valid %s", why)

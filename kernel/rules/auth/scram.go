@@ -31,12 +31,10 @@ var scramDigests = []struct {
 }{{ScramSHA256, sha256.New}, {ScramSHA512, sha512.New}}
 
 const (
-	// scramIterations of PBKDF2 make a SCRAM key (RFC 7677 section 4 asks for
-	// 4096 at least).
+	// scramIterations is the number of PBKDF2 iterations for a SCRAM key (RFC 7677 section 4 asks for at least 4096).
 	scramIterations = 4096
 	scramSalt       = 16
-	// maxScram is the longest message of a client in bytes, maxNonce that of its
-	// nonce.
+	// maxScram limits a client's message, and maxNonce its nonce, in bytes.
 	maxScram = 4096
 	maxNonce = 512
 )
@@ -44,13 +42,12 @@ const (
 // ErrScram is wrapped by errors for malformed (RFC 5802) or unsupported messages.
 var ErrScram = errors.New("scram")
 
-// Scram is the server's side of one exchange (RFC 5802, RFC 7677), without
-// channel binding. It neither waits nor looks anything up: First is given the
-// key. Not for concurrent use.
+// Scram is the server's side of one exchange (RFC 5802, RFC 7677), without channel binding. It neither waits nor looks
+// anything up, because the caller of First provides the key. It is not safe for concurrent use.
 type Scram struct {
 	mechanism string
 	digest    func() hash.Hash
-	nonce     string // the server's part, until First: then all of it
+	nonce     string // the server's part until First, and then the whole nonce
 	header    []byte // GS2 header, which the client repeats in its last message
 	begun     bool
 	transcript,
@@ -75,9 +72,9 @@ func (s *Scram) Mechanism() string { return s.mechanism }
 // User is the name in the client's first message.
 func (s *Scram) User() string { return s.user }
 
-// First takes the client-first-message and returns the server's challenge. find
-// gives the user's key; known false makes the exchange fail at its end, and not
-// before. The error wraps ErrScram. msg is not kept.
+// First takes the client-first-message and returns the server's challenge. find returns the user's key. If it returns
+// known as false, the exchange fails only at its end, so that a client cannot tell an unknown user from a wrong
+// password. The error wraps ErrScram. msg is not kept.
 func (s *Scram) First(msg []byte, find func(user string) (key kernel.ScramKey, known bool)) ([]byte, error) {
 	if s.begun {
 		return nil, scramError("duplicate client-first-message")

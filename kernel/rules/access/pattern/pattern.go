@@ -48,7 +48,7 @@ func Compile(expr string) (*Pattern, error) {
 	return &Pattern{backtracking: re, size: size}, nil
 }
 
-// CompileLinear is Compile for the RE2 syntax alone.
+// CompileLinear compiles an expression as Compile does, but accepts only the RE2 syntax, which runs in linear time.
 func CompileLinear(expr string) (*Pattern, error) {
 	size, err := linearSize(expr)
 	if err != nil {
