@@ -109,10 +109,9 @@ func (s *Scram) First(msg []byte, find func(user string) (key kernel.ScramKey, k
 	return []byte(challenge), nil
 }
 
-// Final takes the client-final-message. If it proves that the client knows the
-// password it returns the server's own proof, else ok is false. The error wraps
-// ErrScram. Comparing takes the same time whatever differs, and whether the user
-// is known.
+// Final takes the client-final-message. If the message proves that the client knows the password, Final returns the
+// server's own proof. Otherwise ok is false. The error wraps ErrScram. The comparison takes the same time wherever the
+// proof differs, and whether or not the user is known.
 func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	if s.transcript == "" {
 		return nil, false, scramError("client-final-message before client-first-message")
@@ -127,8 +126,8 @@ func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	}
 
 	fields := strings.Split(text[:at], ",")
-	// The nonce may have something before it, as for Kafka: some librdkafka send
-	// their own part twice. The proof is over all of it.
+	// As in Kafka, the nonce may have a prefix, because some versions of librdkafka send their own part twice. The
+	// proof covers the nonce with that prefix.
 	if len(fields) < 2 || !strings.HasPrefix(fields[0], "c=") ||
 		!strings.HasPrefix(fields[1], "r=") || !strings.HasSuffix(fields[1][2:], s.nonce) {
 		return nil, false, scramError("nonce mismatch in client-final-message")

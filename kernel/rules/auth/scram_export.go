@@ -44,8 +44,8 @@ func ExportScram(u *kernel.User) (e ExportedScram) {
 	return e
 }
 
-// KeysFor returns the keys if they were exported with hash. Otherwise they may be those of an
-// earlier password, and it returns none. Errors: CodeInvalid, which does not quote a key.
+// KeysFor returns the keys if they were exported with hash. Otherwise the keys may belong to an earlier password, and
+// KeysFor returns none. Errors: CodeInvalid, which does not quote a key.
 func (e ExportedScram) KeysFor(hash kernel.PasswordHash) ([]kernel.ScramKey, error) {
 	var keys []kernel.ScramKey
 	for _, text := range e.Keys {

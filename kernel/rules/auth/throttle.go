@@ -16,8 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// ThrottleLimits say how failed logins slow down further ones. Zero fields have
-// the defaults named.
+// ThrottleLimits configure how failed logins slow down later ones. A zero field takes the default in parentheses.
 type ThrottleLimits struct {
 	// MaxDelay is the longest delay before a login is checked (5 s).
 	MaxDelay time.Duration
@@ -42,7 +41,7 @@ const (
 	// After freeOfPair guesses at a user from one address, the delay is firstDelay, and then doubles.
 	freeOfPair = 2
 	firstDelay = 250 * time.Millisecond
-	// delayedOfPair limits the attempts of a user and address that serve that delay at once.
+	// delayedOfPair limits how many attempts of a user from one address can wait out that delay at the same time.
 	delayedOfPair = 4
 	// After freeOfUser guesses at a user from anywhere, the delay is userDelay. It is fixed, so that an
 	// attacker cannot lock the user out.
@@ -52,7 +51,7 @@ const (
 	knownLife = 24 * time.Hour
 )
 
-// ThrottleStats count since the start.
+// ThrottleStats holds the counters of a Throttle since its creation.
 type ThrottleStats struct {
 	Failed  atomic.Uint64 // logins with wrong credentials
 	Delayed atomic.Uint64 // logins that were delayed by earlier failures
@@ -84,13 +83,13 @@ type record struct {
 // user and address, and slightly per user, so that an attacker elsewhere cannot lock a user out. A user
 // who has logged in from an address is known there, and is not affected by guesses from elsewhere.
 //
-// An attempt first serves the delay that earlier guesses have caused, and is then checked. Both stages
-// admit only a few attempts of a pair at once, so concurrent guesses are hardly faster than
-// sequential ones. The others wait. The listeners bound their number.
+// An attempt first waits out the delay that earlier guesses have caused, and is then checked. Both stages admit only a
+// few attempts of a pair (a user and an address) at once, so concurrent guesses are hardly faster than sequential ones.
+// The other attempts wait. The listeners bound their number.
 type Throttle struct {
 	limits ThrottleLimits
 	stats  ThrottleStats
-	key    [32]byte // random, so that wrong reveals no password
+	key    [32]byte // random, so that the digests in the field wrong reveal no password
 
 	mu    sync.Mutex
 	pairs generations[pair, *record]
@@ -121,7 +120,7 @@ type Attempt struct {
 	pair        pair
 	own         *record
 	credentials digest    // zero if a repetition cannot be recognized
-	repeated    bool      // it is no guess, and has no place in own.checks
+	repeated    bool      // its credentials have failed before, so it is no guess and skips own.checks
 	delayedAt   time.Time // start of the first delay
 	checkedAt   time.Time // start of the check
 }
@@ -187,8 +186,9 @@ func (a *Attempt) admit(ctx context.Context) (err error) {
 	return nil
 }
 
-// serveDelay waits for the part of the delay beyond served, and returns the new total. An attempt that
-// finds no place for two of the longest delays is refused: a valid login would have shortened them.
+// serveDelay waits for the part of the delay beyond served, and returns the new total. An attempt that cannot enter the
+// gate of the delay within twice MaxDelay is refused. The attempts ahead of it are then all guesses, because a valid
+// login would have reset the delay.
 func (a *Attempt) serveDelay(ctx context.Context, served time.Duration) (time.Duration, error) {
 	t := a.t
 	a.beginDelay()
@@ -256,7 +256,8 @@ func (a *Attempt) delay() time.Duration {
 	return time.Duration(min(float64(a.t.limits.MaxDelay), float64(firstDelay)*math.Exp2(float64(doublings))))
 }
 
-// touch returns the record of a key, made if there is none. Its failures end after forget without one.
+// touch returns the record of a key, and creates it if necessary. It resets the record's failures if the last one is
+// older than forget.
 func touch[K comparable](g *generations[K, *record], key K, forget time.Duration) *record {
 	now := time.Now()
 	r, ok := g.get(key, now)

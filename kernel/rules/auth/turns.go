@@ -86,7 +86,7 @@ func (t *Turns[Party]) Release() {
 	t.passOn()
 }
 
-// passOn is Release for a caller that holds mu.
+// passOn gives a slot to the party whose turn it is, or frees the slot if nobody waits. The caller holds mu.
 func (t *Turns[Party]) passOn() {
 	if t.rotation.Len() == 0 {
 		t.free++

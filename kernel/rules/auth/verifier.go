@@ -34,9 +34,9 @@ const (
 // about a fiftieth of the time of bcrypt. That gives an attacker nothing: the key is stored in
 // any case, and a SCRAM login tests a password against it.
 //
-// Successes are cached, so that one user's connections cost one check. Client addresses take turns
-// at two sets of slots, each as large as half the CPUs. A Verifier is safe for
-// concurrent use; create it with NewVerifier.
+// Successes are cached, so that one user's connections cost one check. Client addresses take turns at two sets of
+// slots, one for SCRAM keys and one for slow hashes such as bcrypt. Each set has half as many slots as there are CPUs.
+// A Verifier is safe for concurrent use; create it with NewVerifier.
 type Verifier struct {
 	key         [32]byte // random, so that the cache reveals no password
 	scramSlots  *Turns[netip.Addr]
@@ -126,7 +126,7 @@ func (v *Verifier) Check(
 		return Wrong, lastTurn, nil
 	}
 
-	// The other logins from this address may still wait for the first kind of slot.
+	// The other logins from this address may still wait for a SCRAM slot.
 	v.scramSlots.Reward(from)
 	v.bcryptSlots.Reward(from)
 	v.remember(id, given)
@@ -148,8 +148,8 @@ func (v *Verifier) CheckProof(ctx context.Context, remote net.Addr, check func()
 	return nil
 }
 
-// checkKey compares a password with the user's SCRAM-SHA-256 key, or with the newest key of a user
-// without a hash. It derives a key also if the user has none.
+// checkKey compares a password with the user's SCRAM-SHA-256 key, or with the newest key of a user without a hash. It
+// derives a key even if the user has none, so that the duration reveals nothing.
 func (v *Verifier) checkKey(u *kernel.User, password string) Verdict {
 	stored, known := ScramKeyOf(u, u.Name, ScramSHA256, v.key[:])
 	if key, ok := newestKey(u); ok {

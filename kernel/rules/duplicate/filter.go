@@ -1,5 +1,5 @@
-// Package duplicate recognizes retries by their deduplication ID for the targets that have no
-// partition to remember it: retained messages and non-durable subscribers.
+// Package duplicate recognizes the retry of a publish by its deduplication ID. It serves retained messages and
+// non-durable subscribers, which have no partition that could remember the ID.
 package duplicate
 
 import (
@@ -32,15 +32,16 @@ func NewKey(topic []byte, id kernel.DedupID) Key {
 // Filter remembers recent messages, in at most about 20 MB. It drops a retry only if an earlier attempt
 // is known to have succeeded.
 //
-// A client repeats its unconfirmed messages in order. If one of them passes, the later ones must pass too,
-// or the oldest value would be the last. A repeat that passes therefore resets its topic: the messages
-// before it are no longer recognized.
+// A client repeats its unconfirmed messages in order. If one repeat is admitted, the later repeats must be admitted
+// too, or an old value would end up as the latest. An admitted repeat therefore resets its topic: the filter no longer
+// recognizes the earlier messages of that topic.
 //
 // Times are in Unix milliseconds. The zero value is ready for use, and safe for concurrent use.
 type Filter struct {
 	mu       sync.Mutex
 	sequence uint64
-	// These hold messages, and the latest reset of each topic.
+	// newer and older are two generations of entries: one entry for each message, and one for the latest reset of each
+	// topic.
 	newer, older map[kernel.DedupID]entry
 }
 
@@ -52,7 +53,8 @@ type entry struct {
 
 func (e entry) within(span, now int64) bool { return max(now-e.time, e.time-now) < span }
 
-// Admit reports whether an attempt must be carried out. If so, Succeeded should follow its success.
+// Admit reports whether an attempt must be carried out. If so, the caller should call Succeeded once the attempt has
+// taken effect.
 func (f *Filter) Admit(k Key, now int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -18,7 +18,7 @@ type Cursor struct {
 	Err  error  // the first error
 }
 
-// Fail records a syntax error, unless there is one, and discards the input.
+// Fail records a syntax error, unless an error is recorded already, and discards the input.
 func (c *Cursor) Fail(what string) {
 	if c.Err == nil {
 		c.Err = fmt.Errorf("%w: %s", ErrSyntax, what)

@@ -84,8 +84,8 @@ func (o Object) Arguments() ([]kernel.Argument, error) {
 	return Arguments(t), err
 }
 
-// ObjectOf converts a table, or the arguments of a declaration. Of fields with one name the first
-// counts. Bytes that are not UTF-8 are encoded in base64.
+// ObjectOf converts a table, or the arguments of a declaration. If several fields have the same name, the first wins.
+// Bytes that are not UTF-8 are encoded in base64.
 func ObjectOf(t Table) map[string]any {
 	out := make(map[string]any, len(t))
 	for i := range t {

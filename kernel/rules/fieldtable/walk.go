@@ -26,7 +26,7 @@ func WalkTable(content []byte) Walk { return Walk{c: Cursor{Rest: content}} }
 // WalkArray returns an iterator over an encoded array. Name stays empty.
 func WalkArray(content []byte) Walk { return Walk{c: Cursor{Rest: content}, unnamed: true} }
 
-// Next steps to the next entry; false at the end or at a malformed one.
+// Next advances to the next entry. It returns false at the end of the input and at a malformed entry.
 func (w *Walk) Next() bool {
 	if len(w.c.Rest) == 0 || w.c.Err != nil {
 		return false

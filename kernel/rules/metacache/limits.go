@@ -38,7 +38,8 @@ func QueueName(a kernel.ShareGroupAddress) string {
 // CreatedByKafka reports whether a share group was created by Kafka and never declared.
 func CreatedByKafka(g *catalog.ShareGroup) bool { return g.AcquiredLimit > 0 }
 
-// queueOf is Declaration, except that a provisional queue counts as one without arguments.
+// queueOf returns the queue declaration of a share group, as Declaration does. For a provisional queue, which is not
+// declared yet, it returns a durable queue without arguments instead of nil.
 func queueOf(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
 	if g.Address.IsOwn() && t.Queue == nil && !g.Auto {
 		return &kernel.Queue{Durable: true}
@@ -49,8 +50,8 @@ func queueOf(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
 // ShovelPrefix begins the name of a queue or share group that a shovel declares to read its source.
 const ShovelPrefix = access.ShovelPrefix
 
-// copiesLog reports whether a route or a shovel copies topic t through g. It must get every record that
-// the topic's other readers get.
+// copiesLog reports whether a route or a shovel copies topic t through g. Such a group must get every record that the
+// topic's other readers get.
 func copiesLog(t *kernel.Topic, g *catalog.ShareGroup) bool {
 	return g.Route != nil || (t.Kind == kernel.Plain && !g.Address.IsOwn() && strings.HasPrefix(g.Address.Group, ShovelPrefix))
 }
@@ -69,7 +70,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 	return LimitsUnder(v.policies(t.Tenant), t, g)
 }
 
-// LimitsUnder is View.Limits under the given policies, which may be nil.
+// LimitsUnder returns the limits that a share group has under the given policies, which may be nil; see View.Limits.
 func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 	l, q := kernel.NoLimits(), queueOf(t, g)
 	switch {
@@ -112,10 +113,9 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 	return &l
 }
 
-// refusesForReader reports whether l would let a group other than the queue's own refuse the publishes to
-// its topic. Such a group only reads the topic, and must not stop its producers or its other readers.
-// Its length limits then do not apply: to drop its oldest records instead would lose what
-// the overflow mode asks to keep.
+// refusesForReader reports whether l would let a group other than the queue's own refuse the publishes to its topic.
+// Such a group only reads the topic, and must not stop its producers or its other readers. The group's length limits
+// are then ignored, because dropping its oldest records instead would lose what the overflow mode asks to keep.
 func refusesForReader(g *catalog.ShareGroup, l *kernel.Limits) bool {
 	return !g.Address.IsOwn() && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
 }

@@ -23,14 +23,15 @@ const (
 	runnerBytes         = 16 << 10 // the goroutines of a shovel or a topic route
 )
 
-// How often the bytes of arguments are counted. Writing or reading a snapshot of the catalog copies
-// them, and those of a binding are also part of its map keys.
+// The factors by which the size of arguments is multiplied. Writing or reading a snapshot of the catalog copies the
+// arguments, and the arguments of a binding are also part of its map keys.
 const (
 	argumentCopies        = 3
 	bindingArgumentCopies = 10
 )
 
-// The prefixes of the catalog values that are charged to a tenant. Its name and a NUL follow them.
+// The prefixes of the catalog values that are charged to a tenant. In a key, the prefix is followed by the tenant's
+// name and a NUL.
 const (
 	GroupConfigPrefix = "group-config/" // Kafka's group configs
 	ShovelKeyPrefix   = "shovel/"
@@ -139,11 +140,11 @@ func bindingSize(b *catalog.Binding) int64 {
 		bindingArgumentCopies*kernel.ArgumentBytes(b.Arguments) + argumentCopies*int64(len(b.Author.Subject()))
 }
 
-// eachGrowth calls fn with the bytes by which changes grow or shrink the objects of a tenant. changes
-// is a catalog.Result's, and leads from before to after.
+// eachGrowth calls fn with the bytes by which changes grow or shrink the objects of a tenant. changes is the
+// catalog.Result.Changes that lead from before to after.
 func eachGrowth(before, after *catalog.State, changes []catalog.Op, fn func(tenant string, bytes int64)) {
-	// An operation on a binding has all that gives the binding's size. Other operations may replace an
-	// object, or change one twice, so those objects are collected and measured once in each state.
+	// An operation on a binding contains the whole binding, so its size is known at once. Other operations may replace
+	// an object, or change one twice, so those objects are collected and measured once in each state.
 	changed := make(map[object]struct{})
 	add := func(o object) { changed[o] = struct{}{} }
 	for _, op := range changes {
@@ -187,8 +188,8 @@ func eachGrowth(before, after *catalog.State, changes []catalog.Op, fn func(tena
 	}
 }
 
-// Growth returns the estimated bytes that changes add to the catalog, which may be negative. changes
-// is a catalog.Result's, and leads from before to after.
+// Growth returns the estimated bytes that changes add to the catalog, which may be negative. changes is the
+// catalog.Result.Changes that lead from before to after.
 func Growth(before, after *catalog.State, changes []catalog.Op) (total int64) {
 	eachGrowth(before, after, changes, func(_ string, bytes int64) { total += bytes })
 	return total

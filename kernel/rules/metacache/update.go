@@ -29,7 +29,7 @@ type draft struct {
 	policyChanged bool
 }
 
-// draft returns the draft of a tenant. That of a missing tenant is never published.
+// draft returns the draft of a tenant. The draft of a missing tenant is never published.
 func (u *update) draft(tenant string) *draft {
 	t, ok := u.tenants[tenant]
 	if !ok {

@@ -16,7 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// View is safe for concurrent use. While a command is being applied, policies change first,
+// View holds what a node derives from its catalog replica: each tenant's routing table and policies, and the
+// permissions of all users. It is safe for concurrent use. While a command is being applied, policies change first,
 // then State, then the routing tables and Revision, and the watchers run last.
 type View struct {
 	state     atomic.Pointer[catalog.State]
@@ -33,7 +34,8 @@ type View struct {
 // that anything may differ between before and after. It must not block or call Watch.
 type Watcher func(before, after *catalog.State, changes []catalog.Op)
 
-// New returns the view of an empty catalog. Those links that are authorizers decide about their identities.
+// New returns the view of an empty catalog. If the authenticator of a link is also an access.Authorizer, it decides the
+// permissions of the identities that it has authenticated.
 func New(links ...auth.Link) *View {
 	v, empty := &View{accounts: account.NewLedger()}, &catalog.State{}
 	v.state.Store(empty)
@@ -113,8 +115,9 @@ func HasFixedKind(addr kernel.ShareGroupAddress) bool {
 	return addr.IsOwn() || kernel.HasWildcard(addr.Topic)
 }
 
-// ExistingGroup sets the kind of a parsed share address to that of the first existing group
-// that accept takes. A nil accept takes any.
+// ExistingGroup resolves the kind of a parsed share address, which its text may leave open. It returns addr with the
+// kind of the first existing group for which accept returns true. A nil accept takes any group. If there is none, or
+// the kind is fixed (see HasFixedKind), addr is returned unchanged and found is false.
 func ExistingGroup(
 	s *catalog.State,
 	addr kernel.ShareGroupAddress,

@@ -16,8 +16,8 @@ func (e Effective) Limits(q *kernel.Queue) kernel.Limits {
 	return queuesettings.Limits(q, e.Definition(), author)
 }
 
-// Retention merges policies into own. age and bytes report which values the declaration
-// set explicitly. The smaller explicit value wins, also for the deduplication window.
+// Retention merges the policies into own, the retention that the topic has without them. age and bytes report which
+// values the declaration set explicitly. The smaller explicit value wins, also for the deduplication window.
 func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Retention {
 	if v, ok := Value(e.Policy, queuesettings.DedupWindow); ok {
 		if ms, _ := v.(int64); own.Dedup == 0 || queuesettings.Milliseconds(ms) < own.Dedup {
@@ -62,7 +62,8 @@ func (e Effective) StreamRetention(r kernel.Retention) kernel.Retention {
 	return r
 }
 
-// Window makes Retention.Dedup of milliseconds, of which 0 is off.
+// Window converts a deduplication window in milliseconds to kernel.Retention.Dedup. A window of 0 turns deduplication
+// off, which that field expresses as -1.
 func Window(ms int64) time.Duration {
 	if ms == 0 {
 		return -1

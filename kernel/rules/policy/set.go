@@ -10,8 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 )
 
-// Set is the policies of one tenant, ready to be matched. Immutable; the zero
-// value has none.
+// Set holds the policies of one tenant, ready to be matched. It is immutable, and the zero value has no policies.
 type Set struct {
 	own, operator []rule // by falling priority, then by name
 }
@@ -37,14 +36,15 @@ func (r *rule) matches(name string) bool {
 	return matched
 }
 
-// New makes a set of policies, all of which have passed Check. It keeps them.
+// New returns a set of policies, which must all have passed Check. The set retains them.
 func New(policies []*kernel.Policy) *Set {
 	s := &Set{}
 	s.add(policies)
 	return s
 }
 
-// With returns the set in which p, which has passed Check, replaces its namesake. s may be nil.
+// With returns a copy of the set with p, which must have passed Check. p replaces a policy with the same name and
+// Operator flag. s may be nil.
 func (s *Set) With(p *kernel.Policy) *Set {
 	isReplaced := func(r rule) bool { return r.Name == p.Name && r.Operator == p.Operator }
 	next := &Set{
@@ -153,8 +153,8 @@ func Value(p *kernel.Policy, name string) (any, bool) {
 	return nil, false
 }
 
-// Definition returns the merged settings: those of the policy,
-// and of the operator policy where that one is smaller or alone.
+// Definition returns the merged settings of the policy and the operator policy. If both set a key, the smaller limit
+// wins; for a value that is not a number, the operator policy wins.
 func (e Effective) Definition() []kernel.Argument {
 	var list []kernel.Argument
 	if e.Policy != nil {

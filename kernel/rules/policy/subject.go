@@ -19,8 +19,8 @@ type Subject struct {
 // Kind says which keys of a policy can act on a Subject.
 type Kind uint8
 
-// The kinds. RabbitMQ has only queues. For the other kinds no policy is passed over, and keys that do not suit
-// them are ignored one by one.
+// The kinds. RabbitMQ has only Queue, which skips a whole policy if one key does not suit its type; see Set.Choose. The
+// other kinds skip no policy, and ignore just the keys that do not suit them.
 const (
 	None          Kind = iota // no policy applies
 	Queue                     // the own share group of a topic
@@ -52,7 +52,7 @@ func (s Subject) IsTargetOf(p *kernel.Policy) bool {
 	return false
 }
 
-// UnsuitableKey returns the key for which the subject passes over a policy, or "".
+// UnsuitableKey returns the key that makes the subject skip the whole policy p, or "" if there is none.
 func (s Subject) UnsuitableKey(p *kernel.Policy) string {
 	if s.Kind != Queue {
 		return ""

@@ -24,8 +24,8 @@ type identity struct {
 	operator bool
 }
 
-// Put counts p in place of a policy of the same name and sort. If that would exceed a limit, it
-// returns CodeLimit and changes nothing.
+// Put counts p in place of a policy of the same name and Operator flag. If that would exceed a limit, it returns
+// CodeLimit and changes nothing.
 func (t *Totals) Put(p *kernel.Policy) error {
 	id := identity{p.Name, p.Operator}
 	old, replaces := t.sizes[id]

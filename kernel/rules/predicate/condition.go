@@ -19,7 +19,7 @@ const (
 	GreaterOrEqual Operator = ">="
 )
 
-// operators lists each operator before its prefixes.
+// operators is in the order of parsing: "<=" must be tried before "<".
 var operators = []Operator{NotEqual, LessOrEqual, GreaterOrEqual, Equal, Less, Greater}
 
 // operatorCharacters need a backslash in a name.

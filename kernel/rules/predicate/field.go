@@ -20,7 +20,8 @@ type field struct {
 	comparison
 }
 
-// compileField escapes every name, because gjson's queries and modifiers have no bound on their cost.
+// compileField compiles a condition on a JSON path. It escapes every name in the path, because gjson's queries and
+// modifiers have no bound on their cost.
 func compileField(c Condition) (field, error) {
 	f := field{comparison: compileComparison(c)}
 	elements := splitPath(strings.TrimPrefix(c.Name, "$."))

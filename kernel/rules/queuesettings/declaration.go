@@ -24,7 +24,8 @@ type Declaration struct {
 	Start kernel.Position
 	// Arguments may have any field values. After Resolve they are kernel.Argument values.
 	Arguments fieldtable.Table
-	// Declarer and ByRule are those of kernel.Queue. They count only if the operator declares, and Declarer is set.
+	// Declarer and ByRule become the fields of that name in kernel.Queue. They are used only if the operator declares
+	// the queue and Declarer is set.
 	Declarer kernel.Owner
 	ByRule   bool
 
@@ -37,9 +38,9 @@ const undefinedQueueType = "undefined"
 
 var queueTypes = map[string]kernel.QueueType{"classic": kernel.Classic, "quorum": kernel.Quorum, "stream": kernel.Stream}
 
-// Resolve validates the declaration and sets Type, Retention and Start from its arguments, of which
-// the first of each name counts. defaultType applies if it names no type. Once that has succeeded,
-// further calls do nothing. Errors: CodePrecondition, with RabbitMQ's texts.
+// Resolve validates the declaration and sets Type, Retention and Start from its arguments. If an argument is repeated,
+// the first wins. defaultType applies if the declaration names no type. Once Resolve has succeeded, further calls do
+// nothing. Errors: CodePrecondition, with RabbitMQ's texts.
 func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error {
 	if d.resolved {
 		return nil
@@ -134,7 +135,8 @@ func (d *Declaration) conflict(s *Setting, v any) string {
 	return ""
 }
 
-// setRetention applies the valid arguments that limit the log. Those of RabbitMQ's streams take precedence.
+// setRetention applies the valid arguments that limit the log. For a stream, x-max-age and x-max-length-bytes take
+// precedence.
 func (d *Declaration) setRetention() {
 	age, size := Find(d.Arguments, Retention), Find(d.Arguments, RetentionBytes)
 	if d.Type == kernel.Stream {

@@ -100,7 +100,7 @@ func withDefaults(r kernel.DelayedRetry) kernel.DelayedRetry {
 	return r
 }
 
-// Milliseconds makes a duration, cut at the longest there is.
+// Milliseconds converts ms to a duration, which is capped instead of overflowing.
 func Milliseconds(ms int64) time.Duration {
 	return time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
 }

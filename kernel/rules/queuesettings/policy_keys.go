@@ -18,7 +18,7 @@ var byPolicyKey = func() map[string]*Setting {
 	return rows
 }()
 
-// unsuitableKeys has the keys for which RabbitMQ 4.2 passes over a policy, by the type of the queue. They are its
+// unsuitableKeys lists the keys that make RabbitMQ 4.2 ignore a whole policy, by the type of the queue. They are its
 // "unsupported_policies", and differ from the arguments that a type refuses.
 var unsuitableKeys = map[kernel.QueueType][]string{
 	kernel.Classic: {
@@ -38,8 +38,8 @@ var unsuitableKeys = map[kernel.QueueType][]string{
 	},
 }
 
-// UnsuitableKey returns the first key that keeps a whole policy from the queues of a type, or "". A definition with
-// a key that RabbitMQ lacks cannot have come from there, and suits every type.
+// UnsuitableKey returns the first key that makes queues of a type ignore the whole policy, or "". A definition with a
+// key that RabbitMQ lacks was not written for RabbitMQ, so that rule does not apply and it suits every type.
 func UnsuitableKey(definition []kernel.Argument, t kernel.QueueType) (key string) {
 	for _, a := range definition {
 		if s := byPolicyKey[a.Name]; s != nil && s.is(extension) {

@@ -60,7 +60,8 @@ type Setting struct {
 	apply func(l *kernel.Limits, v value)
 }
 
-// KafkaConfig is a setting as a group config, which Kafka itself lacks.
+// KafkaConfig describes a setting as a config of Kafka share groups. These configs are extensions that Kafka itself
+// lacks.
 type KafkaConfig struct {
 	Name, Default string
 	Min           int // of a number
@@ -74,7 +75,7 @@ const (
 	byOperator                   // operator policies may set it
 	hint                         // it has no effect, and policies may give it any value
 	policyOnly                   // it is no argument
-	ofLog                        // it configures the topic, so only the queue that owns that may have it
+	ofLog                        // it configures the topic, so only the queue that owns the topic may have it
 	zeroIsNone                   // an argument of 0 sets no limit
 	extension                    // RabbitMQ 4.2 lacks it
 
@@ -91,7 +92,7 @@ var (
 // overflowModes is indexed by kernel.Overflow.
 var overflowModes = []string{"drop-head", "reject-publish", "reject-publish-dlx"}
 
-// table has the order in which RabbitMQ validates and compares arguments. Other arguments belong to
+// table lists all settings, in the order in which RabbitMQ validates and compares arguments. Other arguments belong to
 // the application and are stored unchecked. QueueType is not in it, because it selects the rows that apply.
 var table = []Setting{
 	{

@@ -46,7 +46,7 @@ var (
 	orderBy      = Type{CheckArgument: checkOrderBy, CheckPolicy: checkOrderBy}
 	retention    = Type{CheckArgument: checkRetention, CheckPolicy: natural}
 	position     = Type{CheckArgument: checkPosition}
-	// dataGroup leaves an argument to the declaration, which knows the data groups.
+	// dataGroup accepts any argument, because only the code that declares the queue knows which data groups exist.
 	dataGroup = Type{Number: true, CheckArgument: func(any) string { return "" }, CheckPolicy: aboveZero}
 
 	natural   = atLeast(0, "must be a whole number that is not negative")

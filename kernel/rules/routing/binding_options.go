@@ -78,8 +78,8 @@ func parseKeySource(text string) (_ KeySource, ok bool) {
 	return KeySource(level), ok && err == nil && level > 0
 }
 
-// addOptions records the options of a matching binding. Of several bindings to one topic,
-// any adds the identity, and the first that sets the key decides it.
+// addOptions records the options of a matching binding. If several bindings lead to one topic, the identity is added if
+// any of them asks for it, and the first binding that sets the key decides the key.
 func (m *Match) addOptions(topic *Topic, o Options) {
 	i := slices.IndexFunc(m.Options, func(t TopicOptions) bool { return t.Topic == topic })
 	if i < 0 {

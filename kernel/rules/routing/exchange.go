@@ -29,11 +29,11 @@ func newEdge(kind kernel.ExchangeType, b kernel.Binding) *edge {
 	return e
 }
 
-// bucket is the bindings that match together, by bindingID.
+// bucket holds the bindings that match together, by bindingID.
 type bucket = pmap.Map[*edge]
 
-// exchange is an immutable exchange with its bindings, kept in the one of
-// three shapes that its type looks up.
+// exchange is an immutable exchange with its bindings. The exchange's type decides which of the fields all, keys,
+// topics and filters hold the bindings.
 type exchange struct {
 	kernel.Exchange
 	kind      kernel.ExchangeType // RoutingType
@@ -47,8 +47,7 @@ type exchange struct {
 	picks     *picks           // of dynamic types; rebuilt with every change of the bindings
 }
 
-// dynamic reports whether a type chooses by more than the key, so that the
-// choice cannot be remembered.
+// dynamic reports whether an exchange type routes by more than the key, so that its routes cannot be cached by key.
 func dynamic(kind kernel.ExchangeType) bool {
 	switch kind {
 	case kernel.Headers, kernel.ConsistentHash, kernel.ModulusHash, kernel.Random, kernel.LocalRandom:
@@ -102,8 +101,8 @@ func (e *exchange) unbind(b *kernel.Binding) *exchange {
 	return &c
 }
 
-// match calls fn for every binding that a message matches. It returns false if
-// it has to know more of the message than its key and does not.
+// match calls fn for every binding that a message matches. It returns false if the exchange needs the whole message and
+// msg has only the keys.
 func (e *exchange) match(msg *Message, fn func(*edge)) (known bool) {
 	switch e.kind {
 	case kernel.Fanout:

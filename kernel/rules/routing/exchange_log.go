@@ -2,7 +2,8 @@ package routing
 
 import "github.com/trivium-mq/trivium/kernel"
 
-// ExchangeLog is catalog.ExchangeLog in a table. It is immutable.
+// ExchangeLog names the topic that keeps the messages that reach an exchange. It is the routing table's immutable copy
+// of a catalog.ExchangeLog.
 type ExchangeLog struct {
 	Tenant, Exchange, Topic string
 	Owner                   kernel.Owner

@@ -47,7 +47,7 @@ func newPattern(args []kernel.Argument) (*pattern, error) {
 	return p, nil
 }
 
-// fieldOf is an argument as it is compared.
+// fieldOf converts a binding argument to the form in which it is compared with a header.
 func fieldOf(a *kernel.Argument) kernel.Field {
 	f := kernel.Field{Name: a.Name}
 	switch v := a.Value.(type) {
@@ -97,10 +97,10 @@ func same(a, b *kernel.Field) bool {
 	return false
 }
 
-// fewFields is how many headers are searched from end to end.
+// fewFields is the number of headers up to which find searches linearly.
 const fewFields = 8
 
-// sortFields prepares headers for find: of equal names the first counts.
+// sortFields prepares headers for find. The sort is stable, so that the first of several headers with one name wins.
 func sortFields(fields []kernel.Field) {
 	if len(fields) > fewFields {
 		slices.SortStableFunc(fields, func(a, b kernel.Field) int { return cmp.Compare(a.Name, b.Name) })

@@ -13,29 +13,28 @@ import (
 // Sender holds the permissions that decide where a message may cross between
 // protocols. A target that it denies is left out of the match.
 type Sender interface {
-	// MayWrite reports whether it may write to a queue or Kafka topic.
+	// MayWrite reports whether the sender may write to a queue or Kafka topic.
 	MayWrite(name string) bool
-	// MayPublish reports whether it may publish to an MQTT topic.
+	// MayPublish reports whether the sender may publish to an MQTT topic.
 	MayPublish(name string) bool
-	// MayUseKey reports whether its topic permission at kernel.ExchangeTopic
-	// allows a routing key.
+	// MayUseKey reports whether the sender's topic permission at kernel.ExchangeTopic allows a routing key.
 	MayUseKey(key string) bool
-	// RulesAllow reports whether its MQTT rules, if it has any, allow a routing key at
-	// kernel.ExchangeTopic. Unlike a topic permission, they also guard the ordinary bindings there.
+	// RulesAllow reports whether the sender's MQTT rules, if it has any, allow a routing key at kernel.ExchangeTopic.
+	// Unlike a topic permission, they also guard the ordinary bindings there.
 	RulesAllow(key string) bool
-	// DeniedAsKey reports whether its MQTT rules deny an MQTT topic if dots separate levels too, as they
-	// do for the bindings and the log of kernel.ExchangeTopic.
+	// DeniedAsKey reports whether the sender's MQTT rules deny an MQTT topic if dots separate levels too, as they do
+	// for the bindings and the log of kernel.ExchangeTopic.
 	DeniedAsKey(name string) bool
-	// DeniedQueue reports whether an ACL denies it writing to a queue or Kafka topic. Unlike a missing
-	// permission, that also guards the bindings to it.
+	// DeniedQueue reports whether an ACL denies the sender writing to a queue or Kafka topic. Unlike a missing
+	// permission, a denial also stops messages that would arrive through a binding.
 	DeniedQueue(name string) bool
-	// DeniedExchange is DeniedQueue for an exchange.
+	// DeniedExchange reports whether an ACL denies the sender writing to an exchange, even through a binding.
 	DeniedExchange(name string) bool
-	// AuthorMayUse reports whether the denials of the author of a policy or binding leave it the messages of
-	// an exchange other than kernel.ExchangeTopic.
+	// AuthorMayUse reports whether the author of a policy or binding is free of denials that forbid taking messages
+	// from an exchange other than kernel.ExchangeTopic.
 	AuthorMayUse(tenant string, author Author, exchange string) bool
-	// AuthorMayRead reports whether the rules of the author of a policy or binding leave it a message
-	// on an MQTT topic.
+	// AuthorMayRead reports whether the rules of the author of a policy or binding let that author take a message on an
+	// MQTT topic.
 	AuthorMayRead(tenant string, author Author, name string) bool
 	// WithAuthor returns a Sender that also needs the permissions of a policy's author.
 	WithAuthor(tenant string, author kernel.Owner) Sender
@@ -51,8 +50,7 @@ type Message struct {
 	Draw   uint64        // random, for exchanges that choose so
 	Sender Sender        // nil: everything is allowed
 	System bool          // the broker publishes it; see kernel.IsSystem
-	// DeadLetter has a delayed exchange hold the message even if an earlier delay negated its
-	// kernel.HeaderDelay.
+	// DeadLetter makes a delayed exchange hold the message even if an earlier delay has negated its kernel.HeaderDelay.
 	DeadLetter bool
 
 	name    string // MQTT topic name, if the message was published under one
@@ -72,7 +70,7 @@ func (m *Message) Release() {
 	}
 }
 
-// keepFields is how many headers' memory is kept for the next message.
+// keepFields is the largest capacity of Message.scratch that Release keeps for the next message.
 const keepFields = 256
 
 func (m *Message) setSender(s Sender) { m.Sender = s }
@@ -186,8 +184,8 @@ type Match struct {
 	Live   []*Subscription
 	// Watches lists the subscriptions that see the message but are no destinations; see Subscription.Watch.
 	Watches []*Subscription
-	// Inboxes lists the inbox topics whose sessions may subscribe to one of Names. Only their
-	// leaders know whether one does. They are not in Topics.
+	// Inboxes lists the inbox topics whose sessions may subscribe to one of Names. Only the leader of such a topic
+	// knows whether a session really does. Inbox topics are not in Topics.
 	Inboxes []*Topic
 	Names   []kernel.InboxName
 	// Forward lists those of Topics whose leaders give the message to the subscribers of their
@@ -282,8 +280,8 @@ func (t *Table) Name(name string) (m Match) {
 	return m
 }
 
-// Route matches a message to an exchange and whatever follows from there. It
-// returns false if there is no such exchange.
+// Route fills m with the destinations of a message that is published to an exchange, following bindings to other
+// exchanges. It returns false if there is no such exchange.
 func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 	m.reset()
 	if exchange == kernel.ExchangeDefault {
@@ -305,8 +303,8 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 	return true
 }
 
-// RouteName matches a message under a name with levels. The keys of msg are
-// set from the name.
+// RouteName fills m with the destinations of a message that is published to an MQTT topic name. The keys of msg are set
+// from the name.
 func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	m.reset()
 	msg.Key = kernel.KeyOfName(name)
@@ -364,9 +362,9 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	}
 }
 
-// traverse visits each exchange reachable from m.work once. One without a matching
-// binding continues at its alternate. It returns the Sender with which the message reached
-// kernel.ExchangeTopic, if it did.
+// traverse visits each exchange reachable from m.work once. If an exchange has no matching binding, the message
+// continues at its alternate. traverse returns the Sender with which the message reached kernel.ExchangeTopic, if it
+// did.
 func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 	defer msg.setSender(msg.Sender)
 	var e *exchange
@@ -511,8 +509,8 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 	}
 }
 
-// Subscribers matches the MQTT subscriptions that receive what from writes to
-// the plain topic of a name.
+// Subscribers returns the MQTT subscriptions that receive a message which the sender from writes to the plain topic of
+// a name.
 func (t *Table) Subscribers(name string, from Sender) (m Match) {
 	t.subscribers(&m, name, from)
 	return m
@@ -529,8 +527,8 @@ func (t *Table) HasSubscribers(name string, from Sender) bool {
 	return found && (from == nil || from.MayPublish(name))
 }
 
-// subscribersOf adds the subscribers to the name of a topic that stores msg, or leaves them to its
-// leader. An MQTT publish never waits for a transaction.
+// subscribersOf adds the subscribers to the name of a topic that stores msg, or, for a transactional topic, leaves them
+// to the topic's leader (see Match.Forward). An MQTT publish never waits for a transaction.
 func (t *Table) subscribersOf(m *Match, topic *Topic, msg *Message, from Sender) {
 	if !topic.Transactional || msg.name != "" || m.Trace != nil {
 		t.subscribers(m, topic.Name, from)
@@ -574,8 +572,8 @@ func (m *Match) addTopic(topic *Topic) bool {
 	return true
 }
 
-// filtered adds all subscriptions that match an MQTT topic name. several is set
-// if it is called for more than one name; only then need it record what it adds.
+// filtered adds all subscriptions that match an MQTT topic name. several is set if filtered is called for more than one
+// name. Only then can a subscription match twice, so only then are the additions recorded in m's sets.
 func (t *Table) filtered(m *Match, name string, several bool) {
 	m.Trace.addName(name, false)
 	if topic, ok := t.linked.Get(name); ok {

@@ -8,9 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// picks is the bindings of an exchange of a dynamic type in a form that is
-// quick to choose from. It is made when it is first needed, because many
-// bindings usually come together.
+// picks holds the bindings of a dynamic exchange (see dynamic) in a form that is quick to choose from. It is built on
+// first use instead of at each change, because many bindings are usually added together.
 type picks struct {
 	once  sync.Once
 	list  []*edge
@@ -126,7 +125,7 @@ var hashProperties = map[string]string{
 	"timestamp":      kernel.HeaderTimestamp,
 }
 
-// weightOf reads a binding key as a weight; one below 1 is none.
+// weightOf parses the binding key of a consistent-hash exchange as a weight. The caller must reject weights below 1.
 func weightOf(key string) (n int64, ok bool) {
 	n, err := strconv.ParseInt(key, 10, 64)
 	return n, err == nil && n <= math.MaxUint32

@@ -30,8 +30,9 @@ type Skip struct {
 	Name   string // of the queue, exchange, Kafka topic or MQTT topic
 }
 
-// Skipped returns the destinations that the message is kept from by a denial or a migration, and the queue or Kafka
-// topic of its MQTT name if it lacks a permission and no binding leads there. The caller may keep the result.
+// Skipped returns the destinations that the message did not reach because of a denial or a migration. The result also
+// has the queue or Kafka topic with the name of the message's MQTT topic, if the message could not enter it by that
+// name and no binding leads there. The caller may keep the result.
 func (m *Match) Skipped() []Skip {
 	skips := slices.Clone(m.denials)
 	if m.skipped != nil && !m.topics.has(m.skipped) {
@@ -58,7 +59,8 @@ func (m *Match) omitOnce(o omission) bool {
 	return true
 }
 
-// Withheld is a queue or an exchange that a binding or policy would lead to, if its author might read the message.
+// Withheld is a queue or an exchange that a message does not reach, because the author of the binding or policy that
+// leads there may not read the message.
 type Withheld struct {
 	Source      string // the exchange of the binding or policy
 	Destination string
@@ -66,7 +68,7 @@ type Withheld struct {
 	topic       *Topic // nil for an exchange
 }
 
-// Withheld returns those that the message reaches in no other way. The caller may keep the result.
+// Withheld returns the withheld destinations that the message reaches in no other way. The caller may keep the result.
 func (m *Match) Withheld() []Withheld {
 	return slices.DeleteFunc(slices.Clone(m.withheld), func(w Withheld) bool { return w.topic != nil && m.topics.has(w.topic) })
 }
@@ -95,7 +97,7 @@ func (m *Match) skipDenied(name string, msg *Message) bool {
 	return true
 }
 
-// skipDeniedExchange is skipDenied for an exchange.
+// skipDeniedExchange records a skip and returns true if an ACL keeps the message from an exchange.
 func (m *Match) skipDeniedExchange(name string, msg *Message) bool {
 	if msg.Sender == nil || !msg.Sender.DeniedExchange(name) {
 		return false

@@ -10,9 +10,9 @@ import (
 // Feed is the delivery end of a non-durable subscriber.
 type Feed struct {
 	To kernel.TransientSubscriber
-	// Out and OutBytes count the messages it took.
+	// Out and OutBytes count the messages that the subscriber has taken.
 	Out, OutBytes *atomic.Uint64
-	// Discards counts the others, on behalf of Tenant and Client.
+	// Discards counts the messages that the subscriber did not take, on behalf of Tenant and Client.
 	Discards       *kernel.Discards
 	Tenant, Client string
 	User           string // for listings

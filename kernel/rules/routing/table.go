@@ -64,8 +64,8 @@ var predeclared = map[string]kernel.ExchangeType{
 	kernel.ExchangeMatch:   kernel.Headers,
 }
 
-// PredeclaredType is the type of an exchange that every tenant has from the
-// start, but for the default one.
+// PredeclaredType returns the type of an exchange that every tenant has from the start. It returns false for the
+// default exchange and for all other names.
 func PredeclaredType(exchange string) (kernel.ExchangeType, bool) {
 	kind, ok := predeclared[exchange]
 	return kind, ok
@@ -219,8 +219,8 @@ func (t *Table) Exchanges(fn func(kernel.Exchange)) {
 	t.exchanges.Each(func(e *exchange) { fn(e.Exchange) })
 }
 
-// Bind adds a binding. It reports false, and changes nothing, if an equal one
-// is there or an end is missing.
+// Bind adds a binding. It reports false, and changes nothing, if an equal binding exists, or if the source or the
+// destination is missing.
 func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
 	return t.BindAs(b, Author{Owner: kernel.Unrestricted})
 }
@@ -231,8 +231,8 @@ type Author struct {
 	ByRule bool // see catalog.Binding
 }
 
-// BindAs is Bind for a binding that matches only the messages that its author may read; see
-// Sender.AuthorMayUse and Sender.AuthorMayRead.
+// BindAs adds a binding as Bind does, with an author. The binding matches only the messages that its author may read;
+// see Sender.AuthorMayUse and Sender.AuthorMayRead.
 func (t *Table) BindAs(b kernel.Binding, author Author) (*Table, bool) {
 	e, ok := t.exchanges.Get(b.Exchange)
 	if !ok || !t.HasTarget(&b) || t.HasBinding(b) {
@@ -332,8 +332,8 @@ func bindingID(b *kernel.Binding) string {
 // Alternate says where messages go that no binding of an exchange matches.
 type Alternate struct {
 	Exchange string // empty for nowhere
-	// Tenant and Author are those of the kernel.Policy that names Exchange. If the exchange's own argument
-	// does, Author is kernel.Unrestricted.
+	// Tenant and Author come from the kernel.Policy that names Exchange. If the exchange's own argument names it
+	// instead, Author is kernel.Unrestricted.
 	Tenant string
 	Author kernel.Owner
 }

@@ -12,7 +12,7 @@ type Trace struct {
 	Steps []Step
 	// Names lists the MQTT topic names under which subscribers may get the message.
 	Names []kernel.InboxName
-	// Skips lists what the message is kept from on one way. Another way may lead there.
+	// Skips lists the destinations that one route did not reach. The message may still reach them by another route.
 	Skips []Skip
 }
 

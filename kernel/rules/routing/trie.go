@@ -6,9 +6,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
 
-// grammar says how patterns and names are written. In both, the wildcard one
-// stands for exactly one word and rest for any number, none included; an empty
-// word counts; the empty name has no words.
+// grammar describes the syntax of patterns and names: AMQP routing keys or MQTT topics. In both, the wildcard in the
+// field one matches exactly one word, and the wildcard in the field rest matches zero or more. An empty word counts as
+// a word, but the empty name has no words.
 type grammar struct {
 	sep       byte
 	one, rest string
@@ -53,8 +53,8 @@ func (t trie[V]) change(g *grammar, pattern string, fn func(pmap.Map[V]) pmap.Ma
 	return trie[V]{n}
 }
 
-// changeNode returns a copy of n with fn applied to the values at the end of
-// the path rest. more reports whether there is a word to go.
+// changeNode returns a copy of n with fn applied to the values at the end of path. more reports whether path has a word
+// left.
 func changeNode[V any](n *node[V], g *grammar, path string, more, isRest bool, fn func(pmap.Map[V]) pmap.Map[V]) *node[V] {
 	c := &node[V]{isRest: isRest}
 	if n != nil {
