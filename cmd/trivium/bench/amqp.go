@@ -238,7 +238,7 @@ type publication struct {
 	methods  [][]byte // the basic.publish frame of each queue
 	content  []byte   // the header and body frames
 	payload  int      // where the payload begins in content
-	first    int      // bytes of it in the first body frame; only those differ between messages
+	first    int      // payload bytes in the first body frame; only these bytes differ between messages
 	payloads *payloads
 
 	priorities uint64 // number of priorities to draw from, 0 = none

@@ -10,8 +10,9 @@ import (
 	amqp10 "github.com/Azure/go-amqp"
 )
 
-// amqp10Confirm is amqpConfirm with publishers that use Azure's client for AMQP 1.0. Unlike the clients of
-// the other scenarios, it writes each message by itself and can saturate before the broker does.
+// amqp10Confirm publishes durable messages to a queue with Azure's client for AMQP 1.0, and then reads the queue back
+// as amqpConfirm does. Unlike the clients of the other scenarios, Azure's client does not batch its writes, so it can
+// saturate before the broker does.
 func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
 	setup, err := dialAMQP(o.Target, o.User, o.Password)
 	if err != nil {

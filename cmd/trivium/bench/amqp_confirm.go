@@ -17,7 +17,7 @@ const writeLimit = 64 << 10
 // publishing is timed.
 func amqpConfirm(ctx context.Context, o Options) (Result, error) { return fillAndDrain(ctx, o, false) }
 
-// amqpBacklog is amqpConfirm with the reading timed too.
+// amqpBacklog fills a queue and then reads it empty, as amqpConfirm does, but times both phases.
 func amqpBacklog(ctx context.Context, o Options) (Result, error) { return fillAndDrain(ctx, o, true) }
 
 func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error) {

@@ -76,8 +76,8 @@ func publishAndConsume(ctx context.Context, o Options, queues []string) (Result,
 // amqpConsumers are the consuming connections of a run.
 type amqpConsumers []*amqpClient
 
-// dialAMQPConsumers spreads the queues over o.Consumers connections. If there are more
-// connections than queues, they compete.
+// dialAMQPConsumers spreads the queues over o.Consumers connections. If there are more connections than queues, several
+// connections consume from the same queue.
 func dialAMQPConsumers(o Options, queues []string) (cs amqpConsumers, err error) {
 	n := max(o.Consumers, 1)
 	for i := range n {

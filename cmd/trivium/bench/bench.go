@@ -133,8 +133,7 @@ func (r Result) Text(w io.Writer) {
 	}
 }
 
-// finish fills the derived figures. done counts the messages that completed
-// within seconds.
+// finish fills in the rates, the latencies and the CPU time. done counts the messages that completed within elapsed.
 func (r *Result) finish(done uint64, o Options, elapsed time.Duration, h *histogram, cpu time.Duration) {
 	r.Seconds = elapsed.Seconds()
 	r.Rate = float64(done) / r.Seconds
@@ -147,8 +146,7 @@ func (r *Result) finish(done uint64, o Options, elapsed time.Duration, h *histog
 	}
 }
 
-// parallel runs f for each of n workers and returns the first error. The other
-// workers are cancelled by it.
+// parallel runs f for each of n workers and returns the first error. That error cancels the other workers' context.
 func parallel(ctx context.Context, n int, f func(ctx context.Context, worker int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

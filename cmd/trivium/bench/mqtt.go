@@ -144,6 +144,7 @@ func (c *mqttClient) readPubacks(w *window) error {
 			continue
 		}
 		id := uint64(binary.BigEndian.Uint16(p)) - 1
+		// Packet identifiers wrap around, so take the first sequence number from oldest on that has this identifier.
 		seq := oldest + (id+packetIDs-oldest%packetIDs)%packetIDs
 		oldest = w.confirm(seq, false)
 	}

@@ -58,9 +58,11 @@ func clearSession(o Options, id string) error {
 // publishers have finished.
 type completion struct {
 	want atomic.Uint64 // 0 = not known yet
+	// last is the time of the latest arrival, as returned by now.
 	last atomic.Int64
 }
 
+// arrived records the time of an arrival, and reports whether total covers all expected messages.
 func (c *completion) arrived(total uint64) bool {
 	c.last.Store(now())
 	want := c.want.Load()

@@ -49,8 +49,8 @@ func (w *window) take(limit int) (seq uint64, n int) {
 	return seq, n
 }
 
-// confirm marks seq (or, with multiple, everything up to it) confirmed and
-// returns the lowest sequence number that is not.
+// confirm marks seq (or, with multiple, everything up to seq) as confirmed, and returns the lowest unconfirmed sequence
+// number.
 func (w *window) confirm(seq uint64, multiple bool) (oldest uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -6,7 +6,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// accessPreview collects what the changes of a command stop.
+// accessPreview collects the objects that stop working when a command takes rights away. Some objects, such as routes
+// and shovels, act with the permissions of a user, and stop when that user loses those permissions.
 type accessPreview struct {
 	dryRun bool // the changes are not made
 	stops  rawList
@@ -15,8 +16,8 @@ type accessPreview struct {
 // ownedColumns show the objects that act with a user's permissions.
 var ownedColumns = []column{{"tenant", "vhost"}, {"kind", "kind"}, {"name", "name"}, {"user", "user"}, {"effect", "effect"}}
 
-// accessVerb is verb for a command that may take rights away. It lists the bindings, logs, routes, shovels and dead
-// letters that then stop, and has the flag --dry-run.
+// accessVerb returns an API command that may take rights away. In addition to what verb provides, the command lists the
+// bindings, logs, routes, shovels and dead letters that stop as a result, and has the flag --dry-run.
 func (a *app) accessVerb(use, short string, minArgs, maxArgs int, run func(c *client, args []string) error) *cobra.Command {
 	var preview accessPreview
 	cmd := a.verb(use, short, minArgs, maxArgs, func(c *client, args []string) error {

@@ -34,7 +34,7 @@ type client struct {
 	base           string // the URL without the paths of operations
 	user, password string
 	token          string // replaces user and password
-	tenant         string // the selected one, or empty
+	tenant         string // the selected tenant, or empty
 	http           *http.Client
 	preview        *accessPreview // nil unless the command may take rights away
 	hasFlags       bool           // the address and the login come from the common flags, so errors may name those flags
@@ -61,8 +61,8 @@ func (a *app) client(ctx context.Context) (*client, error) {
 	return c, nil
 }
 
-// newTransport returns a transport to host that trusts the certificates in caFile. If that is empty,
-// it trusts the system's CAs and the local node's certificate.
+// newTransport returns a transport to host that trusts the certificates in caFile. If caFile is empty, the transport
+// trusts the system's CAs and the local node's certificate.
 func newTransport(local localNode, host, caFile string) (_ *http.Transport, err error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = local.clientTLS(host)
@@ -104,7 +104,8 @@ func isNotFound(err error) bool {
 	return ok && e.status == http.StatusNotFound
 }
 
-// change sends a request whose response has no body. With a preview, it first asks what that would stop.
+// change sends a request whose response has no body. If c.preview is set, change first sends the request as a dry run
+// to collect the objects that would stop working. With --dry-run, only that first request is sent.
 func (c *client) change(call api.Call) error {
 	if p := c.preview; p != nil {
 		var stops rawList
@@ -250,13 +251,15 @@ func describeError(reason string, at *url.URL, tenant string) string {
 	return strings.TrimSpace(strings.TrimPrefix(reason, "Validation failed\n"))
 }
 
-// vhostWord matches RabbitMQ's word where the broker's messages have it, and so not in the names that they quote.
+// vhostWord matches the word "vhost" in the fixed wording of the broker's messages, and not in the names that the
+// messages quote.
 var vhostWord = regexp.MustCompile(`(^|[ (])vhost( '| limit | [^' ]+ not found)`)
 
-// sayTenant rewords a message of the broker, which has RabbitMQ's texts for the sake of its clients.
+// sayTenant replaces "vhost" with "tenant" in a message of the broker. The broker keeps RabbitMQ's wording for the sake
+// of RabbitMQ's clients.
 func sayTenant(message string) string { return vhostWord.ReplaceAllString(message, "${1}tenant${2}") }
 
-// describeNotFound returns the message for a 404 response from an API URL. tenant is the selected one, or empty.
+// describeNotFound returns the message for a 404 response from an API URL. tenant is the selected tenant, or empty.
 func describeNotFound(at *url.URL, tenant string) string {
 	_, below, _ := strings.Cut(at.EscapedPath(), "/api/")
 	parts := strings.Split(below, "/")

@@ -15,7 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// downloadBackup saves a backup archive. The file gets its name only when it is whole and verified.
+// downloadBackup saves a backup archive in the file name, or writes it to standard output if name is "-". The file has
+// a temporary name until it is completely received and verified.
 func (a *app) downloadBackup(c *client, body api.ArchiveSettings, name string) error {
 	if name == "-" {
 		s, err := c.receiveArchive(body, a.out)

@@ -20,7 +20,7 @@ func (a *app) selectedTenant() api.TenantPath {
 	return api.TenantPath{VHost: firstOf(a.tenant, defaultTenant)}
 }
 
-// listedTenant returns the tenant of a list, which is empty for all.
+// listedTenant returns the tenant to which a list command is restricted. An empty name selects all tenants.
 func (a *app) listedTenant() api.TenantPath { return api.TenantPath{VHost: a.tenant} }
 
 // object names an object in the selected tenant.
@@ -33,7 +33,7 @@ func (a *app) userInTenant(user string) api.TenantUserPath {
 	return api.TenantUserPath{VHost: a.selectedTenant().VHost, User: user}
 }
 
-// roleInTenant names what a role has in the selected tenant.
+// roleInTenant names a role's permissions in the selected tenant.
 func (a *app) roleInTenant(role string) api.RoleTenantPath {
 	return api.RoleTenantPath{NamePath: api.NamePath{Name: role}, VHost: a.selectedTenant().VHost}
 }
@@ -41,7 +41,7 @@ func (a *app) roleInTenant(role string) api.RoleTenantPath {
 // listCall returns the request of a list command.
 type listCall func(*app) api.Call
 
-// whole lists objects that belong to no tenant.
+// whole returns a listCall that ignores --tenant, for objects that belong to no tenant.
 func whole[Request, Response any](op api.Operation[Request, Response]) listCall {
 	return func(*app) api.Call {
 		var everything Request
@@ -49,12 +49,13 @@ func whole[Request, Response any](op api.Operation[Request, Response]) listCall 
 	}
 }
 
-// byTenant lists the objects of the tenant that --tenant names, or of all.
+// byTenant returns a listCall for the objects of the tenant that --tenant names, or of all tenants without that flag.
 func byTenant[Response any](op api.Operation[api.TenantPath, Response]) listCall {
 	return func(a *app) api.Call { return op.Call(a.listedTenant()) }
 }
 
-// wholeOrByTenant is byTenant for a list that has another operation for one tenant.
+// wholeOrByTenant returns a listCall for a list that has two API operations. It calls the operation one if a tenant is
+// selected, and otherwise the operation all.
 func wholeOrByTenant[Response any](
 	all api.Operation[api.NoParameters, Response],
 	one api.Operation[api.TenantPath, Response],

@@ -26,7 +26,7 @@ import (
 const (
 	caFileName    = "ca.pem"
 	caKeyFileName = "ca-key.pem"
-	// backdate allows for clock skew between nodes.
+	// backdate is how long before its creation a certificate becomes valid. It allows for clock skew between nodes.
 	backdate = time.Hour
 )
 
@@ -106,7 +106,7 @@ func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Dura
 		return err
 	}
 
-	// An existing file may also hold a second CA, during a replacement.
+	// Keep an existing ca.pem, because it holds two CAs while one CA is being replaced by another.
 	if _, err := os.Stat(filepath.Join(dir, caFileName)); errors.Is(err, fs.ErrNotExist) {
 		if err := writePEM(filepath.Join(dir, caFileName), "CERTIFICATE", ca.Raw, 0o644); err != nil {
 			return err

@@ -137,8 +137,8 @@ func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, 
 	}
 }
 
-// nameArguments must not be empty, because an empty path segment would address a different
-// resource.
+// nameArguments lists the positional arguments that must not be empty, because an empty path segment would address a
+// different resource.
 var nameArguments = []string{"NAME", "USER", "EXCHANGE", "QUEUE", "CLIENT-ID"}
 
 // checkNames refuses empty names.

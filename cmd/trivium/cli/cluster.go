@@ -102,8 +102,8 @@ func (a *app) clusterStatus() *cobra.Command {
 	return cmd
 }
 
-// printSingleNode prints the status of a node without a cluster listener. It returns notFound if the URL
-// does not lead to a node at all.
+// printSingleNode prints the status of a node without a cluster listener, which answers the request for the cluster
+// status with 404. notFound is that error, and is returned if the URL does not lead to a node at all.
 func (a *app) printSingleNode(c *client, notFound error) error {
 	if err := c.do(api.CheckInService.Call(none), nil); isNotFound(err) {
 		return notFound

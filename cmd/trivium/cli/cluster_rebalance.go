@@ -32,7 +32,7 @@ type stepInfo struct {
 	Load             loadInfo
 }
 
-// loadInfo is the load of a data group, or of those that a node leads.
+// loadInfo is the load of one data group, or the total load of the data groups that a node leads.
 type loadInfo struct {
 	Queues, Partitions, Sessions, Bytes int64
 	MessageRate                         int64 `json:"message_rate"`
@@ -60,7 +60,8 @@ func (s *stepInfo) String() string {
 	return fmt.Sprintf("%s (%v)", text, s.Load)
 }
 
-// progress describes the state in up to two lines. It returns none for an even cluster at rest.
+// progress describes the state of balancing in up to two lines. It returns no lines if the load is even and balancing
+// is neither paused nor in progress.
 func (r *rebalanceInfo) progress() (lines []string) {
 	if r.Paused {
 		lines = append(lines, "balancing is paused")
@@ -178,7 +179,7 @@ func awaitRest(c *client, info *clusterInfo) error {
 	}
 }
 
-// drained reports whether a node is drained.
+// drained reports whether any node is marked as draining.
 func (info *clusterInfo) drained() bool {
 	for _, n := range info.Nodes {
 		if n.Draining {

@@ -14,7 +14,7 @@ import (
 
 // removalInfo is the progress of a node's removal.
 type removalInfo struct {
-	Groups       []uint32 `json:"data_groups"` // those that the node has yet to leave
+	Groups       []uint32 `json:"data_groups"` // the Raft groups that the node has yet to leave
 	Lag          uint64
 	MissingBytes int64 `json:"missing_bytes"`
 	Blocked      string
@@ -100,7 +100,8 @@ func removeAndWait(c *client, node string, force bool) error {
 	return nil
 }
 
-// mayContinue adds a warning to the error of a request that the node may have received.
+// mayContinue adds to a ConnectError the warning that the removal may be running, because the node may have received
+// the request. It returns other errors unchanged.
 func mayContinue(err error) error {
 	if _, lost := errors.AsType[ConnectError](err); lost {
 		return fmt.Errorf("%w; if the removal has started, it continues: check `trivium cluster status`", err)

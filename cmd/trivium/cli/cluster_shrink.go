@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// shrinkPatience is how long a failed removal is repeated. Replicas may still be catching up
-	// after the previous one, and the node that answers may be the one that has just left.
+	// shrinkPatience is how long a failed removal is retried. Failures are expected for a while: replicas may still be
+	// catching up after the previous removal, and the request may reach the node that has just left.
 	shrinkPatience = 30 * time.Second
 	shrinkPause    = time.Second
 )
@@ -44,7 +44,7 @@ func (a *app) clusterShrink() *cobra.Command {
 				case err != nil:
 					return a.report(start, map[string]any{"removed": []string{}},
 						"no node removed, because the status is not available: %v", err)
-				case len(info.surplus(size)) == 0: // a quorum is not needed for that
+				case len(info.surplus(size)) == 0: // having nothing to remove is a success even without a quorum
 					return a.report(start, map[string]any{"removed": []string{}}, "the cluster has no node above %d", size)
 				}
 			}
@@ -125,12 +125,13 @@ func shrink(c *client, size int) ([]string, error) {
 		if time.Since(failing) > shrinkPatience || !kernel.Sleep(c.ctx, shrinkPause) {
 			return removed, err
 		}
-		c.http.CloseIdleConnections() // the name may lead to another node
+		c.http.CloseIdleConnections() // a new connection to the same host name may reach another node
 	}
 }
 
-// markLeaving starts the removal of the nodes. A node may be refused while an unreachable one is still a
-// voter. The next round then marks it, or reports the reason when it is the first.
+// markLeaving starts the removal of all the nodes, so that no replica moves to one of them. It ignores errors: a
+// removal may be refused while an unreachable node is still a voter. A later round of shrink then marks the node, or
+// reports the reason when that node is the next to be removed.
 func markLeaving(c *client, nodes []nodeInfo) {
 	for _, n := range nodes {
 		if n.Removal == nil {
@@ -156,8 +157,8 @@ func surplusNodes(c *client, size int) ([]nodeInfo, error) {
 	return surplus, nil
 }
 
-// surplus returns the nodes above size in the order of their removal: those that are being removed,
-// those that are down, and then the highest first.
+// surplus returns the nodes whose ID is above size, in the order of their removal: first the nodes that are already
+// being removed, then the nodes that are down, then the rest. Within each class the highest ID comes first.
 func (info *clusterInfo) surplus(size int) []nodeInfo {
 	id := func(n nodeInfo) int {
 		id, _ := strconv.Atoi(n.Name) // node.id is a number

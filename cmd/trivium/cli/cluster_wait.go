@@ -87,7 +87,7 @@ func (info *clusterInfo) healthy() bool {
 	return len(info.Groups) > 0
 }
 
-// await polls the cluster status until wanted holds. It returns late after moveTimeout.
+// await polls the cluster status until wanted returns true. After moveTimeout it gives up and returns the error late.
 func await(c *client, late error, wanted func(*clusterInfo) bool) error {
 	tick := time.NewTicker(statusPoll)
 	defer tick.Stop()

@@ -41,7 +41,7 @@ var bundleStatus = map[string]api.Call{
 		With(api.ListOptions{Page: new(1), PageSize: new(500), Sort: "messages", SortReverse: true}),
 }
 
-// bundleNodes is how many nodes are profiled at once. The default memory.http admits as many.
+// bundleNodes is how many nodes are profiled at once. The default of memory.http has room for that many requests.
 const bundleNodes = 4
 
 func (a *app) debugCommand() *cobra.Command {
@@ -94,10 +94,10 @@ type bundle struct {
 	mu       sync.Mutex
 	files    map[string][]byte
 	problems []string
-	nodes    int // that have answered
+	nodes    int // the number of nodes that have answered
 }
 
-// collect fetches all files. It asks for the status at once, because each request may wait for a quorum.
+// collect fetches all files. It sends the status requests in parallel, because each request may wait for a quorum.
 func (b *bundle) collect(c *client, nodes []string, cpu time.Duration) {
 	var status sync.WaitGroup
 	for name, call := range bundleStatus {

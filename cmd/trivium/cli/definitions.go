@@ -93,7 +93,7 @@ func (a *app) importCommand() *cobra.Command {
 				SkipUnsupported: skip,
 				Body:            text,
 			})
-			var report json.RawMessage // an ordinary import has one only with warnings
+			var report json.RawMessage // an ordinary import returns a report only if there are warnings
 			if err := c.doWithProgress(call, &report, newProgress("importing", objectCount)); err != nil || len(report) == 0 {
 				return err
 			}

@@ -117,7 +117,8 @@ func (a *app) applyPlan(c *client, req api.DiffRequest, plan *definitions.Compar
 	return nil
 }
 
-// confirmRisks asks the user, if standard input is a terminal and free.
+// confirmRisks asks the user to confirm a plan with risky changes, and returns an error unless the answer is yes.
+// Standard input must be a terminal. isInputFree is false if the definitions were read from standard input.
 func (a *app) confirmRisks(isInputFree bool) error {
 	input, isFile := a.in.(*os.File)
 	if !isInputFree || !isFile || !term.IsTerminal(int(input.Fd())) {
@@ -144,8 +145,8 @@ func (c *client) compare(req api.DiffRequest) (*definitions.Comparison, error) {
 	return &comparison, err
 }
 
-// printComparison prints the changes. What is no difference goes to standard error, so that the output is empty
-// if the cluster is as the file says.
+// printComparison prints the changes. Problems, warnings and unlisted objects go to standard error, so that standard
+// output is empty if the cluster matches the file.
 func (a *app) printComparison(comparison *definitions.Comparison, prune []string) error {
 	if a.format != "table" {
 		raw, err := json.Marshal(comparison)
@@ -179,7 +180,8 @@ func (a *app) printComparison(comparison *definitions.Comparison, prune []string
 	return nil
 }
 
-// printUnlisted names the objects that pruning would delete, and if withSpared is set, those that it spares.
+// printUnlisted prints the objects that the cluster has and the file lacks, if --prune would delete them. If withSpared
+// is set, it also prints the objects that --prune keeps, with the reason.
 func printUnlisted(list []definitions.Unlisted, withSpared bool) {
 	for _, u := range list {
 		switch {

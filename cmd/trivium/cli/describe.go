@@ -81,8 +81,8 @@ func (a *app) printDescription(row json.RawMessage, leaveOut ...func(field strin
 	return list.write(a.out)
 }
 
-// flatten returns the fields that have a value. It replaces RabbitMQ's message_stats with its counts, and their
-// details with a field such as publish_rate.
+// flatten returns the fields of object that have a value. It moves the counts in RabbitMQ's message_stats to the top
+// level, where an object such as publish_details becomes the field publish_rate.
 func flatten(object map[string]any) map[string]any {
 	stats, _ := object["message_stats"].(map[string]any)
 	delete(object, "message_stats")
@@ -129,7 +129,8 @@ func blockOf(name string, value any) int {
 	return blockSettings
 }
 
-// describeCell is listCell with the digits of a count in groups, and a unit for a rate.
+// describeCell formats a field for a describe command. It starts from listCell, groups the digits of a count, and
+// appends "/s" to a rate.
 func describeCell(name string, value any) tableCell {
 	if flag, ok := value.(bool); ok {
 		return tableCell{fmt.Sprint(flag)}
@@ -146,7 +147,8 @@ func describeCell(name string, value any) tableCell {
 	return shown
 }
 
-// groupDigits returns a number such as 1,234,567. One below 100 keeps a decimal.
+// groupDigits formats an int64 or a float64 with thousands separators, such as 1,234,567. A float64 below 100 keeps one
+// decimal place.
 func groupDigits(number any) string {
 	f, isFraction := number.(float64)
 	switch n, _ := number.(int64); {

@@ -14,7 +14,7 @@ import (
 
 const day = 24 * time.Hour
 
-// durationValue is a flag that takes days too, unlike those of pflag.
+// durationValue is a duration flag that also accepts days, such as 7d. The duration flags of pflag do not.
 type durationValue time.Duration
 
 // durationVar defines a flag for a duration such as 90s, 1h or 7d.
@@ -61,7 +61,8 @@ func formatDuration(d time.Duration) string {
 	return d.String()
 }
 
-// parseTime returns a time in the form of RFC 3339. text is such a time, or an age such as 2h.
+// parseTime returns a time in RFC 3339 format. text is either such a time, or an age such as 2h, which is subtracted
+// from now.
 func parseTime(text string, now time.Time) (_ string, ok bool) {
 	if age, err := kernel.ParseDuration(text); err == nil {
 		return now.Add(-age).Format(time.RFC3339Nano), true
@@ -70,8 +71,8 @@ func parseTime(text string, now time.Time) (_ string, ok bool) {
 	return text, err == nil
 }
 
-// settingUnit returns the unit of an argument, header, policy key, shovel key or Kafka setting that the broker takes
-// as a number. It returns 0 if that is not a duration.
+// settingUnit returns the time unit of an argument, header, policy key, shovel key or Kafka setting that the broker
+// takes as a number. It returns 0 if the named setting is not a duration.
 func settingUnit(name string) time.Duration {
 	switch strings.TrimPrefix(name, queuesettings.ArgumentPrefix) {
 	case queuesettings.Expires, queuesettings.MessageTTL, queuesettings.ConsumerTimeout, queuesettings.RetryMin,
@@ -87,8 +88,8 @@ func settingUnit(name string) time.Duration {
 	return 0
 }
 
-// convertDuration returns the number for a setting whose value is a duration such as 1h. It rounds up, because
-// 0 has a meaning of its own.
+// convertDuration converts a duration such as 1h to the number that the broker expects for the named setting. It rounds
+// up so that a short duration does not become 0, which has a special meaning.
 func convertDuration(name, value string) (number string, ok bool) {
 	unit := settingUnit(name)
 	d, err := kernel.ParseDuration(value)
@@ -112,8 +113,9 @@ func convertHeader(name, value string) string {
 	return value
 }
 
-// convertAge rewrites a duration such as 7d for the settings that the API takes in the syntax of RabbitMQ's
-// x-max-age, such as 7D. What the API accepts stays as it is, because a redeclaration must repeat it.
+// convertAge rewrites a duration such as 7d for the settings that the API takes in the syntax of RabbitMQ's x-max-age,
+// such as 7D. A value that the API already accepts is not converted, because a later declaration of the same queue must
+// repeat the value exactly.
 func convertAge(name, value string) (age string, ok bool) {
 	_, accepted := kernel.ParseAge(value)
 	switch strings.TrimPrefix(name, queuesettings.ArgumentPrefix) {

@@ -51,8 +51,9 @@ func (a *app) findCommand() *cobra.Command {
 	return cmd
 }
 
-// find prints up to limit copies in the order of their arrival. After a failure it prints those that
-// it has. It fails if a queue or topic could not be searched.
+// find searches for a message and prints up to limit copies of it, in the order of their arrival. A copy is the message
+// as stored in one queue or topic. If the search fails, find still prints the copies found so far. It returns an error
+// if a queue or topic could not be searched.
 func (a *app) find(c *client, query *api.FindRequest, limit int) error {
 	query.Truncate = new(a.shownPayload())
 	rows, err := c.collectCopies(query, limit)
@@ -80,9 +81,10 @@ func (a *app) find(c *client, query *api.FindRequest, limit int) error {
 	return errors.Join(err, a.print(rows, nil))
 }
 
-// collectCopies follows the cursor of a search, which it keeps in query.
+// collectCopies requests pages of results until it has limit copies or the search ends. A limit of 0 means no limit. It
+// leaves the cursor for the next page in query.Cursor.
 func (c *client) collectCopies(query *api.FindRequest, limit int) (found rawList, err error) {
-	const steps = 1000 // of progress for each topic
+	const steps = 1000 // progress units per queue or topic
 	var scanned int64
 	p := newProgress("searching", func(done, total int64) string {
 		return fmt.Sprintf("%d of %d queues and topics, %d messages, %d found", done/steps, total/steps, scanned, len(found))

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// foundPlace is where a copy is stored.
+// foundPlace names the queue, topic or other object that stores a copy of a message.
 type foundPlace struct{ Kind, Name string }
 
-// foundCopy is a message in a response of the find API.
+// foundCopy is one stored copy of a message in a response of the find API.
 type foundCopy struct {
 	foundPlace
 	Partition, Offset, Arrived, Due int64
@@ -27,7 +27,7 @@ type foundCopy struct {
 	row json.RawMessage
 }
 
-// copyState is the state of a copy in a group.
+// copyState is the delivery state of a copy for one reader, such as a share group, a Kafka group or an MQTT session.
 type copyState struct {
 	Kind, Name, State string
 	RetryAt           int64 `json:"retry_at"`
@@ -117,7 +117,8 @@ func (c *foundCopy) preview() string {
 	return cell(c.Payload)
 }
 
-// describe returns the state of c in words. all may hold its dead letter.
+// describe returns s, the state of the copy c, in words. all holds every copy that was found, and is searched for the
+// dead letter of a settled copy.
 func (s *copyState) describe(c *foundCopy, all []foundCopy) string {
 	text := "waiting"
 	switch s.State {
@@ -150,8 +151,9 @@ func (s *copyState) describe(c *foundCopy, all []foundCopy) string {
 	return text
 }
 
-// deadLetterOf returns the dead letter that a group made of c. It returns nil if that was not found,
-// or if it could be that of an identical message.
+// deadLetterOf returns the dead letter that a group made of c. It returns nil if all contains no such dead letter. It
+// also returns nil if the group has settled another copy with the same fingerprint, because the dead letter could then
+// come from either copy.
 func deadLetterOf(c *foundCopy, group string, all []foundCopy) *foundCopy {
 	var letter *foundCopy
 	for i := range all {

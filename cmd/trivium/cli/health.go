@@ -57,7 +57,8 @@ func healthCommand() *cobra.Command {
 	return cmd
 }
 
-// run returns no ConnectError, because Docker defines only the exit codes 0 and 1 for a health check.
+// run performs the health check. It never returns a ConnectError, which has an exit code of its own, because Docker
+// defines only the exit codes 0 and 1 for a health check.
 func (h *healthCheck) run(ctx context.Context) error {
 	local := loadLocalNode(&h.settings)
 	base := firstOf(h.url, os.Getenv(envURL), local.url())

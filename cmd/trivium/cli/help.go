@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
-// commandGroups orders the commands in the help. The last group also gets those that cobra adds.
+// commandGroups orders the commands in the help. The last group also gets cobra's help and completion commands.
 var commandGroups = []struct {
 	title    string
 	commands []string
@@ -59,7 +59,8 @@ const helpAllFlag = "help-all"
 // helpWidth is the number of columns at which descriptions of flags are wrapped.
 const helpWidth = 120
 
-// addSettingFlags gives a command, which must have its RunE, a flag for each setting. Its help shows the common ones.
+// addSettingFlags gives cmd a flag for each setting. The help shows only commonFlags, unless --help-all is given.
+// cmd.RunE must already be set, because addSettingFlags wraps it.
 func addSettingFlags(cmd *cobra.Command, flags *config.Flags) {
 	flags.Register(cmd.Flags())
 	all := cmd.Flags().Bool(helpAllFlag, false, "show the flags of all settings")
@@ -93,7 +94,8 @@ func titleOf(f *pflag.Flag) string {
 	return "Flags of the section " + section[0]
 }
 
-// printFlags prints the usage with the common flags. With all, the others follow by the sections of the configuration file.
+// printFlags prints the usage with the common flags. If all is set, the other flags follow, grouped by the sections of
+// the configuration file.
 func printFlags(cmd *cobra.Command, all bool) error {
 	titles := []string{commonTitle}
 	sets := map[string]*pflag.FlagSet{commonTitle: {}, advancedTitle: {}}

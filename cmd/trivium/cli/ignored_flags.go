@@ -9,7 +9,7 @@ import (
 
 // ignoredFlags says which of the common flags some commands would ignore, and why.
 type ignoredFlags struct {
-	// commands are paths such as "role delete". The name of an object stands for all its commands.
+	// commands are paths such as "role delete". A path covers its subcommands too, so "role" means all role commands.
 	commands []string
 	except   []string
 	flags    []string

@@ -39,8 +39,8 @@ func (n localNode) url() string {
 	return scheme + net.JoinHostPort(host, port)
 }
 
-// administrator returns admin.user and admin.password if both are set and host is the local node.
-// They are never sent elsewhere.
+// administrator returns admin.user and admin.password if both are set and host is the local node. For any other host it
+// returns empty strings, so that these credentials never leave the machine.
 func (n localNode) administrator(host string) (user, password string) {
 	local := isLoopback(host)
 	for _, s := range n.config.Sockets() {

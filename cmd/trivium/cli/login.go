@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
-// login holds the flags with which every client command says who it is.
+// login holds the flags for credentials, tenant, CA and profile, which all client commands share.
 type login struct {
 	user, password, passwordFile, token string
 	caFile, tenant                      string
@@ -25,8 +25,8 @@ func (l *login) register(f *pflag.FlagSet) {
 		"connection `profile` (default $"+envProfile+", or the current one unless an address is given)")
 }
 
-// complete fills in what the flags leave open: from a profile, which may be nil, then from the environment,
-// and then from the local node's administrator if host is that node.
+// complete fills in the values that no flag has set: first from the profile p, which may be nil, then from the
+// environment, and last from the local node's administrator if host is that node.
 func (l *login) complete(p *profile, local localNode, host string) (err error) {
 	if l.password != "" && l.passwordFile != "" {
 		return usage("give either --password or --password-file")
@@ -59,7 +59,8 @@ func (l *login) complete(p *profile, local localNode, host string) (err error) {
 
 func (l *login) hasCredentials() bool { return l.user+l.password+l.passwordFile+l.token != "" }
 
-// applyProfile takes from p what the flags leave open. Its password is only for its own user.
+// applyProfile copies from p the values that no flag has set. The profile's password is used only for the profile's own
+// user.
 func (l *login) applyProfile(p *profile) {
 	l.tenant = firstOf(l.tenant, p.Tenant)
 	if !l.hasCredentials() {

@@ -9,8 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// changeAndReport makes a change, and then says what it has matched. query asks for that. It is sent first, because
-// the answer compares the change with what was there before. Only the change can fail the command.
+// changeAndReport calls change, and then prints which existing objects the change matches. query is the request for
+// that report. query is sent before the change, because the report compares the change with the previous state. If only
+// query fails, the command prints a warning and succeeds.
 func (a *app) changeAndReport(c *client, query api.Call, change func() error) error {
 	var report match.Report
 	queryErr := c.do(query, &report)
@@ -26,7 +27,7 @@ func (a *app) changeAndReport(c *client, query api.Call, change func() error) er
 	return nil
 }
 
-// printMatches prints a report as sentences. They go to standard error unless the output is for people.
+// printMatches prints a report as sentences. With JSON or YAML output, the sentences go to standard error.
 func (a *app) printMatches(report *match.Report) {
 	out := a.out
 	if a.format != "table" {
@@ -44,7 +45,8 @@ func (a *app) printMatches(report *match.Report) {
 	}
 }
 
-// printPolicyMatches is printMatches for a command without other output, which can give the report as JSON or YAML.
+// printPolicyMatches prints a report for a command that has no other output. It can therefore print the report itself
+// as JSON or YAML. For table output it calls printMatches.
 func (a *app) printPolicyMatches(raw json.RawMessage) error {
 	if a.format != "table" {
 		return a.printOne(raw)

@@ -21,20 +21,23 @@ import (
 )
 
 const (
-	// migrationPrefix begins the names of a migration's shovels. They are its only state.
+	// migrationPrefix begins the names of a migration's shovels. A migration stores no state other than these shovels.
 	migrationPrefix = definitions.MigrationPrefix
 	// migrationInterval is the pause between two checks of the queues.
 	migrationInterval = time.Second
-	// switchLag is the most messages that a queue with publishers may be behind when clients switch.
+	// switchLag is the largest backlog, in messages, at which a pulled queue counts as ready for clients to switch to
+	// Trivium. The backlog of a queue with active publishers may never reach 0.
 	switchLag = 100
 	// retryLimit is how long a migration waits for a broker that does not answer.
 	retryLimit = 5 * time.Minute
 )
 
-// migration copies a running RabbitMQ. The messages are pulled by shovels, which go on without it.
+// migration copies the definitions and messages of a running RabbitMQ. To pull a queue means to move its messages to
+// Trivium with a shovel. The shovels run in Trivium's nodes, and continue after this command has ended.
 //
-// It cannot tell whether a queue is in use, because a worker may poll it. It therefore takes messages only
-// on request. Until then the queue's shovel is stopped, and only keeps the queue from expiring in Trivium.
+// The command cannot tell whether a queue is still in use, because a worker may poll the queue without being a
+// consumer. It therefore pulls a queue only on request (--pull or --finish). Until then the queue's shovel is stopped,
+// and serves only to keep the queue from expiring in Trivium.
 type migration struct {
 	a      *app
 	c      *client
@@ -48,8 +51,8 @@ type migration struct {
 	resumed  bool                 // an earlier run has imported the definitions
 	accepted bool                 // --accept-differences has had an effect
 	reported map[queueName]string // the latest line about each queue
-	totals   string               // the latest line about all
-	backlogs map[queueName]int64  // the messages that each queue last had, by the name of its shovel
+	totals   string               // the latest line about all queues
+	backlogs map[queueName]int64  // each queue's last known backlog, by the name of its shovel
 }
 
 type queueName struct{ vhost, name string }
@@ -138,7 +141,7 @@ func (m *migration) run() error {
 		return m.runFinish()
 	}
 
-	// A message in transit is in no count, so one check is not enough.
+	// A message in transit appears in no count, so two consecutive checks must find no pending queue.
 	for ready := false; ; {
 		now, err := m.checkWithRetries()
 		if err != nil {
@@ -184,7 +187,7 @@ func (m *migration) printDifferences() (int, error) {
 	return len(lines), err
 }
 
-// amqp10Warning is printed in any case, because a publisher that is offline cannot be seen.
+// amqp10Warning is printed even if RabbitMQ has no AMQP 1.0 connection, because such a publisher may be offline.
 const amqp10Warning = "warning: messages are moved over AMQP 0-9-1, so those that were published with AMQP 1.0 lose properties such as " +
 	"subject, to and group-sequence; let their consumers empty such queues at RabbitMQ"
 
@@ -241,8 +244,8 @@ func (m *migration) foreignConnections() (lines []string) {
 	return lines
 }
 
-// supportsProtocol reports whether Trivium has a protocol, as RabbitMQ's list of connections calls it.
-// That omits the protocol of a new connection. Direct connections are those of its own plugins.
+// supportsProtocol reports whether Trivium supports a protocol, given its name in RabbitMQ's list of connections. The
+// name is empty for a new connection. "Direct" connections belong to RabbitMQ's own plugins.
 func supportsProtocol(name string) bool {
 	hasPrefix := func(prefix string) bool { return strings.HasPrefix(strings.ToLower(name), prefix) }
 	return name == "" || slices.ContainsFunc([]string{"amqp ", "direct", "mqtt", "web mqtt", "kafka"}, hasPrefix)
@@ -279,7 +282,7 @@ func shovelName(queue string) string {
 	return migrationPrefix + queue
 }
 
-// shovels returns the shovels of the migration by their own names.
+// shovels returns the shovels of the migration. The keys hold the names of the shovels, not of their queues.
 func (m *migration) shovels() (map[queueName]shovelStatus, error) {
 	var all []shovelStatus
 	err := m.c.do(api.ListShovels.Call(allTenants), &all)
@@ -309,8 +312,8 @@ func (m *migration) report(q queueName, line string) {
 type survey struct {
 	moved, left int64
 	pending     []string           // a line about each queue that is not done
-	starting    bool               // a shovel is
-	streams     map[queueName]bool // by the names of their shovels
+	starting    bool               // this check has started a shovel
+	streams     map[queueName]bool // whether each queue is a stream, by shovel name
 	orphans     []shovelStatus     // the shovels whose queues RabbitMQ no longer has
 }
 
@@ -384,7 +387,7 @@ func (m *migration) check() (now survey, err error) {
 type queueState struct {
 	text     string
 	left     int64
-	starting bool // its shovel is
+	starting bool // the queue's shovel has just been started
 	done     bool
 }
 
@@ -392,7 +395,8 @@ type queueState struct {
 func pulled(q *sourceQueue, s *shovelStatus) queueState {
 	switch {
 	case s.State == "blocked":
-		// Only consumers make room in a full queue, so clients must not wait for it.
+		// Only consumers can make room in a full target queue, so a shovel that is blocked by a length limit counts as
+		// done. Otherwise the clients would never be told to switch.
 		return queueState{
 			text: "paused: " + s.Reason,
 			left: *cmp.Or(s.Lag, &q.Messages),
@@ -440,7 +444,9 @@ func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (
 	}
 
 	state := queueState{text: "pulling", left: ready, starting: true}
-	if !q.isStream() || s == nil { // the address of RabbitMQ may have changed, but a stream must keep its position
+	// A queue's shovel is written again, because the address of RabbitMQ may have changed. A stream's existing shovel
+	// is kept, because it must not lose its position.
+	if !q.isStream() || s == nil {
 		shovel := api.ObjectPath{VHost: q.VHost, Name: shovelName(q.Name)}
 		if err := m.c.putShovel(shovel, m.shovelValue(q), api.ShovelSettings{}); err != nil {
 			return state, fmt.Errorf("create the shovel for queue '%s' in tenant '%s': %w", q.Name, q.VHost, err)
@@ -452,8 +458,8 @@ func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (
 	return state, m.c.change(api.StartShovel.Call(api.ObjectPath{VHost: s.VHost, Name: s.Name}))
 }
 
-// createStoppedShovels gives each queue that lacks a shovel a stopped one, because Trivium does not expire
-// the target of a shovel. Streams do not expire.
+// createStoppedShovels creates a stopped shovel for each queue that has no shovel yet. This keeps the queue from
+// expiring, because Trivium does not expire the target of a shovel. Streams never expire and are skipped.
 func (m *migration) createStoppedShovels(shovels map[queueName]shovelStatus) error {
 	queues, err := m.source.queues()
 	if err != nil || m.dryRun {
@@ -498,7 +504,7 @@ func (m *migration) shovelValue(q *sourceQueue) map[string]any {
 		"dest-wait-for-room": true,
 		"prevent-loops":      false,
 	}
-	if q.AutoDelete { // the end of a consumer would delete it with its messages
+	if q.AutoDelete { // poll, because RabbitMQ deletes the queue and its messages when its last consumer ends
 		value["src-poll"] = true
 	}
 	if q.isStream() {

@@ -28,7 +28,7 @@ const (
 	RequestRefused   Kind = "request_refused" // any other request, such as a declaration
 )
 
-// Client identifies a client. Before a login has succeeded, its fields are only what it claims.
+// Client identifies a client. Until a login has succeeded, the fields hold what the client claims and are unverified.
 type Client struct {
 	Protocol     kernel.Protocol
 	Tenant, User string
@@ -47,7 +47,7 @@ type Event struct {
 }
 
 const (
-	// Refusals have memory of their own, so that a fleet that reconnects does not evict them.
+	// Refusals have a memory budget of their own, so that many clients that reconnect at once do not evict them.
 	connectionBytes = 12 << 20
 	refusalBytes    = 4 << 20
 	// Longer names and reasons are cut off.
@@ -59,9 +59,9 @@ const (
 type Log struct {
 	// OnRefusedLogin, if set before the first event, is called for each LoginRefused. It must not block.
 	OnRefusedLogin func(c Client, remote net.Addr, reason string)
-	// Refusals, if set before the first event, gets each refusal.
+	// Refusals, if set before the first event, counts the refusals for the list of problems that operators see.
 	Refusals *kernel.Refusals
-	// Attempts holds what the clients of the node keep trying.
+	// Attempts counts the operations that the node's clients repeat without making progress.
 	Attempts attempts.Log
 
 	connections, refusals *pool
@@ -78,7 +78,8 @@ func (l *Log) Add(c Client, remote net.Addr, kind Kind, reason string) {
 	l.AddWithCause(c, remote, kind, reason, nil)
 }
 
-// AddWithCause is Add for a refusal whose error is known, which classifies it in the list of problems. cause may be nil.
+// AddWithCause records an event, as Add does. For a refusal, cause is the error behind it, and determines the reason
+// under which the list of problems counts the refusal. cause may be nil.
 func (l *Log) AddWithCause(c Client, remote net.Addr, kind Kind, reason string, cause error) {
 	if l == nil {
 		return
@@ -98,9 +99,9 @@ func (l *Log) AddWithCause(c Client, remote net.Addr, kind Kind, reason string, 
 	}
 }
 
-// AddRefusedCertificate records a LoginRefused for a TLS handshake that has failed for the client's certificate.
-// name is the user name in the certificate. Nothing has verified it or the subject, so both are escaped. The caller
-// counts and audits the refusal. It does nothing if l is nil.
+// AddRefusedCertificate records a LoginRefused event for a TLS handshake that failed because of the client's
+// certificate. name is the user name in the certificate. Both name and subject are unverified, so they are escaped. The
+// caller must count and audit the refusal itself. AddRefusedCertificate does nothing if l is nil.
 func (l *Log) AddRefusedCertificate(p kernel.Protocol, remote net.Addr, name, subject string, cause error) {
 	if l == nil {
 		return
@@ -131,11 +132,13 @@ var refusedOperations = map[Kind]kernel.RefusedOperation{
 	RequestRefused:   kernel.RefusedRequest,
 }
 
-// RefusalMissingTopic is the reason of a refusal whose cause is a MissingTopicError. Its object is the topic.
+// RefusalMissingTopic is the reason of a refusal whose cause is a MissingTopicError. The Object of such a refusal is
+// the topic's name.
 const RefusalMissingTopic kernel.RefusalReason = "missing_topic"
 
-// MissingTopicError is the cause of a refusal of a client that waits for a topic. Unlike other refusals, it leaves
-// the list of problems as soon as the topic exists, because consumers often start before their topics are created.
+// MissingTopicError is the cause of a refusal when a client keeps asking for a topic that does not exist. Unlike other
+// refusals, this refusal disappears from the list of problems as soon as the topic exists, because consumers often
+// start before their topics are created.
 type MissingTopicError struct{ Topic string }
 
 // Error implements error.
@@ -143,6 +146,7 @@ func (e *MissingTopicError) Error() string {
 	return "the client keeps asking for topic '" + e.Topic + "', which does not exist"
 }
 
+// countRefusal adds a refusal to l.Refusals, which feeds the list of problems.
 func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 	refusal := kernel.Refusal{
 		Operation: refusedOperations[kind],
@@ -161,9 +165,10 @@ func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 	}
 
 	switch {
-	case kind == RequestRefused && kernel.CodeOf(cause) == kernel.CodeNotFound: // clients ask whether an object exists
+	// not a problem: clients use such requests to test whether an object exists
+	case kind == RequestRefused && kernel.CodeOf(cause) == kernel.CodeNotFound:
 		return
-	case kind == LoginRefused: // anyone can claim a tenant
+	case kind == LoginRefused: // the tenant is unverified, so the refusal must not be attributed to it
 		refusal.Tenant = ""
 	}
 	l.Refusals.Add(refusal)

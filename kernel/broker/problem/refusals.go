@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
-// outageTime is for how long a node must have been unable to serve valid clients before that is an error. A
-// failover or a restart takes less.
+// outageTime is how long a node must have been unable to serve valid clients before the problem is reported as an error
+// instead of a warning. A failover or a restart takes less time.
 const outageTime = 15 * time.Second
 
 // refusalTexts holds the end of the title and the advice for each reason.
@@ -47,7 +47,8 @@ func (s *Service) ofRefusals(nodes []*statuspb.NodeFigures) (list []Problem) {
 				continue // the topic has been created since
 			}
 
-			// Nodes are judged one by one, because a rolling restart has each of them refuse briefly.
+			// The duration is checked for each node separately. In a rolling restart every node refuses clients
+			// briefly, and together those refusals would look like one long outage.
 			if k.reason == kernel.RefusalUnavailable && recent.Last.Sub(recent.First) >= outageTime {
 				outages[k] = true
 			}
@@ -68,7 +69,7 @@ func (s *Service) ofRefusals(nodes []*statuspb.NodeFigures) (list []Problem) {
 	return list
 }
 
-// addRefusals combines the refusals of two nodes. The example is the later one.
+// addRefusals combines the refusals of two nodes. The result keeps the more recent of the two examples.
 func addRefusals(a, b kernel.RecentRefusals) kernel.RecentRefusals {
 	if b.Last.After(a.Last) {
 		a, b = b, a
@@ -78,6 +79,7 @@ func addRefusals(a, b kernel.RecentRefusals) kernel.RecentRefusals {
 	return a
 }
 
+// describeRefusals turns a count of similar refusals into a warning that quotes one example.
 func (s *Service) describeRefusals(r *kernel.RecentRefusals) Problem {
 	e := &r.Example
 	texts, known := refusalTexts[e.Reason]
@@ -118,7 +120,8 @@ func pluralOf(operation kernel.RefusedOperation) string {
 	return string(operation) + "s"
 }
 
-// withoutRepeatedRefusals removes the refusals of which another problem in the list says more.
+// withoutRepeatedRefusals removes the Refusals problems that another problem in the list already explains in more
+// detail. For example, a FullQueue problem replaces the problem about the publishes that the same queue refused.
 func withoutRepeatedRefusals(list []Problem) []Problem {
 	type cause struct {
 		name, tenant, user string

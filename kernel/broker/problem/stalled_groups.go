@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 )
 
-// A Kafka group is stalled if its committed offsets stand still while one of these repeats:
+// A Kafka consumer group is stalled if its committed offsets do not advance while one of these events repeats:
 //
 //   - Its commits are refused, or its members lose their membership.
 //   - A consumer fetches again from an offset that the group has committed.
@@ -25,7 +25,7 @@ import (
 const (
 	// minWait is how long records must have waited at the latest join of a group.
 	minWait = 20 * time.Second
-	// maxExaminedPartitions is how many partitions of a group are asked for the age of their waiting records.
+	// maxExaminedPartitions limits the partitions per group in which the age of the oldest waiting record is looked up.
 	maxExaminedPartitions = 4
 
 	failingCommitsAdvice = "Finish each batch within max.poll.interval.ms: lower max.poll.records, or raise the interval. " +
@@ -34,7 +34,8 @@ const (
 		"To skip the record, stop the consumers and move the offset with `trivium group rewind`."
 )
 
-// stalledGroups returns the stalled groups of a tenant, given its futile series. A group may be listed twice.
+// stalledGroups returns a problem for each stalled group of a tenant. Each element of series counts the repetitions of
+// one event listed above. A group may be listed twice.
 func (s *Service) stalledGroups(ctx context.Context, tenant string, series []*statuspb.Attempts) []Problem {
 	t, ok := s.cfg.View.Tenant(tenant)
 	if !ok {
@@ -45,7 +46,7 @@ func (s *Service) stalledGroups(ctx context.Context, tenant string, series []*st
 
 	groups, err := s.cfg.ConsumerGroups.ListOffsets(atHome, tenant)
 	if err != nil {
-		return nil // a home group without a leader shows as unchecked
+		return nil // if the home group has no leader, it is reported elsewhere as unchecked
 	}
 	committed := make(map[string][]consumergroup.Offset, len(groups))
 	for _, g := range groups {
@@ -59,7 +60,7 @@ func (s *Service) stalledGroups(ctx context.Context, tenant string, series []*st
 		switch kind := attempts.Kind(a.Kind); {
 		case kind == attempts.Refetch:
 			list = append(list, s.refetchingGroups(a, groups)...)
-		case a.Position != consumergroup.Position(offsets): // it has committed since
+		case a.Position != consumergroup.Position(offsets): // the group has committed since the attempts were counted
 		case kind == attempts.GroupFailure:
 			list = append(list, s.failingGroup(ctx, a, offsets)...)
 		default:
@@ -89,8 +90,9 @@ func recordName(t *kernel.Topic, partition int32, offset int64) string {
 	return fmt.Sprintf("offset %d in partition %d of topic '%s'", offset, partition, t.Name)
 }
 
-// failingGroup returns a problem unless the group only loses members and has nothing to commit. A consumer that
-// unsubscribes after each poll of an idle topic also loses its membership again and again.
+// failingGroup returns the problem of a group whose commits are refused or whose members keep losing their membership.
+// It returns nothing if the group only loses members and has no records left to commit, because a healthy consumer that
+// unsubscribes after each poll of an idle topic also keeps losing its membership.
 func (s *Service) failingGroup(ctx context.Context, a *statuspb.Attempts, offsets []consumergroup.Offset) []Problem {
 	cause := fmt.Sprintf("keeps failing to commit. Last error: %s", a.Detail)
 	if t, ok := s.cfg.View.State().TopicByID(kernelpb.TopicID(a.Topic)); ok {
@@ -108,8 +110,8 @@ func (s *Service) hasCaughtUp(ctx context.Context, offsets []consumergroup.Offse
 	return len(offsets) > 0 && !slices.ContainsFunc(offsets, lags)
 }
 
-// refetchingGroups returns the groups with members that have committed the offset which a consumer keeps fetching.
-// A fetch does not name its group.
+// refetchingGroups returns the problems for a consumer that keeps fetching the same offset. A fetch does not name its
+// group, so every group that has members and has committed exactly that offset is reported.
 func (s *Service) refetchingGroups(a *statuspb.Attempts, groups []consumergroup.Group) (list []Problem) {
 	t, ok := s.cfg.View.State().TopicByID(kernelpb.TopicID(a.Topic))
 	if !ok {
@@ -128,13 +130,15 @@ func (s *Service) refetchingGroups(a *statuspb.Attempts, groups []consumergroup.
 	return list
 }
 
-// rejoiningGroup returns a problem if records have waited for a group through its latest joins. A job that starts
-// every minute and finds nothing to do also joins without a commit.
+// rejoiningGroup returns a problem for a group whose members keep joining without a commit, but only if records were
+// already waiting during the latest joins. Joins alone prove nothing: a job that starts every minute and finds nothing
+// to do also joins without a commit.
 func (s *Service) rejoiningGroup(ctx context.Context, a *statuspb.Attempts, offsets []consumergroup.Offset) []Problem {
 	topics := s.measureTopicsOf(ctx, []consumergroup.Group{{Offsets: offsets}}, func(*kernel.Topic) bool { return true })
 	waitingSince := a.Last - max(minWait.Milliseconds(), 2*a.Pause)
 
-	// The group may have offsets in topics that it no longer reads. Between two crashes it has no assignments.
+	// Only assigned topics count, because the group may have offsets in topics that it no longer reads. Between two
+	// crashes the group has no assignments, and then all topics count.
 	assigned, _ := s.cfg.ConsumerGroups.AssignedTopics(ctx, string(a.Tenant), string(a.Name)) // none after an error
 
 	examined := 0
