@@ -58,8 +58,9 @@ func exportDefinitions(c *client) (definitionsFile, error) {
 	return file, err
 }
 
-// sourceDefinitions returns RabbitMQ's definitions as the migration wants them in Trivium, and names the
-// migration's own changes.
+// sourceDefinitions exports RabbitMQ's definitions and adapts them for the import into Trivium. It keeps only the
+// selected tenants, leaves out MQTT subscriptions and the migration's own shovels, and prints what it changes about the
+// user who runs the migration.
 func (m *migration) sourceDefinitions() (definitionsFile, error) {
 	file, err := exportDefinitions(m.source.api)
 	if err != nil {
@@ -88,7 +89,8 @@ func (m *migration) sourceDefinitions() (definitionsFile, error) {
 	return file, m.keepOwnAccess(file)
 }
 
-// omitEmptyDescription changes a virtual host so that a description which only Trivium has is no difference.
+// omitEmptyDescription removes an empty description from a virtual host, so that a description that only Trivium has is
+// not reported as a difference.
 func omitEmptyDescription(vhost definition) {
 	var metadata definition
 	_ = json.Unmarshal(vhost["metadata"], &metadata) // RabbitMQ 3 may have none
@@ -100,8 +102,8 @@ func omitEmptyDescription(vhost definition) {
 	vhost["metadata"], _ = json.Marshal(metadata) // it was decoded from JSON
 }
 
-// addQueueTypes gives each queue its type. An export of RabbitMQ 3 omits that of a classic queue, which would then
-// take its virtual host's default type.
+// addQueueTypes adds the type to each queue in file that lacks one. An export of RabbitMQ 3 omits the type of a classic
+// queue, and the import would then give the queue its virtual host's default type.
 func (m *migration) addQueueTypes(file definitionsFile) error {
 	queues, err := m.source.queues()
 	if err != nil {
@@ -121,7 +123,8 @@ func (m *migration) addQueueTypes(file definitionsFile) error {
 	return nil
 }
 
-// keepOwnAccess changes an export so that importing it does not lock out the user, as whom the shovels write.
+// keepOwnAccess changes an export so that importing it does not lock out the user who runs the migration. The shovels
+// write with that user's permissions.
 func (m *migration) keepOwnAccess(file definitionsFile) error {
 	var own []definitions.Permission
 	if err := m.c.do(api.ListUserPermissions.Call(api.UserPath{User: m.c.user}), &own); err != nil {
@@ -155,9 +158,9 @@ func (m *migration) keepOwnAccess(file definitionsFile) error {
 	return nil
 }
 
-// importDefinitions copies RabbitMQ's definitions, and returns how many Trivium does not support.
-// Unless overwrite is set, it leaves the objects that Trivium has as they are, because the clients that
-// have switched may have changed them.
+// importDefinitions copies RabbitMQ's definitions, and returns the number of definitions that Trivium does not support.
+// Unless overwrite is set, objects that already exist in Trivium stay unchanged, because clients that have switched to
+// Trivium may have changed them.
 func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 	file, err := m.sourceDefinitions()
 	if err != nil {
@@ -197,7 +200,7 @@ func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 	return len(outcome.Problems), err
 }
 
-// stopShovels changes an export so that importing it starts nothing.
+// stopShovels marks the shovels in an export as stopped, so that they do not run at both brokers at once.
 func (m *migration) stopShovels(file definitionsFile) {
 	file.edit("parameters", func(d definition) bool {
 		if d.text("component") == definitions.ComponentShovel {
@@ -209,7 +212,7 @@ func (m *migration) stopShovels(file definitionsFile) {
 	})
 }
 
-// post imports what Trivium supports of a file, and returns the report.
+// post imports the definitions in file that Trivium supports, and returns the report of the import.
 func (m *migration) post(file definitionsFile) (report json.RawMessage, err error) {
 	call, err := importCall(file, api.ImportRequest{DryRun: m.dryRun, SkipUnsupported: true})
 	if err != nil {
@@ -221,7 +224,8 @@ func (m *migration) post(file definitionsFile) (report json.RawMessage, err erro
 	return report, nil
 }
 
-// importExpired imports the queues again that have expired between their import and that of their shovels.
+// importExpired imports queues and their bindings again if the queues expired in Trivium before their shovels were
+// created.
 func (m *migration) importExpired() error {
 	all, err := m.sourceDefinitions()
 	if err != nil {
@@ -236,8 +240,9 @@ func (m *migration) importExpired() error {
 	return err
 }
 
-// keepOnlyNew removes the objects that Trivium has from an export, and returns the changes that create the others.
-// What Trivium does not support stays, so that the import names it. So do the settings of an untouched /.
+// keepOnlyNew removes from an export the objects that already exist in Trivium, and returns the changes that create the
+// others. Unsupported objects stay in the export, so that the import reports them. The tenant "/" also stays if it
+// still has its default settings in Trivium.
 func (m *migration) keepOnlyNew(file definitionsFile) (created []definitions.Change, err error) {
 	comparison, err := m.compareDefinitions(file)
 	if err != nil {
@@ -268,12 +273,13 @@ func (m *migration) keepOnlyNew(file definitionsFile) (created []definitions.Cha
 	return created, nil
 }
 
-// untouchedSettings are those of the tenant / in a new cluster, as JSON.
+// untouchedSettings holds the settings of the tenant "/" in a new cluster, as JSON.
 var untouchedSettings = map[string]string{"description": `"Default virtual host"`, "default_queue_type": `"classic"`, "tags": ""}
 
-// isImported reports whether a migration makes a change without --overwrite.
+// isImported reports whether the migration applies change even without --overwrite.
 func isImported(change *definitions.Change) bool {
-	if change.Action == definitions.Create { // limits within a user are not worth replacing the user
+	// Missing quotas of an existing user or tenant are skipped, because importing them would replace the whole object.
+	if change.Action == definitions.Create {
 		return change.Kind != "quotas" || (change.Section != "users" && change.Section != "vhosts")
 	}
 
@@ -290,8 +296,8 @@ func (m *migration) printOnce(line string) {
 	}
 }
 
-// withholdLimits removes the new policies that could discard messages of queues that are in use in Trivium. Such a
-// policy may be missing because an operator has deleted it there.
+// withholdLimits removes from an export the policies that Trivium lacks and that could discard messages of queues in
+// use in Trivium. Such a policy may be missing because an operator has deleted it from Trivium on purpose.
 func (m *migration) withholdLimits(file definitionsFile) error {
 	if len(file.list("policies")) == 0 {
 		return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// statisticsWait covers the 5 s by which RabbitMQ's management API reports the policy of a queue late.
+// statisticsWait is how long to wait for RabbitMQ's management API, which reports the policy of a queue 5 s late.
 const statisticsWait = 7 * time.Second
 
 // compareDefinitions compares a file with Trivium.
@@ -31,8 +31,9 @@ func (m *migration) compareDefinitions(file definitionsFile) (*definitions.Compa
 	return comparison, nil
 }
 
-// differences returns a line about each difference between the brokers that keeps the migration from being
-// complete. It prints what only Trivium has, and with --accept-differences also the differences, instead.
+// differences returns a line about each difference between the brokers that keeps the migration from being complete.
+// Objects that only Trivium has are printed, and do not count. With --accept-differences, the differences are printed
+// too, and none is returned.
 func (m *migration) differences() (lines []string, err error) {
 	file, err := m.sourceDefinitions()
 	if err != nil {
@@ -41,7 +42,9 @@ func (m *migration) differences() (lines []string, err error) {
 	for _, section := range []string{
 		"topics", "routes", "roles", "exchange_logs", "mqtt_permissions", "acls", "topic_permissions",
 	} {
-		file[section] = file.list(section) // a comparison lists what only Trivium has in the sections of the file
+		// Add the section even if it is empty. A comparison lists Trivium's extra objects only for the sections that
+		// the file has.
+		file[section] = file.list(section)
 	}
 
 	comparison, err := m.compareDefinitions(file)
@@ -82,7 +85,8 @@ func (m *migration) differences() (lines []string, err error) {
 	return nil, nil
 }
 
-// isOwnObject reports whether the migration needs an object, or was told to leave it alone.
+// isOwnObject reports whether an object that only Trivium has is expected there, because the migration itself needs the
+// object, or because it is a tenant that --tenant does not select.
 func (m *migration) isOwnObject(u *definitions.Unlisted) bool {
 	switch u.Kind {
 	case "user", "permission":
@@ -95,8 +99,9 @@ func (m *migration) isOwnObject(u *definitions.Unlisted) bool {
 	return strings.HasPrefix(u.Name, shovel.DeadLetterPrefix+migrationPrefix)
 }
 
-// describeChange returns the line about a change that would make Trivium like RabbitMQ, or "" if the change is no
-// difference. RabbitMQ has neither owners nor paused queues, and the migration stops the shovels itself.
+// describeChange returns the line about a change that would make Trivium match RabbitMQ, or "" if the change does not
+// count as a difference. Owners and the fields paused and stopped do not count: RabbitMQ has neither owners nor paused
+// queues, and the migration stops the shovels itself.
 func (m *migration) describeChange(change *definitions.Change) string {
 	switch {
 	case m.dryRun && isImported(change):
@@ -119,8 +124,8 @@ func (m *migration) describeChange(change *definitions.Change) string {
 	return line
 }
 
-// awaitEqualPolicies returns a line about each queue whose policies act differently at the brokers. It looks again
-// for up to statisticsWait while there are any.
+// awaitEqualPolicies returns a line about each queue whose effective policy differs between the brokers. While a policy
+// differs or is unknown, it repeats the comparison for up to statisticsWait.
 func (m *migration) awaitEqualPolicies(ownPolicies map[queueName]bool) ([]string, error) {
 	for began := time.Now(); ; {
 		found, err := m.comparePolicies(ownPolicies)
@@ -192,8 +197,8 @@ func (m *migration) comparePolicies(ownPolicies map[queueName]bool) (found polic
 	return found, nil
 }
 
-// actingKeys returns the keys of a queue's effective policy that have an effect on it, with their values as JSON.
-// RabbitMQ 3 also reports keys such as ha-mode, and those of other queue types.
+// actingKeys returns the keys of a queue's effective policy that have an effect on the queue, with their values as
+// JSON. RabbitMQ 3 also reports keys without an effect, such as ha-mode and the keys of other queue types.
 func (q *sourceQueue) actingKeys() map[string]string {
 	queueType, _ := kernel.ParseQueueType(q.Type) // an unknown type gives classic
 	policy, _ := q.Policy.(map[string]any)
@@ -207,7 +212,7 @@ func (q *sourceQueue) actingKeys() map[string]string {
 	return keys
 }
 
-// describePolicy returns the name of a queue's policy and the keys that act.
+// describePolicy returns the name of a queue's policy and the policy's keys that have an effect.
 func (q *sourceQueue) describePolicy() string {
 	keys := q.actingKeys()
 	var parts []string

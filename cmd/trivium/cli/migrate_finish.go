@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// finishWait is how long --finish waits while nothing gets better. It covers the 5 s by which
-// RabbitMQ's management API is late.
+// finishWait is how long --finish waits without progress. It must exceed the 5 s by which the figures of RabbitMQ's
+// management API are late.
 const finishWait = 10 * time.Second
 
 // runFinish pulls every queue and compares the brokers. It fails if anything is left behind.
@@ -25,7 +25,8 @@ func (m *migration) runFinish() error {
 		return err
 	}
 
-	// The clients may have declared objects meanwhile. What remains is what Trivium cannot import.
+	// Import again, because clients may have declared objects at RabbitMQ in the meantime. skipped counts the
+	// definitions that Trivium cannot import.
 	skipped, err := m.importDefinitions(false)
 	if err != nil {
 		return err
@@ -42,7 +43,8 @@ func (m *migration) runFinish() error {
 	}
 
 	lost := m.reportDeletedQueues(last.orphans)
-	if len(last.pending) == 0 && len(lost) == 0 { // only their shovels remember the deleted queues
+	// Keep the shovels while problems remain. A shovel is the only record of a queue that RabbitMQ has deleted.
+	if len(last.pending) == 0 && len(lost) == 0 {
 		if err := m.retireShovels(last.streams); err != nil {
 			return err
 		}
@@ -148,8 +150,8 @@ func (m *migration) reportDeletedQueues(orphans []shovelStatus) (lost []string) 
 	return lost
 }
 
-// drain checks the queues until they are empty or nothing has got better for finishWait, and
-// returns the last check. A message in transit is in no count, so two checks must agree.
+// drain checks the queues until they are empty or there has been no progress for finishWait, and returns the last
+// check. A message in transit appears in no count, so two consecutive checks must find the queues empty.
 func (m *migration) drain() (last survey, err error) {
 	least, improved := int64(math.MaxInt64), time.Now()
 	for settled := false; ; {
@@ -180,7 +182,8 @@ func (m *migration) drain() (last survey, err error) {
 	}
 }
 
-// compare returns the state of a queue for --finish, and starts its shovel. s is nil if it has none.
+// compare returns the state of a queue for --finish, and starts pulling the queue if necessary. s is the queue's
+// shovel, or nil.
 func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error) {
 	if q.Exclusive { // only its owner may ask for its length
 		return unpulled("it is exclusive", q.Messages), nil
@@ -245,8 +248,8 @@ func (m *migration) deadLetters() (lines []string, err error) {
 	return lines, nil
 }
 
-// retireShovels deletes the shovels of the migration. It only stops those of streams, whose positions
-// keep a later run from copying them again.
+// retireShovels deletes the shovels of the migration. The shovels of streams are only stopped, because their positions
+// keep a later run from copying the streams again.
 func (m *migration) retireShovels(streams map[queueName]bool) error {
 	shovels, err := m.shovels()
 	if err != nil {

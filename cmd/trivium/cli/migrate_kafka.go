@@ -21,14 +21,15 @@ import (
 const (
 	// envKafkaPassword holds the password for Kafka, if the URI has none.
 	envKafkaPassword = "KAFKA_PASSWORD"
-	// quietTime is how long the ends of the partitions and the offsets of the groups must stand still before --finish
-	// opens the copies.
+	// quietTime is how long the end offsets of the partitions and the committed offsets of the groups must stay
+	// unchanged before --finish makes the copied topics writable.
 	quietTime = 30 * time.Second
 	// stallTime is how long the command waits for a copy that is blocked and makes no progress.
 	stallTime = 30 * time.Second
 )
 
-// kafkaMigration is one run of `trivium migrate kafka`. The nodes do the work, and go on without it.
+// kafkaMigration is one run of `trivium migrate kafka`. The command only starts, watches and finishes the migration.
+// Trivium's nodes copy the data, and continue after the command has ended.
 type kafkaMigration struct {
 	a *app
 	c *client
@@ -39,7 +40,7 @@ type kafkaMigration struct {
 	allACLs                  bool
 	keepOffsets, takeOffsets []string
 
-	lastLine string // about the progress
+	lastLine string // the progress line that was printed last
 }
 
 func (a *app) migrateKafkaCommand() *cobra.Command {
@@ -129,7 +130,8 @@ func (m *kafkaMigration) settings() api.MigrationSettings {
 	return settings
 }
 
-// tryFinish compares both sides. earlier is the reading of the previous comparison, or nil.
+// tryFinish asks the cluster to compare itself with Kafka, and to finish the migration if nothing has changed since
+// earlier. earlier is the Reading in the previous report, or nil for the first comparison.
 func (m *kafkaMigration) tryFinish(earlier *kafkamigration.Reading) (*kafkamigration.Report, error) {
 	body := api.MigrationFinish{
 		MigrationSettings: m.settings(),
@@ -140,7 +142,7 @@ func (m *kafkaMigration) tryFinish(earlier *kafkamigration.Reading) (*kafkamigra
 	return m.call(api.FinishMigration.Call(api.FinishMigrationRequest{TenantPath: m.a.selectedTenant(), Body: body}))
 }
 
-// call sends a request. It repeats one that the cluster cannot serve now, for up to retryLimit.
+// call sends a request. While the cluster is unavailable, it retries the request for up to retryLimit.
 func (m *kafkaMigration) call(call api.Call) (*kafkamigration.Report, error) {
 	for began := time.Now(); ; {
 		report := &kafkamigration.Report{}
@@ -151,7 +153,8 @@ func (m *kafkaMigration) call(call api.Call) (*kafkamigration.Report, error) {
 
 		refusal, answered := errors.AsType[*apiError](err)
 		unavailable := answered && refusal.status >= http.StatusInternalServerError
-		interrupted := call.Method == http.MethodGet && !isNotFound(err) // Kafka and the node have answered before
+		// A GET only follows a successful request, so its failure is probably temporary.
+		interrupted := call.Method == http.MethodGet && !isNotFound(err)
 		if err == nil || (!unavailable && !interrupted) || time.Since(began) > retryLimit {
 			return report, err
 		}
@@ -163,7 +166,7 @@ func (m *kafkaMigration) call(call api.Call) (*kafkamigration.Report, error) {
 	}
 }
 
-// progressf prints a line about the progress, unless it is the previous one.
+// progressf prints a line about the progress, unless it repeats the previous line.
 func (m *kafkaMigration) progressf(format string, args ...any) {
 	if line := fmt.Sprintf(format, args...); line != m.lastLine {
 		m.lastLine = line
@@ -269,8 +272,8 @@ func (m *kafkaMigration) printImport(report *kafkamigration.Report) {
 	}
 }
 
-// awaitCopy prints the progress until the topics that an earlier report shows as being copied have reached
-// its ends. It fails if one of them cannot.
+// awaitCopy waits until each topic that earlier shows as being copied has reached the end offsets in that report, and
+// prints the progress. It fails if the copy of such a topic fails or stays blocked.
 func (m *kafkaMigration) awaitCopy(earlier *kafkamigration.Report) error {
 	// The goals stay fixed, because a copy would never reach the current end while producers are writing.
 	goals := map[string][]int64{}
@@ -319,7 +322,8 @@ type stallTimer struct {
 	since time.Time
 }
 
-// expired takes the offsets that are left and the Report.Blocked, and reports whether stallTime has passed.
+// expired reports whether the migration has been blocked without progress for stallTime. left is the number of offsets
+// that remain to be copied, and blocked is Report.Blocked.
 func (s *stallTimer) expired(left int64, blocked string) bool {
 	if blocked == "" || left < s.left || s.since.IsZero() {
 		s.since = time.Now()
@@ -374,8 +378,8 @@ func (m *kafkaMigration) runFinish() error {
 	return nil
 }
 
-// finishWhenQuiet waits for the copies and until a time, and then finishes the topics if nothing has moved
-// since an earlier report.
+// finishWhenQuiet waits until the copies have caught up and the time until has come. It then finishes the topics,
+// provided that no offset has changed since the report earlier.
 func (m *kafkaMigration) finishWhenQuiet(earlier *kafkamigration.Report, until time.Time) (*kafkamigration.Report, error) {
 	m.printObstacles("waiting", earlier)
 	m.printf("watching the partitions and groups of both sides for %v", quietTime)

@@ -25,7 +25,7 @@ const (
 	// importBatch and importBytes limit the users of one request, and the size of their rules.
 	importBatch = 2000
 	importBytes = 2 << 20
-	// noName is the permission that allows no name.
+	// noName is a permission pattern that grants access to no resource.
 	noName = "^$"
 )
 
@@ -40,7 +40,7 @@ type mosquittoImport struct {
 	tenant   string
 	acl      *mosquitto.ACL
 	named    int             // the users in the files
-	problems map[string]bool // those that were printed
+	problems map[string]bool // the problems that have been printed
 }
 
 // importedUser is a user in definitions.
@@ -51,8 +51,8 @@ type importedUser struct {
 	Roles []string `json:"roles"`
 
 	lines []mosquitto.Rule
-	rules []kernel.MQTTRule // unless it has the role
-	// hadPermissions and hadRules say what an existing user has in the tenant.
+	rules []kernel.MQTTRule // the user's own rules; empty if the user gets the role
+	// hadPermissions and hadRules say whether the user already had permissions or rules in the tenant.
 	hadPermissions, hadRules bool
 }
 
@@ -167,7 +167,7 @@ func (m *mosquittoImport) send(file map[string]any) error {
 	return m.c.change(call)
 }
 
-// role returns the name of the role that has the pattern lines.
+// role returns the name of the role that gets the rules of the ACL file's "pattern" lines, which apply to all users.
 func (m *mosquittoImport) role() string {
 	if m.tenant == defaultTenant {
 		return "mosquitto"
@@ -265,8 +265,8 @@ func (m *mosquittoImport) permitted(kind func(api.TenantPath) api.Call) (map[str
 	return names, nil
 }
 
-// reconcile leaves out the users that exist for another purpose, and marks those whose permissions
-// must be overwritten.
+// reconcile compares the users with those that exist in Trivium, and returns the users to import, with their rules. It
+// leaves out a user whose name is already in use for another purpose, and notes whose permissions must be overwritten.
 func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error) {
 	hasPermissions, err := m.permitted(api.ListVHostPermissions.Call)
 	if err != nil {
@@ -307,8 +307,8 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 	return kept, nil
 }
 
-// translate gives a user the role, or else rules of its own. Those include the patterns, because the
-// user's lines override their denials.
+// translate gives a user either the shared role or rules of its own. Own rules include a copy of the pattern lines,
+// because in Mosquitto a user's lines override the denials of the patterns, which is not possible with a role.
 func (m *mosquittoImport) translate(u *importedUser) error {
 	patterns := m.patternsOf(u.Name)
 	if m.noACL || (len(u.lines) == 0 && len(patterns) > 0 && len(patterns) == len(m.acl.Patterns)) {
@@ -332,8 +332,8 @@ func (m *mosquittoImport) patternsOf(user string) []mosquitto.Rule {
 	return m.acl.Patterns
 }
 
-// sendRole imports the role. It is written even without patterns, so that it loses those of an
-// earlier import.
+// sendRole imports the role. The role is written even if there are no pattern lines, to remove the rules of an earlier
+// import.
 func (m *mosquittoImport) sendRole(rules []kernel.MQTTRule) error {
 	p := definitions.Rule{VHost: m.tenant, Configure: noName, Write: noName, Read: noName}
 	if m.noACL { // no list of rules covers all topics that start with "$"
@@ -360,7 +360,8 @@ func (m *mosquittoImport) sendUsers(batch []importedUser) error {
 				Read:      noName,
 			})
 		}
-		if len(u.Roles) == 0 || u.hadRules { // one who has the role loses the rules of an earlier import
+		// A user who now gets the role is sent an empty list, which removes the rules of an earlier import.
+		if len(u.Roles) == 0 || u.hadRules {
 			rules = append(rules, definitions.MQTTPermission{
 				User:  u.Name,
 				VHost: m.tenant,

@@ -25,11 +25,12 @@ import (
 const (
 	// envMosquittoPassword holds the password for Mosquitto, if the URL has none.
 	envMosquittoPassword = "MOSQUITTO_PASSWORD"
-	// retainedIdle is how long Mosquitto must send no retained message to count as having sent all.
+	// retainedIdle is how long to wait for another retained message before assuming that Mosquitto has sent all of
+	// them.
 	retainedIdle = time.Second
 	// maxListedTopics is how many differences a comparison names.
 	maxListedTopics = 20
-	// retainedPage and retainedBytes are the most that the HTTP API returns of a page and of a payload.
+	// retainedPage and retainedBytes are the HTTP API's limits on the messages per page and the bytes per payload.
 	retainedPage  = 500
 	retainedBytes = 8 << 20
 )

@@ -35,7 +35,7 @@ type sourceQueue struct {
 	Durable, Exclusive bool
 	AutoDelete         bool `json:"auto_delete"`
 	Arguments          map[string]any
-	Policy             any    `json:"effective_policy_definition"` // an empty one is an array
+	Policy             any    `json:"effective_policy_definition"` // RabbitMQ sends an empty policy as an array
 	PolicyName         string `json:"policy"`
 	OperatorPolicyName string `json:"operator_policy"`
 	Messages           int64
@@ -149,8 +149,8 @@ func (r *rabbitMQ) findListener(apiURL *url.URL) (string, error) {
 // probeTimeout limits the AMQP handshake at a port whose protocol is unknown.
 const probeTimeout = 5 * time.Second
 
-// listenerPorts returns RabbitMQ's ports, or nil. Its overview lacks them if statistics are turned
-// off, but a health check for a port that is not in use still lists them.
+// listenerPorts returns RabbitMQ's ports, or nil. RabbitMQ's overview lacks the ports if statistics are turned off. The
+// response to a health check of an unused port, here port 1, still lists them.
 func (r *rabbitMQ) listenerPorts() []int {
 	probe := api.CheckPort.Call(api.PortPath{Port: "1"})
 	req, err := http.NewRequestWithContext(r.api.ctx, http.MethodGet, r.api.base+probe.URL(), nil)

@@ -1,7 +1,7 @@
 package cli
 
-// printSides prints the table with which a migration ends. Each row has a name, what the broker called source
-// has of it, and what Trivium has.
+// printSides prints the table that compares both brokers at the end of a migration. Each row holds a name, the value at
+// the source broker, and the value in Trivium. source is the title of the second column.
 func (a *app) printSides(source string, rows [][3]string) error {
 	t := table{titles: []string{"name", source, "Trivium"}}
 	for _, row := range rows {

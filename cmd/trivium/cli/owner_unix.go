@@ -11,9 +11,9 @@ import (
 	"syscall"
 )
 
-// keepOwner runs change, which writes to the data directory dir. If this process runs as root, it
-// then gives root's files there to the owner of dir, or of the directory in which dir was created.
-// A node that runs as that user could not open them otherwise.
+// keepOwner runs change, which writes to the data directory dir. If this process runs as root, keepOwner then transfers
+// the files in dir that root owns to the owner of dir. If change creates dir, the owner of the nearest existing parent
+// is used. A node that runs as that user could not open the files otherwise.
 func keepOwner(dir string, change func() error) error {
 	parent, top := dir, "."
 	info, err := os.Stat(parent)
@@ -34,8 +34,8 @@ func keepOwner(dir string, change func() error) error {
 
 func ownerOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
 
-// giveTo changes the owner of root's files in top, which is in parent. It follows no link out of
-// parent, in which another user can write.
+// giveTo transfers to owner the files that root owns in top, a directory within parent. It follows no symbolic link out
+// of parent, because another user can write to parent and could plant such a link.
 func giveTo(owner *syscall.Stat_t, parent, top string) error {
 	root, err := os.OpenRoot(parent)
 	if err != nil {

@@ -26,7 +26,7 @@ type profile struct {
 	AMQP  string `yaml:"amqp,omitempty"`
 	MQTT  string `yaml:"mqtt,omitempty"`
 	Kafka string `yaml:"kafka,omitempty"`
-	TLS   bool   `yaml:"tls,omitempty"` // for those three
+	TLS   bool   `yaml:"tls,omitempty"` // applies to AMQP, MQTT and Kafka
 
 	User         string `yaml:"user,omitempty"`
 	Password     string `yaml:"password,omitempty"`
@@ -116,8 +116,9 @@ func (f *profileFile) find(name string) (*profile, error) {
 	return nil, usage("there is no profile %q; see `trivium profile list`", name)
 }
 
-// chooseProfile returns the profile that --profile or the environment names, else the current one, or
-// nil. The current one is not used with another address, so that its credentials go nowhere else.
+// chooseProfile returns the profile that --profile or the environment names, else the current profile, or nil. If a
+// flag or the environment gives an address, the current profile is not used, so that its credentials are not sent to
+// another cluster.
 func chooseProfile(name string, hasAddress bool) (*profile, error) {
 	name = firstOf(name, os.Getenv(envProfile))
 	if name == "" && (hasAddress || os.Getenv(envURL) != "") {
@@ -203,14 +204,14 @@ func setProfile() *cobra.Command {
 	return cmd
 }
 
-// update copies those settings from given whose flags have changed.
+// update copies from given to p the settings whose flags were set on the command line.
 func (p *profile) update(given *profile, changed func(flag string) bool) (err error) {
 	u, err := parseURL(given.URL)
 	if err != nil {
 		return err
 	}
 
-	// The commands may run in another directory.
+	// Store absolute paths, because later commands may run in another directory.
 	for _, file := range []*string{&given.PasswordFile, &given.CAFile} {
 		if *file == "" {
 			continue
@@ -270,7 +271,7 @@ func listProfiles() *cobra.Command {
 			var rows rawList
 			for _, name := range slices.Sorted(maps.Keys(f.Profiles)) {
 				p := f.Profiles[name]
-				// plain values
+				// Marshal cannot fail for strings and booleans.
 				row, _ := json.Marshal(map[string]any{
 					"name":    name,
 					"current": name == f.Current,

@@ -30,7 +30,7 @@ type progress struct {
 	amount   func(done, total int64) string
 
 	mu      sync.Mutex
-	next    time.Time // nothing is printed before
+	next    time.Time // the earliest time of the next line
 	printed bool
 }
 

@@ -56,7 +56,7 @@ var protocolFlags = []struct{ flag, protocols string }{
 	{"to", "http"}, {"since", "kafka"},
 }
 
-// httpFlags lists those of them that each kind of destination has over HTTP.
+// httpFlags lists, for each value of --to, which of the protocolFlags are allowed with --protocol http.
 var httpFlags = map[string][]string{
 	pubsub.ToQueue: {"to", "exchange", "key"},
 	pubsub.ToMQTT:  {"to", "qos", "retain"},
@@ -130,7 +130,9 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 		return nil
 	}
 
-	if s.login.caFile == "" && isLoopback(host) { // Kafka clients go on to other hosts, whose names must be checked
+	// Trust the local node's certificate only on a loopback address. With any other address, a Kafka client goes on to
+	// connect to other hosts, whose names must be checked.
+	if s.login.caFile == "" && isLoopback(host) {
 		s.TLS = local.clientTLS(host)
 	} else if s.TLS, err = clientTLS(s.login.caFile); err != nil {
 		return err
@@ -173,7 +175,8 @@ func (s *serverFlags) loadCertificate() error {
 		return UsageError{fmt.Errorf("load the client certificate: %w", err)}
 	}
 
-	// With Certificates, the client would send none if the broker lists other CAs, and might log in as anonymous.
+	// With tls.Config.Certificates instead, the client would send no certificate if the broker lists only other CAs,
+	// and might then be logged in as anonymous.
 	s.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil }
 	return nil
 }
@@ -193,7 +196,7 @@ func (s *serverFlags) setCredentials() {
 	}
 }
 
-// clientError gives an unreachable broker its exit code.
+// clientError wraps a failure to reach the broker in a ConnectError, which selects the exit code.
 func clientError(err error) error {
 	if _, ok := errors.AsType[pubsub.DialError](err); ok {
 		return ConnectError{err}

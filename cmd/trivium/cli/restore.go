@@ -74,7 +74,7 @@ func restoreCommand(out io.Writer) *cobra.Command {
 	return cmd
 }
 
-// load returns the settings. It ignores the problems of those that a restore does not use.
+// load returns the settings. It ignores problems in the sections that a restore does not use.
 func (r *restorer) load() (*config.Config, error) {
 	loaded, err := config.Load(&r.settings, os.Environ())
 	problems, _ := errors.AsType[config.Problems](err)

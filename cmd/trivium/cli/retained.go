@@ -72,8 +72,8 @@ func (a *app) deleteRetained() *cobra.Command {
 	return cmd
 }
 
-// eachRetained calls fn for the retained messages that match a filter, in the order of their topics, until
-// it returns false or an error. Tables show the start of each payload.
+// eachRetained calls fn for the retained messages that match a filter, in the order of their topics, until fn returns
+// false or an error. For table output, it fetches only the start of each payload.
 func (a *app) eachRetained(c *client, filter string, fn func(topic string, row json.RawMessage) (bool, error)) error {
 	query := api.ListRetainedRequest{
 		TenantPath:    a.selectedTenant(),

@@ -10,8 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// grantToRole calls grant, which gives a role rights in the selected tenant. If the role has had rights only in other
-// tenants, it says that its users now have both, because one name for a role in two tenants joins them.
+// grantToRole calls grant, which gives a role rights in the selected tenant. If the role had rights only in other
+// tenants before, grantToRole prints a notice. Role names are global, so every user of the role now has rights in all
+// those tenants, which the operator may not expect.
 func (a *app) grantToRole(c *client, name string, grant func() error) error {
 	var before definitions.Role
 	if err := c.do(api.GetRole.Call(api.NamePath{Name: name}), &before); err != nil && !isNotFound(err) {

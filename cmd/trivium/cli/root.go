@@ -31,12 +31,12 @@ func Run() int {
 	return 0
 }
 
-// describe returns the message of a command's error. If the system denied access, it adds the IDs of
-// the process, which in a container are seldom those of a mounted file's owner.
+// describe returns the message of a command's error. If the operating system denied access, it adds the user and group
+// IDs of the process, because in a container they often differ from those of a mounted file's owner.
 func describe(err error) string {
-	// Run prints the program's name, with which the path of a command begins too.
+	// Run already prints "trivium: ", so drop that name from a message that begins with the path of a command.
 	text := sayTenant(strings.TrimPrefix(err.Error(), "trivium "))
-	// The problems of a configuration keep only the text of their causes.
+	// A configuration problem keeps only the text of its cause, so errors.Is cannot find a permission error there.
 	if errors.Is(err, fs.ErrPermission) || (exitCode(err) == exitUsage && strings.Contains(text, syscall.EACCES.Error())) {
 		text += fmt.Sprintf("; this process runs with user ID %d and group ID %d, which need access", os.Geteuid(), os.Getegid())
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// resourceMQTT is the resource of MQTT rules. All others are those of ACLs.
+// resourceMQTT is the RESOURCE argument that selects MQTT rules. Every other RESOURCE selects ACLs.
 const resourceMQTT = "mqtt"
 
 // ruleCommands builds the commands for the rules of users and roles.
@@ -65,8 +65,9 @@ A new rule is answered with the users and objects that it matches.`
 // makeVerb is app.verb or app.accessVerb.
 type makeVerb func(use, short string, minArgs, maxArgs int, run func(c *client, args []string) error) *cobra.Command
 
-// verb returns a command whose arguments are some words, RESOURCE and patterns. It has one pattern unless
-// many is set. With --others, it has only the first word and the resource mqtt.
+// verb returns a rule command. Its arguments are the ones that use names, such as NAME and ACCESS, followed by RESOURCE
+// and one pattern, or several patterns if many is set. run gets the leading arguments as words. With --others, the only
+// arguments are NAME and the resource mqtt.
 func (e *ruleCommands) verb(
 	newVerb makeVerb,
 	use, short string,
@@ -106,7 +107,7 @@ func (e *ruleCommands) verb(
 	})
 }
 
-// explainNoRules replaces the API's answer for a user without rules, which names only a path.
+// explainNoRules replaces the 404 error for a user without rules, which names only a URL path, with a helpful message.
 func (e *ruleCommands) explainNoRules(err error, user string) error {
 	if e.isRole || !isNotFound(err) {
 		return err
@@ -169,7 +170,7 @@ func (e *ruleCommands) ofUser(name string, rules api.Rules) api.RulesRequest {
 	return api.RulesRequest{TenantUserPath: e.a.userInTenant(name), Body: definitions.RuleSet{MQTT: rules.MQTT, ACLs: rules.ACLs}}
 }
 
-// ofRole is ofUser for a role.
+// ofRole returns a request with rules of a role in the selected tenant.
 func (e *ruleCommands) ofRole(name string, rules api.Rules) api.RoleRulesRequest {
 	return api.RoleRulesRequest{RoleTenantPath: e.a.roleInTenant(name), Body: rules}
 }
@@ -196,7 +197,7 @@ func (e *ruleCommands) removeRules(c *client, name string, named api.Rules) erro
 	return e.explainNoRules(err, name)
 }
 
-// remove takes back what allow or deny adds with the same arguments.
+// remove returns the command that removes the rules which allow or deny has added with the same arguments.
 func (e *ruleCommands) remove() *cobra.Command {
 	var effect string
 	var prefix bool

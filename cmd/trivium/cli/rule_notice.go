@@ -14,9 +14,9 @@ import (
 const (
 	// maxTestedRules limits how many new rules of a command are tested, because each takes some requests.
 	maxTestedRules = 20
-	// roleHolder is the identity that stands for a user who has only one role.
+	// roleHolder is a made-up external identity. To test the rules of a role, this identity is given only that role.
 	roleHolder = "ext:test:user"
-	// otherName ends a name that only a prefix or a wide pattern matches.
+	// otherName is appended to a name to get a name that only a prefix or a wildcard matches.
 	otherName = "~other"
 )
 
@@ -28,7 +28,9 @@ type testedRule struct {
 	accesses []string // as rule test names them; nil stands for all
 }
 
-// addAllowRules is addRules, and says which of the rules add nothing.
+// addAllowRules adds allow rules, and prints a notice for each rule that has no effect. It tests the user's access
+// twice: before the change, to find the rules that allow only what is already allowed, and after the change, to find
+// the rules that a denial overrides.
 func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) error {
 	if !c.preview.dryRun {
 		c.preview = nil // an allow rule stops nothing
@@ -40,7 +42,8 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) er
 	}
 	rules := testedRules(user, added)
 
-	// The filters in an allow rule of a user with wide patterns look like a limit, but are none.
+	// An allow rule looks like a restriction to its filter, but restricts nothing if the user's permission patterns
+	// already allow more.
 	var notices []string
 	isRedundant := false
 	for _, rule := range rules {
@@ -88,7 +91,7 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) er
 	return nil
 }
 
-// testedRules returns the tests of the first rules of a user.
+// testedRules returns a test for each of the first maxTestedRules rules in added.
 func testedRules(user string, added api.Rules) (rules []testedRule) {
 	values := strings.NewReplacer("{{", "{", access.PlaceholderUser,
 		kernel.Identity{User: user}.Name(), access.PlaceholderClient, otherName)
@@ -126,8 +129,8 @@ func testedRules(user string, added api.Rules) (rules []testedRule) {
 	return rules[:min(len(rules), maxTestedRules)]
 }
 
-// answers returns what a user may now do of what a rule allows. It is empty if that cannot be tested, as for a user
-// who does not exist.
+// answers asks the broker whether user currently has each access that rule is meant to allow. The result is empty if
+// the test is not possible, for example because the user does not exist.
 func (e *ruleCommands) answers(c *client, user string, roles []string, rule testedRule) (all []api.RuleCheck) {
 	for _, name := range rule.names {
 		var rows []api.RuleCheck

@@ -64,7 +64,7 @@ func (a *app) searchCommand(what, kind string) *cobra.Command {
 	return cmd
 }
 
-// register adds the flags to cmd. event is what the time range applies to.
+// register adds the flags to cmd. event completes the help text of --until, as in "before which the messages arrived".
 func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f := cmd.Flags()
 	f.StringVar(&s.text, "text", "", "`text` in the payload, key or header values")
@@ -82,7 +82,7 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f.StringVar(&s.cursor, "cursor", "", "continue an earlier search at this `position`")
 }
 
-// conditions returns those of the flags, and of the text in args if there is one.
+// conditions returns the search conditions that the flags give. args may hold the text to search for.
 func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.Conditions, err error) {
 	if len(args) > 0 {
 		if s.text != "" {
@@ -148,7 +148,7 @@ func printCursor(cursor string) {
 	}
 }
 
-// search prints up to limit matches. After a failure it prints those that it has.
+// search prints up to limit matches. If the search fails, it still prints the matches found so far.
 func (a *app) search(c *client, query *api.SearchRequest, limit int) error {
 	query.Truncate = new(a.shownPayload())
 	found, err := c.collectMatches(query, limit)
@@ -162,7 +162,8 @@ func (a *app) search(c *client, query *api.SearchRequest, limit int) error {
 	}))
 }
 
-// collectMatches follows the cursor of a search, which it keeps in query.
+// collectMatches requests pages of results until it has limit matches or the search ends. A limit of 0 means no limit.
+// It leaves the cursor for the next page in query.Cursor.
 func (c *client) collectMatches(query *api.SearchRequest, limit int) (found rawList, err error) {
 	p := newProgress("searching", func(done, total int64) string {
 		return fmt.Sprintf("%d of %d messages, %d found", done, total, len(found))

@@ -26,7 +26,7 @@ type shovelStatus struct {
 	Lag           *int64
 }
 
-// findShovel makes the error for a missing shovel name it.
+// findShovel replaces a 404 error with an error that names the missing shovel. It returns other errors unchanged.
 func (a *app) findShovel(name string, err error) error {
 	if isNotFound(err) {
 		return &apiError{
@@ -128,7 +128,8 @@ func (a *app) setShovel() *cobra.Command {
 	return cmd
 }
 
-// putShovel creates or replaces a shovel, whose value it adds to settings.
+// putShovel creates or replaces a shovel. value holds the shovel's keys, such as src-uri, and is sent as
+// settings.Value.
 func (c *client) putShovel(name api.ObjectPath, value map[string]any, settings api.ShovelSettings) (err error) {
 	if settings.Value, err = json.Marshal(value); err != nil {
 		return fmt.Errorf("encode the shovel: %w", err)
@@ -148,7 +149,8 @@ func (m *filterFlags) spec() predicate.Spec {
 	return spec
 }
 
-// check refuses flags that would select every message, as an unset variable in a script makes them do.
+// check refuses an empty --text or --key, which would select every message. An unset variable in a script easily causes
+// that mistake.
 func (m *filterFlags) check(cmd *cobra.Command, _ []string) error {
 	changed := cmd.Flags().Changed
 	switch {

@@ -72,10 +72,10 @@ func (a *app) printProblems(problems []problem) {
 	}
 }
 
-// nextLine continues the value of a problem's field.
+// nextLine begins an indented line that continues the value of a problem's field.
 const nextLine = "\n          "
 
-// onLines returns a text with a new line at each of the labels, which begin with a space.
+// onLines breaks text into lines before each of the labels. Each label must begin with a space.
 func onLines(text string, labels ...string) string {
 	text = cell(text)
 	for _, label := range labels {

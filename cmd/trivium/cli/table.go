@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// tableWidth is the most characters in a line of a table. Only a single name can exceed it.
+	// tableWidth is the maximum length of a table's line, in characters. Only a name that cannot be broken may exceed
+	// it.
 	tableWidth = 120
 	// columnGap separates the columns of a table, and indents the lines that continue a row.
 	columnGap = "  "
 )
 
-// tableCell is a text in the pieces between which a line may end. A name is one piece.
+// tableCell is the text of a cell, split into pieces. A line may be broken only between two pieces, so a name is always
+// a single piece.
 type tableCell []string
 
 func (c tableCell) String() string { return strings.Join(c, "") }
@@ -38,7 +40,8 @@ type table struct {
 
 func (t *table) add(row ...tableCell) { t.rows = append(t.rows, row) }
 
-// layout returns the width of each column, the columns that stand side by side, and those that follow below.
+// layout returns the width of each column, the indexes of the columns that are printed side by side, and the indexes of
+// the columns that are printed below each row.
 func (t *table) layout() (widths, beside, below []int) {
 	widths = make([]int, len(t.titles))
 	var all, filled []int

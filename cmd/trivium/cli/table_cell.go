@@ -21,7 +21,8 @@ var textFields = []string{"description", "payload"}
 // sizeFields are the fields in bytes whose name does not end in "bytes".
 var sizeFields = []string{"mem_used", "recv_oct_details.rate", "send_oct_details.rate"}
 
-// markFields are seldom true. A list leaves them empty otherwise, so that a wide table can do without them.
+// markFields are boolean fields that are seldom true. A list shows false as an empty cell, so that a wide table can
+// leave out the whole column.
 var markFields = []string{"paused", "receives_mqtt"}
 
 // listCell returns the value of a field for a list, in which sizes and durations are rounded and have a unit.

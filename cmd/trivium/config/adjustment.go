@@ -13,7 +13,8 @@ type Adjustment struct {
 // minHTTPMemory is the least memory with which the HTTP server works.
 const minHTTPMemory Bytes = 64 << 20
 
-// Adjustments returns the settings that are rounded or raised, whatever machine the node runs on.
+// Adjustments returns the settings whose values are rounded or raised. It covers only the adjustments that do not
+// depend on the machine.
 func (l *Loaded) Adjustments() (list []Adjustment) {
 	c := &l.Config
 	adjust := func(setting string, used any, reason string) {

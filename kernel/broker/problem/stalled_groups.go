@@ -34,8 +34,8 @@ const (
 		"To skip the record, stop the consumers and move the offset with `trivium group rewind`."
 )
 
-// stalledGroups returns a problem for each stalled group of a tenant. Each element of series counts the repetitions of
-// one event listed above. A group may be listed twice.
+// stalledGroups returns a problem for each stalled group of a tenant. Each element of series describes one of the
+// events above that keeps repeating without progress; see package attempts. A group may be listed twice.
 func (s *Service) stalledGroups(ctx context.Context, tenant string, series []*statuspb.Attempts) []Problem {
 	t, ok := s.cfg.View.Tenant(tenant)
 	if !ok {
