@@ -95,7 +95,7 @@ func encodeBody(body any) ([]byte, error) {
 	return json.Marshal(body)
 }
 
-// Send sends a request and reads the response. No status is an error.
+// Send sends a request and reads the response. It returns no error for any HTTP status, even 4xx or 5xx.
 func (a API) Send(method, path string, body any) (Response, error) {
 	resp, err := a.Open(method, path, body)
 	if err != nil {
@@ -115,7 +115,7 @@ func (a API) Try(method, path string, body any) (string, error) {
 	return resp.Body, err
 }
 
-// Call returns the status and the body of a response. It fails the test if there is none.
+// Call returns the status and the body of a response. It fails the test if no response arrives.
 func (a API) Call(t testing.TB, method, path string, body any) (status int, response string) {
 	t.Helper()
 	resp, err := a.Send(method, path, body)

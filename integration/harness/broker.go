@@ -14,7 +14,7 @@ import (
 // Addresses are where a node listens, host:port each. Its methods open clients.
 type Addresses struct{ AMQP, MQTT, Kafka, HTTP string }
 
-// Broker is one process of Trivium or a peer, running, killed or stopped.
+// Broker is one process of Trivium or of another broker, such as Mosquitto. It may be running, killed or stopped.
 type Broker struct {
 	Addresses
 	Dir string // data directory
@@ -30,7 +30,7 @@ func Start(t testing.TB, args ...string) *Broker {
 	return StartBinary(t, Binary(t), args...)
 }
 
-// StartAlone is like Start, but starts a single node also if the tests run through a follower.
+// StartAlone is like Start, but always starts a single node, even if ThroughFollower is true.
 func StartAlone(t testing.TB, args ...string) *Broker {
 	t.Helper()
 	b, err := NewBroker(Binary(t), t.TempDir(), args...)

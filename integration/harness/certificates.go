@@ -95,7 +95,7 @@ func (a *Authority) Server(name string) (cert, key string) {
 	return a.ServerUntil(name, time.Now().Add(validity))
 }
 
-// ServerUntil is Server for a certificate that expires at a given time.
+// ServerUntil writes a server certificate, as Server does, that expires at the given time.
 func (a *Authority) ServerUntil(name string, expires time.Time) (cert, key string) {
 	a.t.Helper()
 	return a.issue("server", &x509.Certificate{

@@ -18,13 +18,14 @@ type run struct {
 
 	killed     atomic.Bool // the test has sent SIGKILL
 	terminated atomic.Bool // the test has sent SIGTERM or SIGINT
-	expected   atomic.Bool // the test knows that it ends by itself
+	expected   atomic.Bool // the test expects the process to exit by itself
 }
 
-// signal sends a signal, and notes the exit that it announces.
+// signal sends a signal. For SIGKILL, SIGTERM and SIGINT it records that the test has caused the exit, so that the exit
+// does not count as a crash.
 func (r *run) signal(sig syscall.Signal) error {
 	select {
-	case <-r.done: // a signal does not announce an exit that has already happened
+	case <-r.done: // an earlier exit was not caused by this signal, and may be a crash
 		return errEnded
 	default:
 	}
@@ -72,9 +73,9 @@ func (p *Process) ExpectExit() {
 	}
 }
 
-// Crashes returns an error for each run of a broker that has reported a panic, a fatal error or a data
-// race, or has ended unannounced. Kill announces an exit by SIGKILL, SIGTERM one with status 0, and an
-// error from Start that of its run.
+// Crashes returns an error for each run of a broker that has reported a panic, a fatal error or a data race, or has
+// exited unexpectedly. An exit is expected if ExpectExit was called, if it is by the SIGKILL that Kill sent, if it has
+// status 0 after a SIGTERM, or if Start has already returned it as an error.
 func (p *Process) Crashes() error {
 	var errs []error
 	for i, r := range p.runs {

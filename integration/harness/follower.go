@@ -15,9 +15,9 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-// ThroughFollower reports whether TEST_FOLLOWER is set. The broker of Start and Shared is then the third
-// node of a cluster whose first node leads every Raft group, so that no request takes the shortcuts of a
-// single node. Kill, Stop, Output and Metric concern only the follower, and AllOutput and Discards all three nodes.
+// ThroughFollower reports whether TEST_FOLLOWER is set. The broker of Start and Shared is then the third node of a
+// cluster whose first node leads every Raft group, so that no request takes the shortcuts of a single node. Kill, Stop,
+// Output and Metric then apply only to the follower, while AllOutput and Discards cover all three nodes.
 func ThroughFollower() bool { return os.Getenv("TEST_FOLLOWER") != "" }
 
 // NodeCount returns the number of nodes that Start and Shared start.
@@ -28,7 +28,7 @@ func NodeCount() int {
 	return 1
 }
 
-// SingleNode skips a test of what only a single node does, if the tests run through a follower.
+// SingleNode skips the test if ThroughFollower is true. It is for tests of behavior that only a single node has.
 func SingleNode(t testing.TB, why string) {
 	t.Helper()
 	if ThroughFollower() {
@@ -81,7 +81,7 @@ func (b *Broker) startWithPeers(dir string, args []string) (others peers, err er
 	return others, view.WaitHealthy(3 * Timeout)
 }
 
-// withoutOwnPlaces returns arguments without the listeners and the data directory, which nodes cannot share.
+// withoutOwnPlaces returns args without the listen addresses and the data directory, which nodes cannot share.
 func withoutOwnPlaces(args []string) (common []string) {
 	for i := 0; i < len(args); i++ {
 		if i+1 < len(args) {
@@ -123,7 +123,8 @@ func (b *Broker) AllOutput() string {
 	return all
 }
 
-// Leader returns the addresses of the node that leads. They are a's own, unless the tests run through a follower.
+// Leader returns the addresses of the node that leads all Raft groups. That is a itself, unless ThroughFollower is
+// true.
 func (a Addresses) Leader() Addresses {
 	if others := a.peers(); others != nil {
 		return others[0].Addresses

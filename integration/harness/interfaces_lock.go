@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// lockInterfaces takes a lock that all test processes share, in the mode LOCK_SH or LOCK_EX.
-// Chromium aborts its requests when a network interface is added or removed, so browser tests hold
-// the lock shared, and those changes hold it exclusively.
+// lockInterfaces takes a lock that all test processes share, in the mode LOCK_SH or LOCK_EX. Chromium aborts its
+// requests when a network interface is added or removed. Browser tests therefore hold the lock shared, and code that
+// adds or removes an interface holds it exclusively.
 func lockInterfaces(t testing.TB, mode int) (unlock func()) {
 	t.Helper()
 	f, err := os.OpenFile(filepath.Join(os.TempDir(), "trivium-test-interfaces.lock"), os.O_RDONLY|os.O_CREATE, 0o644)

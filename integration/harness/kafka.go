@@ -20,7 +20,8 @@ type KafkaConfig struct {
 	Properties []string // lines of server.properties, which override the defaults
 	// Listener, if not nil, returns another listener for a node, such as SSL://HOST:PORT, and its properties.
 	Listener func(id int) (listener string, properties []string)
-	// Advertised holds the addresses, as NAME://HOST:PORT, at which clients reach those listeners of a single node.
+	// Advertised holds the addresses, as NAME://HOST:PORT, at which clients reach the listeners that Listener adds. It
+	// is only for a single node.
 	Advertised []string
 	JVM        []string // options of the brokers' JVM; nil means those of kafka-server-start.sh
 }
@@ -42,7 +43,7 @@ type KafkaCluster struct {
 type KafkaNode struct {
 	Addresses
 	Process
-	Dir string // of its data
+	Dir string // data directory
 
 	controller string
 }

@@ -34,8 +34,10 @@ type Network struct {
 type port struct {
 	namespace string // name of the namespace; "" is the test's own
 	dev       device
-	late      []chan packet     // delayed packets by their sender
-	busy      map[int]time.Time // until when its narrow links are occupied, by receiver; only its pump uses it
+	late      []chan packet // delayed packets by their sender
+	// busy holds, by receiving host, the time until which a rate-limited link from this host is occupied. Only the pump
+	// goroutine of this host uses it.
+	busy map[int]time.Time
 }
 
 // device is a TUN device: a read returns one IP packet, and a write takes one.
@@ -61,7 +63,7 @@ func (n *Network) Set(from, to int, l Link) {
 	n.links[[2]int{from, to}] = l
 }
 
-// Both is Set in both directions.
+// Both configures the links between two hosts in both directions.
 func (n *Network) Both(a, b int, l Link) {
 	n.Set(a, b, l)
 	n.Set(b, a, l)
@@ -86,8 +88,9 @@ func (n *Network) link(from, to int) Link {
 // maxHeld is how many packets a delayed link holds; further ones are lost.
 const maxHeld = 4096
 
-// A narrow link loses the packets that would wait for more than maxQueueing, except those of up to smallPacket
-// bytes. A few packets of the large MTU fill its queue, so it would otherwise lose far more than a real one.
+// A rate-limited link drops the packets that would wait for more than maxQueueing, except those of up to smallPacket
+// bytes. The MTU is large, so a few packets fill the queue. Without the exception, the link would drop far more than a
+// real link does.
 const (
 	maxQueueing = 100 * time.Millisecond
 	smallPacket = 1500
@@ -131,7 +134,7 @@ func (n *Network) forward(from int, b []byte) {
 	}
 }
 
-// hold queues a packet of a delayed or narrow link, and reports whether there was room.
+// hold queues a packet of a delayed or rate-limited link, and reports whether there was room.
 func (n *Network) hold(from, to int, l Link, b []byte) bool {
 	sent := time.Now()
 	if l.Rate > 0 {

@@ -22,8 +22,8 @@ const (
 	dumpTimeout  = 3 * time.Second // time for a hung process to dump its stacks
 )
 
-// Process is a server that can be started again after it has ended. Trivium, its peers and the
-// S3 server all run as one. On Linux it does not outlive the program that started it.
+// Process is a server process that can be started again after it has ended. Trivium, the other brokers and the S3
+// server all run as a Process. On Linux, it does not outlive the program that started it.
 type Process struct {
 	Argv         []string
 	Env          []string      // nil inherits the environment
@@ -32,9 +32,9 @@ type Process struct {
 	Ready        func() bool   // polled by Start; nil waits for Trivium's ready line
 	StartTimeout time.Duration // 0 is a minute
 
-	*run    // the latest one; nil before Start
+	*run    // the latest run; nil before Start
 	runs    []*run
-	checked bool // it is a broker, whose crash fails the test
+	checked bool // a crash fails the test; set for Trivium brokers
 }
 
 // Listening returns a Process.Ready that waits until all addresses accept connections.

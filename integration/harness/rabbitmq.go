@@ -39,7 +39,7 @@ type RabbitMQCluster struct {
 type RabbitMQNode struct {
 	Addresses
 	Process
-	Dir string // of its data
+	Dir string // data directory
 
 	id   int
 	name string

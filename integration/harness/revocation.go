@@ -30,7 +30,7 @@ func (a *Authority) Intermediate(name string) *Authority {
 // Certificate returns the CA's own certificate.
 func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 
-// Client issues a client certificate, which is sent together with that of a. A zero expiry is far in
+// Client issues a client certificate, whose chain includes the certificate of a. A zero expiry selects a time far in
 // the future.
 func (a *Authority) Client(subject pkix.Name, expiry time.Time) tls.Certificate {
 	a.t.Helper()
@@ -59,7 +59,7 @@ func (a *Authority) RevocationList(nextUpdate time.Time, revoked ...*x509.Certif
 	return der
 }
 
-// Revoke replaces the CA's PEM revocation list with one of these certificates, and returns its path.
+// Revoke replaces the CA's PEM revocation list with a list of the given certificates, and returns the file's path.
 func (a *Authority) Revoke(revoked ...*x509.Certificate) (path string) {
 	a.t.Helper()
 	return a.write("crl.pem", "X509 CRL", a.RevocationList(time.Now().Add(validity), revoked...))

@@ -174,7 +174,7 @@ func (n *Node) RemoveNode(gone *Node) error {
 	return err
 }
 
-// Leader is GroupLeader for HomeGroup.
+// Leader returns the leader of HomeGroup; see GroupLeader.
 func (c *Cluster) Leader(timeout time.Duration) (*Node, error) {
 	return c.GroupLeader(HomeGroup, timeout)
 }
@@ -208,7 +208,7 @@ func (c *Cluster) GroupLeader(group uint32, timeout time.Duration) (leader *Node
 	return leader, err
 }
 
-// NextLeader is NextGroupLeader for HomeGroup.
+// NextLeader waits until HomeGroup has a leader other than last, and returns that leader.
 func (c *Cluster) NextLeader(last *Node, timeout time.Duration) (*Node, error) {
 	return c.NextGroupLeader(HomeGroup, last, timeout)
 }

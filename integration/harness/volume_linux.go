@@ -21,7 +21,7 @@ func MountVolume(t testing.TB, dir, size string) {
 	})
 }
 
-// FillVolume creates a file that leaves only free bytes on its volume.
+// FillVolume creates a file at path that fills its volume until the given number of bytes remain free.
 func FillVolume(t testing.TB, path string, free int64) {
 	t.Helper()
 	f, err := os.Create(path)

@@ -22,13 +22,13 @@ const (
 	maxPause = 10 * time.Millisecond
 )
 
-// limited is a test with another timeout.
+// limited is a testing.TB that carries its own timeout; see Within.
 type limited struct {
 	testing.TB
 	timeout time.Duration
 }
 
-// Within returns t with another timeout for the functions of this package.
+// Within wraps t so that the functions of this package wait for timeout instead of Timeout.
 func Within(t testing.TB, timeout time.Duration) testing.TB { return limited{t, timeout} }
 
 // Poll calls try until it returns nil, and returns its last error if timeout passes first. It is for
@@ -49,8 +49,8 @@ func Poll(timeout time.Duration, try func() error) error {
 	}
 }
 
-// NoError waits until try returns nil. Like the other functions, it ends the test at the timeout, so
-// only the test's goroutine may call it.
+// NoError waits until try returns nil. Like all functions of this package that take t, it calls t.Fatalf at the
+// timeout, so only the test's goroutine may call it.
 func NoError(t testing.TB, what string, try func() error) {
 	t.Helper()
 	timeout := Timeout
@@ -124,7 +124,8 @@ func poll[T any](t testing.TB, what, want string, get func() T, ok func(T) bool)
 	return got
 }
 
-// mismatch is a value that a wait has not accepted. Only the last one is formatted.
+// mismatch is the error for a value that a wait has not accepted. It defers the formatting to Error, because only the
+// last value is ever printed.
 type mismatch struct {
 	got  any
 	want string

@@ -32,7 +32,7 @@ func (a *Audit) Selected() []audit.Event {
 	switch {
 	case events != nil:
 		return events
-	case a.Output == AuditToLog: // which has failed logins and denials already
+	case a.Output == AuditToLog: // the node's log already has failed logins and denials
 		return []audit.Event{audit.Change, audit.Export, audit.Browse}
 	}
 	return audit.Events()

@@ -12,7 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// CA configures a certificate authority of clients. The file may have further sections named ca.NAME.
+// CA configures a certificate authority of clients. For more CAs, the configuration file may have sections named
+// ca.NAME.
 type CA struct {
 	File string   `key:"file" about:"PEM ''file'' with the root or intermediate certificates of a CA whose clients may log in"`
 	Name string   `key:"name" default:"ca" about:"''name'' of this CA in identities, which are ext:name:user"`
@@ -85,7 +86,7 @@ func (c *Config) checkCAs(p *problems) {
 	if c.TLS.ClientCA == "" && len(c.TLS.ClientCRL) > 0 {
 		p.add("tls.client_crl", "needs tls.client_ca")
 	}
-	setting := "tls.client_ca" // under which problems with files are listed
+	setting := "tls.client_ca" // the setting under which problems with the files are reported
 	for _, n := range slices.Backward(c.caSections()) {
 		n.check(p)
 		if n.File != "" && c.TLS.ClientCA == "" {

@@ -176,7 +176,7 @@ func collide(a, b string) bool {
 	return includes(hostA, hostB) || includes(hostB, hostA)
 }
 
-// includes reports whether a listener on one host also binds the other.
+// includes reports whether a listener on host also binds other, as a listener on 0.0.0.0 does.
 func includes(host, other string) bool {
 	if host == listener.Localhost && (other == "127.0.0.1" || other == "::1") {
 		return true

@@ -147,8 +147,8 @@ func (l *Loaded) Defaulted() (names []string) {
 	return names
 }
 
-// comparedPrefixes select the settings that each node applies to shared data. If they differ, what
-// is kept or created depends on which node leads or is asked.
+// comparedPrefixes select the settings that each node applies to shared data. If nodes disagree on these settings, then
+// which data is kept or created depends on the node that happens to lead or to receive a request.
 var comparedPrefixes = []string{"backlog.", "retained.", "topics.", "queues.", "mqtt.max_sessions", "mqtt.max_session_expiry",
 	"mqtt.max_user_sessions", "mqtt.max_user_subscriptions", "mqtt.max_tenant_subscriptions", "mqtt.queue_qos0"}
 

@@ -55,8 +55,8 @@ type Config struct {
 	Audit       Audit       `key:"audit"`
 	Log         Log         `key:"log"`
 
-	// Dev is set by --dev: the data is temporary, and guest and anonymous clients may come from any
-	// address. It is no setting, so that no file or variable can turn it on unnoticed.
+	// Dev is set by --dev: the data is temporary, and guest and anonymous clients may come from any address. Dev is
+	// deliberately not a setting, so that no file or environment variable can turn it on unnoticed.
 	Dev bool
 
 	namedIssuers []namedIssuer

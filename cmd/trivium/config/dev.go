@@ -1,7 +1,7 @@
 package config
 
-// checkDev refuses the settings that show that a node is meant to keep its data or to be part of a
-// cluster. It ignores a data directory from the environment, which the image always sets.
+// checkDev refuses to combine --dev with settings which show that the node is meant to keep its data or to be part of a
+// cluster. It ignores a data directory from the environment, because the container image always sets that variable.
 func (c *Config) checkDev(p *problems) {
 	if !c.Dev {
 		return

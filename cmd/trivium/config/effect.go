@@ -8,18 +8,21 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// condition says when some settings have an effect.
+// condition is a precondition for some settings of one section to have an effect. For example, amqp.heartbeat has an
+// effect only if there is an AMQP listener.
 type condition struct {
 	section string
 	keys    string // separated by spaces
-	holds   bool
-	unless  string // completes "has no effect"
+	// holds reports whether the configuration meets the precondition.
+	holds  bool
+	unless string // the end of the warning that begins with "has no effect"
 }
 
-// checkEffects warns of each setting whose value differs from the default, but which other settings leave without
-// an effect. Templates often repeat defaults, and what is turned off is meant to do nothing.
+// checkEffects warns of each setting that differs from its default but has no effect because of other settings. There
+// is no warning for a default value, because templates often repeat defaults, nor for the value "off", which is meant
+// to have no effect.
 func (c *Config) checkEffects(p *problems) {
-	named := map[string]bool{} // a setting gets one problem
+	named := map[string]bool{} // the settings that already have a problem; each gets at most one
 	for _, problem := range p.all {
 		named[problem.Setting] = !problem.Warning || named[problem.Setting]
 	}
@@ -44,7 +47,8 @@ func (s *Setting) isChanged() bool {
 	return s.Origin != FromDefault && format(s.field) != format(initial)
 }
 
-// conditions returns those of all settings. Of several for one setting, the first that does not hold is reported.
+// conditions returns the conditions of all settings. If a setting has several, the first that does not hold is
+// reported.
 func (c *Config) conditions() []condition {
 	return slices.Concat(c.listenerConditions(), c.certificateConditions(), c.loginConditions(), c.storageConditions())
 }
@@ -58,8 +62,10 @@ func (c *Config) serves(protocol string) bool {
 	return c.listens(func(s Socket) bool { return s.Protocol == protocol })
 }
 
-// listenerConditions leaves out the limits of MQTT sessions and Kafka groups, which a node without such a listener
-// enforces for the others, and the sizes of messages, which also limit publishes over HTTP.
+// listenerConditions returns the conditions that depend on which listeners are on. Two kinds of setting are left out,
+// because they have an effect even without a listener for their protocol: the limits of MQTT sessions and Kafka groups,
+// which a node also enforces for the clients of other nodes, and the message sizes, which also limit publishes over
+// HTTP.
 func (c *Config) listenerConditions() []condition {
 	const (
 		ofAMQP = "proxy_protocol max_connections product heartbeat frame_max channel_max blocked_buffer"
@@ -174,7 +180,8 @@ func (c *Config) storageConditions() []condition {
 		{"backup", "keep", hasBucket, noBucket},
 		{"backup", "rate", c.Backup.Interval > 0, "without backup.interval"},
 		{"tiered_storage", "local_retention", c.TieredStorage.Enabled, "without tiered_storage.enabled"},
-		{"tiered_storage", "delete_delay cache", hasBucket, noBucket}, // uploaded segments stay readable when it is turned off
+		// These need only the bucket, because uploaded segments stay readable after tiered storage is turned off.
+		{"tiered_storage", "delete_delay cache", hasBucket, noBucket},
 		{"storage", "scrub_rate", c.Storage.ScrubInterval > 0, "while storage.scrub_interval is 0"},
 		{"storage", "discard_corrupt", len(c.Cluster.Join) < 2, "in a cluster, which repairs records from other replicas"},
 		{"definitions", "skip_unsupported", c.Definitions.File != "", "without definitions.file"},

@@ -7,8 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
-// checkTags checks the tags of an authenticator that is limited to some tenants. A tag that reaches
-// all tenants must be named, and not merely match a pattern.
+// checkTags checks the user tags that an authenticator may grant, if the authenticator is limited to some tenants. The
+// tags administrator and monitoring give access to all tenants, so they must be listed by name. A pattern that matches
+// one of them is an error.
 func checkTags(p *problems, section string, tenants, tags []string) {
 	if slices.Contains(tenants, "*") {
 		return
@@ -23,7 +24,7 @@ func checkTags(p *problems, section string, tenants, tags []string) {
 	}
 }
 
-// checkProxyHeader warns if the trusted proxies have no way to name their clients.
+// checkProxyHeader warns if the trusted proxies have no way to pass on the addresses of their clients.
 func (c *Config) checkProxyHeader(p *problems) {
 	if len(c.Proxy.Trusted) == 0 || p.loaded.byName["proxy.header"].Where != FromDefault {
 		return

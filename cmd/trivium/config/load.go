@@ -33,7 +33,7 @@ var reservedEnv = map[string]bool{
 type Loaded struct {
 	Config   Config
 	Settings []*Setting
-	Warnings Problems // those that do not prevent startup
+	Warnings Problems // the problems that do not prevent startup
 	byName   map[string]*Setting
 	flags    *Flags
 	environ  []string
@@ -59,10 +59,10 @@ type Flags struct {
 // flagArg is one flag from the command line.
 type flagArg struct{ name, text string }
 
-// SectionAnnotation is the key under which the flag of a setting has the name of its section.
+// SectionAnnotation is the key of the pflag annotation that holds the section of a flag's setting.
 const SectionAnnotation = "section"
 
-// AdvancedAnnotation is a key that the flag of an advanced setting has.
+// AdvancedAnnotation is the key of the pflag annotation that marks the flag of an advanced setting.
 const AdvancedAnnotation = "advanced"
 
 // Register adds --config, --dev and a flag for every setting.
@@ -161,7 +161,8 @@ func (l *Loaded) IsSet(name string) bool { return l.byName[name].Origin != FromD
 // Reload calls Load with the same arguments, which reads the file again. It does not change l.
 func (l *Loaded) Reload() (*Loaded, error) { return Load(l.flags, l.environ) }
 
-// Differences returns the sorted names of the settings that differ in other, or that only one has.
+// Differences returns the sorted names of the settings that differ between l and other, or that only one of the two
+// has.
 func (l *Loaded) Differences(other *Loaded) (names []string) {
 	for _, s := range slices.Concat(l.Settings, other.Settings) {
 		a, b := l.byName[s.Name], other.byName[s.Name]

@@ -9,7 +9,7 @@ type Memory struct {
 	Cache    Bytes `key:"cache" advanced:"true" default:"0" about:"most memory for cached log records and index pages; the cache holds 8MiB, or 1/8 of a larger value, and grows only while the same data is read from disk repeatedly; 0 = 1/8 of memory.limit, at most 64MiB"`
 	HTTP     Bytes `key:"http" advanced:"true" default:"0" about:"memory for HTTP requests and responses, raised to 64MiB if lower; 0 = 1/4 of memory.limit, at most 256MiB"`
 
-	// Retained is the memory for caching small retained messages. It is no setting; WithDefaults derives it.
+	// Retained is the memory for caching small retained messages. It cannot be configured; WithDefaults derives it.
 	Retained Bytes
 }
 

@@ -36,7 +36,7 @@ func (o *ObjectStore) check(p *problems) {
 	if o.Endpoint != "" {
 		if _, err := s3.ParseEndpoint(o.Endpoint); err != nil {
 			p.add("object_store.endpoint", "%v", err)
-			o.Endpoint = "" // it may hold a password
+			o.Endpoint = "" // the invalid URL may hold a password, which no output must show
 			return
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// OIDC configures an issuer of tokens. The file may have further sections named oidc.NAME.
+// OIDC configures an issuer of tokens. For more issuers, the configuration file may have sections named oidc.NAME.
 type OIDC struct {
 	Issuer   string `key:"issuer" about:"''URL'' of an OpenID Connect provider, exactly as in the iss claim of its tokens; enables logins with tokens"`
 	Name     string `key:"name" default:"oidc" about:"''name'' of this issuer in identities, which are ext:name:user"`
@@ -86,7 +86,7 @@ func (o *OIDC) Load() (oidc.Config, error) {
 	return cfg, nil
 }
 
-// load also returns the key of the setting that an error is about.
+// load implements Load. With an error, it also returns the key of the setting that caused the error.
 func (o *OIDC) load() (cfg oidc.Config, key string, err error) {
 	cfg = oidc.Config{
 		Name:     o.Name,

@@ -31,7 +31,8 @@ func (l *Loaded) readSecretFiles(p *problems) {
 	}
 }
 
-// refuseVariableReferences reports each secret that is the reference to a variable.
+// refuseVariableReferences reports each secret whose value looks like a reference to a variable. References are not
+// expanded, so the literal text would otherwise become the secret.
 func (l *Loaded) refuseVariableReferences(p *problems) {
 	for _, s := range l.Settings {
 		if s.Secret && definitions.IsVariableReference(format(s.field)) {

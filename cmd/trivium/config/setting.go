@@ -90,12 +90,12 @@ func settings(c *Config) []*Setting {
 	return out
 }
 
-// sectionSettings is settings for the struct of one section.
+// sectionSettings applies the defaults to fields, the struct of one section, and returns that section's settings.
 func sectionSettings(section string, fields reflect.Value) []*Setting {
 	var out []*Setting
 	for i := range fields.NumField() {
 		tag := fields.Type().Field(i).Tag
-		if tag.Get("key") == "" { // it is derived from the settings
+		if tag.Get("key") == "" { // the field is derived from other settings, and cannot be set
 			continue
 		}
 

@@ -26,8 +26,9 @@ type broker struct {
 	addresses map[string]string
 }
 
-// startBroker starts a node with temporary data. With standardPorts it listens where the other commands look for
-// it, if those ports are free. Otherwise it avoids them, so that no client of another broker connects by mistake.
+// startBroker starts a node with temporary data. With standardPorts, the node listens on the protocols' standard ports
+// if they are free, so that the other trivium commands find it. Otherwise it uses random ports, so that no client of
+// another broker connects by mistake.
 func startBroker(ctx context.Context, out io.Writer, standardPorts bool) (*broker, error) {
 	// Audit entries ignore the log level, so the events that the demo itself causes are left out.
 	args := []string{"--dev", "--node-drain-timeout=0s", "--audit-events=denial"}
@@ -78,7 +79,7 @@ func isFree(address string) bool {
 
 func (b *broker) close() error { return b.node.Close() }
 
-// client returns how a client with a name reaches the broker over a protocol.
+// client returns the connection settings for a client with the given protocol and name.
 func (b *broker) client(protocol, name string) *pubsub.Server {
 	return &pubsub.Server{Protocol: protocol, Address: b.addresses[protocol], Name: name}
 }

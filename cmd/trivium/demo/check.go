@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// checklist checks that each expected payload arrives once, and no other. It is safe for concurrent use.
+// checklist checks that each expected payload arrives exactly once, and that no other payload arrives. It is safe for
+// concurrent use.
 type checklist struct {
 	count int
 
@@ -36,14 +37,15 @@ func (c *checklist) check(payload []byte) error {
 	return nil
 }
 
-// received returns how many payloads have arrived. The error is always nil; it is there for await.
+// received returns how many payloads have arrived. The error is always nil, and exists to match the signature that
+// await expects.
 func (c *checklist) received() (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.count - len(c.missing), nil
 }
 
-// stallTimeout is how long await lets a count stand still.
+// stallTimeout is how long await waits for a count to change.
 const stallTimeout = time.Minute
 
 // await polls count until it returns want. It waits as long as the count changes, however slow the machine is.

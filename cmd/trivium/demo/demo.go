@@ -34,7 +34,7 @@ type demo struct {
 	Options
 	out    io.Writer
 	broker *broker
-	// clients are the goroutines that run until the demo ends. The first that fails ends it.
+	// clients are the goroutines that run until the demo ends. The first failure of a client ends the demo.
 	clients *errgroup.Group
 	workers workers
 }

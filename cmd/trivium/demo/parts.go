@@ -21,7 +21,7 @@ func reading(n int) []byte {
 // order returns the payload of the nth order.
 func order(n int) []byte { return fmt.Appendf(nil, `{"order":%d}`, n) }
 
-// payloads returns a closed channel with the payloads from first up to end, at a distance of step.
+// payloads returns a closed channel that holds payload(first), payload(first+step) and so on, for numbers below end.
 func payloads(payload func(int) []byte, first, end, step int) <-chan []byte {
 	all := make(chan []byte, end/step+1)
 	for n := first; n < end; n += step {
@@ -126,7 +126,7 @@ func (d *demo) replay(ctx context.Context) error {
 	return nil
 }
 
-// receive reads Count messages, checks that they have each payload once, and returns the first.
+// receive reads Count messages, checks that each expected payload occurs exactly once, and returns the first message.
 func (d *demo) receive(
 	ctx context.Context,
 	client *pubsub.Server,

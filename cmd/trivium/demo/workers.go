@@ -18,7 +18,7 @@ const (
 	jobFilter = "$share/" + jobQueue + "/" + jobQueue
 	// jobWindow is how many jobs the AMQP and Kafka workers take at a time.
 	jobWindow = 100
-	// failureInterval says which jobs the AMQP and Kafka workers reject in a live installation: one in so many.
+	// failureInterval makes the AMQP and Kafka workers reject one of every failureInterval jobs during --watch.
 	failureInterval = 25
 )
 
@@ -26,7 +26,7 @@ const (
 type workers struct {
 	// amqp, mqtt and kafka count the jobs that each worker has got.
 	amqp, mqtt, kafka atomic.Int64
-	// jobs are those of the second part. They are checked until live is set.
+	// jobs holds the jobs that the demo's second part expects. The workers stop checking them once --watch sets live.
 	jobs *checklist
 	live atomic.Bool
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
-// Translate returns the MQTT rules of a client with its own topic lines and the pattern lines.
+// Translate returns the MQTT rules for one client, given the client's own topic lines and the pattern lines, which
+// apply to all clients.
 //
-// Mosquitto takes the first line that applies: a user's denials, the user's other lines, and then the
-// same two for the patterns. Among MQTT rules every denial wins, so that of a pattern gets the user's
-// own topics as exceptions.
+// Mosquitto takes the first line that applies, in this order: the user's denials, the user's other lines, the patterns'
+// denials, and the other patterns. A user's own line therefore overrides a pattern's denial. In Trivium's MQTT rules a
+// denial always wins, so Translate adds the user's own topics as exceptions to each denial of a pattern.
 func Translate(own, patterns []Rule) (rules []kernel.MQTTRule) {
 	for _, line := range own {
 		rules = line.appendTo(rules)
@@ -37,7 +38,8 @@ func Translate(own, patterns []Rule) (rules []kernel.MQTTRule) {
 // appendTo appends the rule of a line, unless the line has no effect.
 func (r Rule) appendTo(rules []kernel.MQTTRule) []kernel.MQTTRule {
 	rule := kernel.MQTTRule{Deny: r.Access == "deny", Filter: r.filter()}
-	// Mosquitto reserves every name with one of these prefixes, not only those with such a first level.
+	// Mosquitto reserves every name that begins with $share or $SYS, even if the first level is longer, as in
+	// $shared/x.
 	shared := strings.HasPrefix(r.Filter, "$share")
 	system := strings.HasPrefix(r.Filter, kernel.SystemRoot) && !strings.HasPrefix(r.Filter, kernel.SystemRoot+"/")
 	if rule.Deny || (r.Access != "write" && !shared) {
@@ -53,10 +55,11 @@ func (r Rule) appendTo(rules []kernel.MQTTRule) []kernel.MQTTRule {
 	return append(rules, rule)
 }
 
-// denial returns the rule of a pattern that denies an action, except where one of allowed applies.
+// denial translates a pattern line that denies access into the rule for one action. The filters in allowed that may
+// overlap the pattern become exceptions.
 func (r Rule) denial(act kernel.Action, allowed []kernel.MQTTRule) kernel.MQTTRule {
 	rule := kernel.MQTTRule{Deny: true, Actions: kernel.Actions(0).With(act), Filter: r.filter()}
-	// A value may have several levels, so only the text before the first variable is known.
+	// The value of %u or %c may contain slashes, so only the levels before the first variable are known.
 	before, _, variable := strings.Cut(r.Filter, "%")
 	before = access.QuoteFilter(before[:strings.LastIndexByte(before, '/')+1])
 	for _, own := range allowed {

@@ -62,7 +62,8 @@ func (c *amqpClient) explain(err error) error {
 	return err
 }
 
-// findQueue declares a queue passively. It uses a channel of its own, which an error closes.
+// findQueue declares a queue passively. It uses a separate channel, because the broker closes the channel if the queue
+// is missing.
 func (c *amqpClient) findQueue(name string) error {
 	ch, err := c.conn.Channel()
 	if err != nil {
@@ -146,7 +147,7 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 	}
 }
 
-// reportBlocked passes each connection.blocked on, until the connection closes.
+// reportBlocked calls to.Blocked for each connection.blocked from the broker, until the connection closes.
 func reportBlocked(changes <-chan amqp.Blocking, to *Target) {
 	for change := range changes {
 		if change.Active && to.Blocked != nil {

@@ -49,7 +49,8 @@ func dialAMQP10(ctx context.Context, s *Server) (*amqp10Client, error) {
 	return c, nil
 }
 
-// close ends the session first, whose answer shows that the broker has read every disposition.
+// close ends the session and then closes the connection. The broker's answer to the end of the session shows that it
+// has read every disposition.
 func (c *amqp10Client) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
@@ -73,7 +74,7 @@ func briefError(err error) error {
 	return err
 }
 
-// publishAMQP10 sends durable messages. Unlike in AMQP 0-9-1, their queue must exist.
+// publishAMQP10 sends durable messages. Unlike with AMQP 0-9-1, the target queue must already exist.
 func publishAMQP10(ctx context.Context, s *Server, to *Target, payloads <-chan []byte) (confirmed int, err error) {
 	c, err := dialAMQP10(ctx, s)
 	if err != nil {

@@ -44,7 +44,7 @@ func (t *Target) query() url.Values {
 	return query
 }
 
-// publishHTTP makes one request at a time, which keeps the order. The headers are those of each request.
+// publishHTTP sends one request at a time, which keeps the messages in order. to.Headers become HTTP headers.
 func publishHTTP(ctx context.Context, s *Server, to *Target, payloads <-chan []byte) (confirmed int, err error) {
 	// The dial sets up TLS, so the URL does not ask for it.
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {

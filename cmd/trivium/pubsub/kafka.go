@@ -84,8 +84,9 @@ func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []
 // stallTime is how long records may wait without a confirm before Target.Blocked is called.
 const stallTime = 2 * time.Second
 
-// reportStall calls Target.Blocked once if records wait while none is confirmed, and ends with ctx. The
-// client retries the errors with which a broker refuses them during an alarm, and does not pass them on.
+// reportStall calls Target.Blocked once if records are buffered and none is confirmed for stallTime. It returns at the
+// latest when ctx is done. A stall is the only sign of an alarm at the broker, because the client library retries
+// refused records without reporting the errors.
 func reportStall(ctx context.Context, c *kgo.Client, confirmed *atomic.Int64, to *Target) {
 	for to.Blocked != nil {
 		waiting, before := c.BufferedProduceRecords(), confirmed.Load()
@@ -139,7 +140,7 @@ func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.O
 	var offsets kadm.ListedOffsets
 	if from.Since.IsZero() {
 		offsets, err = kadm.NewClient(c).ListEndOffsets(ctx, kafkaTopic(from.Name))
-	} else { // a partition without a later record gives its end
+	} else { // for a partition without a later record, this returns the end offset
 		offsets, err = kadm.NewClient(c).ListOffsetsAfterMilli(ctx, max(from.Since.UnixMilli(), 0), kafkaTopic(from.Name))
 	}
 	if err == nil {

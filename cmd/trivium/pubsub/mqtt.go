@@ -20,8 +20,9 @@ type mqttClient struct {
 	cancel context.CancelCauseFunc
 }
 
-// manualAcks disables the library's acknowledgements. Its own manual mode sends them on a
-// timer, and loses the last ones when the client disconnects.
+// manualAcks disables the library's automatic acknowledgements, so that subscribeMQTT can send them itself. The
+// library's own manual mode is unsuitable: it sends acknowledgements on a timer, and loses the last ones when the
+// client disconnects.
 type manualAcks struct{ session.SessionManager }
 
 // Ack implements session.SessionManager.

@@ -39,8 +39,8 @@ type Server struct {
 	TLS            *tls.Config
 	// ByCertificate makes the client certificate of TLS the login, instead of User and Password.
 	ByCertificate bool
-	// Name is the AMQP connection name, or the MQTT or Kafka client ID. If it is empty, the broker assigns an
-	// MQTT client ID, which works with every mqtt.client_id.
+	// Name is the AMQP connection name, or the MQTT or Kafka client ID. If Name is empty, an MQTT client lets the
+	// broker assign its ID, which works with every value of the setting mqtt.client_id.
 	Name string
 }
 
@@ -114,7 +114,8 @@ type Target struct {
 	QoS      byte   // MQTT and HTTP
 	Retain   bool   // MQTT and HTTP
 	Key      string // Kafka and HTTP
-	// QueueUndeclared, if not nil, is called after an AMQP publish to a queue that is missing or provisional.
+	// QueueUndeclared, if not nil, is called after an AMQP publish to a queue that no client has declared. Such a queue
+	// is missing, or is provisional: an earlier publish has created it automatically.
 	QueueUndeclared func()
 	// Blocked, if not nil, is called on another goroutine when the broker makes the publisher wait.
 	Blocked func(reason string)
@@ -163,7 +164,8 @@ type Source struct {
 	Subscribed func()
 }
 
-// prefetch avoids taking more messages from a queue than the limit needs.
+// prefetch returns how many unacknowledged messages the consumer may hold. It is at most Limit, so that the consumer
+// takes no more messages from a queue than it needs.
 func (s *Source) prefetch() int {
 	if s.Limit > 0 {
 		return min(s.Limit, window)

@@ -18,8 +18,8 @@ func logWarnings(log zerolog.Logger, warnings config.Problems) {
 	}
 }
 
-// logAdjustments logs each setting for which the node uses another value than the configured one. The cluster
-// manager does so for the cluster-wide settings.
+// logAdjustments logs each setting for which the node uses a different value than the configured one. The cluster-wide
+// settings are not covered here, because the cluster manager logs those.
 func (p *process) logAdjustments(loaded *config.Loaded) {
 	adjustments := loaded.Adjustments()
 
@@ -55,7 +55,8 @@ func (p *process) logAdjustments(loaded *config.Loaded) {
 	p.logDiskThreshold(loaded)
 }
 
-// logDiskThreshold logs a disk.low that is large for the volume, and a default that was lowered for it.
+// logDiskThreshold logs if disk.low exceeds a quarter of the volume. A configured value is kept and gets a warning,
+// whereas the default is lowered.
 func (p *process) logDiskThreshold(loaded *config.Loaded) {
 	size, err := vfs.OS().Capacity(p.dataDir)
 	if err != nil { // the store logs that it cannot watch the volume

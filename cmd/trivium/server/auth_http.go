@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// appendHTTPBackend appends the HTTP backend to a chain, if it is configured. It claims every
-// password, so it must be last.
+// appendHTTPBackend appends the HTTP backend to a chain of authenticators, if the backend is configured. The backend
+// handles every password that reaches it, so it must be last.
 func (p *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
 	settings := &p.config.AuthHTTP
 	if settings.UserPath == "" {
@@ -22,7 +22,7 @@ func (p *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
 	}
 
 	cfg.Log = p.log
-	// Clients keep working while the node drains, and must not be refused because of that.
+	// The backend must outlive p.ctx. Clients keep working while the node drains, and would otherwise be refused.
 	backend, err := httpauth.New(context.WithoutCancel(p.ctx), cfg)
 	if err != nil {
 		return nil, fmt.Errorf("auth_http: %w", err)

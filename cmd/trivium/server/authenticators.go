@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// authenticators returns the chain of external authenticators, in the order in which they may
-// claim credentials.
+// authenticators returns the chain of external authenticators, in the order in which they are offered a client's
+// credentials.
 func (p *process) authenticators() (chain []auth.Link, err error) {
 	if chain, err = p.openIssuers(); err != nil {
 		return nil, err

@@ -22,7 +22,8 @@ type certReloader struct {
 	tasks        *background.Reporter
 }
 
-// reloadTask is the loading of a changed file of certificates or keys.
+// reloadTask is the background task of reloading a changed file of certificates or keys. Its failures appear in
+// `trivium status`.
 var reloadTask = background.Task{
 	Name:   "reload",
 	Title:  "A file of certificates or keys cannot be loaded",

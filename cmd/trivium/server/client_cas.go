@@ -33,7 +33,7 @@ type clientCAs struct {
 	refused, closed atomic.Uint64
 }
 
-// closingLines is how many closed connections are logged in a minute.
+// closingLines is the maximum number of closed connections that are logged per minute.
 const closingLines = 60
 
 // openClientCAs returns nil if no CA is configured.
@@ -95,7 +95,7 @@ var clientFileTask = background.Task{
 	Advice: "Replace the file. Until then, certificates that were revoked recently are accepted.",
 }
 
-// staleness returns why the node lacks the current content of a file, or nil.
+// staleness returns an error if a file has failed to load or its next update is overdue, and otherwise nil.
 func staleness(f clientca.FileStatus) error {
 	switch {
 	case f.Failed:

@@ -69,9 +69,9 @@ func (p *process) advertisedListeners() map[string]string {
 	return out
 }
 
-// advertisedToClients returns the address that Kafka metadata gives for a listener of this node, or "" if
-// clients get the one that they used. The external listener is left out, because it exists for forwarded
-// ports, which may well be on the client's loopback interface.
+// advertisedToClients returns the address that Kafka metadata gives for a listener of this node. It returns "" if the
+// metadata repeats the address to which the client connected. The result is also "" for the external listener, which
+// exists for forwarded ports and may therefore rightly advertise a loopback address.
 func (p *process) advertisedToClients(listener string) string {
 	k := &p.config.Kafka
 	configured, isKafka := map[string]string{"kafka": k.Advertise, "kafka/ssl": k.TLSAdvertise}[listener]

@@ -9,14 +9,16 @@ import (
 	"time"
 )
 
-// By default, Go lets the heap grow to twice its live size between collections. Under an ordinary load,
-// collections are seconds apart, so half of that headroom costs almost no CPU time. At full rate it would cost
-// throughput. The target (GOGC) is therefore the lowest that keeps the collector within collectorShare.
+// By default (GOGC=100), Go lets the heap grow to twice its live size between garbage collections. Under an ordinary
+// load, collections are seconds apart, so halving that headroom saves memory at almost no CPU cost. At full rate, the
+// same saving would cost throughput. This file therefore keeps GOGC, called the target here, at the lowest value at
+// which the collector's share of CPU time stays within collectorShare.
 const (
-	// collectorShare is the part of the processors' time above which the target rises.
+	// collectorShare is the collector's fraction of the total CPU time above which the target is raised.
 	collectorShare = 0.02
-	// The target, in percent of the live heap, stays between these. A small heap may also have smallHeadroom
-	// bytes, because the cost of a collection hardly depends on the size of the cached messages.
+	// The target, in percent of the live heap, stays between lowestTarget and highestTarget. For a small heap it may
+	// rise further, until the headroom is smallHeadroom bytes, because the cost of a collection hardly depends on the
+	// size of the cached messages.
 	lowestTarget  = 50
 	highestTarget = 100
 	smallHeadroom = 48 << 20
@@ -62,7 +64,7 @@ func (t *collectorTuner) adjust() {
 	}
 	metrics.Read(samples)
 	now := time.Now()
-	spent := samples[0].Value.Float64() - samples[1].Value.Float64() // an idle processor takes time from nobody
+	spent := samples[0].Value.Float64() - samples[1].Value.Float64() // marking on idle processors is free, so it is not counted
 	share := (spent - t.spent) / (now.Sub(t.sampledAt).Seconds() * float64(runtime.GOMAXPROCS(0)))
 	t.spent, t.sampledAt = spent, now
 
@@ -72,8 +74,9 @@ func (t *collectorTuner) adjust() {
 	}
 }
 
-// nextTarget returns the target after a cycle in which the collector took share of the processors' time and
-// left live bytes. That share is inversely proportional to the target.
+// nextTarget returns the target for the next cycle. share is the collector's fraction of the CPU time in the last
+// cycle, and live is the live heap in bytes. The calculation assumes that share is inversely proportional to the
+// target.
 func nextTarget(target int, share float64, live uint64) int {
 	needed := float64(target) * share / collectorShare
 	switch {

@@ -18,7 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 )
 
-// definitionsMark names the checksum of the last definitions file that was loaded.
+// definitionsMark is the name of the mark that holds the checksum of the last loaded definitions file. A mark is a
+// named value in the catalog.
 const definitionsMark = "definitions"
 
 // administrator returns the first administrator of the configuration.
@@ -46,10 +47,10 @@ func (p *process) configuredNames() definitions.Configured {
 	return names
 }
 
-// definitionsFile is definitions.file as the node has found it at its start.
+// definitionsFile holds the content of definitions.file at the time of the node's start.
 type definitionsFile struct {
 	text     []byte   // nil if the node serves without a file
-	warnings []string // of the import, if this start has made one
+	warnings []string // the warnings of the import, if this start has imported the file
 }
 
 // loadDefinitions imports definitions.file when the node starts. A single node does so at every
@@ -95,9 +96,9 @@ func (p *process) loadDefinitions() (loaded definitionsFile, err error) {
 	return loaded, p.broker.Topology.SetMark(definitionsMark, sum[:])
 }
 
-// reportDefinitions lets `trivium status` show that definitions.file was refused, or which parts of it have no
-// effect. While there are such parts, it keeps comparing the file with the cluster, so that the problem clears
-// with its cause.
+// reportDefinitions lets `trivium status` show that definitions.file was refused, or which parts of the file have no
+// effect. While there are such parts, it keeps comparing the file with the cluster in the background, so that the
+// problem disappears once its cause is removed.
 func (p *process) reportDefinitions(file definitionsFile, refusal error) {
 	outcome := problem.DefinitionsOutcome{File: p.config.Definitions.File}
 	if refusal != nil {
@@ -108,7 +109,7 @@ func (p *process) reportDefinitions(file definitionsFile, refusal error) {
 	_ = json.Unmarshal(p.broker.Topology.Mark(p.outcomeMark()), &earlier) // a node without problems has no mark
 	known := slices.Concat(file.warnings, earlier.Warnings)
 
-	var compared uint64 // the revision of the catalog
+	var compared uint64 // the catalog revision of the last comparison
 	update := func() (isFinal bool) {
 		if revision := p.broker.View.State().Revision(); file.text != nil && revision != compared {
 			compared = revision
@@ -134,13 +135,15 @@ func (p *process) reportDefinitions(file definitionsFile, refusal error) {
 const (
 	// recompareInterval is the least pause between two comparisons of definitions.file with the cluster.
 	recompareInterval = 2 * time.Second
-	// recompareRest times the duration of a comparison is the pause after it, so that a large file takes little CPU.
+	// recompareRest is the ratio of the pause after a comparison to the duration of that comparison. It keeps a large
+	// file from using much CPU time.
 	recompareRest = 50
 )
 
 func (p *process) outcomeMark() string { return problem.DefinitionsMark(p.broker.Node.Identity.Node) }
 
-// storeOutcome writes the node's mark, unless it is unchanged. A node without problems has none.
+// storeOutcome stores outcome in the node's mark in the catalog, unless it is unchanged. A node without problems has no
+// mark.
 func (p *process) storeOutcome(outcome problem.DefinitionsOutcome) error {
 	var value []byte
 	if outcome.Refusal != "" || len(outcome.Warnings) > 0 {
@@ -157,7 +160,7 @@ func (p *process) storeOutcome(outcome problem.DefinitionsOutcome) error {
 // Limits of the wait before a cluster's first import.
 const (
 	seedTimeout         = 15 * time.Second // for the nodes in cluster.join
-	dataGroupsTimeout   = 30 * time.Second // for them and their data groups
+	dataGroupsTimeout   = 30 * time.Second // for those nodes and their data groups
 	leaderImportTimeout = 5 * time.Second  // for the catalog leader's import
 	importPoll          = 50 * time.Millisecond
 )
@@ -165,9 +168,10 @@ const (
 // imported reports whether the cluster has loaded a definitions file.
 func (p *process) imported() bool { return p.broker.Topology.Mark(definitionsMark) != nil }
 
-// awaitFirstImport waits until a new cluster has its data groups, because it would otherwise
-// have to split them at once. It then lets the catalog leader go first: nodes that import at the
-// same time do not see each other's choices, and spread the topics unevenly.
+// awaitFirstImport delays the first import of a new cluster. It waits until the data groups exist, because an earlier
+// import would fill too few groups, which would have to be split at once. It then gives the catalog leader time to
+// import first: nodes that import at the same time do not see where the others place topics, and so spread the topics
+// unevenly.
 func (p *process) awaitFirstImport() {
 	node := p.broker.Node
 	ctx, cancel := context.WithTimeout(p.ctx, dataGroupsTimeout)

@@ -22,7 +22,7 @@ func (p *process) chooseDataDir() (err error) {
 	return nil
 }
 
-// removeTemporaryData deletes the directory that chooseDataDir has created, if it has.
+// removeTemporaryData deletes the temporary directory, if chooseDataDir has created one.
 func (p *process) removeTemporaryData() error {
 	if !p.config.Dev || p.dataDir == "" {
 		return nil

@@ -19,7 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
-// recentLogBytes is how much of its log a node keeps for debug bundles, at least.
+// recentLogBytes is the minimum amount of recent log output that a node keeps for debug bundles.
 const recentLogBytes = 512 << 10
 
 // recentLog keeps the last lines that were written to it. It is safe for concurrent use.
@@ -28,7 +28,7 @@ type recentLog struct {
 	older, newer []byte
 }
 
-// Write takes whole lines.
+// Write implements io.Writer. p must consist of whole lines.
 func (l *recentLog) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 type keysReloader struct {
 	issuer *oidc.Issuer
 	path   string
-	stamp  filestamp.Stamp // before the file was last read
+	stamp  filestamp.Stamp // the file's stamp, taken just before the last read
 	log    zerolog.Logger
 	tasks  *background.Reporter
 	hangup chan struct{} // capacity 1

@@ -44,8 +44,8 @@ func (p *process) openIssuers() ([]auth.Link, error) {
 	return links, nil
 }
 
-// runIssuers starts to fetch the keys of the issuers, without waiting for them. The process must hold the
-// data directory, in which they are saved.
+// runIssuers starts fetching the keys of the issuers in the background. The process must already hold the lock on the
+// data directory, because the keys are saved there.
 func (p *process) runIssuers() {
 	for _, issuer := range p.issuers {
 		p.wg.Go(func() { issuer.Run(p.ctx) })

@@ -31,7 +31,8 @@ const webSocketOverhead = 64 << 10
 // microcontroller can compute for over ten seconds.
 const tlsTimeoutFactor = 3
 
-// httpLoginShare is the inverse of the size of the HTTP listeners' own budget, relative to loginBudget.
+// httpLoginShare sets the memory for HTTP connections that have not logged in. They have a separate budget of
+// loginBudget / httpLoginShare.
 const httpLoginShare = 4
 
 // boundListener is a listener together with its configuration.
@@ -40,7 +41,7 @@ type boundListener struct {
 	l *listener.Listener
 }
 
-// binder creates listeners and holds the limits and certificates that they quota.
+// binder creates listeners, and holds the connection limits and the certificates that the listeners share.
 type binder struct {
 	config              *config.Config
 	log                 zerolog.Logger
@@ -113,7 +114,7 @@ func (b *binder) kafkaSilenceLimit(socket config.Socket) func(net.Addr) time.Dur
 	}
 }
 
-// bind binds socket listener.
+// bind creates the listener for a socket.
 func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	rejections := newAcceptLog(b.log.With().Str("listener", socket.Name).Logger())
 	opt := listener.Options{
@@ -181,7 +182,7 @@ func (b *binder) recordRefusal(socket config.Socket, err error) {
 	case errors.Is(err, listener.ErrDisplaced), errors.Is(err, listener.ErrBudget) && configured:
 		reason = kernel.RefusalLimit
 	case errors.Is(err, listener.ErrBudget), errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
-		// the limit on open files
+		// The node has reached its limit on open files, and not a configured limit.
 		reason = kernel.RefusalUnavailable
 	}
 	b.refusals.Add(kernel.Refusal{
@@ -213,15 +214,16 @@ func (b *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 
 // limits returns the connection limits of a protocol.
 func (b *binder) limits(protocol string) []*listener.Budget {
-	// The narrowest comes first, because a connection that gives way in it makes room in all.
+	// The narrowest limit comes first. A connection that is closed to make room within that limit also makes room
+	// within the wider limits.
 	if protocol == "http" {
 		return []*listener.Budget{b.node}
 	}
 	return []*listener.Budget{b.protocols[protocol], b.clients, b.node}
 }
 
-// connectionLimit returns the most connections of a node, or 0 for no limit. configured is connections.max,
-// and files is the limit on open files.
+// connectionLimit returns a node's maximum number of connections, or 0 for no limit. configured is connections.max, and
+// files is the limit on open files.
 func connectionLimit(configured int, files uint64) int {
 	possible := connectionBudget(files)
 	if configured == 0 || (possible > 0 && possible < configured) {
@@ -249,8 +251,9 @@ func clientBudget(node int) int {
 	return max(node-max(min(node/8, 64), 1), 1)
 }
 
-// httpLimit returns the most HTTP connections that have logged in, or 0 for no limit. configured is
-// http.max_connections, and node is the limit of all connections. The result leaves newcomers room to log in.
+// httpLimit returns the maximum number of logged-in HTTP connections, or 0 for no limit. configured is
+// http.max_connections, and node is the limit on all connections. The result stays below node, so that new clients can
+// still connect and log in.
 func httpLimit(configured, node int) int {
 	if possible := clientBudget(node); configured == 0 || (possible > 0 && possible < configured) {
 		return possible
@@ -258,8 +261,8 @@ func httpLimit(configured, node int) int {
 	return configured
 }
 
-// loginBudget returns the bytes that connections may use before their login, on a node with a memory
-// limit in bytes, or 0 if that is unknown.
+// loginBudget returns the memory, in bytes, that all connections together may use before they log in. memory is the
+// node's memory limit in bytes, or 0 if that is unknown.
 func loginBudget(memory int64) int64 {
 	const least, unknown = 16 << 20, 512 << 20
 	if memory == 0 {

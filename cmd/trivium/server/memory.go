@@ -99,7 +99,8 @@ const (
 	trimCheck = 2 * time.Second
 	// trimQuiet is the allocation per sample, in bytes, below which the process is idle.
 	trimQuiet = 1 << 20
-	// trimAfter is the least allocation between two trims, in bytes.
+	// trimAfter is how many bytes must have been allocated since memory was last returned to the operating system
+	// before it is returned again.
 	trimAfter = 64 << 20
 )
 

@@ -63,7 +63,7 @@ type process struct {
 	servers   map[string]protocolServer // by protocol
 	started   atomic.Bool               // clients are accepted
 	importing atomic.Bool               // definitions.file is being loaded
-	wasReady  atomic.Bool               // see starting
+	wasReady  atomic.Bool               // the node has been ready at least once; see process.starting
 
 	ctx    context.Context // canceled when the node stops
 	stop   context.CancelFunc
@@ -281,7 +281,7 @@ func (p *process) start(ctx context.Context) error {
 			return ctx.Err()
 		case <-timeout:
 			err := p.broker.Ready()
-			waiting = err == nil // the definitions come before the clients
+			waiting = err == nil // a ready broker keeps clients waiting until the definitions are loaded
 			timeout = time.After(startTimeout)
 			if err != nil {
 				p.log.Warn().Err(err).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
@@ -342,7 +342,7 @@ func (p *process) ready() error {
 	}
 }
 
-// starting reports whether the node has not been ready yet.
+// starting reports whether the node has never been ready since the process started.
 func (p *process) starting() bool {
 	if !p.wasReady.Load() && p.ready() == nil {
 		p.wasReady.Store(true)
@@ -409,8 +409,8 @@ func Classify(err error) error {
 	return err
 }
 
-// addressMissing reports whether a listen address does not exist or resolve. That may pass, because at
-// boot the network can be configured after the node has started.
+// addressMissing reports whether err says that a listen address does not exist or does not resolve. This is not a
+// ConfigError, because a restart may help: at boot, the network may be configured after the node has started.
 func addressMissing(err error) bool {
 	_, unresolved := errors.AsType[*net.DNSError](err)
 	return unresolved || errors.Is(err, syscall.EADDRNOTAVAIL)

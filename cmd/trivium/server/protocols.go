@@ -170,7 +170,8 @@ func (p *process) shutdownServers(ctx context.Context) (wait func()) {
 	case <-closing.Done():
 	}
 
-	if !p.broker.Controller.Available() { // wills and requests would wait for a quorum
+	// Without a controller, do not wait for the other clients, whose wills and requests would wait for a quorum.
+	if !p.broker.Controller.Available() {
 		return shutdowns.Wait
 	}
 

@@ -47,7 +47,8 @@ func Run(loaded *config.Loaded) error {
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 
-	// The HTTP client logs what a server sends after a response, which may repeat the secrets of a webhook.
+	// Discard the standard logger's output. Go's HTTP client logs there any bytes that a server sends after a response,
+	// and those bytes may repeat the secrets of a webhook.
 	stdlog.SetOutput(io.Discard)
 
 	recent := &recentLog{}
@@ -106,8 +107,9 @@ func Run(loaded *config.Loaded) error {
 	return nil
 }
 
-// logDiscardsSince logs the messages that a stopping node has discarded, because no scrape reads its counters any
-// more. For example, a queue drops what its consumers return beyond its length limit.
+// logDiscardsSince logs how many messages the node has discarded while stopping, because its metrics are no longer
+// scraped then. For example, consumers that disconnect return their messages, and a queue drops those that exceed its
+// length limit.
 func logDiscardsSince(before map[kernel.DiscardReason]uint64, discards *kernel.Discards, log zerolog.Logger) {
 	for reason, total := range discards.All() {
 		if total > before[reason] {

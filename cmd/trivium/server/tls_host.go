@@ -8,15 +8,15 @@ import (
 	"strings"
 )
 
-// tlsHost returns the host that Kafka clients with TLS are told for this node, which has the address
-// ip. requested is the name that a client asked for, or empty.
+// tlsHost returns the host that this node advertises to Kafka clients that use TLS. It is the first candidate for which
+// the certificate is valid, or else ip, the node's address. requested is the name that a client asked for, or empty.
 func (p *process) tlsHost(ip, requested string) string {
 	configured, _, _ := net.SplitHostPort(string(p.config.Kafka.TLSListen)) // empty if it is off
-	hostname, _ := os.Hostname()                                            // without it there are other names
+	hostname, _ := os.Hostname()                                            // on an error, the other candidates remain
 	leaf := p.binder.certificates.Leaf()
 
-	// In a cluster, the requested name may stand for all nodes, so it comes last. A node without a cluster
-	// listener is known to be alone; the broker may not be open yet.
+	// In a cluster, the requested name may stand for all nodes, so it comes last. The configuration decides whether the
+	// node is alone, because the broker may not be open yet.
 	names := []string{ip, configured, hostname, onlyName(leaf), requested}
 	if p.config.Cluster.Listen.Off() {
 		names = []string{ip, requested, configured, hostname, onlyName(leaf)}

@@ -53,8 +53,8 @@ func Start(t testing.TB, flags ...string) *Broker {
 	return b
 }
 
-// New is Start for callers without a test, such as TestMain. They must close the broker. It logs to
-// standard error.
+// New starts a broker for a caller without a test, such as TestMain. The caller must close the broker. The broker logs
+// to standard error. See Start for flags.
 func New(flags ...string) (*Broker, error) { return start(context.Background(), os.Stderr, flags) }
 
 func start(ctx context.Context, output io.Writer, args []string) (*Broker, error) {

@@ -17,8 +17,8 @@ type Rules struct {
 	// stay open but acks cannot be committed, so this time does not count towards Grace.
 	Outages []Period
 
-	// Once says that producers are idempotent: a message is in the log once at
-	// most, whatever its outcomes.
+	// Once says that producers are idempotent: a message may be in the log at most once, however often it was
+	// published.
 	Once bool
 }
 
@@ -36,7 +36,7 @@ func (r Rules) committed(sent time.Time) time.Time {
 	return by
 }
 
-// Violation is something that was promised not to happen.
+// Violation is a breach of one of the broker's guarantees.
 type Violation struct {
 	Kind    string // lost, invented, duplicate, order, again, twice, unmarked
 	Payload string
@@ -86,8 +86,8 @@ func (c *checker) add(kind, payload, detail string, args ...any) {
 	c.found = append(c.found, Violation{kind, payload, fmt.Sprintf(detail, args...)})
 }
 
-// stored: a confirmed message is there, and there are no more copies than
-// attempts that may have stored one.
+// stored checks that a confirmed or delivered message is in the log, and that the log has no more copies of it than
+// there were attempts that may have stored one.
 func (c *checker) stored(payload string, m *message) {
 	n := c.count[payload]
 	ok := 0
@@ -129,6 +129,9 @@ func (c *checker) held(payload string, m *message) {
 	}
 }
 
+// pair checks two deliveries of one message in the same group, of which a began first. It reports "again" for a
+// redelivery after a committed ack, "twice" for a delivery while another consumer still holds the message, and
+// "unmarked" for a redelivery without the redelivered flag.
 func (c *checker) pair(payload string, a, b *Holding) {
 	alive := a.Over
 	if alive.IsZero() {
@@ -151,10 +154,10 @@ func (c *checker) pair(payload string, a, b *Holding) {
 	}
 }
 
-// realTime: a message whose publishing began after another's was confirmed has
-// the higher offset.
+// realTime checks that the log follows real time: if the publish of one message began after another message was
+// confirmed, the later message must have the higher offset.
 func (c *checker) realTime(t *Topic) {
-	var latest time.Time // begin of any message at a lower offset
+	var latest time.Time // the latest start of a publish among the messages at lower offsets
 	var client string
 	for offset, payload := range t.log {
 		m := t.messages[payload]

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// explainTime bounds the search for the longest order that explains something.
+	// explainTime bounds the search for the longest sequence of operations that can be linearized.
 	explainTime = 20 * time.Second
 	// around is the minimum history printed before the failing operation.
 	around = 3 * time.Second
@@ -65,7 +65,7 @@ func (o *Objects) explain(model porcupine.Model, ops []porcupine.Operation) stri
 	return strings.Join(lines, "\n")
 }
 
-// format writes an operation with the times of day of its begin and its end.
+// format describes an operation, with the times of day at which it began and ended.
 func (o *Objects) format(op porcupine.Operation) string {
 	a := op.Input.(action)
 	at := func(t int64) string { return clock(o.begin.Add(time.Duration(t))) }

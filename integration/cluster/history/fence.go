@@ -27,14 +27,14 @@ func (f *Fence) Take(token int64, client string) bool {
 	return true
 }
 
-// Write is a write with a token. It reports whether that was taken.
+// Write models a write with a token, and reports whether the resource accepts the write.
 func (f *Fence) Write(token int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return token >= f.highest
 }
 
-// Token is a record of a lock's queue: its number, and to whom that was given.
+// Token is a record in a lock's queue. It holds a fencing token's number and the client to which that token was given.
 type Token struct {
 	Number int64
 	Owner  string
@@ -47,7 +47,7 @@ func (f *Fence) Tokens(log []Token) (wrong []string) {
 	defer f.mu.Unlock()
 	for i, t := range log {
 		if t.Number != int64(i) {
-			return append(wrong, fmt.Sprintf("the log has number %d at %d", t.Number, i)) // and so on behind it
+			return append(wrong, fmt.Sprintf("the log has number %d at %d", t.Number, i)) // the later records are not checked
 		}
 	}
 	for number, client := range f.owners {

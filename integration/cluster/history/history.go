@@ -13,7 +13,7 @@ import (
 type Outcome uint8
 
 const (
-	Unknown Outcome = iota // no answer: stored or not
+	Unknown Outcome = iota // no answer; the message may or may not be stored
 	OK                     // confirmed
 	Refused                // certainly not stored
 )
@@ -24,23 +24,23 @@ type Attempt struct {
 	Epoch    int // grows with each connection of the producer
 	Seq      int // order on that connection
 	Begin    time.Time
-	End      time.Time // when the outcome was known, or given up
+	End      time.Time // when the outcome became known, or the publisher gave up
 	Outcome  Outcome
 }
 
-// message is everything about one payload.
+// message holds the publish attempts and the deliveries of one payload.
 type message struct {
 	attempts []*Attempt
 	held     []*Holding
 }
 
-// Holding is one delivery of a message to a consumer until it is over.
+// Holding records one delivery of a message, and for how long the consumer held the message.
 type Holding struct {
 	Group, Member string
-	Marked        bool // as redelivered
+	Marked        bool // the broker flagged the delivery as redelivered
 	Begin         time.Time
 	Settled       time.Time // when the acceptance was sent; zero: never
-	Over          time.Time // when its connection ended; zero: not yet
+	Over          time.Time // when the consumer's connection ended; zero: not yet
 }
 
 // Topic is the history of one topic. Its methods may be called concurrently.
@@ -65,8 +65,8 @@ func (t *Topic) message(payload string) *message {
 	return m
 }
 
-// Publish notes that an attempt begins. The function returned notes its outcome,
-// once; an attempt without one is Unknown.
+// Publish records the start of an attempt. The returned function records the outcome, and only its first call counts.
+// An attempt without a recorded outcome is Unknown.
 func (t *Topic) Publish(payload, producer string, epoch, seq int) func(Outcome) {
 	a := &Attempt{Producer: producer, Epoch: epoch, Seq: seq, Begin: time.Now()}
 	t.mu.Lock()
@@ -92,7 +92,7 @@ func (t *Topic) Deliver(payload, group, member string, marked bool) *Delivery {
 	return &Delivery{topic: t, holding: h}
 }
 
-// Delivery is a message at its consumer.
+// Delivery is the handle with which a consumer records what became of a delivered message.
 type Delivery struct {
 	topic   *Topic
 	holding *Holding
@@ -119,7 +119,7 @@ func (t *Topic) Replayed(log []string) {
 	t.log, t.replayed = log, true
 }
 
-// Counts are totals for a summary; Unknown are attempts given up.
+// Counts holds the totals for a summary. Unknown counts the attempts that the publisher gave up without an answer.
 type Counts struct{ Messages, Confirmed, Unknown, Refused, Deliveries, Settled, Logged int }
 
 // Counts returns totals.

@@ -12,8 +12,8 @@ import (
 // Verb is an operation type.
 type Verb string
 
-// Verbs of locks (an exclusive consumer of a queue) and of names (a queue that is
-// there or not).
+// The verbs from Acquire to Drop apply to a lock, which is held by the exclusive consumer of a queue. Declare, Delete
+// and Look apply to a name, which models whether a queue exists.
 const (
 	Acquire Verb = "acquire"
 	Release Verb = "release"
@@ -30,7 +30,7 @@ const (
 // Answer is the result of an operation.
 type Answer string
 
-// Answers. No answer is NoAnswer: done or not.
+// The possible answers. After NoAnswer, the operation may or may not have taken effect.
 const (
 	Done     Answer = "done"
 	Denied   Answer = "denied" // Acquire: lock is held; Look: not found; Take, Write: stale token
@@ -40,7 +40,7 @@ const (
 // maxEffectDelay bounds how long an unanswered operation may still take effect.
 const maxEffectDelay = 15 * time.Second
 
-// askTime is how soon a client that is at a node asks it for something.
+// askTime is the time within which a client that is connected to a node sends that node a request.
 const askTime = time.Second
 
 // Objects is a history of operations on locks and queues that must be linearizable. A
@@ -76,14 +76,14 @@ func (o *Objects) Begin(object, client string, v Verb) func(Answer) {
 	return o.BeginWith(object, client, v, 0)
 }
 
-// BeginWith is Begin of something that is done with a token of a lock.
+// BeginWith records the start of an operation that carries a lock's fencing token. It is otherwise like Begin.
 func (o *Objects) BeginWith(object, client string, v Verb, token int64) func(Answer) {
 	call := time.Since(o.begin)
 	return func(a Answer) { o.add(action{object, client, v, token}, a, call, time.Since(o.begin)) }
 }
 
-// Gone notes that a client's connection, which held or asked for an object, has
-// ended at some time since it was last known to live.
+// Gone records the end of a connection that held or asked for an object. The connection ended at some time between
+// lived, when it was last known to be alive, and now.
 func (o *Objects) Gone(object, client string, lived time.Time) {
 	o.add(action{object: object, client: client, verb: Drop}, NoAnswer, lived.Sub(o.begin), time.Since(o.begin))
 }
@@ -100,8 +100,8 @@ func (o *Objects) add(in action, out Answer, call, end time.Duration) {
 	o.ops = append(o.ops, porcupine.Operation{Input: in, Output: out, Call: int64(call), Return: int64(end)})
 }
 
-// Slept records a node pause that ends now. Unanswered operations in flight when it
-// began may still take effect.
+// Slept records that a node was paused from since until now. Unanswered operations that were in flight when the pause
+// began may still take effect after it.
 func (o *Objects) Slept(since time.Time) {
 	from, until := int64(since.Sub(o.begin)), int64(time.Since(o.begin)+maxEffectDelay)
 	o.mu.Lock()
@@ -164,16 +164,16 @@ func (o *Objects) Check(timeout time.Duration) (wrong []string, undecided bool) 
 	return wrong, undecided
 }
 
-// object is the state of one.
+// object is the state of one lock or name in the model.
 type object struct {
-	holder string // of a lock; there for a name that exists
-	token  int64  // of a lock: the last one taken, which is above all others
+	holder string // the holder of a lock; for a name that exists, the constant there
+	token  int64  // the highest token taken for a lock
 }
 
 const there = "there"
 
-// next returns the states that an operation with this answer may lead to: none if
-// it cannot have had this answer.
+// next returns the states to which an operation with this answer may lead. It returns none if the answer is impossible
+// in the state was.
 func next(was object, a action, answer Answer) []any {
 	set := func(holder string) []any {
 		to := object{holder, was.token}
@@ -218,7 +218,7 @@ func next(was object, a action, answer Answer) []any {
 	}
 }
 
-// fenced is next for operations that carry a token.
+// fenced returns the possible next states after an operation that carries a token; see next.
 func fenced(was object, a action, answer Answer) []any {
 	holds, possible := was.holder == a.client, false
 	switch {

@@ -20,13 +20,13 @@ type Link struct {
 	server  string
 	pairs   []*pair
 	refuses bool
-	passes  chan struct{} // closed unless the link is a black hole
+	passes  chan struct{} // closed, except between Swallow and Repair
 }
 
-// pair is a connection that a link has accepted, and its counterpart.
+// pair is a connection that a link has accepted, together with the link's own connection to the server.
 type pair struct {
 	client, server *net.TCPConn
-	isLost         atomic.Bool // it passes neither bytes nor its end
+	isLost         atomic.Bool // set by Swallow; neither data nor a close is forwarded
 }
 
 // Start returns a link that ends with the test. It leads nowhere until ForwardTo is called.
@@ -83,7 +83,7 @@ func (l *Link) serve(client *net.TCPConn) {
 // carry forwards one direction of a pair.
 func (l *Link) carry(p *pair, from, to *net.TCPConn) {
 	const held, chunk = 64 << 10, 4 << 10
-	_ = from.SetReadBuffer(held) // or the link would take a whole message at once
+	_ = from.SetReadBuffer(held) // Keep the buffer small, or the link would accept a whole message at once.
 
 	buffer := make([]byte, chunk)
 	var due time.Time
@@ -130,7 +130,8 @@ func (l *Link) Cut(reset bool) {
 	l.pairs = nil
 }
 
-// Swallow makes the link a black hole. Its connections stay lost for good, and new ones wait for Repair.
+// Swallow makes the link silently drop all traffic. The existing connections never recover, and new connections hang
+// until Repair.
 func (l *Link) Swallow() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

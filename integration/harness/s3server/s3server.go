@@ -56,8 +56,8 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// Launch is Start for programs other than tests, which may then call Args and Stop. The server keeps
-// its files in dir.
+// Launch starts an S3 server, as Start does, for a program that is not a test. Such a program may call Args and Stop.
+// The server keeps its files in dir.
 func Launch(dir string) (*Server, error) {
 	bin, err := minioBinary()
 	if err != nil {
