@@ -11,7 +11,7 @@ import (
 )
 
 // Each scenario reports in JSON that all requested messages were confirmed, without loss
-// or duplicates.
+// or duplicates. The number of messages overrides the duration.
 func TestEveryScenario(t *testing.T) {
 	slow.Skip(t)
 	const messages = 20_000
@@ -19,7 +19,7 @@ func TestEveryScenario(t *testing.T) {
 	node := target{name: "Trivium", Addresses: b.Addresses, Process: &b.Process}
 	for _, scenario := range []string{"amqp-confirm", "amqp-live", "mqtt-qos1", "kafka-produce", "kafka-consume", "mixed"} {
 		t.Run(scenario, func(t *testing.T) {
-			r := node.run(t, scenario, "--messages", strconv.Itoa(messages), "--publishers", "2",
+			r := node.run(t, scenario, "--messages", strconv.Itoa(messages), "--duration", "1ms", "--publishers", "2",
 				"--consumers", "2", "--queues", "3", "--name", "bench-"+scenario)
 			if r.Published != messages || r.Confirmed != messages || r.Lost != 0 || r.Duplicates != 0 {
 				t.Errorf("got %+v", r)

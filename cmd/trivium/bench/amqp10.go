@@ -79,7 +79,7 @@ func sendAMQP10(ctx context.Context, o Options, publisher uint32, sender *amqp10
 	defer close(receipts)
 	go func() { w.close(awaitOutcomes(ctx, receipts, w)) }()
 
-	run, cancel := context.WithTimeout(ctx, o.Duration)
+	run, cancel := o.limitDuration(ctx)
 	defer cancel()
 	pace, share := newPacer(o.Rate, o.Publishers), o.Messages/max(o.Publishers, 1)
 	m := &amqp10.Message{Header: &amqp10.MessageHeader{Durable: true, Priority: 4}, Data: [][]byte{make([]byte, o.Size)}}

@@ -130,7 +130,7 @@ func publish(
 	read func() error,
 	encode func([]byte, uint64) []byte,
 ) error {
-	run, cancel := context.WithTimeout(ctx, o.Duration)
+	run, cancel := o.limitDuration(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { w.close(read()) })

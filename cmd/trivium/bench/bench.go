@@ -39,6 +39,14 @@ type Options struct {
 	Batch       int           // maximum messages per write; 0 = up to 64 KiB
 }
 
+// limitDuration returns a context that ends when a publisher's time is up. A run that counts messages has no time limit.
+func (o Options) limitDuration(ctx context.Context) (context.Context, context.CancelFunc) {
+	if o.Messages > 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, o.Duration)
+}
+
 // Result holds the measurements of one run. Rates count the messages that completed within
 // the measured time.
 type Result struct {
@@ -98,6 +106,9 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	}
 	if !slices.Contains([]string{"", PayloadRepeated, PayloadRandom, PayloadJSON}, o.Payload) {
 		return Result{}, fmt.Errorf("payload %q is not %s, %s or %s", o.Payload, PayloadRepeated, PayloadRandom, PayloadJSON)
+	}
+	if o.Messages > 0 && o.Messages < o.Publishers {
+		return Result{}, fmt.Errorf("%d messages are too few for %d publishers", o.Messages, o.Publishers)
 	}
 	if o.Priorities < 0 || o.Priorities > 256 {
 		return Result{}, fmt.Errorf("priorities %d is not between 0 and 256", o.Priorities)

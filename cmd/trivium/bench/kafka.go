@@ -80,7 +80,7 @@ func produceAll(ctx context.Context, o Options, h *histogram) (Result, error) {
 		}
 		defer c.Close()
 
-		run, cancel := context.WithTimeout(ctx, o.Duration)
+		run, cancel := o.limitDuration(ctx)
 		defer cancel()
 
 		var failed atomic.Pointer[error]

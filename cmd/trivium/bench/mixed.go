@@ -9,7 +9,7 @@ import (
 // (Target) from a durable queue bound to amq.topic. Latency is end to end.
 func mixed(ctx context.Context, o Options) (Result, error) {
 	o.Outstanding = min(o.Outstanding, packetIDs-1)
-	c, err := dialAMQP(o.Target, "", "")
+	c, err := dialAMQP(o.Target, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
 	}
