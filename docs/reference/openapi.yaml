@@ -347,7 +347,7 @@ paths:
         - {name: search, in: query, schema: {type: string}}
         - name: count
           in: query
-          description: 100 by default, and at most 1,000.
+          description: 'The maximum number of events: 100 by default, and at most 1,000.'
           schema: {type: integer}
       responses:
         "200":
@@ -450,7 +450,7 @@ paths:
         - {name: node, in: path, required: true, schema: {type: string}}
         - name: force
           in: query
-          description: Goes on even if a data group loses its quorum or its data.
+          description: Proceeds even if a data group loses its quorum or its data.
           schema: {type: boolean}
       responses:
         "202":
@@ -468,7 +468,7 @@ paths:
         - {name: node, in: path, required: true, schema: {type: string}}
         - name: force
           in: query
-          description: Goes on even if a data group loses its quorum or its data.
+          description: Proceeds even if a data group loses its quorum or its data.
           schema: {type: boolean}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
     delete:
@@ -488,7 +488,7 @@ paths:
         - {name: node, in: path, required: true, schema: {type: string}}
         - name: force
           in: query
-          description: Goes on even if a data group loses its quorum or its data.
+          description: Proceeds even if a data group loses its quorum or its data.
           schema: {type: boolean}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
     delete:
@@ -578,7 +578,7 @@ paths:
       parameters:
         - name: search
           in: query
-          description: Text in the address, the client ID, the name or the user.
+          description: Keeps connections with this text in their address, client ID, name or user.
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
@@ -602,7 +602,7 @@ paths:
         - {name: user, in: path, required: true, schema: {type: string}}
         - name: search
           in: query
-          description: Text in the address, the client ID, the name or the user.
+          description: Keeps connections with this text in their address, client ID, name or user.
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
@@ -741,7 +741,7 @@ paths:
           schema: {type: boolean}
         - name: skip_unsupported
           in: query
-          description: Imports all but the problems.
+          description: Skips the objects with problems, and imports the rest.
           schema: {type: boolean}
       requestBody:
         content:
@@ -768,7 +768,7 @@ paths:
           schema: {type: boolean}
         - name: skip_unsupported
           in: query
-          description: Imports all but the problems.
+          description: Skips the objects with problems, and imports the rest.
           schema: {type: boolean}
       requestBody:
         content:
@@ -796,7 +796,7 @@ paths:
           schema: {type: string}
         - name: confirmation
           in: query
-          description: That of the comparison, if a change has a risk.
+          description: confirmation is required if a change has a risk. Copy it from the response of the comparison.
           schema: {type: string}
       requestBody:
         content:
@@ -824,7 +824,7 @@ paths:
           schema: {type: string}
         - name: confirmation
           in: query
-          description: That of the comparison, if a change has a risk.
+          description: confirmation is required if a change has a risk. Copy it from the response of the comparison.
           schema: {type: string}
       requestBody:
         content:
@@ -915,7 +915,7 @@ paths:
           schema: {type: boolean}
         - name: skip_unsupported
           in: query
-          description: Imports all but the problems.
+          description: Skips the objects with problems, and imports the rest.
           schema: {type: boolean}
       requestBody:
         content:
@@ -943,7 +943,7 @@ paths:
           schema: {type: boolean}
         - name: skip_unsupported
           in: query
-          description: Imports all but the problems.
+          description: Skips the objects with problems, and imports the rest.
           schema: {type: boolean}
       requestBody:
         content:
@@ -1204,7 +1204,7 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - name: count
           in: query
-          description: 50 by default, and at most 500.
+          description: 'The maximum number of messages: 50 by default, and at most 500.'
           schema: {type: integer}
         - name: truncate
           in: query
@@ -1244,7 +1244,7 @@ paths:
         - {name: correlation_id, in: query, schema: {type: string}}
         - name: cursor
           in: query
-          description: That of the previous response. Repeat the conditions with it.
+          description: The cursor of the previous response. Send the same conditions again.
           schema: {type: string}
       responses:
         "200":
@@ -1552,7 +1552,7 @@ paths:
       parameters:
         - name: since
           in: query
-          description: Unix milliseconds. Keeps the later points.
+          description: Returns only the points after this time, in Unix milliseconds.
           schema: {type: integer, format: int64}
       responses:
         "200":
@@ -1569,7 +1569,7 @@ paths:
       parameters:
         - name: revoked
           in: query
-          description: Lists only the revoked ones, without their connections, sessions and queues.
+          description: Lists only the revoked identities, without their connections, sessions and queues.
           schema: {type: boolean}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
@@ -1802,7 +1802,7 @@ paths:
           schema: {type: string}
         - name: count
           in: query
-          description: 50 by default, and at most 500.
+          description: 'The maximum number of messages: 50 by default, and at most 500.'
           schema: {type: integer}
         - name: truncate
           in: query
@@ -1814,11 +1814,11 @@ paths:
           schema: {type: string}
         - name: partition
           in: query
-          description: By default all partitions are merged by timestamp.
+          description: Reads one partition. By default all are merged by timestamp.
           schema: {type: integer}
         - name: cursor
           in: query
-          description: That of the previous response. It replaces from and partition.
+          description: The cursor of the previous response. It replaces from and partition.
           schema: {type: string}
       responses:
         "200":
@@ -1840,7 +1840,7 @@ paths:
           schema: {type: string}
         - name: count
           in: query
-          description: 50 by default, and at most 500.
+          description: 'The maximum number of messages: 50 by default, and at most 500.'
           schema: {type: integer}
         - name: truncate
           in: query
@@ -1878,7 +1878,7 @@ paths:
           schema: {type: string}
         - name: cursor
           in: query
-          description: That of the previous response. Repeat the conditions with it.
+          description: The cursor of the previous response. Send the same conditions again.
           schema: {type: string}
       responses:
         "200":
@@ -1956,13 +1956,16 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - name: count
           in: query
-          description: 50 by default, and at most 500.
+          description: 'The maximum number of messages: 50 by default, and at most 500.'
           schema: {type: integer}
         - name: truncate
           in: query
           description: Payload bytes per message. 64 KiB by default, and at most 8 MiB.
           schema: {type: integer}
-        - {name: filter, in: query, description: '# by default.', schema: {type: string}}
+        - name: filter
+          in: query
+          description: 'An MQTT topic filter; # by default.'
+          schema: {type: string}
         - name: after
           in: query
           description: The last topic of the previous response.
@@ -1991,12 +1994,12 @@ paths:
       parameters:
         - name: prefix
           in: query
-          description: Of the client ID. It is the fastest filter.
+          description: A prefix of the client ID. This is the fastest filter.
           schema: {type: string}
         - {name: user, in: query, schema: {type: string}}
         - name: cursor
           in: query
-          description: Empty for the first page, and then that of the previous page.
+          description: Empty for the first page, and then the cursor of the previous page.
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
@@ -2020,12 +2023,12 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - name: prefix
           in: query
-          description: Of the client ID. It is the fastest filter.
+          description: A prefix of the client ID. This is the fastest filter.
           schema: {type: string}
         - {name: user, in: query, schema: {type: string}}
         - name: cursor
           in: query
-          description: Empty for the first page, and then that of the previous page.
+          description: Empty for the first page, and then the cursor of the previous page.
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
@@ -2073,9 +2076,12 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - name: seconds
           in: query
-          description: 1 by default, and at most 45.
+          description: 'How long to watch: 1 by default, and at most 45.'
           schema: {type: integer}
-        - {name: filter, in: query, description: '# by default.', schema: {type: string}}
+        - name: filter
+          in: query
+          description: 'An MQTT topic filter; # by default.'
+          schema: {type: string}
         - {name: topic, in: query, schema: {type: string}}
       responses:
         "200":
@@ -2254,7 +2260,7 @@ paths:
         - {name: id, in: path, required: true, schema: {type: string}}
         - name: cursor
           in: query
-          description: That of the previous response.
+          description: The cursor of the previous response.
           schema: {type: string}
       responses:
         "200":
@@ -2463,7 +2469,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -2481,7 +2487,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -2501,7 +2507,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -2649,18 +2655,18 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: mqtt_topic, in: query, schema: {type: string}}
         - name: qos
           in: query
-          description: with mqtt_topic; the default is 1
+          description: 0, 1 or 2, only with mqtt_topic; the default is 1
           schema: {type: string}
-        - {name: retain, in: query, description: with mqtt_topic, schema: {type: boolean}}
+        - {name: retain, in: query, description: only with mqtt_topic, schema: {type: boolean}}
         - {name: queue, in: query, schema: {type: string}}
         - {name: exchange, in: query, schema: {type: string}}
-        - {name: routing_key, in: query, description: with exchange, schema: {type: string}}
+        - {name: routing_key, in: query, description: only with exchange, schema: {type: string}}
         - {name: kafka_topic, in: query, schema: {type: string}}
         - name: key
           in: query
@@ -2672,11 +2678,11 @@ paths:
           schema: {type: string}
         - name: Content-Encoding
           in: header
-          description: becomes that of the message
+          description: becomes the content encoding of the message
           schema: {type: array, items: {type: string}}
         - name: Idempotency-Key
           in: header
-          description: with the user and the destination it is the deduplication ID
+          description: forms the deduplication ID, with the user and the destination
           schema: {type: string}
         - {name: traceparent, in: header, schema: {type: string}}
         - {name: tracestate, in: header, schema: {type: string}}
@@ -3069,7 +3075,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}}
         - name: vhost
           in: path
-          description: A tenant, in whose name * matches any text.
+          description: A tenant name, in which * matches any text.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/dry_run'}
@@ -3087,7 +3093,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}}
         - name: vhost
           in: path
-          description: A tenant, in whose name * matches any text.
+          description: A tenant name, in which * matches any text.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/dry_run'}
@@ -3105,7 +3111,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}}
         - name: vhost
           in: path
-          description: A tenant, in whose name * matches any text.
+          description: A tenant name, in which * matches any text.
           required: true
           schema: {type: string}
         - name: only_mqtt
@@ -3127,7 +3133,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}}
         - name: vhost
           in: path
-          description: A tenant, in whose name * matches any text.
+          description: A tenant name, in which * matches any text.
           required: true
           schema: {type: string}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/Rules'}}}}
@@ -3146,7 +3152,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}}
         - name: vhost
           in: path
-          description: A tenant, in whose name * matches any text.
+          description: A tenant name, in which * matches any text.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/dry_run'}
@@ -3173,7 +3179,7 @@ paths:
           schema: {type: string}
         - name: role
           in: query
-          description: The publisher's roles, if it is an external identity whose CA has no fixed ones.
+          description: The publisher's roles, if it is an external identity whose CA has no fixed roles.
           schema: {type: array, items: {type: string}}
         - name: publisher_id
           in: query
@@ -3292,7 +3298,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3310,7 +3316,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3329,7 +3335,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3347,7 +3353,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3369,7 +3375,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3388,7 +3394,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3407,7 +3413,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3423,10 +3429,10 @@ paths:
           in: query
           description: queue, exchange, topic, group, transactional_id or cluster.
           schema: {type: string}
-        - {name: name, in: query, description: That of the resource., schema: {type: string}}
+        - {name: name, in: query, description: The name of the resource., schema: {type: string}}
         - name: role
           in: query
-          description: The roles of an external identity, unless its CA gives the same to all.
+          description: The roles of an external identity, unless its CA gives all identities the same roles.
           schema: {type: array, items: {type: string}}
       responses:
         "200":
@@ -3617,7 +3623,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3641,7 +3647,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3661,7 +3667,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3679,7 +3685,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
@@ -3856,7 +3862,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}}
         - name: force
           in: query
-          description: Deletes them even if a reader loses records.
+          description: Deletes the records even if a reader loses records.
           schema: {type: boolean}
       responses:
         "200":
@@ -3934,13 +3940,13 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: id, in: path, required: true, schema: {type: string}}
         - name: started_at
           in: query
-          description: Unix milliseconds. Spares a later transaction of the same ID.
+          description: started_at is the start of the transaction to abort, in Unix milliseconds. A later transaction of the same ID is not aborted.
           schema: {type: integer, format: int64}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/user-limits:
@@ -4249,7 +4255,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: name, in: path, required: true, schema: {type: string}}
@@ -4263,7 +4269,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {name: name, in: path, required: true, schema: {type: string}}
@@ -4296,7 +4302,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/columns'}
@@ -4313,7 +4319,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/VHostSettings'}}}}
@@ -4329,7 +4335,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
@@ -4363,7 +4369,7 @@ paths:
         - {$ref: '#/components/parameters/vhost'}
         - name: search
           in: query
-          description: Text in the address, the client ID, the name or the user.
+          description: Keeps connections with this text in their address, client ID, name or user.
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
@@ -4386,7 +4392,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
@@ -4410,7 +4416,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
@@ -4434,7 +4440,7 @@ paths:
       parameters:
         - name: vhost
           in: path
-          description: A tenant. The default one is /, which is %2F in a URL.
+          description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
         - {$ref: '#/components/parameters/page'}
@@ -4620,7 +4626,7 @@ components:
     vhost:
       name: vhost
       in: path
-      description: A tenant. The default one is /, which is %2F in a URL.
+      description: A tenant. The default tenant is /, which is %2F in a URL.
       required: true
       schema: {type: string}
   responses:
@@ -4687,7 +4693,7 @@ components:
         corrupt_segments: {type: array, nullable: true, items: {type: string}}
         error:
           type: string
-          description: it is incomplete, or its manifest is invalid
+          description: set if the backup is incomplete, or its manifest is invalid
           x-omitempty: true
         files: {type: integer}
         id: {type: string, x-omitempty: true}
@@ -4710,7 +4716,7 @@ components:
         bucket: {type: boolean, x-omitempty: true}
         directory:
           type: string
-          description: on the node that receives the request
+          description: a path on the node that receives the request
           x-omitempty: true
         full: {type: boolean, x-omitempty: true}
         rate:
@@ -4776,15 +4782,17 @@ components:
         offset: {type: integer, format: int64}
         partition: {type: integer, format: int32}
         payload: {type: string}
-        payload_bytes: {type: integer, description: before truncation}
-        payload_encoding: {type: string, description: '"string", or "base64" if it is not UTF-8'}
+        payload_bytes: {type: integer, description: the size of the payload before truncation}
+        payload_encoding: {type: string, description: '"string", or "base64" if the payload is not UTF-8'}
         properties: {nullable: true}
-        protocol: {type: string, description: of the publisher; HTTP publishes count as AMQP}
+        protocol:
+          type: string
+          description: the publisher's protocol; HTTP publishes count as AMQP
         routing_key: {type: string}
         settled: {type: boolean, x-omitempty: true}
         state:
           type: string
-          description: 'state is ready, delayed, unacked or settled: acknowledged, rejected, expired or purged. state and settled are absent for a topic that is not a queue.'
+          description: state is ready, delayed, unacked or settled. A settled message was acknowledged, rejected, expired or purged. state and settled are absent for a topic that is not a queue.
           x-omitempty: true
         timestamp: {type: integer, format: int64, description: Unix milliseconds}
         truncated: {type: boolean}
@@ -4909,7 +4917,7 @@ components:
         replicas:
           type: array
           nullable: true
-          description: assigned; the first is the preferred leader
+          description: the assigned nodes; the first is the preferred leader
           items: {type: string}
         term: {type: integer, maximum: 18446744073709552000, minimum: 0}
         voters: {type: array, nullable: true, items: {type: string}}
@@ -4925,7 +4933,7 @@ components:
         leads: {type: array, nullable: true, items: {type: integer, maximum: 4294967295, minimum: 0}}
         listeners: {type: object, nullable: true, additionalProperties: {type: string}}
         load:
-          description: of the groups that it leads
+          description: the load of the data groups that the node leads
           allOf: [{$ref: '#/components/schemas/Load'}]
         name: {type: string}
         removal: {$ref: '#/components/schemas/Removal'}
@@ -4951,7 +4959,7 @@ components:
       properties:
         available:
           type: integer
-          description: the highest that all nodes support
+          description: the highest cluster version that all nodes support
           maximum: 4294967295
           minimum: 0
         cluster_version: {type: integer, maximum: 4294967295, minimum: 0}
@@ -4963,10 +4971,10 @@ components:
         channels: {type: integer}
         client_id: {type: string, x-omitempty: true}
         client_properties: {type: object, nullable: true, additionalProperties: true}
-        connected_at: {type: integer, format: int64, description: milliseconds}
+        connected_at: {type: integer, format: int64, description: Unix milliseconds}
         connection_id: {type: integer, maximum: 18446744073709552000, minimum: 0}
         consumer_count: {type: integer}
-        container_id: {type: string, description: of AMQP 1.0, x-omitempty: true}
+        container_id: {type: string, description: set only for AMQP 1.0, x-omitempty: true}
         host: {type: string}
         name: {type: string}
         node: {type: string}
@@ -5044,13 +5052,16 @@ components:
       type: object
       properties:
         consumer:
-          description: consumer holds an unacked copy, or is assigned the partition of one that a Kafka group has not committed. It is absent if the user may not see its connection.
+          description: consumer is the consumer that holds an unacked copy. For a Kafka group that has not committed the copy, it is the member that is assigned the copy's partition. It is absent if the user may not see the consumer's connection.
           allOf: [{$ref: '#/components/schemas/LogConsumer'}]
         failed_deliveries: {type: integer, format: int32, x-omitempty: true}
-        filter: {type: string, description: of a session's subscription, x-omitempty: true}
+        filter:
+          type: string
+          description: the topic filter of a session's subscription
+          x-omitempty: true
         kind:
           type: string
-          description: kind is that of a LogGroup, or "session" for a subscription of an MQTT session.
+          description: kind is the kind of a group in /api/logs (queue, share, route, kafka or replay), or "session" for a subscription of an MQTT session.
         name: {type: string}
         offline: {type: boolean, description: the session has no connection, x-omitempty: true}
         retry_at: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
@@ -5063,7 +5074,7 @@ components:
         count: {type: integer, format: int64}
         fingerprint:
           type: string
-          description: fingerprint is that of the copy that was dead-lettered.
+          description: fingerprint is the fingerprint of the copy that was dead-lettered.
         queue: {type: string}
         reason: {type: string}
     DefinitionsChange:
@@ -5099,17 +5110,17 @@ components:
         problems:
           type: array
           nullable: true
-          description: problems are the invalid parts of the file. With any, nothing is applied.
+          description: problems are the invalid parts of the file. If there are any, nothing is applied.
           items: {$ref: '#/components/schemas/ImportProblem'}
         unlisted:
           type: array
           nullable: true
-          description: unlisted are objects that only the cluster has, and that stay. They are no differences.
+          description: unlisted are objects that only the cluster has, and that stay. They do not count as differences.
           items: {$ref: '#/components/schemas/UnlistedObject'}
         warnings:
           type: array
           nullable: true
-          description: warnings are about what the file says without effect. They are no differences.
+          description: warnings describe the parts of the file that have no effect. They do not count as differences.
           items: {$ref: '#/components/schemas/ImportProblem'}
     DefinitionsDifference:
       type: object
@@ -5143,7 +5154,7 @@ components:
         error: {type: string}
         problems:
           type: array
-          description: of definitions that were not imported
+          description: why definitions were not imported
           items: {$ref: '#/components/schemas/ImportProblem'}
           x-omitempty: true
         reason: {type: string}
@@ -5193,7 +5204,7 @@ components:
         orphaned: {type: boolean, description: the user was deleted, x-omitempty: true}
         outlives_user: {type: boolean}
         partitions: {type: integer, format: int32}
-        reason: {type: string, description: why it is blocked, x-omitempty: true}
+        reason: {type: string, description: why the log is blocked, x-omitempty: true}
         retention_ms: {type: integer, format: int64}
         state: {type: string, description: running or blocked}
         topic: {type: string}
@@ -5207,7 +5218,7 @@ components:
         topic: {type: string, x-omitempty: true}
         user:
           type: string
-          description: whose permissions it has; only an administrator may name another
+          description: user is the user whose permissions the log has, by default the caller. Only an administrator may name another user.
           x-omitempty: true
     ExchangeSettings:
       type: object
@@ -5275,11 +5286,14 @@ components:
         position:
           type: number
           format: double
-          description: counts logs, with a fraction within a log
-        scanned: {type: integer, format: int64, description: records}
+          description: the number of logs searched, including a fraction of the current log
+        scanned: {type: integer, format: int64, description: the number of records examined}
         scanned_bytes: {type: integer, format: int64}
         skipped: {type: array, nullable: true, items: {$ref: '#/components/schemas/SkippedPlace'}}
-        total: {type: integer, format: int64, description: the position at the end}
+        total:
+          type: integer
+          format: int64
+          description: the value of position when the search is complete
     FoundCopy:
       type: object
       properties:
@@ -5302,19 +5316,21 @@ components:
         kind: {type: string}
         name:
           type: string
-          description: name is that of the queue, topic, topic filter, MQTT topic or exchange.
+          description: name is the name of the queue, topic, topic filter, MQTT topic or exchange.
         offset: {type: integer, format: int64}
         partition: {type: integer, format: int32}
         payload: {type: string}
-        payload_bytes: {type: integer, description: before truncation}
-        payload_encoding: {type: string, description: '"string", or "base64" if it is not UTF-8'}
+        payload_bytes: {type: integer, description: the size of the payload before truncation}
+        payload_encoding: {type: string, description: '"string", or "base64" if the payload is not UTF-8'}
         properties: {nullable: true}
-        protocol: {type: string, description: of the publisher; HTTP publishes count as AMQP}
+        protocol:
+          type: string
+          description: the publisher's protocol; HTTP publishes count as AMQP
         routing_key: {type: string}
         settled: {type: boolean, x-omitempty: true}
         state:
           type: string
-          description: 'state is ready, delayed, unacked or settled: acknowledged, rejected, expired or purged. state and settled are absent for a topic that is not a queue.'
+          description: state is ready, delayed, unacked or settled. A settled message was acknowledged, rejected, expired or purged. state and settled are absent for a topic that is not a queue.
           x-omitempty: true
         timestamp: {type: integer, format: int64, description: Unix milliseconds}
         topic_kind:
@@ -5345,7 +5361,10 @@ components:
       type: object
       properties:
         declared: {type: boolean}
-        delivered: {type: integer, format: int64, description: since the leader's node started}
+        delivered:
+          type: integer
+          format: int64
+          description: deliveries since the leader's node started
         kind: {type: string, description: 'queue, share, route or kafka'}
         lag:
           type: integer
@@ -5368,7 +5387,10 @@ components:
       type: object
       properties:
         declared: {type: boolean}
-        delivered: {type: integer, format: int64, description: since the leader's node started}
+        delivered:
+          type: integer
+          format: int64
+          description: deliveries since the leader's node started
         kind: {type: string, description: 'queue, share, route or kafka'}
         lag:
           type: integer
@@ -5400,7 +5422,7 @@ components:
         data_group: {type: integer, maximum: 4294967295, minimum: 0}
         index:
           type: integer
-          description: of its last log entry
+          description: the index of the replica's last log entry
           maximum: 18446744073709552000
           minimum: 0
         node: {type: string}
@@ -5410,7 +5432,7 @@ components:
         alarms: {type: array, items: {$ref: '#/components/schemas/Alarm'}, x-omitempty: true}
         data_groups:
           type: array
-          description: those that would lose their quorum
+          description: the data groups that would lose their quorum
           items: {type: integer, maximum: 4294967295, minimum: 0}
           x-omitempty: true
         expired: {type: array, items: {$ref: '#/components/schemas/ExpiringListener'}, x-omitempty: true}
@@ -5437,7 +5459,9 @@ components:
         authenticator: {type: string}
         connections: {type: integer}
         name: {type: string}
-        queues: {type: integer, description: that it has declared}
+        queues:
+          type: integer
+          description: the number of queues that the identity has declared
         revoked: {type: boolean}
         revoked_at: {type: string, format: date-time, x-omitempty: true}
         sessions: {type: integer}
@@ -5476,7 +5500,7 @@ components:
       properties:
         incomplete:
           type: boolean
-          description: incomplete is set if the lag and the partitions lack topics that are down.
+          description: incomplete is set if some topics are down, and are therefore missing from the lag and the partitions.
           x-omitempty: true
         lag: {type: integer, format: int64}
         members: {type: integer}
@@ -5489,7 +5513,7 @@ components:
       properties:
         incomplete:
           type: boolean
-          description: incomplete is set if the lag and the partitions lack topics that are down.
+          description: incomplete is set if some topics are down, and are therefore missing from the lag and the partitions.
           x-omitempty: true
         lag: {type: integer, format: int64}
         member_details: {type: array, nullable: true, items: {$ref: '#/components/schemas/KafkaMember'}}
@@ -5543,9 +5567,9 @@ components:
     Link:
       type: object
       properties:
-        address: {type: string, description: empty if each message has its own}
+        address: {type: string, description: empty if each message has its own address}
         name: {type: string}
-        role: {type: string, description: 'the client''s: sender or receiver'}
+        role: {type: string, description: 'the client''s role: sender or receiver'}
     Listener:
       type: object
       properties:
@@ -5575,7 +5599,10 @@ components:
           maximum: 4294967295
           minimum: 0
           x-omitempty: true
-        disk_bytes: {type: integer, format: int64, description: 'of one replica, after compression'}
+        disk_bytes:
+          type: integer
+          format: int64
+          description: the size on the disk of one replica, after compression
         durable: {type: boolean}
         group_details: {type: array, nullable: true, items: {$ref: '#/components/schemas/LogGroup'}}
         groups: {type: integer}
@@ -5594,21 +5621,26 @@ components:
           type: string
           description: the leader, or the first member while there is none
         oldest_record_age_ms: {type: integer, format: int64, description: 0 if the log is empty}
-        omitted_groups: {type: integer, description: 'beyond the first 100, or down'}
+        omitted_groups:
+          type: integer
+          description: 'the number of groups left out: those beyond the first 100, and those that are down'
         online: {type: array, nullable: true, items: {type: string}}
         open_transaction: {$ref: '#/components/schemas/OpenTransaction'}
         partition_details: {type: array, nullable: true, items: {$ref: '#/components/schemas/Partition'}}
         partitions: {type: integer, format: int32}
         placement:
           type: string
-          description: placement is "spread" or absent. The replicas of a spread topic are those of partition 0.
+          description: placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         publish_rate: {type: number, format: double}
-        published: {type: integer, format: int64, description: since the leader's node started}
+        published:
+          type: integer
+          format: int64
+          description: records published since the leader's node started
         queue: {type: boolean, description: declared as a queue}
         receives_mqtt:
           type: boolean
-          description: receives_mqtt reports whether publishes to its MQTT name are stored in it.
+          description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
         retention_ms:
           type: integer
           format: int64
@@ -5621,7 +5653,7 @@ components:
         connection_name: {type: string, x-omitempty: true}
         messages_unacknowledged:
           type: integer
-          description: unknown for consumers that only track offsets
+          description: absent for consumers that only track offsets
           x-omitempty: true
         name: {type: string, description: client ID or consumer tag}
         partitions:
@@ -5634,10 +5666,13 @@ components:
         protocol: {type: string}
         standby:
           type: boolean
-          description: another is the single active consumer
+          description: another consumer is the single active consumer
           x-omitempty: true
         user: {type: string, x-omitempty: true}
-        user_provided_name: {type: string, description: of the connection, x-omitempty: true}
+        user_provided_name:
+          type: string
+          description: the name that the client gave its connection
+          x-omitempty: true
     LogGroup:
       type: object
       properties:
@@ -5860,7 +5895,7 @@ components:
       properties:
         commands:
           type: array
-          description: that remove it, in this order
+          description: run in this order, they remove the problem
           items: {type: string}
           x-omitempty: true
         problem: {type: string}
@@ -5878,21 +5913,25 @@ components:
           items: {type: string}
           x-omitempty: true
         reading:
-          description: that of an earlier response
+          description: the reading of an earlier response, to detect changes
           allOf: [{$ref: '#/components/schemas/MigrationReading'}]
         take_offsets:
           type: array
           description: the groups that get Kafka's offsets
           items: {type: string}
           x-omitempty: true
-        topics: {type: array, description: by default all, items: {type: string}, x-omitempty: true}
+        topics:
+          type: array
+          description: by default all topics
+          items: {type: string}
+          x-omitempty: true
         uri:
           type: string
-          description: by default that of the running migration
+          description: the Kafka cluster; by default the URI of the running migration
           x-omitempty: true
         user:
           type: string
-          description: whose permissions create and write the topics; by default the caller
+          description: the user who creates and writes the topics; by default the caller
           x-omitempty: true
     MigrationGroupReading:
       type: object
@@ -5927,7 +5966,7 @@ components:
           x-omitempty: true
         new_acls:
           type: array
-          description: new_acls names those of them that the tenant did not have before.
+          description: new_acls names the imported acls that the tenant did not have before.
           items: {type: string}
           x-omitempty: true
         not_copied:
@@ -5953,10 +5992,14 @@ components:
     MigrationScope:
       type: object
       properties:
-        topics: {type: array, description: by default all, items: {type: string}, x-omitempty: true}
+        topics:
+          type: array
+          description: by default all topics
+          items: {type: string}
+          x-omitempty: true
         user:
           type: string
-          description: whose permissions create and write the topics; by default the caller
+          description: the user who creates and writes the topics; by default the caller
           x-omitempty: true
     MigrationSettings:
       type: object
@@ -5966,14 +6009,18 @@ components:
           description: also imports the ACLs that apply outside the migration
           x-omitempty: true
         dry_run: {type: boolean, x-omitempty: true}
-        topics: {type: array, description: by default all, items: {type: string}, x-omitempty: true}
+        topics:
+          type: array
+          description: by default all topics
+          items: {type: string}
+          x-omitempty: true
         uri:
           type: string
-          description: by default that of the running migration
+          description: the Kafka cluster; by default the URI of the running migration
           x-omitempty: true
         user:
           type: string
-          description: whose permissions create and write the topics; by default the caller
+          description: the user who creates and writes the topics; by default the caller
           x-omitempty: true
     MigrationSide: {type: object, properties: {here: {type: string}, kafka: {type: string}, name: {type: string}}}
     MigrationTopicReport:
@@ -6014,7 +6061,7 @@ components:
         routing_key: {type: string, x-omitempty: true}
         vhost:
           type: string
-          description: of the target; by default that of the source
+          description: the target's tenant; by default the source's tenant
           x-omitempty: true
     NamesByProtocol:
       type: object
@@ -6078,7 +6125,7 @@ components:
         max_cluster_version: {type: integer, maximum: 4294967295, minimum: 0}
         min_cluster_version: {type: integer, maximum: 4294967295, minimum: 0}
         name: {type: string}
-        version: {type: string, description: of the program}
+        version: {type: string, description: the version of the program}
     ObjectTotals:
       type: object
       properties:
@@ -6095,7 +6142,7 @@ components:
         messages_waiting:
           type: integer
           format: int64
-          description: in or behind an open transaction, in all partitions
+          description: messages in or behind an open transaction, in all partitions
         partition: {type: integer, format: int32}
         transactional_id: {type: string}
     Overview:
@@ -6113,7 +6160,7 @@ components:
         missing_data_groups: {type: array, items: {type: integer, maximum: 4294967295, minimum: 0}, x-omitempty: true}
         missing_nodes:
           type: array
-          description: The totals hold the last known figures of these nodes and data groups, which did not answer.
+          description: The nodes and data groups that did not answer. The totals use their last known figures.
           items: {type: string}
           x-omitempty: true
         node: {type: string}
@@ -6159,7 +6206,7 @@ components:
         items: {type: array, nullable: true, items: {nullable: true}}
         missing_data_groups:
           type: array
-          description: those with MQTT sessions that did not answer
+          description: data groups with MQTT sessions that did not answer
           items: {type: integer, maximum: 4294967295, minimum: 0}
           x-omitempty: true
         page: {type: integer}
@@ -6307,14 +6354,17 @@ components:
         delivery_limit:
           description: delivery_limit is a number or "unlimited". Only quorum queues have it.
           x-omitempty: true
-        disk_bytes: {type: integer, format: int64, description: 'of one replica, after compression'}
+        disk_bytes:
+          type: integer
+          format: int64
+          description: the size on the disk of one replica, after compression
         durable: {type: boolean}
         effective_policy_definition: {type: object, nullable: true, additionalProperties: true}
         exclusive: {type: boolean}
         exclusive_consumer_tag: {type: string, nullable: true}
         full:
           type: boolean
-          description: its length limit refuses publishes; absent otherwise
+          description: present only while the length limit refuses publishes
           x-omitempty: true
         head_message_timestamp:
           type: integer
@@ -6359,12 +6409,12 @@ components:
         paused: {type: boolean}
         placement:
           type: string
-          description: placement is "spread" or absent. The replicas of a spread topic's queue are those of partition 0.
+          description: placement is "spread" or absent. For the queue of a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         policy: {type: string, nullable: true}
         receives_mqtt:
           type: boolean
-          description: receives_mqtt reports whether publishes to its MQTT name are stored in it.
+          description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
         single_active_consumer_tag: {type: string, nullable: true}
         state: {type: string}
         type: {type: string}
@@ -6372,7 +6422,7 @@ components:
     QueueDeletion:
       type: object
       properties:
-        bindings: {type: integer, description: those that are deleted}
+        bindings: {type: integer, description: the number of bindings that would be deleted}
         consumers: {type: integer}
         deletes_topic: {type: boolean}
         log_messages:
@@ -6405,14 +6455,17 @@ components:
         delivery_limit:
           description: delivery_limit is a number or "unlimited". Only quorum queues have it.
           x-omitempty: true
-        disk_bytes: {type: integer, format: int64, description: 'of one replica, after compression'}
+        disk_bytes:
+          type: integer
+          format: int64
+          description: the size on the disk of one replica, after compression
         durable: {type: boolean}
         effective_policy_definition: {type: object, nullable: true, additionalProperties: true}
         exclusive: {type: boolean}
         exclusive_consumer_tag: {type: string, nullable: true}
         full:
           type: boolean
-          description: its length limit refuses publishes; absent otherwise
+          description: present only while the length limit refuses publishes
           x-omitempty: true
         head_message_timestamp:
           type: integer
@@ -6459,12 +6512,12 @@ components:
         paused: {type: boolean}
         placement:
           type: string
-          description: placement is "spread" or absent. The replicas of a spread topic's queue are those of partition 0.
+          description: placement is "spread" or absent. For the queue of a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         policy: {type: string, nullable: true}
         receives_mqtt:
           type: boolean
-          description: receives_mqtt reports whether publishes to its MQTT name are stored in it.
+          description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
         single_active_consumer_tag: {type: string, nullable: true}
         state: {type: string}
         type: {type: string}
@@ -6497,7 +6550,11 @@ components:
         each_user: {type: boolean, x-omitempty: true}
         limit: {type: integer, format: int64}
         name: {type: string}
-        usage: {type: integer, format: int64, nullable: true, description: null for each user}
+        usage:
+          type: integer
+          format: int64
+          nullable: true
+          description: null for a quota that applies to each user separately
         user: {type: string, x-omitempty: true}
         vhost: {type: string, x-omitempty: true}
     QuotaList:
@@ -6522,12 +6579,21 @@ components:
       type: object
       properties:
         active: {type: boolean}
-        held: {type: string, x-omitempty: true}
-        imbalance: {type: string, x-omitempty: true}
+        held:
+          type: string
+          description: why a useful step cannot run, such as a lack of disk space
+          x-omitempty: true
+        imbalance:
+          type: string
+          description: the most uneven load, if it is very uneven
+          x-omitempty: true
         paused: {type: boolean}
-        step: {$ref: '#/components/schemas/Step'}
-        steps: {type: integer}
-        waiting: {type: string, x-omitempty: true}
+        step: {description: the step in progress, allOf: [{$ref: '#/components/schemas/Step'}]}
+        steps: {type: integer, description: steps started since the cluster was last at rest}
+        waiting:
+          type: string
+          description: why no step can start, such as a node that is down
+          x-omitempty: true
     RebalancePlan:
       type: object
       properties:
@@ -6546,7 +6612,7 @@ components:
       properties:
         dead_letters:
           type: boolean
-          description: they are routed to the queue, or one of its oldest messages is one
+          description: dead_letters is true if dead letters are routed to the queue, or if one of its oldest messages is a dead letter.
     Relocation: {type: object, properties: {location: {type: string}}}
     RelocationSettings: {type: object, properties: {force: {type: boolean, x-omitempty: true}}}
     Removal:
@@ -6564,8 +6630,8 @@ components:
         content_type: {type: string, x-omitempty: true}
         expires_at: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         payload: {type: string}
-        payload_bytes: {type: integer, description: before truncation}
-        payload_encoding: {type: string, description: '"string", or "base64" if it is not UTF-8'}
+        payload_bytes: {type: integer, description: the size of the payload before truncation}
+        payload_encoding: {type: string, description: '"string", or "base64" if the payload is not UTF-8'}
         qos: {type: integer}
         timestamp: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         topic: {type: string}
@@ -6594,7 +6660,7 @@ components:
           oneOf: [{type: string}, {type: integer}]
         topic:
           type: string
-          description: topic does the same, and moves the group in this topic only.
+          description: topic also selects a Kafka consumer group, and moves the group in this topic only.
           x-omitempty: true
     Role:
       type: object
@@ -6622,7 +6688,7 @@ components:
         read: {type: string}
         topics:
           type: array
-          description: each replaces the one of its exchange
+          description: each replaces the topic rule for the same exchange
           items: {$ref: '#/components/schemas/TopicRule'}
           x-omitempty: true
         vhost: {type: string}
@@ -6652,12 +6718,12 @@ components:
           x-omitempty: true
         outlives_user: {type: boolean}
         qos: {type: integer, nullable: true, description: 1 by default, maximum: 255, minimum: 0}
-        reason: {type: string, description: why it is blocked, x-omitempty: true}
+        reason: {type: string, description: why the route is blocked, x-omitempty: true}
         rejected: {type: integer, maximum: 18446744073709552000, minimum: 0}
         retain: {type: boolean}
         routed:
           type: integer
-          description: since the leader was elected
+          description: records routed since the leader was elected
           maximum: 18446744073709552000
           minimum: 0
         state: {type: string, description: 'running, blocked or down'}
@@ -6798,24 +6864,30 @@ components:
         cursor: {type: string, description: absent if the search is complete, x-omitempty: true}
         messages: {type: array, nullable: true, items: {$ref: '#/components/schemas/BrowsedMessage'}}
         position: {type: integer, format: int64}
-        scanned: {type: integer, format: int64, description: records}
+        scanned: {type: integer, format: int64, description: the number of records examined}
         scanned_bytes: {type: integer, format: int64}
-        total: {type: integer, format: int64, description: the position at the end}
+        total:
+          type: integer
+          format: int64
+          description: the value of position when the search is complete
     SettledRecords:
       type: object
       properties:
-        records: {type: integer, format: int64, description: counted as offsets}
+        records:
+          type: integer
+          format: int64
+          description: the number of settled records, counted as offsets
         unread_by:
           type: array
           nullable: true
-          description: those that lose records if these are deleted
+          description: the readers that would lose records if the settled records were deleted
           items: {$ref: '#/components/schemas/BehindReader'}
     Shovel:
       type: object
       properties:
         dead_letter_queue:
           type: string
-          description: it exists once it has had a message
+          description: the queue is created for its first message
           x-omitempty: true
         dead_letter_vhost: {type: string, x-omitempty: true}
         dead_lettered: {type: integer, maximum: 18446744073709552000, minimum: 0}
@@ -6837,7 +6909,11 @@ components:
           maximum: 18446744073709552000
           minimum: 0
         forwarded: {type: integer, maximum: 18446744073709552000, minimum: 0}
-        lag: {type: integer, format: int64, nullable: true, description: null if it is unknown}
+        lag:
+          type: integer
+          format: int64
+          nullable: true
+          description: messages that wait at the source; null if unknown
         last_error: {type: string, x-omitempty: true}
         looped: {type: integer, maximum: 18446744073709552000, minimum: 0}
         name: {type: string}
@@ -6890,7 +6966,7 @@ components:
         stopped: {type: boolean, x-omitempty: true}
         user:
           type: string
-          description: whose permissions it has; only an administrator may name another
+          description: user is the user whose permissions the shovel has, by default the caller. Only an administrator may name another user.
           x-omitempty: true
         value: {nullable: true}
     SkippedPlace:
@@ -6899,7 +6975,7 @@ components:
         kind: {type: string}
         name:
           type: string
-          description: name is that of the queue, topic, topic filter, MQTT topic or exchange.
+          description: name is the name of the queue, topic, topic filter, MQTT topic or exchange.
         reason: {type: string}
         topic_kind:
           type: string
@@ -6938,7 +7014,7 @@ components:
         lost:
           type: array
           nullable: true
-          description: in the whole cluster
+          description: the losses of the whole cluster
           items: {$ref: '#/components/schemas/Loss'}
         node: {type: string}
         outage:
@@ -6958,7 +7034,10 @@ components:
           maximum: 4294967295
           minimum: 0
           x-omitempty: true
-        disk_bytes: {type: integer, format: int64, description: 'of one replica, after compression'}
+        disk_bytes:
+          type: integer
+          format: int64
+          description: the size on the disk of one replica, after compression
         durable: {type: boolean}
         groups: {type: integer}
         id: {type: string}
@@ -6981,14 +7060,17 @@ components:
         partitions: {type: integer, format: int32}
         placement:
           type: string
-          description: placement is "spread" or absent. The replicas of a spread topic are those of partition 0.
+          description: placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         publish_rate: {type: number, format: double}
-        published: {type: integer, format: int64, description: since the leader's node started}
+        published:
+          type: integer
+          format: int64
+          description: records published since the leader's node started
         queue: {type: boolean, description: declared as a queue}
         receives_mqtt:
           type: boolean
-          description: receives_mqtt reports whether publishes to its MQTT name are stored in it.
+          description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
         retention_ms:
           type: integer
           format: int64
@@ -6998,22 +7080,28 @@ components:
     TopicActivity:
       type: object
       properties:
-        content_encoding: {type: string, description: Like content_type., x-omitempty: true}
+        content_encoding:
+          type: string
+          description: Set under the same conditions as content_type.
+          x-omitempty: true
         content_type:
           type: string
-          description: content_type is that of the last message of the interval. Only the watch of one topic has it.
+          description: content_type is the content type of the last message of the interval. It is set only when a single topic is watched.
           x-omitempty: true
         messages: {type: integer, format: int64}
         payload: {type: string}
-        payload_bytes: {type: integer, description: before truncation}
-        payload_encoding: {type: string, description: '"string", or "base64" if it is not UTF-8'}
+        payload_bytes: {type: integer, description: the size of the payload before truncation}
+        payload_encoding: {type: string, description: '"string", or "base64" if the payload is not UTF-8'}
         topic: {type: string}
         truncated: {type: boolean}
     TopicActivityLine:
       type: object
       properties:
         interval_ms: {type: integer, format: int64}
-        omitted: {type: integer, format: int64, description: messages}
+        omitted:
+          type: integer
+          format: int64
+          description: the number of messages that topics leaves out
         topics: {type: array, nullable: true, items: {$ref: '#/components/schemas/TopicActivity'}}
     TopicConfig:
       type: object
@@ -7036,7 +7124,10 @@ components:
           maximum: 4294967295
           minimum: 0
           x-omitempty: true
-        disk_bytes: {type: integer, format: int64, description: 'of one replica, after compression'}
+        disk_bytes:
+          type: integer
+          format: int64
+          description: the size on the disk of one replica, after compression
         durable: {type: boolean}
         groups: {type: integer}
         id: {type: string}
@@ -7060,14 +7151,17 @@ components:
         partitions: {type: integer, format: int32}
         placement:
           type: string
-          description: placement is "spread" or absent. The replicas of a spread topic are those of partition 0.
+          description: placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         publish_rate: {type: number, format: double}
-        published: {type: integer, format: int64, description: since the leader's node started}
+        published:
+          type: integer
+          format: int64
+          description: records published since the leader's node started
         queue: {type: boolean, description: declared as a queue}
         receives_mqtt:
           type: boolean
-          description: receives_mqtt reports whether publishes to its MQTT name are stored in it.
+          description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
         retention_ms:
           type: integer
           format: int64
@@ -7125,7 +7219,7 @@ components:
         partitions: {type: integer, x-omitempty: true}
         placement:
           type: string
-          description: single or spread; it must match that of an existing topic
+          description: single or spread; cannot be changed for an existing topic
           x-omitempty: true
         retention_bytes:
           type: integer
@@ -7160,7 +7254,11 @@ components:
       type: object
       properties:
         client_id: {type: string, x-omitempty: true}
-        seconds: {type: integer, format: int32, description: 60 by default, x-omitempty: true}
+        seconds:
+          type: integer
+          format: int32
+          description: the duration of the trace; 60 by default
+          x-omitempty: true
         user: {type: string, x-omitempty: true}
         vhost: {type: string, x-omitempty: true}
     TracedPacket:
@@ -7169,7 +7267,10 @@ components:
         bytes: {type: integer, format: int64}
         client_id: {type: string}
         content: {type: string, x-omitempty: true}
-        content_hidden: {type: boolean, description: the user may not read it, x-omitempty: true}
+        content_hidden:
+          type: boolean
+          description: set if the user may not read the content
+          x-omitempty: true
         direction: {type: string}
         fields: {type: string}
         node: {type: string}
@@ -7294,7 +7395,7 @@ components:
         description: {type: string}
         incomplete:
           type: boolean
-          description: the counts lack queues that are down
+          description: set if the counts omit queues that are down
           x-omitempty: true
         message_stats: {$ref: '#/components/schemas/MessageStats'}
         messages: {type: integer, format: int64}
@@ -7336,7 +7437,7 @@ components:
         damaged_files: {type: array, nullable: true, items: {type: string}}
         error:
           type: string
-          description: it is incomplete, or its manifest is invalid
+          description: set if the backup is incomplete, or its manifest is invalid
           x-omitempty: true
         files: {type: integer}
         id: {type: string, x-omitempty: true}
@@ -7357,7 +7458,7 @@ components:
         directory: {type: string, x-omitempty: true}
         error:
           type: string
-          description: it is incomplete, or its manifest is invalid
+          description: set if the backup is incomplete, or its manifest is invalid
           x-omitempty: true
         files: {type: integer}
         id: {type: string, x-omitempty: true}
