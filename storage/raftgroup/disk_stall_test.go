@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -100,8 +101,16 @@ func TestDiskStallOnFirstLeaderWrite(t *testing.T) {
 		c.nodes[next].propose(t, "after", 5, 10)
 		close(proceed)
 		c.waitEqual(t, next, second)
-		c.move(t, next, second) // the recovered node can lead again
-		c.nodes[c.leader(t, second)].propose(t, "again", 5, 10)
+
+		// The recovered node can lead again. If it wins at the moment of its recovery, it may lose its first lease.
+		wait.Equal(t, "the leader", second, func() int {
+			current := c.leader(t, 0, 1, 2)
+			if current != second {
+				_ = c.nodes[current].group.TransferLeadershipTo(t.Context(), c.nodes[second].id)
+			}
+			return current
+		})
+		c.nodes[second].propose(t, "again", 5, 10)
 		c.close(t)
 	})
 }

@@ -43,6 +43,17 @@ type memoryTransport struct {
 	net *Memory
 }
 
+// AppendEntries implements raft.Transport. As over a real network, the receiver gets a copy of the request. The receiver
+// may still read that copy after a timeout, when the caller already uses its request again.
+func (t *memoryTransport) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
+	return t.InmemTransport.AppendEntries(id, addr, new(*req), resp)
+}
+
 // Close implements raft.WithClose.
 func (t *memoryTransport) Close() error {
 	m := t.net
