@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -74,8 +75,12 @@ func Command(t testing.TB, timeout time.Duration, args ...string) (string, int) 
 			t.Fatalf("%v: %v", args, err)
 		}
 	}
-	return out.String(), cmd.ProcessState.ExitCode()
+	return progressLine.ReplaceAllString(out.String(), ""), cmd.ProcessState.ExitCode()
 }
+
+// progressLine matches a line such as "importing: 12% (1 of 8 objects)". Command leaves such lines out, because it depends
+// on the speed of the machine whether a subcommand prints any.
+var progressLine = regexp.MustCompile(`(?m)^[a-z][^:\n]*: \d+% \(.*\)\n`)
 
 // ExpectOutput runs a trivium subcommand, checks its exit code and that its output
 // contains every string in want, and returns the output.
