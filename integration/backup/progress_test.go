@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"testing"
@@ -22,10 +23,12 @@ func TestProgress(t *testing.T) {
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: make([]byte, 2<<20), DeliveryMode: amqp.Persistent})
 	dir := filepath.Join(t.TempDir(), "backup")
-	out := expectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", dir, "--rate", "4MiB"})
-	if !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ of 3\.0 MiB\)$`).MatchString(out) {
-		// the message, and a log file of 1 MiB
-		t.Errorf("backup: got %q, want a progress line", out)
+
+	// harness.Command would leave the progress out. The 3 MiB are the message and a log file of 1 MiB.
+	command := exec.CommandContext(t.Context(), harness.Binary(t), "backup", "--url", "http://"+b.HTTP, "--to", dir, "--rate", "4MiB")
+	out, err := command.CombinedOutput()
+	if err != nil || !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ of 3\.0 MiB\)$`).Match(out) {
+		t.Errorf("backup: got %q and the error %v, want a progress line", out, err)
 	}
 
 	var calls, done, total int64
