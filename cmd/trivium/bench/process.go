@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strconv"
@@ -23,12 +24,14 @@ func cpuTime(pid int) (time.Duration, error) {
 		return 0, fmt.Errorf("read CPU time: %w", err)
 	}
 
-	_, rest, ok := strings.Cut(string(raw), ") ") // the name may contain blanks
-	fields := strings.Fields(rest)
-	if !ok || len(fields) < 13 {
+	// The second field is the name in parentheses, which may itself contain blanks and parentheses.
+	nameEnd := bytes.LastIndexByte(raw, ')')
+	fields := strings.Fields(string(raw[nameEnd+1:]))
+	if nameEnd < 0 || len(fields) < 13 {
 		return 0, fmt.Errorf("read CPU time of process %d: unexpected format", pid)
 	}
 
+	// These are utime and stime, fields 14 and 15 in proc(5).
 	user, err1 := strconv.ParseInt(fields[11], 10, 64)
 	sys, err2 := strconv.ParseInt(fields[12], 10, 64)
 	if err1 != nil || err2 != nil {
