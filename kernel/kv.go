@@ -4,6 +4,6 @@ package kernel
 type KV struct {
 	Key, Value []byte
 	// UpTo, unless 0, makes the deletion conditional: the key is deleted only if it was written at or before this log
-	// index. UpTo works only for writes on the group's leader, because an append does not carry it.
+	// index. Use UpTo with Leader.Put only. An append that is forwarded or delayed does not carry it in its Puts.
 	UpTo uint64
 }

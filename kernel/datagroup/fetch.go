@@ -131,9 +131,9 @@ type logReader struct {
 }
 
 // Fetch reads partitions of any data groups, without encoding if this node leads them. It returns when MinBytes is
-// reached, Wait elapses or ctx ends. Corrupt records give an error once and are then skipped. A partition with an error
-// has no chunks. A partition whose records are still loading from the object store has no chunks either; its Offset
-// stays below its end.
+// reached, Wait elapses or ctx ends. A partition with an error has no chunks. A partition whose next records wait for
+// a repair, or are still loading from the object store, has no chunks and no error; its Offset stays below its end.
+// Unreadable records are never skipped.
 func (c *Client) Fetch(ctx context.Context, r *LogRead) {
 	l := &logReader{r: r, client: c}
 	l.open(ctx, func(loc kernel.Location) LogSource {

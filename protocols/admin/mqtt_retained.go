@@ -35,27 +35,7 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 					return false
 				}
 
-				info := api.Retained{
-					Topic:     topic,
-					QoS:       1,
-					Timestamp: max(r.Timestamp, 0),
-					Excerpt:   describePayload(r.Value, limits.truncate),
-				}
-				for _, h := range r.Headers {
-					switch n, err := strconv.ParseInt(string(h.Value), 10, 64); {
-					case h.Key == kernel.HeaderContentType:
-						info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
-					case h.Key == kernel.HeaderContentEncoding:
-						info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
-					// The remaining headers are numbers.
-					case err != nil:
-					case h.Key == kernel.HeaderQoS:
-						info.QoS = int(n)
-					case h.Key == kernel.HeaderExpiresAt:
-						info.ExpiresAt = n
-					}
-				}
-
+				info := describeRetained(topic, r, limits.truncate)
 				messages = append(messages, info)
 				bytes += retainedMemory(&info)
 				return true
@@ -69,8 +49,36 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	})
 }
 
-// deleteRetained deletes a retained message as MQTT does, by publishing an empty retained message. Current subscribers
-// receive that empty message.
+// describeRetained returns a retained message as the API lists it, with its payload cut as by describePayload.
+func describeRetained(topic string, r *kernel.Record, truncate int) api.Retained {
+	info := api.Retained{
+		Topic:     topic,
+		QoS:       1, // unless a header gives another
+		Timestamp: max(r.Timestamp, 0),
+		Excerpt:   describePayload(r.Value, truncate),
+	}
+
+	for _, h := range r.Headers {
+		switch h.Key {
+		case kernel.HeaderContentType:
+			info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
+		case kernel.HeaderContentEncoding:
+			info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
+		case kernel.HeaderQoS:
+			if qos, err := strconv.Atoi(string(h.Value)); err == nil {
+				info.QoS = qos
+			}
+		case kernel.HeaderExpiresAt:
+			if expiresAt, err := strconv.ParseInt(string(h.Value), 10, 64); err == nil {
+				info.ExpiresAt = expiresAt
+			}
+		}
+	}
+	return info
+}
+
+// deleteRetained deletes a retained message as MQTT does, by publishing an empty retained message. That message is routed
+// like any other, so subscribers and bound queues receive it.
 func deleteRetained(c *caller, req *api.RetainedPath) (api.NoContent, error) {
 	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
 		result := make(publishResult, 1)

@@ -33,8 +33,8 @@ import (
 // that finds fewer than min_bytes waits for appends until max_wait expires, and then
 // returns the available data without an error.
 //
-// The first fetch of corrupt records fails, so that the client reports the loss. Later
-// fetches skip them, and clients see an offset gap as after compaction.
+// A fetch that reaches unreadable records waits, without an error, until they are repaired.
+// If an operator gives them up instead, clients see an offset gap as after compaction.
 
 // readCommitted is the isolation level that hides open and aborted transactions.
 const readCommitted = 1
@@ -152,11 +152,11 @@ func (f *fetch) addPart(p *fetchPart, t *kernel.Topic, q *kmsg.FetchRequestTopic
 	}
 
 	switch {
-	case p.route.follower && !p.route.serve:
+	case p.route.follower && !p.route.serve: // this follower sends the consumer back to the leader
 		p.sendAway()
 		f.read.Wait = min(f.read.Wait, sendBackDelay)
 		return
-	case !p.route.serve:
+	case !p.route.serve: // the leader sends the consumer to a follower
 		p.sendAway()
 		f.read.Wait = 0
 		return
@@ -180,7 +180,7 @@ func (f *fetch) addPart(p *fetchPart, t *kernel.Topic, q *kmsg.FetchRequestTopic
 // respond reads the partitions and writes the response. It runs on the connection's
 // writer.
 func (f *fetch) respond(ctx context.Context, w *writer) error {
-	defer f.admit(0)
+	defer f.admit(0) // releases the buffer and its reservation
 	if !f.awaitRate(ctx) { // KIP-219: no partitions, and the session is unchanged
 		f.topics, f.parts = nil, nil
 		return w.write(f.encode())

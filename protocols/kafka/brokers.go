@@ -58,7 +58,7 @@ func (c *conn) knownBrokers() []advertisedBroker {
 	all := c.srv.cfg.Brokers()
 	host, port := c.advertised()
 	out := make([]advertisedBroker, 0, len(all)+1)
-	known := false
+	listsThisNode := false
 	for _, b := range all {
 		r := advertisedBroker{id: b.ID, node: b.Node, rack: b.Rack, down: b.Down}
 		switch at, err := parseAdvertise(forListener(c, b.Plain, b.Secure, b.External)); {
@@ -69,10 +69,12 @@ func (c *conn) knownBrokers() []advertisedBroker {
 		default:
 			continue
 		}
-		known = known || b.ID == here
+		listsThisNode = listsThisNode || b.ID == here
 		out = append(out, r)
 	}
-	if !known { // this node's address is unknown, so use the one the client connected to
+
+	// Config.Brokers may omit this node, as it does without a cluster. The node then replaces any broker at its address.
+	if !listsThisNode {
 		out = slices.DeleteFunc(out, func(r advertisedBroker) bool { return r.host == host && r.port == port })
 		out = append(out, advertisedBroker{id: here, node: c.srv.cfg.Node, rack: c.srv.cfg.Rack, endpoint: endpoint{host, port}})
 	}
@@ -132,7 +134,8 @@ func (v *clusterView) nodeIDs() (ids []int32) {
 	return ids
 }
 
-// controller returns the broker that leads the catalog, or -1. Any node serves admin requests.
+// controller returns the broker that leads the catalog, or -1 if none does. If the client cannot connect to that
+// broker, controller returns this node, because any node serves admin requests.
 func (v *clusterView) controller() int32 { return v.group(kernel.Location{}).leader }
 
 // group returns the placement of a Raft group.
@@ -166,7 +169,7 @@ func (v *clusterView) placement(key placementKey) *groupView {
 	nodes, holders := v.rankNodes(key.Group, leader)
 	count := min(cmp.Or(key.factor, holders), len(nodes))
 	if i := slices.IndexFunc(nodes, func(b Broker) bool { return b.Node == leader }); i >= count {
-		nodes[count-1] = nodes[i]
+		nodes[count-1] = nodes[i] // the shortened list must include the leader
 	}
 
 	for i, b := range nodes[:count] {

@@ -28,7 +28,7 @@ type Inspection struct {
 type BadSegment struct {
 	File string
 	Err  error
-	Gone bool // wholly unreadable; otherwise readers skip the corrupt parts
+	Gone bool // the whole file is unreadable, not only some of its blocks
 	Lost []LostRange
 }
 

@@ -105,7 +105,7 @@ func (a *Account) Room(k Kind) int64 {
 func (a *Account) nodeRoom(k Kind) int64 {
 	l := a.ledger
 	total := a.total.Load()
-	room := (share*l.free() - total) / (share + 1)
+	room := (freeMultiple*l.free() - total) / (freeMultiple + 1)
 	if k.drains() {
 		total = a.held[k].Load()
 	}
@@ -127,7 +127,7 @@ func (a *Account) quotaRoom(k Kind) int64 {
 	case Connections:
 		return max(room, loginRoom-a.held[k].Load())
 	case Consumers, Subscriptions, Groups, Buffers:
-		return max(room, quota/reserveShare-a.held[k].Load())
+		return max(room, quota/reserveDivisor-a.held[k].Load())
 	}
 	return room
 }

@@ -14,14 +14,14 @@ const (
 	// capacityPercent is the part of the node's limit that may be in use before no account can grow.
 	// It is below the memory alarm.
 	capacityPercent = 64
-	// share is the most that an account may hold, as a multiple of the free memory.
-	share = 4
-	// reserveShare defines two reserves of 1/reserveShare of a limit. A small tenant gets that much of the node's limit
-	// however large the heap is. Any tenant gets that much for each kind of memory that it needs to consume its
-	// backlog.
-	reserveShare = 64
-	// slowShare exempts small tenants: only a tenant that holds at least 1/slowShare of the node's limit is slowed.
-	slowShare = 16
+	// freeMultiple is the most that an account may hold, as a multiple of the free memory.
+	freeMultiple = 4
+	// reserveDivisor sizes two reserves. However large the heap is, a tenant may hold 1/reserveDivisor of the node's
+	// limit, and as much of each kind of memory that it needs to consume a backlog (see nodeRoom). A tenant that has used
+	// up its quota may still hold 1/reserveDivisor of the quota for each such kind but Connections (see quotaRoom).
+	reserveDivisor = 64
+	// slowDivisor exempts small tenants: only a tenant that holds at least 1/slowDivisor of the node's limit is slowed.
+	slowDivisor = 16
 	// assumedLimit stands in for the limit of a node whose memory is unknown, in bytes.
 	assumedLimit = 16 << 30
 )
@@ -55,7 +55,7 @@ func (l *Ledger) SetLimit(limit int64) { l.limit.Store(cmp.Or(limit, assumedLimi
 func (l *Ledger) SetHeap(live int64) { l.uncharged.Store(max(live-l.total.Load(), 0)) }
 
 func (l *Ledger) capacity() int64 { return l.limit.Load() / 100 * capacityPercent }
-func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveShare }
+func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveDivisor }
 func (l *Ledger) free() int64     { return l.capacity() - l.total.Load() - l.uncharged.Load() }
 
 // beginHugeOverdraft reports whether a reservation of over hugeMessage bytes may exceed its tenant's buffer, and counts
@@ -122,7 +122,7 @@ func (l *Ledger) UpdateSlowed() {
 	if l.free() <= 0 {
 		list := l.List()
 		connected := func(u Usage) bool { return u.ByKind[Connections] > 0 }
-		if len(list) > 1 && list[0].Total >= l.limit.Load()/slowShare && slices.ContainsFunc(list[1:], connected) {
+		if len(list) > 1 && list[0].Total >= l.limit.Load()/slowDivisor && slices.ContainsFunc(list[1:], connected) {
 			slowed = l.Of(list[0].Tenant)
 		}
 	}
