@@ -90,7 +90,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	}
 	// Requeued records go before unread ones. If the lowest has to wait for the delivery mark, no later
 	// record may overtake it.
-	for n > 0 && f.returned > 0 {
+	for n > 0 && f.requeuedCount > 0 {
 		p, i := f.lowestRequeued()
 		if !w.covers(p, i, now) {
 			return dst
@@ -108,7 +108,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 		if h.Pull && n < asked && !w.nextIsCovered() {
 			break
 		}
-		first, last, ok := w.claim(n, now)
+		first, last, ok := w.dequeueUnread(n, now)
 		if !ok {
 			break
 		}
@@ -121,12 +121,12 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 
 // lowestRequeued returns the page and slot index of the lowest requeued record, or a nil page if there is none.
 func (f *inFlight) lowestRequeued() (*page, int) {
-	for f.returned > 0 {
+	for f.requeuedCount > 0 {
 		if p := f.pages.find(f.requeuedPages[0].key); p != nil {
 			if p.requeued != 0 {
 				return p, bits.TrailingZeros32(p.requeued)
 			}
-			p.queued = false
+			p.inHeap = false
 		}
 		f.requeuedPages.pop()
 	}
@@ -143,14 +143,14 @@ func (w *Window) takeRequeued(dst []Run, h *holder, p *page, i int, deadline int
 	redelivered := acquired > 0 || offset < max(f.redeliverBelow, f.inherited)
 	f.removeRequeued(p, i)
 	if f.policy.over(failed) {
-		f.drain(p)
+		f.freeIfEmpty(p)
 		w.markDead(Dead{offset, acquired, failed, OverLimit})
 		return dst, false
 	}
 
 	acquired = bump(acquired)
 	if h.Auto {
-		f.drain(p)
+		f.freeIfEmpty(p)
 		w.accept(offset, offset)
 	} else {
 		p.held |= 1 << i
@@ -165,9 +165,9 @@ func (w *Window) nextIsCovered() bool {
 	return w.inFlight.policy.ReadAhead == 0 || w.covered() > w.inFlight.next
 }
 
-// claim moves next past up to n unread records and returns their range. It returns false if a higher delivery mark has
+// dequeueUnread moves next past up to n unread records and returns their range. It returns false if a higher delivery mark has
 // to be logged first.
-func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
+func (w *Window) dequeueUnread(n int, now int64) (first, last int64, ok bool) {
 	f := w.inFlight
 	to := min(f.next+int64(n), f.gap, f.end)
 	if f.policy.ReadAhead > 0 {
@@ -185,7 +185,7 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	f.dequeued += to - first
 	f.next = to
 	f.delivered = max(f.delivered, to)
-	if f.readTarget() > f.logged {
+	if f.targetMark() > f.logged {
 		w.markDirty()
 	}
 	if to == f.gap {
@@ -250,7 +250,7 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 
 // taken accounts for a record that h has begun to hold.
 func (w *Window) taken(h *holder, offset, deadline int64) {
-	w.inFlight.acquired++
+	w.inFlight.heldCount++
 	w.inFlight.note(h, offset)
 	if deadline != 0 {
 		w.lock(offset, deadline)

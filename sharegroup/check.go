@@ -17,11 +17,12 @@ func (w *Window) Check() error {
 	return w.checkWaiting()
 }
 
-// Size returns the number of settled ranges, pages and waiting records that the window keeps.
+// Size returns the number of settled ranges, pages, waiting records and entries of withheldRecords that the window
+// keeps.
 func (w *Window) Size() int {
 	n := w.settled.spans
 	if f := w.inFlight; f != nil {
-		n += len(f.pages.live()) + f.waiting.len + len(f.withheld.suspects) + len(f.withheld.last)
+		n += len(f.pages.live()) + f.waiting.len + len(f.withheld.suspects) + len(f.withheld.requeuedLast)
 	}
 	return n
 }
@@ -38,7 +39,7 @@ func (w *Window) CheckDelivery(offset int64) error {
 	return nil
 }
 
-// checkSettled checks that the settled ranges are in order, and touch neither the floor nor each other.
+// checkSettled checks that the settled ranges are in order, and touch neither the ack floor nor each other.
 func (w *Window) checkSettled() error {
 	unsettled, count := w.ackFloor, int64(0)
 	for sp := range w.settled.all() {
@@ -75,14 +76,17 @@ func (w *Window) checkSlots() error {
 		}
 	}
 
-	if held != f.acquired || requeued != f.returned {
+	if held != f.heldCount || requeued != f.requeuedCount {
 		return fmt.Errorf("%d records are held and %d requeued, but their counts are %d and %d",
-			held, requeued, f.acquired, f.returned)
+			held, requeued, f.heldCount, f.requeuedCount)
 	}
 	return nil
 }
 
-// checkWaiting checks that a waiting record has no slot, and that a withheld one is listed for its release.
+// checkWaiting checks the waiting records, which may not be delivered yet; see waitingSet. None may have a slot. Some
+// are withheld, so that later records can pass them; see withhold.go. Each of those must be in one of the two lists from
+// which releaseWithheld makes records available again: suspects, for records near the delivery limit, or requeuedLast,
+// for Policy.RequeueLast.
 func (w *Window) checkWaiting() error {
 	f := w.inFlight
 	if f.waiting.len == 0 {
@@ -90,7 +94,7 @@ func (w *Window) checkWaiting() error {
 	}
 
 	listed := map[int64]bool{}
-	for _, list := range [][]mark{f.withheld.suspects, f.withheld.last} {
+	for _, list := range [][]heapEntry{f.withheld.suspects, f.withheld.requeuedLast} {
 		for _, m := range list {
 			listed[m.offset] = true
 		}

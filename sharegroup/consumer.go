@@ -26,7 +26,7 @@ type Options struct {
 	// Pull marks a consumer that only calls Acquire (basic.get, ShareFetch). Pump gives it no records, and it does not
 	// conflict with an exclusive consumer.
 	Pull bool
-	// Priority ranks the consumer for Pump and for Policy.SingleActive; higher is first.
+	// Priority orders the consumers for Pump and for Policy.SingleActive; higher is first.
 	Priority int
 	// WasActive means that the consumer was the single active consumer at the previous leader.
 	// It counts only under Policy.DeferElection.

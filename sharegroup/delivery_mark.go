@@ -49,8 +49,8 @@ const (
 // maxExpected limits the credit that expect reserves for. Higher rates are left to pace.
 const maxExpected = 64
 
-// reserved initializes the reservation from the logged mark.
-func (f *inFlight) reserved(w *Window) {
+// initReservation initializes the reservation from the logged mark.
+func (f *inFlight) initReservation(w *Window) {
 	f.logged = w.deliveryMark
 	f.lowered = w.lowered
 	f.base = w.deliveryMark
@@ -88,7 +88,7 @@ func (g *Group) expect() {
 	if withdrawn && f.margin == 0 {
 		f.lower = true
 	}
-	if withdrawn || f.readTarget() > f.logged {
+	if withdrawn || f.targetMark() > f.logged {
 		w.markDirty()
 	}
 }
@@ -127,14 +127,14 @@ func (w *Window) covered() int64 {
 // Pending reports whether Take would return something.
 func (w *Window) Pending() bool {
 	f := w.inFlight
-	return f != nil && (!f.pending.Empty() || f.readTarget() > f.logged || f.lowering() || (f.ranked != nil && f.ranked.raise))
+	return f != nil && (!f.pending.Empty() || f.targetMark() > f.logged || f.lowering() || (f.ranked != nil && f.ranked.raise))
 }
 
 // Urgent reports that deliveries are blocked on the pending settlement, which should be
 // proposed immediately.
 func (w *Window) Urgent() bool {
 	f := w.inFlight
-	return f != nil && ((f.blocked() && f.readTarget() > f.logged) || (f.levelBlocked() && f.ranked.raise))
+	return f != nil && ((f.blocked() && f.targetMark() > f.logged) || (f.levelBlocked() && f.ranked.raise))
 }
 
 // Blocked reports whether records wait for a settlement that raises the delivery mark past them. If so, Acquire may
@@ -198,7 +198,7 @@ func (w *Window) want(n int) {
 	f := w.inFlight
 	n = min(n, f.policy.ReadAhead)
 	f.wanted = max(f.wanted, min(f.next+int64(n), f.end))
-	if f.readTarget() > f.logged {
+	if f.targetMark() > f.logged {
 		w.markDirty()
 	}
 }
@@ -213,9 +213,9 @@ func (w *Window) queue(n int) {
 	w.want(n + int(max(0, w.inFlight.wanted-w.inFlight.next)))
 }
 
-// readTarget returns the delivery mark that should be logged. It covers the delivered records, the current demand and,
+// targetMark returns the delivery mark that should be logged. It covers the delivered records, the current demand and,
 // under load, a margin. Each reservation is renewed when half of it is used. Nothing is reserved without demand.
-func (f *inFlight) readTarget() int64 {
+func (f *inFlight) targetMark() int64 {
 	target := f.delivered
 	if f.policy.ReadAhead == 0 {
 		return target
@@ -252,7 +252,7 @@ func (f *inFlight) reserve(s *Settlement) {
 		f.logged, f.wanted = f.base, 0
 	}
 	f.lower = false
-	f.logged = max(f.logged, f.readTarget())
+	f.logged = max(f.logged, f.targetMark())
 	s.DeliveryMark, s.Lowered = f.logged, f.lowered
 }
 

@@ -106,13 +106,13 @@ func (w *Window) purgeRequeued(below int64) (n int64) {
 		}
 
 		n += int64(bits.OnesCount32(mine))
-		f.returned -= bits.OnesCount32(mine)
+		f.requeuedCount -= bits.OnesCount32(mine)
 		p.requeued &^= mine
 		if p.requeued == 0 {
 			f.requeuedPages.pop()
-			p.queued = false
+			p.inHeap = false
 		}
-		f.drain(p)
+		f.freeIfEmpty(p)
 	}
 }
 
@@ -165,24 +165,24 @@ func (w *Window) dropTracked(first, last int64, refund bool) {
 
 		off = p.base + pageSize
 		mask := p.mask(first, last)
-		f.returned -= bits.OnesCount32(p.requeued & mask)
+		f.requeuedCount -= bits.OnesCount32(p.requeued & mask)
 		p.requeued &^= mask
 
 		for todo := p.held & mask; todo != 0; todo &= todo - 1 {
 			i := bits.TrailingZeros32(todo)
-			h := f.lookup(p.slots[i].member)
+			h := f.lookup(p.slots[i].consumer)
 			f.unhold(p, 1<<i, h)
 			if refund && w.host != nil {
 				w.host.refund(h.Consumer, 1)
 			}
 		}
-		f.drain(p)
+		f.freeIfEmpty(p)
 	}
 }
 
 // EvictOldest marks up to most available or waiting records below an offset as dead and returns
 // their number. With Policy.DeadLetter they are listed by TakeDead and await Archive;
-// otherwise they are archived as ranges. Acquired records stay.
+// otherwise they are archived as ranges. Held records stay.
 func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 	f := w.inFlight
 	if f == nil {
@@ -236,7 +236,7 @@ func (w *Window) evictAvailable(below, most int64, why Reason) (n int64) {
 func (w *Window) evictRequeued(p *page, i int, why Reason) {
 	d := Dead{p.base + int64(i), p.slots[i].acquired, p.slots[i].failed, why}
 	w.inFlight.removeRequeued(p, i)
-	w.inFlight.drain(p)
+	w.inFlight.freeIfEmpty(p)
 	w.evict(d, 1)
 }
 
@@ -244,10 +244,10 @@ func (w *Window) evictRequeued(p *page, i int, why Reason) {
 // heap is removed from it lazily.
 func (f *inFlight) removeRequeued(p *page, i int) {
 	p.requeued &^= 1 << i
-	f.returned--
+	f.requeuedCount--
 	if p.requeued == 0 && f.requeuedPages[0].key == p.base {
 		f.requeuedPages.pop()
-		p.queued = false
+		p.inHeap = false
 	}
 }
 
@@ -333,7 +333,7 @@ func (w *Window) eachUnread(from int64, yield func(Span) bool) {
 
 // eachRequeued yields the ranges of the requeued records page by page.
 func (f *inFlight) eachRequeued(yield func(Span) bool) bool {
-	if f.returned == 0 {
+	if f.requeuedCount == 0 {
 		return true
 	}
 

@@ -13,7 +13,7 @@
 //
 // The replicated state is equal on all replicas: the ack floor (KIP-932: SPSO), settled
 // ranges above it, failure counts, retry times, the delivery mark and the seek epoch. Only
-// [Window.Apply] and [Window.TrimTo] change it, at the same log positions on every
+// [Window.Apply], [Window.TrimTo] and [Window.Exclude] change it, at the same log positions on every
 // replica. Apply is idempotent and monotonic, except that a seek raises the epoch and
 // invalidates earlier settlements.
 //
@@ -26,7 +26,7 @@
 //	ranked     Available      unread, but below next and in the priority index
 //	requeued   Available      a slot, in the page's requeued mask
 //	held       Acquired       a slot, in the page's held mask
-//	waiting    Available      no slot, in the waiting set: delayed, or behind a record with its key
+//	waiting    Available      no slot, in the waiting set: delayed, withheld, or behind a record with its key
 //	settling   -              below next, no slot, not settled: in a pending or proposed
 //	                          settlement, or waiting for its dead letter (Archiving)
 //	settled    Acknowledged,  below the ack floor or in a settled range; only the
@@ -34,16 +34,21 @@
 //	closing    -              a hole at or above next; archived when next passes it. Also see EvictFrom
 //
 //	unread, requeued -> held      Acquire (acquired count + 1)
-//	unread, requeued -> settling  auto-ack Acquire, Purge, PurgeBelow, EvictOldest, delivery limit
+//	unread, requeued -> settling  auto-ack Acquire, PurgeBelow, EvictOldest, delivery limit
 //	held -> requeued              Release; Fail, Expire, ReleaseAll (failure count + 1)
-//	held -> waiting               the same, if Policy.Retry delays the outcome
+//	held -> waiting               the same, if Policy.Retry delays the outcome or Policy.RequeueLast applies
+//	unread, requeued -> waiting   Pump or Acquire withholds a record that has failed often
 //	unread -> requeued, waiting   AddKey, under Policy.OrderBy
-//	waiting -> requeued           ReleaseDue; Apply of the previous record with the key
+//	waiting -> requeued           ReleaseDue; Apply of the previous record with the key;
+//	                              Pump or Acquire, for a withheld record
 //	waiting -> settling           PurgeBelow, EvictOldest
 //	held -> settling              Accept, Reject, Gap, Hole, delivery limit
 //	settling -> settled           Apply
-//	any -> settled                TrimTo, Apply
+//	any -> settled                TrimTo, Exclude, Apply
 //	any -> unread                 Unlead and Lead, an applied seek
+//
+// Unread, ranked and requeued records are called available. A withheld record lets later ones pass; see withhold.go. A
+// hole is an offset without a record. To archive a record is to settle it without accepting it.
 //
 // The tests check these invariants against a model with one entry per offset:
 //
@@ -60,7 +65,7 @@
 // # Settlements
 //
 // Acks accumulate as ranges in a pending [Settlement]. [Window.Settle] returns its
-// ticket, [Window.Take] returns it for proposal, and every replica applies it once it is
+// number, the ticket. [Window.Take] returns it for proposal, and every replica applies it once it is
 // committed. Its contents are absolute, so a proposal that definitely failed can be
 // retried unchanged within the same term.
 //
@@ -72,7 +77,7 @@
 // # Group
 //
 // A [Group] assigns the records of its windows round-robin to the consumers that have
-// credit. The front-end grants credit. Deliveries use it up; settling does not restore it.
+// credit. The caller grants credit. Deliveries use it up; settling does not restore it.
 //
 // The caller feeds events and then pumps until no work is left:
 //

@@ -74,7 +74,7 @@ func (w *Window) evictPassed(offset int64, why Reason) {
 		return
 	}
 
-	history, requeued := f.takeRequeued(offset)
+	history, requeued := f.extractRequeued(offset)
 	if !requeued {
 		history, _ = f.waiting.get(offset)
 		f.removeWaiting(offset, offset, nil)

@@ -36,7 +36,7 @@ type Group struct {
 	deadline int64     // no record's lock expires before this time
 
 	outs  []Assignment // the result of the latest Pump, whose memory the next one reuses
-	stamp uint64       // changes with each Pump; a consumer with this stamp has an entry in outs
+	stamp uint64       // changes with each step (see begin); a consumer with this stamp has an entry in outs
 }
 
 // NewGroup returns a group without windows and consumers.
@@ -187,7 +187,7 @@ func (g *Group) Exact() {
 	}
 }
 
-// Ready returns how many records are available now or wait for their keys.
+// Ready returns how many records are available now, are withheld or wait for their keys.
 func (g *Group) Ready() (n int64) {
 	for _, w := range g.windows {
 		n += w.Ready()

@@ -1,19 +1,19 @@
 package sharegroup
 
-// mark is an entry of a markHeap, ordered by key and then by offset. The key depends on the heap: for example a lock's
-// deadline, a retry time or the base of a page. It is unrelated to the delivery mark.
-type mark struct {
+// heapEntry is an entry of a minHeap, ordered by key and then by offset. The key depends on the heap: for example a
+// lock's deadline, a retry time or the base of a page.
+type heapEntry struct {
 	key, offset int64
 }
 
-func (m mark) before(o mark) bool {
+func (m heapEntry) before(o heapEntry) bool {
 	return m.key < o.key || (m.key == o.key && m.offset < o.offset)
 }
 
-// markHeap is a min-heap with lazy deletion: obsolete entries stay until its user pops them or calls filter.
-type markHeap []mark
+// minHeap is a min-heap with lazy deletion: obsolete entries stay until its user pops them or calls filter.
+type minHeap []heapEntry
 
-func (h *markHeap) push(m mark) {
+func (h *minHeap) push(m heapEntry) {
 	*h = append(*h, m)
 	s := *h
 	for i := len(s) - 1; i > 0; {
@@ -26,7 +26,7 @@ func (h *markHeap) push(m mark) {
 	}
 }
 
-func (h *markHeap) pop() {
+func (h *minHeap) pop() {
 	s := *h
 	n := len(s) - 1
 	s[0] = s[n]
@@ -37,7 +37,7 @@ func (h *markHeap) pop() {
 	}
 }
 
-func (h markHeap) down(i int) {
+func (h minHeap) down(i int) {
 	for {
 		kid := 2*i + 1
 		if kid >= len(h) {
@@ -56,7 +56,7 @@ func (h markHeap) down(i int) {
 }
 
 // filter removes the entries that keep rejects.
-func (h *markHeap) filter(keep func(mark) bool) {
+func (h *minHeap) filter(keep func(heapEntry) bool) {
 	s := (*h)[:0]
 	for _, m := range *h {
 		if keep(m) {

@@ -64,7 +64,7 @@ func (f *inFlight) sweepLog(h *holder) {
 	h.log = clip(h.log)
 }
 
-// keepCap is the capacity that a swept list keeps however short it is.
+// keepCap is the largest capacity that a list may keep however short it is.
 const keepCap = 1024
 
 // clip gives back the memory of a list that has become much shorter.
@@ -114,7 +114,7 @@ func (f *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
 		return nil, 0, false
 	}
 	i = int(offset & pageMask)
-	return p, i, p.held&(1<<i) != 0 && p.slots[i].member == h.Consumer
+	return p, i, p.held&(1<<i) != 0 && p.slots[i].consumer == h.Consumer
 }
 
 // Pass transfers a held record from one consumer to another. The record loses its lock timeout and keeps its counts.
@@ -137,9 +137,9 @@ func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
 
 	f.unhold(p, 1<<i, h)
 	s := &p.slots[i]
-	s.member, s.deadline = to, 0
+	s.consumer, s.deadline = to, 0
 	p.held |= 1 << i
-	f.acquired++
+	f.heldCount++
 	f.note(f.holderOf(Taker{Consumer: to, Pull: true}), offset)
 	return true
 }
@@ -221,7 +221,7 @@ func (w *Window) passOver(offset int64) {
 		}
 	}
 
-	if f.readTarget() > f.logged {
+	if f.targetMark() > f.logged {
 		w.markDirty()
 	}
 	w.wake()

@@ -27,26 +27,26 @@ type inFlight struct {
 
 	waiting     waitingSet
 	withheld    withheldRecords
-	retries     markHeap // delayed records by retry time; may have stale entries
+	retries     minHeap // delayed records by retry time; may have stale entries
 	keys        keyIndex
 	unsentWaits bool // the wait for the delivery mark is for a requeued record; see Window.covers
 
 	pages         pageDirectory
-	requeuedPages markHeap // pages with requeued records, lowest first
-	acquired      int      // held records
-	returned      int      // requeued records
+	requeuedPages minHeap // pages with requeued records, lowest first
+	heldCount     int     // records in the held masks of all pages
+	requeuedCount int     // records in their requeued masks
 
-	acquisition uint64
+	acquisition uint64 // number of the latest delivery; see Run.Acquisition
 	holders     map[ConsumerID]*holder
 	last        *holder  // cache of the holder that was used last
 	samples     []sample // see Group.Overdue
-	locks       markHeap
-	timed       int // held records with a deadline
+	locks       minHeap  // held records by deadline; may have stale entries
+	timed       int      // held records with a deadline
 
 	pending Settlement
-	ticket  uint64 // last ticket given to a settlement
+	ticket  uint64 // the latest Settlement.Seq
 	wrote   bool   // pending has grown since Settle last reset this flag
-	dead    []Dead
+	dead    []Dead // not yet returned by TakeDead
 
 	failedKept int // length of pending.Failed when last compacted
 
@@ -74,7 +74,7 @@ func (w *Window) open() {
 		f.failedBelow = max(f.failedBelow, offset+1)
 	}
 
-	f.reserved(w)
+	f.initReservation(w)
 	if n := len(w.levelMarks); n > 0 {
 		w.addLevels(n)
 	}
@@ -215,9 +215,10 @@ func (w *Window) Ready() int64 {
 	if w.inFlight == nil {
 		return 0
 	}
-	return int64(w.inFlight.returned) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.waiting.undelayed()
+	return int64(w.inFlight.requeuedCount) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.waiting.undelayed()
 }
 
+// unread returns the number of unread records at or above next.
 func (f *inFlight) unread() int64 {
 	return max(0, f.end-f.next-f.ahead-f.closing.count-f.waiting.ahead)
 }
@@ -227,7 +228,7 @@ func (w *Window) InFlight() int {
 	if w.inFlight == nil {
 		return 0
 	}
-	return w.inFlight.acquired
+	return w.inFlight.heldCount
 }
 
 // Settling returns the number of records whose settlement is not applied yet, including
@@ -238,7 +239,8 @@ func (w *Window) Settling() int64 {
 		return 0
 	}
 	settledBelow := w.settled.count - f.ahead
-	return f.next - w.ackFloor - settledBelow - int64(f.acquired+f.returned+f.waiting.len) + f.waiting.ahead - f.rankedCount()
+	return f.next - w.ackFloor - settledBelow - int64(f.heldCount+f.requeuedCount+f.waiting.len) +
+		f.waiting.ahead - f.rankedCount()
 }
 
 // HasAvailable reports whether Acquire may return a record. It is false while records must be ranked first, or while
@@ -251,7 +253,7 @@ func (w *Window) HasAvailable() bool {
 	if f.rankedCount() > 0 {
 		return !f.ranked.blocked
 	}
-	return f.returned > 0 || (f.next < f.end && !f.blocked() && f.keys.order == nil)
+	return f.requeuedCount > 0 || (f.next < f.end && !f.blocked() && f.keys.order == nil)
 }
 
 // Peek returns the lowest available offset.
@@ -293,10 +295,10 @@ func (w *Window) HeldBy(dst []int64, id ConsumerID) []int64 {
 
 // Footprint counts a leading window's data structures.
 type Footprint struct {
-	Slots   int // records in flight or requeued
+	Slots   int // held and requeued records
 	Pages   int // each with up to 32 slots
-	Spans   int // settled ranges above the floor, and holes ahead
-	Failed  int // failed counts
+	Spans   int // settled ranges above the ack floor, and holes ahead
+	Failed  int // failure counts
 	Logged  int // entries in the logs of consumers
 	Locks   int // timed locks, including obsolete entries
 	Pending int // entries of the pending settlement

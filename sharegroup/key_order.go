@@ -80,7 +80,7 @@ func (w *Window) Unkeyed() (offset int64, ok bool) {
 	if w.keysLag() {
 		return f.keys.end, true
 	}
-	return f.next, (f.next < f.end && f.waiting.forKey() < LookAhead && f.returned < keyedAhead) || f.seeksPriorities()
+	return f.next, (f.next < f.end && f.waiting.forKey() < LookAhead && f.requeuedCount < keyedAhead) || f.seeksPriorities()
 }
 
 // keysLag reports whether next has passed records whose keys are not known. Claims, evictions and
@@ -98,7 +98,7 @@ func (w *Window) keysLag() bool {
 
 // seeksPriorities reports whether a record within the look-ahead may have a priority.
 func (f *inFlight) seeksPriorities() bool {
-	return f.policy.Levels > 1 && f.next < min(f.prioritized, f.end) && f.waiting.forKey()+int64(f.returned) < LookAhead
+	return f.policy.Levels > 1 && f.next < min(f.prioritized, f.end) && f.waiting.forKey()+int64(f.requeuedCount) < LookAhead
 }
 
 // AwaitsKeys reports that the group delivers nothing until AddKey is called for more records.
@@ -126,15 +126,15 @@ func (w *Window) AddKey(key Key, level int) {
 	if key != NoKey {
 		f.keys.nodes.set(offset, f.keys.order.add(w, offset, key))
 	}
-	if r, ok := w.takeAvailable(offset); ok {
+	if r, ok := w.extractAvailable(offset); ok {
 		r.level = uint8(max(0, min(level, f.policy.Levels-1, MaxLevels-1)))
 		w.offer(offset, r)
 	}
 	w.wake()
 }
 
-// takeAvailable removes a record at or below next from the available ones, and returns its history.
-func (w *Window) takeAvailable(offset int64) (r waitingRecord, ok bool) {
+// extractAvailable removes a record at or below next from the available ones, and returns its history.
+func (w *Window) extractAvailable(offset int64) (r waitingRecord, ok bool) {
 	f := w.inFlight
 	switch {
 	case offset == f.next:
@@ -145,7 +145,7 @@ func (w *Window) takeAvailable(offset int64) (r waitingRecord, ok bool) {
 	case f.isRanked(offset):
 		f.ranked.remove(offset, offset)
 	default:
-		return f.takeRequeued(offset)
+		return f.extractRequeued(offset)
 	}
 	failed := w.failed[offset]
 	return waitingRecord{acquired: failed, failed: failed}, true
@@ -241,7 +241,7 @@ func (k *keyOrder) prepend(i, tail int32) bool {
 	n := &k.nodes[head]
 	n.prev = i
 	w := k.group.Window(n.partition)
-	if r, ok := w.inFlight.takeRequeued(n.offset); ok {
+	if r, ok := w.inFlight.extractRequeued(n.offset); ok {
 		w.offer(n.offset, r)
 	}
 	return true
@@ -301,7 +301,7 @@ func (w *Window) covers(p *page, i int, now int64) bool {
 		f.delivered = max(f.delivered, offset+1)
 	}
 
-	if f.readTarget() > f.logged {
+	if f.targetMark() > f.logged {
 		w.markDirty()
 	}
 	return !f.unsentWaits

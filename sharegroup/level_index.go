@@ -46,11 +46,11 @@ func (c *chunk) seek(i int64, set bool) int64 {
 // offset. Offsets are added in ascending order, so the search for each level's oldest
 // record only moves forward.
 type levelIndex struct {
-	chunks []*chunk // sorted by base; none is empty
-	hot    int      // index of the chunk used last
-	levels []levelQueue
-	top    int // no level above top has records
-	count  int64
+	chunks   []*chunk // sorted by base; none is empty
+	lastUsed int      // index of the chunk used last
+	levels   []levelQueue
+	top      int // no level above top has records
+	count    int64
 }
 
 // levelQueue describes the records of one level.
@@ -62,10 +62,10 @@ type levelQueue struct {
 // search returns the index of the first chunk that ends after offset.
 func (x *levelIndex) search(offset int64) int {
 	base := offset &^ chunkMask
-	if x.hot >= len(x.chunks) || x.chunks[x.hot].base != base {
-		x.hot, _ = slices.BinarySearchFunc(x.chunks, base, func(c *chunk, base int64) int { return compare(c.base, base) })
+	if x.lastUsed >= len(x.chunks) || x.chunks[x.lastUsed].base != base {
+		x.lastUsed, _ = slices.BinarySearchFunc(x.chunks, base, func(c *chunk, base int64) int { return compare(c.base, base) })
 	}
-	return x.hot
+	return x.lastUsed
 }
 
 // add inserts an offset that is higher than all others.

@@ -7,7 +7,7 @@ func (w *Window) lock(offset, deadline int64) {
 	f := w.inFlight
 	f.timed++
 	f.sweepLocks()
-	f.locks.push(mark{deadline, offset})
+	f.locks.push(heapEntry{deadline, offset})
 	if w.host != nil {
 		w.host.locked(deadline)
 	}
@@ -21,7 +21,7 @@ func (f *inFlight) sweepLocks() {
 }
 
 // locked reports whether m is the lock of a held record.
-func (f *inFlight) locked(m mark) bool {
+func (f *inFlight) locked(m heapEntry) bool {
 	p := f.pages.find(m.offset)
 	if p == nil {
 		return false
@@ -67,9 +67,9 @@ func (w *Window) Expire(now int64) (n int) {
 		}
 		n++
 		p, i := f.pages.find(m.offset), int(m.offset&pageMask)
-		f.unhold(p, 1<<i, f.lookup(p.slots[i].member))
+		f.unhold(p, 1<<i, f.lookup(p.slots[i].consumer))
 		w.requeue(p, i, Fail, false)
-		f.drain(p)
+		f.freeIfEmpty(p)
 	}
 	if n > 0 {
 		w.wake()

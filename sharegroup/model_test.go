@@ -293,14 +293,14 @@ func (m *model) releaseAll(id ConsumerID, counted bool) int {
 }
 
 func (m *model) expire(now int64) int {
-	var due []mark
+	var due []heapEntry
 	for o, r := range m.recs {
 		if r.state == held && r.deadline != 0 && r.deadline <= now {
-			due = append(due, mark{r.deadline, o})
+			due = append(due, heapEntry{r.deadline, o})
 		}
 	}
 
-	slices.SortFunc(due, func(a, b mark) int {
+	slices.SortFunc(due, func(a, b heapEntry) int {
 		if a.before(b) {
 			return -1
 		}

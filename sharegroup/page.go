@@ -12,9 +12,9 @@ const (
 	pageMask = pageSize - 1
 )
 
-// slot is the leader's state for one acquired or requeued record.
+// slot is the leader's state for one held or requeued record.
 type slot struct {
-	member      ConsumerID // holder, if held
+	consumer    ConsumerID // holder, if held
 	acquired    uint16     // deliveries so far
 	failed      uint16     // failed deliveries so far, whether logged yet or not
 	acquisition uint64     // number of the last delivery
@@ -25,9 +25,9 @@ type slot struct {
 // or in requeued; the bit is never set in both. Pages hold no pointers, so the garbage collector does not scan them.
 type page struct {
 	base     int64
-	held     uint32          // acquired by a consumer
+	held     uint32          // delivered and not acked
 	requeued uint32          // available again after a delivery, or once its wait has ended
-	queued   bool            // base is in inFlight.requeuedPages
+	inHeap   bool            // base is in inFlight.requeuedPages
 	levels   [pageSize]uint8 // priority levels
 	slots    [pageSize]slot
 }
@@ -46,9 +46,9 @@ func (p *page) mask(first, last int64) uint32 {
 
 // pageDirectory lists the pages of a window by base.
 type pageDirectory struct {
-	buf  []pageRef
-	head int // buf[head:] is in use
-	hot  *page
+	buf      []pageRef
+	head     int   // buf[head:] is in use
+	lastUsed *page // the page that was found or added last, or nil; saves the search for adjacent offsets
 }
 
 type pageRef struct {
@@ -85,13 +85,13 @@ func (d *pageDirectory) search(base int64) int {
 // find returns the page of an offset, or nil.
 func (d *pageDirectory) find(offset int64) *page {
 	base := offset &^ pageMask
-	if d.hot != nil && d.hot.base == base {
-		return d.hot
+	if d.lastUsed != nil && d.lastUsed.base == base {
+		return d.lastUsed
 	}
 	refs := d.live()
 	if i := d.search(base); i < len(refs) && refs[i].base == base {
-		d.hot = refs[i].p
-		return d.hot
+		d.lastUsed = refs[i].p
+		return d.lastUsed
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (d *pageDirectory) ensure(offset int64) *page {
 	p.base = offset &^ pageMask
 	p.held = 0
 	p.requeued = 0
-	p.queued = false
+	p.inHeap = false
 	clear(p.levels[:])
 	if len(d.buf) == cap(d.buf) && d.head > len(d.buf)/2 {
 		n := copy(d.buf, d.live())
@@ -122,12 +122,12 @@ func (d *pageDirectory) ensure(offset int64) *page {
 		d.buf, d.head = d.buf[:n], 0
 	}
 	d.buf = slices.Insert(d.buf, d.head+d.search(p.base), pageRef{p.base, p})
-	d.hot = p
+	d.lastUsed = p
 	return p
 }
 
-// keepDir is the capacity of a directory that an empty window keeps.
-const keepDir = 64
+// maxIdleDirectoryCap is the largest capacity of pageDirectory.buf that is kept for reuse once the last page is freed.
+const maxIdleDirectoryCap = 64
 
 // free removes an empty page from the directory and returns it to pagePool.
 func (d *pageDirectory) free(p *page) {
@@ -145,13 +145,13 @@ func (d *pageDirectory) free(p *page) {
 
 	if d.head == len(d.buf) {
 		d.buf, d.head = d.buf[:0], 0
-		if cap(d.buf) > keepDir {
+		if cap(d.buf) > maxIdleDirectoryCap {
 			d.buf = nil
 		}
 	}
 
-	if d.hot == p {
-		d.hot = nil
+	if d.lastUsed == p {
+		d.lastUsed = nil
 	}
 	pagePool.Put(p)
 }

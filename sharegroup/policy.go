@@ -39,7 +39,7 @@ type Policy struct {
 	// previous one can rejoin after a failover.
 	DeferElection bool
 
-	// RequeueLast puts a record that a consumer returns with Nack or Fail behind those that are ready, as
+	// RequeueLast puts a record that a consumer returns with Nack, Fail or PutBack behind those that are ready, as
 	// RabbitMQ's quorum queues do without a delivery limit. It has no effect with OrderBy.
 	RequeueLast bool
 	// UnlimitedRoom is the free capacity that Group.Room assumes for a consumer with UnlimitedCapacity.

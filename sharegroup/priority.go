@@ -15,7 +15,7 @@ const highPerNormal = 2
 // without priorities is never indexed.
 type priorities struct {
 	levelIndex
-	requeued markHeap // requeued records above level 0, keyed by negated level
+	requeued minHeap // requeued records above level 0, keyed by negated level
 
 	marks   []levelMark
 	blocked bool // the next delivery waits for a level mark
@@ -124,7 +124,7 @@ func (f *inFlight) choose() (c choice, ok bool) {
 		return choice{offset: x.requeued[0].offset, requeued: true}, true
 	case level < 0:
 		return c, false
-	case f.returned > 0 && (level == 0 || f.policy.Weighted):
+	case f.requeuedCount > 0 && (level == 0 || f.policy.Weighted):
 		p, i := f.lowestRequeued()
 		return choice{offset: p.base + int64(i), requeued: true}, true
 	case f.policy.Weighted && f.dequeued%(highPerNormal+1) == highPerNormal &&
@@ -135,7 +135,7 @@ func (f *inFlight) choose() (c choice, ok bool) {
 	return choice{offset: x.first(level), level: level}, true
 }
 
-func (f *inFlight) isRequeued(m mark) bool {
+func (f *inFlight) isRequeued(m heapEntry) bool {
 	p := f.pages.find(m.offset)
 	return p != nil && p.requeued&(1<<(m.offset&pageMask)) != 0
 }
@@ -148,10 +148,10 @@ func (f *inFlight) requeueRanked(offset int64, level uint8) {
 		return
 	}
 	x := f.ranked
-	if stale(len(x.requeued), f.returned) {
+	if stale(len(x.requeued), f.requeuedCount) {
 		x.requeued.filter(f.isRequeued)
 	}
-	x.requeued.push(mark{-int64(level), offset})
+	x.requeued.push(heapEntry{-int64(level), offset})
 }
 
 // acquireRanked delivers up to n records in priority order. It returns how many more may
@@ -174,7 +174,7 @@ func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64)
 			}
 			return dst, 0
 		default:
-			w.claimRanked(c, now)
+			w.dequeueRanked(c, now)
 			dst, took = w.takeRanked(dst, h, c, deadline)
 		}
 
@@ -185,8 +185,8 @@ func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64)
 	return dst, 0
 }
 
-// claimRanked removes an unread record from the index and accounts for its delivery.
-func (w *Window) claimRanked(c choice, now int64) {
+// dequeueRanked removes an unread record from the index and accounts for its delivery.
+func (w *Window) dequeueRanked(c choice, now int64) {
 	f, x := w.inFlight, w.inFlight.ranked
 	x.remove(c.offset, c.offset)
 	f.dequeued++
@@ -201,7 +201,7 @@ func (w *Window) claimRanked(c choice, now int64) {
 	}
 }
 
-// takeRanked delivers the record that claimRanked has removed from the index. If the record is over the delivery limit,
+// takeRanked delivers the record that dequeueRanked has removed from the index. If the record is over the delivery limit,
 // takeRanked marks it dead and returns false.
 func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]Run, bool) {
 	f := w.inFlight

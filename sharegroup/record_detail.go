@@ -39,7 +39,7 @@ func (w *Window) Detail(offset, now int64) RecordDetail {
 		s := &p.slots[offset&pageMask]
 		d.Failures = int(s.failed)
 		if d.State == RecordUnacked {
-			d.Holder = s.member
+			d.Holder = s.consumer
 			d.Held = true
 		}
 	}

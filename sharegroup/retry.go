@@ -75,12 +75,12 @@ func (w *Window) delay(offset int64, r waitingRecord) {
 // schedule notes the retry time of a delayed record.
 func (f *inFlight) schedule(offset, due int64) {
 	if stale(len(f.retries), int(f.waiting.delayed)) {
-		f.retries.filter(func(m mark) bool {
+		f.retries.filter(func(m heapEntry) bool {
 			r, _ := f.waiting.get(m.offset)
 			return r.due == m.key
 		})
 	}
-	f.retries.push(mark{due, offset})
+	f.retries.push(heapEntry{due, offset})
 }
 
 // applyRetries adds the retry times of a settlement to the replicated state.
@@ -103,7 +103,7 @@ func (w *Window) resumeRetries() {
 // nextRetry returns the delayed record that is due first. It returns false if there is none, or if the window has too
 // many pages; see maxDuePages.
 func (f *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
-	if len(f.pages.live()) >= maxDuePages && f.returned >= minDueRecords {
+	if len(f.pages.live()) >= maxDuePages && f.requeuedCount >= minDueRecords {
 		return 0, r, false
 	}
 	for len(f.retries) > 0 {

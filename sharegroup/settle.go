@@ -121,7 +121,7 @@ func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
 func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 	for todo := p.held & p.mask(a.First, a.Last); todo != 0; todo &= todo - 1 {
 		i := bits.TrailingZeros32(todo)
-		if s := &p.slots[i]; s.member == h.Consumer && s.acquisition <= a.Acquisition {
+		if s := &p.slots[i]; s.consumer == h.Consumer && s.acquisition <= a.Acquisition {
 			mine |= 1 << i
 		}
 	}
@@ -187,7 +187,7 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			w.requeue(p, i, a.Outcome, last)
 		}
 	}
-	f.drain(p)
+	f.freeIfEmpty(p)
 	return bits.OnesCount32(mine)
 }
 
@@ -195,7 +195,7 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 func (f *inFlight) unhold(p *page, mine uint32, h *holder) {
 	p.held &^= mine
 	n := bits.OnesCount32(mine)
-	f.acquired -= n
+	f.heldCount -= n
 	h.held -= n
 	if stale(len(h.log), h.held) {
 		f.sweepLog(h)
@@ -212,8 +212,8 @@ func (f *inFlight) unhold(p *page, mine uint32, h *holder) {
 	f.sweepLocks()
 }
 
-// drain frees the page if no record has a slot in it.
-func (f *inFlight) drain(p *page) {
+// freeIfEmpty frees the page if no record has a slot in it.
+func (f *inFlight) freeIfEmpty(p *page) {
 	if p.held|p.requeued == 0 {
 		f.pages.free(p)
 	}
@@ -275,10 +275,10 @@ func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
 // addRequeued adds a record with a slot to the requeued set.
 func (f *inFlight) addRequeued(p *page, i int) {
 	p.requeued |= 1 << i
-	f.returned++
-	if !p.queued {
-		p.queued = true
-		f.requeuedPages.push(mark{key: p.base})
+	f.requeuedCount++
+	if !p.inHeap {
+		p.inHeap = true
+		f.requeuedPages.push(heapEntry{key: p.base})
 	}
 	if p.levels[i] > 0 {
 		f.requeueRanked(p.base+int64(i), p.levels[i])
@@ -287,9 +287,9 @@ func (f *inFlight) addRequeued(p *page, i int) {
 	if stale(len(f.requeuedPages), len(f.pages.live())) { // priorities leave entries of freed pages
 		f.requeuedPages = f.requeuedPages[:0]
 		for _, r := range f.pages.live() {
-			r.p.queued = r.p.requeued != 0
-			if r.p.queued {
-				f.requeuedPages.push(mark{key: r.base})
+			r.p.inHeap = r.p.requeued != 0
+			if r.p.inHeap {
+				f.requeuedPages.push(heapEntry{key: r.base})
 			}
 		}
 	}
@@ -337,7 +337,7 @@ func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 				how = Fail
 			}
 			w.requeue(p, i, how, false)
-			f.drain(p)
+			f.freeIfEmpty(p)
 		}
 	}
 

@@ -32,7 +32,7 @@ type FailedCount struct {
 	Count  uint16
 }
 
-// Empty reports whether applying s could change nothing but deliveryMark.
+// Empty reports whether applying s could change nothing but the delivery marks.
 func (s *Settlement) Empty() bool {
 	return len(s.Accepted)+len(s.Archived)+len(s.Failed)+len(s.Retries) == 0 && !s.Seek
 }
@@ -132,7 +132,8 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 	return r.b, nil
 }
 
-// keepPending is the capacity of settlement lists that are kept for reuse.
+// keepPending is the largest capacity that is kept for reuse, for all lists of a settlement together and for
+// inFlight.dead.
 const keepPending = 4096
 
 func (w *Window) newPending() {

@@ -226,7 +226,7 @@ func (w *Window) holds(id ConsumerID, offset int64) bool {
 
 // hasFailedRecords reports whether an available record may have a failure count.
 func (w *Window) hasFailedRecords() bool {
-	return w.inFlight.returned > 0 || w.Unread() < w.inFlight.failedBelow
+	return w.inFlight.requeuedCount > 0 || w.Unread() < w.inFlight.failedBelow
 }
 
 // limits returns the two limits of an available record. next.limit limits the records that the client may hold with it,

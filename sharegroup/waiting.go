@@ -1,8 +1,8 @@
 package sharegroup
 
-// waitingSet holds the records that may not be delivered yet: delayed ones, which wait for their
-// retry time, withheld ones, and those that wait for an earlier record with their key. They have no slots. Purges,
-// TTLs and length limits treat them like available records.
+// waitingSet holds the records that may not be delivered yet: delayed ones, which wait for their retry time (retry.go),
+// withheld ones, which let later records pass (withhold.go), and those that wait for an earlier record with their key
+// (key_order.go). They have no slots. Purges, TTLs and length limits treat them like available records.
 //
 // A new leader starts with delayed records at or above next. They stay in the set when next moves past them.
 type waitingSet struct {
@@ -29,6 +29,7 @@ func (s *waitingSet) forKey() int64 { return s.undelayed() - s.withheld }
 
 func (s *waitingSet) undelayed() int64 { return int64(s.len) - s.delayed }
 
+// history returns what a record keeps when it loses its slot: its counts and its priority level.
 func (p *page) history(i int) waitingRecord {
 	return waitingRecord{acquired: p.slots[i].acquired, failed: p.slots[i].failed, level: p.levels[i]}
 }
@@ -111,8 +112,8 @@ func (f *inFlight) requeueFrom(offset int64, r waitingRecord) {
 	f.addRequeued(p, i)
 }
 
-// takeRequeued frees the slot of a requeued record and returns its history.
-func (f *inFlight) takeRequeued(offset int64) (r waitingRecord, ok bool) {
+// extractRequeued frees the slot of a requeued record and returns its history.
+func (f *inFlight) extractRequeued(offset int64) (r waitingRecord, ok bool) {
 	p := f.pages.find(offset)
 	i := int(offset & pageMask)
 	if p == nil || p.requeued&(1<<i) == 0 {
@@ -120,7 +121,7 @@ func (f *inFlight) takeRequeued(offset int64) (r waitingRecord, ok bool) {
 	}
 	r = p.history(i)
 	f.removeRequeued(p, i)
-	f.drain(p)
+	f.freeIfEmpty(p)
 	return r, true
 }
 
@@ -144,14 +145,14 @@ func (w *Window) Waiting() int64 {
 	return int64(w.inFlight.waiting.len)
 }
 
-// Deliverable returns how many of the Ready records need not wait for their keys. Records whose
-// keys are not known yet count as long as the look-ahead has room for them.
+// Deliverable returns how many of the Ready records neither are withheld nor wait for their keys. Records whose keys are
+// not known yet count as long as fewer than LookAhead records wait for theirs.
 func (w *Window) Deliverable() int64 {
 	f := w.inFlight
 	if f == nil {
 		return 0
 	}
-	n := int64(f.returned) + f.rankedCount()
+	n := int64(f.requeuedCount) + f.rankedCount()
 	if f.waiting.forKey() < LookAhead {
 		n += f.unread()
 	}

@@ -7,9 +7,9 @@ import (
 // Window is the state of one group on one partition. It has the replicated state, which is equal on every replica, and
 // on the leader also the in-flight state. It is not safe for concurrent use.
 type Window struct {
-	ackFloor     int64   // every offset below is settled
-	settled      spanSet // settled ranges above ackFloor; none is adjacent to it
-	failed       map[int64]uint16
+	ackFloor     int64            // every offset below is settled
+	settled      spanSet          // settled ranges above ackFloor; none is adjacent to it
+	failed       map[int64]uint16 // failure counts of unsettled records, by offset
 	retryTimes   offsetMap[retryTime]
 	deliveryMark int64
 	levelMarks   []int64 // delivery mark of each priority level
@@ -27,11 +27,11 @@ type Window struct {
 
 // host receives a window's notifications; Group implements it.
 type host interface {
-	available(w *Window)                   // something can be delivered
-	dirty(w *Window)                       // something is to be logged or dead-lettered
-	locked(deadline int64)                 // a record was locked until deadline
-	moved()                                // a seek was applied
-	refund(member ConsumerID, records int) // delivered offsets had no records; return the credit
+	available(w *Window)                     // something can be delivered
+	dirty(w *Window)                         // something is to be logged or dead-lettered
+	locked(deadline int64)                   // a record was locked until deadline
+	moved()                                  // a seek was applied
+	refund(consumer ConsumerID, records int) // delivered offsets had no records; return the credit
 }
 
 // New returns a window that does not lead and whose first record is start.
@@ -52,7 +52,7 @@ func (w *Window) Apply(s *Settlement) bool {
 	}
 
 	w.term = s.Term
-	w.mark(s)
+	w.applyMarks(s)
 	for _, sp := range s.Accepted {
 		w.settle(sp.First, sp.Last)
 	}
@@ -79,9 +79,9 @@ func (w *Window) Apply(s *Settlement) bool {
 	return true
 }
 
-// mark updates the delivery mark. The value lowered more often wins, then the higher
+// applyMarks updates the delivery mark. The value lowered more often wins, then the higher
 // one, so settlements can be applied repeatedly and in any order.
-func (w *Window) mark(s *Settlement) {
+func (w *Window) applyMarks(s *Settlement) {
 	switch {
 	case s.Lowered > w.lowered:
 		w.lowered, w.deliveryMark = s.Lowered, s.DeliveryMark
@@ -108,7 +108,7 @@ func (w *Window) applySeek(s *Settlement) bool {
 		ranked = max(ranked, mark)
 	}
 
-	w.mark(s)
+	w.applyMarks(s)
 	w.deliveryMark, w.levelMarks = max(w.deliveryMark, ranked), nil
 	w.ackFloor = s.SeekTo
 	w.settled = spanSet{}
@@ -213,7 +213,7 @@ func (w *Window) clearFailed(first, last int64) {
 	}
 }
 
-// failedCounts returns the failed counts sorted by offset.
+// failedCounts returns the failure counts sorted by offset.
 func (w *Window) failedCounts() []FailedCount {
 	list := make([]FailedCount, 0, len(w.failed))
 	for o, n := range w.failed {
@@ -240,7 +240,7 @@ func (w *Window) Settled(offset int64) bool {
 	return offset < w.ackFloor || w.settled.contains(offset)
 }
 
-// Failed returns the durable failed count of a record.
+// Failed returns the durable failure count of a record.
 func (w *Window) Failed(offset int64) int { return int(w.failed[offset]) }
 
 // Unsettled returns how many offsets below end are not settled. It also works on followers.

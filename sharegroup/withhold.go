@@ -14,8 +14,11 @@ package sharegroup
 
 // withheldRecords orders the withheld records of a window. Its lists may have stale entries.
 type withheldRecords struct {
-	suspects markHeap // by offset
-	last     []mark   // see putLast; in the order of return, with the log end at that time as the key
+	// suspects holds the records that the throttle has withheld, lowest offset first.
+	suspects minHeap
+	// requeuedLast lists the records that Policy.RequeueLast has withheld, in the order of their return. The key is the
+	// log end at that time.
+	requeuedLast []heapEntry
 }
 
 // withholdSuspect withholds the record at offset, which is the next record to be delivered.
@@ -27,16 +30,16 @@ func (w *Window) withholdSuspect(offset int64) {
 		w.requeueUnread(offset)
 	}
 
-	r, _ := f.takeRequeued(offset)
+	r, _ := f.extractRequeued(offset)
 	r.withheld = true
 	f.addWaiting(offset, r)
-	f.withheld.suspects.push(mark{offset, offset})
+	f.withheld.suspects.push(heapEntry{offset, offset})
 }
 
-// requeuesLast reports whether a record that is settled in this way goes behind the ready ones.
+// requeuesLast reports whether a record that is acked with this outcome goes behind the ready ones.
 func (f *inFlight) requeuesLast(how Outcome) bool {
 	asked := how == Nack || how == Fail || how == PutBack
-	othersWait := f.returned > 0 || f.unread() > 0 || f.waiting.withheld > 0
+	othersWait := f.requeuedCount > 0 || f.unread() > 0 || f.waiting.withheld > 0
 	return asked && othersWait && f.policy.RequeueLast && f.policy.OrderBy == ""
 }
 
@@ -44,10 +47,10 @@ func (f *inFlight) requeuesLast(how Outcome) bool {
 func (f *inFlight) putLast(offset int64, r waitingRecord) {
 	r.withheld = true
 	f.addWaiting(offset, r)
-	f.withheld.last = append(f.withheld.last, mark{f.end, offset})
+	f.withheld.requeuedLast = append(f.withheld.requeuedLast, heapEntry{f.end, offset})
 }
 
-// releaseWithheld makes the first withheld suspect available, and the returned records whose turn it is.
+// releaseWithheld makes the first withheld suspect available, and the records of requeuedLast whose turn it is.
 func (w *Window) releaseWithheld() {
 	f := w.inFlight
 	h := &f.withheld
@@ -60,10 +63,10 @@ func (w *Window) releaseWithheld() {
 		released = w.release(h.suspects[0].offset)
 	}
 
-	if f.returned == 0 {
-		for len(h.last) > 0 && (h.last[0].key <= f.next || f.unread() == 0) {
-			w.release(h.last[0].offset)
-			h.last = h.last[1:]
+	if f.requeuedCount == 0 {
+		for len(h.requeuedLast) > 0 && (h.requeuedLast[0].key <= f.next || f.unread() == 0) {
+			w.release(h.requeuedLast[0].offset)
+			h.requeuedLast = h.requeuedLast[1:]
 		}
 	}
 	w.wake()
