@@ -27,7 +27,7 @@ func (p *partition) visibleEnd() int64 {
 // runs on the shard.
 func (p *partition) excludedAhead() int64 {
 	if o := p.seenOutcomes(); o != nil {
-		return o.Above
+		return o.ExcludedAhead
 	}
 	return 0
 }
@@ -41,7 +41,7 @@ func (w *window) exclude(from int64) {
 
 // applyOutcomes handles an fsm.EventOutcomes.
 func (s *shard) applyOutcomes(p *partition, o *fsm.Outcomes, stabilized int64) {
-	from := p.seenOutcomes().Below
+	from := p.seenOutcomes().ListedEnd
 	p.outcomes = o
 	p.FirstOutcomes.Store(nil)
 

@@ -25,7 +25,7 @@ const (
 	cmdPut              = 8
 	cmdFlush            = 9
 	cmdSetLimits        = 11
-	cmdMark             = 12 // set a mark on a share group, optionally only if it is still empty
+	cmdMark             = 12 // set a share group's flags, last consumer or holders
 	cmdCancelMerge      = 14 // cancel a merge or a compaction step, and flush
 	cmdMerge            = 15
 	cmdCompact          = 16 // one step of compaction by key or by offset

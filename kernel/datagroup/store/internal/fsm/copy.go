@@ -174,7 +174,7 @@ func firstRecord(batches []copiedBatch, end int64) int64 {
 	return batches[0].base
 }
 
-// excludeGaps gives a partition the Outcomes that list the gaps of a copy which is about to be linked, and
+// excludeGaps gives a partition the Outcomes that list the gaps of a copy which is about to be appended, and
 // returns them. The whole range then counts in Topic.Unstable. It returns nil if there is no gap.
 func (m *Machine) excludeGaps(p *Partition, batches []copiedBatch, end int64) *Outcomes {
 	var gaps []log.OffsetRange
@@ -199,7 +199,7 @@ func (m *Machine) excludeGaps(p *Partition, batches []copiedBatch, end int64) *O
 
 	m.transactionsOf(p)
 	o := p.outcomes.Load().successor(from)
-	o.Below = end
+	o.ListedEnd = end
 	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // before adding, so no new range is dropped
 	for _, gap := range gaps {
 		o.commits.add(gap)

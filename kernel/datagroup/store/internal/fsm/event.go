@@ -48,7 +48,7 @@ const (
 	// These have no Topic.
 	EventFlush // the shard must call Job.AddWindows
 	EventMerge // the shard must call Job.Reached
-	EventClear // a checkpoint replaces the state; the shard must stop serving
+	EventClear // a checkpoint replaces the state or a split divides it; the shard must stop serving
 )
 
 // Event reports a change of the replicated state. Events arrive in log order, so a shard's

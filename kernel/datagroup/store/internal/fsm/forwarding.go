@@ -14,8 +14,8 @@ import (
 // maxUnforwarded limits Unforwarded.Ranges.
 const maxUnforwarded = 1024
 
-// ForwardRange is a run of whole batches that a partition keeps for the MQTT subscribers of its
-// topic's name. It is neither trimmed nor compacted.
+// ForwardRange is a range of whole batches that a partition keeps for the MQTT subscribers of its
+// topic's name. It is neither trimmed nor compacted until the leader has forwarded it to them; see ForwardedCommand.
 type ForwardRange struct {
 	log.OffsetRange
 	// Subject identifies the writer of the records if the writer's permission is still to be checked, and otherwise

@@ -40,7 +40,7 @@ func (m *Machine) setLimits(d *entry.Decoder) (res CommandResult) {
 		res.Err = ShareGroupNotFound(id)
 		return res
 	}
-	if c.Revision < g.limited {
+	if c.Revision < g.limitsRevision {
 		return res // overtaken by a later command
 	}
 	m.limit(g, c.Limits.Kernel(), c.Revision)
@@ -64,14 +64,15 @@ func (m *Machine) limit(g *ShareGroup, l *kernel.Limits, revision uint64) {
 		g.ttlHistory = g.ttlHistory.closed(g.topic.parts, ttl)
 	}
 	m.table.mu.Lock()
-	g.spec.Limits, g.limited = l, revision
+	g.spec.Limits, g.limitsRevision = l, revision
 	m.table.mu.Unlock()
 	g.topic.measure(m.time)
 	m.emit(g.topic, Event{Kind: EventLimits, Group: g, Limits: &LimitsChange{l, g.ttlHistory}})
 }
 
 // measure enables append-time tracking if a group has a TTL or is provisional, size tracking if one
-// rejects publishes by size, and priority tracking if one delivers by priority.
+// rejects publishes by size, and priority tracking if one delivers by priority. A provisional group is that of a
+// queue that a publish created before any declaration; see kernel.Limits.Provisional.
 func (t *Topic) measure(now int64) {
 	var ttl timeScale
 	include := func(d time.Duration) {

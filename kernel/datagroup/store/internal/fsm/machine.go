@@ -61,37 +61,37 @@ type Machine struct {
 	nextGroup     ShareGroupID
 	producers     dedup.Producers
 	senders       dedup.Senders
-	transactional map[PartitionID]*Partition // partitions that have had a transaction
+	transactional map[PartitionID]*Partition // partitions whose transactions field is set
 	forwarding    map[PartitionID]*Partition // partitions that may keep records for MQTT subscribers
 	packetIDs     packetIDTables
 	ids           dedup.IDTable
-	index         uint64 // last applied index
-	term          uint64
+	index         uint64       // last applied index
+	term          uint64       // of the last applied entry
 	time          int64        // log time; see advanceTime
 	sharedTime    atomic.Int64 // same as time, readable without the lock
-	sinceFlush    atomic.Int64
-	nextFlush     int64
-	flushDue      bool // requested by the current entry
-	diverged      bool // the entry has cancelled a merge that this replica has installed
+	sinceFlush    atomic.Int64 // see Unflushed
+	nextFlush     int64        // value of sinceFlush at which Apply requests a flush
+	flushDue      bool         // requested by the current entry
+	diverged      bool         // the entry has cancelled a merge that this replica has installed
 	mergeDue      *dueMerge
 	compactDue    *log.CompactionStep
 	splitDue      *storepb.Split // requested by the current entry
 	split         *storepb.Split // the last one, or nil; never modified
 	splitIndex    atomic.Uint64  // log index of that split
 	withdrawn     uint32         // the new group of the last split that was withdrawn
-	broken        bool
+	broken        bool           // Apply or Restore has failed, so entries are ignored
 
 	// State of the running Apply.
-	reader      entry.Reader
+	reader      entry.Reader // reader.Term is the term in which the entry was built
 	numbered    numbered
 	key         kernel.IdempotencyKey // idempotency key of the next batch
 	transaction entry.Section         // of the next batch; its Number is 0 if there is none
 	forward     []PartitionID         // partitions that keep the next batch for MQTT subscribers
 	batches     uint64                // batches of the entry so far
 	dropped     []uint64              // indexes of its duplicate and fenced QoS 2 batches
-	entry       raftgroup.Entry
+	entry       raftgroup.Entry       // entry.Term is the term in which Raft logged it, which may be later
 	body        *log.Body
-	bodyEnd     int      // of the last linked batch in the entry
+	bodyEnd     int      // of the last appended batch in the entry
 	proposal    Proposal // nil unless this process proposed the entry
 	touched     []*Partition
 }
@@ -329,7 +329,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 	return nil
 }
 
-// CheckBatch returns an error unless b can be linked into the log as one batch.
+// CheckBatch returns an error unless b can be appended to the log as one batch.
 func CheckBatch(b []byte) error {
 	_, rest, err := record.Split(b)
 	switch {

@@ -9,8 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// offsetRanges is an ascending list of ranges that neither overlap nor adjoin. Copies share memory and stay valid while
-// the newest copy is changed. The zero value is empty.
+// offsetRanges is an ascending list of ranges that neither overlap nor adjoin. Copies share memory, and may be read
+// without a lock while the newest copy is changed: add writes only beyond the length of their slices. The zero value is
+// empty.
 type offsetRanges struct {
 	earlier []log.OffsetRange // only appended to and cut at the front
 	last    log.OffsetRange   // kept apart because it may grow

@@ -12,29 +12,38 @@ import (
 // before the oldest one counts the earlier markers as messages until it reaches them.
 const maxCommitMarkers = 1 << 14
 
-// Outcomes lists the offsets below a partition's last stable offset that hold no messages: aborted records, markers, and
-// the gaps of a copy. The Machine replaces a partition's Outcomes with a new value at each marker or gap. It is safe for
-// concurrent use. A nil *Outcomes stands for a partition that has had no such offsets.
+// Outcomes lists the offsets below a partition's last stable offset that hold no messages. The last stable offset is the
+// first offset of the oldest open Kafka transaction, or else the end of the log. The listed offsets are aborted records,
+// the markers that end transactions, and gaps: offsets for which a migration from Kafka had no record to copy; see
+// copy.go.
+//
+// Readers need no lock. The lists of a published value never change: the Machine publishes a successor when it adds or
+// trims ranges. Only stableLimit changes in place. A nil *Outcomes lists nothing, and the whole log is stable.
 type Outcomes struct {
-	// Below is the last stable offset when the value was made. All listed offsets are lower.
-	Below int64
-	// Above is the number of markers and aborted records from Below on.
-	Above int64
+	// ListedEnd is above all listed offsets. It is the last stable offset as of the latest marker or Copy with a gap, or
+	// 0. Later appends do not raise it, so use Stable for the current last stable offset.
+	ListedEnd int64
+	// ExcludedAhead is the number of markers and aborted records from ListedEnd on. They follow the start of an open
+	// transaction, and are listed once they are stable.
+	ExcludedAhead int64
 
 	aborted offsetRanges // with their markers
-	commits offsetRanges // markers, and the gaps of a copy
-	// limit is the offset up to which the lists are complete and no transaction is open. It is set
-	// before a record at that offset is linked.
-	limit atomic.Int64
+	commits offsetRanges // commit markers and gaps
+
+	// stableLimit caps the result of Stable, and only falls once the value is published. In the partition's current
+	// value it is the first offset of the oldest open transaction, or math.MaxInt64. The Machine lowers it before that
+	// transaction's first batch becomes readable, so a reader that has seen the batch also sees the limit. successor
+	// lowers it in a value that is being replaced.
+	stableLimit atomic.Int64
 }
 
-// Stable returns the last stable offset of a log that ends at end. The caller must read end
-// before it loads o.
+// Stable returns the last stable offset of a log that ends at end, or a lower offset if o has been replaced. The caller
+// must read end before it loads o. Otherwise it could load nil, and then read an end that includes an open transaction.
 func (o *Outcomes) Stable(end int64) int64 {
 	if o == nil {
 		return end
 	}
-	return min(end, o.limit.Load())
+	return min(end, o.stableLimit.Load())
 }
 
 // IsAborted reports whether a stable offset belongs to an aborted transaction.
@@ -43,7 +52,7 @@ func (o *Outcomes) IsAborted(offset int64) bool {
 	return ok
 }
 
-// AbortedRange returns the run of aborted offsets that contains a stable offset.
+// AbortedRange returns the range of aborted offsets that contains a stable offset.
 func (o *Outcomes) AbortedRange(offset int64) (_ log.OffsetRange, ok bool) {
 	if o == nil {
 		return log.OffsetRange{}, false
@@ -95,11 +104,15 @@ func (o *Outcomes) LastMessage(end int64) int64 {
 	return offset
 }
 
-// successor returns a copy of o, and keeps o from covering offsets from end on.
+// successor returns a copy of o for the caller to change and publish. end is the current end of the log.
+//
+// It also caps o at end. Readers may still use o, as a shard does until it handles the EventOutcomes, but later
+// transactions, markers and gaps are recorded only in its successors. Without the cap, such a reader would take their
+// offsets for stable messages. The caller must therefore call successor before it extends the log.
 func (o *Outcomes) successor(end int64) *Outcomes {
-	next := &Outcomes{Below: o.Below, Above: o.Above, aborted: o.aborted, commits: o.commits}
-	next.limit.Store(o.limit.Load())
-	o.limit.Store(o.Stable(end))
+	next := &Outcomes{ListedEnd: o.ListedEnd, ExcludedAhead: o.ExcludedAhead, aborted: o.aborted, commits: o.commits}
+	next.stableLimit.Store(o.stableLimit.Load())
+	o.stableLimit.Store(o.Stable(end))
 	return next
 }
 
@@ -111,8 +124,9 @@ func (p *Partition) Stable() (int64, *Outcomes) {
 	return o.Stable(end), o
 }
 
-// Needed returns the lowest offset that a transaction needs, because it is open or has not been
-// forwarded, or math.MaxInt64. It is safe for concurrent use.
+// Needed returns the lowest offset that must not be trimmed, or math.MaxInt64. The partition needs the records of open
+// transactions, and those that await forwarding to MQTT subscribers, whether of committed transactions or of plain
+// batches; see ForwardRange. It is safe for concurrent use.
 func (p *Partition) Needed() int64 {
 	if p.outcomes.Load() == nil {
 		return math.MaxInt64

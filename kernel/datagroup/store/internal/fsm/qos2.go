@@ -20,8 +20,8 @@ type qos2Delivery struct {
 	group  ShareGroupID
 	part   PartitionID
 	offset int64
-	// taken is set once the delivery has no record bound to it, and only occupies its packet ID.
-	taken bool
+	// unbound is set once the delivery has no record bound to it, and only occupies its packet ID.
+	unbound bool
 }
 
 // Operations in a QoS2Command.
@@ -130,8 +130,8 @@ func (t *packetIDTable) addDelivery(p *qos2Delivery) {
 // remains.
 func (m *Machine) notifyBound(session string, p *qos2Delivery) {
 	g, part := m.groups[p.group], m.parts[p.part]
-	if p.taken || g == nil || part == nil || part.topic != g.topic {
-		p.taken = true
+	if p.unbound || g == nil || part == nil || part.topic != g.topic {
+		p.unbound = true
 		return
 	}
 	g.boundCount++
@@ -140,10 +140,10 @@ func (m *Machine) notifyBound(session string, p *qos2Delivery) {
 
 // unbind detaches the record from a delivery.
 func (m *Machine) unbind(p *qos2Delivery) {
-	if p.taken {
+	if p.unbound {
 		return
 	}
-	p.taken = true
+	p.unbound = true
 	if g, part := m.groups[p.group], m.parts[p.part]; g != nil && part != nil {
 		g.boundCount--
 		m.emit(g.topic, Event{Kind: EventUnbound, Group: g, Partition: part, Offset: p.offset})
@@ -161,7 +161,7 @@ func (m *Machine) forget(session string) {
 	var held []*ShareGroup
 	for _, packetID := range slices.Sorted(maps.Keys(t.deliveries)) {
 		p := t.deliveries[packetID]
-		if g := m.groups[p.group]; g != nil && !p.taken && !slices.Contains(held, g) {
+		if g := m.groups[p.group]; g != nil && !p.unbound && !slices.Contains(held, g) {
 			held = append(held, g)
 		}
 		m.abandon(session, p)
@@ -186,7 +186,7 @@ func (m *Machine) dropQoS2(g *ShareGroup) {
 			case IsAbandonedName(name):
 				m.unbindAbandoned(name, packetID)
 			default:
-				p.taken, p.group = true, 0
+				p.unbound, p.group = true, 0
 			}
 		}
 	}
@@ -207,7 +207,7 @@ func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 	list := slices.SortedFunc(maps.Values(t.deliveries), func(a, b *qos2Delivery) int { return cmp.Compare(a.Count, b.Count) })
 	out := make([]kernel.QoS2Delivery, len(list))
 	for i, p := range list {
-		out[i] = kernel.QoS2Delivery{QoS2ID: p.QoS2ID, Received: p.taken, Offset: p.offset}
+		out[i] = kernel.QoS2Delivery{QoS2ID: p.QoS2ID, Received: p.unbound, Offset: p.offset}
 		if g, part := m.groups[p.group], m.parts[p.part]; g != nil && part != nil {
 			out[i].Group, out[i].Partition = g.spec.Address, part.Index
 		} else {
@@ -237,7 +237,7 @@ func (ts packetIDTables) appendQoS2(b []byte) []byte {
 			b = binary.AppendUvarint(b, p.Count)
 			b = binary.AppendUvarint(b, uint64(p.group))
 			b = binary.AppendUvarint(b, uint64(p.part))
-			b = entry.AppendBool(binary.AppendUvarint(b, uint64(p.offset)), p.taken)
+			b = entry.AppendBool(binary.AppendUvarint(b, uint64(p.offset)), p.unbound)
 		}
 	}
 	return b
@@ -250,16 +250,16 @@ func (m *Machine) decodeQoS2(d *entry.Decoder) {
 		t := m.packetIDs.of(session)
 		for k := d.CountOf(6); k > 0 && d.Err() == nil; k-- {
 			p := &qos2Delivery{
-				QoS2ID: d.QoS2ID(),
-				group:  ShareGroupID(d.Uint()),
-				part:   PartitionID(d.Uint()),
-				offset: d.Offset(),
-				taken:  d.Bool(),
+				QoS2ID:  d.QoS2ID(),
+				group:   ShareGroupID(d.Uint()),
+				part:    PartitionID(d.Uint()),
+				offset:  d.Offset(),
+				unbound: d.Bool(),
 			}
 			if d.Err() == nil {
 				t.addDelivery(p)
 				m.notifyBound(session, p)
-				if p.taken && IsAbandonedName(session) {
+				if p.unbound && IsAbandonedName(session) {
 					m.unbindAbandoned(session, p.PacketID)
 				}
 			}
@@ -271,7 +271,7 @@ func (m *Machine) decodeQoS2(d *entry.Decoder) {
 // does nothing if the delivery has no record.
 func (m *Machine) abandon(session string, p *qos2Delivery) {
 	g, part := m.groups[p.group], m.parts[p.part]
-	if p.taken || g == nil || part == nil {
+	if p.unbound || g == nil || part == nil {
 		return
 	}
 	m.unbind(p)

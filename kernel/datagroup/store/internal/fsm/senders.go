@@ -7,7 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 )
 
-// numbered holds what the running Apply knows about the numbered appends of its entry.
+// numbered holds what the running Apply knows about the numbered appends of its entry. A node, the sender, numbers its
+// appends so that it can ask a later leader which of them were applied; see store.Sender.
 type numbered struct {
 	sections []entry.Appends
 	results  []BatchResult // by batch; only if there are sections

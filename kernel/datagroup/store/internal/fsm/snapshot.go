@@ -99,7 +99,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		}
 		for _, g := range t.groups {
 			s.groups = append(s.groups, groupSnapshot{
-				g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders,
+				g, g.spec.Limits, g.limitsRevision, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders,
 			})
 		}
 	}
@@ -414,7 +414,7 @@ func (m *Machine) decodeShareGroup(d *entry.Decoder, t *Topic) {
 	g.marks = Mark(row.Marks)
 	g.lastConsumer = row.LastConsumer
 	g.holders = convertIDs[kernel.ProcessID](row.Holders)
-	g.limited = row.LimitsRevision
+	g.limitsRevision = row.LimitsRevision
 	if limits != nil {
 		g.spec.Limits = limits
 		g.ttlHistory = history

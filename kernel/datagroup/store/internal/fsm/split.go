@@ -271,6 +271,8 @@ func (m *Machine) dropPartitions(t *Topic, selected func(*Partition) bool) {
 	}
 }
 
+// renameCopies gives the topics that both groups keep their SplitTopic.CopyID. It runs in the new group, during Load,
+// and is the only change of a Topic.ID.
 func (m *Machine) renameCopies(topics []*storepb.Split_Topic) {
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()

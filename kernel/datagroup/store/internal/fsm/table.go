@@ -38,7 +38,7 @@ type Partition struct {
 	Log      *log.Partition
 	Dispatch any // belongs to the Dispatcher
 
-	Replaced atomic.Bool // replaced by a checkpoint; the topic may still exist
+	Replaced atomic.Bool // replaced by a checkpoint or moved by a split; the topic may still exist
 	Arrivals TimeIndex   // maintained while a group has a message TTL
 	// Prioritized is an offset above all records with a priority. It is maintained while a
 	// group delivers by priority, and raised before those records become visible.
@@ -47,7 +47,7 @@ type Partition struct {
 	// The Dispatcher may then clear the field.
 	FirstOutcomes atomic.Pointer[Outcomes]
 
-	transactions *transactions // nil until the first transaction
+	transactions *transactions // nil until the first transaction, ForwardRange or gap of a Copy
 	outcomes     atomic.Pointer[Outcomes]
 	clockSteps   atomic.Pointer[[]ClockStep]
 	needed       atomic.Int64                   // see Needed
@@ -68,13 +68,13 @@ type ShareGroup struct {
 	Dispatch any         // belongs to the Dispatcher
 	Deleted  atomic.Bool // set before any event about the deletion
 
-	topic      *Topic
-	revision   uint64
-	limited    uint64 // revision of its limits
-	marks      Mark
-	spec       ShareGroupSpec // only Owner and Limits change
-	ttlHistory TTLHistory
-	boundCount int // records bound to sessions
+	topic          *Topic
+	revision       uint64
+	limitsRevision uint64 // catalog revision of spec.Limits
+	marks          Mark
+	spec           ShareGroupSpec // only Owner and Limits change
+	ttlHistory     TTLHistory
+	boundCount     int // records bound to sessions
 
 	lastConsumer uint64
 	holders      []kernel.ProcessID // replaced, never modified
@@ -171,7 +171,7 @@ func (s *ShareGroup) info() ShareGroupInfo {
 	return ShareGroupInfo{
 		ID:             s.ID,
 		Revision:       s.revision,
-		LimitsRevision: s.limited,
+		LimitsRevision: s.limitsRevision,
 		Marks:          s.marks,
 		LastConsumer:   s.lastConsumer,
 		Holders:        s.holders,

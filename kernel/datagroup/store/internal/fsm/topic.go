@@ -215,7 +215,7 @@ func (m *Machine) addGroup(t *Topic, id ShareGroupID, spec ShareGroupSpec, revis
 	g.topic = t
 	g.spec = spec
 	g.revision = revision
-	g.limited = revision
+	g.limitsRevision = revision
 	m.groups[id] = g
 	m.names[groupName{t.ID, spec.Address.Group}] = g
 	i, _ := t.searchGroup(id)
@@ -266,7 +266,7 @@ func (m *Machine) dropGroup(id ShareGroupID) {
 	m.emit(g.topic, Event{Kind: EventGroupDropped, Group: g})
 }
 
-// mark sets flags or the last consumer of a share group, unless a listed partition has grown meanwhile.
+// mark sets the flags, the last consumer or the holders of a share group, unless a listed partition has grown meanwhile.
 func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	var c storepb.Mark
 	decodeCommand(d, &c)

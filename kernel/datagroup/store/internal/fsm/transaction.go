@@ -32,7 +32,7 @@ type transactions struct {
 	unstable   int64           // the partition's part of Topic.Unstable, without that of queued events
 }
 
-// excludedRange is a commit marker or a run of aborted offsets.
+// excludedRange is a commit marker or a range of aborted offsets.
 type excludedRange struct {
 	log.OffsetRange
 	aborted bool
@@ -47,7 +47,8 @@ type MarkerTarget struct {
 	Subject string
 }
 
-// WriteMarkersCommand ends a transaction in the partitions that have not ended it.
+// WriteMarkersCommand ends a transaction in the partitions that have not ended it. number is the one that the
+// coordinator gave the transaction.
 func WriteMarkersCommand(targets []MarkerTarget, marker record.Marker, number uint64) []byte {
 	c := &storepb.WriteMarkers{Number: number}
 	for _, t := range targets {
@@ -64,7 +65,7 @@ func WriteMarkersCommand(targets []MarkerTarget, marker record.Marker, number ui
 func (m *Machine) transactionsOf(p *Partition) *transactions {
 	if p.transactions == nil {
 		o := new(Outcomes)
-		o.limit.Store(math.MaxInt64)
+		o.stableLimit.Store(math.MaxInt64)
 		m.initTransactions(p, new(transactions), o)
 	}
 	return p.transactions
@@ -100,7 +101,7 @@ func (ts *transactions) indexOpen(producerID int64) int {
 	return slices.IndexFunc(ts.open, func(t *transaction) bool { return t.producerID == producerID })
 }
 
-// addToTransaction adds a batch that is about to be linked at base to its producer's transaction.
+// addToTransaction adds a batch that is about to be appended at base to its producer's transaction.
 func (m *Machine) addToTransaction(p *Partition, base int64, batch []byte, number uint64, id []byte) {
 	ts := m.transactionsOf(p)
 	offsets := log.OffsetRange{First: base, Last: base + int64(record.LastOffsetDelta(batch))}
@@ -119,10 +120,10 @@ func (m *Machine) addToTransaction(p *Partition, base int64, batch []byte, numbe
 	t.offsets.add(offsets)
 	ts.open = append(ts.open, t)
 	p.needed.Store(ts.needed())
-	p.outcomes.Load().limit.Store(ts.firstOpen())
+	p.outcomes.Load().stableLimit.Store(ts.firstOpen())
 }
 
-// countUnstable keeps a batch that is about to be linked out of the topic's message counts, if it
+// countUnstable keeps a batch that is about to be appended out of the topic's message counts, if it
 // is a marker or follows an open transaction.
 func (p *Partition) countUnstable(batch []byte) {
 	if len(p.transactions.open) > 0 || record.IsControl(batch) {
@@ -165,7 +166,7 @@ func (m *Machine) endTransaction(p *Partition, marker record.Marker, target *sto
 	next := p.outcomes.Load().successor(offset)
 	exclude := func(r log.OffsetRange) {
 		ts.excluded = append(ts.excluded, excludedRange{r, !marker.Commit})
-		next.Above += r.Last - r.First + 1
+		next.ExcludedAhead += r.Last - r.First + 1
 	}
 	if i := ts.indexOpen(marker.ProducerID); i >= 0 {
 		t := ts.open[i]
@@ -180,12 +181,12 @@ func (m *Machine) endTransaction(p *Partition, marker record.Marker, target *sto
 	}
 	exclude(log.OffsetRange{First: offset, Last: offset})
 	ts.stabilize(next, min(ts.firstOpen(), offset+1))
-	next.limit.Store(ts.firstOpen())
+	next.stableLimit.Store(ts.firstOpen())
 	p.needed.Store(ts.needed())
 	p.outcomes.Store(next) // before link, which wakes the readers
 	m.link(p, offset, s)
 
-	unstable := offset + 1 - next.Below
+	unstable := offset + 1 - next.ListedEnd
 	m.emit(p.topic, Event{Kind: EventOutcomes, Partition: p, Outcomes: next, Offset: ts.unstable - unstable})
 	ts.unstable = unstable
 	m.noteForwarding(p)
@@ -193,18 +194,18 @@ func (m *Machine) endTransaction(p *Partition, marker record.Marker, target *sto
 
 // stabilize moves the excluded ranges below a new last stable offset to o, which is not shared yet.
 func (ts *transactions) stabilize(o *Outcomes, stable int64) {
-	if stable == o.Below {
+	if stable == o.ListedEnd {
 		return
 	}
 
-	o.Below = stable
+	o.ListedEnd = stable
 	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // before adding, so no new range is dropped
 	slices.SortFunc(ts.excluded, func(a, b excludedRange) int { return cmp.Compare(a.First, b.First) })
 
 	n := 0
 	for ; n < len(ts.excluded) && ts.excluded[n].First < stable; n++ {
 		r := ts.excluded[n]
-		o.Above -= r.Last - r.First + 1
+		o.ExcludedAhead -= r.Last - r.First + 1
 		if r.aborted {
 			o.aborted.add(r.OffsetRange)
 		} else {

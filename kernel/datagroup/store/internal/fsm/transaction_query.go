@@ -32,7 +32,7 @@ func (p *Partition) appendOpen(list []OpenTransaction) []OpenTransaction {
 	stable, o := p.Stable()
 	for _, t := range p.transactions.open {
 		open := p.describe(t)
-		open.Waiting = p.Log.End() - stable - o.Above
+		open.Waiting = p.Log.End() - stable - o.ExcludedAhead
 		list = append(list, open)
 	}
 	return list
@@ -120,7 +120,7 @@ func (m *Machine) Waiting(t *Topic) map[int32]Waiting {
 		}
 
 		stable, o := p.Stable()
-		w := Waiting{Messages: p.Log.End() - stable - o.Above, End: p.Log.End()}
+		w := Waiting{Messages: p.Log.End() - stable - o.ExcludedAhead, End: p.Log.End()}
 		for _, open := range p.transactions.open {
 			for r := range open.offsets.from(0) {
 				w.Messages -= r.Last - r.First + 1

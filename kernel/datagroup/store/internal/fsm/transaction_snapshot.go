@@ -14,7 +14,7 @@ import (
 // docs/internals/formats/checkpoint.md for the encoding.
 type transactionSnapshot struct {
 	partition PartitionID
-	outcomes  *Outcomes // immutable, so it is encoded later
+	outcomes  *Outcomes // encoded later, because its stored fields never change
 	encoded   []byte    // the transactions
 }
 
@@ -30,7 +30,7 @@ func appendTransactionSnapshots(b []byte, list []transactionSnapshot) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for _, s := range list {
 		b = binary.AppendUvarint(b, uint64(s.partition))
-		b = binary.AppendUvarint(b, uint64(s.outcomes.Below))
+		b = binary.AppendUvarint(b, uint64(s.outcomes.ListedEnd))
 		b = s.outcomes.aborted.appendTo(b)
 		b = s.outcomes.commits.appendTo(b)
 		b = append(b, s.encoded...)
@@ -89,7 +89,7 @@ func decodeTransactionList(d *entry.Decoder) (list []*transaction) {
 func (m *Machine) decodeTransactions(d *entry.Decoder) {
 	for n := d.CountOf(1); n > 0 && d.Err() == nil; n-- {
 		p := m.parts[PartitionID(d.Uint())]
-		o := &Outcomes{Below: d.Offset()}
+		o := &Outcomes{ListedEnd: d.Offset()}
 		o.aborted = decodeOffsetRanges(d)
 		o.commits = decodeOffsetRanges(d)
 		ts := new(transactions)
@@ -106,7 +106,7 @@ func (m *Machine) decodeTransactions(d *entry.Decoder) {
 		for k := d.CountOf(3); k > 0 && d.Err() == nil; k-- {
 			r := excludedRange{log.OffsetRange{First: d.Offset(), Last: d.Offset()}, d.Bool()}
 			ts.excluded = append(ts.excluded, r)
-			o.Above += r.Last - r.First + 1
+			o.ExcludedAhead += r.Last - r.First + 1
 		}
 
 		if p == nil || d.Err() != nil {
@@ -114,7 +114,7 @@ func (m *Machine) decodeTransactions(d *entry.Decoder) {
 			return
 		}
 
-		o.limit.Store(ts.firstOpen())
+		o.stableLimit.Store(ts.firstOpen())
 		ts.unstable = p.Log.End() - o.Stable(p.Log.End())
 		p.topic.Unstable.Add(ts.unstable)
 		m.initTransactions(p, ts, o)
