@@ -26,11 +26,12 @@ type appender struct {
 	lastMatched bool
 }
 
-// decision holds what, apart from its names, decides whether a message is stored.
+// decision holds what, apart from its names, decides whether a message is stored. wanted reads generation before it
+// takes matchMu, so a concurrent change of the subscriptions can only cause a needless search for the next message.
 type decision struct {
-	lists           *lists
-	generation      uint64
-	qos0, anyOnline bool
+	lists              *lists
+	generation         uint64
+	qos0, assumeOnline bool
 }
 
 var appenders = sync.Pool{New: func() any { return new(appender) }}
@@ -42,12 +43,12 @@ func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, 
 	if b == nil {
 		return false, false
 	}
-	if !b.exact.Load() {
+	if !b.allRegistered.Load() {
 		return true, true
 	}
 
 	l := b.lists
-	d := decision{l, l.generation.Load(), qos0, b.anyOnline()}
+	d := decision{l, l.generation.Load(), qos0, b.assumeOnline()}
 	if d != a.last || !bytes.Equal(a.names, a.lastNames) {
 		a.last = d
 		a.lastNames = append(a.lastNames[:0], a.names...)
@@ -56,7 +57,7 @@ func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, 
 		matches := a.matcher.match(l.index, names)
 		a.lastMatched = len(matches) > 0
 		for _, m := range matches {
-			a.lastWanted = a.lastWanted || l.wants(m.filter, qos0, d.anyOnline)
+			a.lastWanted = a.lastWanted || l.wants(m.filter, qos0, d.assumeOnline)
 		}
 		l.matchMu.RUnlock()
 	}

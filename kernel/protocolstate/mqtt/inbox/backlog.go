@@ -134,7 +134,7 @@ func (ib *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) 
 		}
 		s.skip(end)
 		b.discard(kernel.DiscardPurged, purged, s.clientID)
-		return b.commit([]kernel.KV{b.checkpoint(s)}, nil)
+		return b.commit([]kernel.KV{b.raiseFloorsAndEncode(s)}, nil)
 	})
 	return purged, err
 }

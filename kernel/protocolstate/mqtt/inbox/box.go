@@ -29,7 +29,7 @@ var errNoSpace = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "not enough
 // Changes are made in memory and proposed under mu, so the log has them in the same order. If a commit fails, the box
 // ends and a new box reads the stored state, as after a leader change.
 type box struct {
-	x        *Inboxes
+	inboxes  *Inboxes
 	cfg      *Config
 	store    *store.Replica
 	topic    kernel.TopicID
@@ -45,25 +45,25 @@ type box struct {
 	partition *store.Partition
 	termStart int64 // the end of the log when the box opened
 
-	blocked atomic.Bool // the indexer waits for a record
-	exact   atomic.Bool // lists has all subscriptions: they are registered, and no other box has any
+	blocked       atomic.Bool // the indexer waits for a record that it cannot read
+	allRegistered atomic.Bool // lists has all subscriptions: they are registered, and no other box has any
 
 	registered chan struct{}   // closed when all subscriptions are in lists
 	progress   kernel.Notifier // indexed has risen
 	sweepNow   chan struct{}
 
-	mu       sync.Mutex
-	sessions map[string]*session
-	moved    map[*session]bool    // the sessions whose floors are out of date; true if the stored cursor is out of date too
-	loading  *loadProgress        // nil once loaded
-	indexed  int64                // the lists have all earlier records; -1 until loaded
-	stalled  []*consumer          // the consumers that wait for the lease, the end of a pause or a readable log
-	passed   []kernel.OffsetRange // the unreadable ranges that were skipped, ascending; see unreadable.go
-	saver    saver
-	widest   int   // the most subscriptions that a session has had
-	largest  usage // no session has more stored entries, as of the sweeper's last scan
-	added    bool  // a block was added since the sweeper's last scan
-	grown    bool  // that scan, or an earlier one, found blocks that the limiter has not seen
+	mu          sync.Mutex
+	sessions    map[string]*session
+	staleFloors map[*session]cursorState // the sessions whose floors the next sweep must update
+	loading     *loadProgress            // nil once loaded
+	indexed     int64                    // the lists have all earlier records; -1 until loaded
+	stalled     []*consumer              // the consumers that wait for the lease, the end of a pause or a readable log
+	passed      []kernel.OffsetRange     // the unreadable ranges that the indexer has passed, ascending; see unreadable.go
+	saver       saver
+	widest      int   // the most subscriptions that a session has had
+	largest     usage // no session has more stored entries, as of the sweeper's last scan
+	added       bool  // a block was added since the sweeper's last scan
+	grown       bool  // that scan, or an earlier one, found blocks that the limiter has not seen
 
 	watermark    atomic.Int64 // the blocks have all earlier records that are needed
 	storedBytes  atomic.Int64 // the sum of filter.bytes
@@ -73,9 +73,17 @@ type box struct {
 	uncovered    atomic.Bool // the superset lacks a stored subscription
 }
 
+// cursorState says whether the cursor of a session in box.staleFloors must be stored before its floors may rise.
+type cursorState bool
+
+const (
+	cursorProposed cursorState = false // its write is proposed, and is up to date unless session.dirty is set
+	cursorChanged  cursorState = true  // a delivery or a claim may have changed it since its last write
+)
+
 func newBox(ib *Inboxes, topic *kernel.Topic) *box {
 	b := &box{
-		x:          ib,
+		inboxes:    ib,
 		cfg:        &ib.service.cfg,
 		store:      ib.leader.Store(),
 		topic:      topic.ID,
@@ -85,12 +93,12 @@ func newBox(ib *Inboxes, topic *kernel.Topic) *box {
 		registered: make(chan struct{}),
 		sweepNow: make(chan struct{},
 			1),
-		lists:    newLists(ib.service.cfg.QueueQoS0),
-		sessions: make(map[string]*session),
-		moved:    make(map[*session]bool),
-		loading:  &loadProgress{early: make(map[string]struct{})},
-		indexed:  -1,
-		restores: ib.service.cfg.View.State().Restores(),
+		lists:       newLists(ib.service.cfg.QueueQoS0),
+		sessions:    make(map[string]*session),
+		staleFloors: make(map[*session]cursorState),
+		loading:     &loadProgress{early: make(map[string]struct{})},
+		indexed:     -1,
+		restores:    ib.service.cfg.View.State().Restores(),
 	}
 	b.ctx, b.fail = context.WithCancelCause(ib.leader.Context())
 	return b
@@ -108,7 +116,7 @@ func (b *box) run() error {
 		(&sweeper{box: b}).run()
 	}
 
-	b.exact.Store(false)
+	b.allRegistered.Store(false)
 	workers.Wait()
 	var consumers []*consumer
 
@@ -171,9 +179,11 @@ func (b *box) end() int64 {
 	return end
 }
 
-// anyOnline reports whether the consumers of the previous leader or box may still rejoin, so that
-// any session may be online.
-func (b *box) anyOnline() bool { return b.x.rejoining.Load() > 0 || !b.x.leader.ClaimPeriodOver() }
+// assumeOnline reports whether the consumers of the previous leader or box may still rejoin, so that
+// every session must be treated as online.
+func (b *box) assumeOnline() bool {
+	return b.inboxes.rejoining.Load() > 0 || !b.inboxes.leader.ClaimPeriodOver()
+}
 
 func (b *box) discard(reason kernel.DiscardReason, n int64, clientID string) {
 	b.cfg.Discards.Add(reason, n, kernel.DiscardSource{Tenant: b.tenant, Client: clientID})
@@ -205,7 +215,7 @@ func (b *box) commit(writes, more []kernel.KV) error {
 			chunk = append(chunk, more...)
 		}
 		var wait func(context.Context) error
-		wait, err = b.store.BeginPut(b.x.leader.Term(), chunk)
+		wait, err = b.store.BeginPut(b.inboxes.leader.Term(), chunk)
 		waits = append(waits, wait)
 	}
 
@@ -276,8 +286,8 @@ func (b *box) done(s *session) {
 
 // evict removes a session from memory if it is not needed there. The caller holds mu.
 func (b *box) evict(s *session) {
-	if _, moved := b.moved[s]; s.users == 0 && !s.online && s.consumer == nil &&
-		!s.dirty && !moved && b.sessions[s.clientID] == s {
+	if _, stale := b.staleFloors[s]; s.users == 0 && !s.online && s.consumer == nil &&
+		!s.dirty && !stale && b.sessions[s.clientID] == s {
 		delete(b.sessions, s.clientID)
 	}
 }
@@ -291,18 +301,19 @@ func (b *box) register(s *session) {
 	})
 }
 
-// checkpoint returns the write of a session's cursor, and updates its floors. The caller holds mu,
-// and proposes the write before it releases mu.
-func (b *box) checkpoint(s *session) kernel.KV {
+// raiseFloorsAndEncode updates a session's floors, and returns the write of its cursor. The caller holds mu, and
+// proposes the write before it releases mu, so that no trim that the new floors allow is committed before the cursor.
+func (b *box) raiseFloorsAndEncode(s *session) kernel.KV {
 	b.raiseFloors(s)
 	return b.cursorWrite(s)
 }
 
-// raiseFloors updates the floors of a session whose cursor is stored. The caller holds mu.
+// raiseFloors updates the floors of a session from its cursor. The caller holds mu, and the cursor must be proposed
+// by the time mu is released.
 func (b *box) raiseFloors(s *session) {
 	s.eachFloor(b.lists, b.lists.setFloor)
 	s.shrink()
-	delete(b.moved, s)
+	delete(b.staleFloors, s)
 }
 
 func (b *box) cursorWrite(s *session) kernel.KV {

@@ -39,7 +39,7 @@ type bypass struct {
 // deliver passes a record to all sessions that want it. If one session cannot take the record now, no session gets it,
 // and deliver returns false.
 func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel.Record) bool {
-	if b.cfg.QueueQoS0 || !b.exact.Load() || record.EncodedSize(r) >= kernel.LargeDelivery {
+	if b.cfg.QueueQoS0 || !b.allRegistered.Load() || record.EncodedSize(r) >= kernel.LargeDelivery {
 		return false
 	}
 
@@ -58,7 +58,7 @@ func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel
 			b.discard(kernel.DiscardDeleted, 1, "")
 		} else {
 			c.to.Deliver(p.batch[:])
-			b.x.service.delivered.Add(1)
+			b.inboxes.service.delivered.Add(1)
 		}
 		c.busy.Unlock()
 	}
@@ -73,8 +73,8 @@ func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
 	defer b.mu.Unlock()
 	defer func() { clear(p.subscriptions) }()
 
-	mayDeliver := b.err() == nil && !b.x.paused.Load() && b.store.HasLease()
-	if !mayDeliver || b.anyOnline() || b.indexed < b.end() || !p.findSubscriptions(b.lists, m.match(b.lists.index, names)) {
+	mayDeliver := b.err() == nil && !b.inboxes.paused.Load() && b.store.HasLease()
+	if !mayDeliver || b.assumeOnline() || b.indexed < b.end() || !p.findSubscriptions(b.lists, m.match(b.lists.index, names)) {
 		return false
 	}
 

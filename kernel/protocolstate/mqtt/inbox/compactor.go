@@ -30,7 +30,7 @@ type compactor struct {
 // run compacts the log until the box ends. It also does the other slow work of the box: it retries unreadable records,
 // applies the limits of sessions, and rebuilds the superset.
 func (c *compactor) run() {
-	coverage := c.x.coverageOf(c.tenant)
+	coverage := c.inboxes.coverageOf(c.tenant)
 	limiter := &limiter{box: c.box}
 	var next time.Time // of a compaction
 	for kernel.Sleep(c.ctx, compactInterval) {
@@ -45,8 +45,8 @@ func (c *compactor) run() {
 			err = coverage.maintain(c.box)
 		}
 		if err != nil && c.ctx.Err() == nil && !kernel.UnavailableOrUnknown(err) {
-			c.x.leader.TenantTasks(c.tenant).Report(compactTask, err)
-			c.x.service.warnings.Warn().Err(err).Str("vhost", c.tenant).
+			c.inboxes.leader.TenantTasks(c.tenant).Report(compactTask, err)
+			c.inboxes.service.warnings.Warn().Err(err).Str("vhost", c.tenant).
 				Msg("failed to free the space of MQTT session messages; will retry")
 		}
 	}
@@ -78,7 +78,7 @@ func (c *compactor) compact() (scanned time.Duration, err error) {
 	if len(c.live) == 0 || (len(c.live) == 1 && c.live[0].First <= start && c.live[0].Last == end-1) {
 		return scanned, nil
 	}
-	return scanned, c.store.Retain(c.ctx, c.x.leader.Term(), c.partition.ID(), end, c.live)
+	return scanned, c.store.Retain(c.ctx, c.inboxes.leader.Term(), c.partition.ID(), end, c.live)
 }
 
 // liveRanges returns the offsets below end that are in a block, and those that the indexer has skipped as unreadable.

@@ -142,7 +142,7 @@ func (c *consumer) claim(r kernel.RecordID) bool {
 		return false
 	}
 
-	c.box.moved[s] = true
+	c.box.staleFloors[s] = cursorChanged
 	return s.claim(position{r.Offset, r.Partition})
 }
 
@@ -171,11 +171,11 @@ func (c *consumer) wake() {
 func (c *consumer) run() {
 	b := c.box
 	for again := true; again; {
-		b.x.readers <- struct{}{}
+		b.inboxes.readers <- struct{}{}
 		co := couriers.Get().(*courier)
 		co.deliver(c, nil)
 		couriers.Put(co)
-		<-b.x.readers
+		<-b.inboxes.readers
 
 		b.mu.Lock()
 		again = c.runnable()
@@ -321,7 +321,7 @@ func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err 
 
 // BindQoS2 implements datagroup.Consumer.
 func (c *consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	c.changeFlow(&outcome{packetID: id.PacketID, bind: true}, func(s *session) error {
+	c.changeFlow(&qos2Result{packetID: id.PacketID, bind: true}, func(s *session) error {
 		switch {
 		case s.subscription(partition) == nil:
 			// UNSUBSCRIBE has just discarded the delivery. The packet ID stays in use until the client completes it.
@@ -335,7 +335,7 @@ func (c *consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 
 // AcceptQoS2 implements datagroup.Consumer.
 func (c *consumer) AcceptQoS2(id kernel.QoS2ID, _ int32, _ int64) {
-	c.changeFlow(&outcome{packetID: id.PacketID}, func(s *session) error {
+	c.changeFlow(&qos2Result{packetID: id.PacketID}, func(s *session) error {
 		s.receive(id)
 		c.countCompletion()
 		return nil
@@ -355,9 +355,9 @@ func (c *consumer) CompleteQoS2(id kernel.QoS2ID) {
 	})
 }
 
-// changeFlow applies a QoS 2 call, unless the attachment has ended. Its outcome, if o is not nil,
+// changeFlow applies a QoS 2 call, unless the attachment has ended. Its result, if r is not nil,
 // is reported after the next commit.
-func (c *consumer) changeFlow(o *outcome, change func(*session) error) {
+func (c *consumer) changeFlow(r *qos2Result, change func(*session) error) {
 	b, s := c.box, c.session
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -369,9 +369,9 @@ func (c *consumer) changeFlow(o *outcome, change func(*session) error) {
 		b.saveSoon(s)
 	}
 
-	if o != nil {
-		o.consumer = c
-		o.err = err
-		b.reportAfterSave(*o)
+	if r != nil {
+		r.consumer = c
+		r.err = err
+		b.reportAfterSave(*r)
 	}
 }

@@ -50,7 +50,7 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 	stalled := err != nil || readErr != nil
 	switch flow, limited := c.to.(kernel.FlowController); {
 	case len(co.batch) == 0:
-	case b.x.paused.Load() || !b.store.HasLease():
+	case b.inboxes.paused.Load() || !b.store.HasLease():
 		stalled = true
 		done = 0
 	case limited && size >= kernel.LargeDelivery && !flow.Admit(len(co.batch), size):
@@ -60,7 +60,7 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 			c.countRetry(first.Record)
 		}
 		c.to.Deliver(co.batch)
-		b.x.service.delivered.Add(uint64(len(co.batch)))
+		b.inboxes.service.delivered.Add(uint64(len(co.batch)))
 	}
 	clear(co.views)
 	clear(co.batch)
@@ -73,7 +73,7 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 // first. The caller holds box.mu, which may be released meanwhile.
 func (co *courier) pick(c *consumer) error {
 	b, s := c.box, c.session
-	b.moved[s] = true
+	b.staleFloors[s] = cursorChanged
 	limit := min(c.credit, roundRecords)
 	if s.counts[released] > 0 {
 		co.pickReleased(s, limit)
@@ -105,7 +105,7 @@ func (co *courier) pick(c *consumer) error {
 			if err != nil || !c.runnable() || s.counts[released] > 0 {
 				return err
 			}
-			b.moved[s] = true
+			b.staleFloors[s] = cursorChanged
 			s.refill(sub, entries)
 		}
 	}
@@ -316,7 +316,7 @@ func (b *box) stall(c *consumer) {
 }
 
 func (b *box) resumeStalled() {
-	if b.ctx.Err() == nil && (b.x.paused.Load() || !b.store.HasLease()) {
+	if b.ctx.Err() == nil && (b.inboxes.paused.Load() || !b.store.HasLease()) {
 		time.AfterFunc(stallPause, b.resumeStalled)
 		return
 	}

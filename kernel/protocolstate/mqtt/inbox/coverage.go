@@ -21,9 +21,10 @@ const (
 // of patterns in the catalog, by which every node decides which publishes to send to the inbox topic; see package
 // superset.
 type coverage struct {
-	x      *Inboxes
-	tenant string
-	// subscribing is held for reading from cover until the subscriptions are stored.
+	inboxes *Inboxes
+	tenant  string
+	// subscribing is held for reading from cover until the subscriptions are stored. A rebuild takes it for writing to
+	// set recent, so each subscription is either stored before the rebuild reads them or added to recent.
 	subscribing sync.RWMutex
 	changing    chan struct{} // semaphore of a change to the catalog
 	nextRebuild time.Time     // used by maintain
@@ -64,7 +65,7 @@ func (c *coverage) cover(ctx context.Context, filters []string) (topic kernel.To
 
 // covers reports whether the filters need no change. The caller holds mu.
 func (c *coverage) covers(filters []string) bool {
-	_, exists := c.x.service.cfg.View.State().TopicByID(c.topic)
+	_, exists := c.inboxes.service.cfg.View.State().TopicByID(c.topic)
 	return exists && c.set != nil && !slices.ContainsFunc(filters, func(f string) bool { return !c.set.Covers(f) })
 }
 
@@ -85,7 +86,7 @@ func (c *coverage) endChange() { <-c.changing }
 // change replaces the superset with the result of next. The caller holds mu, which is released
 // meanwhile, and has called beginChange.
 func (c *coverage) change(ctx context.Context, next func(current []string) []string) (err error) {
-	l := c.x.leader
+	l := c.inboxes.leader
 	known := c.set != nil
 	c.mu.Unlock()
 
@@ -97,11 +98,12 @@ func (c *coverage) change(ctx context.Context, next func(current []string) []str
 
 	if err == nil {
 		var current []string
-		if old, ok := c.x.topicOf(c.tenant); ok {
+		if old, ok := c.inboxes.topicOf(c.tenant); ok {
 			current = old.Filters
 		}
 		leads := func() bool { return l.Context().Err() == nil && l.Store().HasLease() }
-		topic, revision, err = c.x.service.cfg.Topology.SetInboxFilters(ctx, c.tenant, l.Location().Group, next(current), leads)
+		topic, revision, err = c.inboxes.service.cfg.Topology.SetInboxFilters(ctx, c.tenant, l.Location().Group,
+			next(current), leads)
 	}
 
 	c.mu.Lock()
@@ -153,7 +155,7 @@ func (c *coverage) replace(b *box, list []string) error {
 	defer c.endChange()
 
 	list = slices.Compact(slices.Sorted(slices.Values(append(list, c.recent.List()...))))
-	old, ok := c.x.topicOf(c.tenant)
+	old, ok := c.inboxes.topicOf(c.tenant)
 	if !ok || old.ID != b.topic {
 		return nil
 	}

@@ -38,13 +38,14 @@ type delivery struct {
 	spare bool // held, but not delivered, because the consumer has another copy; not stored
 }
 
-// cursor is a session's progress through its messages.
+// cursor is a session's progress through its messages. An attachment is one connection's use of the session, from
+// Inboxes.Attach until Detach or an Attach with a higher epoch. It is stored, so it survives a leader change.
 type cursor struct {
-	epoch      uint64
-	attached   bool
-	since      int64 // the end of the log when the attachment began
-	sentEnd    int64 // earlier offsets may have reached the client, even if they are not pending
-	lastNumber int32 // of the newest subscription
+	epoch      uint64 // session epoch of the latest attachment
+	attached   bool   // that attachment has not ended
+	since      int64  // the end of the log when the attachment began
+	sentEnd    int64  // earlier offsets may have reached the client, even if they are not pending
+	lastNumber int32  // of the newest subscription
 
 	// Deliveries before next are settled unless they are in pending, which is sorted. Those from
 	// next on are in pending only if a consumer has claimed them after a leader change.
@@ -52,7 +53,7 @@ type cursor struct {
 	pending []delivery
 	counts  [settled + 1]int32 // of pending, by state
 
-	flows map[uint16]kernel.QoS2Delivery // by packet ID
+	flows map[uint16]kernel.QoS2Delivery // the outbound QoS 2 deliveries that are not complete, by packet ID
 
 	// oneCopy says that the last consumer gets only one of the deliveries of an offset, if several subscriptions match.
 	// The other deliveries are "spare": they are settled with the delivered copy, and take its place if its

@@ -220,7 +220,7 @@ func (ib *Inboxes) coverageOf(tenant string) *coverage {
 	defer ib.mu.Unlock()
 	c := ib.coverages[tenant]
 	if c == nil {
-		c = &coverage{x: ib, tenant: tenant, changing: make(chan struct{}, 1)}
+		c = &coverage{inboxes: ib, tenant: tenant, changing: make(chan struct{}, 1)}
 		ib.coverages[tenant] = c
 	}
 	return c

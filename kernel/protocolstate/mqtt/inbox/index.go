@@ -41,7 +41,7 @@ type filter struct {
 type audience struct {
 	all      int32
 	queueing int32 // those that keep messages while their session is offline
-	linked   int32
+	linked   int32 // those with Subscription.Linked
 	online   int32
 }
 

@@ -99,7 +99,7 @@ func (ix *indexer) index(next int64) {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
 
-	anyOnline := ix.anyOnline()
+	assumeOnline := ix.assumeOnline()
 	var previous, previousKey []byte
 	var matches []match
 	for i := range ix.views {
@@ -113,7 +113,7 @@ func (ix *indexer) index(next int64) {
 
 		for _, m := range matches {
 			// After a leader change, a list may have records beyond the watermark.
-			if e.offset < max(m.end, m.floor) || (e.qos0 && !ix.lists.wants(m.filter, true, anyOnline)) {
+			if e.offset < max(m.end, m.floor) || (e.qos0 && !ix.lists.wants(m.filter, true, assumeOnline)) {
 				continue
 			}
 			e.plain = m.plain

@@ -48,10 +48,10 @@ type limiter struct {
 	next time.Time
 
 	// These are valid during a pass.
-	now    int64
-	parts  int64 // spans that add up to a limit
-	shared map[filterKey][]span
-	cached int // spans in shared
+	now           int64
+	spansPerLimit int64 // see minSpans
+	shared        map[filterKey][]span
+	cached        int // spans in shared
 }
 
 // run makes a pass over the sessions if one is due.
@@ -60,7 +60,7 @@ func (l *limiter) run() error {
 	l.mu.Lock()
 	due := l.grown && l.widest > 1 && l.cfg.exceeds(l.largest) && !began.Before(l.next)
 	l.grown = l.grown && !due
-	l.parts = int64(max(minSpans, spansPerFilter*l.widest))
+	l.spansPerLimit = int64(max(minSpans, spansPerFilter*l.widest))
 	l.mu.Unlock()
 
 	if !due {
@@ -161,7 +161,7 @@ func (l *limiter) spansOf(f *filter) ([]span, error) {
 		}
 		one := usage{1, int64(e.size)}
 		if n := len(spans); n > 0 {
-			if sum := spans[n-1].plus(one); !l.cfg.exceeds(usage{sum.entries * l.parts, sum.bytes * l.parts}) {
+			if sum := spans[n-1].plus(one); !l.cfg.exceeds(usage{sum.entries * l.spansPerLimit, sum.bytes * l.spansPerLimit}) {
 				spans[n-1].usage = sum
 				return
 			}

@@ -47,10 +47,10 @@ func (l *lists) queuesAt(s *subscription, offset int64) bool {
 	return l.queues(s) || offset < s.queuedEnd
 }
 
-// wants reports whether a message must be kept for a filter. anyOnline says that every session may
+// wants reports whether a message must be kept for a filter. assumeOnline says that every session may
 // be online.
-func (l *lists) wants(f *filter, qos0, anyOnline bool) bool {
-	return anyOnline || f.online > 0 || (f.queueing > 0 && (!qos0 || l.queueQoS0))
+func (l *lists) wants(f *filter, qos0, assumeOnline bool) bool {
+	return assumeOnline || f.online > 0 || (f.queueing > 0 && (!qos0 || l.queueQoS0))
 }
 
 func (l *lists) count(s *subscription, delta int32) {

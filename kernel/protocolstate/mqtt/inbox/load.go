@@ -32,7 +32,7 @@ func (p *loadProgress) pass(clientID string) bool {
 
 // load opens the log and reads the stored state. It returns the watermark.
 func (b *box) load() (watermark int64, err error) {
-	l := b.x.leader
+	l := b.inboxes.leader
 	if b.partition, err = l.Partition(b.topic, 0); err != nil {
 		return 0, err
 	}
@@ -104,7 +104,7 @@ func (b *box) loadSessions() error {
 	defer b.mu.Unlock()
 
 	b.loading = nil
-	b.exact.Store(true)
+	b.allRegistered.Store(true)
 	close(b.registered)
 	return nil
 }
@@ -126,7 +126,7 @@ func (b *box) loadBlocks() error {
 
 	for len(orphans) > 0 && err == nil && b.writable() == nil {
 		n := chunkLength(orphans)
-		err = b.x.leader.Put(b.ctx, orphans[:n])
+		err = b.inboxes.leader.Put(b.ctx, orphans[:n])
 		orphans = orphans[n:]
 	}
 	return err

@@ -8,7 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// change calls fn under box.mu with a session that has an inbox. If the session has no inbox, change only commits more.
+// change calls fn under box.mu with a session that has an inbox. If the session has no inbox, change only commits more,
+// the caller's own writes; see Inboxes.
 func (ib *Inboxes) change(ctx context.Context, n Name, more []kernel.KV, fn func(*box, *session) error) error {
 	b, err := ib.tenantBox(ctx, n.Tenant)
 	if err != nil {
@@ -62,7 +63,7 @@ func (ib *Inboxes) Attach(ctx context.Context, n Name, epoch uint64, more []kern
 			state.Topic = b.topic
 			state.Revision = b.cfg.View.State().Revision()
 		}
-		return b.commit([]kernel.KV{b.checkpoint(s)}, more)
+		return b.commit([]kernel.KV{b.raiseFloorsAndEncode(s)}, more)
 	})
 	replaced.end(errFenced)
 	return state, err
@@ -132,7 +133,7 @@ func (ib *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
 			b.saveSoon(s)
 			return err
 		}
-		return b.commit([]kernel.KV{b.checkpoint(s)}, more)
+		return b.commit([]kernel.KV{b.raiseFloorsAndEncode(s)}, more)
 	})
 	ended.end(errFenced)
 	return err
@@ -213,7 +214,7 @@ func (ib *Inboxes) Subscribe(
 		}
 
 		writes[0] = b.cursorWrite(s) // first, because no subscription is stored without it
-		b.moved[s] = false
+		b.staleFloors[s] = cursorProposed
 		return b.commit(writes, more)
 	})
 	replaced.end(errFenced)
@@ -262,7 +263,7 @@ func (b *box) replaceSubscription(s *session, sub *subscription, spec Subscripti
 // replaceOptions gives a part of a subscription the options of spec. The caller holds mu.
 func (b *box) replaceOptions(s *session, sub *subscription, spec Subscription) {
 	queued := b.lists.queues(sub)
-	if !b.lists.queuesAt(sub, sub.floor) { // it had no claim to earlier messages
+	if !b.lists.queuesAt(sub, sub.floor) { // it did not keep the messages from before this attachment
 		sub.start = max(sub.start, s.since)
 	}
 	b.lists.replace(sub, spec)
@@ -316,7 +317,7 @@ func (ib *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mo
 
 		s.discard(func(d *delivery) bool { return removed[d.number] != nil })
 		s.consumer.wake() // another subscription may take over a message
-		b.moved[s] = false
+		b.staleFloors[s] = cursorProposed
 		if err := b.commit(append(writes, b.cursorWrite(s)), more); err != nil {
 			return err
 		}
@@ -430,7 +431,7 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 		subs = append(subs, s.subs...)
 		s.exists = false
 		s.subs = nil
-		delete(b.moved, s)
+		delete(b.staleFloors, s)
 	}
 
 	// The writes have no values, so they delete their keys.

@@ -12,22 +12,26 @@ import (
 // saveDelay is how long acks wait so that they share a commit.
 const saveDelay = 10 * time.Millisecond
 
-// saver stores the cursors that acks and QoS 2 calls have changed.
+// saver stores the cursors that acks and QoS 2 calls have changed. A session's cursor determines its floors: for each
+// subscription, the lowest offset that it still needs. The sweeper removes what lies below the floors, so they rise only
+// with or after the proposal of the cursor; see invariant 4 in DESIGN.md.
 type saver struct {
-	round sync.Mutex // held by saveAll; acquired before box.mu
+	// round is held by saveAll, so that a call that finds no dirty session still waits for the commit of an earlier
+	// call. It is acquired before box.mu.
+	round sync.Mutex
 
 	// box.mu guards these.
-	dirty    []*session
-	outcomes []outcome
-	timed    bool // a timer will call saveAll
-	urgent   bool // a goroutine will call saveAll
+	dirty   []*session
+	results []qos2Result
+	timed   bool // a timer will call saveAll
+	urgent  bool // a goroutine will call saveAll
 }
 
-// outcome is a QoS 2 call that waits for a commit.
-type outcome struct {
+// qos2Result is the result of a QoS 2 call, which the consumer's kernel.QoS2Receiver gets once the cursor is committed.
+type qos2Result struct {
 	consumer *consumer
 	packetID uint16
-	bind     bool
+	bind     bool // the call is BindQoS2, which precedes the PUBLISH; otherwise it is AcceptQoS2, which precedes the PUBREL
 	err      error
 }
 
@@ -47,9 +51,9 @@ func (b *box) saveAfter(delay time.Duration) {
 	}
 }
 
-// reportAfterSave starts a commit at once, and reports o after it. The caller holds mu.
-func (b *box) reportAfterSave(o outcome) {
-	b.saver.outcomes = append(b.saver.outcomes, o)
+// reportAfterSave starts a commit at once, and reports r after it. The caller holds mu.
+func (b *box) reportAfterSave(r qos2Result) {
+	b.saver.results = append(b.saver.results, r)
 	if !b.saver.urgent {
 		b.saver.urgent = true
 		go b.saveInBackground()
@@ -71,7 +75,7 @@ func (b *box) awaitSave(ctx context.Context) error {
 	}
 }
 
-// saveAll returns when the changes to all cursors so far are committed.
+// saveAll commits the cursors of all sessions that were passed to saveSoon so far, and then reports the waiting results.
 func (b *box) saveAll() error {
 	v := &b.saver
 	v.round.Lock()
@@ -80,22 +84,24 @@ func (b *box) saveAll() error {
 	b.mu.Lock()
 	v.timed = false
 	v.urgent = false
-	outcomes := v.outcomes
-	v.outcomes = nil
+	results := v.results
+	v.results = nil
 	err := b.err()
 	if len(v.dirty) > 0 {
 		err = b.saveDirty()
 	}
 
-	for i := range outcomes {
-		o := &outcomes[i]
-		o.err = cmp.Or(o.err, err)
-		if o.err == nil && o.bind && o.consumer.session.epoch != o.consumer.epoch {
-			o.err = errFenced // the next connection sends it
+	for i := range results {
+		r := &results[i]
+		r.err = cmp.Or(r.err, err)
+		if r.err == nil && r.bind && r.consumer.session.epoch != r.consumer.epoch {
+			// A newer connection has taken over the session since the call. It got this packet ID from Attach and
+			// sends the PUBLISH, so the old connection must not.
+			r.err = errFenced
 		}
 	}
 	b.mu.Unlock()
-	report(outcomes)
+	report(results)
 	return err
 }
 
@@ -113,9 +119,9 @@ func (b *box) saveDirty() error {
 	return b.saveSessions(dirty, func(s *session) (kernel.KV, bool) {
 		s.dirty = false
 		if !s.online { // Raise the floors now, so that the session can leave memory. The sweeper may be far behind.
-			return b.checkpoint(s), true
+			return b.raiseFloorsAndEncode(s), true
 		}
-		b.moved[s] = false
+		b.staleFloors[s] = cursorProposed
 		return b.cursorWrite(s), true
 	})
 }
@@ -128,6 +134,8 @@ func (b *box) saveSessions(sessions []*session, write func(*session) (kernel.KV,
 		n := 0
 		for size := 0; n < min(len(sessions), commitKeys) && size < commitBytes; n++ {
 			s := sessions[n]
+			// Keep the session in memory until its write is committed. If it were evicted while commit has released mu,
+			// use could read the previous cursor from the store.
 			s.users++
 			if !s.exists || b.sessions[s.clientID] != s {
 				continue
@@ -151,23 +159,23 @@ func (b *box) saveSessions(sessions []*session, write func(*session) (kernel.KV,
 	return nil
 }
 
-// report calls the receivers, once for each run of equal outcomes.
-func report(outcomes []outcome) {
+// report calls the receivers, once for each run of equal results.
+func report(results []qos2Result) {
 	var ids []uint16
-	for i, o := range outcomes {
-		ids = append(ids, o.packetID)
-		if i+1 < len(outcomes) {
-			if next := outcomes[i+1]; next.consumer == o.consumer && next.bind == o.bind && next.err == nil && o.err == nil {
+	for i, r := range results {
+		ids = append(ids, r.packetID)
+		if i+1 < len(results) {
+			if next := results[i+1]; next.consumer == r.consumer && next.bind == r.bind && next.err == nil && r.err == nil {
 				continue
 			}
 		}
 
-		switch to, ok := o.consumer.to.(kernel.QoS2Receiver); {
+		switch to, ok := r.consumer.to.(kernel.QoS2Receiver); {
 		case !ok:
-		case o.bind:
-			to.Bound(ids, o.err)
+		case r.bind:
+			to.Bound(ids, r.err)
 		default:
-			to.Received(ids, o.err)
+			to.Received(ids, r.err)
 		}
 		ids = ids[:0]
 	}

@@ -59,7 +59,7 @@ func (sw *sweeper) sweep() error {
 
 	sw.previous = sw.indexed
 	now := kernel.ExpiryTime(sw.cfg.Now().UnixMilli())
-	busy := len(sw.moved)+len(sw.lists.raised) > 0 || watermark > sw.watermark.Load()
+	busy := len(sw.staleFloors)+len(sw.lists.raised) > 0 || watermark > sw.watermark.Load()
 	if !busy && !sw.changed && now < sw.nextDue {
 		return nil
 	}
@@ -100,11 +100,11 @@ func (sw *sweeper) sweep() error {
 	return nil
 }
 
-// updateFloors stores the cursors that have moved, and raises their floors.
+// updateFloors raises the floors of the sessions in staleFloors, and stores those of their cursors that have changed.
 func (sw *sweeper) updateFloors() error {
-	return sw.saveSessions(slices.Collect(maps.Keys(sw.moved)), func(s *session) (kernel.KV, bool) {
-		if sw.moved[s] || s.dirty {
-			return sw.checkpoint(s), true
+	return sw.saveSessions(slices.Collect(maps.Keys(sw.staleFloors)), func(s *session) (kernel.KV, bool) {
+		if sw.staleFloors[s] == cursorChanged || s.dirty {
+			return sw.raiseFloorsAndEncode(s), true
 		}
 		sw.raiseFloors(s)
 		return kernel.KV{}, false
@@ -165,7 +165,7 @@ func (sw *sweeper) storeTails(watermark int64) error {
 func (sw *sweeper) needed(f *filter, end int64) []entry {
 	sw.lists.refreshFloor(f)
 	entries := sw.lists.tails[f].between(f.floor, end)
-	if sw.cfg.QueueQoS0 || sw.anyOnline() || !slices.ContainsFunc(entries, func(e entry) bool { return e.qos0 }) {
+	if sw.cfg.QueueQoS0 || sw.assumeOnline() || !slices.ContainsFunc(entries, func(e entry) bool { return e.qos0 }) {
 		return entries
 	}
 	floor := sw.lists.onlineFloor(f)
@@ -315,7 +315,7 @@ func (sw *sweeper) dropHead(f *filter, entries []entry, now int64) []entry {
 	for ; len(entries) > 0; entries = entries[1:] {
 		switch e := &entries[0]; {
 		case e.offset < f.floor:
-		case e.qos0 && !sw.lists.wants(f, true, sw.anyOnline()):
+		case e.qos0 && !sw.lists.wants(f, true, sw.assumeOnline()):
 		case e.expired(now):
 			expired = append(expired, e.offset)
 		case sw.oversized(f, now) || sw.tooOldAt(e) <= now:

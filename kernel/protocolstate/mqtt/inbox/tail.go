@@ -14,7 +14,7 @@ type entry struct {
 	time    int64 // when it was indexed, in ms
 	expires int64 // in ms, or 0
 	size    int32
-	plain   bool // only linked subscriptions get it
+	plain   bool // only subscriptions with Linked get it; see kernel.InboxName.Plain
 	qos0    bool // it was published with QoS 0
 }
 

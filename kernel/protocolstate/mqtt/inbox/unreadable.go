@@ -155,17 +155,17 @@ func (b *box) shrinkPassed(r kernel.OffsetRange) {
 	}
 }
 
-// outcomes is the kernel.Completion of up to roundRecords appends.
-type outcomes chan error
+// appendResults is the kernel.Completion of up to roundRecords appends.
+type appendResults chan error
 
-func (o outcomes) Completed(_ uint64, res kernel.Result) { o <- res.Err }
-func (o outcomes) Flush()                                {}
+func (r appendResults) Completed(_ uint64, res kernel.Result) { r <- res.Err }
+func (r appendResults) Flush()                                {}
 
 // appendAgain appends the first records of a stored range, as far as they can be read, and returns the offset at
 // which the range then begins. If an append fails, it ends the box and returns -1.
 func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
 	cursor, target := b.partition.Cursor(r.First), b.store.Targets(b.partition.ID())
-	done, sent := make(outcomes, roundRecords), 0
+	done, sent := make(appendResults, roundRecords), 0
 	for size := 0; sent < roundRecords && size < roundBytes && r.First <= r.Last; sent++ {
 		v, err := cursor.Next()
 		rest, set, record := kernel.OffsetRange{First: r.Last + 1, Last: r.Last}, (*store.TargetSet)(nil), kernel.Record{}
