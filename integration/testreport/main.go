@@ -7,7 +7,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"flag"
 	"fmt"
@@ -36,8 +35,17 @@ func run(argv []string, skipFile, failureFile string) error {
 		return errors.New("usage: testreport [-skipped FILE] [-failures FILE] go test -json PACKAGES")
 	}
 
-	var failures bytes.Buffer
-	var full io.Writer = &failures
+
+	// The file is written as each package ends, so that it can be read during a long run and after an interrupted one.
+	full := io.Discard
+	if failureFile != "" {
+		file, err := os.Create(failureFile)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		full = file
+	}
 	if os.Getenv("CI") != "" || failureFile == "" { // a CI system keeps only what is printed
 		full = io.MultiWriter(full, os.Stdout)
 	}
@@ -50,11 +58,8 @@ func run(argv []string, skipFile, failureFile string) error {
 		err = errors.Join(err, os.WriteFile(skipFile, r.skipList(), 0o644))
 		fmt.Println("Every skipped test is listed in", skipFile)
 	}
-	if failureFile != "" {
-		err = errors.Join(err, os.WriteFile(failureFile, failures.Bytes(), 0o644))
-		if len(r.failures) > 0 {
-			fmt.Println("The whole output of the failed packages is in", failureFile)
-		}
+	if failureFile != "" && len(r.failures) > 0 {
+		fmt.Println("The whole output of the failed packages is in", failureFile)
 	}
 	return err
 }
