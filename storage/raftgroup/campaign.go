@@ -131,7 +131,8 @@ func (t *campaignTransport) isCandidate(term uint64) bool {
 
 // noteGranted records a granted pre-vote, and reports whether the election timeout is extended. On the pre-vote that
 // completes a quorum, the library starts its timer and only then stores the term and its vote. noteGranted extends the
-// timeout to cover those writes.
+// timeout to cover those writes. From then on the node refuses pre-votes: it is about to vote for itself, so a rival
+// that relied on its pre-vote would split the vote.
 func (t *campaignTransport) noteGranted(id raft.ServerID, req *raft.RequestPreVoteRequest) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -142,6 +143,7 @@ func (t *campaignTransport) noteGranted(id raft.ServerID, req *raft.RequestPreVo
 	t.granted[id] = true
 	needed := (len(t.g.voters()) + 1) / 2 // besides this node's own
 	if len(t.granted) == needed && t.isCandidate(req.Term-1) {
+		t.g.store.guard.extendElection(t.g.store.afterTimeout())
 		t.restartTimer(true)
 	}
 	return t.extended

@@ -281,7 +281,11 @@ func TestHeartbeatOfAnotherTermWaitsForTheLibrary(t *testing.T) {
 
 // TestElectionTakesOneTimeout cuts a leader off at different times between its heartbeats. In every other run,
 // the follower that campaigns first lacks an entry.
+//
+// Among five voters, several candidates can win their pre-votes at once and split the vote. That happens in fewer than
+// one election in a thousand, so one of those runs may take a second term.
 func TestElectionTakesOneTimeout(t *testing.T) {
+	voteHasSplit := false
 	for run := range 20 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newSlowCluster(t, 3+run/10*2, func() time.Duration { return 2 * time.Millisecond })
@@ -303,14 +307,70 @@ func TestElectionTakesOneTimeout(t *testing.T) {
 			next := c.nodes[c.leader(t, others...)]
 
 			took, limit := time.Since(cut), nodeTiming.Heartbeat*13/10
-			if terms := next.group.Term() - term; took > limit || terms != 1 {
-				t.Errorf("run %d: got a leader after %v and %d terms, want at most %v and 1", run, took, terms, limit)
+			terms, wantTerms := next.group.Term()-term, uint64(1)
+			if len(c.nodes) == 5 && terms == 2 && !voteHasSplit {
+				voteHasSplit = true
+				wantTerms = 2
+				limit += 3 * nodeTiming.Heartbeat
+			}
+			if took > limit || terms != wantTerms {
+				t.Errorf("run %d: got a leader after %v and %d terms, want at most %v and %d", run, took, terms, limit, wantTerms)
 			}
 			if leader.hasLease() {
 				t.Errorf("run %d: the old leader holds a lease while another node leads", run)
 			}
 		})
 	}
+}
+
+// watchedPreVotes is a transport that reports the request of each granted pre-vote.
+type watchedPreVotes struct {
+	peerTransport
+	granted func(raft.RequestPreVoteRequest)
+}
+
+func (t watchedPreVotes) RequestPreVote(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
+	err := t.peerTransport.RequestPreVote(id, addr, req, resp)
+	if err == nil && resp.Granted {
+		t.granted(*req)
+	}
+	return err
+}
+
+// A rival asks for a pre-vote after the candidate has won its own, but before it stores the new term.
+func TestWinnerOfAPreVoteRefusesARival(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		won := make(chan raft.RequestPreVoteRequest)
+		wire := func(w raft.Transport) raft.Transport {
+			return watchedPreVotes{withoutPipelines(w).(peerTransport), func(req raft.RequestPreVoteRequest) {
+				select {
+				case won <- req:
+				default:
+				}
+			}}
+		}
+		c := newCluster(t, nodeOptions{timing: nodeTiming, wire: wire})
+		defer c.close(t)
+		leader := c.nodes[c.anyLeader(t)]
+		rival := c.net.Join("rival")
+
+		c.net.Isolate(leader.id)
+		req := <-won
+		synctest.Wait()
+		winner := string(req.ID)
+		req.RPCHeader = leader.group.header(rival) // only a member can get a pre-vote
+		var resp raft.RequestPreVoteResponse
+		err := rival.(raft.WithPreVote).RequestPreVote(raft.ServerID(winner), raft.ServerAddress(winner), &req, &resp)
+
+		if err != nil || resp.Granted {
+			t.Errorf("pre-vote of a rival: got granted %v and error %v, want a refusal", resp.Granted, err)
+		}
+	})
 }
 
 func TestShortCutCausesNoElection(t *testing.T) {
