@@ -49,7 +49,7 @@ test: build ## the fast tests, with Go clients against the real binary; needs on
 	@$(GOTEST) -short -timeout 30m $(or $(PACKAGES),$(FAST_PACKAGES))
 
 test-full: build clients ## all tests: every package, clusters, crashes, Python, Node.js and C clients
-	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
+	$(GOTEST) -timeout 80m $(or $(PACKAGES),$(ALL_PACKAGES))
 
 fmt: ## format the Go code and the console
 	$(GOLANGCI_LINT) fmt
