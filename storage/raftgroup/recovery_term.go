@@ -70,9 +70,12 @@ func (g *Group) skipTerms(newest checkpoint.Meta) error {
 		}
 	}
 
-	// A sole voter elects itself at once, so restarts just after a recovery could outrun the clock.
-	if now := termClock(time.Now()); now != 0 && now <= term && term <= now+maxTermLead {
-		time.Sleep(time.Until(termOrigin.Add(time.Duration(term+1) * termTick)))
+	// A sole voter elects itself at once, so restarts just after a recovery could outrun the clock. Each restart needs
+	// two ticks, because Kafka's leader epoch counts both the new term and the process that has ended.
+	restarts := term - min(term, termClock(recovered))
+	usedTicks := term + restarts
+	if now := termClock(time.Now()); now != 0 && now <= usedTicks && usedTicks <= now+maxTermLead {
+		time.Sleep(time.Until(termOrigin.Add(time.Duration(usedTicks+1) * termTick)))
 	}
 	return nil
 }

@@ -33,12 +33,13 @@ func TestTermJumpsByFixedGapIfClockIsWrong(t *testing.T) {
 	}
 }
 
-// Each round restores the same empty directory and restarts as fast as it can.
+// Each round restores the same empty directory and restarts as fast as it can. Kafka's leader epoch is the term plus
+// the number of ended processes, which the restore resets.
 func TestTermRisesThroughRecoveriesInQuickSuccession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(termOrigin.AddDate(1, 0, 0)))
 
-		var last uint64
+		var last, lastEpoch uint64
 		for round := range 3 {
 			disk, options := vfstest.NewMem(), nodeOptions{timing: fastTiming, fileSize: smallFile, recovered: time.Now()}
 			for start := range 2 * maxTermLead {
@@ -49,7 +50,11 @@ func TestTermRisesThroughRecoveriesInQuickSuccession(t *testing.T) {
 				if term <= last || (start > 0 && term != last+1) {
 					t.Fatalf("term at start %d after recovery %d = %d, want it to follow %d", start, round, term, last)
 				}
-				last = term
+				epoch := term + uint64(start)
+				if epoch <= lastEpoch {
+					t.Fatalf("leader epoch at start %d after recovery %d = %d, want more than %d", start, round, epoch, lastEpoch)
+				}
+				last, lastEpoch = term, epoch
 			}
 		}
 	})

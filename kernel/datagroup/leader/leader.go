@@ -148,7 +148,7 @@ func (l *Leader) Context() context.Context { return l.ctx }
 // Location returns the data group.
 func (l *Leader) Location() kernel.Location { return l.location }
 
-// Term returns the Raft term, which is also the Kafka leader epoch.
+// Term returns the Raft term, from which the Kafka leader epoch is derived.
 func (l *Leader) Term() uint64 { return l.term }
 
 // Store returns the replica. Only the leader may create, configure or drop its topics and share
