@@ -99,20 +99,21 @@ func files(t *testing.T, n *harness.Node, ending string) (names []string) {
 }
 
 // serveFrom transfers leadership to n. It retries because a node does not vote right
-// after starting.
+// after starting, and is refused as a leader while it repairs a segment.
 func (a *testCluster) serveFrom(n *harness.Node) {
 	a.t.Helper()
+	var refusal error
 	for until := time.Now().Add(recoveryTimeout); ; {
 		leader := a.leader()
 		if leader == n {
 			return
 		}
 		if time.Now().After(until) {
-			a.t.Errorf("leader = %d, want %d", leader.ID, n.ID)
+			a.t.Errorf("leader = %d, want %d; the last transfer returned %v", leader.ID, n.ID, refusal)
 			return
 		}
 
-		a.must(n.Lead(), "move the lead to node %d", n.ID)
+		refusal = n.Lead()
 		_, _ = a.c.NextLeader(leader, 3*time.Second) // else once more
 	}
 }
