@@ -77,11 +77,16 @@ func TestGiveUpDataGroupWithoutReplicas(t *testing.T) {
 			t.Logf("data group %d has lost all its replicas too", g.Group)
 			line += " --start-empty"
 		}
+
+		// A leader that has just lost its followers still reports a quorum, until it steps down.
+		left := slices.DeleteFunc(slices.Clone(g.Voters), func(node string) bool { return slices.Contains(group.Voters, node) })
+		hasQuorum := g.Group == group.Group || len(left) >= 2
 		wait.NoError(wait.Within(t, recoveryTimeout), line, func() error {
-			if out, code := command(t, other, line); code != 0 && !strings.Contains(out, "has a quorum") {
-				return fmt.Errorf("got exit code %d and output %q, want a group with a quorum", code, out)
+			out, code := command(t, other, line)
+			if code == 0 || (hasQuorum && strings.Contains(out, "has a quorum")) {
+				return nil
 			}
-			return nil
+			return fmt.Errorf("got exit code %d and output %q, want a group with a quorum", code, out)
 		})
 	}
 
