@@ -28,7 +28,7 @@ async function logIn(user) {
 async function operatorLogsIn() {
   await page.goto(`${origin}/#/exchanges`);
   await logIn("alice");
-  await page.getByText("No bindings").waitFor();
+  await page.getByRole("link", { name: "amq.fanout", exact: true }).waitFor();
   assert.strictEqual(page.url(), `${origin}/#/exchanges`);
   assert.match(await page.locator("aside .user").innerText(), /alice/);
 }
