@@ -43,6 +43,9 @@ func kafkaConfig(t *testing.T, nodes int, properties ...string) harness.KafkaCon
 		"transaction.state.log.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
 		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=200",
 		"log.cleaner.dedupe.buffer.size=8000000", "broker.session.timeout.ms=60000")
+
+	// A killed broker can register again only when its old session has expired.
+	properties = append(properties, "initial.broker.registration.timeout.ms=180000")
 	return harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: nodes, JVM: harness.SmallJVM, Properties: properties}
 }
 
