@@ -1,6 +1,8 @@
 """A worker of the pipeline test; runPipelineWorker in integration/cluster describes it. It exits on
 any error. Args: brokers transactional-id."""
+import os
 import random
+import signal
 import sys
 import time
 import uuid
@@ -8,6 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 brokers, name = sys.argv[1:3]
 TIMEOUT = 15
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})  # before the clients start their threads
 common = {"bootstrap.servers": brokers, "reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 2000}
 producer = Producer({**common, "transactional.id": name, "transaction.timeout.ms": 8000})
 consumer = Consumer({**common, "group.id": "pipeline", "auto.offset.reset": "earliest", "enable.auto.commit": False,
@@ -41,6 +44,8 @@ while True:
         for topic in ("output-a", "output-b"):
             producer.produce(topic, m.value() + b" " + label.encode())
     producer.flush(TIMEOUT)
+    if signal.SIGUSR1 in signal.sigpending():
+        os._exit(1)
     last = {m.partition(): m.offset() for m in pending}
     retry(producer.send_offsets_to_transaction, [TopicPartition("input", p, o + 1) for p, o in last.items()], metadata)
     time.sleep(0.1)

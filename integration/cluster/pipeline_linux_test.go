@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
 	"os"
+	"os/signal"
 	"regexp"
 	"slices"
 	"strconv"
@@ -22,6 +24,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A pipeline's workers copy each record of the topic input to both outputs, exactly once, while
@@ -88,8 +91,12 @@ func TestPipelineWorker(t *testing.T) {
 
 // runPipelineWorker copies records until an error occurs. It appends to each value a label that is
 // unique to the transaction, and that starts with "abort" if the worker intends to abort it. A
-// transaction stays open for a moment, so that most faults hit one.
+// transaction stays open for a moment, so that most faults hit one. After SIGUSR1, the worker ends
+// between the records and the offsets of its next transaction.
 func runPipelineWorker(ctx context.Context, brokers []string, id string) error {
+	crash := make(chan os.Signal, 1)
+	signal.Notify(crash, syscall.SIGUSR1)
+
 	s, err := kgo.NewGroupTransactSession(
 		kgo.SeedBrokers(brokers...), kgo.TransactionalID(id), kgo.TransactionTimeout(8*time.Second),
 		kgo.ConsumerGroup("pipeline"), kgo.ConsumeTopics("input"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -112,6 +119,9 @@ func runPipelineWorker(ctx context.Context, brokers []string, id string) error {
 		}
 
 		stored := s.ProduceSync(ctx, out...).FirstErr() == nil
+		if len(crash) > 0 {
+			return errors.New("ended before sending the offsets")
+		}
 		pause(ctx, 100*time.Millisecond)
 		_, err = s.End(ctx, kgo.TransactionEndTry(commit && stored))
 	}
@@ -332,6 +342,17 @@ func (p *pipeline) stopInTransaction(w *pipelineWorker) {
 	p.t.Logf("%s began no transaction", id)
 }
 
+// crashBeforeOffsets makes a worker leave a transaction that has records but no offsets. A wrong commit of that
+// transaction always gives duplicates, while one at a random moment may give a valid result.
+func (p *pipeline) crashBeforeOffsets(w *pipelineWorker) {
+	p.stopInTransaction(w) // the worker has started, so it handles the signal
+	crashing := w.process.Load()
+	w.signal(syscall.SIGUSR1)
+	w.signal(syscall.SIGCONT)
+
+	wait.For(wait.Within(p.t, 2*recoveryTimeout), "the worker has restarted", func() bool { return w.process.Load() != crashing })
+}
+
 func (p *pipeline) injectFaults() {
 	kill := func(n *harness.Node) {
 		n.Kill()
@@ -347,6 +368,7 @@ func (p *pipeline) injectFaults() {
 
 	outputLeader := func(i int) *harness.Node { return p.groupLeader(p.queueGroup(pipelineOutputs[i])) }
 	for _, fault := range []func(){
+		func() { p.crashBeforeOffsets(&p.workers[2]) },
 		func() { // its successor fences it
 			p.stopInTransaction(&p.workers[0])
 			p.workers[0].signal(syscall.SIGKILL)
