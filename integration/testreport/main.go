@@ -35,7 +35,6 @@ func run(argv []string, skipFile, failureFile string) error {
 		return errors.New("usage: testreport [-skipped FILE] [-failures FILE] go test -json PACKAGES")
 	}
 
-
 	// The file is written as each package ends, so that it can be read during a long run and after an interrupted one.
 	full := io.Discard
 	if failureFile != "" {

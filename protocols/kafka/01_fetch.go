@@ -181,6 +181,7 @@ func (f *fetch) addPart(p *fetchPart, t *kernel.Topic, q *kmsg.FetchRequestTopic
 // writer.
 func (f *fetch) respond(ctx context.Context, w *writer) error {
 	defer f.admit(0) // releases the buffer and its reservation
+
 	if !f.awaitRate(ctx) { // KIP-219: no partitions, and the session is unchanged
 		f.topics, f.parts = nil, nil
 		return w.write(f.encode())
