@@ -32,16 +32,18 @@ type BadSegment struct {
 	Lost []LostRange
 }
 
-// LostRange is a range of a partition's offsets in which some records can no longer be read.
+// LostRange is a range of a partition's offsets, First to Last inclusive, in which records may be lost.
 type LostRange struct {
 	Topic       kernel.TopicID
 	Partition   int32
 	First, Last int64
 }
 
-// Inspect checks a stopped group. It reads the checkpoints and KV files under dir,
-// setting corrupt ones aside, and verifies the segments against the newest intact
-// checkpoint without changing them.
+// Inspect checks the files of a stopped data group. It reads the checkpoints and KV files under dir, and renames each
+// checkpoint that is corrupt or names a corrupt KV file. It then verifies the files in the directory segments against
+// the newest intact checkpoint. It changes no segment.
+//
+// Inspect fails if it cannot tell whether a segment is intact, for example without the permission to read the file.
 func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, error) {
 	store, err := checkpoint.Open(fsys, path.Join(dir, "checkpoints"))
 	if err != nil {
@@ -82,7 +84,8 @@ func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, erro
 	return in, in.verifySegments(fsys, group, segments, sv)
 }
 
-// readKeys reads the KV state of a checkpoint.
+// readKeys verifies the KV files that a checkpoint names, by reading them from dir. If rest has more data, the files
+// are inline, as in a checkpoint from a peer. The checkpoint's checksum then covers them, and readKeys returns nil.
 func readKeys(fsys vfs.FS, dir string, sv *snapshot.State, rest *bufio.Reader) error {
 	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
 		return err
@@ -97,12 +100,20 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 		return err
 	}
 
-	covered := make(map[uint64][]segment.Run)
-	var bad []*BadSegment
+	covered := make(map[uint64][]segment.Run) // by partition, the offsets that the readable run tables list
+	var gone []*BadSegment
 	for _, meta := range sv.Manifest.Segments {
 		b, runs := verify(fsys, path.Join(dir, log.SegmentName(meta.ID)), meta)
+		if b != nil && mayBeIntact(b.Err) {
+			return fmt.Errorf("store: inspect: %w", b.Err)
+		}
+
+		// Tiered storage deletes the local copy of an uploaded segment, and leaves a summary file.
 		if b != nil && b.Gone {
 			summary, err := log.SummaryRuns(fsys, dir, meta)
+			if mayBeIntact(err) {
+				return fmt.Errorf("store: inspect: %w", err)
+			}
 			if err == nil || slices.ContainsFunc(sv.Manifest.Remote, func(r log.RemoteSegment) bool {
 				return r.SegmentMeta == meta
 			}) {
@@ -121,7 +132,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 			continue
 		}
 		if b.Gone {
-			bad = append(bad, b)
+			gone = append(gone, b)
 			continue
 		}
 
@@ -133,7 +144,8 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 		in.Segments = append(in.Segments, *b)
 	}
 
-	for _, b := range bad { // offsets that no other file has
+	// The runs of a segment that is gone are unknown, so it is reported with all offsets that no other segment has.
+	for _, b := range gone {
 		for _, p := range sv.Manifest.Partitions {
 			at, ok := names[p.ID]
 			if !ok {
@@ -148,8 +160,13 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 	return nil
 }
 
-// verify reads a segment file and returns its decodable runs, with an error if it is
-// corrupt.
+// mayBeIntact reports whether reading a file failed for a reason other than its absence or damage.
+func mayBeIntact(err error) bool {
+	return segment.Transient(err) || errors.Is(err, segment.ErrVersion)
+}
+
+// verify checks a segment file. It returns a BadSegment if the check fails, and all runs of the file's run table if
+// that is readable. The checksum covers the whole file, so it does not show which runs are damaged.
 func verify(fsys vfs.FS, name string, meta log.SegmentMeta) (*BadSegment, []segment.Run) {
 	f, table, err := segment.Open(fsys, name)
 	if err != nil {
@@ -189,7 +206,8 @@ func gaps(p log.PartitionMeta, runs []segment.Run) (out [][2]int64) {
 	return out
 }
 
-// partitionNames maps a checkpoint's partition IDs to topics and indexes.
+// partitionNames maps a checkpoint's partition IDs to LostRanges in which only Topic and Partition are set. It decodes
+// the checkpoint's tables by loading them into a temporary state machine.
 func partitionNames(group uint32, sv *snapshot.State) (map[uint64]LostRange, error) {
 	names := make(map[uint64]LostRange)
 	if sv.Tables == nil {
