@@ -10,6 +10,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -130,6 +132,27 @@ func TestUnlistedACLsAreAnObstacle(t *testing.T) {
 	target.migrate(0, "kafka://reader:secret@"+source.at.Kafka, "the ACLs, which Kafka did not list")
 	if got, want := target.finish(), "failed to list the ACLs"; !strings.Contains(got, want) {
 		t.Errorf("the obstacles: got %q, want %q among them", got, want)
+	}
+}
+
+// Without the ACLs, a copy could be read by a user to whom Kafka denies the topic.
+func TestNoCopyStartsIfListingTheACLsFails(t *testing.T) {
+	t.Parallel()
+	source, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "events"))
+	harness.Must(t, err)
+	defer source.Close()
+	source.ControlKey(int16(kmsg.DescribeACLs), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		source.KeepControl()
+		resp := req.ResponseKind().(*kmsg.DescribeACLsResponse)
+		resp.ErrorCode = kerr.UnknownServerError.Code
+		return resp, nil, true
+	})
+	target := connect(t, harness.Start(t).Addresses)
+
+	target.migrate(1, "kafka://"+source.ListenAddrs()[0], "failed to list the ACLs of Kafka, so no copy was started")
+
+	if topics := target.run("topic list"); strings.Contains(topics, "events") {
+		t.Errorf("the topics: got %q, want no copy among them", topics)
 	}
 }
 

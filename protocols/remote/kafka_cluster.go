@@ -288,6 +288,8 @@ func (c kafkaCluster) ACLs(ctx context.Context) (acls []migration.ACL, err error
 		return nil, err
 	case resp.ErrorCode == kerr.SecurityDisabled.Code:
 		return nil, migration.ErrNoAuthorizer
+	case resp.ErrorCode == kerr.ClusterAuthorizationFailed.Code:
+		return nil, migration.ErrACLsRefused
 	}
 
 	for _, r := range resp.Resources {

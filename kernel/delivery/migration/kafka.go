@@ -30,7 +30,8 @@ type Kafka interface {
 	// read, share groups have their start offsets, and a group has an error while a transaction holds one of
 	// its offsets.
 	Groups(ctx context.Context, final bool) ([]Group, error)
-	// ACLs returns all ACLs. The error is ErrNoAuthorizer if the cluster checks none.
+	// ACLs returns all ACLs. The error is ErrNoAuthorizer if the cluster checks none, and ErrACLsRefused if the user
+	// may not list them.
 	ACLs(ctx context.Context) ([]ACL, error)
 	// SCRAMUsers returns the names of the users that have SCRAM credentials.
 	SCRAMUsers(ctx context.Context) ([]string, error)
@@ -78,6 +79,8 @@ var (
 	ErrDiverged = errors.New("the log has diverged")
 	// ErrNoAuthorizer is Kafka's SECURITY_DISABLED.
 	ErrNoAuthorizer = errors.New("no authorizer is configured")
+	// ErrACLsRefused is Kafka's CLUSTER_AUTHORIZATION_FAILED for a listing of ACLs.
+	ErrACLsRefused = errors.New("the user is not authorized")
 )
 
 // Group is a consumer group, a share group or another kind of group in Kafka.

@@ -33,8 +33,13 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	v.describeSettings(ctx)
 	v.listGroups(ctx)
 	access, err := v.readAccess(ctx, req.AllACLs)
-	if err != nil {
-		v.NotCopied = append(v.NotCopied, fmt.Sprintf("the ACLs, which Kafka did not list; --finish needs them: %v", err))
+	switch {
+	case errors.Is(err, ErrACLsRefused):
+		v.NotCopied = append(v.NotCopied, "the ACLs, which Kafka did not list, so their denials do not protect the copies; "+
+			"--finish needs them, and they take Describe on the cluster")
+	case err != nil:
+		return nil, kernel.NewError(kernel.CodePrecondition,
+			"failed to list the ACLs of Kafka, so no copy was started: %v", err)
 	}
 	v.adviseOnBrokers(ctx)
 	if dryRun {
@@ -44,7 +49,7 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 		return &v.Report, nil
 	}
 
-	// The ACLs are imported first, so that no record arrives before a denial that protects it.
+	// The ACLs are imported first, so that their denials are in force before the first record arrives.
 	if err := s.cfg.Users.AddACLs(ctx, req.Tenant, access.added); err != nil {
 		return nil, err
 	}
@@ -61,6 +66,8 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	if _, ok := s.cfg.Shovels.Get(req.Tenant, shovel.MigrationName); !ok {
 		putErr = s.cfg.Shovels.PutMigration(ctx, v.spec)
 	}
+
+	// EndMigration deletes the shovel only if no topic is being migrated, as when all were refused.
 	return &v.Report, errors.Join(putErr, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
 }
 
@@ -93,7 +100,8 @@ func (v *survey) topicSpec(from *SourceTopic) topology.TopicSpec {
 	return spec
 }
 
-// begin starts or resumes the copy of a topic, or refuses it.
+// begin starts or resumes the copy of a topic. If it cannot, it sets t.Reason, and marks the topic as Refused unless
+// it is already being copied. With dryRun it changes only t.
 func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
 	if t.State == Finished || t.State == Failed {
 		return
@@ -101,11 +109,11 @@ func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
 
 	var err error
 	switch {
-	case t.source == nil || slices.Contains(t.positions, nil):
+	case t.source == nil || slices.Contains(t.positions, nil): // evaluate has set Reason
 		err = errors.New(t.Reason)
 	case t.source.Err != nil:
 		err = t.source.Err
-	case dryRun && t.Reason != "":
+	case dryRun && t.Reason != "": // a real run starts despite an unreadable partition
 		err = errors.New(t.Reason)
 	case t.hasOwnRecords():
 		err = errors.New(reasonOwnRecords)
@@ -127,7 +135,8 @@ func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
 	}
 }
 
-// listGroups names the groups whose offsets are copied, and sets Blocked if some cannot be.
+// listGroups adds the consumer groups that have offsets in the selected topics to Groups. It adds share groups, and
+// groups whose offsets cannot be copied, to NotCopied. The latter also set Blocked.
 func (v *survey) listGroups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
