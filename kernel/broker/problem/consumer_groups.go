@@ -40,7 +40,7 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 
 	groups, err := s.cfg.ConsumerGroups.ListOffsets(atHome, t.Name())
 	if err != nil {
-		return nil // a home group without a leader shows as unchecked
+		return nil // ofObstacles reports a data group that does not answer
 	}
 
 	topics := s.measureTopicsOf(ctx, groups, func(t *kernel.Topic) bool { return t.Config.Deletes() })
@@ -58,20 +58,18 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 			continue
 		}
 
-		// The group may have been used once and never again, or have moved on to other topics.
+		// It is an error only if a member is reading an overtaken topic. Otherwise the group may have been abandoned, or
+		// have moved on to other topics.
 		topic, reading := s.topicInUse(ctx, t.Name(), &g, slices.Compact(overtaken))
 		onlyMarkers := widest == 1 // many clients do not commit the marker that ends the last transaction
 
 		message := fmt.Sprintf(
 			"Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.",
 			g.Name, messages(missed), topic)
-		advice := "Raise the topic's retention or add consumers, and delete the group if it is unused. To continue at the oldest record, run: " +
-			kernel.Command(
-				t.Name(),
-				[]string{"group", "rewind", "--topic=" + topic},
-				g.Name,
-				"start",
-			)
+		rewind := kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start")
+		advice := "Raise the topic's retention or add consumers, and delete the group if it is unused. " +
+			"To read every partition of the topic from its oldest record, also those that were not overtaken, " +
+			"stop the consumers and run: " + rewind
 		list = append(list, Problem{
 			Kind:     OvertakenGroup,
 			Severity: errorIf(reading && !onlyMarkers),
@@ -99,14 +97,14 @@ func (s *Service) topicInUse(
 		return topics[0], false
 	}
 
-	assigned, _ := s.cfg.ConsumerGroups.AssignedTopics(ctx, tenant, g.Name) // a home group without a leader shows as unchecked
+	assigned, _ := s.cfg.ConsumerGroups.AssignedTopics(ctx, tenant, g.Name) // ofObstacles reports a data group that does not answer
 	if i := slices.IndexFunc(topics, func(name string) bool { return assigned[name] }); i >= 0 {
 		return topics[i], true
 	}
 	return topics[0], false
 }
 
-// measureTopicsOf returns the topics in which groups have offsets, and which want selects.
+// measureTopicsOf returns the topics in which groups have offsets and that want accepts, with Stats from their leaders.
 func (s *Service) measureTopicsOf(
 	ctx context.Context,
 	groups []consumergroup.Group,
