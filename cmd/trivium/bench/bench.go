@@ -1,7 +1,7 @@
 // Package bench is the load generator behind `trivium bench`. It works with any broker
 // that speaks the scenario's protocol, so that brokers can be compared using one client.
-// The clients pre-encode messages, batch writes and avoid per-message locks, so that the
-// broker saturates before the client does.
+// The AMQP 0-9-1 and MQTT publishers pre-encode messages and batch writes, so that the broker saturates before the
+// client does. The Kafka and AMQP 1.0 scenarios use client libraries.
 package bench
 
 import (
@@ -11,32 +11,33 @@ import (
 	"io"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"time"
 )
 
 // Options are the parameters of one run.
 type Options struct {
-	Target      string // host:port of the scenario's (first) protocol
-	MQTTTarget  string // host:port of the second protocol in a mixed scenario
+	Target      string // host:port of the broker; in the mixed scenario, its AMQP port
+	MQTTTarget  string // host:port for MQTT in the mixed scenario
 	User        string // AMQP and MQTT user, empty = anonymous where possible
 	Password    string
 	Size        int           // payload bytes, at least headerSize
 	Payload     string        // what follows the header; empty = PayloadRepeated
 	Duration    time.Duration // how long publishers run
-	Messages    int           // total messages to publish; overrides Duration if positive
+	Messages    int           // total to publish, rounded down to a multiple of Publishers; overrides Duration if positive
 	Publishers  int           // connections that publish
 	Consumers   int           // connections that consume in amqp-live; 0 = 1
 	Queues      int           // queues of amqp-live; 0 = 1
 	Outstanding int           // unconfirmed messages a publisher may have
-	Prefetch    int           // unsettled messages a consumer may have
+	Prefetch    int           // unsettled messages a consumer may have in amqp-live and mixed
 	Rate        int           // total messages per second; 0 = as fast as possible
 	QueueType   string        // AMQP x-queue-type, empty = none sent
 	Priorities  int           // AMQP messages get a random one of this many priorities; 0 = none
 	Name        string        // queue or topic used
 	PID         int           // broker process whose CPU is measured, 0 = none
 	Partitions  int           // partitions of the Kafka topic
-	Batch       int           // maximum messages per write; 0 = up to 64 KiB
+	Batch       int           // maximum messages per AMQP 0-9-1 or MQTT write, within about 64 KiB; 0 = as many as fit
 }
 
 // limitDuration returns a context that ends when a publisher's time is up. A run that counts messages has no time limit.
@@ -107,11 +108,17 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	if !slices.Contains([]string{"", PayloadRepeated, PayloadRandom, PayloadJSON}, o.Payload) {
 		return Result{}, fmt.Errorf("payload %q is not %s, %s or %s", o.Payload, PayloadRepeated, PayloadRandom, PayloadJSON)
 	}
+	if o.Publishers < 1 || o.Outstanding < 1 {
+		return Result{}, fmt.Errorf("publishers (%d) and outstanding (%d) must be at least 1", o.Publishers, o.Outstanding)
+	}
 	if o.Messages > 0 && o.Messages < o.Publishers {
 		return Result{}, fmt.Errorf("%d messages are too few for %d publishers", o.Messages, o.Publishers)
 	}
 	if o.Priorities < 0 || o.Priorities > 256 {
 		return Result{}, fmt.Errorf("priorities %d is not between 0 and 256", o.Priorities)
+	}
+	if o.Priorities > 0 && !strings.HasPrefix(name, "amqp-") {
+		return Result{}, fmt.Errorf("scenario %s sends no priorities", name)
 	}
 
 	res, err := s.run(ctx, o)

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 )
@@ -74,5 +75,17 @@ func TestMessageHeaderRoundTrip(t *testing.T) {
 	}
 	if _, _, _, err := parse([]byte("somebody else's message")); err == nil {
 		t.Error("parse accepted a message without a benchmark header, want an error")
+	}
+}
+
+func TestOptionsThatCannotTakeEffectAreRefused(t *testing.T) {
+	for want, options := range map[string]Options{
+		"publishers (0)":  {Size: 100, Outstanding: 1},
+		"outstanding (0)": {Size: 100, Publishers: 1},
+		"no priorities":   {Size: 100, Publishers: 1, Outstanding: 1, Priorities: 5},
+	} {
+		if _, err := Run(t.Context(), "mixed", options); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Run with %+v: got the error %v, want one with %q", options, err, want)
+		}
 	}
 }
