@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// Problem is a part of a definitions file that cannot be imported.
+// Problem describes a part of a definitions file that cannot be imported or, as a warning, one that needs attention.
 type Problem struct {
 	Kind   string `json:"kind"` // "queue", "shovel", "policy", ...
 	VHost  string `json:"vhost,omitempty"`
@@ -49,11 +49,12 @@ type objectKey struct{ vhost, name string }
 // Plan holds the valid objects of a definitions file and the problems with the
 // others. An object that depends on an invalid one is a problem too, so the plan can be
 // applied as it is. Queues, topics and exchanges that already exist are left out.
+// Invalid MQTT rules and ACLs are replaced by denials, and a policy is planned without its invalid keys.
 type Plan struct {
 	by Importer // set by Apply
 
 	b            *broker.Broker
-	exact        bool // an empty setting of a tenant replaces the stored one
+	exact        bool // an empty description or tag list of a virtual host replaces the stored one
 	problems     []Problem
 	warnings     []Problem // about objects that are imported
 	problemBytes int       // if it exceeds maxProblemBytes, problems is incomplete
@@ -129,6 +130,8 @@ func NewPlan(b *broker.Broker, f *File) *Plan {
 	return p
 }
 
+// newPlan validates the objects of f in dependency order. exact is false for an import, and true for a step of
+// applying a comparison; see draft.plan.
 func newPlan(b *broker.Broker, f *File, exact bool) *Plan {
 	p := &Plan{
 		b:             b,
@@ -169,6 +172,9 @@ func newPlan(b *broker.Broker, f *File, exact bool) *Plan {
 	for _, q := range f.Quotas {
 		p.check("quotas", q.VHost, q.Scope().String(), p.addQuotas(&q))
 	}
+
+	// An export has a policy with Trivium's own keys twice: in full in OwnPolicies, and without those keys in Policies,
+	// for RabbitMQ. Only the full one is used.
 	own := map[objectKey]bool{}
 	for _, v := range f.OwnPolicies {
 		own[objectKey{v.VHost, v.Name}] = true
@@ -253,7 +259,7 @@ func appendBounded(list []Problem, p Problem) []Problem {
 	return append(list, p)
 }
 
-// spec converts a user of a file. Omitted tags and a password that is REDACTED stay as they are.
+// spec converts a user of a file. If the tags are omitted or the password is REDACTED, the user keeps the stored ones.
 func (u userImport) spec() (users.UserSpec, error) {
 	switch {
 	case u.Password != nil || (u.Hash != nil && *u.Hash != ""):
@@ -419,12 +425,14 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 	if body.Definition != nil && len(*body.Definition) > 0 {
 		valid := fieldtable.Object{}
 		for _, key := range slices.Sorted(maps.Keys(*body.Definition)) {
+			// Each key is validated alone, in a policy that has nothing else.
 			value := (*body.Definition)[key]
 			probe := PolicySettings{Pattern: new(string), Definition: &fieldtable.Object{key: value}}
 			_, err := probe.Policy(vhost, operator, "probe")
 			if err == nil {
 				valid[key] = value
 			} else {
+				// The error begins with a general clause, such as "Validation failed".
 				_, reason, _ := strings.Cut(strings.TrimSpace(err.Error()), ": ")
 				p.check("key of policy", vhost, name, errors.New(cmp.Or(reason, err.Error())))
 			}
@@ -432,7 +440,7 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 
 		body.Definition = &valid
 		if len(valid) == 0 {
-			return nil
+			return nil // every key has been reported, and no policy remains
 		}
 	}
 
@@ -467,8 +475,9 @@ func (p *Plan) hasDestination(vhost, name string) bool {
 	return ok
 }
 
-// addDestination counts a queue or topic against the virtual host's current limit. A limit
-// in the file is set after the queues are created.
+// addDestination records that a queue or topic will exist, and checks the virtual host's limit on their number. If the
+// file sets that limit, nothing is checked, because Apply lifts it until the queues are declared. A share address is
+// neither recorded nor counted.
 func (p *Plan) addDestination(vhost, name string) error {
 	if isShare(name) || p.hasDestination(vhost, name) {
 		return nil
@@ -532,6 +541,8 @@ func (p *Plan) addQueue(q *queueImport) error {
 	if err := p.needVHost(q.VHost); err != nil || ServerNamed(q.Name) || p.queueNames[key] {
 		return err
 	}
+
+	// A share group may exist without having been declared as a queue. The plan then declares it.
 	if old, ok := p.b.Status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
 		return nil
 	}

@@ -18,6 +18,8 @@ func (r *Rights) Scope(filter string) string {
 	if !r.HasMQTTRules() || r.Delegated() || !kernel.HasWildcard(filter) {
 		return filter
 	}
+
+	// Read access to all of amq.topic allows the topics that no MQTT rule names, unless kernel.DenyOtherTopics applies.
 	if _, deniesOthers := r.othersDenial(); !deniesOthers && r.WholeExchange(kernel.OpRead, kernel.ExchangeTopic).Allowed {
 		return filter
 	}
@@ -28,6 +30,8 @@ func (r *Rights) Scope(filter string) string {
 		if rule.Deny {
 			continue
 		}
+
+		// A rule with a placeholder that has no usable value allows nothing.
 		allowed, exact := r.appendFilter(nil, rule.Filter)
 		if !exact || !Overlaps(string(allowed), filter) {
 			continue
@@ -59,13 +63,14 @@ func (r *Rights) WiderScope(filter, scope string) string {
 		return scope
 	}
 
+	// Scope also returns the filter if the user may read none of it. That is no reason to widen the scope.
 	switch needed := r.Scope(filter); {
 	case Covers(scope, needed), needed == filter && r.readsNothingOf(filter):
 		return scope
 	case Covers(needed, scope):
 		return needed
 	}
-	return filter
+	return filter // neither scope contains the other, and the filter contains both
 }
 
 // readsNothingOf reports whether no rule allows reading a topic that a filter matches.

@@ -16,9 +16,11 @@ const (
 	payloadSample = 128
 )
 
-// Payload is the body of a message that several connections are sending. Its Buffer is charged once, while
-// any of them holds it. Payloads are recognized by their content, so it does not matter whether a
-// broadcast comes from memory, from a log or from retained messages. It is safe for concurrent use.
+// Payload is the body of a message that several connections are sending. While any of them holds it, its size is
+// charged once to its Buffer, which is the memory budget of the tenant's connections.
+//
+// Payloads are recognized by their content, so it does not matter whether a broadcast comes from memory, from a log or
+// from retained messages. A Payload is safe for concurrent use.
 type Payload struct {
 	buffer  *Buffer
 	key     uint64
@@ -30,11 +32,13 @@ type Payload struct {
 type payloads struct {
 	mu     sync.Mutex
 	held   map[uint64]*Payload
-	recent [32]uint64 // keys of payloads that were looked for
+	recent [32]uint64 // keys of recent calls of FindPayload; a repeated key suggests a broadcast
 }
 
 var payloadSeed = maphash.MakeSeed()
 
+// payloadKey hashes the length of p and three samples of it, so different payloads may have the same key. p must have
+// at least MinPayload bytes.
 func payloadKey(p []byte) uint64 {
 	key := uint64(len(p))
 	for _, at := range [...]int{0, len(p) / 2, len(p) - payloadSample} {
@@ -43,8 +47,9 @@ func payloadKey(p []byte) uint64 {
 	return key
 }
 
-// FindPayload returns the held Payload that equals p. If there is none, share says whether the caller
-// should make one, rather than copy p into a buffer of its own.
+// FindPayload returns the held Payload that equals p. If there is none, share reports whether the caller should make
+// one rather than copy p: it is true if p is longer than maxCopied, or if a recent call had the same key. The first
+// connection of a broadcast therefore usually copies p, and the later ones share it.
 func (b *Buffer) FindPayload(p []byte) (held *Payload, share bool) {
 	if b == nil || len(p) < MinPayload {
 		return nil, false
@@ -79,7 +84,7 @@ func (p *Payload) Bytes() []byte {
 }
 
 // Hold adds n holders, or removes them if n is negative. The Buffer is charged while there is at least one holder, but
-// the content stays valid without any. Hold does nothing if p is nil.
+// the content stays valid without any. n must not be 0. Hold does nothing if p is nil.
 func (p *Payload) Hold(n int) {
 	if p == nil {
 		return
@@ -91,13 +96,13 @@ func (p *Payload) Hold(n int) {
 
 	p.holders += n
 	switch p.holders {
-	case n:
+	case n: // there was no holder before
 		if t.held == nil {
 			t.held = make(map[uint64]*Payload)
 		}
 		t.held[p.key] = p
 		p.buffer.Add(len(p.bytes))
-	case 0:
+	case 0: // the last holder has gone
 		if t.held[p.key] == p {
 			delete(t.held, p.key)
 		}

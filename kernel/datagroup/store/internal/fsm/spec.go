@@ -11,8 +11,8 @@ type (
 	ShareGroupID = entry.ShareGroupID
 )
 
-// MaxName is the longest tenant, group or topic name in bytes. Callers check it before they
-// propose a command.
+// MaxName limits the strings in a command, in bytes: a dead-letter exchange or key may have this length, and a session
+// name twice as much. It is not the limit that clients see, which is kernel.MaxName.
 const MaxName = 1 << 16
 
 // PartitionSpec asks for one partition of a topic.
@@ -25,7 +25,7 @@ type PartitionSpec struct {
 type ShareGroupSpec struct {
 	Address kernel.ShareGroupAddress
 	Topic   kernel.TopicID
-	// Owner groups prevent deletion of records that they have not settled.
+	// Owner is set if the group keeps the records that it has not settled from being deleted.
 	Owner bool
 	// FromStart begins at the first readable record instead of at the end.
 	FromStart bool
@@ -53,10 +53,10 @@ type TopicInfo struct {
 // ShareGroupInfo names a share group in listings.
 type ShareGroupInfo struct {
 	ID             ShareGroupID
-	Revision       uint64 // as given at its creation
-	LimitsRevision uint64 // as given with its latest limits
+	Revision       uint64 // catalog revision at which the group was created
+	LimitsRevision uint64 // catalog revision of its latest limits; at first, Revision
 	Marks          Mark
-	LastConsumer   uint64             // as last set; the caller defines its meaning
+	LastConsumer   uint64             // only stored here, for the exclusive consumers of package leader
 	Holders        []kernel.ProcessID // the processes whose consumers may hold records; read-only
 	Spec           ShareGroupSpec
 }
@@ -65,13 +65,14 @@ type ShareGroupInfo struct {
 // group only stores them. A flag cannot be cleared.
 type Mark uint8
 
-// SessionUpdate lists changes of a session's packet IDs.
+// SessionUpdate lists changes to the QoS 2 packet IDs of an MQTT session.
 type SessionUpdate struct {
-	// Sequence increases with each update of an epoch, so that a delayed repeat cannot free a
+	// Sequence increases with each update in a session epoch, so that a delayed repeat cannot free a
 	// packet ID that the client has reused. An update with Sequence 0 is always applied.
 	Sequence uint64
 	Release  []uint16 // inbound IDs to free
-	// Reserve takes outbound IDs that have no record. Complete ends outbound deliveries in
-	// any state and rejects their unsettled records.
-	Reserve, Complete []kernel.QoS2ID
+	// Reserve lists outbound IDs to mark as in use without binding them to a record, as for a retained message.
+	Reserve []kernel.QoS2ID
+	// Complete lists outbound deliveries to end, in any state. Their unsettled records are rejected.
+	Complete []kernel.QoS2ID
 }

@@ -6,15 +6,16 @@ import (
 	"strings"
 )
 
-// The number of values at which a level becomes a wildcard.
+// Thresholds for replacing a level with a wildcard.
 const (
-	// idValues applies to a level that looks like an ID: its values have digits, or a fixed level
-	// follows it.
+	// idValues is the number of distinct values that a level needs if they look like IDs: they contain a digit, or a
+	// later level is fixed (not a wildcard).
 	idValues = 4
-	// wordValues applies to other levels. They usually tell kinds of message apart, as in
+	// wordValues is the number that other levels need. They usually tell kinds of message apart, as in
 	// dev/+/cmd and dev/+/telemetry.
 	wordValues = 16
-	// anyValues applies if no fixed level would remain, so that unrelated traffic would match.
+	// anyValues is the number of patterns that is needed in addition if no fixed level would remain. It is high
+	// because such a pattern also matches unrelated traffic.
 	anyValues = 32
 )
 
@@ -30,12 +31,14 @@ func generalize(p pattern, others []pattern) (_ pattern, ok bool) {
 		}
 	}
 
+	// Each set of levels at which p differs from a similar pattern is a candidate. The smallest sets are tried first.
 	choices := slices.Clone(differences)
 	slices.Sort(choices)
 	choices = slices.Compact(choices)
 	slices.SortStableFunc(choices, func(a, b positions) int { return bits.OnesCount32(uint32(a)) - bits.OnesCount32(uint32(b)) })
 
 	for _, at := range choices {
+		// The members are p and the patterns that differ from it only at these levels.
 		members := []pattern{p}
 		for i, q := range similar {
 			if differences[i]&^at == 0 {
@@ -45,6 +48,8 @@ func generalize(p pattern, others []pattern) (_ pattern, ok bool) {
 		if len(members) < idValues {
 			continue
 		}
+
+		// If p already has wildcards at all these levels, wide is no wider, and Builder.Add would loop forever.
 		if wide := p.widen(at); !p.covers(wide) && justifies(members, wide, at) {
 			return wide, true
 		}
