@@ -108,6 +108,7 @@ async function whichRuleDecides() {
   await link("meter-role").click();
   await button("Edit").click();
   await button("Save").click();
+  await page.getByRole("dialog").waitFor({ state: "hidden" }); // an open dialog keeps the page from taking input
   await field("Identity").fill("m1");
   await field("Name or filter").fill("m/m1");
   await button("Test").click();
