@@ -24,13 +24,23 @@ import (
 // this node cannot reach a majority. A listing contains the topics on which the user has any permission. Asking for any
 // other topic by name returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics and topics whose name is
 // too long are hidden.
+//
+// A node that cannot reach a majority may be cut off from a cluster that works, so it must not keep its clients. It
+// lists the brokers that seem to be down as well, because clients forget the brokers that are not listed. It then closes
+// the connection, because librdkafka and Java's client keep asking the broker to which they are connected.
 
 func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	// Look up the topics first, so that the view shows the leader that a lookup waited for.
 	topics := c.metadataTopics(req)
 	c.recordMissingTopics(topics)
 	view := c.clusterView()
-	for _, one := range view.brokers {
+	brokers := view.brokers
+	if err := c.awaitLease(); err != nil && c.drain.Err() == nil {
+		brokers = c.knownBrokers()
+		c.closeGracefully(err)
+	}
+
+	for _, one := range brokers {
 		b := kmsg.NewMetadataResponseBroker()
 		b.NodeID = one.id
 		b.Host = one.host

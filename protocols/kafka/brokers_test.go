@@ -6,7 +6,34 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
+
+func TestNodeWithoutAMajoritySendsItsClientsToOtherBrokers(t *testing.T) {
+	n := newFake()
+	addr, _ := start(t, n, func(cfg *Config) {
+		cfg.Brokers = func() []Broker {
+			return []Broker{{ID: 1, Node: "1", Plain: "a:1", Down: true}, {ID: 3, Node: "3"}}
+		}
+	})
+	p := dial(t, addr)
+	p.createTopic("orders", 1)
+	listedBrokers := func() int {
+		req := &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: new("orders")}}}
+		return len(ask[*kmsg.MetadataResponse](p, req).Brokers)
+	}
+
+	if got := listedBrokers(); got != 1 {
+		t.Errorf("the brokers with a majority: got %d, want only the reachable one", got)
+	}
+
+	n.loseLease(kernel.NewError(kernel.CodeUnavailable, "no majority"), nil)
+	if got := listedBrokers(); got != 2 {
+		t.Errorf("the brokers without a majority: got %d, want both", got)
+	}
+	p.wantClosed()
+}
 
 // Metadata lists all nodes, and the connected node with the address that the client
 // used.
