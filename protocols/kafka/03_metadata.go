@@ -26,21 +26,15 @@ import (
 // too long are hidden.
 //
 // A node that cannot reach a majority may be cut off from a cluster that works, so it must not keep its clients. It
-// lists the brokers that seem to be down as well, because clients forget the brokers that are not listed. It then closes
-// the connection, because librdkafka and Java's client keep asking the broker to which they are connected.
+// lists the brokers that seem to be down as well, because clients forget the brokers that are not listed. If a client
+// asks again, the node answers and closes the connection, because librdkafka keeps asking the broker that it used last.
 
 func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	// Look up the topics first, so that the view shows the leader that a lookup waited for.
 	topics := c.metadataTopics(req)
 	c.recordMissingTopics(topics)
 	view := c.clusterView()
-	brokers := view.brokers
-	if err := c.awaitLease(); err != nil && c.drain.Err() == nil {
-		brokers = c.knownBrokers()
-		c.closeGracefully(err)
-	}
-
-	for _, one := range brokers {
+	for _, one := range c.metadataBrokers(view) {
 		b := kmsg.NewMetadataResponseBroker()
 		b.NodeID = one.id
 		b.Host = one.host
@@ -85,6 +79,22 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
+}
+
+// metadataBrokers returns the brokers that a response lists. If two requests in a row find this node without a majority,
+// it closes the connection after the response.
+func (c *conn) metadataBrokers(view *clusterView) []advertisedBroker {
+	err := c.awaitLease()
+	repeated := c.metadataLackedMajority
+	c.metadataLackedMajority = err != nil
+	if err == nil || c.drain.Err() != nil {
+		return view.brokers
+	}
+
+	if repeated {
+		c.closeGracefully(err)
+	}
+	return c.knownBrokers()
 }
 
 // foundTopic is the result of looking up one topic of a request.

@@ -29,8 +29,10 @@ func TestNodeWithoutAMajoritySendsItsClientsToOtherBrokers(t *testing.T) {
 	}
 
 	n.loseLease(kernel.NewError(kernel.CodeUnavailable, "no majority"), nil)
-	if got := listedBrokers(); got != 2 {
-		t.Errorf("the brokers without a majority: got %d, want both", got)
+	for request := range 2 {
+		if got := listedBrokers(); got != 2 {
+			t.Errorf("the brokers in request %d without a majority: got %d, want both", request, got)
+		}
 	}
 	p.wantClosed()
 }

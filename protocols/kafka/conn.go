@@ -74,6 +74,8 @@ type conn struct {
 	silent        bool // sent nothing within LoginTimeout but may stay open; see idle.go
 	// coordinatorMissed is when awaitCoordinator last timed out.
 	coordinatorMissed time.Time
+	// metadataLackedMajority is set if the node could not reach a majority at the latest Metadata request.
+	metadataLackedMajority bool
 	// clientID is the client ID of the latest request.
 	clientID string
 	// who is the client of the connection's events, and closedBy the broker's reason for closing it.
