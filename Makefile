@@ -22,12 +22,12 @@ USE_BIN = TRIVIUM_BIN=$(call absolute,$(BIN))
 JOBS ?= 4
 # -count=1 because go test's result cache does not notice changes to $(BIN).
 GOTEST = $(USE_BIN) $(REPORT) $(GO) test -json -count=1 -p $(JOBS)
-REPORT = $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt -failures bin/$@-failures.txt
+REPORT = $(GO) run ./integration/support/testreport -skipped bin/$@-skipped.txt -failures bin/$@-failures.txt
 # The longest-running packages start first. PACKAGES selects others.
-ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
+ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/failures/cluster ./storage/raftgroup ./metasvc/... ./...
 # `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
 # package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
-FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp amqp10 kafka http mixed pubsub shovels quota exchangelog definitions routes problems serve formats arch mutants bench/page) \
+FAST_PACKAGES := $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka operations/http protocols/mixed operations/pubsub features/shovels features/quota features/exchangelog operations/definitions features/routes operations/problems operations/serve codebase/formats codebase/arch codebase/mutants system/bench/page) \
 	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/amqp10/wire ./protocols/mqtt/wire ./cmd/trivium/config
 
 .PHONY: help build demo test test-full fmt check clean
@@ -59,10 +59,10 @@ check: ## the formatters, golangci-lint, actionlint, buf breaking, import rules,
 	$(GOLANGCI_LINT) run ./...
 	$(call format_console)
 	$(ACTIONLINT) .github/workflows/*.yml
-	for baseline in integration/formats/testdata/v*/schema.binpb; do $(BUF) breaking --config .ci/tools/buf.yaml --against $$baseline || exit; done
-	$(GO) test -count=1 ./integration/arch
+	for baseline in integration/codebase/formats/testdata/v*/schema.binpb; do $(BUF) breaking --config .ci/tools/buf.yaml --against $$baseline || exit; done
+	$(GO) test -count=1 ./integration/codebase/arch
 
 clean: ## remove build output
-	rm -rf bin dist integration/clients/node_modules integration/java/*/target
+	rm -rf bin dist integration/support/clients/node_modules integration/peers/java/*/target
 
 include $(addprefix .ci/make/,ci.mk lint.mk generated.mk peers.mk long.mk release.mk)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
 // TestDeathsAreBounded checks that the death history is bounded and that a cycle longer

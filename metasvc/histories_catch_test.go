@@ -3,8 +3,8 @@ package metasvc
 import (
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
 // TestCatalogHistoriesCatch checks that the histories detect each mutant within 300 seeds.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
 // newGroup returns a group that leads one partition with offsets [0, end).

@@ -16,14 +16,14 @@ any_of = '^Test($(subst $(empty) $(empty),|,$(strip $1)))$$'
 .PHONY: test-ci
 test-ci: build clients ## the fast tests of the other packages, and a sample of the crash, cluster, tiered and follower tests
 	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
-	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
-	$(GOTEST) -timeout 15m ./integration/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
-	$(GOTEST) -timeout 15m ./integration/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)
-	$(GOTEST) -timeout 15m ./integration/cluster -run $(call any_of,$(CI_CLUSTER_TESTS))
+	$(GOTEST) -timeout 15m ./integration/failures/crash ./integration/system/ordinary
+	$(GOTEST) -timeout 15m ./integration/features/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
+	$(GOTEST) -timeout 15m ./integration/features/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)
+	$(GOTEST) -timeout 15m ./integration/failures/cluster -run $(call any_of,$(CI_CLUSTER_TESTS))
 	$(MAKE) test-follower PACKAGES='$(filter-out %/mixed,$(PROTOCOL_PACKAGES))' RUN=$(subst $$,$$$$,$(call any_of,$(CI_FOLLOWER_TESTS)))
 
 # The tests of each protocol, and of what connects them.
-PROTOCOL_PACKAGES := $(addprefix ./integration/,amqp amqp10 mqtt kafka mixed)
+PROTOCOL_PACKAGES := $(addprefix ./integration/,protocols/amqp protocols/amqp10 protocols/mqtt protocols/kafka protocols/mixed)
 
 .PHONY: test-follower
 test-follower: build ## the protocol tests, through a follower of three nodes; RUN selects tests
@@ -35,7 +35,7 @@ build-checked: # the broker that checks its invariants at run time
 
 # LAWS holds further flags of the test: -at-once N, -keep-going, -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
 test-laws: build-checked ## check laws on random installations: SEEDS (default 16) seeds from TEST_SEED (1), or new ones for MINUTES
-	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
+	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/system/laws \
 		-seeds $(or $(SEEDS),16) -minutes $(or $(MINUTES),0) $(LAWS)
 
 test-laws-long: # for the nightly workflow
@@ -62,5 +62,5 @@ race-short: ## the part of `make race` that CI runs
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp amqp10 kafka mixed shovels routes)
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/mixed features/shovels features/routes)
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/failures/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

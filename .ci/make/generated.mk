@@ -7,12 +7,12 @@ generate: ## regenerate the OpenAPI file from the declarations, and the protobuf
 
 .PHONY: formats test-rollback
 formats: build ## rewrite the fixtures, golden files and protobuf baseline of an unreleased cluster version; needs `make clients`
-	$(USE_BIN) WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestWriteFixtures$$' ./integration/formats
-	WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestFormat' $$(git grep -l 'formats\.Golden(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u) ./integration/formats
-	$(USE_BIN) $(GO) test -count=1 ./integration/formats
+	$(USE_BIN) WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestWriteFixtures$$' ./integration/codebase/formats
+	WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestFormat' $$(git grep -l 'formats\.Golden(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u) ./integration/codebase/formats
+	$(USE_BIN) $(GO) test -count=1 ./integration/codebase/formats
 
 test-rollback: build ## check that the binary PREVIOUS, of the last release, reads what this program writes
-	$(USE_BIN) $(GO) test -count=1 -run '^TestRollback$$' ./integration/formats -previous $(call absolute,$(or $(PREVIOUS),$(error set PREVIOUS)))
+	$(USE_BIN) $(GO) test -count=1 -run '^TestRollback$$' ./integration/codebase/formats -previous $(call absolute,$(or $(PREVIOUS),$(error set PREVIOUS)))
 
 ##@ Documentation
 

@@ -16,10 +16,10 @@ test-mutants: ## check that the simulations detect each planted bug; test-full d
 
 .PHONY: test-orders
 test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders
-	$(USE_BIN) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^Test(OnlyOwnersDeleteRecords|SharedNameRules)$$' ./integration/names
+	$(USE_BIN) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^Test(OnlyOwnersDeleteRecords|SharedNameRules)$$' ./integration/protocols/names
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
-	$(USE_BIN) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
+	$(USE_BIN) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/failures/crash
 	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run '^TestHistories$$' -v ./kernel/datagroup/store
 
 simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000), DISKS with storage faults (20000) and STREAMS stream histories (1000), from seed FIRST (1)
@@ -30,14 +30,14 @@ simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with spli
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
 	export $(USE_BIN) TEST_NEMESES=1; status=0; \
-	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness || status=1; \
-	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/backup ./integration/mixed ./integration/pressure \
+	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/failures/cluster/... ./integration/support/harness || status=1; \
+	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/operations/backup ./integration/protocols/mixed ./integration/failures/pressure \
 		-run 'BackupAfterADeletedGroup|OrderByKeyAcrossLeaderKill|HostileTenantInACluster' || status=1; \
 	exit $$status
 
 .PHONY: test-tiered
 test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)
-	$(USE_BIN) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/tiered -size $(or $(SIZE),5120)
+	$(USE_BIN) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/features/tiered -size $(or $(SIZE),5120)
 
 # The black-box tests stay native. They start the emulated broker through a script.
 # TestResponsesMatchKfake expects no throttle time, which the broker reports when a produce request is slow.
@@ -49,20 +49,20 @@ test-arm64: build ## fast unit, format and protocol tests on arm64 under QEMU, a
 	GOARCH=arm64 $(MAKE) build BIN=bin/trivium.arm64
 	printf '#!/bin/sh\nexec qemu-aarch64-static "%s" "$$@"\n' $(call absolute,bin/trivium.arm64) >$(EMULATED_BIN) && chmod +x $(EMULATED_BIN)
 	$(REPORT) env GOARCH=arm64 $(GO) test -json -count=1 -p 1 -exec qemu-aarch64-static -short -timeout 30m $(filter-out ./integration/%,$(FAST_PACKAGES))
-	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m -skip ResponsesMatchKfake ./integration/formats $(PROTOCOL_PACKAGES)
-	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/cluster -other-architecture $(EMULATED_BIN)
+	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m -skip ResponsesMatchKfake ./integration/codebase/formats $(PROTOCOL_PACKAGES)
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/failures/cluster -other-architecture $(EMULATED_BIN)
 
 chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round
-	$(USE_BIN) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
+	$(USE_BIN) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/failures/cluster
 
 .PHONY: test-ordinary
 test-ordinary: build ## an ordinary installation with 3,000 devices; fails on any refusal, discard or disconnect; with DURATION=40m also on growth
-	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
-	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/system/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v ./integration/system/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
 
 .PHONY: soak
 soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
-	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/soak -duration $(or $(DURATION),10m)
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/system/soak -duration $(or $(DURATION),10m)
 
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
@@ -74,5 +74,5 @@ TRIAL_BIN := $(if $(TRIAL),$(TRIVIUM_BIN))
 
 .PHONY: bench
 bench: $(if $(TRIAL_BIN)$(filter none,$(ONLY)),,build) ## compare with the peers on an idle machine and write the figures (40 minutes; needs root); takes ONLY, RUNS, BASELINE, ARGS and TRIAL
-	$(GO) run ./integration/bench/run -bin $(call absolute,$(or $(TRIAL_BIN),$(BIN))) -only '$(ONLY)' -runs $(or $(RUNS),$(if $(TRIAL),1,3)) \
+	$(GO) run ./integration/system/bench/run -bin $(call absolute,$(or $(TRIAL_BIN),$(BIN))) -only '$(ONLY)' -runs $(or $(RUNS),$(if $(TRIAL),1,3)) \
 		$(if $(BASELINE),-baseline $(call absolute,$(BASELINE))) $(if $(TRIAL),-trial) -- $(ARGS)

@@ -25,12 +25,12 @@ dist: release-tools ## build archives, packages, SBOMs and checksums in dist/ fo
 test-dist: ## check this platform's release files and the order of package versions; needs root on Debian
 	command -v rpm >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends rpm; }
 	$(MAKE) dist PLATFORMS=linux/$$($(GO) env GOARCH)
-	$(RELEASE_PATH) $(GO) test -count=1 -v -run '^TestRelease' ./integration/deploy -dist "$$PWD/dist"
+	$(RELEASE_PATH) $(GO) test -count=1 -v -run '^TestRelease' ./integration/operations/deploy -dist "$$PWD/dist"
 
 test-deploy: ## run the packages, image, Compose file and chart under systemd, Podman and Kubernetes; RUN selects tests; needs root on Debian, and micromamba
 	$(MAKE) dist PLATFORMS=linux/$$($(GO) env GOARCH) SKIP=archive,sbom
-	$(GO) test -c -o bin/deploy.test ./integration/deploy
-	integration/deploy/sandbox/sandbox.sh test -test.v -test.timeout 1h -test.run '$(or $(RUN),^Test(Systemd|Image|Compose|Kubernetes))'
+	$(GO) test -c -o bin/deploy.test ./integration/operations/deploy
+	integration/operations/deploy/sandbox/sandbox.sh test -test.v -test.timeout 1h -test.run '$(or $(RUN),^Test(Systemd|Image|Compose|Kubernetes))'
 
 release: release-tools ## build, sign and publish the tagged commit and its images; the release workflow runs it
 	mkdir -p bin

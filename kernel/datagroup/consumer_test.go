@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/integration/ports"
-	slowtest "github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/integration/support/ports"
+	slowtest "github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	slowtest "github.com/trivium-mq/trivium/integration/slow"
+	slowtest "github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	slowtest "github.com/trivium-mq/trivium/integration/slow"
+	slowtest "github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 

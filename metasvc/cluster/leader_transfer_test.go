@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	slowtest "github.com/trivium-mq/trivium/integration/slow"
+	slowtest "github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )

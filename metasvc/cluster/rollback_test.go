@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	slowtest "github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	slowtest "github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )

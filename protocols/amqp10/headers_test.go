@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/integration/support/cost"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )

@@ -3,7 +3,7 @@ package amqp10
 import (
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/formats"
+	"github.com/trivium-mq/trivium/integration/codebase/formats"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )

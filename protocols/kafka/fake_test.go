@@ -213,7 +213,7 @@ func (c *fakeClient) client() *client {
 	}
 }
 
-// unimplemented supplies the methods whose handlers are tested in integration/kafka.
+// unimplemented supplies the methods whose handlers are tested in integration/protocols/kafka.
 type unimplemented struct {
 	topicAdmin
 	offsetStore

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
 
-// noTransactions has no transactional IDs; integration/kafka tests transactions.
+// noTransactions has no transactional IDs; integration/protocols/kafka tests transactions.
 type noTransactions struct{}
 
 var errNoTransactions = kernel.NewError(kernel.CodeNotFound, "no such transactional ID")

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/integration/support/cost"
 	"github.com/trivium-mq/trivium/kernel"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 

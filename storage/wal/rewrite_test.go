@@ -5,8 +5,8 @@ import (
 	"io"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )

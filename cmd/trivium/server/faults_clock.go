@@ -5,5 +5,5 @@ package server
 import "time"
 
 // The steps tag requires a patched time package with TriviumStep, which
-// integration/harness supplies at build time.
+// integration/support/harness supplies at build time.
 func init() { setClock = time.TriviumStep }

@@ -6,7 +6,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"weak"
 
-	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )

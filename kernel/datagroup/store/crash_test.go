@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 

@@ -3,8 +3,8 @@ package store
 import (
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
 // TestClusterHistories runs seeded histories of three or five replicas on simulated

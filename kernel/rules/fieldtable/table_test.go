@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/integration/support/cost"
 )
 
 var tableCases = []struct {

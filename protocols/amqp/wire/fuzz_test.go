@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/integration/support/cost"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/Azure/go-amqp"
 
-	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/integration/support/cost"
 )
 
 func TestValuesSurviveEncoding(t *testing.T) {

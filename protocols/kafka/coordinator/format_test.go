@@ -3,7 +3,7 @@ package coordinator
 import (
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/formats"
+	"github.com/trivium-mq/trivium/integration/codebase/formats"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/integration/support/cost"
 	. "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )

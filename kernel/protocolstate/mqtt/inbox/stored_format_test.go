@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/formats"
+	"github.com/trivium-mq/trivium/integration/codebase/formats"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )

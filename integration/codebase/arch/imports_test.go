@@ -1,0 +1,341 @@
+// Package arch holds the rules of the code base as tests: which package may import which,
+// that comments and pages name only what exists, and rules of style that no linter has.
+package arch
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+const module = "github.com/trivium-mq/trivium/"
+
+// allowedImports maps a directory prefix to the module directories it may import. The
+// longest prefix wins. Test files are exempt.
+var allowedImports = []struct {
+	folder  string
+	imports []string
+}{
+	{"storage/vfs", nil},
+	{"storage/vfs/vfstest", []string{"storage/vfs"}},
+	{"storage/record", nil},
+	{"storage/codec", nil},
+	{"storage/invariants", nil},
+	{"storage", []string{"storage"}},
+	{"sharegroup", []string{"sharegroup"}},
+	{"kernel/kernelpb", []string{"kernel"}},
+	{"kernel/rules/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
+	{"kernel/rules/policy", []string{"kernel"}},
+	{"kernel/rules/predicate", []string{"kernel"}},
+	{"kernel/rules/access", []string{"kernel", "kernel/kernelpb", "kernel/rules/kafkaname", "kernel/rules/routing"}},
+	{"kernel/rules/auth", []string{"kernel", "kernel/rules/access"}},
+	{"kernel/protocolstate/kafka", append([]string{"kernel/protocolstate/kafka"}, belowProtocolState...)},
+	{"kernel/protocolstate/mqtt", append([]string{"kernel/protocolstate/mqtt"}, belowProtocolState...)},
+	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
+	{"metasvc", []string{"kernel", "kernel/kernelpb", "metasvc", "storage"}},
+	{"protocols/amqp", append([]string{"protocols/amqp", "protocols/flow"}, adapterImports...)},
+	{"protocols/amqp10", append([]string{"protocols/amqp10", "protocols/flow"}, adapterImports...)},
+	{"protocols/flow", []string{
+		"kernel",
+		"kernel/broker/packettrace",
+		"kernel/node/alarm",
+		"kernel/rules/account",
+		"protocols/listener",
+	}},
+	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
+	{"protocols/kafka", append([]string{
+		"protocols/kafka",
+		"kernel/rules/access/pattern",
+		"kernel/datagroup/datagrouppb",
+	}, adapterImports...)},
+	{"protocols/admin", append([]string{
+		"protocols/admin",
+		"kernel/broker/definitions",
+		"kernel/broker/match",
+		"kernel/broker/problem",
+		"kernel/node/backup",
+		"kernel/delivery/migration",
+		"kernel/delivery/shovel",
+		"kernel/control/users/oidc",
+		"kernel/rules/access/pattern",
+		"kernel/datagroup/datagrouppb",
+	}, adapterImports...)},
+	{"protocols/listener", nil},
+	{"protocols/remote", []string{
+		"kernel",
+		"kernel/datagroup",
+		"kernel/delivery/migration",
+		"kernel/delivery/shovel",
+		"kernel/rules/amqpmessage",
+		"kernel/rules/fieldtable",
+		"protocols/mqtt",
+	}},
+	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
+	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
+}
+
+// belowProtocolState are the imports of one protocol's state, which does not use another's.
+var belowProtocolState = []string{
+	"kernel/delivery", "kernel/control", "kernel/node", "kernel/datagroup",
+	"kernel/rules", "kernel/kernelpb", "metasvc", "sharegroup", "storage",
+}
+
+// adapterImports are the packages whose types appear in the broker's API.
+var adapterImports = []string{
+	"kernel", "kernel/control/audit", "kernel/rules/access", "kernel/rules/auth", "kernel/broker/clientevent",
+	"kernel/broker/login", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker",
+	"kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup",
+	"kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
+	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
+	"kernel/control/topology", "kernel/protocolstate/kafka/transaction",
+	"kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
+	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/fieldtable",
+	"kernel/rules/kafkaname", "kernel/rules/queuesettings",
+}
+
+// maxKernelLayers is the most folders that kernel may have.
+const maxKernelLayers = 8
+
+// kernelLayers orders the folders of kernel. A package may import its own folder and later ones.
+// Every package may import kernel, which imports none of these.
+var kernelLayers = []string{"broker", "protocolstate", "delivery", "control", "node", "datagroup", "rules", "kernelpb"}
+
+// kernelLayer returns the position of a package of kernel in kernelLayers, or -1 if it has none.
+// Package kernel itself is the last.
+func kernelLayer(folder string) int {
+	if folder == "kernel" {
+		return len(kernelLayers)
+	}
+	return slices.IndexFunc(kernelLayers, func(layer string) bool { return under(folder, "kernel/"+layer) })
+}
+
+// storeUsers are the only kernel packages that may import the message store. They open it or
+// run at the leader of a data group. All others use package datagroup, which works on any node.
+var storeUsers = []string{
+	"kernel/broker/brokertest", "kernel/node", "kernel/datagroup/store",
+	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader",
+	"kernel/protocolstate/mqtt/inbox", "kernel/delivery/deadletter", "kernel/delivery/delay",
+	"kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
+	"kernel/delivery/shovel", "kernel/protocolstate/kafka/transaction",
+}
+
+// storeLayers orders the packages in kernel/datagroup/store/internal. Each may import only earlier
+// ones, and none may import kernel/datagroup/store.
+var storeLayers = []string{"storepb", "entry", "dedup", "kvstate", "repair", "snapshot", "fsm"}
+
+// publicKernelOnly lists directories that may import the packages in exact, but not
+// their subpackages.
+var (
+	publicKernelOnly = []string{"metasvc", "protocols"}
+	exact            = map[string]bool{
+		"kernel":             true,
+		"kernel/broker":      true,
+		"kernel/datagroup":   true,
+		"protocols/listener": true,
+	}
+)
+
+var forbiddenNames = []string{"common", "util", "utils", "helper", "helpers", "types", "interfaces", "pkg"}
+
+type source struct {
+	folder, path string
+	file         *ast.File
+	set          *token.FileSet
+}
+
+// sources returns all Go files of the module. Callers must not change them.
+func sources(t *testing.T) []source {
+	t.Helper()
+	all, err := parseSources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+var parseSources = sync.OnceValues(func() ([]source, error) {
+	root := filepath.Join("..", "..", "..")
+	var out []source
+	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && d.Name() != ".." ||
+			d.Name() == "node_modules" || d.Name() == "testdata") {
+			return filepath.SkipDir
+		}
+
+		if d.IsDir() || !strings.HasSuffix(path, ".go") {
+			return nil
+		}
+		raw, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		set := token.NewFileSet()
+		f, err := parser.ParseFile(set, path, raw, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		rel, _ := filepath.Rel(root, path)
+		out = append(out, source{
+			folder: filepath.ToSlash(filepath.Dir(rel)),
+			path:   filepath.ToSlash(rel),
+			file:   f,
+			set:    set,
+		})
+		return nil
+	})
+	return out, err
+})
+
+func under(folder, prefix string) bool {
+	return folder == prefix || strings.HasPrefix(folder, prefix+"/")
+}
+
+// testLeaves are the helpers of tests that import only the standard library.
+var testLeaves = []string{"integration/support/slow", "integration/support/wait", "integration/support/ports"}
+
+func allowed(folder, imported string) bool {
+	if folder == "kernel/broker/brokertest" && slices.Contains(testLeaves, imported) {
+		return true
+	}
+	if under(folder, "protocols") && (under(imported, "metasvc") || under(imported, "storage")) {
+		return false
+	}
+	if under(folder, "kernel") && under(imported, "kernel") && kernelLayer(imported) < kernelLayer(folder) {
+		return false
+	}
+	const internal = "kernel/datagroup/store/internal/"
+	if layer, ok := strings.CutPrefix(folder, internal); ok && under(imported, "kernel/datagroup/store") {
+		below := slices.Index(storeLayers, strings.TrimPrefix(imported, internal))
+		return below >= 0 && below < slices.Index(storeLayers, layer)
+	}
+
+	if under(folder, "kernel") && under(imported, "kernel/datagroup/store") {
+		return slices.ContainsFunc(storeUsers, func(user string) bool { return under(folder, user) })
+	}
+	if under(folder, "kernel/protocolstate") && imported == "kernel" {
+		return true
+	}
+	var best []string
+	longest := -1
+	for _, w := range allowedImports {
+		if under(folder, w.folder) && len(w.folder) > longest {
+			best, longest = w.imports, len(w.folder)
+		}
+	}
+
+	for _, a := range best {
+		strict := exact[a] && slices.ContainsFunc(publicKernelOnly, func(f string) bool { return under(folder, f) })
+		if imported == a || !strict && under(imported, a) {
+			return true
+		}
+	}
+	return imported == folder
+}
+
+func TestImportsPointOneWay(t *testing.T) {
+	for _, s := range sources(t) {
+		if strings.HasSuffix(s.path, "_test.go") {
+			continue
+		}
+		for _, imp := range s.file.Imports {
+			path := strings.Trim(imp.Path.Value, `"`)
+			ours, ok := strings.CutPrefix(path, module)
+			if ok && !allowed(s.folder, ours) {
+				t.Errorf("%s imports %s: not allowed for %s", s.path, ours, s.folder)
+			}
+		}
+	}
+}
+
+func TestImportRulesRefuseUpwardImports(t *testing.T) {
+	for _, c := range [][2]string{
+		{"kernel", "kernel/rules/auth"},
+		{"kernel/control/topology", "kernel/delivery/consume"},
+		{"kernel/rules/metacache", "kernel/datagroup"},
+		{"kernel/delivery/publish", "kernel/protocolstate/mqtt/session"},
+		{"kernel/protocolstate/kafka/transaction", "kernel/protocolstate/mqtt/session"},
+		{"kernel/datagroup", "kernel/datagroup/store"},
+		{"kernel/rules/policy", "storage/wal"},
+		{"metasvc/cluster", "kernel/rules/auth"},
+		{"storage/codec", "kernel"},
+		{"protocols/amqp", "kernel/datagroup/store"},
+		{"protocols/amqp", "kernel/datagroup/leader"},
+		{"protocols/mqtt", "protocols/amqp"},
+		{"protocols/kafka", "metasvc/rpc"},
+		{"protocols/kafka/coordinator", "storage/codec"},
+		{"protocols/remote", "protocols/amqp"},
+	} {
+		if allowed(c[0], c[1]) {
+			t.Errorf("%s may import %s, want it refused", c[0], c[1])
+		}
+	}
+}
+
+func TestEveryDirectoryHasImportRules(t *testing.T) {
+	for _, s := range sources(t) {
+		known := false
+		for _, w := range allowedImports {
+			known = known || under(s.folder, w.folder)
+		}
+		if !known {
+			t.Errorf("%s: folder %s has no entry in allowedImports", s.path, s.folder)
+		}
+		if under(s.folder, "kernel") && kernelLayer(s.folder) < 0 {
+			t.Errorf("%s: folder %s has no entry in kernelLayers", s.path, s.folder)
+		}
+	}
+}
+
+func TestKernelHasFewLayers(t *testing.T) {
+	if len(kernelLayers) > maxKernelLayers {
+		t.Errorf("kernel has %d layers, want at most %d", len(kernelLayers), maxKernelLayers)
+	}
+}
+
+func TestPackageNamesSayWhatTheyHold(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, bad := range forbiddenNames {
+			if s.file.Name.Name == bad {
+				t.Errorf("%s: package name %s is too generic", s.path, bad)
+			}
+		}
+	}
+}
+
+func TestNoSleepInTests(t *testing.T) {
+	for _, s := range sources(t) {
+		if !strings.HasSuffix(s.path, "_test.go") || hasFakeClock(s) {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			sel, ok := n.(*ast.SelectorExpr)
+			if !ok || sel.Sel.Name != "Sleep" {
+				return true
+			}
+			if x, ok := sel.X.(*ast.Ident); ok && x.Name == "time" {
+				t.Errorf("%s: time.Sleep; wait on a condition", s.set.Position(n.Pos()))
+			}
+			return true
+		})
+	}
+}
+
+// hasFakeClock: in a synctest bubble a sleep is how time passes.
+func hasFakeClock(s source) bool {
+	for _, imp := range s.file.Imports {
+		if imp.Path.Value == `"testing/synctest"` {
+			return true
+		}
+	}
+	return false
+}

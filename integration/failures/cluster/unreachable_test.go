@@ -1,0 +1,262 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	mqtt311 "github.com/eclipse/paho.mqtt.golang"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/wait"
+)
+
+// exclusiveListener consumes an exclusive queue that is bound to amq.topic. It sends no heartbeats,
+// so only the broker closes its connection.
+type exclusiveListener struct {
+	t          *testing.T
+	queue      string
+	deliveries <-chan amqp.Delivery
+}
+
+func listenExclusively(t *testing.T, n *harness.Node, key string, args amqp.Table) *exclusiveListener {
+	t.Helper()
+	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/",
+		amqp.Config{Heartbeat: time.Minute})
+	harness.Must(t, err)
+	t.Cleanup(func() { _ = conn.CloseDeadline(time.Now().Add(time.Second)) })
+
+	ch, err := conn.Channel()
+	harness.Must(t, err)
+	q, err := ch.QueueDeclare("", false, false, true, false, args)
+	harness.Must(t, err)
+	harness.Must(t, ch.QueueBind(q.Name, key, "amq.topic", false, nil))
+	l := &exclusiveListener{t: t, queue: q.Name}
+	l.deliveries, err = ch.Consume(q.Name, "", true, false, false, false, nil)
+	harness.Must(t, err)
+	return l
+}
+
+func (l *exclusiveListener) expect(want string) {
+	l.t.Helper()
+	if got := string(harness.Receive(l.t, l.deliveries).Body); got != want {
+		l.t.Fatalf("the exclusive queue delivered %q, want %q", got, want)
+	}
+}
+
+func publishTopic(t *testing.T, c *connection, key, body string) {
+	t.Helper()
+	harness.PublishConfirmed(t, c.ch, "amq.topic", key, amqp.Publishing{Body: []byte(body)})
+}
+
+func clusterLogin(o *mqtt311.ClientOptions) {
+	o.SetUsername(harness.ClusterUser).SetPassword(harness.ClusterPassword)
+}
+
+// queueExists reports whether a node lists a queue.
+func queueExists(t *testing.T, n *harness.Node, name string) bool {
+	t.Helper()
+	var queues []struct{ Name string }
+	harness.Must(t, n.Get("/api/queues", &queues))
+	for _, q := range queues {
+		if q.Name == name {
+			return true
+		}
+	}
+	return false
+}
+
+// Every kind of publish to the exclusive queue of a failed node is confirmed once its process has
+// ended, and reaches its other queues once.
+func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
+	for name, fail := range map[string]func(*harness.Node) error{
+		"kill":  func(n *harness.Node) error { n.Kill(); return nil },
+		"pause": (*harness.Node).Pause,
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+			from, failing := a.c.Nodes[0], a.c.Nodes[2]
+			harness.Must(t, from.Lead())
+			c := openAMQP(t, from, true)
+			harness.Declare(t, c.ch, "orders", "amqp", "mqtt", "dead", "routed")
+			_, err := c.ch.QueueDeclare("expiring", true, false, false, false,
+				amqp.Table{"x-message-ttl": int32(0), "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "dead"})
+			harness.Must(t, err)
+			harness.Must(t, from.Put("/api/topics/%2F/commands", `{"partitions": 1}`))
+			harness.Must(t, from.Put("/api/routes/%2F/commands",
+				`{"topic": "commands", "template": "routed", "exchange": "amq.topic"}`))
+			device := from.DialMQTT(t, "device", clusterLogin)
+			producer, err := kafkaClient([]*harness.Node{from})
+			harness.Must(t, err)
+			defer producer.Close()
+			publishers := []struct {
+				key     string
+				publish func()
+			}{
+				{"amqp", func() { publishTopic(t, c, "amqp", "x") }},
+				{"mqtt", func() { done(t, device.Publish("mqtt", 1, false, "x")) }},
+				{"dead", func() { harness.PublishConfirmed(t, c.ch, "", "expiring", amqp.Publishing{Body: []byte("x")}) }},
+				{"routed", func() {
+					harness.Must(t, producer.ProduceSync(t.Context(),
+						&kgo.Record{Topic: "commands", Value: []byte("x")}).FirstErr())
+				}},
+			}
+
+			var last *exclusiveListener
+			for _, p := range publishers {
+				// A route asks a bounded queue for room before it publishes.
+				last = listenExclusively(t, failing, p.key, amqp.Table{"x-max-length": int32(10), "x-overflow": "reject-publish"})
+				p.publish()
+				last.expect("x")
+			}
+
+			harness.Must(t, fail(failing))
+			for _, p := range slices.Backward(publishers) { // the broker's own publishes do not block this loop
+				p.publish()
+			}
+			if queueExists(t, from, last.queue) {
+				t.Error("a publish was confirmed while its exclusive queue still existed")
+			}
+			wait.Above(wait.Within(t, recoveryTimeout), "a dropped message is counted", 0, func() int {
+				return from.Discards(t)["node_unreachable"]
+			})
+			wait.For(wait.Within(t, recoveryTimeout), "the durable queue has every message once", func() bool {
+				q, err := c.ch.QueueDeclarePassive("orders", true, false, false, false, nil)
+				harness.Must(t, err)
+				return q.Messages == 2*len(publishers)
+			})
+		})
+	}
+}
+
+// The exclusive queues of a node that is silent for less than the node timeout miss nothing.
+func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Args: []string{"--cluster-node-timeout", "20s"}})
+	from, paused := a.c.Nodes[0], a.c.Nodes[2]
+	harness.Must(t, from.Lead())
+	l, c := listenExclusively(t, paused, "key", nil), openAMQP(t, from, true)
+	harness.Must(t, paused.Pause())
+	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
+	harness.Must(t, err)
+
+	wait.For(wait.Within(t, recoveryTimeout), "the node is fenced", func() bool {
+		log, err := os.ReadFile(from.Logs)
+		return err == nil && strings.Contains(string(log), "it is fenced")
+	})
+	if confirm.Acked() {
+		t.Error("the publish was confirmed while the queue's node was paused")
+	}
+
+	harness.Must(t, paused.Continue())
+	l.expect("during")
+	if !confirm.Wait() {
+		t.Error("the publish during the pause got a nack, want an ack")
+	}
+
+	publishTopic(t, c, "key", "after")
+	l.expect("after")
+}
+
+// A publisher that is cut off from all nodes drops nothing, although it reaches no exclusive queue.
+func TestCutOffPublisherDropsNothing(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+	from, to := a.c.Nodes[0], a.c.Nodes[1]
+	harness.Must(t, to.Lead())
+	l, c := listenExclusively(t, to, "key", nil), openAMQP(t, from, true)
+	publishTopic(t, c, "key", "before")
+	l.expect("before")
+
+	for _, n := range a.without(from) {
+		a.c.Net.Both(from.ID, n.ID, harness.Link{Cut: true})
+	}
+	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
+	harness.Must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+
+	if acked, _ := confirm.WaitContext(ctx); acked {
+		t.Error("the publish was confirmed while its node was cut off")
+	}
+
+	a.c.Net.Heal()
+	l.expect("during")
+	publishTopic(t, c, "key", "after")
+	l.expect("after")
+}
+
+// Calls and streams move to a relay and back without a nack, a gap or a change of order.
+func TestCutLinkIsRelayed(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+	from, to := a.c.Nodes[0], a.c.Nodes[1]
+	harness.Must(t, a.c.Nodes[2].Lead())
+	l, c := listenExclusively(t, to, "key", nil), openAMQP(t, from, true)
+	sent := 0
+	publishUntil := func(relayed float64) {
+		t.Helper()
+		wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node 1 relays to %v peers", relayed), func() bool {
+			reached := from.Metric(t, "trivium_cluster_relayed_peers") == relayed
+			var confirms []*amqp.DeferredConfirmation
+			for i := range 20 {
+				confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false,
+					amqp.Publishing{Body: fmt.Append(nil, sent+i)})
+				harness.Must(t, err)
+				confirms = append(confirms, confirm)
+			}
+
+			for _, confirm := range confirms {
+				l.expect(fmt.Sprint(sent))
+				if !confirm.Wait() {
+					t.Fatalf("publish %d was nacked", sent)
+				}
+				sent++
+			}
+			return reached
+		})
+	}
+	publishUntil(0)
+
+	a.c.Net.Both(from.ID, to.ID, harness.Link{Cut: true})
+	publishUntil(1)
+	for _, n := range a.c.Nodes {
+		for _, clean := range []bool{true, false} {
+			topic, messages := harness.Name("topic"), make(chan mqtt311.Message, 1)
+			subscriber := n.DialMQTT(t, topic, clusterLogin, func(o *mqtt311.ClientOptions) { o.SetCleanSession(clean) })
+			done(t, subscriber.Subscribe(topic, 1, func(_ mqtt311.Client, m mqtt311.Message) { messages <- m }))
+			publishTopic(t, c, topic, "x")
+			harness.Receive(t, messages)
+		}
+	}
+
+	a.c.Net.Heal()
+	publishUntil(0)
+	log, err := os.ReadFile(from.Logs)
+	harness.Must(t, err)
+	for _, want := range []string{"calls are relayed", "no longer relayed"} {
+		if !strings.Contains(string(log), want) {
+			t.Errorf("the log of node 1 lacks %q", want)
+		}
+	}
+}
+
+// A data group whose leader stays at the other end of a cut link is reached through the relay.
+func TestLeaderBehindCutLinkIsFound(t *testing.T) {
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+
+	from, leader, relay := a.c.Nodes[0], a.c.Nodes[1], a.c.Nodes[2]
+	harness.Must(t, leader.Lead())
+	harness.Must(t, relay.Drain())
+	c := openAMQP(t, from, true)
+	harness.Declare(t, c.ch, "orders", "key")
+	a.c.Net.Both(from.ID, leader.ID, harness.Link{Cut: true})
+	for begun := time.Now(); time.Since(begun) < 12*time.Second; pause(t.Context(), 100*time.Millisecond) {
+		// until its status has expired
+		publishTopic(t, c, "key", "x")
+	}
+}

@@ -1,0 +1,167 @@
+package shovels
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+)
+
+// uris are those of an endpoint in this cluster and of one at another broker.
+func uris() map[string]string {
+	return map[string]string{"local": "amqp://", "remote": amqpURI(shared)}
+}
+
+func TestUnroutableCopyIsCountedAndPassed(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for _, uri := range uris() {
+		from, to := c.fanout(), c.queue(nil)
+		harness.Must(t, c.QueueBind(to, to, "amq.direct", false, nil))
+		name := a.shovel(object{"src-exchange": from, "dest-uri": uri, "dest-exchange": "amq.direct"})
+		c.publish(from, to, "a")
+		c.publish(from, "unwanted", "b")
+		c.publish(from, to, "c")
+
+		c.expect(to, "a", "c")
+		a.await(name, "counts", func(s status) bool {
+			return s.idle() && s.Forwarded == 2 && s.Unroutable == 1 && s.DeadLettered == 0
+		})
+		a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/shovel-dead-letters."+name, nil)
+	}
+}
+
+func TestUnroutableMessageOfAQueueIsDeadLettered(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for _, uri := range uris() {
+		from, to := c.queue(nil), c.queue(nil)
+		in := c.fanout(from)
+		harness.Must(t, c.QueueBind(to, to, "amq.direct", false, nil))
+		name := a.shovel(object{"src-queue": from, "dest-uri": uri, "dest-exchange": "amq.direct"})
+		dead := "shovel-dead-letters." + name
+		c.publish(in, to, "1")
+		harness.PublishConfirmed(t, c.Channel, in, from, amqp.Publishing{
+			Body:       []byte("2"),
+			Expiration: "3600000",
+			Headers:    amqp.Table{"n": int32(2)},
+		})
+
+		c.publish(in, to, "3")
+		c.expect(to, "1", "3")
+		s := a.await(name, "counts", func(s status) bool { return s.idle() && s.Forwarded == 2 && s.DeadLettered == 1 })
+		d := c.next(dead)
+		if why := fmt.Sprint(d.Headers["x-shovel-error"]); !strings.Contains(why, "no queue matches") ||
+			s.LastError != why || d.RoutingKey != from || d.Expiration != "" {
+			t.Errorf("got last error %q and dead letter %+v, want the reason, the routing key and no expiration", s.LastError, d)
+		}
+
+		harness.Must(t, d.Nack(false, true))
+		trivium(t, shared, 0, dead, "shovel", "describe", name)
+
+		harness.Must(t, c.QueueBind(to, from, "amq.direct", false, nil))
+		a.run(dead, "redrive", object{}, 1, 0)
+		c.expect(to, "2")
+		a.Must(t, "DELETE", statusPath(name), nil)
+		a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/"+dead, nil)
+	}
+}
+
+func TestDeadLetterQueueOutlivesItsShovel(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for _, named := range []string{"", harness.Name("queue")} {
+		from := c.queue(nil)
+		c.publish("", from, "1")
+		name := a.shovel(object{
+			"src-uri":           amqpURI(shared),
+			"src-queue":         from,
+			"dest-exchange":     "amq.direct",
+			"dead-letter-queue": named,
+		})
+
+		s := a.await(name, "a dead letter", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
+		a.Must(t, "DELETE", statusPath(name), nil)
+		if named != "" && s.DeadLetterQueue != named {
+			t.Errorf("dead-letter queue: got %q, want %q", s.DeadLetterQueue, named)
+		}
+		c.expect(s.DeadLetterQueue, "1")
+	}
+}
+
+func TestShovelWaitsForPermissionOnItsDeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	from, to := c.queue(nil), c.queue(amqp.Table{"x-max-length-bytes": 4, "x-overflow": "reject-publish"})
+	user := a.addUser("policymaker", "^("+from+"|"+to+"|amq.default)$")
+	c.publish("", from, "too large", "2")
+	name := user.shovel(object{"src-queue": from, "dest-queue": to})
+
+	a.await(name, "refused", func(s status) bool { return strings.Contains(s.Reason, "dead-letter queue") })
+	a.grant(user.User, ".*")
+	a.await(name, "no lag", func(s status) bool { return s.idle() && s.DeadLettered == 1 })
+	c.expect(to, "2")
+	c.expect("shovel-dead-letters."+name, "too large")
+}
+
+func TestShovelWaitsForAMissingTarget(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for _, uri := range uris() {
+		for _, key := range []string{"dest-queue", "dest-exchange"} {
+			from, to := c.queue(nil), harness.Name("target")
+			c.publish("", from, "1")
+			name := a.shovel(object{"src-queue": from, "dest-uri": uri, key: to, "dest-predeclared": true})
+			a.awaitState(name, "blocked")
+
+			_, err := c.QueueDeclare(to, true, false, false, false, nil)
+			harness.Must(t, err)
+			// The exchange routes from its first moment.
+			harness.Must(t, c.ExchangeDeclare(to, "direct", true, false, false, false,
+				amqp.Table{"alternate-exchange": c.fanout(to)}))
+			c.expect(to, "1")
+		}
+	}
+}
+
+func TestRemoteTargetsRefusalDoesNotReconnectTheSource(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	from, to := c.queue(amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0}), c.queue(rejectsAfter2)
+	exchange := harness.Name("exchange")
+	c.publish("", from, five...)
+	name := a.shovel(object{
+		"src-uri":       amqpURI(shared),
+		"src-queue":     from,
+		"dest-uri":      amqpURI(shared),
+		"dest-exchange": exchange,
+	})
+
+	a.await(name, "a closed channel", func(s status) bool { return strings.Contains(s.Reason, "NOT_FOUND") })
+	harness.Must(t, c.ExchangeDeclare(exchange, "direct", true, false, false, false,
+		amqp.Table{"alternate-exchange": c.fanout(to)}))
+	a.await(name, "a nack", func(s status) bool { return strings.Contains(s.Reason, "rejected the message") })
+	c.expectBodies(to, five)
+}
+
+func TestFullTargetDoesNotCostARemoteQueueItsConsumer(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for autoDelete, arguments := range map[bool]amqp.Table{true: nil, false: {"x-queue-type": "quorum", "x-expires": 3600000}} {
+		from, to := harness.Name("queue"), c.queue(rejectsAfter2)
+		_, err := c.QueueDeclare(from, true, autoDelete, false, false, arguments)
+		harness.Must(t, err)
+		c.publish("", from, five...)
+		name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-queue": to})
+		a.awaitState(name, "blocked")
+		if q, err := c.QueueDeclarePassive(from, true, false, false, false, nil); err != nil || q.Consumers != 1 {
+			t.Fatalf("auto-delete %t: got %d consumers and %v, want the shovel", autoDelete, q.Consumers, err)
+		}
+		c.expectSequence(to, len(five), nil)
+		a.Must(t, "DELETE", statusPath(name), nil)
+	}
+}

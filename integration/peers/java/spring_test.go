@@ -1,0 +1,62 @@
+package java
+
+import (
+	"net"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+)
+
+var fencedBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
+
+// The guide's trivium commands run, its code is that of the application, and the application prints its output.
+func TestSpringBootGuide(t *testing.T) {
+	needJava(t)
+	b := harness.Start(t)
+
+	source := squeeze(read(t, "spring/src/main/java/example/Sensors.java") + read(t,
+		"spring/src/main/resources/application.properties") + read(t, "spring/pom.xml"))
+	var output []string
+	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "../../../docs/guides/spring-boot.md"), -1) {
+		switch language, body := block[1], block[2]; language {
+		case "sh":
+			const wrapper = `trivium() { "$0" "$@"; }; export TRIVIUM_URL="$1"` + "\n"
+			harness.Client(t, patience, "bash", "-ec", wrapper+body, harness.Binary(t), "http://"+b.HTTP)
+		case "text":
+			output = strings.Split(strings.TrimSpace(body), "\n")
+		default:
+			if !strings.Contains(source, squeeze(body)) {
+				t.Errorf("the application lacks this code of the guide:\n%s", body)
+			}
+		}
+	}
+
+	if len(output) == 0 {
+		t.Fatal("the guide shows no output")
+	}
+
+	_, mqttPort, err := net.SplitHostPort(b.MQTT)
+	harness.Must(t, err)
+	app := start(t, "spring", "example.Sensors",
+		"--spring.rabbitmq.addresses="+b.AMQP, "--spring.kafka.bootstrap-servers="+b.Kafka, "--mqtt.port="+mqttPort)
+	for _, line := range output {
+		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
+	}
+}
+
+func TestSpringBootOverAMQP10(t *testing.T) {
+	needJava(t)
+	b := harness.Start(t)
+	for _, queue := range []string{"orders", "requests", "replies"} {
+		b.API().Must(t, "PUT", "queues/%2F/"+queue, `{"durable":true}`)
+	}
+
+	host, port, err := net.SplitHostPort(b.AMQP)
+	harness.Must(t, err)
+	app := start(t, "spring-amqp10", "example.Orders", "--spring.amqp.host="+host, "--spring.amqp.port="+port)
+	for _, line := range []string{"accepted true", "received order 1", "replied PING"} {
+		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
+	}
+}

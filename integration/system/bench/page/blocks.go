@@ -1,0 +1,271 @@
+package page
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/integration/system/bench/results"
+)
+
+// The names in the part "stack".
+const (
+	lowRate   = "500 readings a second"
+	highRate  = "5,000 readings a second"
+	peerStack = "Three brokers and a bridge"
+)
+
+var stackFigures = []results.Figure{
+	results.CPUShare, results.SystemCalls, results.Memory, results.Written, results.P50, results.P99,
+}
+
+// block returns the content of a marked block.
+func (r *renderer) block(name string) string {
+	if slices.Contains(MayBeMissing, name) && r.file.Part(name) == nil {
+		return fmt.Sprintf("*Part `%s` has not been measured yet.*", name)
+	}
+
+	for _, c := range comparisons {
+		if c.block == name {
+			return r.compare(c)
+		}
+	}
+
+	content, ok := map[string]func() string{
+		"machine":      r.machine,
+		"wins":         r.wins,
+		"stack":        r.stack,
+		"memory":       r.memory,
+		"http":         r.http,
+		"errors":       r.errorCounts,
+		"replay":       r.replay,
+		"readme-stack": r.readmeStack,
+		"readme-rates": r.readmeRates,
+	}[name]
+	if !ok {
+		r.fail("there is no block %s", name)
+		return ""
+	}
+	return content()
+}
+
+// latest returns a part of the latest build, or else the one with the latest date.
+func (r *renderer) latest() (latest results.Part) {
+	for _, p := range r.file.Parts {
+		if p.Commit == r.file.Commit {
+			return p
+		}
+		if p.Date > latest.Date {
+			latest = p
+		}
+	}
+	return latest
+}
+
+func describeMachine(m results.Machine) string {
+	return fmt.Sprintf("%d cores (%s), %d GiB of memory, %s and %s", m.Cores, m.CPU, m.MemoryGiB, m.System, m.FileSystem)
+}
+
+func (r *renderer) machine() string {
+	versions := map[string]bool{}
+	var dates []string
+	for _, p := range r.file.Parts {
+		for program, version := range p.Versions {
+			versions[program+" "+version] = true
+		}
+		if p.Commit == r.file.Commit {
+			dates = append(dates, p.Date)
+		}
+	}
+
+	text := fmt.Sprintf("The machine has %s.\nThe versions are %s.\n",
+		describeMachine(r.latest().Machine), strings.Join(slices.Sorted(maps.Keys(versions)), ", "))
+	if len(dates) > 0 {
+		text += fmt.Sprintf("Trivium is commit %s, last measured on %s.\n", r.file.Commit, slices.Max(dates))
+	}
+	return text
+}
+
+// shortcomings returns how a part differs from a full measurement of the latest build.
+func (r *renderer) shortcomings(p *results.Part) (list []string) {
+	if p.Commit != r.file.Commit {
+		list = append(list, "with an earlier build")
+	}
+	if p.Machine != r.latest().Machine {
+		list = append(list, "on a machine with "+describeMachine(p.Machine))
+	}
+	if !p.Idle {
+		list = append(list, "on a machine that may have been busy")
+	}
+
+	kept := 0
+	for _, c := range p.Cells {
+		for _, runs := range c.Figures {
+			kept = max(kept, len(runs))
+		}
+	}
+	switch {
+	case p.Runs == 1:
+		list = append(list, "in only one run")
+	case p.Runs < FullRuns:
+		list = append(list, fmt.Sprintf("in only %d runs", p.Runs))
+	case kept < p.Runs:
+		list = append(list, fmt.Sprintf("in %d runs whose spread was not kept", p.Runs))
+	}
+	return list
+}
+
+// remarks returns a line for each of the parts that has shortcomings.
+func (r *renderer) remarks(parts ...string) (text string) {
+	for _, name := range parts {
+		if list := r.shortcomings(r.part(name)); len(list) > 0 {
+			text += fmt.Sprintf("*Part `%s` was measured %s.*\n", name, strings.Join(list, ", "))
+		}
+	}
+	return text
+}
+
+func (r *renderer) stack() (text string) {
+	main, variants := r.part("stack"), r.part("stack-variants")
+	for _, rate := range []string{lowRate, highRate} {
+		t := table{{rate}, {results.Trivium}, {peerStack}, {"Trivium's share"}, {"Trivium with TLS"}, {"Trivium on three nodes"}}
+		for _, figure := range stackFigures {
+			ours, theirs := main.Get(rate, results.Trivium, figure), main.Get(rate, peerStack, figure)
+			share := ""
+			if len(ours) > 0 && len(theirs) > 0 {
+				share = ratio(ours.Median() / theirs.Median())
+			}
+
+			column := []string{heading(figure), spread(figure, ours), spread(figure, theirs), share}
+			for _, variant := range t[len(column):] {
+				column = append(column, spread(figure, variants.Get(rate, variant[0], figure)))
+			}
+			for i, cell := range column {
+				t[i] = append(t[i], cell)
+			}
+		}
+		text += t.String()
+	}
+
+	var uses []string
+	for _, peer := range peers {
+		cpu, memory := r.median("stack", lowRate, peer, results.CPUShare), r.median("stack", lowRate, peer, results.Memory)
+		uses = append(uses, fmt.Sprintf("%s %s %% and %s MiB", peer, number(cpu), number(memory)))
+	}
+	return text + fmt.Sprintf("At %s, each peer by itself takes: %s.\n\n",
+		lowRate, strings.Join(uses, ", ")) + r.remarks("stack", "stack-variants")
+}
+
+func (r *renderer) memory() string {
+	p := r.part("memory")
+	t := table{{"Scenario", "Peak MiB"}}
+	for _, row := range p.Rows() {
+		t.add(row, spread(results.PeakMemory, p.Get(row, results.Trivium, results.PeakMemory)))
+	}
+	return t.String() + r.remarks("memory")
+}
+
+func (r *renderer) replay() string {
+	p := r.part("replay")
+	figures := []results.Figure{results.CPUPerMessage, results.BytesRead, results.BytesStored, results.BytesFetched}
+	t := table{{"Layout", "CPU, compared with the topic alone"}}
+	for _, figure := range figures {
+		t[0] = append(t[0], heading(figure))
+	}
+
+	alone := r.median("replay", results.TopicAlone, results.Trivium, results.CPUPerMessage)
+	for _, row := range p.Rows() {
+		cells := []string{row, ratio(r.median("replay", row, results.Trivium, results.CPUPerMessage) / alone)}
+		for _, figure := range figures {
+			cells = append(cells, spread(figure, p.Get(row, results.Trivium, figure)))
+		}
+		t.add(cells...)
+	}
+	return t.String() + r.remarks("replay")
+}
+
+func (r *renderer) http() string {
+	const webhook, one, many = "Signed webhook", "One publisher", "64 publishers"
+	p := r.part("http")
+	t := table{{"Scenario", "msg/s", "Compared with", "msg/s", "Ratio"}}
+	for _, c := range []struct{ row, title, otherRow, other string }{
+		{webhook, "A bare Go client", webhook, "Bare client"},
+		{"One key always fails", "No failures", webhook, results.Trivium},
+		{"5 % of the requests fail", "No failures", webhook, results.Trivium},
+		{many, one, one, results.Trivium},
+	} {
+		times := r.median("http", c.row, results.Trivium, results.Rate) / r.median("http", c.otherRow, c.other, results.Rate)
+		t.add(c.row, spread(results.Rate, p.Get(c.row, results.Trivium, results.Rate)), c.title,
+			spread(results.Rate, p.Get(c.otherRow, c.other, results.Rate)), ratio(times))
+	}
+
+	shared := r.median("http", many, results.Trivium, results.MessagesPerSync)
+	return t.String() + fmt.Sprintf("The 64 publishers share one sync among %s messages.\n\n", number(shared)) + r.remarks("http")
+}
+
+// errorCounts sums the errors of all kinds of client during the failures, also of those that have no row on the page.
+func (r *renderer) errorCounts() string {
+	sums := map[string]float64{}
+	for _, c := range r.part("failures").Cells {
+		if runs := c.Figures[results.Errors]; len(runs) > 0 {
+			sums[c.Broker] += slices.Max(runs)
+		}
+	}
+	return fmt.Sprintf(
+		"The clients of all kinds together, each in its worst run, got %s errors from Trivium and %s from RabbitMQ.",
+		value(results.Errors, sums[results.Trivium]), value(results.Errors, sums[results.RabbitMQ]))
+}
+
+// readmeRemark is the README's short form of the remarks.
+func (r *renderer) readmeRemark(parts ...string) string {
+	if r.remarks(parts...) == "" {
+		return ""
+	}
+	return "*Some of these figures are from an earlier build or an incomplete measurement. The benchmarks page says which.*\n"
+}
+
+func (r *renderer) readmeStack() string {
+	percent := func(rate string, figure results.Figure) float64 {
+		return 100 * r.median("stack", rate, results.Trivium, figure) / r.median("stack", rate, peerStack, figure)
+	}
+	text := fmt.Sprintf(
+		"With 5,000 MQTT devices that send %s to AMQP workers and a Kafka consumer, Trivium takes %.0f %% of the CPU time and\n"+
+			"%.0f %% of the memory of what it replaces:\n\n",
+		lowRate,
+		percent(lowRate, results.CPUShare),
+		percent(lowRate, results.Memory),
+	)
+
+	t := table{{"", "CPU, % of a core", "Memory", "Written in a minute", "p99 latency"}}
+	for _, s := range [][2]string{{results.Trivium, results.Trivium}, {peerStack, "Mosquitto, RabbitMQ, Kafka and a bridge"}} {
+		get := func(figure results.Figure) string { return number(r.median("stack", lowRate, s[0], figure)) }
+		t.add(s[1], get(results.CPUShare), get(results.Memory)+" MiB", get(results.Written)+" MiB", get(results.P99)+" ms")
+	}
+	text += t.String()
+
+	text += fmt.Sprintf("At %s it takes %.0f %% of their CPU time and %.0f %% of their memory. "+
+		"See [the method and all figures](docs/reference/benchmarks.md#in-place-of-three-brokers).\n\n",
+		highRate, percent(highRate, results.CPUShare), percent(highRate, results.Memory))
+	return text + r.readmeRemark("stack")
+}
+
+func (r *renderer) readmeRates() string {
+	const quorum, mosquitto, kafka = "RabbitMQ quorum queue", "Mosquitto, without fsync", "Kafka, without fsync"
+	t := table{{"Scenario", "Trivium, msg/s", "Peer, msg/s", "Ratio"}}
+	for _, c := range []struct{ title, part, row, peer, label string }{
+		{"AMQP with confirms", "rates", "AMQP", results.RabbitMQ, quorum},
+		{"The same with batched writes", "rates", "AMQP, batched", results.RabbitMQ, quorum},
+		{"AMQP with messages of 1 MiB", "sizes", "1 MiB", results.RabbitMQ, quorum},
+		{"MQTT QoS 1", "rates", "MQTT QoS 1", results.Mosquitto, mosquitto},
+		{"MQTT in, AMQP out", "rates", "MQTT in, AMQP out", results.RabbitMQ, quorum},
+		{"Kafka produce, with Kafka's tool", "kafka", "Produce, 100 B", results.Kafka, kafka},
+		{"The same with 1 KiB", "kafka", "Produce, 1 KiB", results.Kafka, kafka},
+		{"The same, if Kafka fsyncs as Trivium does", "kafka", "Produce, 1 KiB", kafkaWithFsync, kafkaWithFsync},
+		{"Kafka produce, with franz-go to one partition", "kafka", "Produce with franz-go, 100 B", results.Kafka, kafka},
+	} {
+		ours, theirs := r.median(c.part, c.row, results.Trivium, results.Rate), r.median(c.part, c.row, c.peer, results.Rate)
+		t.add(c.title, number(ours), c.label+": "+number(theirs), ratio(ours/theirs))
+	}
+	return t.String() + r.readmeRemark("rates", "sizes", "kafka")
+}

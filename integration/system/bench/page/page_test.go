@@ -1,0 +1,90 @@
+package page
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/system/bench/results"
+)
+
+const repository = "../../../.."
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestPagesMatchTheDataFile(t *testing.T) {
+	files, err := render(repository)
+	must(t, err)
+	for path, want := range files {
+		got, err := os.ReadFile(filepath.Join(repository, path))
+		must(t, err)
+		if string(got) != want {
+			t.Errorf("%s differs from what %s gives; run `make bench ONLY=none`", path, results.Path)
+		}
+	}
+}
+
+func TestRemarksSayHowAPartFallsShort(t *testing.T) {
+	for want, change := range map[string]func(*results.Part){
+		"":                                     func(*results.Part) {},
+		"with an earlier build":                func(p *results.Part) { p.Commit = "old" },
+		"in only one run":                      func(p *results.Part) { p.Runs = 1 },
+		"in only 2 runs":                       func(p *results.Part) { p.Runs = 2 },
+		"in 5 runs whose spread was not kept":  func(p *results.Part) { p.Runs = 5 },
+		"on a machine that may have been busy": func(p *results.Part) { p.Idle = false },
+	} {
+		p := results.Part{
+			Commit: "new",
+			Runs:   3,
+			Idle:   true,
+			Cells:  []results.Cell{{Figures: map[results.Figure]results.Runs{results.Rate: {1, 2, 3}}}},
+		}
+
+		change(&p)
+		r := renderer{file: &results.File{Commit: "new"}}
+		if got := strings.Join(r.shortcomings(&p), "; "); got != want {
+			t.Errorf("got the remark %q, want %q", got, want)
+		}
+	}
+}
+
+// The pages get the figures of a part that is recorded and saved, and say where the peer has won.
+func TestNewMeasurementReachesThePages(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	root, err := Copy(repository)
+	must(t, err)
+	records := filepath.Join(root, "records")
+	t.Setenv(results.RecordVariable, records)
+
+	for _, rate := range []float64{1210, 1000, 1104} {
+		must(t, results.Record("Example", results.Trivium, results.Figures{results.Rate: rate}))
+		must(t, results.Record("Example", results.RabbitMQ, results.Figures{results.Rate: 2 * rate}))
+	}
+
+	file, err := results.Load(root)
+	must(t, err)
+	cells, err := results.ReadRecords(records)
+	must(t, err)
+	file.Put(results.Part{Name: "cluster", Commit: "new", Date: "2000-01-01", Runs: 3, Idle: true, Cells: cells})
+	must(t, file.Save(root))
+	must(t, Write(root))
+
+	text, err := os.ReadFile(filepath.Join(root, pages[1]))
+	must(t, err)
+	for part, want := range map[string]bool{
+		"| Example | 1,100 (1,000–1,210) | 2,210 (2,000–2,420) | 0.50 |": true,
+		"| Example | msg/s | 2,210 | 1,100 |":                            true,
+		"`rates` was measured with an earlier build":                     true,
+		"`cluster` was measured":                                         false,
+	} {
+		if got := strings.Contains(string(text), part); got != want {
+			t.Errorf("the page contains %q: got %v, want %v", part, got, want)
+		}
+	}
+}

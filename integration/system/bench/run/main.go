@@ -1,0 +1,159 @@
+// Command run is `make bench`. It measures the parts that it is asked for, one after the other, saves each in the
+// data file as soon as it has ended, and writes the figures of the pages from that file. It runs in the root of the
+// repository.
+//
+// Only a part that ran with its own flags, against the peers, on an idle machine is saved there. A trial
+// takes the same steps in a copy of the pages, and any other run only prints its figures.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/system/bench/page"
+	"github.com/trivium-mq/trivium/integration/system/bench/results"
+)
+
+var errBecameBusy = errors.New("the machine became busy, so the figures are not saved")
+
+// session is one call of the command.
+type session struct {
+	binary   string
+	baseline string
+	runs     int
+	trial    bool
+	args     []string // further flags of each part
+
+	root     string // holds the data file and the pages
+	prepared map[*need][]string
+}
+
+func main() {
+	s := &session{root: ".", prepared: map[*need][]string{}}
+	only := flag.String("only", "",
+		"parts, separated by commas; empty selects those of the page, and \"none\" only writes the pages")
+	flag.StringVar(&s.binary, "bin", "bin/trivium", "the build to measure")
+	flag.StringVar(&s.baseline, "baseline", "", "another build, which takes the place of the peers")
+	flag.IntVar(&s.runs, "runs", page.FullRuns, "runs of each broker in each scenario")
+	flag.BoolVar(&s.trial, "trial", false, "run tiny loads, also on a busy machine, and write to a temporary directory")
+	flag.Parse()
+	s.args = flag.Args()
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	err := s.run(ctx, *only)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
+		os.Exit(1)
+	}
+}
+
+func (s *session) run(ctx context.Context, only string) error {
+	chosen, err := selectParts(only)
+	if err != nil {
+		return err
+	}
+	if s.runs < 1 {
+		return errors.New("the number of runs must be at least 1")
+	}
+	if s.trial {
+		s.root, err = page.Copy(".")
+		if err != nil {
+			return err
+		}
+		defer fmt.Println("\nThe pages of this trial are in", s.root)
+	}
+	if len(chosen) == 0 {
+		return page.Write(s.root)
+	}
+
+	var failed []string
+	for _, p := range chosen {
+		if ctx.Err() != nil {
+			failed = append(failed, p.name)
+			continue
+		}
+
+		fmt.Printf("\n== %s, at %s\n", p.name, time.Now().Format(time.TimeOnly))
+		err := s.runPart(ctx, p)
+		if errors.Is(err, errBecameBusy) { // a background job of the system must not leave a gap in a long run
+			fmt.Printf("== %s runs once more: %v\n", p.name, err)
+			err = s.runPart(ctx, p)
+		}
+		if err != nil {
+			fmt.Printf("== %s has failed: %v\n", p.name, err)
+			failed = append(failed, p.name)
+		}
+	}
+	if len(failed) > 0 {
+		return fmt.Errorf("%d of %d parts have failed or were not run; repeat them with ONLY=%s",
+			len(failed), len(chosen), strings.Join(failed, ","))
+	}
+	return nil
+}
+
+// saves reports whether the figures of a part go to the data file below s.root.
+func (s *session) saves(p part) bool { return p.onPage() && s.baseline == "" && len(s.args) == 0 }
+
+func (s *session) runPart(ctx context.Context, p part) error {
+	argv, err := s.command(ctx, p)
+	if err != nil {
+		return err
+	}
+
+	measured := results.Part{Name: p.name, Runs: s.runs, Date: time.Now().UTC().Format(time.DateOnly)}
+	if s.saves(p) {
+		if err := describe(&measured, argv); err != nil {
+			return err
+		}
+	}
+	strict := s.saves(p) && !s.trial
+	if strict {
+		if err := checkConditions(ctx, measured.Machine); err != nil {
+			return err
+		}
+	}
+
+	begin, othersBefore := time.Now(), cpuOfOthers()
+	measured.Cells, err = s.measure(ctx, p, argv)
+	took := time.Since(begin)
+	others := (cpuOfOthers() - othersBefore).Seconds() / took.Seconds()
+	measured.Seconds, measured.Idle = int(took.Seconds()), others <= idleCores
+
+	fmt.Print(page.Summary(&measured))
+	fmt.Printf("%s took %v. Other processes used %.0f %% of a core.\n", p.name, took.Round(time.Second), 100*others)
+	switch {
+	case err != nil || !s.saves(p):
+		return err
+	case len(measured.Cells) == 0:
+		return errors.New("it has reported no figures")
+	case strict && !measured.Idle:
+		return errBecameBusy
+	}
+	return s.save(measured)
+}
+
+func (s *session) save(measured results.Part) error {
+	file, err := results.Load(s.root)
+	if err != nil {
+		return err
+	}
+	file.Put(measured)
+	if err := file.Save(s.root); err != nil {
+		return err
+	}
+
+	if err := page.Write(s.root); err != nil {
+		return fmt.Errorf("its figures are saved, but the pages are not written: %w", err)
+	}
+	fmt.Printf("%s is saved in %s.\n", measured.Name, filepath.Join(s.root, results.Path))
+	return nil
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// part is a benchmark of integration/system/bench, or a run of integration/system/bench/scale, with its flags.
+type part struct {
+	name      string
+	benchmark string // without the prefix Benchmark; empty for scale
+	needs     []*need
+	args      []string
+	mounts    bool    // it runs in a mount namespace, so that its mounts end with it
+	scenario  string  // of scale
+	trial     string  // further flags that make a trial small
+	minutes   float64 // that three runs take on two idle cores; 0 for a part that is not on the page
+}
+
+func (p part) onPage() bool { return p.minutes > 0 }
+
+const oneAtATime = "One confirm at a time"
+
+// parts lists the parts in the order in which they run.
+var parts = []part{
+	{name: "stack", minutes: 5, benchmark: "Stack", needs: []*need{mosquitto, rabbitMQ, kafka, bridge}, trial: "-devices 100"},
+	{name: "stack-variants", minutes: 4.5, benchmark: "StackVariants", trial: "-devices 100"},
+	{name: "rates", minutes: 2.2, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
+	{name: "memory", minutes: 0.8, benchmark: "PeakMemory"},
+	{name: "sizes", minutes: 3.5, benchmark: "Sweep", needs: []*need{rabbitMQ}},
+	{
+		name:      "kafka",
+		minutes:   4.5,
+		benchmark: "Kafka",
+		needs:     []*need{kafka, kafkaTools},
+		trial:     "-warmup 0s -seconds 0.1",
+		args:      []string{"-only", "^(Produce|Consume),|(franz-go|Share consume|latency), 100 B"},
+	},
+	{
+		name:      "kafka-variants",
+		minutes:   1.5,
+		benchmark: "Kafka",
+		needs: []*need{kafka,
+			kafkaTools},
+		trial: "-warmup 0s -seconds 0.1",
+		args:  []string{"-only", "default buffer, 100 B|over TLS, 1 KiB"},
+	},
+	{name: "replay", minutes: 1, benchmark: "Replay"},
+	{name: "cluster", minutes: 1.7, benchmark: "PeerClusters", needs: []*need{rabbitMQ}, args: []string{"-only", "^AMQP"}},
+	{
+		name:      "kafka-cluster",
+		minutes:   4,
+		benchmark: "KafkaCluster",
+		needs: []*need{kafka,
+			kafkaTools},
+		trial: "-warmup 0s -seconds 0.05",
+		args:  []string{"-only", "^Produce,|^Consume, 1 KiB|latency, 100 B", "-seconds", "1"},
+	},
+	{name: "syncs", minutes: 2, benchmark: "Syncs", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "40ms"}},
+	{
+		name:      "slow-disk",
+		minutes:   0.6,
+		benchmark: "PeerClusters",
+		needs:     []*need{rabbitMQ},
+		args:      []string{"-only", oneAtATime, "-seconds", "3", "-sync-delay", "2ms"},
+	},
+	{
+		name:      "journal",
+		minutes:   0.6,
+		benchmark: "PeerClusters",
+		needs:     []*need{superuser, rabbitMQ},
+		mounts:    true,
+		args:      []string{"-only", oneAtATime, "-seconds", "3", "-journal"},
+	},
+	{
+		name:     "sessions",
+		minutes:  1.2,
+		scenario: "fleet",
+		needs:    []*need{mosquitto},
+		trial:    "-devices 300",
+		args:     []string{"-devices", "20000", "-phases", "queue,restart,reconnect"},
+	},
+	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
+	{name: "http", minutes: 0.7, benchmark: "HTTP.*"},
+	{
+		name:      "failures",
+		minutes:   8,
+		benchmark: "FailedNode",
+		needs:     []*need{superuser, rabbitMQ},
+		args:      []string{"-only", "^(kill -9|Hang)$"},
+	},
+
+	{name: "distant", benchmark: "DistantNodes", needs: []*need{superuser, rabbitMQ}},
+	{name: "perftest", benchmark: "PerfTest", needs: []*need{rabbitMQ, perfTest}},
+	{name: "growth", benchmark: "Growth"},
+	{name: "six-nodes", benchmark: "SixNodes"},
+	{name: "idle-cluster", benchmark: "IdleCluster"},
+	{name: "non-durable", benchmark: "NonDurableBacklog"},
+	{name: "scale"},
+}
+
+// selectParts returns the parts in a list of names. An empty list selects those of the page.
+func selectParts(list string) (chosen []part, err error) {
+	switch list {
+	case "":
+		return slices.DeleteFunc(slices.Clone(parts), func(p part) bool { return !p.onPage() }), nil
+	case "none":
+		return nil, nil
+	}
+
+	var names []string
+	for _, p := range parts {
+		names = append(names, p.name)
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		i := slices.Index(names, name)
+		if i < 0 {
+			return nil, fmt.Errorf("there is no part %q; the parts are %s", name, strings.Join(names, ", "))
+		}
+		chosen = append(chosen, parts[i])
+	}
+	return chosen, nil
+}

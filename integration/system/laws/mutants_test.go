@@ -1,0 +1,32 @@
+package laws
+
+import (
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	"github.com/trivium-mq/trivium/integration/support/slow"
+)
+
+// TestDefaultSeedsCatchMutants checks that a change of the generator has not cost CI's seeds what they used to find.
+func TestDefaultSeedsCatchMutants(t *testing.T) {
+	slow.Skip(t)
+	mutants.SkipIfUnwanted(t)
+	names := []string{"leaving-loses-messages", "overflow-empties-queue", "stale-route"}
+	binary := mutants.Broker(t, names...)
+
+	for _, name := range names {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("SELECTED_MUTANT", name)
+			for seed := uint64(1); seed <= defaultSeeds; seed++ {
+				p := busyPlan(seed)
+				p.nodes = 1
+				p.binary = binary
+				if found := execute(t, p, *patience).violation; found != nil && found.law != trueStatus {
+					t.Logf("seed %d: %v", seed, found)
+					return
+				}
+			}
+			t.Errorf("none of the first %d seeds breaks a law", defaultSeeds)
+		})
+	}
+}
