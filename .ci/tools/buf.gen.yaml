@@ -8,4 +8,4 @@ plugins:
     opt: [paths=source_relative, require_unimplemented_servers=false]
 inputs:
   - directory: .
-    paths: [kernel, metasvc]
+    paths: [kernel, metasvc, protocols]

@@ -2,6 +2,6 @@
 version: v2
 modules:
   - path: .
-    includes: [kernel, metasvc]
+    includes: [kernel, metasvc, protocols]
 breaking:
   use: [WIRE, FIELD_NO_DELETE, ENUM_VALUE_NO_DELETE, RPC_NO_DELETE]

@@ -24,7 +24,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/broker/load"
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
-	"github.com/trivium-mq/trivium/kernel/broker/problem"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -33,12 +32,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
 	"github.com/trivium-mq/trivium/kernel/delivery/delay"
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
-	"github.com/trivium-mq/trivium/kernel/delivery/topicroute"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
@@ -68,16 +64,12 @@ type Broker struct {
 	Quotas         *quota.Service
 	Publish        *publish.Service
 	DeadLetters    *deadletter.Service
-	Shovels        *shovel.Service
-	Migrations     *migration.Service
-	Routes         *topicroute.Service
 	Retained       *retained.Service
 	Inboxes        *inbox.Service
 	Sessions       *session.Service
 	ConsumerGroups *consumergroup.Service
 	Transactions   *transaction.Service
 	Status         *status.Service
-	Problems       *problem.Service
 	Backups        *backup.Service
 
 	replies *directreply.Service
@@ -116,6 +108,9 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	systemClock := cfg.Now
 	if cfg.Now == nil {
 		cfg.Now = kernel.Now
+	}
+	if cfg.Bridges == nil {
+		cfg.Bridges = noBridges{}
 	}
 	cfg.Tasks = cmp.Or(cfg.Tasks, new(background.Registry))
 	cfg.Refusals = cmp.Or(cfg.Refusals, new(kernel.Refusals))
@@ -225,9 +220,7 @@ func (b *Broker) collectors() []prometheus.Collector {
 	return []prometheus.Collector{
 		b.Backups,
 		b.Status,
-		b.Problems,
 		b.Inboxes,
-		b.Shovels.Metrics(),
 		b.Transactions,
 		b.ConsumerGroups.Metrics(),
 		b.Quotas,
@@ -261,9 +254,10 @@ func (b *Broker) startServices() {
 	b.createClusterClients(router)
 	b.createControlServices(router)
 	b.createPublishServices(router)
-	b.createForwardingServices(router)
+	b.createForwardingServices()
 	b.createMQTTServices(router)
 	b.createOperatorServices(router)
+	b.cfg.Bridges.Attach(b, router)
 
 	b.Host.Start(router, b.Groups)
 	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
@@ -317,7 +311,7 @@ func (b *Broker) createControlServices(router *rpc.Router) {
 		Authenticators: cfg.Authenticators,
 		RemoteGuest:    b.settings.RemoteGuest,
 		Audit:          cfg.Audit,
-		Orphaners:      []users.Orphaner{topology.OrphanObjects, shovel.OrphanShovels},
+		Orphaners:      []users.Orphaner{topology.OrphanObjects, cfg.Bridges.Orphan},
 		Refusals:       cfg.Refusals,
 		Tasks:          cfg.Tasks,
 	})
@@ -439,9 +433,8 @@ func (b *Broker) createPublishServices(router *rpc.Router) {
 	})
 }
 
-// createForwardingServices creates the services that move messages without a client: dead letters, delayed
-// messages, shovels, migrations and topic routes.
-func (b *Broker) createForwardingServices(router *rpc.Router) {
+// createForwardingServices creates the services that forward dead letters and delayed messages.
+func (b *Broker) createForwardingServices() {
 	cfg := &b.cfg
 	discards := b.Node.Discards
 
@@ -463,47 +456,6 @@ func (b *Broker) createForwardingServices(router *rpc.Router) {
 		Discards:    discards,
 		Tasks:       cfg.Tasks,
 		Logger:      b.log,
-	})
-
-	b.Shovels = shovel.New(shovel.Config{
-		View:       b.View,
-		Controller: b.Controller,
-		Router:     router,
-		Groups:     b.Groups,
-		Host:       b.Host,
-		Topology:   b.Topology,
-		Publish:    b.Publish,
-		Quotas:     b.Quotas,
-		Retained:   b.Retained,
-		Transient:  b.Transient,
-		Remote:     cfg.Remote,
-		ClusterID:  b.Node.ClusterID,
-		Discards:   discards,
-		Logger:     b.log,
-	})
-
-	b.Migrations = migration.New(migration.Config{
-		View:              b.View,
-		Groups:            b.Groups,
-		Publish:           b.Publish,
-		Quotas:            b.Quotas,
-		Shovels:           b.Shovels,
-		Users:             b.Manager,
-		CopyOffsets:       b.copyOffsets,
-		ListGroups:        b.listStoredGroups,
-		MaxOffsetMetadata: consumergroup.MaxOffsetMetadata,
-		Defaults:          cfg.KafkaDefaults,
-		Dial:              cfg.DialKafka,
-		Logger:            b.log,
-	})
-
-	b.Routes = topicroute.New(topicroute.Config{
-		View:     b.View,
-		Host:     b.Host,
-		Topology: b.Topology,
-		Publish:  b.Publish,
-		Discards: discards,
-		Logger:   b.log,
 	})
 }
 
@@ -559,7 +511,7 @@ func (b *Broker) createOperatorServices(router *rpc.Router) {
 		Retained:    b.Retained,
 		Sessions:    b.Sessions,
 		Inboxes:     b.Inboxes,
-		Routes:      b.Routes,
+		Route:       cfg.Bridges.RouteProgress,
 		DeadLetters: b.DeadLetters,
 		Traffic:     b.traffic,
 		Clients:     &b.clients,
@@ -579,17 +531,6 @@ func (b *Broker) createOperatorServices(router *rpc.Router) {
 		Schedule:    cfg.Backups,
 		Now:         cfg.Now,
 		Logger:      b.log,
-	})
-
-	b.Problems = problem.New(problem.Config{
-		Mark:           b.Topology.Mark,
-		Node:           b.Node,
-		View:           b.View,
-		Status:         b.Status,
-		Shovels:        b.Shovels,
-		ConsumerGroups: b.ConsumerGroups,
-		Backups:        b.Backups,
-		Ready:          b.Ready,
 	})
 
 	b.meter = load.New(load.Config{
@@ -685,7 +626,6 @@ func (b *Broker) bootstrap() {
 		if err == nil {
 			close(b.started)
 			b.workers.Go(func() { b.Backups.Run(b.ctx) })
-			b.workers.Go(b.Problems.Watch)
 			return
 		}
 
@@ -891,10 +831,8 @@ func (b *Broker) close(ctx context.Context) error {
 	if b.Controller.Available() && !b.Node.Alone() {
 		b.closeClients()
 	}
-	b.Problems.Close()
 	b.Host.FinishWork()
-	b.Shovels.Close()
-	b.Routes.Close()
+	b.cfg.Bridges.Close()
 	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 

@@ -11,9 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
@@ -58,12 +56,8 @@ type Config struct {
 	Now    func() time.Time // nil = time.Now
 	// Authenticators is users.Config.Authenticators.
 	Authenticators []auth.Link
-	// Remote is shovel.Config.Remote.
-	Remote shovel.Dialer
-	// DialKafka is migration.Config.Dial.
-	DialKafka migration.Dialer
-	// KafkaDefaults is migration.Config.Defaults.
-	KafkaDefaults migration.Defaults
+	// Bridges run beside the kernel; nil means none.
+	Bridges Bridges
 	// Diagnose is status.Config.Diagnose.
 	Diagnose status.Diagnose
 	// GroupMembers is consumergroup.Config.Members.

@@ -22,7 +22,7 @@ func previewStops(c *caller, change func(*caller) error) (*rest.Rows[api.Owned],
 		return nil, err
 	}
 
-	stops := append(c.s.broker.Topology.Stops(after), c.s.broker.Shovels.Stops(after)...)
+	stops := append(c.s.broker.Topology.Stops(after), c.s.bridges.Shovels.Stops(after)...)
 	slices.SortFunc(stops, func(a, b topology.Stop) int {
 		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})

@@ -10,15 +10,21 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
+	"github.com/trivium-mq/trivium/protocols/bridge"
 )
 
 // backend holds the parts of the broker that the API uses. Changes to queues, exchanges and
 // messages go through a broker.Conn, which enforces the user's permissions.
 type backend struct {
-	id       string // the node.id setting
-	broker   *broker.Broker
-	topology *topology.Service
-	status   *status.Service
+	id          string // the node.id setting
+	broker      *broker.Broker
+	topology    *topology.Service
+	status      *status.Service
+	bridges     *bridge.Services
+	problems    *problem.Service
+	definitions *definitions.Cluster
 
 	// Tests replace the remaining fields with fakes.
 	waitReady   func(context.Context) error
@@ -29,12 +35,15 @@ type backend struct {
 	cluster     clusterAdmin // nil without a cluster listener
 }
 
-func newBackend(b *broker.Broker) backend {
+func newBackend(b *broker.Broker, bridges *bridge.Services, problems *problem.Service) backend {
 	be := backend{
 		id:          b.Node.Identity.Node,
 		broker:      b,
 		topology:    b.Topology,
 		status:      b.Status,
+		bridges:     bridges,
+		problems:    problems,
+		definitions: &definitions.Cluster{Broker: b, Shovels: bridges.Shovels},
 		waitReady:   b.WaitReady,
 		logins:      b,
 		refused:     &b.Counters(protocol).Refused,

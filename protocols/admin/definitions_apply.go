@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -48,7 +48,7 @@ func (c *httpCaller) withChanges(req *api.DiffRequest, fn func(*definitions.Chan
 	return c.withDefinitions(req.VHost, func(f *definitions.File) error {
 		var changes *definitions.Changes
 		err := c.withoutTimeout(func(ctx context.Context, _ definitions.Importer) (err error) { // checking passwords takes long
-			changes, err = definitions.Compare(ctx, c.s.broker, f, options)
+			changes, err = definitions.Compare(ctx, c.s.definitions, f, options)
 			return err
 		})
 		if err != nil {

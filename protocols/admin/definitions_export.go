@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -40,7 +40,7 @@ func exportDefinitions(c *httpCaller, req *api.TenantPath) error {
 		e.value("limits", definitions.PortableLimits(t.Quotas))
 	}
 
-	for _, section := range definitions.Export(c.s.broker, req.VHost) {
+	for _, section := range definitions.Export(c.s.definitions, req.VHost) {
 		e.array(section.Name, section.Each)
 	}
 	return e.end()

@@ -10,8 +10,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -94,7 +94,7 @@ func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 }
 
 func (c *httpCaller) importFile(req *api.ImportRequest, f *definitions.File) error {
-	p := definitions.NewPlan(c.s.broker, f)
+	p := definitions.NewPlan(c.s.definitions, f)
 	report := p.Report()
 	c.Audit(fields{
 		"vhosts":    len(f.VHosts),

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 func TestLenientJSONTypes(t *testing.T) {

@@ -1,9 +1,9 @@
 package admin
 
 import (
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/bridge/migration"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // The operations on a migration need an administrator, because a migration connects to another broker and imports
@@ -41,7 +41,7 @@ func (c *caller) migrationRequest(vhost string, body api.MigrationFinish) (*migr
 }
 
 func getMigration(c *caller, req *api.TenantPath) (*migration.Report, error) {
-	return c.s.broker.Migrations.Status(c.ctx, req.VHost)
+	return c.s.bridges.Migrations.Status(c.ctx, req.VHost)
 }
 
 func startMigration(c *caller, req *api.StartMigrationRequest) (*migration.Report, error) {
@@ -49,7 +49,7 @@ func startMigration(c *caller, req *api.StartMigrationRequest) (*migration.Repor
 	if err != nil {
 		return nil, err
 	}
-	return c.s.broker.Migrations.Start(c.ctx, start, req.Body.DryRun)
+	return c.s.bridges.Migrations.Start(c.ctx, start, req.Body.DryRun)
 }
 
 func finishMigration(c *caller, req *api.FinishMigrationRequest) (*migration.Report, error) {
@@ -57,7 +57,7 @@ func finishMigration(c *caller, req *api.FinishMigrationRequest) (*migration.Rep
 	if err != nil {
 		return nil, err
 	}
-	return c.s.broker.Migrations.Finish(c.ctx, finish, req.Body.Reading, req.Body.DryRun)
+	return c.s.bridges.Migrations.Finish(c.ctx, finish, req.Body.Reading, req.Body.DryRun)
 }
 
 func abortMigration(c *caller, req *api.AbortMigrationRequest) (*migration.Report, error) {
@@ -66,5 +66,5 @@ func abortMigration(c *caller, req *api.AbortMigrationRequest) (*migration.Repor
 	if err != nil {
 		return nil, err
 	}
-	return c.s.broker.Migrations.Abort(c.ctx, abort)
+	return c.s.bridges.Migrations.Abort(c.ctx, abort)
 }

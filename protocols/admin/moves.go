@@ -5,10 +5,10 @@ import (
 	"crypto/rand"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 func moveMessages(c *caller, req *api.MoveRequest) (*api.ResourceName, error) {
@@ -52,7 +52,7 @@ func (c *caller) newMove(kind string, queue api.ObjectPath, selection api.Messag
 // startMove starts the shovel of a move or a redrive, and returns its name.
 func (c *caller) startMove(spec shovel.Spec) (*api.ResourceName, error) {
 	c.Audit(fields{"shovel": spec.Name, "target": spec.Target, "filtered": spec.Filter != nil})
-	if _, err := c.s.broker.Shovels.Put(c.ctx, spec, true); err != nil {
+	if _, err := c.s.bridges.Shovels.Put(c.ctx, spec, true); err != nil {
 		return nil, err
 	}
 	return &api.ResourceName{Name: spec.Name, VHost: spec.Tenant}, nil

@@ -7,16 +7,16 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/broker/problem"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // listProblems lists the problems that the user may see. The list of one tenant also includes the problems of the
 // cluster.
 func listProblems(c *caller, req *api.TenantPath) (*rest.Rows[api.Problem], error) {
-	all, err := c.s.broker.Problems.List(c.ctx)
+	all, err := c.s.problems.List(c.ctx)
 	if err != nil {
 		return nil, kernel.NewError(kernel.CodeUnavailable, "the node is stopping")
 	}
@@ -74,7 +74,7 @@ func (c *caller) describeProblem(p *problem.Problem) (_ api.Problem, visible boo
 func (c *caller) canSeeObjectOf(p *problem.Problem) (visible bool) {
 	switch {
 	case p.Kind == problem.Shovel:
-		spec, ok := c.s.broker.Shovels.Get(p.Tenant, p.Name)
+		spec, ok := c.s.bridges.Shovels.Get(p.Tenant, p.Name)
 		return ok && c.canSeeShovel(spec)
 	case p.Object.Type == problem.GroupObject:
 		_ = c.withConn(p.Tenant, func(conn *broker.Conn) error { // after an error the group stays hidden

@@ -23,11 +23,13 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
+	"github.com/trivium-mq/trivium/protocols/bridge"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -146,8 +148,8 @@ func NewServer(cfg Config) *Server {
 }
 
 // Open starts serving the API from b, which need not be ready yet. Call it once.
-func (s *Server) Open(b *broker.Broker) {
-	s.backend = newBackend(b)
+func (s *Server) Open(b *broker.Broker, bridges *bridge.Services, problems *problem.Service) {
+	s.backend = newBackend(b, bridges, problems)
 	b.Status.SetFigures(s.figures)
 	close(s.opened)
 }

@@ -22,6 +22,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
+	"github.com/trivium-mq/trivium/protocols/bridge"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -71,7 +73,8 @@ func (n *testNode) setReady(err error) { n.notReady.Store(&err) }
 // start serves the API of a new broker. replace may swap parts of the backend for fakes.
 func start(t testing.TB, replace ...func(*backend)) *testNode {
 	t.Helper()
-	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop()})
+	bridges := bridge.New(bridge.Config{})
+	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop(), Bridges: bridges})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,8 +87,10 @@ func start(t testing.TB, replace ...func(*backend)) *testNode {
 	if err := b.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	problems := problem.New(b, bridges.Shovels)
+	t.Cleanup(problems.Close)
 	n := newTestNode(t)
-	n.Open(b)
+	n.Open(b, bridges, problems)
 
 	for _, fn := range replace {
 		fn(&n.backend)

@@ -4,17 +4,17 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // definedShovels returns the shovels of vhosts that were defined as runtime parameters, and not by a move, a redrive or
 // a migration.
 func (s *Server) definedShovels(vhosts ...string) (list []*shovel.Spec) {
 	for _, vhost := range vhosts {
-		list = append(list, s.broker.Shovels.List(vhost)...)
+		list = append(list, s.bridges.Shovels.List(vhost)...)
 	}
 	return slices.DeleteFunc(list, func(spec *shovel.Spec) bool { return spec.Parameters == nil })
 }
@@ -41,7 +41,7 @@ func listParameters(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.Shov
 }
 
 func getShovelParameter(c *caller, req *api.ObjectPath) (*definitions.ShovelParameter, error) {
-	spec, ok := c.s.broker.Shovels.Get(req.VHost, req.Name)
+	spec, ok := c.s.bridges.Shovels.Get(req.VHost, req.Name)
 	if !ok || spec.Parameters == nil {
 		return nil, rest.ErrNotFound
 	}
@@ -67,13 +67,13 @@ func putShovelParameter(c *caller, req *api.PutShovelRequest) (api.PutResult, er
 	spec.Owner = kernel.NewOwner(user)
 	spec.Stopped = bool(req.Body.Stopped)
 	c.Audit(definitions.ShovelFields(&spec))
-	if old, ok := c.s.broker.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || (ok && old.Remote()) {
+	if old, ok := c.s.bridges.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || (ok && old.Remote()) {
 		if err := c.requireRemoteShovels(); err != nil {
 			return api.PutResult{}, err
 		}
 	}
 
-	created, err := c.s.broker.Shovels.Put(c.ctx, spec, true)
+	created, err := c.s.bridges.Shovels.Put(c.ctx, spec, true)
 	if err != nil {
 		return api.PutResult{}, err
 	}

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // endpointURI returns the first URI of an endpoint without its password.
@@ -25,7 +25,7 @@ func endpointURI(e *shovel.Endpoint) string {
 
 func (c *caller) describeShovels(specs []*shovel.Spec) []api.Shovel {
 	list := make([]api.Shovel, len(specs))
-	for i, status := range c.s.broker.Shovels.Describe(c.ctx, specs) {
+	for i, status := range c.s.bridges.Shovels.Describe(c.ctx, specs) {
 		spec := specs[i]
 		from, to := &spec.Source, &spec.Target
 		info := api.Shovel{
@@ -79,7 +79,7 @@ func (c *caller) describeShovels(specs []*shovel.Spec) []api.Shovel {
 		}
 
 		// A shovel that has a result has finished, and runs on no node.
-		if leader, _ := c.s.status.Placement(c.s.broker.Shovels.Location(spec)); leader != "" && spec.Result == nil {
+		if leader, _ := c.s.status.Placement(c.s.bridges.Shovels.Location(spec)); leader != "" && spec.Result == nil {
 			info.Node = nodeName(leader)
 		}
 		list[i] = info
@@ -96,7 +96,7 @@ func (c *caller) canSeeShovel(spec *shovel.Spec) bool {
 func listShovels(c *caller, req *api.TenantPath) (*rest.Rows[api.Shovel], error) {
 	var specs []*shovel.Spec
 	for _, vhost := range c.selectedVHosts(req.VHost) {
-		specs = append(specs, c.s.broker.Shovels.List(vhost)...)
+		specs = append(specs, c.s.bridges.Shovels.List(vhost)...)
 	}
 	specs = slices.DeleteFunc(specs, func(spec *shovel.Spec) bool { return !c.canSeeShovel(spec) })
 	return rest.Items(c.describeShovels(specs), func(s *api.Shovel) string { return s.Name }), nil
@@ -104,7 +104,7 @@ func listShovels(c *caller, req *api.TenantPath) (*rest.Rows[api.Shovel], error)
 
 // shovel returns the shovel that the path names.
 func (c *caller) shovel(path *api.ObjectPath) (*shovel.Spec, error) {
-	spec, ok := c.s.broker.Shovels.Get(path.VHost, path.Name)
+	spec, ok := c.s.bridges.Shovels.Get(path.VHost, path.Name)
 	if !ok || !c.canSeeShovel(spec) {
 		return nil, rest.ErrNotFound
 	}
@@ -148,7 +148,7 @@ func (c *caller) changeableShovel(path *api.ObjectPath, start bool) (*shovel.Spe
 func deleteShovel(c *caller, req *api.ObjectPath) (api.NoContent, error) {
 	spec, err := c.changeableShovel(req, false)
 	if err == nil {
-		err = c.s.broker.Shovels.Delete(c.ctx, spec.Tenant, spec.Name)
+		err = c.s.bridges.Shovels.Delete(c.ctx, spec.Tenant, spec.Name)
 	}
 	return api.NoContent{}, err
 }
@@ -160,7 +160,7 @@ func setShovelStopped(steps ...bool) handler[api.ObjectPath, api.NoContent] {
 		spec, err := c.changeableShovel(req, slices.Contains(steps, false))
 		for _, stopped := range steps {
 			if err == nil {
-				err = c.s.broker.Shovels.SetStopped(c.ctx, spec.Tenant, spec.Name, stopped)
+				err = c.s.bridges.Shovels.SetStopped(c.ctx, spec.Tenant, spec.Name, stopped)
 			}
 		}
 		return api.NoContent{}, err
@@ -181,11 +181,11 @@ var (
 func (p *metricsPage) addShovels(c *caller, vhosts []string) {
 	var specs []*shovel.Spec
 	for _, vhost := range vhosts {
-		specs = append(specs, c.s.broker.Shovels.List(vhost)...)
+		specs = append(specs, c.s.bridges.Shovels.List(vhost)...)
 	}
 	specs = slices.DeleteFunc(specs, func(spec *shovel.Spec) bool {
 		requestedMove := spec.Parameters == nil && spec.Migration == nil
-		return requestedMove || !c.canSeeShovel(spec) || !c.s.status.Leads(c.s.broker.Shovels.Location(spec))
+		return requestedMove || !c.canSeeShovel(spec) || !c.s.status.Leads(c.s.bridges.Shovels.Location(spec))
 	})
 	for _, info := range c.describeShovels(specs) {
 		labels, blocked := labelSet("shovel", info.Name, "vhost", info.VHost), 0.0

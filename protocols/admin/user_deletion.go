@@ -43,7 +43,7 @@ func (s *Server) workersOf(user string, vhosts []string) (rows []api.Owned) {
 		}
 	}
 	for _, vhost := range vhosts {
-		for _, spec := range s.broker.Shovels.List(vhost) {
+		for _, spec := range s.bridges.Shovels.List(vhost) {
 			if owns(spec.Owner) && spec.Result == nil {
 				add(vhost, "shovel", spec.Name, spec.OutlivesUser(dir))
 			}

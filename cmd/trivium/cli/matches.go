@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/trivium-mq/trivium/kernel/broker/match"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 // changeAndReport calls change, and then prints which existing objects the change matches. query is the request for

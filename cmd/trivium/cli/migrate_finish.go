@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // finishWait is how long --finish waits without progress. It must exceed the 5 s by which the figures of RabbitMQ's

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
-	kafkamigration "github.com/trivium-mq/trivium/kernel/delivery/migration"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	kafkamigration "github.com/trivium-mq/trivium/protocols/bridge/migration"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 const (

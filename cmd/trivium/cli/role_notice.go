@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // grantToRole calls grant, which gives a role rights in the selected tenant. If the role had rights only in other

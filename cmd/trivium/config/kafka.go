@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
+	"github.com/trivium-mq/trivium/protocols/bridge/migration"
 )
 
 // Kafka configures the Kafka listeners.

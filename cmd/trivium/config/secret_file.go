@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // readSecretFiles sets each secret NAME for which the setting NAME_file names a file.

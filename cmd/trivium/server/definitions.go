@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/broker/problem"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
 )
 
 // definitionsMark is the name of the mark that holds the checksum of the last loaded definitions file. A mark is a
@@ -75,7 +75,7 @@ func (p *process) loadDefinitions() (loaded definitionsFile, err error) {
 		return definitionsFile{text: file}, nil
 	}
 
-	report, err := definitions.Load(p.ctx, p.broker, p.audit.Log, file, c.SkipUnsupported)
+	report, err := definitions.Load(p.ctx, p.definitionsTarget(), p.audit.Log, file, c.SkipUnsupported)
 	if errors.Is(err, definitions.ErrInvalid) {
 		return loaded, ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
@@ -113,7 +113,7 @@ func (p *process) reportDefinitions(file definitionsFile, refusal error) {
 	update := func() (isFinal bool) {
 		if revision := p.broker.View.State().Revision(); file.text != nil && revision != compared {
 			compared = revision
-			outcome.Warnings = definitions.Warnings(p.broker, file.text, known)
+			outcome.Warnings = definitions.Warnings(p.definitionsTarget(), file.text, known)
 		}
 		return p.storeOutcome(outcome) == nil && len(outcome.Warnings) == 0
 	}
@@ -190,4 +190,9 @@ func (p *process) awaitFirstImport() {
 			return
 		}
 	}
+}
+
+// definitionsTarget returns the cluster into which the definitions file is imported.
+func (p *process) definitionsTarget() *definitions.Cluster {
+	return &definitions.Cluster{Broker: p.broker, Shovels: p.bridges.Shovels}
 }

@@ -27,9 +27,11 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/admin"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
 	"github.com/trivium-mq/trivium/protocols/amqp"
+	"github.com/trivium-mq/trivium/protocols/bridge"
+	"github.com/trivium-mq/trivium/protocols/bridge/remote"
 	"github.com/trivium-mq/trivium/protocols/kafka"
-	"github.com/trivium-mq/trivium/protocols/remote"
 	"github.com/trivium-mq/trivium/storage/background"
 )
 
@@ -52,6 +54,8 @@ type process struct {
 	refusals  kernel.Refusals
 	audit     *auditLog
 	broker    *broker.Broker
+	bridges   *bridge.Services
+	problems  *problem.Service
 	binder    *binder
 	clientCAs *clientCAs // nil if none is configured
 	bound     []boundListener
@@ -124,6 +128,13 @@ func openNode(
 
 	p.http = p.newHTTP()
 	p.acceptClients("http") // health checks must work while the node waits to join
+
+	p.bridges = bridge.New(bridge.Config{
+		Remote:        remote.Dialer{},
+		DialKafka:     remote.DialKafka,
+		KafkaDefaults: c.KafkaDefaults(),
+		Logger:        log,
+	})
 	p.broker, err = broker.Open(ctx, broker.Config{
 		Limits:         p.limits(loaded, memory),
 		ObjectStore:    bucket,
@@ -142,15 +153,16 @@ func openNode(
 		Settings:       c.Settings(),
 		Admin:          p.administrator(),
 		GroupMembers:   kafka.GroupMembers,
-		Remote:         remote.Dialer{},
-		DialKafka:      remote.DialKafka,
+		Bridges:        p.bridges,
 		Authenticators: chain,
-		KafkaDefaults:  c.KafkaDefaults(),
 		Diagnose:       (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
 	})
 	if err != nil {
 		return p, Classify(err)
 	}
+
+	p.problems = problem.New(p.broker, p.bridges.Shovels)
+	p.registry.MustRegister(p.problems, p.bridges.Shovels.Metrics())
 	if p.clientCAs != nil {
 		p.clientCAs.events.Store(p.broker.ClientEvents())
 	}
@@ -290,18 +302,20 @@ func (p *process) start(ctx context.Context) error {
 	}
 
 	p.started.Store(true)
-	p.http.Open(p.broker)
+	p.http.Open(p.broker, p.bridges, p.problems)
 	p.acceptClients("amqp", "mqtt", "kafka")
 	return nil
 }
 
-// prepare waits until the broker is ready and loads the definitions file.
+// prepare waits until the broker is ready, starts watching for problems, and loads the definitions file.
 func (p *process) prepare() error {
 	for p.broker.WaitReady(p.ctx) != nil {
 		if err := cmp.Or(p.broker.Node.Failed(), p.ctx.Err()); err != nil {
 			return err
 		}
 	}
+	p.wg.Go(p.problems.Watch)
+
 	defer p.importing.Store(false)
 	file, err := p.loadDefinitions()
 	if p.ctx.Err() == nil {
@@ -482,6 +496,7 @@ func (p *process) abortStart() {
 		_ = s.Shutdown(now)
 	}
 	if p.broker != nil {
+		p.problems.Close()
 		_ = p.broker.Close(now)
 	}
 
@@ -506,6 +521,7 @@ func (p *process) close(ctx context.Context) error {
 	waitForClients := p.shutdownServers(drain)
 	now, expire := context.WithCancel(drain)
 	expire() // shutdownServers has waited for the clients that matter
+	p.problems.Close()
 	err := p.broker.Close(now)
 	waitForClients()
 	p.wg.Wait()

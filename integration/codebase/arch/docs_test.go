@@ -109,14 +109,15 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 
 func TestIntegrationReadmeListsEveryFolder(t *testing.T) {
 	readme := pages(t)[filepath.Join("..", "..", "..", "integration", "README.md")]
-	entries, err := os.ReadDir("..")
+	root := os.DirFS(filepath.Join("..", ".."))
+	names, err := fs.Glob(root, "*/*")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for _, entry := range entries {
-		if entry.IsDir() && !strings.Contains(readme, "]("+entry.Name()+")") {
-			t.Errorf("integration/README.md: got no link to the folder %s", entry.Name())
+	for _, name := range names {
+		if !strings.Contains(readme, "]("+name+")") {
+			t.Errorf("integration/README.md: got no link to %s", name)
 		}
 	}
 }

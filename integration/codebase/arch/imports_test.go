@@ -57,22 +57,94 @@ var allowedImports = []struct {
 	}, adapterImports...)},
 	{"protocols/admin", append([]string{
 		"protocols/admin",
-		"kernel/broker/definitions",
-		"kernel/broker/match",
-		"kernel/broker/problem",
 		"kernel/node/backup",
-		"kernel/delivery/migration",
-		"kernel/delivery/shovel",
+		"protocols/bridge",
+		"protocols/bridge/migration",
+		"protocols/bridge/shovel",
 		"kernel/control/users/oidc",
 		"kernel/rules/access/pattern",
 		"kernel/datagroup/datagrouppb",
 	}, adapterImports...)},
 	{"protocols/listener", nil},
-	{"protocols/remote", []string{
+	{"protocols/admin/definitions", []string{
+		"kernel",
+		"kernel/broker",
+		"kernel/broker/status",
+		"kernel/control",
+		"kernel/delivery/quota",
+		"kernel/rules",
+		"protocols/bridge/shovel",
+	}},
+	{"protocols/admin/match", []string{
+		"kernel",
+		"kernel/control/topology",
+		"kernel/rules",
+		"metasvc/catalog",
+	}},
+	{"protocols/admin/problem", []string{
+		"kernel",
+		"kernel/broker",
+		"kernel/broker/clientevent",
+		"kernel/broker/status",
+		"kernel/control/topology",
+		"kernel/kernelpb",
+		"kernel/protocolstate/kafka/consumergroup",
+		"kernel/rules",
+		"metasvc/catalog",
+		"protocols/bridge/shovel",
+		"storage/background",
+	}},
+	{"protocols/bridge", []string{
+		"kernel",
+		"kernel/broker",
+		"kernel/broker/status",
+		"kernel/rules/access",
+		"metasvc/controller",
+		"metasvc/rpc",
+		"protocols/bridge/migration",
+		"protocols/bridge/shovel",
+		"protocols/bridge/topicroute",
+	}},
+	{"protocols/bridge/shovel", []string{
+		"kernel",
+		"kernel/control",
+		"kernel/datagroup",
+		"kernel/datagroup/leader",
+		"kernel/datagroup/store",
+		"kernel/delivery",
+		"kernel/rules",
+		"metasvc/catalog",
+		"metasvc/controller",
+		"metasvc/rpc",
+		"protocols/bridge/shovel",
+		"storage/record",
+	}},
+	{"protocols/bridge/migration", []string{
+		"kernel",
+		"kernel/control",
+		"kernel/datagroup",
+		"kernel/datagroup/datagrouppb",
+		"kernel/delivery",
+		"kernel/protocolstate/kafka/consumergroup",
+		"kernel/rules",
+		"protocols/bridge/shovel",
+		"storage/record",
+	}},
+	{"protocols/bridge/topicroute", []string{
+		"kernel",
+		"kernel/broker/status",
+		"kernel/control/topology",
+		"kernel/datagroup/leader",
+		"kernel/delivery/publish",
+		"kernel/rules",
+		"metasvc/catalog",
+		"protocols/bridge/shovel",
+	}},
+	{"protocols/bridge/remote", []string{
 		"kernel",
 		"kernel/datagroup",
-		"kernel/delivery/migration",
-		"kernel/delivery/shovel",
+		"protocols/bridge/migration",
+		"protocols/bridge/shovel",
 		"kernel/rules/amqpmessage",
 		"kernel/rules/fieldtable",
 		"protocols/mqtt",
@@ -123,7 +195,7 @@ var storeUsers = []string{
 	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader",
 	"kernel/protocolstate/mqtt/inbox", "kernel/delivery/deadletter", "kernel/delivery/delay",
 	"kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
-	"kernel/delivery/shovel", "kernel/protocolstate/kafka/transaction",
+	"kernel/protocolstate/kafka/transaction",
 }
 
 // storeLayers orders the packages in kernel/datagroup/store/internal. Each may import only earlier
@@ -138,6 +210,7 @@ var (
 		"kernel":             true,
 		"kernel/broker":      true,
 		"kernel/datagroup":   true,
+		"protocols/bridge":   true,
 		"protocols/listener": true,
 	}
 )
@@ -207,7 +280,8 @@ func allowed(folder, imported string) bool {
 	if folder == "kernel/broker/brokertest" && slices.Contains(testLeaves, imported) {
 		return true
 	}
-	if under(folder, "protocols") && (under(imported, "metasvc") || under(imported, "storage")) {
+	isAdapter := under(folder, "protocols") && !under(folder, "protocols/bridge") && !under(folder, "protocols/admin")
+	if isAdapter && (under(imported, "metasvc") || under(imported, "storage")) {
 		return false
 	}
 	if under(folder, "kernel") && under(imported, "kernel") && kernelLayer(imported) < kernelLayer(folder) {
@@ -257,6 +331,18 @@ func TestImportsPointOneWay(t *testing.T) {
 	}
 }
 
+// Unlike the other import rules, this one also binds tests.
+func TestKernelDoesNotImportProtocols(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, imp := range s.file.Imports {
+			path := strings.Trim(imp.Path.Value, `"`)
+			if under(s.folder, "kernel") && under(path, module+"protocols") {
+				t.Errorf("%s imports %s, want no import of protocols in the kernel", s.path, path)
+			}
+		}
+	}
+}
+
 func TestImportRulesRefuseUpwardImports(t *testing.T) {
 	for _, c := range [][2]string{
 		{"kernel", "kernel/rules/auth"},
@@ -271,9 +357,13 @@ func TestImportRulesRefuseUpwardImports(t *testing.T) {
 		{"protocols/amqp", "kernel/datagroup/store"},
 		{"protocols/amqp", "kernel/datagroup/leader"},
 		{"protocols/mqtt", "protocols/amqp"},
+		{"protocols/mqtt", "protocols/bridge/shovel"},
+		{"protocols/admin", "metasvc/catalog"},
+		{"protocols/bridge/remote", "storage/record"},
+		{"kernel/broker", "protocols/bridge"},
 		{"protocols/kafka", "metasvc/rpc"},
 		{"protocols/kafka/coordinator", "storage/codec"},
-		{"protocols/remote", "protocols/amqp"},
+		{"protocols/bridge/remote", "protocols/amqp"},
 	} {
 		if allowed(c[0], c[1]) {
 			t.Errorf("%s may import %s, want it refused", c[0], c[1])

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
-	_ "github.com/trivium-mq/trivium/kernel/broker" // registers all schemas
 	"github.com/trivium-mq/trivium/metasvc/version"
+	_ "github.com/trivium-mq/trivium/protocols/bridge" // registers all schemas
 )
 
 // schemaFile is also the baseline of `buf breaking`.
@@ -24,7 +24,7 @@ const schemaFile = "schema.binpb"
 // Unlike `buf breaking`, this test also fails for an added field or call, which the previous release lacks.
 func TestFormatOfProtobufSchemas(t *testing.T) {
 	current := new(descriptorpb.FileDescriptorSet)
-	for _, top := range []string{"kernel", "metasvc"} {
+	for _, top := range []string{"kernel", "metasvc", "protocols"} {
 		harness.Must(t, fs.WalkDir(os.DirFS("../../.."), top, func(name string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(name, ".proto") {
 				return err

@@ -26,7 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/support/wait"
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
+	"github.com/trivium-mq/trivium/protocols/bridge/migration"
 )
 
 var kafkaPrefix = flag.String("kafka", "", "directory with the jars of Apache Kafka; see `make test-migration`")

@@ -88,7 +88,7 @@ func (s *leaderServer) describe(
 		g.ActiveTag = []byte(tag)
 	}
 	if name, ok := addr.Route(); ok {
-		r := s.s.cfg.Routes.Status(addr.Tenant, name, s.l.Location()) // zero until the route runs
+		r := s.s.cfg.Route(addr.Tenant, name, s.l.Location()) // zero until the route runs
 		g.Route = &statuspb.Route{
 			Routed:        r.Routed,
 			Rejected:      r.Rejected,
@@ -279,4 +279,18 @@ func (s *leaderServer) sample(now time.Time, historySpans int) {
 	s.history.finishRound(now, historySpans)
 	s.queues.prune(now.Add(-sampleEvery))
 	s.topics.prune(now.Add(-sampleEvery))
+}
+
+// RouteProgress is the progress of a topic route. Counts start at zero with each leader.
+type RouteProgress struct {
+	Routed   uint64
+	Rejected uint64 // unusable records
+	// Blocked is why the route is waiting, and LastRejection why the latest unusable record
+	// was rejected. Both may be nil.
+	Blocked, LastRejection error
+	// Stuck is set if it is blocked, and needs an operator.
+	Stuck bool
+	// RejectedSince is 0, unless the route keeps rejecting records and routes none. It is then the time of the
+	// first of those rejections, in Unix milliseconds.
+	RejectedSince int64
 }

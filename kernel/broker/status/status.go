@@ -31,7 +31,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
-	"github.com/trivium-mq/trivium/kernel/delivery/topicroute"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
@@ -72,7 +71,7 @@ type Config struct {
 	Retained    *retained.Service
 	Sessions    *session.Service
 	Inboxes     *inbox.Service
-	Routes      *topicroute.Service
+	Route       func(tenant, name string, at kernel.Location) RouteProgress
 	Traffic     *kernel.Traffic
 	Clients     Clients
 	Events      *clientevent.Log

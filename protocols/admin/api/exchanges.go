@@ -1,6 +1,6 @@
 package api
 
-import "github.com/trivium-mq/trivium/kernel/broker/definitions"
+import "github.com/trivium-mq/trivium/protocols/admin/definitions"
 
 // The operations for exchanges and their logs.
 var (

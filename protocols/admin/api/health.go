@@ -3,7 +3,7 @@ package api
 import (
 	"net/http"
 
-	"github.com/trivium-mq/trivium/kernel/broker/problem"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
 )
 
 // The operations for health checks and metrics.

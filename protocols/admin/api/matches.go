@@ -1,6 +1,6 @@
 package api
 
-import "github.com/trivium-mq/trivium/kernel/broker/match"
+import "github.com/trivium-mq/trivium/protocols/admin/match"
 
 // The operations that say what a change would match. Each takes the same request as the change, and changes nothing.
 var (

@@ -3,8 +3,8 @@ package api
 import (
 	"encoding/json"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for publishing and getting messages.

@@ -3,8 +3,8 @@ package api
 import (
 	"encoding/json"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/bridge/migration"
 )
 
 // The operations for the migration from Kafka.

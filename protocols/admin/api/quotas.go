@@ -2,7 +2,7 @@ package api
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for quotas, which RabbitMQ calls limits.

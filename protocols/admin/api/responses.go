@@ -1,6 +1,6 @@
 package api
 
-import "github.com/trivium-mq/trivium/kernel/broker/definitions"
+import "github.com/trivium-mq/trivium/protocols/admin/definitions"
 
 // ProgressHeader reports the progress of a long request. If a request sets it to any
 // value, the server sends interim 102 responses in which it has the value "done/total".

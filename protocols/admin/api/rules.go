@@ -1,8 +1,8 @@
 package api
 
 import (
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for rules.

@@ -3,9 +3,9 @@ package api
 import (
 	"encoding/json"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // The operations for shovels and RabbitMQ's other runtime parameters.

@@ -3,7 +3,7 @@ package api
 import (
 	"encoding/json"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for topics.

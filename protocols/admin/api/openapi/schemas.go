@@ -12,11 +12,11 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/getkin/kin-openapi/openapi3gen"
 
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/broker/match"
-	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/bridge/migration"
 )
 
 // schemas derives schemas from Go types. Each named struct becomes a component.

@@ -649,7 +649,7 @@ type Caller struct {
 	Id            []byte                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	User          []byte                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
 	Producer      *Producer              `protobuf:"bytes,4,opt,name=producer,proto3" json:"producer,omitempty"` // absent in the first Init of an instance
-	Subject       []byte                 `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"`   // the access.Subject of an external identity; empty for a local user
+	Subject       []byte                 `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"`   // the auth.Subject of an external identity; empty for a local user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -1,0 +1,12 @@
+package definitions
+
+import (
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+)
+
+// Cluster holds the services of one node through which definitions are read and changed.
+type Cluster struct {
+	*broker.Broker
+	Shovels *shovel.Service
+}

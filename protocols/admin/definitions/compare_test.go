@@ -1,0 +1,333 @@
+package definitions
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/bridge"
+)
+
+func TestMain(m *testing.M) { brokertest.Main(m) }
+
+// installation has one object in each section. The hash is that of the password "secret".
+const installation = `
+vhosts: [{name: shop}]
+roles: [{name: reader, permissions: [{vhost: shop, read: ".*"}]}]
+users:
+  - {name: app, password_hash: "c2FsdL7ekDhtRQzqi3e4IviIcGXk5avxMsL53M/Mf71Mul41", tags: []}
+  - {name: other}
+revoked_identities: [{name: "ext:ca:pump"}]
+permissions: [{user: app, vhost: shop, configure: a, write: a, read: a}]
+topic_permissions: [{user: app, vhost: shop, exchange: events, write: a, read: a}]
+mqtt_permissions: [{user: app, vhost: shop, rules: [{effect: allow, access: read, filter: a}]}]
+acls: [{user: app, vhost: shop, rules: [{effect: allow, access: readwrite, resource: queue, name: a}]}]
+quotas: [{vhost: shop, limits: {max-connections: 5}}]
+parameters: [{vhost: shop, component: operator_policy, name: cap, value: {pattern: a, definition: {max-length: 9}}, user: app}]
+policies: [{vhost: shop, name: ttl, pattern: a, definition: {message-ttl: 9}, user: app}]
+trivium_policies: [{vhost: shop, name: replay, pattern: a, definition: {retention-age: 9}, user: app}]
+topics: [{vhost: shop, name: telemetry}]
+queues: [{vhost: shop, name: orders, user: app}]
+exchanges: [{vhost: shop, name: events, type: topic}]
+exchange_logs: [{vhost: shop, exchange: events, topic: telemetry, user: app}]
+bindings: [{vhost: shop, source: events, destination: orders, destination_type: queue, user: app}]
+topic_bindings: [{vhost: shop, source: events, destination: telemetry, destination_type: queue, user: app}]
+routes: [{vhost: shop, name: commands, topic: telemetry, template: a, user: app}]
+`
+
+func openCluster(t *testing.T) *Cluster {
+	t.Helper()
+	bridges := bridge.New(bridge.Config{})
+	b := brokertest.Open(t, t.TempDir(), func(cfg *broker.Config) { cfg.Bridges = bridges })
+	return &Cluster{Broker: b, Shovels: bridges.Shovels}
+}
+
+func connectTo(b *Cluster) func(string) (*broker.Conn, error) {
+	return func(vhost string) (*broker.Conn, error) {
+		return b.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Request: true})
+	}
+}
+
+func compareText(t *testing.T, b *Cluster, text string, prune ...string) *Changes {
+	t.Helper()
+	f, err := parseFile([]byte(text))
+	brokertest.Must(t, err)
+
+	changes, err := Compare(t.Context(), b, f, Options{
+		Prune:   prune,
+		Caller:  kernel.Identity{User: auth.DefaultUser},
+		Connect: connectTo(b),
+	})
+	brokertest.Must(t, err)
+	return changes
+}
+
+// applyText applies a file, and checks that the cluster then does not differ from it.
+func applyText(t *testing.T, b *Cluster, text string, prune ...string) {
+	t.Helper()
+	brokertest.Must(t, compareText(t, b, text, prune...).Apply(t.Context(), Importer{Connect: connectTo(b)}))
+
+	if left := compareText(t, b, text, prune...); len(left.Changes)+len(left.Problems) > 0 {
+		t.Fatalf("comparison after applying: got %s, want no changes", jsonText(left.Comparison))
+	}
+}
+
+// otherValues has a value for each field that differs from the one in installation, by name or by section and name.
+var otherValues = map[string]string{
+	"name":               `"renamed"`,
+	"vhost":              `"/"`,
+	"user":               `"other"`,
+	"description":        `"text"`,
+	"tags":               `["management"]`,
+	"users.limits":       `{"max-connections":7}`,
+	"limits":             `{"max-queues":70}`,
+	"metadata":           `{"default_queue_type":"quorum"}`,
+	"default_queue_type": `"quorum"`,
+	"tracing":            `true`,
+	"password":           `"new"`,
+	"password_hash":      `""`,
+	"hashing_algorithm":  `"rabbit_password_hashing_md5"`,
+	"roles":              `["reader"]`,
+	"permissions":        `[]`,
+	"configure":          `"b"`,
+	"write":              `"b"`,
+	"read":               `"b"`,
+	"exchange":           `"amq.topic"`,
+	"rules":              `[]`,
+	"each_user":          `true`,
+	"component":          `"shovel"`,
+	"value":              `{"priority":3}`,
+	"pattern":            `"b"`,
+	"apply-to":           `"queues"`,
+	"definition":         `{"max-length":1}`,
+	"priority":           `3`,
+	"partitions":         `3`,
+	"retention_ms":       `0`,
+	"retention_bytes":    `1000`,
+	"config":             `{"cleanup.policy":"compact"}`,
+	"queues.type":        `"quorum"`,
+	"type":               `"fanout"`,
+	"paused":             `true`,
+	"durable":            `false`,
+	"auto_delete":        `true`,
+	"exclusive":          `true`,
+	"arguments":          `{"x-max-length":0}`,
+	"internal":           `true`,
+	"topic":              `"orders"`,
+	"source":             `"amq.topic"`,
+	"destination":        `"other"`,
+	"destination_type":   `"exchange"`,
+	"routing_key":        `"b"`,
+	"template":           `"b"`,
+	"qos":                `0`,
+	"retain":             `true`,
+	"dead_letter":        `"orders"`,
+	"orphaned":           `true`,
+	"kept_permissions":   `[{"vhost":"*","read":"a"}]`,
+	"grant":              `{"tenants":["shop"]}`,
+	"by_rule":            `true`,
+}
+
+// notCompared says why a field alone makes no difference in the first object of its section.
+var notCompared = map[string]string{
+	"users.keep_password":      "an omitted password stays anyway",
+	"users.keep_tags":          "omitted tags stay anyway",
+	"users.bcrypt_hash":        "password_hash takes precedence; see TestPasswordIsComparedInEveryForm",
+	"users.mosquitto_hash":     "as bcrypt_hash",
+	"users.scram_keys":         "they count only with their checksum; see TestPasswordIsComparedInEveryForm",
+	"users.scram_checksum":     "as scram_keys",
+	"parameters.stopped":       "only a shovel has it",
+	"parameters.by_rule":       "only queues and bindings have it",
+	"policies.by_rule":         "only queues and bindings have it",
+	"trivium_policies.by_rule": "only queues and bindings have it",
+}
+
+// A new section or field fails this test until a change of it is a difference.
+func TestEveryFieldOfAFileIsCompared(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, installation)
+	text, err := ToJSON([]byte(installation))
+	brokertest.Must(t, err)
+
+	for section := range fieldsOf(reflect.TypeFor[File]()) {
+		hasReader := slices.ContainsFunc(sectionReaders, func(r sectionReader) bool { return r.section == section })
+		if !hasReader && !slices.Contains(otherSections, section) {
+			t.Errorf("section %s: got no entry in sectionReaders, want one", section)
+		}
+	}
+
+	for _, reader := range sectionReaders {
+		for field := range fieldsOf(reader.element) {
+			path := reader.section + "." + field
+			value, ok := otherValues[path]
+			if !ok {
+				value, ok = otherValues[field]
+			}
+			if notCompared[path] != "" {
+				continue
+			}
+
+			if !ok {
+				t.Errorf("%s: got no entry in otherValues or notCompared, want one", path)
+				continue
+			}
+
+			var file map[string][]map[string]json.RawMessage
+			brokertest.Must(t, json.Unmarshal(text, &file))
+			file[reader.section][0][field] = json.RawMessage(value)
+
+			if got := compareText(t, b, jsonText(file)); len(got.Changes) == 0 {
+				t.Errorf("%s = %s: got %s, want a change", path, value, jsonText(got.Comparison))
+			}
+		}
+	}
+}
+
+func exportText(b *Cluster, tenant string) string {
+	file := map[string][]any{}
+	for _, section := range Export(b, tenant) {
+		section.Each(func(v any) { file[section.Name] = append(file[section.Name], v) })
+	}
+	return jsonText(file)
+}
+
+// An exported field that no reader knows would be a warning.
+func TestExportHasNoDifferenceAndNoUnknownField(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, installation)
+	brokertest.Must(t, b.DropUser(t.Context(), "app")) // its objects are then orphans
+
+	got := compareText(t, b, exportText(b, ""), PruneKinds...)
+
+	if len(got.Changes)+len(got.Problems)+len(got.Warnings)+len(got.Unlisted) > 0 {
+		t.Errorf("comparison with the export: got %s, want an empty one", jsonText(got.Comparison))
+	}
+	applyText(t, openCluster(t), exportText(b, ""))
+}
+
+func TestOmittedFieldsStayAsTheyAre(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, installation)
+	applyText(t, b, `
+policies: [{vhost: shop, name: ttl, priority: 4, apply-to: queues}]
+topics: [{vhost: shop, name: telemetry, partitions: 2, retention_ms: 1000, config: {cleanup.policy: "compact,delete"}}]
+routes: [{vhost: shop, name: commands, qos: 0}]
+vhosts: [{name: shop, description: Shop, default_queue_type: quorum}]
+`)
+	before := exportText(b, "")
+
+	applyText(t, b, `
+users: [{name: app, password: REDACTED, roles: []}]
+permissions: [{user: app, vhost: shop, read: changed}]
+policies: [{vhost: shop, name: ttl, pattern: changed}]
+topics: [{vhost: shop, name: telemetry, config: {segment.ms: 604800000}}]
+queues: [{vhost: shop, name: orders, arguments: {}}]
+exchanges: [{vhost: shop, name: events}, {vhost: shop, name: amq.topic, type: topic}]
+routes: [{vhost: shop, name: commands, template: changed}]
+vhosts: [{name: shop}]
+`)
+
+	if got := strings.ReplaceAll(exportText(b, ""), `"changed"`, `"a"`); got != before {
+		t.Errorf("export, with the three edits undone:\ngot  %s\nwant %s", got, before)
+	}
+}
+
+func TestPasswordIsComparedInEveryForm(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, `users: [{name: app, password: first-secret}]`)
+	first := exportText(b, "") // it has a bcrypt hash and SCRAM keys
+	applyText(t, b, `users: [{name: app, password: second-secret}]`)
+
+	for _, text := range []string{
+		first,
+		`users: [{name: app, password: first-secret}]`,
+		`users: [{name: app, password_hash: ""}]`,
+	} {
+		got := compareText(t, b, text)
+
+		shown := jsonText(got.Comparison)
+		if len(got.Changes) != 1 || got.Changes[0].Summary() != "password: changes (secret)" ||
+			strings.Contains(shown, "-secret") {
+			t.Errorf("comparison with %.60s: got %s, want a password that changes and is not shown", text, shown)
+		}
+	}
+	applyText(t, b, first)
+}
+
+// The user moves from a role with a denial to its own denial, and from a narrow right to a broad one.
+func TestNoInterruptionOfApplyLiftsARestrictionThatBothStatesHave(t *testing.T) {
+	const (
+		before = `
+roles: [{name: old, permissions: [{vhost: /, read: "^pay", acls: [{effect: deny, access: read, resource: queue, name: payroll}]}]}]
+users: [{name: app, roles: [old]}]
+acls: [{user: app, vhost: /, rules: []}]
+permissions: [{user: app, vhost: /, configure: "", write: "", read: "^payments$"}]`
+		after = `
+roles: [{name: new, permissions: [{vhost: /, read: ".*"}]}]
+users: [{name: app, roles: [new]}]
+acls: [{user: app, vhost: /, rules: [{effect: deny, access: read, resource: queue, name: payroll}]}]`
+	)
+
+	b := openCluster(t)
+	mayRead := func(queue string) bool {
+		tenant, _ := b.View.Tenant("/")
+		return b.Topology.Probe(tenant, kernel.Identity{User: "app", Tenant: "/"}, "", false).MayDo(kernel.OpRead, "queue", queue)
+	}
+
+	for _, files := range [][2]string{{before, after}, {after, before}} {
+		for commits, err := 1, context.Canceled; err != nil; commits++ {
+			applyText(t, b, files[0], PruneKinds...)
+			ctx, interrupt := context.WithCancel(t.Context())
+			left := commits
+			err = compareText(t, b, files[1], PruneKinds...).Apply(ctx, Importer{
+				Connect: connectTo(b),
+				Progress: func(int64, int64) {
+					if mayRead("payroll") || !mayRead("payments") {
+						t.Errorf("after %d commits: got reading payroll %t and payments %t, want false and true",
+							commits-left, mayRead("payroll"), mayRead("payments"))
+					}
+					left--
+					if left == 0 {
+						interrupt()
+					}
+				},
+			})
+
+			if err != nil && ctx.Err() == nil {
+				t.Fatalf("Apply: got %v, want no error before the interruption", err)
+			}
+			interrupt()
+			applyText(t, b, files[1], PruneKinds...)
+		}
+	}
+}
+
+func TestYAMLBecomesTheJSONThatItsAuthorMeans(t *testing.T) {
+	for text, want := range map[string]string{
+		"\uFEFFqueues: [{name: 2026-01-31}]":                  `{"queues":[{"name":"2026-01-31"}]}`,
+		"a: &base {x: 1}\nb: {<<: *base, 2: off}":             `{"a":{"x":1},"b":{"2":"off","x":1}}`,
+		"queues:\nlimit: 9007199254740993":                    `{"limit":9007199254740993,"queues":null}`,
+		"bindings:\n- routing_key: #\n":                       "line 2: a value is missing",
+		"queues: []\nqueues: []":                              "already defined",
+		"queues: []\n---\ntopics: []":                         "one document",
+		"users:\n- password: !env NAME":                       "line 2: tags are not supported",
+		"- queues":                                            "sections",
+		"a: &a " + strings.Repeat("x", 1<<20) + manyAliases(): "aliases",
+	} {
+		converted, err := ToJSON([]byte(text))
+
+		if e, ok := errors.AsType[*kernel.Error](err); string(converted) != want && (!ok || !strings.Contains(e.Error(), want)) {
+			t.Errorf("ToJSON(%.50q): got %.100s and %v, want %s", text, converted, err, want)
+		}
+	}
+}
+
+func manyAliases() string { return "\nb: [" + strings.Repeat("*a,", 100) + "]" }

@@ -1,0 +1,89 @@
+package definitions
+
+import (
+	"fmt"
+	"slices"
+)
+
+// leftSections are the sections in which an import can leave differences between the file and the cluster.
+var leftSections = []string{
+	"vhosts", "parameters", "policies", "trivium_policies", "topics", "queues", "exchanges", "bindings", "topic_bindings",
+}
+
+// importWarnings compares a file with the cluster before an import. It returns a warning for each unknown field,
+// and for each difference that the import will leave. As in RabbitMQ, an import changes no existing queue, topic
+// or exchange, and deletes nothing.
+//
+// Clients may add bindings, so a binding that only the cluster has is normally not reported. It gets a warning only if
+// the import adds another binding between the same objects, or if known has that warning from an earlier import.
+func importWarnings(b *Cluster, f *File, known []string) []Problem {
+	c := &Changes{b: b, file: newDocument()}
+	c.file.keeps = func(section string) bool {
+		isBindings := section == "bindings" || section == "topic_bindings" // an export chooses between the two
+		hasBindings := f.sections["bindings"] != nil || f.sections["topic_bindings"] != nil
+		return slices.Contains(leftSections, section) &&
+			(f.sections[section] != nil || (isBindings && hasBindings) || section == "vhosts")
+	}
+	c.file.readFile(f)
+	c.readCluster()
+	c.findChanges()
+
+	added := map[[4]string]bool{} // the ends of the bindings that the import adds
+	for _, change := range c.Changes {
+		if change.Action == Create && change.id.kind == bindingKind {
+			added[bindingEnds(change.want)] = true
+		}
+
+		change.Differences = slices.DeleteFunc(change.Differences, func(d Difference) bool { return !isLeftByImport(&change, d) })
+		if len(change.Differences) > 0 {
+			c.file.report(false, change.id.problem("an import leaves it as it is, although the file differs: "+change.Summary()))
+		}
+	}
+
+	for _, o := range c.cluster.objects {
+		if o.kind != bindingKind || c.file.byID[o.objectID] != nil {
+			continue
+		}
+		warning := o.problem("an import leaves it beside the file's binding, which has another key or other arguments")
+		if added[bindingEnds(o)] || (len(known) > 0 && slices.Contains(known, warning.String())) {
+			c.file.report(false, warning)
+		}
+	}
+	return c.file.warnings
+}
+
+func isLeftByImport(change *Change, d Difference) bool {
+	switch change.id.kind {
+	case queueKind, topicKind, exchangeKind:
+		return true
+	case vhostKind: // an empty description or list of tags replaces nothing
+		return isZero(change.want.state[d.Field])
+	}
+	return false
+}
+
+// bindingEnds returns the tenant, the source and the destination of a binding.
+func bindingEnds(o *object) [4]string {
+	return [4]string{o.vhost, o.text("source"), o.text("destination_type"), o.text("destination")}
+}
+
+// maxStoredWarnings limits the result of Warnings, which the catalog stores.
+const maxStoredWarnings = 20
+
+// Warnings describes the unknown fields of a file in YAML or JSON, and the differences from the cluster that an import
+// would leave now. An invalid file has none. known holds the warnings from the earlier import of the file.
+func Warnings(b *Cluster, text []byte, known []string) (lines []string) {
+	f, err := parseFile(text)
+	if err != nil {
+		return nil
+	}
+
+	all := importWarnings(b, f, known)
+	for _, warning := range all[:min(len(all), maxStoredWarnings)] {
+		lines = append(lines, warning.String())
+	}
+	if more := len(all) - len(lines); more > 0 {
+		lines = append(lines, fmt.Sprintf("%d more warnings are left out", more))
+	}
+	return lines
+}

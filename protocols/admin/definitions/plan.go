@@ -1,0 +1,666 @@
+package definitions
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+)
+
+// Problem describes a part of a definitions file that cannot be imported or, as a warning, one that needs attention.
+type Problem struct {
+	Kind   string `json:"kind"` // "queue", "shovel", "policy", ...
+	VHost  string `json:"vhost,omitempty"`
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+// String describes the problem in one line.
+func (p Problem) String() string {
+	return describeObject(p.Kind, p.VHost, p.Name) + ": " + p.Reason
+}
+
+// inVHost is an object together with its virtual host.
+type inVHost[T any] struct {
+	vhost  string
+	object T
+}
+
+// ownedBinding is a binding with its author, which is zero if the file names none.
+type ownedBinding struct {
+	kernel.Binding
+	author routing.Author
+}
+
+// objectKey identifies a queue, an exchange, or a user's permissions.
+type objectKey struct{ vhost, name string }
+
+// Plan holds the valid objects of a definitions file and the problems with the
+// others. An object that depends on an invalid one is a problem too, so the plan can be
+// applied as it is. Queues, topics and exchanges that already exist are left out.
+// Invalid MQTT rules and ACLs are replaced by denials, and a policy is planned without its invalid keys.
+type Plan struct {
+	by Importer // set by Apply
+
+	b            *Cluster
+	exact        bool // an empty description or tag list of a virtual host replaces the stored one
+	problems     []Problem
+	warnings     []Problem // about objects that are imported
+	problemBytes int       // if it exceeds maxProblemBytes, problems is incomplete
+
+	roles            []kernel.Role
+	revoked          []string
+	users            []users.UserSpec
+	vhosts           []kernel.Tenant
+	permissions      []kernel.Permission
+	topicPermissions []kernel.TopicPermission
+	mqttPermissions  []kernel.RuleSet
+	acls             []kernel.RuleSet
+	policies         []kernel.Policy
+	vhostLimits      map[string]kernel.Quotas
+	userQuotas       []Quotas
+	declarations
+
+	// Indexes of the planned objects.
+	userNames     map[string]bool
+	roleNames     map[string]bool
+	defaultTypes  map[string]kernel.QueueType // by virtual host
+	destinations  map[objectKey]bool          // queues and topics
+	queueNames    map[objectKey]bool
+	newQueues     map[string]int64 // by virtual host
+	exchangeTypes map[objectKey]kernel.ExchangeType
+	policyTotals  map[string]*topology.PolicyTotals // by virtual host
+	routeCounts   objectCounts
+	shovelCounts  objectCounts
+}
+
+// declarations are the objects of a Plan that are written through a connection to their virtual host.
+type declarations struct {
+	topics       []inVHost[topology.TopicSpec]
+	queues       []inVHost[topology.QueueSpec]
+	paused       []inVHost[string] // among queues
+	exchanges    []inVHost[kernel.Exchange]
+	bindings     []inVHost[ownedBinding]
+	exchangeLogs []inVHost[topology.ExchangeLogSpec]
+	routes       []inVHost[kernel.TopicRoute]
+	shovels      []inVHost[shovel.Spec]
+}
+
+// objectCounts counts the objects of one kind that each virtual host will have. The zero value is ready to use.
+type objectCounts struct {
+	totals map[string]int
+	added  map[objectKey]bool // a file may have an object twice
+}
+
+// admit counts a new object and returns true, unless its virtual host has reached the limit. existing returns how many
+// such objects the virtual host has without the file.
+func (c *objectCounts) admit(key objectKey, existing func() int, limit int) bool {
+	if c.totals == nil {
+		c.totals, c.added = map[string]int{}, map[objectKey]bool{}
+	}
+	if _, known := c.totals[key.vhost]; !known {
+		c.totals[key.vhost] = existing()
+	}
+
+	if !c.added[key] && c.totals[key.vhost] < limit {
+		c.added[key] = true
+		c.totals[key.vhost]++
+	}
+	return c.added[key]
+}
+
+// NewPlan validates a file against the broker's current state, and changes nothing there. It may change f.
+func NewPlan(b *Cluster, f *File) *Plan {
+	left := importWarnings(b, f, nil)
+	p := newPlan(b, f, false)
+	for _, warning := range left {
+		p.warnings = appendBounded(p.warnings, warning)
+	}
+	return p
+}
+
+// newPlan validates the objects of f in dependency order. exact is false for an import, and true for a step of
+// applying a comparison; see draft.plan.
+func newPlan(b *Cluster, f *File, exact bool) *Plan {
+	p := &Plan{
+		b:             b,
+		exact:         exact,
+		problems:      []Problem{},
+		policyTotals:  map[string]*topology.PolicyTotals{},
+		vhostLimits:   map[string]kernel.Quotas{},
+		userNames:     map[string]bool{},
+		roleNames:     map[string]bool{},
+		defaultTypes:  map[string]kernel.QueueType{},
+		destinations:  map[objectKey]bool{},
+		queueNames:    map[objectKey]bool{},
+		newQueues:     map[string]int64{},
+		exchangeTypes: map[objectKey]kernel.ExchangeType{},
+	}
+
+	for _, g := range f.Globals {
+		if !slices.Contains(identityParameters, g.Name) {
+			p.check("global parameter", "", g.Name, errUnsupported)
+		}
+	}
+
+	p.addRoles(f)
+	for _, u := range f.Users {
+		p.check("user", "", u.Name, p.addUser(&u))
+	}
+
+	for _, v := range f.VHosts {
+		p.check("vhost", "", v.Name, p.addVHost(&v))
+	}
+	p.addPermissions(f)
+	p.addMQTTPermissions(f)
+	p.addACLs(f)
+	for _, v := range f.Parameters {
+		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
+	}
+
+	for _, q := range f.Quotas {
+		p.check("quotas", q.VHost, q.Scope().String(), p.addQuotas(&q))
+	}
+
+	// An export has a policy with Trivium's own keys twice: in full in OwnPolicies, and without those keys in Policies,
+	// for RabbitMQ. Only the full one is used.
+	own := map[objectKey]bool{}
+	for _, v := range f.OwnPolicies {
+		own[objectKey{v.VHost, v.Name}] = true
+	}
+
+	portable := slices.DeleteFunc(f.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
+	for _, v := range slices.Concat(portable, f.OwnPolicies) {
+		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.PolicySettings, &v.Ownership))
+	}
+
+	for _, t := range f.Topics {
+		p.check("topic", t.VHost, t.Name, p.addTopic(&t))
+	}
+	for _, q := range f.Queues {
+		p.check("queue", q.VHost, q.Name, p.addQueue(&q))
+	}
+
+	for _, x := range f.Exchanges {
+		p.check("exchange", x.VHost, x.Name, p.addExchange(&x))
+	}
+	for _, l := range f.ExchangeLogs {
+		p.check("exchange log", l.VHost, l.Exchange, p.addExchangeLog(&l))
+	}
+
+	for _, b := range slices.Concat(f.Bindings, f.TopicBindings) {
+		p.check("binding", b.VHost, b.Source+" -> "+b.Destination, p.addBinding(&b))
+	}
+	for _, r := range f.Routes {
+		p.check("route", r.VHost, r.Name, p.addRoute(&r))
+	}
+	return p
+}
+
+var (
+	errUnsupported  = errors.New("not supported")
+	errPausedStream = errors.New("a stream cannot be paused")
+)
+
+// identityParameters are the global parameters that describe the exporting cluster. An
+// import ignores them.
+var identityParameters = []string{"cluster_name", "internal_cluster_id", "cluster_tags", "imported_definition_hash_value"}
+
+const (
+	// maxProblemBytes limits the text of all problems. A file with more is refused.
+	maxProblemBytes = 16 << 20
+	// maxProblemField limits the bytes of each field of a problem.
+	maxProblemField = 1 << 10
+	// problemOverhead is the memory of a problem without its text, in bytes.
+	problemOverhead = 64
+)
+
+// check records err as a problem, unless it is nil.
+func (p *Plan) check(kind, vhost, name string, err error) {
+	if err == nil || p.problemBytes > maxProblemBytes {
+		return
+	}
+	reason := err.Error()
+	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Detail != "" && (e.Name == name || e.Name == "") {
+		reason = e.Detail
+	}
+	problem := Problem{clip(kind), clip(vhost), clip(name), clip(reason)}
+	p.problems = append(p.problems, problem)
+	p.problemBytes += problemOverhead + len(problem.Kind) + len(problem.VHost) + len(problem.Name) + len(problem.Reason)
+}
+
+// maxWarnings limits the warnings of a plan. The last one says that there are more.
+const maxWarnings = 1000
+
+// warn records that an object is imported, but differs from what the file says.
+func (p *Plan) warn(kind, vhost, name, reason string) {
+	p.warnings = appendBounded(p.warnings, Problem{kind, clip(vhost), clip(name), reason})
+}
+
+// appendBounded appends to a list of up to maxWarnings elements.
+func appendBounded(list []Problem, p Problem) []Problem {
+	switch len(list) {
+	case maxWarnings:
+		return list
+	case maxWarnings - 1:
+		p.Reason += "; further ones are left out"
+	}
+	return append(list, p)
+}
+
+// spec converts a user of a file. If the tags are omitted or the password is REDACTED, the user keeps the stored ones.
+func (u userImport) spec() (users.UserSpec, error) {
+	switch {
+	case u.Password != nil || (u.Hash != nil && *u.Hash != ""):
+	case u.Bcrypt != "":
+		u.Hash, u.Algorithm = &u.Bcrypt, string(kernel.HashBcrypt)
+	case u.Mosquitto != "":
+		u.Hash, u.Algorithm = &u.Mosquitto, string(auth.HashMosquitto)
+	}
+
+	if isRedacted(u.Password) || (u.Password == nil && isRedacted(u.Hash)) {
+		u.Password, u.Hash = nil, nil
+	}
+	u.KeepTags = u.KeepTags || u.Tags == nil
+	return u.Spec(u.Name)
+}
+
+// keepsPassword reports whether files must leave a user's password unchanged. That holds for an existing guest who may
+// log in remotely: an export often has guest with the default password, which must not work from other hosts.
+func keepsPassword(b *Cluster, user string) bool {
+	_, err := b.User(user)
+	return err == nil && user == auth.DefaultUser && b.Settings().RemoteGuest
+}
+
+func (p *Plan) addUser(u *userImport) error {
+	spec, err := u.spec()
+	if err == nil {
+		err = cmp.Or(spec.Check(), p.needRoles(spec.Roles), kernel.Quotas(u.Limits).Check(kernel.UserQuotas))
+	}
+	if err != nil {
+		return err
+	}
+
+	if keepsPassword(p.b, u.Name) {
+		spec.Password, spec.PasswordHash, spec.NoPassword = nil, nil, false
+	}
+	if !p.hasUser(u.Name) && slices.ContainsFunc([]*string{u.Password, u.Hash, &u.Bcrypt, &u.Mosquitto}, isRedacted) {
+		p.warn("user", "", u.Name, "it is created without a password, because the file has "+shovel.Redacted)
+	}
+
+	spec.Quotas = kernel.Quotas(u.Limits)
+	p.users = append(p.users, spec)
+	p.userNames[u.Name] = true
+	return nil
+}
+
+func (p *Plan) addVHost(v *vhostImport) error {
+	var old kernel.Tenant
+	if !p.exact {
+		old, _ = p.b.Topology.Tenant(v.Name) // a new tenant has no settings
+	}
+
+	body := v.VHostSettings
+	body.Description = cmp.Or(body.Description, v.Metadata.Description, old.Description)
+	if body.DefaultType == "" || body.DefaultType == undefined {
+		body.DefaultType = v.Metadata.DefaultType
+	}
+
+	for _, tags := range [][]string{v.Metadata.Tags, old.Tags} {
+		if len(body.Tags) == 0 {
+			body.Tags = tags
+		}
+	}
+
+	t, err := body.Tenant(p.b.Topology, v.Name)
+	if err == nil {
+		err = p.addVHostLimits(v.Name, v.Limits)
+	}
+	if err != nil {
+		return err
+	}
+	p.vhosts, p.defaultTypes[v.Name] = append(p.vhosts, t), t.DefaultQueueType
+	return nil
+}
+
+func (p *Plan) addVHostLimits(vhost string, l Limits) error {
+	err := kernel.Quotas(l).Check(kernel.TenantQuotas)
+	if err == nil && len(l) > 0 {
+		p.vhostLimits[vhost] = p.vhostLimits[vhost].With(kernel.Quotas(l))
+	}
+	return err
+}
+
+// needVHost checks that a virtual host will exist.
+func (p *Plan) needVHost(name string) error {
+	if _, planned := p.defaultTypes[name]; planned || p.b.Topology.HasTenant(name) {
+		return nil
+	}
+	if name == "" {
+		return errors.New("no tenant is given; import the export of a single tenant into a named tenant")
+	}
+	return fmt.Errorf("no vhost '%s'", name)
+}
+
+// checkGrant checks a permission or a topic permission.
+func (p *Plan) checkGrant(user, vhost string, patterns ...string) error {
+	if !p.hasUser(user) {
+		return fmt.Errorf("no user '%s'", user)
+	}
+	return cmp.Or(p.needVHost(vhost), users.CheckPatterns(patterns...))
+}
+
+// addPermissions plans permissions and topic permissions. A topic permission restricts a
+// permission, so skipping only the former would widen the user's access.
+func (p *Plan) addPermissions(f *File) {
+	unrestricted := map[objectKey]error{}
+	for _, v := range f.TopicPermissions {
+		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Write, v.Read), kernel.CheckName("exchange", v.Exchange))
+		p.check("topic permission", v.VHost, v.User, err)
+		if err != nil {
+			unrestricted[objectKey{v.VHost, v.User}] = errors.New("a topic permission that restricts it is invalid")
+			continue
+		}
+		p.topicPermissions = append(p.topicPermissions, kernel.TopicPermission{
+			Tenant:   v.VHost,
+			User:     v.User,
+			Exchange: v.Exchange,
+			Write:    v.Write,
+			Read:     v.Read,
+		})
+	}
+
+	for _, v := range f.Permissions {
+		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Configure, v.Write, v.Read), unrestricted[objectKey{v.VHost, v.User}])
+		p.check("permission", v.VHost, v.User, err)
+		if err == nil {
+			p.permissions = append(p.permissions, kernel.Permission{
+				Tenant:    v.VHost,
+				User:      v.User,
+				Configure: v.Configure,
+				Write:     v.Write,
+				Read:      v.Read,
+			})
+		}
+	}
+}
+
+func (p *Plan) addParameter(v *parameterImport) error {
+	switch v.Component {
+	case ComponentOperatorPolicy:
+		var body PolicySettings
+		if err := Decode(v.Value, &body); err != nil {
+			return err
+		}
+		return p.addPolicy(v.VHost, true, v.Name, body, &v.Ownership)
+	case ComponentShovel:
+		return p.addShovel(v)
+	case ComponentVHostLimits:
+		var l Limits
+		if err := cmp.Or(p.needVHost(v.VHost), l.UnmarshalJSON(v.Value)); err != nil {
+			return err
+		}
+		return p.addVHostLimits(v.VHost, l)
+	}
+	return errUnsupported
+}
+
+// addPolicy plans a policy without its invalid keys, each of which is a problem of its own.
+func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySettings, owner *Ownership) error {
+	if err := p.needVHost(vhost); err != nil {
+		return err
+	}
+
+	if body.Definition != nil && len(*body.Definition) > 0 {
+		valid := fieldtable.Object{}
+		for _, key := range slices.Sorted(maps.Keys(*body.Definition)) {
+			// Each key is validated alone, in a policy that has nothing else.
+			value := (*body.Definition)[key]
+			probe := PolicySettings{Pattern: new(string), Definition: &fieldtable.Object{key: value}}
+			_, err := probe.Policy(vhost, operator, "probe")
+			if err == nil {
+				valid[key] = value
+			} else {
+				// The error begins with a general clause, such as "Validation failed".
+				_, reason, _ := strings.Cut(strings.TrimSpace(err.Error()), ": ")
+				p.check("key of policy", vhost, name, errors.New(cmp.Or(reason, err.Error())))
+			}
+		}
+
+		body.Definition = &valid
+		if len(valid) == 0 {
+			return nil // every key has been reported, and no policy remains
+		}
+	}
+
+	policy, err := body.Policy(vhost, operator, name)
+	if err != nil {
+		return errors.New(strings.Join(strings.Fields(err.Error()), " "))
+	}
+
+	if policy.Author, err = p.parseOwnership("policy", vhost, name, owner); err != nil {
+		return err
+	}
+	if old, ok := p.b.View.State().Policy(vhost, operator, name); ok {
+		policy.Author = cmp.Or(policy.Author, old.Author)
+	}
+
+	if p.policyTotals[vhost] == nil {
+		p.policyTotals[vhost] = p.b.Topology.PolicyTotals(vhost)
+	}
+	if err := p.policyTotals[vhost].Put(&policy); err != nil {
+		return err
+	}
+	p.policies = append(p.policies, policy)
+	return nil
+}
+
+// hasDestination reports whether a queue or topic will exist.
+func (p *Plan) hasDestination(vhost, name string) bool {
+	if p.destinations[objectKey{vhost, name}] {
+		return true
+	}
+	_, ok := p.b.Status.Topic(vhost, kernel.Plain, name)
+	return ok
+}
+
+// addDestination records that a queue or topic will exist, and checks the virtual host's limit on their number. If the
+// file sets that limit, nothing is checked, because Apply lifts it until the queues are declared. A share address is
+// neither recorded nor counted.
+func (p *Plan) addDestination(vhost, name string) error {
+	if isShare(name) || p.hasDestination(vhost, name) {
+		return nil
+	}
+	t, _ := p.b.Topology.Tenant(vhost)
+	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
+	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced &&
+		p.b.Topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
+		return fmt.Errorf("the tenant limit %s (%d) is reached", kernel.QuotaQueues, limit)
+	}
+	p.newQueues[vhost]++
+	p.destinations[objectKey{vhost, name}] = true
+	return nil
+}
+
+func (p *Plan) addTopic(t *Topic) error {
+	if err := p.needVHost(t.VHost); err != nil || p.hasDestination(t.VHost, t.Name) {
+		return err
+	}
+	spec, err := t.spec()
+	if err == nil {
+		err = p.addDestination(t.VHost, t.Name)
+	}
+	if err == nil && t.Retention != nil && max(*t.Retention, -1) != RetentionMillis(spec.Retention) {
+		p.warn("topic", t.VHost, t.Name, "retention_ms has no effect, because the setting retention.ms is given too")
+	}
+	if err == nil {
+		p.topics = append(p.topics, inVHost[topology.TopicSpec]{t.VHost, spec})
+	}
+	return err
+}
+
+// spec converts and validates a topic.
+func (t *Topic) spec() (topology.TopicSpec, error) {
+	spec := topology.TopicSpec{Name: t.Name, Partitions: cmp.Or(t.Partitions, 1).Int32(), Retention: kernel.RetainWeek}
+	if t.Retention != nil {
+		spec.Retention = kernel.RetainMillis(*t.Retention)
+	}
+	spec.Retention.Bytes = max(t.RetentionBytes, 0)
+	if spec.Partitions < 1 || spec.Partitions > topology.MaxPartitions {
+		return spec, fmt.Errorf("partitions must be between 1 and %d", topology.MaxPartitions)
+	}
+
+	config, err := spec.Config.With(t.Config.changes())
+	if err != nil {
+		return spec, err
+	}
+
+	topic := kernel.Topic{Retention: spec.Retention}
+	topic.Configure(config)
+	spec.Retention, spec.Config = topic.Retention, config
+	return spec, kernel.CheckNewTopicName(t.Name)
+}
+
+// ServerNamed reports whether a queue's name was generated for a client of the exporting
+// broker. No client can declare that name again, so an import ignores the queue.
+func ServerNamed(queue string) bool { return strings.HasPrefix(queue, kernel.GeneratedPrefix) }
+
+func (p *Plan) addQueue(q *queueImport) error {
+	key := objectKey{q.VHost, q.Name}
+	if err := p.needVHost(q.VHost); err != nil || ServerNamed(q.Name) || p.queueNames[key] {
+		return err
+	}
+
+	// A share group may exist without having been declared as a queue. The plan then declares it.
+	if old, ok := p.b.Status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
+		return nil
+	}
+
+	defaultType, planned := p.defaultTypes[q.VHost]
+	if !planned {
+		defaultType = p.b.Topology.DefaultQueueType(q.VHost, q.Name)
+	}
+	if named, ok := kernel.ParseQueueType(q.Type); ok {
+		defaultType = named
+	}
+
+	q.QueueSettings.Durable = isDurable(q.Durable)
+	spec, err := q.Spec(q.Name)
+	if err == nil {
+		err = spec.Resolve(q.VHost, defaultType)
+	}
+	if err == nil && q.Paused && spec.Type == kernel.Stream {
+		err = errPausedStream
+	}
+	if err == nil {
+		spec.ByRule = bool(q.ByRule)
+		spec.Declarer, err = p.parseOwnership("queue", q.VHost, q.Name, &q.Ownership)
+	}
+	if err = cmp.Or(checkQueueName(q.VHost, q.Name), err); err == nil {
+		err = p.addDestination(q.VHost, q.Name)
+	}
+	if err == nil {
+		p.queues, p.queueNames[key] = append(p.queues, inVHost[topology.QueueSpec]{q.VHost, spec}), true
+		if q.Paused {
+			p.paused = append(p.paused, inVHost[string]{q.VHost, q.Name})
+		}
+	}
+	return err
+}
+
+func checkQueueName(vhost, name string) error {
+	if isShare(name) {
+		_, _, err := kernel.ParseShare(vhost, name)
+		return err
+	}
+	return kernel.CheckNewName("queue", name)
+}
+
+// routingType returns how an exchange routes, if it will exist.
+func (p *Plan) routingType(vhost, name string) (kernel.ExchangeType, bool) {
+	if kind, ok := p.exchangeTypes[objectKey{vhost, name}]; ok {
+		return kind, true
+	}
+	if x, ok := p.b.Status.Exchange(vhost, name); ok {
+		return x.RoutingType(), true
+	}
+	return topology.PredeclaredExchange(name)
+}
+
+func (p *Plan) addExchange(v *exchangeImport) error {
+	if err := p.needVHost(v.VHost); err != nil {
+		return err
+	}
+	if _, exists := p.routingType(v.VHost, v.Name); exists {
+		return nil
+	}
+
+	v.ExchangeSettings.Durable = isDurable(v.Durable)
+	x, err := v.Exchange(v.Name)
+	if err == nil {
+		err = topology.CheckExchange(&x)
+	}
+	if err == nil {
+		p.exchanges = append(p.exchanges, inVHost[kernel.Exchange]{v.VHost, x})
+		p.exchangeTypes[objectKey{v.VHost, v.Name}] = x.RoutingType()
+	}
+	return err
+}
+
+func (p *Plan) addBinding(v *bindingImport) error {
+	if err := p.needVHost(v.VHost); err != nil || (v.Type == "queue" && ServerNamed(v.Destination)) {
+		return err
+	}
+	if v.Type != "queue" && v.Type != "exchange" {
+		return errors.New("destination_type must be queue or exchange")
+	}
+
+	args, err := v.Arguments.Arguments()
+	if err != nil {
+		return err
+	}
+
+	b := kernel.Binding{Exchange: v.Source, Queue: v.Destination, Key: v.Key, Arguments: args, ToExchange: v.Type == "exchange"}
+	kind, ok := p.routingType(v.VHost, b.Exchange)
+	if !ok {
+		return fmt.Errorf("no exchange '%s' in vhost '%s'", b.Exchange, v.VHost)
+	}
+	if err := topology.CheckBinding(kind, &b); err != nil {
+		return err
+	}
+
+	_, ok = p.routingType(v.VHost, b.Queue)
+	if !b.ToExchange {
+		ok = p.hasDestination(v.VHost, b.Queue)
+	}
+	if !ok {
+		return fmt.Errorf("no %s '%s' in vhost '%s'", v.Type, b.Queue, v.VHost)
+	}
+
+	owner, err := p.parseOwnership("binding", v.VHost, v.Source+" -> "+v.Destination, &v.Ownership)
+	if err != nil {
+		return err
+	}
+	author := routing.Author{Owner: owner, ByRule: bool(v.ByRule) && v.User != ""}
+	p.bindings = append(p.bindings, inVHost[ownedBinding]{v.VHost, ownedBinding{b, author}})
+	return nil
+}
+
+func isShare(name string) bool { return strings.HasPrefix(name, "$share/") }
+
+func clip(field string) string {
+	if len(field) <= maxProblemField {
+		return field
+	}
+	return field[:maxProblemField] + "..."
+}

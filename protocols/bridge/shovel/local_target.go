@@ -1,0 +1,259 @@
+package shovel
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// localTarget publishes in this cluster, with the permissions of the shovel's user.
+type localTarget struct {
+	s         *Service
+	spec      *Spec
+	client    *topology.Client
+	publisher *publish.Publisher
+	confirms  *Confirms
+	throttle  quota.Throttle
+
+	room map[kernel.ShareGroupAddress]*shovelpb.RoomResponse // what the current batch may still add
+
+	// These are reused for each message.
+	record  kernel.Record
+	builder record.Builder
+	filter  record.Filter
+}
+
+func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget, error) {
+	c, err := s.client(spec, spec.Target.Tenant)
+	if err != nil {
+		return nil, err
+	}
+
+	t := &localTarget{s: s, spec: spec, client: c, room: map[kernel.ShareGroupAddress]*shovelpb.RoomResponse{}}
+	if err := s.declareTarget(ctx, c, &spec.Target, nil); err != nil {
+		return nil, err
+	}
+
+	t.confirms = NewConfirms(t.classify)
+	t.publisher = s.cfg.Publish.NewShovelPublisher(c, ctx.Done(), t.confirms, true)
+	t.throttle = s.cfg.Quotas.Throttle(c)
+
+	switch {
+	case spec.Source.Remote() || spec.Source.Tenant != spec.Target.Tenant: // the messages are new to the tenant
+	case spec.Consumes():
+		t.publisher.Transfers() // the tenant's backlog may drain only through this shovel
+	default:
+		t.publisher.Essential() // retention does not wait for the shovel
+	}
+	return t, nil
+}
+
+// Send implements Target.
+func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
+	if err := t.client.CheckAccess(); err != nil {
+		return err
+	}
+	if err := t.s.declareTarget(ctx, t.client, &t.spec.Target, batch[0]); err != nil {
+		return err
+	}
+
+	if topic := t.batchTarget(batch); topic != nil {
+		return t.sendBatches(ctx, topic, batch)
+	}
+
+	clear(t.room)
+	err := t.confirms.Send(ctx, batch, func(m *Message, token uint64) error {
+		if !t.throttle.Wait(ctx.Done(), quota.Publish{Messages: 1, Bytes: m.View.Size}) {
+			return ctx.Err()
+		}
+		switch e := &t.spec.Target; {
+		case e.Protocol == MQTT:
+			return t.toMQTT(m, token)
+		case e.Protocol == Kafka || e.Queue != "" || t.spec.Redrive:
+			return t.toQueue(ctx, m, token)
+		}
+
+		if err := t.reserveBehindExchange(ctx, m); err != nil {
+			return err
+		}
+		return t.toExchange(m, token, false)
+	})
+	RefuseTooLarge(t.s.cfg.View, t.client, batch)
+	return err
+}
+
+// Close implements Target.
+func (t *localTarget) Close() { t.publisher.Close() }
+
+var errNoSubscribers = Refusal(errors.New("no subscription matches the topic"))
+
+// classify marks the errors that are the fault of one message. A shovel waits for a missing target or
+// permission, but a move must end.
+func (t *localTarget) classify(err error) error {
+	switch code := kernel.CodeOf(err); {
+	case err == error(ErrUnmatched) && t.spec.Target.Protocol == MQTT && !t.spec.Consumes():
+		return nil
+	case err == error(ErrUnmatched):
+		return ErrUnroutable
+	case code == kernel.CodeTooLarge, code == kernel.CodeInvalidName, code == kernel.CodeInvalid,
+		t.spec.IsMove() && errors.Is(err, publish.ErrDenied),
+		t.spec.IsMove() && (code == kernel.CodeNotFound || code == kernel.CodeAccessRefused || code == kernel.CodePrecondition):
+		return Refusal(err)
+	}
+	return err
+}
+
+// toExchange publishes to m.Exchange. With keepKey, the former routing key stays the record's key.
+func (t *localTarget) toExchange(m *Message, token uint64, keepKey bool) error {
+	copyRecord(&t.record, m.View)
+	from := m.address()
+	setAddress(&t.record, m.Exchange, m.Key, from.ownKey || (keepKey && from.exchange != kernel.ExchangeDefault))
+	if m.Exchange == kernel.ExchangeTopic {
+		amqpmessage.ApplyRetainHeader(&t.record)
+	}
+
+	opt := kernel.PublishOptions{Mandatory: true}
+	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
+		opt.Fields = fieldtable.FieldsOf(table)
+	}
+	matched, err := t.publisher.ToExchange(m.Exchange, m.Key, &t.record, opt, token)
+	if err == nil && matched == 0 {
+		return ErrUnroutable
+	}
+	return err
+}
+
+func (t *localTarget) toMQTT(m *Message, token uint64) error {
+	r := &t.record
+	copyRecord(r, m.View)
+	removeHeaders(r, kernel.HeaderExchange, kernel.HeaderOrigin)
+	if !slices.ContainsFunc(r.Headers, func(h kernel.Header) bool { return h.Key == kernel.HeaderQoS }) {
+		addHeader(r, kernel.HeaderQoS, headerOne)
+	}
+
+	setKey(r, m.Key, m.address().ownKey)
+	_, retain := reserved(m.View, kernel.HeaderRetain)
+	// A copy that nobody wants is as good as delivered, but a message from a queue would be lost.
+	if t.spec.Consumes() && !retain && !t.publisher.HasSubscribers(m.Key) {
+		return errNoSubscribers
+	}
+	_, err := t.publisher.Send(m.Key, r, publish.Options{Retain: retain}, token)
+	return err
+}
+
+// toQueue stores a message in the queue or topic m.Key.
+func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) error {
+	if err := t.client.AllowReply(m.Key); err != nil { // first, so that a refusal reveals nothing
+		return err
+	}
+
+	topic, g, err := t.s.queueFor(t.client, m.Key)
+	if err != nil {
+		return err
+	}
+	if t.spec.Redrive && t.s.cfg.View.State().ShareGroupCount(topic.ID) > 1 {
+		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, m.Key,
+			"its other share groups would receive the message again; a move to the queue accepts that")
+	}
+	if q, ok := bounded(t.s.cfg.View, topic, g, t.spec.WaitForRoom); ok {
+		if err := t.reserve(ctx, int64(len(m.View.Value)), q); err != nil {
+			return err
+		}
+	}
+
+	isTopic := t.spec.Target.Protocol == Kafka
+	switch {
+	case isTopic && !m.View.IsBrokerEncoded():
+		t.builder.Reset()
+		t.builder.Append(new(m.View.Record()))
+		return t.publisher.ToPartition(topic, m.PartitionIn(topic.Partitions), t.builder.Bytes(), token)
+	case !isTopic && !t.spec.KeepAddress && !kernel.IsShare(m.Key):
+		return t.toExchange(m, token, t.ordersByKey(topic, g))
+	}
+
+	copyRecord(&t.record, m.View)
+	if t.spec.Redrive {
+		t.restoreAddress(m)
+		removeHeaders(&t.record, headerOrigin, headerOriginTopic)
+	}
+	return t.publisher.ToQueue(topic.Name, &t.record, token)
+}
+
+// ordersByKey reports whether a queue needs the keys of its records. g may be nil.
+func (t *localTarget) ordersByKey(topic *kernel.Topic, g *catalog.ShareGroup) bool {
+	if g == nil {
+		return false
+	}
+	limits := t.s.cfg.View.Limits(topic, g)
+	return limits != nil && limits.OrderBy == kernel.OrderByKey
+}
+
+// restoreAddress gives t.record the exchange and routing key that it had before it last died. If a
+// client wrote that history, they are those of a publish to the queue.
+func (t *localTarget) restoreAddress(m *Message) {
+	exchange, key := kernel.ExchangeDefault, m.Key
+	history, _ := reserved(m.View, kernel.HeaderDeath)
+	if deaths := kernel.ReadDeaths(history); len(deaths) > 0 {
+		if d := deaths[0]; len(d.RoutingKeys) > 0 && max(len(d.Exchange), len(d.RoutingKeys[0])) <= kernel.MaxName {
+			exchange, key = d.Exchange, d.RoutingKeys[0]
+		}
+	}
+	setAddress(&t.record, exchange, key, m.address().ownKey)
+}
+
+// reserveBehindExchange is reserve for the queues that a message reaches through its exchange.
+func (t *localTarget) reserveBehindExchange(ctx context.Context, m *Message) error {
+	if !t.spec.WaitForRoom { // a queue that refuses the message says so itself
+		return nil
+	}
+
+	copyRecord(&t.record, m.View)
+	setAddress(&t.record, m.Exchange, m.Key, m.address().ownKey)
+	msg := routing.Message{Key: m.Key, Record: &t.record}
+	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
+		msg.Fields = fieldtable.FieldsOf(table)
+	}
+
+	topics := reachable(t.client.Tenant().Table(), m.Exchange, &msg)
+	return t.reserve(ctx, int64(len(m.View.Value)), boundedOf(t.s.cfg.View, topics, true)...)
+}
+
+// reserve takes room for a message within the length limits of all the queues, or of none. A queue would
+// otherwise drop its oldest messages, or dead-letter each attempt.
+func (t *localTarget) reserve(ctx context.Context, size int64, queues ...boundedQueue) error {
+	for _, q := range queues {
+		if err := q.checkSize(size); err != nil {
+			return err
+		}
+
+		room := t.room[q.group.Address]
+		if room == nil {
+			var err error
+			if room, err = t.s.roomIn(ctx, q); err != nil {
+				return err
+			}
+			t.room[q.group.Address] = room
+		}
+		if room.Messages < 1 || room.Bytes < size {
+			return q.errFull()
+		}
+	}
+
+	for _, q := range queues {
+		room := t.room[q.group.Address]
+		room.Messages--
+		room.Bytes -= size
+	}
+	return nil
+}
