@@ -12,11 +12,8 @@ type ConnectionID uint64
 func (id ConnectionID) Process() ProcessID { return ProcessID(id >> 32) }
 
 // Protocol names a front-end in listings and metrics ("amqp", "mqtt",
-// "kafka"). The kernel never branches on it.
+// "kafka"). The kernel never branches on it: an adapter states what matters in ConnectionInfo.
 type Protocol string
-
-// ProtocolMQTT is the only protocol in which MQTT rules know a client ID.
-const ProtocolMQTT Protocol = "mqtt"
 
 // Identity is a connection's authenticated user and tenant.
 type Identity struct {
@@ -46,6 +43,12 @@ type ConnectionInfo struct {
 	Node       string // name of the node that holds the socket
 	// Request marks a connection that serves a single API request. Quotas ignore it.
 	Request bool
+	// SessionClientID says that ClientID names the client's session, and is not just a label. Only then does a
+	// rule with {client_id} allow anything.
+	SessionClientID bool
+	// Lightweight says that the connection has no goroutines or buffers while it is idle, so that its tenant is
+	// charged less memory.
+	Lightweight bool
 }
 
 // TLSInfo describes a TLS session.

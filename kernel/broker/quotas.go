@@ -12,10 +12,10 @@ import (
 // existing ones. A new connection or channel is registered before the nodes are asked for their counts, so concurrent
 // attempts cannot exceed a quota together. A node that does not answer counts as having none.
 
-// The estimated memory of an idle connection, in bytes. An idle MQTT connection has no goroutines or buffers.
+// The estimated memory of an idle connection, in bytes.
 const (
-	connectionBytes     = 24 << 10
-	mqttConnectionBytes = 6 << 10
+	connectionBytes            = 24 << 10
+	lightweightConnectionBytes = 6 << 10
 )
 
 // admit checks the quotas of a new connection and charges its memory. HTTP requests and operators
@@ -31,8 +31,8 @@ func (c *Conn) admit() error {
 	}
 
 	size := int64(connectionBytes)
-	if info.Protocol == kernel.ProtocolMQTT {
-		size = mqttConnectionBytes
+	if info.Lightweight {
+		size = lightweightConnectionBytes
 	}
 	size += 2*int64(len(info.ClientID)) + kernel.ArgumentBytes(info.Properties)
 	if err := c.Tenant().Account().Charge(account.Connections, size); err != nil {

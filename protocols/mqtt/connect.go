@@ -208,6 +208,9 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 		Heartbeat: c.keepAlive,
 		TLS:       kernel.TLSInfo(listener.TLSInfoOf(c.net)),
 		Socket:    listener.Traffic{Conn: c.net},
+
+		SessionClientID: true,
+		Lightweight:     true,
 	}
 
 	if c.version == wire.V5 {

@@ -15,7 +15,7 @@ import (
 )
 
 // protocol is the front-end's name in listings and metrics.
-const protocol = kernel.ProtocolMQTT
+const protocol kernel.Protocol = "mqtt"
 
 const (
 	// maxResumeState limits a session's encoded resumeState in bytes. Deliveries that do not fit

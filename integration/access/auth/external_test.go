@@ -205,7 +205,7 @@ func TestWillHasPermissionsOfLastRenewal(t *testing.T) {
 	for _, last := range []string{"narrow", "wide"} { // one session's wills are published in order
 		id, err := n.Identify(soon(t), auth.Credentials{Token: "wide"})
 		must(t, err)
-		c, err := n.Connect(id, kernel.ConnectionInfo{Protocol: "mqtt"}, nil)
+		c, err := n.Connect(id, kernel.ConnectionInfo{Protocol: "mqtt", SessionClientID: true}, nil)
 		must(t, err)
 		_, _, err = c.AttachSession(soon(t), session.Request{ClientID: "d", Will: &kernel.Will{Topic: "will/" + last}}, nil)
 		must(t, err)

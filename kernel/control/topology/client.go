@@ -27,7 +27,8 @@ type Client struct {
 	info      kernel.ConnectionInfo
 	tenant    *metacache.Tenant
 	counters  *kernel.TrafficCounters
-	operator  bool              // skips permission checks
+	operator  bool // skips permission checks
+	actor     bool
 	directory *access.Directory // replaces the current one if set; see ActorIn
 	rights    atomic.Pointer[Permissions]
 	// hadMQTTRules is set once the user has had MQTT rules. It is never cleared, because a subscription that only those
@@ -89,6 +90,7 @@ func (s *Service) Actor(tenant *metacache.Tenant, owner kernel.Owner) *Client {
 		identity: kernel.Identity{User: id.User, Tenant: id.Tenant},
 		tenant:   tenant,
 		operator: owner == kernel.Unrestricted,
+		actor:    true,
 		counters: &kernel.TrafficCounters{Discards: s.cfg.Discards},
 		done:     make(chan struct{}),
 	}
@@ -104,14 +106,16 @@ func (s *Service) ActorIn(dir *access.Directory, tenant *metacache.Tenant, owner
 }
 
 // Probe returns a client without a connection, which decides requests as a connection of an identity would.
-func (s *Service) Probe(tenant *metacache.Tenant, id kernel.Identity, clientID string, mqtt bool) *Client {
+// namesSession is its kernel.ConnectionInfo.SessionClientID.
+func (s *Service) Probe(tenant *metacache.Tenant, id kernel.Identity, clientID string, namesSession bool) *Client {
 	c := s.Actor(tenant, access.OwnerOf(id))
 	c.info.ClientID = clientID
-	if mqtt {
-		c.info.Protocol = kernel.ProtocolMQTT
-	}
+	c.info.SessionClientID = namesSession
 	return c
 }
+
+// IsActor reports whether the client is the broker itself, acting for an owner; see Service.Actor.
+func (c *Client) IsActor() bool { return c.actor }
 
 // Owner returns the owner of what the client defines.
 func (c *Client) Owner() kernel.Owner {

@@ -80,14 +80,14 @@ func (c *Client) denied(err error) error {
 	if !ok {
 		return err
 	}
-	if c.info.Protocol != "" { // an Actor has no client to refuse
+	if !c.actor { // an Actor has no client to refuse
 		c.s.reportDenial(c.identity, &c.info, d)
 	}
 	if fn := c.onDenial.Load(); fn != nil {
 		(*fn)(d.permission, d.error)
 	}
 
-	if d.byRule && c.info.Protocol == "" {
+	if d.byRule && c.actor {
 		return deniedByRule{d.error}
 	}
 	return d.error

@@ -41,7 +41,7 @@ func (c *Client) Permissions() *Permissions {
 	switch {
 	case c.operator:
 		h.rights = d.AllRights()
-	case c.info.Protocol == kernel.ProtocolMQTT:
+	case c.info.SessionClientID:
 		h.rights = d.MQTTRightsOf(id, c.info.ClientID)
 	default:
 		h.rights = d.RightsOf(id, c.info.ClientID)

@@ -39,7 +39,7 @@ func (p *Publisher) partition(
 	case route.partitioned == nil || string(r.Key) != route.key:
 	case opt.ExplicitKey && exchange == kernel.ExchangeTopic && len(r.Key) > 0:
 		return route.withTargets(route.targetsFor(p.s, r.Key))
-	case !opt.ExplicitKey && exchange == kernel.ExchangeDefault && p.client.Info().Protocol != "":
+	case !opt.ExplicitKey && exchange == kernel.ExchangeDefault && !p.client.IsActor():
 		return p.spread(route, opt.ID)
 	}
 	return route

@@ -187,9 +187,10 @@ func (r *record) send(msg *sessionpb.Message) error {
 
 		c, err := cfg.Topology.NewClient(author,
 			kernel.ConnectionInfo{
-				Protocol: kernel.Protocol(w.Protocol),
-				Name:     "will of " + r.clientID,
-				ClientID: r.clientID,
+				Protocol:        kernel.Protocol(w.Protocol),
+				Name:            "will of " + r.clientID,
+				ClientID:        r.clientID,
+				SessionClientID: true,
 			}, 0, false)
 		if err != nil {
 			return err

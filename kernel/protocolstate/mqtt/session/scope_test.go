@@ -14,7 +14,7 @@ import (
 
 // leaveDevice leaves an offline session of the user "device" with one subscription.
 func leaveDevice(t testing.TB, b *broker.Broker, id, filter string) error {
-	info := kernel.ConnectionInfo{Protocol: kernel.ProtocolMQTT, ClientID: id}
+	info := kernel.ConnectionInfo{Protocol: "mqtt", ClientID: id, SessionClientID: true}
 	c, err := b.Connect(kernel.Identity{User: "device", Tenant: kernel.DefaultTenant}, info, nil)
 	if err != nil {
 		return err
