@@ -6,7 +6,7 @@
 //
 // A change completes when every process with a lease has applied it. A process with a lease
 // therefore sees all completed changes in its own replica. The controller fences a process that
-// does not renew its lease, and later ends it. docs/internals/architecture.md has the rules.
+// does not renew its lease, and later ends it. docs/internals/cluster.md has the rules.
 package controller
 
 import (

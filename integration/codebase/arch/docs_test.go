@@ -88,7 +88,7 @@ func TestDocumentedTestsExist(t *testing.T) {
 }
 
 func TestArchitectureNamesEveryPackage(t *testing.T) {
-	page := pages(t)[filepath.Join("..", "..", "..", "docs", "internals", "architecture.md")]
+	page := pages(t)[filepath.Join("..", "..", "..", "docs", "internals", "packages.md")]
 	_, tree, _ := strings.Cut(page, "```text\n")
 	tree, _, _ = strings.Cut(tree, "```")
 
@@ -101,7 +101,7 @@ func TestArchitectureNamesEveryPackage(t *testing.T) {
 		name := filepath.Base(s.folder)
 		isCovered := under(s.folder, "integration") || strings.HasSuffix(name, "pb") || strings.HasSuffix(s.path, "_test.go")
 		if !isCovered && !named[name] {
-			t.Errorf("the package tree of architecture.md: got no entry for %s", s.folder)
+			t.Errorf("the package tree of packages.md: got no entry for %s", s.folder)
 			named[name] = true
 		}
 	}

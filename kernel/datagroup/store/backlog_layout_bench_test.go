@@ -22,7 +22,7 @@ type fleet struct{ filters, sessionsPerFilter, messagesPerFilter int }
 type backlogLayout func(*testing.B, *Replica, fleet) any
 
 // BenchmarkBacklogLayouts compares ways to store the backlogs of offline MQTT sessions on a real
-// replica. docs/internals/architecture.md has the results. Run it with -benchtime=1x.
+// replica. docs/internals/data-path.md has the results. Run it with -benchtime=1x.
 func BenchmarkBacklogLayouts(b *testing.B) {
 	for _, f := range []fleet{{100_000, 1, 1}, {1, 10_000, 1}, {1, 10_000, 100}} {
 		name := fmt.Sprintf("%d filters, %d sessions, %d messages/", f.filters, f.sessionsPerFilter, f.messagesPerFilter)

@@ -11,7 +11,7 @@ import (
 )
 
 // A leader splits its group in three calls: PrepareSplit while it serves, then Resign and LogSplit. The
-// group serves again in its next term. See docs/internals/architecture.md.
+// group serves again in its next term. See docs/internals/cluster.md.
 
 var (
 	errIncomplete         = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader is still fetching segments"}
