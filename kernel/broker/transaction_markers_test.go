@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -50,7 +51,7 @@ func (p *markedProducer) send(values ...string) {
 		b.Append(&kernel.Record{Value: []byte(value)})
 		p.sequence++
 		txn := datagroup.Transaction{ID: fmt.Sprint("txn-", p.id), Number: p.number}
-		brokertest.Must(p.t, p.publisher.Raw.InTransaction(p.topic, 0, b.Bytes(), txn, uint64(p.sequence)))
+		brokertest.Must(p.t, p.publisher.Raw.AppendBatch(p.topic, 0, b.Bytes(), publish.BatchOptions{Transaction: txn}, uint64(p.sequence)))
 		brokertest.Must(p.t, p.publisher.Outcomes.Wait(p.t, uint64(p.sequence)).Err)
 	}
 }

@@ -81,7 +81,7 @@ type Targets struct {
 	placement atomic.Pointer[placement] // the Client's cache
 }
 
-// Append is one write. It has a Record, a Batch, or only Puts.
+// Append is one write. It has a Record, a Batch, or only Puts. An empty one only starts a commit.
 type Append struct {
 	// Targets may be nil if there are only Puts. A deleted partition counts as stored.
 	Targets *Targets

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 )
 
 // Produce, versions 3-13. Versions 0-2 are advertised but refused, because old
@@ -47,6 +49,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	overRate := limited && !c.awaitTurn(req)
 	begin := time.Now()
 
+	plain := make([]producedBatch, 0, 16)
 	var transactional []producedBatch
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &call.resp.Topics[i]
@@ -72,14 +75,17 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 				continue
 			}
 
-			if b := (producedBatch{t, qp, rp}); b.needsVerification() {
+			if b := (producedBatch{topic: t, request: qp, response: rp}); b.needsVerification() {
 				transactional = append(transactional, b)
 			} else {
-				c.produce.append(call, b, datagroup.Transaction{})
+				plain = append(plain, b)
 			}
 		}
 	}
 
+	if len(plain) > 0 {
+		c.produce.appendAll(call, plain, datagroup.Transaction{})
+	}
 	if transactional != nil {
 		c.produceInTransaction(req, call, transactional)
 	}
@@ -343,9 +349,25 @@ type producedBatch struct {
 	topic    *kernel.Topic
 	request  *kmsg.ProduceRequestTopicPartition
 	response *kmsg.ProduceResponseTopicPartition
+	more     bool // a later batch of the request goes to the same data group
 }
 
-// append publishes a batch and records its result. txn is zero outside a transaction.
+// appendAll publishes batches so that those of one data group share a commit. txn is zero outside a transaction.
+func (p *producer) appendAll(call *produceCall, batches []producedBatch, txn datagroup.Transaction) {
+	later := make(map[kernel.Location]bool)
+	for i, b := range slices.Backward(batches) {
+		location := b.topic.LocationOf(b.request.Partition)
+		batches[i].more = later[location]
+		later[location] = true
+	}
+
+	for _, b := range batches {
+		p.append(call, b, txn)
+	}
+	p.to.EndBatches()
+}
+
+// append publishes a batch and records its result.
 func (p *producer) append(call *produceCall, b producedBatch, txn datagroup.Transaction) {
 	t, q, part := b.topic, b.request, b.response
 	if start, _, ok := p.conn.srv.node.disk.PartitionUsage(t, q.Partition); ok {
@@ -359,7 +381,7 @@ func (p *producer) append(call *produceCall, b producedBatch, txn datagroup.Tran
 		bytes:   len(q.Records),
 	})
 	call.left.Add(1)
-	if err := p.publish(t, q, txn, token); err != nil {
+	if err := p.publish(b, txn, token); err != nil {
 		call.countDiscarded(t.Name, p.freeSlot(token).records, err)
 		call.failed(part, produceCode(err), err)
 		call.release(1)
@@ -368,14 +390,12 @@ func (p *producer) append(call *produceCall, b producedBatch, txn datagroup.Tran
 
 // publish publishes a batch. After an unknown outcome it refuses all batches: the connection is
 // closed as if the broker had crashed, and the client resends them in order.
-func (p *producer) publish(t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition, txn datagroup.Transaction, token uint64) error {
+func (p *producer) publish(b producedBatch, txn datagroup.Transaction, token uint64) error {
 	if p.broken.Load() {
 		return errAfterUnknownOutcome
 	}
-	if txn.Number != 0 {
-		return p.to.InTransaction(t, q.Partition, q.Records, txn, token)
-	}
-	return p.to.ToPartition(t, q.Partition, q.Records, token)
+	opt := publish.BatchOptions{Transaction: txn, More: b.more}
+	return p.to.AppendBatch(b.topic, b.request.Partition, b.request.Records, opt, token)
 }
 
 // errAfterUnknownOutcome refuses the batches that follow a batch with an unknown outcome.

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -46,6 +47,7 @@ type fakeNode struct {
 	hold         chan struct{} // if set, publishes complete when it is closed
 	watching     chan struct{} // signalled on each watch
 	unknown      bool          // publishes have an unknown outcome
+	more         []bool        // BatchOptions.More of each publish
 	noLease      error         // if set, the node has no lease and AwaitLease returns it
 	regained     chan struct{} // if set, AwaitLease waits until it is closed and restores the lease
 }
@@ -475,13 +477,14 @@ type fakePublisher struct {
 	done kernel.Completion
 }
 
-func (p *fakePublisher) ToPartition(t *kernel.Topic, index int32, batch []byte, token uint64) error {
+func (p *fakePublisher) AppendBatch(t *kernel.Topic, index int32, batch []byte, opt publish.BatchOptions, token uint64) error {
 	l, err := p.c.log(t.ID, index)
 	if err != nil {
 		return err
 	}
 	p.c.mu.Lock()
 	refuse := p.c.refuse
+	p.c.more = append(p.c.more, opt.More)
 	p.c.mu.Unlock()
 	if refuse != nil {
 		return refuse
@@ -507,9 +510,7 @@ func (p *fakePublisher) ToPartition(t *kernel.Topic, index int32, batch []byte, 
 	return nil
 }
 
-func (p *fakePublisher) InTransaction(t *kernel.Topic, index int32, batch []byte, _ datagroup.Transaction, token uint64) error {
-	return p.ToPartition(t, index, batch, token)
-}
+func (p *fakePublisher) EndBatches() {}
 
 func (p *fakePublisher) Close() {}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
@@ -202,8 +203,8 @@ type shareGroupService interface {
 
 // publisher is the subset of publish.Publisher that handlers use.
 type publisher interface {
-	ToPartition(t *kernel.Topic, partition int32, batch []byte, token uint64) error
-	InTransaction(t *kernel.Topic, partition int32, batch []byte, txn datagroup.Transaction, token uint64) error
+	AppendBatch(t *kernel.Topic, partition int32, batch []byte, opt publish.BatchOptions, token uint64) error
+	EndBatches()
 	Close()
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -45,6 +46,36 @@ func bomb(t *testing.T) []byte {
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	b[22] |= byte(record.Gzip)
 	return fixCRC(b)
+}
+
+// Only the last valid batch for each data group starts a commit, also across topics.
+func TestProduceStartsOneCommitPerDataGroup(t *testing.T) {
+	n := newFake()
+	addr, _ := start(t, n, nil)
+	p := dial(t, addr)
+	req := kmsg.NewPtrProduceRequest()
+	req.Version, req.Acks = 9, -1
+	for _, name := range []string{"a", "b"} {
+		p.createTopic(name, 3)
+		n.mu.Lock()
+		n.topics[name].Spread = append(n.topics[name].Spread, 1, 2, 1)
+		n.mu.Unlock()
+
+		topic := kmsg.ProduceRequestTopic{Topic: name}
+		for i := range int32(3) {
+			topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: i, Records: makeBatch("x")})
+		}
+		req.Topics = append(req.Topics, topic)
+	}
+	req.Topics[1].Partitions[2].Records = []byte("invalid")
+
+	p.receive(p.send(req), req.ResponseKind())
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if want := []bool{true, true, true, false, false}; !slices.Equal(n.more, want) {
+		t.Errorf("got More = %v for the valid batches, want %v", n.more, want)
+	}
 }
 
 // Each kind of invalid batch gets its error code.

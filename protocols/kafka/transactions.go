@@ -116,13 +116,13 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 		c.finish()
 	}
 
-	for _, b := range valid {
-		if err != nil {
+	if err != nil {
+		for _, b := range valid {
 			refuse(b, code, err)
-		} else {
-			c.produce.append(call, b, txn)
 		}
+		return
 	}
+	c.produce.appendAll(call, valid, txn)
 }
 
 // Reasons for refusing a batch before its verification.

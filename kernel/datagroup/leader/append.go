@@ -211,6 +211,15 @@ func (l *Leader) checkTargets(targets *datagroup.Targets, parts []store.Partitio
 
 // write passes an append to the store. r is nil if it has no targets.
 func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion, token uint64) error {
+	err := l.writeByKind(a, r, done, token)
+	if err != nil && a.Record == nil && !a.More {
+		l.store.ProposeNow() // earlier batches may be waiting for this one
+	}
+	return err
+}
+
+// writeByKind calls the store's method for the kind of append.
+func (l *Leader) writeByKind(a *datagroup.Append, r *resolved, done kernel.Completion, token uint64) error {
 	switch {
 	case l.ctx.Err() != nil:
 		return rpc.ErrNotLeader
@@ -220,8 +229,6 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 		return r.err
 	case len(a.Names) > 0 && l.inboxes != nil:
 		return l.inboxes.Append(a, r.set, done, token)
-	case a.Transaction.Number != 0:
-		return l.store.AppendTransactional(r.parts[0], a.Batch, store.Transaction(a.Transaction), done, token)
 	}
 
 	set := r.set
@@ -229,10 +236,12 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 		set = l.forwardingSet(a, r)
 	}
 	switch {
-	case a.Batch != nil && (a.Key.ID != kernel.DedupID{} || len(a.Forward) > 0):
-		return l.store.AppendBatchOnce(set, a.Batch, a.Key.ID, done, token)
 	case a.Batch != nil:
-		return l.store.AppendBatch(r.parts[0], a.Batch, done, token, r.parts[1:]...)
+		b := store.EncodedBatch{Raw: a.Batch, ID: a.Key.ID, Transaction: store.Transaction(a.Transaction), More: a.More}
+		if b.ID == (kernel.DedupID{}) && len(a.Forward) == 0 {
+			b.First = r.parts[0]
+		}
+		return l.store.AppendEncoded(set, &b, done, token)
 	case len(a.Puts) > 0:
 		return l.store.AppendWithKV(set, a.Record, a.Puts, a.Key, done, token)
 	case a.Key != kernel.IdempotencyKey{}:

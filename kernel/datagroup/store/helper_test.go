@@ -325,3 +325,14 @@ func join(t testing.TB, g *Replica, id ShareGroupID, opt kernel.ConsumerOptions,
 	}
 	return c
 }
+
+// AppendBatch appends a batch to p and, if p takes it, to the partitions in also.
+func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64, also ...PartitionID) error {
+	set := rep.Targets(append([]PartitionID{p}, also...)...)
+	return rep.AppendEncoded(set, &EncodedBatch{First: p, Raw: batch}, done, token)
+}
+
+// AppendTransactional appends a batch of a transaction to p.
+func (rep *Replica) AppendTransactional(p PartitionID, batch []byte, t Transaction, done kernel.Completion, token uint64) error {
+	return rep.AppendEncoded(rep.Targets(p), &EncodedBatch{First: p, Raw: batch, Transaction: t}, done, token)
+}

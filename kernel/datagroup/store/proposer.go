@@ -102,18 +102,23 @@ func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	return p
 }
 
-// encodedBatch is a ready RecordBatch to be added to an entry.
-type encodedBatch struct {
-	raw         []byte
-	first       PartitionID    // the target that checks the producer's sequence; 0 for any
-	id          kernel.DedupID // may be zero
-	transaction Transaction    // may be zero
+// EncodedBatch is a ready RecordBatch to be added to an entry.
+type EncodedBatch struct {
+	Raw []byte // validated by the caller, and copied by the replica
+	// First is the target that checks the producer's sequence, or 0 for any. If it takes the batch, so do the others.
+	First PartitionID
+	// ID may be zero. A target that has seen it drops the batch and completes without an error.
+	ID kernel.DedupID
+	// Transaction may be zero. Otherwise the batch has one target, and completes with CodePrecondition if that has ended
+	// the transaction, or has another transaction of the same producer open.
+	Transaction Transaction
+	More        bool // see Replica.AppendMore
 }
 
-// appendBatch adds a pre-encoded batch to the open entry; see Replica.AppendBatch.
-func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Completion, token uint64) error {
-	raw := e.raw
-	first := e.first
+// appendBatch adds a pre-encoded batch to the open entry; see Replica.AppendEncoded.
+func (p *proposer) appendBatch(set *TargetSet, e *EncodedBatch, done kernel.Completion, token uint64) error {
+	raw := e.Raw
+	first := e.First
 	n, size := p.sizeOf(set, raw)
 
 	p.mu.Lock()
@@ -136,17 +141,22 @@ func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Comp
 	}
 
 	b.raw = append(b.raw, raw...)
-	b.key.ID = e.id
-	b.transaction = e.transaction
+	b.key.ID = e.ID
+	b.transaction = e.Transaction
+	urgent := pending.urgent || !e.More
 	p.added(pending, len(raw)+keySectionSize(&b.key)+b.transaction.SectionSize())
+	pending.urgent = urgent
 	pending.addCompletion(done, token, b, 0, false)
-	due := p.due()
-	p.mu.Unlock()
-
-	if due {
-		p.SendDue()
-	}
+	p.unlockAndSchedule(pending)
 	return nil
+}
+
+// proposeNow implements Replica.ProposeNow.
+func (p *proposer) proposeNow() {
+	p.mu.Lock()
+	p.lapsed = !p.open.empty()
+	p.mu.Unlock()
+	p.SendDue()
 }
 
 // admit returns an error if no append may be added now. The caller holds mu.
@@ -201,7 +211,7 @@ func (p *proposer) settle(term uint64, section []byte, urgent bool) {
 	p.unlockAndSchedule(e)
 }
 
-// unlockAndSchedule unlocks mu after adding non-urgent content to e, and sends or schedules it.
+// unlockAndSchedule unlocks mu after adding content to e, and sends or schedules it.
 func (p *proposer) unlockAndSchedule(e *pendingEntry) {
 	due := p.due()
 	// The timer is needed even if an entry is in flight, because its completion sends only urgent content.

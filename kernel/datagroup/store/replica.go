@@ -285,32 +285,27 @@ func (rep *Replica) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Com
 	return rep.publish(&publication{set: set, r: r, done: done, token: token, more: true})
 }
 
-// AppendBatch adds a ready RecordBatch, which the caller has validated and the replica copies, to a partition. A batch
-// with a producer id is checked when applied: a duplicate completes with the offset of the original, and an invalid
-// sequence or epoch with CodeSequenceGap or CodeFenced. Errors as for Append, CodeCorrupt for bytes that are not exactly
-// one batch, and CodeLimit for a full share group that rejects. If p takes the batch, so do the partitions in also; it
-// is stored once.
-func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64, also ...PartitionID) error {
-	var parts [2]PartitionID
-	set := rep.Targets(append(append(parts[:0], p), also...)...)
-	return rep.appendBatch(set, &encodedBatch{first: p, raw: batch}, done, token)
-}
+// ProposeNow ends the wait of the appends that have promised another, when that one was refused.
+func (rep *Replica) ProposeNow() { rep.prop.proposeNow() }
 
-// AppendBatchOnce is like AppendBatch, but takes a target set and a deduplication ID, which may be zero. A target that
-// has seen the ID drops the batch and completes without an error.
+// AppendBatchOnce is AppendEncoded for a batch with only a deduplication ID, which may be zero.
 func (rep *Replica) AppendBatchOnce(set *TargetSet, batch []byte, id kernel.DedupID, done kernel.Completion, token uint64) error {
-	return rep.appendBatch(set, &encodedBatch{raw: batch, id: id}, done, token)
+	return rep.AppendEncoded(set, &EncodedBatch{Raw: batch, ID: id}, done, token)
 }
 
-func (rep *Replica) appendBatch(set *TargetSet, b *encodedBatch, done kernel.Completion, token uint64) error {
-	if len(b.raw) > rep.limits.RecordBytes {
+// AppendEncoded adds a batch to the partitions of set, and stores it once. A batch with a producer id is checked when
+// applied: a duplicate completes with the offset of the original, and an invalid sequence or epoch with CodeSequenceGap
+// or CodeFenced. Errors as for Append, CodeCorrupt for bytes that are not exactly one batch, and CodeLimit for a full
+// share group that rejects.
+func (rep *Replica) AppendEncoded(set *TargetSet, b *EncodedBatch, done kernel.Completion, token uint64) error {
+	if len(b.Raw) > rep.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := fsm.CheckBatch(b.raw); err != nil {
+	if err := fsm.CheckBatch(b.Raw); err != nil {
 		return kernel.Errorf(kernel.CodeCorrupt, "batch", "", "%v", err)
 	}
-	if b.first != 0 && record.ProducerID(b.raw) >= 0 {
-		if err := rep.fsm.AdmitProducer(b.first, b.raw); err != nil {
+	if b.First != 0 && record.ProducerID(b.Raw) >= 0 {
+		if err := rep.fsm.AdmitProducer(b.First, b.Raw); err != nil {
 			return err
 		}
 	}

@@ -20,12 +20,6 @@ type (
 	ForwardRange    = fsm.ForwardRange
 )
 
-// AppendTransactional appends a batch that belongs to a transaction, as AppendBatch does. It also completes with
-// CodePrecondition if the partition has ended the transaction, or has another transaction of the same producer open.
-func (rep *Replica) AppendTransactional(p PartitionID, batch []byte, t Transaction, done kernel.Completion, token uint64) error {
-	return rep.appendBatch(rep.Targets(p), &encodedBatch{first: p, raw: batch, transaction: t}, done, token)
-}
-
 // WriteMarkers ends a transaction in one log entry. It skips the partitions that are missing or
 // have ended it, so it may be repeated.
 func (rep *Replica) WriteMarkers(ctx context.Context, targets []MarkerTarget, marker record.Marker, number uint64) error {

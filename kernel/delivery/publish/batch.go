@@ -41,7 +41,7 @@ type logRoute struct {
 // kernel.Batch.ValidateRecords, to a partition. The batch is copied. Errors: CodeNotFound (topic
 // or partition), CodeAccessRefused.
 func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {
-	return p.InTransaction(kt, partition, batch, datagroup.Transaction{}, token)
+	return p.AppendBatch(kt, partition, batch, BatchOptions{}, token)
 }
 
 // Produce stores one record as if a Kafka producer had sent it. The record's key selects the partition. If the key is
@@ -66,15 +66,18 @@ func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupI
 	return p.ToPartition(kt, PartitionOf(key, kt.Partitions), batch, token)
 }
 
-// InTransaction appends a batch of the transaction txn to a partition. With a zero txn it is the same as ToPartition.
-// MQTT subscribers get the records of a transaction only after its commit; see forwarder.
-func (p *Publisher) InTransaction(
-	kt *kernel.Topic,
-	partition int32,
-	batch []byte,
-	txn datagroup.Transaction,
-	token uint64,
-) error {
+// BatchOptions are the options of AppendBatch.
+type BatchOptions struct {
+	// Transaction is zero outside a transaction. MQTT subscribers get the records of a transaction only after its
+	// commit; see forwarder.
+	Transaction datagroup.Transaction
+	// More says that another batch for the same data group follows at once, so that both can share a commit. The caller
+	// must call EndBatches after its last batch.
+	More bool
+}
+
+// AppendBatch is ToPartition with options.
+func (p *Publisher) AppendBatch(kt *kernel.Topic, partition int32, batch []byte, opt BatchOptions, token uint64) error {
 	if err := p.s.admit(p.stop); err != nil {
 		return err
 	}
@@ -104,6 +107,7 @@ func (p *Publisher) InTransaction(
 	}
 
 	var done kernel.Completion = p.sink
+	txn := opt.Transaction
 	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: p.opt.ID}, transaction: txn, forward: to.forward}
 	if txn.Number != 0 {
 		a.target = &to.alone
@@ -136,13 +140,31 @@ func (p *Publisher) InTransaction(
 	}
 
 	p.request.Sequence = nil
-	if err := p.append(&a, done, token); err != nil {
+	p.request.More = opt.More
+	err := p.append(&a, done, token)
+	p.request.More = false
+	if err != nil {
 		return err
+	}
+
+	p.expecting = slices.DeleteFunc(p.expecting, func(t *target) bool { return t.location == a.location })
+	if opt.More {
+		p.expecting = append(p.expecting, a.target)
 	}
 
 	p.sent++
 	p.counters.Received(kernel.BatchPayload(batch))
 	return nil
+}
+
+// EndBatches starts the commit in each data group that still expects a batch, because that batch was refused on this
+// node. An empty write takes its place.
+func (p *Publisher) EndBatches() {
+	for _, t := range p.expecting {
+		empty := Append{target: &target{group: t.group, location: t.location}}
+		_ = p.append(&empty, &callback{func(kernel.Result) {}}, 0) // after a failure, the leader's timer starts the commit
+	}
+	p.expecting = slices.Delete(p.expecting, 0, len(p.expecting))
 }
 
 // byPartition returns the cached route for a partition.

@@ -38,7 +38,8 @@ type Publisher struct {
 	logs          logCache
 	dynamicRouter *dynamic // see dynamic
 	feeder        transient.Feeder
-	copier        *copier // nil until a batch must be copied to another data group
+	copier        *copier   // nil until a batch must be copied to another data group
+	expecting     []*target // one for each data group whose last batch had BatchOptions.More
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
@@ -112,6 +113,9 @@ func (p *Publisher) FailFast() *Publisher {
 // after 35 seconds.
 func (p *Publisher) Settle(ctx context.Context) error { return p.sink.await(ctx, p.sent) }
 
+// Settled reports whether Settle would return at once.
+func (p *Publisher) Settled() bool { return p.sink.done.Load() >= p.sent }
+
 // Drain is Settle that also waits until other nodes have offered the messages to their non-durable
 // subscribers. A message that any node publishes afterwards follows them.
 func (p *Publisher) Drain(ctx context.Context) error {
@@ -122,7 +126,7 @@ func (p *Publisher) Drain(ctx context.Context) error {
 }
 
 // Drained reports whether Drain would return at once.
-func (p *Publisher) Drained() bool { return p.sink.done.Load() >= p.sent && p.feeder.Drained() }
+func (p *Publisher) Drained() bool { return p.Settled() && p.feeder.Drained() }
 
 // Shrink prepares the publisher for a pause, and estimates the bytes that it still holds. It keeps its cached
 // routes, but no routing table. Publishes may be pending.

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -45,10 +46,10 @@ func TestOnlyTransactionsThatTheCoordinatorLacksAreAborted(t *testing.T) {
 
 	outcomes := brokertest.NewOutcomes()
 	publisher := c.Publisher(outcomes)
-	brokertest.Must(t, publisher.InTransaction(topic, 0, transactionalBatch(known), txn, 1))
+	brokertest.Must(t, publisher.AppendBatch(topic, 0, transactionalBatch(known), publish.BatchOptions{Transaction: txn}, 1))
 	lost := transaction.Producer{ID: known.ID + 1}
-	brokertest.Must(t, publisher.InTransaction(topic, 0, transactionalBatch(lost),
-		datagroup.Transaction{ID: "lost", Number: 1}, 2))
+	brokertest.Must(t, publisher.AppendBatch(topic, 0, transactionalBatch(lost),
+		publish.BatchOptions{Transaction: datagroup.Transaction{ID: "lost", Number: 1}}, 2))
 	brokertest.Must(t, outcomes.Wait(t, 1).Err)
 	brokertest.Must(t, outcomes.Wait(t, 2).Err)
 	publisher.Close()
@@ -80,8 +81,8 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 
 	for id, p := range map[string]transaction.Producer{"known": known, "lost": {ID: known.ID + 1}} {
 		publisher := brokertest.NewPublisher(t, c)
-		brokertest.Must(t, publisher.Raw.InTransaction(topic, 0,
-			transactionalBatch(p), datagroup.Transaction{ID: id, Number: 1}, 1))
+		brokertest.Must(t, publisher.Raw.AppendBatch(topic, 0,
+			transactionalBatch(p), publish.BatchOptions{Transaction: datagroup.Transaction{ID: id, Number: 1}}, 1))
 		brokertest.Must(t, publisher.Outcomes.Wait(t, 1).Err)
 		targets := []store.MarkerTarget{{Partition: part.ID(), Forward: true}}
 		brokertest.Must(t, replica.WriteMarkers(brokertest.Soon(t), targets, record.Marker{ProducerID: p.ID, Commit: true}, 1))
