@@ -63,4 +63,4 @@ race-short: ## the part of `make race` that CI runs
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
 	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/mixed features/shovels features/routes)
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/failures/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/failures/cluster -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

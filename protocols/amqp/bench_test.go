@@ -30,6 +30,7 @@ func (p *nullPublisher) ToExchange(_, _ string, _ *kernel.Record, _ kernel.Publi
 }
 
 func (p *nullPublisher) Settle(context.Context) error { return nil }
+func (p *nullPublisher) Settled() bool                { return true }
 
 // loop is a reader that repeats the same bytes forever.
 type loop struct {

@@ -186,9 +186,12 @@ func (ct *content) copyPublish(body []byte) *heldPublish {
 	return h
 }
 
-// handleInterrupt runs on the reader after flow.Input.Interrupt. It raises asynchronous publish errors,
-// retries held publishes and answers a deferred connection.close.
+// handleInterrupt runs on the reader after flow.Input.Interrupt. It finishes waiting methods, raises asynchronous
+// publish errors, retries held publishes and answers a deferred connection.close.
 func (c *conn) handleInterrupt() error {
+	if err := c.finishReadyMethods(); err != nil {
+		return err
+	}
 	if err := c.raiseAsyncErrors(); err != nil {
 		return err
 	}

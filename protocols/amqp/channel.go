@@ -27,6 +27,7 @@ type channel struct {
 	lastQueue string                 // last queue declared; the empty name refers to it
 	getters   map[getterKey]*consumer
 	reply     *replyConsumer // direct reply-to consumer, or nil
+	waiting   *waitingMethod // nil unless a method is set aside
 
 	confirming atomic.Bool           // confirms is set, for listings
 	published  atomic.Uint64         // for listings
@@ -233,8 +234,20 @@ func (ch *channel) method(payload []byte) error {
 	if id == wire.IDChannelClose && ch.tx != nil && ch.c.blocked.alarm.Load() {
 		ch.tx.cancel() // a commit would wait for the alarm to clear
 	}
+	if ch.maySetAside(m, len(payload)) {
+		ch.setAside(payload)
+		return nil
+	}
 	if err := ch.awaitPublishes(); err != nil {
 		return err
+	}
+	return ch.execute(m, payload)
+}
+
+// execute handles m, which was decoded from payload, once the channel's earlier publishes have their outcomes.
+func (ch *channel) execute(m wire.Method, payload []byte) error {
+	if ch.confirms != nil {
+		ch.confirms.Flush() // the kernel may not have done so yet, and no confirm can follow close-ok
 	}
 
 	if ch.asyncErr.Load() != nil {

@@ -68,6 +68,9 @@ type conn struct {
 	rec             builder
 	decoder         wire.Decoder
 
+	waiting []*channel     // channels with a waiting method, in the order of arrival
+	waiters sync.WaitGroup // the goroutines of those methods
+
 	bodies   flow.Bodies
 	gate     flow.Gate
 	blocked  blockedState
@@ -285,11 +288,21 @@ func (c *conn) frame(fr wire.Frame) error {
 		c.last = ch
 	}
 
-	err := ch.frame(fr)
-	if err == nil {
-		return nil
+	if ch.waiting != nil {
+		if err := ch.finishWaiting(); err != nil {
+			return err
+		}
+		return c.frame(fr) // the method may have closed the channel
 	}
 
+	if err := ch.frame(fr); err != nil {
+		return ch.raise(fr, err)
+	}
+	return nil
+}
+
+// raise reports the error of a frame. A channel exception closes the channel here; a returned error ends the connection.
+func (ch *channel) raise(fr wire.Frame, err error) error {
 	e := asException(err)
 	if fr.Type == wire.FrameMethod && e.id == 0 {
 		e.id, _ = wire.MethodID(fr.Payload)
@@ -336,6 +349,9 @@ func (c *conn) control(fr wire.Frame) error {
 	m, err := wire.ReadMethod(fr.Payload)
 	if err != nil {
 		return asException(err)
+	}
+	if err := c.finishAllMethods(); err != nil {
+		return err
 	}
 
 	switch m := m.(type) {
@@ -417,6 +433,7 @@ func (c *conn) detach() {
 // release closes all channels and then the broker connection. It is idempotent.
 func (c *conn) release() {
 	c.flush()
+	c.abandonMethods()
 	c.discardHeld()
 	for id, ch := range c.channels {
 		ch.release()

@@ -6,7 +6,7 @@
 // all buffered frames and then flushes the batched acks, credit and confirms. The
 // writer drains the outbox, one write per batch. Kernel goroutines append deliveries
 // to the outbox one whole message at a time, so the frames of different messages never
-// interleave.
+// interleave. A method that waits for a sync may have a goroutine too; see waiting.go.
 //
 // docs/reference/amqp.md is the support matrix.
 package amqp

@@ -321,6 +321,8 @@ type fakePublisher struct {
 
 func (p *fakePublisher) Close() {}
 
+func (p *fakePublisher) Settled() bool { return true }
+
 func (p *fakePublisher) Settle(context.Context) error {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()

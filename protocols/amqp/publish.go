@@ -383,9 +383,12 @@ func (ch *channel) raiseAsyncError() error {
 	return nil
 }
 
-// raiseAsyncErrors calls raiseAsyncError on all channels.
+// raiseAsyncErrors calls raiseAsyncError on all channels, except those whose waiting method will do so.
 func (c *conn) raiseAsyncErrors() error {
 	for _, ch := range c.channels {
+		if ch.waiting != nil {
+			continue
+		}
 		if err := ch.raiseAsyncError(); err != nil {
 			return err
 		}

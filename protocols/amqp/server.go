@@ -285,6 +285,7 @@ type replyAddress interface {
 type publisher interface {
 	ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error)
 	Settle(ctx context.Context) error
+	Settled() bool
 	Close()
 }
 
