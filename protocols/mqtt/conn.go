@@ -72,6 +72,7 @@ type conn struct {
 	lastInput   time.Time // when input last arrived
 	inputBytes  int64     // value of listener.Received at lastInput
 	reads       activity
+	pace        pace
 	kept        keptPublisher
 
 	readAfterTakeover int // bytes

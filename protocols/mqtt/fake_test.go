@@ -55,6 +55,8 @@ type published struct {
 	token uint64
 	kept  bool // retained
 	id    kernel.DedupID
+
+	sporadic bool
 }
 
 func (p published) header(name string) string {
@@ -194,6 +196,7 @@ func (p *fakePublisher) publish(name string, r *kernel.Record, opt publish.Optio
 		c.Headers = append(c.Headers, kernel.Header{Key: string([]byte(h.Key)), Value: slices.Clone(h.Value)})
 	}
 	pub := published{by: p.client, done: p.done, topic: name, rec: c, token: token, kept: opt.Retain, id: opt.ID}
+	pub.sporadic = opt.Sporadic
 	n := p.client.node
 	n.mu.Lock()
 	n.published = append(n.published, pub)

@@ -167,15 +167,6 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
 }
 
-// isSporadic reports whether the current PUBLISH comes alone, from a client that has been quiet.
-func (c *conn) isSporadic() bool {
-	if c.reads.busy() || c.reader.Buffered() > 0 {
-		return false
-	}
-	oldest, next := c.acks.span()
-	return next-oldest <= 1
-}
-
 // reservedTopic reports the names that clients may not publish to.
 func reservedTopic(topic string) bool {
 	return topic[0] == '$' && (kernel.IsShare(topic) || kernel.IsSystem(topic))

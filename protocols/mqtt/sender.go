@@ -131,6 +131,7 @@ func (s *sender) unlockAfterAcks() {
 		return
 	}
 
+	s.conn.pace.lastOutput.Store(writes.last)
 	if n := listener.TryWrite(s.conn.net, s.buf); n > 0 {
 		s.writes = writes
 		s.buf = s.buf[:copy(s.buf, s.buf[n:])]

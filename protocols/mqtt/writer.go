@@ -54,6 +54,7 @@ func (c *conn) write() {
 
 		begin := time.Now()
 		c.out.writes.record(begin)
+		c.pace.lastOutput.Store(begin.UnixNano())
 		w.watch.Begin()
 		err := w.writeAll()
 		w.watch.End()
