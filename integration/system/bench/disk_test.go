@@ -12,7 +12,7 @@ import (
 
 var (
 	syncDelay = flag.Duration("sync-delay", 0,
-		"time that BenchmarkPeerClusters and BenchmarkSyncs add to each sync of both brokers; needs Linux 5.7")
+		"time that BenchmarkPeerClusters, BenchmarkPatterns and BenchmarkSyncs add to each sync of both brokers; needs Linux 5.7")
 	journal = flag.Bool("journal", false,
 		"run BenchmarkPeerClusters on an ext4 file system with a journal, on a loop device; needs root")
 )

@@ -24,6 +24,7 @@ import (
 var (
 	bridge      = flag.String("bridge", "", "the program of integration/system/bench/bridge")
 	deviceCount = flag.Int("devices", 5000, "devices in BenchmarkStack")
+	lowRateOnly = flag.Bool("low-rate-only", false, "leave out 5,000 readings a second in BenchmarkStack")
 )
 
 // readingsName is the queue and the Kafka topic with the readings of all devices.
@@ -163,7 +164,9 @@ func compareStacks(b *testing.B, kinds ...stackKind) {
 			f.run(5000, length/3) // warms up the JVM and the Erlang VM
 			f.replay()
 			s.measure(f, "500 readings a second", kinds[i].name, 500, length)
-			s.measure(f, "5,000 readings a second", kinds[i].name, 5000, length)
+			if !*lowRateOnly {
+				s.measure(f, "5,000 readings a second", kinds[i].name, 5000, length)
+			}
 		})
 	})
 }

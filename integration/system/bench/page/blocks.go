@@ -16,6 +16,9 @@ const (
 	peerStack = "Three brokers and a bridge"
 )
 
+// fastDevices is the part that repeats "stack" at lowRate with 100 devices.
+const fastDevices = "fast-devices"
+
 var stackFigures = []results.Figure{
 	results.CPUShare, results.SystemCalls, results.Memory, results.Written, results.P50, results.P99,
 }
@@ -36,6 +39,7 @@ func (r *renderer) block(name string) string {
 		"machine":      r.machine,
 		"wins":         r.wins,
 		"stack":        r.stack,
+		fastDevices:    r.fastDevices,
 		"memory":       r.memory,
 		"http":         r.http,
 		"errors":       r.errorCounts,
@@ -126,26 +130,38 @@ func (r *renderer) remarks(parts ...string) (text string) {
 	return text
 }
 
-func (r *renderer) stack() (text string) {
-	main, variants := r.part("stack"), r.part("stack-variants")
-	for _, rate := range []string{lowRate, highRate} {
-		t := table{{rate}, {results.Trivium}, {peerStack}, {"Trivium's share"}, {"Trivium with TLS"}, {"Trivium on three nodes"}}
-		for _, figure := range stackFigures {
-			ours, theirs := main.Get(rate, results.Trivium, figure), main.Get(rate, peerStack, figure)
-			share := ""
-			if len(ours) > 0 && len(theirs) > 0 {
-				share = ratio(ours.Median() / theirs.Median())
-			}
+// stackTable compares the stacks of main at a rate, and adds a row for each of the named stacks of variants.
+func stackTable(rate string, main, variants *results.Part, names ...string) string {
+	t := table{{rate}, {results.Trivium}, {peerStack}, {"Trivium's share"}}
+	for _, name := range names {
+		t.add(name)
+	}
 
-			column := []string{heading(figure), spread(figure, ours), spread(figure, theirs), share}
-			for _, variant := range t[len(column):] {
-				column = append(column, spread(figure, variants.Get(rate, variant[0], figure)))
-			}
-			for i, cell := range column {
-				t[i] = append(t[i], cell)
-			}
+	for _, figure := range stackFigures {
+		ours, theirs := main.Get(rate, results.Trivium, figure), main.Get(rate, peerStack, figure)
+		share := ""
+		if len(ours) > 0 && len(theirs) > 0 {
+			share = ratio(ours.Median() / theirs.Median())
 		}
-		text += t.String()
+
+		column := []string{heading(figure), spread(figure, ours), spread(figure, theirs), share}
+		for _, variant := range t[len(column):] {
+			column = append(column, spread(figure, variants.Get(rate, variant[0], figure)))
+		}
+		for i, cell := range column {
+			t[i] = append(t[i], cell)
+		}
+	}
+	return t.String()
+}
+
+func (r *renderer) fastDevices() string {
+	return stackTable(lowRate, r.part(fastDevices), nil) + r.remarks(fastDevices)
+}
+
+func (r *renderer) stack() (text string) {
+	for _, rate := range []string{lowRate, highRate} {
+		text += stackTable(rate, r.part("stack"), r.part("stack-variants"), "Trivium with TLS", "Trivium on three nodes")
 	}
 
 	var uses []string
@@ -237,17 +253,26 @@ func (r *renderer) readmeStack() string {
 		percent(lowRate, results.Memory),
 	)
 
-	t := table{{"", "CPU, % of a core", "Memory", "Written in a minute", "p99 latency"}}
-	for _, s := range [][2]string{{results.Trivium, results.Trivium}, {peerStack, "Mosquitto, RabbitMQ, Kafka and a bridge"}} {
-		get := func(figure results.Figure) string { return number(r.median("stack", lowRate, s[0], figure)) }
-		t.add(s[1], get(results.CPUShare), get(results.Memory)+" MiB", get(results.Written)+" MiB", get(results.P99)+" ms")
+	parts := []string{"stack"}
+	if r.file.Part(fastDevices) != nil {
+		parts = append(parts, fastDevices)
+	}
+	devices := map[string]string{"stack": "5,000", fastDevices: "100, five readings a second each"}
+
+	t := table{{"", "Devices", "CPU, % of a core", "Memory", "Written in a minute", "p99 latency"}}
+	for _, part := range parts {
+		for _, s := range [][2]string{{results.Trivium, results.Trivium}, {peerStack, "Mosquitto, RabbitMQ, Kafka and a bridge"}} {
+			get := func(figure results.Figure) string { return number(r.median(part, lowRate, s[0], figure)) }
+			t.add(s[1], devices[part], get(results.CPUShare),
+				get(results.Memory)+" MiB", get(results.Written)+" MiB", get(results.P99)+" ms")
+		}
 	}
 	text += t.String()
 
-	text += fmt.Sprintf("At %s it takes %.0f %% of their CPU time and %.0f %% of their memory. "+
+	text += fmt.Sprintf("At %s from 5,000 devices, it takes %.0f %% of their CPU time and %.0f %% of their memory. "+
 		"See [the method and all figures](docs/reference/benchmarks.md#in-place-of-three-brokers).\n\n",
 		highRate, percent(highRate, results.CPUShare), percent(highRate, results.Memory))
-	return text + r.readmeRemark("stack")
+	return text + r.readmeRemark(parts...)
 }
 
 func (r *renderer) readmeRates() string {

@@ -26,6 +26,7 @@ var rateAndTail = []results.Figure{results.Rate, results.P99}
 
 var comparisons = []comparison{
 	{block: "rates", section: "[One node](#rates-on-one-node)", figures: rateAndTail},
+	{block: "patterns", section: "[Patterns](#clients-that-do-not-batch)", figures: []results.Figure{results.Rate}},
 	{block: "sizes", section: "[Sizes](#message-size-and-queue-count)", figures: rateAndTail},
 	{block: "cluster", section: "[Three nodes](#three-nodes)", figures: rateAndTail},
 	{

@@ -20,8 +20,8 @@ import (
 // FullRuns is the number of runs below which a page warns of a part.
 const FullRuns = 3
 
-// MayBeMissing lists the parts that only the block with their name shows. Until they are measured, the block says so.
-var MayBeMissing = []string{"replay", "kafka-variants"}
+// MayBeMissing lists the parts that the pages can do without. Until one is measured, the block with its name says so.
+var MayBeMissing = []string{"replay", "kafka-variants", fastDevices, "patterns"}
 
 const imageDir = "docs/images"
 

@@ -14,10 +14,11 @@ func (r *renderer) wins() string {
 	head := []string{"Peer", "Table", "Scenario", "Figure", "Peer", "Trivium"}
 	same, weaker := table{head}, table{head}
 	stack := comparison{block: "stack", section: "[Devices](#in-place-of-three-brokers)", figures: stackFigures}
+	fast := comparison{block: fastDevices, section: "[100 devices](#in-place-of-three-brokers)", figures: stackFigures}
 	for _, peer := range []string{peerStack, results.RabbitMQ, results.Mosquitto, results.Kafka, kafkaWithFsync} {
 		sources := comparisons
 		if peer == peerStack {
-			sources = []comparison{stack}
+			sources = []comparison{stack, fast}
 		}
 
 		for _, c := range sources {
@@ -39,8 +40,9 @@ func (r *renderer) wins() string {
 // promisesLess reports whether a peer leaves out a sync or a replica in a row of a block.
 func promisesLess(peer, block, row string) bool {
 	switch peer {
-	case results.RabbitMQ: // it does not replicate MQTT sessions
-		return strings.Contains(row, "MQTT") && (block == "syncs" || block == "failures")
+	case results.RabbitMQ: // it does not replicate MQTT sessions, or sync the messages of classic queues
+		session := strings.Contains(row, "MQTT") && (block == "syncs" || block == "failures")
+		return session || strings.HasSuffix(row, "classic queue")
 	case results.Kafka: // a consumer only reads
 		return !strings.HasPrefix(row, "Consume")
 	case kafkaWithFsync:

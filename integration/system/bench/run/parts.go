@@ -26,7 +26,15 @@ const oneAtATime = "One confirm at a time"
 var parts = []part{
 	{name: "stack", minutes: 5, benchmark: "Stack", needs: []*need{mosquitto, rabbitMQ, kafka, bridge}, trial: "-devices 100"},
 	{name: "stack-variants", minutes: 4.5, benchmark: "StackVariants", trial: "-devices 100"},
+	{
+		name:      "fast-devices",
+		minutes:   3,
+		benchmark: "Stack",
+		needs:     []*need{mosquitto, rabbitMQ, kafka, bridge},
+		args:      []string{"-devices", "100", "-low-rate-only"},
+	},
 	{name: "rates", minutes: 2.2, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
+	{name: "patterns", minutes: 2, benchmark: "Patterns", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "2ms"}},
 	{name: "memory", minutes: 0.8, benchmark: "PeakMemory"},
 	{name: "sizes", minutes: 3.5, benchmark: "Sweep", needs: []*need{rabbitMQ}},
 	{
