@@ -110,8 +110,7 @@ func (s *shard) handle(e *event) {
 		sg.owner = e.Owner
 		s.floorsMoved(t)
 	case fsm.EventRetention:
-		p.trim.retention = e.Retention
-		s.floorMoved(p)
+		s.setRetention(p, e.Retention)
 	case fsm.EventLimits:
 		s.applyLimits(sg, e.Limits)
 	case fsm.EventGroupDropped:

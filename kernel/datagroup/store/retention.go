@@ -34,29 +34,59 @@ type trimState struct {
 	size        sizeSearch
 }
 
+// A reader asks for the start of a log and fetches from it some time later. If the start has moved by then, most Kafka
+// clients skip to the end. Retention therefore lets a partition exceed its limit by one step, and then trims it to the
+// limit. The steps depend only on the log and the clock, so a new leader continues them. A lowered limit is applied at
+// once.
+const (
+	stepsPerLimit = 8
+	maxSizeStep   = 1 << 30 // bytes
+	maxAgeStep    = 24 * time.Hour
+)
+
+// setRetention changes the retention of a partition.
+func (s *shard) setRetention(p *partition, r kernel.Retention) {
+	c := &p.trim
+	leads := s.term != 0
+	if r.Age != c.retention.Age {
+		c.age = ageSearch{}
+		if leads && isLower(r.Age, c.retention.Age) {
+			c.age.loweredAt = s.clock.wall()
+		}
+	}
+	if r.Bytes != c.retention.Bytes {
+		c.size = sizeSearch{lowered: leads && isLower(r.Bytes, c.retention.Bytes) && p.Log.Bytes() > r.Bytes}
+	}
+
+	c.retention = r
+	s.floorMoved(p)
+}
+
+// isLower compares two limits, where 0 is unlimited.
+func isLower[T ~int64](limit, than T) bool { return limit > 0 && (than == 0 || limit < than) }
+
 // sizeSearch remembers the last search for the records that exceed a partition's size limit. Bytes counts whole
 // runs, so a partition that has reached its limit always seems to exceed it.
 type sizeSearch struct {
-	done   bool
-	offset int64 // the result
-	excess int64 // log.Partition.Appended minus the bytes to keep
+	done    bool
+	offset  int64 // the result
+	excess  int64 // log.Partition.Appended minus the bytes to keep
+	lowered bool  // the next search must not wait for a whole step
 }
 
-// A large partition may exceed its size limit by a fraction before the search is repeated.
-const (
-	sizeSearchFraction = 1024
-	largeRetention     = 16 << 20 // bytes
-)
+// sizeSearchesPerStep limits the searches while a partition grows by one step.
+const sizeSearchesPerStep = 64
 
 // ageSearch remembers the last search for a partition's records that are older than its
 // retention, so that a tick rarely reads the index.
 type ageSearch struct {
 	log.AppendBoundary
-	cutoff int64 // the time searched for, in ms
+	cutoff    int64 // the time searched for, in ms
+	at        int64 // the time of the search, in ms
+	loweredAt int64 // when the age was lowered, in ms, or 0
 }
 
-// A search is repeated after a fraction of the retention age at the earliest, which limits the
-// number of trims.
+// A search is repeated after a fraction of the retention age at the earliest, unless a step has ended.
 const (
 	ageSearchFraction    = 32
 	maxAgeSearchInterval = 5 * time.Minute // Kafka's log.retention.check.interval.ms
@@ -67,18 +97,34 @@ func ageSearchInterval(age time.Duration) int64 {
 	return min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
 }
 
+// lastAgeStep returns the latest time up to now at which p was due to be trimmed by age. Both are in ms. Each partition
+// has its own phase, so that the partitions with one retention are not all trimmed in the same tick.
+func (p *partition) lastAgeStep(now int64, age time.Duration) int64 {
+	const scatter = 2654435761 // Knuth's multiplicative hash
+	step := max(min(age/stepsPerLimit, maxAgeStep).Milliseconds(), 1)
+	phase := int64(uint32(p.ID) * scatter)
+	return max(now-(now+phase)%step, min(p.trim.age.loweredAt, now))
+}
+
 // olderThan returns an offset below which all records of p are at least age old, not counting the time
 // that they spent in backups.
 func (s *shard) olderThan(p *partition, age time.Duration) int64 {
 	a := &p.trim.age
-	cutoff := s.restores.Cutoff(s.clock.wall()-age.Milliseconds()) + 1
-	interval := ageSearchInterval(age)
+	now := s.clock.wall()
+	due := now
+	inSteps := !p.trim.retention.Delete
+	if inSteps {
+		due = p.lastAgeStep(now, age)
+	}
+
+	cutoff := s.restores.Cutoff(due-age.Milliseconds()) + 1
+	maySearch := (inSteps && cutoff > a.cutoff) || now-a.at >= ageSearchInterval(age)
 	stepped := len(stepsAfter(&p.Partition, p.Log.Start())) > 0
 	mayHaveMoved := cutoff > a.Next || stepped
-	if cutoff < a.cutoff || (mayHaveMoved && cutoff-a.cutoff >= interval) {
+	if cutoff < a.cutoff || (mayHaveMoved && maySearch) {
 		// An error only lowers the boundary. The scrubber reports the cause.
 		a.AppendBoundary, _ = s.arrivals.boundary(&p.Partition, cutoff)
-		a.cutoff = cutoff
+		a.cutoff, a.at = cutoff, now
 		if stepped {
 			a.Next = cutoff // the records after a step may be older than the next one
 		}
@@ -342,24 +388,35 @@ func (s *shard) keepWithin(p *partition, owned int64) int64 {
 		return p.Log.End()
 	}
 
-	var slack int64
-	if keep >= largeRetention {
-		slack = keep / sizeSearchFraction
-	}
+	return max(start, p.beyondSize(keep, owned))
+}
+
+// beyondSize returns the offset from which keep bytes of settled records remain, if p exceeds that size by a step.
+// Otherwise it returns an offset that is not above the start.
+func (p *partition) beyondSize(keep, owned int64) int64 {
+	last := &p.trim.size
+	step := min(keep/stepsPerLimit, maxSizeStep)
+	slack := step / sizeSearchesPerStep
 	if owned < p.Log.End() { // unsettled records do not count
 		keep += p.Log.BytesFrom(owned)
 	}
 
-	last, excess := &p.trim.size, p.Log.Appended()-keep
-	trimmed := last.done && last.offset <= p.Log.Start()
-	if trimmed && last.excess <= excess && excess <= last.excess+slack {
-		return start
+	excess := p.Log.Appended() - keep
+	if last.done && last.excess <= excess && excess <= last.excess+slack {
+		return last.offset
 	}
-	if at, err := p.Log.RetainedOffset(keep); err == nil { // unreadable records are deleted by age instead
-		*last = sizeSearch{true, at, excess}
-		start = max(start, at)
+
+	start := p.Log.Start()
+	at, err := p.Log.RetainedOffset(keep + step - slack)
+	if err == nil && (at > start || last.offset > start || last.lowered) {
+		at, err = p.Log.RetainedOffset(keep)
 	}
-	return start
+	if err != nil {
+		return start // unreadable records are deleted by age instead
+	}
+
+	*last = sizeSearch{done: true, offset: at, excess: excess}
+	return at
 }
 
 // A leader decides trims from its shard's state. An in-flight change can invalidate that

@@ -75,7 +75,7 @@ func TestRetentionAgeAppliesToExistingRecords(t *testing.T) {
 		t.Errorf("deletable offset before the retention age = %d, want 0", start)
 	}
 
-	s.clock.now = func() time.Time { return time.UnixMilli(wall + 1000/ageSearchFraction) }
+	s.clock.now = func() time.Time { return time.UnixMilli(wall + 1000/stepsPerLimit) }
 	if start := s.deletable(p); start != 1 {
 		t.Errorf("deletable offset after the retention age = %d, want 1", start)
 	}

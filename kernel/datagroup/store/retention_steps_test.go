@@ -1,0 +1,68 @@
+package store
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+func TestRetentionTrimsInSteps(t *testing.T) {
+	var one record.Builder
+	one.Append(numbered(1))
+	byAge := func(records int64) kernel.Retention { return kernel.Retention{Age: time.Duration(records) * time.Hour} }
+	bySize := func(records int64) kernel.Retention {
+		return kernel.Retention{Bytes: records * int64(len(one.Bytes()))}
+	}
+
+	for name, c := range map[string]struct {
+		retain      func(records int64) kernel.Retention
+		limit, step int64 // in records, of which one arrives each hour
+	}{
+		"size":     {bySize, 800, 100},
+		"age":      {byAge, 160, 20},
+		"long age": {byAge, 800, 24},
+	} {
+		t.Run(name, func(t *testing.T) {
+			now := time.UnixMilli(1_700_000_000_000)
+			g := newReplica(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return now }})
+			g.fsm.SetLog(log.NewVolatile())
+			applyAt(g, now.UnixMilli(), fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{Retention: c.retain(c.limit)}}, 1))
+			s, p := g.shards[0], g.partition(1)
+
+			var trims int
+			for p.Log.End() < c.limit+10*c.step {
+				now = now.Add(time.Hour)
+				applyAt(g, now.UnixMilli(), nil)
+				if p.Log.End()%7 == 0 {
+					p.trim = trimState{retention: p.trim.retention} // as on a new leader
+				}
+				if start := s.deletable(p); start > p.Log.Start() {
+					data := entry.AppendTrimSection(entry.Header{Time: now.UnixMilli()}.Append(nil), p.ID, start)
+					g.fsm.Apply([]raftgroup.Entry{{Index: g.fsm.Index() + 1, Term: 1, Data: data}})
+					trims++
+				}
+
+				if got := p.Log.End() - p.Log.Start(); got < min(c.limit, p.Log.End()) || got > c.limit+c.step {
+					t.Fatalf("records kept of %d: got %d, want %d and at most %d more", p.Log.End(), got, c.limit, c.step)
+				}
+			}
+			if trims < 9 || trims > 11 {
+				t.Errorf("trims during ten steps: got %d, want 9 to 11", trims)
+			}
+
+			s.term = 1
+			s.setRetention(p, c.retain(c.limit-2))
+			if got := p.Log.End() - s.deletable(p); got != c.limit-2 {
+				t.Errorf("records kept under a lowered limit: got %d, want %d", got, c.limit-2)
+			}
+		})
+	}
+}
