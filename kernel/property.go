@@ -28,13 +28,17 @@ const (
 	HeaderReplyTo         = "reply-to"
 	HeaderReplyToTopic    = "x-reply-to-topic" // response topic
 	HeaderMessageID       = "message-id"
-	HeaderTimestamp       = "timestamp" // seconds since 1970, decimal; only if the client set one
-	HeaderPriority        = "priority"
+	HeaderTimestamp       = "timestamp"     // seconds since 1970, decimal; only if the client set one
+	HeaderPriority        = "amqp-priority" // decimal; see HeaderPriorityAlias
 	HeaderType            = "type"
 	HeaderAppID           = "app-id"
 	HeaderUserID          = "user-id"
 	HeaderClusterID       = "cluster-id"
 	HeaderKey             = "x-kafka-key" // record key when it is not the address
+
+	// HeaderPriorityAlias is the name of HeaderPriority in MQTT, and Kafka producers may use it too. The broker never
+	// adds it to a record, because Spring reserves the name and drops a Kafka record that has it.
+	HeaderPriorityAlias = "priority"
 
 	// HeaderFilterValue is an ordinary client header that Replay.Filter matches.
 	HeaderFilterValue = "x-stream-filter-value"
@@ -48,6 +52,11 @@ const (
 	// message that a consumer republishes with its headers is not dropped as a duplicate.
 	HeaderOriginalDedup = "x-original-deduplication-id"
 )
+
+// HeaderHasName reports whether a stored header is the one that a user calls name.
+func HeaderHasName(stored, name string) bool {
+	return stored == name || (stored == HeaderPriority && name == HeaderPriorityAlias)
+}
 
 // IsPublisherHeader reports whether a header identifies the publisher. Front-ends remove
 // such headers from what clients publish.

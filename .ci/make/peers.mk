@@ -6,7 +6,7 @@ clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 
 .PHONY: java test-java
 java: # downloads and compiles what test-java needs
-	sh integration/peers/java/install.sh kafka spring spring-amqp10
+	sh integration/peers/java/install.sh kafka spring spring-amqp10 spring-stream
 
 test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
 	$(USE_BIN) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/peers/java -java

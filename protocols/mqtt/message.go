@@ -98,6 +98,8 @@ func (m *message) header(name, value []byte) {
 		id = wire.PropContentType
 	case kernel.HeaderReplyToTopic:
 		id = wire.PropResponseTopic
+	case kernel.HeaderPriority:
+		name = bytesOf(kernel.HeaderPriorityAlias)
 	case kernel.HeaderDedup:
 		// The header is renamed, so that a subscriber that publishes the message again is not dropped as a
 		// duplicate.

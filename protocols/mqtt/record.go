@@ -110,7 +110,7 @@ func (in *inbound) userProperty(name, value []byte, user string) {
 		}
 		in.add(kernel.HeaderUser+string(name), value)
 		return
-	case kernel.HeaderContentType, kernel.HeaderCorrelationID, kernel.HeaderReplyToTopic:
+	case kernel.HeaderContentType, kernel.HeaderCorrelationID, kernel.HeaderReplyToTopic, kernel.HeaderPriority:
 		in.add(kernel.HeaderUser+string(name), value)
 		return
 	case kernel.HeaderPublisherUser, kernel.HeaderPublisherClient:

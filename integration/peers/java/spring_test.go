@@ -60,3 +60,19 @@ func TestSpringBootOverAMQP10(t *testing.T) {
 		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
 	}
 }
+
+// Spring Cloud Stream copies the headers of a record to its result, and drops the record if Spring reserves one of their names.
+func TestSpringCloudStreamProcessesMessagesOfSpringAMQP(t *testing.T) {
+	needJava(t)
+	b := harness.Start(t)
+	for _, queue := range []string{"orders", "processed"} {
+		b.API().Must(t, "PUT", "queues/%2F/"+queue, `{"durable":true}`)
+	}
+
+	app := start(t, "spring-stream", "example.Processor",
+		"--spring.rabbitmq.addresses="+b.AMQP, "--spring.kafka.bootstrap-servers="+b.Kafka)
+
+	for _, line := range []string{"DEFAULTS has priority 0", "ALL PROPERTIES has priority 7"} {
+		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
+	}
+}

@@ -25,6 +25,9 @@ func orderingKey(v *record.View, orderBy string) []byte {
 		if !ok {
 			value, ok = v.Header(kernel.HeaderUser + name)
 		}
+		if !ok && name == kernel.HeaderPriorityAlias {
+			value, ok = v.Header(kernel.HeaderPriority)
+		}
 		if !ok && v.IsBrokerEncoded() {
 			value = typedHeader(v, name)
 		}

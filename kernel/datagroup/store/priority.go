@@ -25,8 +25,7 @@ const (
 
 // levelOf returns a record's priority level in a group.
 func (sg *shareGroup) levelOf(v *record.View) int {
-	value, _ := v.Header(kernel.HeaderPriority)
-	priority := parsePriority(value)
+	priority := parsePriority(priorityHeader(v))
 	switch {
 	case !sg.limits.Quorum:
 		return priority
@@ -34,6 +33,15 @@ func (sg *shareGroup) levelOf(v *record.View) int {
 		return 1
 	}
 	return 0
+}
+
+// priorityHeader returns the value of a record's priority under either name, or nil.
+func priorityHeader(v *record.View) []byte {
+	value, ok := v.Header(kernel.HeaderPriority)
+	if !ok {
+		value, _ = v.Header(kernel.HeaderPriorityAlias)
+	}
+	return value
 }
 
 // parsePriority parses a decimal number from 0 to 255. Anything else is priority 0.

@@ -210,7 +210,7 @@ func (b *batch) flag(r *kernel.Record) {
 		switch h := &r.Headers[i]; {
 		case h.Key == kernel.HeaderExpiresAt:
 			b.attributes |= record.AttrExpiring
-		case h.Key == kernel.HeaderPriority && parsePriority(h.Value) > 0:
+		case kernel.HeaderHasName(h.Key, kernel.HeaderPriorityAlias) && parsePriority(h.Value) > 0:
 			b.attributes |= record.AttrPrioritized
 		}
 	}

@@ -51,7 +51,7 @@ func isPropertyName(name string) bool {
 	switch name {
 	case kernel.HeaderContentType, kernel.HeaderContentEncoding, kernel.HeaderCorrelationID, kernel.HeaderReplyTo,
 		kernel.HeaderMessageID, kernel.HeaderTimestamp, kernel.HeaderPriority, kernel.HeaderType,
-		kernel.HeaderAppID, kernel.HeaderUserID, kernel.HeaderClusterID:
+		kernel.HeaderAppID, kernel.HeaderUserID, kernel.HeaderClusterID, kernel.HeaderPriorityAlias:
 		return true
 	}
 	return kernel.IsDeathHeader(name) // clients must not forge dead-letter history

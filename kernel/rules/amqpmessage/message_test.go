@@ -113,7 +113,7 @@ func TestDeliveredRecords(t *testing.T) {
 			`exchange="e" key="k" mode=2 correlation-id="\xff"`},
 		{"texts that are no numbers", kernel.Record{
 			Value:   value,
-			Headers: headers(kernel.HeaderPriority, "high", kernel.HeaderTimestamp, "now"),
+			Headers: headers(kernel.HeaderPriorityAlias, "high", kernel.HeaderTimestamp, "now"),
 		},
 			`exchange="" key="the-topic" mode=2 [priority="high"] [timestamp="now"]`},
 		{"numbers", kernel.Record{Value: value, Headers: headers(kernel.HeaderPriority, "255", kernel.HeaderTimestamp, "17")},

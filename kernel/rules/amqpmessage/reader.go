@@ -35,6 +35,8 @@ type Reader struct {
 	hasRawTable   bool
 	fromKafka     bool // the record, or the original of this dead letter, came from a Kafka producer
 	tombstone     bool
+
+	priorityByAlias bool // the priority, if there is one, is from kernel.HeaderPriorityAlias
 }
 
 // Trim forgets the last record, whose whole batch an idle Reader would otherwise keep in memory, and frees
@@ -187,16 +189,8 @@ func (r *Reader) header(name string, value []byte) {
 		r.identity = fieldtable.AppendLongstrField(r.identity, name, value)
 	case kernel.HeaderFromKafka:
 		r.fromKafka = true
-	case kernel.HeaderPriority:
-		if r.Properties.Has(HasPriority) {
-			return
-		}
-		if n, err := strconv.ParseUint(alias(value), 10, 8); err == nil {
-			r.Properties.Flags |= HasPriority
-			r.Properties.Priority = uint8(n)
-			return
-		}
-		r.field(name, value)
+	case kernel.HeaderPriority, kernel.HeaderPriorityAlias:
+		r.priority(name, value)
 	case kernel.HeaderTimestamp:
 		if r.Properties.Has(HasTimestamp) {
 			return
@@ -209,6 +203,23 @@ func (r *Reader) header(name string, value []byte) {
 		r.field(name, value)
 	default:
 		r.namedHeader(name, value)
+	}
+}
+
+// priority converts a header with either name of the priority. kernel.HeaderPriority takes precedence, as it does for
+// the order of delivery.
+func (r *Reader) priority(name string, value []byte) {
+	n, err := strconv.ParseUint(alias(value), 10, 8)
+	isAlias := name == kernel.HeaderPriorityAlias
+	isFirst := !r.Properties.Has(HasPriority)
+	switch {
+	case !isFirst && isAlias == r.priorityByAlias: // a repeated header
+	case err != nil:
+		r.field(name, value)
+	case isFirst || !isAlias:
+		r.Properties.Flags |= HasPriority
+		r.Properties.Priority = uint8(n)
+		r.priorityByAlias = isAlias
 	}
 }
 

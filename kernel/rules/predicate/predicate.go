@@ -191,7 +191,7 @@ func (h *header) match(v *kernel.View) bool {
 		if v.IsBrokerEncoded() {
 			name = bytes.TrimPrefix(name, []byte(kernel.HeaderUser))
 		}
-		if string(name) == h.name && h.matchText(stringOf(value)) {
+		if kernel.HeaderHasName(stringOf(name), h.name) && h.matchText(stringOf(value)) {
 			return true
 		}
 	}

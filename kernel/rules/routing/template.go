@@ -158,7 +158,7 @@ func (p *templatePart) valueIn(r *kernel.Record) (value []byte) {
 		return r.Key
 	}
 	for _, h := range r.Headers {
-		if h.Key == p.text {
+		if kernel.HeaderHasName(h.Key, p.text) {
 			value = h.Value
 		}
 	}

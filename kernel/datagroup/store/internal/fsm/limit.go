@@ -152,7 +152,8 @@ func PriorityLevels(l *kernel.Limits) int {
 	return 0
 }
 
-var priorityHeader = []byte(kernel.HeaderPriority)
+// priorityHeader is also a part of the name kernel.HeaderPriority.
+var priorityHeader = []byte(kernel.HeaderPriorityAlias)
 
 // mayHavePriority reports, without decoding it, whether a batch can hold a record with a
 // priority above 0.
