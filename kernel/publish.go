@@ -33,7 +33,8 @@ type Destination struct{ Exchange, Key string }
 type PublishOptions struct {
 	// Mandatory publishes are not stored (and get no Completed call) when no
 	// target matches; the caller sees matched == 0. It also keeps a publish to
-	// the default exchange from creating the queue.
+	// the default exchange from creating the queue, and from reaching a provisional queue or
+	// the topic that a deleted queue has left.
 	Mandatory bool
 	// Returned, if not nil, concerns a Mandatory message that matches no target but that an exchange log stores. The
 	// publish call then does not wait for the log, and stores a function in *Returned. Such a publish does get a

@@ -147,9 +147,12 @@ type Topic struct {
 	// Spread holds the data group of each partition of a topic with placement=spread, and is
 	// nil for other topics. Each of those groups runs the share groups for its own partitions.
 	Spread []uint32
-	// Log is set on a topic that was created as a topic, or kept as one when its queue was deleted.
-	// A queue declared on it cannot shorten its retention or delete it.
+	// Log is set on a topic that was created as a topic: by a request, by a Kafka producer or for an exchange log.
+	// Only such a topic keeps its bindings, and stays a destination, when a queue on it is deleted.
 	Log bool
+	// Kept is set on a topic without Log whose history must outlive its share groups, because a Kafka client uses it
+	// or a user has configured it. It has no effect on routing.
+	Kept bool
 	// Fetched is set on a topic without Log once a Kafka consumer has read the topic or committed an offset in it. So a
 	// topic with neither Log nor Fetched has no consumer group. A Kafka producer or a route also sets Fetched on a
 	// non-durable queue, which then survives a restart.
@@ -184,6 +187,10 @@ type Topic struct {
 	// cleared, because the log keeps the gaps of its source.
 	Migration *TopicMigration
 }
+
+// KeepsHistory reports whether the topic stays until it is deleted as a topic. A queue that is declared on it cannot
+// shorten its retention.
+func (t *Topic) KeepsHistory() bool { return t.Log || t.Kept }
 
 // Volatile reports whether the topic's records belong to one process and end with it.
 func (t *Topic) Volatile() bool { return t.Location.IsProcess() }

@@ -6431,6 +6431,11 @@ components:
           description: in the topic, including acknowledged ones
         messages: {type: integer, format: int64, description: 'ready, delayed and unacknowledged'}
         topic: {type: string}
+        unbound_from:
+          type: array
+          description: unbound_from names the exchanges that would stop feeding a topic that stays.
+          items: {type: string}
+          x-omitempty: true
     QueueDetails:
       type: object
       properties:

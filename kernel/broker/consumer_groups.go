@@ -73,23 +73,23 @@ func (c *Conn) Offsets(ctx context.Context, group string) ([]consumergroup.Offse
 
 // ResetOffsets commits a position in every partition of the topics in which a group has offsets;
 // if only is not empty, just in that topic. It also needs read permission on the topics. The
-// caller must ensure that the group has no members, which would overwrite the offsets. Errors:
-// CodeNotFound, CodeInvalid, CodeAccessRefused.
-func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position) error {
+// caller must ensure that the group has no members, which would overwrite the offsets. It returns
+// by how many offsets the group moves back. Errors: CodeNotFound, CodeInvalid, CodeAccessRefused.
+func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position) (restored int64, err error) {
 	if to.Value < 0 {
-		return kernel.Errorf(kernel.CodeInvalid, "position", "",
+		return 0, kernel.Errorf(kernel.CodeInvalid, "position", "",
 			"the position must be start, end, or a non-negative offset or time")
 	}
 
 	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
-		return err
+		return 0, err
 	}
 	current, err := c.Offsets(ctx, group)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if len(current) == 0 {
-		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'",
+		return 0, kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'",
 			group, c.Tenant().Name())
 	}
 
@@ -100,11 +100,20 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 			continue
 		}
 		if err := c.Allow(kernel.Read, topology.KindTopic, topic.Name); err != nil {
-			return err
+			return 0, err
 		}
 		offsets, err := c.offsetsAt(ctx, topic, to)
 		if err != nil {
-			return err
+			return 0, err
+		}
+
+		for _, old := range current[i:] {
+			if old.Topic != o.Topic {
+				break
+			}
+			if int(old.Partition) < len(offsets) {
+				restored += max(old.Offset-offsets[old.Partition], 0)
+			}
 		}
 		for partition, offset := range offsets {
 			commits = append(commits, consumergroup.Offset{
@@ -116,8 +125,8 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 		}
 	}
 	if len(commits) == 0 {
-		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'",
+		return 0, kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'",
 			group, only)
 	}
-	return c.b.ConsumerGroups.Reset(ctx, c.Tenant().Name(), group, commits)
+	return restored, c.b.ConsumerGroups.Reset(ctx, c.Tenant().Name(), group, commits)
 }

@@ -172,20 +172,24 @@ func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged in
 }
 
 // Rewind moves the share group in all partitions. It is not repeated after a leader change, because
-// a second move to the end would skip the records published in between.
-func (g ShareGroup) Rewind(ctx context.Context, to kernel.Position) error {
-	_, err := ask(g, g.topic.Locations(),
-		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+// a second move to the end would skip the records published in between. It returns how many settled
+// offsets become unsettled.
+func (g ShareGroup) Rewind(ctx context.Context, to kernel.Position) (restored int64, err error) {
+	list, err := ask(g, g.topic.Locations(),
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.RewindResponse, error) {
 			return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to)}, rpc.Once)
 		})
-	return err
+	for _, res := range list {
+		restored += res.GetRestored()
+	}
+	return restored, err
 }
 
 // SetOffsets moves the share group in the given partitions, and ignores those that do not exist. It
 // returns CodePrecondition if the share group has consumers.
 func (g ShareGroup) SetOffsets(ctx context.Context, offsets map[int32]int64) error {
 	_, err := ask(g, g.topic.Locations(),
-		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.RewindResponse, error) {
 			for _, p := range ref.Partitions {
 				if _, ok := offsets[p]; ok {
 					return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, Offsets: offsets, IfUnused: true})

@@ -1556,7 +1556,8 @@ type Topic struct {
 	Config           []*Value               `protobuf:"bytes,9,rep,name=config,proto3" json:"config,omitempty"` // sorted by key
 	Internal         bool                   `protobuf:"varint,10,opt,name=internal,proto3" json:"internal,omitempty"`
 	Auto             bool                   `protobuf:"varint,11,opt,name=auto,proto3" json:"auto,omitempty"`
-	Log              bool                   `protobuf:"varint,12,opt,name=log,proto3" json:"log,omitempty"`
+	Log              bool                   `protobuf:"varint,12,opt,name=log,proto3" json:"log,omitempty"`   // it was created as a topic
+	Kept             bool                   `protobuf:"varint,31,opt,name=kept,proto3" json:"kept,omitempty"` // only its history is kept
 	Isolated         bool                   `protobuf:"varint,13,opt,name=isolated,proto3" json:"isolated,omitempty"`
 	Creator          []byte                 `protobuf:"bytes,24,opt,name=creator,proto3" json:"creator,omitempty"` // the user who created an isolated topic
 	Queue            *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
@@ -1683,6 +1684,13 @@ func (x *Topic) GetAuto() bool {
 func (x *Topic) GetLog() bool {
 	if x != nil {
 		return x.Log
+	}
+	return false
+}
+
+func (x *Topic) GetKept() bool {
+	if x != nil {
+		return x.Kept
 	}
 	return false
 }
@@ -3974,7 +3982,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
 	"\x06author\x18\a \x01(\fR\x06author\x12\x17\n" +
-	"\aby_rule\x18\b \x01(\bR\x06byRule\"\xfa\x05\n" +
+	"\aby_rule\x18\b \x01(\bR\x06byRule\"\x8e\x06\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -3991,7 +3999,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\binternal\x18\n" +
 	" \x01(\bR\binternal\x12\x12\n" +
 	"\x04auto\x18\v \x01(\bR\x04auto\x12\x10\n" +
-	"\x03log\x18\f \x01(\bR\x03log\x12\x1a\n" +
+	"\x03log\x18\f \x01(\bR\x03log\x12\x12\n" +
+	"\x04kept\x18\x1f \x01(\bR\x04kept\x12\x1a\n" +
 	"\bisolated\x18\r \x01(\bR\bisolated\x12\x18\n" +
 	"\acreator\x18\x18 \x01(\fR\acreator\x12,\n" +
 	"\x05queue\x18\x0e \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12\x1d\n" +

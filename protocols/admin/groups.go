@@ -161,11 +161,13 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 	}
 
 	c.Audit(fields{"to": string(req.Body.To)})
-	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+	var restored int64
+	err = c.withConn(req.VHost, func(conn *broker.Conn) (err error) {
 		vhost, name := req.VHost, req.Name
 		isKafka := req.Body.Kind == "kafka" || req.Body.Topic != ""
 		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
-			return conn.RewindGroup(c.ctx, name, to)
+			restored, err = conn.RewindGroup(c.ctx, name, to)
+			return err
 		}
 
 		groups, err := c.kafkaGroups(vhost, name)
@@ -176,7 +178,13 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 			return rest.BadRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it",
 				name, groups[0].Members))
 		}
-		return conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
+
+		c.Header().Set(api.GroupKindHeader, "kafka")
+		restored, err = conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
+		return err
 	})
+	if err == nil {
+		c.Header().Set(api.RewoundHeader, strconv.FormatInt(restored, 10))
+	}
 	return api.NoContent{}, err
 }

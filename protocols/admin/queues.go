@@ -139,8 +139,18 @@ func previewQueueDeletion(c *caller, req *api.ObjectPath) (*api.QueueDeletion, e
 		Messages:     unsettled(&q),
 		Consumers:    int(q.Stats.ConsumerCount),
 	}
-	if deletes.Bindings && t.Kind == kernel.Plain {
-		d.Bindings = len(c.bindingsTo(t.Tenant, t.Name)) - 1 // without the implicit binding from the default exchange
+	tenant, ok := c.s.broker.View.Tenant(t.Tenant)
+	if !ok || !deletes.Bindings || t.Kind != kernel.Plain {
+		return &d, nil
+	}
+
+	bindings := tenant.Table().BindingsOf(t.Name)
+	d.Bindings = len(bindings)
+	if !deletes.Topic {
+		for _, b := range bindings {
+			d.UnboundFrom = append(d.UnboundFrom, b.Exchange)
+		}
+		d.UnboundFrom = slices.Compact(d.UnboundFrom)
 	}
 	return &d, nil
 }

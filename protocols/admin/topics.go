@@ -25,7 +25,7 @@ func (c *caller) describeTopic(t *status.Topic) api.Topic {
 		Auto:        t.Auto,
 		Groups:      t.Groups,
 		Replicas:    c.placement(t.Location, t.Stats != nil),
-		Retention:   definitions.RetentionMillis(t.Config.Cleanup(t.Retention)),
+		Retention:   definitions.RetentionMillis(t.Config.Cleanup(c.s.broker.View.RetentionLimits(t.Topic))),
 		Compacted:   t.Config.Compacts(),
 		Migrating:   t.Migrating(),
 		SharedNames: describeNames(t.Topic),

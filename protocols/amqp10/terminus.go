@@ -28,7 +28,7 @@ var (
 			"use a temporary queue or an exchange")
 )
 
-// hasQueue reports whether a publish to the default exchange has something to reach under that name.
+// hasQueue reports whether a mandatory publish to the default exchange has something to reach under that name.
 func (c *conn) hasQueue(name string) bool {
 	if _, isMQTT := kernel.TopicOfReplyKey(name); isMQTT {
 		return true
@@ -36,8 +36,8 @@ func (c *conn) hasQueue(name string) bool {
 	if kernel.IsReply(name) {
 		return c.client.HasReplyAddress(name)
 	}
-	_, ok := c.client.Tenant().Table().Topic(kernel.Plain, name)
-	return ok
+	topic, ok := c.client.Tenant().Table().Topic(kernel.Plain, name)
+	return ok && topic.TakesMandatory()
 }
 
 func (c *conn) errNoQueue(name string) *wire.Error {
@@ -53,8 +53,8 @@ func (c *conn) declareIfMissing(a address) error {
 	}
 	topic, exists := c.client.Tenant().Table().Topic(kernel.Plain, a.Key)
 	isProvisional := exists && !topic.ExpiresAt.IsZero()
-	adopts := isProvisional && c.client.May(kernel.Configure, topology.KindQueue, a.Key)
-	if c.hasQueue(a.Key) && !adopts {
+	staysProvisional := isProvisional && !c.client.May(kernel.Configure, topology.KindQueue, a.Key)
+	if c.hasQueue(a.Key) || staysProvisional {
 		return nil
 	}
 

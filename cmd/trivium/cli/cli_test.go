@@ -207,6 +207,9 @@ func TestRequests(t *testing.T) {
 			answer = "{}" // a report
 		}
 		got, _, err := run(t, 200, answer, `{"queues":[]}`, strings.Fields(line)...)
+		if strings.HasPrefix(line, "queue delete ") && len(got) > 0 {
+			got = got[1:] // without the preview
+		}
 		if err != nil || len(got) != 1 {
 			t.Errorf("%s: got requests %v, error %v; want one request and no error", line, got, err)
 			continue

@@ -31,10 +31,30 @@ func (a *app) rewindGroup() *cobra.Command {
 			if at, ok := parseTime(args[1], time.Now()); ok && !isOffset(args[1]) {
 				body.To = api.TextOrNumber(at)
 			}
-			return c.change(api.RewindGroup.Call(api.RewindRequest{ObjectPath: a.object(args[0]), Body: body}))
+
+			resp, err := c.send(api.RewindGroup.Call(api.RewindRequest{ObjectPath: a.object(args[0]), Body: body}))
+			if err != nil {
+				return err
+			}
+			defer resp.Body.Close()
+
+			restored, _ := strconv.ParseInt(resp.Header.Get(api.RewoundHeader), 10, 64)
+			fmt.Fprintf(a.out, "The rewind brings back %s.\n", recordCount(restored))
+			if resp.Header.Get(api.GroupKindHeader) == "kafka" {
+				fmt.Fprintln(a.out, "Give the consumers auto.offset.reset=earliest, "+
+					"or they skip to the end if retention passes this position before they read it.")
+			}
+			return nil
 		})
 	cmd.Flags().StringVar(&topic, "topic", "", "move a Kafka consumer group in this topic only (default: all its topics)")
 	return cmd
+}
+
+func recordCount(n int64) string {
+	if n == 1 {
+		return "1 record"
+	}
+	return fmt.Sprintf("%d records", n)
 }
 
 // isOffset reports whether text is a whole number. 0 is also a valid duration.

@@ -63,17 +63,36 @@ func (a *app) deleteQueue() *cobra.Command {
 	var unused, empty bool
 	cmd := a.verb("delete NAME", "Delete a queue, and its topic unless that is in use as a topic", 1, 1,
 		func(c *client, args []string) error {
-			return c.change(api.DeleteQueue.Call(api.DeleteQueueRequest{
+			// A failed preview must not prevent the deletion, which reports its own errors.
+			var preview api.QueueDeletion
+			previewErr := c.do(api.PreviewQueueDeletion.Call(a.object(args[0])), &preview)
+
+			err := c.change(api.DeleteQueue.Call(api.DeleteQueueRequest{
 				ObjectPath: a.object(args[0]),
 				IfUnused:   unused,
 				IfEmpty:    empty,
 			}))
+			if err == nil && previewErr == nil && !preview.DeletesTopic {
+				a.printRemainingTopic(&preview)
+			}
+			return err
 		})
 
 	cmd.Flags().BoolVar(&unused, "if-unused", false, "delete only if the queue has no consumers")
 	cmd.Flags().BoolVar(&empty, "if-empty", false,
 		"delete only if the queue has no messages; unacknowledged ones of a classic queue do not count")
 	return cmd
+}
+
+// printRemainingTopic says what a deleted queue has left behind.
+func (a *app) printRemainingTopic(d *api.QueueDeletion) {
+	fmt.Fprintf(a.out, "The topic '%s' stays, with a history of %s.\n", d.Topic, recordCount(d.LogMessages))
+	if len(d.UnboundFrom) == 0 {
+		fmt.Fprintln(a.out, "Any bindings that it has stay too, and go on feeding it.")
+		return
+	}
+	fmt.Fprintf(a.out, "Its bindings are deleted, so it is no longer fed by %s. "+
+		"To feed it without a queue, run `trivium topic create` and bind it again.\n", strings.Join(d.UnboundFrom, ", "))
 }
 
 func (a *app) purgeQueue() *cobra.Command {

@@ -243,6 +243,8 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	a.admin.Must(t, "POST", "/api/bindings/"+a.name+"/e/later/q/clicks", `{"routing_key":"click.#"}`)
 	a.admin.Must(t, "PUT", "/api/policies/"+a.name+"/replay",
 		`{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
+	a.admin.Must(t, "PUT", "/api/operator-policies/"+a.name+"/replay",
+		`{"pattern":"^y","definition":{"retention-age":0,"max-length":7}}`)
 	exported := a.admin.Must(t, "GET", "/api/definitions", "")
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(exported), &want))
@@ -252,7 +254,8 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 		len(bindings) != 1 || len(want["bindings"].([]any)) != 0 {
 		t.Errorf("export = %s, want two topics with their settings, one topic binding and no other binding", exported)
 	}
-	if strings.Contains(fmt.Sprint(want["policies"]), "retention-age") || strings.Contains(exported, `"password_hash":"$2`) {
+	if strings.Contains(fmt.Sprint(want["policies"], want["parameters"]), "retention-age") ||
+		strings.Contains(exported, `"password_hash":"$2`) {
 		t.Errorf("RabbitMQ would reject the policies or users of %s", exported)
 	}
 

@@ -65,8 +65,9 @@ func TestGroupRewind(t *testing.T) {
 	for _, c := range []struct{ to, want string }{
 		{"7", "m7 m8 m9"}, {mark.UTC().Format(time.RFC3339Nano), "m5 m6 m7 m8 m9"}, {"start", all}, {"end", ""}, {"9", "m9"},
 	} {
-		if out := rewound(t, b, "jobs", c.to); !strings.HasSuffix(out, "exit 0\n") {
-			t.Errorf("rewind to %s: %s", c.to, out)
+		count := fmt.Sprintf("brings back %d record", len(strings.Fields(c.want)))
+		if out := rewound(t, b, "jobs", c.to); !strings.HasSuffix(out, "exit 0\n") || !strings.Contains(out, count) {
+			t.Errorf("rewind to %s: got %q, want success and %q", c.to, out, count)
 		}
 		if got := takeAll(t, b, "jobs"); got != c.want {
 			t.Errorf("after a rewind to %s: %s", c.to, got)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -200,7 +201,7 @@ func (c *Client) bindingSource(ch *change, b *kernel.Binding) (*kernel.Exchange,
 	}
 
 	t, ok := ch.state.Topic(tenant, kernel.Plain, b.Queue)
-	if !ok {
+	if !ok || metacache.OnlyHistory(ch.state, t) {
 		return nil, NoQueue(tenant, b.Queue)
 	}
 	return x, c.checkOwner(t)

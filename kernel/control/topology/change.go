@@ -43,8 +43,9 @@ type change struct {
 	state    *catalog.State // tx.State with the operations added so far
 	changes  []catalog.Op   // their effects
 	created  []*kernel.Topic
-	reserved int64 // bytes charged until the command is committed
-	unknown  error // set if the change depends on a permission that is not known
+	unbound  []string // topics with a Kafka group that lose their bindings
+	reserved int64    // bytes charged until the command is committed
+	unknown  error    // set if the change depends on a permission that is not known
 }
 
 // update runs fn, possibly several times, and commits its operations. It returns once every node with a lease has
@@ -64,7 +65,7 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 	}
 	defer release()
 
-	return s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+	revision, err = s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
 		release()
 		ch = change{s: s, ctx: ctx, tx: tx, tenant: tenant, state: tx.State}
 		tx.RLock(tenant.Name())
@@ -83,6 +84,10 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		}
 		return ch.reserve()
 	})
+	if err == nil {
+		ch.logUnbound()
+	}
+	return revision, err
 }
 
 // reserve charges the tenant for what the change adds, so that concurrent changes see it. A deletion

@@ -57,7 +57,7 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 				return nil, err
 			}
 
-			next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
+			next := withKeptHistory(t) // a configured topic must not vanish with its last subscriber
 			next.DefaultPlacement = t.DefaultPlacement && !choosesPlacement
 			next.Configure(config)
 			if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
@@ -72,8 +72,7 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 // CodeAccessRefused, CodeNotFound, CodeInvalid.
 func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 	return c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
-		next := keptAsLog(t)
-		next.Log = true
+		next := c.s.asCreated(t)
 		if retentionMs != nil {
 			config, err := t.Config.With([]kernel.ConfigChange{{
 				Name:  kernel.RetentionMs,

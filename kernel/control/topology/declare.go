@@ -227,7 +227,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 		return err
 	}
-	if t.Log { // the declaration may change its retention and limit its length
+	if t.KeepsHistory() { // the declaration may change its retention and limit its length
 		if err := c.Enforce(c.Rights().UnlessQueueDenied(kernel.OpAlterConfigs, t.Name)); err != nil {
 			return err
 		}
@@ -261,7 +261,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 		next.Retention = *q.Retention
 	}
 
-	if t.Log {
+	if t.KeepsHistory() {
 		next.Retention = policy.LongerRetention(next.Retention, t.Retention)
 	}
 	ch.add(catalog.PutTopic{Topic: next})

@@ -19,13 +19,17 @@ import (
 //   - A topic that was created or configured as a topic, or that a Kafka consumer group reads,
 //     stays until it is deleted as a topic.
 //   - Any other topic stays until its last share group is deleted.
+//
+// The bindings stay only if the topic was created as a topic, so that reading a queue never changes routing.
 
-// keptForKafka reports whether a topic must outlive its share groups. It may wait for the group
-// coordinator. If that does not answer, the result is true, because a deletion cannot be undone.
+// keptForKafka reports whether a topic must outlive its share groups. It may wait, as hasConsumerGroup does.
 func (s *Service) keptForKafka(ctx context.Context, t *kernel.Topic) bool {
-	if t.Log || len(t.Config) > 0 {
-		return true
-	}
+	return t.KeepsHistory() || len(t.Config) > 0 || s.hasConsumerGroup(ctx, t)
+}
+
+// hasConsumerGroup reports whether a Kafka consumer group reads a topic that was not created as one. It may wait for
+// the group coordinator. If that does not answer, the result is true, because a deletion cannot be undone.
+func (s *Service) hasConsumerGroup(ctx context.Context, t *kernel.Topic) bool {
 	if !t.Fetched {
 		return false
 	}
@@ -51,11 +55,15 @@ type Deletion struct {
 func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAddress) Deletion {
 	state := s.view.State()
 	g, ok := findGroup(state, addr)
-	if !ok || (!g.topic.Auto && !g.isOwnQueue()) || s.keptForKafka(ctx, g.topic) {
+	if !ok || g.topic.Log {
 		return Deletion{}
 	}
+
 	last := state.ShareGroupCount(g.Topic) == 1
-	return Deletion{Topic: last, Bindings: last || g.isOwnQueue()}
+	return Deletion{
+		Topic:    last && (g.topic.Auto || g.isOwnQueue()) && !s.keptForKafka(ctx, g.topic),
+		Bindings: last || g.isOwnQueue(),
+	}
 }
 
 // isOwnQueue reports whether g is a topic's own group, unless a Kafka share consumer created it.
@@ -63,40 +71,65 @@ func (g shareGroup) isOwnQueue() bool {
 	return g.Address.IsOwn() && !metacache.CreatedByKafka(g.ShareGroup)
 }
 
-// dropQueue deletes a share group that may be a queue. The bindings stay only with a permanent
-// topic, whose Kafka consumers depend on them.
+// dropQueue deletes a share group that may be a queue.
 func (ch *change) dropQueue(g shareGroup) {
 	if !g.isOwnQueue() {
 		ch.dropGroup(g)
 		return
 	}
 
-	next := *g.topic
-	next.Log = ch.s.keptForKafka(ch.ctx, g.topic)
-	if !next.Log && ch.state.ShareGroupCount(next.ID) == 1 {
-		ch.add(catalog.DropTopic{ID: next.ID})
+	stays := ch.s.keptForKafka(ch.ctx, g.topic)
+	if !stays && ch.state.ShareGroupCount(g.Topic) == 1 {
+		ch.add(catalog.DropTopic{ID: g.Topic})
 		return
 	}
 
-	next.Auto = !next.Log
+	next := *g.topic
+	next.Kept = stays && !next.Log
+	next.Auto = !stays
 	next.Queue = nil
 	next.QueueDeleted = true
 	next.ExpiresAt = time.Time{}
-	next.Retention = ch.retentionWithoutQueue(g, next.Log)
-	ops := []catalog.Op{catalog.PutTopic{Topic: next}, catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group}}
-	if !next.Log {
-		ch.state.BindingsTo(next.Tenant, next.Name, false, func(b *catalog.Binding) {
-			ops = append(ops, catalog.DropBinding{Binding: *b})
-		})
-	}
-	ch.add(ops...)
+	next.Retention = ch.retentionWithoutQueue(g, stays)
+	ch.add(catalog.PutTopic{Topic: next}, catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group})
+	ch.unbindHistory(g.Topic)
 }
 
-// retentionWithoutQueue returns the retention of a topic that outlives its queue g. log is the
-// topic's new kernel.Topic.Log.
-func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention {
+// unbindHistory deletes the bindings of a topic if only its history is left; see metacache.OnlyHistory.
+func (ch *change) unbindHistory(id kernel.TopicID) {
+	t, ok := ch.state.TopicByID(id)
+	if !ok || t.Kind != kernel.Plain || !metacache.OnlyHistory(ch.state, t) {
+		return
+	}
+
+	var ops []catalog.Op
+	ch.state.BindingsTo(t.Tenant, t.Name, false, func(b *catalog.Binding) {
+		ops = append(ops, catalog.DropBinding{Binding: *b})
+	})
+	if len(ops) == 0 {
+		return
+	}
+
+	ch.add(ops...)
+	if ch.state.AnyShareGroup(id, metacache.CreatedByKafka) || ch.s.hasConsumerGroup(ch.ctx, t) {
+		ch.unbound = append(ch.unbound, t.Name)
+	}
+}
+
+// logUnbound logs the topics whose Kafka groups the committed change has cut off from their exchanges.
+func (ch *change) logUnbound() {
+	for _, name := range ch.unbound {
+		ch.s.cfg.Logger.Warn().Str("vhost", ch.tenant.Name()).Str("topic", name).
+			Msg("deleted a queue with its bindings, so the Kafka groups of its topic get no more messages from exchanges; " +
+				"to feed the topic without a queue, run `trivium topic create` and bind it again")
+	}
+}
+
+// retentionWithoutQueue returns the retention of a topic that outlives its queue g. stays says that the topic also
+// outlives its other share groups.
+func (ch *change) retentionWithoutQueue(g shareGroup, stays bool) kernel.Retention {
 	t := g.topic
-	if (t.Log && !t.Retention.Evictable) || t.Config.Has(kernel.RetentionMs) {
+	if (t.KeepsHistory() && !t.Retention.Evictable) || t.Config.Has(kernel.RetentionMs) {
 		return t.Retention
 	}
 
@@ -105,8 +138,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 
 	// A queue's retention applies only to settled records, so it can be short. Kafka readers do not keep records from
 	// being deleted, so with that retention they would lose their backlog.
-	kafkaReads := log
-	ch.state.ShareGroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
+	kafkaReads := stays || ch.state.AnyShareGroup(t.ID, metacache.CreatedByKafka)
 	if kafkaReads && offeredAsLog(t) && (r.Evictable || r.Delete) {
 		return policy.LongerRetention(r, kernel.RetainWeek)
 	}
@@ -117,6 +149,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 func (ch *change) dropGroup(g shareGroup) {
 	ch.add(catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group})
 	ch.dropIfUnread(g.Topic)
+	ch.unbindHistory(g.Topic)
 }
 
 // unread reports whether t is an automatic topic without share groups.
@@ -133,7 +166,8 @@ func (ch *change) dropIfUnread(id kernel.TopicID) {
 	}
 	ch.lock(lockTopic, t.Name)
 	if ch.s.keptForKafka(ch.ctx, t) {
-		ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
+		ch.add(catalog.PutTopic{Topic: withKeptHistory(t)})
+		ch.unbindHistory(id)
 	} else {
 		ch.add(catalog.DropTopic{ID: id})
 	}

@@ -233,10 +233,10 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 					return
 				}
 
-				permanent := topicNamed(t, c, "q").Log
+				created := use.before != nil
 				if got := c.Tenant().Table().
-					HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: "q", Key: "key"}); got != permanent {
-					t.Errorf("the binding exists: %v, want %v", got, permanent)
+					HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: "q", Key: "key"}); got != created {
+					t.Errorf("the binding exists: %v, want %v", got, created)
 				}
 				if got := brokertest.DeclareQueue(t, c, spec).Ready; got != 0 {
 					t.Errorf("the redeclared queue has %d messages, want 0", got)
@@ -304,5 +304,23 @@ func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
 		wait.Equal(t, "the discarded messages are counted", 4, func() uint64 {
 			return b.Node.Discards.Count(kernel.DiscardDeleted)
 		})
+	})
+}
+
+func TestUnbindingATopicWithAKafkaGroupIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log warnings
+		b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Logger = zerolog.New(&log) })
+		c := brokertest.Connect(t, b)
+
+		for name, read := range map[string]func(*testing.T, *broker.Conn, string){"consumer": commitTo, "share": openKafkaShareGroup} {
+			brokertest.DeclareQueue(t, c, expiring(name, minute))
+			brokertest.Bind(t, c, "amq.direct", name, "key")
+			read(t, c, name)
+
+			brokertest.Pass(2 * time.Minute)
+
+			log.await(t, `"topic":"`+name+`","message":"deleted a queue with its bindings`)
+		}
 	})
 }

@@ -130,9 +130,7 @@ func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic
 	}
 
 	if !t.Log {
-		next := keptAsLog(t)
-		next.Log = true
-		ch.add(catalog.PutTopic{Topic: next})
+		ch.add(catalog.PutTopic{Topic: c.s.asCreated(t)})
 	}
 	return t, nil
 }

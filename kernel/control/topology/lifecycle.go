@@ -32,22 +32,35 @@ func endsWithClients(q *kernel.Queue) bool { return q.Exclusive || (!q.Durable &
 // keptForReaders reports whether a topic was created or configured as a topic, or has had readers other than its queue.
 // A non-durable queue may still be declared on such a topic, but the topic stays durable for those readers.
 func keptForReaders(t *kernel.Topic) bool {
-	return t.Log || t.QueueDeleted || t.Fetched || len(t.Config) > 0
+	return t.KeepsHistory() || t.QueueDeleted || t.Fetched || len(t.Config) > 0
 }
 
 // IsTemporary reports whether a topic is deleted automatically: either with its last reader, or because it is
 // provisional and is not declared in time.
 func IsTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero() }
 
-// keptAsLog returns a copy of t with the lifetime and retention that it would have if a Kafka
+// withKeptHistory returns a copy of t with the lifetime and retention that it would have if a Kafka
 // client had created it.
-func keptAsLog(t *kernel.Topic) kernel.Topic {
+func withKeptHistory(t *kernel.Topic) kernel.Topic {
 	next := *t
 	if IsTemporary(t) {
-		next.Log = true
+		next.Kept = true
 		next.Auto = false
 		next.ExpiresAt = time.Time{}
 		next.Retention = policy.LongerRetention(next.Retention, kernel.RetainWeek)
+	}
+	return next
+}
+
+// asCreated returns a copy of t that counts as created as a topic.
+func (s *Service) asCreated(t *kernel.Topic) kernel.Topic {
+	next := withKeptHistory(t)
+	next.Log, next.Kept = true, false
+
+	// An operator policy stops applying, which must not delete the history that it has kept.
+	before, after := s.view.RetentionLimits(t), s.view.RetentionLimits(&next)
+	if policy.LongerRetention(after, before) != after {
+		next.Retention = policy.LongerRetention(next.Retention, before)
 	}
 	return next
 }
@@ -241,7 +254,12 @@ func (c *Client) KeepAsLog(name string) error {
 		if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 			return err
 		}
-		ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
+
+		next := withKeptHistory(t)
+		if !t.QueueDeleted { // the producer would have created the topic if it had come first
+			next = c.s.asCreated(t)
+		}
+		ch.add(catalog.PutTopic{Topic: next})
 		return nil
 	})
 }

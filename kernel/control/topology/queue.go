@@ -269,17 +269,21 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 
 // RewindGroup moves a queue's position in all partitions, backward or forward. Earlier
 // records count as settled and later ones are redelivered. Consumers stay, but acks of
-// in-flight deliveries are ignored. It needs read and configure permission. Errors:
-// CodeNotFound, CodeAccessRefused, CodeInvalid.
-func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position) error {
+// in-flight deliveries are ignored. It returns how many settled offsets it brings back. It needs
+// read and configure permission. Errors: CodeNotFound, CodeAccessRefused, CodeInvalid.
+func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position) (restored int64, err error) {
 	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
-		return kernel.Errorf(kernel.CodeInvalid, "position", "",
+		return 0, kernel.Errorf(kernel.CodeInvalid, "position", "",
 			"the position must be start, end, or a non-negative offset or time")
 	}
-	return c.withQueue(name, func(ctx context.Context, g shareGroup) error {
+
+	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
 		if err := c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(g.Address)); err != nil {
 			return err
 		}
-		return c.s.ops(g).Rewind(ctx, to)
+		n, err := c.s.ops(g).Rewind(ctx, to)
+		restored += n
+		return err
 	})
+	return restored, err
 }

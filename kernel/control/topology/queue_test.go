@@ -576,7 +576,7 @@ func TestRewind(t *testing.T) {
 	consumer.Settle(kernel.Accept, 0, 0, 4) // the others stay in flight
 	move := func(c *broker.Conn, kind kernel.PositionKind, value int64) {
 		t.Helper()
-		if err := c.RewindGroup(brokertest.Soon(t), "q", kernel.Position{Kind: kind, Value: value}); err != nil {
+		if _, err := c.RewindGroup(brokertest.Soon(t), "q", kernel.Position{Kind: kind, Value: value}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -610,8 +610,10 @@ func TestRewind(t *testing.T) {
 	if info := brokertest.DeclareQueue(t, c, spec); info.Ready != 0 {
 		t.Fatalf("lookup of a future time: %+v", info)
 	}
-	brokertest.WantCode(t, c.RewindGroup(brokertest.Soon(t), "none", kernel.Position{Kind: kernel.AtStart}), kernel.CodeNotFound)
-	brokertest.WantCode(t, c.RewindGroup(brokertest.Soon(t), "q", kernel.Position{}), kernel.CodeInvalid)
+	_, missing := c.RewindGroup(brokertest.Soon(t), "none", kernel.Position{Kind: kernel.AtStart})
+	brokertest.WantCode(t, missing, kernel.CodeNotFound)
+	_, invalid := c.RewindGroup(brokertest.Soon(t), "q", kernel.Position{})
+	brokertest.WantCode(t, invalid, kernel.CodeInvalid)
 }
 
 // TestDeleteIfEmptyLosesNothing checks that a publish confirmed during an if-empty delete

@@ -100,7 +100,7 @@ func (c *Client) checkShareGroup(
 // decideKafkaGroup decides about a share group that a Kafka client names.
 func (c *Client) decideKafkaGroup(s *catalog.State, use access.GroupUse, addr kernel.ShareGroupAddress) access.Decision {
 	t, ok := s.Topic(addr.Tenant, kernel.Plain, addr.Topic)
-	isQueue := addr.IsOwn() && (!ok || t.Queue != nil || !t.Log)
+	isQueue := addr.IsOwn() && (!ok || t.Queue != nil || !t.KeepsHistory())
 	return c.Checker().KafkaGroup(use, addr, isQueue)
 }
 

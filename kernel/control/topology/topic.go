@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -71,8 +72,11 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 
 	var exists bool
 	err = c.change(func(ch *change) error {
-		_, exists = ch.topic(spec.Name)
+		t, exists = ch.topic(spec.Name)
 		if exists {
+			if c.operator && metacache.OnlyHistory(ch.state, t) { // the imported definitions may go on to bind it
+				ch.add(catalog.PutTopic{Topic: c.s.asCreated(t)})
+			}
 			ch.receiveMQTTForCreator(c, spec.Name)
 			return nil
 		}

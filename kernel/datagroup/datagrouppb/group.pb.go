@@ -708,6 +708,50 @@ func (x *RewindRequest) GetIfUnused() bool {
 	return false
 }
 
+type RewindResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Restored      int64                  `protobuf:"varint,1,opt,name=restored,proto3" json:"restored,omitempty"` // the settled offsets that became unsettled
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RewindResponse) Reset() {
+	*x = RewindResponse{}
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RewindResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RewindResponse) ProtoMessage() {}
+
+func (x *RewindResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RewindResponse.ProtoReflect.Descriptor instead.
+func (*RewindResponse) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RewindResponse) GetRestored() int64 {
+	if x != nil {
+		return x.Restored
+	}
+	return 0
+}
+
 type ProgressResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partitions    []*Progress            `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
@@ -717,7 +761,7 @@ type ProgressResponse struct {
 
 func (x *ProgressResponse) Reset() {
 	*x = ProgressResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +773,7 @@ func (x *ProgressResponse) String() string {
 func (*ProgressResponse) ProtoMessage() {}
 
 func (x *ProgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +786,7 @@ func (x *ProgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressResponse.ProtoReflect.Descriptor instead.
 func (*ProgressResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ProgressResponse) GetPartitions() []*Progress {
@@ -767,7 +811,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +823,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +836,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Progress) GetPartition() int32 {
@@ -849,7 +893,7 @@ type RecordsRequest struct {
 
 func (x *RecordsRequest) Reset() {
 	*x = RecordsRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +905,7 @@ func (x *RecordsRequest) String() string {
 func (*RecordsRequest) ProtoMessage() {}
 
 func (x *RecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +918,7 @@ func (x *RecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordsRequest.ProtoReflect.Descriptor instead.
 func (*RecordsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecordsRequest) GetGroup() *ShareGroup {
@@ -907,7 +951,7 @@ type StatesResponse struct {
 
 func (x *StatesResponse) Reset() {
 	*x = StatesResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +963,7 @@ func (x *StatesResponse) String() string {
 func (*StatesResponse) ProtoMessage() {}
 
 func (x *StatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +976,7 @@ func (x *StatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatesResponse.ProtoReflect.Descriptor instead.
 func (*StatesResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StatesResponse) GetStates() []string {
@@ -951,7 +995,7 @@ type AvailableResponse struct {
 
 func (x *AvailableResponse) Reset() {
 	*x = AvailableResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +1007,7 @@ func (x *AvailableResponse) String() string {
 func (*AvailableResponse) ProtoMessage() {}
 
 func (x *AvailableResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +1020,7 @@ func (x *AvailableResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailableResponse.ProtoReflect.Descriptor instead.
 func (*AvailableResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AvailableResponse) GetAvailable() []bool {
@@ -997,7 +1041,7 @@ type DeleteRecordsRequest struct {
 
 func (x *DeleteRecordsRequest) Reset() {
 	*x = DeleteRecordsRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1053,7 @@ func (x *DeleteRecordsRequest) String() string {
 func (*DeleteRecordsRequest) ProtoMessage() {}
 
 func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1066,7 @@ func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteRecordsRequest) GetPartition() *TopicPartition {
@@ -1055,7 +1099,7 @@ type DeleteRecordsResponse struct {
 
 func (x *DeleteRecordsResponse) Reset() {
 	*x = DeleteRecordsResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1111,7 @@ func (x *DeleteRecordsResponse) String() string {
 func (*DeleteRecordsResponse) ProtoMessage() {}
 
 func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1124,7 @@ func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeleteRecordsResponse) GetStart() int64 {
@@ -1106,7 +1150,7 @@ type CopyRequest struct {
 
 func (x *CopyRequest) Reset() {
 	*x = CopyRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1162,7 @@ func (x *CopyRequest) String() string {
 func (*CopyRequest) ProtoMessage() {}
 
 func (x *CopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1175,7 @@ func (x *CopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRequest.ProtoReflect.Descriptor instead.
 func (*CopyRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CopyRequest) GetPartition() *TopicPartition {
@@ -1196,7 +1240,7 @@ type CopyResponse struct {
 
 func (x *CopyResponse) Reset() {
 	*x = CopyResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1252,7 @@ func (x *CopyResponse) String() string {
 func (*CopyResponse) ProtoMessage() {}
 
 func (x *CopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1265,7 @@ func (x *CopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResponse.ProtoReflect.Descriptor instead.
 func (*CopyResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CopyResponse) GetStart() int64 {
@@ -1264,7 +1308,7 @@ type CheckCapacityRequest struct {
 
 func (x *CheckCapacityRequest) Reset() {
 	*x = CheckCapacityRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1320,7 @@ func (x *CheckCapacityRequest) String() string {
 func (*CheckCapacityRequest) ProtoMessage() {}
 
 func (x *CheckCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1333,7 @@ func (x *CheckCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckCapacityRequest.ProtoReflect.Descriptor instead.
 func (*CheckCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CheckCapacityRequest) GetPartitions() []*TopicPartition {
@@ -1332,7 +1376,7 @@ type MatchInboxRequest struct {
 
 func (x *MatchInboxRequest) Reset() {
 	*x = MatchInboxRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1388,7 @@ func (x *MatchInboxRequest) String() string {
 func (*MatchInboxRequest) ProtoMessage() {}
 
 func (x *MatchInboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1401,7 @@ func (x *MatchInboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchInboxRequest.ProtoReflect.Descriptor instead.
 func (*MatchInboxRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MatchInboxRequest) GetTopic() []byte {
@@ -1397,7 +1441,7 @@ type MatchInboxResponse struct {
 
 func (x *MatchInboxResponse) Reset() {
 	*x = MatchInboxResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1453,7 @@ func (x *MatchInboxResponse) String() string {
 func (*MatchInboxResponse) ProtoMessage() {}
 
 func (x *MatchInboxResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1466,7 @@ func (x *MatchInboxResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchInboxResponse.ProtoReflect.Descriptor instead.
 func (*MatchInboxResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MatchInboxResponse) GetMatched() bool {
@@ -1442,7 +1486,7 @@ type OffsetsRequest struct {
 
 func (x *OffsetsRequest) Reset() {
 	*x = OffsetsRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1498,7 @@ func (x *OffsetsRequest) String() string {
 func (*OffsetsRequest) ProtoMessage() {}
 
 func (x *OffsetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1511,7 @@ func (x *OffsetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsRequest.ProtoReflect.Descriptor instead.
 func (*OffsetsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *OffsetsRequest) GetQueries() []*OffsetsRequest_Query {
@@ -1494,7 +1538,7 @@ type OffsetsResponse struct {
 
 func (x *OffsetsResponse) Reset() {
 	*x = OffsetsResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +1550,7 @@ func (x *OffsetsResponse) String() string {
 func (*OffsetsResponse) ProtoMessage() {}
 
 func (x *OffsetsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +1563,7 @@ func (x *OffsetsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsResponse.ProtoReflect.Descriptor instead.
 func (*OffsetsResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OffsetsResponse) GetAnswers() []*OffsetsResponse_Answer {
@@ -1550,7 +1594,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1606,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1619,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadRequest) GetParts() []*ReadRequest_Part {
@@ -1623,7 +1667,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +1679,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +1692,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadResponse) GetParts() []*ReadResponse_Part {
@@ -1681,7 +1725,7 @@ type WriteMarkersRequest struct {
 
 func (x *WriteMarkersRequest) Reset() {
 	*x = WriteMarkersRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1693,7 +1737,7 @@ func (x *WriteMarkersRequest) String() string {
 func (*WriteMarkersRequest) ProtoMessage() {}
 
 func (x *WriteMarkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1706,7 +1750,7 @@ func (x *WriteMarkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkersRequest.ProtoReflect.Descriptor instead.
 func (*WriteMarkersRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WriteMarkersRequest) GetPartitions() []*TopicPartition {
@@ -1775,7 +1819,7 @@ type DescribeProducersRequest struct {
 
 func (x *DescribeProducersRequest) Reset() {
 	*x = DescribeProducersRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1831,7 @@ func (x *DescribeProducersRequest) String() string {
 func (*DescribeProducersRequest) ProtoMessage() {}
 
 func (x *DescribeProducersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1844,7 @@ func (x *DescribeProducersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeProducersRequest.ProtoReflect.Descriptor instead.
 func (*DescribeProducersRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{29}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DescribeProducersRequest) GetPartitions() []*TopicPartition {
@@ -1826,7 +1870,7 @@ type DescribeProducersResponse struct {
 
 func (x *DescribeProducersResponse) Reset() {
 	*x = DescribeProducersResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1882,7 @@ func (x *DescribeProducersResponse) String() string {
 func (*DescribeProducersResponse) ProtoMessage() {}
 
 func (x *DescribeProducersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1895,7 @@ func (x *DescribeProducersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeProducersResponse.ProtoReflect.Descriptor instead.
 func (*DescribeProducersResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{30}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DescribeProducersResponse) GetPartitions() []*DescribeProducersResponse_Partition {
@@ -1879,7 +1923,7 @@ type Producer struct {
 
 func (x *Producer) Reset() {
 	*x = Producer{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +1935,7 @@ func (x *Producer) String() string {
 func (*Producer) ProtoMessage() {}
 
 func (x *Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +1948,7 @@ func (x *Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Producer.ProtoReflect.Descriptor instead.
 func (*Producer) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{31}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Producer) GetId() int64 {
@@ -1982,7 +2026,7 @@ type OffsetsRequest_Query struct {
 
 func (x *OffsetsRequest_Query) Reset() {
 	*x = OffsetsRequest_Query{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1994,7 +2038,7 @@ func (x *OffsetsRequest_Query) String() string {
 func (*OffsetsRequest_Query) ProtoMessage() {}
 
 func (x *OffsetsRequest_Query) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2007,7 +2051,7 @@ func (x *OffsetsRequest_Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsRequest_Query.ProtoReflect.Descriptor instead.
 func (*OffsetsRequest_Query) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25, 0}
 }
 
 func (x *OffsetsRequest_Query) GetPartition() *TopicPartition {
@@ -2049,7 +2093,7 @@ type OffsetsResponse_Answer struct {
 
 func (x *OffsetsResponse_Answer) Reset() {
 	*x = OffsetsResponse_Answer{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2105,7 @@ func (x *OffsetsResponse_Answer) String() string {
 func (*OffsetsResponse_Answer) ProtoMessage() {}
 
 func (x *OffsetsResponse_Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2118,7 @@ func (x *OffsetsResponse_Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsResponse_Answer.ProtoReflect.Descriptor instead.
 func (*OffsetsResponse_Answer) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *OffsetsResponse_Answer) GetOffset() int64 {
@@ -2109,7 +2153,7 @@ type ReadRequest_Part struct {
 
 func (x *ReadRequest_Part) Reset() {
 	*x = ReadRequest_Part{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2121,7 +2165,7 @@ func (x *ReadRequest_Part) String() string {
 func (*ReadRequest_Part) ProtoMessage() {}
 
 func (x *ReadRequest_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2134,7 +2178,7 @@ func (x *ReadRequest_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest_Part.ProtoReflect.Descriptor instead.
 func (*ReadRequest_Part) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *ReadRequest_Part) GetPartition() *TopicPartition {
@@ -2174,7 +2218,7 @@ type ReadResponse_Part struct {
 
 func (x *ReadResponse_Part) Reset() {
 	*x = ReadResponse_Part{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2230,7 @@ func (x *ReadResponse_Part) String() string {
 func (*ReadResponse_Part) ProtoMessage() {}
 
 func (x *ReadResponse_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,7 +2243,7 @@ func (x *ReadResponse_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse_Part.ProtoReflect.Descriptor instead.
 func (*ReadResponse_Part) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *ReadResponse_Part) GetNext() int64 {
@@ -2268,7 +2312,7 @@ type DescribeProducersResponse_Partition struct {
 
 func (x *DescribeProducersResponse_Partition) Reset() {
 	*x = DescribeProducersResponse_Partition{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2324,7 @@ func (x *DescribeProducersResponse_Partition) String() string {
 func (*DescribeProducersResponse_Partition) ProtoMessage() {}
 
 func (x *DescribeProducersResponse_Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2337,7 @@ func (x *DescribeProducersResponse_Partition) ProtoReflect() protoreflect.Messag
 
 // Deprecated: Use DescribeProducersResponse_Partition.ProtoReflect.Descriptor instead.
 func (*DescribeProducersResponse_Partition) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{30, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{31, 0}
 }
 
 func (x *DescribeProducersResponse_Partition) GetProducers() []*Producer {
@@ -2367,7 +2411,9 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x1a:\n" +
 	"\fOffsetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"O\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\",\n" +
+	"\x0eRewindResponse\x12\x1a\n" +
+	"\brestored\x18\x01 \x01(\x03R\brestored\"O\n" +
 	"\x10ProgressResponse\x12;\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1b.trivium.datagroup.ProgressR\n" +
@@ -2491,7 +2537,7 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x12transaction_offset\x18\x06 \x01(\x03R\x11transactionOffset\x12+\n" +
 	"\x11transaction_start\x18\a \x01(\x03R\x10transactionStart\x12-\n" +
 	"\x12transaction_number\x18\b \x01(\x04R\x11transactionNumber\x12)\n" +
-	"\x10transactional_id\x18\t \x01(\fR\x0ftransactionalId2\xc0\f\n" +
+	"\x10transactional_id\x18\t \x01(\fR\x0ftransactionalId2\xcc\f\n" +
 	"\x05Group\x12=\n" +
 	"\x04Sync\x12\x1e.trivium.datagroup.SyncRequest\x1a\x15.trivium.kernel.Empty\x12C\n" +
 	"\x05Count\x12\x1f.trivium.datagroup.CountRequest\x1a\x19.trivium.datagroup.Counts\x12e\n" +
@@ -2499,8 +2545,8 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x05Close\x12\x1f.trivium.datagroup.CloseRequest\x1a .trivium.datagroup.CloseResponse\x12B\n" +
 	"\n" +
 	"DeleteIdle\x12\x1d.trivium.datagroup.ShareGroup\x1a\x15.trivium.kernel.Empty\x12J\n" +
-	"\x05Purge\x12\x1f.trivium.datagroup.PurgeRequest\x1a .trivium.datagroup.PurgeResponse\x12A\n" +
-	"\x06Rewind\x12 .trivium.datagroup.RewindRequest\x1a\x15.trivium.kernel.Empty\x12N\n" +
+	"\x05Purge\x12\x1f.trivium.datagroup.PurgeRequest\x1a .trivium.datagroup.PurgeResponse\x12M\n" +
+	"\x06Rewind\x12 .trivium.datagroup.RewindRequest\x1a!.trivium.datagroup.RewindResponse\x12N\n" +
 	"\bProgress\x12\x1d.trivium.datagroup.ShareGroup\x1a#.trivium.datagroup.ProgressResponse\x12N\n" +
 	"\x06States\x12!.trivium.datagroup.RecordsRequest\x1a!.trivium.datagroup.StatesResponse\x12T\n" +
 	"\tAvailable\x12!.trivium.datagroup.RecordsRequest\x1a$.trivium.datagroup.AvailableResponse\x12D\n" +
@@ -2528,7 +2574,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP() []byte {
 	return file_kernel_datagroup_datagrouppb_group_proto_rawDescData
 }
 
-var file_kernel_datagroup_datagrouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_kernel_datagroup_datagrouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_kernel_datagroup_datagrouppb_group_proto_goTypes = []any{
 	(*ShareGroup)(nil),                          // 0: trivium.datagroup.ShareGroup
 	(*TopicPartition)(nil),                      // 1: trivium.datagroup.TopicPartition
@@ -2542,37 +2588,38 @@ var file_kernel_datagroup_datagrouppb_group_proto_goTypes = []any{
 	(*PurgeRequest)(nil),                        // 9: trivium.datagroup.PurgeRequest
 	(*PurgeResponse)(nil),                       // 10: trivium.datagroup.PurgeResponse
 	(*RewindRequest)(nil),                       // 11: trivium.datagroup.RewindRequest
-	(*ProgressResponse)(nil),                    // 12: trivium.datagroup.ProgressResponse
-	(*Progress)(nil),                            // 13: trivium.datagroup.Progress
-	(*RecordsRequest)(nil),                      // 14: trivium.datagroup.RecordsRequest
-	(*StatesResponse)(nil),                      // 15: trivium.datagroup.StatesResponse
-	(*AvailableResponse)(nil),                   // 16: trivium.datagroup.AvailableResponse
-	(*DeleteRecordsRequest)(nil),                // 17: trivium.datagroup.DeleteRecordsRequest
-	(*DeleteRecordsResponse)(nil),               // 18: trivium.datagroup.DeleteRecordsResponse
-	(*CopyRequest)(nil),                         // 19: trivium.datagroup.CopyRequest
-	(*CopyResponse)(nil),                        // 20: trivium.datagroup.CopyResponse
-	(*CheckCapacityRequest)(nil),                // 21: trivium.datagroup.CheckCapacityRequest
-	(*MatchInboxRequest)(nil),                   // 22: trivium.datagroup.MatchInboxRequest
-	(*MatchInboxResponse)(nil),                  // 23: trivium.datagroup.MatchInboxResponse
-	(*OffsetsRequest)(nil),                      // 24: trivium.datagroup.OffsetsRequest
-	(*OffsetsResponse)(nil),                     // 25: trivium.datagroup.OffsetsResponse
-	(*ReadRequest)(nil),                         // 26: trivium.datagroup.ReadRequest
-	(*ReadResponse)(nil),                        // 27: trivium.datagroup.ReadResponse
-	(*WriteMarkersRequest)(nil),                 // 28: trivium.datagroup.WriteMarkersRequest
-	(*DescribeProducersRequest)(nil),            // 29: trivium.datagroup.DescribeProducersRequest
-	(*DescribeProducersResponse)(nil),           // 30: trivium.datagroup.DescribeProducersResponse
-	(*Producer)(nil),                            // 31: trivium.datagroup.Producer
-	nil,                                         // 32: trivium.datagroup.PurgeRequest.BelowEntry
-	nil,                                         // 33: trivium.datagroup.RewindRequest.OffsetsEntry
-	(*OffsetsRequest_Query)(nil),                // 34: trivium.datagroup.OffsetsRequest.Query
-	(*OffsetsResponse_Answer)(nil),              // 35: trivium.datagroup.OffsetsResponse.Answer
-	(*ReadRequest_Part)(nil),                    // 36: trivium.datagroup.ReadRequest.Part
-	(*ReadResponse_Part)(nil),                   // 37: trivium.datagroup.ReadResponse.Part
-	(*DescribeProducersResponse_Partition)(nil), // 38: trivium.datagroup.DescribeProducersResponse.Partition
-	(*kernelpb.Position)(nil),                   // 39: trivium.kernel.Position
-	(*kernelpb.Record)(nil),                     // 40: trivium.kernel.Record
-	(*kernelpb.Error)(nil),                      // 41: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),                      // 42: trivium.kernel.Empty
+	(*RewindResponse)(nil),                      // 12: trivium.datagroup.RewindResponse
+	(*ProgressResponse)(nil),                    // 13: trivium.datagroup.ProgressResponse
+	(*Progress)(nil),                            // 14: trivium.datagroup.Progress
+	(*RecordsRequest)(nil),                      // 15: trivium.datagroup.RecordsRequest
+	(*StatesResponse)(nil),                      // 16: trivium.datagroup.StatesResponse
+	(*AvailableResponse)(nil),                   // 17: trivium.datagroup.AvailableResponse
+	(*DeleteRecordsRequest)(nil),                // 18: trivium.datagroup.DeleteRecordsRequest
+	(*DeleteRecordsResponse)(nil),               // 19: trivium.datagroup.DeleteRecordsResponse
+	(*CopyRequest)(nil),                         // 20: trivium.datagroup.CopyRequest
+	(*CopyResponse)(nil),                        // 21: trivium.datagroup.CopyResponse
+	(*CheckCapacityRequest)(nil),                // 22: trivium.datagroup.CheckCapacityRequest
+	(*MatchInboxRequest)(nil),                   // 23: trivium.datagroup.MatchInboxRequest
+	(*MatchInboxResponse)(nil),                  // 24: trivium.datagroup.MatchInboxResponse
+	(*OffsetsRequest)(nil),                      // 25: trivium.datagroup.OffsetsRequest
+	(*OffsetsResponse)(nil),                     // 26: trivium.datagroup.OffsetsResponse
+	(*ReadRequest)(nil),                         // 27: trivium.datagroup.ReadRequest
+	(*ReadResponse)(nil),                        // 28: trivium.datagroup.ReadResponse
+	(*WriteMarkersRequest)(nil),                 // 29: trivium.datagroup.WriteMarkersRequest
+	(*DescribeProducersRequest)(nil),            // 30: trivium.datagroup.DescribeProducersRequest
+	(*DescribeProducersResponse)(nil),           // 31: trivium.datagroup.DescribeProducersResponse
+	(*Producer)(nil),                            // 32: trivium.datagroup.Producer
+	nil,                                         // 33: trivium.datagroup.PurgeRequest.BelowEntry
+	nil,                                         // 34: trivium.datagroup.RewindRequest.OffsetsEntry
+	(*OffsetsRequest_Query)(nil),                // 35: trivium.datagroup.OffsetsRequest.Query
+	(*OffsetsResponse_Answer)(nil),              // 36: trivium.datagroup.OffsetsResponse.Answer
+	(*ReadRequest_Part)(nil),                    // 37: trivium.datagroup.ReadRequest.Part
+	(*ReadResponse_Part)(nil),                   // 38: trivium.datagroup.ReadResponse.Part
+	(*DescribeProducersResponse_Partition)(nil), // 39: trivium.datagroup.DescribeProducersResponse.Partition
+	(*kernelpb.Position)(nil),                   // 40: trivium.kernel.Position
+	(*kernelpb.Record)(nil),                     // 41: trivium.kernel.Record
+	(*kernelpb.Error)(nil),                      // 42: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),                      // 43: trivium.kernel.Empty
 }
 var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	0,  // 0: trivium.datagroup.CountRequest.group:type_name -> trivium.datagroup.ShareGroup
@@ -2580,29 +2627,29 @@ var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	0,  // 2: trivium.datagroup.CloseRequest.group:type_name -> trivium.datagroup.ShareGroup
 	4,  // 3: trivium.datagroup.CloseResponse.counts:type_name -> trivium.datagroup.Counts
 	0,  // 4: trivium.datagroup.PurgeRequest.group:type_name -> trivium.datagroup.ShareGroup
-	32, // 5: trivium.datagroup.PurgeRequest.below:type_name -> trivium.datagroup.PurgeRequest.BelowEntry
+	33, // 5: trivium.datagroup.PurgeRequest.below:type_name -> trivium.datagroup.PurgeRequest.BelowEntry
 	0,  // 6: trivium.datagroup.RewindRequest.group:type_name -> trivium.datagroup.ShareGroup
-	39, // 7: trivium.datagroup.RewindRequest.to:type_name -> trivium.kernel.Position
-	33, // 8: trivium.datagroup.RewindRequest.offsets:type_name -> trivium.datagroup.RewindRequest.OffsetsEntry
-	13, // 9: trivium.datagroup.ProgressResponse.partitions:type_name -> trivium.datagroup.Progress
+	40, // 7: trivium.datagroup.RewindRequest.to:type_name -> trivium.kernel.Position
+	34, // 8: trivium.datagroup.RewindRequest.offsets:type_name -> trivium.datagroup.RewindRequest.OffsetsEntry
+	14, // 9: trivium.datagroup.ProgressResponse.partitions:type_name -> trivium.datagroup.Progress
 	0,  // 10: trivium.datagroup.RecordsRequest.group:type_name -> trivium.datagroup.ShareGroup
 	1,  // 11: trivium.datagroup.DeleteRecordsRequest.partition:type_name -> trivium.datagroup.TopicPartition
 	1,  // 12: trivium.datagroup.CopyRequest.partition:type_name -> trivium.datagroup.TopicPartition
 	1,  // 13: trivium.datagroup.CheckCapacityRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	40, // 14: trivium.datagroup.CheckCapacityRequest.record:type_name -> trivium.kernel.Record
-	34, // 15: trivium.datagroup.OffsetsRequest.queries:type_name -> trivium.datagroup.OffsetsRequest.Query
-	35, // 16: trivium.datagroup.OffsetsResponse.answers:type_name -> trivium.datagroup.OffsetsResponse.Answer
-	36, // 17: trivium.datagroup.ReadRequest.parts:type_name -> trivium.datagroup.ReadRequest.Part
-	37, // 18: trivium.datagroup.ReadResponse.parts:type_name -> trivium.datagroup.ReadResponse.Part
+	41, // 14: trivium.datagroup.CheckCapacityRequest.record:type_name -> trivium.kernel.Record
+	35, // 15: trivium.datagroup.OffsetsRequest.queries:type_name -> trivium.datagroup.OffsetsRequest.Query
+	36, // 16: trivium.datagroup.OffsetsResponse.answers:type_name -> trivium.datagroup.OffsetsResponse.Answer
+	37, // 17: trivium.datagroup.ReadRequest.parts:type_name -> trivium.datagroup.ReadRequest.Part
+	38, // 18: trivium.datagroup.ReadResponse.parts:type_name -> trivium.datagroup.ReadResponse.Part
 	1,  // 19: trivium.datagroup.WriteMarkersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
 	1,  // 20: trivium.datagroup.DescribeProducersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	38, // 21: trivium.datagroup.DescribeProducersResponse.partitions:type_name -> trivium.datagroup.DescribeProducersResponse.Partition
+	39, // 21: trivium.datagroup.DescribeProducersResponse.partitions:type_name -> trivium.datagroup.DescribeProducersResponse.Partition
 	1,  // 22: trivium.datagroup.OffsetsRequest.Query.partition:type_name -> trivium.datagroup.TopicPartition
-	41, // 23: trivium.datagroup.OffsetsResponse.Answer.error:type_name -> trivium.kernel.Error
+	42, // 23: trivium.datagroup.OffsetsResponse.Answer.error:type_name -> trivium.kernel.Error
 	1,  // 24: trivium.datagroup.ReadRequest.Part.partition:type_name -> trivium.datagroup.TopicPartition
-	41, // 25: trivium.datagroup.ReadResponse.Part.error:type_name -> trivium.kernel.Error
-	31, // 26: trivium.datagroup.DescribeProducersResponse.Partition.producers:type_name -> trivium.datagroup.Producer
-	41, // 27: trivium.datagroup.DescribeProducersResponse.Partition.error:type_name -> trivium.kernel.Error
+	42, // 25: trivium.datagroup.ReadResponse.Part.error:type_name -> trivium.kernel.Error
+	32, // 26: trivium.datagroup.DescribeProducersResponse.Partition.producers:type_name -> trivium.datagroup.Producer
+	42, // 27: trivium.datagroup.DescribeProducersResponse.Partition.error:type_name -> trivium.kernel.Error
 	2,  // 28: trivium.datagroup.Group.Sync:input_type -> trivium.datagroup.SyncRequest
 	3,  // 29: trivium.datagroup.Group.Count:input_type -> trivium.datagroup.CountRequest
 	5,  // 30: trivium.datagroup.Group.CountConsumers:input_type -> trivium.datagroup.CountConsumersRequest
@@ -2611,38 +2658,38 @@ var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	9,  // 33: trivium.datagroup.Group.Purge:input_type -> trivium.datagroup.PurgeRequest
 	11, // 34: trivium.datagroup.Group.Rewind:input_type -> trivium.datagroup.RewindRequest
 	0,  // 35: trivium.datagroup.Group.Progress:input_type -> trivium.datagroup.ShareGroup
-	14, // 36: trivium.datagroup.Group.States:input_type -> trivium.datagroup.RecordsRequest
-	14, // 37: trivium.datagroup.Group.Available:input_type -> trivium.datagroup.RecordsRequest
-	14, // 38: trivium.datagroup.Group.Withdraw:input_type -> trivium.datagroup.RecordsRequest
-	17, // 39: trivium.datagroup.Group.DeleteRecords:input_type -> trivium.datagroup.DeleteRecordsRequest
-	19, // 40: trivium.datagroup.Group.Copy:input_type -> trivium.datagroup.CopyRequest
-	21, // 41: trivium.datagroup.Group.CheckCapacity:input_type -> trivium.datagroup.CheckCapacityRequest
-	22, // 42: trivium.datagroup.Group.MatchInbox:input_type -> trivium.datagroup.MatchInboxRequest
-	24, // 43: trivium.datagroup.Group.Offsets:input_type -> trivium.datagroup.OffsetsRequest
-	26, // 44: trivium.datagroup.Group.Read:input_type -> trivium.datagroup.ReadRequest
-	26, // 45: trivium.datagroup.Group.Await:input_type -> trivium.datagroup.ReadRequest
-	28, // 46: trivium.datagroup.Group.WriteMarkers:input_type -> trivium.datagroup.WriteMarkersRequest
-	29, // 47: trivium.datagroup.Group.DescribeProducers:input_type -> trivium.datagroup.DescribeProducersRequest
-	42, // 48: trivium.datagroup.Group.Sync:output_type -> trivium.kernel.Empty
+	15, // 36: trivium.datagroup.Group.States:input_type -> trivium.datagroup.RecordsRequest
+	15, // 37: trivium.datagroup.Group.Available:input_type -> trivium.datagroup.RecordsRequest
+	15, // 38: trivium.datagroup.Group.Withdraw:input_type -> trivium.datagroup.RecordsRequest
+	18, // 39: trivium.datagroup.Group.DeleteRecords:input_type -> trivium.datagroup.DeleteRecordsRequest
+	20, // 40: trivium.datagroup.Group.Copy:input_type -> trivium.datagroup.CopyRequest
+	22, // 41: trivium.datagroup.Group.CheckCapacity:input_type -> trivium.datagroup.CheckCapacityRequest
+	23, // 42: trivium.datagroup.Group.MatchInbox:input_type -> trivium.datagroup.MatchInboxRequest
+	25, // 43: trivium.datagroup.Group.Offsets:input_type -> trivium.datagroup.OffsetsRequest
+	27, // 44: trivium.datagroup.Group.Read:input_type -> trivium.datagroup.ReadRequest
+	27, // 45: trivium.datagroup.Group.Await:input_type -> trivium.datagroup.ReadRequest
+	29, // 46: trivium.datagroup.Group.WriteMarkers:input_type -> trivium.datagroup.WriteMarkersRequest
+	30, // 47: trivium.datagroup.Group.DescribeProducers:input_type -> trivium.datagroup.DescribeProducersRequest
+	43, // 48: trivium.datagroup.Group.Sync:output_type -> trivium.kernel.Empty
 	4,  // 49: trivium.datagroup.Group.Count:output_type -> trivium.datagroup.Counts
 	6,  // 50: trivium.datagroup.Group.CountConsumers:output_type -> trivium.datagroup.CountConsumersResponse
 	8,  // 51: trivium.datagroup.Group.Close:output_type -> trivium.datagroup.CloseResponse
-	42, // 52: trivium.datagroup.Group.DeleteIdle:output_type -> trivium.kernel.Empty
+	43, // 52: trivium.datagroup.Group.DeleteIdle:output_type -> trivium.kernel.Empty
 	10, // 53: trivium.datagroup.Group.Purge:output_type -> trivium.datagroup.PurgeResponse
-	42, // 54: trivium.datagroup.Group.Rewind:output_type -> trivium.kernel.Empty
-	12, // 55: trivium.datagroup.Group.Progress:output_type -> trivium.datagroup.ProgressResponse
-	15, // 56: trivium.datagroup.Group.States:output_type -> trivium.datagroup.StatesResponse
-	16, // 57: trivium.datagroup.Group.Available:output_type -> trivium.datagroup.AvailableResponse
-	42, // 58: trivium.datagroup.Group.Withdraw:output_type -> trivium.kernel.Empty
-	18, // 59: trivium.datagroup.Group.DeleteRecords:output_type -> trivium.datagroup.DeleteRecordsResponse
-	20, // 60: trivium.datagroup.Group.Copy:output_type -> trivium.datagroup.CopyResponse
-	42, // 61: trivium.datagroup.Group.CheckCapacity:output_type -> trivium.kernel.Empty
-	23, // 62: trivium.datagroup.Group.MatchInbox:output_type -> trivium.datagroup.MatchInboxResponse
-	25, // 63: trivium.datagroup.Group.Offsets:output_type -> trivium.datagroup.OffsetsResponse
-	27, // 64: trivium.datagroup.Group.Read:output_type -> trivium.datagroup.ReadResponse
-	42, // 65: trivium.datagroup.Group.Await:output_type -> trivium.kernel.Empty
-	42, // 66: trivium.datagroup.Group.WriteMarkers:output_type -> trivium.kernel.Empty
-	30, // 67: trivium.datagroup.Group.DescribeProducers:output_type -> trivium.datagroup.DescribeProducersResponse
+	12, // 54: trivium.datagroup.Group.Rewind:output_type -> trivium.datagroup.RewindResponse
+	13, // 55: trivium.datagroup.Group.Progress:output_type -> trivium.datagroup.ProgressResponse
+	16, // 56: trivium.datagroup.Group.States:output_type -> trivium.datagroup.StatesResponse
+	17, // 57: trivium.datagroup.Group.Available:output_type -> trivium.datagroup.AvailableResponse
+	43, // 58: trivium.datagroup.Group.Withdraw:output_type -> trivium.kernel.Empty
+	19, // 59: trivium.datagroup.Group.DeleteRecords:output_type -> trivium.datagroup.DeleteRecordsResponse
+	21, // 60: trivium.datagroup.Group.Copy:output_type -> trivium.datagroup.CopyResponse
+	43, // 61: trivium.datagroup.Group.CheckCapacity:output_type -> trivium.kernel.Empty
+	24, // 62: trivium.datagroup.Group.MatchInbox:output_type -> trivium.datagroup.MatchInboxResponse
+	26, // 63: trivium.datagroup.Group.Offsets:output_type -> trivium.datagroup.OffsetsResponse
+	28, // 64: trivium.datagroup.Group.Read:output_type -> trivium.datagroup.ReadResponse
+	43, // 65: trivium.datagroup.Group.Await:output_type -> trivium.kernel.Empty
+	43, // 66: trivium.datagroup.Group.WriteMarkers:output_type -> trivium.kernel.Empty
+	31, // 67: trivium.datagroup.Group.DescribeProducers:output_type -> trivium.datagroup.DescribeProducersResponse
 	48, // [48:68] is the sub-list for method output_type
 	28, // [28:48] is the sub-list for method input_type
 	28, // [28:28] is the sub-list for extension type_name
@@ -2661,7 +2708,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_datagrouppb_group_proto_rawDesc), len(file_kernel_datagroup_datagrouppb_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

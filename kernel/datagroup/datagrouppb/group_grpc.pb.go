@@ -73,7 +73,7 @@ type GroupClient interface {
 	// Purge discards the ready records below the given offsets, and counts them as discarded.
 	Purge(ctx context.Context, in *PurgeRequest, opts ...grpc.CallOption) (*PurgeResponse, error)
 	// Rewind moves a share group backward or forward.
-	Rewind(ctx context.Context, in *RewindRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
+	Rewind(ctx context.Context, in *RewindRequest, opts ...grpc.CallOption) (*RewindResponse, error)
 	// Progress returns a share group's position in each partition.
 	Progress(ctx context.Context, in *ShareGroup, opts ...grpc.CallOption) (*ProgressResponse, error)
 	// States returns the delivery states of records in a share group.
@@ -177,9 +177,9 @@ func (c *groupClient) Purge(ctx context.Context, in *PurgeRequest, opts ...grpc.
 	return out, nil
 }
 
-func (c *groupClient) Rewind(ctx context.Context, in *RewindRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+func (c *groupClient) Rewind(ctx context.Context, in *RewindRequest, opts ...grpc.CallOption) (*RewindResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(kernelpb.Empty)
+	out := new(RewindResponse)
 	err := c.cc.Invoke(ctx, Group_Rewind_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -346,7 +346,7 @@ type GroupServer interface {
 	// Purge discards the ready records below the given offsets, and counts them as discarded.
 	Purge(context.Context, *PurgeRequest) (*PurgeResponse, error)
 	// Rewind moves a share group backward or forward.
-	Rewind(context.Context, *RewindRequest) (*kernelpb.Empty, error)
+	Rewind(context.Context, *RewindRequest) (*RewindResponse, error)
 	// Progress returns a share group's position in each partition.
 	Progress(context.Context, *ShareGroup) (*ProgressResponse, error)
 	// States returns the delivery states of records in a share group.
@@ -407,7 +407,7 @@ func (UnimplementedGroupServer) DeleteIdle(context.Context, *ShareGroup) (*kerne
 func (UnimplementedGroupServer) Purge(context.Context, *PurgeRequest) (*PurgeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Purge not implemented")
 }
-func (UnimplementedGroupServer) Rewind(context.Context, *RewindRequest) (*kernelpb.Empty, error) {
+func (UnimplementedGroupServer) Rewind(context.Context, *RewindRequest) (*RewindResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Rewind not implemented")
 }
 func (UnimplementedGroupServer) Progress(context.Context, *ShareGroup) (*ProgressResponse, error) {

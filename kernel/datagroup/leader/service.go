@@ -142,7 +142,7 @@ func (s service) Purge(ctx context.Context, req *datagrouppb.PurgeRequest) (*dat
 	return &datagrouppb.PurgeResponse{Purged: n}, err
 }
 
-func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*kernelpb.Empty, error) {
+func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*datagrouppb.RewindResponse, error) {
 	l := s.l
 	g, err := s.group(ctx, req.Group)
 	if err == nil {
@@ -155,14 +155,17 @@ func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*k
 	consumers := g.active + g.joining
 	defer l.beginClosingAndUnlock(g)() // no consumer joins between the check and the rewind
 
+	res := &datagrouppb.RewindResponse{}
 	switch {
 	case req.IfUnused && consumers > 0:
 		return nil, kernel.Errorf(kernel.CodePrecondition, "group", g.addr.Group, "share group '%s' has %d consumers",
 			g.addr, consumers)
 	case req.To != nil:
-		return empty(l.store.Rewind(ctx, g.id, req.To.Kernel()))
+		res.Restored, err = l.store.Rewind(ctx, g.id, req.To.Kernel())
+	default:
+		res.Restored, err = l.store.RewindPartitions(ctx, g.id, req.Offsets)
 	}
-	return empty(l.store.RewindPartitions(ctx, g.id, req.Offsets))
+	return res, err
 }
 
 func (s service) Progress(ctx context.Context, ref *datagrouppb.ShareGroup) (*datagrouppb.ProgressResponse, error) {

@@ -13,40 +13,44 @@ import (
 
 // Rewind durably moves a group in every partition. Earlier records become settled, later
 // ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
-// deliveries are ignored. Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
-func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) error {
+// deliveries are ignored. It returns how many settled offsets become unsettled.
+// Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
+func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) (restored int64, err error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
-		return fsm.ShareGroupNotFound(id)
+		return 0, fsm.ShareGroupNotFound(id)
 	}
 	offsets, err := rep.positions(sg.topic, to)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	return rep.seek(ctx, sg, offsets)
 }
 
 // RewindPartitions is like Rewind, but moves the group only in the given partitions. Offsets are clamped to the bounds
 // of the log.
-func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) error {
+func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) (restored int64, err error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
-		return fsm.ShareGroupNotFound(id)
+		return 0, fsm.ShareGroupNotFound(id)
 	}
 	return rep.seek(ctx, sg, offsets)
 }
 
-func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]int64) error {
+func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]int64) (restored int64, err error) {
 	s := sg.topic.shard
 	var want []uint64
 	var moved <-chan fsm.CommandResult
-	err := error(errStopped)
-	s.call(func() { want, moved, err = s.rewind(sg, offsets) })
+	err = errStopped
+	s.call(func() {
+		want, moved, err = s.rewind(sg, offsets)
+		restored = sg.settledFrom(offsets) // the seeks are not applied yet
+	})
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if _, err := result(ctx, moved); err != nil {
-		return err
+		return 0, err
 	}
 
 	err = errStopped
@@ -59,7 +63,20 @@ func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]
 			}
 		}
 	})
-	return err
+	return restored, err
+}
+
+// settledFrom counts the settled offsets that the log still has, from the given one of each partition on.
+func (sg *shareGroup) settledFrom(offsets map[int32]int64) (n int64) {
+	for _, w := range sg.windows {
+		from, ok := offsets[w.part.Index]
+		from = max(from, w.part.Log.Start(), w.part.trim.asked)
+		if ok && from < w.known {
+			unsettled := w.Unsettled(w.known) - w.Unsettled(from)
+			n += w.known - from - unsettled
+		}
+	}
+	return n
 }
 
 // positions resolves a position to an offset per partition. If the error wraps a log.PendingError,

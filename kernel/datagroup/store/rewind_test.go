@@ -32,7 +32,9 @@ func TestStaleAckAfterRewind(t *testing.T) {
 	}
 
 	want("before", 0, 4)
-	must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
+	if _, err := g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}); err != nil {
+		t.Fatal(err)
+	}
 	to.wait(t, 12)
 	want("moved", 0, 6)
 
@@ -51,7 +53,9 @@ func TestStaleAckAfterRewind(t *testing.T) {
 
 	// Three rewinds without acks leave two stale deliveries per record.
 	for i := range 3 {
-		must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
+		if _, err := g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}); err != nil {
+			t.Fatal(err)
+		}
 		to.wait(t, 18+6*i)
 	}
 

@@ -627,7 +627,7 @@ func TestGroupThatStartsAtATimeIsCreatedDuringAnOutage(t *testing.T) {
 	start := kernel.Position{Kind: kernel.AtTime, Value: numbered(segmentRecords + 10).Timestamp}
 	id := group(t, x.g, ShareGroupSpec{Address: kernel.QueueAddress("/", "late"), Topic: topicN(1), Start: start})
 
-	if err := x.g.Rewind(soon(t), id, start); kernel.CodeOf(err) != kernel.CodeUnavailable {
+	if _, err := x.g.Rewind(soon(t), id, start); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("a rewind gives %v, want CodeUnavailable", err)
 	}
 	if ready, _, _ := x.g.Count(id); ready != 2*segmentRecords {

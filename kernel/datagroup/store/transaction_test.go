@@ -451,7 +451,9 @@ func TestRandomTransactionsMatchModel(t *testing.T) {
 					t.Fatalf("seed %d: open transactions after a restart = %v, want %v", seed, after, before)
 				}
 			case action == 31:
-				must(t, g.Rewind(soon(t), q, kernel.Position{Kind: kernel.AtStart}))
+				if _, err := g.Rewind(soon(t), q, kernel.Position{Kind: kernel.AtStart}); err != nil {
+					t.Fatal(err)
+				}
 				consumed = 0
 			}
 

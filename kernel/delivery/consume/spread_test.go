@@ -276,7 +276,9 @@ func testPausePurgeRewind(t *testing.T, b *broker.Broker) {
 	}
 	q.wantCounts(0, 0, 1)
 
-	brokertest.Must(t, q.c.RewindGroup(brokertest.Soon(t), q.name, kernel.Position{Kind: kernel.AtOffset, Value: 1}))
+	if _, err := q.c.RewindGroup(brokertest.Soon(t), q.name, kernel.Position{Kind: kernel.AtOffset, Value: 1}); err != nil {
+		t.Fatal(err)
+	}
 	q.wantCounts(6, 0, 1)
 	brokertest.Must(t, q.c.PauseQueue(q.name, false))
 	q.wantCounts(0, 6, 1)

@@ -222,8 +222,8 @@ func (p *Publisher) toExchange(
 		p.sink.confirmed.Store(&p.counters.Confirmed)
 	}
 
-	// The route of the key is not enough if the message's content or further keys also decide.
-	if route.dynamic || len(opt.Keys) > 0 {
+	// The route of the key is not enough if the message's content, further keys or the mandatory flag also decide.
+	if route.dynamic || len(opt.Keys) > 0 || (opt.Mandatory && route.notMandatory) {
 		if err := p.client.AllowKeys(table, exchange, opt.Keys...); err != nil {
 			return 0, err
 		}

@@ -32,6 +32,7 @@ type resolvedRoute struct {
 	reliableLink bool                    // a confirm may have to wait for other nodes
 	dynamic      bool                    // it depends on the whole message, see Publisher.dynamic
 	noQueue      bool                    // to the default exchange, and no queue has that name
+	notMandatory bool                    // it has a topic that a mandatory publish must not reach
 	revision     uint64                  // of the table
 	err          error
 	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
@@ -223,6 +224,7 @@ func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange,
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.noQueue = noQueue
+	p.notMandatory = slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return !t.TakesMandatory() })
 	p.traffic = s.countersOf(c.Tenant().Name(), exchange)
 	return p
 }
@@ -343,6 +345,7 @@ func (d *dynamic) toExchange(
 	d.msg.Key = key
 	d.msg.More = opt.Keys
 	d.msg.Fields = opt.Fields
+	d.msg.Mandatory = opt.Mandatory
 	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
 	return d.resolve(table, exchange, key)
 }

@@ -1,13 +1,11 @@
 package metacache
 
 import (
-	"math"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
-	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -136,54 +134,4 @@ func (t *Tenant) IgnoresLengthLimit(topic *kernel.Topic, g *catalog.ShareGroup) 
 func undeclaredLimits(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) kernel.Limits {
 	q := &kernel.Queue{Durable: true, Arguments: g.Arguments}
 	return policies.For(GroupSubject(t, g)).Limits(q)
-}
-
-// Retention returns a topic's effective retention, including its cleanup policy and
-// timestamp type.
-func (v *View) Retention(t *kernel.Topic) kernel.Retention {
-	r := t.Config.Cleanup(v.RetentionLimits(t))
-	r.LogAppendTime = t.Config.UsesLogAppendTime()
-	if t.Migrating() { // the start follows that of the source, whose consumers may still need the records
-		r.Delete, r.Age, r.Bytes = false, 0, 0
-	}
-	if t.Migrating() && r.Compaction.Enabled { // old timestamps would cause one flush after the other
-		r.Compaction.FlushAge, r.Compaction.FlushBytes = math.MaxInt64, math.MaxInt64
-	}
-	return r
-}
-
-// RetentionLimits returns a topic's age and size limits, including policies if it is a queue.
-func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
-	kind := kernel.Classic
-	own := t.Retention
-	age := false
-	bytes := false
-	switch {
-	case t.Queue != nil:
-		args := t.Queue.Arguments
-		if a := queuesettings.Find(args, queuesettings.DedupWindow); a != nil {
-			ms, _ := a.Value.(int64)
-			own.Dedup = policy.Window(ms)
-		}
-		kind = t.Queue.Type
-		age = queuesettings.Find(args, queuesettings.Retention) != nil ||
-			t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
-		bytes = queuesettings.Find(args, queuesettings.RetentionBytes) != nil ||
-			t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
-	case t.ExpiresAt.IsZero():
-		return t.Retention
-	}
-
-	if t.Kind != kernel.Plain {
-		return own
-	}
-	effective := v.policies(t.Tenant).For(TopicSubject(t))
-	r := effective.Retention(own, age, bytes)
-	if kind == kernel.Stream {
-		r = effective.StreamRetention(r)
-	}
-	if t.Log {
-		return policy.LongerRetention(r, own)
-	}
-	return r
 }

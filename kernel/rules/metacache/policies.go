@@ -36,7 +36,10 @@ func TopicSubject(t *kernel.Topic) policy.Subject {
 	if t.Queue != nil {
 		subject.Type = t.Queue.Type
 	}
-	if t.Queue != nil || !t.ExpiresAt.IsZero() {
+
+	// A provisional queue that a reader has made permanent still has the default retention of a queue.
+	wasProvisional := t.Retention.Evictable && !t.Auto && !t.KeepsHistory()
+	if t.Queue != nil || !t.ExpiresAt.IsZero() || wasProvisional {
 		subject.Kind = policy.Queue
 	}
 	return subject
@@ -63,7 +66,7 @@ func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.ShareGroup) polic
 // ActingKeys returns the entries of a share group's policies that have an effect on it. effective is the result
 // of QueuePolicies.
 func (t *Tenant) ActingKeys(topic *kernel.Topic, g *catalog.ShareGroup, effective policy.Effective) []kernel.Argument {
-	acting := effective.Acting(GroupSubject(topic, g))
+	acting := restrictOperatorRetention(effective, topic).Acting(GroupSubject(topic, g))
 	if !t.IgnoresLengthLimit(topic, g) {
 		return acting
 	}

@@ -18,7 +18,7 @@ type update struct {
 	tenants       map[string]*Tenant
 	tenantsCopied bool
 	drafts        map[*Tenant]*draft
-	checked       map[kernel.TopicID]bool // by updateSubscribed
+	checked       map[kernel.TopicID]bool // by updateTopicFlags
 	access        bool                    // users, tenants or permissions changed
 }
 
@@ -103,14 +103,14 @@ func (u *update) apply(op catalog.Op) {
 		u.dropTopic(op.ID)
 	case catalog.PutShareGroup:
 		u.updateRoute(op.Group.Topic, op.Group.Address.Group)
-		u.updateSubscribed(op.Group.Topic)
+		u.updateTopicFlags(op.Group.Topic)
 	case catalog.DropShareGroup:
 		u.updateRoute(op.Topic, op.Group)
-		u.updateSubscribed(op.Topic)
+		u.updateTopicFlags(op.Topic)
 	case catalog.PutHolder:
-		u.updateSubscribed(op.Topic)
+		u.updateTopicFlags(op.Topic)
 	case catalog.DropHolder:
-		u.updateSubscribed(op.Topic)
+		u.updateTopicFlags(op.Topic)
 	}
 }
 
@@ -158,9 +158,10 @@ func (u *update) putTopic(id kernel.TopicID) {
 	if t, ok := u.after.TopicByID(id); ok {
 		d := u.draft(t.Tenant)
 		d.table = d.table.PutTopic(&routing.Topic{
-			Topic:      t,
-			Created:    u.after.TopicCreated(id),
-			Subscribed: subscribed(u.after, t),
+			Topic:       t,
+			Created:     u.after.TopicCreated(id),
+			Subscribed:  subscribed(u.after, t),
+			OnlyHistory: OnlyHistory(u.after, t),
 		})
 	}
 }
@@ -173,9 +174,9 @@ func (u *update) dropTopic(id kernel.TopicID) {
 	}
 }
 
-// updateSubscribed replaces a topic only if its Subscribed flag changed, because a new table
+// updateTopicFlags replaces a topic only if a flag that depends on its share groups has changed, because a new table
 // invalidates the publishers' cached routes.
-func (u *update) updateSubscribed(id kernel.TopicID) {
+func (u *update) updateTopicFlags(id kernel.TopicID) {
 	t, ok := u.after.TopicByID(id)
 	if !ok || t.Kind != kernel.Plain || u.checked[id] {
 		return
@@ -184,7 +185,8 @@ func (u *update) updateSubscribed(id kernel.TopicID) {
 		u.checked = make(map[kernel.TopicID]bool)
 	}
 	u.checked[id] = true // the result depends only on u.after, and may take a walk of all its groups
-	if current, ok := u.draft(t.Tenant).table.TopicByID(id); ok && current.Subscribed != subscribed(u.after, t) {
+	current, ok := u.draft(t.Tenant).table.TopicByID(id)
+	if ok && (current.Subscribed != subscribed(u.after, t) || current.OnlyHistory != OnlyHistory(u.after, t)) {
 		u.putTopic(id)
 	}
 }
@@ -195,6 +197,19 @@ func subscribed(s *catalog.State, t *kernel.Topic) bool {
 	return t.Kind == kernel.Plain && s.AnyShareGroup(t.ID, func(g *catalog.ShareGroup) bool {
 		return (g.Auto && Declaration(t, g) == nil) || s.Holders(t.ID, g.Address.Group) > 0
 	})
+}
+
+// OnlyHistory reports whether a topic has outlived its queue, or all the subscriptions that it was made for, and was
+// not created as a topic. A Kafka share group with the queue's name only reads, so it does not bring the queue back.
+func OnlyHistory(s *catalog.State, t *kernel.Topic) bool {
+	if t.Log {
+		return false
+	}
+	if t.QueueDeleted {
+		own, ok := s.ShareGroup(t.ID, t.Name)
+		return !ok || CreatedByKafka(own)
+	}
+	return t.Kept && s.ShareGroupCount(t.ID) == 0
 }
 
 // updateRoute updates the index of topic routes for a share group that changed.

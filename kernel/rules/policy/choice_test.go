@@ -73,7 +73,7 @@ func TestQueuePassesOverAPolicyWithAnUnsuitableKey(t *testing.T) {
 
 func TestPolicyWithAKeyThatRabbitMQLacksSuitsEveryQueue(t *testing.T) {
 	for _, key := range []string{
-		"retention-age", "retention-bytes", "deduplication-window", "order-by", "data-group",
+		"order-by", "data-group",
 		"delayed-retry-type", "delayed-retry-min", "delayed-retry-max", "delayed-retry-multiplier",
 	} {
 		set := twoPolicies(false, define(key, 1, "delivery-limit", 3, "ha-mode", "all"))
@@ -82,6 +82,16 @@ func TestPolicyWithAKeyThatRabbitMQLacksSuitsEveryQueue(t *testing.T) {
 			if got := set.Choose(Subject{Kind: Queue, Type: queueType}, false); got.Name != "first" {
 				t.Errorf("policy of a %s queue with the key %s: got %s, want first", queueType, key, got.Name)
 			}
+		}
+	}
+}
+
+func TestKeyOfTheLogPutsNoOtherKeyIntoEffect(t *testing.T) {
+	for _, key := range []string{"retention-age", "retention-bytes", "deduplication-window"} {
+		set := twoPolicies(false, define(key, 1, "delivery-limit", 3, "max-length", 10))
+
+		if got := set.Choose(Subject{Kind: Queue, Type: kernel.Classic}, false); got.Name == "first" {
+			t.Errorf("policy of a classic queue with the key %s: got first, want it passed over", key)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -16,8 +17,27 @@ func (e Effective) Limits(q *kernel.Queue) kernel.Limits {
 	return queuesettings.Limits(q, e.Definition(), author)
 }
 
+// WithoutOperatorKeys returns e as if its operator policy lacked the keys.
+func (e Effective) WithoutOperatorKeys(keys ...string) Effective {
+	isRemoved := func(a kernel.Argument) bool { return slices.Contains(keys, a.Name) }
+	if e.Operator != nil && slices.ContainsFunc(e.Operator.Definition, isRemoved) {
+		e.Operator = new(*e.Operator)
+		e.Operator.Definition = slices.DeleteFunc(slices.Clone(e.Operator.Definition), isRemoved)
+	}
+	return e
+}
+
+// value returns a setting of the policy, or else of the operator policy.
+func (e Effective) value(key string) (any, bool) {
+	if v, ok := Value(e.Policy, key); ok {
+		return v, true
+	}
+	return Value(e.Operator, key)
+}
+
 // Retention merges the policies into own, the retention that the topic has without them. age and bytes report which
-// values the declaration set explicitly. The smaller explicit value wins, also for the deduplication window.
+// values the declaration set explicitly. The smaller explicit value wins, also for the deduplication window. The caller
+// removes the keys of the operator policy that must not apply.
 func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Retention {
 	if v, ok := Value(e.Policy, queuesettings.DedupWindow); ok {
 		if ms, _ := v.(int64); own.Dedup == 0 || queuesettings.Milliseconds(ms) < own.Dedup {
@@ -25,7 +45,7 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 		}
 	}
 
-	if v, ok := Value(e.Policy, queuesettings.RetentionAge); ok {
+	if v, ok := e.value(queuesettings.RetentionAge); ok {
 		if ms, _ := v.(int64); ms == 0 {
 			return kernel.Retention{Delete: true, Dedup: own.Dedup}
 		} else if d := queuesettings.Milliseconds(ms); !age || (!own.Delete && (own.Age == 0 || d < own.Age)) {
@@ -38,7 +58,7 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 		}
 	}
 
-	if v, ok := Value(e.Policy, queuesettings.RetentionBytes); ok && !own.Delete {
+	if v, ok := e.value(queuesettings.RetentionBytes); ok && !own.Delete {
 		if n, _ := v.(int64); !bytes || own.Bytes == 0 || n < own.Bytes {
 			own.Bytes, own.Evictable = n, false
 		}

@@ -39,10 +39,11 @@ var unsuitableKeys = map[kernel.QueueType][]string{
 }
 
 // UnsuitableKey returns the first key that makes queues of a type ignore the whole policy, or "". A definition with a
-// key that RabbitMQ lacks was not written for RabbitMQ, so that rule does not apply and it suits every type.
+// key that RabbitMQ lacks was not written for RabbitMQ, so that rule does not apply and it suits every type. The keys of
+// the log do not count, because adding one to a policy must not put its other keys into effect.
 func UnsuitableKey(definition []kernel.Argument, t kernel.QueueType) (key string) {
 	for _, a := range definition {
-		if s := byPolicyKey[a.Name]; s != nil && s.is(extension) {
+		if s := byPolicyKey[a.Name]; s != nil && s.is(extension) && !s.is(ofLog) {
 			return ""
 		}
 		if key == "" && slices.Contains(unsuitableKeys[t], a.Name) {

@@ -208,8 +208,8 @@ var table = []Setting{
 	},
 	{Name: "queue-master-locator", Type: text, flags: compared | byPolicy | hint},
 	{Name: DedupWindow, Type: ttl, flags: compared | byPolicy | ofLog | extension},
-	{Name: Retention, Type: retention, policyKey: RetentionAge, flags: compared | byPolicy | ofLog | extension},
-	{Name: RetentionBytes, Type: positive, flags: compared | byPolicy | ofLog | extension},
+	{Name: Retention, Type: retention, policyKey: RetentionAge, flags: compared | byPolicies | ofLog | extension},
+	{Name: RetentionBytes, Type: positive, flags: compared | byPolicies | ofLog | extension},
 	{Name: StartOffset, Type: position, flags: compared | extension},
 	{Name: DataGroup, Type: dataGroup, flags: byPolicy | extension},
 	{

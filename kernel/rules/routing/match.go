@@ -51,7 +51,9 @@ type Message struct {
 	Sender Sender        // nil: everything is allowed
 	System bool          // the broker publishes it; see kernel.IsSystem
 	// DeadLetter makes a delayed exchange hold the message even if an earlier delay has negated its kernel.HeaderDelay.
+	// A dead letter never reaches a topic with OnlyHistory by its name.
 	DeadLetter bool
+	Mandatory  bool // see Topic.TakesMandatory
 
 	name    string // MQTT topic name, if the message was published under one
 	scratch []kernel.Field
@@ -92,6 +94,11 @@ func (m *Message) topicName(i int) (name string, ok bool) {
 	}
 	key := m.key(i)
 	return kernel.NameOfKey(key), m.Sender == nil || (m.Sender.MayUseKey(key) && (i == 0 || m.Sender.MayUseKey(m.Key)))
+}
+
+// misses reports whether the message treats the topic that it names as a missing queue.
+func (m *Message) misses(t *Topic) bool {
+	return (m.Mandatory && !t.TakesMandatory()) || (m.DeadLetter && t.OnlyHistory)
 }
 
 // barred reports whether MQTT rules keep the message out of kernel.ExchangeTopic.
@@ -496,6 +503,7 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 		}
 
 		topic, ok := t.topics.Get(msg.key(i))
+		ok = ok && !msg.misses(topic)
 		if ok {
 			m.addTopic(topic)
 		}

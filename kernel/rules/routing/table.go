@@ -22,7 +22,13 @@ type Topic struct {
 	// Subscribed says that a subscription reads the topic, so that publishes to
 	// the exchange ExchangeTopic reach it by its name.
 	Subscribed bool
+	// OnlyHistory says that the topic has outlived its queue, and was not created as a topic. It has no bindings.
+	OnlyHistory bool
 }
+
+// TakesMandatory reports whether a mandatory publish reaches the topic by its name. A provisional queue and the history
+// of a deleted one count as missing, because no worker may ever get the message.
+func (t *Topic) TakesMandatory() bool { return !t.OnlyHistory && t.ExpiresAt.IsZero() }
 
 // Table is the routing table of one tenant. The methods that change it return
 // the changed table. Make one with New.

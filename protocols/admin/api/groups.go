@@ -55,6 +55,12 @@ var (
 	})
 )
 
+// Headers of the response to RewindGroup.
+const (
+	RewoundHeader   = "X-Rewound"    // the number of offsets that the group gets again
+	GroupKindHeader = "X-Group-Kind" // "kafka" for a Kafka consumer group, else absent
+)
+
 // RewindRequest moves a group to another position.
 type RewindRequest struct {
 	ObjectPath

@@ -191,6 +191,8 @@ type QueueDeletion struct {
 	LogMessages  int64  `json:"log_messages"` // in the topic, including acknowledged ones
 	Messages     int64  `json:"messages"`     // ready, delayed and unacknowledged
 	Consumers    int    `json:"consumers"`
+	// UnboundFrom names the exchanges that would stop feeding a topic that stays.
+	UnboundFrom []string `json:"unbound_from,omitempty"`
 }
 
 // QueuePoint is an element of GET /api/queues/{vhost}/{name}/history. Rates are messages per

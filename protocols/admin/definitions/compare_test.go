@@ -105,6 +105,7 @@ var otherValues = map[string]string{
 	"each_user":          `true`,
 	"component":          `"shovel"`,
 	"value":              `{"priority":3}`,
+	"operator":           `true`,
 	"pattern":            `"b"`,
 	"apply-to":           `"queues"`,
 	"definition":         `{"max-length":1}`,
@@ -331,3 +332,22 @@ func TestYAMLBecomesTheJSONThatItsAuthorMeans(t *testing.T) {
 }
 
 func manyAliases() string { return "\nb: [" + strings.Repeat("*a,", 100) + "]" }
+
+func TestOperatorPolicyWithRetentionIsAppliedInEveryForm(t *testing.T) {
+	const parameter = `parameters: [{vhost: /, component: operator_policy, name: cap, value: {pattern: a, definition: `
+	const own = `trivium_policies: [{vhost: /, operator: true, name: cap, pattern: a, definition: `
+	b := openCluster(t)
+
+	for _, text := range []string{
+		own + "{retention-age: 1}}]",
+		parameter + "{retention-age: 2}}}]",
+		parameter + "{retention-age: 3, max-length: 9}}}]",
+		parameter + "{max-length: 9}}}]\n" + own + "{retention-age: 4, max-length: 9}}]",
+	} {
+		applyText(t, b, text)
+
+		if got := b.Topology.Policies(); len(got) != 1 || !got[0].Operator {
+			t.Errorf("policies after applying %s: got %v, want one operator policy", text, got)
+		}
+	}
+}

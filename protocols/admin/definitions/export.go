@@ -263,6 +263,7 @@ type policyExport struct {
 	ApplyTo    string         `json:"apply-to"`
 	Definition map[string]any `json:"definition"`
 	Priority   int            `json:"priority"`
+	Operator   bool           `json:"operator,omitempty"`
 	Ownership
 }
 
@@ -287,6 +288,7 @@ func (e *exporter) policies(operator bool) (list []policyExport) {
 				ApplyTo:    string(p.ApplyTo),
 				Definition: fieldtable.ObjectOf(p.Definition),
 				Priority:   p.Priority,
+				Operator:   operator,
 				Ownership:  e.ownership(p.Author, false),
 			})
 		}
@@ -304,7 +306,7 @@ func (e *exporter) portablePolicies(add func(any)) {
 }
 
 func (e *exporter) ownPolicies(add func(any)) {
-	for _, p := range e.policies(false) {
+	for _, p := range slices.Concat(e.policies(false), e.policies(true)) {
 		if len(portableDefinition(p.Definition)) < len(p.Definition) {
 			add(p)
 		}
@@ -314,6 +316,11 @@ func (e *exporter) ownPolicies(add func(any)) {
 // parameters lists the operator policies, the limits of tenants and the shovels.
 func (e *exporter) parameters(add func(any)) {
 	for _, p := range e.policies(true) {
+		p.Definition = portableDefinition(p.Definition)
+		if len(p.Definition) == 0 {
+			continue
+		}
+
 		value := fields{"pattern": p.Pattern, "apply-to": p.ApplyTo, "definition": p.Definition, "priority": p.Priority}
 		add(struct {
 			Parameter

@@ -135,8 +135,9 @@ type bindingImport struct {
 }
 
 type policyImport struct {
-	Name  string `json:"name"`
-	VHost string `json:"vhost"`
+	Name     string `json:"name"`
+	VHost    string `json:"vhost"`
+	Operator Bool   `json:"operator"` // an export sets it only in trivium_policies
 	PolicySettings
 	Ownership
 }

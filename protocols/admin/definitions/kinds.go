@@ -81,8 +81,8 @@ var sectionReaders = []sectionReader{
 	readerOf("mqtt_permissions", readMQTTPermission),
 	readerOf("acls", readACLs),
 	readerOf("quotas", readQuotas),
-	readerOf("parameters", readParameter),
 	readerOf("trivium_policies", readPolicy),
+	readerOf("parameters", readParameter),
 	readerOf("policies", readPolicy),
 	readerOf("topics", readTopic),
 	readerOf("queues", readQueue),
@@ -183,10 +183,15 @@ func readParameter(e *entry, v *parameterImport) {
 	case ComponentOperatorPolicy:
 		var settings PolicySettings
 		_ = Decode(v.Value, &settings) // a Plan reports the error
+		given := e.nested("value", &settings)
+		if e.isPortableCopy(operatorPolicyKind, v.Name, given, &settings) {
+			return
+		}
+
 		o := e.add(operatorPolicyKind, v.Name)
 		delete(o.state, "value")
 		delete(o.state, "stopped")
-		maps.Copy(o.state, e.nested("value", &settings))
+		maps.Copy(o.state, given)
 		normalizePolicy(o, &settings)
 	case ComponentShovel:
 		o := e.add(shovelKind, v.Name)
@@ -204,16 +209,25 @@ func readParameter(e *entry, v *parameterImport) {
 }
 
 func readPolicy(e *entry, v *policyImport) {
-	own := e.d.byID[objectID{policyKind, e.vhost(), v.Name}]
+	k := policyKind
+	if v.Operator {
+		k = operatorPolicyKind
+	}
+	if !e.isPortableCopy(k, v.Name, e.given, &v.PolicySettings) {
+		normalizePolicy(e.add(k, v.Name), &v.PolicySettings)
+	}
+}
+
+// isPortableCopy reports whether a policy was already read from trivium_policies, so that the entry is its copy for
+// RabbitMQ. An edit of only this copy would have no effect, so any difference between the two is a problem.
+func (e *entry) isPortableCopy(k *kind, policy string, state fields, settings *PolicySettings) bool {
+	own := e.d.byID[objectID{k, e.vhost(), policy}]
 	if own == nil || own.section == e.section {
-		normalizePolicy(e.add(policyKind, v.Name), &v.PolicySettings)
-		return
+		return false
 	}
 
-	// The policy was already read from trivium_policies, and this is its copy for RabbitMQ. An edit of only this copy
-	// would have no effect, so report any difference between the two.
-	portable := &object{state: maps.Clone(e.given)}
-	normalizePolicy(portable, &v.PolicySettings)
+	portable := &object{state: maps.Clone(state)}
+	normalizePolicy(portable, settings)
 	for _, name := range []string{"pattern", "apply-to", "priority", "definition"} {
 		value, given := portable.state[name]
 		full := own.state[name]
@@ -221,13 +235,15 @@ func readPolicy(e *entry, v *policyImport) {
 			full, value = portableDefinition(definition), portableDefinition(asMap(value))
 		}
 		if given && !isSame(value, full) {
-			e.contradict(policyKind, v.Name, name+" differs from that in trivium_policies, which replaces this policy")
+			e.contradict(k, policy, name+" differs from that in trivium_policies, which replaces this policy")
 		}
 	}
+	return true
 }
 
 func normalizePolicy(o *object, settings *PolicySettings) {
 	delete(o.state, "by_rule")
+	delete(o.state, "operator")
 	if settings.ApplyTo == "" {
 		delete(o.state, "apply-to")
 	}
@@ -317,6 +333,7 @@ func (o *object) definition(state fields) fields {
 		value := maps.Clone(state)
 		maps.DeleteFunc(value, func(name string, _ any) bool { return slices.Contains(ownerFields, name) })
 		written["value"] = value
+		written["component"] = ComponentOperatorPolicy // an entry of trivium_policies has none
 	}
 	return written
 }

@@ -165,6 +165,10 @@ func newPlan(b *Cluster, f *File, exact bool) *Plan {
 	p.addMQTTPermissions(f)
 	p.addACLs(f)
 	for _, v := range f.Parameters {
+		replaces := func(own policyImport) bool { return bool(own.Operator) && own.VHost == v.VHost && own.Name == v.Name }
+		if v.Component == ComponentOperatorPolicy && slices.ContainsFunc(f.OwnPolicies, replaces) {
+			continue
+		}
 		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}
 
@@ -176,12 +180,14 @@ func newPlan(b *Cluster, f *File, exact bool) *Plan {
 	// for RabbitMQ. Only the full one is used.
 	own := map[objectKey]bool{}
 	for _, v := range f.OwnPolicies {
-		own[objectKey{v.VHost, v.Name}] = true
+		if !v.Operator {
+			own[objectKey{v.VHost, v.Name}] = true
+		}
 	}
 
 	portable := slices.DeleteFunc(f.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
 	for _, v := range slices.Concat(portable, f.OwnPolicies) {
-		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.PolicySettings, &v.Ownership))
+		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, bool(v.Operator), v.Name, v.PolicySettings, &v.Ownership))
 	}
 
 	for _, t := range f.Topics {

@@ -304,6 +304,9 @@ func hasPassword(u *kernel.User, spec *users.UserSpec) bool {
 
 // definition returns the fields that write the file's object. In an update, the cluster gives the omitted ones.
 func (c *Change) definition() fields {
+	if c.Action == Create && c.id.kind == operatorPolicyKind && c.want.section != operatorPolicyKind.section {
+		return c.want.definition(c.want.state)
+	}
 	if c.Action == Create {
 		return c.want.given
 	}

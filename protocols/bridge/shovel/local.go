@@ -218,7 +218,8 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 // from the source of m, so it is not created if m is nil.
 func (s *Service) declareTarget(ctx context.Context, c *topology.Client, e *Endpoint, m *Message) error {
 	if e.Queue != "" {
-		if _, _, err := s.queueFor(c, e.Queue); kernel.CodeOf(err) != kernel.CodeNotFound {
+		_, _, err := s.queueFor(c, e.Queue)
+		if kernel.CodeOf(cmp.Or(err, checkTakesMandatory(c, e.Queue))) != kernel.CodeNotFound {
 			return err
 		}
 		return s.declareQueue(ctx, c, e)
@@ -239,6 +240,14 @@ func (s *Service) declareTarget(ctx context.Context, c *topology.Client, e *Endp
 		return err
 	}
 	m.Template.Refused(refused)
+	return nil
+}
+
+// checkTakesMandatory returns CodeNotFound if a name has a topic that counts as a missing queue.
+func checkTakesMandatory(c *topology.Client, queue string) error {
+	if t, ok := c.Tenant().Table().Topic(kernel.Plain, queue); ok && !t.TakesMandatory() {
+		return topology.NoQueue(t.Tenant, queue)
+	}
 	return nil
 }
 

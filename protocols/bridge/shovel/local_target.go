@@ -159,6 +159,9 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	}
 
 	topic, g, err := t.s.queueFor(t.client, m.Key)
+	if err == nil && t.spec.Target.Protocol != Kafka {
+		err = checkTakesMandatory(t.client, m.Key)
+	}
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,11 @@ const logLength = (partitions) => sum(partitions, (p) => p.end_offset - p.start_
 export function rewindGroup({ vhost, name, kafka, topic }) {
   openForm({
     title: `Rewind ${name}`,
-    text: "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them.",
+    text:
+      "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them." +
+      (kafka
+        ? " Give its consumers auto.offset.reset=earliest, or they skip to the end if retention passes that position first."
+        : ""),
     action: "Rewind",
     danger: true,
     fields: [

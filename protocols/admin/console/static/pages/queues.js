@@ -169,12 +169,15 @@ export function purgeQueue({ vhost, name, messages_ready, messages_delayed }) {
 }
 
 /** Says what the deletion of a queue removes, from the response of GET queues/{vhost}/{name}/deletion. */
-function describeQueueDeletion({ topic, deletes_topic, bindings, log_messages, messages, consumers }) {
+function describeQueueDeletion({ topic, deletes_topic, bindings, unbound_from, log_messages, messages, consumers }) {
   const queue = `The queue is deleted with ${plural(messages, "waiting or unacknowledged message")}, ${plural(consumers, "consumer")} and ${plural(bindings, "binding")}.`;
   const log = deletes_topic
     ? `Topic ${topic} is deleted too, with all ${plural(log_messages, "message")} in its log, acknowledged or not.`
     : `Topic ${topic} stays with its other groups. Its retention applies to the ${plural(log_messages, "message")} in its log.`;
-  return `${queue} ${log} This cannot be undone.`;
+  const feed = unbound_from
+    ? ` It is no longer fed by ${unbound_from.join(", ")}. To keep the bindings, first run "trivium topic create" with its name.`
+    : "";
+  return `${queue} ${log}${feed} This cannot be undone.`;
 }
 
 export function deleteQueue({ vhost, name }, leavePage) {
