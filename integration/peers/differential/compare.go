@@ -57,6 +57,14 @@ func compare(trivium, rabbitMQ harness.Addresses, seed uint64, p pace) (trace st
 	}
 	defer want.close()
 
+	var reader *replayer
+	if seed%4 != 0 { // the other sequences cover queues that nobody replays
+		if reader, err = newReplayer(trivium, prefix); err != nil {
+			return "", fmt.Errorf("connect to Trivium over Kafka: %w", err)
+		}
+		defer reader.client.Close()
+	}
+
 	var log strings.Builder
 	var burstStart time.Time
 	for i, s := range generate(seed, p, prefix) {
@@ -74,6 +82,9 @@ func compare(trivium, rabbitMQ harness.Addresses, seed uint64, p pace) (trace st
 		if err == nil && result != skipped {
 			result, err = compareState(got, want, p)
 			log.WriteString(" | " + result)
+		}
+		if err == nil && reader != nil {
+			err = reader.replay()
 		}
 		if err != nil && time.Since(burstStart) > p.maxBurst() {
 			err = errors.Join(errTooSlow, err)

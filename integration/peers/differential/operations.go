@@ -72,7 +72,30 @@ func (g *generator) recreate() {
 		n, err := c.ch.QueueDelete(c.prefix+workQueue, false, false, false)
 		return fmt.Sprint(n), err
 	})
+	g.add("publish to the deleted queue", (*client).countReturns)
 	g.declare()
+}
+
+// countReturns sends mandatory messages to the work queue, by its name and by its binding, and counts those that come back.
+func (c *client) countReturns() (string, error) {
+	ch, err := c.conn.Channel()
+	if err != nil {
+		return "", err
+	}
+	defer ch.Close()
+	if err := ch.Confirm(false); err != nil {
+		return "", err
+	}
+
+	returns := ch.NotifyReturn(make(chan amqp.Return, 2))
+	for exchange, key := range map[string]string{"": c.prefix + workQueue, c.prefix + workExchange: "job.a"} {
+		confirm, err := ch.PublishWithDeferredConfirm(exchange, key, true, false, amqp.Publishing{})
+		if err != nil {
+			return "", err
+		}
+		confirm.Wait() // a return precedes its confirm
+	}
+	return fmt.Sprint(len(returns), " returned"), nil
 }
 
 func (g *generator) purge() {

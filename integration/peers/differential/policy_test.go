@@ -171,3 +171,16 @@ func TestEffectivePoliciesMatchRabbitMQ(t *testing.T) {
 		})
 	}
 }
+
+func TestExportedRetentionPoliciesMatchRabbitMQFormat(t *testing.T) {
+	rabbitMQ, trivium := startRabbitMQ(t).API(), harness.Start(t).API()
+	wait.For(t, "RabbitMQ to have booted", func() bool { return rabbitMQ.Status(t, http.MethodGet, "vhosts/%2F") == http.StatusOK })
+	for _, kind := range []string{"policies", "operator-policies"} {
+		trivium.Must(t, http.MethodPut, kind+"/%2F/only", `{"pattern":"^x$","definition":{"retention-bytes":9}}`)
+		trivium.Must(t, http.MethodPut, kind+"/%2F/both", `{"pattern":"^x$","definition":{"retention-age":0,"max-length":9}}`)
+	}
+
+	rabbitMQ.Must(t, http.MethodPost, "definitions", trivium.Must(t, http.MethodGet, "definitions", nil))
+
+	rabbitMQ.Expect(t, http.StatusOK, http.MethodGet, "operator-policies/%2F/both", nil)
+}
