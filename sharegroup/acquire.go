@@ -76,7 +76,7 @@ func (w *Window) Acquire(dst []Run, t Taker, n int, now int64) []Run {
 func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	f := w.inFlight
 	var deadline int64
-	if h.Lock > 0 && !h.Auto {
+	if h.Lock > 0 {
 		deadline = now + h.Lock
 	}
 	// Nothing is delivered until the new records are ranked, because one of them may have a higher priority.
@@ -149,14 +149,9 @@ func (w *Window) takeRequeued(dst []Run, h *holder, p *page, i int, deadline int
 	}
 
 	acquired = bump(acquired)
-	if h.Auto {
-		f.freeIfEmpty(p)
-		w.accept(offset, offset)
-	} else {
-		p.held |= 1 << i
-		*s = slot{h.Consumer, acquired, failed, f.acquisition, deadline}
-		w.taken(h, offset, deadline)
-	}
+	p.held |= 1 << i
+	*s = slot{h.Consumer, acquired, failed, f.acquisition, deadline}
+	w.taken(h, offset, deadline)
 	return pushRun(dst, Run{offset, offset, f.acquisition, w.partition, acquired, failed, redelivered}), true
 }
 
@@ -219,17 +214,13 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint16, deadline int64) []Run {
 	f := w.inFlight
 	acquired := bump(failed)
-	if h.Auto {
-		w.accept(first, last)
-	} else {
-		for off := first; off <= last; {
-			p := f.pages.ensure(off)
-			to := min(last, p.base+pageMask)
-			p.held |= p.mask(off, to)
-			for ; off <= to; off++ {
-				p.slots[off&pageMask] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}
-				w.taken(h, off, deadline)
-			}
+	for off := first; off <= last; {
+		p := f.pages.ensure(off)
+		to := min(last, p.base+pageMask)
+		p.held |= p.mask(off, to)
+		for ; off <= to; off++ {
+			p.slots[off&pageMask] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}
+			w.taken(h, off, deadline)
 		}
 	}
 

@@ -19,8 +19,6 @@ type Options struct {
 	// Lock is how long the consumer may hold a record before the record is requeued, in nanoseconds. With 0, the
 	// consumer holds a record until it acks the record or leaves.
 	Lock int64
-	// Auto accepts each record when it is delivered, so the consumer sends no acks.
-	Auto bool
 	// Exclusive asks to be the only consumer to which the group pushes records.
 	Exclusive bool
 	// Pull marks a consumer that only calls Acquire (basic.get, ShareFetch). Pump gives it no records, and it does not
@@ -40,7 +38,7 @@ type Options struct {
 	// Group.BeginFetch.
 	Batch bool
 	// Unthrottled exempts a consumer that cannot fail a delivery from the throttle, which limits the batches of records
-	// that have failed often; see throttle.go. Auto implies Unthrottled.
+	// that have failed often; see throttle.go.
 	Unthrottled bool
 	// Connection, unless it is 0, identifies the client connection, whose consumers fail together. The throttle applies
 	// its limits to the records that all those consumers hold.
@@ -87,7 +85,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	}
 
 	c := &consumer{
-		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
+		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull,
 		pull:      opt.Pull,
 		priority:  opt.Priority,
@@ -95,7 +93,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		wasActive: opt.WasActive && g.policy.DeferElection,
 		joined:    1<<63 | g.joins,
 		batch:     opt.Batch,
-		throttle:  throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
+		throttle:  throttleState{connection: opt.Connection, exempt: opt.Unthrottled, fetchLimit: unlimited},
 	}
 
 	if opt.Since > 0 {

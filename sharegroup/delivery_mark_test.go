@@ -107,7 +107,7 @@ func TestFastConsumerKeepsUpWithSlowCommits(t *testing.T) {
 	)
 
 	g, w := newGroup(t, Policy{ReadAhead: 4096}, 0)
-	id := join(t, g, Options{Auto: true}, credit)
+	id := join(t, g, Options{}, credit)
 	var now int64
 	var proposed Settlement
 	for commit := range int64(100) {
@@ -115,6 +115,7 @@ func TestFastConsumerKeepsUpWithSlowCommits(t *testing.T) {
 		w.Apply(&proposed)
 		w.Extend((commit + 1) * perCommit)
 		for outs, _ := g.Pump(now, 256); len(outs) > 0; outs, _ = g.Pump(now, 256) {
+			acceptHeld(w, id)
 			if err := g.Grant(id, credit-g.Credit(id)); err != nil {
 				t.Fatal(err)
 			}

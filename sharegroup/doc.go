@@ -34,7 +34,7 @@
 //	closing    -              a hole at or above next; archived when next passes it. Also see EvictFrom
 //
 //	unread, requeued -> held      Acquire (acquired count + 1)
-//	unread, requeued -> settling  auto-ack Acquire, PurgeBelow, EvictOldest, delivery limit
+//	unread, requeued -> settling  PurgeBelow, EvictOldest, delivery limit
 //	held -> requeued              Release; Fail, Expire, ReleaseAll (failure count + 1)
 //	held -> waiting               the same, if Policy.Retry delays the outcome or Policy.RequeueLast applies
 //	unread, requeued -> waiting   Pump or Acquire withholds a record that has failed often

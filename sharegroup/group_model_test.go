@@ -82,7 +82,6 @@ func (c *groupModel) drawConsumer(t *rapid.T) (ConsumerID, bool) {
 func (c *groupModel) join(t *rapid.T) {
 	opt := Options{
 		Lock:      rapid.SampledFrom([]int64{0, 0, 10}).Draw(t, "lock"),
-		Auto:      rapid.IntRange(0, 4).Draw(t, "auto") == 0,
 		Exclusive: rapid.IntRange(0, 9).Draw(t, "exclusive") == 0,
 		Pull:      rapid.IntRange(0, 3).Draw(t, "pull") == 0,
 	}
@@ -130,11 +129,7 @@ func (c *groupModel) got(id ConsumerID, runs []Run) (n int) {
 				c.t.Fatalf("record %v assigned to consumer %d, but it is settled or held by consumer %d", at, id, c.holder[at])
 			}
 
-			if c.options[id].Auto {
-				c.done[at] = true
-			} else {
-				c.holder[at] = id
-			}
+			c.holder[at] = id
 			n++
 		}
 	}
@@ -153,9 +148,9 @@ func (c *groupModel) pump(t *rapid.T) {
 		case n == 0, seen[out.Consumer], n > c.credit[out.Consumer]:
 			t.Fatalf("Pump assigned %d records to consumer %d with credit %d (already assigned: "+
 				"%v), want one non-empty assignment within the credit", n, out.Consumer, c.credit[out.Consumer], seen)
-		case opt.Pull, c.stopped[out.Consumer], opt.Auto != out.Auto:
+		case opt.Pull, c.stopped[out.Consumer]:
 			t.Fatalf(
-				"Pump assigned records to a consumer with options %+v, want an active push consumer with a matching Auto flag", opt)
+				"Pump assigned records to a consumer with options %+v, want an active push consumer", opt)
 		}
 
 		seen[out.Consumer] = true

@@ -13,8 +13,6 @@ type Taker struct {
 	// Lock is how long a delivered record may be held, in nanoseconds. With 0, the record is held until it is acked or
 	// the consumer leaves.
 	Lock int64
-	// Auto accepts a record when it is delivered (AMQP no_ack, MQTT QoS 0).
-	Auto bool
 	// Pull makes the consumer take the records that the delivery mark already covers. It waits for a higher mark only
 	// if there are none.
 	Pull bool

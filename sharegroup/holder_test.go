@@ -9,7 +9,7 @@ import (
 // reacquire assigns the record at a random offset to a consumer.
 func (c *groupModel) reacquire(t *rapid.T) {
 	id, ok := c.drawConsumer(t)
-	if !ok || c.options[id].Auto || c.options[id].Lock > 0 {
+	if !ok || c.options[id].Lock > 0 {
 		return
 	}
 	at := position{partition: rapid.Int32Range(0, int32(len(c.ends)-1)).Draw(t, "partition")}
@@ -28,7 +28,7 @@ func (c *groupModel) reacquire(t *rapid.T) {
 // pass transfers a record from one consumer to another.
 func (c *groupModel) pass(t *rapid.T) {
 	to, ok := c.drawConsumer(t)
-	if !ok || c.options[to].Auto || c.options[to].Lock > 0 {
+	if !ok || c.options[to].Lock > 0 {
 		return
 	}
 	for at, from := range c.lowest() {

@@ -24,7 +24,6 @@ type model struct {
 	delivered      int64
 	lowering       uint64 // sequence number of the last proposed lowering of the delivery mark
 	base           int64  // delivery mark of that lowering
-	leaderTerm     uint64
 	acquisition    uint64
 	locks          map[ConsumerID]int64
 	accepted       map[int64]bool // accepted since the last Take
@@ -67,7 +66,6 @@ func (m *model) ackFloor() int64 {
 
 func (m *model) lead(term uint64, end int64, p Policy) {
 	m.policy = p
-	m.leaderTerm = term
 	m.end = end
 	m.redeliverBelow = m.deliveryMark
 	m.delivered = 0
@@ -175,17 +173,12 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 		r.acquired++
 		outs = append(outs, modelOut{o, r.acquired, r.failed, given || o < m.redeliverBelow})
 		n--
-		if t.Auto {
-			r.state = gone
-			m.accepted[o] = true
-		} else {
-			r.state = held
-			r.consumer = t.Consumer
-			r.acquisition = m.acquisition
-			r.deadline = 0
-			if t.Lock > 0 {
-				r.deadline = now + t.Lock
-			}
+		r.state = held
+		r.consumer = t.Consumer
+		r.acquisition = m.acquisition
+		r.deadline = 0
+		if t.Lock > 0 {
+			r.deadline = now + t.Lock
 		}
 		m.step()
 	}
@@ -238,9 +231,6 @@ func (m *model) requeue(o int64, counted bool) {
 }
 
 func (m *model) settle(a Ack, now int64) (n int) {
-	if a.Term != 0 && a.Term != m.leaderTerm {
-		return 0
-	}
 	var hit []int64
 	for o := a.First; o <= a.Last; o++ {
 		r := m.recs[o]
@@ -249,9 +239,6 @@ func (m *model) settle(a Ack, now int64) (n int) {
 		}
 	}
 
-	if a.Exact && int64(len(hit)) != a.Last-a.First+1 {
-		return 0
-	}
 	for _, o := range hit {
 		r := m.recs[o]
 		switch a.Outcome {

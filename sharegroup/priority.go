@@ -212,14 +212,10 @@ func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]R
 	}
 
 	acquired := bump(failed)
-	if h.Auto {
-		w.accept(c.offset, c.offset)
-	} else {
-		p, i := f.pages.ensure(c.offset), c.offset&pageMask
-		p.held |= 1 << i
-		p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}, uint8(c.level)
-		w.taken(h, c.offset, deadline)
-	}
+	p, i := f.pages.ensure(c.offset), c.offset&pageMask
+	p.held |= 1 << i
+	p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}, uint8(c.level)
+	w.taken(h, c.offset, deadline)
 	redelivered := c.offset < f.ranked.marks[c.level].redeliverBelow || (c.level == 0 && c.offset < f.redeliverBelow)
 	return pushRun(dst, Run{c.offset, c.offset, f.acquisition, w.partition, acquired, failed, redelivered}), true
 }

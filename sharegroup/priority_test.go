@@ -130,7 +130,11 @@ func TestNothingIsDeliveredWhileRanking(t *testing.T) {
 
 func TestPurgeOfPriorityQueueIsFewRanges(t *testing.T) {
 	q := newPriorityQueue(t, Policy{Levels: 2}, slices.Repeat([]int{0, 1}, 3*chunkSize)...)
-	q.receive(join(t, q.g, Options{Auto: true}, 0), 3*chunkSize)
+	id := join(t, q.g, Options{}, 0)
+	q.receive(id, 3*chunkSize)
+	acceptHeld(q.w, id)
+	q.commit()
+
 	n := q.w.PurgeBelow(MaxOffset)
 	if s, _ := q.take(); n != 3*chunkSize || len(s.Archived) != 1 || len(q.w.inFlight.ranked.chunks) != 0 {
 		t.Errorf("purged %d records in %d ranges, leaving %d chunks; want %d in 1, leaving 0",
@@ -329,10 +333,11 @@ func TestPriorityBacklogReservesAhead(t *testing.T) {
 	const records = 200_000
 	q := newPriorityQueue(t, Policy{Levels: 10, ReadAhead: 4096}, randomLevels(records)...)
 
-	id, waits := join(t, q.g, Options{Auto: true}, 0), 0
+	id, waits := join(t, q.g, Options{}, 0), 0
 	for q.w.Ready() > 0 {
 		_ = q.g.Grant(id, 10-q.g.Credit(id))
 		q.g.Pump(0, 256)
+		acceptHeld(q.w, id)
 		if q.w.Blocked() {
 			waits++
 		}

@@ -3,7 +3,6 @@ package sharegroup
 // Assignment is the records that one consumer gets in one step.
 type Assignment struct {
 	Consumer ConsumerID
-	Auto     bool // the records are already accepted, and need no ack
 	Runs     []Run
 }
 
@@ -140,7 +139,6 @@ func (g *Group) give(w *Window, c *consumer, n int, now int64) int {
 		g.extend()
 		out := &g.outs[c.out]
 		out.Consumer = c.Consumer
-		out.Auto = c.Auto
 		out.Runs = out.Runs[:0]
 	}
 

@@ -45,11 +45,8 @@ type Ack struct {
 	Consumer    ConsumerID
 	First, Last int64
 	Outcome     Outcome
-	Term        uint64 // term of the delivery; 0 skips the check
 	// Acquisition, if not 0, excludes records that were redelivered to the consumer after that acquisition.
 	Acquisition uint64
-	// Exact makes the Ack fail with ErrStale, without a change, unless the consumer holds all of First..Last.
-	Exact bool
 	// Reason is the dead-letter reason for Reject; 0 means Rejected.
 	Reason Reason
 }
@@ -68,9 +65,6 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 	if f == nil {
 		return Settled{}, ErrNotLeader
 	}
-	if a.Term != 0 && a.Term != f.term {
-		return Settled{}, ErrStale
-	}
 
 	h := f.lookup(a.Consumer)
 	if h == nil || h.held == 0 {
@@ -79,9 +73,6 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 
 	if a.Acquisition == 0 {
 		a.Acquisition = f.acquisition
-	}
-	if a.Exact && !f.holdsAll(h, &a) {
-		return Settled{}, ErrStale
 	}
 
 	f.wrote = false
@@ -126,21 +117,6 @@ func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 		}
 	}
 	return mine
-}
-
-// holdsAll reports whether h holds every record of the range.
-func (f *inFlight) holdsAll(h *holder, a *Ack) bool {
-	if a.Last-a.First >= int64(h.held) {
-		return false
-	}
-	for off := a.First; off <= a.Last; {
-		p := f.pages.find(off)
-		if p == nil || p.mine(h, a) != p.mask(a.First, a.Last) {
-			return false
-		}
-		off = p.base + pageSize
-	}
-	return true
 }
 
 // settlePage settles h's records in one page, which may free the page.

@@ -88,11 +88,8 @@ var drawConsumer = rapid.Custom(func(t *rapid.T) ConsumerID { return ConsumerID(
 
 func (h *history) acquire(t *rapid.T) {
 	taker := Taker{Consumer: drawConsumer.Draw(t, "m")}
-	switch taker.Consumer {
-	case 2:
+	if taker.Consumer == 2 {
 		taker.Lock = rapid.Int64Range(1, 30).Draw(t, "lock")
-	case 3:
-		taker.Auto = rapid.IntRange(0, 3).Draw(t, "auto") == 0
 	}
 
 	n := rapid.IntRange(1, 40).Draw(t, "n")
@@ -113,7 +110,7 @@ func (h *history) acquire(t *rapid.T) {
 	if !slices.Equal(flat, want) {
 		t.Fatalf("acquired %v, want %v", flat, want)
 	}
-	if len(got) > 0 && !could && !taker.Auto {
+	if len(got) > 0 && !could {
 		t.Fatalf("Acquire returned records although HasAvailable was false")
 	}
 }
@@ -126,14 +123,12 @@ func (h *history) settle(t *rapid.T) {
 		Consumer: drawConsumer.Draw(t, "m"),
 		First:    rapid.Int64Range(0, h.end-1).Draw(t, "first"),
 		Outcome:  Outcome(rapid.IntRange(int(Accept), int(Renew)).Draw(t, "outcome")),
-		Exact:    rapid.IntRange(0, 3).Draw(t, "exact") == 0,
 	}
 
 	if list := h.m.heldBy(a.Consumer); len(list) > 0 && rapid.Bool().Draw(t, "own") {
 		a.First = rapid.SampledFrom(list).Draw(t, "held")
 	}
 	a.Last = a.First + rapid.SampledFrom([]int64{0, 0, 1, 5, 31, 100}).Draw(t, "span")
-	a.Term = rapid.SampledFrom([]uint64{0, h.term, h.term, h.term - 1}).Draw(t, "term")
 	if rapid.IntRange(0, 3).Draw(t, "acq") == 0 {
 		a.Acquisition = rapid.Uint64Range(1, h.m.acquisition+1).Draw(t, "acquisition")
 	}
@@ -476,7 +471,7 @@ func (h *history) drain() {
 
 		for _, r := range h.w.Acquire(nil, Taker{Consumer: 9}, 50, h.now) {
 			h.m.acquire(Taker{Consumer: 9}, r.Len(), h.now)
-			h.ack(Ack{Consumer: 9, First: r.First, Last: r.Last, Outcome: Accept, Exact: true})
+			h.ack(Ack{Consumer: 9, First: r.First, Last: r.Last, Outcome: Accept})
 		}
 
 		h.take(h.t)

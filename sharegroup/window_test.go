@@ -88,10 +88,8 @@ func TestStaleSettles(t *testing.T) {
 
 	for name, a := range map[string]Ack{
 		"other consumer":   {Consumer: 2, First: 0, Last: 1, Outcome: Accept},
-		"other term":       {Consumer: 1, First: 0, Last: 1, Outcome: Accept, Term: 2},
 		"earlier delivery": {Consumer: 1, First: 0, Last: 0, Outcome: Accept, Acquisition: first},
 		"not delivered":    {Consumer: 1, First: 5, Last: 6, Outcome: Accept},
-		"exact":            {Consumer: 1, First: 0, Last: 2, Outcome: Accept, Exact: true},
 		"reversed range":   {Consumer: 1, First: 1, Last: 0, Outcome: Accept},
 		"negative":         {Consumer: 1, First: math.MinInt64, Last: -1, Outcome: Accept},
 	} {
@@ -417,4 +415,9 @@ func FuzzDecodeSettlement(f *testing.F) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// acceptHeld accepts whatever a consumer holds.
+func acceptHeld(w *Window, id ConsumerID) {
+	_, _ = w.Settle(Ack{Consumer: id, Last: MaxOffset, Outcome: Accept}, 0) // it may hold nothing
 }
