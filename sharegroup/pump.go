@@ -20,7 +20,7 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	g.begin()
 	g.resumePaused()
 	g.endRefills(now)
-	g.room.now = now
+	g.room.advance(now)
 	if g.suspended() {
 		return nil, false
 	}

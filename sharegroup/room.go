@@ -9,10 +9,15 @@ import "math"
 //
 // The next grant normally comes at once, but not if the client has stopped reading. The rest of the capacity therefore
 // stops counting if the group has not caught up within maxCreditWait after the consumer first ran out of credit. That
-// time limit also bounds the backlog if the capacity is unlimited.
+// time limit also bounds the backlog if the capacity is unlimited. A pause of the broker itself must not use it up,
+// because the adapter cannot grant credit then either.
 
-// maxCreditWait is in nanoseconds.
-const maxCreditWait = 2_000_000_000
+// These are in nanoseconds.
+const (
+	maxCreditWait = 2_000_000_000
+	// pumpInterval is how often the caller pumps while the group awaits credit. What exceeds it is a pause of the broker.
+	pumpInterval = 1_000_000_000
+)
 
 // UnlimitedCapacity is the capacity of a consumer that may hold any number of records.
 const UnlimitedCapacity = math.MaxInt32
@@ -28,10 +33,17 @@ type room struct {
 // groupRoom is the state that Group.Room needs for the whole group. Here a backlog is a period that begins when a
 // consumer runs out of credit, and ends when the group has no more records to deliver.
 type groupRoom struct {
-	now     int64  // time of the last Pump
+	pumped  int64  // time of the last Pump
+	now     int64  // the same on a clock that omits the pauses of the broker
 	until   int64  // latest room.until
 	backlog uint64 // number of backlogs that have ended
 	behind  bool   // a consumer has run out of credit in the current backlog
+}
+
+// advance notes the time of a Pump.
+func (r *groupRoom) advance(now int64) {
+	r.now += min(now-r.pumped, pumpInterval)
+	r.pumped = now
 }
 
 // ranOut notes that a consumer has used up its credit.
@@ -107,5 +119,5 @@ func (g *Group) freeCapacity(c *consumer) int {
 }
 
 // AwaitsCredit reports whether Room may fall as time passes. A caller that relies on Room must call Pump
-// from time to time while it is true.
+// once a second while it is true.
 func (g *Group) AwaitsCredit() bool { return g.room.now < g.room.until }

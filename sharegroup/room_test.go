@@ -21,6 +21,7 @@ func TestFreePrefetchIsRoomUntilCreditIsOverdue(t *testing.T) {
 	if err := g.Grant(id, 4); err != nil {
 		t.Fatal(err)
 	}
+	g.Pump(pumpInterval, 1000)
 	g.Pump(maxCreditWait, 1000)
 	wantRoom(t, g, "of a consumer that does not catch up", 0)
 	if g.AwaitsCredit() {
@@ -41,4 +42,14 @@ func TestUnlimitedCapacityIsTheRoomOfThePolicy(t *testing.T) {
 
 	g.Pump(0, 1000)
 	wantRoom(t, g, "while it holds more than that", 50)
+}
+
+func TestPauseOfTheBrokerDoesNotEndTheWaitForCredit(t *testing.T) {
+	g, _ := newGroup(t, Policy{}, 100)
+	g.SetCapacity(join(t, g, Options{}, 16), 250)
+	g.Pump(0, 1000)
+
+	g.Pump(100*maxCreditWait, 1000)
+
+	wantRoom(t, g, "after a pause", 234)
 }

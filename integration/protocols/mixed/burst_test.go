@@ -2,6 +2,7 @@ package mixed
 
 import (
 	"strconv"
+	"sync"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -40,6 +41,35 @@ func TestBurstWithinPrefetchIsNotDiscarded(t *testing.T) {
 					}
 				}
 			})
+		}
+	}
+}
+
+// A count of the queue may see a new message before the dispatcher does.
+func TestCountingAQueueLetsNoMessageExpireBeforeAReadyConsumer(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	_, err := ch.QueueDeclare("now", true, false, false, false, amqp.Table{"x-message-ttl": 0})
+	harness.Must(t, err)
+	deliveries, err := ch.Consume("now", "", true, false, false, false, nil)
+	harness.Must(t, err)
+
+	var counters sync.WaitGroup
+	for range 4 {
+		_, counter := b.DialAMQP(t)
+		counters.Go(func() {
+			for err := error(nil); err == nil && t.Context().Err() == nil; {
+				_, err = counter.QueueDeclarePassive("now", true, false, false, false, nil)
+			}
+		})
+	}
+	t.Cleanup(counters.Wait)
+
+	for i := range 300 {
+		harness.Must(t, ch.Publish("", "now", false, false, amqp.Publishing{Body: []byte(strconv.Itoa(i))}))
+		if got := harness.Receive(t, deliveries).Body; string(got) != strconv.Itoa(i) {
+			t.Fatalf("got message %s, want %d", got, i)
 		}
 	}
 }

@@ -502,10 +502,7 @@ func (s *shard) extended(p *partition, expiring int64) {
 	}
 	for _, sg := range p.topic.state.active {
 		if w := sg.window(p.Index); w != nil {
-			if sg.enforced {
-				s.reserveForWaiting(sg, w, p.visibleEnd())
-			}
-			w.extend()
+			w.extend(sg)
 			s.queue(sg)
 		}
 	}
@@ -544,7 +541,7 @@ func (s *shard) addWindow(sg *shareGroup, w *window) {
 	sg.add(w)
 	if sg.group != nil {
 		sg.group.Lead(w.part.Index, w.Window, s.term, w.known)
-		w.extend()
+		w.extend(sg)
 	}
 	s.updateEnforcement(sg)
 	s.guard(sg)
@@ -654,7 +651,7 @@ func (s *shard) activate(sg *shareGroup) {
 	for _, w := range sg.windows {
 		w.known = w.part.visibleEnd()
 		sg.group.Lead(w.part.Index, w.Window, s.term, w.known)
-		w.extend()
+		w.extend(sg)
 	}
 	s.reacquireBound(sg)
 	s.claims.add(sg)

@@ -97,9 +97,15 @@ type window struct {
 	stat         windowStat
 }
 
-// extend tells the window about all stable records of the partition.
-func (w *window) extend() {
-	w.known = w.part.visibleEnd()
+// extend tells the window about all stable records of the partition. The log grows before the shard gets the event,
+// so any caller may be the first to see a record, and must reserve it for the consumers that wait.
+func (w *window) extend(sg *shareGroup) {
+	end := w.part.visibleEnd()
+	if sg.enforced && w.Leading() && end > w.known {
+		sg.topic.shard.reserveForWaiting(sg, w, end)
+	}
+
+	w.known = end
 	w.Prioritize(w.part.Prioritized.Load())
 	w.Extend(w.known)
 }
@@ -142,7 +148,7 @@ func (sg *shareGroup) add(w *window) {
 // extend extends all windows.
 func (sg *shareGroup) extend() {
 	for _, w := range sg.windows {
-		w.extend()
+		w.extend(sg)
 	}
 }
 

@@ -52,10 +52,7 @@ func (s *shard) applyOutcomes(p *partition, o *fsm.Outcomes, stabilized int64) {
 		}
 
 		if w.Leading() {
-			if sg.enforced {
-				s.reserveForWaiting(sg, w, p.visibleEnd())
-			}
-			w.extend()
+			w.extend(sg)
 		}
 
 		w.exclude(from)
