@@ -122,12 +122,13 @@ func (p *process) reportDefinitions(file definitionsFile, refusal error) {
 		return
 	}
 	p.wg.Go(func() {
+		var cycle kernel.DutyCycle
 		for pause := recompareInterval; kernel.Sleep(p.ctx, pause); {
 			began := time.Now()
 			if update() {
 				return
 			}
-			pause = max(recompareInterval, recompareRest*time.Since(began))
+			pause = max(recompareInterval, cycle.Pause(time.Since(began), recompareRest))
 		}
 	})
 }

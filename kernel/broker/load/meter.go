@@ -107,18 +107,19 @@ func (m *Meter) sampleSoon() {
 }
 
 func (m *Meter) run(ctx context.Context) {
+	var cycle kernel.DutyCycle
 	for {
 		begun, pause := time.Now(), sampleEvery
 		if !m.sample(begun) {
 			pause = sampleAgain
 		}
-		took := time.Since(begun)
-		if !kernel.Sleep(ctx, min(took*maxSamplingShare/10, sampleEvery)) { // a minimum pause that m.wake cannot cut short
+		rest := cycle.Pause(time.Since(begun), maxSamplingShare)
+		if !kernel.Sleep(ctx, min(rest/10, sampleEvery)) { // a minimum pause that m.wake cannot cut short
 			return
 		}
 
 		select {
-		case <-time.After(max(pause, min(took*maxSamplingShare, time.Minute))):
+		case <-time.After(max(pause, min(rest, time.Minute))):
 		case <-m.wake:
 		case <-ctx.Done():
 			return

@@ -36,7 +36,7 @@ func (s *Service) sample(now time.Time) (pause time.Duration) {
 	for _, l := range leaders {
 		l.sample(now, queueHistorySpans/len(leaders))
 	}
-	return max(sampleEvery, time.Since(now)*maxSamplingShare)
+	return max(sampleEvery, s.sampling.Pause(time.Since(now), maxSamplingShare))
 }
 
 type counts [statuspb.NumCounters]int64

@@ -103,6 +103,8 @@ type Service struct {
 	running sync.WaitGroup
 
 	led *leader.Terms[*leaderServer]
+
+	sampling kernel.DutyCycle // only sample uses it
 }
 
 // New registers the services and starts sampling. Call it before the Host runs leaders.

@@ -10,7 +10,7 @@ import (
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
 )
 
-// A tenant's offsets are measured again after restFactor times as long as the last measurement took, but not before
+// A tenant's offsets are measured again after restFactor times as long as a measurement takes, but not before
 // minRest.
 const (
 	minRest    = 250 * time.Millisecond
@@ -41,7 +41,10 @@ type sizes struct {
 type size struct {
 	bytes  atomic.Int64
 	wanted atomic.Bool
-	next   time.Time // of the next measurement; only state.measure uses it
+
+	// Only state.measure uses these.
+	next  time.Time // of the next measurement
+	cycle kernel.DutyCycle
 }
 
 func (st *state) sizeOf(t *pb.Tenant) *size {
@@ -82,7 +85,7 @@ func (st *state) measure() {
 		if err == nil { // otherwise the last size stands
 			size.bytes.Add(change)
 		}
-		size.next = time.Now().Add(max(minRest, restFactor*time.Since(begin)))
+		size.next = time.Now().Add(max(minRest, size.cycle.Pause(time.Since(begin), restFactor)))
 		return st.ctx.Err() == nil
 	})
 }

@@ -26,8 +26,9 @@ type coverage struct {
 	// subscribing is held for reading from cover until the subscriptions are stored. A rebuild takes it for writing to
 	// set recent, so each subscription is either stored before the rebuild reads them or added to recent.
 	subscribing sync.RWMutex
-	changing    chan struct{} // semaphore of a change to the catalog
-	nextRebuild time.Time     // used by maintain
+	changing    chan struct{}    // semaphore of a change to the catalog
+	nextRebuild time.Time        // used by maintain
+	rebuilds    kernel.DutyCycle // used by maintain
 
 	mu       sync.Mutex
 	set      *superset.Set // in force on all nodes; nil if that is not known
@@ -131,7 +132,7 @@ func (c *coverage) maintain(b *box) error {
 
 	began := time.Now()
 	list, err := b.buildSuperset()
-	c.nextRebuild = time.Now().Add(max(rebuildPause, scanRatio*time.Since(began)))
+	c.nextRebuild = time.Now().Add(max(rebuildPause, c.rebuilds.Pause(time.Since(began), scanRatio)))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer func() { c.recent = nil }()
