@@ -1,5 +1,5 @@
-// Command testreport runs a `go test -json` command line, and prints a line for each package. It ends with a
-// summary of the slowest, skipped and failed tests, in which each failed test has only its own output.
+// Command testreport runs a `go test -json` command line, and prints a line for each package. It ends with the
+// failed tests, each with only its own output, and the totals.
 //
 //	testreport [-skipped FILE] [-failures FILE] go test -json ./...
 //
@@ -55,7 +55,7 @@ func run(argv []string, skipFile, failureFile string) error {
 
 	if skipFile != "" {
 		err = errors.Join(err, os.WriteFile(skipFile, r.skipList(), 0o644))
-		fmt.Println("Every skipped test is listed in", skipFile)
+		fmt.Println("Slow tests and other packages are left to make test-full and make test-long; see", skipFile)
 	}
 	if failureFile != "" && len(r.failures) > 0 {
 		fmt.Println("The whole output of the failed packages is in", failureFile)

@@ -2,11 +2,9 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,11 +12,7 @@ import (
 	"time"
 )
 
-const (
-	module       = "github.com/trivium-mq/trivium/"
-	slowestShown = 5
-	namesShown   = 3 // per skip reason; more tests are counted by package
-)
+const module = "github.com/trivium-mq/trivium/"
 
 // logLine matches the first line of a message from t.Log or t.Skip.
 var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.+)`)
@@ -29,7 +23,6 @@ type event struct {
 	Package string
 	Test    string // empty in an event of the whole package
 	Output  string
-	Elapsed float64 // seconds
 	// ImportPath identifies the build of a build-output event, and FailedBuild the one that has failed a package.
 	ImportPath, FailedBuild string
 }
@@ -47,7 +40,7 @@ type report struct {
 	// pending is each running package's output, less that of passed and skipped tests.
 	pending  map[string][]event
 	builds   map[string][]string // the compiler's output by event.ImportPath
-	passed   []event             // top-level tests
+	passed   int                 // top-level tests
 	failed   map[string][]string // the names of top-level tests by package
 	skipped  map[string][]event  // tests and subtests by reason
 	failures []failure           // those of the packages that have ended
@@ -109,7 +102,7 @@ func (r *report) progress(elapsed time.Duration) {
 	defer r.mu.Unlock()
 
 	if !r.printed {
-		fmt.Fprintf(r.out, "  %.0f s: compiling and testing; %d tests have passed\n", elapsed.Seconds(), len(r.passed))
+		fmt.Fprintf(r.out, "  %.0f s: compiling and testing; %d tests have passed\n", elapsed.Seconds(), r.passed)
 	}
 	r.printed = false
 }
@@ -170,7 +163,7 @@ func (r *report) endTest(e event) {
 		reason := r.skipReason(e)
 		r.skipped[reason] = append(r.skipped[reason], e)
 	case e.Action == "pass" && topLevel:
-		r.passed = append(r.passed, e)
+		r.passed++
 	case e.Action == "fail" && topLevel:
 		r.failed[e.Package] = append(r.failed[e.Package], e.Test)
 	}
@@ -189,46 +182,17 @@ func (r *report) skipReason(e event) string {
 	return "no reason given"
 }
 
-// summarize prints the slowest and the skipped tests, and last the failed ones.
+// summarize prints the failed tests and the totals.
 func (r *report) summarize() {
-	fmt.Fprintln(r.out, "\nSlowest:")
-	slices.SortStableFunc(r.passed, func(a, b event) int { return cmp.Compare(b.Elapsed, a.Elapsed) })
-	for _, e := range r.passed[:min(slowestShown, len(r.passed))] {
-		fmt.Fprintf(r.out, "  %s (%.1fs)\n", e.name(), e.Elapsed)
-	}
 	skipped := 0
-	for _, reason := range slices.Sorted(maps.Keys(r.skipped)) {
-		tests := r.skipped[reason]
+	for _, tests := range r.skipped {
 		skipped += len(tests)
-		fmt.Fprintf(r.out, "Skipped %d: %s\n", len(tests), reason)
-		for row := range slices.Chunk(describe(tests), 4) {
-			fmt.Fprintf(r.out, "  %s\n", strings.Join(row, ", "))
-		}
 	}
 
 	for _, f := range r.failures {
 		f.print(r.out)
 	}
-	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped\n", len(r.passed), len(r.failures), skipped)
-}
-
-// describe names the tests or, if there are many, their packages with counts.
-func describe(tests []event) []string {
-	var names []string
-	if len(tests) <= namesShown {
-		for _, e := range tests {
-			names = append(names, e.name())
-		}
-		return names
-	}
-	counts := map[string]int{}
-	for _, e := range tests {
-		counts[e.dir()]++
-	}
-	for _, dir := range slices.Sorted(maps.Keys(counts)) {
-		names = append(names, fmt.Sprintf("%s (%d)", dir, counts[dir]))
-	}
-	return names
+	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped\n", r.passed, len(r.failures), skipped)
 }
 
 // skipList returns one line for each skipped test, sorted by package and name.

@@ -33,11 +33,6 @@ FAIL	c [build failed]
 ok  	a	1.5s
 FAIL	b	9s
 
-Slowest:
-  a TestPass (1.5s)
-Skipped 1: needs root
-  b TestSkip
-
 Failed: c
 c.go:1:1: syntax error
 FAIL	c [build failed]
