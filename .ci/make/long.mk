@@ -40,7 +40,6 @@ test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a
 	$(USE_BIN) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/features/tiered -size $(or $(SIZE),5120)
 
 # The black-box tests stay native. They start the emulated broker through a script.
-# TestResponsesMatchKfake expects no throttle time, which the broker reports when a produce request is slow.
 EMULATED_BIN := $(call absolute,bin/trivium.emulated)
 
 .PHONY: test-arm64
@@ -49,7 +48,7 @@ test-arm64: build ## fast unit, format and protocol tests on arm64 under QEMU, a
 	GOARCH=arm64 $(MAKE) build BIN=bin/trivium.arm64
 	printf '#!/bin/sh\nexec qemu-aarch64-static "%s" "$$@"\n' $(call absolute,bin/trivium.arm64) >$(EMULATED_BIN) && chmod +x $(EMULATED_BIN)
 	$(REPORT) env GOARCH=arm64 $(GO) test -json -count=1 -p 1 -exec qemu-aarch64-static -short -timeout 30m $(filter-out ./integration/%,$(FAST_PACKAGES))
-	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m -skip ResponsesMatchKfake ./integration/codebase/formats $(PROTOCOL_PACKAGES)
+	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m ./integration/codebase/formats $(PROTOCOL_PACKAGES)
 	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/failures/cluster -other-architecture $(EMULATED_BIN)
 
 chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round

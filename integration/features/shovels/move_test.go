@@ -154,6 +154,9 @@ func TestWaitingMovePassesOverMessagesThatConsumersTook(t *testing.T) {
 
 	harness.Must(t, c.next(from).Ack(false))
 	held := c.next(from)
+
+	// An attempt that began before the consumer took them could still move them, if it found room.
+	a.await(move, "past the taken messages", func(s status) bool { return s.Lag != nil && *s.Lag == 1 })
 	c.expect(to, "moved", "last")
 	a.awaitState(move, "finished")
 

@@ -203,7 +203,8 @@ func TestRawPublishRefusals(t *testing.T) {
 	app.Expect(t, http.StatusUnauthorized, "GET", "queues", nil)
 
 	// The status keeps one example of a tenant's refusals for limits, which those of the quota would replace.
-	wait.Contains(t, "the problems", "'full'", func() string {
+	// It names the queue first for its refusals, and as a full queue once that has lasted.
+	wait.Contains(t, "the problems", `"object_type":"queue","object":"full"`, func() string {
 		app.Expect(t, http.StatusTooManyRequests, "POST", rawPublish+"queue=full", "x")
 		return admin.Must(t, "GET", "problems", nil)
 	})
