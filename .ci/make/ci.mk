@@ -10,12 +10,15 @@ CI_CLUSTER_TESTS := LedgerOverPausesAndACrash AddedNodesTakeOverLoad SplitKeepsT
 	SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
 CI_FOLLOWER_TESTS := RequeueKeepsOrder DeadLetterHops Overflow BindingsRoute TxPublish OutcomesOfPublishes OutcomesOfDeliveries \
 	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics
+# These tests put an upper bound on real time, which no test of `make test` does.
+CI_TIMED_TESTS := KeepAlive SIGTERMDrains
 empty :=
 any_of = '^Test($(subst $(empty) $(empty),|,$(strip $1)))$$'
 
 .PHONY: test-ci
 test-ci: build clients ## the fast tests of the other packages, and a sample of the crash, cluster, tiered and follower tests
 	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
+	$(GOTEST) -timeout 15m ./integration/protocols/mqtt ./integration/operations/serve -run $(call any_of,$(CI_TIMED_TESTS))
 	$(GOTEST) -timeout 15m ./integration/failures/crash ./integration/system/ordinary
 	$(GOTEST) -timeout 15m ./integration/features/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
 	$(GOTEST) -timeout 15m ./integration/features/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)

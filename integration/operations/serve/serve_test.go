@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
@@ -109,6 +110,7 @@ func TestVersion(t *testing.T) {
 // SIGTERM exits with code 0 within 10 s with clients connected. Unacked messages are
 // redelivered in order after a restart.
 func TestSIGTERMDrains(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t)
 	conn, ch := b.DialAMQP(t)
 

@@ -39,6 +39,11 @@ func within(t *testing.T) context.Context {
 	return ctx
 }
 
+// leastLeft returns how much must remain of a TTL that began after a time. It allows a second for rounding.
+func leastLeft(ttl time.Duration, sent time.Time) time.Duration {
+	return max(ttl-time.Since(sent)-time.Second, 0)
+}
+
 // letPass lets so much time pass.
 func letPass(t *testing.T, d time.Duration) {
 	t.Helper()
@@ -65,10 +70,11 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 		})
 	}
 
-	check := func(body string, least, most uint32) {
+	check := func(body string, sent time.Time, most uint32) {
 		t.Helper()
 		p := harness.Receive(t, got)
 		left := p.Properties.MessageExpiry
+		least := uint32(leastLeft(time.Minute, sent).Seconds())
 		switch {
 		case string(p.Payload) != body || p.Topic != "a/b":
 			t.Fatalf("%s on %s, want %s", p.Payload, p.Topic, body)
@@ -79,20 +85,22 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 		}
 	}
 
+	sent := time.Now()
 	send("at once", "60000")
-	check("at once", 58, 60)
+	check("at once", sent, 60)
 	send("for ever", "")
-	check("for ever", 0, 0)
+	check("for ever", sent, 0)
 
 	harness.Must(t, c.Disconnect(&paho.Disconnect{}))
 	send("short", "1000")
+	sent = time.Now()
 	send("long", "60000")
 	send("last", "")
 	letPass(t, 2100*time.Millisecond)
 	_, got = sessionV5(t, b.MQTT, "reader", false)
 
-	check("long", 40, 58)
-	check("last", 0, 0)
+	check("long", sent, 58)
+	check("last", sent, 0)
 }
 
 // An MQTT Message Expiry Interval becomes the remaining AMQP expiration. Expired
@@ -119,25 +127,28 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 		harness.Must(t, err)
 	}
 
-	check := func(body string, least, most int) {
+	check := func(body string, sent time.Time, most int) {
 		t.Helper()
 		d := get(t, ch, "q")
 		harness.Must(t, d.Ack(false))
 		left, _ := strconv.Atoi(d.Expiration)
+		least := min(most, int(leastLeft(time.Minute, sent).Milliseconds()))
 		if string(d.Body) != body || left < least || left > most || (d.Expiration == "") != (most == 0) {
 			t.Errorf("%s: %q ms remain, want %s with %d to %d", d.Body, d.Expiration, body, least, most)
 		}
 	}
 
+	sent := time.Now()
 	send("at once", 60)
-	check("at once", 50_000, 60_000)
+	check("at once", sent, 60_000)
 	send("short", 1)
+	sent = time.Now()
 	send("long", 60)
 	send("last", 0)
 	letPass(t, 1100*time.Millisecond)
 
-	check("long", 40_000, 58_900)
-	check("last", 0, 0)
+	check("long", sent, 58_900)
+	check("last", sent, 0)
 	d := get(t, ch, "dead")
 	if string(d.Body) != "short" || d.Headers["x-first-death-reason"] != "expired" || d.Expiration != "" {
 		t.Errorf("got %s, %v, expiration %q; want an expired dead letter without expiration", d.Body, d.Headers, d.Expiration)
@@ -155,6 +166,7 @@ func TestExpirationAcrossHops(t *testing.T) {
 	_, err := c.Subscribe(within(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "out/#", QoS: 1}}})
 	harness.Must(t, err)
 	seconds := uint32(100)
+	sent := time.Now()
 	_, err = c.Publish(within(t), &paho.Publish{
 		Topic:      "in/x",
 		QoS:        1,
@@ -167,7 +179,8 @@ func TestExpirationAcrossHops(t *testing.T) {
 	harness.PublishConfirmed(t, ch, "amq.topic", "out.x", amqp.Publishing{Body: d.Body, Expiration: d.Expiration})
 	p := harness.Receive(t, got)
 
-	if left := p.Properties.MessageExpiry; left == nil || *left > 98 || *left < 80 {
+	least := uint32(leastLeft(100*time.Second, sent).Seconds())
+	if left := p.Properties.MessageExpiry; left == nil || *left > 98 || *left < least {
 		t.Errorf("%v s remain of 100, after 2", left)
 	}
 }

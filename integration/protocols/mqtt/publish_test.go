@@ -95,7 +95,7 @@ func TestMessageExpiry(t *testing.T) {
 	pub.Publish(topic, "short", wire.AppendFour(nil, wire.PropMessageExpiry, 1)...)
 	pub.Publish(topic, "long", wire.AppendFour(nil, wire.PropMessageExpiry, 100)...)
 	pub.Publish(topic, "ever")
-	<-time.After(time.Until(begin.Add(1100 * time.Millisecond))) // the test depends on elapsed time
+	<-time.After(1100 * time.Millisecond) // the interval began no later than the PUBACK
 	p = open(t, shared, req)
 	ms := p.WantMessages(true, "long", "ever")
 

@@ -269,6 +269,7 @@ func TestRestart(t *testing.T) {
 
 // 3.1.2.10: one and a half times the keep alive, then the will.
 func TestKeepAlive(t *testing.T) {
+	slow.Skip(t)
 	topic := name("will")
 	watch := open(t, shared, clean(wire.V5))
 
@@ -276,8 +277,8 @@ func TestKeepAlive(t *testing.T) {
 	req := clean(wire.V5)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
-	p := open(t, shared, req)
 	begin := time.Now()
+	p := open(t, shared, req)
 
 	p.WantEnd(wire.KeepAliveTimeout)
 	// The tests of protocols/mqtt are exact; here the machine may be busy.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -64,27 +65,29 @@ func TestVerifier(t *testing.T) {
 
 // Failures of all kinds wait for bcrypt's slots, and a valid login with a SCRAM key does not.
 func TestOnlyFailuresAndImportedHashesWaitForBcrypt(t *testing.T) {
-	v := NewVerifier()
-	fill(v.bcryptSlots)
-	if got, _, err := v.Check(t.Context(), userWith(t, "right", true), "right", nil); got != Right || err != nil {
-		t.Errorf("valid login with a SCRAM key: got verdict %v and error %v, want Right", got, err)
-	}
-
-	for name, tc := range map[string]struct {
-		user *kernel.User
-		want Verdict
-	}{
-		"unknown user":  {nil, Wrong},
-		"SCRAM key":     {userWith(t, "right", true), Wrong},
-		"RabbitMQ hash": {&kernel.User{Name: "u", Password: SaltedHash("right")}, Wrong},
-		"bcrypt only":   {userWith(t, "right", false), Unchecked},
-	} {
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		if got, _, err := v.Check(ctx, tc.user, "wrong", nil); got != tc.want || err == nil {
-			t.Errorf("%s: got verdict %v and error %v, want %v and a timeout", name, got, err, tc.want)
+	synctest.Test(t, func(t *testing.T) {
+		v := NewVerifier()
+		fill(v.bcryptSlots)
+		if got, _, err := v.Check(t.Context(), userWith(t, "right", true), "right", nil); got != Right || err != nil {
+			t.Errorf("valid login with a SCRAM key: got verdict %v and error %v, want Right", got, err)
 		}
-		cancel()
-	}
+
+		for name, tc := range map[string]struct {
+			user *kernel.User
+			want Verdict
+		}{
+			"unknown user":  {nil, Wrong},
+			"SCRAM key":     {userWith(t, "right", true), Wrong},
+			"RabbitMQ hash": {&kernel.User{Name: "u", Password: SaltedHash("right")}, Wrong},
+			"bcrypt only":   {userWith(t, "right", false), Unchecked},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			if got, _, err := v.Check(ctx, tc.user, "wrong", nil); got != tc.want || err == nil {
+				t.Errorf("%s: got verdict %v and error %v, want %v and a timeout", name, got, err, tc.want)
+			}
+			cancel()
+		}
+	})
 }
 
 func BenchmarkFirstLogin(b *testing.B) {
