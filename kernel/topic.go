@@ -186,6 +186,8 @@ type Topic struct {
 	// Migration is set once a migration has begun to copy a Kafka topic into the topic. It is never
 	// cleared, because the log keeps the gaps of its source.
 	Migration *TopicMigration
+	// Collector is set on the queue in which a shovel collects messages.
+	Collector *Collector
 }
 
 // KeepsHistory reports whether the topic stays until it is deleted as a topic. A queue that is declared on it cannot
@@ -244,7 +246,7 @@ func (t *Topic) Visible() bool {
 
 // HasMQTTName reports whether MQTT clients can publish to a topic of the same name.
 func (t *Topic) HasMQTTName() bool {
-	return t.Kind == Plain && t.Visible() && !HasWildcard(t.Name)
+	return t.Kind == Plain && t.Visible() && !t.IsCollector() && !HasWildcard(t.Name)
 }
 
 // Queue holds the properties of a queue declaration.

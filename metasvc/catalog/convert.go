@@ -328,6 +328,16 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 	if from := v.Migration; from != nil {
 		m.Migration = &pb.TopicMigration{Source: []byte(from.Source), State: uint32(from.State), Failure: []byte(from.Failure)}
 	}
+	if c := v.Collector; c != nil {
+		m.Collector = &pb.Collector{
+			Shovel:   []byte(c.Shovel),
+			Exchange: []byte(c.Exchange),
+			Key:      []byte(c.Key),
+			Filter:   []byte(c.Filter),
+			Kind:     uint32(c.Kind),
+			Mixed:    c.Mixed,
+		}
+	}
 	if !v.ExpiresAt.IsZero() {
 		m.ExpiresAt = v.ExpiresAt.UnixMilli()
 	}
@@ -369,6 +379,15 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 			State:   kernel.MigrationState(from.State),
 			Failure: string(from.Failure),
 		}
+	}
+	if c := m.Collector; c != nil {
+		feed := kernel.Feed{
+			Exchange: string(c.Exchange),
+			Key:      string(c.Key),
+			Filter:   string(c.Filter),
+			Kind:     kernel.TopicKind(c.Kind),
+		}
+		v.Collector = &kernel.Collector{Shovel: string(c.Shovel), Feed: feed, Mixed: c.Mixed}
 	}
 	if m.ExpiresAt != 0 {
 		v.ExpiresAt = time.UnixMilli(m.ExpiresAt)

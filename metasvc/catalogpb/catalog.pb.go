@@ -1570,6 +1570,7 @@ type Topic struct {
 	Copies           [][]byte               `protobuf:"bytes,30,rep,name=copies,proto3" json:"copies,omitempty"` // of an inbox topic: the IDs of those that splits have made from it
 	DefaultPlacement bool                   `protobuf:"varint,25,opt,name=default_placement,json=defaultPlacement,proto3" json:"default_placement,omitempty"`
 	Migration        *TopicMigration        `protobuf:"bytes,26,opt,name=migration,proto3" json:"migration,omitempty"` // absent unless a Kafka topic was copied into it
+	Collector        *Collector             `protobuf:"bytes,32,opt,name=collector,proto3" json:"collector,omitempty"` // absent unless a shovel collects messages in it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1779,6 +1780,97 @@ func (x *Topic) GetMigration() *TopicMigration {
 	return nil
 }
 
+func (x *Topic) GetCollector() *Collector {
+	if x != nil {
+		return x.Collector
+	}
+	return nil
+}
+
+type Collector struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shovel        []byte                 `protobuf:"bytes,1,opt,name=shovel,proto3" json:"shovel,omitempty"`
+	Exchange      []byte                 `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Filter        []byte                 `protobuf:"bytes,4,opt,name=filter,proto3" json:"filter,omitempty"`
+	Kind          uint32                 `protobuf:"varint,5,opt,name=kind,proto3" json:"kind,omitempty"`
+	Mixed         bool                   `protobuf:"varint,6,opt,name=mixed,proto3" json:"mixed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Collector) Reset() {
+	*x = Collector{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Collector) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Collector) ProtoMessage() {}
+
+func (x *Collector) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Collector.ProtoReflect.Descriptor instead.
+func (*Collector) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Collector) GetShovel() []byte {
+	if x != nil {
+		return x.Shovel
+	}
+	return nil
+}
+
+func (x *Collector) GetExchange() []byte {
+	if x != nil {
+		return x.Exchange
+	}
+	return nil
+}
+
+func (x *Collector) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Collector) GetFilter() []byte {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *Collector) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *Collector) GetMixed() bool {
+	if x != nil {
+		return x.Mixed
+	}
+	return false
+}
+
 type TopicMigration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        []byte                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -1790,7 +1882,7 @@ type TopicMigration struct {
 
 func (x *TopicMigration) Reset() {
 	*x = TopicMigration{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +1894,7 @@ func (x *TopicMigration) String() string {
 func (*TopicMigration) ProtoMessage() {}
 
 func (x *TopicMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1907,7 @@ func (x *TopicMigration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicMigration.ProtoReflect.Descriptor instead.
 func (*TopicMigration) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{10}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TopicMigration) GetSource() []byte {
@@ -1852,7 +1944,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +1956,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +1969,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{11}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Retention) GetDelete() bool {
@@ -1932,7 +2024,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2036,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2049,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{12}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Queue) GetType() uint32 {
@@ -2043,7 +2135,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2147,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2160,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{13}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Group) GetTopic() []byte {
@@ -2171,7 +2263,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2275,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2196,7 +2288,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{14}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Route) GetExchange() []byte {
@@ -2259,7 +2351,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2363,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2376,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{15}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Holder) GetTopic() []byte {
@@ -2318,7 +2410,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2330,7 +2422,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2343,7 +2435,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{16}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Value) GetKey() []byte {
@@ -2370,7 +2462,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2382,7 +2474,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2395,7 +2487,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{17}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Quota) GetName() []byte {
@@ -2426,7 +2518,7 @@ type Tenant struct {
 
 func (x *Tenant) Reset() {
 	*x = Tenant{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +2530,7 @@ func (x *Tenant) String() string {
 func (*Tenant) ProtoMessage() {}
 
 func (x *Tenant) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2543,7 @@ func (x *Tenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tenant.ProtoReflect.Descriptor instead.
 func (*Tenant) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{18}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Tenant) GetName() []byte {
@@ -2511,7 +2603,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2615,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2628,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{19}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *User) GetName() []byte {
@@ -2600,7 +2692,7 @@ type Role struct {
 
 func (x *Role) Reset() {
 	*x = Role{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2612,7 +2704,7 @@ func (x *Role) String() string {
 func (*Role) ProtoMessage() {}
 
 func (x *Role) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2625,7 +2717,7 @@ func (x *Role) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Role.ProtoReflect.Descriptor instead.
 func (*Role) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{20}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Role) GetName() []byte {
@@ -2667,7 +2759,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2771,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2784,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{21}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Revocation) GetUser() []byte {
@@ -2729,7 +2821,7 @@ type ScramKey struct {
 
 func (x *ScramKey) Reset() {
 	*x = ScramKey{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +2833,7 @@ func (x *ScramKey) String() string {
 func (*ScramKey) ProtoMessage() {}
 
 func (x *ScramKey) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2754,7 +2846,7 @@ func (x *ScramKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScramKey.ProtoReflect.Descriptor instead.
 func (*ScramKey) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{22}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ScramKey) GetMechanism() []byte {
@@ -2807,7 +2899,7 @@ type Permission struct {
 
 func (x *Permission) Reset() {
 	*x = Permission{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +2911,7 @@ func (x *Permission) String() string {
 func (*Permission) ProtoMessage() {}
 
 func (x *Permission) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +2924,7 @@ func (x *Permission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permission.ProtoReflect.Descriptor instead.
 func (*Permission) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Permission) GetTenant() []byte {
@@ -2889,7 +2981,7 @@ type RuleSet struct {
 
 func (x *RuleSet) Reset() {
 	*x = RuleSet{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2901,7 +2993,7 @@ func (x *RuleSet) String() string {
 func (*RuleSet) ProtoMessage() {}
 
 func (x *RuleSet) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2914,7 +3006,7 @@ func (x *RuleSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleSet.ProtoReflect.Descriptor instead.
 func (*RuleSet) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{24}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RuleSet) GetTenant() []byte {
@@ -2961,7 +3053,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3065,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3078,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Policy) GetTenant() []byte {
@@ -3064,7 +3156,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3168,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3181,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{26}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Node) GetId() []byte {
@@ -3179,7 +3271,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3191,7 +3283,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3204,7 +3296,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{27}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Listener) GetName() []byte {
@@ -3232,7 +3324,7 @@ type RemovedNode struct {
 
 func (x *RemovedNode) Reset() {
 	*x = RemovedNode{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3336,7 @@ func (x *RemovedNode) String() string {
 func (*RemovedNode) ProtoMessage() {}
 
 func (x *RemovedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3349,7 @@ func (x *RemovedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedNode.ProtoReflect.Descriptor instead.
 func (*RemovedNode) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{28}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemovedNode) GetId() []byte {
@@ -3293,7 +3385,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3397,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3410,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{29}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Process) GetId() uint32 {
@@ -3366,7 +3458,7 @@ type DataGroup struct {
 
 func (x *DataGroup) Reset() {
 	*x = DataGroup{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3470,7 @@ func (x *DataGroup) String() string {
 func (*DataGroup) ProtoMessage() {}
 
 func (x *DataGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3483,7 @@ func (x *DataGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataGroup.ProtoReflect.Descriptor instead.
 func (*DataGroup) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DataGroup) GetId() uint32 {
@@ -3471,7 +3563,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3483,7 +3575,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3496,7 +3588,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Split) GetSource() uint32 {
@@ -3553,7 +3645,7 @@ type FinishSplit struct {
 
 func (x *FinishSplit) Reset() {
 	*x = FinishSplit{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3565,7 +3657,7 @@ func (x *FinishSplit) String() string {
 func (*FinishSplit) ProtoMessage() {}
 
 func (x *FinishSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3578,7 +3670,7 @@ func (x *FinishSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSplit.ProtoReflect.Descriptor instead.
 func (*FinishSplit) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FinishSplit) GetSplit() *Split {
@@ -3622,7 +3714,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3726,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3739,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{33}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Settings) GetDataGroups() uint32 {
@@ -3695,7 +3787,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3707,7 +3799,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3720,7 +3812,7 @@ func (x *Split_Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Topic.ProtoReflect.Descriptor instead.
 func (*Split_Topic) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31, 0}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *Split_Topic) GetId() []byte {
@@ -3748,7 +3840,7 @@ type Split_Slots struct {
 
 func (x *Split_Slots) Reset() {
 	*x = Split_Slots{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3852,7 @@ func (x *Split_Slots) String() string {
 func (*Split_Slots) ProtoMessage() {}
 
 func (x *Split_Slots) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3865,7 @@ func (x *Split_Slots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Slots.ProtoReflect.Descriptor instead.
 func (*Split_Slots) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31, 1}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32, 1}
 }
 
 func (x *Split_Slots) GetTenant() []byte {
@@ -3808,7 +3900,7 @@ type FinishSplit_Inbox struct {
 
 func (x *FinishSplit_Inbox) Reset() {
 	*x = FinishSplit_Inbox{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[36]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3820,7 +3912,7 @@ func (x *FinishSplit_Inbox) String() string {
 func (*FinishSplit_Inbox) ProtoMessage() {}
 
 func (x *FinishSplit_Inbox) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[36]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3833,7 +3925,7 @@ func (x *FinishSplit_Inbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSplit_Inbox.ProtoReflect.Descriptor instead.
 func (*FinishSplit_Inbox) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32, 0}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *FinishSplit_Inbox) GetFrom() []byte {
@@ -3982,7 +4074,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
 	"\x06author\x18\a \x01(\fR\x06author\x12\x17\n" +
-	"\aby_rule\x18\b \x01(\bR\x06byRule\"\x8e\x06\n" +
+	"\aby_rule\x18\b \x01(\bR\x06byRule\"\xc8\x06\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -4013,7 +4105,15 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\rtransactional\x18\x17 \x01(\bR\rtransactional\x12\x16\n" +
 	"\x06copies\x18\x1e \x03(\fR\x06copies\x12+\n" +
 	"\x11default_placement\x18\x19 \x01(\bR\x10defaultPlacement\x12=\n" +
-	"\tmigration\x18\x1a \x01(\v2\x1f.trivium.catalog.TopicMigrationR\tmigration\"X\n" +
+	"\tmigration\x18\x1a \x01(\v2\x1f.trivium.catalog.TopicMigrationR\tmigration\x128\n" +
+	"\tcollector\x18  \x01(\v2\x1a.trivium.catalog.CollectorR\tcollector\"\x93\x01\n" +
+	"\tCollector\x12\x16\n" +
+	"\x06shovel\x18\x01 \x01(\fR\x06shovel\x12\x1a\n" +
+	"\bexchange\x18\x02 \x01(\fR\bexchange\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x16\n" +
+	"\x06filter\x18\x04 \x01(\fR\x06filter\x12\x12\n" +
+	"\x04kind\x18\x05 \x01(\rR\x04kind\x12\x14\n" +
+	"\x05mixed\x18\x06 \x01(\bR\x05mixed\"X\n" +
 	"\x0eTopicMigration\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\fR\x06source\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\rR\x05state\x12\x18\n" +
@@ -4211,7 +4311,7 @@ func file_metasvc_catalogpb_catalog_proto_rawDescGZIP() []byte {
 	return file_metasvc_catalogpb_catalog_proto_rawDescData
 }
 
-var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: trivium.catalog.Command
 	(*SnapshotHeader)(nil),             // 1: trivium.catalog.SnapshotHeader
@@ -4223,39 +4323,40 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*ExchangeLog)(nil),                // 7: trivium.catalog.ExchangeLog
 	(*Binding)(nil),                    // 8: trivium.catalog.Binding
 	(*Topic)(nil),                      // 9: trivium.catalog.Topic
-	(*TopicMigration)(nil),             // 10: trivium.catalog.TopicMigration
-	(*Retention)(nil),                  // 11: trivium.catalog.Retention
-	(*Queue)(nil),                      // 12: trivium.catalog.Queue
-	(*Group)(nil),                      // 13: trivium.catalog.Group
-	(*Route)(nil),                      // 14: trivium.catalog.Route
-	(*Holder)(nil),                     // 15: trivium.catalog.Holder
-	(*Value)(nil),                      // 16: trivium.catalog.Value
-	(*Quota)(nil),                      // 17: trivium.catalog.Quota
-	(*Tenant)(nil),                     // 18: trivium.catalog.Tenant
-	(*User)(nil),                       // 19: trivium.catalog.User
-	(*Role)(nil),                       // 20: trivium.catalog.Role
-	(*Revocation)(nil),                 // 21: trivium.catalog.Revocation
-	(*ScramKey)(nil),                   // 22: trivium.catalog.ScramKey
-	(*Permission)(nil),                 // 23: trivium.catalog.Permission
-	(*RuleSet)(nil),                    // 24: trivium.catalog.RuleSet
-	(*Policy)(nil),                     // 25: trivium.catalog.Policy
-	(*Node)(nil),                       // 26: trivium.catalog.Node
-	(*Listener)(nil),                   // 27: trivium.catalog.Listener
-	(*RemovedNode)(nil),                // 28: trivium.catalog.RemovedNode
-	(*Process)(nil),                    // 29: trivium.catalog.Process
-	(*DataGroup)(nil),                  // 30: trivium.catalog.DataGroup
-	(*Split)(nil),                      // 31: trivium.catalog.Split
-	(*FinishSplit)(nil),                // 32: trivium.catalog.FinishSplit
-	(*Settings)(nil),                   // 33: trivium.catalog.Settings
-	(*Split_Topic)(nil),                // 34: trivium.catalog.Split.Topic
-	(*Split_Slots)(nil),                // 35: trivium.catalog.Split.Slots
-	(*FinishSplit_Inbox)(nil),          // 36: trivium.catalog.FinishSplit.Inbox
-	(*kernelpb.Empty)(nil),             // 37: trivium.kernel.Empty
-	(*kernelpb.ShareGroupAddress)(nil), // 38: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Position)(nil),          // 39: trivium.kernel.Position
-	(*kernelpb.Rule)(nil),              // 40: trivium.kernel.Rule
-	(*kernelpb.MqttRule)(nil),          // 41: trivium.kernel.MqttRule
-	(*kernelpb.Acl)(nil),               // 42: trivium.kernel.Acl
+	(*Collector)(nil),                  // 10: trivium.catalog.Collector
+	(*TopicMigration)(nil),             // 11: trivium.catalog.TopicMigration
+	(*Retention)(nil),                  // 12: trivium.catalog.Retention
+	(*Queue)(nil),                      // 13: trivium.catalog.Queue
+	(*Group)(nil),                      // 14: trivium.catalog.Group
+	(*Route)(nil),                      // 15: trivium.catalog.Route
+	(*Holder)(nil),                     // 16: trivium.catalog.Holder
+	(*Value)(nil),                      // 17: trivium.catalog.Value
+	(*Quota)(nil),                      // 18: trivium.catalog.Quota
+	(*Tenant)(nil),                     // 19: trivium.catalog.Tenant
+	(*User)(nil),                       // 20: trivium.catalog.User
+	(*Role)(nil),                       // 21: trivium.catalog.Role
+	(*Revocation)(nil),                 // 22: trivium.catalog.Revocation
+	(*ScramKey)(nil),                   // 23: trivium.catalog.ScramKey
+	(*Permission)(nil),                 // 24: trivium.catalog.Permission
+	(*RuleSet)(nil),                    // 25: trivium.catalog.RuleSet
+	(*Policy)(nil),                     // 26: trivium.catalog.Policy
+	(*Node)(nil),                       // 27: trivium.catalog.Node
+	(*Listener)(nil),                   // 28: trivium.catalog.Listener
+	(*RemovedNode)(nil),                // 29: trivium.catalog.RemovedNode
+	(*Process)(nil),                    // 30: trivium.catalog.Process
+	(*DataGroup)(nil),                  // 31: trivium.catalog.DataGroup
+	(*Split)(nil),                      // 32: trivium.catalog.Split
+	(*FinishSplit)(nil),                // 33: trivium.catalog.FinishSplit
+	(*Settings)(nil),                   // 34: trivium.catalog.Settings
+	(*Split_Topic)(nil),                // 35: trivium.catalog.Split.Topic
+	(*Split_Slots)(nil),                // 36: trivium.catalog.Split.Slots
+	(*FinishSplit_Inbox)(nil),          // 37: trivium.catalog.FinishSplit.Inbox
+	(*kernelpb.Empty)(nil),             // 38: trivium.kernel.Empty
+	(*kernelpb.ShareGroupAddress)(nil), // 39: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Position)(nil),          // 40: trivium.kernel.Position
+	(*kernelpb.Rule)(nil),              // 41: trivium.kernel.Rule
+	(*kernelpb.MqttRule)(nil),          // 42: trivium.kernel.MqttRule
+	(*kernelpb.Acl)(nil),               // 43: trivium.kernel.Acl
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	3,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -4263,70 +4364,71 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	6,  // 2: trivium.catalog.Op.put_exchange:type_name -> trivium.catalog.Exchange
 	4,  // 3: trivium.catalog.Op.drop_exchange:type_name -> trivium.catalog.Name
 	9,  // 4: trivium.catalog.Op.put_topic:type_name -> trivium.catalog.Topic
-	13, // 5: trivium.catalog.Op.put_group:type_name -> trivium.catalog.Group
-	15, // 6: trivium.catalog.Op.drop_group:type_name -> trivium.catalog.Holder
+	14, // 5: trivium.catalog.Op.put_group:type_name -> trivium.catalog.Group
+	16, // 6: trivium.catalog.Op.drop_group:type_name -> trivium.catalog.Holder
 	8,  // 7: trivium.catalog.Op.put_binding:type_name -> trivium.catalog.Binding
 	8,  // 8: trivium.catalog.Op.drop_binding:type_name -> trivium.catalog.Binding
-	15, // 9: trivium.catalog.Op.put_holder:type_name -> trivium.catalog.Holder
-	15, // 10: trivium.catalog.Op.drop_holder:type_name -> trivium.catalog.Holder
-	16, // 11: trivium.catalog.Op.put_value:type_name -> trivium.catalog.Value
+	16, // 9: trivium.catalog.Op.put_holder:type_name -> trivium.catalog.Holder
+	16, // 10: trivium.catalog.Op.drop_holder:type_name -> trivium.catalog.Holder
+	17, // 11: trivium.catalog.Op.put_value:type_name -> trivium.catalog.Value
 	7,  // 12: trivium.catalog.Op.put_exchange_log:type_name -> trivium.catalog.ExchangeLog
 	4,  // 13: trivium.catalog.Op.drop_exchange_log:type_name -> trivium.catalog.Name
-	18, // 14: trivium.catalog.Op.put_tenant:type_name -> trivium.catalog.Tenant
-	19, // 15: trivium.catalog.Op.put_user:type_name -> trivium.catalog.User
-	23, // 16: trivium.catalog.Op.put_permission:type_name -> trivium.catalog.Permission
-	23, // 17: trivium.catalog.Op.drop_permission:type_name -> trivium.catalog.Permission
-	23, // 18: trivium.catalog.Op.put_topic_permission:type_name -> trivium.catalog.Permission
-	23, // 19: trivium.catalog.Op.drop_topic_permission:type_name -> trivium.catalog.Permission
-	25, // 20: trivium.catalog.Op.put_policy:type_name -> trivium.catalog.Policy
-	25, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
-	20, // 22: trivium.catalog.Op.put_role:type_name -> trivium.catalog.Role
-	21, // 23: trivium.catalog.Op.put_revocation:type_name -> trivium.catalog.Revocation
-	24, // 24: trivium.catalog.Op.put_rule_set:type_name -> trivium.catalog.RuleSet
-	24, // 25: trivium.catalog.Op.drop_rule_set:type_name -> trivium.catalog.RuleSet
-	26, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
-	26, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
-	26, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
-	37, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
-	29, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
-	30, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	33, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
+	19, // 14: trivium.catalog.Op.put_tenant:type_name -> trivium.catalog.Tenant
+	20, // 15: trivium.catalog.Op.put_user:type_name -> trivium.catalog.User
+	24, // 16: trivium.catalog.Op.put_permission:type_name -> trivium.catalog.Permission
+	24, // 17: trivium.catalog.Op.drop_permission:type_name -> trivium.catalog.Permission
+	24, // 18: trivium.catalog.Op.put_topic_permission:type_name -> trivium.catalog.Permission
+	24, // 19: trivium.catalog.Op.drop_topic_permission:type_name -> trivium.catalog.Permission
+	26, // 20: trivium.catalog.Op.put_policy:type_name -> trivium.catalog.Policy
+	26, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
+	21, // 22: trivium.catalog.Op.put_role:type_name -> trivium.catalog.Role
+	22, // 23: trivium.catalog.Op.put_revocation:type_name -> trivium.catalog.Revocation
+	25, // 24: trivium.catalog.Op.put_rule_set:type_name -> trivium.catalog.RuleSet
+	25, // 25: trivium.catalog.Op.drop_rule_set:type_name -> trivium.catalog.RuleSet
+	27, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
+	27, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
+	27, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
+	38, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
+	30, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
+	31, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
+	34, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
 	2,  // 33: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
-	31, // 34: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
-	32, // 35: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
-	28, // 36: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	29, // 37: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	31, // 38: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
-	37, // 39: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	32, // 34: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
+	33, // 35: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
+	29, // 36: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	30, // 37: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	32, // 38: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
+	38, // 39: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
 	5,  // 40: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
 	5,  // 41: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	11, // 42: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	16, // 43: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	12, // 44: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	10, // 45: trivium.catalog.Topic.migration:type_name -> trivium.catalog.TopicMigration
-	5,  // 46: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	38, // 47: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	39, // 48: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	12, // 49: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	14, // 50: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	5,  // 51: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
-	17, // 52: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	22, // 53: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	17, // 54: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	40, // 55: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
-	41, // 56: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
-	42, // 57: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
-	5,  // 58: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	27, // 59: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	34, // 60: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
-	35, // 61: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
-	31, // 62: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
-	36, // 63: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
-	64, // [64:64] is the sub-list for method output_type
-	64, // [64:64] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	12, // 42: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	17, // 43: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	13, // 44: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	11, // 45: trivium.catalog.Topic.migration:type_name -> trivium.catalog.TopicMigration
+	10, // 46: trivium.catalog.Topic.collector:type_name -> trivium.catalog.Collector
+	5,  // 47: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	39, // 48: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	40, // 49: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	13, // 50: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	15, // 51: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	5,  // 52: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
+	18, // 53: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	23, // 54: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	18, // 55: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	41, // 56: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
+	42, // 57: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
+	43, // 58: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
+	5,  // 59: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	28, // 60: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	35, // 61: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
+	36, // 62: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
+	32, // 63: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
+	37, // 64: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
+	65, // [65:65] is the sub-list for method output_type
+	65, // [65:65] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -4393,14 +4495,14 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Argument_Bytes)(nil),
 		(*Argument_Raw)(nil),
 	}
-	file_metasvc_catalogpb_catalog_proto_msgTypes[16].OneofWrappers = []any{}
+	file_metasvc_catalogpb_catalog_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_catalogpb_catalog_proto_rawDesc), len(file_metasvc_catalogpb_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -67,10 +67,15 @@ func putShovelParameter(c *caller, req *api.PutShovelRequest) (api.PutResult, er
 	spec.Owner = kernel.NewOwner(user)
 	spec.Stopped = bool(req.Body.Stopped)
 	c.Audit(definitions.ShovelFields(&spec))
-	if old, ok := c.s.bridges.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || (ok && old.Remote()) {
+	old, ok := c.s.bridges.Shovels.Get(spec.Tenant, spec.Name)
+	if spec.Remote() || (ok && old.Remote()) {
 		if err := c.requireRemoteShovels(); err != nil {
 			return api.PutResult{}, err
 		}
+	}
+	if ok && c.s.bridges.Shovels.SourceQueue(old).Own && !c.owns(old.Owner) && !c.hasRole(api.RoleAdministrator) {
+		return api.PutResult{}, c.denyTag(kernel.TagAdministrator,
+			"Only its owner or an administrator may edit a shovel that has its own queue")
 	}
 
 	created, err := c.s.bridges.Shovels.Put(c.ctx, spec, true)

@@ -60,15 +60,3 @@ func TestFilterCannotDiscardTheOnlyCopy(t *testing.T) {
 			`{"value":{"dest-queue":"target",`+source+`}}`)
 	}
 }
-
-func TestFormerSourceKeepsItsFilter(t *testing.T) {
-	a, c := guest(t, shared), dial(t, shared)
-	exchange, target := c.fanout(), c.queue(nil)
-	name := a.shovel(object{"src-exchange": exchange, "src-filter": object{"text": "wanted"}, "dest-queue": target})
-	a.Must(t, "POST", statusPath(name)+"/stop", nil)
-	c.awaitNoConsumers("shovel." + name)
-	c.publish(exchange, "", "private", "wanted")
-
-	a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": object{"src-queue": c.queue(nil), "dest-queue": target}})
-	c.expect(target, "wanted")
-}

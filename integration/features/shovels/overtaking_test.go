@@ -241,7 +241,6 @@ func TestBoundedShovelEndsOnlyAfterItsLastMessageIfAcknowledgementsAreLost(t *te
 	e.await(t, bodies...)
 }
 
-// Each edit but the last leaves a former queue, which goes on collecting what the next source has too.
 func TestEditsWithABacklogGiveEachMessageOneID(t *testing.T) {
 	t.Parallel()
 	for name, filters := range map[string][]string{

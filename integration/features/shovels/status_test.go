@@ -2,7 +2,6 @@ package shovels
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
@@ -35,21 +34,6 @@ func TestStatusAfterARestartIsNotThatOfTheReplacedWorker(t *testing.T) {
 		t.Errorf("got the state blocked (%s) after a restart, want starting or running", got.Reason)
 	}
 	a.awaitState(name, "running")
-}
-
-func TestStatusSaysThatANewSourceWaitsForTheFormerOne(t *testing.T) {
-	t.Parallel()
-	a, e, root := guest(t, shared), startFaultyEndpoint(t), harness.Name("devices")
-	source := keyedSource{query: "mqtt_topic=" + root + "/"}
-	settings := object{"src-uri": "mqtt://", "src-topic": root + "/#", "dest-uri": e.URL, "dest-concurrency": 4}
-	name := a.webhook(settings)
-	source.publish(a, "bad/0")
-
-	a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": with(settings, object{"src-topic": root + "/+"})})
-
-	a.await(name, "the key and the former source", func(s status) bool {
-		return strings.Contains(s.Reason, `/bad"`) && strings.Contains(s.Reason, "the new source waits")
-	})
 }
 
 func TestCountsOfAnIdleShovelSurviveACrash(t *testing.T) {

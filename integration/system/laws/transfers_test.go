@@ -109,7 +109,7 @@ func (g *generator) topicSource(shovel string) source {
 // filterSource returns an MQTT filter.
 func (g *generator) filterSource(shovel string) source {
 	filter := pick(g, sensorFilters...)
-	name := "$share/shovel." + shovel + "/" + filter.text
+	name := "shovel." + shovel
 	return source{
 		keys:  "src-protocol=mqtt src-topic=" + filter.text,
 		needs: mqttExchange,

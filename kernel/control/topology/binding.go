@@ -41,11 +41,16 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		if old != nil && !old.Author.Orphaned() && decideBinding(c.s.view.Directory(), old).Allowed {
 			return authorOf(old)
 		}
-		if b.Exchange != kernel.ExchangeTopic && c.HasTag(kernel.TagAdministrator) {
-			return routing.Author{Owner: kernel.Unrestricted}
-		}
-		return routing.Author{Owner: c.Owner(), ByRule: c.Rights().NeedsMQTTRule(b, stored)}
+		return c.bindingAuthor(b, stored)
 	})
+}
+
+// bindingAuthor returns the author of a binding that the user adds. stored is BindingFor(b).
+func (c *Client) bindingAuthor(b, stored kernel.Binding) routing.Author {
+	if b.Exchange != kernel.ExchangeTopic && c.HasTag(kernel.TagAdministrator) {
+		return routing.Author{Owner: kernel.Unrestricted}
+	}
+	return routing.Author{Owner: c.Owner(), ByRule: c.Rights().NeedsMQTTRule(b, stored)}
 }
 
 // ImportBinding is Bind for the operator, who names the author. If author is zero, an existing binding keeps its

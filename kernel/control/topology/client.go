@@ -37,7 +37,7 @@ type Client struct {
 	onDenial     atomic.Pointer[func(permission string, err error)]
 
 	ignoresTopicDenials bool   // see IgnoreTopicDenials
-	shovelGroup         string // see UseShovelGroup
+	shovel, shovelGroup string // see ActForShovel
 
 	done      chan struct{} // closed by BeginClose
 	closeOnce sync.Once

@@ -55,6 +55,9 @@ type Deletion struct {
 func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAddress) Deletion {
 	state := s.view.State()
 	g, ok := findGroup(state, addr)
+	if ok && g.topic.IsCollector() && g.isOwnQueue() {
+		return Deletion{Topic: true, Bindings: true}
+	}
 	if !ok || g.topic.Log {
 		return Deletion{}
 	}
@@ -75,6 +78,10 @@ func (g shareGroup) isOwnQueue() bool {
 func (ch *change) dropQueue(g shareGroup) {
 	if !g.isOwnQueue() {
 		ch.dropGroup(g)
+		return
+	}
+	if g.topic.IsCollector() { // its history must not become an ordinary topic, which others could read
+		ch.add(catalog.DropTopic{ID: g.Topic})
 		return
 	}
 

@@ -66,6 +66,7 @@ func (c *Client) Checker() access.Checker {
 		Table:               c.tenant.Table(),
 		IgnoresTopicDenials: c.ignoresTopicDenials,
 		ShovelGroup:         c.shovelGroup,
+		Shovel:              c.shovel,
 	}
 }
 

@@ -9,6 +9,9 @@ const ShovelPrefix = metacache.ShovelKeyPrefix
 // which are deleted with the tenant.
 func ShovelKey(tenant, name string) string { return ShovelPrefix + tenant + "\x00" + name }
 
-// UseShovelGroup lets the client of a shovel read that shovel's own share group, which is closed to other readers of
-// its topic. It must be called before the client is used.
-func (c *Client) UseShovelGroup(group string) { c.shovelGroup = group }
+// ActForShovel lets the client use the own queue or share group of a shovel, which is closed to other readers. key is the
+// ShovelKey. It must be called before the client is used.
+func (c *Client) ActForShovel(key, group string) {
+	c.shovel = key
+	c.shovelGroup = group
+}

@@ -52,15 +52,6 @@ func (route *resolvedRoute) appends(list []Append, s *Service, r *kernel.Record,
 	return list
 }
 
-// batchAppends returns the appends that copy a Kafka batch to targets. id may be zero.
-func batchAppends(targets []target, batch []byte, id kernel.DedupID) []Append {
-	list := make([]Append, len(targets))
-	for i := range targets {
-		list[i] = Append{target: &targets[i], batch: batch, key: kernel.IdempotencyKey{ID: id}}
-	}
-	return list
-}
-
 // Pacing says how a run of appends waits for the in-flight budget of its data groups. The zero
 // value does not wait, because the caller has.
 type Pacing uint8

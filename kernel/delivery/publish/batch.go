@@ -204,10 +204,10 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 
 	from := p.client.Sender()
 	var m routing.Match
-	if !topic.Transactional {
-		m = table.Subscribers(topic.Name, from)
-	} else if table.HasSubscribers(topic.Name, from) {
+	if topic.Transactional && table.HasSubscribers(topic.Name, from) {
 		m.Forward = []kernel.TopicID{topic.ID}
+	} else {
+		m = table.Subscribers(topic.Name, from)
 	}
 	if err := from.Rights.Err(); err != nil {
 		return &logRoute{err: err}
@@ -224,7 +224,7 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	to.alone = p.s.newTarget(loc, table.Revision(), part)
 
 	for _, t := range p.s.subscriberTargets(table.Revision(), &m, part.Index) {
-		if t.location == loc && t.names == nil {
+		if t.location == loc && t.names == nil && t.collectedFrom == "" {
 			to.target.set.Partitions = append(to.target.set.Partitions, t.set.Partitions...)
 		} else {
 			to.copies = append(to.copies, t)
@@ -234,11 +234,15 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 }
 
 // subscriberTargets returns the targets of a routing.Table.Subscribers match for a batch of a partition:
-// the topic of shared MQTT subscriptions, if there is one, and the inboxes.
+// the topic of shared MQTT subscriptions, if there is one, the collectors and the inboxes.
 func (s *Service) subscriberTargets(revision uint64, m *routing.Match, partition int32) (list []target) {
 	for _, t := range m.Topics {
 		index := partition % t.Partitions
-		list = append(list, s.newTarget(t.LocationOf(index), revision, datagroup.Partition{Topic: t.ID, Index: index}))
+		to := s.newTarget(t.LocationOf(index), revision, datagroup.Partition{Topic: t.ID, Index: index})
+		if t.IsCollector() {
+			to.collectedFrom = t.Collector.Filter
+		}
+		list = append(list, to)
 	}
 	return s.appendInboxes(list, m.Inboxes, m.Names)
 }
@@ -246,7 +250,7 @@ func (s *Service) subscriberTargets(revision uint64, m *routing.Match, partition
 // decompressor decodes Kafka batches.
 var decompressor = &record.Decompressor{}
 
-// batchFeed hands Kafka batches to non-durable subscriptions. It is not safe for concurrent use.
+// batchFeed hands Kafka batches to subscriptions. It is not safe for concurrent use.
 type batchFeed struct {
 	feeder   transient.Feeder
 	tenant   string
@@ -256,6 +260,22 @@ type batchFeed struct {
 
 func (s *Service) newBatchFeed(tenant string, origin kernel.ConnectionID, stop <-chan struct{}) *batchFeed {
 	return &batchFeed{feeder: transient.NewFeeder(stop), tenant: tenant, origin: origin, discards: s.cfg.Discards}
+}
+
+// appends returns the appends that copy a batch of the topic with a name to targets. id may be zero. It counts the
+// records that a collector cannot take.
+func (f *batchFeed) appends(targets []target, name string, batch []byte, id kernel.DedupID) []Append {
+	list := make([]Append, 0, len(targets))
+	for i := range targets {
+		copied, err := withCollectedFrom(batch, targets[i].collectedFrom)
+		if err != nil {
+			source := kernel.DiscardSource{Tenant: f.tenant, Topic: name, Err: err}
+			f.discards.Add(kernel.DiscardPublishFailed, int64(record.Count(batch)), source)
+			continue
+		}
+		list = append(list, Append{target: &targets[i], batch: copied, key: kernel.IdempotencyKey{ID: id}})
+	}
+	return list
 }
 
 // send hands the records of a batch to the subscriptions to its topic.
@@ -355,7 +375,7 @@ func (b *batchCopy) appendCopies() {
 
 	record.ClearProducer(b.batch)
 	j := &joint{to: outcome, token: b.token, pending: 1}
-	b.appendAll(batchAppends(b.to, b.batch, id), j)
+	b.appendAll(b.feed.appends(b.to, b.name, b.batch, id), j)
 	j.Release()
 }
 

@@ -35,7 +35,9 @@ func (f forwarder) HasSubscribers(ctx context.Context, topic *kernel.Topic, subj
 	}
 	from := f.sender(topic, subject)
 	found = tenant.Table().HasSubscribers(topic.Name, from)
-	return found, from.Rights.Err() == nil, nil
+	// Some collectors need no permission of the sender. Forward needs the subject to tell them from the subscribers.
+	onlyCollectors := !found && len(tenant.Table().Subscribers(topic.Name, from).Topics) > 0
+	return found, from.Rights.Err() == nil && !onlyCollectors, nil
 }
 
 // Forward implements leader.Forwarder.
@@ -48,12 +50,14 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 		return nil
 	}
 	table := tenant.Table()
+	m := table.Subscribers(topic.Name, nil)
 	if subject != "" {
-		if from := f.sender(topic, subject); !table.HasSubscribers(topic.Name, from) {
-			return from.Rights.Err()
+		from := f.sender(topic, subject)
+		m = table.Subscribers(topic.Name, from)
+		if err := from.Rights.Err(); err != nil {
+			return err
 		}
 	}
-	m := table.Subscribers(topic.Name, nil)
 	id := batchID{datagroup.Partition{Topic: topic.ID, Index: partition}, record.BaseOffset(batch)}
 	// The time tells batches apart if a recovered data group assigns an offset again.
 	dedup := kernel.NewDedupID(fmt.Appendf(nil, "%x %d", copyID(id, batch), record.MaxTimestamp(batch)))
@@ -62,9 +66,9 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 
 	outcomes := make(chan []kernel.Result, 1)
 	a := appender{stop: ctx.Done(), pacing: InOrder}
-	a.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m, partition), batch, dedup), func(list []kernel.Result) {
-		outcomes <- list
-	})
+	feed := f.s.newBatchFeed(topic.Tenant, 0, ctx.Done())
+	targets := f.s.subscriberTargets(table.Revision(), &m, partition)
+	a.store(feed.appends(targets, topic.Name, batch, dedup), func(list []kernel.Result) { outcomes <- list })
 	var results []kernel.Result
 	select {
 	case results = <-outcomes:
@@ -90,7 +94,6 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 	if len(m.Live) == 0 || f.s.copied.has(id) {
 		return nil
 	}
-	feed := f.s.newBatchFeed(topic.Tenant, 0, ctx.Done())
 	feed.send(m.Live, topic.Name, batch)
 	f.s.copied.add(id)
 	draining, cancel := context.WithTimeout(ctx, forwardDrainTime)

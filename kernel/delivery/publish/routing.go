@@ -244,7 +244,7 @@ func (s *Service) CheckDestinations(c *topology.Client, list []kernel.Destinatio
 // missesQueue reports whether a publish to the default exchange matched no queue.
 func missesQueue(exchange string, m *routing.Match) bool {
 	return exchange == kernel.ExchangeDefault && len(m.Replies) == 0 &&
-		!slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
+		!slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain && !t.CollectsFilter() })
 }
 
 // resolveName resolves a publish to an MQTT topic.

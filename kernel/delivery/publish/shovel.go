@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // NewShovelPublisher returns a publisher for a shovel or a topic route, whose waits end when stop is
@@ -82,4 +84,39 @@ func PartitionOf(key []byte, n int32) int32 { return int32(choose(key, int(n))) 
 func (p *Publisher) HasSubscribers(name string) bool {
 	route := p.byName(p.tenant.Table(), name)
 	return route.err != nil || route.dynamic || route.matched > 0
+}
+
+// compressors holds record.Filters, whose encoders are expensive to create.
+var compressors = sync.Pool{New: func() any { return new(record.Filter) }}
+
+// withCollectedFrom returns a copy of a batch whose records have topic as their kernel.HeaderCollectedFrom, or the batch
+// itself if topic is empty. It fails if the records would be too large to be decompressed.
+func withCollectedFrom(batch []byte, topic string) ([]byte, error) {
+	if topic == "" || record.Count(batch) == 0 {
+		return batch, nil
+	}
+	var it record.Iter
+	if err := it.Reset(batch, decompressor); err != nil {
+		return nil, err
+	}
+
+	var b record.Builder
+	b.SetAttributes(record.Attributes(batch) & record.AttrBrokerEncoded)
+	header := kernel.Header{Key: kernel.HeaderCollectedFrom, Value: []byte(topic)}
+	for it.Next() {
+		r := it.View().Record()
+		r.Headers = append(r.Headers, header)
+		b.Append(&r)
+		if b.Size() > record.DefaultMaxBytes {
+			return nil, kernel.NewError(kernel.CodeTooLarge, "the batch is too large for the queue of a shovel")
+		}
+	}
+	if err := it.Err(); err != nil {
+		return nil, err
+	}
+
+	compressor := compressors.Get().(*record.Filter)
+	defer compressors.Put(compressor)
+	compressed, err := compressor.Compress(b.Bytes(), record.Codec(record.Attributes(batch)&record.AttrCodecMask))
+	return slices.Clone(compressed), err
 }

@@ -24,6 +24,8 @@ type target struct {
 	// forLog is set if the message reaches the target only through an exchange log, and the append
 	// has no other topics.
 	forLog bool
+	// collectedFrom is the kernel.HeaderCollectedFrom of the Kafka batches for a collector, and is otherwise empty.
+	collectedFrom string
 
 	bounded bool   // see isBounded
 	checked uint64 // catalog revision of bounded

@@ -177,6 +177,9 @@ func (r *Rights) expandFilter(filter string) string {
 // DeadLetters decides whether the author's dead-letter exchange may take the messages of a share group.
 func (a Author) DeadLetters(table *routing.Table, addr kernel.ShareGroupAddress) Decision {
 	d := a.rules.UnlessGroupDenied(kernel.OpRead, addr)
+	if queue := (Checker{Table: table}).collector(addr.Topic); queue != nil {
+		d = d.and(func() Decision { return a.rules.unlessCollectedDenied(addr.Topic, queue) })
+	}
 	if addr.Kind != kernel.Plain {
 		d = d.and(func() Decision { return a.Source(kernel.ExchangeTopic) })
 	}

@@ -16,10 +16,20 @@ type Checker struct {
 	IgnoresTopicDenials bool
 	// ShovelGroup is the name of the shovel's own share group if a shovel asks, and is otherwise empty.
 	ShovelGroup string
+	// Shovel is the kernel.Collector.Shovel of a shovel that asks, and is otherwise empty.
+	Shovel string
 }
 
 // Operation decides an operation on one object.
 func (c Checker) Operation(op kernel.Operation, kind, name string) Decision {
+	d := c.operation(op, kind, name)
+	if op.Describes() || (kind != KindQueue && kind != KindTopic) {
+		return d
+	}
+	return c.unlessClosed(d, canonicalQueue(name))
+}
+
+func (c Checker) operation(op kernel.Operation, kind, name string) Decision {
 	switch kind {
 	case KindExchange:
 		return c.Rights.Exchange(op, name)
@@ -151,7 +161,7 @@ func (c Checker) ByCluster(op kernel.Operation, kind, name string) Decision {
 	if d := r.byKafkaRule(op, kernel.ResourceCluster, kernel.ClusterName); d.Allowed && !own.Rule.Denies() {
 		d.Need = own.Need
 		if kind == KindTopic {
-			return c.leftByMQTT(d, kernel.Configure)
+			return c.unlessClosed(c.leftByMQTT(d, kernel.Configure), name)
 		}
 		return d
 	}

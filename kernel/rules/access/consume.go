@@ -15,7 +15,7 @@ func (c Checker) ReadTopic(kind kernel.TopicKind, name string) Decision {
 		return r.MQTT(kernel.Read, name)
 	}
 
-	d := r.Log(kernel.OpRead, name)
+	d := c.unlessClosed(r.Log(kernel.OpRead, name), name)
 	switch {
 	case kind != kernel.Plain:
 		return d.and(func() Decision { return r.MQTT(kernel.Read, name) })

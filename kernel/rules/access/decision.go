@@ -66,6 +66,7 @@ const (
 	TopicPermission               // Rule.Pattern narrows the keys of a pattern
 	Tag                           // the monitoring or administrator tag
 	Backend                       // an Authorizer
+	ShovelQueue                   // the queue of a shovel is closed
 )
 
 // Rule identifies the rule that has made a decision. The values that its fields point to must not be
@@ -98,6 +99,8 @@ func (rule Rule) String() string {
 		return "no restriction applies"
 	case Tag:
 		return "the monitoring or administrator tag"
+	case ShovelQueue:
+		return "the queue of a shovel is open only to that shovel, and to administrators whom no denial bars"
 	case Backend:
 		return "the answer of the HTTP backend"
 	case MQTTRule:

@@ -143,11 +143,13 @@ func (r *Rights) MayReceiveKey(exchange, key string) bool {
 
 // MayReceive implements routing.Reader. It reports whether the user may read a message on an MQTT topic. In
 // that topic, "+" and "#" are ordinary characters.
-func (r *Rights) MayReceive(topic string) bool {
+func (r *Rights) MayReceive(topic string) bool { return r.receive(topic).Allowed }
+
+func (r *Rights) receive(topic string) Decision {
 	if r.HasMQTTRules() {
 		topic = literal(topic)
 	}
-	return r.MQTT(kernel.Read, topic).Allowed
+	return r.MQTT(kernel.Read, topic)
 }
 
 // BindingKey decides the key of a binding from a topic exchange, and returns the binding to store.

@@ -104,6 +104,9 @@ func (c Checker) WriteLog(name string) Decision {
 // Reply decides a write to a queue from another protocol, such as an MQTT reply. Write on the queue is enough,
 // so that responders need not have write on the default exchange, which reaches every queue.
 func (c Checker) Reply(queue string) Decision {
+	if closed := c.collector(queue); closed != nil && closed.Filter != "" {
+		return needOf(kernel.OpWrite, KindQueue, queue).refuse(ShovelQueue)
+	}
 	if d := c.WriteLog(queue); d.Allowed {
 		return d
 	}
@@ -119,8 +122,15 @@ func (c Checker) Bind(b kernel.Binding) (kernel.Binding, Decision) {
 	} else {
 		d = c.Operation(kernel.OpWrite, KindQueue, b.Queue)
 	}
-	d = d.and(func() Decision { return c.Rights.Exchange(kernel.OpRead, b.Exchange) })
+	if !d.Allowed {
+		return b, d
+	}
+	return c.bindingSource(b)
+}
 
+// bindingSource is the part of Bind that concerns the source and the key.
+func (c Checker) bindingSource(b kernel.Binding) (kernel.Binding, Decision) {
+	d := c.Rights.Exchange(kernel.OpRead, b.Exchange)
 	if x, _, ok := c.Table.Exchange(b.Exchange); d.Allowed && ok && x.RoutingType() == kernel.Topics {
 		return c.Rights.BindingKey(b)
 	}

@@ -159,10 +159,7 @@ func (r *Rights) MayReadAll() bool {
 		return r != nil && r.all
 	}
 
-	restricted := slices.ContainsFunc(r.acls, func(s aclSource) bool { return s.acls.DeniesRead() })
-	for _, rule := range r.mqttRules(kernel.Read) {
-		restricted = restricted || rule.Deny
-	}
+	restricted := r.hasReadDenial()
 	if r.id.Grant == nil {
 		r.dir.src.TopicPermissionsOf(r.id.Tenant, r.id.User, func(p *kernel.TopicPermission) {
 			restricted = restricted || !matchesAll(p.Read)
@@ -172,4 +169,14 @@ func (r *Rights) MayReadAll() bool {
 	restricts := func(t kernel.TopicRule) bool { return !matchesAll(t.Read) }
 	readsAll := func(p patternRule) bool { return p.acts[kernel.Read].all && !slices.ContainsFunc(p.topics, restricts) }
 	return !restricted && slices.ContainsFunc(r.patterns, readsAll)
+}
+
+// hasReadDenial reports whether an ACL or an MQTT rule denies reading anything.
+func (r *Rights) hasReadDenial() bool {
+	for _, rule := range r.mqttRules(kernel.Read) {
+		if rule.Deny {
+			return true
+		}
+	}
+	return slices.ContainsFunc(r.acls, func(s aclSource) bool { return s.acls.DeniesRead() })
 }

@@ -51,6 +51,9 @@ const ShovelPrefix = access.ShovelPrefix
 // copiesLog reports whether a route or a shovel copies topic t through g. Such a group must get every record that the
 // topic's other readers get.
 func copiesLog(t *kernel.Topic, g *catalog.ShareGroup) bool {
+	if t.CollectsFilter() && g.Address.IsOwn() {
+		return t.Collector.Kind == kernel.Plain
+	}
 	return g.Route != nil || (t.Kind == kernel.Plain && !g.Address.IsOwn() && strings.HasPrefix(g.Address.Group, ShovelPrefix))
 }
 
@@ -94,7 +97,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound
 		}
-		if refusesForReader(g, &l) {
+		if refusesForReader(t, g, &l) {
 			l.MaxLength, l.MaxBytes = kernel.Unlimited, kernel.Unlimited
 		}
 	case !g.Address.IsPrivate(): // an MQTT shared subscription
@@ -111,23 +114,28 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 	return &l
 }
 
+// isReader reports whether g is not a queue's own group, or stands for a subscription to an MQTT filter.
+func isReader(t *kernel.Topic, g *catalog.ShareGroup) bool {
+	return !g.Address.IsOwn() || t.CollectsFilter()
+}
+
 // refusesForReader reports whether l would let a group other than the queue's own refuse the publishes to its topic.
 // Such a group only reads the topic, and must not stop its producers or its other readers. The group's length limits
 // are then ignored, because dropping its oldest records instead would lose what the overflow mode asks to keep.
-func refusesForReader(g *catalog.ShareGroup, l *kernel.Limits) bool {
-	return !g.Address.IsOwn() && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
+func refusesForReader(t *kernel.Topic, g *catalog.ShareGroup, l *kernel.Limits) bool {
+	return isReader(t, g) && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
 }
 
 // IgnoresLengthLimit reports whether a share group of topic has a length limit that does not apply,
 // because it would refuse publishes and the group is not the queue's own.
 func (t *Tenant) IgnoresLengthLimit(topic *kernel.Topic, g *catalog.ShareGroup) bool {
 	q := queueOf(topic, g)
-	if q == nil || g.Address.IsOwn() {
+	if q == nil || !isReader(topic, g) {
 		return false
 	}
 
 	l := t.Policies().For(GroupSubject(topic, g)).Limits(q)
-	return refusesForReader(g, &l)
+	return refusesForReader(topic, g, &l)
 }
 
 // undeclaredLimits returns the limits that a share group would have as a classic queue.

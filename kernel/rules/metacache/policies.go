@@ -18,7 +18,7 @@ func GroupSubject(t *kernel.Topic, g *catalog.ShareGroup) policy.Subject {
 		subject.Kind = policy.KafkaGroup
 	case q != nil:
 		subject.Kind = policy.DeclaredGroup
-		if g.Address.IsOwn() {
+		if !isReader(t, g) {
 			subject.Kind = policy.Queue
 		}
 		subject.Type = q.Type

@@ -29,7 +29,7 @@ func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
 		ms, _ := a.Value.(int64)
 		own.Dedup = policy.Window(ms)
 	}
-	if subject.Kind != policy.Queue || t.Kind != kernel.Plain {
+	if subject.Kind != policy.Queue || t.Kind != kernel.Plain || t.CollectsFilter() {
 		return own
 	}
 

@@ -96,8 +96,8 @@ func (u *update) apply(op catalog.Op) {
 		d.table, _ = d.table.Unbind(op.Binding.Binding)
 	case catalog.PutTopic:
 		u.putTopic(op.Topic.ID)
-		if old, ok := u.before.TopicByID(op.Topic.ID); ok && old.Isolated != op.Topic.Isolated {
-			u.access = true // MQTT rules now apply to the topic's readers
+		if old, ok := u.before.TopicByID(op.Topic.ID); ok && (old.Isolated != op.Topic.Isolated || old.IsCollector()) {
+			u.access = true // other rules may now apply to the topic's readers
 		}
 	case catalog.DropTopic:
 		u.dropTopic(op.ID)

@@ -98,7 +98,7 @@ func (m *Message) topicName(i int) (name string, ok bool) {
 
 // misses reports whether the message treats the topic that it names as a missing queue.
 func (m *Message) misses(t *Topic) bool {
-	return (m.Mandatory && !t.TakesMandatory()) || (m.DeadLetter && t.OnlyHistory)
+	return (m.Mandatory && !t.TakesMandatory()) || (m.DeadLetter && t.OnlyHistory) || t.CollectsFilter()
 }
 
 // barred reports whether MQTT rules keep the message out of kernel.ExchangeTopic.
@@ -236,6 +236,14 @@ type Match struct {
 type redirect struct {
 	exchange string
 	sender   Sender // includes the policy's author
+}
+
+// Exchanges returns the names of the exchanges that the message has reached.
+func (m *Match) Exchanges() (names []string) {
+	for _, e := range m.exchanges.list {
+		names = append(names, e.Name)
+	}
+	return names
 }
 
 // Release drops references to the matches but keeps the buffers.
@@ -413,6 +421,8 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		}
 		if m.addTopic(topic) && topic.Visible() && !topic.Isolated && !forged {
 			t.subscribersOf(m, topic, msg, msg.Sender)
+		} else if topic.Isolated && topic.HasMQTTName() && !forged {
+			t.addCollectors(m, topic.Name, kernel.Plain)
 		}
 	}
 
@@ -524,9 +534,9 @@ func (t *Table) Subscribers(name string, from Sender) (m Match) {
 	return m
 }
 
-// HasSubscribers reports whether Subscribers may match anything.
+// HasSubscribers reports whether from may publish to the MQTT topic of a name, and Subscribers may match anything.
 func (t *Table) HasSubscribers(name string, from Sender) bool {
-	_, stored := t.linked.Get(name)
+	stored := t.linked.Has(name) || t.hasCollectors(name)
 	if (!stored && t.live.root == nil && t.inboxes.exact.root == nil) || kernel.HasWildcard(name) || kernel.IsSystem(name) {
 		return false
 	}
@@ -538,9 +548,9 @@ func (t *Table) HasSubscribers(name string, from Sender) bool {
 // subscribersOf adds the subscribers to the name of a topic that stores msg, or, for a transactional topic, leaves them
 // to the topic's leader (see Match.Forward). An MQTT publish never waits for a transaction.
 func (t *Table) subscribersOf(m *Match, topic *Topic, msg *Message, from Sender) {
-	if !topic.Transactional || msg.name != "" || m.Trace != nil {
+	if !topic.Transactional || msg.name != "" || m.Trace != nil || !t.HasSubscribers(topic.Name, from) {
 		t.subscribers(m, topic.Name, from)
-	} else if t.HasSubscribers(topic.Name, from) {
+	} else {
 		m.Forward = append(m.Forward, topic.ID)
 	}
 }
@@ -551,11 +561,13 @@ func (t *Table) subscribers(m *Match, name string, from Sender) {
 	if m.Trace != nil {
 		t.traceSubscribers(m.Trace, name, from)
 	}
+	t.addCollectors(m, name, kernel.Plain)
 	if !t.HasSubscribers(name, from) {
 		return
 	}
 
 	m.Trace.addName(name, true)
+	t.addCollectors(m, name, kernel.Linked)
 	if linked, ok := t.linked.Get(name); ok {
 		m.addTopic(linked)
 	}
@@ -593,6 +605,7 @@ func (t *Table) filtered(m *Match, name string, several bool) {
 			m.Topics = append(m.Topics, topic)
 		}
 	})
+	t.collectors.match(&filterGrammar, name, func(topic *Topic) { m.addTopic(topic) })
 	t.live.match(&filterGrammar, name, func(s *Subscription) {
 		if (several && m.live.add(s)) || (!several && !m.live.has(s)) {
 			m.Live = append(m.Live, s)

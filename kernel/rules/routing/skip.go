@@ -142,7 +142,7 @@ func (m *Match) addDenial(reason SkipReason, name string) {
 func (m *Match) enterByName(t *Topic, msg *Message) {
 	var reason SkipReason
 	switch {
-	case t.Internal:
+	case t.Internal, t.IsCollector():
 		return
 	case !t.Visible():
 		m.Trace.addSkip(SkipExclusive, t.Name)

@@ -33,18 +33,19 @@ func (t *Topic) TakesMandatory() bool { return !t.OnlyHistory && t.ExpiresAt.IsZ
 // Table is the routing table of one tenant. The methods that change it return
 // the changed table. Make one with New.
 type Table struct {
-	tenant    string
-	exchanges pmap.Map[*exchange]
-	topics    pmap.Map[*Topic] // plain, by name
-	linked    pmap.Map[*Topic] // by name
-	delay     *Topic           // the one of kind Delay, or nil
-	ids       pmap.Map[*Topic] // by UUID, all kinds
-	filters   trie[*Topic]
-	inboxes   inboxIndex
-	live      trie[*Subscription]
-	watches   trie[*Subscription] // see Subscription.Watch
-	targets   pmap.Map[*edge]     // all bindings, by target, exchange, ...
-	bindings  int
+	tenant     string
+	exchanges  pmap.Map[*exchange]
+	topics     pmap.Map[*Topic] // plain, by name
+	linked     pmap.Map[*Topic] // by name
+	delay      *Topic           // the one of kind Delay, or nil
+	ids        pmap.Map[*Topic] // by UUID, all kinds
+	filters    trie[*Topic]
+	collectors trie[*Topic] // by kernel.Feed.Filter and name
+	inboxes    inboxIndex
+	live       trie[*Subscription]
+	watches    trie[*Subscription] // see Subscription.Watch
+	targets    pmap.Map[*edge]     // all bindings, by target, exchange, ...
+	bindings   int
 
 	revision            uint64
 	queues, provisional int
@@ -109,7 +110,7 @@ func (t *Table) Provisional() int { return t.provisional }
 
 // CountsAsQueue reports whether a topic counts toward kernel.QuotaQueues. Kafka topics do,
 // because any of them can be declared as a queue.
-func CountsAsQueue(t *kernel.Topic) bool { return t.Kind == kernel.Plain }
+func CountsAsQueue(t *kernel.Topic) bool { return t.Kind == kernel.Plain && !t.CollectsFilter() }
 
 func (t *Table) count(topic *Topic, delta int) {
 	if CountsAsQueue(topic.Topic) {
@@ -135,12 +136,14 @@ func (t *Table) PutTopic(topic *Topic) *Table {
 	c := *t
 	if old, ok := t.Topic(topic.Kind, topic.Name); ok {
 		c.count(old, -1)
+		c.dropCollector(old)
 		if old.ID != topic.ID {
 			c.ids = c.ids.Delete(string(old.ID[:]))
 		}
 	}
 
 	c.count(topic, 1)
+	c.putCollector(topic)
 	c.ids = c.ids.Put(string(topic.ID[:]), topic)
 	switch topic.Kind {
 	case kernel.Plain:
@@ -166,6 +169,7 @@ func (t *Table) DropTopic(id kernel.TopicID) *Table {
 
 	c := *t
 	c.count(topic, -1)
+	c.dropCollector(topic)
 	c.ids = c.ids.Delete(string(id[:]))
 
 	switch topic.Kind {

@@ -222,6 +222,7 @@ func (c *Changes) check(ctx context.Context) {
 	defer conns.close()
 
 	final := draft{}
+	var deletedShovels []objectKey
 	for i := range c.Changes {
 		change := &c.Changes[i]
 		switch change.Action {
@@ -229,6 +230,10 @@ func (c *Changes) check(ctx context.Context) {
 			change.Impossible = c.obstacleToCreation(change.want)
 		case Update:
 			change.Impossible = c.obstacleToUpdate(ctx, &conns, change)
+		case Delete:
+			if change.id.kind == shovelKind {
+				deletedShovels = append(deletedShovels, objectKey{change.VHost, change.Name})
+			}
 		}
 		if change.Action != Delete && change.Impossible == "" {
 			final.add(change.id.kind, change.definition())
@@ -240,6 +245,7 @@ func (c *Changes) check(ctx context.Context) {
 		c.file.report(true, Problem{Kind: "file", Reason: err.Error()})
 		return
 	}
+	plan.checkClientIDs(deletedShovels...)
 	for _, problem := range plan.problems {
 		c.file.report(true, problem)
 	}

@@ -77,8 +77,8 @@ func shovelQueues(b *Cluster) map[objectKey]bool {
 	queues := map[objectKey]bool{}
 	for _, tenant := range tenantNames(b) {
 		for _, spec := range b.Shovels.List(tenant) {
-			for _, q := range b.Shovels.SourceQueues(spec) {
-				queues[objectKey{q.Tenant, q.Name}] = queues[objectKey{q.Tenant, q.Name}] || q.Own
+			if q := b.Shovels.SourceQueue(spec); q.Own {
+				queues[objectKey{q.Tenant, q.Name}] = true
 			}
 		}
 	}

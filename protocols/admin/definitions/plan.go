@@ -123,6 +123,7 @@ func (c *objectCounts) admit(key objectKey, existing func() int, limit int) bool
 func NewPlan(b *Cluster, f *File) *Plan {
 	left := importWarnings(b, f, nil)
 	p := newPlan(b, f, false)
+	p.checkClientIDs()
 	for _, warning := range left {
 		p.warnings = appendBounded(p.warnings, warning)
 	}

@@ -365,10 +365,9 @@ func (p *pruner) whyShovelSpared(ctx context.Context, spec *shovel.Spec) string 
 // backlogOf returns the number of messages that wait for a shovel, or -1 if some may wait.
 func (p *pruner) backlogOf(ctx context.Context, spec *shovel.Spec) (backlog int64) {
 	var groups []status.ShareGroup
-	for _, source := range p.b.Shovels.SourceQueues(spec) {
-		if q, exists := p.b.Status.Queue(source.Tenant, source.Name); exists {
-			groups = append(groups, q)
-		}
+	source := p.b.Shovels.SourceQueue(spec)
+	if q, exists := p.b.Status.Queue(source.Tenant, source.Name); exists {
+		groups = append(groups, q)
 	}
 
 	p.b.Status.MeasureShareGroups(ctx, groups, nil)

@@ -356,6 +356,9 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	if err = cmp.Or(p.needVHost(v.VHost), err); err != nil {
 		return err
 	}
+	if err := shovel.CheckSource(p.b.View.State(), &spec); err != nil {
+		return err
+	}
 	if spec.Remote() {
 		v.Kept = nil // it stops with its user
 	}
@@ -386,4 +389,26 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	spec.Stopped = bool(v.Stopped)
 	p.shovels = append(p.shovels, inVHost[shovel.Spec]{v.VHost, spec})
 	return nil
+}
+
+// checkClientIDs refuses the shovels that would share an MQTT session in the final state, which lacks the deleted shovels.
+func (p *Plan) checkClientIDs(deleted ...objectKey) {
+	replaced := map[objectKey]bool{}
+	for _, key := range deleted {
+		replaced[key] = true
+	}
+	for _, s := range p.shovels {
+		replaced[objectKey{s.vhost, s.object.Name}] = true
+	}
+
+	ids := map[string]shovel.ClientIDs{}
+	p.shovels = slices.DeleteFunc(p.shovels, func(s inVHost[shovel.Spec]) bool {
+		if ids[s.vhost] == nil {
+			isReplaced := func(name string) bool { return replaced[objectKey{s.vhost, name}] }
+			ids[s.vhost] = p.b.Shovels.ClientIDsOf(p.b.View.State(), s.vhost, isReplaced)
+		}
+		err := ids[s.vhost].Add(&s.object)
+		p.check(ComponentShovel, s.vhost, s.object.Name, err)
+		return err != nil
+	})
 }

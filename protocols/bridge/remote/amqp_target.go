@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/url"
 	"slices"
+	"strings"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
@@ -75,7 +76,11 @@ func (t *amqpTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 		part := t.nextPart(batch)
 		batch = batch[len(part):]
 
+		wasOpen := !t.conn.IsClosed()
 		err := t.send(part)
+		if wasOpen && len(part) == 1 && part[0].Err != nil && isAMQPHangUp(err) {
+			part[0].Err = shovel.HangUp(err)
+		}
 		if e, ok := errors.AsType[*amqp091.Error](err); ok && e.Code == amqp091.AccessRefused && !t.conn.IsClosed() {
 			t.noteDenial(part, e)
 			return t.openChannel()
@@ -88,6 +93,19 @@ func (t *amqpTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 		delete(t.denied, addressOf(part[0]))
 	}
 	return nil
+}
+
+// isAMQPHangUp reports whether the broker has closed the connection, other than to shut down.
+func isAMQPHangUp(err error) bool {
+	e, ok := errors.AsType[*amqp091.Error](err)
+	if !ok {
+		return isHangUp(err)
+	}
+	if e.Server {
+		return e.Code >= amqp091.FrameError
+	}
+	// The library keeps only the text of a socket's error.
+	return slices.ContainsFunc(hangUps, func(cause error) bool { return strings.HasSuffix(e.Reason, cause.Error()) })
 }
 
 // nextPart returns the messages at the front of a batch that are in flight together.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -76,7 +77,33 @@ func (pinger) SetDebug(paholog.Logger) {}
 type disconnected byte
 
 func (d disconnected) Error() string {
+	if d == packets.DisconnectSessionTakenOver {
+		return "session takeover: another client has connected with the same client ID (reason code 0x8e)"
+	}
 	return fmt.Sprintf("disconnected with reason code %#x", byte(d))
+}
+
+// messageFaults are the reason codes of a DISCONNECT that one PUBLISH can cause (MQTT 5 section 3.14.2.1).
+var messageFaults = []disconnected{0x80, 0x81, 0x82, 0x83, 0x90, 0x95, 0x99, 0x9a}
+
+// mqttReason returns why an MQTT connection has ended. MQTT 3 cannot report a takeover, and not every later broker does.
+func (f *failure) mqttReason() error {
+	if isHangUp(f.reason) {
+		return fmt.Errorf("%w; if that repeats, it may be a takeover by a client with the same client ID", f.reason)
+	}
+	return f.reason
+}
+
+// blameLoneMessage sets the outcome of a batch of one message, if the broker has closed the connection in answer to it.
+// began is when the batch was sent. After the keep alive, a close may be the broker's timeout.
+func (f *failure) blameLoneMessage(batch []*shovel.Message, began time.Time) {
+	switch code, _ := f.reason.(disconnected); {
+	case len(batch) > 1 || batch[0].Err == nil:
+	case code == packets.DisconnectNotAuthorized:
+		batch[0].Err = shovel.Denial(f.reason)
+	case slices.Contains(messageFaults, code), isHangUp(f.reason) && time.Since(began) < keepAliveSeconds*time.Second:
+		batch[0].Err = shovel.HangUp(f.mqttReason())
+	}
 }
 
 // errMQTTVersion means that a broker has refused the protocol level of a CONNECT.
@@ -153,7 +180,7 @@ func (c *mqttConn) dial(
 	config.PingHandler, config.PacketTimeout = pinger{}, noTimeout
 	config.OnClientError = c.fail
 	config.OnServerDisconnect = func(d *paho.Disconnect) { c.fail(disconnected(d.ReasonCode)) }
-	if id := u.Query().Get("client_id"); id != "" {
+	if id := u.Query().Get(shovel.ParameterClientID); id != "" {
 		connect.ClientID = id
 	}
 
@@ -277,7 +304,7 @@ func viewOfMQTT(p *mqtt.Publication) (*kernel.View, error) {
 
 // Receive implements shovel.Source.
 func (s *mqttSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
-	return s.buffer.receive(ctx, s.lost, func() error { return s.reason })
+	return s.buffer.receive(ctx, s.lost, s.mqttReason)
 }
 
 // Settle implements shovel.Source.
@@ -324,6 +351,11 @@ func openMQTTTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 // Send implements shovel.Target. Client.Publish would wait for each PUBACK in turn, so Send writes through the client's
 // session, which also applies the Receive Maximum.
 func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
+	if isClosed(t.lost) {
+		return t.mqttReason()
+	}
+
+	began := time.Now()
 	defer context.AfterFunc(ctx, func() { _ = t.socket.Close() })()
 	defer t.idle()
 
@@ -375,11 +407,8 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	if !isClosed(t.lost) {
 		return nil
 	}
-	// Some brokers deny a publish by disconnecting, which identifies the message only if it was sent alone.
-	if len(batch) == 1 && batch[0].Err != nil && t.reason == error(disconnected(packets.DisconnectNotAuthorized)) {
-		batch[0].Err = shovel.Denial(t.reason)
-	}
-	return t.reason
+	t.blameLoneMessage(batch, began)
+	return t.mqttReason()
 }
 
 // awaitLoss waits until t.reason says why the connection has ended. The library fails the pending publishes before it

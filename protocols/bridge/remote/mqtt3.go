@@ -60,7 +60,7 @@ func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID s
 		ProtocolVersion:  level,
 		CleanSession:     buffer == nil,
 		Keepalive:        keepAliveSeconds,
-		ClientIdentifier: cmp.Or(u.Query().Get("client_id"), clientID),
+		ClientIdentifier: cmp.Or(u.Query().Get(shovel.ParameterClientID), clientID),
 		UsernameFlag:     u.User != nil,
 		Username:         u.User.Username(),
 		PasswordFlag:     hasPassword,
@@ -231,7 +231,7 @@ func (s *mqtt3Source) handle(p packets.ControlPacket) error {
 
 // Receive implements shovel.Source.
 func (s *mqtt3Source) Receive(ctx context.Context) ([]*shovel.Message, error) {
-	return s.buffer.receive(ctx, s.lost, func() error { return s.reason })
+	return s.buffer.receive(ctx, s.lost, s.mqttReason)
 }
 
 // Settle implements shovel.Source.
@@ -292,6 +292,11 @@ func (t *mqtt3Target) handle(p packets.ControlPacket) error {
 
 // Send implements shovel.Target.
 func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
+	if isClosed(t.lost) {
+		return t.mqttReason()
+	}
+
+	began := time.Now()
 	defer context.AfterFunc(ctx, func() { _ = t.socket.Close() })()
 	defer t.idle()
 	t.progress()
@@ -329,7 +334,8 @@ func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
 			}
 		case <-t.lost:
 			if len(t.acks) == 0 {
-				return t.reason
+				t.blameLoneMessage(batch, began)
+				return t.mqttReason()
 			}
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -184,5 +185,9 @@ func (f *failure) fail(reason error) {
 	})
 }
 
-// isHangUp reports whether the peer has closed the connection.
-func isHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
+// hangUps are the errors of a connection that the peer has closed.
+var hangUps = []error{io.EOF, syscall.ECONNRESET, syscall.EPIPE}
+
+func isHangUp(err error) bool {
+	return slices.ContainsFunc(hangUps, func(cause error) bool { return errors.Is(err, cause) })
+}

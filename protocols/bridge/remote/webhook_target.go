@@ -60,10 +60,10 @@ func (t *webhookTarget) record(m *shovel.Message, a answer) {
 	if a.verdict != failed {
 		return
 	}
-	m.Call.Failures++
-	if m.Call.Failures == t.maxAttempts {
+	m.Failures++
+	if m.Failures == t.maxAttempts {
 		m.Invalid = fmt.Errorf("%w, which was failure %d of %d (%w)",
-			a.reason, m.Call.Failures, t.maxAttempts, shovel.ErrTooManyAttempts)
+			a.reason, m.Failures, t.maxAttempts, shovel.ErrTooManyAttempts)
 		m.Err = shovel.Refusal(m.Invalid)
 	}
 }

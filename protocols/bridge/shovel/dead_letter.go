@@ -163,7 +163,7 @@ func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (
 
 	// The queue is deleted after its shovel, if it is empty, and may drop what arrives from then on. The letters
 	// therefore count as stored only if the shovel still exists and uses this queue.
-	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.definition) {
+	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.spec) {
 		return 0, errReplaced
 	}
 

@@ -1,6 +1,7 @@
 package shovel
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -30,6 +31,9 @@ const (
 
 	changeTimeout = 30 * time.Second
 )
+
+// key returns the catalog key of the definition.
+func (s *Spec) key() string { return topology.ShovelKey(s.Tenant, s.Name) }
 
 func decodeSpec(value []byte) (*Spec, bool) {
 	spec := &Spec{encoded: value}
@@ -75,13 +79,13 @@ func (s *Service) decodeOnce(key string, value []byte) (*Spec, bool) {
 // isSuperseded reports whether the worker that runs spec is about to be stopped. spec must come from specs. Unlike
 // isCurrent, isSuperseded also notices a restart of the shovel, which stores the same definition again.
 func (s *Service) isSuperseded(spec *Spec) bool {
-	latest, _ := s.decoded.Load(topology.ShovelKey(spec.Tenant, spec.Name))
+	latest, _ := s.decoded.Load(spec.key())
 	return latest != any(spec)
 }
 
 // isCurrent reports whether a definition from the catalog is unchanged.
 func (s *Service) isCurrent(spec *Spec) bool {
-	value, _ := s.cfg.View.State().Value(topology.ShovelKey(spec.Tenant, spec.Name))
+	value, _ := s.cfg.View.State().Value(spec.key())
 	return slices.Equal(value, spec.encoded)
 }
 
@@ -101,15 +105,13 @@ type SourceQueue struct {
 	Own          bool // the shovel declares the queue, and deletes the queue when the shovel ends
 }
 
-// SourceQueues returns the queues of a shovel's present and former sources in this cluster. They need not exist.
-func (s *Service) SourceQueues(spec *Spec) (list []SourceQueue) {
-	for _, source := range spec.sources() {
-		if !source.Source.Remote() {
-			name, own := sourceQueue(s.cfg.View.State(), source)
-			list = append(list, SourceQueue{source.Source.Tenant, name, own})
-		}
+// SourceQueue returns the queue that a shovel reads, which need not exist. It is zero for a source at another broker.
+func (s *Service) SourceQueue(spec *Spec) SourceQueue {
+	if spec.Source.Remote() {
+		return SourceQueue{}
 	}
-	return list
+	name, own := sourceQueue(s.cfg.View.State(), spec)
+	return SourceQueue{spec.Source.Tenant, name, own}
 }
 
 func noShovel(tenant, name string) error {
@@ -118,16 +120,16 @@ func noShovel(tenant, name string) error {
 
 // change passes the definition of a shovel to edit, and commits the result. edit gets nil if the shovel does not
 // exist, returns nil to delete the shovel, and returns old to change nothing. edit may be called several times.
-// change returns the definitions before and after.
+// change returns the definitions before and after. In the same commit, edit may change a queue in queueTenant.
 func (s *Service) change(
 	ctx context.Context,
-	tenant, name string,
-	edit func(tx *controller.Tx, old *Spec) (*Spec, error),
+	tenant, name, queueTenant string,
+	edit func(tx *controller.Tx, collect topology.Collect, old *Spec) (*Spec, error),
 ) (old, next *Spec, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	_, err = s.cfg.Controller.Update(ctx, func(tx *controller.Tx) (err error) {
+	err = s.cfg.Topology.UpdateCollector(ctx, queueTenant, func(tx *controller.Tx, collect topology.Collect) (err error) {
 		tx.RLock(tenant)
 		tx.Lock(topology.ShovelKey(tenant, ""))
 		if _, ok := tx.State.Tenant(tenant); !ok {
@@ -135,7 +137,7 @@ func (s *Service) change(
 		}
 
 		old, _ = specIn(tx.State, tenant, name)
-		if next, err = edit(tx, old); err != nil || next == old {
+		if next, err = edit(tx, collect, old); err != nil || next == old {
 			return err
 		}
 
@@ -144,6 +146,7 @@ func (s *Service) change(
 			if op.Value, err = json.Marshal(next); err != nil {
 				return err
 			}
+			next.encoded = op.Value
 		}
 		tx.Add(op)
 		return nil
@@ -152,19 +155,17 @@ func (s *Service) change(
 		return old, next, err
 	}
 
-	if next != nil && next.Result == nil && !next.Source.Remote() {
-		// Declare the source now, so that its queue collects messages as soon as the call returns. A stopped shovel
-		// needs that only if its new subscription replaces an old one, which must not end first. The error is ignored,
-		// because the shovel's worker declares the source again and reports a failure.
-		if !next.Stopped || (old != nil && old.Source.collects() && next.Source.collects() && old.ID != next.ID) {
-			_ = s.declareSource(ctx, next)
-		}
+	if next != nil && next.Result == nil && !next.Source.Remote() && !next.Stopped {
+		// The queue must get messages as soon as the call returns. The worker repeats this, and reports a failure.
+		_ = s.declareSource(ctx, next)
 	}
-
-	if old != nil {
-		s.deleteUnusedQueues(ctx, old, next)
+	if old != nil && (next == nil || s.SourceQueue(old) != s.SourceQueue(next)) {
+		s.deleteOwnQueue(ctx, old)
 	}
-	return old, next, err
+	if old != nil && (next == nil || !sameDeadLetters(old, next)) {
+		s.deleteDeadLetterQueue(ctx, old)
+	}
+	return old, next, nil
 }
 
 // Put creates or replaces a shovel. A replaced shovel keeps its backlog. It also keeps its progress, unless its
@@ -173,7 +174,8 @@ func (s *Service) change(
 //
 // The caller decides who may name spec.Owner and who may reach other brokers. If authorize is set, the owner
 // must already have the permissions that the shovel needs. An import of definitions does not set authorize, so an
-// imported shovel may start out blocked. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
+// imported shovel may start out blocked. An import must itself check the ClientIDs of its final state.
+// Errors: those of Spec.Check, CheckSource and ClientIDs.Add, CodeAccessRefused, CodeNotFound, CodeLimit.
 func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
 	if err := spec.Check(); err != nil {
 		return false, err
@@ -197,52 +199,77 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		}
 	}
 
-	returned := s.endBeforeReturn(ctx, &spec)
-	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
-		if err := checkNoMigration(old); err != nil {
+	queueTenant := spec.Tenant
+	_, hasTenant := s.cfg.View.Tenant(spec.Source.Tenant)
+	collects := hasTenant && spec.Source.collectsHere()
+	if collects {
+		queueTenant = spec.Source.Tenant
+	}
+
+	edit := func(tx *controller.Tx, collect topology.Collect, old *Spec) (*Spec, error) {
+		if err := cmp.Or(checkNoMigration(old), CheckSource(tx.State, &spec)); err != nil {
 			return nil, err
 		}
 
-		replaced, _ := tx.State.Value(topology.ShovelKey(spec.Tenant, spec.Name))
+		replaced, _ := tx.State.Value(spec.key())
 		growth := metacache.ShovelBytes(encoded) - metacache.ShovelBytes(replaced)
 		if err := s.cfg.View.Accounts().Of(spec.Tenant).Admit(account.Catalog, growth); err != nil {
 			return nil, err
 		}
 
-		next := spec
-		next.ID, next.Created = newID(), kernel.Now()
-		if old == nil {
-			next.Stopped = next.Stopped || next.LacksPassword()
-			return &next, s.makeRoom(tx, &next)
+		next, err := s.successor(tx, spec, old, authorize)
+		if err != nil || !collects {
+			return next, err
 		}
 
-		next.restoreSecrets(old)
-
-		// An import never starts a stopped shovel. In a restored cluster, the shovel would take messages that are
-		// meant for the original cluster.
-		staysStopped := !authorize && old.Stopped
-		next.Stopped = next.Stopped || staysStopped || next.LacksPassword()
-		if err := next.inherit(old, returned); err != nil {
-			return nil, err
+		// A shovel waits for what it lacks, and its status says why. But an edit must not end a feed for one that fails.
+		err = s.feedQueue(tx.State, next, collect)
+		changesSource := old != nil && old.Source.identity() != next.Source.identity()
+		if authorize && changesSource && kernel.CodeOf(err) != kernel.CodeNotFound {
+			return next, err
 		}
+		return next, nil
+	}
 
-		isReimported := !authorize && sameJSON(next.Parameters, old.Parameters)
-		if isReimported && s.cfg.View.Directory().StaysKept(old.Owner, next.Owner, next.Tenant) {
-			next.Owner = old.Owner
-		}
-		return &next, nil
-	})
-
+	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, queueTenant, edit)
 	if err != nil {
 		return false, err
 	}
-
-	_ = s.storeFormerEnds(ctx, stored) // the shovel's worker repeats this call and reports a failure
 	if stored.Warning != "" {
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).
 			Msg("changed the source of a shovel; " + stored.Warning)
 	}
 	return old == nil, nil
+}
+
+// successor completes the definition that Put stores in place of old, which may be nil.
+func (s *Service) successor(tx *controller.Tx, next Spec, old *Spec, authorize bool) (*Spec, error) {
+	if authorize && next.Remote() {
+		others := s.ClientIDsOf(tx.State, next.Tenant, func(name string) bool { return name == next.Name })
+		if err := others.Add(&next); err != nil {
+			return nil, err
+		}
+	}
+
+	next.ID, next.Created = newID(), kernel.Now()
+	if old == nil {
+		next.Stopped = next.Stopped || next.LacksPassword()
+		return &next, s.makeRoom(tx, &next)
+	}
+
+	next.restoreSecrets(old)
+	next.inherit(old)
+
+	// An import never starts a stopped shovel. In a restored cluster, the shovel would take messages that are
+	// meant for the original cluster.
+	staysStopped := !authorize && old.Stopped
+	next.Stopped = next.Stopped || staysStopped || next.LacksPassword()
+
+	isReimported := !authorize && sameJSON(next.Parameters, old.Parameters)
+	if isReimported && s.cfg.View.Directory().StaysKept(old.Owner, next.Owner, next.Tenant) {
+		next.Owner = old.Owner
+	}
+	return &next, nil
 }
 
 // newID returns a value for Spec.ID.
@@ -288,7 +315,7 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 // queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound,
 // and CodePrecondition for the shovel of a migration that still has a topic.
 func (s *Service) Delete(ctx context.Context, tenant, name string) error {
-	_, _, err := s.change(ctx, tenant, name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+	_, _, err := s.change(ctx, tenant, name, tenant, func(tx *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
 		if old == nil {
 			return nil, noShovel(tenant, name)
 		}
@@ -303,7 +330,7 @@ func (s *Service) Delete(ctx context.Context, tenant, name string) error {
 // SetStopped stops or starts a shovel, which keeps its progress. Errors: CodeNotFound, and
 // CodePrecondition if it has finished or lacks a password.
 func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped bool) error {
-	_, _, err := s.change(ctx, tenant, name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+	_, _, err := s.change(ctx, tenant, name, tenant, func(_ *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
 		switch {
 		case old == nil:
 			return nil, noShovel(tenant, name)
@@ -327,20 +354,26 @@ const reasonNoPassword = "has a URI whose password is " + Redacted +
 // of its dead letters needs the definition to find the target (isOrigin).
 func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
 	isOrigin := result.DeadLettered > 0 && !returnsToSource(s.cfg.View.State(), spec)
-	_, kept, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
-		switch {
-		case old == nil || old.ID != spec.ID:
-			return old, nil
-		case old.DeleteWhenDone && result.Refused == 0 && !isOrigin:
-			return nil, nil
-		}
-		next := *old
-		next.Result = &result
-		return &next, nil
-	})
+	_, kept, err := s.change(
+		ctx,
+		spec.Tenant,
+		spec.Name,
+		spec.Tenant,
+		func(_ *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
+			switch {
+			case old == nil || old.ID != spec.ID:
+				return old, nil
+			case old.DeleteWhenDone && result.Refused == 0 && !isOrigin:
+				return nil, nil
+			}
+			next := *old
+			next.Result = &result
+			return &next, nil
+		},
+	)
 
 	if err == nil && isOrigin && spec.DeleteWhenDone && kept != nil && kept.Result != nil {
-		s.deleteOwnQueue(ctx, spec, false) // the queue would otherwise collect messages for ever
+		s.deleteOwnQueue(ctx, spec) // the queue would otherwise collect messages for ever
 	}
 	return err
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 )
 
+const maxHangUps = 3
+
 var errBehindDenied = Denial(errors.New("an earlier message for the same topic is denied"))
 
 // destination is what another broker permits or denies: an MQTT topic, or an exchange and a routing key.
@@ -30,11 +32,15 @@ func (d destination) String() string {
 // account works, and the held messages before the accepted message are "overtaken". They are sent again, and a message
 // that is denied again becomes a dead letter. The messages of a revoked account are never overtaken, so they wait.
 //
-// The zero value is empty.
+// Some brokers refuse a message by closing the connection. That counts as a denial once it has happened maxHangUps times.
+// A bad link looks the same, so such a message is overtaken only by one that the broker accepts afterwards. The exception
+// is a full window, which has no room for another message.
 type deniedMessages struct {
-	held     map[destination][]*Message // each list is in order, and is not empty
-	accepted int64                      // the order of the newest message that the target has accepted
-	probed   int64                      // the order of the latest result of takeInTurn
+	window      *window
+	acceptances int64                      // the number of messages that the target has accepted
+	held        map[destination][]*Message // each list is in order, and is not empty
+	accepted    int64                      // the order of the newest message that the target has accepted
+	probed      int64                      // the order of the latest result of takeInTurn
 }
 
 func byOrder(a, b *Message) int { return cmp.Compare(a.order, b.order) }
@@ -54,10 +60,28 @@ func (d *deniedMessages) holdsEarlier(m *Message) bool {
 }
 
 // wasOvertaken reports whether the target has accepted a message that is later than m.
-func (d *deniedMessages) wasOvertaken(m *Message) bool { return m.order < d.accepted }
+func (d *deniedMessages) wasOvertaken(m *Message) bool {
+	return m.order < d.accepted && (m.heldAt < d.acceptances || d.window.isFull())
+}
 
-// isOvertaken reports whether a held message was overtaken. d must not be empty.
-func (d *deniedMessages) isOvertaken() bool { return d.wasOvertaken(d.heads()[0]) }
+// isOvertaken reports whether the oldest message of a destination was overtaken.
+func (d *deniedMessages) isOvertaken() bool { return slices.ContainsFunc(d.heads(), d.wasOvertaken) }
+
+// noteHangUp turns the outcome of m into a denial if it is a repeated HangUp.
+func (d *deniedMessages) noteHangUp(m *Message) {
+	if _, ok := m.Err.(hangUp); !ok {
+		return
+	}
+
+	m.hangUps++
+	if m.hangUps == maxHangUps {
+		m.heldAt = d.acceptances
+	}
+	if m.hangUps >= maxHangUps {
+		m.Err = Denial(fmt.Errorf("the broker hangs up on a message of %d bytes for %s (%v)",
+			len(m.View.Value), destinationOf(m), m.Err))
+	}
+}
 
 // setAside holds the denied messages of an attempt, and returns the others. It also holds a message that was accepted
 // after a denied message for the same destination. That message is sent again later, so that the newest message is
@@ -73,6 +97,7 @@ func (d *deniedMessages) setAside(batch []*Message) (done []*Message) {
 
 		if accepted {
 			d.accepted = max(d.accepted, m.order)
+			d.acceptances++
 		}
 		done = append(done, m)
 	}
@@ -146,6 +171,6 @@ func (d *deniedMessages) replace(to destination, list []*Message) {
 // reason says why the messages wait. d must not be empty.
 func (d *deniedMessages) reason() error {
 	oldest := d.heads()[0]
-	return fmt.Errorf("the messages for %s wait until they are permitted, or one for another topic is accepted: %v",
+	return fmt.Errorf("the messages for %s wait until the broker accepts them, or one for another topic: %v",
 		destinationOf(oldest), cmp.Or(oldest.Err, errBehindDenied))
 }

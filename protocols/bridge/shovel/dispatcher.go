@@ -188,7 +188,7 @@ func (d *dispatcher) receive(ctx context.Context) {
 func (d *dispatcher) add(batch []*Message) {
 	d.window.add(batch)
 	for _, m := range batch {
-		if m.beginAttempt() {
+		if d.r.beginAttempt(m) || m.hasFailed() {
 			d.schedule.add(m)
 		} else {
 			d.done = append(d.done, m)
@@ -218,7 +218,7 @@ func (d *dispatcher) start(ctx, grace context.Context, now time.Time) (wake time
 	err = d.claim(ctx, requests)
 	for _, r := range requests {
 		r.message.omitIfExpired()
-		if !r.message.beginAttempt() || err != nil {
+		if !d.r.beginAttempt(r.message) || err != nil {
 			d.answers <- r
 			continue
 		}

@@ -23,7 +23,7 @@ type forwarder struct {
 }
 
 func newForwarder(r *Runner, w *window) *forwarder {
-	return &forwarder{r: r, window: w, stride: MaxBatch}
+	return &forwarder{r: r, window: w, denied: deniedMessages{window: w}, stride: MaxBatch}
 }
 
 // run returns ErrEnd, the error of the source, or that of ctx.
@@ -117,7 +117,11 @@ func (f *forwarder) forward(ctx, grace context.Context, batch []*Message) error 
 			continue
 		}
 
-		n, failure, err := f.step(ctx, grace, batch[:min(len(batch), f.stride)])
+		part := batch[:min(len(batch), f.stride)]
+		if i := slices.IndexFunc(part, func(m *Message) bool { return m.hangUps > 0 }); i >= 0 { // it is sent alone
+			part = part[:max(i, 1)]
+		}
+		n, failure, err := f.step(ctx, grace, part)
 		if err != nil {
 			return err
 		}
@@ -209,11 +213,14 @@ func (f *forwarder) attempt(ctx, grace context.Context, batch []*Message) (int, 
 func (f *forwarder) send(ctx context.Context, batch []*Message) error {
 	send := make([]*Message, 0, len(batch))
 	for _, m := range batch {
-		switch {
-		case !m.beginAttempt():
-		case f.denied.holdsEarlier(m):
+		isDue := f.r.beginAttempt(m)
+		if !isDue && m.hasFailed() { // the later ones must not overtake it
+			break
+		}
+
+		if isDue && f.denied.holdsEarlier(m) {
 			m.Err = errBehindDenied
-		default:
+		} else if isDue {
 			send = append(send, m)
 		}
 	}
@@ -227,6 +234,7 @@ func (f *forwarder) send(ctx context.Context, batch []*Message) error {
 	}
 	for _, m := range send {
 		f.r.noteRetryAfter(m)
+		f.denied.noteHangUp(m)
 	}
 	return broken
 }

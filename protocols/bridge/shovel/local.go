@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
-	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -53,7 +52,7 @@ func (s *Service) clientIn(dir *access.Directory, spec *Spec, tenant string) (*t
 	}
 	c := s.cfg.Topology.ActorIn(dir, t, spec.Owner)
 	if spec.Parameters != nil { // a move has no group of its own
-		c.UseShovelGroup(ownName(spec))
+		c.ActForShovel(spec.key(), ownName(spec))
 	}
 	return c, c.CheckAccess()
 }
@@ -62,7 +61,7 @@ func (s *Service) clientIn(dir *access.Directory, spec *Spec, tenant string) (*t
 // the shovel's own.
 func sourceQueue(state *catalog.State, spec *Spec) (name string, own bool) {
 	e := &spec.Source
-	if e.Exchange != nil {
+	if e.collects() {
 		return ownName(spec), true
 	}
 	topic := e.Topic
@@ -95,13 +94,16 @@ func findSource(state *catalog.State, spec *Spec) (*kernel.Topic, *catalog.Share
 		return nil, nil
 	}
 	name, _ := sourceQueue(state, spec)
+	if spec.Source.collects() && topology.CheckCollectorName(state, spec.Source.Tenant, name, spec.key()) != nil {
+		return nil, nil
+	}
 	return findQueue(state, spec.Source.Tenant, name)
 }
 
 // locate returns the data group whose leader runs a shovel. For a source in this cluster it is the source's data group,
 // so that the shovel and its source fail together and the order survives. Otherwise it is the tenant's home group.
 func locate(state *catalog.State, spec *Spec) kernel.Location {
-	if topic, g := findSource(state, spec.current()); g != nil {
+	if topic, g := findSource(state, spec); g != nil {
 		return topic.Location
 	}
 	if t, ok := state.Tenant(spec.Tenant); ok {
@@ -151,6 +153,12 @@ func (s *Service) authorizeSource(dir *access.Directory, spec *Spec) error {
 		return err
 	}
 
+	if e.Protocol == MQTT { // as for a shared subscription, no right on the name of the queue is needed
+		feed := c.ResolveFeed(e.feed())
+		group := kernel.ShareGroupAddress{Kind: feed.Kind, Group: ownName(spec), Topic: feed.Filter}
+		return cmp.Or(c.Enforce(c.Checker().ReadFeed(feed)), c.Enforce(c.Rights().UnlessGroupDenied(kernel.OpRead, group)))
+	}
+
 	state := s.cfg.View.State()
 	name, own := sourceQueue(state, spec)
 	if err := c.Allow(kernel.Read, topology.KindQueue, name); err != nil {
@@ -186,32 +194,20 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 
 	state := s.cfg.View.State()
 	name, own := sourceQueue(state, spec)
-	if _, g := findQueue(state, e.Tenant, name); g == nil {
-		q := topology.QueueSpec{Name: name, Durable: true}
-		if !kernel.IsShare(name) { // whatever the tenant's default type
-			q.Arguments = fieldtable.Table{{
-				Name:  queuesettings.ArgumentPrefix + queuesettings.QueueType,
-				Value: kernel.Classic.String(),
-			}}
-		}
-		switch _, exists := c.Topic(cmp.Or(e.Queue, e.Topic)); {
-		case !own:
-			return s.declareQueue(ctx, c, e)
-		case e.Protocol == Kafka && !exists:
-			return topology.NoTopic(e.Topic)
-		case e.Protocol != MQTT && e.Exchange == nil:
-			q.Start = kernel.Position{Kind: kernel.AtStart}
-		}
-
-		if _, err := c.DeclareQueue(ctx, q); err != nil {
-			return err
-		}
+	_, g := findSource(state, spec)
+	switch _, hasTopic := c.Topic(e.Topic); {
+	case g != nil:
+		return nil
+	case e.collects():
+		return s.restoreQueue(ctx, spec)
+	case !own:
+		return s.declareQueue(ctx, c, e)
+	case e.Protocol == Kafka && !hasTopic:
+		return topology.NoTopic(e.Topic)
 	}
 
-	if e.Exchange != nil {
-		_ = s.rebind(ctx, spec.Tenant, spec.Name) // the status shows a failure, and the backlog need not wait
-	}
-	return nil
+	_, err = c.DeclareQueue(ctx, topology.QueueSpec{Name: name, Durable: true, Start: kernel.Position{Kind: kernel.AtStart}})
+	return err
 }
 
 // declareTarget creates the target queue or Kafka topic if it is missing. A topic gets its partition count and settings
@@ -269,18 +265,22 @@ func (s *Service) declareQueue(ctx context.Context, c *topology.Client, e *Endpo
 }
 
 // deleteOwnQueue deletes the queue that a shovel has declared for itself, if there is one.
-func (s *Service) deleteOwnQueue(ctx context.Context, spec *Spec, ifEmpty bool) {
-	name, own := sourceQueue(s.cfg.View.State(), spec)
-	if !own || spec.Source.Remote() {
+func (s *Service) deleteOwnQueue(ctx context.Context, spec *Spec) {
+	state := s.cfg.View.State()
+	name, own := sourceQueue(state, spec)
+	if _, g := findSource(state, spec); g == nil || !own {
 		return
 	}
-	c, err := s.client(spec, spec.Source.Tenant)
-	if err == nil && ifEmpty {
-		err = c.DeleteSettledQueue(name)
-	} else if err == nil {
+
+	actor := *spec
+	if spec.Source.collects() { // the queue is known to be the shovel's, whatever has become of the owner
+		actor.Owner = kernel.Unrestricted
+	}
+	c, err := s.client(&actor, spec.Source.Tenant)
+	if err == nil {
 		_, err = c.DeleteQueue(ctx, name, false, false)
 	}
-	if err != nil && !ifEmpty && kernel.CodeOf(err) != kernel.CodeNotFound {
+	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 		s.cfg.Logger.Warn().Err(err).Str("vhost", spec.Source.Tenant).Str("queue", name).
 			Msg("failed to delete the queue of a shovel; it collects messages until it is deleted")
 	}

@@ -48,8 +48,12 @@ type Message struct {
 
 	// Call is set before Target.Send if the target is a webhook.
 	Call *Call
+	// Failures is the number of failed attempts that count towards Webhook.MaxAttempts. The target updates it.
+	Failures int
 
 	order    int64        // among the messages of the open source
+	hangUps  int          // how often the outcome was a HangUp
+	heldAt   int64        // deniedMessages.acceptances when they became a denial
 	size     int          // of the View that the source has set
 	expires  int64        // see mqttExpiry; 0 if the shovel does not check it
 	origin   *Spec        // whose target a redrive sends it to; nil if it returns to a queue
@@ -60,19 +64,6 @@ type Message struct {
 	retained bool         // it is from the retained messages, and not from a queue
 	settled  bool         // at a source in this cluster
 	atSource bool         // a dead letter that is stored at the source's broker
-}
-
-// beginAttempt reports whether the message has to be sent. Otherwise it sets its outcome.
-func (m *Message) beginAttempt() bool {
-	switch {
-	case m.Omit, m.Stored:
-		m.Err = nil
-	case m.Invalid != nil:
-		m.Err = Refusal(m.Invalid)
-	default:
-		m.Err = errNotSent
-	}
-	return m.Err == errNotSent
 }
 
 // hasFailed reports whether the latest attempt has neither stored, refused nor denied the message.
@@ -113,6 +104,12 @@ func isDenial(err error) bool {
 	_, ok := err.(denial)
 	return ok
 }
+
+// hangUp is a failure for which the message or the link may be at fault.
+type hangUp struct{ error }
+
+// HangUp marks err as another broker closing a working connection on which only this message was in flight.
+func HangUp(err error) error { return hangUp{err} }
 
 // ErrTooManyAttempts is in the refusal of a message that has failed as often as it may. The target may be at fault.
 var ErrTooManyAttempts = errors.New("dest-max-attempts")

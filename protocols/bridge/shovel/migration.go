@@ -73,7 +73,7 @@ func (s *Service) PutMigration(ctx context.Context, spec *Spec) error {
 		return err
 	}
 
-	_, _, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+	_, _, err := s.change(ctx, spec.Tenant, spec.Name, spec.Tenant, func(_ *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
 		next := *spec
 		switch {
 		case old == nil:
@@ -90,7 +90,7 @@ func (s *Service) PutMigration(ctx context.Context, spec *Spec) error {
 
 // EndMigration deletes the shovel of a tenant's migration, unless a topic is still being migrated.
 func (s *Service) EndMigration(ctx context.Context, tenant string) error {
-	_, _, err := s.change(ctx, tenant, MigrationName, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+	_, _, err := s.change(ctx, tenant, MigrationName, tenant, func(tx *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
 		if old == nil || old.Migration == nil || isMigrating(tx.State, tenant) {
 			return old, nil
 		}

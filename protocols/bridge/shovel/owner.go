@@ -24,7 +24,7 @@ func (s *Spec) OutlivesUser(dir *access.Directory) bool {
 // Tenants returns the tenants in which a shovel acts, possibly with duplicates.
 func (s *Spec) Tenants() []string {
 	tenants := []string{s.Tenant}
-	for _, e := range append([]Endpoint{s.Source, s.Target}, s.Former...) {
+	for _, e := range []Endpoint{s.Source, s.Target} {
 		if !e.Remote() {
 			tenants = append(tenants, e.Tenant)
 		}

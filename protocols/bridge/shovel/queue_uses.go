@@ -21,11 +21,9 @@ func usesOf(spec *Spec) (list []queueUse) {
 		return nil
 	}
 
-	for _, source := range spec.sources() {
-		if e := &source.Source; !e.Remote() {
-			for _, queue := range []string{e.Queue, ownName(source), ownGroup(source, e.Queue+e.Topic)} {
-				list = append(list, queueUse{e.Tenant, queue, leader.Read})
-			}
+	if e := &spec.Source; !e.Remote() {
+		for _, queue := range []string{e.Queue, ownName(spec), ownGroup(spec, e.Queue+e.Topic)} {
+			list = append(list, queueUse{e.Tenant, queue, leader.Read})
 		}
 	}
 

@@ -68,7 +68,7 @@ func (t *shovelTask) prepareRedrive(m *Message) error {
 	switch {
 	case origin != nil && !(hasOwnQueue && death.Queue == ownName(origin)):
 		return t.prepareForOrigin(m, origin)
-	case marked && (!died || kernel.IsShare(death.Queue)):
+	case marked && (!died || kernel.IsShare(death.Queue) || death.Queue == ownPrefix+string(name)):
 		return fmt.Errorf("the dead letters of shovel '%.200s' no longer go to this queue; set the shovel again, or move them", name)
 	case !died:
 		return errors.New("the message is not a dead letter")

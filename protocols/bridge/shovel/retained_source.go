@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -15,6 +16,8 @@ type retainedSource struct {
 	Source
 	task  *shovelTask
 	after string // the last topic that was read
+	// backlog is how many messages of the queue go first, because they were collected before an edit.
+	backlog int64
 
 	mu        sync.Mutex
 	allRead   bool // only Receive changes it
@@ -25,6 +28,15 @@ type retainedSource struct {
 func (s *retainedSource) Receive(ctx context.Context) ([]*Message, error) {
 	if s.allRead {
 		return s.Source.Receive(ctx)
+	}
+
+	if s.backlog > 0 {
+		batch, err := receiveFor(ctx, s.Source, time.Second)
+		s.backlog -= int64(len(batch))
+		if len(batch) > 0 || err != nil {
+			return batch, err
+		}
+		s.backlog = 0 // the rest has expired
 	}
 
 	batch, err := s.read(ctx)

@@ -56,6 +56,8 @@ type Runner struct {
 	log    zerolog.Logger
 	limits windowLimits
 	retry  kernel.Backoff
+	// allow returns why a message must wait at the source, or nil. It is called after Task.Admit.
+	allow func(*Message) error
 
 	target  Target // nil while it is closed
 	failing bool   // there was a failure since the last progress
@@ -83,6 +85,7 @@ func NewRunner(task Task, maxBackoff time.Duration, log zerolog.Logger) *Runner 
 	return &Runner{
 		task:   task,
 		log:    log,
+		allow:  func(*Message) error { return nil },
 		limits: windowLimits{unsettled: maxUnsettled, pending: MaxBatch, deniedTopics: MaxBatch},
 		retry:  kernel.Backoff{Min: minBackoff, Max: cmp.Or(maxBackoff, defaultMaxBackoff)},
 	}
@@ -139,6 +142,21 @@ func (r *Runner) ready(ctx context.Context) error {
 		r.setTarget(target)
 	}
 	return err
+}
+
+// beginAttempt reports whether a message has to be sent. Otherwise it sets its outcome, or why it must wait. A message that
+// is not allowed does not become a dead letter either, because the owner could read that.
+func (r *Runner) beginAttempt(m *Message) bool {
+	m.Err = nil
+	if m.Omit || m.Stored {
+		return false
+	}
+
+	m.Err = cmp.Or(r.allow(m), errNotSent)
+	if m.Err == errNotSent && m.Invalid != nil {
+		m.Err = Refusal(m.Invalid)
+	}
+	return m.Err == errNotSent
 }
 
 // refuse passes the refused messages of a batch to the task. With an error it returns how many

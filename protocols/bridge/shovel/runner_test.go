@@ -36,6 +36,7 @@ type model struct {
 	keys        []string // of the messages, by offset
 	independent bool
 	concurrency int
+	maxAttempts int
 	// answer returns the time that an attempt takes, and its outcome.
 	answer func(attempt) (time.Duration, error)
 	// hangsUp reports whether the source is lost at a call of Receive. It may be nil.
@@ -94,9 +95,17 @@ func (m *model) Send(_ context.Context, batch []*shovel.Message) error {
 		takes, message.Err = m.begin(message)
 		time.Sleep(takes)
 		m.end(message)
-		if message.Err == errFailed {
-			break
+		if message.Err != errFailed && message.Err != errHangUp {
+			continue
 		}
+
+		message.Failures++
+		if message.Failures == m.maxAttempts {
+			message.Err = shovel.Refusal(shovel.ErrTooManyAttempts)
+		} else if len(batch) > 1 { // a hang-up names no message
+			message.Err = errFailed
+		}
+		break
 	}
 	return nil
 }
@@ -363,4 +372,70 @@ func TestLongRunOfDeniedMessagesDoesNotHideALaterTopic(t *testing.T) {
 			t.Errorf("got finished = %t and %d dead letters, want true and %d", finished, len(m.deadLetters), denied)
 		}
 	})
+}
+
+var errHangUp = shovel.HangUp(io.EOF)
+
+func TestHangUpMakesADeadLetterOnlyAfterAnotherMessageIsAccepted(t *testing.T) {
+	for name, c := range map[string]struct {
+		keys    []string
+		outcome error         // of a photo
+		outage  time.Duration // in which the broker hangs up on everything
+		want    []int64
+		settled int
+	}{
+		"overtaken":                         {[]string{"a", "photo", "b"}, errHangUp, 0, []int64{1}, 3},
+		"not overtaken":                     {[]string{"a", "photo"}, errHangUp, 0, nil, 1},
+		"nothing accepted after the second": {[]string{"photo", "photo", "a"}, errHangUp, 0, []int64{0}, 2},
+		"timeouts":                          {[]string{"photo", "a"}, errFailed, 0, nil, 0},
+		"outage":                            {roundRobin(20, 5), nil, time.Minute, nil, 20},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &model{keys: c.keys, independent: true, concurrency: 1}
+			m.answer = func(a attempt) (time.Duration, error) {
+				switch {
+				case a.at < c.outage:
+					return time.Millisecond, errHangUp
+				case a.key == "photo":
+					return time.Millisecond, c.outcome
+				}
+				return time.Millisecond, nil
+			}
+
+			m.run(5 * time.Minute)
+
+			if !slices.Equal(m.deadLetters, c.want) || len(m.settled) != c.settled {
+				t.Errorf("%s: got the dead letters %v and %d settled, want %v and %d",
+					name, m.deadLetters, len(m.settled), c.want, c.settled)
+			}
+		})
+	}
+}
+
+func TestExhaustedKeyGetsNoPausesOnlyWhileOthersSucceed(t *testing.T) {
+	const perKey, limit = 100, 20 * time.Second // the pauses of one message take over 3 s
+	for name, c := range map[string]struct {
+		outageAt    time.Duration
+		least, most int
+	}{
+		"others succeed":         {time.Hour, perKey, perKey},
+		"outage":                 {0, 1, 21},
+		"outage after a success": {time.Second, 1, 21},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &model{keys: roundRobin(3*perKey, 3), independent: true, concurrency: 4, maxAttempts: 10}
+			m.answer = func(a attempt) (time.Duration, error) {
+				if a.key == "0" || a.at >= c.outageAt {
+					return time.Millisecond, errFailed
+				}
+				return 100 * time.Millisecond, nil
+			}
+
+			m.run(limit)
+
+			if got := len(m.deadLetters); got < c.least || got > c.most {
+				t.Errorf("%s: got %d dead letters, want %d to %d", name, got, c.least, c.most)
+			}
+		})
+	}
 }

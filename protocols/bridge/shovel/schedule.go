@@ -46,6 +46,10 @@ func (q *sequence) explain() error {
 // A probe is from the ready sequence with the newest message, because a run of bad keys may precede good ones,
 // or else from the waiting sequences in turn. A failed retry says little about the other sequences, so it does
 // not delay the probe of a ready one.
+//
+// A key that always fails would fill the window, if each of its messages had all pauses. Once a key has used up the
+// attempts of a message, it gets no pauses for the messages that were waiting when another key last succeeded. That
+// ends as soon as a further key fails, and the messages that arrive during an outage have all their pauses.
 type schedule struct {
 	concurrency int
 	retry       kernel.Backoff // its limits are those of each sequence and of the pause
@@ -56,6 +60,11 @@ type schedule struct {
 	failing  map[*sequence]bool   // those with a failure: waiting or in flight
 	inFlight int
 	retries  int // of those in flight
+
+	exhausted   map[string]time.Time // the keys that have used up their attempts, and since when they fail
+	added       int64                // above the order of every message
+	provenBelow int64                // added at the latest success, or 0 if a further key has failed since
+	provenAt    time.Time            // when the request of that success started
 
 	begunToFail int           // sequences since the last success
 	pause       time.Duration // between two probes; 0 unless it is paused
@@ -71,6 +80,7 @@ func newSchedule(concurrency int, retry kernel.Backoff) *schedule {
 		retry:       retry,
 		pauses:      retry,
 		named:       map[string]*sequence{},
+		exhausted:   map[string]time.Time{},
 		failing:     map[*sequence]bool{},
 	}
 }
@@ -79,6 +89,7 @@ func (s *schedule) isPaused() bool { return s.pause > 0 }
 
 // add appends a message to its sequence.
 func (s *schedule) add(m *Message) {
+	s.added = m.order + 1
 	name := m.sequence()
 	if q := s.named[name]; q != nil {
 		q.messages = append(q.messages, m)
@@ -120,7 +131,12 @@ func (s *schedule) forget(q *sequence) {
 type request struct {
 	sequence *sequence
 	message  *Message
+	started  time.Time
+	failures int // of the message at that time
 }
+
+// wasCounted reports whether the request has used up one of the attempts of its message. Other failures may go on for ever.
+func (r request) wasCounted() bool { return r.message.Failures > r.failures }
 
 // next starts a request. If none may start, it returns when that changes by itself, or the zero time.
 func (s *schedule) next(now time.Time) (r request, ok bool, at time.Time) {
@@ -138,7 +154,7 @@ func (s *schedule) next(now time.Time) (r request, ok bool, at time.Time) {
 		s.delayProbes(now, q.failure == nil)
 	}
 
-	r = request{q, q.messages[0]}
+	r = request{q, q.messages[0], now, q.messages[0].Failures}
 	q.messages[0] = nil
 	q.messages = q.messages[1:]
 	return r, true, time.Time{}
@@ -209,12 +225,35 @@ func (s *schedule) end(r request, now time.Time) (done bool) {
 			s.pause = s.pauses.Next()
 		}
 		s.fail(q, m.Err, now)
+		s.exhaust(q)
 	case !m.Omit: // an omitted message was not sent, and says nothing about the target
 		s.succeed(q)
+		if m.Err == nil {
+			s.provenBelow, s.provenAt = s.added, r.started
+		}
 	}
 
+	if r.wasCounted() && s.needsNoPause(q) {
+		q.due = now
+	}
 	s.enqueue(q)
 	return done
+}
+
+// exhaust remembers that a key has used up its attempts.
+func (s *schedule) exhaust(q *sequence) {
+	if len(s.exhausted) == MaxBatch { // a forgotten key only has its pauses once more
+		clear(s.exhausted)
+	}
+	if _, known := s.exhausted[q.name]; !known && q.name != "" {
+		s.exhausted[q.name] = q.since
+	}
+}
+
+// needsNoPause reports whether q has used up its attempts before, and fails although the target works.
+func (s *schedule) needsNoPause(q *sequence) bool {
+	since, isExhausted := s.exhausted[q.name]
+	return isExhausted && len(q.messages) > 0 && q.messages[0].order < s.provenBelow && s.provenAt.After(since)
 }
 
 func (s *schedule) fail(q *sequence, failure error, now time.Time) {
@@ -223,6 +262,9 @@ func (s *schedule) fail(q *sequence, failure error, now time.Time) {
 		q.since = now
 		s.failing[q] = true
 		s.begunToFail++
+	}
+	if _, isExhausted := s.exhausted[q.name]; isFirst && !isExhausted {
+		s.provenBelow = 0
 	}
 	q.failure = failure
 	q.due = now.Add(q.retry.Next())
@@ -239,6 +281,7 @@ func (s *schedule) succeed(q *sequence) {
 	q.failure = nil
 	q.retry.Reset()
 	delete(s.failing, q)
+	delete(s.exhausted, q.name)
 
 	s.begunToFail, s.pause = 0, 0
 	s.pauses.Reset()

@@ -72,7 +72,8 @@ type Service struct {
 	outcomes [numOutcomes]atomic.Uint64
 }
 
-// workerKey names a worker by the ID of its shovel.
+// workerKey names a worker by the SubscriberID of its shovel. The worker of an edited shovel therefore starts only once
+// its predecessor has returned the messages that it holds.
 type workerKey struct {
 	shovel string
 	binder bool
@@ -147,7 +148,7 @@ func (s *Service) serve(ctx context.Context, l *leader.Leader) *server {
 	return srv
 }
 
-// plan asks for a worker for each shovel that has not ended, and for each whose bindings are wrong.
+// plan asks for a worker for each shovel that has not ended, and for each whose binding can be restored.
 func (s *Service) plan(add func(leader.Job[workerKey])) {
 	state := s.cfg.View.State()
 	for _, spec := range s.specs(state, topology.ShovelPrefix) {
@@ -156,9 +157,9 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 		}
 
 		at := locate(state, spec)
-		if s.mustRebind(state, spec) {
+		if lacksBinding(state, spec) && hasExchange(state, &spec.Source) {
 			add(leader.Job[workerKey]{
-				Key:     workerKey{shovel: spec.ID, binder: true},
+				Key:     workerKey{shovel: spec.SubscriberID(), binder: true},
 				At:      at,
 				Version: spec,
 				New:     func(*leader.Leader) leader.Worker { return &binder{s, spec} },
@@ -168,9 +169,9 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 		if spec.Stopped {
 			continue
 		}
-		source, _ := findSource(state, spec.current())
+		source, _ := findSource(state, spec)
 		add(leader.Job[workerKey]{
-			Key:     workerKey{shovel: spec.ID},
+			Key:     workerKey{shovel: spec.SubscriberID()},
 			At:      at,
 			Version: taskVersion{spec, source != nil && source.Spread != nil},
 			New:     func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
@@ -29,11 +30,10 @@ const saveInterval = time.Second
 // shovelTask runs one definition of a shovel.
 type shovelTask struct {
 	*Runner
-	s          *Service
-	definition *Spec
-	spec       *Spec // definition.current()
-	leader     *leader.Leader
-	refusals   zerolog.Logger // rate-limited
+	s        *Service
+	spec     *Spec
+	leader   *leader.Leader
+	refusals zerolog.Logger // rate-limited
 
 	sourceBroker, targetBroker string               // see brokerOf
 	position                   Log                  // the open source, if it is a log
@@ -43,6 +43,7 @@ type shovelTask struct {
 	filter                     *predicate.Predicate // nil if the source has none
 	origins                    map[string]*Spec     // of a redrive; see originsOf
 	issued                     *issuedIDs           // nil unless a webhook reads a queue or session of another broker
+	reader                     *topology.Client     // see restrictedReader
 	checksExpiry               bool                 // false for a log, whose expired records are copied too
 	omitsAppendTime            bool                 // the latest Settings has left out LogAppendTime
 
@@ -57,11 +58,10 @@ type shovelTask struct {
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	log := s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger()
 	t := &shovelTask{
-		s:          s,
-		definition: spec,
-		spec:       spec.current(),
-		leader:     l,
-		refusals:   log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
+		s:        s,
+		spec:     spec,
+		leader:   l,
+		refusals: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
 	}
 	t.counted = make(chan struct{}, 1)
 
@@ -70,6 +70,7 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 		task = migrationTask{t}
 	}
 	t.Runner = NewRunner(task, spec.MaxBackoff, log)
+	t.allow = t.allowMessage
 	if spec.Webhook != nil || spec.Redrive {
 		t.retry.Min = minWebhookPause
 	}
@@ -84,9 +85,6 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	}
 	return t
 }
-
-// readsFormer reports whether the task empties the queue of a former source.
-func (t *shovelTask) readsFormer() bool { return t.spec != t.definition }
 
 // Run implements leader.Worker.
 func (t *shovelTask) Run(ctx context.Context) {
@@ -111,14 +109,6 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 	defer cancel()
 
 	_ = t.save(last) // it adds only counts, and fails if the term has ended
-	for finished && t.readsFormer() && ctx.Err() == nil {
-		err := t.s.forgetFormer(context.WithoutCancel(ctx), t.definition)
-		if err == nil {
-			return
-		}
-		t.pause(ctx, err)
-	}
-
 	for finished && ctx.Err() == nil {
 		result := statusOf(counts(t.progress))
 		result.State, result.Lag = Finished, 0
@@ -145,7 +135,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 	if !t.leader.HasLease() {
 		return errNotLeader
 	}
-	if !t.s.isCurrent(t.definition) { // it must not declare the queues that are being deleted
+	if !t.s.isCurrent(t.spec) { // it must not declare the queues that are being deleted
 		return errReplaced
 	}
 
@@ -164,7 +154,18 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 	if t.spec.Source.Remote() {
 		return nil
 	}
-	return t.s.authorizeSource(nil, t.spec)
+
+	var err error
+	t.reader, err = t.s.restrictedReader(t.spec)
+	return cmp.Or(err, t.s.authorizeSource(nil, t.spec))
+}
+
+// allowMessage is Runner.allow.
+func (t *shovelTask) allowMessage(m *Message) error {
+	if t.reader == nil || m.received == nil {
+		return nil
+	}
+	return allowCollected(t.reader, t.spec, m)
 }
 
 // update changes the progress.
@@ -216,12 +217,6 @@ func (t *shovelTask) OpenTarget(ctx context.Context) (Target, error) {
 // OpenSource implements Task.
 func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) {
 	e := &t.spec.Source
-	if _, g := findSource(t.s.cfg.View.State(), t.spec); g == nil && t.readsFormer() {
-		return nil, ErrEnd
-	}
-	if t.readsFormer() && e.End == nil { // the edit was interrupted, or is not complete yet
-		return nil, cmp.Or(t.s.storeFormerEnds(ctx, t.definition), errReplaced)
-	}
 	if t.spec.Filter != nil {
 		t.filter, err = predicate.Compile(*t.spec.Filter)
 		if err != nil {
@@ -278,21 +273,15 @@ func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, er
 		source = t.paced
 	}
 
-	if t.readsFormer() {
-		state := t.s.cfg.View.State()
-		topic, g := findSource(state, t.spec)
-		if g == nil {
-			return nil, ErrEnd
-		}
-		queue := t.s.cfg.Groups.ShareGroup(topic, g.Address.Group, g.Created, state.Revision())
-		return &formerSource{Source: source, queue: queue, end: t.spec.Source.End.in(topic.ID)}, nil
-	}
-
 	if e := &t.spec.Source; e.Retained && !e.Remote() && !t.progress.RetainedSent {
 		if err := t.s.cfg.Transient.SyncRetained(ctx); err != nil {
 			return nil, err
 		}
-		source = &retainedSource{Source: source, task: t}
+		retained := &retainedSource{Source: source, task: t}
+		if t.spec.SubscriberID() != t.spec.ID {
+			retained.backlog, _ = source.Lag(ctx) // after a failure the retained messages go first
+		}
+		source = retained
 	}
 
 	if t.spec.Until == Never || t.spec.IsMove() {
@@ -337,10 +326,8 @@ func (t *shovelTask) bound(ctx context.Context, source Source) (int64, error) {
 }
 
 func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
-	if !t.readsFormer() {
-		if err := t.s.declareSource(ctx, t.spec); err != nil {
-			return nil, err
-		}
+	if err := t.s.declareSource(ctx, t.spec); err != nil {
+		return nil, err
 	}
 	if err := t.s.authorizeSource(nil, t.spec); err != nil {
 		return nil, err
@@ -393,14 +380,18 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 // Prepare implements Task. It applies the filter, chooses the destination of a message, and adds the
 // shovel's headers.
 func (t *shovelTask) Prepare(m *Message) {
+	m.Codec = cmp.Or(m.Codec, record.Codec(m.View.Attributes&record.AttrCodecMask))
+	if t.spec.Source.collectsHere() {
+		restoreTopic(m)
+	}
+
 	isFiltered := t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) // the source of a move selects its messages
-	if isFiltered || t.spec.Source.Start.isAfter(t.sourceTopic, m) {
+	if isFiltered {
 		m.Omit, m.filtered = true, true
 		return
 	}
 
 	m.received, m.Template = m.View, t
-	m.Codec = cmp.Or(m.Codec, record.Codec(m.View.Attributes&record.AttrCodecMask))
 	if t.checksExpiry {
 		m.expires = mqttExpiry(m.View)
 	}
@@ -546,7 +537,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		if n[outcomeMoved] > 0 {
 			t.refused = attempts.Series{}
 		}
-		if p.Remaining != nil && !t.readsFormer() {
+		if p.Remaining != nil {
 			*p.Remaining -= int64(len(batch))
 		}
 

@@ -33,6 +33,9 @@ const (
 	MQTT311          = "3.1.1"
 )
 
+// ParameterClientID is the parameter of an MQTT URI that sets the client ID.
+const ParameterClientID = "client_id"
+
 // Endpoint is the source or the target of a shovel.
 type Endpoint struct {
 	Protocol Protocol `json:"protocol"`
@@ -64,14 +67,6 @@ type Endpoint struct {
 	// Retained makes an MQTT source in this cluster begin with the retained messages of its filter, as
 	// one at another broker always does.
 	Retained bool `json:"retained,omitempty"`
-	// FormerFilter is set only in Spec.Former. It is the Spec.Filter that the shovel had with this source.
-	FormerFilter *predicate.Spec `json:"former_filter,omitempty"`
-	// End is set only in Spec.Former. The shovel reads a former source up to this mark. End is nil until the new source
-	// collects messages.
-	End *Mark `json:"end,omitempty"`
-	// Start is set if an edit has made a former source the current source again. The shovel skips the messages that the
-	// queue has collected between its End and Start, because the sources in between have them.
-	Start *Mark `json:"start,omitempty"`
 }
 
 // Remote reports whether the endpoint is at another broker, or is a webhook.
@@ -156,11 +151,8 @@ type Spec struct {
 	Result  *Status   `json:"result,omitempty"` // set once the shovel has finished
 	// Subscriber is the ID that the shovel had before its first edit; see SubscriberID.
 	Subscriber string `json:"subscriber,omitempty"`
-	// Former are earlier sources in this cluster, oldest first, whose queues the shovel empties
-	// before it reads Source.
-	Former []Endpoint `json:"former,omitempty"`
 	// Cancelled are earlier subscriptions at other brokers, which a remote source must remove.
-	Cancelled []Subscription `json:"cancelled,omitempty"`
+	Cancelled []kernel.Feed `json:"cancelled,omitempty"`
 	// Warning says what the latest edit has left behind at another broker.
 	Warning string `json:"warning,omitempty"`
 
@@ -187,7 +179,7 @@ func (s *Spec) Consumes() bool { return s.Source.Queue != "" && !s.Source.Stream
 // Paced reports whether the shovel takes only as many messages from its source as its target has room for.
 func (s *Spec) Paced() bool { return s.Consumes() && !s.IsMove() && !s.Target.Remote() }
 
-// SubscriberID names the shovel's queue or session at another broker. Edits do not change it.
+// SubscriberID names the shovel's worker, and its queue or session at another broker. Edits do not change it.
 func (s *Spec) SubscriberID() string { return cmp.Or(s.Subscriber, s.ID) }
 
 // PrefetchCount returns Prefetch, or its default, within MaxBatch.

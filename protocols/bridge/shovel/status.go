@@ -148,6 +148,7 @@ func (s *Service) describe(ctx context.Context, specs []*Spec, withoutLag bool) 
 			req := &shovelpb.DescribeRequest{WithoutLag: withoutLag}
 			for _, i := range indexes {
 				req.Ids = append(req.Ids, specs[i].ID)
+				req.Subscribers = append(req.Subscribers, specs[i].SubscriberID())
 			}
 			resp, _ := s.at(loc).Describe(ctx, req) // without an answer they stay down
 			for k, status := range resp.GetShovels() {
@@ -184,7 +185,7 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 	t.progressMu.Unlock()
 
 	status.Lag = lag
-	if t.s.isSuperseded(t.definition) { // the failures of this worker say nothing about the next one
+	if t.s.isSuperseded(t.spec) { // the failures of this worker say nothing about the next one
 		return status
 	}
 
@@ -200,10 +201,6 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 		if delayed := t.delay(); delayed != nil {
 			status.Reason = []byte(delayed.Error())
 		}
-	}
-
-	if len(status.Reason) > 0 && t.readsFormer() {
-		status.Reason = append(status.Reason, "; the new source waits until the backlog of the former one is moved"...)
 	}
 	return status
 }
@@ -222,7 +219,7 @@ func (t *shovelTask) fault() error {
 	if err := checkOwner(t.s.cfg.View.Directory(), t.spec); err != nil {
 		return err
 	}
-	return t.s.bindingFault(t.definition)
+	return bindingFault(t.s.cfg.View.State(), t.spec)
 }
 
 // server implements shovelpb.ShovelsServer for one term.
@@ -242,7 +239,7 @@ func (s *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*
 
 	for i, id := range req.Ids {
 		calls.Go(func() error {
-			if task, ok := s.s.workers.Worker(workerKey{shovel: id}).(*shovelTask); ok {
+			if task, ok := s.s.workers.Worker(workerKey{shovel: req.Subscribers[i]}).(*shovelTask); ok && task.spec.ID == id {
 				resp.Shovels[i] = task.status(ctx, req.WithoutLag)
 				return nil
 			}

@@ -184,8 +184,6 @@ type Call struct {
 	Published int64
 	// Sequence is equal in the messages that must arrive in order, and empty if there is no such order.
 	Sequence string
-	// Failures is the number of failed attempts that count towards Webhook.MaxAttempts. The target updates it.
-	Failures int
 
 	fingerprint fingerprint // set if the ID is one of issuedIDs
 }

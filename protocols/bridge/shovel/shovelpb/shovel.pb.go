@@ -27,6 +27,7 @@ type DescribeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ids           []string               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
 	WithoutLag    bool                   `protobuf:"varint,2,opt,name=without_lag,json=withoutLag,proto3" json:"without_lag,omitempty"`
+	Subscribers   []string               `protobuf:"bytes,3,rep,name=subscribers,proto3" json:"subscribers,omitempty"` // the Spec.SubscriberID for each of ids
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -73,6 +74,13 @@ func (x *DescribeRequest) GetWithoutLag() bool {
 		return x.WithoutLag
 	}
 	return false
+}
+
+func (x *DescribeRequest) GetSubscribers() []string {
+	if x != nil {
+		return x.Subscribers
+	}
+	return nil
 }
 
 type DescribeResponse struct {
@@ -601,11 +609,12 @@ var File_protocols_bridge_shovel_shovelpb_shovel_proto protoreflect.FileDescript
 
 const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\n" +
-	"-protocols/bridge/shovel/shovelpb/shovel.proto\x12\x0etrivium.shovel\"D\n" +
+	"-protocols/bridge/shovel/shovelpb/shovel.proto\x12\x0etrivium.shovel\"f\n" +
 	"\x0fDescribeRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x1f\n" +
 	"\vwithout_lag\x18\x02 \x01(\bR\n" +
-	"withoutLag\"D\n" +
+	"withoutLag\x12 \n" +
+	"\vsubscribers\x18\x03 \x03(\tR\vsubscribers\"D\n" +
 	"\x10DescribeResponse\x120\n" +
 	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\x88\x03\n" +
 	"\x06Status\x12\x14\n" +

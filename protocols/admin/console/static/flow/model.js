@@ -141,7 +141,9 @@ class Builder {
 
   addLogs() {
     const queues = new Map(this.lists.queues.map((q) => [q.name, q]));
-    for (const topic of this.lists.topics.filter((t) => t.kind === "plain")) {
+    // A shovel stands for the queue in which it collects from an MQTT filter.
+    const own = new Set(this.lists.shovels.filter((s) => s.src_protocol === "mqtt").map((s) => `shovel.${s.name}`));
+    for (const topic of this.lists.topics.filter((t) => t.kind === "plain" && !own.has(t.name))) {
       const queue = topic.queue && queues.get(topic.name);
       const isStream = queue?.type === "stream";
       this.add(logID(topic.name), {

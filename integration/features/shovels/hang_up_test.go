@@ -1,0 +1,67 @@
+package shovels
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
+)
+
+func TestTwoEndpointsCannotShareAClientID(t *testing.T) {
+	t.Parallel()
+	a, vhost := guest(t, shared), harness.Name("vhost")
+	a.Must(t, "PUT", "vhosts/"+vhost, nil)
+	a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
+	down := func(id string) object {
+		return object{"src-uri": "mqtt://gw@peer.invalid?client_id=" + id, "src-topic": "down/#", "dest-protocol": "mqtt"}
+	}
+	up := func(id string) object {
+		return object{"src-protocol": "mqtt", "src-topic": "up/#", "dest-uri": "mqtt://gw@PEER.invalid:1883?client_id=" + id}
+	}
+	both := func(downID, upID string) object {
+		return shovelFile(vhost, map[string]object{"down": down(downID), "up": up(upID)})
+	}
+
+	a.refused("client_id", "POST", "definitions", both("a", "a"))
+	a.refused("client_id", "POST", "definitions-apply", both("a", "a"))
+	a.Must(t, "POST", "definitions-apply", both("a", "b"))
+	a.refused("client_id", "PUT", "parameters/shovel/"+vhost+"/up", object{"value": up("a")})
+
+	var diff struct{ Confirmation string }
+	swapped := both("b", "a")
+	harness.Must(t, json.Unmarshal([]byte(a.Must(t, "POST", "definitions-diff", swapped)), &diff))
+	a.Must(t, "POST", "definitions-apply?confirmation="+diff.Confirmation, swapped)
+}
+
+func TestStatusNamesATakeover(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for _, version := range []string{"5", "3.1.1"} {
+		id := harness.Name("gateway")
+		uri := "mqtt://guest:guest@" + shared.MQTT + "?version=" + version + "&client_id=" + id
+		name := a.webhook(object{"src-uri": uri, "src-topic": id, "dest-queue": c.queue(nil)})
+		a.awaitState(name, "running")
+
+		if client, _, err := shared.OpenMQTT(id); err == nil { // the shovel may take the session back at once
+			client.Disconnect(0)
+		}
+
+		a.await(name, "a takeover", func(s status) bool { return strings.Contains(s.LastError, "takeover") })
+	}
+}
+
+func TestMessageOnWhichMosquittoHangsUpHoldsUpNoOtherTopic(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	harness.NeedProgram(t, "mosquitto")
+	a, root, peer := guest(t, shared), harness.Name("dev"), harness.StartMosquitto(t, "max_packet_size 131072")
+	name := a.webhook(with(fromFilter(root+"/#"), object{"dest-uri": "mqtt://" + peer.MQTT + "?version=3.1.1"}))
+
+	a.publishMQTT(root+"/photo", strings.Repeat("x", 200000))
+	a.await(name, "the held message", func(s status) bool { return strings.Contains(s.Reason, "/photo") && s.DeadLettered == 0 })
+	a.publishMQTT(root+"/reading", "1")
+
+	a.await(name, "a dead letter and the reading", func(s status) bool { return s.DeadLettered == 1 && s.Forwarded == 1 })
+}
