@@ -75,7 +75,7 @@ func TestRecordsFromTheFutureHoldUpNothing(t *testing.T) {
 		r.elapsed += 10 * time.Minute
 		r.apply(nil)
 
-		r.wantOld(t, 35*time.Minute, 0)
+		r.wantOld(t, 38*time.Minute, 0) // each record is checked one step of the retention after it has become old
 		r.wantOld(t, 10*time.Minute, 1)
 		r.wantOld(t, 10*time.Minute, 2)
 		r.wantOld(t, 10*time.Minute, 3)
@@ -92,7 +92,7 @@ func TestStartInThePastAgesNoEarlierRecord(t *testing.T) {
 	r.step = 0
 	r.apply(nil)
 	r.wantOld(t, 50*time.Minute, 0)
-	r.wantOld(t, 15*time.Minute, 3)
+	r.wantOld(t, 18*time.Minute, 3)
 }
 
 func TestManyClockStepsDeleteNothingEarly(t *testing.T) {
@@ -106,7 +106,7 @@ func TestManyClockStepsDeleteNothingEarly(t *testing.T) {
 
 	r.step = 0
 	r.wantOld(t, 50*time.Minute, 0)
-	r.wantOld(t, 15*time.Minute, 80)
+	r.wantOld(t, 18*time.Minute, 80)
 }
 
 func TestRetentionWaitsWhileClocksDisagree(t *testing.T) {

@@ -294,9 +294,10 @@ func TestRetentionAge(t *testing.T) {
 		t.Fatalf("start offset with unsettled records = %d, want 0", start)
 	}
 
+	ms.Add(3 * time.Hour.Milliseconds())
 	c.Settle(kernel.Accept, 0, 0, 99)
 	c.Leave()
-	wait(parts[0], 70) // the seventh round is 24 hours old
+	wait(parts[0], 70) // the seventh round is 24 hours and one step old
 }
 
 func TestTooLarge(t *testing.T) {

@@ -7,10 +7,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
-	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -45,8 +43,7 @@ func TestRetentionTrimsInSteps(t *testing.T) {
 					p.trim = trimState{retention: p.trim.retention} // as on a new leader
 				}
 				if start := s.deletable(p); start > p.Log.Start() {
-					data := entry.AppendTrimSection(entry.Header{Time: now.UnixMilli()}.Append(nil), p.ID, start)
-					g.fsm.Apply([]raftgroup.Entry{{Index: g.fsm.Index() + 1, Term: 1, Data: data}})
+					p.Log.Trim(start)
 					trims++
 				}
 
