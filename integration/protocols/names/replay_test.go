@@ -200,7 +200,7 @@ func listedRetention(t *testing.T, topic string) time.Duration {
 
 func TestOperatorPolicyReplacesOnlyTheDefaultRetention(t *testing.T) {
 	const day, unlimited = 24 * time.Hour, -time.Millisecond
-	prefix := harness.Name("history") + "."
+	prefix := harness.Name("history") + "-"
 	put := func(kind, name string, definition object) {
 		shared.API().Must(t, http.MethodPut, kind+"/%2F/"+prefix+name, object{"pattern": "^" + prefix + name, "definition": definition})
 	}
