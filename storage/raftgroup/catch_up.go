@@ -40,6 +40,7 @@ type catchUpTransport struct {
 	peers    map[raft.ServerID]*followerState
 	over     bool          // shutting down; sends do not wait
 	released chan struct{} // closed by release
+	transfer transferState
 }
 
 // followerState is the replication state of one follower.

@@ -11,16 +11,16 @@ import (
 // counts as stalled. A disk that is merely slow only delays publishes.
 const stallFactor = 10
 
-var errDiskStalled = errors.New("disk stalled: leader is muted")
+var errMuted = errors.New("the leader has given up its term")
 
-// muteTransport suppresses the outgoing appends of a leader whose disk has stalled. Such a
-// leader cannot commit, possibly forever, but its heartbeats need no disk and would
-// prevent an election. Incoming RPCs need no muting: the node can neither vote nor follow
-// a new leader before it has written the new term, and inboundTransport answers no heartbeats
-// during a stall.
+// muteTransport suppresses the outgoing appends of a term that the leader has abandoned, because its disk has stalled
+// or a transfer has failed. The library has no call to step down, and its heartbeats would prevent an election.
+//
+// Incoming RPCs need no muting. A node with a stalled disk can neither vote nor follow a new leader before it has
+// written the new term, and inboundTransport answers no heartbeats during a stall.
 type muteTransport struct {
 	peerTransport
-	now func() bool
+	lease *Lease
 }
 
 // diskStalled reports whether a log write has been in progress for too long.
@@ -28,8 +28,8 @@ func (g *Group) diskStalled() bool {
 	return g.cfg.Group.WriteDuration() >= stallFactor*g.cfg.Timing.Heartbeat
 }
 
-// checkDiskStall reports a loss of leadership to Watch if the disk has stalled, and then mutes the transport. Another
-// leader may be elected meanwhile, so the node stays muted until the library steps down. The library does that for lack
+// checkDiskStall reports a loss of leadership to Watch if the disk has stalled, and then abandons the term. Another
+// leader may be elected meanwhile, so the term stays muted until the library steps down. The library does that for lack
 // of responses, as soon as it is not blocked in a write. Only supervise calls checkDiskStall.
 func (g *Group) checkDiskStall() {
 	l := g.leadership.Load()
@@ -39,7 +39,7 @@ func (g *Group) checkDiskStall() {
 	g.logDiskStall()
 	g.lease.Begin(0, raft.Configuration{})
 	g.announce(Leadership{Term: l.Term})
-	g.mute.Store(true)
+	g.lease.abandon(l.Term)
 }
 
 // firstBarrier appends the barrier that starts a leadership and returns its index. If the
@@ -61,12 +61,12 @@ func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
 	for {
 		select {
 		case <-done:
-			if g.mute.Load() {
-				return 0, errDiskStalled
-			}
 			return index, err
 		case <-disk.C:
-			if g.diskStalled() && len(g.voters()) > 0 && !g.mute.Swap(true) {
+			term := r.CurrentTerm()
+			leads := r.State() == raft.Leader && !g.lease.isAbandoned(term)
+			if leads && g.diskStalled() && len(g.voters()) > 0 {
+				g.lease.abandon(term)
 				g.logDiskStall()
 			}
 		}
@@ -85,8 +85,8 @@ func (t *muteTransport) AppendEntries(
 	req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) error {
-	if t.now() {
-		return errDiskStalled
+	if t.lease.isAbandoned(req.Term) {
+		return errMuted
 	}
 	return t.peerTransport.AppendEntries(id, addr, req, resp)
 }
@@ -94,19 +94,16 @@ func (t *muteTransport) AppendEntries(
 // AppendEntriesPipeline implements raft.Transport. Pipelines are muted too, because Raft
 // also sends empty appends through them.
 func (t *muteTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	if t.now() {
-		return nil, errDiskStalled
-	}
 	p, err := t.peerTransport.AppendEntriesPipeline(id, addr)
 	if err != nil {
 		return nil, err
 	}
-	return &mutePipeline{p, t.now}, nil
+	return &mutePipeline{p, t.lease}, nil
 }
 
 type mutePipeline struct {
 	raft.AppendPipeline
-	now func() bool
+	lease *Lease
 }
 
 // AppendEntries implements raft.AppendPipeline.
@@ -114,8 +111,8 @@ func (p *mutePipeline) AppendEntries(
 	req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	if p.now() {
-		return nil, errDiskStalled
+	if p.lease.isAbandoned(req.Term) {
+		return nil, errMuted
 	}
 	return p.AppendPipeline.AppendEntries(req, resp)
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -102,14 +101,9 @@ func TestDiskStallOnFirstLeaderWrite(t *testing.T) {
 		close(proceed)
 		c.waitEqual(t, next, second)
 
-		// The recovered node can lead again. If it wins at the moment of its recovery, it may lose its first lease.
-		wait.Equal(t, "the leader", second, func() int {
-			current := c.leader(t, 0, 1, 2)
-			if current != second {
-				_ = c.nodes[current].group.TransferLeadershipTo(t.Context(), c.nodes[second].id)
-			}
-			return current
-		})
+		// The recovered node can lead again. Its new term is not muted, even if it wins at the moment of its recovery.
+		c.move(t, next, second)
+		c.leader(t, second)
 		c.nodes[second].propose(t, "again", 5, 10)
 		c.close(t)
 	})

@@ -53,7 +53,6 @@ type Group struct {
 
 	leadership atomic.Pointer[Leadership]
 	lastLeader atomic.Pointer[string] // the last leader that was known; may be nil
-	mute       atomic.Bool            // see checkDiskStall
 	refusals   int                    // consecutive rejected first barriers; owned by supervise
 }
 
@@ -176,7 +175,7 @@ func (g *Group) transport() (raft.Transport, error) {
 
 	peers = newInboundTransport(peers, g)
 	peers = &campaignTransport{peerTransport: peers, g: g}
-	peers = &muteTransport{peerTransport: peers, now: g.mute.Load}
+	peers = &muteTransport{peerTransport: peers, lease: g.lease}
 	sent := newCatchUpTransport(&leaseTransport{peers, g.lease}, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
@@ -239,7 +238,6 @@ func (g *Group) supervise() {
 			if leads {
 				again = g.lead()
 			} else {
-				g.mute.Store(false)
 				g.follow()
 			}
 		case <-disk.C:
@@ -277,7 +275,7 @@ func (g *Group) lead() (again bool) {
 		return r.State() == raft.Leader // otherwise leadership is lost and a notification follows
 	}
 	term, err := g.cfg.Group.Term(index)
-	if leads := r.State() == raft.Leader; err != nil || !leads {
+	if leads := r.State() == raft.Leader; err != nil || !leads || g.lease.isAbandoned(term) {
 		return leads // retry with a new barrier entry
 	}
 

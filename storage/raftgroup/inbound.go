@@ -118,7 +118,7 @@ func (t *inboundTransport) run(stopped <-chan struct{}) {
 
 // admit queues a request, unless it can be refused at once.
 func (t *inboundTransport) admit(rpc raft.RPC) (queued bool) {
-	if t.refusePreVote(rpc) {
+	if t.refusePreVote(rpc) || t.refuseLateTransfer(rpc) {
 		return false
 	}
 	if t.isTransfer(rpc) {
@@ -131,6 +131,7 @@ func (t *inboundTransport) admit(rpc raft.RPC) (queued bool) {
 // answerQueued answers the requests that need not wait for the busy library.
 func (t *inboundTransport) answerQueued() {
 	t.queue = slices.DeleteFunc(t.queue, t.refusePreVote)
+	t.queue = slices.DeleteFunc(t.queue, t.refuseLateTransfer)
 
 	hung := t.g.diskStalled() || time.Since(t.taken) >= busyFactor*t.g.cfg.Timing.Heartbeat
 	aboutToVote := slices.ContainsFunc(t.queue, t.isTransfer)

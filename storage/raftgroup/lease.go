@@ -23,6 +23,8 @@ const Forever int64 = math.MaxInt64
 type Lease struct {
 	Until atomic.Int64 // expiry on the now clock; 0 if there is no lease
 
+	abandoned atomic.Uint64 // the last term that this node has given up; written under mu
+
 	now     func() int64 // ns, monotonic
 	length  int64        // ns
 	self    string
@@ -121,6 +123,16 @@ func (l *Lease) Resume() {
 	l.updateAndUnlock()
 }
 
+// abandon gives up a term. The node holds no lease in it again, and muteTransport makes the library step down.
+func (l *Lease) abandon(term uint64) {
+	l.mu.Lock()
+	l.abandoned.Store(max(term, l.abandoned.Load()))
+	l.updateAndUnlock()
+}
+
+// isAbandoned reports whether this node has given up a term, or a later one.
+func (l *Lease) isAbandoned(term uint64) bool { return term <= l.abandoned.Load() }
+
 // updateAndUnlock recomputes the expiry and releases mu.
 func (l *Lease) updateAndUnlock() {
 	until := l.end()
@@ -136,7 +148,7 @@ func (l *Lease) updateAndUnlock() {
 // end computes the lease's expiry: the send time of the newest append that a quorum has accepted, plus the lease's
 // length. It returns 0 without a lease. The caller holds mu.
 func (l *Lease) end() int64 {
-	if l.term == 0 || l.suspended > 0 {
+	if l.term == 0 || l.suspended > 0 || l.isAbandoned(l.term) {
 		return 0
 	}
 

@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -13,10 +14,18 @@ import (
 // them again only when the target has responded and the target's replication goroutine has noticed, which never happens
 // if leadership ends first. Transfers therefore go only to followers that are keeping up, and wait only briefly for the
 // response.
+//
+// TimeoutNow lets its receiver win an election at once, although the voters have just renewed a lease. It can arrive
+// at any time after it was sent. Three rules keep leases exclusive:
+//
+//   - TimeoutNow is sent only during a transfer, while the lease is suspended.
+//   - A leader that may have sent it abandons its term, even if the transfer fails.
+//   - The request names that term, and a receiver that knows a later one refuses it.
 
 var (
 	errNoTransferTarget = fmt.Errorf("%w: no responsive, up-to-date voter to transfer leadership to", ErrNotApplied)
 	errStuck            = errors.New("a leadership transfer from an earlier term is stuck")
+	errTransferOver     = errors.New("the leadership transfer has ended")
 )
 
 // pollsPerTimeout is how often per heartbeat timeout awaitFit checks the followers.
@@ -25,7 +34,7 @@ const pollsPerTimeout = 50
 // TransferLeadershipTo transfers leadership to the given voter and returns when this node
 // no longer leads. Proposals fail with ErrNotApplied meanwhile. If the voter is not
 // keeping up within a heartbeat timeout, it returns ErrNotApplied without starting a
-// transfer.
+// transfer. A transfer that fails later may still end this node's leadership.
 func (g *Group) TransferLeadershipTo(ctx context.Context, serverID string) error {
 	for _, s := range g.voters() {
 		if s.ID == serverID {
@@ -94,7 +103,7 @@ func (g *Group) transfer(ctx context.Context, some []Server) error {
 		g.lease.Suspend()
 		g.timers.restart(r, g.transferTimeout())
 		id := raft.ServerID(to.ID)
-		g.sent.Load().beginTransfer(id)
+		g.sent.Load().beginTransfer(id, r.CurrentTerm())
 		return handover{r.LeadershipTransferToServer(id, raft.ServerAddress(to.Address)), g, id}
 	})
 }
@@ -107,7 +116,8 @@ func (g *Group) transferTimeout() time.Duration {
 	return min(timeout+writes*g.cfg.Group.LastWriteDuration(), stallFactor*timeout)
 }
 
-// handover is the future of a leadership transfer. Its Error method resumes the lease once the transfer has ended.
+// handover is the future of a leadership transfer. Once the transfer has ended, its Error method either resumes the
+// lease or abandons the term.
 type handover struct {
 	raft.Future
 	g  *Group
@@ -115,24 +125,73 @@ type handover struct {
 }
 
 func (h handover) Error() error {
-	defer h.g.lease.Resume()
-	defer h.g.sent.Load().endTransfer(h.to)
-	return h.Future.Error()
+	err := h.Future.Error()
+	if ended := h.g.sent.Load().endTransfer(h.to); ended.sentTimeoutNow {
+		h.g.lease.abandon(ended.term)
+	}
+	h.g.lease.Resume()
+	return err
 }
 
-// beginTransfer marks a follower as the target of a transfer.
-func (t *catchUpTransport) beginTransfer(id raft.ServerID) {
+// transferState describes the transfer in progress.
+type transferState struct {
+	calls          int // concurrent requests for a transfer, of which the library accepts one
+	term           uint64
+	sentTimeoutNow bool
+}
+
+// beginTransfer marks a follower as the target of a transfer in the given term.
+func (t *catchUpTransport) beginTransfer(id raft.ServerID, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.of(id).target = true
+	t.transfer.calls++
+	t.transfer.term = term
 }
 
-// endTransfer undoes beginTransfer, and requires the follower to show again that it is keeping up.
-func (t *catchUpTransport) endTransfer(id raft.ServerID) {
+// endTransfer undoes beginTransfer, and requires the follower to show again that it is keeping up. It returns the
+// transfer's final state, or the zero value if another request is still in progress.
+func (t *catchUpTransport) endTransfer(id raft.ServerID) (ended transferState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.of(id).target = false
 	t.of(id).lastSent = time.Time{}
+	t.transfer.calls--
+	if t.transfer.calls == 0 {
+		ended = t.transfer
+		t.transfer = transferState{}
+	}
+	return ended
+}
+
+// prepareTimeoutNow records that req is about to be sent, and reports false if the transfer has already ended. The
+// request has no field for the term, so the term replaces the sender's address, which the library does not read.
+func (t *catchUpTransport) prepareTimeoutNow(req *raft.TimeoutNowRequest) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.transfer.calls == 0 {
+		return false
+	}
+	t.transfer.sentTimeoutNow = true
+	req.Addr = binary.AppendUvarint(nil, t.transfer.term)
+	return true
+}
+
+// refuseLateTransfer refuses a request if it is another node's TimeoutNow of an earlier term, and reports whether it did.
+func (t *inboundTransport) refuseLateTransfer(rpc raft.RPC) bool {
+	req, ok := rpc.Command.(*raft.TimeoutNowRequest)
+	if !ok || string(req.ID) == t.g.cfg.NodeID {
+		return false
+	}
+	if term, _ := binary.Uvarint(req.Addr); term >= t.g.store.guard.currentTerm() {
+		return false
+	}
+
+	rpc.Respond(&raft.TimeoutNowResponse{}, errTransferOver)
+	return true
 }
 
 // TimeoutNow implements raft.Transport. After a timeout the call continues in the
@@ -143,6 +202,11 @@ func (t *catchUpTransport) TimeoutNow(
 	req *raft.TimeoutNowRequest,
 	_ *raft.TimeoutNowResponse,
 ) error {
+	toSelf := string(id) == t.lease.self // see Group.timeOutNow
+	if !toSelf && !t.prepareTimeoutNow(req) {
+		return errTransferOver
+	}
+
 	answer := make(chan error, 1)
 	t.mu.Lock()
 	late := time.NewTimer(t.timeout)

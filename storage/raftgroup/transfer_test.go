@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/integration/codebase/mutants"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -123,7 +125,7 @@ func TestElectedWhileAnOldTransferNeverEnds(t *testing.T) {
 	})
 }
 
-// TestUnansweredTransfer checks that the leader accepts commands after an unanswered
+// TestUnansweredTransfer checks that the group accepts commands after an unanswered
 // transfer without waiting for the transport timeout.
 func TestUnansweredTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -132,9 +134,108 @@ func TestUnansweredTransfer(t *testing.T) {
 		if err := g.TransferLeadership(t.Context()); !errors.Is(err, ErrUnknown) {
 			t.Errorf("TransferLeadership: got %v, want ErrUnknown", err)
 		}
-		wait.NoError(t, "a successful barrier", func() error { return g.Barrier(t.Context()) })
+		wait.NoError(t, "a successful barrier", func() error { return c.nodes[c.leader(t, 0, 1, 2)].group.Barrier(t.Context()) })
 		close(answer)
 		c.close(t)
+	})
+}
+
+// intercepted is a transport that calls before ahead of each TimeoutNow.
+type intercepted struct {
+	*raft.InmemTransport
+	before func()
+}
+
+func (i intercepted) TimeoutNow(
+	id raft.ServerID,
+	to raft.ServerAddress,
+	req *raft.TimeoutNowRequest,
+	resp *raft.TimeoutNowResponse,
+) error {
+	i.before()
+	return i.InmemTransport.TimeoutNow(id, to, req, resp)
+}
+
+func (intercepted) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+// TimeoutNow arrives after the transfer has failed, in the same term or a later one. Its receiver then cannot reach
+// the leader.
+func TestLateTimeoutNowOverlapsNoLeases(t *testing.T) {
+	for delay := 600 * time.Millisecond; delay < 3*time.Second; delay += 200 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) { testLateTimeoutNow(t, delay) })
+	}
+}
+
+func testLateTimeoutNow(t *testing.T, delay time.Duration) {
+	var wires []*raft.InmemTransport
+	arrive := make(chan struct{})
+	c := wired(t, nodeTiming, func(w *raft.InmemTransport) raft.Transport {
+		wires = append(wires, w)
+		return intercepted{w, func() { <-arrive }}
+	})
+	defer c.close(t)
+	lead := c.anyLeader(t)
+	target := c.without(lead)[1] // the other follower campaigns first
+	holders := func() (ids []string) {
+		for _, n := range c.nodes {
+			if n.hasLease() {
+				ids = append(ids, n.id)
+			}
+		}
+		return ids
+	}
+
+	due := time.After(delay)
+	if err := c.nodes[lead].group.TransferLeadershipTo(t.Context(), c.nodes[target].id); !errors.Is(err, ErrUnknown) {
+		t.Errorf("TransferLeadershipTo: got %v, want ErrUnknown", err)
+	}
+	<-due
+	for _, id := range holders() {
+		wires[target].Disconnect(raft.ServerAddress(id))
+	}
+	close(arrive)
+
+	for range 200 {
+		time.Sleep(5 * time.Millisecond) // synctest fake time
+		if ids := holders(); len(ids) > 1 {
+			t.Fatalf("violation: with TimeoutNow %v late, got leases on %v, want at most one", delay, ids)
+		}
+	}
+}
+
+func TestTransferMutants(t *testing.T) {
+	slow.Skip(t)
+	mutants.Check(t, mutants.Run{Test: "TestLateTimeoutNowOverlapsNoLeases", Finding: `violation: .*`},
+		"transfer-resumes-lease", "transfer-outlives-term")
+}
+
+func TestGroupServesAfterTheTargetOfATransferDies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var target atomic.Pointer[node]
+		c := wired(t, nodeTiming, func(w *raft.InmemTransport) raft.Transport {
+			return intercepted{w, func() { target.Load().close(t) }}
+		})
+		lead := c.anyLeader(t)
+		dead := (lead + 1) % 3
+		target.Store(c.nodes[dead])
+		term := c.nodes[lead].group.Term()
+
+		if err := c.nodes[lead].group.TransferLeadershipTo(t.Context(), c.nodes[dead].id); !errors.Is(err, ErrUnknown) {
+			t.Errorf("TransferLeadershipTo: got %v, want ErrUnknown", err)
+		}
+		time.Sleep(6 * nodeTiming.Heartbeat) // synctest fake time
+
+		next := c.nodes[c.leader(t, c.without(dead)...)]
+		next.propose(t, "after", 5, 10)
+		wait.For(t, "the next leader's lease", next.hasLease)
+		if got := next.group.Term(); got <= term {
+			t.Errorf("term after the failed transfer: got %d, want more than %d", got, term)
+		}
+		for _, i := range c.without(dead) {
+			c.nodes[i].close(t)
+		}
 	})
 }
 
