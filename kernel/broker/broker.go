@@ -84,6 +84,8 @@ type Broker struct {
 	log      zerolog.Logger
 	clients  clients
 
+	availableAt atomic.Pointer[time.Time] // when the node last became available; nil while it is not
+
 	restartedAlone atomic.Bool
 	restored       bool // this is the first start after a restore; only bootstrap uses it
 
@@ -317,15 +319,16 @@ func (b *Broker) createControlServices(router *rpc.Router) {
 	})
 
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
-		Router:    router,
-		View:      b.View,
-		Host:      b.Host,
-		Members:   cfg.GroupMembers,
-		Retention: cfg.Limits.OffsetRetention,
-		Now:       cfg.Now,
-		Logger:    b.log,
-		Attempts:  &b.events.Attempts,
-		Storage:   func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
+		Router:         router,
+		View:           b.View,
+		Host:           b.Host,
+		Members:        cfg.GroupMembers,
+		AvailableSince: b.availableSince,
+		Retention:      cfg.Limits.OffsetRetention,
+		Now:            cfg.Now,
+		Logger:         b.log,
+		Attempts:       &b.events.Attempts,
+		Storage:        func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
 		WriteOffsets: func(
 			ctx context.Context,
 			l *leader.Leader,
@@ -479,20 +482,21 @@ func (b *Broker) createMQTTServices(router *rpc.Router) {
 	})
 
 	b.Sessions = session.New(session.Config{
-		Router:     router,
-		View:       b.View,
-		Controller: b.Controller,
-		Host:       b.Host,
-		Topology:   b.Topology,
-		Publish:    b.Publish,
-		Transient:  b.Transient,
-		Retained:   b.Retained,
-		Inboxes:    b.Inboxes,
-		Limits:     cfg.Limits.Sessions,
-		Version:    cfg.Version,
-		Discards:   discards,
-		Now:        cfg.Now,
-		Logger:     b.log,
+		AnySlowDisk: b.Node.AnySlowDisk,
+		Router:      router,
+		View:        b.View,
+		Controller:  b.Controller,
+		Host:        b.Host,
+		Topology:    b.Topology,
+		Publish:     b.Publish,
+		Transient:   b.Transient,
+		Retained:    b.Retained,
+		Inboxes:     b.Inboxes,
+		Limits:      cfg.Limits.Sessions,
+		Version:     cfg.Version,
+		Discards:    discards,
+		Now:         cfg.Now,
+		Logger:      b.log,
 	})
 }
 
@@ -585,29 +589,6 @@ func (l locator) Conn(ctx context.Context, raftID string) (grpc.ClientConnInterf
 	return l.BrokerConn(ctx, raftID)
 }
 
-// errNoLease says that the node has no catalog lease. Its text is the reason of the alarm that is raised after some
-// seconds without a lease.
-var errNoLease = kernel.NewError(kernel.CodeUnavailable, "this node cannot reach a majority of the cluster")
-
-func (b *Broker) onAvailable(available bool) {
-	if available {
-		b.Node.Alarms.SetLeader("")
-	} else {
-		b.Node.Alarms.SetLeader(errNoLease.Detail)
-	}
-}
-
-// onEnded closes all clients after the cluster has given up on this node, because their
-// exclusive queues and session attachments no longer exist.
-func (b *Broker) onEnded(id kernel.ProcessID) {
-	reason := kernel.NewError(kernel.CodeUnavailable, "the node was unreachable for too long; reconnect")
-	for _, c := range b.Connections() {
-		if c.ID().Process() != id {
-			c.askToEnd(reason)
-		}
-	}
-}
-
 // bootstrapRetry is the delay after a failed attempt to create the default tenant and user.
 const bootstrapRetry = time.Second
 
@@ -645,12 +626,17 @@ func (b *Broker) bootstrap() {
 // change it pauses before it applies the next; see reauthorizeRest.
 func (b *Broker) watch() {
 	catalogChanged := b.catalogChanged // nil during the pause
-	var rested <-chan time.Time
+	var rested, outageIsLong <-chan time.Time
 	for directory := b.View.Directory(); ; {
 		select {
 		case <-b.ctx.Done():
 			return
+		case <-outageIsLong:
+			b.releaseClients()
 		case <-b.Node.Alarms.Changed():
+			if outage := b.Node.Alarms.Load().Leader; outage.On {
+				outageIsLong = time.After(longOutage - time.Since(outage.Since))
+			}
 			for _, c := range b.Connections() {
 				if fn := c.onAlarm.Load(); fn != nil {
 					(*fn)()
@@ -750,9 +736,9 @@ func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string
 	return b.Manager.Authenticate(ctx, tenant, user, password, remote)
 }
 
-// Anonymous is users.Manager.Anonymous after WaitReady.
+// Anonymous is users.Manager.Anonymous after AwaitLogins.
 func (b *Broker) Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error) {
-	if err := b.WaitReady(ctx); err != nil {
+	if err := b.AwaitLogins(ctx); err != nil {
 		return kernel.Identity{}, err
 	}
 	return b.Manager.Anonymous(tenant, remote)

@@ -26,6 +26,7 @@ type Conn struct {
 	charged   atomic.Int64 // bytes in the tenant's account
 	onAlarm   atomic.Pointer[func()]
 	onRevoke  atomic.Pointer[func()]
+	onOutage  atomic.Pointer[func(reason error)]
 	ended     func(reason error) // may be nil
 	endOnce   sync.Once
 

@@ -15,9 +15,9 @@ var ErrExpired = kernel.NewError(kernel.CodeAccessRefused, "the credentials have
 // renewTimeout bounds the update of a will after a renewal.
 const renewTimeout = 30 * time.Second
 
-// Identify is users.Manager.Identify after WaitReady.
+// Identify is users.Manager.Identify after AwaitLogins.
 func (b *Broker) Identify(ctx context.Context, c auth.Credentials) (kernel.Identity, error) {
-	if err := b.WaitReady(ctx); err != nil {
+	if err := b.AwaitLogins(ctx); err != nil {
 		return kernel.Identity{}, err
 	}
 	return b.Manager.Identify(ctx, c)

@@ -9,12 +9,13 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 const (
 	// syncTimeout bounds a wait for the other nodes. It exceeds an election and a lease, after
 	// which a node that has failed is no longer waited for.
-	syncTimeout = 10 * time.Second
+	syncTimeout = rpc.Timeout
 	// latePoll is the time after which a node that has not answered is late, and how often a wait
 	// then asks whether it has failed.
 	latePoll = 100 * time.Millisecond
@@ -24,7 +25,7 @@ const (
 
 // Sync returns once every node with a lease routes to this node's subscriptions, and has completed the retained
 // publishes that it routed before. A new subscriber therefore gets each retained publish either from its subscription
-// or from the retained messages. Sync fails with CodeUnavailable after 10 seconds.
+// or from the retained messages. Sync fails with CodeUnavailable after rpc.Timeout.
 func (s *Service) Sync(ctx context.Context) error { return s.sync(ctx, true) }
 
 // SyncRetained waits until every node has completed the retained publishes that it routed before. It takes the place of

@@ -2,6 +2,7 @@ package consumergroup
 
 import (
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
@@ -23,6 +24,8 @@ const (
 type Epoch struct {
 	Tenant string
 	Number uint64
+	// Since is when this node could first answer the groups' members. Coordinate sets it, and other methods ignore it.
+	Since time.Time
 }
 
 type epoch struct {
@@ -56,7 +59,12 @@ func (s *Service) Coordinate(tenant string) (Epoch, context.Context, error) {
 		e.ctx, e.end = context.WithCancel(st.leader.Context())
 		s.epochs[tenant] = e
 	}
-	return Epoch{tenant, e.number}, e.ctx, nil
+
+	since := s.cfg.AvailableSince()
+	if since.Before(e.store.opened) {
+		since = e.store.opened
+	}
+	return Epoch{Tenant: tenant, Number: e.number, Since: since}, e.ctx, nil
 }
 
 // current returns the state of an epoch that has not ended.

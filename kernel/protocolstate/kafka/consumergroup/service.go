@@ -33,6 +33,8 @@ type Config struct {
 	Host   *leader.Host
 	// Members decodes a group's metadata. If it is nil, groups have no known assignments.
 	Members func(metadata []byte) []kernel.GroupMember
+	// AvailableSince returns since when the node has had a majority of the catalog, without which it refuses logins.
+	AvailableSince func() time.Time
 	// WriteOffsets is transaction.Service.WriteOffsets.
 	WriteOffsets func(
 		ctx context.Context,
@@ -89,7 +91,7 @@ func (s *Service) Close() {
 func (s *Service) SetGroupSize(fn func(tenant, group string) int) { s.size.Store(&fn) }
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *state {
-	st := &state{service: s, leader: l, ctx: ctx, sizes: sizes{due: make(chan struct{}, 1)}}
+	st := &state{service: s, leader: l, ctx: ctx, opened: time.Now(), sizes: sizes{due: make(chan struct{}, 1)}}
 	s.cfg.Router.Register(ctx, l.Location(), &pb.ConsumerGroups_ServiceDesc, st)
 	return st
 }

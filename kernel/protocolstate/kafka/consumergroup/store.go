@@ -85,6 +85,7 @@ type state struct {
 	service *Service
 	leader  *leader.Leader
 	ctx     context.Context // ends with the term
+	opened  time.Time       // when the leader began to serve
 	sizes   sizes
 	// writing is held for reading by the writes that keep a group from expiring. It is held exclusively to delete an
 	// expired group, and by Copy.

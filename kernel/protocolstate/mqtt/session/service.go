@@ -108,6 +108,8 @@ type Config struct {
 	Version    string // published in $SYS/broker/version
 	Now        func() time.Time
 	Logger     zerolog.Logger
+
+	AnySlowDisk func() bool // reports whether a node of the cluster has a slow disk
 }
 
 // Service is a node's access to sessions. It is safe for concurrent use.

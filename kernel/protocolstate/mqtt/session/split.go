@@ -43,6 +43,10 @@ func (s *Session) location() kernel.Location {
 	return s.attachedAt
 }
 
+// slowDiskWait is how long callManager repeats a call while a disk is slow. A subscription takes several commits in a
+// row. With syncs of one second they nearly fill rpc.Timeout, and an election makes them start again.
+const slowDiskWait = 3 * rpc.Timeout
+
 // callManager calls the manager of the session, also after a split has moved its slot.
 func callManager[Req, Res any](
 	ctx context.Context,
@@ -51,9 +55,11 @@ func callManager[Req, Res any](
 	req Req,
 ) (Res, error) {
 	retry := kernel.Backoff{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
-	for deadline := time.Now().Add(rpc.Timeout); ; {
+	for begin := time.Now(); ; {
 		res, err := method(s.service.managerAt(s.location()), ctx, req)
-		if !errors.Is(err, rpc.ErrMoved) || s.client.Tenant().Dropped() || time.Now().After(deadline) || !retry.Wait(ctx) {
+		moved := errors.Is(err, rpc.ErrMoved) && time.Since(begin) < rpc.Timeout
+		delayed := kernel.UnavailableOrUnknown(err) && s.service.cfg.AnySlowDisk() && time.Since(begin) < slowDiskWait
+		if (!moved && !delayed) || s.client.Tenant().Dropped() || !retry.Wait(ctx) {
 			return res, err
 		}
 	}
