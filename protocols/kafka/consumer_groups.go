@@ -19,7 +19,12 @@ func (c *conn) coordinate() (epoch uint64, code int16) {
 	if err != nil {
 		return 0, kerr.NotCoordinator.Code
 	}
-	if s.groups.BeginEpoch(e.Tenant, e.Number) {
+
+	// A node that starts may lead long before it accepts clients.
+	if at := s.acceptingSince.Load(); at != nil && at.After(e.Since) {
+		e.Since = *at
+	}
+	if s.groups.BeginEpoch(e.Tenant, e.Number, e.Since) {
 		context.AfterFunc(ctx, func() { s.groups.EndEpoch(e.Tenant, e.Number) })
 	}
 	return e.Number, 0

@@ -7,6 +7,7 @@ import (
 	"net"
 	"runtime"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -155,6 +156,8 @@ type Server struct {
 	abort           context.CancelFunc
 	drain           context.Context // done when connections should finish
 	finish          context.CancelFunc
+
+	acceptingSince atomic.Pointer[time.Time] // nil until the first listener is served
 }
 
 // NewServer returns a server backed by b. It fails if an advertised address is
@@ -246,6 +249,7 @@ func (s *Server) ServeExternal(l net.Listener) error {
 }
 
 func (s *Server) accept(l net.Listener, serve func(net.Conn)) error {
+	s.acceptingSince.CompareAndSwap(nil, new(time.Now()))
 	if err := s.conns.Serve(l, serve); err != nil {
 		return fmt.Errorf("kafka listener %s: %w", l.Addr(), err)
 	}

@@ -37,7 +37,7 @@ func withConsumerRig(t *testing.T, test func(*consumerRig)) {
 
 func (r *consumerRig) failOver() {
 	r.store.set(func() { r.store.epoch++ })
-	r.c.BeginEpoch(r.key.Tenant, r.store.epoch)
+	r.c.BeginEpoch(r.key.Tenant, r.store.epoch, time.Now())
 	r.c.Load(r.t.Context(), r.key)
 }
 

@@ -166,12 +166,12 @@ func (g *consumerGroup) index() error {
 	return nil
 }
 
-// start makes a decoded group ready for use. Its timeouts start at now.
-func (g *consumerGroup) start(limits *Limits, out *outbox, now time.Time) {
+// start makes a decoded group ready for use. Session timeouts start at seen, and rebalance timeouts at now.
+func (g *consumerGroup) start(limits *Limits, out *outbox, seen, now time.Time) {
 	g.limits = limits
 	g.outbox = out
 	for _, c := range g.members {
-		c.seen = now
+		c.seen = seen
 		if len(c.revoking) > 0 {
 			c.deadline = now.Add(c.rebalance)
 		}

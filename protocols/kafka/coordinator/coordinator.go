@@ -62,7 +62,7 @@ type Coordinator struct {
 	cancel     context.CancelFunc
 
 	mu     sync.Mutex
-	epochs map[string]uint64 // by tenant; see BeginEpoch
+	epochs map[string]tenantEpoch // by tenant; see BeginEpoch
 	groups map[Key]*entry
 	absent map[Key]struct{} // groups known to have no stored metadata
 	loads  map[Key]*load
@@ -113,7 +113,7 @@ func NewCoordinator(limits Limits, store Store) *Coordinator {
 		limits:     limits,
 		store:      store,
 		storeSlots: make(chan struct{}, maxStoreCalls),
-		epochs:     map[string]uint64{},
+		epochs:     map[string]tenantEpoch{},
 		groups:     map[Key]*entry{},
 		absent:     map[Key]struct{}{},
 		loads:      map[Key]*load{},

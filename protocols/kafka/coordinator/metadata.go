@@ -174,8 +174,8 @@ func readProtocols(r *reader) (protocols []Protocol) {
 const generationGap = 1000
 
 // restore initializes a new group from metadata as Stable or Empty. Session timeouts start at
-// now.
-func (g *group) restore(m *groupMetadata, now time.Time) {
+// seen.
+func (g *group) restore(m *groupMetadata, seen time.Time) {
 	g.state = Stable
 	g.generation = m.generation
 	g.gap = generationGap
@@ -188,7 +188,7 @@ func (g *group) restore(m *groupMetadata, now time.Time) {
 	g.leader = m.leader
 	g.members = m.members
 	for _, o := range g.members {
-		o.seen = now
+		o.seen = seen
 		g.size += o.size()
 	}
 }

@@ -51,16 +51,30 @@ type load struct {
 	canceled bool  // the epoch has ended
 }
 
-// BeginEpoch starts a coordinator epoch for a tenant, which ends the previous one. It returns
-// false and does nothing unless epoch is higher than the tenant's current one.
-func (c *Coordinator) BeginEpoch(tenant string, epoch uint64) bool {
+// tenantEpoch is the current coordinator epoch of a tenant.
+type tenantEpoch struct {
+	number uint64
+	since  time.Time       // see BeginEpoch
+	failed map[string]bool // the groups that were unloaded after a failed save, and not loaded again
+}
+
+// BeginEpoch starts a coordinator epoch for a tenant, which ends the previous one. It returns false unless epoch is
+// higher than the tenant's current one. since is when the node could first answer members in this epoch, and a later
+// call may correct it. The session timeouts of stored members count from then.
+func (c *Coordinator) BeginEpoch(tenant string, epoch uint64, since time.Time) bool {
 	c.mu.Lock()
-	if epoch <= c.epochs[tenant] {
+	current := c.epochs[tenant]
+	if epoch == current.number && since.After(current.since) {
+		current.since = since
+		c.epochs[tenant] = current
+	}
+	if epoch <= current.number {
 		c.mu.Unlock()
 		return false
 	}
+
 	out := c.unloadTenant(tenant)
-	c.epochs[tenant] = epoch
+	c.epochs[tenant] = tenantEpoch{number: epoch, since: since, failed: map[string]bool{}}
 	c.mu.Unlock()
 	send(out)
 	return true
@@ -71,7 +85,7 @@ func (c *Coordinator) BeginEpoch(tenant string, epoch uint64) bool {
 func (c *Coordinator) EndEpoch(tenant string, epoch uint64) {
 	var out []func()
 	c.mu.Lock()
-	if c.epochs[tenant] == epoch {
+	if c.epochs[tenant].number == epoch {
 		out = c.unloadTenant(tenant)
 		delete(c.epochs, tenant)
 	}
@@ -165,7 +179,7 @@ func (c *Coordinator) Load(ctx context.Context, key Key) Error {
 	if l == nil {
 		l = &load{done: make(chan struct{})}
 		c.loads[key] = l
-		epoch := c.epochs[key.Tenant]
+		epoch := c.epochs[key.Tenant].number
 		c.work.Go(func() { c.load(l, epoch, key) })
 	}
 	c.mu.Unlock()
@@ -185,7 +199,7 @@ func (c *Coordinator) load(l *load, epoch uint64, key Key) {
 		value, err = c.store.Load(ctx, epoch, key)
 		return err
 	})
-	var restore func(*entry)
+	var restore restoreFunc
 
 	if err == OK && value != nil {
 		var bad error
@@ -204,16 +218,18 @@ func (c *Coordinator) load(l *load, epoch uint64, key Key) {
 	send(out)
 }
 
-// decode decodes the metadata of a group of either type, and returns a function that installs it in
-// a new entry.
-func (c *Coordinator) decode(value []byte) (restore func(*entry), _ error) {
+// restoreFunc installs decoded metadata in a new entry. The members' session timeouts start at seen.
+type restoreFunc func(e *entry, seen time.Time)
+
+// decode decodes the metadata of a group of either type.
+func (c *Coordinator) decode(value []byte) (restoreFunc, error) {
 	if isConsumerMetadata(value) {
 		g, err := decodeConsumerGroup(value)
 		if err != nil {
 			return nil, err
 		}
-		return func(e *entry) {
-			g.start(&c.limits, e.outbox, time.Now())
+		return func(e *entry, seen time.Time) {
+			g.start(&c.limits, e.outbox, seen, time.Now())
 			e.machine = g
 		}, nil
 	}
@@ -222,12 +238,12 @@ func (c *Coordinator) decode(value []byte) (restore func(*entry), _ error) {
 	if err != nil {
 		return nil, err
 	}
-	return func(e *entry) { e.machine.(*group).restore(m, time.Now()) }, nil
+	return func(e *entry, seen time.Time) { e.machine.(*group).restore(m, seen) }, nil
 }
 
 // finishLoad installs loaded metadata. Unreadable metadata yields an empty group,
 // which causes its deletion. The caller holds mu.
-func (c *Coordinator) finishLoad(l *load, key Key, restore func(*entry), found bool, err Error) ([]func(), Error) {
+func (c *Coordinator) finishLoad(l *load, key Key, restore restoreFunc, found bool, err Error) ([]func(), Error) {
 	switch {
 	case c.closed:
 		return nil, NotAvailable
@@ -236,10 +252,20 @@ func (c *Coordinator) finishLoad(l *load, key Key, restore func(*entry), found b
 	}
 
 	delete(c.loads, key)
-	switch {
-	case err != OK:
+	if err != OK {
 		return nil, err
-	case !found:
+	}
+
+	// Before a group's first load, no member has asked this coordinator. Before a reload, any member may just have.
+	now := time.Now()
+	epoch := c.epochs[key.Tenant]
+	seen := epoch.since
+	if seen.IsZero() || epoch.failed[key.Group] {
+		seen = now
+	}
+	delete(epoch.failed, key.Group)
+
+	if !found {
 		c.markAbsent(key)
 		return nil, OK
 	}
@@ -247,7 +273,8 @@ func (c *Coordinator) finishLoad(l *load, key Key, restore func(*entry), found b
 	e := c.add(key)
 	e.stored = true
 	if restore != nil {
-		restore(e)
+		restore(e, seen)
+		e.tick(now) // the first request must not find members that have expired
 	}
 	return c.finish(e), OK
 }
@@ -299,7 +326,7 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 	}
 
 	if e.saving == nil && e.next != nil {
-		s, epoch := e.next, c.epochs[e.key.Tenant]
+		s, epoch := e.next, c.epochs[e.key.Tenant].number
 		e.saving = s
 		e.next = nil
 		e.stored = true
@@ -339,6 +366,9 @@ func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
 		out = c.finish(e)
 	default:
 		out = append(e.failed(s, err, now), c.unload(e, err)...)
+		if failed := c.epochs[e.key.Tenant].failed; failed != nil {
+			failed[e.key.Group] = true
+		}
 	}
 	c.mu.Unlock()
 	send(out)

@@ -142,7 +142,7 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		next := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer next.Close()
 		s.set(func() { s.epoch = 2 })
-		next.BeginEpoch("/", 2)
+		next.BeginEpoch("/", 2, time.Now())
 
 		if err := next.Heartbeat(groupG, j.Member, "", j.Generation); err != NotAvailable {
 			t.Errorf("heartbeat before the group is loaded: %d", err)
@@ -295,7 +295,7 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 		other := Key{"/", "other"}
 		go func() { loading <- c.Load(t.Context(), other) }()
 		synctest.Wait()
-		c.BeginEpoch("/", 1)
+		c.BeginEpoch("/", 1, time.Now())
 		synctest.Wait()
 
 		if got := <-waits; got.Err != NotCoordinator {
@@ -312,7 +312,7 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 
 		synctest.Wait()
 		c.EndEpoch("/", 0)
-		if len(c.groups) != 1 || c.BeginEpoch("/", 1) {
+		if len(c.groups) != 1 || c.BeginEpoch("/", 1, time.Now()) {
 			t.Error("an earlier or repeated epoch unloaded the group")
 		}
 
@@ -491,5 +491,40 @@ func TestEmptyGroup(t *testing.T) {
 		if _, ok := c.Describe(groupG); ok {
 			t.Error("the deleted group exists")
 		}
+	})
+}
+
+func TestSessionsCountFromTheStartOfTheEpoch(t *testing.T) {
+	for silence, want := range map[time.Duration]Error{59 * time.Second: OK, 61 * time.Second: UnknownMember} {
+		withConsumerRig(t, func(r *consumerRig) {
+			r.c.BeginEpoch(groupG.Tenant, r.store.epoch, time.Now())
+			classic := oneMember(r.t, r.c, time.Minute)
+			consumer := newTestConsumer("a")
+			r.beat(consumer, 4)
+
+			time.Sleep(30 * time.Second) // the time before the failover does not count
+			r.store.set(func() { r.store.epoch++ })
+			r.c.BeginEpoch(groupG.Tenant, r.store.epoch, time.Now())
+			r.c.BeginEpoch(r.key.Tenant, r.store.epoch, time.Now())
+			time.Sleep(silence)
+
+			r.c.Load(r.t.Context(), groupG)
+			r.expect("classic heartbeat after "+silence.String(), r.c.Heartbeat(groupG, classic.Member, "", classic.Generation), want)
+			r.expect("consumer heartbeat after "+silence.String(), (<-r.start(consumer, consumer.epoch)).Err, want)
+		})
+	}
+}
+
+func TestSessionsCountFromTheReloadAfterAFailedSave(t *testing.T) {
+	withConsumerRig(t, func(r *consumerRig) {
+		time.Sleep(time.Hour)
+		a := newTestConsumer("a")
+		r.beat(a, 4)
+
+		r.store.set(func() { r.store.fails = NotAvailable })
+		r.expect("join that is not saved", (<-r.start(newTestConsumer("b"), 0)).Err, NotAvailable)
+		r.store.set(func() { r.store.fails = OK })
+
+		r.beat(a, 4)
 	})
 }
