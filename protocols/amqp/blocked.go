@@ -40,12 +40,32 @@ type heldPublish struct {
 	admitted bool // the rate quotas have already let this publish pass
 }
 
-// watchAlarms subscribes the connection to alarm changes.
+// watchAlarms subscribes the connection to alarm changes and long outages.
 func (c *conn) watchAlarms() {
 	c.client.alarms.WatchAlarms(func() {
 		c.notifyBlocked()
 		c.gate.AlarmsChanged()
 	})
+
+	client := c.client
+	client.alarms.WatchOutage(func(reason error) {
+		switch {
+		case !c.gate.MustStayOpen():
+			c.onKernelClose(reason)
+		case c.supportsCancel: // another client would never learn that its consumers have ended
+			client.consumers.CancelConsumers(reason)
+		}
+	})
+}
+
+// raiseAfterOutage returns the connection exception e, unless that would discard publishes that wait for a majority. It
+// then returns nil, and e closes the connection after the outage.
+func (c *conn) raiseAfterOutage(e *exception) error {
+	if !c.gate.MustStayOpen() {
+		return e
+	}
+	c.gate.AfterOutage(func() { c.force(e) })
+	return nil
 }
 
 // mustHoldPublish reports whether a publish must be held. The first call marks the
@@ -109,7 +129,7 @@ func (c *conn) deferClose() {
 	b := &c.blocked
 	b.closeRequested = true
 	for _, h := range c.gate.Held() {
-		if h.(*heldPublish).confirms == nil {
+		if !h.Confirmed() {
 			return
 		}
 	}
@@ -130,6 +150,9 @@ func (c *conn) nackHeld() {
 
 // Size implements flow.Publish.
 func (h *heldPublish) Size() int { return len(h.header) + len(h.body) }
+
+// Confirmed implements flow.Publish.
+func (h *heldPublish) Confirmed() bool { return h.confirms != nil }
 
 // Try implements flow.Publish. A channel exception closes the channel here.
 func (h *heldPublish) Try() (pause time.Duration, err error) {

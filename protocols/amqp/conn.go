@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
@@ -307,6 +308,9 @@ func (ch *channel) raise(fr wire.Frame, err error) error {
 	if fr.Type == wire.FrameMethod && e.id == 0 {
 		e.id, _ = wire.MethodID(fr.Payload)
 	}
+	if e.code.Hard() && kernel.UnavailableOrUnknown(e.cause) {
+		return ch.c.raiseAfterOutage(e)
+	}
 	if e.code.Hard() {
 		return e
 	}
@@ -457,6 +461,10 @@ func (c *conn) onKernelClose(reason error) {
 	text := "broker forced connection closure"
 	if reason != nil {
 		text += " with reason '" + reason.Error() + "'"
+	}
+	if errors.Is(reason, broker.ErrLost) {
+		c.gate.AfterOutage(func() { c.forceClose(text) })
+		return
 	}
 	c.forceClose(text)
 }

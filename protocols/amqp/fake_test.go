@@ -137,6 +137,10 @@ func (l *fakeClient) Alarms() *alarm.Snapshot {
 	return &alarm.Snapshot{}
 }
 
+func (*fakeClient) WatchOutage(func(error)) {}
+
+func (*fakeClient) CancelConsumers(error) {}
+
 func (l *fakeClient) WatchAlarms(fn func()) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()

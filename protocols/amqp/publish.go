@@ -377,7 +377,7 @@ func (ch *channel) raiseAsyncError() error {
 		e.id = wire.IDBasicPublish
 	}
 	if e.code.Hard() {
-		return e
+		return ch.c.raiseAfterOutage(e)
 	}
 	ch.fail(e)
 	return nil

@@ -218,6 +218,7 @@ type connection interface {
 type alarmSource interface {
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
+	WatchOutage(fn func(reason error))
 }
 
 // exchangeAdmin declares and deletes exchanges and bindings.
@@ -237,7 +238,7 @@ type queueAdmin interface {
 	PurgeQueue(ctx context.Context, name string) (int64, error)
 }
 
-// consumerSource starts consumers.
+// consumerSource starts and cancels consumers.
 type consumerSource interface {
 	Address(name string) (kernel.ShareGroupAddress, error)
 	Join(
@@ -246,6 +247,7 @@ type consumerSource interface {
 		opt kernel.ConsumerOptions,
 		to kernel.Receiver,
 	) (kernelConsumer, error)
+	CancelConsumers(reason error)
 }
 
 // replyRouter serves direct reply-to.

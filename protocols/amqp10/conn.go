@@ -335,7 +335,22 @@ func (c *conn) onKernelClose(reason error) {
 	if reason == nil {
 		reason = errors.New("the broker has closed the connection")
 	}
-	c.force(errorf(condForced, "Connection forced: %v", reason)) // as in RabbitMQ
+
+	failure := errorf(condForced, "Connection forced: %v", reason) // as in RabbitMQ
+	if errors.Is(reason, broker.ErrLost) {
+		c.gate.AfterOutage(func() { c.force(failure) })
+		return
+	}
+	c.force(failure)
+}
+
+// onLongOutage is the function of broker.Conn.WatchOutage.
+func (c *conn) onLongOutage(reason error) {
+	if c.gate.MustStayOpen() {
+		c.client.CancelConsumers(errorf(condDetachForced, "%v", reason))
+		return
+	}
+	c.onKernelClose(reason)
 }
 
 // record adds a client event. After the handshake it may be called from any goroutine.

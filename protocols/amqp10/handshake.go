@@ -251,6 +251,7 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 	}
 	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(c.gate.Budget.Limit(), 2*c.maxPayload())}
 	client.WatchAlarms(c.gate.AlarmsChanged)
+	client.WatchOutage(c.onLongOutage)
 	client.WatchPermissions(c.onPermissionsChanged)
 	client.WatchDenials(func(_ string, err error) { c.lastDenial.Store(&err) })
 	listener.Authenticated(c.nc)

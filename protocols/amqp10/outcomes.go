@@ -102,7 +102,8 @@ func (o *outcomes) checkSettled(err error) {
 	}
 	o.s.countDiscard(err)
 	if !errors.Is(err, kernel.ErrQueueFull) {
-		o.s.c.force(errorf(condForced, "messages that were sent settled may be lost: %v", err))
+		c := o.s.c
+		c.gate.AfterOutage(func() { c.force(errorf(condForced, "messages that were sent settled may be lost: %v", err)) })
 	}
 }
 

@@ -323,6 +323,9 @@ func (l *publisher) receive(m *message) error {
 // Size implements flow.Publish.
 func (m *message) Size() int { return len(m.payload) }
 
+// Confirmed implements flow.Publish.
+func (m *message) Confirmed() bool { return !m.settled }
+
 // Try implements flow.Publish.
 func (m *message) Try() (pause time.Duration, err error) {
 	pause, err = m.publish()

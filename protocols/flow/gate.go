@@ -29,6 +29,8 @@ const (
 type Publish interface {
 	// Size returns the size of the publish in bytes.
 	Size() int
+	// Confirmed reports whether the client expects an outcome, and so can send the publish again if it gets none.
+	Confirmed() bool
 	// Try passes the publish to the kernel. The publish has not happened if Try returns ErrBlocked or a positive pause,
 	// which is the time until its turn under a rate quota or until its next attempt. Any other error ends the
 	// connection.
@@ -55,14 +57,33 @@ type GateConfig struct {
 // reading while the held publishes fit within Limit. Beyond Limit, the reader waits. If an alarm is on that the
 // client's acks could clear, the connection is closed instead (ErrAcksBlocked).
 //
-// AlarmsChanged and Holding are safe for concurrent use. The other methods belong to the reader, whose interrupt
-// handler must call Retry.
+// A client does not repeat publishes without confirms, so an outage must not close a connection that holds any.
+//
+// AlarmsChanged, Holding, MustStayOpen and AfterOutage are safe for concurrent use. The other methods belong to the
+// reader, whose interrupt handler must call Retry.
 type Gate struct {
 	GateConfig
 	held    []Publish
 	bytes   int
 	holding atomic.Bool // held is not empty
 	turn    *time.Timer
+
+	unconfirmed atomic.Int64           // held publishes without confirms
+	end         atomic.Pointer[func()] // see AfterOutage
+}
+
+// MustStayOpen reports whether the node has no majority while publishes without confirms are held.
+func (g *Gate) MustStayOpen() bool { return g.unconfirmed.Load() > 0 && g.Alarms().Leader.On }
+
+// AfterOutage calls end, which closes the connection. While MustStayOpen, it leaves that call to the first Retry
+// after the outage. It does not block.
+func (g *Gate) AfterOutage(end func()) {
+	if !g.MustStayOpen() {
+		end()
+		return
+	}
+	g.end.CompareAndSwap(nil, &end)
+	g.Input.Interrupt() // the outage may just have ended
 }
 
 // Holding reports whether a publish is held. A new publish must then be held too.
@@ -73,7 +94,7 @@ func (g *Gate) Held() []Publish { return g.held }
 
 // AlarmsChanged resumes the held publishes if no alarm is left.
 func (g *Gate) AlarmsChanged() {
-	if g.holding.Load() && !g.Alarms().Any() {
+	if g.holding.Load() && (!g.Alarms().Any() || g.end.Load() != nil) {
 		g.Input.Interrupt()
 	}
 }
@@ -104,6 +125,9 @@ func (g *Gate) hold(p Publish, keep int) error {
 		keep = 0
 	}
 
+	if !p.Confirmed() {
+		g.unconfirmed.Add(1)
+	}
 	g.bytes += size
 	g.held = append(g.held, p)
 	g.holding.Store(true)
@@ -148,6 +172,7 @@ func (g *Gate) acksMayClearAlarm() bool {
 
 // Retry publishes the held messages until none is left, an alarm is on or a publish must wait for its turn.
 func (g *Gate) Retry() error {
+	inOutage := g.MustStayOpen() // read first, so that AfterOutage never closes the connection before an attempt
 	for len(g.held) > 0 && !g.Alarms().Any() {
 		p := g.held[0]
 		pause, err := p.Try()
@@ -159,6 +184,9 @@ func (g *Gate) Retry() error {
 			return nil
 		}
 
+		if !p.Confirmed() {
+			g.unconfirmed.Add(-1)
+		}
 		g.held[0] = nil
 		g.held = g.held[1:]
 		g.bytes -= p.Size() + HeldOverhead
@@ -171,6 +199,9 @@ func (g *Gate) Retry() error {
 	if len(g.held) == 0 {
 		g.held = nil
 		g.holding.Store(false)
+	}
+	if end := g.end.Load(); end != nil && (!inOutage || !g.Holding()) {
+		(*end)()
 	}
 	return nil
 }
@@ -194,6 +225,7 @@ func (g *Gate) Discard() int {
 		g.Budget.Add(-g.bytes)
 	}
 	g.held, g.bytes = nil, 0
+	g.unconfirmed.Store(0)
 	g.holding.Store(false)
 	return n
 }

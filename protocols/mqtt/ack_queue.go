@@ -43,12 +43,12 @@ type ack struct {
 	pt   byte // PUBACK or PUBREC
 	code wire.Code
 	done bool
-	// outcomeUnknown means that no ack may be sent; see the function of that name.
-	outcomeUnknown bool
-	retained       bool
-	queueFull      bool // code was caused by a full queue
-	// resent marks a QoS 2 publish with DUP, which an earlier connection may have stored.
-	resent bool
+	// mustResend means that no ack may be sent; see the function of that name.
+	mustResend bool
+	retained   bool
+	queueFull  bool // code was caused by a full queue
+	// blocked says that an alarm is the reason for mustResend.
+	blocked bool
 	// duplicate marks a repeat of a QoS 2 publish on this connection. A duplicate is not passed to the kernel. It gets
 	// the result of the original, which has hasDuplicate set.
 	duplicate, hasDuplicate bool
@@ -83,7 +83,6 @@ func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
 			e.code, e.done = r.code, ok
 		}
 		e.pt = wire.Pubrec
-		e.resent = m.Dup
 		e.duplicate = e.done || e.first != noToken
 	}
 
@@ -132,11 +131,8 @@ func (a *ackQueue) grow() {
 
 func (a *ackQueue) at(token uint64) *ack { return &a.ring[token&uint64(len(a.ring)-1)] }
 
-// complete records the result of a publish. lost means that its outcome is unknown. A resent QoS 2 publish that failed
-// before duplicate detection also counts as unknown, and gets no ack. After an error code the client would reuse the
-// packet ID (4.3.3), and if the kernel still has the original under that ID, it would ack the next message as a
-// duplicate.
-func (a *ackQueue) complete(token uint64, err error, lost bool) {
+// complete records the result of a publish.
+func (a *ackQueue) complete(token uint64, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if token < a.head || token >= a.next {
@@ -145,7 +141,9 @@ func (a *ackQueue) complete(token uint64, err error, lost bool) {
 	if e := a.at(token); !e.done {
 		e.done = true
 		if err != nil {
-			e.code, e.outcomeUnknown = publishReason(err), lost || (e.resent && failedBeforeDedup(err))
+			e.code = publishReason(err)
+			e.mustResend = mustResend(err)
+			e.blocked = kernel.CodeOf(err) == kernel.CodePressure
 			e.queueFull = errors.Is(err, kernel.ErrQueueFull)
 		}
 	}

@@ -26,7 +26,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	given := req.User != "" || len(req.Password) > 0 || (req.HasPassword && !req.HasUser) // some clients always send both fields
 	certified, shown := listener.PeerUser(c.net)
 	remote := c.net.RemoteAddr()
-	if err = c.server.node.WaitReady(ctx); err != nil {
+	if err = c.server.node.AwaitLogins(ctx); err != nil {
 		return err
 	}
 

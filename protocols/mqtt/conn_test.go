@@ -287,7 +287,8 @@ func TestPubackReasons(t *testing.T) {
 			p.done.Flush()
 			return 0, nil
 		}, wire.NoMatchingSubscribers, false},
-		{"low disk", fail(kernel.CodeLimit), wire.QuotaExceeded, false},
+		{"alarm", later(kernel.CodePressure), wire.ServerBusy, true},
+		{"quota", fail(kernel.CodeLimit), wire.QuotaExceeded, false},
 		{"refused", fail(kernel.CodeAccessRefused), wire.NotAuthorized, false},
 		{"too large", fail(kernel.CodeTooLarge), wire.ImplementationError, false},
 		{"bad name", fail(kernel.CodeInvalidName), wire.TopicNameInvalid, false},

@@ -13,7 +13,8 @@ import (
 
 const (
 	// leaderWaitTimeout is how long a request, and everything behind it, waits for a
-	// leader. After the timeout, requests fail immediately until there is a leader again.
+	// leader. After the timeout, QoS 0 publishes are discarded until there is a leader again, and other
+	// requests close the connection.
 	// The kernel waits as long for the leader of a data group.
 	leaderWaitTimeout = 30 * time.Second
 	// leaderPoll is the retry interval while waiting.
@@ -65,7 +66,7 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 	if !c.reader.Oversized() {
 		c.in.clone() // the read buffer is reused while waiting
 	}
-	limit := time.NewTimer(leaderWaitTimeout)
+	limit := time.NewTimer(c.publishWait(m.QoS))
 	defer limit.Stop()
 	defer c.restartKeepAlive()
 
@@ -75,17 +76,21 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 	return matched, err
 }
 
+// publishWait returns how long a publish may wait for a leader. With QoS 0, the wait ends shortly before a long outage
+// closes the connection, so that the publishes behind it are still read and counted as discarded.
+func (c *conn) publishWait(qos byte) time.Duration {
+	outage := c.client.Alarms().Leader.Since
+	if qos > 0 || outage.IsZero() {
+		return leaderWaitTimeout
+	}
+	return leaderWaitTimeout - drainTime - time.Since(outage)
+}
+
 // isRetriable reports whether a publish was refused without effect and may succeed
 // shortly. CodeUnavailable comes from a data group without a leader.
 func isRetriable(err error) bool {
 	code := kernel.CodeOf(err)
 	return err != nil && (code == kernel.CodePressure || code == kernel.CodeUnavailable)
-}
-
-// failedBeforeDedup reports whether a publish failed before the kernel could check it for
-// duplicates.
-func failedBeforeDedup(err error) bool {
-	return err == errNoLeader || kernel.CodeOf(err) == kernel.CodeUnavailable
 }
 
 // try calls submit unless the node has no lease.
@@ -169,7 +174,7 @@ func (c *conn) awaitLeader() bool {
 	defer limit.Stop()
 	defer c.restartKeepAlive()
 	for c.noLeader.Load() {
-		if c.waitTimedOut || !c.pause(limit.C) {
+		if !c.pause(limit.C) {
 			return false
 		}
 	}

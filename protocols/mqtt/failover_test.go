@@ -179,8 +179,8 @@ func TestDiskAlarmEndsUnansweredPublish(t *testing.T) {
 }
 
 // TestPublishesSurviveStepDown checks that a publish refused by a leader that is stepping
-// down is retried and stored once. After leaderWaitTimeout it fails, and a QoS 0 message
-// is discarded and counted.
+// down is retried and stored once. After leaderWaitTimeout it closes the connection, or with
+// QoS 0 is discarded and counted.
 func TestPublishesSurviveStepDown(t *testing.T) {
 	for _, qos := range []byte{0, 1, 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -227,7 +227,11 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 			serves.Store(false)
 			begin = time.Now()
 			p.send(publishPacket(wire.V5, qos, 3, "t", "x"))
-			recordPubrec(3, wire.QuotaExceeded)
+			if qos == 0 {
+				time.Sleep(leaderWaitTimeout + time.Second)
+			} else {
+				p.wantEnd(wire.UnspecifiedError)
+			}
 			if took := time.Since(begin); qos > 0 && (took < leaderWaitTimeout || took > leaderWaitTimeout+time.Second) {
 				t.Errorf("QoS %d: refused after %v", qos, took)
 			}
@@ -235,8 +239,23 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 				t.Errorf("QoS %d: unexpected discard count %d", qos, n)
 			}
 
-			p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
-			p.wantEnd(wire.Success)
+			if qos == 0 {
+				p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
+				p.wantEnd(wire.Success)
+			}
 		})
 	}
+}
+
+// The session of a lost node's client is fenced although nobody has taken it over.
+func TestFencedSessionIsNotReportedAsTakenOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Limits{})
+		p := r.durable("a", 1)
+		p.subscribe(wire.Filter{Name: "t", QoS: 1})
+
+		r.consumer("a", "t").subscriber.Ended(kernel.NewError(kernel.CodeFenced, "the session has ended"))
+
+		p.wantEnd(wire.ServerBusy)
+	})
 }

@@ -81,7 +81,7 @@ func (n *fakeNode) Identify(context.Context, auth.Credentials) (kernel.Identity,
 
 func (c *fakeClient) Adopt(kernel.Identity) error { return nil }
 
-func (n *fakeNode) WaitReady(context.Context) error { return nil }
+func (n *fakeNode) AwaitLogins(context.Context) error { return nil }
 
 func (n *fakeNode) BeginScram(string, string, net.Addr) (*users.Scram, bool) { return nil, false }
 

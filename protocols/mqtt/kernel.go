@@ -24,7 +24,7 @@ import (
 
 // node is the part of broker.Broker that the server uses.
 type node interface {
-	WaitReady(ctx context.Context) error
+	AwaitLogins(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Identify(ctx context.Context, c auth.Credentials) (kernel.Identity, error)
 	BeginScram(mechanism, tenant string, remote net.Addr) (*users.Scram, bool)
@@ -101,7 +101,11 @@ type brokerNode struct{ *broker.Broker }
 
 func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error) {
 	c, err := n.Broker.Connect(id, info, end)
-	return brokerClient{c}, err
+	if err != nil {
+		return nil, err
+	}
+	c.WatchOutage(end)
+	return brokerClient{c}, nil
 }
 
 type brokerClient struct{ *broker.Conn }

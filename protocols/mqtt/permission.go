@@ -33,7 +33,7 @@ func (c *conn) lacksPermission(topic string, err error) bool {
 // were closed instead, the client would resend the message forever.
 func (c *conn) acknowledgeDenial(token uint64, topic string, err error) {
 	c.discardDenied(topic, err)
-	c.acks.complete(token, nil, false)
+	c.acks.complete(token, nil)
 }
 
 // discardDenied counts a publish without permission whose client cannot be told.

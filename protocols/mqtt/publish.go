@@ -86,7 +86,7 @@ func (c *conn) publish(first byte, body []byte) error {
 	case err != nil:
 		c.warnIfLimit(err, "the publish is refused")
 		c.recordRefusal(clientevent.PublishRefused, topic, err)
-		c.acks.complete(token, err, kernel.CodeOf(err) != kernel.CodeUnavailable && outcomeUnknown(err))
+		c.acks.complete(token, err)
 	case matched == 0:
 		c.acks.noSubscribers(token)
 	}
@@ -182,7 +182,7 @@ func (c *conn) Completed(token uint64, res kernel.Result) {
 			c.warnIfLimit(res.Err, "the publish is refused")
 			c.recordRefusal(clientevent.PublishRefused, "", res.Err)
 		}
-		c.acks.complete(token, res.Err, outcomeUnknown(res.Err))
+		c.acks.complete(token, res.Err)
 	} else if res.Err != nil {
 		c.discardPublish("", res.Err)
 	}
@@ -199,16 +199,21 @@ func (c *conn) discardPublish(topic string, err error) {
 	})
 }
 
-// outcomeUnknown reports whether a failed publish must not be acknowledged at all. That includes a publish whose leader
-// stepped down or fenced the session, even if the message was certainly not stored. Most clients treat every PUBACK as
-// success, whereas closing the connection makes them publish again.
-func outcomeUnknown(err error) bool {
-	return err != nil && (kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodeFenced)
+// mustResend reports whether a failed publish must not be acknowledged at all, because its outcome is unknown or the
+// broker cannot store it at present. Most clients treat every PUBACK as success, whereas closing the connection makes
+// them publish again.
+func mustResend(err error) bool {
+	switch kernel.CodeOf(err) {
+	case kernel.CodeUnavailable, kernel.CodeUnknown, kernel.CodeFenced, kernel.CodePressure:
+		return true
+	}
+	return errors.Is(err, kernel.ErrBusy)
 }
 
 // Reasons for closing a connection instead of acknowledging a publish.
 var (
 	errOutcomeUnknown = errors.New("the outcome of a publish is unknown")
+	errBlocked        = errors.New("publishing is blocked")
 	errPublishFailed  = errors.New("publish failed, and MQTT 3.1.1 has no negative acknowledgement")
 )
 
@@ -225,12 +230,14 @@ func publishReason(err error) wire.Code {
 }
 
 // Flush implements kernel.Completion. It sends the completed acks at the head of the
-// queue. If an outcome is unknown, or a 3.1.1 publish failed (its PUBACK has no reason
+// queue. If mustResend applies, or a 3.1.1 publish failed (its PUBACK has no reason
 // code), Flush closes the connection so that the client publishes again.
 func (c *conn) Flush() {
 	switch bad := c.releaseAcks(); {
 	case bad.id == 0:
-	case bad.outcomeUnknown:
+	case bad.blocked:
+		c.end(wire.ServerBusy, "an alarm or a missing majority blocks publishing; publish again later", errBlocked)
+	case bad.mustResend:
 		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown", errOutcomeUnknown)
 	default:
 		c.end(bad.code, "publish failed", errPublishFailed)
@@ -248,7 +255,7 @@ func (c *conn) releaseAcks() (bad ack) {
 	defer s.unlockAfterAcks()
 
 	for e := a.due(); e != nil; e = a.due() {
-		if e.outcomeUnknown || (c.version != wire.V5 && e.code >= wire.UnspecifiedError) {
+		if e.mustResend || (c.version != wire.V5 && e.code >= wire.UnspecifiedError) {
 			return *e
 		}
 		switch {

@@ -505,23 +505,22 @@ func TestResentPublishIsNotRefused(t *testing.T) {
 	connackSent := r.node.last.onAlarm
 	r.node.mu.Unlock()
 	connackSent()
-	p.send(publishPacket(wire.V5, 2, 8, "t", "y"))
 
-	p.wantAck(wire.Pubrec, 8, wire.QuotaExceeded)
 	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
-	p.wantEnd(wire.UnspecifiedError)
+	p.wantEnd(wire.ServerBusy)
 }
 
-// TestResentPublishDuringAnAlarm checks that a publish refused by the leader itself, which
-// is therefore no duplicate, leaves the client connected and consuming.
-func TestResentPublishDuringAnAlarm(t *testing.T) {
-	r := newRig(t, Limits{})
-	r.node.alarms.Disk.On = true
-	r.node.onPublish = func(published) (int, error) { return 0, &kernel.Error{Code: kernel.CodePressure} }
-	p, _ := r.connect(v5("a"))
-	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
-	p.wantAck(wire.Pubrec, 7, wire.QuotaExceeded)
-	p.quiet()
+func TestPublishDuringAnAlarmIsNotAnswered(t *testing.T) {
+	for qos := byte(1); qos <= 2; qos++ {
+		r := newRig(t, Limits{})
+		r.node.alarms.Disk.On = true
+		r.node.onPublish = func(published) (int, error) { return 0, &kernel.Error{Code: kernel.CodePressure} }
+		p, _ := r.connect(v5("a"))
+
+		p.send(publishPacket(wire.V5, qos, 7, "t", "x"))
+
+		p.wantEnd(wire.ServerBusy)
+	}
 }
 
 // TestDuplicates checks that repeats on one connection get the result of the original,
@@ -556,20 +555,20 @@ func TestDuplicates(t *testing.T) {
 
 	refused, _ := add(7, false), add(7, true)
 	answers()
-	a.complete(refused, errNoLeader, false)
+	a.complete(refused, kernel.ErrQueueFull)
 	answers(wire.QuotaExceeded, wire.QuotaExceeded)
 
-	a.complete(add(7, false), nil, false)
+	a.complete(add(7, false), nil)
 	answers(wire.Success)
 	slow, _ := add(8, false), add(7, true)
 	a.completed([]uint16{7})
 	next := add(7, false)
-	a.complete(slow, nil, false)
+	a.complete(slow, nil)
 	answers(wire.Success)
-	a.complete(next, nil, false)
+	a.complete(next, nil)
 	answers(wire.Success)
 
-	a.complete(add(9, false), nil, false)
+	a.complete(add(9, false), nil)
 	a.release(9) // before its PUBREC
 	answers(wire.Success)
 	add(9, false)

@@ -27,7 +27,7 @@ func reasonOf(err error) wire.Code {
 	}
 }
 
-// subscribeReason maps a kernel error to a reason code for SUBACK and UNSUBACK.
+// subscribeReason maps a kernel error to a reason code for SUBACK.
 func subscribeReason(err error) wire.Code {
 	if c := reasonOf(err); c != wire.TopicNameInvalid {
 		return c

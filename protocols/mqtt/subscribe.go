@@ -160,11 +160,7 @@ func (s *sender) endSubscribe() {
 // subscribeAll creates the subscriptions, waiting for a leader if needed.
 func (c *conn) subscribeAll(specs []session.Spec) ([]session.Subscribed, error) {
 	if !c.awaitLeader() {
-		out := make([]session.Subscribed, len(specs))
-		for i := range out {
-			out[i].Err = errNoLeader
-		}
-		return out, nil
+		return nil, errNoLeader
 	}
 	out, err := c.session.filters.Subscribe(c.ctx, specs)
 	if err != nil {
@@ -179,7 +175,7 @@ func (c *conn) sessionError(action string, err error) error {
 	switch {
 	case c.ctx.Err() != nil:
 		return errEnded
-	case kernel.CodeOf(err) == kernel.CodeFenced:
+	case c.taken.Load():
 		return newError(wire.SessionTakenOver, "session taken over")
 	}
 	return newError(wire.ServerBusy, action+": "+reasonString(err))
@@ -294,26 +290,22 @@ func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error 
 		return nil
 	}
 
-	hasLeader := c.awaitLeader()
+	if !c.awaitLeader() {
+		return c.sessionError("failed to unsubscribe", errNoLeader)
+	}
+
 	c.flushSettlement() // settle pending acks before the backlog is discarded
 	codes := make([]wire.Code, 0, len(all))
 	for filters := range slices.Chunk(all, pipelinedFilters) {
-		var existed []bool
-		err := errNoLeader
-		if hasLeader {
-			existed, err = c.unsubscribeAll(filters)
-		}
-		if c.ctx.Err() != nil || (err != nil && (hasLeader || c.version != wire.V5)) { // a 3.1.1 UNSUBACK has no reason code
+		existed, err := c.unsubscribeAll(filters)
+		if c.ctx.Err() != nil || err != nil {
 			return c.sessionError("failed to unsubscribe", err)
 		}
 
 		for i := range filters {
-			switch {
-			case err != nil:
-				codes = append(codes, subscribeReason(err))
-			case existed[i]:
+			if existed[i] {
 				codes = append(codes, wire.Success)
-			default:
+			} else {
 				codes = append(codes, wire.NoSubscriptionExisted)
 			}
 		}

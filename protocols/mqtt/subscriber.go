@@ -116,7 +116,8 @@ func (c *conn) endSubscription(what string, reason error) {
 	case kernel.CodeAccessRefused:
 		code = wire.NotAuthorized
 	case kernel.CodeFenced:
-		code = wire.SessionTakenOver
+		c.endFenced(what, reason)
+		return
 	}
 	c.end(code, what+": "+reasonString(reason), reason)
 }

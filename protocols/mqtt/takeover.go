@@ -35,6 +35,17 @@ func (c *conn) takeOver() {
 	time.AfterFunc(takeoverTime, func() { c.end(wire.SessionTakenOver, "session taken over", nil) })
 }
 
+// endFenced closes a connection whose session is no longer attached. That happens after a takeover, but also when the
+// cluster has declared this node lost, and many clients do not reconnect after SessionTakenOver. The connection
+// therefore waits briefly for takeOver or evict, which know the cause.
+func (c *conn) endFenced(what string, reason error) {
+	time.AfterFunc(takeoverTime, func() {
+		if !c.taken.Load() {
+			c.end(wire.ServerBusy, what+"; reconnect", reason)
+		}
+	})
+}
+
 // readRemaining reads input that has already arrived, and returns errTakenOver if there is none.
 func (c *conn) readRemaining() error {
 	for c.readAfterTakeover < takeoverBytes {

@@ -41,7 +41,11 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 		Session:       manualAcks{c.session},
 		OnClientError: func(err error) { c.cancel(fmt.Errorf("connection lost: %w", err)) },
 		OnServerDisconnect: func(d *paho.Disconnect) {
-			c.cancel(fmt.Errorf("the broker closed the connection: %s", d.Packet().Reason()))
+			reason := d.Packet().Reason()
+			if d.ReasonCode == packets.DisconnectServerBusy && d.Properties != nil && d.Properties.ReasonString != "" {
+				reason = d.Properties.ReasonString
+			}
+			c.cancel(fmt.Errorf("the broker closed the connection: %s", reason))
 		},
 		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
 			select {
@@ -122,7 +126,7 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		case reply == nil:
 		case reply.ReasonCode == packets.PubackQuotaExceeded:
 			err = errors.New(
-				"the broker has blocked this publisher because of an alarm, a quota or a full queue (0x97); see `trivium status`")
+				"the broker has blocked this publisher because of a quota or a full queue (0x97); see `trivium status`")
 		case err == nil && reply.ReasonCode >= 0x80: // the library reports this only for QoS 1
 			err = fmt.Errorf("the broker rejected the message with reason code %#x", reply.ReasonCode)
 		}

@@ -33,7 +33,8 @@ type testCluster struct {
 	rng *rand.Rand
 	aim uint32 // the group whose leader the current nemesis targets
 
-	checksStatus bool // see wantNamed
+	checksStatus bool          // see wantNamed
+	extraDelay   time.Duration // added to ledgerTimeout
 
 	// These are for splitFaults.
 	unsplit  []string      // queues that may still be isolated

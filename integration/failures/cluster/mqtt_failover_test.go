@@ -381,8 +381,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 	}
 }
 
-// Without a quorum, MQTT clients stay connected and their publishes are refused until it
-// returns.
+// In a short outage, MQTT clients stay connected and their publishes wait for the quorum.
 func TestNoMajorityHoldsMQTT(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
@@ -391,7 +390,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
-	// The broker holds a publish for this long before it refuses it.
+	// The broker holds a publish for this long before it closes the connection.
 	const leaderWait = 30 * time.Second
 	p, broken, err := dialMQTT(ctx, last, "work/9/1", func(c *paho.ClientConfig) {
 		c.PacketTimeout = leaderWait + recoveryTimeout
@@ -401,10 +400,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	publish := func(n int) error {
 		try, cancel := context.WithTimeout(ctx, leaderWait+recoveryTimeout)
 		defer cancel()
-		answer, err := p.Publish(try, &paho.Publish{Topic: "work/9/1", QoS: 1, Payload: []byte(fmt.Sprint(n))})
-		if answer != nil && answer.ReasonCode == 0x97 {
-			return errRefused
-		}
+		_, err := p.Publish(try, &paho.Publish{Topic: "work/9/1", QoS: 1, Payload: []byte(fmt.Sprint(n))})
 		return err
 	}
 
@@ -417,29 +413,18 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	// closes the connection.
 	wait.For(wait.Within(t, recoveryTimeout), "node reports not ready", func() bool { return notReady(last) })
 
-	for until := time.Now().Add(recoveryTimeout); ; {
-		err := publish(1)
-		if errors.Is(err, errRefused) {
-			break
-		}
-		if err == nil || time.Now().After(until) {
-			t.Fatalf("publish without a quorum was not refused: %v", err)
-		}
-	}
-
-	if isClosed(broken) {
-		t.Fatal("the connection has ended")
+	outcome := make(chan error, 1)
+	go func() { outcome <- publish(1) }()
+	select {
+	case err := <-outcome:
+		t.Fatalf("publish without a quorum: got the outcome %v, want it to wait", err)
+	case <-time.After(leaderWait / 2):
 	}
 
 	harness.Must(t, c.Nodes[1].Run())
-	for until := time.Now().Add(recoveryTimeout); ; {
-		err := publish(1)
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, errRefused) || time.Now().After(until) {
-			t.Fatal(err)
-		}
+	harness.Must(t, <-outcome)
+	if isClosed(broken) {
+		t.Fatal("the connection has ended")
 	}
 
 	for _, h := range []*mqttSubscriber{five, old} {
@@ -452,5 +437,3 @@ func notReady(n *harness.Node) bool {
 	resp, _ := n.API().Anonymous().Send(http.MethodGet, "/health/ready", nil) // the node may be down
 	return resp.Status == http.StatusServiceUnavailable
 }
-
-var errRefused = errors.New("refused for now")

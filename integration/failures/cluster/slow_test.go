@@ -63,6 +63,7 @@ func TestSlowDisksOnlyDelay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
 			a.checksStatus = true
+			a.extraDelay = 60 * c.delay // a step of two subscriptions takes dozens of syncs, and an election repeats some
 			var victim *harness.Node
 			if c.stopped > 0 {
 				victim = a.c.Nodes[2]

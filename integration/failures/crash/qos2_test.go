@@ -24,7 +24,6 @@ import (
 type link struct {
 	*wiretest.Client
 	present bool
-	refused bool // the broker has refused a publish
 }
 
 // dialOnce connects a session that is kept, or fails.
@@ -61,7 +60,7 @@ func (l *link) next() (first byte, body []byte, err error) {
 func disconnectError(body []byte) error {
 	if len(body) > 0 {
 		switch wire.Code(body[0]) {
-		case wire.ServerShuttingDown, wire.SessionTakenOver, wire.ServerUnavailable, wire.UnspecifiedError:
+		case wire.ServerShuttingDown, wire.SessionTakenOver, wire.ServerUnavailable, wire.ServerBusy, wire.UnspecifiedError:
 			// the last two: an outcome that is not known
 			return errGone
 		}
@@ -164,9 +163,6 @@ type flight struct {
 	sent     time.Time // for the first time
 }
 
-// leaderWait is how long the broker waits for a leader before it refuses a connection's publishes.
-const leaderWait = 5 * time.Second
-
 func (s *sender) packet(f flight, dup bool) []byte {
 	fr := wire.Frame{
 		Version: s.version,
@@ -242,13 +238,6 @@ func (s *sender) answer(l *link, pt byte, body []byte) error {
 	case pt == wire.Pubcomp:
 		s.flights = slices.Delete(s.flights, i, i+1)
 		return nil
-	case code == wire.QuotaExceeded && (l.refused || time.Since(s.flights[i].sent) >= leaderWait):
-		// An overloaded machine can be without a leader for that long. A refused message was not
-		// stored, so it must arrive once after the next publish.
-		l.refused = true
-		pause(s.t.Context(), 10*time.Millisecond)
-		_, err = l.Write(s.packet(s.flights[i], false))
-		return err
 	case code >= wire.UnspecifiedError:
 		return fmt.Errorf("PUBREC 0x%02x after %v", code, time.Since(s.flights[i].sent))
 	}

@@ -48,9 +48,7 @@ func TestDiskFull(t *testing.T) {
 
 	held := p.publish(t, "purged", []byte("held"))
 	for qos := byte(1); qos <= 2; qos++ {
-		if code := publishV5(t, v5, "log", qos); code != 0x97 {
-			t.Errorf("MQTT 5, QoS %d: %#x", qos, code)
-		}
+		refusedV5(t, dialV5(t, b.Addresses), "log", qos)
 	}
 
 	refusedV4(t, b.Addresses, "log")

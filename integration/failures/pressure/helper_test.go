@@ -110,8 +110,23 @@ func publishV5(t *testing.T, c *paho.Client, topic string, qos byte) byte {
 	return resp.ReasonCode
 }
 
-// refusedV4 checks that a QoS 1 publish disconnects an MQTT 3.1.1 client, as that
-// version has no negative ack.
+// refusedV5 checks that a publish disconnects an MQTT 5 client without an answer, so that it keeps the message.
+func refusedV5(t *testing.T, c *paho.Client, topic string, qos byte) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	go func() { // the client keeps waiting after a disconnect
+		<-c.Done()
+		cancel()
+	}()
+
+	resp, _ := c.Publish(ctx, &paho.Publish{Topic: topic, QoS: qos, Payload: []byte("m"), Retain: qos == 2})
+	if resp != nil || ctx.Err() == context.DeadlineExceeded {
+		t.Errorf("QoS %d during the alarm: got the answer %+v and %v, want only a disconnect", qos, resp, ctx.Err())
+	}
+}
+
+// refusedV4 checks that a QoS 1 publish disconnects an MQTT 3.1.1 client.
 func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
 	c := at.DialMQTT(t, harness.Name("v4"))

@@ -62,9 +62,7 @@ func TestMemoryAlarm(t *testing.T) {
 	}
 
 	held := p.publish(t, "flood", []byte("held"))
-	if code := publishV5(t, v5, "a/b", 1); code != 0x97 {
-		t.Errorf("PUBACK %#x, want 0x97", code)
-	}
+	refusedV5(t, v5, "a/b", 1)
 
 	refusedV4(t, b.Addresses, "a/b")
 	refusedKafka(t, b.Addresses, "log")

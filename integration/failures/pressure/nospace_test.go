@@ -75,9 +75,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 
 	held := p.publish(t, "purged", []byte("held"))
 	for qos := byte(1); qos <= 2; qos++ {
-		if code := publishV5(t, v5, "log", qos); code != 0x97 {
-			t.Errorf("MQTT 5, QoS %d: %#x", qos, code)
-		}
+		refusedV5(t, dialV5(t, n.at), "log", qos)
 	}
 
 	refusedV4(t, n.at, "log")

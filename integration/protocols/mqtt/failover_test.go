@@ -190,8 +190,8 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 	consuming.Wait()
 }
 
-// Without a quorum, clients stay connected and pings are answered. Requests wait 30
-// seconds and are then refused if the protocol version allows it.
+// Without a quorum, clients stay connected and pings are answered. After 30 seconds all are
+// disconnected, and their requests are not answered.
 func TestMQTTWithoutLeader(t *testing.T) {
 	nodes := startCluster(t, "--connections-handshake-timeout=1s").Nodes
 	at := nodes[0].Addresses
@@ -245,43 +245,28 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	}
 
 	old.Send(packet(wire.V311, 1, 1, "t", "refused"))
-	oldest.Send(packet(wire.V311, 0, 0, "u", "dropped"))
+	const dropped = 4000 // more than the broker reads ahead
+	for range dropped {
+		oldest.Send(packet(wire.V311, 0, 0, "u", "dropped"))
+	}
 	other.Send((&wiretest.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
 	c.Send(packet(wire.V5, 1, 2, "t", "refused"))
 	<-time.After(20 * time.Second)
 	c.Ping()
 	old.Ping()
 
-	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.Want(wire.Puback)); id != 2 || code != wire.QuotaExceeded {
-		t.Errorf("PUBACK %d 0x%02x, want ID 2 and Quota Exceeded", id, code)
+	for _, p := range []*peer{c, other, sub} {
+		p.WantEnd(wire.ServerBusy)
 	}
-
-	begin := time.Now()
-	c.Send(packet(wire.V5, 2, 3, "t", "refused"))
-	if id, code, _ := wire.ParseAck(wire.Pubrec, wire.V5, c.Want(wire.Pubrec)); id != 3 || code != wire.QuotaExceeded {
-		t.Errorf("PUBREC %d 0x%02x, want ID 3 and Quota Exceeded", id, code)
-	}
-	if took := time.Since(begin); took > 2*time.Second {
-		t.Errorf("second refusal took %v, want at most 2s", took)
-	}
-
-	c.Ping()
-	oldest.Ping()
 	old.WantEnd(0)
-	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.Want(wire.Suback)); err != nil ||
-		wire.Code(codes[0]) != wire.QuotaExceeded {
-		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
-	}
+	oldest.WantEnd(0)
 
 	setQuorum(true)
-	for c.Publish("t", "again") == wire.QuotaExceeded {
-	}
-	m := sub.Message()
-	for string(m.Payload) == "waits" && m.Dup { // the quorum was lost before the ack was committed
-		m = sub.Message()
-	}
-
-	if string(m.Payload) != "again" {
-		t.Errorf("message after the refused ones: got %q, want %q", m.Payload, "again")
+	sub = open(t, at, v5("s"))
+	sub.Subscribe(wire.Filter{Name: "t", QoS: 1})
+	open(t, at, v5("c")).Publish("t", "again")
+	sub.WantMessages(true, "again")
+	if got := at.Discards(t)["publish_failed"]; got != dropped {
+		t.Errorf("discarded publishes: got %d, want the %d with QoS 0", got, dropped)
 	}
 }

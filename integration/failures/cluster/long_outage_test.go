@@ -1,0 +1,257 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp10 "github.com/Azure/go-amqp"
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/wait"
+)
+
+const (
+	outageLength = 2 * time.Minute
+	// A node releases its clients between these times after the start of an outage.
+	earliestRelease = 30 * time.Second
+	latestRelease   = 45 * time.Second
+)
+
+func TestLongOutageByACut(t *testing.T) {
+	requireNemeses(t)
+	t.Parallel()
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	victim, others := a.c.Nodes[2], a.c.Nodes[:2]
+	o := startOutageClients(t, victim)
+	o.openWorkers()
+
+	begin := time.Now()
+	for _, n := range others {
+		a.c.Net.Both(victim.ID, n.ID, harness.Link{Cut: true})
+	}
+	o.wantWorkersReleased(begin)
+
+	worker := openAMQP(t, others[0], true)
+	jobs, err := worker.ch.Consume("jobs", "", true, false, false, false, nil)
+	harness.Must(t, err)
+	harness.PublishConfirmed(t, worker.ch, "", "jobs", amqp.Publishing{})
+	harness.Receive(t, jobs)
+	if took := time.Since(begin); took > latestRelease {
+		t.Errorf("the worker got a job on another node after %v, want at most %v", took, latestRelease)
+	}
+
+	pause(t.Context(), outageLength-time.Since(begin))
+	a.c.Net.Heal()
+	o.wantAllStored()
+}
+
+func TestLongOutageByALostMajority(t *testing.T) {
+	requireNemeses(t)
+	t.Parallel()
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	o := startOutageClients(t, a.c.Nodes[2])
+	o.openWorkers()
+
+	begin := time.Now()
+	a.c.Nodes[0].Kill()
+	a.c.Nodes[1].Kill()
+	o.wantWorkersReleased(begin)
+
+	pause(t.Context(), outageLength-time.Since(begin))
+	harness.Must(t, a.c.RunAll(a.c.Nodes[:2]...))
+	o.wantAllStored()
+}
+
+func TestLongOutageByADiskAlarm(t *testing.T) {
+	requireNemeses(t)
+	t.Parallel()
+	dir := t.TempDir()
+	harness.MountVolume(t, dir, "400m")
+	n := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Dirs: []string{dir}, Args: []string{"--disk-low", "128MiB"}}).Nodes[0]
+	o := startOutageClients(t, n)
+	o.openWorkers()
+
+	filler := filepath.Join(dir, "filler")
+	harness.FillVolume(t, filler, 100<<20)
+	wait.For(t, "the alarm", func() bool { return n.Get("/api/health/checks/alarms", nil) != nil })
+	pause(t.Context(), outageLength)
+	harness.Must(t, os.Remove(filler))
+
+	o.wantAllStored()
+	if o.idle.conn.IsClosed() {
+		t.Error("a consumer's connection was closed during the alarm, want it open")
+	}
+}
+
+// outageClients are the clients of a node that is about to have an outage. They publish to the queue "readings".
+type outageClients struct {
+	t    *testing.T
+	node *harness.Node
+
+	devices []func() []string // each stops some devices, and returns their payloads
+	held    []string          // the payloads that AMQP clients have published without confirms
+
+	idle       outageWorker   // only consumes
+	publishing []outageWorker // also publish without confirms
+}
+
+// outageWorker consumes the queue "jobs" on one connection of each AMQP version.
+type outageWorker struct {
+	*connection
+	cancelled chan string
+	receiver  *amqp10.Receiver
+	sender    *amqp10.Sender
+}
+
+// startOutageClients starts Paho devices, both at the node and behind a Mosquitto bridge of each MQTT version.
+func startOutageClients(t *testing.T, n *harness.Node) *outageClients {
+	harness.NeedPython(t, "paho.mqtt.client")
+	o := &outageClients{t: t, node: n}
+	ch := openAMQP(t, n, false).ch
+	harness.Declare(t, ch, "readings", "readings.#")
+	harness.Declare(t, ch, "jobs")
+
+	o.startDevices(n.MQTT, "direct")
+	for _, version := range []string{"mqttv311", "mqttv50"} {
+		bridge := harness.StartMosquitto(t, "max_queued_messages 0", "connection "+version, "address "+n.MQTT,
+			"remote_username "+harness.ClusterUser, "remote_password "+harness.ClusterPassword,
+			"bridge_protocol_version "+version, "restart_timeout 2", "notifications false", "topic readings/# out 2")
+		o.startDevices(bridge.MQTT, version)
+	}
+
+	wait.AtLeast(t, "readings before the outage", 50, func() int {
+		q, err := ch.QueueDeclarePassive("readings", true, false, false, false, nil)
+		harness.Must(t, err)
+		return q.Messages
+	})
+	return o
+}
+
+func (o *outageClients) startDevices(address, prefix string) {
+	ctx, cancel := context.WithTimeout(o.t.Context(), 2*outageLength)
+	o.t.Cleanup(cancel)
+	cmd := harness.ClientCommand(ctx, o.t, harness.Python, "paho_devices.py", address,
+		harness.ClusterUser, harness.ClusterPassword, prefix)
+	var output strings.Builder
+	cmd.Stdout = &output
+	cmd.Stderr = os.Stderr
+	input, err := cmd.StdinPipe()
+	harness.Must(o.t, errors.Join(err, cmd.Start()))
+
+	o.devices = append(o.devices, func() []string {
+		harness.Must(o.t, errors.Join(input.Close(), cmd.Wait()))
+		return strings.Fields(output.String())
+	})
+}
+
+func (o *outageClients) openWorkers() {
+	o.idle = o.openWorker()
+	o.publishing = []outageWorker{o.openWorker(), o.openWorker()}
+}
+
+func (o *outageClients) openWorker() outageWorker {
+	t := o.t
+	w := outageWorker{connection: openAMQP(t, o.node, false)}
+	w.cancelled = w.ch.NotifyCancel(make(chan string, 1))
+	_, err := w.ch.Consume("jobs", "worker", false, false, false, false, nil)
+	harness.Must(t, err)
+
+	_, session, err := o.node.OpenAMQP10(t, harness.ClusterUser, harness.ClusterPassword)
+	harness.Must(t, err)
+	w.receiver, err = session.NewReceiver(t.Context(), "/queues/jobs", nil)
+	harness.Must(t, err)
+	settled := &amqp10.SenderOptions{SettlementMode: amqp10.SenderSettleModeSettled.Ptr()}
+	w.sender, err = session.NewSender(t.Context(), "/queues/readings", settled)
+	harness.Must(t, err)
+	return w
+}
+
+// publish publishes without confirms in both versions, and returns the payloads.
+func (w outageWorker) publish(t *testing.T, name string) []string {
+	payloads := []string{name + " in 0-9-1", name + " in 1.0"}
+	harness.Must(t, w.ch.PublishWithContext(t.Context(), "", "readings", false, false, amqp.Publishing{Body: []byte(payloads[0])}))
+	harness.Must(t, w.sender.Send(t.Context(), amqp10.NewMessage([]byte(payloads[1])), nil))
+	return payloads
+}
+
+// wantWorkersReleased checks that the idle worker is closed and refused, and that the others are only cancelled.
+func (o *outageClients) wantWorkersReleased(begin time.Time) {
+	t := o.t
+	ctx, cancel := context.WithDeadline(t.Context(), begin.Add(latestRelease))
+	defer cancel()
+
+	o.publishing[0].publish(t, "in flight") // its failure must not discard the held publishes
+	wait.For(t, "the node notices the outage", func() bool { return notReady(o.node) })
+	for i, w := range o.publishing {
+		o.held = append(o.held, w.publish(t, fmt.Sprint("held by ", i))...)
+	}
+
+	_, err := o.idle.receiver.Receive(ctx, nil)
+	if e, ok := errors.AsType[*amqp10.ConnError](
+		err,
+	); !ok || e.RemoteErr == nil ||
+		e.RemoteErr.Condition != amqp10.ErrCondConnectionForced {
+		t.Errorf("idle AMQP 1.0 worker: got %v, want amqp:connection:forced", err)
+	}
+	if e := harness.Receive(t, o.idle.closed); e == nil || e.Code != amqp.ConnectionForced {
+		t.Errorf("idle AMQP 0-9-1 worker: got %v, want 320", e)
+	}
+	released := time.Now()
+	t.Logf("the workers were released after %v", released.Sub(begin))
+	if took := released.Sub(begin); took < earliestRelease {
+		t.Errorf("the workers were released after %v, want at least %v", took, earliestRelease)
+	}
+	if method, _ := logIn(t, o.node); method == connectionTune || time.Since(released) > 5*time.Second {
+		t.Errorf("login: got method %d after %v, want a refusal at once", method, time.Since(released))
+	}
+	if _, err := o.node.Status(); err != nil {
+		t.Errorf("cluster status over HTTP: got %v, want an answer", err)
+	}
+
+	for i, w := range o.publishing {
+		if tag := harness.Receive(t, w.cancelled); tag != "worker" {
+			t.Errorf("publishing AMQP 0-9-1 worker %d: got the cancelled tag %q, want worker", i, tag)
+		}
+		_, err := w.receiver.Receive(ctx, nil)
+		if _, ok := errors.AsType[*amqp10.LinkError](err); !ok {
+			t.Errorf("publishing AMQP 1.0 worker %d: got %v, want a detach", i, err)
+		}
+
+		// Many clients consume again after a cancel. That fails, but must not discard the held publishes.
+		_, err = w.ch.Consume("jobs", "again", false, false, false, true, nil)
+		harness.Must(t, err)
+		o.held = append(o.held, w.publish(t, fmt.Sprint("held later by ", i))...)
+	}
+}
+
+// wantAllStored stops the devices, and checks that the queue gets every payload.
+func (o *outageClients) wantAllStored() {
+	t := o.t
+	missing := o.held
+	for _, stop := range o.devices {
+		missing = append(missing, stop()...)
+	}
+	t.Logf("%d messages were published", len(missing))
+
+	deliveries, err := openAMQP(t, o.node, false).ch.Consume("readings", "", true, false, false, false, nil)
+	harness.Must(t, err)
+	for len(missing) > 0 {
+		select {
+		case d, open := <-deliveries:
+			if !open {
+				t.Fatal("the consumer of the readings has ended")
+			}
+			missing = slices.DeleteFunc(missing, func(payload string) bool { return payload == string(d.Body) })
+		case <-time.After(recoveryTimeout):
+			t.Fatalf("got %d lost messages, want 0; the first are %q", len(missing), missing[:min(len(missing), 20)])
+		}
+	}
+}
