@@ -34,7 +34,7 @@ type testCluster struct {
 	aim uint32 // the group whose leader the current nemesis targets
 
 	checksStatus bool          // see wantNamed
-	extraDelay   time.Duration // added to ledgerTimeout
+	syncTime     time.Duration // see ledger.Config.SyncTime
 
 	// These are for splitFaults.
 	unsplit  []string      // queues that may still be isolated

@@ -14,7 +14,7 @@ const ledgerTimeout = time.Minute
 
 // startLedger starts a ledger on all nodes but the victim, which may be nil.
 func (a *testCluster) startLedger(victim *harness.Node) *ledger.Ledger {
-	config := ledger.Config{Timeout: ledgerTimeout + a.extraDelay}
+	config := ledger.Config{Timeout: ledgerTimeout, SyncTime: a.syncTime}
 	for _, n := range a.c.Nodes {
 		if n == victim {
 			config.Victim = &n.Addresses
@@ -33,7 +33,7 @@ func (a *testCluster) checkLedger(l *ledger.Ledger) {
 			a.t.Errorf("%s: %v", r.Kind, err)
 		}
 		if r.TimedOut {
-			a.t.Errorf("%s: no progress for %v", r.Kind, ledgerTimeout+a.extraDelay)
+			a.t.Errorf("%s: no progress for at least %v", r.Kind, ledgerTimeout)
 		}
 		if r.Repeats > 0 {
 			a.t.Errorf("%s: got %d repeats, want 0", r.Kind, r.Repeats)

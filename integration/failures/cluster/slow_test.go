@@ -63,7 +63,7 @@ func TestSlowDisksOnlyDelay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
 			a.checksStatus = true
-			a.extraDelay = 60 * c.delay // a step of two subscriptions takes dozens of syncs, and an election repeats some
+			a.syncTime = c.delay
 			var victim *harness.Node
 			if c.stopped > 0 {
 				victim = a.c.Nodes[2]
@@ -93,6 +93,7 @@ func TestSlowDisksElectLeaders(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
 	victim, survivors := a.c.Nodes[2], a.c.Nodes[:2]
 	harness.Must(t, victim.Lead())
+	a.syncTime = time.Second
 	l := a.startLedger(victim)
 	a.slowSyncs(time.Second, a.c.Nodes...)
 	a.hold(2 * time.Second)

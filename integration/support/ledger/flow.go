@@ -23,6 +23,7 @@ type flow struct {
 	from, to harness.Addresses
 	victim   *harness.Addresses
 	timeout  time.Duration
+	syncTime time.Duration
 
 	// A kind may change these while it connects.
 	pace      time.Duration

@@ -276,7 +276,8 @@ func (f *flow) kafkaClient(at harness.Addresses, opts ...kgo.Opt) *kgo.Client {
 	return at.DialKafka(f.t, append(opts,
 		kgo.SASL(login.AsMechanism()), kgo.MetadataMinAge(50*time.Millisecond),
 		kgo.MetadataMaxAge(5*time.Second), kgo.FetchMaxWait(time.Second),
-		kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(3*time.Second), kgo.RetryTimeout(time.Minute))...)
+		kgo.RequestTimeoutOverhead(3*time.Second+syncsPerRequest*f.syncTime),
+		kgo.DialTimeout(3*time.Second), kgo.RetryTimeout(time.Minute))...)
 }
 
 func (f *flow) kafkaTransactions() sender {

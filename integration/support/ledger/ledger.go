@@ -15,6 +15,12 @@ import (
 
 const pollInterval = 20 * time.Millisecond
 
+// The number of syncs in a row that a Kafka request may take, and a step of a flow with an election.
+const (
+	syncsPerRequest = 7
+	syncsPerStep    = 60
+)
+
 // Config configures Start. All nodes must accept harness.ClusterUser.
 type Config struct {
 	// Nodes stay up. A flow of each kind runs from each of them to the next one.
@@ -26,6 +32,8 @@ type Config struct {
 	RabbitMQ bool
 	// Timeout is how long a flow may go without a new message before it is given up.
 	Timeout time.Duration
+	// SyncTime is how long a sync may take, if disks are slow. It lengthens Timeout and the Kafka clients' timeout.
+	SyncTime time.Duration
 }
 
 // Result is what the clients of one kind have seen.
@@ -88,7 +96,8 @@ func (l *Ledger) newFlow(kind string, from int) *flow {
 		from:     nodes[from],
 		to:       nodes[(from+1)%len(nodes)],
 		victim:   l.config.Victim,
-		timeout:  l.config.Timeout,
+		timeout:  l.config.Timeout + syncsPerStep*l.config.SyncTime,
+		syncTime: l.config.SyncTime,
 		pace:     100 * time.Millisecond,
 		result:   Result{Kind: kind},
 		received: map[int]bool{},
