@@ -2,6 +2,7 @@ package shovels
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -14,7 +15,9 @@ import (
 	"time"
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/ports"
@@ -39,6 +42,10 @@ func (a api) refused(want, method, path string, body any) {
 func (a api) publishMQTT(topic, body string) {
 	a.t.Helper()
 	a.Must(a.t, "POST", "publish/%2F?mqtt_topic="+url.QueryEscape(topic), body)
+}
+
+func (a api) kafkaLogin() kgo.Opt {
+	return kgo.SASL(plain.Auth{User: a.User, Pass: a.User}.AsMechanism())
 }
 
 func (a api) denyRead(user api, filters ...string) {
@@ -182,6 +189,40 @@ func TestCollectedKafkaRecordKeepsItsTopicAcrossAnEdit(t *testing.T) {
 	expectMQTT(t, arrived, prefix+topic, "without an MQTT right")
 }
 
+func TestFilterSourceGetsOnlyCommittedRecords(t *testing.T) {
+	t.Parallel()
+	a, c, topic := guest(t, shared), dial(t, shared), harness.Name("topic")
+	a.Must(t, "PUT", "topics/%2F/"+topic, object{"partitions": 1})
+	to := c.queue(nil)
+	a.webhook(with(fromFilter(topic), object{"dest-queue": to}))
+
+	for _, user := range []api{a, a.addUser("", "^"+topic)} {
+		producer := shared.DialKafka(t, user.kafkaLogin(), kgo.TransactionalID(topic+user.User))
+		for _, commit := range []kgo.TransactionEndTry{kgo.TryAbort, kgo.TryCommit} {
+			record := &kgo.Record{Topic: topic, Value: fmt.Append(nil, commit)}
+			harness.Must(t, producer.BeginTransaction())
+			harness.Must(t, producer.ProduceSync(t.Context(), record).FirstErr())
+			harness.Must(t, producer.EndTransaction(t.Context(), commit))
+		}
+
+		c.expect(to, "true")
+	}
+}
+
+func TestBacklogPrecedesTheRetainedMessagesOfANewFilter(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	a, c, root := guest(t, shared), dial(t, shared), harness.Name("dev")
+	to := c.queue(nil)
+	name := a.stopped(with(fromFilter(root+"/#"), object{"dest-queue": to}))
+	a.publishMQTT(root+"/1", "old")
+	a.Must(t, "POST", "publish/%2F?retain=true&mqtt_topic="+root+"/1", "new")
+
+	a.Must(t, "PUT", parameterPath(name), object{"value": with(fromFilter(root+"/+"), object{"dest-queue": to, "src-retained": true})})
+
+	c.expect(to, "old", "new", "new")
+}
+
 func TestQueueOfAFilterRefusesNoPublisher(t *testing.T) {
 	t.Parallel()
 	a, c, root := guest(t, shared), dial(t, shared), harness.Name("dev")
@@ -216,6 +257,11 @@ func TestQueueOfAShovelIsClosedToOthers(t *testing.T) {
 			user.refused("refused", "POST", "bindings/%2F/e/amq.fanout/q/"+queue, object{})
 			user.refused("refused", "PUT", "queues/%2F/$share%2Fg%2F"+queue, object{"durable": true})
 			user.refused("refused", "POST", "queues/%2F/"+queue+"/move", object{"queue": target["dest-queue"]})
+
+			replay := shared.DialKafka(t, user.kafkaLogin(), kgo.ConsumeTopics(queue))
+			if err := replay.PollFetches(t.Context()).Err(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+				t.Errorf("replay over Kafka: got the error %v, want %v", err, kerr.TopicAuthorizationFailed)
+			}
 		}
 
 		edited := object{"value": with(fromFilter(root+"/public"), target), "stopped": true}

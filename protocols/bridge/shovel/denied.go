@@ -171,6 +171,6 @@ func (d *deniedMessages) replace(to destination, list []*Message) {
 // reason says why the messages wait. d must not be empty.
 func (d *deniedMessages) reason() error {
 	oldest := d.heads()[0]
-	return fmt.Errorf("the messages for %s wait until the broker accepts them, or one for another topic: %v",
+	return fmt.Errorf("the messages for %s wait until they are permitted, or one for another topic is accepted: %v",
 		destinationOf(oldest), cmp.Or(oldest.Err, errBehindDenied))
 }
