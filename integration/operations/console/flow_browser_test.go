@@ -49,6 +49,16 @@ func TestBrowserShowsHistoryInACluster(t *testing.T) {
 	harness.Client(t, 10*time.Minute, "node", "console_history.js", c.Nodes[1].HTTP, c.Nodes[2].MQTT)
 }
 
+// TestBrowserShowsTheDataOfCommonDevices covers silent devices, charts, Sparkplug and dead letters on the map; see
+// integration/support/clients/console_devices.js.
+func TestBrowserShowsTheDataOfCommonDevices(t *testing.T) {
+	needBrowser(t)
+	t.Parallel()
+	b := harness.Start(t)
+
+	harness.Client(t, 10*time.Minute, "node", "console_devices.js", b.HTTP, b.MQTT)
+}
+
 // TestBrowserTimes measures the figures of the benchmarks page. It publishes the readings of an hour within five
 // minutes, and opens those five minutes, so each part of the history has as many records to read as in an hour.
 func TestBrowserTimes(t *testing.T) {

@@ -173,16 +173,16 @@ async function manyAlikeAreDrawnAsOne(page) {
   await device.publishAsync("cmd/0", "refused", { qos: 1 }).catch(() => {});
 
   await openPage(page, "Flow map");
-  const group = page.locator(".flow-box", { hasText: "60 queues" });
-  await group.getByRole("img", { name: /A queue is full/ }).waitFor();
+  const group = page.locator(".flow-box", { hasText: "59 queues" });
+  await page.locator(".flow-box", { hasText: "cmd.0" }).getByRole("img", { name: /A queue is full/ }).waitFor();
   await page.locator(".flow-box", { hasText: "webhook to 127.0.0.1:9" }).waitFor();
   await page.locator(".flow-box", { hasText: "route to echo/{key}" }).waitFor();
   await checkAccessibility(page, "alike");
 
   await group.getByRole("link", { name: "cmd.*", exact: true }).click();
-  await page.getByRole("row").filter({ hasText: "A queue is full" }).getByRole("link", { name: "Flow of cmd.0" }).click();
-  await page.locator(".flow-box[aria-current]", { hasText: "cmd.0" }).waitFor();
-  assert.ok(!(await boxNames(page)).includes("mail"), "the flow of cmd.0 shows an unrelated queue");
+  await page.getByRole("row").getByRole("link", { name: "Flow of cmd.1", exact: true }).click();
+  await page.locator(".flow-box[aria-current]", { hasText: "cmd.1" }).waitFor();
+  assert.ok(!(await boxNames(page)).includes("mail"), "the flow of cmd.1 shows an unrelated queue");
 }
 
 async function userWithFewRights(page) {
@@ -195,7 +195,7 @@ async function userWithFewRights(page) {
 
   await page.goto(`${origin}/#/flow?vhost=other`);
   await page.getByText("Tenant /").waitFor();
-  await page.locator(".flow-box", { hasText: "60 queues" }).waitFor();
+  await page.locator(".flow-box", { hasText: /(59|60) queues/ }).waitFor();
   assert.ok(!(await boxNames(page)).includes("foreign"), "the map shows a queue of another tenant");
 
   const leaf = await openTopic(page, "dev/1");

@@ -66,6 +66,25 @@ export const exchangeID = (name) => `exchange:${name || "amq.default"}`;
 /** Returns a binding key of amq.topic as an MQTT filter. */
 const filterOfKey = (key) => (key.includes("/") ? key : key.replaceAll(".", "/").replaceAll("*", "+"));
 
+/** Reports whether the words of a pattern match those of a key. one stands for any word, and "#" for any number of them. */
+function matches(pattern, words, one) {
+  let ends = [0]; // the numbers of words that the pattern so far can match, ascending
+  for (const part of pattern) {
+    ends =
+      part === "#"
+        ? [...words.keys(), words.length].filter((n) => n >= ends[0])
+        : ends.filter((n) => n < words.length && (part === one || part === words[n])).map((n) => n + 1);
+  }
+  return ends.includes(words.length);
+}
+
+/** Whether a binding takes a routing key, for each type of exchange at which the key decides. */
+const takesKey = {
+  direct: (bindingKey, key) => bindingKey === key,
+  topic: (bindingKey, key) => matches(bindingKey.split("."), key ? key.split(".") : [], "*"),
+  fanout: () => true,
+};
+
 /** Returns where a shovel's URI leads: {host} for another broker or tenant, and {} for its own tenant. */
 function placeOf(uri, vhost) {
   const [, host = "", tenant = ""] =
@@ -83,6 +102,7 @@ class Builder {
     this.vhost = vhost;
     this.lists = lists;
     this.exchanges = new Map(lists.exchanges.map((x) => [x.name, x]));
+    this.bindings = Map.groupBy(lists.bindings, (binding) => binding.source);
   }
 
   /** Adds a node unless it exists, and returns its ID. */
@@ -242,13 +262,53 @@ class Builder {
     }
   }
 
+  /** Returns the IDs that a routing key reaches from an exchange. One that routes by something else stands for its targets. */
+  reachedBy(name, key, visited = new Set()) {
+    const x = this.exchanges.get(name);
+    if (name === "") return [logID(key)];
+    if (!takesKey[x?.type]) return [this.exchange(name)];
+    if (visited.has(name)) return [];
+    visited.add(name);
+
+    const log = x.log ? [logID(x.log.topic)] : [];
+    if (name === "amq.topic") {
+      const levels = filterOfKey(key).split("/");
+      const isReached = (node) => node.kind === "filter" && matches(node.name.split("/"), levels, "+");
+      return [...this.nodes.values()]
+        .filter(isReached)
+        .map((node) => node.id)
+        .concat(log);
+    }
+
+    const onward = (exchange) => this.reachedBy(exchange, key, visited);
+    const taken = (this.bindings.get(name) ?? []).filter((binding) => takesKey[x.type](binding.routing_key, key));
+    const alternate = x.arguments?.["alternate-exchange"];
+    if (!taken.length && alternate) return onward(alternate).concat(log);
+    return taken
+      .flatMap((b) => (b.destination_type === "exchange" ? onward(b.destination) : logID(b.destination)))
+      .concat(log);
+  }
+
+  /** Returns the ID of a node for a key that no binding of an exchange takes. */
+  unbound(exchange, key) {
+    return this.add(`unbound:${exchange}:${key}`, {
+      kind: "exchange",
+      name: exchange,
+      caption: `no binding for ${key}`,
+      page: ["exchanges", this.vhost, exchange],
+    });
+  }
+
+  /** Dead letters with a key of their own are drawn past their exchange, which may serve many other queues. */
   addDeadLetters() {
     for (const queue of this.lists.queues) {
       const setting = (name) => queue.arguments?.["x-" + name] ?? queue.effective_policy_definition?.[name];
       const [exchange, key] = [setting("dead-letter-exchange"), setting("dead-letter-routing-key")];
       if (exchange === undefined) continue;
 
-      this.connect(logID(queue.name), exchange === "" && key ? logID(key) : this.exchange(exchange), "dead");
+      const targets = key === undefined ? [this.exchange(exchange)] : this.reachedBy(exchange, key);
+      if (!targets.length) targets.push(this.unbound(exchange, key));
+      targets.forEach((to) => this.connect(logID(queue.name), to, "dead", key));
     }
   }
 
@@ -346,9 +406,9 @@ export function graphBuilder(vhost) {
     b.addGroups();
     b.addConsumers(consumers);
     b.addBindings();
-    b.addDeadLetters();
     b.addRoutes();
     b.addShovels();
+    b.addDeadLetters();
     b.addPublishers(protocols);
     b.addProblems();
     return { nodes: [...b.nodes.values()], edges: [...b.edges.values()] };

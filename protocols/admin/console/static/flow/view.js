@@ -1,10 +1,11 @@
 // What the flow map draws of a graph: the part around a selection, with many alike as one, and where each box goes.
-// Nothing here depends on figures or problems, so the layout changes only when objects do.
+// Nothing here depends on figures, so the layout changes only when objects or their problems do.
 import { Graph, layout } from "../lib/dagre.js";
 import { kinds } from "./model.js";
 
 const minAlike = 4; // fewer are drawn one by one
 const maxBoxes = 40;
+const maxWithProblems = 20; // more are grouped, but never with healthy nodes
 const labelLength = 18;
 
 export const box = { width: 168, height: 68 };
@@ -43,11 +44,14 @@ const likenesses = [
 /** Returns the key of each node's box. A set of consumers follows its queue. */
 function assignBoxes({ nodes, edges }, likeness, alone) {
   const into = Map.groupBy(edges, (edge) => edge.to);
+  const hasFewProblems = nodes.filter((node) => node.problems.length).length <= maxWithProblems;
   const boxOf = new Map();
   for (const kind of Object.keys(kinds)) {
     const keyOf = (node) => {
       if (kind === "publishers" || node.id === alone || node.name === "amq.topic") return node.id;
       if (kind === "consumers") return `${node.tone} ${boxOf.get(node.parent)}`;
+      if (node.problems.length) return hasFewProblems ? node.id : `problem ${node.problems[0].title}`;
+
       const sources = new Set((into.get(node.id) ?? []).map((edge) => boxOf.get(edge.from) ?? ""));
       return likeness(node, [...sources].sort().join());
     };

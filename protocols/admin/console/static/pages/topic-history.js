@@ -121,6 +121,32 @@ export function useHistory(source, range) {
   return state;
 }
 
+/**
+ * Reads a topic's stored messages back to the last one before a time, as far as the page can hold them. It calls
+ * changed with all of them, oldest first, whenever it has found more.
+ */
+export async function readBackTo(vhost, topic, time, signal, changed) {
+  const log = (await findLogs(vhost, topic, signal)).find(({ readable }) => readable);
+  if (!log) return;
+
+  const parts = partsOf(log.oldest_record_age_ms ?? 0, Date.now());
+  parts.at(-1).since = null;
+
+  let [found, size] = [[], 0];
+  for (const part of parts) {
+    const older = [];
+    for await (const { messages } of search({ vhost, log: log.name, topic }, part, downloaded.payload, signal)) {
+      older.push(...messages);
+      size += messages.reduce((sum, message) => sum + message.payload.length, 0);
+      if (size > shown.bytes || older.length > shown.messages) return;
+    }
+
+    found = older.sort(byTime).concat(found);
+    if (older.length) changed(found);
+    if (found[0]?.timestamp <= time) return;
+  }
+}
+
 /** Quotes a field (RFC 4180). A spreadsheet would run a text that begins like a formula, so that gets an apostrophe. */
 function csvField(value) {
   const text = String(value);

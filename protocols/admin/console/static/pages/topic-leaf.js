@@ -1,23 +1,21 @@
 // One topic of the tree: its whole value, its stored and live values, a chart of their numbers, and its actions.
 import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
-import { Chart } from "../chart.js";
 import { Alert, Badge, Button, Card, Choice, Empty, Link, Muted, Table, html } from "../components.js";
 import { confirm, notify, openForm } from "../dialogs.js";
 import { bytes, count, dateTime, duration, plural, retention } from "../format.js";
-import { choices, decode, decodingOf, schema } from "../payload/decoding.js";
+import { birthTopicOf, choices, decode, decodingOf, schema } from "../payload/decoding.js";
 import { Payload, preview } from "../payload/viewer.js";
 import { AllowedToCreate } from "../permissions.js";
 import { route, setQuery } from "../state.js";
-import { downloadHistory, storeTopic, useHistory, useLogs } from "./topic-history.js";
+import { downloadHistory, readBackTo, storeTopic, useHistory, useLogs } from "./topic-history.js";
+import { Numbers } from "./topic-numbers.js";
 
 const maxPayload = 256 * 1024;
 const rowsAtOnce = 20; // of the table
 const maxLive = { messages: 10000, bytes: 32 << 20 };
-const fieldPoints = 10; // a device may send only the fields that have changed
 const decodedAtOnce = 2000;
 const retryDelay = 3000;
-const colors = ["accent", "amqp", "mqtt", "kafka", "warn", "good"];
 
 // The watch reports a message up to this many ms after the search has found it.
 const watchDelay = 3000;
@@ -46,7 +44,7 @@ function withMessages(live, messages, interval) {
   return all.slice(all.findLastIndex((message) => (size += message.payload.length) > maxLive.bytes) + 1);
 }
 
-/** Returns {live, started, error}. live has the messages since the topic was opened, oldest first. */
+/** Returns {live, started, error}. live has the messages since the topic was opened, oldest first. topic may be null. */
 function useLive(vhost, topic) {
   const [state, setState] = useState({ live: [] });
   useEffect(() => {
@@ -61,7 +59,7 @@ function useLive(vhost, topic) {
     }
 
     (async () => {
-      while (!signal.aborted) {
+      while (topic && !signal.aborted) {
         try {
           await request("GET", withQuery(path`mqtt/topics/${vhost}`, { topic, seconds: 45 }), { signal, onLine });
         } catch (error) {
@@ -95,9 +93,36 @@ function join({ messages: stored, joinedAt = Infinity }, live) {
   return stored.concat(live.slice(overlap));
 }
 
+/**
+ * Returns a function that adds to a Sparkplug message the last birth message before it, which has the names and types
+ * of its metrics. The search for those waits for the history, which says how far back they are needed.
+ */
+function useBirths(vhost, topic, history) {
+  const birthTopic = birthTopicOf(topic);
+  const { live } = useLive(vhost, birthTopic);
+  const [stored, setStored] = useState([]);
+  useEffect(() => {
+    if (!birthTopic || !history.done) return;
+
+    const abort = new AbortController();
+    const oldest = history.messages[0]?.timestamp ?? Infinity;
+    readBackTo(vhost, birthTopic, oldest, abort.signal, setStored).catch(() => {}); // the types are then shown as unknown
+    return () => abort.abort();
+  }, [history.done]);
+
+  return useMemo(() => {
+    const before = (births, message) => births.findLast((birth) => birth.timestamp <= message.timestamp);
+
+    // Only stored messages have an offset. Their times come from the broker's clock, and the others from the browser's.
+    const birthOf = (message) =>
+      message.offset === undefined ? (before(live, message) ?? stored.at(-1)) : before(stored, message);
+    return (message) => ({ ...message, birth: birthOf(message) });
+  }, [stored, live]);
+}
+
 /** Returns a map from messages to their results of decode, which fills in the background, newest first. */
-function useDigests(messages) {
-  const digests = useMemo(() => new WeakMap(), [choices.use(), schema.use()]);
+function useDigests(messages, withBirth) {
+  const digests = useMemo(() => new WeakMap(), [choices.use(), schema.use(), withBirth]);
   const [version, setVersion] = useState(0);
   const decoding = useRef(false);
   useEffect(() => {
@@ -105,7 +130,7 @@ function useDigests(messages) {
     if (decoding.current || !batch.length) return;
 
     decoding.current = true;
-    decode(batch, { brief: true }).then((results) => {
+    decode(batch.map(withBirth), { brief: true }).then((results) => {
       batch.forEach((message, i) => digests.set(message, results[i]));
       decoding.current = false;
       setVersion((last) => last + 1);
@@ -171,29 +196,6 @@ function clearRetained(vhost, topic) {
     done: "Cleared the retained value.",
     run: () => request("DELETE", path`mqtt/retained/${vhost}/${topic}`),
   });
-}
-
-/** Draws the numeric fields of the latest points. One chart has one scale, so each field can be left out. */
-function Numbers({ points, range }) {
-  const [hidden, setHidden] = useState(new Set());
-  const namesOf = (point) => point.numbers.map(([name]) => name);
-  const fields = [...new Set(points.slice(-fieldPoints).flatMap(namesOf))].slice(0, 20);
-  const shown = fields.filter((name) => !hidden.has(name)).slice(0, colors.length);
-  const series = shown.map((name, i) => ({
-    label: name,
-    color: colors[i],
-    value: (point) => point.numbers.find(([other]) => other === name)?.[1],
-  }));
-  const toggle = (name) =>
-    setHidden(new Set(hidden.has(name) ? [...hidden].filter((other) => other !== name) : [...hidden, name]));
-  const seconds = Math.min(Math.max((points.at(-1).timestamp - points[0].timestamp) / 1000, 10), range / 1000);
-  const choice =
-    fields.length > 1 &&
-    html`
-    <div class="choice" role="group" aria-label="Fields">
-      ${fields.map((name) => html`<button type="button" aria-pressed=${shown.includes(name)} onClick=${() => toggle(name)}>${name}</button>`)}
-    </div>`;
-  return html`<${Chart} title="Numbers" points=${points} series=${series} seconds=${seconds} format=${(n) => String(n ?? "–")} actions=${choice} fit />`;
 }
 
 /** Says which log the history comes from and how far back that goes, or why there is none. */
@@ -287,12 +289,21 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
   useEffect(() => setLogName(log?.name), [log?.name]); // a later load may order the logs differently
 
   const { query } = route.use();
-  const rangeName = Object.hasOwn(ranges, query.range) ? query.range : "1h";
+  const [defaultRange, setDefaultRange] = useState("1h");
+  const rangeName = Object.hasOwn(ranges, query.range) ? query.range : defaultRange;
   const range = ranges[rangeName];
   const source = started && log ? { vhost, log: log.name, topic } : null;
   const history = useHistory(source, range);
+  useEffect(() => {
+    // The last messages of a silent device may be older than the range.
+    const isEmpty = history.done && !history.error && !history.limited && !history.messages.length;
+    const longer = Object.keys(ranges).find((name) => ranges[name] > range);
+    if (isEmpty && longer && log?.oldest_record_age_ms > range) setDefaultRange(longer);
+  }, [history]);
+
+  const withBirth = useBirths(vhost, topic, history);
   const messages = useMemo(() => join(history, live), [history, live]);
-  const [digests, version] = useDigests(messages);
+  const [digests, version] = useDigests(messages, withBirth);
   const points = useMemo(() => pointsOf(messages, digests), [messages, digests, version]);
 
   const newest = live.at(-1) ?? (last && !last.retained ? (messages.at(-1) ?? last) : (retained ?? messages.at(-1)));
@@ -309,7 +320,7 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
     <div class="stack topic-leaf" ref=${element} role="region" aria-label="Topic ${topic}">
       <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} note=${selected && `At ${dateTime(selected.timestamp)}`} actions=${actions}>
         ${error && html`<${Alert}>${error.message}<//>`}
-        ${current ? html`<div class="value"><${Payload} message=${current} /></div>` : html`<${Empty} icon="radio-tower" title="No value yet" />`}
+        ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title="No value yet" />`}
       <//>
       <${Card} title="History" actions=${html`<${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />`}>
         ${logs && html`<div class="history-source"><${Source} vhost=${vhost} topic=${topic} logs=${logs} log=${log} onChange=${setLogName} /></div>`}

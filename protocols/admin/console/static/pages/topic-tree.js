@@ -200,20 +200,25 @@ function Tree({ vhost, tree }) {
     ${tree.omitted > 0 && html`<div class="card-footer">${plural(tree.omitted, "message")} not shown, because there are too many topics. Narrow the filter.</div>`}`;
 }
 
+const isTopic = (filter) => Boolean(filter) && !/[+#]/.test(filter);
+
 export function TopicTree() {
   const vhost = defaultVhost();
-  const { search, topic } = route.use().query;
+  const { search, topic: selected } = route.use().query;
+  const topic = selected ?? (isTopic(search) ? search : null); // a silent device has no row to select
+  const onSearch = (text) => setQuery({ search: text, topic: isTopic(text) ? null : selected });
+  const onClose = () => setQuery({ topic: null, search: isTopic(search) ? null : search });
   const { tree, error } = useTree(vhost, search || "#");
   return html`
-    <${Page} title="Topic tree" description="The MQTT topics that you may read, with their last values. Select a topic to see more of it.">
+    <${Page} title="Topic tree" description="The MQTT topics that you may read, with their last values. Select or type a topic to see its history.">
       <div class="columns topic-columns"><${Card}>
         <div class="toolbar">
-          <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${(text) => setQuery({ search: text })} />
+          <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${onSearch} />
           <${Muted}>Tenant ${vhost}<//>
         </div>
         ${error && html`<${Alert}>${error.message}${error.status === 401 && " Enter a filter that you may subscribe to."}<//>`}
         ${tree ? (!error || tree.nodes > 0) && html`<${Tree} vhost=${vhost} tree=${tree} />` : html`<${Loading} />`}
       <//>
-      ${topic && html`<${TopicLeaf} key=${topic} vhost=${vhost} topic=${topic} last=${find(tree, topic)?.last} onClose=${() => setQuery({ topic: null })} />`}</div>
+      ${topic && html`<${TopicLeaf} key=${topic} vhost=${vhost} topic=${topic} last=${find(tree, topic)?.last} onClose=${onClose} />`}</div>
     <//>`;
 }

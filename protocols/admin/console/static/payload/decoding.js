@@ -37,6 +37,12 @@ function statedDecoding(message) {
   };
 }
 
+/** Returns the topic of the birth messages that describe a Sparkplug topic of data or commands, or else null. */
+export function birthTopicOf(topic) {
+  const birthTopic = topic.replace(/^(spBv1\.0\/[^/]+\/[ND])(DATA|CMD)\//, "$1BIRTH/");
+  return birthTopic === topic ? null : birthTopic;
+}
+
 export function decodingOf(message) {
   const decoding = { ...statedDecoding(message), ...choices.get().get(scopeOf(message)) };
   const { types } = schema.get();
@@ -93,10 +99,16 @@ export async function pickSchema(files) {
 /**
  * Resolves to {numbers, summary, data, json} or {error} for each message. numbers are [path, number] pairs, summary is
  * the start of the content as text, data is the payload without compression, and json is the value of a binary format.
- * brief leaves out the last two.
+ * brief leaves out the last two. A Sparkplug message may have its birth message in the field birth.
  */
 export async function decode(messages, { brief = false, signal } = {}) {
-  const items = messages.map((message) => ({ data: payloadBytes(message), decoding: decodingOf(message) }));
+  const births = new Set(messages.map((message) => message.birth));
+  const birthData = new Map([...births].map((birth) => [birth, birth && payloadBytes(birth)]));
+  const items = messages.map((message) => ({
+    data: payloadBytes(message),
+    birth: birthData.get(message.birth),
+    decoding: decodingOf(message),
+  }));
   try {
     return await ask({ task: "decode", items, brief, schema: schema.get().texts }, signal);
   } catch (error) {

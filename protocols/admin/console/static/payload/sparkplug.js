@@ -43,25 +43,68 @@ const schema = [
 
 const signedBits = { Int8: 8, Int16: 16, Int32: 32, Int64: 64 };
 
-/** Gives each metric one field "value". Signed integers are sent in unsigned fields, as two's complement. */
-function withValues(message) {
+const unknownType = "unknown without the birth message; shown as unsigned";
+
+/** Returns the metrics of a birth message by name and by alias, each as {name, datatype, members}. */
+function definitionsOf(message) {
+  const definitions = new Map();
+  for (const metric of message?.get("metrics") ?? []) {
+    const definition = {
+      name: metric.get("name"),
+      datatype: metric.get("datatype"),
+      members: definitionsOf(metric.get("template_value")),
+    };
+    for (const key of ["name", "alias"].filter((key) => metric.has(key))) definitions.set(metric.get(key), definition);
+  }
+  return definitions;
+}
+
+const births = new WeakMap(); // many payloads share one
+
+function parseBirth(data) {
+  try {
+    if (!births.has(data)) births.set(data, definitionsOf(decodeProtobuf(schema, "Payload", data)));
+  } catch {
+    births.set(data, new Map()); // a damaged birth message defines nothing
+  }
+  return births.get(data);
+}
+
+/**
+ * Gives each metric one field "value", and the name and type that only its definition may have. Signed integers are
+ * sent in unsigned fields, as two's complement.
+ */
+function withValues(message, definitions) {
   for (const metric of message.get("metrics") ?? []) {
+    const definition = definitions?.get(metric.get("name") || metric.get("alias"));
+    if (metric.get("datatype") === "Unknown") metric.delete("datatype");
+    for (const key of ["name", "datatype"]) {
+      if (!metric.get(key) && definition?.[key]) metric.set(key, definition[key]);
+    }
+
     const field = [...metric.keys()].find((name) => name.endsWith("_value"));
     if (!field) continue;
 
     let value = metric.get(field);
-    const bits = signedBits[metric.get("datatype")];
-    if (bits && (field === "int_value" || field === "long_value")) value = BigInt.asIntN(bits, BigInt(value));
+    if (field === "int_value" || field === "long_value") {
+      const bits = signedBits[metric.get("datatype")];
+      if (bits) value = BigInt.asIntN(bits, BigInt(value));
+      if (!metric.has("datatype")) metric.set("datatype", unknownType);
+    }
     metric.delete(field);
-    metric.set("value", field === "template_value" ? withValues(value) : value);
+    metric.set("value", field === "template_value" ? withValues(value, definition?.members) : value);
   }
   return message;
 }
 
-export const decodeSparkplug = (data) => withValues(decodeProtobuf(schema, "Payload", data));
+/** birth is the payload of the last birth message before data, if that is known. */
+export const decodeSparkplug = (data, { birth }) =>
+  withValues(decodeProtobuf(schema, "Payload", data), birth && parseBirth(birth));
 
 /** Returns the values of a payload by the names of its metrics. A metric may have only the alias of its birth message. */
 export function sparkplugValues({ metrics = [] }) {
+  const nameOf = ({ name, alias, datatype }) =>
+    (name || `alias ${alias}`) + (datatype === unknownType ? " (type unknown)" : "");
   const valueOf = ({ value }) => (value?.metrics ? sparkplugValues(value) : value);
-  return Object.fromEntries(metrics.map((metric) => [metric.name ?? `alias ${metric.alias}`, valueOf(metric)]));
+  return Object.fromEntries(metrics.map((metric) => [nameOf(metric), valueOf(metric)]));
 }

@@ -33,7 +33,7 @@ function useDecoded(message, decoding) {
     const abort = new AbortController();
     decode([message], { signal: abort.signal }).then(([result]) => abort.signal.aborted || setDecoded(result));
     return () => abort.abort();
-  }, [message.payload, JSON.stringify(decoding), schema.get(), hint]);
+  }, [message.payload, message.birth, JSON.stringify(decoding), schema.get(), hint]);
   return hint ? { hint } : needed ? decoded : null;
 }
 

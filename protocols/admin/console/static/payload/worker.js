@@ -69,13 +69,13 @@ function parseIfJSON(text) {
 }
 
 /** Returns {data, json, numbers, summary} or {error}; see decode in decoding.js. */
-async function decodeOne({ data, decoding }, { schema, brief }) {
+async function decodeOne({ data, birth, decoding }, { schema, brief }) {
   try {
     if (decoding.gzip) data = await gunzip(data);
 
     let value, json, text;
     if (decoding.format) {
-      value = plain(decoders[decoding.format](data, { schema, type: decoding.type }));
+      value = plain(decoders[decoding.format](data, { schema, birth, type: decoding.type }));
       json = JSON.stringify(value);
       if (decoding.format === "sparkplug") value = sparkplugValues(value);
       text = JSON.stringify(value);

@@ -1,0 +1,131 @@
+// Checks how the console shows the payloads of common devices, and the dead letters of many services.
+// Arguments: the HTTP and MQTT addresses of a node.
+const assert = require("assert");
+const mqtt = require("mqtt");
+const { api, checkAccessibility, eventually, origin, run, screenshot } = require("./console_session.js");
+
+let device;
+const publish = (topic, payload) => device.publishAsync(topic, payload, { qos: 1 });
+const hex = (text) => Buffer.from(text.replaceAll(" ", ""), "hex");
+const charted = (leaf) => leaf.locator(".field-charts p > :first-child").allTextContents();
+const ticks = (leaf) => leaf.locator(".chart").evaluateAll((charts) => charts.map((chart) => chart.ariaLabel.split("ticks at ")[1]));
+
+async function typeTopic(page, topic) {
+  await page.getByLabel("Topic filter").fill(topic);
+  return page.getByRole("region", { name: `Topic ${topic}` });
+}
+
+const devices = [
+  {
+    topic: "zigbee2mqtt/kitchen",
+    fields: ["battery", "humidity", "linkquality", "pressure", "temperature"],
+    payload: (i) => ({ battery: 97, humidity: 48 + (i % 4) / 2, last_seen: Date.now(), linkquality: 120 - (i % 3) * 9, pressure: (10131 + i) / 10, temperature: (215 - i) / 10 }),
+    someTicks: "1,013.5; 1,014; 1,014.5; 1,015",
+  },
+  {
+    topic: "tele/plug/SENSOR",
+    fields: ["ENERGY.Total", "ENERGY.Power", "ENERGY.Factor", "ENERGY.Voltage"],
+    payload: (i) => ({ Time: "2026-01-01T12:00:00", ENERGY: { Total: (1234567 + i) / 1000, Power: i % 8 < 4 ? 0 : 2150, Factor: 0.98, Voltage: 230 + (i % 2) } }),
+    someTicks: "230; 231",
+  },
+  {
+    topic: "v3/farm/devices/soil/up",
+    fields: ["f_cnt", "decoded_payload.moisture", "rx_metadata.0.rssi", "settings.frequency"].map((name) => `uplink_message.${name}`),
+    payload: (i) => ({
+      uplink_message: { f_cnt: 4000 + i, decoded_payload: { moisture: (310 - i) / 1000 }, rx_metadata: [{ timestamp: 2463457000 + i, rssi: -110 + (i % 5) }], settings: { frequency: 868100000 + (i % 3) * 200000 } },
+    }),
+    someTicks: "-110; -108; -106",
+  },
+  {
+    topic: "extreme/numbers",
+    fields: ["widest", "tiny", "large", "close", "zero"],
+    payload: (i) => ({ widest: (i % 2 ? 1 : -1) * Number.MAX_VALUE, tiny: i * Number.MIN_VALUE, large: 2 ** 63, close: i % 2 ? 0.3 : 0.1 + 0.2, zero: 0 }),
+    someTicks: "-1E308; 0; 1E308",
+  },
+];
+
+async function eachFieldHasItsOwnScale(page) {
+  for (let i = 0; i < 20; i++) {
+    await Promise.all(devices.map(({ topic, payload }) => publish(topic, JSON.stringify(payload(i)))));
+    if (process.env.SCREENSHOTS) await page.waitForTimeout(500);
+  }
+
+  for (const { topic, fields, someTicks } of devices) {
+    const leaf = await typeTopic(page, topic);
+    await eventually(`the charts of ${topic}`, () => charted(leaf), fields);
+    await eventually(`the ticks of ${topic}`, async () => (await ticks(leaf)).find((text) => text === someTicks) ?? ticks(leaf), someTicks);
+    await leaf.locator(".field-charts").evaluate((list) => list.scrollIntoView({ block: "end" }));
+    await screenshot(page, topic.split("/")[0]);
+  }
+  await checkAccessibility(page, "fields");
+}
+
+async function timestampIsChartedOnlyOnRequest(page) {
+  await publish("dev/7/state", '{"ts":1767225600123456789,"state":"on"}');
+  const leaf = await typeTopic(page, "dev/7/state");
+  await leaf.locator("pre", { hasText: "1767225600123456789" }).waitFor();
+
+  await leaf.getByRole("button", { name: "ts", exact: true, pressed: false }).click();
+  await eventually("the charts", () => charted(leaf), ["ts"]);
+}
+
+// The metric t has the alias 1. Its type is Int16, then UInt16, and then Int16 again.
+async function sparkplugTakesTypesFromTheBirth(page) {
+  const birth = (type) => publish("spBv1.0/plant/DBIRTH/edge/freezer", hex(`1209 0a0174 1001 20${type} 5005`));
+  const data = () => publish("spBv1.0/plant/DDATA/edge/freezer", hex("1206 1001 50eeff03"));
+  for (const step of [data, () => birth("02"), data, () => birth("06"), data]) {
+    await step();
+    await page.waitForTimeout(2); // the timestamps must differ
+  }
+
+  const leaf = await typeTopic(page, "spBv1.0/plant/DDATA/edge/freezer");
+  const values = () => leaf.locator("table .preview").allTextContents();
+  await eventually("the stored values", values, ['{"t":65518}', '{"t":-18}', '{"alias 1 (type unknown)":65518}']);
+
+  await birth("02");
+  await eventually("the value after a new birth", () => data().then(values).then(([newest]) => newest), '{"t":-18}');
+  await leaf.locator("pre", { hasText: '"value": -18' }).waitFor();
+  await screenshot(page, "sparkplug");
+}
+
+// The page is made to believe that three hours have passed.
+async function historyReachesTheLastMessage(page) {
+  const silence = 3 * 3600e3;
+  await publish("dev/8/state", "last-words");
+  await page.evaluate((ms) => { const now = Date.now; Date.now = () => now() + ms; }, silence);
+  await page.route(/history\?kind=plain$/, async (route) =>
+    route.fulfill({ json: { ...(await (await route.fetch()).json()), oldest_record_age_ms: silence } }));
+
+  const leaf = await typeTopic(page, "dev/8/state");
+  await leaf.locator("pre", { hasText: "last-words" }).waitFor();
+  await leaf.getByRole("button", { name: "6 hours", pressed: true }).waitFor();
+}
+
+async function deadLettersFollowTheirKey(page) {
+  await api("PUT", "exchanges/%2F/dlx", { type: "topic", durable: true });
+  for (const name of ["billing", "mail", "search"]) {
+    await api("PUT", `queues/%2F/${name}`, { durable: true, arguments: { "x-dead-letter-exchange": "dlx", "x-dead-letter-routing-key": `${name}.failed` } });
+    await api("PUT", `queues/%2F/${name}.dead`, { durable: true });
+    await api("POST", `bindings/%2F/e/dlx/q/${name}.dead`, { routing_key: name === "search" ? "typo" : `#.${name}.*` });
+  }
+
+  await page.goto(`${origin}/#/flow`);
+  await page.getByText("no binding for search.failed").waitFor();
+  await screenshot(page, "dead-letters");
+  await page.getByRole("link", { name: "Flow of billing, queue" }).click();
+  await page.getByText("Upstream and downstream of billing").waitFor();
+  assert.deepStrictEqual(await page.locator(".flow-queue .name").allTextContents(), ["billing", "billing.dead"], "the queues of the flow");
+}
+
+run(async (page) => {
+  device = await mqtt.connectAsync(`mqtt://${process.argv[3]}`);
+  await api("PUT", "topics/%2F/history", { partitions: 1 });
+  await api("POST", "bindings/%2F/e/amq.topic/q/history", { routing_key: "#" });
+  await deadLettersFollowTheirKey(page);
+
+  await page.goto(`${origin}/#/tree`);
+  await eachFieldHasItsOwnScale(page);
+  await timestampIsChartedOnlyOnRequest(page);
+  await sparkplugTakesTypesFromTheBirth(page);
+  await historyReachesTheLastMessage(page);
+});
