@@ -6,6 +6,7 @@ import (
 	"unsafe"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -126,7 +127,7 @@ func (m *message) header(name, value []byte) {
 	if id == wire.PropResponseTopic && (len(value) == 0 || bytes.ContainsAny(value, "+#")) {
 		id = 0
 	}
-	if id != 0 && wire.ValidText(value) && m.once(id) {
+	if id != 0 && mqttstring.Valid(value) && m.once(id) {
 		m.props = wire.AppendText(m.props, id, value)
 		return
 	}
@@ -159,7 +160,7 @@ func (m *message) offerReply() {
 		return
 	}
 	if topic, ok := kernel.ResponseTopic(stringOf(m.replyTo)); ok &&
-		wire.ValidText(bytesOf(topic)) && m.once(wire.PropResponseTopic) {
+		mqttstring.Valid(bytesOf(topic)) && m.once(wire.PropResponseTopic) {
 		m.props = wire.AppendText(m.props, wire.PropResponseTopic, bytesOf(topic))
 	}
 }
@@ -216,7 +217,7 @@ func (m *message) internal(name, value []byte) {
 
 // user appends a user property. It skips names and values that are not valid MQTT strings.
 func (m *message) user(name, value []byte) {
-	if wire.ValidText(name) && wire.ValidText(value) {
+	if mqttstring.Valid(name) && mqttstring.Valid(value) {
 		m.props = wire.AppendUser(m.props, name, value)
 	}
 }
@@ -252,11 +253,14 @@ func (m *message) address(topic string) {
 	m.setTopic(addr, topic)
 }
 
-// setTopic sets the topic name to addr, or to fallback if addr is not valid in a PUBLISH.
-// Wildcard characters become '*'.
+// setTopic sets the topic name to addr, or to fallback if addr is empty. Wildcard characters become '*',
+// and characters that a client may reject become U+FFFD.
 func (m *message) setTopic(addr []byte, fallback string) {
-	if len(addr) == 0 || !wire.ValidText(addr) {
+	if len(addr) == 0 {
 		addr = bytesOf(fallback)
+	}
+	if !mqttstring.Valid(addr) {
+		addr = bytesOf(mqttstring.ToValid(stringOf(addr)))
 	}
 	if bytes.IndexByte(addr, '+') < 0 && bytes.IndexByte(addr, '#') < 0 {
 		m.topic = addr

@@ -35,6 +35,8 @@ func (p *Publication) Record() (*kernel.Record, error) {
 		return nil, err
 	}
 
+	properties.AcceptAnyString()
+
 	in := &inbound{now: kernel.Millis()}
 	in.begin(p.Payload, p.QoS)
 	if p.Retain {

@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"math"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 )
 
 // Template computes an MQTT topic name or a routing key from a record's key and headers.
@@ -46,7 +45,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 	switch {
 	case len(text) > maxTemplate:
 		return nil, fmt.Errorf("the template is longer than %d bytes", maxTemplate)
-	case !isText([]byte(text)):
+	case !mqttstring.Valid([]byte(text)):
 		return nil, errors.New("the template is not UTF-8 text without control characters")
 	case mqtt && text == "":
 		return nil, errors.New("the template is empty")
@@ -103,7 +102,7 @@ func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
 			return dst, fmt.Errorf("the record has no value for %s", p.field)
 		case len(value) > t.maxLength:
 			return dst, fmt.Errorf("the value of %s is longer than %d bytes", p.field, t.maxLength)
-		case !isText(value):
+		case !mqttstring.Valid(value):
 			return dst, fmt.Errorf("the value of %s is not text: %.64q", p.field, value)
 		case bytes.ContainsAny(value, t.wildcards):
 			return dst, fmt.Errorf("the value of %s contains a wildcard: %.64q", p.field, value)
@@ -163,12 +162,4 @@ func (p *templatePart) valueIn(r *kernel.Record) (value []byte) {
 		}
 	}
 	return value
-}
-
-// isText reports whether b is UTF-8 without the control characters and noncharacters for
-// which an MQTT client may close its connection (MQTT 5, 1.5.4).
-func isText(b []byte) bool {
-	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool {
-		return unicode.IsControl(r) || (r >= utf8.RuneSelf && unicode.Is(unicode.Noncharacter_Code_Point, r))
-	})
 }

@@ -17,7 +17,7 @@ func AppendAck(dst []byte, pt, version byte, id uint16, code Code) []byte {
 
 // AppendAckWithReason appends a PUBACK or PUBREC of version 5 that has a Reason String (3.4.2.2.2).
 func AppendAckWithReason(dst []byte, pt byte, id uint16, code Code, reason string) []byte {
-	properties := AppendText(nil, PropReasonString, reason)
+	properties := appendReason(nil, reason)
 	dst = AppendVarint(append(dst, pt<<4), 3+varintLen(len(properties))+len(properties))
 	dst = append(binary.BigEndian.AppendUint16(dst, id), byte(code))
 	return append(AppendVarint(dst, len(properties)), properties...)

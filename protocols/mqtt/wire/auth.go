@@ -59,7 +59,7 @@ func (a *AuthExchange) Append(dst []byte) []byte {
 		p = AppendText(p, PropAuthData, a.Data)
 	}
 	if a.Reason != "" {
-		p = AppendText(p, PropReasonString, a.Reason)
+		p = appendReason(p, a.Reason)
 	}
 	body := append([]byte{byte(a.Code)}, AppendVarint(nil, len(p))...)
 	body = append(body, p...)

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 
 	"github.com/mochi-mqtt/server/v2/packets"
+
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 )
 
 // ConnectAnswer is a CONNACK packet.
@@ -45,7 +47,7 @@ func (a *ConnectAnswer) Append(dst []byte) []byte {
 	}
 
 	p := &pk.Properties
-	p.ReasonString = a.Reason
+	p.ReasonString = mqttstring.ToValid(a.Reason)
 	p.AuthenticationMethod = a.AuthMethod
 	p.AuthenticationData = a.AuthData
 	if a.Code == Success {
@@ -65,7 +67,7 @@ func (a *ConnectAnswer) capabilities(p *packets.Properties) {
 	p.SubIDAvailable, p.SubIDAvailableFlag = 1, true
 	p.SharedSubAvailable, p.SharedSubAvailableFlag = 1, true
 	p.ReceiveMaximum, p.MaximumPacketSize = a.ReceiveMaximum, a.MaximumPacketSize
-	p.TopicAliasMaximum, p.AssignedClientID = a.TopicAliasMaximum, a.AssignedClientID
+	p.TopicAliasMaximum, p.AssignedClientID = a.TopicAliasMaximum, mqttstring.ToValid(a.AssignedClientID)
 	if a.SessionExpiry != nil {
 		p.SessionExpiryInterval, p.SessionExpiryIntervalFlag = *a.SessionExpiry, true
 	}
@@ -126,7 +128,7 @@ func AppendDisconnect(dst []byte, version byte, code Code, reason string) []byte
 		return append(dst, Disconnect<<4, 1, byte(code))
 	}
 	pk := &packets.Packet{FixedHeader: packets.FixedHeader{Type: Disconnect}, ProtocolVersion: V5, ReasonCode: byte(code)}
-	pk.Properties.ReasonString = reason
+	pk.Properties.ReasonString = mqttstring.ToValid(reason)
 	return encode(dst, pk, (*packets.Packet).DisconnectEncode)
 }
 

@@ -4,6 +4,8 @@ import (
 	"bytes"
 
 	"github.com/mochi-mqtt/server/v2/packets"
+
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 )
 
 // ConnectRequest is a CONNECT packet. It does not alias the input.
@@ -175,8 +177,8 @@ func skipText(b []byte, what string, utf bool) ([]byte, error) {
 	if !ok {
 		return nil, malformed(what + " cut short")
 	}
-	if utf && !ValidText(v) {
-		return nil, malformed(what + " is not a valid UTF-8 string")
+	if utf && !mqttstring.Valid(v) {
+		return nil, invalidString(what)
 	}
 	return rest, nil
 }

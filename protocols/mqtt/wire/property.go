@@ -1,10 +1,10 @@
 package wire
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
-	"unicode/utf8"
+
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 )
 
 // Property identifiers (MQTT 5.0, 2.2.2.2).
@@ -113,12 +113,13 @@ type Properties struct {
 	Data []byte // value of text and blob, name of a pair
 	Val  []byte // value of a pair
 
-	rest  []byte
-	seen  uint64
-	users int
-	limit int // most user properties; 0 means no limit
-	pt    byte
-	err   *Error
+	rest      []byte
+	seen      uint64
+	users     int
+	limit     int // most user properties; 0 means no limit
+	pt        byte
+	anyString bool
+	err       *Error
 }
 
 // Next advances to the next property. It returns false at the end or on an error; see Err.
@@ -200,6 +201,9 @@ func (p *Properties) value(k kind) bool {
 // LimitUsers sets how many user properties Next accepts. The default, 0, is no limit.
 func (p *Properties) LimitUsers(n int) { p.limit = n }
 
+// AcceptAnyString turns off the check of strings, for a message that another broker has accepted.
+func (p *Properties) AcceptAnyString() { p.anyString = true }
+
 func (p *Properties) tooManyUsers() *Error {
 	return &Error{PacketTooLarge, fmt.Sprintf("too many user properties (limit %d, mqtt.max_user_properties)", p.limit)}
 }
@@ -214,8 +218,8 @@ func (p *Properties) bytes(utf bool) []byte {
 		p.fail(malformed("property cut short"))
 		return nil
 	}
-	if utf && !ValidText(v) {
-		p.fail(malformed("property is not a valid UTF-8 string"))
+	if utf && !p.anyString && !mqttstring.Valid(v) {
+		p.fail(invalidString("property"))
 		return nil
 	}
 	p.rest = rest
@@ -275,10 +279,14 @@ func cutBytes(b []byte) (v, rest []byte, ok bool) {
 	return b[2 : 2+n : 2+n], b[2+n:], true
 }
 
-// ValidText reports whether b is a valid MQTT string (1.5.4): well-formed UTF-8 without
-// U+0000, at most 65,535 bytes.
-func ValidText(b []byte) bool {
-	return len(b) <= 65535 && utf8.Valid(b) && bytes.IndexByte(b, 0) < 0
+// invalidString returns the error for a field that mqttstring.Valid refuses.
+func invalidString(field string) *Error {
+	return malformed(field + " is not valid UTF-8, or has a control character or noncharacter")
+}
+
+// appendReason appends a Reason String, which may quote a name from another protocol.
+func appendReason(dst []byte, reason string) []byte {
+	return AppendText(dst, PropReasonString, mqttstring.ToValid(reason))
 }
 
 // AppendFlag appends a property of one byte.

@@ -3,6 +3,8 @@ package wire
 import (
 	"bytes"
 	"encoding/binary"
+
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 )
 
 // Message is a PUBLISH packet. Its slices alias the packet it was read from.
@@ -62,8 +64,8 @@ func (m *Message) Parse(version, first byte, body []byte) error {
 }
 
 func checkTopic(topic []byte) error {
-	if !ValidText(topic) {
-		return malformed("topic name is not a valid UTF-8 string")
+	if !mqttstring.Valid(topic) {
+		return invalidString("topic name")
 	}
 	if bytes.IndexByte(topic, '+') >= 0 || bytes.IndexByte(topic, '#') >= 0 {
 		return &Error{TopicNameInvalid, "topic name contains a wildcard"}

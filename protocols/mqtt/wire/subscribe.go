@@ -160,7 +160,7 @@ func appendCodes(dst []byte, pt, version byte, id uint16, codes []Code, reason s
 	size := 2 + len(codes)
 	if version == V5 {
 		if reason != "" {
-			p = AppendText(p, PropReasonString, reason)
+			p = appendReason(p, reason)
 		}
 		size += varintLen(len(p)) + len(p)
 	}

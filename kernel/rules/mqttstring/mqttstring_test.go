@@ -1,0 +1,30 @@
+package mqttstring
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+// The ranges are those of MQTT 5 section 1.5.4.
+func TestEveryCodePointFollowsTheSpecification(t *testing.T) {
+	for r := range utf8.MaxRune + 1 {
+		disallowed := r <= 0x1F || (r >= 0x7F && r <= 0x9F) || (r >= 0xFDD0 && r <= 0xFDEF) || r&0xFFFE == 0xFFFE
+		text, want := string(r), string(r)
+		if disallowed {
+			want = "\uFFFD"
+		}
+
+		if valid, got := Valid([]byte(text)), ToValid(text); valid == disallowed || got != want {
+			t.Fatalf("%U: got valid %v and %+q, want %v and %+q", r, valid, got, !disallowed, want)
+		}
+	}
+}
+
+func TestCutStringEndsInAReplacement(t *testing.T) {
+	got := ToValid(strings.Repeat("é", MaxLength/2) + "\n")
+
+	if !Valid([]byte(got)) || !strings.HasSuffix(got, "é\uFFFD") {
+		t.Errorf("got %d bytes that end in %+q, want a valid string that ends in U+FFFD", len(got), got[len(got)-8:])
+	}
+}
