@@ -42,6 +42,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -727,13 +728,9 @@ func (b *Broker) WaitReady(ctx context.Context) error {
 	return b.Ready()
 }
 
-// Authenticate is users.Manager.Authenticate, or the error of Ready. It does not call WaitReady, because
-// callers allow minutes for a queued password check, which is too long to wait for an unavailable node.
+// Authenticate is IdentifyIfReady for a user name and password.
 func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
-	if err := b.Ready(); err != nil {
-		return kernel.Identity{}, err
-	}
-	return b.Manager.Authenticate(ctx, tenant, user, password, remote)
+	return b.IdentifyIfReady(ctx, auth.Credentials{Tenant: tenant, User: user, Password: password, Remote: remote})
 }
 
 // Anonymous is users.Manager.Anonymous after AwaitLogins.

@@ -147,6 +147,7 @@ func (c *Conn) reauthorize() {
 		return
 	}
 	if c.Rights().Delegated() { // its permissions are not in the catalog, and a check may block
+		c.endIfSubscriptionDenied()
 		return
 	}
 	c.mu.Lock()
@@ -154,6 +155,21 @@ func (c *Conn) reauthorize() {
 	c.mu.Unlock()
 	for _, s := range sessions {
 		s.Revoke()
+	}
+}
+
+// endIfSubscriptionDenied closes the connection of a session if a denial covers one of its shared subscriptions.
+// It does not lock the session, which may be waiting for an access.Authorizer.
+func (c *Conn) endIfSubscriptionDenied() {
+	if !c.Info().SessionClientID {
+		return
+	}
+
+	for _, consumer := range c.consumers.List() {
+		if err := c.Enforce(c.Rights().UnlessSubscriptionDenied(consumer.Address())); err != nil {
+			c.askToEnd(err)
+			return
+		}
 	}
 }
 

@@ -23,6 +23,15 @@ func (b *Broker) Identify(ctx context.Context, c auth.Credentials) (kernel.Ident
 	return b.Manager.Identify(ctx, c)
 }
 
+// IdentifyIfReady is users.Manager.Identify, or the error of Ready. It does not call WaitReady, because
+// callers allow minutes for a queued password check, which is too long to wait for an unavailable node.
+func (b *Broker) IdentifyIfReady(ctx context.Context, c auth.Credentials) (kernel.Identity, error) {
+	if err := b.Ready(); err != nil {
+		return kernel.Identity{}, err
+	}
+	return b.Manager.Identify(ctx, c)
+}
+
 // Renew verifies new credentials and passes their identity to Adopt. Errors: those of Identify
 // and Adopt.
 func (c *Conn) Renew(ctx context.Context, credentials auth.Credentials) error {

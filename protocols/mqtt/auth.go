@@ -22,7 +22,7 @@ type enhancedAuth struct {
 }
 
 // login authenticates the client. It may block for seconds.
-func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) {
+func (c *conn) login(ctx context.Context, req *wire.ConnectRequest, clientID string) (err error) {
 	given := req.User != "" || len(req.Password) > 0 || (req.HasPassword && !req.HasUser) // some clients always send both fields
 	certified, shown := listener.PeerUser(c.net)
 	remote := c.net.RemoteAddr()
@@ -43,7 +43,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 			Remote: remote,
 		})
 	case given:
-		c.identity, err = c.checkPassword(req)
+		c.identity, err = c.checkPassword(req, clientID)
 	case listener.Rebindable(c.net):
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "",
 			"credentials are required: the host name is not in mqtt.ws_origins")
@@ -61,9 +61,15 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 // checkPassword authenticates a client by password. The check may wait behind other logins, and that time does not
 // count towards the connect timeout. If the client closes the connection during the wait, the check is skipped, unless
 // the client has sent a publish without waiting for CONNACK.
-func (c *conn) checkPassword(req *wire.ConnectRequest) (kernel.Identity, error) {
+func (c *conn) checkPassword(req *wire.ConnectRequest, clientID string) (kernel.Identity, error) {
 	check := func(ctx context.Context) (kernel.Identity, error) {
-		return c.server.node.Authenticate(ctx, "", req.User, string(req.Password), c.net.RemoteAddr())
+		return c.server.node.IdentifyIfReady(ctx, auth.Credentials{
+			User:       req.User,
+			Password:   string(req.Password),
+			Remote:     c.net.RemoteAddr(),
+			ClientID:   clientID,
+			HasSession: true,
+		})
 	}
 	if c.publishFollows() {
 		return check(c.ctx)

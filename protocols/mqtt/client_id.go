@@ -59,6 +59,15 @@ func (r ClientIDRule) apply(requested, user, certified string, persistent bool) 
 	return "", newError(wire.ClientIDNotValid, fmt.Sprintf("the client ID must be %s (mqtt.client_id)", what))
 }
 
+// beforeLogin assigns an ID to a client that has requested none, unless the ID depends on the login. As with RabbitMQ and
+// EMQX, a login service then sees the same ID in all of its requests.
+func (r ClientIDRule) beforeLogin(requested string) string {
+	if requested == "" && (r == "" || r == ClientIDAny) {
+		return randomClientID()
+	}
+	return requested
+}
+
 func randomClientID() string { return "auto-" + rand.Text() }
 
 // chooseClientID checks or assigns the client ID after the login.

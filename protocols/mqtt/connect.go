@@ -189,10 +189,11 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.ConnectTimeout) // bounds the wait for a leader
 	defer cancel()
 
-	if err := c.login(ctx, req); err != nil {
+	clientID := c.server.clientIDs.beforeLogin(req.ClientID)
+	if err := c.login(ctx, req, clientID); err != nil {
 		return err
 	}
-	if err := c.chooseClientID(req.ClientID); err != nil {
+	if err := c.chooseClientID(clientID); err != nil {
 		return err
 	}
 

@@ -68,11 +68,11 @@ func (p published) header(name string) string {
 	return "-"
 }
 
-func (n *fakeNode) Authenticate(_ context.Context, _, user, password string, _ net.Addr) (kernel.Identity, error) {
-	if password != "secret" {
-		return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", user, "refused")
+func (n *fakeNode) IdentifyIfReady(_ context.Context, c auth.Credentials) (kernel.Identity, error) {
+	if c.Password != "secret" {
+		return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", c.User, "refused")
 	}
-	return kernel.Identity{User: user, Tenant: kernel.DefaultTenant}, nil
+	return kernel.Identity{User: c.User, Tenant: kernel.DefaultTenant}, nil
 }
 
 func (n *fakeNode) Identify(context.Context, auth.Credentials) (kernel.Identity, error) {

@@ -25,7 +25,7 @@ import (
 // node is the part of broker.Broker that the server uses.
 type node interface {
 	AwaitLogins(ctx context.Context) error
-	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
+	IdentifyIfReady(ctx context.Context, c auth.Credentials) (kernel.Identity, error)
 	Identify(ctx context.Context, c auth.Credentials) (kernel.Identity, error)
 	BeginScram(mechanism, tenant string, remote net.Addr) (*users.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)

@@ -2,19 +2,23 @@ package config
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"os"
+	"strings"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users/httpauth"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // AuthHTTP configures a web service that authenticates and authorizes clients, with the protocol of
-// RabbitMQ's HTTP backend.
+// RabbitMQ's HTTP backend or of EMQX 5.
 type AuthHTTP struct {
+	Format       string `key:"format" default:"rabbitmq" choice:"rabbitmq|emqx" about:"broker for which the service was written; emqx serves only MQTT"`
 	UserPath     string `key:"user_path" about:"''URL'' that checks a user name and password; enables the HTTP backend for all names that are not local users"`
 	VHostPath    string `key:"vhost_path" about:"''URL'' that decides whether a user of the HTTP backend may enter a tenant"`
 	ResourcePath string `key:"resource_path" about:"''URL'' that decides the permissions on exchanges, queues, topics and groups"`
@@ -23,8 +27,13 @@ type AuthHTTP struct {
 	CAFile       string `key:"ca_file" about:"PEM ''file'' with the CA certificates that verify the HTTP backend; empty uses the system's"`
 
 	Name    string   `key:"name" default:"http" about:"''name'' of the HTTP backend in identities, which are ext:name:user"`
-	Tenants []string `key:"tenants" about:"''tenants'' in which the HTTP backend may grant permissions; * matches any text"`
+	Tenants []string `key:"tenants" about:"''tenants'' in which the HTTP backend may grant permissions; * matches any text. The emqx format has one, by default /"`
 	Tags    []string `key:"tags" about:"user ''tags'' that the HTTP backend may grant; * matches any text"`
+
+	Roles     []string   `key:"roles" about:"''roles'' whose MQTT rules apply to all clients of the emqx format"`
+	Headers   JSONObject `key:"headers" secret:"yes" about:"JSON ''object'' with fixed request headers of the emqx format"`
+	UserBody  JSONObject `key:"user_body" secret:"yes" about:"JSON ''object'' that the emqx format sends to user_path; empty sends clientid, username and password"`
+	TopicBody JSONObject `key:"topic_body" secret:"yes" about:"JSON ''object'' that the emqx format sends to topic_path; empty sends clientid, username, topic and action"`
 
 	Timeout      time.Duration `key:"timeout" default:"5s" min:"100ms" max:"1m" about:"timeout of a request to the HTTP backend, after which the login or operation is refused"`
 	CacheTTL     time.Duration `key:"cache_ttl" default:"1m" min:"1s" max:"24h" about:"how long an answer of the HTTP backend is used"`
@@ -59,6 +68,38 @@ func (a *AuthHTTP) Load() (httpauth.Config, error) {
 	return cfg, nil
 }
 
+// IsEMQX reports whether the service was written for EMQX.
+func (a *AuthHTTP) IsEMQX() bool { return a.Format == "emqx" }
+
+// EMQX returns the configuration of the emqx format, from settings that have been checked.
+func (a *AuthHTTP) EMQX() httpauth.EMQXConfig { return a.parseEMQX(func(string, error) {}) }
+
+// parseEMQX calls invalid for each setting that it cannot parse.
+func (a *AuthHTTP) parseEMQX(invalid func(key string, err error)) httpauth.EMQXConfig {
+	cfg := httpauth.EMQXConfig{Tenant: kernel.DefaultTenant, Roles: a.Roles}
+	if len(a.Tenants) > 0 {
+		cfg.Tenant = a.Tenants[0]
+	}
+	if len(a.Tenants) > 1 || strings.Contains(cfg.Tenant, "*") {
+		invalid("tenants", errors.New("must name one tenant in the emqx format"))
+	}
+	if strings.Contains(strings.Join(a.Roles, ""), "*") {
+		invalid("roles", errors.New("must list the roles by name"))
+	}
+
+	var err error
+	if cfg.Header, err = httpauth.ParseHeader(string(a.Headers)); err != nil {
+		invalid("headers", err)
+	}
+	if cfg.UserBody, err = httpauth.ParseUserBody(string(a.UserBody)); err != nil {
+		invalid("user_body", err)
+	}
+	if cfg.TopicBody, err = httpauth.ParseTopicBody(string(a.TopicBody)); err != nil {
+		invalid("topic_body", err)
+	}
+	return cfg
+}
+
 func (c *Config) checkAuthHTTP(p *problems) {
 	a := &c.AuthHTTP
 	if a.UserPath+a.VHostPath+a.ResourcePath+a.TopicPath == "" {
@@ -73,8 +114,13 @@ func (c *Config) checkAuthHTTP(p *problems) {
 	} {
 		u, err := url.Parse(s[1])
 		switch {
+		case a.IsEMQX() && s[0] != "user_path" && s[1] == "":
+		case a.IsEMQX() && (s[0] == "vhost_path" || s[0] == "resource_path"):
+			p.add("auth_http."+s[0], "must be empty in the emqx format")
+		case strings.Contains(s[1], "${"):
+			p.add("auth_http."+s[0], "cannot fill a placeholder in a URL; with http_method get, the body is sent as the query")
 		case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"):
-			p.add("auth_http."+s[0], "must be an http or https URL; the HTTP backend needs all four paths")
+			p.add("auth_http."+s[0], "must be an http or https URL; the rabbitmq format needs all four paths")
 		case u.User != nil:
 			p.add("auth_http."+s[0], "must not contain credentials")
 		case s[0] == "user_path" && u.Scheme == "http" && !isLocalHost(u.Hostname()):
@@ -87,6 +133,14 @@ func (c *Config) checkAuthHTTP(p *problems) {
 	}
 	if _, err := a.Load(); err != nil {
 		p.add("auth_http.ca_file", "%v", err)
+	}
+
+	if a.IsEMQX() {
+		a.parseEMQX(func(key string, err error) { p.add("auth_http."+key, "%v", err) })
+		if a.TopicPath == "" && len(a.Roles) == 0 {
+			p.add("auth_http.topic_path", "the emqx format needs this URL or auth_http.roles, to decide about topics")
+		}
+		return
 	}
 
 	checkTags(p, "auth_http", a.Tenants, a.Tags)

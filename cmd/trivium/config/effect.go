@@ -139,7 +139,7 @@ func (c *Config) certificateConditions() []condition {
 
 func (c *Config) loginConditions() []condition {
 	const (
-		ofBackend = "http_method ca_file name tenants tags timeout cache_ttl cache_entries"
+		ofBackend = "format roles headers user_body topic_body http_method ca_file name tenants tags timeout cache_ttl cache_entries"
 		ofConsole = "client_secret client_secret_file login_label login_scopes login_parameters"
 		ofIssuer  = "name audience ca_file tenants roles tags username_claim tenant_claim role_claims scope_claims scope_prefix keys_refresh"
 	)
@@ -147,6 +147,9 @@ func (c *Config) loginConditions() []condition {
 	backendUsesTLS := strings.Contains(strings.ToLower(a.UserPath+a.VHostPath+a.ResourcePath+a.TopicPath), "https:")
 	list := []condition{
 		{"auth_http", ofBackend, a.UserPath != "", "without auth_http.user_path"},
+		{"auth_http", "roles headers user_body topic_body", a.IsEMQX(), "unless auth_http.format is emqx"},
+		{"auth_http", "topic_body", a.TopicPath != "", "without auth_http.topic_path"},
+		{"auth_http", "tags", !a.IsEMQX(), "in the emqx format, which grants only MQTT topics"},
 		{"auth_http", "ca_file", backendUsesTLS, "because no URL of the HTTP backend begins with https"},
 	}
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -228,7 +229,12 @@ func (l *Loaded) fileSetting(section string, key entry, p *problems) {
 		p.at(key.where, "", "unknown key %s", name)
 		return
 	}
-	text, err := scalar(key.value)
+
+	read := scalar
+	if s.field.Type() == reflect.TypeFor[JSONObject]() && key.value.Kind == yaml.MappingNode {
+		read = mappingAsJSON
+	}
+	text, err := read(key.value)
 	if err == nil {
 		err = s.set(text, FromFile, key.where)
 	}
@@ -270,6 +276,15 @@ func pairs(path, name string, n *yaml.Node, p *problems) func(func(entry) bool) 
 			}
 		}
 	}
+}
+
+func mappingAsJSON(n *yaml.Node) (string, error) {
+	var fields map[string]any
+	if err := n.Decode(&fields); err != nil {
+		return "", err
+	}
+	text, err := json.Marshal(fields)
+	return string(text), err
 }
 
 // scalar returns a YAML value as text. List elements are joined with commas.

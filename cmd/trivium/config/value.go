@@ -71,6 +71,9 @@ func (n Networks) MarshalText() ([]byte, error) {
 	return []byte(strings.Join(texts, ",")), nil
 }
 
+// JSONObject is the text of a JSON object, which the configuration file may also give as a mapping.
+type JSONObject string
+
 // Bytes is a size in bytes. Its text form takes the units of Kubernetes and RabbitMQ:
 // Gi and GiB are powers of 1024, G and GB powers of 1000, and likewise for K, M and T.
 type Bytes int64
@@ -149,6 +152,8 @@ func parse(f reflect.Value, text string) error {
 		*v = d
 	case *string:
 		*v = text
+	case *JSONObject:
+		*v = JSONObject(text)
 	case *[]string:
 		*v = split(text)
 	case *bool:

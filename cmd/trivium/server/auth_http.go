@@ -23,13 +23,20 @@ func (p *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
 
 	cfg.Log = p.log
 	// The backend must outlive p.ctx. Clients keep working while the node drains, and would otherwise be refused.
-	backend, err := httpauth.New(context.WithoutCancel(p.ctx), cfg)
+	ctx := context.WithoutCancel(p.ctx)
+
+	link := auth.Link{Name: settings.Name}
+	if settings.IsEMQX() {
+		format := settings.EMQX()
+		link.Allow = auth.Allowed{Tenants: []string{format.Tenant}, Roles: format.Roles}
+		link.WholeNames = true
+		link.Authenticator, err = httpauth.NewEMQX(ctx, cfg, format)
+	} else {
+		link.Allow = auth.Allowed{Tenants: settings.Tenants, Tags: settings.Tags}
+		link.Authenticator, err = httpauth.NewRabbitMQ(ctx, cfg)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("auth_http: %w", err)
 	}
-	return append(chain, auth.Link{
-		Name:          settings.Name,
-		Authenticator: backend,
-		Allow:         auth.Allowed{Tenants: settings.Tenants, Tags: settings.Tags},
-	}), nil
+	return append(chain, link), nil
 }

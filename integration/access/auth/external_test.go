@@ -350,7 +350,7 @@ func TestHangingBackendDelaysNoOtherClient(t *testing.T) {
 
 // withHTTPBackend configures the service at a URL as an authenticator without a timeout.
 func withHTTPBackend(t *testing.T, base string) func(*broker.Config) {
-	backend, err := httpauth.New(t.Context(), httpauth.Config{
+	backend, err := httpauth.NewRabbitMQ(t.Context(), httpauth.Config{
 		UserURL:      base + "/user",
 		VHostURL:     base + "/vhost",
 		ResourceURL:  base + "/resource",

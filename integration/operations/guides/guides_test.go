@@ -98,6 +98,14 @@ func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 	}
 }
 
+func TestEMQXGuideKeepsDevicesApart(t *testing.T) {
+	slow.Skip(t)
+	harness.NeedProgram(t, "bash", harness.Python, "mosquitto_pub", "mosquitto_sub")
+	page := read(t, "../../../docs/guides/migrate-from-emqx.md")
+
+	startNode(t).follow(t, page)
+}
+
 // Each section of the guide runs on a new node, after the commands of the introduction.
 func TestExampleOfEachLanguage(t *testing.T) {
 	slow.Skip(t)

@@ -23,6 +23,7 @@ type RabbitMQConfig struct {
 	MQTT       bool     // enable the MQTT plugin
 	Management bool     // enable the HTTP API
 	Statistics bool     // let the HTTP API have statistics, without which RabbitMQ 3 reports no effective policies
+	Plugins    []string // further plugins to enable
 	Settings   []string // further lines of rabbitmq.conf
 }
 
@@ -108,7 +109,7 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 		"log.console.level = warning",
 	}
 	settings = append(settings, c.config.Settings...)
-	var plugins []string
+	plugins := slices.Clone(c.config.Plugins)
 	if c.config.MQTT {
 		n.MQTT, _ = c.listener(n.id)
 		listeners = append(listeners, n.MQTT)

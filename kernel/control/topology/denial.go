@@ -35,13 +35,16 @@ func IsDeniedByRule(err error) bool {
 }
 
 // Enforce returns nil if a decision about the user allows. Otherwise it logs and counts the denial with its
-// rule, and returns CodeAccessRefused. The error may keep the strings of the decision.
+// rule, and returns CodeAccessRefused, or only returns access.ErrUnanswered. The error may keep the strings of the decision.
 func (c *Client) Enforce(d access.Decision) error { return c.denied(c.refusal(d)) }
 
 // refusal returns the denial of a decision, or nil if it allows.
 func (c *Client) refusal(d access.Decision) error {
 	if d.Allowed {
 		return nil
+	}
+	if d.Rule.Source == access.Unanswered {
+		return access.ErrUnanswered
 	}
 	return &denial{error: c.refusalError(d), permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}
 }
@@ -65,6 +68,8 @@ func (c *Client) refusalError(d access.Decision) *kernel.Error {
 	switch rule := d.Rule; {
 	case rule.Source == access.Reserved:
 		reason = rule.String()
+	case rule.Source == access.Backend:
+		reason = "the authentication service has denied it"
 	case rule.AnyUser || rule.Source == access.ACL: // a client is not told the rules of others
 		reason = "a rule denies it"
 	case rule.Denies() && !rule.MQTT.Others:
@@ -129,7 +134,7 @@ func (s *Service) ReportDenial(d users.Denial) {
 
 // AllowEnter calls MayEnter for a client that connects, and logs and counts a denial.
 func (s *Service) AllowEnter(id kernel.Identity, info *kernel.ConnectionInfo) error {
-	err := s.MayEnter(id)
+	err := s.mayEnter(id, info.ClientID)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		s.reportDenial(id, info, &denial{error: err, permission: "any"})
 	}

@@ -32,11 +32,13 @@ func (s *Service) HasTenant(name string) bool {
 
 // MayEnter returns CodeAccessRefused unless the identity has access to its tenant, and
 // CodeNotFound if there is no such tenant. It may wait for an access.Authorizer.
-func (s *Service) MayEnter(id kernel.Identity) error {
+func (s *Service) MayEnter(id kernel.Identity) error { return s.mayEnter(id, "") }
+
+func (s *Service) mayEnter(id kernel.Identity, clientID string) error {
 	if !s.HasTenant(id.Tenant) {
 		return NoTenant(id.Tenant)
 	}
-	if !s.view.Directory().MayEnter(id) {
+	if !s.view.Directory().MayEnter(id, clientID) {
 		return noAccess(id)
 	}
 	return nil

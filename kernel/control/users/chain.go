@@ -79,10 +79,7 @@ func (m *Manager) Identify(ctx context.Context, c auth.Credentials) (kernel.Iden
 	}
 
 	if c.Tenant == "" && strings.Contains(c.User, ":") {
-		// A certificate's name selects a tenant only for a local user.
-		if l, _ := m.claim(&c); len(c.Chains) == 0 || l == nil {
-			c.Tenant, c.User = m.splitLogin("", c.User)
-		}
+		m.selectTenant(&c)
 	}
 
 	a, tenant, err := m.identify(ctx, &c)
@@ -90,6 +87,19 @@ func (m *Manager) Identify(ctx context.Context, c auth.Credentials) (kernel.Iden
 		return kernel.Identity{}, err
 	}
 	return a.Identity(cmp.Or(c.Tenant, tenant, kernel.DefaultTenant)), nil
+}
+
+// selectTenant splits a user name of the form "tenant:user", unless an authenticator takes the whole name. A
+// certificate's name selects a tenant only for a local user.
+func (m *Manager) selectTenant(c *auth.Credentials) {
+	tenant, user := m.splitLogin("", c.User)
+	_, isLocal := m.Directory().User(user)
+
+	l, _ := m.claim(c)
+	takesWholeName := l != nil && (len(c.Chains) > 0 || (l.WholeNames && !isLocal))
+	if !takesWholeName {
+		c.Tenant, c.User = tenant, user
+	}
 }
 
 // Login is Identify without a tenant, for the management API. It also works without a lease, so
@@ -270,12 +280,25 @@ var providerTask = background.Task{
 	Advice: "Check that the identity provider or authentication service runs, and that the node can reach it.",
 }
 
+// restrictionTask only expires, because the login of another client says nothing about the refused one.
+var restrictionTask = background.Task{
+	Name:   "authenticator",
+	Title:  "Logins with a restriction are refused",
+	Expiry: kernel.SymptomTime,
+	Advice: "Let auth_http.topic_path or the rules of auth_http.roles restrict these clients, and remove the field from the answer.",
+}
+
 // reportAnswer records whether the provider of a link has answered a login, given the login's error.
 func (m *Manager) reportAnswer(l *link, err error) {
+	reporter := m.cfg.Tasks.Reporter(context.Background(), background.Object{Type: "authenticator", Name: l.Name})
+	if errors.Is(err, auth.ErrUnenforced) {
+		reporter.Report(restrictionTask, err)
+	}
+
 	if kernel.CodeOf(err) != kernel.CodeUnavailable {
 		err = nil
 	}
-	m.cfg.Tasks.Reporter(context.Background(), background.Object{Type: "authenticator", Name: l.Name}).Report(providerTask, err)
+	reporter.Report(providerTask, err)
 }
 
 func addressOf(remote net.Addr) netip.Addr {

@@ -11,11 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// Authenticate is Identify for a user name and password.
-func (m *Manager) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
-	return m.Identify(ctx, auth.Credentials{Tenant: tenant, User: user, Password: password, Remote: remote})
-}
-
 // leaseTimeout is how long a client's login waits for the node's lease.
 const leaseTimeout = 10 * time.Second
 

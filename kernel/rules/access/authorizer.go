@@ -17,17 +17,26 @@ type Authorizer interface {
 	Decide(q Question, shared bool) (allowed bool, err error)
 }
 
-// Question asks an Authorizer for a permission. It is comparable.
+// A TopicAuthorizer is an Authorizer that grants only MQTT topics. It is asked about ResourceMQTT, where another
+// Authorizer is asked about kernel.ExchangeTopic and a key. The roles of its identities allow only by their MQTT rules.
+type TopicAuthorizer interface {
+	Authorizer
+	// GrantsOnlyTopics marks the type.
+	GrantsOnlyTopics()
+}
+
+// Question asks an Authorizer for a permission.
 type Question struct {
-	User     string // kernel.Identity.Name
-	Tags     string // separated by spaces
-	Tenant   string
-	ClientID string
-	Resource Resource
-	Address  netip.Addr // for ResourceTenant
-	Action   kernel.Action
-	Name     string // of the exchange or queue
-	Key      string // for ResourceTopic
+	User       string // kernel.Identity.Name
+	Tags       string // separated by spaces
+	Tenant     string
+	ClientID   string
+	Resource   Resource
+	Address    netip.Addr // of the client, if known
+	Action     kernel.Action
+	Name       string // of the exchange, queue or MQTT topic
+	Key        string // for ResourceTopic
+	Credential any    // kernel.Grant.Credential
 }
 
 // Resource is the kind of object that a Question is about.
@@ -42,6 +51,9 @@ const (
 	ResourceTopic    Resource = "topic" // a routing key at an exchange
 )
 
+// ResourceMQTT is an MQTT topic name or filter. Only a TopicAuthorizer is asked about it.
+const ResourceMQTT Resource = "mqtt"
+
 // delegatedLife is how long results that depend on an Authorizer's answers may be cached.
 const delegatedLife = time.Second
 
@@ -53,12 +65,30 @@ type delegation struct {
 	owner  *Rights // records the unanswered questions
 }
 
+// asksAboutTopics reports whether a TopicAuthorizer decides about the MQTT topics that no rule names.
+func (r *Rights) asksAboutTopics() bool { return r.Delegated() && r.onlyTopics }
+
+// askAboutTopic asks the TopicAuthorizer about an MQTT topic name or filter.
+func (r *Rights) askAboutTopic(act kernel.Action, name string) Decision {
+	n := Need{Permission: act.String(), Kind: KindMQTT, Name: name}
+	switch {
+	case r.ask(Question{Resource: ResourceMQTT, Action: act, Name: name}):
+		return n.decide(Rule{Source: Backend})
+	case r.Err() != nil:
+		return n.refuse(Unanswered)
+	}
+	return n.refuse(Backend)
+}
+
 // ask adds the identity of r to a question, and passes the question to the Authorizer.
 func (r *Rights) ask(q Question) bool {
 	q.User = r.id.Name()
 	q.Tags = strings.Join(r.id.Grant.Tags, " ")
 	q.Tenant = r.id.Tenant
 	q.ClientID = r.client
+	q.Address = r.id.Grant.Address
+	q.Credential = r.id.Grant.Credential
+
 	allowed, err := r.delegation.to.Decide(q, r.delegation.shared)
 	if err != nil {
 		r.delegation.owner.unanswered.Store(true)
@@ -66,14 +96,15 @@ func (r *Rights) ask(q Question) bool {
 	return allowed
 }
 
-var errUnanswered = kernel.NewError(kernel.CodeUnavailable,
+// ErrUnanswered is the error of a request about which an Authorizer has given no answer.
+var ErrUnanswered = kernel.NewError(kernel.CodeUnavailable,
 	"cannot check a permission: the authentication service is unavailable")
 
 // Err returns CodeUnavailable if r, or Rights that Other has returned, refused something only because an
 // Authorizer gave no answer. A caller that normally skips refused objects must then fail or retry instead.
 func (r *Rights) Err() error {
 	if r != nil && r.unanswered.Load() {
-		return errUnanswered
+		return ErrUnanswered
 	}
 	return nil
 }
@@ -103,6 +134,7 @@ func (r *Rights) WillSubject(topic string) string {
 			Write: "^(" + write +
 				")$",
 		}},
+		Roles:      id.Grant.Roles,
 		Tenants:    id.Grant.Tenants,
 		Generation: id.Grant.Generation,
 	}

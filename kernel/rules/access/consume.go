@@ -55,6 +55,14 @@ func (c Checker) SharedSubscription(addr kernel.ShareGroupAddress) Decision {
 	return d.and(func() Decision { return c.Rights.UnlessMQTTDenied(kernel.Read, addr.Topic) })
 }
 
+// UnlessSubscriptionDenied refuses a shared subscription only if a rule denies it. It does not block.
+func (r *Rights) UnlessSubscriptionDenied(addr kernel.ShareGroupAddress) Decision {
+	if rule, _ := r.mqttRuleFor(kernel.Read, addr.Topic); rule.Denies() && !addr.IsOwn() {
+		return Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: addr.Topic}.decide(rule)
+	}
+	return r.UnlessGroupDenied(kernel.OpRead, addr)
+}
+
 // UnlessGroupWithheld refuses only if ACLs keep the user from consuming in a share group. A denial does so.
 // The group is also refused if only an ACL on the topic allows reading the topic, and only an MQTT rule
 // allows reading the group. MQTT rules permit any group name, so they would otherwise open the share groups
@@ -65,7 +73,8 @@ func (c Checker) SharedSubscription(addr kernel.ShareGroupAddress) Decision {
 func (c Checker) UnlessGroupWithheld(addr kernel.ShareGroupAddress) Decision {
 	r := c.Rights
 	d := r.UnlessGroupDenied(kernel.OpRead, addr)
-	if !d.Allowed || addr.Kind == kernel.Filter || !r.HasMQTTRules() ||
+	opensAnyGroup := r.HasMQTTRules() || r.asksAboutTopics()
+	if !d.Allowed || addr.Kind == kernel.Filter || !opensAnyGroup ||
 		!r.byKafkaRule(kernel.OpRead, kernel.ResourceTopic, addr.Topic).Allowed {
 		return d
 	}

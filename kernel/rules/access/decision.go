@@ -67,6 +67,7 @@ const (
 	Tag                           // the monitoring or administrator tag
 	Backend                       // an Authorizer
 	ShovelQueue                   // the queue of a shovel is closed
+	Unanswered                    // a TopicAuthorizer has given no answer
 )
 
 // Rule identifies the rule that has made a decision. The values that its fields point to must not be
@@ -103,6 +104,8 @@ func (rule Rule) String() string {
 		return "the queue of a shovel is open only to that shovel, and to administrators whom no denial bars"
 	case Backend:
 		return "the answer of the HTTP backend"
+	case Unanswered:
+		return "the HTTP backend has not answered"
 	case MQTTRule:
 		text = "the rule " + FormatMQTTRule(rule.MQTT)
 	case ACL:

@@ -97,6 +97,8 @@ func (d *Directory) isValid(id kernel.Identity) bool {
 // The result is never nil, so the denials of kernel.AnyUser always apply.
 func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 	r := &Rights{dir: d, id: id, client: clientID}
+	_, r.onlyTopics = d.authorizers[id.Authenticator()].(TopicAuthorizer)
+
 	switch g := id.Grant; {
 	case g == nil:
 		if p, ok := d.src.Permission(id.Tenant, id.User); ok {
@@ -108,6 +110,7 @@ func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 		}
 	case g.Delegated:
 		r.delegation = &delegation{to: d.authorizers[id.Authenticator()], until: time.Now().Add(delegatedLife), owner: r}
+		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 		r.addRuleSet()
 	default:
 		r.addRules(nil, g.Rules)
@@ -154,11 +157,11 @@ func (d *Directory) Revoked(id kernel.Identity) bool {
 	return ok && (!r.Lifted || r.Revision > id.Grant.Generation)
 }
 
-// MayEnter reports whether an identity may connect to its tenant. It may wait for an Authorizer.
-func (d *Directory) MayEnter(id kernel.Identity) bool {
-	r := d.RightsOf(id, "")
+// MayEnter reports whether an identity may connect to its tenant. clientID may be empty. It may wait for an Authorizer.
+func (d *Directory) MayEnter(id kernel.Identity, clientID string) bool {
+	r := d.RightsOf(id, clientID)
 	if r.Delegated() {
-		return r.ask(Question{Resource: ResourceTenant, Address: id.Grant.Address})
+		return r.ask(Question{Resource: ResourceTenant})
 	}
 	return r != nil
 }

@@ -32,7 +32,11 @@ func (r *Rights) MQTT(act kernel.Action, name string) Decision {
 
 // withoutMQTTRules decides about an MQTT topic or filter as if the user had no MQTT rules.
 func (r *Rights) withoutMQTTRules(act kernel.Action, name string) Decision {
-	return r.WholeExchange(act.Operation(), kernel.ExchangeTopic).narrow(func() Decision { return r.nameByPattern(act, name) })
+	whole := r.WholeExchange(act.Operation(), kernel.ExchangeTopic)
+	if r.asksAboutTopics() && whole.Rule.Source != ACL {
+		return r.askAboutTopic(act, name)
+	}
+	return whole.narrow(func() Decision { return r.nameByPattern(act, name) })
 }
 
 // narrow applies a topic permission to d, the decision about an exchange. A topic permission is part of a
@@ -247,7 +251,7 @@ func (c Checker) PrivateSubscription(kind kernel.TopicKind, filter string) Decis
 			return d.Need.decide(rule)
 		}
 	}
-	if other := r.withoutMQTTRules(kernel.Read, filter); other.Allowed {
+	if other := r.withoutMQTTRules(kernel.Read, filter); other.Allowed || other.Rule.Source == Unanswered {
 		return other
 	}
 	return d

@@ -59,17 +59,20 @@ func (r *Rights) WholeExchange(op kernel.Operation, name string) Decision {
 }
 
 // queue decides an operation on a queue, or on a share address under its name as a queue. An MQTT rule that
-// allows reading a filter implies reading every share address of that filter.
+// allows reading a filter implies reading every share address of that filter, and so does a TopicAuthorizer.
 func (r *Rights) queue(op kernel.Operation, name string) Decision {
 	d := r.namedQueue(op, name)
 	impliable := op == kernel.OpRead || op.Describes()
-	if d.Allowed || d.Rule.Denies() || !impliable || !r.HasMQTTRules() || !kernel.IsShare(name) {
+	if d.Allowed || d.Rule.Denies() || !impliable || !kernel.IsShare(name) {
 		return d
 	}
 
 	if addr, create, err := kernel.ParseShare("", name); err == nil && create {
 		if rule, found := r.mqttRuleFor(kernel.Read, addr.Topic); found {
 			return d.Need.decide(rule)
+		}
+		if r.asksAboutTopics() {
+			return r.askAboutTopic(kernel.Read, addr.Topic)
 		}
 	}
 	return d

@@ -51,9 +51,17 @@ func (r *Rights) keyByPattern(act kernel.Action, exchange, key string) Decision 
 }
 
 // nameByPattern decides whether the topic permission at kernel.ExchangeTopic allows an MQTT topic name or
-// filter. Only "/" separates levels, so `^dev\.d1\.` does not cover "dev/d1.x/cmd".
+// filter. Only "/" separates levels, so `^dev\.d1\.` does not cover "dev/d1.x/cmd". An Authorizer is asked about the
+// key that RabbitMQ would send, in which dots separate levels too.
 func (r *Rights) nameByPattern(act kernel.Action, name string) Decision {
 	n := Need{Permission: act.String(), Kind: KindKey, Name: name, Exchange: kernel.ExchangeTopic}
+	switch {
+	case r.asksAboutTopics():
+		return r.askAboutTopic(act, name)
+	case r.Delegated():
+		return r.byTopicPermission(n, act, strings.ReplaceAll(kernel.KeyOfName(name), "+", "*"), nil)
+	}
+
 	d := r.byTopicPermission(n, act, levelKey.Replace(name), quoteLevel)
 
 	// A publish also reaches AMQP bindings, under a routing key that may differ.

@@ -20,6 +20,7 @@ type Rights struct {
 	delegation *delegation // replaces patterns if set
 	all        bool        // allow everything
 	mqttClient bool        // client is the ID of an MQTT client
+	onlyTopics bool        // the identity is one of a TopicAuthorizer
 	unanswered atomic.Bool // see Err
 	aborted    atomic.Bool // a pattern took too long
 }
@@ -42,9 +43,14 @@ func (r *Rights) addRules(role *kernel.Role, rules []kernel.Rule) {
 			continue
 		}
 
-		r.addACLs(aclSource{acls: p.ACLs, role: role})
+		onlyTopics := r.onlyTopics && role != nil
+		r.addACLs(aclSource{acls: p.ACLs, role: role, onlyDenials: onlyTopics})
 		r.addMQTT(mqttRules{list: p.MQTT, role: role})
-		if !onlyDenies(p) {
+		switch {
+		case onlyDenies(p):
+		case onlyTopics:
+			r.addEmptyPatterns()
+		default:
 			r.addPatterns(patternRule{texts: [...]string{p.Configure, p.Write, p.Read}, topics: p.Topics, role: role}, r.matcher)
 		}
 	}
@@ -77,8 +83,13 @@ func (r *Rights) addRuleSet() {
 	r.addMQTT(mqttRules{list: set.MQTT})
 	r.addACLs(aclSource{acls: set.ACLs})
 	if set.Allows() && len(r.patterns) == 0 {
-		r.addPatterns(patternRule{}, func(string) matcher { return matcher{empty: true} })
+		r.addEmptyPatterns()
 	}
+}
+
+// addEmptyPatterns gives access to the tenant, and nothing else.
+func (r *Rights) addEmptyPatterns() {
+	r.addPatterns(patternRule{}, func(string) matcher { return matcher{empty: true} })
 }
 
 // hasAccess reports whether anything lets the identity enter the tenant.

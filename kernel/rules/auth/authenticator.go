@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
+	"errors"
 	"net"
 	"net/netip"
 	"regexp"
@@ -27,6 +28,10 @@ type Credentials struct {
 	// authenticator claims them, User names a local user.
 	Chains [][]*x509.Certificate
 	Remote net.Addr
+	// HasSession is set for the password of an MQTT client, and ClientID then names its session. ClientID is empty
+	// if it will be derived from the user name.
+	HasSession bool
+	ClientID   string
 }
 
 // Bearer returns the text that may be a token: Token, or else Password.
@@ -43,12 +48,18 @@ type Authenticator interface {
 	Authenticate(ctx context.Context, c *Credentials) (*Claims, error)
 }
 
+// ErrUnenforced is wrapped by the refusal of a client that its provider has accepted, but only with a restriction that
+// the broker cannot apply.
+var ErrUnenforced = errors.New("the answer has a restriction that the broker does not enforce")
+
 // Claims are what an Authenticator has verified.
 type Claims struct {
 	Name        string
 	Tenant      string // for a client that names none; empty means kernel.DefaultTenant
 	Roles, Tags []string
 	Rules       []kernel.Rule
+	// OnlyRoles means that the authenticator is not asked about permissions, although it is an access.Authorizer.
+	OnlyRoles bool
 	// Issued, unless zero, must be later than the identity's last revocation.
 	Issued time.Time
 	// Expires and Credential are copied to the kernel.Grant.
@@ -64,6 +75,8 @@ type Link struct {
 	// Signed means that credentials carry a signature, so failed logins need not delay valid ones.
 	// Claim recognizes them by their form alone, and the user name beside them is ignored.
 	Signed bool
+	// WholeNames means that a colon in a user name selects no tenant, so that the name can be a MAC address.
+	WholeNames bool
 }
 
 // A RoleSource is an Authenticator whose configuration decides about the roles of its identities.
@@ -98,7 +111,7 @@ func (l *Link) Grant(c *Claims, from netip.Addr) *kernel.Grant {
 		Rules:      c.Rules,
 		Tenants:    l.Allow.Tenants,
 		RoleTags:   l.Allow.Tags,
-		Delegated:  delegated,
+		Delegated:  delegated && !c.OnlyRoles,
 		Expires:    c.Expires,
 		Address:    from,
 		Credential: c.Credential,

@@ -1,5 +1,5 @@
-// Package httpauth authenticates and authorizes clients with a web service that implements the
-// protocol of RabbitMQ's rabbitmq_auth_backend_http plugin. It fails closed.
+// Package httpauth authenticates and authorizes clients with a web service that was written for RabbitMQ or
+// for EMQX 5. It fails closed.
 package httpauth
 
 import (
@@ -33,23 +33,25 @@ const (
 	// that are connected still get their permissions while others try passwords.
 	maxRequests = 128
 	maxLogins   = 96
-	// maxAnswer is the longest response body in bytes.
-	maxAnswer = 1024
+	// maxBody is how many bytes of a response are read. Neither format allows anything by a body that is cut off.
+	maxBody = 64 << 10
 	// A shared caller is one that works for many clients, and so must not block for long. It waits at most sharedWait
 	// for an answer. After such a timeout, no shared caller waits at all for the next sharedRest.
 	sharedWait = time.Second
 	sharedRest = 10 * time.Second
 	// maxBackground limits the requests for such callers.
 	maxBackground = 32
-	// failureRest is how long everything is denied to a user after a failed request. Otherwise a failed check could be
+	// failureRest is how long everything is denied to a client after a failed request. Otherwise a failed check could be
 	// followed by a related check that the cache allows. That mix would look like a deliberate restriction and could
 	// narrow a stored subscription.
 	failureRest = time.Second
 )
 
-// Config configures a Backend.
+const formType = "application/x-www-form-urlencoded"
+
+// Config has the settings of both formats.
 type Config struct {
-	// The URLs of the four kinds of requests.
+	// The URLs of the four kinds of requests. EMQX has only UserURL and, optionally, TopicURL.
 	UserURL, VHostURL, ResourceURL, TopicURL string
 
 	UseGet       bool           // send the parameters in the URL instead of a form
@@ -60,16 +62,18 @@ type Config struct {
 	Log          zerolog.Logger
 }
 
-// Backend implements auth.Authenticator and access.Authorizer. It is safe for concurrent use.
-type Backend struct {
+// service sends the requests of one format, and caches their answers. It is safe for concurrent use.
+type service struct {
 	ctx    context.Context
 	cfg    Config
 	client *http.Client
 	log    zerolog.Logger // sampled
+	header http.Header
+	parse  parser
 
 	salt       string     // random, so that the cache reveals no password
 	answers    *lru.Cache // by digest; expired ones stay until they are evicted
-	failures   *lru.Cache // the time of a user's last failed request
+	failures   *lru.Cache // by user and client ID, the time of the last failed request
 	calls      singleflight.Group
 	background chan struct{} // slots
 	restUntil  atomic.Int64  // Unix nanoseconds; see sharedRest
@@ -83,13 +87,18 @@ type Backend struct {
 type digest [sha256.Size]byte
 
 type answer struct {
-	allowed bool
-	tags    string // the text after "allow"
-	expires time.Time
+	allowed   bool
+	tags      string // the text after "allow"
+	superuser bool
+	loginEnds time.Time // zero for never
+	expires   time.Time // in the cache
 }
 
-// New returns a backend that makes requests until ctx ends.
-func New(ctx context.Context, cfg Config) (*Backend, error) {
+// A parser reads a response. The text of its error follows the words "responded with".
+type parser func(status int, body []byte) (answer, error)
+
+// newService returns a service that makes requests until ctx ends.
+func newService(ctx context.Context, cfg Config, header http.Header, parse parser) (*service, error) {
 	answers, err := lru.New(cfg.CacheEntries)
 	if err != nil {
 		return nil, fmt.Errorf("create the cache: %w", err)
@@ -103,7 +112,9 @@ func New(ctx context.Context, cfg Config) (*Backend, error) {
 		MaxResponseHeaderBytes: 64 << 10,
 	}
 	context.AfterFunc(ctx, transport.CloseIdleConnections)
-	b := &Backend{
+	s := &service{
+		header:   header,
+		parse:    parse,
 		logins:   auth.NewTurns[netip.Addr](maxLogins),
 		requests: auth.NewTurns[string](maxRequests),
 		ctx:      ctx,
@@ -121,35 +132,37 @@ func New(ctx context.Context, cfg Config) (*Backend, error) {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
-	b.answered.Store(new(time.Now()))
-	return b, nil
+	s.answered.Store(new(time.Now()))
+	return s, nil
 }
 
-// Claim implements auth.Authenticator. It claims every user name with a password.
-func (b *Backend) Claim(c *auth.Credentials) (name string, ok bool) {
-	return c.User, c.Password != "" && c.Token == "" && len(c.Chains) == 0 && kernel.CheckName("user", c.User) == nil
+// hasPassword reports whether the credentials are a user name with a password.
+func hasPassword(c *auth.Credentials) bool {
+	return c.Password != "" && c.Token == "" && len(c.Chains) == 0 && kernel.CheckName("user", c.User) == nil
 }
 
-// Authenticate implements auth.Authenticator.
-func (b *Backend) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.Claims, error) {
+// login sends body to Config.UserURL, unless the answer is cached. It returns an error unless the answer allows.
+func (s *service) login(ctx context.Context, c *auth.Credentials, body string) (answer, error) {
 	if err := auth.ValidatePassword(c.Password); err != nil {
-		return nil, err
+		return answer{}, err
 	}
 
-	r := b.newRequest(b.cfg.UserURL, url.Values{"username": {c.User}, "password": {c.Password}})
-	a, _ := b.cached(r)
-	if !a.allowed || time.Now().After(a.expires) {
-		var err error
-		if a, err = b.sendLogin(ctx, r, auth.ClientAddr(c.Remote)); err != nil {
-			return nil, loginFailure(err)
-		}
-		if !a.allowed { // not cached, so that guesses evict nothing
-			return nil, errors.New("the authentication service denied the login")
-		}
-		b.answers.Add(r.digest, a)
+	r := s.newRequest(c.User, s.cfg.UserURL, body)
+	if a, _ := s.cached(r); a.allowed && time.Now().Before(a.expires) {
+		return a, nil
 	}
 
-	return &auth.Claims{Name: c.User, Tags: strings.Fields(a.tags)}, nil
+	a, err := s.sendLogin(ctx, r, auth.ClientAddr(c.Remote))
+	switch {
+	case errors.Is(err, auth.ErrUnenforced):
+		return answer{}, err
+	case err != nil:
+		return answer{}, loginFailure(err)
+	case !a.allowed: // not cached, so that guesses evict nothing
+		return answer{}, errors.New("the authentication service denied the login")
+	}
+	s.answers.Add(r.digest, a)
+	return a, nil
 }
 
 // loginFailure returns the error of a login about which the service has not decided.
@@ -162,32 +175,32 @@ func loginFailure(cause error) error {
 
 var errNoAnswer = errors.New("the authentication service has not answered")
 
-// Decide implements access.Authorizer. A shared caller gets the last answer, however old, while a new
+// decide answers q with the response to r. A shared caller gets the last answer, however old, while a new
 // one is fetched.
-func (b *Backend) Decide(q access.Question, shared bool) (allowed bool, err error) {
-	failed, ok := b.failures.Peek(q.User)
+func (s *service) decide(q *access.Question, r request, shared bool) (allowed bool, err error) {
+	client := [...]string{q.User, q.ClientID} // a fleet may share one user name
+	failed, ok := s.failures.Peek(client)
 	if ok && !shared && time.Since(failed.(time.Time)) < failureRest {
 		return false, errNoAnswer
 	}
 
-	r := b.requestFor(&q)
-	last, known := b.cached(r)
+	last, known := s.cached(r)
 	switch {
 	case known && time.Now().Before(last.expires):
 		return last.allowed, nil
 	case !shared:
-		allowed, err := b.fetch(r)
+		allowed, err := s.fetch(r)
 		if err != nil {
-			b.failures.Add(q.User, time.Now())
+			s.failures.Add(client, time.Now())
 		}
 		return allowed, err
 	}
 
-	result := b.fetchInBackground(r)
+	result := s.fetchInBackground(r)
 	if known {
 		return last.allowed, nil
 	}
-	if result == nil || time.Now().UnixNano() < b.restUntil.Load() {
+	if result == nil || time.Now().UnixNano() < s.restUntil.Load() {
 		return false, errNoAnswer
 	}
 
@@ -195,7 +208,7 @@ func (b *Backend) Decide(q access.Question, shared bool) (allowed bool, err erro
 	case d := <-result:
 		return d.allowed, d.err
 	case <-time.After(sharedWait):
-		b.restUntil.Store(time.Now().Add(sharedRest).UnixNano())
+		s.restUntil.Store(time.Now().Add(sharedRest).UnixNano())
 		return false, errNoAnswer
 	}
 }
@@ -207,112 +220,82 @@ type decision struct {
 }
 
 // fetchInBackground starts a fetch, or returns nil if too many are running.
-func (b *Backend) fetchInBackground(r request) <-chan decision {
+func (s *service) fetchInBackground(r request) <-chan decision {
 	select {
-	case b.background <- struct{}{}:
+	case s.background <- struct{}{}:
 	default:
 		return nil
 	}
 	result := make(chan decision, 1)
 	go func() {
-		allowed, err := b.fetch(r)
-		<-b.background
+		allowed, err := s.fetch(r)
+		<-s.background
 		result <- decision{allowed, err}
 	}()
 	return result
 }
 
 // fetch asks for a permission and caches the answer. Concurrent equal requests are sent once.
-func (b *Backend) fetch(r request) (allowed bool, err error) {
-	v, err, _ := b.calls.Do(string(r.digest[:]), func() (any, error) {
-		a, err := b.send(b.ctx, r)
+func (s *service) fetch(r request) (allowed bool, err error) {
+	v, err, _ := s.calls.Do(string(r.digest[:]), func() (any, error) {
+		a, err := s.send(s.ctx, r)
 		if err != nil {
-			b.log.Warn().Err(err).Msg("failed to ask the authentication service for a permission; the operation is refused")
+			s.log.Warn().Err(err).Msg("failed to ask the authentication service for a permission; the operation is refused")
 			return false, err
 		}
-		b.answers.Add(r.digest, a)
+		s.answers.Add(r.digest, a)
 		return a.allowed, nil
 	})
 	return v.(bool), err
 }
 
-func (b *Backend) cached(r request) (answer, bool) {
-	v, _ := b.answers.Get(r.digest)
+func (s *service) cached(r request) (answer, bool) {
+	v, _ := s.answers.Get(r.digest)
 	a, ok := v.(answer)
 	return a, ok
 }
 
+// request is one HTTP request to the service.
 type request struct {
-	url, form string
+	url, body string // with Config.UseGet, the body is sent as the query
 	user      string
 	digest    digest
 }
 
-func (b *Backend) newRequest(address string, parameters url.Values) request {
-	form := parameters.Encode()
-	return request{address, form, parameters.Get("username"), sha256.Sum256([]byte(b.salt + address + "\x00" + form))}
-}
-
-// requestFor returns the request for a question, with the parameters that RabbitMQ sends.
-func (b *Backend) requestFor(q *access.Question) request {
-	v := url.Values{"username": {q.User}, "vhost": {q.Tenant}, "tags": {q.Tags}}
-	if q.Resource == access.ResourceTenant {
-		v.Set("ip", "unknown")
-		if q.Address.IsValid() {
-			v.Set("ip", q.Address.String())
-		}
-		return b.newRequest(b.cfg.VHostURL, v)
-	}
-
-	v.Set("resource", string(q.Resource))
-	v.Set("name", q.Name)
-	v.Set("permission", q.Action.String())
-	if q.Resource != access.ResourceTopic {
-		if q.ClientID != "" {
-			v.Set("client_id", q.ClientID)
-		}
-		return b.newRequest(b.cfg.ResourceURL, v)
-	}
-
-	v.Set("routing_key", q.Key)
-	v.Set("variable_map.username", q.User)
-	v.Set("variable_map.vhost", q.Tenant)
-	if q.ClientID != "" {
-		v.Set("variable_map.client_id", q.ClientID)
-	}
-	return b.newRequest(b.cfg.TopicURL, v)
+func (s *service) newRequest(user, address, body string) request {
+	return request{address, body, user, sha256.Sum256([]byte(s.salt + address + "\x00" + body))}
 }
 
 // sendLogin is send for a login, which first waits for the turn of its client's address.
-func (b *Backend) sendLogin(ctx context.Context, r request, from netip.Addr) (answer, error) {
-	if err := awaitTurn(ctx, b, b.logins, from); err != nil {
+func (s *service) sendLogin(ctx context.Context, r request, from netip.Addr) (answer, error) {
+	if err := awaitTurn(ctx, s, s.logins, from); err != nil {
 		return answer{}, err
 	}
-	defer b.logins.Release()
+	defer s.logins.Release()
 
-	a, err := b.send(ctx, r)
+	a, err := s.send(ctx, r)
 	if err == nil && a.allowed {
-		b.logins.Reward(from)
+		s.logins.Reward(from)
 	}
 	return a, err
 }
 
 // awaitTurn waits for a slot as long as the service responds to others. It gives up once it has waited for
 // Config.Timeout without any response, so that requests do not pile up while the service hangs.
-func awaitTurn[Party comparable](ctx context.Context, b *Backend, turns *auth.Turns[Party], party Party) error {
+func awaitTurn[Party comparable](ctx context.Context, s *service, turns *auth.Turns[Party], party Party) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	var watch func()
 	watch = func() {
-		left := b.cfg.Timeout - time.Since(*b.answered.Load())
+		left := s.cfg.Timeout - time.Since(*s.answered.Load())
 		if left <= 0 || ctx.Err() != nil {
 			cancel()
 			return
 		}
 		time.AfterFunc(left, watch)
 	}
-	defer time.AfterFunc(b.cfg.Timeout, watch).Stop()
+	defer time.AfterFunc(s.cfg.Timeout, watch).Stop()
 
 	err := turns.Acquire(ctx, party)
 	if err != nil && !errors.Is(err, auth.ErrAbandoned) {
@@ -322,18 +305,18 @@ func awaitTurn[Party comparable](ctx context.Context, b *Backend, turns *auth.Tu
 }
 
 // send makes a request when its user has a turn. Its errors contain no parameters.
-func (b *Backend) send(ctx context.Context, r request) (answer, error) {
-	if err := awaitTurn(ctx, b, b.requests, r.user); err != nil {
+func (s *service) send(ctx context.Context, r request) (answer, error) {
+	if err := awaitTurn(ctx, s, s.requests, r.user); err != nil {
 		return answer{}, err
 	}
-	defer b.requests.Release()
+	defer s.requests.Release()
 
-	req, err := b.httpRequest(ctx, r)
+	req, err := s.httpRequest(ctx, r)
 	if err != nil {
 		return answer{}, err
 	}
 
-	resp, err := b.client.Do(req)
+	resp, err := s.client.Do(req)
 	// The text of a url.Error has the URL, whose query may hold the password.
 	if withURL, ok := errors.AsType[*url.Error](err); ok {
 		err = withURL.Err
@@ -342,42 +325,40 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 		return answer{}, fmt.Errorf("request to %s: %w", req.URL.Host, err)
 	}
 
-	b.answered.Store(new(time.Now()))
-	// The extra byte shows that an answer is too long. Such an answer allows nothing, because its list of
-	// tags would be cut off.
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	s.answered.Store(new(time.Now()))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if err = cmp.Or(err, resp.Body.Close()); err != nil {
 		return answer{}, fmt.Errorf("response of %s: %w", req.URL.Host, err)
 	}
 
-	verdict, rest, _ := strings.Cut(strings.TrimSpace(string(body)), " ")
-	a := answer{expires: time.Now().Add(b.cfg.CacheTTL)}
-	switch {
-	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated:
-		return answer{}, fmt.Errorf("%s responded with status %d", req.URL.Host, resp.StatusCode)
-	case strings.EqualFold(verdict, "deny"):
-		return a, nil
-	case strings.EqualFold(verdict, "allow") && len(body) <= maxAnswer:
-		a.allowed = true
-		a.tags = strings.Clone(rest)
-		return a, nil
+	a, err := s.parse(resp.StatusCode, body)
+	if err != nil {
+		return answer{}, fmt.Errorf("%s responded with %w", req.URL.Host, err)
 	}
 
-	return answer{}, fmt.Errorf("%s responded with neither allow nor deny", req.URL.Host)
+	a.expires = time.Now().Add(s.cfg.CacheTTL)
+	if !a.loginEnds.IsZero() && a.loginEnds.Before(a.expires) {
+		a.expires = a.loginEnds
+	}
+	return a, nil
 }
 
-func (b *Backend) httpRequest(ctx context.Context, r request) (*http.Request, error) {
-	if b.cfg.UseGet {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.url, nil)
-		if err == nil {
-			req.URL.RawQuery = strings.TrimPrefix(req.URL.RawQuery+"&"+r.form, "&")
-		}
-		return req, err
+func (s *service) httpRequest(ctx context.Context, r request) (*http.Request, error) {
+	method, body := http.MethodPost, r.body
+	if s.cfg.UseGet {
+		method, body = http.MethodGet, ""
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, strings.NewReader(r.form))
-	if err == nil {
-		req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-		req.Header["Idempotency-Key"] = nil // not sent; lets the client retry on a connection that the server has closed
+	req, err := http.NewRequestWithContext(ctx, method, r.url, strings.NewReader(body))
+	if err != nil {
+		return nil, err
 	}
-	return req, err
+
+	req.Header = s.header.Clone()
+	req.Header["Idempotency-Key"] = nil // not sent; lets the client retry on a connection that the server has closed
+	req.Host = cmp.Or(req.Header.Get("Host"), req.Host)
+	if s.cfg.UseGet {
+		req.Header.Del("Content-Type")
+		req.URL.RawQuery = strings.TrimPrefix(req.URL.RawQuery+"&"+r.body, "&")
+	}
+	return req, nil
 }

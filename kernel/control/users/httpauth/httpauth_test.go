@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *Backend {
+func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *RabbitMQ {
 	t.Helper()
 	s := httptest.NewServer(service)
 	t.Cleanup(s.Close)
@@ -34,7 +34,7 @@ func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *B
 	}
 
 	change(&cfg)
-	b, err := New(t.Context(), cfg)
+	b, err := NewRabbitMQ(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,13 +188,13 @@ func TestSharedCallersDoNotWaitForAHangingService(t *testing.T) {
 	}
 }
 
-func allows(b *Backend, q access.Question, shared bool) bool {
+func allows(b *RabbitMQ, q access.Question, shared bool) bool {
 	allowed, _ := b.Decide(q, shared)
 	return allowed
 }
 
 // logInAll starts n logins of different users from one address. They end with the test.
-func logInAll(t *testing.T, b *Backend, from string, n int) {
+func logInAll(t *testing.T, b *RabbitMQ, from string, n int) {
 	for i := range n {
 		go func() {
 			_, _ = b.Authenticate(t.Context(), &auth.Credentials{
@@ -241,7 +241,7 @@ func TestLoginsOfOneAddressLeaveRoomForQuestionsAndOtherAddresses(t *testing.T) 
 
 func TestWaitForATurnEndsOnlyWhenTheServiceStopsResponding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := New(t.Context(), Config{Timeout: 5 * time.Second, CacheEntries: 1})
+		b, err := NewRabbitMQ(t.Context(), Config{Timeout: 5 * time.Second, CacheEntries: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -254,7 +254,7 @@ func TestWaitForATurnEndsOnlyWhenTheServiceStopsResponding(t *testing.T) {
 		}()
 
 		begin := time.Now()
-		err = awaitTurn(t.Context(), b, auth.NewTurns[string](0), "u")
+		err = awaitTurn(t.Context(), b.service, auth.NewTurns[string](0), "u")
 		if took := time.Since(begin); err != errNoAnswer || took != 65*time.Second {
 			t.Errorf("got the error %v after %v, want errNoAnswer 5 s after the last response", err, took)
 		}

@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
@@ -174,6 +176,9 @@ func (s Subscribed) isTransient() bool { return s.Err == nil && s.Consumer == ni
 // nodes, because clients often resume when one has failed.
 func (s *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
 	out, err := s.subscribeAll(ctx, specs)
+	if slices.ContainsFunc(out, func(r Subscribed) bool { return errors.Is(r.Err, access.ErrUnanswered) }) {
+		return nil, access.ErrUnanswered // the client would otherwise stay connected without its subscriptions
+	}
 	if slices.ContainsFunc(out, Subscribed.isTransient) {
 		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
 		defer cancel()
