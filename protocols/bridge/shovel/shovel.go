@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/rs/zerolog"
 	"google.golang.org/protobuf/proto"
@@ -19,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpb"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -441,7 +441,7 @@ func setDestination(m *Message, spec *Spec, from address) error {
 	switch e := &spec.Target; {
 	case e.Protocol == MQTT:
 		m.Key = e.Prefix + cmp.Or(e.Topic, strings.TrimPrefix(from.name, spec.Source.Prefix))
-		if m.Key == "" || len(m.Key) > math.MaxUint16 || strings.ContainsAny(m.Key, "+#\x00") || !utf8.ValidString(m.Key) {
+		if m.Key == "" || kernel.HasWildcard(m.Key) || !mqttstring.Valid([]byte(m.Key)) {
 			return fmt.Errorf("%.100q is not a valid MQTT topic name", m.Key)
 		}
 	case e.Protocol == Kafka || e.Queue != "":

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
@@ -283,6 +284,8 @@ func (e *Endpoint) check(side string) error {
 	case isAMQP && e.Protocol != AMQP, e.Topic != "" && (e.Protocol == AMQP || e.Protocol == HTTP),
 		e.Prefix != "" && e.Protocol != MQTT:
 		return fmt.Errorf("the %s has a setting of another protocol than %s", side, e.Protocol)
+	case e.Protocol == MQTT && !mqttstring.Valid([]byte(e.Prefix+e.Topic)):
+		return fmt.Errorf("the topic of the %s must be UTF-8 text without control characters", side)
 	}
 
 	for _, name := range []*string{&e.Queue, e.Exchange, e.Key} {
