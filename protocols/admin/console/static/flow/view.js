@@ -41,10 +41,11 @@ const likenesses = [
   () => "",
 ];
 
-/** Returns the key of each node's box. A set of consumers follows its queue. */
+/** Returns the key of each node's box. A set of consumers follows its queue, and a queue without any is unlike one with some. */
 function assignBoxes({ nodes, edges }, likeness, alone) {
   const into = Map.groupBy(edges, (edge) => edge.to);
   const hasFewProblems = nodes.filter((node) => node.problems.length).length <= maxWithProblems;
+  const consumed = new Set(nodes.filter((node) => node.kind === "consumers").map((node) => node.parent));
   const boxOf = new Map();
   for (const kind of Object.keys(kinds)) {
     const keyOf = (node) => {
@@ -53,7 +54,7 @@ function assignBoxes({ nodes, edges }, likeness, alone) {
       if (node.problems.length) return hasFewProblems ? node.id : `problem ${node.problems[0].title}`;
 
       const sources = new Set((into.get(node.id) ?? []).map((edge) => boxOf.get(edge.from) ?? ""));
-      return likeness(node, [...sources].sort().join());
+      return `${consumed.has(node.id)} ${likeness(node, [...sources].sort().join())}`;
     };
 
     for (const [key, members] of Map.groupBy(

@@ -211,7 +211,7 @@ export function TopicTree() {
   const { tree, error } = useTree(vhost, search || "#");
   return html`
     <${Page} title="Topic tree" description="The MQTT topics that you may read, with their last values. Select or type a topic to see its history.">
-      <div class="columns topic-columns"><${Card}>
+      <div class="columns topic-columns ${selected ? "" : "typed"}"><${Card}>
         <div class="toolbar">
           <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${onSearch} />
           <${Muted}>Tenant ${vhost}<//>
