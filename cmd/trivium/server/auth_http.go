@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/control/users/httpauth"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // appendHTTPBackend appends the HTTP backend to a chain of authenticators, if the backend is configured. The backend
@@ -24,6 +25,7 @@ func (p *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
 	cfg.Log = p.log
 	// The backend must outlive p.ctx. Clients keep working while the node drains, and would otherwise be refused.
 	ctx := context.WithoutCancel(p.ctx)
+	cfg.Tasks = p.tasks.Reporter(ctx, background.Object{Type: "authenticator", Name: settings.Name})
 
 	link := auth.Link{Name: settings.Name}
 	if settings.IsEMQX() {

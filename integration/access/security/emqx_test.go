@@ -214,6 +214,7 @@ func TestEMQXOutageLosesNoPublishSubscriptionOrWill(t *testing.T) {
 	root.WantMessages(false, "gone")
 	root.Publish("dev/d1/cmd", "stored")
 	wiretest.Open(t, f.MQTT, deviceLogin("d1", "d1")).Want(wire.Disconnect)
+	wait.Contains(t, "problems", "status 503", func() string { return f.API().Must(t, "GET", "problems", nil) })
 	f.topicsFail.Store(false)
 
 	root.WantMessages(false, "held")

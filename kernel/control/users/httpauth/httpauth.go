@@ -26,6 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 const (
@@ -60,6 +61,7 @@ type Config struct {
 	CacheTTL     time.Duration
 	CacheEntries int // at least 1; an entry takes about 250 bytes
 	Log          zerolog.Logger
+	Tasks        *background.Reporter // gets the outcomes of requests for permissions; may be nil
 }
 
 // service sends the requests of one format, and caches their answers. It is safe for concurrent use.
@@ -235,10 +237,31 @@ func (s *service) fetchInBackground(r request) <-chan decision {
 	return result
 }
 
+var (
+	permissionTask = background.Task{
+		Name:   "authenticator",
+		Title:  "Permissions cannot be checked",
+		Expiry: kernel.SymptomTime,
+		Advice: "Check that the authentication service runs, and that the node can reach it.",
+	}
+	restrictionTask = background.Task{
+		Name:   "authenticator",
+		Title:  "Permissions with a restriction are refused",
+		Expiry: kernel.SymptomTime,
+		Advice: "Remove the field from the answers of auth_http.topic_path.",
+	}
+)
+
 // fetch asks for a permission and caches the answer. Concurrent equal requests are sent once.
 func (s *service) fetch(r request) (allowed bool, err error) {
 	v, err, _ := s.calls.Do(string(r.digest[:]), func() (any, error) {
 		a, err := s.send(s.ctx, r)
+		if errors.Is(err, auth.ErrUnenforced) {
+			s.cfg.Tasks.Report(restrictionTask, err)
+			return false, nil
+		}
+
+		s.cfg.Tasks.Report(permissionTask, err)
 		if err != nil {
 			s.log.Warn().Err(err).Msg("failed to ask the authentication service for a permission; the operation is refused")
 			return false, err
