@@ -31,7 +31,7 @@ var allowedImports = []struct {
 	{"storage", []string{"storage"}},
 	{"sharegroup", []string{"sharegroup"}},
 	{"kernel/kernelpb", []string{"kernel"}},
-	{"kernel/rules/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
+	{"kernel/rules/routing", []string{"kernel", "kernel/rules/mqttstring", "storage/codec", "metasvc/pmap"}},
 	{"kernel/rules/policy", []string{"kernel"}},
 	{"kernel/rules/predicate", []string{"kernel"}},
 	{"kernel/rules/access", []string{"kernel", "kernel/kernelpb", "kernel/rules/kafkaname", "kernel/rules/routing"}},
@@ -169,7 +169,7 @@ var adapterImports = []string{
 	"kernel/control/topology", "kernel/protocolstate/kafka/transaction",
 	"kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
 	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/fieldtable",
-	"kernel/rules/kafkaname", "kernel/rules/queuesettings",
+	"kernel/rules/kafkaname", "kernel/rules/mqttstring", "kernel/rules/queuesettings",
 }
 
 // maxKernelLayers is the most folders that kernel may have.
