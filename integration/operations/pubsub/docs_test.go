@@ -9,11 +9,12 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
 
-// TestQuickStarts runs the commands in the README and in the getting started page.
+// TestQuickStarts runs the commands of the README and the introductory pages.
 func TestQuickStarts(t *testing.T) {
 	t.Parallel()
 	for page, want := range map[string]string{
 		"README.md":               "The key matches the MQTT topics 'home/+/temperature', such as 'home/x/temperature'.\n21.5\n21.5\n",
+		"docs/concepts.md":        "first\nsecond\nThe key matches the MQTT topics 'shops/+/orders', such as 'shops/x/orders'.\nfirst\nsecond\nthird\n",
 		"docs/getting-started.md": "The key matches the MQTT topics 'sensors/#', such as 'sensors/y/z'.\nsensors.kitchen.temp 21.5\n21.5\n22.0\n",
 	} {
 		text, err := os.ReadFile("../../../" + page)
