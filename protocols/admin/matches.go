@@ -23,6 +23,7 @@ func matchPolicy(operator bool) handler[api.PutPolicyRequest, *match.Report] {
 			return nil, err
 		}
 
+		p.Author = c.policyAuthor(p.Tenant)
 		report, err := match.Policy(c.ctx, c.s.broker.View, p)
 		return &report, err
 	}

@@ -45,6 +45,14 @@ func getPolicy(operator bool) handler[api.ObjectPath, *api.Policy] {
 	}
 }
 
+// policyAuthor returns the kernel.Policy.Author of a policy that the caller sets.
+func (c *caller) policyAuthor(tenant string) kernel.Owner {
+	if c.hasRole(api.RoleAdministrator) { // an administrator could grant itself any permission
+		return kernel.Unrestricted
+	}
+	return access.OwnerOf(c.user.Identity(tenant))
+}
+
 func putPolicy(operator bool) handler[api.PutPolicyRequest, api.PutResult] {
 	return func(c *caller, req *api.PutPolicyRequest) (api.PutResult, error) {
 		p, err := req.Body.Policy(req.VHost, operator, req.Name)
@@ -52,11 +60,7 @@ func putPolicy(operator bool) handler[api.PutPolicyRequest, api.PutResult] {
 			return api.PutResult{}, err
 		}
 
-		p.Author = access.OwnerOf(c.user.Identity(p.Tenant))
-		if c.hasRole(api.RoleAdministrator) { // an administrator could grant itself any permission
-			p.Author = kernel.Unrestricted
-		}
-
+		p.Author = c.policyAuthor(p.Tenant)
 		c.Audit(definitions.PolicyFields(&p))
 		if err := c.s.topology.CheckPolicyDenials(p); err != nil {
 			return api.PutResult{}, err

@@ -272,6 +272,45 @@ func TestQueueOfAShovelIsClosedToOthers(t *testing.T) {
 	}
 }
 
+func TestOnlyPoliciesOfAdministratorsActOnTheQueueOfAShovel(t *testing.T) {
+	t.Parallel()
+	a, c, root := guest(t, shared), dial(t, shared), harness.Name("dev")
+	other := a.addUser("policymaker", ".*")
+
+	for _, source := range []object{fromFilter(root + "/#"), fromKey(root + ".#")} {
+		to, dead := c.queue(nil), c.queue(nil)
+		name := a.stopped(with(source, object{"dest-queue": to}))
+		limit := func(length, priority int) object {
+			definition := object{"max-length": length, "dead-letter-exchange": "", "dead-letter-routing-key": dead}
+			return object{"pattern": name + "$", "priority": priority, "definition": definition}
+		}
+		a.Must(t, "PUT", "policies/%2F/"+name, limit(4, 0))
+		other.Must(t, "PUT", "policies/%2F/drain-"+name, limit(0, 1))
+
+		c.publish("amq.topic", root+".1", five...)
+		c.expect(dead, five[0])
+		a.Must(t, "POST", statusPath(name)+"/start", nil)
+
+		c.expect(to, five[1:]...)
+	}
+}
+
+func TestShovelDeclaresItsDeletedTargetAlthoughTheHistoryStays(t *testing.T) {
+	t.Parallel()
+	a, c, root := guest(t, shared), dial(t, shared), harness.Name("dev")
+	to := c.queue(nil)
+	a.Must(t, "PUT", "queues/%2F/$share%2Faudit%2F"+to, object{"durable": true})
+	name := a.webhook(with(fromFilter(root), object{"dest-queue": to}))
+	a.publishMQTT(root, "before")
+	c.expect(to, "before")
+
+	a.Must(t, "DELETE", "queues/%2F/"+to, nil)
+	a.publishMQTT(root, "after")
+
+	a.await(name, "both messages", func(s status) bool { return s.Forwarded == 2 })
+	c.expect(to, "after")
+}
+
 func TestCollectedMessageWaitsUntilThePresentOwnerMayReadIt(t *testing.T) {
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {

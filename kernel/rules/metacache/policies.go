@@ -12,6 +12,7 @@ import (
 // GroupSubject returns a share group of topic t as policies see it.
 func GroupSubject(t *kernel.Topic, g *catalog.ShareGroup) policy.Subject {
 	subject, q := policy.Subject{Name: QueueName(g.Address), Type: kernel.Classic}, queueOf(t, g)
+	subject.OnlyAdministrators = t.IsCollector()
 	switch {
 	case g.Route != nil:
 	case CreatedByKafka(g):
@@ -32,7 +33,7 @@ func GroupSubject(t *kernel.Topic, g *catalog.ShareGroup) policy.Subject {
 // TopicSubject returns a topic as policies see it. The topic of a queue, also of a provisional one, has the
 // policies of that queue.
 func TopicSubject(t *kernel.Topic) policy.Subject {
-	subject := policy.Subject{Kind: policy.Topic, Name: t.Name, Type: kernel.Classic}
+	subject := policy.Subject{Kind: policy.Topic, Name: t.Name, Type: kernel.Classic, OnlyAdministrators: t.IsCollector()}
 	if t.Queue != nil {
 		subject.Type = t.Queue.Type
 	}

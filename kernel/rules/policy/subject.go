@@ -14,6 +14,9 @@ type Subject struct {
 	Type kernel.QueueType // Classic unless it was declared
 	// OnlyOperator means that only operator policies apply.
 	OnlyOperator bool
+	// OnlyAdministrators means that only the policies of administrators apply. It protects the queue of a shovel, which
+	// others could otherwise purge with a limit, or read through a dead-letter exchange.
+	OnlyAdministrators bool
 }
 
 // Kind says which keys of a policy can act on a Subject.
@@ -36,6 +39,9 @@ func (s Subject) IsDeclared() bool { return s.Kind == Queue || s.Kind == Declare
 // IsTargetOf reports whether the apply-to of a policy includes the subject.
 func (s Subject) IsTargetOf(p *kernel.Policy) bool {
 	if s.Kind == None || (s.OnlyOperator && !p.Operator) {
+		return false
+	}
+	if s.OnlyAdministrators && !p.Operator && p.Author != kernel.Unrestricted {
 		return false
 	}
 
