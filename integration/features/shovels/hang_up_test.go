@@ -1,7 +1,10 @@
 package shovels
 
 import (
+	"bytes"
 	"encoding/json"
+	"io"
+	"net"
 	"strings"
 	"testing"
 
@@ -64,4 +67,60 @@ func TestMessageOnWhichMosquittoHangsUpHoldsUpNoOtherTopic(t *testing.T) {
 	a.publishMQTT(root+"/reading", "1")
 
 	a.await(name, "a dead letter and the reading", func(s status) bool { return s.DeadLettered == 1 && s.Forwarded == 1 })
+}
+
+// hangUpOn relays connections to a server, and closes each on which the client sends a text. It returns its address.
+func hangUpOn(t *testing.T, text, server string) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	harness.Must(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+
+	relay := func(client net.Conn) {
+		defer client.Close()
+		upstream, err := net.Dial("tcp", server)
+		if err != nil {
+			return
+		}
+		defer upstream.Close()
+		go func() { _, _ = io.Copy(client, upstream) }()
+
+		buffer := make([]byte, 4096)
+		for {
+			n, err := client.Read(buffer)
+			if err != nil || bytes.Contains(buffer[:n], []byte(text)) {
+				return
+			}
+			_, _ = upstream.Write(buffer[:n])
+		}
+	}
+
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go relay(client)
+		}
+	}()
+	return listener.Addr().String()
+}
+
+func TestMessageOnWhichAnAMQPBrokerHangsUpHoldsUpNoOtherKey(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	uri := "amqp://guest:guest@" + hangUpOn(t, "poison", shared.AMQP)
+
+	for _, repeats := range []int{10, 1 << 20} { // the connection ends after the write, or during it
+		root, to := harness.Name("dev"), c.queue(nil)
+		name := a.webhook(with(fromKey(root+".#"), object{"dest-uri": uri, "dest-exchange": c.fanout(to)}))
+
+		c.publish("amq.topic", root+".photo", strings.Repeat("poison", repeats))
+		a.await(name, "the held message", func(s status) bool { return strings.Contains(s.Reason, ".photo") && s.DeadLettered == 0 })
+		c.publish("amq.topic", root+".reading", "1")
+
+		a.await(name, "a dead letter and the reading", func(s status) bool { return s.DeadLettered == 1 && s.Forwarded == 1 })
+		c.expect(to, "1")
+	}
 }

@@ -192,6 +192,18 @@ func TestDeletedQueueDetachesItsLinks(t *testing.T) {
 	want(t, "sender", condition(s.Send(soon(t), text(""), nil)), amqp.ErrCondResourceDeleted)
 }
 
+func TestDeletedQueueDetachesItsSenderAlthoughItsHistoryStays(t *testing.T) {
+	c := dial(t, shared)
+	name := c.declare(nil)
+	shared.API().Must(t, "PUT", "queues/%2F/$share%2Faudit%2F"+name, `{"durable":true}`)
+	s := c.sender(queueAddress(name))
+	want(t, "outcome before the deletion", c.send(s, text("")), "accepted")
+
+	c.expect(200, "DELETE", queueAddress(name), nil)
+
+	want(t, "sender", condition(s.Send(soon(t), text(""), nil)), amqp.ErrCondResourceDeleted)
+}
+
 func TestAddressesOfVersion1(t *testing.T) {
 	c := dial(t, shared)
 	name := harness.Name("bare")

@@ -8,6 +8,7 @@ import (
 	"slices"
 )
 
+// maxHangUps is how often a broker must hang up on a message before that counts as a denial.
 const maxHangUps = 3
 
 var errBehindDenied = Denial(errors.New("an earlier message for the same topic is denied"))

@@ -53,7 +53,7 @@ type Message struct {
 
 	order    int64        // among the messages of the open source
 	hangUps  int          // how often the outcome was a HangUp
-	heldAt   int64        // deniedMessages.acceptances when they became a denial
+	heldAt   int64        // deniedMessages.acceptances when hangUps reached maxHangUps
 	size     int          // of the View that the source has set
 	expires  int64        // see mqttExpiry; 0 if the shovel does not check it
 	origin   *Spec        // whose target a redrive sends it to; nil if it returns to a queue
