@@ -154,9 +154,11 @@ type Topic struct {
 	// or a user has configured it. It has no effect on routing.
 	Kept bool
 	// Fetched is set on a topic without Log once a Kafka consumer has read the topic or committed an offset in it. So a
-	// topic with neither Log nor Fetched has no consumer group. A Kafka producer or a route also sets Fetched on a
-	// non-durable queue, which then survives a restart.
+	// topic with neither Log nor Fetched has no consumer group.
 	Fetched bool
+	// SurvivesRestart is set on a non-durable queue once a Kafka producer or a route uses it, because both expect
+	// durability. A reader never sets it.
+	SurvivesRestart bool
 	// Transactional is set before the first Kafka transaction writes to the topic. The leaders of its
 	// partitions then forward records to the MQTT subscribers of its name, in the order of the log.
 	Transactional bool

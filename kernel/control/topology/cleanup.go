@@ -201,6 +201,10 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 
 	s.logNonDurableBacklogs()
 	for _, tenant := range s.view.Tenants() {
+		if err := s.dropNonDurableQueuesWithHistory(ctx, tenant); err != nil {
+			return err
+		}
+
 		var exchanges []string
 		tenant.Table().Exchanges(func(x kernel.Exchange) {
 			if !x.Durable {
@@ -223,6 +227,23 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 	return nil
 }
 
+// dropNonDurableQueuesWithHistory deletes the non-durable queues whose topics may have to stay for other readers.
+func (s *Service) dropNonDurableQueuesWithHistory(ctx context.Context, tenant *metacache.Tenant) error {
+	var queues []kernel.ShareGroupAddress
+	s.view.State().TopicsOf(tenant.Name(), func(t *kernel.Topic) {
+		if queueEndsWithRestart(t) && keptForReaders(t) {
+			queues = append(queues, kernel.QueueAddress(t.Tenant, t.Name))
+		}
+	})
+
+	return updateEach(ctx, s, tenant, queues, func(ch *change, addr kernel.ShareGroupAddress) {
+		ch.lock(lockTopic, addr.Topic)
+		if g, ok := findGroup(ch.state, addr); ok {
+			ch.dropQueue(g)
+		}
+	})
+}
+
 // logNonDurableBacklogs logs each non-durable queue on disk that has messages, or whose messages cannot be counted.
 func (s *Service) logNonDurableBacklogs() {
 	ctx, cancel := s.changeContext()
@@ -231,7 +252,7 @@ func (s *Service) logNonDurableBacklogs() {
 	state := s.view.State()
 	for _, tenant := range s.view.Tenants() {
 		state.TopicsOf(tenant.Name(), func(t *kernel.Topic) {
-			if durable(t) || t.Volatile() {
+			if !queueEndsWithRestart(t) {
 				return
 			}
 			g, ok := findGroup(state, kernel.QueueAddress(tenant.Name(), t.Name))

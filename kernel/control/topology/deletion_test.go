@@ -255,6 +255,49 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 	}
 }
 
+func TestReadingDoesNotKeepANonDurableQueueAcrossARestart(t *testing.T) {
+	uses := map[string]struct {
+		use                    func(t *testing.T, c *broker.Conn, name string)
+		keepsTopic, keepsQueue bool
+	}{
+		"fetched":   {use: fetchFrom},
+		"committed": {use: commitTo, keepsTopic: true},
+		"produced": {
+			use: func(t *testing.T, c *broker.Conn, name string) {
+				fetchFrom(t, c, name)
+				brokertest.Must(t, c.KeepForProducer(topicNamed(t, c, name)))
+			},
+			keepsTopic: true,
+			keepsQueue: true,
+		},
+	}
+
+	dir := t.TempDir()
+	b := brokertest.Open(t, dir)
+	c := brokertest.Connect(t, b)
+	for name, tc := range uses {
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: name})
+		brokertest.Bind(t, c, "amq.direct", name, "key")
+		tc.use(t, c, name)
+	}
+
+	var log warnings
+	brokertest.Close(t, b)
+	b = brokertest.Open(t, dir, func(c *broker.Config) { c.Logger = zerolog.New(&log) })
+	c = brokertest.Connect(t, b)
+
+	for name, tc := range uses {
+		_, hasTopic := c.Topic(name)
+		_, isQueue := b.Status.Queue("/", name)
+		isBound := c.Tenant().Table().HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: name, Key: "key"})
+		got, want := [3]bool{hasTopic, isQueue, isBound}, [3]bool{tc.keepsTopic, tc.keepsQueue, tc.keepsQueue}
+		if got != want {
+			t.Errorf("%s: the topic, the queue and the binding exist: got %v, want %v", name, got, want)
+		}
+	}
+	log.await(t, "deleted a queue with its bindings")
+}
+
 func TestLastShareGroupLeavesTopicToConsumerGroup(t *testing.T) {
 	c := brokertest.Connect(t, brokertest.Open(t, t.TempDir()))
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})

@@ -17,7 +17,22 @@ const provisionalTTL = 24 * time.Hour
 // durable reports whether a topic is meant to survive a restart. In a cluster, non-durable queues survive a restart
 // too.
 func durable(t *kernel.Topic) bool {
-	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
+	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || t.SurvivesRestart || keptForReaders(t))
+}
+
+// queueEndsWithRestart reports whether a topic on disk has a queue that a single node deletes when it restarts. Readers
+// and settings can keep its history, but not the queue and its bindings.
+func queueEndsWithRestart(t *kernel.Topic) bool {
+	return t.Queue != nil && !t.Queue.Durable && !t.Volatile() && !t.Log && !t.SurvivesRestart
+}
+
+// keepAcrossRestarts sets kernel.Topic.SurvivesRestart on a locked topic that needs it.
+func (ch *change) keepAcrossRestarts(t *kernel.Topic) {
+	if queueEndsWithRestart(t) {
+		next := *t
+		next.SurvivesRestart = true
+		ch.add(catalog.PutTopic{Topic: next})
+	}
 }
 
 // offeredAsLog reports whether a topic may be used as a log, for example by Kafka clients. That includes non-durable
@@ -234,8 +249,13 @@ func (c *Client) KeepForProducer(t *kernel.Topic) error {
 	switch {
 	case IsTemporary(t):
 		return c.KeepAsLog(t.Name)
-	case !durable(t):
-		return c.MarkFetched([]kernel.TopicID{t.ID})
+	case queueEndsWithRestart(t) && offeredAsLog(t):
+		return c.change(func(ch *change) error {
+			if current, ok := ch.topic(t.Name); ok && current.ID == t.ID {
+				ch.keepAcrossRestarts(current)
+			}
+			return nil
+		})
 	}
 	return nil
 }
