@@ -849,6 +849,10 @@ paths:
           in: query
           description: 'The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights, policies, routes, shovels or bindings.'
           schema: {type: string}
+        - name: keep_omitted
+          in: query
+          description: Compares only the fields that the file gives, as an import does, and checks no change.
+          schema: {type: boolean}
       requestBody:
         content:
           application/json:
@@ -873,6 +877,10 @@ paths:
           in: query
           description: 'The kinds of objects to delete if only the cluster has them, separated by commas: users, roles, rights, policies, routes, shovels or bindings.'
           schema: {type: string}
+        - name: keep_omitted
+          in: query
+          description: Compares only the fields that the file gives, as an import does, and checks no change.
+          schema: {type: boolean}
       requestBody:
         content:
           application/json:
@@ -5092,10 +5100,15 @@ components:
           x-omitempty: true
         index: {type: integer, description: Of the object in that section.}
         kind: {type: string}
+        matches:
+          type: array
+          description: matches say what a policy or rules apply to once all changes are made.
+          items: {type: string}
+          x-omitempty: true
         name: {type: string}
         risk:
           type: string
-          description: risk says how the change can discard messages, take rights away or lift a restriction.
+          description: risk says why the change needs a confirmation, for example because it can discard messages.
           x-omitempty: true
         section: {type: string, description: Of the file that has the object., x-omitempty: true}
         vhost: {type: string, x-omitempty: true}
@@ -5112,15 +5125,20 @@ components:
           nullable: true
           description: problems are the invalid parts of the file. If there are any, nothing is applied.
           items: {$ref: '#/components/schemas/ImportProblem'}
+        stops:
+          type: array
+          description: stops are the objects whose owners will lack a right that they need.
+          items: {$ref: '#/components/schemas/ImportProblem'}
+          x-omitempty: true
         unlisted:
           type: array
           nullable: true
-          description: unlisted are objects that only the cluster has, and that stay. They do not count as differences.
+          description: unlisted are objects that only the cluster has, and that stay. Those with a command count as differences.
           items: {$ref: '#/components/schemas/UnlistedObject'}
         warnings:
           type: array
           nullable: true
-          description: warnings describe the parts of the file that have no effect. They do not count as differences.
+          description: warnings describe the parts of the file that have no effect or seem mistaken. They do not count as differences.
           items: {$ref: '#/components/schemas/ImportProblem'}
     DefinitionsDifference:
       type: object
@@ -7323,6 +7341,10 @@ components:
     UnlistedObject:
       type: object
       properties:
+        command:
+          type: string
+          description: command deletes a spared object that counts as a difference. It is empty for all other objects.
+          x-omitempty: true
         kind: {type: string}
         more:
           type: integer

@@ -10,14 +10,16 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-func diffDefinitions(c *httpCaller, req *api.DiffRequest) error {
-	return c.withChanges(req, func(changes *definitions.Changes) error { return c.Respond(&changes.Comparison) })
+func diffDefinitions(c *httpCaller, req *api.CompareRequest) error {
+	return c.withChanges(&req.DiffRequest, req.KeepOmitted, func(changes *definitions.Changes) error {
+		return c.Respond(&changes.Comparison)
+	})
 }
 
 // applyDefinitions changes the cluster to match a definitions file. It compares the two again first, because the
 // cluster may have changed since the client has seen the plan.
 func applyDefinitions(c *httpCaller, req *api.ApplyRequest) error {
-	return c.withChanges(&req.DiffRequest, func(changes *definitions.Changes) error {
+	return c.withChanges(&req.DiffRequest, false, func(changes *definitions.Changes) error {
 		if err := changes.Refusal(); err != nil {
 			return rest.BadRequest("nothing was changed: " + err.Error())
 		}
@@ -35,11 +37,13 @@ func applyDefinitions(c *httpCaller, req *api.ApplyRequest) error {
 }
 
 // withChanges calls fn with the comparison of the request's file with the cluster.
-func (c *httpCaller) withChanges(req *api.DiffRequest, fn func(*definitions.Changes) error) error {
+func (c *httpCaller) withChanges(req *api.DiffRequest, keepOmitted bool, fn func(*definitions.Changes) error) error {
 	options := definitions.Options{
-		Caller:     c.user.Identity(""),
-		Configured: c.s.cfg.Configured,
-		Connect:    c.connectAsOperator,
+		Caller:      c.user.Identity(""),
+		Configured:  c.s.cfg.Configured,
+		KeepOmitted: keepOmitted,
+		Stored:      storedObjects{c.caller},
+		Connect:     c.connectAsOperator,
 	}
 	if req.Prune != "" {
 		options.Prune = strings.Split(req.Prune, ",")

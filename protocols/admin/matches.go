@@ -93,19 +93,34 @@ func (s storedObjects) RetainedTopics(ctx context.Context, tenant, filter string
 	return err
 }
 
+func (s storedObjects) Exceeds(t *kernel.Topic, bytes int64) bool {
+	topics := []status.Topic{{Topic: t}}
+	s.c.s.status.MeasureTopics(context.WithoutCancel(s.c.ctx), topics) // a comparison may outlast the request's timeout
+	space := topics[0].Stats.GetSpace()
+	return topics[0].Stats == nil || space.GetDisk()+space.GetBucket() > bytes
+}
+
 func matchRevocation(c *caller, req *api.UserPath) (*match.Report, error) {
 	if err := users.CheckExternalUser(req.User); err != nil {
 		return nil, err
 	}
 
-	var has match.Activity
-	for _, x := range c.connections(&statuspb.ConnectionsRequest{User: []byte(req.User)}) {
+	has, err := storedObjects{c}.Activity(req.User)
+	if err != nil {
+		return nil, err
+	}
+	return new(match.Revocation(c.ctx, c.s.broker.View, req.User, c.s.broker.Authenticators(), has)), nil
+}
+
+func (s storedObjects) Activity(user string) (has match.Activity, _ error) {
+	c := s.c
+	for _, x := range c.connections(&statuspb.ConnectionsRequest{User: []byte(user)}) {
 		has.Connections = append(has.Connections, string(x.Name))
 	}
 
-	l, err := newSessionList(c, &api.ListMQTTSessionsRequest{User: req.User}, api.ListOptions{})
+	l, err := newSessionList(c, &api.ListMQTTSessionsRequest{User: user}, api.ListOptions{})
 	if err != nil {
-		return nil, err
+		return has, err
 	}
 	deadline := time.Now().Add(match.MaxTime)
 	for err == nil && !l.done() && len(has.Sessions) < maxIdentitySessions && time.Now().Before(deadline) {
@@ -116,6 +131,5 @@ func matchRevocation(c *caller, req *api.UserPath) (*match.Report, error) {
 		}
 	}
 	has.Partial = !l.done() || len(l.scan.Missing) > 0
-
-	return new(match.Revocation(c.ctx, c.s.broker.View, req.User, c.s.broker.Authenticators(), has)), nil
+	return has, nil
 }

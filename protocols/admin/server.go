@@ -80,6 +80,8 @@ type Config struct {
 	Issuers []*oidc.Issuer
 	// Configured are the users and roles that the node's configuration names. An import of definitions does not prune them.
 	Configured definitions.Configured
+	// CheckGroupConfig validates a config of a Kafka group in definitions.
+	CheckGroupConfig func(kernel.ConfigChange) error
 	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
 	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and
@@ -150,6 +152,7 @@ func NewServer(cfg Config) *Server {
 // Open starts serving the API from b, which need not be ready yet. Call it once.
 func (s *Server) Open(b *broker.Broker, bridges *bridge.Services, problems *problem.Service) {
 	s.backend = newBackend(b, bridges, problems)
+	s.definitions.CheckGroupConfig = s.cfg.CheckGroupConfig
 	b.Status.SetFigures(s.figures)
 	close(s.opened)
 }

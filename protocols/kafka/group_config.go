@@ -228,6 +228,18 @@ func (c *conn) groupSettings(group string) (settings []setting, code int16, text
 	return settings, 0, ""
 }
 
+// CheckGroupConfig returns an error if a change names an unknown group config, or sets an invalid value.
+func CheckGroupConfig(change kernel.ConfigChange) error {
+	def := findGroupConfigDef(change.Name)
+	if def == nil {
+		return fmt.Errorf("unknown group config %.100q", change.Name)
+	}
+	if want := def.check(change.Value); want != "" && change.Op == kernel.ConfigSet {
+		return fmt.Errorf("%s must be %s", def.name, want)
+	}
+	return nil
+}
+
 // alterGroup validates and stores changes to the configs of a group.
 func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16, text string) {
 	if code := c.authorize(kernel.OpAlterConfigs, topology.KindGroup, group); code != 0 {
@@ -235,12 +247,8 @@ func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16,
 	}
 
 	for _, change := range update.Changes {
-		def := findGroupConfigDef(change.Name)
-		if def == nil {
-			return kerr.InvalidConfig.Code, fmt.Sprintf("unknown group config %.100q", change.Name)
-		}
-		if want := def.check(change.Value); want != "" && change.Op == kernel.ConfigSet {
-			return kerr.InvalidConfig.Code, fmt.Sprintf("%s must be %s", def.name, want)
+		if err := CheckGroupConfig(change); err != nil {
+			return kerr.InvalidConfig.Code, err.Error()
 		}
 	}
 

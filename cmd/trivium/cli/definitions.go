@@ -104,7 +104,7 @@ func (a *app) importCommand() *cobra.Command {
 			}
 
 			// The user may expect the cluster to become like the file, but an import deletes nothing.
-			comparison, err := c.compare(api.DiffRequest{TenantPath: a.listedTenant(), Body: text})
+			comparison, err := c.compare(api.DiffRequest{TenantPath: a.listedTenant(), Body: text}, true)
 			printUnlisted(comparison.Unlisted, false)
 			return err
 		})

@@ -29,7 +29,7 @@ func (a *app) diffCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			comparison, err := c.compare(req)
+			comparison, err := c.compare(req, false)
 			if err != nil {
 				return err
 			}
@@ -37,13 +37,7 @@ func (a *app) diffCommand() *cobra.Command {
 			if err := a.printComparison(comparison, prune); err != nil {
 				return err
 			}
-			switch {
-			case len(comparison.Problems) > 0:
-				return fmt.Errorf("the file is invalid (problems: %d)", len(comparison.Problems))
-			case len(comparison.Changes) > 0:
-				return fmt.Errorf("%w (changes: %d)", errDiffers, len(comparison.Changes))
-			}
-			return nil
+			return checkEqual(comparison)
 		})
 
 	run := cmd.RunE
@@ -55,11 +49,34 @@ func (a *app) diffCommand() *cobra.Command {
 		return err
 	}
 	cmd.Long = cmd.Short + `.
-The file is YAML or JSON. A field that it omits, and a secret that is REDACTED, are no differences.
+The file is YAML or JSON. A field that a listed object omits means its default; secrets, owners and pauses stay.
 As with diff, the exit code is 0 without differences, 1 with differences, and 2 if the comparison has failed.`
 	cmd.Example = "  trivium definitions diff broker.yaml --prune users,rights,policies,bindings"
 	cmd.Flags().StringSliceVar(&prune, "prune", nil, "also count as differences these "+pruneUsage)
 	return cmd
+}
+
+// checkEqual returns an error unless the cluster is what the file says.
+func checkEqual(comparison *definitions.Comparison) error {
+	switch spared := countSpared(comparison); {
+	case len(comparison.Problems) > 0:
+		return fmt.Errorf("the file is invalid (problems: %d)", len(comparison.Problems))
+	case spared > 0:
+		return fmt.Errorf("%w (changes: %d, spared: %d)", errDiffers, len(comparison.Changes), spared)
+	case len(comparison.Changes) > 0:
+		return fmt.Errorf("%w (changes: %d)", errDiffers, len(comparison.Changes))
+	}
+	return nil
+}
+
+// countSpared returns the number of spared objects that count as differences.
+func countSpared(comparison *definitions.Comparison) (count int) {
+	for _, u := range comparison.Unlisted {
+		if u.Command != "" {
+			count++
+		}
+	}
+	return count
 }
 
 func (a *app) applyCommand() *cobra.Command {
@@ -71,7 +88,7 @@ func (a *app) applyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			plan, err := c.compare(req)
+			plan, err := c.compare(req, false)
 			if err != nil {
 				return err
 			}
@@ -92,8 +109,8 @@ func (a *app) applyCommand() *cobra.Command {
 
 	cmd.Long = cmd.Short + `.
 The command shows its plan, and changes nothing if one change cannot be made in place, such as a queue's type.
-It asks before changes that can discard messages, take rights away or lift a restriction. It never deletes a queue
-or a topic, starts a stopped shovel or resumes a queue. After an interruption, run it again.`
+It asks before changes that can discard messages, change rights or lift a restriction. It never deletes a queue
+or a topic. It exits with 1 if --prune spares a difference. After an interruption, run it again.`
 	cmd.Example = "  trivium definitions apply broker.yaml --prune users,rights,policies,bindings --yes"
 	cmd.Flags().StringSliceVar(&prune, "prune", nil, "delete these "+pruneUsage)
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the changes that have a risk")
@@ -109,12 +126,16 @@ func (a *app) applyPlan(c *client, req api.DiffRequest, plan *definitions.Compar
 			return err
 		}
 		result = fmt.Sprintf("applied (changes: %d)", len(applied.Changes))
+		if countSpared(&applied) > countSpared(plan) { // such as a shovel that has got a backlog since
+			printUnlisted(applied.Unlisted, true)
+		}
+		plan = &applied
 	}
 
 	if a.format == "table" {
 		fmt.Fprintln(a.out, result)
 	}
-	return nil
+	return checkEqual(&definitions.Comparison{Unlisted: plan.Unlisted})
 }
 
 // confirmRisks asks the user to confirm a plan with risky changes, and returns an error unless the answer is yes.
@@ -139,9 +160,10 @@ func (a *app) diffRequest(path string, prune []string) (api.DiffRequest, error) 
 	return api.DiffRequest{TenantPath: a.listedTenant(), Prune: strings.Join(prune, ","), Body: text}, err
 }
 
-func (c *client) compare(req api.DiffRequest) (*definitions.Comparison, error) {
+func (c *client) compare(req api.DiffRequest, keepOmitted bool) (*definitions.Comparison, error) {
 	var comparison definitions.Comparison
-	err := c.doWithProgress(api.DiffDefinitions.Call(req), &comparison, newProgress("comparing", objectCount))
+	call := api.DiffDefinitions.Call(api.CompareRequest{DiffRequest: req, KeepOmitted: keepOmitted})
+	err := c.doWithProgress(call, &comparison, newProgress("comparing", objectCount))
 	return &comparison, err
 }
 
@@ -162,12 +184,18 @@ func (a *app) printComparison(comparison *definitions.Comparison, prune []string
 		for _, difference := range change.Differences {
 			line("    %s", difference)
 		}
+		for _, text := range change.Matches {
+			line("    %s", text)
+		}
 		if change.Risk != "" {
 			line("    risk: %s", change.Risk)
 		}
 		if change.Impossible != "" {
 			line("    cannot be applied: %s", change.Impossible)
 		}
+	}
+	for _, stop := range comparison.Stops {
+		line("effect: %s", stop)
 	}
 
 	for _, problem := range comparison.Problems {
@@ -187,6 +215,8 @@ func printUnlisted(list []definitions.Unlisted, withSpared bool) {
 		switch {
 		case u.Prune != "":
 			printNotice("not in the file", fmt.Sprintf("%s; `definitions apply --prune %s` deletes it", u.Object(), u.Prune))
+		case u.Command != "":
+			printNotice("spared", fmt.Sprintf("%s: %s; this is a difference, so list it or run `%s`", u.Object(), u.Spared, u.Command))
 		case withSpared:
 			printNotice("spared", fmt.Sprintf("%s: %s", u.Object(), u.Spared))
 		}

@@ -66,12 +66,8 @@ func warnOfMissingReport(err error) {
 
 // warnOfPatterns warns of regular expressions that look like globs or filters.
 func warnOfPatterns(patterns ...string) {
-	seen := map[string]bool{}
-	for _, pattern := range patterns {
-		if problem := match.RegexpSyntax(pattern); problem != "" && !seen[pattern] {
-			printWarning(problem)
-		}
-		seen[pattern] = true
+	for _, warning := range match.PatternWarnings(patterns...) {
+		printWarning(warning)
 	}
 }
 

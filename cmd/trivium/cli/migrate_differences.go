@@ -24,7 +24,7 @@ func (m *migration) compareDefinitions(file definitionsFile) (*definitions.Compa
 	if err != nil {
 		return nil, fmt.Errorf("encode the definitions: %w", err)
 	}
-	comparison, err := m.c.compare(api.DiffRequest{Body: text})
+	comparison, err := m.c.compare(api.DiffRequest{Body: text}, true)
 	if err != nil {
 		return nil, fmt.Errorf("compare the definitions: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/problem"
+	"github.com/trivium-mq/trivium/protocols/kafka"
 )
 
 // definitionsMark is the name of the mark that holds the checksum of the last loaded definitions file. A mark is a
@@ -195,5 +196,5 @@ func (p *process) awaitFirstImport() {
 
 // definitionsTarget returns the cluster into which the definitions file is imported.
 func (p *process) definitionsTarget() *definitions.Cluster {
-	return &definitions.Cluster{Broker: p.broker, Shovels: p.bridges.Shovels}
+	return &definitions.Cluster{Broker: p.broker, Shovels: p.bridges.Shovels, CheckGroupConfig: kafka.CheckGroupConfig}
 }

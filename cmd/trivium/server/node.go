@@ -453,8 +453,10 @@ func (p *process) newHTTP() *admin.Server {
 			Kafka: int64(p.config.Kafka.MaxBatch),
 		},
 		Configured: p.configuredNames(),
-		Memory:     int64(p.memory.HTTP),
-		Log:        p.log.With().Str("listener", "http").Logger(),
+
+		CheckGroupConfig: kafka.CheckGroupConfig,
+		Memory:           int64(p.memory.HTTP),
+		Log:              p.log.With().Str("listener", "http").Logger(),
 	})
 }
 

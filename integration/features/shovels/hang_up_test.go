@@ -26,16 +26,17 @@ func TestTwoEndpointsCannotShareAClientID(t *testing.T) {
 	both := func(downID, upID string) object {
 		return shovelFile(vhost, map[string]object{"down": down(downID), "up": up(upID)})
 	}
+	apply := func(file object) {
+		var diff struct{ Confirmation string }
+		harness.Must(t, json.Unmarshal([]byte(a.Must(t, "POST", "definitions-diff", file)), &diff))
+		a.Must(t, "POST", "definitions-apply?confirmation="+diff.Confirmation, file)
+	}
 
 	a.refused("client_id", "POST", "definitions", both("a", "a"))
 	a.refused("client_id", "POST", "definitions-apply", both("a", "a"))
-	a.Must(t, "POST", "definitions-apply", both("a", "b"))
+	apply(both("a", "b"))
 	a.refused("client_id", "PUT", "parameters/shovel/"+vhost+"/up", object{"value": up("a")})
-
-	var diff struct{ Confirmation string }
-	swapped := both("b", "a")
-	harness.Must(t, json.Unmarshal([]byte(a.Must(t, "POST", "definitions-diff", swapped)), &diff))
-	a.Must(t, "POST", "definitions-apply?confirmation="+diff.Confirmation, swapped)
+	apply(both("b", "a"))
 }
 
 func TestStatusNamesATakeover(t *testing.T) {

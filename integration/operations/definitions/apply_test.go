@@ -115,7 +115,7 @@ parameters:
   - {vhost: /, component: shovel, name: pull, stopped: true,
      value: {src-uri: "amqp://app:hunter2@elsewhere.invalid", src-queue: orders, dest-queue: orders}}`
 
-	n.run(0, "apply", file)
+	n.run(0, "apply --yes", file)
 	edited := strings.NewReplacer("true", "false", "hunter2", "REDACTED", "src-queue",
 		"src-prefetch-count: 5, src-queue").Replace(file)
 
@@ -142,7 +142,8 @@ func TestShovelsOwnQueueIsNoPartOfAFile(t *testing.T) {
 	n.run(0, "diff "+pruneAll, edited)
 	n.trivium("shovel stop copy")
 	publish(t, n.channel("/"), "amq.topic", "new", 2)
-	n.run(0, "apply --yes "+pruneAll, empty, "spared: shovel 'copy' in tenant '/': it has a backlog")
+	n.run(1, "diff "+pruneAll, empty, "`trivium shovel delete copy`")
+	n.run(1, "apply --yes "+pruneAll, empty, "spared: shovel 'copy' in tenant '/': it has a backlog")
 	n.trivium("queue purge shovel.copy")
 	n.run(0, "apply --yes "+pruneAll, empty, "delete shovel 'copy'")
 
@@ -153,7 +154,7 @@ func TestShovelsOwnQueueIsNoPartOfAFile(t *testing.T) {
 
 func TestPruneSparesAndNamesWhatIsNotTheFilesToDelete(t *testing.T) {
 	n := start(t, "--access-anonymous-user", "visitor")
-	n.run(0, "apply", `
+	n.run(0, "apply --yes", `
 vhosts: [{name: other}]
 roles:
   - {name: everywhere, permissions: [{vhost: "*", read: a}]}
@@ -172,7 +173,8 @@ parameters:
   - {vhost: /, component: shovel, name: migrate.q, stopped: true, value: {src-queue: empty, dest-queue: kept}}`)
 	publish(t, n.channel("/"), "", "unlisted", 3)
 
-	out := n.run(0, "apply --yes "+pruneAll, "queues: [{name: kept, vhost: /}]",
+	out := n.run(1, "apply --yes "+pruneAll, "queues: [{name: kept, vhost: /}]",
+		"`trivium user delete operator`", "`trivium role delete everywhere`", "`trivium shovel delete behind`", "spared: 3)",
 		"delete user 'gone'", "delete role 'local'", "delete shovel 'idle'",
 		"delete binding 'amq.fanout", "delete permission 'shared' in tenant '/'",
 		"spared: queue 'unlisted'", "spared: topic 'history'", "spared: binding 'amq.direct", "spared: permission 'guest'",

@@ -63,7 +63,7 @@ func TestApplyKeepsAShovelWhoseSecretWouldBeLost(t *testing.T) {
 	const file = `
 parameters:
   - {vhost: /, component: shovel, name: pull, value: {src-uri: "amqp://app:hunter2@old.invalid", src-queue: q, dest-queue: q}}`
-	n.run(0, "apply", file)
+	n.run(0, "apply --yes", file)
 	moved := strings.Replace(file, "hunter2@old", "REDACTED@new", 1)
 
 	n.run(1, "apply --yes", moved, "give the secret", "nothing was changed")

@@ -98,6 +98,40 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 	})
 }
 
+// ReplaceSettings gives an existing topic the Config and the Retention of want in one commit, so that a new cleanup
+// policy never runs with the old retention. If want.Log is set, the topic becomes a created one. With dryRun, it only
+// checks the change. The permission and the errors are those of AlterConfig.
+func (c *Client) ReplaceSettings(want *kernel.Topic, dryRun bool) error {
+	replace := func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
+		next := withKeptHistory(t)
+		if want.Log {
+			next = c.s.asCreated(t)
+		}
+		next.Config = want.Config
+		next.Retention = want.Retention
+		next.DefaultPlacement = t.DefaultPlacement && want.Config.Spreads()
+		if next.Log == t.Log && next.Retention == t.Retention && maps.Equal(next.Config, t.Config) {
+			return nil, nil
+		}
+
+		if err := cmp.Or(checkMigratedSettings(t, next.Config), ch.applyPlacement(&next)); err != nil || dryRun {
+			return nil, err
+		}
+		return &next, nil
+	}
+	return c.changeTopic(kernel.OpAlterConfigs, want.Name, "topic.configure", replace)
+}
+
+// GroupConfigs calls fn with each Kafka group ID of a tenant that has configs, in order.
+func (s *Service) GroupConfigs(tenant string, fn func(group string, config map[string]string)) {
+	prefix := groupConfigKey(tenant, "")
+	s.view.State().Values(prefix, func(key string, value []byte) {
+		var config map[string]string
+		_ = json.Unmarshal(value, &config) // nextGroupConfig has encoded it
+		fn(strings.TrimPrefix(key, prefix), config)
+	})
+}
+
 // GroupConfig returns the configs that are set for a Kafka group ID. The user must be allowed
 // to describe them, or to read the group. Errors: CodeInvalidName, CodeAccessRefused.
 func (c *Client) GroupConfig(group string) (map[string]string, error) {

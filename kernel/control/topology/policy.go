@@ -53,20 +53,24 @@ func (s *Service) PutPolicy(ctx context.Context, p kernel.Policy) error {
 	return s.PutPolicies(ctx, p.Tenant, []kernel.Policy{p})
 }
 
-// PutPolicies is PutPolicy for policies of one tenant. It puts all of them or none.
-func (s *Service) PutPolicies(ctx context.Context, tenant string, policies []kernel.Policy) error {
-	ops := make([]catalog.Op, len(policies))
-	for i, p := range policies {
+// PutPolicies is PutPolicy for policies of one tenant. It also deletes the policies in dropped, which need not exist.
+// All changes are one commit, so no queue gets a policy that it has neither before nor afterwards.
+func (s *Service) PutPolicies(ctx context.Context, tenant string, policies []kernel.Policy, dropped ...catalog.DropPolicy) error {
+	var ops []catalog.Op
+	for _, op := range dropped {
+		ops = append(ops, op)
+	}
+	for _, p := range policies {
 		p.Definition = slices.Clone(p.Definition)
 		policy.Sort(p.Definition)
 		if err := policy.Check(&p); err != nil {
 			return err
 		}
-		ops[i] = catalog.PutPolicy{Policy: p}
+		ops = append(ops, catalog.PutPolicy{Policy: p})
 	}
 
 	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
-		totals := policyTotals(state, tenant)
+		totals := policyTotals(state, tenant, dropped)
 		for i := range policies {
 			if err := totals.Put(&policies[i]); err != nil {
 				return err
@@ -112,14 +116,18 @@ func (s *Service) CheckPolicyDenials(p kernel.Policy) (err error) {
 // PolicyTotals checks the limits on all policies of one tenant.
 type PolicyTotals = policy.Totals
 
-// PolicyTotals returns the totals of a tenant's current policies. The caller owns the result.
-func (s *Service) PolicyTotals(tenant string) *PolicyTotals {
-	return policyTotals(s.view.State(), tenant)
+// PolicyTotals returns the totals of a tenant's current policies, without the dropped ones. The caller owns the result.
+func (s *Service) PolicyTotals(tenant string, dropped []catalog.DropPolicy) *PolicyTotals {
+	return policyTotals(s.view.State(), tenant, dropped)
 }
 
-func policyTotals(state *catalog.State, tenant string) *PolicyTotals {
+func policyTotals(state *catalog.State, tenant string, dropped []catalog.DropPolicy) *PolicyTotals {
 	totals := new(PolicyTotals)
-	state.PoliciesOf(tenant, func(p *kernel.Policy) { _ = totals.Put(p) }) // stored policies are within the limits
+	state.PoliciesOf(tenant, func(p *kernel.Policy) {
+		if !slices.Contains(dropped, catalog.DropPolicy{Tenant: tenant, Name: p.Name, Operator: p.Operator}) {
+			_ = totals.Put(p) // stored policies are within the limits
+		}
+	})
 	return totals
 }
 

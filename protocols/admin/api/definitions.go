@@ -42,7 +42,7 @@ var (
 		Statuses:         []int{http.StatusOK, http.StatusNoContent},
 	})
 
-	DiffDefinitions = declare[DiffRequest, definitions.Comparison](sectionDefinitions, Declaration{
+	DiffDefinitions = declare[CompareRequest, definitions.Comparison](sectionDefinitions, Declaration{
 		Route:            "POST /api/definitions-diff[/{vhost}]",
 		Summary:          "Compare definitions with the cluster",
 		Description:      "Changes nothing. The response has no secrets.",
@@ -110,6 +110,13 @@ type DiffRequest struct {
 	// policies, routes, shovels or bindings.
 	Prune string `query:"prune"`
 	Body  Definitions
+}
+
+// CompareRequest lists the changes of a DiffRequest without making them.
+type CompareRequest struct {
+	DiffRequest
+	// Compares only the fields that the file gives, as an import does, and checks no change.
+	KeepOmitted bool `query:"keep_omitted"`
 }
 
 // ApplyRequest makes the changes that a DiffRequest lists.

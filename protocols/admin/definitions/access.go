@@ -110,7 +110,7 @@ const undefined = "undefined"
 // VHostSettings is the part of a definition that is also the body of PUT /api/vhosts/{vhost}.
 type VHostSettings struct {
 	Description string `json:"description"`
-	Tags        Tags   `json:"tags,omitempty"`
+	Tags        Tags   `json:"tags,omitzero"`
 	Tracing     Bool   `json:"tracing,omitempty"`
 	DefaultType string `json:"default_queue_type,omitempty"`
 }

@@ -5,18 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/rs/zerolog"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -76,20 +74,6 @@ type Importer struct {
 	Connect func(vhost string) (*broker.Conn, error)
 	// Progress, which may be nil, is told how many objects have been started, on the goroutine of Apply.
 	Progress func(done, total int64)
-
-	done, total int64
-}
-
-func (importer *Importer) step() {
-	importer.done++
-	if importer.Progress != nil {
-		importer.Progress(importer.done, importer.total)
-	}
-}
-
-// record writes an audit entry.
-func (importer *Importer) record(action string, details fields) {
-	importer.Audit.Write(audit.Entry{Event: audit.Change, Action: action, By: importer.Actor, Details: details})
 }
 
 // Overflowed reports whether the file has too many problems to list. It must then be refused.
@@ -138,299 +122,172 @@ func describeProblems(problems []Problem) error {
 	return errors.New(strings.Join(lines, "; "))
 }
 
-// withObject prefixes err with the kind and name of the object that caused it.
-func withObject(kind, name string, err error) error {
-	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Name != name {
-		return kernel.Errorf(e.Code, kind, name, "%s '%s': %s", kind, name, e.Error())
-	}
-	return err
-}
-
 // Apply writes the planned objects in dependency order. After an error some may have been written.
 func (p *Plan) Apply(ctx context.Context, importer Importer) error {
-	p.by = importer
+	w := newWriter(importer)
+	defer w.close()
+	w.total = int64(len(p.configs))
 	for _, n := range p.Report().Objects {
-		p.by.total += int64(n)
+		w.total += int64(n)
 	}
 
-	if err := p.applyAccess(ctx); err != nil {
-		return err
-	}
-	if err := p.applyUserQuotas(ctx); err != nil {
-		return err
+	p.applyAccess(ctx, w)
+	if w.err != nil {
+		return w.err
 	}
 
 	// The file may have more queues than its own queue limit allows. So that limit is lifted here and set after the
 	// queues are declared.
-	for vhost, limits := range p.vhostLimits {
-		if _, ok := limits[kernel.QuotaQueues]; ok {
-			if err := p.setLimits(ctx, vhost, func(q kernel.Quotas) kernel.Quotas {
-				return q.Without(kernel.QuotaQueues)
-			}); err != nil {
-				return withObject("vhost", vhost, err)
-			}
+	lift := func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }
+	for vhost := range p.vhostLimits {
+		if p.replacesQueueLimit(vhost) {
+			w.commit(ctx, "vhost", vhost, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, lift) })
 		}
 	}
 
-	err := p.applyPoliciesAndTopology(ctx)
-	for vhost, limits := range p.vhostLimits {
-		// Also after a failure or a shutdown, so that the limit does not stay lifted.
-		if failed := p.setLimits(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas {
-			return q.With(limits)
-		}); failed != nil {
-			return withObject("vhost", vhost, failed)
-		}
-	}
-	return err
-}
-
-func (p *Plan) setLimits(ctx context.Context, vhost string, change func(kernel.Quotas) kernel.Quotas) error {
-	return retry(ctx, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, change) })
-}
-
-func (p *Plan) applyAccess(ctx context.Context) error {
-	if err := p.applyRoles(ctx); err != nil {
-		return err
-	}
-
-	node := p.b
-	err := putAll(ctx, p.users, node.PutUsers, func(u *users.UserSpec) {
-		p.by.record("user.set", UserFields(u))
-		p.by.step()
-	})
-	if err != nil {
-		return err
-	}
-	if err := putAll(ctx, p.vhosts, p.b.Topology.PutTenants, func(*kernel.Tenant) { p.by.step() }); err != nil {
-		return err
-	}
-
-	// Rules and topic permissions precede the permissions that they restrict.
-	if err := p.applyMQTTPermissions(ctx); err != nil {
-		return err
-	}
-
-	err = putAll(ctx, p.topicPermissions, node.PutTopicPermissions, func(v *kernel.TopicPermission) {
-		p.by.record("topic_permission.set", TopicPermissionFields(v))
-		p.by.step()
-	})
-	if err != nil {
-		return err
-	}
-
-	if err := p.applyACLs(ctx); err != nil {
-		return err
-	}
-
-	return putAll(ctx, p.permissions, node.PutPermissions, func(v *kernel.Permission) {
-		p.by.record("permission.set", PermissionFields(v))
-		p.by.step()
-	})
-}
-
-// applyPoliciesAndTopology sets the policies before it declares the queues, because a policy may choose their data
-// group. Only the targets of dead letters come earlier: a new limit acts at once on the messages that a queue has.
-func (p *Plan) applyPoliciesAndTopology(ctx context.Context) error {
+	// Policies precede the queues, because a policy may choose their data group. Only the targets of dead letters come
+	// earlier: a new limit acts at once on the messages that a queue has.
 	targets, rest := p.splitDeadLetterTargets()
-	if err := p.declare(ctx, &targets); err != nil {
-		return err
+	p.declare(ctx, w, &targets)
+	p.applyPolicies(ctx, w)
+	p.declare(ctx, w, &rest)
+
+	ctx = context.WithoutCancel(ctx) // the limit must not stay lifted after a failure or a shutdown
+	for vhost, limits := range p.vhostLimits {
+		err := retry(ctx, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, p.withLimits(limits)) })
+		w.err = cmp.Or(w.err, withObject("vhost", vhost, err))
 	}
-	if err := p.applyPolicies(ctx); err != nil {
-		return err
-	}
-	return p.declare(ctx, &rest)
+	return w.err
 }
 
-func (p *Plan) applyPolicies(ctx context.Context) error {
+// applyAccess writes each restriction before what it restricts: revocations before roles, and rules and topic
+// permissions before permissions.
+func (p *Plan) applyAccess(ctx context.Context, w *writer) {
+	for _, user := range p.revoked {
+		w.commit(ctx, "identity", user, func() error { return p.b.RevokeIdentity(ctx, user) })
+		w.finish("identity.revoke", fields{"name": user})
+	}
+	putAll(ctx, w, p.roles, p.b.PutRoles, "role.set", RoleFields)
+	putAll(ctx, w, p.users, p.b.PutUsers, "user.set", UserFields)
+	putAll(ctx, w, p.vhosts, p.b.Topology.PutTenants, "", func(*kernel.Tenant) fields { return nil })
+	putAll(ctx, w, p.mqttPermissions, p.putRules(replaceMQTT), "mqtt_permission.set", func(set *kernel.RuleSet) fields {
+		return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeMQTTRules(set.MQTT)}
+	})
+	putAll(ctx, w, p.topicPermissions, p.b.PutTopicPermissions, "topic_permission.set", TopicPermissionFields)
+	putAll(ctx, w, p.acls, p.putRules(replaceACLs), "acl.set", func(set *kernel.RuleSet) fields {
+		return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeACLs(set.ACLs)}
+	})
+	putAll(ctx, w, p.permissions, p.b.PutPermissions, "permission.set", PermissionFields)
+
+	for _, q := range p.userQuotas {
+		scope := q.Scope()
+		w.commit(
+			ctx,
+			"quotas of",
+			scope.String(),
+			func() error { return p.b.Quotas.Set(ctx, scope, p.withLimits(kernel.Quotas(q.Limits))) },
+		)
+		w.finish("quota.set", fields{"name": scope.String(), "limits": q.Limits})
+	}
+}
+
+// applyPolicies sets and deletes the policies of each virtual host in one commit.
+func (p *Plan) applyPolicies(ctx context.Context, w *writer) {
 	byVHost := map[string][]kernel.Policy{}
 	for _, policy := range p.policies {
 		policy.Author = cmp.Or(policy.Author, kernel.Unrestricted) // only administrators import
 		policy.Author = p.departureOf(policy.Author).Declarer(policy.Author, policy.Tenant)
 		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
 	}
-
-	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
-		put := func(ctx context.Context, list []kernel.Policy) error {
-			return p.b.Topology.PutPolicies(ctx, vhost, list)
-		}
-		err := putAll(ctx, byVHost[vhost], put, func(policy *kernel.Policy) {
-			p.by.record("policy.set", PolicyFields(policy))
-			p.by.step()
-		})
-		if err != nil {
-			return withObject("vhost", vhost, err)
-		}
+	dropped := map[string][]catalog.DropPolicy{}
+	for _, op := range p.dropped {
+		dropped[op.Tenant] = append(dropped[op.Tenant], op)
 	}
-	return nil
-}
 
-const (
-	// importBatch is how many users, virtual hosts, permissions or policies share a commit.
-	importBatch = 1000
-	// importAttempts is how often an import tries a change that times out.
-	importAttempts = 5
-)
+	for _, vhost := range tenantNames(p.b) {
+		if len(byVHost[vhost])+len(dropped[vhost]) == 0 {
+			continue
+		}
 
-// putAll commits objects in batches, and calls done for each object that is committed.
-func putAll[T any](ctx context.Context, objects []T, put func(context.Context, []T) error, done func(*T)) error {
-	for batch := range slices.Chunk(objects, importBatch) {
-		if err := retry(ctx, func() error { return put(ctx, batch) }); err != nil {
-			return err
+		w.commit(ctx, "vhost", vhost, func() error { return p.b.Topology.PutPolicies(ctx, vhost, byVHost[vhost], dropped[vhost]...) })
+		for _, policy := range byVHost[vhost] {
+			w.finish("policy.set", PolicyFields(&policy))
 		}
-		for i := range batch {
-			done(&batch[i])
-		}
-	}
-	return nil
-}
-
-// retry repeats an idempotent change while the cluster is unavailable or its outcome is unknown.
-func retry(ctx context.Context, change func() error) error {
-	for attempt := 1; ; attempt++ {
-		err := change()
-		if err == nil || attempt == importAttempts || ctx.Err() != nil {
-			return err
-		}
-		if code := kernel.CodeOf(err); code != kernel.CodeUnavailable && code != kernel.CodeUnknown {
-			return err
+		for _, op := range dropped[vhost] {
+			w.finish("policy.delete", fields{"tenant": vhost, "name": op.Name})
 		}
 	}
 }
 
 // declare writes some of the plan's declarations, in dependency order.
-func (p *Plan) declare(ctx context.Context, d *declarations) error {
-	conns := importConns{by: &p.by, open: map[string]*broker.Conn{}}
-	defer conns.close()
-
-	err := declareAll(ctx, &conns, d.topics, func(c *broker.Conn, t topology.TopicSpec) error {
+func (p *Plan) declare(ctx context.Context, w *writer, d *declarations) {
+	declareAll(ctx, w, d.topics, func(c *broker.Conn, t topology.TopicSpec) error {
 		_, err := c.CreateTopic(ctx, t)
 		return withObject("topic", t.Name, err)
 	})
 
 	// A share group's name resolves differently once its queue exists, so queues go first.
 	for _, shares := range []bool{false, true} {
+		queues := slices.DeleteFunc(slices.Clone(d.queues), func(q inVHost[topology.QueueSpec]) bool {
+			return isShare(q.object.Name) != shares
+		})
+		declareAll(ctx, w, queues, func(c *broker.Conn, q topology.QueueSpec) error {
+			q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
+			_, err := c.DeclareQueue(ctx, q)
+			return withObject("queue", q.Name, err)
+		})
+	}
+	declareAll(ctx, w, d.paused, pauseQueue)
+	declareAll(ctx, w, d.configs, func(c *broker.Conn, v configChange) error {
+		update := kernel.ConfigUpdate{Changes: v.config.changes(), Replace: p.exact}
+		return withObject(v.kind, v.name, c.AlterConfig(ctx, v.kind, v.name, update))
+	})
+
+	declareAll(ctx, w, d.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
+		return withObject("exchange", x.Name, c.DeclareExchange(ctx, x))
+	})
+
+	declareAll(ctx, w, d.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
+		_, err := c.PutExchangeLog(l)
 		if err == nil {
-			queues := slices.DeleteFunc(slices.Clone(d.queues), func(q inVHost[topology.QueueSpec]) bool {
-				return isShare(q.object.Name) != shares
-			})
-			err = declareAll(ctx, &conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
-				q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
-				_, err := c.DeclareQueue(ctx, q)
-				return withObject("queue", q.Name, err)
+			w.record("exchange_log.set", fields{
+				"tenant":   c.Tenant().Name(),
+				"name":     l.Exchange,
+				"topic":    l.Topic.Name,
+				"log_user": l.Owner.User(),
 			})
 		}
-	}
-	if err == nil {
-		err = declareAll(ctx, &conns, d.paused, func(c *broker.Conn, name string) error {
-			return withObject("queue", name, c.PauseQueue(name, true))
-		})
-	}
+		return withObject("exchange log", l.Exchange, err)
+	})
 
-	if err == nil {
-		err = declareAll(ctx, &conns, d.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
-			return withObject("exchange", x.Name, c.DeclareExchange(ctx, x))
-		})
-	}
+	declareAll(ctx, w, d.bindings, func(c *broker.Conn, b ownedBinding) error {
+		owner := b.author.Owner
+		b.author.Owner = p.departureOf(owner).Binding(owner, c.Tenant().Name(), b.Binding, b.author.ByRule)
+		return withObject("binding", b.Queue, c.ImportBinding(b.Binding, b.author))
+	})
 
-	if err == nil {
-		err = declareAll(ctx, &conns, d.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
-			_, err := c.PutExchangeLog(l)
-			if err == nil {
-				p.by.record("exchange_log.set", fields{
-					"tenant":   c.Tenant().Name(),
-					"name":     l.Exchange,
-					"topic":    l.Topic.Name,
-					"log_user": l.Owner.User(),
-				})
-			}
-			return withObject("exchange log", l.Exchange, err)
-		})
-	}
+	declareAll(ctx, w, d.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
+		_, err := c.PutRoute(r, false)
+		if err == nil {
+			w.record("route.set", RouteFields(&r))
+		}
+		return withObject("route", r.Name, err)
+	})
 
-	if err == nil {
-		err = declareAll(ctx, &conns, d.bindings, func(c *broker.Conn, b ownedBinding) error {
-			owner := b.author.Owner
-			b.author.Owner = p.departureOf(owner).Binding(owner, c.Tenant().Name(), b.Binding, b.author.ByRule)
-			return withObject("binding", b.Queue, c.ImportBinding(b.Binding, b.author))
-		})
-	}
-
-	if err == nil {
-		err = declareAll(ctx, &conns, d.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
-			_, err := c.PutRoute(r, false)
-			if err == nil {
-				p.by.record("route.set", RouteFields(&r))
-			}
-			return withObject("route", r.Name, err)
-		})
-	}
-
-	if err == nil {
-		err = declareAll(ctx, &conns, d.shovels, func(c *broker.Conn, spec shovel.Spec) error {
-			_, exists := p.b.Shovels.Get(spec.Tenant, spec.Name)
-			if importer := c.Identity().User; spec.Owner == kernel.Unrestricted && importer != "" && !exists {
-				spec.Owner = kernel.NewOwner(importer)
-			}
-
-			_, err := p.b.Shovels.Put(ctx, spec, false)
-			if err == nil {
-				p.by.record("shovel.set", ShovelFields(&spec))
-			}
-			return withObject("shovel", spec.Name, err)
-		})
-	}
-	return err
-}
-
-// importConns holds one broker connection per virtual host until the import ends.
-type importConns struct {
-	open map[string]*broker.Conn
-	by   *Importer
-}
-
-func (c *importConns) get(vhost string) (conn *broker.Conn, err error) {
-	if c.open[vhost] != nil {
-		return c.open[vhost], nil
-	}
-	if conn, err = c.by.Connect(vhost); err == nil {
-		c.open[vhost] = conn
-	}
-	return conn, err
-}
-
-func (c *importConns) do(vhost string, fn func(*broker.Conn) error) error {
-	conn, err := c.get(vhost)
-	if err != nil {
-		return err
-	}
-	return fn(conn)
-}
-
-func (c *importConns) close() {
-	for _, conn := range c.open {
-		conn.Close()
-	}
-}
-
-// importConcurrency is how many declarations run at once, so that they share commits.
-const importConcurrency = 64
-
-// declareAll calls declare for each object and stops at the first error.
-func declareAll[T any](ctx context.Context, conns *importConns, objects []inVHost[T], declare func(*broker.Conn, T) error) error {
-	g, failed := errgroup.WithContext(context.Background())
-	g.SetLimit(importConcurrency)
-	for _, o := range objects {
-		if failed.Err() != nil {
-			break
+	declareAll(ctx, w, d.shovels, func(c *broker.Conn, spec shovel.Spec) error {
+		_, exists := p.b.Shovels.Get(spec.Tenant, spec.Name)
+		if importer := c.Identity().User; spec.Owner == kernel.Unrestricted && importer != "" && !exists && !p.exact {
+			spec.Owner = kernel.NewOwner(importer)
 		}
 
-		conn, err := conns.get(o.vhost)
-		if err != nil {
-			return errors.Join(err, g.Wait())
+		_, err := p.b.Shovels.Put(ctx, spec, false)
+		if err == nil {
+			w.record("shovel.set", ShovelFields(&spec))
 		}
-		g.Go(func() error { return retry(ctx, func() error { return declare(conn, o.object) }) })
-		conns.by.step()
-	}
+		return withObject("shovel", spec.Name, err)
+	})
+}
 
-	return g.Wait()
+func pauseQueue(c *broker.Conn, name string) error {
+	return withObject("queue", name, c.PauseQueue(name, true))
 }

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
@@ -9,4 +10,6 @@ import (
 type Cluster struct {
 	*broker.Broker
 	Shovels *shovel.Service
+	// CheckGroupConfig validates a config of a Kafka group, which only that adapter knows.
+	CheckGroupConfig func(kernel.ConfigChange) error
 }

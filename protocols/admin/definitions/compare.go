@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,7 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 // Comparison says how a cluster differs from a file, as the changes that remove the differences. It has no secrets.
@@ -20,10 +19,12 @@ type Comparison struct {
 	Changes []Change `json:"changes"`
 	// Problems are the invalid parts of the file. If there are any, nothing is applied.
 	Problems []Problem `json:"problems"`
-	// Warnings describe the parts of the file that have no effect. They do not count as differences.
+	// Warnings describe the parts of the file that have no effect or seem mistaken. They do not count as differences.
 	Warnings []Problem `json:"warnings"`
-	// Unlisted are objects that only the cluster has, and that stay. They do not count as differences.
+	// Unlisted are objects that only the cluster has, and that stay. Those with a command count as differences.
 	Unlisted []Unlisted `json:"unlisted"`
+	// Stops are the objects whose owners will lack a right that they need.
+	Stops []Problem `json:"stops,omitempty"`
 	// Confirmation is set if a change has a risk. Applying the changes then needs this value.
 	Confirmation string `json:"confirmation,omitempty"`
 }
@@ -45,7 +46,9 @@ type Change struct {
 	VHost       string       `json:"vhost,omitempty"`
 	Name        string       `json:"name"`
 	Differences []Difference `json:"differences,omitempty"` // Of an update.
-	// Risk says how the change can discard messages, take rights away or lift a restriction.
+	// Matches say what a policy or rules apply to once all changes are made.
+	Matches []string `json:"matches,omitempty"`
+	// Risk says why the change needs a confirmation, for example because it can discard messages.
 	Risk string `json:"risk,omitempty"`
 	// Impossible says why the change cannot be made in place. With any such change, nothing is applied.
 	Impossible string `json:"impossible,omitempty"`
@@ -72,9 +75,7 @@ func describeObject(kind, vhost, name string) string {
 
 // differs reports whether the change has a difference in a field, or in a key of that field.
 func (c *Change) differs(field string) bool {
-	return slices.ContainsFunc(c.Differences, func(d Difference) bool {
-		return d.Field == field || strings.HasPrefix(d.Field, field+".")
-	})
+	return slices.ContainsFunc(c.Differences, func(d Difference) bool { return d.root() == field })
 }
 
 // Summary lists the differences of an update in one line.
@@ -94,6 +95,10 @@ type Options struct {
 	Caller kernel.Identity
 	// Configured are the users and roles that the node's configuration names.
 	Configured Configured
+	// KeepOmitted compares only the fields that the file gives. The result is not checked, and must not be applied.
+	KeepOmitted bool
+	// Stored lists the objects outside the catalog that rules can match.
+	Stored match.Stored
 	// Connect opens a connection that skips permission checks.
 	Connect func(vhost string) (*broker.Conn, error)
 }
@@ -105,37 +110,30 @@ type Changes struct {
 	b       *Cluster
 	options Options
 	file    *document
-	cluster *document       // has only the objects in tenants, and those that belong to no tenant
-	tenants map[string]bool // that the file names
+	cluster *document               // has only the objects in tenants, and those that belong to no tenant
+	tenants map[string]bool         // that the file names
+	logs    map[objectID]*logChange // by the topic or queue that has the settings
 }
 
-// Compare compares a file with the cluster, and changes nothing. A field that the file omits, an omitted owner and a
-// secret that is REDACTED do not count as differences. Errors: CodeInvalid for an invalid Options.Prune.
+// Compare compares a file with the cluster, and changes nothing. A field that a listed object omits means its
+// default, with the exceptions in Changes.compareObject. Errors: CodeInvalid for an invalid Options.Prune.
 func Compare(ctx context.Context, b *Cluster, f *File, options Options) (*Changes, error) {
-	if err := checkPrune(options.Prune, f.tenant); err != nil {
+	if err := checkPrune(options.Prune, f.tenant.Name); err != nil {
 		return nil, err
 	}
 
 	c := &Changes{b: b, options: options, file: newDocument()}
 	c.file.strict = true
 	c.file.readFile(f)
-	for _, g := range f.Globals {
-		if !slices.Contains(identityParameters, g.Name) {
-			c.file.report(true, Problem{Kind: "global parameter", Name: clip(g.Name), Reason: errUnsupported.Error()})
-		}
-	}
-
 	c.readCluster()
-	c.findChanges()
-	c.comparePasswords(ctx)
-	c.Changes = slices.DeleteFunc(c.Changes, func(change Change) bool {
-		return change.Action == Update && len(change.Differences) == 0
-	})
+	c.findChanges(ctx)
 	c.findUnlisted(ctx, f)
 	c.sortChanges()
+	if !options.KeepOmitted {
+		c.preview(ctx, c.check(f))
+	}
 
-	c.check(ctx)
-	c.assessRisks()
+	c.Confirmation = c.confirmation()
 	c.Problems = append([]Problem{}, c.file.problems...)
 	c.Warnings = append([]Problem{}, c.file.warnings...)
 	c.Changes = append([]Change{}, c.Changes...)
@@ -147,6 +145,9 @@ func Compare(ctx context.Context, b *Cluster, f *File, options Options) (*Change
 // c.file.keeps selects.
 func (c *Changes) readCluster() {
 	c.tenants = map[string]bool{}
+	if c.file.tenant != "" {
+		c.tenants[c.file.tenant] = true
+	}
 	for _, o := range c.file.objects {
 		if o.kind == vhostKind {
 			c.tenants[o.name] = true
@@ -157,50 +158,68 @@ func (c *Changes) readCluster() {
 
 	e := newExporter(c.b, slices.Collect(maps.Keys(c.tenants)))
 	e.complete = true
-	exported := map[string]Section{}
-	for _, section := range append(e.accessSections(), e.tenantSections()...) {
-		exported[section.Name] = section
-	}
-
 	c.cluster = newDocument()
-	for _, reader := range sectionReaders {
-		isOutOfScope := c.file.tenant != "" && slices.Contains(brokerSections, reader.section)
-		if isOutOfScope || !c.file.keeps(reader.section) {
-			continue
+	for _, section := range append(e.accessSections(), e.tenantSections()...) {
+		isOutOfScope := c.file.tenant != "" && slices.Contains(brokerSections, section.Name)
+		if !isOutOfScope && c.file.keeps(section.Name) {
+			section.Each(func(v any) { c.cluster.read(&object{section: section.Name, value: pointerTo(v)}) })
 		}
-		exported[reader.section].Each(func(v any) { reader.read(c.cluster, 0, json.RawMessage(jsonText(v))) })
 	}
 }
 
-// findChanges lists a creation or an update for each object of the file that differs. For users, it also lists updates
-// without differences, because comparePasswords may still find that the password differs.
-func (c *Changes) findChanges() {
+// listOmittedQuotas adds empty quotas to the file for each listed user or tenant that has quotas only in the cluster.
+func (c *Changes) listOmittedQuotas() {
+	for _, o := range c.cluster.objects {
+		if q, ok := o.value.(*Quotas); ok {
+			holder := cmp.Or(c.file.byID[objectID{userKind, "", q.User}], c.file.byID[objectID{vhostKind, "", q.VHost}])
+			if holder != nil {
+				c.file.addQuotas(&object{section: holder.section, index: holder.index}, q.QuotaScope, nil)
+			}
+		}
+	}
+}
+
+// findChanges lists a creation or an update for each object of the file that differs.
+func (c *Changes) findChanges(ctx context.Context) {
+	c.listOmittedQuotas()
+	c.logs = map[objectID]*logChange{}
 	for _, want := range c.file.objects {
-		change := Change{
-			Action:  Create,
-			Kind:    want.kind.name,
-			VHost:   want.vhost,
-			Name:    want.name,
-			Section: want.section,
-			Index:   want.index,
-			id:      want.objectID,
-			have:    c.cluster.byID[want.objectID],
-			want:    want,
-		}
-
+		change := newChange(Create, want)
+		change.Section, change.Index = want.section, want.index
+		change.have, change.want = c.cluster.byID[want.objectID], want
 		if change.have != nil {
-			c.reconcile(change.have, want)
 			change.Action = Update
-			change.Differences = differences(change.have.state, want.state)
+			change.Differences = c.compareObject(change.have, want)
 		}
-
-		rules, hasRules := want.state["rules"]
-		isEmptyCreation := change.Action == Create && hasRules && isZero(rules) // an export omits empty rules
-		isUnchanged := change.Action == Update && len(change.Differences) == 0 && want.kind != userKind
-		if !isEmptyCreation && !isUnchanged {
+		if want.kind == topicKind || want.kind == queueKind {
+			c.compareLog(&change)
+		}
+		if change.have != nil || !isEmpty(want) {
 			c.Changes = append(c.Changes, change)
 		}
 	}
+
+	c.comparePasswords(ctx)
+	c.Changes = slices.DeleteFunc(c.Changes, func(change Change) bool {
+		return change.Action == Update && len(change.Differences) == 0
+	})
+}
+
+func newChange(action Action, o *object) Change {
+	return Change{Action: action, Kind: o.kind.name, VHost: o.vhost, Name: o.name, id: o.objectID, have: o}
+}
+
+// isEmpty reports whether an object is equal to its absence, so that no export has it.
+func isEmpty(o *object) bool {
+	switch v := o.value.(type) {
+	case *MQTTPermission, *UserACLs:
+		return field(v, "rules").Len() == 0 && !o.omits("rules")
+	case *Quotas:
+		return len(v.Limits) == 0
+	case *groupConfig:
+		return len(v.Config) == 0
+	}
+	return false
 }
 
 // sortChanges puts deletions last, and otherwise sorts by kind, tenant and name.
@@ -217,34 +236,35 @@ func (c *Changes) sortChanges() {
 }
 
 // check finds what would make Apply fail halfway: the changes that cannot be made in place, and invalid objects.
-func (c *Changes) check(ctx context.Context) {
-	conns := importConns{by: &Importer{Connect: c.options.Connect}, open: map[string]*broker.Conn{}}
-	defer conns.close()
+// It returns the plan of the other creations and updates.
+func (c *Changes) check(f *File) *Plan {
+	w := newWriter(Importer{Connect: c.options.Connect})
+	defer w.close()
 
-	final := draft{}
+	final := draft{File: File{Globals: f.Globals}}
 	var deletedShovels []objectKey
 	for i := range c.Changes {
 		change := &c.Changes[i]
-		switch change.Action {
-		case Create:
+		switch {
+		case change.Action == Create:
 			change.Impossible = c.obstacleToCreation(change.want)
-		case Update:
-			change.Impossible = c.obstacleToUpdate(ctx, &conns, change)
-		case Delete:
-			if change.id.kind == shovelKind {
-				deletedShovels = append(deletedShovels, objectKey{change.VHost, change.Name})
+		case change.Action == Update:
+			change.Impossible = c.obstacleToUpdate(change)
+		case change.id.kind == shovelKind:
+			deletedShovels = append(deletedShovels, objectKey{change.VHost, change.Name})
+		}
+
+		if l := c.logs[change.id]; l != nil && l.stored != nil {
+			if err := w.withConn(change.VHost, l.check); err != nil {
+				change.Impossible = cmp.Or(change.Impossible, err.Error())
 			}
 		}
-		if change.Action != Delete && change.Impossible == "" {
-			final.add(change.id.kind, change.definition())
+		if change.Impossible == "" {
+			final.addChange(change)
 		}
 	}
 
-	plan, err := final.plan(c.b)
-	if err != nil {
-		c.file.report(true, Problem{Kind: "file", Reason: err.Error()})
-		return
-	}
+	plan := newPlan(c.b, &final, true)
 	plan.checkClientIDs(deletedShovels...)
 	for _, problem := range plan.problems {
 		c.file.report(true, problem)
@@ -252,6 +272,7 @@ func (c *Changes) check(ctx context.Context) {
 	for _, warning := range plan.warnings {
 		c.file.report(false, warning)
 	}
+	return plan
 }
 
 // obstacleToCreation returns why an object cannot be created although the export lacks it, or "".
@@ -274,59 +295,42 @@ func (c *Changes) obstacleToCreation(o *object) string {
 }
 
 // obstacleToUpdate returns why an update cannot be made in place, or "".
-func (c *Changes) obstacleToUpdate(ctx context.Context, conns *importConns, change *Change) string {
-	switch change.id.kind {
-	case queueKind:
+func (c *Changes) obstacleToUpdate(change *Change) string {
+	switch v := change.want.value.(type) {
+	case *queueEntry:
 		for _, d := range change.Differences {
-			if d.IsOfOwner() {
+			switch {
+			case d.IsOfOwner():
 				return "the owner of a queue cannot change; leave the owner out of the file"
-			}
-			if d.Field != "paused" {
-				return d.Field + " of a queue cannot change; use a policy or another name, or delete the queue first"
+			case d.Field == "paused" && v.Type == kernel.Stream.String():
+				return errPausedStream.Error()
+			case d.Field != "paused" && d.root() != "topic_config":
+				return d.Field + " of a queue cannot change; " + change.remedy(d, "use a policy or another name")
 			}
 		}
-		if change.have.state["type"] == kernel.Stream.String() {
-			return errPausedStream.Error()
-		}
-	case exchangeKind:
-		return change.Differences[0].Field + " of an exchange cannot change; use another name, or delete the exchange first"
-	case routeKind:
+	case *exchangeEntry:
+		d := change.Differences[0]
+		return d.Field + " of an exchange cannot change; " + change.remedy(d, "use another name")
+	case *Route:
 		if change.differs("topic") {
 			return "the topic of a route cannot change; use another name, or delete the route first"
 		}
-	case shovelKind:
+	case *parameterEntry:
 		old, exists := c.b.Shovels.Get(change.VHost, change.Name)
-		value, _ := change.want.given["value"].(json.RawMessage)
-		next, err := ParseShovel(change.VHost, change.Name, value) // a Plan reports the error
+		next, err := ParseShovel(change.VHost, change.Name, v.Value) // a Plan reports the error
 		if exists && err == nil && losesSecret(&next, old) {
 			return lostSecret
-		}
-	case topicKind:
-		conn, err := conns.get(change.VHost)
-		if err == nil {
-			err = checkTopicUpdate(ctx, conn, change)
-		}
-		if err != nil {
-			return err.Error()
 		}
 	}
 	return ""
 }
 
-func checkTopicUpdate(ctx context.Context, conn *broker.Conn, change *Change) error {
-	if count, grows := change.want.state["partitions"].(Int); grows && change.differs("partitions") {
-		// A queue that the same change declares as a topic would fail the dry run.
-		isValid := count > change.have.state["partitions"].(Int) && count <= topology.MaxPartitions
-		if !isValid || !change.differs(declaredField) {
-			if err := conn.AddPartitions(change.Name, count.Int32(), true); err != nil {
-				return err
-			}
-		}
+// remedy says how to remove a difference in a field that cannot change. advice is for a field that the file gives.
+func (c *Change) remedy(d Difference, advice string) string {
+	if c.want.omits(d.root()) {
+		advice = fmt.Sprintf("add `%s: %s`", d.root(), clip(shown(field(c.have.value, d.root()))))
 	}
-	return conn.AlterConfig(ctx, topology.KindTopic, change.Name, kernel.ConfigUpdate{
-		Changes:      change.topicSettings(),
-		ValidateOnly: true,
-	})
+	return fmt.Sprintf("%s, or delete the %s first", advice, c.Kind)
 }
 
 // Refusal returns why the changes cannot be applied, or nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -13,6 +14,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/bridge"
 )
 
@@ -35,6 +39,7 @@ parameters: [{vhost: shop, component: operator_policy, name: cap, value: {patter
 policies: [{vhost: shop, name: ttl, pattern: a, definition: {message-ttl: 9}, user: app}]
 trivium_policies: [{vhost: shop, name: replay, pattern: a, definition: {retention-age: 9}, user: app}]
 topics: [{vhost: shop, name: telemetry}]
+group_configs: [{vhost: shop, name: workers, config: {share.delivery.count.limit: 3}}]
 queues: [{vhost: shop, name: orders, user: app}]
 exchanges: [{vhost: shop, name: events, type: topic}]
 exchange_logs: [{vhost: shop, exchange: events, topic: telemetry, user: app}]
@@ -47,8 +52,25 @@ func openCluster(t *testing.T) *Cluster {
 	t.Helper()
 	bridges := bridge.New(bridge.Config{})
 	b := brokertest.Open(t, t.TempDir(), func(cfg *broker.Config) { cfg.Bridges = bridges })
-	return &Cluster{Broker: b, Shovels: bridges.Shovels}
+	return &Cluster{Broker: b, Shovels: bridges.Shovels, CheckGroupConfig: func(kernel.ConfigChange) error { return nil }}
 }
+
+// nothingStored implements match.Stored. Only the logs whose names begin with "large" have records.
+type nothingStored struct{}
+
+func (nothingStored) KafkaNames(context.Context, string, kernel.ResourceType) ([]string, error) {
+	return nil, nil
+}
+
+func (nothingStored) RetainedTopics(context.Context, string, string, func(string) bool) error {
+	return nil
+}
+
+func (nothingStored) Exceeds(t *kernel.Topic, _ int64) bool {
+	return strings.HasPrefix(t.Name, "large")
+}
+
+func (nothingStored) Activity(string) (match.Activity, error) { return match.Activity{}, nil }
 
 func connectTo(b *Cluster) func(string) (*broker.Conn, error) {
 	return func(vhost string) (*broker.Conn, error) {
@@ -63,6 +85,7 @@ func compareText(t *testing.T, b *Cluster, text string, prune ...string) *Change
 
 	changes, err := Compare(t.Context(), b, f, Options{
 		Prune:   prune,
+		Stored:  nothingStored{},
 		Caller:  kernel.Identity{User: auth.DefaultUser},
 		Connect: connectTo(b),
 	})
@@ -114,6 +137,7 @@ var otherValues = map[string]string{
 	"retention_ms":       `0`,
 	"retention_bytes":    `1000`,
 	"config":             `{"cleanup.policy":"compact"}`,
+	"topic_config":       `{"retention.ms":5}`,
 	"queues.type":        `"quorum"`,
 	"type":               `"fanout"`,
 	"paused":             `true`,
@@ -140,7 +164,7 @@ var otherValues = map[string]string{
 // notCompared says why a field alone makes no difference in the first object of its section.
 var notCompared = map[string]string{
 	"users.keep_password":      "an omitted password stays anyway",
-	"users.keep_tags":          "omitted tags stay anyway",
+	"users.keep_tags":          "it only keeps the tags",
 	"users.bcrypt_hash":        "password_hash takes precedence; see TestPasswordIsComparedInEveryForm",
 	"users.mosquitto_hash":     "as bcrypt_hash",
 	"users.scram_keys":         "they count only with their checksum; see TestPasswordIsComparedInEveryForm",
@@ -159,15 +183,14 @@ func TestEveryFieldOfAFileIsCompared(t *testing.T) {
 	brokertest.Must(t, err)
 
 	for section := range fieldsOf(reflect.TypeFor[File]()) {
-		hasReader := slices.ContainsFunc(sectionReaders, func(r sectionReader) bool { return r.section == section })
-		if !hasReader && !slices.Contains(otherSections, section) {
-			t.Errorf("section %s: got no entry in sectionReaders, want one", section)
+		if !slices.Contains(objectSections, section) && !slices.Contains(otherSections, section) {
+			t.Errorf("section %s: got no entry in objectSections, want one", section)
 		}
 	}
 
-	for _, reader := range sectionReaders {
-		for field := range fieldsOf(reader.element) {
-			path := reader.section + "." + field
+	for _, section := range objectSections {
+		for field := range fieldsOf(field(&File{}, section).Type().Elem()) {
+			path := section + "." + field
 			value, ok := otherValues[path]
 			if !ok {
 				value, ok = otherValues[field]
@@ -183,7 +206,7 @@ func TestEveryFieldOfAFileIsCompared(t *testing.T) {
 
 			var file map[string][]map[string]json.RawMessage
 			brokertest.Must(t, json.Unmarshal(text, &file))
-			file[reader.section][0][field] = json.RawMessage(value)
+			file[section][0][field] = json.RawMessage(value)
 
 			if got := compareText(t, b, jsonText(file)); len(got.Changes) == 0 {
 				t.Errorf("%s = %s: got %s, want a change", path, value, jsonText(got.Comparison))
@@ -214,30 +237,134 @@ func TestExportHasNoDifferenceAndNoUnknownField(t *testing.T) {
 	applyText(t, openCluster(t), exportText(b, ""))
 }
 
-func TestOmittedFieldsStayAsTheyAre(t *testing.T) {
+func TestOmittedFieldsGetTheirDefaults(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, installation)
+	before := exportText(b, "")
+	applyText(t, b, `
+vhosts: [{name: shop, description: Shop, tags: [a], default_queue_type: quorum, limits: {max-queues: 50}}]
+users: [{name: other, tags: [administrator], roles: [reader], limits: {max-connections: 1}}]
+roles: [{name: reader, description: Reads, tags: [monitoring]}]
+quotas: [{vhost: shop, each_user: true, limits: {`+kernel.QuotaMessageRate+`: 100}}]
+policies: [{vhost: shop, name: ttl, pattern: a, definition: {message-ttl: 9}, priority: 4, apply-to: queues}]
+topics: [{vhost: shop, name: telemetry, retention_ms: 1000, retention_bytes: 9000, config: {cleanup.policy: "compact,delete"}}]
+queues: [{vhost: shop, name: orders, topic_config: {retention.ms: 1000, max.message.bytes: 500}}]
+group_configs: [{vhost: shop, name: workers, config: {share.auto.offset.reset: earliest}}]
+routes: [{vhost: shop, name: commands, topic: telemetry, template: a, qos: 0, retain: true}]`)
+
+	applyText(t, b, installation)
+
+	if got := exportText(b, ""); got != before {
+		t.Errorf("export after the revert:\ngot  %s\nwant %s", got, before)
+	}
+	if got, _ := b.Status.Topic("shop", kernel.Plain, "orders"); got.Retention != kernel.RetainDay {
+		t.Errorf("retention of the queue: got %+v, want %+v", got.Retention, kernel.RetainDay)
+	}
+}
+
+func TestSecretsOwnersPausesPartitionsAndTypesStay(t *testing.T) {
 	b := openCluster(t)
 	applyText(t, b, installation)
 	applyText(t, b, `
-policies: [{vhost: shop, name: ttl, priority: 4, apply-to: queues}]
-topics: [{vhost: shop, name: telemetry, partitions: 2, retention_ms: 1000, config: {cleanup.policy: "compact,delete"}}]
-routes: [{vhost: shop, name: commands, qos: 0}]
-vhosts: [{name: shop, description: Shop, default_queue_type: quorum}]
-`)
-	before := exportText(b, "")
+topics: [{vhost: shop, name: telemetry, partitions: 3}]
+queues: [{vhost: shop, name: jobs, type: quorum, paused: true, user: app}]`)
 
-	applyText(t, b, `
-users: [{name: app, password: REDACTED, roles: []}]
-permissions: [{user: app, vhost: shop, read: changed}]
-policies: [{vhost: shop, name: ttl, pattern: changed}]
-topics: [{vhost: shop, name: telemetry, config: {segment.ms: 604800000}}]
-queues: [{vhost: shop, name: orders, arguments: {}}]
-exchanges: [{vhost: shop, name: events}, {vhost: shop, name: amq.topic, type: topic}]
-routes: [{vhost: shop, name: commands, template: changed}]
-vhosts: [{name: shop}]
-`)
+	got := compareText(t, b, `
+vhosts: [{name: /}] # shop is only mentioned, and keeps its quotas
+users: [{name: app}]
+topics: [{vhost: shop, name: telemetry}]
+queues: [{vhost: shop, name: jobs}]
+exchanges: [{vhost: shop, name: amq.topic}]
+routes: [{vhost: shop, name: commands, topic: telemetry, template: a}]`)
 
-	if got := strings.ReplaceAll(exportText(b, ""), `"changed"`, `"a"`); got != before {
-		t.Errorf("export, with the three edits undone:\ngot  %s\nwant %s", got, before)
+	if len(got.Changes)+len(got.Problems) > 0 {
+		t.Errorf("comparison: got %s, want no changes", jsonText(got.Comparison))
+	}
+}
+
+func TestOmissionThatWouldDiscardIsRefusedWithTheLineToAdd(t *testing.T) {
+	const (
+		topic    = `topics: [{vhost: /, name: NAME, LINE}]`
+		queue    = `queues: [{vhost: /, name: NAME, LINE}]`
+		policies = "queues: [{vhost: /, name: NAME}]\npolicies:\n- {vhost: /, name: z-NAME, pattern: NAME$, "
+	)
+	b := openCluster(t)
+
+	for i, c := range []struct{ file, line string }{
+		{topic, "retention_ms: 2592000000"},
+		{topic, "retention_ms: -1"},
+		{topic, `config: {"cleanup.policy":"compact"}`},
+		{queue, `topic_config: {"retention.ms":"2592000000"}`},
+		{queue, `topic_config: {"retention.bytes":"5000000000"}`},
+		{queue, `topic_config: {"cleanup.policy":"compact"}`},
+		{queue, `arguments: {"x-max-length":5}`},
+		{policies + "definition: {max-length: 1, LINE}}", `overflow: "reject-publish"`},
+		{policies + "definition: {max-length: 1}, LINE}", `apply-to: "quorum_queues"`},
+		{policies + "definition: {max-length: 1, LINE}}", "retention-age: 2592000000"},
+		{policies + "definition: {max-length: 9}, LINE}\n- {vhost: /, name: NAME, pattern: NAME$, priority: 1, definition: {max-length: 1}}", "priority: 5"},
+	} {
+		file := strings.ReplaceAll(c.file, "NAME", fmt.Sprint("log", i))
+		applyText(t, b, strings.Replace(file, "LINE", c.line, 1))
+
+		err := compareText(t, b, strings.Replace(file, "LINE", "", 1)).Refusal()
+
+		if err == nil || !strings.Contains(err.Error(), "add `"+c.line+"`") {
+			t.Errorf("%s without %s: got %v, want a refusal with that line", file, c.line, err)
+		}
+	}
+}
+
+// Each pair of files gives the queue the same retention and no low limit, by different means.
+func TestNoCommitOfApplyKeepsLessThanBothStates(t *testing.T) {
+	const (
+		bySetting = `queues: [{vhost: /, name: orders, topic_config: {retention.ms: 2592000000}}]
+policies: [{vhost: /, name: large, pattern: mail, priority: 5, definition: {max-length: 1000}}]`
+		byPolicy = `queues: [{vhost: /, name: orders}]
+policies:
+- {vhost: /, name: default, pattern: ".*", definition: {max-length: 10}}
+- {vhost: /, name: large, pattern: orders, priority: 5, definition: {max-length: 1000, retention-age: 2592000000}}`
+	)
+	b := openCluster(t)
+	applyText(t, b, bySetting)
+
+	defer b.View.Watch(func(_, after *catalog.State, changes []catalog.Op) {
+		topic, g := metacache.Lookup(after, kernel.QueueAddress("/", "orders"))
+		age, limits := RetentionMillis(b.View.Retention(topic)), b.View.Limits(topic, g)
+		if age != 2592000000 || (limits != nil && limits.MaxLength == 10) {
+			t.Errorf("after %+v: got the retention %d and the limits %+v, want 30 days and no length of 10", changes, age, limits)
+		}
+	})()
+	applyText(t, b, byPolicy, "policies")
+	applyText(t, b, bySetting, "policies")
+}
+
+func TestDefaultSizeLimitDoesNotReturnToALargerLog(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, `queues: [{vhost: /, name: large, topic_config: {retention.ms: 3600000}}]`)
+
+	err := compareText(t, b, `queues: [{vhost: /, name: large}]`).Refusal()
+
+	if err == nil || !strings.Contains(err.Error(), `"retention.bytes":"-1"`) {
+		t.Errorf("omitting a short retention: got %v, want a refusal that names retention.bytes", err)
+	}
+}
+
+func TestTopicKeepsItsRetentionBesideANewStream(t *testing.T) {
+	applyText(t, openCluster(t), `
+topics: [{vhost: /, name: short, retention_ms: 1000}, {vhost: /, name: unlimited}]
+queues: [{vhost: /, name: short, type: stream}, {vhost: /, name: unlimited, type: stream}]`)
+}
+
+func TestExportHidesOwnPolicyKeysFromRabbitMQ(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, `policies: [{vhost: /, name: p, pattern: a, definition: {max-length: 1, order-by: key, data-group: 1,
+  delayed-retry-type: all, delayed-retry-min: 1, delayed-retry-max: 2, delayed-retry-multiplier: 2}}]`)
+
+	f, err := parseFile([]byte(exportText(b, "")))
+	brokertest.Must(t, err)
+
+	if got := jsonText(f.Policies[0].Definition); got != `{"max-length":1}` || len(*f.OwnPolicies[0].Definition) != 7 {
+		t.Errorf("export: got %s and %s, want max-length in policies and all keys in trivium_policies", got, jsonText(f.OwnPolicies))
 	}
 }
 

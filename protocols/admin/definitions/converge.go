@@ -3,57 +3,65 @@ package definitions
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Applying a Comparison takes many commits, and may be interrupted after any of them. Clients keep working meanwhile.
-// The steps are ordered so that no state in between allows what neither the cluster nor the file allowed, and so that a
-// replacement exists before what it replaces is deleted:
+// The steps are ordered so that no state in between allows or discards what neither the cluster nor the file does, and
+// so that a replacement exists before what it replaces is deleted:
 //
 //  1. Add the new restrictions: revocations, topic permissions and denials.
-//  2. Create and update all objects. Rules keep their old denials, and users their old roles. The targets of dead
-//     letters precede the policies.
-//  3. Delete what is pruned, except restrictions. Pruned rules and roles are reduced to their denials.
+//  2. Create and update all objects. Rules keep their old denials, and users their old roles. All policies of a tenant,
+//     including the pruned ones, change in one commit after the targets of dead letters. The settings of a log change
+//     before that commit, unless they rely on a new policy.
+//  3. Delete what else is pruned, except restrictions. Pruned rules and roles are reduced to their denials.
 //  4. Take the old roles from users.
 //  5. Remove the old denials, and delete the pruned restrictions.
 //
 // Nothing records the progress. After an interruption, a new comparison finds the changes that remain.
 
-// draft holds the objects that one step writes, by section.
-type draft map[string][]fields
-
-func (d draft) add(k *kind, definition fields) { d[k.section] = append(d[k.section], definition) }
-
-// plan validates the objects like those of an import.
-func (d draft) plan(b *Cluster) (*Plan, error) {
-	var f File
-	if err := Decode(json.RawMessage(jsonText(d)), &f); err != nil {
-		return nil, err
-	}
-	return newPlan(b, &f, true), nil
+// draft holds the objects that a Plan writes, and the policies that it deletes.
+type draft struct {
+	File
+	dropped []catalog.DropPolicy
 }
 
-// write writes the objects.
-func (d draft) write(ctx context.Context, b *Cluster, by Importer) error {
-	p, err := d.plan(b)
-	if err != nil {
-		return err
+// add adds a copy of the struct that value points to.
+func (d *draft) add(k *kind, value any) {
+	list := field(&d.File, k.section)
+	list.Set(reflect.Append(list, reflect.ValueOf(value).Elem()))
+}
+
+// addChange adds a creation, an update or the deletion of a policy. It ignores other deletions.
+func (d *draft) addChange(change *Change) {
+	if change.Action != Delete {
+		d.add(change.id.kind, change.want.value)
+	} else if p, ok := change.have.value.(*policyEntry); ok {
+		d.dropped = append(d.dropped, catalog.DropPolicy{Tenant: p.VHost, Name: p.Name, Operator: bool(p.Operator)})
 	}
-	if len(p.problems) > 0 {
-		return kernel.NewError(kernel.CodePrecondition, "the cluster has changed since the comparison: %v", p.Refusal())
+}
+
+// write validates the objects of a step like those of an import, and writes them.
+func (c *Changes) write(ctx context.Context, w *writer, d *draft) {
+	switch p := newPlan(c.b, d, true); {
+	case w.err != nil:
+	case len(p.problems) > 0:
+		w.err = kernel.NewError(kernel.CodePrecondition, "the cluster has changed since the comparison: %v", p.Refusal())
+	default:
+		w.err = p.Apply(ctx, w.Importer)
 	}
-	return p.Apply(ctx, by)
 }
 
 // steps holds the objects that each step writes.
-type steps struct{ restrict, add, reduce, takeRoles, lift draft }
+type steps struct {
+	restrict, add, reduce, takeRoles, lift draft
+	paused                                 []inVHost[string] // existing queues
+}
 
 // Apply makes the changes, or none if Refusal returns an error. After another error some may have been made, and
 // applying a new comparison makes the rest.
@@ -62,123 +70,96 @@ func (c *Changes) Apply(ctx context.Context, by Importer) error {
 		return invalid(err.Error())
 	}
 
-	s := steps{draft{}, draft{}, draft{}, draft{}, draft{}}
+	var s steps
 	for i := range c.Changes {
-		c.schedule(&s, &c.Changes[i])
+		s.schedule(&c.Changes[i])
 	}
 
-	conns := importConns{by: &by, open: map[string]*broker.Conn{}}
-	defer conns.close()
+	w := newWriter(by)
+	defer w.close()
 
-	for _, step := range []func() error{
-		func() error { return s.restrict.write(ctx, c.b, by) },
-		func() error { return c.updateInPlace(ctx, &conns) },
-		func() error { return s.add.write(ctx, c.b, by) },
-		func() error {
-			return c.delete(ctx, &conns, shovelKind, routeKind, bindingKind, policyKind, operatorPolicyKind)
-		},
-		func() error { return c.delete(ctx, &conns, userKind, permissionKind) },
-		func() error { return s.reduce.write(ctx, c.b, by) },
-		func() error { return s.takeRoles.write(ctx, c.b, by) },
-		func() error { return s.lift.write(ctx, c.b, by) },
-		func() error { return c.delete(ctx, &conns, roleKind, topicPermissionKind) },
-	} {
-		if err := step(); err != nil {
-			return err
-		}
-	}
-	return nil
+	c.write(ctx, w, &s.restrict)
+	declareAll(ctx, w, s.paused, pauseQueue)
+	c.writeLogs(ctx, w, true)
+	c.write(ctx, w, &s.add)
+	c.writeLogs(ctx, w, false)
+	c.delete(ctx, w, shovelKind, routeKind, bindingKind, userKind, permissionKind)
+	c.write(ctx, w, &s.reduce)
+	c.write(ctx, w, &s.takeRoles)
+	c.write(ctx, w, &s.lift)
+	c.delete(ctx, w, roleKind, topicPermissionKind)
+	return w.err
 }
 
 // schedule adds what a change writes to the steps.
-func (c *Changes) schedule(s *steps, change *Change) {
-	k := change.id.kind
-	switch {
+func (s *steps) schedule(change *Change) {
+	switch k := change.id.kind; {
 	case k == roleKind:
-		scheduleRules(s, change, "permissions", roleWithDenials)
+		scheduleRules(s, change, func(v *Role) *[]Rule { return &v.Permissions }, roleWithDenials)
 	case k == mqttRulesKind:
-		scheduleRules(s, change, "rules", withDenials[MQTTRule])
+		scheduleRules(s, change, func(v *MQTTPermission) *[]MQTTRule { return &v.Rules }, withDenials)
 	case k == aclsKind:
-		scheduleRules(s, change, "rules", withDenials[ACL])
-	case change.Action == Delete:
-	case k == userKind:
-		scheduleUser(s, change)
-	case change.Action == Update && (k == queueKind || k == topicKind): // see updateInPlace
+		scheduleRules(s, change, func(v *UserACLs) *[]ACL { return &v.Rules }, withDenials)
+	case k == userKind && change.Action != Delete:
+		s.scheduleUser(valueOf[userEntry](change.have), *valueOf[userEntry](change.want))
+	case change.differs("paused"):
+		s.paused = append(s.paused, inVHost[string]{change.VHost, change.Name})
 	case change.Action == Create && (k == vhostKind || k == revocationKind || k == topicPermissionKind):
-		s.restrict.add(k, change.definition()) // a restriction needs its tenant
+		s.restrict.addChange(change) // a restriction needs its tenant
 	default:
-		s.add.add(k, change.definition())
+		s.add.addChange(change)
 	}
 }
 
 // scheduleUser creates a new user in the first step, because topic permissions need the user to exist. The user gets
 // roles only in the second step, once those restrictions are in place. An existing user keeps the old roles until the
 // step takeRoles.
-func scheduleUser(s *steps, change *Change) {
-	final := change.definition()
-	roles, givesRoles := change.want.state["roles"].([]string)
-	onlyRoles := fields{"name": change.Name, "roles": roles}
-	if change.Action == Create {
-		s.restrict.add(userKind, with(final, "roles", nil))
-		if len(roles) > 0 {
+func (s *steps) scheduleUser(old *userEntry, next userEntry) {
+	onlyRoles := &userEntry{Name: next.Name, UserSettings: UserSettings{Roles: next.Roles}}
+	if old == nil {
+		if len(*next.Roles) > 0 {
 			s.add.add(userKind, onlyRoles)
 		}
+		next.Roles = nil
+		s.restrict.add(userKind, &next)
 		return
 	}
 
-	old, _ := change.have.state["roles"].([]string)
-	losesRole := givesRoles && slices.ContainsFunc(old, func(role string) bool { return !slices.Contains(roles, role) })
-	if losesRole {
-		final = with(final, "roles", slices.Concat(roles, old))
+	if slices.ContainsFunc(*old.Roles, func(role string) bool { return !slices.Contains(*next.Roles, role) }) {
+		next.Roles = new(slices.Concat(*next.Roles, *old.Roles))
 		s.takeRoles.add(userKind, onlyRoles)
 	}
-	s.add.add(userKind, final)
+	s.add.add(userKind, &next)
 }
 
 // scheduleRules writes a list of rules, in which grants and denials are mixed, in up to three steps. It first adds the
-// new denials, then writes the new rules together with the old denials, and finally removes the old denials. merge
-// returns base plus the denials of other.
-func scheduleRules[T any](s *steps, change *Change, field string, merge func(base, other []T) []T) {
-	k := change.id.kind
-	var old []T
-	if change.have != nil {
-		old, _ = change.have.state[field].([]T)
+// new denials, then writes the new rules together with the old denials, and finally removes the old denials. rules
+// selects the list of an object, and merge returns base plus the denials of other.
+func scheduleRules[V, T any](s *steps, change *Change, rules func(*V) *[]T, merge func(base, other []T) []T) {
+	write := func(step *draft, v V, list []T) {
+		*rules(&v) = list
+		step.add(change.id.kind, &v)
 	}
+	have, want := valueOf[V](change.have), valueOf[V](change.want)
+	old := *rules(cmp.Or(have, new(V)))
 
-	if change.Action == Delete {
-		s.reduce.add(k, change.have.definition(fields{field: merge(nil, old)}))
-		if k != roleKind {
-			s.lift.add(k, change.have.definition(fields{field: []T{}}))
+	if want == nil {
+		write(&s.reduce, *have, merge(nil, old))
+		if change.id.kind != roleKind {
+			write(&s.lift, *have, []T{})
 		}
 		return
 	}
 
-	final := change.definition()
-	next, given := change.want.state[field].([]T)
-	if !given {
-		next = old
-	}
-
+	next := *rules(want)
 	if restricted := merge(old, next); len(elements(restricted)) > len(elements(old)) {
-		current := fields{}
-		if change.have != nil {
-			current = change.have.state
-		}
-		s.restrict.add(k, change.want.definition(with(current, field, restricted)))
+		write(&s.restrict, *cmp.Or(have, want), restricted)
 	}
-	if retained := merge(next, old); len(elements(retained)) > len(elements(next)) {
-		s.add.add(k, with(final, field, retained))
-		s.lift.add(k, final)
-	} else {
-		s.add.add(k, final)
+	retained := merge(next, old)
+	write(&s.add, *want, retained)
+	if len(elements(retained)) > len(elements(next)) {
+		write(&s.lift, *want, next)
 	}
-}
-
-// with returns a copy of an object's fields in which the named field is set to value.
-func with(given fields, name string, value any) fields {
-	next := maps.Clone(given)
-	next[name] = value
-	return next
 }
 
 // withDenials returns the rules of base, followed by the denials of other that base lacks. The result is not nil.
@@ -210,73 +191,31 @@ func roleWithDenials(base, other []Rule) []Rule {
 	return merged
 }
 
-// updateInPlace updates the queues and topics, which an import leaves as they are.
-func (c *Changes) updateInPlace(ctx context.Context, conns *importConns) error {
-	var updates []inVHost[*Change]
-	for i := range c.Changes {
-		if change := &c.Changes[i]; change.Action == Update && (change.id.kind == queueKind || change.id.kind == topicKind) {
-			updates = append(updates, inVHost[*Change]{change.VHost, change})
+// writeLogs changes the settings of logs, which an import leaves as they are.
+func (c *Changes) writeLogs(ctx context.Context, w *writer, onlyEarly bool) {
+	var list []inVHost[*logChange]
+	for id, l := range c.logs {
+		if l.isEarly || !onlyEarly {
+			list = append(list, inVHost[*logChange]{id.vhost, l})
 		}
 	}
-
-	return declareAll(ctx, conns, updates, func(conn *broker.Conn, change *Change) error {
-		if change.id.kind == queueKind {
-			return withObject("queue", change.Name, conn.PauseQueue(change.Name, true))
-		}
-		return withObject("topic", change.Name, updateTopic(ctx, conn, change))
+	declareAll(ctx, w, list, func(conn *broker.Conn, l *logChange) error {
+		return withObject("topic", l.next.Name, l.write(conn))
 	})
 }
 
-func updateTopic(ctx context.Context, conn *broker.Conn, change *Change) error {
-	// All settings change in one commit, so that a new cleanup policy never runs with the old retention.
-	if err := conn.AlterConfig(ctx, topology.KindTopic, change.Name,
-		kernel.ConfigUpdate{Changes: change.topicSettings()}); err != nil {
-		return err
-	}
-
-	// This declares the topic, and resets an age that a queue's declaration has extended beyond the setting.
-	var age *int64
-	if change.differs("retention_ms") {
-		age = new(change.want.state["retention_ms"].(int64))
-	}
-	if err := conn.UpdateTopic(change.Name, age); err != nil {
-		return err
-	}
-
-	count, _ := change.want.state["partitions"].(Int)
-	if t, ok := conn.Topic(change.Name); ok && t.Partitions < count.Int32() {
-		return conn.AddPartitions(change.Name, count.Int32(), false)
-	}
-	return nil
-}
-
 // delete makes the deletions of some kinds, one kind after the other.
-func (c *Changes) delete(ctx context.Context, conns *importConns, ofKinds ...*kind) error {
+func (c *Changes) delete(ctx context.Context, w *writer, ofKinds ...*kind) {
 	for _, k := range ofKinds {
-		var objects []*object
 		for _, change := range c.Changes {
 			if change.Action == Delete && change.id.kind == k {
-				objects = append(objects, change.have)
-			}
-		}
-
-		// Delete policies from the lowest priority upwards. Otherwise the queues of a deleted policy would fall to a
-		// lower one that is about to be deleted too, and its limits would discard messages at once.
-		slices.SortStableFunc(objects, func(a, b *object) int {
-			return cmp.Or(cmp.Compare(priorityOf(a), priorityOf(b)), cmp.Compare(b.name, a.name))
-		})
-
-		for _, o := range objects {
-			err := retry(ctx, func() error { return c.deleteObject(ctx, conns, o) })
-			if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound { // a user is deleted with its permissions
-				return withObject(k.name, o.name, err)
+				w.commit(ctx, k.name, change.Name, func() error { return c.deleteObject(ctx, w, change.have) })
 			}
 		}
 	}
-	return nil
 }
 
-func (c *Changes) deleteObject(ctx context.Context, conns *importConns, o *object) error {
+func (c *Changes) deleteObject(ctx context.Context, w *writer, o *object) error {
 	var action string
 	var err error
 	details := fields{"name": o.name}
@@ -292,33 +231,31 @@ func (c *Changes) deleteObject(ctx context.Context, conns *importConns, o *objec
 	case permissionKind:
 		action, err = "permission.delete", c.b.DropPermission(ctx, o.vhost, o.name)
 	case topicPermissionKind:
-		details["name"], details["exchange"] = o.text("user"), o.text("exchange")
-		action, err = "topic_permission.delete", c.b.DropTopicPermission(ctx, o.vhost, o.text("user"), o.text("exchange"))
-	case policyKind, operatorPolicyKind:
-		action, err = "policy.delete", c.b.Topology.DropPolicy(ctx, o.vhost, o.kind == operatorPolicyKind, o.name)
+		details["name"], details["exchange"] = o.user, o.text("exchange")
+		action, err = "topic_permission.delete", c.b.DropTopicPermission(ctx, o.vhost, o.user, o.text("exchange"))
 	case shovelKind:
 		action, err = "shovel.delete", c.b.Shovels.Delete(ctx, o.vhost, o.name)
 	case routeKind:
-		action, err = "route.delete", conns.do(o.vhost, func(conn *broker.Conn) error { return conn.DeleteRoute(o.name) })
+		action, err = "route.delete", w.withConn(o.vhost, func(conn *broker.Conn) error { return conn.DeleteRoute(o.name) })
 	case bindingKind: // the connection writes the audit entry
-		return conns.do(o.vhost, func(conn *broker.Conn) error { return c.unbind(ctx, conn, o) })
+		err = w.withConn(o.vhost, func(conn *broker.Conn) error { return c.unbind(ctx, conn, o) })
 	}
 
-	if err == nil {
-		conns.by.record(action, details)
+	if err == nil && action != "" {
+		w.record(action, details)
+	} else if kernel.CodeOf(err) == kernel.CodeNotFound { // a user is deleted with its permissions
+		return nil
 	}
 	return err
 }
 
 // unbind deletes the stored bindings that an object describes. Their arguments may have types that JSON lacks.
-func (c *Changes) unbind(ctx context.Context, conn *broker.Conn, o *object) error {
-	for _, b := range c.b.Status.BindingsOf(o.vhost, o.text("destination")) {
-		isSameRoute := b.Exchange == o.text("source") && b.Key == o.text("routing_key") && !b.ToExchange
-		if isSameRoute && isSame(fieldtable.ObjectOf(b.Arguments), o.given["arguments"]) {
-			if err := conn.Unbind(ctx, b); err != nil {
-				return err
-			}
+func (c *Changes) unbind(ctx context.Context, conn *broker.Conn, o *object) (err error) {
+	v := valueOf[bindingEntry](o)
+	c.b.View.State().BindingsTo(o.vhost, v.Destination, v.Type == "exchange", func(b *catalog.Binding) {
+		if err == nil && b.Key == v.Key && describeBinding(&b.Binding).name() == o.name {
+			err = conn.Unbind(ctx, b.Binding)
 		}
-	}
-	return nil
+	})
+	return err
 }

@@ -45,14 +45,17 @@ func split[T any](objects []inVHost[T], selected map[objectKey]bool, name func(*
 }
 
 // findDeadLetterTargets returns the objects that dead letters can reach. It examines only the virtual hosts that
-// already have queues and that get a policy which can discard messages.
+// already have queues and whose policies change. For an import, a policy must also have a limit.
 func (p *Plan) findDeadLetterTargets() *deadLetterTargets {
 	limited := map[string]bool{}
 	isLimit := func(a kernel.Argument) bool { return slices.Contains(DiscardingKeys, a.Name) }
 	for _, planned := range p.policies {
-		if slices.ContainsFunc(planned.Definition, isLimit) && p.b.Topology.QueueCount(planned.Tenant) > 0 {
+		if (p.exact || slices.ContainsFunc(planned.Definition, isLimit)) && p.b.Topology.QueueCount(planned.Tenant) > 0 {
 			limited[planned.Tenant] = true
 		}
+	}
+	for _, op := range p.dropped { // its queues may fall to a policy with a limit
+		limited[op.Tenant] = true
 	}
 
 	t := &deadLetterTargets{exchanges: map[objectKey]bool{}, destinations: map[objectKey]bool{}}
@@ -93,8 +96,10 @@ func argumentOf(arguments []kernel.Argument) func(key string) any {
 
 // addSettings adds the targets that a policy or a queue names. With the default exchange, the routing key is a queue.
 func (t *deadLetterTargets) addSettings(vhost string, value func(key string) any) {
-	if exchange, ok := value(queuesettings.DeadLetterExchange).(string); ok {
-		t.addExchange(objectKey{vhost, exchange})
+	for _, key := range []string{queuesettings.DeadLetterExchange, policy.AlternateExchange} {
+		if exchange, ok := value(key).(string); ok {
+			t.addExchange(objectKey{vhost, exchange})
+		}
 	}
 	if queue, ok := value(queuesettings.DeadLetterKey).(string); ok {
 		t.destinations[objectKey{vhost, queue}] = true

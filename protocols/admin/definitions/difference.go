@@ -36,53 +36,50 @@ func (d Difference) String() string {
 // IsOfOwner reports whether the difference is in who owns the object, and not in what the object does.
 func (d Difference) IsOfOwner() bool { return slices.Contains(ownerFields, d.Field) }
 
-// secret stands for a value that differs from the cluster's, and must not be shown.
-type secret struct{}
+// root returns the object's field, without the key within it.
+func (d Difference) root() string {
+	name, _, _ := strings.Cut(d.Field, ".")
+	return name
+}
 
-// differences compares the fields that a file gives with those of the cluster.
-func differences(cluster, file fields) (list []Difference) {
-	for _, name := range slices.Sorted(maps.Keys(file)) {
-		have, want := cluster[name], file[name]
+// differences compares all fields of two structs of one type, except those that are skipped. Both are given as pointers.
+func differences(have, want any, skipped ...string) (list []Difference) {
+	for name := range fieldsOf(reflect.TypeOf(want).Elem()) {
+		old, next := reflect.Indirect(field(have, name)), reflect.Indirect(field(want, name))
 		switch {
-		case want == any(secret{}):
-			list = append(list, Difference{Field: name})
-		case isSame(have, want):
-		case kindOf(want) == reflect.Map:
-			list = append(list, keyDifferences(name, asMap(have), asMap(want))...)
-		case kindOf(want) == reflect.Slice || kindOf(have) == reflect.Slice:
-			list = append(list, elementDifferences(name, elements(have), elements(want))...)
-		default:
-			list = append(list, Difference{Field: name, Cluster: shown(have), File: shown(want)})
+		case slices.Contains(skipped, name) || reflect.DeepEqual(field(have, name).Interface(), field(want, name).Interface()):
+		case old.Kind() == reflect.Map && next.IsValid():
+			list = append(list, keyDifferences(name, old.Interface(), next.Interface())...)
+		case old.Kind() == reflect.Slice && next.IsValid():
+			list = append(list, elementDifferences(name, elements(old.Interface()), elements(next.Interface()))...)
+		case shown(old) != shown(next):
+			list = append(list, Difference{Field: name, Cluster: clip(shown(old)), File: clip(shown(next))})
 		}
 	}
+
+	slices.SortStableFunc(list, func(a, b Difference) int { return strings.Compare(a.Field, b.Field) })
 	return list
 }
 
-// keyDifferences compares two tables, such as the arguments of a queue. A limit of 0 differs from no limit.
-func keyDifferences(field string, have, want map[string]any) (list []Difference) {
-	keys := slices.AppendSeq(slices.Collect(maps.Keys(have)), maps.Keys(want))
-	slices.Sort(keys)
+// shown returns a value as a Difference has it. An absent value is invalid.
+func shown(v reflect.Value) string {
+	if !v.IsValid() {
+		return ""
+	}
+	return jsonText(v.Interface())
+}
 
-	for _, key := range slices.Compact(keys) {
-		d := Difference{Field: field + "." + key}
-		old, had := have[key]
-		next, has := want[key]
-		if _, isSecret := next.(secret); isSecret {
-			list = append(list, d)
-			continue
-		}
-
-		if had {
-			d.Cluster = clip(jsonText(old))
-		}
-		if has {
-			d.File = clip(jsonText(next))
-		}
-		if had != has || jsonText(old) != jsonText(next) {
-			list = append(list, d)
+// keyDifferences compares two maps, such as the arguments of a queue. A limit of 0 differs from no limit.
+func keyDifferences(field string, have, want any) (list []Difference) {
+	before, after := reflect.ValueOf(have), reflect.ValueOf(want)
+	for _, key := range append(before.MapKeys(), after.MapKeys()...) {
+		if old, next := shown(before.MapIndex(key)), shown(after.MapIndex(key)); old != next {
+			list = append(list, Difference{Field: field + "." + key.String(), Cluster: clip(old), File: clip(next)})
 		}
 	}
-	return list
+
+	slices.SortFunc(list, func(a, b Difference) int { return strings.Compare(a.Field, b.Field) })
+	return slices.Compact(list)
 }
 
 // elementDifferences compares two lists as sets, because the order of tags, roles and rules has no effect.
@@ -104,15 +101,9 @@ func elementDifferences(field string, have, want map[string]bool) (list []Differ
 // the permission of a role is an element of its own.
 func elements(list any) map[string]bool {
 	set := map[string]bool{}
-	if kindOf(list) != reflect.Slice {
-		return set
-	}
-
 	for _, element := range reflect.ValueOf(list).Seq2() {
 		switch v := element.Interface().(type) {
-		case MQTTRule:
-			set[jsonText(v)] = v.isDenial()
-		case ACL:
+		case interface{ isDenial() bool }:
 			set[jsonText(v)] = v.isDenial()
 		case Rule:
 			for _, rule := range v.MQTT {
@@ -121,16 +112,10 @@ func elements(list any) map[string]bool {
 			for _, acl := range v.ACLs {
 				set[jsonText(fields{"vhost": v.VHost, "acl": acl})] = acl.isDenial()
 			}
-			topics := slices.SortedFunc(slices.Values(v.Topics), func(a, b TopicRule) int {
-				return strings.Compare(a.Exchange, b.Exchange)
-			})
-			set[jsonText(Rule{
-				VHost:     v.VHost,
-				Configure: v.Configure,
-				Write:     v.Write,
-				Read:      v.Read,
-				Topics:    append([]TopicRule{}, topics...),
-			})] = false
+			v.MQTT, v.ACLs = nil, nil
+			v.Topics = append([]TopicRule{}, v.Topics...)
+			slices.SortFunc(v.Topics, func(a, b TopicRule) int { return strings.Compare(a.Exchange, b.Exchange) })
+			set[jsonText(v)] = false
 		default:
 			set[jsonText(v)] = false
 		}
@@ -141,19 +126,6 @@ func elements(list any) map[string]bool {
 func (r MQTTRule) isDenial() bool { return r.Effect == "deny" }
 func (a ACL) isDenial() bool      { return a.Effect == "deny" }
 
-func kindOf(v any) reflect.Kind { return reflect.ValueOf(v).Kind() }
-
-// asMap converts any map with string keys. Other values give an empty map.
-func asMap(v any) map[string]any {
-	converted := map[string]any{}
-	if kindOf(v) == reflect.Map {
-		for key, value := range reflect.ValueOf(v).Seq2() {
-			converted[key.String()] = value.Interface()
-		}
-	}
-	return converted
-}
-
 // jsonText returns the JSON form of a value that was decoded from JSON. The keys of maps are sorted.
 func jsonText(v any) string {
 	var text strings.Builder
@@ -161,24 +133,4 @@ func jsonText(v any) string {
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(v) // such a value has a JSON form
 	return strings.TrimSuffix(text.String(), "\n")
-}
-
-// shown returns a field's value in a Difference.
-func shown(v any) string {
-	if v == nil {
-		return ""
-	}
-	return clip(jsonText(v))
-}
-
-func isZero(v any) bool { return isZeroText(jsonText(v)) }
-
-func isZeroText(text string) bool {
-	return slices.Contains([]string{"null", "false", "0", `""`, "[]", "{}"}, text)
-}
-
-// isSame reports whether a field has the same value on both sides. An export omits some fields that are zero.
-func isSame(a, b any) bool {
-	x, y := jsonText(a), jsonText(b)
-	return x == y || (isZeroText(x) && isZeroText(y))
 }

@@ -24,31 +24,35 @@ func (id objectID) problem(reason string) Problem {
 	return Problem{Kind: id.kind.name, VHost: clip(id.vhost), Name: clip(id.name), Reason: clip(reason)}
 }
 
-// object is an object of a file or of a cluster. Its maps hold only the fields that were given.
+// object is an object of a file or of a cluster.
 type object struct {
 	objectID
 	section string // where it was read
 	index   int    // in the section
 
-	given fields // as they were written
-	state fields // the fields that are compared, in normalized form
+	value any      // points to an element of a section of File, in normalized form and with the defaults filled in
+	given []string // the fields that the file has written
+	user  string   // the user without whom the object cannot exist, or ""
 }
 
-// text returns a given field that is a string.
-func (o *object) text(name string) string {
-	text, _ := o.given[name].(string)
-	return text
+func (o *object) omits(field string) bool { return !slices.Contains(o.given, field) }
+
+// valueOf returns the value of an object, or nil if o is nil.
+func valueOf[T any](o *object) *T {
+	if o == nil {
+		return nil
+	}
+	return o.value.(*T)
 }
 
-// document holds the objects of a file, or those of a cluster's export. Both are read by the same code, so the
-// comparison covers every field that an export has.
+// document holds the objects of a file, or those of a cluster's export. Both have the same types, so the comparison
+// covers every field that an export has.
 type document struct {
 	objects []*object
 	byID    map[objectID]*object
 
-	tenant     string // set if all objects belong to this tenant; see File.RestrictTo
-	isOfBroker bool   // the file has the section vhosts
-	foreign    int    // how many objects are left out because they name another tenant
+	tenant  string // set if all objects belong to this tenant; see File.RestrictTo
+	foreign int    // how many objects are left out because they name another tenant
 	// keeps reports whether the objects of a section are needed. The others are only checked for unknown fields.
 	keeps func(section string) bool
 	// strict is set for diff and apply. It turns the warnings of an import into problems.
@@ -72,74 +76,126 @@ func newDocument() *document {
 	}
 }
 
-// readFile adds the objects of a file that has been decoded without an error.
+// readFile adds copies of the objects of a file.
 func (d *document) readFile(f *File) {
-	d.tenant, d.isOfBroker = f.tenant, f.sections["vhosts"] != nil
+	d.tenant = f.tenant.Name
 	for _, name := range slices.Sorted(maps.Keys(f.sections)) {
-		isRead := slices.ContainsFunc(sectionReaders, func(r sectionReader) bool { return r.section == name })
 		isForAnchors := strings.HasPrefix(name, "x-") // as in Docker Compose
-		if !isRead && !isForAnchors && !slices.Contains(otherSections, name) {
+		switch {
+		case isForAnchors:
+		case !slices.Contains(objectSections, name) && !slices.Contains(otherSections, name):
 			d.report(d.strict, Problem{Kind: "section", Name: clip(name), Reason: "unknown section"})
+		case f.repeated[name]:
+			d.report(d.strict, Problem{Kind: "section", Name: name, Reason: "duplicate section; only the last one is read"})
 		}
 	}
-	if d.tenant != "" {
-		d.readTenantSettings(f)
-	}
 
-	for _, reader := range sectionReaders {
-		index := 0
-		eachElement(f.sections[reader.section], func(raw json.RawMessage) {
-			isLeftOut := d.tenant != "" && slices.Contains(brokerSections, reader.section)
-			if !isLeftOut {
-				reader.read(d, index, raw)
-			} else if index == 0 {
-				d.report(false, Problem{Kind: "section", Name: reader.section, Reason: "it has no effect in a single tenant"})
-			}
-			index++
-		})
+	for _, section := range objectSections {
+		d.readSection(f, section)
 	}
 	d.reportUnknownFields()
 
+	// The export of one tenant has its settings at the top level. The description and the tags stay, because such a
+	// file can be applied to any tenant.
+	hasSettings := f.sections["metadata"] != nil || f.sections["limits"] != nil
+	if d.tenant != "" && hasSettings && d.byID[objectID{kind: vhostKind, name: d.tenant}] == nil {
+		d.read(&object{section: "vhosts", value: new(f.tenantSettings()), given: []string{"default_queue_type"}})
+	}
+
 	if d.foreign > 0 { // with another tenant's file, pruning would delete everything
 		isOnlyForeign := !slices.ContainsFunc(d.objects, func(o *object) bool { return o.vhost == d.tenant })
-		d.report(isOnlyForeign, Problem{
-			Kind:   "vhost",
-			Name:   d.tenant,
-			Reason: fmt.Sprintf("%d objects name other tenants, and are left out", d.foreign),
-		})
+		reason := fmt.Sprintf("%d objects name other tenants, and are left out", d.foreign)
+		d.report(isOnlyForeign, Problem{Kind: "vhost", Name: d.tenant, Reason: reason})
 	}
 }
 
-// otherSections are the top-level keys that hold no objects of a comparison. Most describe the file's origin.
-var otherSections = []string{
-	"global_parameters", "metadata", "limits", "description", "explanation", "product_name", "product_version",
-	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "original_vhost_name", "original_cluster_name",
-}
-
-// readTenantSettings reads the settings that the export of one tenant has at its top level. It skips the description
-// and the tags: they describe one particular tenant, and such a file can be imported into any tenant.
-func (d *document) readTenantSettings(f *File) {
-	e := &entry{d: d, section: "vhosts", given: fields{"name": d.tenant}}
-	if named := f.Metadata.DefaultType; named != "" && named != undefined {
-		e.given["default_queue_type"] = named
-	}
-	e.add(vhostKind, d.tenant)
-	e.addQuotas(QuotaScope{VHost: d.tenant}, f.Limits)
-}
-
-// eachElement calls fn with each element of a valid JSON array, which may be absent or null.
-func eachElement(array json.RawMessage, fn func(json.RawMessage)) {
-	decoder := json.NewDecoder(bytes.NewReader(array))
-	if opening, _ := decoder.Token(); opening != json.Delim('[') {
+func (d *document) readSection(f *File, section string) {
+	list := field(f, section)
+	if list.Len() > 0 && d.tenant != "" && slices.Contains(brokerSections, section) {
+		d.report(false, Problem{Kind: "section", Name: section, Reason: "it has no effect in a single tenant"})
 		return
 	}
-	for decoder.More() {
-		var element json.RawMessage
-		if decoder.Decode(&element) != nil {
-			return
+
+	// Only the text shows which fields are omitted or unknown. It has been decoded before, so it is valid.
+	texts := json.NewDecoder(bytes.NewReader(f.sections[section]))
+	_, _ = texts.Token()
+	for i := range list.Len() {
+		var members map[string]json.RawMessage
+		_ = texts.Decode(&members)
+
+		o := &object{section: section, index: i, value: pointerTo(list.Index(i).Interface())}
+		d.recordFields(o, members, "", o.value)
+		if d.keeps(section) && d.assignToTenant(f, o) {
+			d.read(o)
 		}
-		fn(element)
 	}
+}
+
+// assignToTenant reports whether an object should be read. If the document is restricted to one tenant, it also
+// assigns the object to that tenant. An import takes all objects this way, as RabbitMQ does, whereas diff and apply
+// leave out the objects that name another tenant.
+func (d *document) assignToTenant(f *File, o *object) bool {
+	if d.tenant == "" {
+		return true
+	}
+	if v, ok := o.value.(*vhostEntry); ok {
+		return d.strict && v.Name == d.tenant
+	}
+	if q, ok := o.value.(*Quotas); ok && f.isOfNoTenant(*q) {
+		return false
+	}
+
+	vhost := field(o.value, "vhost")
+	if d.strict && vhost.String() != "" && vhost.String() != d.tenant {
+		d.foreign++
+		return false
+	}
+	vhost.SetString(d.tenant)
+	return true
+}
+
+// recordFields adds the members of a JSON object to o.given, or records them as unknown if the struct decoded lacks
+// them. A null member counts as omitted.
+func (d *document) recordFields(o *object, members map[string]json.RawMessage, prefix string, decoded any) {
+	parameter, isParameter := decoded.(*parameterEntry)
+	for name, raw := range members {
+		var nested any
+		switch lower := strings.ToLower(name); { // package json ignores case
+		case !field(decoded, lower).IsValid():
+			d.recordUnknown(o, prefix+name)
+		case lower == "metadata":
+			nested = &VHostSettings{}
+		case lower == "value" && isParameter && parameter.Component == ComponentOperatorPolicy:
+			nested = &PolicySettings{}
+		case string(raw) != "null":
+			o.given = append(o.given, lower)
+		}
+
+		var inner map[string]json.RawMessage
+		if nested != nil && json.Unmarshal(raw, &inner) == nil {
+			d.recordFields(o, inner, name+".", nested)
+		}
+	}
+}
+
+func (d *document) recordUnknown(o *object, name string) {
+	key := [2]string{o.section, name}
+	if d.unknown[key] == nil && len(d.unknown) < maxWarnings {
+		d.unknown[key] = &unknownField{vhost: o.text("vhost"), name: o.text("name", "destination", "user", "exchange")}
+	}
+	if use := d.unknown[key]; use != nil {
+		use.count++
+	}
+}
+
+// text returns the first of some string fields that the object has and that is not empty.
+func (o *object) text(names ...string) string {
+	for _, name := range names {
+		if v := field(o.value, name); v.Kind() == reflect.String && v.Len() > 0 {
+			return v.String()
+		}
+	}
+	return ""
 }
 
 // report records a problem or a warning, up to maxWarnings of each.
@@ -166,163 +222,28 @@ func (d *document) reportUnknownFields() {
 	}
 }
 
-// sectionReader adds an element of a section to a document.
-type sectionReader struct {
-	section string
-	element reflect.Type
-	read    func(d *document, index int, raw json.RawMessage)
-}
-
-// readerOf returns the reader of a section whose elements have the type T.
-func readerOf[T any](section string, read func(*entry, *T)) sectionReader {
-	return sectionReader{section, reflect.TypeFor[T](), func(d *document, index int, raw json.RawMessage) {
-		e := &entry{d: d, section: section, index: index}
-		_ = json.Unmarshal(raw, &e.members) // the whole file has been decoded before
-		var v T
-		if !d.keeps(section) {
-			e.pick(e.members, "", &v)
-			return
-		}
-
-		_ = json.Unmarshal(raw, &v)
-		e.given = e.pick(e.members, "", &v)
-		if e.belongsToTenant() {
-			read(e, &v)
-		}
-	}}
-}
-
-// entry is one element of a section while it is read. It may stand for several objects, such as a user and its quotas.
-type entry struct {
-	d       *document
-	section string
-	index   int
-	members map[string]json.RawMessage
-	given   fields
-}
-
-// belongsToTenant reports whether the entry should be read. If the document is restricted to one tenant, it also
-// assigns the entry to that tenant. An import takes all objects this way, as RabbitMQ does, whereas diff and apply
-// leave out the objects that name another tenant.
-func (e *entry) belongsToTenant() bool {
-	d := e.d
-	if d.tenant == "" {
-		return true
+// add adds a normalized object.
+func (d *document) add(o *object, k *kind, name string) {
+	o.objectID = objectID{k, o.text("vhost"), name}
+	if k.needsUser {
+		o.user = o.text("user")
 	}
 
-	if e.section == "vhosts" {
-		return d.strict && e.given["name"] == d.tenant
-	}
-	if d.strict && e.vhost() != "" && e.vhost() != d.tenant {
-		d.foreign++
-		return false
-	}
-	e.given["vhost"] = d.tenant
-	return true
-}
-
-func (e *entry) vhost() string {
-	vhost, _ := e.given["vhost"].(string)
-	return vhost
-}
-
-// pick returns those fields of the struct decoded that were present in its JSON text. members holds the members of that
-// text. A member that the struct lacks is recorded as unknown, and a null member counts as omitted.
-func (e *entry) pick(members map[string]json.RawMessage, prefix string, decoded any) fields {
-	value := reflect.ValueOf(decoded).Elem()
-	known := fieldsOf(value.Type())
-	given := make(fields, len(members))
-	for name, raw := range members {
-		lower := strings.ToLower(name) // package json ignores case
-		if index, ok := known[lower]; !ok {
-			e.recordUnknown(prefix + name)
-		} else if string(raw) != "null" {
-			given[lower] = value.FieldByIndex(index).Interface()
-		}
-	}
-	return given
-}
-
-// nested is pick for a member that is an object.
-func (e *entry) nested(name string, decoded any) fields {
-	var members map[string]json.RawMessage
-	_ = json.Unmarshal(e.members[name], &members) // a missing member has no fields
-	return e.pick(members, name+".", decoded)
-}
-
-func (e *entry) recordUnknown(field string) {
-	key := [2]string{e.section, field}
-	if e.d.unknown[key] == nil && len(e.d.unknown) < maxWarnings {
-		use := &unknownField{}
-		_ = json.Unmarshal(e.members["vhost"], &use.vhost) // a missing member leaves the text empty
-		for _, name := range []string{"exchange", "user", "destination", "name"} {
-			_ = json.Unmarshal(e.members[name], &use.name)
-		}
-		e.d.unknown[key] = use
-	}
-	if use := e.d.unknown[key]; use != nil {
-		use.count++
+	if first, exists := d.byID[o.objectID]; !exists {
+		d.byID[o.objectID] = o
+		d.objects = append(d.objects, o)
+	} else if jsonText(first.value) != jsonText(o.value) {
+		d.report(d.strict, o.problem("it is defined twice, with different fields"))
 	}
 }
 
-// add adds the entry as an object, whose state the caller may then normalize.
-func (e *entry) add(k *kind, name string) *object {
-	o := &object{
-		objectID: objectID{k, e.vhost(), name},
-		section:  e.section,
-		index:    e.index,
-		given:    e.given,
-		state:    maps.Clone(e.given),
-	}
-	for _, field := range k.key {
-		delete(o.state, field)
-	}
-
-	first, exists := e.d.byID[o.objectID]
-	switch {
-	case !exists:
-		e.d.byID[o.objectID] = o
-		e.d.objects = append(e.d.objects, o)
-	case k == vhostKind && e.d.tenant != "": // see readTenantSettings
-		maps.Copy(first.state, o.state)
-	case jsonText(first.given) != jsonText(o.given):
-		e.contradict(k, name, "it is defined twice, with different fields")
-	}
-	return o
-}
-
-// addQuotas adds limits to those of a scope, which a file may have in several sections.
-func (e *entry) addQuotas(scope QuotaScope, limits Limits) {
-	if len(limits) == 0 {
-		return
-	}
-
-	id := objectID{quotasKind, scope.VHost, scope.Scope().String()}
-	o, exists := e.d.byID[id]
-	if !exists {
-		given := fields{"vhost": scope.VHost, "user": scope.User, "each_user": scope.EachUser}
-		o = &object{objectID: id, section: e.section, index: e.index, given: given, state: fields{"limits": kernel.Quotas{}}}
-		e.d.byID[id] = o
-		e.d.objects = append(e.d.objects, o)
-	}
-	o.state["limits"] = o.state["limits"].(kernel.Quotas).With(kernel.Quotas(limits))
-	o.given["limits"] = o.state["limits"]
-}
-
-func (e *entry) warn(k *kind, name, reason string) {
-	e.d.report(false, objectID{k, e.vhost(), name}.problem(reason))
-}
-
-// contradict reports that the file says two things about an object.
-func (e *entry) contradict(k *kind, name, reason string) {
-	e.d.report(e.d.strict, objectID{k, e.vhost(), name}.problem(reason))
-}
-
-// refuse reports an entry that cannot be read as any kind of object. It does nothing for an import, whose Plan reports
-// such entries.
-func (e *entry) refuse(kindName, name, reason string) {
-	if e.d.strict {
-		e.d.report(true, Problem{clip(kindName), clip(e.vhost()), clip(name), reason})
+// addQuotas adds limits to those of a scope, which a file may have in several sections. from is the entry with them.
+func (d *document) addQuotas(from *object, scope QuotaScope, limits Limits) {
+	name := scope.Scope().String()
+	if known := valueOf[Quotas](d.byID[objectID{quotasKind, scope.VHost, name}]); known != nil {
+		known.Limits = Limits(kernel.Quotas(known.Limits).With(kernel.Quotas(limits)))
+	} else if len(limits) > 0 || from.kind == nil { // for a user or tenant without limits, see Changes.listOmittedQuotas
+		d.add(&object{section: from.section, index: from.index, value: &Quotas{scope, limits}}, quotasKind, name)
 	}
 }
 
@@ -344,4 +265,20 @@ func fieldsOf(t reflect.Type) map[string][]int {
 	}
 	fieldIndexes.Store(t, indexes)
 	return indexes
+}
+
+// field returns a field of the struct that v points to, by its JSON name. The result is invalid if there is none.
+func field(v any, name string) reflect.Value {
+	value := reflect.ValueOf(v).Elem()
+	if index, ok := fieldsOf(value.Type())[name]; ok {
+		return value.FieldByIndex(index)
+	}
+	return reflect.Value{}
+}
+
+// pointerTo returns a pointer to a shallow copy of v.
+func pointerTo(v any) any {
+	pointer := reflect.New(reflect.TypeOf(v))
+	pointer.Elem().Set(reflect.ValueOf(v))
+	return pointer.Interface()
 }

@@ -2,9 +2,9 @@ package definitions
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
@@ -13,6 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Section is one list of an export.
@@ -52,7 +54,8 @@ type exporter struct {
 	tenants    []string // sorted
 	selected   map[string]bool
 	onlyTenant string // set for the export of one tenant
-	// complete adds the objects that a file may name although no export has them, such as amq.topic.
+	// complete adds the objects that a file may name although no export has them, such as amq.topic. It also puts
+	// all quotas and policies into Trivium's own sections, and not into RabbitMQ's.
 	complete bool
 	// shovelQueues are left out with their bindings. An imported copy of such a queue would outlive its shovel, and
 	// would not follow changes to the shovel.
@@ -105,6 +108,7 @@ func (e *exporter) tenantSections() []Section {
 		{"policies", e.portablePolicies},
 		{"trivium_policies", e.ownPolicies},
 		{"topics", e.topics},
+		{"group_configs", e.groupConfigs},
 		{"queues", e.queues},
 		{"exchanges", e.exchanges},
 		{"bindings", func(add func(any)) { e.bindings("bindings", add) }},
@@ -126,57 +130,36 @@ func (e *exporter) ownership(owner kernel.Owner, byRule bool) Ownership {
 	return DescribeOwnership(e.b.View.Directory(), owner, byRule)
 }
 
-// userExport is an exported user. RabbitMQ rejects bcrypt and Mosquitto hashes, so each is in a field of its own
-// and RabbitMQ imports the user without a password.
-type userExport struct {
-	Name      string        `json:"name"`
-	Hash      string        `json:"password_hash"`
-	Algorithm string        `json:"hashing_algorithm,omitempty"`
-	Tags      []string      `json:"tags"`
-	Limits    kernel.Quotas `json:"limits"`
-	Roles     []string      `json:"roles,omitempty"`
-	auth.ExportedScram
-	Bcrypt    string `json:"bcrypt_hash,omitempty"`
-	Mosquitto string `json:"mosquitto_hash,omitempty"`
-}
-
+// users puts bcrypt and Mosquitto hashes into fields of their own. RabbitMQ, which rejects them, then imports the user
+// without a password.
 func (e *exporter) users(add func(any)) {
 	for _, u := range e.b.Users() {
-		d := userExport{
-			Name:          u.Name,
-			Algorithm:     string(kernel.HashSHA256),
-			Tags:          orEmpty(u.Tags),
-			Limits:        PortableLimits(u.Quotas),
-			Roles:         u.Roles,
-			ExportedScram: auth.ExportScram(&u),
+		d := userEntry{Name: u.Name, Limits: Limits(PortableLimits(u.Quotas))}
+		d.Tags = new(Tags(orEmpty(u.Tags)))
+		d.ExportedScram = auth.ExportScram(&u)
+		if len(u.Roles) > 0 {
+			d.Roles = &u.Roles
 		}
+
+		d.Hash, d.Algorithm = new(""), string(kernel.HashSHA256)
 		switch hash := users.PasswordHash(&u); u.Password.Algorithm {
 		case kernel.HashBcrypt:
 			d.Bcrypt = hash
 		case auth.HashMosquitto:
 			d.Mosquitto = hash
 		default:
-			d.Hash, d.Algorithm = hash, string(u.Password.Algorithm)
+			d.Hash, d.Algorithm = &hash, string(u.Password.Algorithm)
 		}
 		add(d)
 	}
 }
 
-type vhostExport struct {
-	Name        string   `json:"name"`
-	Description string   `json:"description"`
-	Tags        []string `json:"tags"`
-	Metadata    fields   `json:"metadata"`
-}
-
 func (e *exporter) vhosts(add func(any)) {
 	for _, t := range e.b.Topology.Tenants() {
-		metadata := fields{
-			"description":        t.Description,
-			"tags":               orEmpty(t.Tags),
-			"default_queue_type": t.DefaultQueueType.String(),
-		}
-		add(vhostExport{t.Name, t.Description, orEmpty(t.Tags), metadata})
+		v := vhostEntry{Name: t.Name, VHostSettings: VHostSettings{Description: t.Description, Tags: orEmpty(t.Tags)}}
+		v.Metadata = v.VHostSettings
+		v.Metadata.DefaultType = t.DefaultQueueType.String()
+		add(v)
 	}
 }
 
@@ -245,7 +228,7 @@ func (e *exporter) quotas(add func(any)) {
 			return
 		}
 
-		if scope.NeedsUser() || (scope.User == "" && !scope.EachUser) {
+		if isPortable := scope.NeedsUser() || (scope.User == "" && !scope.EachUser); isPortable && !e.complete {
 			q = q.With(nil)
 			maps.DeleteFunc(q, func(name string, _ int64) bool { return !slices.Contains(ownQuotas, name) })
 		}
@@ -256,41 +239,26 @@ func (e *exporter) quotas(add func(any)) {
 	})
 }
 
-type policyExport struct {
-	VHost      string         `json:"vhost,omitempty"`
-	Name       string         `json:"name"`
-	Pattern    string         `json:"pattern"`
-	ApplyTo    string         `json:"apply-to"`
-	Definition map[string]any `json:"definition"`
-	Priority   int            `json:"priority"`
-	Operator   bool           `json:"operator,omitempty"`
-	Ownership
-}
-
 // ownPolicyKeys are the policy keys that RabbitMQ rejects. A policy with one of them is exported twice: without
 // those keys for RabbitMQ, and in full as one of the trivium_policies.
-var ownPolicyKeys = []string{"retention-age", "retention-bytes", "deduplication-window"}
-
-// portableDefinition returns a copy of a policy's definition without ownPolicyKeys.
-func portableDefinition(definition map[string]any) map[string]any {
-	portable := maps.Clone(definition)
-	maps.DeleteFunc(portable, func(key string, _ any) bool { return slices.Contains(ownPolicyKeys, key) })
-	return portable
+var ownPolicyKeys = []string{
+	queuesettings.RetentionAge, queuesettings.RetentionBytes, queuesettings.DedupWindow, queuesettings.OrderBy, queuesettings.DataGroup,
+	queuesettings.RetryType, queuesettings.RetryMin, queuesettings.RetryMax, queuesettings.RetryMultiplier,
 }
 
-func (e *exporter) policies(operator bool) (list []policyExport) {
+// portable returns a copy of the settings whose definition is not nil and has no ownPolicyKeys.
+func (s *PolicySettings) portable() PolicySettings {
+	definition := maps.Clone(*cmp.Or(s.Definition, &fieldtable.Object{}))
+	maps.DeleteFunc(definition, func(key string, _ any) bool { return slices.Contains(ownPolicyKeys, key) })
+	return PolicySettings{s.Pattern, s.ApplyTo, &definition, s.Priority}
+}
+
+func (e *exporter) policies(operator bool) (list []policyEntry) {
 	for _, p := range e.b.Topology.Policies() {
 		if e.selected[p.Tenant] && p.Operator == operator {
-			list = append(list, policyExport{
-				VHost:      e.vhostField(p.Tenant),
-				Name:       p.Name,
-				Pattern:    p.Pattern,
-				ApplyTo:    string(p.ApplyTo),
-				Definition: fieldtable.ObjectOf(p.Definition),
-				Priority:   p.Priority,
-				Operator:   operator,
-				Ownership:  e.ownership(p.Author, false),
-			})
+			definition := fieldtable.Object(fieldtable.ObjectOf(p.Definition))
+			settings := PolicySettings{&p.Pattern, string(p.ApplyTo), &definition, Int(p.Priority)}
+			list = append(list, policyEntry{p.Name, e.vhostField(p.Tenant), Bool(operator), settings, e.ownership(p.Author, false)})
 		}
 	}
 	return list
@@ -298,8 +266,8 @@ func (e *exporter) policies(operator bool) (list []policyExport) {
 
 func (e *exporter) portablePolicies(add func(any)) {
 	for _, p := range e.policies(false) {
-		p.Definition = portableDefinition(p.Definition)
-		if len(p.Definition) > 0 {
+		p.PolicySettings = p.portable()
+		if len(*p.Definition) > 0 && !e.complete {
 			add(p)
 		}
 	}
@@ -307,7 +275,7 @@ func (e *exporter) portablePolicies(add func(any)) {
 
 func (e *exporter) ownPolicies(add func(any)) {
 	for _, p := range slices.Concat(e.policies(false), e.policies(true)) {
-		if len(portableDefinition(p.Definition)) < len(p.Definition) {
+		if e.complete || len(*p.portable().Definition) < len(*p.Definition) {
 			add(p)
 		}
 	}
@@ -316,21 +284,14 @@ func (e *exporter) ownPolicies(add func(any)) {
 // parameters lists the operator policies, the limits of tenants and the shovels.
 func (e *exporter) parameters(add func(any)) {
 	for _, p := range e.policies(true) {
-		p.Definition = portableDefinition(p.Definition)
-		if len(p.Definition) == 0 {
-			continue
+		if settings := p.portable(); len(*settings.Definition) > 0 && !e.complete {
+			add(parameterEntry{p.Name, p.VHost, ComponentOperatorPolicy, json.RawMessage(jsonText(settings)), false, p.Ownership})
 		}
-
-		value := fields{"pattern": p.Pattern, "apply-to": p.ApplyTo, "definition": p.Definition, "priority": p.Priority}
-		add(struct {
-			Parameter
-			Ownership
-		}{Parameter{p.VHost, ComponentOperatorPolicy, p.Name, value}, p.Ownership})
 	}
 
 	for _, tenant := range e.tenants {
 		t, _ := e.b.Topology.Tenant(tenant) // a deleted tenant has no limits
-		if limits := PortableLimits(t.Quotas); len(limits) > 0 {
+		if limits := PortableLimits(t.Quotas); len(limits) > 0 && !e.complete {
 			add(Parameter{e.vhostField(tenant), ComponentVHostLimits, "limits", limits})
 		}
 	}
@@ -338,9 +299,8 @@ func (e *exporter) parameters(add func(any)) {
 	for _, tenant := range e.tenants {
 		for _, spec := range e.b.Shovels.List(tenant) {
 			if spec.Parameters != nil && (spec.Result == nil || e.complete) {
-				p := DescribeShovel(spec, e.vhostField(tenant))
-				p.Kept = DescribeKept(spec.Owner)
-				add(p)
+				owner := e.ownership(spec.Owner, false)
+				add(parameterEntry{spec.Name, e.vhostField(tenant), ComponentShovel, spec.Parameters, Bool(spec.Stopped), owner})
 			}
 		}
 	}
@@ -362,30 +322,29 @@ func (e *exporter) topics(add func(any)) {
 		return e.selected[t.Tenant] && (t.Log || (e.complete && topology.IsLog(t)))
 	}
 	for _, t := range e.b.Status.Topics(isExported) {
-		config := t.Config
+		v := describeTopic(t.Topic)
+		v.VHost = e.vhostField(t.Tenant)
 		if e.b.Settings().SpreadByDefault && t.Partitions > 1 { // an import must not spread an older topic
-			// the value is valid
-			config, _ = config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: config.Get(kernel.Placement)}})
+			v.Config[kernel.Placement] = t.Config.Get(kernel.Placement)
 		}
-		add(Topic{
-			Name:           t.Name,
-			VHost:          e.vhostField(t.Tenant),
-			Partitions:     Int(t.Partitions),
-			Retention:      new(RetentionMillis(t.Retention)),
-			RetentionBytes: t.Retention.Bytes,
-			Config:         TopicConfig(config),
-		})
+		add(v)
 	}
 }
 
-type queueExport struct {
-	Name       string         `json:"name"`
-	VHost      string         `json:"vhost,omitempty"`
-	Durable    bool           `json:"durable"`
-	AutoDelete bool           `json:"auto_delete"`
-	Arguments  map[string]any `json:"arguments"`
-	Paused     bool           `json:"paused,omitempty"` // RabbitMQ ignores it
-	Ownership
+func describeTopic(t *kernel.Topic) Topic {
+	v := Topic{Name: t.Name, Partitions: Int(t.Partitions), Retention: new(RetentionMillis(t.Retention)), Config: settingsOf(t, false)}
+	if t.Retention.Bytes > 0 {
+		v.RetentionBytes = new(t.Retention.Bytes)
+	}
+	return v
+}
+
+func (e *exporter) groupConfigs(add func(any)) {
+	for _, tenant := range e.tenants {
+		e.b.Topology.GroupConfigs(tenant, func(group string, config map[string]string) {
+			add(groupConfig{group, e.vhostField(tenant), config})
+		})
+	}
 }
 
 func (e *exporter) isExportedQueue(q *status.ShareGroup) bool {
@@ -403,52 +362,40 @@ func (e *exporter) queues(add func(any)) {
 		d := q.Queue()
 		arguments := fieldtable.ObjectOf(d.Arguments)
 		arguments[queueTypeArgument] = d.Type.String() // independent of the default queue type
-		add(queueExport{
-			Name:       q.Name,
-			VHost:      e.vhostField(q.Address.Tenant),
-			Durable:    d.Durable,
-			AutoDelete: d.AutoDelete,
-			Arguments:  arguments,
-			Paused:     q.Spec.Paused,
-			Ownership:  e.ownership(d.Declarer, d.ByRule),
-		})
+		v := queueEntry{
+			Name:          q.Name,
+			VHost:         e.vhostField(q.Address.Tenant),
+			Durable:       new(Bool(d.Durable)),
+			QueueSettings: QueueSettings{AutoDelete: Bool(d.AutoDelete), Arguments: arguments},
+			Paused:        q.Spec.Paused,
+			Ownership:     e.ownership(d.Declarer, d.ByRule),
+		}
+		if q.Address.IsOwn() && !q.Topic.Log && len(q.Topic.Config) > 0 {
+			v.TopicConfig = settingsOf(q.Topic, false)
+		}
+		add(v)
 	}
-}
-
-type exchangeExport struct {
-	Name       string         `json:"name"`
-	VHost      string         `json:"vhost,omitempty"`
-	Type       string         `json:"type"`
-	Durable    bool           `json:"durable"`
-	AutoDelete bool           `json:"auto_delete"`
-	Internal   bool           `json:"internal"`
-	Arguments  map[string]any `json:"arguments"`
-}
-
-// isPredeclared reports whether an exchange exists in every tenant by default.
-func isPredeclared(name string) bool {
-	return name == kernel.ExchangeDefault || strings.HasPrefix(name, "amq.")
 }
 
 func (e *exporter) exchanges(add func(any)) {
 	for _, tenant := range e.tenants {
 		for _, x := range e.b.Status.Exchanges(tenant) {
-			if e.complete || !isPredeclared(x.Name) {
-				arguments := fieldtable.ObjectOf(x.Arguments)
-				add(exchangeExport{x.Name, e.vhostField(tenant), string(x.Type), x.Durable, x.AutoDelete, x.Internal, arguments})
+			if e.complete || !catalog.Predeclared(x.Name) {
+				settings := ExchangeSettings{Type: string(x.Type), AutoDelete: Bool(x.AutoDelete), Internal: Bool(x.Internal)}
+				settings.Arguments = fieldtable.ObjectOf(x.Arguments)
+				add(exchangeEntry{x.Name, e.vhostField(tenant), new(Bool(x.Durable)), settings})
 			}
 		}
 	}
 }
 
-type bindingExport struct {
-	Source      string         `json:"source"`
-	VHost       string         `json:"vhost,omitempty"`
-	Destination string         `json:"destination"`
-	Type        string         `json:"destination_type"`
-	Key         string         `json:"routing_key"`
-	Arguments   map[string]any `json:"arguments"`
-	Ownership
+// describeBinding returns a binding without its tenant and owner.
+func describeBinding(b *kernel.Binding) *bindingEntry {
+	v := &bindingEntry{Source: b.Exchange, Destination: b.Queue, Type: "queue", Key: b.Key, Arguments: fieldtable.ObjectOf(b.Arguments)}
+	if b.ToExchange {
+		v.Type = "exchange"
+	}
+	return v
 }
 
 // sectionOf returns the section that a binding is exported in, or "". RabbitMQ would refuse a binding to a topic.
@@ -469,21 +416,17 @@ func (e *exporter) sectionOf(tenant string, b *kernel.Binding) string {
 func (e *exporter) bindings(section string, add func(any)) {
 	for _, tenant := range e.tenants {
 		for _, x := range e.b.Status.Exchanges(tenant) {
-			var list []bindingExport
+			var list []bindingEntry
 			for _, b := range e.b.Status.BindingsFrom(tenant, x.Name) {
 				author, exists := e.b.Topology.AuthorOf(tenant, b) // it may just have been deleted
 				if !exists || e.sectionOf(tenant, &b) != section {
 					continue
 				}
 
-				kind := "queue"
-				if b.ToExchange {
-					kind = "exchange"
-				}
-				owner := e.ownership(author.Owner, author.ByRule)
-				list = append(list, bindingExport{
-					b.Exchange, e.vhostField(tenant), b.Queue, kind, b.Key, fieldtable.ObjectOf(b.Arguments), owner,
-				})
+				v := describeBinding(&b)
+				v.VHost = e.vhostField(tenant)
+				v.Ownership = e.ownership(author.Owner, author.ByRule)
+				list = append(list, *v)
 			}
 
 			slices.SortFunc(list, compareBindings)
@@ -494,7 +437,7 @@ func (e *exporter) bindings(section string, add func(any)) {
 	}
 }
 
-func compareBindings(a, b bindingExport) int {
+func compareBindings(a, b bindingEntry) int {
 	if order := cmp.Or(cmp.Compare(a.Destination, b.Destination),
 		cmp.Compare(a.Type, b.Type), cmp.Compare(a.Key, b.Key)); order != 0 {
 		return order
@@ -516,18 +459,13 @@ func (e *exporter) exchangeLogs(add func(any)) {
 }
 
 func (e *exporter) routes(add func(any)) {
-	groups := e.b.Status.ShareGroups(func(a kernel.ShareGroupAddress) bool {
-		_, isRoute := a.Route()
-		return isRoute && e.selected[a.Tenant]
-	})
-	slices.SortFunc(groups, func(x, y status.ShareGroup) int {
-		return cmp.Or(cmp.Compare(x.Address.Tenant, y.Address.Tenant), cmp.Compare(x.Address.Group, y.Address.Group))
-	})
-
-	for _, g := range groups {
-		r := g.Spec.Route
-		route := DescribeRoute(r, e.vhostField(r.Tenant))
-		route.Kept = DescribeKept(r.Owner)
-		add(route)
+	for _, t := range e.b.View.Tenants() {
+		if e.selected[t.Name()] {
+			t.Routes().Each(func(g *catalog.ShareGroup) {
+				route := DescribeRoute(g.Route, e.vhostField(t.Name()))
+				route.Kept = DescribeKept(g.Route.Owner)
+				add(route)
+			})
+		}
 	}
 }

@@ -3,44 +3,48 @@
 // applied. A [Plan] imports a file by RabbitMQ's rules, and warns of the differences that such an import leaves. Both
 // validate the whole file before anything is written. The package also has the JSON forms of the objects in a file,
 // which the HTTP API shares.
-//
-// The package is in the broker layer because a file also defines shovels and quotas.
 package definitions
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // File is a definitions file exported by Trivium or RabbitMQ, for the whole broker
 // or for one virtual host.
 type File struct {
-	Users            []userImport      `json:"users"`
-	VHosts           []vhostImport     `json:"vhosts"`
+	Users            []userEntry       `json:"users"`
+	VHosts           []vhostEntry      `json:"vhosts"`
 	Permissions      []Permission      `json:"permissions"`
 	TopicPermissions []TopicPermission `json:"topic_permissions"`
-	Policies         []policyImport    `json:"policies"`
-	Parameters       []parameterImport `json:"parameters"`
+	Policies         []policyEntry     `json:"policies"`
+	Parameters       []parameterEntry  `json:"parameters"`
 	Globals          []GlobalParameter `json:"global_parameters"`
-	Queues           []queueImport     `json:"queues"`
-	Exchanges        []exchangeImport  `json:"exchanges"`
-	Bindings         []bindingImport   `json:"bindings"`
+	Queues           []queueEntry      `json:"queues"`
+	Exchanges        []exchangeEntry   `json:"exchanges"`
+	Bindings         []bindingEntry    `json:"bindings"`
 
 	// Only the export of one virtual host has these.
 	Metadata VHostSettings `json:"metadata"`
 	Limits   Limits        `json:"limits"`
 
 	// Trivium's own sections, which RabbitMQ ignores.
-	Topics        []Topic         `json:"topics"`
-	TopicBindings []bindingImport `json:"topic_bindings"`
-	Routes        []Route         `json:"routes"`
-	OwnPolicies   []policyImport  `json:"trivium_policies"` // replace Policies of the same name
+	Topics        []Topic        `json:"topics"`
+	GroupConfigs  []groupConfig  `json:"group_configs"`
+	TopicBindings []bindingEntry `json:"topic_bindings"`
+	Routes        []Route        `json:"routes"`
+	OwnPolicies   []policyEntry  `json:"trivium_policies"` // replace Policies of the same name
 
 	ExchangeLogs []ExchangeLog `json:"exchange_logs"`
 	Roles        []Role        `json:"roles"`
@@ -51,7 +55,8 @@ type File struct {
 	ACLs            []UserACLs       `json:"acls"`
 
 	sections map[string]json.RawMessage // the texts of all sections, which show the fields that are omitted or unknown
-	tenant   string                     // set by RestrictTo
+	repeated map[string]bool            // whether the text has a section more than once
+	tenant   kernel.Tenant              // set by RestrictTo
 }
 
 // parseFile decodes a file in YAML or JSON. Errors: CodeInvalid.
@@ -65,57 +70,102 @@ func parseFile(text []byte) (*File, error) {
 	return &f, Decode(text, &f)
 }
 
-// ignored discards a JSON value.
-type ignored struct{}
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (*ignored) UnmarshalJSON([]byte) error { return nil }
-
 // UnmarshalJSON implements json.Unmarshaler.
 func (f *File) UnmarshalJSON(b []byte) error {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(b, &members); err != nil {
-		return err
+	f.sections, f.repeated = map[string]json.RawMessage{}, map[string]bool{}
+	decoder := json.NewDecoder(bytes.NewReader(b))
+	_, _ = decoder.Token() // Decode has checked that b is a valid object
+	for decoder.More() {
+		var text json.RawMessage
+		key, _ := decoder.Token()
+		if err := decoder.Decode(&text); err != nil {
+			return err
+		}
+
+		name := strings.ToLower(fmt.Sprint(key)) // package json ignores case
+		f.repeated[name] = f.sections[name] != nil
+		f.sections[name] = text
 	}
 
-	f.sections = make(map[string]json.RawMessage, len(members))
-	for name, text := range members {
-		f.sections[strings.ToLower(name)] = text // package json ignores case
-	}
+	for _, name := range slices.Sorted(maps.Keys(fieldsOf(reflect.TypeFor[File]()))) {
+		if f.sections[name] == nil {
+			continue
+		}
 
-	type plain File
-	return json.Unmarshal(b, (*plain)(f))
+		err := json.Unmarshal(f.sections[name], field(f, name).Addr().Interface())
+		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			wrong.Field = strings.TrimSuffix(name+"."+wrong.Field, ".")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-type userImport struct {
+type userEntry struct {
 	Name string `json:"name"`
 	UserSettings
-	Bcrypt    string `json:"bcrypt_hash"` // exports have these in place of a password_hash that RabbitMQ could not read
-	Mosquitto string `json:"mosquitto_hash"`
+	Bcrypt    string `json:"bcrypt_hash,omitempty"` // exports have these in place of a password_hash that RabbitMQ could not read
+	Mosquitto string `json:"mosquitto_hash,omitempty"`
 	Limits    Limits `json:"limits"`
 }
 
-type vhostImport struct {
+type vhostEntry struct {
 	Name string `json:"name"`
 	VHostSettings
 	Metadata VHostSettings `json:"metadata"`
-	Limits   Limits        `json:"limits"`
+	Limits   Limits        `json:"limits,omitempty"`
 }
 
-type queueImport struct {
-	Name   string `json:"name"`
-	VHost  string `json:"vhost"`
-	Type   string `json:"type"` // exports of rabbitmqctl have it instead of x-queue-type
-	Paused bool   `json:"paused"`
+// or returns the settings with the empty ones taken from other. RabbitMQ exports them twice, at the top level and in
+// the metadata.
+func (s *VHostSettings) or(other VHostSettings) VHostSettings {
+	other.Description = cmp.Or(s.Description, other.Description)
+	other.Tracing = s.Tracing
+	if len(s.Tags) > 0 {
+		other.Tags = s.Tags
+	}
+	if s.DefaultType != "" && s.DefaultType != undefined {
+		other.DefaultType = s.DefaultType
+	}
+	return other
+}
+
+type queueEntry struct {
+	Name  string `json:"name"`
+	VHost string `json:"vhost,omitempty"`
+	Type  string `json:"type,omitempty"` // exports of rabbitmqctl have it instead of x-queue-type
 	// Durable hides the field of QueueSettings, whose default is that of a PUT.
 	Durable *Bool `json:"durable"`
 	QueueSettings
+	Paused      bool        `json:"paused,omitempty"`
+	TopicConfig TopicConfig `json:"topic_config,omitempty"` // the settings of the queue's log
 	Ownership
 }
 
-type exchangeImport struct {
+// queueType parses Type, which may also be the name of RabbitMQ's module.
+func (q *queueEntry) queueType() (kernel.QueueType, bool) {
+	return kernel.ParseQueueType(strings.TrimSuffix(strings.TrimPrefix(q.Type, "rabbit_"), "_queue"))
+}
+
+// resolve converts and validates a queue.
+func (q *queueEntry) resolve(defaultType kernel.QueueType) (topology.QueueSpec, error) {
+	if named, ok := q.queueType(); ok {
+		defaultType = named
+	}
+
+	spec, err := q.Spec(q.Name)
+	spec.Durable = bool(isDurable(q.Durable))
+	if err == nil {
+		err = spec.Resolve(q.VHost, defaultType)
+	}
+	return spec, err
+}
+
+type exchangeEntry struct {
 	Name  string `json:"name"`
-	VHost string `json:"vhost"`
+	VHost string `json:"vhost,omitempty"`
 	// Durable hides the field of ExchangeSettings, whose default is that of a PUT.
 	Durable *Bool `json:"durable"`
 	ExchangeSettings
@@ -124,9 +174,9 @@ type exchangeImport struct {
 // isDurable applies RabbitMQ's default: a queue or exchange of a file is durable unless it says otherwise.
 func isDurable(given *Bool) Bool { return given == nil || *given }
 
-type bindingImport struct {
+type bindingEntry struct {
 	Source      string            `json:"source"`
-	VHost       string            `json:"vhost"`
+	VHost       string            `json:"vhost,omitempty"`
 	Destination string            `json:"destination"`
 	Type        string            `json:"destination_type"`
 	Key         string            `json:"routing_key"`
@@ -134,22 +184,38 @@ type bindingImport struct {
 	Ownership
 }
 
-type policyImport struct {
+// name identifies a binding within its tenant.
+func (v *bindingEntry) name() string {
+	name := fmt.Sprintf("%s -> %s %s, key %q", v.Source, v.Type, v.Destination, v.Key)
+	if len(v.Arguments) > 0 {
+		name += ", arguments " + jsonText(v.Arguments)
+	}
+	return name
+}
+
+// groupConfig holds the configs of a Kafka group ID.
+type groupConfig struct {
+	Name   string      `json:"name"`
+	VHost  string      `json:"vhost,omitempty"`
+	Config TopicConfig `json:"config"`
+}
+
+type policyEntry struct {
 	Name     string `json:"name"`
-	VHost    string `json:"vhost"`
-	Operator Bool   `json:"operator"` // an export sets it only in trivium_policies
+	VHost    string `json:"vhost,omitempty"`
+	Operator Bool   `json:"operator,omitempty"` // an export sets it only in trivium_policies
 	PolicySettings
 	Ownership
 }
 
-// parameterImport is a runtime parameter. The form of Value depends on Component.
-type parameterImport struct {
+// parameterEntry is a runtime parameter. The form of Value depends on Component.
+type parameterEntry struct {
 	Name      string          `json:"name"`
-	VHost     string          `json:"vhost"`
+	VHost     string          `json:"vhost,omitempty"`
 	Component string          `json:"component"`
 	Value     json.RawMessage `json:"value"`
 	// Only shovels have these; see ShovelParameter.
-	Stopped Bool `json:"stopped"`
+	Stopped Bool `json:"stopped,omitempty"`
 	Ownership
 }
 
@@ -165,19 +231,19 @@ type Topic struct {
 	VHost          string `json:"vhost,omitempty"`
 	Partitions     Int    `json:"partitions"`
 	Retention      *int64 `json:"retention_ms"` // -1 without a limit; see RetentionMillis
-	RetentionBytes int64  `json:"retention_bytes,omitempty"`
+	RetentionBytes *int64 `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
 	Config TopicConfig `json:"config,omitempty"`
 }
 
-// TopicConfig holds settings of a topic, which are not validated.
+// TopicConfig holds settings of a topic or of a Kafka group, which are not validated.
 type TopicConfig map[string]string
 
 // UnmarshalJSON implements json.Unmarshaler. It also accepts numbers and booleans as values.
 func (c *TopicConfig) UnmarshalJSON(b []byte) error {
 	var values map[string]json.RawMessage
 	if err := json.Unmarshal(b, &values); err != nil {
-		return errors.New("the config of a topic must be an object")
+		return errors.New("the config of a topic or group must be an object")
 	}
 
 	*c = TopicConfig{}
@@ -205,7 +271,7 @@ type Limits kernel.Quotas
 // UnmarshalJSON implements json.Unmarshaler. It accepts an empty array, which is how
 // RabbitMQ encodes an empty table.
 func (l *Limits) UnmarshalJSON(b []byte) error {
-	var list []ignored
+	var list []struct{}
 	if json.Unmarshal(b, &list) == nil && len(list) == 0 {
 		return nil
 	}
@@ -215,61 +281,30 @@ func (l *Limits) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// RestrictTo moves all objects to an existing virtual host and drops those that are not
-// specific to one. The virtual host takes the file's limits and default queue type.
-func (f *File) RestrictTo(t *kernel.Tenant) {
-	f.tenant = t.Name
-	f.restrictQuotas(t.Name)
-	f.Users = nil
-	f.Roles = nil
-	f.Revoked = nil
-	f.Permissions = nil
-	f.TopicPermissions = nil
-	f.MQTTPermissions = nil
-	f.ACLs = nil
-	f.Globals = nil
-	f.VHosts = []vhostImport{{
-		Name:   t.Name,
-		Limits: f.Limits,
-		VHostSettings: VHostSettings{
-			Description: t.Description,
-			Tags:        t.Tags,
-			DefaultType: f.Metadata.DefaultType,
-		},
-	}}
-	for i := range f.Queues {
-		f.Queues[i].VHost = t.Name
-	}
+// RestrictTo makes the file one of an existing virtual host, which takes the file's limits and default queue type.
+// The objects that are not specific to a virtual host are then left out.
+func (f *File) RestrictTo(t *kernel.Tenant) { f.tenant = *t }
 
-	for i := range f.Topics {
-		f.Topics[i].VHost = t.Name
-	}
-	for i := range f.Exchanges {
-		f.Exchanges[i].VHost = t.Name
-	}
+// tenantSettings returns the virtual host of a restricted file.
+func (f *File) tenantSettings() vhostEntry {
+	settings := VHostSettings{Description: f.tenant.Description, Tags: f.tenant.Tags, DefaultType: f.Metadata.DefaultType}
+	return vhostEntry{Name: f.tenant.Name, VHostSettings: settings, Limits: f.Limits}
+}
 
-	for _, list := range [][]bindingImport{f.Bindings, f.TopicBindings} {
-		for i := range list {
-			list[i].VHost = t.Name
+// moveToTenant moves all objects of a restricted file to its virtual host, as an import does.
+func (f *File) moveToTenant() {
+	f.Quotas = slices.DeleteFunc(f.Quotas, f.isOfNoTenant)
+	f.Globals, f.VHosts = nil, nil
+	for _, section := range objectSections {
+		list := field(f, section)
+		if slices.Contains(brokerSections, section) {
+			list.SetZero()
+		}
+		for _, element := range list.Seq2() {
+			field(element.Addr().Interface(), "vhost").SetString(f.tenant.Name)
 		}
 	}
-
-	for _, list := range [][]policyImport{f.Policies, f.OwnPolicies} {
-		for i := range list {
-			list[i].VHost = t.Name
-		}
-	}
-
-	for i := range f.ExchangeLogs {
-		f.ExchangeLogs[i].VHost = t.Name
-	}
-	for i := range f.Routes {
-		f.Routes[i].VHost = t.Name
-	}
-
-	for i := range f.Parameters {
-		f.Parameters[i].VHost = t.Name
-	}
+	f.VHosts = []vhostEntry{f.tenantSettings()}
 }
 
 // GlobalParameter is a runtime parameter of the whole broker.
@@ -278,7 +313,7 @@ type GlobalParameter struct {
 	Value any    `json:"value"`
 }
 
-// Parameter is an exported operator policy, or the limits of a virtual host.
+// Parameter is a runtime parameter in a response, or the exported limits of a virtual host.
 type Parameter struct {
 	VHost     string `json:"vhost,omitempty"`
 	Component string `json:"component"`

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"context"
 	"fmt"
 	"slices"
 )
@@ -17,7 +18,7 @@ var leftSections = []string{
 // Clients may add bindings, so a binding that only the cluster has is normally not reported. It gets a warning only if
 // the import adds another binding between the same objects, or if known has that warning from an earlier import.
 func importWarnings(b *Cluster, f *File, known []string) []Problem {
-	c := &Changes{b: b, file: newDocument()}
+	c := &Changes{b: b, options: Options{KeepOmitted: true}, file: newDocument()}
 	c.file.keeps = func(section string) bool {
 		isBindings := section == "bindings" || section == "topic_bindings" // an export chooses between the two
 		hasBindings := f.sections["bindings"] != nil || f.sections["topic_bindings"] != nil
@@ -26,7 +27,7 @@ func importWarnings(b *Cluster, f *File, known []string) []Problem {
 	}
 	c.file.readFile(f)
 	c.readCluster()
-	c.findChanges()
+	c.findChanges(context.Background()) // no passwords are compared
 
 	added := map[[4]string]bool{} // the ends of the bindings that the import adds
 	for _, change := range c.Changes {
@@ -57,14 +58,15 @@ func isLeftByImport(change *Change, d Difference) bool {
 	case queueKind, topicKind, exchangeKind:
 		return true
 	case vhostKind: // an empty description or list of tags replaces nothing
-		return isZero(change.want.state[d.Field])
+		return d.Field != "tracing" && field(change.want.value, d.Field).Len() == 0
 	}
 	return false
 }
 
 // bindingEnds returns the tenant, the source and the destination of a binding.
 func bindingEnds(o *object) [4]string {
-	return [4]string{o.vhost, o.text("source"), o.text("destination_type"), o.text("destination")}
+	v := valueOf[bindingEntry](o)
+	return [4]string{v.VHost, v.Source, v.Type, v.Destination}
 }
 
 // maxStoredWarnings limits the result of Warnings, which the catalog stores.

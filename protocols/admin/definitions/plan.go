@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -42,6 +43,12 @@ type ownedBinding struct {
 	author routing.Author
 }
 
+// configChange sets the settings of a new queue's log, or those of a Kafka group ID.
+type configChange struct {
+	kind, name string
+	config     TopicConfig
+}
+
 // objectKey identifies a queue, an exchange, or a user's permissions.
 type objectKey struct{ vhost, name string }
 
@@ -50,10 +57,8 @@ type objectKey struct{ vhost, name string }
 // applied as it is. Queues, topics and exchanges that already exist are left out.
 // Invalid MQTT rules and ACLs are replaced by denials, and a policy is planned without its invalid keys.
 type Plan struct {
-	by Importer // set by Apply
-
 	b            *Cluster
-	exact        bool // an empty description or tag list of a virtual host replaces the stored one
+	exact        bool // set for apply: a virtual host, quotas and group configs replace the stored ones
 	problems     []Problem
 	warnings     []Problem // about objects that are imported
 	problemBytes int       // if it exceeds maxProblemBytes, problems is incomplete
@@ -67,6 +72,7 @@ type Plan struct {
 	mqttPermissions  []kernel.RuleSet
 	acls             []kernel.RuleSet
 	policies         []kernel.Policy
+	dropped          []catalog.DropPolicy
 	vhostLimits      map[string]kernel.Quotas
 	userQuotas       []Quotas
 	declarations
@@ -89,6 +95,7 @@ type declarations struct {
 	topics       []inVHost[topology.TopicSpec]
 	queues       []inVHost[topology.QueueSpec]
 	paused       []inVHost[string] // among queues
+	configs      []inVHost[configChange]
 	exchanges    []inVHost[kernel.Exchange]
 	bindings     []inVHost[ownedBinding]
 	exchangeLogs []inVHost[topology.ExchangeLogSpec]
@@ -122,7 +129,11 @@ func (c *objectCounts) admit(key objectKey, existing func() int, limit int) bool
 // NewPlan validates a file against the broker's current state, and changes nothing there. It may change f.
 func NewPlan(b *Cluster, f *File) *Plan {
 	left := importWarnings(b, f, nil)
-	p := newPlan(b, f, false)
+	if f.tenant.Name != "" {
+		f.moveToTenant()
+	}
+
+	p := newPlan(b, &draft{File: *f}, false)
 	p.checkClientIDs()
 	for _, warning := range left {
 		p.warnings = appendBounded(p.warnings, warning)
@@ -130,12 +141,14 @@ func NewPlan(b *Cluster, f *File) *Plan {
 	return p
 }
 
-// newPlan validates the objects of f in dependency order. exact is false for an import, and true for a step of
-// applying a comparison; see draft.plan.
-func newPlan(b *Cluster, f *File, exact bool) *Plan {
+// newPlan validates the objects of d in dependency order. exact is false for an import, and true for a step of
+// applying a comparison.
+func newPlan(b *Cluster, d *draft, exact bool) *Plan {
+	f := &d.File
 	p := &Plan{
 		b:             b,
 		exact:         exact,
+		dropped:       d.dropped,
 		problems:      []Problem{},
 		policyTotals:  map[string]*topology.PolicyTotals{},
 		vhostLimits:   map[string]kernel.Quotas{},
@@ -165,28 +178,24 @@ func newPlan(b *Cluster, f *File, exact bool) *Plan {
 	p.addPermissions(f)
 	p.addMQTTPermissions(f)
 	p.addACLs(f)
+
+	// An export has a policy with Trivium's own keys twice: in full in OwnPolicies, and without those keys for
+	// RabbitMQ. Only the full one is used.
+	own := map[objectID]bool{}
+	for _, v := range f.OwnPolicies {
+		own[objectID{v.kind(), v.VHost, v.Name}] = true
+	}
 	for _, v := range f.Parameters {
-		replaces := func(own policyImport) bool { return bool(own.Operator) && own.VHost == v.VHost && own.Name == v.Name }
-		if v.Component == ComponentOperatorPolicy && slices.ContainsFunc(f.OwnPolicies, replaces) {
-			continue
+		if v.Component != ComponentOperatorPolicy || !own[objectID{operatorPolicyKind, v.VHost, v.Name}] {
+			p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 		}
-		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}
 
 	for _, q := range f.Quotas {
 		p.check("quotas", q.VHost, q.Scope().String(), p.addQuotas(&q))
 	}
 
-	// An export has a policy with Trivium's own keys twice: in full in OwnPolicies, and without those keys in Policies,
-	// for RabbitMQ. Only the full one is used.
-	own := map[objectKey]bool{}
-	for _, v := range f.OwnPolicies {
-		if !v.Operator {
-			own[objectKey{v.VHost, v.Name}] = true
-		}
-	}
-
-	portable := slices.DeleteFunc(f.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
+	portable := slices.DeleteFunc(f.Policies, func(v policyEntry) bool { return own[objectID{v.kind(), v.VHost, v.Name}] })
 	for _, v := range slices.Concat(portable, f.OwnPolicies) {
 		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, bool(v.Operator), v.Name, v.PolicySettings, &v.Ownership))
 	}
@@ -196,6 +205,9 @@ func newPlan(b *Cluster, f *File, exact bool) *Plan {
 	}
 	for _, q := range f.Queues {
 		p.check("queue", q.VHost, q.Name, p.addQueue(&q))
+	}
+	for _, g := range f.GroupConfigs {
+		p.check(groupKind.name, g.VHost, g.Name, p.addGroupConfig(&g))
 	}
 
 	for _, x := range f.Exchanges {
@@ -266,7 +278,7 @@ func appendBounded(list []Problem, p Problem) []Problem {
 }
 
 // spec converts a user of a file. If the tags are omitted or the password is REDACTED, the user keeps the stored ones.
-func (u userImport) spec() (users.UserSpec, error) {
+func (u userEntry) spec() (users.UserSpec, error) {
 	switch {
 	case u.Password != nil || (u.Hash != nil && *u.Hash != ""):
 	case u.Bcrypt != "":
@@ -289,7 +301,7 @@ func keepsPassword(b *Cluster, user string) bool {
 	return err == nil && user == auth.DefaultUser && b.Settings().RemoteGuest
 }
 
-func (p *Plan) addUser(u *userImport) error {
+func (p *Plan) addUser(u *userEntry) error {
 	spec, err := u.spec()
 	if err == nil {
 		err = cmp.Or(spec.Check(), p.needRoles(spec.Roles), kernel.Quotas(u.Limits).Check(kernel.UserQuotas))
@@ -311,24 +323,13 @@ func (p *Plan) addUser(u *userImport) error {
 	return nil
 }
 
-func (p *Plan) addVHost(v *vhostImport) error {
+func (p *Plan) addVHost(v *vhostEntry) error {
 	var old kernel.Tenant
 	if !p.exact {
 		old, _ = p.b.Topology.Tenant(v.Name) // a new tenant has no settings
 	}
 
-	body := v.VHostSettings
-	body.Description = cmp.Or(body.Description, v.Metadata.Description, old.Description)
-	if body.DefaultType == "" || body.DefaultType == undefined {
-		body.DefaultType = v.Metadata.DefaultType
-	}
-
-	for _, tags := range [][]string{v.Metadata.Tags, old.Tags} {
-		if len(body.Tags) == 0 {
-			body.Tags = tags
-		}
-	}
-
+	body := v.or(v.Metadata.or(VHostSettings{Description: old.Description, Tags: old.Tags}))
 	t, err := body.Tenant(p.b.Topology, v.Name)
 	if err == nil {
 		err = p.addVHostLimits(v.Name, v.Limits)
@@ -402,7 +403,7 @@ func (p *Plan) addPermissions(f *File) {
 	}
 }
 
-func (p *Plan) addParameter(v *parameterImport) error {
+func (p *Plan) addParameter(v *parameterEntry) error {
 	switch v.Component {
 	case ComponentOperatorPolicy:
 		var body PolicySettings
@@ -463,7 +464,7 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 	}
 
 	if p.policyTotals[vhost] == nil {
-		p.policyTotals[vhost] = p.b.Topology.PolicyTotals(vhost)
+		p.policyTotals[vhost] = p.b.Topology.PolicyTotals(vhost, p.dropped)
 	}
 	if err := p.policyTotals[vhost].Put(&policy); err != nil {
 		return err
@@ -489,8 +490,7 @@ func (p *Plan) addDestination(vhost, name string) error {
 		return nil
 	}
 	t, _ := p.b.Topology.Tenant(vhost)
-	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
-	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced &&
+	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !p.replacesQueueLimit(vhost) &&
 		p.b.Topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
 		return fmt.Errorf("the tenant limit %s (%d) is reached", kernel.QuotaQueues, limit)
 	}
@@ -522,7 +522,9 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 	if t.Retention != nil {
 		spec.Retention = kernel.RetainMillis(*t.Retention)
 	}
-	spec.Retention.Bytes = max(t.RetentionBytes, 0)
+	if t.RetentionBytes != nil {
+		spec.Retention.Bytes = max(*t.RetentionBytes, 0)
+	}
 	if spec.Partitions < 1 || spec.Partitions > topology.MaxPartitions {
 		return spec, fmt.Errorf("partitions must be between 1 and %d", topology.MaxPartitions)
 	}
@@ -532,9 +534,7 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 		return spec, err
 	}
 
-	topic := kernel.Topic{Retention: spec.Retention}
-	topic.Configure(config)
-	spec.Retention, spec.Config = topic.Retention, config
+	spec.Retention, spec.Config = configured(spec.Retention, config), config
 	return spec, kernel.CheckNewTopicName(t.Name)
 }
 
@@ -542,7 +542,7 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 // broker. No client can declare that name again, so an import ignores the queue.
 func ServerNamed(queue string) bool { return strings.HasPrefix(queue, kernel.GeneratedPrefix) }
 
-func (p *Plan) addQueue(q *queueImport) error {
+func (p *Plan) addQueue(q *queueEntry) error {
 	key := objectKey{q.VHost, q.Name}
 	if err := p.needVHost(q.VHost); err != nil || ServerNamed(q.Name) || p.queueNames[key] {
 		return err
@@ -557,14 +557,14 @@ func (p *Plan) addQueue(q *queueImport) error {
 	if !planned {
 		defaultType = p.b.Topology.DefaultQueueType(q.VHost, q.Name)
 	}
-	if named, ok := kernel.ParseQueueType(q.Type); ok {
-		defaultType = named
-	}
 
-	q.QueueSettings.Durable = isDurable(q.Durable)
-	spec, err := q.Spec(q.Name)
-	if err == nil {
-		err = spec.Resolve(q.VHost, defaultType)
+	hasNewLog := !p.hasDestination(q.VHost, q.Name)
+	spec, err := q.resolve(defaultType)
+	if err == nil && len(q.TopicConfig) > 0 {
+		_, err = kernel.TopicConfig{}.With(q.TopicConfig.changes())
+		if isShare(q.Name) || (spec.AutoDelete && !spec.Durable) || p.destinations[key] {
+			err = errNoOwnLog
+		}
 	}
 	if err == nil && q.Paused && spec.Type == kernel.Stream {
 		err = errPausedStream
@@ -578,9 +578,23 @@ func (p *Plan) addQueue(q *queueImport) error {
 	}
 	if err == nil {
 		p.queues, p.queueNames[key] = append(p.queues, inVHost[topology.QueueSpec]{q.VHost, spec}), true
+		if hasNewLog && len(q.TopicConfig) > 0 {
+			p.configs = append(p.configs, inVHost[configChange]{q.VHost, configChange{topology.KindTopic, q.Name, q.TopicConfig}})
+		}
 		if q.Paused {
 			p.paused = append(p.paused, inVHost[string]{q.VHost, q.Name})
 		}
+	}
+	return err
+}
+
+func (p *Plan) addGroupConfig(g *groupConfig) error {
+	err := cmp.Or(p.needVHost(g.VHost), kernel.CheckName(topology.KindGroup, g.Name))
+	for _, change := range g.Config.changes() {
+		err = cmp.Or(err, p.b.CheckGroupConfig(change))
+	}
+	if err == nil {
+		p.configs = append(p.configs, inVHost[configChange]{g.VHost, configChange{topology.KindGroup, g.Name, g.Config}})
 	}
 	return err
 }
@@ -604,7 +618,7 @@ func (p *Plan) routingType(vhost, name string) (kernel.ExchangeType, bool) {
 	return topology.PredeclaredExchange(name)
 }
 
-func (p *Plan) addExchange(v *exchangeImport) error {
+func (p *Plan) addExchange(v *exchangeEntry) error {
 	if err := p.needVHost(v.VHost); err != nil {
 		return err
 	}
@@ -624,7 +638,7 @@ func (p *Plan) addExchange(v *exchangeImport) error {
 	return err
 }
 
-func (p *Plan) addBinding(v *bindingImport) error {
+func (p *Plan) addBinding(v *bindingEntry) error {
 	if err := p.needVHost(v.VHost); err != nil || (v.Type == "queue" && ServerNamed(v.Destination)) {
 		return err
 	}

@@ -3,6 +3,7 @@ package definitions
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -34,6 +36,8 @@ type Unlisted struct {
 	Prune string `json:"prune,omitempty"`
 	// Spared says why pruning does not delete the object.
 	Spared string `json:"spared,omitempty"`
+	// Command deletes a spared object that counts as a difference. It is empty for all other objects.
+	Command string `json:"command,omitempty"`
 	// More counts further objects of the kind, which are left out of the list.
 	More int `json:"more,omitempty"`
 }
@@ -46,7 +50,7 @@ func (u *Unlisted) Object() string {
 	return describeObject(u.Kind, u.VHost, u.Name)
 }
 
-// maxUnlisted limits the unlisted objects of one kind.
+// maxUnlisted limits the unlisted objects of one kind, apart from those that count as differences.
 const maxUnlisted = 1000
 
 func checkPrune(words []string, tenant string) error {
@@ -71,7 +75,7 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 	last := map[*kind]int{} // the index in c.Unlisted
 	listed := map[*kind]int{}
 	list := func(id objectID, u Unlisted) {
-		if listed[id.kind] == maxUnlisted {
+		if listed[id.kind] >= maxUnlisted && u.Command == "" {
 			c.Unlisted[last[id.kind]].More++
 			return
 		}
@@ -84,31 +88,31 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 	for _, o := range c.cluster.objects {
 		isPruned := slices.Contains(c.options.Prune, o.kind.prune)
 		holdsMessages := o.kind == queueKind || o.kind == topicKind
-		isAsked := isPruned || f.sections[o.section] != nil || (holdsMessages && len(c.options.Prune) > 0)
+		hasSection := f.sections[o.section] != nil || f.sections[o.kind.section] != nil
+		isAsked := isPruned || hasSection || (holdsMessages && len(c.options.Prune) > 0)
 		if c.file.byID[o.objectID] != nil || !isAsked || !p.isDefinition(o) {
 			continue
 		}
 
-		switch spared := p.whySpared(ctx, o); {
+		switch spared, counts := p.whySpared(ctx, o); {
+		case spared != "" && counts && isPruned:
+			list(o.objectID, Unlisted{Spared: spared, Command: kernel.Command(o.vhost, []string{o.kind.name, "delete"}, o.name)})
 		case spared != "":
 			list(o.objectID, Unlisted{Spared: spared})
 		case isPruned:
-			c.Changes = append(c.Changes, Change{
-				Action: Delete,
-				Kind:   o.kind.name,
-				VHost:  o.vhost,
-				Name:   o.name,
-				id:     o.objectID,
-				have:   o,
-			})
+			c.Changes = append(c.Changes, newChange(Delete, o))
 		default:
 			list(o.objectID, Unlisted{Prune: o.kind.prune})
 		}
 	}
 
-	if slices.Contains(c.options.Prune, shovelKind.prune) {
-		for _, spec := range p.undefinedShovels() {
-			list(objectID{shovelKind, spec.Tenant, spec.Name}, Unlisted{Spared: p.whyShovelSpared(ctx, spec)})
+	for _, tenant := range slices.Sorted(maps.Keys(c.tenants)) {
+		for _, spec := range c.b.Shovels.List(tenant) {
+			isInNoExport := spec.Parameters == nil && spec.Result == nil
+			if isInNoExport && slices.Contains(c.options.Prune, shovelKind.prune) {
+				spared, _ := p.whyShovelSpared(ctx, spec)
+				list(objectID{shovelKind, tenant, spec.Name}, Unlisted{Spared: spared})
+			}
 		}
 	}
 }
@@ -116,70 +120,71 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 // pruner decides which objects may be deleted.
 type pruner struct {
 	*Changes
-	otherTenants []string // that the file does not name
+	// isUsedElsewhere has the tenants that the file does not name. The value is false only for an unused "/".
+	isUsedElsewhere map[string]bool
 
-	// These three maps are keyed by user name.
-	inside    map[string]bool   // has rights in the file's tenants
-	elsewhere map[string]string // another tenant in which it has rights
-	needed    map[string]string // an object of the file that needs the user
-
-	heldRoles   map[string]bool // by users of the file
-	callerRoles []string
+	rights  map[string][]string // by user: the tenants in which the user itself has or gets rights
+	needed  map[string]string   // by user: an object of the file that needs the user
+	holders map[string][]string // by role: the users who will have it
 
 	shovelQueues map[objectKey]bool
 }
 
 func newPruner(c *Changes) *pruner {
 	p := &pruner{
-		Changes:   c,
-		inside:    map[string]bool{},
-		elsewhere: map[string]string{},
-		needed:    map[string]string{},
-		heldRoles: map[string]bool{},
-
-		shovelQueues: shovelQueues(c.b),
+		Changes:         c,
+		isUsedElsewhere: map[string]bool{},
+		rights:          map[string][]string{},
+		needed:          map[string]string{},
+		holders:         map[string][]string{},
+		shovelQueues:    shovelQueues(c.b),
 	}
-	p.otherTenants = slices.DeleteFunc(tenantNames(c.b), func(name string) bool { return c.tenants[name] })
-
-	hasRights := func(user, tenant string) {
-		if c.tenants[tenant] {
-			p.inside[user] = true
-		} else {
-			p.elsewhere[user] = tenant
+	for _, name := range tenantNames(c.b) {
+		if !c.tenants[name] {
+			p.isUsedElsewhere[name] = name != kernel.DefaultTenant || hasObjects(c.b, name)
 		}
 	}
-	for _, permission := range c.b.Permissions() {
-		hasRights(permission.User, permission.Tenant)
-	}
-	for _, permission := range c.b.TopicPermissions() {
-		hasRights(permission.User, permission.Tenant)
-	}
-	for _, set := range c.b.RuleSets() {
-		hasRights(set.User, set.Tenant)
-	}
 
-	// A queue, a binding and a policy outlive their owner.
-	needsUser := []*kind{
-		permissionKind, topicPermissionKind, mqttRulesKind, aclsKind, quotasKind, exchangeLogKind, routeKind, shovelKind,
+	for _, v := range c.b.Permissions() {
+		p.rights[v.User] = append(p.rights[v.User], v.Tenant)
+	}
+	for _, v := range c.b.TopicPermissions() {
+		p.rights[v.User] = append(p.rights[v.User], v.Tenant)
+	}
+	for _, v := range c.b.RuleSets() {
+		p.rights[v.User] = append(p.rights[v.User], v.Tenant)
 	}
 	for _, o := range c.file.objects {
-		if slices.Contains(needsUser, o.kind) {
-			p.needed[o.text("user")] = describeObject(o.kind.name, o.vhost, o.name)
+		if o.user != "" {
+			p.needed[o.user] = describeObject(o.kind.name, o.vhost, o.name)
+			p.rights[o.user] = append(p.rights[o.user], o.vhost)
 		}
-		roles, _ := o.given["roles"].(*[]string)
-		if roles != nil {
-			for _, role := range *roles {
-				p.heldRoles[role] = true
+	}
+
+	for _, o := range slices.Concat(c.file.objects, c.cluster.objects) {
+		if u, ok := o.value.(*userEntry); ok && len(*u.Roles) > 0 && p.willHaveUser(o) {
+			for _, role := range *u.Roles {
+				p.holders[role] = append(p.holders[role], u.Name)
 			}
 		}
 	}
-
-	if grant := c.options.Caller.Grant; grant != nil {
-		p.callerRoles = grant.Roles
-	} else if u, err := c.b.User(c.options.Caller.User); err == nil {
-		p.callerRoles = u.Roles
-	}
 	return p
+}
+
+// hasObjects reports whether a tenant has a queue, a topic, a stored subscription, an exchange or a shovel.
+func hasObjects(b *Cluster, tenant string) (found bool) {
+	b.View.State().TopicsOf(tenant, func(*kernel.Topic) { found = true })
+	isDeclared := func(x kernel.Exchange) bool { return !catalog.Predeclared(x.Name) }
+	return found || slices.ContainsFunc(b.Status.Exchanges(tenant), isDeclared) || len(b.Shovels.List(tenant)) > 0
+}
+
+// willHaveUser reports whether a user of the file or of the cluster will exist in that form.
+func (p *pruner) willHaveUser(o *object) bool {
+	if listed := p.file.byID[o.objectID]; listed != nil {
+		return listed == o
+	}
+	spared, _ := p.whyUserSpared(valueOf[userEntry](o))
+	return spared != "" || !slices.Contains(p.options.Prune, userKind.prune)
 }
 
 // isDefinition reports whether an object that only the cluster has should be listed or pruned. It excludes quotas,
@@ -195,7 +200,7 @@ func (p *pruner) isDefinition(o *object) bool {
 	case vhostKind:
 		return p.file.tenant == ""
 	case exchangeKind:
-		return !isPredeclared(o.name)
+		return !catalog.Predeclared(o.name)
 	case topicKind:
 		t, ok := p.b.Status.Topic(o.vhost, kernel.Plain, o.name)
 		return ok && t.Log
@@ -208,34 +213,45 @@ const (
 	sparedForConfig = "the node's configuration names it"
 )
 
-// whySpared returns why an object that only the cluster has is not deleted, or "".
-func (p *pruner) whySpared(ctx context.Context, o *object) string {
-	switch o.kind {
-	case queueKind, topicKind:
-		return "it can hold messages"
-	case userKind:
-		return p.whyUserSpared(o.name)
-	case roleKind:
-		return p.whyRoleSpared(o.name)
-	case permissionKind, topicPermissionKind, mqttRulesKind, aclsKind:
-		return p.whyRightsSpared(o)
-	case bindingKind:
-		destination := o.text("destination")
-		isOwn := p.file.byID[objectID{queueKind, o.vhost, destination}] != nil ||
-			p.file.byID[objectID{topicKind, o.vhost, destination}] != nil
-		if o.text("destination_type") != "queue" || !isOwn {
-			return "its destination is no queue or topic of the file"
+// whySpared returns why an object that only the cluster has is not deleted, or "". counts says that the object is a
+// difference if its kind is pruned.
+func (p *pruner) whySpared(ctx context.Context, o *object) (reason string, counts bool) {
+	switch v := o.value.(type) {
+	case *queueEntry, *Topic:
+		return "it can hold messages", false
+	case *userEntry:
+		return p.whyUserSpared(v)
+	case *Role:
+		return p.whyRoleSpared(v.Name)
+	case *bindingEntry:
+		lists := func(k *kind) bool { return p.file.byID[objectID{k, o.vhost, v.Destination}] != nil }
+		isListed := lists(queueKind) || lists(topicKind)
+		if v.Type == "exchange" {
+			isListed = lists(exchangeKind)
 		}
-	case shovelKind:
+		if !isListed {
+			return "its destination is not in the file", false
+		}
+	case *Route:
+		route := v.Parse()
+		if g, ok := p.b.Status.ShareGroup(route.Address()); ok {
+			return describeBacklog(p.backlogOf(ctx, g)), true
+		}
+	case *parameterEntry:
 		if spec, ok := p.b.Shovels.Get(o.vhost, o.name); ok {
 			return p.whyShovelSpared(ctx, spec)
 		}
 	}
 
-	if o.kind.prune == "" {
-		return "its kind is never pruned"
+	switch isRight := o.kind.prune == "rights"; {
+	case o.kind.prune == "":
+		return "its kind is never pruned", false
+	case isRight && o.user == p.options.Caller.User:
+		return sparedForCaller, false
+	case isRight && o.user == p.options.Configured.Admin:
+		return "the node's configuration names its user", false
 	}
-	return ""
+	return "", false
 }
 
 // isNamed reports whether the configuration names a user or role. A lone * is ignored, because it names nobody in
@@ -246,139 +262,86 @@ func isNamed(patterns []string, name string) bool {
 	})
 }
 
-func (p *pruner) whyUserSpared(name string) string {
+func (p *pruner) whyUserSpared(u *userEntry) (reason string, counts bool) {
+	reason, counts = p.whyOutOfScope(p.rights[u.Name], *u.Tags, *u.Roles)
 	switch configured := p.options.Configured; {
-	case name == p.options.Caller.User:
-		return sparedForCaller
-	case name == configured.Admin || isNamed(configured.Users, name):
-		return sparedForConfig
-	case p.needed[name] != "":
-		return "the file still has its " + p.needed[name]
-	case len(p.otherTenants) == 0:
-		return ""
+	case u.Name == p.options.Caller.User:
+		return sparedForCaller, false
+	case u.Name == configured.Admin || isNamed(configured.Users, u.Name):
+		return sparedForConfig, false
+	case p.needed[u.Name] != "":
+		reason = "the file still has its " + p.needed[u.Name]
+	case slices.Contains(p.options.Prune, "rights"): // only its tags and roles remain in the file's tenants
+		_, counts = p.whyOutOfScope(nil, *u.Tags, *u.Roles)
 	}
-
-	u, _ := p.b.User(name) // a deleted user has no rights
-	inside, elsewhere := p.inside[name], p.elsewhere[name]
-	if reachesAllTenants(u.Tags) {
-		elsewhere = p.otherTenants[0]
-	}
-	for _, role := range u.Roles {
-		roleInside, roleElsewhere := p.reachOf(role)
-		inside = inside || roleInside
-		if roleElsewhere != "" {
-			elsewhere = roleElsewhere
-		}
-	}
-	return whyOutOfScope(inside, elsewhere)
+	return reason, counts
 }
 
-func (p *pruner) whyRoleSpared(name string) string {
-	switch {
-	case slices.Contains(p.callerRoles, name):
-		return sparedForCaller
+func (p *pruner) whyRoleSpared(name string) (reason string, counts bool) {
+	reason, counts = p.whyOutOfScope(nil, nil, []string{name})
+	switch caller, holders := p.options.Caller, p.holders[name]; {
+	case slices.Contains(holders, caller.User) || (caller.Grant != nil && slices.Contains(caller.Grant.Roles, name)):
+		return sparedForCaller, false
 	case isNamed(p.options.Configured.Roles, name):
-		return sparedForConfig
-	case p.heldRoles[name]:
-		return "a user of the file has it"
-	case len(p.otherTenants) == 0:
-		return ""
+		return sparedForConfig, false
+	case len(holders) > 0:
+		reason = "users still have it: " + listNames(holders)
 	}
-	return whyOutOfScope(p.reachOf(name))
+	return reason, counts
 }
 
-func whyOutOfScope(inside bool, elsewhere string) string {
-	switch {
-	case elsewhere != "":
-		return fmt.Sprintf("it has rights in vhost '%s', which is not in the file", elsewhere)
-	case !inside:
-		return "it has no rights in the file's tenants, so it may belong to another"
-	}
-	return ""
-}
-
-// reachesAllTenants reports whether tags give rights in tenants in which their user has no permissions.
-func reachesAllTenants(tags []string) bool {
-	return slices.Contains(tags, kernel.TagAdministrator) || slices.Contains(tags, kernel.TagMonitoring)
-}
-
-// reachOf reports whether a role has rights in the file's tenants, and names another tenant in which it has some.
-func (p *pruner) reachOf(name string) (inside bool, elsewhere string) {
-	role, _ := p.b.Role(name) // a deleted role has no rights
-	if reachesAllTenants(role.Tags) {
-		return true, p.otherTenants[0]
-	}
-
+// whyOutOfScope returns why the holder of some tags and roles, and of own rights in some tenants, may belong to
+// another file, or "". inside says that the holder has rights in the file's tenants.
+func (p *pruner) whyOutOfScope(tenants, tags, roles []string) (reason string, inside bool) {
 	var patterns []string
-	for _, rule := range role.Rules {
-		patterns = append(patterns, rule.Tenant)
-	}
-	for tenant := range p.tenants {
-		inside = inside || access.MatchAny(patterns, tenant)
-	}
-	if i := slices.IndexFunc(p.otherTenants, func(tenant string) bool { return access.MatchAny(patterns, tenant) }); i >= 0 {
-		elsewhere = p.otherTenants[i]
-	}
-	return inside, elsewhere
-}
-
-func (p *pruner) whyRightsSpared(o *object) string {
-	caller := p.options.Caller
-	switch user := o.text("user"); {
-	case user == caller.User:
-		return sparedForCaller
-	case user == p.options.Configured.Admin:
-		return "the node's configuration names its user"
-	}
-	return ""
-}
-
-// undefinedShovels returns the unfinished moves and migrations, which no export has.
-func (p *pruner) undefinedShovels() (list []*shovel.Spec) {
-	for _, tenant := range tenantNames(p.b) {
-		if p.tenants[tenant] {
-			list = append(list, p.b.Shovels.List(tenant)...)
+	for _, name := range roles {
+		role, _ := p.b.Role(name) // a deleted role has no rights
+		tags = slices.Concat(tags, role.Tags)
+		for _, rule := range role.Rules {
+			patterns = append(patterns, rule.Tenant)
 		}
 	}
-	return slices.DeleteFunc(list, func(spec *shovel.Spec) bool { return spec.Parameters != nil || spec.Result != nil })
+	reachesAll := slices.Contains(tags, kernel.TagAdministrator) || slices.Contains(tags, kernel.TagMonitoring)
+	reaches := func(tenant string) bool {
+		return reachesAll || slices.Contains(tenants, tenant) || access.MatchAny(patterns, tenant)
+	}
+
+	inside = reachesAll
+	for tenant := range p.tenants {
+		inside = inside || reaches(tenant)
+	}
+
+	// MQTT clients need no objects, so a tenant is also in use by a holder who has rights only there.
+	elsewhere := ""
+	for tenant, isUsed := range p.isUsedElsewhere {
+		if reaches(tenant) && (isUsed || !inside) {
+			elsewhere = max(elsewhere, tenant)
+		} else if isUsed && !inside {
+			reason = "it has no rights in the file's tenants, so it may belong to another"
+		}
+	}
+	if elsewhere != "" {
+		reason = fmt.Sprintf("it has rights in vhost '%s', which is not in the file", elsewhere)
+	}
+	return reason, inside
 }
 
-func (p *pruner) whyShovelSpared(ctx context.Context, spec *shovel.Spec) string {
+func (p *pruner) whyShovelSpared(ctx context.Context, spec *shovel.Spec) (reason string, counts bool) {
 	switch {
 	case spec.Migration != nil || strings.HasPrefix(spec.Name, MigrationPrefix):
-		return "it belongs to a migration"
+		return "it belongs to a migration", false
 	case spec.Parameters == nil || (spec.IsMove() && spec.Result == nil):
-		return "it is a move"
+		return "it is a move", false
 	case spec.Result != nil:
-		return ""
+		return "", false
 	}
 
-	switch backlog := p.backlogOf(ctx, spec); {
-	case backlog > 0:
-		return fmt.Sprintf("it has a backlog (messages: %d)", backlog)
-	case backlog < 0:
-		return "its backlog is unknown"
-	}
-	return ""
-}
-
-// backlogOf returns the number of messages that wait for a shovel, or -1 if some may wait.
-func (p *pruner) backlogOf(ctx context.Context, spec *shovel.Spec) (backlog int64) {
-	var groups []status.ShareGroup
 	source := p.b.Shovels.SourceQueue(spec)
 	if q, exists := p.b.Status.Queue(source.Tenant, source.Name); exists {
-		groups = append(groups, q)
+		reason = describeBacklog(p.backlogOf(ctx, q))
 	}
-
-	p.b.Status.MeasureShareGroups(ctx, groups, nil)
-	for _, g := range groups {
-		if g.Stats == nil {
-			return -1
-		}
-		backlog += g.Count(statuspb.Ready) + g.Count(statuspb.Unacked)
-	}
-	if backlog > 0 || !spec.Source.Remote() {
-		return backlog
+	if reason != "" || !spec.Source.Remote() {
+		return reason, true
 	}
 
 	// Only a running shovel knows what waits at another broker. A queue or topic there keeps its messages without the
@@ -386,7 +349,27 @@ func (p *pruner) backlogOf(ctx context.Context, spec *shovel.Spec) (backlog int6
 	state := p.b.Shovels.Describe(ctx, []*shovel.Spec{spec})[0]
 	hasSubscription := spec.Source.Exchange != nil || spec.Source.Protocol == shovel.MQTT
 	if hasSubscription && state.State != shovel.Running { // MQTT never reports a length, but a running shovel takes what comes
-		return state.Lag
+		return describeBacklog(state.Lag), true
 	}
-	return max(state.Lag, 0)
+	return describeBacklog(max(state.Lag, 0)), true
+}
+
+// backlogOf returns the number of messages that wait in a share group, or -1 if that is unknown.
+func (p *pruner) backlogOf(ctx context.Context, g status.ShareGroup) int64 {
+	groups := []status.ShareGroup{g}
+	p.b.Status.MeasureShareGroups(ctx, groups, nil)
+	if groups[0].Stats == nil {
+		return -1
+	}
+	return groups[0].Count(statuspb.Ready) + groups[0].Count(statuspb.Unacked)
+}
+
+func describeBacklog(backlog int64) string {
+	switch {
+	case backlog > 0:
+		return fmt.Sprintf("it has a backlog (messages: %d)", backlog)
+	case backlog < 0:
+		return "its backlog is unknown"
+	}
+	return ""
 }

@@ -1,9 +1,6 @@
 package definitions
 
 import (
-	"context"
-	"slices"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -16,13 +13,24 @@ type Quotas struct {
 	Limits Limits `json:"limits"`
 }
 
-// restrictQuotas is RestrictTo for the section "quotas".
-func (f *File) restrictQuotas(vhost string) {
-	wholeBroker := f.VHosts != nil
-	f.Quotas = slices.DeleteFunc(f.Quotas, func(q Quotas) bool { return q.User != "" || (wholeBroker && q.VHost == "") })
-	for i := range f.Quotas {
-		f.Quotas[i].VHost = vhost
+// isOfNoTenant reports whether quotas are those of a user, or of each user of all tenants.
+func (f *File) isOfNoTenant(q Quotas) bool { return q.User != "" || (f.VHosts != nil && q.VHost == "") }
+
+// withLimits returns the change that gives stored quotas the limits of a file. An import keeps the other limits.
+func (p *Plan) withLimits(limits kernel.Quotas) func(kernel.Quotas) kernel.Quotas {
+	return func(stored kernel.Quotas) kernel.Quotas {
+		if p.exact {
+			return limits
+		}
+		return stored.With(limits)
 	}
+}
+
+// replacesQueueLimit reports whether the plan sets or removes a virtual host's limit on queues.
+func (p *Plan) replacesQueueLimit(vhost string) bool {
+	limits, isPlanned := p.vhostLimits[vhost]
+	_, isGiven := limits[kernel.QuotaQueues]
+	return isGiven || (isPlanned && p.exact)
 }
 
 func (p *Plan) addQuotas(d *Quotas) error {
@@ -37,24 +45,10 @@ func (p *Plan) addQuotas(d *Quotas) error {
 		return kernel.Errorf(kernel.CodeNotFound, "user", d.User, "the user does not exist")
 	}
 	if scope == (quota.Scope{Tenant: d.VHost}) {
-		return p.addVHostLimits(d.VHost, d.Limits)
+		p.vhostLimits[d.VHost] = p.vhostLimits[d.VHost].With(kernel.Quotas(d.Limits))
+		return nil
 	}
 	p.userQuotas = append(p.userQuotas, *d)
-	return nil
-}
-
-// applyUserQuotas sets the quotas that are not those of a virtual host.
-func (p *Plan) applyUserQuotas(ctx context.Context) error {
-	for _, d := range p.userQuotas {
-		err := retry(ctx, func() error {
-			return p.b.Quotas.Set(ctx, d.Scope(), func(q kernel.Quotas) kernel.Quotas { return q.With(kernel.Quotas(d.Limits)) })
-		})
-		if err != nil {
-			return withObject("quotas of", d.Scope().String(), err)
-		}
-		p.by.record("quota.set", fields{"name": d.Scope().String(), "limits": d.Limits})
-		p.by.step()
-	}
 	return nil
 }
 

@@ -4,72 +4,123 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"runtime"
 	"slices"
-	"strconv"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
-// reconcile adjusts the states of an object in the cluster (have) and in the file (want), so that they can be compared
-// field by field. Some fields need this because their meaning depends on the other side: a quota that the file omits,
-// for example, keeps its value.
-func (c *Changes) reconcile(have, want *object) {
-	if want.kind.owned {
-		c.reconcileOwner(have, want)
+// ownerFields are the fields of Ownership.
+var ownerFields = []string{"user", "orphaned", "kept_permissions", "grant", "by_rule"}
+
+// secretFields may hold secrets, so their values are never shown: a user's password, and a shovel's value.
+var secretFields = []string{
+	"password", "password_hash", "hashing_algorithm", "bcrypt_hash",
+	"mosquitto_hash", "scram_keys", "scram_checksum", "keep_password", "value",
+}
+
+// compareObject turns the file's object into the intended one, and returns how that differs from the cluster's. What
+// the file omits has its default, except for secrets, owners, pauses, queue types and what the cluster chose itself.
+// comparePasswords and compareLog find the remaining differences.
+func (c *Changes) compareObject(have, want *object) (list []Difference) {
+	skipped := secretFields
+	switch v := want.value.(type) {
+	case *Topic:
+		return nil
+	case *vhostEntry:
+		if v.Name == kernel.DefaultTenant && want.omits("description") && have.text("description") != "" {
+			v.Description = cmp.Or(v.Description, defaultTenantDescription)
+		}
+	case *userEntry:
+		if v.Tags == nil { // the file has keep_tags
+			v.Tags, v.KeepTags = valueOf[userEntry](have).Tags, false
+		}
+	case *exchangeEntry:
+		if catalog.Predeclared(v.Name) {
+			inherit(have, want, "type", "internal")
+		}
+	case *queueEntry:
+		old := valueOf[queueEntry](have)
+		v.Type = cmp.Or(v.Type, old.Type)
+		v.Arguments = maps.Clone(v.Arguments)
+		delete(v.Arguments, queueTypeArgument)
+		delete(old.Arguments, queueTypeArgument)
+		c.keepHalted(have, want, "paused", "it stays paused; `trivium queue resume` resumes it")
+		skipped = []string{"topic_config"}
+	case *parameterEntry:
+		c.keepHalted(have, want, "stopped", "it stays stopped; `trivium shovel start` starts it")
+		list = c.compareShovel(want, v)
 	}
 
-	switch want.kind {
-	case quotasKind: // an omitted limit stays
-		want.state["limits"] = have.state["limits"].(kernel.Quotas).With(want.state["limits"].(kernel.Quotas))
-	case topicKind:
-		c.reconcileTopic(have, want)
-	case queueKind:
-		c.keepHalted(have, want, "paused", "it stays paused; `trivium queue resume` resumes it")
-	case shovelKind:
-		c.keepHalted(have, want, "stopped", "it stays stopped; `trivium shovel start` starts it")
-		c.reconcileShovel(have, want)
+	if want.kind.owned && c.keepsOwner(have, want) {
+		inherit(have, want, ownerFields...)
+	}
+	list = append(differences(have.value, want.value, skipped...), list...)
+	if want.kind.owned && !slices.ContainsFunc(list, Difference.IsOfOwner) {
+		reset(want, ownerFields...) // a Plan then keeps the stored owner
+	}
+
+	if !c.options.KeepOmitted {
+		return list
+	}
+	return slices.DeleteFunc(list, func(d Difference) bool {
+		if want.kind == quotasKind {
+			return d.File == ""
+		}
+		return want.omits(d.root())
+	})
+}
+
+// inherit copies those of some fields that the file omits from the cluster's object.
+func inherit(have, want *object, names ...string) {
+	for _, name := range names {
+		if v := field(want.value, name); v.IsValid() && want.omits(name) {
+			v.Set(field(have.value, name))
+		}
+	}
+}
+
+// reset turns some fields into omitted ones.
+func reset(o *object, names ...string) {
+	o.given = slices.DeleteFunc(o.given, func(name string) bool { return slices.Contains(names, name) })
+	for _, name := range names {
+		if v := field(o.value, name); v.IsValid() {
+			v.SetZero()
+		}
 	}
 }
 
 // keepHalted leaves a queue paused or a shovel stopped. An operator or a restore has halted it for a reason that
 // the file does not know.
-func (c *Changes) keepHalted(have, want *object, field, warning string) {
-	value, given := want.state[field]
-	if given && isZero(value) && !isZero(have.state[field]) {
-		delete(want.state, field)
-		c.file.report(false, want.problem(warning))
+func (c *Changes) keepHalted(have, want *object, name, warning string) {
+	if wanted := field(want.value, name); field(have.value, name).Bool() && !wanted.Bool() {
+		wanted.SetBool(true)
+		if !want.omits(name) {
+			c.file.report(false, want.problem(warning))
+		}
 	}
 }
 
-// reconcileOwner treats the fields of Ownership as a unit. If the file omits the field user, none of them is compared.
-func (c *Changes) reconcileOwner(have, want *object) {
+// keepsOwner reports whether the file names no other owner. Without the field user, it resets all ownerFields.
+func (c *Changes) keepsOwner(have, want *object) bool {
 	user := want.text("user")
 	if user == "" {
-		maps.DeleteFunc(want.state, func(name string, _ any) bool { return slices.Contains(ownerFields, name) })
-		return
+		reset(want, ownerFields...)
+		return true
 	}
 
 	// A file that names a user who exists again gives the user's orphaned objects back. A queue keeps its owner.
-	_, saysOrphaned := want.state["orphaned"]
-	isOrphaned := !isZero(have.state["orphaned"]) && !saysOrphaned && want.kind != queueKind
+	isOrphaned := field(have.value, "orphaned").Bool() && want.omits("orphaned") && want.kind != queueKind
 	isAdopted := isOrphaned && (c.creates(objectID{kind: userKind, name: user}) || c.willHaveRights(user, want.vhost))
-	if user == have.text("user") && !isAdopted {
-		return
-	}
-
-	for _, name := range ownerFields {
-		if _, given := want.state[name]; !given {
-			want.state[name] = nil
-		}
-	}
+	return user == have.text("user") && !isAdopted
 }
 
 // creates reports whether only the file has an object.
@@ -84,121 +135,43 @@ func (c *Changes) willHaveRights(user, tenant string) bool {
 	return c.b.View.Directory().Rights(user, tenant, "") != nil || c.file.byID[objectID{permissionKind, tenant, user}] != nil
 }
 
-// declaredField is a field of a topic's state. It mirrors kernel.Topic.Log, and is false for the topic of a queue and
-// for a topic that was created as a side effect of a client's request. Such topics can be deleted automatically.
-const declaredField = "declared_as_topic"
-
-// retentionFields are the fields of a topic that its config can give too, with the names of those settings.
-var retentionFields = [][2]string{{"retention_ms", kernel.RetentionMs}, {"retention_bytes", kernel.RetentionBytes}}
-
-// reconcileTopic leaves only the settings that the file gives, in their canonical form, and folds the settings for
-// the retention into the fields.
-func (c *Changes) reconcileTopic(have, want *object) {
-	t, exists := c.b.Status.Topic(want.vhost, kernel.Plain, want.name)
-	if !exists {
-		return
-	}
-	have.state[declaredField], want.state[declaredField] = t.Log, true
-
-	given, _ := want.state["config"].(TopicConfig)
-	next, err := t.Config.With(given.changes())
-	if err != nil {
-		delete(want.state, "config")
-		c.file.report(c.file.strict, want.problem(err.Error()))
-		return
-	}
-
-	current, wanted := TopicConfig{}, TopicConfig{}
-	for name := range given {
-		current[name], wanted[name] = t.Config.Get(name), next.Get(name)
-	}
-	have.state["config"], want.state["config"] = current, wanted
-
-	for _, names := range retentionFields {
-		field, setting := names[0], names[1]
-		if _, ok := given[setting]; !ok {
-			continue
-		}
-		delete(current, setting)
-		delete(wanted, setting)
-
-		value := retentionOf(setting, next.Int(setting))
-		inField, hasField := want.state[field]
-		isAsExported := t.Config[setting] == next[setting] && isSame(inField, have.state[field])
-		switch {
-		case !hasField:
-			want.state[field] = value
-		case inField != value && !isAsExported: // a queue's declaration may have extended the age beyond the setting
-			c.file.report(c.file.strict,
-				want.problem(fmt.Sprintf("%s contradicts the setting %s; give one of them", field, setting)))
-		}
-	}
-}
-
-// retentionOf converts the value of one of the settings in retentionFields to that of its field.
-func retentionOf(setting string, value int64) int64 {
-	switch {
-	case setting == kernel.RetentionMs:
-		return value
-	case value < 0:
-		return 0
-	}
-	return max(value, kernel.RetainNoBytes)
-}
-
-// topicSettings returns the changes to the settings of a topic, including its retention.
-func (c *Change) topicSettings() []kernel.ConfigChange {
-	current, _ := c.have.state["config"].(TopicConfig)
-	wanted, _ := c.want.state["config"].(TopicConfig)
-	changed := TopicConfig{}
-	for name, value := range wanted {
-		if value != current[name] {
-			changed[name] = value
-		}
-	}
-
-	// Declaring a queue's topic replaces the default retention of a queue.
-	isDeclared := c.differs(declaredField)
-	if age, given := c.want.state["retention_ms"].(int64); given && (isDeclared || c.differs("retention_ms")) {
-		changed[kernel.RetentionMs] = strconv.FormatInt(age, 10)
-	}
-	if size, given := c.want.state["retention_bytes"].(int64); given && (isDeclared || c.differs("retention_bytes")) {
-		changed[kernel.RetentionBytes] = strconv.FormatInt(cmp.Or(size, -1), 10)
-	}
-	return changed.changes()
-}
-
-// reconcileShovel replaces the field value on both sides by a table without secrets. If a key differs only in its
-// secret, the file's side gets secret{}, so that the difference is reported without its values.
-func (c *Changes) reconcileShovel(have, want *object) {
-	stored, exists := c.b.Shovels.Get(want.vhost, want.name)
-	value, given := want.state["value"].(json.RawMessage)
-	if !exists || !given {
-		return
-	}
-
-	spec, err := ParseShovel(want.vhost, want.name, value)
-	if err != nil { // its secrets are unknown, and a Plan reports the error
-		have.state["value"], want.state["value"] = nil, secret{}
-		return
+// compareShovel compares the keys of a shovel's value. A key that differs only in its secret is shown without values.
+func (c *Changes) compareShovel(want *object, v *parameterEntry) (list []Difference) {
+	stored, exists := c.b.Shovels.Get(v.VHost, v.Name)
+	spec, err := ParseShovel(v.VHost, v.Name, v.Value)
+	if err != nil || !exists { // its secrets are unknown, and a Plan reports the error
+		return []Difference{{Field: "value"}}
 	}
 
 	redacted, actual := shovelKeys(stored.Parameters), shovelKeys(ShovelWithSecrets(stored))
-	wanted := shovelKeys(spec.Parameters)
-	for key, v := range shovelKeys(value) {
-		switch {
-		case standsFor(v, actual[key], redacted[key]):
-			wanted[key] = redacted[key]
-		case jsonText(wanted[key]) == jsonText(redacted[key]):
-			wanted[key] = secret{}
+	given, wanted := shovelKeys(v.Value), shovelKeys(spec.Parameters)
+	for _, key := range []string{keySecret, keyPreviousSecret} {
+		if spec.Webhook != nil && given[key] == nil && redacted[key] == shovel.Redacted {
+			given[key] = shovel.Redacted
+			v.Value = json.RawMessage(jsonText(given)) // a shovel is stored as this text
+			c.file.report(false, want.problem("it keeps the omitted "+key+`; "" removes it`))
 		}
 	}
-	have.state["value"], want.state["value"] = redacted, wanted
+
+	for _, key := range slices.Sorted(maps.Keys(given)) {
+		switch {
+		case standsFor(given[key], actual[key], redacted[key]):
+			wanted[key] = redacted[key]
+		case jsonText(wanted[key]) == jsonText(redacted[key]):
+			list = append(list, Difference{Field: "value." + key})
+		}
+	}
+
+	list = append(keyDifferences("value", redacted, wanted), list...)
+	if len(list) == 0 {
+		v.Value = stored.Parameters // the stored secrets replace shovel.Redacted
+	}
+	return list
 }
 
 // shovelKeys decodes the valid value of a shovel parameter, with the current names of its keys.
 func shovelKeys(value json.RawMessage) fields {
-	var given fields
+	var given fieldtable.Object
 	_ = json.Unmarshal(value, &given)
 
 	keys := fields{}
@@ -230,7 +203,8 @@ func standsFor(given, actual, redacted any) bool {
 		}
 		return actual != nil
 	case map[string]any:
-		actualKeys, redactedKeys := asMap(actual), asMap(redacted)
+		actualKeys, _ := actual.(map[string]any)
+		redactedKeys, _ := redacted.(map[string]any)
 		for key, v := range given {
 			if _, known := actualKeys[key]; !known || !standsFor(v, actualKeys[key], redactedKeys[key]) {
 				return false
@@ -255,6 +229,8 @@ func (c *Changes) comparePasswords(ctx context.Context) {
 		checks.Go(func() error {
 			if c.changesPassword(change.want) {
 				change.Differences = append(change.Differences, Difference{Field: "password"})
+			} else {
+				reset(change.want, secretFields...)
 			}
 			return nil
 		})
@@ -268,8 +244,7 @@ func (c *Changes) changesPassword(want *object) bool {
 		return false
 	}
 
-	given := decodeAs[userImport](want.given)
-	spec, err := given.spec()
+	spec, err := valueOf[userEntry](want).spec()
 	if err != nil {
 		return true // a Plan reports the error
 	}
@@ -300,34 +275,6 @@ func hasPassword(u *kernel.User, spec *users.UserSpec) bool {
 	keepsKeys := len(keys) == 0 && !spec.NoPassword // see users.Manager.PutUsers
 	return err == nil && hash == u.Password &&
 		(keepsKeys || slices.Equal(auth.ExportScram(&kernel.User{Scram: keys}).Keys, auth.ExportScram(u).Keys))
-}
-
-// definition returns the fields that write the file's object. In an update, the cluster gives the omitted ones.
-func (c *Change) definition() fields {
-	if c.Action == Create && c.id.kind == operatorPolicyKind && c.want.section != operatorPolicyKind.section {
-		return c.want.definition(c.want.state)
-	}
-	if c.Action == Create {
-		return c.want.given
-	}
-
-	state := maps.Clone(c.have.state)
-	maps.Copy(state, c.want.state)
-	if c.id.kind.owned && !slices.ContainsFunc(c.Differences, Difference.IsOfOwner) { // a Plan keeps the stored owner
-		maps.DeleteFunc(state, func(name string, _ any) bool { return slices.Contains(ownerFields, name) })
-	}
-
-	switch {
-	case c.id.kind == shovelKind && c.differs("value"):
-		state["value"] = c.want.given["value"]
-	case c.id.kind == shovelKind:
-		state["value"] = c.have.given["value"] // the stored secrets replace shovel.Redacted
-	case c.id.kind == userKind && c.differs("password"):
-		for _, name := range passwordFields {
-			state[name] = c.want.given[name]
-		}
-	}
-	return c.want.definition(state)
 }
 
 // isRedacted reports whether a password or hash, which may be nil, stands for the stored one.

@@ -1,7 +1,6 @@
 package definitions
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -112,19 +111,4 @@ func (p *Plan) needRoles(names *[]string) error {
 		}
 	}
 	return nil
-}
-
-// applyRoles writes the revocations, and then the roles that they restrict.
-func (p *Plan) applyRoles(ctx context.Context) error {
-	for _, user := range p.revoked {
-		if err := retry(ctx, func() error { return p.b.RevokeIdentity(ctx, user) }); err != nil {
-			return err
-		}
-		p.by.record("identity.revoke", fields{"name": user})
-		p.by.step()
-	}
-	return putAll(ctx, p.roles, p.b.PutRoles, func(r *kernel.Role) {
-		p.by.record("role.set", RoleFields(r))
-		p.by.step()
-	})
 }

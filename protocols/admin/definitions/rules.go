@@ -266,34 +266,13 @@ func denyAll(resources ...kernel.ResourceType) kernel.ACLs {
 	return kernel.NewACLs(list...)
 }
 
-// applyRules makes the change that replace returns for each set, and calls record for those that are made.
-func (p *Plan) applyRules(
-	ctx context.Context,
-	sets []kernel.RuleSet,
-	replace func(kernel.RuleSet) users.RuleChange,
-	record func(*kernel.RuleSet),
-) error {
-	put := func(ctx context.Context, batch []kernel.RuleSet) error {
+// putRules returns a function that commits the change that replace returns for each set.
+func (p *Plan) putRules(replace func(kernel.RuleSet) users.RuleChange) func(context.Context, []kernel.RuleSet) error {
+	return func(ctx context.Context, batch []kernel.RuleSet) error {
 		changes := make([]users.RuleChange, len(batch))
 		for i, set := range batch {
 			changes[i] = replace(set)
 		}
 		return p.b.ChangeRules(ctx, changes...)
 	}
-	return putAll(ctx, sets, put, func(set *kernel.RuleSet) {
-		record(set)
-		p.by.step()
-	})
-}
-
-func (p *Plan) applyMQTTPermissions(ctx context.Context) error {
-	return p.applyRules(ctx, p.mqttPermissions, replaceMQTT, func(set *kernel.RuleSet) {
-		p.by.record("mqtt_permission.set", fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeMQTTRules(set.MQTT)})
-	})
-}
-
-func (p *Plan) applyACLs(ctx context.Context) error {
-	return p.applyRules(ctx, p.acls, replaceACLs, func(set *kernel.RuleSet) {
-		p.by.record("acl.set", fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeACLs(set.ACLs)})
-	})
 }

@@ -351,7 +351,7 @@ func losesSecret(next, old *shovel.Spec) bool {
 }
 
 // addShovel plans a shovel of a definitions file.
-func (p *Plan) addShovel(v *parameterImport) error {
+func (p *Plan) addShovel(v *parameterEntry) error {
 	spec, err := ParseShovel(v.VHost, v.Name, v.Value)
 	if err = cmp.Or(p.needVHost(v.VHost), err); err != nil {
 		return err

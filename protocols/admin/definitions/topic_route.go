@@ -63,16 +63,16 @@ func (r *Route) Parse() kernel.TopicRoute {
 // addRoute plans a route of a definitions file.
 func (p *Plan) addRoute(route *Route) error {
 	r := route.Parse()
-	var stored kernel.Owner
+	var stored kernel.TopicRoute
 	count, exists := 0, false
 	if t, ok := p.b.View.Tenant(r.Tenant); ok {
 		count = t.Routes().Len()
 		if old, ok := t.Routes().Get(r.Name); ok {
-			stored, exists = old.Route.Owner, true
+			stored, exists = *old.Route, true
 		}
 	}
 
-	owner, err := p.transferOwner(r.Tenant, Ownership{User: route.User, Orphaned: route.Orphaned, Kept: route.Kept}, stored)
+	owner, err := p.transferOwner(r.Tenant, Ownership{User: route.User, Orphaned: route.Orphaned, Kept: route.Kept}, stored.Owner)
 	r.Owner = owner
 	if err := cmp.Or(err, topology.CheckRoute(&r)); err != nil {
 		return err
@@ -87,11 +87,7 @@ func (p *Plan) addRoute(route *Route) error {
 	if _, ok := p.routingType(r.Tenant, r.Exchange); r.Exchange != kernel.ExchangeDefault && !ok {
 		return fmt.Errorf("no exchange '%s' in vhost '%s'", r.Exchange, r.Tenant)
 	}
-	other := func(a kernel.ShareGroupAddress) bool {
-		name, isRoute := a.Route()
-		return isRoute && a.Tenant == r.Tenant && name == r.Name && a.Topic != r.Topic
-	}
-	if len(p.b.Status.ShareGroups(other)) > 0 {
+	if exists && stored.Topic != r.Topic {
 		return errors.New("a route of that name reads another topic")
 	}
 

@@ -36,17 +36,25 @@ func Policy(ctx context.Context, view *metacache.View, p kernel.Policy) (Report,
 	if !ok {
 		return Report{}, topology.NoTenant(p.Tenant)
 	}
+	return comparePolicy(ctx, view, view.State(), tenant, p), nil
+}
 
-	state, versions := view.State(), []*kernel.Policy{&p}
-	if old, ok := state.Policy(p.Tenant, p.Operator, p.Name); ok {
+// comparePolicy compares the policies of now with those that a tenant in state has once p is set there.
+func comparePolicy(ctx context.Context, now *metacache.View, state *catalog.State, tenant *metacache.Tenant, p kernel.Policy) Report {
+	versions := []*kernel.Policy{&p}
+	if old, ok := now.State().Policy(p.Tenant, p.Operator, p.Name); ok {
 		versions = append(versions, old)
 	}
-	before := tenant.Policies()
+	before := policy.New(nil)
+	if t, ok := now.Tenant(p.Tenant); ok {
+		before = t.Policies()
+	}
+
 	c := &policyChange{
 		builder:  newBuilder(ctx),
 		policy:   &p,
 		before:   before,
-		after:    before.With(&p),
+		after:    tenant.Policies().With(&p),
 		alone:    policy.New(versions[:1]),
 		versions: policy.New(versions),
 		acting:   map[string]bool{},
@@ -55,7 +63,7 @@ func Policy(ctx context.Context, view *metacache.View, p kernel.Policy) (Report,
 	tenant.Table().Exchanges(c.examineExchange)
 	c.examineTopics(state)
 	c.addWarnings()
-	return c.report(c.describe), nil
+	return c.report(c.describe)
 }
 
 func (c *policyChange) examineExchange(x kernel.Exchange) {

@@ -1,5 +1,6 @@
 // Package match says what a policy, a rule or a revocation matches, and warns if it matches nothing or if its
-// pattern seems to be written in another syntax. It changes nothing and checks no permissions.
+// pattern seems to be written in another syntax. It changes nothing and checks no permissions. [Planned] does the
+// same for many changes at once.
 //
 // A report is for people who make a change. Its size is bounded by maxLines and maxNames, and the time to compute it by
 // MaxTime, however many objects there are.

@@ -29,6 +29,10 @@ type Stored interface {
 	KafkaNames(ctx context.Context, tenant string, resource kernel.ResourceType) ([]string, error)
 	// RetainedTopics calls fn with the topics of the retained messages that a filter matches, until fn returns false.
 	RetainedTopics(ctx context.Context, tenant, filter string, fn func(topic string) bool) error
+	// Activity returns the connections and sessions of an external identity.
+	Activity(user string) (Activity, error)
+	// Exceeds reports whether a topic may hold more than some bytes.
+	Exceeds(t *kernel.Topic, bytes int64) bool
 }
 
 // maxRetained is how many retained messages are counted for one filter.

@@ -3,6 +3,7 @@ package match
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -36,6 +37,16 @@ func RegexpSyntax(pattern string) string {
 		return fmt.Sprintf(subject+"* repeats the character before it; .* matches any text, and ^ the start of a name", pattern)
 	}
 	return ""
+}
+
+// PatternWarnings returns the distinct warnings of RegexpSyntax for some patterns.
+func PatternWarnings(patterns ...string) (warnings []string) {
+	for _, pattern := range patterns {
+		if problem := RegexpSyntax(pattern); problem != "" && !slices.Contains(warnings, problem) {
+			warnings = append(warnings, problem)
+		}
+	}
+	return warnings
 }
 
 // nameSyntax is RegexpSyntax for the name or the prefix in an ACL.

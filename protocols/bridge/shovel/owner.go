@@ -105,3 +105,23 @@ func checkOwner(dir *access.Directory, spec *Spec) error {
 	return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s'",
 		spec.Tenant, user)
 }
+
+// Preview returns what putting a shovel would leave behind at another broker, or "", and the CodeAccessRefused that
+// would block the shovel under the permissions of after, or nil.
+func (s *Service) Preview(after *access.Directory, next Spec) (warning string, refusal error) {
+	if old, ok := s.Get(next.Tenant, next.Name); ok {
+		next.restoreSecrets(old)
+		next.inherit(old)
+	}
+
+	err := cmp.Or(checkOwner(after, &next), s.authorize(after, &next))
+	for _, tenant := range next.Tenants() {
+		if _, exists := s.cfg.View.Tenant(tenant); !exists && after.OwnerRights(next.Owner, tenant, "") == nil {
+			err = kernel.NewError(kernel.CodeAccessRefused, "access to vhost '%s' refused for user '%s'", tenant, next.Owner.User())
+		}
+	}
+	if kernel.CodeOf(err) != kernel.CodeAccessRefused {
+		return next.Warning, nil
+	}
+	return next.Warning, err
+}

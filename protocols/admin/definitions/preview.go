@@ -1,0 +1,200 @@
+package definitions
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
+)
+
+// preview computes the catalog that the changes would leave, and adds what the single commands would say about it.
+// plan holds the valid creations and updates.
+func (c *Changes) preview(ctx context.Context, plan *Plan) {
+	if len(c.Changes) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, match.MaxTime)
+	defer cancel()
+
+	planned := c.plannedCatalog(plan)
+	isPartial := false
+	for i := range c.Changes {
+		change := &c.Changes[i]
+		if lines := c.omittedLines(change, planned); len(lines) > 0 && change.Impossible == "" {
+			change.Impossible = "an omitted field means its default, which would discard messages; add `" +
+				strings.Join(lines, "` and `") + "`, or give the default explicitly"
+		}
+		if change.Impossible == "" {
+			change.Risk = c.riskOf(change, planned)
+		}
+		if change.Action == Delete {
+			continue
+		}
+
+		report := c.examine(ctx, change.want, planned)
+		isPartial = isPartial || report.Partial
+		for _, m := range report.Matches {
+			change.Matches = append(change.Matches, m.Text)
+		}
+		for _, warning := range report.Warnings {
+			c.file.report(false, change.id.problem(warning))
+		}
+	}
+
+	if isPartial {
+		c.file.report(false, Problem{Kind: "plan", Name: "matches", Reason: "not everything was examined, so more may match"})
+	}
+	if name := planned.LostAdministrator(); name != "" {
+		c.protectAdministrator(name)
+	}
+	for _, l := range c.logs {
+		l.isEarly = l.stored != nil && !match.Shortens(planned.Retention(&l.next), c.b.View.Retention(&l.next))
+	}
+	c.findStops(plan, planned)
+}
+
+// plannedCatalog returns the catalog after the changes.
+func (c *Changes) plannedCatalog(p *Plan) *match.Planned {
+	d := match.NewDraft(c.b.View)
+	d.PutAccess(p.vhosts, p.roles, p.users, p.revoked)
+	d.PutRights(p.permissions, p.topicPermissions, p.mqttPermissions, p.acls)
+	d.PutPolicies(p.policies, p.dropped)
+	for _, x := range p.exchanges {
+		x.object.Tenant = x.vhost
+		d.Add(catalog.PutExchange{Exchange: x.object})
+	}
+	for key := range p.destinations {
+		d.PutTopic(key.vhost, key.name)
+	}
+	for _, q := range p.queues {
+		d.PutQueue(q.vhost, &q.object)
+	}
+	for _, l := range c.logs {
+		if l.stored != nil {
+			d.Add(catalog.PutTopic{Topic: l.next})
+		}
+	}
+
+	for _, change := range c.Changes {
+		switch o := change.have; {
+		case change.Action != Delete:
+		case o.kind == userKind:
+			d.Add(catalog.DropUser{Name: o.name})
+		case o.kind == roleKind:
+			d.Add(catalog.DropRole{Name: o.name})
+		case o.kind == permissionKind:
+			d.Add(catalog.DropPermission{Tenant: o.vhost, User: o.user})
+		case o.kind == topicPermissionKind:
+			d.Add(catalog.DropTopicPermission{Tenant: o.vhost, User: o.user, Exchange: o.text("exchange")})
+		case o.kind == mqttRulesKind:
+			d.EditRules(o.vhost, o.user, func(set *kernel.RuleSet) { set.MQTT = nil })
+		case o.kind == aclsKind:
+			d.EditRules(o.vhost, o.user, func(set *kernel.RuleSet) { set.ACLs = kernel.ACLs{} })
+		}
+	}
+	return d.Planned(c.b.Topology, c.b.Authenticators(), c.options.Stored)
+}
+
+// examine returns the matches and warnings of an object that is created or updated.
+func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned) (report match.Report) {
+	switch v := o.value.(type) {
+	case *policyEntry:
+		return planned.Policy(ctx, v.VHost, bool(v.Operator), v.Name)
+	case *MQTTPermission, *UserACLs:
+		return planned.UserRules(ctx, o.vhost, o.user, o.kind == mqttRulesKind)
+	case *Role:
+		return planned.Role(ctx, v.Name)
+	case *userEntry:
+		return planned.User(v.Name)
+	case *Revocation:
+		return planned.Revocation(ctx, v.Name)
+	case *Permission:
+		report.Warnings = match.PatternWarnings(v.Configure, v.Write, v.Read)
+	case *TopicPermission:
+		report.Warnings = match.PatternWarnings(v.Write, v.Read)
+	case *bindingEntry:
+		if warning := broker.ExplainTopicKey(v.Key).Warning; v.Source == kernel.ExchangeTopic && warning != "" {
+			report.Warnings = []string{warning}
+		}
+	}
+	return report
+}
+
+// omittedLines returns the lines that an object lacks, and without which its change would discard messages.
+func (c *Changes) omittedLines(change *Change, planned *match.Planned) (lines []string) {
+	if l := c.logs[change.id]; l != nil && l.stored != nil {
+		return l.omittedLines(change.id.kind, planned)
+	}
+	if change.id.kind.section != policyKind.section {
+		return nil
+	}
+
+	for _, d := range change.Differences {
+		name := strings.TrimPrefix(d.Field, "definition.")
+		isOmitted := change.want.omits(d.root()) || d.File == ""
+		if isOmitted && planned.Protects(change.VHost, change.id.kind == operatorPolicyKind, change.Name, name) {
+			lines = append(lines, name+": "+d.Cluster)
+		}
+	}
+	return lines
+}
+
+// protectAdministrator refuses the changes of a user and of its roles.
+func (c *Changes) protectAdministrator(name string) {
+	u, _ := c.b.User(name) // a deleted user has no roles
+	for i, change := range c.Changes {
+		isRole := change.id.kind == roleKind && slices.Contains(u.Roles, change.Name)
+		if isRole || change.id == (objectID{kind: userKind, name: name}) {
+			c.Changes[i].Impossible = "it would remove the last administrator; give a user with a password `tags: [administrator]`"
+		}
+	}
+}
+
+// findStops lists the objects that will lack a right: those that stay as they are, and the planned ones.
+func (c *Changes) findStops(p *Plan, planned *match.Planned) {
+	changed := map[Problem]bool{}
+	for _, change := range c.Changes {
+		key := Problem{Kind: change.Kind, VHost: change.VHost, Name: change.Name}
+		if b, ok := cmp.Or(change.have, change.want).value.(*bindingEntry); ok {
+			key.Name = topology.BindingName(&kernel.Binding{Exchange: b.Source, Queue: b.Destination, Key: b.Key})
+		}
+		changed[key] = change.id.kind != queueKind
+	}
+	add := func(kind, vhost, name string, refusal error) {
+		if refusal != nil {
+			c.Stops = appendBounded(c.Stops, Problem{kind, vhost, name, "will not work: " + refusal.Error()})
+		}
+	}
+
+	after := planned.Directory()
+	for _, stop := range append(c.b.Topology.Stops(after), c.b.Shovels.Stops(after)...) {
+		if key := (Problem{Kind: strings.ReplaceAll(stop.Kind, "_", " "), VHost: stop.Tenant, Name: stop.Name}); !changed[key] {
+			key.Reason = stop.Effect
+			c.Stops = appendBounded(c.Stops, key)
+		}
+	}
+
+	for _, b := range p.bindings {
+		binding := &b.object.Binding
+		add(bindingKind.name, b.vhost, topology.BindingName(binding), planned.CheckBinding(b.vhost, binding, b.object.author))
+	}
+	for _, l := range p.exchangeLogs {
+		add(exchangeLogKind.name, l.vhost, l.object.Exchange, planned.CheckExchangeLog(l.vhost, &l.object))
+	}
+	for _, r := range p.routes {
+		add(routeKind.name, r.vhost, r.object.Name, planned.CheckRoute(&r.object))
+	}
+	for _, s := range p.shovels {
+		warning, refusal := c.b.Shovels.Preview(after, s.object)
+		add(shovelKind.name, s.vhost, s.object.Name, refusal)
+		if warning != "" {
+			c.file.report(false, objectID{shovelKind, s.vhost, s.object.Name}.problem(warning))
+		}
+	}
+}

@@ -1,0 +1,251 @@
+package match
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Planned examines the objects of a Draft, each in the state after all changes. A missing object has an empty report.
+// Planned is not safe for concurrent use.
+type Planned struct {
+	now, after     *metacache.View
+	topology       *topology.Service
+	authenticators Authenticators
+	stored         Stored
+
+	tightened map[string][]string    // by tenant; see tightenedIn
+	patterns  map[string]*policy.Set // compiled, by their text
+}
+
+// Planned returns the outcome of the changes so far.
+func (d *Draft) Planned(service *topology.Service, authenticators Authenticators, stored Stored) *Planned {
+	return &Planned{
+		now:            d.now,
+		after:          d.view(),
+		topology:       service,
+		authenticators: authenticators,
+		stored:         stored,
+		tightened:      map[string][]string{},
+		patterns:       map[string]*policy.Set{},
+	}
+}
+
+// Directory returns the planned users and permissions.
+func (p *Planned) Directory() *access.Directory { return p.now.Directory().Next(p.after.State()) }
+
+// Policy is the function Policy for a planned policy.
+func (p *Planned) Policy(ctx context.Context, tenant string, operator bool, name string) Report {
+	planned, ok := p.after.State().Policy(tenant, operator, name)
+	if !ok {
+		return Report{}
+	}
+	t, _ := p.after.Tenant(tenant) // the policy has one
+	return comparePolicy(ctx, p.now, p.after.State(), t, *planned)
+}
+
+// UserRules is the function Rules for either the MQTT rules or the ACLs of a user.
+func (p *Planned) UserRules(ctx context.Context, tenant, user string, isMQTT bool) Report {
+	stored, ok := p.after.State().RuleSet(tenant, user)
+	if !ok {
+		return Report{}
+	}
+	set, others := *stored, *stored
+	if isMQTT {
+		set.ACLs = kernel.ACLs{}
+		others.MQTT = slices.DeleteFunc(slices.Clone(set.MQTT), func(r kernel.MQTTRule) bool { return !r.Deny })
+	} else {
+		set.MQTT = nil
+		others.ACLs = kernel.ACLs{}
+	}
+
+	report := Rules(ctx, p.after, RuleQuery{Rules: set, Authenticators: p.authenticators, Stored: p.stored})
+	if _, isLocal := p.after.State().User(user); isLocal && ctx.Err() == nil {
+		without, _, _ := p.after.State().Apply([]catalog.Op{catalog.PutRuleSet{Set: others}}) // the tenant exists
+		report.Warnings = append(report.Warnings, p.idleRules(&set, p.Directory().Next(without))...)
+	}
+	return report
+}
+
+// otherName is a client ID, and is appended to a name to get one that only a prefix matches.
+const otherName = "~other"
+
+// idleRules warns of a local user's allow rules that a denial overrides, or that allow only what is allowed without them.
+func (p *Planned) idleRules(set *kernel.RuleSet, without *access.Directory) (warnings []string) {
+	test := func(rule string, mayOverlap bool, decide func(*access.Directory) []access.Decision) {
+		isRefused := func(d access.Decision) bool { return !d.Allowed }
+		isNotDenied := func(d access.Decision) bool { return d.Allowed || (d.Rule.ACL == nil && d.Rule.MQTT == nil) }
+		switch with, before := decide(p.Directory()), decide(without); {
+		case len(with) == 0:
+		case !mayOverlap && !slices.ContainsFunc(with, isNotDenied):
+			warnings = append(warnings, fmt.Sprintf("the rule %s adds nothing: %s overrides it", rule, with[0].Rule.String()))
+		case !slices.ContainsFunc(before, isRefused):
+			warnings = append(warnings, fmt.Sprintf("the rule %s adds nothing: %s already allows this", rule, before[0].Rule.String()))
+		}
+	}
+
+	values := strings.NewReplacer("{{", "{", access.PlaceholderUser, set.User, access.PlaceholderClient, otherName)
+	for _, r := range set.MQTT {
+		test("allow mqtt '"+r.Filter+"'", kernel.HasWildcard(r.Filter), func(dir *access.Directory) (list []access.Decision) {
+			for _, action := range []kernel.Action{kernel.Read, kernel.Write} {
+				if !r.Deny && r.Actions.Has(action) {
+					list = append(list, dir.Rights(set.User, set.Tenant, otherName).MQTT(action, values.Replace(r.Filter)))
+				}
+			}
+			return list
+		})
+	}
+
+	tenant, _ := p.after.Tenant(set.Tenant) // the rules have one
+	for acl := range set.ACLs.All() {
+		test(describeACL(acl), false, func(dir *access.Directory) []access.Decision {
+			return decideACL(p.topology.ActorIn(dir, tenant, kernel.NewOwner(set.User)), acl)
+		})
+	}
+	return slices.Compact(warnings)
+}
+
+// decideACL decides the requests that an allow rule is meant for.
+func decideACL(client *topology.Client, acl kernel.ACL) (list []access.Decision) {
+	if acl.Deny || acl.Resource == kernel.ResourceCluster {
+		return nil
+	}
+	if acl.Prefix || acl.Name == kernel.AnyName {
+		acl.Name += otherName
+	}
+
+	checker := client.Checker()
+	for _, op := range acl.Resource.Operations() {
+		if acl.Operation != op && acl.Operation != kernel.OpAll {
+			continue
+		}
+		list = append(list, checker.Operation(op, access.KindOf(acl.Resource), acl.Name))
+		if acl.Resource == kernel.ResourceQueue && op == kernel.OpWrite {
+			list = append(list, checker.Publish(kernel.ExchangeDefault, acl.Name))
+		}
+	}
+	return list
+}
+
+// Role examines the tags, patterns and rules of a role.
+func (p *Planned) Role(ctx context.Context, name string) (report Report) {
+	role, ok := p.after.State().Role(name)
+	if !ok {
+		return report
+	}
+
+	report.Warnings = tagWarnings(role.Tags)
+	for _, r := range role.Rules {
+		patterns := []string{r.Configure, r.Write, r.Read}
+		for _, t := range r.Topics {
+			patterns = append(patterns, t.Write, t.Read)
+		}
+
+		set := kernel.RuleSet{Tenant: r.Tenant, MQTT: r.MQTT, ACLs: r.ACLs}
+		part := Rules(ctx, p.after, RuleQuery{Rules: set, Role: name, Authenticators: p.authenticators, Stored: p.stored})
+		report.Matches = append(report.Matches, part.Matches...)
+		report.Warnings = slices.Concat(report.Warnings, PatternWarnings(patterns...), part.Warnings)
+		report.Partial = report.Partial || part.Partial
+	}
+	return report
+}
+
+// User warns of unknown tags, and of a hash that replaces the keys for SCRAM.
+func (p *Planned) User(name string) (report Report) {
+	u, ok := p.after.State().User(name)
+	if !ok {
+		return report
+	}
+
+	report.Warnings = tagWarnings(u.Tags)
+	if old, ok := p.now.State().User(name); ok && len(old.Scram) > 0 && len(u.Scram) == 0 {
+		report.Warnings = append(report.Warnings,
+			"its SCRAM logins end, because their keys cannot be derived from a hash; give the password, or leave the hash out")
+	}
+	return report
+}
+
+var knownTags = []string{kernel.TagAdministrator, kernel.TagMonitoring, kernel.TagPolicymaker, kernel.TagManagement, "impersonator"}
+
+func tagWarnings(tags []string) (warnings []string) {
+	for _, tag := range tags {
+		if !slices.Contains(knownTags, tag) {
+			warnings = append(
+				warnings,
+				fmt.Sprintf("unknown tag '%s', which has no effect; the tags are %s", tag, strings.Join(knownTags, ", ")),
+			)
+		}
+	}
+	return warnings
+}
+
+// Revocation is the function Revocation for a planned revocation.
+func (p *Planned) Revocation(ctx context.Context, user string) Report {
+	has := Activity{Partial: true}
+	if ctx.Err() == nil {
+		if found, err := p.stored.Activity(user); err == nil {
+			has = found
+		}
+	}
+	return Revocation(ctx, p.after, user, p.authenticators, has)
+}
+
+// LostAdministrator returns the name of an administrator if the changes leave none, or none with a password.
+// Otherwise it returns "". Only local users count.
+func (p *Planned) LostAdministrator() string {
+	for _, needsPassword := range []bool{true, false} {
+		if name := findAdministrator(p.now, needsPassword); name != "" && findAdministrator(p.after, needsPassword) == "" {
+			return name
+		}
+	}
+	return ""
+}
+
+func findAdministrator(view *metacache.View, needsPassword bool) (name string) {
+	view.State().Users(func(u *kernel.User) {
+		hasPassword := u.Password.Hash != "" || len(u.Scram) > 0
+		if name == "" && (hasPassword || !needsPassword) && view.Directory().IsAdministrator(u.Name) {
+			name = u.Name
+		}
+	})
+	return name
+}
+
+// CheckBinding returns an error if the author of a binding, which may be zero, will lack a right for it.
+func (p *Planned) CheckBinding(tenant string, b *kernel.Binding, author routing.Author) error {
+	if _, exists := p.after.State().User(author.Owner.User()); !exists {
+		return nil
+	}
+	return refusalOf(p.Directory().Author(author.Owner, tenant).PartOfBinding(*b, author.ByRule))
+}
+
+// CheckExchangeLog returns an error if the owner of an exchange log will lack a right for it.
+func (p *Planned) CheckExchangeLog(tenant string, l *topology.ExchangeLogSpec) error {
+	return refusalOf(p.Directory().OwnerRights(l.Owner, tenant, "").ExchangeLog(l.Exchange, l.Topic.Name))
+}
+
+// CheckRoute returns an error if the owner of a route will lack a right for it.
+func (p *Planned) CheckRoute(r *kernel.TopicRoute) error {
+	tenant, ok := p.after.Tenant(r.Tenant)
+	if !ok {
+		return topology.NoTenant(r.Tenant)
+	}
+	return p.topology.ActorIn(p.Directory(), tenant, r.Owner).AllowRunningRoute(r)
+}
+
+func refusalOf(d access.Decision) error {
+	if d.Allowed {
+		return nil
+	}
+	return errors.New("it needs " + d.Explain())
+}
