@@ -17,6 +17,7 @@ import (
 // plan is the response of the operations diff and apply.
 type plan struct {
 	Changes      []struct{ Action, Kind, Name, Risk, Impossible string }
+	Unlisted     []struct{ Command string }
 	Problems     []object
 	Confirmation string
 }
@@ -101,6 +102,7 @@ func (g *generator) next(edits int) map[string][]object {
 		}, object{"qos": g.IntN(2), "retain": g.IntN(2) == 0})
 	}
 
+	g.put("group_configs", "g", object{"vhost": v, "name": "g"}, object{"config": object{"share.delivery.count.limit": 2 + g.IntN(2)}})
 	g.file["exchanges"] = []object{{"vhost": v, "name": "x", "type": "topic"}}
 	g.put("exchange_logs", "x", object{"vhost": v, "exchange": "x"}, object{"topic": pick(g, "log0", "log1")})
 	for i, name := range queueNames {
@@ -109,9 +111,10 @@ func (g *generator) next(edits int) map[string][]object {
 			queueType = "quorum"
 		}
 		if !g.put("queues", name, object{"vhost": v, "name": name}, object{
-			"type":    queueType,
-			"durable": true,
-			"paused":  g.IntN(4) == 0,
+			"type":         queueType,
+			"durable":      true,
+			"paused":       g.IntN(4) == 0,
+			"topic_config": pick(g, object{"retention.ms": 3600000}, object{"retention.bytes": 1 << 20}, object{"max.message.bytes": 5000}),
 		}) {
 			continue
 		}
@@ -165,6 +168,7 @@ func (g *generator) addAccess() {
 		if !g.put("users", user, object{"name": user}, object{
 			"password_hash": hash,
 			"tags":          pick(g, "", "management"),
+			"limits":        object{"max-connections": 5 + g.IntN(2)},
 			"roles":         []string{role}[:g.IntN(2)],
 		}) {
 			continue

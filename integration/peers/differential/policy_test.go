@@ -179,6 +179,13 @@ func TestExportedRetentionPoliciesMatchRabbitMQFormat(t *testing.T) {
 		trivium.Must(t, http.MethodPut, kind+"/%2F/only", `{"pattern":"^x$","definition":{"retention-bytes":9}}`)
 		trivium.Must(t, http.MethodPut, kind+"/%2F/both", `{"pattern":"^x$","definition":{"retention-age":0,"max-length":9}}`)
 	}
+	for i, key := range []string{`"order-by":"key"`, `"data-group":1`, `"delayed-retry-type":"all"`, `"delayed-retry-min":1`} {
+		path, body := fmt.Sprintf("policies/%%2F/own%d", i), `{"pattern":"^x$","definition":{`+key+`}}`
+		rabbitMQ.Expect(t, http.StatusBadRequest, http.MethodPut, path, body)
+		trivium.Must(t, http.MethodPut, path, body)
+	}
+	trivium.Must(t, http.MethodPut, "queues/%2F/readings", `{"durable":true}`)
+	trivium.Must(t, http.MethodPut, "topics/%2F/readings/config", `{"config":{"retention.ms":9000}}`)
 
 	rabbitMQ.Must(t, http.MethodPost, "definitions", trivium.Must(t, http.MethodGet, "definitions", nil))
 
