@@ -21,8 +21,8 @@ import (
 type Losses struct {
 	rep *Replica
 
-	mu     sync.Mutex // held while segments are examined, or a loss is accepted
-	marked []uint64   // the segments of log.Log.MarkedLost that are not handled yet
+	mu          sync.Mutex // held while segments are examined, or a loss is accepted
+	preapproved []uint64   // unhandled segments whose loss a restore or recovery has approved; see log.Log.MarkedLost
 
 	local atomic.Pointer[[]finding] // in the segments that are not remote; written under mu
 }
@@ -43,12 +43,12 @@ type LostRecords struct {
 
 // finding is the unreadable part of one segment.
 type finding struct {
-	segment log.SegmentMeta
-	name    string // see LostRecords.Object
-	cause   error
-	losses  []log.Loss
-	whole   bool  // the segment is missing, so it can only be dropped
-	at      int64 // monotonic
+	segment        log.SegmentMeta
+	name           string // see LostRecords.Object
+	cause          error
+	losses         []log.Loss
+	segmentMissing bool  // such a segment can only be dropped
+	at             int64 // monotonic
 }
 
 // count returns the number of lost offsets that are still retained.
@@ -70,7 +70,7 @@ func (l *Losses) findings() (list []finding) {
 
 	if l.rep.tier != nil {
 		for _, d := range l.rep.tier.Damage() {
-			list = append(list, finding{segment: d.Segment, name: d.Key, cause: d.Cause, losses: d.Losses, whole: d.Unknown})
+			list = append(list, finding{segment: d.Segment, name: d.Key, cause: d.Cause, losses: d.Losses, segmentMissing: d.Unknown})
 		}
 	}
 	return list
@@ -179,26 +179,26 @@ func (l *Losses) step(ctx context.Context) {
 	}
 	defer l.mu.Unlock()
 
-	for _, f := range append(l.unattended(), l.markedWithoutBucket()...) {
+	for _, f := range append(l.autoAcceptable(), l.preapprovedWithoutBucket()...) {
 		_, _ = l.accept(ctx, &f) // List reports the records until it succeeds
 	}
-	l.checkMarked()
+	l.checkPreapproved()
 }
 
-// unattended examines the local segments, and returns the findings that need no further decision. The caller holds mu.
-func (l *Losses) unattended() []finding {
+// autoAcceptable examines the local segments, and returns the findings that need no further decision. The caller holds mu.
+func (l *Losses) autoAcceptable() []finding {
 	damage := l.examineAll()
 	return slices.DeleteFunc(l.findings(), func(f finding) bool {
 		at := slices.IndexFunc(damage, func(d repair.Damage) bool { return d.ID == f.segment.ID })
-		return !slices.Contains(l.marked, f.segment.ID) && (at < 0 || !l.needsNoOperator(&damage[at], &f))
+		return !slices.Contains(l.preapproved, f.segment.ID) && (at < 0 || !l.needsNoOperator(&damage[at], &f))
 	})
 }
 
-// markedWithoutBucket returns the marked segments that are only in the object store, if none is configured. No other
+// preapprovedWithoutBucket returns the preapproved segments that are only in the object store, if none is configured. No other
 // code reports such segments. The caller holds mu.
-func (l *Losses) markedWithoutBucket() (list []finding) {
+func (l *Losses) preapprovedWithoutBucket() (list []finding) {
 	records := l.rep.fsm.Log()
-	for _, id := range l.marked {
+	for _, id := range l.preapproved {
 		if st, _ := records.Segment(id); l.rep.tier == nil && st.Evicted && st.Runs > 0 {
 			list = append(list, finding{segment: st.SegmentMeta, name: records.Path(id)})
 		}
@@ -248,7 +248,7 @@ func (l *Losses) examine(ctx context.Context, meta log.SegmentMeta, cause error)
 	}
 
 	if st, _ := records.Segment(meta.ID); st.Missing && errors.Is(err, fs.ErrNotExist) {
-		f.whole = true
+		f.segmentMissing = true
 		f.losses, err = records.WholeLosses(meta.ID)
 	}
 	return f, err
@@ -268,10 +268,10 @@ func (l *Losses) needsNoOperator(d *repair.Damage, f *finding) bool {
 	return l.rep.limits.DiscardCorrupt && l.rep.alone() && d.Corrupt() && !readFailed
 }
 
-// checkMarked makes the fetcher check the segments whose loss a restore or a recovery has accepted, and forgets
+// checkPreapproved makes the fetcher check the segments whose loss a restore or a recovery has accepted, and forgets
 // those that are gone or intact. The caller holds mu.
-func (l *Losses) checkMarked() {
-	l.marked = slices.DeleteFunc(l.marked, func(id uint64) (done bool) {
+func (l *Losses) checkPreapproved() {
+	l.preapproved = slices.DeleteFunc(l.preapproved, func(id uint64) (done bool) {
 		switch st, listed := l.rep.fsm.Log().Segment(id); {
 		case !listed || (st.Runs == 0 && !st.Missing):
 			return true
@@ -312,7 +312,7 @@ func (l *Losses) confirm(ctx context.Context, reported *finding) (finding, error
 	}
 
 	_, remote := rep.fsm.Log().RemoteSegment(meta.ID)
-	if remote && rep.tier == nil && !slices.Contains(l.marked, meta.ID) {
+	if remote && rep.tier == nil && !slices.Contains(l.preapproved, meta.ID) {
 		return refuse(kernel.CodePrecondition, "the segment is in the object store, but none is configured")
 	}
 	if !remote && !slices.ContainsFunc(rep.fetcher.Damage(), func(d repair.Damage) bool { return d.ID == meta.ID && d.Lost }) {
@@ -324,7 +324,7 @@ func (l *Losses) confirm(ctx context.Context, reported *finding) (finding, error
 	switch {
 	case err != nil:
 		return refuse(kernel.CodeUnavailable, "%v", err)
-	case remote && f.whole && !rep.alone():
+	case remote && f.segmentMissing && !rep.alone():
 		return refuse(kernel.CodePrecondition, "the leader has never had this segment; move the leadership to an older replica")
 	case !remote && l.count(&f) > l.count(reported):
 		l.local.Store(nil)
@@ -376,7 +376,7 @@ func (l *Losses) accept(ctx context.Context, reported *finding) (finding, error)
 
 // command returns the log command that gives up the unreadable records.
 func (f *finding) command() []byte {
-	if f.whole {
+	if f.segmentMissing {
 		return fsm.DropSegmentCommand(f.segment.ID)
 	}
 	return fsm.MergeCommand([]uint64{f.segment.ID}, f.losses...)

@@ -187,13 +187,13 @@ func TestMarkedSegmentWithACorruptRunTableIsRewritten(t *testing.T) {
 			must(t, errors.Join(err, file.Close()))
 
 			g.losses.mu.Lock()
-			g.losses.marked = []uint64{st.ID}
+			g.losses.preapproved = []uint64{st.ID}
 			g.losses.mu.Unlock()
 			wait.Equal(t, "the number of marked segments", 0, func() int {
 				g.losses.step(soon(t))
 				g.losses.mu.Lock()
 				defer g.losses.mu.Unlock()
-				return len(g.losses.marked)
+				return len(g.losses.preapproved)
 			})
 			if now, _ := g.fsm.Log().Segment(st.ID); now.Runs > 0 {
 				t.Errorf("the segment = %+v, want it replaced by an intact one", now)

@@ -125,7 +125,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	}
 
 	rep.fsm.SetLog(records)
-	rep.losses.marked = slices.Clone(records.MarkedLost())
+	rep.losses.preapproved = slices.Clone(records.MarkedLost())
 	for _, missing := range records.Missing() {
 		if missing.Remote && remote != nil {
 			continue // only its summary is missing, which the object store has

@@ -230,7 +230,7 @@ func (d *worldDisks) act(n *worldNode) {
 	case k < 36:
 		l.g.prop.command(fsm.FlushCommand()) //nolint:errcheck // fails without leadership
 	case k < 40:
-		l.giveUp(l.g.losses.unattended())
+		l.giveUp(l.g.losses.autoAcceptable())
 	case k < 41:
 		n.process.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", After: w.rng.Intn(10), Times: 1, Err: errSync})
 	}
@@ -551,7 +551,7 @@ func (d *worldDisks) help(l *worldReplica) string {
 	}
 
 	damage := l.g.fetcher.Damage()
-	l.giveUp(l.g.losses.unattended())
+	l.giveUp(l.g.losses.autoAcceptable())
 	if d.accepts {
 		l.giveUp(l.g.losses.findings())
 	}

@@ -38,17 +38,17 @@ var appenders = sync.Pool{New: func() any { return new(appender) }}
 
 // wanted encodes the topic names of a message into a.names. It reports whether a subscription may want the message
 // stored, and whether a subscription may match it at all. b is nil if the inbox topic was deleted.
-func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
+func (a *appender) wanted(set *inboxSet, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
 	a.names = appendNames(a.names[:0], names)
-	if b == nil {
+	if set == nil {
 		return false, false
 	}
-	if !b.allRegistered.Load() {
+	if !set.allRegistered.Load() {
 		return true, true
 	}
 
-	l := b.lists
-	d := decision{l, l.generation.Load(), qos0, b.assumeOnline()}
+	l := set.lists
+	d := decision{l, l.generation.Load(), qos0, set.assumeOnline()}
 	if d != a.last || !bytes.Equal(a.names, a.lastNames) {
 		a.last = d
 		a.lastNames = append(a.lastNames[:0], a.names...)
@@ -62,7 +62,7 @@ func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, 
 		l.matchMu.RUnlock()
 	}
 
-	if a.lastWanted || !b.store.HasLease() { // another leader may have more subscriptions
+	if a.lastWanted || !set.store.HasLease() { // another leader may have more subscriptions
 		return true, true
 	}
 	return false, a.lastMatched
@@ -70,28 +70,28 @@ func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, 
 
 // Match implements leader.Inboxes.
 func (ib *Inboxes) Match(ctx context.Context, topic kernel.TopicID, names []kernel.InboxName) (bool, error) {
-	b := ib.box(topic)
-	if b == nil {
+	set := ib.inboxSet(topic)
+	if set == nil {
 		return true, nil // the caller's view may be newer, and an append waits for that
 	}
-	if err := b.await(ctx, b.registered); err != nil {
+	if err := set.await(ctx, set.registered); err != nil {
 		return false, err
 	}
 	a := appenders.Get().(*appender)
 	defer appenders.Put(a)
-	_, matched := a.wanted(b, names, false)
+	_, matched := a.wanted(set, names, false)
 	return matched, nil
 }
 
 // Append implements leader.Inboxes.
-func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel.Completion, token uint64) error {
+func (ib *Inboxes) Append(a *datagroup.Append, targets *store.TargetSet, done kernel.Completion, token uint64) error {
 	p := appenders.Get().(*appender)
 	defer p.recycle()
 
 	replica := ib.leader.Store()
-	b := ib.box(a.Targets.Partitions[0].Topic)
+	set := ib.inboxSet(a.Targets.Partitions[0].Topic)
 	qos0 := isQoS0(a.Record)
-	wanted, matched := p.wanted(b, a.Names, qos0)
+	wanted, matched := p.wanted(set, a.Names, qos0)
 	if !wanted {
 		ib.service.skipped.Add(1)
 		// A message that only offline sessions subscribe to has subscribers nevertheless.
@@ -99,7 +99,7 @@ func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel
 	}
 	if a.Batch != nil {
 		ib.service.stored.Add(uint64(kernel.Batch(a.Batch).Count()))
-		return p.appendBatch(replica, set, a.Batch, a.Key.ID, done, token)
+		return p.appendBatch(replica, targets, a.Batch, a.Key.ID, done, token)
 	}
 
 	r := p.start(a.Record.Key, a.Record.Value, a.Record.Timestamp)
@@ -109,7 +109,7 @@ func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel
 
 	r.Headers = append(r.Headers, a.Record.Headers...)
 	needsLog := !a.Unconfirmed || !qos0 || !a.Key.IsZero() || len(a.Puts) > 0
-	if !needsLog && p.bypass.deliver(b, &p.matcher, a.Names, r) {
+	if !needsLog && p.bypass.deliver(set, &p.matcher, a.Names, r) {
 		return skip(replica, a, false, done, token)
 	}
 
@@ -121,13 +121,13 @@ func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel
 
 	switch {
 	case len(a.Puts) > 0:
-		return replica.AppendWithKV(set, r, a.Puts, key, done, token)
+		return replica.AppendWithKV(targets, r, a.Puts, key, done, token)
 	case key != kernel.IdempotencyKey{}:
-		return replica.AppendIdempotent(set, r, key, done, token)
+		return replica.AppendIdempotent(targets, r, key, done, token)
 	case a.More:
-		return replica.AppendMore(set, r, done, token)
+		return replica.AppendMore(targets, r, done, token)
 	}
-	return replica.Append(set, r, done, token)
+	return replica.Append(targets, r, done, token)
 }
 
 // start returns a record whose only header holds the names.
@@ -178,7 +178,7 @@ const chunkBytes = 64 << 10
 // encoded.
 func (a *appender) appendBatch(
 	replica *store.Replica,
-	set *store.TargetSet,
+	targets *store.TargetSet,
 	batch kernel.Batch,
 	id kernel.DedupID,
 	done kernel.Completion,
@@ -190,7 +190,7 @@ func (a *appender) appendBatch(
 	appendChunk := func() error {
 		chunk.SetAttributes(record.AttrBrokerEncoded)
 		all.add(1, nil)
-		if err := replica.AppendBatchOnce(set, chunk.Bytes(), id, all, token); err != nil {
+		if err := replica.AppendBatchOnce(targets, chunk.Bytes(), id, all, token); err != nil {
 			all.add(-1, nil)
 			return err
 		}
@@ -222,7 +222,7 @@ func (a *appender) appendBatch(
 	if err == nil && chunk.Count() > 0 {
 		if !stored { // A single chunk is appended with done itself, so that the append keeps its number; see store.Sender.
 			chunk.SetAttributes(record.AttrBrokerEncoded)
-			return replica.AppendBatchOnce(set, chunk.Bytes(), id, done, token)
+			return replica.AppendBatchOnce(targets, chunk.Bytes(), id, done, token)
 		}
 		err = appendChunk()
 	}

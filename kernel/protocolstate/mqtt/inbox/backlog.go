@@ -18,26 +18,26 @@ const (
 
 // Backlogs returns the subscriptions of a session with their message counts.
 func (ib *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, err error) {
-	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
-		backlogs, err = b.backlogs(ctx, s, s.current(), exact)
+	err = ib.change(ctx, n, nil, func(set *inboxSet, s *session) error {
+		backlogs, err = set.backlogs(ctx, s, s.current(), exact)
 		return err
 	})
 	return backlogs, err
 }
 
-// backlogs counts the messages of subscriptions. subs holds the current part of each; see subscription. The caller
+// backlogs counts the messages of subscriptions. subs holds the current version of each; see subscription. The caller
 // holds mu, which is released meanwhile.
-func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p precision) ([]Backlog, error) {
+func (set *inboxSet) backlogs(ctx context.Context, s *session, subs []*subscription, p precision) ([]Backlog, error) {
 	if len(subs) == 0 {
 		return nil, nil
 	}
 
 	// The session may change its subscriptions while mu is released.
 	subs = slices.Clone(subs)
-	b.mu.Unlock()
-	err := b.awaitIndex(ctx)
+	set.mu.Unlock()
+	err := set.awaitIndex(ctx)
 
-	b.mu.Lock()
+	set.mu.Lock()
 	if err != nil {
 		return nil, err
 	}
@@ -60,9 +60,9 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 	}
 
 	for i, sub := range subs {
-		// countUnread releases mu, so the loop needs its own copy of the parts.
-		for _, part := range slices.Clone(s.parts(sub.Number)) {
-			all, plain, err := b.countUnread(s, part, p)
+		// countUnread releases mu, so the loop needs its own copy of the versions.
+		for _, version := range slices.Clone(s.versions(sub.Number)) {
+			all, plain, err := set.countUnread(s, version, p)
 			if err != nil {
 				return nil, err
 			}
@@ -73,20 +73,20 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 	return backlogs, nil
 }
 
-// countUnread counts the entries that a part of a subscription has yet to deliver, and how many of them have
+// countUnread counts the entries that a version of a subscription has yet to deliver, and how many of them have
 // entry.plain set. The caller holds mu, which is released meanwhile.
-func (b *box) countUnread(s *session, part *subscription, p precision) (all, plain int64, err error) {
+func (set *inboxSet) countUnread(s *session, version *subscription, p precision) (all, plain int64, err error) {
 	var examined int64
-	next, err := b.eachEntry(part.filter, s.unread(part), min(part.filter.end, part.end), p, func(e *entry) {
+	next, err := set.eachEntry(version.filter, s.unread(version), min(version.filter.end, version.end), p, func(e *entry) {
 		examined++
-		if s.awaits(b.lists, part, e) {
+		if s.awaits(set.lists, version, e) {
 			all++
 			plain += bit(e.plain)
 		}
 	})
 
 	if err == nil && examined >= int64(p) { // the rest is taken to be like the sample
-		rest := max(b.lists.estimateEntries(part.filter, next)-b.lists.estimateEntries(part.filter, part.end), 0)
+		rest := max(set.lists.estimateEntries(version.filter, next)-set.lists.estimateEntries(version.filter, version.end), 0)
 		all += rest * all / examined
 		plain += rest * plain / examined
 	}
@@ -96,9 +96,9 @@ func (b *box) countUnread(s *session, part *subscription, p precision) (all, pla
 // eachEntry calls fn for the entries of a list from offset up to end. After p entries, it stops at the end of the
 // block. It returns the offset at which to continue. The caller holds mu, which is released meanwhile, but not during
 // fn.
-func (b *box) eachEntry(f *filter, offset, end int64, p precision, fn func(*entry)) (next int64, err error) {
+func (set *inboxSet) eachEntry(f *filter, offset, end int64, p precision, fn func(*entry)) (next int64, err error) {
 	for n := 0; offset < end && n < int(p); {
-		entries, err := b.readList(f, offset)
+		entries, err := set.readList(f, offset)
 		if len(entries) == 0 || err != nil {
 			return end, err
 		}
@@ -119,11 +119,11 @@ func (s *session) awaits(l *lists, sub *subscription, e *entry) bool {
 
 // Purge discards the messages of a session that were not delivered, and returns their number.
 func (ib *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
-	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
-		end := b.end()
-		backlogs, err := b.backlogs(ctx, s, s.current(), exact)
+	err = ib.change(ctx, n, nil, func(set *inboxSet, s *session) error {
+		end := set.end()
+		backlogs, err := set.backlogs(ctx, s, s.current(), exact)
 		if err == nil {
-			err = b.writable()
+			err = set.writable()
 		}
 		if err != nil {
 			return err
@@ -133,8 +133,8 @@ func (ib *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) 
 			purged += backlog.Ready
 		}
 		s.skip(end)
-		b.discard(kernel.DiscardPurged, purged, s.clientID)
-		return b.commit([]kernel.KV{b.raiseFloorsAndEncode(s)}, nil)
+		set.discard(kernel.DiscardPurged, purged, s.clientID)
+		return set.commit([]kernel.KV{set.raiseFloorsAndEncode(s)}, nil)
 	})
 	return purged, err
 }

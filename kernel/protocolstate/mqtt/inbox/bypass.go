@@ -38,15 +38,15 @@ type bypass struct {
 
 // deliver passes a record to all sessions that want it. If one session cannot take the record now, no session gets it,
 // and deliver returns false.
-func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel.Record) bool {
-	if b.cfg.QueueQoS0 || !b.allRegistered.Load() || record.EncodedSize(r) >= kernel.LargeDelivery {
+func (p *bypass) deliver(set *inboxSet, m *matcher, names []kernel.InboxName, r *kernel.Record) bool {
+	if set.cfg.QueueQoS0 || !set.allRegistered.Load() || record.EncodedSize(r) >= kernel.LargeDelivery {
 		return false
 	}
 
 	p.builder.Reset()
 	p.builder.SetAttributes(record.AttrBrokerEncoded)
 	p.builder.Append(r)
-	if p.records.Reset(p.builder.Bytes(), nil) != nil || !p.records.Next() || !p.reserve(b, m, names) {
+	if p.records.Reset(p.builder.Bytes(), nil) != nil || !p.records.Next() || !p.reserve(set, m, names) {
 		return false
 	}
 
@@ -55,10 +55,10 @@ func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel
 		c := to.consumer
 		c.busy.Lock()
 		if c.quiet { // its connection has just ended
-			b.discard(kernel.DiscardDeleted, 1, "")
+			set.discard(kernel.DiscardDeleted, 1, "")
 		} else {
 			c.to.Deliver(p.batch[:])
-			b.inboxes.service.delivered.Add(1)
+			set.inboxes.service.delivered.Add(1)
 		}
 		c.busy.Unlock()
 	}
@@ -68,13 +68,13 @@ func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel
 
 // reserve sets p.recipients and takes one credit from each. If the message cannot bypass the log, it returns false and
 // takes no credit.
-func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (p *bypass) reserve(set *inboxSet, m *matcher, names []kernel.InboxName) bool {
+	set.mu.Lock()
+	defer set.mu.Unlock()
 	defer func() { clear(p.subscriptions) }()
 
-	mayDeliver := b.err() == nil && !b.inboxes.paused.Load() && b.store.HasLease()
-	if !mayDeliver || b.assumeOnline() || b.indexed < b.end() || !p.findSubscriptions(b.lists, m.match(b.lists.index, names)) {
+	mayDeliver := set.err() == nil && !set.inboxes.paused.Load() && set.store.HasLease()
+	if !mayDeliver || set.assumeOnline() || set.indexed < set.end() || !p.findSubscriptions(set.lists, m.match(set.lists.index, names)) {
 		return false
 	}
 
@@ -101,7 +101,7 @@ func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
 
 // findSubscriptions sets p.subscriptions to the online subscriptions to the matched filters, grouped by session and
 // ordered by number. It returns false if a session is not idle, or if there are more than roundRecords. The caller
-// holds box.mu.
+// holds inboxSet.mu.
 func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
 	p.subscriptions = p.subscriptions[:0]
 	for _, m := range matches {
@@ -127,7 +127,7 @@ func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
 }
 
 // idle reports whether a consumer on this node has been given all entries of its session's lists. c may
-// be nil. The caller holds box.mu.
+// be nil. The caller holds inboxSet.mu.
 func (c *consumer) idle() bool {
 	if c == nil || c.remote || c.stopped || c.stalled || c.running {
 		return false

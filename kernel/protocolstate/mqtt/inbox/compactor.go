@@ -19,19 +19,19 @@ const (
 // compactor frees the space of the records that no list refers to, but that lie between records which are still needed.
 // Trimming the start of the log cannot remove those.
 type compactor struct {
-	*box
-	trims int64 // box.trims when live was computed
+	*inboxSet
+	trims int64 // inboxSet.trims when live was computed
 	end   int64 // the watermark then
 	live  []kernel.OffsetRange
 	pause time.Duration
 	next  time.Time // when to compact again if nothing has changed
 }
 
-// run compacts the log until the box ends. It also does the other slow work of the box: it retries unreadable records,
-// applies the limits of sessions, and rebuilds the superset.
+// run compacts the log until the inbox set ends. It also does the other slow work of the inbox set: it retries
+// unreadable records, applies the limits of sessions, and rebuilds the superset.
 func (c *compactor) run() {
 	coverage := c.inboxes.coverageOf(c.tenant)
-	limiter := &limiter{box: c.box}
+	limiter := &limiter{inboxSet: c.inboxSet}
 	var next time.Time // of a compaction
 	for kernel.Sleep(c.ctx, compactInterval) {
 		c.returnToPassed()
@@ -42,7 +42,7 @@ func (c *compactor) run() {
 			next = time.Now().Add(min(scanRatio*scanned, maxCompactPause))
 		}
 		if err == nil {
-			err = coverage.maintain(c.box)
+			err = coverage.maintain(c.inboxSet)
 		}
 		if err != nil && c.ctx.Err() == nil && !kernel.UnavailableOrUnknown(err) {
 			c.inboxes.leader.TenantTasks(c.tenant).Report(compactTask, err)
@@ -55,7 +55,7 @@ func (c *compactor) run() {
 // compact asks the store to keep only the live records, if that is due. It returns how long it took to find them.
 func (c *compactor) compact() (scanned time.Duration, err error) {
 	start, _ := c.partition.Bounds()
-	end, trims := c.watermark.Load(), c.box.trims.Load()
+	end, trims := c.watermark.Load(), c.inboxSet.trims.Load()
 	switch {
 	case c.storedBytes.Load() == 0: // the sweeper trims the log
 		c.live = nil

@@ -18,7 +18,7 @@ import (
 //	idle     It has no credit or no message. An ack, new credit or the indexer wakes it.
 //	running  One goroutine delivers to it: the indexer if it has no backlog, and otherwise one that ends
 //	         with the backlog or the credit.
-//	stalled  The leader has no lease or is paused, or a record cannot be read. A timer of the box wakes it.
+//	stalled  The leader has no lease or is paused, or a record cannot be read. A timer of the inbox set wakes it.
 //	stopped  It gets no more deliveries, but holds its records and may ack them until it leaves or is replaced.
 //
 // These invariants hold:
@@ -27,7 +27,7 @@ import (
 //     an earlier consumer change nothing.
 //   - The QoS 2 calls belong to the attachment and not to the consumer, so they work until the epoch changes.
 //   - The receiver gets one batch at a time, and none after Ended or after Stop has returned.
-//   - The receiver is never called under box.mu, so it may call Credit and Settle.
+//   - The receiver is never called under inboxSet.mu, so it may call Credit and Settle.
 
 var (
 	errFenced  = &kernel.Error{Code: kernel.CodeFenced, Detail: "the session has ended or a newer connection has taken it over"}
@@ -37,37 +37,37 @@ var (
 // consumer implements datagroup.Consumer for an inbox. The partition of a delivery is the number of its
 // subscription.
 type consumer struct {
-	box     *box
-	session *session
-	to      kernel.Receiver
-	epoch   uint64 // of the attachment that it belongs to
-	remote  bool   // its client is on another node
+	inboxSet *inboxSet
+	session  *session
+	to       kernel.Receiver
+	epoch    uint64 // of the attachment that it belongs to
+	remote   bool   // its client is on another node
 
 	retried atomic.Bool // it has got a redelivery, and has acknowledged nothing since
 
-	busy  sync.Mutex // held during a delivery; acquired before box.mu
+	busy  sync.Mutex // held during a delivery; acquired before inboxSet.mu
 	quiet bool       // the receiver gets no more calls; guarded by busy
 
-	// box.mu guards these.
+	// inboxSet.mu guards these.
 	credit  int  // granted and not delivered; negative if granted credit was revoked too late
 	running bool // a goroutine delivers to it
-	stalled bool // in box.stalled
+	stalled bool // in inboxSet.stalled
 	stopped bool
 }
 
 // join implements Inboxes.Join. It returns errFenced if the request's attachment has ended.
-func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, error) {
-	c := &consumer{box: b, to: to, epoch: req.SessionEpoch, remote: req.Remote, stopped: req.Options.Pull}
+func (set *inboxSet) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, error) {
+	c := &consumer{inboxSet: set, to: to, epoch: req.SessionEpoch, remote: req.Remote, stopped: req.Options.Pull}
 
 	var replaced *consumer
 	var lost []kernel.RecordID
-	err := b.with(req.Options.Session, func(s *session) error {
+	err := set.with(req.Options.Session, func(s *session) error {
 		if !s.admits(c) {
 			return errFenced
 		}
 
-		replaced = b.removeConsumer(s)
-		b.setConsumer(s, c, req)
+		replaced = set.removeConsumer(s)
+		set.setConsumer(s, c, req)
 		lost = c.claimAll(req.Held)
 		return nil
 	})
@@ -97,13 +97,13 @@ func (s *session) admits(c *consumer) bool {
 }
 
 // setConsumer makes c the consumer of a session that has none. The caller holds mu.
-func (b *box) setConsumer(s *session, c *consumer, req *datagroup.JoinRequest) {
+func (set *inboxSet) setConsumer(s *session, c *consumer, req *datagroup.JoinRequest) {
 	if req.Rejoin != datagroup.FirstJoin {
 		s.inherited = false // its claims say exactly what an earlier leader has delivered
 	}
-	b.resolveInherited(s)
+	set.resolveInherited(s)
 	if s.attached {
-		b.setOnline(s)
+		set.setOnline(s)
 	}
 
 	c.session = s
@@ -113,7 +113,7 @@ func (b *box) setConsumer(s *session, c *consumer, req *datagroup.JoinRequest) {
 
 // removeConsumer releases the deliveries of a session's consumer and returns it, or nil. The caller
 // holds mu.
-func (b *box) removeConsumer(s *session) *consumer {
+func (set *inboxSet) removeConsumer(s *session) *consumer {
 	c := s.consumer
 	if c != nil {
 		c.stopped = true
@@ -123,7 +123,7 @@ func (b *box) removeConsumer(s *session) *consumer {
 	return c
 }
 
-// claimAll claims records, and returns those that it could not. The caller holds box.mu.
+// claimAll claims records, and returns those that it could not. The caller holds inboxSet.mu.
 func (c *consumer) claimAll(records []kernel.RecordID) (lost []kernel.RecordID) {
 	for _, r := range records {
 		if !c.claim(r) {
@@ -134,31 +134,31 @@ func (c *consumer) claimAll(records []kernel.RecordID) (lost []kernel.RecordID) 
 }
 
 // claim marks a record that the client has already received as held by c. It reports false if the record is settled, is
-// bound to a packet ID, or does not belong to the session. The caller holds box.mu.
+// bound to a packet ID, or does not belong to the session. The caller holds inboxSet.mu.
 func (c *consumer) claim(r kernel.RecordID) bool {
 	s := c.session
-	isSubscribed := s.partAt(position{r.Offset, r.Partition}) != nil && r.Offset < c.box.end()
+	isSubscribed := s.versionAt(position{r.Offset, r.Partition}) != nil && r.Offset < c.inboxSet.end()
 	if s.consumer != c || !isSubscribed {
 		return false
 	}
 
-	c.box.staleFloors[s] = cursorChanged
+	c.inboxSet.staleFloors[s] = cursorChanged
 	return s.claim(position{r.Offset, r.Partition})
 }
 
-// runnable reports whether there may be something to deliver. c may be nil. The caller holds box.mu.
+// runnable reports whether there may be something to deliver. c may be nil. The caller holds inboxSet.mu.
 func (c *consumer) runnable() bool {
 	if c == nil || c.credit <= 0 || c.stopped || c.stalled {
 		return false
 	}
 
-	b, s := c.box, c.session
+	set, s := c.inboxSet, c.session
 	hasWork := len(s.ready) > 0 || s.counts[released] > 0
-	listsRecovered := b.indexed >= b.termStart
-	return hasWork && listsRecovered && b.ctx.Err() == nil
+	listsRecovered := set.indexed >= set.termStart
+	return hasWork && listsRecovered && set.ctx.Err() == nil
 }
 
-// wake starts delivery if it is possible. c may be nil. The caller holds box.mu.
+// wake starts delivery if it is possible. c may be nil. The caller holds inboxSet.mu.
 func (c *consumer) wake() {
 	if c.runnable() && !c.running {
 		c.running = true
@@ -169,31 +169,31 @@ func (c *consumer) wake() {
 // run delivers batches for as long as that is possible. It takes a slot of Inboxes.readers for each batch, so that a
 // consumer with a long backlog takes turns with the other consumers.
 func (c *consumer) run() {
-	b := c.box
+	set := c.inboxSet
 	for again := true; again; {
-		b.inboxes.readers <- struct{}{}
+		set.inboxes.readers <- struct{}{}
 		co := couriers.Get().(*courier)
 		co.deliver(c, nil)
 		couriers.Put(co)
-		<-b.inboxes.readers
+		<-set.inboxes.readers
 
-		b.mu.Lock()
+		set.mu.Lock()
 		again = c.runnable()
 		c.running = again
-		b.mu.Unlock()
+		set.mu.Unlock()
 	}
 }
 
 // finishRun ends a delivery by the indexer. If the consumer has more to get, it starts run for that backlog.
 func (c *consumer) finishRun() {
-	c.box.mu.Lock()
-	defer c.box.mu.Unlock()
+	c.inboxSet.mu.Lock()
+	defer c.inboxSet.mu.Unlock()
 
 	c.running = false
 	c.wake()
 }
 
-// end tells the receiver that no delivery follows. c may be nil. The caller must not hold box.mu.
+// end tells the receiver that no delivery follows. c may be nil. The caller must not hold inboxSet.mu.
 func (c *consumer) end(reason error) {
 	if c == nil {
 		return
@@ -209,8 +209,8 @@ func (c *consumer) end(reason error) {
 
 // Credit implements datagroup.Consumer.
 func (c *consumer) Credit(n int) {
-	c.box.mu.Lock()
-	defer c.box.mu.Unlock()
+	c.inboxSet.mu.Lock()
+	defer c.inboxSet.mu.Unlock()
 
 	c.credit += n
 	c.wake()
@@ -218,37 +218,37 @@ func (c *consumer) Credit(n int) {
 
 // Settle implements datagroup.Consumer.
 func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
-	c.box.mu.Lock()
-	defer c.box.mu.Unlock()
+	c.inboxSet.mu.Lock()
+	defer c.inboxSet.mu.Unlock()
 
 	n := c.settle(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
 	if n > 0 && o.IsFinal() {
 		c.countCompletion()
 	}
 	if o == kernel.Reject {
-		c.box.discard(kernel.DiscardRejected, n, c.session.clientID)
+		c.inboxSet.discard(kernel.DiscardRejected, n, c.session.clientID)
 	}
 }
 
-// settle applies an ack and returns the number of its deliveries. The caller holds box.mu.
+// settle applies an ack and returns the number of its deliveries. The caller holds inboxSet.mu.
 func (c *consumer) settle(a kernel.Ack) (n int64) {
 	s := c.session
 	if s.consumer == c {
 		n = s.settle(a)
 	}
 	if n > 0 {
-		c.box.saveSoon(s)
+		c.inboxSet.saveSoon(s)
 		c.wake()
 	}
 	return n
 }
 
-// Commit implements datagroup.Consumer. It waits for the cursors of all sessions of the box, which share commits.
+// Commit implements datagroup.Consumer. It waits for the cursors of all sessions of the inbox set, which share commits.
 func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		c.Settle(a.Outcome, a.Partition, a.First, a.Last)
 	}
-	return c.box.awaitSave(ctx)
+	return c.inboxSet.awaitSave(ctx)
 }
 
 // Acquire implements datagroup.Consumer.
@@ -271,8 +271,8 @@ func (c *consumer) Stop() {
 	defer c.busy.Unlock()
 	c.quiet = true
 
-	c.box.mu.Lock()
-	defer c.box.mu.Unlock()
+	c.inboxSet.mu.Lock()
+	defer c.inboxSet.mu.Unlock()
 	c.stopped = true
 }
 
@@ -280,13 +280,13 @@ func (c *consumer) Stop() {
 func (c *consumer) Leave() {
 	c.Stop()
 
-	b, s := c.box, c.session
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	set, s := c.inboxSet, c.session
+	set.mu.Lock()
+	defer set.mu.Unlock()
 
 	if s.consumer == c {
-		b.removeConsumer(s)
-		b.evict(s)
+		set.removeConsumer(s)
+		set.evict(s)
 	}
 }
 
@@ -294,8 +294,8 @@ func (c *consumer) Leave() {
 func (c *consumer) Reacquire(records []kernel.RecordID) []bool {
 	c.busy.Lock()
 	defer c.busy.Unlock()
-	c.box.mu.Lock()
-	defer c.box.mu.Unlock()
+	c.inboxSet.mu.Lock()
+	defer c.inboxSet.mu.Unlock()
 
 	claimed := make([]bool, len(records))
 	for i, r := range records {
@@ -306,12 +306,12 @@ func (c *consumer) Reacquire(records []kernel.RecordID) []bool {
 
 // Read implements datagroup.Consumer.
 func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
-	b := c.box
-	if err := b.err(); err != nil {
+	set := c.inboxSet
+	if err := set.err(); err != nil {
 		return false, err
 	}
 
-	v, err := b.readRecord(b.partition.Cursor(r.Offset), r.Offset, c.session.clientID)
+	v, err := set.readRecord(set.partition.Cursor(r.Offset), r.Offset, c.session.clientID)
 	if v != nil {
 		c.countRetry(v) // a resumed session reads the messages that it sends again
 		fn(v)
@@ -349,7 +349,7 @@ func (c *consumer) RejectQoS2(id kernel.QoS2ID, _ int32, _ int64) { c.CompleteQo
 func (c *consumer) CompleteQoS2(id kernel.QoS2ID) {
 	c.changeFlow(nil, func(s *session) error {
 		if s.complete(id) {
-			c.box.discard(kernel.DiscardRejected, 1, s.clientID)
+			c.inboxSet.discard(kernel.DiscardRejected, 1, s.clientID)
 		}
 		return nil
 	})
@@ -358,20 +358,20 @@ func (c *consumer) CompleteQoS2(id kernel.QoS2ID) {
 // changeFlow applies a QoS 2 call, unless the attachment has ended. Its result, if r is not nil,
 // is reported after the next commit.
 func (c *consumer) changeFlow(r *qos2Result, change func(*session) error) {
-	b, s := c.box, c.session
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	set, s := c.inboxSet, c.session
+	set.mu.Lock()
+	defer set.mu.Unlock()
 
 	var err error = errFenced
-	isAttachment := b.sessions[s.clientID] == s && s.exists && s.epoch == c.epoch
+	isAttachment := set.sessions[s.clientID] == s && s.exists && s.epoch == c.epoch
 	if isAttachment {
 		err = change(s)
-		b.saveSoon(s)
+		set.saveSoon(s)
 	}
 
 	if r != nil {
 		r.consumer = c
 		r.err = err
-		b.reportAfterSave(*r)
+		set.reportAfterSave(*r)
 	}
 }

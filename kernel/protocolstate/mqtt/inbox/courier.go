@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// pickSteps bounds the entries that one delivery examines under box.mu.
+	// pickSteps bounds the entries that one delivery examines under inboxSet.mu.
 	pickSteps = 4 * roundRecords
 	// stallPause is how long a consumer waits before it tries a stalled delivery again.
 	stallPause = 50 * time.Millisecond
@@ -35,8 +35,8 @@ var couriers = sync.Pool{New: func() any { return new(courier) }}
 func (co *courier) deliver(c *consumer, recent []kernel.View) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
-	b := c.box
-	b.mu.Lock()
+	set := c.inboxSet
+	set.mu.Lock()
 	co.picked = co.picked[:0]
 	var err error
 	if c.runnable() {
@@ -44,13 +44,13 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 	}
 	c.credit -= len(co.picked)
 	clear(co.due[:cap(co.due)])
-	b.mu.Unlock()
+	set.mu.Unlock()
 
 	done, size, readErr := co.read(c, recent)
 	stalled := err != nil || readErr != nil
 	switch flow, limited := c.to.(kernel.FlowController); {
 	case len(co.batch) == 0:
-	case b.inboxes.paused.Load() || !b.store.HasLease():
+	case set.inboxes.paused.Load() || !set.store.HasLease():
 		stalled = true
 		done = 0
 	case limited && size >= kernel.LargeDelivery && !flow.Admit(len(co.batch), size):
@@ -60,7 +60,7 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 			c.countRetry(first.Record)
 		}
 		c.to.Deliver(co.batch)
-		b.inboxes.service.delivered.Add(uint64(len(co.batch)))
+		set.inboxes.service.delivered.Add(uint64(len(co.batch)))
 	}
 	clear(co.views)
 	clear(co.batch)
@@ -70,10 +70,10 @@ func (co *courier) deliver(c *consumer, recent []kernel.View) {
 }
 
 // pick chooses the next deliveries of a consumer, marks them as held, and adds them to co.picked. Redeliveries come
-// first. The caller holds box.mu, which may be released meanwhile.
+// first. The caller holds inboxSet.mu, which may be released meanwhile.
 func (co *courier) pick(c *consumer) error {
-	b, s := c.box, c.session
-	b.staleFloors[s] = cursorChanged
+	set, s := c.inboxSet, c.session
+	set.staleFloors[s] = cursorChanged
 	limit := min(c.credit, roundRecords)
 	if s.counts[released] > 0 {
 		co.pickReleased(s, limit)
@@ -88,7 +88,7 @@ func (co *courier) pick(c *consumer) error {
 		}
 		i := slices.IndexFunc(co.due, func(sub *subscription) bool { return len(sub.buffer) == 0 })
 		if i < 0 {
-			size += co.pickDue(b.lists, s)
+			size += co.pickDue(set.lists, s)
 			continue
 		}
 
@@ -101,17 +101,17 @@ func (co *courier) pick(c *consumer) error {
 				return nil // do not hold deliveries while mu is released
 			}
 
-			entries, err := b.readList(sub.filter, sub.from)
+			entries, err := set.readList(sub.filter, sub.from)
 			if err != nil || !c.runnable() || s.counts[released] > 0 {
 				return err
 			}
-			b.staleFloors[s] = cursorChanged
+			set.staleFloors[s] = cursorChanged
 			s.refill(sub, entries)
 		}
 	}
 
 	if len(s.ready) == 0 {
-		s.skipTo(position{offset: b.indexed})
+		s.skipTo(position{offset: set.indexed})
 	}
 	s.tidy()
 	return nil
@@ -224,9 +224,9 @@ func (co *courier) read(c *consumer, recent []kernel.View) (done, size int, err 
 
 		if v == nil {
 			if cursor.Cursor == nil {
-				cursor = c.box.partition.Cursor(d.offset)
+				cursor = c.inboxSet.partition.Cursor(d.offset)
 			}
-			if v, err = c.box.readRecord(cursor, d.offset, c.session.clientID); err != nil {
+			if v, err = c.inboxSet.readRecord(cursor, d.offset, c.session.clientID); err != nil {
 				break
 			}
 			if v == nil {
@@ -263,12 +263,12 @@ func findView(views []kernel.View, offset int64) *kernel.View {
 
 // readRecord returns a record, or nil if the record is gone or cannot be decoded. Only an undecodable record is counted
 // as discarded, because the sweeper has counted the records that it removed.
-func (b *box) readRecord(cursor store.Cursor, offset int64, clientID string) (*kernel.View, error) {
+func (set *inboxSet) readRecord(cursor store.Cursor, offset int64, clientID string) (*kernel.View, error) {
 	cursor.SeekTo(offset)
 	v, err := cursor.Next()
 	switch {
 	case log.AsDecodeError(err) != nil:
-		b.discard(kernel.DiscardCorrupt, 1, clientID)
+		set.discard(kernel.DiscardCorrupt, 1, clientID)
 		return nil, nil
 	case v == nil || v.Offset != offset:
 		return nil, err
@@ -278,9 +278,9 @@ func (b *box) readRecord(cursor store.Cursor, offset int64, clientID string) (*k
 
 // giveBack releases the deliveries that were not made, and settles those that are gone.
 func (co *courier) giveBack(c *consumer, unsent []delivery, stalled bool) {
-	b, s := c.box, c.session
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	set, s := c.inboxSet, c.session
+	set.mu.Lock()
+	defer set.mu.Unlock()
 
 	for _, p := range co.gone {
 		c.credit++
@@ -298,7 +298,7 @@ func (co *courier) giveBack(c *consumer, unsent []delivery, stalled bool) {
 	}
 
 	if stalled {
-		b.stall(c)
+		set.stall(c)
 	}
 }
 
@@ -307,24 +307,24 @@ func comparePositions(p, q position) int {
 }
 
 // stall pauses delivery to a consumer for a moment. The caller holds mu.
-func (b *box) stall(c *consumer) {
+func (set *inboxSet) stall(c *consumer) {
 	c.stalled = true
-	b.stalled = append(b.stalled, c)
-	if len(b.stalled) == 1 {
-		time.AfterFunc(stallPause, b.resumeStalled)
+	set.stalled = append(set.stalled, c)
+	if len(set.stalled) == 1 {
+		time.AfterFunc(stallPause, set.resumeStalled)
 	}
 }
 
-func (b *box) resumeStalled() {
-	if b.ctx.Err() == nil && (b.inboxes.paused.Load() || !b.store.HasLease()) {
-		time.AfterFunc(stallPause, b.resumeStalled)
+func (set *inboxSet) resumeStalled() {
+	if set.ctx.Err() == nil && (set.inboxes.paused.Load() || !set.store.HasLease()) {
+		time.AfterFunc(stallPause, set.resumeStalled)
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, c := range b.stalled {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	for _, c := range set.stalled {
 		c.stalled = false
 		c.wake()
 	}
-	b.stalled = nil
+	set.stalled = nil
 }

@@ -119,11 +119,11 @@ func (c *coverage) change(ctx context.Context, next func(current []string) []str
 
 // maintain rebuilds the superset from the stored subscriptions. It does so if subscriptions were removed, or if the
 // superset does not cover all of them, as after the restore of an older catalog. Only the compactor of b calls it.
-func (c *coverage) maintain(b *box) error {
-	if !b.uncovered.Load() && (!b.unsubscribed.Load() || time.Now().Before(c.nextRebuild)) {
+func (c *coverage) maintain(set *inboxSet) error {
+	if !set.uncovered.Load() && (!set.unsubscribed.Load() || time.Now().Before(c.nextRebuild)) {
 		return nil
 	}
-	b.unsubscribed.Store(false)
+	set.unsubscribed.Store(false)
 	c.subscribing.Lock()
 	c.mu.Lock()
 	c.recent = new(superset.Builder)
@@ -131,56 +131,56 @@ func (c *coverage) maintain(b *box) error {
 	c.subscribing.Unlock()
 
 	began := time.Now()
-	list, err := b.buildSuperset()
+	list, err := set.buildSuperset()
 	c.nextRebuild = time.Now().Add(max(rebuildPause, c.rebuilds.Pause(time.Since(began), scanRatio)))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer func() { c.recent = nil }()
 	if err == nil {
-		err = c.replace(b, list)
+		err = c.replace(set, list)
 	}
 	if err != nil {
-		b.unsubscribed.Store(true)
+		set.unsubscribed.Store(true)
 		return err
 	}
-	b.uncovered.Store(false)
+	set.uncovered.Store(false)
 	return nil
 }
 
 // replace makes list, together with the filters in c.recent, the new superset. It skips the catalog change unless the
 // result is sufficiently shorter, or the old superset lacks a subscription. The caller holds mu.
-func (c *coverage) replace(b *box, list []string) error {
-	if err := c.beginChange(b.ctx); err != nil {
+func (c *coverage) replace(set *inboxSet, list []string) error {
+	if err := c.beginChange(set.ctx); err != nil {
 		return err
 	}
 	defer c.endChange()
 
 	list = slices.Compact(slices.Sorted(slices.Values(append(list, c.recent.List()...))))
 	old, ok := c.inboxes.topicOf(c.tenant)
-	if !ok || old.ID != b.topic {
+	if !ok || old.ID != set.topic {
 		return nil
 	}
 
 	shorter := len(list) < len(old.Filters) && (len(old.Filters) < longSuperset || 2*len(list) <= len(old.Filters))
-	if !shorter && !b.uncovered.Load() {
+	if !shorter && !set.uncovered.Load() {
 		return nil
 	}
 	c.set = nil // later subscriptions wait for the change
-	return c.change(b.ctx, func([]string) []string { return list })
+	return c.change(set.ctx, func([]string) []string { return list })
 }
 
 // buildSuperset returns a superset of the stored subscriptions.
-func (b *box) buildSuperset() ([]string, error) {
+func (set *inboxSet) buildSuperset() ([]string, error) {
 	var builder superset.Builder
-	err := b.store.Iterate(b.keys.sessions(), func(key, value []byte) error {
-		if _, suffix := b.keys.splitSessionKey(key); len(suffix) > 0 {
-			parts, err := decodeSubscription(0, value)
+	err := set.store.Iterate(set.keys.sessions(), func(key, value []byte) error {
+		if _, suffix := set.keys.splitSessionKey(key); len(suffix) > 0 {
+			versions, err := decodeSubscription(0, value)
 			if err != nil {
 				return err
 			}
-			builder.Add(parts[0].route())
+			builder.Add(versions[0].route())
 		}
-		return b.err()
+		return set.err()
 	})
 	return builder.List(), err
 }

@@ -6,22 +6,22 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Reload discards the memory of a topic's box without storing it, as a crash of the leader does.
-func (ib *Inboxes) Reload(topic kernel.TopicID) { ib.box(topic).fail(errTimedOut) }
+// Reload discards the memory of a topic's inbox set without storing it, as a crash of the leader does.
+func (ib *Inboxes) Reload(topic kernel.TopicID) { ib.inboxSet(topic).fail(errTimedOut) }
 
-// Sweep starts a sweep of each box.
+// Sweep starts a sweep of each inbox set.
 func (ib *Inboxes) Sweep() {
-	for _, b := range ib.allBoxes() {
-		kernel.Signal(b.sweepNow)
+	for _, set := range ib.allSets() {
+		kernel.Signal(set.sweepNow)
 	}
 }
 
 // SessionsInMemory returns the number of sessions of a topic that are in memory.
 func (ib *Inboxes) SessionsInMemory(topic kernel.TopicID) int {
-	b := ib.box(topic)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return len(b.sessions)
+	set := ib.inboxSet(topic)
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return len(set.sessions)
 }
 
 // SpoilLastBlock makes the last block of a topic unreadable.

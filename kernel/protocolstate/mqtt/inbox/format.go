@@ -124,18 +124,18 @@ const (
 	flagScopes
 )
 
-// encodeSubscription encodes the parts of a subscription; see session.parts.
-func encodeSubscription(parts []*subscription) []byte {
-	s := parts[0]
-	hasScopes := s.Scope != "" || len(parts) > 1
+// encodeSubscription encodes the versions of a subscription; see session.versions.
+func encodeSubscription(versions []*subscription) []byte {
+	s := versions[0]
+	hasScopes := s.Scope != "" || len(versions) > 1
 	flags := bit(s.Linked)*flagLinked | bit(hasScopes)*flagScopes
 	value := make([]byte, 0, 16+len(s.Filter)+len(s.Scope))
 	value = appendInts(value, s.start, s.queuedEnd, int64(s.QoS), int64(s.Options), int64(s.Identifier), flags)
 
 	if hasScopes {
 		value = append(appendInts(value, int64(len(s.Scope))), s.Scope...)
-		value = appendInts(value, int64(len(parts)-1))
-		for _, former := range parts[1:] {
+		value = appendInts(value, int64(len(versions)-1))
+		for _, former := range versions[1:] {
 			value = append(appendInts(value, former.start, former.end, former.queuedEnd, int64(len(former.Scope))),
 				former.Scope...)
 		}
@@ -143,7 +143,7 @@ func encodeSubscription(parts []*subscription) []byte {
 	return append(value, s.Filter...)
 }
 
-// decodeSubscription returns the parts of a subscription, of which there is at least one.
+// decodeSubscription returns the versions of a subscription, of which there is at least one.
 func decodeSubscription(number int32, value []byte) ([]*subscription, error) {
 	d := decoder{rest: value}
 	s := &subscription{start: d.int(), end: never, queuedEnd: d.int()}
@@ -154,21 +154,21 @@ func decodeSubscription(number int32, value []byte) ([]*subscription, error) {
 	flags := d.int()
 	s.Linked = flags&flagLinked != 0
 
-	parts := []*subscription{s}
+	versions := []*subscription{s}
 	if flags&flagScopes != 0 {
 		s.Scope = d.text()
 		for n := d.int(); n > 0 && d.err == nil; n-- {
 			former := &subscription{Subscription: s.Subscription, start: d.int(), end: d.int(), queuedEnd: d.int()}
 			former.Scope = d.text()
-			parts = append(parts, former)
+			versions = append(versions, former)
 		}
 	}
 
 	filter := string(d.rest)
-	for _, part := range parts {
-		part.Filter = filter
+	for _, version := range versions {
+		version.Filter = filter
 	}
-	return parts, d.err
+	return versions, d.err
 }
 
 // encodeBlock encodes entries, of which there is at least one.

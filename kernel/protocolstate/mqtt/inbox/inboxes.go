@@ -19,7 +19,7 @@ import (
 const (
 	// maxReaders is the number of consumers of a data group that read their backlogs at a time.
 	maxReaders = 8
-	// rejoinWait is how long the consumers of a box that has failed may take to join the next one.
+	// rejoinWait is how long the consumers of an inbox set that has failed may take to join the next one.
 	rejoinWait = 10 * time.Second
 )
 
@@ -29,18 +29,18 @@ var (
 )
 
 // Inboxes holds the inboxes of one data group for one term. It is safe for concurrent use, but the caller must
-// serialize the calls that change one session. A method with the parameter more commits those writes together with its
-// own, even if it has no writes of its own. After CodeUnknown or CodeUnavailable a call may be repeated.
+// serialize the calls that change one session. A method with the parameter extraWrites commits those writes together
+// with its own, even if it has no writes of its own. After CodeUnknown or CodeUnavailable a call may be repeated.
 type Inboxes struct {
 	service   *Service
 	leader    *leader.Leader
 	current   chan struct{} // closed once the view has every inbox topic that has stored state
 	paused    atomic.Bool
 	readers   chan struct{} // semaphore
-	rejoining atomic.Int32  // boxes that were replaced within rejoinWait
+	rejoining atomic.Int32  // inbox sets that were replaced within rejoinWait
 
 	mu        sync.RWMutex
-	boxes     map[kernel.TopicID]*box
+	sets      map[kernel.TopicID]*inboxSet
 	coverages map[string]*coverage // by tenant
 }
 
@@ -50,18 +50,18 @@ func newInboxes(s *Service, l *leader.Leader) *Inboxes {
 		leader:    l,
 		current:   make(chan struct{}),
 		readers:   make(chan struct{}, maxReaders),
-		boxes:     make(map[kernel.TopicID]*box),
+		sets:      make(map[kernel.TopicID]*inboxSet),
 		coverages: make(map[string]*coverage),
 	}
 }
 
-// start opens the boxes that have stored state, and deletes the state of deleted topics.
+// start opens the inbox sets that have stored state, and deletes the state of deleted topics.
 func (ib *Inboxes) start() {
 	ctx := ib.leader.Context()
 	var unknown []kernel.TopicID
 	for {
 		topics, err := ib.storedTopics()
-		unknown = slices.DeleteFunc(topics, func(id kernel.TopicID) bool { return ib.box(id) != nil })
+		unknown = slices.DeleteFunc(topics, func(id kernel.TopicID) bool { return ib.inboxSet(id) != nil })
 		if err == nil && len(unknown) > 0 {
 			err = ib.leader.SyncCatalog(ctx)
 		}
@@ -75,7 +75,7 @@ func (ib *Inboxes) start() {
 
 	close(ib.current)
 	for _, id := range unknown {
-		if ib.box(id) == nil {
+		if ib.inboxSet(id) == nil {
 			ib.deleteState(id)
 		}
 	}
@@ -103,14 +103,14 @@ func (ib *Inboxes) deleteState(id kernel.TopicID) {
 	}
 }
 
-// box returns the box of an inbox topic of this data group, or nil if the view has no such topic.
-func (ib *Inboxes) box(id kernel.TopicID) *box {
+// inboxSet returns the inbox set of an inbox topic of this data group, or nil if the view has no such topic.
+func (ib *Inboxes) inboxSet(id kernel.TopicID) *inboxSet {
 	ib.mu.RLock()
-	b := ib.boxes[id]
+	set := ib.sets[id]
 	ib.mu.RUnlock()
 
-	if b != nil {
-		return b
+	if set != nil {
+		return set
 	}
 	topic, ok := ib.service.cfg.View.State().TopicByID(id)
 	if !ok || topic.Kind != kernel.Inbox || topic.Location != ib.leader.Location() {
@@ -120,34 +120,34 @@ func (ib *Inboxes) box(id kernel.TopicID) *box {
 	ib.mu.Lock()
 	defer ib.mu.Unlock()
 
-	b = ib.boxes[id]
-	if b == nil {
-		b = newBox(ib, topic)
-		ib.boxes[id] = b
-		if !ib.service.leading.Go(func() { ib.serve(b) }) {
-			b.fail(rpc.ErrNotLeader)
+	set = ib.sets[id]
+	if set == nil {
+		set = newInboxSet(ib, topic)
+		ib.sets[id] = set
+		if !ib.service.leading.Go(func() { ib.serve(set) }) {
+			set.fail(rpc.ErrNotLeader)
 		}
 	}
-	return b
+	return set
 }
 
-// The background tasks of a box.
+// The background tasks of an inbox set.
 var (
 	stateTask   = leader.RetriedTask("sessions", "The messages of MQTT sessions cannot be read or written")
 	compactTask = leader.RetriedTask("cleanup", "The space of MQTT sessions cannot be freed")
 )
 
-// serve runs a box, and replaces it after a failure.
-func (ib *Inboxes) serve(b *box) {
+// serve runs an inbox set, and replaces it after a failure.
+func (ib *Inboxes) serve(set *inboxSet) {
 	l := ib.leader
-	err := b.run()
+	err := set.run()
 	if !errors.Is(err, errDropped) && kernel.Sleep(l.Context(), retryPause) {
-		l.TenantTasks(b.tenant).Report(stateTask, err)
-		ib.service.warnings.Warn().Err(err).Str("vhost", b.tenant).
+		l.TenantTasks(set.tenant).Report(stateTask, err)
+		ib.service.warnings.Warn().Err(err).Str("vhost", set.tenant).
 			Msg("failed to read or write the state of MQTT sessions; loading it again")
 	}
 
-	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that b has proposed
+	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that set has proposed
 		if !kernel.Sleep(l.Context(), retryPause) {
 			return
 		}
@@ -159,26 +159,26 @@ func (ib *Inboxes) serve(b *box) {
 	}
 
 	ib.mu.Lock()
-	delete(ib.boxes, b.topic)
+	delete(ib.sets, set.topic)
 	ib.mu.Unlock()
 
-	if ib.box(b.topic) == nil {
-		ib.deleteState(b.topic)
+	if ib.inboxSet(set.topic) == nil {
+		ib.deleteState(set.topic)
 	}
 }
 
-func (ib *Inboxes) allBoxes() []*box {
+func (ib *Inboxes) allSets() []*inboxSet {
 	ib.mu.RLock()
 	defer ib.mu.RUnlock()
-	return slices.Collect(maps.Values(ib.boxes))
+	return slices.Collect(maps.Values(ib.sets))
 }
 
 func (ib *Inboxes) topicOf(tenant string) (*kernel.Topic, bool) {
 	return ib.service.cfg.View.State().Topic(tenant, kernel.Inbox, routing.InboxTopic(ib.leader.Location().Group))
 }
 
-// tenantBox returns the open box of a tenant, or nil if it has none.
-func (ib *Inboxes) tenantBox(ctx context.Context, tenant string) (*box, error) {
+// tenantSet returns the open inbox set of a tenant, or nil if it has none.
+func (ib *Inboxes) tenantSet(ctx context.Context, tenant string) (*inboxSet, error) {
 	topic, ok := ib.topicOf(tenant)
 	if !ok {
 		select {
@@ -193,26 +193,26 @@ func (ib *Inboxes) tenantBox(ctx context.Context, tenant string) (*box, error) {
 		}
 	}
 
-	return ib.openBox(ctx, topic.ID, 0)
+	return ib.openSet(ctx, topic.ID, 0)
 }
 
-// openBox returns the open box of a topic that existed at a catalog revision.
-func (ib *Inboxes) openBox(ctx context.Context, id kernel.TopicID, revision uint64) (*box, error) {
-	b := ib.box(id)
-	if b == nil {
+// openSet returns the open inbox set of a topic that existed at a catalog revision.
+func (ib *Inboxes) openSet(ctx context.Context, id kernel.TopicID, revision uint64) (*inboxSet, error) {
+	set := ib.inboxSet(id)
+	if set == nil {
 		if err := ib.leader.Sync(ctx, id, revision); err != nil {
 			return nil, err
 		}
-		b = ib.box(id)
-		if b == nil {
+		set = ib.inboxSet(id)
+		if set == nil {
 			return nil, errDropped
 		}
 	}
 
-	if err := b.await(ctx, b.opened); err != nil {
+	if err := set.await(ctx, set.opened); err != nil {
 		return nil, err
 	}
-	return b, nil
+	return set, nil
 }
 
 func (ib *Inboxes) coverageOf(tenant string) *coverage {
@@ -228,14 +228,14 @@ func (ib *Inboxes) coverageOf(tenant string) *coverage {
 
 // Join implements leader.Inboxes.
 func (ib *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
-	b, err := ib.openBox(ctx, req.Topic, req.Revision)
+	set, err := ib.openSet(ctx, req.Topic, req.Revision)
 	if err != nil {
 		return nil, err
 	}
-	if err := ib.checkSlot(b.tenant, req.Options.Session); err != nil {
+	if err := ib.checkSlot(set.tenant, req.Options.Session); err != nil {
 		return nil, err
 	}
-	c, err := b.join(req, to)
+	c, err := set.join(req, to)
 	if err != nil {
 		return nil, err
 	}
@@ -244,8 +244,8 @@ func (ib *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kern
 
 // SyncAcks implements leader.Inboxes.
 func (ib *Inboxes) SyncAcks(ctx context.Context) error {
-	for _, b := range ib.allBoxes() {
-		if err := b.awaitSave(ctx); err != nil && !errors.Is(err, errDropped) {
+	for _, set := range ib.allSets() {
+		if err := set.awaitSave(ctx); err != nil && !errors.Is(err, errDropped) {
 			return err
 		}
 	}
@@ -259,9 +259,9 @@ func (ib *Inboxes) PauseDelivery(paused bool) { ib.paused.Store(paused) }
 // are a few seconds old, and Ready is an estimate if sessions that share a filter differ in progress.
 func (ib *Inboxes) Totals() map[string]Totals {
 	totals := make(map[string]Totals)
-	for _, b := range ib.allBoxes() {
-		if t := b.totals.Load(); t != nil && b.ctx.Err() == nil {
-			totals[b.tenant] = *t
+	for _, set := range ib.allSets() {
+		if t := set.totals.Load(); t != nil && set.ctx.Err() == nil {
+			totals[set.tenant] = *t
 		}
 	}
 	return totals

@@ -22,7 +22,7 @@ const (
 // indexer reads the committed records in order and adds them to the lists of the filters that they
 // match. It delivers them to the consumers that have no backlog.
 type indexer struct {
-	*box
+	*inboxSet
 	round   uint64
 	views   []kernel.View
 	names   []kernel.InboxName
@@ -164,10 +164,10 @@ func (ix *indexer) awaitSweeper() {
 	}
 }
 
-func (b *box) unstored() int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.lists.unstored
+func (set *inboxSet) unstored() int {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.lists.unstored
 }
 
 // describe returns the entry of a record and its encoded names.

@@ -44,7 +44,7 @@ type span struct {
 // counter tracks the messages of a session, so the limiter reads the stored sessions. It does so only if the lists are
 // long enough for a session to exceed a limit. Where it must estimate, it errs in favour of the session.
 type limiter struct {
-	*box
+	*inboxSet
 	next time.Time
 
 	// These are valid during a pass.

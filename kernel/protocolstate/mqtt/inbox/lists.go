@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// lists holds the filters of an inbox topic with their subscribers and tails. box.mu guards it.
+// lists holds the filters of an inbox topic with their subscribers and tails. inboxSet.mu guards it.
 type lists struct {
-	// matchMu is held in addition to box.mu to change index or an audience, so appends need only matchMu to read them.
+	// matchMu is held in addition to inboxSet.mu to change index or an audience, so appends need only matchMu to read them.
 	matchMu    sync.RWMutex
 	index      *index
 	generation atomic.Uint64 // increases with each such change

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox/superset"
 )
 
-// loadProgress lets sessions be used while a new box registers the stored ones, in key order.
+// loadProgress lets sessions be used while a new inbox set registers the stored ones, in key order.
 type loadProgress struct {
 	last  string              // client ID of the last session that the loader has passed
 	early map[string]struct{} // later sessions that are registered
@@ -31,26 +31,26 @@ func (p *loadProgress) pass(clientID string) bool {
 }
 
 // load opens the log and reads the stored state. It returns the watermark.
-func (b *box) load() (watermark int64, err error) {
-	l := b.inboxes.leader
-	if b.partition, err = l.Partition(b.topic, 0); err != nil {
+func (set *inboxSet) load() (watermark int64, err error) {
+	l := set.inboxes.leader
+	if set.partition, err = l.Partition(set.topic, 0); err != nil {
 		return 0, err
 	}
-	b.termStart = b.end()
-	close(b.opened)
+	set.termStart = set.end()
+	close(set.opened)
 
-	if err := b.loadSessions(); err != nil {
+	if err := set.loadSessions(); err != nil {
 		return 0, err
 	}
-	if err := b.loadBlocks(); err != nil {
+	if err := set.loadBlocks(); err != nil {
 		return 0, err
 	}
-	if err := b.loadPassed(); err != nil {
+	if err := set.loadPassed(); err != nil {
 		return 0, err
 	}
-	value, err := b.store.Get(b.keys.watermark())
+	value, err := set.store.Get(set.keys.watermark())
 	if value == nil { // the log is new, or a split has copied it
-		start, _ := b.partition.Bounds()
+		start, _ := set.partition.Bounds()
 		return start, err
 	}
 	d := decoder{rest: value}
@@ -59,12 +59,12 @@ func (b *box) load() (watermark int64, err error) {
 }
 
 // eachSession calls fn with the stored state of every session, in the order of the keys.
-func (b *box) eachSession(fn func(*session)) error {
+func (set *inboxSet) eachSession(fn func(*session)) error {
 	var s *session
-	err := b.store.Iterate(b.keys.sessions(), func(key, value []byte) error {
-		clientID, suffix := b.keys.splitSessionKey(key)
+	err := set.store.Iterate(set.keys.sessions(), func(key, value []byte) error {
+		clientID, suffix := set.keys.splitSessionKey(key)
 		if s == nil || s.clientID != string(clientID) {
-			if err := b.err(); err != nil {
+			if err := set.err(); err != nil {
 				return err
 			}
 			if s != nil {
@@ -81,111 +81,111 @@ func (b *box) eachSession(fn func(*session)) error {
 	return err
 }
 
-func (b *box) loadSessions() error {
-	set := new(superset.Set)
-	if topic, ok := b.cfg.View.State().TopicByID(b.topic); ok {
-		set = superset.New(topic.Filters)
+func (set *inboxSet) loadSessions() error {
+	routed := new(superset.Set)
+	if topic, ok := set.cfg.View.State().TopicByID(set.topic); ok {
+		routed = superset.New(topic.Filters)
 	}
-	err := b.eachSession(func(s *session) {
-		if slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !sub.isFormer() && !set.Covers(sub.route()) }) {
-			b.uncovered.Store(true)
+	err := set.eachSession(func(s *session) {
+		if slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !sub.isFormer() && !routed.Covers(sub.route()) }) {
+			set.uncovered.Store(true)
 		}
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if b.loading.pass(s.clientID) {
-			b.register(s)
+		set.mu.Lock()
+		defer set.mu.Unlock()
+		if set.loading.pass(s.clientID) {
+			set.register(s)
 		}
 	})
 	if err != nil {
 		return err
 	}
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	set.mu.Lock()
+	defer set.mu.Unlock()
 
-	b.loading = nil
-	b.allRegistered.Store(true)
-	close(b.registered)
+	set.loading = nil
+	set.allRegistered.Store(true)
+	close(set.registered)
 	return nil
 }
 
 // loadBlocks reads the stored blocks and adds their totals to their filters. It deletes the blocks of filters that no
 // longer exist.
-func (b *box) loadBlocks() error {
+func (set *inboxSet) loadBlocks() error {
 	var orphans []kernel.KV
-	err := b.eachBlock(func(key []byte, f *filter, entries []entry) {
+	err := set.eachBlock(func(key []byte, f *filter, entries []entry) {
 		if f == nil {
 			orphans = append(orphans, kernel.KV{Key: slices.Clone(key)})
 			return
 		}
-		b.addBlock(f, entries)
+		set.addBlock(f, entries)
 		if f.floor > f.first {
-			b.lists.raised[f] = struct{}{}
+			set.lists.raised[f] = struct{}{}
 		}
 	})
 
-	for len(orphans) > 0 && err == nil && b.writable() == nil {
+	for len(orphans) > 0 && err == nil && set.writable() == nil {
 		n := chunkLength(orphans)
-		err = b.inboxes.leader.Put(b.ctx, orphans[:n])
+		err = set.inboxes.leader.Put(set.ctx, orphans[:n])
 		orphans = orphans[n:]
 	}
 	return err
 }
 
 // eachBlock calls fn under mu for every stored block. f is nil if the filter does not exist.
-func (b *box) eachBlock(fn func(key []byte, f *filter, entries []entry)) error {
-	prefix := b.keys.blocks()
+func (set *inboxSet) eachBlock(fn func(key []byte, f *filter, entries []entry)) error {
+	prefix := set.keys.blocks()
 	var entries []entry
-	return b.store.Iterate(prefix, func(key, value []byte) (err error) {
+	return set.store.Iterate(prefix, func(key, value []byte) (err error) {
 		if len(key) != len(prefix)+len(filterKey{})+8 {
 			return errMalformed
 		}
 		if entries, err = decodeBlock(entries[:0], value); err != nil {
 			return err
 		}
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		fn(key, b.lists.index.find(filterKey(key[len(prefix):])), entries)
-		return b.err()
+		set.mu.Lock()
+		defer set.mu.Unlock()
+		fn(key, set.lists.index.find(filterKey(key[len(prefix):])), entries)
+		return set.err()
 	})
 }
 
 // addBlock accounts for a new last block of a list. The caller holds mu.
-func (b *box) addBlock(f *filter, entries []entry) {
+func (set *inboxSet) addBlock(f *filter, entries []entry) {
 	if f.bytes == 0 {
-		b.setHead(f, &entries[0])
+		set.setHead(f, &entries[0])
 		f.expires = never
 	}
 	f.expires = min(f.expires, firstExpiry(entries))
-	b.added = true
-	b.account(f, len(entries), sizeOf(entries))
+	set.added = true
+	set.account(f, len(entries), sizeOf(entries))
 	f.storedEnd = entries[len(entries)-1].offset + 1
 	f.end = max(f.end, f.storedEnd)
-	if b.cfg.exceeds(f.usage()) {
-		b.lists.raised[f] = struct{}{}
+	if set.cfg.exceeds(f.usage()) {
+		set.lists.raised[f] = struct{}{}
 	}
 }
 
-func (b *box) account(f *filter, entries int, bytes int64) {
+func (set *inboxSet) account(f *filter, entries int, bytes int64) {
 	f.entries += int64(entries)
 	f.bytes += bytes
-	b.storedBytes.Add(bytes)
+	set.storedBytes.Add(bytes)
 }
 
 // setHead notes the first stored entry of a list. The caller holds mu.
-func (b *box) setHead(f *filter, e *entry) {
+func (set *inboxSet) setHead(f *filter, e *entry) {
 	f.first = e.offset
-	f.due = b.tooOldAt(e)
+	f.due = set.tooOldAt(e)
 	if e.expires != 0 {
 		f.due = min(f.due, e.expires)
 	}
 }
 
-func (b *box) tooOldAt(e *entry) int64 {
-	if b.cfg.BacklogAge <= 0 {
+func (set *inboxSet) tooOldAt(e *entry) int64 {
+	if set.cfg.BacklogAge <= 0 {
 		return never
 	}
-	return b.restores.Since(e.time) + b.cfg.BacklogAge.Milliseconds()
+	return set.restores.Since(e.time) + set.cfg.BacklogAge.Milliseconds()
 }
 
 // firstExpiry returns when the first of the entries expires, or never.

@@ -15,17 +15,17 @@ type LogPosition struct {
 // LogPositions returns the positions of the logs that are loaded, in no order.
 func (ib *Inboxes) LogPositions() (list []LogPosition) {
 	ib.mu.RLock()
-	boxes := slices.Collect(maps.Values(ib.boxes))
+	sets := slices.Collect(maps.Values(ib.sets))
 	ib.mu.RUnlock()
 
-	for _, b := range boxes {
-		b.mu.Lock()
-		next := b.indexed
-		b.mu.Unlock()
+	for _, set := range sets {
+		set.mu.Lock()
+		next := set.indexed
+		set.mu.Unlock()
 
 		if next >= 0 {
-			_, end := b.partition.Bounds()
-			list = append(list, LogPosition{Tenant: b.tenant, Next: next, Waiting: max(end-next, 0)})
+			_, end := set.partition.Bounds()
+			list = append(list, LogPosition{Tenant: set.tenant, Next: next, Waiting: max(end-next, 0)})
 		}
 	}
 	return list

@@ -22,27 +22,27 @@ func (ib *Inboxes) RecordState(
 	filter string,
 	offset int64,
 ) (state sharegroup.RecordState, err error) {
-	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
-		b.mu.Unlock()
-		err := b.awaitIndex(ctx)
-		b.mu.Lock()
+	err = ib.change(ctx, n, nil, func(set *inboxSet, s *session) error {
+		set.mu.Unlock()
+		err := set.awaitIndex(ctx)
+		set.mu.Lock()
 		sub := s.finder(1)(filter)
 		if err != nil || sub == nil {
 			return err
 		}
-		if part := s.partAt(position{offset, sub.Number}); part != nil {
-			state, err = b.recordState(s, part, offset)
+		if version := s.versionAt(position{offset, sub.Number}); version != nil {
+			state, err = set.recordState(s, version, offset)
 		}
 		return err
 	})
 	return state, err
 }
 
-// recordState is RecordState for a part of a subscription. The caller holds mu, which is released meanwhile.
-func (b *box) recordState(s *session, sub *subscription, offset int64) (sharegroup.RecordState, error) {
+// recordState is RecordState for a version of a subscription. The caller holds mu, which is released meanwhile.
+func (set *inboxSet) recordState(s *session, sub *subscription, offset int64) (sharegroup.RecordState, error) {
 	awaited := false
-	_, err := b.eachEntry(sub.filter, offset, offset+1, exact, func(e *entry) {
-		awaited = offset >= s.unread(sub) && s.awaits(b.lists, sub, e)
+	_, err := set.eachEntry(sub.filter, offset, offset+1, exact, func(e *entry) {
+		awaited = offset >= s.unread(sub) && s.awaits(set.lists, sub, e)
 	})
 	d := s.find(position{offset, sub.Number})
 	switch {

@@ -9,20 +9,20 @@ import (
 // the connections, so the node's attempts.Log counts the redeliveries.
 
 func (c *consumer) retryKey() attempts.Key {
-	return attempts.Key{Kind: attempts.SessionDelivery, Tenant: c.box.tenant, Name: c.session.clientID}
+	return attempts.Key{Kind: attempts.SessionDelivery, Tenant: c.inboxSet.tenant, Name: c.session.clientID}
 }
 
 // countRetry records that a record is sent again. It must be called before the client gets the record, because the
 // acknowledgement ends the series.
 func (c *consumer) countRetry(v *kernel.View) {
 	c.retried.Store(true)
-	c.box.cfg.Attempts.Add(attempts.Attempt{Key: c.retryKey(), Offset: v.Offset, Detail: string(v.Key)})
+	c.inboxSet.cfg.Attempts.Add(attempts.Attempt{Key: c.retryKey(), Offset: v.Offset, Detail: string(v.Key)})
 }
 
 // countCompletion ends the series of redeliveries, because the client has acknowledged a message.
 func (c *consumer) countCompletion() {
 	if c.retried.Load() {
 		c.retried.Store(false)
-		c.box.cfg.Attempts.Complete(c.retryKey())
+		c.inboxSet.cfg.Attempts.Complete(c.retryKey())
 	}
 }

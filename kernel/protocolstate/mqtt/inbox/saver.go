@@ -17,10 +17,10 @@ const saveDelay = 10 * time.Millisecond
 // with or after the proposal of the cursor; see invariant 4 in DESIGN.md.
 type saver struct {
 	// round is held by saveAll, so that a call that finds no dirty session still waits for the commit of an earlier
-	// call. It is acquired before box.mu.
+	// call. It is acquired before inboxSet.mu.
 	round sync.Mutex
 
-	// box.mu guards these.
+	// inboxSet.mu guards these.
 	dirty   []*session
 	results []qos2Result
 	timed   bool // a timer will call saveAll
@@ -36,37 +36,37 @@ type qos2Result struct {
 }
 
 // saveSoon has a session's cursor stored within about saveDelay. The caller holds mu.
-func (b *box) saveSoon(s *session) {
+func (set *inboxSet) saveSoon(s *session) {
 	if !s.dirty {
 		s.dirty = true
-		b.saver.dirty = append(b.saver.dirty, s)
-		b.saveAfter(saveDelay)
+		set.saver.dirty = append(set.saver.dirty, s)
+		set.saveAfter(saveDelay)
 	}
 }
 
-func (b *box) saveAfter(delay time.Duration) {
-	if !b.saver.timed {
-		b.saver.timed = true
-		time.AfterFunc(delay, b.saveInBackground)
+func (set *inboxSet) saveAfter(delay time.Duration) {
+	if !set.saver.timed {
+		set.saver.timed = true
+		time.AfterFunc(delay, set.saveInBackground)
 	}
 }
 
 // reportAfterSave starts a commit at once, and reports r after it. The caller holds mu.
-func (b *box) reportAfterSave(r qos2Result) {
-	b.saver.results = append(b.saver.results, r)
-	if !b.saver.urgent {
-		b.saver.urgent = true
-		go b.saveInBackground()
+func (set *inboxSet) reportAfterSave(r qos2Result) {
+	set.saver.results = append(set.saver.results, r)
+	if !set.saver.urgent {
+		set.saver.urgent = true
+		go set.saveInBackground()
 	}
 }
 
-func (b *box) saveInBackground() { _ = b.saveAll() } // a failure is retried or ends the box
+func (set *inboxSet) saveInBackground() { _ = set.saveAll() } // a failure is retried or ends the inbox set
 
 // awaitSave calls saveAll, but stops waiting when ctx ends. A leader with a slow disk must not delay the transfer of
 // its leadership.
-func (b *box) awaitSave(ctx context.Context) error {
+func (set *inboxSet) awaitSave(ctx context.Context) error {
 	saved := make(chan error, 1)
-	go func() { saved <- b.saveAll() }()
+	go func() { saved <- set.saveAll() }()
 	select {
 	case err := <-saved:
 		return err
@@ -76,19 +76,19 @@ func (b *box) awaitSave(ctx context.Context) error {
 }
 
 // saveAll commits the cursors of all sessions that were passed to saveSoon so far, and then reports the waiting results.
-func (b *box) saveAll() error {
-	v := &b.saver
+func (set *inboxSet) saveAll() error {
+	v := &set.saver
 	v.round.Lock()
 	defer v.round.Unlock()
 
-	b.mu.Lock()
+	set.mu.Lock()
 	v.timed = false
 	v.urgent = false
 	results := v.results
 	v.results = nil
-	err := b.err()
+	err := set.err()
 	if len(v.dirty) > 0 {
-		err = b.saveDirty()
+		err = set.saveDirty()
 	}
 
 	for i := range results {
@@ -100,35 +100,35 @@ func (b *box) saveAll() error {
 			r.err = errFenced
 		}
 	}
-	b.mu.Unlock()
+	set.mu.Unlock()
 	report(results)
 	return err
 }
 
 // saveDirty stores the cursors that are dirty now. The caller holds mu and saver.round.
-func (b *box) saveDirty() error {
-	if err := b.writable(); err != nil {
-		if b.err() == nil {
-			b.saveAfter(retryPause)
+func (set *inboxSet) saveDirty() error {
+	if err := set.writable(); err != nil {
+		if set.err() == nil {
+			set.saveAfter(retryPause)
 		}
 		return err
 	}
 
-	dirty := b.saver.dirty
-	b.saver.dirty = nil
-	return b.saveSessions(dirty, func(s *session) (kernel.KV, bool) {
+	dirty := set.saver.dirty
+	set.saver.dirty = nil
+	return set.saveSessions(dirty, func(s *session) (kernel.KV, bool) {
 		s.dirty = false
 		if !s.online { // Raise the floors now, so that the session can leave memory. The sweeper may be far behind.
-			return b.raiseFloorsAndEncode(s), true
+			return set.raiseFloorsAndEncode(s), true
 		}
-		b.staleFloors[s] = cursorProposed
-		return b.cursorWrite(s), true
+		set.staleFloors[s] = cursorProposed
+		return set.cursorWrite(s), true
 	})
 }
 
 // saveSessions commits the write, if any, of each session that still exists. The caller holds mu, which is
 // released during the commits.
-func (b *box) saveSessions(sessions []*session, write func(*session) (kernel.KV, bool)) error {
+func (set *inboxSet) saveSessions(sessions []*session, write func(*session) (kernel.KV, bool)) error {
 	for len(sessions) > 0 {
 		var writes []kernel.KV
 		n := 0
@@ -137,7 +137,7 @@ func (b *box) saveSessions(sessions []*session, write func(*session) (kernel.KV,
 			// Keep the session in memory until its write is committed. If it were evicted while commit has released mu,
 			// use could read the previous cursor from the store.
 			s.users++
-			if !s.exists || b.sessions[s.clientID] != s {
+			if !s.exists || set.sessions[s.clientID] != s {
 				continue
 			}
 			if w, ok := write(s); ok {
@@ -146,9 +146,9 @@ func (b *box) saveSessions(sessions []*session, write func(*session) (kernel.KV,
 			}
 		}
 
-		err := b.commit(writes, nil)
+		err := set.commit(writes, nil)
 		for _, s := range sessions[:n] {
-			b.done(s)
+			set.done(s)
 		}
 
 		if err != nil {

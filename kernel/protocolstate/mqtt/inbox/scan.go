@@ -35,8 +35,8 @@ func (ib *Inboxes) ScanSubscriptions(n Name, fn func(clientID string, sub Subscr
 		if len(suffix) == 0 { // the cursor
 			return nil
 		}
-		parts, err := decodeSubscription(0, value)
-		if err == nil && !fn(string(clientID), parts[0].Subscription) {
+		versions, err := decodeSubscription(0, value)
+		if err == nil && !fn(string(clientID), versions[0].Subscription) {
 			return kv.ErrStop
 		}
 		return err

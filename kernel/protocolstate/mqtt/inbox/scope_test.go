@@ -52,7 +52,7 @@ func TestWiderScopeKeepsTheBacklogAndRepeatsNothing(t *testing.T) {
 		want := slices.Concat(backlog, []string{"a", "b", "c", "d"})
 		var counts []inbox.Backlog
 		var err error
-		f.until("the box is open", func() bool {
+		f.until("the inbox set is open", func() bool {
 			counts, err = f.x.Backlogs(brokertest.Soon(t), f.name("d1"))
 			return err == nil
 		})

@@ -69,8 +69,8 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCo
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	var backlog int64
 	for ib := range s.leading.All() {
-		for _, b := range ib.allBoxes() {
-			backlog += b.storedBytes.Load()
+		for _, set := range ib.allSets() {
+			backlog += set.storedBytes.Load()
 		}
 	}
 	ch <- prometheus.MustNewConstMetric(descStored, prometheus.CounterValue, float64(s.stored.Load()))

@@ -8,13 +8,13 @@ import (
 	"slices"
 )
 
-// subscription is a Subscription of a session that is in memory, or a part of such a Subscription. A subscription whose
-// scope has changed has one part for each scope, because its backlog stays in the list of the former scope. The parts
+// subscription is a Subscription of a session that is in memory, or a version of such a Subscription. A subscription whose
+// scope has changed has one version for each scope, because its backlog stays in the list of the former scope. The versions
 // have the same number, and ranges of offsets that do not overlap.
 type subscription struct {
 	Subscription
 	start     int64 // its first offset
-	end       int64 // above its last offset; never for the current part
+	end       int64 // above its last offset; never for the current version
 	queuedEnd int64 // earlier messages were queued before its QoS was lowered to 0
 	floor     int64 // the lowest offset that it needs, as registered with filter
 	filter    *filter
@@ -30,7 +30,7 @@ type subscription struct {
 func (sub *subscription) isFormer() bool { return sub.end != never }
 
 // session is an inbox in memory. It stays there while it is online, in use or not fully stored.
-// box.mu guards it.
+// inboxSet.mu guards it.
 type session struct {
 	clientID string
 	cursor
@@ -45,7 +45,7 @@ type session struct {
 	dirty     bool  // in saver.dirty
 }
 
-// subscription returns the current part of a subscription, or nil.
+// subscription returns the current version of a subscription, or nil.
 func (s *session) subscription(number int32) *subscription {
 	if first, end := s.search(number); first < end {
 		return s.subs[first]
@@ -63,34 +63,34 @@ func (s *session) search(number int32) (first, end int) {
 	return first, end
 }
 
-// parts returns the parts of a subscription, the current one first. The result aliases subs.
-func (s *session) parts(number int32) []*subscription {
+// versions returns the versions of a subscription, the current one first. The result aliases subs.
+func (s *session) versions(number int32) []*subscription {
 	first, end := s.search(number)
 	return s.subs[first:end:end]
 }
 
-// partAt returns the part of a subscription that has an offset, or nil.
-func (s *session) partAt(p position) *subscription {
-	for _, part := range s.parts(p.number) {
-		if p.offset >= part.start {
-			return part
+// versionAt returns the version of a subscription that has an offset, or nil.
+func (s *session) versionAt(p position) *subscription {
+	for _, version := range s.versions(p.number) {
+		if p.offset >= version.start {
+			return version
 		}
 	}
 	return nil
 }
 
-// current returns the current part of each subscription.
+// current returns the current version of each subscription.
 func (s *session) current() []*subscription {
 	return slices.DeleteFunc(slices.Clone(s.subs), (*subscription).isFormer)
 }
 
 // isKept reports whether the list of a pending delivery still has it.
 func (s *session) isKept(d *delivery) bool {
-	part := s.partAt(d.position)
-	return part != nil && d.offset >= part.filter.first
+	version := s.versionAt(d.position)
+	return version != nil && d.offset >= version.filter.first
 }
 
-// finder returns a function that looks up the current parts of subscriptions by filter, for n lookups.
+// finder returns a function that looks up the current versions of subscriptions by filter, for n lookups.
 func (s *session) finder(n int) func(filter string) *subscription {
 	if n > 8 {
 		byFilter := make(map[string]*subscription, len(s.subs))
@@ -126,11 +126,11 @@ func (s *session) decode(suffix, value []byte) (err error) {
 		s.inherited = s.attached
 		return err
 	case 4:
-		parts, err := decodeSubscription(int32(binary.BigEndian.Uint32(suffix)), value)
-		for _, part := range parts {
-			part.session = s
+		versions, err := decodeSubscription(int32(binary.BigEndian.Uint32(suffix)), value)
+		for _, version := range versions {
+			version.session = s
 		}
-		s.subs = append(s.subs, parts...)
+		s.subs = append(s.subs, versions...)
 		return err
 	}
 	return errMalformed
@@ -190,7 +190,7 @@ func (s *session) markReady(sub *subscription, offset int64) {
 
 // refill sets the buffer of a ready subscription to the next entries of its list.
 func (s *session) refill(sub *subscription, entries []entry) {
-	if sub.isFormer() { // A former part must not move the cursor past a position that belongs to the next part.
+	if sub.isFormer() { // A former version must not move the cursor past a position that belongs to the next version.
 		entries = below(entries, sub.end)
 	}
 	if len(entries) == 0 || sub.heapIndex == 0 {

@@ -30,8 +30,8 @@ func TestFormatOfInboxes(t *testing.T) {
 			return value, nil
 		}
 		if _, number, _ := bytes.Cut(rest, []byte{0}); len(number) > 0 {
-			parts, err := decodeSubscription(0, value)
-			return encodeSubscription(parts), err
+			versions, err := decodeSubscription(0, value)
+			return encodeSubscription(versions), err
 		}
 
 		c, err := decodeCursor(value)

@@ -19,8 +19,8 @@ const (
 // sweeper stores the tails, removes the entries that are acknowledged or beyond a limit, and trims
 // the log. It is the only writer of blocks.
 type sweeper struct {
-	*box
-	previous int64 // box.indexed at the previous sweep
+	*inboxSet
+	previous int64 // inboxSet.indexed at the previous sweep
 	changed  bool  // since the last scan
 	nextDue  int64 // the lowest filter.due at the last scan
 	nextScan time.Time

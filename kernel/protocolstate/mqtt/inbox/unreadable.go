@@ -29,23 +29,23 @@ const readPatience = 3 * time.Second
 var errUnreadable = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "some messages of MQTT sessions cannot be read"}
 
 // loadPassed reads the stored ranges.
-func (b *box) loadPassed() error {
+func (set *inboxSet) loadPassed() error {
 	var passed []kernel.OffsetRange
-	err := b.store.Iterate(b.keys.allPassed(), func(key, value []byte) error {
+	err := set.store.Iterate(set.keys.allPassed(), func(key, value []byte) error {
 		d := decoder{rest: value}
 		passed = append(passed, kernel.OffsetRange{First: d.int(), Last: int64(binary.BigEndian.Uint64(key[len(key)-8:]))})
 		return d.err
 	})
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.passed = passed
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.passed = passed
 	return err
 }
 
 // passedWrite returns the write that stores a range, or deletes it if it is empty.
-func (b *box) passedWrite(r kernel.OffsetRange) kernel.KV {
-	write := kernel.KV{Key: b.keys.passed(r.Last)}
+func (set *inboxSet) passedWrite(r kernel.OffsetRange) kernel.KV {
+	write := kernel.KV{Key: set.keys.passed(r.Last)}
 	if r.First <= r.Last {
 		write.Value = appendInts(nil, r.First)
 	}
@@ -109,10 +109,10 @@ func (ix *indexer) passUnreadable(cursor store.Cursor, cause error) error {
 func compareRanges(a, b kernel.OffsetRange) int { return cmp.Compare(a.First, b.First) }
 
 // withPassed merges the passed ranges into ranges. The result is ascending and has no overlaps.
-func (b *box) withPassed(ranges []kernel.OffsetRange) (joined []kernel.OffsetRange) {
-	b.mu.Lock()
-	ranges = append(ranges, b.passed...)
-	b.mu.Unlock()
+func (set *inboxSet) withPassed(ranges []kernel.OffsetRange) (joined []kernel.OffsetRange) {
+	set.mu.Lock()
+	ranges = append(ranges, set.passed...)
+	set.mu.Unlock()
 
 	slices.SortFunc(ranges, compareRanges)
 	for _, r := range ranges {
@@ -126,32 +126,32 @@ func (b *box) withPassed(ranges []kernel.OffsetRange) (joined []kernel.OffsetRan
 }
 
 // returnToPassed tries to read the passed ranges again, and appends the records that can be read now to the log.
-func (b *box) returnToPassed() {
-	b.mu.Lock()
-	ranges := slices.Clone(b.passed)
-	b.mu.Unlock()
+func (set *inboxSet) returnToPassed() {
+	set.mu.Lock()
+	ranges := slices.Clone(set.passed)
+	set.mu.Unlock()
 
 	for _, r := range ranges {
-		for r.First <= r.Last && r.Last < b.watermark.Load() && b.ctx.Err() == nil {
-			next := b.appendAgain(r)
+		for r.First <= r.Last && r.Last < set.watermark.Load() && set.ctx.Err() == nil {
+			next := set.appendAgain(r)
 			if next <= r.First {
 				break
 			}
 			r.First = next
-			b.shrinkPassed(r)
+			set.shrinkPassed(r)
 		}
 	}
 }
 
 // shrinkPassed replaces the range with the same last offset in memory.
-func (b *box) shrinkPassed(r kernel.OffsetRange) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (set *inboxSet) shrinkPassed(r kernel.OffsetRange) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
 
-	at := slices.IndexFunc(b.passed, func(other kernel.OffsetRange) bool { return other.Last == r.Last })
-	b.passed[at] = r
+	at := slices.IndexFunc(set.passed, func(other kernel.OffsetRange) bool { return other.Last == r.Last })
+	set.passed[at] = r
 	if r.First > r.Last {
-		b.passed = slices.Delete(b.passed, at, at+1)
+		set.passed = slices.Delete(set.passed, at, at+1)
 	}
 }
 
@@ -162,13 +162,13 @@ func (r appendResults) Completed(_ uint64, res kernel.Result) { r <- res.Err }
 func (r appendResults) Flush()                                {}
 
 // appendAgain appends the first records of a stored range, as far as they can be read, and returns the offset at
-// which the range then begins. If an append fails, it ends the box and returns -1.
-func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
-	cursor, target := b.partition.Cursor(r.First), b.store.Targets(b.partition.ID())
+// which the range then begins. If an append fails, it ends the inbox set and returns -1.
+func (set *inboxSet) appendAgain(r kernel.OffsetRange) (first int64) {
+	cursor, target := set.partition.Cursor(r.First), set.store.Targets(set.partition.ID())
 	done, sent := make(appendResults, roundRecords), 0
 	for size := 0; sent < roundRecords && size < roundBytes && r.First <= r.Last; sent++ {
 		v, err := cursor.Next()
-		rest, set, record := kernel.OffsetRange{First: r.Last + 1, Last: r.Last}, (*store.TargetSet)(nil), kernel.Record{}
+		rest, targets, record := kernel.OffsetRange{First: r.Last + 1, Last: r.Last}, (*store.TargetSet)(nil), kernel.Record{}
 		undecodable := log.AsDecodeError(err)
 		switch {
 		case undecodable != nil:
@@ -178,16 +178,16 @@ func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
 		case err != nil && cursor.Offset() > r.Last:
 			err = nil
 		case v != nil && v.Offset <= r.Last:
-			rest.First, set, record = v.Offset+1, target, v.Record()
+			rest.First, targets, record = v.Offset+1, target, v.Record()
 			size += v.Size
 		}
 
-		if err != nil || b.store.AppendWithKV(set, &record,
-			[]kernel.KV{b.passedWrite(rest)}, kernel.IdempotencyKey{}, done, 0) != nil {
+		if err != nil || set.store.AppendWithKV(targets, &record,
+			[]kernel.KV{set.passedWrite(rest)}, kernel.IdempotencyKey{}, done, 0) != nil {
 			break
 		}
 		if undecodable != nil {
-			b.discard(kernel.DiscardCorrupt, rest.First-r.First, "")
+			set.discard(kernel.DiscardCorrupt, rest.First-r.First, "")
 		}
 		r = rest
 	}
@@ -195,7 +195,7 @@ func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
 	first = r.First
 	for range sent {
 		if err := <-done; err != nil {
-			b.fail(err)
+			set.fail(err)
 			first = -1
 		}
 	}
@@ -205,7 +205,7 @@ func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
 // CheckSplit implements leader.Inboxes. It refuses a split while records are unreadable, because the new data group
 // would not read the passed ranges again.
 func (ib *Inboxes) CheckSplit(topic kernel.TopicID) error {
-	if slices.ContainsFunc(ib.allBoxes(), func(b *box) bool { return b.topic == topic && b.blocked.Load() }) {
+	if slices.ContainsFunc(ib.allSets(), func(set *inboxSet) bool { return set.topic == topic && set.blocked.Load() }) {
 		return errUnreadable
 	}
 	return ib.leader.Store().Iterate(keysOf(topic).allPassed(), func(_, _ []byte) error { return errUnreadable })

@@ -190,8 +190,8 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 	var state inbox.State
 	// The record and the inbox's new epoch are stored in one commit, so that a crash cannot separate them.
 	if r.Durable {
-		err = r.commitWith(func(more []kernel.KV) (err error) {
-			state, err = r.m.inboxes.Attach(r.m.ctx, r.inbox(), epoch, more)
+		err = r.commitWith(func(extraWrites []kernel.KV) (err error) {
+			state, err = r.m.inboxes.Attach(r.m.ctx, r.inbox(), epoch, extraWrites)
 			return err
 		}, nil)
 	} else {

@@ -52,18 +52,18 @@ func (r *record) read() (err error) {
 }
 
 // A writer commits writes together with a change of the session's inbox.
-type writer func(more []kernel.KV) error
+type writer func(extraWrites []kernel.KV) error
 
-// commit stores the record, if it has changed, together with more.
-func (r *record) commit(more ...kernel.KV) error {
-	if !r.dirty && len(more)+len(r.entry.unsaved) == 0 {
+// commit stores the record, if it has changed, together with extraWrites.
+func (r *record) commit(extraWrites ...kernel.KV) error {
+	if !r.dirty && len(extraWrites)+len(r.entry.unsaved) == 0 {
 		return nil
 	}
-	return r.commitWith(nil, more)
+	return r.commitWith(nil, extraWrites)
 }
 
-// commitWith stores the record, its entry in the index of due work, and more. write may be nil.
-func (r *record) commitWith(write writer, more []kernel.KV) error {
+// commitWith stores the record, its entry in the index of due work, and extraWrites. write may be nil.
+func (r *record) commitWith(write writer, extraWrites []kernel.KV) error {
 	for {
 		// RetryAt puts a record with an outbox or a cleanup into the index, so that the work survives this
 		// term.
@@ -78,7 +78,7 @@ func (r *record) commitWith(write writer, more []kernel.KV) error {
 		if r.Epoch != 0 || len(r.Outbox) > 0 {
 			put = encode(put.Key, r.Session)
 		}
-		puts := append(append(make([]kernel.KV, 0, len(more)+3), more...), put)
+		puts := append(append(make([]kernel.KV, 0, len(extraWrites)+3), extraWrites...), put)
 		next := r.nextWork()
 		if next != r.indexed && r.indexed.at != 0 {
 			puts = append(puts, kernel.KV{Key: r.indexed.key(r.name)})
@@ -290,9 +290,9 @@ func (r *record) remove() error {
 	return err
 }
 
-// deleteInbox deletes the session's inbox, and commits more with that. It is a writer.
-func (r *record) deleteInbox(more []kernel.KV) error {
-	discarded, err := r.m.inboxes.Delete(r.m.ctx, []inbox.Name{r.inbox()}, more)
+// deleteInbox deletes the session's inbox, and commits extraWrites with that. It is a writer.
+func (r *record) deleteInbox(extraWrites []kernel.KV) error {
+	discarded, err := r.m.inboxes.Delete(r.m.ctx, []inbox.Name{r.inbox()}, extraWrites)
 	if discarded > 0 && r.expired {
 		r.m.limitLog.Warn().Str("vhost", r.tenant).Str("session", r.clientID).Int64("messages", discarded).
 			Msg("deleted an expired MQTT session and discarded its messages")

@@ -248,8 +248,8 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 
 	// The record is written in the inbox's commit, so that a crash cannot leave the two in disagreement.
 	var state inbox.State
-	err := r.commitWith(func(more []kernel.KV) (err error) {
-		state, err = r.m.inboxes.Subscribe(r.m.ctx, r.inbox(), r.Epoch, private, more)
+	err := r.commitWith(func(extraWrites []kernel.KV) (err error) {
+		state, err = r.m.inboxes.Subscribe(r.m.ctx, r.inbox(), r.Epoch, private, extraWrites)
 		return err
 	}, puts)
 	if err != nil {
@@ -296,8 +296,8 @@ func (m *manager) Unsubscribe(ctx context.Context, req *sessionpb.SubscribeReque
 	if len(private) == 0 {
 		return &kernelpb.Empty{}, r.commit(puts...)
 	}
-	return &kernelpb.Empty{}, r.commitWith(func(more []kernel.KV) error {
-		return m.inboxes.Unsubscribe(m.ctx, r.inbox(), private, more)
+	return &kernelpb.Empty{}, r.commitWith(func(extraWrites []kernel.KV) error {
+		return m.inboxes.Unsubscribe(m.ctx, r.inbox(), private, extraWrites)
 	}, puts)
 }
 
