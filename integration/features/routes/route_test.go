@@ -9,9 +9,11 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
@@ -329,4 +331,28 @@ func TestRouteLimitNamesItsSetting(t *testing.T) {
 		t.Errorf("second route: got %d %s, want a refusal that names topics.max_routes", status, response)
 	}
 	wait.Contains(t, "a warning that names topics.max_routes", "topics.max_routes", func() string { return b.Output() })
+}
+
+// The added partitions reach a data group in which the route has not run before.
+func TestRouteFollowsPartitionsAddedToASpreadQueue(t *testing.T) {
+	t.Parallel()
+	const name, partitions = "spread", 6
+	b := harness.Start(t, "--cluster", ports.Address(t), "--cluster-data-groups", "3")
+	a := guest(t, b.Addresses)
+	a.Must(t, "PUT", "topics/%2F/"+name, object{"partitions": 2, "placement": "spread"})
+	a.Must(t, "PUT", "queues/%2F/"+name, object{"durable": true})
+	a.Must(t, "PUT", "routes/%2F/"+name, object{"topic": name, "template": "out", "qos": 1})
+	_, messages := device(t, b.Addresses, "routed", "out")
+
+	updated, err := kadm.NewClient(b.DialKafka(t)).UpdatePartitions(t.Context(), partitions, name)
+	harness.Must(t, err)
+	harness.Must(t, updated.Error())
+
+	producer := b.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for i := range int32(2 * partitions) {
+		r := record(name, "", fmt.Sprint(i))
+		r.Partition = i % partitions
+		produce(t, producer, r)
+		expect(t, messages, "out", fmt.Sprint(i))
+	}
 }

@@ -168,7 +168,6 @@ func TestQueueOnSpreadTopic(t *testing.T) {
 		"retry, TTL and dead letters":                  testDeadLetters,
 		"conditional deletion":                         testConditionalDeletion,
 		"auto-delete":                                  testAutoDelete,
-		"route":                                        testRoute,
 		"QoS 2":                                        testQoS2,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
@@ -350,23 +349,6 @@ func testAutoDelete(t *testing.T, b *broker.Broker) {
 	second.Leave()
 	_, err := q.c.Queue(q.name)
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
-}
-
-func testRoute(t *testing.T, b *broker.Broker) {
-	q := newSpreadQueue(t, b, 2, topology.QueueSpec{})
-	s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "routed", false, time.Hour)
-	in := brokertest.Subscribe(t, s, "out", 1)
-	_, err := q.c.PutRoute(kernel.TopicRoute{
-		Name:     "r",
-		Topic:    q.name,
-		Template: "out",
-		QoS:      1,
-		Owner:    kernel.NewOwner("guest"),
-	}, false)
-	brokertest.Must(t, err)
-	brokertest.Must(t, q.c.AddPartitions(q.name, 6, false))
-	q.produce(2, 1)
-	in.Wait(t, 12)
 }
 
 // testQoS2 binds a record in each data group, and finds them all when the session is resumed.
