@@ -9,18 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// lostRecords is the API's description of the records of one partition in a lost segment.
-type lostRecords struct {
-	Object, VHost, Topic string
-
-	Partition int32
-	First     int64 `json:"first_offset"`
-	Last      int64 `json:"last_offset"`
-	Messages  int64
-}
-
-func (l lostRecords) String() string {
-	if l.Messages == 0 {
+func lossText(l api.Loss) string {
+	if l.LostOffsets == nil || l.Messages == 0 {
 		return fmt.Sprintf("no known messages, in %s", cell(l.Object))
 	}
 	return fmt.Sprintf("%d messages of %s (tenant %s, partition %d, offsets %d to %d), in %s",

@@ -19,19 +19,6 @@ import (
 // backupRate is the default read limit of a backup, in bytes per second.
 const backupRate = 32 << 20
 
-// backupInfo is the API's description of a backup.
-type backupInfo struct {
-	ID, Cluster, Directory, Node string
-
-	Files   int
-	Bytes   int64
-	Linked  int64 `json:"linked_bytes"`
-	Stored  int64 `json:"stored_bytes"`
-	Seconds float64
-	Error   string
-	Damaged []string `json:"damaged_files"`
-}
-
 func (a *app) backupCommand() *cobra.Command {
 	var to, file string
 	var bucket, full bool
@@ -84,24 +71,25 @@ func (a *app) backupCommand() *cobra.Command {
 	return cmd
 }
 
-// postBackup sends a long request whose response describes a backup. It prints the response unless
+// postBackup sends a long request and decodes its response into out. It prints the response unless
 // the format is a table.
-func (a *app) postBackup(c *client, call api.Call, action string) (b backupInfo, err error) {
+func (a *app) postBackup(c *client, call api.Call, action string, out any) error {
 	var raw json.RawMessage
 	if err := c.doWithProgress(call, &raw, newProgress(action, mebibytes)); err != nil {
-		return b, err
+		return err
 	}
-	if err := json.Unmarshal(raw, &b); err != nil {
-		return b, fmt.Errorf("unexpected response from the node: %w", err)
+	if err := json.Unmarshal(raw, out); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 	if a.format != "table" {
-		err = a.printOne(raw)
+		return a.printOne(raw)
 	}
-	return b, err
+	return nil
 }
 
 func (a *app) writeBackup(c *client, body api.BackupSettings) error {
-	b, err := a.postBackup(c, api.WriteBackup.Call(api.BackupRequest{Body: body}), "backing up")
+	var b api.WrittenBackup
+	err := a.postBackup(c, api.WriteBackup.Call(api.BackupRequest{Body: body}), "backing up", &b)
 	switch {
 	case err != nil || a.format != "table":
 	case b.ID != "":
@@ -119,7 +107,9 @@ func (a *app) verifyBackup(c *client, args []string) error {
 	if len(args) > 0 {
 		id = args[0]
 	}
-	b, err := a.postBackup(c, api.VerifyBackup.Call(api.IDPath{ID: id}), "verifying")
+
+	var b api.VerifiedBackup
+	err := a.postBackup(c, api.VerifyBackup.Call(api.IDPath{ID: id}), "verifying", &b)
 	if err == nil {
 		err = damageError(b.Damaged)
 	}
@@ -153,20 +143,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 		return a.printOne(raw)
 	}
 
-	type run struct {
-		ID, Node, Error string
-		Begun           time.Time `json:"started_at"`
-	}
-	var s struct {
-		Bucket   bool
-		Interval float64 `json:"interval_seconds"`
-		Keep     int
-		Next     time.Time `json:"next_at"`
-		Running  *run
-		Success  *run `json:"last_success"`
-		Failure  *run `json:"last_failure"`
-	}
-
+	var s api.BackupStatus
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
@@ -183,7 +160,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 		list.add("next", textCell(s.Next.Format(time.RFC3339)))
 	}
 
-	addRun := func(title string, r *run) {
+	addRun := func(title string, r *api.BackupRun) {
 		if r == nil {
 			list.add(title, textCell("none"))
 			return

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 
@@ -17,7 +18,7 @@ var (
 
 // selectedTenant returns the tenant of the objects that a command names.
 func (a *app) selectedTenant() api.TenantPath {
-	return api.TenantPath{VHost: firstOf(a.tenant, defaultTenant)}
+	return api.TenantPath{VHost: cmp.Or(a.tenant, defaultTenant)}
 }
 
 // listedTenant returns the tenant to which a list command is restricted. An empty name selects all tenants.

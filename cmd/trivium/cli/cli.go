@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -112,7 +113,7 @@ func noun(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 // withRabbitMQForms lets cmd answer to the names that RabbitMQ's tools have for it, and says so in its help.
 func withRabbitMQForms(cmd *cobra.Command, aliases ...string) *cobra.Command {
 	cmd.Aliases = aliases
-	cmd.Long = fmt.Sprintf("%s\nRabbitMQ's form works too: %s.", firstOf(cmd.Long, cmd.Short+"."), strings.Join(aliases, " or "))
+	cmd.Long = fmt.Sprintf("%s\nRabbitMQ's form works too: %s.", cmp.Or(cmd.Long, cmd.Short+"."), strings.Join(aliases, " or "))
 	return cmd
 }
 
@@ -169,15 +170,6 @@ func (a *app) listCommand(short string, list listCall, columns ...column) *cobra
 	})
 }
 
-func firstOf(values ...string) string {
-	for _, v := range values {
-		if v != "" {
-			return v
-		}
-	}
-	return ""
-}
-
 // resolveFlags fills unset flags from a profile and the environment, and validates them.
 func (a *app) resolveFlags() error {
 	switch a.format {
@@ -192,11 +184,11 @@ func (a *app) resolveFlags() error {
 		return err
 	}
 	if p != nil {
-		a.url, a.caFile = firstOf(a.url, p.URL), firstOf(a.caFile, p.CAFile)
+		a.url, a.caFile = cmp.Or(a.url, p.URL), cmp.Or(a.caFile, p.CAFile)
 	}
 
 	a.local = loadLocalNode(&config.Flags{})
-	a.url = firstOf(a.url, os.Getenv(envURL), a.local.url(), defaultURL)
+	a.url = cmp.Or(a.url, os.Getenv(envURL), a.local.url(), defaultURL)
 	u, err := parseURL(a.url)
 	if err != nil {
 		return err
@@ -210,7 +202,7 @@ func (a *app) resolveFlags() error {
 	if err := a.complete(p, a.local, a.host); err != nil {
 		return err
 	}
-	a.user = firstOf(a.user, defaultUser)
+	a.user = cmp.Or(a.user, defaultUser)
 	if a.user == defaultUser && a.password == "" {
 		a.password = defaultUser // the default password of guest
 	}

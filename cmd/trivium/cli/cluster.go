@@ -14,50 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// clusterInfo holds the fields of GET /api/cluster that the commands use.
-type clusterInfo struct {
-	Cluster, Node, Refused string
-	Version                *versionInfo
-	Nodes                  []nodeInfo
-	Groups                 []raftGroupInfo
-	Rebalance              rebalanceInfo
-
-	ReplicationFactor int      `json:"replication_factor"`
-	ClockProblems     []string `json:"clock_problems"`
-}
-
-// raftGroupInfo is one Raft group of a clusterInfo.
-type raftGroupInfo struct {
-	Group                      uint32 `json:"data_group"` // 0 is the catalog
-	Leader                     string
-	Voters, Learners, Replicas []string
-	Lagging                    []string // voters that are unreachable or not caught up
-	Ready                      bool
-}
-
-// nodeInfo is one node of a clusterInfo.
-type nodeInfo struct {
-	Name     string
-	Zone     string
-	State    kernel.NodeState
-	Draining bool
-	Leads    []uint32
-	Replicas []replicaInfo
-	Removal  *removalInfo // nil unless the node is being removed
-
-	Load        loadInfo
-	StoredBytes int64    `json:"stored_bytes"`
-	Mismatches  []string `json:"settings_mismatches"`
-}
-
-// replicaInfo is one replica of a nodeInfo.
-type replicaInfo struct {
-	Group           uint32 `json:"data_group"`
-	Behind          bool
-	FullyReplicated bool `json:"fully_replicated"`
-	Lag             uint64
-	MissingBytes    int64 `json:"missing_bytes"`
-}
+// clusterInfo adds to the cluster status the questions that commands ask about it.
+type clusterInfo api.Cluster
 
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := noun("cluster", "Manage the cluster", a.clusterStatus(), a.clusterRemove(), a.clusterShrink(), a.clusterDrain(),
@@ -153,8 +111,8 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	}
 
 	fmt.Fprintf(a.out, "cluster %s, as seen by node %s\n", cell(info.Cluster), cell(info.Node))
-	if info.Version != nil {
-		fmt.Fprintln(a.out, info.Version)
+	if info.Version.Current != 0 {
+		fmt.Fprintln(a.out, versionText(&info.Version))
 	}
 	if info.Refused != "" {
 		fmt.Fprintf(a.out, "node %s is no longer a member: %s\n", cell(info.Node), cell(info.Refused))
@@ -172,7 +130,7 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	fmt.Fprintln(a.out)
 	columns := []column{{"node", "name"}, {"state", "state"}, {"leads", "leads"}, {"draining", "draining"},
 		{"disk low", "disk_low"}, {"disk slow", "disk_slow"}, {"address", "address"}, {"version", "version"}}
-	if slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool { return n.Zone != "" }) {
+	if slices.ContainsFunc(info.Nodes, func(n api.ClusterNode) bool { return n.Zone != "" }) {
 		columns = slices.Insert(columns, 1, column{"zone", "zone"})
 	}
 
@@ -181,7 +139,7 @@ func (a *app) printCluster(raw json.RawMessage) error {
 		return err
 	}
 
-	if slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool { return n.Load != loadInfo{} }) {
+	if slices.ContainsFunc(info.Nodes, func(n api.ClusterNode) bool { return n.Load != api.Load{} }) {
 		fmt.Fprintln(a.out)
 		if err := a.printLoads(info.Nodes); err != nil {
 			return err
@@ -200,10 +158,10 @@ func (a *app) printCluster(raw json.RawMessage) error {
 
 // progress describes the balancing, the removals and the replicas that are catching up, one per line.
 func (info *clusterInfo) progress() (lines []string) {
-	lines = info.Rebalance.progress()
+	lines = rebalanceProgress(&info.Rebalance)
 	for _, n := range info.Nodes {
 		if n.Removal != nil {
-			lines = append(lines, fmt.Sprintf("node %s is being removed: %v", cell(n.Name), n.Removal))
+			lines = append(lines, fmt.Sprintf("node %s is being removed: %s", cell(n.Name), removalText(n.Removal)))
 		}
 		if n.State == kernel.NodeUnreachable || n.State == kernel.NodeRefused {
 			continue

@@ -14,41 +14,17 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// rebalanceInfo is the state of balancing in a clusterInfo.
-type rebalanceInfo struct {
-	Paused, Active bool
-	Waiting, Held  string
-	Imbalance      string
-	Step           *stepInfo
-	Steps          int
-}
-
-// stepInfo is one change by which the cluster is balanced.
-type stepInfo struct {
-	Kind             kernel.RebalanceKind
-	Group            uint32 `json:"data_group"`
-	NewGroup         uint32 `json:"new_data_group"`
-	From, To, Leader string
-	Load             loadInfo
-}
-
-// loadInfo is the load of one data group, or the total load of the data groups that a node leads.
-type loadInfo struct {
-	Queues, Partitions, Sessions, Bytes int64
-	MessageRate                         int64 `json:"message_rate"`
-}
-
-// String describes the load.
-func (l loadInfo) String() string {
+// loadText describes the load.
+func loadText(l api.Load) string {
 	return fmt.Sprintf("%d queues, %d partitions, %d sessions, %.1f MiB, %d messages/s",
 		l.Queues, l.Partitions, l.Sessions, float64(l.Bytes)/(1<<20), l.MessageRate)
 }
 
-// String describes the step.
-func (s *stepInfo) String() string {
+// stepText describes the step.
+func stepText(s *api.Step) string {
 	switch s.Kind {
 	case kernel.RebalanceSplit:
-		return fmt.Sprintf("split data group %d off data group %d (%v)", s.NewGroup, s.Group, s.Load)
+		return fmt.Sprintf("split data group %d off data group %d (%v)", s.NewGroup, s.Group, loadText(s.Load))
 	case kernel.RebalanceDelete:
 		return fmt.Sprintf("delete the empty data group %d", s.Group)
 	}
@@ -57,18 +33,18 @@ func (s *stepInfo) String() string {
 	if s.Kind == kernel.RebalanceReplica && s.Leader != "" {
 		text += fmt.Sprintf(", and let node %s lead", cell(s.Leader))
 	}
-	return fmt.Sprintf("%s (%v)", text, s.Load)
+	return fmt.Sprintf("%s (%v)", text, loadText(s.Load))
 }
 
-// progress describes the state of balancing in up to two lines. It returns no lines if the load is even and balancing
+// rebalanceProgress describes the state of balancing in up to two lines. It returns no lines if the load is even and balancing
 // is neither paused nor in progress.
-func (r *rebalanceInfo) progress() (lines []string) {
+func rebalanceProgress(r *api.Rebalance) (lines []string) {
 	if r.Paused {
 		lines = append(lines, "balancing is paused")
 	}
 	switch {
 	case r.Step != nil:
-		lines = append(lines, fmt.Sprintf("balancing, step %d: %v", r.Steps, r.Step))
+		lines = append(lines, fmt.Sprintf("balancing, step %d: %v", r.Steps, stepText(r.Step)))
 	case r.Active && r.Waiting != "":
 		lines = append(lines, "balancing waits: "+cell(r.Waiting))
 	case r.Held != "":
@@ -154,7 +130,7 @@ func (a *app) rebalance(c *client, wait bool) error {
 	for _, g := range info.Groups {
 		leaders[g.Group], text = g.Leader, append(text, fmt.Sprintf("%d=%s", g.Group, cell(g.Leader)))
 	}
-	lines := append(info.Rebalance.progress(), "leaders by data group: "+strings.Join(text, " "))
+	lines := append(rebalanceProgress(&info.Rebalance), "leaders by data group: "+strings.Join(text, " "))
 	return a.report(start, map[string]any{"leaders": leaders}, "%s", strings.Join(lines, "\n"))
 }
 
@@ -198,10 +174,7 @@ func (a *app) printPlan(c *client) error {
 		return a.printOne(raw)
 	}
 
-	var plan struct {
-		Steps []*stepInfo
-		Held  string
-	}
+	var plan api.RebalancePlan
 	if err := json.Unmarshal(raw, &plan); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
@@ -210,7 +183,7 @@ func (a *app) printPlan(c *client) error {
 		fmt.Fprintln(a.out, "no change would balance the cluster better")
 	}
 	for i, s := range plan.Steps {
-		fmt.Fprintf(a.out, "%d. %v\n", i+1, s)
+		fmt.Fprintf(a.out, "%d. %v\n", i+1, stepText(s))
 	}
 	if plan.Held != "" {
 		fmt.Fprintln(a.out, "further steps wait:", cell(plan.Held))
@@ -219,7 +192,7 @@ func (a *app) printPlan(c *client) error {
 }
 
 // printLoads prints what each node leads and stores.
-func (a *app) printLoads(nodes []nodeInfo) error {
+func (a *app) printLoads(nodes []api.ClusterNode) error {
 	var rows rawList
 	for _, n := range nodes {
 		l := n.Load
@@ -230,7 +203,7 @@ func (a *app) printLoads(nodes []nodeInfo) error {
 			"sessions":     l.Sessions,
 			"rate":         l.MessageRate,
 			"led_bytes":    l.Bytes,
-			"stored_bytes": n.StoredBytes,
+			"stored_bytes": n.Stored,
 		})
 		if err != nil {
 			return fmt.Errorf("print: %w", err)

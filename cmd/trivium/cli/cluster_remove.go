@@ -12,16 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// removalInfo is the progress of a node's removal.
-type removalInfo struct {
-	Groups       []uint32 `json:"data_groups"` // the Raft groups that the node has yet to leave
-	Lag          uint64
-	MissingBytes int64 `json:"missing_bytes"`
-	Blocked      string
-}
-
-// String describes what remains to be done.
-func (r *removalInfo) String() string {
+// removalText describes what remains to be done.
+func removalText(r *api.Removal) string {
 	var groups, parts []string
 	for _, id := range r.Groups {
 		groups = append(groups, kernel.Location{Group: id}.String())
@@ -87,7 +79,7 @@ func removeAndWait(c *client, node string, force bool) error {
 	p := newProgress("removing node "+cell(node), func(done, total int64) string {
 		return fmt.Sprintf("it has left %d of %d Raft groups", done, total)
 	})
-	var pending removalInfo // the response has a body only if the removal has not ended
+	var pending api.Removal // the response has a body only if the removal has not ended
 	removal := api.ChangeNodeRequest{NodePath: api.NodePath{Node: node}, Force: force}
 	if err := c.doWithProgress(api.RemoveNode.Call(removal), &pending, p); err != nil {
 		return mayContinue(err)
@@ -95,7 +87,7 @@ func removeAndWait(c *client, node string, force bool) error {
 	if pending.Groups != nil {
 		return fmt.Errorf("the removal of node %s is not finished and continues in the background: %v; "+
 			"follow it with `trivium cluster status`, or cancel it with `trivium cluster remove %[1]s --cancel`",
-			cell(node), &pending)
+			cell(node), removalText(&pending))
 	}
 	return nil
 }

@@ -94,12 +94,12 @@ func hasAtMost(c *client, size int) bool {
 // shrink removes the nodes above size, and returns their names.
 func shrink(c *client, size int) ([]string, error) {
 	removed := []string{}
-	var leaving []nodeInfo
+	var leaving []api.ClusterNode
 	for failing := (time.Time{}); ; {
 		surplus, err := surplusNodes(c, size)
 		if err == nil {
 			for _, n := range leaving {
-				if !slices.ContainsFunc(surplus, func(left nodeInfo) bool { return left.Name == n.Name }) {
+				if !slices.ContainsFunc(surplus, func(left api.ClusterNode) bool { return left.Name == n.Name }) {
 					fmt.Fprintf(os.Stderr, "node %s removed\n", cell(n.Name))
 					removed = append(removed, n.Name)
 				}
@@ -132,7 +132,7 @@ func shrink(c *client, size int) ([]string, error) {
 // markLeaving starts the removal of all the nodes, so that no replica moves to one of them. It ignores errors: a
 // removal may be refused while an unreachable node is still a voter. A later round of shrink then marks the node, or
 // reports the reason when that node is the next to be removed.
-func markLeaving(c *client, nodes []nodeInfo) {
+func markLeaving(c *client, nodes []api.ClusterNode) {
 	for _, n := range nodes {
 		if n.Removal == nil {
 			_ = c.change(api.StartRemoval.Call(api.ChangeNodeRequest{NodePath: api.NodePath{Node: n.Name}}))
@@ -141,12 +141,12 @@ func markLeaving(c *client, nodes []nodeInfo) {
 }
 
 // surplusNodes returns the nodes above size, or an error if they cannot be removed.
-func surplusNodes(c *client, size int) ([]nodeInfo, error) {
+func surplusNodes(c *client, size int) ([]api.ClusterNode, error) {
 	var info clusterInfo
 	if err := c.do(clusterStatusCall, &info); err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == 0 && g.Leader != "" }) {
+	if !slices.ContainsFunc(info.Groups, func(g api.ClusterGroup) bool { return g.Group == 0 && g.Leader != "" }) {
 		return nil, errors.New("the catalog has no leader, so nodes cannot be removed; see `trivium cluster status`")
 	}
 
@@ -159,12 +159,12 @@ func surplusNodes(c *client, size int) ([]nodeInfo, error) {
 
 // surplus returns the nodes whose ID is above size, in the order of their removal: first the nodes that are already
 // being removed, then the nodes that are down, then the rest. Within each class the highest ID comes first.
-func (info *clusterInfo) surplus(size int) []nodeInfo {
-	id := func(n nodeInfo) int {
+func (info *clusterInfo) surplus(size int) []api.ClusterNode {
+	id := func(n api.ClusterNode) int {
 		id, _ := strconv.Atoi(n.Name) // node.id is a number
 		return id
 	}
-	rank := func(n nodeInfo) int {
+	rank := func(n api.ClusterNode) int {
 		switch {
 		case n.Removal != nil:
 			return 0
@@ -174,7 +174,7 @@ func (info *clusterInfo) surplus(size int) []nodeInfo {
 		return 2
 	}
 
-	nodes := slices.DeleteFunc(slices.Clone(info.Nodes), func(n nodeInfo) bool { return id(n) <= size })
-	slices.SortFunc(nodes, func(a, b nodeInfo) int { return cmp.Or(rank(a)-rank(b), id(b)-id(a)) })
+	nodes := slices.DeleteFunc(slices.Clone(info.Nodes), func(n api.ClusterNode) bool { return id(n) <= size })
+	slices.SortFunc(nodes, func(a, b api.ClusterNode) int { return cmp.Or(rank(a)-rank(b), id(b)-id(a)) })
 	return nodes
 }

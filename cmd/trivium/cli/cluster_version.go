@@ -11,17 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// versionInfo holds the fields of GET /api/cluster/version that the commands use.
-type versionInfo struct {
-	Current   uint32 `json:"cluster_version"`
-	Available uint32
-	Nodes     []struct {
-		Max uint32 `json:"max_cluster_version"`
-	}
-}
-
-// String describes the cluster version and the next step of an upgrade.
-func (v *versionInfo) String() string {
+// versionText describes the cluster version and the next step of an upgrade.
+func versionText(v *api.ClusterVersion) string {
 	upgraded := 0
 	for _, n := range v.Nodes {
 		if n.Max > v.Current {
@@ -51,12 +42,12 @@ func (a *app) clusterVersion() *cobra.Command {
 				return a.printOne(raw)
 			}
 
-			var info versionInfo
+			var info api.ClusterVersion
 			var lists struct{ Nodes rawList }
 			if err := errors.Join(json.Unmarshal(raw, &info), json.Unmarshal(raw, &lists)); err != nil {
 				return fmt.Errorf("unexpected response from the node: %w", err)
 			}
-			fmt.Fprintf(a.out, "%v\n\n", &info)
+			fmt.Fprintf(a.out, "%s\n\n", versionText(&info))
 			return a.print(lists.Nodes, []column{
 				{"node", "name"},
 				{"version", "version"},
@@ -69,7 +60,7 @@ func (a *app) clusterVersion() *cobra.Command {
 func (a *app) clusterFinalize() *cobra.Command {
 	cmd := a.verb("finalize", "End an upgrade by raising the cluster version", 0, 0, func(c *client, _ []string) error {
 		start := time.Now()
-		var info versionInfo
+		var info api.ClusterVersion
 		if err := c.do(api.FinalizeUpgrade.Call(none), &info); err != nil {
 			return err
 		}

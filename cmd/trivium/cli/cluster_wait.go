@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -37,7 +38,7 @@ func checkSuccessor(c *client, node string) error {
 func awaitDrained(c *client, node string) error {
 	late := fmt.Errorf("node %s still leads a Raft group after %v, or no other node has taken over", node, moveTimeout)
 	return await(c, late, func(info *clusterInfo) bool {
-		return info.led(node) == 0 && slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool {
+		return info.led(node) == 0 && slices.ContainsFunc(info.Nodes, func(n api.ClusterNode) bool {
 			return n.Name == node && n.Draining && len(n.Leads) == 0
 		})
 	})
@@ -47,7 +48,7 @@ func awaitDrained(c *client, node string) error {
 func awaitLeader(c *client, group uint32, node string) error {
 	return await(c, fmt.Errorf("node %s does not lead %s after %v", node, kernel.Location{Group: group}, moveTimeout),
 		func(info *clusterInfo) bool {
-			return slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
+			return slices.ContainsFunc(info.Groups, func(g api.ClusterGroup) bool { return g.Group == group && g.Leader == node })
 		})
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // changing starts a fake node that reports the given leaders of group 1 in order, repeating the
@@ -51,7 +52,7 @@ func TestStatusWaitCondition(t *testing.T) {
 	}{
 		"settled": {func(*clusterInfo) {}, true},
 		"spare learner": {func(info *clusterInfo) {
-			info.Nodes = append(info.Nodes, nodeInfo{State: kernel.NodeLearner})
+			info.Nodes = append(info.Nodes, api.ClusterNode{State: kernel.NodeLearner})
 		}, true},
 		"node catching up":     {func(info *clusterInfo) { info.Nodes[2].State = kernel.NodeCatchingUp }, false},
 		"node unreachable":     {func(info *clusterInfo) { info.Nodes[2].State = kernel.NodeUnreachable }, false},
@@ -69,8 +70,8 @@ func TestStatusWaitCondition(t *testing.T) {
 		all := []string{"1", "2", "3"}
 		info := clusterInfo{
 			ReplicationFactor: 3,
-			Nodes:             []nodeInfo{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
-			Groups: []raftGroupInfo{
+			Nodes:             []api.ClusterNode{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
+			Groups: []api.ClusterGroup{
 				{Group: 0, Leader: "1", Voters: all}, {
 					Group:    1,
 					Leader:   "2",

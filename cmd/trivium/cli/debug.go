@@ -3,6 +3,7 @@ package cli
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -69,7 +70,7 @@ func (a *app) debugCommand() *cobra.Command {
 			if file == "-" {
 				return b.write(a.out, name)
 			}
-			file = firstOf(file, name+".tar.gz")
+			file = cmp.Or(file, name+".tar.gz")
 			if err := b.save(file, name); err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -136,7 +137,7 @@ func (a *app) clientEvents() *cobra.Command {
 		func(c *client, args []string) error {
 			query := api.ListClientEventsRequest{
 				VHost:    a.tenant,
-				ClientID: firstOf(args...),
+				ClientID: cmp.Or(args...),
 				User:     owner,
 				Address:  address,
 				Count:    &limit,

@@ -12,16 +12,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// findPage is a response of the find API.
+// findPage is a response of the find API whose messages stay encoded, to be printed as the node sent them.
 type findPage struct {
-	Messages rawList
-	Skipped  []struct {
-		foundPlace
-		Reason string
-	}
-	Cursor          string
-	Scanned         int64
-	Position, Total float64
+	api.FindResult
+	Messages rawList `json:"messages"`
 }
 
 func (a *app) findCommand() *cobra.Command {
@@ -102,14 +96,14 @@ func (c *client) collectCopies(query *api.FindRequest, limit int) (found rawList
 		found = append(found, page.Messages...)
 		scanned += page.Scanned
 		for _, s := range page.Skipped {
-			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", s.foundPlace, s.Reason))
+			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", placeText(s.Kind, s.Name), s.Reason))
 		}
 
 		query.Cursor = page.Cursor
 		if page.Cursor == "" {
 			break
 		}
-		p.update(int64(page.Position*steps), int64(page.Total*steps))
+		p.update(int64(page.Position*steps), page.Total*steps)
 	}
 
 	return found, errors.Join(skipped...)

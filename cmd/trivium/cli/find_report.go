@@ -8,35 +8,15 @@ import (
 	"slices"
 	"strings"
 	"time"
-)
 
-// foundPlace names the queue, topic or other object that stores a copy of a message.
-type foundPlace struct{ Kind, Name string }
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
 
 // foundCopy is one stored copy of a message in a response of the find API.
 type foundCopy struct {
-	foundPlace
-	Partition, Offset, Arrived, Due int64
-	Protocol, Payload, Fingerprint  string
-	Encoding                        string `json:"payload_encoding"`
-	Bytes                           int    `json:"payload_bytes"`
-	Truncated, Incomplete           bool
-	DeadLetter                      *struct{ Queue, Reason, Fingerprint string } `json:"dead_letter"`
-	Groups                          []copyState
+	api.FoundCopy
 
 	row json.RawMessage
-}
-
-// copyState is the delivery state of a copy for one reader, such as a share group, a Kafka group or an MQTT session.
-type copyState struct {
-	Kind, Name, State string
-	RetryAt           int64 `json:"retry_at"`
-	Failures          int   `json:"failed_deliveries"`
-	Offline           bool
-	Consumer          *struct {
-		Protocol, Name, User string
-		Host                 string `json:"peer_host"`
-	}
 }
 
 // kindTitles names the kinds of places and groups that are not shown as they are in the API.
@@ -50,16 +30,16 @@ var kindTitles = map[string]string{
 	"session":      "MQTT session",
 }
 
-// String returns the kind and the name of the place.
-func (p foundPlace) String() string {
-	title := cmp.Or(kindTitles[p.Kind], p.Kind)
+// placeText returns the kind and the name of a place or group.
+func placeText(kind, name string) string {
+	title := cmp.Or(kindTitles[kind], kind)
 	switch {
-	case p.Name == "":
+	case name == "":
 		return title
-	case p.Kind == "sessions":
-		return title + " on " + cell(p.Name)
+	case kind == "sessions":
+		return title + " on " + cell(name)
 	}
-	return title + " " + cell(p.Name)
+	return title + " " + cell(name)
 }
 
 func compareArrival(a, b foundCopy) int { return cmp.Compare(a.Arrived, b.Arrived) }
@@ -77,14 +57,14 @@ func printCopies(w io.Writer, copies []foundCopy) error {
 		if i > 0 {
 			b.WriteByte('\n')
 		}
-		fmt.Fprintf(&b, "%s  %v", localTime(c.Arrived), c.foundPlace)
+		fmt.Fprintf(&b, "%s  %v", localTime(c.Arrived), placeText(c.Kind, c.Name))
 		if c.Kind != "delayed" && c.Kind != "sessions" {
 			fmt.Fprintf(&b, ", partition %d, offset %d", c.Partition, c.Offset)
 		}
 
 		fmt.Fprintf(&b, "\n  %s\n  payload: %s\n", c.origin(), c.preview())
 		for _, s := range c.Groups {
-			fmt.Fprintf(&b, "  %v: %s\n", foundPlace{s.Kind, s.Name}, s.describe(c, copies))
+			fmt.Fprintf(&b, "  %v: %s\n", placeText(s.Kind, s.Name), copyStateText(&s, c, copies))
 		}
 
 		switch {
@@ -102,7 +82,7 @@ func printCopies(w io.Writer, copies []foundCopy) error {
 
 func (c *foundCopy) origin() string {
 	if d := c.DeadLetter; d != nil {
-		return fmt.Sprintf("dead letter from %s (%s)", cell(d.Queue), cell(d.Reason))
+		return fmt.Sprintf("dead letter from %s (%s)", cell(d.Queue), cell(string(d.Reason)))
 	}
 	return "published over " + map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}[c.Protocol]
 }
@@ -117,14 +97,14 @@ func (c *foundCopy) preview() string {
 	return cell(c.Payload)
 }
 
-// describe returns s, the state of the copy c, in words. all holds every copy that was found, and is searched for the
+// copyStateText returns s, the state of the copy c, in words. all holds every copy that was found, and is searched for the
 // dead letter of a settled copy.
-func (s *copyState) describe(c *foundCopy, all []foundCopy) string {
+func copyStateText(s *api.CopyState, c *foundCopy, all []foundCopy) string {
 	text := "waiting"
 	switch s.State {
 	case "settled":
 		if letter := deadLetterOf(c, s.Name, all); letter != nil {
-			return fmt.Sprintf("dead-lettered (%s) to %v", cell(letter.DeadLetter.Reason), letter.foundPlace)
+			return fmt.Sprintf("dead-lettered (%s) to %v", cell(string(letter.DeadLetter.Reason)), placeText(letter.Kind, letter.Name))
 		}
 		return "settled"
 	case "delayed":
@@ -139,7 +119,7 @@ func (s *copyState) describe(c *foundCopy, all []foundCopy) string {
 			relation = ", assigned to"
 		}
 		text += fmt.Sprintf("%s %s (%s)",
-			relation, cell(c.Name), cell(strings.Join(strings.Fields(c.Protocol+" "+c.User+" "+c.Host), ", ")))
+			relation, cell(c.Name), cell(strings.Join(strings.Fields(string(c.Protocol)+" "+c.User+" "+c.Host), ", ")))
 	}
 
 	if s.Offline {
@@ -161,7 +141,7 @@ func deadLetterOf(c *foundCopy, group string, all []foundCopy) *foundCopy {
 		if d := other.DeadLetter; letter == nil && d != nil && d.Queue == group && d.Fingerprint == c.Fingerprint {
 			letter = other
 		}
-		settled := slices.ContainsFunc(other.Groups, func(s copyState) bool { return s.Name == group && s.State == "settled" })
+		settled := slices.ContainsFunc(other.Groups, func(s api.CopyState) bool { return s.Name == group && s.State == "settled" })
 		if other != c && other.Fingerprint == c.Fingerprint && settled {
 			return nil
 		}

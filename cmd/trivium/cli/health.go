@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,7 +62,7 @@ func healthCommand() *cobra.Command {
 // defines only the exit codes 0 and 1 for a health check.
 func (h *healthCheck) run(ctx context.Context) error {
 	local := loadLocalNode(&h.settings)
-	base := firstOf(h.url, os.Getenv(envURL), local.url())
+	base := cmp.Or(h.url, os.Getenv(envURL), local.url())
 	if base == "" {
 		return errors.New("the health check needs http.listen or http.tls_listen, which are off")
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 
@@ -41,7 +42,7 @@ func (l *login) complete(p *profile, local localNode, host string) (err error) {
 	if !l.hasCredentials() {
 		l.token = os.Getenv(envToken)
 	}
-	l.user = firstOf(l.user, os.Getenv(envUser))
+	l.user = cmp.Or(l.user, os.Getenv(envUser))
 	if l.password == "" && l.passwordFile == "" {
 		l.password, l.passwordFile = os.Getenv(envPassword), os.Getenv(envPasswordFile)
 	}
@@ -62,11 +63,11 @@ func (l *login) hasCredentials() bool { return l.user+l.password+l.passwordFile+
 // applyProfile copies from p the values that no flag has set. The profile's password is used only for the profile's own
 // user.
 func (l *login) applyProfile(p *profile) {
-	l.tenant = firstOf(l.tenant, p.Tenant)
+	l.tenant = cmp.Or(l.tenant, p.Tenant)
 	if !l.hasCredentials() {
 		l.token = p.Token
 	}
-	l.user = firstOf(l.user, p.User)
+	l.user = cmp.Or(l.user, p.User)
 	if l.user == p.User && l.password+l.passwordFile == "" {
 		l.password, l.passwordFile = p.Password, p.PasswordFile
 	}

@@ -283,10 +283,10 @@ func shovelName(queue string) string {
 }
 
 // shovels returns the shovels of the migration. The keys hold the names of the shovels, not of their queues.
-func (m *migration) shovels() (map[queueName]shovelStatus, error) {
-	var all []shovelStatus
+func (m *migration) shovels() (map[queueName]api.Shovel, error) {
+	var all []api.Shovel
 	err := m.c.do(api.ListShovels.Call(allTenants), &all)
-	own := map[queueName]shovelStatus{}
+	own := map[queueName]api.Shovel{}
 	for _, s := range all {
 		if m.selects(s.VHost) && strings.HasPrefix(s.Name, migrationPrefix) {
 			own[queueName{s.VHost, s.Name}] = s
@@ -314,7 +314,7 @@ type survey struct {
 	pending     []string           // a line about each queue that is not done
 	starting    bool               // this check has started a shovel
 	streams     map[queueName]bool // whether each queue is a stream, by shovel name
-	orphans     []shovelStatus     // the shovels whose queues RabbitMQ no longer has
+	orphans     []api.Shovel       // the shovels whose queues RabbitMQ no longer has
 }
 
 // check starts the shovels that are due, and prints the progress.
@@ -337,10 +337,10 @@ func (m *migration) check() (now survey, err error) {
 
 		name, shovel := queueName{q.VHost, q.Name}, queueName{q.VHost, shovelName(q.Name)}
 		now.streams[shovel] = q.isStream()
-		var status *shovelStatus
+		var status *api.Shovel
 		if s, ok := shovels[shovel]; ok {
 			status = &s
-			now.moved += s.Moved
+			now.moved += int64(s.Moved)
 			// Each queue removes its shovel from the map. The shovels that remain below have lost their
 			// queues.
 			delete(shovels, shovel)
@@ -370,7 +370,7 @@ func (m *migration) check() (now survey, err error) {
 		}
 	}
 
-	now.orphans = slices.SortedFunc(maps.Values(shovels), func(a, b shovelStatus) int {
+	now.orphans = slices.SortedFunc(maps.Values(shovels), func(a, b api.Shovel) int {
 		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
 	})
 
@@ -392,7 +392,7 @@ type queueState struct {
 }
 
 // pulled returns the state of a queue whose shovel is not stopped, before the clients switch.
-func pulled(q *sourceQueue, s *shovelStatus) queueState {
+func pulled(q *sourceQueue, s *api.Shovel) queueState {
 	switch {
 	case s.State == "blocked":
 		// Only consumers can make room in a full target queue, so a shovel that is blocked by a length limit counts as
@@ -409,7 +409,7 @@ func pulled(q *sourceQueue, s *shovelStatus) queueState {
 }
 
 // decide chooses what happens to a queue before the clients switch. s is its stopped shovel, or nil.
-func (m *migration) decide(q *sourceQueue, s *shovelStatus) (queueState, error) {
+func (m *migration) decide(q *sourceQueue, s *api.Shovel) (queueState, error) {
 	left := func(risk string) (queueState, error) {
 		return queueState{text: "left for --finish" + risk, done: true}, nil
 	}
@@ -438,7 +438,7 @@ func (m *migration) decide(q *sourceQueue, s *shovelStatus) (queueState, error) 
 }
 
 // startPulling starts the stopped shovel s of a queue, or creates one if s is nil.
-func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (queueState, error) {
+func (m *migration) startPulling(q *sourceQueue, s *api.Shovel, ready int64) (queueState, error) {
 	if m.dryRun {
 		return queueState{text: fmt.Sprintf("would pull %d messages", ready)}, nil
 	}
@@ -460,7 +460,7 @@ func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (
 
 // createStoppedShovels creates a stopped shovel for each queue that has no shovel yet. This keeps the queue from
 // expiring, because Trivium does not expire the target of a shovel. Streams never expire and are skipped.
-func (m *migration) createStoppedShovels(shovels map[queueName]shovelStatus) error {
+func (m *migration) createStoppedShovels(shovels map[queueName]api.Shovel) error {
 	queues, err := m.source.queues()
 	if err != nil || m.dryRun {
 		return err

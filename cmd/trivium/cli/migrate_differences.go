@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -220,5 +221,5 @@ func (q *sourceQueue) describePolicy() string {
 		parts = append(parts, key+"="+keys[key])
 	}
 	return fmt.Sprintf("'%s' (%s)",
-		firstOf(q.PolicyName, q.OperatorPolicyName, "none"), firstOf(strings.Join(parts, ", "), "no keys"))
+		cmp.Or(q.PolicyName, q.OperatorPolicyName, "none"), cmp.Or(strings.Join(parts, ", "), "no keys"))
 }

@@ -128,7 +128,7 @@ func (m *migration) ownQueues() (queues []sourceQueue, err error) {
 // reportDeletedQueues returns a line about each queue that RabbitMQ has deleted during the migration, as it
 // does with auto-delete queues and those with x-expires. It prints the line instead if this run has seen the
 // queue empty, or if the user accepts the loss.
-func (m *migration) reportDeletedQueues(orphans []shovelStatus) (lost []string) {
+func (m *migration) reportDeletedQueues(orphans []api.Shovel) (lost []string) {
 	for _, s := range orphans {
 		backlog, seen := m.backlogs[queueName{s.VHost, s.Name}]
 		if s.Lag != nil {
@@ -184,7 +184,7 @@ func (m *migration) drain() (last survey, err error) {
 
 // compare returns the state of a queue for --finish, and starts pulling the queue if necessary. s is the queue's
 // shovel, or nil.
-func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error) {
+func (m *migration) compare(q *sourceQueue, s *api.Shovel) (queueState, error) {
 	if q.Exclusive { // only its owner may ask for its length
 		return unpulled("it is exclusive", q.Messages), nil
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -99,15 +100,7 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 // eachRetained calls fn with the retained messages of the tenant.
 func (m *mosquittoImport) eachRetained(fn func(topic string, payload payloadDigest)) error {
 	for after, more := "", true; more; {
-		var page struct {
-			More     bool
-			Messages []struct {
-				Topic, Payload string
-				Encoding       string `json:"payload_encoding"`
-				Bytes          int    `json:"payload_bytes"`
-			}
-		}
-
+		var page api.RetainedMessages
 		query := api.ListRetainedRequest{
 			TenantPath:    api.TenantPath{VHost: m.tenant},
 			MessageLimits: api.MessageLimits{Count: new(retainedPage), Truncate: new(retainedBytes)},
@@ -208,7 +201,7 @@ func dialMosquitto(ctx context.Context, uri, caFile string) (socket net.Conn, co
 	}
 
 	password, _ := u.User.Password()
-	password = firstOf(password, os.Getenv(envMosquittoPassword))
+	password = cmp.Or(password, os.Getenv(envMosquittoPassword))
 	connect = &paho.Connect{
 		CleanStart:   true,
 		KeepAlive:    60,
@@ -223,11 +216,11 @@ func dialMosquitto(ctx context.Context, uri, caFile string) (socket net.Conn, co
 	case "unix":
 		socket, err = dialer.DialContext(ctx, "unix", u.Opaque+u.Path)
 	case "mqtt":
-		socket, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), firstOf(u.Port(), "1883")))
+		socket, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "1883")))
 	default:
 		secure := &tls.Dialer{NetDialer: dialer}
 		if secure.Config, err = clientTLS(caFile); err == nil {
-			socket, err = secure.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), firstOf(u.Port(), "8883")))
+			socket, err = secure.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "8883")))
 		}
 	}
 	if err != nil {

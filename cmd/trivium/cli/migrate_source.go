@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,9 +65,9 @@ func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitM
 			"such as http://admin:password@rabbitmq:15672, with special characters percent-encoded")
 	}
 
-	user := firstOf(u.User.Username(), defaultUser)
+	user := cmp.Or(u.User.Username(), defaultUser)
 	password, _ := u.User.Password()
-	password = firstOf(password, os.Getenv(envSourcePassword), defaultUser)
+	password = cmp.Or(password, os.Getenv(envSourcePassword), defaultUser)
 	u.User = nil
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if transport.TLSClientConfig, err = clientTLS(caFile); err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ func (p *profile) address(protocol string, secure bool) string {
 		return own
 	}
 	if protocol == pubsub.HTTP {
-		return net.JoinHostPort(u.Hostname(), firstOf(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]))
+		return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]))
 	}
 	_, port, _ := net.SplitHostPort(pubsub.DefaultAddress(protocol, secure)) // the caller checks the protocol
 	return net.JoinHostPort(u.Hostname(), port)
@@ -120,16 +121,16 @@ func (f *profileFile) find(name string) (*profile, error) {
 // flag or the environment gives an address, the current profile is not used, so that its credentials are not sent to
 // another cluster.
 func chooseProfile(name string, hasAddress bool) (*profile, error) {
-	name = firstOf(name, os.Getenv(envProfile))
+	name = cmp.Or(name, os.Getenv(envProfile))
 	if name == "" && (hasAddress || os.Getenv(envURL) != "") {
 		return nil, nil
 	}
 
 	f, err := loadProfiles()
-	if err != nil || firstOf(name, f.Current) == "" {
+	if err != nil || cmp.Or(name, f.Current) == "" {
 		return nil, err
 	}
-	return f.find(firstOf(name, f.Current))
+	return f.find(cmp.Or(name, f.Current))
 }
 
 func profileCommand() *cobra.Command {

@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -116,10 +117,10 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 			usesTLS = strings.HasPrefix(p.URL, "https:")
 		}
 		s.secure = s.secure || (usesTLS && !cmd.Flags().Changed("tls"))
-		s.Address = firstOf(s.Address, p.address(s.Protocol, s.secure))
-		s.login.caFile = firstOf(s.login.caFile, p.CAFile)
+		s.Address = cmp.Or(s.Address, p.address(s.Protocol, s.secure))
+		s.login.caFile = cmp.Or(s.login.caFile, p.CAFile)
 	}
-	s.Address = firstOf(s.Address, pubsub.DefaultAddress(s.Protocol, s.secure))
+	s.Address = cmp.Or(s.Address, pubsub.DefaultAddress(s.Protocol, s.secure))
 
 	local := loadLocalNode(&config.Flags{})
 	host, _, _ := net.SplitHostPort(s.Address) // the dial reports an invalid address
@@ -159,7 +160,7 @@ func (s *serverFlags) chooseLogin(p *profile, local localNode, host string) erro
 	}
 	s.Tenant = s.login.tenant
 	if p != nil {
-		s.Tenant = firstOf(s.Tenant, p.Tenant)
+		s.Tenant = cmp.Or(s.Tenant, p.Tenant)
 	}
 	return nil
 }
@@ -170,7 +171,7 @@ func (s *serverFlags) loadCertificate() error {
 		return nil
 	}
 
-	certificate, err := tls.LoadX509KeyPair(s.certFile, firstOf(s.keyFile, s.certFile))
+	certificate, err := tls.LoadX509KeyPair(s.certFile, cmp.Or(s.keyFile, s.certFile))
 	if err != nil {
 		return UsageError{fmt.Errorf("load the client certificate: %w", err)}
 	}
@@ -185,7 +186,7 @@ func (s *serverFlags) loadCertificate() error {
 func (s *serverFlags) setCredentials() {
 	s.User, s.Password, s.Tenant = s.login.user, s.login.password, s.login.tenant
 	if s.login.token != "" {
-		s.User = firstOf(s.User, "token") // the broker ignores the name
+		s.User = cmp.Or(s.User, "token") // the broker ignores the name
 		s.Password = s.login.token
 	}
 	if s.User == "" && s.Tenant+s.Password != "" {

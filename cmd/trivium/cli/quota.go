@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strconv"
@@ -146,8 +147,8 @@ func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
 	}
 
 	row := map[string]string{
-		"vhost": firstOf(q.VHost, "(all)"),
-		"user":  firstOf(q.User, "(all)"),
+		"vhost": cmp.Or(q.VHost, "(all)"),
+		"user":  cmp.Or(q.User, "(all)"),
 		"name":  q.Name,
 		"limit": format(q.Limit),
 		"usage": "-",

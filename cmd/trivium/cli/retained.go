@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 
@@ -20,7 +21,7 @@ func (a *app) listRetained() *cobra.Command {
 		func(c *client, args []string) error {
 			var rows rawList
 			more := false
-			err := a.eachRetained(c, firstOf(append(args, "#")...), func(_ string, row json.RawMessage) (bool, error) {
+			err := a.eachRetained(c, cmp.Or(append(args, "#")...), func(_ string, row json.RawMessage) (bool, error) {
 				more = limit > 0 && len(rows) == limit
 				if !more {
 					rows = append(rows, row)

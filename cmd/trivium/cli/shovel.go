@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -16,22 +17,12 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
-// shovelStatus is the part of a shovel's description that commands wait on.
-type shovelStatus struct {
-	Name, VHost   string
-	State, Reason string
-	LastError     string `json:"last_error"`
-	Moved         int64  `json:"forwarded"`
-	Refused       int64
-	Lag           *int64
-}
-
 // findShovel replaces a 404 error with an error that names the missing shovel. It returns other errors unchanged.
 func (a *app) findShovel(name string, err error) error {
 	if isNotFound(err) {
 		return &apiError{
 			http.StatusNotFound,
-			fmt.Sprintf("shovel '%s' not found in tenant '%s'", name, firstOf(a.tenant, defaultTenant)),
+			fmt.Sprintf("shovel '%s' not found in tenant '%s'", name, cmp.Or(a.tenant, defaultTenant)),
 		}
 	}
 	return err
@@ -85,7 +76,7 @@ func (a *app) setShovel() *cobra.Command {
 				value["src-filter"] = spec
 			}
 
-			tenant := firstOf(a.tenant, defaultTenant)
+			tenant := cmp.Or(a.tenant, defaultTenant)
 			if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
 				value["dead-letter-queue"] = string(raw)
 			}
@@ -234,7 +225,7 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 		return err
 	}
 
-	var move shovelStatus
+	var move api.Shovel
 	if err := json.Unmarshal(row, &move); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
@@ -254,7 +245,7 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 		}
 
 		// Unmarshal leaves absent fields as they are, so the previous status must be cleared.
-		move = shovelStatus{}
+		move = api.Shovel{}
 		if err := json.Unmarshal(row, &move); err != nil {
 			return fmt.Errorf("unexpected response from the node: %w", err)
 		}
@@ -266,13 +257,13 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 	}
 
 	if a.format == "table" {
-		fmt.Fprintf(a.out, "moved %s\n", messageCount(move.Moved))
+		fmt.Fprintf(a.out, "moved %s\n", messageCount(int64(move.Moved)))
 	} else if err := a.printOne(row); err != nil {
 		return err
 	}
 	// The move has finished, but the exit code must show that messages were left behind.
 	if move.Refused > 0 {
-		return fmt.Errorf("left %s in the queue; the last refusal: %s", messageCount(move.Refused), cell(move.LastError))
+		return fmt.Errorf("left %s in the queue; the last refusal: %s", messageCount(int64(move.Refused)), cell(move.LastError))
 	}
 	return nil
 }

@@ -11,14 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// problem is an element of GET /api/problems.
-type problem struct {
-	Severity, VHost, Node, Title, Object string
-	ObjectType                           string `json:"object_type"`
-	Since                                int64
-	Message, Advice                      string
-}
-
 func (a *app) statusCommand() *cobra.Command {
 	cmd := a.verb("status", "List what is wrong with the cluster, and what to do about it", 0, 0,
 		func(c *client, _ []string) error {
@@ -27,7 +19,7 @@ func (a *app) statusCommand() *cobra.Command {
 				return err
 			}
 
-			problems := make([]problem, len(rows))
+			problems := make([]api.Problem, len(rows))
 			errors := 0
 			for i := range rows {
 				if err := json.Unmarshal(rows[i], &problems[i]); err != nil {
@@ -55,14 +47,14 @@ func (a *app) statusCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) printProblems(problems []problem) {
+func (a *app) printProblems(problems []api.Problem) {
 	if len(problems) == 0 {
 		fmt.Fprintln(a.out, "No problems.")
 	}
 	for _, p := range problems {
 		since := time.UnixMilli(p.Since)
-		fmt.Fprintf(a.out, "%s: %s\n", strings.ToUpper(cell(p.Severity)), cell(p.Title))
-		if where := p.where(); where != "" {
+		fmt.Fprintf(a.out, "%s: %s\n", strings.ToUpper(cell(string(p.Severity))), cell(p.Title))
+		if where := problemLocation(&p); where != "" {
 			fmt.Fprintf(a.out, "  Where:  %s\n", cell(where))
 		}
 		fmt.Fprintf(a.out, "  Since:  %s (%v)\n", since.Format(time.DateTime), max(time.Since(since), 0).Round(time.Second))
@@ -84,11 +76,11 @@ func onLines(text string, labels ...string) string {
 	return text
 }
 
-// where names the object, the tenant and the node of a problem, as far as it has them.
-func (p *problem) where() string {
+// problemLocation names the object, the tenant and the node of a problem, as far as it has them.
+func problemLocation(p *api.Problem) string {
 	var parts []string
 	if p.Object != "" {
-		parts = append(parts, strings.ReplaceAll(p.ObjectType, "_", " ")+" "+p.Object)
+		parts = append(parts, strings.ReplaceAll(string(p.ObjectType), "_", " ")+" "+p.Object)
 	}
 	if p.VHost != "" {
 		parts = append(parts, "tenant "+p.VHost)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -19,10 +18,8 @@ func (a *app) tieredStorageCommand() *cobra.Command {
 
 func (a *app) tierStatus(c *client, _ []string) error {
 	var info struct {
-		Enabled  bool
-		Outage   string
-		Replicas []json.RawMessage
-		Lost     []lostRecords
+		api.TieredStorage
+		Replicas rawList `json:"replicas"`
 	}
 
 	if err := c.do(api.GetTieredStorage.Call(none), &info); err != nil {
@@ -37,7 +34,7 @@ func (a *app) tierStatus(c *client, _ []string) error {
 		{"local", "local_bytes"}, {"local-only", "local_only_bytes"}, {"damaged", "damaged_objects"},
 	})
 	for _, l := range info.Lost {
-		fmt.Fprintln(os.Stderr, "trivium: lost:", l)
+		fmt.Fprintln(os.Stderr, "trivium: lost:", lossText(l))
 	}
 
 	switch {

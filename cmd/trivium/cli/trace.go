@@ -71,11 +71,8 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, trace api.
 	stop := interrupted.Done()
 	for cursor := ""; ; {
 		var page struct {
-			Packets rawList  `json:"packets"`
-			Cursor  string   `json:"cursor"`
-			Ended   bool     `json:"ended"`
-			Skipped uint64   `json:"skipped"`
-			Missing []string `json:"missing_nodes"`
+			api.TracedPackets
+			Packets rawList `json:"packets"`
 		}
 
 		if err := c.do(api.ReadTrace.Call(api.ReadTraceRequest{IDPath: trace, Cursor: cursor}), &page); err != nil {
@@ -94,7 +91,7 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, trace api.
 				page.Skipped-p.skipped)
 			p.skipped = page.Skipped
 		}
-		p.warnMissing(page.Missing)
+		p.warnMissing(page.MissingNodes)
 		if page.Ended {
 			return nil
 		}
@@ -130,14 +127,7 @@ func (p *tracePrinter) printPacket(raw json.RawMessage) error {
 		return err
 	}
 
-	var packet struct {
-		Time                                      time.Time
-		Node, Protocol, VHost, User, Peer, Packet string
-		Direction, Fields, Content                string
-		ClientID                                  string `json:"client_id"`
-		Hidden                                    bool   `json:"content_hidden"`
-	}
-
+	var packet api.TracedPacket
 	if err := json.Unmarshal(raw, &packet); err != nil {
 		return err
 	}
@@ -153,7 +143,7 @@ func (p *tracePrinter) printPacket(raw json.RawMessage) error {
 	}
 
 	arrow := map[string]string{"in": "->", "out": "<-", "event": "--"}[packet.Direction]
-	line := slices.DeleteFunc([]string{prefix, arrow, packet.Packet, packet.Fields, packet.Content}, func(s string) bool {
+	line := slices.DeleteFunc([]string{prefix, arrow, packet.Name, packet.Fields, packet.Content}, func(s string) bool {
 		return s == ""
 	})
 	_, err := fmt.Fprintln(p.out, strings.Join(line, " "))

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -196,7 +197,7 @@ func (a *app) topicPermissionCommand() *cobra.Command {
 		})
 	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2,
 		func(c *client, args []string) error {
-			which := api.TopicPermissionPath{TenantUserPath: a.userInTenant(args[0]), Exchange: firstOf(args[1:]...)}
+			which := api.TopicPermissionPath{TenantUserPath: a.userInTenant(args[0]), Exchange: cmp.Or(args[1:]...)}
 			return c.change(api.DeleteTopicPermissions.Call(which))
 		})
 	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule",
