@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -38,26 +39,26 @@ func TestCloseWhileBlocked(t *testing.T) {
 				defer serving.Wait()
 				defer client.Close()
 				r := newRaw(t, client)
-				r.open(0)
+				r.Open(0)
 				if tc.confirms {
-					r.send(1, &wire.ConfirmSelect{})
-					want[wire.ConfirmSelectOk](r)
+					r.Send(1, &wire.ConfirmSelect{})
+					amqptest.Want[wire.ConfirmSelectOk](r)
 				}
 
 				n.alarm(true)
 				for range 3 {
-					r.bytes(wire.AppendMethod(nil, 1, &wire.BasicPublish{RoutingKey: "q"}))
-					r.bytes(headerFrame(60, 1, 0))
-					r.bytes(frame(3, 1, []byte("m")))
+					r.Write(wire.AppendMethod(nil, 1, &wire.BasicPublish{RoutingKey: "q"}))
+					r.Write(headerFrame(60, 1, 0))
+					r.Write(frame(3, 1, []byte("m")))
 				}
 
 				begin := time.Now()
 				over := time.AfterFunc(tc.alarm, func() { n.alarm(false) })
 				defer over.Stop()
-				r.send(0, &wire.ConnectionClose{ReplyCode: 200})
+				r.Send(0, &wire.ConnectionClose{ReplyCode: 200})
 				told := 0
 				for {
-					m, _, err := r.next()
+					m, _, err := r.Next()
 					if err != nil {
 						t.Fatal(err)
 					}

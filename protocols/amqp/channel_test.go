@@ -7,6 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -27,25 +28,25 @@ func TestNoWait(t *testing.T) {
 		&wire.ExchangeDelete{Exchange: "x", NoWait: true},
 		&wire.BasicRecoverAsync{Requeue: true},
 	} {
-		r.send(1, m)
+		r.Send(1, m)
 	}
 
-	r.send(1, &wire.ChannelFlow{Active: true})
-	want[wire.ChannelFlowOk](r)
-	r.send(1, &wire.AccessRequest{Realm: "/data"})
-	if m := want[wire.AccessRequestOk](r); m.Ticket != 1 {
+	r.Send(1, &wire.ChannelFlow{Active: true})
+	amqptest.Want[wire.ChannelFlowOk](r)
+	r.Send(1, &wire.AccessRequest{Realm: "/data"})
+	if m := amqptest.Want[wire.AccessRequestOk](r); m.Ticket != 1 {
 		t.Errorf("ticket %d", m.Ticket)
 	}
 
-	r.send(1, &wire.BasicRecover{Requeue: true})
-	want[wire.BasicRecoverOk](r)
-	r.send(1, &wire.ChannelClose{})
-	want[wire.ChannelCloseOk](r)
-	r.send(1, &wire.ChannelOpen{}) // the number is free at once
-	want[wire.ChannelOpenOk](r)
-	r.send(0, &wire.ConnectionClose{ReplyCode: 200})
-	want[wire.ConnectionCloseOk](r)
-	r.gone()
+	r.Send(1, &wire.BasicRecover{Requeue: true})
+	amqptest.Want[wire.BasicRecoverOk](r)
+	r.Send(1, &wire.ChannelClose{})
+	amqptest.Want[wire.ChannelCloseOk](r)
+	r.Send(1, &wire.ChannelOpen{}) // the number is free at once
+	amqptest.Want[wire.ChannelOpenOk](r)
+	r.Send(0, &wire.ConnectionClose{ReplyCode: 200})
+	amqptest.Want[wire.ConnectionCloseOk](r)
+	r.WantClosed()
 }
 
 // A burst of publishes is confirmed by one frame, and basic.return precedes the
@@ -53,10 +54,10 @@ func TestNoWait(t *testing.T) {
 func TestConfirmsCoalesce(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(1, &wire.QueueDeclare{Queue: "q"})
-	want[wire.QueueDeclareOk](r)
-	r.send(1, &wire.ConfirmSelect{})
-	want[wire.ConfirmSelectOk](r)
+	r.Send(1, &wire.QueueDeclare{Queue: "q"})
+	amqptest.Want[wire.QueueDeclareOk](r)
+	r.Send(1, &wire.ConfirmSelect{})
+	amqptest.Want[wire.ConfirmSelectOk](r)
 	n.mu.Lock()
 	n.hold = true
 	n.mu.Unlock()
@@ -64,20 +65,20 @@ func TestConfirmsCoalesce(t *testing.T) {
 	for range 50 {
 		burst = wire.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("x"), 4096)
 	}
-	r.bytes(burst)
+	r.Write(burst)
 
 	awaitNode(t, n, func() bool { return len(n.held) == 50 })
 	for _, done := range n.held {
 		done(nil)
 	}
-	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true},
+	r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true},
 		&wire.Properties{}, []byte("back"), 4096))
-	m, body, err := r.next()
+	m, body, err := r.Next()
 
 	if ret, ok := m.(*wire.BasicReturn); err != nil || !ok || ret.ReplyCode != 312 || string(body) != "back" {
 		t.Fatalf("got %+v with body %q, error %v; want basic.return 312", m, body, err)
 	}
-	if ack := want[wire.BasicAck](r); ack.DeliveryTag != 51 || !ack.Multiple {
+	if ack := amqptest.Want[wire.BasicAck](r); ack.DeliveryTag != 51 || !ack.Multiple {
 		t.Errorf("confirm = %+v, want tag 51 with multiple", ack)
 	}
 }
@@ -86,20 +87,20 @@ func TestConfirmsCoalesce(t *testing.T) {
 func TestDiscardAfterChannelClose(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(1, &wire.QueueDeclare{Queue: "q"})
-	want[wire.QueueDeclareOk](r)
+	r.Send(1, &wire.QueueDeclare{Queue: "q"})
+	amqptest.Want[wire.QueueDeclareOk](r)
 	late := wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("late"), 4096)
-	r.bytes(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), late, late, methodFrame(&wire.QueueDelete{Queue: "q"})))
+	r.Write(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), late, late, methodFrame(&wire.QueueDelete{Queue: "q"})))
 
-	if m := want[wire.ChannelClose](r); m.ReplyCode != 406 || m.ClassID != 60 || m.MethodID != 80 {
+	if m := amqptest.Want[wire.ChannelClose](r); m.ReplyCode != 406 || m.ClassID != 60 || m.MethodID != 80 {
 		t.Errorf("channel.close = %+v, want 406 for basic.ack", m)
 	}
 
-	r.send(1, &wire.ChannelCloseOk{})
-	r.send(1, &wire.ChannelOpen{})
-	want[wire.ChannelOpenOk](r)
-	r.send(1, &wire.QueueDeclare{Queue: "q", Passive: true})
-	if m := want[wire.QueueDeclareOk](r); m.MessageCount != 0 {
+	r.Send(1, &wire.ChannelCloseOk{})
+	r.Send(1, &wire.ChannelOpen{})
+	amqptest.Want[wire.ChannelOpenOk](r)
+	r.Send(1, &wire.QueueDeclare{Queue: "q", Passive: true})
+	if m := amqptest.Want[wire.QueueDeclareOk](r); m.MessageCount != 0 {
 		t.Errorf("%d messages were published on a closed channel", m.MessageCount)
 	}
 
@@ -114,22 +115,22 @@ func TestDiscardAfterChannelClose(t *testing.T) {
 func TestCloseCrossing(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.bytes(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), methodFrame(&wire.ChannelClose{ReplyCode: 200})))
-	want[wire.ChannelClose](r)
-	want[wire.ChannelCloseOk](r)
-	r.send(1, &wire.ChannelCloseOk{})
-	r.send(1, &wire.ChannelOpen{})
-	want[wire.ChannelOpenOk](r)
+	r.Write(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), methodFrame(&wire.ChannelClose{ReplyCode: 200})))
+	amqptest.Want[wire.ChannelClose](r)
+	amqptest.Want[wire.ChannelCloseOk](r)
+	r.Send(1, &wire.ChannelCloseOk{})
+	r.Send(1, &wire.ChannelOpen{})
+	amqptest.Want[wire.ChannelOpenOk](r)
 }
 
 // Content frames may arrive in pieces, interleaved between two channels.
 func TestContentInPieces(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(2, &wire.ChannelOpen{})
-	want[wire.ChannelOpenOk](r)
-	r.send(1, &wire.QueueDeclare{Queue: "q"})
-	want[wire.QueueDeclareOk](r)
+	r.Send(2, &wire.ChannelOpen{})
+	amqptest.Want[wire.ChannelOpenOk](r)
+	r.Send(1, &wire.QueueDeclare{Queue: "q"})
+	amqptest.Want[wire.QueueDeclareOk](r)
 	props := &wire.Properties{Flags: wire.HasMessageID, MessageID: []byte("id")}
 	bodies := [2][]byte{bytes.Repeat([]byte("a"), 10_000), bytes.Repeat([]byte("b"), 10_000)}
 	var streams [2][]byte
@@ -146,25 +147,25 @@ func TestContentInPieces(t *testing.T) {
 			fr, err := f.Next()
 			must(t, err)
 			b := frame(fr.Type, uint16(i+1), fr.Payload)
-			r.bytes(b[:len(b)/2])
+			r.Write(b[:len(b)/2])
 			awaitNode(t, n, func() bool { return true })
-			r.bytes(b[len(b)/2:])
+			r.Write(b[len(b)/2:])
 		}
 	}
 
-	r.send(1, &wire.QueueDeclare{Queue: "q", Passive: true})
-	if m := want[wire.QueueDeclareOk](r); m.MessageCount < 1 {
+	r.Send(1, &wire.QueueDeclare{Queue: "q", Passive: true})
+	if m := amqptest.Want[wire.QueueDeclareOk](r); m.MessageCount < 1 {
 		t.Errorf("%d messages", m.MessageCount)
 	}
 
-	r.send(2, &wire.QueueDeclare{Queue: "q", Passive: true})
-	if m := want[wire.QueueDeclareOk](r); m.MessageCount != 2 {
+	r.Send(2, &wire.QueueDeclare{Queue: "q", Passive: true})
+	if m := amqptest.Want[wire.QueueDeclareOk](r); m.MessageCount != 2 {
 		t.Errorf("%d messages", m.MessageCount)
 	}
 
 	for i := range bodies {
-		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
-		if _, body, err := r.next(); err != nil || !bytes.Equal(body, bodies[i]) {
+		r.Send(1, &wire.BasicGet{Queue: "q", NoAck: true})
+		if _, body, err := r.Next(); err != nil || !bytes.Equal(body, bodies[i]) {
 			t.Errorf("body %d: %d bytes, %v", i, len(body), err)
 		}
 	}
@@ -199,8 +200,8 @@ func TestPublishNotStored(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	n.refuse = kernel.NewError(kernel.CodeUnavailable, "no leader")
 	r := rawOpen(t, addr, 0)
-	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
-	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
+	r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
+	if m := amqptest.Want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
 		m.ReplyText != "RESOURCE_ERROR - the message was not stored: no leader" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
@@ -214,13 +215,13 @@ func TestLowDisk(t *testing.T) {
 
 	r := rawOpen(t, addr, 0)
 	publish := func() {
-		r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
+		r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
 	}
-	r.send(1, &wire.ConfirmSelect{})
-	want[wire.ConfirmSelectOk](r)
+	r.Send(1, &wire.ConfirmSelect{})
+	amqptest.Want[wire.ConfirmSelectOk](r)
 	for seq := uint64(1); seq <= 2; seq++ {
 		publish()
-		if m := want[wire.BasicNack](r); m.DeliveryTag != seq {
+		if m := amqptest.Want[wire.BasicNack](r); m.DeliveryTag != seq {
 			t.Errorf("nack = %+v, want the tag of the last publish", m)
 		}
 	}
@@ -229,7 +230,7 @@ func TestLowDisk(t *testing.T) {
 	n.refuse = nil
 	n.mu.Unlock()
 	publish()
-	if m := want[wire.BasicAck](r); m.DeliveryTag != 3 {
+	if m := amqptest.Want[wire.BasicAck](r); m.DeliveryTag != 3 {
 		t.Errorf("confirm = %+v, want tag 3", m)
 	}
 
@@ -238,7 +239,7 @@ func TestLowDisk(t *testing.T) {
 	n.mu.Unlock()
 	r = rawOpen(t, addr, 0)
 	publish()
-	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
+	if m := amqptest.Want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
 		m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
@@ -248,12 +249,12 @@ func TestLowDisk(t *testing.T) {
 func TestAcksCoalesce(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(1, &wire.QueueDeclare{Queue: "q"})
-	want[wire.QueueDeclareOk](r)
-	r.send(1, &wire.BasicQos{PrefetchCount: 100})
-	want[wire.BasicQosOk](r)
-	r.send(1, &wire.BasicConsume{Queue: "q"})
-	want[wire.BasicConsumeOk](r)
+	r.Send(1, &wire.QueueDeclare{Queue: "q"})
+	amqptest.Want[wire.QueueDeclareOk](r)
+	r.Send(1, &wire.BasicQos{PrefetchCount: 100})
+	amqptest.Want[wire.BasicQosOk](r)
+	r.Send(1, &wire.BasicConsume{Queue: "q"})
+	amqptest.Want[wire.BasicConsumeOk](r)
 	var burst, acks []byte
 	for i := range 200 {
 		burst = wire.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096)
@@ -262,13 +263,13 @@ func TestAcksCoalesce(t *testing.T) {
 		}
 	}
 
-	r.bytes(burst)
+	r.Write(burst)
 	for range 100 {
-		want[wire.BasicDeliver](r)
+		amqptest.Want[wire.BasicDeliver](r)
 	}
-	r.bytes(acks)
+	r.Write(acks)
 	for range 100 {
-		want[wire.BasicDeliver](r)
+		amqptest.Want[wire.BasicDeliver](r)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

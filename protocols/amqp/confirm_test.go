@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
@@ -16,12 +17,12 @@ import (
 func TestNoNackBeforeClose(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(1, &wire.ConfirmSelect{})
-	want[wire.ConfirmSelectOk](r)
-	r.bytes(wire.AppendContent(wire.AppendMethod(nil, 1, &wire.BasicPublish{Exchange: "missing", RoutingKey: "k"}),
+	r.Send(1, &wire.ConfirmSelect{})
+	amqptest.Want[wire.ConfirmSelectOk](r)
+	r.Write(wire.AppendContent(wire.AppendMethod(nil, 1, &wire.BasicPublish{Exchange: "missing", RoutingKey: "k"}),
 		1, &wire.Properties{}, []byte("x"), 4096))
 
-	if m := want[wire.ChannelClose](r); m.ReplyCode != 404 {
+	if m := amqptest.Want[wire.ChannelClose](r); m.ReplyCode != 404 {
 		t.Errorf("closed with %d", m.ReplyCode)
 	}
 }
@@ -77,8 +78,8 @@ func TestConfirmsDoNotSpan(t *testing.T) {
 	}
 }
 
-func publishRaw(r *raw, exchange, key string) {
-	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &wire.Properties{}, nil, 4096))
+func publishRaw(r *amqptest.Client, exchange, key string) {
+	r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &wire.Properties{}, nil, 4096))
 }
 
 // A publish to a missing exchange closes the channel, with and without confirms, whether or
@@ -95,30 +96,30 @@ func TestPublishError(t *testing.T) {
 	for _, confirms := range []bool{false, true} {
 		r := rawOpen(t, addr, 0)
 		if confirms {
-			r.send(1, &wire.ConfirmSelect{})
-			want[wire.ConfirmSelectOk](r)
+			r.Send(1, &wire.ConfirmSelect{})
+			amqptest.Want[wire.ConfirmSelectOk](r)
 		}
 		publishRaw(r, "none", "k")
-		missing(want[wire.ChannelClose](r))
-		r.send(1, &wire.ChannelCloseOk{})
+		missing(amqptest.Want[wire.ChannelClose](r))
+		r.Send(1, &wire.ChannelCloseOk{})
 
-		r.send(1, &wire.ChannelOpen{})
-		want[wire.ChannelOpenOk](r)
+		r.Send(1, &wire.ChannelOpen{})
+		amqptest.Want[wire.ChannelOpenOk](r)
 		publishRaw(r, "none", "k")
-		r.send(1, &wire.QueueDeclare{Queue: "not"})
-		missing(want[wire.ChannelClose](r))
-		r.send(1, &wire.ChannelCloseOk{})
+		r.Send(1, &wire.QueueDeclare{Queue: "not"})
+		missing(amqptest.Want[wire.ChannelClose](r))
+		r.Send(1, &wire.ChannelCloseOk{})
 
 		if n.queues["not"] != nil {
 			t.Error("what came after the mistake was done")
 		}
 
-		r.send(1, &wire.ChannelOpen{})
-		want[wire.ChannelOpenOk](r)
+		r.Send(1, &wire.ChannelOpen{})
+		amqptest.Want[wire.ChannelOpenOk](r)
 		publishRaw(r, "none", "k")
-		r.send(1, &wire.ChannelClose{})
-		missing(want[wire.ChannelClose](r))
-		want[wire.ChannelCloseOk](r)
+		r.Send(1, &wire.ChannelClose{})
+		missing(amqptest.Want[wire.ChannelClose](r))
+		amqptest.Want[wire.ChannelCloseOk](r)
 	}
 }
 
@@ -129,17 +130,17 @@ func TestAsyncTransientPublishError(t *testing.T) {
 	n.later = true
 	n.refuse = kernel.NewError(kernel.CodeLimit, "the disk is low")
 	r := rawOpen(t, addr, 0)
-	r.send(1, &wire.ConfirmSelect{})
-	want[wire.ConfirmSelectOk](r)
+	r.Send(1, &wire.ConfirmSelect{})
+	amqptest.Want[wire.ConfirmSelectOk](r)
 	publishRaw(r, "", "q")
 
-	if m := want[wire.BasicNack](r); m.DeliveryTag != 1 {
+	if m := amqptest.Want[wire.BasicNack](r); m.DeliveryTag != 1 {
 		t.Errorf("nack = %+v, want tag 1", m)
 	}
 
 	r = rawOpen(t, addr, 0)
 	publishRaw(r, "", "q")
-	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
+	if m := amqptest.Want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
 		m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
@@ -393,19 +394,19 @@ func testShutdownWithIdleClients(t *testing.T) {
 	l := pipes{accept: make(chan net.Conn), closed: make(chan struct{})}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
-	client := func() *raw {
+	client := func() *amqptest.Client {
 		near, far := net.Pipe()
 		l.accept <- far
 		return newRaw(t, near)
 	}
 
-	all := []*raw{client(), client(), client(), client()}
-	all[0].open(60) // and idle
-	all[1].bytes([]byte(wire.ProtocolHeader))
-	want[wire.ConnectionStart](all[1])
-	all[2].bytes([]byte("AMQP")) // half a header; nothing at all of the fourth
+	all := []*amqptest.Client{client(), client(), client(), client()}
+	all[0].Open(60) // and idle
+	all[1].Write([]byte(wire.ProtocolHeader))
+	amqptest.Want[wire.ConnectionStart](all[1])
+	all[2].Write([]byte("AMQP")) // half a header; nothing at all of the fourth
 	for _, r := range all {
-		go r.gone()
+		go r.WantClosed()
 	}
 	synctest.Wait()
 	begin := time.Now()

@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
@@ -60,10 +61,10 @@ func TestUnreadRepliesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNode()
 		r := piped(t, newServer(Config{}, n))
-		defer r.nc.Close()
-		r.open(0)
-		r.send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
-		want[wire.BasicConsumeOk](r)
+		defer r.Conn.Close()
+		r.Open(0)
+		r.Send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
+		amqptest.Want[wire.BasicConsumeOk](r)
 		reply, taken := &kernel.Record{Value: make([]byte, 1<<20)}, 0
 		for taken < 100 && n.reply(n.replyName(), reply) {
 			taken++
@@ -84,10 +85,10 @@ func TestUnreadRepliesDoNotAffectOtherRequesters(t *testing.T) {
 		listen := func() string {
 			n.replies.Clear() // replyName needs a single address
 			r := piped(t, s)
-			t.Cleanup(func() { _ = r.nc.Close() })
-			r.open(0)
-			r.send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
-			want[wire.BasicConsumeOk](r)
+			t.Cleanup(func() { _ = r.Conn.Close() })
+			r.Open(0)
+			r.Send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
+			amqptest.Want[wire.BasicConsumeOk](r)
 			return n.replyName()
 		}
 
@@ -126,16 +127,16 @@ func TestReplyNameOfHeldPublish(t *testing.T) {
 		q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}
 		n.queues["q"] = q
 		r := piped(t, newServer(Config{}, n))
-		defer r.nc.Close()
-		r.open(0)
-		r.send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
-		want[wire.BasicConsumeOk](r)
+		defer r.Conn.Close()
+		r.Open(0)
+		r.Send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
+		amqptest.Want[wire.BasicConsumeOk](r)
 		name := n.replyName()
 		n.alarm(true)
 		p := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue)}
-		r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &p, []byte("m"), DefaultFrameMax))
-		r.send(1, &wire.BasicCancel{ConsumerTag: "tag"})
-		want[wire.BasicCancelOk](r)
+		r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &p, []byte("m"), DefaultFrameMax))
+		r.Send(1, &wire.BasicCancel{ConsumerTag: "tag"})
+		amqptest.Want[wire.BasicCancelOk](r)
 		n.alarm(false)
 		synctest.Wait()
 		n.mu.Lock()

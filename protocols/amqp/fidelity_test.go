@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -62,15 +63,15 @@ func TestPropertiesArriveByteForByte(t *testing.T) {
 func TestUpdateSecret(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(0, &wire.ConnectionUpdateSecret{NewSecret: "guest", Reason: "renewal"})
-	want[wire.ConnectionUpdateSecretOk](r)
+	r.Send(0, &wire.ConnectionUpdateSecret{NewSecret: "guest", Reason: "renewal"})
+	amqptest.Want[wire.ConnectionUpdateSecretOk](r)
 }
 
 func TestServerProperties(t *testing.T) {
 	_, addr := startServer(t, Config{Product: "RabbitMQ", Version: "v0.1.0-3-gabcdef"})
 	r := rawDial(t, addr)
-	r.bytes([]byte(wire.ProtocolHeader))
-	props := want[wire.ConnectionStart](r).ServerProperties
+	r.Write([]byte(wire.ProtocolHeader))
+	props := amqptest.Want[wire.ConnectionStart](r).ServerProperties
 	product, _ := props.Get("product")
 	version, _ := props.Get("version")
 
@@ -83,11 +84,11 @@ func TestServerProperties(t *testing.T) {
 // socket at once, they would reset the connection before the client reads close-ok.
 func TestInputIsDrainedAfterCloseOk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := piped(t, newServer(Config{}, newFakeNode())).open(0)
-		r.send(0, &wire.ConnectionClose{ReplyCode: 200})
-		want[wire.ConnectionCloseOk](r)
+		r := piped(t, newServer(Config{}, newFakeNode())).Open(0)
+		r.Send(0, &wire.ConnectionClose{ReplyCode: 200})
+		amqptest.Want[wire.ConnectionCloseOk](r)
 		synctest.Wait()
-		r.send(1, &wire.BasicAck{Multiple: true})
-		r.gone()
+		r.Send(1, &wire.BasicAck{Multiple: true})
+		r.WantClosed()
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -22,10 +23,10 @@ func testGetWaitsForMemory(t *testing.T) {
 	n.queues["q"] = q
 	s := newServer(Config{OutTotal: limit}, n)
 	var serving sync.WaitGroup
-	var all []*raw
+	var all []*amqptest.Client
 	end := func() {
 		for _, r := range all {
-			r.nc.Close()
+			r.Conn.Close()
 		}
 		serving.Wait()
 	}
@@ -40,8 +41,8 @@ func testGetWaitsForMemory(t *testing.T) {
 		serving.Go(func() { s.handle(server) })
 		r := newRaw(t, client)
 		all = append(all, r)
-		r.open(0)
-		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
+		r.Open(0)
+		r.Send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 	}
 
 	synctest.Wait()
@@ -54,11 +55,11 @@ func testGetWaitsForMemory(t *testing.T) {
 
 	var read sync.WaitGroup
 	for _, r := range all {
-		read.Go(func() { want[wire.BasicGetOk](r) })
+		read.Go(func() { amqptest.Want[wire.BasicGetOk](r) })
 	}
 	read.Wait()
-	all[0].send(1, &wire.BasicGet{Queue: "q", NoAck: true})
-	want[wire.BasicGetEmpty](all[0])
+	all[0].Send(1, &wire.BasicGet{Queue: "q", NoAck: true})
+	amqptest.Want[wire.BasicGetEmpty](all[0])
 	end()
 
 	if used := s.out.Of(nil).Used(); used != 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -198,8 +199,8 @@ func TestHostile(t *testing.T) {
 	for _, tc := range hostile {
 		t.Run(tc.name, func(t *testing.T) {
 			r := rawOpen(t, addr, 60)
-			r.bytes(tc.send)
-			m, _, err := r.next()
+			r.Write(tc.send)
+			m, _, err := r.Next()
 			must(t, err)
 			var code uint16
 			var text string
@@ -209,16 +210,16 @@ func TestHostile(t *testing.T) {
 				if tc.soft {
 					t.Error("the connection was closed")
 				}
-				r.send(0, &wire.ConnectionCloseOk{})
-				r.gone()
+				r.Send(0, &wire.ConnectionCloseOk{})
+				r.WantClosed()
 			case *wire.ChannelClose:
 				code, text = m.ReplyCode, m.ReplyText
 				if !tc.soft {
 					t.Error("only the channel was closed")
 				}
-				r.send(1, &wire.ChannelCloseOk{})
-				r.send(1, &wire.ChannelOpen{})
-				want[wire.ChannelOpenOk](r)
+				r.Send(1, &wire.ChannelCloseOk{})
+				r.Send(1, &wire.ChannelOpen{})
+				amqptest.Want[wire.ChannelOpenOk](r)
 			default:
 				t.Fatalf("got %v, want a close method", m.ID())
 			}
@@ -258,14 +259,14 @@ func TestIncompleteBodies(t *testing.T) {
 			for range 160 {
 				b = append(b, frame(3, id+1, piece)...)
 			}
-			if _, err := r.nc.Write(b); err != nil {
+			if _, err := r.Conn.Write(b); err != nil {
 				return
 			}
 		}
 	}()
 
 	for {
-		m, _, err := r.next()
+		m, _, err := r.Next()
 		must(t, err)
 		if m, ok := m.(*wire.ConnectionClose); ok {
 			if m.ReplyCode != 506 {
@@ -287,8 +288,8 @@ func TestOtherProtocols(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := rawDial(t, addr)
-			r.bytes([]byte(hello))
-			got, err := io.ReadAll(r.nc)
+			r.Write([]byte(hello))
+			got, err := io.ReadAll(r.Conn)
 			if string(got) != wire.ProtocolHeader {
 				t.Errorf("reply = %q, error %v; want the protocol header", got, err)
 			}
@@ -296,7 +297,7 @@ func TestOtherProtocols(t *testing.T) {
 	}
 
 	r := rawDial(t, addr)
-	r.nc.Close() // a health check
+	r.Conn.Close() // a health check
 }
 
 // TestHandshakeTimeLimit: a client has HandshakeTimeout in all to open a connection.
@@ -306,19 +307,19 @@ func TestHandshakeTimeLimit(t *testing.T) {
 			began := time.Now()
 			r := piped(t, newServer(Config{}, newFakeNode()))
 			if said > 0 {
-				r.bytes([]byte(wire.ProtocolHeader))
-				want[wire.ConnectionStart](r)
+				r.Write([]byte(wire.ProtocolHeader))
+				amqptest.Want[wire.ConnectionStart](r)
 			}
 
 			if said > 1 {
-				r.send(0, rawStartOk("guest"))
-				want[wire.ConnectionTune](r)
+				r.Send(0, rawStartOk("guest"))
+				amqptest.Want[wire.ConnectionTune](r)
 			}
 
 			if said > 2 {
-				r.send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: 4096, Heartbeat: 60})
+				r.Send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: 4096, Heartbeat: 60})
 			}
-			r.gone()
+			r.WantClosed()
 			if took := time.Since(began); took != DefaultHandshakeTimeout {
 				t.Errorf("after %d steps closed after %v", said, took)
 			}
@@ -327,20 +328,20 @@ func TestHandshakeTimeLimit(t *testing.T) {
 }
 
 func TestRefusedConnectionIsLogged(t *testing.T) {
-	for reason, refuse := range map[string]func(r *raw){
-		"unsupported protocol header": func(r *raw) { r.bytes([]byte("GET / HT")) },
-		"unknown authentication mechanism": func(r *raw) {
-			r.bytes([]byte(wire.ProtocolHeader))
-			want[wire.ConnectionStart](r)
-			r.send(0, &wire.ConnectionStartOk{Mechanism: "OTHER"})
+	for reason, refuse := range map[string]func(r *amqptest.Client){
+		"unsupported protocol header": func(r *amqptest.Client) { r.Write([]byte("GET / HT")) },
+		"unknown authentication mechanism": func(r *amqptest.Client) {
+			r.Write([]byte(wire.ProtocolHeader))
+			amqptest.Want[wire.ConnectionStart](r)
+			r.Send(0, &wire.ConnectionStartOk{Mechanism: "OTHER"})
 		},
-		"handshake timed out": func(r *raw) { r.bytes([]byte(wire.ProtocolHeader)) },
+		"handshake timed out": func(r *amqptest.Client) { r.Write([]byte(wire.ProtocolHeader)) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
 			r := piped(t, newServer(Config{Logger: zerolog.New(&log).Level(zerolog.InfoLevel)}, newFakeNode()))
 			refuse(r)
-			r.gone()
+			r.WantClosed()
 			if got := log.String(); !strings.Contains(got, "AMQP connection refused") || !strings.Contains(got, reason) {
 				t.Errorf("log = %q, want a refusal with reason %q", got, reason)
 			}
@@ -351,37 +352,37 @@ func TestRefusedConnectionIsLogged(t *testing.T) {
 // Invalid input during the handshake closes the connection.
 func TestHandshakeRefusals(t *testing.T) {
 	n, addr := startServer(t, Config{FailureDelay: 50 * time.Millisecond})
-	start := func(t *testing.T) *raw {
+	start := func(t *testing.T) *amqptest.Client {
 		r := rawDial(t, addr)
-		r.bytes([]byte(wire.ProtocolHeader))
-		want[wire.ConnectionStart](r)
+		r.Write([]byte(wire.ProtocolHeader))
+		amqptest.Want[wire.ConnectionStart](r)
 		return r
 	}
 
-	closed := func(t *testing.T, r *raw, code uint16, text string) {
+	closed := func(t *testing.T, r *amqptest.Client, code uint16, text string) {
 		t.Helper()
-		if m := want[wire.ConnectionClose](r); m.ReplyCode != code || !strings.Contains(m.ReplyText, text) {
+		if m := amqptest.Want[wire.ConnectionClose](r); m.ReplyCode != code || !strings.Contains(m.ReplyText, text) {
 			t.Errorf("closed with %d %q, want the given code and text", m.ReplyCode, m.ReplyText)
 		}
 	}
 
-	tuned := func(t *testing.T) *raw {
+	tuned := func(t *testing.T) *amqptest.Client {
 		r := start(t)
-		r.send(0, rawStartOk("guest"))
-		want[wire.ConnectionTune](r)
+		r.Send(0, rawStartOk("guest"))
+		amqptest.Want[wire.ConnectionTune](r)
 		return r
 	}
 
 	t.Run("large frame", func(t *testing.T) {
 		r := start(t)
-		r.bytes([]byte{1, 0, 0, 0, 1, 0, 0})
+		r.Write([]byte{1, 0, 0, 0, 1, 0, 0})
 		closed(t, r, 501, "{frame_too_large,65536,32760}")
 	})
 
 	t.Run("wrong password", func(t *testing.T) {
 		before := n.counters.Refused.Load()
 		r := start(t)
-		r.send(0, rawStartOk("wrong"))
+		r.Send(0, rawStartOk("wrong"))
 		closed(t, r, 403, "ACCESS_REFUSED - Login was refused using authentication mechanism PLAIN. For details see the broker logfile.")
 		if got := n.counters.Refused.Load() - before; got != 1 {
 			t.Errorf("refused logins: got %d, want 1", got)
@@ -390,34 +391,34 @@ func TestHandshakeRefusals(t *testing.T) {
 
 	t.Run("wrong password, old client", func(t *testing.T) {
 		r := start(t)
-		r.send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
-		if m, _, err := r.next(); m != nil {
+		r.Send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
+		if m, _, err := r.Next(); m != nil {
 			t.Errorf("got %v, error %v; want a close without a reply", m.ID(), err)
 		}
 	})
 
 	t.Run("mechanism", func(t *testing.T) {
 		r := start(t)
-		r.send(0, &wire.ConnectionStartOk{Mechanism: "EXTERNAL"})
+		r.Send(0, &wire.ConnectionStartOk{Mechanism: "EXTERNAL"})
 		closed(t, r, 503, "unknown authentication mechanism 'EXTERNAL'")
 	})
 
 	t.Run("response", func(t *testing.T) {
 		r := start(t)
-		r.send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "guest"})
+		r.Send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "guest"})
 		closed(t, r, 502, "malformed")
 	})
 
 	t.Run("AMQPLAIN", func(t *testing.T) {
 		r := start(t)
 		login := fieldtable.Append(nil, wire.Table{{Name: "LOGIN", Value: "guest"}, {Name: "PASSWORD", Value: "guest"}})
-		r.send(0, &wire.ConnectionStartOk{Mechanism: "AMQPLAIN", Response: string(login[4:])})
-		want[wire.ConnectionTune](r)
+		r.Send(0, &wire.ConnectionStartOk{Mechanism: "AMQPLAIN", Response: string(login[4:])})
+		amqptest.Want[wire.ConnectionTune](r)
 	})
 
 	t.Run("out of order", func(t *testing.T) {
 		r := start(t)
-		r.send(0, &wire.ConnectionOpen{VirtualHost: "/"})
+		r.Send(0, &wire.ConnectionOpen{VirtualHost: "/"})
 		closed(t, r, 504, "expected 'connection.start-ok'")
 	})
 
@@ -429,24 +430,24 @@ func TestHandshakeRefusals(t *testing.T) {
 	} {
 		t.Run(text, func(t *testing.T) {
 			r := tuned(t)
-			r.send(0, m)
+			r.Send(0, m)
 			closed(t, r, 530, "NOT_ALLOWED - "+text)
 		})
 	}
 
 	t.Run("virtual host", func(t *testing.T) {
 		r := tuned(t)
-		r.send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: 4096})
-		r.send(0, &wire.ConnectionOpen{VirtualHost: "nope"})
+		r.Send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: 4096})
+		r.Send(0, &wire.ConnectionOpen{VirtualHost: "nope"})
 		closed(t, r, 530, "NOT_ALLOWED - vhost nope not found")
 	})
 }
 
 func TestHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := piped(t, newServer(Config{}, newFakeNode())).open(1)
+		r := piped(t, newServer(Config{}, newFakeNode())).Open(1)
 		began := time.Now()
-		fr, err := r.frames.Next()
+		fr, err := r.Frames.Next()
 		if err != nil || fr.Type != wire.FrameHeartbeat {
 			t.Fatalf("frame = %+v, error %v; want a heartbeat", fr, err)
 		}
@@ -454,7 +455,7 @@ func TestHeartbeats(t *testing.T) {
 			t.Errorf("the first heartbeat came after %v", took)
 		}
 
-		r.gone() // we are silent: closed after two intervals
+		r.WantClosed() // we are silent: closed after two intervals
 		if took := time.Since(began); took < time.Second || took > 4*time.Second {
 			t.Errorf("closed after %v", took)
 		}
@@ -466,13 +467,13 @@ func TestHeartbeats(t *testing.T) {
 func TestContentFramesDoNotInterleave(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	r.send(2, &wire.ChannelOpen{})
-	want[wire.ChannelOpenOk](r)
+	r.Send(2, &wire.ChannelOpen{})
+	amqptest.Want[wire.ChannelOpenOk](r)
 	for ch := range uint16(2) {
-		r.send(ch+1, &wire.QueueDeclare{Queue: string(rune('a' + ch))})
-		want[wire.QueueDeclareOk](r)
-		r.send(ch+1, &wire.BasicConsume{Queue: string(rune('a' + ch)), NoAck: true})
-		want[wire.BasicConsumeOk](r)
+		r.Send(ch+1, &wire.QueueDeclare{Queue: string(rune('a' + ch))})
+		amqptest.Want[wire.QueueDeclareOk](r)
+		r.Send(ch+1, &wire.BasicConsume{Queue: string(rune('a' + ch)), NoAck: true})
+		amqptest.Want[wire.BasicConsumeOk](r)
 	}
 
 	const each = 200
@@ -489,7 +490,7 @@ func TestContentFramesDoNotInterleave(t *testing.T) {
 	}
 
 	for range 2 * each {
-		if m, _, err := r.next(); err != nil || m.ID() != wire.IDBasicDeliver { // next checks the frames
+		if m, _, err := r.Next(); err != nil || m.ID() != wire.IDBasicDeliver { // next checks the frames
 			t.Fatalf("got %v, error %v; want basic.deliver", m, err)
 		}
 	}
@@ -499,13 +500,13 @@ func TestContentFramesDoNotInterleave(t *testing.T) {
 func TestSlowConsumer(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
-	if tc, ok := r.nc.(*net.TCPConn); ok {
+	if tc, ok := r.Conn.(*net.TCPConn); ok {
 		must(t, tc.SetReadBuffer(256<<10))
 	}
-	r.send(1, &wire.QueueDeclare{Queue: "q"})
-	want[wire.QueueDeclareOk](r)
-	r.send(1, &wire.BasicConsume{Queue: "q", NoAck: true})
-	want[wire.BasicConsumeOk](r)
+	r.Send(1, &wire.QueueDeclare{Queue: "q"})
+	amqptest.Want[wire.QueueDeclareOk](r)
+	r.Send(1, &wire.BasicConsume{Queue: "q", NoAck: true})
+	amqptest.Want[wire.BasicConsumeOk](r)
 	p := openChannel(t, dial(t, addr))
 	const total, size = 1500, 32 << 10
 	for range total {
@@ -521,7 +522,7 @@ func TestSlowConsumer(t *testing.T) {
 	}
 
 	for range total { // and all of it arrives when it does read
-		if m, _, err := r.next(); err != nil || m.ID() != wire.IDBasicDeliver {
+		if m, _, err := r.Next(); err != nil || m.ID() != wire.IDBasicDeliver {
 			t.Fatalf("got %v, error %v; want basic.deliver", m, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -22,14 +23,14 @@ func TestCreditFollowsSize(t *testing.T) {
 	_, err := p.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
 	r := rawOpen(t, addr, 0)
-	r.send(1, &wire.BasicConsume{Queue: "q", NoAck: true})
-	want[wire.BasicConsumeOk](r)
+	r.Send(1, &wire.BasicConsume{Queue: "q", NoAck: true})
+	amqptest.Want[wire.BasicConsumeOk](r)
 	const small, large = 600, 12
 	for range small {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, 10)})
 	}
 	for range small { // raises the credit to its maximum
-		want[wire.BasicDeliver](r)
+		amqptest.Want[wire.BasicDeliver](r)
 	}
 	for range large {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, 8<<20)})
@@ -55,22 +56,22 @@ func testOutTotal(t *testing.T) {
 	n.queues["q"] = q
 	s := newServer(Config{OutTotal: limit}, n)
 	var serving sync.WaitGroup
-	var all []*raw
+	var all []*amqptest.Client
 	end := func() {
 		for _, r := range all {
-			r.nc.Close()
+			r.Conn.Close()
 		}
 		serving.Wait()
 	}
 	defer end()
-	consume := func() *raw {
+	consume := func() *amqptest.Client {
 		server, client := net.Pipe() // no buffer in it
 		serving.Go(func() { s.handle(server) })
 		r := newRaw(t, client)
 		all = append(all, r)
-		r.open(0)
-		r.send(1, &wire.BasicConsume{Queue: "q", NoAck: true})
-		want[wire.BasicConsumeOk](r)
+		r.Open(0)
+		r.Send(1, &wire.BasicConsume{Queue: "q", NoAck: true})
+		amqptest.Want[wire.BasicConsumeOk](r)
 		return r
 	}
 
@@ -91,7 +92,7 @@ func testOutTotal(t *testing.T) {
 
 	reader := consume()
 	publish(1)
-	want[wire.BasicDeliver](reader)
+	amqptest.Want[wire.BasicDeliver](reader)
 	publish(total)
 	before := ready()
 	for range clients {
@@ -104,7 +105,7 @@ func testOutTotal(t *testing.T) {
 	}
 
 	for range total - stuck {
-		want[wire.BasicDeliver](reader)
+		amqptest.Want[wire.BasicDeliver](reader)
 	}
 	end()
 	if used := s.out.Of(nil).Used(); used != 0 {
@@ -123,20 +124,20 @@ func newQueueServer(cfg Config, sizes ...int) (*Server, *fakeQueue) {
 	return newServer(cfg, n), q
 }
 
-func pipedOpen(t *testing.T, s *Server) *raw {
+func pipedOpen(t *testing.T, s *Server) *amqptest.Client {
 	r := piped(t, s)
-	r.open(0)
-	r.nc.SetDeadline(time.Time{})
+	r.Open(0)
+	r.Conn.SetDeadline(time.Time{})
 	return r
 }
 
 func TestStalledClientIsDisconnectedOnlyIfOthersWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newQueueServer(Config{OutTotal: 1 << 20}, 4<<20, 4<<20)
-		consume := func() *raw {
+		consume := func() *amqptest.Client {
 			r := pipedOpen(t, s)
-			r.send(1, &wire.BasicConsume{Queue: "q"})
-			want[wire.BasicConsumeOk](r)
+			r.Send(1, &wire.BasicConsume{Queue: "q"})
+			amqptest.Want[wire.BasicConsumeOk](r)
 			return r
 		}
 
@@ -149,7 +150,7 @@ func TestStalledClientIsDisconnectedOnlyIfOthersWait(t *testing.T) {
 		begin := time.Now()
 		other := consume()
 		time.Sleep(account.Patience - time.Second)
-		want[wire.BasicDeliver](other)
+		amqptest.Want[wire.BasicDeliver](other)
 		if took := time.Since(begin); took < account.Patience || took > account.Patience+5*time.Second {
 			t.Errorf("the second consumer got a message after %v, want %v", took, account.Patience)
 		}
@@ -186,14 +187,14 @@ func TestLargePublishesWaitForMemory(t *testing.T) {
 		var all sync.WaitGroup
 		for range clients {
 			r := pipedOpen(t, s)
-			r.send(2, &wire.ChannelOpen{})
-			want[wire.ChannelOpenOk](r)
+			r.Send(2, &wire.ChannelOpen{})
+			amqptest.Want[wire.ChannelOpenOk](r)
 
 			all.Go(func() {
 				second := publishFrames(2, size)
 				for i, first := range publishFrames(1, size) {
 					time.Sleep(time.Second)
-					if _, err := r.nc.Write(join(first, second[i])); err != nil {
+					if _, err := r.Conn.Write(join(first, second[i])); err != nil {
 						t.Errorf("writing frame %d: %v", i, err)
 						return
 					}
@@ -218,11 +219,11 @@ func TestPublishIsReadWhileDeliveriesAreUnread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, q := newQueueServer(Config{}, 4<<20)
 		r := pipedOpen(t, s)
-		r.send(1, &wire.BasicConsume{Queue: "q"})
-		want[wire.BasicConsumeOk](r)
+		r.Send(1, &wire.BasicConsume{Queue: "q"})
+		amqptest.Want[wire.BasicConsumeOk](r)
 		synctest.Wait()
 
-		r.bytes(join(publishFrames(1, 4<<20)...))
+		r.Write(join(publishFrames(1, 4<<20)...))
 		wantStored(t, q, 2)
 	})
 }

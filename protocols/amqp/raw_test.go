@@ -1,37 +1,29 @@
 package amqp
 
 import (
-	"io"
 	"net"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// raw is a client that can send anything.
-type raw struct {
-	t      testing.TB
-	nc     net.Conn
-	frames *wire.FrameReader
-}
-
-func rawDial(t testing.TB, addr string) *raw {
+func rawDial(t testing.TB, addr string) *amqptest.Client {
 	t.Helper()
 	nc, err := net.Dial("tcp", addr)
 	must(t, err)
 	return newRaw(t, nc)
 }
 
-func newRaw(t testing.TB, nc net.Conn) *raw {
-	t.Cleanup(func() { nc.Close() })
-	must(t, nc.SetDeadline(time.Now().Add(2*testTimeout)))
-	return &raw{t: t, nc: nc, frames: wire.NewFrameReader(nc, DefaultFrameMax)}
+func newRaw(t testing.TB, nc net.Conn) *amqptest.Client {
+	r := amqptest.New(t, nc, 2*testTimeout)
+	r.Properties = wire.Table{{Name: "capabilities", Value: rawCapabilities}}
+	return r
 }
 
 // piped returns a client connected to s by a pipe, for synctest.
-func piped(t testing.TB, s *Server) *raw {
+func piped(t testing.TB, s *Server) *amqptest.Client {
 	server, client := net.Pipe()
 	var serving sync.WaitGroup
 	t.Cleanup(serving.Wait) // when the client has closed
@@ -53,92 +45,7 @@ func rawStartOk(password string) *wire.ConnectionStartOk {
 }
 
 // rawOpen brings a connection to where methods can be sent; channel 1 is open.
-func rawOpen(t testing.TB, addr string, heartbeat uint16) *raw {
+func rawOpen(t testing.TB, addr string, heartbeat uint16) *amqptest.Client {
 	t.Helper()
-	return rawDial(t, addr).open(heartbeat)
-}
-
-func (r *raw) open(heartbeat uint16) *raw {
-	r.t.Helper()
-	r.bytes([]byte(wire.ProtocolHeader))
-	want[wire.ConnectionStart](r)
-	r.send(0, rawStartOk("guest"))
-	tune := want[wire.ConnectionTune](r)
-	r.send(0, &wire.ConnectionTuneOk{ChannelMax: tune.ChannelMax, FrameMax: tune.FrameMax, Heartbeat: heartbeat})
-	r.send(0, &wire.ConnectionOpen{VirtualHost: "/"})
-	want[wire.ConnectionOpenOk](r)
-	r.send(1, &wire.ChannelOpen{})
-	want[wire.ChannelOpenOk](r)
-	return r
-}
-
-func (r *raw) bytes(b []byte) {
-	r.t.Helper()
-	if _, err := r.nc.Write(b); err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-func (r *raw) send(channel uint16, m wire.Method) {
-	r.t.Helper()
-	r.bytes(wire.AppendMethod(nil, channel, m))
-}
-
-// next returns the next method, with the content that follows it.
-func (r *raw) next() (wire.Method, []byte, error) {
-	for {
-		fr, err := r.frames.Next()
-		if err != nil {
-			return nil, nil, err
-		}
-		if fr.Type == wire.FrameHeartbeat {
-			continue
-		}
-		m, err := wire.ReadMethod(fr.Payload)
-		if err != nil || !m.ID().HasContent() {
-			return m, nil, err
-		}
-		fr, err = r.frames.Next()
-
-		if err != nil || fr.Type != wire.FrameHeader {
-			r.t.Fatalf("no header after %v: %v", m.ID(), err)
-		}
-
-		var p wire.Properties
-		_, size, err := wire.ParseHeader(fr.Payload, &p)
-		must(r.t, err)
-		body := []byte{}
-		for uint64(len(body)) < size {
-			fr, err = r.frames.Next()
-			if err != nil || fr.Type != wire.FrameBody {
-				r.t.Fatalf("no body after %v: %v", m.ID(), err)
-			}
-			body = append(body, fr.Payload...)
-		}
-		return m, body, nil
-	}
-}
-
-// want reads the next method, which must be an M.
-func want[M any, P interface {
-	*M
-	wire.Method
-}](r *raw) P {
-	r.t.Helper()
-	m, _, err := r.next()
-	got, ok := m.(P)
-	if !ok {
-		r.t.Fatalf("got %T %+v, %v; want %v", m, m, err, P(new(M)).ID())
-	}
-	return got
-}
-
-// gone waits for the end of the connection.
-func (r *raw) gone() {
-	r.t.Helper()
-	if _, err := io.Copy(io.Discard, r.nc); err != nil {
-		if ne, ok := err.(net.Error); ok && ne.Timeout() {
-			r.t.Error("the connection was not closed")
-		}
-	}
+	return rawDial(t, addr).Open(heartbeat)
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -16,24 +17,24 @@ func TestCommitDuringAlarm(t *testing.T) {
 			q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}
 			n.queues["q"] = q
 			s := newServer(Config{}, n)
-			r := piped(t, s).open(0)
-			r.send(1, &wire.TxSelect{})
-			want[wire.TxSelectOk](r)
+			r := piped(t, s).Open(0)
+			r.Send(1, &wire.TxSelect{})
+			amqptest.Want[wire.TxSelectOk](r)
 			n.alarm(true)
-			r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"},
+			r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"},
 				&wire.Properties{}, []byte("m"), DefaultFrameMax))
-			r.send(1, &wire.TxCommit{})
-			r.send(2, &wire.ChannelOpen{})
-			want[wire.ChannelOpenOk](r)
+			r.Send(1, &wire.TxCommit{})
+			r.Send(2, &wire.ChannelOpen{})
+			amqptest.Want[wire.ChannelOpenOk](r)
 			stored := 1
 			if closes {
-				r.send(1, &wire.ChannelClose{})
-				want[wire.ChannelCloseOk](r)
+				r.Send(1, &wire.ChannelClose{})
+				amqptest.Want[wire.ChannelCloseOk](r)
 				n.alarm(false)
 				stored = 0
 			} else {
 				n.alarm(false)
-				want[wire.TxCommitOk](r)
+				amqptest.Want[wire.TxCommitOk](r)
 			}
 
 			synctest.Wait()

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -98,7 +99,7 @@ func (p *syncingPublisher) Settle(ctx context.Context) error {
 
 // waitingClient is a client of a syncingNode with the queue "q". Its channel 1 is open.
 type waitingClient struct {
-	*raw
+	*amqptest.Client
 	node    *syncingNode
 	answers chan string
 }
@@ -108,7 +109,7 @@ func runWaiting(t *testing.T, name string, test func(*testing.T, *waitingClient)
 		synctest.Test(t, func(t *testing.T) {
 			n := &syncingNode{fakeNode: newFakeNode()}
 			n.queues["q"] = &fakeQueue{name: "q", node: n.fakeNode}
-			c := &waitingClient{raw: piped(t, newServer(Config{}, n)).open(0), node: n, answers: make(chan string, 1000)}
+			c := &waitingClient{Client: piped(t, newServer(Config{}, n)).Open(0), node: n, answers: make(chan string, 1000)}
 			go c.readAnswers()
 			test(t, c)
 		})
@@ -117,7 +118,7 @@ func runWaiting(t *testing.T, name string, test func(*testing.T, *waitingClient)
 
 func (c *waitingClient) readAnswers() {
 	for {
-		fr, err := c.frames.Next()
+		fr, err := c.Frames.Next()
 		if err != nil {
 			return
 		}
@@ -146,9 +147,9 @@ func (c *waitingClient) take() (answers []string) {
 }
 
 func (c *waitingClient) expect(want ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	if got := c.take(); !slices.Equal(got, want) {
-		c.t.Errorf("got the answers %q, want %q", got, want)
+		c.T.Errorf("got the answers %q, want %q", got, want)
 	}
 }
 
@@ -174,8 +175,8 @@ func TestWaitingMethodsShareOneSync(t *testing.T) {
 	for m := range waitingMethods {
 		runWaiting(t, m.ID().String(), func(t *testing.T, c *waitingClient) {
 			for id := uint16(2); id < 2+channels; id++ {
-				c.send(id, &wire.ChannelOpen{})
-				c.bytes(publishAnd(id, m))
+				c.Send(id, &wire.ChannelOpen{})
+				c.Write(publishAnd(id, m))
 				c.expect(fmt.Sprint(id, " channel.open-ok"))
 			}
 
@@ -209,38 +210,38 @@ func TestWaitingMethodSurvivesEvents(t *testing.T) {
 		},
 		"alarm": func(c *waitingClient, answer string) {
 			c.node.alarm(true)
-			c.bytes(publishAnd(2))
+			c.Write(publishAnd(2))
 			c.expect()
 			c.node.sync(nil)
 			c.expect(answer)
 
 			c.node.alarm(false)
-			c.send(2, &wire.QueueDeclare{Queue: "q"})
+			c.Send(2, &wire.QueueDeclare{Queue: "q"})
 			c.expect()
 			c.node.sync(nil)
 			c.expect("2 queue.declare-ok 2")
 		},
 		"connection.close": func(c *waitingClient, answer string) {
-			c.send(0, &wire.ConnectionClose{})
+			c.Send(0, &wire.ConnectionClose{})
 			c.expect()
 			c.node.sync(nil)
 			c.expect(answer, "0 connection.close-ok")
 		},
 		// synctest fails the next two if a goroutine is left.
 		"closed socket": func(c *waitingClient, _ string) {
-			must(c.t, c.nc.Close())
+			must(c.T, c.Conn.Close())
 		},
 		"closed socket during the sync": func(c *waitingClient, _ string) {
 			go c.node.sync(nil)
-			must(c.t, c.nc.Close())
+			must(c.T, c.Conn.Close())
 		},
 	}
 
 	for name, event := range events {
 		for m, answer := range waitingMethods {
 			runWaiting(t, fmt.Sprint(name, ", ", m.ID()), func(_ *testing.T, c *waitingClient) {
-				c.bytes(publishAnd(1, m))
-				c.send(2, &wire.ChannelOpen{})
+				c.Write(publishAnd(1, m))
+				c.Send(2, &wire.ChannelOpen{})
 				c.expect("2 channel.open-ok")
 
 				event(c, answer)
@@ -262,7 +263,7 @@ func TestWaitingMethodKeepsTheOrderOfFrames(t *testing.T) {
 		{"refusal", []wire.Method{&wire.QueueDeclare{Queue: "none", Passive: true}, &wire.BasicQos{}}, []string{"1 channel.close 404 50"}},
 	} {
 		runWaiting(t, tc.name, func(_ *testing.T, c *waitingClient) {
-			c.bytes(wire.AppendMethod(publishAnd(1, tc.methods...), 2, &wire.ChannelOpen{}))
+			c.Write(wire.AppendMethod(publishAnd(1, tc.methods...), 2, &wire.ChannelOpen{}))
 			c.expect()
 
 			c.node.sync(nil)
@@ -275,8 +276,8 @@ func TestWaitingMethodKeepsTheOrderOfFrames(t *testing.T) {
 func TestWaitingCloseFollowsTheConfirms(t *testing.T) {
 	for confirm, outcome := range map[string]error{"basic.ack": nil, "basic.nack": kernel.ErrQueueFull} {
 		runWaiting(t, confirm, func(_ *testing.T, c *waitingClient) {
-			c.send(1, &wire.ConfirmSelect{NoWait: true})
-			c.bytes(publishAnd(1, &wire.ChannelClose{}))
+			c.Send(1, &wire.ConfirmSelect{NoWait: true})
+			c.Write(publishAnd(1, &wire.ChannelClose{}))
 			c.expect()
 
 			c.node.sync(outcome)

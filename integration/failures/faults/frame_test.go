@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -29,32 +30,32 @@ func TestFrameTooLarge(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	claim := func(size uint32) []byte { return binary.BigEndian.AppendUint32([]byte{1, 0, 0}, size) }
 	for _, size := range []uint32{32<<10 + 1, 1 << 20, 1<<31 - 1, 1<<32 - 1} {
-		r := s.rawDial()
-		r.bytes(claim(size))
-		r.closed(501, fmt.Sprintf("{frame_too_large,%d,32760}", size))
+		r := s.rawStart()
+		r.Write(claim(size))
+		wantConnectionClose(r, 501, fmt.Sprintf("{frame_too_large,%d,32760}", size))
 	}
 
 	for _, size := range []uint32{frameMax + 1, 1<<31 - 1, 1<<32 - 1} {
 		for range 20 {
 			r := s.rawOpen(0)
-			r.bytes(claim(size))
-			r.closed(501, fmt.Sprintf("{frame_too_large,%d,131064}", size))
+			r.Write(claim(size))
+			wantConnectionClose(r, 501, fmt.Sprintf("{frame_too_large,%d,131064}", size))
 		}
 	}
 
 	for range 200 {
-		s.rawDial().bytes(claim(8000))
-		s.rawOpen(0).bytes(claim(frameMax - 8))
+		s.rawStart().Write(claim(8000))
+		s.rawOpen(0).Write(claim(frameMax - 8))
 	}
 
 	// As in RabbitMQ, the eight framing octets may exceed the limit.
 	r := s.rawOpen(0)
-	r.send(1, &wire.QueueDeclare{Queue: "slack"})
-	want[wire.QueueDeclareOk](r)
-	r.bytes(join(method(&wire.BasicPublish{RoutingKey: "slack"}),
+	r.Send(1, &wire.QueueDeclare{Queue: "slack"})
+	amqptest.Want[wire.QueueDeclareOk](r)
+	r.Write(join(method(&wire.BasicPublish{RoutingKey: "slack"}),
 		header(60, 1, frameMax, 0), frame(wire.FrameBody, 1, make([]byte, frameMax))))
-	r.send(1, &wire.BasicGet{Queue: "slack", NoAck: true})
-	want[wire.BasicGetOk](r)
+	r.Send(1, &wire.BasicGet{Queue: "slack", NoAck: true})
+	amqptest.Want[wire.BasicGetOk](r)
 }
 
 // TestUnreadableFrames: frames and methods that cannot be decoded.
@@ -118,15 +119,15 @@ func TestAnnouncedBodies(t *testing.T) {
 		})
 	}
 
-	var silent []*raw // until the end of the test
+	var silent []*amqptest.Client // until the end of the test
 	for range 50 {
 		r := s.rawOpen(0)
 		for channel := uint16(1); channel <= 20; channel++ {
 			if channel > 1 {
-				r.send(channel, &wire.ChannelOpen{})
-				want[wire.ChannelOpenOk](r)
+				r.Send(channel, &wire.ChannelOpen{})
+				amqptest.Want[wire.ChannelOpenOk](r)
 			}
-			r.bytes(join(wire.AppendMethod(nil, channel, &wire.BasicPublish{RoutingKey: kept}),
+			r.Write(join(wire.AppendMethod(nil, channel, &wire.BasicPublish{RoutingKey: kept}),
 				header(60, channel, 16<<20, 0), frame(3, channel, []byte("x"))))
 		}
 		silent = append(silent, r)
@@ -134,15 +135,15 @@ func TestAnnouncedBodies(t *testing.T) {
 
 	r := s.rawOpen(0)
 	const size = 16<<20 + 1 // one byte over the limit: skipped with an error
-	r.bytes(join(publish, header(60, 1, size, 0)))
+	r.Write(join(publish, header(60, 1, size, 0)))
 	for rest := size; rest > 0; rest -= min(rest, frameMax-8) {
-		r.bytes(frame(3, 1, make([]byte, min(rest, frameMax-8))))
+		r.Write(frame(3, 1, make([]byte, min(rest, frameMax-8))))
 	}
-	r.channelClosed(406, fmt.Sprintf("PRECONDITION_FAILED - message size %d is larger than configured max size %d", size, 16<<20))
-	r.send(1, &wire.BasicGet{Queue: "nothing"})
-	r.channelClosed(404, "nothing")
+	wantChannelClose(r, 406, fmt.Sprintf("PRECONDITION_FAILED - message size %d is larger than configured max size %d", size, 16<<20))
+	r.Send(1, &wire.BasicGet{Queue: "nothing"})
+	wantChannelClose(r, 404, "nothing")
 	for _, r := range silent {
-		_ = r.nc.Close()
+		_ = r.Conn.Close()
 	}
 
 	if n := s.count(kept); n != keptSize {

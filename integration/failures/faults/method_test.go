@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -23,8 +24,8 @@ func TestUnknownMethods(t *testing.T) {
 	)
 	for _, id := range [][4]byte{{0, 60, 0, 99}, {1, 0, 0, 1}} {
 		r := s.rawOpen(0)
-		r.bytes(frame(1, 1, id[:]))
-		m := want[wire.ConnectionClose](r)
+		r.Write(frame(1, 1, id[:]))
+		m := amqptest.Want[wire.ConnectionClose](r)
 		if m.ClassID != binary.BigEndian.Uint16(id[:]) || m.MethodID != binary.BigEndian.Uint16(id[2:]) {
 			t.Errorf("% x: class %d, method %d", id, m.ClassID, m.MethodID)
 		}
@@ -43,10 +44,10 @@ func TestChannelState(t *testing.T) {
 	)
 
 	r := s.rawOpen(0)
-	r.send(1, &wire.ChannelClose{})
-	want[wire.ChannelCloseOk](r)
-	r.send(1, &wire.BasicQos{})
-	r.closed(504, "expected 'channel.open'")
+	r.Send(1, &wire.ChannelClose{})
+	amqptest.Want[wire.ChannelCloseOk](r)
+	r.Send(1, &wire.BasicQos{})
+	wantConnectionClose(r, 504, "expected 'channel.open'")
 }
 
 // TestChannelNumbers: no channel above the limit, and nothing allocated for
@@ -64,9 +65,9 @@ func TestChannelNumbers(t *testing.T) {
 	}
 	for range 10 { // 20,000 open channels
 		r := s.rawOpen(0)
-		go func() { _, _ = r.nc.Write(all) }() // the test reads what becomes of it
+		go func() { _, _ = r.Conn.Write(all) }() // the test reads what becomes of it
 		for range 2046 {
-			want[wire.ChannelOpenOk](r)
+			amqptest.Want[wire.ChannelOpenOk](r)
 		}
 	}
 
@@ -75,9 +76,9 @@ func TestChannelNumbers(t *testing.T) {
 	for channel := uint16(2); channel != 0; channel++ {
 		all = wire.AppendMethod(all, channel, &wire.ChannelOpen{})
 	}
-	go func() { _, _ = r.nc.Write(all) }() // cut short by the end
+	go func() { _, _ = r.Conn.Write(all) }() // cut short by the end
 	for opened := 1; ; opened++ {
-		m, err := r.next()
+		m, _, err := r.Next()
 		must(t, err)
 		if m, ok := m.(*wire.ConnectionClose); ok {
 			if m.ReplyCode != 530 || opened > 2047 {
@@ -136,10 +137,10 @@ func TestFieldTables(t *testing.T) {
 	for range 20 {
 		r := s.rawOpen(0)
 		for range 2 { // a larger count would measure the log cache
-			r.bytes(join(method(&wire.BasicPublish{RoutingKey: "many"}), header(60, 1, 0, headersFlag, sized(string(many))...)))
+			r.Write(join(method(&wire.BasicPublish{RoutingKey: "many"}), header(60, 1, 0, headersFlag, sized(string(many))...)))
 		}
-		r.send(1, &wire.BasicQos{})
-		want[wire.BasicQosOk](r)
+		r.Send(1, &wire.BasicQos{})
+		amqptest.Want[wire.BasicQosOk](r)
 	}
 
 	if n := s.count(kept); n != keptSize {
@@ -162,10 +163,15 @@ func TestHeadersComeBack(t *testing.T) {
 	} {
 		r := s.rawOpen(0)
 		encoded := fieldtable.Append(nil, table)
-		r.bytes(join(method(&wire.BasicPublish{RoutingKey: "q"}), header(60, 1, 0, headersFlag, encoded...)))
-		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
-		want[wire.BasicGetOk](r)
-		fr, err := r.frames.Next()
+		r.Write(join(method(&wire.BasicPublish{RoutingKey: "q"}), header(60, 1, 0, headersFlag, encoded...)))
+		r.Send(1, &wire.BasicGet{Queue: "q", NoAck: true})
+		fr, err := r.Frames.Next() // Want would also consume the header frame
+		must(t, err)
+		if id, _ := wire.MethodID(fr.Payload); id != wire.IDBasicGetOk {
+			t.Fatalf("got %v, want basic.get-ok", id)
+		}
+
+		fr, err = r.Frames.Next()
 
 		if err != nil || !bytes.HasSuffix(fr.Payload, encoded) {
 			t.Errorf("%s: %v, % x, want % x", name, err, fr.Payload, encoded)

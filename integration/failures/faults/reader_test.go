@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	amqpwire "github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
@@ -35,8 +36,8 @@ func TestHalfOpen(t *testing.T) {
 
 	began := time.Now()
 	gone := s.rawOpen(1)
-	gone.send(1, &amqpwire.BasicConsume{Queue: "held"})
-	want[amqpwire.BasicConsumeOk](gone)
+	gone.Send(1, &amqpwire.BasicConsume{Queue: "held"})
+	amqptest.Want[amqpwire.BasicConsumeOk](gone)
 	wait.Equal(t, "all to be held", 0, func() int { return s.count("held") })
 
 	req := fresh(wire.V5)
@@ -63,7 +64,7 @@ func TestHalfOpen(t *testing.T) {
 	if took := time.Since(began); took < 1500*time.Millisecond || took > 10*time.Second {
 		t.Errorf("the messages came back after %v", took)
 	}
-	gone.gone()
+	gone.WantClosed()
 }
 
 // Stalled readers use bounded memory and do not block others. They lose only QoS 0
@@ -73,14 +74,14 @@ func TestSlowReaders(t *testing.T) {
 	const messages = batches * each
 	s := newFixture(t, 640<<20, "--mqtt-subscriber-buffer", "1MiB") // answers to fetches alone may take 256 MiB
 	end := s.log("long")
-	var groups []*raw
+	var groups []*amqptest.Client
 	for i := range readers { // a group each, without acknowledgement and without prefetch
 		r := s.rawOpen(0)
 		group := fmt.Sprintf("$share/g%d/long", i)
-		r.send(1, &amqpwire.QueueDeclare{Queue: group, Durable: true})
-		want[amqpwire.QueueDeclareOk](r)
-		r.send(1, &amqpwire.BasicConsume{Queue: group, NoAck: true})
-		want[amqpwire.BasicConsumeOk](r)
+		r.Send(1, &amqpwire.QueueDeclare{Queue: group, Durable: true})
+		amqptest.Want[amqpwire.QueueDeclareOk](r)
+		r.Send(1, &amqpwire.BasicConsume{Queue: group, NoAck: true})
+		amqptest.Want[amqpwire.BasicConsumeOk](r)
 		groups = append(groups, r)
 	}
 
@@ -119,7 +120,7 @@ func TestSlowReaders(t *testing.T) {
 
 	last := make(chan error)
 	for _, r := range groups { // all at once, from the beginning
-		go func() { last <- r.sequence(messages) }()
+		go func() { last <- readSequence(r, messages) }()
 	}
 	for range groups {
 		must(t, <-last)
@@ -144,11 +145,11 @@ func fetch(topic string, offset int64) []byte {
 	return kmsg.NewRequestFormatter().AppendRequest(nil, req, 1)
 }
 
-// sequence reads deliveries whose bodies begin with the numbers below n, in order.
-func (r *raw) sequence(n int) error {
+// readSequence reads deliveries whose bodies begin with the numbers below n, in order.
+func readSequence(r *amqptest.Client, n int) error {
 	at, inBody := 0, false
 	for at < n {
-		fr, err := r.frames.Next()
+		fr, err := r.Frames.Next()
 		if err != nil {
 			return fmt.Errorf("after %d deliveries: %w", at, err)
 		}

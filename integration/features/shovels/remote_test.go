@@ -2,12 +2,9 @@ package shovels
 
 import (
 	"fmt"
-	"io"
-	"net"
 	"net/url"
 	"reflect"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/harness/link"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -102,54 +100,16 @@ func TestRemoteAMQPOverTLSKeepsProperties(t *testing.T) {
 	there.expect(middle)
 }
 
-// relayed is a connection that a relay has accepted, and its counterpart.
-type relayed struct {
-	client, server net.Conn
-	requests       atomic.Int64 // reads from the client
-}
-
-// Write passes on what the client has sent.
-func (r *relayed) Write(b []byte) (int, error) {
-	r.requests.Add(1)
-	return r.server.Write(b)
-}
-
-// startRelay forwards connections to a server. It does not pass on their ends.
-func startRelay(t *testing.T, server string) (address string, accepted <-chan *relayed) {
-	t.Helper()
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	harness.Must(t, err)
-	t.Cleanup(func() { _ = l.Close() })
-	conns := make(chan *relayed, 100)
-	go func() {
-		for {
-			r := new(relayed)
-			var err error
-			if r.client, err = l.Accept(); err != nil {
-				return
-			}
-			defer r.client.Close()
-			if r.server, err = new(net.Dialer).DialContext(t.Context(), "tcp", server); err != nil {
-				return
-			}
-			defer r.server.Close()
-			go func() { _, _ = io.Copy(r.client, r.server) }()
-			go func() { _, _ = io.Copy(r, r.client) }()
-			conns <- r
-		}
-	}()
-	return l.Addr().String(), conns
-}
-
 func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
 	from, to := c.queue(nil), c.queue(amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
 	c.publish("", to, "0")
 	c.publish("", from, numbers(1, 5)...)
-	relay, accepted := startRelay(t, shared.AMQP)
+	l := link.Start(t)
+	l.ForwardTo(shared.AMQP)
 	name := a.shovel(object{
-		"src-uri":            "amqp://guest:guest@" + relay,
+		"src-uri":            "amqp://guest:guest@" + l.Address,
 		"src-queue":          from,
 		"src-prefetch-count": 2,
 		"dest-uri":           amqpURI(shared),
@@ -157,14 +117,12 @@ func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 	})
 
 	a.awaitState(name, "blocked")
-	lost := harness.Receive(t, accepted)
-	harness.Must(t, lost.client.Close())
+	cutServer := l.CutClients()
 	a.Must(t, "DELETE", statusPath(name)+"/restart", nil)
-	next := harness.Receive(t, accepted)
 	const toSubscribe = 12 // at most
 
-	wait.Above(t, "the shovel keeps asking for the consumers", toSubscribe, func() int64 { return next.requests.Load() })
-	harness.Must(t, lost.server.Close())
+	wait.Above(t, "the shovel keeps asking for the consumers", toSubscribe, l.Requests)
+	cutServer()
 	c.expectSequence(to, 5, nil)
 	a.Must(t, "DELETE", statusPath(name), nil)
 }

@@ -26,7 +26,8 @@ type Link struct {
 // pair is a connection that a link has accepted, together with the link's own connection to the server.
 type pair struct {
 	client, server *net.TCPConn
-	isLost         atomic.Bool // set by Swallow; neither data nor a close is forwarded
+	isLost         atomic.Bool  // set by Swallow and CutClients; neither data nor a close is forwarded
+	reads          atomic.Int64 // from the client
 }
 
 // Start returns a link that ends with the test. It leads nowhere until ForwardTo is called.
@@ -96,6 +97,9 @@ func (l *Link) carry(p *pair, from, to *net.TCPConn) {
 			continue
 		}
 
+		if from == p.client {
+			p.reads.Add(1)
+		}
 		if err == nil {
 			_, err = to.Write(buffer[:n])
 		}
@@ -128,6 +132,36 @@ func (l *Link) Cut(reset bool) {
 		_ = p.server.Close()
 	}
 	l.pairs = nil
+}
+
+// CutClients ends the existing connections for their clients. The server notices only when cutServer is called.
+func (l *Link) CutClients() (cutServer func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	lost := l.pairs
+	for _, p := range lost {
+		p.isLost.Store(true)
+		_ = p.client.Close()
+	}
+	return func() {
+		for _, p := range lost {
+			_ = p.server.Close()
+		}
+	}
+}
+
+// Requests returns the most reads from the client of any connection that is not lost.
+func (l *Link) Requests() (n int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	for _, p := range l.pairs {
+		if !p.isLost.Load() {
+			n = max(n, p.reads.Load())
+		}
+	}
+	return n
 }
 
 // Swallow makes the link silently drop all traffic. The existing connections never recover, and new connections hang
